@@ -4,11 +4,17 @@ package addons
 import (
 	"context"
 
+	"github.com/spf13/cobra"
+
 	"relevo.dev/relevo/agent"
 	"relevo.dev/relevo/agent/addons/backup"
+	backupcmd "relevo.dev/relevo/agent/addons/backup/command"
+	cloudycmd "relevo.dev/relevo/agent/addons/cloudy/command"
 	"relevo.dev/relevo/agent/addons/cloudy/community"
 	"relevo.dev/relevo/agent/addons/domains"
+	domainscmd "relevo.dev/relevo/agent/addons/domains/command"
 	"relevo.dev/relevo/agent/addons/localtraffic"
+	maintenancecmd "relevo.dev/relevo/agent/addons/maintenance/command"
 	"relevo.dev/relevo/agent/addons/maintenance/deploy"
 	deploysteps "relevo.dev/relevo/agent/addons/maintenance/deploy/steps"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
@@ -19,13 +25,49 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/update"
 	updatesteps "relevo.dev/relevo/agent/addons/maintenance/update/steps"
 	"relevo.dev/relevo/agent/addons/notify"
+	notifycmd "relevo.dev/relevo/agent/addons/notify/command"
 	"relevo.dev/relevo/agent/addons/volumes/apps"
+	volumescmd "relevo.dev/relevo/agent/addons/volumes/command"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	storagesteps "relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/addons/volumes/volumelease"
 	"relevo.dev/relevo/agent/addons/volumes/volumes"
 	"relevo.dev/relevo/agent/addons/volumes/workloads"
+	webcmd "relevo.dev/relevo/agent/addons/web/command"
+	"relevo.dev/relevo/cmd/relevo/cli"
 )
+
+// All returns what the add-ons bring to the program.
+func All() cli.Addons {
+	return cli.Addons{
+		Components: Components(Outside{}),
+		Commands:   commands,
+		Examples: []map[string]string{
+			volumescmd.Examples(), maintenancecmd.Examples(), backupcmd.Examples(), notifycmd.Examples(), webcmd.Examples(), domainscmd.Examples(),
+		},
+		Init:            backupcmd.ExtendInit,
+		RenameObjection: func() error { return storagesteps.CheckRename(storagesteps.Root) },
+		Programs:        map[string]func(context.Context, []string, *cli.App) int{cloudycmd.AvahiPS: cloudycmd.RunAvahiPS},
+	}
+}
+
+// commands lists the commands in the order of the help.
+func commands(a *cli.App) []cli.Group {
+	return []cli.Group{
+		{After: "status", Commands: []*cobra.Command{volumescmd.NewWorkloadsCommand(a)}},
+		{After: "explain", Commands: []*cobra.Command{webcmd.NewWebCommand(a), notifycmd.NewNotifyCommand(a)}},
+		{After: "remove", ID: "deploy", Title: "Install Kubernetes and applications:",
+			Commands: []*cobra.Command{maintenancecmd.NewDeployCommand(a), volumescmd.NewAppCommand(a), volumescmd.NewVolumeCommand(a)}},
+		{After: "volume", ID: "update", Title: "Maintain the hosts:",
+			Commands: []*cobra.Command{maintenancecmd.NewUpdateCommand(a), maintenancecmd.NewRebootCommand(a), maintenancecmd.NewPoweroffCommand(a),
+				maintenancecmd.NewUpgradeCommand(a), maintenancecmd.NewVIPCommand(a)}},
+		{After: "vip", ID: "backup", Title: "Back up and restore:",
+			Commands: []*cobra.Command{backupcmd.NewBackupCommand(a), backupcmd.NewRestoreCommand(a)}},
+		{After: "restore", ID: "domains", Title: "Share services with other clusters:",
+			Commands: []*cobra.Command{domainscmd.NewDomainCommand(a)}},
+		{Commands: []*cobra.Command{maintenancecmd.NewStepCommand(a, RootSteps), volumescmd.NewAppPipeCommand(a)}},
+	}
+}
 
 // Outside replaces what the add-ons use outside the agent, in tests.
 type Outside struct {

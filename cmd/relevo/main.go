@@ -4,10 +4,14 @@ package main
 import (
 	"os"
 
+	"relevo.dev/relevo/agent/addons"
 	"relevo.dev/relevo/cmd/relevo/cli"
 )
 
 // release holds the version that the build sets: -ldflags "-X main.release=1.2.3".
 var release = "dev"
 
-func main() { os.Exit(cli.Run(release)) }
+// included holds the add-ons of this program. With cli.Addons{} it is the core alone.
+var included = addons.All()
+
+func main() { os.Exit(cli.Main(release, included)) }

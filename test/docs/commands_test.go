@@ -122,7 +122,7 @@ func ask(t *testing.T, lines []line) (a answer) {
 		t.Fatal(err)
 	}
 	overlay := filepath.Join(t.TempDir(), "overlay.json")
-	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{filepath.Join(main, "cli", "parse_for_docs.go"): parser}})
+	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{filepath.Join(main, "parse_for_docs.go"): parser}})
 	if err != nil {
 		t.Fatal(err)
 	}

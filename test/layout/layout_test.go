@@ -9,6 +9,7 @@ import (
 	"go/token"
 	"go/types"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path"
@@ -16,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 )
 
 const module = "relevo.dev/relevo/"
@@ -26,12 +28,12 @@ var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/l
 	agent/kube/kubeconfig agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
 	agent/failover/fence agent/failover/resident agent/failover/diskwatch agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/losses agent/failover/pods
-	agent/membership agent/services agent/status agent/setup agent/ops agent
+	agent/membership agent/services agent/status agent/setup agent/ops agent cmd/relevo/cli
 	agent/addons/cloudy agent/addons/localtraffic agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs
 	agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads
 	agent/addons/maintenance/deploy agent/addons/maintenance/update agent/addons/maintenance/poweroff agent/addons/maintenance/renumber
 	agent/addons/notify agent/addons/backup/bootstrap agent/addons/maintenance/deploy/steps agent/addons/maintenance/update/steps agent/addons/maintenance/renumber/steps agent/addons/web
-	agent/addons cmd`)
+	agent/addons/maintenance/command agent/addons/backup/command agent/addons/volumes/command agent/addons cmd`)
 
 // upward lists the places where a lower layer gets a function of a higher one, and why.
 var upward = map[string]string{
@@ -138,6 +140,21 @@ func TestLayout(t *testing.T) {
 		}
 	}
 
+	t.Run("the core stands alone", func(t *testing.T) {
+		for _, wrong := range addonImports(t, os.DirFS("../..")) {
+			t.Errorf("%s: let the add-on in through door.go, or move the test below agent/addons", wrong)
+		}
+	})
+
+	t.Run("an import of an add-on is found", func(t *testing.T) {
+		file := &fstest.MapFile{Data: []byte("//go:build mutants\n\npackage p\nimport _ \"" + module + "agent/addons/notify\"")}
+		for _, name := range []string{"agent/wire.go", "agent/status/a_test.go", "cmd/relevo/a_test.go", "cmd/relevo/cli/root.go", "test/demo/main.go"} {
+			if len(addonImports(t, fstest.MapFS{name: file})) != 1 {
+				t.Errorf("not in %s", name)
+			}
+		}
+	})
+
 	t.Run("it can fail", func(t *testing.T) {
 		f, err := parser.ParseFile(set, "wrong.go", `package agent
 			import ("context"; "`+module+`agent/membership/rolling"; "`+module+`agent/status")
@@ -146,6 +163,43 @@ func TestLayout(t *testing.T) {
 			t.Errorf("a function of status for rolling is not found: %v", err)
 		}
 	})
+}
+
+// withAddons lists the folders and files that may import an add-on.
+var withAddons = []string{"agent/addons", "cmd/relevo/main.go", "test/docs", "test/e2e", "test/golden"}
+
+// addonImports finds all other imports of add-ons. It reads the files, so no build tag hides one.
+func addonImports(t *testing.T, tree fs.FS) (found []string) {
+	err := fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || name == "." {
+			return err
+		}
+		skip := slices.Contains(withAddons, name) || strings.HasPrefix(entry.Name(), ".")
+		if skip && entry.IsDir() {
+			return fs.SkipDir
+		}
+		if skip || entry.IsDir() || path.Ext(name) != ".go" {
+			return nil
+		}
+		text, err := fs.ReadFile(tree, name)
+		if err != nil {
+			return err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.ImportsOnly)
+		if err != nil {
+			return err
+		}
+		for _, imported := range file.Imports {
+			if strings.Contains(imported.Path.Value, module+"agent/addons") {
+				found = append(found, name+" imports "+imported.Path.Value)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return found
 }
 
 // handedUpward finds the functions and interfaces that a package gives to a component for keeping, and that lead to

@@ -22,7 +22,7 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-func newAccessCommand(a *app) *cobra.Command {
+func newAccessCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "access",
 		Short: "Manage credentials for remote users",
@@ -33,10 +33,10 @@ func newAccessCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-func newAccessCreateCommand(a *app) *cobra.Command {
+func newAccessCreateCommand(a *App) *cobra.Command {
 	var r api.AccessRequest
 	role := string(api.Viewer)
-	ttl := days(30 * 24 * time.Hour)
+	ttl := Days(30 * 24 * time.Hour)
 	out := ""
 	cmd := &cobra.Command{
 		Use:   "create NAME",
@@ -58,12 +58,12 @@ func newAccessCreateCommand(a *app) *cobra.Command {
 		if _, err := os.Lstat(out); !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s exists already: remove it, or choose another file with --file", out)
 		}
-		return asRoot(a.createAccess(cmd.Context(), r, out))
+		return AsRoot(a.createAccess(cmd.Context(), r, out))
 	}
 	return cmd
 }
 
-func (a *app) createAccess(ctx context.Context, r api.AccessRequest, out string) error {
+func (a *App) createAccess(ctx context.Context, r api.AccessRequest, out string) error {
 	pub, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func (a *app) createAccess(ctx context.Context, r api.AccessRequest, out string)
 	if err != nil {
 		return err
 	}
-	c, err := a.client()
+	c, err := a.Client()
 	if err != nil {
 		return err
 	}
@@ -95,59 +95,59 @@ func (a *app) createAccess(ctx context.Context, r api.AccessRequest, out string)
 		}
 		return fmt.Errorf("write the access file: %w; the access was revoked again: choose another file with --file", err)
 	}
-	fmt.Fprintf(a.stdout, "%s has access as %s until %s. The file %s is a secret. Use it like this:\n\n  relevo --context %[4]s status\n", sanitize.Printable(made.Access.Name), sanitize.Printable(string(made.Access.Role)), made.Access.Expires.Local().Format(time.DateTime), out)
+	fmt.Fprintf(a.Stdout, "%s has access as %s until %s. The file %s is a secret. Use it like this:\n\n  relevo --context %[4]s status\n", sanitize.Printable(made.Access.Name), sanitize.Printable(string(made.Access.Role)), made.Access.Expires.Local().Format(time.DateTime), out)
 	return nil
 }
 
-func newAccessListCommand(a *app) *cobra.Command {
-	return question[api.AccessList]{
-		use:   "list",
-		short: "List the credentials of remote users and browsers",
-		ask: func(ctx context.Context, c *api.Client, _ []string) (api.AccessList, error) {
+func newAccessListCommand(a *App) *cobra.Command {
+	return Question[api.AccessList]{
+		Use:   "list",
+		Short: "List the credentials of remote users and browsers",
+		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.AccessList, error) {
 			return c.AccessList(ctx)
 		},
-		show: func(p *page, l api.AccessList, _ []string) { showAccess(p, l) },
-	}.command(a)
+		Show: func(p *Page, l api.AccessList, _ []string) { showAccess(p, l) },
+	}.Command(a)
 }
 
-func showAccess(p *page, l api.AccessList) {
+func showAccess(p *Page, l api.AccessList) {
 	if len(l.Access) == 0 {
-		p.text("Nobody has access from other hosts: `relevo access create` gives it.")
+		p.Text("Nobody has access from other hosts: `relevo access create` gives it.")
 		return
 	}
-	var rows [][]span
+	var rows [][]Span
 	for _, x := range l.Access {
-		end := span{text: "in " + human(x.Expires.Sub(p.now))}
-		if !p.now.Before(x.Expires) {
-			end = span{red, "ended " + p.since(x.Expires) + " ago"}
+		end := Span{Text: "in " + Duration(x.Expires.Sub(p.Now))}
+		if !p.Now.Before(x.Expires) {
+			end = Span{Red, "ended " + p.Since(x.Expires) + " ago"}
 		}
-		rows = append(rows, []span{{text: x.Name}, {text: string(x.Role)}, end, {text: dash(strings.Join(x.Nodes, ","))}, {text: dash(strings.Join(x.Actions, ","))}, {text: x.By}})
+		rows = append(rows, []Span{{Text: x.Name}, {Text: string(x.Role)}, end, {Text: Dash(strings.Join(x.Nodes, ","))}, {Text: Dash(strings.Join(x.Actions, ","))}, {Text: x.By}})
 	}
-	p.table([]string{"NAME", "ROLE", "ENDS", "ONLY NODES", "ONLY ACTIONS", "GIVEN BY"}, rows)
+	p.Table([]string{"NAME", "ROLE", "ENDS", "ONLY NODES", "ONLY ACTIONS", "GIVEN BY"}, rows)
 }
 
-func newAccessRevokeCommand(a *app) *cobra.Command {
+func newAccessRevokeCommand(a *App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke NAME",
 		Short: "Revoke the credential NAME immediately",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.client()
+			c, err := a.Client()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			return a.printDone(c.AccessRevoke(cmd.Context(), args[0]))
+			return a.PrintDone(c.AccessRevoke(cmd.Context(), args[0]))
 		},
 	}
 }
 
-// days is a duration flag that also accepts days (d) and years (y).
-type days time.Duration
+// Days is a duration flag that also accepts days (d) and years (y).
+type Days time.Duration
 
-func (d *days) Type() string { return "duration" }
+func (d *Days) Type() string { return "duration" }
 
-func (d *days) String() string {
+func (d *Days) String() string {
 	if t := time.Duration(*d); t%(24*time.Hour) == 0 {
 		return fmt.Sprintf("%dd", t/(24*time.Hour))
 	}
@@ -155,7 +155,7 @@ func (d *days) String() string {
 }
 
 // Set reads 90m, 12h, 30d, 1y.
-func (d *days) Set(s string) error {
+func (d *Days) Set(s string) error {
 	invalid := fmt.Errorf("%q is not a valid duration: write for instance 12h, 30d or 1y", s)
 	if years, err := strconv.ParseUint(strings.TrimSuffix(s, "y"), 10, 16); err == nil && strings.HasSuffix(s, "y") {
 		s = fmt.Sprintf("%dd", 365*years)
@@ -164,6 +164,6 @@ func (d *days) Set(s string) error {
 	if err != nil || t <= 0 {
 		return invalid
 	}
-	*d = days(t)
+	*d = Days(t)
 	return nil
 }

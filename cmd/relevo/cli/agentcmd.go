@@ -12,14 +12,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent"
-	"relevo.dev/relevo/agent/addons"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/systemd"
 )
 
-func newAgentCommand(a *app) *cobra.Command {
+func newAgentCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "agent",
 		Short: "Run the agent of this host",
@@ -38,16 +37,16 @@ func newAgentCommand(a *app) *cobra.Command {
 		cfg, instead, err := k.load()
 		var invalid *config.Error
 		if errors.As(err, &invalid) && !invalid.Passing && !k.other { // a restart would not help
-			return permanentError{err}
+			return Permanent(err)
 		}
 		if err != nil {
 			return err
 		}
 		var level slog.LevelVar
 		level.Set(cfg.Log.Level)
-		journal := underJournal(a.env("JOURNAL_STREAM"), a.stderr)
-		log := newLogger(a.stderr, &level, journal)
-		opts := agent.Options{Version: a.version, Log: log, ConfigPath: *path, Level: &level, Runs: k.runs, Addons: addons.Components(addons.Outside{})}
+		journal := UnderJournal(a.Env("JOURNAL_STREAM"), a.Stderr)
+		log := NewLogger(a.Stderr, &level, journal)
+		opts := agent.Options{Version: a.version, Log: log, ConfigPath: *path, Level: &level, Runs: k.runs, Addons: a.Addons.Components}
 		if instead {
 			log.Error("the agent cannot start with its configuration file and uses the last one that worked, to keep its control plane running; the message before this one gives the reason: correct the file and restart the agent", "file", *path)
 		}
@@ -63,7 +62,7 @@ func newAgentCommand(a *app) *cobra.Command {
 			return nil
 		}
 		if _, loadErr := peer.Load(cfg.Peer.PKIDir); errors.Is(loadErr, fs.ErrNotExist) || errors.Is(err, agent.ErrInMemory) { // not in a cluster yet, or it cannot be
-			return permanentError{err}
+			return Permanent(err)
 		}
 		return err
 	}

@@ -13,34 +13,35 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// question describes a command that asks the agent and prints the answer.
-type question[T any] struct {
-	use, short, long string
-	args             cobra.PositionalArgs
-	ask              func(ctx context.Context, c *api.Client, args []string) (T, error)
-	show             func(p *page, answer T, args []string)
-	code             func(answer T) int // nil: always exitOK
-	flags            func(cmd *cobra.Command)
-	haproxy          func(answer T) string // nil: there is no such format
+// Question describes a command that asks the agent and prints the answer.
+type Question[T any] struct {
+	Use, Short, Long string
+	Args             cobra.PositionalArgs
+	Ask              func(ctx context.Context, c *api.Client, args []string) (T, error)
+	Show             func(p *Page, answer T, args []string)
+	Code             func(answer T) int // nil: always ExitOK
+	Flags            func(cmd *cobra.Command)
+	HAProxy          func(answer T) string // nil: there is no such format
 }
 
-func (q question[T]) command(a *app) *cobra.Command {
-	cmd := &cobra.Command{Use: q.use, Short: q.short, Long: q.long, Args: q.args}
+// Command returns the command, with the flags --output and --watch.
+func (q Question[T]) Command(a *App) *cobra.Command {
+	cmd := &cobra.Command{Use: q.Use, Short: q.Short, Long: q.Long, Args: q.Args}
 	if cmd.Args == nil {
 		cmd.Args = cobra.NoArgs
 	}
-	if q.flags != nil {
-		q.flags(cmd)
+	if q.Flags != nil {
+		q.Flags(cmd)
 	}
-	out := formatTable
-	if q.haproxy == nil {
+	out := FormatTable
+	if q.HAProxy == nil {
 		cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
 	} else {
 		cmd.Flags().VarP(orHAProxy{&out}, "output", "o", "table, json, yaml or haproxy")
 	}
 	watch := cmd.Flags().BoolP("watch", "w", false, "print it again whenever it changes, until Ctrl-C")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		c, err := a.client()
+		c, err := a.Client()
 		if err != nil {
 			return err
 		}
@@ -48,46 +49,46 @@ func (q question[T]) command(a *app) *cobra.Command {
 		if *watch {
 			return q.watch(cmd.Context(), a, c, out, args)
 		}
-		v, err := q.ask(cmd.Context(), c, args)
+		v, err := q.Ask(cmd.Context(), c, args)
 		if err != nil {
 			return err
 		}
 		q.setCode(a, v)
 		text, err := q.render(a, out, v, args)
 		if err == nil {
-			_, err = fmt.Fprint(a.stdout, text)
+			_, err = fmt.Fprint(a.Stdout, text)
 		}
 		return err
 	}
 	return cmd
 }
 
-func (q question[T]) render(a *app, f format, v T, args []string) (string, error) {
+func (q Question[T]) render(a *App, f Format, v T, args []string) (string, error) {
 	if f == formatHAProxy {
-		return q.haproxy(v), nil
+		return q.HAProxy(v), nil
 	}
-	return a.render(f, v, func(p *page) { q.show(p, v, args) })
+	return a.render(f, v, func(p *Page) { q.Show(p, v, args) })
 }
 
-func (q question[T]) setCode(a *app, v T) {
-	if q.code != nil {
-		a.code = q.code(v)
+func (q Question[T]) setCode(a *App, v T) {
+	if q.Code != nil {
+		a.Code = q.Code(v)
 	}
 }
 
 // watch asks every second. On a terminal it redraws the page in place; otherwise it prints each
 // new answer below the last. The last answer decides the exit code.
-func (q question[T]) watch(ctx context.Context, a *app, c *api.Client, f format, args []string) error {
-	live := a.screen != nil && f == formatTable
+func (q Question[T]) watch(ctx context.Context, a *App, c *api.Client, f Format, args []string) error {
+	live := a.screen != nil && f == FormatTable
 	if live {
-		a.screen.open(a.stdout)
+		a.screen.open(a.Stdout)
 	}
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
 	last := ""
 	var lastErr error
 	for {
-		v, err := q.ask(ctx, c, args)
+		v, err := q.Ask(ctx, c, args)
 		if ctx.Err() != nil {
 			break
 		}
@@ -100,17 +101,17 @@ func (q question[T]) watch(ctx context.Context, a *app, c *api.Client, f format,
 		if err != nil && live {
 			// The agent may be restarting: keep asking.
 			text = "relevo: " + sanitize.Printable(err.Error()) + "\n\n" + last
-			a.screen.draw(a.stdout, text)
+			a.screen.draw(a.Stdout, text)
 		} else if err != nil {
 			return err
 		} else if text != last {
 			last = text
 			if live {
-				a.screen.draw(a.stdout, text)
-			} else if f == formatYAML {
-				fmt.Fprint(a.stdout, "---\n", text)
+				a.screen.draw(a.Stdout, text)
+			} else if f == FormatYAML {
+				fmt.Fprint(a.Stdout, "---\n", text)
 			} else {
-				fmt.Fprint(a.stdout, text)
+				fmt.Fprint(a.Stdout, text)
 			}
 		}
 		select {
@@ -121,23 +122,23 @@ func (q question[T]) watch(ctx context.Context, a *app, c *api.Client, f format,
 		break
 	}
 	if live {
-		a.screen.close(a.stdout)
-		fmt.Fprint(a.stdout, last)
+		a.screen.close(a.Stdout)
+		fmt.Fprint(a.Stdout, last)
 	}
 	return lastErr
 }
 
-// client returns a client of the agent on this host, or with --context of one on the network.
-func (a *app) client() (*api.Client, error) {
-	if a.context == "" {
-		c := api.NewClient(a.socket)
-		if a.socket == config.DefaultSocket {
+// Client returns a client of the agent on this host, or with --context of one on the network.
+func (a *App) Client() (*api.Client, error) {
+	if a.Context == "" {
+		c := api.NewClient(a.Socket)
+		if a.Socket == config.DefaultSocket {
 			c.Absent = whyAbsent
 		}
 		a.agent = c
 		return c, nil
 	}
-	c, err := peer.LoadContext(a.context)
+	c, err := peer.LoadContext(a.Context)
 	if err != nil {
 		return nil, err
 	}

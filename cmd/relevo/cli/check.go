@@ -27,7 +27,7 @@ var checkWords = []string{"OK", "WARNING", "CRITICAL", "UNKNOWN"}
 const checkLimit = 8 * time.Second
 
 // addCheck adds --check to `relevo status`: one line for monitoring, in place of the page.
-func addCheck(a *app, cmd *cobra.Command) {
+func addCheck(a *App, cmd *cobra.Command) {
 	check := cmd.Flags().Bool("check", false, "act as a Nagios plug-in: one line, and exit code 0, 1, 2 or 3")
 	cmd.MarkFlagsMutuallyExclusive("check", "watch")
 	cmd.MarkFlagsMutuallyExclusive("check", "output")
@@ -40,16 +40,16 @@ func addCheck(a *app, cmd *cobra.Command) {
 		defer cancel()
 		s, err := askStatus(ctx, a)
 		text := ""
-		if a.code, text = checkStatus(s); err != nil {
-			a.code, text = checkUnknown, plugInText(err.Error())
+		if a.Code, text = checkStatus(s); err != nil {
+			a.Code, text = checkUnknown, plugInText(err.Error())
 		}
-		_, err = fmt.Fprintf(a.stdout, "%s - %s\n", checkWords[a.code], text)
+		_, err = fmt.Fprintf(a.Stdout, "%s - %s\n", checkWords[a.Code], text)
 		return err
 	}
 }
 
-func askStatus(ctx context.Context, a *app) (api.Status, error) {
-	c, err := a.client()
+func askStatus(ctx context.Context, a *App) (api.Status, error) {
+	c, err := a.Client()
 	if err != nil {
 		return api.Status{}, err
 	}
@@ -68,7 +68,7 @@ func checkStatus(s api.Status) (code int, text string) {
 			}
 		}
 		if more := len(s.Incidents()) - 1; more > 0 {
-			text += " (and " + count(more, "more problem", "more problems") + ")"
+			text += " (and " + Count(more, "more problem", "more problems") + ")"
 		}
 	} else {
 		text = s.Headline()

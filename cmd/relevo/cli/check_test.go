@@ -40,7 +40,7 @@ func TestCheck(t *testing.T) {
 	if code, out, _ := relevo(t, nil, "--socket", filepath.Join(t.TempDir(), "none"), "status", "--check"); code != 3 || !plugInLine.MatchString(out) {
 		t.Errorf("without an agent: %d %q", code, out)
 	}
-	if code, _, _ := relevo(t, nil, "status", "--check", "--watch"); code != exitUsage {
+	if code, _, _ := relevo(t, nil, "status", "--check", "--watch"); code != ExitUsage {
 		t.Errorf("--check --watch: %d", code)
 	}
 }

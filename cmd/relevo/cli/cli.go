@@ -3,32 +3,36 @@
 // root.go has the exit codes and lists the commands; each command has a file of its own.
 // A command reads flags, calls the agent (ask.go, order.go) or a package below agent/, and
 // prints the answer as a page, JSON or YAML (page.go, format.go). Text from the network is
-// printed through page or sanitize.Printable only, so that it cannot control the terminal.
+// printed through Page or sanitize.Printable only, so that it cannot control the terminal.
+//
+// The commands of add-ons are built from what is exported here, and come in through door.go.
 package cli
 
 import (
 	"context"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 	"time"
 )
 
-// Run carries out the command line of this process, and returns the exit code.
-func Run(version string) int {
+// Main carries out the command line of this process, and returns the exit code.
+func Main(version string, addons Addons) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	a := &app{
+	a := &App{
+		Addons:  addons,
 		version: version,
 		stdin:   os.Stdin,
-		stdout:  os.Stdout,
-		stderr:  os.Stderr,
-		now:     time.Now,
-		env:     os.Getenv,
+		Stdout:  os.Stdout,
+		Stderr:  os.Stderr,
+		Now:     time.Now,
+		Env:     os.Getenv,
 		screen:  terminal(os.Stdout),
 	}
-	if calledAs(os.Args[0], avahiPS) {
-		return runAvahiPS(ctx, os.Args[1:], a, "")
+	if program := addons.Programs[filepath.Base(os.Args[0])]; program != nil {
+		return program(ctx, os.Args[1:], a)
 	}
-	return run(ctx, os.Args[1:], a)
+	return Run(ctx, os.Args[1:], a)
 }

@@ -24,7 +24,7 @@ func ptr[T any](v T) *T { return &v }
 func relevo(t *testing.T, env map[string]string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	code = run(t.Context(), args, &app{stdout: &out, stderr: &errs, now: func() time.Time { return now }, env: func(k string) string { return env[k] }})
+	code = Run(t.Context(), args, &App{Stdout: &out, Stderr: &errs, Now: func() time.Time { return now }, Env: func(k string) string { return env[k] }})
 	return code, out.String(), errs.String()
 }
 
@@ -57,26 +57,26 @@ func TestRendering(t *testing.T) {
 		status api.Status
 		code   int
 	}{
-		{"status-ok", []string{"status"}, okStatus(), exitOK},
-		{"status-degraded", []string{"status"}, degradedStatus(), exitDegraded},
-		{"status-new", []string{"status"}, two, exitOK},
-		{"status-removed", []string{"status"}, removedStatus(), exitDegraded},
-		{"status-json", []string{"status", "-o", "json"}, degradedStatus(), exitDegraded},
-		{"status-yaml", []string{"status", "-o", "yaml"}, degradedStatus(), exitDegraded},
-		{"members", []string{"members"}, api.Status{}, exitOK},
-		{"services", []string{"services"}, api.Status{}, exitOK},
-		{"services-type", []string{"services", "--type", "HTTPS", "--node", "N2"}, api.Status{}, exitOK},
-		{"services-json", []string{"services", "--type", "_https._tcp", "-o", "json"}, api.Status{}, exitOK},
-		{"services-browse", []string{"services", "--browse", "--for", "0s"}, api.Status{}, exitOK},
-		{"history", []string{"history"}, api.Status{}, exitOK},
-		{"tokens", []string{"token", "list"}, api.Status{}, exitOK},
-		{"token-create", []string{"token", "create", "--uses", "2", "--ttl", "1h"}, api.Status{}, exitOK},
-		{"rotation", []string{"rotate", "status"}, api.Status{}, exitOK},
-		{"health", []string{"health"}, api.Status{}, exitDegraded},
-		{"top", []string{"top"}, api.Status{}, exitOK},
-		{"health-n1", []string{"health", "n1"}, api.Status{}, exitDegraded},
-		{"health-n2", []string{"health", "n2"}, api.Status{}, exitOK},
-		{"health-n3", []string{"health", "n3"}, api.Status{}, exitDegraded},
+		{"status-ok", []string{"status"}, okStatus(), ExitOK},
+		{"status-degraded", []string{"status"}, degradedStatus(), ExitDegraded},
+		{"status-new", []string{"status"}, two, ExitOK},
+		{"status-removed", []string{"status"}, removedStatus(), ExitDegraded},
+		{"status-json", []string{"status", "-o", "json"}, degradedStatus(), ExitDegraded},
+		{"status-yaml", []string{"status", "-o", "yaml"}, degradedStatus(), ExitDegraded},
+		{"members", []string{"members"}, api.Status{}, ExitOK},
+		{"services", []string{"services"}, api.Status{}, ExitOK},
+		{"services-type", []string{"services", "--type", "HTTPS", "--node", "N2"}, api.Status{}, ExitOK},
+		{"services-json", []string{"services", "--type", "_https._tcp", "-o", "json"}, api.Status{}, ExitOK},
+		{"services-browse", []string{"services", "--browse", "--for", "0s"}, api.Status{}, ExitOK},
+		{"history", []string{"history"}, api.Status{}, ExitOK},
+		{"tokens", []string{"token", "list"}, api.Status{}, ExitOK},
+		{"token-create", []string{"token", "create", "--uses", "2", "--ttl", "1h"}, api.Status{}, ExitOK},
+		{"rotation", []string{"rotate", "status"}, api.Status{}, ExitOK},
+		{"health", []string{"health"}, api.Status{}, ExitDegraded},
+		{"top", []string{"top"}, api.Status{}, ExitOK},
+		{"health-n1", []string{"health", "n1"}, api.Status{}, ExitDegraded},
+		{"health-n2", []string{"health", "n2"}, api.Status{}, ExitOK},
+		{"health-n3", []string{"health", "n3"}, api.Status{}, ExitDegraded},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			socket := serve(t, &fake{status: c.status, health: boards()})
@@ -107,50 +107,52 @@ func TestExitCodes(t *testing.T) {
 		stdout string // a part of it
 		stderr string
 	}{
-		{[]string{"version"}, exitOK, "relevo ", ""},
-		{nil, exitOK, "Inspect the cluster:", ""},
-		{[]string{"status", "--help"}, exitOK, "Exit code 3", ""},
-		{[]string{"config"}, exitOK, "check ", ""},
-		{[]string{"config", "check", good}, exitOK, good + ": OK\n", ""},
-		{[]string{"config", "show", good}, exitOK, "lease_ttl: 6s\n", ""},
-		{[]string{"config", "check", bad}, exitError, "", "relevo: the configuration is not valid:\n" + bad + `:2:12: lease_ttl: "2s" is too short: 3s to 1m are allowed` + "\n" + bad + `:3:1: unknown key "votre": did you mean voter?` + "\n"},
-		{[]string{"config", "check", none}, exitError, "", "relevo init"},
-		{[]string{"agent", "--config", bad}, exitData, "", bad + ":2:12"},
-		{[]string{"--socket", none, "status"}, exitError, "", "relevo: the agent is not running (nothing listens on " + none},
-		{[]string{"--socket", sick, "members"}, exitError, "", "relevo: ask the agent for members: the store is closed\n"},
-		{[]string{"--socket", well, "health", "n9"}, exitError, "", `no host is called "n9": choose one of n1, n2, n3`},
-		{[]string{"--socket", well, "services", "n9"}, exitOK, `No host is called "n9": choose one of n1, n2, n4, shed.`, ""},
-		{[]string{"--socket", well, "services", "n4"}, exitOK, "n4 has no services.", ""},
-		{[]string{"--socket", well, "services", "--type", "ipp"}, exitOK, "The cluster has no services of the type ipp.", ""},
-		{[]string{"--socket", well, "status"}, exitOK, "home: OK", ""},
-		{[]string{"stauts"}, exitUsage, "", "relevo: unknown command \"stauts\": did you mean status?\nSee `relevo --help`.\n"},
-		{[]string{"config", "chek"}, exitUsage, "", "did you mean check?"},
-		{[]string{"stauts", "--watch"}, exitUsage, "", "unknown command \"stauts\": did you mean status?"},
-		{[]string{"help", "stauts"}, exitUsage, "", "unknown command \"stauts\": did you mean status?"},
-		{[]string{"help", "token", "create"}, exitOK, "relevo token create [NAME]", ""},
-		{[]string{"get", "nodes", "-o", "wide"}, exitUsage, "", "did you mean `relevo members`?"},
-		{[]string{"status", "--wacht"}, exitUsage, "", "unknown flag: --wacht: did you mean --watch?"},
-		{[]string{"token", "create", "--uses", "many"}, exitUsage, "", "relevo: --uses many: write a number, such as 3\n"},
-		{[]string{"switchover", "--wait", "5"}, exitUsage, "", "--wait 5: write a number and its unit, such as 30s or 5m"},
-		{[]string{"token", "create", "--ttl", "soon"}, exitUsage, "", "write for instance 12h, 30d or 1y"},
-		{[]string{"switchover", "--to"}, exitUsage, "", "--to needs a value: write the node behind it"},
-		{[]string{"services", "--nod", "n2"}, exitUsage, "", "did you mean --node?"},
-		{[]string{"health", "--node", "n2"}, exitUsage, "", "give the name without a flag, as in `relevo health n2`"},
-		{[]string{"config", "check", "a", "b"}, exitUsage, "", "See `relevo config check --help`."},
-		{[]string{"status", "n1"}, exitUsage, "", "`relevo status` takes no argument: leave \"n1\" out\nUsage: relevo status [flags]\nSee `relevo status --help`."},
-		{[]string{"remove"}, exitUsage, "", "Usage: relevo remove NODE [flags]\n"},
-		{[]string{"join", "1K3Q9ZXW-ABCDEFGH"}, exitError, "", "neither a file nor a complete token, which has 48 letters and digits"},
-		{[]string{"status", "-o", "xml"}, exitUsage, "", "use table, json or yaml"},
-		{[]string{"status", "--colour"}, exitUsage, "", "unknown flag: --colour"},
-		{[]string{"health", "a", "b"}, exitUsage, "", "`relevo health` takes only [NODE]: leave \"b\" out"},
-		{[]string{"--socket", well, "services", "n2", "--node", "n3"}, exitUsage, "", "n2 and --node n3 contradict each other"},
+		{[]string{"version"}, ExitOK, "relevo ", ""},
+		{nil, ExitOK, "Inspect the cluster:", ""},
+		{[]string{"status", "--help"}, ExitOK, "Exit code 3", ""},
+		{[]string{"config"}, ExitOK, "check ", ""},
+		{[]string{"config", "check", good}, ExitOK, good + ": OK\n", ""},
+		{[]string{"config", "show", good}, ExitOK, "lease_ttl: 6s\n", ""},
+		{[]string{"config", "check", bad}, ExitError, "", "relevo: the configuration is not valid:\n" + bad + `:2:12: lease_ttl: "2s" is too short: 3s to 1m are allowed` + "\n" + bad + `:3:1: unknown key "votre": did you mean voter?` + "\n"},
+		{[]string{"config", "check", none}, ExitError, "", "relevo init"},
+		{[]string{"agent", "--config", bad}, ExitData, "", bad + ":2:12"},
+		{[]string{"--socket", none, "status"}, ExitError, "", "relevo: the agent is not running (nothing listens on " + none},
+		{[]string{"--socket", sick, "members"}, ExitError, "", "relevo: ask the agent for members: the store is closed\n"},
+		{[]string{"--socket", well, "health", "n9"}, ExitError, "", `no host is called "n9": choose one of n1, n2, n3`},
+		{[]string{"--socket", well, "services", "n9"}, ExitOK, `No host is called "n9": choose one of n1, n2, n4, shed.`, ""},
+		{[]string{"--socket", well, "services", "n4"}, ExitOK, "n4 has no services.", ""},
+		{[]string{"--socket", well, "services", "--type", "ipp"}, ExitOK, "The cluster has no services of the type ipp.", ""},
+		{[]string{"--socket", well, "status"}, ExitOK, "home: OK", ""},
+		{[]string{"stauts"}, ExitUsage, "", "relevo: unknown command \"stauts\": did you mean status?\nSee `relevo --help`.\n"},
+		{[]string{"config", "chek"}, ExitUsage, "", "did you mean check?"},
+		{[]string{"stauts", "--watch"}, ExitUsage, "", "unknown command \"stauts\": did you mean status?"},
+		{[]string{"help", "stauts"}, ExitUsage, "", "unknown command \"stauts\": did you mean status?"},
+		{[]string{"help", "token", "create"}, ExitOK, "relevo token create [NAME]", ""},
+		{[]string{"get", "nodes", "-o", "wide"}, ExitUsage, "", "did you mean `relevo members`?"},
+		{[]string{"status", "--wacht"}, ExitUsage, "", "unknown flag: --wacht: did you mean --watch?"},
+		{[]string{"token", "create", "--uses", "many"}, ExitUsage, "", "relevo: --uses many: write a number, such as 3\n"},
+		{[]string{"switchover", "--wait", "5"}, ExitUsage, "", "--wait 5: write a number and its unit, such as 30s or 5m"},
+		{[]string{"token", "create", "--ttl", "soon"}, ExitUsage, "", "write for instance 12h, 30d or 1y"},
+		{[]string{"switchover", "--to"}, ExitUsage, "", "--to needs a value: write the node behind it"},
+		{[]string{"services", "--nod", "n2"}, ExitUsage, "", "did you mean --node?"},
+		{[]string{"health", "--node", "n2"}, ExitUsage, "", "give the name without a flag, as in `relevo health n2`"},
+		{[]string{"config", "check", "a", "b"}, ExitUsage, "", "See `relevo config check --help`."},
+		{[]string{"status", "n1"}, ExitUsage, "", "`relevo status` takes no argument: leave \"n1\" out\nUsage: relevo status [flags]\nSee `relevo status --help`."},
+		{[]string{"remove"}, ExitUsage, "", "Usage: relevo remove NODE [flags]\n"},
+		{[]string{"join", "1K3Q9ZXW-ABCDEFGH"}, ExitError, "", "neither a file nor a complete token, which has 48 letters and digits"},
+		{[]string{"status", "-o", "xml"}, ExitUsage, "", "use table, json or yaml"},
+		{[]string{"members", "-o", "haproxy"}, ExitUsage, "", "use table, json or yaml"},
+		{[]string{"--socket", well, "services", "-o", "haproxy"}, ExitOK, "frontend relevo", ""},
+		{[]string{"status", "--colour"}, ExitUsage, "", "unknown flag: --colour"},
+		{[]string{"health", "a", "b"}, ExitUsage, "", "`relevo health` takes only [NODE]: leave \"b\" out"},
+		{[]string{"--socket", well, "services", "n2", "--node", "n3"}, ExitUsage, "", "n2 and --node n3 contradict each other"},
 	} {
 		code, out, errs := relevo(t, nil, c.args...)
-		if code != c.code || !strings.Contains(out, c.stdout) || !strings.Contains(errs, c.stderr) || (code == exitOK) != (errs == "") {
+		if code != c.code || !strings.Contains(out, c.stdout) || !strings.Contains(errs, c.stderr) || (code == ExitOK) != (errs == "") {
 			t.Errorf("%q: code %d, want %d\n%s\n%s", c.args, code, c.code, out, errs)
 		}
 	}
-	if code, _, errs := relevo(t, map[string]string{"RELEVO_SOCKET": well}, "status"); code != exitOK {
+	if code, _, errs := relevo(t, map[string]string{"RELEVO_SOCKET": well}, "status"); code != ExitOK {
 		t.Errorf("$RELEVO_SOCKET: %d %s", code, errs)
 	}
 }
@@ -159,7 +161,7 @@ func TestExitCodes(t *testing.T) {
 func TestExitData(t *testing.T) {
 	for _, unit := range []string{"relevo.service", "relevo-firstboot.service"} {
 		b, err := os.ReadFile("../../../systemd/" + unit)
-		if err != nil || !strings.Contains(string(b), fmt.Sprintf("\nRestartPreventExitStatus=%d\n", exitData)) {
+		if err != nil || !strings.Contains(string(b), fmt.Sprintf("\nRestartPreventExitStatus=%d\n", ExitData)) {
 			t.Errorf("%s: %v", unit, err)
 		}
 	}
@@ -170,7 +172,7 @@ func TestExitData(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out bytes.Buffer
-		if code := run(t.Context(), []string{"agent", "--config", path}, &app{stdout: &out, stderr: &out, now: time.Now, env: func(string) string { return "" }}); code != exitData {
+		if code := Run(t.Context(), []string{"agent", "--config", path}, &App{Stdout: &out, Stderr: &out, Now: time.Now, Env: func(string) string { return "" }}); code != ExitData {
 			t.Errorf("%s: exit code %d: %s", name, code, &out)
 		}
 	}

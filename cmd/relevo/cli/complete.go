@@ -21,7 +21,7 @@ type completer = func(cmd *cobra.Command, args []string, typed string) ([]string
 // complete makes the shell complete the arguments and flags of cmd and of the commands below it. The
 // words in the help tell what they take: `node` and NODE are hosts of the cluster, `file` and FILE
 // are files.
-func (a *app) complete(cmd *cobra.Command) {
+func (a *App) complete(cmd *cobra.Command) {
 	for _, c := range cmd.Commands() {
 		a.complete(c)
 	}
@@ -59,9 +59,9 @@ func (a *app) complete(cmd *cobra.Command) {
 
 // hosts returns the members that begin with what was typed, also after a comma. It asks the agent,
 // and returns none if that does not answer at once: nobody wants an error in the middle of a line.
-func (a *app) hosts(cmd *cobra.Command, _ []string, typed string) (names []string, _ cobra.ShellCompDirective) {
+func (a *App) hosts(cmd *cobra.Command, _ []string, typed string) (names []string, _ cobra.ShellCompDirective) {
 	const directive = cobra.ShellCompDirectiveNoFileComp
-	c, err := a.client()
+	c, err := a.Client()
 	if err != nil {
 		return nil, directive
 	}

@@ -15,7 +15,7 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-func newConfigCommand(a *app) *cobra.Command {
+func newConfigCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{Use: "config", Short: "Check or show the configuration"}
 	cmd.AddCommand(
 		&cobra.Command{
@@ -42,7 +42,7 @@ func newConfigCommand(a *app) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(a.stdout, "%s: OK\n%s", path, note)
+				fmt.Fprintf(a.Stdout, "%s: OK\n%s", path, note)
 				return nil
 			},
 		},
@@ -55,7 +55,7 @@ func newConfigCommand(a *app) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				fmt.Fprint(a.stdout, c.YAML())
+				fmt.Fprint(a.Stdout, c.YAML())
 				return nil
 			},
 		})

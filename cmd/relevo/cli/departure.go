@@ -45,7 +45,7 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, d setup.D
 }
 
 // describeCopies tells from which copy each application and protected namespace of a lost host would start.
-func (a *app) describeCopies(ctx context.Context, c *api.Client, node string) (lines []string) {
+func (a *App) describeCopies(ctx context.Context, c *api.Client, node string) (lines []string) {
 	all, _ := c.Apps(ctx) // The order itself reports an agent that does not answer.
 	for _, x := range all.WithNamespaces() {
 		switch {
@@ -53,7 +53,7 @@ func (a *app) describeCopies(ctx context.Context, c *api.Client, node string) (l
 		case x.CopyBoard == "":
 			lines = append(lines, api.AppSubject(x.Name)+" has no copy, and waits for "+node)
 		default:
-			lines = append(lines, fmt.Sprintf("%s has a copy on %s that is %s old; later writes are only on %s", api.AppSubject(x.Name), x.CopyBoard, human(a.now().Sub(x.Copied)), node))
+			lines = append(lines, fmt.Sprintf("%s has a copy on %s that is %s old; later writes are only on %s", api.AppSubject(x.Name), x.CopyBoard, Duration(a.Now().Sub(x.Copied)), node))
 		}
 	}
 	return lines
@@ -61,8 +61,8 @@ func (a *app) describeCopies(ctx context.Context, c *api.Client, node string) (l
 
 // warnOfReplacement warns if a lost member, which a new host is to replace, may have the newest data. It does not
 // refuse: the same token lets the member itself join again.
-func (a *app) warnOfReplacement(ctx context.Context, node string) {
-	c, err := a.client()
+func (a *App) warnOfReplacement(ctx context.Context, node string) {
+	c, err := a.Client()
 	if err != nil {
 		return
 	}
@@ -70,7 +70,7 @@ func (a *app) warnOfReplacement(ctx context.Context, node string) {
 	s, _ := c.Status(ctx) // the request for the token reports an unreachable agent
 	for _, p := range s.Problems {
 		if p.Case == api.CaseNeeded && p.Values.Node == node {
-			fmt.Fprintf(a.stderr, "Warning: no master serves, and %s may have the newest data. Follow `relevo status` before another host uses this token.\n", node)
+			fmt.Fprintf(a.Stderr, "Warning: no master serves, and %s may have the newest data. Follow `relevo status` before another host uses this token.\n", node)
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"relevo.dev/relevo/agent/replica/lost"
 )
 
-func newDiffLostCommand(a *app) *cobra.Command {
-	q := diffLost{out: formatTable, config: config.DefaultPath}
+func newDiffLostCommand(a *App) *cobra.Command {
+	q := diffLost{out: FormatTable, config: config.DefaultPath}
 	cmd := &cobra.Command{
 		Use:   "diff-lost [TERM]",
 		Short: "List the changes that a failover lost",
@@ -60,33 +60,33 @@ type diffLost struct {
 	config string
 	write  string
 	all    bool
-	out    format
+	out    Format
 }
 
-func (q *diffLost) run(ctx context.Context, a *app, places lost.Places) error {
+func (q *diffLost) run(ctx context.Context, a *App, places lost.Places) error {
 	if q.term == 0 && (q.write != "" || q.all) {
 		return errors.New("--write and --all need a TERM: `relevo diff-lost` without arguments lists the terms")
 	}
 	found, err := lost.Find(ctx, places)
 	if err != nil {
-		return asRoot(err)
+		return AsRoot(err)
 	}
-	p := a.newPage()
+	p := a.NewPage()
 	var answer any
 	if q.term == 0 {
 		answer = q.list(p, found)
 	} else if answer, err = q.diff(ctx, a, p, found); answer == nil {
-		return asRoot(err)
+		return AsRoot(err)
 	}
-	text := p.b.String()
-	if q.out != formatTable {
+	text := p.String()
+	if q.out != FormatTable {
 		var eerr error
 		if text, eerr = encode(q.out, answer); eerr != nil {
 			return errors.Join(err, eerr)
 		}
 	}
-	_, perr := fmt.Fprint(a.stdout, text)
-	return errors.Join(asRoot(err), perr)
+	_, perr := fmt.Fprint(a.Stdout, text)
+	return errors.Join(AsRoot(err), perr)
 }
 
 // keptAnswer holds the answer to a question without a term.
@@ -102,39 +102,39 @@ type keptEntry struct {
 	Error string `json:"error,omitempty"`
 }
 
-func (q *diffLost) list(p *page, f lost.Found) keptAnswer {
+func (q *diffLost) list(p *Page, f lost.Found) keptAnswer {
 	answer := keptAnswer{Against: f.Against, Terms: f.Terms, Kept: []keptEntry{}}
-	var rows [][]span
+	var rows [][]Span
 	for _, k := range f.Kept {
 		e := keptEntry{Kept: k, Lost: k.Lost()}
-		what := span{text: "-"}
+		what := Span{Text: "-"}
 		switch {
 		case k.Err != nil:
 			e.Error = k.Err.Error()
-			what = span{red, e.Error}
+			what = Span{Red, e.Error}
 		case e.Lost && k.Changes() > 0 && k.Rewound:
-			what = span{yellow, lastChanges(k.Changes()) + ", perhaps acknowledged: a disk went back in time"}
+			what = Span{Yellow, lastChanges(k.Changes()) + ", perhaps acknowledged: a disk went back in time"}
 		case e.Lost && k.Changes() > 0:
-			what = span{yellow, lastChanges(k.Changes())}
+			what = Span{Yellow, lastChanges(k.Changes())}
 		}
 		answer.Kept = append(answer.Kept, e)
 		term := "-"
 		if k.Term != 0 {
 			term = fmt.Sprint(k.Term)
 		}
-		rows = append(rows, []span{{text: term}, what, {text: k.Path}})
+		rows = append(rows, []Span{{Text: term}, what, {Text: k.Path}})
 	}
 	if len(rows) == 0 {
-		p.text("This host keeps no data of an earlier master. Run this on the host that was the master before the failover.")
+		p.Text("This host keeps no data of an earlier master. Run this on the host that was the master before the failover.")
 		return answer
 	}
-	p.text("This host keeps the data of earlier masters. LOST is what the old one had stored and the new one lacked.")
-	p.text("Where `relevo history` says that no acknowledged write is lost, no client was told of it.")
-	p.line()
-	p.table([]string{"NEW MASTER'S TERM", "LOST", "KEPT ON THIS HOST IN"}, rows)
+	p.Text("This host keeps the data of earlier masters. LOST is what the old one had stored and the new one lacked.")
+	p.Text("Where `relevo history` says that no acknowledged write is lost, no client was told of it.")
+	p.Line()
+	p.Table([]string{"NEW MASTER'S TERM", "LOST", "KEPT ON THIS HOST IN"}, rows)
 	if i := slices.IndexFunc(answer.Kept, func(e keptEntry) bool { return e.Lost && e.Err == nil && e.Changes() > 0 }); i >= 0 {
-		p.line()
-		p.text("Next: `sudo relevo diff-lost %d` lists the objects, and what to do about each.", answer.Kept[i].Term)
+		p.Line()
+		p.Text("Next: `sudo relevo diff-lost %d` lists the objects, and what to do about each.", answer.Kept[i].Term)
 	}
 	return answer
 }
@@ -155,7 +155,7 @@ type lostAnswer struct {
 
 // diff compares every datastore of the term with the present one. It can return an answer
 // together with an error; the answer is nil if no datastore could be compared.
-func (q *diffLost) diff(ctx context.Context, a *app, p *page, f lost.Found) (any, error) {
+func (q *diffLost) diff(ctx context.Context, a *App, p *Page, f lost.Found) (any, error) {
 	answer := lostAnswer{Term: q.term}
 	var errs []error
 	for _, k := range f.Kept {
@@ -189,14 +189,14 @@ func (q *diffLost) diff(ctx context.Context, a *app, p *page, f lost.Found) (any
 			if err := lost.Write(ctx, r, dir); err != nil {
 				errs = append(errs, err)
 			} else {
-				fmt.Fprintf(a.stderr, "written to %s\n", dir)
+				fmt.Fprintf(a.Stderr, "written to %s\n", dir)
 			}
 		}
 		if len(r.Objects) > 0 || r.More > 0 {
-			a.code = exitDegraded
+			a.Code = ExitDegraded
 		}
 		if i > 0 {
-			p.line()
+			p.Line()
 		}
 		showLost(p, r, q.write != "")
 	}
@@ -224,46 +224,46 @@ func (q *diffLost) noDatastore(f lost.Found) error {
 
 // showLost writes a report for somebody who has just lost data. saved means that the values were
 // written to a folder.
-func showLost(p *page, r *lost.Report, saved bool) {
+func showLost(p *Page, r *lost.Report, saved bool) {
 	if !r.Lost() || r.Changes() == 0 && len(r.Objects)+len(r.Noise) == 0 {
-		p.text("Nothing was lost: the master of term %d had everything when it took over.", r.Term)
+		p.Text("Nothing was lost: the master of term %d had everything when it took over.", r.Term)
 		return
 	}
 	if r.Rewound {
-		p.text("A master's datastore went back in time, so the master of term %d served without these changes. This host still has them, in %s.", r.Term, r.Path)
+		p.Text("A master's datastore went back in time, so the master of term %d served without these changes. This host still has them, in %s.", r.Term, r.Path)
 	} else {
-		p.text("When the master of term %d took over, it lacked %s of the master before. This host still has the old data, in %s.", r.Term, lastChanges(r.Changes()), r.Path)
+		p.Text("When the master of term %d took over, it lacked %s of the master before. This host still has the old data, in %s.", r.Term, lastChanges(r.Changes()), r.Path)
 	}
 	if len(r.Objects) > 0 {
-		p.line()
-		var rows [][]span
+		p.Line()
+		var rows [][]Span
 		values := false
 		for _, o := range r.Objects {
 			was, now, do := lostWords(o)
 			values = values || o.Op == lost.Create || o.Op == lost.Update
-			rows = append(rows, []span{{text: dash(o.Resource)}, {text: dash(o.Namespace)}, {text: o.Name}, {text: was}, {text: now}, {yellow, do}})
+			rows = append(rows, []Span{{Text: Dash(o.Resource)}, {Text: Dash(o.Namespace)}, {Text: o.Name}, {Text: was}, {Text: now}, {Yellow, do}})
 		}
-		p.table([]string{"RESOURCE", "NAMESPACE", "NAME", "LOST", "IN THE CLUSTER NOW", "WHAT TO DO"}, rows)
-		p.line()
+		p.Table([]string{"RESOURCE", "NAMESPACE", "NAME", "LOST", "IN THE CLUSTER NOW", "WHAT TO DO"}, rows)
+		p.Line()
 		if !r.Rewound {
-			p.text("If `relevo history` says of term %d that no acknowledged write is lost, no client was told that these changes succeeded.", r.Term)
+			p.Text("If `relevo history` says of term %d that no acknowledged write is lost, no client was told that these changes succeeded.", r.Term)
 		}
 		if values && !saved {
-			p.text("Use the files from which you made these objects, if you have them. If not, `sudo relevo diff-lost %d --write lost` saves what was lost into the folder lost.", r.Term)
+			p.Text("Use the files from which you made these objects, if you have them. If not, `sudo relevo diff-lost %d --write lost` saves what was lost into the folder lost.", r.Term)
 		}
 	}
 	if r.More > 0 {
-		p.text("%d more changes were lost, to objects beyond the first %d.", r.More, lost.DefaultLimit)
+		p.Text("%d more changes were lost, to objects beyond the first %d.", r.More, lost.DefaultLimit)
 	}
 	if len(r.Noise) > 0 {
 		var parts []string
 		for _, c := range r.Noise {
 			parts = append(parts, fmt.Sprintf("%d to %s", c.Writes, orOther(c.Resource)))
 		}
-		p.text("Not listed are changes that Kubernetes makes again by itself (%s); --all lists them.", strings.Join(parts, ", "))
+		p.Text("Not listed are changes that Kubernetes makes again by itself (%s); --all lists them.", strings.Join(parts, ", "))
 	}
 	if len(r.Objects) == 0 && r.More == 0 {
-		p.text("Nothing else was lost: there is nothing to do.")
+		p.Text("Nothing else was lost: there is nothing to do.")
 	}
 }
 

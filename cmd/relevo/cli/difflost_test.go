@@ -86,17 +86,17 @@ func TestDiffLost(t *testing.T) {
 		}
 		return plain(out), plain(errs)
 	}
-	out, _ := ask(exitOK)
+	out, _ := ask(ExitOK)
 	golden(t, "diff-lost", out)
-	out, _ = ask(exitDegraded, "2")
+	out, _ = ask(ExitDegraded, "2")
 	golden(t, "diff-lost-2", out)
-	out, _ = ask(exitOK, "5") // leases do not count as a loss
+	out, _ = ask(ExitOK, "5") // leases do not count as a loss
 	golden(t, "diff-lost-5", out)
-	out, _ = ask(exitDegraded, "5", "--all")
+	out, _ = ask(ExitDegraded, "5", "--all")
 	if !strings.Contains(out, "kube-node-lease") {
 		t.Error(out)
 	}
-	out, errs := ask(exitDegraded, "2", "-o", "json", "--write", filepath.Join(dir, "out"))
+	out, errs := ask(ExitDegraded, "2", "-o", "json", "--write", filepath.Join(dir, "out"))
 	var answer struct {
 		Term    uint64
 		Reports []struct {
@@ -119,14 +119,14 @@ func TestDiffLost(t *testing.T) {
 		code int
 		want string
 	}{
-		{[]string{"2", "--write", filepath.Join(dir, "out")}, exitError, "not empty"},
-		{[]string{"4"}, exitError, "this host keeps no datastore from before term 4"},
-		{[]string{"1"}, exitError, "name the next one: `sudo relevo diff-lost 2`"},
-		{[]string{"9"}, exitError, "term 9 is not in the history"},
-		{[]string{"--write", "x"}, exitError, "need a TERM"},
-		{[]string{"seven"}, exitUsage, `not "seven"`},
-		{[]string{"0"}, exitUsage, `not "0"`},
-		{[]string{"2", "5"}, exitUsage, ""},
+		{[]string{"2", "--write", filepath.Join(dir, "out")}, ExitError, "not empty"},
+		{[]string{"4"}, ExitError, "this host keeps no datastore from before term 4"},
+		{[]string{"1"}, ExitError, "name the next one: `sudo relevo diff-lost 2`"},
+		{[]string{"9"}, ExitError, "term 9 is not in the history"},
+		{[]string{"--write", "x"}, ExitError, "need a TERM"},
+		{[]string{"seven"}, ExitUsage, `not "seven"`},
+		{[]string{"0"}, ExitUsage, `not "0"`},
+		{[]string{"2", "5"}, ExitUsage, ""},
 	} {
 		if _, errs := ask(c.code, c.args...); !strings.Contains(errs, c.want) || errs == "" {
 			t.Errorf("%q: %s", c.args, errs)
@@ -138,14 +138,14 @@ func TestDiffLost(t *testing.T) {
 	if err := os.Truncate(aside, 3000); err != nil {
 		t.Fatal(err)
 	}
-	out, _ = ask(exitOK)
+	out, _ = ask(ExitOK)
 	if !strings.Contains(out, "damaged") {
 		t.Error(out)
 	}
-	if _, errs := ask(exitError, "2"); !strings.Contains(errs, "damaged") {
+	if _, errs := ask(ExitError, "2"); !strings.Contains(errs, "damaged") {
 		t.Error(errs)
 	}
-	if out, errs := ask(exitError, "5"); !strings.Contains(errs, "damaged") || !strings.Contains(out, "leases") {
+	if out, errs := ask(ExitError, "5"); !strings.Contains(errs, "damaged") || !strings.Contains(out, "leases") {
 		t.Error(out, errs)
 	}
 }
@@ -155,7 +155,7 @@ func TestDiffLostNowhere(t *testing.T) {
 	if err := os.WriteFile(config, []byte("cluster: home\nnode: n1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errs := relevo(t, nil, "diff-lost", "--config", config); code != exitError || !strings.Contains(errs, "run this on a candidate") {
+	if code, _, errs := relevo(t, nil, "diff-lost", "--config", config); code != ExitError || !strings.Contains(errs, "run this on a candidate") {
 		t.Errorf("%d %s", code, errs)
 	}
 }

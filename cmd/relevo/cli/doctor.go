@@ -13,9 +13,9 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-func newDoctorCommand(a *app) *cobra.Command {
+func newDoctorCommand(a *App) *cobra.Command {
 	path := config.DefaultPath
-	out := formatTable
+	out := FormatTable
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check this host for problems that would affect a failover",
@@ -37,7 +37,7 @@ func newDoctorCommand(a *app) *cobra.Command {
 		ctx, cancel := context.WithTimeout(cmd.Context(), 90*time.Second) // `k3s --version` may read its large binary from a slow card, several times
 		defer cancel()
 		var found []api.Finding
-		c, err := a.client()
+		c, err := a.Client()
 		if err != nil {
 			found = []api.Finding{{Check: "agent", Result: api.FindingUnknown, What: err.Error(), Do: "correct --context, or leave it out to ask the agent of this host"}}
 		} else {
@@ -46,28 +46,28 @@ func newDoctorCommand(a *app) *cobra.Command {
 		found = append(found, doctor.Examine(ctx, cfg, c)...)
 		for _, f := range found {
 			if f.Result == api.FindingWrong {
-				a.code = exitDegraded
+				a.Code = ExitDegraded
 			}
 		}
-		return a.print(out, found, func(p *page) { showFindings(p, found) })
+		return a.Print(out, found, func(p *Page) { showFindings(p, found) })
 	}
 	return cmd
 }
 
-func showFindings(p *page, found []api.Finding) {
+func showFindings(p *Page, found []api.Finding) {
 	const indent = 29 // of What
 	for _, f := range found {
-		s := span{text: fmt.Sprintf("%-8s", f.Result)}
+		s := Span{Text: fmt.Sprintf("%-8s", f.Result)}
 		switch f.Result {
 		case api.FindingWrong:
-			s.colour = red
+			s.Colour = Red
 		case api.FindingWarning:
-			s.colour = bold
+			s.Colour = Bold
 		}
-		p.flow(0, indent, s, span{text: fmt.Sprintf("%-20s %s", f.Check, sanitize.Printable(f.What))})
+		p.flow(0, indent, s, Span{Text: fmt.Sprintf("%-20s %s", f.Check, sanitize.Printable(f.What))})
 		p.b.WriteByte('\n')
 		if f.Do != "" {
-			p.text("%*sdo: %s", indent, "", sanitize.Printable(f.Do))
+			p.Text("%*sdo: %s", indent, "", sanitize.Printable(f.Do))
 		}
 	}
 }

@@ -23,7 +23,7 @@ type endpointMover struct{ setup.Dialogue }
 const endpointLong = "A cluster that `kubeadm init` made without controlPlaneEndpoint has the master's own address\n" +
 	"everywhere, so no standby can take over from it. "
 
-func newKubernetesEndpointCommand(a *app) *cobra.Command {
+func newKubernetesEndpointCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "endpoint",
 		Short: "Show whether a kubeadm cluster uses the virtual IP, and move it there",
@@ -36,16 +36,16 @@ func newKubernetesEndpointCommand(a *app) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		m, err := openEndpoint(cmd.Context(), *path)
 		if err != nil {
-			return asRoot(err)
+			return AsRoot(err)
 		}
 		defer m.Close()
 		states, err := m.Look(cmd.Context())
 		if err != nil {
 			return err
 		}
-		fmt.Fprint(a.stdout, showEndpoint(a, m, states))
+		fmt.Fprint(a.Stdout, showEndpoint(a, m, states))
 		if m.Obstacle == nil && left(states) > 0 {
-			fmt.Fprint(a.stdout, "\n`sudo relevo kubernetes endpoint move` changes the rest.\n")
+			fmt.Fprint(a.Stdout, "\n`sudo relevo kubernetes endpoint move` changes the rest.\n")
 		}
 		return m.Obstacle
 	}
@@ -53,8 +53,8 @@ func newKubernetesEndpointCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-func newEndpointMoveCommand(a *app, path *string) *cobra.Command {
-	e := endpointMover{setup.Dialogue{Out: a.stdout}}
+func newEndpointMoveCommand(a *App, path *string) *cobra.Command {
+	e := endpointMover{setup.Dialogue{Out: a.Stdout}}
 	cmd := &cobra.Command{
 		Use:   "move",
 		Short: "Make the cluster use the virtual IP",
@@ -66,10 +66,10 @@ func newEndpointMoveCommand(a *app, path *string) *cobra.Command {
 	cmd.Flags().BoolVarP(&e.Yes, "yes", "y", false, "do not ask")
 	replaceName := cmd.Flags().Bool("replace-name", false, "use the virtual IP instead of a DNS name that resolves to another address")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		e.In = interactive(cmd.InOrStdin())
+		e.In = Interactive(cmd.InOrStdin())
 		m, err := openEndpoint(cmd.Context(), *path)
 		if err != nil {
-			return asRoot(err)
+			return AsRoot(err)
 		}
 		defer m.Close()
 		if *replaceName {
@@ -80,8 +80,8 @@ func newEndpointMoveCommand(a *app, path *string) *cobra.Command {
 	return cmd
 }
 
-func newEndpointRestoreCommand(a *app, path *string) *cobra.Command {
-	e := endpointMover{setup.Dialogue{Out: a.stdout}}
+func newEndpointRestoreCommand(a *App, path *string) *cobra.Command {
+	e := endpointMover{setup.Dialogue{Out: a.Stdout}}
 	cmd := &cobra.Command{
 		Use:   "restore",
 		Short: "Roll back `move`",
@@ -93,10 +93,10 @@ func newEndpointRestoreCommand(a *app, path *string) *cobra.Command {
 	cmd.Flags().BoolVarP(&e.Yes, "yes", "y", false, "do not ask")
 	certificate := cmd.Flags().Bool("certificate", false, "also remove the virtual IP from the API server's certificate")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		e.In = interactive(cmd.InOrStdin())
+		e.In = Interactive(cmd.InOrStdin())
 		m, err := openEndpoint(cmd.Context(), *path)
 		if err != nil {
-			return asRoot(err)
+			return AsRoot(err)
 		}
 		defer m.Close()
 		return e.restore(cmd.Context(), m, *certificate)
@@ -128,7 +128,7 @@ func ofKubeadm(c *config.Config) netip.Addr {
 // offerEndpoint moves the cluster of a new master to the virtual IP, if the person agrees. The agent has to run
 // before: it puts the virtual IP on the master. So without it there is only advice. A failure is printed as well,
 // since relevo's own cluster exists.
-func offerEndpoint(ctx context.Context, a *app, f *setup.Init, agentRuns bool) {
+func offerEndpoint(ctx context.Context, a *App, f *setup.Init, agentRuns bool) {
 	path := f.Config
 	if c, err := config.Load(path); err != nil || !ofKubeadm(c).IsValid() {
 		return
@@ -166,34 +166,34 @@ func left(states []endpoint.State) (n int) {
 	return n
 }
 
-func showEndpoint(a *app, m *endpoint.Move, states []endpoint.State) string {
-	p := a.newPage()
+func showEndpoint(a *App, m *endpoint.Move, states []endpoint.State) string {
+	p := a.NewPage()
 	switch m.Endpoint {
 	case m.Target:
-		p.text("The cluster's endpoint is %s, and leads to the virtual IP.", m.Target)
+		p.Text("The cluster's endpoint is %s, and leads to the virtual IP.", m.Target)
 	case "":
-		p.text("The cluster has no endpoint but the master's own address, %s. With the virtual IP it is %s.", m.Own(), m.Target)
+		p.Text("The cluster has no endpoint but the master's own address, %s. With the virtual IP it is %s.", m.Own(), m.Target)
 	default:
-		p.text("The cluster's endpoint is %s. With the virtual IP it is %s.", m.Endpoint, m.Target)
+		p.Text("The cluster's endpoint is %s. With the virtual IP it is %s.", m.Endpoint, m.Target)
 	}
 	p.b.WriteByte('\n')
-	var rows [][]span
+	var rows [][]Span
 	for _, s := range states {
-		word := span{green, "done"}
+		word := Span{Green, "done"}
 		switch {
 		case s.Missing:
-			word = span{faint, "not there"}
+			word = Span{Faint, "not there"}
 		case !s.Done:
-			word = span{yellow, "to do"}
+			word = Span{Yellow, "to do"}
 		}
-		rows = append(rows, []span{word, {"", s.Name}, {"", s.Text}})
+		rows = append(rows, []Span{word, {"", s.Name}, {"", s.Text}})
 	}
-	p.table(nil, rows)
-	return p.b.String()
+	p.Table(nil, rows)
+	return p.String()
 }
 
 // move shows the steps, and carries them out if the person agrees.
-func (e endpointMover) move(ctx context.Context, a *app, m *endpoint.Move) error {
+func (e endpointMover) move(ctx context.Context, a *App, m *endpoint.Move) error {
 	states, err := m.Look(ctx)
 	if err != nil {
 		return err
@@ -251,7 +251,7 @@ func (e endpointMover) restore(ctx context.Context, m *endpoint.Move, certificat
 		return nil
 	}
 	for _, s := range states {
-		e.Say("  %s: from %s to %s", s.Name, dash(s.Now), dash(s.Was))
+		e.Say("  %s: from %s to %s", s.Name, Dash(s.Now), Dash(s.Was))
 	}
 	if agreed, err := e.Agreed("Take these changes back"); err != nil || !agreed {
 		return err

@@ -44,7 +44,7 @@ func TestEndpointMove(t *testing.T) {
 			}
 			k.AddToList("/api/v1/configmaps", "kube-system", "cilium-config", k.Own())
 			before := k.Read("admin.conf")
-			err = e.move(t.Context(), &app{env: func(string) string { return "" }, now: func() time.Time { return now }}, m)
+			err = e.move(t.Context(), &App{Env: func(string) string { return "" }, Now: func() time.Time { return now }}, m)
 			if (err != nil) != (c.fails != "") || err != nil && !strings.Contains(err.Error(), c.fails) {
 				t.Fatal(err)
 			}

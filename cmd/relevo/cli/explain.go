@@ -14,87 +14,87 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-func newExplainCommand(a *app) *cobra.Command {
+func newExplainCommand(a *App) *cobra.Command {
 	var term uint64
-	cmd := question[api.Explanation]{
-		use:   "explain",
-		short: "Explain the last change of master, and what would happen if the master failed",
-		long: "Explain why the master of a term became the master, what would happen if it failed now,\n" +
+	cmd := Question[api.Explanation]{
+		Use:   "explain",
+		Short: "Explain the last change of master, and what would happen if the master failed",
+		Long: "Explain why the master of a term became the master, what would happen if it failed now,\n" +
 			"what that decision is based on, and how each member sees the cluster.",
-		ask: func(ctx context.Context, c *api.Client, _ []string) (api.Explanation, error) {
+		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.Explanation, error) {
 			return c.Explain(ctx, term)
 		},
-		show: func(p *page, e api.Explanation, _ []string) { showExplanation(p, e) },
-	}.command(a)
+		Show: func(p *Page, e api.Explanation, _ []string) { showExplanation(p, e) },
+	}.Command(a)
 	cmd.Flags().Uint64Var(&term, "term", 0, "`number` of the term (default: the current one)")
 	return cmd
 }
 
-func showExplanation(p *page, e api.Explanation) {
+func showExplanation(p *Page, e api.Explanation) {
 	switch {
 	case e.Change != nil:
 		showHistory(p, api.History{Changes: []api.Change{*e.Change}})
 	case e.Arbiter == "":
-		p.text("No change of master is known here without an arbiter.")
+		p.Text("No change of master is known here without an arbiter.")
 	default:
-		p.text(noMasterYet)
+		p.Text(noMasterYet)
 	}
-	p.line()
+	p.Line()
 	switch {
 	case e.Arbiter == "":
-		p.text("No arbiter is known: no standby is promoted, and a master that reaches no arbiter stops its control plane.")
+		p.Text("No arbiter is known: no standby is promoted, and a master that reaches no arbiter stops its control plane.")
 	case e.Over && e.Possible:
-		p.text("The arbiter, %s, says: the term has ended, and %s is being promoted.", e.Arbiter, e.To)
+		p.Text("The arbiter, %s, says: the term has ended, and %s is being promoted.", e.Arbiter, e.To)
 	case e.Over:
-		p.text("The arbiter, %s, says: the term has ended, and no standby is promoted", e.Arbiter)
+		p.Text("The arbiter, %s, says: the term has ended, and no standby is promoted", e.Arbiter)
 	case e.Possible:
-		p.text("The arbiter, %s, says: if the master failed now, %s would be promoted in %s.", e.Arbiter, e.To, seconds(e.Wait))
+		p.Text("The arbiter, %s, says: if the master failed now, %s would be promoted in %s.", e.Arbiter, e.To, seconds(e.Wait))
 	default:
-		p.text("The arbiter, %s, says: if the master failed now, no standby would be promoted", e.Arbiter)
+		p.Text("The arbiter, %s, says: if the master failed now, no standby would be promoted", e.Arbiter)
 	}
 	if !e.Possible {
 		for i, b := range legacy.Blockers(e.Why) {
 			if lease.NoteOf(e.Notes, b.Node) == "" || len(e.Why) == 1 {
-				p.text("  because %s", e.Why[i]) // the notes have the others
+				p.Text("  because %s", e.Why[i]) // the notes have the others
 			}
 		}
 	}
 	for _, n := range append(slices.Clone(e.Holder), e.Notes...) {
-		p.text("  - %s", n)
+		p.Text("  - %s", n)
 	}
-	p.line()
+	p.Line()
 	showTimeline(p, e)
-	var rows [][]span
+	var rows [][]Span
 	for _, v := range e.Views {
 		left := "-"
 		if v.LeaseRemaining != nil {
 			left = seconds(*v.LeaseRemaining)
 		}
-		rows = append(rows, []span{{text: v.Node}, {text: fmt.Sprint(v.Term)}, {text: dash(strings.TrimPrefix(v.Phase, "none"))}, {text: dash(v.Arbiter)}, {text: left}, {text: dash(v.Copy)}})
+		rows = append(rows, []Span{{Text: v.Node}, {Text: fmt.Sprint(v.Term)}, {Text: Dash(strings.TrimPrefix(v.Phase, "none"))}, {Text: Dash(v.Arbiter)}, {Text: left}, {Text: Dash(v.Copy)}})
 	}
-	p.table([]string{"MEMBER", "TERM", "PHASE", "ITS ARBITER", "LEASE LEFT", "ITS REPLICA"}, rows)
+	p.Table([]string{"MEMBER", "TERM", "PHASE", "ITS ARBITER", "LEASE LEFT", "ITS REPLICA"}, rows)
 	for _, f := range e.Failed {
-		p.text("no answer from %s", f)
+		p.Text("no answer from %s", f)
 	}
 }
 
 // showTimeline lists what the members saw. Times are relative to the moment when the first of them
 // learned of the new term.
-func showTimeline(p *page, e api.Explanation) {
+func showTimeline(p *Page, e api.Explanation) {
 	if len(e.Timeline) == 0 {
 		return
 	}
 	if e.Knew.IsZero() {
-		p.text("What the members saw:")
+		p.Text("What the members saw:")
 	} else {
-		p.text("What the members saw, in seconds before or after the first of them learned of term %d:", e.Term)
+		p.Text("What the members saw, in seconds before or after the first of them learned of term %d:", e.Term)
 	}
 	for _, s := range e.Timeline {
 		at := s.At.Local().Format("15:04:05.000")
 		if !e.Knew.IsZero() {
 			at += fmt.Sprintf(" %+9.3fs", s.At.Sub(e.Knew).Seconds())
 		}
-		p.text("  %s  %-10s %s", at, sanitize.Printable(s.Node), sanitize.Printable(s.Text))
+		p.Text("  %s  %-10s %s", at, sanitize.Printable(s.Node), sanitize.Printable(s.Text))
 	}
-	p.line()
+	p.Line()
 }

@@ -204,9 +204,6 @@ func dryRun(o api.Order) api.Done {
 func serve(t *testing.T, src api.Source) string {
 	t.Helper()
 	cfg := server.Config{Source: src}
-	cfg.Questions = []server.Question{server.Answer(api.PathDomains, func(context.Context) (api.Domains, error) {
-		return api.Domains{Domain: "home", Peerings: []api.Peering{{Domain: "town", State: api.PeeringSilent, Why: "\x1b[2J"}}}, nil
-	})}
 	if f, ok := src.(*fake); ok && f.doctor.Findings != nil {
 		cfg.Doctor = func(context.Context) (api.Doctor, error) { return f.doctor, nil }
 	}

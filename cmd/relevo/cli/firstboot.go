@@ -7,7 +7,7 @@ import (
 	"relevo.dev/relevo/agent/setup"
 )
 
-func newFirstbootCommand(a *app) *cobra.Command {
+func newFirstbootCommand(a *App) *cobra.Command {
 	var path string
 	cmd := &cobra.Command{
 		Use:   "firstboot",
@@ -22,7 +22,7 @@ func newFirstbootCommand(a *app) *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !setup.NewFirstBoot(path, cmd.OutOrStdout()).Run(cmd.Context()) {
-				a.code = exitData
+				a.Code = ExitData
 			}
 			return nil
 		},

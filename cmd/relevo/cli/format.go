@@ -13,53 +13,53 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// format names the form in which a command prints its answer. It is a flag value.
-type format string
+// Format names the form in which a command prints its answer. It is a flag value.
+type Format string
 
 const (
-	formatTable format = "table"
-	formatJSON  format = "json"
-	formatYAML  format = "yaml"
+	FormatTable Format = "table"
+	FormatJSON  Format = "json"
+	FormatYAML  Format = "yaml"
 )
 
-var formats = []string{string(formatTable), string(formatJSON), string(formatYAML)}
+var formats = []string{string(FormatTable), string(FormatJSON), string(FormatYAML)}
 
-func (f *format) String() string { return string(*f) }
+func (f *Format) String() string { return string(*f) }
 
 // Type returns the name of the value in help texts.
-func (f *format) Type() string { return "format" }
+func (f *Format) Type() string { return "format" }
 
 // Set accepts the known formats.
-func (f *format) Set(s string) error {
+func (f *Format) Set(s string) error {
 	if !slices.Contains(formats, s) {
 		return errors.New("use table, json or yaml")
 	}
-	*f = format(s)
+	*f = Format(s)
 	return nil
 }
 
 // render returns v as JSON or YAML, or as the page that show writes.
-func (a *app) render(f format, v any, show func(p *page)) (string, error) {
-	if f != formatTable {
+func (a *App) render(f Format, v any, show func(p *Page)) (string, error) {
+	if f != FormatTable {
 		return encode(f, v)
 	}
-	p := a.newPage()
+	p := a.NewPage()
 	show(p)
-	return p.b.String(), nil
+	return p.String(), nil
 }
 
-// print writes what render returns to the standard output.
-func (a *app) print(f format, v any, show func(p *page)) error {
+// Print writes what render returns to the standard output.
+func (a *App) Print(f Format, v any, show func(p *Page)) error {
 	text, err := a.render(f, v, show)
 	if err == nil {
-		_, err = fmt.Fprint(a.stdout, text)
+		_, err = fmt.Fprint(a.Stdout, text)
 	}
 	return err
 }
 
 // encode returns v as JSON or YAML. The output may go to a terminal, so unprintable characters
 // are escaped; the value stays the same.
-func encode(f format, v any) (string, error) {
+func encode(f Format, v any) (string, error) {
 	b, err := json.Marshal(v)
 	if err == nil {
 		b, err = withNewNames(b)
@@ -67,7 +67,7 @@ func encode(f format, v any) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if f == formatJSON {
+	if f == FormatJSON {
 		return escape(f, string(b)) + "\n", nil
 	}
 	// JSON is valid YAML, so the YAML output is the JSON in another style. Both have the same
@@ -91,7 +91,7 @@ func encode(f format, v any) (string, error) {
 
 // escape replaces unprintable characters with the escape sequences that strings have in JSON, and
 // double-quoted strings in YAML: \u009b.
-func escape(f format, text string) string {
+func escape(f Format, text string) string {
 	special := func(r rune) bool { return r != '\n' && sanitize.Unprintable(r) }
 	if !strings.ContainsFunc(text, special) {
 		return text
@@ -103,7 +103,7 @@ func escape(f format, text string) string {
 			b.WriteRune(r)
 		case r <= 0xffff:
 			fmt.Fprintf(&b, "\\u%04x", r)
-		case f == formatYAML:
+		case f == FormatYAML:
 			fmt.Fprintf(&b, "\\U%08x", r)
 		default:
 			fmt.Fprintf(&b, "\\u%04x\\u%04x", hi, lo)

@@ -13,15 +13,15 @@ import (
 	"relevo.dev/relevo/agent/services/dns"
 )
 
-const formatHAProxy format = "haproxy"
+const formatHAProxy Format = "haproxy"
 
 // orHAProxy is a flag value that takes that format, too.
-type orHAProxy struct{ *format }
+type orHAProxy struct{ *Format }
 
 func (f orHAProxy) Set(s string) error {
-	if format(s) == formatHAProxy {
-		*f.format = formatHAProxy
-	} else if f.format.Set(s) != nil {
+	if Format(s) == formatHAProxy {
+		*f.Format = formatHAProxy
+	} else if f.Format.Set(s) != nil {
 		return errors.New("use table, json, yaml or haproxy")
 	}
 	return nil

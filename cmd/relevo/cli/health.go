@@ -13,13 +13,13 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-func newHealthCommand(a *app) *cobra.Command {
-	return question[api.Health]{
-		use:   "health [NODE]",
-		short: "Show the health of the hosts",
-		long:  "Show the health of all hosts, or the details of one.\n\nExit code 3 if one of these hosts has a problem, or is unreachable.",
-		args:  cobra.MaximumNArgs(1),
-		ask: func(ctx context.Context, c *api.Client, args []string) (api.Health, error) {
+func newHealthCommand(a *App) *cobra.Command {
+	return Question[api.Health]{
+		Use:   "health [NODE]",
+		Short: "Show the health of the hosts",
+		Long:  "Show the health of all hosts, or the details of one.\n\nExit code 3 if one of these hosts has a problem, or is unreachable.",
+		Args:  cobra.MaximumNArgs(1),
+		Ask: func(ctx context.Context, c *api.Client, args []string) (api.Health, error) {
 			h, err := c.Health(ctx)
 			if err != nil || len(args) == 0 {
 				return h, err
@@ -36,14 +36,14 @@ func newHealthCommand(a *app) *cobra.Command {
 			}
 			return h, fmt.Errorf("no host is called %q: choose one of %s", args[0], strings.Join(names, ", "))
 		},
-		show: showHealth,
-		code: func(h api.Health) int {
+		Show: showHealth,
+		Code: func(h api.Health) int {
 			if len(healthProblems(h)) > 0 {
-				return exitDegraded
+				return ExitDegraded
 			}
-			return exitOK
+			return ExitOK
 		},
-	}.command(a)
+	}.Command(a)
 }
 
 // memberLost is the status of a member that gossip has lost. One that has left is not listed.
@@ -59,7 +59,7 @@ func healthProblems(h api.Health) []api.Problem {
 	for _, n := range h.Nodes {
 		for _, c := range n.Conditions {
 			if c.Status == health.Yes {
-				out = append(out, api.Problem{Severity: api.Warning, What: fmt.Sprintf("%s: %s", n.Node, dash(c.Message)), Do: c.Advice})
+				out = append(out, api.Problem{Severity: api.Warning, What: fmt.Sprintf("%s: %s", n.Node, Dash(c.Message)), Do: c.Advice})
 			}
 		}
 		if n.Report != nil {
@@ -76,14 +76,14 @@ func healthProblems(h api.Health) []api.Problem {
 	return out
 }
 
-func showHealth(p *page, h api.Health, args []string) {
+func showHealth(p *Page, h api.Health, args []string) {
 	if len(h.Nodes) == 0 {
-		p.text("No host has reported its health yet.")
+		p.Text("No host has reported its health yet.")
 		return
 	}
 	if problems := healthProblems(h); len(problems) > 0 {
-		showProblems(p, problems)
-		p.line()
+		ShowProblems(p, problems)
+		p.Line()
 	}
 	if len(args) > 0 {
 		for _, n := range h.Nodes {
@@ -91,47 +91,47 @@ func showHealth(p *page, h api.Health, args []string) {
 		}
 		return
 	}
-	var rows [][]span
+	var rows [][]Span
 	for _, n := range h.Nodes {
 		r := n.Report
 		if r == nil {
-			none := span{text: "-"}
-			rows = append(rows, []span{{text: n.Node}, none, none, none, none, none, none, {text: "no report: " + dash(n.Why)}})
+			none := Span{Text: "-"}
+			rows = append(rows, []Span{{Text: n.Node}, none, none, none, none, none, none, {Text: "no report: " + Dash(n.Why)}})
 			continue
 		}
 		disk := "?"
 		if len(r.Disks) > 0 {
 			disk = free(r.Disks[0].Free, r.Disks[0].Total)
 		}
-		rows = append(rows, []span{{text: n.Node}, {text: number(r.CPUPercent, "%.0f %%")}, {text: number(r.Load1, "%.2f")},
-			{text: free(r.MemoryAvailable, r.MemoryTotal)}, {text: disk}, {text: number(r.Temperature, "%.0f °C")}, {text: uptime(r.Uptime)}, {text: dash(r.Board.Model)}})
+		rows = append(rows, []Span{{Text: n.Node}, {Text: number(r.CPUPercent, "%.0f %%")}, {Text: number(r.Load1, "%.2f")},
+			{Text: free(r.MemoryAvailable, r.MemoryTotal)}, {Text: disk}, {Text: number(r.Temperature, "%.0f °C")}, {Text: uptime(r.Uptime)}, {Text: Dash(r.Board.Model)}})
 	}
-	p.table([]string{"NODE", "CPU", "LOAD", "MEMORY FREE", "DISK FREE", "TEMP", "UP", "BOARD"}, rows)
+	p.Table([]string{"NODE", "CPU", "LOAD", "MEMORY FREE", "DISK FREE", "TEMP", "UP", "BOARD"}, rows)
 }
 
 // showBoard writes everything that is known of a board, and why the rest is unknown.
-func showBoard(p *page, n api.NodeHealth) {
+func showBoard(p *Page, n api.NodeHealth) {
 	r := n.Report
 	if r == nil {
-		p.text("%s: no report: %s", n.Node, dash(n.Why))
+		p.Text("%s: no report: %s", n.Node, Dash(n.Why))
 		return
 	}
-	p.table(nil, boardDetails(p, n.Node, r))
-	p.line()
-	var rows [][]span
+	p.Table(nil, boardDetails(p, n.Node, r))
+	p.Line()
+	var rows [][]Span
 	for _, c := range n.Conditions {
-		status := span{text: c.Status.String()}
+		status := Span{Text: c.Status.String()}
 		message := ""
 		switch c.Status {
 		case health.Yes:
-			status.colour, message = yellow, c.Message
+			status.Colour, message = Yellow, c.Message
 		case health.Maybe:
-			status.colour, message = faint, c.Message
+			status.Colour, message = Faint, c.Message
 		}
-		rows = append(rows, []span{{text: string(c.Type)}, status, {text: seconds(c.For)}, {text: weighs(c.Type)}, {text: message}})
+		rows = append(rows, []Span{{Text: string(c.Type)}, status, {Text: seconds(c.For)}, {Text: weighs(c.Type)}, {Text: message}})
 	}
 	if len(rows) > 0 {
-		p.table([]string{"CONDITION", "HOLDS", "FOR", "LEASE", ""}, rows)
+		p.Table([]string{"CONDITION", "HOLDS", "FOR", "LEASE", ""}, rows)
 	}
 }
 
@@ -144,11 +144,11 @@ func weighs(t health.Type) string {
 }
 
 // boardDetails returns what was measured, without what the board does not have.
-func boardDetails(p *page, node string, r *health.Report) details {
-	rows := details{{{faint, "Node"}, {bold, node}}}
+func boardDetails(p *Page, node string, r *health.Report) details {
+	rows := details{{{Faint, "Node"}, {Bold, node}}}
 	row := rows.row
-	row("Board", dash(r.Board.Model), with("serial ", r.Board.Serial), with("in a container of ", r.Board.Container))
-	row("Measured", p.since(r.At)+" ago")
+	row("Board", Dash(r.Board.Model), with("serial ", r.Board.Serial), with("in a container of ", r.Board.Container))
+	row("Measured", p.Since(r.At)+" ago")
 	row("Up", uptime(r.Uptime), with("after ", r.Boot.Cause))
 	row("CPU", number(r.CPUPercent, "%.0f %%")+" of "+number(r.CPUs, "%.0f cores"), known(r.IOWaitPercent, "%.0f %% waiting for I/O"), frequency(r))
 	row("Load", number(r.Load1, "%.2f")+" "+number(r.Load5, "%.2f")+" "+number(r.Load15, "%.2f"))
@@ -175,7 +175,7 @@ func boardDetails(p *page, node string, r *health.Report) details {
 	row("Clock", "synchronized: "+r.Clock.Synchronized.String(), "keeps time without power: "+r.Clock.RTC.String())
 	row("Kubernetes", "memory cgroup: "+r.MemoryCgroup.String())
 	if r.Units.Known {
-		row("Failed units", dash(strings.Join(r.Units.Failed, " ")))
+		row("Failed units", Dash(strings.Join(r.Units.Failed, " ")))
 	}
 	row("Agent", known(health.Of(mega(r.Agent.Memory)), "%.0f MB of memory"), number(r.Agent.Files, "%.0f files open"))
 	for _, u := range r.Unknown {
@@ -226,7 +226,7 @@ func swap(r *health.Report) string {
 		return "none"
 	}
 	used, _ := r.SwapUsed.Get()
-	return size(used) + " used of " + size(total)
+	return Size(used) + " used of " + Size(total)
 }
 
 func zram(r *health.Report) string {
@@ -235,7 +235,7 @@ func zram(r *health.Report) string {
 		return ""
 	}
 	memory, _ := r.ZramMemory.Get()
-	return size(data) + " compressed into " + size(memory) + " of memory"
+	return Size(data) + " compressed into " + Size(memory) + " of memory"
 }
 
 func cooling(r *health.Report) string {
@@ -279,7 +279,7 @@ func free(part, whole health.Value) string {
 	if !ok1 || !ok2 {
 		return "?"
 	}
-	return size(a) + " of " + size(b)
+	return Size(a) + " of " + Size(b)
 }
 
 func uptime(v health.Value) string {

@@ -12,21 +12,21 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-func newHistoryCommand(a *app) *cobra.Command {
-	cmd := question[api.History]{
-		use:   "history",
-		short: "List failovers and switchovers, newest first",
-		long: "List failovers, switchovers, moves of data, and what became of the pods of lost hosts, newest first.\n" +
+func newHistoryCommand(a *App) *cobra.Command {
+	cmd := Question[api.History]{
+		Use:   "history",
+		Short: "List failovers and switchovers, newest first",
+		Long: "List failovers, switchovers, moves of data, and what became of the pods of lost hosts, newest first.\n" +
 			"With --audit, list the merged audit log of all members: requests (including refused and\n" +
 			"denied ones), credentials, terms and votes.",
-		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.History, error) { return c.History(ctx) },
-		show: func(p *page, h api.History, _ []string) { showHistory(p, h) },
-	}.command(a)
-	audit := question[api.Audit]{
-		use:  "history",
-		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Audit, error) { return c.Audit(ctx) },
-		show: func(p *page, v api.Audit, _ []string) { showAudit(p, v) },
-	}.command(a)
+		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.History, error) { return c.History(ctx) },
+		Show: func(p *Page, h api.History, _ []string) { showHistory(p, h) },
+	}.Command(a)
+	audit := Question[api.Audit]{
+		Use:  "history",
+		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Audit, error) { return c.Audit(ctx) },
+		Show: func(p *Page, v api.Audit, _ []string) { showAudit(p, v) },
+	}.Command(a)
 	var who bool
 	cmd.Flags().BoolVar(&who, "audit", false, "show the audit log: who did what, and from where")
 	terms := cmd.RunE
@@ -45,31 +45,31 @@ func newHistoryCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-func showAudit(p *page, v api.Audit) {
+func showAudit(p *Page, v api.Audit) {
 	if len(v.Records) == 0 {
-		p.text("Nothing has been recorded yet.")
+		p.Text("Nothing has been recorded yet.")
 	}
-	var rows [][]span
+	var rows [][]Span
 	for _, r := range v.Records {
-		what := span{text: r.Outcome}
+		what := Span{Text: r.Outcome}
 		if r.Outcome != api.Carried {
-			what.colour = yellow
+			what.Colour = Yellow
 		}
-		rows = append(rows, []span{{text: r.At.Local().Format(time.DateTime)}, {text: r.Node}, {text: dash(r.By)}, {text: dash(r.From)}, {text: r.Action}, {text: dash(r.Target)}, what, {text: r.Why}})
+		rows = append(rows, []Span{{Text: r.At.Local().Format(time.DateTime)}, {Text: r.Node}, {Text: Dash(r.By)}, {Text: Dash(r.From)}, {Text: r.Action}, {Text: Dash(r.Target)}, what, {Text: r.Why}})
 	}
 	if len(rows) > 0 {
-		p.table([]string{"TIME", "AT", "BY", "FROM", "ACTION", "TARGET", "OUTCOME", "WHY"}, rows)
+		p.Table([]string{"TIME", "AT", "BY", "FROM", "ACTION", "TARGET", "OUTCOME", "WHY"}, rows)
 	}
 	for _, f := range v.Failed {
-		p.text("no answer from %s", f)
+		p.Text("no answer from %s", f)
 	}
 }
 
 const noMasterYet = "This cluster has had no master yet."
 
-func showHistory(p *page, h api.History) {
+func showHistory(p *Page, h api.History) {
 	if len(h.Changes) == 0 {
-		p.text(noMasterYet)
+		p.Text(noMasterYet)
 		return
 	}
 	digits := 2 // of the longest term
@@ -80,11 +80,11 @@ func showHistory(p *page, h api.History) {
 	events := sideEvents(p, h, indent)
 	for i, c := range h.Changes {
 		if i > 0 {
-			p.line()
+			p.Line()
 		}
 		for len(events) > 0 && events[0].at.After(c.At) {
 			events[0].show()
-			p.line()
+			p.Line()
 			events = events[1:]
 		}
 		how := ""
@@ -100,13 +100,13 @@ func showHistory(p *page, h api.History) {
 		if c.Previous != "" && c.Previous != c.Holder {
 			what = " took over from " + c.Previous
 		}
-		p.line(span{bold, fmt.Sprintf("term %-*d ", digits, c.Term)}, span{bold, c.Holder}, span{text: what + ", "},
-			span{text: c.At.In(p.now.Location()).Format("2006-01-02 15:04:05") + " (" + p.since(c.At) + " ago)" + how})
+		p.Line(Span{Bold, fmt.Sprintf("term %-*d ", digits, c.Term)}, Span{Bold, c.Holder}, Span{Text: what + ", "},
+			Span{Text: c.At.In(p.Now.Location()).Format("2006-01-02 15:04:05") + " (" + p.Since(c.At) + " ago)" + how})
 		if c.Reason != "" {
-			p.text(indent+"%s", c.Reason)
+			p.Text(indent+"%s", c.Reason)
 		}
 		for _, n := range c.Notes {
-			p.text(indent+"- %s", n)
+			p.Text(indent+"- %s", n)
 		}
 		var steps []string
 		for _, s := range c.Steps {
@@ -117,11 +117,11 @@ func showHistory(p *page, h api.History) {
 			steps = append(steps, t)
 		}
 		if len(steps) > 0 {
-			p.text(indent+"steps: %s", strings.Join(steps, ", "))
+			p.Text(indent+"steps: %s", strings.Join(steps, ", "))
 		}
 	}
 	for _, event := range events {
-		p.line()
+		p.Line()
 		event.show()
 	}
 }
@@ -133,7 +133,7 @@ type sideEvent struct {
 }
 
 // sideEvents returns the losses and the moves, newest first.
-func sideEvents(p *page, h api.History, indent string) (events []sideEvent) {
+func sideEvents(p *Page, h api.History, indent string) (events []sideEvent) {
 	for _, loss := range h.Losses {
 		events = append(events, sideEvent{loss.At, func() { showLoss(p, loss, indent) }})
 	}
@@ -144,33 +144,33 @@ func sideEvents(p *page, h api.History, indent string) (events []sideEvent) {
 	return events
 }
 
-func showDataMove(p *page, move api.Move, indent string) {
+func showDataMove(p *Page, move api.Move, indent string) {
 	how := move.Verb.Noun()
 	if !move.LastHeard.IsZero() {
 		how = "automatic " + how
 	}
 	if !move.Copied.IsZero() {
-		how += ", with its copy of " + move.Copied.In(p.now.Location()).Format(time.DateTime)
+		how += ", with its copy of " + move.Copied.In(p.Now.Location()).Format(time.DateTime)
 	}
-	p.line(span{bold, fmt.Sprintf("%-*s%s", len(indent), "moved", api.AppTitle(move.Name))},
-		span{text: fmt.Sprintf(" from %s to %s, %s (%s ago)", move.From, move.To, move.At.In(p.now.Location()).Format(time.DateTime), p.since(move.At))})
-	p.text(indent+"%s", how)
+	p.Line(Span{Bold, fmt.Sprintf("%-*s%s", len(indent), "moved", api.AppTitle(move.Name))},
+		Span{Text: fmt.Sprintf(" from %s to %s, %s (%s ago)", move.From, move.To, move.At.In(p.Now.Location()).Format(time.DateTime), p.Since(move.At))})
+	p.Text(indent+"%s", how)
 }
 
-func showLoss(p *page, loss api.HostLoss, indent string) {
-	at := loss.At.In(p.now.Location()).Format(time.DateTime)
+func showLoss(p *Page, loss api.HostLoss, indent string) {
+	at := loss.At.In(p.Now.Location()).Format(time.DateTime)
 	what := "its pods left the endpoints"
 	if loss.DiskFailed {
 		what = "its disk failed"
 	}
-	p.line(span{bold, fmt.Sprintf("%-*s%s", len(indent), "lost", loss.Node)}, span{text: ": " + what + ", " + at + " (" + p.since(loss.At) + " ago)"})
+	p.Line(Span{Bold, fmt.Sprintf("%-*s%s", len(indent), "lost", loss.Node)}, Span{Text: ": " + what + ", " + at + " (" + p.Since(loss.At) + " ago)"})
 	switch {
 	case !loss.BackAt.IsZero():
-		p.text(indent+"- pods replaced: %d; their services were back %s later", loss.Replaced, seconds(loss.BackAt.Sub(loss.At).Seconds()))
+		p.Text(indent+"- pods replaced: %d; their services were back %s later", loss.Replaced, seconds(loss.BackAt.Sub(loss.At).Seconds()))
 	case loss.Replaced > 0:
-		p.text(indent+"- pods replaced: %d; not all their services were seen ready: `kubectl get pods -A` shows them", loss.Replaced)
+		p.Text(indent+"- pods replaced: %d; not all their services were seen ready: `kubectl get pods -A` shows them", loss.Replaced)
 	}
 	for _, kept := range loss.Kept {
-		p.text(indent+"- %s was not replaced: it %s", kept.Pod, kept.Why)
+		p.Text(indent+"- %s was not replaced: it %s", kept.Pod, kept.Why)
 	}
 }

@@ -10,26 +10,26 @@ import (
 
 // TestHistoryColumn checks that the names stand in one column, however long a term's number is.
 func TestHistoryColumn(t *testing.T) {
-	p := &page{now: now}
+	p := &Page{Now: now}
 	showHistory(p, api.History{Changes: []api.Change{{Term: 1007, Holder: "pi3", Reason: "why", At: now}, {Term: 999, Holder: "pi2", At: now}}})
 	for _, want := range []string{"term 1007 pi3 became", "\n          why\n", "\nterm 999  pi2 became"} {
-		if !strings.Contains(p.b.String(), want) {
-			t.Errorf("no %q in\n%s", want, p.b.String())
+		if !strings.Contains(p.String(), want) {
+			t.Errorf("no %q in\n%s", want, p.String())
 		}
 	}
 }
 
 func TestHistoryLosses(t *testing.T) {
-	p := &page{now: now}
+	p := &Page{Now: now}
 	showHistory(p, api.History{Changes: []api.Change{{Term: 2, Holder: "pi2", At: now.Add(-time.Minute)}}, Losses: []api.HostLoss{
 		{Node: "pi1", At: now, Replaced: 2, BackAt: now.Add(3 * time.Second), Kept: []api.KeptPod{{Pod: "a/db-0", Why: "belongs to a StatefulSet"}}},
 		{Node: "pi4", At: now.Add(-time.Hour), Replaced: 1},
 	}})
-	rest := p.b.String()
+	rest := p.String()
 	for _, want := range []string{"lost    pi1", "were back 3", "a/db-0 was not replaced: it belongs", "term 2  pi2", "lost    pi4", "not all their services"} {
 		_, after, found := strings.Cut(rest, want)
 		if !found {
-			t.Fatalf("%q is missing or out of order in\n%s", want, p.b.String())
+			t.Fatalf("%q is missing or out of order in\n%s", want, p.String())
 		}
 		rest = after
 	}

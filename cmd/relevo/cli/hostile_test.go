@@ -32,8 +32,8 @@ func harmless(t *testing.T, text string) {
 }
 
 // shows returns a function that decodes an answer as T and prints it on a page.
-func shows[T any](show func(p *page, v T)) func(p *page, b []byte) (any, error) {
-	return func(p *page, b []byte) (any, error) {
+func shows[T any](show func(p *Page, v T)) func(p *Page, b []byte) (any, error) {
+	return func(p *Page, b []byte) (any, error) {
 		var v T
 		if err := json.Unmarshal(b, &v); err != nil {
 			return nil, err
@@ -44,13 +44,13 @@ func shows[T any](show func(p *page, v T)) func(p *page, b []byte) (any, error) 
 }
 
 // shown lists the functions that print the answers of an agent.
-var shown = []func(p *page, b []byte) (any, error){
-	shows(showStatus), shows(showMembers), shows(showHistory), shows(showExplanation), shows(func(p *page, s api.Services) { showServices(p, s, "none") }), shows(showBrowsed),
-	shows(showAudit), shows(showTokens), shows(showRotation), shows(showAccess), shows(showFindings), shows(showProblems),
-	shows(func(p *page, h api.Health) { showHealth(p, h, nil) }),
-	shows(func(p *page, h api.Health) { showHealth(p, h, []string{"n1"}) }),
-	shows(func(p *page, h api.Health) {
-		p.b.WriteString(topText(&app{now: func() time.Time { return p.now }}, h, 80))
+var shown = []func(p *Page, b []byte) (any, error){
+	shows(ShowStatus), shows(showMembers), shows(showHistory), shows(showExplanation), shows(func(p *Page, s api.Services) { showServices(p, s, "none") }), shows(showBrowsed),
+	shows(showAudit), shows(showTokens), shows(showRotation), shows(showAccess), shows(showFindings), shows(ShowProblems),
+	shows(func(p *Page, h api.Health) { showHealth(p, h, nil) }),
+	shows(func(p *Page, h api.Health) { showHealth(p, h, []string{"n1"}) }),
+	shows(func(p *Page, h api.Health) {
+		p.b.WriteString(topText(&App{Now: func() time.Time { return p.Now }}, h, 80))
 	}),
 }
 
@@ -74,23 +74,23 @@ func FuzzShown(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, what uint8, b []byte) {
-		p := &page{now: now}
+		p := &Page{Now: now}
 		v, err := shown[int(what)%len(shown)](p, b)
 		if err != nil {
 			return
 		}
-		harmless(t, p.b.String())
-		if n := p.b.Len(); n > 64<<10+400*len(b) {
+		harmless(t, p.String())
+		if n := p.Len(); n > 64<<10+400*len(b) {
 			t.Fatalf("%d bytes are shown of an answer of %d", n, len(b))
 		}
-		for _, f := range []format{formatJSON, formatYAML} {
+		for _, f := range []Format{FormatJSON, FormatYAML} {
 			text, err := encode(f, v)
 			if err != nil {
 				t.Fatalf("%s: %v", f, err)
 			}
 			harmless(t, text)
 			read := json.Unmarshal
-			if f == formatYAML {
+			if f == FormatYAML {
 				read = func(b []byte, v any) error { return yaml.Unmarshal(b, v) }
 			}
 			var got, want any
@@ -150,9 +150,9 @@ func FuzzCommand(f *testing.F) {
 		code, body = 200+int(status)%400, b
 		mu.Unlock()
 		var out, errs bytes.Buffer
-		a := &app{stdout: &out, stderr: &errs, now: func() time.Time { return now }, env: func(string) string { return "" }}
+		a := &App{Stdout: &out, Stderr: &errs, Now: func() time.Time { return now }, Env: func(string) string { return "" }}
 		args := strings.Fields(askingLines[int(line)%len(askingLines)])
-		run(t.Context(), append([]string{"--socket", l.Addr().String()}, args...), a)
+		Run(t.Context(), append([]string{"--socket", l.Addr().String()}, args...), a)
 		harmless(t, out.String())
 		harmless(t, errs.String())
 	})

@@ -10,7 +10,7 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-func newInviteCommand(a *app) *cobra.Command {
+func newInviteCommand(a *App) *cobra.Command {
 	var f setup.Paths
 	var to string
 	var replace bool
@@ -27,23 +27,23 @@ func newInviteCommand(a *app) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var agent setup.Agent
 			if replace {
-				c, err := a.client()
+				c, err := a.Client()
 				if err != nil {
 					return err
 				}
 				defer c.Close()
-				agent = setup.Agent{Client: c, By: a.env("SUDO_USER")}
+				agent = setup.Agent{Client: c, By: a.Env("SUDO_USER")}
 			}
 			inv, err := setup.Invite(cmd.Context(), f, args[0], agent)
 			if err != nil {
-				return asRoot(err)
+				return AsRoot(err)
 			}
 			if to == "-" {
 				_, err = cmd.OutOrStdout().Write(inv)
 				return err
 			}
 			if err := durable.New(to, inv, 0o600); err != nil {
-				return asRoot(fmt.Errorf("write the invitation: %w; choose another file with --output", err))
+				return AsRoot(fmt.Errorf("write the invitation: %w; choose another file with --output", err))
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "The invitation for %s is in %s. It is a secret. Copy it to %[1]s and run there:\n\n  sudo relevo join %[3]s\n\nThen delete the file here.\n", args[0], to, filepath.Base(to))
 			return nil

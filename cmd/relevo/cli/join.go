@@ -29,10 +29,10 @@ func newJoinCommand() *cobra.Command {
 		Args: cobra.MinimumNArgs(1), // a token may be typed with spaces
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] != "-" && !j.Yes {
-				j.In = interactive(cmd.InOrStdin())
+				j.In = Interactive(cmd.InOrStdin())
 			}
 			j.Out = cmd.OutOrStdout()
-			return asRoot(j.Run(cmd.Context(), f, args, cmd.InOrStdin()))
+			return AsRoot(j.Run(cmd.Context(), f, args, cmd.InOrStdin()))
 		},
 	}
 	cmd.Flags().StringVar(&j.Node, "node", "", "`name` of this host in the cluster (default: from the configuration, or the host name)")

@@ -19,7 +19,7 @@ import (
 	"relevo.dev/relevo/agent/replica/files"
 )
 
-func newKubernetesConfigCommand(a *app) *cobra.Command {
+func newKubernetesConfigCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
 		Short: "Print a kubeconfig for the virtual IP, or update yours",
@@ -47,9 +47,9 @@ func newKubernetesConfigCommand(a *app) *cobra.Command {
 		if *mend {
 			return mendNow(cmd.Context(), a, cfg, admin)
 		}
-		text, err := admin.kubeconfig(cfg.Cluster)
+		text, err := admin.Kubeconfig(cfg.Cluster)
 		if err == nil {
-			_, err = a.stdout.Write(text)
+			_, err = a.Stdout.Write(text)
 		}
 		return err
 	}
@@ -82,27 +82,27 @@ func identityReader(cfg *config.Config, master bool) kubeconfig.Reader {
 	}
 }
 
-// kubeAdmin holds how an administrator reaches the API, whichever board is the master.
-type kubeAdmin struct {
-	scheme     string
-	at         netip.AddrPort // the virtual IP
+// KubeAdmin holds how an administrator reaches the API, whichever board is the master.
+type KubeAdmin struct {
+	Scheme     string
+	At         netip.AddrPort // the virtual IP
 	serverName string         // a name in the API's certificate, if that lacks the virtual IP
 	kubeconfig.Credentials
 }
 
-func (k kubeAdmin) server() string { return k.scheme + "://" + k.at.String() }
+func (k KubeAdmin) server() string { return k.Scheme + "://" + k.At.String() }
 
 // adminOf collects the administrator's credentials from the master's files.
-func adminOf(cfg *config.Config, read kubeconfig.Reader) (kubeAdmin, error) {
+func adminOf(cfg *config.Config, read kubeconfig.Reader) (KubeAdmin, error) {
 	c := cfg.Candidate
 	if c == nil {
-		return kubeAdmin{}, errors.New("this host is not a candidate, so it has no credentials for Kubernetes: run this on the master or on a standby, which `relevo members` lists")
+		return KubeAdmin{}, errors.New("this host is not a candidate, so it has no credentials for Kubernetes: run this on the master or on a standby, which `relevo members` lists")
 	}
 	if c.VIP == nil {
-		return kubeAdmin{}, errors.New("there is no virtual IP, so no address leads to every master: set candidate.vip in relevo.yaml on all candidates")
+		return KubeAdmin{}, errors.New("there is no virtual IP, so no address leads to every master: set candidate.vip in relevo.yaml on all candidates")
 	}
 	cp := c.ControlPlane
-	k := kubeAdmin{scheme: "https", at: netip.AddrPortFrom(c.VIP.Address.Addr(), uint16(c.VIP.Port))}
+	k := KubeAdmin{Scheme: "https", At: netip.AddrPortFrom(c.VIP.Address.Addr(), uint16(c.VIP.Port))}
 	var err error
 	switch cp.Kind {
 	case config.KindK3s:
@@ -112,22 +112,22 @@ func adminOf(cfg *config.Config, read kubeconfig.Reader) (kubeAdmin, error) {
 		k.Credentials, err = kubeconfig.Load(filepath.Join(kubeadm.Dir, "admin.conf"), read)
 		// A cluster whose endpoint is a DNS name has that name in the certificate, and not its address.
 		text, _ := read(filepath.Join(kubeadm.Dir, "pki", "apiserver.crt"))
-		if serving := kubeconfig.Certificates(text); len(serving) > 0 && serving[0].VerifyHostname(k.at.Addr().String()) != nil {
+		if serving := kubeconfig.Certificates(text); len(serving) > 0 && serving[0].VerifyHostname(k.At.Addr().String()) != nil {
 			k.serverName = "kubernetes"
 		}
 	default:
-		k.scheme, _, _ = strings.Cut(cp.API.URL, ":")
+		k.Scheme, _, _ = strings.Cut(cp.API.URL, ":")
 		k.Credentials, err = kubeconfig.Files{CA: cp.API.CAFile, Cert: cp.API.ClientCertFile, Key: cp.API.ClientKeyFile, Token: cp.API.TokenFile}.Load(read)
 	}
 	if err != nil {
-		return kubeAdmin{}, fmt.Errorf("read the credentials of Kubernetes' administrator: %w; a standby has them with its first replica: run this on the master, which `relevo status` names", err)
+		return KubeAdmin{}, fmt.Errorf("read the credentials of Kubernetes' administrator: %w; a standby has them with its first replica: run this on the master, which `relevo status` names", err)
 	}
 	return k, nil
 }
 
-// kubeconfig returns the text of a kubeconfig. Its entries have the cluster's name, so that it can be merged with
+// Kubeconfig returns the text of a kubeconfig. Its entries have the cluster's name, so that it can be merged with
 // those of other clusters.
-func (k kubeAdmin) kubeconfig(name string) ([]byte, error) {
+func (k KubeAdmin) Kubeconfig(name string) ([]byte, error) {
 	cluster, user := k.Embed(k.server(), k.serverName)
 	return kubeconfig.Marshal(name, cluster, name+"-admin", user)
 }

@@ -26,17 +26,17 @@ import (
 
 const (
 	mendCommand = "sudo relevo kubernetes config --mend"
-	// newKubeconfig gives a person a file of their own. install replaces a link, and does not write through it.
-	newKubeconfig = "sudo relevo kubernetes config | install -D -m 600 --backup=numbered /dev/stdin ~/.kube/config"
+	// KubeconfigCommand gives a person a file of their own. install replaces a link, and does not write through it.
+	KubeconfigCommand = "sudo relevo kubernetes config | install -D -m 600 --backup=numbered /dev/stdin ~/.kube/config"
 	// k3sKubectl explains what relevo cannot mend: k3s writes that file anew whenever its server starts.
 	k3sKubectl = "The kubectl of k3s reads /etc/rancher/k3s/k3s.yaml, which works only while this host is the master.\n" +
 		"This makes it read ~/.kube/config; use it without sudo then:\n\n" +
 		"  echo 'export KUBECONFIG=~/.kube/config' >>~/.profile; . ~/.profile\n"
 )
 
-// offerKubeconfig offers to make the kubeconfigs on a new master name the virtual IP. The agent has to run, since
+// OfferKubeconfig offers to make the kubeconfigs on a new master name the virtual IP. The agent has to run, since
 // it brings that address. A failure is only printed: the cluster exists.
-func offerKubeconfig(ctx context.Context, a *app, f *setup.Init) {
+func OfferKubeconfig(ctx context.Context, a *App, f *setup.Init) {
 	path := f.Config
 	cfg, err := config.Load(path)
 	if err != nil || cfg.Candidate == nil || cfg.Candidate.VIP == nil {
@@ -45,7 +45,7 @@ func offerKubeconfig(ctx context.Context, a *app, f *setup.Init) {
 	admin, err := adminOf(cfg, identityReader(cfg, true))
 	if err == nil {
 		err = namesVIP(ctx, cfg.Candidate.ControlPlane.API.URL, admin)
-		if k3s := f.Look(ctx).Server; err != nil && k3s != nil && slices.Contains(k3s.All("tls-san"), admin.at.Addr().String()) {
+		if k3s := f.Look(ctx).Server; err != nil && k3s != nil && slices.Contains(k3s.All("tls-san"), admin.At.Addr().String()) {
 			f.Say("kubectl can use the virtual IP as soon as k3s was restarted.")
 			err = nil
 		}
@@ -58,14 +58,14 @@ func offerKubeconfig(ctx context.Context, a *app, f *setup.Init) {
 	if f.In == nil && !f.Yes {
 		m.agreed = func(string) (bool, error) { return false, nil }
 	}
-	if err := m.mendAll(kubeconfig.Owners(a.env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind); err != nil {
+	if err := m.mendAll(kubeconfig.Owners(a.Env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind); err != nil {
 		f.Say("%s.\n", sanitize.PrintableLines(err.Error()))
 	}
 }
 
-// awaitVIPCertificate waits for k3s, which serves its old certificate until it has stored the new one in the cluster.
-// offerKubeconfig reports any failure.
-func awaitVIPCertificate(ctx context.Context, configPath string) {
+// AwaitVIPCertificate waits for k3s, which serves its old certificate until it has stored the new one in the cluster.
+// OfferKubeconfig reports any failure.
+func AwaitVIPCertificate(ctx context.Context, configPath string) {
 	cfg, err := config.Load(configPath)
 	if err != nil {
 		return
@@ -78,17 +78,17 @@ func awaitVIPCertificate(ctx context.Context, configPath string) {
 }
 
 // mendNow carries out `relevo kubernetes config --mend`.
-func mendNow(ctx context.Context, a *app, cfg *config.Config, admin kubeAdmin) error {
+func mendNow(ctx context.Context, a *App, cfg *config.Config, admin KubeAdmin) error {
 	if err := namesVIP(ctx, admin.server(), admin); err != nil {
 		return fmt.Errorf("nothing was changed, since kubectl could not use the virtual IP: %w; `sudo relevo doctor` on the master tells what to do", err)
 	}
-	m := mender{admin: admin, node: cfg.Node, out: a.stdout, agreed: func(string) (bool, error) { return true, nil }}
-	return m.mendAll(kubeconfig.Owners(a.env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind)
+	m := mender{admin: admin, node: cfg.Node, out: a.Stdout, agreed: func(string) (bool, error) { return true, nil }}
+	return m.mendAll(kubeconfig.Owners(a.Env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind)
 }
 
 // namesVIP returns an error unless the API server that answers at a URL has a certificate of the cluster for the
 // virtual IP.
-func namesVIP(ctx context.Context, server string, admin kubeAdmin) error {
+func namesVIP(ctx context.Context, server string, admin KubeAdmin) error {
 	u, err := url.Parse(server)
 	if err != nil || u.Scheme != "https" {
 		return err
@@ -97,7 +97,7 @@ func namesVIP(ctx context.Context, server string, admin kubeAdmin) error {
 	defer cancel()
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(admin.CA)
-	d := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: admin.at.Addr().String()}}
+	d := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: admin.At.Addr().String()}}
 	conn, err := d.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), strconv.Itoa(config.PortOf(server))))
 	if err != nil {
 		return fmt.Errorf("check the certificate of %s: %w", server, err)
@@ -108,7 +108,7 @@ func namesVIP(ctx context.Context, server string, admin kubeAdmin) error {
 
 // mender makes kubeconfigs name the virtual IP.
 type mender struct {
-	admin  kubeAdmin
+	admin  KubeAdmin
 	node   string // this host
 	out    io.Writer
 	agreed func(question string) (bool, error)
@@ -125,10 +125,10 @@ func (m mender) mendAll(people []kubeconfig.Owner, kind config.Kind) error {
 		switch {
 		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, kubeconfig.ErrOtherClusters):
 			if i == 0 {
-				m.say("%s does not name this cluster. This writes one that does, and keeps an old one beside it:\n\n  %s\n", path, newKubeconfig)
+				m.say("%s does not name this cluster. This writes one that does, and keeps an old one beside it:\n\n  %s\n", path, KubeconfigCommand)
 			}
 		case err != nil:
-			errs = append(errs, fmt.Errorf("%s was not made to name the virtual IP: %w; write `server: %s` there, or let its user replace it: `%s`", path, err, m.admin.server(), newKubeconfig))
+			errs = append(errs, fmt.Errorf("%s was not made to name the virtual IP: %w; write `server: %s` there, or let its user replace it: `%s`", path, err, m.admin.server(), KubeconfigCommand))
 		}
 	}
 	if kind == config.KindK3s {
@@ -166,11 +166,11 @@ func (m mender) mend(path string) error {
 // lead to the virtual IP already: a person has chosen these.
 func (m mender) namesBoard(server string) bool {
 	u, err := url.Parse(server)
-	if err != nil || config.PortOf(server) != int(m.admin.at.Port()) {
+	if err != nil || config.PortOf(server) != int(m.admin.At.Port()) {
 		return false
 	}
 	if ip, err := netip.ParseAddr(u.Hostname()); err == nil {
-		return ip != m.admin.at.Addr()
+		return ip != m.admin.At.Addr()
 	}
 	name, _, _ := strings.Cut(strings.ToLower(u.Hostname()), ".")
 	return name == "localhost" || name == m.node

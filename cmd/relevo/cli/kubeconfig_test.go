@@ -83,7 +83,7 @@ func TestKubeconfigOfEachKind(t *testing.T) {
 			}
 			continue
 		}
-		out, err := admin.kubeconfig(cfg.Cluster)
+		out, err := admin.Kubeconfig(cfg.Cluster)
 		noError(t, err)
 		file, err := kubeconfig.Parse(out)
 		noError(t, err)
@@ -99,7 +99,7 @@ func TestKubeconfigOfEachKind(t *testing.T) {
 func TestNamesVIP(t *testing.T) {
 	url, ca := apiServer(t)
 	for vip, names := range map[string]bool{"127.0.0.1:6443": true, "192.168.1.100:6443": false} {
-		if err := namesVIP(t.Context(), url, kubeAdmin{Credentials: kubeconfig.Credentials{CA: ca}, at: netip.MustParseAddrPort(vip)}); (err == nil) != names {
+		if err := namesVIP(t.Context(), url, KubeAdmin{Credentials: kubeconfig.Credentials{CA: ca}, At: netip.MustParseAddrPort(vip)}); (err == nil) != names {
 			t.Errorf("%s: %v", vip, err)
 		}
 	}
@@ -110,7 +110,7 @@ func mendLab(t *testing.T, answer string) (m mender, p kubeconfig.Owner, out *st
 	_, ca := apiServer(t)
 	p, out = kubeconfig.Owner{UID: os.Geteuid(), GID: os.Getegid(), Home: t.TempDir()}, &strings.Builder{}
 	noError(t, os.Mkdir(filepath.Join(p.Home, ".kube"), 0o755))
-	admin := kubeAdmin{scheme: "https", at: netip.MustParseAddrPort("192.168.1.100:6443"), Credentials: kubeconfig.Credentials{CA: ca}}
+	admin := KubeAdmin{Scheme: "https", At: netip.MustParseAddrPort("192.168.1.100:6443"), Credentials: kubeconfig.Credentials{CA: ca}}
 	return mender{admin, "pi1", out, setup.Dialogue{In: bufio.NewReader(strings.NewReader(answer)), Yes: false, Out: out}.Agreed}, p, out
 }
 
@@ -148,8 +148,8 @@ unknown: stays
 
 func TestMendLeavesAlone(t *testing.T) {
 	for name, c := range map[string]struct{ text, says string }{
-		"no file":        {"", newKubeconfig},
-		"other clusters": {"clusters: [{name: a, cluster: {server: 'https://10.0.0.1:6443'}}]", newKubeconfig},
+		"no file":        {"", KubeconfigCommand},
+		"other clusters": {"clusters: [{name: a, cluster: {server: 'https://10.0.0.1:6443'}}]", KubeconfigCommand},
 		"no YAML":        {"clusters: [", "the kubeconfig cannot be read"},
 		"a shared value": {"clusters:\n- cluster: {server: &s 'https://127.0.0.1:6443', certificate-authority-data: OURS}\n- cluster: {server: *s}\n", "its form is unusual"},
 	} {

@@ -13,7 +13,7 @@ import (
 	"relevo.dev/relevo/agent/kube"
 )
 
-func newKubernetesCommand(a *app) *cobra.Command {
+func newKubernetesCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "kubernetes",
 		Short: "Manage the kubeconfig, the API endpoint and relevo's ServiceAccount",
@@ -28,7 +28,7 @@ func newKubernetesCommand(a *app) *cobra.Command {
 
 const kubeNamespace = "kube-system"
 
-func newKubernetesRBACCommand(a *app) *cobra.Command {
+func newKubernetesRBACCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rbac",
 		Short: "Print the manifests of a read-only ServiceAccount",
@@ -58,7 +58,7 @@ func newKubernetesRBACCommand(a *app) *cobra.Command {
 		if len(r.Nodes) > 0 && !r.Conditions {
 			return errors.New("--nodes limits which Nodes can be written, so it works only together with --conditions: add that, or leave --nodes out")
 		}
-		fmt.Fprint(a.stdout, kube.Manifests(r))
+		fmt.Fprint(a.Stdout, kube.Manifests(r))
 		return nil
 	}
 	return cmd
@@ -71,7 +71,7 @@ func checkNamespace(n string) error {
 	return nil
 }
 
-func newKubernetesTokenCommand(a *app) *cobra.Command {
+func newKubernetesTokenCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
 		Short: "Print that ServiceAccount's token, on the master",
@@ -115,7 +115,7 @@ func newKubernetesTokenCommand(a *app) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintln(a.stdout, token)
+		fmt.Fprintln(a.Stdout, token)
 		return nil
 	}
 	return cmd

@@ -16,7 +16,7 @@ func TestKubernetesManifests(t *testing.T) {
 		"conditions.yaml": {"--conditions", "--nodes", "pi1,pi2,pi3"},
 	} {
 		code, out, errs := relevo(t, nil, append([]string{"kubernetes", "rbac"}, args...)...)
-		if code != exitOK || errs != "" {
+		if code != ExitOK || errs != "" {
 			t.Fatalf("%v: exit %d: %s", args, code, errs)
 		}
 		path := "../../../docs/kubernetes/" + file
@@ -73,7 +73,7 @@ func TestKubernetesArguments(t *testing.T) {
 		{[]string{"token", "-n", "a/b"}, "is not a valid namespace"},
 		{[]string{"token", "--config", "/nowhere"}, "read the configuration"},
 	} {
-		if code, _, errs := relevo(t, nil, append([]string{"kubernetes"}, c.args...)...); code != exitError || !strings.Contains(errs, c.want) {
+		if code, _, errs := relevo(t, nil, append([]string{"kubernetes"}, c.args...)...); code != ExitError || !strings.Contains(errs, c.want) {
 			t.Errorf("%v: exit %d, %s", c.args, code, errs)
 		}
 	}

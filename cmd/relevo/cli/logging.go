@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newLogger returns a logger that writes key=value pairs, one line for each event. For the journal,
+// NewLogger returns a logger that writes key=value pairs, one line for each event. For the journal,
 // which records times itself, a line begins with the priority instead of time and level.
-func newLogger(w io.Writer, level slog.Leveler, journal bool) *slog.Logger {
+func NewLogger(w io.Writer, level slog.Leveler, journal bool) *slog.Logger {
 	if !journal {
 		return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level}))
 	}
@@ -80,10 +80,10 @@ func priority(l slog.Level) string {
 	return "<7>"
 }
 
-// underJournal reports whether w goes to the journal. JOURNAL_STREAM alone does not prove it:
+// UnderJournal reports whether w goes to the journal. JOURNAL_STREAM alone does not prove it:
 // child processes inherit it even if their output goes elsewhere. So its device and inode are
 // compared with those of w.
-func underJournal(stream string, w io.Writer) bool {
+func UnderJournal(stream string, w io.Writer) bool {
 	f, ok := w.(*os.File)
 	if !ok || stream == "" {
 		return false

@@ -14,7 +14,7 @@ import (
 
 func TestLogging(t *testing.T) {
 	var b bytes.Buffer
-	log := newLogger(&b, slog.LevelDebug, true)
+	log := NewLogger(&b, slog.LevelDebug, true)
 	log.With("node", "n1").Info("joined the pool", "members", 3)
 	log.WithGroup("g").Warn("two\nlines", "level", "x")
 	log.Error("e")
@@ -24,8 +24,8 @@ func TestLogging(t *testing.T) {
 		t.Errorf("journal: got\n%swant\n%s", b.String(), want)
 	}
 	b.Reset()
-	newLogger(&b, slog.LevelWarn, false).Info("hidden")
-	newLogger(&b, slog.LevelWarn, false).Warn("shown", "k", "v")
+	NewLogger(&b, slog.LevelWarn, false).Info("hidden")
+	NewLogger(&b, slog.LevelWarn, false).Warn("shown", "k", "v")
 	if s := b.String(); !strings.HasPrefix(s, "time=") || !strings.HasSuffix(s, " level=WARN msg=shown k=v\n") || strings.Contains(s, "hidden") {
 		t.Errorf("plain: %s", s)
 	}
@@ -38,10 +38,10 @@ func TestUnderJournal(t *testing.T) {
 	}
 	defer f.Close()
 	dev, ino := identity(t, f)
-	if !underJournal(fmt.Sprintf("%d:%d", dev, ino), f) {
+	if !UnderJournal(fmt.Sprintf("%d:%d", dev, ino), f) {
 		t.Error("the stream itself is not recognised")
 	}
-	if underJournal(fmt.Sprintf("%d:%d", dev, ino+1), f) || underJournal("", f) || underJournal("1:1", &bytes.Buffer{}) {
+	if UnderJournal(fmt.Sprintf("%d:%d", dev, ino+1), f) || UnderJournal("", f) || UnderJournal("1:1", &bytes.Buffer{}) {
 		t.Error("another stream is taken for the journal")
 	}
 }

@@ -11,10 +11,10 @@ import (
 
 // newManCommand returns the command that prints the manual page. The package adds
 // packaging/relevo.1 to it, which has what the help does not say.
-func newManCommand(a *app) *cobra.Command {
+func newManCommand(a *App) *cobra.Command {
 	return &cobra.Command{Use: "man", Hidden: true, Args: cobra.NoArgs, Short: "Print the manual page, made from the help texts",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fmt.Fprint(a.stdout, manual(cmd.Root()))
+			_, err := fmt.Fprint(a.Stdout, manual(cmd.Root()))
 			return err
 		}}
 }

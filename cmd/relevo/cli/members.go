@@ -8,28 +8,28 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-func newMembersCommand(a *app) *cobra.Command {
-	return question[api.Members]{
-		use:   "members",
-		short: "List the hosts of the cluster",
-		ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Members, error) { return c.Members(ctx) },
-		show:  func(p *page, m api.Members, _ []string) { showMembers(p, m) },
-	}.command(a)
+func newMembersCommand(a *App) *cobra.Command {
+	return Question[api.Members]{
+		Use:   "members",
+		Short: "List the hosts of the cluster",
+		Ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Members, error) { return c.Members(ctx) },
+		Show:  func(p *Page, m api.Members, _ []string) { showMembers(p, m) },
+	}.Command(a)
 }
 
-func showMembers(p *page, m api.Members) {
+func showMembers(p *Page, m api.Members) {
 	if len(m.Members) == 0 {
-		p.text("No members yet: this host's agent has not found the cluster so far.")
+		p.Text("No members yet: this host's agent has not found the cluster so far.")
 		return
 	}
-	var rows [][]span
+	var rows [][]Span
 	for _, n := range m.Members {
-		status := span{text: n.Status}
+		status := Span{Text: n.Status}
 		if n.Status == "failed" {
-			status.colour = red
+			status.Colour = Red
 		}
 		if n.DiskFailed {
-			status = span{red, n.Status + ", disk failed"}
+			status = Span{Red, n.Status + ", disk failed"}
 		}
 		vote := "-"
 		switch {
@@ -40,20 +40,20 @@ func showMembers(p *page, m api.Members) {
 		case n.Reserve:
 			vote = "reserve"
 		}
-		role := span{text: roleWord(n.Role, n.Voter)}
+		role := Span{Text: roleWord(n.Role, n.Voter)}
 		if n.Status == memberLost && (n.Role == api.RoleMaster || n.Role == api.RoleStandby) {
-			role.text = "was " + role.text
+			role.Text = "was " + role.Text
 		}
 		if n.Role == api.RoleMaster {
-			role.colour = bold
+			role.Colour = Bold
 		}
 		if n.Copy != "" && n.Copy != api.CopyFresh {
-			role.text += ", " + string(n.Copy)
-			role.colour = yellow
+			role.Text += ", " + string(n.Copy)
+			role.Colour = Yellow
 		}
-		rows = append(rows, []span{{text: n.Node}, role, status, {text: vote}, {text: dash(n.Address)}, {text: dash(n.Version)}, {text: dash(p.since(n.Since))}, {yellow, conditionNames(n.Conditions)}})
+		rows = append(rows, []Span{{Text: n.Node}, role, status, {Text: vote}, {Text: Dash(n.Address)}, {Text: Dash(n.Version)}, {Text: Dash(p.Since(n.Since))}, {Yellow, conditionNames(n.Conditions)}})
 	}
-	p.table([]string{"NODE", "ROLE", "STATUS", "VOTE", "ADDRESS", "VERSION", "SINCE", "CONDITIONS"}, rows)
+	p.Table([]string{"NODE", "ROLE", "STATUS", "VOTE", "ADDRESS", "VERSION", "SINCE", "CONDITIONS"}, rows)
 }
 
 // roleWord returns the role of a member for people. A board without a vote is no voter to them, though it

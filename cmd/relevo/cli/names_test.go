@@ -23,7 +23,7 @@ func TestNewNames(t *testing.T) {
 		api.Status{Quorum: api.Quorum{Leader: "n<3"}}, api.History{Changes: []api.Change{{Reason: "first"}}}, api.Explanation{Change: &api.Change{Reason: "first"}},
 		boards(), api.AccessList{Access: []api.Access{{Created: at, Expires: at}}},
 	} {
-		out, err := encode(formatJSON, v)
+		out, err := encode(FormatJSON, v)
 		if err != nil || !json.Valid([]byte(out)) {
 			t.Fatalf("%v: %s", err, out)
 		}

@@ -12,145 +12,146 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// order describes a command that changes something in the cluster. The agent decides whether the
+// Order describes a command that changes something in the cluster. The agent decides whether the
 // caller's role allows it: docs/security.md.
-type order struct {
-	verb             api.Verb
-	use, short, long string
-	to, force        string // help texts of the flags; "" = the command has no such flag
-	node             bool   // the command takes the name of a node as argument
-	follow           bool   // the command waits for the new master
-	departs          bool   // the command takes a host out of the cluster
+type Order struct {
+	Verb             api.Verb
+	Use, Short, Long string
+	To, Force        string // help texts of the flags; "" = the command has no such flag
+	Node             bool   // the command takes the name of a node as argument
+	Follow           bool   // the command waits for the new master
+	Departs          bool   // the command takes a host out of the cluster
 }
 
 // masterOrders are about who is the master, hostOrders about who belongs to the cluster.
 var (
-	masterOrders = []order{
-		{verb: api.VerbPause, use: "pause", short: "Turn automatic failover off, for maintenance",
-			long: "Turn automatic failover off, for maintenance: the master keeps running even if it loses\n" +
+	masterOrders = []Order{
+		{Verb: api.VerbPause, Use: "pause", Short: "Turn automatic failover off, for maintenance",
+			Long: "Turn automatic failover off, for maintenance: the master keeps running even if it loses\n" +
 				"contact with the others, and no standby is promoted. `relevo resume` turns it on again."},
-		{verb: api.VerbResume, use: "resume", short: "Turn automatic failover on again",
-			long: "Turn automatic failover on again after `relevo pause`. No standby is promoted before the\n" +
+		{Verb: api.VerbResume, Use: "resume", Short: "Turn automatic failover on again",
+			Long: "Turn automatic failover on again after `relevo pause`. No standby is promoted before the\n" +
 				"master has confirmed it: until then it may run the control plane without a lease.",
-			force: "do not wait for the master: you confirm that no control plane is running"},
-		{verb: api.VerbFailover, use: "failover", short: "Promote a standby manually",
-			long: "Promote a standby manually: after too many failovers, with fewer than three voters, or\n" +
+			Force: "do not wait for the master: you confirm that no control plane is running"},
+		{Verb: api.VerbFailover, Use: "failover", Short: "Promote a standby manually",
+			Long: "Promote a standby manually: after too many failovers, with fewer than three voters, or\n" +
 				"when the replica lags too far. To prevent split brain, it still waits for the old lease to\n" +
 				"expire.",
-			to:     "`node` to promote (default: the one with the newest replica)",
-			force:  "ignore readiness, lag, the failover limit and the number of voters; writes that the replica lacks are lost",
-			follow: true},
-		{verb: api.VerbAcknowledge, use: "acknowledge", short: "Acknowledge recent failovers and lost writes",
-			long: "Acknowledge recent failovers. They no longer count against\nmax_failovers, or for the backoff that delays the next failover.\n\n" +
+			To:     "`node` to promote (default: the one with the newest replica)",
+			Force:  "ignore readiness, lag, the failover limit and the number of voters; writes that the replica lacks are lost",
+			Follow: true},
+		{Verb: api.VerbAcknowledge, Use: "acknowledge", Short: "Acknowledge recent failovers and lost writes",
+			Long: "Acknowledge recent failovers. They no longer count against\nmax_failovers, or for the backoff that delays the next failover.\n\n" +
 				"It also acknowledges the lost writes that `relevo status` reports. Their data may be pruned\nafterwards, so run `relevo diff-lost` first."},
-		{verb: api.VerbStepDown, use: "step-down", short: "Demote the master; see switchover",
-			long: "Demote the master. Without --force this does the same as `relevo switchover`. With\n" +
+		{Verb: api.VerbStepDown, Use: "step-down", Short: "Demote the master; see switchover",
+			Long: "Demote the master. Without --force this does the same as `relevo switchover`. With\n" +
 				"--force the master stops even if no standby is ready, and writes that no standby has\nmay be lost.",
-			to:     "`node` that takes over (default: the one with the newest replica)",
-			force:  "stop the master even if checks fail",
-			follow: true},
+			To:     "`node` that takes over (default: the one with the newest replica)",
+			Force:  "stop the master even if checks fail",
+			Follow: true},
 	}
-	hostOrders = []order{
-		{verb: api.VerbLeave, use: "leave", short: "Remove this host from the cluster", departs: true,
-			long:  "Remove this host from the cluster, and give its vote to another. A master hands over\nfirst, and leaves only when its successor serves.\nThe host stays away, also after a restart, until it joins again with a new token.\n`apt remove relevo` does this automatically.",
-			force: "leave even if Kubernetes stops, or the others have no quorum to replace this host's vote"},
-		{verb: api.VerbLost, use: "lost NODE", short: "Declare a host powered off, so that its pods and applications move", node: true,
-			long: "Declare a host powered off (manual fencing). Kubernetes reschedules its pods and frees its\n" +
+	hostOrders = []Order{
+		{Verb: api.VerbLeave, Use: "leave", Short: "Remove this host from the cluster", Departs: true,
+			Long:  "Remove this host from the cluster, and give its vote to another. A master hands over\nfirst, and leaves only when its successor serves.\nThe host stays away, also after a restart, until it joins again with a new token.\n`apt remove relevo` does this automatically.",
+			Force: "leave even if Kubernetes stops, or the others have no quorum to replace this host's vote"},
+		{Verb: api.VerbLost, Use: "lost NODE", Short: "Declare a host powered off, so that its pods and applications move", Node: true,
+			Long: "Declare a host powered off (manual fencing). Kubernetes reschedules its pods and frees its\n" +
 				"volumes at once, and its applications start elsewhere from their newest copy. Unplug it\n" +
 				"first: a host that is only partitioned keeps running its containers, so there would be two\n" +
 				"writers. It remains a member, and may return.\n\n" +
 				"A host whose disk has failed may stay on. Its agent then ends the pods of its applications\n" +
 				"and protected volumes, and only these move."},
-		{verb: api.VerbRemove, use: "remove NODE", short: "Remove a lost host from the cluster", node: true, departs: true,
-			long: "Remove a host that has failed and will not come back. Another host gets its vote, its\n" +
+		{Verb: api.VerbRemove, Use: "remove NODE", Short: "Remove a lost host from the cluster", Node: true, Departs: true,
+			Long: "Remove a host that has failed and will not come back. Another host gets its vote, its\n" +
 				"certificate is refused from then on, and the gossip key is changed.",
-			force: "remove it although it may have the newest data or is alive, for instance because it was stolen; credentials and tokens created on it are revoked"},
+			Force: "remove it although it may have the newest data or is alive, for instance because it was stolen; credentials and tokens created on it are revoked"},
 	}
 )
 
-func newOrderCommands(a *app, orders []order) []*cobra.Command {
+func newOrderCommands(a *App, orders []Order) []*cobra.Command {
 	var out []*cobra.Command
 	for _, o := range orders {
-		out = append(out, o.command(a))
+		out = append(out, o.Command(a))
 	}
 	return out
 }
 
-func (o order) command(a *app) *cobra.Command {
-	cmd := &cobra.Command{Use: o.use, Short: o.short, Long: o.long, Args: cobra.NoArgs}
-	if o.node {
+// Command returns the command, with the flag --why.
+func (o Order) Command(a *App) *cobra.Command {
+	cmd := &cobra.Command{Use: o.Use, Short: o.Short, Long: o.Long, Args: cobra.NoArgs}
+	if o.Node {
 		cmd.Args = cobra.ExactArgs(1)
 	}
-	req := api.Order{Verb: o.verb}
+	req := api.Order{Verb: o.Verb}
 	cmd.Flags().StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
-	if o.to != "" {
-		cmd.Flags().StringVar(&req.To, "to", "", o.to)
+	if o.To != "" {
+		cmd.Flags().StringVar(&req.To, "to", "", o.To)
 		argumentFor(cmd, "to", "NODE")
 	}
-	if o.force != "" {
-		cmd.Flags().BoolVar(&req.Force, "force", false, o.force)
+	if o.Force != "" {
+		cmd.Flags().BoolVar(&req.Force, "force", false, o.Force)
 	}
 	var yes bool
-	if o.departs {
+	if o.Departs {
 		cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask if applications depend on the host")
 	}
 	var wait *masterWait
-	if o.follow {
+	if o.Follow {
 		wait = addWait(cmd, time.Minute)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if o.node {
+		if o.Node {
 			req.To = args[0]
 		}
-		req.By = a.env("SUDO_USER")
-		c, err := a.client()
+		req.By = a.Env("SUDO_USER")
+		c, err := a.Client()
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		if o.departs {
-			d := setup.Dialogue{In: interactive(cmd.InOrStdin()), Out: a.stderr, Yes: yes || req.Force}
+		if o.Departs {
+			d := setup.Dialogue{In: Interactive(cmd.InOrStdin()), Out: a.Stderr, Yes: yes || req.Force}
 			if err := confirmDeparture(cmd.Context(), c, req.To, d); err != nil {
 				return err
 			}
 		}
 		var copies []string
-		if o.verb == api.VerbLost { // Afterwards they are in use.
+		if o.Verb == api.VerbLost { // Afterwards they are in use.
 			copies = a.describeCopies(cmd.Context(), c, req.To)
 		}
-		begin := a.now()
+		begin := a.Now()
 		done, err := c.Do(cmd.Context(), req)
 		if err != nil {
 			return err
 		}
 		if done.Text != "" {
-			fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+			fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
 		}
 		for _, line := range copies {
-			fmt.Fprintln(a.stdout, sanitize.Printable(line))
+			fmt.Fprintln(a.Stdout, sanitize.Printable(line))
 		}
-		if !o.follow || wait.off() {
+		if !o.Follow || wait.off() {
 			return nil
 		}
-		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.stderr)
+		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.Stderr)
 		if err != nil {
 			return err
 		}
-		a.printMaster(m, begin)
+		a.PrintMaster(m, begin)
 		return nil
 	}
 	return cmd
 }
 
-// printMaster prints which host is the master, and the time since begin.
-func (a *app) printMaster(m *api.Master, begin time.Time) {
-	fmt.Fprintf(a.stdout, "%s is the master in term %d, after %v\n", sanitize.Printable(m.Node), m.Term, a.now().Sub(begin).Round(100*time.Millisecond))
+// PrintMaster prints which host is the master, and the time since begin.
+func (a *App) PrintMaster(m *api.Master, begin time.Time) {
+	fmt.Fprintf(a.Stdout, "%s is the master in term %d, after %v\n", sanitize.Printable(m.Node), m.Term, a.Now().Sub(begin).Round(100*time.Millisecond))
 }
 
-// order sends an order to the agent and returns its answer.
-func (a *app) order(ctx context.Context, o api.Order) (api.Done, error) {
-	o.By = a.env("SUDO_USER")
-	c, err := a.client()
+// Order sends an order to the agent and returns its answer.
+func (a *App) Order(ctx context.Context, o api.Order) (api.Done, error) {
+	o.By = a.Env("SUDO_USER")
+	c, err := a.Client()
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -158,10 +159,10 @@ func (a *app) order(ctx context.Context, o api.Order) (api.Done, error) {
 	return c.Do(ctx, o)
 }
 
-// printDone prints the agent's answer to an order. It takes and returns the order's error.
-func (a *app) printDone(done api.Done, err error) error {
+// PrintDone prints the agent's answer to an order. It takes and returns the order's error.
+func (a *App) PrintDone(done api.Done, err error) error {
 	if err == nil {
-		fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+		fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
 	}
 	return err
 }

@@ -48,7 +48,7 @@ func TestRemove(t *testing.T) {
 
 func TestLeasePaused(t *testing.T) {
 	note := filepath.Join(t.TempDir(), "lease")
-	for deadline, want := range map[time.Duration]int{leasefile.Forever: exitOK, time.Hour: exitError} {
+	for deadline, want := range map[time.Duration]int{leasefile.Forever: ExitOK, time.Hour: ExitError} {
 		if err := leasefile.Write(note, leasefile.Lease{Node: "n1", Term: 1, TTL: time.Second, Deadline: deadline}); err != nil {
 			t.Fatal(err)
 		}

@@ -12,7 +12,7 @@ import (
 
 // newPacketSocketCommand returns the command that relevo-packet.socket starts for each connection.
 // The connection is its standard input.
-func newPacketSocketCommand(a *app) *cobra.Command {
+func newPacketSocketCommand(a *App) *cobra.Command {
 	return &cobra.Command{Use: "packet-socket", Hidden: true, Args: cobra.NoArgs, Short: "Hand a packet socket to the agent; systemd starts it",
 		RunE: func(*cobra.Command, []string) error {
 			c, err := net.FileConn(a.stdin)

@@ -25,8 +25,8 @@ func TestPacketSocketByHand(t *testing.T) {
 	defer udp.Close()
 	for _, in := range []*os.File{null, udp} {
 		var out, errs bytes.Buffer
-		a := &app{stdin: in, stdout: &out, stderr: &errs, now: time.Now, env: func(string) string { return "" }}
-		if code := run(t.Context(), []string{"packet-socket"}, a); code != exitError || !strings.Contains(errs.String(), "systemd starts this command for relevo-packet.socket") || out.Len() > 0 {
+		a := &App{stdin: in, Stdout: &out, Stderr: &errs, Now: time.Now, Env: func(string) string { return "" }}
+		if code := Run(t.Context(), []string{"packet-socket"}, a); code != ExitError || !strings.Contains(errs.String(), "systemd starts this command for relevo-packet.socket") || out.Len() > 0 {
 			t.Errorf("code %d, %s%s", code, out.String(), errs.String())
 		}
 	}

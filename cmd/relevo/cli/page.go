@@ -10,63 +10,74 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// span holds a piece of a line and its colour; "" = none.
-type span struct{ colour, text string }
+// Span holds a piece of a line and its colour; "" = none.
+type Span struct{ Colour, Text string }
 
+// The colours of a [Span].
 const (
-	red    = "\x1b[31m"
-	yellow = "\x1b[33m"
-	green  = "\x1b[32m"
-	bold   = "\x1b[1m"
-	faint  = "\x1b[2m"
+	Red    = "\x1b[31m"
+	Yellow = "\x1b[33m"
+	Green  = "\x1b[32m"
+	Bold   = "\x1b[1m"
+	Faint  = "\x1b[2m"
 	plain  = "\x1b[0m"
 )
 
-// page collects text for a person. All of it goes through spans, which are cleaned, so text from
+// Page collects text for a person. All of it goes through spans, which are cleaned, so text from
 // the network cannot control the terminal.
-type page struct {
+type Page struct {
 	b       strings.Builder
-	now     time.Time
+	Now     time.Time
 	colour  bool
 	columns int  // longer lines are wrapped; 0 = they are not
 	ascii   bool // the terminal shows no other characters
 }
 
-// newPage returns an empty page for the standard output. If that is a terminal, the page has its
+// NewPage returns an empty page for the standard output. If that is a terminal, the page has its
 // width, the colours that it wants, and the characters that it can show. Scripts get whole lines.
-func (a *app) newPage() *page {
-	p := &page{now: a.now()}
+func (a *App) NewPage() *Page {
+	p := &Page{Now: a.Now()}
 	if a.agent != nil {
-		p.now = p.now.Add(-a.agent.Ahead())
+		p.Now = p.Now.Add(-a.agent.Ahead())
 	}
 	if a.screen != nil {
-		p.colour, p.columns, p.ascii = a.env("NO_COLOR") == "" && a.env("TERM") != "dumb", a.columns(), !utf8Locale(a.env)
+		p.colour, p.columns, p.ascii = a.Env("NO_COLOR") == "" && a.Env("TERM") != "dumb", a.columns(), !utf8Locale(a.Env)
 	}
 	return p
 }
 
-func (p *page) write(s span) {
-	text := sanitize.Printable(s.text)
+// String returns the text so far.
+func (p *Page) String() string { return p.b.String() }
+
+// Len returns the length of that text.
+func (p *Page) Len() int { return p.b.Len() }
+
+// Append adds the text of another page.
+func (p *Page) Append(other *Page) { p.b.WriteString(other.String()) }
+
+func (p *Page) write(s Span) {
+	text := sanitize.Printable(s.Text)
 	if p.ascii {
 		text = toASCII(text)
 	}
-	if p.colour && s.colour != "" && text != "" {
-		text = s.colour + text + plain
+	if p.colour && s.Colour != "" && text != "" {
+		text = s.Colour + text + plain
 	}
 	p.b.WriteString(text)
 }
 
-// line writes a line of spans. What follows after a break is indented as far as the first word.
-func (p *page) line(spans ...span) {
+// Line writes a line of spans. What follows after a break is indented as far as the first word.
+func (p *Page) Line(spans ...Span) {
 	indent := 0
 	if len(spans) > 0 {
-		indent = len(spans[0].text) - len(strings.TrimLeft(spans[0].text, " "))
+		indent = len(spans[0].Text) - len(strings.TrimLeft(spans[0].Text, " "))
 	}
 	p.flow(0, indent, spans...)
 	p.b.WriteByte('\n')
 }
 
-func (p *page) text(format string, args ...any) { p.line(span{text: fmt.Sprintf(format, args...)}) }
+// Text writes a formatted line without colour.
+func (p *Page) Text(format string, args ...any) { p.Line(Span{Text: fmt.Sprintf(format, args...)}) }
 
 // Limits of a table. Without them a short answer from a hostile agent could fill the memory: one
 // wide cell pads every row. A cell wider than maxColumn breaks the alignment of its own row.
@@ -75,13 +86,13 @@ const (
 	maxRows   = 20000
 )
 
-// table writes rows with aligned columns.
-func (p *page) table(head []string, rows [][]span) {
-	all := make([][]span, 0, len(rows)+1)
+// Table writes rows with aligned columns.
+func (p *Page) Table(head []string, rows [][]Span) {
+	all := make([][]Span, 0, len(rows)+1)
 	if len(head) > 0 {
-		h := make([]span, len(head))
+		h := make([]Span, len(head))
 		for i, t := range head {
-			h[i] = span{faint, t}
+			h[i] = Span{Faint, t}
 		}
 		all = append(all, h)
 	}
@@ -92,41 +103,41 @@ func (p *page) table(head []string, rows [][]span) {
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			widths[i] = max(widths[i], min(width(c.text), maxColumn))
+			widths[i] = max(widths[i], min(width(c.Text), maxColumn))
 		}
 	}
 	for _, row := range all {
 		last := len(row) - 1
-		for last > 0 && row[last].text == "" {
+		for last > 0 && row[last].Text == "" {
 			last--
 		}
 		at := 0
 		for i, c := range row[:last] {
-			gap := max(widths[i]-width(c.text), 0) + 2
+			gap := max(widths[i]-width(c.Text), 0) + 2
 			p.write(c)
 			p.b.WriteString(strings.Repeat(" ", gap))
-			at += width(c.text) + gap
+			at += width(c.Text) + gap
 		}
 		p.flow(at, at, row[last])
 		p.b.WriteByte('\n')
 	}
 	if more := len(rows) - maxRows; more > 0 {
-		p.text("(%d more)", more)
+		p.Text("(%d more)", more)
 	}
 }
 
 func width(s string) int { return utf8.RuneCountInString(sanitize.Printable(s)) }
 
-// since returns the time that has passed since t, "" if t is not set.
-func (p *page) since(t time.Time) string {
+// Since returns the time that has passed since t, "" if t is not set.
+func (p *Page) Since(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
-	return human(max(0, p.now.Sub(t)))
+	return Duration(max(0, p.Now.Sub(t)))
 }
 
-// human formats a duration with at most two units: 0.4s, 12s, 3m 20s, 2h 5m, 4d 3h.
-func human(d time.Duration) string {
+// Duration formats a duration with at most two units: 0.4s, 12s, 3m 20s, 2h 5m, 4d 3h.
+func Duration(d time.Duration) string {
 	two := func(big time.Duration, b string, small time.Duration, s string) string {
 		if rest := d % big / small; rest > 0 {
 			return fmt.Sprintf("%d%s %d%s", d/big, b, rest, s)
@@ -136,7 +147,7 @@ func human(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
 	case d < 0:
-		return "-" + human(-max(d, -math.MaxInt64)) // the smallest int64 cannot be negated
+		return "-" + Duration(-max(d, -math.MaxInt64)) // the smallest int64 cannot be negated
 	case d < 10*time.Second:
 		return fmt.Sprintf("%.1fs", d.Seconds())
 	case d < time.Minute:
@@ -149,12 +160,13 @@ func human(d time.Duration) string {
 	return two(day, "d", time.Hour, "h")
 }
 
+// seconds is [Duration] for a number from an answer, which may be of any size.
 func seconds(s float64) string {
-	return human(time.Duration(min(max(s, -3e9), 3e9) * float64(time.Second)))
+	return Duration(time.Duration(min(max(s, -3e9), 3e9) * float64(time.Second)))
 }
 
-// size formats a number of bytes: 1.5 kB, 250 MB.
-func size(b float64) string {
+// Size formats a number of bytes: 1.5 kB, 250 MB.
+func Size(b float64) string {
 	units := []string{"B", "kB", "MB", "GB", "TB", "PB"}
 	i := 0
 	for b >= 1000 && i < len(units)-1 {
@@ -166,15 +178,16 @@ func size(b float64) string {
 	return fmt.Sprintf("%.1f %s", b, units[i])
 }
 
-// count returns "1 standby", "2 standbys".
-func count(n int, one, many string) string {
+// Count returns "1 standby", "2 standbys".
+func Count(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}
 	return fmt.Sprintf("%d %s", n, many)
 }
 
-func dash(s string) string {
+// Dash returns s, or "-" for an empty cell.
+func Dash(s string) string {
 	if s == "" {
 		return "-"
 	}

@@ -18,12 +18,12 @@ func TestHuman(t *testing.T) {
 		0: "0.0s", 420 * time.Millisecond: "0.4s", 9900 * time.Millisecond: "9.9s", 10 * time.Second: "10s", 59 * time.Second: "59s", time.Minute: "1m", 200 * time.Second: "3m 20s",
 		time.Hour: "1h", 125 * time.Minute: "2h 5m", 24 * time.Hour: "1d", 99 * time.Hour: "4d 3h", -time.Minute: "-1m",
 	} {
-		if got := human(d); got != want {
+		if got := Duration(d); got != want {
 			t.Errorf("%v is %q, want %q", d, got, want)
 		}
 	}
 	for b, want := range map[float64]string{0: "0 B", 999: "999 B", 1500: "1.5 kB", 3.9e9: "3.9 GB", 250e6: "250 MB", 9e18: "9000 PB"} {
-		if got := size(b); got != want {
+		if got := Size(b); got != want {
 			t.Errorf("%v bytes is %q, want %q", b, got, want)
 		}
 	}
@@ -33,8 +33,8 @@ func TestHuman(t *testing.T) {
 func TestYAMLIsJSON(t *testing.T) {
 	v := degradedStatus()
 	v.Problems = append(v.Problems, api.Problem{What: "true", Why: "1.5", Do: "- a: b # <&> \"'\n\u2028 é 😀"}, api.Problem{What: "~", Why: "0x10", Do: ""})
-	j, err1 := encode(formatJSON, v)
-	y, err2 := encode(formatYAML, v)
+	j, err1 := encode(FormatJSON, v)
+	y, err2 := encode(FormatYAML, v)
 	if err1 != nil || err2 != nil {
 		t.Fatal(err1, err2)
 	}
@@ -69,7 +69,7 @@ func TestColour(t *testing.T) {
 		{&screen{}, map[string]string{"TERM": "dumb"}, false},
 	} {
 		var out bytes.Buffer
-		run(t.Context(), []string{"--socket", socket, "status"}, &app{stdout: &out, stderr: &out, now: func() time.Time { return now }, env: func(k string) string { return c.env[k] }, screen: c.screen})
+		Run(t.Context(), []string{"--socket", socket, "status"}, &App{Stdout: &out, Stderr: &out, Now: func() time.Time { return now }, Env: func(k string) string { return c.env[k] }, screen: c.screen})
 		if got := strings.Contains(out.String(), "\x1b["); got != c.want {
 			t.Errorf("%+v: coloured: %v\n%s", c, got, out.String())
 		}

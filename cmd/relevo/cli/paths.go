@@ -25,16 +25,16 @@ func addPathFlags(cmd *cobra.Command, f *setup.Paths, withData bool) {
 	}
 }
 
-// asRoot adds the advice to use sudo to errors about permissions.
-func asRoot(err error) error {
+// AsRoot adds the advice to use sudo to errors about permissions.
+func AsRoot(err error) error {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
 		return fmt.Errorf("%w; run it with sudo", err)
 	}
 	return err
 }
 
-// interactive returns a reader for answers if in is a terminal, else nil.
-func interactive(in io.Reader) *bufio.Reader {
+// Interactive returns a reader for answers if in is a terminal, else nil.
+func Interactive(in io.Reader) *bufio.Reader {
 	f, ok := in.(*os.File)
 	if !ok {
 		return nil

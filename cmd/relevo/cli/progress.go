@@ -9,8 +9,8 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// progress tells on the standard error how far long work is: in place on a terminal, else a line now and then.
-type progress struct {
+// Progress tells on the standard error how far long work is: in place on a terminal, else a line now and then.
+type Progress struct {
 	out  io.Writer
 	live bool
 	now  func() time.Time
@@ -21,12 +21,13 @@ type progress struct {
 	open  bool // the line of the step is not ended
 }
 
-func (a *app) newProgress() *progress {
-	return &progress{out: a.stderr, live: a.screen != nil, now: a.now}
+// NewProgress returns a Progress without a step.
+func (a *App) NewProgress() *Progress {
+	return &Progress{out: a.Stderr, live: a.screen != nil, now: a.Now}
 }
 
 // Step implements job.Progress.
-func (p *progress) Step(text string) {
+func (p *Progress) Step(text string) {
 	p.End()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -35,10 +36,10 @@ func (p *progress) Step(text string) {
 }
 
 // Note implements release.Progress.
-func (p *progress) Note(text string) { p.Step(text) }
+func (p *Progress) Note(text string) { p.Step(text) }
 
 // Count implements both.
-func (p *progress) Count(done, total int64) {
+func (p *Progress) Count(done, total int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	every, form := 15*time.Second, "  %d %% of %s\n"
@@ -47,12 +48,12 @@ func (p *progress) Count(done, total int64) {
 	}
 	if total > 0 && p.now().Sub(p.shown) >= every {
 		p.shown, p.open = p.now(), p.live
-		fmt.Fprintf(p.out, form, min(100, 100*done/total), size(float64(total)))
+		fmt.Fprintf(p.out, form, min(100, 100*done/total), Size(float64(total)))
 	}
 }
 
 // End takes the count of the last step from a terminal.
-func (p *progress) End() {
+func (p *Progress) End() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.open {

@@ -15,11 +15,11 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-func newRecoverCommand(a *app) *cobra.Command {
+func newRecoverCommand(a *App) *cobra.Command {
 	var lost []string
 	var yes bool
 	req := api.Order{Verb: api.VerbRecover}
-	out := formatTable
+	out := FormatTable
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Recover from a permanent loss of quorum",
@@ -46,8 +46,8 @@ func newRecoverCommand(a *app) *cobra.Command {
 		if yes != (len(lost) > 0) && !req.DryRun {
 			return errors.New("use --lost and --yes together: --lost names the lost hosts, --yes confirms that they are off for good")
 		}
-		req.By = a.env("SUDO_USER")
-		c, err := a.client()
+		req.By = a.Env("SUDO_USER")
+		c, err := a.Client()
 		if err != nil {
 			return err
 		}
@@ -69,33 +69,33 @@ func newRecoverCommand(a *app) *cobra.Command {
 		if err := a.printPlan(plan, out, conclusion); err != nil || req.DryRun {
 			return err
 		}
-		a.code = exitOK
+		a.Code = ExitOK
 		if !plan.Possible {
 			return fmt.Errorf("nothing was changed: %s; the list above says what to do: try again after that", strings.Join(plan.Wrong(), "; "))
 		}
 		if !yes {
-			if lost, err = namesOfLost(a.stdout, interactive(cmd.InOrStdin()), plan.Lost); err != nil {
+			if lost, err = namesOfLost(a.Stdout, Interactive(cmd.InOrStdin()), plan.Lost); err != nil {
 				return err
 			}
 		}
 		slices.Sort(lost)
 		req.To = strings.Join(lost, ",")
-		begin := a.now()
+		begin := a.Now()
 		done, err := c.Do(cmd.Context(), req)
 		if err != nil {
 			return err
 		}
-		fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+		fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
 		if wait.off() || plan.To == "" {
 			return nil
 		}
-		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.stderr)
+		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.Stderr)
 		if err != nil {
 			return err
 		}
-		a.printMaster(m, begin)
-		fmt.Fprintf(a.stdout, "Keep %s switched off. To use one of them as a standby again, run `sudo relevo token create` here and `sudo relevo join TOKEN` there.\n", sanitize.Printable(strings.Join(plan.Lost, ", ")))
-		fmt.Fprintln(a.stdout, "Voters have the CA's key: if one was stolen, run `sudo relevo rotate ca` now.")
+		a.PrintMaster(m, begin)
+		fmt.Fprintf(a.Stdout, "Keep %s switched off. To use one of them as a standby again, run `sudo relevo token create` here and `sudo relevo join TOKEN` there.\n", sanitize.Printable(strings.Join(plan.Lost, ", ")))
+		fmt.Fprintln(a.Stdout, "Voters have the CA's key: if one was stolen, run `sudo relevo rotate ca` now.")
 		return nil
 	}
 	return cmd

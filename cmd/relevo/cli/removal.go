@@ -9,11 +9,11 @@ import (
 
 // newRemovalCommand returns the command that the package runs before it is removed. If it fails, the
 // package stays.
-func newRemovalCommand(a *app) *cobra.Command {
+func newRemovalCommand(a *App) *cobra.Command {
 	return &cobra.Command{
 		Use: "before-removal", Short: "Let Kubernetes go on without relevo on this host, or refuse", Hidden: true, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return setup.BeforeRemoval(cmd.Context(), a.env(uninstall.Variable), a.env("SUDO_USER"), a.stderr)
+			return setup.BeforeRemoval(cmd.Context(), a.Env(uninstall.Variable), a.Env("SUDO_USER"), a.Stderr)
 		},
 	}
 }

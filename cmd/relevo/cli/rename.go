@@ -5,14 +5,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/setup"
 )
 
-func newRenameCommand(a *app) *cobra.Command {
+func newRenameCommand(a *App) *cobra.Command {
 	var f setup.Paths
 	r := setup.NewRename()
-	r.Objection = func() error { return steps.CheckRename(steps.Root) }
+	r.Objection = a.Addons.RenameObjection
 	cmd := &cobra.Command{
 		Use:   "rename NAME",
 		Short: "Give this host another name in the cluster",
@@ -23,16 +22,16 @@ func newRenameCommand(a *app) *cobra.Command {
 			"The master cannot be renamed, and neither can a host whose vote cannot be replaced now.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if a.context != "" {
+			if a.Context != "" {
 				return errors.New("--context does not work here: run `sudo relevo rename` on the host itself")
 			}
-			c, err := a.client()
+			c, err := a.Client()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			r.Agent = setup.Agent{Client: c, By: a.env("SUDO_USER")}
-			return asRoot(r.Run(cmd.Context(), cmd.OutOrStdout(), f, args[0]))
+			r.Agent = setup.Agent{Client: c, By: a.Env("SUDO_USER")}
+			return AsRoot(r.Run(cmd.Context(), cmd.OutOrStdout(), f, args[0]))
 		},
 	}
 	cmd.Flags().StringArrayVar(&r.Address, "address", nil, "`host[:port]` of a member (default: the members that this host knows); can be repeated")

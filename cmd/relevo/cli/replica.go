@@ -18,7 +18,7 @@ type check struct {
 	failed           func(d api.Done) bool
 }
 
-func newReplicaCommand(a *app) *cobra.Command {
+func newReplicaCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{Use: "replica", Short: "Check the standbys' replicas"}
 	cmd.AddCommand(check{
 		verb: api.VerbVerify, use: "verify [NODE]", short: "Compare a standby's replica with the master's datastore",
@@ -40,10 +40,10 @@ func newReplicaCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-func (k check) command(a *app) *cobra.Command {
+func (k check) command(a *App) *cobra.Command {
 	cmd := &cobra.Command{Use: k.use, Short: k.short, Long: k.long, Args: cobra.MaximumNArgs(1)}
 	req := api.Order{Verb: k.verb}
-	out := formatTable
+	out := FormatTable
 	cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
 	if k.compareOnly != "" {
 		cmd.Flags().BoolVar(&req.Keep, "compare-only", false, k.compareOnly)
@@ -52,23 +52,23 @@ func (k check) command(a *app) *cobra.Command {
 		if len(args) > 0 {
 			req.To = args[0]
 		}
-		done, err := a.order(cmd.Context(), req)
+		done, err := a.Order(cmd.Context(), req)
 		if err != nil {
 			return err
 		}
 		if k.failed(done) {
-			a.code = exitDegraded
+			a.Code = ExitDegraded
 		}
-		return a.print(out, done, func(p *page) {
+		return a.Print(out, done, func(p *Page) {
 			for line := range strings.Lines(done.Text) {
-				p.text("%s", strings.TrimSuffix(line, "\n"))
+				p.Text("%s", strings.TrimSuffix(line, "\n"))
 			}
 		})
 	}
 	return cmd
 }
 
-func newRehearseCommand(a *app) *cobra.Command {
+func newRehearseCommand(a *App) *cobra.Command {
 	return check{
 		verb: api.VerbRehearse, use: "rehearse [NODE]", short: "Test a failover in a sandbox on a standby",
 		long: "Test a failover on a standby (default: all), without affecting the cluster. The replica is\n" +

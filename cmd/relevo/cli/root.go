@@ -19,58 +19,59 @@ import (
 
 // Exit codes. Scripts rely on them.
 const (
-	exitOK       = 0
-	exitError    = 1
-	exitUsage    = 2 // the command line is wrong; nothing was done
-	exitDegraded = 3 // the command worked, and found problems
-	// exitData (EX_DATAERR) keeps systemd from restarting a service that fails until a person
+	ExitOK       = 0
+	ExitError    = 1
+	ExitUsage    = 2 // the command line is wrong; nothing was done
+	ExitDegraded = 3 // the command worked, and found problems
+	// ExitData (EX_DATAERR) keeps systemd from restarting a service that fails until a person
 	// has corrected something: the unit files list it in RestartPreventExitStatus=.
-	exitData = 65
+	ExitData = 65
 )
 
-// app holds what the commands use of the process: streams, clock, environment, terminal. Tests
+// App holds what the commands use of the process: streams, clock, environment, terminal. Tests
 // replace them.
-type app struct {
+type App struct {
+	Addons         Addons
 	version        string
-	stdout, stderr io.Writer
-	now            func() time.Time
-	env            func(string) string
+	Stdout, Stderr io.Writer
+	Now            func() time.Time
+	Env            func(string) string
 	screen         *screen // nil if stdout is no terminal
 	stdin          *os.File
 	tick           time.Duration // how often top refreshes; 0 = topEvery; set by tests
 
 	agent   *api.Client // the last that was asked; it knows the cluster's time
-	socket  string
-	context string // an access file for a remote cluster; "" = use the socket
+	Socket  string
+	Context string // an access file for a remote cluster; "" = use the socket
 	started bool   // a command has started: errors from now on are not usage errors
-	code    int    // exit code of a command that ends without an error
+	Code    int    // exit code of a command that ends without an error
 }
 
-// run executes one command line and returns the exit code.
-func run(ctx context.Context, args []string, a *app) int {
-	root := newRootCommand(a)
+// Run executes one command line and returns the exit code.
+func Run(ctx context.Context, args []string, a *App) int {
+	root := NewRootCommand(a)
 	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
 		a.complete(root)
 	}
 	root.SetArgs(append([]string{}, args...)) // nil would mean os.Args to cobra
-	root.SetOut(a.stdout)
-	root.SetErr(a.stderr)
+	root.SetOut(a.Stdout)
+	root.SetErr(a.Stderr)
 	root.SetContext(ctx)
 	cmd, err := root.ExecuteC()
 	switch {
 	case err == nil:
-		return a.code
+		return a.Code
 	case !a.started:
 		usage := ""
 		if !cmd.HasSubCommands() {
 			usage = "Usage: " + cmd.UseLine() + "\n"
 		}
-		fmt.Fprintf(a.stderr, "relevo: %s\n%sSee `%s --help`.\n", sanitize.PrintableLines(err.Error()), usage, cmd.CommandPath())
-		return exitUsage
-	case errors.Is(err, api.ErrNotRunning) && a.socket == config.DefaultSocket:
+		fmt.Fprintf(a.Stderr, "relevo: %s\n%sSee `%s --help`.\n", sanitize.PrintableLines(err.Error()), usage, cmd.CommandPath())
+		return ExitUsage
+	case errors.Is(err, api.ErrNotRunning) && a.Socket == config.DefaultSocket:
 		err = notRunning(err, config.DefaultPath)
 	}
-	fmt.Fprintf(a.stderr, "relevo: %s\n", sanitize.PrintableLines(err.Error())) // it may hold text from the network
+	fmt.Fprintf(a.Stderr, "relevo: %s\n", sanitize.PrintableLines(err.Error())) // it may hold text from the network
 	return exitCode(err)
 }
 
@@ -78,9 +79,9 @@ func run(ctx context.Context, args []string, a *app) int {
 // as systemctl's, does not count: scripts would take it for one of ours.
 func exitCode(err error) int {
 	if errors.As(err, &permanentError{}) {
-		return exitData
+		return ExitData
 	}
-	return exitError
+	return ExitError
 }
 
 // notRunning explains why no agent answers. Without a configuration the agent's unit does not
@@ -102,7 +103,11 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-func newRootCommand(a *app) *cobra.Command {
+// Permanent marks err so that the command ends with [ExitData].
+func Permanent(err error) error { return permanentError{err} }
+
+// NewRootCommand returns the tree of all commands.
+func NewRootCommand(a *App) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "relevo",
 		Short: "High availability for a single Kubernetes master",
@@ -114,38 +119,39 @@ func newRootCommand(a *app) *cobra.Command {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	socket := a.env("RELEVO_SOCKET")
+	socket := a.Env("RELEVO_SOCKET")
 	if socket == "" {
 		socket = config.DefaultSocket
 	}
-	root.PersistentFlags().StringVar(&a.socket, "socket", socket, "`path` of the agent's socket; also $RELEVO_SOCKET")
-	root.PersistentFlags().StringVar(&a.context, "context", a.env("RELEVO_CONTEXT"), "credential `file` from `relevo access create`, to reach a cluster over the network; also $RELEVO_CONTEXT")
+	root.PersistentFlags().StringVar(&a.Socket, "socket", socket, "`path` of the agent's socket; also $RELEVO_SOCKET")
+	root.PersistentFlags().StringVar(&a.Context, "context", a.Env("RELEVO_CONTEXT"), "credential `file` from `relevo access create`, to reach a cluster over the network; also $RELEVO_CONTEXT")
 	// A command that asks has its own --yes in the place of this one, so scripts need not know which commands ask.
 	root.PersistentFlags().BoolP("yes", "y", false, "do not ask; a command without questions ignores it")
 
-	for _, g := range []struct {
-		id, title string
-		cmds      []*cobra.Command
-	}{
-		{"look", "Inspect the cluster:", []*cobra.Command{newStatusCommand(a), newWorkloadsCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a), newHistoryCommand(a), newExplainCommand(a), newWebCommand(a), newNotifyCommand(a)}},
-		{"master", "Move the master, and pause failover for maintenance:", append([]*cobra.Command{newSwitchoverCommand(a)}, newOrderCommands(a, masterOrders)...)},
-		{"hosts", "Create a cluster, add and remove hosts:", append([]*cobra.Command{newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a)}, newOrderCommands(a, hostOrders)...)},
-		{"deploy", "Install Kubernetes and applications:", []*cobra.Command{newDeployCommand(a), newAppCommand(a), newVolumeCommand(a)}},
-		{"update", "Maintain the hosts:", []*cobra.Command{newUpdateCommand(a), newRebootCommand(a), newPoweroffCommand(a), newUpgradeCommand(a), newVIPCommand(a)}},
-		{"backup", "Back up and restore:", []*cobra.Command{newBackupCommand(a), newRestoreCommand(a)}},
-		{"domains", "Share services with other clusters:", []*cobra.Command{newDomainCommand(a)}},
-		{"repair", "Find problems, check the replicas, recover:", []*cobra.Command{newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a)}},
-		{"keys", "Manage access and keys:", []*cobra.Command{newAccessCommand(a), newRotateCommand(a), newKubernetesCommand(a)}},
-		{"tool", "Configuration, version and help:", []*cobra.Command{newConfigCommand(a), newVersionCommand(a)}},
-		{"systemd", "Started by systemd:", []*cobra.Command{newAgentCommand(a), newFirstbootCommand(a), newLeaseCommand(), newFenceCommand()}},
-	} {
-		root.AddGroup(&cobra.Group{ID: g.id, Title: g.title})
-		for _, c := range g.cmds {
-			c.GroupID = g.id
+	groups := []Group{
+		{ID: "look", Title: "Inspect the cluster:", Commands: []*cobra.Command{newStatusCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a), newHistoryCommand(a), newExplainCommand(a)}},
+		{ID: "master", Title: "Move the master, and pause failover for maintenance:", Commands: append([]*cobra.Command{newSwitchoverCommand(a)}, newOrderCommands(a, masterOrders)...)},
+		{ID: "hosts", Title: "Create a cluster, add and remove hosts:", Commands: append([]*cobra.Command{newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a)}, newOrderCommands(a, hostOrders)...)},
+		{ID: "repair", Title: "Find problems, check the replicas, recover:", Commands: []*cobra.Command{newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a)}},
+		{ID: "keys", Title: "Manage access and keys:", Commands: []*cobra.Command{newAccessCommand(a), newRotateCommand(a), newKubernetesCommand(a)}},
+		{ID: "tool", Title: "Configuration, version and help:", Commands: []*cobra.Command{newConfigCommand(a), newVersionCommand(a)}},
+		{ID: "systemd", Title: "Started by systemd:", Commands: []*cobra.Command{newAgentCommand(a), newFirstbootCommand(a), newLeaseCommand(), newFenceCommand()}},
+		{Commands: []*cobra.Command{newRehearsalCommand(), newPacketSocketCommand(a), newStayWorkerCommand(), newStaticPodsCommand(a), newRemovalCommand(a), newManCommand(a)}},
+	}
+	if a.Addons.Commands != nil {
+		for _, g := range a.Addons.Commands(a) {
+			groups = insertGroup(groups, g)
+		}
+	}
+	for _, g := range groups {
+		if g.ID != "" {
+			root.AddGroup(&cobra.Group{ID: g.ID, Title: g.Title})
+		}
+		for _, c := range g.Commands {
+			c.GroupID = g.ID
 			root.AddCommand(c)
 		}
 	}
-	root.AddCommand(newRehearsalCommand(), newPacketSocketCommand(a), newStayWorkerCommand(), newStepCommand(a), newAppPipeCommand(a), newStaticPodsCommand(a), newRemovalCommand(a), newManCommand(a))
 	root.SetHelpCommandGroupID("tool")
 	root.SetCompletionCommandGroupID("tool")
 	root.InitDefaultHelpCmd()
@@ -155,7 +161,7 @@ func newRootCommand(a *app) *cobra.Command {
 		c.Long = c.Short + "."
 	}
 	root.SetFlagErrorFunc(explainFlag)
-	addExamples(root, examples())
+	addExamples(root, AllExamples(a.Addons))
 	a.prepare(root)
 	if help, _, err := root.Find([]string{"help"}); err == nil {
 		help.Args = func(_ *cobra.Command, args []string) error {
@@ -163,7 +169,7 @@ func newRootCommand(a *app) *cobra.Command {
 			if err != nil || !cmd.HasSubCommands() {
 				return err
 			}
-			return unknownCommand(cmd, rest)
+			return UnknownCommand(cmd, rest)
 		}
 	}
 	return root
@@ -174,14 +180,14 @@ func init() {
 }
 
 // prepare makes every command from cmd down check its arguments, and set a.started when it starts.
-func (a *app) prepare(cmd *cobra.Command) {
+func (a *App) prepare(cmd *cobra.Command) {
 	for _, c := range cmd.Commands() {
 		a.prepare(c)
 	}
 	if cmd.Runnable() {
 		checkArguments(cmd)
 	} else {
-		cmd.Args = unknownCommand
+		cmd.Args = UnknownCommand
 		cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 	}
 	if f := cmd.RunE; f != nil {

@@ -14,10 +14,10 @@ import (
 // TestForeignExitCode checks that the exit code of systemctl does not become ours.
 func TestForeignExitCode(t *testing.T) {
 	other := exec.CommandContext(t.Context(), "sh", "-c", "exit 3").Run()
-	if code := exitCode(fmt.Errorf("start the agent: %w", other)); other == nil || code != exitError {
+	if code := exitCode(fmt.Errorf("start the agent: %w", other)); other == nil || code != ExitError {
 		t.Errorf("%v: exit code %d", other, code)
 	}
-	if code := exitCode(fmt.Errorf("x: %w", permanentError{other})); code != exitData {
+	if code := exitCode(fmt.Errorf("x: %w", permanentError{other})); code != ExitData {
 		t.Errorf("exit code %d", code)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-func newRotateCommand(a *app) *cobra.Command {
+func newRotateCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rotate",
 		Short: "Rotate the cluster's keys",
@@ -22,19 +22,19 @@ func newRotateCommand(a *app) *cobra.Command {
 		{"tokens", "Revoke all tokens that were created so far"},
 	} {
 		cmd.AddCommand(&cobra.Command{Use: what.what, Short: what.short, Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.printDone(a.order(cmd.Context(), api.Order{Verb: api.VerbRotate, To: what.what}))
+			return a.PrintDone(a.Order(cmd.Context(), api.Order{Verb: api.VerbRotate, To: what.what}))
 		}})
 	}
-	cmd.AddCommand(newRotateCACommand(a), question[api.Rotation]{
-		use:   "status",
-		short: "Show the progress of a key rotation",
-		ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Rotation, error) { return c.Rotation(ctx) },
-		show:  func(p *page, r api.Rotation, _ []string) { showRotation(p, r) },
-	}.command(a))
+	cmd.AddCommand(newRotateCACommand(a), Question[api.Rotation]{
+		Use:   "status",
+		Short: "Show the progress of a key rotation",
+		Ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Rotation, error) { return c.Rotation(ctx) },
+		Show:  func(p *Page, r api.Rotation, _ []string) { showRotation(p, r) },
+	}.Command(a))
 	return cmd
 }
 
-func newRotateCACommand(a *app) *cobra.Command {
+func newRotateCACommand(a *App) *cobra.Command {
 	o := api.Order{Verb: api.VerbRotate, To: "ca"}
 	cmd := &cobra.Command{
 		Use:   "ca",
@@ -63,37 +63,37 @@ func newRotateCACommand(a *app) *cobra.Command {
 		if *cancel {
 			o.Verb = api.VerbRotateCancel
 		}
-		return a.printDone(a.order(cmd.Context(), o))
+		return a.PrintDone(a.Order(cmd.Context(), o))
 	}
 	return cmd
 }
 
-func showRotation(p *page, r api.Rotation) {
+func showRotation(p *Page, r api.Rotation) {
 	if r.GossipKey.Stage == 0 && r.CA.Stage == 0 {
-		p.text("No key change is in progress.")
+		p.Text("No key change is in progress.")
 	}
 	showStep(p, "The gossip key", r.GossipKey)
 	showStep(p, "The CA", r.CA.RotationStep)
 	if r.CA.Stage == 1 {
-		p.text("The new CA issues no certificates yet: `relevo rotate ca --cancel` undoes the change.")
+		p.Text("The new CA issues no certificates yet: `relevo rotate ca --cancel` undoes the change.")
 	}
 	if len(r.CA.Missing) > 0 && r.CA.Stage > 1 {
-		p.text("No certificate from the new CA yet: %s. The old CA stays trusted for them until they are back or removed; `relevo rotate ca --finish` ends the wait.", strings.Join(r.CA.Missing, ", "))
+		p.Text("No certificate from the new CA yet: %s. The old CA stays trusted for them until they are back or removed; `relevo rotate ca --finish` ends the wait.", strings.Join(r.CA.Missing, ", "))
 	}
 	if len(r.CA.Access) > 0 {
-		p.text("Access files that stop working with the old CA: %s. Create them again with `relevo access create`.", strings.Join(r.CA.Access, ", "))
+		p.Text("Access files that stop working with the old CA: %s. Create them again with `relevo access create`.", strings.Join(r.CA.Access, ", "))
 	}
 	if len(r.Away) > 0 {
-		p.text("Offline: %s. They get the new keys when they are back.", strings.Join(r.Away, ", "))
+		p.Text("Offline: %s. They get the new keys when they are back.", strings.Join(r.Away, ", "))
 	}
 }
 
-func showStep(p *page, what string, s api.RotationStep) {
+func showStep(p *Page, what string, s api.RotationStep) {
 	switch {
 	case s.Stage == 0:
 	case len(s.Behind) > 0:
-		p.text("%s: step %d of %d; waiting for %s.", what, s.Stage, s.Stages, strings.Join(s.Behind, ", "))
+		p.Text("%s: step %d of %d; waiting for %s.", what, s.Stage, s.Stages, strings.Join(s.Behind, ", "))
 	default:
-		p.text("%s: step %d of %d; all members that are online have followed.", what, s.Stage, s.Stages)
+		p.Text("%s: step %d of %d; all members that are online have followed.", what, s.Stage, s.Stages)
 	}
 }

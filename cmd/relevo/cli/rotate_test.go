@@ -21,7 +21,7 @@ func TestRemovedSaysSo(t *testing.T) {
 	socket := serve(t, &fake{status: removedStatus(), err: errors.New(p.What + "; " + p.Do)})
 	for _, args := range []string{"top", "top --once", "history", "explain", "health", "members", "rotate status"} {
 		code, out, errs := relevo(t, nil, append([]string{"--socket", socket}, strings.Fields(args)...)...)
-		if code != exitError || out != "" || !strings.Contains(errs, p.What) || !strings.Contains(errs, p.Do) {
+		if code != ExitError || out != "" || !strings.Contains(errs, p.What) || !strings.Contains(errs, p.Do) {
 			t.Errorf("%s: exit %d\n%s%s", args, code, out, errs)
 		}
 	}
@@ -30,7 +30,7 @@ func TestRemovedSaysSo(t *testing.T) {
 // TestRotationBegun checks that the status names --cancel as long as a change of the CA can be
 // undone.
 func TestRotationBegun(t *testing.T) {
-	p := &page{now: now}
+	p := &Page{Now: now}
 	showRotation(p, api.Rotation{CA: api.CARotation{RotationStep: api.RotationStep{Stage: 1, Stages: 3, Behind: []string{"n3"}}, Missing: []string{"n1", "n3"}}})
-	golden(t, "rotation-begun", p.b.String())
+	golden(t, "rotation-begun", p.String())
 }

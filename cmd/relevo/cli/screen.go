@@ -20,6 +20,9 @@ type screen struct {
 	lastRows, lastCols int      // size of the terminal at that time
 }
 
+// OnTerminal reports whether the standard output is a terminal.
+func (a *App) OnTerminal() bool { return a.screen != nil }
+
 // terminal returns the screen behind f, nil if f is not a terminal.
 func terminal(f *os.File) *screen {
 	if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err != nil {

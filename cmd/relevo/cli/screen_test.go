@@ -38,8 +38,8 @@ func TestWatch(t *testing.T) {
 	var out bytes.Buffer
 	code := make(chan int)
 	go func() {
-		code <- run(ctx, []string{"--socket", socket, "status", "--watch"}, &app{stdout: &out, stderr: &out, now: func() time.Time { return now },
-			env: func(string) string { return "" }, screen: &screen{rows: func() int { return 0 }}})
+		code <- Run(ctx, []string{"--socket", socket, "status", "--watch"}, &App{Stdout: &out, Stderr: &out, Now: func() time.Time { return now },
+			Env: func(string) string { return "" }, screen: &screen{rows: func() int { return 0 }}})
 	}()
 	<-src.asked
 	src.set(okStatus(), errors.New("the agent restarts"))
@@ -48,7 +48,7 @@ func TestWatch(t *testing.T) {
 	<-src.asked
 	<-src.asked // the answer before this one has been printed now
 	cancel()
-	if c := <-code; c != exitDegraded {
+	if c := <-code; c != ExitDegraded {
 		t.Errorf("code %d", c)
 	}
 	text := out.String()

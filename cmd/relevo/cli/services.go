@@ -22,22 +22,22 @@ const (
 	browseZeroconf = 16 * time.Second
 )
 
-func newServicesCommand(a *app) *cobra.Command {
+func newServicesCommand(a *App) *cobra.Command {
 	var browse bool
 	var kind, node string
 	var limit time.Duration
 	var none string // what to print if nothing is left to list
-	return question[api.Services]{
-		use:   "services",
-		short: "List the services of the cluster, or of the whole LAN",
-		long: "List the services of all members: the agents' own, those of files in\n" +
+	return Question[api.Services]{
+		Use:   "services",
+		Short: "List the services of the cluster, or of the whole LAN",
+		Long: "List the services of all members: the agents' own, those of files in\n" +
 			"/etc/relevo/services.d, of Kubernetes, and of Cloudy's ring. HEALTH is ok (its check\n" +
 			"passes), unchecked, checking, failing (it is not announced meanwhile) or refused (it\n" +
 			"cannot be announced; WHY gives the reason). What other domains publish is listed, too.\n" +
 			"-o haproxy prints an HAProxy configuration for all HTTP services.\n\n" +
 			"With --browse: list what other hosts announce on the LAN, also those without relevo.\n" +
 			"This takes some seconds.",
-		flags: func(cmd *cobra.Command) {
+		Flags: func(cmd *cobra.Command) {
 			cmd.Flags().BoolVar(&browse, "browse", false, "list what other hosts announce on the LAN")
 			cmd.Flags().StringVar(&kind, "type", "", "list only this `type`, such as http or _http._tcp")
 			cmd.Flags().StringVar(&node, "node", "", "list only the services of this `host`")
@@ -45,7 +45,7 @@ func newServicesCommand(a *app) *cobra.Command {
 			cmd.Flags().DurationVar(&limit, "for", -1, "how long to browse (default: 5s with avahi-daemon, 16s without)")
 			cmd.Flags().Lookup("for").DefValue = "0s" // or the help would show -1ns
 		},
-		ask: func(ctx context.Context, c *api.Client, _ []string) (v api.Services, err error) {
+		Ask: func(ctx context.Context, c *api.Client, _ []string) (v api.Services, err error) {
 			if browse {
 				v, err = browseServices(ctx, c, limit)
 			} else {
@@ -61,15 +61,15 @@ func newServicesCommand(a *app) *cobra.Command {
 			}
 			return v, err
 		},
-		haproxy: haproxyConfig,
-		show: func(p *page, s api.Services, _ []string) {
+		HAProxy: haproxyConfig,
+		Show: func(p *Page, s api.Services, _ []string) {
 			if browse {
 				showBrowsed(p, s)
 			} else {
 				showServices(p, s, none)
 			}
 		},
-	}.command(a)
+	}.Command(a)
 }
 
 // noServices tells why the list is empty. A mistyped name must not look like a host without services.
@@ -121,30 +121,30 @@ func browseServices(ctx context.Context, c *api.Client, limit time.Duration) (v 
 	}
 }
 
-func showBrowsed(p *page, s api.Services) {
+func showBrowsed(p *Page, s api.Services) {
 	if s.Backend == "off" {
-		p.text("mDNS is turned off: see mdns.backend in the configuration.")
+		p.Text("mDNS is turned off: see mdns.backend in the configuration.")
 		return
 	}
 	if len(s.Services) == 0 {
-		p.text("No other host announces a service on this network.")
+		p.Text("No other host announces a service on this network.")
 		return
 	}
-	var rows [][]span
+	var rows [][]Span
 	for _, v := range s.Services {
-		rows = append(rows, []span{{text: v.Name}, {text: avahi.TypeName(v.Type)}, {text: v.Type}, {text: dash(v.Host)}, {text: dash(firstAddress(v))}})
+		rows = append(rows, []Span{{Text: v.Name}, {Text: avahi.TypeName(v.Type)}, {Text: v.Type}, {Text: Dash(v.Host)}, {Text: Dash(firstAddress(v))}})
 	}
-	p.table([]string{"NAME", "WHAT", "TYPE", "HOST", "ADDRESS"}, rows)
+	p.Table([]string{"NAME", "WHAT", "TYPE", "HOST", "ADDRESS"}, rows)
 }
 
 // showServices prints the services, or none if there are none.
-func showServices(p *page, s api.Services, none string) {
+func showServices(p *Page, s api.Services, none string) {
 	if len(s.Problems) > 0 {
-		showProblems(p, s.Problems)
-		p.line()
+		ShowProblems(p, s.Problems)
+		p.Line()
 	}
 	if len(s.Services) == 0 {
-		p.text("%s", none)
+		p.Text("%s", none)
 		return
 	}
 	head := []string{"NAME", "WHAT", "TYPE", "NODE", "ADDRESS", "ORIGIN", "HEALTH", "SINCE", "WHY"}
@@ -153,16 +153,16 @@ func showServices(p *page, s api.Services, none string) {
 	if shared {
 		head = slices.Insert(head, nameColumn, "DNS NAME")
 	}
-	var rows [][]span
+	var rows [][]Span
 	for _, v := range s.Services {
-		row := []span{{text: v.Name}, {text: avahi.TypeName(v.Type)}, {text: v.Type}, {text: dash(v.Node)}, {text: dash(firstAddress(v))}, {text: dash(v.Origin)},
-			healthOf(v), {text: dash(p.since(v.Since))}, {text: v.Why}}
+		row := []Span{{Text: v.Name}, {Text: avahi.TypeName(v.Type)}, {Text: v.Type}, {Text: Dash(v.Node)}, {Text: Dash(firstAddress(v))}, {Text: Dash(v.Origin)},
+			healthOf(v), {Text: Dash(p.Since(v.Since))}, {Text: v.Why}}
 		if shared {
-			row = slices.Insert(row, nameColumn, span{text: dash(v.DNSName)})
+			row = slices.Insert(row, nameColumn, Span{Text: Dash(v.DNSName)})
 		}
 		rows = append(rows, row)
 	}
-	p.table(head, rows)
+	p.Table(head, rows)
 }
 
 // firstAddress returns the first address of a service with its port, and "…" if there are more.
@@ -177,12 +177,12 @@ func firstAddress(v api.Service) string {
 	return at + strings.Repeat(" …", min(1, len(v.Addresses)-1))
 }
 
-func healthOf(v api.Service) span {
+func healthOf(v api.Service) Span {
 	switch v.Health {
 	case "failing", "refused":
-		return span{red, v.Health}
+		return Span{Red, v.Health}
 	case "checking":
-		return span{yellow, v.Health}
+		return Span{Yellow, v.Health}
 	}
-	return span{text: dash(v.Health)}
+	return Span{Text: Dash(v.Health)}
 }

@@ -31,10 +31,10 @@ func (b box) relevo(stdin string, args ...string) (string, error) {
 	b.t.Helper()
 	f := setup.NewInit()
 	f.Neighbours, f.Try = nil, nil
-	cmd := initCommand(&app{env: func(string) string { return "" }}, f)
+	cmd := initCommand(&App{Env: func(string) string { return "" }}, f)
 	switch args[0] {
 	case "invite":
-		cmd = newInviteCommand(&app{socket: b.socket, env: func(string) string { return "" }})
+		cmd = newInviteCommand(&App{Socket: b.socket, Env: func(string) string { return "" }})
 	case "join":
 		cmd = newJoinCommand()
 	}

@@ -11,13 +11,13 @@ import (
 
 // newStaticPodsCommand returns the commands with which systemd runs a control plane of kubeadm. People use
 // `systemctl` and relevo's other commands.
-func newStaticPodsCommand(a *app) *cobra.Command {
+func newStaticPodsCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{Use: "static-pods", Short: "Run the control plane of kubeadm on the master lease", Hidden: true}
 	pods := func(do func(*cobra.Command, *kubeadm.Pods) error) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, _ []string) error {
 			m := systemd.NewManager()
 			defer m.Close()
-			return do(cmd, &kubeadm.Pods{Dir: kubeadm.Dir, Mark: kubeadm.MarkPath, Proc: "/proc", Kubelet: m, Log: slog.New(slog.NewTextHandler(a.stderr, nil))})
+			return do(cmd, &kubeadm.Pods{Dir: kubeadm.Dir, Mark: kubeadm.MarkPath, Proc: "/proc", Kubelet: m, Log: slog.New(slog.NewTextHandler(a.Stderr, nil))})
 		}
 	}
 	cmd.AddCommand(

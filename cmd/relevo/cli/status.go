@@ -12,81 +12,81 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-func newStatusCommand(a *app) *cobra.Command {
-	cmd := question[api.Status]{
-		use:   "status",
-		short: "Show the state of the cluster, problems first",
-		long: "Show the state of the cluster, problems first: master, quorum, replication lag, and\n" +
+func newStatusCommand(a *App) *cobra.Command {
+	cmd := Question[api.Status]{
+		Use:   "status",
+		Short: "Show the state of the cluster, problems first",
+		Long: "Show the state of the cluster, problems first: master, quorum, replication lag, and\n" +
 			"whether a failover would work now.\n\n" +
 			"Exit code 3 if there are problems. With --check the exit codes are those of Nagios\n" +
 			"plug-ins: 0 OK, 1 warning, 2 critical, 3 the agent does not respond.",
-		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Status, error) { return c.Status(ctx) },
-		show: func(p *page, s api.Status, _ []string) { showStatus(p, s) },
-		code: func(s api.Status) int {
+		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Status, error) { return c.Status(ctx) },
+		Show: func(p *Page, s api.Status, _ []string) { ShowStatus(p, s) },
+		Code: func(s api.Status) int {
 			if s.Degraded() {
-				return exitDegraded
+				return ExitDegraded
 			}
-			return exitOK
+			return ExitOK
 		},
-	}.command(a)
+	}.Command(a)
 	addCheck(a, cmd)
 	return cmd
 }
 
-// showStatus serves a person who was woken at night: the first line tells whether the cluster
+// ShowStatus serves a person who was woken at night: the first line tells whether the cluster
 // works, then come the problems with what to do about them, then the details.
-func showStatus(p *page, s api.Status) {
+func ShowStatus(p *Page, s api.Status) {
 	if s.Removed != nil { // a removed host knows nothing else
-		word := span{red, "REMOVED"}
+		word := Span{Red, "REMOVED"}
 		if s.Removed.Left {
-			word = span{yellow, "LEFT"}
+			word = Span{Yellow, "LEFT"}
 		}
-		p.line(span{bold, s.Cluster}, span{text: ": "}, word, span{text: " — " + s.Node + " is no longer a member"})
-		p.line()
-		showProblems(p, s.Problems)
+		p.Line(Span{Bold, s.Cluster}, Span{Text: ": "}, word, Span{Text: " — " + s.Node + " is no longer a member"})
+		p.Line()
+		ShowProblems(p, s.Problems)
 		return
 	}
-	word := span{green, "OK"}
+	word := Span{Green, "OK"}
 	if s.Degraded() {
-		word = span{yellow, "DEGRADED"}
+		word = Span{Yellow, "DEGRADED"}
 		for _, pr := range s.Problems {
 			if pr.Severity == api.Critical {
-				word.colour = red
+				word.Colour = Red
 			}
 		}
 	}
-	p.line(span{bold, s.Cluster}, span{text: ": "}, word, span{text: " — " + s.Headline()})
+	p.Line(Span{Bold, s.Cluster}, Span{Text: ": "}, word, Span{Text: " — " + s.Headline()})
 	if s.Degraded() {
-		p.line()
+		p.Line()
 		showIncidents(p, s)
 	}
-	p.line()
-	p.table(nil, statusDetails(p, s))
+	p.Line()
+	p.Table(nil, statusDetails(p, s))
 	if len(s.Standbys) > 0 {
-		p.line()
-		p.table([]string{"STANDBY", "READY", "LAG", "REVISION", "NOTE"}, standbys(p, s))
+		p.Line()
+		p.Table([]string{"STANDBY", "READY", "LAG", "REVISION", "NOTE"}, standbys(p, s))
 		showChecks(p, s.Standbys)
 	}
 }
 
-// showProblems lists problems in their order, which is the worst first.
-func showProblems(p *page, problems []api.Problem) {
+// ShowProblems lists problems in their order, which is the worst first.
+func ShowProblems(p *Page, problems []api.Problem) {
 	for _, pr := range problems {
-		colour := yellow
+		colour := Yellow
 		if pr.Severity == api.Critical {
-			colour = red
+			colour = Red
 		}
 		severity := fmt.Sprintf("%-8s", pr.Severity)
-		p.flow(0, len(severity)+4, span{text: "  "}, span{colour, severity}, span{text: "  "}, span{bold, pr.What})
+		p.flow(0, len(severity)+4, Span{Text: "  "}, Span{colour, severity}, Span{Text: "  "}, Span{Bold, pr.What})
 		p.b.WriteByte('\n')
-		showDetail(p, "why: ", span{text: pr.Why})
-		showDetail(p, "do:  ", span{text: pr.Do})
+		showDetail(p, "why: ", Span{Text: pr.Why})
+		showDetail(p, "do:  ", Span{Text: pr.Do})
 	}
 }
 
 // showDetail writes a line below a problem, unless its text is empty.
-func showDetail(p *page, label string, detail span) {
-	if detail.text == "" {
+func showDetail(p *Page, label string, detail Span) {
+	if detail.Text == "" {
 		return
 	}
 	label = "            " + label
@@ -96,16 +96,16 @@ func showDetail(p *page, label string, detail span) {
 }
 
 // details holds a table of names and values.
-type details [][]span
+type details [][]Span
 
 // row adds a name and the parts of its value that are not empty.
 func (d *details) row(name string, parts ...string) {
 	parts = slices.DeleteFunc(parts, func(s string) bool { return s == "" })
-	*d = append(*d, []span{{faint, name}, {text: strings.Join(parts, ", ")}})
+	*d = append(*d, []Span{{Faint, name}, {Text: strings.Join(parts, ", ")}})
 }
 
 // statusDetails returns the lines between problems and standbys.
-func statusDetails(p *page, s api.Status) details {
+func statusDetails(p *Page, s api.Status) details {
 	var rows details
 	row := rows.row
 	if text := workloadsDetail(s.Workloads); text != "" {
@@ -152,7 +152,7 @@ func statusDetails(p *page, s api.Status) details {
 	}
 
 	q := s.Quorum
-	voters := count(q.Voters, "voter", "voters")
+	voters := Count(q.Voters, "voter", "voters")
 	if q.HaveQuorum {
 		row("Quorum", fmt.Sprintf("%d of %s online", q.Online, voters), "arbiter "+q.Leader)
 	} else {
@@ -173,7 +173,7 @@ func statusDetails(p *page, s api.Status) details {
 		if ps.By != "" {
 			text += " by " + ps.By
 		}
-		if ago := p.since(ps.Since); ago != "" {
+		if ago := p.Since(ps.Since); ago != "" {
 			text += " since " + ago
 		}
 		if ps.Why != "" {
@@ -231,9 +231,9 @@ func vipPlace(s api.Status) (where string) {
 }
 
 // masterDetails returns what is known of the holder of the lease.
-func masterDetails(p *page, m api.Master) []string {
+func masterDetails(p *Page, m api.Master) []string {
 	since, lease, works := "", "", ""
-	if ago := p.since(m.Since); ago != "" {
+	if ago := p.Since(m.Since); ago != "" {
 		since = " since " + ago
 	}
 	if m.LeaseRemaining != nil {
@@ -255,12 +255,12 @@ func masterDetails(p *page, m api.Master) []string {
 	return []string{m.Node + since, lease, m.APIURL, works}
 }
 
-func standbys(p *page, s api.Status) [][]span {
-	var rows [][]span
+func standbys(p *Page, s api.Status) [][]Span {
+	var rows [][]Span
 	for _, st := range s.Standbys {
-		ready := span{green, "yes"}
+		ready := Span{Green, "yes"}
 		if !st.Ready {
-			ready = span{red, "no"}
+			ready = Span{Red, "no"}
 		}
 		revision, lag := "?", "?"
 		if st.Revision != nil {
@@ -281,24 +281,24 @@ func standbys(p *page, s api.Status) [][]span {
 		if st.Never {
 			why = strings.TrimPrefix(why+"; promoted by hand only", "; ")
 		}
-		rows = append(rows, []span{{text: st.Node}, ready, {text: lag}, {text: revision}, {text: why}})
+		rows = append(rows, []Span{{Text: st.Node}, ready, {Text: lag}, {Text: revision}, {Text: why}})
 	}
 	return rows
 }
 
-func revisions(n uint64) string { return count(int(min(n, 1<<30)), "revision", "revisions") }
+func revisions(n uint64) string { return Count(int(min(n, 1<<30)), "revision", "revisions") }
 
 // showChecks lists the last checks of each standby's copy.
-func showChecks(p *page, standbys []api.Standby) {
+func showChecks(p *Page, standbys []api.Standby) {
 	for _, st := range standbys {
 		if text := lastChecks(p, st); text != "" {
-			p.text("%s: %s", st.Node, text)
+			p.Text("%s: %s", st.Node, text)
 		}
 	}
 }
 
 // lastChecks returns the results of the last comparison and rehearsal, "" if there are none.
-func lastChecks(p *page, st api.Standby) string {
+func lastChecks(p *Page, st api.Standby) string {
 	var parts []string
 	if v := st.Verified; v != nil {
 		switch {
@@ -330,9 +330,35 @@ func lastChecks(p *page, st api.Standby) string {
 	return strings.Join(parts, "; ")
 }
 
-func ago(p *page, at time.Time) string {
-	if s := p.since(at); s != "" {
+func ago(p *Page, at time.Time) string {
+	if s := p.Since(at); s != "" {
 		return s + " ago"
 	}
 	return "at an unknown time"
+}
+
+// BackupSchedule says where and when a host writes backups.
+func BackupSchedule(w api.BackupWriter) string {
+	switch {
+	case w.Running:
+		return "writes one into " + w.Folder + " at the moment"
+	case w.Every == 0:
+		return "writes into " + w.Folder + " on request"
+	}
+	return "writes into " + w.Folder + " every " + seconds(w.Every)
+}
+
+// backupDetails describes the backups of a board in `relevo status`.
+func backupDetails(p *Page, w api.BackupWriter) []string {
+	if w.Newest == nil {
+		return []string{"none yet", w.Node + " " + BackupSchedule(w)}
+	}
+	started := "never started"
+	if w.Started != nil {
+		started = "the last that was started is " + p.Since(w.Started.At) + " old"
+	}
+	if w.Newest.Started() {
+		started = "started"
+	}
+	return []string{p.Since(w.Newest.At) + " ago", Size(float64(w.Newest.Bytes)) + " on " + w.Node, started}
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// habits returns commands that people know from kubectl, systemctl and other programs, with what does
+// Habits returns commands that people know from kubectl, systemctl and other programs, with what does
 // the same here. They are suggested and never carried out.
-func habits() map[string]string {
+func Habits() map[string]string {
 	return map[string]string{
 		"nodes": "relevo members", "node": "relevo members", "hosts": "relevo members", "ls": "relevo members", "list": "relevo members",
 		"get": "relevo members", "peers": "relevo members",
@@ -33,14 +33,14 @@ func habits() map[string]string {
 	}
 }
 
-// unknownCommand refuses the arguments of a command that only has subcommands.
-func unknownCommand(cmd *cobra.Command, args []string) error {
+// UnknownCommand refuses the arguments of a command that only has subcommands.
+func UnknownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
 	msg := fmt.Sprintf("unknown command %q", args[0])
 	if !cmd.HasParent() {
-		if same := habits()[strings.ToLower(args[0])]; same != "" {
+		if same := Habits()[strings.ToLower(args[0])]; same != "" {
 			return fmt.Errorf("%s: did you mean `%s`?", msg, same)
 		}
 	}
@@ -56,7 +56,7 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 // explainFlag turns an error of the flags' parser into a message that tells what to write.
 func explainFlag(cmd *cobra.Command, err error) error {
 	if cmd.HasSubCommands() {
-		if wrong := unknownCommand(cmd, cmd.Flags().Args()); wrong != nil { // the flag belongs to a command that was mistyped
+		if wrong := UnknownCommand(cmd, cmd.Flags().Args()); wrong != nil { // the flag belongs to a command that was mistyped
 			return wrong
 		}
 	}
@@ -72,7 +72,7 @@ func explainFlag(cmd *cobra.Command, err error) error {
 		case "int", "uint64":
 			right = "write a number, such as 3"
 		case "duration":
-			if _, ours := f.Value.(*days); !ours {
+			if _, ours := f.Value.(*Days); !ours {
 				right = "write a number and its unit, such as 30s or 5m"
 			}
 		case "bool":

@@ -13,9 +13,9 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-func newSwitchoverCommand(a *app) *cobra.Command {
+func newSwitchoverCommand(a *App) *cobra.Command {
 	req := api.Order{Verb: api.VerbSwitchover}
-	out := formatTable
+	out := FormatTable
 	cmd := &cobra.Command{
 		Use:   "switchover",
 		Short: "Make a standby the master, without data loss",
@@ -34,13 +34,13 @@ func newSwitchoverCommand(a *app) *cobra.Command {
 	wait := addWait(cmd, time.Minute)
 	f.VarP(&out, "output", "o", "with --dry-run: table, json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		req.By = a.env("SUDO_USER")
-		c, err := a.client()
+		req.By = a.Env("SUDO_USER")
+		c, err := a.Client()
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		begin := a.now()
+		begin := a.Now()
 		done, err := c.Do(cmd.Context(), req)
 		switch {
 		case err != nil:
@@ -51,19 +51,19 @@ func newSwitchoverCommand(a *app) *cobra.Command {
 			p := *done.Plan
 			conclusion := fmt.Sprintf("A switchover from %s to %s is possible.", p.From, p.To)
 			if !p.Possible {
-				conclusion = fmt.Sprintf("A switchover from %s to %s would be refused.", p.From, dash(p.To))
+				conclusion = fmt.Sprintf("A switchover from %s to %s would be refused.", p.From, Dash(p.To))
 			}
 			return a.printPlan(p, out, conclusion)
 		}
-		fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+		fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
 		if wait.off() {
 			return nil
 		}
-		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.stderr)
+		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.Stderr)
 		if err != nil {
 			return err
 		}
-		took := a.now().Sub(begin).Round(100 * time.Millisecond)
+		took := a.Now().Sub(begin).Round(100 * time.Millisecond)
 		if done.Plan != nil && m.Node == done.Plan.From {
 			return errBack(cmd.Context(), c, done, m, took)
 		}
@@ -71,7 +71,7 @@ func newSwitchoverCommand(a *app) *cobra.Command {
 			return fmt.Errorf("%s did not become the master%s; %s is the master in term %d, after %v; `relevo history` shows more",
 				req.To, whyNot(cmd.Context(), c, req.To, done.Term), m.Node, m.Term, took)
 		}
-		a.printMaster(m, begin)
+		a.PrintMaster(m, begin)
 		return nil
 	}
 	return cmd
@@ -93,17 +93,17 @@ func whyNot(ctx context.Context, c *api.Client, node string, after uint64) strin
 }
 
 // printPlan prints every check of a dry run, and the conclusion.
-func (a *app) printPlan(plan api.Plan, out format, conclusion string) error {
+func (a *App) printPlan(plan api.Plan, out Format, conclusion string) error {
 	if !plan.Possible {
-		a.code = exitDegraded
+		a.Code = ExitDegraded
 	}
-	return a.print(out, plan, func(p *page) {
+	return a.Print(out, plan, func(p *Page) {
 		var found []api.Finding
 		for _, c := range plan.Checks {
 			found = append(found, api.Finding{Check: c.Check, Result: c.Result, What: c.What, Do: c.Do})
 		}
 		showFindings(p, found)
-		p.line()
-		p.text("%s", conclusion)
+		p.Line()
+		p.Text("%s", conclusion)
 	})
 }

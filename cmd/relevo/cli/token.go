@@ -13,7 +13,7 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-func newTokenCommand(a *app) *cobra.Command {
+func newTokenCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
 		Short: "Create, list and revoke the tokens that let hosts join",
@@ -21,19 +21,19 @@ func newTokenCommand(a *app) *cobra.Command {
 			"and holds a secret: anyone who has it can add a host, until the token is used up,\n" +
 			"expired or revoked. The secret is shown once and stored nowhere.",
 	}
-	cmd.AddCommand(newTokenCreateCommand(a), newTokenRevokeCommand(a), question[api.Tokens]{
-		use:   "list",
-		short: "List the tokens, newest first",
-		ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Tokens, error) { return c.Tokens(ctx) },
-		show:  func(p *page, t api.Tokens, _ []string) { showTokens(p, t) },
-	}.command(a))
+	cmd.AddCommand(newTokenCreateCommand(a), newTokenRevokeCommand(a), Question[api.Tokens]{
+		Use:   "list",
+		Short: "List the tokens, newest first",
+		Ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Tokens, error) { return c.Tokens(ctx) },
+		Show:  func(p *Page, t api.Tokens, _ []string) { showTokens(p, t) },
+	}.Command(a))
 	return cmd
 }
 
-func newTokenCreateCommand(a *app) *cobra.Command {
+func newTokenCreateCommand(a *App) *cobra.Command {
 	var spec api.TokenSpec
 	var replace string
-	ttl := days(24 * time.Hour)
+	ttl := Days(24 * time.Hour)
 	cmd := &cobra.Command{
 		Use:   "create",
 		Short: "Create a token, and print the command for the new host",
@@ -69,12 +69,12 @@ func newTokenCreateCommand(a *app) *cobra.Command {
 			return err
 		}
 		spec.TTL = time.Duration(ttl).Seconds()
-		done, err := a.order(cmd.Context(), api.Order{Verb: api.VerbTokenCreate, Token: &spec})
+		done, err := a.Order(cmd.Context(), api.Order{Verb: api.VerbTokenCreate, Token: &spec})
 		if err != nil {
 			return err
 		}
 		if *quiet {
-			fmt.Fprintln(a.stdout, sanitize.Printable(done.Token))
+			fmt.Fprintln(a.Stdout, sanitize.Printable(done.Token))
 			return nil
 		}
 		whom := "one host"
@@ -87,18 +87,18 @@ func newTokenCreateCommand(a *app) *cobra.Command {
 		if spec.Guest {
 			whom += ", as a guest: it sees everything and decides nothing"
 		}
-		fmt.Fprintf(a.stdout, "On the new host:\n\n  sudo relevo join %s\n\nThe token is %s, for %s.\n", sanitize.Printable(done.Token), sanitize.Printable(done.Text), whom)
+		fmt.Fprintf(a.Stdout, "On the new host:\n\n  sudo relevo join %s\n\nThe token is %s, for %s.\n", sanitize.Printable(done.Token), sanitize.Printable(done.Text), whom)
 		return nil
 	}
 	return cmd
 }
 
 // checkFree refuses a token for a name that a living member has: the new host could not join.
-func (a *app) checkFree(ctx context.Context, spec api.TokenSpec) error {
+func (a *App) checkFree(ctx context.Context, spec api.TokenSpec) error {
 	if spec.Node == "" || spec.Replace {
 		return nil
 	}
-	c, err := a.client()
+	c, err := a.Client()
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (a *app) checkFree(ctx context.Context, spec api.TokenSpec) error {
 	return nil
 }
 
-func newTokenRevokeCommand(a *app) *cobra.Command {
+func newTokenRevokeCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke [ID]",
 		Short: "Revoke a token, or all of them",
@@ -130,26 +130,26 @@ func newTokenRevokeCommand(a *app) *cobra.Command {
 		case len(args) == 1 || !*all:
 			return errors.New("name one token by its ID from `relevo token list`, or use --all")
 		}
-		return a.printDone(a.order(cmd.Context(), o))
+		return a.PrintDone(a.Order(cmd.Context(), o))
 	}
 	return cmd
 }
 
-func showTokens(p *page, t api.Tokens) {
+func showTokens(p *Page, t api.Tokens) {
 	if len(t.Tokens) == 0 {
-		p.text("There are no tokens: `relevo token create` creates one.")
+		p.Text("There are no tokens: `relevo token create` creates one.")
 		return
 	}
-	var rows [][]span
+	var rows [][]Span
 	for _, k := range t.Tokens {
-		who := dash(k.Node)
+		who := Dash(k.Node)
 		if k.Replace {
 			who += " (replaced)"
 		}
 		if k.Guest {
 			who = strings.TrimPrefix(who+" (guest)", "- ")
 		}
-		rows = append(rows, []span{{text: k.ID}, {text: k.State}, {text: fmt.Sprintf("%d of %d", k.Used, k.Uses)}, {text: k.Until.UTC().Format(time.RFC3339)}, {text: who}, {text: dash(k.By)}})
+		rows = append(rows, []Span{{Text: k.ID}, {Text: k.State}, {Text: fmt.Sprintf("%d of %d", k.Used, k.Uses)}, {Text: k.Until.UTC().Format(time.RFC3339)}, {Text: who}, {Text: Dash(k.By)}})
 	}
-	p.table([]string{"ID", "STATE", "USED", "GOOD UNTIL", "FOR", "MADE BY"}, rows)
+	p.Table([]string{"ID", "STATE", "USED", "GOOD UNTIL", "FOR", "MADE BY"}, rows)
 }

@@ -22,7 +22,7 @@ import (
 // of the copies change sooner.
 const topEvery = 2 * time.Second
 
-func newTopCommand(a *app) *cobra.Command {
+func newTopCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top",
 		Short: "Show all hosts, updated live",
@@ -33,17 +33,17 @@ func newTopCommand(a *app) *cobra.Command {
 	}
 	once := cmd.Flags().Bool("once", false, "print the table once")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		c, err := a.client()
+		c, err := a.Client()
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		if *once || a.screen == nil || a.env("TERM") == "dumb" {
+		if *once || a.screen == nil || a.Env("TERM") == "dumb" {
 			h, err := c.Health(cmd.Context())
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprint(a.stdout, topText(a, h, a.columns()))
+			_, err = fmt.Fprint(a.Stdout, topText(a, h, a.columns()))
 			return err
 		}
 		return runTop(cmd.Context(), a, c)
@@ -52,7 +52,7 @@ func newTopCommand(a *app) *cobra.Command {
 }
 
 // columns returns the width of the terminal, 80 if it is unknown.
-func (a *app) columns() int {
+func (a *App) columns() int {
 	if a.screen != nil && a.screen.cols != nil {
 		if n := a.screen.cols(); n > 0 {
 			return n
@@ -62,15 +62,15 @@ func (a *app) columns() int {
 }
 
 // runTop redraws the table until the user quits or a signal comes, and then restores the terminal.
-func runTop(ctx context.Context, a *app, c *api.Client) error {
+func runTop(ctx context.Context, a *App, c *api.Client) error {
 	ctx, end := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGQUIT)
 	defer end()
 	resized := make(chan os.Signal, 1)
 	signal.Notify(resized, syscall.SIGWINCH)
 	defer signal.Stop(resized)
 	defer readKeys(a.stdin)()
-	a.screen.open(a.stdout)
-	defer a.screen.close(a.stdout)
+	a.screen.open(a.Stdout)
+	defer a.screen.close(a.Stdout)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer end() // before the wait
@@ -102,7 +102,7 @@ func runTop(ctx context.Context, a *app, c *api.Client) error {
 			if err != nil { // the agent may be restarting: keep asking
 				text = "relevo: " + sanitize.Printable(err.Error()) + "\n\n" + text
 			}
-			a.screen.draw(a.stdout, text)
+			a.screen.draw(a.Stdout, text)
 			select {
 			case <-ctx.Done():
 				return nil
@@ -115,8 +115,8 @@ func runTop(ctx context.Context, a *app, c *api.Client) error {
 }
 
 // topText returns one frame: a summary, a table, and a line for each condition that holds.
-func topText(a *app, h api.Health, columns int) string {
-	p := a.newPage()
+func topText(a *App, h api.Health, columns int) string {
+	p := a.NewPage()
 	p.columns = 0 // a table that is redrawn has one line for each board
 	alive, master := 0, "no host"
 	for _, n := range h.Nodes {
@@ -127,13 +127,13 @@ func topText(a *app, h api.Health, columns int) string {
 			master = n.Node
 		}
 	}
-	p.line(span{bold, master}, span{text: " is the master, "}, span{text: fmt.Sprintf("%d of %s answer", alive, count(len(h.Nodes), "host", "hosts"))})
-	p.line()
+	p.Line(Span{Bold, master}, Span{Text: " is the master, "}, Span{Text: fmt.Sprintf("%d of %s answer", alive, Count(len(h.Nodes), "host", "hosts"))})
+	p.Line()
 	const name = 16
-	rows := [][]span{}
+	rows := [][]Span{}
 	width := 0
 	for _, n := range h.Nodes {
-		cells := []span{{text: cut(n.Node, name)}, topRole(n)}
+		cells := []Span{{Text: cut(n.Node, name)}, topRole(n)}
 		r := n.Report
 		if r == nil {
 			r = &health.Report{}
@@ -147,42 +147,42 @@ func topText(a *app, h api.Health, columns int) string {
 			lag = seconds(*n.LagSeconds)
 		}
 		for _, t := range []string{number(r.Temperature, "%.0f°C"), number(r.CPUPercent, "%.0f%%"), used(r.MemoryAvailable, r.MemoryTotal), disk, lag} {
-			cells = append(cells, span{text: fmt.Sprintf("%5s", t)})
+			cells = append(cells, Span{Text: fmt.Sprintf("%5s", t)})
 		}
 		rows = append(rows, cells)
 		w := 2 * len(cells)
 		for _, c := range cells {
-			w += len([]rune(c.text))
+			w += len([]rune(c.Text))
 		}
 		width = max(width, w)
 	}
 	for i, n := range h.Nodes {
-		rows[i] = append(rows[i], span{yellow, cut(conditionNames(activeConditions(n)), max(columns-width-10, 12))})
+		rows[i] = append(rows[i], Span{Yellow, cut(conditionNames(activeConditions(n)), max(columns-width-10, 12))})
 	}
-	p.table([]string{"NODE", "ROLE", " TEMP", "  CPU", "  MEM", " DISK", "  LAG", "CONDITIONS"}, rows)
+	p.Table([]string{"NODE", "ROLE", " TEMP", "  CPU", "  MEM", " DISK", "  LAG", "CONDITIONS"}, rows)
 	var lines []string
 	for _, n := range h.Nodes {
 		lines = append(lines, conditionLines(n)...)
 	}
 	if len(lines) > 0 {
-		p.line()
+		p.Line()
 	}
 	for _, l := range lines {
-		p.line(span{text: cut(l, columns)})
+		p.Line(Span{Text: cut(l, columns)})
 	}
-	return p.b.String()
+	return p.String()
 }
 
-func topRole(n api.NodeHealth) span {
+func topRole(n api.NodeHealth) Span {
 	switch {
 	case n.Status == "failed":
-		return span{red, "lost"}
+		return Span{Red, "lost"}
 	case n.Report == nil:
-		return span{red, "silent"}
+		return Span{Red, "silent"}
 	case n.Role == api.RoleMaster:
-		return span{bold, string(n.Role)}
+		return Span{Bold, string(n.Role)}
 	}
-	return span{text: string(n.Role)}
+	return Span{Text: string(n.Role)}
 }
 
 // activeConditions returns the conditions that hold on a board. If the board does not report, they

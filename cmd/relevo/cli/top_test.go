@@ -190,8 +190,8 @@ func startTopOf(t *testing.T, rows, cols uint16, src *fake) *live {
 	ctx, cancel := context.WithCancel(t.Context())
 	l.cancel = cancel
 	go func() {
-		l.code <- run(ctx, []string{"--socket", socket, "top"}, &app{stdin: slave, stdout: slave, stderr: slave, now: func() time.Time { return now },
-			env: func(k string) string { return map[string]string{"LANG": "C.UTF-8"}[k] }, screen: terminal(slave), tick: 5 * time.Millisecond})
+		l.code <- Run(ctx, []string{"--socket", socket, "top"}, &App{stdin: slave, Stdout: slave, Stderr: slave, Now: func() time.Time { return now },
+			Env: func(k string) string { return map[string]string{"LANG": "C.UTF-8"}[k] }, screen: terminal(slave), tick: 5 * time.Millisecond})
 	}()
 	return l
 }
@@ -199,7 +199,7 @@ func startTopOf(t *testing.T, rows, cols uint16, src *fake) *live {
 // ends checks that top has ended and restored the terminal.
 func (l *live) ends() {
 	l.t.Helper()
-	if c := <-l.code; c != exitOK {
+	if c := <-l.code; c != ExitOK {
 		l.t.Errorf("code %d", c)
 	}
 	l.until("the first page, a cursor, long lines wrapped", func(string) bool {
@@ -299,7 +299,7 @@ func TestTopMany(t *testing.T) {
 		n.LagSeconds = ptr(86399.0)
 		h.Nodes = append(h.Nodes, n)
 	}
-	for line := range strings.Lines(topText(&app{now: func() time.Time { return now }}, h, 80)) {
+	for line := range strings.Lines(topText(&App{Now: func() time.Time { return now }}, h, 80)) {
 		if n := len([]rune(strings.TrimSuffix(line, "\n"))); n > 80 {
 			t.Errorf("%d columns: %s", n, line)
 		}

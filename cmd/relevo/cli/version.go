@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func newVersionCommand(a *app) *cobra.Command {
+func newVersionCommand(a *App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
 		Short: "Print the version of relevo",
@@ -28,7 +28,7 @@ func newVersionCommand(a *app) *cobra.Command {
 			if commit != "" {
 				commit += ", "
 			}
-			fmt.Fprintf(a.stdout, "relevo %s (%s%s, %s/%s)\n", a.version, commit, runtime.Version(), runtime.GOOS, runtime.GOARCH)
+			fmt.Fprintf(a.Stdout, "relevo %s (%s%s, %s/%s)\n", a.version, commit, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 			return nil
 		},
 	}

@@ -124,3 +124,9 @@ func errBack(ctx context.Context, c *api.Client, done api.Done, m *api.Master, t
 	}
 	return fmt.Errorf("%s, so %s continues as the master, in term %d, after %v; `relevo history` and `relevo explain` show more", why, m.Node, m.Term, took)
 }
+
+// AwaitMaster waits until any master serves. patience is how long nothing may be under way.
+func (a *App) AwaitMaster(ctx context.Context, c *api.Client, patience time.Duration) (*api.Master, error) {
+	w := masterWait{patience: patience, flag: new(pflag.Flag)}
+	return w.until(ctx, c.Status, 0, a.Stderr)
+}

@@ -12,7 +12,7 @@ const minWrapped = 20
 
 // flow writes spans from column at on. A word that does not fit begins a new line, which starts with
 // indent spaces.
-func (p *page) flow(at, indent int, spans ...span) {
+func (p *Page) flow(at, indent int, spans ...Span) {
 	if p.columns == 0 {
 		for _, s := range spans {
 			p.write(s)
@@ -24,7 +24,7 @@ func (p *page) flow(at, indent int, spans ...span) {
 	}
 	for _, s := range spans {
 		var out strings.Builder // what this line has of the span
-		for word := range strings.SplitAfterSeq(sanitize.Printable(s.text), " ") {
+		for word := range strings.SplitAfterSeq(sanitize.Printable(s.Text), " ") {
 			for {
 				room := max(p.columns-at, 0)
 				if utf8.RuneCountInString(strings.TrimRight(word, " ")) <= room {
@@ -35,7 +35,7 @@ func (p *page) flow(at, indent int, spans ...span) {
 					out.WriteString(head)
 					word = word[len(head):]
 				}
-				p.write(span{s.colour, strings.TrimRight(out.String(), " ")})
+				p.write(Span{s.Colour, strings.TrimRight(out.String(), " ")})
 				out.Reset()
 				p.b.WriteString("\n" + strings.Repeat(" ", indent))
 				at = indent
@@ -43,7 +43,7 @@ func (p *page) flow(at, indent int, spans ...span) {
 			out.WriteString(word)
 			at += utf8.RuneCountInString(word)
 		}
-		p.write(span{s.colour, out.String()})
+		p.write(Span{s.Colour, out.String()})
 	}
 }
 

@@ -24,9 +24,9 @@ func TestFlow(t *testing.T) {
 		{30, 25, 25, "one two three", "one\n    two three"}, // no room for a column
 		{1, 0, 0, "ab", "a\nb"},
 	} {
-		p := &page{columns: c.columns}
-		if p.flow(c.at, c.indent, span{text: c.text}); p.b.String() != c.want {
-			t.Errorf("%d columns from %d: %q, want %q", c.columns, c.at, p.b.String(), c.want)
+		p := &Page{columns: c.columns}
+		if p.flow(c.at, c.indent, Span{Text: c.text}); p.String() != c.want {
+			t.Errorf("%d columns from %d: %q, want %q", c.columns, c.at, p.String(), c.want)
 		}
 	}
 }
@@ -42,8 +42,8 @@ func TestStatusFits(t *testing.T) {
 	for _, columns := range []int{40, 80, 100, 300} {
 		for _, env := range []map[string]string{{"LANG": "en_GB.UTF-8"}, {"LANG": "en_GB.UTF-8", "LC_ALL": "C"}, {"LANG": "de_DE.utf8", "NO_COLOR": "1"}, {}} {
 			var out bytes.Buffer
-			run(t.Context(), []string{"--socket", serve(t, &fake{status: s}), "status"}, &app{stdout: &out, stderr: &out, now: func() time.Time { return now },
-				env: func(k string) string { return env[k] }, screen: &screen{cols: func() int { return columns }}})
+			Run(t.Context(), []string{"--socket", serve(t, &fake{status: s}), "status"}, &App{Stdout: &out, Stderr: &out, Now: func() time.Time { return now },
+				Env: func(k string) string { return env[k] }, screen: &screen{cols: func() int { return columns }}})
 			text := colours.ReplaceAllString(out.String(), "")
 			if coloured := text != out.String(); coloured == (env["NO_COLOR"] != "") {
 				t.Errorf("%v: coloured %v", env, coloured)

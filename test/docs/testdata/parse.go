@@ -1,8 +1,8 @@
-// This file is compiled into package cli by TestCommands alone: only there is the
+// This file is compiled into package main by TestCommands alone: only there is the
 // tree of commands. It parses command lines, carries none of them out,
 // and lists the examples and the help.
 
-package cli
+package main
 
 import (
 	"encoding/json"
@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"relevo.dev/relevo/cmd/relevo/cli"
 )
 
 func init() {
@@ -22,7 +24,7 @@ func init() {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	root := newRootCommand(&app{env: func(string) string { return "" }})
+	root := cli.NewRootCommand(&cli.App{Addons: included, Env: func(string) string { return "" }})
 	answer := struct {
 		Wrong    []string
 		Examples map[string]string // by command
@@ -68,7 +70,7 @@ func listExamples(cmd *cobra.Command, out map[string]string) {
 
 // parse does what cobra does before it runs a command.
 func parse(args []string, part bool) error {
-	cmd, rest, err := newRootCommand(&app{env: func(string) string { return "" }}).Find(args)
+	cmd, rest, err := cli.NewRootCommand(&cli.App{Addons: included, Env: func(string) string { return "" }}).Find(args)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,244 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/addons/backup"
+	"relevo.dev/relevo/agent/addons/backup/bootstrap"
+	"relevo.dev/relevo/agent/addons/backup/folder"
+	"relevo.dev/relevo/agent/addons/backup/job"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/cmd/relevo/cli"
+)
+
+// NewBackupCommand returns `relevo backup`.
+func NewBackupCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "backup [FOLDER]",
+		Short: "Create, list, verify and open backups",
+		Long: "Write a backup of the cluster into FOLDER (default: backup.folder of relevo.yaml), on any\n" +
+			"member. It is one file with the datastore, the keys and the settings, taken from a standby\n" +
+			"if there is one. The file is verified, and a restore is tested in a sandbox.\n" +
+			"Then the command offers to schedule a nightly backup.\n\n" +
+			"The file has every secret of the cluster: --recipient encrypts it.\n" +
+			"With --applications the data of each application is written beside it, in a file each.\n" +
+			"Exit code 3 if the backup was written, but the restore was not tested or requested data is missing.",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 1 {
+				return fmt.Errorf("`relevo backup` takes only FOLDER: leave %q out", args[1])
+			}
+			if _, err := os.Stat(strings.Join(args, "")); len(args) == 1 && err != nil && !strings.Contains(args[0], "/") {
+				return cli.UnknownCommand(cmd, args) // a mistyped command must not become a folder
+			}
+			return nil
+		},
+	}
+	var w job.Write
+	var path string
+	var recipients []string
+	var nightly, applications bool
+	out := cli.FormatTable
+	f := cmd.Flags()
+	f.StringArrayVarP(&recipients, "recipient", "r", nil, "encrypt it to this public `key`, age1… (default: backup.recipients)")
+	f.BoolVar(&applications, "applications", false, "also write the data of the applications (default: backup.applications)")
+	f.BoolVar(&nightly, "nightly", false, "do not ask: write one into this folder every night")
+	f.BoolVar(&w.NoStart, "no-start", false, "do not start the control plane on it")
+	f.BoolVar(&w.Scheduled, "scheduled", false, "do as at night: start it only if that is due, and prune older ones")
+	f.StringVar(&path, "config", config.DefaultPath, "configuration `file`")
+	f.VarP(&out, "output", "o", "table, json or yaml")
+	yes := cmd.Flags().BoolP("yes", "y", false, "do not ask; only --nightly schedules backups")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if w.Config, err = ownConfig(a, path); err != nil {
+			return err
+		}
+		configured := w.Config.Backup
+		if w.Folder, err = backupDirectory(cmd, w.Config, path, args); err != nil {
+			return err
+		}
+		for i, r := range recipients {
+			if recipients[i], err = config.Recipient(r); err != nil {
+				return fmt.Errorf("--recipient %w", err)
+			}
+			w.Config.Backup.Recipients = recipients
+		}
+		if err := config.CheckRecipientMix(recipients); err != nil {
+			return fmt.Errorf("--recipient: %w", err)
+		}
+		conf := &w.Config.Backup
+		if conf.Folder = w.Folder; f.Changed("applications") {
+			conf.Applications = applications
+		}
+		same := configured.Folder == conf.Folder && slices.Equal(configured.Recipients, conf.Recipients) && configured.Applications == conf.Applications
+		if w.Agent, err = a.Client(); err != nil {
+			return err
+		}
+		defer w.Agent.Close()
+		if w.By = a.Env("SUDO_USER"); w.Scheduled && w.By == "" {
+			w.By = backup.Scheduler
+		}
+		progress := a.NewProgress()
+		w.Progress = progress
+		written, err := w.Run(cmd.Context())
+		if progress.End(); err != nil {
+			return cli.AsRoot(err)
+		}
+		if !written.Good() || !written.Started() && !w.NoStart && !w.Scheduled || conf.Applications && written.Lacks != "" {
+			a.Code = cli.ExitDegraded
+		}
+		if err := a.Print(out, written, func(p *cli.Page) { showWritten(p, written) }); err != nil || w.Scheduled || same {
+			return err
+		}
+		d := setup.Dialogue{Yes: nightly, Out: a.Stderr}
+		if !*yes && out == cli.FormatTable && (configured.Folder == "" || configured.Folder == w.Folder) {
+			d.In = cli.Interactive(cmd.InOrStdin())
+		}
+		return bootstrap.OfferNightly(cmd.Context(), d, path, *conf, configured)
+	}
+	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a))
+	return cmd
+}
+
+// ownConfig reads the configuration of this host for a command that works on its disks.
+func ownConfig(a *cli.App, path string) (*config.Config, error) {
+	if a.Context != "" {
+		return nil, errors.New("backups do not travel through --context: type this on one of the hosts")
+	}
+	c, err := config.Load(path)
+	if errors.Is(err, os.ErrNotExist) && path == config.DefaultPath {
+		return nil, errors.New("this host is not in a cluster: `sudo relevo init --restore FILE` begins one from a backup")
+	}
+	return c, cli.AsRoot(err)
+}
+
+func showWritten(p *cli.Page, w job.Written) {
+	how := "not encrypted"
+	if w.Encrypted {
+		how = "encrypted"
+	}
+	p.Text("Wrote %s: %s, %s, revision %d. Every sum was read back.", w.File, cli.Size(float64(w.Bytes)), how, w.Revision)
+	if w.Checked != nil {
+		showStart(p, *w.Checked)
+	}
+	showData(p, w.Backup)
+	showPruned(p, w.Pruned)
+	showWarnings(p, w.Warnings)
+}
+
+func showWarnings(p *cli.Page, warnings []string) {
+	for _, text := range warnings {
+		p.Line(cli.Span{Colour: cli.Yellow, Text: "warning: "}, cli.Span{Text: text})
+	}
+}
+
+// showStart tells what became of the start of a control plane on a backup.
+func showStart(p *cli.Page, r api.Rehearsal) {
+	switch {
+	case r.Failed():
+		p.Line(cli.Span{Colour: cli.Red, Text: "The control plane does not start on it"}, cli.Span{Text: ", on " + r.Node + ": " + r.Error})
+	case r.Why != "":
+		p.Line(cli.Span{Colour: cli.Yellow, Text: "The control plane was not started on it"}, cli.Span{Text: ", on " + r.Node + ": " + r.Why})
+	default:
+		p.Text("The control plane started on it, in a sandbox on %s, and served its objects after %.1f s.", r.Node, r.ReadySeconds)
+	}
+}
+
+func newBackupListCommand(a *cli.App) *cobra.Command {
+	return cli.Question[api.Backups]{
+		Use:   "list [FOLDER]",
+		Short: "List the backups that the members have written, or those in a folder",
+		Long: "List the backups that the members have written and not pruned, without a look at their\n" +
+			"disks. STARTED tells whether a control plane has served one. With FOLDER, list the files\n" +
+			"that are there, which needs no agent. RETENTION is the plan as of the last backup.\n\nExit code 3 if `relevo status` warns of backups.",
+		Args: cobra.MaximumNArgs(1),
+		Ask: func(ctx context.Context, c *api.Client, args []string) (api.Backups, error) {
+			if len(args) == 0 {
+				return c.Backups(ctx)
+			}
+			found, err := folder.List(args[0])
+			if known, err := c.Backups(ctx); err == nil { // without an agent only the names tell
+				for i, f := range found {
+					if k := slices.IndexFunc(known.Backups, func(b api.Backup) bool { return filepath.Base(b.File) == filepath.Base(f.File) && b.Bytes == f.Bytes }); k >= 0 {
+						found[i].Node, found[i].Checked = known.Backups[k].Node, known.Backups[k].Checked
+						found[i].WithoutData, found[i].Lacks = known.Backups[k].WithoutData, known.Backups[k].Lacks
+						found[i].Unprotected = known.Backups[k].Unprotected
+						found[i].Manual, found[i].Retention = known.Backups[k].Manual, known.Backups[k].Retention
+					}
+				}
+			}
+			return api.Backups{Backups: append([]api.Backup{}, found...), Writers: []api.BackupWriter{}}, cli.AsRoot(err)
+		},
+		Show: showBackups,
+		Code: func(b api.Backups) int {
+			if slices.ContainsFunc(b.Writers, func(w api.BackupWriter) bool { return len(w.Problems) > 0 }) {
+				return cli.ExitDegraded
+			}
+			return cli.ExitOK
+		},
+	}.Command(a)
+}
+
+func showBackups(p *cli.Page, all api.Backups, args []string) {
+	var rows [][]cli.Span
+	heads := []string{"AGE", "SIZE", "STARTED", "HOST", "FILE", "RETENTION", "WITH THE DATA OF"}
+	if !slices.ContainsFunc(all.Backups, func(b api.Backup) bool { return len(b.WithData) > 0 }) {
+		heads = heads[:len(heads)-1]
+	}
+	for _, b := range all.Backups {
+		started := cli.Span{Text: "-"}
+		switch {
+		case b.Started():
+			started = cli.Span{Colour: cli.Green, Text: "yes"}
+		case !b.Good():
+			started = cli.Span{Colour: cli.Red, Text: "failed"}
+		}
+		rows = append(rows, []cli.Span{{Text: cli.Dash(p.Since(b.At))}, {Text: cli.Size(float64(b.Bytes))}, started, {Text: cli.Dash(b.Node)}, {Text: b.File}, {Text: cli.Dash(b.Retention)}, {Text: cli.Dash(strings.Join(b.WithData, ", "))}}[:len(heads)])
+	}
+	switch {
+	case len(rows) > 0:
+		if p.Table(heads, rows); all.Backups[0].Lacks != "" {
+			p.Line(cli.Span{Colour: cli.Yellow, Text: "Note on the newest: "}, cli.Span{Text: all.Backups[0].Lacks})
+		}
+		showUnprotected(p, all.Backups[0])
+	case len(args) > 0:
+		p.Text("%s has no file called relevo-CLUSTER-TIME.tar.gz.", args[0])
+	default:
+		p.Text("There is no backup: `sudo relevo backup /media/usb` writes one, on the host with that disk.")
+	}
+	for _, w := range all.Writers {
+		if w.Folder != "" {
+			p.Line()
+			p.Text("%s %s.", w.Node, cli.BackupSchedule(w))
+			cli.ShowProblems(p, w.Problems)
+		}
+	}
+	for _, f := range all.Failed {
+		p.Text("No answer from %s", f)
+	}
+}
+
+// showData tells of which applications a backup has the data.
+func showData(p *cli.Page, b api.Backup) {
+	if len(b.WithData) > 0 {
+		p.Text("The data of %s lies beside it, in a file each.", strings.Join(b.WithData, ", "))
+	}
+	if b.Lacks != "" {
+		p.Line(cli.Span{Colour: cli.Yellow, Text: "Note: "}, cli.Span{Text: b.Lacks})
+	}
+	showUnprotected(p, b)
+}
+
+func showUnprotected(p *cli.Page, b api.Backup) {
+	if b.Unprotected != "" {
+		p.Line(cli.Span{Colour: cli.Yellow, Text: "Note: "}, cli.Span{Text: "the backup lacks the unprotected volumes " + b.Unprotected + ": see `relevo volume`"})
+	}
+}

@@ -1,0 +1,69 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/cmd/relevo/cli"
+)
+
+// Proposal is the part of a command that shows a plan and asks before it acts.
+type Proposal struct {
+	*cli.App
+	DryRun, yes bool
+	Out         cli.Format
+}
+
+// NewProposal gives cmd the flags of a Proposal.
+func NewProposal(a *cli.App, cmd *cobra.Command) *Proposal {
+	p := &Proposal{App: a, Out: cli.FormatTable}
+	cmd.Flags().BoolVar(&p.DryRun, "dry-run", false, "show the plan, and change nothing")
+	cmd.Flags().BoolVarP(&p.yes, "yes", "y", false, "do not ask")
+	cmd.Flags().VarP(&p.Out, "output", "o", "table, json or yaml")
+	return p
+}
+
+// NotBegun ends a command that has only shown its plan.
+func (p *Proposal) NotBegun(obstacles []string) error {
+	if len(obstacles) > 0 && !p.DryRun {
+		return errors.New("nothing was changed: correct that, and type the command again")
+	}
+	if len(obstacles) > 0 {
+		p.Code = cli.ExitDegraded
+	}
+	return nil
+}
+
+// Agreed asks, and returns an error unless the answer is yes. If something is lost, the proposal is no.
+func (p *Proposal) Agreed(cmd *cobra.Command, loses bool) error {
+	d := setup.Dialogue{Yes: p.yes, Out: p.Stdout}
+	if p.Out == cli.FormatTable {
+		d.In = cli.Interactive(cmd.InOrStdin())
+	}
+	ask, question := d.Agreed, "Go ahead"
+	if loses {
+		ask, question = d.Insisted, "Go ahead, and lose that"
+	}
+	if yes, err := ask(question); err != nil || !yes {
+		return cmp.Or(err, errors.New("nothing was changed: run the command again to see the plan, or with --help for other choices"))
+	}
+	return nil
+}
+
+// OrderPlanned gives an order that answers with a plan.
+func OrderPlanned(ctx context.Context, c *api.Client, o api.Order) (api.Done, error) {
+	done, err := c.Do(ctx, o)
+	if api.FailureOf(err) == api.FailureUnsupported || err == nil && done.Job == nil && done.App == nil {
+		err = errors.New("the agent of this host is too old for this: upgrade relevo here, or run `sudo systemctl restart relevo`")
+	}
+	return done, err
+}
+
+// AgentPatience is how long the agent may be away. It restarts when its board becomes a candidate.
+const AgentPatience = 3 * time.Minute

@@ -1,0 +1,162 @@
+package command
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
+	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
+	updateplan "relevo.dev/relevo/agent/addons/maintenance/update/plan"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/cmd/relevo/cli"
+)
+
+func addEvictFlag(cmd *cobra.Command) *time.Duration {
+	return cmd.Flags().Duration("evict-limit", 5*time.Minute, "maximum `time` to wait for a drain, or for a shutdown inhibitor")
+}
+
+// NewUpdateCommand returns `relevo update`.
+func NewUpdateCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{Use: "update", Short: "Show pending OS updates; --apply installs them, one host at a time", Args: cobra.NoArgs,
+		Long: "Show each host's pending apt upgrades, whether it needs a reboot, its k3s version, and when its\n" +
+			"k3s certificates expire.\n" +
+			"\n" +
+			"--apply starts a rolling update. All hosts download first. Then one host at a time installs, is\n" +
+			"drained and rebooted if a package requires it, and renews certificates that expire soon. The master\n" +
+			"goes last, after a switchover. The update stops at a host that does not recover; run it again to\n" +
+			"continue. A fault that existed before, such as a dead apt source, is reported and skipped."}
+	apply, evict, j := cmd.Flags().Bool("apply", false, "install the updates"), addEvictFlag(cmd), addJobFlags(a, cmd)
+	cmd.AddCommand(newJobStatusCommand(a, "update"), newJobStopCommand(a, "update"))
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		o := api.Order{Verb: api.VerbUpdate, Update: &api.UpdateSpec{Evict: evict.Seconds()}}
+		if !*apply {
+			o.Verb, j.DryRun = api.VerbUpdates, true
+		}
+		j.show = func(p *cli.Page, job *api.Job) {
+			if showWaiting(p, job); !*apply && len(job.Obstacles) == 0 {
+				p.Text("`sudo relevo update --apply` refreshes the package lists, and installs the updates.")
+			}
+		}
+		return j.run(cmd, o)
+	}
+	return cmd
+}
+
+// NewRebootCommand returns `relevo reboot`.
+func NewRebootCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{Use: "reboot [NODE]", Short: "Drain and reboot a host, or all hosts one at a time", Args: cobra.MaximumNArgs(1),
+		Long: "Reboot a host once the quorum can spare it. A master switches over first. relevo copies application\n" +
+			"data, drains the Node, reboots, uncordons, and waits until the pods are ready again.\n" +
+			"A disruption budget or a shutdown inhibitor can block the reboot; the Node is then uncordoned."}
+	all, evict, j := cmd.Flags().Bool("all", false, "reboot all hosts, one at a time"), addEvictFlag(cmd), addJobFlags(a, cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if node := strings.Join(args, ""); *all == (node == "") {
+			j.show = showTurns
+			return j.run(cmd, api.Order{Verb: api.VerbReboot, To: node, Update: &api.UpdateSpec{Evict: evict.Seconds()}})
+		}
+		return errors.New("either one host or all can restart: type `sudo relevo reboot NODE`, or `sudo relevo reboot --all`")
+	}
+	return cmd
+}
+
+// NewUpgradeCommand returns `relevo upgrade`.
+func NewUpgradeCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{Use: "k3s [VERSION]", Short: "Upgrade k3s on all hosts", Args: cobra.MaximumNArgs(1),
+		Long: "Upgrade k3s to a version or channel; by default to the stable one, one minor version at a time.\n" +
+			"relevo takes a backup, installs the binary on the standbys, tests it on a copy of the datastore,\n" +
+			"switches over, and restarts the other k3s agents. Pods keep running. A failed test is rolled back.\n" +
+			"After the switchover, the only way to downgrade is to restore the backup."}
+	var spec api.UpdateSpec
+	var to api.DeploySpec
+	f, j := cmd.Flags(), addJobFlags(a, cmd)
+	f.StringVar(&to.From, "from", "", "`directory` or URL of a mirror with the files of k3s (default: its releases)")
+	f.BoolVar(&spec.NoBackup, "no-backup", false, "skip the backup")
+	f.BoolVar(&spec.NoRehearsal, "no-rehearsal", false, "skip the test on a copy of the datastore, for a standby with too little memory")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if to.K3sSource, err = k3sSource(a, to.K3sSource); err != nil {
+			return err
+		}
+		to.Version, j.show = release.Wanted(strings.Join(args, ""), a.Env), showTurns
+		j.pin = func(plan *api.Job) { to.Version = plan.Version }
+		return j.run(cmd, api.Order{Verb: api.VerbUpgrade, Deploy: &to, Update: &spec})
+	}
+	group := &cobra.Command{Use: "upgrade", Short: "Upgrade Kubernetes"}
+	group.AddCommand(cmd)
+	return group
+}
+
+func showWaiting(p *cli.Page, job *api.Job) {
+	var rows [][]cli.Span
+	for _, b := range job.Boards {
+		w := b.Waits
+		if w == nil {
+			rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: b.Node}, {Text: string(b.Role)}, {Text: "?"}, {Text: "?"}, {Text: "?"}, {Text: "?"}, {Text: "?"}})
+			continue
+		}
+		packages, lists, reboot, expiry := cli.Span{Text: "none"}, cli.Span{Text: "-"}, cli.Span{Text: "no"}, cli.Span{Text: "-"}
+		if w.Count > 0 {
+			packages = cli.Span{Colour: cli.Yellow, Text: fmt.Sprint(w.Count)}
+		} else if w.Unknown != "" {
+			packages = cli.Span{Colour: cli.Yellow, Text: "?"}
+		}
+		if !w.Lists.IsZero() {
+			lists.Text = p.Since(w.Lists) + " ago"
+		}
+		if w.Reboot {
+			reboot = cli.Span{Colour: cli.Yellow, Text: "needed"}
+		}
+		if expiry.Text = "until " + w.Expiry.Format(time.DateOnly); w.Expiry.IsZero() {
+			expiry.Text = "-"
+		} else if time.Until(w.Expiry) < updateplan.RenewBefore {
+			expiry = cli.Span{Colour: cli.Yellow, Text: expiry.Text + ", due"}
+		}
+		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: b.Node}, {Text: string(b.Role)}, packages, lists, reboot, {Text: cli.Dash(w.K3s)}, expiry})
+	}
+	p.Table([]string{"HOST", "ROLE", "PACKAGES", "ASKED", "REBOOT", "K3S", "CERTIFICATES"}, rows)
+	p.Line()
+	for _, b := range job.Boards {
+		if w := b.Waits; w != nil && w.Count > 0 {
+			p.Text("%s: %s%s", b.Node, strings.Join(w.Packages, ", "), strings.Repeat(", …", min(1, w.Count-len(w.Packages))))
+		}
+		if w := b.Waits; w != nil && len(w.Kept) > 0 {
+			p.Text("%s keeps back, since they are on hold or need another removed: %s", b.Node, strings.Join(w.Kept, ", "))
+		}
+		if w := b.Waits; w != nil && w.Unknown != "" {
+			p.Line(cli.Span{Colour: cli.Yellow, Text: b.Node + ": "}, cli.Span{Text: w.Unknown})
+		}
+		if w := b.Waits; w != nil && w.Unfinished {
+			p.Line(cli.Span{Colour: cli.Yellow, Text: b.Node + ": "}, cli.Span{Text: "its turn has not ended"})
+		}
+	}
+	showRemarks(p, job)
+}
+
+// showTurns lists the steps in their order.
+func showTurns(p *cli.Page, job *api.Job) {
+	if job.Version != "" {
+		p.Line(cli.Span{Colour: cli.Bold, Text: "k3s " + job.Version}, cli.Span{Text: strings.TrimSuffix(", from "+job.From, ", from ")})
+	}
+	var rows [][]cli.Span
+	for _, s := range job.Steps {
+		if s.Name == plan.Finish || s.Name == plan.Fetch { // each board has them
+			continue
+		}
+		if len(rows) > 0 && rows[len(rows)-1][0].Text == s.Node {
+			rows[len(rows)-1][1].Text += ", " + title(s)
+		} else {
+			rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: s.Node}, {Text: title(s)}})
+		}
+	}
+	if len(rows) > 0 {
+		p.Table([]string{"HOST", "STEPS"}, rows)
+		p.Line()
+	}
+	if len(rows) > 0 && job.Verb == api.VerbReboot {
+		p.Text("A master hands over first. Applications are away until their host is back.")
+	}
+	showRemarks(p, job)
+}

@@ -1,0 +1,401 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	maintenancecmd "relevo.dev/relevo/agent/addons/maintenance/command"
+	"relevo.dev/relevo/agent/addons/volumes/apps"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/volumes"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/plaintext"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/cmd/relevo/cli"
+)
+
+// appOrder describes a command that changes one application.
+type appOrder struct {
+	verb        api.Verb
+	short, long string
+}
+
+var appOrders = []appOrder{
+	{api.VerbAppInstall, "Install an application",
+		"Install an application. The command shows its plan and asks, prints the address and the\n" +
+			"password once, and waits until the application answers. Ctrl-C does not cancel it.\n" +
+			"`relevo app NAME` lists its settings; each has a default. An application that was removed\ngets its data back."},
+	{api.VerbAppUpdate, "Update an application, or change its settings",
+		"Update an application to the version in its folder, or change its settings or its address. Its data\n" +
+			"is copied first. If the new version fails to start, images and data are rolled back. The plan\nlists manual changes that will be overwritten."},
+	{api.VerbAppStop, "Stop an application", "Stop an application. During an install, update or move, this cancels that and rolls it back."},
+	{api.VerbAppStart, "Start an application", "Start an application, and wait until it answers."},
+	{api.VerbAppMove, "Move an application to another host, with its data",
+		"Move an application to another host. Its data is copied while it runs, and the rest after it\nhas stopped, so nothing is lost. Its address stays."},
+	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second host now. --copy-on, --every and --in-place also\napply to later copies. --auto-failover lets it come back without a person."},
+	{api.VerbAppRestore, "Restore an application from a copy or a backup",
+		"Start an application from its newest copy, on the host that has that copy. Use it when data is\nlost or damaged. Later writes are missing, and the present data is put aside. --copy takes an\nolder copy, and --from a backup."},
+	{api.VerbAppRemove, "Remove an application, and keep its data", "Remove an application. Its data and settings are kept, and the command says where. --purge deletes\nthem on all hosts."},
+}
+
+// appStepTitles says what each step does.
+var appStepTitles = map[string]string{
+	plan.Pull:            "pulling the images",
+	plan.Commit:          "recording its version",
+	plan.Start:           "starting it",
+	plan.Await:           "waiting until it answers",
+	plan.Stop:            "stopping it",
+	plan.CopyData:        "copying its data",
+	plan.Back:            "restoring its previous data",
+	plan.Activate:        "putting the copy in place",
+	plan.Switch:          "changing its host",
+	plan.Purge:           "deleting its data",
+	plan.Forget:          "deleting its namespace",
+	plan.Revoke:          "ending the lease of its host",
+	plan.Settle:          "waiting for its former pods to end",
+	apps.StepDirectory:   "creating its folder",
+	apps.StepApply:       "creating its objects",
+	apps.StepRemove:      "deleting its objects",
+	volumes.StepEnclose:  "taking over the directories",
+	volumes.StepBind:     "replacing the PersistentVolumes",
+	volumes.StepHandBack: "handing the directories back",
+	volumes.StepUnbind:   "restoring the PersistentVolumes",
+}
+
+var unprotectStepTitles = map[string]string{plan.Purge: "deleting the copies", plan.Forget: "deleting its record"}
+
+// describeWork returns a line of progress, such as "move, step 2 of 7: copying its data".
+func describeWork(w *api.AppWork) string {
+	text := w.Verb.Noun()
+	if w.Undoing {
+		text += " has failed, going back"
+	} else if w.Steps > 1 {
+		text += fmt.Sprintf(", step %d of %d", w.Done+1, w.Steps)
+	}
+	title := cmp.Or(appStepTitles[w.Step], w.Step)
+	if w.Verb == api.VerbVolumeUnprotect {
+		title = cmp.Or(unprotectStepTitles[w.Step], title)
+	}
+	text += ": " + title
+	if w.Note != "" { // It is the error of the last attempt, and must not pass for the result.
+		text += " (so far: " + w.Note + ")"
+	}
+	return text
+}
+
+func (o appOrder) command(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{Use: o.verb.Noun() + " NAME", Short: o.short, Long: o.long, Args: cobra.ExactArgs(1)}
+	var spec api.AppSpec
+	var set, files []string
+	var cloudy, domains, purge, inPlace, auto bool
+	f := cmd.Flags()
+	j := &appCommand{Proposal: maintenancecmd.NewProposal(a, cmd)}
+	if o.verb == api.VerbAppInstall || o.verb == api.VerbAppUpdate {
+		f.StringArrayVar(&set, "set", nil, "`KEY=answer` to one of its questions")
+		f.StringArrayVar(&files, "set-file", nil, "`KEY=file` that has the answer, such as a password")
+		f.StringVar(&spec.Host, "host", "", "its `name` before .local (default: its own)")
+		f.IntVar(&spec.Port, "port", 0, "`port` that people open, from 30000 to 32767 (default: its own)")
+		f.BoolVar(&cloudy, "cloudy", true, "show it in Cloudy's ring, if the cluster takes part in one")
+		f.BoolVar(&domains, "domains", false, "show it to other domains")
+	}
+	switch o.verb {
+	case api.VerbAppInstall:
+		f.StringVar(&spec.On, "on", "", "`host` that runs it; HOST:DIRECTORY puts its data on another disk (default: the best)")
+	case api.VerbAppMove:
+		f.StringVar(&spec.On, "to", "", "`host` that runs it then, or HOST:DIRECTORY (default: the one with its copy)")
+	case api.VerbAppCopy:
+		f.BoolVar(&spec.AcceptEmpty, "accept-empty", false, "confirm that its data was deleted on purpose")
+		f.BoolVar(&spec.AcceptLoss, "accept-loss", false, "keep the present data, and end the warning about what a lost host has put aside")
+		f.BoolVar(&inPlace, "in-place", false, "after a host is lost, delete the older copies if it has no room to start otherwise")
+	case api.VerbVolumeProtect:
+		f.StringSliceVar(&spec.Exclude, "exclude", nil, "`claims` to leave where they are, without a copy; * matches any text")
+		f.StringSliceVar(&spec.Include, "include", nil, "`claims` that are no longer excluded")
+		f.StringVar(&spec.On, "on", "", "`host` that gets all claims (default: the one with the most data)")
+	case api.VerbVolumeUnprotect:
+		f.BoolVar(&spec.Purge, "purge", false, "delete its copies and the data that was put aside; the claims keep their data")
+	case api.VerbAppRemove:
+		f.BoolVar(&purge, "purge", false, "delete its data and all copies, too")
+	}
+	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppMove, api.VerbAppCopy, api.VerbVolumeProtect}, o.verb) {
+		f.StringVar(&spec.CopyOn, "copy-on", "", "`host` that gets its copies, or HOST:DIRECTORY")
+		f.StringVar(&spec.Every, "every", "", "`time` between two copies (default 1h)")
+	}
+	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppCopy, api.VerbVolumeProtect}, o.verb) {
+		f.BoolVar(&auto, "auto-failover", false, "copy every minute, and start from the copy without a person when its host is lost; =false ends that")
+		f.StringVar(&spec.FailoverWait, "failover-wait", "", "`time` for which its host has to be lost first (default: that of the lease, 25s)")
+		f.StringVar(&spec.MaxLoss, "max-loss", "", "`time` whose changes the copy may lack; an older one waits for you (default 10m)")
+	}
+	if o.verb == api.VerbAppMove || o.verb == api.VerbAppRestore {
+		f.BoolVar(&inPlace, "in-place", false, "delete the older copies on the new host if it has no room to start otherwise")
+		f.BoolVar(&spec.WithoutHostPaths, "without-host-paths", false, "start it although the data in its hostPath volumes or excluded claims stays behind")
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if spec.Answers, err = readAnswers(set, files); err != nil {
+			return err
+		}
+		if f.Changed("cloudy") {
+			spec.Cloudy = &cloudy
+		}
+		if f.Changed("in-place") {
+			spec.InPlace = &inPlace
+		}
+		if f.Changed("auto-failover") {
+			spec.AutoFailover = &auto
+		}
+		if f.Changed("domains") {
+			spec.Domains = &domains
+		}
+		order := api.Order{Verb: o.verb, To: args[0], App: &spec}
+		if purge {
+			order.Verb = api.VerbAppPurge
+		}
+		return j.runApp(cmd, order)
+	}
+	if o.verb == api.VerbAppRestore {
+		f.StringVar(&spec.Copy, "copy", "", "an older copy or data that was put aside, by the `name` that --dry-run lists (default: the newest)")
+		j.addFromFlags(cmd, &spec)
+	}
+	return cmd
+}
+
+func readAnswers(set, files []string) (map[string]string, error) {
+	answers := map[string]string{}
+	for i, pair := range slices.Concat(set, files) {
+		key, answer, ok := strings.Cut(pair, "=")
+		if !ok {
+			return nil, errors.New("an answer has no key: write it as --set KEY=answer, with a key that `relevo app NAME` lists")
+		}
+		if i >= len(set) {
+			text, err := durable.ReadBounded(answer, 4<<10)
+			if err != nil {
+				return nil, fmt.Errorf("read the answer to %s: %w", key, err)
+			}
+			answer = strings.TrimRight(string(plaintext.Decode(text)), "\r\n")
+		}
+		answers[key] = answer
+	}
+	return answers, nil
+}
+
+// appResult is what -o json prints at the end.
+type appResult struct {
+	Plan *api.AppPlan `json:"plan"`
+	App  *api.App     `json:"app"` // null = it is gone
+}
+
+// appCommand shows the plan for an application or a volume, asks, and follows the work.
+type appCommand struct {
+	*maintenancecmd.Proposal
+	send func(c *api.Client, plan *api.AppPlan) error // brings the host what the order needs, when the plan is agreed on
+}
+
+func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) error {
+	ctx := cmd.Context()
+	c, err := j.Client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	o.By, o.DryRun = j.Env("SUDO_USER"), true
+	done, err := maintenancecmd.OrderPlanned(ctx, c, o)
+	if err != nil {
+		return err
+	}
+	p := done.App
+	if len(o.App.Exclude) > 0 && len(p.Excluded)+len(p.Obstacles) == 0 {
+		return errors.New("nothing was begun: the relevo of this host or of the master is too old for --exclude: upgrade it")
+	}
+	setsAuto := o.App.AutoFailover != nil && *o.App.AutoFailover || o.App.AutoFailover == nil && o.App.FailoverWait+o.App.MaxLoss != ""
+	if setsAuto && p.AutoFailover == nil && len(p.Obstacles) == 0 {
+		return errors.New("nothing was begun: the relevo of this host or of the master is too old for --auto-failover: upgrade it")
+	}
+	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && (o.Verb != api.VerbAppCopy || setsAuto)
+	if j.Out == cli.FormatTable || j.DryRun || len(p.Steps) == 0 {
+		if err := j.Print(j.Out, p, func(out *cli.Page) {
+			showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge, api.VerbVolumeUnprotect}, o.Verb))
+		}); err != nil {
+			return err
+		}
+	}
+	if len(p.Obstacles) > 0 || j.DryRun || len(p.Steps) == 0 {
+		return j.NotBegun(p.Obstacles)
+	}
+	if asks {
+		if err := j.Agreed(cmd, o.Verb == api.VerbAppPurge || o.App.Purge || o.Verb == api.VerbAppRestore); err != nil {
+			return err
+		}
+	}
+	if j.send != nil {
+		if err := j.send(c, p); err != nil {
+			return err
+		}
+	}
+	o.DryRun, o.Digest = false, p.Digest
+	if done, err = maintenancecmd.OrderPlanned(ctx, c, o); err != nil {
+		return err
+	}
+	if p = done.App; j.Out == cli.FormatTable && len(p.Logins) > 0 { // now, since the wait may be cut short
+		out := j.NewPage()
+		out.Line(cli.Span{Colour: cli.Bold, Text: "Write this down. It is shown only once."})
+		for _, l := range p.Logins {
+			out.Text("  %s: %s", l.Label["en"], l.Value)
+		}
+		fmt.Fprintln(j.Stdout, out.String())
+	}
+	x, err := j.followApp(ctx, c, p.Name)
+	if err == nil && x != nil {
+		err = failureOf(o.Verb, *x)
+	}
+	if err != nil && j.Out == cli.FormatTable {
+		return err
+	}
+	return cmp.Or(err, j.Print(j.Out, appResult{p, x}, func(out *cli.Page) { showAppEnd(out, p, x) }))
+}
+
+// failureOf returns the error of an order whose work has ended; nil = it has succeeded.
+func failureOf(verb api.Verb, x api.App) error {
+	f, subject := x.Failed, api.AppTitle(x.Name)
+	switch {
+	case f == nil || f.Verb != verb && (verb != api.VerbVolumeProtect || f.Verb != api.VerbAppMove): // Spread claims are moved.
+		return nil
+	case f.Switched && verb == api.VerbVolumeProtect:
+		return fmt.Errorf("the protected claims of %s have moved to %s, but their pods are not ready: %s\nWhen they are, type the command again", subject, x.Board, f.Why)
+	case f.Switched:
+		return fmt.Errorf("the data of %s is on %s now, but its pods are not ready: %s\nThey start by themselves when that is fixed, so do not repeat the command; type %s to move them elsewhere",
+			subject, x.Board, f.Why, api.AppCommand("move", x.Name, "--to HOST"))
+	}
+	return fmt.Errorf("the %s of %s has failed: %s\nIts state now: %s. When that is mended, type the command again", verb.Noun(), subject, f.Why, x.State)
+}
+
+func showAppPlan(p *cli.Page, plan *api.AppPlan, withPlaces bool) {
+	showAppCopies(p, plan.Copies)
+	if withPlaces && len(plan.Steps) > 0 {
+		version := plan.Version
+		if plan.Before != "" && plan.Before != version {
+			version = plan.Before + " to " + version
+		}
+		p.Line(cli.Span{Colour: cli.Bold, Text: cmp.Or(api.AppNamespace(plan.Name), plan.Name+" "+version)})
+		p.Text("Runs on   %s, with its data in %s", plan.Board, plan.Folder)
+		copies := "none"
+		if plan.CopyBoard != "" {
+			copies = plan.CopyBoard + "; old ones are deleted after a week, or earlier if its disk fills up"
+		}
+		p.Text("Copies    %s", copies)
+		if plan.URL != "" {
+			p.Text("Address   %s, or %s", plan.URL, plan.ByAddress)
+		}
+	}
+	for _, part := range []struct {
+		title cli.Span
+		lines []string
+	}{{cli.Span{Text: "Makes     "}, plan.Makes}, {cli.Span{Colour: cli.Yellow, Text: "Moves     "}, plan.Moves},
+		{cli.Span{Colour: cli.Yellow, Text: "Overwrites what was changed by hand: "}, plan.ByHand}, {cli.Span{Colour: cli.Red, Text: "Deletes   "}, plan.Goes},
+		{cli.Span{Text: "Keeps     "}, plan.Stays}, {cli.Span{Colour: cli.Yellow, Text: "Note: "}, plan.Warnings}} {
+		for _, text := range part.lines {
+			if len(plan.Obstacles) == 0 {
+				p.Line(part.title, cli.Span{Text: text})
+			}
+		}
+	}
+	for _, text := range plan.Obstacles {
+		p.Line(cli.Span{Colour: cli.Red, Text: "Not possible: "}, cli.Span{Text: text})
+	}
+	if len(plan.Steps)+len(plan.Obstacles) == 0 {
+		p.Text("%s %s is as its folder says: nothing is to do.", plan.Name, plan.Version)
+	} else if p.Len() > 0 {
+		p.Line()
+	}
+}
+
+func showAppCopies(p *cli.Page, copies []api.AppCopy) {
+	if len(copies) == 0 {
+		return
+	}
+	var rows [][]cli.Span
+	for _, c := range copies {
+		what, bytes := "copied", "-"
+		if c.Aside {
+			what = "put aside"
+		}
+		if c.Size > 0 {
+			bytes = cli.Size(float64(c.Size))
+		}
+		note := ""
+		if c.Altered {
+			note = "may be damaged"
+		}
+		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: c.Name}, {Text: what + " " + p.Since(c.At) + " ago"}, {Text: bytes}, {Text: cli.Dash(c.Version)}, {Colour: cli.Red, Text: note}})
+	}
+	p.Table([]string{"--copy", "WHEN", "SIZE", "VERSION", "NOTE"}, rows)
+	p.Line()
+}
+
+// followApp shows the steps until the work has ended, through a change of the master, too. nil = the application is gone.
+func (j *appCommand) followApp(ctx context.Context, c *api.Client, name string) (*api.App, error) {
+	progress, step := j.NewProgress(), ""
+	defer progress.End()
+	for heard := j.Now(); ; {
+		v, err := c.Apps(ctx)
+		v.Apps = v.WithNamespaces()
+		i := slices.IndexFunc(v.Apps, func(x api.App) bool { return x.Name == name })
+		switch {
+		case err != nil || v.Unknown != "":
+			if j.Now().Sub(heard) > maintenancecmd.AgentPatience {
+				return nil, fmt.Errorf("nobody has told of %s for %v: see `relevo status`; the next master goes on with it", api.AppSubject(name), maintenancecmd.AgentPatience)
+			}
+		case i < 0:
+			return nil, nil
+		case v.Apps[i].Work == nil:
+			return &v.Apps[i], nil
+		default:
+			w := *v.Apps[i].Work
+			if heard = j.Now(); !j.OnTerminal() { // a line for each step is enough for a log
+				w.Note = ""
+			}
+			if text := describeWork(&w); text != step {
+				step = text
+				progress.Step(sanitize.Printable(text))
+			}
+		}
+		if !wait.For(ctx, time.Second/2) {
+			cancel := "stop"
+			if api.AppNamespace(name) != "" {
+				cancel = "cancel"
+			}
+			return nil, fmt.Errorf("the work goes on without this command: see %s, or type %s to take it back", api.AppCommand("", name), api.AppCommand(cancel, name))
+		}
+	}
+}
+
+func showAppEnd(p *cli.Page, plan *api.AppPlan, x *api.App) {
+	switch {
+	case api.AppNamespace(plan.Name) != "":
+		showNamespaceEnd(p, api.AppNamespace(plan.Name), x)
+		return
+	case x == nil || x.State == api.AppAvailable:
+		p.Text("%s is not installed any more.", plan.Name)
+		return
+	case x.State == api.AppRunning:
+		p.Text("%s %s runs on %s. Open %s, or %s", x.Name, x.Version, x.Board, x.URL, x.ByAddress)
+	case x.State == api.AppRemoved:
+		p.Text("%s is removed. Its data stays in %s on %s, and `sudo relevo app install %[1]s` uses it again.", x.Name, x.Folder, x.Board)
+	default:
+		p.Text("%s is %s.", x.Name, x.State)
+	}
+	copied := slices.Equal(plan.Steps, []string{"copy"})
+	if copied && len(x.Uncopied) > 0 {
+		p.Text("Only %s was copied to %s.", x.Folder, x.CopyBoard)
+	} else if copied {
+		p.Text("%s has a copy of its data as it is now.", x.CopyBoard)
+	}
+	showAppNotes(p, *x)
+}

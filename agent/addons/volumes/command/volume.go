@@ -1,0 +1,146 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/cmd/relevo/cli"
+)
+
+var volumeOrders = []appOrder{
+	{api.VerbVolumeProtect, "Copy the local volumes of a namespace to a second host",
+		"Copy the local volumes of a namespace to a second host, every hour. Its pods start there after\n" +
+			"`relevo lost` or the fence device; with --auto-failover by themselves. The PersistentVolumes are\n" +
+			"replaced, and no manifest in the namespace changes. Claims on several hosts are first moved to one,\n" +
+			"which restarts their pods; other pods keep running. New claims on that host are added automatically."},
+	{api.VerbVolumeUnprotect, "Stop protecting a namespace, or accept that it is unprotected",
+		"Give the claims of a namespace ordinary PersistentVolumes again, on the host that has their data.\n" +
+			"Pods keep running. `relevo status` no longer warns of the namespace, also if it was never protected."},
+	{api.VerbAppMove, "Move a namespace's volumes and pods to another host",
+		"Move the volumes of a protected namespace to another host. The data is copied while the pods run,\nand the rest after they have stopped, so nothing is lost."},
+	{api.VerbAppCopy, "Copy the volumes of a namespace now", "Copy the volumes of a protected namespace to its second host now. --copy-on, --every and\n--in-place also apply to later copies."},
+	{api.VerbAppRestore, "Restore the volumes of a namespace from a copy or a backup",
+		"Restart the pods of a protected namespace on its newest copy, on the host that has that. What was\nwritten since is missing, and the present data is put aside. --from takes a backup instead."},
+	{api.VerbAppStop, "Cancel a move, copy or restore", "Cancel the move, copy or restore of a namespace. A move is rolled back, also while its pods wait to\nstart on the new host."},
+}
+
+// NewVolumeCommand returns `relevo volume`.
+func NewVolumeCommand(a *cli.App) *cobra.Command {
+	cmd := cli.Question[api.Volumes]{
+		Use: "volume [NAMESPACE]", Short: "List local volumes; protect, move and restore them", Args: cobra.MaximumNArgs(1),
+		Long: "List the PersistentVolumeClaims whose data is on one host, such as those of k3s's local-path:\n" +
+			"their host, their size, whether they are protected, and the age of the copy. Exit code 3 means\nthat the pods of a protected namespace do not run.",
+		Ask: askVolumes, Show: showVolumes,
+		Code: func(v api.Volumes) int { return appsExitCode(api.Apps{Apps: v.Namespaces}) },
+	}.Command(a)
+	cmd.Aliases = []string{"volumes"}
+	for _, o := range volumeOrders {
+		sub := o.command(a)
+		sub.Use = o.verb.Noun() + " NAMESPACE"
+		if o.verb == api.VerbAppStop {
+			sub.Use = "cancel NAMESPACE"
+		}
+		run := sub.RunE
+		sub.RunE = func(cmd *cobra.Command, args []string) error {
+			return run(cmd, []string{api.NamespaceApp(namespaceArgument(args[0]))})
+		}
+		cmd.AddCommand(sub)
+	}
+	return cmd
+}
+
+// namespaceArgument also takes a namespace as kubectl and the list of backups print it.
+func namespaceArgument(text string) string {
+	text = strings.ToLower(strings.TrimSpace(text))
+	for _, prefix := range []string{"namespace/", "namespaces/", "ns/", api.NamespaceApp("")} {
+		text = strings.TrimPrefix(text, prefix)
+	}
+	return text
+}
+
+func askVolumes(ctx context.Context, c *api.Client, args []string) (api.Volumes, error) {
+	v, err := c.Volumes(ctx)
+	if err != nil || len(args) == 0 || args[0] == "list" {
+		return v, err
+	}
+	namespace := namespaceArgument(args[0])
+	v.Volumes = slices.DeleteFunc(v.Volumes, func(x api.Volume) bool { return x.Namespace != namespace })
+	v.Namespaces = slices.DeleteFunc(v.Namespaces, func(x api.App) bool { return api.AppNamespace(x.Name) != namespace })
+	if len(v.Volumes)+len(v.Namespaces)+v.Omitted == 0 {
+		return v, fmt.Errorf("%.70q is neither a namespace with local volumes nor a command: see `relevo volume` and `relevo volume --help`", args[0])
+	}
+	return v, nil
+}
+
+func showVolumes(p *cli.Page, v api.Volumes, _ []string) {
+	var rows [][]cli.Span
+	advise := false
+	for _, x := range v.Volumes {
+		state, copied := cli.Span{Colour: cli.Yellow, Text: "no"}, cli.Span{Text: "-"}
+		i := slices.IndexFunc(v.Namespaces, func(n api.App) bool { return api.AppNamespace(n.Name) == x.Namespace })
+		switch {
+		case x.Protected && i >= 0:
+			state, copied = cli.Span{Colour: cli.Green, Text: "yes"}, copyOf(p, v.Namespaces[i])
+		case x.Excluded:
+			state = cli.Span{Text: "no, excluded"}
+		case i >= 0 && v.Namespaces[i].CopyBoard == "":
+			copied = copyOf(p, v.Namespaces[i])
+		case i >= 0:
+			copied = cli.Span{Colour: cli.Yellow, Text: "none yet"}
+		case x.Accepted:
+			state = cli.Span{Text: "no, accepted"}
+		default:
+			advise = true
+		}
+		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: x.Namespace}, {Text: x.Claim}, {Text: cli.Dash(x.Host)}, {Text: volumeSize(x)}, state, copied})
+	}
+	if len(rows)+len(v.Namespaces)+v.Omitted == 0 {
+		p.Text("No claim is bound to a local volume. `relevo app` lists the data of applications.")
+	} else if len(rows) > 0 {
+		p.Table([]string{"NAMESPACE", "CLAIM", "HOST", "SIZE", "PROTECTED", "COPY"}, rows)
+	}
+	if v.Omitted > 0 {
+		p.Text("%d volumes of the cluster could not be listed: the master is slow, or its relevo is older.", v.Omitted)
+	}
+	for _, x := range v.Namespaces {
+		showNamespaceNotes(p, x)
+	}
+	if advise {
+		p.Line()
+		p.Text("`sudo relevo volume protect NAMESPACE` copies the volumes of one to a second host.")
+	}
+}
+
+func volumeSize(v api.Volume) string {
+	switch {
+	case v.Bytes == nil:
+		return "-"
+	case v.AtLeast:
+		return "over " + cli.Size(float64(*v.Bytes))
+	}
+	return cli.Size(float64(*v.Bytes))
+}
+
+func showNamespaceNotes(p *cli.Page, x api.App) {
+	if x.State == api.AppRemoved {
+		x.Warnings = append(x.Warnings, "it has no claim any more; its copies are kept until "+api.AppCommand("unprotect", x.Name, "--purge"))
+	}
+	x.Name = api.AppNamespace(x.Name)
+	showAppNotes(p, x)
+}
+
+func showNamespaceEnd(p *cli.Page, namespace string, x *api.App) {
+	if x == nil {
+		p.Text("The volumes of %s are not protected.", namespace)
+		return
+	}
+	if x.State != api.AppRemoved {
+		p.Line(cli.Span{Text: "The volumes of " + namespace + " are on " + x.Board + ". Copy: "}, copyOf(p, *x))
+	}
+	showNamespaceNotes(p, *x)
+}

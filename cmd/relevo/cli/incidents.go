@@ -1,0 +1,61 @@
+package cli
+
+import (
+	"fmt"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+// WorkloadColour returns the colour of a service's state.
+func WorkloadColour(w api.WorkloadStatus) string {
+	switch {
+	case w.Alarming():
+		return Red
+	case w.State == api.WorkloadRunning:
+		return Green
+	case w.State == api.WorkloadStopped:
+		return Faint
+	}
+	return Yellow
+}
+
+// workloadsDetail returns the line of `relevo status`, or "" if there is nothing to say.
+func workloadsDetail(s *api.WorkloadSummary) string {
+	switch {
+	case s == nil:
+	case s.Unknown != "":
+		return "not known: " + s.Unknown
+	case s.Total > 0:
+		return fmt.Sprintf("%d of %d run, %d would survive their host: `relevo workloads`", s.Running, s.Total, s.Survives)
+	}
+	return ""
+}
+
+// showIncidents lists the problems of a status. Each incident is one, with its services and its other effects.
+func showIncidents(p *Page, s api.Status) {
+	var leads []api.Problem
+	incidents := map[string]api.Incident{}
+	for _, incident := range s.Incidents() {
+		leads = append(leads, incident.Problem)
+		incidents[incident.Incident] = incident
+	}
+	for _, lead := range foldProblems(leads) {
+		ShowProblems(p, []api.Problem{lead})
+		incident := incidents[lead.Incident]
+		for _, w := range incident.Workloads {
+			showDetail(p, "- ", Span{WorkloadColour(w), w.Line(p.Now)})
+		}
+		for _, related := range incident.Related {
+			text := related.What
+			waits := related.Code == api.CodeAppWaitsLost || related.Code == api.CodeAppWaitsRestore
+			aboutCopy := related.Code == api.CodeAppCopy || related.Code == api.CodeAppFailover
+			if waits || aboutCopy || related.Code == api.CodeDiskFailed {
+				text += " (" + related.Why + ")" // No line of a service has this reason.
+			}
+			if (aboutCopy || !related.FromReconciler()) && related.Do != "" { // The lead has the advice for the services.
+				text += ": " + related.Do
+			}
+			showDetail(p, "also: ", Span{Text: text})
+		}
+	}
+}
