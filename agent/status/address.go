@@ -31,7 +31,8 @@ func (in observations) virtualIP() *config.VIP {
 	case err == nil:
 		v.Address = at
 	case own != nil && a.VIP == "" && in.heardVIP.IsValid():
-		v.Address, v.Port = netip.PrefixFrom(in.heardVIP.Addr(), own.Address.Bits()), int(in.heardVIP.Port())
+		v.Address = netip.PrefixFrom(in.heardVIP.Addr(), own.Address.Bits())
+		v.Port = int(in.heardVIP.Port())
 	default:
 		return own
 	}
@@ -72,20 +73,26 @@ func (in observations) describeVIP(s api.Status) *api.VIP {
 	}
 	out := &api.VIP{Address: v.Address.String(), Interface: v.Interface, Held: s.Role == api.RoleMaster, Outside: in.networkWithoutVIP()}
 	if own := in.answers[s.Node].Address; own != nil {
-		out.Held, out.Interface = own.Held, cmp.Or(own.Interface, v.Interface)
+		out.Held = own.Held
+		out.Interface = cmp.Or(own.Interface, v.Interface)
 	}
 	if last := in.answers[in.view.Holder].Address; last != nil {
 		out.Retained = last.Retained
 	}
-	if s.Master != nil {
-		out.Holder = s.Master.Node
-		if its := in.answers[out.Holder].Address; its != nil {
-			out.Rival, out.Missing = its.Rival, !its.Held && s.Master.State == api.MasterServes
-		}
-		for _, node := range in.answered() {
-			if its := in.answers[node].Address; its != nil && its.Held && !its.Retained && node != out.Holder && s.Master.State == api.MasterServes {
-				out.Members = append(out.Members, node)
-			}
+	if s.Master == nil {
+		return out
+	}
+	out.Holder = s.Master.Node
+	serves := s.Master.State == api.MasterServes
+	if its := in.answers[out.Holder].Address; its != nil {
+		out.Rival = its.Rival
+		out.Missing = serves && !its.Held
+	}
+	for _, node := range in.answered() {
+		its := in.answers[node].Address
+		holds := its != nil && its.Held && !its.Retained
+		if serves && holds && node != out.Holder {
+			out.Members = append(out.Members, node)
 		}
 	}
 	return out
@@ -95,14 +102,20 @@ func (in observations) describeVIP(s api.Status) *api.VIP {
 func addressProblem(out *problemList, s api.Status) {
 	if s.VIP != nil && len(s.VIP.Members) > 0 {
 		names := strings.Join(s.VIP.Members, " and ")
-		out.warn(api.CodeVIPTwice, boards(s.VIP.Members), names+" has the virtual IP, too, and is not the master", "clients may end up there", "on "+names+": `sudo systemctl restart relevo` takes the address off")
+		out.warn(api.CodeVIPTwice, boards(s.VIP.Members),
+			names+" has the virtual IP, too, and is not the master",
+			"clients may end up there",
+			"on "+names+": `sudo systemctl restart relevo` takes the address off")
 	}
 	if s.VIP != nil && s.VIP.Missing {
 		do := "`journalctl -u relevo` on " + s.VIP.Holder + " tells why"
 		if s.Failover.Possible {
 			do += "; `sudo relevo switchover` gives the term to another host"
 		}
-		out.critical(api.CodeVIPMissing, about{Node: s.VIP.Holder}, "the master "+s.VIP.Holder+" does not have the virtual IP, "+s.VIP.Address, "so clients do not find the API", do)
+		out.critical(api.CodeVIPMissing, about{Node: s.VIP.Holder},
+			"the master "+s.VIP.Holder+" does not have the virtual IP, "+s.VIP.Address,
+			"so clients do not find the API",
+			do)
 	}
 }
 

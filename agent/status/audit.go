@@ -73,7 +73,17 @@ func (r *Reporter) handleAudit(context.Context, string, cluster.Empty) (auditRep
 func recordsOf(node string, reply auditReply) (out []api.AuditRecord) {
 	sanitize.All(&reply, maxAudit)
 	for _, x := range reply.Records {
-		out = append(out, api.AuditRecord{At: x.At, Node: node, Term: x.Term, By: x.By, From: x.From, Action: x.Action, Target: x.Target, Outcome: x.Outcome, Why: x.Why})
+		out = append(out, api.AuditRecord{
+			At:      x.At,
+			Node:    node,
+			Term:    x.Term,
+			By:      x.By,
+			From:    x.From,
+			Action:  x.Action,
+			Target:  x.Target,
+			Outcome: x.Outcome,
+			Why:     x.Why,
+		})
 	}
 	return out
 }
@@ -92,6 +102,8 @@ func withoutRepeats(all []api.AuditRecord) []api.AuditRecord {
 	}
 	return slices.DeleteFunc(all, func(r api.AuditRecord) bool {
 		node, ok := strings.CutPrefix(r.From, audit.FromMember)
-		return ok && node != r.Node && slices.ContainsFunc(at[event{node, r.By, r.Action, r.Target, r.Outcome}], func(t time.Time) bool { return readiness.Apart(t, r.At) < time.Minute })
+		original := event{node, r.By, r.Action, r.Target, r.Outcome}
+		isNear := func(t time.Time) bool { return readiness.Apart(t, r.At) < time.Minute }
+		return ok && node != r.Node && slices.ContainsFunc(at[original], isNear)
 	})
 }

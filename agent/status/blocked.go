@@ -63,7 +63,7 @@ type knocks struct {
 func (r *Reporter) knockAtSilent(ctx context.Context, in observations) knocks {
 	var silent []gossip.Member
 	for _, m := range slices.Concat(in.members, r.unheardServers(in)) {
-		if _, answers := in.answers[m.Node]; !answers && m.Status != gossip.Left && m.Addr != "" && len(silent) < maxKnocked {
+		if !in.hasAnswered(m.Node) && m.Status != gossip.Left && m.Addr != "" && len(silent) < maxKnocked {
 			silent = append(silent, m)
 		}
 	}
@@ -72,11 +72,15 @@ func (r *Reporter) knockAtSilent(ctx context.Context, in observations) knocks {
 	}
 	knock := func(ctx context.Context) knocks { return r.knock(ctx, silent) }
 	k := r.knocks.Get(ctx, 0, knock)
-	if slices.ContainsFunc(silent, func(m gossip.Member) bool { _, known := k.silence[m.Node]; return !known }) {
+	isNew := func(m gossip.Member) bool {
+		_, known := k.silence[m.Node]
+		return !known
+	}
+	if slices.ContainsFunc(silent, isNew) {
 		k = r.knocks.Get(ctx, knockLimit+200*time.Millisecond, knock)
 	}
 	k.silence = maps.Clone(k.silence)
-	maps.DeleteFunc(k.silence, func(node string, _ silence) bool { _, answers := in.answers[node]; return answers })
+	maps.DeleteFunc(k.silence, func(node string, _ silence) bool { return in.hasAnswered(node) })
 	return k
 }
 
@@ -122,32 +126,31 @@ func (r *Reporter) knock(ctx context.Context, members []gossip.Member) knocks {
 
 // portsAdvice names relevo's ports, and tells how to open them in this host's kind of firewall.
 func (r *Reporter) portsAdvice(ctx context.Context) (ports, open string) {
-	peer, gossip := r.cluster.Config.Peer.Port, r.cluster.Config.Gossip.Port
 	active := ""
 	if !r.cluster.Simulated {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		active = firewall.Active(ctx)
 	}
-	return r.portsInWords(), firewall.OpenPorts(active, peer, gossip)
+	return r.portsInWords(), firewall.OpenPorts(active, r.cluster.Config.Peer.Port, r.cluster.Config.Gossip.Port)
 }
 
 func (r *Reporter) portsInWords() string {
 	return fmt.Sprintf("tcp %d, tcp %d and udp %[2]d", r.cluster.Config.Peer.Port, r.cluster.Config.Gossip.Port)
 }
 
-// with returns the members with one kind of silence, by name.
-func (k knocks) with(kind silence) []string {
+// membersThatAre returns the members with one kind of silence, by name.
+func (k knocks) membersThatAre(kind silence) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(k.silence)), func(node string) bool { return k.silence[node] != kind })
 }
 
 // finding describes the members that are filtered, or else those that refuse; ok is false if there are none.
 func (k knocks) finding() (f api.Finding, ok bool) {
 	f = api.Finding{Check: "firewall", Result: api.FindingWrong}
-	if nodes := k.with(filtered); len(nodes) > 0 {
+	if nodes := k.membersThatAre(filtered); len(nodes) > 0 {
 		f.What = areOn(nodes) + ", but a firewall blocks relevo's ports"
 		f.Do = "allow " + k.ports + " between all hosts; " + k.open
-	} else if nodes := k.with(refusing); len(nodes) > 0 {
+	} else if nodes := k.membersThatAre(refusing); len(nodes) > 0 {
 		f.What = areOn(nodes) + ", but connections to relevo's ports are refused"
 		f.Do = "`sudo systemctl start relevo` there. If it runs, a firewall rejects them: allow " + k.ports + " between all hosts; " + k.open
 	}
@@ -167,9 +170,10 @@ func (k knocks) advise(problems problemList) {
 	if !ok {
 		return
 	}
-	on, blocked := k.with(filtered), true
-	if len(on) == 0 {
-		on, blocked = k.with(refusing), false
+	on := k.membersThatAre(filtered)
+	blocked := len(on) > 0
+	if !blocked {
+		on = k.membersThatAre(refusing)
 	}
 	for i := range problems {
 		p := &problems[i]
@@ -195,7 +199,9 @@ func (k knocks) advise(problems problemList) {
 			p.Do = advice + ". Otherwise " + p.Do // another device may have got the address
 			continue
 		}
-		if p.Case, p.Do = api.CaseFirewall, advice; len(rest) > 0 {
+		p.Case = api.CaseFirewall
+		p.Do = advice
+		if len(rest) > 0 {
 			p.Do += ". Check the power and the network of " + strings.Join(rest, " and ")
 		}
 	}

@@ -11,9 +11,9 @@ import (
 // A standby, the arbiter and this host look at a copy at different moments. People see one of these looks: the
 // standby's own, with the age of the copy. What the arbiter says of the same copy is told without numbers.
 
-// measure sets how far a copy is, by the report that also says whether the standby is ready. head is the newest
+// setReplicaLag sets how far a copy is, by the report that also says whether the standby is ready. head is the newest
 // revision that the standby has heard of; 0 = none.
-func measure(out *api.Standby, c lease.CandidateReport, head int64) {
+func setReplicaLag(out *api.Standby, c lease.CandidateReport, head int64) {
 	if c.Revision > 0 {
 		out.Revision = &c.Revision
 		if head > 0 {
@@ -23,14 +23,15 @@ func measure(out *api.Standby, c lease.CandidateReport, head int64) {
 	}
 	if c.FreshAge >= 0 {
 		seconds := c.FreshAge.Seconds()
-		out.LagSeconds, out.FreshAt = &seconds, time.Now().Add(-c.FreshAge).UTC()
+		out.LagSeconds = &seconds
+		out.FreshAt = time.Now().Add(-c.FreshAge).UTC()
 	}
 }
 
-// agreeing returns why the arbiter would not promote a standby that calls itself ready. The standby has spoken
+// arbiterObjection returns why the arbiter would not promote a standby that calls itself ready. The standby has spoken
 // last, so a reason that it does not have any more is not repeated. old tells that the copy is older than
 // max_lag now.
-func agreeing(v lease.Verdict, old bool) (lease.Reason, string) {
+func arbiterObjection(v lease.Verdict, old bool) (lease.Reason, string) {
 	switch {
 	case v.Reason == lease.ReasonLag && old:
 		return lease.ReasonLag, "its replica is older than max_lag allows"
@@ -40,16 +41,16 @@ func agreeing(v lease.Verdict, old bool) (lease.Reason, string) {
 	return v.Reason, v.Why
 }
 
-// lastSeen describes a copy that may be promoted though it is old: the master is silent.
-func lastSeen(st api.Standby) string {
+// describeOldReplica describes a copy that may be promoted though it is old: the master is silent.
+func describeOldReplica(st api.Standby) string {
 	if n := st.LagRevisions; n != nil && *n > 0 {
 		return fmt.Sprintf("its replica lacks the last %d revisions that the master is known to have had", *n)
 	}
 	return "its replica has what the master had when that was last heard"
 }
 
-// unready returns the standby of that name if it is not ready.
-func unready(standbys []api.Standby, node string) *api.Standby {
+// findUnready returns the standby of that name if it is not ready.
+func findUnready(standbys []api.Standby, node string) *api.Standby {
 	for i, st := range standbys {
 		if st.Node == node && !st.Ready {
 			return &standbys[i]

@@ -57,17 +57,17 @@ func TestOneLookAtACopy(t *testing.T) {
 // as a standby. A copy that has heard of no master since the agent started has no lag.
 func TestMeasure(t *testing.T) {
 	var st api.Standby
-	measure(&st, lease.CandidateReport{Revision: 120, OwnRevision: 120}, 50)
+	setReplicaLag(&st, lease.CandidateReport{Revision: 120, OwnRevision: 120}, 50)
 	if st.Revision == nil || *st.Revision != 120 || *st.LagRevisions != 0 || *st.LagSeconds != 0 {
 		t.Errorf("the last master: %+v", st)
 	}
 	st = api.Standby{}
-	measure(&st, lease.CandidateReport{Revision: 50, FreshAge: -1}, 0)
+	setReplicaLag(&st, lease.CandidateReport{Revision: 50, FreshAge: -1}, 0)
 	if *st.Revision != 50 || st.LagRevisions != nil || st.LagSeconds != nil || !st.FreshAt.IsZero() {
 		t.Errorf("after a start: %+v", st)
 	}
 	st = api.Standby{}
-	measure(&st, lease.CandidateReport{Revision: 50, FreshAge: 3 * time.Second}, 52)
+	setReplicaLag(&st, lease.CandidateReport{Revision: 50, FreshAge: 3 * time.Second}, 52)
 	if *st.LagRevisions != 2 || *st.LagSeconds != 3 || time.Since(st.FreshAt) < 3*time.Second {
 		t.Errorf("behind: %+v", st)
 	}

@@ -13,13 +13,17 @@ import (
 // seconds until then. After a start of all hosts that master may only be slow to boot.
 func (in observations) countdown() (standby string, seconds int) {
 	f := in.answers[in.view.Arbiter].Forecast
-	if f == nil || in.view.Pause.Phase != "" || slices.ContainsFunc(f.Blockers, func(b lease.Blocker) bool { return b.Node == "" && b.Reason != lease.ReasonNobodyReady }) {
+	blocksAll := func(b lease.Blocker) bool { return b.Node == "" && b.Reason != lease.ReasonNobodyReady }
+	if f == nil || in.view.Pause.Phase != "" || slices.ContainsFunc(f.Blockers, blocksAll) {
 		return "", 0
 	}
 	var best lease.Verdict
 	for _, v := range f.Verdicts {
-		if left, ok := legacy.AwaitsFor(v.Why); ok && v.Reason == lease.ReasonAwaitsNewer && (best.Node == "" || v.Revision > best.Revision) {
-			best, seconds = v, int(left.Seconds())
+		left, ok := legacy.AwaitsFor(v.Why)
+		isNewest := best.Node == "" || v.Revision > best.Revision
+		if ok && v.Reason == lease.ReasonAwaitsNewer && isNewest {
+			best = v
+			seconds = int(left.Seconds())
 		}
 	}
 	return best.Node, seconds
@@ -39,14 +43,17 @@ func (in observations) explainSilentMaster(all problemList, s api.Status) proble
 	if i < 0 || s.Pause != nil || s.Quorum.Voters < 3 {
 		return all
 	}
-	p, f := &all[i], in.answers[in.view.Arbiter].Forecast
+	p := &all[i]
+	f := in.answers[in.view.Arbiter].Forecast
 	standby, seconds := in.countdown()
 	switch {
 	case standby != "":
-		p.Code, p.Case = api.CodeMasterSilentWait, api.CaseCountdown
-		p.Values.Other, p.Values.Name = standby, fmt.Sprint(seconds)
+		p.Code = api.CodeMasterSilentWait
+		p.Case = api.CaseCountdown
+		p.Values.Other = standby
+		p.Values.Name = fmt.Sprint(seconds)
 		p.Do = fmt.Sprintf("wait: %s takes over in %d s, unless %s starts before that", standby, seconds, p.Values.Node)
-	case f == nil || f.Young || slices.ContainsFunc(f.Blockers, func(b lease.Blocker) bool { return b.Reason == lease.ReasonJustReady }):
+	case f == nil || f.Young || f.Blockers.Has(lease.ReasonJustReady):
 		p.Case = api.CaseUndecided
 		p.Do = "switch " + p.Values.Node + " on, or repair its network; in some seconds it is known whether a standby can take over"
 	default:
@@ -54,6 +61,7 @@ func (in observations) explainSilentMaster(all problemList, s api.Status) proble
 	}
 	return slices.DeleteFunc(all, func(p api.Problem) bool {
 		waits := p.Values.Node == standby && (p.Code == api.CodeStandbyUnready || p.Code == api.CodeStandbyUnreadyWait)
-		return waits || standby != "" && len(problemList{p}.without([]api.Code{api.CodeNoFailover})) == 0
+		endsWithTakeover := isKind(p, []api.Code{api.CodeNoFailover}) || p.Case == api.CaseAPI
+		return waits || (standby != "" && endsWithTakeover)
 	})
 }

@@ -14,7 +14,8 @@ import (
 func (r *Reporter) Days(ctx context.Context) (api.Days, error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
 	defer cancel()
-	out := api.Days{Step: health.DayStep.Seconds(), EarlyStep: health.EarlyStep.Seconds(), Nodes: map[string]health.Day{r.node: cluster.InClusterTime(r.cluster, r.node, r.parts.Monitor.Day())}}
+	own := cluster.InClusterTime(r.cluster, r.node, r.parts.Monitor.Day())
+	out := api.Days{Step: health.DayStep.Seconds(), EarlyStep: health.EarlyStep.Seconds(), Nodes: map[string]health.Day{r.node: own}}
 	var mu sync.Mutex
 	r.cluster.EachOther(func(node string) {
 		var d health.Day

@@ -7,7 +7,8 @@ import (
 
 // noDeploy returns [api.Status.NoDeploy]. In doubt it is false, and the deployment's plan decides.
 func (in observations) noDeploy() bool {
-	otherKind, onlyARMv6 := false, len(in.answers) > 0
+	otherKind := false
+	onlyARMv6 := len(in.answers) > 0
 	for _, a := range in.answers {
 		if a.Kind == string(config.KindK3s) {
 			return false

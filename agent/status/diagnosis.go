@@ -20,7 +20,8 @@ func (in observations) diagnose(s api.Status, own controlplane.Facts) []api.Find
 	if !s.Quorum.HaveQuorum {
 		return append(out, in.controlPlaneFindings(s, own)...) // nobody can take over, ready or not
 	}
-	out = append(append(out, in.failoverFinding(s)), writeFindings(s)...)
+	out = append(out, in.failoverFinding(s))
+	out = append(out, writeFindings(s)...)
 	for _, st := range s.Standbys {
 		if st.Node == s.Node {
 			out = append(out, in.takeoverFinding(st))
@@ -34,15 +35,15 @@ func (in observations) quorumFinding(s api.Status) api.Finding {
 	online := fmt.Sprintf("%d of %s online", q.Online, lease.CountVoters(q.Voters))
 	switch {
 	case !q.HaveQuorum:
-		return in.advised("quorum", in.quorumProblem(s))
+		return in.findingWithFirewallAdvice("quorum", in.quorumProblem(s))
 	case q.Online < q.Voters:
-		return in.advised("quorum", in.votersAway())
+		return in.findingWithFirewallAdvice("quorum", in.votersAwayProblem())
 	}
 	return api.Finding{Check: "quorum", Result: api.FindingOK, What: online + ", the arbiter is " + q.Leader}
 }
 
-// advised makes a finding of a problem that a firewall may cause.
-func (in observations) advised(check string, p api.Problem) api.Finding {
+// findingWithFirewallAdvice makes a finding of a problem that a firewall may cause.
+func (in observations) findingWithFirewallAdvice(check string, p api.Problem) api.Finding {
 	problems := problemList{p}
 	in.knocks.advise(problems)
 	return asFinding(check, problems[0])
@@ -55,13 +56,13 @@ func (in observations) failoverFinding(s api.Status) api.Finding {
 	case s.ServicesOnly:
 		return api.Finding{Check: "failover", Result: api.FindingOK, What: "none is needed: the cluster " + s.Headline()}
 	case p != nil:
-		return in.advised("failover", *p)
+		return in.findingWithFirewallAdvice("failover", *p)
 	case in.manualAccepted(s.Quorum):
 		return in.manualFinding(s)
 	case !s.Failover.Possible && s.Quorum.Voters < 3:
-		return asFinding("failover", in.fewVoters(s.Quorum))
+		return asFinding("failover", in.fewVotersProblem(s.Quorum))
 	case !s.Failover.Possible:
-		return in.advised("failover", in.failoverProblem(s, func(node string) bool { return node == s.Node }))
+		return in.findingWithFirewallAdvice("failover", in.failoverProblem(s, func(node string) bool { return node == s.Node }))
 	}
 	return api.Finding{Check: "failover", Result: api.FindingOK, What: s.Master.Node + " is the master; if it were lost now, " + s.Failover.To + " would take over"}
 }
@@ -85,8 +86,8 @@ func (in observations) takeoverFinding(st api.Standby) api.Finding {
 	return f
 }
 
-// getReady tells on any host what helps a standby that is not ready, and whether waiting is enough.
-func (in observations) getReady(st api.Standby) (do string, passes bool) {
+// readinessAdvice tells on any host what helps a standby that is not ready, and whether waiting is enough.
+func (in observations) readinessAdvice(st api.Standby) (do string, passes bool) {
 	own := in.answers[st.Node]
 	do, passes = readiness.Remedy(st.Reason, st.Why, own.Conditions, own.Findings)
 	return "on " + st.Node + ": " + do, passes
@@ -101,7 +102,8 @@ func (in observations) controlPlaneFindings(s api.Status, own controlplane.Facts
 	const check = "control plane"
 	all := in.answers[s.Node].Findings
 	for _, f := range all {
-		if s.Quorum.HaveQuorum && slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Node == s.Node && !st.Ready && st.Why == readiness.Sentence(f) }) {
+		isUnreadyForIt := func(st api.Standby) bool { return st.Node == s.Node && !st.Ready && st.Why == readiness.Sentence(f) }
+		if s.Quorum.HaveQuorum && slices.ContainsFunc(s.Standbys, isUnreadyForIt) {
 			continue
 		}
 		result := api.FindingWarning

@@ -23,7 +23,8 @@ func (in observations) diskFailure(node string) *cluster.DiskFailure {
 // cannotVote reports whether a member has no disk to store a vote on, or no room.
 func (in observations) cannotVote(node string) bool {
 	failure := in.diskFailure(node)
-	return failure != nil && failure.State || in.answers[node].NoRoom
+	stateDiskFailed := failure != nil && failure.State
+	return stateDiskFailed || in.answers[node].NoRoom
 }
 
 // disklessVoters lists the voters that answer, and cannot help to choose the next master.
@@ -89,10 +90,16 @@ func seeDiskAdvice(nodes []string) string {
 
 func (in observations) diskProblem(node string, failure *cluster.DiskFailure, s api.Status) api.Problem {
 	restart := "cut the power of " + node + ", check its disk, cable and power supply, and switch it on again"
-	p := api.Problem{Severity: api.Warning, Code: api.CodeDiskFailed, Values: about{Node: node}, What: "the disk of " + node + " has failed", Why: failure.Why,
+	p := api.Problem{
+		Severity: api.Warning,
+		Code:     api.CodeDiskFailed,
+		Values:   about{Node: node},
+		What:     "the disk of " + node + " has failed",
+		Why:      failure.Why,
 		Do: restart + ". If the disk is broken: install the system and relevo on a new one, " +
-			"then `sudo relevo token create --replace " + node + "` on another member, and `sudo relevo join --node " + node + " TOKEN` on the new system"}
-	if spare := in.reserve(); failure.State && in.votes(node) && len(spare) > 0 && s.Quorum.HaveQuorum && s.Quorum.Voters >= 3 {
+			"then `sudo relevo token create --replace " + node + "` on another member, and `sudo relevo join --node " + node + " TOKEN` on the new system",
+	}
+	if spare := in.reserveVoters(); failure.State && in.votes(node) && len(spare) > 0 && s.Quorum.HaveQuorum && s.Quorum.Voters >= 3 {
 		p.Why += "; " + strings.Join(spare, " or ") + " is about to get its vote"
 	}
 	if s.Master == nil || s.Master.Node != node {

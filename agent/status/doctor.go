@@ -47,56 +47,77 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 	answers := r.askReach(ctx)
 	wg.Wait()
 	var d api.Doctor
-	add := func(f ...api.Finding) { d.Findings = append(d.Findings, f...) }
 	facts, _, _ := r.parts.Readiness.Programs()
-	add(in.diagnose(merge(in), facts)...)
+	d.Findings = in.diagnose(merge(in), facts)
 	if !measured {
-		add(notMeasured(r.parts.Monitor.Latest().At))
+		d.Findings = append(d.Findings, notMeasured(r.parts.Monitor.Latest().At))
 	}
+	d.Findings = append(d.Findings, r.agentFindings()...)
+	d.Findings = append(d.Findings, r.networkFindings(ctx, in.knocks, answers)...)
+	return d, nil
+}
+
+// agentFindings returns what the parts and features of this agent find.
+func (r *Reporter) agentFindings() (out []api.Finding) {
 	if err := r.cluster.Pool.Err(); err != nil {
-		add(api.Finding{Check: "names", Result: api.FindingWrong, What: err.Error(), Do: renameAdvice})
+		out = append(out, api.Finding{Check: "names", Result: api.FindingWrong, What: err.Error(), Do: renameAdvice})
 	}
 	if worst, over := r.parts.Mastership.Lateness(); over > 0 {
-		add(judgeLease(r.cluster.Config.LeaseTTL, worst, over))
+		out = append(out, judgeLease(r.cluster.Config.LeaseTTL, worst, over))
 	}
 	switch {
 	case r.host == nil || r.cluster.Phase() != lease.Standby:
 	case r.host.Hot != nil:
-		add(describeHot(r.host.Hot.Hot()))
+		out = append(out, describeHot(r.host.Hot.Hot()))
 	case r.host.NotHot != "":
-		add(describeHot(false, 0, r.host.NotHot))
+		out = append(out, describeHot(false, 0, r.host.NotHot))
 	}
 	if c := r.cluster.Live.Load().Candidate; c != nil {
-		add(describePodFailover(c.PodFailover))
+		out = append(out, describePodFailover(c.PodFailover))
 	}
 	for _, f := range r.parts.Features.Findings {
-		add(f.Findings()...)
+		out = append(out, f.Findings()...)
 	}
+	return out
+}
+
+// networkFindings tells how the other members reach this host, and how they differ from it.
+func (r *Reporter) networkFindings(ctx context.Context, k knocks, answers []reached) (out []api.Finding) {
 	mdns := r.cluster.Config.MDNS.Backend != "off"
 	if mdns {
-		add(r.parts.Services.NeighbourFinding())
+		out = append(out, r.parts.Services.NeighbourFinding())
 	}
-	if f, ok := in.knocks.finding(); ok && (len(answers) == 0 || len(in.knocks.with(filtered)) > 0) {
-		add(f)
+	if f, ok := k.finding(); ok && (len(answers) == 0 || len(k.membersThatAre(filtered)) > 0) {
+		out = append(out, f)
 		if len(answers) == 0 {
-			return d, nil
+			return out
 		}
 	}
 	if len(answers) == 0 {
-		add(api.Finding{Check: "ports", Result: api.FindingUnknown, What: "not tried: no other member is alive", Do: "switch another host on, or add one with `sudo relevo token create`"})
-		return d, nil
+		out = append(out, api.Finding{
+			Check:  "ports",
+			Result: api.FindingUnknown,
+			What:   "not tried: no other member is alive",
+			Do:     "switch another host on, or add one with `sudo relevo token create`",
+		})
+		return out
 	}
 	_, open := r.portsAdvice(ctx)
-	add(r.compare(answers, open, in.knocks.with(filtered))...)
+	out = append(out, r.compareWithMembers(answers, open, k.membersThatAre(filtered))...)
 	if mdns {
-		add(checkMDNS(answers))
+		out = append(out, checkMDNS(answers))
 	}
-	return d, nil
+	return out
 }
 
 // notMeasured tells that the conditions of this host are those of an earlier moment.
 func notMeasured(last time.Time) api.Finding {
-	f := api.Finding{Check: "measurements", Result: api.FindingUnknown, What: "this host was not measured yet", Do: "run `relevo doctor` again; if this stays, `journalctl -k` tells whether a disk hangs"}
+	f := api.Finding{
+		Check:  "measurements",
+		Result: api.FindingUnknown,
+		What:   "this host was not measured yet",
+		Do:     "run `relevo doctor` again; if this stays, `journalctl -k` tells whether a disk hangs",
+	}
 	if !last.IsZero() {
 		f.What = "this host could not be measured in time: what is said of its disks, memory and units is from " + last.Format(time.TimeOnly)
 	}
@@ -180,16 +201,19 @@ func (x reached) clockSkew() (skew time.Duration, far bool) {
 	return skew, skew > maxSkew+x.took/2
 }
 
-// compare checks the ports of this host, and what should be the same, or different, on all members.
+// compareWithMembers checks the ports of this host, and what should be the same, or different, on all members.
 // firewalled are the members that are on, though they do not answer.
-func (r *Reporter) compare(answers []reached, open string, firewalled []string) []api.Finding {
+func (r *Reporter) compareWithMembers(answers []reached, open string, firewalled []string) []api.Finding {
 	var away, ports, mtus, clocks, copied, versions remarks
 	var heard, silent []string
-	peerPort, gossipPort, version := r.cluster.Config.Peer.Port, r.cluster.Config.Gossip.Port, r.cluster.Version
-	system, mtu := r.systemID(), r.mtu()
+	peerPort := r.cluster.Config.Peer.Port
+	gossipPort := r.cluster.Config.Gossip.Port
+	version := r.cluster.Version
+	system := r.systemID()
+	mtu := r.mtu()
 	ahead := r.cluster.ClockAhead(r.node)
 	if ahead != 0 {
-		clocks.add("this host is %s the cluster's time", offBy(ahead))
+		clocks.add("this host is %s the cluster's time", describeClockOffset(ahead))
 	}
 	for _, x := range answers {
 		if x.err != nil {
@@ -198,11 +222,9 @@ func (r *Reporter) compare(answers []reached, open string, firewalled []string) 
 			continue
 		}
 		heard = append(heard, x.node)
-		for _, p := range []struct{ port, why string }{{fmt.Sprintf("tcp %d", peerPort), x.reply.Peer}, {fmt.Sprintf("tcp %d", gossipPort), x.reply.Gossip}, {fmt.Sprintf("udp %d", gossipPort), x.reply.Packets}} {
-			if p.why != "" {
-				ports.add("%s does not get in at %s: %.200s", x.node, p.port, p.why)
-			}
-		}
+		ports.addClosedPort(x.node, "tcp", peerPort, x.reply.Peer)
+		ports.addClosedPort(x.node, "tcp", gossipPort, x.reply.Gossip)
+		ports.addClosedPort(x.node, "udp", gossipPort, x.reply.Packets)
 		if len(x.reply.Pad) != reachPad {
 			mtus.add("large messages from %s do not arrive whole", x.node)
 		}
@@ -228,7 +250,8 @@ func (r *Reporter) compare(answers []reached, open string, firewalled []string) 
 	if len(ports) == 0 && len(silent) > 0 {
 		open = "check the power and the network of " + strings.Join(silent, " and ")
 	}
-	found := []api.Finding{slices.Concat(away, ports).finding("ports", api.FindingWrong, fmt.Sprintf("%s reached this host at tcp %d, tcp %d and udp %d", others, peerPort, gossipPort, gossipPort), "", open)}
+	allOpen := fmt.Sprintf("%s reached this host at tcp %d, tcp %d and udp %d", others, peerPort, gossipPort, gossipPort)
+	found := []api.Finding{slices.Concat(away, ports).finding("ports", api.FindingWrong, allOpen, "", open)}
 	if len(heard) == 0 {
 		return found
 	}
@@ -264,6 +287,13 @@ func checkMDNS(answers []reached) api.Finding {
 type remarks []string
 
 func (r *remarks) add(format string, args ...any) { *r = append(*r, fmt.Sprintf(format, args...)) }
+
+// addClosedPort adds why a member cannot reach a port, if it cannot.
+func (r *remarks) addClosedPort(node, protocol string, port int, why string) {
+	if why != "" {
+		r.add("%s does not get in at %s %d: %.200s", node, protocol, port, why)
+	}
+}
 
 // finding joins the remarks, after the text lead. Without any, the result is ok, with the text ok.
 func (r remarks) finding(check, result, ok, lead, do string) api.Finding {

@@ -32,19 +32,21 @@ func (r *Reporter) Explain(ctx context.Context, term uint64) (api.Explanation, e
 		}
 	}
 	if e.Change == nil && term != 0 {
-		return e, fmt.Errorf("term %d is not in the history: it has terms %d to %d", term, oldest(h), newest)
+		return e, fmt.Errorf("term %d is not in the history: it has terms %d to %d", term, oldestTerm(h), newest)
 	}
 	answers, failed := r.AskAll(ctx)
 	v, err := r.viewFrom(answers)
 	if err != nil {
 		r.cluster.WarnOnce("the voters are not known", err)
 	}
-	observations{view: v, answers: answers, failed: failed, members: r.cluster.KnownMembers(), maxLag: r.cluster.Live.Load().MaxLag}.addViews(&e)
-	e.Timeline, e.Knew = excerpt(r.timelines(ctx), e.Term, term != 0, func(node string) bool { return len(v.Servers) == 0 || v.Includes(node) })
+	in := observations{view: v, answers: answers, failed: failed, members: r.cluster.KnownMembers(), maxLag: r.cluster.Live.Load().MaxLag}
+	in.addViews(&e)
+	informed := func(node string) bool { return len(v.Servers) == 0 || v.Includes(node) }
+	e.Timeline, e.Knew = excerpt(r.timelines(ctx), e.Term, term != 0, informed)
 	return e, nil
 }
 
-func oldest(h api.History) uint64 {
+func oldestTerm(h api.History) uint64 {
 	if len(h.Changes) == 0 {
 		return 0
 	}
@@ -60,19 +62,27 @@ func (in observations) addViews(e *api.Explanation) {
 		}
 		if s.Standby != nil {
 			view.Copy = "ready"
-			if st := in.judged(*s.Standby); !st.Ready {
+			if st := in.asArbiterSees(*s.Standby); !st.Ready {
 				view.Copy = "not ready: " + st.Why
 			}
 		}
 		e.Views = append(e.Views, view)
 	}
 	if f := in.answers[in.view.Arbiter].Forecast; f != nil {
-		e.Arbiter, e.Possible, e.To, e.Over, e.Wait, e.Why, e.Notes, e.Holder = in.view.Arbiter, f.Possible, f.To, f.Over, f.Wait, f.Why, f.Notes, f.Evidence
-		if why := in.tooEarly(f); why != nil {
+		e.Arbiter = in.view.Arbiter
+		e.Possible = f.Possible
+		e.To = f.To
+		e.Over = f.Over
+		e.Wait = f.Wait
+		e.Why = f.Why
+		e.Notes = f.Notes
+		e.Holder = f.Evidence
+		if why := in.youngArbiterReasons(f); why != nil {
 			e.Why = why
 		}
-		if why := in.masterTakesQuorum(); why != "" && e.Possible { // the arbiter judges standbys, not the voters
-			e.Possible, e.Why = false, append(slices.Clone(e.Why), why)
+		if why := in.whyQuorumNeedsMaster(); why != "" && e.Possible { // the arbiter judges standbys, not the voters
+			e.Possible = false
+			e.Why = append(slices.Clone(e.Why), why)
 		}
 	}
 	for node, err := range in.failed {
@@ -95,40 +105,47 @@ const (
 // member can be the first to know. Unless a person has chosen the term, the excerpt has the latest
 // lines.
 func excerpt(all []api.Sight, term uint64, chosen bool, informed func(node string) bool) (lines []api.Sight, knew time.Time) {
-	earlier := 0 // lines of informed members from before the term
+	knew = firstKnown(all, term, chosen, informed)
+	if !chosen {
+		return latestLines(all, informed), knew
+	}
 	for _, s := range all {
-		if !informed(s.Node) {
-			continue
+		nearChange := !knew.IsZero() && !s.At.Before(knew.Add(-before)) && !s.At.After(knew.Add(after))
+		if nearChange && s.Term+1 >= term {
+			lines = append(lines, s)
 		}
-		if s.Term >= term {
-			if earlier > 0 || chosen && s.Term == term {
-				knew = s.At
-			}
-			break
-		}
-		earlier++
 	}
-	if chosen {
-		for _, s := range all {
-			if !knew.IsZero() && !s.At.Before(knew.Add(-before)) && !s.At.After(knew.Add(after)) && s.Term+1 >= term {
-				lines = append(lines, s)
-			}
+	return lines, knew
+}
+
+// firstKnown returns when the first informed member knew of a term, or the zero time.
+func firstKnown(all []api.Sight, term uint64, chosen bool, informed func(node string) bool) time.Time {
+	sawEarlierTerm := false
+	for _, s := range all {
+		switch {
+		case !informed(s.Node):
+		case s.Term < term:
+			sawEarlierTerm = true
+		case sawEarlierTerm, chosen && s.Term == term:
+			return s.At
+		default:
+			return time.Time{}
 		}
-		return lines, knew
 	}
-	left, leftOthers := latest, latestOthers
+	return time.Time{}
+}
+
+// latestLines returns the end of the timeline, with separate limits for informed members and the others.
+func latestLines(all []api.Sight, informed func(node string) bool) (lines []api.Sight) {
+	room := map[bool]int{true: latest, false: latestOthers}
 	for _, s := range slices.Backward(all) {
-		n := &left
-		if !informed(s.Node) {
-			n = &leftOthers
-		}
-		if *n > 0 {
-			*n--
+		if isInformed := informed(s.Node); room[isInformed] > 0 {
+			room[isInformed]--
 			lines = append(lines, s)
 		}
 	}
 	slices.Reverse(lines)
-	return lines, knew
+	return lines
 }
 
 // timelines joins the timelines of this host and of every other member that is alive, sorted by

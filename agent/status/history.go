@@ -99,12 +99,23 @@ func withPoweroffProof(h quorum.Change, earlier []quorum.Change) quorum.Change {
 // changeOf describes a change of master. Its times and its loss are read from the notes: the replicated state can get
 // no new field, since an older agent would halt at it.
 func changeOf(h quorum.Change) api.Change {
-	c := api.Change{Term: h.Term, Holder: h.Holder, Previous: h.Previous, At: sanitize.Time(h.At), Automatic: h.Automatic, By: h.By, Reason: h.Reason, Notes: h.Notes, Released: h.Released}
+	c := api.Change{
+		Term:      h.Term,
+		Holder:    h.Holder,
+		Previous:  h.Previous,
+		At:        sanitize.Time(h.At),
+		Automatic: h.Automatic,
+		By:        h.By,
+		Reason:    h.Reason,
+		Notes:     h.Notes,
+		Released:  h.Released,
+	}
 	if silent, ok := legacy.SilentFor(h.Notes, h.Previous); ok && !h.Released {
 		c.FailedAt = sanitize.Time(h.At.Add(-silent))
 	}
 	if took, ok := legacy.PromotedIn(h.Notes, h.Holder); ok {
-		c.ServedAt, c.Lossless = sanitize.Time(h.At.Add(took)), legacy.Lossless(h.Notes, h.Holder)
+		c.ServedAt = sanitize.Time(h.At.Add(took))
+		c.Lossless = legacy.Lossless(h.Notes, h.Holder)
 	}
 	return c
 }

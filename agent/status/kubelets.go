@@ -32,7 +32,8 @@ type kubeNode struct {
 
 // kubelet describes the unit that makes this host a Node.
 func (r *Reporter) kubelet(ctx context.Context) host.Kubelet {
-	inspect, cfg := r.parts.Kubelet, r.cluster.Config
+	inspect := r.parts.Kubelet
+	cfg := r.cluster.Config
 	if inspect == nil && r.cluster.Simulated {
 		return host.Kubelet{}
 	}

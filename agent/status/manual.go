@@ -8,7 +8,9 @@ import (
 
 // tooFewHosts reports whether the cluster lacks the hosts for three voters. If it has them and they do not vote, that
 // is a fault, which accept_manual_failover must not hide.
-func (in observations) tooFewHosts(voters int) bool { return voters < 3 && in.willing() < 3 }
+func (in observations) tooFewHosts(voters int) bool {
+	return voters < 3 && in.countEligibleVoters() < 3
+}
 
 // manualAccepted reports whether the owner has accepted, on any member, that failover is manual.
 func (in observations) manualAccepted(q api.Quorum) bool {
@@ -25,7 +27,8 @@ func (r *Reporter) acceptsManualFailover(voters int) bool {
 func (in observations) markManual(s *api.Status) {
 	ready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Ready && !in.answers[st.Node].LacksCAKey })
 	if ready >= 0 && !s.Failover.Possible && in.manualAccepted(s.Quorum) {
-		s.Failover.Manual, s.Failover.To = true, s.Standbys[ready].Node
+		s.Failover.Manual = true
+		s.Failover.To = s.Standbys[ready].Node
 	}
 }
 
@@ -34,13 +37,16 @@ func (in observations) manualProblems(s api.Status, told func(node string) bool)
 	forecast := in.answers[in.view.Arbiter].Forecast
 	ready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Ready })
 	switch m := s.Master; {
-	case m == nil || m.State == api.MasterStarting || m.State == api.MasterStopping: // the master's state is a problem already
+	case m == nil || isChanging(m): // the master's state is a problem already
 	case s.Failover.Manual && m.State == api.MasterServes:
 	case s.Failover.Manual && s.Pause == nil:
 		out.critical(api.CodeNoFailoverByHand, about{Node: s.Failover.To}, "no standby takes over automatically", "failover is manual in this cluster",
 			"`sudo relevo failover "+s.Failover.To+" --force` promotes it")
 	case len(s.Standbys) > 0 && forecast != nil && forecast.Settling:
-		out.warn(api.CodeNoFailoverWait, about{}, "a manual failover is not possible yet", "the master or the arbiter changed a moment ago", "wait some seconds")
+		out.warn(api.CodeNoFailoverWait, about{},
+			"a manual failover is not possible yet",
+			"the master or the arbiter changed a moment ago",
+			"wait some seconds")
 	case ready >= 0 && in.answers[s.Standbys[ready].Node].LacksCAKey:
 		node := s.Standbys[ready].Node
 		out.critical(api.CodeNoFailoverKey, about{Node: node}, "a manual failover would not work now", node+" does not have the CA's key",

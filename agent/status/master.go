@@ -35,7 +35,8 @@ func (in observations) master() *api.Master {
 		m.LeaseRemaining = &a.Lease
 	}
 	if a.APIError != nil {
-		m.API, m.APIFault = cmp.Or(*a.APIError, "ok"), a.APIFault
+		m.API = cmp.Or(*a.APIError, "ok")
+		m.APIFault = a.APIFault
 	}
 	return m
 }
@@ -43,9 +44,11 @@ func (in observations) master() *api.Master {
 // servicesOnly reports whether the cluster has never had a master, and no member could be one. Without a quorum a
 // host may not know the term, so then it has to know every member.
 func (in observations) servicesOnly(s api.Status) bool {
-	return s.Term == 0 && s.Quorum.Voters > 0 && len(s.Standbys) == 0 && !slices.ContainsFunc(in.members, func(m gossip.Member) bool {
-		return m.Status != gossip.Left && (m.Tags[cluster.TagCandidate] != "" || m.Tags[cluster.TagVersion] == "" && !s.Quorum.HaveQuorum)
-	})
+	mayBeCandidate := func(m gossip.Member) bool {
+		unknown := m.Tags[cluster.TagVersion] == "" && !s.Quorum.HaveQuorum
+		return m.Status != gossip.Left && (m.Tags[cluster.TagCandidate] != "" || unknown)
+	}
+	return s.Term == 0 && s.Quorum.Voters > 0 && len(s.Standbys) == 0 && !slices.ContainsFunc(in.members, mayBeCandidate)
 }
 
 // masterState returns the state of a holder that is in a phase of its lease; "" = it has not answered.

@@ -20,13 +20,16 @@ func (in observations) adviseWithoutMaster(problems problemList, s api.Status) {
 			in.adviseLastResort(p, standby)
 		case api.CodePaused, api.CodeResuming:
 			if !s.Quorum.HaveQuorum {
-				p.Case, p.Do = api.CaseNoQuorum, "restore the quorum first: the voters have to agree on the end of a pause"
+				p.Case = api.CaseNoQuorum
+				p.Do = "restore the quorum first: the voters have to agree on the end of a pause"
 			}
 		case api.CodeBoardLost:
 			if in.needsData(s, p.Values.Node) {
-				p.Case, p.Do = api.CaseNeeded, "check its power and its network; do not remove or replace it before a master serves, since it may have the newest data"
+				p.Case = api.CaseNeeded
+				p.Do = "check its power and its network; do not remove or replace it before a master serves, since it may have the newest data"
 			} else if !s.Quorum.HaveQuorum {
-				p.Case, p.Do = api.CaseNoQuorum, "check its power and its network"
+				p.Case = api.CaseNoQuorum
+				p.Do = "check its power and its network"
 			}
 		}
 	}
@@ -34,13 +37,16 @@ func (in observations) adviseWithoutMaster(problems problemList, s api.Status) {
 
 func (in observations) adviseLastResort(p *api.Problem, standby string) {
 	ofStandby := p.Code == api.CodeStandbyUnready || p.Code == api.CodeStandbyUnreadyWait
-	if standby == "" || ofStandby && p.Values.Node != standby {
+	ofAnotherStandby := ofStandby && p.Values.Node != standby
+	if standby == "" || ofAnotherStandby {
 		return
 	}
 	if ofStandby {
 		p.Code = api.CodeStandbyUnready // waiting does not help
 	}
-	p.Case, p.Values.Other, p.Do = api.CaseBehind, standby, mastership.ForceAdvice(standby)
+	p.Case = api.CaseBehind
+	p.Values.Other = standby
+	p.Do = mastership.ForceAdvice(standby)
 	_, isMember := in.member(in.view.Holder)
 	_, isBack := in.answers[in.view.Holder]
 	if isMember && !isBack {
@@ -60,7 +66,8 @@ func (in observations) lastResort(s api.Status) string {
 // needsData reports whether the next master may need the data on a lost member. `relevo remove` is refused then.
 func (in observations) needsData(s api.Status, node string) bool {
 	serves := s.Master != nil && s.Master.State == api.MasterServes && in.answers[s.Master.Node].Gone == nil
-	if s.Term == 0 || serves || s.Failover.To != "" && node != in.view.Holder {
+	otherTakesOver := s.Failover.To != "" && node != in.view.Holder
+	if s.Term == 0 || serves || otherTakesOver {
 		return false
 	}
 	m, _ := in.member(node)

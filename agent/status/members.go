@@ -29,9 +29,19 @@ func (r *Reporter) Members(ctx context.Context) (api.Members, error) {
 			address = net.JoinHostPort(m.Addr, strconv.Itoa(m.Port))
 		}
 		out.Members = append(out.Members, api.Member{
-			Node: m.Node, Address: address, Status: string(m.Status), Role: roleInTerm(m, v),
-			Voter: voters[m.Node], Reserve: len(v.Servers) > 0 && inReserve(m, voters[m.Node]), Arbiter: m.Node == v.Arbiter, Candidate: m.Tags[cluster.TagCandidate] != "", Version: m.Tags[cluster.TagVersion], Since: r.cluster.Seen.Since(m.Node).UTC(),
-			Conditions: cluster.Conditions(m), Copy: gossipedCopy(m), DiskFailed: cluster.DiskFailed(m),
+			Node:       m.Node,
+			Address:    address,
+			Status:     string(m.Status),
+			Role:       roleInTerm(m, v),
+			Voter:      voters[m.Node],
+			Reserve:    len(v.Servers) > 0 && inReserve(m, voters[m.Node]),
+			Arbiter:    m.Node == v.Arbiter,
+			Candidate:  m.Tags[cluster.TagCandidate] != "",
+			Version:    m.Tags[cluster.TagVersion],
+			Since:      r.cluster.Seen.Since(m.Node).UTC(),
+			Conditions: cluster.Conditions(m),
+			Copy:       gossipedCopy(m),
+			DiskFailed: cluster.DiskFailed(m),
 		})
 	}
 	return cluster.InClusterTime(r.cluster, r.node, out), nil
@@ -87,7 +97,9 @@ func (r *Reporter) Health(ctx context.Context) (api.Health, error) {
 }
 
 func (s Summary) addHealth(n *api.NodeHealth) {
-	n.Report, n.Conditions, n.Role = &s.Health, s.Conditions, s.Role
+	n.Report = &s.Health
+	n.Conditions = s.Conditions
+	n.Role = s.Role
 	if s.Standby != nil {
 		n.LagSeconds = s.Standby.LagSeconds
 	}

@@ -51,11 +51,18 @@ func (r *Reporter) observe(ctx context.Context) observations {
 	in := observations{
 		own: api.Status{Cluster: r.cluster.Identity.Cluster(), ClusterID: r.cluster.Identity.ClusterID(), Node: r.node, Version: r.cluster.Version,
 			Role: r.cluster.Role(), Term: max(r.cluster.Term.Load(), view.Term), Neighbours: neighbours},
-		candidate: r.cluster.Config.Candidate, view: view, viewErr: err, maxLag: r.cluster.Live.Load().MaxLag,
-		unknownCA: r.cluster.Port.MissedCA(time.Minute), answers: answers, failed: failed, members: r.cluster.KnownMembers(), ownProblems: answers[r.node].Problems,
+		candidate:   r.cluster.Config.Candidate,
+		view:        view,
+		viewErr:     err,
+		maxLag:      r.cluster.Live.Load().MaxLag,
+		unknownCA:   r.cluster.Port.MissedCA(time.Minute),
+		answers:     answers,
+		failed:      failed,
+		members:     r.cluster.KnownMembers(),
+		ownProblems: answers[r.node].Problems,
 	}
 	for _, m := range in.members {
-		if _, answers := answers[m.Node]; !answers && r.cluster.Excused(m).Reason == cluster.HostReboots {
+		if !in.hasAnswered(m.Node) && r.cluster.Excused(m).Reason == cluster.HostReboots {
 			in.restarting = append(in.restarting, m.Node)
 		}
 	}
@@ -80,31 +87,15 @@ func (r *Reporter) observe(ctx context.Context) observations {
 // is shown of the cluster only if it comes from the holder, about its lease, or from the arbiter,
 // about a failover. A standby that is not ready after all takes itself out of a failover.
 func merge(in observations) api.Status {
-	s, v := in.own, in.view
-	online, offline := in.voters()
-	s.Quorum.Voters, s.Quorum.Online = len(online)+len(offline), len(online)
-	s.Quorum.Leader = v.Arbiter
-	if s.Quorum.HaveQuorum = v.Arbiter != ""; !s.Quorum.HaveQuorum {
-		s.Quorum.Online = s.Quorum.Voters - len(in.silentVoters()) // gossip notices a loss later
-	}
-	s.Reserve = len(v.Servers) > 0 && slices.Contains(in.reserve(), s.Node)
-	if s.Master = in.master(); s.Master != nil {
+	s := in.own
+	v := in.view
+	in.countVoters(&s.Quorum)
+	s.Reserve = len(v.Servers) > 0 && slices.Contains(in.reserveVoters(), s.Node)
+	s.Master = in.master()
+	if s.Master != nil {
 		s.Writes = in.answers[s.Master.Node].Writes
 	}
-	for _, a := range in.answers {
-		if a.Standby != nil && (s.Master == nil || a.Standby.Node != s.Master.Node) {
-			s.Standbys = append(s.Standbys, in.withoutOwnLag(in.judged(*a.Standby)))
-		}
-	}
-	slices.SortStableFunc(s.Standbys, func(x, y api.Standby) int {
-		if x.Ready != y.Ready {
-			if x.Ready {
-				return -1
-			}
-			return 1
-		}
-		return cmp.Compare(x.Node, y.Node)
-	})
+	in.addStandbys(&s)
 	s.NoDeploy = in.noDeploy()
 	s.ServicesOnly = in.servicesOnly(s)
 	s.Failover, _ = in.failover(s.Standbys)
@@ -129,4 +120,34 @@ func merge(in observations) api.Status {
 	}
 	s.Problems = in.problems(s)
 	return s
+}
+
+func (in observations) countVoters(q *api.Quorum) {
+	online, offline := in.voters()
+	q.Voters = len(online) + len(offline)
+	q.Online = len(online)
+	q.Leader = in.view.Arbiter
+	q.HaveQuorum = in.view.Arbiter != ""
+	if !q.HaveQuorum {
+		q.Online = q.Voters - len(in.silentVoters()) // gossip notices a loss later
+	}
+}
+
+func (in observations) addStandbys(s *api.Status) {
+	for _, a := range in.answers {
+		if a.Standby != nil && (s.Master == nil || a.Standby.Node != s.Master.Node) {
+			s.Standbys = append(s.Standbys, in.withoutOwnLag(in.asArbiterSees(*a.Standby)))
+		}
+	}
+	slices.SortStableFunc(s.Standbys, readyFirst)
+}
+
+func readyFirst(x, y api.Standby) int {
+	switch {
+	case x.Ready == y.Ready:
+		return cmp.Compare(x.Node, y.Node)
+	case x.Ready:
+		return -1
+	}
+	return 1
 }

@@ -86,7 +86,7 @@ func FuzzSummary(f *testing.F) {
 		}
 		liar := []string{"m4", "v3", "n2"}[int(who)%3]
 		in := healthy()
-		s = accepted(liar, s)
+		s = sanitizeSummary(liar, s)
 		in.answers[liar] = s
 		lied := merge(in)
 		var e api.Explanation
@@ -167,7 +167,7 @@ func TestLongSummary(t *testing.T) {
 	}
 	for _, liar := range []string{"m4", "v3", "n2"} {
 		in := healthy()
-		in.answers[liar] = accepted(liar, s)
+		in.answers[liar] = sanitizeSummary(liar, s)
 		text, err := json.Marshal(merge(in))
 		if err != nil || len(text) > 2<<20 || !utf8.Valid(text) {
 			t.Errorf("%s: %d bytes, %v", liar, len(text), err)

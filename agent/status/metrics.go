@@ -96,7 +96,7 @@ func (r *Reporter) readyForAll(ctx context.Context, x mastership.Snapshot) bool 
 	if f, err := r.parts.Mastership.ForecastNow(ctx); err == nil {
 		in.answers[view.Arbiter] = Summary{Forecast: &f}
 	}
-	return in.judged(*own).Ready
+	return in.asArbiterSees(*own).Ready
 }
 
 func (r *Reporter) replicaMetrics(s *api.Set) {

@@ -19,7 +19,7 @@ func (in observations) nodeProblems() problemList {
 		summary, answered := in.answers[member]
 		k := summary.Kubelet
 		values := about{Node: member, Name: k.Unit}
-		stopped := k.State == host.KubeletStopped || k.State == host.KubeletAbsent && n.NotReady != ""
+		stopped := k.State == host.KubeletStopped || (k.State == host.KubeletAbsent && n.NotReady != "")
 		describe := "`kubectl describe node " + n.Name + "`"
 		retire := "; if the host is no longer meant to run pods: `kubectl delete node " + n.Name + "`"
 		switch {

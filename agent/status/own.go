@@ -25,7 +25,15 @@ type faults struct {
 
 // ownProblems returns what is wrong with the parts of this agent, and what its features report.
 func (r *Reporter) ownProblems() []api.Problem {
-	f := faults{leaving: r.parts.Membership.IsLeaving(), suspended: r.cluster.Quorum.Suspended(), names: r.cluster.Pool.Err(), hooks: r.parts.Hooks.Problems(), config: r.parts.ConfigFile.Check(), http: r.cluster.API.TCPErr(), node: r.parts.Events.NodeError()}
+	f := faults{
+		leaving:   r.parts.Membership.IsLeaving(),
+		suspended: r.cluster.Quorum.Suspended(),
+		names:     r.cluster.Pool.Err(),
+		hooks:     r.parts.Hooks.Problems(),
+		config:    r.parts.ConfigFile.Check(),
+		http:      r.cluster.API.TCPErr(),
+		node:      r.parts.Events.NodeError(),
+	}
 	if nodes := r.cluster.Awaited.Load(); nodes != nil {
 		f.awaited = *nodes
 	}
@@ -44,7 +52,10 @@ func (r *Reporter) ownProblems() []api.Problem {
 func (f faults) problems() []api.Problem {
 	var out problemList
 	if f.leaving {
-		out.warn(api.CodeLeft, about{}, "this host has left the cluster", "a person had it leave, and its agent still runs", "`sudo systemctl disable --now relevo` stops its agent; `sudo relevo join TOKEN`, with a token from a member, lets it join again")
+		out.warn(api.CodeLeft, about{},
+			"this host has left the cluster",
+			"a person had it leave, and its agent still runs",
+			"`sudo systemctl disable --now relevo` stops its agent; `sudo relevo join TOKEN`, with a token from a member, lets it join again")
 	}
 	if awaited := strings.Join(f.awaited, " and "); awaited != "" {
 		out.critical(api.CodeAwaited, boards(f.awaited), "this host does not become the master before it has an answer from "+awaited,
@@ -52,27 +63,43 @@ func (f faults) problems() []api.Problem {
 			"run `relevo status` on "+awaited+"; if it shows no other master, repair that host, or switch it off and `sudo systemctl restart relevo` here")
 	}
 	if f.suspended {
-		out.warn(api.CodeVoteSuspended, about{}, "the vote of this host does not count until the other voters have renewed it", "the vote on its disk was damaged, or older than what this host had promised with it: an older copy of the disk may have been put back",
+		out.warn(api.CodeVoteSuspended, about{},
+			"the vote of this host does not count until the other voters have renewed it",
+			"the vote on its disk was damaged, or older than what this host had promised with it: an older copy of the disk may have been put back",
 			"wait: they do it within seconds if all of them are up; if one is off, switch it on")
 	}
 	if f.names != nil {
 		out.critical(api.CodeNameTwice, about{}, "another host has the name of this host", f.names.Error(), renameAdvice)
 	}
 	for _, p := range f.hooks {
-		out.warn(api.CodeHook, about{Name: p.Path}, "the hook "+p.Path+" does not work", p.Why, cmp.Or(p.Do, "correct that; `journalctl -u relevo` has what the hook wrote"))
+		out.warn(api.CodeHook, about{Name: p.Path},
+			"the hook "+p.Path+" does not work",
+			p.Why,
+			cmp.Or(p.Do, "correct that; `journalctl -u relevo` has what the hook wrote"))
 	}
 	if f.config != nil {
-		out.warn(api.CodeConfig, about{}, "the configuration file has a mistake: the agent goes on with the settings from before, and would not start again", f.config.Error(),
+		out.warn(api.CodeConfig, about{},
+			"the configuration file has a mistake: the agent goes on with the settings from before, and would not start again",
+			f.config.Error(),
 			"correct it, then `sudo relevo config check` and `sudo systemctl reload relevo`")
 	}
 	if f.http != nil {
-		out.warn(api.CodeMetrics, about{}, "the metrics page is not served", f.http.Error(), "correct `http.listen` in relevo.yaml, then `sudo systemctl restart relevo`")
+		out.warn(api.CodeMetrics, about{},
+			"the metrics page is not served",
+			f.http.Error(),
+			"correct `http.listen` in relevo.yaml, then `sudo systemctl restart relevo`")
 	}
 	for _, p := range f.unannounced {
-		out.warn(api.CodeUnannounced, about{Name: p.Name}, "the service "+p.Name+" is not announced", cmp.Or(p.Reason, "nothing has announced it yet"), "`relevo services` shows all of them; `systemctl status avahi-daemon` whether it can announce")
+		out.warn(api.CodeUnannounced, about{Name: p.Name},
+			"the service "+p.Name+" is not announced",
+			cmp.Or(p.Reason, "nothing has announced it yet"),
+			"`relevo services` shows all of them; `systemctl status avahi-daemon` whether it can announce")
 	}
 	if f.node != "" {
-		out.warn(api.CodeConditionsUnwritten, about{}, "this host's conditions are not written to Kubernetes", f.node, "check the section `kubernetes` of relevo.yaml, and its token: `sudo relevo config check`")
+		out.warn(api.CodeConditionsUnwritten, about{},
+			"this host's conditions are not written to Kubernetes",
+			f.node,
+			"check the section `kubernetes` of relevo.yaml, and its token: `sudo relevo config check`")
 	}
 	return out
 }

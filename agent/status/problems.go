@@ -29,8 +29,12 @@ type about = api.Values
 // boards returns the values of a problem with several boards.
 func boards(names []string) about { return about{Node: strings.Join(names, ", ")} }
 
+func criticalProblem(code api.Code, v about, what, why, do string) *api.Problem {
+	return &api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: why, Do: do}
+}
+
 func (l *problemList) critical(code api.Code, v about, what, why, do string) {
-	*l = append(*l, api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: why, Do: do})
+	*l = append(*l, *criticalProblem(code, v, what, why, do))
 }
 
 func (l *problemList) warn(code api.Code, v about, what, why, do string) {
@@ -42,6 +46,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 	var out problemList
 	in.mastershipProblems(&out, s)
 	in.standbyProblems(&out, s)
+	in.obstacleProblems(&out, s)
 	writeProblems(&out, s)
 	in.memberProblems(&out, s)
 	in.adviseWithoutMaster(out, s)
@@ -51,25 +56,30 @@ func (in observations) problems(s api.Status) []api.Problem {
 	if !in.jobRuns() { // a job stops and starts kubelets, and checks them itself
 		out = append(out, in.nodeProblems()...)
 	}
-	out = in.excuse(append(in.withoutRepeatedUnits(out), in.reportedProblems()...))
+	out = in.withoutRepeatedUnits(out)
+	out = append(out, in.reportedProblems()...)
+	out = in.explainRestarts(out)
 	if m := s.Master; m != nil && m.API != "" && m.API != "ok" && m.APIFault.Code != api.APIUnchecked { // the cause is a problem already
 		out = slices.DeleteFunc(out, func(p api.Problem) bool {
 			return p.Code == api.CodeServiceMistake && p.Case == api.CaseAPI
 		})
 	}
-	out = explainPoweroff(explainNetwork(groupIncidents(in.explainDisks(out, s), s), s.VIP))
+	out = in.explainDisks(out, s)
+	out = groupIncidents(out, s)
+	out = explainNetwork(out, s.VIP)
+	out = explainPoweroff(out)
 	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })
 	return out
 }
 
-// standbyProblems adds what keeps standbys from taking over, or would hinder them.
+// standbyProblems adds what keeps standbys from taking over.
 func (in observations) standbyProblems(out *problemList, s api.Status) {
 	for _, st := range s.Standbys {
 		if s.Master != nil && s.Quorum.HaveQuorum { // without one no standby can take over, ready or not
 			switch {
 			case !st.Ready:
 				code := api.CodeStandbyUnready
-				do, passes := in.getReady(st)
+				do, passes := in.readinessAdvice(st)
 				if passes {
 					code = api.CodeStandbyUnreadyWait
 				}
@@ -81,6 +91,10 @@ func (in observations) standbyProblems(out *problemList, s api.Status) {
 		}
 		*out = append(*out, checkProblems(st)...)
 	}
+}
+
+// obstacleProblems adds what would hinder the control plane of each candidate.
+func (in observations) obstacleProblems(out *problemList, s api.Status) {
 	for _, node := range in.answered() {
 		// An uninstaller removes several parts, and the first stands for all.
 		toldGone := in.answers[node].Gone != nil && in.answers[node].Phase == lease.Master.String()
@@ -106,14 +120,16 @@ func checkProblems(st api.Standby) []api.Problem {
 			"`sudo relevo replica verify "+st.Node+"` replaces it")
 	}
 	if r := st.Rehearsed; r.Failed() {
-		out.critical(api.CodeRehearsalFailed, about{Node: st.Node}, "the last rehearsal of a promotion on "+st.Node+" failed", cmp.Or(r.Error, "the standby gives no reason"),
+		out.critical(api.CodeRehearsalFailed, about{Node: st.Node},
+			"the last rehearsal of a promotion on "+st.Node+" failed",
+			cmp.Or(r.Error, "the standby gives no reason"),
 			"correct that, since a failover would fail in the same way, and this standby is chosen last; then try again with `sudo relevo rehearse "+st.Node+"`")
 	}
 	return out
 }
 
-// excuse puts one problem in the place of those that follow from a planned restart, whose advice would disturb it.
-func (in observations) excuse(all problemList) problemList {
+// explainRestarts puts one problem in the place of those that follow from a planned restart, whose advice would disturb it.
+func (in observations) explainRestarts(all problemList) problemList {
 	follows := []api.Code{api.CodeBoardLost, api.CodeBoardSilent, api.CodeVotersAway, api.CodeNoFailoverSwitchOn, api.CodeNoFailoverVoters, api.CodeAppWaits, api.CodeAppWaitsLost}
 	for _, node := range in.restarting {
 		var meanwhile []string
@@ -124,51 +140,85 @@ func (in observations) excuse(all problemList) problemList {
 			}
 			return excused
 		})
-		all.warn(api.CodeBoardRestarts, about{Node: node}, node+" restarts on purpose", strings.Join(meanwhile, "; "), "wait, and leave its power on: it counts as lost after ten minutes")
+		all.warn(api.CodeBoardRestarts, about{Node: node},
+			node+" restarts on purpose",
+			strings.Join(meanwhile, "; "),
+			"wait, and leave its power on: it counts as lost after ten minutes")
 	}
 	return all
 }
 
 // memberProblems adds what is wrong with the hosts.
 func (in observations) memberProblems(out *problemList, s api.Status) {
+	in.absenceProblems(out, s)
+	in.conditionProblems(out)
+	in.boardProblems(out)
+	in.clockProblems(out)
+	in.machineIDProblems(out)
+}
+
+// absenceProblems adds the members that are lost or do not answer.
+func (in observations) absenceProblems(out *problemList, s api.Status) {
 	for _, m := range in.members {
-		if slices.Contains(in.blocking(s), m.Node) {
+		if slices.Contains(in.votersBlockingQuorum(s), m.Node) {
 			continue // the missing quorum tells it
 		}
 		if m.Status == gossip.Failed {
-			out.warn(api.CodeBoardLost, about{Node: m.Node}, "the member "+m.Node+" is lost", in.whatOfTheLost(m), "check its power and its network; if it is gone for good: `sudo relevo remove "+m.Node+"`")
+			out.warn(api.CodeBoardLost, about{Node: m.Node},
+				"the member "+m.Node+" is lost",
+				in.describeLostMember(m),
+				"check its power and its network; if it is gone for good: `sudo relevo remove "+m.Node+"`")
 		}
-		if err := in.failed[m.Node]; err != nil && m.Status == gossip.Alive && (s.Master == nil || m.Node != s.Master.Node) {
-			out.warn(api.CodeBoardSilent, about{Node: m.Node}, "the member "+m.Node+" does not answer", err.Error(), "check its power and its network; if both are well, `sudo relevo doctor` there shows whether port "+m.Tags[cluster.TagPeerPort]+" is closed")
+		isMaster := s.Master != nil && m.Node == s.Master.Node
+		if err := in.failed[m.Node]; err != nil && m.Status == gossip.Alive && !isMaster {
+			out.warn(api.CodeBoardSilent, about{Node: m.Node},
+				"the member "+m.Node+" does not answer",
+				err.Error(),
+				"check its power and its network; if both are well, `sudo relevo doctor` there shows whether port "+m.Tags[cluster.TagPeerPort]+" is closed")
 		}
 	}
-	nodes := in.answered()
-	for _, node := range nodes {
+}
+
+func (in observations) conditionProblems(out *problemList) {
+	for _, node := range in.answered() {
 		for _, c := range limited(in.answers[node].Conditions) {
 			if c.Status == health.Yes {
-				out.warn(api.CodeCondition, about{Node: node, Name: string(c.Type)}, node+": "+c.Message, "its condition "+string(c.Type), cmp.Or(c.Advice, healthOf(node)))
+				out.warn(api.CodeCondition, about{Node: node, Name: string(c.Type)},
+					node+": "+c.Message,
+					"its condition "+string(c.Type),
+					cmp.Or(c.Advice, healthOf(node)))
 			}
 		}
 	}
 	for _, m := range in.members {
-		if _, ok := in.answers[m.Node]; ok || m.Status == gossip.Left || cluster.DiskFailed(m) {
+		if in.hasAnswered(m.Node) || m.Status == gossip.Left || cluster.DiskFailed(m) {
 			continue
 		}
 		// It does not answer, but it has gossiped its conditions.
 		for _, c := range cluster.Conditions(m) {
-			out.warn(api.CodeCondition, about{Node: m.Node, Name: string(c)}, m.Node+": "+health.Words(c), "its condition "+string(c)+", as it last gossiped", cmp.Or(health.Advice(c), healthOf(m.Node)))
+			out.warn(api.CodeCondition, about{Node: m.Node, Name: string(c)},
+				m.Node+": "+health.Words(c),
+				"its condition "+string(c)+", as it last gossiped",
+				cmp.Or(health.Advice(c), healthOf(m.Node)))
 		}
 	}
-	for _, node := range nodes {
+}
+
+func (in observations) boardProblems(out *problemList) {
+	for _, node := range in.answered() {
 		for _, f := range limited(in.answers[node].Board) {
 			out.warn(api.CodeBoardSetup, about{Node: node}, node+": "+f.What, "", cmp.Or(f.Do, doctorOn(node)))
 		}
 	}
+}
+
+func (in observations) clockProblems(out *problemList) {
 	for _, node := range slices.Sorted(maps.Keys(in.clocks)) {
-		out.warn(api.CodeClock, about{Node: node}, "the clock of "+node+" is "+offBy(in.clocks[node])+" the cluster's time", "relevo goes by the time that most members have, but logs and certificates on that host go by its own",
+		out.warn(api.CodeClock, about{Node: node},
+			"the clock of "+node+" is "+describeClockOffset(in.clocks[node])+" the cluster's time",
+			"relevo goes by the time that most members have, but logs and certificates on that host go by its own",
 			"on "+node+": `timedatectl` shows whether it is set over the network, and `sudo timedatectl set-ntp true` turns that on")
 	}
-	in.machineIDProblems(out)
 }
 
 // machineIDProblems adds one problem for each machine-id that several hosts have.
@@ -184,13 +234,15 @@ func (in observations) machineIDProblems(out *problemList) {
 		if id == "" || last == 0 {
 			continue
 		}
-		out.warn(api.CodeMachineID, boards(same), strings.Join(same[:last], ", ")+" and "+same[last]+" have one machine-id: a card was copied after its first start",
-			"DHCP may give them the same address, and their journals cannot be told apart", host.NewMachineIDAdvice)
+		out.warn(api.CodeMachineID, boards(same),
+			strings.Join(same[:last], ", ")+" and "+same[last]+" have one machine-id: a card was copied after its first start",
+			"DHCP may give them the same address, and their journals cannot be told apart",
+			host.NewMachineIDAdvice)
 	}
 }
 
-// offBy tells how far a clock is ahead, and in which direction.
-func offBy(ahead time.Duration) string {
+// describeClockOffset tells how far a clock is ahead, and in which direction.
+func describeClockOffset(ahead time.Duration) string {
 	text := config.Short(ahead.Abs().Round(time.Minute))
 	if days := ahead.Abs().Round(24*time.Hour) / (24 * time.Hour); days > 2 {
 		text = fmt.Sprintf("%d days", days)
@@ -201,8 +253,8 @@ func offBy(ahead time.Duration) string {
 	return text + " ahead of"
 }
 
-// forgetful lists the members that would vote if their state did not lie in memory.
-func (in observations) forgetful() (names []string) {
+// membersWithStateInMemory lists the members that would vote if their state did not lie in memory.
+func (in observations) membersWithStateInMemory() (names []string) {
 	for _, m := range in.members {
 		if m.Tags[cluster.TagForgets] != "" && slices.ContainsFunc(in.answers[m.Node].Board, func(f api.Finding) bool { return f.Check == detect.CheckState }) {
 			names = append(names, m.Node)
@@ -212,32 +264,20 @@ func (in observations) forgetful() (names []string) {
 	return names
 }
 
-// willing counts the members that may vote.
-func (in observations) willing() (n int) {
-	for _, m := range in.members {
-		if m.Status == gossip.Alive && m.Tags[cluster.TagVoter] != "" {
-			n++
-		}
-	}
-	return n
-}
-
-// inMemory says that about them.
-func inMemory(names []string) string {
+func describeStateInMemory(names []string) string {
 	if len(names) == 1 {
 		return names[0] + " keeps its state in memory and has no vote"
 	}
 	return strings.Join(names, " and ") + " keep their state in memory and have no vote"
 }
 
-// remember is what to do about it.
-func remember(names []string) string {
+func stateInMemoryAdvice(names []string) string {
 	return "on " + strings.Join(names, " and ") + ": " + detect.StateAdvice
 }
 
-// whatOfTheLost tells what is known of a member that gossip does not hear. A voter that is away for long
+// describeLostMember tells what is known of a member that gossip does not hear. A voter that is away for long
 // loses its vote to another member.
-func (in observations) whatOfTheLost(m gossip.Member) string {
+func (in observations) describeLostMember(m gossip.Member) string {
 	why := "the other hosts get no response from it"
 	if cluster.DiskFailed(m) {
 		why += "; its disk had failed"
@@ -249,10 +289,10 @@ func (in observations) whatOfTheLost(m gossip.Member) string {
 		why += "; it has no vote now, so no decision waits for it"
 	}
 	if _, offline := in.voters(); slices.Contains(offline, m.Node) {
-		if in.lastMajority() {
+		if in.hasBareMajority() {
 			why += "; if one more voter is lost, nobody can decide who is the master"
 		}
-		if spare := in.reserve(); len(spare) > 0 {
+		if spare := in.reserveVoters(); len(spare) > 0 {
 			why += fmt.Sprintf("; %s gets its vote %.0f minutes after the loss", strings.Join(spare, " or "), quorum.ReplaceAfter.Minutes())
 		}
 	}
@@ -265,6 +305,11 @@ func healthOf(node string) string { return "`relevo health " + node + "` has the
 
 // answered lists the members that answered, by name.
 func (in observations) answered() []string { return slices.Sorted(maps.Keys(in.answers)) }
+
+func (in observations) hasAnswered(node string) bool {
+	_, ok := in.answers[node]
+	return ok
+}
 
 // maxProblems limits how many problems of one kind a single member can add.
 const maxProblems = 32

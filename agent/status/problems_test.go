@@ -179,7 +179,7 @@ func TestFewVotersAdvice(t *testing.T) {
 	var in observations
 	for _, want := range []string{"add hosts", "add hosts", "wait some seconds"} {
 		in.members = append(in.members, gossip.Member{Status: gossip.Alive, Tags: map[string]string{cluster.TagVoter: "1"}})
-		if p := in.fewVoters(api.Quorum{Voters: 1}); !strings.HasPrefix(p.Do, want) {
+		if p := in.fewVotersProblem(api.Quorum{Voters: 1}); !strings.HasPrefix(p.Do, want) {
 			t.Errorf("%d hosts: %+v", len(in.members), p)
 		}
 	}

@@ -45,8 +45,14 @@ const (
 
 // handleReach tries to reach the member that asks.
 func (r *Reporter) handleReach(ctx context.Context, from string, in reachRequest) (reachReply, error) {
-	out := reachReply{Now: time.Now().UTC(), Version: r.cluster.Version, MTU: r.mtu(), NoMDNS: r.cluster.Config.MDNS.Backend == "off", System: r.systemID(),
-		Pad: strings.Repeat("x", min(len(in.Pad), reachPad))}
+	out := reachReply{
+		Now:     time.Now().UTC(),
+		Version: r.cluster.Version,
+		MTU:     r.mtu(),
+		NoMDNS:  r.cluster.Config.MDNS.Backend == "off",
+		System:  r.systemID(),
+		Pad:     strings.Repeat("x", min(len(in.Pad), reachPad)),
+	}
 	for _, e := range r.cluster.Announcements.Found() {
 		if e.Type == cluster.AgentType && e.Name == from {
 			out.MDNS = true

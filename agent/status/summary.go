@@ -87,22 +87,37 @@ type Summary struct {
 
 // summarize describes this host.
 func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
-	s := Summary{Version: r.cluster.Version, Role: r.cluster.Role(), Term: r.cluster.Term.Load(), Lease: -1, Health: r.parts.Monitor.Latest(), Conditions: r.parts.Monitor.Conditions(),
-		Phase: "none", Arbiter: r.cluster.Quorum.Leader(), System: r.systemID(), Recovering: r.cluster.Recovering.Load(), Suspended: r.cluster.Quorum.Suspended(), Unfit: r.parts.Mastership.Unfit()}
+	s := Summary{
+		Version:    r.cluster.Version,
+		Role:       r.cluster.Role(),
+		Term:       r.cluster.Term.Load(),
+		Lease:      -1,
+		Health:     r.parts.Monitor.Latest(),
+		Conditions: r.parts.Monitor.Conditions(),
+		Phase:      "none",
+		Arbiter:    r.cluster.Quorum.Leader(),
+		System:     r.systemID(),
+		Recovering: r.cluster.Recovering.Load(),
+		Suspended:  r.cluster.Quorum.Suspended(),
+		Unfit:      r.parts.Mastership.Unfit(),
+	}
 	if state := r.parts.Mastership.APIState(); state != nil {
-		s.APIError, s.APIFault = &state.Why, state.Fault
+		s.APIError = &state.Why
+		s.APIFault = state.Fault
 	}
 	if v, err := r.cluster.OwnView(); err == nil && v.Includes(r.node) {
 		s.View = &v
 	}
-	if c := r.cluster.Config.Candidate; c != nil && c.VIP != nil {
-		s.VIP, s.VIPPort = c.VIP.Address.String(), c.VIP.Port
-	}
 	if c := r.cluster.Config.Candidate; c != nil {
 		s.Kind = string(c.ControlPlane.Kind)
+		if c.VIP != nil {
+			s.VIP = c.VIP.Address.String()
+			s.VIPPort = c.VIP.Port
+		}
 	}
 	if req.Kubelet {
-		s.NodeName, s.Kubelet = r.cluster.KubernetesNode(), r.ownKubelet.Get(ctx, kubeletPatience, r.kubelet)
+		s.NodeName = r.cluster.KubernetesNode()
+		s.Kubelet = r.ownKubelet.Get(ctx, kubeletPatience, r.kubelet)
 	}
 	s.Gone = r.parts.Mastership.Gone()
 	_, s.Findings = r.parts.Readiness.Found()
@@ -129,10 +144,13 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 	if f := r.cluster.InMemory; f != nil {
 		s.Board = append(slices.Clip(s.Board), *f)
 	}
-	x, err := r.parts.Mastership.Snapshot(ctx)
-	if err != nil {
-		return s
+	if snapshot, err := r.parts.Mastership.Snapshot(ctx); err == nil {
+		r.addMastership(&s, snapshot)
 	}
+	return s
+}
+
+func (r *Reporter) addMastership(s *Summary, x mastership.Snapshot) {
 	if x.Candidate {
 		s.Phase = x.Phase.String()
 	}
@@ -143,7 +161,6 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 		s.Standby = r.standby(x.Report)
 	}
 	s.Forecast = x.Told()
-	return s
 }
 
 // standby describes this host's copy of the datastore.
@@ -151,13 +168,14 @@ func (r *Reporter) standby(c lease.CandidateReport) *api.Standby {
 	pos := r.host.Follower.Position()
 	out := &api.Standby{Node: r.node, Ready: c.Ready, Why: c.Why, Reason: c.Reason, Priority: c.Priority, Never: c.NeverPromote}
 	out.Version, _ = r.parts.Readiness.Found()
-	measure(out, c, pos.HeadRevision)
+	setReplicaLag(out, c, pos.HeadRevision)
 	r.parts.Readiness.AddChecks(out)
 	if r.host.Hot != nil {
 		out.Hot, _, _ = r.host.Hot.Hot()
 	}
 	if out.Ready && pos.Err != "" {
-		out.Reason, out.Why = pos.Reason, pos.Err
+		out.Reason = pos.Reason
+		out.Why = pos.Err
 	}
 	return out
 }
@@ -169,7 +187,8 @@ func (r *Reporter) AskAll(ctx context.Context) (answers map[string]Summary, fail
 }
 
 func (r *Reporter) askAll(ctx context.Context, req summaryRequest) (answers map[string]Summary, failed map[string]error) {
-	answers, failed = map[string]Summary{}, map[string]error{}
+	answers = map[string]Summary{}
+	failed = map[string]error{}
 	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
 	defer cancel()
 	var mu sync.Mutex
@@ -182,19 +201,20 @@ func (r *Reporter) askAll(ctx context.Context, req summaryRequest) (answers map[
 		defer mu.Unlock()
 		switch {
 		case err != nil:
-			failed[node] = silent(node, err)
+			failed[node] = whyNoAnswer(node, err)
 		case r.cluster.Port.Guest(node):
-			answers[node] = accepted(node, s.ofGuest())
+			answers[node] = sanitizeSummary(node, s.ofGuest())
 		default:
-			answers[node] = accepted(node, s)
+			answers[node] = sanitizeSummary(node, s)
 		}
 	})
 	answers[r.node] = <-own
 	for node, s := range answers {
-		view, backup := s.View, s.Backup // they have the cluster's time already
-		s = cluster.InClusterTime(r.cluster, node, s)
-		s.View, s.Backup = view, backup
-		answers[node] = s
+		converted := cluster.InClusterTime(r.cluster, node, s)
+		// These two have the cluster's time already.
+		converted.View = s.View
+		converted.Backup = s.Backup
+		answers[node] = converted
 	}
 	return answers, failed
 }
@@ -222,8 +242,8 @@ func bestView(answers map[string]Summary) cluster.View {
 	return cluster.BestView(known)
 }
 
-// silent returns why a member gave no answer, in words for people if it was too slow.
-func silent(node string, err error) error {
+// whyNoAnswer returns why a member gave no answer, in words for people if it was too slow.
+func whyNoAnswer(node string, err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%s does not answer within %v", node, cluster.SummaryLimit)
 	}
@@ -232,13 +252,24 @@ func silent(node string, err error) error {
 
 // ofGuest returns the part of a summary that a guest is believed.
 func (s Summary) ofGuest() Summary {
-	return Summary{Version: s.Version, Role: api.RoleGuest, Phase: "none", Term: s.Term, Lease: -1, Health: s.Health, Conditions: s.Conditions, Board: s.Board, System: s.System, Arbiter: s.Arbiter,
-		DiskFailure: s.DiskFailure}
+	return Summary{
+		Version:     s.Version,
+		Role:        api.RoleGuest,
+		Phase:       "none",
+		Term:        s.Term,
+		Lease:       -1,
+		Health:      s.Health,
+		Conditions:  s.Conditions,
+		Board:       s.Board,
+		System:      s.System,
+		Arbiter:     s.Arbiter,
+		DiskFailure: s.DiskFailure,
+	}
 }
 
-// accepted returns the summary that node has sent, with its size limited, and without claims about
+// sanitizeSummary returns the summary that node has sent, with its size limited, and without claims about
 // other members.
-func accepted(node string, s Summary) Summary {
+func sanitizeSummary(node string, s Summary) Summary {
 	sanitize.All(&s, sanitize.MaxItems)
 	s.addCodes()
 	if st := s.Standby; st != nil {
@@ -246,7 +277,8 @@ func accepted(node string, s Summary) Summary {
 		(&readiness.Results{Verified: st.Verified, Rehearsed: st.Rehearsed}).SetNode(node)
 	}
 	if b := s.Backup; b != nil {
-		b.Node, b.Problems = node, b.Problems[:min(len(b.Problems), maxProblems)]
+		b.Node = node
+		b.Problems = limited(b.Problems)
 		for i := range b.Problems {
 			b.Problems[i].Severity = api.Warning
 		}

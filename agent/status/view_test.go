@@ -21,7 +21,7 @@ func TestBestView(t *testing.T) {
 		{map[string]Summary{"n1": summary(3, ""), "n2": summary(3, "v3")}, 3, "v3"},
 		{map[string]Summary{"n1": summary(3, "v3"), "n2": summary(3, "")}, 3, "v3"},
 		{map[string]Summary{"m4": {}}, 0, ""},
-		{map[string]Summary{"m4": accepted("m4", summary(9, "m4"))}, 0, ""}, // m4 is not among the servers of its own view
+		{map[string]Summary{"m4": sanitizeSummary("m4", summary(9, "m4"))}, 0, ""}, // m4 is not among the servers of its own view
 	} {
 		if v := bestView(c.answers); v.Term != c.term || v.Arbiter != c.arbiter {
 			t.Errorf("%+v: %+v", c.answers, v)

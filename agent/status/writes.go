@@ -16,7 +16,9 @@ func writeProblems(out *problemList, s api.Status) {
 		out.warn(api.CodeWritesUnprotected, about{}, "writes are not protected: a failover may lose the last ones", w.Why, w.Do)
 	}
 	if !w.Flushed.IsZero() {
-		out.warn(api.CodeFirewallFlushed, about{Node: s.Master.Node}, "the firewall of "+s.Master.Node+" was flushed, and writes were not protected for a moment", "relevo has put its rule back; this warning ends after 10 minutes",
+		out.warn(api.CodeFirewallFlushed, about{Node: s.Master.Node},
+			"the firewall of "+s.Master.Node+" was flushed, and writes were not protected for a moment",
+			"relevo has put its rule back; this warning ends after 10 minutes",
 			"let that program spare the table `inet relevo_gate`: in /etc/nftables.conf, flush your own tables instead of `flush ruleset`")
 	}
 }
@@ -25,11 +27,14 @@ func writeProblems(out *problemList, s api.Status) {
 func writeFindings(s api.Status) []api.Finding {
 	f := api.Finding{Check: "writes", Result: api.FindingOK}
 	var problems problemList
-	switch writeProblems(&problems, s); {
+	writeProblems(&problems, s)
+	switch {
 	case s.Writes == nil:
 		return nil
 	case len(problems) > 0:
-		f.Result, f.What, f.Do = api.FindingWarning, problems[0].What+"; "+problems[0].Why, problems[0].Do
+		f.Result = api.FindingWarning
+		f.What = problems[0].What + "; " + problems[0].Why
+		f.Do = problems[0].Do
 	case s.Writes.Protected:
 		f.What = "each write is confirmed by " + strings.Join(s.Writes.By, " and ") + " before it is acknowledged"
 	case s.Writes.Synchronous:

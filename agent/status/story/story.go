@@ -93,7 +93,8 @@ func (t *Teller) Run(ctx context.Context) error {
 
 // look notes what is not as it was at the last look. A service is down if its check fails, or if it is missing.
 func (t *Teller) look(members []gossip.Member, entries []catalog.Entry) {
-	up, planned := map[subject]bool{}, map[subject]bool{}
+	up := map[subject]bool{}
+	planned := map[subject]bool{}
 	for _, m := range members {
 		up[subject{node: m.Node}] = m.Status == gossip.Alive
 		planned[subject{node: m.Node}] = cluster.GossipedAbsence(m.Tags).Reason == cluster.HostReboots
@@ -104,19 +105,20 @@ func (t *Teller) look(members []gossip.Member, entries []catalog.Entry) {
 			s.node = ""
 		}
 		if e.Origin == catalog.File || e.Origin == catalog.Kubernetes {
-			up[s] = up[s] || e.Announced() || e.Health == catalog.Checking && t.up[s]
+			upBeforeCheck := e.Health == catalog.Checking && t.up[s]
+			up[s] = up[s] || e.Announced() || upBeforeCheck
 		}
 	}
 	var news []event
 	now := time.Now()
 	for s, was := range t.up {
 		if was != up[s] {
-			news = append(news, event{s, now, !was, was && planned[s]})
+			news = append(news, event{subject: s, at: now, up: !was, planned: was && planned[s]})
 		}
 	}
 	for s, is := range up {
 		if _, known := t.up[s]; is && !known && now.Sub(t.started) > settled {
-			news = append(news, event{s, now, true, false})
+			news = append(news, event{subject: s, at: now, up: true})
 		}
 	}
 	t.up = up
@@ -185,11 +187,13 @@ func agreed(all []witness) []api.Happening {
 	out := []api.Happening{}
 	for i, w := range all {
 		for _, e := range w.Events {
-			lead, told := 0, false
+			lead := 0
+			told := false
 			for j, other := range all {
 				switch {
 				case other.saw(e):
-					lead, told = lead+1, told || j < i
+					lead++
+					told = told || j < i
 				case other.node != e.Node && other.Since.Add(settled).Before(e.At):
 					lead--
 				}
