@@ -15,7 +15,8 @@ import (
 
 // addFromFlags adds the flags with which `relevo app restore` takes the data from a backup.
 func (j *appCommand) addFromFlags(cmd *cobra.Command, spec *api.AppSpec) {
-	from, open := cmd.Flags().String("from", "", "take the data from this backup `file`, in the place of its copy"), backupcmd.AddKeyFlag(j.App, cmd)
+	from := cmd.Flags().String("from", "", "take the data from this backup `file`, in the place of its copy")
+	open := backupcmd.AddKeyFlag(j.App, cmd)
 	cmd.Flags().StringVar(&spec.On, "to", "", "with --from: `host` that runs it then, or HOST:DIRECTORY (default: its own, or else the best)")
 	restore := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -44,7 +45,9 @@ func (j *appCommand) addFromFlags(cmd *cobra.Command, spec *api.AppSpec) {
 				return fmt.Errorf("nothing was changed: %w", err)
 			}
 			// The order is planned anew, for the board that has the data now.
-			if spec.Backup.Bytes, p.Digest = 0, ""; spec.On == "" {
+			spec.Backup.Bytes = 0
+			p.Digest = ""
+			if spec.On == "" {
 				spec.On = p.BackupBoard
 			}
 			return nil

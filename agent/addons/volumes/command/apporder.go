@@ -205,7 +205,8 @@ func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) error {
 		return err
 	}
 	defer c.Close()
-	o.By, o.DryRun = j.Env("SUDO_USER"), true
+	o.By = j.Env("SUDO_USER")
+	o.DryRun = true
 	done, err := maintenancecmd.OrderPlanned(ctx, c, o)
 	if err != nil {
 		return err
@@ -214,7 +215,10 @@ func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) error {
 	if len(o.App.Exclude) > 0 && len(p.Excluded)+len(p.Obstacles) == 0 {
 		return errors.New("nothing was begun: the relevo of this host or of the master is too old for --exclude: upgrade it")
 	}
-	setsAuto := o.App.AutoFailover != nil && *o.App.AutoFailover || o.App.AutoFailover == nil && o.App.FailoverWait+o.App.MaxLoss != ""
+	setsAuto := o.App.FailoverWait+o.App.MaxLoss != ""
+	if o.App.AutoFailover != nil {
+		setsAuto = *o.App.AutoFailover
+	}
 	if setsAuto && p.AutoFailover == nil && len(p.Obstacles) == 0 {
 		return errors.New("nothing was begun: the relevo of this host or of the master is too old for --auto-failover: upgrade it")
 	}
@@ -239,7 +243,8 @@ func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) error {
 			return err
 		}
 	}
-	o.DryRun, o.Digest = false, p.Digest
+	o.DryRun = false
+	o.Digest = p.Digest
 	if done, err = maintenancecmd.OrderPlanned(ctx, c, o); err != nil {
 		return err
 	}
@@ -263,9 +268,10 @@ func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) error {
 
 // failureOf returns the error of an order whose work has ended; nil = it has succeeded.
 func failureOf(verb api.Verb, x api.App) error {
-	f, subject := x.Failed, api.AppTitle(x.Name)
+	f := x.Failed
+	subject := api.AppTitle(x.Name)
 	switch {
-	case f == nil || f.Verb != verb && (verb != api.VerbVolumeProtect || f.Verb != api.VerbAppMove): // Spread claims are moved.
+	case f == nil, f.Verb != verb && (verb != api.VerbVolumeProtect || f.Verb != api.VerbAppMove): // Spread claims are moved.
 		return nil
 	case f.Switched && verb == api.VerbVolumeProtect:
 		return fmt.Errorf("the protected claims of %s have moved to %s, but their pods are not ready: %s\nWhen they are, type the command again", subject, x.Board, f.Why)
@@ -322,7 +328,8 @@ func showAppCopies(p *cli.Page, copies []api.AppCopy) {
 	}
 	var rows [][]cli.Span
 	for _, c := range copies {
-		what, bytes := "copied", "-"
+		what := "copied"
+		bytes := "-"
 		if c.Aside {
 			what = "put aside"
 		}
@@ -341,7 +348,8 @@ func showAppCopies(p *cli.Page, copies []api.AppCopy) {
 
 // followApp shows the steps until the work has ended, through a change of the master, too. nil = the application is gone.
 func (j *appCommand) followApp(ctx context.Context, c *api.Client, name string) (*api.App, error) {
-	progress, step := j.NewProgress(), ""
+	step := ""
+	progress := j.NewProgress()
 	defer progress.End()
 	for heard := j.Now(); ; {
 		v, err := c.Apps(ctx)

@@ -81,11 +81,13 @@ func showVolumes(p *cli.Page, v api.Volumes, _ []string) {
 	var rows [][]cli.Span
 	advise := false
 	for _, x := range v.Volumes {
-		state, copied := cli.Span{Colour: cli.Yellow, Text: "no"}, cli.Span{Text: "-"}
+		state := cli.Span{Colour: cli.Yellow, Text: "no"}
+		copied := cli.Span{Text: "-"}
 		i := slices.IndexFunc(v.Namespaces, func(n api.App) bool { return api.AppNamespace(n.Name) == x.Namespace })
 		switch {
 		case x.Protected && i >= 0:
-			state, copied = cli.Span{Colour: cli.Green, Text: "yes"}, copyOf(p, v.Namespaces[i])
+			state = cli.Span{Colour: cli.Green, Text: "yes"}
+			copied = copyOf(p, v.Namespaces[i])
 		case x.Excluded:
 			state = cli.Span{Text: "no, excluded"}
 		case i >= 0 && v.Namespaces[i].CopyBoard == "":

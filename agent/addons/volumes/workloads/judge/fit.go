@@ -22,7 +22,7 @@ type Capacity struct {
 // whyPinned tells which of its rules or volumes keeps a pod off a host, or returns "".
 func (w workload) whyPinned(pod Pod, h Host) string {
 	for _, volume := range w.volumesOf(pod.Spec) {
-		followsCopy := volume.IsProtected() || volume.Path() != "" && !volume.Foreign()
+		followsCopy := volume.IsProtected() || (volume.Path() != "" && !volume.Foreign())
 		if !followsCopy && len(volume.Nodes([]kube.Node{h.Node}, nil)) == 0 {
 			return "its volume " + volume.Metadata.Name + " is tied to its host"
 		}
