@@ -38,8 +38,14 @@ func (s Status) Headline() string {
 	if s.Pause != nil {
 		parts = append(parts, s.Pause.Phase)
 	}
+	if s.ServicesUnknown() {
+		parts = append(parts, "services not known")
+	}
 	return strings.Join(parts, ", ")
 }
+
+// ServicesUnknown reports whether a master serves, and has failed to tell which services run.
+func (s Status) ServicesUnknown() bool { return s.Workloads != nil && s.Workloads.Unknown != "" }
 
 func (s Status) masterWords() string {
 	m := s.Master

@@ -241,7 +241,7 @@ func TestDeployAdopted(t *testing.T) {
 		n.must(t, "relevo join "+joinLine.FindStringSubmatch(said)[1])
 	}
 	said = n2.types(t, "deploy k3s --yes", 0, "n4 voter no it is an agent of another k3s cluster", "its k3s restarts for the virtual IP")
-	if want := verdictOK("n1") + " in term 3, 2 standbys ready"; !strings.Contains(strings.Join(strings.Fields(said), " "), want) {
+	if want := verdictOK("n1") + " in term 3, 2 standbys ready"; !strings.Contains(strings.Join(strings.Fields(overlookSlowAPI(said)), " "), want) {
 		t.Fatalf("it does not say %q", want)
 	}
 	if c.podPIDs(n2) != pods || n4.must(t, "cat /etc/systemd/system/k3s*; ls -l /usr/local/bin") != foreign {

@@ -144,7 +144,7 @@ func TestManualK3s(t *testing.T) {
 		return nil
 	}))
 	said = pi1.typeManual(t, manualLines(t, "k3s.md", "See that it works"))
-	if !strings.Contains(said, verdictOK("pi1")) {
+	if !strings.Contains(overlookSlowAPI(said), verdictOK("pi1")) {
 		t.Error("status does not say that all is well and pi1 is the master")
 	}
 

@@ -19,3 +19,11 @@ func TestIncidentKeepsAdviceForCopies(t *testing.T) {
 		}
 	}
 }
+
+func TestUnknownServicesAreNotOK(t *testing.T) {
+	var p Page
+	ShowStatus(&p, api.Status{Cluster: "home", Workloads: &api.WorkloadSummary{Unknown: "the API is slow"}})
+	if line, _, _ := strings.Cut(p.String(), "\n"); !strings.HasPrefix(line, "home: UNKNOWN") || !strings.HasSuffix(line, "services not known") {
+		t.Error(line)
+	}
+}

@@ -47,6 +47,9 @@ func ShowStatus(p *Page, s api.Status) {
 		return
 	}
 	word := Span{Green, "OK"}
+	if s.ServicesUnknown() { // A busy API causes that for moments, so it is no problem, and changes no exit code.
+		word = Span{Yellow, "UNKNOWN"}
+	}
 	if s.Degraded() {
 		word = Span{Yellow, "DEGRADED"}
 		for _, pr := range s.Problems {
