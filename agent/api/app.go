@@ -134,6 +134,8 @@ type App struct {
 	Own   bool     `json:"own,omitempty"`    // its folder is in /etc/relevo/apps, so it needs an admin
 	Newer string   `json:"update,omitempty"` // the version of a folder that differs from what is installed
 
+	Remedies Remedies `json:"remedies,omitempty"` // while its host has a fault
+
 	URL       string   `json:"url,omitempty"`            // by name; only http and https open in a browser
 	ByAddress string   `json:"url_by_address,omitempty"` // for clients without mDNS
 	Board     string   `json:"board,omitempty"`
@@ -170,6 +172,8 @@ type AppReturn struct {
 	From   string    `json:"from"` // the board that was lost
 	Copied time.Time `json:"copied"`
 	Lost   time.Time `json:"lost,omitzero"` // after an automatic failover: when that host was last heard
+	// Aside means that it took set-aside data, and no copy. Copied is then when that was put aside.
+	Aside bool `json:"aside,omitempty"`
 }
 
 // AppWork tells how far the work on an application is.

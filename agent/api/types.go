@@ -208,6 +208,8 @@ type Problem struct {
 	Code   Code   `json:"code,omitempty"`
 	Case   Case   `json:"case,omitempty"`
 	Values Values `json:"values,omitzero"`
+	// Remedies says the same as Do, for an application or a namespace whose host has failed.
+	Remedies Remedies `json:"remedies,omitempty"`
 	// Host is the member that reports a problem of its own, if that is not the one that was asked.
 	Host string `json:"host,omitempty"`
 	// Incident is the host whose failure it belongs to, if that concerns services. See [Status.Incidents].

@@ -30,7 +30,6 @@ func groupIncidents(all problemList, s api.Status) problemList {
 		for i, p := range all {
 			if p.Incident == "" && belongsTo(p, host, workloads, s) {
 				all[i].Incident = host
-				withdrawLost(&all[i], workloads)
 			}
 			if awaitsAcceptance(p) && p.Values.Node == host {
 				losses = append(losses, p)
@@ -47,42 +46,9 @@ func groupIncidents(all problemList, s api.Status) problemList {
 	return append(heads, all...)
 }
 
-// withdrawLost replaces the advice to type `relevo lost` if that would start none of a problem's workloads. The advice
-// was made from the record of the data, which does not tell what ties the pods to their host.
-func withdrawLost(p *api.Problem, workloads []api.WorkloadStatus) {
-	advisesLost := strings.Contains(p.Do, "relevo lost")
-	if p.Code != api.CodeAppWaitsLost && (p.Code != api.CodeAppData || !advisesLost) {
-		return
-	}
-	var tied api.WorkloadStatus
-	for _, w := range workloads {
-		if w.App != p.Values.Name {
-			continue
-		}
-		partlyCopied := w.Forecast.Outcome == api.OutcomeDataLost && p.Code == api.CodeAppWaitsLost
-		if w.Forecast.Outcome != api.OutcomeStaysDown && !partlyCopied {
-			return
-		}
-		if partlyCopied || tied.Do == "" {
-			tied = w
-		}
-	}
-	if tied.Do == "" {
-		return
-	}
-	p.Case = api.CaseTied
-	switch {
-	case tied.Forecast.Outcome == api.OutcomeDataLost:
-		p.Do = tied.Do + "; to start without the data that has no copy, pull its plug, and type `sudo relevo lost " + p.Values.Node +
-			"` and then " + api.AppCommand("restore", p.Values.Name, "--without-host-paths")
-	case advisesLost:
-		p.Do = tied.Do + ", since it cannot start from its copy: " + tied.Forecast.Why
-	}
-}
-
 // awaitsAcceptance reports whether a problem ends with [api.VerbAcceptLoss].
 func awaitsAcceptance(p api.Problem) bool {
-	return p.Code == api.CodeAppMoved || p.Code == api.CodeAppData && p.Case == api.CaseAside
+	return p.Code == api.CodeAppMoved || (p.Code == api.CodeAppData && p.Case == api.CaseAside)
 }
 
 // incidentHosts returns the hosts that have an incident. A master of an older release has no summary, and would not
@@ -116,7 +82,7 @@ func belongsTo(p api.Problem, host string, workloads []api.WorkloadStatus, s api
 		return false
 	}
 	return p.FromReconciler() && slices.ContainsFunc(workloads, func(w api.WorkloadStatus) bool {
-		return w.Alarming() && w.App != "" && (w.App == p.Values.Name || p.Code == api.CodeVolumeExposed && w.Namespace == p.Values.Name)
+		return w.Alarming() && w.App != "" && (w.App == p.Values.Name || (p.Code == api.CodeVolumeExposed && w.Namespace == p.Values.Name))
 	})
 }
 

@@ -48,19 +48,3 @@ func TestCutOffHostHasOneIncident(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
-
-func TestLostIsAdvisedOnlyIfItHelps(t *testing.T) {
-	const lost = "`sudo relevo lost n1`"
-	for outcome, want := range map[api.Outcome]string{
-		api.OutcomeWaits:     lost,
-		api.OutcomeStaysDown: "switch n1 on, since it cannot start from its copy: pinned",
-		api.OutcomeDataLost:  "`sudo relevo volume restore a --without-host-paths`",
-	} {
-		w := api.WorkloadStatus{App: "ns.a", State: api.WorkloadDown, Incident: "n1", Do: "switch n1 on", Forecast: api.Forecast{Outcome: outcome, Why: "pinned"}}
-		waits := api.Problem{Code: api.CodeAppWaitsLost, Values: about{Node: "n1", Name: w.App}, Do: lost}
-		got := groupIncidents(problemList{waits}, api.Status{Workloads: &api.WorkloadSummary{Affected: []api.WorkloadStatus{w}}})[1]
-		if got.Code != waits.Code || !strings.HasSuffix(got.Do, want) || (got.Case == api.CaseTied) == (want == lost) {
-			t.Errorf("%s: %+v", outcome, got)
-		}
-	}
-}

@@ -167,14 +167,17 @@ func readMounts(root string) ([]byte, error) {
 }
 
 // Bind tells which directory of a file system is mounted where.
-type Bind struct{ Root, Point string }
+type Bind struct {
+	Root, Point string
+	Device      string // 179:2
+}
 
 // Binds returns the mounts that a process sees; none if it has ended.
 func Binds(pid int) (all []Bind) {
 	mountinfo, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/mountinfo")
 	for line := range bytes.Lines(mountinfo) {
 		if e, ok := parse(line); ok {
-			all = append(all, Bind{Unescape(string(e.root)), string(e.point)})
+			all = append(all, Bind{Unescape(string(e.root)), string(e.point), string(e.device)})
 		}
 	}
 	return all

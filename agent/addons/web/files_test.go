@@ -80,6 +80,14 @@ func TestTexts(t *testing.T) {
 			needed = append(needed, "problem."+kind, "advice."+m[1])
 		}
 	}
+	source, err = os.ReadFile("../../api/remedy.go")
+	remedies := regexp.MustCompile(`Remedy = "(.+)"`).FindAllStringSubmatch(string(source), -1)
+	if len(remedies) == 0 {
+		t.Fatalf("no remedies were found: %v", err)
+	}
+	for _, m := range remedies {
+		needed = append(needed, "recovery."+m[1])
+	}
 	for _, verb := range []api.Verb{api.VerbAppInstall, api.VerbAppUpdate, api.VerbAppMove, api.VerbAppPurge, api.VerbVolumeProtect} {
 		for _, step := range append(plan.OperationOf(apps.Rules{}, verb).Steps, plan.OperationOf(volumes.Rules{}, verb).Steps...) {
 			needed = append(needed, "app.step."+step)

@@ -87,3 +87,35 @@ func TestPageOfTenServices(t *testing.T) {
 	b.See("whoami")
 	b.Inspect("ten-services")
 }
+
+func TestPageOfRemedies(t *testing.T) {
+	waits := func(host string, code api.Code, remedies api.Remedies) api.Problem {
+		return api.Problem{Code: code, Values: api.Values{Node: host, Other: "pi1", Name: "ns.hass"}, Remedies: remedies, Do: "ask " + host}
+	}
+	answers := crowd(3, 7)
+	status := answers["status"].(api.Status)
+	status.Problems = []api.Problem{
+		waits("pi2", api.CodeAppWaitsRestore, ""), // from an older master
+		waits("pi3", api.CodeAppWaitsLost, "start-agent"),
+		waits("pi4", api.CodeAppWaitsLost, "switch-on equip-copy-host"),
+		waits("pi5", api.CodeAppWaitsLost, "switch-on of-a-newer-master"),
+	}
+	answers["status"] = status
+	b, _, _ := open(t, answers)
+	b.See("Switch pi2 on. Or sudo relevo volume restore hass")
+	b.See("Start the agent on pi3")
+	b.See("Switch pi4 on. Or give pi1")
+	b.See("ask pi5")
+	b.Miss("relevo lost")
+}
+
+func TestPageOfUnknownServices(t *testing.T) {
+	answers := crowd(3, 7)
+	answers["services"] = api.Services{Services: []api.Service{}}
+	status := answers["status"].(api.Status)
+	status.Problems = []api.Problem{}
+	status.Workloads = &api.WorkloadSummary{Unknown: "the API is slow"}
+	answers["status"] = status
+	b, _, _ := open(t, answers)
+	b.See("its services are not known")
+}

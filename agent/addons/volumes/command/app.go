@@ -144,6 +144,8 @@ func showAppNotes(p *cli.Page, x api.App) {
 	}
 	if b := x.CameBack; b != nil && !b.Lost.IsZero() {
 		note(cli.Bold, fmt.Sprintf("it failed over %s ago, from a copy that was %s old when %s was last heard", p.Since(b.At), cli.Duration(max(0, b.Lost.Sub(b.Copied))), b.From))
+	} else if b != nil && b.Aside {
+		note(cli.Bold, fmt.Sprintf("it left %s %s ago, for data that had been put aside", b.From, p.Since(b.At)))
 	} else if b != nil {
 		note(cli.Bold, fmt.Sprintf("it left %s %s ago, and its data was restored from a copy that was %s old", b.From, p.Since(b.At), cli.Duration(b.At.Sub(b.Copied))))
 	}

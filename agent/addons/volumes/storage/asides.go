@@ -2,10 +2,13 @@ package storage
 
 import (
 	"context"
+	"errors"
 	"slices"
 
+	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/api"
 )
 
 // maxAsides is how many set-aside directories a record lists. All stay on their disks.
@@ -24,7 +27,10 @@ func (t *Task) retireStaleData(ctx context.Context, host string) error {
 		}
 		var asideName string // stays empty if nothing is set aside
 		err := t.RunOnHost(ctx, stale.Place, steps.Retire, steps.Args{Copy: stale.EqualCopy}, &asideName)
-		t.updateState(func(state *workerState) { state.retireErr = err })
+		t.updateState(func(state *workerState) {
+			state.retireErr = err
+			state.retireHost = host
+		})
 		if err != nil {
 			return err
 		}
@@ -74,4 +80,63 @@ func (t *Task) equalsReplacement(ctx context.Context, aside plan.Aside) bool {
 // have already been compared with the copy that replaced them, since compareAsides drops those that equal it.
 func undecidedAsides(record *plan.Record) []plan.Aside {
 	return slices.DeleteFunc(slices.Clone(record.Asides), plan.Aside.Uncompared)
+}
+
+// asideError describes set-aside data that may have lost writes, with the commands that restore it or give it up.
+func asideError(record *plan.Record, aside plan.Aside) dataLossError {
+	return dataLossError{
+		why:    aside.Host + " is back, and has put aside data that may be newer than the copy which replaced it",
+		advice: RestoreCommand(record.Name, " --copy "+aside.Host+"/"+aside.Name) + " goes back to that, and " + acceptAdvice(record),
+	}
+}
+
+func acceptAdvice(record *plan.Record) string {
+	return api.AppCommand("copy", record.Name, flagAcceptLoss) + " keeps the present data"
+}
+
+// lostWrites returns a problem for each set of newer writes on a host that has returned, the oldest first.
+func (c *Controller) lostWrites(record *plan.Record, state workerState) (problems []api.Problem) {
+	add := func(host string, loss dataLossError) {
+		problem := loss.problem(record.Name, host, "runs without its last writes on "+host)
+		problem.Case = api.CaseAside
+		problems = append(problems, *problem)
+	}
+	for _, aside := range undecidedAsides(record) {
+		add(aside.Host, asideError(record, aside))
+	}
+	for _, stale := range record.Stale {
+		host := stale.Place.Host
+		var err error
+		if diskFailed(c.Hosts, host) {
+			err = errDiskFailed
+		} else if c.Hosts.Alive(host) && state.retireHost == host {
+			err = state.retireErr
+		}
+		interrupted := errors.Is(err, context.Canceled) || errors.Is(err, jobs.ErrSilent)
+		if stale.HasLostWrites && err != nil && !interrupted {
+			add(host, dataLossError{
+				why:    host + " is back, but its data, which may be newer than the copy that replaced it, cannot be read: " + err.Error(),
+				advice: "connect or repair the disk of " + host + ", and relevo looks again by itself; or " + acceptAdvice(record),
+			})
+		}
+	}
+	return problems
+}
+
+// lossProblems returns one problem for each host with writes that a record's data lacks. No other problem hides these,
+// since each new write makes it more costly to go back.
+func (c *Controller) lossProblems(record *plan.Record, state workerState) (problems []api.Problem) {
+	if recovery := record.UnacceptedFailover(); recovery != nil && record.ShouldRun() {
+		problems = append(problems, c.movedProblem(record, recovery))
+	}
+	restoresAside := record.Work != nil && record.Work.Aside != ""
+	if record.Removed || record.HasNoClaimsLeft() || restoresAside {
+		return problems
+	}
+	for _, problem := range slices.Backward(c.lostWrites(record, state)) {
+		if !slices.ContainsFunc(problems, func(p api.Problem) bool { return p.Values.Node == problem.Values.Node }) {
+			problems = append(problems, problem)
+		}
+	}
+	return problems
 }

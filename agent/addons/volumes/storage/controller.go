@@ -48,13 +48,15 @@ type Controller struct {
 	copySlots      chan struct{} // see awaitCopySlot
 	largeCopySlots chan struct{}
 	recordLoaded   chan struct{}
+	wakeExaminer   chan struct{} // see runExaminations
 	loads          loadCache
 	wg             sync.WaitGroup
 
-	mu       sync.Mutex
-	workers  map[string]*worker
-	offNodes map[string]bool   // Nodes that are out of service
-	denials  map[string]denial // by action
+	mu         sync.Mutex
+	workers    map[string]*worker
+	offNodes   map[string]bool      // Nodes that are out of service
+	denials    map[string]denial    // by action
+	heartbeats map[string]heartbeat // by Node
 }
 
 // runWhileMaster connects to the Kubernetes API, and runs a controller until this host is not the master any more.
@@ -99,6 +101,7 @@ func NewController(ctx context.Context, hosts Hosts, client Kubernetes, vip stri
 		copySlots:      make(chan struct{}, 2),
 		largeCopySlots: make(chan struct{}, 2),
 		recordLoaded:   make(chan struct{}, 1),
+		wakeExaminer:   make(chan struct{}, 1),
 		workers:        map[string]*worker{},
 		denials:        map[string]denial{},
 	}
@@ -120,6 +123,7 @@ func (s *Service) RunController(ctx context.Context, client Kubernetes, vip stri
 	for _, workload := range controller.workloads {
 		controller.wg.Go(func() { workload.Run(ctx) })
 	}
+	controller.wg.Go(controller.runExaminations)
 	controller.watchHosts() // blocks until ctx ends
 	// Enqueue checks ctx and starts a worker while it holds mu. Taking mu waits for any such call, so that no worker is
 	// added during wg.Wait.
@@ -184,6 +188,9 @@ func (c *Controller) watchHosts() {
 			if paused != c.Hosts.Paused() {
 				paused = !paused
 				c.wakeGuards()
+			}
+			if slices.ContainsFunc(records, c.examinationDue) {
+				wait.Wake(c.wakeExaminer)
 			}
 			previousStates = currentStates
 			tick = time.After(watchEvery)
@@ -254,6 +261,7 @@ func (c *Controller) updateOffNodes(records []plan.Record, lostSince map[string]
 	c.mu.Lock()
 	c.offNodes = off
 	c.mu.Unlock()
+	c.updateHeartbeats(records, nodes)
 	c.switchOffOverdue(c.lostPrimaries(records, nodes), lostSince)
 }
 

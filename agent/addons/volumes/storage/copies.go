@@ -53,7 +53,7 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 	// Called before the early returns below, because it also times the copy target's silence.
 	needsTarget := t.needsNewCopyTarget(hosts)
 	for _, stale := range record.Stale {
-		if hosts.Usable(stale.Place.Host) && time.Since(w.retireFailedAt) > RetryAfter {
+		if hosts.Usable(stale.Place.Host) && time.Since(w.retireFailedAt) >= RetryAfter {
 			retire := func(ctx context.Context) error { return t.retireStaleData(ctx, stale.Place.Host) }
 			return 0, t.runUpkeep(ctx, retire, t.noteRetireFailure)
 		}
@@ -72,6 +72,10 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 		return 0, t.runUpkeep(ctx, t.verifyCopy, t.noteVerifyFailure)
 	}
 	if pause := t.untilNextCopy(); pause > 0 {
+		mayGetItsDisk := func(stale plan.StaleData) bool { return stale.HasLostWrites && hosts.Usable(stale.Place.Host) }
+		if slices.ContainsFunc(record.Stale, mayGetItsDisk) {
+			pause = min(pause, RetryAfter-time.Since(w.retireFailedAt))
+		}
 		return pause, nil
 	}
 	return 0, t.runUpkeep(ctx, t.makeScheduledCopy, t.noteCopyFailure)
@@ -262,7 +266,7 @@ func (t *Task) checkSource(source, target steps.Facts) error {
 		return dataLossError{
 			why: "on " + t.Record.Primary.Host + " the directory of " + api.SomeOf(source.MissingClaims) +
 				" is gone or only a link, so nothing is copied",
-			advice: "move it back into " + dataFolder(t.Record.Name, t.Record.Primary) + "; or " +
+			advice: "move it back into " + plan.DataFolder(t.Record.Name, t.Record.Primary) + "; or " +
 				RestoreCommand(t.Record.Name, "") + " starts from the last copy",
 		}
 	case source.Empty && hadData && !t.acceptsEmpty():

@@ -61,27 +61,11 @@ func runWhileDiskWorks(ctx context.Context, hosts Hosts, host string, order step
 	return warnings, err
 }
 
-// primaryDiskError describes a workload whose primary has a failed disk, and how to run it on another host.
-func primaryDiskError(hosts Hosts, record *plan.Record) dataLossError {
-	primary := record.Primary.Host
-	lost := "type `sudo relevo lost " + primary + "`"
-	advice := "switch " + primary + " off, and then " + lost
-	switch {
-	case !HasCopy(hosts, record):
-		advice = "no other host has a usable copy, so save what can still be read in " + dataFolder(record.Name, record.Primary) +
-			"; " + advice + "; " + RestoreCommand(record.Name, " --from FILE") + " takes a backup"
-	case !hosts.Alive(record.Copy.Place.Host):
-		advice = "switch " + record.Copy.Place.Host + " on, which has its copy; then " + lost
-	default:
-		advice = lost + ", which starts it on " + record.Copy.Place.Host + " from its last copy, if its pods can run there"
-	}
-	return dataLossError{why: "the disk of " + primary + " has failed, so its data cannot be copied or moved", advice: advice}
-}
-
 // requirePrimaryDisk refuses the request if the primary's disk has failed. It reports whether that disk works.
 func (d *Draft) requirePrimaryDisk() bool {
 	if diskFailed(d.Hosts, d.Record.Primary.Host) {
-		d.Refuse("%v", primaryDiskError(d.Hosts, d.Record))
+		situation := d.controller.situationOf(d.Record, d.controller.stateOf(d.Record.Name))
+		d.Refuse("%s", explain(situation.Problem(plan.DecideRecovery(situation))))
 		return false
 	}
 	return true

@@ -155,20 +155,17 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 }
 
 // describeAutoFailover adds to a workload's status whether it would fail over now, and warns of slow or full disks.
-func (c *Controller) describeAutoFailover(app *api.App, record *plan.Record, state workerState) {
+func (c *Controller) describeAutoFailover(app *api.App, record *plan.Record, state workerState, recovery plan.Recovery) {
 	if !record.NeedsLease() || !record.ShouldRun() {
 		return
 	}
 	app.CopyInterval = state.copies.Measured(time.Now(), record.Interval()).Round(time.Second).Seconds()
 	app.AutoFailover = &api.AutoFailover{
-		Ready:   true,
+		Ready:   recovery.WhyManual == "",
+		Why:     recovery.WhyManual,
 		Wait:    c.failoverWait(record.AutoFailover).Seconds(),
 		MaxLoss: record.AutoFailover.MaxLoss.Seconds(),
 		Risks:   state.targetReport(record).Risks,
-	}
-	if forecast := c.forecastFailover(record, state); forecast.Waits() {
-		app.AutoFailover.Ready = false
-		app.AutoFailover.Why = forecast.Err.Error()
 	}
 	if state.copies.Shortest > record.AutoFailover.MaxLoss {
 		app.Warnings = append(slices.Clip(app.Warnings), "its disks allow a copy only every "+
@@ -242,29 +239,4 @@ func (c *Controller) movedProblem(record *plan.Record, recovery *api.AppReturn) 
 			recovery.Lost.Add(c.Hosts.VolumeLease().TTL).UTC().Format(layout) + " UTC at the latest",
 		Do: advice + "; " + api.AppCommand("copy", record.Name, flagAcceptLoss) + " keeps the present data, and ends this message",
 	}
-}
-
-// aboutToMove reports whether the primary is silent and an automatic failover is under way or expected, so that the
-// owner need not act.
-func (c *Controller) aboutToMove(record *plan.Record, state workerState) bool {
-	report := state.guard // the result of runGuard's last check
-	if !record.NeedsLease() ||
-		c.Hosts.Alive(record.Primary.Host) ||
-		record.Copy == nil ||
-		!Usable(c.Hosts, record.Copy.Place.Host) ||
-		state.targetReport(record).unsuitable ||
-		c.Hosts.Paused() {
-		return false
-	}
-	// Either the failover has begun (RevokesLease), or only time has to pass: until the lease expires, or until the
-	// grace period ends that a slowly booting primary gets after an outage of several hosts (ReasonStraggler).
-	if record.RevokesLease() ||
-		report.decision.Reason == plan.ReasonLeaseHeld ||
-		report.decision.Reason == plan.ReasonStraggler {
-		return true
-	}
-	// Any other obstacle (Waits) may be temporary too: at first, for example, the host is not yet declared lost. The
-	// failover counts as stuck once it has been blocked for as long as a lease takes to expire.
-	stuck := report.decision.Waits() && time.Since(report.since) >= c.Hosts.VolumeLease().Wait()
-	return record.CanFailOver() && !stuck
 }

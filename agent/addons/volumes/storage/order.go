@@ -189,7 +189,7 @@ func (d *Draft) summarise() {
 			primary = cmp.Or(d.onward, d.Target)
 		}
 		d.Plan.Board = primary.Host
-		d.Plan.Folder = dataFolder(d.Record.Name, primary)
+		d.Plan.Folder = plan.DataFolder(d.Record.Name, primary)
 		d.Plan.CopyBoard = d.Record.CopyTarget.Host
 		if d.FinalPrimary.Host != "" {
 			d.Plan.CopyBoard = d.Record.FinalCopyTarget.Host

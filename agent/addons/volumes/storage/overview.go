@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -51,26 +50,13 @@ func (c *Controller) Outlook() pods.Outlook {
 	})
 }
 
-// addClusterObstacle withdraws the promise of a failover that the cluster could not carry out without the primary.
-func (c *Controller) addClusterObstacle(auto *api.AutoFailover, primary plan.Place) {
-	if auto == nil || !auto.Ready || !c.Hosts.Alive(primary.Host) {
-		return
-	}
-	outlook := c.Outlook()
-	auto.Why = cmp.Or(outlook.WhyNoMaster(primary.Host), outlook.WhyNotLost(primary.Node))
-	auto.Ready = auto.Why == ""
-}
-
 // Overview is a record with what the controller makes of it.
 type Overview struct {
 	Record    *plan.Record
 	Namespace string
-	App       api.App      // as [Controller.Describe] has it, except for the state of the pods
-	Moving    bool         // it leaves a failed host without a person
-	Unfit     string       // what its automatic failover finds lacking on the second host
-	Stuck     *api.Problem // what it waits for, if its host has failed and it is not moving
-	// DataDiskFailed means that the last copy has found the disk with its data failed or gone. The host may be sound.
-	DataDiskFailed bool
+	App       api.App // as [Controller.Describe] has it, except for the state of the pods
+	Situation plan.Situation
+	Examined  bool // Situation.Obstacle is known, since the host with the copy was asked
 }
 
 // Overviews describes all records. It reads them from Kubernetes, since a new master has not loaded them at first.
@@ -89,18 +75,14 @@ func (c *Controller) Overviews(ctx context.Context) (all []Overview, err error) 
 
 func (c *Controller) overviewOf(record *plan.Record) Overview {
 	state := c.stateOf(record.Name)
-	view := Overview{
+	situation := c.situationWithOutlook(record, state)
+	return Overview{
 		Record:    record,
 		Namespace: c.namesOf(record.Name).Namespace,
 		App:       c.Describe(record, nil),
-		Moving:    c.aboutToMove(record, state) || record.Work.Recovers() && !state.targetReport(record).unsuitable,
-		Unfit:     state.targetReport(record).Lacks,
+		Situation: situation,
+		Examined:  situation.Fault != plan.NoFault && state.examinationOf(record).complete,
 	}
-	view.DataDiskFailed = record.WantsCopies() && isDataDiskError(state.copyErr, record.Primary.Host)
-	if !view.Moving && !Usable(c.Hosts, record.Primary.Host) {
-		view.Stuck = c.worstProblem(record, state, nil)
-	}
-	return view
 }
 
 // Moves returns the last moves of all records, newest first. Only the master knows them.

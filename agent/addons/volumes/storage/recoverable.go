@@ -6,17 +6,13 @@ import (
 	"fmt"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/api"
 )
 
 // obstacleError is why `relevo lost` does not start a workload from its copy.
-type obstacleError struct {
-	why string
-	// restorable means that a restore with restoreFlags starts it nevertheless.
-	restorable   bool
-	restoreFlags string
-}
+type obstacleError plan.Obstacle
 
-func (e obstacleError) Error() string { return e.why }
+func (e obstacleError) Error() string { return e.Why }
 
 // checkRecovery returns an [obstacleError] if the pods need data that the copy lacks, or the scheduler would not put them
 // on its host.
@@ -26,11 +22,11 @@ func (c *Controller) checkRecovery(ctx context.Context, record *plan.Record, pla
 		return err
 	}
 	if uncopied != "" {
-		return obstacleError{why: uncopied, restorable: true, restoreFlags: flagWithoutHostPaths}
+		return obstacleError{Why: uncopied, Override: api.RemedyRestorePartly}
 	}
 	host, err := c.schedulerView(ctx, record, place)
 	if err == nil && host.Pinned != "" {
-		return obstacleError{why: cannotStart(place, host.Pinned)}
+		return obstacleError{Why: cannotStart(place, host.Pinned)}
 	}
 	return err
 }
@@ -42,7 +38,7 @@ func (c *Controller) checkOrderedRecovery(ctx context.Context, record *plan.Reco
 		return err
 	}
 	if why := c.knownLack(ctx, record, place); why != "" {
-		return obstacleError{why: cannotStart(place, why), restorable: true}
+		return obstacleError{Why: cannotStart(place, why), Override: api.RemedyRestore}
 	}
 	return nil
 }
@@ -51,7 +47,7 @@ func cannotStart(place plan.Place, why string) string {
 	return fmt.Sprintf("its pods could not start on %s: %s", place.Host, why)
 }
 
-// checkRecoverable runs before a copy replaces the data of a lost primary. It notes the flags for the restore that the
+// checkRecoverable runs before a copy replaces the data of a lost primary. It notes the restore that the
 // status suggests.
 func (t *Task) checkRecoverable(ctx context.Context) error {
 	work := t.Record.Work
@@ -61,6 +57,6 @@ func (t *Task) checkRecoverable(ctx context.Context) error {
 	}
 	err := check(ctx, t.Record, work.Target)
 	obstacle, _ := errors.AsType[obstacleError](err)
-	t.updateState(func(state *workerState) { state.restoreFlags = obstacle.restoreFlags })
+	t.updateState(func(state *workerState) { state.override = obstacle.Override })
 	return err
 }

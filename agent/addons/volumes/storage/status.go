@@ -5,15 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
-	"time"
+	"strings"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
-	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -28,7 +25,7 @@ func AddUncopied(app *api.App, templates podspec.Templates) {
 
 // updateDownCounts counts for each workload how many consecutive checks have found it down, for [Service.Problems]. It
 // also wakes the worker to inspect the data when a workload is down for the second time in a row, or runs again while a
-// copy error is still reported.
+// copy error is still reported, or has a dead mount.
 func (c *Controller) updateDownCounts() {
 	var all []api.App
 	for _, workload := range c.workloads {
@@ -49,7 +46,8 @@ func (c *Controller) updateDownCounts() {
 		secondCheckDown := down && w.state.downChecks == 1 // A single check may only have met a restart.
 		staysDown := secondCheckDown && w.state.copyErr == nil
 		recovered := !down && w.state.downChecks > 1 && w.state.copyErr != nil
-		if staysDown || recovered {
+		mayHaveRestarted := w.state.deadMountOn == app.Board && w.state.copyErr == nil
+		if staysDown || recovered || mayHaveRestarted {
 			w.state.recheck = true
 			wait.Wake(w.wake)
 		}
@@ -61,11 +59,6 @@ func (c *Controller) updateDownCounts() {
 	}
 }
 
-// dataFolder returns the directory of a workload's data at a place, as users find it.
-func dataFolder(name string, place plan.Place) string {
-	return filepath.Join(steps.Dir(name, place.Disk), "data")
-}
-
 // Describe returns the status of a workload as `relevo app` and `relevo volume` show it.
 func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 	state := c.stateOf(record.Name)
@@ -75,7 +68,7 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 		AppInfo:  release.Info,
 		Own:      release.Own,
 		Board:    record.Primary.Host,
-		Folder:   dataFolder(record.Name, record.Primary),
+		Folder:   plan.DataFolder(record.Name, record.Primary),
 		CameBack: record.LastRecovery,
 		Failed:   record.Failed,
 		Warnings: record.Warnings,
@@ -87,23 +80,32 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 		app.CopyPause = record.Copy.Pause.Seconds()
 		describeCopies(&app, record, state.copies)
 	}
-	loss, lost := suspectedDataLoss(c.Hosts, record, state)
-	if lost {
-		app.Warnings = append(slices.Clip(app.Warnings), loss.Error())
+	situation := c.situationWithOutlook(record, state)
+	recovery := plan.DecideRecovery(situation)
+	app.Remedies = api.JoinRemedies(recovery.Remedies)
+	if problem := dataProblem(record, state, situation); problem != nil {
+		app.Warnings = append(slices.Clip(app.Warnings), explain(*problem))
 	} else if state.copyErr != nil && record.WantsCopies() {
-		app.Warnings = append(slices.Clip(app.Warnings), "its data is not copied: "+state.copyErr.Error())
+		uncopied := api.Problem{Why: "its data is not copied: " + state.copyErr.Error()}
+		if situation.Fault == plan.FaultDataDisk {
+			uncopied.Do = situation.Advice(recovery.Remedies)
+		}
+		app.Warnings = append(slices.Clip(app.Warnings), explain(uncopied))
 	}
-	for _, aside := range undecidedAsides(record) {
-		app.Warnings = append(slices.Clip(app.Warnings), asideError(record, aside).Error())
+	for _, problem := range c.lostWrites(record, state) {
+		app.Warnings = append(slices.Clip(app.Warnings), explain(problem))
 	}
-	c.describeAutoFailover(&app, record, state)
-	c.addClusterObstacle(app.AutoFailover, record.Primary)
-	c.describeState(&app, record, state, pods)
+	c.describeAutoFailover(&app, record, state, recovery)
+	c.describeState(&app, record, state, situation, pods)
 	return app
 }
 
+// explain returns the evidence of a problem, followed by its advice if it has any.
+func explain(p api.Problem) string { return strings.TrimSuffix(p.Why+": "+p.Do, ": ") }
+
 // describeState sets whether a workload is working, removed, stopped, waiting, down or running, and why.
-func (c *Controller) describeState(app *api.App, record *plan.Record, state workerState, pods []kube.Pod) {
+func (c *Controller) describeState(app *api.App, record *plan.Record, state workerState, situation plan.Situation, pods []kube.Pod) {
+	recovery := plan.DecideRecovery(situation)
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
 	// The first case that applies wins. An operation that only waits for pods on a silent primary makes no progress, so
 	// it is left to the cases that report that host.
@@ -135,15 +137,14 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 		app.ByAddress = ""
 	case record.Stopped:
 		app.State = api.AppStopped
-	case c.aboutToMove(record, state) && !c.PrimaryIsOff(record):
+	case recovery.Moving && situation.Fault == plan.FaultSilent:
 		app.State = api.AppWaiting
 		app.Why = record.Primary.Host + " does not answer; if it stays lost for " +
 			plan.FormatDuration(c.failoverWait(record.AutoFailover)) + ", this moves to " + record.Copy.Place.Host + " by itself"
-	case !c.Hosts.Alive(record.Primary.Host):
-		problem := c.silentPrimaryProblem(record)
+	case situation.Fault.Silences():
 		app.State = api.AppWaiting
-		app.Why = problem.Why + ": " + problem.Do
-		if c.PrimaryIsOff(record) {
+		app.Why = explain(situation.Problem(recovery))
+		if situation.Fault == plan.FaultOff {
 			app.State = api.AppDown
 		}
 	case record.PendingRelease != nil: // An update was neither committed nor rolled back.
@@ -168,29 +169,20 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 	}
 }
 
-// suspectedDataLoss returns the evidence, if there is any, that a workload's data is gone, emptied or on a failed disk.
-func suspectedDataLoss(hosts Hosts, record *plan.Record, state workerState) (loss dataLossError, found bool) {
+// dataProblem returns a problem if a workload's data is gone, emptied, on a failed disk, or out of its pods' reach.
+func dataProblem(record *plan.Record, state workerState, situation plan.Situation) *api.Problem {
+	loss, found := errors.AsType[dataLossError](state.copyErr)
 	switch {
 	case !record.WantsCopies(): // No scheduled copy looks at its data, so the evidence may be outdated.
-		return loss, false
-	case diskFailed(hosts, record.Primary.Host):
-		return primaryDiskError(hosts, record), true
-	case errors.As(state.copyErr, &loss):
-		return loss, true
-	case record.Shrunk != nil:
-		return dataEmptiedError(record, "was emptied, or has lost over nine tenths of its size",
-			" --copy "+record.Shrunk.Before), true
+		return nil
+	case situation.Fault == plan.FaultDisk || (situation.Fault == plan.FaultDeadMount && !found):
+		return new(situation.Problem(plan.DecideRecovery(situation)))
+	case !found && record.Shrunk == nil:
+		return nil
+	case !found:
+		loss = dataEmptiedError(record, "was emptied, or has lost over nine tenths of its size", " --copy "+record.Shrunk.Before)
 	}
-	return loss, false
-}
-
-// asideError describes set-aside data that may have lost writes, with the commands that restore it or give it up.
-func asideError(record *plan.Record, aside plan.Aside) dataLossError {
-	return dataLossError{
-		why: aside.Host + " is back, and has put aside data that may be newer than the copy which replaced it",
-		advice: RestoreCommand(record.Name, " --copy "+aside.Host+"/"+aside.Name) + " goes back to that, and " +
-			api.AppCommand("copy", record.Name, flagAcceptLoss) + " keeps the present data",
-	}
+	return loss.problem(record.Name, record.Primary.Host, "may have lost its data")
 }
 
 // Progress returns what the worker of a record is waiting for, or "".
@@ -198,74 +190,6 @@ func (c *Controller) Progress(name string) string { return c.stateOf(name).progr
 
 // MissingClaims returns the claims whose directory the last copy did not find.
 func (c *Controller) MissingClaims(name string) []string { return c.stateOf(name).missingClaims }
-
-// silentPrimaryProblem describes a workload whose primary does not answer. The advice depends on whether that host was
-// removed or is off, and on whether a copy is reachable.
-func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
-	problem := api.Problem{
-		Severity: api.Warning,
-		Code:     api.CodeAppWaits,
-		Values:   api.Values{Node: record.Primary.Host, Name: record.Name},
-		What:     api.AppSubject(record.Name) + " waits for " + record.Primary.Host,
-		Why:      record.Primary.Host + " does not answer",
-		Do:       "switch " + record.Primary.Host + " on",
-	}
-	primaryRemoved := c.Hosts.WasRemoved(record.Primary.Host)
-	if primaryRemoved {
-		problem.Why = record.Primary.Host + " is not a member any more, so the application is neither copied nor managed"
-		problem.Do = "to keep all its data, let " + record.Primary.Host + " join again (`relevo token create`), and move the application"
-	} else if member, _ := c.Hosts.Member(record.Primary.Host); member.Status == gossip.Left {
-		problem.Do += ", or start its agent; if it has left the cluster, let it join again, which keeps all data"
-	}
-	switch {
-	case primaryRemoved && (record.Copy == nil || !c.Hosts.Alive(record.Copy.Place.Host)):
-		problem.Code = api.CodeAppWaitsBackup
-		problem.Why = record.Primary.Host + " is not a member any more, and no host that answers has a copy"
-		problem.Do = "type `sudo relevo lost " + record.Primary.Host + "` if it is off; " +
-			RestoreCommand(record.Name, " --from FILE") + " then brings the data of a backup back"
-	case record.Copy == nil:
-		problem.Why += ", and no other host has a copy of its present data"
-		if c.PrimaryIsOff(record) {
-			problem.Do += "; " + RestoreCommand(record.Name, " --dry-run") + " lists older data"
-		}
-	case !c.Hosts.Alive(record.Copy.Place.Host):
-		problem.Why += ", nor does " + record.Copy.Place.Host + ", which has its copy"
-	case diskFailed(c.Hosts, record.Copy.Place.Host):
-		problem.Why += ", and the disk of " + record.Copy.Place.Host + ", which has its copy, has failed"
-	case c.PrimaryIsOff(record):
-		problem.Code = api.CodeAppWaitsRestore
-		problem.Why = record.Primary.Host + " is off, and it has not come back on " + record.Copy.Place.Host
-		problem.Do = RestoreCommand(record.Name, "") + " tries again, and tells why not"
-		if record.Failed == nil {
-			break
-		}
-		problem.Why += ": " + record.Failed.Why
-		// The failed recovery has noted which flag would let a restore succeed.
-		if flags := c.stateOf(record.Name).restoreFlags; flags != "" {
-			problem.Do = RestoreCommand(record.Name, flags) + " accepts that"
-		} else if !primaryRemoved {
-			problem.Do = "switch " + record.Primary.Host + " on; or " + RestoreCommand(record.Name, "") + " tries " + record.Copy.Place.Host + " nevertheless"
-		}
-	default:
-		// A copy is ready, but the primary may still be writing until someone confirms that it is off.
-		problem.Code = api.CodeAppWaitsLost
-		problem.Values.Other = record.Copy.Place.Host
-		age := "less than a minute" // A text that changed every second would be notified every second.
-		if d := c.Hosts.Now().Sub(copyCurrentAt(record, c.stateOf(record.Name))); d >= time.Minute {
-			age = api.Age(d)
-		}
-		problem.Do += "; or pull its plug and type `sudo relevo lost " + record.Primary.Host +
-			"`, which starts it on " + record.Copy.Place.Host + " from its copy, made " + age + " ago"
-		// If automatic failover is on, add what has blocked it at the last check.
-		if state := c.stateOf(record.Name); record.NeedsLease() && state.guard.decision.Waits() {
-			problem.Why += "; it has not moved by itself: " + state.guard.decision.Err.Error()
-		}
-		if c.stateOf(record.Name).targetReport(record).unsuitable { // `relevo lost` would not start it either.
-			problem.Do = "switch " + record.Primary.Host + " on; or give " + record.Copy.Place.Host + " what its pods need, and it moves by itself"
-		}
-	}
-	return problem
-}
 
 // workerStates returns the controller and a snapshot of each worker's state, sorted by name. Both are nil unless this
 // host is the master.
@@ -291,15 +215,13 @@ func (s *Service) Problems() []api.Problem {
 	problems := controller.deniedProblems()
 	for _, state := range states {
 		record := &state.record
-		asides := undecidedAsides(record)
-		if recovery := record.UnacceptedFailover(); recovery != nil && record.ShouldRun() {
-			problems = append(problems, controller.movedProblem(record, recovery))
-			// movedProblem already names the data that the old primary has set aside.
-			asides = slices.DeleteFunc(asides, func(a plan.Aside) bool { return a.Host == recovery.From })
+		if record.Name == "" { // It is not loaded yet.
+			continue
 		}
-		if problem := controller.worstProblem(record, state, asides); problem != nil {
+		if problem := controller.worstProblem(record, state); problem != nil {
 			problems = append(problems, *problem)
 		}
+		problems = append(problems, controller.lossProblems(record, state)...)
 	}
 	records := controller.knownRecords()
 	slices.SortFunc(records, func(a, b plan.Record) int { return cmp.Compare(a.Name, b.Name) })
@@ -310,23 +232,35 @@ func (s *Service) Problems() []api.Problem {
 }
 
 // worstProblem returns the most urgent problem of one workload. It returns nil if there is none, or while a failover or
-// another operation may still solve it. asides is the set-aside data that the owner has yet to be told about.
-func (c *Controller) worstProblem(record *plan.Record, state workerState, asides []plan.Aside) *api.Problem {
-	primarySilent := record.ShouldRun() && !c.Hosts.Alive(record.Primary.Host)
+// another operation may still solve it.
+func (c *Controller) worstProblem(record *plan.Record, state workerState) *api.Problem {
+	situation := c.situationOf(record, state)
+	recovery := plan.DecideRecovery(situation)
+	primarySilent := record.ShouldRun() && situation.Fault.Silences()
 	// An operation is stuck while the primary is silent but not known to be off.
-	workProceeds := record.Work != nil && (!primarySilent || c.PrimaryIsOff(record))
-	notLoaded := record.Name == ""
+	workProceeds := record.Work != nil && (!primarySilent || situation.Fault == plan.FaultOff)
 	// If that leaves pods down for long, package workloads raises the alarm.
-	if notLoaded || workProceeds || c.aboutToMove(record, state) {
+	if workProceeds || recovery.Moving {
 		return nil
 	}
 	if primarySilent {
-		problem := c.silentPrimaryProblem(record)
-		return &problem
+		return new(situation.Problem(recovery))
 	}
-	if loss, found := suspectedDataLoss(c.Hosts, record, state); found {
-		return loss.problem(record.Name, record.Primary.Host, "may have lost its data")
+	if problem := dataProblem(record, state, situation); problem != nil {
+		return problem
 	}
+	problem := c.serviceProblem(record, state)
+	if problem != nil && situation.Fault == plan.FaultDataDisk { // That is its cause.
+		problem.Values.Node = situation.Host.Host
+		problem.Values.Other = situation.CopyHost
+		problem.Do = situation.Advice(recovery.Remedies)
+		problem.Remedies = api.JoinRemedies(recovery.Remedies)
+	}
+	return problem
+}
+
+// serviceProblem returns a problem if a workload does not run, is not copied, or would not fail over.
+func (c *Controller) serviceProblem(record *plan.Record, state workerState) *api.Problem {
 	staysDown := state.downChecks > 1 // A single check may only have met a restart.
 	if record.ShouldRun() && staysDown {
 		what := " does not run"
@@ -349,13 +283,6 @@ func (c *Controller) worstProblem(record *plan.Record, state workerState, asides
 		if second := record.Copy.Place.Host; !c.Hosts.Alive(second) { // It belongs to the loss of that host.
 			problem.Values.Node = second
 		}
-		return problem
-	}
-	if len(asides) > 0 && !record.Removed && !record.HasNoClaimsLeft() {
-		aside := asides[len(asides)-1] // the newest
-		what := "runs without its last writes on " + aside.Host
-		problem := asideError(record, aside).problem(record.Name, aside.Host, what)
-		problem.Case = api.CaseAside
 		return problem
 	}
 	return nil

@@ -141,9 +141,9 @@ func adviseAfterRefusal(record *plan.Record, err error) string {
 	switch {
 	case !found:
 		return again + ", and cut the power of " + host + " first if it is refused once more"
-	case obstacle.restorable:
+	case obstacle.Override != "":
 		return "fix that, and " + again + "; to start it nevertheless, type that with " + host + " off, and then " +
-			RestoreCommand(record.Name, obstacle.restoreFlags)
+			plan.RestoreCommand(record.Name, obstacle.Override)
 	}
 	return "fix that, and " + again
 }

@@ -77,6 +77,12 @@ func (t *Task) prepareCopy(ctx context.Context, to plan.Place, now time.Time) (s
 	if err != nil {
 		return source, target, err
 	}
+	t.updateState(func(state *workerState) {
+		state.deadMountOn = ""
+		if source.DeadMount {
+			state.deadMountOn = t.Record.Primary.Host
+		}
+	})
 	verify := steps.Args{VerifyNewestCopy: true}
 	if t.Record.NeedsLease() {
 		// With automatic failover (NeedsLease), describe the live data to the target. If the target's copy still equals
@@ -208,7 +214,7 @@ func (t *Task) activate(ctx context.Context) error {
 	stepName, args := t.activationStep(ctx)
 	err := t.RunOnHost(ctx, work.Target, stepName, args, &activated)
 	if steps.CodeOf(err) == steps.CodeNoRoom { // The status then advises --in-place, which needs no extra room.
-		t.updateState(func(state *workerState) { state.restoreFlags = flagInPlace })
+		t.updateState(func(state *workerState) { state.override = api.RemedyRestoreInPlace })
 	}
 	if err != nil {
 		return err
@@ -223,7 +229,7 @@ func (t *Task) activate(ctx context.Context) error {
 		// These findings were about the data that is being replaced.
 		state.copyCheckedAt = time.Time{}
 		state.copyErr = nil
-		state.restoreFlags = ""
+		state.override = ""
 	})
 	return nil
 }

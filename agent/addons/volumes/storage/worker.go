@@ -54,11 +54,14 @@ type workerState struct {
 	copyCheckedAt time.Time // when the copy last equalled the data
 	recheck       bool      // it has gone down or come up, so the data may have gone or returned
 	copyErr       error
-	retireErr     error    // of the last attempt to put a former primary's data aside
-	missingClaims []string // claims whose directory the last copy did not find
-	restoreFlags  string   // what a restore needs after a return has failed
-	downReason    string   // why it does not run
-	downChecks    int      // how many checks in a row have found it down
+	retireErr     error      // of the last attempt to put a former primary's data aside
+	retireHost    string     // that former primary
+	missingClaims []string   // claims whose directory the last copy did not find
+	deadMountOn   string     // the primary, if the last copy has found [steps.Facts.DeadMount]
+	override      api.Remedy // the restore that succeeds after a recovery has failed
+	examined      examination
+	downReason    string // why it does not run
+	downChecks    int    // how many checks in a row have found it down
 
 	revision        steps.Revision // of record
 	guard           guardReport

@@ -106,15 +106,6 @@ func (w *Workload) describeNamespace(record *plan.Record, u usage) api.App {
 		}
 	}
 	storage.AddUncopied(&app, u.templates)
-	if primary := record.Primary.Host; app.State == api.AppWaiting && !w.env.Hosts.WasRemoved(primary) {
-		switch {
-		case u.targetUnfit != "":
-			app.Why = primary + " does not answer, and the pods cannot start from the copy: switch " + primary + " on"
-		case len(app.Uncopied) > 0 && app.CopyBoard != "":
-			app.Why = primary + " does not answer, and the copy lacks a hostPath: switch " + primary + " on; to start without that, pull its plug, " +
-				"and type `sudo relevo lost " + primary + "` and then " + storage.RestoreCommand(record.Name, " --without-host-paths")
-		}
-	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if u.targetUnfit != "" {

@@ -5,6 +5,7 @@ import {t, word, ago, between} from './words.js';
 import {known, link, may} from './cluster.js';
 import {badge, copyable, initial, opening, said, translated, waiting} from './parts.js';
 import {action, commands} from './actions.js';
+import {advisesLost} from './problems.js';
 import {appAction, cancelAction, logAction, title} from './install.js';
 
 export const questions = ['apps', 'members'];
@@ -34,7 +35,7 @@ export function whereabouts({state, board, folder, copy_board, copied, came_back
     auto?.ready && h('p.quiet', t('app.auto', {wait: auto.wait_seconds, interval})),
     auto?.ready && auto.risks && h('p.quiet', t('app.auto.risks'), ' ', said(auto.risks.join('; '))),
     auto && !auto.ready && state === 'running' && h('p.note.warning', t('app.auto.unready'), ' ', said(auto.why)),
-    back && h('p.note.main', t(back.lost ? 'app.back.auto' : 'app.back', {ago: ago(back.at), from: back.from, age: between(back.copied, back.lost ?? back.at)})),
+    back && h('p.note.main', t(back.aside ? 'app.back.aside' : back.lost ? 'app.back.auto' : 'app.back', {ago: ago(back.at), from: back.from, age: between(back.copied, back.lost ?? back.at)})),
   ];
 }
 
@@ -44,7 +45,7 @@ export const stateBadge = ({state, work}) => badge(tones.get(state) ?? 'off', wo
 export function condition(app) {
   const {state, failed} = app;
   return [
-    state === 'waits' ? h('div.note.critical', h('p', said(app.why)), !app.auto_failover && h('p', t(may('admin') ? 'app.waits' : 'app.waits.admin', app))) : note(tones.get(state) ?? 'off', app.why),
+    state === 'waits' ? h('div.note.critical', h('p', said(app.why)), !app.auto_failover && advisesLost(app) && h('p', t(may('admin') ? 'app.waits' : 'app.waits.admin', app))) : note(tones.get(state) ?? 'off', app.why),
     failed && note('critical', failed.why, t('app.failed', {work: word('app.work', failed.verb)})),
     app.warnings?.map(text => note('warning', text))];
 }
@@ -73,7 +74,7 @@ function tile(app) {
     h('div', work && progress(work, name), state === 'running' && addresses(app), state !== 'available' && whereabouts(app),
       condition(app)),
     h('div.row', state === 'running' && opens(app.url) && h('a.button', {...opening(app.url), 'aria-label': `${t('open')}: ${name}`}, t('open')),
-      state === 'waits' && action('lost', app.board), next,
+      state === 'waits' && advisesLost(app) && action('lost', app.board), next,
       work && cancelAction(app), ['running', 'working', 'down'].includes(state) && logAction(app),
       rare.length > 0 && h('details', h('summary', {'aria-label': `${t('app.more')}: ${name}`}, t('app.more')), h('div.row', rare))));
 }

@@ -41,6 +41,7 @@ export function verdict({term, master, failover, problems, pause, quorum, worklo
     return {tone: 'warning', title, sentence};
   }
   if (workloads?.running < workloads?.total) return {tone: tone === 'ok' ? 'warning' : tone, title: t('verdict.workloads', workloads), sentence};
+  if (tone === 'ok' && workloads?.unknown) return {tone: 'warning', title: t('verdict.unknown'), sentence};
   return {tone, title: t(`verdict.${tone}`), sentence};
 }
 

@@ -30,7 +30,16 @@ function filled(key, values) {
   return text(key)?.match(/\{\w+/g)?.some(name => !values[name.slice(1)]) ? '' : text(key) && t(key, values);
 }
 
-export function problem({code = '', case: narrower, values = {}, host, what, why, do: todo}) {
+// alternatives puts the agent's remedies into words, or returns nothing unless the page knows all of them.
+function alternatives(remedies, values) {
+  const ways = remedies?.split(' ').map(remedy => filled(`recovery.${remedy}`, values));
+  return ways?.every(Boolean) ? ways.reduce((all, way) => `${all} ${t('recovery.or')} ${way[0].toLowerCase()}${way.slice(1)}`) : '';
+}
+
+// advisesLost is for a problem or an application that waits. An older master names no remedies.
+export const advisesLost = ({remedies}) => !remedies || remedies.split(' ').some(remedy => ['declare-lost', 'abandon-uncopied', 'restore-backup'].includes(remedy));
+
+export function problem({code = '', case: narrower, values = {}, remedies, host, what, why, do: todo}) {
   if (code === 'condition' && text(`remedy.${values.name}`)) {
     return condition({type: values.name, message: what, advice: todo}, `${values.node}: ${word('condition', values.name)}`);
   }
@@ -41,7 +50,8 @@ export function problem({code = '', case: narrower, values = {}, host, what, why
   if (ofNamespace) all.name = all.name.slice('ns.'.length);
   const key = narrower && text(`advice.${code}.${narrower}`) ? `${code}.${narrower}` : code;
   const title = filled(`problem.${key}`, all) ?? filled(`problem.${code.split('.')[0]}`, all);
-  const next = filled(`advice.case.${narrower}`, all) ?? filled(`advice.${key}`, all); // some cases share their advice between codes
+  const next = remedies ? alternatives(remedies, all)
+    : filled(`advice.case.${narrower}`, all) ?? filled(`advice.${key}`, all); // some cases share their advice between codes
   if (code === 'workloads-down' && title && !narrower) return untranslated(title, why, todo); // its advice depends on each service
   return title && next ? explained(title, ofNamespace ? next.replaceAll('relevo app ', 'relevo volume ') : next, [what, why, todo]) : untranslated(said(what), why, todo);
 }
@@ -92,7 +102,7 @@ export function problemCard(group) {
     return h(`li.card.edge.${tone}`, h('div.stack', group.filter(leads).map(p => h('div', problem(p)))),
       others.length > 0 && h('details.effects', h('summary', t('problems.related'), ` ${others.length}`), h('ul', others.map(effect))));
   }
-  const waits = effects.find(p => p.code === 'app-waits.lost');
+  const waits = effects.find(p => p.code === 'app-waits.lost' && advisesLost(p));
   return h(`li.card.edge.${tone}`, problem(cause),
     effects.length > 0 && h('div.effects', h('p.quiet', t('problems.related')), h('ul', effects.map(effect)), h('div.row', waits && action('lost', waits.values.node))));
 }

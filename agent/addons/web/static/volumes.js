@@ -5,6 +5,7 @@ import {t, word, size} from './words.js';
 import {known, link, may, hurry, serves} from './cluster.js';
 import {badge, waiting} from './parts.js';
 import {action} from './actions.js';
+import {advisesLost} from './problems.js';
 import {appAction, cancelAction} from './install.js';
 import {condition, progress, stateBadge, whereabouts} from './apps.js';
 
@@ -41,7 +42,7 @@ function card(name, volumes, protectedApp) {
       : state === 'running' && app.copy_board ? badge('ok', t('volume.protected')) : stateBadge(app)),
     volumes.length > 0 && h('table', head, h('tbody', volumes.map(v => claim(v, protectedApp)))),
     h('div', state ? [work && progress(work, name), whereabouts(app), condition(app)] : !accepted && h('p.quiet', t('volume.risk'))),
-    h('div.row', state === 'waits' && action('lost', app.board), work && cancelAction(app),
+    h('div.row', state === 'waits' && advisesLost(app) && action('lost', app.board), work && cancelAction(app),
       (state ? verbs(app) : ['protect']).map(verb => verb && appAction(verb, app))));
 }
 

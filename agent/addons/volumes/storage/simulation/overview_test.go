@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
 )
 
@@ -62,7 +63,7 @@ func TestOverviewHasAFailedDataDisk(t *testing.T) {
 		o.must("volume protect notes")
 		expect := func(failed bool) {
 			o.pass(65 * time.Minute)
-			if all, err := o.service.Controller().Overviews(o.t.Context()); err != nil || all[0].DataDiskFailed != failed {
+			if all, err := o.service.Controller().Overviews(o.t.Context()); err != nil || (all[0].Situation.Fault == plan.FaultDataDisk) != failed {
 				o.violate("the overview is %+v (%v)", all, err)
 			}
 		}

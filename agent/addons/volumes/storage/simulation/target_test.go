@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
 )
 
@@ -288,7 +289,7 @@ func TestNewMasterPromisesNoMoveToUnfitHost(t *testing.T) {
 		o.endTerm()
 		o.beginTerm(o.machine("n3"))
 		o.pass(5 * time.Second)
-		if all, _ := o.service.Controller().Overviews(t.Context()); all[0].Moving || all[0].Unfit == "" {
+		if all, _ := o.service.Controller().Overviews(t.Context()); plan.DecideRecovery(all[0].Situation).Moving || all[0].Situation.Failover.Lacks == "" {
 			o.violate("it is about to move: %+v", all[0])
 		}
 	})

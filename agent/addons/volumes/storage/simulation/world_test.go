@@ -90,6 +90,8 @@ type container struct {
 	data   *os.Root
 	volume string
 	ending int // seconds since it was told to
+
+	deadMount bool // its disk has dropped off since its start
 }
 
 // mounts reports whether the container has one of some directories.
@@ -419,6 +421,9 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 			return pods
 		}}
 	host.ContainerHasData = func(name string) bool { return len(host.PodsUsingData(name)) > 0 }
+	host.HasDeadMount = func(string) bool {
+		return slices.ContainsFunc(w.containers, func(c *container) bool { return c.Node == h.name && c.deadMount })
+	}
 	if name == steps.Give {
 		args.Pods = nil // They have no processes, and write only while no step runs.
 	}

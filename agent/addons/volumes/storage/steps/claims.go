@@ -363,7 +363,7 @@ func onlyLinks(name, data string) bool {
 
 // podsMounting returns the UIDs of the pods that have mounted a directory that isData selects. It reads the mount
 // table of every process, because a hostPath volume is mounted only inside the container, and not by the kubelet.
-func podsMounting(isData func(source string) bool) (pods []string) {
+func podsMounting(isData func(storage.Bind) bool) (pods []string) {
 	podGroup := regexp.MustCompile(`pod([0-9a-f-]{36})`)
 	for _, pid := range processes() {
 		groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // It may have ended.
@@ -376,7 +376,7 @@ func podsMounting(isData func(source string) bool) (pods []string) {
 			// m.Root is the mount's source directory, and m.Point is where the process sees it. A pod that mounts the
 			// host's / also sees other pods' volumes, under the kubelet's pods/ directory. Those do not count.
 			belongsToOtherPod := strings.Contains(m.Point, "/pods/")
-			if isData(m.Root) && !belongsToOtherPod {
+			if isData(m) && !belongsToOtherPod {
 				pods = append(pods, match[1])
 				break
 			}

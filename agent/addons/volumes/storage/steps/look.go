@@ -84,6 +84,7 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 		facts.Size = summary.Size
 		facts.Empty = summary.Bytes == 0
 		facts.MissingClaims = t.missingClaims()
+		facts.DeadMount = t.host.HasDeadMount(t.dataDir())
 	}
 	return facts, nil
 }

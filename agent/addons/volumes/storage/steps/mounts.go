@@ -3,6 +3,7 @@ package steps
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -42,4 +43,31 @@ func mountsBelow(dir string) (points []string) {
 		}
 	}
 	return points
+}
+
+// hasDeadMount is [Host.HasDeadMount] for the real system. A disk that drops off returns under another device number,
+// since the pods' mounts keep the former one in use.
+func hasDeadMount(dir string) bool {
+	dir = storage.Resolve("/", dir)
+	disk := storage.Under(dir)
+	// The system disk does not return without a boot. On a disk of the workload alone, no path identifies its data.
+	if disk.Point == "" || disk.Point == "/" || len(disk.Point) >= len(filepath.Dir(dir)) {
+		return false
+	}
+	device, _, _ := strings.Cut(disk.Where, " ")
+	// A mount names its source by the path within the file system, which may itself be mounted from a subdirectory.
+	source := strings.TrimPrefix(dir, disk.Point)
+	for _, m := range storage.Binds(os.Getpid()) {
+		if m.Point == disk.Point && m.Device == device {
+			source = filepath.Join(m.Root, source)
+			break
+		}
+	}
+	data := storage.Bind{Device: device, Root: source}
+	return len(podsMounting(func(m storage.Bind) bool { return isDeadMount(m, data) })) > 0
+}
+
+// isDeadMount reports whether a mount has the directory of data, or one within it, from another device.
+func isDeadMount(m, data storage.Bind) bool {
+	return m.Device != data.Device && strings.HasPrefix(m.Root+"/", data.Root+"/")
 }

@@ -171,3 +171,23 @@ func TestDirectoryOfUnmountedDiskIsRefused(t *testing.T) {
 	defer runScript(t, "umount -l $1", disk)
 	ok(t, p.do(p.second, Make, Args{Disk: disk}, nil))
 }
+
+func TestPodKeepsDeadMount(t *testing.T) {
+	p := newTracedPair(t, 4096, "rw")
+	expect := func(t *testing.T, want bool) {
+		var facts Facts
+		ok(t, p.do(p.on, Look, Args{MeasureData: true}, &facts))
+		if facts.DeadMount != want {
+			t.Errorf("the mount is dead: %v, want %v", facts.DeadMount, want)
+		}
+	}
+	p.sh(p.on, "echo 1 >data/count; sync -f .")
+	t.Run("with the pod", func(t *testing.T) {
+		pod := &pair{T: t, on: p.on}
+		pod.startIn("cgroup2", "unshare", "-m", "sh", "-ec", "mount --bind . .; echo; exec sleep 1h")
+		expect(t, false)
+		p.onCard.replug(t)
+		expect(t, true)
+	})
+	expect(t, false)
+}

@@ -158,6 +158,8 @@ type Facts struct {
 	Verifies bool `json:"verifies,omitempty"` // its release knows [Attest] and [Verify]
 	Unused   bool `json:"unused,omitempty"`   // proven for [Args.CheckUse]; an older release proves nothing
 
+	DeadMount bool `json:"dead_mount,omitempty"` // with [Args.MeasureData]; see [Host.HasDeadMount]
+
 	Newest *Copy           `json:"newest,omitempty"`
 	Copies map[int]Copy    `json:"copies,omitempty"` // generations by number; of many, a selection
 	Asides map[string]Copy `json:"asides,omitempty"` // by directory, with "data" itself
@@ -233,6 +235,8 @@ type Host struct {
 	PodsUsingData func(name string) (pods []string) // that may write to the data of an application
 	// ContainerHasData reports whether a running container of any kind has mounted that data.
 	ContainerHasData func(name string) bool
+	// HasDeadMount reports whether a container has a data directory on a device that is no longer mounted there.
+	HasDeadMount func(dir string) bool
 }
 
 // Socket returns where a host offers data under a ticket.
@@ -252,6 +256,7 @@ func newHost(root, run string) Host {
 		Space:            diskSpace,
 		PodsUsingData:    podsUsing,
 		ContainerHasData: containerHasData,
+		HasDeadMount:     hasDeadMount,
 		Listen:           func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) },
 	}
 }

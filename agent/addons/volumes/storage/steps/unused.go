@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/mirror"
+	"relevo.dev/relevo/health/storage"
 )
 
 // activationPath returns the file with the last [activation].
@@ -45,6 +46,6 @@ func (t *task) fingerprint(ctx context.Context, dir string) string {
 // containerHasData is [Host.ContainerHasData] for the real system. Unlike podsUsing, it does not count a pod that has
 // only its sandbox.
 func containerHasData(name string) bool {
-	isData := func(source string) bool { return strings.Contains(source+"/", "/"+name+"/data/") }
+	isData := func(m storage.Bind) bool { return strings.Contains(m.Root+"/", "/"+name+"/data/") }
 	return len(podsMounting(isData)) > 0
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/failover/pods"
@@ -29,7 +30,7 @@ func (w workload) forecast(relevant []Pod, spread bool) api.Forecast {
 		if why := w.cluster.Outlook.WhyNoMaster(h.Name); why != "" && f.Risks == nil {
 			f.Risks = []string{why + ", so requests would still be sent there"}
 		}
-		if w.whyUncopied(pod) != "" {
+		if w.forecastOn(pod, h).Outcome == api.OutcomeDataLost {
 			f.Why = "the data of that pod has no copy"
 		}
 	}
@@ -40,24 +41,67 @@ func staysDown(why string) api.Forecast { return api.Forecast{Outcome: api.Outco
 
 // forecastOn tells what becomes of one pod if its host fails, or now that it has.
 func (w workload) forecastOn(pod Pod, h Host) api.Forecast {
-	if why := w.whyUncopied(pod); why != "" {
-		return api.Forecast{Outcome: api.OutcomeDataLost, Why: why}
+	situation := w.situationOn(pod, h)
+	recovery := plan.DecideRecovery(situation)
+	f := api.Forecast{Outcome: recovery.Outcome, Why: recovery.Why}
+	if recovery.NeedsHost() {
+		return f
 	}
-	if w.mountsNFSOf(pod, h) {
-		return staysDown(h.Name + " is its NFS server")
-	}
-	if why := w.cluster.Outlook.WhyNoMaster(h.Name); why != "" {
-		return staysDown(why)
-	}
-	if w.record != nil {
-		return w.forecastMove(pod)
-	}
-	if why := cmp.Or(w.whyNeedsDevice(), w.whyNowhereElse(pod, h)); why != "" {
-		return staysDown(why)
-	}
-	f := w.forecastReplacement(pod, h)
+	f.Minutes = situation.Replacement.Minutes
 	f.Risks = w.risks()
+	if w.record != nil {
+		f.To = w.record.App.CopyBoard
+		f.Copied = w.record.App.Copied
+		if auto := w.record.App.AutoFailover; auto != nil {
+			f.Risks = auto.Risks
+		}
+	}
 	return f
+}
+
+// situationOn adds what Kubernetes' objects tell of a pod and its host to what is known of its record.
+func (w workload) situationOn(pod Pod, h Host) (s plan.Situation) {
+	if w.record != nil {
+		s = w.recordSituation(pod)
+	} else if why := cmp.Or(w.whyNeedsDevice(), w.whyNowhereElse(pod, h)); why != "" {
+		s.Replacement = staysDown(why)
+	} else {
+		s.Replacement = w.forecastReplacement(pod, h)
+	}
+	if s.Fault == plan.NoFault { // Otherwise the record's view counts, as in the other outputs.
+		if s.Failover != nil && s.Host.Node != h.Node.Name { // Its data has left that host already.
+			s.Failover.Possible = false
+		}
+		s.Host.Host = h.Name
+		s.Host.Node = h.Node.Name
+		s.Fault = w.faultOf(h)
+		if !h.Member {
+			s.Membership = plan.Stranger
+		}
+	}
+	s.Uncopied = w.whyUncopied(pod)
+	if w.mountsNFSOf(pod, h) {
+		s.Tied = h.Name + " is its NFS server"
+	}
+	s.NoMaster = w.cluster.Outlook.WhyNoMaster(h.Name)
+	return s
+}
+
+// faultOf returns the kind of fault that [workload.whyDoubtful] describes.
+func (w workload) faultOf(h Host) plan.Fault {
+	switch {
+	case w.whyDoubtful(h) == "":
+		return plan.NoFault
+	case h.Node.DiskFailed && !h.Silent:
+		return plan.FaultDisk
+	case h.Member && !h.Silent:
+		return plan.FaultKubelet
+	case w.cluster.fault(h) == "":
+		return plan.FaultAgent
+	case h.Node.Off:
+		return plan.FaultOff
+	}
+	return plan.FaultSilent
 }
 
 // whyUncopied names the data of a pod that exists only on its host, or the remedy. It returns "" if there is none.
@@ -73,9 +117,6 @@ func (w workload) whyUncopied(pod Pod) string {
 	if paths := (claims.Consumers{w.consumer}).Templates().HostPaths(); len(paths) > 0 {
 		return "no copy has the hostPath " + strings.Join(paths, ", ")
 	}
-	if w.record != nil && w.record.App.CopyBoard == "" {
-		return "it has no copy yet"
-	}
 	return ""
 }
 
@@ -89,36 +130,45 @@ func (w workload) mountsNFSOf(pod Pod, h Host) bool {
 		slices.ContainsFunc(sourcesOf(pod.Spec, "nfs"), func(s source) bool { return isHost(s.Server) })
 }
 
-// forecastMove is for a workload whose data has a copy. [api.AutoFailover] has the verdict of the function that moves it.
-func (w workload) forecastMove(pod Pod) api.Forecast {
-	app := w.record.App
-	auto := app.AutoFailover
-	f := api.Forecast{Outcome: api.OutcomeWaits, To: app.CopyBoard, Copied: app.Copied}
-	f.Risks = w.risks()
-	if auto != nil {
-		f.Risks = auto.Risks
+// recordSituation returns the situation of the workload's record. Until the host with the copy has been examined,
+// Kubernetes' objects have to tell whether the pods would start there.
+func (w workload) recordSituation(pod Pod) plan.Situation {
+	s := w.record.Situation
+	if s.Failover != nil {
+		s.Failover = new(*s.Failover) // The other workloads of the record share the original.
 	}
-	switch {
-	case w.record.Unfit != "" && len(w.claimUsers()) > 1:
-		return staysDown("its namespace moves only as a whole, and " + w.record.Unfit)
-	case w.record.Unfit != "":
-		return staysDown(w.record.Unfit)
-	case w.record.Moving, auto != nil && auto.Ready:
-		f.Outcome = api.OutcomeMoves
-		return f
-	case auto != nil:
-		f.Why = auto.Why
-	case w.whyNeedsDevice() != "": // Only an automatic failover looks for it on the second host.
-		return staysDown(w.whyNeedsDevice())
+	if s.Failover != nil && s.Failover.Lacks != "" && len(w.claimUsers()) > 1 {
+		s.Failover.Lacks = "its namespace moves only as a whole, and " + s.Failover.Lacks
+	}
+	if s.Copy == plan.CopyUsable && !w.record.Examined {
+		s.Obstacle.Why = w.whyUnfitForCopyHost(pod)
+	}
+	return s
+}
+
+// whyUnfitForCopyHost tells what keeps a pod, or one that moves with it, off the host with its copy, or returns "".
+func (w workload) whyUnfitForCopyHost(pod Pod) string {
+	looksForDevices := w.record.Situation.Failover != nil // Its guard asks that host every minute.
+	if why := w.whyNeedsDevice(); why != "" && !looksForDevices {
+		return why
 	}
 	target, isNode := w.cluster.hosts[w.record.Record.Copy.Place.Node]
 	if !isNode || target.Silent || w.cluster.fault(target) != "" {
-		return staysDown(app.CopyBoard + ", which has its copy, cannot run pods now")
+		return plan.WhyCopyHostIdle(w.record.Situation.CopyHost)
 	}
-	if why := cmp.Or(w.whyUnfit(pod, target), w.whyNamespaceStays(target)); why != "" {
-		return staysDown(why)
+	if why := w.whyUnfit(pod, target); why != "" {
+		return why
 	}
-	return f
+	users := w.claimUsers()
+	for _, path := range users.Templates().Needs().Paths {
+		if path.Device && !looksForDevices {
+			return "its namespace needs " + path.Path
+		}
+	}
+	if paths := users.Templates().HostPaths(); len(paths) > 0 {
+		return "its namespace needs the hostPath " + strings.Join(paths, ", ")
+	}
+	return users.WhyUnfit(target.Node)
 }
 
 // claimUsers returns the workloads that mount the protected claims of the namespace. They move only together.
@@ -130,20 +180,6 @@ func (w workload) claimUsers() claims.Consumers {
 		}
 	}
 	return users.Mounting(w.record.Record.ClaimNames()...)
-}
-
-// whyNamespaceStays tells what keeps any user of the protected claims off a host, or returns "".
-func (w workload) whyNamespaceStays(target Host) string {
-	users := w.claimUsers()
-	for _, path := range users.Templates().Needs().Paths {
-		if path.Device && w.record.App.AutoFailover == nil {
-			return "its namespace needs " + path.Path
-		}
-	}
-	if paths := users.Templates().HostPaths(); len(paths) > 0 {
-		return "its namespace needs the hostPath " + strings.Join(paths, ", ")
-	}
-	return users.WhyUnfit(target.Node)
 }
 
 // forecastReplacement is for a pod that could start on another host, and has no data on its own.
@@ -181,5 +217,5 @@ func (w workload) forecastReplacement(pod Pod, h Host) api.Forecast {
 func (x *index) isExclusive(v Volume) bool {
 	modes := v.Spec.AccessModes
 	shared := slices.Contains(modes, "ReadWriteMany") || slices.Contains(modes, "ReadOnlyMany")
-	return slices.Contains(modes, "ReadWriteOncePod") || !shared && slices.Contains(x.Attached, v.Metadata.Name)
+	return slices.Contains(modes, "ReadWriteOncePod") || (!shared && slices.Contains(x.Attached, v.Metadata.Name))
 }

@@ -3,7 +3,7 @@
 //
 //	objects.go   what it reads of Kubernetes' objects
 //	state.go     whether a workload runs, and whether a host or a move is to blame if not
-//	forecast.go  what relevo and Kubernetes would do, by the functions that decide it
+//	forecast.go  the facts from which [plan.DecideRecovery] tells what would happen
 //	fit.go       whether a pod could start on another Node
 package judge
 

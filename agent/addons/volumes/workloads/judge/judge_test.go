@@ -2,6 +2,7 @@ package judge
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -76,10 +77,15 @@ func (s *scene) protect(auto *api.AutoFailover) *storage.Overview {
 	s.Volumes[0].Volume = s.Volumes[0].Protected("home", "/srv", "here")
 	record := &plan.Record{Name: "ns.home", Primary: plan.Place{Host: "n2", Node: "n2"}, Claims: make([]plan.Claim, 1), Copy: &plan.Copy{Place: plan.Place{Host: "n3", Node: "n3"}}}
 	record.Claims[0].Name = "data"
+	situation := plan.Situation{Name: record.Name, Host: record.Primary, Copy: plan.CopyUsable, CopyHost: "n3"}
 	if auto != nil {
 		record.AutoFailover = new(plan.AutoFailover)
+		situation.Failover = new(plan.FailoverState)
 	}
-	s.Records = []storage.Overview{{Record: record, Namespace: "home", App: api.App{CopyBoard: "n3", Copied: now.Add(-20 * time.Second), AutoFailover: auto}}}
+	if auto != nil && !auto.Ready {
+		situation.Failover.Forecast = plan.Decision{Reason: plan.ReasonBusy, Err: errors.New("it is busy")}
+	}
+	s.Records = []storage.Overview{{Record: record, Situation: situation, Namespace: "home", App: api.App{CopyBoard: "n3", Copied: now.Add(-20 * time.Second), AutoFailover: auto}}}
 	return &s.Records[0]
 }
 
@@ -133,8 +139,8 @@ func TestForecast(t *testing.T) {
 		}, "waits for `relevo lost`: its volume stays attached"},
 		{Deployment, claimed, func(s *scene) { s.protect(nil) }, "waits for `relevo lost`, then moves to n3, copy 20s old"},
 		{Deployment, claimed, func(s *scene) { s.protect(ready) }, "moves to n3, copy 20s old"},
-		{Deployment, claimed, func(s *scene) { s.protect(&api.AutoFailover{}).Unfit = "no image" }, "stays down: no image"},
-		{Deployment, claimed, func(s *scene) { s.protect(nil).App.CopyBoard = "" }, "data would be lost: it has no copy yet"},
+		{Deployment, claimed, func(s *scene) { s.protect(&api.AutoFailover{}).Situation.Failover.Lacks = "no image" }, "stays down: no image"},
+		{Deployment, claimed, func(s *scene) { s.protect(nil).Situation.Copy = plan.NoCopy }, "data would be lost: it has no copy yet"},
 		{Deployment, claimed, func(s *scene) {
 			s.protect(nil)
 			s.add(Deployment, "worker", claimed+`"nodeSelector": {"host": "n2"},`)
@@ -200,14 +206,14 @@ func TestState(t *testing.T) {
 			s.lose(time.Minute)
 		}, "down 1m", "relevo lost n2", true},
 		"its data disk has failed": {claimed, func(s *scene) {
-			s.protect(nil).DataDiskFailed = true
+			s.protect(nil).Situation.Fault = plan.FaultDataDisk
 		}, "impaired: its data disk on n2", "relevo lost n2", true},
 		"it does not start without its data disk": {claimed, func(s *scene) {
-			s.protect(nil).DataDiskFailed = true
+			s.protect(nil).Situation.Fault = plan.FaultDataDisk
 			s.replace("n2", time.Hour)
 		}, "down 60m: its data disk on n2", "reboot that host", true},
 		"it is pinned to a failed disk": {claimed + `"nodeSelector": {"host": "n2"},`, func(s *scene) {
-			s.protect(nil).Stuck = &api.Problem{Code: api.CodeAppData, Do: "relevo lost n2"}
+			s.protect(nil).Situation.Fault = plan.FaultDisk
 			s.Hosts[1].Node.DiskFailed = true
 		}, "impaired: the disk of n2", "cut the power", true},
 		"its agent hangs": {claimed, func(s *scene) {

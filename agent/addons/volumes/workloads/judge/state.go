@@ -30,7 +30,7 @@ const (
 // fault tells what keeps the pods on a host from serving; "" = nothing does. Pods outlive their host's agent, so its
 // silence counts only together with the kubelet's.
 func (x *index) fault(h Host) string {
-	kubeletSilent := h.Node.NotReady != "" || !h.LastHeard.IsZero() && x.Now.Sub(h.LastHeard) > kubeletSilence
+	kubeletSilent := h.Node.NotReady != "" || (!h.LastHeard.IsZero() && x.Now.Sub(h.LastHeard) > kubeletSilence)
 	switch {
 	case h.Node.Off && (h.Silent || !h.Member):
 		return h.Name + " is off"
@@ -75,7 +75,8 @@ func (p Pod) brokenBefore(heartbeat time.Time) bool {
 	if p.Ready || p.Changed.IsZero() {
 		return false
 	}
-	return p.Changed.Before(heartbeat.Add(-startTime)) || p.restarts > 1 && p.Changed.Before(heartbeat.Add(steadyTime))
+	crashing := p.restarts > 1 && p.Changed.Before(heartbeat.Add(steadyTime))
+	return crashing || p.Changed.Before(heartbeat.Add(-startTime))
 }
 
 func (w workload) hostOf(pod Pod) Host { return w.cluster.hosts[pod.Spec.NodeName] }
@@ -85,15 +86,21 @@ func (w workload) whyDoubtful(h Host) string {
 	if w.record != nil && w.record.Record.NeedsLease() && h.Silent && !h.Announced {
 		return cmp.Or(w.cluster.fault(h), "the agent of "+h.Name+" does not answer, so its pods may be suspended")
 	}
+	if w.lacksDataDisk(h) && w.record.Situation.Fault == plan.FaultDeadMount {
+		return "it has a dead mount of its data disk on " + h.Name
+	}
 	if w.lacksDataDisk(h) {
 		return "its data disk on " + h.Name + " has failed"
 	}
 	return w.cluster.fault(h)
 }
 
-// lacksDataDisk reports whether the disk with the workload's data has failed, on a host that is otherwise sound.
+// lacksDataDisk reports whether the pods cannot use the disk with their data, on a host that is otherwise sound.
 func (w workload) lacksDataDisk(h Host) bool {
-	return w.record != nil && w.record.DataDiskFailed && w.record.Record.Primary.Host == h.Name && !h.Silent && w.cluster.fault(h) == ""
+	if w.record == nil || w.record.Record.Primary.Host != h.Name || h.Silent || w.cluster.fault(h) != "" {
+		return false
+	}
+	return w.record.Situation.Fault == plan.FaultDataDisk || w.record.Situation.Fault == plan.FaultDeadMount
 }
 
 func (w workload) serves(pod Pod) bool {
@@ -131,7 +138,7 @@ func (w workload) describe() api.WorkloadStatus {
 	wanted := s.Desired > 0
 	if view := w.record; view != nil {
 		s.App = view.Record.Name
-		wanted = wanted || api.AppNamespace(s.App) == "" && view.Record.ShouldRun() // A move scales an application to zero.
+		wanted = wanted || (api.AppNamespace(s.App) == "" && view.Record.ShouldRun()) // A move scales an application to zero.
 	}
 	if !wanted {
 		s.State = api.WorkloadStopped
@@ -214,16 +221,9 @@ func (w workload) blameDataDisk(s *api.WorkloadStatus, newest Pod) bool {
 		s.State = api.WorkloadImpaired
 		s.Since = time.Time{}
 	}
-	outcome := api.OutcomeDataLost
-	if w.whyUncopied(newest) == "" { // Unlike in the forecast, the host keeps its vote and its control plane.
-		outcome = w.forecastMove(newest).Outcome
-	}
-	if !w.record.Moving {
-		s.Do = "check the data disk of " + h.Name + ", and reboot that host: running pods keep a dead mount. Or replace the disk (docs/disks.md)"
-	}
-	if outcome == api.OutcomeWaits {
-		s.Do += "; or type `sudo relevo lost " + h.Name + "`, which starts on other hosts what can run there"
-	}
+	situation := w.recordSituation(newest) // Unlike in the forecast, the host keeps its vote and its control plane.
+	situation.Uncopied = w.whyUncopied(newest)
+	s.Do = situation.SharedAdvice(plan.DecideRecovery(situation).Remedies)
 	return true
 }
 
@@ -241,7 +241,9 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 	h := w.home(pod)
 	failedAt := x.failedAt(h)
 	replaced := newest.Spec.NodeName != "" && w.whyDoubtful(w.hostOf(newest)) == ""
-	if pod.brokenBefore(failedAt) || pod.broken && !h.Node.DiskFailed || replaced && !newest.neverWorked() {
+	brokenItself := pod.broken && !h.Node.DiskFailed
+	ranElsewhere := replaced && !newest.neverWorked()
+	if pod.brokenBefore(failedAt) || brokenItself || ranElsewhere {
 		return false
 	}
 	s.Since = failedAt
@@ -251,52 +253,28 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 		s.Since = time.Time{}
 	}
 	booting := h.Member && !h.Silent && !h.Node.DiskFailed && x.Now.Sub(h.Changed) < startTime
-	if h.Excused || booting && x.recentLoss(h.Name).Node == "" {
+	if h.Excused || (booting && x.recentLoss(h.Name).Node == "") {
 		return true
 	}
 	s.Incident = h.Name
-	outcome := w.forecastOn(pod, h)
-	s.Forecast = outcome
-	if outcome.Outcome == api.OutcomeDataLost { // It is too late to protect it, and too early to give it up.
+	situation := w.situationOn(pod, h)
+	recovery := plan.DecideRecovery(situation)
+	s.Forecast = w.forecastOn(pod, h)
+	if recovery.Outcome == api.OutcomeDataLost { // It is too late to protect it, and too early to give it up.
 		s.Forecast.Why = "it returns only with " + h.Name
 	}
 	switch overdue := x.Now.Sub(failedAt) > startTime && !failedAt.IsZero(); {
 	case booting:
-	case w.record != nil && w.record.Moving:
+	case recovery.Moving:
 		s.Why += "; it is about to move"
-	case outcome.Outcome == api.OutcomeReplaced && !overdue, outcome.Outcome == api.OutcomeMoves && !overdue:
-	case replaced && outcome.Outcome != api.OutcomeWaits:
+	case recovery.Outcome == api.OutcomeReplaced && !overdue, recovery.Outcome == api.OutcomeMoves && !overdue:
+	case replaced && recovery.Outcome != api.OutcomeWaits:
 		s.Why += "; on " + w.hostOf(newest).Name + ": " + cmp.Or(newest.trouble, "its new pod is not ready")
 		s.Do = w.adviseOnPod(newest)
 	default:
-		s.Do = w.adviseOnHost(h, outcome)
+		s.Do = situation.SharedAdvice(recovery.Remedies)
 	}
 	return true
-}
-
-// adviseOnHost tells what brings back a workload on a failed host. Equal needs get equal words, so that an incident has
-// each advice once.
-func (w workload) adviseOnHost(h Host, outcome api.Forecast) string {
-	repair := "switch " + h.Name + " on, or repair its network"
-	if w.record != nil && w.record.Stuck != nil {
-		stuck := w.record.Stuck
-		tiedToFailedDisk := stuck.Code == api.CodeAppData && outcome.Outcome == api.OutcomeStaysDown
-		if stuck.Code != api.CodeAppWaitsLost && !tiedToFailedDisk {
-			return stuck.Do
-		}
-	}
-	switch {
-	case h.Node.DiskFailed && !h.Silent:
-		repair = "cut the power of " + h.Name + ", check its disk, and switch it on again"
-	case h.Member && !h.Silent:
-		return "start the kubelet of " + h.Name + ": `kubectl describe node " + h.Node.Name + "` shows its state"
-	case w.cluster.fault(h) == "":
-		return "on " + h.Name + ": `sudo systemctl restart relevo`"
-	}
-	if !h.Member || h.Node.Off || outcome.Outcome == api.OutcomeStaysDown || outcome.Outcome == api.OutcomeDataLost {
-		return repair
-	}
-	return repair + "; or pull its plug and type `sudo relevo lost " + h.Name + "`, which starts on other hosts what can run there"
 }
 
 // adviseOnPod tells what to do about a pod on a sound host, or returns "" while it may still be starting.

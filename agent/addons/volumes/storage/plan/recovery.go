@@ -1,0 +1,242 @@
+package plan
+
+import (
+	"cmp"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+// Fault is what keeps a host from running a service.
+type Fault int
+
+// The faults.
+const (
+	NoFault        Fault = iota
+	FaultSilent          // its agent does not answer, and its pods may still write
+	FaultAgent           // the same, and its kubelet is known to run
+	FaultOff             // see [HostStates.Off]
+	FaultKubelet         // its agent answers, and its Node is not ready
+	FaultDisk            // its agent answers, and its system disk has failed
+	FaultDataDisk        // only the disk with the data has failed
+	FaultDeadMount       // that disk is back, and the pods still have its former mount
+)
+
+// Silences reports whether the host's agent does not answer.
+func (f Fault) Silences() bool { return f == FaultSilent || f == FaultAgent || f == FaultOff }
+
+// Membership is what a host is to relevo's cluster.
+type Membership int
+
+// The kinds of membership.
+const (
+	Member   Membership = iota
+	Departed            // its agent has announced its end
+	Removed
+	Stranger // a Node that does not run relevo
+)
+
+// CopyState tells whether the copy of a service's data can be used.
+type CopyState int
+
+// The states of a copy.
+const (
+	NoCopy CopyState = iota
+	CopyUsable
+	CopyHostSilent
+	CopyDiskFailed
+)
+
+// Situation is what is known of a service and its host. The service may be one Deployment or StatefulSet, or all that
+// share a record. Each reason is empty unless it applies.
+type Situation struct {
+	Host       Place
+	Fault      Fault // with NoFault the result is a forecast
+	Membership Membership
+
+	Uncopied string // why some of its data exists only on the host
+	Tied     string // why it cannot run while the host is away, wherever it starts
+	NoMaster string // why the cluster has no master without the host
+	NotLost  string // why the master would not declare the host lost
+
+	// Replacement is what becomes of its pods if it has no record. The fields below are then empty.
+	Replacement api.Forecast
+
+	Name       string // of its record
+	Copy       CopyState
+	CopyHost   string
+	CopyAge    time.Duration
+	Obstacle   Obstacle       // to `relevo lost`
+	Failed     Obstacle       // of the last operation
+	Recovering bool           // see [Work.Recovers]
+	Failover   *FailoverState // nil = it has no automatic failover
+}
+
+// Obstacle is why a service does not start from its copy.
+type Obstacle struct {
+	Why      string
+	Override api.Remedy // the restore that starts it nevertheless; "" = none is known
+}
+
+// FailoverState is how far the automatic failover of a service is.
+type FailoverState struct {
+	Forecast   Decision // of [DecideFailover], with a [Forecast]
+	Last       Decision // of the guard
+	Overdue    bool     // the guard has been blocked for as long as a lease takes to expire
+	Possible   bool     // see [Record.CanFailOver]
+	Begun      bool
+	Paused     bool
+	Unsuitable bool   // the pods could not start on the second host
+	Lacks      string // what that lacks for them
+}
+
+// Recovery says what becomes of a service without its host, and what a person can do.
+type Recovery struct {
+	Outcome   api.Outcome
+	Why       string
+	WhyManual string       // why its automatic failover would not begin
+	Moving    bool         // relevo is bringing it back, or only time has to pass
+	Remedies  []api.Remedy // alternatives, the safest first; none without a fault, or while it is moving
+}
+
+// DecideRecovery is the one source of forecasts and advice for a service whose host fails. All outputs only put its
+// result into words.
+func DecideRecovery(s Situation) Recovery {
+	r := Recovery{WhyManual: s.whyManual(), Moving: s.isMoving()}
+	r.Outcome, r.Why = s.outcome(r)
+	if s.Fault != NoFault && !r.Moving {
+		r.Remedies = s.remedies(r)
+	}
+	return r
+}
+
+// NeedsHost reports whether `relevo lost` would not bring the service back.
+func (r Recovery) NeedsHost() bool {
+	return r.Outcome == api.OutcomeStaysDown || r.Outcome == api.OutcomeDataLost
+}
+
+func (s Situation) whyManual() string {
+	switch {
+	case s.Failover == nil:
+		return ""
+	case s.Failover.Forecast.Waits():
+		return s.Failover.Forecast.Err.Error()
+	}
+	return cmp.Or(s.NoMaster, s.NotLost)
+}
+
+func (s Situation) isMoving() bool {
+	auto := s.Failover
+	switch {
+	case auto != nil && auto.Unsuitable:
+		return false
+	case s.Recovering && (s.Fault == FaultOff || !s.Fault.Silences()): // Otherwise it cannot stop the old pods.
+		return true
+	case auto == nil || auto.Paused || !s.Fault.Silences() || s.Copy != CopyUsable:
+		return false
+	case auto.Begun:
+		return true
+	case s.Fault == FaultAgent: // Its kubelet may start pods that are not fenced.
+		return false
+	case auto.Last.Reason == ReasonLeaseHeld || auto.Last.Reason == ReasonStraggler:
+		return true
+	}
+	// Any other obstacle may pass too: at first, for example, the host is not yet declared lost.
+	return auto.Possible && !auto.Overdue
+}
+
+// outcome reads r.Moving and r.WhyManual.
+func (s Situation) outcome(r Recovery) (api.Outcome, string) {
+	auto := s.Failover
+	switch {
+	case s.Uncopied != "":
+		return api.OutcomeDataLost, s.Uncopied
+	case s.Name != "" && (s.Copy == NoCopy || s.Copy == CopyDiskFailed):
+		return api.OutcomeDataLost, "it has no copy yet"
+	case s.Tied != "" || s.NoMaster != "":
+		return api.OutcomeStaysDown, cmp.Or(s.Tied, s.NoMaster)
+	case s.Name == "":
+		return s.Replacement.Outcome, s.Replacement.Why
+	case auto != nil && auto.Lacks != "":
+		return api.OutcomeStaysDown, auto.Lacks
+	case r.Moving || (auto != nil && r.WhyManual == ""):
+		return api.OutcomeMoves, ""
+	case s.Copy == CopyHostSilent:
+		return api.OutcomeStaysDown, WhyCopyHostIdle(s.CopyHost)
+	case s.Obstacle.Why != "":
+		return api.OutcomeStaysDown, s.Obstacle.Why
+	case auto != nil && auto.Unsuitable:
+		return api.OutcomeStaysDown, r.WhyManual
+	}
+	return api.OutcomeWaits, r.WhyManual
+}
+
+// remedies returns the repair of the host, which loses nothing, and then the way to do without it.
+func (s Situation) remedies(r Recovery) []api.Remedy {
+	repair := api.RemedySwitchOn
+	switch {
+	case s.Membership == Removed && s.Copy != CopyUsable:
+		return []api.Remedy{api.RemedyRestoreBackup}
+	case s.Membership == Removed:
+		repair = api.RemedyRejoin
+	case s.Fault == FaultAgent:
+		return []api.Remedy{api.RemedyStartAgent}
+	case s.Fault == FaultKubelet:
+		return []api.Remedy{api.RemedyStartKubelet}
+	case s.Fault == FaultDeadMount:
+		return []api.Remedy{api.RemedyReboot}
+	case s.Fault == FaultDataDisk:
+		repair = api.RemedyRepairDataDisk
+	case s.Fault == FaultDisk:
+		repair = api.RemedyRepairDisk
+	}
+	switch other := s.withoutHost(r); {
+	case other == "":
+		return []api.Remedy{repair}
+	case other == api.RemedySalvageAndBackup, other == api.RemedySwitchCopyOn, other == api.RemedyLeaveDisk && s.Fault == FaultDisk:
+		return []api.Remedy{other} // A host with a failed system disk may never boot again.
+	default:
+		return []api.Remedy{repair, other}
+	}
+}
+
+// withoutHost returns how the service can run on another host, or "".
+func (s Situation) withoutHost(r Recovery) api.Remedy {
+	recorded := s.Name != ""
+	partlyCopied := recorded && (s.Uncopied != "" || s.Obstacle.Override == api.RemedyRestorePartly)
+	switch {
+	case s.Membership == Stranger || s.Tied != "" || s.NoMaster != "":
+		return ""
+	case recorded && s.Copy != CopyUsable:
+		return s.withoutCopy()
+	case s.Fault == FaultOff && !recorded:
+		return ""
+	case s.Fault == FaultOff && partlyCopied:
+		return api.RemedyRestorePartly
+	case s.Fault == FaultOff && s.Obstacle.Why != "":
+		return s.Obstacle.Override
+	case s.Fault == FaultOff:
+		return cmp.Or(s.Failed.Override, api.RemedyRestore)
+	case partlyCopied:
+		return api.RemedyAbandonUncopied
+	case s.Failover != nil && s.Failover.Unsuitable:
+		return api.RemedyEquipCopyHost
+	case r.NeedsHost():
+		return ""
+	case recorded && !s.Fault.Silences():
+		return api.RemedyLeaveDisk
+	}
+	return api.RemedyDeclareLost
+}
+
+func (s Situation) withoutCopy() api.Remedy {
+	switch {
+	case s.Fault == FaultDisk && s.Copy == CopyHostSilent:
+		return api.RemedySwitchCopyOn
+	case s.Fault == FaultDisk:
+		return api.RemedySalvageAndBackup
+	case s.Fault == FaultOff && s.Copy == NoCopy:
+		return api.RemedyRestoreOlder
+	}
+	return ""
+}

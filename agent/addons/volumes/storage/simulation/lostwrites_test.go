@@ -1,0 +1,73 @@
+package simulation
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+// putAside leaves the application on n3, and its last writes in a directory of n2, whose name it returns.
+func (o *operator) putAside() string {
+	o.must("lost n2")
+	o.set(o.machine("n2"), up)
+	o.pass(time.Minute)
+	return filepath.Base(o.machine("n2").glob("aside-*")[0])
+}
+
+func TestNoProblemHidesDataThatWasPutAside(t *testing.T) {
+	scenario(t, func(o *operator) {
+		aside := o.putAside()
+		check := func(other api.Code) {
+			o.problem(other)
+			if p := o.problem(api.CodeAppData); !strings.Contains(p.Do, aside) {
+				o.violate("beside %s the status has %+v", other, p)
+			}
+		}
+		o.machine("n3").neverReady = true
+		o.pass(3 * time.Minute)
+		check(api.CodeAppDown)
+		o.set(o.machine("n3"), poweredOff)
+		check(api.CodeAppWaitsLost)
+	})
+}
+
+func TestHostReturnsWithoutItsDataDisk(t *testing.T) {
+	for _, repairs := range []bool{true, false} {
+		scenario(t, func(o *operator) {
+			o.must("lost n2")
+			dir := o.machine("n2").path("")
+			if err := errors.Join(os.Rename(dir, dir+".usb"), os.Symlink(dir+".gone", dir)); err != nil {
+				o.t.Fatal(err)
+			}
+			o.set(o.machine("n2"), up)
+			o.pass(time.Minute)
+			o.reports(api.CodeAppData, "connect or repair the disk of n2")
+			if !repairs {
+				o.types("app copy notes --accept-loss")
+				o.runs(1, "n3")
+			}
+			os.Rename(dir+".usb", dir+".gone")
+			if repairs {
+				o.pass(5 * time.Minute)
+				o.reports(api.CodeAppData, "--copy n2/aside-")
+			}
+		})
+	}
+}
+
+// The time of such data is that of its rename, and says nothing about its writes.
+func TestRestoredAsideIsNoCopyWithAnAge(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.must("app restore notes --copy n2/" + o.putAside())
+		all, _ := o.states()
+		if text, _ := json.Marshal(all[0].CameBack); !strings.Contains(string(text), `"aside":true`) {
+			o.violate("it has come back as %s", text)
+		}
+	})
+}

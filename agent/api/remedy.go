@@ -1,0 +1,44 @@
+package api
+
+import "strings"
+
+// Remedy is the code of one way to bring back a service whose host has failed. The web UI has a text for each.
+type Remedy string
+
+// The remedies that keep all data.
+const (
+	RemedySwitchOn       Remedy = "switch-on"
+	RemedyStartAgent     Remedy = "start-agent"
+	RemedyStartKubelet   Remedy = "start-kubelet"
+	RemedyRejoin         Remedy = "rejoin"
+	RemedyRepairDisk     Remedy = "repair-disk"
+	RemedyRepairDataDisk Remedy = "repair-data-disk"
+	RemedyReboot         Remedy = "reboot"
+)
+
+// The remedies that start it on another host, without its last writes.
+const (
+	RemedyDeclareLost      Remedy = "declare-lost"       // pull the plug, and `relevo lost`
+	RemedyLeaveDisk        Remedy = "leave-disk"         // `relevo lost` for a host that answers
+	RemedySwitchCopyOn     Remedy = "switch-copy-on"     // and then RemedyLeaveDisk
+	RemedyEquipCopyHost    Remedy = "equip-copy-host"    // the automatic failover then goes on
+	RemedyRestore          Remedy = "restore"            // whatever the host with the copy lacks
+	RemedyRestoreInPlace   Remedy = "restore-in-place"   // which deletes the older copies
+	RemedyRestorePartly    Remedy = "restore-partly"     // without the data that has no copy
+	RemedyAbandonUncopied  Remedy = "abandon-uncopied"   // RemedyDeclareLost, and then RemedyRestorePartly
+	RemedyRestoreOlder     Remedy = "restore-older"      // a copy of earlier data
+	RemedyRestoreBackup    Remedy = "restore-backup"     // `relevo lost`, and then the data of a backup
+	RemedySalvageAndBackup Remedy = "salvage-and-backup" // likewise, after saving what a failed disk still gives
+)
+
+// Remedies lists alternatives with spaces between them, the safest first. As a string it keeps [Problem] comparable.
+type Remedies string
+
+// JoinRemedies returns a list of remedies.
+func JoinRemedies(all []Remedy) Remedies {
+	var codes []string
+	for _, remedy := range all {
+		codes = append(codes, string(remedy))
+	}
+	return Remedies(strings.Join(codes, " "))
+}
