@@ -1,4 +1,5 @@
-// Package layout checks which package may use which. Its tests run `go list`, so their results must not be cached.
+// Package layout checks the source of all packages, above all which may use which.
+// Its tests run `go list`, so their results must not be cached.
 package layout
 
 import (
@@ -134,8 +135,10 @@ func TestLayout(t *testing.T) {
 			}
 		}
 	}
+	hasAddons := slices.ContainsFunc(all, func(p source) bool { return p.name == "agent/addons" })
 	for place := range upward {
-		if !used[place] {
+		pkg, _, _ := strings.Cut(place, ":")
+		if !used[place] && (hasAddons || !strings.HasPrefix(pkg, "agent/addons")) {
 			t.Errorf("%s is an exception no more", place)
 		}
 	}
