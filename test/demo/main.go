@@ -73,7 +73,7 @@ func runAgent(ctx context.Context, dir string) error {
 	machine := fnv.New64a()
 	machine.Write([]byte(dir))
 	// HealthRoot hides the machine's disk and load, which say nothing about the demo's hosts.
-	opts := agent.Options{Version: "demo", HealthRoot: dir, Log: log, ConfigPath: filepath.Join(dir, "relevo.yaml"), Machine: machine.Sum64() | 1}
+	opts := agent.Options{Version: "demo", HealthRoot: dir, Log: log, ConfigPath: filepath.Join(dir, "relevo.yaml"), Machine: machine.Sum64() | 1, Addons: included}
 	if c := cfg.Candidate; c != nil {
 		opts.Host = newHost(dir, "standin", c.ControlPlane.Datastore.Path, strings.TrimPrefix(c.ControlPlane.API.URL, "https://"),
 			filepath.Join(dir, "pki-kubernetes", "api.crt"), filepath.Join(dir, "pki-kubernetes", "api.key"), filepath.Join(root, "token"))

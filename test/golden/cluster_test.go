@@ -62,12 +62,20 @@ func newCluster(t *testing.T) *cluster {
 	return c
 }
 
+// allAddons replaces test/demo/addons.go, so that the agents answer as those of a release do.
+const allAddons = `package main
+import "relevo.dev/relevo/agent/addons"
+var included = addons.Components(addons.Outside{})
+`
+
 // build builds relevo and the demo with `go run`, which caches the linked program, unlike `go
 // build`. Its -exec flag copies the program instead of running it.
 func (c *cluster) build() {
 	c.t.Helper()
+	c.write("addons.go", allAddons)
+	c.write("overlay.json", fmt.Sprintf(`{"Replace": {"test/demo/addons.go": %q}}`, filepath.Join(c.dir, "addons.go")))
 	for _, p := range []string{"./cmd/relevo", "./test/demo"} {
-		cmd := exec.Command("go", "run", "-exec", "cp", p, filepath.Join(c.dir, filepath.Base(p)))
+		cmd := exec.Command("go", "run", "-overlay", filepath.Join(c.dir, "overlay.json"), "-exec", "cp", p, filepath.Join(c.dir, filepath.Base(p)))
 		cmd.Dir = "../.."
 		if out, err := cmd.CombinedOutput(); err != nil {
 			c.t.Fatalf("build %s: %v\n%s", p, err, out)
