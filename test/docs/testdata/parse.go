@@ -16,6 +16,7 @@ import (
 )
 
 func init() {
+	cobra.EnableCommandSorting = true // the reference is alphabetical
 	var lines []struct {
 		Args []string
 		Part bool // the arguments may be missing
