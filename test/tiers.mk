@@ -1,5 +1,5 @@
 # The tests, in tiers; docs/dev/testing.md explains them. Nothing here runs a failed test again.
-.PHONY: test unit controls vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
+.PHONY: test vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
 
 RESULTS ?= .cache/results
 # LABS is the number of labs with hosts that run at once.
@@ -7,23 +7,38 @@ LABS ?= 3
 space := $() $()
 ALL_TAGS = e2e,booted,bench,mutants
 
-# $(call gotest,NAME,ENVIRONMENT) runs `go test` and records it. Go's cache of results is off: it does not know that a program
-# beside the test has changed, and would hide an unsteady test.
-gotest = mkdir -p $(RESULTS); $(2) $$($(TOOL) -n gotestsum) --format $(or $(FORMAT),pkgname) --format-hide-empty-pkg --hide-summary skipped \
-	--jsonfile $(RESULTS)/$(1).json -- -count 1 -vet off
+# $(call gotest,NAME,ENVIRONMENT) runs `go test` and records it. gotest_cached may take results from Go's cache.
+gotest_cached = mkdir -p $(RESULTS); $(2) $$($(TOOL) -n gotestsum) --format $(or $(FORMAT),pkgname) --format-hide-empty-pkg --hide-summary skipped \
+	--jsonfile $(RESULTS)/$(1).json -- -vet off
+gotest = $(gotest_cached) -count 1
 # $(call verdict,NAMES) judges these records together. With SKIPS=FILE any skip that is not in the file fails.
-verdict = go run ./test/verdict -skips '$(SKIPS)' $(patsubst %,$(RESULTS)/%.json,$(1))
+verdict = go run ./test/verdict -skips '$(SKIPS)' $(if $(filter labs,$(1)),-passes '$(PASSES)' -tree "$$(test/tree)") $(patsubst %,$(RESULTS)/%.json,$(1))
+# PASSES has a file for each test on hosts, with the tree on which it last passed.
+PASSES = $(or $(RELEVO_TEST_CACHE),/var/cache/relevo-test)/passes
+# $(call either,WORDS) is a regular expression for any of them.
+either = $(subst $(space),|,$(strip $(1)))
 # Debian's sudo has a PATH of its own, without Go.
 sudo = sudo env PATH="$$PATH"
 as_root = @[ $$(id -u) = 0 ] || { echo 'Debian hosts run as containers, which needs root. Type the command again, and before it: $(sudo)' >&2; exit 1; }
 
 # Compiler, linters and tests spend less time on garbage. Programs on hosts do not get this.
-test vet unit controls lint race race-build armv6 bits32 prepare programs labs: export GOGC = 300
+test vet lint race race-build armv6 bits32 prepare programs labs: export GOGC = 300
 
-test: vet ## vet, unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
-	@$(TOOL) -n gotestsum >/dev/null # or both of the next two compile it
-	@failed=0; $(MAKE) --no-print-directory -k -j2 unit controls || failed=1; \
-		$(call verdict,unit controls) || failed=1; \
+# Go's cache does not notice a change of another program or of the kernel. So these always run: the packages that import
+# os/exec, also in their tests, and those that test the kernel. The tests of quorum start only themselves.
+STARTS_PROGRAMS = $(shell go list -e -tags mutants -f '{{.ImportPath}} {{.Imports}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/os\/exec/ { print $$1 }')
+TESTS_KERNEL = $(addprefix relevo.dev/relevo/,agent/host/vip avahi/lan health)
+UNCACHED = $(sort $(filter-out %/quorum,$(STARTS_PROGRAMS)) $(TESTS_KERNEL))
+# The tag is in GOFLAGS, so that tests which run the go command find all packages compiled.
+with_controls = GOFLAGS="$$GOFLAGS -tags=mutants"
+# Many tests wait, so more packages run than there are processors.
+UNIT_FLAGS = -timeout 20m -p $$(($$(nproc) + 1))
+
+test: ## unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
+	@failed=0; \
+		$(call gotest_cached,unit,$(with_controls)) $(UNIT_FLAGS) $(filter-out $(UNCACHED),$(shell go list -e -tags mutants ./...)) || failed=1; \
+		$(call gotest,uncached,$(with_controls)) $(UNIT_FLAGS) $(UNCACHED) || failed=1; \
+		$(call verdict,unit uncached) || failed=1; \
 		echo 'The tests on hosts were not run. They need root: $(sudo) make e2e'; \
 		exit $$failed
 
@@ -31,19 +46,12 @@ verdict:
 	@$(call verdict,$(RECORDS))
 
 vet:
-	go vet ./...
+	go vet -tags $(ALL_TAGS) ./...
 
-unit:
-	@$(call gotest,$@) -timeout 20m ./...
-
-controls:
-	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent/addons/volumes/volumelease ./agent/addons/volumes/storage/simulation ./agent/replica ./agent/replica/files ./agent
-
-lint: ## gofmt, staticcheck, vet of the tests with build tags, no file over 500 lines
+lint: vet ## vet, gofmt, staticcheck, no file over 500 lines
 	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
 	@git ls-files '*.go' | xargs wc -l | awk '$$1 > 500 && $$2 != "total" { print $$2 " has over 500 lines: split it"; bad = 1 } END { exit bad }'
 	go run ./test/style agent/lease agent/status agent/addons/volumes
-	go vet -tags $(ALL_TAGS) ./...
 	$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
 
 vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for a copy of Go's database)
@@ -60,7 +68,7 @@ RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable|RulesWithPromtool)$
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
 RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff NoLoss GateOutlivesAgent Blackout Pause Guest Hooks Join Leave \
 	KubernetesSwitchover LoneVoterWaits Metrics RecoverTwo Removal Services Doctor Switchover VerifyAndRehearse WebSessions
-race_whole = $(if $(SLOW),.,^TestWhole($(subst $(space),|,$(strip $(RACE_WHOLE))))$$)
+race_whole = $(if $(SLOW),.,^TestWhole($(call either,$(RACE_WHOLE)))$$)
 race-build: # only compiles, which can wait for idle processors
 	@CGO_ENABLED=1 go test -vet off -exec true $(RACE) ./agent >/dev/null
 race: ## the race detector (gcc)
@@ -86,19 +94,28 @@ programs:
 	$(as_root)
 	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
 
-# These tests on hosts run only with SLOW=1, or by name. Whole agents or a shorter test cover the main path of most.
-# Domains, health and changes of address run on hosts only here.
-SLOW_TESTS = ^Test(Webhook|KernelFence|FenceDoesNoHarm|Card|WallClock|Nemesis|Disk.*|SingleFaults|Recover|TwoHosts|K3s|Etcd|EtcdAlone|OldImage.*|Endpoint|ManualUnits|ManualK3s|Judgement|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|UpdateObstacles|Unattended|RebootAll|Poweroff|Renumber.*|UpgradeK3s|Repository|Walk|MainJob|Pods|Systems|K3sKillall|K3sUninstall|Apps|AppRestore|AppFaults|AppFence|Volumes|VolumesUpgrade|AutoFailoverFaults|AutoFailoverCases|AutoFailoverEveryday|Chart|Copies|Household|LANFaults|Deploy|DeployFaults|DeployCrashLoop|DeployAdopted|DeployUndo|Domains|Notify|Workloads|Buttons|Guest|Health)$$ \
-	^TestOutages$$/^Faults$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
+# $(call listed,COLUMN,VALUE) returns the tests in those rows of test/e2e/features.
+listed = $(shell awk '/^[a-z]/ && $$$(1) == "$(2)" { $$1 = $$2 = ""; print }' test/e2e/features)
+FEATURES = $(sort $(shell awk '/^[a-z]/ { print $$1 }' test/e2e/features))
+feature_tests = $(foreach f,$(FEATURE),$(or $(call listed,1,$(f)),$(error there is no feature $(f): choose among $(FEATURES))))
+chosen = $(FEATURE)$(filter-out .,$(RUN))
+labs_run = $(if $(FEATURE),$(if $(filter-out .,$(RUN)),$(error give FEATURE or RUN, not both))^Test($(call either,$(feature_tests)))$$,$(RUN))
+labs_skip = $(if $(SLOW)$(chosen),,$(call either,^Test($(call either,$(call listed,2,slow)))$$ $(SLOW_PARTS)))
+# labs_partial matches the tests of which only a part runs. That does not count as a pass.
+labs_partial = $(if $(findstring /,$(RUN))$(FAULT)$(EVENTS)$(KINDS),.,$(if $(labs_skip),$(call either,$(foreach p,$(SLOW_PARTS),$(firstword $(subst /, ,$(p)))))))
+# These subtests are slow, in tests that are not.
+SLOW_PARTS = ^TestOutages$$/^Faults$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
 labs: FORMAT = testname
 labs:
 	$(as_root)
-	@$(call gotest,$@) -tags e2e -parallel $(LABS) -timeout $(if $(SLOW)$(NEMESIS),12h,60m) -run '$(RUN)' \
-		$(if $(SLOW)$(filter-out .,$(RUN)),,-skip '$(subst $(space),|,$(strip $(SLOW_TESTS)))') ./test/e2e
+	@failed=0; tree=$$(test/tree); \
+		$(call gotest,$@) -tags e2e -parallel $(LABS) -timeout $(if $(SLOW)$(NEMESIS)$(FEATURE),12h,60m) -run '$(labs_run)' -skip '$(labs_skip)' ./test/e2e || failed=1; \
+		go run ./test/verdict -save -passes '$(PASSES)' -tree "$$tree" -partial '$(labs_partial)' $(RESULTS)/$@.json; \
+		exit $$failed
 
-e2e: $(if $(filter .,$(RUN)),programs) labs ## the tests on hosts and with real programs (root); RUN= chooses among those on hosts
+e2e: $(if $(chosen),,programs) labs ## the tests on hosts and with real programs (root); FEATURE= or RUN= chooses among those on hosts
 	@$(call verdict,$^)
 
 test-arm: FORMAT = testname
@@ -128,6 +145,7 @@ nemesis disks:
 KUBERNETES ?= source 1.33.4 1.31.4
 test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faults, other Kubernetes versions, Debian 13, booted ARM (root)
 	$(as_root)
+	go clean -testcache
 	.ci/run
 	GOARCH=arm64 $(GOBUILD) -o /dev/null ./cmd/relevo
 	PATH=$$PATH:$$($(MAKE) -s prepare) $(MAKE) race SLOW=1

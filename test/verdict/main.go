@@ -1,5 +1,5 @@
 // Command verdict reads what gotestsum has recorded, and says whether it counts as passed. gotestsum itself takes a
-// skipped test for a good one, and knows only one run of `go test`.
+// skipped test for a good one, and knows only one run of `go test`. It also tracks when each test on hosts last passed.
 package main
 
 import (
@@ -18,8 +18,19 @@ import (
 
 func main() {
 	list := flag.String("skips", "", "a file with the only tests that may be skipped; without one, all may")
+	var p passes
+	flag.StringVar(&p.dir, "passes", "", "the folder with the last pass of each test on hosts")
+	flag.StringVar(&p.tree, "tree", "", "the Git tree under test; without one, passes are neither saved nor listed")
+	save := flag.Bool("save", false, "save the passes of one record, and do not judge")
+	partial := flag.String("partial", "", "with -save: a regular expression for the tests that ran only in part")
 	flag.Parse()
-	if err := judge(os.Stdout, *list, flag.Args()); err != nil {
+	var err error
+	if *save {
+		err = p.save(flag.Arg(0), *partial)
+	} else {
+		err = errors.Join(p.listOutdated(os.Stdout, featuresFile), judge(os.Stdout, *list, flag.Args()))
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "verdict:", err)
 		os.Exit(1)
 	}

@@ -8,15 +8,16 @@ import (
 	"testing"
 )
 
-func TestJudge(t *testing.T) {
-	// events turns "run A, pass A" into the lines of `go test -json`.
-	events := func(list string) (text string) {
-		for e := range strings.SplitSeq(list, ", ") {
-			action, test, _ := strings.Cut(e, " ")
-			text += fmt.Sprintf(`{"Action":%q,"Package":"relevo.dev/relevo/p","Test":%q,"Output":"no root\n","Elapsed":12}`+"\n", action, test)
-		}
-		return text
+// events turns "run A, pass A" into the lines of `go test -json`.
+func events(list string) (text string) {
+	for e := range strings.SplitSeq(list, ", ") {
+		action, test, _ := strings.Cut(e, " ")
+		text += fmt.Sprintf(`{"Action":%q,"Package":"relevo.dev/relevo/p","Test":%q,"Output":"no root\n","Elapsed":12}`+"\n", action, test)
 	}
+	return text
+}
+
+func TestJudge(t *testing.T) {
 	const skipsB = "start, run A, pass A, run B, output B, skip B, pass"
 	for name, c := range map[string]struct {
 		events, skips, says string
