@@ -1,11 +1,7 @@
-package agent
+package agent_test
 
 import (
 	"context"
-	"crypto/ed25519"
-	"crypto/rand"
-	"crypto/x509"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,60 +10,27 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/ops"
+	"relevo.dev/relevo/test/whole"
 )
-
-// accessClient creates an access on the host at, and returns a client that uses it from a host that is no
-// member. It asks the host to.
-func accessClient(t *testing.T, w *world, at string, r api.AccessRequest, to string) *api.Client {
-	t.Helper()
-	pub, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.PublicKey = pub
-	made, err := w.host(at).ask().AccessCreate(t.Context(), r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	der, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := &peer.Context{Cluster: made.Cluster, Name: r.Name, Role: string(r.Role), Expires: made.Access.Expires, Addresses: made.Addresses, CA: made.CA, Cert: made.Certificate, Key: der}
-	text, err := file.Text()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, err := peer.ParseContext(text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.Addresses = []string{net.JoinHostPort(w.host(to).ip, "7947")}
-	c.Via = w.net.Dialer("10.99.0.77")
-	cl := api.NewRemoteClient("the cluster", c.Dial)
-	t.Cleanup(cl.Close)
-	return cl
-}
 
 // TestWholeAccess: with an access, a person outside the cluster may do what its role allows, at any member,
 // until it is revoked or ends. All of it is in the audit.
 func TestWholeAccess(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.ready("n1", 1)
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.Ready("n1", 1)
 		refused := func(what string, err error, why string) {
 			t.Helper()
 			if err == nil || !strings.Contains(err.Error(), why) {
 				t.Errorf("%s: %v, want %q", what, err, why)
 			}
 		}
-		op := accessClient(t, w, "n1", api.AccessRequest{Name: "laptop", Role: api.Operator, Seconds: 3600}, "v3")
+		op := whole.AccessClient(t, w, "n1", api.AccessRequest{Name: "laptop", Role: api.Operator, Seconds: 3600}, "v3")
 		if _, err := op.Do(t.Context(), api.Order{Verb: api.VerbPause, By: "eve", Why: "new switch"}); err != nil {
 			t.Errorf("an operator cannot pause: %v", err)
 		}
-		w.until(10*time.Second, "the pause is known", func() bool {
-			return strings.HasPrefix(w.host("n2").state().Pause.By, "laptop from ")
+		w.Until(10*time.Second, "the pause is known", func() bool {
+			return strings.HasPrefix(w.Host("n2").State().Pause.By, "laptop from ")
 		})
 		_, err := op.Do(t.Context(), api.Order{Verb: api.VerbResume, Force: true})
 		refused("resume --force as operator", err, "needs the role admin")
@@ -76,11 +39,11 @@ func TestWholeAccess(t *testing.T) {
 		_, err = op.AccessList(t.Context())
 		refused("access list as operator", err, "needs the role admin")
 
-		viewer := accessClient(t, w, "n1", api.AccessRequest{Name: "screen", Role: api.Viewer, Seconds: 120}, "n2")
+		viewer := whole.AccessClient(t, w, "n1", api.AccessRequest{Name: "screen", Role: api.Viewer, Seconds: 120}, "n2")
 		_, err = viewer.Do(t.Context(), api.Order{Verb: api.VerbPause})
 		refused("pause as viewer", err, "needs the role operator")
 
-		admin := accessClient(t, w, "n1", api.AccessRequest{Name: "phone", Role: api.Admin, Seconds: 3600, Actions: []string{"access"}}, "v3")
+		admin := whole.AccessClient(t, w, "n1", api.AccessRequest{Name: "phone", Role: api.Admin, Seconds: 3600, Actions: []string{"access"}}, "v3")
 		l, err := admin.AccessList(t.Context())
 		if err != nil || len(l.Access) != 3 || l.Access[0].Name != "laptop" {
 			t.Errorf("%+v, %v", l, err)
@@ -90,12 +53,12 @@ func TestWholeAccess(t *testing.T) {
 		if _, err := admin.AccessRevoke(t.Context(), "laptop"); err != nil {
 			t.Fatal(err)
 		}
-		w.until(10*time.Second, "the revoked one is refused", func() bool {
+		w.Until(10*time.Second, "the revoked one is refused", func() bool {
 			_, err := op.Status(t.Context()) // over the connection that is open already
 			return err != nil && strings.Contains(err.Error(), "was revoked")
 		})
-		w.until(10*time.Second, "the audit has it all", func() bool {
-			v, err := w.host("n2").ask().Audit(t.Context())
+		w.Until(10*time.Second, "the audit has it all", func() bool {
+			v, err := w.Host("n2").Ask().Audit(t.Context())
 			if err != nil || len(v.Failed) > 0 {
 				return false
 			}
@@ -121,20 +84,20 @@ func TestWholeAccess(t *testing.T) {
 		})
 		// The member that was asked and the arbiter both record a refused order, and the audit shows it
 		// once. The arbiter alone records it if the member does not.
-		arbiter := w.host("n1").arbiter()
-		second := accessClient(t, w, "n1", api.AccessRequest{Name: "second", Role: api.Admin, Seconds: 3600}, "n1")
+		arbiter := w.Host("n1").Arbiter()
+		second := whole.AccessClient(t, w, "n1", api.AccessRequest{Name: "second", Role: api.Admin, Seconds: 3600}, "n1")
 		_, err = second.AccessCreate(t.Context(), api.AccessRequest{Name: "screen", Role: api.Viewer, Seconds: 3600, PublicKey: make([]byte, 32)})
 		refused("create an access that there is", err, "screen already")
 		if _, err := second.AccessCreate(t.Context(), api.AccessRequest{Name: "third", Role: api.Viewer, Seconds: 3600, PublicKey: make([]byte, 32)}); err != nil {
 			t.Error(err)
 		}
-		silent := w.host("n1").port()
+		silent := w.Host("n1").Port()
 		err = silent.PostJSON(t.Context(), arbiter, ops.PathIssue, ops.AccessOrder{Request: api.AccessRequest{Name: "eve", Role: "root"}, By: "eve@n1"}, nil)
 		refused("a member's own request", err, "is no role")
 		err = silent.PostJSON(t.Context(), arbiter, ops.PathOrder, api.Order{Verb: api.VerbRotate, To: "tokens", By: "eve@n1", DryRun: true}, nil)
 		refused("a member's order that is not to be written down", err, "cannot be tried")
-		w.until(10*time.Second, "each is in the audit", func() bool {
-			v, err := w.host("n2").ask().Audit(t.Context())
+		w.Until(10*time.Second, "each is in the audit", func() bool {
+			v, err := w.Host("n2").Ask().Audit(t.Context())
 			var have []string
 			for _, r := range v.Records {
 				if r.By == "second" || r.By == "eve" {
@@ -148,7 +111,7 @@ func TestWholeAccess(t *testing.T) {
 			return err == nil && slices.Equal(have, []string{"eve access create eve as root refused", "eve rotate tokens refused", "second access create screen as viewer refused", "second access create third as viewer done"})
 		})
 		// A new access of the same name does not bring the old file back.
-		accessClient(t, w, "n1", api.AccessRequest{Name: "laptop", Role: api.Admin, Seconds: 3600}, "v3")
+		whole.AccessClient(t, w, "n1", api.AccessRequest{Name: "laptop", Role: api.Admin, Seconds: 3600}, "v3")
 		_, err = op.Status(t.Context())
 		refused("the file of an access that was given anew", err, "was revoked")
 		for range 8 { // often enough to keep the connection open
@@ -163,13 +126,13 @@ func TestWholeAccess(t *testing.T) {
 		_, err = viewer.Status(t.Context())
 		refused("a new connection after that", err, "by the clock of this host")
 		// The arbiter signs: a host without the CA's key can create an access, too.
-		os.Remove(filepath.Join(w.host("n2").cfg.Peer.PKIDir, "ca.key"))
-		tablet := accessClient(t, w, "n2", api.AccessRequest{Name: "tablet", Role: api.Viewer, Seconds: 3600}, "n2")
+		os.Remove(filepath.Join(w.Host("n2").Config.Peer.PKIDir, "ca.key"))
+		tablet := whole.AccessClient(t, w, "n2", api.AccessRequest{Name: "tablet", Role: api.Viewer, Seconds: 3600}, "n2")
 		if _, err := tablet.Status(t.Context()); err != nil {
 			t.Error(err)
 		}
-		os.Remove(filepath.Join(w.host(w.host("n1").arbiter()).cfg.Peer.PKIDir, "ca.key"))
-		_, err = w.host("n1").ask().AccessCreate(t.Context(), api.AccessRequest{Name: "x", Role: api.Viewer, Seconds: 3600, PublicKey: make([]byte, 32)})
+		os.Remove(filepath.Join(w.Host(w.Host("n1").Arbiter()).Config.Peer.PKIDir, "ca.key"))
+		_, err = w.Host("n1").Ask().AccessCreate(t.Context(), api.AccessRequest{Name: "x", Role: api.Viewer, Seconds: 3600, PublicKey: make([]byte, 32)})
 		refused("create where nobody can sign", err, "CA's key")
 		for what, r := range map[string]api.AccessRequest{
 			"is no role":     {Name: "x", Role: "root", Seconds: 3600, PublicKey: make([]byte, 32)},
@@ -179,7 +142,7 @@ func TestWholeAccess(t *testing.T) {
 			"is no action":   {Name: "x", Role: api.Viewer, Seconds: 3600, PublicKey: make([]byte, 32), Actions: []string{"burn"}},
 			"needs the role": {Name: "x", Role: api.Viewer, Seconds: 3600, PublicKey: make([]byte, 32), Actions: []string{"pause"}},
 		} {
-			_, err := w.host("n1").ask().AccessCreate(context.Background(), r)
+			_, err := w.Host("n1").Ask().AccessCreate(context.Background(), r)
 			refused(what, err, what)
 		}
 	})
@@ -188,32 +151,32 @@ func TestWholeAccess(t *testing.T) {
 // TestWholeAccessAtOnce: the file of an access works at every member at once, wherever it was created. A
 // member that is asked with a revoked one calls the arbiter now and then, not at each request.
 func TestWholeAccessAtOnce(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *world) {
-		w.ready("n1", 1)
+	whole.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+		w.Ready("n1", 1)
 		var last *api.Client
 		for _, at := range []string{"n1", "v3", "m4"} {
 			for _, to := range []string{"m4", "n1", "n2", "v3"} {
-				last = accessClient(t, w, at, api.AccessRequest{Name: at + "-" + to, Role: api.Operator, Seconds: 3600}, to)
+				last = whole.AccessClient(t, w, at, api.AccessRequest{Name: at + "-" + to, Role: api.Operator, Seconds: 3600}, to)
 				if _, err := last.Status(t.Context()); err != nil {
 					t.Errorf("made at %s, used at %s at once: %v", at, to, err)
 				}
 			}
 		}
 		to := "v3"
-		if w.host("n1").arbiter() == to {
+		if w.Host("n1").Arbiter() == to {
 			to = "n2"
 		}
-		again := accessClient(t, w, "n1", api.AccessRequest{Name: "again", Role: api.Viewer, Seconds: 3600}, to)
-		if _, err := w.host("n1").ask().AccessRevoke(t.Context(), "again"); err != nil {
+		again := whole.AccessClient(t, w, "n1", api.AccessRequest{Name: "again", Role: api.Viewer, Seconds: 3600}, to)
+		if _, err := w.Host("n1").Ask().AccessRevoke(t.Context(), "again"); err != nil {
 			t.Fatal(err)
 		}
-		w.until(time.Second, "the revoked one is refused", func() bool { _, err := again.Status(t.Context()); return err != nil })
+		w.Until(time.Second, "the revoked one is refused", func() bool { _, err := again.Status(t.Context()); return err != nil })
 		for range 200 {
 			if _, err := again.Status(t.Context()); err == nil || !strings.Contains(err.Error(), "was revoked") {
 				t.Fatal(err)
 			}
 		}
-		l := &w.host(to).agent.ops.Lookups
+		l := &w.Host(to).Agent.Ops.Lookups
 		l.Mu.Lock()
 		defer l.Mu.Unlock()
 		if len(l.Revoked) != 1 || l.Running != 0 {

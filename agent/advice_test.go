@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"errors"
@@ -11,12 +11,13 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/test/whole"
 )
 
 // operator types what relevo advises, and knows nothing else. Hosts that are off are gone for good.
 type operator struct {
-	w  *world
-	at *testHost
+	w  *whole.World
+	at *whole.Host
 }
 
 var advisedCommand = regexp.MustCompile("`(?:sudo )?relevo ([^`]+)`( on [nvm][0-9]+)?")
@@ -33,11 +34,11 @@ func advised(message string) (commands []string) {
 }
 
 func (o *operator) run(command string) error {
-	o.w.tell("the operator types: relevo %s", command)
+	o.w.Tell("the operator types: relevo %s", command)
 	h := o.at
 	command, on, elsewhere := strings.Cut(command, " on ")
 	if elsewhere {
-		h = o.w.host(on)
+		h = o.w.Host(on)
 	}
 	words := strings.Fields(command)
 	order := api.Order{Verb: api.Verb(words[0]), Force: slices.Contains(words, "--force"), DryRun: slices.Contains(words, "--dry-run")}
@@ -48,48 +49,48 @@ func (o *operator) run(command string) error {
 	case "token":
 		return o.addHost(words[2:])
 	case "recover":
-		h.recoverWithout(strings.Join(h.recoverable().Lost, ",")) // the advice says to wait
+		recoverWithout(h, strings.Join(recoverable(h).Lost, ",")) // the advice says to wait
 		return nil
 	}
-	_, err := h.order(order)
+	_, err := h.Order(order)
 	return err
 }
 
 // addHost creates a token with the given flags, and joins a new candidate with it.
 func (o *operator) addHost(flags []string) error {
-	w, n := o.w, len(o.w.hosts)+1
+	w, n := o.w, len(o.w.Hosts)+1
 	name, ip := fmt.Sprint("n", n), fmt.Sprint("10.0.0.", n)
 	var spec api.TokenSpec
 	if len(flags) == 2 && flags[0] == "--replace" {
 		spec = api.TokenSpec{Node: flags[1], Replace: true}
 	}
-	if _, err := o.at.order(api.Order{Verb: api.VerbTokenCreate, Token: &spec}); err != nil {
+	if _, err := o.at.Order(api.Order{Verb: api.VerbTokenCreate, Token: &spec}); err != nil {
 		return err
 	}
-	var h *testHost
+	var h *whole.Host
 	if spec.Replace {
-		h = w.host(spec.Node).replacement(ip, name)
-		w.hosts = append(w.hosts, h)
+		h = w.Host(spec.Node).Replacement(ip, name)
+		w.Hosts = append(w.Hosts, h)
 	} else {
-		h = w.newBoard(name, ip)
+		h = w.NewBoard(name, ip)
 	}
-	h.joinAndBoot(w.token(o.at.name, spec), w.host(o.at.arbiter()).name)
-	if h.oldCard = spec.Replace; h.oldCard { // it inherits a vote, and may hear of the arbiter before it has the log
+	h.JoinAndBoot(w.Token(o.at.Name, spec), w.Host(o.at.Arbiter()).Name)
+	if h.OldCard = spec.Replace; h.OldCard { // it inherits a vote, and may hear of the arbiter before it has the log
 		time.Sleep(5 * time.Second)
-		h.restartAfterOldVote()
+		h.RestartAfterOldVote()
 	}
 	return nil
 }
 
 // follow runs one of the commands, and gives the cluster time to act on it.
 func (o *operator) follow(commands []string, last bool) {
-	o.w.t.Helper()
+	o.w.T.Helper()
 	if last {
 		slices.Reverse(commands)
 	}
 	if len(commands) > 0 {
 		if err := o.run(commands[0]); err != nil {
-			o.w.t.Fatalf("`relevo %s` is advised, and refused: %v", commands[0], err)
+			o.w.T.Fatalf("`relevo %s` is advised, and refused: %v", commands[0], err)
 		}
 	}
 	time.Sleep(40 * time.Second)
@@ -97,11 +98,11 @@ func (o *operator) follow(commands []string, last bool) {
 
 // repair follows the first or the last advice of the status until that has no problems.
 func (o *operator) repair(last bool) {
-	o.w.t.Helper()
+	o.w.T.Helper()
 	var s api.Status
 	for range 12 {
-		s = o.at.mustStatus()
-		if len(s.Problems) == 0 && s.Failover.Possible && o.w.master() == s.Master.Node {
+		s = o.at.MustStatus()
+		if len(s.Problems) == 0 && s.Failover.Possible && o.w.Master() == s.Master.Node {
 			return
 		}
 		var commands []string
@@ -110,64 +111,46 @@ func (o *operator) repair(last bool) {
 		}
 		o.follow(commands, last)
 	}
-	o.w.t.Fatalf("the advice does not end in a healthy cluster: %+v", s.Problems)
-}
-
-func (h *testHost) mustStatus() api.Status {
-	h.w.t.Helper()
-	s, err := h.ask().Status(h.w.t.Context())
-	if err != nil {
-		h.w.t.Fatal(err)
-	}
-	return s
-}
-
-func (h *testHost) mustWrite() uint64 {
-	h.w.t.Helper()
-	revision, err := h.write()
-	if err != nil {
-		h.w.t.Fatal(err)
-	}
-	return revision
+	o.w.T.Fatalf("the advice does not end in a healthy cluster: %+v", s.Problems)
 }
 
 // fallBehind stops the replication to a standby until the voters know that it lacks a write of n1.
-func (w *world) fallBehind(name string) {
-	w.t.Helper()
-	n1 := w.host("n1")
-	w.host(name).freezeCopy()
-	n1.request()
-	w.until(3*time.Minute, name+" is out of sync", func() bool { return !slices.Contains(n1.state().InSync, name) })
+func fallBehind(w *whole.World, name string) {
+	w.T.Helper()
+	n1 := w.Host("n1")
+	w.Host(name).FreezeCopy()
+	n1.Request()
+	w.Until(3*time.Minute, name+" is out of sync", func() bool { return !slices.Contains(n1.State().InSync, name) })
 }
 
 // loseMasterAhead ends n1 while it has a write that n2 lacks.
-func loseMasterAhead(w *world) {
-	w.fallBehind("n2")
-	w.host("n1").crash()
-	w.missed("n1")
+func loseMasterAhead(w *whole.World) {
+	fallBehind(w, "n2")
+	w.Host("n1").Crash()
+	w.Missed("n1")
 }
 
 // TestWholeAdvice: each command that the status or a refusal advises is accepted, and they lead to a healthy cluster.
 func TestWholeAdvice(t *testing.T) {
 	t.Parallel()
-	pause := func(w *world) { w.host("n2").mustOrder(api.Order{Verb: api.VerbPause}) }
-	crash := func(name string) func(*world) {
-		return func(w *world) { w.host(name).crash() }
+	pause := func(w *whole.World) { w.Host("n2").MustOrder(api.Order{Verb: api.VerbPause}) }
+	crash := func(name string) func(*whole.World) {
+		return func(w *whole.World) { w.Host(name).Crash() }
 	}
-	behind := func(name string) func(*world) {
-		return func(w *world) { w.fallBehind(name) }
+	behind := func(name string) func(*whole.World) {
+		return func(w *whole.World) { fallBehind(w, name) }
 	}
-	restart := func(w *world) {
-		w.host("n2").crash()
-		w.host("n2").boot()
+	restart := func(w *whole.World) {
+		w.Host("n2").Crash()
+		w.Host("n2").Boot()
 	}
-	shutdown := func(w *world) { w.host("n1").shutdown() }
-	remove := func(w *world) { w.host("n2").mustOrder(api.Order{Verb: api.VerbRemove, To: "n1", Force: true}) }
-	missTerm := func(w *world) {
-		w.host("n1").mustOrder(api.Order{Verb: api.VerbSwitchover, To: "n3"})
-		w.steady("n3", 2)
+	shutdown := func(w *whole.World) { w.Host("n1").Shutdown() }
+	remove := func(w *whole.World) { w.Host("n2").MustOrder(api.Order{Verb: api.VerbRemove, To: "n1", Force: true}) }
+	missTerm := func(w *whole.World) {
+		w.Host("n1").MustOrder(api.Order{Verb: api.VerbSwitchover, To: "n3"})
+		w.Steady("n3", 2)
 	}
-	type faults = []func(*world)
+	type faults = []func(*whole.World)
 	for _, tt := range []struct {
 		name, hosts string
 		faults      faults
@@ -194,17 +177,17 @@ func TestWholeAdvice(t *testing.T) {
 				continue
 			}
 			t.Run(tt.name+"/"+pick, func(t *testing.T) {
-				founded(t, tt.hosts, func(t *testing.T, w *world) {
-					w.enrolled(len(w.hosts))
-					w.keyed(len(w.hosts) - strings.Count(tt.hosts, "m"))
+				whole.Founded(t, tt.hosts, func(t *testing.T, w *whole.World) {
+					w.Enrolled(len(w.Hosts))
+					w.Keyed(len(w.Hosts) - strings.Count(tt.hosts, "m"))
 					for _, fault := range tt.faults {
 						fault(w)
 					}
 					time.Sleep(time.Minute)
-					for _, h := range w.hosts {
-						h.set(func() { h.stale = false })
+					for _, h := range w.Hosts {
+						h.Set(func() { h.Stale = false })
 					}
-					o := &operator{w, w.host("n2")}
+					o := &operator{w, w.Host("n2")}
 					if tt.refused != "" {
 						err := o.run(tt.refused)
 						if err == nil || len(advised(err.Error())) == 0 {
@@ -213,8 +196,8 @@ func TestWholeAdvice(t *testing.T) {
 						o.follow(advised(err.Error()), false)
 					}
 					o.repair(pick == "last")
-					if w.master() != tt.master {
-						t.Errorf("the master is %s, want %s", w.master(), tt.master)
+					if w.Master() != tt.master {
+						t.Errorf("the master is %s, want %s", w.Master(), tt.master)
 					}
 				})
 			})
@@ -224,16 +207,16 @@ func TestWholeAdvice(t *testing.T) {
 
 // TestWholeForcedFailoverTellsLoss: neither the response nor the history hides that writes are lost.
 func TestWholeForcedFailoverTellsLoss(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
 		loseMasterAhead(w)
-		n2 := w.host("n2")
-		d := n2.mustOrder(api.Order{Verb: api.VerbFailover, To: "n2", Force: true})
+		n2 := w.Host("n2")
+		d := n2.MustOrder(api.Order{Verb: api.VerbFailover, To: "n2", Force: true})
 		if !strings.Contains(d.Text, "are lost") {
 			t.Errorf("the response is %q", d.Text)
 		}
-		w.follows("n1", 2)
-		w.until(time.Minute, "the history has the promotion", func() bool { return n2.notedOfLastChange("promoted in") })
-		h, err := n2.ask().History(t.Context())
+		w.Follows("n1", 2)
+		w.Until(time.Minute, "the history has the promotion", func() bool { return notedOfLastChange(n2, "promoted in") })
+		h, err := n2.Ask().History(t.Context())
 		if err != nil || h.Changes[0].Lossless || h.Changes[0].By == "" {
 			t.Errorf("the history is %+v, %v", h, err)
 		}
@@ -244,54 +227,54 @@ func TestWholeForcedFailoverTellsLoss(t *testing.T) {
 func TestWholeMasterLeavesLast(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		fault    func(n2 *testHost)
+		fault    func(n2 *whole.Host)
 		foreseen bool
 	}{
-		"standby not ready": {func(n2 *testHost) {
-			n2.shutdown()
-			n2.installVersion("v1.34.3", controlplane.Obstacle{What: "a unit is missing", Blocks: true})
-			n2.boot()
-			n2.w.until(time.Minute, "n2 is not ready", func() bool {
-				s := n2.mustStatus()
+		"standby not ready": {func(n2 *whole.Host) {
+			n2.Shutdown()
+			n2.InstallVersion("v1.34.3", controlplane.Obstacle{What: "a unit is missing", Blocks: true})
+			n2.Boot()
+			n2.World.Until(time.Minute, "n2 is not ready", func() bool {
+				s := n2.MustStatus()
 				return s.Quorum.HaveQuorum && len(s.Standbys) == 1 && s.Standbys[0].Why == "a unit is missing"
 			})
 		}, true},
-		"standby behind":         {func(n2 *testHost) { n2.w.fallBehind("n2") }, true},
-		"standby lacks a write":  {func(n2 *testHost) { n2.freezeCopy() }, false},
-		"standby does not start": {func(n2 *testHost) { n2.set(func() { n2.startErr = errors.New("exit status 1") }) }, false},
+		"standby behind":         {func(n2 *whole.Host) { fallBehind(n2.World, "n2") }, true},
+		"standby lacks a write":  {func(n2 *whole.Host) { n2.FreezeCopy() }, false},
+		"standby does not start": {func(n2 *whole.Host) { n2.Set(func() { n2.StartErr = errors.New("exit status 1") }) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-				n1 := w.host("n1")
-				tt.fault(w.host("n2"))
-				revision := n1.mustWrite()
-				if _, err := n1.order(api.Order{Verb: api.VerbLeave, DryRun: true}); tt.foreseen && err == nil {
+			whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+				n1 := w.Host("n1")
+				tt.fault(w.Host("n2"))
+				revision := n1.MustWrite()
+				if _, err := n1.Order(api.Order{Verb: api.VerbLeave, DryRun: true}); tt.foreseen && err == nil {
 					t.Error("the dry run lets n1 leave")
 				}
-				if d, err := n1.order(api.Order{Verb: api.VerbLeave}); err == nil {
+				if d, err := n1.Order(api.Order{Verb: api.VerbLeave}); err == nil {
 					t.Fatalf("n1 leaves: %s", d.Text)
 				}
-				w.until(2*time.Minute, "n1 serves", n1.serving)
-				if n1.agent.membership.IsLeaving() || !hasRow(n1.data().Rows, revision) {
+				w.Until(2*time.Minute, "n1 serves", n1.Serving)
+				if n1.Agent.Membership.IsLeaving() || !whole.HasRow(n1.Data().Rows, revision) {
 					t.Error("n1 is leaving, or has lost a write")
 				}
 				if !tt.foreseen {
 					return
 				}
-				w.undisturbed()
-				if d := n1.mustOrder(api.Order{Verb: api.VerbLeave, Force: true}); !strings.Contains(d.Text, "No master serves") {
+				w.Undisturbed()
+				if d := n1.MustOrder(api.Order{Verb: api.VerbLeave, Force: true}); !strings.Contains(d.Text, "No master serves") {
 					t.Errorf("with --force the response is %q", d.Text)
 				}
 			})
 		})
 	}
 	t.Run("standby ready", func(t *testing.T) {
-		founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-			n1, n2 := w.host("n1"), w.host("n2")
-			revision := n1.mustWrite()
-			d := n1.mustOrder(api.Order{Verb: api.VerbLeave})
-			if !n2.serving() || !hasRow(n2.data().Rows, revision) || !strings.Contains(d.Text, "n2 has no standby") {
-				t.Errorf("n2 serves: %v, with %v; the response is %q", n2.serving(), n2.data().Rows, d.Text)
+		whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+			n1, n2 := w.Host("n1"), w.Host("n2")
+			revision := n1.MustWrite()
+			d := n1.MustOrder(api.Order{Verb: api.VerbLeave})
+			if !n2.Serving() || !whole.HasRow(n2.Data().Rows, revision) || !strings.Contains(d.Text, "n2 has no standby") {
+				t.Errorf("n2 serves: %v, with %v; the response is %q", n2.Serving(), n2.Data().Rows, d.Text)
 			}
 		})
 	})

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/test/whole"
 )
 
 // garbled overwrites the middle third, so that a header stays valid.
@@ -53,11 +54,11 @@ func TestWholeDamagedFiles(t *testing.T) {
 	if slow {
 		rare = slices.Concat(featureFiles, snapshotFiles)
 	}
-	bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.startWithHistory()
-		for _, h := range w.hosts {
-			for _, file := range slices.Concat(h.keptFiles(), rare) {
-				hostsWith[file] = append(hostsWith[file], h.name)
+	whole.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		startWithHistory(w)
+		for _, h := range w.Hosts {
+			for _, file := range slices.Concat(keptFiles(h), rare) {
+				hostsWith[file] = append(hostsWith[file], h.Name)
 				files = append(files, file)
 			}
 		}
@@ -73,36 +74,36 @@ func TestWholeDamagedFiles(t *testing.T) {
 			fault := fileFaults[k%3]
 			c := fileCase{hosts[k/6], file, fault.change, k%6 >= 3}
 			t.Run(fmt.Sprintf("%.32s,%s,%s,running=%v", strings.ReplaceAll(file, "/", "_"), fault.name, roles[c.host], c.running), func(t *testing.T) {
-				whole(t, "n1 n2 v3", c.play)
+				whole.Run(t, "n1 n2 v3", c.play)
 			})
 		}
 	}
 }
 
 // startWithHistory leaves n2 as the master after a switchover, and returns an object that all disks have.
-func (w *world) startWithHistory() string {
-	w.startOnFiles()
-	w.switchTo("n2")
-	w.protectedMaster()
-	name := w.create()
-	time.Sleep(w.host("n1").cfg.Candidate.Replica.SyncInterval)
+func startWithHistory(w *whole.World) string {
+	w.StartOnFiles()
+	switchTo(w, "n2")
+	w.ProtectedMaster()
+	name := w.Create()
+	time.Sleep(w.Host("n1").Config.Candidate.Replica.SyncInterval)
 	return name
 }
 
 // keptFiles lists the files of a host that have any content.
-func (h *testHost) keptFiles() (files []string) {
-	roots := []string{h.dir}
-	if h.serving() {
-		roots = append(roots, h.w.identityDir())
+func keptFiles(h *whole.Host) (files []string) {
+	roots := []string{h.Dir}
+	if h.Serving() {
+		roots = append(roots, h.World.IdentityDir())
 	}
 	for _, root := range roots {
-		h.w.check(filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
+		h.World.Check(filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
 			// SQLite rebuilds its shared memory after a boot. Cutting that short under it would end the test's process.
 			// The spare files of raft are never read.
 			if err != nil || info.IsDir() || info.Size() == 0 || strings.HasSuffix(path, "-shm") || strings.HasSuffix(path, ".new") {
 				return err
 			}
-			file, err := filepath.Rel(h.dir, path)
+			file, err := filepath.Rel(h.Dir, path)
 			files = append(files, file)
 			return err
 		}))
@@ -111,16 +112,16 @@ func (h *testHost) keptFiles() (files []string) {
 }
 
 // provide brings about a file that a young cluster lacks.
-func (h *testHost) provide(file string) {
-	path := filepath.Join(h.dir, file)
+func provide(h *whole.Host, file string) {
+	path := filepath.Join(h.Dir, file)
 	switch {
 	case slices.Contains(featureFiles, file):
-		h.w.check(os.WriteFile(path, fmt.Appendf(nil, "{%100s}", ""), 0o600))
+		h.World.Check(os.WriteFile(path, fmt.Appendf(nil, "{%100s}", ""), 0o600))
 	case slices.Contains(snapshotFiles, file):
 		for range 130 {
-			_ = h.w.host(h.arbiter()).agent.cluster.Quorum.Apply(h.w.t.Context(), quorum.Resumed(99)) // refused, but logged
+			_ = h.World.Host(h.Arbiter()).Agent.Cluster.Quorum.Apply(h.World.T.Context(), quorum.Resumed(99)) // refused, but logged
 		}
-		h.w.until(11*time.Minute, "raft takes a snapshot", func() bool {
+		h.World.Until(11*time.Minute, "raft takes a snapshot", func() bool {
 			paths, _ := filepath.Glob(path)
 			return len(paths) > 0
 		})
@@ -128,52 +129,52 @@ func (h *testHost) provide(file string) {
 	}
 }
 
-func (c fileCase) play(t *testing.T, w *world) {
-	names := []string{w.startWithHistory()}
-	victim := w.host(c.host)
-	victim.oldCard = true
-	victim.provide(c.file)
+func (c fileCase) play(t *testing.T, w *whole.World) {
+	names := []string{startWithHistory(w)}
+	victim := w.Host(c.host)
+	victim.OldCard = true
+	provide(victim, c.file)
 	if !c.running {
-		w.blackout()
+		w.Blackout()
 	}
-	paths, _ := filepath.Glob(filepath.Join(victim.dir, c.file))
+	paths, _ := filepath.Glob(filepath.Join(victim.Dir, c.file))
 	if len(paths) == 0 {
 		t.Fatalf("%s has no %s", c.host, c.file)
 	}
 	path := paths[len(paths)-1]
-	w.damage(path, c.change)
+	damage(w, path, c.change)
 	if c.running {
 		for range 4 {
-			names = append(names, w.create())
+			names = append(names, w.Create())
 			time.Sleep(10 * time.Second)
 		}
-		victim.kill()
+		victim.Kill()
 	}
 	refuses := slices.Contains(trustFiles, c.file)
-	for _, h := range w.hosts {
-		if h != victim && h.agent == nil {
-			h.boot()
+	for _, h := range w.Hosts {
+		if h != victim && h.Agent == nil {
+			h.Boot()
 		}
 	}
 	// It comes last: with a damaged vote an agent ends, and systemd restarts it, until another voter responds.
 	if !refuses {
-		victim.boot()
-	} else if err := victim.newAgent().open(t.Context()); err == nil || !strings.Contains(err.Error(), path) {
+		victim.Boot()
+	} else if err := victim.NewAgent().Open(t.Context()); err == nil || !strings.Contains(err.Error(), path) {
 		t.Fatalf("the agent starts with %v", err)
 	}
-	names = append(names, w.create())
-	w.until(3*time.Minute, "the master has a sound datastore with every write", func() bool {
+	names = append(names, w.Create())
+	w.Until(3*time.Minute, "the master has a sound datastore with every write", func() bool {
 		time.Sleep(time.Second)
-		return w.master() != "" && w.host(w.master()).stores(names...) == nil
+		return w.Master() != "" && w.Host(w.Master()).Stores(names...) == nil
 	})
 	if refuses {
 		return
 	}
 	// The host heals, and the damage has not spread: the cluster survives the loss of its master.
-	w.protectedMaster()
-	names = append(names, w.create())
-	w.until(time.Minute, "the host has the CA's key", func() bool { return len(victim.agent.trust.CAKeys()) > 0 })
-	w.protectedMaster().crash()
-	names = append(names, w.create())
-	w.check(w.host(w.master()).stores(names...))
+	w.ProtectedMaster()
+	names = append(names, w.Create())
+	w.Until(time.Minute, "the host has the CA's key", func() bool { return len(victim.Agent.Trust.CAKeys()) > 0 })
+	w.ProtectedMaster().Crash()
+	names = append(names, w.Create())
+	w.Check(w.Host(w.Master()).Stores(names...))
 }

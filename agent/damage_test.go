@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"bytes"
@@ -15,23 +15,24 @@ import (
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
+	"relevo.dev/relevo/test/whole"
 )
 
-func onFiles(t *testing.T, f func(t *testing.T, w *world)) {
-	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.startOnFiles()
+func onFiles(t *testing.T, f func(t *testing.T, w *whole.World)) {
+	whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.StartOnFiles()
 		f(t, w)
 	})
 }
 
 // damage changes a file in place.
-func (w *world) damage(path string, change func([]byte) []byte) {
-	w.t.Helper()
+func damage(w *whole.World, path string, change func([]byte) []byte) {
+	w.T.Helper()
 	synctest.Wait()
-	w.tell("%s is damaged", path)
+	w.Tell("%s is damaged", path)
 	data, err := os.ReadFile(path)
-	w.check(err)
-	w.check(os.WriteFile(path, change(data), 0o600))
+	w.Check(err)
+	w.Check(os.WriteFile(path, change(data), 0o600))
 }
 
 func emptied([]byte) []byte     { return nil }
@@ -45,145 +46,145 @@ func zeroOldPage(data []byte) []byte {
 }
 
 // damageInBlackout returns an object that only the damaged datastore of n1 has.
-func (w *world) damageInBlackout() string {
-	last := w.create()
-	w.blackout()
-	w.damage(w.host("n1").datastore(), zeroOldPage)
+func damageInBlackout(w *whole.World) string {
+	last := w.Create()
+	w.Blackout()
+	damage(w, w.Host("n1").Datastore(), zeroOldPage)
 	return last
 }
 
 // recoversFromDamage waits until n2 has replaced n1, and n1 can take over again.
-func (w *world) recoversFromDamage(names ...string) {
-	w.t.Helper()
-	n1, n2 := w.host("n1"), w.follows("n1", 2)
-	w.check(n2.stores(names...))
-	if why := n2.lastChange().Reason; !strings.Contains(why, "state.db is damaged") {
-		w.t.Errorf("the reason is %q", why)
+func recoversFromDamage(w *whole.World, names ...string) {
+	w.T.Helper()
+	n1, n2 := w.Host("n1"), w.Follows("n1", 2)
+	w.Check(n2.Stores(names...))
+	if why := n2.LastChange().Reason; !strings.Contains(why, "state.db is damaged") {
+		w.T.Errorf("the reason is %q", why)
 	}
-	w.protectedMaster()
-	if kept, err := kine.Asides(n1.datastore()); len(kept) != 1 {
-		w.t.Errorf("set aside: %v, %v", kept, err)
+	w.ProtectedMaster()
+	if kept, err := kine.Asides(n1.Datastore()); len(kept) != 1 {
+		w.T.Errorf("set aside: %v, %v", kept, err)
 	}
 	for _, code := range []api.Code{api.CodeDataDamaged, api.CodeWritesLost} {
-		if p, found := n2.problemWith(code); found {
-			w.t.Errorf("%+v", p)
+		if p, found := n2.ProblemWith(code); found {
+			w.T.Errorf("%+v", p)
 		}
 	}
-	n2.crash()
-	w.check(w.follows("n2", 3).stores(names...))
+	n2.Crash()
+	w.Check(w.Follows("n2", 3).Stores(names...))
 }
 
 // TestWholeDamagedInBlackout: the standby takes over, with the writes that it had only in memory.
 func TestWholeDamagedInBlackout(t *testing.T) {
-	onFiles(t, func(t *testing.T, w *world) {
-		last := w.damageInBlackout()
-		w.start()
-		w.recoversFromDamage(last)
+	onFiles(t, func(t *testing.T, w *whole.World) {
+		last := damageInBlackout(w)
+		w.Start()
+		recoversFromDamage(w, last)
 	})
 }
 
 func TestWholeDamagedWhileServing(t *testing.T) {
-	onFiles(t, func(t *testing.T, w *world) {
-		w.damage(w.host("n1").datastore(), zeroOldPage)
-		w.recoversFromDamage(w.create())
+	onFiles(t, func(t *testing.T, w *whole.World) {
+		damage(w, w.Host("n1").Datastore(), zeroOldPage)
+		recoversFromDamage(w, w.Create())
 	})
 }
 
 // TestWholeDamagedAsynchronous: the standby does not become too old while the master cannot read its datastore.
 func TestWholeDamagedAsynchronous(t *testing.T) {
-	onFiles(t, func(t *testing.T, w *world) {
-		last := w.create()
-		w.cutAllPower()
-		for _, h := range w.hosts[:2] {
-			h.cfg.Candidate.Replica.Synchronous = false
+	onFiles(t, func(t *testing.T, w *whole.World) {
+		last := w.Create()
+		w.CutAllPower()
+		for _, h := range w.Hosts[:2] {
+			h.Config.Candidate.Replica.Synchronous = false
 		}
-		w.start()
-		w.steady("n1", 1)
-		w.damage(w.host("n1").datastore(), zeroed)
-		w.host("n1").kill() // with the pages that it has in memory
-		w.host("n1").boot()
-		w.check(w.follows("n1", 2).stores(last))
+		w.Start()
+		w.Steady("n1", 1)
+		damage(w, w.Host("n1").Datastore(), zeroed)
+		w.Host("n1").Kill() // with the pages that it has in memory
+		w.Host("n1").Boot()
+		w.Check(w.Follows("n1", 2).Stores(last))
 	})
 }
 
 // TestWholeDamagedWithoutStandby: the master serves what it can, and hands over when its standby returns.
 func TestWholeDamagedWithoutStandby(t *testing.T) {
-	onFiles(t, func(t *testing.T, w *world) {
-		writer := kinetest.New(t, w.host("n1").datastore(), false)
+	onFiles(t, func(t *testing.T, w *whole.World) {
+		writer := kinetest.New(t, w.Host("n1").Datastore(), false)
 		for range 3 { // the jump after the boot prunes these, so the standby misses a compaction
 			writer.Put("/registry/lease", "renewed")
 		}
-		w.check(writer.DB.Close())
-		last := w.damageInBlackout()
-		w.bootHosts("n1", "v3")
-		meanwhile := w.create()
-		if p := w.host("v3").awaitProblem(api.CodeDataDamaged); p.Values.Node != "n1" || w.master() != "n1" {
-			t.Errorf("the master is %q; %+v", w.master(), p)
+		w.Check(writer.DB.Close())
+		last := damageInBlackout(w)
+		bootHosts(w, "n1", "v3")
+		meanwhile := w.Create()
+		if p := awaitProblem(w.Host("v3"), api.CodeDataDamaged); p.Values.Node != "n1" || w.Master() != "n1" {
+			t.Errorf("the master is %q; %+v", w.Master(), p)
 		}
-		if rows, err := w.host("n1").files.db.Exec(`DELETE FROM kine WHERE id IN (SELECT prev_revision FROM kine WHERE name = '/registry/lease')`); err != nil {
+		if rows, err := w.Host("n1").Files.Db.Exec(`DELETE FROM kine WHERE id IN (SELECT prev_revision FROM kine WHERE name = '/registry/lease')`); err != nil {
 			t.Fatal(err)
 		} else if n, _ := rows.RowsAffected(); n > 0 {
 			t.Fatalf("the jump has left %d superseded rows", n)
 		}
-		w.bootHosts("n2")
-		w.recoversFromDamage(last, meanwhile)
+		bootHosts(w, "n2")
+		recoversFromDamage(w, last, meanwhile)
 	})
 }
 
 // TestWholeDamagedAdvice: the master has gone on alone, and cannot give its standby the rest. The advised commands work.
 func TestWholeDamagedAdvice(t *testing.T) {
-	onFiles(t, func(t *testing.T, w *world) {
-		last := w.create()
-		n1, v3 := w.host("n1"), w.host("v3")
-		w.host("n2").crash()
-		writer := kinetest.New(t, n1.datastore(), false)
+	onFiles(t, func(t *testing.T, w *whole.World) {
+		last := w.Create()
+		n1, v3 := w.Host("n1"), w.Host("v3")
+		w.Host("n2").Crash()
+		writer := kinetest.New(t, n1.Datastore(), false)
 		for i := range 40 {
 			writer.Put(fmt.Sprint("/registry/alone/", i), fmt.Sprintf("object %d. %500s", i, ""))
 		}
 		writer.Exec("PRAGMA wal_checkpoint(TRUNCATE)")
-		w.check(writer.DB.Close())
-		w.create()
-		w.until(time.Minute, "n2 is out of sync", func() bool { return !slices.Contains(v3.state().InSync, "n2") })
-		w.cutAllPower()
-		w.damage(n1.datastore(), zeroOldPage) // of those that n2 lacks
-		w.start()
-		if p := v3.awaitProblem(api.CodeDataDamaged); !strings.Contains(p.Do, "failover STANDBY --force") {
+		w.Check(writer.DB.Close())
+		w.Create()
+		w.Until(time.Minute, "n2 is out of sync", func() bool { return !slices.Contains(v3.State().InSync, "n2") })
+		w.CutAllPower()
+		damage(w, n1.Datastore(), zeroOldPage) // of those that n2 lacks
+		w.Start()
+		if p := awaitProblem(v3, api.CodeDataDamaged); !strings.Contains(p.Do, "failover STANDBY --force") {
 			t.Fatal(p.Do)
 		}
-		w.until(time.Minute, "n1 is the master", func() bool { return n1.phase() == lease.Master })
-		_, err := v3.order(api.Order{Verb: api.VerbStepDown, Force: true})
-		w.check(err)
-		w.until(time.Minute, "n1 gives the term back", func() bool { return v3.state().Released })
+		w.Until(time.Minute, "n1 is the master", func() bool { return n1.Phase() == lease.Master })
+		_, err := v3.Order(api.Order{Verb: api.VerbStepDown, Force: true})
+		w.Check(err)
+		w.Until(time.Minute, "n1 gives the term back", func() bool { return v3.State().Released })
 		time.Sleep(2 * time.Minute) // the operator takes a while
-		_, err = v3.order(api.Order{Verb: api.VerbFailover, To: "n2", Force: true})
-		w.check(err)
-		w.check(w.follows("n1", 2).stores(last))
+		_, err = v3.Order(api.Order{Verb: api.VerbFailover, To: "n2", Force: true})
+		w.Check(err)
+		w.Check(w.Follows("n1", 2).Stores(last))
 	})
 }
 
 // TestWholeEmptiedWithoutStandby: a control plane would begin a new cluster in the file, and the standby would copy that.
 func TestWholeEmptiedWithoutStandby(t *testing.T) {
-	onFiles(t, func(t *testing.T, w *world) {
-		w.cutAllPower()
-		w.damage(w.host("n1").datastore(), emptied)
-		w.bootHosts("n1", "v3")
-		w.until(3*time.Minute, "n1 gives the term back", func() bool { return w.host("v3").state().Released })
-		w.host("v3").awaitProblem(api.CodeDataDamaged)
-		w.bootHosts("n2")
-		w.check(w.follows("n1", 2).stores())
+	onFiles(t, func(t *testing.T, w *whole.World) {
+		w.CutAllPower()
+		damage(w, w.Host("n1").Datastore(), emptied)
+		bootHosts(w, "n1", "v3")
+		w.Until(3*time.Minute, "n1 gives the term back", func() bool { return w.Host("v3").State().Released })
+		awaitProblem(w.Host("v3"), api.CodeDataDamaged)
+		bootHosts(w, "n2")
+		w.Check(w.Follows("n1", 2).Stores())
 	})
 }
 
 // TestWholeDamageCheckHangs: a check without a result keeps no master down.
 func TestWholeDamageCheckHangs(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.cutAllPower()
-		n1 := w.host("n1")
-		n1.set(func() { n1.damageCheck = make(chan struct{}) })
-		defer close(n1.damageCheck)
-		w.start()
-		w.ready("n1", 1)
-		d, err := n1.ask().Doctor(t.Context())
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.CutAllPower()
+		n1 := w.Host("n1")
+		n1.Set(func() { n1.DamageCheck = make(chan struct{}) })
+		defer close(n1.DamageCheck)
+		w.Start()
+		w.Ready("n1", 1)
+		d, err := n1.Ask().Doctor(t.Context())
 		if !slices.ContainsFunc(d.Findings, func(f api.Finding) bool { return strings.Contains(f.What, "did not finish") }) {
 			t.Errorf("doctor does not tell of the check: %+v (%v)", d.Findings, err)
 		}
@@ -192,22 +193,22 @@ func TestWholeDamageCheckHangs(t *testing.T) {
 
 // TestWholeDamagedKey: the master goes on, status names the file, and its advice repairs it.
 func TestWholeDamagedKey(t *testing.T) {
-	onFiles(t, func(t *testing.T, w *world) {
-		w.damage(filepath.Join(w.identityDir(), "sa.key"), zeroed)
-		v3 := w.host("v3")
-		w.until(time.Minute, "status names the file", func() bool {
-			return slices.ContainsFunc(v3.mustStatus().Problems, func(p api.Problem) bool {
+	onFiles(t, func(t *testing.T, w *whole.World) {
+		damage(w, filepath.Join(w.IdentityDir(), "sa.key"), zeroed)
+		v3 := w.Host("v3")
+		w.Until(time.Minute, "status names the file", func() bool {
+			return slices.ContainsFunc(v3.MustStatus().Problems, func(p api.Problem) bool {
 				return strings.Contains(p.What+p.Why, "sa.key is damaged") && strings.Contains(p.Do, "relevo step-down --force")
 			})
 		})
-		last := w.create()
-		w.undisturbed()
-		if p, found := v3.problemWith(api.CodeStandbyBehind); found {
+		last := w.Create()
+		w.Undisturbed()
+		if p, found := v3.ProblemWith(api.CodeStandbyBehind); found {
 			t.Errorf("the standby is blamed: %+v", p)
 		}
-		_, err := v3.order(api.Order{Verb: api.VerbStepDown, Force: true})
-		w.check(err)
-		w.check(w.follows("n1", 2).stores(last))
+		_, err := v3.Order(api.Order{Verb: api.VerbStepDown, Force: true})
+		w.Check(err)
+		w.Check(w.Follows("n1", 2).Stores(last))
 	})
 }
 
@@ -216,22 +217,22 @@ func TestWholeDamagedKey(t *testing.T) {
 func TestWholeConfirmerKilled(t *testing.T) {
 	for name, journaled := range map[string]bool{"journaled": true, "not journaled": false} {
 		t.Run(name, func(t *testing.T) {
-			onFiles(t, func(t *testing.T, w *world) {
-				last := w.create()
-				n2 := w.host("n2")
-				w.abruptly(func() {
-					w.host("n1").unplug()
-					n2.kill()
+			onFiles(t, func(t *testing.T, w *whole.World) {
+				last := w.Create()
+				n2 := w.Host("n2")
+				w.Abruptly(func() {
+					w.Host("n1").Unplug()
+					n2.Kill()
 				}, n2)
-				if rows, _ := filepath.Glob(filepath.Join(n2.runDir(), "*.rows")); !journaled {
-					w.check(os.Remove(rows[0]))
+				if rows, _ := filepath.Glob(filepath.Join(n2.RunDir(), "*.rows")); !journaled {
+					w.Check(os.Remove(rows[0]))
 				}
-				n2.boot()
+				n2.Boot()
 				if journaled {
-					w.until(4*n2.cfg.LeaseTTL, "n2 takes over without the wait for a lost master", func() bool { return w.master() == "n2" })
+					w.Until(4*n2.Config.LeaseTTL, "n2 takes over without the wait for a lost master", func() bool { return w.Master() == "n2" })
 				}
-				err := w.follows("n1", 2).stores(last)
-				notes := n2.lastChange().Notes
+				err := w.Follows("n1", 2).Stores(last)
+				notes := n2.LastChange().Notes
 				if (err == nil) != journaled || slices.Contains(notes, lease.LosslessNote("n2")) != journaled {
 					t.Errorf("%v; the history says %q", err, notes)
 				}

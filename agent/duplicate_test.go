@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"os"
@@ -6,24 +6,26 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"relevo.dev/relevo/test/whole"
 )
 
 // TestWholeCopiedCard: a copy of the master's SD card boots in another board. The others know that the name
 // is taken: the copy waits, and takes the name when the first board is lost.
 func TestWholeCopiedCard(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		c := w.copyCard(w.host("n1"), "10.0.0.9")
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		c := w.CopyCard(w.Host("n1"), "10.0.0.9")
 		booted := make(chan struct{})
-		go func() { c.boot(); close(booted) }()
+		go func() { c.Boot(); close(booted) }()
 		time.Sleep(5 * time.Minute)
 		select {
 		case <-booted:
 			t.Fatal("the copy takes part while the other n1 is a member")
 		default:
 		}
-		w.host("n1").crash()
-		m := w.follows("n1", 2)
-		w.until(time.Minute, "the copy takes part", func() bool {
+		w.Host("n1").Crash()
+		m := w.Follows("n1", 2)
+		w.Until(time.Minute, "the copy takes part", func() bool {
 			select {
 			case <-booted:
 				return true
@@ -31,7 +33,7 @@ func TestWholeCopiedCard(t *testing.T) {
 				return false
 			}
 		})
-		w.until(time.Minute, "the copy is a standby with the new data", func() bool { return c.copyRevision() == m.data().last() })
+		w.Until(time.Minute, "the copy is a standby with the new data", func() bool { return c.CopyRevision() == m.Data().Last() })
 	})
 }
 
@@ -39,40 +41,40 @@ func TestWholeCopiedCard(t *testing.T) {
 // before it is found out. It never runs the control plane, does not end the term of the master, and ends by
 // itself.
 func TestWholeDuplicate(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		c := w.copyCard(w.host("n1"), "10.0.0.9")
-		if err := os.Remove(filepath.Join(c.dir, "peers")); err != nil {
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		c := w.CopyCard(w.Host("n1"), "10.0.0.9")
+		if err := os.Remove(filepath.Join(c.Dir, "peers")); err != nil {
 			t.Fatal(err)
 		}
-		c.boot()
+		c.Boot()
 		select {
-		case err := <-c.done:
+		case err := <-c.Done:
 			if err == nil || !strings.Contains(err.Error(), "another machine called n1") {
 				t.Errorf("the copy ended with %v", err)
 			}
-			c.done, c.agent = nil, nil
+			c.Done, c.Agent = nil, nil
 		case <-time.After(10 * time.Minute):
 			t.Error("the copy does not end")
 		}
-		if c.data().Term != 0 || w.overlaps > 0 {
-			t.Errorf("the copy was promoted: %+v", c.data())
+		if c.Data().Term != 0 || w.Overlaps > 0 {
+			t.Errorf("the copy was promoted: %+v", c.Data())
 		}
 		time.Sleep(time.Minute)
-		if s := w.host("n2").state(); s.Holder != "n1" || s.Released || s.Term != 1 {
+		if s := w.Host("n2").State(); s.Holder != "n1" || s.Released || s.Term != 1 {
 			t.Errorf("the state is %+v", s)
 		}
-		w.ready("n1", 1)
+		w.Ready("n1", 1)
 	})
 }
 
 // TestWholeSameMachineID: hosts whose card was copied after its first start have one machine-id. The status
 // and the doctor warn of all at once.
 func TestWholeSameMachineID(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) { // which share one folder in place of /
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) { // which share one folder in place of /
 		told := func() (named string, found string) {
 			t.Helper()
-			st, err := w.host("n2").ask().Status(t.Context())
-			d, err2 := w.host("n2").ask().Doctor(t.Context())
+			st, err := w.Host("n2").Ask().Status(t.Context())
+			d, err2 := w.Host("n2").Ask().Doctor(t.Context())
 			if err != nil || err2 != nil {
 				t.Fatal(err, err2)
 			}
@@ -91,10 +93,10 @@ func TestWholeSameMachineID(t *testing.T) {
 		if named, found := told(); named != "" || !strings.HasPrefix(found, "ok ") {
 			t.Errorf("the status names %q, %s", named, found)
 		}
-		if err := os.MkdirAll(filepath.Join(w.machine, "etc"), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Join(w.Machine, "etc"), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(w.machine, "etc/machine-id"), []byte("0123456789abcdef0123456789abcdef\n"), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(w.Machine, "etc/machine-id"), []byte("0123456789abcdef0123456789abcdef\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 		if named, found := told(); named != "n1, n2, n3" || found != "warning a card was copied after its first start: n1 has the machine-id of this host; n3 has the machine-id of this host" {

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"errors"
@@ -11,14 +11,15 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/legacy"
+	"relevo.dev/relevo/test/whole"
 )
 
 // leveled waits until the voters have recorded that all of them give pledges.
-func (w *world) leveled() {
-	w.t.Helper()
-	w.until(time.Minute, "the feature level is recorded", func() bool {
-		for _, h := range w.hosts {
-			if h.isServer(h.name) && h.state().Tenure().Level != lease.Level {
+func leveled(w *whole.World) {
+	w.T.Helper()
+	w.Until(time.Minute, "the feature level is recorded", func() bool {
+		for _, h := range w.Hosts {
+			if h.IsServer(h.Name) && h.State().Tenure().Level != lease.Level {
 				return false
 			}
 		}
@@ -27,29 +28,29 @@ func (w *world) leveled() {
 }
 
 // uncover gives h an API that the kernel fence does not cover, so it is stopped before its lease ends.
-func (h *testHost) uncover() {
-	h.set(func() { h.uncovered, h.mayWait = errors.New("its port is forwarded"), false })
+func uncover(h *whole.Host) {
+	h.Set(func() { h.Uncovered, h.WaitAllowed = errors.New("its port is forwarded"), false })
 }
 
-// answers returns how many of the requests within d the API of h has answered by their end.
-func (h *testHost) answers(d time.Duration) int {
-	before := len(h.acknowledged())
-	h.requestFor(d)
-	return len(h.acknowledged()) - before
+// answersClients returns how many of the requests within d the API of h has answered by their end.
+func answersClients(h *whole.Host, d time.Duration) int {
+	before := len(h.Acknowledged())
+	h.RequestFor(d)
+	return len(h.Acknowledged()) - before
 }
 
 // holdRaft keeps the raft of h from talking to anybody until the returned function is called, as a card that stores
 // no vote does. All other calls pass.
-func (w *world) holdRaft(h *testHost) (release func()) {
+func holdRaft(w *whole.World, h *whole.Host) (release func()) {
 	released := make(chan struct{})
-	for _, o := range w.hosts {
-		o.set(func() {
-			o.wrap = func(c net.Conn) net.Conn {
-				return &raftHolder{Conn: c, holds: o == h || c.RemoteAddr().String() == h.ip, released: released}
+	for _, o := range w.Hosts {
+		o.Set(func() {
+			o.Wrap = func(c net.Conn) net.Conn {
+				return &raftHolder{Conn: c, holds: o == h || c.RemoteAddr().String() == h.IP, released: released}
 			}
 		})
 	}
-	w.net.Drop(h.ip)
+	w.Net.Drop(h.IP)
 	return func() { close(released) }
 }
 
@@ -74,36 +75,36 @@ func (c *raftHolder) Write(b []byte) (int, error) {
 // TestWholeLeaseWithoutArbiter: the arbiter is unplugged, and no election succeeds. The master keeps serving, also
 // without a kernel fence that it could wait behind.
 func TestWholeLeaseWithoutArbiter(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1, v3 := w.host("n1"), w.host("v3")
-		v3.becomeArbiter()
-		w.leveled()
-		n1.confirmedBy("n2")
-		n1.uncover()
-		w.isolate(v3, true)
-		release := w.holdRaft(n1)
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1, v3 := w.Host("n1"), w.Host("v3")
+		v3.BecomeArbiter()
+		leveled(w)
+		confirmedBy(n1, "n2")
+		uncover(n1)
+		w.Isolate(v3, true)
+		release := holdRaft(w, n1)
 		time.Sleep(2 * time.Second)
-		if n := n1.answers(30 * time.Second); n < 590 || n1.arbiter() != "" {
-			t.Errorf("with the arbiter %q, %d of 600 requests are answered", n1.arbiter(), n)
+		if n := answersClients(n1, 30*time.Second); n < 590 || n1.Arbiter() != "" {
+			t.Errorf("with the arbiter %q, %d of 600 requests are answered", n1.Arbiter(), n)
 		}
-		w.isolate(v3, false) // the others elect an arbiter, of which n1's raft hears nothing
-		if n := n1.answers(30 * time.Second); n < 590 || n1.arbiter() != "" || v3.arbiter() == "" {
-			t.Errorf("with the arbiter %q, %d of 600 requests are answered", v3.arbiter(), n)
+		w.Isolate(v3, false) // the others elect an arbiter, of which n1's raft hears nothing
+		if n := answersClients(n1, 30*time.Second); n < 590 || n1.Arbiter() != "" || v3.Arbiter() == "" {
+			t.Errorf("with the arbiter %q, %d of 600 requests are answered", v3.Arbiter(), n)
 		}
 		release()
-		w.ready("n1", 1)
-		w.undisturbed()
+		w.Ready("n1", 1)
+		w.Undisturbed()
 	})
 }
 
 // TestWholeCoverageUnknown: a check of the kernel fence that gets no response does not cost the history its note.
 func TestWholeCoverageUnknown(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n2 := w.host("n2")
-		n2.set(func() { n2.uncovered = errDropped })
-		w.host("n1").crash()
-		w.until(time.Minute, "the history has the promotion of n2", func() bool {
-			history := n2.state().History
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n2 := w.Host("n2")
+		n2.Set(func() { n2.Uncovered = whole.ErrDropped })
+		w.Host("n1").Crash()
+		w.Until(time.Minute, "the history has the promotion of n2", func() bool {
+			history := n2.State().History
 			_, noted := legacy.PromotedIn(history[len(history)-1].Notes, "n2")
 			return noted
 		})
@@ -119,28 +120,28 @@ func TestWholeSwitchReboots(t *testing.T) {
 		stops     bool
 	}{{5 * time.Second, nil, false}, {20 * time.Second, nil, false}, {70 * time.Second, nil, true}, {20 * time.Second, errors.New("forwarded"), true}} {
 		t.Run(fmt.Sprint(c.off, c.uncovered), func(t *testing.T) {
-			whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
-				n1 := w.host("n1")
-				n1.uncovered = c.uncovered
-				n1.adopt(100)
-				w.start()
-				w.steady("n1", 1)
-				w.leveled()
-				n1.confirmedBy("n2")
-				for _, h := range w.hosts {
-					w.isolate(h, true)
+			whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+				n1 := w.Host("n1")
+				n1.Uncovered = c.uncovered
+				n1.Adopt(100)
+				w.Start()
+				w.Steady("n1", 1)
+				leveled(w)
+				confirmedBy(n1, "n2")
+				for _, h := range w.Hosts {
+					w.Isolate(h, true)
 				}
-				if n := n1.answers(c.off); n > 0 {
+				if n := answersClients(n1, c.off); n > 0 {
 					t.Errorf("%d requests are answered without a standby", n)
 				}
-				for _, h := range w.hosts {
-					w.isolate(h, false)
+				for _, h := range w.Hosts {
+					w.Isolate(h, false)
 				}
 				if !c.stops {
-					w.until(2*time.Second, "n1 answers", func() bool { return n1.answers(50*time.Millisecond) > 0 })
+					w.Until(2*time.Second, "n1 answers", func() bool { return answersClients(n1, 50*time.Millisecond) > 0 })
 				}
-				w.ready("n1", 1)
-				if stops := w.planeStops(); (stops > 0) != c.stops {
+				w.Ready("n1", 1)
+				if stops := planeStops(w); (stops > 0) != c.stops {
 					t.Errorf("the control plane was stopped %d times", stops)
 				}
 			})
@@ -150,47 +151,47 @@ func TestWholeSwitchReboots(t *testing.T) {
 
 // TestWholeSwitchRebootsTwice: the lease lapses again while the master resumes. The promotion that this cuts off is no failure.
 func TestWholeSwitchRebootsTwice(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1 := w.host("n1")
-		n1.set(func() { n1.readyAt = time.Now().Add(25 * time.Second) })
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1 := w.Host("n1")
+		n1.Set(func() { n1.ReadyAt = time.Now().Add(25 * time.Second) })
 		for range 2 {
-			for _, h := range w.hosts {
-				w.isolate(h, true)
+			for _, h := range w.Hosts {
+				w.Isolate(h, true)
 			}
-			w.until(time.Minute, "the lease has lapsed", func() bool { return n1.phase() == lease.Named })
-			for _, h := range w.hosts {
-				w.isolate(h, false)
+			w.Until(time.Minute, "the lease has lapsed", func() bool { return n1.Phase() == lease.Named })
+			for _, h := range w.Hosts {
+				w.Isolate(h, false)
 			}
-			w.until(time.Minute, "n1 has it again", func() bool { return n1.phase() != lease.Named })
+			w.Until(time.Minute, "n1 has it again", func() bool { return n1.Phase() != lease.Named })
 		}
-		w.ready("n1", 1)
-		w.undisturbed()
+		w.Ready("n1", 1)
+		w.Undisturbed()
 	})
 }
 
 // TestWholeSilentMasterStops: a master that is cut off waits in silence beside the next one. It stops when it hears
 // of that, or when its firewall is flushed.
 func TestWholeSilentMasterStops(t *testing.T) {
-	for name, end := range map[string]func(*world, *testHost){
-		"newer term": func(w *world, h *testHost) { w.isolate(h, false) },
-		"flush": func(w *world, h *testHost) {
-			w.allowOverlap() // until the agent has noticed
-			h.set(func() { h.fenceAt, h.noWatch = 0, true })
+	for name, end := range map[string]func(*whole.World, *whole.Host){
+		"newer term": func(w *whole.World, h *whole.Host) { w.Isolate(h, false) },
+		"flush": func(w *whole.World, h *whole.Host) {
+			allowOverlap(w) // until the agent has noticed
+			h.Set(func() { h.FenceAt, h.NoWatch = 0, true })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-				n1 := w.host("n1")
-				n1.setSynchronous(false)
-				w.isolate(n1, true)
-				w.follows("n1", 2)
-				if n := n1.answers(5 * time.Second); n > 0 || !n1.serving() {
-					t.Errorf("n1 runs: %v, and has answered %d requests", n1.serving(), n)
+			whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+				n1 := w.Host("n1")
+				n1.SetSynchronous(false)
+				w.Isolate(n1, true)
+				w.Follows("n1", 2)
+				if n := answersClients(n1, 5*time.Second); n > 0 || !n1.Serving() {
+					t.Errorf("n1 runs: %v, and has answered %d requests", n1.Serving(), n)
 				}
 				end(w, n1)
-				w.until(3*time.Second, "n1 has stopped", func() bool { return !n1.serving() })
-				w.isolate(n1, false)
-				w.until(time.Minute, "n1 is a standby", func() bool { return n1.phase() == lease.Standby })
+				w.Until(3*time.Second, "n1 has stopped", func() bool { return !n1.Serving() })
+				w.Isolate(n1, false)
+				w.Until(time.Minute, "n1 is a standby", func() bool { return n1.Phase() == lease.Standby })
 			})
 		})
 	}
@@ -198,21 +199,21 @@ func TestWholeSilentMasterStops(t *testing.T) {
 
 // TestWholeAnnouncedRestart: the master's next agent takes longer than a lease. Nothing stops, unless it does not come at all.
 func TestWholeAnnouncedRestart(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1 := w.host("n1")
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1 := w.Host("n1")
 		restart := func() {
-			n1.confirmedBy("n2")
-			n1.set(func() { n1.restarting, n1.upgraded = true, true })
-			n1.ends()
+			confirmedBy(n1, "n2")
+			n1.Set(func() { n1.Restarting, n1.Upgraded = true, true })
+			n1.Ends()
 		}
 		restart()
-		n1.requestFor(25 * time.Second)
-		n1.boot()
-		w.ready("n1", 1)
-		w.undisturbed()
+		n1.RequestFor(25 * time.Second)
+		n1.Boot()
+		w.Ready("n1", 1)
+		w.Undisturbed()
 		restart()
-		n1.requestFor(time.Second)
-		if lost := w.follows("n1", 2).lostFrom(n1); len(lost) > 0 {
+		n1.RequestFor(time.Second)
+		if lost := w.Follows("n1", 2).LostFrom(n1); len(lost) > 0 {
 			t.Errorf("lost: %v", lost)
 		}
 	})
@@ -220,13 +221,13 @@ func TestWholeAnnouncedRestart(t *testing.T) {
 
 // TestWholeDeadMasterAlwaysReplaced: no number of earlier failovers keeps a standby from taking over.
 func TestWholeDeadMasterAlwaysReplaced(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		master := w.host("n1")
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		master := w.Host("n1")
 		for term := uint64(2); term <= 6; term++ {
-			master.crash()
-			next := w.follows(master.name, term)
-			master.boot()
-			w.steady(next.name, term)
+			master.Crash()
+			next := w.Follows(master.Name, term)
+			master.Boot()
+			w.Steady(next.Name, term)
 			master = next
 		}
 	})
@@ -236,17 +237,17 @@ func TestWholeDeadMasterAlwaysReplaced(t *testing.T) {
 func TestWholeBusyStandbyComesLast(t *testing.T) {
 	for want, busy := range map[string]bool{"n2": false, "n3": true} {
 		t.Run(want, func(t *testing.T) {
-			founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-				n1, n2 := w.host("n1"), w.host("n2")
-				n1.confirmedBy("n2", "n3")
+			whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+				n1, n2 := w.Host("n1"), w.Host("n2")
+				confirmedBy(n1, "n2", "n3")
 				card := make(chan struct{})
 				defer close(card)
 				if busy {
-					n2.set(func() { n2.hangs = card })
+					n2.Set(func() { n2.Hangs = card })
 				}
-				n1.crash()
-				if next := w.follows("n1", 2); next.name != want {
-					t.Errorf("%s has taken over", next.name)
+				n1.Crash()
+				if next := w.Follows("n1", 2); next.Name != want {
+					t.Errorf("%s has taken over", next.Name)
 				}
 			})
 		})
@@ -256,17 +257,17 @@ func TestWholeBusyStandbyComesLast(t *testing.T) {
 // TestWholePromotionIsNoted: a new master knows no arbiter just when it notes its promotion, which the web UI and
 // notifications wait for.
 func TestWholePromotionIsNoted(t *testing.T) {
-	founded(t, "n1 n2 v3 v4 v5", func(t *testing.T, w *world) {
-		n2 := w.host("n2")
-		w.until(time.Minute, "five vote", func() bool { return len(n2.voters()) == 5 })
-		w.host("v3").becomeArbiter()
-		w.ready("n1", 1)
-		n2.set(func() { n2.readyAt = time.Now().Add(12 * time.Second) })
-		w.host("n1").crash()
-		w.until(time.Minute, "n2 is being promoted", func() bool { return n2.phase() == lease.Promoting })
-		release := w.holdRaft(n2)
-		w.follows("n1", 2)
+	whole.Founded(t, "n1 n2 v3 v4 v5", func(t *testing.T, w *whole.World) {
+		n2 := w.Host("n2")
+		w.Until(time.Minute, "five vote", func() bool { return len(n2.Voters()) == 5 })
+		w.Host("v3").BecomeArbiter()
+		w.Ready("n1", 1)
+		n2.Set(func() { n2.ReadyAt = time.Now().Add(12 * time.Second) })
+		w.Host("n1").Crash()
+		w.Until(time.Minute, "n2 is being promoted", func() bool { return n2.Phase() == lease.Promoting })
+		release := holdRaft(w, n2)
+		w.Follows("n1", 2)
 		release()
-		w.until(time.Minute, "the history has the promotion", func() bool { return n2.notedOfLastChange("n2 promoted in") })
+		w.Until(time.Minute, "the history has the promotion", func() bool { return notedOfLastChange(n2, "n2 promoted in") })
 	})
 }

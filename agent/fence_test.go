@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"context"
@@ -11,26 +11,19 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/test/whole"
 )
 
-// fenceDevice calls the device of the test.
-func (w *world) fenceDevice(ctx context.Context, o mastership.FenceOrder) error {
-	w.mu.Lock()
-	f := w.fence
-	w.mu.Unlock()
-	return f(ctx, o)
-}
-
 // fenced is founded with a fence device.
-func fenced(t *testing.T, device func(w *world, ctx context.Context, o mastership.FenceOrder) error, f func(t *testing.T, w *world)) {
-	whole(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		w.fence = func(ctx context.Context, o mastership.FenceOrder) error { return device(w, ctx, o) }
-		for _, h := range w.hosts {
-			h.cfg.Fence = config.Fence{Command: []string{"/bin/false"}, Timeout: 10 * time.Second}
+func fenced(t *testing.T, device func(w *whole.World, ctx context.Context, o mastership.FenceOrder) error, f func(t *testing.T, w *whole.World)) {
+	whole.Run(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		w.Fence = func(ctx context.Context, o mastership.FenceOrder) error { return device(w, ctx, o) }
+		for _, h := range w.Hosts {
+			h.Config.Fence = config.Fence{Command: []string{"/bin/false"}, Timeout: 10 * time.Second}
 		}
-		w.hosts[0].adopt(100)
-		w.start()
-		w.steady("n1", 1)
+		w.Hosts[0].Adopt(100)
+		w.Start()
+		w.Steady("n1", 1)
 		f(t, w)
 	})
 }
@@ -39,23 +32,23 @@ func fenced(t *testing.T, device func(w *world, ctx context.Context, o mastershi
 // lease ends.
 func TestWholeFenceDevice(t *testing.T) {
 	var asked []mastership.FenceOrder
-	fenced(t, func(w *world, ctx context.Context, o mastership.FenceOrder) error {
+	fenced(t, func(w *whole.World, ctx context.Context, o mastership.FenceOrder) error {
 		asked = append(asked, o)
-		w.host(o.Node).unplug()
-		return spend(ctx, 300*time.Millisecond)
-	}, func(t *testing.T, w *world) {
-		n1 := w.host("n1")
-		n1.ignoreStops() // or it stops before it is fenced
-		w.isolate(n1, true)
-		cut, tm := w.now(), lease.Timings{TTL: 6 * time.Second}
-		m := w.follows("n1", 2)
-		if !strings.Contains(m.lastChange().Reason, "the fence confirmed") {
-			t.Errorf("the reason is %q", m.lastChange().Reason)
+		w.Host(o.Node).Unplug()
+		return whole.Spend(ctx, 300*time.Millisecond)
+	}, func(t *testing.T, w *whole.World) {
+		n1 := w.Host("n1")
+		n1.IgnoreStops() // or it stops before it is fenced
+		w.Isolate(n1, true)
+		cut, tm := w.Now(), lease.Timings{TTL: 6 * time.Second}
+		m := w.Follows("n1", 2)
+		if !strings.Contains(m.LastChange().Reason, "the fence confirmed") {
+			t.Errorf("the reason is %q", m.LastChange().Reason)
 		}
-		if len(asked) != 1 || asked[0].Node != "n1" || asked[0].Term != 1 || asked[0].Address != n1.ip || asked[0].Cluster != "home" {
+		if len(asked) != 1 || asked[0].Node != "n1" || asked[0].Term != 1 || asked[0].Address != n1.IP || asked[0].Cluster != "home" {
 			t.Errorf("the device was told %+v", asked)
 		}
-		if d := w.now() - cut; d > tm.Wait() {
+		if d := w.Now() - cut; d > tm.Wait() {
 			t.Errorf("with the fence the API is back after %v, which is more than the lease", d)
 		}
 	})
@@ -63,16 +56,19 @@ func TestWholeFenceDevice(t *testing.T) {
 
 // TestWholeFenceFails: if the device refuses or does not answer, the standby waits for the end of the lease.
 func TestWholeFenceFails(t *testing.T) {
-	for name, device := range map[string]func(w *world, ctx context.Context, o mastership.FenceOrder) error{
-		"refuses": func(*world, context.Context, mastership.FenceOrder) error { return errors.New("no such socket") },
-		"hangs":   func(_ *world, ctx context.Context, _ mastership.FenceOrder) error { <-ctx.Done(); return ctx.Err() },
+	for name, device := range map[string]func(w *whole.World, ctx context.Context, o mastership.FenceOrder) error{
+		"refuses": func(*whole.World, context.Context, mastership.FenceOrder) error { return errors.New("no such socket") },
+		"hangs": func(_ *whole.World, ctx context.Context, _ mastership.FenceOrder) error {
+			<-ctx.Done()
+			return ctx.Err()
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			fenced(t, device, func(t *testing.T, w *world) {
-				w.host("n1").ignoreStops()
-				w.isolate(w.host("n1"), true)
-				m := w.follows("n1", 2)
-				if r := m.lastChange().Reason; strings.Contains(r, "fence") || !strings.Contains(r, "did not renew") {
+			fenced(t, device, func(t *testing.T, w *whole.World) {
+				w.Host("n1").IgnoreStops()
+				w.Isolate(w.Host("n1"), true)
+				m := w.Follows("n1", 2)
+				if r := m.LastChange().Reason; strings.Contains(r, "fence") || !strings.Contains(r, "did not renew") {
 					t.Errorf("the reason is %q", r)
 				}
 			})
@@ -84,26 +80,26 @@ func TestWholeFenceFails(t *testing.T) {
 // marked as out of service, since no device has confirmed that. A master that gave its term back is not
 // marked.
 func TestWholeLostNode(t *testing.T) {
-	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *world) {
-		w.host("n1").crash()
-		m := w.follows("n1", 2)
-		w.until(time.Minute, "n1 is marked", func() bool { _, ok := w.kubernetes.marked()["n1"]; return ok })
-		if w.kubernetes.marked()["n1"] {
+	whole.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *whole.World) {
+		w.Host("n1").Crash()
+		m := w.Follows("n1", 2)
+		w.Until(time.Minute, "n1 is marked", func() bool { _, ok := w.Kubernetes.Marked()["n1"]; return ok })
+		if w.Kubernetes.Marked()["n1"] {
 			t.Error("n1 is marked as off, and no device has confirmed that")
 		}
-		w.kubernetes.mu.Lock()
-		w.kubernetes.fails = 3
-		if !slices.Contains(w.kubernetes.leases, "n1") {
+		w.Kubernetes.Mu.Lock()
+		w.Kubernetes.Fails = 3
+		if !slices.Contains(w.Kubernetes.Leases, "n1") {
 			t.Error("its leases were not cleared")
 		}
-		w.kubernetes.mu.Unlock()
-		w.host("n1").boot()
-		w.until(2*time.Minute, "the mark of n1 is gone", func() bool { return len(w.kubernetes.marked()) == 0 })
-		w.ready(m.name, 2)
-		m.shutdown()
-		w.follows(m.name, 3)
+		w.Kubernetes.Mu.Unlock()
+		w.Host("n1").Boot()
+		w.Until(2*time.Minute, "the mark of n1 is gone", func() bool { return len(w.Kubernetes.Marked()) == 0 })
+		w.Ready(m.Name, 2)
+		m.Shutdown()
+		w.Follows(m.Name, 3)
 		time.Sleep(time.Minute)
-		if got := w.kubernetes.marked(); len(got) > 0 {
+		if got := w.Kubernetes.Marked(); len(got) > 0 {
 			t.Errorf("after a planned change %v are marked", got)
 		}
 	})
@@ -112,12 +108,15 @@ func TestWholeLostNode(t *testing.T) {
 // TestWholeFencedNode: if a fence device confirmed that the master is off, its Node is marked as out of
 // service, and the history says so.
 func TestWholeFencedNode(t *testing.T) {
-	device := func(w *world, _ context.Context, o mastership.FenceOrder) error { w.host(o.Node).unplug(); return nil }
-	fenced(t, device, func(t *testing.T, w *world) {
-		w.isolate(w.host("n1"), true)
-		m := w.follows("n1", 2)
-		w.until(time.Minute, "n1 is marked as off", func() bool { return w.kubernetes.marked()["n1"] })
-		if c := m.lastChange(); !c.Fenced || c.Released {
+	device := func(w *whole.World, _ context.Context, o mastership.FenceOrder) error {
+		w.Host(o.Node).Unplug()
+		return nil
+	}
+	fenced(t, device, func(t *testing.T, w *whole.World) {
+		w.Isolate(w.Host("n1"), true)
+		m := w.Follows("n1", 2)
+		w.Until(time.Minute, "n1 is marked as off", func() bool { return w.Kubernetes.Marked()["n1"] })
+		if c := m.LastChange(); !c.Fenced || c.Released {
 			t.Errorf("the history says %+v", c)
 		}
 	})

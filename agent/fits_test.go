@@ -9,13 +9,17 @@ import (
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 )
 
 // TestCheckHost feeds the same files to `relevo config check` and to an agent that starts: what one
 // refuses, the other refuses for the same reason.
 func TestCheckHost(t *testing.T) {
-	dir, _ := foundCluster(t) // home, and this host is m1
+	dir := t.TempDir()
+	if _, err := peer.Init(filepath.Join(dir, "pki"), filepath.Join(dir, "gossip.key"), "home", "m1"); err != nil {
+		t.Fatal(err)
+	}
 	file := filepath.Join(dir, "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"os"
@@ -7,31 +7,32 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/test/whole"
 )
 
 // TestWholeVoterWithoutRoom: its card was full before anything could be reserved. Package quorum has the test of a
 // reservation, on real file systems.
 func TestWholeVoterWithoutRoom(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1 := w.host("n1")
-		n2 := w.host("n2")
-		n2.becomeArbiter()
-		n1.listsOnly()
-		spare := filepath.Join(w.host("v3").dir, cluster.QuorumDir, "ballot.new")
-		w.check(os.Symlink("/dev/full", spare+".link"), os.Rename(spare+".link", spare))
-		for _, h := range w.hosts {
-			h.advisesOnly("free some space on v3", false)
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1 := w.Host("n1")
+		n2 := w.Host("n2")
+		n2.BecomeArbiter()
+		n1.ListsOnly()
+		spare := filepath.Join(w.Host("v3").Dir, cluster.QuorumDir, "ballot.new")
+		w.Check(os.Symlink("/dev/full", spare+".link"), os.Rename(spare+".link", spare))
+		for _, h := range w.Hosts {
+			advisesOnly(h, "free some space on v3", false)
 		}
-		if err := n2.agent.cluster.Quorum.TransferTo(t.Context(), "v3"); err == nil || w.host("v3").arbiter() != "n2" {
+		if err := n2.Agent.Cluster.Quorum.TransferTo(t.Context(), "v3"); err == nil || w.Host("v3").Arbiter() != "n2" {
 			t.Errorf("v3 has tried to become the arbiter: %v", err)
 		}
-		n1.becomeArbiter()
-		w.until(time.Minute, "the master hands the arbiter's role to n2", n2.isArbiter)
-		w.host("v3").advisesOnly("free some space on v3", false)
-		n1.crash()
+		n1.BecomeArbiter()
+		w.Until(time.Minute, "the master hands the arbiter's role to n2", n2.IsArbiter)
+		advisesOnly(w.Host("v3"), "free some space on v3", false)
+		n1.Crash()
 		time.Sleep(20 * time.Second)
-		n2.warns("v3 cannot store a vote", "")
-		w.check(os.Remove(spare))
-		w.follows("n1", 2)
+		warns(n2, "v3 cannot store a vote", "")
+		w.Check(os.Remove(spare))
+		w.Follows("n1", 2)
 	})
 }

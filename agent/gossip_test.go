@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"context"
@@ -13,25 +13,26 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/test/whole"
 )
 
 // believeLie has the arbiter act for an hour of lies in gossip, and returns the servers before and after. lie
 // changes the members as gossip has them. It works below Serf, which refutes such lies by itself.
-func (w *world) believeLie(lie func(arbiter string, ms []gossip.Member) []gossip.Member) (before, after string) {
-	w.t.Helper()
-	a := w.host(w.hosts[0].arbiter())
+func believeLie(w *whole.World, lie func(arbiter string, ms []gossip.Member) []gossip.Member) (before, after string) {
+	w.T.Helper()
+	a := w.Host(w.Hosts[0].Arbiter())
 	now := func() string {
-		servers, err := a.servers()
+		servers, err := a.Servers()
 		if err != nil {
-			w.t.Fatal(err)
+			w.T.Fatal(err)
 		}
 		return fmt.Sprint(servers)
 	}
 	before = now()
-	ms := lie(a.name, slices.Clone(a.members()))
+	ms := lie(a.Name, slices.Clone(a.Members()))
 	since := func(string) time.Time { return time.Now().Add(-time.Hour) }
 	for range 3 { // a new voter is a server without a vote first
-		a.agent.membership.TendVoters(w.t.Context(), ms, since)
+		a.Agent.Membership.TendVoters(w.T.Context(), ms, since)
 	}
 	return before, now()
 }
@@ -69,10 +70,10 @@ func victim(arbiter string, ms []gossip.Member) int {
 func TestWholeGossipLies(t *testing.T) {
 	for name, lie := range liesAboutVoters {
 		t.Run(name, func(t *testing.T) {
-			founded(t, "n1 n2 v3 v4", func(t *testing.T, w *world) {
-				w.enrolled(4)
-				w.voteless()
-				if before, after := w.believeLie(lie); before != after {
+			whole.Founded(t, "n1 n2 v3 v4", func(t *testing.T, w *whole.World) {
+				w.Enrolled(4)
+				w.Voteless()
+				if before, after := believeLie(w, lie); before != after {
 					t.Errorf("the servers were %s, and are %s", before, after)
 				}
 			})
@@ -83,27 +84,27 @@ func TestWholeGossipLies(t *testing.T) {
 // TestWholeGossipThief: a program with the gossip key and without a certificate changes nothing: not by
 // wanting to vote, by saying that others have left, or by taking their names.
 func TestWholeGossipThief(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1, n2 := w.host("n1"), w.host("n2")
-		w.steady("n1", 1)
-		w.enrolled(3)
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1, n2 := w.Host("n1"), w.Host("n2")
+		w.Steady("n1", 1)
+		w.Enrolled(3)
 		voters := func() string {
-			servers, err := n1.servers()
+			servers, err := n1.Servers()
 			if err != nil {
 				t.Fatal(err)
 			}
 			return fmt.Sprint(servers)
 		}
 		before := voters()
-		keys, err := peer.ReadGossipKeys(n1.cfg.Gossip.KeyFile)
+		keys, err := peer.ReadGossipKeys(n1.Config.Gossip.KeyFile)
 		if err != nil {
 			t.Fatal(err)
 		}
 		thief := func(name, ip string) (*gossip.Pool, func()) {
 			p, err := gossip.New(gossip.Config{Node: name, BindAddr: ip, Port: 7946, Keys: keys, Log: slog.New(slog.DiscardHandler),
 				Tags:      map[string]string{cluster.TagVoter: "1", cluster.TagCandidate: "1", cluster.TagPeerPort: "7947", cluster.TagTrust: "99999", cluster.TagTerm: "99"},
-				Join:      func(context.Context) []string { return []string{n1.ip + ":7946", n2.ip + ":7946"} },
-				Transport: func(ip string, port int) (memberlist.NodeAwareTransport, error) { return w.net.NewGossip(ip, port) }})
+				Join:      func(context.Context) []string { return []string{n1.IP + ":7946", n2.IP + ":7946"} },
+				Transport: func(ip string, port int) (memberlist.NodeAwareTransport, error) { return w.Net.NewGossip(ip, port) }})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -118,13 +119,13 @@ func TestWholeGossipThief(t *testing.T) {
 			defer stop()
 			evil = append(evil, p)
 		}
-		w.until(time.Minute, "the thieves are in the gossip", func() bool { return len(n1.members()) == 5 })
+		w.Until(time.Minute, "the thieves are in the gossip", func() bool { return len(n1.Members()) == 5 })
 		for range 20 {
 			evil[0].Remove("n2")
 			evil[0].Remove("v3")
 			time.Sleep(2 * time.Second)
 		}
-		if !n1.agent.cluster.IsMemberAddr(n2.ip) || n1.agent.cluster.IsMemberAddr("10.0.0.90") {
+		if !n1.Agent.Cluster.IsMemberAddr(n2.IP) || n1.Agent.Cluster.IsMemberAddr("10.0.0.90") {
 			t.Error("a thief has a member's place at the port, or a member has none")
 		}
 		_, stop := thief("n2", "10.0.0.95")
@@ -134,14 +135,14 @@ func TestWholeGossipThief(t *testing.T) {
 		if now := voters(); now != before {
 			t.Errorf("the servers were %s, and are %s", before, now)
 		}
-		if w.master() != "n1" || n1.term() != 1 {
-			t.Errorf("the master is %s in term %d", w.master(), n1.term())
+		if w.Master() != "n1" || n1.Term() != 1 {
+			t.Errorf("the master is %s in term %d", w.Master(), n1.Term())
 		}
-		for _, h := range w.hosts {
+		for _, h := range w.Hosts {
 			select {
-			case err := <-h.done:
-				t.Errorf("%s ended: %v", h.name, err)
-				h.done <- nil
+			case err := <-h.Done:
+				t.Errorf("%s ended: %v", h.Name, err)
+				h.Done <- nil
 			default:
 			}
 		}

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"slices"
@@ -6,20 +6,21 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/test/whole"
 )
 
 // TestWholeOwnGossipPort: a board that gives its port to another program stays a member, and so can one of an older
 // release, which does not take the cluster's port.
 func TestWholeOwnGossipPort(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n2 := w.host("n2")
-		n2.shutdown()
-		n2.cfg.Gossip.Port = 7945
-		n2.boot()
-		w.until(2*time.Minute, "n1 knows the new port", func() bool {
-			m, err := w.host("n1").ask().Members(t.Context())
-			return err == nil && slices.ContainsFunc(m.Members, func(m api.Member) bool { return m.Address == n2.ip+":7945" && m.Status == "alive" })
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n2 := w.Host("n2")
+		n2.Shutdown()
+		n2.Config.Gossip.Port = 7945
+		n2.Boot()
+		w.Until(2*time.Minute, "n1 knows the new port", func() bool {
+			m, err := w.Host("n1").Ask().Members(t.Context())
+			return err == nil && slices.ContainsFunc(m.Members, func(m api.Member) bool { return m.Address == n2.IP+":7945" && m.Status == "alive" })
 		})
-		w.ready("n1", 1)
+		w.Ready("n1", 1)
 	})
 }

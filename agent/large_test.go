@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/test/whole"
 )
 
 // idleCost is what agents use in a minute without a change, in bytes.
@@ -31,38 +32,38 @@ func idleCostOf(t *testing.T, size int) (cost idleCost) {
 	for i := 6; i <= size; i++ {
 		names += fmt.Sprint(" a", i)
 	}
-	bubble(t, names, func(t *testing.T, w *world) {
-		n1 := w.hosts[0]
-		n1.adopt(100)
-		for i, h := range w.hosts {
-			h.boot()
+	whole.RunSerial(t, names, func(t *testing.T, w *whole.World) {
+		n1 := w.Hosts[0]
+		n1.Adopt(100)
+		for i, h := range w.Hosts {
+			h.Boot()
 			var services []catalog.Entry
 			for port := 80; port < 90; port++ {
-				services = append(services, catalog.Entry{ID: fmt.Sprint(port), Name: fmt.Sprint(h.name, "-", port), Type: "_http._tcp", Port: port})
+				services = append(services, catalog.Entry{ID: fmt.Sprint(port), Name: fmt.Sprint(h.Name, "-", port), Type: "_http._tcp", Port: port})
 			}
-			h.catalog().Set(catalog.File, services, nil)
+			h.Catalog().Set(catalog.File, services, nil)
 			if i == 4 {
-				w.until(time.Minute, "five hosts vote", func() bool { return len(n1.voters()) == 5 })
-				w.steady("n1", 1)
+				w.Until(time.Minute, "five hosts vote", func() bool { return len(n1.Voters()) == 5 })
+				w.Steady("n1", 1)
 			}
 		}
-		w.enrolled(size)
+		w.Enrolled(size)
 		time.Sleep(time.Minute) // the work of the start
 
-		arbiter := w.host(n1.arbiter())
+		arbiter := w.Host(n1.Arbiter())
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		received := w.net.Received(arbiter.ip)
+		received := w.Net.Received(arbiter.IP)
 		time.Sleep(time.Minute)
 		runtime.ReadMemStats(&after)
-		cost = idleCost{int(after.TotalAlloc-before.TotalAlloc) / size, w.net.Received(arbiter.ip) - received}
+		cost = idleCost{int(after.TotalAlloc-before.TotalAlloc) / size, w.Net.Received(arbiter.IP) - received}
 
-		last := w.hosts[size-1]
-		if err := last.agent.cluster.Arbiter.Await(t.Context()); err != nil {
-			t.Errorf("%s finds no arbiter: %v", last.name, err)
+		last := w.Hosts[size-1]
+		if err := last.Agent.Cluster.Arbiter.Await(t.Context()); err != nil {
+			t.Errorf("%s finds no arbiter: %v", last.Name, err)
 		}
-		if s, err := last.ask().Status(t.Context()); err != nil || s.Degraded() {
-			t.Errorf("status on %s: %+v, %v", last.name, s.Problems, err)
+		if s, err := last.Ask().Status(t.Context()); err != nil || s.Degraded() {
+			t.Errorf("status on %s: %+v, %v", last.Name, s.Problems, err)
 		}
 	})
 	return cost

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/test/whole"
 )
 
 // TestWholeNetworkGap: the host of the master or of the arbiter has no network for two seconds, as with DHCP,
@@ -16,32 +17,32 @@ func TestWholeNetworkGap(t *testing.T) {
 	for _, of := range []string{"master", "arbiter"} {
 		for _, dead := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s-%v", of, dead), func(t *testing.T) {
-				founded(t, "n1 n2 n3 n4", func(t *testing.T, w *world) {
-					n1 := w.host("n1")
+				whole.Founded(t, "n1 n2 n3 n4", func(t *testing.T, w *whole.World) {
+					n1 := w.Host("n1")
 					least := time.Hour
 					look := func(d time.Duration) {
-						for end := w.now() + d; w.now() < end; time.Sleep(20 * time.Millisecond) {
-							least = min(least, n1.leaseEnd()-w.now())
+						for end := w.Now() + d; w.Now() < end; time.Sleep(20 * time.Millisecond) {
+							least = min(least, n1.LeaseEnd()-w.Now())
 						}
 					}
 					for i := range 12 {
-						w.steady("n1", 1)
+						w.Steady("n1", 1)
 						// Time for a new arbiter to hear of the lease. The pause grows, so that the gaps fall
 						// on different moments between two heartbeats.
 						time.Sleep(5*time.Second + time.Duration(i)*137*time.Millisecond)
 						h := n1
 						if of == "arbiter" {
-							h = w.host(n1.arbiter())
+							h = w.Host(n1.Arbiter())
 						}
-						w.isolate(h, true)
+						w.Isolate(h, true)
 						look(2 * time.Second)
 						if dead {
-							w.net.Drop(h.ip)
+							w.Net.Drop(h.IP)
 						}
-						w.isolate(h, false)
+						w.Isolate(h, false)
 						look(6 * time.Second)
-						if n1.phase() != lease.Master || w.planeStops() > 0 {
-							t.Fatalf("in gap %d of %s: n1 is %s, and its control plane was stopped %d times; %v of its lease were left", i, h.name, n1.phase(), w.planeStops(), least)
+						if n1.Phase() != lease.Master || planeStops(w) > 0 {
+							t.Fatalf("in gap %d of %s: n1 is %s, and its control plane was stopped %d times; %v of its lease were left", i, h.Name, n1.Phase(), planeStops(w), least)
 						}
 					}
 					t.Logf("%v of the lease were always left", least)
@@ -52,8 +53,8 @@ func TestWholeNetworkGap(t *testing.T) {
 }
 
 // planeStops counts how often a control plane has stopped.
-func (w *world) planeStops() (n int) {
-	for _, l := range w.story() {
+func planeStops(w *whole.World) (n int) {
+	for _, l := range w.Story() {
 		if strings.HasSuffix(l, "has stopped its control plane") {
 			n++
 		}
@@ -65,24 +66,24 @@ func (w *world) planeStops() (n int) {
 // its way. The next agent of that host renews and serves. When the message arrives, no other host may be
 // promoted.
 func TestWholeLateRelease(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		w.steady("n1", 1)
-		n1 := w.host("n1")
-		arbiter := n1.arbiter()
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		w.Steady("n1", 1)
+		n1 := w.Host("n1")
+		arbiter := n1.Arbiter()
 		var last mastership.RenewReply
-		if err := n1.port().PostJSON(t.Context(), arbiter, mastership.PathRenew, mastership.RenewRequest{Term: 1, Machine: n1.agent.cluster.Machine}, &last); err != nil || !last.OK {
+		if err := n1.Port().PostJSON(t.Context(), arbiter, mastership.PathRenew, mastership.RenewRequest{Term: 1, Machine: n1.Agent.Cluster.Machine}, &last); err != nil || !last.OK {
 			t.Fatal(last, err)
 		}
-		n1.kill()
-		n1.boot()
-		w.until(time.Minute, "n1 serves again", func() bool { return n1.phase() == lease.Master })
-		late := mastership.ReleaseRequest{Term: 1, Machine: n1.agent.cluster.Machine, Receipt: last.Receipt, Why: "switchover"}
-		if err := n1.port().PostJSON(t.Context(), arbiter, mastership.PathRelease, late, nil); err != nil {
+		n1.Kill()
+		n1.Boot()
+		w.Until(time.Minute, "n1 serves again", func() bool { return n1.Phase() == lease.Master })
+		late := mastership.ReleaseRequest{Term: 1, Machine: n1.Agent.Cluster.Machine, Receipt: last.Receipt, Why: "switchover"}
+		if err := n1.Port().PostJSON(t.Context(), arbiter, mastership.PathRelease, late, nil); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if m := w.master(); m != "n1" || n1.term() != 1 {
-			t.Errorf("%q is the master in term %d", m, n1.term())
+		if m := w.Master(); m != "n1" || n1.Term() != 1 {
+			t.Errorf("%q is the master in term %d", m, n1.Term())
 		}
 	})
 }
@@ -92,22 +93,22 @@ func TestWholeLateRelease(t *testing.T) {
 func TestWholeLongerLease(t *testing.T) {
 	for name, lost := range map[string]bool{"the same arbiter": false, "a new one": true} {
 		t.Run(name, func(t *testing.T) {
-			whole(t, "n1 n2 n3 v4 v5", func(t *testing.T, w *world) {
-				w.hosts[0].adopt(100)
-				w.start()
-				w.steady("n1", 1)
-				n1 := w.host("n1")
-				n1.kill()
-				n1.cfg.LeaseTTL = 20 * time.Second
-				n1.boot()
-				w.steady("n1", 1)
-				n1.ignoreStops() // its control plane runs until the lease ends
-				arbiter := w.host(n1.arbiter())
-				w.isolate(n1, true)
+			whole.Run(t, "n1 n2 n3 v4 v5", func(t *testing.T, w *whole.World) {
+				w.Hosts[0].Adopt(100)
+				w.Start()
+				w.Steady("n1", 1)
+				n1 := w.Host("n1")
+				n1.Kill()
+				n1.Config.LeaseTTL = 20 * time.Second
+				n1.Boot()
+				w.Steady("n1", 1)
+				n1.IgnoreStops() // its control plane runs until the lease ends
+				arbiter := w.Host(n1.Arbiter())
+				w.Isolate(n1, true)
 				if lost {
-					w.isolate(arbiter, true)
+					w.Isolate(arbiter, true)
 				}
-				w.follows("n1", 2)
+				w.Follows("n1", 2)
 			})
 		})
 	}

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -14,28 +14,29 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/test/whole"
 )
 
 // ofTwo makes n1 the master and only voter, with n2 as its standby, and cuts the power of n1.
-func ofTwo(w *world) (n1, n2 *testHost) {
-	n1, n2 = w.host("n1"), w.host("n2")
-	n1.adopt(100)
-	w.start()
-	w.until(2*time.Minute, "n1 is the master, and n2 has the CA's key", func() bool { return n1.phase() == lease.Master && n2.hasCA() && n2.copyRevision() > 0 })
-	w.enrolled(2)
-	n1.crash()
+func ofTwo(w *whole.World) (n1, n2 *whole.Host) {
+	n1, n2 = w.Host("n1"), w.Host("n2")
+	n1.Adopt(100)
+	w.Start()
+	w.Until(2*time.Minute, "n1 is the master, and n2 has the CA's key", func() bool { return n1.Phase() == lease.Master && n2.HasCA() && n2.CopyRevision() > 0 })
+	w.Enrolled(2)
+	n1.Crash()
 	return n1, n2
 }
 
 // withoutAnswer has the ways in which n1, back after n2 went on without it, finds n2 and does not learn of its removal.
 // Each returns what ends it.
-var withoutAnswer = map[string]func(w *world, n1, n2 *testHost) (mend func()){
-	"it is too busy for a handshake": func(w *world, n1, n2 *testHost) func() {
-		return n1.dialBy(func(c net.Conn) net.Conn { return mute{c} })
+var withoutAnswer = map[string]func(w *whole.World, n1, n2 *whole.Host) (mend func()){
+	"it is too busy for a handshake": func(w *whole.World, n1, n2 *whole.Host) func() {
+		return n1.DialBy(func(c net.Conn) net.Conn { return mute{c} })
 	},
-	"it refuses and is cut off before it says why": func(w *world, n1, n2 *testHost) func() {
-		mend := n1.dialBy(func(c net.Conn) net.Conn { return &cutAtWhy{c, func() { w.isolate(n1, true) }} })
-		return func() { mend(); w.isolate(n1, false) }
+	"it refuses and is cut off before it says why": func(w *whole.World, n1, n2 *whole.Host) func() {
+		mend := n1.DialBy(func(c net.Conn) net.Conn { return &cutAtWhy{c, func() { w.Isolate(n1, true) }} })
+		return func() { mend(); w.Isolate(n1, false) }
 	},
 }
 
@@ -57,20 +58,14 @@ func (c cutAtWhy) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// dialBy passes the connections that h opens through wrap.
-func (h *testHost) dialBy(wrap func(net.Conn) net.Conn) (end func()) {
-	h.set(func() { h.wrap = wrap })
-	return func() { h.set(func() { h.wrap = nil }) }
-}
-
 // backAfterRecovery boots the lost master beside its successor, and leaves it without an answer for a while.
-func backAfterRecovery(w *world, way string) (n1 *testHost, mend func()) {
+func backAfterRecovery(w *whole.World, way string) (n1 *whole.Host, mend func()) {
 	n1, n2 := ofTwo(w)
-	n2.recoverable()
-	n2.recoverWithout("n1")
-	w.until(time.Minute, "n2 serves", func() bool { return w.master() == "n2" })
+	recoverable(n2)
+	recoverWithout(n2, "n1")
+	w.Until(time.Minute, "n2 serves", func() bool { return w.Master() == "n2" })
 	mend = withoutAnswer[way](w, n1, n2)
-	n1.boot()
+	n1.Boot()
 	time.Sleep(2 * time.Minute)
 	return n1, mend
 }
@@ -79,14 +74,14 @@ func backAfterRecovery(w *world, way string) (n1 *testHost, mend func()) {
 func TestWholeLoneVoterWaits(t *testing.T) {
 	for way := range withoutAnswer {
 		t.Run(way, func(t *testing.T) {
-			whole(t, "n1 n2", func(t *testing.T, w *world) {
+			whole.Run(t, "n1 n2", func(t *testing.T, w *whole.World) {
 				n1, mend := backAfterRecovery(w, way)
-				s, err := n1.ask().Status(t.Context())
+				s, err := n1.Ask().Status(t.Context())
 				if err != nil || !slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "an answer from n2") }) {
 					t.Errorf("n1 does not say what it waits for: %+v, %v", s.Problems, err)
 				}
 				mend()
-				w.until(time.Minute, "n1 says that it was removed", func() bool { return n1.removalTold() != "" })
+				w.Until(time.Minute, "n1 says that it was removed", func() bool { return removalTold(n1) != "" })
 			})
 		})
 	}
@@ -94,15 +89,15 @@ func TestWholeLoneVoterWaits(t *testing.T) {
 
 // backAsAStranger boots the lost master where it reaches its successor at the virtual IP alone, as if that were a new
 // board.
-func backAsAStranger(w *world) (n1 *testHost) {
+func backAsAStranger(w *whole.World) (n1 *whole.Host) {
 	n1, n2 := ofTwo(w)
-	n2.recoverable()
-	n2.recoverWithout("n1")
-	w.until(time.Minute, "n2 serves", func() bool { return w.master() == "n2" })
-	port := fmt.Sprint(":", n2.cfg.Peer.Port)
-	l, err := w.net.Listen("10.0.0.100" + port)
+	recoverable(n2)
+	recoverWithout(n2, "n1")
+	w.Until(time.Minute, "n2 serves", func() bool { return w.Master() == "n2" })
+	port := fmt.Sprint(":", n2.Config.Peer.Port)
+	l, err := w.Net.Listen("10.0.0.100" + port)
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
 	defer l.Close()
 	go func() {
@@ -111,21 +106,21 @@ func backAsAStranger(w *world) (n1 *testHost) {
 			return
 		}
 		defer from.Close()
-		if to, err := w.net.Dialer("10.0.0.100")(w.t.Context(), "tcp", n2.ip+port); err == nil {
+		if to, err := w.Net.Dialer("10.0.0.100")(w.T.Context(), "tcp", n2.IP+port); err == nil {
 			go func() { defer to.Close(); _, _ = io.Copy(to, from) }()
 			_, _ = io.Copy(from, to)
 		}
 	}()
-	n1.cfg.Candidate.VIP = &config.VIP{Address: netip.MustParsePrefix("10.0.0.100/24"), Port: 6443}
-	w.isolate(n1, true)
-	n1.boot()
+	n1.Config.Candidate.VIP = &config.VIP{Address: netip.MustParsePrefix("10.0.0.100/24"), Port: 6443}
+	w.Isolate(n1, true)
+	n1.Boot()
 	time.Sleep(2 * time.Minute) // longer than its wait for a standby that may have newer data
 	return n1
 }
 
 func TestWholeRemovalAtVirtualIP(t *testing.T) {
-	whole(t, "n1 n2", func(t *testing.T, w *world) {
-		if n1 := backAsAStranger(w); n1.removalTold() == "" {
+	whole.Run(t, "n1 n2", func(t *testing.T, w *whole.World) {
+		if n1 := backAsAStranger(w); removalTold(n1) == "" {
 			t.Error("n1 does not say that it was removed")
 		}
 	})
@@ -134,40 +129,40 @@ func TestWholeRemovalAtVirtualIP(t *testing.T) {
 // TestWholeLoneVoterGoesOn: the wait must not leave a cluster without a master that could have one.
 func TestWholeLoneVoterGoesOn(t *testing.T) {
 	// It also waits ten leases for a standby that may have newer data.
-	serves := func(w *world) { w.until(90*time.Second, "n1 serves", func() bool { return w.master() == "n1" }) }
-	for name, f := range map[string]func(w *world, n1, n2 *testHost){
-		"the other is off": func(w *world, n1, n2 *testHost) {
-			n2.crash()
-			n1.boot()
+	serves := func(w *whole.World) { w.Until(90*time.Second, "n1 serves", func() bool { return w.Master() == "n1" }) }
+	for name, f := range map[string]func(w *whole.World, n1, n2 *whole.Host){
+		"the other is off": func(w *whole.World, n1, n2 *whole.Host) {
+			n2.Crash()
+			n1.Boot()
 		},
-		"a host of another cluster has the other's address": func(w *world, n1, n2 *testHost) {
-			n2.crash()
-			n2.wipe()
-			n2.initCluster("elsewhere")
-			n2.cfg.Candidate = nil
-			n2.boot()
-			n1.boot()
+		"a host of another cluster has the other's address": func(w *whole.World, n1, n2 *whole.Host) {
+			n2.Crash()
+			n2.Wipe()
+			n2.InitCluster("elsewhere")
+			n2.Config.Candidate = nil
+			n2.Boot()
+			n1.Boot()
 		},
-		"the other answers late": func(w *world, n1, n2 *testHost) {
-			mend := n1.dialBy(func(c net.Conn) net.Conn { return mute{c} })
-			n1.boot()
+		"the other answers late": func(w *whole.World, n1, n2 *whole.Host) {
+			mend := n1.DialBy(func(c net.Conn) net.Conn { return mute{c} })
+			n1.Boot()
 			time.Sleep(time.Minute)
-			if w.master() != "" {
-				w.t.Error("n1 serves without the answer of n2")
+			if w.Master() != "" {
+				w.T.Error("n1 serves without the answer of n2")
 			}
 			mend()
 		},
-		"the other hangs and is switched off as status advises": func(w *world, n1, n2 *testHost) {
-			n1.dialBy(func(c net.Conn) net.Conn { return mute{c} })
-			n1.boot()
+		"the other hangs and is switched off as status advises": func(w *whole.World, n1, n2 *whole.Host) {
+			n1.DialBy(func(c net.Conn) net.Conn { return mute{c} })
+			n1.Boot()
 			time.Sleep(time.Minute)
-			n2.crash()
-			n1.shutdown()
-			n1.boot()
+			n2.Crash()
+			n1.Shutdown()
+			n1.Boot()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			whole(t, "n1 n2", func(t *testing.T, w *world) {
+			whole.Run(t, "n1 n2", func(t *testing.T, w *whole.World) {
 				n1, n2 := ofTwo(w)
 				f(w, n1, n2)
 				serves(w)

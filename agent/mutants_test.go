@@ -1,6 +1,6 @@
 //go:build mutants
 
-package agent
+package agent_test
 
 import (
 	"strings"
@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/test/whole"
 )
 
 // TestWholeNegativeControls: with a protection switched off, whole agents on a network that is cut make two
@@ -21,22 +22,22 @@ func TestWholeNegativeControls(t *testing.T) {
 		t.Run(map[bool]string{true: "nothing is off", false: off}[off == ""], func(t *testing.T) {
 			lease.SwitchOff(off)
 			defer lease.SwitchOff("")
-			bubble(t, "n1 n2 n3", func(t *testing.T, w *world) {
-				w.mayOverlap = off != ""
+			whole.RunSerial(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+				w.MayOverlap = off != ""
 				if off == "deadline" { // the lease watch and the kernel would make up for the agent
-					w.hosts[0].noWatch = true
-					w.hosts[0].uncover()
+					w.Hosts[0].NoWatch = true
+					uncover(w.Hosts[0])
 				}
-				w.hosts[0].adopt(100)
-				w.start()
-				w.steady("n1", 1)
-				w.host("n1").ignoreStops() // or it has stopped before the other has started
-				w.isolate(w.host("n1"), true)
-				w.until(time.Minute, "another takes over", func() bool { return w.master() == "n2" || w.master() == "n3" })
-				w.mu.Lock()
-				defer w.mu.Unlock()
-				if (w.overlaps > 0) != w.mayOverlap {
-					t.Errorf("two masters were seen %d times", w.overlaps)
+				w.Hosts[0].Adopt(100)
+				w.Start()
+				w.Steady("n1", 1)
+				w.Host("n1").IgnoreStops() // or it has stopped before the other has started
+				w.Isolate(w.Host("n1"), true)
+				w.Until(time.Minute, "another takes over", func() bool { return w.Master() == "n2" || w.Master() == "n3" })
+				w.Mu.Lock()
+				defer w.Mu.Unlock()
+				if (w.Overlaps > 0) != w.MayOverlap {
+					t.Errorf("two masters were seen %d times", w.Overlaps)
 				}
 			})
 		})
@@ -47,10 +48,10 @@ func TestWholeNegativeControls(t *testing.T) {
 func TestRejoinNegativeControls(t *testing.T) {
 	lease.SwitchOff("rejoin")
 	defer lease.SwitchOff("")
-	bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.hosts[0].adopt(100)
-		w.start()
-		w.steady("n1", 1)
+	whole.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.Hosts[0].Adopt(100)
+		w.Start()
+		w.Steady("n1", 1)
 		if len(cutAfterRestart(w)) == 0 {
 			t.Error("no write is lost")
 		}
@@ -64,13 +65,13 @@ func TestGossipNegativeControls(t *testing.T) {
 			t.Run(name+map[bool]string{true: " with nothing off", false: ""}[off == ""], func(t *testing.T) {
 				membership.SwitchOff(off)
 				defer membership.SwitchOff("")
-				bubble(t, "n1 n2 v3 v4", func(t *testing.T, w *world) {
-					w.hosts[0].adopt(100)
-					w.start()
-					w.steady("n1", 1)
-					w.enrolled(4)
-					w.voteless()
-					before, after := w.believeLie(lie)
+				whole.RunSerial(t, "n1 n2 v3 v4", func(t *testing.T, w *whole.World) {
+					w.Hosts[0].Adopt(100)
+					w.Start()
+					w.Steady("n1", 1)
+					w.Enrolled(4)
+					w.Voteless()
+					before, after := believeLie(w, lie)
 					if (before != after) != (off != "") {
 						t.Errorf("the servers were %s, and are %s", before, after)
 					}
@@ -86,13 +87,13 @@ func TestOldVoteNegativeControls(t *testing.T) {
 		t.Run(map[bool]string{true: "nothing is off", false: off}[off == ""], func(t *testing.T) {
 			membership.SwitchOff(off)
 			defer membership.SwitchOff("")
-			bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
-				w.mayOverlap = off != ""
+			whole.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+				w.MayOverlap = off != ""
 				pausedBehindOldVote(t, w)
-				w.mu.Lock()
-				defer w.mu.Unlock()
-				if (w.overlaps > 0) != w.mayOverlap {
-					t.Errorf("two masters were seen %d times", w.overlaps)
+				w.Mu.Lock()
+				defer w.Mu.Unlock()
+				if (w.Overlaps > 0) != w.MayOverlap {
+					t.Errorf("two masters were seen %d times", w.Overlaps)
 				}
 			})
 		})
@@ -106,21 +107,21 @@ func TestForgetfulNegativeControls(t *testing.T) {
 		t.Run(map[bool]string{true: "nothing is off", false: off}[off == ""], func(t *testing.T) {
 			cluster.SwitchOff(off)
 			defer cluster.SwitchOff("")
-			bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
-				w.hosts[0].adopt(100)
-				w.start()
-				w.steady("n1", 1)
-				for _, h := range w.hosts[1:] {
-					h.crash()
-					h.overlay()
+			whole.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+				w.Hosts[0].Adopt(100)
+				w.Start()
+				w.Steady("n1", 1)
+				for _, h := range w.Hosts[1:] {
+					h.Crash()
+					overlay(h)
 				}
-				w.host("n1").crash()
-				for _, h := range w.hosts[1:] {
-					h.forgetAndBoot()
+				w.Host("n1").Crash()
+				for _, h := range w.Hosts[1:] {
+					forgetAndBoot(h)
 				}
 				elected := false
 				for begin := time.Now(); time.Since(begin) < 30*time.Second; time.Sleep(100 * time.Millisecond) {
-					elected = elected || w.host("n2").arbiter() != "" // soon it takes its own vote away
+					elected = elected || w.Host("n2").Arbiter() != "" // soon it takes its own vote away
 				}
 				if elected != (off != "") {
 					t.Errorf("an arbiter was elected: %v", elected)
@@ -137,9 +138,9 @@ func TestLoneVoterNegativeControls(t *testing.T) {
 	defer membership.SwitchOff("")
 	for way := range withoutAnswer {
 		t.Run(way, func(t *testing.T) {
-			bubble(t, "n1 n2", func(t *testing.T, w *world) {
-				w.mayOverlap = true
-				if n1, _ := backAfterRecovery(w, way); !n1.serving() || !w.host("n2").serving() {
+			whole.RunSerial(t, "n1 n2", func(t *testing.T, w *whole.World) {
+				w.MayOverlap = true
+				if n1, _ := backAfterRecovery(w, way); !n1.Serving() || !w.Host("n2").Serving() {
 					t.Error("there are no two masters")
 				}
 			})
@@ -151,9 +152,9 @@ func TestLoneVoterNegativeControls(t *testing.T) {
 func TestVirtualIPNegativeControls(t *testing.T) {
 	membership.SwitchOff("address")
 	defer membership.SwitchOff("")
-	bubble(t, "n1 n2", func(t *testing.T, w *world) {
-		w.mayOverlap = true
-		if n1 := backAsAStranger(w); !n1.serving() || !w.host("n2").serving() {
+	whole.RunSerial(t, "n1 n2", func(t *testing.T, w *whole.World) {
+		w.MayOverlap = true
+		if n1 := backAsAStranger(w); !n1.Serving() || !w.Host("n2").Serving() {
 			t.Error("there are no two masters")
 		}
 	})
@@ -164,8 +165,8 @@ func TestVirtualIPNegativeControls(t *testing.T) {
 func TestHarmNegativeControls(t *testing.T) {
 	takeover.SwitchOff("insist")
 	defer takeover.SwitchOff("")
-	bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		if w.refusedAtFirst() {
+	whole.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		if refusedAtFirst(w) {
 			t.Error("the control plane went on")
 		}
 	})
@@ -175,10 +176,10 @@ func TestHarmNegativeControls(t *testing.T) {
 func TestNoLossNegativeControls(t *testing.T) {
 	lease.SwitchOff("removal")
 	defer lease.SwitchOff("")
-	bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.hosts[0].adopt(100)
-		w.start()
-		w.steady("n1", 1)
+	whole.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.Hosts[0].Adopt(100)
+		w.Start()
+		w.Steady("n1", 1)
 		if _, lost := cutOffWithClient(w); len(lost) == 0 {
 			t.Error("no write is lost")
 		}
@@ -191,7 +192,7 @@ func TestPodsNegativeControls(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			pods.SwitchOff(c.protection)
 			defer pods.SwitchOff("")
-			bubble(t, podHosts, func(t *testing.T, w *world) {
+			whole.RunSerial(t, whole.PodHosts, func(t *testing.T, w *whole.World) {
 				if !strings.Contains(c.play(w), "delete m4") {
 					t.Error("the pod has not moved")
 				}

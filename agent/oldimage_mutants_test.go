@@ -1,12 +1,13 @@
 //go:build mutants
 
-package agent
+package agent_test
 
 import (
 	"testing"
 
 	"relevo.dev/relevo/agent/failover/losses"
 	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/test/whole"
 )
 
 // TestOldImageNegativeControls: without each protection, a master serves older data than a standby has.
@@ -18,9 +19,9 @@ func TestOldImageNegativeControls(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			readiness.SwitchOff(c.protection)
 			defer readiness.SwitchOff("")
-			bubble(t, c.hosts, func(t *testing.T, w *world) {
-				w.startReplicating()
-				if w.nextServes(c.play(w)) {
+			whole.RunSerial(t, c.hosts, func(t *testing.T, w *whole.World) {
+				w.StartReplicating()
+				if w.NextServes(c.play(w)) {
 					t.Error("nothing is lost")
 				}
 			})
@@ -34,9 +35,9 @@ func TestSilentLossNegativeControls(t *testing.T) {
 		t.Run(off, func(t *testing.T) {
 			losses.SwitchOff(off)
 			defer losses.SwitchOff("")
-			bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
-				w.startReplicating()
-				if reported, pinned := w.loseToAbsentStandby(); pinned || reported != (off == "pin") {
+			whole.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+				w.StartReplicating()
+				if reported, pinned := loseToAbsentStandby(w); pinned || reported != (off == "pin") {
 					t.Errorf("reported: %v, pinned: %v", reported, pinned)
 				}
 			})

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"errors"
@@ -12,73 +12,74 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/test/whole"
 )
 
 // keepVote copies the vote of a host that is off, and returns what puts the copy back.
-func (h *testHost) keepVote() (putBack func()) {
-	h.w.t.Helper()
-	vote, kept := filepath.Join(h.dir, cluster.QuorumDir), h.dir+"-image"
+func keepVote(h *whole.Host) (putBack func()) {
+	h.World.T.Helper()
+	vote, kept := filepath.Join(h.Dir, cluster.QuorumDir), h.Dir+"-image"
 	replace := func(to, from string) {
 		if err := os.RemoveAll(to); err != nil {
-			h.w.t.Fatal(err)
+			h.World.T.Fatal(err)
 		}
 		if err := os.CopyFS(to, os.DirFS(from)); err != nil {
-			h.w.t.Fatal(err)
+			h.World.T.Fatal(err)
 		}
 	}
 	replace(kept, vote)
 	return func() {
-		h.w.tell("%s: an older copy of its vote is put back", h.name)
+		h.World.Tell("%s: an older copy of its vote is put back", h.Name)
 		replace(vote, kept)
 	}
 }
 
 // renewed waits until a host votes again after its vote was suspended.
-func (w *world) renewed(h *testHost) {
-	w.t.Helper()
-	w.until(2*time.Minute, "the others renew the vote of "+h.name, func() bool {
-		return !h.agent.cluster.Quorum.Suspended() && h.isVoter(h.name) && slices.Equal(h.voters(), w.host("n1").voters()) && len(h.voters()) == 3
+func renewed(w *whole.World, h *whole.Host) {
+	w.T.Helper()
+	w.Until(2*time.Minute, "the others renew the vote of "+h.Name, func() bool {
+		return !h.Agent.Cluster.Quorum.Suspended() && h.IsVoter(h.Name) && slices.Equal(h.Voters(), w.Host("n1").Voters()) && len(h.Voters()) == 3
 	})
 }
 
 // pausedBehindOldVote brings about the worst case of an older vote: n1 and v3 agreed on a pause, so n1 runs
 // without a deadline. n2 has not heard of it, and v3 has forgotten it. Then these two are alone.
-func pausedBehindOldVote(t *testing.T, w *world) {
-	w.hosts[0].adopt(100)
-	w.start()
-	w.steady("n1", 1)
-	n1, n2, v3 := w.host("n1"), w.host("n2"), w.host("v3")
-	v3.shutdown()
-	putBack := v3.keepVote()
-	v3.boot()
-	w.ready("n1", 1)
-	n2.crash()
-	w.until(time.Minute, "the cluster is paused", func() bool {
-		_, err := n1.order(api.Order{Verb: api.VerbPause, Why: "new switch"})
-		return err == nil || n1.state().Pause.Phase == quorum.Paused
+func pausedBehindOldVote(t *testing.T, w *whole.World) {
+	w.Hosts[0].Adopt(100)
+	w.Start()
+	w.Steady("n1", 1)
+	n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
+	v3.Shutdown()
+	putBack := keepVote(v3)
+	v3.Boot()
+	w.Ready("n1", 1)
+	n2.Crash()
+	w.Until(time.Minute, "the cluster is paused", func() bool {
+		_, err := n1.Order(api.Order{Verb: api.VerbPause, Why: "new switch"})
+		return err == nil || n1.State().Pause.Phase == quorum.Paused
 	})
-	w.until(time.Minute, "v3 has agreed", func() bool { return v3.state().Pause.Phase == quorum.Paused })
+	w.Until(time.Minute, "v3 has agreed", func() bool { return v3.State().Pause.Phase == quorum.Paused })
 	time.Sleep(10 * time.Second)
-	v3.crash()
+	v3.Crash()
 	putBack()
-	v3.boot()
-	w.isolate(n1, true)
-	n2.boot()
+	v3.Boot()
+	w.Isolate(n1, true)
+	n2.Boot()
 	time.Sleep(2 * time.Minute)
 }
 
 // TestWholeOldVoteAndPause: two hosts that do not know of a pause would elect an arbiter and make a second
 // master. The one that has forgotten it learns so from n1 when it starts, and does not vote.
 func TestWholeOldVoteAndPause(t *testing.T) {
-	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
+	whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
 		pausedBehindOldVote(t, w)
-		v3 := w.host("v3")
-		if !v3.agent.cluster.Quorum.Suspended() || v3.arbiter() != "" || w.master() != "n1" {
-			t.Errorf("suspended %v, arbiter %q, master %q", v3.agent.cluster.Quorum.Suspended(), v3.arbiter(), w.master())
+		v3 := w.Host("v3")
+		if !v3.Agent.Cluster.Quorum.Suspended() || v3.Arbiter() != "" || w.Master() != "n1" {
+			t.Errorf("suspended %v, arbiter %q, master %q", v3.Agent.Cluster.Quorum.Suspended(), v3.Arbiter(), w.Master())
 		}
-		w.isolate(w.host("n1"), false)
-		w.renewed(v3)
-		if p := v3.state().Pause.Phase; p != quorum.Paused {
+		w.Isolate(w.Host("n1"), false)
+		renewed(w, v3)
+		if p := v3.State().Pause.Phase; p != quorum.Paused {
 			t.Errorf("the cluster is %s", p)
 		}
 	})
@@ -87,47 +88,47 @@ func TestWholeOldVoteAndPause(t *testing.T) {
 // TestWholeOldVote: a host gets an older copy of its vote in an election, and in a takeover. The cluster goes
 // on with the votes of the others, and renews that vote.
 func TestWholeOldVote(t *testing.T) {
-	for name, during := range map[string]func(w *world, old *testHost, putBack func()){
-		"then an election": func(w *world, old *testHost, putBack func()) {
+	for name, during := range map[string]func(w *whole.World, old *whole.Host, putBack func()){
+		"then an election": func(w *whole.World, old *whole.Host, putBack func()) {
 			putBack()
-			old.boot()
-			w.host(w.host("n1").arbiter()).crash()
+			old.Boot()
+			w.Host(w.Host("n1").Arbiter()).Crash()
 		},
-		"in an election": func(w *world, old *testHost, putBack func()) {
-			w.host(w.host("n1").arbiter()).crash()
+		"in an election": func(w *whole.World, old *whole.Host, putBack func()) {
+			w.Host(w.Host("n1").Arbiter()).Crash()
 			putBack()
-			old.boot()
+			old.Boot()
 		},
-		"then a takeover": func(w *world, old *testHost, putBack func()) {
+		"then a takeover": func(w *whole.World, old *whole.Host, putBack func()) {
 			putBack()
-			old.boot()
-			w.host("n1").crash()
+			old.Boot()
+			w.Host("n1").Crash()
 		},
-		"in a takeover": func(w *world, old *testHost, putBack func()) {
-			w.host("n1").crash()
+		"in a takeover": func(w *whole.World, old *whole.Host, putBack func()) {
+			w.Host("n1").Crash()
 			putBack()
-			old.boot()
+			old.Boot()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			founded(t, "n1 n2 v3 v4 v5", func(t *testing.T, w *world) {
-				v5 := w.host("v5")
-				w.until(time.Minute, "five vote", func() bool { return len(v5.voters()) == 5 })
-				v5.shutdown()
-				putBack := v5.keepVote()
-				v5.boot()
-				w.ready("n1", 1)
+			whole.Founded(t, "n1 n2 v3 v4 v5", func(t *testing.T, w *whole.World) {
+				v5 := w.Host("v5")
+				w.Until(time.Minute, "five vote", func() bool { return len(v5.Voters()) == 5 })
+				v5.Shutdown()
+				putBack := keepVote(v5)
+				v5.Boot()
+				w.Ready("n1", 1)
 				for i, to := range []string{"n2", "n1"} {
-					if _, err := w.host("n1").order(api.Order{Verb: api.VerbSwitchover, To: to}); err != nil {
+					if _, err := w.Host("n1").Order(api.Order{Verb: api.VerbSwitchover, To: to}); err != nil {
 						t.Fatal(err)
 					}
-					w.steady(to, uint64(i)+2)
+					w.Steady(to, uint64(i)+2)
 				}
-				v5.shutdown()
-				w.until(time.Minute, "the arbiter is another", func() bool { a := w.host("n1").arbiter(); return a != "" && a != "v5" && a != "n1" })
+				v5.Shutdown()
+				w.Until(time.Minute, "the arbiter is another", func() bool { a := w.Host("n1").Arbiter(); return a != "" && a != "v5" && a != "n1" })
 				during(w, v5, putBack)
-				w.until(2*time.Minute, "there is a master, and v5 votes again", func() bool {
-					return w.master() != "" && !v5.agent.cluster.Quorum.Suspended() && v5.isVoter("v5") && v5.state().Term >= 3 && v5.arbiter() != ""
+				w.Until(2*time.Minute, "there is a master, and v5 votes again", func() bool {
+					return w.Master() != "" && !v5.Agent.Cluster.Quorum.Suspended() && v5.IsVoter("v5") && v5.State().Term >= 3 && v5.Arbiter() != ""
 				})
 			})
 		})
@@ -141,17 +142,17 @@ func TestWholeLostVote(t *testing.T) {
 		"damaged": func(dir string) error { return os.Truncate(filepath.Join(dir, "ballot"), 20) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-				for _, h := range []*testHost{w.host("v3"), w.host("n1")} { // n1 founded the cluster, and must not found another
-					h.shutdown()
-					if err := spoil(filepath.Join(h.dir, cluster.QuorumDir)); err != nil {
+			whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+				for _, h := range []*whole.Host{w.Host("v3"), w.Host("n1")} { // n1 founded the cluster, and must not found another
+					h.Shutdown()
+					if err := spoil(filepath.Join(h.Dir, cluster.QuorumDir)); err != nil {
 						t.Fatal(err)
 					}
-					h.boot()
-					if !h.agent.cluster.Quorum.Suspended() {
-						t.Errorf("%s votes without its memory", h.name)
+					h.Boot()
+					if !h.Agent.Cluster.Quorum.Suspended() {
+						t.Errorf("%s votes without its memory", h.Name)
 					}
-					w.renewed(h)
+					renewed(w, h)
 				}
 			})
 		})
@@ -162,105 +163,105 @@ func TestWholeLostVote(t *testing.T) {
 // its own arbiter, and a second master.
 func TestWholeFoundersImage(t *testing.T) {
 	for name, image := range map[string]foundersImage{
-		"after a shutdown":            {hosts: "n1 n2 v3", switchOff: (*testHost).shutdown},
-		"with its term":               {hosts: "n1 n2 v3", switchOff: (*testHost).crash},
-		"after another got its vote":  {hosts: "n1 n2 v3 v4", switchOff: (*testHost).crash, away: quorum.ReplaceAfter + time.Minute},
-		"where gossip finds no other": {hosts: "n1 n2 v3", switchOff: (*testHost).crash, away: time.Minute, unseen: true},
+		"after a shutdown":            {hosts: "n1 n2 v3", switchOff: (*whole.Host).Shutdown},
+		"with its term":               {hosts: "n1 n2 v3", switchOff: (*whole.Host).Crash},
+		"after another got its vote":  {hosts: "n1 n2 v3 v4", switchOff: (*whole.Host).Crash, away: quorum.ReplaceAfter + time.Minute},
+		"where gossip finds no other": {hosts: "n1 n2 v3", switchOff: (*whole.Host).Crash, away: time.Minute, unseen: true},
 	} {
-		t.Run(name, func(t *testing.T) { whole(t, image.hosts, image.putBack) })
+		t.Run(name, func(t *testing.T) { whole.Run(t, image.hosts, image.putBack) })
 	}
 }
 
 type foundersImage struct {
 	hosts     string
-	switchOff func(*testHost) // before the image is made
-	away      time.Duration   // from the failover until the image is put back
-	unseen    bool            // at first gossip does not work: only raft calls the founder
+	switchOff func(*whole.Host) // before the image is made
+	away      time.Duration     // from the failover until the image is put back
+	unseen    bool              // at first gossip does not work: only raft calls the founder
 }
 
-func (f foundersImage) putBack(t *testing.T, w *world) {
-	n1 := w.host("n1")
-	n1.adopt(100)
-	n1.boot()
-	w.until(time.Minute, "n1 is the master", func() bool { return n1.phase().String() == "master" })
+func (f foundersImage) putBack(t *testing.T, w *whole.World) {
+	n1 := w.Host("n1")
+	n1.Adopt(100)
+	n1.Boot()
+	w.Until(time.Minute, "n1 is the master", func() bool { return n1.Phase().String() == "master" })
 	f.switchOff(n1)
-	image := n1.dir + "-day0"
-	if err := os.CopyFS(image, os.DirFS(n1.dir)); err != nil {
+	image := n1.Dir + "-day0"
+	if err := os.CopyFS(image, os.DirFS(n1.Dir)); err != nil {
 		t.Fatal(err)
 	}
-	w.start()
-	w.until(5*time.Minute, "a failover is possible", func() bool {
-		m := w.master()
-		if m == "" || len(w.host(m).voters()) != 3 {
+	w.Start()
+	w.Until(5*time.Minute, "a failover is possible", func() bool {
+		m := w.Master()
+		if m == "" || len(w.Host(m).Voters()) != 3 {
 			return false
 		}
-		j, err := w.host(m).agent.mastership.Forecast(t.Context())
+		j, err := w.Host(m).Agent.Mastership.Forecast(t.Context())
 		return err == nil && j.Possible
 	})
-	n1.crash()
-	m := w.follows("n1", w.host("n2").term()+1)
+	n1.Crash()
+	m := w.Follows("n1", w.Host("n2").Term()+1)
 	time.Sleep(f.away)
-	keepsVote := m.isVoter("n1")
+	keepsVote := m.IsVoter("n1")
 	if keepsVote != (f.away < quorum.ReplaceAfter) {
-		t.Fatalf("after %v the voters are %v", f.away, m.voters())
+		t.Fatalf("after %v the voters are %v", f.away, m.Voters())
 	}
-	if err := errors.Join(os.RemoveAll(n1.dir), os.Rename(image, n1.dir)); err != nil {
+	if err := errors.Join(os.RemoveAll(n1.Dir), os.Rename(image, n1.Dir)); err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range []string{"pki/node.key", "pki/ca.key", "gossip.key"} {
-		if err := os.Chmod(filepath.Join(n1.dir, f), 0o600); err != nil {
+		if err := os.Chmod(filepath.Join(n1.Dir, f), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	join, port := n1.cfg.Join, n1.cfg.Gossip.Port
+	join, port := n1.Config.Join, n1.Config.Gossip.Port
 	if f.unseen {
-		n1.cfg.Join, n1.cfg.Gossip.Port = nil, port+10
+		n1.Config.Join, n1.Config.Gossip.Port = nil, port+10
 	}
-	w.tell("the first image of n1's card is put back")
-	n1.boot()
+	w.Tell("the first image of n1's card is put back")
+	n1.Boot()
 	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
 		select {
-		case err := <-n1.done:
+		case err := <-n1.Done:
 			if err == nil || !strings.Contains(err.Error(), "older than what this host has promised") {
 				t.Fatalf("the agent of n1 ended with %v", err)
 			}
-			n1.done = nil
-			n1.boot() // as systemd does
+			n1.Done = nil
+			n1.Boot() // as systemd does
 		default:
 		}
 	}
 	if f.unseen {
-		if !n1.agent.cluster.Quorum.Suspended() {
+		if !n1.Agent.Cluster.Quorum.Suspended() {
 			t.Error("n1 has kept its old vote")
 		}
-		n1.shutdown()
-		n1.cfg.Join, n1.cfg.Gossip.Port = join, port
-		n1.boot()
+		n1.Shutdown()
+		n1.Config.Join, n1.Config.Gossip.Port = join, port
+		n1.Boot()
 	}
-	w.until(3*time.Minute, "n1 follows the others", func() bool {
-		return !n1.agent.cluster.Quorum.Suspended() && n1.isVoter("n1") == keepsVote && len(m.voters()) == 3 && slices.Equal(n1.voters(), m.voters())
+	w.Until(3*time.Minute, "n1 follows the others", func() bool {
+		return !n1.Agent.Cluster.Quorum.Suspended() && n1.IsVoter("n1") == keepsVote && len(m.Voters()) == 3 && slices.Equal(n1.Voters(), m.Voters())
 	})
-	if w.master() != m.name {
-		t.Errorf("the master was %s, and is %s", m.name, w.master())
+	if w.Master() != m.Name {
+		t.Errorf("the master was %s, and is %s", m.Name, w.Master())
 	}
 }
 
 // TestWholePromisesElsewhere: hosts that were in another cluster remember what was promised there. That does not
 // count in this one.
 func TestWholePromisesElsewhere(t *testing.T) {
-	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		for _, h := range w.hosts {
+	whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		for _, h := range w.Hosts {
 			note := `{"cluster": "another", "by": {"n1": {"term": 90, "index": 9000}, "n2": {"term": 90, "index": 9000}, "v3": {"term": 90, "index": 9000}}}`
-			if err := os.WriteFile(filepath.Join(h.dir, "promises.json"), []byte(note), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(h.Dir, "promises.json"), []byte(note), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
-		w.hosts[0].adopt(100)
-		w.start()
-		w.steady("n1", 1)
-		for _, h := range w.hosts {
-			if h.agent.cluster.Quorum.Suspended() {
-				t.Errorf("%s does not vote", h.name)
+		w.Hosts[0].Adopt(100)
+		w.Start()
+		w.Steady("n1", 1)
+		for _, h := range w.Hosts {
+			if h.Agent.Cluster.Quorum.Suspended() {
+				t.Errorf("%s does not vote", h.Name)
 			}
 		}
 	})
@@ -269,46 +270,46 @@ func TestWholePromisesElsewhere(t *testing.T) {
 // TestWholeRecoverBesideOldVote: a voter has an older copy of its vote, and the master is lost at the same
 // time. The third voter cannot renew that vote alone. A person has it go on, and promotes the standby.
 func TestWholeRecoverBesideOldVote(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1, n2, v3 := w.host("n1"), w.host("n2"), w.host("v3")
-		w.keyed(3)
-		n2.shutdown()
-		putBack := n2.keepVote()
-		n2.boot()
-		w.ready("n1", 1)
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
+		w.Keyed(3)
+		n2.Shutdown()
+		putBack := keepVote(n2)
+		n2.Boot()
+		w.Ready("n1", 1)
 		for i, to := range []string{"n2", "n1"} {
-			w.until(2*time.Minute, to+" may follow", func() bool {
-				_, err := n1.order(api.Order{Verb: api.VerbSwitchover, To: to})
+			w.Until(2*time.Minute, to+" may follow", func() bool {
+				_, err := n1.Order(api.Order{Verb: api.VerbSwitchover, To: to})
 				return err == nil
 			})
-			w.steady(to, uint64(i)+2)
+			w.Steady(to, uint64(i)+2)
 		}
-		rev, err := n1.write()
+		rev, err := n1.Write()
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.until(time.Minute, "n2 has it", func() bool { return n2.copyRevision() >= rev })
-		n2.crash()
+		w.Until(time.Minute, "n2 has it", func() bool { return n2.CopyRevision() >= rev })
+		n2.Crash()
 		putBack()
-		n1.crash()
-		n2.boot()
+		n1.Crash()
+		n2.Boot()
 		time.Sleep(time.Minute)
-		for _, h := range []*testHost{n2, v3} {
-			if p, first := h.problem("too few voters are left to renew the vote of n2"); !first || !strings.Contains(p.Do, "`sudo relevo recover` on v3") {
-				t.Errorf("%s says: %+v", h.name, p)
+		for _, h := range []*whole.Host{n2, v3} {
+			if p, first := findProblem(h, "too few voters are left to renew the vote of n2"); !first || !strings.Contains(p.Do, "`sudo relevo recover` on v3") {
+				t.Errorf("%s says: %+v", h.Name, p)
 			}
 		}
-		n2.recoverRefused("n1", "run this on v3")
-		if p := v3.recoverable(); !slices.Equal(p.Lost, []string{"n1"}) {
+		recoverRefused(n2, "n1", "run this on v3")
+		if p := recoverable(v3); !slices.Equal(p.Lost, []string{"n1"}) {
 			t.Errorf("the plan: %+v", p)
 		}
-		v3.recoverWithout("n1")
-		w.until(2*time.Minute, "the vote of n2 is renewed", func() bool { return !n2.agent.cluster.Quorum.Suspended() && n2.arbiter() == "v3" })
-		w.until(2*time.Minute, "n2 is the master", func() bool {
-			_, _ = v3.order(api.Order{Verb: api.VerbFailover, To: "n2", Force: true})
-			return w.master() == "n2"
+		recoverWithout(v3, "n1")
+		w.Until(2*time.Minute, "the vote of n2 is renewed", func() bool { return !n2.Agent.Cluster.Quorum.Suspended() && n2.Arbiter() == "v3" })
+		w.Until(2*time.Minute, "n2 is the master", func() bool {
+			_, _ = v3.Order(api.Order{Verb: api.VerbFailover, To: "n2", Force: true})
+			return w.Master() == "n2"
 		})
-		if got := n2.data(); !slices.Contains(got.Rows, rev) {
+		if got := n2.Data(); !slices.Contains(got.Rows, rev) {
 			t.Errorf("n2 serves %v, without %d", got, rev)
 		}
 	})

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"net/netip"
@@ -14,33 +14,34 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/ops"
+	"relevo.dev/relevo/test/whole"
 )
 
 // recoverWithout has a person say on h that hosts are lost for good. The agent ends, and is started again as
 // by systemd.
-func (h *testHost) recoverWithout(lost string) {
-	h.w.t.Helper()
-	h.w.tell("%s is to go on without %s", h.name, lost)
-	d, err := h.order(api.Order{Verb: api.VerbRecover, To: lost})
+func recoverWithout(h *whole.Host, lost string) {
+	h.World.T.Helper()
+	h.World.Tell("%s is to go on without %s", h.Name, lost)
+	d, err := h.Order(api.Order{Verb: api.VerbRecover, To: lost})
 	if err != nil {
-		h.w.t.Fatal(err)
+		h.World.T.Fatal(err)
 	}
-	h.w.tell("%s", d.Text)
-	if err := <-h.done; err != nil {
-		h.w.t.Fatalf("the agent of %s ended with: %v", h.name, err)
+	h.World.Tell("%s", d.Text)
+	if err := <-h.Done; err != nil {
+		h.World.T.Fatalf("the agent of %s ended with: %v", h.Name, err)
 	}
-	h.done <- nil
-	h.shutdown()
-	h.boot()
+	h.Done <- nil
+	h.Shutdown()
+	h.Boot()
 }
 
 // recoverable waits until h may go on alone, and returns the plan.
-func (h *testHost) recoverable() (p api.Plan) {
-	h.w.t.Helper()
-	h.w.until(10*time.Minute, h.name+" may go on alone", func() bool {
-		d, err := h.order(api.Order{Verb: api.VerbRecover, DryRun: true})
+func recoverable(h *whole.Host) (p api.Plan) {
+	h.World.T.Helper()
+	h.World.Until(10*time.Minute, h.Name+" may go on alone", func() bool {
+		d, err := h.Order(api.Order{Verb: api.VerbRecover, DryRun: true})
 		if err != nil {
-			h.w.t.Fatal(err)
+			h.World.T.Fatal(err)
 		}
 		p = *d.Plan
 		return p.Possible
@@ -51,76 +52,76 @@ func (h *testHost) recoverable() (p api.Plan) {
 // TestWholeRecoverTwo: of two boards the one that votes, the master, is lost for good. A person has the other
 // go on. Then the old one is switched on after all: it stops before it serves, and says why.
 func TestWholeRecoverTwo(t *testing.T) {
-	whole(t, "n1 n2", func(t *testing.T, w *world) {
-		n1, n2 := w.host("n1"), w.host("n2")
-		n1.adopt(100)
-		w.start()
-		w.until(2*time.Minute, "n1 is the master, and n2 has the CA's key", func() bool { return n1.phase() == lease.Master && n2.hasCA() })
-		w.enrolled(2)
-		rev, err := n1.write()
+	whole.Run(t, "n1 n2", func(t *testing.T, w *whole.World) {
+		n1, n2 := w.Host("n1"), w.Host("n2")
+		n1.Adopt(100)
+		w.Start()
+		w.Until(2*time.Minute, "n1 is the master, and n2 has the CA's key", func() bool { return n1.Phase() == lease.Master && n2.HasCA() })
+		w.Enrolled(2)
+		rev, err := n1.Write()
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.until(time.Minute, "n2 has it", func() bool { return n2.copyRevision() >= rev })
-		if n2.isVoter("n2") {
+		w.Until(time.Minute, "n2 has it", func() bool { return n2.CopyRevision() >= rev })
+		if n2.IsVoter("n2") {
 			t.Fatal("n2 votes: this proves nothing")
 		}
-		n1.crash()
-		p := n2.recoverable()
+		n1.Crash()
+		p := recoverable(n2)
 		if !slices.Equal(p.Lost, []string{"n1"}) || p.From != "n1" || p.To != "n2" {
 			t.Errorf("the plan: %+v", p)
 		}
-		n2.recoverWithout("n1")
-		w.until(time.Minute, "n2 serves", func() bool { return w.master() == "n2" && n2.phase() == lease.Master })
-		if got := n2.data(); !slices.Contains(got.Rows, rev) {
+		recoverWithout(n2, "n1")
+		w.Until(time.Minute, "n2 serves", func() bool { return w.Master() == "n2" && n2.Phase() == lease.Master })
+		if got := n2.Data(); !slices.Contains(got.Rows, rev) {
 			t.Errorf("n2 serves %v, without %d", got, rev)
 		}
-		s := n2.state()
+		s := n2.State()
 		if h := s.History[len(s.History)-1]; h.Holder != "n2" || h.Previous != "n1" || !strings.Contains(h.Reason, "lost for good") || h.By != "ann@n2" {
 			t.Errorf("the history: %+v", h)
 		}
 
-		n1.boot()
-		w.isolate(n1, true) // the switch boots more slowly than the board
+		n1.Boot()
+		w.Isolate(n1, true) // the switch boots more slowly than the board
 		time.Sleep(4 * time.Second)
-		w.isolate(n1, false)
-		w.until(time.Minute, "n1 says that it was removed", func() bool { return n1.removalTold() != "" })
+		w.Isolate(n1, false)
+		w.Until(time.Minute, "n1 says that it was removed", func() bool { return removalTold(n1) != "" })
 		time.Sleep(5 * time.Minute)
-		if w.master() != "n2" || n2.term() != s.Term {
-			t.Errorf("the master is %q in term %d", w.master(), n2.term())
+		if w.Master() != "n2" || n2.Term() != s.Term {
+			t.Errorf("the master is %q in term %d", w.Master(), n2.Term())
 		}
-		n1.shutdown()
-		n1.joinAndBoot(w.token("n2", api.TokenSpec{}), "n2")
-		w.until(2*time.Minute, "n1 is a standby", func() bool { return n1.copyRevision() >= n2.data().last() && n1.phase() == lease.Standby })
+		n1.Shutdown()
+		n1.JoinAndBoot(w.Token("n2", api.TokenSpec{}), "n2")
+		w.Until(2*time.Minute, "n1 is a standby", func() bool { return n1.CopyRevision() >= n2.Data().Last() && n1.Phase() == lease.Standby })
 	})
 }
 
 // TestWholeRecoverOlderCopy: a second master is lost before the last standby has followed it. That standby's copy of
 // the term before is whole, so it is offered, with a warning.
 func TestWholeRecoverOlderCopy(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		n1, n2, n3 := w.host("n1"), w.host("n2"), w.host("n3")
-		rev, err := n1.write()
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		n1, n2, n3 := w.Host("n1"), w.Host("n2"), w.Host("n3")
+		rev, err := n1.Write()
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.until(time.Minute, "n3 has the write and the CA's key", func() bool { return n3.copyRevision() >= rev && n3.hasCA() })
-		n3.freezeCopy()
+		w.Until(time.Minute, "n3 has the write and the CA's key", func() bool { return n3.CopyRevision() >= rev && n3.HasCA() })
+		n3.FreezeCopy()
 		time.Sleep(time.Minute) // n3 falls behind, so that n2 is chosen
-		n1.crash()
-		w.follows("n1", 2)
-		w.until(time.Minute, "n3 knows that n2 serves", func() bool { return n3.state().Served == 2 })
-		n2.crash()
-		p := n3.recoverable()
+		n1.Crash()
+		w.Follows("n1", 2)
+		w.Until(time.Minute, "n3 knows that n2 serves", func() bool { return n3.State().Served == 2 })
+		n2.Crash()
+		p := recoverable(n3)
 		if !slices.ContainsFunc(p.Checks, func(f api.Finding) bool {
 			return f.Check == "data" && f.Result == api.FindingWarning && strings.Contains(f.What, "never followed the master of term 2")
 		}) {
 			t.Errorf("the plan does not warn of the loss of term 2: %+v", p.Checks)
 		}
-		n3.recoverWithout("n1,n2")
-		w.until(time.Minute, "n3 serves", func() bool { return w.master() == "n3" && n3.phase() == lease.Master })
-		if got := n3.data(); !slices.Contains(got.Rows, rev) || got.last() <= n2.data().last() {
-			t.Errorf("n3 serves %v, want %d in it and revisions above n2's %v", got, rev, n2.data())
+		recoverWithout(n3, "n1,n2")
+		w.Until(time.Minute, "n3 serves", func() bool { return w.Master() == "n3" && n3.Phase() == lease.Master })
+		if got := n3.Data(); !slices.Contains(got.Rows, rev) || got.Last() <= n2.Data().Last() {
+			t.Errorf("n3 serves %v, want %d in it and revisions above n2's %v", got, rev, n2.Data())
 		}
 	})
 }
@@ -129,40 +130,40 @@ func TestWholeRecoverOlderCopy(t *testing.T) {
 // other removed n2 on n1. There are two masters until the cable is back. Then the one with the older term
 // ends within seconds, and the other is not disturbed.
 func TestWholeRecoverWrongly(t *testing.T) {
-	whole(t, "n1 n2", func(t *testing.T, w *world) {
-		n1, n2 := w.host("n1"), w.host("n2")
-		n1.adopt(100)
-		w.start()
-		w.until(2*time.Minute, "n1 is the master, and n2 has the CA's key", func() bool { return n1.phase() == lease.Master && n2.hasCA() && n2.copyRevision() > 0 })
-		w.enrolled(2)
-		w.isolate(n1, true)
-		n2.recoverable()
-		w.mayOverlap = true
-		n2.recoverWithout("n1")
-		w.until(time.Minute, "both serve", func() bool { return n1.serving() && n2.phase() == lease.Master })
-		if _, err := n1.order(api.Order{Verb: api.VerbRemove, To: "n2"}); err != nil {
+	whole.Run(t, "n1 n2", func(t *testing.T, w *whole.World) {
+		n1, n2 := w.Host("n1"), w.Host("n2")
+		n1.Adopt(100)
+		w.Start()
+		w.Until(2*time.Minute, "n1 is the master, and n2 has the CA's key", func() bool { return n1.Phase() == lease.Master && n2.HasCA() && n2.CopyRevision() > 0 })
+		w.Enrolled(2)
+		w.Isolate(n1, true)
+		recoverable(n2)
+		w.MayOverlap = true
+		recoverWithout(n2, "n1")
+		w.Until(time.Minute, "both serve", func() bool { return n1.Serving() && n2.Phase() == lease.Master })
+		if _, err := n1.Order(api.Order{Verb: api.VerbRemove, To: "n2"}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
 		for _, x := range []struct {
-			h, by *testHost
+			h, by *whole.Host
 			stays bool
 		}{{n1, n2, false}, {n2, n1, true}} {
-			r, err := x.h.agent.membership.VerifyRemoval(x.by.agent.membership.Verdict(x.h.name, x.h.identity().KeySum()))
-			if err != nil || x.h.agent.membership.WinsMutualRemoval(x.by.name, r) != x.stays {
-				t.Errorf("%s, removed by %s, stays: not %v; %+v, %v", x.h.name, x.by.name, x.stays, r, err)
+			r, err := x.h.Agent.Membership.VerifyRemoval(x.by.Agent.Membership.Verdict(x.h.Name, x.h.Identity().KeySum()))
+			if err != nil || x.h.Agent.Membership.WinsMutualRemoval(x.by.Name, r) != x.stays {
+				t.Errorf("%s, removed by %s, stays: not %v; %+v, %v", x.h.Name, x.by.Name, x.stays, r, err)
 			}
 			// Two that went on alone have the same term: then one of them alone stays.
-			if r.Term = x.h.term(); x.h.agent.membership.WinsMutualRemoval(x.by.name, r) != (x.h == n1) {
-				t.Errorf("%s, removed by %s in its own term, stays: not %v", x.h.name, x.by.name, x.h == n1)
+			if r.Term = x.h.Term(); x.h.Agent.Membership.WinsMutualRemoval(x.by.Name, r) != (x.h == n1) {
+				t.Errorf("%s, removed by %s in its own term, stays: not %v", x.h.Name, x.by.Name, x.h == n1)
 			}
 		}
-		w.isolate(n1, false)
-		w.until(20*time.Second, "n1 has stopped", func() bool { return !n1.serving() })
-		w.until(time.Minute, "n1 says that it was removed", func() bool { return n1.removalTold() != "" })
+		w.Isolate(n1, false)
+		w.Until(20*time.Second, "n1 has stopped", func() bool { return !n1.Serving() })
+		w.Until(time.Minute, "n1 says that it was removed", func() bool { return removalTold(n1) != "" })
 		time.Sleep(5 * time.Minute)
-		if n1.serving() || !n2.serving() || n2.wasRemoved() {
-			t.Errorf("n1 serves: %v, n2 serves: %v, and is removed: %v", n1.serving(), n2.serving(), n2.wasRemoved())
+		if n1.Serving() || !n2.Serving() || n2.WasRemoved() {
+			t.Errorf("n1 serves: %v, n2 serves: %v, and is removed: %v", n1.Serving(), n2.Serving(), n2.WasRemoved())
 		}
 	})
 }
@@ -171,40 +172,40 @@ func TestWholeRecoverWrongly(t *testing.T) {
 // vote follows the one that is left, without an order of its own. The two are switched on again together, and
 // are a quorum by what they know: they hear that they were removed before they serve.
 func TestWholeRecoverThree(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *world) {
-		n1, n2, v3, m4 := w.host("n1"), w.host("n2"), w.host("v3"), w.host("m4")
-		w.enrolled(4)
-		w.keyed(3)
-		for _, h := range []*testHost{n2, m4} {
-			if _, err := h.order(api.Order{Verb: api.VerbRecover, To: "n1"}); err == nil {
-				t.Errorf("%s goes on alone, and no host is lost", h.name)
+	whole.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+		n1, n2, v3, m4 := w.Host("n1"), w.Host("n2"), w.Host("v3"), w.Host("m4")
+		w.Enrolled(4)
+		w.Keyed(3)
+		for _, h := range []*whole.Host{n2, m4} {
+			if _, err := h.Order(api.Order{Verb: api.VerbRecover, To: "n1"}); err == nil {
+				t.Errorf("%s goes on alone, and no host is lost", h.Name)
 			}
 		}
-		n1.crash()
-		v3.crash()
+		n1.Crash()
+		v3.Crash()
 		time.Sleep(time.Minute) // with two of four missing, gossip takes longer
-		n2.recoverRefused("n1,v3", "wait: a host that reboots")
-		n2.recoverable()
-		n2.recoverRefused("n1", "the missing voters are n1,v3, but the order names n1")
-		m4.recoverRefused("n1,v3", "run this on a candidate")
-		n2.recoverWithout("n1,v3")
-		w.until(time.Minute, "n2 serves", func() bool { return w.master() == "n2" && n2.phase() == lease.Master })
-		w.until(2*time.Minute, "m4 follows", func() bool {
-			s, err := m4.ask().Status(t.Context())
-			return err == nil && s.Master != nil && s.Master.Node == "n2" && s.Quorum.Leader == "n2" && m4.roster().WasRemoved("n1") && m4.roster().WasRemoved("v3")
+		recoverRefused(n2, "n1,v3", "wait: a host that reboots")
+		recoverable(n2)
+		recoverRefused(n2, "n1", "the missing voters are n1,v3, but the order names n1")
+		recoverRefused(m4, "n1,v3", "run this on a candidate")
+		recoverWithout(n2, "n1,v3")
+		w.Until(time.Minute, "n2 serves", func() bool { return w.Master() == "n2" && n2.Phase() == lease.Master })
+		w.Until(2*time.Minute, "m4 follows", func() bool {
+			s, err := m4.Ask().Status(t.Context())
+			return err == nil && s.Master != nil && s.Master.Node == "n2" && s.Quorum.Leader == "n2" && m4.Roster().WasRemoved("n1") && m4.Roster().WasRemoved("v3")
 		})
-		n1.boot()
-		v3.boot()
-		for _, h := range []*testHost{n1, v3} {
-			w.until(time.Minute, h.name+" says that it was removed", func() bool { return h.removalTold() != "" })
+		n1.Boot()
+		v3.Boot()
+		for _, h := range []*whole.Host{n1, v3} {
+			w.Until(time.Minute, h.Name+" says that it was removed", func() bool { return removalTold(h) != "" })
 		}
-		for _, h := range []*testHost{n1, v3} { // each is a member again after joining
-			h.shutdown()
-			h.joinAndBoot(w.token("n2", api.TokenSpec{}), "n2")
+		for _, h := range []*whole.Host{n1, v3} { // each is a member again after joining
+			h.Shutdown()
+			h.JoinAndBoot(w.Token("n2", api.TokenSpec{}), "n2")
 		}
-		w.until(3*time.Minute, "three vote again, and n2 may be lost", func() bool {
-			j, err := n2.agent.mastership.Forecast(t.Context())
-			return err == nil && j.Possible && w.master() == "n2"
+		w.Until(3*time.Minute, "three vote again, and n2 may be lost", func() bool {
+			j, err := n2.Agent.Mastership.Forecast(t.Context())
+			return err == nil && j.Possible && w.Master() == "n2"
 		})
 	})
 }
@@ -212,30 +213,30 @@ func TestWholeRecoverThree(t *testing.T) {
 // TestWholeRecoverAfterRestart: the voters are lost, and the agent that is left starts anew. It must not take
 // itself for the last master because it was one before, and does not know yet what was agreed on since.
 func TestWholeRecoverAfterRestart(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1, n2, v3 := w.host("n1"), w.host("n2"), w.host("v3")
-		w.keyed(3)
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
+		w.Keyed(3)
 		for i, to := range []string{"n2", "n1"} {
-			if _, err := n1.order(api.Order{Verb: api.VerbSwitchover, To: to}); err != nil {
+			if _, err := n1.Order(api.Order{Verb: api.VerbSwitchover, To: to}); err != nil {
 				t.Fatal(err)
 			}
-			w.steady(to, uint64(i)+2)
+			w.Steady(to, uint64(i)+2)
 		}
-		rev, err := n1.write()
+		rev, err := n1.Write()
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.until(time.Minute, "n2 has it", func() bool { return n2.copyRevision() >= rev })
-		n2.shutdown()
-		n1.crash()
-		v3.crash()
-		n2.boot()
-		p := n2.recoverable()
+		w.Until(time.Minute, "n2 has it", func() bool { return n2.CopyRevision() >= rev })
+		n2.Shutdown()
+		n1.Crash()
+		v3.Crash()
+		n2.Boot()
+		p := recoverable(n2)
 		i := slices.IndexFunc(p.Checks, func(f api.Finding) bool { return f.Check == "data" })
 		if i < 0 || strings.Contains(p.Checks[i].What, "nothing is lost") || !strings.Contains(p.Checks[i].What, "its age is not known") {
 			t.Errorf("the plan: %+v", p)
 		}
-		s, err := n2.ask().Status(t.Context())
+		s, err := n2.Ask().Status(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -248,28 +249,28 @@ func TestWholeRecoverAfterRestart(t *testing.T) {
 }
 
 // recoverRefused fails the test unless h may not go on without the hosts in lost, for the reason why.
-func (h *testHost) recoverRefused(lost, why string) {
-	h.w.t.Helper()
-	_, err := h.order(api.Order{Verb: api.VerbRecover, To: lost})
-	d, err2 := h.order(api.Order{Verb: api.VerbRecover, DryRun: true})
+func recoverRefused(h *whole.Host, lost, why string) {
+	h.World.T.Helper()
+	_, err := h.Order(api.Order{Verb: api.VerbRecover, To: lost})
+	d, err2 := h.Order(api.Order{Verb: api.VerbRecover, DryRun: true})
 	if err == nil || err2 != nil {
-		h.w.t.Fatalf("%s goes on without %s: %v, %v", h.name, lost, err, err2)
+		h.World.T.Fatalf("%s goes on without %s: %v, %v", h.Name, lost, err, err2)
 	}
 	said := err.Error()
 	for _, c := range d.Plan.Checks {
 		said += "; " + c.What + "; " + c.Do
 	}
 	if !strings.Contains(said, why) {
-		h.w.t.Errorf("refused, but not because of %q: %s", why, said)
+		h.World.T.Errorf("refused, but not because of %q: %s", why, said)
 	}
 }
 
 // listen accepts connections at an address until end is called.
-func (w *world) listen(addr string) (end func()) {
-	w.t.Helper()
-	l, err := w.net.Listen(addr)
+func listen(w *whole.World, addr string) (end func()) {
+	w.T.Helper()
+	l, err := w.Net.Listen(addr)
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
 	done := make(chan struct{})
 	go func() {
@@ -292,69 +293,69 @@ func (w *world) listen(addr string) (end func()) {
 // key, and does not know how old its copy is. With the key from a backup it may go on, as soon as nothing
 // answers that may be the master.
 func TestWholeRecoverRefused(t *testing.T) {
-	whole(t, "n1 n2", func(t *testing.T, w *world) {
-		n1, n2 := w.host("n1"), w.host("n2")
-		for _, h := range w.hosts {
-			h.cfg.Candidate.VIP = &config.VIP{Address: netip.MustParsePrefix("10.0.0.250/24"), Port: 6443}
+	whole.Run(t, "n1 n2", func(t *testing.T, w *whole.World) {
+		n1, n2 := w.Host("n1"), w.Host("n2")
+		for _, h := range w.Hosts {
+			h.Config.Candidate.VIP = &config.VIP{Address: netip.MustParsePrefix("10.0.0.250/24"), Port: 6443}
 		}
-		n1.adopt(100)
-		w.start()
-		w.until(30*time.Second, "n2 has a replica", func() bool { return n1.phase() == lease.Master && n2.copyRevision() > 0 })
-		w.enrolled(2)
-		n1.crash()
-		n2.crash()
-		if err := peer.DropAuthority(n2.cfg.Peer.PKIDir); err != nil {
+		n1.Adopt(100)
+		w.Start()
+		w.Until(30*time.Second, "n2 has a replica", func() bool { return n1.Phase() == lease.Master && n2.CopyRevision() > 0 })
+		w.Enrolled(2)
+		n1.Crash()
+		n2.Crash()
+		if err := peer.DropAuthority(n2.Config.Peer.PKIDir); err != nil {
 			t.Fatal(err)
 		}
-		n2.boot()
+		n2.Boot()
 		time.Sleep(ops.MissedFor + time.Minute)
-		n2.recoverRefused("n1", "does not have the key of the cluster's CA")
-		b, err := os.ReadFile(filepath.Join(n1.cfg.Peer.PKIDir, peer.CAKeyFile))
+		recoverRefused(n2, "n1", "does not have the key of the cluster's CA")
+		b, err := os.ReadFile(filepath.Join(n1.Config.Peer.PKIDir, peer.CAKeyFile))
 		if err == nil {
-			err = os.WriteFile(filepath.Join(n2.cfg.Peer.PKIDir, peer.CAKeyFile), b, 0o600)
+			err = os.WriteFile(filepath.Join(n2.Config.Peer.PKIDir, peer.CAKeyFile), b, 0o600)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, at := range []string{"10.0.0.1:7947", "10.0.0.1:6443", "10.0.0.250:6443"} {
-			end := w.listen(at)
-			n2.recoverRefused("n1", "answers at "+at)
+			end := listen(w, at)
+			recoverRefused(n2, "n1", "answers at "+at)
 			end()
 		}
-		p := n2.recoverable()
+		p := recoverable(n2)
 		if c := p.Checks[len(p.Checks)-1]; c.Check != "data" || !strings.Contains(c.What, "its age is not known") {
 			t.Errorf("the plan says of the copy: %+v", c)
 		}
-		n2.recoverWithout("n1")
-		w.until(time.Minute, "n2 serves", func() bool { return w.master() == "n2" && n2.phase() == lease.Master })
+		recoverWithout(n2, "n1")
+		w.Until(time.Minute, "n2 serves", func() bool { return w.Master() == "n2" && n2.Phase() == lease.Master })
 	})
 }
 
 // TestWholeRecoverVoter: the last voter cannot be the master. It goes on all the same, and a person has the
 // remaining candidate promoted.
 func TestWholeRecoverVoter(t *testing.T) {
-	founded(t, "n1 v2 v3 n4", func(t *testing.T, w *world) {
-		n1, v2, v3, n4 := w.host("n1"), w.host("v2"), w.host("v3"), w.host("n4")
-		w.enrolled(4)
-		w.keyed(3)
-		if n4.isVoter("n4") {
+	whole.Founded(t, "n1 v2 v3 n4", func(t *testing.T, w *whole.World) {
+		n1, v2, v3, n4 := w.Host("n1"), w.Host("v2"), w.Host("v3"), w.Host("n4")
+		w.Enrolled(4)
+		w.Keyed(3)
+		if n4.IsVoter("n4") {
 			t.Fatal("n4 votes: this proves nothing")
 		}
-		n1.crash()
-		v3.crash()
+		n1.Crash()
+		v3.Crash()
 		time.Sleep(ops.MissedFor + time.Minute)
-		n4.recoverRefused("n1,v3", "type `sudo relevo recover` on v2 instead, which has the key")
-		p := v2.recoverable()
+		recoverRefused(n4, "n1,v3", "type `sudo relevo recover` on v2 instead, which has the key")
+		p := recoverable(v2)
 		if c := p.Checks[len(p.Checks)-1]; p.To != "" || c.Do != "then promote n4 with `sudo relevo failover n4 --force`" {
 			t.Errorf("v2 cannot be the master, and the plan is %+v", p)
 		}
-		v2.recoverWithout("n1,v3")
-		w.until(2*time.Minute, "n4 is promoted", func() bool {
-			_, err := v2.order(api.Order{Verb: api.VerbFailover, To: "n4", Force: true})
-			return err == nil || w.master() == "n4"
+		recoverWithout(v2, "n1,v3")
+		w.Until(2*time.Minute, "n4 is promoted", func() bool {
+			_, err := v2.Order(api.Order{Verb: api.VerbFailover, To: "n4", Force: true})
+			return err == nil || w.Master() == "n4"
 		})
-		w.until(2*time.Minute, "n4 serves", func() bool { return w.master() == "n4" && n4.phase() == lease.Master })
-		if got := n4.data().Rows; !slices.Contains(got, 100) {
+		w.Until(2*time.Minute, "n4 serves", func() bool { return w.Master() == "n4" && n4.Phase() == lease.Master })
+		if got := n4.Data().Rows; !slices.Contains(got, 100) {
 			t.Errorf("n4 serves %v", got)
 		}
 	})
@@ -363,25 +364,25 @@ func TestWholeRecoverVoter(t *testing.T) {
 // TestWholeRecoverPaused: a paused master runs without a deadline. So it has to be among the lost hosts, even
 // if it has no vote.
 func TestWholeRecoverPaused(t *testing.T) {
-	founded(t, "n1 v2 v3 n4", func(t *testing.T, w *world) {
-		n1, n4 := w.host("n1"), w.host("n4")
-		w.enrolled(4)
-		w.keyed(3)
-		w.until(2*time.Minute, "n4 is the master", func() bool {
-			_, _ = n1.order(api.Order{Verb: api.VerbStepDown, To: "n4"})
-			return w.master() == "n4" && n4.phase() == lease.Master
+	whole.Founded(t, "n1 v2 v3 n4", func(t *testing.T, w *whole.World) {
+		n1, n4 := w.Host("n1"), w.Host("n4")
+		w.Enrolled(4)
+		w.Keyed(3)
+		w.Until(2*time.Minute, "n4 is the master", func() bool {
+			_, _ = n1.Order(api.Order{Verb: api.VerbStepDown, To: "n4"})
+			return w.Master() == "n4" && n4.Phase() == lease.Master
 		})
-		if _, err := n1.order(api.Order{Verb: api.VerbPause}); err != nil {
+		if _, err := n1.Order(api.Order{Verb: api.VerbPause}); err != nil {
 			t.Fatal(err)
 		}
-		if n1.isVoter("n4") {
+		if n1.IsVoter("n4") {
 			t.Fatal("n4 votes: this proves nothing")
 		}
-		w.until(time.Minute, "n1 knows of the pause", func() bool { return n1.state().Pause.Phase != "" })
-		w.isolate(n4, true)
-		w.host("v2").crash()
-		w.host("v3").crash()
-		if p := n1.recoverable(); !slices.Equal(p.Lost, []string{"n4", "v2", "v3"}) {
+		w.Until(time.Minute, "n1 knows of the pause", func() bool { return n1.State().Pause.Phase != "" })
+		w.Isolate(n4, true)
+		w.Host("v2").Crash()
+		w.Host("v3").Crash()
+		if p := recoverable(n1); !slices.Equal(p.Lost, []string{"n4", "v2", "v3"}) {
 			t.Errorf("lost are %v", p.Lost)
 		}
 	})

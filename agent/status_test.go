@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -10,28 +10,29 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/ops"
+	"relevo.dev/relevo/test/whole"
 )
 
 // TestWholeWithoutRaft: raft does not replicate to a host that is neither voter nor candidate. A person there
 // sees the same cluster as on any other host.
 func TestWholeWithoutRaft(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *world) {
-		m4 := w.host("m4")
-		if m4.agent.cluster.Informed() {
+	whole.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+		m4 := w.Host("m4")
+		if m4.Agent.Cluster.Informed() {
 			t.Fatal("raft replicates to m4: this proves nothing")
 		}
-		if g, err := m4.agent.ops.HandleGranted(t.Context(), "n1", ops.GrantRequest{Name: "laptop", Serial: "1"}); err == nil {
+		if g, err := m4.Agent.Ops.HandleGranted(t.Context(), "n1", ops.GrantRequest{Name: "laptop", Serial: "1"}); err == nil {
 			t.Errorf("m4 answers for an access that it does not know: %+v", g)
 		}
 		sees := func(master string, online, standbys int) func() bool {
 			return func() bool {
-				s, err := m4.ask().Status(t.Context())
+				s, err := m4.Ask().Status(t.Context())
 				return err == nil && s.Master != nil && s.Master.Node == master && s.Master.API == "ok" && !s.Master.Since.IsZero() &&
 					s.Quorum.HaveQuorum && s.Quorum.Voters == 3 && s.Quorum.Online == online && s.Term == s.Master.Term && len(s.Standbys) == standbys
 			}
 		}
-		w.until(time.Minute, "m4 sees the master and the voters", sees("n1", 3, 1))
-		s, err := m4.ask().Status(t.Context())
+		w.Until(time.Minute, "m4 sees the master and the voters", sees("n1", 3, 1))
+		s, err := m4.Ask().Status(t.Context())
 		if err != nil || !s.Failover.Possible {
 			t.Errorf("%+v, %v", s.Failover, err)
 		}
@@ -40,7 +41,7 @@ func TestWholeWithoutRaft(t *testing.T) {
 				t.Errorf("all is well, and m4 says: %s (%s)", p.What, p.Why)
 			}
 		}
-		ms, err := m4.ask().Members(t.Context())
+		ms, err := m4.Ask().Members(t.Context())
 		voters, arbiters := 0, 0
 		for _, m := range ms.Members {
 			if m.Voter {
@@ -53,61 +54,61 @@ func TestWholeWithoutRaft(t *testing.T) {
 		if err != nil || voters != 3 || arbiters != 1 {
 			t.Errorf("%d voters and %d arbiters: %+v, %v", voters, arbiters, ms, err)
 		}
-		if line := m4.agent.membership.Line(); !strings.Contains(line, "n1 is the master") || strings.Contains(line, "no quorum") {
+		if line := m4.Agent.Membership.Line(); !strings.Contains(line, "n1 is the master") || strings.Contains(line, "no quorum") {
 			t.Error(line)
 		}
-		for _, f := range m4.ask().Metrics() {
+		for _, f := range m4.Ask().Metrics() {
 			if slices.Contains([]string{"relevo_term", "relevo_quorum", "relevo_paused", "relevo_voters"}, f.Name) && len(f.Samples) > 0 {
 				t.Errorf("m4 does not know %s, and shows %v", f.Name, f.Samples)
 			}
 		}
 		told := func(term uint64, holder string) {
 			t.Helper()
-			h, err := m4.ask().History(t.Context())
+			h, err := m4.Ask().History(t.Context())
 			if err != nil || len(h.Changes) != int(term) || h.Changes[0].Holder != holder || h.Changes[0].Term != term {
 				t.Errorf("the history: %+v, %v", h, err)
 			}
-			e, err := m4.ask().Explain(t.Context(), 0)
+			e, err := m4.Ask().Explain(t.Context(), 0)
 			if err != nil || e.Term != term || e.Change == nil || e.Change.Holder != holder || e.Arbiter == "" || len(e.Timeline) == 0 {
 				t.Errorf("explain: %+v, %v", e, err)
 			}
-			if _, err := m4.ask().Explain(t.Context(), 9); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("it has terms 1 to %d", term)) {
+			if _, err := m4.Ask().Explain(t.Context(), 9); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("it has terms 1 to %d", term)) {
 				t.Errorf("explain of a term that never was: %v", err)
 			}
-			boards, err := m4.ask().Health(t.Context())
+			boards, err := m4.Ask().Health(t.Context())
 			if err != nil || len(boards.Nodes) != 4 || !slices.ContainsFunc(boards.Nodes, func(n api.NodeHealth) bool { return n.Role == api.RoleMaster && n.Node == holder && n.Report != nil }) {
 				t.Errorf("the hosts: %+v, %v", boards, err)
 			}
 		}
 		told(1, "n1")
-		d, err := m4.ask().Doctor(t.Context())
+		d, err := m4.Ask().Doctor(t.Context())
 		if err != nil || !slices.ContainsFunc(d.Findings, func(f api.Finding) bool { return f.Check == "ports" && f.Result == api.FindingOK }) {
 			t.Errorf("the doctor: %+v, %v", d, err)
 		}
-		if d, err := m4.order(api.Order{Verb: api.VerbSwitchover, DryRun: true}); err != nil || d.Plan == nil || d.Plan.From != "n1" || d.Plan.To != "n2" {
+		if d, err := m4.Order(api.Order{Verb: api.VerbSwitchover, DryRun: true}); err != nil || d.Plan == nil || d.Plan.From != "n1" || d.Plan.To != "n2" {
 			t.Errorf("a switchover from here: %+v, %v", d, err)
 		}
-		if _, err := m4.order(api.Order{Verb: api.VerbVerify, To: "n1"}); err == nil || !strings.Contains(err.Error(), "is the master") {
+		if _, err := m4.Order(api.Order{Verb: api.VerbVerify, To: "n1"}); err == nil || !strings.Contains(err.Error(), "is the master") {
 			t.Errorf("the master's copy is compared: %v", err)
 		}
-		if got, err := m4.agent.cluster.Agreed(t.Context()); err != nil || !slices.Equal(m4.agent.cluster.Standbys(got), []string{"n2"}) {
-			t.Errorf("the standbys: %v, %v", m4.agent.cluster.Standbys(got), err)
+		if got, err := m4.Agent.Cluster.Agreed(t.Context()); err != nil || !slices.Equal(m4.Agent.Cluster.Standbys(got), []string{"n2"}) {
+			t.Errorf("the standbys: %v, %v", m4.Agent.Cluster.Standbys(got), err)
 		}
-		w.host("n1").crash()
-		next := w.follows("n1", 2)
-		w.until(time.Minute, "m4 sees the next master", sees(next.name, 2, 0))
-		w.missed("n1")
-		told(2, next.name)
+		w.Host("n1").Crash()
+		next := w.Follows("n1", 2)
+		w.Until(time.Minute, "m4 sees the next master", sees(next.Name, 2, 0))
+		w.Missed("n1")
+		told(2, next.Name)
 
-		for _, h := range w.hosts {
+		for _, h := range w.Hosts {
 			if h != m4 {
-				h.crash()
+				h.Crash()
 			}
 		}
-		w.until(3*time.Minute, "m4 is alone", func() bool {
-			return !slices.ContainsFunc(m4.members(), func(m gossip.Member) bool { return m.Node != "m4" && m.Status == gossip.Alive })
+		w.Until(3*time.Minute, "m4 is alone", func() bool {
+			return !slices.ContainsFunc(m4.Members(), func(m gossip.Member) bool { return m.Node != "m4" && m.Status == gossip.Alive })
 		})
-		if _, err := m4.ask().History(t.Context()); err == nil || !strings.Contains(err.Error(), "this host keeps no history") {
+		if _, err := m4.Ask().History(t.Context()); err == nil || !strings.Contains(err.Error(), "this host keeps no history") {
 			t.Errorf("a history without any other member: %v", err)
 		}
 	})
@@ -116,12 +117,12 @@ func TestWholeWithoutRaft(t *testing.T) {
 // TestWholeDoctor: the other members try the ports of a host, and the doctor says which of them does not
 // answer.
 func TestWholeDoctor(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.ready("n1", 1)
-		n1 := w.host("n1")
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.Ready("n1", 1)
+		n1 := w.Host("n1")
 		look := func() map[string]api.Finding {
 			t.Helper()
-			d, err := n1.ask().Doctor(t.Context())
+			d, err := n1.Ask().Doctor(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -137,7 +138,7 @@ func TestWholeDoctor(t *testing.T) {
 			}
 		}
 		// A host that is cut off, before gossip has lost it.
-		w.isolate(w.host("v3"), true)
+		w.Isolate(w.Host("v3"), true)
 		if f := look()["ports"]; f.Result != api.FindingWrong || !strings.Contains(f.What, "v3 does not answer") || f.Do == "" {
 			t.Errorf("%+v", f)
 		}
@@ -151,23 +152,23 @@ func TestWholeDoctor(t *testing.T) {
 // TestWholeTermWithoutQuorum: raft replays its log only with a quorum. A host that starts without one still
 // names the last master that it knew.
 func TestWholeTermWithoutQuorum(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		if _, err := w.host("n1").order(api.Order{Verb: api.VerbSwitchover, To: "n2"}); err != nil {
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		if _, err := w.Host("n1").Order(api.Order{Verb: api.VerbSwitchover, To: "n2"}); err != nil {
 			t.Fatal(err)
 		}
-		w.steady("n2", 2)
-		for _, h := range w.hosts {
-			h.crash()
+		w.Steady("n2", 2)
+		for _, h := range w.Hosts {
+			h.Crash()
 		}
 		for _, name := range []string{"v3", "n1"} {
-			h := w.host(name)
-			h.boot()
+			h := w.Host(name)
+			h.Boot()
 			time.Sleep(10 * time.Second)
-			s, err := h.ask().Status(t.Context())
+			s, err := h.Ask().Status(t.Context())
 			if err != nil || s.Term != 2 || s.Master == nil || s.Master.Node != "n2" || s.Master.Term != 2 || s.Master.State != api.MasterUnknown {
 				t.Errorf("%s: term %d, master %+v, %v", name, s.Term, s.Master, err)
 			}
-			h.crash()
+			h.Crash()
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"slices"
@@ -9,20 +9,21 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/test/whole"
 )
 
 // TestWholeStatusWithoutQuorum: when the master and a voter are lost, the status of the standby that is
 // left does not call anybody the master, and tells what to do.
 func TestWholeStatusWithoutQuorum(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n2 := w.host("n2")
-		if s, err := n2.ask().Status(t.Context()); err != nil || !strings.HasPrefix(s.Headline(), "n1 is master in term 1") {
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n2 := w.Host("n2")
+		if s, err := n2.Ask().Status(t.Context()); err != nil || !strings.HasPrefix(s.Headline(), "n1 is master in term 1") {
 			t.Errorf("%s, %v", s.Headline(), err)
 		}
-		w.host("v3").crash()
-		w.host("n1").crash()
+		w.Host("v3").Crash()
+		w.Host("n1").Crash()
 		time.Sleep(5 * time.Minute)
-		s, err := n2.ask().Status(t.Context())
+		s, err := n2.Ask().Status(t.Context())
 		if err != nil || s.Headline() != "n1 does not answer (master of term 1), no quorum" || s.Failover.Possible {
 			t.Errorf("%s, %+v, %v", s.Headline(), s.Failover, err)
 		}
@@ -38,16 +39,16 @@ func TestWholeStatusWithoutQuorum(t *testing.T) {
 // TestWholeSwitchoverForced: a person has the master step down, though no standby has everything. The lease
 // runs out before the term is given back. The change is that person's, and no automatic failover.
 func TestWholeSwitchoverForced(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.host("n2").freezeCopy()
-		if _, err := w.host("n1").write(); err != nil {
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.Host("n2").FreezeCopy()
+		if _, err := w.Host("n1").Write(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.host("v3").order(api.Order{Verb: api.VerbStepDown, Force: true, Why: "new disk"}); err != nil {
+		if _, err := w.Host("v3").Order(api.Order{Verb: api.VerbStepDown, Force: true, Why: "new disk"}); err != nil {
 			t.Fatal(err)
 		}
-		m := w.follows("n1", 2)
-		if c := m.lastChange(); c.Automatic || !strings.Contains(c.Reason, "did not renew") || !strings.Contains(c.Reason, "new disk") {
+		m := w.Follows("n1", 2)
+		if c := m.LastChange(); c.Automatic || !strings.Contains(c.Reason, "did not renew") || !strings.Contains(c.Reason, "new disk") {
 			t.Errorf("automatic: %v, reason: %q", c.Automatic, c.Reason)
 		}
 	})
@@ -56,10 +57,10 @@ func TestWholeSwitchoverForced(t *testing.T) {
 // TestWholeStandbyBehind: a standby does not know itself that its copy is too old. The metric, the status, the
 // explanation and the doctor say what the arbiter thinks.
 func TestWholeStandbyBehind(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n2 := w.host("n2")
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n2 := w.Host("n2")
 		ready := func() float64 {
-			for _, m := range n2.ask().Metrics() {
+			for _, m := range n2.Ask().Metrics() {
 				if m.Name == "relevo_standby_ready" {
 					return m.Samples[0].Value
 				}
@@ -68,7 +69,7 @@ func TestWholeStandbyBehind(t *testing.T) {
 			return -1
 		}
 		takeover := func() api.Finding {
-			d, err := n2.ask().Doctor(t.Context())
+			d, err := n2.Ask().Doctor(t.Context())
 			i := slices.IndexFunc(d.Findings, func(f api.Finding) bool { return f.Check == "takeover" })
 			if err != nil || i < 0 {
 				t.Fatalf("%+v, %v", d, err)
@@ -78,9 +79,9 @@ func TestWholeStandbyBehind(t *testing.T) {
 		if f := takeover(); f.Result != api.FindingOK || ready() != 1 {
 			t.Errorf("all is well: %+v, %v", f, ready())
 		}
-		w.fallBehind("n2")
+		fallBehind(w, "n2")
 		time.Sleep(time.Minute)
-		s, err := w.host("v3").ask().Status(t.Context())
+		s, err := w.Host("v3").Ask().Status(t.Context())
 		if err != nil || len(s.Standbys) != 1 || s.Standbys[0].Ready {
 			t.Fatalf("%+v, %v", s.Standbys, err)
 		}
@@ -90,7 +91,7 @@ func TestWholeStandbyBehind(t *testing.T) {
 		if ready() != 0 {
 			t.Error("the metric says that it is ready")
 		}
-		e, err := n2.ask().Explain(t.Context(), 0)
+		e, err := n2.Ask().Explain(t.Context(), 0)
 		if i := slices.IndexFunc(e.Views, func(v api.View) bool { return v.Node == "n2" }); err != nil || i < 0 || e.Views[i].Copy != "not ready: "+s.Standbys[0].Why {
 			t.Errorf("%+v, %v", e.Views, err)
 		}
@@ -100,22 +101,22 @@ func TestWholeStandbyBehind(t *testing.T) {
 // TestWholeDoctorAfterRepair: the doctor tells what the status tells, and inspects the host anew when a person has
 // mended it.
 func TestWholeDoctorAfterRepair(t *testing.T) {
-	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n2 := w.host("n2")
+	whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n2 := w.Host("n2")
 		broken := controlplane.Obstacle{Blocks: true, What: "the unit kine.service is not-found", Do: "install it"}
-		w.host("n1").installVersion("v1.34.2")
-		n2.installVersion("v1.34.2", broken)
-		w.hosts[0].adopt(100)
-		w.start()
+		w.Host("n1").InstallVersion("v1.34.2")
+		n2.InstallVersion("v1.34.2", broken)
+		w.Hosts[0].Adopt(100)
+		w.Start()
 		blocked := func(s api.Status) bool {
 			return len(s.Standbys) == 1 && strings.HasPrefix(s.Standbys[0].Why, broken.What)
 		}
-		w.until(2*time.Minute, "the status tells why n2 is not ready", func() bool {
-			s, err := w.host("n1").ask().Status(t.Context())
+		w.Until(2*time.Minute, "the status tells why n2 is not ready", func() bool {
+			s, err := w.Host("n1").Ask().Status(t.Context())
 			return err == nil && blocked(s)
 		})
 		look := func() string {
-			d, err := n2.ask().Doctor(t.Context())
+			d, err := n2.Ask().Doctor(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -130,7 +131,7 @@ func TestWholeDoctorAfterRepair(t *testing.T) {
 		if got := look(); !strings.Contains(got, "takeover: this host is not ready to take over: "+broken.What) {
 			t.Errorf("the doctor tells %q", got)
 		}
-		n2.installVersion("v1.34.2")
+		n2.InstallVersion("v1.34.2")
 		if got := look(); strings.Contains(got, broken.What) {
 			t.Errorf("it is mended, and the doctor tells %q", got)
 		}
@@ -140,19 +141,19 @@ func TestWholeDoctorAfterRepair(t *testing.T) {
 // TestWholeDoctorMeasures: what a person has mended on a host is over when the doctor has looked, and not only a
 // minute later.
 func TestWholeDoctorMeasures(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		v3 := w.host("v3")
-		v3.failUnits("lamp.service")
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		v3 := w.Host("v3")
+		v3.FailUnits("lamp.service")
 		told := func() bool {
-			s, err := v3.ask().Status(t.Context())
+			s, err := v3.Ask().Status(t.Context())
 			return err != nil || slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "lamp.service") })
 		}
-		w.until(20*time.Second, "the status tells of the failed unit", told)
-		v3.failUnits()
+		w.Until(20*time.Second, "the status tells of the failed unit", told)
+		v3.FailUnits()
 		if !told() {
 			t.Error("nobody has looked again")
 		}
-		d, err := v3.ask().Doctor(t.Context())
+		d, err := v3.Ask().Doctor(t.Context())
 		if err != nil || slices.ContainsFunc(d.Findings, func(f api.Finding) bool { return f.Check == "measurements" }) || told() {
 			t.Errorf("%v: the doctor has not measured: %+v", err, d.Findings)
 		}
@@ -162,23 +163,23 @@ func TestWholeDoctorMeasures(t *testing.T) {
 // TestWholeLastMasterAlone: a master that stopped for want of a quorum has the newest data. The status does not
 // show the old copy that it had as a standby, and gossip does not call its data stale.
 func TestWholeLastMasterAlone(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1 := w.host("n1")
-		rev, err := n1.write()
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1 := w.Host("n1")
+		rev, err := n1.Write()
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.host("v3").crash()
-		w.host("n2").crash()
+		w.Host("v3").Crash()
+		w.Host("n2").Crash()
 		time.Sleep(5 * time.Minute)
-		s, err := n1.ask().Status(t.Context())
+		s, err := n1.Ask().Status(t.Context())
 		if err != nil || len(s.Standbys) != 1 || s.Standbys[0].Revision == nil || *s.Standbys[0].Revision != rev || s.Quorum.Online != 1 {
 			t.Errorf("%+v, %+v, %v", s.Standbys, s.Quorum, err)
 		}
 		if p := s.Problems; len(p) != 1 || !strings.Contains(p[0].Why, "n1 has all the data") || !strings.Contains(p[0].Do, "switch n2 and v3 on") {
 			t.Errorf("not one problem that tells all: %+v", p)
 		}
-		ms, err := n1.ask().Members(t.Context())
+		ms, err := n1.Ask().Members(t.Context())
 		if err != nil || ms.Members[0].Copy != api.CopyFresh {
 			t.Errorf("%+v, %v", ms, err)
 		}
@@ -188,18 +189,18 @@ func TestWholeLastMasterAlone(t *testing.T) {
 // TestWholeMasterInOneTerm: for some seconds after a power cut gossip still has the old master. The list of the
 // members names one master all the same, and nobody is told to buy another board.
 func TestWholeMasterInOneTerm(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.host("n1").crash()
-		w.follows("n1", 2)
-		w.until(time.Minute, "n2 is listed as the master", func() bool {
-			ms, err := w.host("v3").ask().Members(t.Context())
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.Host("n1").Crash()
+		w.Follows("n1", 2)
+		w.Until(time.Minute, "n2 is listed as the master", func() bool {
+			ms, err := w.Host("v3").Ask().Members(t.Context())
 			if err != nil || ms.Members[0].Role != api.RoleStandby {
 				t.Errorf("n1 is no master any more: %+v, %v", ms, err)
 			}
 			return ms.Members[1].Role == api.RoleMaster
 		})
-		w.until(time.Minute, "the status tells what to do", func() bool {
-			s, err := w.host("v3").ask().Status(t.Context())
+		w.Until(time.Minute, "the status tells what to do", func() bool {
+			s, err := w.Host("v3").Ask().Status(t.Context())
 			return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 				if strings.Contains(p.Do, "add a second host") || strings.Contains(p.Why, "/v1/") {
 					t.Errorf("%+v", p)
@@ -213,41 +214,41 @@ func TestWholeMasterInOneTerm(t *testing.T) {
 // TestWholeOrderedChangeOutlivesArbiter: the arbiter changes after a person has ordered a change of the master,
 // and before that is done. It stays that person's change, and does not count as an automatic failover.
 func TestWholeOrderedChangeOutlivesArbiter(t *testing.T) {
-	moveArbiter := func(w *world) {
-		from, to := w.host(w.host("n2").arbiter()), w.host("n2")
+	moveArbiter := func(w *whole.World) {
+		from, to := w.Host(w.Host("n2").Arbiter()), w.Host("n2")
 		if from == to {
-			to = w.host("v3")
+			to = w.Host("v3")
 		}
-		if err := from.agent.cluster.Quorum.TransferTo(w.t.Context(), to.name); err != nil {
-			w.t.Fatal(err)
+		if err := from.Agent.Cluster.Quorum.TransferTo(w.T.Context(), to.Name); err != nil {
+			w.T.Fatal(err)
 		}
 	}
 	t.Run("step-down", func(t *testing.T) {
-		founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-			n1 := w.host("n1")
-			w.host("n2").freezeCopy()
-			if _, err := n1.write(); err != nil {
+		whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+			n1 := w.Host("n1")
+			w.Host("n2").FreezeCopy()
+			if _, err := n1.Write(); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := n1.order(api.Order{Verb: api.VerbStepDown, Force: true, Why: "new disk"}); err != nil {
+			if _, err := n1.Order(api.Order{Verb: api.VerbStepDown, Force: true, Why: "new disk"}); err != nil {
 				t.Fatal(err)
 			}
-			w.until(time.Minute, "n1 has stopped and looks for a standby", func() bool { return n1.phase() == lease.Releasing })
+			w.Until(time.Minute, "n1 has stopped and looks for a standby", func() bool { return n1.Phase() == lease.Releasing })
 			moveArbiter(w)
-			if c := w.follows("n1", 2).lastChange(); c.Automatic || !strings.Contains(c.Reason, "new disk") {
+			if c := w.Follows("n1", 2).LastChange(); c.Automatic || !strings.Contains(c.Reason, "new disk") {
 				t.Errorf("automatic: %v, reason: %q", c.Automatic, c.Reason)
 			}
 		})
 	})
 	t.Run("failover", func(t *testing.T) {
-		founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-			w.host("n1").crash()
-			w.until(time.Minute, "the arbiter takes the order", func() bool {
-				_, err := w.host("n2").order(api.Order{Verb: api.VerbFailover, Why: "new disk"})
+		whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+			w.Host("n1").Crash()
+			w.Until(time.Minute, "the arbiter takes the order", func() bool {
+				_, err := w.Host("n2").Order(api.Order{Verb: api.VerbFailover, Why: "new disk"})
 				return err == nil
 			})
 			moveArbiter(w)
-			if c := w.follows("n1", 2).lastChange(); c.Automatic || c.By != "ann@n2" || !strings.Contains(c.Reason, "new disk") {
+			if c := w.Follows("n1", 2).LastChange(); c.Automatic || c.By != "ann@n2" || !strings.Contains(c.Reason, "new disk") {
 				t.Errorf("automatic: %v, by %q, reason: %q", c.Automatic, c.By, c.Reason)
 			}
 		})

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -10,13 +10,14 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/test/whole"
 )
 
 // copyTold waits until gossip says how old the copy of a host is.
-func (w *world) copyTold(name string, want api.CopyAge) {
-	w.t.Helper()
-	w.until(time.Minute, "gossip says that the copy of "+name+" is "+string(want), func() bool {
-		m, err := w.host("v4").ask().Members(w.t.Context())
+func copyTold(w *whole.World, name string, want api.CopyAge) {
+	w.T.Helper()
+	w.Until(time.Minute, "gossip says that the copy of "+name+" is "+string(want), func() bool {
+		m, err := w.Host("v4").Ask().Members(w.T.Context())
 		return err == nil && slices.ContainsFunc(m.Members, func(m api.Member) bool { return m.Node == name && m.Copy == want })
 	})
 }
@@ -24,9 +25,9 @@ func (w *world) copyTold(name string, want api.CopyAge) {
 // TestWholeSwitchover: everything is checked before the master stops, the standby proves that it has all
 // data, and nothing is lost. A switchover that cannot work is refused with its reason.
 func TestWholeSwitchover(t *testing.T) {
-	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *world) {
-		n1 := w.host("n1")
-		d, err := w.host("v4").order(api.Order{Verb: api.VerbSwitchover, To: "n3", DryRun: true})
+	whole.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *whole.World) {
+		n1 := w.Host("n1")
+		d, err := w.Host("v4").Order(api.Order{Verb: api.VerbSwitchover, To: "n3", DryRun: true})
 		if err != nil || d.Plan == nil || !d.Plan.Possible || d.Plan.From != "n1" || d.Plan.To != "n3" || d.Plan.Checked == 0 {
 			t.Fatalf("the plan is %+v, %v", d.Plan, err)
 		}
@@ -36,72 +37,72 @@ func TestWholeSwitchover(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Minute)
-		if w.master() != "n1" || n1.term() != 1 {
+		if w.Master() != "n1" || n1.Term() != 1 {
 			t.Fatal("a dry run moved the mastership")
 		}
-		last, err := n1.write()
+		last, err := n1.Write()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.host("v4").order(api.Order{Verb: api.VerbSwitchover, To: "n3", Why: "test"}); err != nil {
+		if _, err := w.Host("v4").Order(api.Order{Verb: api.VerbSwitchover, To: "n3", Why: "test"}); err != nil {
 			t.Fatal(err)
 		}
-		m := w.follows("n1", 2)
-		if m.name != "n3" || !hasRow(m.data().Rows, last) {
-			t.Errorf("%s follows, with %v", m.name, m.data().Rows)
+		m := w.Follows("n1", 2)
+		if m.Name != "n3" || !whole.HasRow(m.Data().Rows, last) {
+			t.Errorf("%s follows, with %v", m.Name, m.Data().Rows)
 		}
-		if r := m.lastChange().Reason; !strings.Contains(r, "switchover asked for by ann@v4: test") || !strings.Contains(r, "n3 has everything: revision") || m.lastChange().Automatic || !m.lastChange().Released {
-			t.Errorf("the history says %+v", m.lastChange())
+		if r := m.LastChange().Reason; !strings.Contains(r, "switchover asked for by ann@v4: test") || !strings.Contains(r, "n3 has everything: revision") || m.LastChange().Automatic || !m.LastChange().Released {
+			t.Errorf("the history says %+v", m.LastChange())
 		}
-		w.ready("n3", 2)
-		w.copyTold("n1", api.CopyFresh)
+		w.Ready("n3", 2)
+		copyTold(w, "n1", api.CopyFresh)
 		// Each reason against a switchover is found before the master stops.
-		n1.freezeCopy()
-		w.copyTold("n1", api.CopyStale)
-		if _, err := w.host("n3").write(); err != nil {
+		n1.FreezeCopy()
+		copyTold(w, "n1", api.CopyStale)
+		if _, err := w.Host("n3").Write(); err != nil {
 			t.Fatal(err)
 		}
-		w.host("n2").crash()
-		w.until(time.Minute, "there is an arbiter again", func() bool {
-			_, err := w.host("n3").agent.mastership.Forecast(w.t.Context())
+		w.Host("n2").Crash()
+		w.Until(time.Minute, "there is an arbiter again", func() bool {
+			_, err := w.Host("n3").Agent.Mastership.Forecast(w.T.Context())
 			return err == nil
 		})
 		for _, tt := range []struct{ to, want string }{{"n3", "the master already"}, {"n9", `no host is called "n9": choose one of n1`}, {"v4", "v4: the arbiter does not hear of it"}, {"n2", "n2"}} {
-			if _, err := w.host("v4").order(api.Order{Verb: api.VerbSwitchover, To: tt.to}); err == nil || !strings.Contains(err.Error(), tt.want) {
+			if _, err := w.Host("v4").Order(api.Order{Verb: api.VerbSwitchover, To: tt.to}); err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("switchover to %s: %v", tt.to, err)
 			}
 		}
 		for _, o := range []api.Order{{Verb: api.VerbFailover, To: "n9"}, {Verb: api.VerbStepDown, To: "n9", Force: true}, {Verb: api.VerbRemove, To: "n9"}} {
-			if _, err := w.host("v4").order(o); err == nil || !strings.Contains(err.Error(), `no host is called "n9": choose one of n1`) {
+			if _, err := w.Host("v4").Order(o); err == nil || !strings.Contains(err.Error(), `no host is called "n9": choose one of n1`) {
 				t.Errorf("%s of an unknown host: %v", o.Verb, err)
 			}
 		}
-		if d, err := w.host("v4").order(api.Order{Verb: api.VerbSwitchover, To: "n9", DryRun: true}); err != nil || d.Plan == nil || d.Plan.Possible {
+		if d, err := w.Host("v4").Order(api.Order{Verb: api.VerbSwitchover, To: "n9", DryRun: true}); err != nil || d.Plan == nil || d.Plan.Possible {
 			t.Errorf("a dry run to an unknown host: %+v, %v", d.Plan, err)
 		}
-		n1.freezeCopy(1, 2, 3)
-		if _, err := w.host("v4").order(api.Order{Verb: api.VerbSwitchover, To: "n1"}); err == nil || !strings.Contains(err.Error(), "differs") {
+		n1.FreezeCopy(1, 2, 3)
+		if _, err := w.Host("v4").Order(api.Order{Verb: api.VerbSwitchover, To: "n1"}); err == nil || !strings.Contains(err.Error(), "differs") {
 			t.Errorf("switchover to a copy that differs: %v", err)
 		}
-		if w.master() != "n3" {
-			t.Errorf("after refusals the master is %q", w.master())
+		if w.Master() != "n3" {
+			t.Errorf("after refusals the master is %q", w.Master())
 		}
 	})
 }
 
 // TestWholeOrdersWithoutQuorum: an order that needs a quorum says that there is none, and what to do.
 func TestWholeOrdersWithoutQuorum(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		n3 := w.host("n3")
-		w.until(time.Minute, "three vote", func() bool { return len(n3.voters()) == 3 })
-		w.host("n1").crash()
-		if _, err := n3.order(api.Order{Verb: api.VerbSwitchover, To: "n3"}); err == nil || !strings.Contains(err.Error(), "the master, n1, does not answer: `relevo status`") {
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		n3 := w.Host("n3")
+		w.Until(time.Minute, "three vote", func() bool { return len(n3.Voters()) == 3 })
+		w.Host("n1").Crash()
+		if _, err := n3.Order(api.Order{Verb: api.VerbSwitchover, To: "n3"}); err == nil || !strings.Contains(err.Error(), "the master, n1, does not answer: `relevo status`") {
 			t.Errorf("switchover from a lost master: %v", err)
 		}
-		w.host("n2").crash()
-		w.until(time.Minute, "there is no arbiter", func() bool { return n3.arbiter() == "" })
+		w.Host("n2").Crash()
+		w.Until(time.Minute, "there is no arbiter", func() bool { return n3.Arbiter() == "" })
 		for _, v := range []api.Verb{api.VerbSwitchover, api.VerbFailover, api.VerbPause, api.VerbRemove, api.VerbTokenCreate} {
-			_, err := n3.order(api.Order{Verb: v, To: "n1"})
+			_, err := n3.Order(api.Order{Verb: v, To: "n1"})
 			if err == nil || !strings.Contains(err.Error(), "there is no quorum") || !strings.Contains(err.Error(), "`relevo members` shows which voters are missing: switch them on") || strings.Contains(err.Error(), "/v1/") {
 				t.Errorf("%s: %v", v, err)
 			}
@@ -112,17 +113,17 @@ func TestWholeOrdersWithoutQuorum(t *testing.T) {
 // TestWholeSwitchoverCaughtUp: a standby that was late and caught up a moment ago is accepted, though the
 // last report to the arbiter says otherwise.
 func TestWholeSwitchoverCaughtUp(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		n1, n3 := w.host("n1"), w.host("n3")
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		n1, n3 := w.Host("n1"), w.Host("n3")
 		for i := range 5 {
-			w.cut(n1, n3, true)
+			w.Cut(n1, n3, true)
 			time.Sleep(20*time.Second + time.Duration(i)*300*time.Millisecond)
-			w.cut(n1, n3, false)
-			w.until(time.Minute, "n3 has caught up", func() bool {
-				p := n3.agent.host.Follower.Position()
-				return p.FreshAt > 0 && n3.agent.cluster.Clock()-p.FreshAt < time.Second
+			w.Cut(n1, n3, false)
+			w.Until(time.Minute, "n3 has caught up", func() bool {
+				p := n3.Agent.Host.Follower.Position()
+				return p.FreshAt > 0 && n3.Agent.Cluster.Clock()-p.FreshAt < time.Second
 			})
-			d, err := w.host("n3").order(api.Order{Verb: api.VerbSwitchover, To: "n3", DryRun: true})
+			d, err := w.Host("n3").Order(api.Order{Verb: api.VerbSwitchover, To: "n3", DryRun: true})
 			if err != nil || d.Plan == nil || !d.Plan.Possible {
 				t.Errorf("%d: %+v, %v", i, d.Plan, err)
 			}
@@ -133,15 +134,15 @@ func TestWholeSwitchoverCaughtUp(t *testing.T) {
 // TestWholeSwitchoverBack: a host that was the master a moment ago gets the term that is given back for it, and
 // the third host does not.
 func TestWholeSwitchoverBack(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		w.host("n3").becomeArbiter() // one arbiter hears every release
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		w.Host("n3").BecomeArbiter() // one arbiter hears every release
 		for i, to := range []string{"n2", "n1", "n2"} {
-			w.until(time.Minute, "the switchover to "+to+" is accepted", func() bool {
-				_, err := w.host("n3").order(api.Order{Verb: api.VerbSwitchover, To: to})
+			w.Until(time.Minute, "the switchover to "+to+" is accepted", func() bool {
+				_, err := w.Host("n3").Order(api.Order{Verb: api.VerbSwitchover, To: to})
 				return err == nil
 			})
-			if m := w.follows("", uint64(i+2)); m.name != to {
-				t.Fatalf("%s follows, and %s was asked for: %s", m.name, to, m.lastChange().Reason)
+			if m := w.Follows("", uint64(i+2)); m.Name != to {
+				t.Fatalf("%s follows, and %s was asked for: %s", m.Name, to, m.LastChange().Reason)
 			}
 		}
 	})
@@ -149,12 +150,12 @@ func TestWholeSwitchoverBack(t *testing.T) {
 
 // TestWholeSwitchoverAfterRestart: a standby whose agent has just started has not heard yet who the master is.
 func TestWholeSwitchoverAfterRestart(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n2 := w.host("n2")
-		n2.shutdown()
-		n2.boot()
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n2 := w.Host("n2")
+		n2.Shutdown()
+		n2.Boot()
 		var found []api.Finding
-		if err := w.host("n1").port().PostJSON(t.Context(), "n2", switchover.PathTarget, map[string]any{"term": 1}, &found); err != nil || len(found) == 0 {
+		if err := w.Host("n1").Port().PostJSON(t.Context(), "n2", switchover.PathTarget, map[string]any{"term": 1}, &found); err != nil || len(found) == 0 {
 			t.Errorf("a standby that has just started: %+v, %v", found, err)
 		}
 	})
@@ -163,28 +164,28 @@ func TestWholeSwitchoverAfterRestart(t *testing.T) {
 // TestWholeSwitchoverFails: the standby is lost when the master has stopped, and no other has all data. The
 // old master goes on, and has lost nothing.
 func TestWholeSwitchoverFails(t *testing.T) {
-	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *world) {
-		n1, n2, n3 := w.host("n1"), w.host("n2"), w.host("n3")
-		n3.freezeCopy() // its copy is not old enough yet to rule it out
-		last, err := n1.write()
+	whole.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *whole.World) {
+		n1, n2, n3 := w.Host("n1"), w.Host("n2"), w.Host("n3")
+		n3.FreezeCopy() // its copy is not old enough yet to rule it out
+		last, err := n1.Write()
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.until(10*time.Second, "n2 has it", func() bool { return n2.copyRevision() >= last })
-		if _, err := w.host("v4").order(api.Order{Verb: api.VerbSwitchover, To: "n2"}); err != nil {
+		w.Until(10*time.Second, "n2 has it", func() bool { return n2.CopyRevision() >= last })
+		if _, err := w.Host("v4").Order(api.Order{Verb: api.VerbSwitchover, To: "n2"}); err != nil {
 			t.Fatal(err)
 		}
-		n2.crash()
-		w.until(2*time.Minute, "n1 is the master again", func() bool {
-			return w.master() == "n1" && n1.phase() == lease.Master && n1.term() > 1
+		n2.Crash()
+		w.Until(2*time.Minute, "n1 is the master again", func() bool {
+			return w.Master() == "n1" && n1.Phase() == lease.Master && n1.Term() > 1
 		})
-		if got := n1.term(); got != 2 {
+		if got := n1.Term(); got != 2 {
 			t.Errorf("it is the master in term %d", got)
 		}
-		if !hasRow(n1.data().Rows, last) {
-			t.Errorf("it lost %d: %v", last, n1.data().Rows)
+		if !whole.HasRow(n1.Data().Rows, last) {
+			t.Errorf("it lost %d: %v", last, n1.Data().Rows)
 		}
-		if r := n1.lastChange().Reason; !strings.Contains(r, "so n1 goes on") {
+		if r := n1.LastChange().Reason; !strings.Contains(r, "so n1 goes on") {
 			t.Errorf("the history says %q", r)
 		}
 	})
@@ -192,19 +193,19 @@ func TestWholeSwitchoverFails(t *testing.T) {
 
 // TestWholeSwitchoverAnother: the same, but a third host has all data and becomes the master.
 func TestWholeSwitchoverAnother(t *testing.T) {
-	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *world) {
-		n1 := w.host("n1")
-		last, err := n1.write()
+	whole.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *whole.World) {
+		n1 := w.Host("n1")
+		last, err := n1.Write()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.host("v4").order(api.Order{Verb: api.VerbSwitchover, To: "n2"}); err != nil {
+		if _, err := w.Host("v4").Order(api.Order{Verb: api.VerbSwitchover, To: "n2"}); err != nil {
 			t.Fatal(err)
 		}
-		w.host("n2").crash()
-		m := w.follows("n1", 2)
-		if m.name != "n3" || !hasRow(m.data().Rows, last) {
-			t.Errorf("%s follows, with %v", m.name, m.data().Rows)
+		w.Host("n2").Crash()
+		m := w.Follows("n1", 2)
+		if m.Name != "n3" || !whole.HasRow(m.Data().Rows, last) {
+			t.Errorf("%s follows, with %v", m.Name, m.Data().Rows)
 		}
 	})
 }
@@ -212,45 +213,45 @@ func TestWholeSwitchoverAnother(t *testing.T) {
 // TestWholeOrderlyStop: when the agent of the master is stopped, a standby takes over without losing a write,
 // and sooner than a lease ends.
 func TestWholeOrderlyStop(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		n1 := w.host("n1")
-		last, err := n1.write()
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		n1 := w.Host("n1")
+		last, err := n1.Write()
 		if err != nil {
 			t.Fatal(err)
 		}
 		asked := time.Now()
-		n1.shutdown()
-		m := w.follows("n1", 2)
+		n1.Shutdown()
+		m := w.Follows("n1", 2)
 		if d := time.Since(asked); d > 5*time.Second {
 			t.Errorf("a planned change took %v of fake time", d)
 		}
-		if !hasRow(m.data().Rows, last) {
-			t.Errorf("the last write, %d, is lost: %v", last, m.data().Rows)
+		if !whole.HasRow(m.Data().Rows, last) {
+			t.Errorf("the last write, %d, is lost: %v", last, m.Data().Rows)
 		}
-		if m.lastChange().Automatic {
+		if m.LastChange().Automatic {
 			t.Error("a planned change counts as a failover")
 		}
-		n1.boot()
-		w.ready(m.name, 2)
+		n1.Boot()
+		w.Ready(m.Name, 2)
 	})
 }
 
 // TestWholeSwitchoverOfLargeRows: an order from another host gets its answer, however slowly the copy is compared.
 func TestWholeSwitchoverOfLargeRows(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1, n2, v3 := w.host("n1"), w.host("n2"), w.host("v3")
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
 		for range 200 {
-			if _, err := n1.write(); err != nil {
+			if _, err := n1.Write(); err != nil {
 				t.Fatal(err)
 			}
 		}
-		w.ready("n1", 1)
-		n2.set(func() { n2.perRow = time.Minute })
-		v3.refusesOrder(api.Order{Verb: api.VerbSwitchover}, "n2 has not compared")
-		n2.set(func() { n2.perRow = 100 * time.Millisecond })
-		if d := v3.mustOrder(api.Order{Verb: api.VerbSwitchover}); !strings.Contains(fmt.Sprint(d.Plan.Checks), "the newest part is equal") {
+		w.Ready("n1", 1)
+		n2.Set(func() { n2.PerRow = time.Minute })
+		v3.RefusesOrder(api.Order{Verb: api.VerbSwitchover}, "n2 has not compared")
+		n2.Set(func() { n2.PerRow = 100 * time.Millisecond })
+		if d := v3.MustOrder(api.Order{Verb: api.VerbSwitchover}); !strings.Contains(fmt.Sprint(d.Plan.Checks), "the newest part is equal") {
 			t.Errorf("the plan is %+v", d.Plan)
 		}
-		w.follows("n1", 2)
+		w.Follows("n1", 2)
 	})
 }

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"bytes"
@@ -16,44 +16,45 @@ import (
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/test/whole"
 )
 
 // TestWholeCertificates: certificates are renewed before they end, on hosts with and without a vote. A
 // cluster that was off for longer than they last comes back.
 func TestWholeCertificates(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *world) {
-		w.ready("n1", 1)
-		w.enrolled(4)
-		w.until(time.Minute, "the voters keep the CA's key, and nobody else does", func() bool {
-			return w.host("n2").hasCA() && w.host("v3").hasCA() && !w.host("m4").hasCA()
+	whole.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+		w.Ready("n1", 1)
+		w.Enrolled(4)
+		w.Until(time.Minute, "the voters keep the CA's key, and nobody else does", func() bool {
+			return w.Host("n2").HasCA() && w.Host("v3").HasCA() && !w.Host("m4").HasCA()
 		})
-		for _, h := range w.hosts {
-			h.crash()
+		for _, h := range w.Hosts {
+			h.Crash()
 		}
-		time.Sleep(400 * day)
-		for _, h := range w.hosts {
-			if ends := h.certificateEnd(); time.Now().Before(ends) {
-				t.Fatalf("the certificate of %s is good until %s: this proves nothing", h.name, ends)
+		time.Sleep(400 * whole.Day)
+		for _, h := range w.Hosts {
+			if ends := certificateEnd(h); time.Now().Before(ends) {
+				t.Fatalf("the certificate of %s is good until %s: this proves nothing", h.Name, ends)
 			}
-			h.boot()
+			h.Boot()
 		}
-		w.until(2*time.Minute, "all have certificates that last", func() bool {
-			for _, h := range w.hosts {
-				if h.identity().Ends().Before(time.Now().Add(360*day)) || h.certificateEnd().Before(time.Now().Add(360*day)) {
+		w.Until(2*time.Minute, "all have certificates that last", func() bool {
+			for _, h := range w.Hosts {
+				if h.Identity().Ends().Before(time.Now().Add(360*whole.Day)) || certificateEnd(h).Before(time.Now().Add(360*whole.Day)) {
 					return false
 				}
 			}
 			return true
 		})
-		w.until(2*time.Minute, "there is a master again", func() bool { return w.master() != "" })
+		w.Until(2*time.Minute, "there is a master again", func() bool { return w.Master() != "" })
 	})
 }
 
 // certificateEnd returns when the certificate on the disk of h ends.
-func (h *testHost) certificateEnd() time.Time {
-	id, err := peer.Load(h.cfg.Peer.PKIDir)
+func certificateEnd(h *whole.Host) time.Time {
+	id, err := peer.Load(h.Config.Peer.PKIDir)
 	if err != nil {
-		h.w.t.Fatal(err)
+		h.World.T.Fatal(err)
 	}
 	return id.Ends()
 }
@@ -61,67 +62,67 @@ func (h *testHost) certificateEnd() time.Time {
 // TestWholeGossipKeyRotation: the gossip key is changed while a master serves and one member is away. No
 // member is lost from gossip. Tokens can be withdrawn in the same way.
 func TestWholeGossipKeyRotation(t *testing.T) {
-	founded(t, "n1 n2 v3 v4", func(t *testing.T, w *world) {
-		n1, away := w.host("n1"), w.voteless()
-		w.steady("n1", 1)
-		w.enrolled(4)
-		old, err := peer.ReadGossipKeys(n1.cfg.Gossip.KeyFile)
+	whole.Founded(t, "n1 n2 v3 v4", func(t *testing.T, w *whole.World) {
+		n1, away := w.Host("n1"), w.Voteless()
+		w.Steady("n1", 1)
+		w.Enrolled(4)
+		old, err := peer.ReadGossipKeys(n1.Config.Gossip.KeyFile)
 		if err != nil {
 			t.Fatal(err)
 		}
-		away.crash()
-		w.missed(away.name)
-		tok := w.token("n1", api.TokenSpec{})
-		if _, err := n1.order(api.Order{Verb: api.VerbRotate, To: "tokens"}); err != nil {
+		away.Crash()
+		w.Missed(away.Name)
+		tok := w.Token("n1", api.TokenSpec{})
+		if _, err := n1.Order(api.Order{Verb: api.VerbRotate, To: "tokens"}); err != nil {
 			t.Error(err)
 		}
-		away.joinRefused("revoked", tok, "v5", "n1")
-		if _, err := w.host(n1.arbiter()).order(api.Order{Verb: api.VerbRotate, To: "gossip-key"}); err != nil {
+		away.JoinRefused("revoked", tok, "v5", "n1")
+		if _, err := w.Host(n1.Arbiter()).Order(api.Order{Verb: api.VerbRotate, To: "gossip-key"}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := n1.order(api.Order{Verb: api.VerbRotate, To: "gossip-key"}); err == nil || !strings.Contains(err.Error(), "already") {
+		if _, err := n1.Order(api.Order{Verb: api.VerbRotate, To: "gossip-key"}); err == nil || !strings.Contains(err.Error(), "already") {
 			t.Errorf("a second rotation: %v", err)
 		}
-		if _, err := n1.order(api.Order{Verb: api.VerbRotate, To: "socks"}); err == nil {
+		if _, err := n1.Order(api.Order{Verb: api.VerbRotate, To: "socks"}); err == nil {
 			t.Error("it rotates what does not exist")
 		}
-		w.until(3*time.Minute, "the key is changed", func() bool {
-			for _, h := range w.hosts {
+		w.Until(3*time.Minute, "the key is changed", func() bool {
+			for _, h := range w.Hosts {
 				if h == away {
 					continue
 				}
-				for _, m := range h.members() {
-					if m.Node != away.name && m.Status != gossip.Alive {
-						t.Errorf("%s sees %s %s", h.name, m.Node, m.Status)
+				for _, m := range h.Members() {
+					if m.Node != away.Name && m.Status != gossip.Alive {
+						t.Errorf("%s sees %s %s", h.Name, m.Node, m.Status)
 					}
 				}
-				keys, err := peer.ReadGossipKeys(h.cfg.Gossip.KeyFile)
+				keys, err := peer.ReadGossipKeys(h.Config.Gossip.KeyFile)
 				if err != nil || len(keys) != 1 || bytes.Equal(keys[0], old[0]) {
 					return false
 				}
 			}
 			return true
 		})
-		r, err := n1.ask().Rotation(t.Context())
-		if err != nil || r.GossipKey.Stage != 0 || strings.Join(r.Away, " ") != away.name {
+		r, err := n1.Ask().Rotation(t.Context())
+		if err != nil || r.GossipKey.Stage != 0 || strings.Join(r.Away, " ") != away.Name {
 			t.Errorf("%+v, %v", r, err)
 		}
 		time.Sleep(time.Minute) // gossip goes on with the new key
-		away.boot()
-		w.until(3*time.Minute, "the member that was away is back", func() bool {
-			for _, h := range w.hosts {
-				for _, m := range h.members() {
+		away.Boot()
+		w.Until(3*time.Minute, "the member that was away is back", func() bool {
+			for _, h := range w.Hosts {
+				for _, m := range h.Members() {
 					if m.Status != gossip.Alive {
 						return false
 					}
 				}
-				if len(h.members()) != 4 {
+				if len(h.Members()) != 4 {
 					return false
 				}
 			}
 			return true
 		})
-		if w.master() != "n1" || n1.term() != 1 {
+		if w.Master() != "n1" || n1.Term() != 1 {
 			t.Error("the master was changed by it")
 		}
 	})
@@ -137,8 +138,8 @@ func TestRosterOnDisk(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "trust.json"), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, id := foundCluster(t)
-		d := cluster.New(testConfig(t, &testHost{name: "m1", ip: "10.0.0.1", dir: dir}, nil), "", nil, slog.New(slog.DiscardHandler))
+		_, id := whole.FoundCluster(t)
+		d := cluster.New(whole.NewConfig(t, &whole.Host{Name: "m1", IP: "10.0.0.1", Dir: dir}, nil), "", nil, slog.New(slog.DiscardHandler))
 		d.Identity = id
 		a := trust.New(d, nil, &audit.Auditor{}, &timeline.Log{})
 		if err := a.ReadRoster(); (err == nil) != ok {
@@ -150,14 +151,14 @@ func TestRosterOnDisk(t *testing.T) {
 // TestWholeEnrolledAtOnce: hosts that started before there was an arbiter have the CA's key soon after their vote.
 // An arbiter without it cannot sign an access, or the certificate of a page.
 func TestWholeEnrolledAtOnce(t *testing.T) {
-	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.hosts[0].adopt(100)
-		w.start()
-		w.until(time.Minute, "all vote", func() bool { return len(w.hosts[0].voters()) == 3 })
+	whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.Hosts[0].Adopt(100)
+		w.Start()
+		w.Until(time.Minute, "all vote", func() bool { return len(w.Hosts[0].Voters()) == 3 })
 		time.Sleep(time.Second)
-		for _, h := range w.hosts {
-			if !h.hasCA() {
-				t.Errorf("%s votes without the CA's key", h.name)
+		for _, h := range w.Hosts {
+			if !h.HasCA() {
+				t.Errorf("%s votes without the CA's key", h.Name)
 			}
 		}
 	})

@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"slices"
@@ -8,117 +8,118 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/test/whole"
 )
 
-func (h *testHost) awaitCritical(code api.Code) {
-	h.w.t.Helper()
-	h.w.until(3*time.Minute, h.name+" reports "+string(code), func() bool {
-		return slices.ContainsFunc(h.mustStatus().Problems, func(p api.Problem) bool { return p.Code == code && p.Severity == api.Critical })
+func awaitCritical(h *whole.Host, code api.Code) {
+	h.World.T.Helper()
+	h.World.Until(3*time.Minute, h.Name+" reports "+string(code), func() bool {
+		return slices.ContainsFunc(h.MustStatus().Problems, func(p api.Problem) bool { return p.Code == code && p.Severity == api.Critical })
 	})
 }
 
-func (h *testHost) exportsManualFailover() bool {
-	return slices.ContainsFunc(h.ask().Metrics(), func(m api.Metric) bool {
+func exportsManualFailover(h *whole.Host) bool {
+	return slices.ContainsFunc(h.Ask().Metrics(), func(m api.Metric) bool {
 		return m.Name == "relevo_manual_failover_accepted" && m.Samples[0].Value == 1
 	})
 }
 
 // TestWholeManualFailover: two hosts are healthy once the owner accepts it on one, and each real fault stays critical.
 func TestWholeManualFailover(t *testing.T) {
-	whole(t, "n1 n2", func(t *testing.T, w *world) {
-		n1, n2 := w.host("n1"), w.host("n2")
+	whole.Run(t, "n1 n2", func(t *testing.T, w *whole.World) {
+		n1, n2 := w.Host("n1"), w.Host("n2")
 		healthy := func() {
 			t.Helper()
-			for _, h := range []*testHost{n1, n2} {
-				w.until(3*time.Minute, h.name+" reports no problem", func() bool {
-					s := h.mustStatus()
+			for _, h := range []*whole.Host{n1, n2} {
+				w.Until(3*time.Minute, h.Name+" reports no problem", func() bool {
+					s := h.MustStatus()
 					return !s.Degraded() && s.Failover.Manual && !s.Failover.Possible && s.Failover.To == "n2"
 				})
 			}
 		}
-		n1.adopt(100)
-		w.start()
-		w.until(2*time.Minute, "n2 replicates", func() bool { return n2.copyRevision() > 0 })
-		n2.awaitCritical(api.CodeFewVoters)
+		n1.Adopt(100)
+		w.Start()
+		w.Until(2*time.Minute, "n2 replicates", func() bool { return n2.CopyRevision() > 0 })
+		awaitCritical(n2, api.CodeFewVoters)
 
-		next := *n1.cfg
+		next := *n1.Config
 		next.AcceptManualFailover = true
-		reloaded, _ := n1.cfg.Reload(&next)
-		n1.agent.cluster.Live.Store(reloaded)
+		reloaded, _ := n1.Config.Reload(&next)
+		n1.Agent.Cluster.Live.Store(reloaded)
 		healthy()
-		if !n1.exportsManualFailover() {
+		if !exportsManualFailover(n1) {
 			t.Error("the metrics lack the acceptance")
 		}
 
-		n2.crash()
-		n1.awaitCritical(api.CodeNoFailoverSwitchOn)
-		n2.boot()
+		n2.Crash()
+		awaitCritical(n1, api.CodeNoFailoverSwitchOn)
+		n2.Boot()
 		healthy()
 
-		w.fallBehind("n2")
-		n1.awaitCritical(api.CodeNoFailoverUnready)
-		n1.crash()
-		n2.awaitCritical(api.CodeNoQuorum)
+		fallBehind(w, "n2")
+		awaitCritical(n1, api.CodeNoFailoverUnready)
+		n1.Crash()
+		awaitCritical(n2, api.CodeNoQuorum)
 	})
 }
 
 // TestWholeManualFailoverOfThree: the setting hides nothing once there are three voters.
 func TestWholeManualFailoverOfThree(t *testing.T) {
-	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1 := w.host("n1")
-		n1.cfg.AcceptManualFailover = true
-		n1.adopt(100)
-		w.start()
-		w.steady("n1", 1)
-		w.host("v3").crash()
-		n1.awaitCritical(api.CodeNoFailoverVoters)
-		if n1.mustStatus().Failover.Manual || n1.exportsManualFailover() {
+	whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1 := w.Host("n1")
+		n1.Config.AcceptManualFailover = true
+		n1.Adopt(100)
+		w.Start()
+		w.Steady("n1", 1)
+		w.Host("v3").Crash()
+		awaitCritical(n1, api.CodeNoFailoverVoters)
+		if n1.MustStatus().Failover.Manual || exportsManualFailover(n1) {
 			t.Error("failover counts as manual")
 		}
 	})
 }
 
 // votesAlone waits until a host is the master and the only voter.
-func (w *world) votesAlone(h *testHost) {
-	w.t.Helper()
-	w.until(time.Minute, h.name+" is the master and the only voter", func() bool {
-		return h.phase() == lease.Master && h.isArbiter() && slices.Equal(h.voters(), []string{h.name})
+func votesAlone(w *whole.World, h *whole.Host) {
+	w.T.Helper()
+	w.Until(time.Minute, h.Name+" is the master and the only voter", func() bool {
+		return h.Phase() == lease.Master && h.IsArbiter() && slices.Equal(h.Voters(), []string{h.Name})
 	})
 }
 
 // TestWholeVoteFollowsMaster: after a planned change the new master of two hosts does not depend on the old one.
 func TestWholeVoteFollowsMaster(t *testing.T) {
-	for name, change := range map[string]func(w *world, from, to *testHost){
-		"switchover": func(w *world, from, to *testHost) {
-			w.switchTo(to.name)
-			from.crash()
+	for name, change := range map[string]func(w *whole.World, from, to *whole.Host){
+		"switchover": func(w *whole.World, from, to *whole.Host) {
+			switchTo(w, to.Name)
+			from.Crash()
 		},
-		"shutdown": func(w *world, from, _ *testHost) {
-			from.shutdown()
-			from.crash()
+		"shutdown": func(w *whole.World, from, _ *whole.Host) {
+			from.Shutdown()
+			from.Crash()
 		},
-		"switchover and shutdown at once": func(w *world, from, to *testHost) {
-			from.mustOrder(api.Order{Verb: api.VerbSwitchover, To: to.name})
-			w.until(time.Minute, "the term is given back", func() bool { return from.phase() == lease.Standby })
-			from.shutdown()
-			from.crash()
+		"switchover and shutdown at once": func(w *whole.World, from, to *whole.Host) {
+			from.MustOrder(api.Order{Verb: api.VerbSwitchover, To: to.Name})
+			w.Until(time.Minute, "the term is given back", func() bool { return from.Phase() == lease.Standby })
+			from.Shutdown()
+			from.Crash()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			whole(t, "n1 n2", func(t *testing.T, w *world) {
-				w.startReplicating()
-				from, to := w.host("n1"), w.host("n2")
+			whole.Run(t, "n1 n2", func(t *testing.T, w *whole.World) {
+				w.StartReplicating()
+				from, to := w.Host("n1"), w.Host("n2")
 				for range 2 {
-					row := w.writeReplicated()
-					stops := w.planeStops()
+					row := w.WriteReplicated()
+					stops := planeStops(w)
 					change(w, from, to)
-					w.votesAlone(to)
+					votesAlone(w, to)
 					time.Sleep(time.Minute)
-					if w.master() != to.name || w.planeStops() != stops+1 || !hasRow(to.data().Rows, row) {
-						t.Fatalf("the master is %q after %d stops, and %s has %v", w.master(), w.planeStops()-stops, to.name, to.data())
+					if w.Master() != to.Name || planeStops(w) != stops+1 || !whole.HasRow(to.Data().Rows, row) {
+						t.Fatalf("the master is %q after %d stops, and %s has %v", w.Master(), planeStops(w)-stops, to.Name, to.Data())
 					}
-					from.boot()
-					w.inSync(to.name)
+					from.Boot()
+					w.InSync(to.Name)
 					time.Sleep(time.Minute)
 					from, to = to, from
 				}
@@ -129,18 +130,18 @@ func TestWholeVoteFollowsMaster(t *testing.T) {
 
 // TestWholeMasterWithoutVote: status tells what a standby that may not vote costs, before and after a switchover.
 func TestWholeMasterWithoutVote(t *testing.T) {
-	whole(t, "n1 n2", func(t *testing.T, w *world) {
-		n1, n2 := w.host("n1"), w.host("n2")
-		n1.cfg.AcceptManualFailover, n2.cfg.Voter = true, false
-		w.startReplicating()
-		n1.awaitCritical(api.CodeNoFailoverKey)
-		w.switchTo("n2")
-		if p := n1.awaitProblem(api.CodeVoteElsewhere); !strings.Contains(p.Do, "voter: true") {
+	whole.Run(t, "n1 n2", func(t *testing.T, w *whole.World) {
+		n1, n2 := w.Host("n1"), w.Host("n2")
+		n1.Config.AcceptManualFailover, n2.Config.Voter = true, false
+		w.StartReplicating()
+		awaitCritical(n1, api.CodeNoFailoverKey)
+		switchTo(w, "n2")
+		if p := awaitProblem(n1, api.CodeVoteElsewhere); !strings.Contains(p.Do, "voter: true") {
 			t.Errorf("n1 reports %+v", p)
 		}
-		n1.crash()
+		n1.Crash()
 		time.Sleep(time.Minute)
-		if p := n2.awaitProblem(api.CodeNoQuorum); !strings.Contains(p.Do, "copy /etc/relevo/pki/ca.key") {
+		if p := awaitProblem(n2, api.CodeNoQuorum); !strings.Contains(p.Do, "copy /etc/relevo/pki/ca.key") {
 			t.Errorf("n2 reports %+v", p)
 		}
 	})
@@ -148,50 +149,50 @@ func TestWholeMasterWithoutVote(t *testing.T) {
 
 // TestWholeRecoverAsAdvised: `relevo recover` works on the host that status names.
 func TestWholeRecoverAsAdvised(t *testing.T) {
-	masterInReserve := func(lost ...string) func(w *world) {
-		return func(w *world) {
-			w.host("n1").adopt(100)
-			w.bootHosts("n1", "v3", "v4")
-			w.until(time.Minute, "three hosts vote", func() bool { return len(w.host("n1").voters()) == 3 })
-			w.bootHosts("n2")
-			w.inSync("n1")
-			w.switchTo("n2")
+	masterInReserve := func(lost ...string) func(w *whole.World) {
+		return func(w *whole.World) {
+			w.Host("n1").Adopt(100)
+			bootHosts(w, "n1", "v3", "v4")
+			w.Until(time.Minute, "three hosts vote", func() bool { return len(w.Host("n1").Voters()) == 3 })
+			bootHosts(w, "n2")
+			w.InSync("n1")
+			switchTo(w, "n2")
 			for _, name := range lost {
-				w.host(name).crash()
+				w.Host(name).Crash()
 			}
 		}
 	}
 	for name, c := range map[string]struct {
 		hosts, asked, master, data string
-		lose                       func(w *world)
+		lose                       func(w *whole.World)
 	}{
-		"a young standby": {"n1 n2", "n2", "n2", "the replica ends", func(w *world) {
-			w.startReplicating()
-			w.host("n1").crash()
+		"a young standby": {"n1 n2", "n2", "n2", "the replica ends", func(w *whole.World) {
+			w.StartReplicating()
+			w.Host("n1").Crash()
 		}},
-		"the old master, whose successor is lost": {"n1 n2", "n1", "n1", "never followed n2", func(w *world) {
-			w.startReplicating()
-			w.host("n1").freezeCopy()
-			w.host("n1").shutdown()
-			w.votesAlone(w.host("n2"))
-			w.host("n2").crash()
-			w.host("n1").boot()
+		"the old master, whose successor is lost": {"n1 n2", "n1", "n1", "never followed n2", func(w *whole.World) {
+			w.StartReplicating()
+			w.Host("n1").FreezeCopy()
+			w.Host("n1").Shutdown()
+			votesAlone(w, w.Host("n2"))
+			w.Host("n2").Crash()
+			w.Host("n1").Boot()
 		}},
 		"a master without the key, and a voter":     {"n1 n2 v3 v4", "n2", "n2", "stays the master", masterInReserve("n1", "v4")},
 		"a master without the key, and a candidate": {"n1 n2 v3 v4", "n2", "n2", "stays the master", masterInReserve("v3", "v4")},
 	} {
 		t.Run(name, func(t *testing.T) {
-			whole(t, c.hosts, func(t *testing.T, w *world) {
+			whole.Run(t, c.hosts, func(t *testing.T, w *whole.World) {
 				c.lose(w)
 				time.Sleep(time.Minute)
-				heir := w.host(w.host(c.asked).awaitProblem(api.CodeNoQuorum).Values.Other)
-				plan := heir.recoverable()
+				heir := w.Host(awaitProblem(w.Host(c.asked), api.CodeNoQuorum).Values.Other)
+				plan := recoverable(heir)
 				if data := plan.Checks[len(plan.Checks)-1]; !strings.Contains(data.What, c.data) {
-					t.Errorf("of the data %s says %+v", heir.name, data)
+					t.Errorf("of the data %s says %+v", heir.Name, data)
 				}
-				heir.recoverWithout(strings.Join(plan.Lost, ","))
-				w.votesAlone(w.host(c.master))
-				if rows := w.host(c.master).data().Rows; !hasRow(rows, 100) {
+				recoverWithout(heir, strings.Join(plan.Lost, ","))
+				votesAlone(w, w.Host(c.master))
+				if rows := w.Host(c.master).Data().Rows; !whole.HasRow(rows, 100) {
 					t.Errorf("%s serves %v", c.master, rows)
 				}
 			})

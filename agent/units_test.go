@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -11,19 +11,20 @@ import (
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/test/whole"
 )
 
 // allReport waits until the status of every running member has exactly these problems, and contains the text.
-func (w *world) allReport(text string, want ...api.Code) {
-	w.t.Helper()
+func allReport(w *whole.World, text string, want ...api.Code) {
+	w.T.Helper()
 	slices.Sort(want)
-	for _, h := range w.hosts {
-		if h.agent == nil {
+	for _, h := range w.Hosts {
+		if h.Agent == nil {
 			continue
 		}
 		last := ""
-		w.until(30*time.Second, fmt.Sprintf("%s reports %v with %q", h.name, want, text), func() bool {
-			s, _ := h.ask().Status(w.t.Context())
+		w.Until(30*time.Second, fmt.Sprintf("%s reports %v with %q", h.Name, want, text), func() bool {
+			s, _ := h.Ask().Status(w.T.Context())
 			var got []api.Code
 			for _, p := range s.Problems {
 				got = append(got, p.Code)
@@ -31,7 +32,7 @@ func (w *world) allReport(text string, want ...api.Code) {
 			slices.Sort(got)
 			if now := fmt.Sprint(s.Problems); now != last {
 				last = now
-				w.tell("%s reports %s", h.name, now)
+				w.Tell("%s reports %s", h.Name, now)
 			}
 			return slices.Equal(got, want) && strings.Contains(last, text)
 		})
@@ -39,152 +40,152 @@ func (w *world) allReport(text string, want ...api.Code) {
 }
 
 func TestWholeKubeletStopped(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *world) {
-		n2, m4 := w.host("n2"), w.host("m4")
+	whole.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+		n2, m4 := w.Host("n2"), w.Host("m4")
 		stopped := host.Kubelet{Unit: "k3s-agent.service", State: host.KubeletStopped}
-		m4.set(func() { m4.kubelet = stopped })
+		m4.Set(func() { m4.Kubelet = stopped })
 		time.Sleep(host.KubeletGrace)
-		if n := w.kubernetes.listed(); n > 0 {
+		if n := w.Kubernetes.Listed(); n > 0 {
 			t.Errorf("the Nodes were listed %d times while nobody asked", n)
 		}
-		w.allReport("") // m4 is no Node
+		allReport(w, "") // m4 is no Node
 
-		w.kubernetes.setNodes(kube.Node{Name: "raspberrypi", Address: m4.ip})
-		w.allReport("on m4: `sudo systemctl start k3s-agent.service`", api.CodeKubeletDown)
+		w.Kubernetes.SetNodes(kube.Node{Name: "raspberrypi", Address: m4.IP})
+		allReport(w, "on m4: `sudo systemctl start k3s-agent.service`", api.CodeKubeletDown)
 
-		w.kubernetes.setNodes(kube.Node{Name: "n2", NotReady: "silent"})
-		n2.set(func() { n2.kubelet = stopped })
-		n2.failUnits(stopped.Unit)
+		w.Kubernetes.SetNodes(kube.Node{Name: "n2", NotReady: "silent"})
+		n2.Set(func() { n2.Kubelet = stopped })
+		n2.FailUnits(stopped.Unit)
 		time.Sleep(2 * time.Minute) // for the condition UnitFailed
-		w.allReport("on n2: `sudo systemctl start k3s-agent.service`", api.CodeKubeletDown)
-		w.host("n1").crash()
-		w.follows("n1", 2)
+		allReport(w, "on n2: `sudo systemctl start k3s-agent.service`", api.CodeKubeletDown)
+		w.Host("n1").Crash()
+		w.Follows("n1", 2)
 	})
 }
 
 func TestWholeNodeNotReady(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *world) {
-		m4 := w.host("m4")
-		m4.set(func() { m4.kubelet = host.Kubelet{Unit: "kubelet.service"} })
-		w.kubernetes.setNodes(kube.Node{Name: "m4", NotReady: "container runtime is down"})
+	whole.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+		m4 := w.Host("m4")
+		m4.Set(func() { m4.Kubelet = host.Kubelet{Unit: "kubelet.service"} })
+		w.Kubernetes.SetNodes(kube.Node{Name: "m4", NotReady: "container runtime is down"})
 		time.Sleep(host.KubeletGrace)
-		w.allReport("container runtime is down on m4: `sudo systemctl restart kubelet.service`", api.CodeNodeNotReady)
+		allReport(w, "container runtime is down on m4: `sudo systemctl restart kubelet.service`", api.CodeNodeNotReady)
 
-		m4.mustOrder(api.Order{Verb: api.VerbSwitchover, To: "n2"})
-		w.ready("n2", 2)
-		w.allReport("") // kubelets get time to find the new master
+		m4.MustOrder(api.Order{Verb: api.VerbSwitchover, To: "n2"})
+		w.Ready("n2", 2)
+		allReport(w, "") // kubelets get time to find the new master
 		time.Sleep(host.KubeletGrace)
-		w.allReport("m4", api.CodeNodeNotReady)
+		allReport(w, "m4", api.CodeNodeNotReady)
 
-		m4.crash()
-		w.missed("m4")
-		w.allReport("m4", api.CodeBoardLost)
+		m4.Crash()
+		w.Missed("m4")
+		allReport(w, "m4", api.CodeBoardLost)
 	})
 }
 
 var unitGone = controlplane.Obstacle{Blocks: true, Gone: true, What: "the unit k3s.service is not-found", Do: controlplane.Redeploy}
 
 // inspected is founded with candidates that inspect their control planes, and with acknowledged writes.
-func inspected(t *testing.T, f func(t *testing.T, w *world, n1, n2 *testHost)) {
-	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1, n2 := w.host("n1"), w.host("n2")
-		n1.installVersion("v1.34.1")
-		n2.installVersion("v1.34.1")
-		n1.adopt(100)
-		w.start()
-		w.steady("n1", 1)
-		n1.confirmedBy("n2")
-		n1.requestFor(time.Second)
-		n1.answersAll(time.Second) // a write in flight does not survive the deletion of the datastore
+func inspected(t *testing.T, f func(t *testing.T, w *whole.World, n1, n2 *whole.Host)) {
+	whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		n1, n2 := w.Host("n1"), w.Host("n2")
+		n1.InstallVersion("v1.34.1")
+		n2.InstallVersion("v1.34.1")
+		n1.Adopt(100)
+		w.Start()
+		w.Steady("n1", 1)
+		confirmedBy(n1, "n2")
+		n1.RequestFor(time.Second)
+		answersAll(n1, time.Second) // a write in flight does not survive the deletion of the datastore
 		f(t, w, n1, n2)
 	})
 }
 
-func (h *testHost) stopByHand() {
-	h.set(func() {
-		h.byHand = controlplane.Intervention{Unit: "k3s.service", Stopped: true}
-		h.endLocked()
+func stopByHand(h *whole.Host) {
+	h.Set(func() {
+		h.Intervention = controlplane.Intervention{Unit: "k3s.service", Stopped: true}
+		h.EndLocked()
 	})
 }
 
-func (h *testHost) deleteDatastore() {
-	h.set(func() { h.own, h.deleted = dataState{}, true })
+func deleteDatastore(h *whole.Host) {
+	h.Set(func() { h.OwnData, h.Deleted = whole.DataState{}, true })
 }
 
 // takesOverFrom waits for a handover that comes before any grace has ended, and loses nothing.
-func (h *testHost) takesOverFrom(old *testHost) {
-	h.w.t.Helper()
-	h.w.until(20*time.Second, h.name+" takes over", h.serving)
-	if lost := h.lostFrom(old); len(lost) > 0 || len(old.acknowledged()) == 0 {
-		h.w.t.Errorf("of %d acknowledged writes these are lost: %v", len(old.acknowledged()), lost)
+func takesOverFrom(h *whole.Host, old *whole.Host) {
+	h.World.T.Helper()
+	h.World.Until(20*time.Second, h.Name+" takes over", h.Serving)
+	if lost := h.LostFrom(old); len(lost) > 0 || len(old.Acknowledged()) == 0 {
+		h.World.T.Errorf("of %d acknowledged writes these are lost: %v", len(old.Acknowledged()), lost)
 	}
 }
 
-func (h *testHost) reportsCase(want api.Case) {
-	h.w.t.Helper()
-	s, err := h.ask().Status(h.w.t.Context())
+func reportsCase(h *whole.Host, want api.Case) {
+	h.World.T.Helper()
+	s, err := h.Ask().Status(h.World.T.Context())
 	if !slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Case == want }) {
-		h.w.t.Errorf("%s reports %+v (%v), want the case %q", h.name, s.Problems, err, want)
+		h.World.T.Errorf("%s reports %+v (%v), want the case %q", h.Name, s.Problems, err, want)
 	}
 }
 
 func TestWholeUnitGone(t *testing.T) {
-	inspected(t, func(t *testing.T, w *world, n1, n2 *testHost) {
-		n1.stopByHand()
+	inspected(t, func(t *testing.T, w *whole.World, n1, n2 *whole.Host) {
+		stopByHand(n1)
 		time.Sleep(time.Minute)
-		w.allReport("on n1: `sudo systemctl start k3s.service`; or `sudo relevo switchover`", api.CodeAPIDown)
-		n2.reportsCase(api.CaseStopped)
+		allReport(w, "on n1: `sudo systemctl start k3s.service`; or `sudo relevo switchover`", api.CodeAPIDown)
+		reportsCase(n2, api.CaseStopped)
 
-		n2.set(func() { n2.readyAt = time.Now().Add(80 * time.Second) })
-		n1.installVersion("v1.34.1", unitGone, controlplane.Obstacle{Gone: true, What: "there is no unit k3s-agent.service"})
-		n2.takesOverFrom(n1)
-		if !n2.keepsRunning(90 * time.Second) {
+		n2.Set(func() { n2.ReadyAt = time.Now().Add(80 * time.Second) })
+		n1.InstallVersion("v1.34.1", unitGone, controlplane.Obstacle{Gone: true, What: "there is no unit k3s-agent.service"})
+		takesOverFrom(n2, n1)
+		if !keepsRunning(n2, 90*time.Second) {
 			t.Fatal("a slow start was given up for the host without a unit")
 		}
-		w.allReport("on n1: `sudo relevo deploy k3s`", api.CodeStandbyUnready, api.CodeNoFailoverUnready, api.CodeWritesUnprotected)
+		allReport(w, "on n1: `sudo relevo deploy k3s`", api.CodeStandbyUnready, api.CodeNoFailoverUnready, api.CodeWritesUnprotected)
 	})
 }
 
 // TestWholeUnitGoneStays: a master keeps its term while its API serves, and while no standby is ready.
 func TestWholeUnitGoneStays(t *testing.T) {
-	inspected(t, func(t *testing.T, w *world, n1, n2 *testHost) {
-		n1.installVersion("v1.34.1", unitGone)
+	inspected(t, func(t *testing.T, w *whole.World, n1, n2 *whole.Host) {
+		n1.InstallVersion("v1.34.1", unitGone)
 		time.Sleep(time.Minute)
-		w.undisturbed()
+		w.Undisturbed()
 
-		n2.crash()
-		w.missed("n2")
-		n1.stopByHand()
+		n2.Crash()
+		w.Missed("n2")
+		stopByHand(n1)
 		time.Sleep(time.Minute)
-		w.allReport("on n1: `sudo relevo deploy k3s`", api.CodeAPIDown, api.CodeBoardLost, api.CodeNoFailoverSwitchOn, api.CodeWritesUnprotected)
-		n1.reportsCase(api.CaseGone)
-		n2.boot()
-		w.follows("n1", 2)
+		allReport(w, "on n1: `sudo relevo deploy k3s`", api.CodeAPIDown, api.CodeBoardLost, api.CodeNoFailoverSwitchOn, api.CodeWritesUnprotected)
+		reportsCase(n1, api.CaseGone)
+		n2.Boot()
+		w.Follows("n1", 2)
 	})
 }
 
 func TestWholeDatastoreGone(t *testing.T) {
-	inspected(t, func(t *testing.T, w *world, n1, n2 *testHost) {
-		n1.stopByHand()
-		n1.deleteDatastore()
-		n2.takesOverFrom(n1)
+	inspected(t, func(t *testing.T, w *whole.World, n1, n2 *whole.Host) {
+		stopByHand(n1)
+		deleteDatastore(n1)
+		takesOverFrom(n2, n1)
 	})
 }
 
 // TestWholeDatastoreGoneLongAgo follows the advice for a standby that could not take over within max_lag.
 func TestWholeDatastoreGoneLongAgo(t *testing.T) {
-	inspected(t, func(t *testing.T, w *world, n1, n2 *testHost) {
-		n1.setSynchronous(false) // a confirmer is never too old
-		n1.mustOrder(api.Order{Verb: api.VerbPause})
-		n1.stopByHand()
-		n1.deleteDatastore()
+	inspected(t, func(t *testing.T, w *whole.World, n1, n2 *whole.Host) {
+		n1.SetSynchronous(false) // a confirmer is never too old
+		n1.MustOrder(api.Order{Verb: api.VerbPause})
+		stopByHand(n1)
+		deleteDatastore(n1)
 		time.Sleep(time.Minute)
-		n1.mustOrder(api.Order{Verb: api.VerbResume})
+		n1.MustOrder(api.Order{Verb: api.VerbResume})
 		time.Sleep(time.Minute)
-		n2.warns("the control plane of the master n1 is gone", "state.db is missing")
-		n1.mustOrder(api.Order{Verb: api.VerbStepDown, Force: true})
-		w.until(time.Minute, "the term is given back", func() bool { return n2.state().Released })
-		n1.mustOrder(api.Order{Verb: api.VerbFailover, To: "n2", Force: true})
-		n2.takesOverFrom(n1)
+		warns(n2, "the control plane of the master n1 is gone", "state.db is missing")
+		n1.MustOrder(api.Order{Verb: api.VerbStepDown, Force: true})
+		w.Until(time.Minute, "the term is given back", func() bool { return n2.State().Released })
+		n1.MustOrder(api.Order{Verb: api.VerbFailover, To: "n2", Force: true})
+		takesOverFrom(n2, n1)
 	})
 }

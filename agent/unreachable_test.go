@@ -1,4 +1,4 @@
-package agent
+package agent_test
 
 import (
 	"slices"
@@ -8,49 +8,50 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/test/whole"
 )
 
 // setFirewall has a host drop new connections, as ufw does by default.
-func (h *testHost) setFirewall(on bool) {
-	h.w.tell("%s drops new connections: %v", h.name, on)
-	h.w.net.SetFirewall(h.ip, on)
+func setFirewall(h *whole.Host, on bool) {
+	h.World.Tell("%s drops new connections: %v", h.Name, on)
+	h.World.Net.SetFirewall(h.IP, on)
 }
 
 // restartAnnounced does what `systemctl restart relevo` does.
-func (h *testHost) restartAnnounced() {
-	h.set(func() {
-		h.restarting = true
-		h.upgraded = true
+func restartAnnounced(h *whole.Host) {
+	h.Set(func() {
+		h.Restarting = true
+		h.Upgraded = true
 	})
-	h.ends()
-	h.boot()
+	h.Ends()
+	h.Boot()
 }
 
 // advisesOnly waits until the status on h has a forecast, and problems whose advice all contains some text.
-func (h *testHost) advisesOnly(advice string, failover bool) {
-	h.w.t.Helper()
+func advisesOnly(h *whole.Host, advice string, failover bool) {
+	h.World.T.Helper()
 	var s api.Status
 	defer func() {
-		if h.w.t.Failed() {
-			h.w.t.Logf("%s has %+v, %+v", h.name, s.Failover, s.Problems)
+		if h.World.T.Failed() {
+			h.World.T.Logf("%s has %+v, %+v", h.Name, s.Failover, s.Problems)
 		}
 	}()
-	h.w.until(time.Minute, h.name+" advises "+advice, func() bool {
+	h.World.Until(time.Minute, h.Name+" advises "+advice, func() bool {
 		time.Sleep(time.Second)
-		s = h.mustStatus()
+		s = h.MustStatus()
 		other := slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return !strings.Contains(p.Do, advice) })
 		return len(s.Problems) > 0 && !other && s.Failover.Possible == failover
 	})
 }
 
 // wallIn gives the arbiter's role to one host, and a firewall to some, long before anything else happens.
-func (w *world) wallIn(arbiter string, names ...string) {
-	w.host(arbiter).becomeArbiter()
-	w.ready("n1", 1)
-	w.host("n1").confirmedBy("n2")
+func wallIn(w *whole.World, arbiter string, names ...string) {
+	w.Host(arbiter).BecomeArbiter()
+	w.Ready("n1", 1)
+	confirmedBy(w.Host("n1"), "n2")
 	time.Sleep(10 * time.Second) // each voter has called the arbiter
 	for _, name := range names {
-		w.host(name).setFirewall(true)
+		setFirewall(w.Host(name), true)
 	}
 	time.Sleep(20 * time.Second)
 }
@@ -59,20 +60,20 @@ func TestWholeUnreachableArbiter(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"n2", "v3"} {
 		t.Run(name, func(t *testing.T) {
-			founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-				n1 := w.host("n1")
-				w.wallIn(name, name)
+			whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+				n1 := w.Host("n1")
+				wallIn(w, name, name)
 				for range 2 { // the second time, it keeps asking for votes while the others elect
-					n1.restartAnnounced()
-					w.until(n1.cfg.LeaseTTL, "n1 answers", func() bool { return n1.phase() == lease.Master && n1.answers(300*time.Millisecond) > 0 })
-					for _, h := range w.hosts {
-						h.advisesOnly("firewall of "+name, false)
+					restartAnnounced(n1)
+					w.Until(n1.Config.LeaseTTL, "n1 answers", func() bool { return n1.Phase() == lease.Master && answersClients(n1, 300*time.Millisecond) > 0 })
+					for _, h := range w.Hosts {
+						advisesOnly(h, "firewall of "+name, false)
 					}
 				}
-				w.host(name).setFirewall(false)
-				n1.listsOnly()
-				w.ready("n1", 1)
-				w.undisturbed()
+				setFirewall(w.Host(name), false)
+				n1.ListsOnly()
+				w.Ready("n1", 1)
+				w.Undisturbed()
 			})
 		})
 	}
@@ -81,44 +82,44 @@ func TestWholeUnreachableArbiter(t *testing.T) {
 // TestWholeUnreachableArbiterFailsOver: it keeps its role while the old connections last. Another arbiter could not
 // call it, and would have no majority without the master.
 func TestWholeUnreachableArbiterFailsOver(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.wallIn("v3", "v3")
-		w.host("n2").advisesOnly("firewall of v3", true)
-		w.host("n1").crash()
-		w.follows("n1", 2)
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		wallIn(w, "v3", "v3")
+		advisesOnly(w.Host("n2"), "firewall of v3", true)
+		w.Host("n1").Crash()
+		w.Follows("n1", 2)
 	})
 }
 
 func TestWholeUnreachableStandby(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		w.host("n3").becomeArbiter()
-		w.host("n1").confirmedBy("n2", "n3")
-		w.host("n2").setFirewall(true)
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		w.Host("n3").BecomeArbiter()
+		confirmedBy(w.Host("n1"), "n2", "n3")
+		setFirewall(w.Host("n2"), true)
 		time.Sleep(20 * time.Second)
-		w.host("n1").crash()
-		if next := w.follows("n1", 2); next.name != "n3" {
-			t.Errorf("%s has taken over", next.name)
+		w.Host("n1").Crash()
+		if next := w.Follows("n1", 2); next.Name != "n3" {
+			t.Errorf("%s has taken over", next.Name)
 		}
 	})
 }
 
 // TestWholeBlockedAPIPort: relevo's own ports are open on n2, which would be chosen by its name.
 func TestWholeBlockedAPIPort(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		n1, apiPort := w.host("n1"), w.host("n2").ip+":6443"
-		n1.confirmedBy("n2", "n3")
-		w.net.SetFirewall(apiPort, true)
-		n1.advisesOnly("ufw allow 6443/tcp", true)
-		if _, err := n1.order(api.Order{Verb: api.VerbSwitchover, To: "n2"}); err == nil {
+	whole.Founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		n1, apiPort := w.Host("n1"), w.Host("n2").IP+":6443"
+		confirmedBy(n1, "n2", "n3")
+		w.Net.SetFirewall(apiPort, true)
+		advisesOnly(n1, "ufw allow 6443/tcp", true)
+		if _, err := n1.Order(api.Order{Verb: api.VerbSwitchover, To: "n2"}); err == nil {
 			t.Error("a switchover to n2 begins")
 		}
-		n1.crash()
-		if next := w.follows("n1", 2); next.name != "n3" {
-			t.Errorf("%s has taken over", next.name)
+		n1.Crash()
+		if next := w.Follows("n1", 2); next.Name != "n3" {
+			t.Errorf("%s has taken over", next.Name)
 		}
-		n1.boot()
-		w.net.SetFirewall(apiPort, false)
-		w.switchTo("n2")
+		n1.Boot()
+		w.Net.SetFirewall(apiPort, false)
+		switchTo(w, "n2")
 	})
 }
 
@@ -126,36 +127,36 @@ func TestWholeBlockedAPIPort(t *testing.T) {
 // learns nothing from raft, so the standby takes over if it can.
 func TestWholeUnreachableMaster(t *testing.T) {
 	t.Run("the others restart", func(t *testing.T) {
-		founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-			n1 := w.host("n1")
-			w.wallIn("v3", "n1")
+		whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+			n1 := w.Host("n1")
+			wallIn(w, "v3", "n1")
 			for _, name := range []string{"v3", "n2"} {
-				w.host(name).restartAnnounced()
+				restartAnnounced(w.Host(name))
 				time.Sleep(20 * time.Second)
-				w.until(10*time.Second, "n1 answers", func() bool { return n1.answers(300*time.Millisecond) > 0 })
+				w.Until(10*time.Second, "n1 answers", func() bool { return answersClients(n1, 300*time.Millisecond) > 0 })
 			}
-			w.host("v3").warns("n1 is on, but a firewall", "")
-			w.undisturbed()
+			warns(w.Host("v3"), "n1 is on, but a firewall", "")
+			w.Undisturbed()
 		})
 	})
 	t.Run("it restarts", func(t *testing.T) {
-		founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-			w.wallIn("v3", "n1")
-			w.host("n1").restartAnnounced()
-			w.follows("n1", 2).warns("n1 is on, but a firewall", "")
+		whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+			wallIn(w, "v3", "n1")
+			restartAnnounced(w.Host("n1"))
+			warns(w.Follows("n1", 2), "n1 is on, but a firewall", "")
 		})
 	})
 }
 
 // TestWholeAllUnreachable: nobody gives up a role that no other host could take.
 func TestWholeAllUnreachable(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		w.wallIn("v3", "n1", "n2", "v3")
-		w.host("n2").restartAnnounced()
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		wallIn(w, "v3", "n1", "n2", "v3")
+		restartAnnounced(w.Host("n2"))
 		time.Sleep(20 * time.Second)
-		if n1 := w.host("n1"); n1.answers(5*time.Second) == 0 || n1.arbiter() != "v3" {
-			t.Errorf("n1 is %v, with the arbiter %q", n1.phase(), n1.arbiter())
+		if n1 := w.Host("n1"); answersClients(n1, 5*time.Second) == 0 || n1.Arbiter() != "v3" {
+			t.Errorf("n1 is %v, with the arbiter %q", n1.Phase(), n1.Arbiter())
 		}
-		w.undisturbed()
+		w.Undisturbed()
 	})
 }

@@ -1,37 +1,39 @@
-package agent
+package agent_test
 
 import (
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"relevo.dev/relevo/test/whole"
 )
 
 // restart starts the agents of all hosts anew at the same moment, as an upgrade of their packages does. The
 // processes of slow boards are away longer. With turns, systemd tells the agents that they start again.
-func (w *world) restart(turns bool, slow ...string) {
+func restart(w *whole.World, turns bool, slow ...string) {
 	var all sync.WaitGroup
-	for _, h := range w.hosts {
-		h.set(func() { h.restarting, h.upgraded = true, turns })
+	for _, h := range w.Hosts {
+		h.Set(func() { h.Restarting, h.Upgraded = true, turns })
 		away := 3 * time.Second
 		for _, name := range slow {
-			if h.name == name {
+			if h.Name == name {
 				away = 8 * time.Second
 			}
 		}
 		all.Go(func() {
-			h.ends()
-			w.tell("%s: the agent has ended", h.name)
+			h.Ends()
+			w.Tell("%s: the agent has ended", h.Name)
 			time.Sleep(away)
-			h.boot()
+			h.Boot()
 		})
 	}
 	all.Wait()
 }
 
-// stops counts how often a control plane was stopped.
-func (w *world) stops() (n int) {
-	for _, l := range w.story() {
+// countStops counts how often a control plane was stopped.
+func countStops(w *whole.World) (n int) {
+	for _, l := range w.Story() {
 		if strings.Contains(l, "has stopped its control plane") {
 			n++
 		}
@@ -44,17 +46,17 @@ func (w *world) stops() (n int) {
 func TestWholeUpgradeAtOnce(t *testing.T) {
 	for name, turns := range map[string]bool{"in turns": true, "together": false} {
 		t.Run(name, func(t *testing.T) {
-			founded(t, "n1 n2 v3 v4 m5", func(t *testing.T, w *world) {
-				w.enrolled(5)
-				w.steady("n1", 1)
-				w.host("n1").uncover()
-				w.restart(turns, "n2", "v3", "v4")
-				w.ready("n1", 1)
-				if n := w.stops(); (n > 0) == turns {
+			whole.Founded(t, "n1 n2 v3 v4 m5", func(t *testing.T, w *whole.World) {
+				w.Enrolled(5)
+				w.Steady("n1", 1)
+				uncover(w.Host("n1"))
+				restart(w, turns, "n2", "v3", "v4")
+				w.Ready("n1", 1)
+				if n := countStops(w); (n > 0) == turns {
 					t.Errorf("the control plane was stopped %d times", n)
 				}
 				if turns {
-					w.undisturbed()
+					w.Undisturbed()
 				}
 			})
 		})
@@ -64,12 +66,12 @@ func TestWholeUpgradeAtOnce(t *testing.T) {
 // TestWholeRestartAlone: an agent whose restart breaks the quorum waits for the missing voter, but not for
 // long.
 func TestWholeRestartAlone(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		v3 := w.host("v3")
-		w.host("n2").crash()
-		v3.set(func() { v3.restarting, v3.upgraded = true, true })
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		v3 := w.Host("v3")
+		w.Host("n2").Crash()
+		v3.Set(func() { v3.Restarting, v3.Upgraded = true, true })
 		begin := time.Now()
-		v3.ends()
+		v3.Ends()
 		if d := time.Since(begin); d < 10*time.Second || d > 30*time.Second {
 			t.Errorf("it restarted after %v", d)
 		}

@@ -66,14 +66,14 @@ RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/gate host/takeo
 # These simulate hours or days, which takes a minute here. They run with SLOW=1, and without the detector in `make test`.
 RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable|RulesWithPromtool)$$
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
-RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff NoLoss GateOutlivesAgent Blackout Pause Guest Hooks Join Leave \
+RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff NoLoss GateOutlivesAgent Blackout Pause PauseWithOlderRelease Guest Hooks Join Leave \
 	KubernetesSwitchover LoneVoterWaits Metrics RecoverTwo Removal Services Doctor Switchover VerifyAndRehearse WebSessions
 race_whole = $(if $(SLOW),.,^TestWhole($(call either,$(RACE_WHOLE)))$$)
 race-build: # only compiles, which can wait for idle processors
-	@CGO_ENABLED=1 go test -vet off -exec true $(RACE) ./agent >/dev/null
+	@CGO_ENABLED=1 go test -vet off -exec true $(RACE) ./agent ./agent/addons >/dev/null
 race: ## the race detector (gcc)
 	@$(call gotest,$@,CGO_ENABLED=1) -timeout 30m $(if $(SLOW),,-skip '$(RACE_SLOW)') $(RACE)
-	@$(call gotest,race-whole,CGO_ENABLED=1) -timeout 60m -run '$(race_whole)' $(RACE_FLAGS) ./agent
+	@$(call gotest,race-whole,CGO_ENABLED=1) -timeout 60m -run '$(race_whole)' $(RACE_FLAGS) ./agent ./agent/addons
 
 # health reads /proc and /sys, where alignment and the size of an int matter.
 armv6: ## build for ARMv6, check its size, and run the tests of health on an emulated arm1176 (qemu-user-static)

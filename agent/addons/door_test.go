@@ -1,0 +1,35 @@
+package addons_test
+
+import (
+	"reflect"
+	"slices"
+	"testing"
+
+	"relevo.dev/relevo/agent"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/status"
+	"relevo.dev/relevo/test/whole"
+)
+
+// TestWholeDoor: a method with a name of the door and another signature would never be called. Nor would the second
+// action for an order.
+func TestWholeDoor(t *testing.T) {
+	founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+		d := w.Host("n1").Agent
+		for _, c := range d.Components {
+			if _, collects := c.(*status.Reporter); collects {
+				continue
+			}
+			for _, door := range agent.DoorInterfaces() {
+				if _, has := reflect.TypeOf(c).MethodByName(door.Method(0).Name); has && !reflect.TypeOf(c).Implements(door) {
+					t.Errorf("%T has %s, but not as %v", c, door.Method(0).Name, door.Method(0).Type)
+				}
+			}
+		}
+		for i, a := range d.Actions {
+			if slices.ContainsFunc(d.Actions[:i], func(o api.Action) bool { return o.Verb == a.Verb }) {
+				t.Errorf("two components carry out %s", a.Verb)
+			}
+		}
+	})
+}

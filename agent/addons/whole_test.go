@@ -1,0 +1,46 @@
+package addons_test
+
+import (
+	"context"
+	"testing"
+
+	"relevo.dev/relevo/agent"
+	"relevo.dev/relevo/agent/addons"
+	"relevo.dev/relevo/test/whole"
+)
+
+// The tests of this package run whole agents with all add-ons. They begin with run, runSerial or founded, in place of
+// the functions of package whole.
+
+// hostAddons is what the add-ons use of a board.
+type hostAddons struct {
+	host  *whole.Host
+	steps testSteps
+	stick testStick
+}
+
+func (a *hostAddons) Wire(c *agent.Core) {
+	backup := func(ctx context.Context) error { return writeBackup(ctx, a.host) }
+	addons.Components(addons.Outside{Steps: &a.steps, BackupJob: backup})(c)
+}
+
+func addonsOf(h *whole.Host) *hostAddons { return h.Addons().(*hostAddons) }
+
+func runSerial(t *testing.T, names string, f func(*testing.T, *whole.World)) {
+	whole.RunSerial(t, names, func(t *testing.T, w *whole.World) {
+		w.NewAddons = func(h *whole.Host) whole.Addons { return &hostAddons{host: h} }
+		f(t, w)
+	})
+}
+
+func run(t *testing.T, names string, f func(*testing.T, *whole.World)) {
+	t.Parallel()
+	runSerial(t, names, f)
+}
+
+func founded(t *testing.T, names string, f func(*testing.T, *whole.World)) {
+	run(t, names, func(t *testing.T, w *whole.World) {
+		w.Found()
+		f(t, w)
+	})
+}

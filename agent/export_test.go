@@ -1,0 +1,10 @@
+package agent
+
+import "context"
+
+const (
+	DiskRetry     = diskRetry
+	OldMountTries = oldMountTries
+)
+
+func (in *Inside) AwaitDisk(ctx context.Context) error { return in.agent.awaitDisk(ctx) }

@@ -1,0 +1,78 @@
+package agent
+
+import (
+	"context"
+	"reflect"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/failover/synchronous"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/agent/ops"
+	"relevo.dev/relevo/agent/services"
+	"relevo.dev/relevo/agent/status"
+	"relevo.dev/relevo/health"
+)
+
+// Inside is an agent with its components exposed, for test/whole. The program uses [Run].
+type Inside struct {
+	agent *agent
+
+	Cluster     *cluster.Directory
+	Host        *host.Host
+	Monitor     *health.Monitor
+	Readiness   *readiness.Checker
+	Mastership  *mastership.Supervisor
+	Synchronous *synchronous.Guard
+	Trust       *trust.Registrar
+	Membership  *membership.Manager
+	Services    *services.Announcer
+	Status      *status.Reporter
+	Ops         *ops.Handler
+
+	Components []any
+	Actions    []api.Action
+	Mux        *rpc.Mux
+}
+
+// NewInside returns an agent that has no components yet.
+func NewInside(cfg *config.Config, opts Options) *Inside {
+	return &Inside{agent: newAgent(cfg, opts)}
+}
+
+// Open makes the components, and sets the fields.
+func (in *Inside) Open(ctx context.Context) error {
+	a := in.agent
+	err := a.open(ctx)
+	*in = Inside{agent: a, Cluster: a.cluster, Host: a.host, Monitor: a.monitor, Readiness: a.readiness, Mastership: a.mastership,
+		Synchronous: a.synchronous, Trust: a.trust, Membership: a.membership, Services: a.services, Status: a.status, Ops: a.ops,
+		Components: a.door.components, Actions: a.door.actions, Mux: &a.door.mux}
+	return err
+}
+
+// Run runs an opened agent until ctx ends.
+func (in *Inside) Run(ctx context.Context) error { return in.agent.run(ctx) }
+
+// Answers is what the agent's API serves.
+type Answers = answers
+
+// Answers bypasses the socket.
+func (in *Inside) Answers() Answers { return in.agent.answers().(answers) }
+
+// Asked audits a request, as the API does.
+func (in *Inside) Asked(e api.Event) { in.agent.asked(e) }
+
+// Removed returns nil unless the host was removed from its cluster.
+func (in *Inside) Removed() *membership.RemovedAgent { return in.agent.removed.Load() }
+
+// DoorInterfaces lists the optional interfaces of a component.
+func DoorInterfaces() []reflect.Type {
+	return []reflect.Type{reflect.TypeFor[runner](), reflect.TypeFor[registrar](), reflect.TypeFor[executor](),
+		reflect.TypeFor[status.ProblemSource](), reflect.TypeFor[status.MetricSource](), reflect.TypeFor[status.ServiceSource](), reflect.TypeFor[status.FindingSource]()}
+}

@@ -1,0 +1,21 @@
+package whole
+
+import (
+	"context"
+	"errors"
+
+	"relevo.dev/relevo/agent/kube"
+)
+
+var errWebhook = errors.New(`failed calling webhook "nodes.example.org": no endpoints available`)
+
+func (k *Pods) TryTaint(context.Context, string) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.WebhookOn != "" {
+		return errWebhook
+	}
+	return nil
+}
+
+func (*Pods) FindWebhook(_ context.Context, err error) *kube.Webhook { return kube.WebhookOf(err) }
