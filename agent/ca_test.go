@@ -21,7 +21,7 @@ func TestWholeCA(t *testing.T) {
 		former := n1.Identity().IssuingCA()
 		var stolen *whole.Host
 		for _, h := range w.Hosts[1:] {
-			if h.HasCA() && h.Name != n1.Arbiter() {
+			if h.HasCA() && n1.IsVoter(h.Name) && h.Name != n1.Arbiter() {
 				stolen = h
 			}
 		}

@@ -22,13 +22,15 @@ import (
 	"relevo.dev/relevo/agent/membership"
 )
 
-// Keyed waits until n hosts have the CA's key.
+// Keyed waits until n hosts have the CA's key. A spare copy from the time of a single voter lasts for minutes after more
+// were chosen, and does not count.
 func (w *World) Keyed(n int) {
 	w.T.Helper()
 	w.Until(time.Minute, "the voters keep the CA's key", func() bool {
 		have := 0
 		for _, h := range w.Hosts {
-			if h.HasCA() {
+			spare := h.Agent != nil && h.Config.Voter && len(h.Voters()) > 1 && !h.IsVoter(h.Name)
+			if h.HasCA() && !spare {
 				have++
 			}
 		}
