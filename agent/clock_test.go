@@ -61,8 +61,13 @@ func TestWholeWrongClock(t *testing.T) {
 				if m := w.Master(); m != "" {
 					t.Fatalf("%s is the master %v after the last failover", m, time.Since(changed))
 				}
-				if name == "behind and restarts" { // an hour takes seconds
-					w.Until(time.Hour, "the limit is over", func() bool { time.Sleep(time.Minute); return w.Master() == "n1" })
+				if name == "behind and restarts" {
+					w.Skip(55 * time.Minute)
+					time.Sleep(10 * time.Second)
+					if m := w.Master(); m != "" {
+						t.Fatalf("%s is the master before the hour is over", m)
+					}
+					w.Until(5*time.Minute, "the limit is over", func() bool { return w.Master() == "n1" })
 				}
 			})
 		})

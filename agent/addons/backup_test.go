@@ -46,7 +46,9 @@ func stream(h *whole.Host, path string, body []byte) string {
 // TestWholeBackupSchedule: a voter writes a backup when it gets a folder, on request, and when the next is due. All
 // members warn while that fails.
 func TestWholeBackupSchedule(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		time.Sleep(30 * time.Minute) // of the wait for the full hour, while no agent runs
+		w.Found()
 		n1, v3 := w.Host("n1"), w.Host("v3")
 		if _, err := n1.Order(api.Order{Verb: api.VerbBackup}); err == nil || !strings.Contains(err.Error(), "sudo relevo backup /media/usb") {
 			t.Errorf("an order while no board has a folder: %v", err)

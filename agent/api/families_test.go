@@ -234,7 +234,7 @@ func TestRulesWithPromtool(t *testing.T) {
 	if err != nil {
 		t.Skip("promtool is not installed")
 	}
-	for _, args := range [][]string{{"check", "rules", "relevo.rules.yml"}, {"test", "rules", "relevo.test.yml"}} {
+	for _, args := range [][]string{{"check", "rules", "relevo.rules.yml"}, {"test", "rules", "relevo.test.yml", "relevo.day.test.yml"}} {
 		cmd := exec.CommandContext(t.Context(), tool, args...)
 		cmd.Dir = "../../docs/alerts"
 		if out, err := cmd.CombinedOutput(); err != nil {

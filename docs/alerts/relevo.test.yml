@@ -5,9 +5,9 @@ evaluation_interval: 1m
 tests:
   - interval: 1m
     input_series:
-      - {series: 'up{job="relevo",instance="n1"}', values: '1 1 0x3000'}
-      - {series: 'up{job="relevo",instance="n2"}', values: '1 1 1 1 0x3000'}
-      - {series: 'up{job="other",instance="n1"}', values: '0x3000'}
+      - {series: 'up{job="relevo",instance="n1"}', values: '1 1 0x10'}
+      - {series: 'up{job="relevo",instance="n2"}', values: '1 1 1 1 0x10'}
+      - {series: 'up{job="other",instance="n1"}', values: '0x10'}
       - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '1 1 stale'}
       - {series: 'relevo_is_master{job="relevo",instance="n2"}', values: '0 0 0 0 stale'}
     alert_rule_test:
@@ -15,24 +15,11 @@ tests:
         eval_time: 8m
       - alertname: RelevoNoFigures
         eval_time: 9m
-        exp_alerts: &nofigures
+        exp_alerts:
           - exp_labels: {severity: critical, job: relevo}
             exp_annotations:
               summary: "No agent gives figures"
               description: "No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml)."
-      - alertname: RelevoNoFigures
-        eval_time: 23h
-        exp_alerts: *nofigures
-  - interval: 1m
-    input_series: # two clusters: one is silent for more than a day
-      - {series: 'up{job="relevo",instance="n1"}', values: '1 1 0x3000'}
-      - {series: 'up{job="second",instance="m1"}', values: '1x3000'}
-      - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '1 1 stale'}
-      - {series: 'relevo_is_master{job="second",instance="m1"}', values: '1x3000'}
-    alert_rule_test:
-      - alertname: RelevoNoFigures
-        eval_time: 25h
-        exp_alerts: *nofigures
   - interval: 1m
     input_series: # Prometheus has never reached an agent
       - {series: 'up{job="relevo",instance="n1"}', values: '0x10'}

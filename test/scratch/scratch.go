@@ -2,19 +2,27 @@
 package scratch
 
 import (
+	"bytes"
+	"flag"
+	"log"
 	"os"
 	"strconv"
 	"testing"
 )
 
+const (
+	memory = "/dev/shm"
+	prefix = "relevo-test-"
+)
+
 // InMemory returns a directory on tmpfs, where flushing the file system does not wait for the writes of other tests.
-func InMemory(t testing.TB) string { return below(t, "/dev/shm") }
+func InMemory(t testing.TB) string { return below(t, memory) }
 
 // OnDisk returns a directory that is not on tmpfs, as /tmp may be.
 func OnDisk(t testing.TB) string { return below(t, "/var/tmp") }
 
 func below(t testing.TB, parent string) string {
-	dir, err := os.MkdirTemp(parent, "relevo-test-")
+	dir, err := os.MkdirTemp(parent, prefix)
 	if err != nil {
 		return t.TempDir()
 	}
@@ -28,4 +36,27 @@ func Seeds(usual uint64) uint64 {
 		return n
 	}
 	return usual
+}
+
+// Main is the TestMain of a package that opens very many files in [InMemory]. It drops them from the log of inputs for
+// Go's cache of results. Go ignores them anyway, but only after resolving each path, at every look-up.
+func Main(m *testing.M) {
+	m.Run()
+	path := flag.Lookup("test.testlogfile").Value.String()
+	if path == "" {
+		return
+	}
+	all, err := os.ReadFile(path)
+	if err != nil {
+		log.Fatal(err)
+	}
+	var kept []byte
+	for line := range bytes.Lines(all) {
+		if !bytes.Contains(line, []byte(" "+memory+"/"+prefix)) {
+			kept = append(kept, line...)
+		}
+	}
+	if err := os.WriteFile(path, kept, 0o600); err != nil {
+		log.Fatal(err)
+	}
 }

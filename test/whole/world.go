@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,6 +25,7 @@ import (
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/test/memnet"
+	"relevo.dev/relevo/test/scratch"
 )
 
 // World holds the hosts of one test and the network between them. It watches every control plane, and
@@ -32,7 +34,8 @@ type World struct {
 	T       *testing.T
 	Net     *memnet.Network
 	Started time.Time
-	Machine string // an empty folder in place of / for the health checks
+	skipped atomic.Int64 // see Skip
+	Machine string       // an empty folder in place of / for the health checks
 	Hosts   []*Host
 	Log     *tail
 
@@ -62,7 +65,7 @@ func Run(t *testing.T, names string, f func(t *testing.T, w *World)) {
 
 // RunSerial does the same, but not in parallel.
 func RunSerial(t *testing.T, names string, f func(t *testing.T, w *World)) {
-	dir := memoryDir(t)
+	dir := scratch.InMemory(t) // the agents sync thousands of files
 	synctest.Test(t, func(t *testing.T) {
 		w := &World{T: t, Net: memnet.New(), Started: time.Now(), Machine: filepath.Join(dir, "machine"), Log: &tail{}, Services: newFakeKube(), Kubernetes: &testKubernetes{lost: map[string]bool{}}}
 		if err := os.Mkdir(w.Machine, 0o755); err != nil {
@@ -89,17 +92,6 @@ func RunSerial(t *testing.T, names string, f func(t *testing.T, w *World)) {
 		}()
 		f(t, w)
 	})
-}
-
-// memoryDir returns a folder in memory where there is one. The agents sync thousands of files, and fake time stands
-// still meanwhile, so a disk only makes the tests slow.
-func memoryDir(t *testing.T) string {
-	dir, err := os.MkdirTemp("/dev/shm", "relevo")
-	if err != nil {
-		return t.TempDir()
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
 }
 
 // NewConfig makes the configuration of a host. The first letter of its name decides what it may be.
@@ -150,7 +142,18 @@ func (w *World) Trust(h *Host) {
 }
 
 // Now is the clock of all agents.
-func (w *World) Now() lease.Time { return time.Hour + time.Since(w.Started) }
+func (w *World) Now() lease.Time {
+	return time.Hour + time.Since(w.Started) + time.Duration(w.skipped.Load())
+}
+
+// Skip advances the lease clock and all wall clocks, but no timer. It saves the heartbeats of a long wait, and ends any lease.
+func (w *World) Skip(d time.Duration) {
+	synctest.Wait()
+	w.skipped.Add(int64(d))
+	for _, h := range w.Hosts {
+		h.Ahead.Add(int64(d))
+	}
+}
 
 func (w *World) Host(name string) *Host {
 	return w.Hosts[slices.IndexFunc(w.Hosts, func(h *Host) bool { return h.Name == name })]

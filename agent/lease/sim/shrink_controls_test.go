@@ -33,7 +33,7 @@ func TestNegativeControlsAreShrunk(t *testing.T) {
 				r = Run(cfg)
 			}
 			small := Shrink(cfg, SameFailure(r))
-			if c.off == "S3 wait" {
+			if c.off == "" { // the cheaper case
 				if again := Shrink(cfg, SameFailure(r)); again.String() != small.String() {
 					t.Errorf("one schedule shrank to two:\n%v\n%v", small, again)
 				}
