@@ -86,11 +86,11 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 	if problem := dataProblem(record, state, situation); problem != nil {
 		app.Warnings = append(slices.Clip(app.Warnings), explain(*problem))
 	} else if state.copyErr != nil && record.WantsCopies() {
-		uncopied := api.Problem{Why: "its data is not copied: " + state.copyErr.Error()}
+		uncopied := "its data is not copied: " + state.copyErr.Error()
 		if situation.Fault == plan.FaultDataDisk {
-			uncopied.Do = situation.Advice(recovery.Remedies)
+			uncopied = strings.TrimSuffix(uncopied+": "+situation.Advice(recovery.Remedies), ": ")
 		}
-		app.Warnings = append(slices.Clip(app.Warnings), explain(uncopied))
+		app.Warnings = append(slices.Clip(app.Warnings), uncopied)
 	}
 	for _, problem := range c.lostWrites(record, state) {
 		app.Warnings = append(slices.Clip(app.Warnings), explain(problem))

@@ -114,24 +114,29 @@ func (s Situation) describe(remedy api.Remedy) string {
 func (s Situation) Problem(r Recovery) api.Problem {
 	host := s.Host.Host
 	subject := api.AppSubject(s.Name)
+	var code api.Code
+	var what, why string
+	switch s.Fault {
+	case FaultDisk:
+		code = api.CodeAppData
+		what = subject + " may have lost its data"
+		why = "the disk of " + host + " has failed, so its data cannot be copied or moved"
+	case FaultDeadMount:
+		code = api.CodeAppDown
+		what = subject + " cannot reach its data"
+		why = "its disk on " + host + " has dropped off and is back, but its pods still have the former mount"
+	default:
+		code, why = s.describeWait()
+		what = subject + " waits for " + host
+	}
 	p := api.Problem{
 		Severity: api.Warning,
+		Code:     code,
+		What:     what,
+		Why:      why,
 		Values:   api.Values{Node: host, Other: s.CopyHost, Name: s.Name},
 		Do:       s.Advice(r.Remedies),
 		Remedies: api.JoinRemedies(r.Remedies),
-	}
-	switch s.Fault {
-	case FaultDisk:
-		p.Code = api.CodeAppData
-		p.What = subject + " may have lost its data"
-		p.Why = "the disk of " + host + " has failed, so its data cannot be copied or moved"
-	case FaultDeadMount:
-		p.Code = api.CodeAppDown
-		p.What = subject + " cannot reach its data"
-		p.Why = "its disk on " + host + " has dropped off and is back, but its pods still have the former mount"
-	default:
-		p.Code, p.Why = s.describeWait()
-		p.What = subject + " waits for " + host
 	}
 	copyIsReady := s.Copy == CopyUsable && (p.Code == api.CodeAppWaitsLost || p.Code == api.CodeAppData)
 	switch {
