@@ -11,8 +11,8 @@ import (
 func (in observations) unreachable() (nodes []string) {
 	for from, answer := range in.answers {
 		for _, node := range answer.Unreachable {
-			_, answered := in.answers[node]
-			if in.view.Includes(node) && (node == from || !answered && in.votes(from)) {
+			credible := node == from || (!in.hasAnswered(node) && in.votes(from))
+			if in.view.Includes(node) && credible {
 				nodes = append(nodes, node)
 			}
 		}
@@ -52,7 +52,8 @@ func (in observations) explainUnreachable(all problemList, s api.Status) problem
 		case api.CodeStandbyUnreadyWait, api.CodeStandbyBehind:
 			follows = isMaster
 		case api.CodeWritesUnprotected:
-			follows = isMaster || len(s.Standbys) == 0 && slices.Equal(in.lostCandidates(), nodes)
+			hidesAllStandbys := len(s.Standbys) == 0 && slices.Equal(in.lostCandidates(), nodes)
+			follows = isMaster || hidesAllStandbys
 		case api.CodeNoQuorumWait:
 			follows = true
 		case api.CodeNoQuorum:

@@ -41,7 +41,12 @@ func checkClock(ctx context.Context, m *systemd.Manager) api.Finding {
 func judgeClock(now time.Time, unsynchronized bool, units []systemd.State) api.Finding {
 	switch {
 	case now.Year() < 2026:
-		return api.Finding{Check: "clock", Result: api.FindingWrong, What: "it shows " + now.Format(time.DateTime) + ": certificates are not valid yet", Do: adviseTime(units)}
+		return api.Finding{
+			Check:  "clock",
+			Result: api.FindingWrong,
+			What:   "it shows " + now.Format(time.DateTime) + ": certificates are not valid yet",
+			Do:     adviseTime(units),
+		}
 	case unsynchronized:
 		return api.Finding{Check: "clock", Result: api.FindingWarning, What: "it is not synchronized", Do: adviseTime(units)}
 	}

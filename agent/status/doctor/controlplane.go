@@ -62,7 +62,9 @@ func checkWorker(found detect.Found) []api.Finding {
 	}
 	f := api.Finding{Check: found.Standby, Result: api.FindingOK, What: "its settings are valid"}
 	if what := found.Agent.Ends(found.Standby); what != "" {
-		f.Result, f.What, f.Do = api.FindingWrong, what, k3s.AdviseMove(found.Server)
+		f.Result = api.FindingWrong
+		f.What = what
+		f.Do = k3s.AdviseMove(found.Server)
 		if found.Server == nil {
 			f.Do = "remove the lines: this host has no server"
 		}
@@ -95,7 +97,12 @@ func checkSpace(datastore string) api.Finding {
 	dir := filepath.Dir(datastore)
 	free, _, err := storage.Space(dir)
 	if err != nil {
-		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: fmt.Sprintf("cannot read the folder of the datastore: %v", err), Do: "create it, as on the master"}
+		return api.Finding{
+			Check:  f.Check,
+			Result: api.FindingWrong,
+			What:   fmt.Sprintf("cannot read the folder of the datastore: %v", err),
+			Do:     "create it, as on the master",
+		}
 	}
 	need := uint64(256 << 20)
 	if st, err := os.Stat(datastore); err == nil {
@@ -103,7 +110,9 @@ func checkSpace(datastore string) api.Finding {
 	}
 	f.What = fmt.Sprintf("%d MB free in %s", free>>20, dir)
 	if free < need {
-		f.Result, f.What, f.Do = api.FindingWrong, f.What+fmt.Sprintf(", but a takeover may need %d MB", need>>20), "free some disk space"
+		f.Result = api.FindingWrong
+		f.What += fmt.Sprintf(", but a takeover may need %d MB", need>>20)
+		f.Do = "free some disk space"
 	}
 	return f
 }
@@ -120,10 +129,20 @@ func checkCertificate(ctx context.Context, c config.API, vip string) api.Finding
 	conn, err := d.DialContext(ctx, "tcp", u.Host)
 	var op *net.OpError
 	if errors.As(err, &op) {
-		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: "no API server runs on this host", Do: "run `relevo doctor` on the master, which checks it there"}
+		return api.Finding{
+			Check:  f.Check,
+			Result: api.FindingUnknown,
+			What:   "no API server runs on this host",
+			Do:     "run `relevo doctor` on the master, which checks it there",
+		}
 	}
 	if err != nil {
-		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: err.Error(), Do: "see with `systemctl status` whether the API server's unit is well"}
+		return api.Finding{
+			Check:  f.Check,
+			Result: api.FindingUnknown,
+			What:   err.Error(),
+			Do:     "see with `systemctl status` whether the API server's unit is well",
+		}
 	}
 	defer conn.Close()
 	chain := conn.(*tls.Conn).ConnectionState().PeerCertificates
@@ -131,17 +150,24 @@ func checkCertificate(ctx context.Context, c config.API, vip string) api.Finding
 	if err != nil {
 		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: err.Error(), Do: "correct candidate.control_plane.api.ca_file"}
 	}
-	roots, inter := x509.NewCertPool(), x509.NewCertPool()
+	roots := x509.NewCertPool()
+	inter := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
 	for _, x := range chain[1:] {
 		inter.AddCert(x)
 	}
 	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: inter, DNSName: vip}); err != nil {
-		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: err.Error(), Do: "create a serving certificate that also names the virtual IP, " + vip}
+		return api.Finding{
+			Check:  f.Check,
+			Result: api.FindingWrong,
+			What:   err.Error(),
+			Do:     "create a serving certificate that also names the virtual IP, " + vip,
+		}
 	}
 	f.What = "names the virtual IP, valid until " + chain[0].NotAfter.Format(time.DateOnly)
 	if time.Until(chain[0].NotAfter) < 30*24*time.Hour {
-		f.Result, f.Do = api.FindingWarning, "renew it"
+		f.Result = api.FindingWarning
+		f.Do = "renew it"
 	}
 	return f
 }

@@ -57,7 +57,8 @@ func judgeDNS(pods []kube.DNSPod, candidates []string) api.Finding {
 	}
 	// A Node may have the host's whole name, where relevo has its first part.
 	short, _, _ := strings.Cut(nodes[0], ".")
-	if len(nodes) > 1 || !slices.Contains(candidates, nodes[0]) && !slices.Contains(candidates, short) {
+	onCandidate := slices.Contains(candidates, nodes[0]) || slices.Contains(candidates, short)
+	if len(nodes) > 1 || !onCandidate {
 		return api.Finding{Check: dnsCheck, Result: api.FindingOK, What: "CoreDNS runs on " + strings.Join(nodes, ", ")}
 	}
 	// The Deployments of k3s and kubeadm both send a new pod to a board that has none. k3s's manifest names no
@@ -66,5 +67,10 @@ func judgeDNS(pods []kube.DNSPod, candidates []string) api.Finding {
 	if len(pods) > 1 {
 		do = fmt.Sprintf("move one of its pods, once another host is a ready node: `kubectl -n kube-system delete pod %s`", pods[0].Name)
 	}
-	return api.Finding{Check: dnsCheck, Result: api.FindingWarning, What: "CoreDNS runs only on " + nodes[0] + ": if that host is lost, pods find no names until it is replaced (some six minutes without pod_failover), although the API is back", Do: do}
+	return api.Finding{
+		Check:  dnsCheck,
+		Result: api.FindingWarning,
+		What:   "CoreDNS runs only on " + nodes[0] + ": if that host is lost, pods find no names until it is replaced (some six minutes without pod_failover), although the API is back",
+		Do:     do,
+	}
 }

@@ -40,7 +40,8 @@ func Examine(ctx context.Context, cfg *config.Config, c *api.Client) []api.Findi
 		out = append(out, checkWorker(found)...)
 	}
 	out = append(out, checkKubelet(ctx, kubeadm.Dir, st)...)
-	if cfg.Candidate == nil || st != nil && st.Removed != nil { // the host never takes over
+	removed := st != nil && st.Removed != nil
+	if cfg.Candidate == nil || removed { // the host never takes over
 		return out
 	}
 	out = append(out, checkHandOver(ctx, cfg.DataDir))

@@ -19,7 +19,12 @@ func checkFence(command []string) api.Finding {
 		return f
 	}
 	wrong := func(format string, args ...any) api.Finding {
-		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: fmt.Sprintf(format, args...), Do: "correct this; until then a standby waits for the end of a lost master's lease"}
+		return api.Finding{
+			Check:  f.Check,
+			Result: api.FindingWrong,
+			What:   fmt.Sprintf(format, args...),
+			Do:     "correct this; until then a standby waits for the end of a lost master's lease",
+		}
 	}
 	path := command[0]
 	st, err := os.Stat(path)
@@ -35,8 +40,12 @@ func checkFence(command []string) api.Finding {
 			return wrong("fence.command: %v", err)
 		}
 		if user := writableBy(st); user != "" {
-			return api.Finding{Check: f.Check, Result: api.FindingWrong, What: fmt.Sprintf("the agent runs %s as root, but %s can be changed by %s", path, p, user),
-				Do: "run `chown root:root` and `chmod go-w` on it"}
+			return api.Finding{
+				Check:  f.Check,
+				Result: api.FindingWrong,
+				What:   fmt.Sprintf("the agent runs %s as root, but %s can be changed by %s", path, p, user),
+				Do:     "run `chown root:root` and `chmod go-w` on it",
+			}
 		}
 		if p == filepath.Dir(p) {
 			break

@@ -36,10 +36,10 @@ func TestFindingsHaveActions(t *testing.T) {
 			ast.Inspect(file, func(n ast.Node) bool {
 				var f map[string]string
 				switch n := n.(type) {
-				case *ast.AssignStmt: // f.Result, f.What, f.Do = …
-					if f = assigned(n); len(f) == 1 {
-						f = nil // a finding that has an action gets graver
-					}
+				case *ast.BlockStmt:
+					f = assigned(n.List)
+				case *ast.CaseClause:
+					f = assigned(n.Body)
 				case *ast.CompositeLit:
 					if list, ok := n.Type.(*ast.ArrayType); ok && isFinding(list.Elt) {
 						for _, e := range n.Elts {
@@ -101,13 +101,22 @@ func fields(lit *ast.CompositeLit) map[string]string {
 	return out
 }
 
-// assigned returns the fields of a finding to which a statement assigns, if the result is among them.
-func assigned(a *ast.AssignStmt) map[string]string {
+// assigned returns the fields of a finding to which the statements of a block assign, if the result is among them.
+func assigned(block []ast.Stmt) map[string]string {
 	out := map[string]string{}
-	for i, e := range a.Lhs {
-		if s, ok := e.(*ast.SelectorExpr); ok && len(a.Rhs) == len(a.Lhs) {
-			out[s.Sel.Name] = source(a.Rhs[i])
+	for _, statement := range block {
+		a, ok := statement.(*ast.AssignStmt)
+		if !ok {
+			continue
 		}
+		for i, e := range a.Lhs {
+			if s, ok := e.(*ast.SelectorExpr); ok {
+				out[s.Sel.Name] = source(a.Rhs[min(i, len(a.Rhs)-1)]) // one call may return all values
+			}
+		}
+	}
+	if len(out) == 1 {
+		return nil // a finding that has an action gets graver
 	}
 	if !slices.ContainsFunc([]string{"OK", "Warning", "Wrong", "Unknown"}, func(r string) bool { return strings.HasSuffix(out["Result"], r) }) {
 		return nil

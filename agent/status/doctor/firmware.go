@@ -29,9 +29,10 @@ func checkFirmware() []api.Finding {
 		return []api.Finding{{Check: "power and heat", Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` as root"}}
 	}
 	defer f.Close()
+	const getThrottled = 0x00030046
+	const success = 0x80000000
 	// Size and status; the question, the size of its value, the length of the answer, the value;
 	// the end. A value other than 0 would make the firmware forget.
-	const getThrottled, success = 0x00030046, 0x80000000
 	message := [7]uint32{7 * 4, 0, getThrottled, 4, 0, 0, 0}
 	// _IOWR(100, 0, char *): linux/drivers/char/broadcom/vcio.c
 	request := uintptr(3<<30 | unsafe.Sizeof(uintptr(0))<<16 | 100<<8)
@@ -54,10 +55,14 @@ func judgeFirmware(bits uint32) api.Finding {
 		}
 		return strings.Join(out, ", ")
 	}
-	if now, since := states(bits), states(bits>>16); now != "" {
-		f.Result, f.What, f.Do = api.FindingWarning, "the firmware says: "+now, health.Advice(health.Throttled)
-	} else if since != "" {
-		f.Result, f.What, f.Do = api.FindingWarning, "the firmware says, for some time since the start: "+since, health.Advice(health.Throttled)
+	if now := states(bits); now != "" {
+		f.Result = api.FindingWarning
+		f.What = "the firmware says: " + now
+		f.Do = health.Advice(health.Throttled)
+	} else if since := states(bits >> 16); since != "" {
+		f.Result = api.FindingWarning
+		f.What = "the firmware says, for some time since the start: " + since
+		f.Do = health.Advice(health.Throttled)
 	}
 	return f
 }

@@ -19,9 +19,12 @@ func judgeGate(err error) api.Finding {
 	case errors.Is(err, gate.ErrNotProbed):
 		return api.Finding{Check: check, Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` as root"}
 	}
-	return api.Finding{Check: check, Result: api.FindingWarning,
-		What: "writes are not protected while this host is the master: " + err.Error(),
-		Do:   "`sudo modprobe -a nf_tables nfnetlink_queue nft_queue tcp_diag` names the missing modules; reboot if the kernel was upgraded, or else install a kernel that has them"}
+	return api.Finding{
+		Check:  check,
+		Result: api.FindingWarning,
+		What:   "writes are not protected while this host is the master: " + err.Error(),
+		Do:     "`sudo modprobe -a nf_tables nfnetlink_queue nft_queue tcp_diag` names the missing modules; reboot if the kernel was upgraded, or else install a kernel that has them",
+	}
 }
 
 // judgeKernelFence turns the result of gate.ProbeFence into a finding.
@@ -33,9 +36,12 @@ func judgeKernelFence(err error) api.Finding {
 	case errors.Is(err, gate.ErrNotProbed):
 		return api.Finding{Check: check, Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` as root"}
 	}
-	return api.Finding{Check: check, Result: api.FindingWarning,
-		What: "the kernel cannot end the lease, so fencing depends on stopping the units, which a stalled disk can delay: " + err.Error(),
-		Do:   "try `sudo modprobe nf_tables`; reboot if the kernel was upgraded, or else install a kernel with CONFIG_NF_TABLES_INET and CONFIG_NF_TABLES_ARP"}
+	return api.Finding{
+		Check:  check,
+		Result: api.FindingWarning,
+		What:   "the kernel cannot end the lease, so fencing depends on stopping the units, which a stalled disk can delay: " + err.Error(),
+		Do:     "try `sudo modprobe nf_tables`; reboot if the kernel was upgraded, or else install a kernel with CONFIG_NF_TABLES_INET and CONFIG_NF_TABLES_ARP",
+	}
 }
 
 // checkSavedRules warns of a firewall that was saved together with relevo's tables.

@@ -41,7 +41,12 @@ func checkCard(dir string, ttl time.Duration) api.Finding {
 				"`; docs/install.md, Read-only and overlay file systems, has what must be writable"}
 	}
 	if err != nil {
-		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: "cannot create a file for the test: " + err.Error(), Do: "run `relevo doctor` as root"}
+		return api.Finding{
+			Check:  f.Check,
+			Result: api.FindingUnknown,
+			What:   "cannot create a file for the test: " + err.Error(),
+			Do:     "run `relevo doctor` as root",
+		}
 	}
 	defer os.Remove(w.Name())
 	defer w.Close()
@@ -49,7 +54,8 @@ func checkCard(dir string, ttl time.Duration) api.Finding {
 	block := make([]byte, 4096)
 	for begin := time.Now(); len(took) < 32 && time.Since(begin) < 5*time.Second; {
 		at := time.Now()
-		if _, err = w.WriteAt(block, 0); err == nil {
+		_, err = w.WriteAt(block, 0)
+		if err == nil {
 			err = w.Sync()
 		}
 		if err != nil {
@@ -62,13 +68,16 @@ func checkCard(dir string, ttl time.Duration) api.Finding {
 
 func judgeCard(took []time.Duration, ttl time.Duration) api.Finding {
 	sort.Slice(took, func(i, j int) bool { return took[i] < took[j] })
-	median, worst := took[len(took)/2], took[len(took)-1]
+	median := took[len(took)/2]
+	worst := took[len(took)-1]
 	f := api.Finding{Check: "card", Result: api.FindingOK, What: fmt.Sprintf("a small write takes %v, the slowest of %d %v", short(median), len(took), short(worst))}
 	switch {
 	case worst > ttl/3:
-		f.Result, f.Do = api.FindingWrong, fmt.Sprintf("a master whose writes take so long may lose its lease (lease_ttl is %v): use a faster card (A2), an SSD, or a longer lease_ttl", ttl)
+		f.Result = api.FindingWrong
+		f.Do = fmt.Sprintf("a master whose writes take so long may lose its lease (lease_ttl is %v): use a faster card (A2), an SSD, or a longer lease_ttl", ttl)
 	case median > 50*time.Millisecond || worst > time.Second:
-		f.Result, f.Do = api.FindingWarning, "use a faster card (A2) or an SSD: every write of Kubernetes waits for the card"
+		f.Result = api.FindingWarning
+		f.Do = "use a faster card (A2) or an SSD: every write of Kubernetes waits for the card"
 	}
 	return f
 }
@@ -105,9 +114,19 @@ func judgeAddress(ctx context.Context, n detect.Network, ask func(context.Contex
 	other, err := ask(ctx, n.Interface, n.Own.Addr())
 	switch {
 	case err != nil:
-		return api.Finding{Check: "address", Result: api.FindingUnknown, What: "cannot check whether another device uses " + n.Own.Addr().String() + ": " + err.Error(), Do: "run `relevo doctor` as root"}
+		return api.Finding{
+			Check:  "address",
+			Result: api.FindingUnknown,
+			What:   "cannot check whether another device uses " + n.Own.Addr().String() + ": " + err.Error(),
+			Do:     "run `relevo doctor` as root",
+		}
 	case other != "":
-		return api.Finding{Check: "address", Result: api.FindingWrong, What: fmt.Sprintf("%s also uses the address of this host, %s", other, n.Own.Addr()), Do: "change one of them; often a fixed address lies in the range of the DHCP server"}
+		return api.Finding{
+			Check:  "address",
+			Result: api.FindingWrong,
+			What:   fmt.Sprintf("%s also uses the address of this host, %s", other, n.Own.Addr()),
+			Do:     "change one of them; often a fixed address lies in the range of the DHCP server",
+		}
 	}
 	return api.Finding{Check: "address", Result: api.FindingOK, What: "no other device uses " + n.Own.Addr().String()}
 }
@@ -116,27 +135,56 @@ func judgeAddress(ctx context.Context, n detect.Network, ask func(context.Contex
 func judgeVIP(ctx context.Context, n detect.Network, vip netip.Addr, here bool, ask func(context.Context, string, netip.Addr) (string, error), st *api.Status) api.Finding {
 	const check = "virtual IP"
 	if st != nil && st.Removed != nil {
-		return api.Finding{Check: check, Result: api.FindingUnknown, What: "not checked, since this host was removed from the cluster", Do: "see `membership` above"}
+		return api.Finding{
+			Check:  check,
+			Result: api.FindingUnknown,
+			What:   "not checked, since this host was removed from the cluster",
+			Do:     "see `membership` above",
+		}
 	}
 	if st != nil && st.VIP != nil && st.Master != nil && !strings.HasPrefix(st.VIP.Address, vip.String()+"/") {
-		return api.Finding{Check: check, Result: api.FindingWrong, What: fmt.Sprintf("relevo.yaml has %s on this host, but the master %s has %s", vip, st.Master.Node, st.VIP.Address),
-			Do: "`sudo relevo vip set " + st.VIP.Address + "` gives all hosts that of the master"}
+		return api.Finding{
+			Check:  check,
+			Result: api.FindingWrong,
+			What:   fmt.Sprintf("relevo.yaml has %s on this host, but the master %s has %s", vip, st.Master.Node, st.VIP.Address),
+			Do:     "`sudo relevo vip set " + st.VIP.Address + "` gives all hosts that of the master",
+		}
 	}
 	_, adopted := n.Adopted(vip)
 	if why := n.Fits(vip); why != "" && !adopted {
-		return api.Finding{Check: check, Result: api.FindingWrong, What: fmt.Sprintf("%s: %s", vip, why), Do: "`sudo relevo vip set ADDRESS` moves the cluster to an unused address of this network"}
+		return api.Finding{
+			Check:  check,
+			Result: api.FindingWrong,
+			What:   fmt.Sprintf("%s: %s", vip, why),
+			Do:     "`sudo relevo vip set ADDRESS` moves the cluster to an unused address of this network",
+		}
 	}
 	n, _ = n.Of(vip)
 	other, err := ask(ctx, n.Interface, vip)
 	if err != nil {
-		return api.Finding{Check: check, Result: api.FindingUnknown, What: "cannot check which device uses " + vip.String() + ": " + err.Error(), Do: "run `relevo doctor` as root"}
+		return api.Finding{
+			Check:  check,
+			Result: api.FindingUnknown,
+			What:   "cannot check which device uses " + vip.String() + ": " + err.Error(),
+			Do:     "run `relevo doctor` as root",
+		}
 	}
 	f := status.SeenVIP{IP: vip, Here: here, Other: other}.Finding(st)
 	if f.Result == api.FindingOK && adopted {
-		return api.Finding{Check: check, Result: api.FindingWarning, What: vip.String() + " was an address of this host before relevo, and may come back at each boot, when another host has it", Do: "take it out of the network settings of this host"}
+		return api.Finding{
+			Check:  check,
+			Result: api.FindingWarning,
+			What:   vip.String() + " was an address of this host before relevo, and may come back at each boot, when another host has it",
+			Do:     "take it out of the network settings of this host",
+		}
 	}
 	if f.Result == api.FindingOK && n.InDHCP(vip) {
-		return api.Finding{Check: check, Result: api.FindingWarning, What: "the DHCP server may give " + vip.String() + " to another device", Do: "reserve it in the router, or choose an address outside of the DHCP range"}
+		return api.Finding{
+			Check:  check,
+			Result: api.FindingWarning,
+			What:   "the DHCP server may give " + vip.String() + " to another device",
+			Do:     "reserve it in the router, or choose an address outside of the DHCP range",
+		}
 	}
 	return f
 }
@@ -150,10 +198,19 @@ func judgePacketSocket(err error, running bool) api.Finding {
 	case errors.Is(err, fs.ErrPermission):
 		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` as root"}
 	case err != nil && !running:
-		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: err.Error(), Do: "start relevo.service, which also starts relevo-packet.socket"}
+		return api.Finding{
+			Check:  f.Check,
+			Result: api.FindingUnknown,
+			What:   err.Error(),
+			Do:     "start relevo.service, which also starts relevo-packet.socket",
+		}
 	case err != nil:
-		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: "the virtual IP cannot be announced, so after a failover clients may still go to the old master for up to a minute: " + err.Error(),
-			Do: "see `systemctl status relevo-packet.socket` and `journalctl -u 'relevo-packet@*'`; `systemctl restart relevo-packet.socket`"}
+		return api.Finding{
+			Check:  f.Check,
+			Result: api.FindingWrong,
+			What:   "the virtual IP cannot be announced, so after a failover clients may still go to the old master for up to a minute: " + err.Error(),
+			Do:     "see `systemctl status relevo-packet.socket` and `journalctl -u 'relevo-packet@*'`; `systemctl restart relevo-packet.socket`",
+		}
 	}
 	return f
 }
@@ -215,9 +272,19 @@ func checkUnitFiles(ctx context.Context, m *systemd.Manager) api.Finding {
 	case err != nil:
 		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: err.Error(), Do: askSystemd}
 	case p["NeedDaemonReload"] == "true" || p["NeedDaemonReload"] == "yes":
-		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: "relevo.service was changed, but systemd still uses the old version", Do: "systemctl daemon-reload && systemctl restart relevo"}
+		return api.Finding{
+			Check:  f.Check,
+			Result: api.FindingWrong,
+			What:   "relevo.service was changed, but systemd still uses the old version",
+			Do:     "systemctl daemon-reload && systemctl restart relevo",
+		}
 	case strings.HasPrefix(p["FragmentPath"], "/etc/"):
-		return api.Finding{Check: f.Check, Result: api.FindingWarning, What: p["FragmentPath"] + " replaces the package's unit, and upgrades do not change it", Do: "move your changes into a drop-in (systemctl edit relevo), then delete that file"}
+		return api.Finding{
+			Check:  f.Check,
+			Result: api.FindingWarning,
+			What:   p["FragmentPath"] + " replaces the package's unit, and upgrades do not change it",
+			Do:     "move your changes into a drop-in (systemctl edit relevo), then delete that file",
+		}
 	}
 	if d := strings.Trim(p["DropInPaths"], "[] "); d != "" {
 		f.What = "with drop-ins: " + d

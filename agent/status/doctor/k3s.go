@@ -54,7 +54,8 @@ func judgeK3sStart(b config.Board, available int64, runs bool, limit time.Durati
 	}
 	f.What += fmt.Sprintf("; after %v another host may take over", limit)
 	if !runs && available < config.StartMemory {
-		f.Result, f.Do = api.FindingWarning, "run fewer pods on this host, or let one with more memory take over (candidate.priority): the kernel ends processes when memory is short"
+		f.Result = api.FindingWarning
+		f.Do = "run fewer pods on this host, or let one with more memory take over (candidate.priority): the kernel ends processes when memory is short"
 	}
 	return f
 }

@@ -38,31 +38,23 @@ const slowReload = 14 * time.Second
 // not.
 func judgeWatchdog(w systemd.Watchdog, devices []systemd.WatchdogDevice, kernel [2]int, cores int) api.Finding {
 	f := api.Finding{Check: "hardware watchdog", Result: api.FindingWarning}
+	oldKernel := kernel[0] < 6 || (kernel[0] == 6 && kernel[1] < 8)
 	var most time.Duration // 0 = any time
-	slow, armed := false, w.Runtime
+	slow := false
+	armed := w.Runtime
 	for _, d := range devices {
 		bcm := strings.Contains(strings.ToLower(d.Identity), "bcm2835")
 		if d.Most > 0 {
 			most = d.Most
-		} else if bcm && (kernel[0] < 6 || kernel[0] == 6 && kernel[1] < 8) {
+		} else if bcm && oldKernel {
 			most = watchdogOldMax
 		}
-		slow = slow || bcm && cores == 1
+		slow = slow || (bcm && cores == 1)
 		if armed == 0 && strings.HasSuffix(w.Device, d.Name) {
 			armed = d.Timeout
 		}
 	}
-	// The drop-in with the last name wins, and Raspberry Pi OS has 40-rpi-enable-watchdog.conf.
-	set := func(d time.Duration) string {
-		return dropIn("system.conf.d/90-watchdog.conf", fmt.Sprintf("[Manager]\\nRuntimeWatchdogSec=%d\\n", int(d.Seconds()))) + " && sudo systemctl daemon-reload"
-	}
-	do := set(watchdogTime)
-	switch {
-	case most > 0 && most < 2*slowReload && slow:
-		do = fmt.Sprintf("install a kernel from 6.8 on: with this one the watchdog holds %v at most, and `systemctl daemon-reload` takes longer on this host", most)
-	case most > 0 && most < watchdogTime:
-		do = set(most)
-	}
+	do := watchdogAdvice(most, slow)
 	switch {
 	case len(devices) == 0 && w.Device == "":
 		f.What = "there is none: a host that hangs is not reset"
@@ -70,11 +62,13 @@ func judgeWatchdog(w systemd.Watchdog, devices []systemd.WatchdogDevice, kernel 
 	case !w.Wanted:
 		for _, d := range devices {
 			if d.State == "active" {
-				f.Result, f.What = api.FindingOK, fmt.Sprintf("%s (%s) is armed by another program than systemd, with %v", d.Name, d.Identity, d.Timeout)
+				f.Result = api.FindingOK
+				f.What = fmt.Sprintf("%s (%s) is armed by another program than systemd, with %v", d.Name, d.Identity, d.Timeout)
 				return f
 			}
 		}
-		f.What, f.Do = "there is one, but systemd does not use it", do
+		f.What = "there is one, but systemd does not use it"
+		f.Do = do
 	case !w.Pinged:
 		f.Result = api.FindingWrong
 		f.What = fmt.Sprintf("systemd should use one (%v), but does not: another program uses the device, or the host does not support that time", w.Runtime)
@@ -88,12 +82,28 @@ func judgeWatchdog(w systemd.Watchdog, devices []systemd.WatchdogDevice, kernel 
 		f.What = fmt.Sprintf("it resets this host after %v without a sign of life, and `systemctl daemon-reload` takes up to %v here: an upgrade may end in a reset", armed, slowReload)
 		f.Do = do
 	default:
-		f.Result, f.What = api.FindingOK, fmt.Sprintf("armed by systemd: %s resets a host that hangs", w.Device)
+		f.Result = api.FindingOK
+		f.What = fmt.Sprintf("armed by systemd: %s resets a host that hangs", w.Device)
 		if armed > 0 {
 			f.What += fmt.Sprintf(" for %v", armed)
 		}
 	}
 	return f
+}
+
+// watchdogAdvice tells how to arm a watchdog that holds no longer than most; 0 = any time.
+func watchdogAdvice(most time.Duration, slow bool) string {
+	// The drop-in with the last name wins, and Raspberry Pi OS has 40-rpi-enable-watchdog.conf.
+	set := func(d time.Duration) string {
+		return dropIn("system.conf.d/90-watchdog.conf", fmt.Sprintf("[Manager]\\nRuntimeWatchdogSec=%d\\n", int(d.Seconds()))) + " && sudo systemctl daemon-reload"
+	}
+	switch {
+	case most > 0 && most < 2*slowReload && slow:
+		return fmt.Sprintf("install a kernel from 6.8 on: with this one the watchdog holds %v at most, and `systemctl daemon-reload` takes longer on this host", most)
+	case most > 0 && most < watchdogTime:
+		return set(most)
+	}
+	return set(watchdogTime)
 }
 
 func kernel() (v [2]int) {
