@@ -22,6 +22,31 @@ type report struct {
 	fitAt Time // when a report last showed a host that could be chosen; 0 = none did
 }
 
+// pendingRelease is how the last holder released its term. It counts until the next term begins.
+type pendingRelease struct {
+	to        string // the successor that it wished for
+	why       string
+	proven    bool // that successor has all of its data
+	automatic bool // no person had asked for it
+}
+
+// fenceState is how far the fence device is with the present holder.
+type fenceState struct {
+	pendingID   uint64 // of the [Fence] that has no answer yet; 0 = none
+	retryAt     Time   // after a failure: the next [Fence] is due from here on
+	switchedOff string // the holder, once the device has confirmed it
+}
+
+// awaits reports whether an answer belongs to the order under way.
+func (f fenceState) awaits(id uint64) bool { return f.pendingID != 0 && id == f.pendingID }
+
+// machineChange concerns other machines with the name of the holder.
+type machineChange struct {
+	proposed    uint64 // the machine that is to replace the holder's; 0 = none
+	proposeAt   Time   // the next [ProposeMachine] is due from here on
+	duplicateAt Time   // when another machine last asked for a lease that was held; 0 = never
+}
+
 // Arbiter is the state machine of one voter. It acts only while that voter is the raft leader.
 type Arbiter struct {
 	node   string
@@ -40,7 +65,6 @@ type Arbiter struct {
 	lastAckID     uint64 // the ID of that renewal
 	renewingSince Time   // since when it has renewed without a gap
 	restartsAt    Time   // when it last announced a restart of its agent
-	duplicateAt   Time   // when another machine with its name last asked
 
 	// lastServingAck holds the moment at which a serving holder of any term was last
 	// acknowledged; 0 = not since this host leads.
@@ -49,35 +73,28 @@ type Arbiter struct {
 	votersDiskless bool          // see [Confirmed]
 
 	// What is under way. Until the outcome is known no renewal is acknowledged (S2). 0 = nothing.
-	proposed   uint64 // the term that was proposed
-	releasing  uint64 // the term whose release was proposed
-	newMachine uint64 // the machine that was proposed for the holder
-	fencing    uint64 // the ID of the last [Fence]
+	proposed  uint64 // the term that was proposed
+	releasing uint64 // the term whose release was proposed
+	machine   machineChange
+	fence     fenceState
 
 	recording *Confirmers // the set that was proposed; until it is committed no term is (S8)
 	recordAt  Time        // when it is proposed again
 
-	machineProposalAt Time   // the next [ProposeMachine] is due from here on
-	fenceIDs          uint64 // the number of IDs that were given to [Fence]
-	fenceRetryAt      Time   // after a failure: the next [Fence] is due from here on
-	fencedHolder      string // the holder that a fence device has switched off, "" = none
-	requested         *Failover
+	fenceIDs  uint64 // the number of IDs that were given to [Fence]
+	requested *Failover
 
 	// leaving tells why the holder stops at a person's order; "" = it does not. If its lease runs
 	// out before its release arrives, the change is that person's all the same.
 	leaving   string
 	leavingAt Time // when a renewal last said so
 
-	// How the last holder released its term.
-	releaseTo        string // the successor that it wished for
-	releaseWhy       string
-	releaseProven    bool // that successor has all of its data
-	releaseAutomatic bool // no person had asked for it
+	release pendingRelease
 
-	pending   map[uint64]Renewal // those that wait for a quorum, by ID
-	reports   map[string]report  // by host
-	releases  map[string]release // the last of each host
-	failovers map[uint64]Time    // when each automatic failover was committed, by term
+	pending   map[uint64]Renewal     // those that wait for a quorum, by ID
+	reports   map[string]report      // by host
+	releases  map[string]pastRelease // the last of each host
+	failovers map[uint64]Time        // when each automatic failover was committed, by term
 	pledges   pledges
 	evidence
 
@@ -90,14 +107,25 @@ type Arbiter struct {
 
 // NewArbiter returns the machine of node.
 func NewArbiter(node string, tm Timings, pol Policy) *Arbiter {
-	return &Arbiter{node: node, tm: tm, policy: pol, pending: map[uint64]Renewal{}, reports: map[string]report{}, releases: map[string]release{}, failovers: map[uint64]Time{}, evidence: newEvidence()}
+	return &Arbiter{
+		node:      node,
+		tm:        tm,
+		policy:    pol,
+		pending:   map[uint64]Renewal{},
+		reports:   map[string]report{},
+		releases:  map[string]pastRelease{},
+		failovers: map[uint64]Time{},
+		evidence:  newEvidence(),
+	}
 }
 
 // Alive reports whether the holder was acknowledged within the last three renewals. known is
 // false for an arbiter that was elected too recently to tell.
 func (a *Arbiter) Alive(now Time) (alive, known bool) {
 	few := 3 * a.tm.Renew()
-	return a.lastAck > 0 && now < a.lastAck+few, a.leading && (a.lastAck > 0 || now >= a.termSince+few)
+	alive = a.lastAck > 0 && now < a.lastAck+few
+	known = a.leading && (a.lastAck > 0 || now >= a.termSince+few)
+	return alive, known
 }
 
 // Young reports whether this host has led for too short a time to have heard every candidate.
@@ -128,45 +156,13 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		a.setLeading(now, false)
 		return out
 	case Renewal:
-		if why := a.refuseReason(e); why != "" {
-			return append(append(a.changeMachine(now, e), a.noteLongerTTL(now, e)...), Refuse{e.ID, why})
-		}
-		if e.WentDown && a.betterHeir(now) {
-			return []Action{Refuse{e.ID, e.From + " went down and may have lost its last writes, which a standby has: that takes over"}}
-		}
-		c := a.uncleared()
-		if c != (Claim{}) {
-			if err := a.Clear(now, c); err != nil {
-				return []Action{Refuse{e.ID, err.Error()}}
-			}
-		}
-		a.pending[e.ID] = e
-		return []Action{Confirm{e.ID, c}}
+		return a.onRenewal(now, e)
 	case Confirmed:
 		return a.onConfirmed(now, e)
 	case ReleaseAsked:
-		if !a.leading || !a.fact.names(e.From, e.Term) || e.Machine != a.fact.Machine || a.proposed != 0 || a.releasing == e.Term {
-			return nil
-		}
-		// A message may arrive after its sender has died. The next process of that host does
-		// not know of the release: it has renewed, and serves.
-		if (e.Receipt == 0 || e.Receipt != a.lastAckID) && !offReceipt {
-			return nil
-		}
-		a.releasing, a.releaseTo, a.releaseWhy, a.releaseAutomatic, a.releaseProven = e.Term, e.To, e.Why, e.Automatic, e.Proven
-		a.releases[e.From] = release{now, e.Term}
-		return []Action{ProposeRelease{e.Term, e.From, e.Why}}
+		return a.onReleaseAsked(now, e)
 	case Reported:
-		// A host that is known may always report again, however many names were heard.
-		if was, known := a.reports[e.Node]; a.leading && (known || len(a.reports) < maxHosts) {
-			e.TTL = min(max(0, e.TTL), MaxTTL)
-			r := report{e.CandidateReport, now, was.fitAt}
-			if len(a.fact.Confirming()) > 0 && a.verdict(now, r).Reason == "" {
-				r.fitAt = now
-			}
-			a.reports[e.Node] = r
-			a.noteLeaving(now, e.CandidateReport)
-		}
+		a.onReported(now, e.CandidateReport)
 	case ConfirmersAsked:
 		a.onConfirmersAsked(now, e)
 	case Proposed:
@@ -183,12 +179,14 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		// Only the answer to the order under way counts: no renewal was acknowledged since that
 		// was given. An older answer may be about a host that was off, but has booted and
 		// renewed since.
-		if a.fencing != 0 && e.ID == a.fencing {
-			a.fencedHolder, a.fencing = a.fact.Holder, 0
+		if a.fence.awaits(e.ID) {
+			a.fence.switchedOff = a.fact.Holder
+			a.fence.pendingID = 0
 		}
 	case FenceFailed:
-		if a.fencing != 0 && e.ID == a.fencing {
-			a.fencing, a.fenceRetryAt = 0, now+a.tm.TTL
+		if a.fence.awaits(e.ID) {
+			a.fence.pendingID = 0
+			a.fence.retryAt = now + a.tm.TTL
 		}
 	case Probed:
 		if a.leading && e.Term == a.fact.Term && e.From != a.fact.Holder {
@@ -204,22 +202,66 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 	return a.decide(now)
 }
 
+// holdsOpenTerm reports whether this host is the arbiter, node holds term, and no end of that term has been proposed.
+func (a *Arbiter) holdsOpenTerm(node string, term uint64) bool {
+	return a.leading && a.fact.names(node, term) && a.proposed == 0 && a.releasing != term
+}
+
+func (a *Arbiter) onReleaseAsked(now Time, e ReleaseAsked) []Action {
+	if !a.holdsOpenTerm(e.From, e.Term) || e.Machine != a.fact.Machine {
+		return nil
+	}
+	// A message may arrive after its sender has died. The next process of that host does
+	// not know of the release: it has renewed, and serves.
+	outdated := e.Receipt == 0 || e.Receipt != a.lastAckID
+	if outdated && !offReceipt {
+		return nil
+	}
+	a.releasing = e.Term
+	a.release = pendingRelease{to: e.To, why: e.Why, proven: e.Proven, automatic: e.Automatic}
+	a.releases[e.From] = pastRelease{now, e.Term}
+	return []Action{ProposeRelease{e.Term, e.From, e.Why}}
+}
+
+func (a *Arbiter) onReported(now Time, c CandidateReport) {
+	// A host that is known may always report again, however many names were heard.
+	was, known := a.reports[c.Node]
+	hasRoom := known || len(a.reports) < maxHosts
+	if !a.leading || !hasRoom {
+		return
+	}
+	c.TTL = min(max(0, c.TTL), MaxTTL)
+	r := report{CandidateReport: c, at: now, fitAt: was.fitAt}
+	if len(a.fact.Confirming()) > 0 && a.verdict(now, r).Reason == "" {
+		r.fitAt = now
+	}
+	a.reports[c.Node] = r
+	a.noteLeaving(now, c)
+}
+
 // noteLeaving notes that the holder stops, or has stopped, at a person's order. The arbiter that was told so
 // may have been another one.
 func (a *Arbiter) noteLeaving(now Time, r CandidateReport) {
 	if r.Leaving == "" || r.Node != a.fact.Holder || r.Machine != a.fact.Machine || r.LeavingTerm != a.fact.Term {
 		return
 	}
-	a.leaving, a.leavingAt = r.Leaving, now
-	if a.fact.Released && a.releaseWhy == "" {
-		a.releaseWhy = r.Leaving
+	a.leaving = r.Leaving
+	a.leavingAt = now
+	if a.fact.Released && a.release.why == "" {
+		a.release.why = r.Leaving
 	}
 }
 
 // setLeading forgets everything that only this leadership, or the one before, has seen.
 func (a *Arbiter) setLeading(now Time, yes bool) {
-	a.leading, a.termSince, a.lastAck, a.lastAckID, a.lastServingAck = yes, now, 0, 0, 0
-	a.proposed, a.releasing, a.requested = 0, 0, nil
+	a.leading = yes
+	a.termSince = now
+	a.lastAck = 0
+	a.lastAckID = 0
+	a.lastServingAck = 0
+	a.proposed = 0
+	a.releasing = 0
+	a.requested = nil
 	a.stalledFor = 0
 	a.votersDiskless = false
 	a.forgetHolder()
@@ -230,9 +272,11 @@ func (a *Arbiter) setLeading(now Time, yes bool) {
 // forgetHolder drops everything that concerns a previous holder, or that an earlier leadership
 // has heard.
 func (a *Arbiter) forgetHolder() {
-	a.fencing, a.fenceRetryAt, a.fencedHolder = 0, 0, ""
-	a.newMachine, a.machineProposalAt, a.duplicateAt, a.restartsAt = 0, 0, 0, 0
-	a.leaving, a.releaseTo, a.releaseWhy, a.releaseAutomatic, a.releaseProven = "", "", "", false, false
+	a.fence = fenceState{}
+	a.machine = machineChange{}
+	a.release = pendingRelease{}
+	a.restartsAt = 0
+	a.leaving = ""
 	a.recording = nil
 	a.evidence.clear()
 }
@@ -243,7 +287,9 @@ func (a *Arbiter) onFact(now Time, f Fact) {
 		return
 	}
 	if f.Term != a.fact.Term {
-		a.lastAck, a.lastAckID, a.requested = 0, 0, nil
+		a.lastAck = 0
+		a.lastAckID = 0
+		a.requested = nil
 		a.forgetHolder()
 		if a.leading {
 			a.termSince = now
@@ -253,8 +299,8 @@ func (a *Arbiter) onFact(now Time, f Fact) {
 		// This process is new, or a majority of the present voters need not overlap with one that has pledged.
 		a.pledges.unknownAt = max(now, 1)
 	}
-	if f.Machine == a.newMachine {
-		a.newMachine = 0
+	if f.Machine == a.machine.proposed {
+		a.machine.proposed = 0
 	}
 	if f.Term >= a.proposed {
 		a.proposed = 0
@@ -263,81 +309,6 @@ func (a *Arbiter) onFact(now Time, f Fact) {
 		a.recording = nil
 	}
 	a.fact = f
-}
-
-// onConfirmed acknowledges a renewal if a quorum has confirmed this arbiter, and if nothing has
-// changed meanwhile that forbids it (S2). It also asks a holder in trouble to step down.
-func (a *Arbiter) onConfirmed(now Time, e Confirmed) []Action {
-	r, ok := a.pending[e.ID]
-	if !ok {
-		return nil
-	}
-	delete(a.pending, e.ID)
-	why := a.refuseReason(r)
-	if why == "" && !e.OK {
-		why = "a quorum did not confirm that this host is still the arbiter"
-	}
-	if why == "" && a.uncleared() != (Claim{}) {
-		if err := a.Clear(now, e.Cleared); err != nil {
-			why = err.Error()
-		}
-	}
-	if why != "" {
-		return []Action{Refuse{e.ID, why}}
-	}
-	a.pledges.cleared, a.pledges.level = a.fact.claim(), e.Level
-	if alive, _ := a.Alive(now); !alive {
-		a.renewingSince = now
-	}
-	a.lastAck, a.lastAckID = now, max(a.lastAckID, e.ID)
-	a.fencedHolder = "" // it was off, no host could follow, and now it is back
-	a.requested = nil   // the holder is alive, which voids the request for a failover
-	if r.Serving {
-		a.lastServingAck = now
-		a.stalledFor = max(0, r.StalledFor)
-	}
-	a.votersDiskless = e.VotersDiskless
-	switch {
-	case r.Leaving != "":
-		a.leaving, a.leavingAt = r.Leaving, now
-	case r.Serving && now >= a.leavingAt+a.tm.TTL/3:
-		a.leaving = "" // it stays after all. A renewal from before the order arrives earlier than that.
-	}
-	switch {
-	case r.Restarts:
-		a.restartsAt = now
-	case now >= a.restartsAt+a.tm.TTL/3: // as above
-		a.restartsAt = 0
-	}
-	a.noteTrouble(now, r)
-	ack := Ack{ID: e.ID}
-	if why := a.stepDownReason(now); why != "" && (r.Serving || r.DiskFailed) {
-		switch j := a.Judge(now); {
-		case !j.Possible:
-			ack.Stay = why + ", but no host can follow: " + strings.Join(j.Why, "; ")
-		case now < a.staysUntil(now) && !r.DiskFailed:
-			ack.Stay = why + ", but the master has just changed repeatedly; `sudo relevo acknowledge` ends the backoff"
-		default:
-			ack.StepDown = why
-		}
-	}
-	out := []Action{ack}
-	if a.fact.Pause == Resuming && r.Epoch == a.fact.Epoch {
-		out = append(out, ProposeResumed{r.Epoch})
-	}
-	if r.Serving && a.fact.ServedTerm != a.fact.Term { // the gate and the last master wait for that record
-		out = append(out, a.decide(now)...)
-	}
-	return out
-}
-
-// refuseAll rejects the renewals that wait for a quorum.
-func (a *Arbiter) refuseAll(why string) []Action {
-	var out []Action
-	for id := range a.pending {
-		out = append(out, Refuse{id, why})
-	}
-	return out
 }
 
 // decide carries out what [Arbiter.Judge] finds due: a new term, or an order to the fence
@@ -351,10 +322,11 @@ func (a *Arbiter) decide(now Time) []Action {
 		return []Action{ProposeResumed{a.fact.Epoch}}
 	}
 	if a.recording != nil {
-		return a.record(now)
+		return a.proposeConfirmers(now)
 	}
 	if set, changed := a.inSync(now); changed {
-		a.inSyncProposedAt, a.inSyncProposedTerm = now, a.fact.Term
+		a.inSyncProposedAt = now
+		a.inSyncProposedTerm = a.fact.Term
 		p := ProposeInSync{Term: a.fact.Term, Nodes: set, Tenure: a.tenure()}
 		if a.fact.ServedTerm == a.fact.Term {
 			p.Confirmers = a.fact.Confirmers
@@ -368,15 +340,25 @@ func (a *Arbiter) decide(now Time) []Action {
 	j := a.Judge(now)
 	if j.FenceAt > 0 && now >= j.FenceAt {
 		a.fenceIDs++
-		a.fencing = a.fenceIDs
-		return append(out, Fence{a.fencing, a.fact.Term, a.fact.Holder})
+		a.fence.pendingID = a.fenceIDs
+		return append(out, Fence{a.fence.pendingID, a.fact.Term, a.fact.Holder})
 	}
 	if !j.Due {
 		return append(out, a.tellBlocked(now, j)...)
 	}
 	a.blockedWhy = ""
 	a.proposed = a.fact.Term + 1
-	return append(out, Propose{a.proposed, j.To, a.reports[j.To].Machine, a.reports[j.To].TTL, j.Automatic, j.Fenced, j.Reason, j.By, append(j.Evidence, j.Notes...)})
+	return append(out, Propose{
+		Term:      a.proposed,
+		Holder:    j.To,
+		Machine:   a.reports[j.To].Machine,
+		TTL:       a.reports[j.To].TTL,
+		Automatic: j.Automatic,
+		Fenced:    j.Fenced,
+		Reason:    j.Reason,
+		By:        j.By,
+		Notes:     append(j.Evidence, j.Notes...),
+	})
 }
 
 // tellBlocked tells why no host is promoted although the term is over: at once, and again after
@@ -387,10 +369,12 @@ func (a *Arbiter) tellBlocked(now Time, j Judgement) []Action {
 		a.blockedWhy = ""
 		return nil
 	}
-	if why == a.blockedWhy || a.blockedWhy != "" && now < a.blockedAt+a.tm.Blackout()/2 {
+	toldRecently := a.blockedWhy != "" && now < a.blockedAt+a.tm.Blackout()/2
+	if why == a.blockedWhy || toldRecently {
 		return nil
 	}
-	a.blockedWhy, a.blockedAt = why, now
+	a.blockedWhy = why
+	a.blockedAt = now
 	return []Action{Blocked{a.fact.Term, why}}
 }
 

@@ -42,7 +42,8 @@ func (a *Arbiter) recentFailovers(now Time) (n int, newest Time) {
 	newest = now - time.Hour
 	for term, at := range a.failovers {
 		if now-at < time.Hour && term > a.fact.AcknowledgedTerm {
-			n, newest = n+1, max(newest, at)
+			n++
+			newest = max(newest, at)
 		}
 	}
 	return n, newest

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// release tells when a host gave a term back, and which.
-type release struct {
+// pastRelease tells when a host gave a term back, and which.
+type pastRelease struct {
 	at   Time
 	term uint64
 }
@@ -54,7 +54,7 @@ func (a *Arbiter) reservedForHolder(now Time) bool {
 		return false
 	}
 	last, ok := a.releases[a.fact.Holder]
-	return a.fact.Released && a.releaseTo == a.fact.Holder && ok && now < last.at+a.tm.Blackout()
+	return a.fact.Released && a.release.to == a.fact.Holder && ok && now < last.at+a.tm.Blackout()
 }
 
 // verdict tells whether a standby may be chosen, and if not, why.
@@ -63,20 +63,28 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 	lag, known := a.lag(r)
 	switch {
 	case a.reservedForHolder(now) && r.Node != a.fact.Holder:
-		v.Reason, v.Why = ReasonAwaitsNewer, "only "+a.fact.Holder+" has all of the data: waiting for it"
+		v.Reason = ReasonAwaitsNewer
+		v.Why = "only " + a.fact.Holder + " has all of the data: waiting for it"
 	case a.justReleased(now, r):
-		v.Reason, v.Why = ReasonJustReleased, "it gave the term back a moment ago"
+		v.Reason = ReasonJustReleased
+		v.Why = "it gave the term back a moment ago"
 	case !a.isReady(r):
-		v.Reason, v.Why, v.Reported = cmp.Or(r.Reason, ReasonOther), r.Why, true
+		v.Reason = cmp.Or(r.Reason, ReasonOther)
+		v.Why = r.Why
+		v.Reported = true
 	case r.NeverPromote:
-		v.Reason, v.Why = ReasonNever, "it is configured never to be promoted"
+		v.Reason = ReasonNever
+		v.Why = "it is configured never to be promoted"
 	case a.isCurrent(r), a.hasNewestRemainingData(now, r):
 	case known:
-		v.Reason, v.Why = ReasonLag, fmt.Sprintf("it is %v behind, more than max_lag allows", lag.Round(time.Millisecond))
+		v.Reason = ReasonLag
+		v.Why = fmt.Sprintf("it is %v behind, more than max_lag allows", lag.Round(time.Millisecond))
 	case !slices.Contains(a.fact.InSync, r.Node):
-		v.Reason, v.Why = ReasonOutOfSync, "it was not in sync when the master was last seen"
+		v.Reason = ReasonOutOfSync
+		v.Why = "it was not in sync when the master was last seen"
 	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.tm.Blackout():
-		v.Reason, v.Why = ReasonAwaitsNewer, fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s",
+		v.Reason = ReasonAwaitsNewer
+		v.Why = fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s",
 			max(time.Second, (a.termSince+a.tm.Blackout()-now).Round(time.Second)), a.fact.Holder)
 	}
 	return v
@@ -103,35 +111,22 @@ func (a *Arbiter) hasNewestRemainingData(now Time, r report) bool {
 // revision. A host whose promotion is in doubt comes after the others, and one that has just
 // released a term comes last. But first of all come the confirmers, unless a person forces another.
 func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
-	wanted := a.releaseTo
+	wanted := a.release.to
 	if a.requested != nil && a.requested.To != "" {
 		wanted = a.requested.To
 	}
-	rank := func(r report) int {
-		n := 2
-		switch {
-		case r.Node == wanted:
-			n = 3
-		case a.hadItsTurn(now, r, a.tm.Blackout()):
-			return 0
-		case a.releasedWithin(now, r, a.tm.Blackout()):
-			n = 0
-		case r.Doubt:
-			n = 1
-		}
-		if !a.outside(r) || forced && r.Node == wanted {
-			n += 4
-		}
-		return n
-	}
+	rank := func(r report) int { return a.rank(now, r, wanted, forced) }
 	var best *report
 	for _, r := range a.freshReports(now) {
-		if r.Node == a.fact.Holder && !a.fact.Released && !(forced && r.Node == wanted && r.Machine != a.fact.Machine) {
-			continue // unless a person wants another machine with this name
+		isForced := forced && r.Node == wanted
+		holdsTerm := r.Node == a.fact.Holder && !a.fact.Released
+		replacesMachine := isForced && r.Machine != a.fact.Machine
+		if holdsTerm && !replacesMachine {
+			continue
 		}
 		v := a.verdict(now, r)
 		j.Verdicts = append(j.Verdicts, v)
-		if v.Reason != "" && !(forced && r.Node == wanted) {
+		if v.Reason != "" && !isForced {
 			j.block(v.Reason, r.Node, v.Text())
 			j.Notes = append(j.Notes, fmt.Sprintf("%s: revision %d; %s", r.Node, r.Revision, v.Text()))
 			continue
@@ -156,12 +151,40 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 	return best.Node
 }
 
+// The ranks of a successor. The highest is chosen.
+const (
+	rankReleased = iota
+	rankDoubtful
+	rankOrdinary
+	rankWanted
+	confirmerBonus // outweighs the others
+)
+
+func (a *Arbiter) rank(now Time, r report, wanted string, forced bool) int {
+	rank := rankOrdinary
+	switch {
+	case r.Node == wanted:
+		rank = rankWanted
+	case a.hadItsTurn(now, r, a.tm.Blackout()):
+		return rankReleased // even as a confirmer
+	case a.releasedWithin(now, r, a.tm.Blackout()):
+		rank = rankReleased
+	case r.Doubt:
+		rank = rankDoubtful
+	}
+	if !a.mayLackWrites(r) || (forced && r.Node == wanted) {
+		rank += confirmerBonus
+	}
+	return rank
+}
+
 // compareData prefers the higher revision, then the disk that responds. Among hosts that have every acknowledged
 // write the disk comes first.
 func (a *Arbiter) compareData(x, y report) int {
 	disk := 0
 	if x.DiskBusy != y.DiskBusy {
-		if disk = 1; x.DiskBusy {
+		disk = 1
+		if x.DiskBusy {
 			disk = -1
 		}
 	}
@@ -191,7 +214,8 @@ func (a *Arbiter) inSync(now Time) (set []string, changed bool) {
 	// A host that has caught up is recorded at once, because a failover is safe only from then
 	// on. One that fell behind is removed later: a short delay does not count, and a new
 	// arbiter has to hear all hosts first.
-	if !first && (now < a.termSince+a.tm.TTL || now < a.inSyncProposedAt+a.tm.TTL && a.inSyncProposedTerm == a.fact.Term) {
+	justProposed := now < a.inSyncProposedAt+a.tm.TTL && a.inSyncProposedTerm == a.fact.Term
+	if !first && (now < a.termSince+a.tm.TTL || justProposed) {
 		for _, n := range a.fact.InSync {
 			if !slices.Contains(set, n) {
 				set = append(set, n)
@@ -199,7 +223,8 @@ func (a *Arbiter) inSync(now Time) (set []string, changed bool) {
 		}
 	}
 	slices.Sort(set)
-	if a.inSyncBuffer = set; !first && slices.Equal(set, a.fact.InSync) && a.tenure() == a.fact.Tenure {
+	a.inSyncBuffer = set
+	if !first && slices.Equal(set, a.fact.InSync) && a.tenure() == a.fact.Tenure {
 		return nil, false
 	}
 	return slices.Clone(set), true

@@ -47,15 +47,17 @@ func (a *Arbiter) Recording() bool { return a.recording != nil }
 // onConfirmersAsked proposes a new set, unless the term is ending (S8).
 func (a *Arbiter) onConfirmersAsked(now Time, e ConfirmersAsked) {
 	f := a.fact
-	if a.leading && f.names(e.From, e.Term) && e.Machine == f.Machine && f.ServedTerm == e.Term && a.proposed == 0 && a.releasing != e.Term &&
-		a.recording == nil && e.Base == f.Confirmers.ID && e.Set.Epoch == f.Epoch && e.Set.ID != 0 && len(e.Set.Members) <= MaxConfirmers &&
-		!a.keepsConfirmers(now, e) {
-		a.recording, a.recordAt = &e.Set, now
+	fromMaster := a.holdsOpenTerm(e.From, e.Term) && e.Machine == f.Machine && f.ServedTerm == e.Term
+	replacesNewest := a.recording == nil && e.Base == f.Confirmers.ID && e.Set.Epoch == f.Epoch
+	wellFormed := e.Set.ID != 0 && len(e.Set.Members) <= MaxConfirmers
+	if fromMaster && replacesNewest && wellFormed && !a.keepsConfirmers(now, e) {
+		a.recording = &e.Set
+		a.recordAt = now
 	}
 }
 
-// record proposes the new set until it is committed. Its members are in sync, whatever they have reported so far.
-func (a *Arbiter) record(now Time) []Action {
+// proposeConfirmers proposes the new set until it is committed. Its members are in sync, whatever they have reported so far.
+func (a *Arbiter) proposeConfirmers(now Time) []Action {
 	if now < a.recordAt {
 		return nil
 	}
@@ -71,22 +73,26 @@ func (a *Arbiter) record(now Time) []Action {
 // hasAll reports whether a host is known to have every write that the last master that served has acknowledged.
 func (a *Arbiter) hasAll(r report) bool {
 	f := a.fact
+	if slices.Contains(f.Confirming(), Confirmer{r.Node, r.Run}) {
+		return true
+	}
 	gaveBack := f.Released && f.ServedTerm == f.Term
-	return slices.Contains(f.Confirming(), Confirmer{r.Node, r.Run}) ||
-		gaveBack && (r.Node == f.Holder || r.Node == a.releaseTo && a.releaseProven)
+	provenSuccessor := r.Node == a.release.to && a.release.proven
+	return gaveBack && (r.Node == f.Holder || provenSuccessor)
 }
 
-// outside reports whether there are confirmers, and a host may lack what they have.
-func (a *Arbiter) outside(r report) bool {
+// mayLackWrites reports whether there are confirmers, and a host may lack what they have.
+func (a *Arbiter) mayLackWrites(r report) bool {
 	return len(a.fact.Confirming()) > 0 && !a.hasAll(r) && !offOutside
 }
 
-// awaited returns a confirmer that may yet take over; "" = there is none. One that has restarted, has had its
+// awaitedConfirmer returns a confirmer that may yet take over; "" = there is none. One that has restarted, has had its
 // turn, or has not been fit for a while does not keep the cluster without a master.
-func (a *Arbiter) awaited(now Time) string {
+func (a *Arbiter) awaitedConfirmer(now Time) string {
 	for _, m := range a.fact.Confirming() {
 		r, heard := a.reports[m.Node]
-		if heard && (r.Run != m.Run || a.hadItsTurn(now, r, a.tm.Blackout())) || m.Node == a.fact.Holder {
+		ruledOut := heard && (r.Run != m.Run || a.hadItsTurn(now, r, a.tm.Blackout()))
+		if ruledOut || m.Node == a.fact.Holder {
 			continue
 		}
 		if now < max(r.fitAt, a.termSince)+2*a.tm.TTL {
@@ -108,7 +114,7 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 		return
 	}
 	r := a.reports[j.To]
-	if other := a.awaited(now); other != "" && a.outside(r) && j.Over && !forced {
+	if other := a.awaitedConfirmer(now); other != "" && a.mayLackWrites(r) && j.Over && !forced {
 		j.Possible = false
 		j.block(ReasonOther, "", "waiting for "+other+", which has writes that "+j.To+" may lack")
 		return
@@ -133,13 +139,19 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	}
 }
 
-// betterHeir reports whether the term should go to a confirmer and not back to its holder, whose host went down or
+// prefersConfirmer reports whether the term should go to a confirmer and not back to its holder, whose host went down or
 // whose disk fails. A new arbiter has to hear the confirmers first.
-func (a *Arbiter) betterHeir(now Time) bool {
+func (a *Arbiter) prefersConfirmer(now Time) bool {
 	if a.fact.ServedTerm != a.fact.Term || len(a.fact.Confirming()) == 0 {
 		return false
 	}
-	unheard := slices.ContainsFunc(a.fact.Confirming(), func(m Confirmer) bool { _, heard := a.reports[m.Node]; return !heard })
+	unheard := slices.ContainsFunc(a.fact.Confirming(), func(m Confirmer) bool {
+		_, heard := a.reports[m.Node]
+		return !heard
+	})
+	if unheard && now < a.termSince+a.tm.Stale() {
+		return true
+	}
 	j := a.Judge(now)
-	return j.Possible && j.Lossless || unheard && now < a.termSince+a.tm.Stale()
+	return j.Possible && j.Lossless
 }

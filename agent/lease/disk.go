@@ -42,17 +42,19 @@ func (a *Arbiter) lag(r report) (lag time.Duration, known bool) {
 // isCurrent reports whether a replica is known to be new enough (D1).
 func (a *Arbiter) isCurrent(r report) bool {
 	lag, known := a.lag(r)
-	return known && lag <= a.policy.MaxLag || a.hasAll(r) && !offLagEnds
+	withinMaxLag := known && lag <= a.policy.MaxLag
+	return withinMaxLag || (a.hasAll(r) && !offLagEnds)
 }
 
 // isReady reports whether a candidate could take over. A stream that has stalled is no obstacle if the master's disk
 // is the cause, or if it holds back no acknowledged write.
 func (a *Arbiter) isReady(r report) bool {
-	return r.Ready || r.Reason == ReasonStalled && (a.stalledFor > 0 || a.hasAll(r))
+	harmlessStall := r.Reason == ReasonStalled && (a.stalledFor > 0 || a.hasAll(r))
+	return r.Ready || harmlessStall
 }
 
 // keepsConfirmers reports whether a request would end the protection of writes just before a takeover (D4).
 func (a *Arbiter) keepsConfirmers(now Time, e ConfirmersAsked) bool {
 	staysForEver := a.lastAck != 0 && a.grace <= 0
-	return e.Unproven && len(e.Set.Members) == 0 && !staysForEver && !offUnproven && a.betterHeir(now)
+	return e.Unproven && len(e.Set.Members) == 0 && !staysForEver && !offUnproven && a.prefersConfirmer(now)
 }

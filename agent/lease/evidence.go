@@ -37,7 +37,10 @@ func newEvidence() evidence {
 }
 
 func (e *evidence) clear() {
-	e.trouble, e.troubleSince, e.grace, e.mendedAt = "", 0, 0, 0
+	e.trouble = ""
+	e.troubleSince = 0
+	e.grace = 0
+	e.mendedAt = 0
 	e.diskFailed = false
 	clear(e.probes)
 }
@@ -54,7 +57,7 @@ func (e *evidence) noteProbe(now Time, p Probed) {
 	if known && was.ok == p.OK {
 		since = was.since
 	}
-	e.probes[p.From] = probe{p.OK, p.Ever, p.Why, now, since}
+	e.probes[p.From] = probe{ok: p.OK, ever: p.Ever, why: p.Why, at: now, since: since}
 }
 
 func (e *evidence) noteGossip(g Gossiped) {
@@ -67,7 +70,9 @@ func (e *evidence) noteTrouble(now Time, r Renewal) {
 	if r.Trouble == "" && r.Grace < e.grace {
 		e.mendedAt = now
 	}
-	e.trouble, e.troubleSince, e.grace = r.Trouble, now-max(0, r.TroubleFor), r.Grace
+	e.trouble = r.Trouble
+	e.troubleSince = now - max(0, r.TroubleFor)
+	e.grace = r.Grace
 	e.diskFailed = r.DiskFailed
 }
 
@@ -137,12 +142,24 @@ func (a *Arbiter) holderEvidence(now Time) []string {
 	} else if d > 0 {
 		out = append(out, fmt.Sprintf("%s: after repeated failovers it is waited for %v longer", h, d))
 	}
-	if a.duplicateAt > 0 && now < a.duplicateAt+a.tm.Blackout() {
-		out = append(out, fmt.Sprintf("%s: another machine of this name asked for its lease %v ago", h, (now-a.duplicateAt).Round(time.Second)))
+	if a.machine.duplicateAt > 0 && now < a.machine.duplicateAt+a.tm.Blackout() {
+		out = append(out, fmt.Sprintf("%s: another machine of this name asked for its lease %v ago", h, (now-a.machine.duplicateAt).Round(time.Second)))
 	}
 	if alive, known := a.gossip[h]; known {
-		out = append(out, h+": "+map[bool]string{true: "alive", false: "failed"}[alive]+" according to gossip")
+		state := "failed"
+		if alive {
+			state = "alive"
+		}
+		out = append(out, h+": "+state+" according to gossip")
 	}
+	if probes := a.describeProbes(now); len(probes) > 0 {
+		out = append(out, h+": its API, asked through the network: "+strings.Join(probes, "; "))
+	}
+	return out
+}
+
+// describeProbes tells for each host whether it reaches the API of the holder.
+func (a *Arbiter) describeProbes(now Time) []string {
 	var probes []string
 	for _, from := range slices.Sorted(maps.Keys(a.probes)) {
 		p := a.probes[from]
@@ -156,8 +173,5 @@ func (a *Arbiter) holderEvidence(now Time) []string {
 			probes = append(probes, fmt.Sprintf("%s has not reached it for %v (%s)", from, (now-p.since).Round(100*time.Millisecond), p.why))
 		}
 	}
-	if len(probes) > 0 {
-		out = append(out, h+": its API, asked through the network: "+strings.Join(probes, "; "))
-	}
-	return out
+	return probes
 }

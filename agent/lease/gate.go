@@ -16,7 +16,9 @@ const (
 	askAgain = 200 * time.Millisecond
 	// After a failure a standby, or the whole gate, rests for restFirst. That doubles up to restLongest, unless
 	// restForgotten has passed: each failure stops the API for a moment, and costs the voters a write.
-	restFirst, restLongest, restForgotten = 2 * time.Second, time.Minute, 5 * time.Minute
+	restFirst     = 2 * time.Second
+	restLongest   = time.Minute
+	restForgotten = 5 * time.Minute
 )
 
 // Gate is the state machine that decides when an answer of the API may leave the master (S7).
@@ -74,6 +76,12 @@ type wait struct {
 	excused   bool  // it has got more time since its last confirmation, because this process stood still
 }
 
+// leaveForGood takes the standby out of the set, whatever it still confirms.
+func (w *wait) leaveForGood() {
+	w.leaving = true
+	w.missed = 0
+}
+
 type held struct {
 	Held
 	since Time
@@ -95,7 +103,8 @@ func (r *rest) begin(now Time) {
 func NewGate(found bool, firstID uint64) *Gate {
 	g := &Gate{lastID: firstID, unsure: found}
 	if found {
-		g.rule, g.rejoinBy = ruleFound, Forever
+		g.rule = ruleFound
+		g.rejoinBy = Forever
 	}
 	return g
 }
@@ -111,7 +120,7 @@ func (g *Gate) Confirmers() (nodes []string) {
 }
 
 // WaitsFor reports whether answers wait for a standby.
-func (g *Gate) WaitsFor(c Confirmer) bool { return g.find(c) != nil }
+func (g *Gate) WaitsFor(c Confirmer) bool { return g.findWait(c) != nil }
 
 // Stands reports whether answers wait for the voters.
 func (g *Gate) Stands() bool {
@@ -131,15 +140,16 @@ func (g *Gate) Step(now Time, ev Event) []Action {
 	case Offered:
 		g.onOffered(now, e)
 	case Withdrawn:
-		if o := g.offer(e.Node); o != nil && o.Run == e.Run {
+		if o := g.findOffer(e.Node); o != nil && o.Run == e.Run {
 			o.Revision = 0
 		}
-		if w := g.find(e.Confirmer); w != nil {
-			w.leaving, w.missed = true, 0
+		if w := g.findWait(e.Confirmer); w != nil {
+			w.leaveForGood()
 		}
 	case IsShut:
 		if e.N == g.shuts && (g.rule == ruleShutting || g.rule == ruleShut) {
-			g.rule, g.passed = ruleShut, max(g.passed, e.Revision)
+			g.rule = ruleShut
+			g.passed = max(g.passed, e.Revision)
 			g.rejoinBy = min(g.rejoinBy, now+RejoinWithin)
 			for i := range g.waits {
 				g.waits[i].since = now
@@ -153,33 +163,43 @@ func (g *Gate) Step(now Time, ev Event) []Action {
 		}
 	case Broken:
 		if e.N == g.shuts && g.rule != ruleOpen {
-			g.rule, g.held = ruleBroken, nil
+			g.rule = ruleBroken
+			g.held = nil
 			g.rest.begin(now)
 		}
 	case Recorded:
 		g.onRecorded(now, e)
 	case NotKept:
 		g.forget()
-		g.owned, g.unsure = true, false
+		g.owned = true
+		g.unsure = false
 		g.rest.begin(now)
 	}
 	return g.decide(now)
 }
 
 // forget drops the set without asking the voters.
-func (g *Gate) forget() { g.waits, g.asked = nil, nil }
+func (g *Gate) forget() {
+	g.waits = nil
+	g.asked = nil
+}
 
 func (g *Gate) onDuty(d Duty) (out []Action) {
 	was := g.duty
 	g.duty = d
-	if another := d.Term != was.Term && was.Term != 0; another || !d.Runs {
+	newTerm := d.Term != was.Term && was.Term != 0
+	if newTerm || !d.Runs {
 		// The set outlives the control plane, which may start again in the same term.
-		g.unsure = !another && (g.unsure || len(g.waits) > 0 || len(g.asked) > 0)
+		g.unsure = !newTerm && (g.unsure || len(g.waits) > 0 || len(g.asked) > 0)
 		g.forget()
-		g.offers, g.held, g.passed, g.owned = nil, nil, 0, false
+		g.offers = nil
+		g.held = nil
+		g.passed = 0
+		g.owned = false
 		g.rejoinBy = 0
 		if g.rule != ruleOpen {
-			g.rule, out = ruleOpen, []Action{Open{Stopped: true}}
+			g.rule = ruleOpen
+			out = []Action{Open{Stopped: true}}
 		}
 	}
 	if d.Epoch != was.Epoch {
@@ -195,14 +215,14 @@ func (g *Gate) onDuty(d Duty) (out []Action) {
 	return out
 }
 
-func (g *Gate) offer(node string) *offer {
+func (g *Gate) findOffer(node string) *offer {
 	if i := slices.IndexFunc(g.offers, func(o offer) bool { return o.Node == node }); i >= 0 {
 		return &g.offers[i]
 	}
 	return nil
 }
 
-func (g *Gate) find(c Confirmer) *wait {
+func (g *Gate) findWait(c Confirmer) *wait {
 	if i := slices.IndexFunc(g.waits, func(w wait) bool { return w.Confirmer == c }); i >= 0 {
 		return &g.waits[i]
 	}
@@ -210,7 +230,7 @@ func (g *Gate) find(c Confirmer) *wait {
 }
 
 func (g *Gate) onOffered(now Time, e Offered) {
-	if o := g.offer(e.Node); o != nil {
+	if o := g.findOffer(e.Node); o != nil {
 		o.Offered = e
 	} else if len(g.offers) < maxHosts {
 		g.offers = append(g.offers, offer{Offered: e})
@@ -222,10 +242,12 @@ func (g *Gate) onOffered(now Time, e Offered) {
 			w.excused = w.excused && e.Revision <= w.confirmed
 			w.confirmed = max(w.confirmed, e.Revision)
 			if w.missed != 0 && w.confirmed >= w.missed {
-				w.leaving, w.missed, w.since = false, 0, now
+				w.leaving = false
+				w.missed = 0
+				w.since = now
 			}
 		case w.Node == e.Node:
-			w.leaving, w.missed = true, 0
+			w.leaveForGood()
 		}
 	}
 }
@@ -236,7 +258,8 @@ func (g *Gate) onRecorded(now Time, e Recorded) {
 	if e.Term != g.duty.Term || e.ID == g.base {
 		return
 	}
-	g.base, g.askAt = e.ID, now
+	g.base = e.ID
+	g.askAt = now
 	i := slices.IndexFunc(g.asked, func(s Confirmers) bool { return s.ID == e.ID })
 	if i < 0 {
 		return
@@ -246,7 +269,9 @@ func (g *Gate) onRecorded(now Time, e Recorded) {
 		w.listed = slices.Contains(g.asked[i].Members, w.Confirmer)
 		w.asked = w.listed
 	}
-	g.asked, g.owned, g.unsure = nil, true, false
+	g.asked = nil
+	g.owned = true
+	g.unsure = false
 }
 
 // decide runs after every event.
@@ -258,39 +283,61 @@ func (g *Gate) decide(now Time) (out []Action) {
 	if now >= g.rejoinBy || !g.unsure || !g.duty.Wanted || g.rule == ruleBroken || offRejoin {
 		g.rejoinBy = 0
 	}
-	for i := range g.waits {
-		w := &g.waits[i]
-		switch overdue := now - g.lateAt(w); {
-		case overdue > ConfirmWithin/4 && !w.excused: // the tick itself is late, so the fault may be this host's
-			w.since, w.excused = now, true
-		case overdue >= 0:
-			out = append(out, Late{w.Node})
-			o := g.offer(w.Node)
-			o.Revision, w.leaving, w.missed = 0, true, g.newest()
-			o.rest.begin(now)
-		}
-		w.leaving = w.leaving || !g.duty.Wanted || g.rule == ruleBroken
-	}
-	g.waits = slices.DeleteFunc(g.waits, func(w wait) bool { return w.leaving && (!w.asked && g.fresh || offRemoval) })
+	out = g.dropStandbys(now)
 	for _, o := range g.offers {
 		if now >= g.joinAt(o) {
 			g.waits = append(g.waits, wait{Confirmer: o.Confirmer, confirmed: o.Revision, since: now})
 		}
 	}
 	out = append(out, g.ask(now)...)
-	switch needed := len(g.waits) > 0 || g.unsure; {
-	case needed && (g.rule == ruleOpen || g.rule == ruleFound && g.duty.Leased): // before that the datastore is not read
-		g.rule, g.shuts = ruleShutting, g.shuts+1
-		out = append(out, Shut{g.shuts})
-	case !needed && g.rule != ruleOpen:
-		g.rule, g.held = ruleOpen, nil
-		out = append(out, Open{})
-	}
+	out = append(out, g.updateRule()...)
 	return append(out, g.pass(now)...)
 }
 
-// newest returns the highest revision that has passed or waits.
-func (g *Gate) newest() int64 {
+// dropStandbys marks the standbys that have to leave, and stops waiting for those that no set may include (S7).
+func (g *Gate) dropStandbys(now Time) (out []Action) {
+	for i := range g.waits {
+		w := &g.waits[i]
+		switch overdue := now - g.lateAt(w); {
+		case overdue > ConfirmWithin/4 && !w.excused: // the tick itself is late, so the fault may be this host's
+			w.since = now
+			w.excused = true
+		case overdue >= 0:
+			out = append(out, Late{w.Node})
+			o := g.findOffer(w.Node)
+			o.Revision = 0
+			w.leaving = true
+			w.missed = g.newestRevision()
+			o.rest.begin(now)
+		}
+		w.leaving = w.leaving || !g.duty.Wanted || g.rule == ruleBroken
+	}
+	g.waits = slices.DeleteFunc(g.waits, func(w wait) bool {
+		removed := !w.asked && g.fresh
+		return w.leaving && (removed || offRemoval)
+	})
+	return out
+}
+
+// updateRule keeps the kernel's rule in force just while answers have to wait.
+func (g *Gate) updateRule() []Action {
+	needed := len(g.waits) > 0 || g.unsure
+	canAdopt := g.rule == ruleFound && g.duty.Leased // before that the datastore is not read
+	switch {
+	case needed && (g.rule == ruleOpen || canAdopt):
+		g.rule = ruleShutting
+		g.shuts++
+		return []Action{Shut{g.shuts}}
+	case !needed && g.rule != ruleOpen:
+		g.rule = ruleOpen
+		g.held = nil
+		return []Action{Open{}}
+	}
+	return nil
+}
+
+// newestRevision returns the highest revision that has passed or waits.
+func (g *Gate) newestRevision() int64 {
 	if len(g.held) == 0 {
 		return g.passed
 	}
@@ -316,9 +363,12 @@ func (g *Gate) lateAt(w *wait) Time {
 // joinAt returns when the gate begins to wait for a standby that offers it.
 func (g *Gate) joinAt(o offer) Time {
 	d := g.duty
-	admits := d.Serves && !g.unsure || d.Leased && g.rejoinBy != 0
-	if o.Revision == 0 || !admits || !d.Wanted || d.Until == Forever || g.rule == ruleBroken || len(g.waits) >= MaxConfirmers ||
-		slices.ContainsFunc(g.waits, func(w wait) bool { return w.Node == o.Node }) {
+	serves := d.Serves && !g.unsure
+	rejoins := d.Leased && g.rejoinBy != 0
+	works := d.Wanted && d.Until != Forever && g.rule != ruleBroken
+	admits := (serves || rejoins) && works && len(g.waits) < MaxConfirmers
+	hasJoined := slices.ContainsFunc(g.waits, func(w wait) bool { return w.Node == o.Node })
+	if o.Revision == 0 || !admits || hasJoined {
 		return Forever
 	}
 	return max(g.rest.until, o.rest.until)
@@ -327,14 +377,16 @@ func (g *Gate) joinAt(o offer) Time {
 // belongs reports whether a standby should be in the set. One that joins is waited for first, and recorded when it
 // has all that clients may know of.
 func (g *Gate) belongs(w wait) bool {
-	return !w.leaving && (w.asked || g.rule == ruleShut && w.confirmed >= g.passed)
+	caughtUp := g.rule == ruleShut && w.confirmed >= g.passed
+	return !w.leaving && (w.asked || caughtUp)
 }
 
 // mustAsk reports whether the committed set may be another than it should be. The set stays while renewals are
 // overdue or the control plane stops, and after a restart it is replaced in one step: writes would be unprotected
 // just when a failover is likely.
 func (g *Gate) mustAsk() bool {
-	if !g.duty.Leased || !g.fresh || g.rejoinBy != 0 && !slices.ContainsFunc(g.waits, g.belongs) {
+	awaitsRejoin := g.rejoinBy != 0 && !slices.ContainsFunc(g.waits, g.belongs)
+	if !g.duty.Leased || !g.fresh || awaitsRejoin {
 		return false
 	}
 	return g.unsure || len(g.asked) > 0 || slices.ContainsFunc(g.waits, func(w wait) bool { return w.listed != g.belongs(w) })
@@ -382,7 +434,8 @@ func (g *Gate) pass(now Time) []Action {
 		return nil
 	}
 	last := g.held[n-1]
-	g.held, g.passed = slices.Delete(g.held, 0, n), max(g.passed, last.Revision)
+	g.held = slices.Delete(g.held, 0, n)
+	g.passed = max(g.passed, last.Revision)
 	return []Action{Pass{last.Packet}}
 }
 

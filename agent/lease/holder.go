@@ -1,10 +1,5 @@
 package lease
 
-import (
-	"cmp"
-	"fmt"
-)
-
 // Phase is the stage of a mastership that a [Holder] is in.
 type Phase int
 
@@ -56,7 +51,9 @@ type Holder struct {
 func NewHolder(node string, tm Timings, was Lease, active bool) *Holder {
 	h := &Holder{node: node, tm: tm, active: active}
 	if was.Term != 0 && was.Deadline > 0 {
-		h.term, h.deadline, h.phase = was.Term, was.Deadline, Named
+		h.term = was.Term
+		h.deadline = was.Deadline
+		h.phase = Named
 		h.fact = Fact{Term: was.Term, Holder: node}
 		h.inherited = was.Deadline != Forever
 	}
@@ -97,10 +94,21 @@ func (h *Holder) Overdue(now Time) bool { return h.deadline != 0 && now >= h.dea
 // are overdue, the caller looks before each step.
 func (h *Holder) SetFenced(inForce bool) { h.fenced = inForce }
 
-// waits reports whether the units may outlast the lease, because the kernel silences them (S5).
-func (h *Holder) waits(now Time) bool {
-	return (h.fenced || offFenced) && h.active && (h.phase == Named || h.MayStart()) && h.deadline != 0 && now-h.tm.Silent() < h.deadline
+// mayOutlastLease reports whether the units may outlast the lease, because the kernel silences them (S5).
+func (h *Holder) mayOutlastLease(now Time) bool {
+	silenced := h.fenced || offFenced
+	meansToRun := h.phase == Named || h.MayStart()
+	return silenced && h.active && meansToRun && h.deadline != 0 && now-h.tm.Silent() < h.deadline
 }
+
+// hasFiniteLease reports whether there is a deadline, past or future.
+func (h *Holder) hasFiniteLease() bool { return h.deadline != 0 && h.deadline != Forever }
+
+// stopAt returns when the holder begins to stop, unless the lease is renewed (S5).
+func (h *Holder) stopAt() Time { return h.deadline - h.tm.StopBefore() }
+
+// unitsStarted reports whether the phase lies between the start of the units and the end of their stop.
+func (h *Holder) unitsStarted() bool { return h.MayStart() || h.phase == Stopping }
 
 // Step takes one event and returns the actions to carry out, in this order.
 func (h *Holder) Step(now Time, ev Event) []Action {
@@ -111,19 +119,9 @@ func (h *Holder) Step(now Time, ev Event) []Action {
 	case Acked:
 		out = h.onAcked(now, e)
 	case Pledged:
-		if h.holds(e.Term) && h.deadline != 0 && h.ackedUntil != 0 {
-			h.ackedUntil = max(h.ackedUntil, e.SentAt+h.tm.TTL)
-			out = h.extend(now, e.SentAt+h.tm.TTL)
-		}
+		out = h.onPledged(now, e)
 	case Promoted:
-		if h.phase == Promoting && e.Term == h.term {
-			if e.Err == nil {
-				h.phase, h.nextSend = Master, now // the voters record that it serves
-			} else {
-				h.stepDown, h.ordered = &StepDown{Term: h.term, Why: "promotion failed: " + e.Err.Error()}, false
-				out = h.stop(now, h.stepDown.Why)
-			}
-		}
+		out = h.onPromoted(now, e)
 	case Units:
 		h.active = e.Active
 		if !e.Active && h.phase == Stopping {
@@ -132,17 +130,11 @@ func (h *Holder) Step(now Time, ev Event) []Action {
 	case NotRenewed:
 		// A new arbiter refuses for a moment. A lease that is running out is asked for again
 		// soon: the next regular renewal may be the last one.
-		if e.Term == h.term && (h.deadline > now || h.waits(now)) && h.deadline != Forever {
+		if e.Term == h.term && (h.deadline > now || h.mayOutlastLease(now)) && h.deadline != Forever {
 			h.nextSend = min(h.nextSend, now+h.tm.TTL/24)
 		}
 	case NotedLate:
-		switch {
-		case !h.MayStart() || offDeadline:
-		case h.waits(now) && !e.Failed:
-			h.phase, out = Promoting, []Action{Promote{h.term, true}}
-		default:
-			out = h.stop(now, "the lease was renewed too late")
-		}
+		out = h.onNotedLate(now, e)
 	case Disk:
 		h.diskFailed = e.Failed
 		h.nextSend = now
@@ -152,91 +144,60 @@ func (h *Holder) Step(now Time, ev Event) []Action {
 	case ArbiterKnown:
 		h.nextSend = now
 	case StepDown:
-		if e.Term == h.term && (h.phase == Named || h.phase == Promoting || h.phase == Master) {
-			h.stepDown, h.ordered = &e, !e.Automatic
-			h.nextSend = now // A hears of the order even if the lease runs out before the release
-			if h.phase == Named && !h.active {
-				out = h.stopped(now)
-			} else {
-				out = h.stop(now, e.Why)
-			}
-		}
+		out = h.onStepDown(now, e)
 	}
 	out = append(out, h.enforce(now)...)
 	return append(out, h.send(now)...)
 }
 
-// onFact takes a new committed state. It names this host for a new term, ends its mastership
-// (S6), or starts or ends a pause.
-func (h *Holder) onFact(now Time, f Fact) []Action {
-	if !f.newer(h.fact) && h.fact.Term != 0 {
+// onPledged extends a lease that an arbiter has given to this process (S10).
+func (h *Holder) onPledged(now Time, e Pledged) []Action {
+	if !h.holds(e.Term) || h.deadline == 0 || h.ackedUntil == 0 {
 		return nil
 	}
-	was := h.fact
-	h.fact = f
-	var out []Action
-	switch {
-	case f.names(h.node, f.Term) && h.term != f.Term: // this host gets a new term
-		if h.phase >= Promoting && h.phase <= Stopping || h.active && f.Term > 1 {
-			// What runs belongs to an earlier term and stops first (S1, S4). Only the first
-			// term of a cluster adopts a control plane that runs.
-			out = append(out, h.endLease(now, f))
-			h.term, h.deadline, h.ackedUntil, h.stepDown = f.Term, 0, 0, nil
-			return append(out, h.stop(now, "units were running without a lease")...)
-		}
-		h.term, h.deadline, h.ackedUntil, h.phase, h.nextSend, h.stepDown = f.Term, 0, 0, Named, now, nil
-		if offFirstAck {
-			h.phase, h.active, h.deadline = Promoting, true, now+h.tm.TTL
-			out = append(out, SetLease{h.term, h.deadline}, Promote{Term: h.term})
-		}
-	case h.phase != Standby && !f.names(h.node, h.term) && !offTerm: // S6
-		if f.Term == h.term && f.Released { // the release of this host is committed
-			if h.phase == Releasing {
-				h.phase, h.deadline = Standby, 0
-				return nil
-			}
-		}
-		h.deadline, h.stepDown = 0, nil
-		if h.phase == Stopping || h.active || h.phase == Promoting || h.phase == Master {
-			out = append(out, h.endLease(now, f))
-			out = append(out, h.stop(now, fmt.Sprintf("stood down: %v", f))...)
-			return append(out, Kill{h.term, "the term is over"})
-		}
-		h.phase = Standby
-		return append(out, ClearLease{})
-	case h.phase == Standby && h.active && f.Term != 0:
-		out = append(out, h.endLease(now, f))
-		return append(out, h.stop(now, fmt.Sprintf("this host has no lease: %v", f))...)
-	}
-	// In a paused cluster a holder with a lease keeps it for ever. When the pause ends, it
-	// counts a full TTL from now: A has not acknowledged this epoch yet, so the wait of S3 has
-	// not begun.
-	//
-	// A lease of an earlier process is left alone. Raft replays the whole history to a new
-	// process, and a pause that ended long ago must not prolong that lease.
-	if h.deadline > now && was.Epoch != f.Epoch && !h.inherited {
-		switch {
-		case f.Pause == Paused:
-			h.deadline = Forever
-			out = append(out, SetLease{h.term, h.deadline})
-		case h.deadline == Forever:
-			if h.deadline = now + h.tm.TTL; f.Pause == Running && h.ackedUntil > 0 {
-				// A person forced the end of the pause: A has not waited until this host knew,
-				// and its wait may be over.
-				h.deadline = h.ackedUntil
-			}
-			h.nextSend = now
-			out = append(out, SetLease{h.term, h.deadline})
-		}
-	}
-	return out
+	end := e.SentAt + h.tm.TTL
+	h.ackedUntil = max(h.ackedUntil, end)
+	return h.extend(now, end)
 }
 
-// endLease ends the lease of the units that run here, because f shows that their term is over.
-// The lease that was written before may outlive its term, and that of a paused cluster never
-// ends. So this makes sure that the fence stops the units, and that nothing starts them again,
-// even if the agent dies now.
-func (h *Holder) endLease(now Time, f Fact) Action { return SetLease{cmp.Or(h.term, f.Term), now} }
+func (h *Holder) onPromoted(now Time, e Promoted) []Action {
+	if h.phase != Promoting || e.Term != h.term {
+		return nil
+	}
+	if e.Err != nil {
+		h.stepDown = &StepDown{Term: h.term, Why: "promotion failed: " + e.Err.Error()}
+		h.ordered = false
+		return h.stop(now, h.stepDown.Why)
+	}
+	h.phase = Master
+	h.nextSend = now // the voters record that it serves
+	return nil
+}
+
+func (h *Holder) onNotedLate(now Time, e NotedLate) []Action {
+	if !h.MayStart() || offDeadline {
+		return nil
+	}
+	if h.mayOutlastLease(now) && !e.Failed {
+		h.phase = Promoting
+		return []Action{Promote{Term: h.term, Late: true}}
+	}
+	return h.stop(now, "the lease was renewed too late")
+}
+
+func (h *Holder) onStepDown(now Time, e StepDown) []Action {
+	meansToRun := h.phase == Named || h.MayStart()
+	if e.Term != h.term || !meansToRun {
+		return nil
+	}
+	h.stepDown = &e
+	h.ordered = !e.Automatic
+	h.nextSend = now // A hears of the order even if the lease runs out before the release
+	if h.phase == Named && !h.active {
+		return h.stopped(now)
+	}
+	return h.stop(now, e.Why)
+}
 
 // holds reports whether this host has term, and means to run the control plane in it.
 func (h *Holder) holds(term uint64) bool {
@@ -262,13 +223,16 @@ func (h *Holder) extend(now, end Time) []Action {
 	// A process that has inherited the endless lease of a pause has to replicate what runs. Units that an operator
 	// has stopped stay down.
 	resumes := end == Forever && h.phase == Named && h.active
-	if end <= h.deadline && !resumes || end <= now {
+	nothingNew := end <= h.deadline && !resumes
+	if nothingNew || end <= now {
 		return nil
 	}
 	h.deadline = end
 	out := []Action{SetLease{h.term, end}}
 	if h.phase == Named && end-h.tm.StopBefore() > now {
-		h.phase, h.active, h.lapsed = Promoting, true, false
+		h.phase = Promoting
+		h.active = true
+		h.lapsed = false
 		out = append(out, Promote{Term: h.term})
 	}
 	return out
@@ -278,12 +242,14 @@ func (h *Holder) extend(now, end Time) []Action {
 // It runs after every event.
 func (h *Holder) enforce(now Time) []Action {
 	var out []Action
-	if late := now >= h.deadline-h.tm.StopBefore() && !offDeadline; late {
+	if now >= h.stopAt() && !offDeadline {
 		switch {
-		case h.waits(now):
+		case h.mayOutlastLease(now):
 			if now >= h.deadline && h.MayStart() {
+				h.phase = Named
+				h.lapsed = true
 				// The kernel is told again, since its timeouts do not count a suspend.
-				h.phase, h.lapsed, out = Named, true, []Action{SetLease{h.term, h.deadline}}
+				out = []Action{SetLease{h.term, h.deadline}}
 			}
 		case h.phase == Promoting, h.phase == Master, h.phase == Named && h.deadline != 0:
 			// This also stops units that are not known to run: while the lease lasted, anybody
@@ -305,17 +271,17 @@ func (h *Holder) enforce(now Time) []Action {
 // send renews the lease as long as this host has the term, also while it stops: a planned stop
 // may take longer than the lease. After the stop it sends the release instead.
 func (h *Holder) send(now Time) []Action {
-	if !h.fact.names(h.node, h.term) || h.phase == Standby || now < h.nextSend {
-		if h.phase == Releasing && h.fact.Term == h.term && now >= h.nextSend {
-			h.nextSend = now + h.tm.Renew()
-			return []Action{Release{h.term, h.stepDown.Why, h.stepDown.To, h.stepDown.Automatic, false}}
-		}
+	if now < h.nextSend {
+		return nil
+	}
+	if h.phase == Releasing && h.fact.Term == h.term {
+		h.nextSend = now + h.tm.Renew()
+		return []Action{Release{Term: h.term, Why: h.stepDown.Why, To: h.stepDown.To, Automatic: h.stepDown.Automatic}}
+	}
+	if !h.holds(h.term) {
 		return nil
 	}
 	h.nextSend = now + h.tm.Renew()
-	if h.phase == Releasing {
-		return []Action{Release{h.term, h.stepDown.Why, h.stepDown.To, h.stepDown.Automatic, false}}
-	}
 	if h.abandons(now) {
 		return nil
 	}
@@ -336,7 +302,10 @@ func (h *Holder) stop(now Time, why string) []Action {
 	if h.phase == Stopping {
 		return nil
 	}
-	h.phase, h.killAt, h.killing, h.lapsed = Stopping, now+stopLimit*h.tm.TTL, false, false
+	h.phase = Stopping
+	h.killAt = now + stopLimit*h.tm.TTL
+	h.killing = false
+	h.lapsed = false
 	h.abandonAt = now + 2*stopLimit*h.tm.TTL
 	return []Action{Demote{h.term, why}}
 }
@@ -360,18 +329,23 @@ func (h *Holder) stopped(now Time) []Action {
 	h.nextSend = now
 	switch {
 	case !h.fact.names(h.node, h.term):
-		h.phase, h.deadline, h.stepDown = Standby, 0, nil
+		h.phase = Standby
+		h.deadline = 0
+		h.stepDown = nil
 		if h.fact.names(h.node, h.fact.Term) {
-			h.term, h.phase = h.fact.Term, Named
+			h.term = h.fact.Term
+			h.phase = Named
 		}
 	case h.stepDown != nil:
 		// From here on this host does not run in this term again, even if the release is lost
 		// on its way: it ignores acks in this phase.
-		h.phase, h.deadline = Releasing, 0
+		h.phase = Releasing
+		h.deadline = 0
 	default:
 		// The lease ran out, and no other host has the term. The same holder comes first: a new
 		// ack starts the units again.
-		h.phase, h.deadline = Named, 0
+		h.phase = Named
+		h.deadline = 0
 	}
 	return out
 }
@@ -379,16 +353,16 @@ func (h *Holder) stopped(now Time) []Action {
 // Wake returns when the machine next has something to do without an event.
 func (h *Holder) Wake(now Time) Time {
 	at := Forever
-	if h.deadline != 0 && h.deadline != Forever && now+h.tm.TTL/6 >= h.deadline-h.tm.StopBefore() && !h.abandoned(now) {
+	if h.hasFiniteLease() && now+h.tm.TTL/6 >= h.stopAt() && !h.abandoned(now) {
 		at = now + h.tm.TTL/24 // Watchdog allows only short pauses now, and the kernel fence may vanish
 	}
 	if h.fact.names(h.node, h.term) || h.phase == Releasing {
 		at = min(at, h.nextSend)
 	}
 	switch {
-	case h.deadline == 0 || h.deadline == Forever || h.phase == Stopping:
-	case now < h.deadline-h.tm.StopBefore() || !h.waits(now):
-		at = min(at, h.deadline-h.tm.StopBefore())
+	case !h.hasFiniteLease() || h.phase == Stopping:
+	case now < h.stopAt() || !h.mayOutlastLease(now):
+		at = min(at, h.stopAt())
 	case now < h.deadline:
 		at = min(at, h.deadline)
 	}
@@ -404,15 +378,25 @@ func (h *Holder) Wake(now Time) Time {
 // caller steps the machine at least every TTL/6, and at the moment at which a stop begins.
 func (h *Holder) Watchdog(now Time) Time {
 	d := h.tm.TTL / 3
-	if h.deadline == 0 || h.deadline == Forever || h.Overdue(now) && h.waits(now) || h.abandoned(now) {
+	kernelEnforces := h.Overdue(now) && h.mayOutlastLease(now)
+	if !h.hasFiniteLease() || kernelEnforces || h.abandoned(now) {
 		return d
 	}
-	return max(h.tm.TTL/12, min(d, h.deadline-h.tm.StopBefore()-now+h.tm.TTL/12))
+	return max(h.tm.TTL/12, min(d, h.stopAt()-now+h.tm.TTL/12))
 }
 
 // Duty returns where this host stands, for its [Gate].
 func (h *Holder) Duty() Duty {
 	served := h.fact.names(h.node, h.term) && h.fact.ServedTerm == h.term
-	return Duty{Term: h.term, Epoch: h.fact.Epoch, Until: h.deadline, FreshUntil: h.deadline - h.tm.Stale(), Runs: h.active, Leased: h.MayStart(), Lapsed: h.lapsed,
-		Serves: served && h.phase == Master, Listed: served && len(h.fact.Confirming()) > 0}
+	return Duty{
+		Term:       h.term,
+		Epoch:      h.fact.Epoch,
+		Until:      h.deadline,
+		FreshUntil: h.deadline - h.tm.Stale(),
+		Runs:       h.active,
+		Leased:     h.MayStart(),
+		Lapsed:     h.lapsed,
+		Serves:     served && h.phase == Master,
+		Listed:     served && len(h.fact.Confirming()) > 0,
+	}
 }

@@ -40,59 +40,78 @@ func (a *Arbiter) Judge(now Time) Judgement {
 		return j
 	}
 	forced := a.requested != nil && a.requested.Force
-	// Is the term over (S3)?
-	over := false
+	a.judgeTermEnd(now, &j)
+	j.Evidence = a.holderEvidence(now)
+	j.To = a.choose(now, forced, &j)
+	j.Possible = j.To != ""
+	if j.Possible && !j.Over && !slices.Contains(a.fact.InSync, j.To) {
+		// If the arbiter goes down together with the master, the next one knows only what is
+		// committed.
+		j.Possible = false
+		j.block(ReasonJustReady, j.To, "caught up, and the voters are about to record it")
+	}
+	a.judgeLoss(now, forced, &j)
+	a.judgeCluster(now, forced, &j)
+	j.Due = j.Over && j.Possible
+	// The device is asked only if another host can follow. It goes by names, so while two
+	// machines share the name of the holder it might switch the wrong one off.
+	mayFence := a.policy.Fence && a.machine.duplicateAt == 0 && a.fact.Holder != a.node
+	if mayFence && j.Possible && !j.Over && a.fence.pendingID == 0 {
+		j.FenceAt = max(a.fence.retryAt, a.fenceFrom())
+	}
+	return j
+}
+
+// judgeTermEnd tells whether the term is over, and why (S3).
+func (a *Arbiter) judgeTermEnd(now Time, j *Judgement) {
 	j.WaitUntil = a.leaseEnd()
 	if offS3Wait {
 		j.WaitUntil = a.heardAt() + a.tm.TTL/3
 	}
 	switch {
 	case a.fact.Released:
-		over, j.Reason, j.Automatic = true, a.fact.Holder+" gave the term back", a.releaseAutomatic
-		if a.releaseWhy != "" {
-			j.Reason += ": " + a.releaseWhy
+		j.Over = true
+		j.Reason = a.fact.Holder + " gave the term back"
+		j.Automatic = a.release.automatic
+		if a.release.why != "" {
+			j.Reason += ": " + a.release.why
 		}
 		if a.termSince > 0 && now < a.termSince+a.tm.Renew()*2 && len(a.reports) == 0 {
-			over = false // this arbiter was just elected: it has to hear the candidates first
+			j.Over = false // this arbiter was just elected: it has to hear the candidates first
 		}
-	case a.fencedHolder == a.fact.Holder:
-		over, j.Automatic, j.Fenced = true, true, true
+	case a.fence.switchedOff == a.fact.Holder:
+		j.Over = true
+		j.Automatic = true
+		j.Fenced = true
 		j.Reason = fmt.Sprintf("%s did not renew its lease for %v, and the fence confirmed that it is off", a.fact.Holder, a.silentFor(now))
 	case now >= j.WaitUntil:
-		over, j.Automatic = true, true
+		j.Over = true
+		j.Automatic = true
 		j.Reason = fmt.Sprintf("%s did not renew its lease for %v", a.fact.Holder, a.silentFor(now))
 	}
-	if a.diskFailed && over && !a.fact.Released {
+	if a.diskFailed && j.Over && !a.fact.Released {
 		j.Reason += "; " + a.trouble
 	}
-	if a.leaving != "" && over && !a.fact.Released {
+	if a.leaving != "" && j.Over && !a.fact.Released {
 		j.Automatic = false
 		j.Reason += "; it was stopping: " + a.leaving
 	}
 	if a.requested != nil {
 		j.By = a.requested.By
-		if over {
+		if j.Over {
 			j.Automatic = false
 			j.Reason += "; asked for by " + a.requested.By + ": " + a.requested.Why
 		}
 	}
-	j.Evidence = a.holderEvidence(now)
-	// Which host could follow?
-	j.To = a.choose(now, forced, &j)
-	j.Possible = j.To != ""
-	if j.Possible && !over && !slices.Contains(a.fact.InSync, j.To) {
-		// If the arbiter goes down together with the master, the next one knows only what is
-		// committed.
-		j.Possible = false
-		j.block(ReasonJustReady, j.To, "caught up, and the voters are about to record it")
-	}
-	j.Over = over
-	a.judgeLoss(now, forced, &j)
+}
+
+// judgeCluster adds what forbids a promotion, whichever host would follow.
+func (a *Arbiter) judgeCluster(now Time, forced bool, j *Judgement) {
 	if a.fact.Pause != Running {
 		j.Possible = false
 		j.block(ReasonOther, "", "the cluster is "+string(a.fact.Pause)+": no host is promoted")
 	}
-	if a.votersDiskless && !over && !forced && a.fact.Voters >= 3 {
+	if a.votersDiskless && !j.Over && !forced && a.fact.Voters >= 3 {
 		j.Possible = false
 		j.block(ReasonLastVoters, "", "too few voters have a disk on which to store the next term")
 	}
@@ -106,13 +125,6 @@ func (a *Arbiter) Judge(now Time) Judgement {
 			j.block(ReasonMaxFailovers, "", fmt.Sprintf("%d automatic failovers within an hour: a person must acknowledge them", n))
 		}
 	}
-	j.Due = over && j.Possible
-	// The device is asked only if another host can follow. It goes by names, so while two
-	// machines share the name of the holder it might switch the wrong one off.
-	if a.policy.Fence && a.duplicateAt == 0 && j.Possible && !over && a.fencing == 0 && a.fact.Holder != a.node {
-		j.FenceAt = max(a.fenceRetryAt, a.fenceFrom())
-	}
-	return j
 }
 
 // silentFor returns how long ago the holder last renewed.
@@ -150,11 +162,17 @@ func (a *Arbiter) judgeFirst(now Time, j *Judgement) {
 	case len(running) > 1:
 		j.block(ReasonOther, "", fmt.Sprintf("%v all run a control plane: stop all but the right one", running))
 	case len(running) == 1:
-		j.Due, j.To, j.Reason = true, running[0], "first master: its control plane was running"
+		j.Due = true
+		j.To = running[0]
+		j.Reason = "first master: its control plane was running"
 	case best != nil:
-		j.Due, j.To, j.Reason = true, best.Node, "first master: it has the newest data"
+		j.Due = true
+		j.To = best.Node
+		j.Reason = "first master: it has the newest data"
 	case other != nil:
-		j.Due, j.To, j.Reason = true, other.Node, "first master: no host with data appeared"
+		j.Due = true
+		j.To = other.Node
+		j.Reason = "first master: no host with data appeared"
 	default:
 		j.block(ReasonOther, "", "no candidate has a control plane or data")
 	}

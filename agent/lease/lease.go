@@ -91,9 +91,9 @@
 //	S1, S5  Holder.onAcked and Holder.enforce; `relevo fence --watch` for an
 //	        agent that hangs or crashes
 //	S2      Arbiter.refuseReason and Arbiter.onConfirmed
-//	S3      Arbiter.leaseEnd, Arbiter.Judge, and Step on [ReleaseAsked] and [FenceConfirmed]
+//	S3      Arbiter.leaseEnd, Arbiter.Judge, Arbiter.onReleaseAsked, and Step on [FenceConfirmed]
 //	S4      Holder.onFact and Holder.onAcked
-//	S6      Fact.names and Holder.onFact
+//	S6      Fact.names, Holder.onFact and Holder.standDown
 //	S7      Gate.pass, Gate.belongs and Gate.onRecorded
 //	S8      Arbiter.onConfirmersAsked, Arbiter.choose and Arbiter.judgeLoss
 //	S9      [SetLease] and [ClearLease], carried out by gate.Fence

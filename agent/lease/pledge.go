@@ -55,7 +55,8 @@ func (a *Arbiter) Pledge(now Time, from string, c Claim, ttl time.Duration) erro
 	}
 	p := &a.pledges
 	if p.to != c {
-		p.to, p.others = c, max(p.others, p.until)
+		p.to = c
+		p.others = max(p.others, p.until)
 	}
 	p.until = max(p.until, now+Timings{f.Tenure.TTL}.Wait())
 	return nil
@@ -86,14 +87,15 @@ func (a *Arbiter) Clear(now Time, c Claim) error {
 
 // uncleared returns the holder if a majority has to clear it before its renewal is acknowledged, else the zero Claim.
 func (a *Arbiter) uncleared() Claim {
-	switch f := a.fact; {
-	case f.Tenure == Tenure{}, a.pledges.cleared == f.claim():
-	case f.ServedTerm == f.Term && f.Tenure.Machine == f.Machine:
-	case f.ServedTerm != f.Term && f.Vacated:
-	default:
-		return f.claim()
+	f := a.fact
+	neverPledged := f.Tenure == Tenure{}
+	cleared := a.pledges.cleared == f.claim()
+	hasServed := f.ServedTerm == f.Term && f.Tenure.Machine == f.Machine
+	followsRelease := f.ServedTerm != f.Term && f.Vacated
+	if neverPledged || cleared || hasServed || followsRelease {
+		return Claim{}
 	}
-	return Claim{}
+	return f.claim()
 }
 
 // tenure returns what to record about a holder that serves.

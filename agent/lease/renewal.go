@@ -1,6 +1,117 @@
 package lease
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
+
+// onRenewal refuses a renewal, or asks a quorum to confirm this arbiter (S2).
+func (a *Arbiter) onRenewal(now Time, r Renewal) []Action {
+	if why := a.refuseReason(r); why != "" {
+		out := a.changeMachine(now, r)
+		out = append(out, a.noteLongerTTL(now, r)...)
+		return append(out, Refuse{r.ID, why})
+	}
+	if r.WentDown && a.prefersConfirmer(now) {
+		return []Action{Refuse{r.ID, r.From + " went down and may have lost its last writes, which a standby has: that takes over"}}
+	}
+	claim := a.uncleared()
+	if claim != (Claim{}) {
+		if err := a.Clear(now, claim); err != nil {
+			return []Action{Refuse{r.ID, err.Error()}}
+		}
+	}
+	a.pending[r.ID] = r
+	return []Action{Confirm{r.ID, claim}}
+}
+
+// onConfirmed acknowledges a renewal if a quorum has confirmed this arbiter, and if nothing has
+// changed meanwhile that forbids it (S2).
+func (a *Arbiter) onConfirmed(now Time, e Confirmed) []Action {
+	r, ok := a.pending[e.ID]
+	if !ok {
+		return nil
+	}
+	delete(a.pending, e.ID)
+	why := a.refuseReason(r)
+	if why == "" && !e.OK {
+		why = "a quorum did not confirm that this host is still the arbiter"
+	}
+	if why == "" && a.uncleared() != (Claim{}) {
+		if err := a.Clear(now, e.Cleared); err != nil {
+			why = err.Error()
+		}
+	}
+	if why != "" {
+		return []Action{Refuse{e.ID, why}}
+	}
+	a.noteAck(now, r, e)
+	out := []Action{a.ackFor(now, r)}
+	if a.fact.Pause == Resuming && r.Epoch == a.fact.Epoch {
+		out = append(out, ProposeResumed{r.Epoch})
+	}
+	if r.Serving && a.fact.ServedTerm != a.fact.Term { // the gate and the last master wait for that record
+		out = append(out, a.decide(now)...)
+	}
+	return out
+}
+
+// noteAck notes that a renewal is acknowledged now, and what it says of the holder.
+func (a *Arbiter) noteAck(now Time, r Renewal, e Confirmed) {
+	a.pledges.cleared = a.fact.claim()
+	a.pledges.level = e.Level
+	if alive, _ := a.Alive(now); !alive {
+		a.renewingSince = now
+	}
+	a.lastAck = now
+	a.lastAckID = max(a.lastAckID, e.ID)
+	a.fence.switchedOff = "" // it was off, no host could follow, and now it is back
+	a.requested = nil        // the holder is alive, which voids the request for a failover
+	if r.Serving {
+		a.lastServingAck = now
+		a.stalledFor = max(0, r.StalledFor)
+	}
+	a.votersDiskless = e.VotersDiskless
+	switch {
+	case r.Leaving != "":
+		a.leaving = r.Leaving
+		a.leavingAt = now
+	case r.Serving && now >= a.leavingAt+a.tm.TTL/3:
+		a.leaving = "" // it stays after all. A renewal from before the order arrives earlier than that.
+	}
+	switch {
+	case r.Restarts:
+		a.restartsAt = now
+	case now >= a.restartsAt+a.tm.TTL/3: // as above
+		a.restartsAt = 0
+	}
+	a.noteTrouble(now, r)
+}
+
+// ackFor returns the answer to a granted renewal. It asks a holder in trouble to step down.
+func (a *Arbiter) ackFor(now Time, r Renewal) Ack {
+	ack := Ack{ID: r.ID}
+	if why := a.stepDownReason(now); why != "" && (r.Serving || r.DiskFailed) {
+		switch j := a.Judge(now); {
+		case !j.Possible:
+			ack.Stay = why + ", but no host can follow: " + strings.Join(j.Why, "; ")
+		case now < a.staysUntil(now) && !r.DiskFailed:
+			ack.Stay = why + ", but the master has just changed repeatedly; `sudo relevo acknowledge` ends the backoff"
+		default:
+			ack.StepDown = why
+		}
+	}
+	return ack
+}
+
+// refuseAll rejects the renewals that wait for a quorum.
+func (a *Arbiter) refuseAll(why string) []Action {
+	var out []Action
+	for id := range a.pending {
+		out = append(out, Refuse{id, why})
+	}
+	return out
+}
 
 // refuseReason returns why a renewal must not be acknowledged, "" if it may be as soon as a
 // quorum has confirmed this arbiter (S2).
@@ -19,9 +130,9 @@ func (a *Arbiter) refuseReason(r Renewal) string {
 		// earlier process of its host may have known more, and a late renewal of that process
 		// may end the pause behind its back.
 		return r.From + " does not know yet that a pause is over"
-	case a.fencing != 0:
+	case a.fence.pendingID != 0:
 		return r.From + " is being switched off by the fence"
-	case a.newMachine != 0:
+	case a.machine.proposed != 0:
 		return "the voters are recording that the holder is another machine called " + r.From
 	case r.Machine != a.fact.Machine && a.neverServed() && !offMachine:
 		return "another machine called " + r.From + " was named the first master, and may run its control plane without a lease: if that machine is surely off, run `relevo failover --force --to " + r.From + "`"
@@ -51,11 +162,14 @@ func (a *Arbiter) longerTimings() Timings { return Timings{max(a.tm.TTL, a.fact.
 // next arbiter may never hear that holder. The value becomes smaller again only with the next
 // term.
 func (a *Arbiter) noteLongerTTL(now Time, r Renewal) []Action {
-	if !a.leading || a.proposed != 0 || a.fencing != 0 || a.newMachine != 0 || a.releasing == r.Term || !a.fact.names(r.From, r.Term) ||
-		r.Machine != a.fact.Machine || r.TTL <= a.fact.TTL || r.TTL > MaxTTL || now < a.machineProposalAt {
+	if !a.holdsOpenTerm(r.From, r.Term) || r.Machine != a.fact.Machine {
 		return nil
 	}
-	a.machineProposalAt = now + a.tm.Renew()
+	busy := a.fence.pendingID != 0 || a.machine.proposed != 0 || now < a.machine.proposeAt
+	if busy || r.TTL <= a.fact.TTL || r.TTL > MaxTTL {
+		return nil
+	}
+	a.machine.proposeAt = now + a.tm.Renew()
 	return []Action{ProposeMachine{a.fact.Term, a.fact.Holder, a.fact.Machine, r.TTL}}
 }
 
@@ -64,7 +178,7 @@ func (a *Arbiter) noteLongerTTL(now Time, r Renewal) []Action {
 // always in this state, so this saves weighing the evidence and writing the reasons.
 func (a *Arbiter) quietUntil() Time {
 	switch {
-	case a.fact.Term == 0 || a.fact.Released || a.fencedHolder == a.fact.Holder || offS3Wait:
+	case a.fact.Term == 0 || a.fact.Released || a.fence.switchedOff == a.fact.Holder || offS3Wait:
 		return 0
 	case a.policy.Fence:
 		return a.fenceFrom()
@@ -86,21 +200,24 @@ func (a *Arbiter) fenceFrom() Time {
 // A machine that was proposed once is proposed again until it is committed: no renewal may be
 // acknowledged before that is known.
 func (a *Arbiter) changeMachine(now Time, r Renewal) []Action {
-	if !a.leading || a.proposed != 0 || a.fencing != 0 || a.releasing == r.Term || !a.fact.names(r.From, r.Term) {
+	if !a.holdsOpenTerm(r.From, r.Term) || a.fence.pendingID != 0 {
 		return nil
 	}
 	if r.Machine != a.fact.Machine && now < a.leaseEnd() {
-		a.duplicateAt = now
+		a.machine.duplicateAt = now
 	}
 	if (a.fact.Pause != Running || a.neverServed()) && !offMachine {
 		return nil
 	}
-	if now < a.machineProposalAt || a.newMachine == 0 && (r.Machine == a.fact.Machine || now < a.leaseEnd()) {
+	if now < a.machine.proposeAt {
 		return nil
 	}
-	if a.newMachine == 0 {
-		a.newMachine = r.Machine
+	if a.machine.proposed == 0 {
+		if r.Machine == a.fact.Machine || now < a.leaseEnd() {
+			return nil
+		}
+		a.machine.proposed = r.Machine
 	}
-	a.machineProposalAt = now + a.tm.Renew()
-	return []Action{ProposeMachine{a.fact.Term, a.fact.Holder, a.newMachine, r.TTL}}
+	a.machine.proposeAt = now + a.tm.Renew()
+	return []Action{ProposeMachine{a.fact.Term, a.fact.Holder, a.machine.proposed, r.TTL}}
 }

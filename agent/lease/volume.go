@@ -220,7 +220,8 @@ func (q VolumeQuestion) Lapsed() (lapse VolumeLapse, err error) {
 		case !forGood:
 		case w.NotedTTL == 0:
 			sure = append(sure, voter)
-			if lapse.Newest.TTL == 0 || w.TTL != 0 && w.Silent < lapse.Newest.Silent {
+			isNewer := w.TTL != 0 && w.Silent < lapse.Newest.Silent
+			if lapse.Newest.TTL == 0 || isNewer {
 				lapse.Newest = w
 			}
 		case w.Silent >= max(q.LongWait, Timings{w.NotedTTL}.Wait()) || offVolumeRestart:

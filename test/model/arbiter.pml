@@ -1,4 +1,4 @@
-/* The Arbiter, which grants the lease. See agent/lease/arbiter.go. */
+/* The Arbiter, which grants the lease. See agent/lease/arbiter.go and renewal.go. */
 
 /* refuseReason: S2, before a quorum has confirmed. */
 #ifdef NO_TERM_CHECK

@@ -1,4 +1,4 @@
-/* The Holder: the agent of a candidate. See agent/lease/holder.go. */
+/* The Holder: the agent of a candidate. See agent/lease/holder.go and holder_term.go. */
 
 inline ClearLease(h) {
 	noteTerm[h] = 0; noteDeadline[h] = 0; noteStart[h] = 0; watch[h] = 0; fenced[h] = 0

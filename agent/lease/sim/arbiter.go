@@ -26,7 +26,8 @@ func (n *node) doArbiterAction(a lease.Action) {
 			w.violate("%s is promoted, and nobody can connect to it", a.Holder)
 		}
 		if w.cfg.Writes {
-			if w.promises[a.Holder] = (promise{}); n.arbiter.Judge(n.clock()).Lossless {
+			w.promises[a.Holder] = (promise{})
+			if n.arbiter.Judge(n.clock()).Lossless {
 				w.promises[a.Holder] = promise{a.Term, n.heardRuns[a.Holder]}
 			}
 		}
@@ -35,19 +36,26 @@ func (n *node) doArbiterAction(a lease.Action) {
 			if f.Term+1 != a.Term || f.Pause != lease.Running {
 				return false
 			}
-			f.Term, f.Holder, f.Machine, f.TTL, f.Vacated, f.Released = a.Term, a.Holder, a.Machine, a.TTL, f.Released, false
+			f.Term = a.Term
+			f.Holder = a.Holder
+			f.Machine = a.Machine
+			f.TTL = a.TTL
+			f.Vacated = f.Released
+			f.Released = false
 			return true
 		}, func(ok bool) {
-			if answer(ok); !ok {
+			answer(ok)
+			if !ok {
 				n.stepArbiter(lease.Proposed{Term: a.Term, Refused: true})
 			}
 		})
 	case lease.ProposeMachine:
 		n.propose(func(f *lease.Fact) bool {
-			if f.Term != a.Term || f.Released || f.Pause != lease.Running && f.Machine != a.Machine {
+			if f.Term != a.Term || f.Released || (f.Pause != lease.Running && f.Machine != a.Machine) {
 				return false
 			}
-			f.Machine, f.TTL = a.Machine, max(f.TTL, a.TTL)
+			f.Machine = a.Machine
+			f.TTL = max(f.TTL, a.TTL)
 			return true
 		}, nil)
 	case lease.ProposeRelease:
@@ -64,7 +72,10 @@ func (n *node) doArbiterAction(a lease.Action) {
 			if f.Term != a.Term || f.Released {
 				return false
 			}
-			f.InSync, f.ServedTerm, f.Confirmers, f.Tenure = a.Nodes, a.Term, a.Confirmers, a.Tenure
+			f.InSync = a.Nodes
+			f.ServedTerm = a.Term
+			f.Confirmers = a.Confirmers
+			f.Tenure = a.Tenure
 			return true
 		}, nil)
 	case lease.ProposeResumed:
@@ -72,7 +83,8 @@ func (n *node) doArbiterAction(a lease.Action) {
 			if f.Pause != lease.Resuming || f.Epoch != a.Epoch {
 				return false
 			}
-			f.Pause, f.Epoch = lease.Running, f.Epoch+1
+			f.Pause = lease.Running
+			f.Epoch++
 			return true
 		}, nil)
 	}

@@ -24,7 +24,7 @@ func (w *world) faultTime() time.Duration {
 // target often returns the interesting host: the master or the arbiter.
 func (w *world) target() *node {
 	for _, n := range w.nodes {
-		if n.units != down && w.chance(0.4) || n.raft.role == leader && w.chance(0.3) {
+		if (n.units != down && w.chance(0.4)) || (n.raft.role == leader && w.chance(0.3)) {
 			return n
 		}
 	}
@@ -66,10 +66,15 @@ var faults = []fault{
 		}
 		return "all"
 	}},
-	{"agent killed", func(w *world) string { n := w.target(); n.endAgent(true); return n.name }},
+	{"agent killed", func(w *world) string {
+		n := w.target()
+		n.endAgent(true)
+		return n.name
+	}},
 	{"agent stopped", func(w *world) string {
-		n, d, life := w.target(), w.faultTime(), 0
-		life = n.life
+		n := w.target()
+		d := w.faultTime()
+		life := n.life
 		n.stopped = n.up
 		w.after(d, func() {
 			if n.life == life && n.stopped {
@@ -80,18 +85,21 @@ var faults = []fault{
 		return fmt.Sprint(n.name, " for ", d)
 	}},
 	{"agent cannot exit", func(w *world) string { // it is restarted, and a thread waits for the disk
-		n, d := w.target(), w.faultTime()
+		n := w.target()
+		d := w.faultTime()
 		n.exitAt = w.now + d
 		n.endAgent(true)
 		return fmt.Sprint(n.name, " for ", d)
 	}},
 	{"disk stalls", func(w *world) string {
-		n, d := w.target(), w.faultTime()
+		n := w.target()
+		d := w.faultTime()
 		n.stall(d)
 		return fmt.Sprint(n.name, " for ", d)
 	}},
 	{"votes stall", func(w *world) string { // a busy card holds raft up, and nothing else
-		n, d := w.target(), w.faultTime()
+		n := w.target()
+		d := w.faultTime()
 		n.stallVotes(d)
 		return fmt.Sprint(n.name, " for ", d)
 	}},
@@ -113,7 +121,8 @@ var faults = []fault{
 		return "all"
 	}},
 	{"agent restarted", func(w *world) string { // it announces that, and is slow to come back
-		n, d := w.target(), min(w.faultTime(), 4*w.tm.TTL)
+		n := w.target()
+		d := min(w.faultTime(), 4*w.tm.TTL)
 		if n.raft.role == leader { // it would make another voter the arbiter first
 			return "none"
 		}
@@ -128,18 +137,24 @@ var faults = []fault{
 		return fmt.Sprint(n.name, " for ", d)
 	}},
 	{"host frozen", func(w *world) string {
-		n, d := w.target(), w.faultTime()
+		n := w.target()
+		d := w.faultTime()
 		n.freeze(d)
 		return fmt.Sprint(n.name, " for ", d)
 	}},
 	{"disk lost", func(w *world) string {
 		n := w.anyHost()
-		if n.wiped || w.founders.has(n) && !w.mayForget(n) {
+		if n.wiped || (w.founders.has(n) && !w.mayForget(n)) {
 			return "none"
 		}
 		n.powerCut()
-		n.wiped, n.ownTerm, n.copyTerm, n.persistedFact = true, 0, 0, lease.Fact{}
-		n.own, n.ownSaved, n.copySaved = nil, nil, nil
+		n.wiped = true
+		n.ownTerm = 0
+		n.copyTerm = 0
+		n.persistedFact = lease.Fact{}
+		n.own = nil
+		n.ownSaved = nil
+		n.copySaved = nil
 		if w.founders.has(n) {
 			n.forgets(card{voted: -1})
 		}
@@ -161,12 +176,16 @@ var faults = []fault{
 		return n.name
 	}},
 	{"copied card", func(w *world) string { // of a candidate, in a spare board
-		n, c := w.target(), w.spare
+		n := w.target()
+		c := w.spare
 		if c == nil || c.powered || !n.candidate {
 			return "none"
 		}
-		c.name, c.candidate = n.name, true
-		c.ownTerm, c.copyTerm, c.persistedFact = n.ownTerm, n.copyTerm, n.persistedFact
+		c.name = n.name
+		c.candidate = true
+		c.ownTerm = n.ownTerm
+		c.copyTerm = n.copyTerm
+		c.persistedFact = n.persistedFact
 		c.raft = raft{term: n.raft.term, voted: n.raft.voted, log: slices.Clone(n.raft.log), leader: -1}
 		c.powerOn()
 		w.after(w.faultTime(), c.powerCut)
@@ -178,8 +197,9 @@ var faults = []fault{
 		return n.name
 	}},
 	{"one way", func(w *world) string {
-		n, out := w.target(), w.chance(0.5)
-		f := func(i, j int) bool { return out && i == n.id || !out && j == n.id }
+		n := w.target()
+		out := w.chance(0.5)
+		f := func(i, j int) bool { return (out && i == n.id) || (!out && j == n.id) }
 		w.cut(true, f)
 		w.after(w.faultTime(), func() { w.cut(false, f) })
 		return n.name
@@ -192,7 +212,8 @@ var faults = []fault{
 		return fmt.Sprintf("%b", side&127)
 	}},
 	{"bridge", func(w *world) string { // two halves that only meet through one host
-		b, k := w.anyHost().id, len(w.nodes)/2
+		b := w.anyHost().id
+		k := len(w.nodes) / 2
 		f := func(i, j int) bool { return i != b && j != b && (i < k) != (j < k) }
 		w.cut(true, f)
 		w.after(w.faultTime(), func() { w.cut(false, f) })
@@ -219,10 +240,12 @@ var faults = []fault{
 		return fmt.Sprintf("%.0f %%", p*100)
 	}},
 	{"slow network", func(w *world) string {
-		n, d := w.target(), w.between(10*time.Millisecond, 3*time.Second)
+		n := w.target()
+		d := w.between(10*time.Millisecond, 3*time.Second)
 		set := func(d time.Duration) {
 			for j := range w.links {
-				w.links[n.id][j].slow, w.links[j][n.id].slow = d, d
+				w.links[n.id][j].slow = d
+				w.links[j][n.id].slow = d
 			}
 		}
 		set(d)
@@ -243,7 +266,11 @@ var faults = []fault{
 		w.after(w.faultTime(), func() { n.stubborn = false })
 		return n.name
 	}},
-	{"started by hand", func(w *world) string { n := w.anyHost(); n.onHost(n.startUnits); return n.name }},
+	{"started by hand", func(w *world) string {
+		n := w.anyHost()
+		n.onHost(n.startUnits)
+		return n.name
+	}},
 	{"switchover", func(w *world) string { return w.target().switchOver() }},
 	{"late release", func(w *world) string {
 		n := w.target()
@@ -269,10 +296,11 @@ func (w *world) setPause(p lease.PausePhase) {
 	for _, n := range w.nodes {
 		if n.raft.role == leader && n.up && !n.stopped && !n.frozen {
 			n.propose(func(f *lease.Fact) bool {
-				if f.Pause == p || p == lease.Resuming && f.Pause != lease.Paused {
+				if f.Pause == p || (p == lease.Resuming && f.Pause != lease.Paused) {
 					return false
 				}
-				f.Pause, f.Epoch = p, f.Epoch+1
+				f.Pause = p
+				f.Epoch++
 				return true
 			}, nil)
 		}
@@ -283,7 +311,8 @@ func (w *world) setPause(p lease.PausePhase) {
 // board with the copied card, which was taken away, it never answers. Then the person forces it
 // (`relevo resume --force`, `relevo failover --force`).
 func (w *world) resumeUntil(tries int) {
-	if w.setPause(lease.Resuming); w.quiet && w.spare != nil {
+	w.setPause(lease.Resuming)
+	if w.quiet && w.spare != nil {
 		for _, n := range w.nodes {
 			if n.raft.role == leader && n.raft.applied.Machine == w.spare.machine() {
 				w.setPause(lease.Running)

@@ -59,7 +59,8 @@ func (n *node) countBallot(e *message) {
 // switchOff plays the fence device. It is reached over another wire, takes its time, fails now
 // and then, and gives the host its power back some time later. Its answer may come late.
 func (n *node) switchOff(a lease.Fence) {
-	w, life := n.w, n.life
+	w := n.w
+	life := n.life
 	target := w.node(a.Node)
 	works := w.fenceDice.Float64() < 0.8
 	w.trace("%s has the fence switch %s off", n.name, a.Node)

@@ -172,7 +172,7 @@ func (n *node) losesPreVote() bool {
 
 // seeksArbiter reports whether a host asks the other voters for the arbiter, since its own raft is left behind.
 func (n *node) seeksArbiter() bool {
-	return n.diskFailed() || n.unreachable && n.raft.leader < 0 && n.appliedTo >= n.owed
+	return n.diskFailed() || (n.unreachable && n.raft.leader < 0 && n.appliedTo >= n.owed)
 }
 
 // takesData reports whether the datastore or the replica can grow.

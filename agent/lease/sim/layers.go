@@ -26,7 +26,7 @@ func (n *node) stalled() bool { return n.w.now < n.stalledTo }
 
 // fenceOpen reports whether the kernel lets the API's packets leave (S9).
 func (n *node) fenceOpen() bool {
-	return n.silentAt == 0 || n.silentAt == lease.Forever || !n.muted && n.clock() < n.silentAt || n.w.cfg.NoKernelFence
+	return n.silentAt == 0 || n.silentAt == lease.Forever || (!n.muted && n.clock() < n.silentAt) || n.w.cfg.NoKernelFence
 }
 
 // covered reports whether the agent finds that the kernel fence covers this host's API.
@@ -57,9 +57,14 @@ func (w *world) checkHeard() {
 // setLease passes a lease to the kernel, and notes it. The zero lease removes both.
 func (n *node) setLease(l lease.Lease) {
 	reopens := !n.fenceOpen()
-	n.note, n.silentAt, n.muted = l, l.Deadline, false
+	n.note = l
+	n.silentAt = l.Deadline
+	n.muted = false
 	if l.Term == 0 {
-		n.watch, n.dropped, n.mayWait, n.waited = 0, nil, false, false
+		n.watch = 0
+		n.dropped = nil
+		n.mayWait = false
+		n.waited = false
 	}
 	if reopens {
 		if n.fenceOpen() && n.units == up {
@@ -83,7 +88,8 @@ func (n *node) startWatch() {
 	}
 	n.watches++
 	n.watch = n.watches
-	mine, tm := n.watch, n.w.tm
+	mine := n.watch
+	tm := n.w.tm
 	var look func()
 	wake := func() { n.onHost(look) }
 	look = func() {
@@ -117,11 +123,12 @@ func (n *node) stall(d time.Duration) {
 	}
 	boot := n.bootID()
 	n.stalledTo = n.w.now + d
-	n.w.after(n.w.between(0, d), func() { n.stopped = n.stopped || n.up && n.stalled() })
+	n.w.after(n.w.between(0, d), func() { n.stopped = n.stopped || (n.up && n.stalled()) })
 	n.w.after(d, func() {
 		if n.bootID() == boot {
 			n.w.trace("%s has its disk back", n.name)
-			n.stopped, n.thawed = false, n.w.now
+			n.stopped = false
+			n.thawed = n.w.now
 			n.resume()
 		}
 	})

@@ -136,11 +136,19 @@ func (n *node) startAgent() {
 		n.older = nil
 	}
 	n.life++
-	n.up, n.stopped, n.deferred = true, false, nil
-	n.renewalAnswers, n.job, n.freshAt = map[uint64]func(*lease.Ack){}, n.job+1, -1
+	n.up = true
+	n.stopped = false
+	n.deferred = nil
+	n.renewalAnswers = map[uint64]func(*lease.Ack){}
+	n.job = n.job + 1
+	n.freshAt = -1
 	n.raft = raft{term: n.raft.term, voted: n.raft.voted, log: n.raft.log, leader: -1, tick: n.tickRaft}
-	n.loopTimer, n.heardRuns = n.loop, map[string]uint64{}
-	n.appliedTo, n.votedBy, n.owed, n.restarts = 0, nil, lastCommand(n.raft.log), false
+	n.loopTimer = n.loop
+	n.heardRuns = map[string]uint64{}
+	n.appliedTo = 0
+	n.votedBy = nil
+	n.owed = lastCommand(n.raft.log)
+	n.restarts = false
 	n.arbiter = lease.NewArbiter(n.name, n.w.tm, lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: lease.Unlimited, Fence: n.w.hasFence})
 	n.arbiter.Step(n.clock(), lease.Fact{Electorate: n.voters().String()})
 	if n.candidate {
@@ -206,10 +214,12 @@ func (n *node) endAgent(restart bool) {
 	if !n.up {
 		return
 	}
-	n.up, n.deferred = false, nil
+	n.up = false
+	n.deferred = nil
 	n.life++
 	n.job++
-	boot, exit := n.bootID(), max(0, n.exitAt-n.w.now)
+	boot := n.bootID()
+	exit := max(0, n.exitAt-n.w.now)
 	n.w.after(exit+n.w.between(5*time.Millisecond, 300*time.Millisecond), func() {
 		if n.powered && n.bootID() == boot && !n.up {
 			n.onHost(n.afterExit)
@@ -242,7 +252,8 @@ func (n *node) stepHolder(ev lease.Event) {
 	if n.holder == nil {
 		return
 	}
-	noted, now := n.note.Deadline, n.clock()
+	noted := n.note.Deadline
+	now := n.clock()
 	step := func(ev lease.Event) {
 		for _, a := range n.holder.Step(now, ev) {
 			n.doHolderAction(a)
@@ -311,7 +322,15 @@ func (n *node) doHolderAction(a lease.Action) {
 		n.askArbiter(w.leaderOf(n), lease.SendRenewal{Term: a.Term, Epoch: n.holder.Fact().Epoch}, func(to *node, receipt uint64) {
 			send := func() {
 				w.send(n, to, func() {
-					to.stepArbiter(lease.ReleaseAsked{From: n.name, Machine: n.machine(), Term: a.Term, Receipt: receipt, Why: a.Why, To: a.To, Automatic: a.Automatic})
+					to.stepArbiter(lease.ReleaseAsked{
+						From:      n.name,
+						Machine:   n.machine(),
+						Term:      a.Term,
+						Receipt:   receipt,
+						Why:       a.Why,
+						To:        a.To,
+						Automatic: a.Automatic,
+					})
 				})
 			}
 			switch late := n.releaseLate; {
@@ -319,7 +338,10 @@ func (n *node) doHolderAction(a lease.Action) {
 			case late > 0:
 				n.releaseLate = 0
 				n.endAgent(true)
-				w.after(late, func() { send(); w.isolate(n, w.tm.TTL) }) // else it hears of the release at once
+				w.after(late, func() {
+					send()
+					w.isolate(n, w.tm.TTL) // else it hears of the release at once
+				})
 			default:
 				send()
 			}
@@ -346,9 +368,11 @@ func (n *node) promote(job int, term uint64, step int) {
 			if n.gate != nil {
 				n.install(term)
 			}
-			n.ownTerm, n.copyTerm = term, 0
+			n.ownTerm = term
+			n.copyTerm = 0
 		case step == 4:
-			if n.startUnits(); n.units == down { // refused, because the lease is nearly over: try again until it is renewed or lost
+			n.startUnits()
+			if n.units == down { // refused, because the lease is nearly over: try again until it is renewed or lost
 				n.promote(job, term, 4)
 				return
 			}
@@ -356,8 +380,10 @@ func (n *node) promote(job int, term uint64, step int) {
 			n.promote(job, term, 5) // not ready yet
 			return
 		case step == steps:
-			if n.stepHolder(lease.Promoted{Term: term}); n.holder.MayStart() && n.covered() {
-				n.mayWait, n.waited = true, true
+			n.stepHolder(lease.Promoted{Term: term})
+			if n.holder.MayStart() && n.covered() {
+				n.mayWait = true
+				n.waited = true
 			}
 			return
 		}
@@ -375,98 +401,4 @@ func (n *node) waitDown(job int) {
 			n.waitDown(job)
 		}
 	})
-}
-
-func (n *node) renew(to *node, a lease.SendRenewal) {
-	sent, real := n.clock(), n.w.now
-	n.askArbiter(to, a, func(_ *node, receipt uint64) {
-		if receipt == 0 {
-			n.stepHolder(lease.NotRenewed{Term: a.Term})
-			return
-		}
-		n.w.recordRead(OpRenewed, n, a.Term, real)
-		n.stepHolder(lease.Acked{Term: a.Term, SentAt: sent, Epoch: a.Epoch})
-	})
-}
-
-// askArbiter asks the arbiter to acknowledge that n holds the term. A refused renewal has
-// receipt 0.
-func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, receipt uint64)) {
-	life, restarts := n.life, n.restarts
-	if to == nil || !n.calls(to, overHTTP) {
-		return
-	}
-	serving, wentDown := n.phase() == lease.Master, n.wentDown && n.phase() == lease.Named
-	renewal := lease.Renewal{From: n.name, Term: a.Term, Machine: n.machine(), Epoch: a.Epoch, TTL: n.w.tm.TTL, Serving: serving, WentDown: wentDown, Restarts: restarts}
-	n.describeDisk(&renewal)
-	n.w.send(n, to, func() {
-		n.w.renewalIDs++
-		id := n.w.renewalIDs
-		to.renewalAnswers[id] = func(ack *lease.Ack) {
-			n.w.send(to, n, func() {
-				switch {
-				case n.life != life:
-				case ack != nil:
-					told(to, id)
-					if ack.StepDown != "" && n.life == life {
-						n.stepHolder(lease.StepDown{Term: a.Term, Why: ack.StepDown, Automatic: true})
-					}
-				default:
-					told(to, 0)
-				}
-			})
-		}
-		renewal.ID = id
-		to.stepArbiter(renewal)
-	})
-}
-
-func (n *node) sendReport() {
-	to := n.w.leaderOf(n)
-	if to == nil {
-		return
-	}
-	c := lease.CandidateReport{Node: n.name, Machine: n.machine(), TTL: n.w.tm.TTL, Running: n.units != down, FreshAge: -1, Founder: n.id == 0}
-	if n.id == 0 && !n.wiped || n.ownTerm > 0 {
-		c.OwnRevision = 1
-	}
-	now, f := n.clock(), n.raft.applied
-	if m := n.w.node(f.Holder); m != nil && m != n && m.ownTerm == f.Term && m.powered && !m.frozen && m.units == up && m.disk.readable() && n.takesData() && n.calls(m, overHTTP) && !n.w.links[m.id][n.id].down && n.units == down {
-		if n.gate != nil {
-			n.follow(m, m.own)
-		}
-		n.freshAt, n.copyTerm = now, m.ownTerm
-	}
-	if n.gate != nil {
-		c.Run, c.Revision, c.Doubt = n.store.run, uint64(n.copy.head()), n.doubt
-	}
-	if n.freshAt >= 0 {
-		c.FreshAge = now - n.freshAt
-	}
-	own := n.ownTerm > 0 && n.ownTerm >= f.ServedTerm
-	if own {
-		c.FreshAge = 0
-	}
-	c.Ready = (own || n.copyTerm > 0 && n.copyTerm >= f.ServedTerm) && n.units == down && n.phase() == lease.Standby && !n.full
-	if n.diskFailed() {
-		c.Ready = false
-		c.Reason = lease.ReasonDiskFailed
-	}
-	if n.unreachable {
-		c = c.AsUnreachable(f.Holder)
-	}
-	if n.lastReportMessage == nil || n.lastReport != c {
-		n.lastReport, n.lastReportMessage = c, &message{report: lease.Reported{CandidateReport: c}}
-	}
-	if n.calls(to, overHTTP) {
-		n.w.sendMessage(n, to, (*node).onReport, n.lastReportMessage)
-	}
-}
-
-func (n *node) onReport(_ *node, e *message) {
-	if n.w.cfg.Writes {
-		r := e.report.(lease.Reported)
-		n.heardRuns[r.Node] = r.Run
-	}
-	n.stepArbiter(e.report)
 }

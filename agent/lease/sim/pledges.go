@@ -24,7 +24,10 @@ func (w *world) level() int {
 
 // askPledges asks every voter for a pledge, and follows one that names an arbiter.
 func (n *node) askPledges(a lease.AskPledges) {
-	w, life, sent, voters := n.w, n.life, n.clock(), n.voters()
+	w := n.w
+	life := n.life
+	sent := n.clock()
+	voters := n.voters()
 	var yes uint64
 	for _, m := range w.nodes {
 		if !voters.has(m) || !n.calls(m, overHTTP) {
@@ -38,7 +41,8 @@ func (n *node) askPledges(a lease.AskPledges) {
 					return
 				}
 				if pledged && yes&(1<<m.id) == 0 {
-					if yes |= 1 << m.id; bits.OnesCount64(yes) == voters.size()/2+1 {
+					yes |= 1 << m.id
+					if bits.OnesCount64(yes) == voters.size()/2+1 {
 						w.trace("%s has the pledges of a majority", n.name)
 						w.res.Pledged++
 						n.stepHolder(lease.Pledged{Term: a.Term, SentAt: sent})
@@ -58,7 +62,7 @@ func (n *node) pledge(holder *node, term uint64) (arbiter *node, pledged bool) {
 	if r.role == follower && r.leader >= 0 && n.clock() < n.heardLeader+electionMin && !n.w.cfg.eager() {
 		return n.w.leaderOf(n), false
 	}
-	if n.suspended || n.appliedTo < n.owed && !n.w.cfg.NoCatchUp {
+	if n.suspended || (n.appliedTo < n.owed && !n.w.cfg.NoCatchUp) {
 		return nil, false
 	}
 	if r.ledTerm != 0 {
@@ -81,7 +85,7 @@ func lastCommand(log []entry) int {
 func (n *node) stallVotes(d time.Duration) { n.votesStalledTo = max(n.votesStalledTo, n.w.now+d) }
 
 func (n *node) votesStalled() bool {
-	return n.w.now < n.votesStalledTo || n.disk.fault != diskSound || n.full && n.w.cfg.NoReserve
+	return n.w.now < n.votesStalledTo || n.disk.fault != diskSound || (n.full && n.w.cfg.NoReserve)
 }
 
 // restartPledger cuts the master off from the arbiter alone. While it is being replaced, a voter that hears both
@@ -94,16 +98,19 @@ func (w *world) restartPledger() string {
 		return "none"
 	}
 	between := func(x, y int) func(i, j int) bool {
-		return func(i, j int) bool { return i == x && j == y || i == y && j == x }
+		return func(i, j int) bool { return (i == x && j == y) || (i == y && j == x) }
 	}
 	w.cutFor(5*w.tm.TTL, between(m, a))
-	snapshot, life, deaf := v.raft.commit, v.life, w.chance(0.5)
+	snapshot := v.raft.commit
+	life := v.life
+	deaf := w.chance(0.5)
 	w.after(w.tm.TTL+w.between(0, 2*w.tm.TTL), func() {
 		if v.life != life || v.suspended {
 			return
 		}
 		v.snapshot = snapshot
-		if v.endAgent(true); deaf {
+		v.endAgent(true)
+		if deaf {
 			w.cutFor(w.tm.TTL, between(v.id, a))
 		}
 	})

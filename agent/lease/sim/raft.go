@@ -86,10 +86,14 @@ func (n *node) tickRaft() {
 func (n *node) stand(transfer bool) {
 	r := &n.raft
 	r.term++
-	r.role, r.voted, r.leader = candidate, n.id, -1
+	r.role = candidate
+	r.voted = n.id
+	r.leader = -1
 	n.resetElection()
 	n.w.trace("%s asks for votes, raft term %d", n.name, r.term)
-	term, last, lastTerm := r.term, len(r.log), n.lastTerm()
+	term := r.term
+	last := len(r.log)
+	lastTerm := n.lastTerm()
 	for _, m := range n.w.nodes {
 		if m != n && n.voters().has(m) && n.calls(m, overRaft) {
 			n.w.send(n, m, func() { m.askVote(n, term, last, lastTerm, transfer) })
@@ -106,17 +110,17 @@ func (n *node) lastTerm() uint64 {
 
 func (n *node) hasLeader() bool {
 	r := &n.raft
-	return r.role == leader || r.leader >= 0 && n.clock() < r.deadline-electionMin/2
+	return r.role == leader || (r.leader >= 0 && n.clock() < r.deadline-electionMin/2)
 }
 
 func (n *node) hasNewerLog(last int, lastTerm uint64) bool {
-	return n.lastTerm() > lastTerm || n.lastTerm() == lastTerm && len(n.raft.log) > last
+	return n.lastTerm() > lastTerm || (n.lastTerm() == lastTerm && len(n.raft.log) > last)
 }
 
 func (n *node) askVote(from *node, term uint64, last int, lastTerm uint64, transfer bool) {
 	r := &n.raft
 	// A voter that hears from a leader ignores other candidates.
-	if n.suspended || n.votesStalled() || n.hasLeader() && !transfer {
+	if n.suspended || n.votesStalled() || (n.hasLeader() && !transfer) {
 		return
 	}
 	if term > r.term {
@@ -139,7 +143,8 @@ func (n *node) askVote(from *node, term uint64, last int, lastTerm uint64, trans
 // countVotes counts each voter once, even if the network delivered its vote twice.
 func (n *node) countVotes(id int, term uint64) int {
 	if n.votedBy == nil || n.votesFor != term {
-		n.votedBy, n.votesFor = map[int]bool{n.id: true}, term
+		n.votedBy = map[int]bool{n.id: true}
+		n.votesFor = term
 	}
 	n.votedBy[id] = true
 	return len(n.votedBy)
@@ -148,7 +153,8 @@ func (n *node) countVotes(id int, term uint64) int {
 func (n *node) becomeLeader() {
 	r := &n.raft
 	n.w.trace("%s leads in raft term %d", n.name, r.term)
-	r.role, r.leader = leader, n.id
+	r.role = leader
+	r.leader = n.id
 	r.match = make([]int, len(n.w.nodes))
 	r.heard = make([]time.Duration, len(n.w.nodes))
 	for i := range r.heard {
@@ -156,7 +162,8 @@ func (n *node) becomeLeader() {
 	}
 	r.waiting = map[int]func(bool){}
 	r.log = append(r.log, entry{r.term, nil, n.voters()})
-	r.barrier, r.changed = len(r.log), len(r.log)
+	r.barrier = len(r.log)
+	r.changed = len(r.log)
 	n.advance()
 	n.replicate()
 	n.stepHolder(lease.ArbiterKnown{})
@@ -165,14 +172,16 @@ func (n *node) becomeLeader() {
 func (n *node) becomeFollower(term uint64, leaderID int) {
 	r := &n.raft
 	if term > r.term {
-		r.term, r.voted = term, -1
+		r.term = term
+		r.voted = -1
 	}
 	if r.role == leader {
 		n.w.trace("%s leads no more", n.name)
 		r.waiting = nil
 	}
 	another := leaderID >= 0 && leaderID != r.leader
-	r.role, r.leader = follower, leaderID
+	r.role = follower
+	r.leader = leaderID
 	n.resetElection()
 	if r.ledTerm != 0 {
 		r.ledTerm = 0
@@ -207,7 +216,7 @@ func (n *node) replicate() {
 
 func (n *node) onReplicate(from *node, e *message) {
 	r := &n.raft
-	if n.votesStalled() || n.firewall && !from.calls(n, overRaft) { // its connection may have ended on the way
+	if n.votesStalled() || (n.firewall && !from.calls(n, overRaft)) { // its connection may have ended on the way
 		return
 	}
 	if e.term < r.term {
@@ -285,7 +294,8 @@ func (n *node) apply() {
 		}
 	}
 	f := r.applied
-	f.Voters, f.Electorate = n.voters().size(), n.voters().String()
+	f.Voters = n.voters().size()
+	f.Electorate = n.voters().String()
 	n.onFact(f)
 	if r.role == leader && r.ledTerm == 0 && r.commit >= r.barrier {
 		r.ledTerm = r.term

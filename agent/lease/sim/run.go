@@ -55,7 +55,8 @@ func Run(cfg Config) Result {
 	w := &world{cfg: cfg, rng: newDice(cfg.Seed, 0x7265_6c65_766f)}
 	w.tm = lease.Timings{TTL: []time.Duration{3, 6, 6, 10}[w.rng.IntN(4)] * time.Second}
 	w.clientDice = newDice(cfg.Seed, 0x636c_6965_6e74)
-	w.hasFence, w.fenceDice = cfg.Seed%3 == 0, newDice(cfg.Seed, 0x6665_6e63_65)
+	w.hasFence = cfg.Seed%3 == 0
+	w.fenceDice = newDice(cfg.Seed, 0x6665_6e63_65)
 	count := 3 + w.rng.IntN(5)
 	if cfg.Hosts > 0 {
 		count = cfg.Hosts
@@ -65,11 +66,12 @@ func Run(cfg Config) Result {
 		n := &node{w: w, id: i, name: fmt.Sprintf("n%d", i+1), thawed: -1, freshAt: -1, powered: true,
 			ppm:  int64(w.rng.IntN(20_001)) - 10_000,
 			skew: w.between(0, 1000*time.Second)}
-		if n.raft.voted = -1; cfg.OneTime {
+		n.raft.voted = -1
+		if cfg.OneTime {
 			n.ppm = 0
 		}
-		n.candidate = i < 2 || i == 2 && count > 3 || w.chance(0.3)
-		if i < 3 || count >= 5 && i < 5 {
+		n.candidate = i < 2 || (i == 2 && count > 3) || w.chance(0.3)
+		if i < 3 || (count >= 5 && i < 5) {
 			w.founders = w.founders.with(n)
 		}
 		w.nodes = append(w.nodes, n)
@@ -78,7 +80,8 @@ func Run(cfg Config) Result {
 	if !w.hasFence { // a fence device goes by names, and would switch the wrong board off
 		w.spare = &node{w: w, id: count, name: "spare", thawed: -1, freshAt: -1, skew: w.between(0, 1000*time.Second)}
 		w.spare.raft.voted = -1
-		w.nodes, w.links = append(w.nodes, w.spare), append(w.links, nil)
+		w.nodes = append(w.nodes, w.spare)
+		w.links = append(w.links, nil)
 		for i := range w.links {
 			w.links[i] = make([]link, count+1)
 		}
@@ -99,8 +102,11 @@ func Run(cfg Config) Result {
 		w.after(0, w.poll)
 	}
 	if cfg.Writes {
-		w.answered, w.promises, w.begun = map[uint64]*row{}, map[string]promise{}, map[uint64]*row{}
-		w.nodes[1].doubt, w.nodes[2].asynchronous = w.chance(0.5), w.chance(0.5)
+		w.answered = map[uint64]*row{}
+		w.promises = map[string]promise{}
+		w.begun = map[uint64]*row{}
+		w.nodes[1].doubt = w.chance(0.5)
+		w.nodes[2].asynchronous = w.chance(0.5)
 		w.after(0, w.write)
 	}
 	end := faultsEnd(cfg) + 3*time.Minute + 20*w.tm.TTL
@@ -117,7 +123,9 @@ func Run(cfg Config) Result {
 		w.checkLiveness()
 		w.res.Unsafe = false
 	}
-	w.res.Ops, w.res.Protected, w.res.Silent = w.history(), w.protected(), w.silent()
+	w.res.Ops = w.history()
+	w.res.Protected = w.protected()
+	w.res.Silent = w.silent()
 	return w.res
 }
 
@@ -155,9 +163,11 @@ func (w *world) plan() {
 			// Each fault has its own dice, so that it does the same when another one is left
 			// out.
 			was := w.rng
-			w.rng, w.shorter = newDice(w.cfg.Seed, 0x6661_756c_7400+uint64(i)), w.cfg.Part[i]
+			w.rng = newDice(w.cfg.Seed, 0x6661_756c_7400+uint64(i))
+			w.shorter = w.cfg.Part[i]
 			s := f.do(w)
-			w.rng, w.shorter = was, 0
+			w.rng = was
+			w.shorter = 0
 			w.res.Faults = append(w.res.Faults, fmt.Sprintf("%d: %.3fs %s %s", i, w.now.Seconds(), f.name, s))
 			w.trace("FAULT %s %s", f.name, s)
 		})
@@ -176,7 +186,9 @@ func (w *world) mend() {
 		w.spare.powerCut()
 	}
 	for _, n := range w.nodes[:w.res.Hosts] {
-		n.stubborn, n.votesStalledTo, n.releaseLate = false, 0, 0
+		n.stubborn = false
+		n.votesStalledTo = 0
+		n.releaseLate = 0
 		if n.stopped {
 			n.stopped = false
 			n.resume()
@@ -191,7 +203,7 @@ func (w *world) mend() {
 // settle counts the seconds for which the mended cluster has its one master.
 func (w *world) settle() {
 	w.settled++
-	if w.masters() != 1 || w.res.Role != "" && w.now < w.res.FailedAt+10*time.Second {
+	if w.masters() != 1 || (w.res.Role != "" && w.now < w.res.FailedAt+10*time.Second) {
 		w.settled = 0
 	}
 	w.after(time.Second, w.settle)
@@ -222,8 +234,11 @@ func (w *world) dataLeft() bool {
 	f := newest.raft.applied
 	for _, n := range w.nodes {
 		// The spare board is taken away in any case, together with its card.
-		fresh := n.ownTerm > 0 && n.ownTerm >= f.ServedTerm || n.copyTerm > 0 && n.copyTerm >= f.ServedTerm
-		if n != w.spare && n.candidate && (fresh && slices.Contains(f.InSync, n.name) || f.ServedTerm == 0 && (fresh || n.id == 0 && !n.wiped)) {
+		fresh := (n.ownTerm > 0 && n.ownTerm >= f.ServedTerm) || (n.copyTerm > 0 && n.copyTerm >= f.ServedTerm)
+		inSync := fresh && slices.Contains(f.InSync, n.name)
+		intactFounder := n.id == 0 && !n.wiped
+		mayBeFirst := f.ServedTerm == 0 && (fresh || intactFounder)
+		if n != w.spare && n.candidate && (inSync || mayBeFirst) {
 			return true
 		}
 	}

@@ -45,7 +45,8 @@ func Shrink(cfg Config, fails func(Config) bool) Config {
 		}
 		change(&c)
 		for k := range uint64(tries) {
-			if c.Luck = cfg.Luck + k; fails(c) {
+			c.Luck = cfg.Luck + k
+			if fails(c) {
 				cfg = c
 				return true
 			}
@@ -198,7 +199,8 @@ func Parse(s string) (cfg Config, err error) {
 			for _, n := range list {
 				var i int
 				var p uint
-				if _, e = fmt.Sscanf(n, "%d:%d", &i, &p); e != nil {
+				_, e = fmt.Sscanf(n, "%d:%d", &i, &p)
+				if e != nil {
 					break
 				}
 				cfg.Part[i] = p

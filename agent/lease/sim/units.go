@@ -21,7 +21,8 @@ func (n *node) onHost(f func()) {
 	if n.frozen || n.stalled() {
 		// It runs at most this much later than the thaw.
 		const late = 5 * time.Millisecond
-		boot, frozen := n.bootID(), max(n.frozenTo, n.stalledTo)-n.w.now
+		boot := n.bootID()
+		frozen := max(n.frozenTo, n.stalledTo) - n.w.now
 		n.w.after(late*max(1, (frozen+late-1)/late), func() {
 			if n.bootID() == boot {
 				n.onHost(f)
@@ -65,12 +66,12 @@ func (n *node) leaseHeld() bool {
 	if !n.w.cfg.NoStartMargin {
 		end -= n.w.tm.StopBefore()
 	}
-	return n.w.cfg.NoExecCondition || n.note.Term != 0 && end > n.clock()
+	return n.w.cfg.NoExecCondition || (n.note.Term != 0 && end > n.clock())
 }
 
 // startUnits starts the units for the agent, Restart=, a person or the boot.
 func (n *node) startUnits() {
-	if n.units != down && n.units != stopping || !n.leaseHeld() || n.disk.fault != diskSound {
+	if (n.units != down && n.units != stopping) || !n.leaseHeld() || n.disk.fault != diskSound {
 		return
 	}
 	n.setUnits(starting)
@@ -105,14 +106,21 @@ func (n *node) killUnits() {
 // powerCut takes everything from a host but its disk.
 func (n *node) powerCut() {
 	n.w.trace("%s loses power", n.name)
-	n.powered, n.up, n.frozen, n.stopped = false, false, false, false
+	n.powered = false
+	n.up = false
+	n.frozen = false
+	n.stopped = false
 	n.life++
 	n.job++
-	n.own, n.wentDown = n.ownSaved, n.wentDown || n.units != down && n.gate != nil
-	n.shut, n.unsent = false, nil
+	n.own = n.ownSaved
+	n.wentDown = n.wentDown || (n.units != down && n.gate != nil)
+	n.shut = false
+	n.unsent = nil
 	n.units = down
 	n.unitsLife = (n.bootID() + 1) << 20
-	n.note, n.layers, n.frozenTo = lease.Lease{}, layers{watches: n.watches}, 0
+	n.note = lease.Lease{}
+	n.layers = layers{watches: n.watches}
+	n.frozenTo = 0
 	n.w.check()
 }
 
@@ -134,7 +142,8 @@ func (n *node) freeze(d time.Duration) {
 		return
 	}
 	n.w.trace("%s freezes for %v", n.name, d)
-	n.frozen, n.frozenTo = true, n.w.now+min(d, 15*time.Second)
+	n.frozen = true
+	n.frozenTo = n.w.now + min(d, 15*time.Second)
 	n.w.check()
 	boot := n.bootID()
 	if d > 15*time.Second {
@@ -149,7 +158,8 @@ func (n *node) freeze(d time.Duration) {
 	n.w.after(d, func() {
 		if n.frozen && n.bootID() == boot {
 			n.w.trace("%s thaws", n.name)
-			n.frozen, n.thawed = false, n.w.now
+			n.frozen = false
+			n.thawed = n.w.now
 			if n.holder != nil && n.up && !n.stopped {
 				// The timer of the agent's loop fires first.
 				n.run(n.life, &event{to: n, do: func() { n.stepHolder(lease.Tick{}) }})

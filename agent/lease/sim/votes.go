@@ -44,14 +44,18 @@ func (n *node) forgets(old card) {
 	r := &n.raft
 	n.snapshot = 0
 	if n.w.cfg.NoMemory {
-		r.term, r.voted, r.log = old.term, old.voted, old.log
+		r.term = old.term
+		r.voted = old.voted
+		r.log = old.log
 		return
 	}
-	n.suspended, n.promised = true, r.term
+	n.suspended = true
+	n.promised = r.term
 	for _, m := range n.w.nodes {
 		n.reach = max(n.reach, m.raft.commit)
 	}
-	r.voted, r.log = spent, nil
+	r.voted = spent
+	r.log = nil
 }
 
 // mayForget reports whether n may forget its vote without a loss that no consensus survives: the others

@@ -139,7 +139,8 @@ func (w *world) after(d time.Duration, f func()) { w.schedule(d, &event{do: f}) 
 func (w *world) schedule(d time.Duration, e *event) {
 	place := len(w.events)
 	if k := len(w.free) - 1; k >= 0 {
-		place, w.free = w.free[k], w.free[:k]
+		place = w.free[k]
+		w.free = w.free[:k]
 		w.events[place] = *e
 	} else {
 		w.events = append(w.events, *e)
@@ -235,7 +236,8 @@ func (w *world) sendMessage(from, to *node, hear func(to, from *node, e *message
 }
 
 func (w *world) deliver(e *event) {
-	from, to := e.from, e.to
+	from := e.from
+	to := e.to
 	if from == to {
 		w.schedule(50*time.Microsecond, e)
 		return

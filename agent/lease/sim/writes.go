@@ -74,11 +74,13 @@ func (n *node) takeWrite() {
 		before = n.own.id
 	}
 	w.res.Writes = append(w.res.Writes, Write{r.id, before, int64(w.now), Never})
-	if n.own = r; w.chance(0.05) {
+	n.own = r
+	if w.chance(0.05) {
 		n.ownSaved = r
 	}
 	n.stream()
-	if n.unsent = append(n.unsent, r); n.shut {
+	n.unsent = append(n.unsent, r)
+	if n.shut {
 		n.run(n.life, &event{to: n, do: func() { n.stepGate(lease.Held{Packet: uint32(r.id), Revision: n.own.head()}) }})
 	} else {
 		n.answer(r.id)
@@ -88,7 +90,8 @@ func (n *node) takeWrite() {
 // answer lets the answers up to that of a write pass the gate. They reach their clients when the kernel fence is open.
 func (n *node) answer(id int) {
 	for len(n.unsent) > 0 && n.unsent[0].id <= id {
-		n.dropped, n.unsent = append(n.dropped, n.unsent[0]), n.unsent[1:]
+		n.dropped = append(n.dropped, n.unsent[0])
+		n.unsent = n.unsent[1:]
 	}
 	for len(n.dropped) > 0 && n.fenceOpen() {
 		r := n.dropped[0]
@@ -109,8 +112,10 @@ func (w *world) checkPromise(term uint64) {
 
 // install makes the copy the datastore, unless that is the newest.
 func (n *node) install(term uint64) {
-	if served := n.raft.applied.ServedTerm; n.ownTerm != term && (n.ownTerm < served || n.ownTerm == 0 && served > 0) {
-		n.own, n.copy, n.copySaved = n.copy, nil, nil
+	if served := n.raft.applied.ServedTerm; n.ownTerm != term && (n.ownTerm < served || (n.ownTerm == 0 && served > 0)) {
+		n.own = n.copy
+		n.copy = nil
+		n.copySaved = nil
 	}
 	if n.ownTerm != term && n.w.promises[n.name] == (promise{term, n.store.run}) && !n.wentDown {
 		n.w.begun[term] = n.own
@@ -120,7 +125,8 @@ func (n *node) install(term uint64) {
 	if !n.own.has(n.w.answered[term]) { // its host went down and nobody could follow: no change of the master lost that
 		n.w.answered[term] = n.own
 	}
-	n.ownSaved, n.wentDown = n.own, false
+	n.ownSaved = n.own
+	n.wentDown = false
 }
 
 // stream sends the master's datastore to the standbys.
@@ -128,7 +134,8 @@ func (n *node) stream() {
 	if !n.up || n.stopped || !n.disk.readable() {
 		return
 	}
-	data, term := n.own, n.ownTerm
+	data := n.own
+	term := n.ownTerm
 	for _, m := range n.w.nodes {
 		if m != n && m.candidate && m.calls(n, overHTTP) {
 			n.w.send(n, m, func() {
@@ -146,7 +153,8 @@ func (n *node) follow(master *node, data *row) {
 		n.newRun()
 		n.copySaved = data
 	}
-	if n.copy = data; n.w.chance(0.05) || n.copyTerm != master.ownTerm {
+	n.copy = data
+	if n.w.chance(0.05) || n.copyTerm != master.ownTerm {
 		n.copySaved = data
 	}
 	if e := (lease.Offered{Confirmer: lease.Confirmer{Node: n.name, Run: n.store.run}, Revision: data.head()}); !n.asynchronous && !n.w.cfg.Asynchronous {
@@ -167,7 +175,8 @@ func (n *node) newRun() {
 // startGate begins with what the last agent has left.
 func (n *node) startGate() {
 	n.newRun()
-	n.copy, n.ticking = n.copySaved, false
+	n.copy = n.copySaved
+	n.ticking = false
 	n.gate = lease.NewGate(n.shut, n.store.run<<32)
 	n.tellDuty()
 }
@@ -187,7 +196,10 @@ func (n *node) stepGate(ev lease.Event) {
 	}
 	if !n.ticking && n.gate.Wake() != lease.Forever {
 		n.ticking = true
-		n.afterLocal(50*time.Millisecond, func() { n.ticking = false; n.stepGate(lease.Tick{}) })
+		n.afterLocal(50*time.Millisecond, func() {
+			n.ticking = false
+			n.stepGate(lease.Tick{})
+		})
 	}
 }
 
@@ -205,14 +217,16 @@ func (n *node) doGateAction(a lease.Action) {
 		})
 	case lease.Open:
 		w.trace("%s opens its gate", n.name)
-		if n.shut = false; a.Stopped {
+		n.shut = false
+		if a.Stopped {
 			n.unsent = nil
 		}
 		n.answer(len(w.res.Writes))
 	case lease.Pass:
 		n.answer(int(a.Packet))
 	case lease.AskConfirmers:
-		to, life := w.leaderOf(n), n.life
+		to := w.leaderOf(n)
+		life := n.life
 		if to == nil || !n.calls(to, overHTTP) {
 			return
 		}

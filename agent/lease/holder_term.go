@@ -1,0 +1,103 @@
+package lease
+
+import (
+	"cmp"
+	"fmt"
+)
+
+// onFact takes a new committed state. It names this host for a new term, ends its mastership
+// (S6), or starts or ends a pause.
+func (h *Holder) onFact(now Time, f Fact) []Action {
+	if !f.newer(h.fact) && h.fact.Term != 0 {
+		return nil
+	}
+	pauseChanged := f.Epoch != h.fact.Epoch
+	h.fact = f
+	var out []Action
+	switch {
+	case f.names(h.node, f.Term) && h.term != f.Term: // this host gets a new term
+		// What runs belongs to an earlier term and stops first (S1, S4). Only the first
+		// term of a cluster adopts a control plane that runs.
+		if h.unitsStarted() || (h.active && f.Term > 1) {
+			out = append(out, h.endLease(now, f))
+			h.enterTerm(f.Term)
+			return append(out, h.stop(now, "units were running without a lease")...)
+		}
+		h.enterTerm(f.Term)
+		h.phase = Named
+		h.nextSend = now
+		if offFirstAck {
+			h.phase = Promoting
+			h.active = true
+			h.deadline = now + h.tm.TTL
+			out = append(out, SetLease{h.term, h.deadline}, Promote{Term: h.term})
+		}
+	case h.phase != Standby && !f.names(h.node, h.term) && !offTerm:
+		return h.standDown(now, f)
+	case h.phase == Standby && h.active && f.Term != 0:
+		out = append(out, h.endLease(now, f))
+		return append(out, h.stop(now, fmt.Sprintf("this host has no lease: %v", f))...)
+	}
+	if pauseChanged {
+		out = append(out, h.onPauseChanged(now, f.Pause)...)
+	}
+	return out
+}
+
+// enterTerm begins a term without a lease.
+func (h *Holder) enterTerm(term uint64) {
+	h.term = term
+	h.deadline = 0
+	h.ackedUntil = 0
+	h.stepDown = nil
+}
+
+// standDown ends a mastership because f shows that its term is over (S6).
+func (h *Holder) standDown(now Time, f Fact) []Action {
+	h.deadline = 0
+	ownReleaseCommitted := h.phase == Releasing && f.Term == h.term && f.Released
+	if ownReleaseCommitted {
+		h.phase = Standby
+		return nil
+	}
+	h.stepDown = nil
+	if h.unitsStarted() || h.active {
+		out := []Action{h.endLease(now, f)}
+		out = append(out, h.stop(now, fmt.Sprintf("stood down: %v", f))...)
+		return append(out, Kill{h.term, "the term is over"})
+	}
+	h.phase = Standby
+	return []Action{ClearLease{}}
+}
+
+// onPauseChanged makes a valid lease endless in a pause, and gives it an end afterwards.
+//
+// A lease of an earlier process is left alone. Raft replays the whole history to a new
+// process, and a pause that ended long ago must not prolong that lease.
+func (h *Holder) onPauseChanged(now Time, pause PausePhase) []Action {
+	if h.deadline <= now || h.inherited {
+		return nil
+	}
+	switch {
+	case pause == Paused:
+		h.deadline = Forever
+	case h.deadline != Forever:
+		return nil
+	case pause == Running && h.ackedUntil > 0:
+		// A person forced the end of the pause: A has not waited until this host knew,
+		// and its wait may be over.
+		h.deadline = h.ackedUntil
+		h.nextSend = now
+	default:
+		// A has not acknowledged this epoch yet, so the wait of S3 has not begun.
+		h.deadline = now + h.tm.TTL
+		h.nextSend = now
+	}
+	return []Action{SetLease{h.term, h.deadline}}
+}
+
+// endLease ends the lease of the units that run here, because f shows that their term is over.
+// The lease that was written before may outlive its term, and that of a paused cluster never
+// ends. So this makes sure that the fence stops the units, and that nothing starts them again,
+// even if the agent dies now.
+func (h *Holder) endLease(now Time, f Fact) Action { return SetLease{cmp.Or(h.term, f.Term), now} }
