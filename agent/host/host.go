@@ -21,6 +21,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/controlplane/hotstandby"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/takeover"
@@ -95,6 +96,8 @@ type Host struct {
 	K3s func(ctx context.Context) map[string][]string
 	// RebuildTime is [Dataset.RebuildTime]. nil: the datastore opens at once.
 	RebuildTime func() time.Duration
+	// DrainPodLogs is [k3s.DrainPodLogs]. nil: the container runtime does not stop with the control plane.
+	DrainPodLogs func()
 	// Prepare runs once when the agent starts, before anything is decided.
 	Prepare func(ctx context.Context) error
 }
@@ -168,6 +171,9 @@ func New(h Config) (*Host, error) {
 			}
 			return prepare(ctx, units, m, c.ControlPlane.Units, note.vip, h.Log)
 		},
+	}
+	if kind.OneProgram {
+		host.DrainPodLogs = func() { k3s.DrainPodLogs(k3s.ContainerdState) }
 	}
 	if host.NotHot = notHot; standby != nil {
 		host.Hot = standby

@@ -157,6 +157,9 @@ func (l *lanLab) powerOthersOff(t *testing.T, master *node) {
 	master.waitPrints(t, "systemctl show -P MainPID "+hosts.K3sUnit+" | grep -x 0", "0")
 	l.checkOnlyAPISilent(t, master, off...)
 
+	t.Log("the DNS server logs more than its pipes hold; only a real k3s has taken containerd with it")
+	master.must(t, "for pid in $(pgrep -x coredns); do yes 'a query' | timeout 40 head -c 1000000 >/proc/$pid/fd/1; done")
+
 	t.Log("the agent restarts")
 	const agentPID = "systemctl show -P MainPID relevo"
 	before := master.must(t, agentPID)

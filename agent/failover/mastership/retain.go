@@ -85,6 +85,9 @@ func (r *retention) run(ctx context.Context) {
 			return
 		}
 		r.round(ctx)
+		if !r.claim.runs && r.s.host.DrainPodLogs != nil {
+			r.s.host.DrainPodLogs()
+		}
 		if !r.observe(ctx) {
 			if phase := r.s.cluster.Phase(); phase != lease.Releasing && phase != lease.Standby {
 				return // the next agent may come within the lifetime
