@@ -4,6 +4,7 @@
 // In goes what systemd starts ([systemd.Exec]); out go the [Settings] of that process, the line
 // that sets each of them, and a [Plan] of the files to write. The package reads configuration
 // files, and writes none. root is "/" except in tests.
+// [DrainPodLogs] alone touches a running host.
 //
 // The rules are those of k3s (pkg/configfilearg and pkg/cli/cmds there, read up to 1.32). The
 // values of a file become flags in front of the unit's own arguments. Lists are joined; of a
