@@ -63,8 +63,7 @@ func (d *Draft) planFromBackup(ctx context.Context) error {
 	primaryIndex := slices.IndexFunc(hosts, func(host plan.HostInfo) bool { return host.Node == record.Primary.Node })
 	primaryFound := primaryIndex >= 0
 	if !primaryFound && !d.Hosts.Alive(record.Primary.Host) && !d.controller.PrimaryIsOff(record) {
-		d.Refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %[1]s`",
-			record.Primary.Host)
+		d.refuseSilentPrimary(record)
 		return nil
 	}
 	need := plan.Need{AppInfo: record.Release.Info, Size: backup.Bytes}

@@ -136,6 +136,7 @@ func TestAdviceFollowsTheKubelet(t *testing.T) {
 	scenario(t, func(o *operator) {
 		o.stopAgent("n2")
 		o.reports(api.CodeAppWaitsLost, "start the agent on n2")
+		o.refused("app restore notes", "start the agent on n2")
 		o.set(o.machine("n2"), poweredOff)
 		o.pass(30 * time.Second)
 		o.reports(api.CodeAppWaitsLost, "switch n2 on; or pull its plug")
