@@ -160,6 +160,9 @@ func TestWorkloads(t *testing.T) {
 	c.auditWorkloads(t, console, urls)
 	console.types(t, "status", 3, "3 services that ran on n1 are down")
 
+	// A copy from the last second before the cut would lack nothing, and leave no loss to accept.
+	_, writeErr := n1.ScriptOnDisk(within(t, time.Minute), "for f in $(find /var/lib/relevo-apps/ns.*/data/ -name beat); do echo >>$f; done; test -f \"$f\"")
+	ok(t, writeErr)
 	ok(t, n1.PowerOn(within(t, time.Minute)))
 	console.waitSamples(t, "all to run again", runs)
 	c.auditWorkloads(t, console, urls)
