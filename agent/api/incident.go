@@ -55,4 +55,9 @@ func FoldApps(problems []Problem) (out []Problem) {
 }
 
 // AppTitle returns the name of an application or a protected namespace as people know it.
-func AppTitle(name string) string { return cmp.Or(AppNamespace(name), name) }
+func AppTitle(name string) string {
+	if service := AppService(name); service != "" {
+		return AppNamespace(name) + "/" + service
+	}
+	return cmp.Or(AppNamespace(name), name)
+}

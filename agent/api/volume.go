@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// The verbs for the local volumes of a namespace. To is its [NamespaceApp]. A protected namespace also takes
+// The verbs for the local volumes of a namespace or a service. To is a [NamespaceApp] or a [ServiceApp]. Both also take
 // [VerbAppMove], [VerbAppCopy] and [VerbAppRestore], and [VerbAppStop] cancels these.
 const (
 	VerbVolumeProtect   Verb = "volume-protect"
@@ -22,16 +22,31 @@ const namespacePrefix = "ns."
 // NamespaceApp returns the name under which a protected namespace is kept among the applications.
 func NamespaceApp(namespace string) string { return namespacePrefix + namespace }
 
-// AppNamespace is the inverse of [NamespaceApp]. It returns "" for an ordinary application.
+// ServiceApp returns the name under which the claims of one service are kept, apart from the rest of its namespace.
+func ServiceApp(namespace, service string) string { return NamespaceApp(namespace) + "." + service }
+
+// AppNamespace returns the namespace of a [NamespaceApp] or a [ServiceApp], and "" for an ordinary application.
 func AppNamespace(name string) string {
-	if namespace, found := strings.CutPrefix(name, namespacePrefix); found {
+	if rest, found := strings.CutPrefix(name, namespacePrefix); found {
+		namespace, _, _ := strings.Cut(rest, ".")
 		return namespace
 	}
 	return ""
 }
 
-// AppSubject returns what messages call an application or a protected namespace.
+// AppService returns the service of a [ServiceApp], and "" for any other name.
+func AppService(name string) string {
+	if service, found := strings.CutPrefix(name, ServiceApp(AppNamespace(name), "")); found {
+		return service
+	}
+	return ""
+}
+
+// AppSubject returns what messages call an application, or a protected namespace or service.
 func AppSubject(name string) string {
+	if AppService(name) != "" {
+		return "the service " + AppTitle(name)
+	}
 	if namespace := AppNamespace(name); namespace != "" {
 		return "the namespace " + namespace
 	}
@@ -42,8 +57,8 @@ func AppSubject(name string) string {
 // that shows its state.
 func AppCommand(verb, name string, flags ...string) string {
 	words := []string{"sudo", "relevo", "app", verb, name}
-	if namespace := AppNamespace(name); namespace != "" {
-		words = []string{"sudo", "relevo", "volume", verb, namespace}
+	if AppNamespace(name) != "" {
+		words = []string{"sudo", "relevo", "volume", verb, AppTitle(name)}
 	}
 	if verb == "" {
 		words = words[1:]
@@ -63,13 +78,19 @@ type Volume struct {
 	Protected bool   `json:"protected"`          // a second host has a copy
 	Accepted  bool   `json:"accepted,omitempty"` // the operator has left it unprotected on purpose
 	Excluded  bool   `json:"excluded,omitempty"` // also Accepted, in a namespace that is protected
+
+	App string `json:"app,omitempty"` // the entry of [Volumes.Namespaces] that has it
+	// Service is the [ServiceApp] that protects it, or would, with the claims that share a pod with it. It is "" for an
+	// excluded claim, and from an older master.
+	Service   string   `json:"service,omitempty"`
+	Workloads []string `json:"workloads,omitempty"` // the names of those that mount it
 }
 
 // Volumes lists the local volumes.
 type Volumes struct {
 	Volumes    []Volume `json:"volumes"`
 	Omitted    int      `json:"omitted,omitempty"` // so many more exist
-	Namespaces []App    `json:"namespaces"`        // the protected ones
+	Namespaces []App    `json:"namespaces"`        // the protected ones, and the protected services
 }
 
 // Volumes returns the local volumes.

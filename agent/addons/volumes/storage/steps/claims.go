@@ -1,7 +1,6 @@
 package steps
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,10 +56,14 @@ type Location struct {
 	WhyUnprotectable string `json:"unfit,omitempty"`    // why it cannot be protected
 }
 
-// ValidName reports whether an application or a protected namespace can have a name.
+// ValidName reports whether an application, or a protected namespace or service, can have a name.
 func ValidName(name string) bool {
-	// The workload of a namespace has a prefix before its name. AppNamespace strips it, and gives "" for an application.
-	return len(validation.IsDNS1123Label(cmp.Or(api.AppNamespace(name), name))) == 0
+	isLabel := func(text string) bool { return len(validation.IsDNS1123Label(text)) == 0 }
+	namespace := api.AppNamespace(name)
+	if namespace == "" {
+		return isLabel(name)
+	}
+	return isLabel(namespace) && (name == api.NamespaceApp(namespace) || isLabel(api.AppService(name)))
 }
 
 // isNamespace reports whether a workload's name is that of a protected namespace, and not of an application.
