@@ -113,3 +113,33 @@ func TestWholeLongerLease(t *testing.T) {
 		})
 	}
 }
+
+// TestWholeShortLease: the shortest lease outlasts the same switch and the same restart as the default one.
+func TestWholeShortLease(t *testing.T) {
+	whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		for _, h := range w.Hosts {
+			h.Config.LeaseTTL = lease.MinTTL
+		}
+		w.Found()
+		leveled(w)
+		n1 := w.Host("n1")
+		confirmedBy(n1, "n2")
+		for _, h := range w.Hosts {
+			w.Isolate(h, true)
+		}
+		n1.RequestFor(50 * time.Second)
+		for _, h := range w.Hosts {
+			w.Isolate(h, false)
+		}
+		w.Ready("n1", 1)
+		w.Undisturbed()
+
+		confirmedBy(n1, "n2")
+		n1.Set(func() { n1.Restarting, n1.Upgraded = true, true })
+		n1.Ends()
+		n1.RequestFor(25 * time.Second)
+		n1.Boot()
+		w.Ready("n1", 1)
+		w.Undisturbed()
+	})
+}

@@ -303,14 +303,14 @@ func (h *Holder) stop(now Time, why string) []Action {
 		return nil
 	}
 	h.phase = Stopping
-	h.killAt = now + stopLimit*h.tm.TTL
+	h.killAt = now + stopLimit*h.tm.Patience()
 	h.killing = false
 	h.lapsed = false
-	h.abandonAt = now + 2*stopLimit*h.tm.TTL
+	h.abandonAt = now + 2*stopLimit*h.tm.Patience()
 	return []Action{Demote{h.term, why}}
 }
 
-// stopLimit bounds a planned stop, in TTLs. It goes on renewing, so it may take longer than the
+// stopLimit bounds a planned stop, in units of [Timings.Patience]. It goes on renewing, so it may take longer than the
 // lease, but not for ever. Units that survive being killed for as long again are abandoned.
 const stopLimit = 5
 

@@ -28,7 +28,7 @@
 //	    in that term is acknowledged.
 //	S5  H finishes stopping inside its lease. It begins TTL/3 before the end, and kills what
 //	    still runs TTL/6 before the end. Only while it sees that S9 covers its API may the units
-//	    wait for the next renewal instead, for ten TTL.
+//	    wait for the next renewal instead, for [Timings.Silent].
 //	S6  Everything that acts for the master carries the term. A host that sees a higher term
 //	    stands down.
 //
@@ -131,6 +131,13 @@ const (
 	MaxTTL = 60 * time.Second
 )
 
+// minPatience is the lease for which the waits that use [Timings.Patience] were chosen.
+const minPatience = 6 * time.Second
+
+// Patience is the unit of the waits for things that a short lease does not make faster: a switch or a host that
+// boots, an agent that restarts, a control plane that stops.
+func (t Timings) Patience() time.Duration { return max(t.TTL, minPatience) }
+
 // Renew returns the pause between two renewals. It leaves six attempts in a lease.
 func (t Timings) Renew() time.Duration { return t.TTL / 6 }
 
@@ -142,10 +149,10 @@ func (t Timings) KillBefore() time.Duration { return t.TTL / 6 }
 
 // Silent returns how long a control plane that the kernel has silenced waits for the next renewal (S5). A switch
 // boots within that time.
-func (t Timings) Silent() time.Duration { return 10 * t.TTL }
+func (t Timings) Silent() time.Duration { return 10 * t.Patience() }
 
 // Restart returns how much longer A waits for a holder that has announced a restart of its agent.
-func (t Timings) Restart() time.Duration { return 5 * t.TTL }
+func (t Timings) Restart() time.Duration { return 5 * t.Patience() }
 
 // Wait returns how long A waits after the last ack (S3). The 2.1 % cover one clock that is 1 %
 // slow and another that is 1 % fast; real boards are off by less than 0.02 %. TTL/60 covers a
@@ -165,7 +172,7 @@ func (t Timings) Stale() time.Duration { return t.TTL / 2 }
 // Blackout returns how long A waits for a holder that it has never heard before it trusts a
 // standby whose lag it cannot measure. After a power cut of the whole site boards boot at
 // different speeds, and H has the newest data.
-func (t Timings) Blackout() time.Duration { return 10 * t.TTL }
+func (t Timings) Blackout() time.Duration { return 10 * t.Patience() }
 
 // PausePhase tells whether automatic promotion is switched off.
 type PausePhase string

@@ -7,4 +7,4 @@ const DrainLimit = 15 * time.Second
 
 // HandOverLimit bounds an orderly stop; TimeoutStopSec= of the unit is longer than
 // that of the default lease.
-func HandOverLimit(ttl time.Duration) time.Duration { return 6 * ttl }
+func HandOverLimit(ttl time.Duration) time.Duration { return 6 * Timings{ttl}.Patience() }

@@ -31,7 +31,7 @@ import (
 const VolumeVoters = 3
 
 // Volume returns the timings of a volume's lease. It is longer than the master's, since a move loses writes.
-func (t Timings) Volume() Timings { return Timings{4 * t.TTL} }
+func (t Timings) Volume() Timings { return Timings{4 * t.Patience()} }
 
 // VolumeRound is the call with which a host renews its leases. One round ends before the next begins.
 type VolumeRound struct {

@@ -65,10 +65,15 @@ func (m *Manager) otherMembers() (nodes []string) {
 	return nodes
 }
 
-// lookForOthers waits until all members have answered, at most as long as a lease: they may really be off.
+// searchLimit returns how long a host that has started looks for the other members.
+func (m *Manager) searchLimit() time.Duration {
+	return lease.Timings{TTL: m.cluster.Config.LeaseTTL}.Patience()
+}
+
+// lookForOthers waits until all members have answered, but not for ever: they may really be off.
 func (m *Manager) lookForOthers(ctx context.Context) error {
 	silent := m.otherMembers()
-	limited, cancel := context.WithTimeout(ctx, m.cluster.Config.LeaseTTL)
+	limited, cancel := context.WithTimeout(ctx, m.searchLimit())
 	defer cancel()
 	t := time.NewTicker(answerLimit)
 	defer t.Stop()
@@ -92,7 +97,7 @@ func (m *Manager) lookForOthers(ctx context.Context) error {
 }
 
 func (m *Manager) warnOfSilent(silent []string) {
-	m.log.Warn("since this host booted, some members have not answered: if they have another master, there are two until they answer", "silent", strings.Join(silent, ","), "after", m.cluster.Config.LeaseTTL)
+	m.log.Warn("since this host booted, some members have not answered: if they have another master, there are two until they answer", "silent", strings.Join(silent, ","), "after", m.searchLimit())
 }
 
 // leftGossip reports whether a member has left on purpose. Then it has no master.

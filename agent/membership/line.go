@@ -45,7 +45,7 @@ func (m *Manager) Line() string {
 func (m *Manager) Ready() error {
 	// The first attempt to join may end before mDNS has answered. A founder that is still alone
 	// is a cluster of one, and so is the only voter when all that it calls are gone.
-	searched := m.cluster.Pool.Ready() || time.Since(m.cluster.Started) > 2*m.cluster.Config.LeaseTTL
+	searched := m.cluster.Pool.Ready() || time.Since(m.cluster.Started) > 2*m.searchLimit()
 	if !searched || len(m.cluster.Pool.Members()) < 2 && !m.cluster.Quorum.IsLeader() {
 		return errors.New("still looking for the other members")
 	}

@@ -25,13 +25,13 @@ type hearing struct {
 // hearOthers keeps a host that votes alone waiting until the others have told it what they have agreed on. They may
 // have removed it, or its card may be an image from before they got their votes.
 //
-// Members of which there is no sign get one lease to show up, since they may really be off. So do members that this
+// Members of which there is no sign get searchLimit to show up, since they may really be off. So do members that this
 // host does not know, if it knows none. For a member that was found it waits without a limit, whether that one is
 // slow or refuses it.
 func (m *Manager) hearOthers(ctx context.Context) error {
 	defer m.cluster.Awaited.Store(nil)
 	h := &hearing{answered: map[string]bool{}, gossiped: map[string]bool{}}
-	end := time.Now().Add(m.cluster.Config.LeaseTTL)
+	end := time.Now().Add(m.searchLimit())
 	t := time.NewTicker(answerLimit)
 	defer t.Stop()
 	for {

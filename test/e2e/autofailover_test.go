@@ -77,7 +77,7 @@ func (l *autoLab) checkStays(t *testing.T, on *node, process string) {
 }
 
 // outlastLease returns when a lease has run out that was granted just now.
-func (l *autoLab) outlastLease(t *testing.T) { l.sleep(t, l.lease+l.lease/volumeLeaseFactor) }
+func (l *autoLab) outlastLease(t *testing.T) { l.sleep(t, l.lease+l.lease/6) }
 
 func (l *autoLab) stopAgent(t *testing.T) {
 	n2 := l.nodes[1]

@@ -13,14 +13,13 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/test/hosts"
 )
 
 const (
 	shortTTL = 4 * time.Second
 	wikiPort = 8080
-	// The lease of a volume lasts so many times lease_ttl.
-	volumeLeaseFactor = 4
 
 	// hangScript stops the agent where it is. Without its watchdog, systemd runs nothing in its place.
 	hangScript   = "systemctl service-watchdogs no; systemctl kill --kill-whom=main --signal=STOP relevo"
@@ -28,6 +27,9 @@ const (
 
 	movedText = "has moved from"
 )
+
+// volumeLease returns the length of a volume's lease for a lease_ttl.
+func volumeLease(ttl time.Duration) time.Duration { return lease.Timings{TTL: ttl}.Volume().TTL }
 
 // slowBoards returns four slow hosts with room for k3s and a database.
 func slowBoards() hosts.Options {
@@ -51,7 +53,7 @@ func newAutoWiki(t *testing.T, o hosts.Options, ttl time.Duration) *autoLab {
 // newAutoWikiOf is newAutoWiki with any package.
 func newAutoWikiOf(t *testing.T, deb string, o hosts.Options, ttl time.Duration) *autoLab {
 	o.Apps = true
-	l := &autoLab{bareCluster: newBareClusterOf(t, deb, o), lease: volumeLeaseFactor * ttl}
+	l := &autoLab{bareCluster: newBareClusterOf(t, deb, o), lease: volumeLease(ttl)}
 	l.settings = fmt.Sprintf("lease_ttl: %v\nmax_failovers: 100", ttl)
 	l.n4Works = len(o.Slow) > 0
 	l.deployWithProvisioner(t)

@@ -30,6 +30,7 @@ type slowRival struct {
 
 var slowRivals = []slowRival{
 	{key: "relevo", name: "relevo", relevo: &options{}},
+	{key: "short", name: "relevo, lease of 3 s", relevo: &options{ttl: 3 * time.Second}},
 	{key: "k3s", name: "relevo with k3s", relevo: &options{k3s: k3sVersion}},
 	{key: "etcd", name: "3 × etcd, keepalived", setUp: raceEtcd, steady: steadyEtcd},
 	{key: "single", name: "1 server", setUp: raceSingle, steady: func(r *race) { r.waitAPI(r.c.nodes[0]) }, single: true},
@@ -61,7 +62,7 @@ func (b *bench) everyday(p func(string, ...any)) {
 	for key := range strings.SplitSeq(plan.rivals, ",") {
 		i := slices.IndexFunc(slowRivals, func(v slowRival) bool { return v.key == key })
 		if i < 0 {
-			b.t.Fatalf("RIVALS has %q; choose among relevo,k3s,etcd,single", key)
+			b.t.Fatalf("RIVALS has %q; choose among relevo,short,k3s,etcd,single", key)
 		}
 		runs = append(runs, &everydayRun{slowRival: slowRivals[i], silence: map[string]sample{}, stops: map[string]int{}})
 	}

@@ -48,7 +48,7 @@ func TestMachine(t *testing.T) {
 
 func newMachineLab(t *testing.T) *machineLab {
 	c := newBareCluster(t, hosts.Options{Apps: true, Machine: "n2"})
-	l := &machineLab{autoLab: &autoLab{bareCluster: c, lease: volumeLeaseFactor * machineLease}, pc: c.nodes[1]}
+	l := &machineLab{autoLab: &autoLab{bareCluster: c, lease: volumeLease(machineLease)}, pc: c.nodes[1]}
 	l.explainFailure(t)
 	l.settings = fmt.Sprintf("lease_ttl: %v\nmax_failovers: 100", machineLease)
 	for _, n := range c.nodes {

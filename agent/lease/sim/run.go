@@ -109,7 +109,7 @@ func Run(cfg Config) Result {
 		w.nodes[2].asynchronous = w.chance(0.5)
 		w.after(0, w.write)
 	}
-	end := faultsEnd(cfg) + 3*time.Minute + 20*w.tm.TTL
+	end := faultsEnd(cfg) + 3*time.Minute + 20*w.tm.Patience()
 	var e event
 	for len(w.queue) > 0 && w.res.Violation == "" && w.settled < 10 {
 		at := w.next(&e)

@@ -1,0 +1,24 @@
+package lease
+
+import (
+	"testing"
+	"time"
+)
+
+// TestWaitsDoNotShrink: the waits for things outside relevo grow with a long lease, and stay with a short one.
+func TestWaitsDoNotShrink(t *testing.T) {
+	for name, wait := range map[string]func(Timings) time.Duration{
+		"a switch":   Timings.Silent,
+		"a restart":  Timings.Restart,
+		"a boot":     Timings.Blackout,
+		"a volume":   func(tm Timings) time.Duration { return tm.Volume().TTL },
+		"a handover": func(tm Timings) time.Duration { return HandOverLimit(tm.TTL) },
+	} {
+		short := wait(Timings{MinTTL})
+		usual := wait(Timings{6 * time.Second})
+		long := wait(Timings{12 * time.Second})
+		if short != usual || long != 2*usual {
+			t.Errorf("the wait for %s is %v, %v and %v with leases of 3, 6 and 12 s", name, short, usual, long)
+		}
+	}
+}
