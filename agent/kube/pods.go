@@ -94,7 +94,7 @@ func (p Pod) Trouble() (why string, lasting bool) {
 	}
 	for _, c := range p.Status.Conditions {
 		if c.Type == "PodScheduled" && c.Status == "False" {
-			return c.Message, false
+			return explainScheduling(c.Message), false
 		}
 	}
 	return "", false
@@ -107,9 +107,12 @@ func (c *Client) Warning(ctx context.Context, p Pod) string {
 	}
 	_ = c.Get(ctx, "/api/v1/namespaces/"+p.Metadata.Namespace+"/events?fieldSelector=type=Warning,involvedObject.uid="+p.Metadata.UID, &events) // only a hint
 	for _, event := range slices.Backward(events.Items) {
-		// In each move the pod waits for a Node at first, and that Event outlives the wait.
-		if event.Reason != "FailedScheduling" || p.Spec.NodeName == "" {
+		if event.Reason != "FailedScheduling" {
 			return event.Message
+		}
+		// In each move the pod waits for a Node at first, and that Event outlives the wait.
+		if p.Spec.NodeName == "" {
+			return explainScheduling(event.Message)
 		}
 	}
 	return ""
