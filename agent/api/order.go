@@ -122,6 +122,8 @@ type Done struct {
 	Job *Job `json:"job,omitempty"`
 	// App is set for the [AppVerbs].
 	App *AppPlan `json:"app,omitempty"`
+	// Protection is set for VerbWorkloadsProtect.
+	Protection *ProtectionPlan `json:"protection,omitempty"`
 }
 
 // Explanation tells why a term's master became master, and what the arbiter would do now.

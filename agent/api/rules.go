@@ -81,6 +81,7 @@ var Rules = []Rule{
 	{Action: string(VerbAppRestore), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "start an application from a copy, which lacks the newest writes"},
 	{Action: "workloads", Role: Viewer, What: "list Deployments and StatefulSets with their state"},
 	{Action: string(VerbAcceptLoss), Role: Operator, Scope: ScopeCluster, What: "keep the present data of all that has started from a copy"},
+	{Action: string(VerbWorkloadsProtect), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "give services copies and an automatic failover"},
 	{Action: "volumes", Role: Viewer, What: "list local volumes and their copies"},
 	{Action: string(VerbVolumeProtect), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "copy a namespace's local volumes; app-move, app-copy and app-restore then apply to it"},
 	{Action: string(VerbVolumeUnprotect), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "stop protecting a namespace, or accept that it is unprotected"},

@@ -12,17 +12,18 @@ import (
 const PathWorkloads = "/v1/workloads"
 
 // VerbAcceptLoss keeps the present data of all applications and protected namespaces that have started from a copy, and
-// ends the warnings about the writes that they lack. It deletes nothing.
+// ends the warnings about the writes that they lack. It deletes nothing. With To it does that only for the service of
+// that name, which has [WorkloadStatus.DataOn].
 const VerbAcceptLoss Verb = "accept-loss"
 
-// Workloads lists the Deployments and StatefulSets, which messages call services.
+// Workloads lists the Deployments, the StatefulSets and the objects whose pods an operator runs, which messages call services.
 type Workloads struct {
 	Workloads []WorkloadStatus `json:"workloads"`         // those that need attention first
 	Omitted   int              `json:"omitted,omitempty"` // so many more exist
 	Unknown   string           `json:"unknown,omitempty"` // why there is no list
 }
 
-// Workloads returns the state of each Deployment and StatefulSet.
+// Workloads returns the state of each service.
 func (c *Client) Workloads(ctx context.Context) (Workloads, error) {
 	return get[Workloads](ctx, c, "workloads")
 }
@@ -34,18 +35,21 @@ type WorkloadState string
 const (
 	WorkloadRunning  WorkloadState = "running"  // it has a ready pod on a sound host
 	WorkloadDown     WorkloadState = "down"     // it has none, through the absence of a host or a move
-	WorkloadImpaired WorkloadState = "impaired" // its pod counts as ready, but its host has failed in part
+	WorkloadImpaired WorkloadState = "impaired" // its pod counts as ready, but its host has failed in part, or lacks its data
 	WorkloadUnready  WorkloadState = "unready"  // it has no ready pod for a reason of its own
 	WorkloadStopped  WorkloadState = "stopped"  // it is scaled to zero
+	// WorkloadUnreachable means that it runs, and the ingress controller that leads to it does not.
+	WorkloadUnreachable WorkloadState = "unreachable"
 )
 
-// WorkloadStatus describes a Deployment or a StatefulSet.
+// WorkloadStatus describes a service.
 type WorkloadStatus struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
 	Kind      string `json:"kind"`
 	Title     string `json:"title"`         // the name, with the namespace if another workload has the same
 	App       string `json:"app,omitempty"` // the [App.Name] under which relevo copies its data
+	URL       string `json:"url,omitempty"` // http or https, from its Ingress, LoadBalancer or NodePort
 
 	State   WorkloadState `json:"state"`
 	Ready   int           `json:"ready"` // pods
@@ -59,8 +63,12 @@ type WorkloadStatus struct {
 	Incident    string    `json:"incident,omitempty"`
 	Moved       time.Time `json:"moved,omitzero"`         // when it changed its host, if that was lately
 	LacksWrites bool      `json:"lacks_writes,omitempty"` // the last ones on Incident, and nobody has accepted that
+	DataOn      string    `json:"data_on,omitempty"`      // it runs without the data of its hostPath, which is on this host
+	Behind      string    `json:"behind,omitempty"`       // the Title of the ingress controller that makes it unreachable
 
-	Forecast Forecast `json:"forecast"`
+	Forecast    Forecast `json:"forecast"`
+	Protectable bool     `json:"protectable,omitempty"` // [VerbWorkloadsProtect] would do something for it
+	Edit        *Edit    `json:"edit,omitempty"`        // without its commands, which the plan of that verb has
 }
 
 // Alarming reports whether an incident keeps the workload from running.
@@ -123,6 +131,8 @@ type Forecast struct {
 	Minutes int       `json:"minutes,omitempty"`
 	Why     string    `json:"why,omitempty"`   // the reason, or the remedy
 	Risks   []string  `json:"risks,omitempty"` // what cannot be checked in advance
+	// StartsEmpty means that `relevo lost` or an eviction starts it on another host, without the data of its hostPath.
+	StartsEmpty bool `json:"starts_empty,omitempty"`
 }
 
 // Survives reports whether the workload would run without a person.

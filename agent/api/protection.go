@@ -1,0 +1,71 @@
+package api
+
+// VerbWorkloadsProtect makes services survive their host, as far as copies and an automatic failover can. To lists them
+// with commas between, each as NAME or NAMESPACE/NAME; "" = all. It answers with [Done.Protection], and does not wait:
+// [Apps] tells how far the work is.
+const VerbWorkloadsProtect Verb = "workloads-protect"
+
+// ProtectCommand returns the command that protects a service, in backquotes.
+func ProtectCommand(title string) string { return "`sudo relevo workloads protect " + title + "`" }
+
+// ProtectionPlan tells what [VerbWorkloadsProtect] does, or has begun.
+type ProtectionPlan struct {
+	Services []ServicePlan `json:"services"`
+	// Digest stands for the plan. An order with it leaves out each service whose plan has changed since.
+	Digest string `json:"digest"`
+}
+
+// ProtectAction is what relevo does for one service.
+type ProtectAction string
+
+// The actions.
+const (
+	ProtectNothing  ProtectAction = "none"     // it survives already, or only its [Edit] helps
+	ProtectFailover ProtectAction = "failover" // copies, and an automatic failover
+	ProtectCopy     ProtectAction = "copy"     // only copies
+	ProtectRefused  ProtectAction = "refused"
+)
+
+// Changes reports whether the action begins any work.
+func (a ProtectAction) Changes() bool { return a == ProtectFailover || a == ProtectCopy }
+
+// ServicePlan is the part of a [ProtectionPlan] for one service.
+type ServicePlan struct {
+	Title  string        `json:"title"` // see [WorkloadStatus.Title]
+	Action ProtectAction `json:"action"`
+	Why    string        `json:"why,omitempty"`  // it is refused, or gets no automatic failover
+	Edit   *Edit         `json:"edit,omitempty"` // what is left to its owner
+	// Outcome is what the failure of its host will do to it afterwards.
+	Outcome Outcome `json:"outcome,omitempty"`
+
+	// The rest is set if the action changes something.
+	App      string   `json:"app,omitempty"` // the [App.Name] of the work; services that share a claim have the same
+	Host     string   `json:"host,omitempty"`
+	CopyHost string   `json:"copy_host,omitempty"`
+	Bytes    int64    `json:"bytes,omitempty"` // of its data; 0 = unknown
+	Price    []string `json:"price,omitempty"` // sentences, most of which other services have too
+}
+
+// Edit is the change with which its owner can make a service survive its host.
+type Edit struct {
+	Code     EditCode `json:"code"`
+	Text     string   `json:"text"`
+	Commands []string `json:"commands,omitempty"` // for a shell, in this order
+}
+
+// EditCode tells what an [Edit] is about.
+type EditCode string
+
+// The codes.
+const (
+	EditPin         EditCode = "pin" // nodeName, nodeSelector or node affinity
+	EditDevice      EditCode = "device"
+	EditHostPath    EditCode = "host-path"
+	EditHostNetwork EditCode = "host-network"
+	EditNFS         EditCode = "nfs"
+	EditRecreate    EditCode = "recreate"
+	EditToleration  EditCode = "toleration"
+	EditReplicas    EditCode = "replicas"
+	EditVolume      EditCode = "volume"  // relevo cannot take its volume over, or its driver holds it back
+	EditCluster     EditCode = "cluster" // the other hosts have to change
+)
