@@ -203,6 +203,7 @@ const (
 	CodeAppWaitsBackup  Code = "app-waits.backup"
 	CodeAppWaitsRestore Code = "app-waits.restore"
 	CodeAppDown         Code = "app-down"
+	CodeAppStuck        Code = "app-stuck"
 	CodeAppData         Code = "app-data"
 	CodeAppCopy         Code = "app-copy"
 	CodePodsSuspended   Code = "pods-suspended"

@@ -14,6 +14,9 @@ const (
 	RemedyRepairDisk     Remedy = "repair-disk"
 	RemedyRepairDataDisk Remedy = "repair-data-disk"
 	RemedyReboot         Remedy = "reboot"
+	RemedyMove           Remedy = "move"
+	RemedyMakeRoom       Remedy = "make-room"
+	RemedyUnblock        Remedy = "unblock" // a step that relevo keeps trying
 )
 
 // The remedies that start it on another host, without its last writes.
@@ -22,6 +25,11 @@ const (
 	RemedyLeaveDisk        Remedy = "leave-disk"         // `relevo lost` for a host that answers
 	RemedySwitchCopyOn     Remedy = "switch-copy-on"     // and then RemedyLeaveDisk
 	RemedyEquipCopyHost    Remedy = "equip-copy-host"    // the automatic failover then goes on
+	RemedyEquipAndLost     Remedy = "equip-and-lost"     // for a removed host that is not known to be off
+	RemedyEquipAndRestore  Remedy = "equip-and-restore"  // for one that is
+	RemedyMakeNode         Remedy = "make-node"          // of the host that has replaced its own
+	RemedyUntie            Remedy = "untie"              // change the service, so that it needs nothing of a removed host
+	RemedyRestoreCopy      Remedy = "restore-copy"       // nothing is known to be in its way
 	RemedyRestore          Remedy = "restore"            // whatever the host with the copy lacks
 	RemedyRestoreInPlace   Remedy = "restore-in-place"   // which deletes the older copies
 	RemedyRestorePartly    Remedy = "restore-partly"     // without the data that has no copy

@@ -130,6 +130,7 @@ type Node struct {
 	SilentSince                 time.Time // when Kubernetes gave its kubelet up; zero = it has not
 	Off                         bool      // somebody has said that it is out of service
 	DiskFailed                  bool      // see [Client.SetDiskFailed]
+	Pressure                    string    // what its kubelet is so short of that it evicts pods, such as "disk space"
 }
 
 // closedBy explains the taints that nobody sets by hand.
@@ -141,6 +142,13 @@ var closedBy = map[string]string{
 	"node.kubernetes.io/unschedulable":   "it is cordoned: `kubectl uncordon` takes that back",
 	"node.kubernetes.io/disk-pressure":   "its kubelet finds its disk too full for another pod: make room there",
 	"node.kubernetes.io/memory-pressure": "its kubelet finds too little memory for another pod",
+}
+
+// shortages has the value of [Node.Pressure] for each taint.
+var shortages = map[string]string{
+	"node.kubernetes.io/disk-pressure":   "disk space",
+	"node.kubernetes.io/memory-pressure": "memory",
+	"node.kubernetes.io/pid-pressure":    "process IDs",
 }
 
 // NodeList returns all Nodes.
@@ -180,6 +188,7 @@ func (n *APINode) summary() Node {
 		s.Unheard = s.Unheard || t.Key == TaintUnreachable
 		s.DiskFailed = s.DiskFailed || t.Key == taintDiskFailed
 		s.Off = s.Off || t.Key == outOfService
+		s.Pressure = cmp.Or(s.Pressure, shortages[t.Key])
 		if t.Effect != "PreferNoSchedule" {
 			s.Closed = cmp.Or(closedBy[t.Key], "it has the taint "+t.Key+", so it takes no pods")
 		}

@@ -91,7 +91,7 @@ func (a analysis) masked(p api.Problem) bool {
 	if p.Code == api.CodeAppFailover && a.Status.Workloads != nil {
 		return !a.knowsWorkloads() || slices.Contains(a.Status.Workloads.NoFailover, p.Values.Name)
 	}
-	worstFirst := []api.Code{api.CodeAppWaits, api.CodeAppData, api.CodeAppDown, api.CodeAppCopy, api.CodeAppFailover}
+	worstFirst := []api.Code{api.CodeAppStuck, api.CodeAppWaits, api.CodeAppData, api.CodeAppDown, api.CodeAppCopy, api.CodeAppFailover}
 	worse := worstFirst[:max(0, slices.Index(worstFirst, family(p)))]
 	return slices.ContainsFunc(a.Status.Problems, func(other api.Problem) bool {
 		return other.Values.Name == p.Values.Name && other.Case != api.CaseAside && isOneOf(other, worse...)

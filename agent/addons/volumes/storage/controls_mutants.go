@@ -6,7 +6,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 )
 
-var offUsedCopy, offLateStart, offHostEvidence, offReturn, offTargetCheck, offYield, offRevoke, offSettle bool
+var offUsedCopy, offLateStart, offHostEvidence, offReturn, offTargetCheck, offYield, offRevoke, offSettle, offMoveLimit, offVouching bool
 
 // SwitchOff disables one safety step of automatic failover, so that a test can prove that the simulation notices its
 // absence. protections.go describes them, and "" enables all again.
@@ -17,6 +17,8 @@ func SwitchOff(step string) {
 	offReturn = step == "return"
 	offTargetCheck = step == "target check"
 	offYield = step == "yield"
+	offMoveLimit = step == "move limit"
+	offVouching = step == "vouching"
 	offRevoke = step == plan.Revoke
 	offSettle = step == plan.Settle
 }

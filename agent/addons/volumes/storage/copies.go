@@ -224,7 +224,10 @@ func (t *Task) inspect(ctx context.Context, place plan.Place, args steps.Args) (
 }
 
 // dataLossError is the failure of a copy that would displace good data. `relevo status` reports it at once.
-type dataLossError struct{ why, advice string }
+type dataLossError struct {
+	why, advice string
+	gone        bool // the whole directory is missing
+}
 
 // Error returns the cause, followed by the advice.
 func (e dataLossError) Error() string { return e.why + ": " + e.advice }
@@ -236,7 +239,7 @@ func (c *Controller) dataGoneError(record *plan.Record) dataLossError {
 		advice = RestoreCommand(record.Name, " --dry-run") +
 			" lists older copies, and --from FILE takes a backup; " + c.namesOf(record.Name).GiveUpCommand + " gives it up"
 	}
-	return dataLossError{why: "the data of " + record.Name + " is gone from " + record.Primary.Host, advice: advice}
+	return dataLossError{why: "the data of " + record.Name + " is gone from " + record.Primary.Host, advice: advice, gone: true}
 }
 
 // dataEmptiedError describes a data directory that has lost its content. how completes the sentence, and flags go into

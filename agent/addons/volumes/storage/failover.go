@@ -115,8 +115,8 @@ func (c *Controller) checkPrimary(ctx context.Context, state workerState) guardR
 	report := guardReport{host: primary, alive: c.Hosts.Alive(primary)}
 	if !report.alive {
 		report.decision = c.observeAndDecide(ctx, state, plan.DecideFailover)
-		// The decision examines the target last. Until then a new master would promise a move.
-		if copied := state.record.Copy; copied != nil && Usable(c.Hosts, copied.Place.Host) && c.stateOf(state.record.Name).target.host == "" {
+		// The decision examines the target last. Until then a new master could not tell whether the volume will move.
+		if copied := state.record.Copy; copied != nil && Usable(c.Hosts, copied.Place.Host) && c.stateOf(state.record.Name).needsEarlyCheck() {
 			_ = c.checkFailoverTarget(ctx, &state.record, copied.Place)
 		}
 	} else if err := c.prepareFailover(ctx, &state.record, state.revision); err != nil {
@@ -133,6 +133,11 @@ func (c *Controller) checkPrimary(ctx context.Context, state workerState) guardR
 		}
 	}
 	return report
+}
+
+// needsEarlyCheck reports whether the target is unchecked, and was not tried a moment ago.
+func (s workerState) needsEarlyCheck() bool {
+	return !s.target.checked && time.Since(s.target.at) > watchEvery
 }
 
 // takeFailoverRequest removes and returns the guard's pending request to move the volume, if there is one.

@@ -221,6 +221,8 @@ func (c *Controller) movedProblem(record *plan.Record, recovery *api.AppReturn) 
 		advice = from + " is back, and is about to put its newer data aside"
 	} else if c.Hosts.Alive(from) {
 		advice = "its newer data is on the failed disk of " + from
+	} else if c.Hosts.WasRemoved(from) {
+		advice = "its newer data is on " + from + ", which was removed"
 	}
 	// If the old primary has returned and set its data aside, name that directory. Only the advice changes, so that the
 	// owner is not notified again.

@@ -267,16 +267,11 @@ func (d *Draft) RequirePrimary() bool {
 	return !d.Refused()
 }
 
-// refuseSilentPrimary tells how an order becomes possible. That takes `relevo lost` even where the command alone would
-// bring nothing back, as before the restore of a backup.
+// refuseSilentPrimary tells how an order becomes possible.
 func (d *Draft) refuseSilentPrimary(record *plan.Record) {
-	host := record.Primary.Host
-	advice := "switch it on; or pull its plug and type `sudo relevo lost " + host + "`"
 	situation := d.controller.situationOf(record, d.controller.stateOf(record.Name))
-	if remedies := plan.DecideRecovery(situation).Remedies; slices.Contains(remedies, api.RemedyStartAgent) {
-		advice = situation.Advice(remedies)
-	}
-	d.Refuse("%s, where it may still run, does not answer: %s", host, advice)
+	advice := situation.SharedAdvice(plan.DecideRecovery(situation).Admission)
+	d.Refuse("%s, where it may still run, does not answer: %s", record.Primary.Host, advice)
 }
 
 // cancelWork describes the cancellation in the plan and, unless this is a dry run, tells the worker to roll its work

@@ -287,6 +287,7 @@ func addNodeInfo(host *plan.HostInfo, addr string, nodes []kube.Node, loads podL
 	node := nodes[i]
 	host.Node = node.Name
 	host.Unavailable = node.Closed // why it takes no new pods, or ""
+	host.Full = node.Pressure != ""
 	host.Architecture = node.Architecture
 	host.UnrequestedMemory = kube.Quantity(node.Memory) - loads.on(node.Name)["memory"]
 }

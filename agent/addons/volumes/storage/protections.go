@@ -12,4 +12,6 @@ const (
 	offReturn       = false // a volume stays on a host on which its pods do not start
 	offTargetCheck  = false // a volume moves to a host that lacks what its pods need
 	offYield        = false // no copy is made while a pod is awaited
+	offMoveLimit    = false // a volume leaves one full host after the other
+	offVouching     = false // a volume is restored after a replacement although the old host may run
 )

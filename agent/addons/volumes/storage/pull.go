@@ -24,7 +24,19 @@ var ErrPodRefused = errors.New("a quota or policy of the namespace refuses the p
 // pullCommand exists in no image, so nothing runs.
 const pullCommand = "/relevo-only-pulls"
 
-var errNoImage = errors.New("cannot get an image")
+// noImageError is the failure to fetch an image. That is "" if the kubelet does not tell which.
+type noImageError struct{ host, image, why string }
+
+func (e noImageError) Error() string { return e.host + " cannot get an image: " + e.why }
+
+// imageOf returns the image of a container of the pod that pulls, or "".
+func imageOf(container string, images []string) string {
+	number, _ := strconv.Atoi(strings.TrimPrefix(container, "image-"))
+	if number < 1 || number > len(images) {
+		return ""
+	}
+	return images[number-1]
+}
 
 // beginPrefetch begins to fetch the images that the copy target lacks, and reports whether it has changed the record.
 func (t *Task) beginPrefetch() bool {
@@ -41,11 +53,13 @@ func (t *Task) beginPrefetch() bool {
 
 // notePull keeps the outcome of a pull in the record, and has the guard judge it.
 func (t *Task) notePull(ctx context.Context, host string, images []string, err error) {
+	failure, failed := errors.AsType[noImageError](err)
 	pull := plan.ImagePull{
 		At:      t.Hosts.Now().UTC(),
 		Images:  images,
 		Fetched: err == nil,
-		Failed:  errors.Is(err, errNoImage),
+		Failed:  failed,
+		Culprit: failure.image,
 		Refused: errors.Is(err, ErrPodRefused),
 	}
 	t.Record.NotePull(host, pull)
@@ -139,7 +153,7 @@ func (t *Task) checkPulled(ctx context.Context, place plan.Place, path string, i
 	pulled := 0
 	for _, status := range pod.Status.ContainerStatuses {
 		if why := status.PullFailure(); why != "" {
-			return wait.Permanent(fmt.Errorf("%s %w: %s", place.Host, errNoImage, why))
+			return wait.Permanent(noImageError{place.Host, imageOf(status.Name, images), why})
 		}
 		// A container leaves the state ContainerCreating once its image is there.
 		if waiting := status.State.Waiting; waiting == nil || waiting.Reason != "ContainerCreating" {

@@ -79,6 +79,13 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	primary := plan.HostNamed(hosts, d.Record.Primary.Host)
 	primaryTakesPods := primary.Host != "" && cmp.Or(primary.Unavailable, primary.DiskProblem, primary.Pinned) == "" &&
 		d.Record.PendingRelease == nil
+	fallback := d.Record.Primary // gets the data if the pods cannot run beside the copy
+	if !primaryTakesPods {
+		fallback = plan.Place{}
+	}
+	if d.controller.PrimaryIsOff(d.Record) && d.Record.PendingRelease == nil {
+		fallback = d.Record.ChooseEquippedHost(hosts)
+	}
 	switch {
 	case !found && name != "":
 		d.Refuse("no reachable host has the copy %.70q; %s", name, advice)
@@ -95,12 +102,12 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 		d.Refuse("%s cannot run %s: %s", chosen.Location.Host, api.AppSubject(d.Record.Name), chosen.Location.Unavailable)
 	case chosen.Location.Pinned != "" && primary.DiskProblem != "":
 		d.Refuse("%s, and %s cannot take the data: %s", chosen.Location.Pinned, primary.Host, primary.DiskProblem)
-	case chosen.Location.Pinned != "" && !primaryTakesPods:
+	case chosen.Location.Pinned != "" && fallback.Host == "":
 		d.Refuse("%s cannot run %s: %s; change that, and try again",
 			chosen.Location.Host, api.AppSubject(d.Record.Name), chosen.Location.Pinned)
 	default:
-		if cmp.Or(chosen.Location.Pinned, chosen.Location.Lacks) != "" && primaryTakesPods {
-			d.onward = d.Record.Primary
+		if cmp.Or(chosen.Location.Pinned, chosen.Location.Lacks) != "" && fallback.Host != "" {
+			d.onward = fallback
 		} else {
 			d.Warn(chosen.Location.Lacks)
 		}

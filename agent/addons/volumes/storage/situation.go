@@ -3,9 +3,12 @@ package storage
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
@@ -16,6 +19,8 @@ import (
 
 const (
 	examineEvery = time.Minute
+	// stuckAfter is well above the default grace period of a pod.
+	stuckAfter = 90 * time.Second
 	// kubeletSilence is one renewal of a Node's lease, one poll, and some slack.
 	kubeletSilence = 20 * time.Second
 )
@@ -46,6 +51,9 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 		Fault:      c.faultOf(record, state),
 		Copy:       copyStateOf(c.Hosts, record),
 		Recovering: record.Work.Recovers(),
+		Refills:    record.DeclaredOff == record.Primary.Host && !c.Hosts.Paused(),
+		Leaving:    record.Work.Leaves(),
+		Stuck:      state.whyStuck(),
 	}
 	if c.Hosts.WasRemoved(record.Primary.Host) && s.Fault.Silences() {
 		s.Membership = plan.Removed
@@ -60,6 +68,10 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 		s.Obstacle = found.obstacle
 		s.NoMaster = found.noMaster
 	}
+	if s.Fault == plan.FaultFull {
+		s.Shortage = state.pressure.shortage
+		s.Obstacle = plan.Obstacle{Why: state.pressure.refusal}
+	}
 	if record.Failed != nil {
 		s.Failed = plan.Obstacle{Why: record.Failed.Why, Override: state.override}
 	}
@@ -71,6 +83,7 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 			Possible:   record.CanFailOver(),
 			Begun:      record.RevokesLease(),
 			Paused:     c.Hosts.Paused(),
+			Unchecked:  !state.target.checked || state.target.host != s.CopyHost,
 			Unsuitable: state.targetReport(record).unsuitable,
 			Lacks:      state.targetReport(record).Lacks,
 		}
@@ -106,8 +119,27 @@ func (c *Controller) faultOf(record *plan.Record, state workerState) plan.Fault 
 		return plan.FaultDataDisk
 	case state.deadMountOn == host && record.ShouldRun():
 		return plan.FaultDeadMount
+	case state.dataIsGone():
+		return plan.FaultDataGone
+	case state.pressure.host == host && state.pressure.planned:
+		return plan.FaultFull
 	}
 	return plan.NoFault
+}
+
+// dataIsGone reports whether the last copy has found no data on the primary.
+func (s workerState) dataIsGone() bool {
+	loss, _ := errors.AsType[dataLossError](s.copyErr)
+	return loss.gone
+}
+
+// whyStuck returns the error of a step that should have ended long ago, or "".
+func (s workerState) whyStuck() string {
+	work := s.record.Work
+	if work == nil || time.Since(s.revisedAt) < stuckAfter || slices.Contains([]string{plan.Pull, plan.CopyData, plan.Await}, work.Step()) {
+		return ""
+	}
+	return s.progress
 }
 
 func copyStateOf(hosts Hosts, record *plan.Record) plan.CopyState {
@@ -167,7 +199,7 @@ func (c *Controller) examinationDue(record plan.Record) bool {
 		return false
 	}
 	s := c.situationOf(&record, state)
-	return s.Copy == plan.CopyUsable && len(plan.DecideRecovery(s).Remedies) > 0
+	return s.Copy == plan.CopyUsable && s.Fault != plan.FaultFull && !s.IsStuck() && len(plan.DecideRecovery(s).Remedies) > 0
 }
 
 // runExaminations takes one record at a time, which leaves the API to those that fail over.
@@ -200,6 +232,11 @@ func (c *Controller) examine(record *plan.Record) examination {
 	obstacle, blocked := errors.AsType[obstacleError](err)
 	found.obstacle = plan.Obstacle(obstacle)
 	found.complete = err == nil || blocked
+	if blocked && obstacle.Override != api.RemedyRestorePartly && c.PrimaryIsOff(record) {
+		if hosts, err := c.survey(ctx, record, steps.Args{}); err == nil {
+			found.obstacle.Elsewhere = record.ChooseEquippedHost(hosts).Host
+		}
+	}
 	if err != nil {
 		return found
 	}

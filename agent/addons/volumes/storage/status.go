@@ -32,6 +32,9 @@ func (c *Controller) updateDownCounts() {
 		states, _ := workload.States(c.ctx) // An API that fails is a problem of its own.
 		all = append(all, states...)
 	}
+	for _, app := range all {
+		c.updatePressure(app)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, app := range all {
@@ -141,6 +144,12 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 		app.State = api.AppWaiting
 		app.Why = record.Primary.Host + " does not answer; if it stays lost for " +
 			plan.FormatDuration(c.failoverWait(record.AutoFailover)) + ", this moves to " + record.Copy.Place.Host + " by itself"
+	case recovery.Checking:
+		app.State = api.AppWaiting
+		app.Why = record.Primary.Host + " does not answer, and " + recovery.WhyManual
+	case situation.Fault == plan.FaultFull && unready >= 0:
+		app.State = api.AppDown
+		app.Why = explain(situation.Problem(recovery))
 	case situation.Fault.Silences():
 		app.State = api.AppWaiting
 		app.Why = explain(situation.Problem(recovery))
@@ -175,7 +184,8 @@ func dataProblem(record *plan.Record, state workerState, situation plan.Situatio
 	switch {
 	case !record.WantsCopies(): // No scheduled copy looks at its data, so the evidence may be outdated.
 		return nil
-	case situation.Fault == plan.FaultDisk || (situation.Fault == plan.FaultDeadMount && !found):
+	case situation.Fault == plan.FaultDisk || (situation.Fault == plan.FaultDeadMount && !found),
+		situation.Fault == plan.FaultDataGone && situation.Copy == plan.CopyUsable:
 		return new(situation.Problem(plan.DecideRecovery(situation)))
 	case !found && record.Shrunk == nil:
 		return nil
@@ -236,11 +246,14 @@ func (s *Service) Problems() []api.Problem {
 func (c *Controller) worstProblem(record *plan.Record, state workerState) *api.Problem {
 	situation := c.situationOf(record, state)
 	recovery := plan.DecideRecovery(situation)
+	if situation.IsStuck() || (situation.Fault == plan.FaultFull && !recovery.Moving) {
+		return new(situation.Problem(recovery))
+	}
 	primarySilent := record.ShouldRun() && situation.Fault.Silences()
 	// An operation is stuck while the primary is silent but not known to be off.
 	workProceeds := record.Work != nil && (!primarySilent || situation.Fault == plan.FaultOff)
 	// If that leaves pods down for long, package workloads raises the alarm.
-	if workProceeds || recovery.Moving {
+	if workProceeds || recovery.Moving || recovery.Checking {
 		return nil
 	}
 	if primarySilent {

@@ -22,9 +22,11 @@ import (
 // targetReport is what the last check has found of the host to which a workload would fail over.
 type targetReport struct {
 	host string
+	at   time.Time
 	plan.Prospect
 	// unsuitable means that another host might do better. A host that is only cordoned or booting is not unsuitable.
 	unsuitable bool
+	checked    bool // the check has got far enough to tell that
 }
 
 // unsuitableError is the error of a check whose report is unsuitable.
@@ -37,7 +39,10 @@ func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Recor
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if w := c.workers[record.Name]; w != nil {
-		w.state.target = report
+		// A check that has failed disproves nothing.
+		if last := w.state.target; report.checked || !last.unsuitable || last.host != place.Host {
+			w.state.target = report
+		}
 	}
 	if err == nil && report.Lacks != "" && !offTargetCheck {
 		err = errors.New(report.Lacks)
@@ -51,7 +56,7 @@ func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Recor
 // examineTarget fails unless the primary can silence the pods, they need no data that the copy lacks, and the
 // scheduler would put them on the host of place. It then reports what that host has for them.
 func (c *Controller) examineTarget(ctx context.Context, record *plan.Record, place plan.Place) (targetReport, error) {
-	report := targetReport{host: place.Host}
+	report := targetReport{host: place.Host, at: time.Now()}
 	templates, uncopied, err := c.findUncopied(ctx, record, place)
 	if err != nil {
 		return report, err
@@ -67,11 +72,13 @@ func (c *Controller) examineTarget(ctx context.Context, record *plan.Record, pla
 		return report, err
 	}
 	if why := cmp.Or(host.Unavailable, host.Pinned); why != "" {
-		report.unsuitable = host.Pinned != ""
+		report.unsuitable = host.Pinned != "" || host.Full
+		report.checked = report.unsuitable
 		return report, errors.New(cannotStart(place, why))
 	}
 	report.Prospect, err = c.askAndJudge(ctx, record, templates.Needs(), place)
 	report.unsuitable = report.Lacks != ""
+	report.checked = err == nil
 	return report, err
 }
 

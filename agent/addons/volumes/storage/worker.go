@@ -38,6 +38,8 @@ type worker struct {
 	returnBeganAt  time.Time // see [Task.followUnusedCopy]
 	useCheckedAt   time.Time // see [Task.useCheckDue]
 	podWait        podWait
+	refillFailures int
+	primaryIsEmpty bool // see [Task.refillReplacement]
 
 	failoverRequests chan guardReport   // from the guard; holds at most one
 	stopGuard        context.CancelFunc // nil = it has no guard
@@ -60,8 +62,10 @@ type workerState struct {
 	deadMountOn   string     // the primary, if the last copy has found [steps.Facts.DeadMount]
 	override      api.Remedy // the restore that succeeds after a recovery has failed
 	examined      examination
-	downReason    string // why it does not run
-	downChecks    int    // how many checks in a row have found it down
+	pressure      pressure
+	revisedAt     time.Time // when revision last changed, as it does with each step
+	downReason    string    // why it does not run
+	downChecks    int       // how many checks in a row have found it down
 
 	revision        steps.Revision // of record
 	guard           guardReport
@@ -211,10 +215,14 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	// No host that answers has a newer record, so other goroutines may rely on this one.
 	c.updateState(w, func(state *workerState) {
 		state.record = stored.Clone()
+		if state.revision != stored.stamp.Revision {
+			state.revisedAt = time.Now()
+		}
 		state.revision = stored.stamp.Revision
 		state.verified = true
 	})
 	wait.Wake(c.recordLoaded)
+	task.noteReplacedHosts()
 	// Data that was hidden from pods during a restore of the cluster is now safe to use.
 	if err := task.ReleaseData(ctx); err != nil {
 		return 0, err
@@ -243,7 +251,7 @@ func (t *Task) act(ctx context.Context) (time.Duration, error) {
 		return 0, t.save(ctx)
 	}
 	// The guard, a goroutine that watches the primary, may have requested an automatic failover.
-	if t.beginFailover() {
+	if t.beginFailover() || t.leaveFullHost(ctx) || t.refillReplacement(ctx) {
 		return 0, t.save(ctx)
 	}
 	if changed, err := t.followUnusedCopy(ctx); err != nil {
@@ -274,6 +282,9 @@ func (t *Task) act(ctx context.Context) (time.Duration, error) {
 	pause, err := t.maintainCopies(ctx, hosts)
 	if record.ReturnTo.Host != "" {
 		pause = min(pause, waitingPoll)
+	}
+	if t.awaitsRefill() && t.worker.primaryIsEmpty {
+		pause = min(pause, watchEvery)
 	}
 	if pullBlocksFailover {
 		pause = min(pause, RetryAfter)

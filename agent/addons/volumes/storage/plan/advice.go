@@ -59,7 +59,6 @@ func (s Situation) typeLost() string { return "type `sudo relevo lost " + s.Host
 
 func (s Situation) describe(remedy api.Remedy) string {
 	host := s.Host.Host
-	fromBackup := api.AppCommand("restore", s.Name, "--from FILE")
 	switch remedy {
 	case api.RemedySwitchOn:
 		if s.Membership == Departed {
@@ -78,6 +77,21 @@ func (s Situation) describe(remedy api.Remedy) string {
 		return "check the data disk of " + host + ", and reboot that host: running pods keep a dead mount. Or replace the disk (docs/disks.md)"
 	case api.RemedyReboot:
 		return "reboot " + host + ", so that its pods get the disk again"
+	case api.RemedyMove:
+		return api.AppCommand("move", s.Name) + " takes it to another host without loss"
+	case api.RemedyMakeRoom:
+		return "make room on " + host + ", whose kubelet takes pods again some minutes later"
+	case api.RemedyUnblock:
+		return "remove what blocks relevo, which keeps trying: " + s.Stuck
+	}
+	return s.describeLossy(remedy)
+}
+
+// describeLossy describes the remedies that do without the last writes.
+func (s Situation) describeLossy(remedy api.Remedy) string {
+	host := s.Host.Host
+	fromBackup := api.AppCommand("restore", s.Name, "--from FILE")
+	switch remedy {
 	case api.RemedyDeclareLost:
 		age := "less than a minute" // A text that changed every second would be notified every second.
 		if s.CopyAge >= time.Minute {
@@ -90,6 +104,19 @@ func (s Situation) describe(remedy api.Remedy) string {
 		return "switch " + s.CopyHost + " on, which has its copy; then " + s.typeLost()
 	case api.RemedyEquipCopyHost:
 		return "give " + s.CopyHost + " what its pods need, and it moves by itself"
+	case api.RemedyEquipAndLost:
+		return "give " + s.CopyHost + " what its pods need, pull the plug of " + host + ", and " + s.typeLost()
+	case api.RemedyEquipAndRestore:
+		return "give another host what it needs (" + s.Obstacle.Why + "), and type " + RestoreCommand(s.Name, remedy)
+	case api.RemedyMakeNode:
+		return "it returns by itself once " + host + " is a ready Node; with k3s, `sudo relevo deploy k3s` makes it one"
+	case api.RemedyUntie:
+		return host + " was removed: move its devices to another host, and take its name, paths and volumes out of the service"
+	case api.RemedyRestoreCopy:
+		if s.Obstacle.Elsewhere != "" {
+			return RestoreCommand(s.Name, remedy) + " starts it on " + s.Obstacle.Elsewhere
+		}
+		return RestoreCommand(s.Name, remedy) + " starts it from its copy"
 	case api.RemedyRestore:
 		return RestoreCommand(s.Name, remedy) + " tries " + s.CopyHost + " nevertheless"
 	case api.RemedyRestoreInPlace:
@@ -102,6 +129,9 @@ func (s Situation) describe(remedy api.Remedy) string {
 	case api.RemedyRestoreOlder:
 		return api.AppCommand("restore", s.Name, "--dry-run") + " lists older data"
 	case api.RemedyRestoreBackup:
+		if s.Fault == FaultOff {
+			return fromBackup + " brings the data of a backup back"
+		}
 		return s.typeLost() + " if it is off; " + fromBackup + " then brings the data of a backup back"
 	case api.RemedySalvageAndBackup:
 		return "no other host has a usable copy, so save what can still be read in " + DataFolder(s.Name, s.Host) +
@@ -110,18 +140,44 @@ func (s Situation) describe(remedy api.Remedy) string {
 	return string(remedy)
 }
 
+// Evidence describes [FaultFull] and [FaultDataGone], which only the record's worker finds. It returns "" for any other.
+func (s Situation) Evidence() string {
+	switch s.Fault {
+	case FaultFull:
+		return s.Host.Host + " has too little " + s.Shortage + " to run it"
+	case FaultDataGone:
+		return "its data is gone from " + s.Host.Host
+	}
+	return ""
+}
+
 // Problem describes the fault of a record's host, with the remedies of r.
 func (s Situation) Problem(r Recovery) api.Problem {
 	host := s.Host.Host
 	subject := api.AppSubject(s.Name)
 	var code api.Code
 	var what, why string
-	switch s.Fault {
-	case FaultDisk:
+	switch {
+	case s.IsStuck():
+		code = api.CodeAppStuck
+		what = "the work on " + subject + " is stuck"
+		why = s.Stuck
+	case s.Fault == FaultFull:
+		code = api.CodeAppDown
+		what = subject + " cannot run on " + host
+		why = s.Evidence()
+		if s.Obstacle.Why != "" {
+			why += ", and it cannot move: " + s.Obstacle.Why
+		}
+	case s.Fault == FaultDataGone:
+		code = api.CodeAppData
+		what = subject + " may have lost its data"
+		why = s.Evidence()
+	case s.Fault == FaultDisk:
 		code = api.CodeAppData
 		what = subject + " may have lost its data"
 		why = "the disk of " + host + " has failed, so its data cannot be copied or moved"
-	case FaultDeadMount:
+	case s.Fault == FaultDeadMount:
 		code = api.CodeAppDown
 		what = subject + " cannot reach its data"
 		why = "its disk on " + host + " has dropped off and is back, but its pods still have the former mount"
@@ -138,7 +194,7 @@ func (s Situation) Problem(r Recovery) api.Problem {
 		Do:       s.Advice(r.Remedies),
 		Remedies: api.JoinRemedies(r.Remedies),
 	}
-	copyIsReady := s.Copy == CopyUsable && (p.Code == api.CodeAppWaitsLost || p.Code == api.CodeAppData)
+	copyIsReady := s.Copy == CopyUsable && (p.Code == api.CodeAppWaitsLost || s.Fault == FaultDisk)
 	switch {
 	case copyIsReady && r.NeedsHost():
 		p.Case = api.CaseTied

@@ -16,9 +16,16 @@ const (
 
 // AutoFailover has the settings of an automatic failover.
 type AutoFailover struct {
-	Wait    time.Duration `json:"wait,omitempty"`   // the least silence of the host; the lease sets another minimum
-	MaxLoss time.Duration `json:"max_loss"`         // a copy that lacks more waits for the owner
-	Pulled  string        `json:"pulled,omitempty"` // the second host and the release whose images it has fetched
+	Wait     time.Duration `json:"wait,omitempty"`     // the least silence of the host; the lease sets another minimum
+	MaxLoss  time.Duration `json:"max_loss"`           // a copy that lacks more waits for the owner
+	Pulled   string        `json:"pulled,omitempty"`   // the second host and the release whose images it has fetched
+	LeftFull time.Time     `json:"left_full,omitzero"` // when it last began to leave a full host
+}
+
+// MayLeaveFullHost reports whether the workload moves by itself from a host that is too full to run it. It does so
+// once a day at most, since it may be what fills each host.
+func (r *Record) MayLeaveFullHost(now time.Time) bool {
+	return r.CanFailOver() && r.Work == nil && now.Sub(r.AutoFailover.LeftFull).Abs() > 24*time.Hour
 }
 
 // NeedsLease reports whether automatic failover is in effect, so that the primary has to hold a lease.

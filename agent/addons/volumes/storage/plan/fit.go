@@ -17,6 +17,7 @@ type HostInfo struct {
 	Unavailable       string // why nothing is known of it, or why it takes no pod
 	Pinned            string // why the scheduler would not put the pods there
 	Lacks             string // see [Prospect]
+	Full              bool   // its kubelet evicts pods
 	Architecture      string
 	UnrequestedMemory int64 // the memory that pods may still request
 	Master            bool
@@ -83,6 +84,13 @@ func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why
 		)
 	})
 	return best.Place, nil
+}
+
+// ChooseEquippedHost returns a host other than the primary that has all that the pods need, or the zero Place.
+func (r *Record) ChooseEquippedHost(hosts []HostInfo) Place {
+	equipped := slices.DeleteFunc(slices.Clone(hosts), func(host HostInfo) bool { return host.Lacks != "" })
+	place, _ := ChooseHost(equipped, r.Need(), "", r.Primary.Host)
+	return place
 }
 
 // rank orders the hosts that fit a workload. The lowest is preferred.

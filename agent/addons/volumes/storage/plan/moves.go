@@ -28,6 +28,9 @@ func (r *Record) noteMove(now, copied time.Time) {
 // Recovers reports whether the work, which may be nil, is about to replace the primary by a copy.
 func (w *Work) Recovers() bool { return w != nil && w.Verb != api.VerbAppMove && w.switchPending() }
 
+// Leaves reports whether the work, which may be nil, is about to move the data to another host without loss.
+func (w *Work) Leaves() bool { return w != nil && w.Verb == api.VerbAppMove && w.switchPending() }
+
 // LostWritesHost returns a former primary that may have writes which the data lacks, and on which the owner has not
 // decided. It returns "" if there is none.
 func (r *Record) LostWritesHost() string {

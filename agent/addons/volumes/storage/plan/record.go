@@ -38,6 +38,8 @@ type Record struct {
 	// ReturnTo is the lost host, for as long as the copy that has replaced its data is not known to be used.
 	ReturnTo    Place  `json:"return_to,omitzero"`
 	ReturnAside string `json:"return_aside,omitempty"` // the name under which that host has set its data aside
+	// DeclaredOff is the primary from which a recovery has begun, until that host is back with its data.
+	DeclaredOff string `json:"declared_off,omitempty"`
 
 	Claims       []Claim       `json:"claims,omitempty"` // of a protected namespace
 	FormerClaims []FormerClaim `json:"former,omitempty"`

@@ -20,6 +20,8 @@ const (
 	FaultDisk            // its agent answers, and its system disk has failed
 	FaultDataDisk        // only the disk with the data has failed
 	FaultDeadMount       // that disk is back, and the pods still have its former mount
+	FaultFull            // it works, and its kubelet keeps the pods off for a shortage
+	FaultDataGone        // it works, and lacks the data, as after a replacement
 )
 
 // Silences reports whether the host's agent does not answer.
@@ -66,16 +68,21 @@ type Situation struct {
 	Copy       CopyState
 	CopyHost   string
 	CopyAge    time.Duration
-	Obstacle   Obstacle       // to `relevo lost`
+	Obstacle   Obstacle       // to `relevo lost`; with FaultFull, to a move
 	Failed     Obstacle       // of the last operation
 	Recovering bool           // see [Work.Recovers]
+	Leaving    bool           // see [Work.Leaves]
+	Refills    bool           // with FaultDataGone, relevo restores it once the host takes pods
+	Shortage   string         // with FaultFull, what the host is short of
+	Stuck      string         // why a step of its work has been failing for a while
 	Failover   *FailoverState // nil = it has no automatic failover
 }
 
 // Obstacle is why a service does not start from its copy.
 type Obstacle struct {
-	Why      string
-	Override api.Remedy // the restore that starts it nevertheless; "" = none is known
+	Why       string
+	Override  api.Remedy // the restore that starts it nevertheless; "" = none is known
+	Elsewhere string     // another host that could run it, to which a restore would go on
 }
 
 // FailoverState is how far the automatic failover of a service is.
@@ -86,6 +93,7 @@ type FailoverState struct {
 	Possible   bool     // see [Record.CanFailOver]
 	Begun      bool
 	Paused     bool
+	Unchecked  bool   // this master does not know yet whether the pods could start on the second host
 	Unsuitable bool   // the pods could not start on the second host
 	Lacks      string // what that lacks for them
 }
@@ -96,18 +104,48 @@ type Recovery struct {
 	Why       string
 	WhyManual string       // why its automatic failover would not begin
 	Moving    bool         // relevo is bringing it back, or only time has to pass
-	Remedies  []api.Remedy // alternatives, the safest first; none without a fault, or while it is moving
+	Checking  bool         // relevo is finding out whether it can
+	Remedies  []api.Remedy // alternatives, the safest first; none if nothing is wrong, or while it is moving or checking
+	// Admission has the alternatives that let an order proceed on a silent host. That takes `relevo lost` even where
+	// this alone would bring nothing back, as before the restore of a backup.
+	Admission []api.Remedy
 }
 
 // DecideRecovery is the one source of forecasts and advice for a service whose host fails. All outputs only put its
 // result into words.
 func DecideRecovery(s Situation) Recovery {
-	r := Recovery{WhyManual: s.whyManual(), Moving: s.isMoving()}
+	r := Recovery{WhyManual: s.whyManual(), Moving: s.isMoving(), Admission: s.admission()}
+	if r.Moving && s.Fault.Silences() && !s.Recovering && s.Failover.Unchecked {
+		r.Moving = false
+		r.Checking = true
+		r.WhyManual = "it is not known yet whether it can start on " + s.CopyHost
+	}
 	r.Outcome, r.Why = s.outcome(r)
-	if s.Fault != NoFault && !r.Moving {
+	switch {
+	case s.IsStuck():
+		r.Remedies = []api.Remedy{api.RemedyUnblock}
+	case s.Fault != NoFault && !r.Moving && !r.Checking:
 		r.Remedies = s.remedies(r)
 	}
 	return r
+}
+
+// IsStuck reports whether its work is held up by something other than the fault of its host.
+func (s Situation) IsStuck() bool {
+	needsHost := s.Fault == FaultSilent || s.Fault == FaultAgent || s.Fault == FaultDisk
+	return s.Stuck != "" && (!needsHost || (s.Failover != nil && s.Failover.Begun))
+}
+
+func (s Situation) admission() []api.Remedy {
+	switch {
+	case !s.Fault.Silences() || s.Fault == FaultOff:
+		return nil
+	case s.Membership == Removed:
+		return []api.Remedy{api.RemedyRejoin, api.RemedyDeclareLost}
+	case s.Fault == FaultAgent:
+		return []api.Remedy{api.RemedyStartAgent}
+	}
+	return []api.Remedy{api.RemedySwitchOn, api.RemedyDeclareLost}
 }
 
 // NeedsHost reports whether `relevo lost` would not bring the service back.
@@ -128,6 +166,10 @@ func (s Situation) whyManual() string {
 func (s Situation) isMoving() bool {
 	auto := s.Failover
 	switch {
+	case s.IsStuck():
+		return false
+	case s.Fault == FaultFull || s.Fault == FaultDataGone:
+		return s.Leaving || s.Recovering
 	case auto != nil && auto.Unsuitable:
 		return false
 	case s.Recovering && (s.Fault == FaultOff || !s.Fault.Silences()): // Otherwise it cannot stop the old pods.
@@ -175,10 +217,20 @@ func (s Situation) outcome(r Recovery) (api.Outcome, string) {
 func (s Situation) remedies(r Recovery) []api.Remedy {
 	repair := api.RemedySwitchOn
 	switch {
-	case s.Membership == Removed && s.Copy != CopyUsable:
-		return []api.Remedy{api.RemedyRestoreBackup}
 	case s.Membership == Removed:
-		repair = api.RemedyRejoin
+		return s.afterRemoval(r)
+	case s.Fault == FaultFull && s.Name != "" && s.Obstacle.Why == "":
+		return []api.Remedy{api.RemedyMove, api.RemedyMakeRoom}
+	case s.Fault == FaultFull:
+		return []api.Remedy{api.RemedyMakeRoom}
+	case s.Fault == FaultDataGone && s.Copy != CopyUsable:
+		return []api.Remedy{api.RemedyRestoreOlder}
+	case s.Fault == FaultDataGone && s.Refills:
+		return []api.Remedy{api.RemedyMakeNode}
+	case s.Fault == FaultDataGone && s.isPartlyCopied():
+		return []api.Remedy{api.RemedyRestorePartly}
+	case s.Fault == FaultDataGone:
+		return []api.Remedy{api.RemedyRestoreCopy}
 	case s.Fault == FaultAgent:
 		return []api.Remedy{api.RemedyStartAgent}
 	case s.Fault == FaultKubelet:
@@ -200,10 +252,33 @@ func (s Situation) remedies(r Recovery) []api.Remedy {
 	}
 }
 
+// afterRemoval always has a way to do without the host. If that is not known to be off, it may also join again.
+func (s Situation) afterRemoval(r Recovery) []api.Remedy {
+	way := s.withoutHost(r)
+	switch {
+	case s.Name != "" && s.Copy != CopyUsable:
+		return []api.Remedy{api.RemedyRestoreBackup}
+	case way == "" && (s.Name == "" || s.Tied != ""):
+		way = api.RemedyUntie
+	case s.Fault == FaultOff && s.Obstacle.Why != "" && (way == "" || way == api.RemedyRestore):
+		way = api.RemedyEquipAndRestore
+	case way == "" || way == api.RemedyEquipCopyHost:
+		way = api.RemedyEquipAndLost
+	}
+	if s.Fault == FaultOff {
+		return []api.Remedy{way}
+	}
+	return []api.Remedy{api.RemedyRejoin, way}
+}
+
+func (s Situation) isPartlyCopied() bool {
+	return s.Name != "" && (s.Uncopied != "" || s.Obstacle.Override == api.RemedyRestorePartly)
+}
+
 // withoutHost returns how the service can run on another host, or "".
 func (s Situation) withoutHost(r Recovery) api.Remedy {
 	recorded := s.Name != ""
-	partlyCopied := recorded && (s.Uncopied != "" || s.Obstacle.Override == api.RemedyRestorePartly)
+	partlyCopied := s.isPartlyCopied()
 	switch {
 	case s.Membership == Stranger || s.Tied != "" || s.NoMaster != "":
 		return ""
@@ -213,6 +288,8 @@ func (s Situation) withoutHost(r Recovery) api.Remedy {
 		return ""
 	case s.Fault == FaultOff && partlyCopied:
 		return api.RemedyRestorePartly
+	case s.Fault == FaultOff && s.Obstacle.Elsewhere != "":
+		return api.RemedyRestoreCopy
 	case s.Fault == FaultOff && s.Obstacle.Why != "":
 		return s.Obstacle.Override
 	case s.Fault == FaultOff:

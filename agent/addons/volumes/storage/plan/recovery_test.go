@@ -17,6 +17,14 @@ func TestDecideRecovery(t *testing.T) {
 		held := Decision{Reason: ReasonLeaseHeld, Err: errors.New("its lease is held")}
 		s.Failover = &FailoverState{Forecast: held, Last: held, Overdue: true}
 	}
+	unchecked := func(s *Situation) { s.Failover = &FailoverState{Possible: true, Unchecked: true} }
+	removed := func(s *Situation) {
+		lacks(s)
+		s.Membership = Removed
+	}
+	unrecorded := func(s *Situation) {
+		*s = Situation{Fault: s.Fault, Membership: Removed, Replacement: api.Forecast{Outcome: api.OutcomeStaysDown}}
+	}
 	for i, c := range []struct {
 		fault    Fault
 		change   func(*Situation)
@@ -29,6 +37,10 @@ func TestDecideRecovery(t *testing.T) {
 		{FaultSilent, lacks, api.OutcomeStaysDown, "switch-on", true},
 		{FaultSilent, partial, api.OutcomeStaysDown, "switch-on abandon-uncopied", true},
 		{FaultSilent, leaseHeld, api.OutcomeMoves, "", false},
+		{FaultSilent, unchecked, api.OutcomeWaits, "", false},
+		{FaultSilent, removed, api.OutcomeStaysDown, "rejoin equip-and-lost", true},
+		{FaultOff, removed, api.OutcomeStaysDown, "equip-and-restore", false},
+		{FaultOff, unrecorded, api.OutcomeStaysDown, "untie", false},
 		{FaultAgent, leaseHeld, api.OutcomeWaits, "start-agent", false},
 		{FaultOff, plain, api.OutcomeWaits, "switch-on restore", false},
 		{FaultOff, lacks, api.OutcomeStaysDown, "switch-on restore", false},

@@ -56,6 +56,7 @@ type ImagePull struct {
 	At      time.Time `json:"at"`
 	Images  []string  `json:"images"`
 	Failed  bool      `json:"failed,omitempty"`  // the host cannot get one of them
+	Culprit string    `json:"culprit,omitempty"` // that image; older releases do not name it
 	Fetched bool      `json:"fetched,omitempty"` // with neither, the attempt has shown nothing
 	Refused bool      `json:"refused,omitempty"` // by a quota or policy, so the next attempt is likely to show nothing either
 }
@@ -126,7 +127,7 @@ func (p *Prospect) checkImage(image podspec.Image, offer Offer) {
 	case tried && offer.LastPull.Fetched: // The list lags, or is cut off. If the image is gone, the next pull shows it.
 	case image.Policy == podspec.PullNever && listIsComplete:
 		p.lack("it needs the image %s, which %s lacks and never pulls: import it there", image.Name, offer.Host)
-	case tried && offer.LastPull.Failed:
+	case tried && offer.LastPull.Failed && cmp.Or(offer.LastPull.Culprit, image.Name) == image.Name:
 		p.lack("it needs the image %s, which %s cannot pull: import it there, or push it to a registry", image.Name, offer.Host)
 	default:
 		p.risk("%s has not fetched the image %s", offer.Host, image.Name)

@@ -88,3 +88,11 @@ func TestUnfinishedPullIsRepeated(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheFailedImageIsBlamed(t *testing.T) {
+	needs := podspec.Needs{Images: []podspec.Image{{Name: "sound:1"}, {Name: "built:1"}}}
+	pull := ImagePull{Images: []string{"sound:1", "built:1"}, Failed: true, Culprit: "built:1"}
+	if got := JudgeStart(needs, Offer{LastPull: pull}).Lacks; !strings.Contains(got, "built:1") {
+		t.Error(got)
+	}
+}

@@ -52,7 +52,7 @@ func (w *Work) ContinueTo(place Place) {
 	w.Onward = place
 }
 
-// beginMoveOfIdleData begins a move of data that no pod uses, to a host that has run the pods before.
+// beginMoveOfIdleData begins a move of data that no pod uses. It pulls no image first, since no pod is stopped.
 func (r *Record) beginMoveOfIdleData(to Place, ticket string) {
 	r.setWork(&Work{Verb: api.VerbAppMove, Steps: []string{Stop, CopyData, Activate, Switch, Start, Await}, Target: to, Ticket: ticket})
 }

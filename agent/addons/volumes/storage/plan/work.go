@@ -40,6 +40,7 @@ func (r *Record) setWork(work *Work) {
 	r.Work = work
 	r.Failed = nil
 	r.Warnings = nil
+	r.DeclaredOff = ""
 	r.AddPlace(r.Primary)
 	r.AddPlace(r.CopyTarget)
 	r.AddPlace(work.Target)
@@ -87,6 +88,7 @@ func (r *Record) switchPrimary(now time.Time) {
 	copied := r.Copy.Copy // The previous step, Activate, has turned this copy into the target's data.
 	r.noteMove(now, copied.At)
 	r.Primary = work.Target
+	r.DeclaredOff = ""
 	r.Copy = nil
 	r.LastRecovery = nil
 	work.From = from
@@ -242,6 +244,7 @@ func (r *Record) beginRecovery(rules Rules, ticket string) {
 		ticket = work.Ticket
 	}
 	r.Begin(rules, api.VerbLost, r.Copy.Place, nil, ticket) // nil: the release stays the same.
+	r.DeclaredOff = r.Primary.Host
 }
 
 // HandleHostsOff reacts to hosts that are known to be off, and reports whether it has changed the record. If the work

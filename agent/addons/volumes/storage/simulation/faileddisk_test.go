@@ -124,7 +124,7 @@ func TestAdviceAfterRefusedLostWorks(t *testing.T) {
 		o.types("lost n2")
 		o.pass(time.Minute)
 		o.types("app restore notes")
-		o.servesOn("n3")
+		o.servesOn("n4") // It has the device.
 	})
 	volumeScenario(t, func(o *operator) {
 		o.must("volume protect notes --copy-on n3")

@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -59,7 +60,7 @@ func (w *world) control() {
 		version = 1
 	}
 	if p := w.Pod; p != nil {
-		p.Deleting = p.Deleting || p.Version != version
+		p.Deleting = p.Deleting || p.Version != version || w.machine(p.Node).full
 		if p.Deleting && p.Node == "" || w.Off[p.Node] {
 			w.Pod = nil
 		}
@@ -68,7 +69,7 @@ func (w *world) control() {
 		w.Pod = &pod{UID: fmt.Sprintf("%032d", w.next()), Version: version}
 	}
 	for _, h := range w.machines {
-		if w.Pod != nil && w.Pod.Node == "" && w.admits(h.name) && !w.Off[h.name] {
+		if w.Pod != nil && w.Pod.Node == "" && w.admits(h.name) && !w.Off[h.name] && !h.full {
 			w.Pod.Node = h.name
 		}
 	}
@@ -168,6 +169,8 @@ func (k fakeKube) Merge(ctx context.Context, path string, patch, into any) error
 		switch node, isNode := strings.CutPrefix(path, "/api/v1/nodes/"); {
 		case isNode && k.machine(node).noNode:
 			return &kube.StatusError{Code: http.StatusNotFound}
+		case isNode && k.webhookDown:
+			return errors.New("failed calling webhook")
 		case isNode:
 			k.Labelled[node] = p.Metadata.Labels[k.names().NodeLabel] != ""
 		case path == deploymentPath+"/scale":
@@ -254,6 +257,10 @@ func (w *world) node(name string) kube.Node {
 	n := kube.Node{Name: name, Address: name, Architecture: "arm64", Memory: "1Gi", Off: w.Off[name], Unheard: w.machine(name).deadKubelet, Labels: map[string]string{"kubernetes.io/hostname": name}}
 	n.Boot = fmt.Sprint(w.machine(name).kubeletBoot)
 	n.Unheard = n.Unheard || w.machine(name).unseen
+	if w.machine(name).full {
+		n.Pressure = "disk space"
+		n.Closed = "its disk is too full"
+	}
 	if w.Labelled[name] {
 		n.Labels[w.names().NodeLabel] = plan.Here
 	}

@@ -194,6 +194,8 @@ var startHazards = []struct {
 	{"host evidence", "WRITES UNDONE", runsUnreported},
 	{"return", "STAYS DOWN", neverStartsOnCopy},
 	{"target check", "STRANDED", losesHostWithOnlyImage},
+	{"move limit", "FLAPPING", fillsEachHost},
+	{"vouching", "UNVOUCHED", replacedWhileCutOff},
 }
 
 func TestPodsThatStartBadly(t *testing.T) {
@@ -264,7 +266,9 @@ func TestWaitingSparesTheAPI(t *testing.T) {
 func TestLostLeavesWhatCannotStart(t *testing.T) {
 	for _, insists := range []bool{false, true} {
 		scenario(t, func(o *operator) {
-			os.Remove(o.machine("n3").run + device)
+			for _, other := range []string{"n1", "n3", "n4"} {
+				os.Remove(o.machine(other).run + device)
+			}
 			o.types("lost n2")
 			o.pass(time.Minute)
 			o.reports(api.CodeAppWaitsRestore, "switch n2 on")

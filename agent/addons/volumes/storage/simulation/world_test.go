@@ -66,6 +66,7 @@ type machine struct {
 	slowHook        bool // the pod runs there, and its kubelet does not report that
 	slowPull        bool // its pulls do not end
 	noImage         bool // it cannot pull the image
+	full            bool // its kubelet evicts pods
 	boots           int
 	mounts          int  // of its data disk
 	tight           bool // its disk has no room for the data beside a copy
@@ -134,7 +135,8 @@ type world struct {
 	alsoMounts     string // a further claim of its pod
 	denies         int    // the status with which the API answers all requests; 0 = it works
 	refusesVolumes bool
-	cutAt          int // the power is cut before this write or root step; 0 = it is not
+	webhookDown    bool // no Node can be changed
+	cutAt          int  // the power is cut before this write or root step; 0 = it is not
 	isCut          bool
 
 	written   string            // the log that the application must find
