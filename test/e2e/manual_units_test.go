@@ -83,12 +83,12 @@ func TestManualUnits(t *testing.T) {
 		ok(t, dead.PowerCut(within(t, 30*time.Second)))
 		c.waitMasterSeenBy(time.Minute, n4, s.Term+1)
 		board := c.addBoard("n5")
-		steps := manualLines(t, "operate.md", "Replace a host")
-		m := joinLine.FindStringSubmatch(n4.typeManual(t, steps[:1], "pi3", dead.Name))
+		steps := manualLines(t, "lost-host.md", "Replace a host")
+		m := joinLine.FindStringSubmatch(n4.typeManual(t, steps[:1], "pi2", dead.Name))
 		if m == nil {
 			t.Fatal("the manual's first line printed no token")
 		}
-		c.copyLacking(board, board.typeManual(t, steps[1:2], "pi3", dead.Name, "1K3Q9ZXW-…", m[1]+" --candidate"))
+		c.copyLacking(board, board.typeManual(t, steps[1:2], "pi2", dead.Name, "1K3Q9ZXW-…", m[1]+" --candidate"))
 		for i, n := range c.nodes {
 			if n == dead {
 				c.nodes[i] = board

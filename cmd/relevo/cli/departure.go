@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/setup"
@@ -12,7 +12,8 @@ import (
 )
 
 // confirmDeparture warns and asks if applications depend on a host that is about to go; "" = the agent's host.
-func confirmDeparture(ctx context.Context, c *api.Client, node string, d setup.Dialogue) error {
+// With off it has just been declared off, and that plan has covered the applications which ran on it.
+func confirmDeparture(ctx context.Context, c *api.Client, node string, off bool, d setup.Dialogue) error {
 	apps, err := c.Apps(ctx)
 	if err != nil || len(apps.WithNamespaces()) == 0 {
 		return nil // an agent without applications, or an error that the request itself reports better
@@ -26,6 +27,9 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, d setup.D
 			return err
 		}
 		node = s.Node
+	}
+	if off {
+		apps = api.Apps{Apps: slices.DeleteFunc(apps.WithNamespaces(), func(x api.App) bool { return x.Board == node })}
 	}
 	warnings := apps.WarnWithout(node)
 	if len(warnings) == 0 {
@@ -44,27 +48,12 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, d setup.D
 	return errors.New("nothing was changed: move the applications as advised above, or add --yes")
 }
 
-// describeCopies tells from which copy each application and protected namespace of a lost host would start.
-func (a *App) describeCopies(ctx context.Context, c *api.Client, node string) (lines []string) {
-	all, _ := c.Apps(ctx) // The order itself reports an agent that does not answer.
-	for _, x := range all.WithNamespaces() {
-		switch {
-		case !strings.EqualFold(x.Board, node) || x.State == api.AppRemoved:
-		case x.CopyBoard == "":
-			lines = append(lines, api.AppSubject(x.Name)+" has no copy, and waits for "+node)
-		default:
-			lines = append(lines, fmt.Sprintf("%s has a copy on %s that is %s old; later writes are only on %s", api.AppSubject(x.Name), x.CopyBoard, Duration(a.Now().Sub(x.Copied)), node))
-		}
-	}
-	return lines
-}
-
-// warnOfReplacement warns if a lost member, which a new host is to replace, may have the newest data. It does not
-// refuse: the same token lets the member itself join again.
-func (a *App) warnOfReplacement(ctx context.Context, node string) {
+// checkReplacement warns if a lost member, which a new host is to replace, may have the newest data. It does not
+// refuse: the same token lets the member itself join again. It reports whether `relevo deploy k3s` can set the new host up.
+func (a *App) checkReplacement(ctx context.Context, node string) (deployable bool) {
 	c, err := a.Client()
 	if err != nil {
-		return
+		return false
 	}
 	defer c.Close()
 	s, _ := c.Status(ctx) // the request for the token reports an unreachable agent
@@ -73,4 +62,5 @@ func (a *App) warnOfReplacement(ctx context.Context, node string) {
 			fmt.Fprintf(a.Stderr, "Warning: no master serves, and %s may have the newest data. Follow `relevo status` before another host uses this token.\n", node)
 		}
 	}
+	return s.Master != nil && !s.NoDeploy
 }

@@ -49,7 +49,7 @@ func TestDepartureWarnings(t *testing.T) {
 	defer client.Close()
 	for reply, continues := range map[string]bool{"\n": false, "yes\n": true} {
 		d := setup.Dialogue{In: bufio.NewReader(strings.NewReader(reply)), Out: io.Discard}
-		if err := confirmDeparture(t.Context(), client, "", d); (err == nil) != continues {
+		if err := confirmDeparture(t.Context(), client, "", false, d); (err == nil) != continues {
 			t.Errorf("after the reply %q: %v", reply, err)
 		}
 	}

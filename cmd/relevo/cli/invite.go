@@ -14,6 +14,7 @@ func newInviteCommand(a *App) *cobra.Command {
 	var f setup.Paths
 	var to string
 	var replace bool
+	var flags departure
 	cmd := &cobra.Command{
 		Use:   "invite NAME",
 		Short: "Create an invitation for another host",
@@ -26,13 +27,18 @@ func newInviteCommand(a *App) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var agent setup.Agent
+			replaced := ""
 			if replace {
+				replaced = args[0]
 				c, err := a.Client()
 				if err != nil {
 					return err
 				}
 				defer c.Close()
 				agent = setup.Agent{Client: c, By: a.Env("SUDO_USER")}
+			}
+			if err := a.prepareReplacement(cmd, replaced, flags); err != nil {
+				return err
 			}
 			inv, err := setup.Invite(cmd.Context(), f, args[0], agent)
 			if err != nil {
@@ -51,6 +57,8 @@ func newInviteCommand(a *App) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&replace, "replace", false, "let the invited host replace the member NAME, which is dead or was removed")
 	cmd.Flags().StringVarP(&to, "output", "o", "-", "`file` to write; - = standard output")
+	flags.addOff(cmd)
+	flags.addYes(cmd)
 	addPathFlags(cmd, &f, false)
 	return cmd
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -20,7 +19,7 @@ type Order struct {
 	To, Force        string // help texts of the flags; "" = the command has no such flag
 	Node             bool   // the command takes the name of a node as argument
 	Follow           bool   // the command waits for the new master
-	Departs          bool   // the command takes a host out of the cluster
+	Departs          bool   // the command takes a host out of the cluster, or out of service
 }
 
 // masterOrders are about who is the master, hostOrders about who belongs to the cluster.
@@ -54,7 +53,7 @@ var (
 		{Verb: api.VerbLeave, Use: "leave", Short: "Remove this host from the cluster", Departs: true,
 			Long:  "Remove this host from the cluster, and give its vote to another. A master hands over\nfirst, and leaves only when its successor serves.\nThe host stays away, also after a restart, until it joins again with a new token.\n`apt remove relevo` does this automatically.",
 			Force: "leave even if Kubernetes stops, or the others have no quorum to replace this host's vote"},
-		{Verb: api.VerbLost, Use: "lost NODE", Short: "Declare a host powered off, so that its pods and applications move", Node: true,
+		{Verb: api.VerbLost, Use: "lost NODE", Short: "Declare a host powered off, so that its pods and applications move", Node: true, Departs: true,
 			Long: "Declare a host powered off (manual fencing). Kubernetes reschedules its pods and frees its\n" +
 				"volumes at once, and its applications start elsewhere from their newest copy. Unplug it\n" +
 				"first: a host that is only partitioned keeps running its containers, so there would be two\n" +
@@ -63,7 +62,9 @@ var (
 				"and protected volumes, and only these move."},
 		{Verb: api.VerbRemove, Use: "remove NODE", Short: "Remove a lost host from the cluster", Node: true, Departs: true,
 			Long: "Remove a host that has failed and will not come back. Another host gets its vote, its\n" +
-				"certificate is refused from then on, and the gossip key is changed.",
+				"certificate is refused from then on, and the gossip key is changed.\n\n" +
+				"It shows what its services lose, and starts them elsewhere as `relevo lost` does, once you\n" +
+				"confirm that its plug is pulled: at the prompt, or with --off. Otherwise its pods are left alone.",
 			Force: "remove it although it may have the newest data or is alive, for instance because it was stolen; credentials and tokens created on it are revoked"},
 	}
 )
@@ -91,9 +92,15 @@ func (o Order) Command(a *App) *cobra.Command {
 	if o.Force != "" {
 		cmd.Flags().BoolVar(&req.Force, "force", false, o.Force)
 	}
-	var yes bool
+	var flags departure
 	if o.Departs {
-		cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask if applications depend on the host")
+		flags.addYes(cmd)
+	}
+	switch o.Verb {
+	case api.VerbRemove:
+		flags.addOff(cmd)
+	case api.VerbLost:
+		cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "only show what becomes of its services")
 	}
 	var wait *masterWait
 	if o.Follow {
@@ -110,14 +117,13 @@ func (o Order) Command(a *App) *cobra.Command {
 		}
 		defer c.Close()
 		if o.Departs {
-			d := setup.Dialogue{In: Interactive(cmd.InOrStdin()), Out: a.Stderr, Yes: yes || req.Force}
-			if err := confirmDeparture(cmd.Context(), c, req.To, d); err != nil {
+			if err := a.prepareOrder(cmd, c, req, flags); err != nil {
 				return err
 			}
 		}
-		var copies []string
-		if o.Verb == api.VerbLost { // Afterwards they are in use.
-			copies = a.describeCopies(cmd.Context(), c, req.To)
+		if req.DryRun {
+			fmt.Fprintln(a.Stdout, "Nothing was changed.")
+			return nil
 		}
 		begin := a.Now()
 		done, err := c.Do(cmd.Context(), req)
@@ -126,9 +132,6 @@ func (o Order) Command(a *App) *cobra.Command {
 		}
 		if done.Text != "" {
 			fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
-		}
-		for _, line := range copies {
-			fmt.Fprintln(a.Stdout, sanitize.Printable(line))
 		}
 		if !o.Follow || wait.off() {
 			return nil

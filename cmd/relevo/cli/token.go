@@ -47,6 +47,9 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 	argumentFor(cmd, "node", "NAME")
 	cmd.Flags().StringVar(&replace, "replace", "", "let a new host replace the dead member `NODE`, whose certificates are refused then")
 	cmd.Flags().BoolVar(&spec.Guest, "guest", false, "hosts that join with it are guests: read-only members without a vote")
+	var flags departure
+	flags.addOff(cmd)
+	flags.addYes(cmd)
 	name := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if err := name(cmd, args); err != nil || replace == "" || spec.Node == "" && !spec.Guest {
@@ -55,9 +58,10 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 		return fmt.Errorf("--replace %s lets a new host take the name and the vote of %[1]s: leave --node, NAME and --guest out", replace)
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		deployable := false
 		if replace != "" {
 			spec.Node, spec.Replace = replace, true
-			a.warnOfReplacement(cmd.Context(), replace)
+			deployable = a.checkReplacement(cmd.Context(), replace)
 		}
 		if spec.Uses < 1 {
 			return fmt.Errorf("--uses %d: such a token would let no host in; leave --uses out for one host, or write how many: `relevo token create --uses 3`", spec.Uses)
@@ -66,6 +70,9 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 			return fmt.Errorf("--ttl: %v is too short, since a token is valid for at least 1s: use more, or leave --ttl out for a day", time.Duration(ttl))
 		}
 		if err := a.checkFree(cmd.Context(), spec); err != nil {
+			return err
+		}
+		if err := a.prepareReplacement(cmd, replace, flags); err != nil {
 			return err
 		}
 		spec.TTL = time.Duration(ttl).Seconds()
@@ -77,17 +84,22 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 			fmt.Fprintln(a.Stdout, sanitize.Printable(done.Token))
 			return nil
 		}
+		arguments := done.Token
 		whom := "one host"
 		switch {
 		case spec.Node != "":
 			whom = spec.Node + " alone"
+			arguments += " --node " + spec.Node // The new host may have any host name.
 		case spec.Uses != 1:
 			whom = fmt.Sprintf("%d hosts", spec.Uses)
 		}
 		if spec.Guest {
 			whom += ", as a guest: it sees everything and decides nothing"
 		}
-		fmt.Fprintf(a.Stdout, "On the new host:\n\n  sudo relevo join %s\n\nThe token is %s, for %s.\n", sanitize.Printable(done.Token), sanitize.Printable(done.Text), whom)
+		fmt.Fprintf(a.Stdout, "On the new host:\n\n  sudo relevo join %s\n\nThe token is %s, for %s.\n", sanitize.Printable(arguments), sanitize.Printable(done.Text), whom)
+		if deployable {
+			fmt.Fprint(a.Stdout, "\nIf the new host lacks k3s, type here afterwards:\n\n  sudo relevo deploy k3s\n")
+		}
 		return nil
 	}
 	return cmd
