@@ -28,7 +28,10 @@ func (s Status) Incidents() (all []Incident) {
 			continue
 		}
 		group := slices.DeleteFunc(slices.Clone(s.Problems), func(other Problem) bool { return other.Incident != p.Incident })
-		lead := max(0, slices.IndexFunc(group, Problem.LeadsIncident))
+		lead := slices.IndexFunc(group, Problem.LeadsIncident)
+		if lead < 0 { // After a shutdown, for example, a volume has the advice that matters.
+			lead = max(0, slices.IndexFunc(group, func(p Problem) bool { return p.Remedies != "" }))
+		}
 		incident := Incident{Problem: group[lead], Workloads: s.Workloads.Of(p.Incident)}
 		incident.Severity = p.Severity
 		incident.Related = FoldApps(slices.Delete(group, lead, lead+1))

@@ -210,7 +210,7 @@ func (k *kubeCluster) MarkOff(ctx context.Context, host, addr, why string) error
 	case i < 0:
 		return fmt.Errorf("Kubernetes has no Node of %s, so nothing waits for it: `kubectl get nodes` lists them", host)
 	case kubeletAnswers(ctx, nodes[i].Address):
-		return fmt.Errorf("%s is on, since it answers at %s: switch it off first, or two could write the same data", host, nodes[i].Address)
+		return fmt.Errorf("%s is on, since it answers at %s: if only its agent has stopped, type `sudo systemctl restart relevo` there; otherwise switch it off first, or two could write the same data", host, nodes[i].Address)
 	}
 	return c.MarkOff(ctx, nodes[i].Name, host, why)
 }

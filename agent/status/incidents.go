@@ -19,6 +19,7 @@ const maxAdvice = 3
 var hostEffects = []api.Code{
 	api.CodeBoardLost, api.CodeBoardSilent, api.CodeDiskFailed, api.CodeVotersAway, api.CodeNoFailoverSwitchOn, api.CodeNoFailoverVoters,
 	api.CodeNoFailoverDisk, api.CodeKubeletDown, api.CodeNodeNotReady, api.CodeAppWaits, api.CodeAppMoved, api.CodeAppCopy, api.CodeAppFailover,
+	api.CodeAppStuck,
 }
 
 // groupIncidents adds the leading problems of each incident, and marks those that belong to it.
@@ -36,14 +37,41 @@ func groupIncidents(all problemList, s api.Status) problemList {
 			}
 		}
 		if down := slices.DeleteFunc(workloads, func(w api.WorkloadStatus) bool { return !w.Alarming() }); len(down) > 0 {
-			heads = append(heads, downProblem(host, down))
+			heads = append(heads, downProblem(host, withRecordAdvice(down, all)))
 		}
 		if len(losses) > 0 {
 			heads = append(heads, lossProblem(host, losses))
 		}
 	}
 	groupSuspended(all, s.Node)
+	adviseOnDeadHosts(all, s.Workloads)
 	return append(heads, all...)
+}
+
+// withRecordAdvice gives a service without advice that of its volume, so that "wait" is said only if neither has any.
+func withRecordAdvice(down []api.WorkloadStatus, all problemList) []api.WorkloadStatus {
+	for i, w := range down {
+		for _, p := range all {
+			keepsDown := p.Remedies != "" || (p.Code == api.CodeAppData && !awaitsAcceptance(p))
+			if keepsDown && p.Values.Name == w.App {
+				down[i].Do = cmp.Or(down[i].Do, p.Do)
+			}
+		}
+	}
+	return down
+}
+
+// adviseOnDeadHosts names the commands that also bring back the services of a lost host, if the cluster has any.
+func adviseOnDeadHosts(all problemList, summary *api.WorkloadSummary) {
+	if summary == nil || summary.Total == 0 {
+		return
+	}
+	for i, p := range all {
+		if p.Code == api.CodeBoardLost && p.Do == lostAdvice(p.Values.Node) {
+			all[i].Do = fmt.Sprintf("check its power and its network; if it is gone for good, pull its plug and type "+
+				"`sudo relevo remove %[1]s --off`, or `sudo relevo token create --replace %[1]s --off` for a new host", p.Values.Node)
+		}
+	}
 }
 
 // awaitsAcceptance reports whether a problem ends with [api.VerbAcceptLoss].
@@ -63,7 +91,8 @@ func incidentHosts(all problemList, summary *api.WorkloadSummary) (hosts []strin
 		}
 	}
 	for _, p := range all {
-		if awaitsAcceptance(p) {
+		// The services of a host that was shut down raise no alarm at first, but their volumes wait.
+		if awaitsAcceptance(p) || isKind(p, []api.Code{api.CodeAppWaits}) {
 			hosts = append(hosts, p.Values.Node)
 		}
 	}

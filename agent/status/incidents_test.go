@@ -48,3 +48,26 @@ func TestCutOffHostHasOneIncident(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestShutdownIsOneIncident(t *testing.T) {
+	var all problemList
+	for _, code := range []api.Code{api.CodeNoFailoverSwitchOn, api.CodeBoardLost, api.CodeWritesUnprotected} {
+		all.warn(code, about{Node: "n2"}, "", "", "")
+	}
+	for _, name := range []string{"ns.a", "ns.b"} {
+		all = append(all, api.Problem{Code: api.CodeAppWaitsLost, Values: about{Node: "n2", Name: name}, Remedies: "switch-on"})
+	}
+	s := api.Status{Workloads: &api.WorkloadSummary{Total: 2, Returning: 2}}
+	s.Problems = groupIncidents(all, s)
+	if got := s.Incidents(); len(got) != 1 || got[0].Code != api.CodeAppWaitsLost {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestNoWaitingForStuckWork(t *testing.T) {
+	all := problemList{{Code: api.CodeAppStuck, Values: about{Node: "n2", Name: "ns.a"}, Do: "unblock it", Remedies: "unblock"}}
+	s := api.Status{Workloads: &api.WorkloadSummary{Affected: []api.WorkloadStatus{{Incident: "n2", State: api.WorkloadDown, App: "ns.a"}}}}
+	if lead := groupIncidents(all, s)[0]; lead.Do != "unblock it" || lead.Case != "" {
+		t.Errorf("%+v", lead)
+	}
+}

@@ -157,6 +157,10 @@ func (in observations) memberProblems(out *problemList, s api.Status) {
 	in.machineIDProblems(out)
 }
 
+func lostAdvice(node string) string {
+	return "check its power and its network; if it is gone for good: `sudo relevo remove " + node + "`"
+}
+
 // absenceProblems adds the members that are lost or do not answer.
 func (in observations) absenceProblems(out *problemList, s api.Status) {
 	for _, m := range in.members {
@@ -167,7 +171,7 @@ func (in observations) absenceProblems(out *problemList, s api.Status) {
 			out.warn(api.CodeBoardLost, about{Node: m.Node},
 				"the member "+m.Node+" is lost",
 				in.describeLostMember(m),
-				"check its power and its network; if it is gone for good: `sudo relevo remove "+m.Node+"`")
+				lostAdvice(m.Node))
 		}
 		isMaster := s.Master != nil && m.Node == s.Master.Node
 		if err := in.failed[m.Node]; err != nil && m.Status == gossip.Alive && !isMaster {

@@ -90,7 +90,7 @@ func (g *Guard) aboutStandbys(members []gossip.Member) (why, do string) {
 		case g.cluster.Excused(m).Reason == cluster.HostReboots:
 			reason, remedy = "restarts on purpose", "wait until "+m.Node+" is back"
 		case m.Status != gossip.Alive:
-			reason, remedy = "is lost", "switch "+m.Node+" on"
+			reason, remedy = "is lost", "switch "+m.Node+" on, or start its agent"
 		case cluster.DiskFailed(m):
 			reason, remedy = "has a failed disk", "repair or replace the disk of "+m.Node
 		case m.Tags[cluster.TagConfirms] == "":

@@ -52,7 +52,9 @@ func showIncidents(p *Page, s api.Status) {
 			if waits || aboutCopy || related.Code == api.CodeDiskFailed {
 				text += " (" + related.Why + ")" // No line of a service has this reason.
 			}
-			if (aboutCopy || !related.FromReconciler()) && related.Do != "" { // The lead has the advice for the services.
+			// The lead has the advice for the services.
+			ownAdvice := aboutCopy || !related.FromReconciler() || (related.Code == api.CodeAppData && related.Case == "" && related.Remedies == "")
+			if ownAdvice && related.Do != "" {
 				text += ": " + related.Do
 			}
 			showDetail(p, "also: ", Span{Text: text})
