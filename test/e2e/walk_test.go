@@ -74,6 +74,7 @@ func TestWalk(t *testing.T) {
 	c.powerOff(n1)
 	waits := n2.waitApp(t, "gitea", api.AppWaiting, "n1")
 	b.Press("The host is off: n1")
+	b.Focus("Yes, n1 is off") // The dialog has its plan.
 	b.Inspect("app-lost")
 	c.node(waits.CopyBoard).must(t, "test ! -e /var/lib/relevo-apps/gitea/data") // nothing moves without proof
 	b.Press("Yes, n1 is off")

@@ -303,10 +303,6 @@ func TestPageOfApplications(t *testing.T) {
 		s.Call("Emulation.setUserAgentOverride", map[string]any{"userAgent": "test", "acceptLanguage": l[0]}, nil)
 		s.Open(s.url + "/#apps")
 		s.See(l[1])
-		s.Screen(browser.Phone, "dark")
-		if s.Eval("[...document.querySelectorAll('nav a')].every((a, i, all) => a.offsetTop == all[i - i % 3].offsetTop && a.scrollWidth <= a.clientWidth)") != "true" {
-			t.Errorf("the navigation does not fit on a phone in %s", l[0])
-		}
 		s.Inspect("apps-" + l[0])
 		s.Press(l[2])
 		s.See("Anybody may register") // it has no other language

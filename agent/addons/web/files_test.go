@@ -43,6 +43,19 @@ func TestSize(t *testing.T) {
 	}
 }
 
+// constants returns the values of a type's constants in a file of package api.
+func constants(t *testing.T, file, name string) (values []string) {
+	t.Helper()
+	source, err := os.ReadFile("../../api/" + file)
+	for _, m := range regexp.MustCompile(` `+name+` += "([^"]+)"`).FindAllSubmatch(source, -1) {
+		values = append(values, string(m[1]))
+	}
+	if len(values) == 0 {
+		t.Fatalf("%s has no %s: %v", file, name, err)
+	}
+	return values
+}
+
 // TestTexts checks that each language has every text, with the same placeholders and commands, and that each code of a
 // problem has its texts.
 func TestTexts(t *testing.T) {
@@ -70,23 +83,20 @@ func TestTexts(t *testing.T) {
 	for _, c := range health.NewJudge(health.DefaultThresholds()).Conditions() {
 		needed = append(needed, "condition."+string(c.Type), "remedy."+string(c.Type))
 	}
-	source, err := os.ReadFile("../../api/codes.go")
-	codes := regexp.MustCompile(`Code += "(.+)"`).FindAllStringSubmatch(string(source), -1)
-	if len(codes) == 0 {
-		t.Fatalf("no codes of problems were found: %v", err)
-	}
-	for _, m := range codes {
-		if kind, _, _ := strings.Cut(m[1], "."); kind != string(api.CodeCondition) {
-			needed = append(needed, "problem."+kind, "advice."+m[1])
+	for _, code := range constants(t, "codes.go", "Code") {
+		if kind, _, _ := strings.Cut(code, "."); kind != string(api.CodeCondition) {
+			needed = append(needed, "problem."+kind, "advice."+code)
 		}
 	}
-	source, err = os.ReadFile("../../api/remedy.go")
-	remedies := regexp.MustCompile(`Remedy = "(.+)"`).FindAllStringSubmatch(string(source), -1)
-	if len(remedies) == 0 {
-		t.Fatalf("no remedies were found: %v", err)
-	}
-	for _, m := range remedies {
-		needed = append(needed, "recovery."+m[1])
+	for _, kind := range []struct{ file, name, group string }{
+		{"workloads.go", "WorkloadState", "workload."},
+		{"workloads.go", "Outcome", "forecast."},
+		{"protection.go", "EditCode", "edit."},
+		{"remedy.go", "Remedy", "recovery."},
+	} {
+		for _, value := range constants(t, kind.file, kind.name) {
+			needed = append(needed, kind.group+value)
+		}
 	}
 	for _, verb := range []api.Verb{api.VerbAppInstall, api.VerbAppUpdate, api.VerbAppMove, api.VerbAppPurge, api.VerbVolumeProtect} {
 		for _, step := range append(plan.OperationOf(apps.Rules{}, verb).Steps, plan.OperationOf(volumes.Rules{}, verb).Steps...) {

@@ -59,7 +59,7 @@ func TestPageAfterForcedFailover(t *testing.T) {
 	b.See("sudo relevo diff-lost on pi2")
 	b.See("Bring the last master back")
 	b.Press("Remove")
-	b.See("pi9 has the application gitea")
+	b.See("pi9 has the data of gitea")
 }
 
 // TestPageTranslatesProblems: a code that the page knows is told in the language of the browser, and any other

@@ -4,7 +4,6 @@ package web
 
 import (
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
@@ -56,36 +55,6 @@ func TestPageOfAnIncident(t *testing.T) {
 	b.Press("Close")
 	b.Press("Events")
 	b.See("failed over from pi3 to pi2")
-}
-
-// TestPageOfTenServices has a row for each kind of forecast.
-func TestPageOfTenServices(t *testing.T) {
-	copied := time.Now().Add(-20 * time.Second)
-	var list []api.WorkloadStatus
-	add := func(title, host string, f api.Forecast) {
-		list = append(list, api.WorkloadStatus{Title: title, State: api.WorkloadRunning, Hosts: strings.Fields(host), Forecast: f})
-	}
-	add("grafana", "pi3", api.Forecast{Outcome: api.OutcomeDataLost, Why: "`sudo relevo volume protect grafana`"})
-	add("home-assistant", "pi1", api.Forecast{Outcome: api.OutcomeWaits, To: "pi2", Copied: copied})
-	add("zigbee2mqtt", "pi1", api.Forecast{Outcome: api.OutcomeStaysDown, Why: "needs /dev/ttyUSB0"})
-	add("coredns", "pi1 pi2", api.Forecast{Outcome: api.OutcomeContinues})
-	add("gitea", "pi2", api.Forecast{Outcome: api.OutcomeMoves, To: "pi3", Copied: copied})
-	add("homepage", "pi2", api.Forecast{Outcome: api.OutcomeReplaced})
-	add("jellyfin", "pi3", api.Forecast{Outcome: api.OutcomeEvicted, Minutes: 6, Why: "it has a persistentVolumeClaim volume"})
-	add("local-path-provisioner", "pi1", api.Forecast{Outcome: api.OutcomeReplaced})
-	add("vaultwarden", "pi2", api.Forecast{Outcome: api.OutcomeMoves, To: "pi3", Copied: copied, Risks: []string{"its pod affinity may exclude pi3"}})
-	add("whoami", "pi3", api.Forecast{Outcome: api.OutcomeReplaced})
-	answers := crowd(3, 7)
-	answers["workloads"] = api.Workloads{Workloads: list}
-	answers["services"] = api.Services{Services: []api.Service{}}
-	status := answers["status"].(api.Status)
-	status.Problems = []api.Problem{}
-	status.Workloads = &api.WorkloadSummary{Total: len(list), Running: len(list)}
-	answers["status"] = status
-	b, _, _ := open(t, answers)
-	b.See("Its data would be lost.")
-	b.See("whoami")
-	b.Inspect("ten-services")
 }
 
 func TestPageOfRemedies(t *testing.T) {

@@ -3,8 +3,9 @@
 import {h, show} from './dom.js';
 import {t, word, number} from './words.js';
 import {ask, known, link, may, hurry, restarts} from './cluster.js';
-import {badge, button, copyable, said} from './parts.js';
+import {badge, button, copyable, recordTitle, said} from './parts.js';
 import {picture, waiting} from './deploy.js';
+import {changes, fates, protection} from './forecast.js';
 
 const dialog = document.querySelector('dialog');
 let step = 0; // an answer is shown only in the dialog that waits for it
@@ -79,16 +80,47 @@ function invite(title) {
       present(title, [h('p', t('invite.type')), copyable(`sudo relevo join ${token}`), await ask('qr', token).then(qrCode, () => null)])));
 }
 
-async function remove(title, to) {
+// dependants asks what depends on a host, and passes that to then, unless the dialog has moved on.
+async function dependants(title, node, then) {
+  present(title, h('p', {role: 'status'}, t('waiting')));
+  const mine = step;
+  const [list, records] = await Promise.all([known.status.workloads && ask('workloads').catch(() => null), ask('apps').catch(() => null)]);
+  const workloads = list?.workloads?.filter(w => (w.hosts?.includes(node) || w.incident === node && w.state === 'down') && w.forecast.outcome !== 'continues') ?? [];
+  const others = [...records?.apps ?? [], ...records?.namespaces ?? []].filter(a => [a.board, a.copy_board].includes(node) && !workloads.some(w => w.app === a.name));
+  const unknown = known.status.term > 0 && (!list || Boolean(list.unknown));
+  const plan = [unknown && h('p.note.warning', t('lost.unknown')), fates(workloads),
+    others.map(a => h('p.quiet', t(a.board === node ? 'remove.app' : 'remove.copy', {node, name: recordTitle(a.name)})))];
+  if (mine === step && dialog.open) then(plan, unknown || workloads.length > 0 || others.some(a => a.board === node));
+}
+
+// remove recovers the services of the host first, if somebody vouches that it is off: one that is cut off looks the same.
+function remove(title, to) {
   const alive = known.members?.members.some(m => m.node === to && m.status === 'alive');
   if (alive) return present(title, [h('p', t('remove.alive', {node: to})), copyable('sudo relevo leave')]);
-  const {apps} = await ask('apps').catch(() => ({apps: []}));
-  const warnings = apps.filter(a => a.board === to || a.copy_board === to).map(a => h('p.note.warning', t('remove.app', {node: to, name: a.name})));
-  present(title, [h('p', t('remove.lost', {node: to})), warnings, reason(false)], ({why}) => order(title, {verb: 'remove', to, why}), t('remove.confirm', {node: to}));
+  function confirm({why, off}) {
+    const finish = () => order(title, {verb: 'remove', to, why});
+    return off ? order(title, {verb: 'lost', to, why}, finish) : finish();
+  }
+  dependants(title, to, (plan, hasServices) => present(title, [h('p', t('remove.lost', {node: to})), plan,
+    hasServices && h('label.row.note.warning', h('input', {type: 'checkbox', name: 'off'}), t('remove.off', {node: to})), reason(false)], confirm, t('remove.confirm', {node: to})));
 }
 
 function lost(title, to) {
-  present(title, [h('p.note.warning', h('strong', t('lost.sure', {node: to}))), h('p', t('lost.then'))], () => order(title, {verb: 'lost', to}), t('lost.confirm', {node: to}));
+  dependants(title, to, plan => present(title, [h('p.note.warning', h('strong', t('lost.sure', {node: to}))), h('p', t('lost.then')), plan],
+    () => order(title, {verb: 'lost', to}), t('lost.confirm', {node: to})));
+}
+
+// protect is for one service, or without `to` for all. The agent leaves out those whose plan has changed meanwhile.
+function protect(title, to) {
+  const request = {verb: 'workloads-protect', to};
+  order(title, {...request, dry_run: true}, ({protection: plan}) => {
+    const agreed = plan.services.filter(changes).map(s => s.title);
+    function begun({protection: {services}}) {
+      const missed = services.filter(s => agreed.includes(s.title) && !changes(s));
+      return missed.length ? present(title, h('div.stack', {role: 'alert'}, protection({services: missed}))) : close();
+    }
+    present(title, protection(plan), agreed.length > 0 && (() => order(title, {...request, digest: plan.digest}, begun)), t('action.protect'));
+  });
 }
 
 const plain = (verb, field) => title => present(title, [h('p', t(`about.${verb}`)), field?.()], ({why}) => order(title, {verb, why}));
@@ -126,6 +158,9 @@ const actions = {
   invite: ['admin', invite],
   remove: ['admin', remove],
   lost: ['admin', lost],
+  protect: ['admin', protect],
+  'protect-all': ['admin', protect],
+  steps: ['admin', protect],
 };
 
 const applies = {
@@ -134,16 +169,16 @@ const applies = {
 };
 
 // action returns the button of an action, or false if it does not apply or the role does not permit it.
-export function action(name, node) {
+export function action(name, target, label = target) {
   const [role, begin] = actions[name];
   const title = t(`action.${name}`);
-  return may(role) && (applies[name]?.(node) ?? true) && button(title, () => begin(title, node), {'aria-label': node && `${title}: ${node}`});
+  return may(role) && (applies[name]?.(target) ?? true) && button(title, () => begin(title, target), {'aria-label': label && `${title}: ${label}`});
 }
 
 // commands turns each command in a sentence of the agent into a button, or else lets it be copied.
 export function commands(text) {
   return h('div.row', [...new Set(text.split('`').filter((_, i) => i % 2))].map(command => {
-    const [, verb, node] = command.match(/^(?:sudo )?relevo (switchover|resume|acknowledge|rehearse|remove(?= )|lost(?= )|workloads accept-loss$|token create$|deploy k3s$|update --apply$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
-    return verb && action({'workloads accept-loss': 'accept-loss', 'token create': 'invite', 'deploy k3s': 'deploy', 'update --apply': 'update'}[verb] ?? verb, node) || copyable(command);
+    const [, verb, node] = command.replace(/ --off$/, '').match(/^(?:sudo )?relevo (switchover|resume|acknowledge|rehearse|remove(?= )|lost(?= )|workloads accept-loss$|workloads protect --all$|token create$|deploy k3s$|update --apply$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
+    return verb && action({'workloads accept-loss': 'accept-loss', 'workloads protect --all': 'protect-all', 'token create': 'invite', 'deploy k3s': 'deploy', 'update --apply': 'update'}[verb] ?? verb, node) || copyable(command);
   }));
 }

@@ -3,7 +3,7 @@
 import {h} from './dom.js';
 import {t, word, ago, between} from './words.js';
 import {known, link, may} from './cluster.js';
-import {badge, copyable, initial, opening, said, translated, waiting} from './parts.js';
+import {badge, copyable, initial, opening, opens, said, translated, waiting} from './parts.js';
 import {action, commands} from './actions.js';
 import {advisesLost} from './problems.js';
 import {appAction, cancelAction, logAction, title} from './install.js';
@@ -11,7 +11,6 @@ import {appAction, cancelAction, logAction, title} from './install.js';
 export const questions = ['apps', 'members'];
 
 const tones = new Map(Object.entries({working: 'main', running: 'ok', down: 'critical', waits: 'critical'}));
-const opens = url => /^https?:\/\//i.test(url);
 const note = (tone, text, head) => text && h(`div.note.${tone}`, head && h('p', h('strong', head)), h('p', said(text)), commands(text));
 
 const icon = app => initial(title(app), /^M[\w\s.,+-]+$/i.test(app.icon) && h('svg', {viewBox: '0 0 24 24'}, h('path', {d: app.icon})));
@@ -41,12 +40,14 @@ export function whereabouts({state, board, folder, copy_board, copied, came_back
 
 export const stateBadge = ({state, work}) => badge(tones.get(state) ?? 'off', work ? word('app.work', work.verb) : word('app.state', state));
 
+export const failure = ({failed}) => failed && note('critical', failed.why, t('app.failed', {work: word('app.work', failed.verb)}));
+
 // condition says what is wrong with an application.
 export function condition(app) {
-  const {state, failed} = app;
+  const {state} = app;
   return [
     state === 'waits' ? h('div.note.critical', h('p', said(app.why)), !app.auto_failover && advisesLost(app) && h('p', t(may('admin') ? 'app.waits' : 'app.waits.admin', app))) : note(tones.get(state) ?? 'off', app.why),
-    failed && note('critical', failed.why, t('app.failed', {work: word('app.work', failed.verb)})),
+    failure(app),
     app.warnings?.map(text => note('warning', text))];
 }
 

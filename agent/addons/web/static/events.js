@@ -3,7 +3,7 @@
 import {h} from './dom.js';
 import {t, word, number, ago, apart, date} from './words.js';
 import {ask, known, changed} from './cluster.js';
-import {badge, button, details, said, waiting} from './parts.js';
+import {badge, button, details, recordTitle, said, waiting} from './parts.js';
 import {story, podsStory, unplanned} from './story.js';
 
 export let questions = ['history', 'history/events', 'health/day']; // those of the tab that is open
@@ -39,7 +39,7 @@ const masters = () => (known.history?.changes ?? []).map(c => ({at: c.at, tone: 
 const losses = () => (known.history?.losses ?? []).map(loss => ({at: loss.at, tone: loss.back_at && !loss.kept ? 'ok' : 'warning', draw: () => h('p', podsStory(loss))}));
 
 const moves = () => (known.history?.moves ?? []).map(move => ({at: move.at, tone: move.copied ? 'warning' : 'main', draw: () =>
-  h('p', t(move.last_heard ? 'event.move.auto' : 'event.move', {...move, name: apart(move.name.replace(/^ns\./, ''))}), ' ',
+  h('p', t(move.last_heard ? 'event.move.auto' : 'event.move', {...move, name: apart(recordTitle(move.name))}), ' ',
     move.copied && t('event.move.copy', {date: date(move.copied)}))}));
 
 const comings = () => (known['history/events']?.events ?? []).map(e => ({at: e.at, tone: e.up ? 'ok' : e.planned ? 'off' : e.service ? 'warning' : 'critical', draw: () =>

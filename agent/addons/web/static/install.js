@@ -1,7 +1,7 @@
 // The orders for an application or a protected namespace. Each shows its plan first, and is carried out only as it was shown.
 
 import {h} from './dom.js';
-import {t, date, language} from './words.js';
+import {t, apart, date, language, list} from './words.js';
 import {known, may} from './cluster.js';
 import {button, copyable, notes, said, translated} from './parts.js';
 import {close, order, present} from './actions.js';
@@ -65,8 +65,8 @@ function facts(plan) {
 }
 
 function consequences(plan) {
-  const list = (tone, name) => plan[name] && h(`div.note.${tone}`, h('p', h('strong', t(`app.plan.${name}`))), items(plan[name]));
-  return h('div', list('warning', 'changed_by_hand'), list('critical', 'goes'), list('ok', 'stays'), notes('warning', plan.warnings),
+  const section = (tone, name) => plan[name] && h(`div.note.${tone}`, h('p', h('strong', t(`app.plan.${name}`))), items(plan[name]));
+  return h('div', section('warning', 'changed_by_hand'), section('critical', 'goes'), section('ok', 'stays'), notes('warning', plan.warnings),
     h('div', {role: 'alert'}, notes('critical', plan.obstacles)), !plan.obstacles && !plan.steps?.length && h('p', t('app.nothing')));
 }
 
@@ -98,7 +98,8 @@ function propose(verb, app, all, values = {}, agreed) {
     const rare = all.filter(f => verb === 'update' || verb === 'install' && f.own);
     const draw = f => field(f, values[fieldName(f)]);
     present(head, [
-      ready && agreed ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.${isNamespace(app) && verb !== 'failover' ? 'volume' : 'app'}-${verb}`)),
+      ready && agreed ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.${verb === 'restore' || isNamespace(app) && verb !== 'failover' ? 'volume' : 'app'}-${verb}`)),
+      app.neighbours?.length > 0 && h('p.note.warning', t('app.neighbours', {names: list(app.neighbours.map(apart))})),
       consequences(plan), all.filter(f => !rare.includes(f)).map(draw), all.length > 0 && facts(plan),
       h('div', rare.length > 0 && h('details', {open: Boolean(plan.obstacles) || Object.keys(request.app).some(key => key !== 'answers')},
         h('summary', t('deploy.choose')), h('div.stack', rare.map(draw))),

@@ -13,7 +13,7 @@ import * as services from './services.js';
 import * as events from './events.js';
 import * as notifications from './notifications.js';
 
-const views = {overview, apps, volumes, boards, services, events, notifications};
+const views = {overview, services, apps, volumes, boards, events, notifications};
 const [header, main, footer] = ['header', 'main', 'footer'].map(tag => document.querySelector(tag));
 const current = () => Object.keys(views).find(name => location.hash === `#${name}`) ?? 'overview';
 const questions = () => ['status', 'services', ...views[current()].questions];
@@ -72,6 +72,11 @@ async function tick() {
   if (state().some((x, i) => x !== before[i])) draw();
 }
 
+// centre scrolls the menu, which is wider than a phone, so that a link and its neighbours show.
+function centre(a) {
+  a?.parentNode.scrollTo(a.offsetLeft - (a.parentNode.clientWidth - a.offsetWidth) / 2, 0);
+}
+
 async function arrive() {
   const [, code] = location.hash.match(/^#login=(\w*)/) ?? [];
   if (code != null) {
@@ -85,6 +90,7 @@ async function arrive() {
   }
   hurry();
   draw();
+  centre(header.querySelector('[aria-current]'));
   tick();
 }
 

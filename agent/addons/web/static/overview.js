@@ -110,7 +110,7 @@ export function view() {
     h('section', workloadsTable()),
     h('section', happened()),
     h('div', job?.state === 'done' && jobCard(job)),
-    h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),
+    h('section', pages.length > 0 && [h('h2', t('services.announced')), tiles(pages.slice(0, mostTiles)),
       pages.length > mostTiles && h('p', h('a', {href: '#services'}, t('services.more')))]),
     h('div.grid.fit', status.services_only ? [votersCard(status), !status.no_deploy && kubernetesCard()] : [masterCard(status), standbysCard(status), votersCard(status), backupCard(status)]),
     h('section', buttons.length > 0 && [h('h2', t('actions')), h('div.row', buttons)]),

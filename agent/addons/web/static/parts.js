@@ -23,6 +23,12 @@ export function initial(name, picture) {
   return h(`span.initial.hue${hue}`, {'aria-hidden': true}, picture || [...name][0]?.toUpperCase());
 }
 
+// opens reports whether an address from the cluster may become a link.
+export const opens = url => /^https?:\/\//i.test(url);
+
+// recordTitle is api.AppTitle: ns.home.wiki is home/wiki.
+export const recordTitle = name => name.replace(/^ns\./, '').replace('.', '/');
+
 // opening returns the attributes of a link that leaves the page.
 export const opening = href => ({href, target: '_blank', rel: 'noopener noreferrer'});
 

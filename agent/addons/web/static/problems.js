@@ -4,11 +4,11 @@
 import {h} from './dom.js';
 import {t, list, text, word} from './words.js';
 import {known} from './cluster.js';
-import {details, said, withCode} from './parts.js';
+import {details, recordTitle, said, withCode} from './parts.js';
 import {action, commands} from './actions.js';
 
 // advice shows what to do, with its commands. render is for a text that is not the page's own.
-const advice = (what, render = withCode) => what && [h('p', h('strong', t('advice')), ' ', render(what)), commands(what)];
+export const advice = (what, render = withCode) => what && [h('p', h('strong', t('advice')), ' ', render(what)), commands(what)];
 
 // explained returns a title, and then the advice. A second line of advice is a last resort, and is folded away.
 function explained(title, todo, sentences) {
@@ -37,7 +37,7 @@ function alternatives(remedies, values) {
 }
 
 // advisesLost is for a problem or an application that waits. An older master names no remedies.
-export const advisesLost = ({remedies}) => !remedies || remedies.split(' ').some(remedy => ['declare-lost', 'abandon-uncopied', 'restore-backup'].includes(remedy));
+export const advisesLost = ({remedies}) => !remedies || remedies.split(' ').some(remedy => ['declare-lost', 'equip-and-lost', 'abandon-uncopied', 'restore-backup'].includes(remedy));
 
 export function problem({code = '', case: narrower, values = {}, remedies, host, what, why, do: todo}) {
   if (code === 'condition' && text(`remedy.${values.name}`)) {
@@ -47,7 +47,7 @@ export function problem({code = '', case: narrower, values = {}, remedies, host,
   const plain = value => value?.replace(/[`\n]/g, ' ');
   const all = {here: plain(host) ?? known.status.node, node: values.node && list(plain(values.node).split(', ')), other: plain(values.other), name: plain(values.name)};
   const ofNamespace = /^(app|pods)-/.test(code) && all.name?.startsWith('ns.');
-  if (ofNamespace) all.name = all.name.slice('ns.'.length);
+  if (ofNamespace) all.name = recordTitle(all.name);
   const key = narrower && text(`advice.${code}.${narrower}`) ? `${code}.${narrower}` : code;
   const title = filled(`problem.${key}`, all) ?? filled(`problem.${code.split('.')[0]}`, all);
   const next = remedies ? alternatives(remedies, all)

@@ -1,11 +1,12 @@
-// One list of the services of boards, of Kubernetes, of other domains and of other devices in the LAN.
+// The owner's services, and then one list of what boards, Kubernetes, other domains and other devices in the LAN announce.
 
 import {h} from './dom.js';
 import {t, word, ago} from './words.js';
 import {known, changed, store, stored} from './cluster.js';
 import {button, initial, opening, said, waiting} from './parts.js';
+import {protectAllAction, workloadCards} from './workloads.js';
 
-export const questions = ['services', 'members', 'services?browse'];
+export const questions = ['services', 'members', 'workloads', 'apps', 'services?browse'];
 const portion = 60;
 const chosen = {type: '', search: '', table: stored('table') === true, shown: portion};
 
@@ -38,7 +39,7 @@ let madeFrom = [];
 
 // allServices returns the list: what opens first, relevo's own last.
 export function allServices() {
-  const answers = questions.map(q => known[q]);
+  const answers = [known.services, known.members, known['services?browse']];
   if (answers.some((a, i) => a !== madeFrom[i])) {
     const [own, members, browsed] = madeFrom = answers;
     const rank = s => s.origin === 'agent' ? 4 : (s.url ? 0 : 2) + (s.origin === 'browsed' || s.origin === 'cloudy' || s.domain ? 1 : 0);
@@ -69,7 +70,7 @@ function table(services) {
     [s.host || s.node || s.dns_name, s.ip, s.port, s.micro_cloud || s.domain || s.origin !== 'browsed' && known.status.cluster]
       .map((text, i) => h('td', {'data-column': columns[i + 1]}, h('bdi', text))),
     h('td', s.down ? [silence(s), h('p', said(s.why))] : s.url && h('a', {...opening(s.url), 'aria-label': `${t('open')}: ${s.name}`}, t('open'))));
-  return h('div.card.table', h('table', {'aria-label': t('view.services')},
+  return h('div.card.table', h('table', {'aria-label': t('services.announced')},
     h('thead', h('tr', columns.map(name => h('th', {scope: 'col'}, name)))),
     h('tbody', services.map(row))));
 }
@@ -91,8 +92,10 @@ export function view() {
   const type = counts.has(chosen.type) ? chosen.type : '';
   const list = found.filter(s => !type || s.kind === type);
   return [
-    h('h1', t('view.services')),
-    h('div.row', h('input.grow', {type: 'search', value: chosen.search, placeholder: t('search'), 'aria-label': t('search'), oninput: e => choose({search: e.target.value})}),
+    h('div.row.title', h('h1', t('view.services')), protectAllAction(),
+      h('input.grow', {type: 'search', value: chosen.search, placeholder: t('search'), 'aria-label': t('search'), oninput: e => choose({search: e.target.value})})),
+    h('section.stack.owned', workloadCards(text => words.every(w => fold(text).includes(w)))),
+    h('div.row.title', h('h2', t('services.announced')),
       button(t('services.tiles'), () => choose({table: false}), {'aria-pressed': `${!chosen.table}`}),
       button(t('services.table'), () => choose({table: true}), {'aria-pressed': `${chosen.table}`})),
     h('div.tabs', {role: 'group', 'aria-label': t('services.types')}, [...counts].map(([kind, n]) =>

@@ -1,9 +1,9 @@
-// A card for each namespace with local volumes: where they are, how old their copy is, and what can be done.
+// A card for each service or namespace with local volumes: where they are, how old their copy is, and what can be done.
 
 import {h} from './dom.js';
 import {t, word, size} from './words.js';
 import {known, link, may, hurry, serves} from './cluster.js';
-import {badge, waiting} from './parts.js';
+import {badge, recordTitle, waiting} from './parts.js';
 import {action} from './actions.js';
 import {advisesLost} from './problems.js';
 import {appAction, cancelAction} from './install.js';
@@ -27,13 +27,16 @@ function claim({claim: name, host, bytes, at_least: more, protected: copied}, ap
     h('td', {'data-column': t('column.size')}, h('bdi', bytes == null ? t('unknown') : `${more ? '> ' : ''}${size(bytes)}`)));
 }
 
-function verbs({state, copy_board: copy}) {
-  if (state === 'working' || state === 'waits') return [];
+// verbs returns the orders that fit the state of a record.
+export function verbs({state, copy_board: copy, remedies = ''}) {
+  if (state === 'working') return [];
+  if (state === 'waits') return remedies.split(' ').some(remedy => ['restore', 'restore-copy', 'restore-older', 'equip-and-restore'].includes(remedy)) ? ['restore'] : [];
   return state === 'removed' ? ['unprotect'] : ['move', 'copy', 'failover', copy && 'restore', 'unprotect'];
 }
 
-function card(name, volumes, protectedApp) {
-  const app = {name: `ns.${name}`, ...protectedApp, title: {en: name}};
+function card(record, volumes, protectedApp) {
+  const name = recordTitle(record);
+  const app = {name: record, ...protectedApp, title: {en: name}};
   const {state, work} = app;
   const accepted = volumes.every(v => v.accepted);
   const head = h('thead', h('tr', ['column.claim', 'column.host', 'column.size'].map(key => h('th', {scope: 'col'}, t(key)))));
@@ -46,10 +49,21 @@ function card(name, volumes, protectedApp) {
       (state ? verbs(app) : ['protect']).map(verb => verb && appAction(verb, app))));
 }
 
+// recordOf returns the name of the record that has a volume, or would protect it. Services that share a namespace are
+// protected one by one, so that none holds another back.
+function recordOf(volume, volumes, apps) {
+  const whole = `ns.${volume.namespace}`;
+  if (volume.app || !volume.service) return volume.app ?? whole;
+  if (apps.has(volume.service)) return volume.service;
+  if (apps.has(whole) && apps.get(whole).state !== 'removed') return whole;
+  return volumes.some(v => v.namespace === volume.namespace && v.service && v.service !== volume.service) ? volume.service : whole;
+}
+
 function list({volumes, omitted}, namespaces) {
-  const apps = new Map(namespaces.map(n => [n.name.replace(/^ns\./, ''), n]));
-  const names = [...new Set([...volumes.map(v => v.namespace), ...apps.keys()])].sort();
-  return [h('ul.grid.installed.volumes', names.map(name => card(name, volumes.filter(v => v.namespace === name), apps.get(name)))),
+  const apps = new Map(namespaces.map(n => [n.name, n]));
+  const records = volumes.map(v => recordOf(v, volumes, apps));
+  const names = [...new Set([...records, ...apps.keys()])].sort();
+  return [h('ul.grid.installed.volumes', names.map(name => card(name, volumes.filter((_, i) => records[i] === name), apps.get(name)))),
     h('p.quiet', !names.length && t('volumes.none'), omitted && t('omitted', {n: omitted}), names.length > 0 && !may('admin') && t('volumes.admin'))];
 }
 

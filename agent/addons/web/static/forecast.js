@@ -1,0 +1,52 @@
+// What the failure of its host does to a service, and the plans that follow from it.
+
+import {h} from './dom.js';
+import {t, text, ago, apart, list, size} from './words.js';
+import {copyable, said, withCode} from './parts.js';
+
+const tones = new Map(Object.entries({continues: 'ok', replaced: 'ok', moves: 'ok', evicted: 'warning', waits: 'warning', 'stays-down': 'critical', 'data-lost': 'critical'}));
+const signs = {ok: '✓', warning: '!', critical: '✕', off: '?'};
+
+export const toneOf = ({outcome}) => tones.get(outcome) ?? 'off';
+
+// headline has a sign and words, for those who cannot tell the colours apart.
+function headline(f) {
+  const key = f.outcome === 'evicted' && !f.minutes ? 'forecast.evicted.later' : `forecast.${f.outcome}`;
+  return f.outcome && h(`p.outcome.${toneOf(f)}`, h('span', {'aria-hidden': true}, signs[toneOf(f)]), h('strong', text(key) ? withCode(t(key, f)) : f.outcome));
+}
+
+const lastCopy = ({to, copied}) => to && copied && t('app.copied', {board: to, ago: ago(copied)});
+
+export const forecast = f => [headline(f), h('p.quiet', lastCopy(f)), h('p.quiet', said(f.why)),
+  f.risks && h('details.quiet', h('summary', t('forecast.risks')), f.risks.map(risk => h('p', said(risk))))];
+
+// edit shows the change that only the owner of a service can make.
+export const edit = (e, open) => e && h('details', {open}, h('summary', text(`edit.${e.code}`) ?? t('details')),
+  h('div.stack', h('p.quiet', said(e.text)), e.commands?.map(copyable)));
+
+export const changes = service => ['failover', 'copy'].includes(service.action);
+
+// protection shows an api.ProtectionPlan. Each part of the price is told once.
+export function protection({services}) {
+  const changing = services.filter(changes);
+  const left = services.filter(s => !changes(s) && (s.edit || s.why));
+  const line = s => h('li', h('h3', h('bdi', s.title)), headline(s),
+    h('p.quiet', s.copy_host && t('protect.copies', s), s.bytes > 0 && ` (${size(s.bytes)})`),
+    h(s.action === 'refused' ? 'p.note.critical' : 'p.quiet', said(s.why)), edit(s.edit, services.length === 1));
+  function cost(sentence) {
+    const payers = changing.filter(s => s.price?.includes(sentence));
+    return h('li', payers.length < changing.length && `${list(payers.map(s => apart(s.title)))}: `, said(sentence));
+  }
+  const price = [...new Set(changing.flatMap(s => s.price ?? []))];
+  return [changing.length > 0 && [h('p', t('protect.after')), h('ul.lines', changing.map(line))],
+    changing.some(s => s.action === 'failover') && h('p.quiet', t('about.app-failover')),
+    price.length > 0 && h('div.note.warning', h('p', h('strong', t('protect.price'))), h('ul.bullets', price.map(cost))),
+    left.length > 0 ? [h('p', t('protect.left')), h('ul.lines', left.map(line))] : !changing.length && h('p', t('app.nothing'))];
+}
+
+// fates shows what becomes of services once their host is declared off.
+export function fates(workloads) {
+  const fate = f => f.starts_empty ? h('p.note.critical', t('lost.empty')) : ['critical', 'off'].includes(toneOf(f)) ? forecast(f)
+    : h('p.quiet', t('lost.starts'), ' ', lastCopy(f));
+  return h('ul.lines', workloads.map(w => h('li', h('h3', h('bdi', w.title)), fate(w.forecast))));
+}
