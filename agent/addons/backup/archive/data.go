@@ -10,6 +10,7 @@ import (
 	"io"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -80,7 +81,7 @@ func ReadData(r io.Reader, name string, each func(*tar.Header, io.Reader) error)
 		return m, fmt.Errorf("%w with the data of an application: it does not begin with %s", ErrForeign, dataManifestFile)
 	case m.Format > Format:
 		return m, fmt.Errorf("%w: upgrade relevo on this host", ErrNewer)
-	case m.Name != name:
+	case m.Name != name && m.Name != api.NamespaceApp(api.AppNamespace(name)): // A service may have been part of its namespace.
 		return m, fmt.Errorf("%w for %s: it has the data of %.50q", ErrForeign, name, m.Name)
 	}
 	sanitize.All(&m, sanitize.MaxItems)

@@ -137,8 +137,11 @@ func (f *File) CheckData(ctx context.Context, m archive.Manifest) (b api.Backup,
 // FindData turns a backup into the file beside it with the data of an application, and checks that. It may be that
 // file already.
 func (f *File) FindData(ctx context.Context, name string) (archive.DataManifest, error) {
-	if slices.Contains(folder.DataBeside(f.Path), name) {
+	beside := folder.DataBeside(f.Path)
+	if slices.Contains(beside, name) {
 		f.Path = folder.DataFile(f.Path, name)
+	} else if whole := api.NamespaceApp(api.AppNamespace(name)); slices.Contains(beside, whole) { // A service may have been part of it.
+		f.Path = folder.DataFile(f.Path, whole)
 	}
 	m, err := f.VerifyData(ctx, name)
 	if errors.Is(err, archive.ErrForeign) && m.Name == "" {

@@ -31,7 +31,7 @@ func NewAppCommand(a *cli.App) *cobra.Command {
 	}.Command(a)
 	cmd.Aliases = []string{"apps"}
 	for _, o := range appOrders {
-		cmd.AddCommand(o.command(a))
+		cmd.AddCommand(o.command(a, nil))
 	}
 	cmd.AddCommand(newAppLogCommand(a), newAppCheckCommand(a))
 	return cmd

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	backupcmd "relevo.dev/relevo/agent/addons/backup/command"
+	"relevo.dev/relevo/agent/addons/backup/job"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/cmd/relevo/cli"
@@ -18,28 +19,32 @@ func (j *appCommand) addFromFlags(cmd *cobra.Command, spec *api.AppSpec) {
 	from := cmd.Flags().String("from", "", "take the data from this backup `file`, in the place of its copy")
 	open := backupcmd.AddKeyFlag(j.App, cmd)
 	cmd.Flags().StringVar(&spec.On, "to", "", "with --from: `host` that runs it then, or HOST:DIRECTORY (default: its own, or else the best)")
-	restore := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	var opened *job.File
+	var progress *cli.Progress
+	j.attach = func(order api.Order) (_ sender, err error) {
 		if !cmd.Flags().Changed("from") {
 			if cmd.Flags().Changed("to") || cmd.Flags().Changed("key") {
-				return errors.New("--to and --key are for a backup: name one with --from FILE, or leave them out")
+				return nil, errors.New("--to and --key are for a backup: name one with --from FILE, or leave them out")
 			}
-			return restore(cmd, args)
+			return nil, nil
 		}
-		file, progress, err := open(*from)
-		if err != nil {
-			return err
+		if opened == nil { // A key can be read from the standard input only once.
+			if opened, progress, err = open(*from); err != nil {
+				return nil, err
+			}
 		}
-		m, err := file.FindData(cmd.Context(), strings.ToLower(args[0]))
+		file := &job.File{Path: opened.Path, Keys: opened.Keys, Progress: progress}
+		m, err := file.FindData(cmd.Context(), strings.ToLower(order.To))
 		if progress.End(); err != nil {
-			return cli.AsRoot(err)
+			return nil, cli.AsRoot(err)
 		}
 		if p := j.NewPage(); j.Out == cli.FormatTable {
 			p.Text("%s has %s of data, as it was %s ago.", file.Path, cli.Size(float64(m.Bytes)), p.Since(m.At))
 			fmt.Fprint(j.Stdout, p.String())
 		}
+		spec := order.App
 		spec.Backup = &api.AppBackup{At: m.At, Ticket: jobs.NewID(), Version: m.Version, Bytes: m.Bytes}
-		j.send = func(c *api.Client, p *api.AppPlan) error {
+		return func(c *api.Client, p *api.AppPlan) error {
 			defer progress.End()
 			if err := file.SendData(cmd.Context(), c, p, spec.Backup.Ticket, j.Env("SUDO_USER")); err != nil {
 				return fmt.Errorf("nothing was changed: %w", err)
@@ -51,7 +56,6 @@ func (j *appCommand) addFromFlags(cmd *cobra.Command, spec *api.AppSpec) {
 				spec.On = p.BackupBoard
 			}
 			return nil
-		}
-		return restore(cmd, args)
+		}, nil
 	}
 }

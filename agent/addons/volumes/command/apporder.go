@@ -65,6 +65,7 @@ var appStepTitles = map[string]string{
 	apps.StepDirectory:   "creating its folder",
 	apps.StepApply:       "creating its objects",
 	apps.StepRemove:      "deleting its objects",
+	volumes.StepDetach:   "taking its claims out of the namespace's protection",
 	volumes.StepEnclose:  "taking over the directories",
 	volumes.StepBind:     "replacing the PersistentVolumes",
 	volumes.StepHandBack: "handing the directories back",
@@ -92,13 +93,17 @@ func describeWork(w *api.AppWork) string {
 	return text
 }
 
-func (o appOrder) command(a *cli.App) *cobra.Command {
+// expander turns what a person has typed into one order for each record that it names.
+type expander func(context.Context, *api.Client, api.Order) ([]api.Order, error)
+
+// command returns the order's command. Without expand, its argument is the name of one record.
+func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 	cmd := &cobra.Command{Use: o.verb.Noun() + " NAME", Short: o.short, Long: o.long, Args: cobra.ExactArgs(1)}
 	var spec api.AppSpec
 	var set, files []string
 	var cloudy, domains, purge, inPlace, auto bool
 	f := cmd.Flags()
-	j := &appCommand{Proposal: maintenancecmd.NewProposal(a, cmd)}
+	j := &appCommand{Proposal: maintenancecmd.NewProposal(a, cmd), expand: expand}
 	if o.verb == api.VerbAppInstall || o.verb == api.VerbAppUpdate {
 		f.StringArrayVar(&set, "set", nil, "`KEY=answer` to one of its questions")
 		f.StringArrayVar(&files, "set-file", nil, "`KEY=file` that has the answer, such as a password")
@@ -188,16 +193,22 @@ func readAnswers(set, files []string) (map[string]string, error) {
 
 // appResult is what -o json prints at the end.
 type appResult struct {
-	Plan *api.AppPlan `json:"plan"`
-	App  *api.App     `json:"app"` // null = it is gone
+	Plan  joinedPlan `json:"plan"`
+	App   *api.App   `json:"app"`             // null = it is gone; of several, the first
+	Parts []*api.App `json:"parts,omitempty"` // one for each part of the plan
 }
+
+// sender brings the host what an order needs, when its plan is agreed on.
+type sender func(c *api.Client, plan *api.AppPlan) error
 
 // appCommand shows the plan for an application or a volume, asks, and follows the work.
 type appCommand struct {
 	*maintenancecmd.Proposal
-	send func(c *api.Client, plan *api.AppPlan) error // brings the host what the order needs, when the plan is agreed on
+	expand expander
+	attach func(api.Order) (sender, error) // completes an order before it is planned; may be nil
 }
 
+// runApp begins nothing unless the plans for all records that the order names are possible.
 func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) error {
 	ctx := cmd.Context()
 	c, err := j.Client()
@@ -205,48 +216,99 @@ func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) error {
 		return err
 	}
 	defer c.Close()
-	o.By = j.Env("SUDO_USER")
+	orders := []api.Order{o}
+	if j.expand != nil {
+		if orders, err = j.expand(ctx, c, o); err != nil {
+			return err
+		}
+	}
+	plans := make([]*api.AppPlan, len(orders))
+	senders := make([]sender, len(orders))
+	for i := range orders {
+		orders[i].By = j.Env("SUDO_USER")
+		if j.attach != nil {
+			if senders[i], err = j.attach(orders[i]); err != nil {
+				return err
+			}
+		}
+		if plans[i], err = planAppOrder(ctx, c, orders[i]); err != nil {
+			return err
+		}
+	}
+	if agreed, err := j.propose(cmd, o, plans); !agreed {
+		return err
+	}
+	for i, order := range orders {
+		if plans[i], err = j.begin(ctx, c, order, plans[i], senders[i]); err != nil && i > 0 {
+			return fmt.Errorf("%s: %w\nThe work on those before it has begun: see `relevo volume`", api.AppTitle(order.To), err)
+		} else if err != nil {
+			return err
+		}
+	}
+	return j.finish(ctx, c, o.Verb, plans)
+}
+
+// setsAutoFailover reports whether an order switches automatic failover on, or changes it.
+func setsAutoFailover(spec *api.AppSpec) bool {
+	if spec.AutoFailover != nil {
+		return *spec.AutoFailover
+	}
+	return spec.FailoverWait+spec.MaxLoss != ""
+}
+
+// planAppOrder asks for the plan of an order, and fails if an older release has ignored a flag.
+func planAppOrder(ctx context.Context, c *api.Client, o api.Order) (*api.AppPlan, error) {
 	o.DryRun = true
 	done, err := maintenancecmd.OrderPlanned(ctx, c, o)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	p := done.App
 	if len(o.App.Exclude) > 0 && len(p.Excluded)+len(p.Obstacles) == 0 {
-		return errors.New("nothing was begun: the relevo of this host or of the master is too old for --exclude: upgrade it")
+		return nil, errors.New("nothing was begun: the relevo of this host or of the master is too old for --exclude: upgrade it")
 	}
-	setsAuto := o.App.FailoverWait+o.App.MaxLoss != ""
-	if o.App.AutoFailover != nil {
-		setsAuto = *o.App.AutoFailover
+	if setsAutoFailover(o.App) && p.AutoFailover == nil && len(p.Obstacles) == 0 {
+		return nil, errors.New("nothing was begun: the relevo of this host or of the master is too old for --auto-failover: upgrade it")
 	}
-	if setsAuto && p.AutoFailover == nil && len(p.Obstacles) == 0 {
-		return errors.New("nothing was begun: the relevo of this host or of the master is too old for --auto-failover: upgrade it")
+	return p, nil
+}
+
+// propose shows the plans, and reports whether they are to be carried out.
+func (j *appCommand) propose(cmd *cobra.Command, o api.Order, plans []*api.AppPlan) (agreed bool, err error) {
+	sum := joinPlans(plans)
+	if len(sum.Obstacles) > 0 {
+		plans = []*api.AppPlan{&sum.AppPlan}
 	}
-	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && (o.Verb != api.VerbAppCopy || setsAuto)
-	if j.Out == cli.FormatTable || j.DryRun || len(p.Steps) == 0 {
-		if err := j.Print(j.Out, p, func(out *cli.Page) {
-			showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge, api.VerbVolumeUnprotect}, o.Verb))
+	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && (o.Verb != api.VerbAppCopy || setsAutoFailover(o.App))
+	if j.Out == cli.FormatTable || j.DryRun || len(sum.Steps) == 0 {
+		if err := j.Print(j.Out, sum, func(out *cli.Page) {
+			for _, p := range plans {
+				showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge, api.VerbVolumeUnprotect}, o.Verb))
+			}
 		}); err != nil {
-			return err
+			return false, err
 		}
 	}
-	if len(p.Obstacles) > 0 || j.DryRun || len(p.Steps) == 0 {
-		return j.NotBegun(p.Obstacles)
+	if len(sum.Obstacles) > 0 || j.DryRun || len(sum.Steps) == 0 {
+		return false, j.NotBegun(sum.Obstacles)
 	}
 	if asks {
-		if err := j.Agreed(cmd, o.Verb == api.VerbAppPurge || o.App.Purge || o.Verb == api.VerbAppRestore); err != nil {
-			return err
+		err = j.Agreed(cmd, o.Verb == api.VerbAppPurge || o.App.Purge || o.Verb == api.VerbAppRestore)
+	}
+	return err == nil, err
+}
+
+// begin gives an order whose plan is agreed on, and returns the plan that has begun.
+func (j *appCommand) begin(ctx context.Context, c *api.Client, o api.Order, p *api.AppPlan, send sender) (*api.AppPlan, error) {
+	if send != nil {
+		if err := send(c, p); err != nil {
+			return nil, err
 		}
 	}
-	if j.send != nil {
-		if err := j.send(c, p); err != nil {
-			return err
-		}
-	}
-	o.DryRun = false
 	o.Digest = p.Digest
-	if done, err = maintenancecmd.OrderPlanned(ctx, c, o); err != nil {
-		return err
+	done, err := maintenancecmd.OrderPlanned(ctx, c, o)
+	if err != nil {
+		return nil, err
 	}
 	if p = done.App; j.Out == cli.FormatTable && len(p.Logins) > 0 { // now, since the wait may be cut short
 		out := j.NewPage()
@@ -256,14 +318,34 @@ func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) error {
 		}
 		fmt.Fprintln(j.Stdout, out.String())
 	}
-	x, err := j.followApp(ctx, c, p.Name)
-	if err == nil && x != nil {
-		err = failureOf(o.Verb, *x)
+	return p, nil
+}
+
+// finish follows the work of each plan to its end, and prints the outcome.
+func (j *appCommand) finish(ctx context.Context, c *api.Client, verb api.Verb, plans []*api.AppPlan) (failures error) {
+	ends := make([]*api.App, len(plans))
+	for i, p := range plans {
+		var err error
+		if ends[i], err = j.followApp(ctx, c, p.Name); err != nil {
+			failures = errors.Join(failures, err)
+			break
+		}
+		if ends[i] != nil {
+			failures = errors.Join(failures, failureOf(verb, *ends[i]))
+		}
 	}
-	if err != nil && j.Out == cli.FormatTable {
-		return err
+	if failures != nil && j.Out == cli.FormatTable {
+		return failures
 	}
-	return cmp.Or(err, j.Print(j.Out, appResult{p, x}, func(out *cli.Page) { showAppEnd(out, p, x) }))
+	result := appResult{Plan: joinPlans(plans), App: ends[0]}
+	if len(ends) > 1 {
+		result.Parts = ends
+	}
+	return cmp.Or(failures, j.Print(j.Out, result, func(out *cli.Page) {
+		for i, p := range plans {
+			showAppEnd(out, p, ends[i])
+		}
+	}))
 }
 
 // failureOf returns the error of an order whose work has ended; nil = it has succeeded.
@@ -289,7 +371,7 @@ func showAppPlan(p *cli.Page, plan *api.AppPlan, withPlaces bool) {
 		if plan.Before != "" && plan.Before != version {
 			version = plan.Before + " to " + version
 		}
-		p.Line(cli.Span{Colour: cli.Bold, Text: cmp.Or(api.AppNamespace(plan.Name), plan.Name+" "+version)})
+		p.Line(cli.Span{Colour: cli.Bold, Text: strings.TrimSpace(api.AppTitle(plan.Name) + " " + version)})
 		p.Text("Runs on   %s, with its data in %s", plan.Board, plan.Folder)
 		copies := "none"
 		if plan.CopyBoard != "" {
@@ -387,7 +469,7 @@ func (j *appCommand) followApp(ctx context.Context, c *api.Client, name string) 
 func showAppEnd(p *cli.Page, plan *api.AppPlan, x *api.App) {
 	switch {
 	case api.AppNamespace(plan.Name) != "":
-		showNamespaceEnd(p, api.AppNamespace(plan.Name), x)
+		showNamespaceEnd(p, api.AppTitle(plan.Name), x)
 		return
 	case x == nil || x.State == api.AppAvailable:
 		p.Text("%s is not installed any more.", plan.Name)

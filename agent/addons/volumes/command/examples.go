@@ -36,7 +36,8 @@ func Examples() map[string]string {
 		"relevo volume unprotect": `
   sudo relevo volume unprotect wiki`,
 		"relevo volume move": `
-  sudo relevo volume move wiki --to pi3`,
+  sudo relevo volume move wiki --to pi3
+  sudo relevo volume move default/vaultwarden`,
 		"relevo volume copy": `
   sudo relevo volume copy wiki`,
 		"relevo volume restore": `

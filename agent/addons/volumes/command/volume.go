@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -32,7 +31,7 @@ var volumeOrders = []appOrder{
 // NewVolumeCommand returns `relevo volume`.
 func NewVolumeCommand(a *cli.App) *cobra.Command {
 	cmd := cli.Question[api.Volumes]{
-		Use: "volume [NAMESPACE]", Short: "List local volumes; protect, move and restore them", Args: cobra.MaximumNArgs(1),
+		Use: "volume [NAMESPACE[/SERVICE]]", Short: "List local volumes; protect, move and restore them", Args: cobra.MaximumNArgs(1),
 		Long: "List the PersistentVolumeClaims whose data is on one host, such as those of k3s's local-path:\n" +
 			"their host, their size, whether they are protected, and the age of the copy. Exit code 3 means\nthat the pods of a protected namespace do not run.",
 		Ask: askVolumes, Show: showVolumes,
@@ -40,27 +39,26 @@ func NewVolumeCommand(a *cli.App) *cobra.Command {
 	}.Command(a)
 	cmd.Aliases = []string{"volumes"}
 	for _, o := range volumeOrders {
-		sub := o.command(a)
-		sub.Use = o.verb.Noun() + " NAMESPACE"
-		if o.verb == api.VerbAppStop {
-			sub.Use = "cancel NAMESPACE"
-		}
-		run := sub.RunE
-		sub.RunE = func(cmd *cobra.Command, args []string) error {
-			return run(cmd, []string{api.NamespaceApp(namespaceArgument(args[0]))})
+		var keepServices bool
+		sub := o.command(a, func(ctx context.Context, c *api.Client, order api.Order) ([]api.Order, error) {
+			list, err := c.Volumes(ctx)
+			if err != nil { // Measuring can take too long, which must not prevent a restore. The records will do.
+				all, _ := c.Apps(ctx) // If that fails too, the order tells why.
+				list = api.Volumes{Namespaces: all.Namespaces, Omitted: len(all.Unprotected)}
+			}
+			return volumeOrdersFor(list, order, keepServices)
+		})
+		sub.Use = o.verb.Noun() + " NAMESPACE[/SERVICE]"
+		sub.Long += "\nNAMESPACE/SERVICE, or a service's name alone, limits this to the claims of that service."
+		switch o.verb {
+		case api.VerbAppStop:
+			sub.Use = "cancel NAMESPACE[/SERVICE]"
+		case api.VerbVolumeUnprotect:
+			sub.Flags().BoolVar(&keepServices, "keep-services", false, "leave the services that are protected one by one as they are")
 		}
 		cmd.AddCommand(sub)
 	}
 	return cmd
-}
-
-// namespaceArgument also takes a namespace as kubectl and the list of backups print it.
-func namespaceArgument(text string) string {
-	text = strings.ToLower(strings.TrimSpace(text))
-	for _, prefix := range []string{"namespace/", "namespaces/", "ns/", api.NamespaceApp("")} {
-		text = strings.TrimPrefix(text, prefix)
-	}
-	return text
 }
 
 func askVolumes(ctx context.Context, c *api.Client, args []string) (api.Volumes, error) {
@@ -68,9 +66,18 @@ func askVolumes(ctx context.Context, c *api.Client, args []string) (api.Volumes,
 	if err != nil || len(args) == 0 || args[0] == "list" {
 		return v, err
 	}
-	namespace := namespaceArgument(args[0])
-	v.Volumes = slices.DeleteFunc(v.Volumes, func(x api.Volume) bool { return x.Namespace != namespace })
-	v.Namespaces = slices.DeleteFunc(v.Namespaces, func(x api.App) bool { return api.AppNamespace(x.Name) != namespace })
+	chosen, err := selectVolumes(v, args[0])
+	if err != nil {
+		return v, err
+	}
+	selected := func(namespace, service string) bool {
+		return namespace == chosen.namespace && (len(chosen.services) == 0 || slices.Contains(chosen.services, service))
+	}
+	v.Volumes = slices.DeleteFunc(v.Volumes, func(x api.Volume) bool { return !selected(x.Namespace, x.Service) })
+	v.Namespaces = slices.DeleteFunc(v.Namespaces, func(x api.App) bool {
+		hasClaim := slices.ContainsFunc(v.Volumes, func(row api.Volume) bool { return row.App == x.Name })
+		return !hasClaim && !selected(api.AppNamespace(x.Name), x.Name)
+	})
 	if len(v.Volumes)+len(v.Namespaces)+v.Omitted == 0 {
 		return v, fmt.Errorf("%.70q is neither a namespace with local volumes nor a command: see `relevo volume` and `relevo volume --help`", args[0])
 	}
@@ -83,23 +90,23 @@ func showVolumes(p *cli.Page, v api.Volumes, _ []string) {
 	for _, x := range v.Volumes {
 		state := cli.Span{Colour: cli.Yellow, Text: "no"}
 		copied := cli.Span{Text: "-"}
-		i := slices.IndexFunc(v.Namespaces, func(n api.App) bool { return api.AppNamespace(n.Name) == x.Namespace })
+		i := slices.IndexFunc(v.Namespaces, func(n api.App) bool { return n.Name == recordFor(v, x) })
 		switch {
 		case x.Protected && i >= 0:
 			state = cli.Span{Colour: cli.Green, Text: "yes"}
 			copied = copyOf(p, v.Namespaces[i])
 		case x.Excluded:
 			state = cli.Span{Text: "no, excluded"}
+		case x.Accepted:
+			state = cli.Span{Text: "no, accepted"}
 		case i >= 0 && v.Namespaces[i].CopyBoard == "":
 			copied = copyOf(p, v.Namespaces[i])
 		case i >= 0:
 			copied = cli.Span{Colour: cli.Yellow, Text: "none yet"}
-		case x.Accepted:
-			state = cli.Span{Text: "no, accepted"}
 		default:
 			advise = true
 		}
-		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: x.Namespace}, {Text: x.Claim}, {Text: cli.Dash(x.Host)}, {Text: volumeSize(x)}, state, copied})
+		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: api.AppTitle(recordFor(v, x))}, {Text: x.Claim}, {Text: cli.Dash(x.Host)}, {Text: volumeSize(x)}, state, copied})
 	}
 	if len(rows)+len(v.Namespaces)+v.Omitted == 0 {
 		p.Text("No claim is bound to a local volume. `relevo app` lists the data of applications.")
@@ -110,7 +117,10 @@ func showVolumes(p *cli.Page, v api.Volumes, _ []string) {
 		p.Text("%d volumes of the cluster could not be listed: the master is slow, or its relevo is older.", v.Omitted)
 	}
 	for _, x := range v.Namespaces {
-		showNamespaceNotes(p, x)
+		hasServices := slices.ContainsFunc(v.Namespaces, func(other api.App) bool {
+			return other.Name != x.Name && api.NamespaceApp(api.AppNamespace(other.Name)) == x.Name
+		})
+		showNamespaceNotes(p, x, hasServices)
 	}
 	if advise {
 		p.Line()
@@ -128,11 +138,15 @@ func volumeSize(v api.Volume) string {
 	return cli.Size(float64(*v.Bytes))
 }
 
-func showNamespaceNotes(p *cli.Page, x api.App) {
+func showNamespaceNotes(p *cli.Page, x api.App, hasServices bool) {
 	if x.State == api.AppRemoved {
-		x.Warnings = append(x.Warnings, "it has no claim any more; its copies are kept until "+api.AppCommand("unprotect", x.Name, "--purge"))
+		note := "it has no claim any more; its copies are kept until " + api.AppCommand("unprotect", x.Name, "--purge")
+		if hasServices {
+			note = "its services are protected one by one; their earlier copies are kept until " + api.AppCommand("unprotect", x.Name, "--keep-services --purge")
+		}
+		x.Warnings = append(x.Warnings, note)
 	}
-	x.Name = api.AppNamespace(x.Name)
+	x.Name = api.AppTitle(x.Name)
 	showAppNotes(p, x)
 }
 
@@ -144,5 +158,6 @@ func showNamespaceEnd(p *cli.Page, namespace string, x *api.App) {
 	if x.State != api.AppRemoved {
 		p.Line(cli.Span{Text: "The volumes of " + namespace + " are on " + x.Board + ". Copy: "}, copyOf(p, *x))
 	}
-	showNamespaceNotes(p, *x)
+	const hasServices = false // Only the list knows.
+	showNamespaceNotes(p, *x, hasServices)
 }

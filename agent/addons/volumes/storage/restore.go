@@ -45,7 +45,7 @@ func (d *Draft) PlanRestore(ctx context.Context) (err error) {
 // planFromCopy chooses the copy to restore: the one named by --copy, else the last before the data was emptied, else
 // the newest. The plan lists all others, since the newest may have the damage already.
 func (d *Draft) planFromCopy(ctx context.Context) error {
-	look := steps.Args{ListRestorePoints: true}
+	look := steps.Args{ListRestorePoints: true, SplitAt: d.Record.SplitAt}
 	name := d.Request.App.Copy
 	shrunk := d.Record.Shrunk
 	// Shrunk is set if the data lost most of its size between two copies; Before names the earlier copy. That is the
@@ -128,7 +128,7 @@ func (d *Draft) listRestorePoints(points []plan.RestorePoint) {
 			At:      point.At,
 			Size:    point.Size,
 			Version: point.Version,
-			Aside:   point.Aside != "",
+			Aside:   point.WasSetAside(),
 			Altered: point.Altered,
 		})
 	}
@@ -147,7 +147,7 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 	}
 	age := api.Age(d.Hosts.Now().Sub(point.At))
 	from := fmt.Sprintf("a copy that is %v old", age)
-	if point.Aside != "" {
+	if point.WasSetAside() {
 		from = fmt.Sprintf("the data that was put aside %v ago", age)
 	}
 	d.Warn(fmt.Sprintf("%s starts on %s from %s; %s puts its data aside",
@@ -159,9 +159,9 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 		d.Warn("the data was written by version " + point.Version + ", and " + version + " gets it")
 	}
 	switch {
-	case point.Aside != "" || point.Size <= point.Location.Room:
+	case point.WasSetAside() || point.Size <= point.Location.Room:
 		// It fits, or is only renamed.
-	case point.Number != 0 && point.Number != newestCopyNumber(point.Location.Facts):
+	case steps.IsInherited(point.Aside), point.Number != 0 && point.Number != newestCopyNumber(point.Location.Facts):
 		// Without room for a duplicate, the copy itself has to become the data. Only the newest can; 0 also names it.
 		d.Refuse("the disk of %s has no room for the %d MB of that copy: free some", d.Target.Host, point.Size>>20+1)
 	default:

@@ -109,6 +109,24 @@ func (c *Controller) loadHostRecords(ctx context.Context, name string, hosts []s
 	}
 }
 
+// SavedNeighbours returns the other records of the task's namespace as the hosts have them, also those that have ended.
+func (t *Task) SavedNeighbours(ctx context.Context) (records []*plan.Record) {
+	names := map[string]steps.State{}
+	answers := askAll(ctx, t.Hosts, Reachable(t.Hosts), steps.Load, steps.Args{Name: t.Record.Name})
+	for _, states := range answers {
+		maps.Copy(names, states)
+	}
+	delete(names, t.Record.Name)
+	for name := range names {
+		known := map[string]hostRecord{}
+		t.controller.loadHostRecords(ctx, name, slices.Collect(maps.Keys(answers)), known)
+		if saved := decodeSavedRecord(name, newestState(known, steps.Revision{Cluster: t.stored.stamp.Cluster})); saved != nil {
+			records = append(records, &saved.Record)
+		}
+	}
+	return records
+}
+
 // adoptNewestRecord compares the record from Kubernetes with those on the hosts' disks, and takes over a newer one,
 // as after a restore of the cluster. It reports whether it has written to Kubernetes, so that the caller has to read
 // the record again. It returns [ErrGone] if the record exists nowhere.

@@ -59,6 +59,7 @@ func (c *Controller) NewTask(stored *Stored) *Task {
 func (t *Task) WithRecord(record *plan.Record) *Task {
 	other := t.controller.NewTask(&Stored{Record: *record})
 	other.worker = t.worker
+	other.stored.stamp.Cluster = t.stored.stamp.Cluster
 	return other
 }
 

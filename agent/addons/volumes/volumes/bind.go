@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -34,6 +35,8 @@ type task struct {
 func (w *Workload) Do(ctx context.Context, base *storage.Task, step string) error {
 	t := &task{Task: base, workload: w}
 	switch step {
+	case StepDetach:
+		return t.Retry(ctx, detachLimit, t.detach)
 	case StepEnclose:
 		return t.enclose(ctx)
 	case StepBind:
@@ -118,7 +121,7 @@ func (t *task) protectVolumes(ctx context.Context, selected func(plan.Claim) boo
 			continue
 		}
 		old := inv.currentVolume(claim)
-		protected := old.Protected(t.Record.Namespace(), steps.ClaimPath(t.Record.Name, claim.Name), nodeLabel(t.Record.Name))
+		protected := old.Protected(api.AppTitle(t.Record.Name), steps.ClaimPath(t.Record.Name, claim.Name), nodeLabel(t.Record.Name))
 		if err := t.replaceVolume(ctx, old, protected); err != nil {
 			return err
 		}
@@ -145,7 +148,7 @@ func (t *task) unbind(ctx context.Context) error {
 		old := inv.currentVolume(claim)
 		claimDeleted := !inv.isBound(originalVolume(claim))
 		// A restore of the cluster may bring back the protected volume, and then has to know where the data went.
-		t.Record.FormerClaims = withFormerClaim(t.Record.FormerClaims, plan.FormerClaim{Claim: claim, Place: t.Record.Primary})
+		t.Record.FormerClaims = withFormerClaim(t.Record.FormerClaims, plan.FormerClaim{Claim: claim, Place: t.Record.Primary, At: t.Hosts.Now().UTC()})
 		// Replace the volume if it is protected, or has its original path and node affinity (Placement), as when the
 		// claim never finished joining. Any other volume comes from an earlier attempt, or from the operator.
 		oursToReplace := old.IsProtected() || storage.EqualJSON(old.Spec.Placement, originalVolume(claim).Spec.Placement)

@@ -7,6 +7,7 @@ import (
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -37,21 +38,24 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 	if err != nil {
 		return false
 	}
+	divisions, err := w.divideProtected(ctx, inv, records)
+	if err != nil {
+		return false
+	}
 	done = true
 	var unprotected []string
 	for _, volume := range inv.bound() {
-		namespace := volume.Spec.ClaimRef.Namespace
-		if recordOf(records, namespace) != nil {
-			continue
-		}
+		ref := volume.Spec.ClaimRef
+		div := divisions[ref.Namespace]
+		covered := div.record(api.NamespaceApp(ref.Namespace)) != nil || div.record(div.services[ref.Name]) != nil || div.excluded(ref.Name)
 		// A protected volume without a record means that the record's ConfigMap was deleted. Enqueue has a worker
 		// recover the record from the hosts' disks.
-		if volume.IsProtected() {
-			w.env.Records.Enqueue(api.NamespaceApp(namespace))
+		lostRecord := volume.IsProtected() && div.record(volume.Record()) == nil
+		if lostRecord {
+			w.env.Records.Enqueue(volume.Record())
 			done = false
 		}
-		riskAccepted := inv.accepted[namespace] != "" // The operator has typed `unprotect`, and wants no warning.
-		if !riskAccepted || volume.IsProtected() {
+		if lostRecord || (!covered && !inv.isAccepted(volume)) {
 			unprotected = append(unprotected, claimRef(volume))
 		}
 	}
@@ -63,7 +67,8 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 			done = false
 			w.env.Records.Wake(stored.Name)
 		}
-		if !stored.ClaimsChanging() && inv.matches(&stored.Record) {
+		if div := divisions[stored.Namespace()]; !stored.ClaimsChanging() && div.matches(&stored.Record) {
+			refusals[stored.Name] = div.whyTied(&stored.Record)
 			continue
 		}
 		done = false
@@ -74,6 +79,26 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 	w.unprotected = unprotected
 	w.refusals = refusals
 	return done
+}
+
+// divideProtected returns the division of each namespace that has a record.
+func (w *Workload) divideProtected(ctx context.Context, inv inventory, all []*storage.Stored) (_ map[string]division, err error) {
+	divisions := map[string]division{}
+	for _, stored := range all {
+		namespace := stored.Namespace()
+		if _, known := divisions[namespace]; known {
+			continue
+		}
+		records := recordsIn(all, namespace)
+		var consumers claims.Consumers
+		if slices.ContainsFunc(records, (*plan.Record).IsService) { // Otherwise the pods make no difference.
+			if consumers, err = w.consumers(ctx, namespace); err != nil {
+				return nil, err
+			}
+		}
+		divisions[namespace] = inv.divide(namespace, records, consumers)
+	}
+	return divisions, nil
 }
 
 // requestProtect asks the controller to bring a record in line with its claims, and returns why that is refused, or "".
@@ -107,10 +132,10 @@ func (w *Workload) forgetRefusal(name string) {
 	delete(w.refusals, name)
 }
 
-// recordOf returns the record of a namespace, or nil.
-func recordOf(records []*storage.Stored, namespace string) *storage.Stored {
+// recordOf returns the record with a name, or nil.
+func recordOf(records []*storage.Stored, name string) *storage.Stored {
 	for _, stored := range records {
-		if stored.Namespace() == namespace {
+		if stored.Name == name {
 			return stored
 		}
 	}

@@ -22,8 +22,18 @@ func (d *draft) refuseSpread(others []claimGroup) {
 	for _, group := range others {
 		where = append(where, api.SomeOf(group.names())+" on "+group.host.Host)
 	}
+	advice := api.AppCommand("protect", d.Record.Name)
+	protected := d.consumers.Mounting(d.Record.ClaimNames()...)
+	for _, group := range others {
+		for _, claim := range group.names() {
+			if protected.SpreadPair(d.consumers.Mounting(claim)) != "" {
+				advice = api.AppCommand("protect", d.division.services[claim]) + " protects that replica where it is, and " +
+					api.AppCommand("protect", d.Record.Name, "--on", group.host.Host)
+			}
+		}
+	}
 	d.refuseClaim(others[0].claims[0].Name, "its volumes are spread over hosts (%s): %s brings them together",
-		strings.Join(where, "; "), api.AppCommand("protect", d.Record.Name))
+		strings.Join(where, "; "), advice)
 }
 
 // firstGroup chooses the group of claims whose host becomes the first primary. Its data then moves to each other
@@ -80,6 +90,8 @@ func (d *draft) podObstacles(moving []string, movingConsumers, residentConsumers
 	record := d.Record
 	if pods := movingConsumers.AntiAffinePair(residentConsumers); pods != "" {
 		obstacles = append(obstacles, pods+" must run on different hosts")
+	} else if pods := movingConsumers.SpreadPair(residentConsumers); pods != "" && d.Request.App.On == "" {
+		obstacles = append(obstacles, pods+" are meant to run on different hosts: `sudo relevo workloads protect --all` leaves them there, and --on gathers them anyway")
 	}
 	if uncopied := movingConsumers.Templates().HostPathWarning(); uncopied != "" {
 		obstacles = append(obstacles, uncopied)

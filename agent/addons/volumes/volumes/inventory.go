@@ -10,11 +10,13 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
+	"relevo.dev/relevo/agent/api"
 )
 
 const (
 	volumesPath = "/api/v1/persistentvolumes"
-	// acceptedName is a ConfigMap whose keys are the namespaces that the operator leaves unprotected.
+	// acceptedName is a ConfigMap whose keys are what the operator leaves unprotected: namespaces, and the
+	// volumes of services; see acceptedKey.
 	acceptedName = "relevo-unprotected"
 	// pageSize volumes fit into one call.
 	pageSize = 200
@@ -26,7 +28,7 @@ const (
 type inventory struct {
 	volumes  []claims.Volume
 	claims   []claims.Claim
-	accepted map[string]string // its keys are the namespaces that are unprotected on purpose
+	accepted map[string]string // see acceptedName
 }
 
 // readInventory reads the local PersistentVolumes that belong to no application, all claims, and the namespaces that
@@ -82,17 +84,10 @@ func (inv inventory) unrecorded(record *plan.Record) []claims.Volume {
 	})
 }
 
-// joining returns the bound volumes of a namespace that are neither in its record nor excluded.
-func (inv inventory) joining(record *plan.Record) []claims.Volume {
-	return slices.DeleteFunc(inv.unrecorded(record), func(v claims.Volume) bool {
-		return record.Excludes(v.Spec.ClaimRef.Name)
-	})
-}
-
 // orphans returns the bound volumes that point into the data directory although the record lacks them. Only a restore
 // of the cluster leaves such volumes.
 func (inv inventory) orphans(record *plan.Record) []claims.Volume {
-	return slices.DeleteFunc(inv.unrecorded(record), func(v claims.Volume) bool { return !v.IsProtected() })
+	return slices.DeleteFunc(inv.unrecorded(record), func(v claims.Volume) bool { return v.Record() != record.Name })
 }
 
 // whyPinned explains why the claims named in moving cannot leave their host: a pod mounts one of them together with a
@@ -101,18 +96,13 @@ func (inv inventory) whyPinned(consumers claims.Consumers, moving []string, name
 	for _, volume := range inv.boundIn(namespace) {
 		claim := volume.Spec.ClaimRef.Name
 		if pod := consumers.Sharing(claim, moving); pod != "" && stays(volume) {
+			if volume.IsProtected() {
+				return pod + " also mounts the claim " + claim + ", which stays on its host with " + api.AppSubject(volume.Record())
+			}
 			return pod + " also mounts the claim " + claim + ", which is not protected and stays on its host"
 		}
 	}
 	return ""
-}
-
-// matches reports whether a record has exactly the claims of its namespace, but for the excluded ones.
-func (inv inventory) matches(record *plan.Record) bool {
-	return len(inv.joining(record)) == 0 &&
-		!slices.ContainsFunc(record.Claims, func(c plan.Claim) bool {
-			return !inv.isBound(originalVolume(c)) || record.Excludes(c.Name)
-		})
 }
 
 // consumers returns the pods and workloads of a namespace.

@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // usage is what the pods and workloads of a protected namespace were at the last look.
@@ -22,6 +23,7 @@ type usage struct {
 	version     string // of the record
 	servers     []kube.Pod
 	minPods     int
+	claims      []string // that they mount, also those of other records
 	templates   podspec.Templates
 	readAt      time.Time
 	targetUnfit string // why the pods could not start on the second host
@@ -41,13 +43,17 @@ func (w *Workload) refreshUsage(ctx context.Context, stored *storage.Stored, nod
 	if err != nil {
 		return usage{}, err
 	}
-	u := usage{version: stored.ResourceVersion, readAt: time.Now(), templates: consumers.Templates()}
+	u := usage{version: stored.ResourceVersion, readAt: time.Now(), templates: consumers.Templates(), claims: consumers.Claims()}
 	u.servers, u.minPods = consumers.Servers()
 	if second, found := storage.NodeNamed(nodes, stored.CopyTarget.Node); found && consumers.WhyUnfit(second) != "" {
 		u.targetUnfit = "its pods could not start on " + stored.CopyTarget.Host + ": " + consumers.WhyUnfit(second)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	// A pod can come to mount a claim that exists already, which changes no PersistentVolume.
+	if stored.IsService() && !slices.Equal(u.claims, w.usages[stored.Name].claims) {
+		wait.Wake(w.changed)
+	}
 	w.usages[stored.Name] = u
 	return u, nil
 }
@@ -84,8 +90,8 @@ func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.St
 // expected, and gets a warning if it is only partly protected.
 func (w *Workload) describeNamespace(record *plan.Record, u usage) api.App {
 	app := w.env.Records.Describe(record, u.servers)
-	betweenGatherMoves := record.Work == nil && len(record.GatherRoute) > 0
-	if betweenGatherMoves && w.env.Hosts.Alive(record.Primary.Host) {
+	moreFollows := len(record.GatherRoute) > 0 || (hasInherited(record) && storage.Usable(w.env.Hosts, record.Primary.Host))
+	if record.Work == nil && moreFollows && w.env.Hosts.Alive(record.Primary.Host) {
 		// No operation runs at this instant, but the next is about to begin. Show a stand-in, so that the protect does not
 		// look finished.
 		app.State = api.AppWorking
@@ -128,7 +134,7 @@ func (w *Workload) States(ctx context.Context) ([]api.App, error) {
 }
 
 // List returns the status of the protected namespaces, and one page of the bound local volumes, starting at index
-// skip. With locate it also finds each volume's host and size.
+// skip. With locate it also finds each volume's host, size, service and workloads.
 func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes, error) {
 	out := api.Volumes{Volumes: []api.Volume{}}
 	records, err := w.env.Records.List(ctx, w.RecordQuery())
@@ -156,33 +162,53 @@ func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 	if err := w.findHosts(ctx, bound, out.Volumes); err != nil {
 		return out, err
 	}
-	w.fillSizes(ctx, bound, out.Volumes)
-	return out, nil
+	var wg sync.WaitGroup
+	wg.Go(func() { w.fillSizes(ctx, bound, out.Volumes) })
+	err = w.fillServices(ctx, inv, records, out.Volumes)
+	wg.Wait()
+	return out, err
+}
+
+// fillServices fills in the service and the workloads of each row. The rows are sorted by namespace.
+func (w *Workload) fillServices(ctx context.Context, inv inventory, records []*storage.Stored, rows []api.Volume) error {
+	var div division
+	for i := range rows {
+		row := &rows[i]
+		if i == 0 || row.Namespace != rows[i-1].Namespace {
+			consumers, err := w.consumers(ctx, row.Namespace)
+			if err != nil {
+				return err
+			}
+			div = inv.divide(row.Namespace, recordsIn(records, row.Namespace), consumers)
+		}
+		row.Service = div.services[row.Claim]
+		row.Workloads = div.consumers.Mounting(row.Claim).Workloads()
+	}
+	return nil
 }
 
 // describeVolume returns the row of a bound volume in the list. Accepted means that the operator leaves it unprotected
 // on purpose, Managed that relevo copies it, and Protected that a copy of it also exists.
 func (w *Workload) describeVolume(volume claims.Volume, inv inventory, records []*storage.Stored) api.Volume {
 	ref := volume.Spec.ClaimRef
-	row := api.Volume{Namespace: ref.Namespace, Claim: ref.Name, Accepted: inv.accepted[ref.Namespace] != ""}
-	stored := recordOf(records, ref.Namespace)
-	if stored == nil { // The namespace is not protected.
+	row := api.Volume{Namespace: ref.Namespace, Claim: ref.Name}
+	div := division{records: recordsIn(records, ref.Namespace)}
+	record := div.holder(volume)
+	if record == nil {
+		row.Excluded = div.excluded(ref.Name)
+		row.Accepted = row.Excluded || inv.isAccepted(volume)
 		return row
 	}
-	if stored.Excludes(ref.Name) {
-		row.Accepted = true
-		row.Excluded = true
-	}
-	claim := claimOf(&stored.Record, volume)
-	if claim == nil { // It is excluded, or too new to be in the record.
-		return row
-	}
-	row.Host = stored.Primary.Host
+	claim := claimOf(record, volume)
+	row.Excluded = record.Excludes(ref.Name)
+	row.Accepted = row.Excluded || record.Unprotecting
+	row.App = record.Name
+	row.Host = record.Primary.Host
 	row.Managed = claim.FullyProtected()
 	row.Protected = row.Managed &&
 		!claim.FirstCopy.IsZero() && // The namespace's copy may be older than the claim.
-		storage.HasCopy(w.env.Hosts, &stored.Record) &&
-		!slices.Contains(w.env.Records.MissingClaims(stored.Name), ref.Name) // The last copy has found its directory.
+		storage.HasCopy(w.env.Hosts, record) &&
+		!slices.Contains(w.env.Records.MissingClaims(record.Name), ref.Name) // The last copy has found its directory.
 	return row
 }
 
@@ -276,10 +302,10 @@ func (w *Workload) Problems(records []plan.Record) (out []api.Problem) {
 			out = append(out, api.Problem{
 				Severity: api.Warning,
 				Code:     api.CodeVolumeExposed,
-				Values:   api.Values{Name: record.Namespace()},
+				Values:   api.Values{Name: api.AppTitle(record.Name)},
 				What:     api.AppSubject(record.Name) + " is not fully protected",
 				Why:      why,
-				Do:       "fix that, and relevo continues by itself; or type " + api.AppCommand("unprotect", record.Name),
+				Do:       "fix that, and relevo continues by itself; or type " + unprotectCommand(record.Name, records),
 			})
 		}
 	}
@@ -294,7 +320,15 @@ func (w *Workload) Problems(records []plan.Record) (out []api.Problem) {
 		Values:   api.Values{Name: first, Count: len(w.unprotected)},
 		What:     "local volumes have no copy: " + api.SomeOf(w.unprotected),
 		Why:      "their data is lost with its host, and is in no backup",
-		Do: api.AppCommand("protect", name) + " copies those of one namespace, and " +
-			api.AppCommand("unprotect", name) + " accepts the risk",
+		Do: "`sudo relevo workloads protect --all` protects each service, " + api.AppCommand("protect", name) + " copies those of one namespace together, and " +
+			unprotectCommand(name, records) + " accepts the risk",
 	})
+}
+
+// unprotectCommand returns the command that unprotects the named record, and none of the others.
+func unprotectCommand(name string, records []plan.Record) string {
+	if slices.ContainsFunc(records, func(r plan.Record) bool { return r.IsService() && api.NamespaceApp(r.Namespace()) == name }) {
+		return api.AppCommand("unprotect", name, "--keep-services")
+	}
+	return api.AppCommand("unprotect", name)
 }

@@ -17,6 +17,9 @@ type draft struct {
 	workload  *Workload
 	inventory inventory
 	consumers claims.Consumers
+	records   []*storage.Stored // of all namespaces, as they are stored
+	division  division
+	riskKeys  []string // further keys of acceptedName that the order sets or clears
 }
 
 // Plan checks a request for a namespace, and completes the draft according to its verb.
@@ -32,9 +35,8 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	if !d.Admit(replacesWait) {
 		return nil // The draft has the outcome: a refusal, or the cancellation. Neither is an error.
 	}
-	d.checkState()
-	if d.Refused() {
-		return nil
+	if d.records, err = w.env.Records.List(ctx, w.RecordQuery()); err != nil {
+		return err
 	}
 	if d.inventory, err = w.readInventory(ctx); err != nil {
 		return err
@@ -42,7 +44,12 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	if d.consumers, err = w.consumers(ctx, d.Record.Namespace()); err != nil {
 		return err
 	}
-	if d.IsNew() && len(d.inventory.unrecorded(d.Record)) == 0 { // A new record is empty, so this counts all local claims.
+	d.divide()
+	d.checkState()
+	if d.Refused() {
+		return nil
+	}
+	if d.IsNew() && len(d.scope()) == 0 {
 		d.Refuse("%s has no claim that is bound to a local volume: `relevo volume` lists those that exist",
 			api.AppSubject(d.Record.Name))
 		return nil
@@ -61,11 +68,29 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 		return d.PlanMove(ctx)
 	case api.VerbAppRestore:
 		d.planRestart()
+		if others := d.division.serviceTitles(); !d.Record.IsService() && len(others) > 0 {
+			d.Warn("services with copies of their own keep their data, and are restored by name: " + api.SomeOf(others))
+		}
 		return d.PlanRestore(ctx)
 	default:
 		d.Refuse("relevo manages only the volumes of %s: see `relevo volume --help`", api.AppSubject(d.Record.Name))
 	}
 	return nil
+}
+
+// divide assigns the namespace's claims, with the draft's record in the place of the stored one.
+func (d *draft) divide() {
+	namespace := d.Record.Namespace()
+	others := slices.DeleteFunc(recordsIn(d.records, namespace), func(r *plan.Record) bool { return r.Name == d.Record.Name })
+	d.division = d.inventory.divide(namespace, append(others, d.Record), d.consumers)
+}
+
+// scope returns the bound volumes that the order is about: those of its service, or else all in the namespace.
+func (d *draft) scope() []claims.Volume {
+	return slices.DeleteFunc(d.inventory.boundIn(d.Record.Namespace()), func(v claims.Volume) bool {
+		claim := v.Spec.ClaimRef.Name
+		return d.Record.IsService() && d.division.services[claim] != d.Record.Name && !d.Record.Excludes(claim)
+	})
 }
 
 // checkState adds a refusal to the draft if the request is not allowed in the namespace's current state, such as
@@ -74,7 +99,14 @@ func (d *draft) checkState() {
 	record := d.Record
 	subject := api.AppSubject(d.Record.Name)
 	changesClaims := d.Request.Verb == api.VerbVolumeProtect || d.Request.Verb == api.VerbVolumeUnprotect
+	whole, inherited := d.inheritance()
+	services := d.division.serviceTitles()
 	switch {
+	case d.IsNew() && len(inherited) > 0 && d.Request.Verb != api.VerbVolumeProtect:
+		d.Refuse("%s is protected together with %s: name that; or make it independent first, with %s",
+			subject, api.AppSubject(whole.Name), api.AppCommand("protect", record.Name))
+	case !record.IsService() && record.HasNoClaimsLeft() && len(services) > 0 && !changesClaims && d.Request.Verb != api.VerbAppStop:
+		d.Refuse("the services of %s are protected one by one: name one of %s", subject, api.SomeOf(services))
 	case d.Request.Verb == api.VerbAppStop: // A stop that finds an operation to cancel does not get here.
 		d.Refuse("%s has no move, copy or restore to cancel", subject)
 	// A namespace without a record takes only an operator's protect or unprotect.
@@ -99,7 +131,10 @@ func (d *draft) checkState() {
 func (d *draft) planRestart() {
 	d.Warn("its pods on " + d.Record.Primary.Host + " are deleted, and their replacements wait for the data")
 	d.refuseBarePods(d.consumers.Mounting(d.Record.ClaimNames()...))
-	for _, volume := range d.inventory.unrecorded(d.Record) {
+	for _, volume := range d.scope() {
+		if d.division.holder(volume) != nil {
+			continue
+		}
 		d.Warn("the claim " + volume.Spec.ClaimRef.Name + " is not protected, and stays where and as it is")
 	}
 }
@@ -114,7 +149,10 @@ func (d *draft) prepare(ctx context.Context) error {
 		defer wait.Wake(d.workload.changed)
 	}
 	isUnprotect := d.Request.Verb == api.VerbVolumeUnprotect
-	if err := d.workload.setRiskAccepted(ctx, d.Record.Namespace(), isUnprotect); err != nil {
+	if d.handsOver() {
+		d.Record.Work.AcceptEmpty = true // The data shrinks, and nothing is lost.
+	}
+	if err := d.workload.setRiskAccepted(ctx, append(acceptedKeys(d.Record), d.riskKeys...), isUnprotect); err != nil {
 		return err
 	}
 	if !isUnprotect {

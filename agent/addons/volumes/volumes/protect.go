@@ -33,9 +33,24 @@ func (d *draft) planProtect(ctx context.Context) error {
 		}
 	}
 	d.planExclusions()
+	d.divide()
+	if !d.Request.Automatic {
+		d.withdrawAcceptance()
+	}
+	if whole, inherited := d.inheritance(); len(inherited) > 0 {
+		return d.planSplit(ctx, whole, inherited)
+	}
+	if d.Refused() {
+		return nil
+	}
 	for i, claim := range record.Claims {
-		deleted := !d.inventory.isBound(originalVolume(claim))
-		record.Claims[i].Leaving = claim.Leaving || deleted || record.Excludes(claim.Name)
+		// On a host that is off the claim stays, so that it comes back from the namespace's copy.
+		postponed := d.division.handsOver(record, claim) && !storage.Usable(d.Hosts, record.Primary.Host)
+		if postponed && !claim.Leaving {
+			d.Refuse("%s, which has the claim %s, is not available", record.Primary.Host, claim.Name)
+			return nil
+		}
+		record.Claims[i].Leaving = claim.Leaving || d.division.leaves(record, claim)
 	}
 	// If the record has claims and all of them are leaving, this request only removes them. New claims wait for the
 	// next request, which finds the record empty and so is free to choose another primary.
@@ -100,24 +115,36 @@ func (d *draft) planRemainingGroups(ctx context.Context, groups []claimGroup, jo
 // are kept too, since they tell a restore of an old backup where the claims' directories went.
 func (d *draft) planNewRecord(ctx context.Context) error {
 	record := d.Record
-	all, err := d.workload.env.Records.List(ctx, d.workload.RecordQuery())
-	if err != nil {
-		return err
+	if len(d.records) >= storage.MaxRecords {
+		d.Refuse("a cluster can have %d protected namespaces and services: unprotect one, or protect several services as one namespace", storage.MaxRecords)
 	}
-	if len(all) >= storage.MaxRecords {
-		d.Refuse("a cluster can have %d protected namespaces: unprotect one", storage.MaxRecords)
+	if record.IsService() {
+		if err := d.checkReleases(ctx, d.records); err != nil || d.Refused() {
+			return err
+		}
 	}
 	if earlier := d.SupersedeOldRecord(ctx); earlier != nil {
 		record.FormerClaims = formerClaims(earlier)
+		record.SplitAt = earlier.SplitAt
 	}
 	record.Places = slices.DeleteFunc(record.Places, func(p plan.Place) bool { return d.Hosts.WasRemoved(p.Host) })
 	return nil
 }
 
+// withdrawAcceptance lets the volumes of services that were unprotected on purpose be protected again.
+func (d *draft) withdrawAcceptance() {
+	for _, volume := range d.scope() {
+		if key := acceptedKey(volume); d.inventory.accepted[key] != "" {
+			d.riskKeys = append(d.riskKeys, key)
+			delete(d.inventory.accepted, key)
+		}
+	}
+}
+
 // planExclusions applies --include and --exclude to the record's patterns of excluded claims.
 func (d *draft) planExclusions() {
 	record := d.Record
-	bound := d.inventory.boundIn(d.Record.Namespace())
+	bound := d.scope()
 	for _, pattern := range d.Request.App.Include {
 		record.Excluded = slices.DeleteFunc(record.Excluded, func(excluded string) bool {
 			return excluded == pattern || plan.Matches(pattern, excluded)
@@ -136,6 +163,12 @@ func (d *draft) planExclusions() {
 			d.Refuse("no local claim matches %.70q: %s lists them", pattern, api.AppCommand("", d.Record.Name))
 		case len(record.Excluded) >= maxClaims:
 			d.Refuse("a namespace can have %d exclusions: use a pattern, such as 'data-redis-*'", maxClaims)
+		case record.IsService(): // The pattern itself could match the claims of its neighbours.
+			for _, volume := range bound {
+				if claim := volume.Spec.ClaimRef.Name; plan.Matches(pattern, claim) && !record.Excludes(claim) {
+					record.Excluded = append(record.Excluded, claim)
+				}
+			}
 		case !slices.Contains(record.Excluded, pattern):
 			record.Excluded = append(record.Excluded, pattern)
 		}
@@ -162,8 +195,10 @@ func (g claimGroup) names() []string { return (&plan.Record{Claims: g.claims}).C
 // cannot be protected, it adds a refusal to the draft rather than returning an error.
 func (d *draft) planGroups(ctx context.Context) (groups []claimGroup, err error) {
 	record := d.Record
-	joining := d.inventory.joining(d.Record)
-	if len(joining) == 0 {
+	joining := d.division.joining(d.Record)
+	// A service waits for its claims, and a new claim that is refused must not hold it up.
+	handsOver := d.Request.Automatic && d.handsOver()
+	if len(joining) == 0 || handsOver {
 		return nil, nil
 	}
 	if len(joining)+len(record.Claims) > maxClaims {
@@ -203,7 +238,7 @@ func (d *draft) planGroups(ctx context.Context) (groups []claimGroup, err error)
 func (d *draft) checkVolume(volume claims.Volume, nodes []kube.Node) string {
 	claim := volume.Spec.ClaimRef.Name
 	candidates := volume.Nodes(nodes, d.consumers)
-	operatorAsked := !d.Request.Automatic || len(d.Record.GatherRoute) > 0 // Only an operator's request plans a route.
+	operatorAsked := !d.Request.Automatic || len(d.Record.GatherRoute) > 0 || slices.Contains(d.Record.Inherits, claim) // Only an operator plans a route or a split.
 	switch {
 	case volume.Manager() != "":
 		d.refuseClaim(claim, "%s manages the PersistentVolume %s itself, and would see its replacement as drift: let a StorageClass provide the claim %s",

@@ -3,13 +3,16 @@ package volumes
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
 )
 
@@ -57,6 +60,8 @@ func (w *Workload) Rebuild(ctx context.Context, outdated *storage.Task, newer *s
 // and the restored record is deleted. outdated has that record, from the backup. t.Record is the newer one from the
 // hosts' disks, which tells where the unprotect has put each claim's directory.
 func (t *task) rebuildEnded(ctx context.Context, outdated *storage.Task) error {
+	keys := acceptedKeys(t.Record)
+	t = &task{Task: t.WithRecord(t.Record), workload: t.workload} // Another attempt needs the claims again.
 	t.Record.FormerClaims = formerClaims(t.Record)
 	t.Record.Claims = nil
 	if err := t.repairFormerVolumes(ctx, outdated.Record.Claims, rightAfterRestore); err != nil {
@@ -67,7 +72,7 @@ func (t *task) rebuildEnded(ctx context.Context, outdated *storage.Task) error {
 		return err
 	}
 	const accepted = true // As after any unprotect, the status does not warn of the missing copies.
-	if err := t.workload.setRiskAccepted(ctx, t.Record.Namespace(), accepted); err != nil {
+	if err := t.workload.setRiskAccepted(ctx, keys, accepted); err != nil {
 		return err
 	}
 	inv, err := t.workload.readInventory(ctx)
@@ -105,7 +110,11 @@ func formerClaims(record *plan.Record) []plan.FormerClaim {
 	for _, claim := range record.Claims {
 		// Older versions of relevo did not add these claims to FormerClaims during the unprotect.
 		if record.ProtectionEnded() {
-			all = withFormerClaim(all, plan.FormerClaim{Claim: claim, Place: record.Primary})
+			former := plan.FormerClaim{Claim: claim, Place: record.Primary}
+			if i := slices.IndexFunc(all, matchesVolume(originalVolume(claim))); i >= 0 {
+				former.At = all[i].At
+			}
+			all = withFormerClaim(all, former)
 		}
 	}
 	return all
@@ -140,6 +149,8 @@ func (t *task) repairFormerVolumes(ctx context.Context, inBackup []plan.Claim, r
 			t.Record.FormerClaims = withFormerClaim(t.Record.FormerClaims, former)
 		}
 	}
+	neighbours := sync.OnceValue(func() []*plan.Record { return t.SavedNeighbours(ctx) })
+	var awaited string
 	for _, former := range t.Record.FormerClaims {
 		claim := claimOf(t.Record, originalVolume(former.Claim))
 		protectedAgain := claim != nil && !claim.Joining
@@ -147,13 +158,48 @@ func (t *task) repairFormerVolumes(ctx context.Context, inBackup []plan.Claim, r
 		if protectedAgain || claimDeleted {
 			continue
 		}
-		if old := inv.currentVolume(former.Claim); restored || old.IsProtected() {
+		old := inv.currentVolume(former.Claim)
+		pointsHere := old.Record() == t.Record.Name
+		if !restored && !pointsHere {
+			continue
+		}
+		successor := successorOf(former, old, neighbours())
+		if successor == "" {
 			if err := t.repairFormerVolume(ctx, former, old, restored); err != nil {
 				return err
 			}
+		} else if pointsHere {
+			awaited = successor
+			if !t.workload.env.Records.HasWorker(successor) {
+				t.workload.env.Records.Enqueue(successor)
+			}
 		}
 	}
-	return nil
+	if awaited == "" || !restored {
+		return nil
+	}
+	// Until then no pod may start on what this record's directory has under the claim's name.
+	if err := t.SetDataLabel(ctx, onNoNode); err != nil {
+		return err
+	}
+	return fmt.Errorf("waiting for %s to take its volumes back", api.AppSubject(awaited))
+}
+
+// successorOf returns the name of the neighbour that had a former claim last, and so knows where its data is. It
+// returns "" if none has had it since. current is the claim's PersistentVolume.
+func successorOf(former plan.FormerClaim, current claims.Volume, neighbours []*plan.Record) (name string) {
+	last := former.At
+	for _, other := range neighbours {
+		claim := claimOf(other, current)
+		if claim != nil && !other.ProtectionEnded() && (!claim.Joining || current.Record() == other.Name) {
+			return other.Name
+		}
+		if i := slices.IndexFunc(other.FormerClaims, matchesVolume(current)); i >= 0 && other.FormerClaims[i].At.After(last) {
+			last = other.FormerClaims[i].At
+			name = other.Name
+		}
+	}
+	return name
 }
 
 // repairFormerVolume repairs a claim that is no longer protected, but whose PersistentVolume, old, may have been

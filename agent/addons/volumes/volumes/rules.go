@@ -12,6 +12,7 @@ import (
 // Pods continue through all of them, and find their data after each. So one that fails is not rolled back: the claims
 // keep their states, and the next attempt continues from there.
 const (
+	StepDetach   = "detach"    // waits until the namespace has handed back the claims that a service inherits
 	StepEnclose  = "enclose"   // moves the directories of joining claims into the data, and leaves links
 	StepBind     = "bind"      // replaces their PersistentVolumes by ones that follow the data
 	StepHandBack = "hand-back" // moves the directories of leaving claims out of the data, and leaves links

@@ -2,12 +2,15 @@ package volumes
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
 )
 
@@ -15,8 +18,13 @@ import (
 // stay.
 func (d *draft) planUnprotect() {
 	record := d.Record
-	d.Warn("the volumes of " + record.Namespace() +
+	d.Warn("the volumes of " + api.AppTitle(record.Name) +
 		" get no copies and no place in backups, and `relevo status` does not warn of that")
+	if record.IsService() {
+		for _, volume := range d.scope() {
+			d.riskKeys = append(d.riskKeys, acceptedKey(volume))
+		}
+	}
 	if d.IsNew() { // It is not protected, so the request only turns off the warning.
 		if d.Request.App.Purge {
 			d.Warn("it is not protected, so --purge deletes nothing: protect it and unprotect it with --purge, to delete earlier copies on the same hosts")
@@ -30,6 +38,7 @@ func (d *draft) planUnprotect() {
 			record.Primary.Host, storage.RestoreCommand(d.Record.Name, ""))
 	}
 	record.Unprotecting = true
+	record.Inherits = nil
 	record.Release.Number++ // A change of the claims outdates the older versions of the record.
 	for i, claim := range record.Claims {
 		record.Claims[i].Leaving = true
@@ -64,13 +73,36 @@ func (t *task) unstage(ctx context.Context) {
 	}
 }
 
-// setRiskAccepted stores whether the operator leaves a namespace unprotected on purpose.
-func (w *Workload) setRiskAccepted(ctx context.Context, namespace string, accepted bool) error {
+// acceptedKey returns the key that says that one volume is unprotected on purpose. No namespace has a dot.
+func acceptedKey(volume claims.Volume) string { return fmt.Sprintf("pv.%.250s", volume.Metadata.Name) }
+
+// isAccepted reports whether the operator has typed `unprotect` for a bound volume, and wants no warning.
+func (inv inventory) isAccepted(volume claims.Volume) bool {
+	return inv.accepted[volume.Spec.ClaimRef.Namespace] != "" || inv.accepted[acceptedKey(volume)] != ""
+}
+
+// acceptedKeys returns the keys that say that what a record has is unprotected on purpose.
+func acceptedKeys(record *plan.Record) (keys []string) {
+	if !record.IsService() {
+		return []string{record.Namespace()}
+	}
+	for _, claim := range record.Claims {
+		keys = append(keys, acceptedKey(originalVolume(claim)))
+	}
+	return keys
+}
+
+// setRiskAccepted stores whether the operator leaves namespaces or volumes unprotected on purpose.
+func (w *Workload) setRiskAccepted(ctx context.Context, keys []string, accepted bool) error {
 	var value any // null deletes the key
 	if accepted {
 		value = "true"
 	}
-	o := object{"metadata": map[string]any{"name": acceptedName}, "data": object{namespace: value}}
+	data := object{}
+	for _, key := range keys {
+		data[key] = value
+	}
+	o := object{"metadata": map[string]any{"name": acceptedName}, "data": data}
 	err := w.env.Kube.Merge(ctx, systemConfigMaps+"/"+acceptedName, o, nil)
 	switch {
 	case err == nil:

@@ -1,5 +1,6 @@
 // Package volumes protects the local PersistentVolumeClaims of a namespace, whose objects belong to somebody else. They
-// are one [storage.Workload]. inventory.go reads what exists, protect.go plans, and bind.go has the steps.
+// are one [storage.Workload]. inventory.go reads what exists, service.go divides it among records,
+// protect.go plans, and bind.go has the steps.
 package volumes
 
 import (
@@ -45,8 +46,8 @@ func (s *Service) Orders() []api.Action {
 func (s *Service) forward(ctx context.Context, order api.Order, reply api.Done) (api.Done, error) {
 	name := strings.ToLower(order.To)
 	if api.AppNamespace(name) == "" || !steps.ValidName(name) {
-		return reply, fmt.Errorf("%.70q is not a namespace: `relevo volume` lists those with local volumes",
-			api.AppNamespace(name))
+		return reply, fmt.Errorf("%.70q is not a namespace or a service: `relevo volume` lists those with local volumes",
+			strings.TrimPrefix(name, api.NamespaceApp("")))
 	}
 	const locate = false                                                  // The list serves only to probe the master.
 	if _, err := s.List(ctx, locate); errors.Is(err, storage.ErrTooOld) { // An older master would only call the name invalid.

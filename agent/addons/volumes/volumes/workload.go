@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 	"sync"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
@@ -40,11 +41,16 @@ func NewWorkload(env storage.Env) storage.Workload {
 
 // recordPath returns the API path of the ConfigMap with a namespace's record.
 func recordPath(name string) string {
-	return systemConfigMaps + "/relevo-volumes-" + api.AppNamespace(name)
+	return systemConfigMaps + "/relevo-volumes-" + strings.TrimPrefix(name, api.NamespaceApp(""))
 }
 
-// nodeLabel returns the key of the label on the one Node that has a namespace's data.
-func nodeLabel(name string) string { return "volumes.relevo.dev/" + api.AppNamespace(name) }
+// nodeLabel returns the key of the label on the one Node that has a record's data.
+func nodeLabel(name string) string {
+	if service := api.AppService(name); service != "" { // Only 63 characters may follow the slash.
+		return api.AppNamespace(name) + ".volumes.relevo.dev/" + service
+	}
+	return "volumes.relevo.dev/" + api.AppNamespace(name)
+}
 
 // Names returns the Kubernetes names of a protected namespace, and whether name is that of a namespace's record.
 func (*Workload) Names(name string) (storage.Names, bool) {
@@ -89,10 +95,11 @@ func (w *Workload) Templates(ctx context.Context, record *plan.Record) (podspec.
 // MarkUnfitHosts sets Unavailable on each host with another CPU architecture, and Pinned on each whose Node the pods'
 // scheduling rules exclude. An existing reason is kept.
 func (w *Workload) MarkUnfitHosts(ctx context.Context, record *plan.Record, hosts []plan.HostInfo, nodes []kube.Node) error {
-	consumers, err := w.consumersOf(ctx, record)
+	all, err := w.consumers(ctx, record.Namespace())
 	if err != nil {
 		return err
 	}
+	consumers := all.Mounting(record.ClaimNames()...)
 	for i := range hosts {
 		host := &hosts[i]
 		node, _ := storage.NodeNamed(nodes, host.Node)
@@ -103,6 +110,10 @@ func (w *Workload) MarkUnfitHosts(ctx context.Context, record *plan.Record, host
 			host.Unavailable = "it is " + host.Architecture + ", and the data was written on " + architectures[0]
 		default:
 			host.Pinned = consumers.WhyUnfit(node)
+			// Another replica is tied to that host by its own data, and will not make way.
+			if pods := consumers.AntiAffinePair(all.OthersOn(host.Node, record.ClaimNames())); pods != "" && host.Pinned == "" {
+				host.Pinned = pods + " must run on different hosts"
+			}
 		}
 	}
 	return nil
@@ -158,6 +169,9 @@ func (w *Workload) Maintain(ctx context.Context, current *storage.Task) (bool, e
 	// GatherRoute has the hosts that the data still has to visit, to pick up their claims. A move needs the present host.
 	if len(current.Record.GatherRoute) > 0 && current.Hosts.Alive(current.Record.Primary.Host) {
 		return true, w.continueGather(ctx, current)
+	}
+	if hasInherited(current.Record) && storage.Usable(current.Hosts, current.Record.Primary.Host) {
+		return true, w.finishSplit(ctx, current.Record)
 	}
 	if err := (&task{Task: current, workload: w}).repairOrphans(ctx); err != nil {
 		current.Hosts.WarnOnce("cannot make sure that the volumes of "+api.AppSubject(current.Record.Name)+" lead to its data", err)

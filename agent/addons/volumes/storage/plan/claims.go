@@ -22,7 +22,8 @@ type Claim struct {
 // FormerClaim is a claim that was handed back. A restore of the cluster may bring back its volume, with an outdated place.
 type FormerClaim struct {
 	Claim
-	Place Place `json:"on"`
+	Place Place     `json:"on"`
+	At    time.Time `json:"at,omitzero"` // of several records that had it, the last knows its place
 }
 
 // FullyProtected reports whether the claim is fully protected: neither joining nor leaving.
@@ -30,6 +31,9 @@ func (c Claim) FullyProtected() bool { return !c.Joining && !c.Leaving }
 
 // Namespace returns the protected namespace, or "" if the record is that of an application.
 func (r *Record) Namespace() string { return api.AppNamespace(r.Name) }
+
+// IsService reports whether the record has the claims of one service, and not those of a whole namespace.
+func (r *Record) IsService() bool { return api.AppService(r.Name) != "" }
 
 // ClaimNames returns the names of its claims.
 func (r *Record) ClaimNames() (names []string) {

@@ -11,7 +11,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// Record is all that relevo knows of one workload: an application, or a protected namespace. It is stored in a
+// Record is all that relevo knows of one workload: an application, or a protected namespace or service. It is stored in a
 // ConfigMap that only the master writes, so the next master continues any work at the step that it had reached.
 type Record struct {
 	Name    string  `json:"name"`
@@ -48,6 +48,9 @@ type Record struct {
 	GatherRoute     []string `json:"gather,omitempty"`
 	FinalCopyTarget Place    `json:"last_second,omitzero"` // gets the copies after these moves
 	Unprotecting    bool     `json:"unprotecting,omitempty"`
+	// Inherits has the claims that a service is taking over from the record of its namespace.
+	Inherits []string  `json:"inherits,omitempty"`
+	SplitAt  time.Time `json:"split_at,omitzero"` // the namespace's copies until then have its claims
 
 	Work         *Work           `json:"work,omitempty"`
 	Failed       *api.AppFailure `json:"failed,omitempty"`

@@ -22,6 +22,9 @@ func (p RestorePoint) Name() string {
 	return p.Location.Host + "/" + cmp.Or(p.Aside, strconv.Itoa(p.Number))
 }
 
+// WasSetAside reports whether the data was in use once, and is no copy.
+func (p RestorePoint) WasSetAside() bool { return p.Aside != "" && !steps.IsInherited(p.Aside) }
+
 // RestorePoints lists the copies and the set-aside data on some hosts, each host's oldest first. The data in use on
 // the primary is left out.
 func (r *Record) RestorePoints(hosts []HostInfo) (points []RestorePoint) {

@@ -109,7 +109,7 @@ func (r *Record) switchPrimary(now time.Time) {
 			stale.HasLostWrites = true
 			stale.Replacement = &Copy{Place: work.Target, Copy: copied}
 		}
-		r.LastRecovery = &api.AppReturn{At: now, From: from.Host, Copied: copied.At, Lost: work.LastHeard, Aside: work.Aside != ""}
+		r.LastRecovery = &api.AppReturn{At: now, From: from.Host, Copied: copied.At, Lost: work.LastHeard, Aside: RestorePoint{Aside: work.Aside}.WasSetAside()}
 	}
 	if r.CopyTarget.Host == work.Target.Host { // The two hosts swap their roles.
 		r.CopyTarget = from

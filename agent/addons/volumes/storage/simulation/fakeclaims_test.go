@@ -20,9 +20,10 @@ import (
 
 // In a world with a namespace, a StatefulSet in the namespace "notes" has the log in a volume of local-path.
 const (
-	claimName  = "data-notes-0"
-	claimsPath = "/api/v1/persistentvolumeclaims"
-	storageDir = "/var/lib/rancher/k3s/storage/"
+	claimName     = "data-notes-0"
+	claimsPath    = "/api/v1/persistentvolumeclaims"
+	workloadsPath = "/apis/apps/v1/namespaces/notes/"
+	storageDir    = "/var/lib/rancher/k3s/storage/"
 )
 
 func (w *world) isNamespace() bool { return api.AppNamespace(w.name) != "" }
@@ -108,7 +109,7 @@ func (k claimsKube) WakeOnChange(_ context.Context, collection string, wake chan
 
 func (k claimsKube) Get(ctx context.Context, query string, into any) error {
 	collection, _, _ := strings.Cut(query, "?")
-	if !slices.Contains([]string{volumesPath, claimsPath, systemConfigMaps, "/api/v1/namespaces/notes/pods"}, collection) {
+	if !slices.Contains([]string{volumesPath, claimsPath, systemConfigMaps, "/api/v1/namespaces/notes/pods"}, collection) && !strings.HasPrefix(collection, workloadsPath) {
 		return k.fakeKube.Get(ctx, query, into)
 	}
 	pods, _ := k.Pods(ctx, "", "")

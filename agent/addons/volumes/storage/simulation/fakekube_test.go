@@ -24,7 +24,8 @@ type datastore struct {
 	Replicas    int
 	Uninstalled bool // the StatefulSet is deleted
 	Pod         *pod
-	Labelled    map[string]bool // Nodes
+	Labelled    map[string]bool   // Nodes
+	OtherLabels map[string]string // the Node with the label of each other record
 	Off         map[string]bool
 }
 
@@ -172,11 +173,19 @@ func (k fakeKube) Merge(ctx context.Context, path string, patch, into any) error
 		case isNode && k.webhookDown:
 			return errors.New("failed calling webhook")
 		case isNode:
-			k.Labelled[node] = p.Metadata.Labels[k.names().NodeLabel] != ""
+			for key, value := range p.Metadata.Labels {
+				k.setLabel(node, key, value != "")
+			}
 		case path == deploymentPath+"/scale":
 			k.Replicas = p.Spec.Replicas
 		case strings.HasSuffix(path, acceptedName):
-			return k.put(path, patch, into)
+			var merged struct {
+				Metadata map[string]any `json:"metadata"`
+				Data     map[string]any `json:"data"`
+			}
+			convert(k.Objects[path], &merged)
+			convert(patch, &merged)
+			return k.put(path, merged, into)
 		case p.Metadata.ResourceVersion != present.Metadata.ResourceVersion:
 			return &kube.StatusError{Code: http.StatusConflict}
 		default:
@@ -253,6 +262,17 @@ func (k fakeKube) NodeList(ctx context.Context) (nodes []kube.Node, err error) {
 	return nodes, err
 }
 
+func (w *world) setLabel(node, key string, set bool) {
+	switch {
+	case key == w.names().NodeLabel:
+		w.Labelled[node] = set
+	case set:
+		w.OtherLabels[key] = node
+	default:
+		delete(w.OtherLabels, key)
+	}
+}
+
 func (w *world) node(name string) kube.Node {
 	n := kube.Node{Name: name, Address: name, Architecture: "arm64", Memory: "1Gi", Off: w.Off[name], Unheard: w.machine(name).deadKubelet, Labels: map[string]string{"kubernetes.io/hostname": name}}
 	n.Boot = fmt.Sprint(w.machine(name).kubeletBoot)
@@ -260,6 +280,11 @@ func (w *world) node(name string) kube.Node {
 	if w.machine(name).full {
 		n.Pressure = "disk space"
 		n.Closed = "its disk is too full"
+	}
+	for key, node := range w.OtherLabels {
+		if node == name {
+			n.Labels[key] = plan.Here
+		}
 	}
 	if w.Labelled[name] {
 		n.Labels[w.names().NodeLabel] = plan.Here

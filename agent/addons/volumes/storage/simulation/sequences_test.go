@@ -62,6 +62,9 @@ var volumeVerbs = map[string]api.Verb{"protect": api.VerbVolumeProtect, "install
 
 // types runs a command line as it follows `sudo relevo`.
 func (o *operator) types(line string) (api.AppPlan, error) {
+	if line == "workloads protect --all" { // The world has one service.
+		line = "volume protect " + api.AppTitle(o.name)
+	}
 	words := strings.Fields(line)
 	if words[0] == "lost" {
 		o.set(o.machine(words[1]), poweredOff) // "Pull its plug."
@@ -72,7 +75,7 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 	}
 	r := storage.Request{Order: api.Order{Verb: api.Verb("app-" + words[1]), To: words[2], App: &api.AppSpec{}}, Admin: true, Source: o.source()}
 	if words[0] == "volume" || o.isNamespace() && r.To == appName {
-		r.To, r.Source = api.NamespaceApp(r.To), nil
+		r.To, r.Source = api.NamespaceApp(strings.Replace(r.To, "/", ".", 1)), nil
 		r.Verb = cmp.Or(volumeVerbs[words[1]], r.Verb)
 	}
 	flags := flag.NewFlagSet(line, flag.PanicOnError)

@@ -42,6 +42,7 @@ const (
 	noWitnesses       = "the disks keep no record"
 	noHold            = "a restore does not hold the data"
 	noRetain          = "a volume keeps its reclaim policy while it is replaced"
+	noNeighbours      = "a host does not name the other records of a namespace"
 	noLink            = "a directory that is taken over leaves no link"
 )
 
@@ -65,6 +66,7 @@ type machine struct {
 	neverReady      bool // the pod runs there, and does not become ready
 	slowHook        bool // the pod runs there, and its kubelet does not report that
 	slowPull        bool // its pulls do not end
+	noServices      bool // its release is too old for the records of services
 	noImage         bool // it cannot pull the image
 	full            bool // its kubelet evicts pods
 	boots           int
@@ -151,7 +153,7 @@ type world struct {
 
 func newWorld(t *testing.T, fault string) *world {
 	w := &world{t: t, name: appName, fault: fault, offers: map[string]chan net.Conn{}, steps: map[string]int{}, activated: map[string]string{}, copies: map[string]string{}}
-	w.datastore = datastore{Labelled: map[string]bool{}, Off: map[string]bool{},
+	w.datastore = datastore{OtherLabels: map[string]string{}, Labelled: map[string]bool{}, Off: map[string]bool{},
 		Objects: map[string]folder.Object{"/api/v1/namespaces/kube-system": {"metadata": map[string]any{"uid": "cluster"}}}}
 	for _, name := range []string{"n1", "n2", "n3", "n4"} {
 		dir := scratch.InMemory(t)
@@ -315,7 +317,7 @@ func (w *world) write() {
 func (w *world) checkDisks() {
 	var logs []string
 	for _, h := range w.machines {
-		for _, dir := range slices.Concat(h.glob("*"), h.glob("copies/*/data"), h.glob("../../rancher/k3s/storage/*"), h.glob("../../relevo-volumes/*")) {
+		for _, dir := range slices.Concat(h.glob("../*/*"), h.glob("copies/*/data"), h.glob("../../rancher/k3s/storage/*"), h.glob("../../relevo-volumes/*")) {
 			logs = append(logs, readLog(dir))
 		}
 	}
@@ -414,9 +416,9 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 		ProbeFence: func() error { return nil },
 		Node:       func() (string, error) { return h.name, nil },
 		Space:      func(string) (steps.Space, error) { return space, nil },
-		PodsUsingData: func(string) (pods []string) {
+		PodsUsingData: func(record string) (pods []string) {
 			for _, c := range w.containers {
-				if c.Node == h.name && (!w.isNamespace() || c.mounts(h.glob("*/"+claimName))) {
+				if c.Node == h.name && (!w.isNamespace() || c.mounts(h.glob("../"+record+"/*/"+claimName))) {
 					pods = append(pods, c.UID)
 				}
 			}
@@ -442,6 +444,13 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 		return err
 	}
 	w.checkStep(h, name, args, before)
+	if facts, ok := got.(steps.Facts); ok && h.noServices {
+		facts.SupportsServices = false
+		got = facts
+	}
+	if name == steps.Load && w.fault == noNeighbours {
+		got = map[string]steps.State{args.Name: got.(map[string]steps.State)[args.Name]}
+	}
 	return convert(got, result)
 }
 

@@ -112,7 +112,9 @@ func (t *task) activate(ctx context.Context) (any, error) {
 		return nil, err
 	}
 	prepare := t.prepareGeneration
-	if t.args.Aside != "" {
+	if IsInherited(t.args.Aside) {
+		prepare = t.prepareInherited
+	} else if t.args.Aside != "" {
 		prepare = t.prepareAside
 	}
 	dir, copied, err := prepare(ctx)

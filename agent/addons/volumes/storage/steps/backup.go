@@ -17,6 +17,7 @@ import (
 
 	"relevo.dev/relevo/agent/addons/backup/archive"
 	"relevo.dev/relevo/agent/addons/volumes/storage/mirror"
+	"relevo.dev/relevo/agent/api"
 )
 
 // The steps for backups. The archive travels through the socket of a ticket, as a copy does.
@@ -304,6 +305,11 @@ func (t *task) putBack(context.Context) (any, error) {
 	}
 	if !exists(t.restoredPath(archive.DataDir)) { // An earlier attempt has moved it into place.
 		return unpacked.Copy, nil
+	}
+	if api.AppService(t.args.Name) != "" { // The backup may be that of its whole namespace.
+		if err := t.keepOwnClaims(t.restoredPath(archive.DataDir)); err != nil {
+			return nil, err
+		}
 	}
 	if _, err := t.putAside(); err != nil {
 		return nil, err

@@ -184,3 +184,21 @@ func TestUnpackStaysInside(t *testing.T) {
 		}
 	}
 }
+
+func TestServiceTakesItsPartOfANamespacesBackup(t *testing.T) {
+	from := boardWith(t, "mkdir -p copies/1/data/vault copies/1/data/stick; echo {} >copies/1/copy.json")
+	from.args.Name = "ns.home"
+	var bare []byte
+	ok(t, from.asAgent(t.Context(), (*task).pack, func(c net.Conn) { bare, _ = io.ReadAll(c) }))
+	for claim, want := range map[string]string{"vault": "vault\n", "absent": "present\n"} {
+		to := boardWith(t, "mkdir -p data/present")
+		to.args.Name = "ns.home.vault"
+		to.script(t, "ln -s wiki ../ns.home.vault")
+		to.args.Claims = []Claim{{Name: claim}}
+		ok(t, to.unpacks(t.Context(), bare))
+		_, err := to.putBack(t.Context())
+		if got := to.script(t, "ls data"); got != want || (err == nil) != (claim == "vault") {
+			t.Errorf("with the claim %s the data has %q: %v", claim, got, err)
+		}
+	}
+}

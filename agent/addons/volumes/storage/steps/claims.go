@@ -116,12 +116,13 @@ func (t *task) checkMovable(dir, claim string) error {
 	path := strings.TrimPrefix(dir, t.host.pathPrefix())
 	mount := storage.Under(dir)
 	managedByRelevo := strings.Contains(path+"/", "/"+filepath.Base(Root)+"/") // on any disk
+	handedBack := filepath.Base(filepath.Dir(path)) == "."+returnedDir
 	switch {
 	case !isDir(dir):
 		return fmt.Errorf("%s is not a directory", path)
 	case dir == t.claimDir(claim): // It has been moved already.
 		return nil
-	case isSystemPath(path) || managedByRelevo:
+	case isSystemPath(path) || (managedByRelevo && !handedBack):
 		return fmt.Errorf("%s belongs to the host: give the volume a directory of its own", path)
 	case !slices.Contains(localKinds, mount.Kind):
 		return fmt.Errorf("%s is on %s, and not on a local Linux file system", path, mount.Kind)

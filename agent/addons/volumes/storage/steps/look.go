@@ -32,13 +32,14 @@ const (
 // time at which the newest copy was last seen to equal the live data.
 func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 	facts := Facts{
-		Format:         Format,
-		Now:            time.Now(),
-		MountID:        t.host.Boot,
-		HasData:        exists(t.dataDir()),
-		SupportsLeases: true,
-		Verifies:       true,
-		Staged:         exists(t.stagedStampsPath()),
+		Format:           Format,
+		Now:              time.Now(),
+		MountID:          t.host.Boot,
+		HasData:          exists(t.dataDir()),
+		SupportsLeases:   true,
+		SupportsServices: true,
+		Verifies:         true,
+		Staged:           exists(t.stagedStampsPath()),
 	}
 	if t.args.ProbeFence {
 		if err := t.host.ProbeFence(); err != nil {
@@ -67,6 +68,7 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 		defer cancel()
 		copies.markAltered(limited)
 		facts.Asides = t.listAsides(limited)
+		t.listInherited(limited, facts.Asides)
 	}
 	if gen := copies.newest(); gen != nil {
 		if err := t.addNewestCopyFacts(ctx, &facts, gen); err != nil {

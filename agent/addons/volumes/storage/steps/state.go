@@ -78,9 +78,19 @@ func (h Host) state(name string) State {
 	return state
 }
 
-// loadRecord returns the saved [State] of the step's workload, keyed by its name.
+// loadRecord returns the saved [State] of the step's workload, keyed by its name. The other records of its
+// namespace are named too, with an empty State.
 func (t *task) loadRecord(context.Context) (any, error) {
-	return map[string]State{t.args.Name: t.host.state(t.args.Name)}, nil
+	states := map[string]State{}
+	entries, _ := os.ReadDir(filepath.Join(t.host.Root, stateDir)) // There may be none.
+	for _, entry := range entries {
+		name, isState := strings.CutSuffix(entry.Name(), ".json")
+		if isState && isNamespace(name) && api.AppNamespace(name) == api.AppNamespace(t.args.Name) {
+			states[name] = State{}
+		}
+	}
+	states[t.args.Name] = t.host.state(t.args.Name)
+	return states, nil
 }
 
 // storeRecord saves the master's record on this host's disk, unless that has a newer one.

@@ -102,6 +102,7 @@ type Args struct {
 	MeasureData       bool          `json:"deep,omitempty"`        // Look: measure the data
 	VerifyNewestCopy  bool          `json:"verify,omitempty"`      // Look: measure the newest generation
 	ListRestorePoints bool          `json:"list,omitempty"`        // Look: check all generations, and list what was put aside
+	SplitAt           time.Time     `json:"split_at,omitzero"`     // Look: also list the namespace's generations until then
 	ProbeFence        bool          `json:"fence,omitempty"`       // Look: try whether the kernel can silence pods
 	CheckUse          bool          `json:"check_use,omitempty"`   // Look: tell whether the data was used since Activate
 	SameDiskAs        string        `json:"near,omitempty"`        // Look: a new directory goes to the disk that has this path
@@ -154,6 +155,8 @@ type Facts struct {
 
 	HostPaths map[string]PathState `json:"host_paths,omitempty"` // of [Args.HostPaths]; an older release reports none
 	Resolvers []string             `json:"resolvers,omitempty"`  // the addresses of its DNS servers
+
+	SupportsServices bool `json:"services,omitempty"` // its release knows the records of single services
 
 	Verifies bool `json:"verifies,omitempty"` // its release knows [Attest] and [Verify]
 	Unused   bool `json:"unused,omitempty"`   // proven for [Args.CheckUse]; an older release proves nothing
@@ -414,7 +417,7 @@ func (a Args) check() error {
 		return fmt.Errorf("invalid name of an application in %.50q", a.Names)
 	case slices.ContainsFunc(a.Claims, Claim.invalid):
 		return errors.New("invalid name or path of a claim in the step")
-	case a.Aside != "" && !isAside(a.Aside):
+	case a.Aside != "" && !isAside(a.Aside) && !IsInherited(a.Aside):
 		return fmt.Errorf("invalid name of a copy: %.50q", a.Aside)
 	case (a.Ticket != "" && !step.ValidID(a.Ticket)) ||
 		!isSafeWord(a.From) ||

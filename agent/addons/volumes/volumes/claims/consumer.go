@@ -32,6 +32,10 @@ type Consumer struct {
 	pod      *kube.Pod // nil = it is a workload
 	labels   map[string]string
 	owner    string // the kind of a pod's controller
+
+	workload     string // its name; of a pod, that of an owner which is a workload itself
+	replicas     int
+	firstOrdinal int
 }
 
 type podSpec struct {
@@ -39,7 +43,10 @@ type podSpec struct {
 	NodeSelector map[string]string
 	Affinity     struct {
 		NodeAffinity    struct{ RequiredDuringSchedulingIgnoredDuringExecution *NodeSelector }
-		PodAntiAffinity struct{ RequiredDuringSchedulingIgnoredDuringExecution []podTerm }
+		PodAntiAffinity struct {
+			RequiredDuringSchedulingIgnoredDuringExecution  []podTerm
+			PreferredDuringSchedulingIgnoredDuringExecution []struct{ PodAffinityTerm podTerm }
+		}
 	}
 	Volumes []struct{ PersistentVolumeClaim struct{ ClaimName string } }
 }
@@ -62,6 +69,7 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 		}
 		Spec struct {
 			Replicas    int
+			Ordinals    struct{ Start int }
 			Template    json.RawMessage
 			JobTemplate struct {
 				Spec struct{ Template json.RawMessage }
@@ -89,6 +97,9 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 		return consumer, fmt.Errorf("decode %s: %w", consumer.ref, err)
 	}
 	if kind != "pod" {
+		consumer.workload = o.Metadata.Name
+		consumer.replicas = o.Spec.Replicas
+		consumer.firstOrdinal = o.Spec.Ordinals.Start
 		consumer.template.Idle = !consumer.wanted
 		return consumer, nil
 	}
@@ -97,6 +108,9 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 	}
 	for _, owner := range consumer.pod.Metadata.OwnerReferences {
 		consumer.owner = owner.Kind
+		if owner.Kind != "ReplicaSet" && owner.Kind != "Job" {
+			consumer.workload = owner.Name
+		}
 	}
 	// A nodeName pins future pods only if the pod's author set it. The scheduler's choice is not in managedFields.
 	setByAuthor := slices.ContainsFunc(o.Metadata.ManagedFields, func(m managedFields) bool {
@@ -138,8 +152,21 @@ func (c Consumer) ordinal(claim string) (ordinal string, uses bool) {
 type Consumers []Consumer
 
 // Mounting returns the consumers that mount at least one of the claims.
-func (all Consumers) Mounting(claims ...string) Consumers {
-	return slices.DeleteFunc(slices.Clone(all), func(c Consumer) bool { return !slices.ContainsFunc(claims, c.uses) })
+func (all Consumers) Mounting(claims ...string) (mounting Consumers) {
+	for _, consumer := range all {
+		if slices.ContainsFunc(claims, consumer.uses) {
+			// The claims of a replica outlive it when its StatefulSet is scaled down.
+			consumer.wanted = consumer.wanted && slices.ContainsFunc(consumer.ordinals(claims), consumer.hasReplica)
+			mounting = append(mounting, consumer)
+		}
+	}
+	return mounting
+}
+
+// hasReplica reports whether a workload should have the pod with an ordinal. "" stands for any pod.
+func (c Consumer) hasReplica(ordinal string) bool {
+	number, _ := strconv.Atoi(ordinal)
+	return ordinal == "" || (number >= c.firstOrdinal && number-c.firstOrdinal < c.replicas)
 }
 
 // Pods returns the consumers that are pods.
@@ -226,9 +253,24 @@ func (all Consumers) Sharing(claim string, others []string) string {
 
 // AntiAffinePair returns two pods, one of each set, that the scheduler puts on no host together, or "" if there are none.
 func (all Consumers) AntiAffinePair(others Consumers) string {
+	return all.pair(others, Consumer.repels)
+}
+
+// SpreadPair is like [Consumers.AntiAffinePair], for replicas that only prefer different hosts.
+func (all Consumers) SpreadPair(others Consumers) string { return all.pair(others, Consumer.avoids) }
+
+// OthersOn returns the pods on a Node that mount a claim, but none of those given.
+func (all Consumers) OthersOn(node string, claims []string) Consumers {
+	return slices.DeleteFunc(all.Mounting(all.Claims()...), func(c Consumer) bool {
+		return c.pod == nil || c.pod.Spec.NodeName != node || slices.ContainsFunc(claims, c.uses)
+	})
+}
+
+// pair returns two pods, one of each set, of which one keeps apart from the other.
+func (all Consumers) pair(others Consumers, apart func(a, b Consumer) bool) string {
 	for _, a := range all {
 		for _, b := range others {
-			if a.pod != nil && b.pod != nil && a.ref != b.ref && (a.repels(b) || b.repels(a)) {
+			if a.pod != nil && b.pod != nil && a.ref != b.ref && (apart(a, b) || apart(b, a)) {
 				return a.ref + " and " + b.ref
 			}
 		}
@@ -241,4 +283,18 @@ func (c Consumer) repels(other Consumer) bool {
 	return slices.ContainsFunc(c.spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution, func(t podTerm) bool {
 		return t.matches(other.labels)
 	})
+}
+
+// avoids reports whether the consumer prefers a host without another replica of its workload. Many charts also spread
+// different workloads, which gain nothing from it when a host is lost.
+func (c Consumer) avoids(other Consumer) bool {
+	if c.workload == "" || c.workload != other.workload {
+		return false
+	}
+	for _, preferred := range c.spec.Affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution {
+		if preferred.PodAffinityTerm.matches(other.labels) {
+			return true
+		}
+	}
+	return false
 }

@@ -68,7 +68,7 @@ func (r requirement) holds(labels map[string]string) bool {
 	return err == nil && ((r.Operator == "Gt" && number > bound) || (r.Operator == "Lt" && number < bound))
 }
 
-// podTerm is a term of a pod's required anti-affinity.
+// podTerm is a term of a pod's anti-affinity.
 type podTerm struct {
 	TopologyKey   string
 	LabelSelector *struct {

@@ -6,13 +6,19 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"strings"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
 )
 
 // Label has the protected namespace, on its PersistentVolumes and its record.
 const Label = "relevo.dev/volumes"
+
+// serviceLabel takes its place on the PersistentVolumes of a service, and has the service's name. An older release would
+// take a volume with Label for one that the namespace has lost, and point it elsewhere.
+const serviceLabel = "relevo.dev/volumes-of-service"
 
 // Retain is the reclaim policy under which nobody deletes the data.
 const Retain = "Retain"
@@ -129,7 +135,18 @@ func (v Volume) Manager() string {
 }
 
 // IsProtected reports whether the volume has the form that [Volume.Protected] gives it.
-func (v Volume) IsProtected() bool { return v.Metadata.Labels[Label] != "" }
+func (v Volume) IsProtected() bool { return v.Record() != "" }
+
+// Record returns the name of the record into whose data the volume points, or "".
+func (v Volume) Record() string {
+	if service := v.Metadata.Labels[serviceLabel]; service != "" && v.Spec.ClaimRef != nil {
+		return api.ServiceApp(v.Spec.ClaimRef.Namespace, service)
+	}
+	if namespace := v.Metadata.Labels[Label]; namespace != "" {
+		return api.NamespaceApp(namespace)
+	}
+	return ""
+}
 
 // Provisioned reports whether a provisioner has created the volume, and not a person.
 func (v Volume) Provisioned() bool { return v.Metadata.Annotations[provisionedBy] != "" }
@@ -168,10 +185,16 @@ func (v Volume) Template() Volume {
 }
 
 // Protected returns the replacement of a volume for the time of its protection: its data is at path, on whichever Node
-// has nodeLabel.
-func (v Volume) Protected(namespace, path, nodeLabel string) Volume {
+// has nodeLabel. title is NAMESPACE or NAMESPACE/SERVICE.
+func (v Volume) Protected(title, path, nodeLabel string) Volume {
 	v = v.Template()
-	v.Metadata.Labels[Label] = namespace
+	delete(v.Metadata.Labels, Label)
+	delete(v.Metadata.Labels, serviceLabel)
+	if _, service, found := strings.Cut(title, "/"); found {
+		v.Metadata.Labels[serviceLabel] = service
+	} else {
+		v.Metadata.Labels[Label] = title
+	}
 	// With Retain, no provisioner tries to delete the data when the claim is deleted. A provisioner would also look on
 	// the wrong Node: it reads the value in the node affinity, the constant plan.Here, as a Node's name.
 	v.Spec.ReclaimPolicy = Retain
@@ -183,6 +206,7 @@ func (v Volume) Protected(namespace, path, nodeLabel string) Volume {
 func (v Volume) Unprotected(original Volume, path string, node kube.Node) Volume {
 	v = v.Template()
 	delete(v.Metadata.Labels, Label)
+	delete(v.Metadata.Labels, serviceLabel)
 	v.Spec.Placement = original.Spec.Placement
 	v.Spec.ReclaimPolicy = original.Spec.ReclaimPolicy
 	hostname := node.Labels[hostnameLabel]
