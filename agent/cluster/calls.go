@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Empty is a message without content.
@@ -79,8 +80,16 @@ func (d *Directory) Stream(ctx context.Context, node, path string, q url.Values,
 
 // Enrolled refuses a caller that has only a certificate of the CA, and not the key that the roster has for it.
 func (d *Directory) Enrolled(ctx context.Context, from string) error {
-	if cert := peer.CertOf(ctx); cert == nil || !d.Roster().Has(from, peer.KeySum(cert)) {
-		return fmt.Errorf("%s is not known as a member yet: try again in some seconds", from)
+	check := func() error {
+		if cert := peer.CertOf(ctx); cert == nil || !d.Roster().Has(from, peer.KeySum(cert)) {
+			return fmt.Errorf("%s is not known as a member yet: try again in some seconds", from)
+		}
+		return nil
 	}
-	return nil
+	if check() == nil {
+		return nil
+	}
+	// The caller may just have joined. Gossip takes seconds to tell of the new roster.
+	wait.Wake(d.UnknownCaller)
+	return wait.Retry(ctx, time.Second, check)
 }

@@ -74,6 +74,8 @@ type Directory struct {
 	Recovering atomic.Bool
 	// APIPortBlocked is set while a firewall keeps the other hosts from this candidate's API port. Package reach writes it.
 	APIPortBlocked atomic.Bool
+	// UnknownCaller wakes package trust when a host calls that the roster lacks.
+	UnknownCaller chan struct{}
 
 	phase       phase
 	tags        tags
@@ -92,6 +94,7 @@ type Directory struct {
 // it opens the connections.
 func New(cfg *config.Config, version string, clock leasefile.Clock, log *slog.Logger) *Directory {
 	d := &Directory{Config: cfg, Version: version, Clock: clock, Log: log, Started: time.Now(), Arbiter: &ArbiterClient{}, Dial: (&net.Dialer{}).DialContext}
+	d.UnknownCaller = make(chan struct{}, 1)
 	d.Live.Store(cfg)
 	return d
 }

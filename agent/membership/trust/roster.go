@@ -175,9 +175,14 @@ func (r *Registrar) askForRoster(ctx context.Context) {
 		r.askedAt = time.Now()
 	}
 	r.mu.Unlock()
-	if !due {
-		return
+	if due {
+		r.fetchRoster(ctx, hint, alone)
 	}
+}
+
+// fetchRoster asks one voter after the other, until this host has a newer roster, of the version hint at least.
+func (r *Registrar) fetchRoster(ctx context.Context, hint uint64, alone bool) {
+	have := r.cluster.Roster().Version
 	for _, node := range r.cluster.Voters(alone) {
 		var s cluster.SignedRoster
 		if err := r.cluster.Ask(ctx, node, PathRoster, RosterRequest{r.cluster.Roster().Version}, &s); err != nil || len(s.Roster) == 0 {

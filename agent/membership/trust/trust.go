@@ -111,6 +111,8 @@ func (r *Registrar) maintain(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-r.cluster.UnknownCaller:
+			r.fetchRoster(ctx, 0, false)
 		case <-changed:
 		case <-t.C:
 		}
