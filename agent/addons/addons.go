@@ -103,7 +103,7 @@ func wire(core *agent.Core, o Outside) {
 
 	core.Reports.Backups = agent.Add(core, backup.New(backup.Config{Cluster: c, Host: core.Host, Takeover: core.Takeover, Journal: core.Journal,
 		Mastership: core.Mastership, Audit: core.Audit, Hooks: core.Hooks, ConfigPath: core.ConfigPath, Job: o.BackupJob, HoldData: store.HoldData}))
-	core.Reports.Workloads = agent.Add(core, workloads.New(c, store, core.Pods))
+	core.Reports.Workloads = agent.Add(core, workloads.New(c, store, claims, core.Pods))
 	notifications := agent.Add(core, notify.New(c, core.Hooks, core.Status))
 
 	core.AfterPause(leases.AwaitPause)

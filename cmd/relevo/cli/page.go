@@ -79,6 +79,12 @@ func (p *Page) Line(spans ...Span) {
 // Text writes a formatted line without colour.
 func (p *Page) Text(format string, args ...any) { p.Line(Span{Text: fmt.Sprintf(format, args...)}) }
 
+// Unwrapped writes a line that has to stay in one piece, such as a command to paste.
+func (p *Page) Unwrapped(text string) {
+	p.write(Span{Text: text})
+	p.b.WriteByte('\n')
+}
+
 // Limits of a table. Without them a short answer from a hostile agent could fill the memory: one
 // wide cell pads every row. A cell wider than maxColumn breaks the alignment of its own row.
 const (

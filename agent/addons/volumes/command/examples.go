@@ -28,8 +28,12 @@ func Examples() map[string]string {
 		"relevo app restore": `
   sudo relevo app restore gitea --dry-run
   sudo relevo app restore gitea --from /media/usb/relevo-home-20261226T020000Z.tar.gz`,
+		"relevo workloads protect": `
+  sudo relevo workloads protect --all
+  sudo relevo workloads protect vaultwarden wiki/db --dry-run`,
 		"relevo workloads accept-loss": `
-  sudo relevo workloads accept-loss`,
+  sudo relevo workloads accept-loss
+  sudo relevo workloads accept-loss nodered`,
 		"relevo volume protect": `
   sudo relevo volume protect wiki
   sudo relevo volume protect wiki --copy-on pi3:/mnt/usb --every 15m`,

@@ -19,7 +19,7 @@ func NewWorkloadsCommand(a *cli.App) *cobra.Command {
 	cmd := cli.Question[api.Workloads]{
 		Use:   "workloads",
 		Short: "Show which services run, and which would survive their host",
-		Long: "List all Deployments and StatefulSets: whether each runs, on which host, and what would happen\n" +
+		Long: "List all Deployments, StatefulSets and pods of operators: whether each runs, where, and what would happen\n" +
 			"if that host failed now. Exit code 3 means that one is down through a host's failure or a move,\nor that no master answers.",
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Workloads, error) { return c.Workloads(ctx) },
 		Show: func(p *cli.Page, v api.Workloads, _ []string) { showWorkloads(p, v) },
@@ -30,14 +30,67 @@ func NewWorkloadsCommand(a *cli.App) *cobra.Command {
 			return cli.ExitOK
 		},
 	}.Command(a)
-	cmd.AddCommand(cli.Order{
+	cmd.AddCommand(newProtectCommand(a), newAcceptLossCommand(a))
+	return cmd
+}
+
+func newAcceptLossCommand(a *cli.App) *cobra.Command {
+	cmd := cli.Order{
 		Verb:  api.VerbAcceptLoss,
-		Use:   "accept-loss",
+		Use:   "accept-loss [NAME]",
+		Node:  true,
 		Short: "Keep the present data of all services that have started from a copy",
 		Long: "Keep the present data of all applications and protected namespaces that have started from a\n" +
-			"copy, and end the warnings about their missing writes. Nothing is deleted: each former host\nputs its newer data aside.",
-	}.Command(a))
+			"copy, and end the warnings about their missing writes. Nothing is deleted: each former host\nputs its newer data aside.\n\n" +
+			"With a name, let that service go on without the hostPath that it has left on another host.",
+	}.Command(a)
+	cmd.Args = cobra.MaximumNArgs(1)
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return run(cmd, append(args, "")) }
 	return cmd
+}
+
+// notes are the sentences below a table. Each is shown once, after the services that have it.
+type notes struct {
+	texts  []string
+	titles map[string][]string // by text
+}
+
+func (n *notes) add(title, text string) {
+	if text == "" || slices.Contains(n.titles[text], title) {
+		return
+	}
+	if n.titles == nil {
+		n.titles = map[string][]string{}
+	}
+	if n.titles[text] == nil {
+		n.texts = append(n.texts, text)
+	}
+	n.titles[text] = append(n.titles[text], title)
+}
+
+func (n *notes) show(p *cli.Page) {
+	if len(n.texts) > 0 {
+		p.Line()
+	}
+	for _, text := range n.texts {
+		p.Line(cli.Span{Colour: cli.Bold, Text: api.SomeOf(n.titles[text]) + ": "}, cli.Span{Text: text})
+	}
+}
+
+// addPrecautions adds how the services could be made to survive.
+func (n *notes) addPrecautions(all []api.WorkloadStatus) {
+	for _, w := range all {
+		if w.Protectable {
+			n.add(w.Title, api.ProtectCommand("--all")+" shows what relevo can do, and asks")
+		}
+	}
+	for _, w := range all {
+		if w.Edit == nil || w.Forecast.Survives() {
+			continue
+		}
+		n.add(w.Title, w.Edit.Text)
+	}
 }
 
 func showWorkloads(p *cli.Page, v api.Workloads) {
@@ -50,22 +103,15 @@ func showWorkloads(p *cli.Page, v api.Workloads) {
 		return
 	}
 	var rows [][]cli.Span
-	var notes []string
-	subjects := map[string][]string{} // by note
-	note := func(w api.WorkloadStatus, text string) {
-		if subjects[text] == nil && text != "" {
-			notes = append(notes, text)
-		}
-		subjects[text] = append(subjects[text], w.Title)
-	}
+	var below notes
 	for _, w := range v.Workloads {
 		state := w.StateText(p.Now)
 		if w.Why != "" && len(w.Why) <= maxInlineWhy {
 			state += ": " + w.Why
 		} else {
-			note(w, w.Why)
+			below.add(w.Title, w.Why)
 		}
-		note(w, w.Do)
+		below.add(w.Title, w.Do)
 		forecast := cli.Span{Text: cli.Dash(w.Forecast.Text(p.Now))}
 		if !w.Forecast.Survives() {
 			forecast.Colour = cli.Yellow
@@ -76,19 +122,17 @@ func showWorkloads(p *cli.Page, v api.Workloads) {
 		}
 		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: w.Title}, {Colour: cli.WorkloadColour(w), Text: state}, {Text: hosts}, forecast})
 	}
+	if !slices.ContainsFunc(v.Workloads, api.WorkloadStatus.Alarming) { // They would bury the advice for an incident.
+		below.addPrecautions(v.Workloads)
+	}
 	for _, w := range v.Workloads {
 		for _, risk := range w.Forecast.Risks {
-			note(w, "risk: "+risk)
+			below.add(w.Title, "risk: "+risk)
 		}
 	}
 	p.Table([]string{"NAME", "STATE", "HOST", "IF ITS HOST FAILS"}, rows)
 	if v.Omitted > 0 {
 		p.Text("(%d more)", v.Omitted)
 	}
-	if len(notes) > 0 {
-		p.Line()
-	}
-	for _, text := range notes {
-		p.Line(cli.Span{Colour: cli.Bold, Text: api.SomeOf(subjects[text]) + ": "}, cli.Span{Text: text})
-	}
+	below.show(p)
 }

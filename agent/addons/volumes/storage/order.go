@@ -332,7 +332,12 @@ func (d *Draft) begin(ctx context.Context) error {
 	return nil
 }
 
+const busyPrefix = "relevo works on "
+
+// IsBusyMessage reports whether a refusal is a [BusyMessage], so that the request may succeed later.
+func IsBusyMessage(refusal string) bool { return strings.HasPrefix(refusal, busyPrefix) }
+
 // BusyMessage returns the refusal for a request that meets other work.
 func BusyMessage(name string) string {
-	return "relevo works on " + api.AppSubject(name) + " at this moment: " + api.AppCommand("", name) + " shows how far it is"
+	return busyPrefix + api.AppSubject(name) + " at this moment: " + api.AppCommand("", name) + " shows how far it is"
 }

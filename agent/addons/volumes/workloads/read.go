@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/failover/pods"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -20,19 +21,26 @@ const fromCache = "?resourceVersion=0"
 
 // read collects all that package judge needs. The number of requests does not grow with that of the workloads.
 func (s *Service) read(ctx context.Context, controller *storage.Controller) (*judge.Cluster, error) {
-	c := new(judge.Cluster)
+	c := &judge.Cluster{Refusals: s.refusals.recent()}
 	client := controller.Kube
 	var err error
-	if c.Controllers, err = readControllers(ctx, client); err != nil || len(c.Controllers) == 0 {
+	if c.Controllers, err = readControllers(ctx, client); err != nil || len(c.Controllers) == 0 { // An operator is one itself.
 		return c, err
 	}
-	var podsErr, volumesErr, hostsErr, recordsErr error
+	var podsErr, volumesErr, hostsErr, recordsErr, homesErr error
 	var wg sync.WaitGroup
 	wg.Go(func() { c.Pods, podsErr = readPods(ctx, client) })
 	wg.Go(func() { c.Volumes, c.Attached, volumesErr = readVolumes(ctx, client) })
 	wg.Go(func() { c.Hosts, hostsErr = s.readHosts(ctx, client) })
 	wg.Go(func() { c.Records, recordsErr = controller.Overviews(ctx) })
 	wg.Go(func() { c.Losses = s.mover.Losses(ctx) })
+	wg.Go(func() { c.Homes, homesErr = readHomes(ctx, client) })
+	wg.Go(func() {
+		var err error
+		if c.Network, err = readNetwork(ctx, client, controller.VIP); err != nil { // The rest of the list matters more.
+			s.cluster.Log.Debug("cannot read how clients reach the services", "err", err)
+		}
+	})
 	c.Outlook = controller.Outlook()
 	wg.Wait()
 	if ahead := s.cluster.ClockAhead(s.cluster.Config.Node); ahead != 0 { // The API server has this host's clock.
@@ -41,7 +49,7 @@ func (s *Service) read(ctx context.Context, controller *storage.Controller) (*ju
 		}
 	}
 	c.Now = s.cluster.Now()
-	return c, cmp.Or(podsErr, volumesErr, hostsErr, recordsErr)
+	return c, cmp.Or(podsErr, volumesErr, hostsErr, recordsErr, homesErr)
 }
 
 func readControllers(ctx context.Context, client storage.Kubernetes) (all []judge.Controller, err error) {
@@ -65,6 +73,17 @@ func readPods(ctx context.Context, client storage.Kubernetes) ([]judge.Pod, erro
 	var list struct{ Items []judge.Pod }
 	err := client.Get(ctx, "/api/v1/pods"+fromCache+"&fieldSelector=status.phase!=Failed,status.phase!=Succeeded", &list)
 	return list.Items, err
+}
+
+func readNetwork(ctx context.Context, client storage.Kubernetes, vip string) (judge.Network, error) {
+	const group = "/apis/networking.k8s.io/v1"
+	n := judge.Network{VIP: vip}
+	for path, items := range map[string]any{"/api/v1/services": &n.Services, group + "/ingresses": &n.Ingresses, group + "/ingressclasses": &n.Classes} {
+		if err := client.Get(ctx, path+fromCache, &struct{ Items any }{items}); err != nil {
+			return judge.Network{}, err
+		}
+	}
+	return n, nil
 }
 
 func readVolumes(ctx context.Context, client storage.Kubernetes) (volumes []judge.Volume, attached []string, err error) {
@@ -94,12 +113,8 @@ func (s *Service) readHosts(ctx context.Context, client storage.Kubernetes) (hos
 	if err := client.Get(ctx, "/api/v1/nodes"+fromCache, &struct{ Items *[]judge.Capacity }{&capacities}); err != nil {
 		return nil, err
 	}
-	members := map[string]gossip.Member{} // by Node
-	for _, member := range s.cluster.KnownMembers() {
-		if !s.cluster.Port.Guest(member.Node) {
-			members[pods.NodeOf(member, nil, nodes).Name] = member
-		}
-	}
+	known := slices.DeleteFunc(s.cluster.KnownMembers(), func(m gossip.Member) bool { return s.cluster.Port.Guest(m.Node) })
+	members, replaced := membersByNode(known, nodes)
 	for _, node := range nodes {
 		host := judge.Host{Node: node, Name: node.Name}
 		if i := slices.IndexFunc(capacities, func(c judge.Capacity) bool { return c.Metadata.Name == node.Name }); i >= 0 {
@@ -113,6 +128,7 @@ func (s *Service) readHosts(ctx context.Context, client storage.Kubernetes) (hos
 			host.Excused = s.cluster.Excused(member).Lasting()
 			host.Changed = s.cluster.Seen.Since(member.Node)
 		}
+		host.Removed = !host.Member && (slices.Contains(replaced, node.Name) || s.cluster.Roster().WasRemoved(node.Name))
 		if host.Silent || node.NotReady != "" {
 			lease, err := client.NodeLease(ctx, node.Name)
 			if err != nil {
@@ -123,4 +139,25 @@ func (s *Service) readHosts(ctx context.Context, client storage.Kubernetes) (hos
 		hosts = append(hosts, host)
 	}
 	return hosts, nil
+}
+
+// membersByNode finds the Node of each member. A replacement with another host name registers a new Node, and the one
+// that is named like the member stays behind: replaced lists those.
+func membersByNode(known []gossip.Member, nodes []kube.Node) (members map[string]gossip.Member, replaced []string) {
+	members = map[string]gossip.Member{}
+	for _, member := range known {
+		members[pods.NodeOf(member, nil, nodes).Name] = member
+	}
+	for _, old := range nodes {
+		member, found := members[old.Name]
+		if !found || old.NotReady == "" || old.Address == member.Addr {
+			continue
+		}
+		if i := slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Address == member.Addr && members[n.Name].Node == "" }); i >= 0 {
+			members[nodes[i].Name] = member
+			delete(members, old.Name)
+			replaced = append(replaced, old.Name)
+		}
+	}
+	return members, replaced
 }

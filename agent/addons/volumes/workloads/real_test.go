@@ -93,7 +93,7 @@ func (r realAPI) list(ctx context.Context) ([]api.WorkloadStatus, error) {
 	c.Controllers, controllersErr = readControllers(ctx, r.Client)
 	c.Pods, podsErr = readPods(ctx, r.Client)
 	c.Volumes, c.Attached, volumesErr = readVolumes(ctx, r.Client)
-	return judge.Workloads(c), errors.Join(controllersErr, podsErr, volumesErr)
+	return judge.Statuses(judge.Services(c)), errors.Join(controllersErr, podsErr, volumesErr)
 }
 
 func processorTime() time.Duration {

@@ -2,7 +2,7 @@
 // `relevo workloads`, the status, the web UI and notifications.
 //
 // Any member takes the question. The master reads Kubernetes (read.go), only when it is asked, and package judge draws
-// the conclusions.
+// the conclusions. protect.go acts on them.
 package workloads
 
 import (
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/volumes"
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/server"
@@ -47,10 +48,12 @@ var errSlow = errors.New("the Kubernetes API is slow to list them: try again")
 type Service struct {
 	cluster *cluster.Directory
 	storage *storage.Service
+	volumes *volumes.Service
 	mover   *pods.Mover
 
-	query wait.Query[*report]
-	last  atomic.Pointer[report]
+	refusals refusals
+	query    wait.Query[*report]
+	last     atomic.Pointer[report]
 }
 
 // report is the result of one look at the cluster. It is never changed.
@@ -63,8 +66,8 @@ type report struct {
 }
 
 // New returns the Service of an agent.
-func New(directory *cluster.Directory, store *storage.Service, mover *pods.Mover) *Service {
-	return &Service{cluster: directory, storage: store, mover: mover}
+func New(directory *cluster.Directory, store *storage.Service, claims *volumes.Service, mover *pods.Mover) *Service {
+	return &Service{cluster: directory, storage: store, volumes: claims, mover: mover}
 }
 
 // Register mounts the calls of members, and the list for people.
@@ -75,15 +78,22 @@ func (s *Service) Register(mux *rpc.Mux) {
 	mux.Questions = append(mux.Questions, server.Answer(api.PathWorkloads, s.list))
 }
 
-// Orders returns the action that accepts all losses.
+// Orders returns the actions that protect services, and accept their losses.
 func (s *Service) Orders() []api.Action {
-	return []api.Action{{Verb: api.VerbAcceptLoss, On: api.OnMaster, Do: s.acceptLosses}}
+	return []api.Action{
+		{Verb: api.VerbWorkloadsProtect, On: api.OnMaster, Do: s.protect},
+		{Verb: api.VerbAcceptLoss, On: api.OnMaster, Do: s.acceptLosses},
+	}
 }
 
-func (s *Service) acceptLosses(ctx context.Context, _ api.Order, reply api.Done) (_ api.Done, err error) {
+func (s *Service) acceptLosses(ctx context.Context, order api.Order, reply api.Done) (_ api.Done, err error) {
 	controller := s.storage.Controller()
 	if controller == nil {
 		return reply, storage.ErrNotServing
+	}
+	if order.To != "" {
+		reply.Text, err = s.acceptStray(ctx, controller, order.To)
+		return reply, err
 	}
 	reply.Text, err = controller.AcceptLosses(ctx)
 	return reply, err
@@ -179,7 +189,11 @@ func (s *Service) look(ctx context.Context, patience time.Duration) *report {
 		seen, err := s.read(ctx, controller)
 		r := &report{at: time.Now(), problems: problems, err: err}
 		if err == nil {
-			r.workloads = judge.Workloads(seen)
+			services := judge.Services(seen)
+			if err := updateHomes(ctx, controller.Kube, seen.Homes, services); err != nil {
+				s.cluster.Log.Debug("cannot store which hosts have the data of hostPath volumes", "err", err)
+			}
+			r.workloads = judge.Statuses(services)
 			r.summary = judge.Summary(seen, r.workloads)
 		}
 		s.last.Store(r)

@@ -103,9 +103,9 @@ var (
 	localKinds = strings.Fields("ext2 ext3 ext4 xfs btrfs f2fs zfs bcachefs overlay tmpfs")
 )
 
-// isSystemPath reports whether a directory belongs to the operating system or is a user's home, so that relevo must
+// IsSystemPath reports whether a directory belongs to the operating system or is a user's home, so that relevo must
 // not move it.
-func isSystemPath(path string) bool {
+func IsSystemPath(path string) bool {
 	return slices.Contains(systemDirs, path) ||
 		filepath.Dir(path) == "/home" ||
 		slices.ContainsFunc(systemTrees, func(tree string) bool { return Overlap(path, tree) })
@@ -122,7 +122,7 @@ func (t *task) checkMovable(dir, claim string) error {
 		return fmt.Errorf("%s is not a directory", path)
 	case dir == t.claimDir(claim): // It has been moved already.
 		return nil
-	case isSystemPath(path) || (managedByRelevo && !handedBack):
+	case IsSystemPath(path) || (managedByRelevo && !handedBack):
 		return fmt.Errorf("%s belongs to the host: give the volume a directory of its own", path)
 	case !slices.Contains(localKinds, mount.Kind):
 		return fmt.Errorf("%s is on %s, and not on a local Linux file system", path, mount.Kind)
@@ -279,7 +279,7 @@ func (t *task) handBackClaim(claim Claim) (string, error) {
 	case !isDir(from): // There is nothing to move.
 		return from, nil
 	}
-	if !isSystemPath(claim.Path) && canMoveTo(to, from) && os.MkdirAll(filepath.Dir(to), 0o755) == nil {
+	if !IsSystemPath(claim.Path) && canMoveTo(to, from) && os.MkdirAll(filepath.Dir(to), 0o755) == nil {
 		// Success and failure are both final, except for EXDEV: canMoveTo cannot tell btrfs subvolumes apart, between
 		// which no rename works.
 		if err := relocate(from, to); !errors.Is(err, unix.EXDEV) {

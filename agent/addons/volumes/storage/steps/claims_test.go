@@ -16,7 +16,7 @@ func TestSystemDirectoriesAreNotMoved(t *testing.T) {
 		false: "/data /home/pi/wiki /mnt/usb/a /opt/local-path-provisioner/pvc-1 /var/lib/rancher/k3s/storage/pvc-1 /var/lib/relevo-volumes/a /library",
 	} {
 		for _, path := range strings.Fields(paths) {
-			if isSystemPath(path) != want {
+			if IsSystemPath(path) != want {
 				t.Errorf("%s belongs to the system: %v", path, !want)
 			}
 		}

@@ -16,7 +16,10 @@ type Capacity struct {
 	Spec     struct {
 		Taints []struct{ Key, Value, Effect string }
 	}
-	Status plan.NodeStatus
+	Status struct {
+		plan.NodeStatus
+		NodeInfo struct{ MachineID string }
+	}
 }
 
 // whyPinned tells which of its rules or volumes keeps a pod off a host, or returns "".
@@ -27,7 +30,7 @@ func (w workload) whyPinned(pod Pod, h Host) string {
 			return "its volume " + volume.Metadata.Name + " is tied to its host"
 		}
 	}
-	if w.record != nil && w.record.Record.Namespace() == "" { // relevo pins an application to its data, wherever that is.
+	if w.isApplication() { // relevo pins an application to its data, wherever that is.
 		return ""
 	}
 	return claims.Consumers{w.consumer}.WhyUnfit(h.Node)

@@ -30,7 +30,11 @@ func (w workload) forecast(relevant []Pod, spread bool) api.Forecast {
 		if why := w.cluster.Outlook.WhyNoMaster(h.Name); why != "" && f.Risks == nil {
 			f.Risks = []string{why + ", so requests would still be sent there"}
 		}
-		if w.forecastOn(pod, h).Outcome == api.OutcomeDataLost {
+		switch {
+		case w.forecastOn(pod, h).Outcome != api.OutcomeDataLost:
+		case w.byOperator():
+			f.Why = "replication is up to its operator"
+		default:
 			f.Why = "the data of that pod has no copy"
 		}
 	}
@@ -41,9 +45,14 @@ func staysDown(why string) api.Forecast { return api.Forecast{Outcome: api.Outco
 
 // forecastOn tells what becomes of one pod if its host fails, or now that it has.
 func (w workload) forecastOn(pod Pod, h Host) api.Forecast {
+	w = w.of(pod)
 	situation := w.situationOn(pod, h)
 	recovery := plan.DecideRecovery(situation)
 	f := api.Forecast{Outcome: recovery.Outcome, Why: recovery.Why}
+	if w.mayStray() && w.whyNowhereElse(pod, h) == "" {
+		f.StartsEmpty = true
+		f.Why += ", and it starts empty on another host"
+	}
 	if recovery.NeedsHost() {
 		return f
 	}
@@ -75,7 +84,9 @@ func (w workload) situationOn(pod Pod, h Host) (s plan.Situation) {
 		s.Host.Host = h.Name
 		s.Host.Node = h.Node.Name
 		s.Fault = w.faultOf(h)
-		if !h.Member {
+		if h.Removed && s.Fault != plan.NoFault {
+			s.Membership = plan.Removed
+		} else if !h.Member {
 			s.Membership = plan.Stranger
 		}
 	}
@@ -104,17 +115,14 @@ func (w workload) faultOf(h Host) plan.Fault {
 	return plan.FaultSilent
 }
 
-// whyUncopied names the data of a pod that exists only on its host, or the remedy. It returns "" if there is none.
+// whyUncopied names the data of a pod that exists only on its host, or returns "".
 func (w workload) whyUncopied(pod Pod) string {
 	for _, volume := range w.volumesOf(pod.Spec) {
-		switch {
-		case volume.Foreign() && !volume.IsProtected() && w.record != nil:
+		if volume.Foreign() && !volume.IsProtected() {
 			return "its claim " + volume.Spec.ClaimRef.Name + " is not protected"
-		case volume.Foreign() && !volume.IsProtected():
-			return api.AppCommand("protect", api.NamespaceApp(w.Metadata.Namespace))
 		}
 	}
-	if paths := (claims.Consumers{w.consumer}).Templates().HostPaths(); len(paths) > 0 {
+	if paths := w.hostPaths(); len(paths) > 0 {
 		return "no copy has the hostPath " + strings.Join(paths, ", ")
 	}
 	return ""
@@ -138,7 +146,7 @@ func (w workload) recordSituation(pod Pod) plan.Situation {
 		s.Failover = new(*s.Failover) // The other workloads of the record share the original.
 	}
 	if s.Failover != nil && s.Failover.Lacks != "" && len(w.claimUsers()) > 1 {
-		s.Failover.Lacks = "its namespace moves only as a whole, and " + s.Failover.Lacks
+		s.Failover.Lacks = w.unitName() + " moves only as a whole, and " + s.Failover.Lacks
 	}
 	if s.Copy == plan.CopyUsable && !w.record.Examined {
 		s.Obstacle.Why = w.whyUnfitForCopyHost(pod)
@@ -162,19 +170,27 @@ func (w workload) whyUnfitForCopyHost(pod Pod) string {
 	users := w.claimUsers()
 	for _, path := range users.Templates().Needs().Paths {
 		if path.Device && !looksForDevices {
-			return "its namespace needs " + path.Path
+			return w.unitName() + " needs " + path.Path
 		}
 	}
 	if paths := users.Templates().HostPaths(); len(paths) > 0 {
-		return "its namespace needs the hostPath " + strings.Join(paths, ", ")
+		return w.unitName() + " needs the hostPath " + strings.Join(paths, ", ")
 	}
 	return users.WhyUnfit(target.Node)
 }
 
-// claimUsers returns the workloads that mount the protected claims of the namespace. They move only together.
+// unitName returns what a reason calls all that shares the workload's record.
+func (w workload) unitName() string {
+	if name := w.record.Record.Name; api.AppService(name) != "" {
+		return api.AppSubject(name)
+	}
+	return "its namespace"
+}
+
+// claimUsers returns the workloads that mount the claims of the record. They move only together.
 func (w workload) claimUsers() claims.Consumers {
 	var users claims.Consumers
-	for _, other := range w.cluster.Controllers {
+	for _, other := range w.cluster.controllers {
 		if other.Metadata.Namespace == w.record.Record.Namespace() && other.Spec.Replicas > 0 {
 			users = append(users, other.consumer)
 		}
@@ -191,6 +207,8 @@ func (w workload) forecastReplacement(pod Pod, h Host) api.Forecast {
 		whyStuck = "its volume stays attached, unless its driver deletes the pod"
 	case w.Kind == StatefulSet:
 		whyStuck = "a StatefulSet replaces no pod that may still run"
+	case w.byOperator():
+		whyStuck = "its operator may wait for the old pod"
 	case !evicted:
 		whyStuck = "it tolerates an unreachable Node"
 	}

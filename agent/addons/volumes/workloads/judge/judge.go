@@ -1,10 +1,15 @@
-// Package judge tells of each Deployment and StatefulSet whether it runs, and what the failure of its host would do to
+// Package judge tells of each service whether it runs, and what the failure of its host would do to
 // it. It is pure: no I/O, no clock, no goroutine.
 //
 //	objects.go   what it reads of Kubernetes' objects
-//	state.go     whether a workload runs, and whether a host or a move is to blame if not
+//	state.go     whether a workload runs
+//	blame.go     whether a host or a move is to blame if not
 //	forecast.go  the facts from which [plan.DecideRecovery] tells what would happen
 //	fit.go       whether a pod could start on another Node
+//	hostpath.go  whether it has left its data behind
+//	ingress.go   how clients reach it, and whether they can
+//	protect.go   what relevo can do to make it survive
+//	edit.go      what only its owner can do
 package judge
 
 import (
@@ -32,6 +37,19 @@ type Cluster struct {
 	Records     []storage.Overview
 	Losses      []api.HostLoss // newest first
 	Outlook     pods.Outlook
+	Network     Network
+	Homes       map[string]Home   // by [Service.Key]
+	Refusals    map[string]string // likewise: why its protection was refused lately
+}
+
+// hostNamed prefers a member to the Node of its predecessor. It returns the zero value for a host without a Node.
+func (c *Cluster) hostNamed(name string) (found Host) {
+	for _, h := range c.Hosts {
+		if h.Name == name && !found.Member {
+			found = h
+		}
+	}
+	return found
 }
 
 // Host is a Node, with what relevo knows of its member.
@@ -40,6 +58,7 @@ type Host struct {
 	Capacity  Capacity
 	Name      string    // of the member, or else of the Node
 	Member    bool      // it runs relevo
+	Removed   bool      // it was a member
 	Silent    bool      // its agent does not answer
 	Announced bool      // that agent has said that it stops
 	Excused   bool      // it was shut down or reboots, and is not overdue
@@ -47,10 +66,24 @@ type Host struct {
 	LastHeard time.Time // when its kubelet last renewed its lease; read only if it is in doubt
 }
 
+func (h Host) hostname() string { return cmp.Or(h.Node.Labels[hostnameLabel], h.Node.Name) }
+
+// Service is the judgement of one workload.
+type Service struct {
+	api.WorkloadStatus
+	Key        string
+	Home       Home // zero = it needs none
+	Protection Protection
+
+	labels    map[string]string // of its pods
+	entrances entrances
+}
+
 // workload is a controller with all that belongs to it.
 type workload struct {
 	Controller
 	cluster *index
+	title   string
 	pods    []Pod
 	needs   podspec.Needs
 	record  *storage.Overview // nil = relevo copies none of its data
@@ -59,13 +92,13 @@ type workload struct {
 // index keeps the work for one workload independent of the number of the others.
 type index struct {
 	*Cluster
-	hosts   map[string]Host       // by Node
-	volumes map[string]Volume     // by NAMESPACE/CLAIM
-	offers  map[string]plan.Offer // by Node
+	controllers []Controller          // with those of operators
+	hosts       map[string]Host       // by Node
+	volumes     map[string]Volume     // by NAMESPACE/CLAIM
+	offers      map[string]plan.Offer // by Node
 }
 
-// Workloads describes all workloads, those that need attention first.
-func Workloads(c *Cluster) []api.WorkloadStatus {
+func newIndex(c *Cluster) *index {
 	x := &index{Cluster: c, hosts: map[string]Host{}, volumes: map[string]Volume{}, offers: map[string]plan.Offer{}}
 	for _, host := range c.Hosts {
 		x.hosts[host.Node.Name] = host
@@ -76,6 +109,28 @@ func Workloads(c *Cluster) []api.WorkloadStatus {
 			x.volumes[ref.Namespace+"/"+ref.Name] = volume
 		}
 	}
+	for _, view := range c.Records { // Only the record knows the host of a deleted Node, or of one with another name.
+		primary := view.Record.Primary
+		h, isNode := x.hosts[primary.Node]
+		removed := view.Situation.Membership == plan.Removed
+		if removed || (!isNode && view.Situation.Fault != plan.NoFault) {
+			h.Name = primary.Host
+			h.Removed = removed
+			h.Node.Name = primary.Node
+			if !isNode && view.Situation.Fault.Silences() {
+				h.Silent = true
+				h.Node.NotReady = "its Node is deleted"
+			}
+			x.hosts[primary.Node] = h
+		}
+	}
+	x.controllers = slices.Concat(c.Controllers, operatorsOf(c.Pods))
+	return x
+}
+
+// Services describes all workloads, those that need attention first.
+func Services(c *Cluster) (all []Service) {
+	x := newIndex(c)
 	owned := map[string][]Pod{}
 	for _, pod := range c.Pods {
 		owned[pod.controller] = append(owned[pod.controller], pod)
@@ -84,23 +139,31 @@ func Workloads(c *Cluster) []api.WorkloadStatus {
 		}
 	}
 	namesakes := map[string]int{}
-	for _, controller := range c.Controllers {
+	for _, controller := range x.controllers {
 		namesakes[controller.Metadata.Name]++
 	}
-	all := []api.WorkloadStatus{}
-	for _, controller := range c.Controllers {
-		w := workload{Controller: controller, cluster: x, pods: owned[controller.key()]}
+	for _, controller := range x.controllers {
+		w := workload{Controller: controller, cluster: x, title: controller.Metadata.Name, pods: owned[controller.key()]}
+		if namesakes[w.title] > 1 {
+			w.title = w.Metadata.Namespace + "/" + w.title
+		}
 		w.needs = claims.Consumers{w.consumer}.Templates().Needs()
 		w.record = w.findRecord()
-		status := w.describe()
-		if namesakes[status.Name] > 1 {
-			status.Title = status.Namespace + "/" + status.Name
-		}
-		all = append(all, status)
+		all = append(all, w.describe())
 	}
-	slices.SortFunc(all, func(a, b api.WorkloadStatus) int {
-		return cmp.Or(urgency(b)-urgency(a), cmp.Compare(a.Title, b.Title), cmp.Compare(a.Kind, b.Kind))
+	x.markUnreachable(all)
+	slices.SortFunc(all, func(a, b Service) int {
+		return cmp.Or(urgency(b.WorkloadStatus)-urgency(a.WorkloadStatus), cmp.Compare(a.Title, b.Title), cmp.Compare(a.Kind, b.Kind))
 	})
+	return all
+}
+
+// Statuses returns what the list shows of services.
+func Statuses(services []Service) []api.WorkloadStatus {
+	all := []api.WorkloadStatus{}
+	for _, service := range services {
+		all = append(all, service.WorkloadStatus)
+	}
 	return all
 }
 
@@ -125,7 +188,7 @@ func urgency(w api.WorkloadStatus) int {
 // maxAffected bounds the size of a status.
 const maxAffected = 100
 
-// Summary condenses the result of [Workloads].
+// Summary condenses the result of [Statuses].
 func Summary(c *Cluster, all []api.WorkloadStatus) (s api.WorkloadSummary) {
 	for _, w := range all {
 		if w.State != api.WorkloadStopped {
@@ -160,12 +223,30 @@ func (w workload) findRecord() *storage.Overview {
 		}
 		mountsProtected := len(claims.Consumers{w.consumer}.Mounting(view.Record.ClaimNames()...)) > 0
 		mountsOwn := slices.ContainsFunc(w.volumesOf(w.Spec.Template.Spec), func(v Volume) bool { return v.Path() != "" && !v.Foreign() })
-		if mountsProtected || mountsOwn {
+		if mountsProtected || (mountsOwn && view.Record.Namespace() == "") {
 			return &w.cluster.Records[i]
 		}
 	}
 	return nil
 }
+
+// of returns the workload with the record of one pod. Replicas with claims of their own have one each.
+func (w workload) of(pod Pod) workload {
+	if w.Kind == Deployment || w.isApplication() || pod.Created.IsZero() {
+		return w
+	}
+	w.record = nil
+	for _, source := range sourcesOf(pod.Spec, "persistentVolumeClaim") {
+		for i, view := range w.cluster.Records {
+			if view.Namespace == w.Metadata.Namespace && slices.Contains(view.Record.ClaimNames(), source.ClaimName) {
+				w.record = &w.cluster.Records[i]
+			}
+		}
+	}
+	return w
+}
+
+func (w workload) isApplication() bool { return w.record != nil && w.record.Record.Namespace() == "" }
 
 // volumesOf returns the PersistentVolumes that a pod or a template of the workload mounts.
 func (w workload) volumesOf(spec kube.Placement) (volumes []Volume) {

@@ -20,7 +20,7 @@ var now = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 const (
 	claimed  = `"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}],`
 	device   = `"volumes": [{"name": "v", "hostPath": {"path": "/dev/ttyUSB0"}}],`
-	local    = `"local": {"path": "/srv"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n2"]}]}]}}`
+	local    = `"local": {"path": "/srv/data"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n2"]}]}]}}`
 	longhorn = `"csi": {"driver": "driver.longhorn.io"}, "accessModes": ["ReadWriteOnce"]`
 )
 
@@ -41,6 +41,8 @@ func newScene(t testing.TB) *scene {
 	}
 	return s
 }
+
+func (s *scene) list() []api.WorkloadStatus { return Statuses(Services(&s.Cluster)) }
 
 func (s *scene) decode(into any, format string, args ...any) {
 	if err := json.Unmarshal(fmt.Appendf(nil, format, args...), into); err != nil {
@@ -130,7 +132,7 @@ func TestForecast(t *testing.T) {
 			s.Pods = append(s.Pods, s.Pods[0])
 			s.Pods[1].Spec.NodeName = "n3"
 		}, "keeps running on the others"},
-		{Deployment, claimed, func(s *scene) { s.bind(local) }, "data is lost: `sudo relevo volume protect home`"},
+		{Deployment, claimed, func(s *scene) { s.bind(local) }, "data is lost: `sudo relevo workloads protect web`"},
 		{Deployment, claimed, func(s *scene) { s.bind(`"nfs": {"server": "nas"}`) }, "is replaced by Kubernetes after 6m"},
 		{Deployment, claimed, func(s *scene) { s.bind(`"nfs": {"server": "10.0.0.2"}`) }, "stays down: n2 is its NFS server"},
 		{Deployment, claimed, func(s *scene) {
@@ -159,7 +161,7 @@ func TestForecast(t *testing.T) {
 		if c.change != nil {
 			c.change(s)
 		}
-		if w := Workloads(&s.Cluster)[0]; w.State != api.WorkloadRunning || !strings.HasPrefix(w.Forecast.Text(now), c.want) {
+		if w := s.list()[0]; w.State != api.WorkloadRunning || !strings.HasPrefix(w.Forecast.Text(now), c.want) {
 			t.Errorf("it is %s, and %q; want %q", w.State, w.Forecast.Text(now), c.want)
 		}
 	}
@@ -200,7 +202,7 @@ func TestState(t *testing.T) {
 		"its host reboots": {device, func(s *scene) {
 			s.lose(4 * time.Minute)
 			s.Hosts[1].Excused = true
-		}, "down 4m: n2 was shut down", "", false},
+		}, "down 4m: n2 was shut down", "switch n2 on", false},
 		"it waits for a person": {claimed, func(s *scene) {
 			s.protect(nil)
 			s.lose(time.Minute)
@@ -240,7 +242,7 @@ func TestState(t *testing.T) {
 		s := newScene(t)
 		s.add(Deployment, "web", c.spec)
 		c.change(s)
-		w := Workloads(&s.Cluster)[0]
+		w := s.list()[0]
 		if !strings.HasPrefix(w.Line(now), "web: "+c.line) || !strings.Contains(w.Do, c.do) || (w.Do == "") != (c.do == "") || w.Alarming() != c.alarm {
 			t.Errorf("%s: %q, do %q, alarm %v", name, w.Line(now), w.Do, w.Alarming())
 		}
@@ -254,7 +256,7 @@ func BenchmarkWorkloads(b *testing.B) {
 		for i := range 500 {
 			s.add(Deployment, fmt.Sprint("web", i), `"unread": "`+strings.Repeat("x", 5000)+`",`)
 		}
-		if summary := Summary(&s.Cluster, Workloads(&s.Cluster)); summary.Survives != 500 {
+		if summary := Summary(&s.Cluster, s.list()); summary.Survives != 500 {
 			b.Fatalf("%+v", summary)
 		}
 	}

@@ -1,0 +1,198 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	maintenancecmd "relevo.dev/relevo/agent/addons/maintenance/command"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/cmd/relevo/cli"
+)
+
+func newProtectCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "protect [NAME]...",
+		Short: "Make services survive their host",
+		Long: "Give services a copy of their data on a second host, and an automatic failover where that is\n" +
+			"possible. The command shows one plan, asks, and waits for the first copies. For each service that\n" +
+			"still would not survive, it names the edit that would do it. It changes no manifest, and can be repeated.",
+	}
+	j := &appCommand{Proposal: maintenancecmd.NewProposal(a, cmd)}
+	all := cmd.Flags().Bool("all", false, "all services that are not stopped")
+	cmd.Args = func(_ *cobra.Command, names []string) error {
+		if *all == (len(names) > 0) || slices.Contains(names, "") {
+			return errors.New("give either --all, or names that `relevo workloads` lists")
+		}
+		return nil
+	}
+	cmd.RunE = j.runProtect
+	return cmd
+}
+
+func (j *appCommand) runProtect(cmd *cobra.Command, names []string) error {
+	ctx := cmd.Context()
+	c, err := j.Client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	order := api.Order{Verb: api.VerbWorkloadsProtect, To: strings.Join(names, ","), By: j.Env("SUDO_USER"), DryRun: true}
+	plan, err := orderProtection(ctx, c, order)
+	if err != nil {
+		return err
+	}
+	if j.DryRun || !slices.ContainsFunc(plan.Services, func(s api.ServicePlan) bool { return s.Action.Changes() }) {
+		err := j.Print(j.Out, plan, func(p *cli.Page) {
+			showProtection(p, plan)
+			showEdits(p, plan)
+		})
+		return cmp.Or(err, j.NotBegun(titlesWith(plan, api.ProtectRefused)))
+	}
+	if j.Out == cli.FormatTable {
+		page := j.NewPage()
+		showProtection(page, plan)
+		fmt.Fprintln(j.Stdout, page.String())
+	}
+	const loses = false
+	if err := j.Agreed(cmd, loses); err != nil {
+		return err
+	}
+	order.DryRun = false
+	order.Digest = plan.Digest
+	if plan, err = orderProtection(ctx, c, order); err != nil {
+		return err
+	}
+	if err := j.followProtection(ctx, c, plan); err != nil {
+		return err
+	}
+	err = j.Print(j.Out, plan, func(p *cli.Page) { showProtectionEnd(p, plan) })
+	if refused := titlesWith(plan, api.ProtectRefused); len(refused) > 0 {
+		return fmt.Errorf("could not protect %s: correct that, and type the command again", api.SomeOf(refused))
+	}
+	return err
+}
+
+func orderProtection(ctx context.Context, c *api.Client, order api.Order) (*api.ProtectionPlan, error) {
+	done, err := c.Do(ctx, order)
+	// An older agent does not know that the verb has a dry run.
+	if api.FailureOf(err) == api.FailureUnsupported || (err == nil && done.Protection == nil) {
+		return nil, errors.New("the relevo of this host or of the master is too old for this: upgrade it, or use `sudo relevo volume protect`")
+	}
+	return done.Protection, err
+}
+
+// followProtection waits for all work, and marks what has failed as refused.
+func (j *appCommand) followProtection(ctx context.Context, c *api.Client, plan *api.ProtectionPlan) error {
+	for i, s := range plan.Services {
+		if !s.Action.Changes() {
+			continue
+		}
+		if j.Out == cli.FormatTable {
+			fmt.Fprintln(j.Stdout, "Protecting", sanitize.Printable(s.Title))
+		}
+		x, err := j.followApp(ctx, c, s.App)
+		why := ""
+		switch {
+		case err != nil:
+			return err
+		case x == nil:
+			why = "its protection was rolled back: `relevo status` may show why"
+		case x.Failed != nil:
+			why = x.Failed.Why
+		case x.CopyBoard == "":
+			why = "it has no copy yet: " + api.AppCommand("", s.App) + " shows why"
+		default:
+			continue
+		}
+		plan.Services[i] = api.ServicePlan{Title: s.Title, Action: api.ProtectRefused, Why: why, Edit: s.Edit}
+	}
+	return nil
+}
+
+func titlesWith(plan *api.ProtectionPlan, action api.ProtectAction) (titles []string) {
+	for _, s := range plan.Services {
+		if s.Action == action {
+			titles = append(titles, s.Title)
+		}
+	}
+	return slices.Compact(titles)
+}
+
+var protectActionTitles = map[api.ProtectAction]string{
+	api.ProtectNothing:  "no change",
+	api.ProtectFailover: "copies, failover",
+	api.ProtectCopy:     "copies",
+	api.ProtectRefused:  "not possible",
+}
+
+func showProtection(p *cli.Page, plan *api.ProtectionPlan) {
+	if len(plan.Services) == 0 {
+		p.Text("The cluster runs no service.")
+		return
+	}
+	var rows [][]cli.Span
+	var price notes
+	for _, s := range plan.Services {
+		forecast := api.Forecast{Outcome: s.Outcome}
+		outcome := cli.Span{Text: cli.Dash(forecast.Text(p.Now))}
+		if s.Outcome == api.OutcomeEvicted {
+			outcome.Text = "is replaced after minutes"
+		}
+		if !forecast.Survives() {
+			outcome.Colour = cli.Yellow
+		}
+		copies := cli.Dash(s.CopyHost)
+		if s.Bytes > 0 {
+			copies += ", " + cli.Size(float64(s.Bytes))
+		}
+		action := cmp.Or(protectActionTitles[s.Action], string(s.Action))
+		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: s.Title}, {Text: action}, {Text: copies}, outcome})
+		for _, text := range s.Price {
+			price.add(s.Title, text)
+		}
+		price.add(s.Title, s.Why)
+	}
+	p.Table([]string{"NAME", "PLAN", "COPY", "THEN, IF ITS HOST FAILS"}, rows)
+	price.show(p)
+}
+
+func showProtectionEnd(p *cli.Page, plan *api.ProtectionPlan) {
+	var results notes
+	for _, s := range plan.Services {
+		switch s.Action {
+		case api.ProtectFailover:
+			results.add(s.Title, "copied to "+s.CopyHost+", with automatic failover")
+		case api.ProtectCopy:
+			results.add(s.Title, "copied to "+s.CopyHost+", without automatic failover")
+		case api.ProtectRefused:
+			results.add(s.Title, "not possible: "+s.Why)
+		}
+	}
+	results.show(p)
+	showEdits(p, plan)
+}
+
+func showEdits(p *cli.Page, plan *api.ProtectionPlan) {
+	last := ""
+	for _, s := range plan.Services {
+		if s.Edit == nil || s.Title == last {
+			continue
+		}
+		if last == "" {
+			p.Line()
+			p.Text("These edits are left to you. Make them in your manifests too, or the next apply undoes them.")
+		}
+		last = s.Title
+		p.Line(cli.Span{Colour: cli.Bold, Text: s.Title + ": "}, cli.Span{Text: s.Edit.Text})
+		for _, command := range s.Edit.Commands {
+			p.Unwrapped("  " + command)
+		}
+	}
+}

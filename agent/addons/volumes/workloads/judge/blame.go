@@ -1,0 +1,260 @@
+package judge
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/api"
+)
+
+// describeOutage tells why no pod serves.
+func (w workload) describeOutage(s *api.WorkloadStatus) {
+	newest := slices.MaxFunc(w.pods, byAge)
+	w = w.of(newest)
+	s.State = api.WorkloadDown
+	s.Since = cmp.Or(w.lastServed(), newest.Changed)
+	s.Why = cmp.Or(newest.trouble, "its pod is not ready")
+	if !w.blameDataDisk(s, newest) && !w.blameHost(s, newest) && !w.blameShortage(s, newest) && !w.blameMove(s, newest) && !w.blameEarlierLoss(s, newest) {
+		s.State = api.WorkloadUnready
+	} else if w.record != nil && w.record.Situation.IsStuck() {
+		s.Do = adviseOn(w.record.Situation)
+	}
+}
+
+// lastServed returns when a workload without a ready pod stopped serving, or the zero time if nothing tells. An
+// earlier failure or move cannot be the cause of this outage.
+func (w workload) lastServed() (last time.Time) {
+	for _, c := range w.Status.Conditions {
+		// A pod without a readiness probe is available between its crashes.
+		if c.Type == "Available" && c.Status == "False" && !slices.ContainsFunc(w.pods, func(p Pod) bool { return p.restarts > 0 && !p.Terminating }) {
+			last = c.LastTransitionTime
+		}
+	}
+	for _, pod := range w.pods {
+		if !pod.neverWorked() && w.whyDoubtful(w.hostOf(pod)) == "" && pod.Changed.After(last) {
+			last = pod.Changed
+		}
+	}
+	return last
+}
+
+// servedAfter reports whether the workload has served well after some time. Kubernetes' controllers report late.
+func (w workload) servedAfter(t time.Time) bool { return w.lastServed().After(t.Add(startTime)) }
+
+// blameDataDisk reports whether only the disk with the workload's data has failed, and describes that.
+func (w workload) blameDataDisk(s *api.WorkloadStatus, newest Pod) bool {
+	h := w.home(newest)
+	if !w.lacksDataDisk(h) {
+		return false
+	}
+	s.Incident = h.Name
+	s.Why = w.whyDoubtful(h)
+	if newest.Ready {
+		s.State = api.WorkloadImpaired
+		s.Since = time.Time{}
+	}
+	situation := w.recordSituation(newest) // Unlike in the forecast, the host keeps its vote and its control plane.
+	situation.Uncopied = w.whyUncopied(newest)
+	s.Do = adviseOn(situation)
+	return true
+}
+
+func adviseOn(s plan.Situation) string { return s.SharedAdvice(plan.DecideRecovery(s).Remedies) }
+
+// blameShortage reports whether the only host that could run the workload keeps pods off, and describes that.
+func (w workload) blameShortage(s *api.WorkloadStatus, newest Pod) bool {
+	h := w.home(newest)
+	situation := plan.Situation{Host: plan.Place{Host: h.Name, Node: h.Node.Name}, Fault: plan.FaultFull, Shortage: h.Node.Pressure}
+	switch {
+	case w.record != nil && w.record.Situation.Fault == plan.FaultFull:
+		situation = w.record.Situation
+	case h.Node.Pressure == "" || newest.Spec.NodeName != "":
+		return false
+	case w.record != nil: // Its worker is about to find out whether it can move. An alarm now would have the wrong advice.
+		s.Why = situation.Evidence()
+		return false
+	}
+	s.Incident = situation.Host.Host
+	s.Why = situation.Evidence()
+	s.Do = adviseOn(situation)
+	return true
+}
+
+// blameHost reports whether the workload ran on a host that has a fault now, and describes that.
+func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
+	x := w.cluster
+	onFailed := slices.DeleteFunc(slices.Clone(w.pods), func(p Pod) bool { return w.of(p).whyDoubtful(w.home(p)) == "" })
+	if len(onFailed) == 0 {
+		return false
+	}
+	pod := slices.MaxFunc(onFailed, func(a, b Pod) int {
+		// Of the pods of the host that failed last, the oldest tells how the workload was before.
+		return cmp.Or(x.failedAt(w.home(a)).Compare(x.failedAt(w.home(b))), b.Created.Compare(a.Created))
+	})
+	w = w.of(pod)
+	h := w.home(pod)
+	failedAt := x.failedAt(h)
+	replaced := newest.Spec.NodeName != "" && w.whyDoubtful(w.hostOf(newest)) == ""
+	brokenItself := pod.broken && !h.Node.DiskFailed
+	left := pod.Terminating && !pod.endsReady && w.whyDoubtful(w.home(newest)) == ""
+	ranElsewhere := (replaced && !newest.neverWorked()) || (left && w.servedAfter(pod.Changed))
+	if pod.brokenBefore(failedAt) || brokenItself || ranElsewhere {
+		return false
+	}
+	s.Since = cmp.Or(failedAt, s.Since)
+	s.Why = w.whyDoubtful(h)
+	if pod.Ready && (x.fault(h) == "" || !h.Silent) {
+		s.State = api.WorkloadImpaired
+		s.Since = time.Time{}
+	}
+	booting := h.Member && !h.Silent && !h.Node.DiskFailed && x.Now.Sub(h.Changed) < startTime
+	if booting && (h.Excused || x.recentLoss(h.Name).Node == "") {
+		return true
+	}
+	if !h.Excused {
+		s.Incident = h.Name
+	}
+	situation := w.situationOn(pod, h)
+	recovery := plan.DecideRecovery(situation)
+	s.Forecast = w.forecastOn(pod, h)
+	if s.Forecast.StartsEmpty {
+		s.Why += "; on another host it would start without its data"
+	} else if recovery.Outcome == api.OutcomeDataLost { // It is too late to protect it, and too early to give it up.
+		s.Forecast.Why = "it returns only with " + h.Name
+	}
+	switch overdue := x.Now.Sub(failedAt) > startTime && !failedAt.IsZero(); {
+	case booting && situation.Fault != plan.FaultDataGone: // A replacement may have no kubelet to wait for.
+	case recovery.Moving:
+		s.Why += "; it is about to move"
+	case recovery.Outcome == api.OutcomeReplaced && !overdue, recovery.Outcome == api.OutcomeMoves && !overdue:
+	case replaced && recovery.Outcome != api.OutcomeWaits:
+		s.Why += "; on " + w.hostOf(newest).Name + ": " + cmp.Or(newest.trouble, "its new pod is not ready")
+		s.Do = w.adviseOnPod(newest)
+	default:
+		s.Do = situation.SharedAdvice(recovery.Remedies)
+	}
+	return true
+}
+
+// adviseOnPod tells what to do about a pod on a sound host, or returns "" while it may still be starting.
+func (w workload) adviseOnPod(pod Pod) string {
+	if !pod.broken && w.cluster.Now.Sub(pod.Started) < startTime {
+		return ""
+	}
+	advice := "`kubectl -n " + w.Metadata.Namespace + " describe pods` shows why " + w.Metadata.Name + " does not start"
+	if needs := w.whyNeedsDevice(); needs != "" && pod.Spec.NodeName != "" {
+		return w.title + " " + needs + ": plug that into " + w.hostOf(pod).Name + "; otherwise " + advice
+	}
+	return advice
+}
+
+// blameMove reports whether the workload is being moved, or has not worked since, and describes that.
+func (w workload) blameMove(s *api.WorkloadStatus, newest Pod) bool {
+	if w.record == nil {
+		return false
+	}
+	record := w.record.Record
+	work := record.Work
+	move := w.lastMove()
+	working := work != nil && slices.Contains(work.Steps, plan.Switch) && work.Reached(plan.Stop)
+	deadSince := move.To != "" && newest.neverWorked() && newest.Created.Sub(move.At).Abs() < aftermath && !w.servedAfter(move.At)
+	switch {
+	case working && !work.Completed(plan.Switch):
+		move = api.Move{From: record.Primary.Host, Verb: work.Verb, LastHeard: work.LastHeard}
+		s.Why = "it is moving to " + work.Target.Host
+		s.Since = cmp.Or(move.LastHeard, s.Since, w.record.App.Copied)
+	case working && work.From.Host == move.From, deadSince:
+		s.Why = "it has moved to " + move.To + ", and " + cmp.Or(newest.trouble, "its pod is not ready")
+		s.Since = cmp.Or(move.LastHeard, move.At)
+		newest.Started = move.At
+		s.Do = w.adviseOnPod(newest)
+		if s.Do != "" {
+			s.Do += w.wayBack(move)
+		}
+	default:
+		return false
+	}
+	// A restore after a host's failure continues that outage.
+	from := w.cluster.hostNamed(move.From)
+	recovers := move.Verb == api.VerbAppRestore && (from.Name == "" || w.cluster.fault(from) != "" || (working && work.PrimaryWasOff))
+	if recovers {
+		s.Since = cmp.Or(from.LastHeard, s.Since)
+	}
+	if move.Verb == api.VerbLost || recovers || from.Node.Pressure != "" || w.cluster.Now.Sub(s.Since) > startTime {
+		s.Incident = move.From
+	}
+	return true
+}
+
+// wayBack returns a clause on how a workload gets back to the host that it has moved from, or "" if it cannot.
+func (w workload) wayBack(move api.Move) string {
+	record := w.record.Record
+	h := w.cluster.hostNamed(cmp.Or(record.ReturnTo.Host, move.From))
+	if !h.Member || h.Name == record.Primary.Host {
+		return ""
+	}
+	when := ""
+	if h.Silent || w.cluster.fault(h) != "" {
+		when = " once " + h.Name + " is on"
+	}
+	if record.ReturnTo.Host != "" {
+		return "; it returns by itself" + when
+	}
+	return "; " + api.AppCommand("move", record.Name, "--to", h.Name) + " takes it back" + when
+}
+
+// blameEarlierLoss reports whether the workload has not worked since the loss of a host, although that host is back or
+// has none of its pods any more.
+func (w workload) blameEarlierLoss(s *api.WorkloadStatus, newest Pod) bool {
+	x := w.cluster
+	for _, loss := range x.Losses {
+		h := x.hostNamed(loss.Node)
+		if h.Name == "" || !w.servedAt(loss) || newest.endsReady {
+			continue
+		}
+		replacement := newest.neverWorked() && w.resultsFrom(newest, loss)
+		returned := w.home(newest).Name == h.Name && x.Now.Sub(loss.At) < lately && h.Changed.After(loss.At) &&
+			cmp.Or(newest.Changed, s.Since, x.Now).Before(h.Changed.Add(startTime))
+		if !replacement && !returned {
+			continue
+		}
+		if returned {
+			newest.Started = h.Changed
+		}
+		s.Incident = loss.Node
+		s.Since = cmp.Or(loss.LastHeard, loss.At)
+		s.Why = "since the loss of " + loss.Node + ", " + s.Why
+		s.Do = w.adviseOnPod(newest)
+		return true
+	}
+	return false
+}
+
+// resultsFrom reports whether a pod that has never worked was created as a result of a loss.
+func (w workload) resultsFrom(pod Pod, loss api.HostLoss) bool {
+	switch delay := pod.Created.Sub(loss.At); {
+	case delay < -steadyTime || delay > lately || w.servedAfter(loss.At):
+		return false
+	case delay < aftermath:
+		return true
+	}
+	// `relevo lost` has pods replaced, and may be typed hours later. But only a Deployment tells that from a restart.
+	mayBeRestart := w.lastServed().IsZero() && w.cluster.Now.Sub(pod.Created) < startTime
+	return w.cluster.hostNamed(loss.Node).Node.Off && !mayBeRestart && !w.lastMove().At.After(loss.At)
+}
+
+// servedAt reports whether the workload had a ready pod on a host when that was lost.
+func (w workload) servedAt(loss api.HostLoss) bool {
+	return !w.Metadata.CreationTimestamp.After(loss.At) && slices.ContainsFunc(loss.Serving, w.isNamed)
+}
+
+// isNamed reports whether NAMESPACE/NAME is the workload, or one of its ReplicaSets.
+func (w workload) isNamed(owner string) bool {
+	if i := strings.LastIndex(owner, "-"); w.Kind == Deployment && i >= 0 {
+		owner = owner[:i]
+	}
+	return owner == w.Metadata.Namespace+"/"+w.Metadata.Name
+}

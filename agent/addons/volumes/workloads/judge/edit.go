@@ -1,0 +1,242 @@
+package judge
+
+import (
+	"encoding/json"
+	"path"
+	"slices"
+	"strings"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/failover/pods"
+	"relevo.dev/relevo/agent/kube"
+)
+
+const hostnameLabel = "kubernetes.io/hostname"
+
+type object = map[string]any
+
+// findEdits returns what only the owner can change for a pod on a host to survive, in the order in which that is safe.
+// users move with it.
+func (w workload) findEdits(pod Pod, h Host, users claims.Consumers, hasData bool) (edits []api.Edit) {
+	add := func(code api.EditCode, text string, commands ...string) {
+		edits = append(edits, api.Edit{Code: code, Text: text, Commands: commands})
+	}
+	if paths := users.Templates().HostPaths(); len(paths) > 0 {
+		commands := w.claimCommands(h)
+		text := "turn the hostPath " + strings.Join(paths, ", ") + " into a claim"
+		if commands == nil {
+			text = "move the data in the hostPath " + strings.Join(paths, ", ") + " to a claim"
+		}
+		add(api.EditHostPath, text+" (if all hosts have the same there, annotate its pod with "+podspec.HostPathsShared+"=true instead)", commands...)
+	}
+	if w.mountsNFSOf(pod, h) {
+		add(api.EditNFS, "serve its NFS volume from another machine than "+h.Name+", or move that data to a local claim")
+	}
+	for _, needed := range users.Templates().Needs().Paths {
+		if needed.Device {
+			add(api.EditDevice, "give a second host the device "+needed.Path+", or use one on the network")
+		}
+	}
+	if why := w.whyPinnedEverywhere(users, h); why != "" {
+		add(api.EditPin, why+": remove that, or let it allow a second host", w.unpinCommands()...)
+	}
+	if why := users.Templates().WhyUnfenceable(); why != "" && hasData {
+		add(api.EditHostNetwork, why)
+	}
+	if len(edits) > 0 {
+		return edits
+	}
+	switch noMaster := w.cluster.Outlook.WhyNoMaster(h.Name); {
+	case noMaster != "":
+		add(api.EditCluster, noMaster+": `relevo status` shows what the cluster lacks")
+	case hasData && w.whyNoRoom(pod, h) != "":
+		add(api.EditCluster, "let a second host take it: "+w.whyNoRoom(pod, h))
+	case hasData:
+	case w.whyNowhereElse(pod, h) != "":
+		add(api.EditCluster, "let a second host take it: "+w.whyNowhereElse(pod, h))
+	default:
+		return w.replacementEdits(pod)
+	}
+	return edits
+}
+
+// whyNoRoom is [workload.whyNowhereElse] for a pod whose volumes will follow it.
+func (w workload) whyNoRoom(pod Pod, h Host) string {
+	pod.Spec.Volumes = nil
+	return w.whyNowhereElse(pod, h)
+}
+
+// replacementEdits is for a pod without local data, which would be replaced late or never.
+func (w workload) replacementEdits(pod Pod) []api.Edit {
+	const replicas = "run a second replica on another host"
+	var edit api.Edit
+	withoutVolumes := pod.NodePod
+	withoutVolumes.Spec.Volumes = nil
+	rolling := &kube.ReplicaSet{Template: w.Spec.Template.Spec}
+	switch {
+	case pod.Owner.Kind == "": // It has no pod.
+		return nil
+	case slices.ContainsFunc(w.volumesOf(pod.Spec), w.cluster.isExclusive):
+		edit = api.Edit{Code: api.EditVolume, Text: "have the driver of its volume delete the pods of a lost Node, or move its data to a local claim"}
+	case w.byOperator():
+		edit = api.Edit{Code: api.EditReplicas, Text: "have its operator " + replicas}
+	case w.Kind == StatefulSet:
+		edit = api.Edit{Code: api.EditReplicas, Text: "make it a Deployment, or " + replicas}
+	case pods.ReasonToKeep(withoutVolumes, rolling) != "":
+		edit = api.Edit{Code: api.EditToleration, Text: "remove its toleration of " + kube.TaintUnreachable}
+	case w.Spec.Strategy.Type == "Recreate":
+		edit = api.Edit{Code: api.EditRecreate, Text: "if two of its pods may run at once, change its strategy from Recreate to RollingUpdate"}
+		edit.Commands = []string{w.patchCommand(object{"strategy": object{"type": "RollingUpdate"}})}
+	case len(w.volumesOf(pod.Spec))+len(sourcesOf(pod.Spec, "nfs")) > 0:
+		edit = api.Edit{Code: api.EditNFS, Text: "to return sooner, move its data from the shared volume to a local claim, or " + replicas}
+	default:
+		return nil
+	}
+	return []api.Edit{edit}
+}
+
+// joinEdits returns the first edit, and names the others in its text. Their commands are safe only after the first.
+func joinEdits(edits []api.Edit) *api.Edit {
+	if len(edits) == 0 {
+		return nil
+	}
+	first := edits[0]
+	for _, next := range edits[1:] {
+		first.Text += ". After that: " + next.Text
+	}
+	return &first
+}
+
+// whyPinnedEverywhere names a rule that keeps some workloads off all other hosts, or returns "".
+func (w workload) whyPinnedEverywhere(users claims.Consumers, own Host) (why string) {
+	if w.isApplication() {
+		return ""
+	}
+	for _, h := range w.cluster.Hosts {
+		if h.Node.Name == own.Node.Name || h.Removed {
+			continue
+		}
+		if why = users.WhyUnfit(h.Node); why == "" {
+			return ""
+		}
+	}
+	return why
+}
+
+// unpinCommands removes a pin to a host's name. Any other rule may stand for hardware, and a pin may be all that keeps
+// a pod with its files.
+func (w workload) unpinCommands() []string {
+	patch := object{}
+	if w.Spec.Template.Spec.NodeName != "" {
+		patch["nodeName"] = nil
+	}
+	if w.nodeSelector[hostnameLabel] != "" {
+		patch["nodeSelector"] = object{hostnameLabel: nil}
+	}
+	readsFiles := slices.ContainsFunc(w.needs.Paths, func(p podspec.Path) bool { return p.Data })
+	if len(patch) == 0 || w.byOperator() || len(w.loosePaths()) > 0 || readsFiles {
+		return nil
+	}
+	return w.commandsFor(podPatch(patch))
+}
+
+// claimCommands turns each writable hostPath into a claim of the same directory, so that no file is copied. It returns
+// nil unless relevo could then take these directories away from their host.
+func (w workload) claimCommands(h Host) (commands []string) {
+	if w.byOperator() || w.isApplication() || w.Spec.Replicas != 1 {
+		return nil
+	}
+	var volumes []object
+	for _, volume := range (claims.Consumers{w.consumer}).Templates()[0].Spec.Volumes {
+		if volume.HostPath == nil || !slices.Contains(w.hostPaths(), path.Clean(volume.HostPath.Path)) {
+			continue
+		}
+		dir := path.Clean(volume.HostPath.Path)
+		if strings.HasPrefix(volume.HostPath.Type, "File") || steps.IsSystemPath(dir) || w.cluster.countVolumesAt(dir, h)+w.cluster.countHostPathsAt(dir) > 1 {
+			return nil
+		}
+		claim := w.Metadata.Name + "-" + volume.Name
+		for _, manifest := range claimManifests(w.Metadata.Namespace, claim, dir, h) {
+			commands = append(commands, "echo "+quoteJSON(manifest)+" | kubectl create -f -")
+		}
+		volumes = append(volumes, object{"name": volume.Name, "hostPath": nil, "persistentVolumeClaim": object{"claimName": claim}})
+	}
+	if volumes == nil {
+		return nil
+	}
+	patch := podPatch(object{"volumes": volumes})
+	if w.Kind == Deployment { // Otherwise two pods would write to the directory.
+		patch["strategy"] = object{"type": "Recreate", "rollingUpdate": nil}
+	}
+	return append(commands, w.commandsFor(patch)...)
+}
+
+// claimManifests returns a PersistentVolume for a directory, and its claim. The volume is a hostPath too, since the
+// kubelet would apply a pod's fsGroup to a local one.
+func claimManifests(namespace, claim, dir string, h Host) []object {
+	name := namespace + "-" + claim
+	size := object{"storage": "1Gi"} // Nothing enforces it.
+	modes := []string{"ReadWriteOnce"}
+	onHost := object{"matchExpressions": []object{{"key": hostnameLabel, "operator": "In", "values": []string{h.hostname()}}}}
+	return []object{
+		{"apiVersion": "v1", "kind": "PersistentVolume", "metadata": object{"name": name}, "spec": object{
+			"accessModes":  modes,
+			"capacity":     size,
+			"claimRef":     object{"namespace": namespace, "name": claim},
+			"hostPath":     object{"path": dir},
+			"nodeAffinity": object{"required": object{"nodeSelectorTerms": []object{onHost}}},
+		}},
+		{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": object{"namespace": namespace, "name": claim}, "spec": object{
+			"accessModes":      modes,
+			"resources":        object{"requests": size},
+			"storageClassName": "",
+			"volumeName":       name,
+		}},
+	}
+}
+
+// countVolumesAt counts the PersistentVolumes of a host that overlap a directory.
+func (x *index) countVolumesAt(dir string, h Host) (n int) {
+	for _, volume := range x.Volumes {
+		if volume.Path() != "" && steps.Overlap(dir, volume.Path()) && len(volume.Nodes([]kube.Node{h.Node}, nil)) > 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// countHostPathsAt counts the hostPath volumes of all workloads that overlap a directory. Monitors mount the root.
+func (x *index) countHostPathsAt(dir string) (n int) {
+	for _, controller := range x.controllers {
+		for _, source := range sourcesOf(controller.Spec.Template.Spec, "hostPath") {
+			if source.Path != "/" && steps.Overlap(dir, source.Path) {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+func podPatch(spec object) object { return object{"template": object{"spec": spec}} }
+
+// commandsFor changes the workload's spec, waits for its new pod, and protects it.
+func (w workload) commandsFor(spec object) []string {
+	return []string{w.patchCommand(spec), w.kubectl("rollout status") + " --timeout=5m", strings.Trim(api.ProtectCommand(w.title), "`")}
+}
+
+func (w workload) patchCommand(spec object) string {
+	return w.kubectl("patch") + " -p " + quoteJSON(object{"spec": spec})
+}
+
+func (w workload) kubectl(verb string) string {
+	return "kubectl -n " + w.Metadata.Namespace + " " + verb + " " + strings.ToLower(w.Kind) + " " + w.Metadata.Name
+}
+
+// quoteJSON returns an object as one word of a shell. Its spaces let a terminal wrap it without harm.
+func quoteJSON(value object) string {
+	text, _ := json.MarshalIndent(value, "", "") // Plain data cannot fail.
+	return "'" + strings.NewReplacer(",\n", ", ", "\n", "", "'", `\u0027`).Replace(string(text)) + "'"
+}

@@ -1,0 +1,89 @@
+package judge
+
+import (
+	"strings"
+	"testing"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/api"
+)
+
+func TestProtection(t *testing.T) {
+	const stick = `"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}, {"name": "d", "hostPath": {"path": "/dev/ttyUSB0"}}],`
+	const affinity = `"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution":
+		{"nodeSelectorTerms": [{"matchExpressions": [{"key": "host", "operator": "In", "values": ["n2"]}]}]}}},`
+	copied := func(s *scene) { s.protect(nil) }
+	for name, c := range map[string]struct {
+		spec   string
+		change func(*scene)
+		want   string // action, outcome, edit, and a + for each command
+	}{
+		"no data":              {"", nil, "none replaced"},
+		"a claim":              {claimed, nil, "failover moves"},
+		"only copied":          {claimed, copied, "failover moves"},
+		"done":                 {claimed, func(s *scene) { s.protect(&api.AutoFailover{Ready: true}) }, "none moves"},
+		"a device":             {stick, nil, "failover stays-down device"},
+		"nodeName":             {claimed + `"nodeName": "n2",`, nil, "copy stays-down pin+++"},
+		"pinned, copied":       {claimed + `"nodeName": "n2",`, copied, "none stays-down pin+++"},
+		"pinned to its device": {device + `"nodeName": "n2",`, nil, "none stays-down device"},
+		"affinity":             {affinity, nil, "none stays-down pin"},
+		"hostNetwork":          {claimed + `"hostNetwork": true,`, nil, "copy waits host-network"},
+		"hostNetwork, copied":  {claimed + `"hostNetwork": true,`, copied, "none waits host-network"},
+		"hostPath":             {hostPath, nil, "none data-lost host-path+++++"},
+		"shared hostPath":      {hostPath, func(s *scene) { s.add(Deployment, "worker", hostPath) }, "none data-lost host-path"},
+		"pinned sharer":        {claimed, func(s *scene) { s.add(Deployment, "worker", claimed+affinity) }, "copy stays-down pin"},
+		"pinned neighbour":     {claimed, func(s *scene) { s.add(Deployment, "worker", affinity) }, "failover moves"},
+		"NFS":                  {claimed, func(s *scene) { s.bind(`"local": null, "nodeAffinity": null, "nfs": {"server": "nas"}`) }, "none evicted nfs"},
+		"Recreate":             {"", func(s *scene) { s.Controllers[0].Spec.Strategy.Type = "Recreate" }, "none evicted recreate+"},
+		"toleration":           {`"tolerations": [{"operator": "Exists", "tolerationSeconds": null}],`, nil, "none waits toleration"},
+		"a volume of Helm":     {claimed, func(s *scene) { s.Volumes[0].Metadata.Labels = map[string]string{"meta.helm.sh/release-name": "a"} }, "none data-lost volume"},
+		"a stranger":           {claimed, func(s *scene) { s.Hosts[1].Member = false }, "refused data-lost"},
+		"no pod failover":      {claimed, func(s *scene) { s.Outlook.Disabled = true }, "copy waits"},
+		"tied to its namespace": {claimed, func(s *scene) {
+			record := s.protect(&api.AutoFailover{Ready: true}).Record
+			record.Claims = append(record.Claims, plan.Claim{})
+		}, "failover moves"},
+	} {
+		s := newScene(t)
+		s.add(Deployment, "web", c.spec)
+		s.bind(local)
+		if c.change != nil {
+			c.change(s)
+		}
+		w := Services(&s.Cluster)[0]
+		p := w.Protection
+		got := string(p.Action) + " " + string(p.Outcome)
+		if p.Edit != nil {
+			got += " " + string(p.Edit.Code) + strings.Repeat("+", len(p.Edit.Commands))
+		}
+		advised := strings.Contains(w.Forecast.Why, "protect web")
+		if got != c.want || w.Protectable != p.Action.Changes() || (advised && got != "failover moves") {
+			t.Errorf("%s: %s, want %s: %+v", name, got, c.want, w)
+		}
+		s.Refusals = map[string]string{w.Key: "no room"}
+		if s.list()[0].Protectable {
+			t.Errorf("%s: a refused protection is advised", name)
+		}
+	}
+}
+
+func TestStoredHome(t *testing.T) {
+	s := newScene(t)
+	s.add(Deployment, "web", hostPath)
+	s.Hosts[1].Capacity.Status.NodeInfo.MachineID = "old"
+	w := Services(&s.Cluster)[0]
+	s.Homes = map[string]Home{w.Key: w.Home}
+	s.Pods[0].Spec.NodeName = "n3"
+	if w := s.list()[0]; w.DataOn != "n2" || !strings.HasPrefix(w.Do, "`kubectl -n home patch deployment web -p '{") {
+		t.Errorf("after a drain: %+v", w)
+	}
+	s.Pods[0].Spec.NodeName = "n2"
+	s.Hosts[1].Capacity.Status.NodeInfo.MachineID = "new"
+	if w := s.list()[0]; !strings.HasPrefix(w.Do, "`sudo relevo workloads accept-loss web`") {
+		t.Errorf("on a new card: %+v", w)
+	}
+	s.Homes[w.Key] = s.HomeOn("n2")
+	if w := s.list()[0]; w.State != api.WorkloadRunning {
+		t.Errorf("once accepted: %+v", w)
+	}
+}

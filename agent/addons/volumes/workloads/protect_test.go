@@ -1,0 +1,70 @@
+package workloads
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
+	"relevo.dev/relevo/agent/api"
+)
+
+// engine answers for each record as its name says.
+type engine struct {
+	requests map[string]int
+	begun    []string
+}
+
+func (e *engine) submit(_ context.Context, r storage.Request) (found api.AppPlan, err error) {
+	name := api.AppService(r.To)
+	e.requests[name]++
+	switch {
+	case name == "full", name == "manual" && r.App.AutoFailover != nil:
+		found.Obstacles = []string{"no"}
+	case name == "stuck", name == "busy" && !r.DryRun && e.requests[name] < 9:
+		found.Obstacles = []string{storage.BusyMessage("ns.home")}
+	case !r.DryRun:
+		e.begun = append(e.begun, name)
+	case name == "changed" && e.requests[name] > 1:
+		found.Moves = []string{"its pods restart"}
+	}
+	return found, nil
+}
+
+func TestOneRefusalStopsNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &engine{requests: map[string]int{}}
+		p := protector{order: api.Order{DryRun: true}, submit: e.submit, refusals: new(refusals)}
+		var services []judge.Service
+		for name := range strings.FieldsSeq("full manual stuck busy changed shared shared") {
+			wanted := judge.Protection{Action: api.ProtectFailover, Outcome: api.OutcomeMoves, Claims: []string{name}}
+			services = append(services, judge.Service{Key: name, Protection: wanted})
+			p.volumes = append(p.volumes, api.Volume{Claim: name, Service: api.ServiceApp("home", name)})
+		}
+		p.order = api.Order{Digest: p.run(t.Context(), services).Digest}
+		got := ""
+		for _, line := range p.run(t.Context(), services).Services {
+			got += string(line.Action) + ":" + string(line.Outcome) + " "
+		}
+		if got != "refused: copy:waits refused: failover:moves refused: failover:moves failover:moves " || strings.Join(e.begun, " ") != "manual busy shared" {
+			t.Errorf("the plan is %s, and it has begun %q", got, e.begun)
+		}
+		if known := p.refusals.recent(); known["full"] == "" || known["stuck"]+known["changed"] != "" {
+			t.Errorf("it remembers %q", known)
+		}
+	})
+}
+
+func TestSelectServices(t *testing.T) {
+	for names, want := range map[string]int{"": 3, "web": 1, "a/db, Web,web": 2, "db": 0, "web,nothing": 0, ",": 0} {
+		var all []judge.Service
+		for _, key := range []string{"a/web", "a/db", "b/db"} {
+			all = append(all, judge.Service{Key: key, WorkloadStatus: api.WorkloadStatus{Namespace: key[:1], Name: key[2:]}})
+		}
+		if got, err := selectServices(all, names); len(got) != want || (err != nil) != (want == 0) {
+			t.Errorf("%q selects %d: %v", names, len(got), err)
+		}
+	}
+}
