@@ -149,6 +149,9 @@ func (d *draft) planExclusions() {
 		record.Excluded = slices.DeleteFunc(record.Excluded, func(excluded string) bool {
 			return excluded == pattern || plan.Matches(pattern, excluded)
 		})
+		if other := d.division.find(func(r *plan.Record) bool { return r != record && r.Excludes(pattern) }); other != nil {
+			d.Warn(api.AppSubject(other.Name) + " also excludes " + pattern + ": it is protected once both include it")
+		}
 		// A wider pattern that remains would still exclude the claim, and the list cannot express exceptions.
 		i := slices.IndexFunc(record.Excluded, func(excluded string) bool { return plan.Matches(excluded, pattern) })
 		if i >= 0 {

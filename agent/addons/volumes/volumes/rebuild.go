@@ -164,6 +164,10 @@ func (t *task) repairFormerVolumes(ctx context.Context, inBackup []plan.Claim, r
 			continue
 		}
 		successor := successorOf(former, old, neighbours())
+		ownerUnknown := !slices.ContainsFunc(neighbours(), func(r *plan.Record) bool { return r.Name == old.Record() })
+		if old.IsProtected() && !pointsHere && ownerUnknown { // Hosts that fail to answer are no reason to take it away.
+			continue
+		}
 		if successor == "" {
 			if err := t.repairFormerVolume(ctx, former, old, restored); err != nil {
 				return err

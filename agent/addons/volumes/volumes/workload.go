@@ -110,8 +110,9 @@ func (w *Workload) MarkUnfitHosts(ctx context.Context, record *plan.Record, host
 			host.Unavailable = "it is " + host.Architecture + ", and the data was written on " + architectures[0]
 		default:
 			host.Pinned = consumers.WhyUnfit(node)
-			// Another replica is tied to that host by its own data, and will not make way.
-			if pods := consumers.AntiAffinePair(all.OthersOn(host.Node, record.ClaimNames())); pods != "" && host.Pinned == "" {
+			// Another replica is tied to that host by its own data, and will not make way. In a whole namespace that is no
+			// reason to hold the other workloads back.
+			if pods := consumers.AntiAffinePair(all.OthersOn(host.Node, record.ClaimNames())); pods != "" && host.Pinned == "" && record.IsService() {
 				host.Pinned = pods + " must run on different hosts"
 			}
 		}

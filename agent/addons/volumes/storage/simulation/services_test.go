@@ -212,3 +212,34 @@ func TestPowerCutInASplit(t *testing.T) {
 		})
 	}
 }
+
+func TestHostLostInASplit(t *testing.T) {
+	begin := func(o *operator, until func() bool) {
+		o.addWorkload("deployment", "zigbee", "", "stick")
+		o.must("volume protect notes --copy-on n3")
+		o.types("volume copy notes")
+		o.pass(10 * time.Second)
+		o.types("volume protect notes/notes")
+		for n := 0; n < 300 && !until(); n++ {
+			o.passBriefly(100 * time.Millisecond)
+		}
+		o.types("lost n2")
+		o.pass(2 * time.Minute)
+	}
+	serviceScenario(t, func(o *operator) {
+		begin(o, func() bool { return true })
+		o.startsOn("n3")
+	})
+	serviceScenario(t, func(o *operator) {
+		begin(o, func() bool { return !o.volumeOf(claimName).IsProtected() })
+		o.set(o.machine("n2"), up)
+		o.pass(2 * time.Minute)
+		o.startsOn("n2")
+		o.holds("data-notes-0=notes/notes stick=notes")
+	})
+	serviceScenario(t, func(o *operator) {
+		begin(o, func() bool { return len(o.record().Claims) > 0 })
+		o.must("volume restore notes/notes --copy n3/namespace-1")
+		o.startsOn("n3")
+	})
+}
