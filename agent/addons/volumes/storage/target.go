@@ -196,9 +196,7 @@ func (c *Controller) addLoads(ctx context.Context, offer *plan.Offer, record *pl
 		}
 		// A pod that is on its way is listed on the old Node, or on none.
 		namespace := c.namesOf(other.Name).Namespace
-		rival := plan.Rival{Subject: api.AppSubject(other.Name), Requests: podspec.Resources{}}
-		rival.Requests.Add(loads[podGroup{namespace, record.Primary.Node}])
-		rival.Requests.Add(loads[podGroup{namespace, ""}])
+		rival := plan.Rival{Subject: api.AppSubject(other.Name), Requests: loads.of(&other, namespace, record.Primary.Node)}
 		offer.Rivals = append(offer.Rivals, rival)
 	}
 	return nil
@@ -229,18 +227,34 @@ func (c *Controller) addOwnDNS(ctx context.Context, offer *plan.Offer, record *p
 	return nil
 }
 
-// podGroup stands for the pods of one namespace on one Node.
-type podGroup struct{ namespace, node string }
+// podLoad is what one pod requests.
+type podLoad struct {
+	namespace, node string
+	claims          []string
+	requests        podspec.Resources
+}
 
-// podLoads has what the pods of each group request together.
-type podLoads map[podGroup]podspec.Resources
+type podLoads []podLoad
 
 // on returns what the pods on a Node request.
 func (l podLoads) on(node string) podspec.Resources {
 	sum := podspec.Resources{}
-	for group, requests := range l {
-		if group.node == node {
-			sum.Add(requests)
+	for _, pod := range l {
+		if pod.node == node {
+			sum.Add(pod.requests)
+		}
+	}
+	return sum
+}
+
+// of returns what the pods of a record request that are on a Node, or on none.
+func (l podLoads) of(record *plan.Record, namespace, node string) podspec.Resources {
+	sum := podspec.Resources{}
+	isOwn := func(claim string) bool { return slices.Contains(record.ClaimNames(), claim) }
+	for _, pod := range l {
+		belongs := pod.namespace == namespace && (api.AppService(record.Name) == "" || slices.ContainsFunc(pod.claims, isOwn))
+		if belongs && (pod.node == node || pod.node == "") {
+			sum.Add(pod.requests)
 		}
 	}
 	return sum
@@ -268,10 +282,11 @@ func (l *loadCache) get(ctx context.Context, client Kubernetes) (podLoads, error
 	}
 	loads = podLoads{}
 	for _, pod := range pods.Items {
-		group := podGroup{pod.Metadata.Namespace, pod.Spec.NodeName}
-		requests := pod.Requests()
-		requests.Add(loads[group])
-		loads[group] = requests
+		load := podLoad{namespace: pod.Metadata.Namespace, node: pod.Spec.NodeName, requests: pod.Requests()}
+		for _, volume := range pod.Spec.Volumes {
+			load.claims = append(load.claims, volume.PersistentVolumeClaim.ClaimName)
+		}
+		loads = append(loads, load)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

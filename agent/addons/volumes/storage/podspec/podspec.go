@@ -31,8 +31,9 @@ type Template struct {
 		TopologySpreadConstraints []spreadConstraint
 		ImagePullSecrets          []struct{ Name string }
 		Volumes                   []struct {
-			Name     string
-			HostPath *struct{ Path, Type string }
+			Name                  string
+			HostPath              *struct{ Path, Type string }
+			PersistentVolumeClaim struct{ ClaimName string }
 		}
 	}
 }
