@@ -71,6 +71,11 @@ func adviseOnDeadHosts(all problemList, summary *api.WorkloadSummary) {
 			all[i].Do = fmt.Sprintf("check its power and its network; if it is gone for good, pull its plug and type "+
 				"`sudo relevo remove %[1]s --off`, or `sudo relevo token create --replace %[1]s --off` for a new host", p.Values.Node)
 		}
+		if p.Code == api.CodeVotersAway || p.Code == api.CodeNoFailoverVoters {
+			for node := range strings.SplitSeq(p.Values.Node, ", ") {
+				all[i].Do = strings.Replace(all[i].Do, "--replace "+node+"`", "--replace "+node+" --off` (pull its plug first)", 1)
+			}
+		}
 	}
 }
 

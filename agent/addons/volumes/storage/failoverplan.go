@@ -218,7 +218,7 @@ func (c *Controller) movedProblem(record *plan.Record, recovery *api.AppReturn) 
 	advice := "switch " + from + " on, which puts its newer data aside; " +
 		RestoreCommand(record.Name, " --dry-run") + " then lists that, and --copy goes back to it"
 	if Usable(c.Hosts, from) && !isDataDiskError(c.stateOf(record.Name).retireErr, from) {
-		advice = from + " is back, and is about to put its newer data aside"
+		advice = from + " answers again, and is about to put aside any newer data that it has"
 	} else if c.Hosts.Alive(from) {
 		advice = "its newer data is on the failed disk of " + from
 	} else if c.Hosts.WasRemoved(from) {

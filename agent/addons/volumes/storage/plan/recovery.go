@@ -260,7 +260,7 @@ func (s Situation) afterRemoval(r Recovery) []api.Remedy {
 		return []api.Remedy{api.RemedyRestoreBackup}
 	case way == "" && (s.Name == "" || s.Tied != ""):
 		way = api.RemedyUntie
-	case s.Fault == FaultOff && s.Obstacle.Why != "" && (way == "" || way == api.RemedyRestore):
+	case way == "" && s.Fault == FaultOff && s.Obstacle.Why != "":
 		way = api.RemedyEquipAndRestore
 	case way == "" || way == api.RemedyEquipCopyHost:
 		way = api.RemedyEquipAndLost
@@ -290,6 +290,8 @@ func (s Situation) withoutHost(r Recovery) api.Remedy {
 		return api.RemedyRestorePartly
 	case s.Fault == FaultOff && s.Obstacle.Elsewhere != "":
 		return api.RemedyRestoreCopy
+	case s.Fault == FaultOff && s.Obstacle.Override == api.RemedyRestore:
+		return api.RemedyEquipAndRestore
 	case s.Fault == FaultOff && s.Obstacle.Why != "":
 		return s.Obstacle.Override
 	case s.Fault == FaultOff:

@@ -43,7 +43,7 @@ func TestDecideRecovery(t *testing.T) {
 		{FaultOff, unrecorded, api.OutcomeStaysDown, "untie", false},
 		{FaultAgent, leaseHeld, api.OutcomeWaits, "start-agent", false},
 		{FaultOff, plain, api.OutcomeWaits, "switch-on restore", false},
-		{FaultOff, lacks, api.OutcomeStaysDown, "switch-on restore", false},
+		{FaultOff, lacks, api.OutcomeStaysDown, "switch-on equip-and-restore", false},
 		{FaultOff, pinned, api.OutcomeStaysDown, "switch-on", false},
 		{FaultOff, partial, api.OutcomeStaysDown, "switch-on restore-partly", false},
 		{FaultOff, uncopied, api.OutcomeDataLost, "switch-on restore-older", false},
