@@ -13,7 +13,7 @@ import (
 type step struct {
 	name     string
 	durable  bool // done once in a term, and noted in the journal
-	parallel bool // runs beside the next steps, up to the first that is not durable; never durable itself
+	parallel bool // runs beside the next steps, up to the first in which the control plane runs; never durable
 	running  bool // the control plane may run during it; see insist
 	rebuilds bool // the datastore may open during it; see Config.RebuildTime
 	limit    time.Duration
@@ -66,9 +66,8 @@ func (t *Takeover) bringUp(ctx context.Context, term uint64, own bool, more ...s
 		return restored, fmt.Errorf("promotion for term %d: %w", term, err)
 	}
 	if t.Address != nil {
-		// The claim first listens for another host with the address. Beside the jump of the revisions and the
-		// start of the units that costs no time, even if the API server runs already.
-		steps = slices.Insert(steps, max(0, len(steps)-1), step{name: "vip", limit: 10 * time.Second, parallel: true,
+		// The claim comes first: the other services at the address need no datastore.
+		steps = slices.Insert(steps, 0, step{name: "vip", limit: 10 * time.Second, parallel: true,
 			do: silent(func(ctx context.Context) error { return t.Address.Claim(ctx, term) })})
 	}
 	steps = append(steps,
@@ -196,7 +195,7 @@ func (t *Takeover) run(ctx context.Context, steps []step) ([]StepRecord, error) 
 			continue
 		}
 		rec, err := t.insist(ctx, s)
-		if err = note(s, rec, err); err == nil && s.durable {
+		if err = note(s, rec, err); err == nil && !s.running {
 			continue
 		}
 		if err := errors.Join(err, waitParallel()); err != nil {

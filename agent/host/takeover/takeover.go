@@ -8,11 +8,11 @@
 //
 // Promotion of a standby:
 //
+//	vip      probe, claim and announce the virtual IP, in parallel with the steps up to units
 //	verify   check the copy, the identity, and that its certificates are valid by this clock
 //	aside    keep what lies at the datastore's path; it is never overwritten       (durable)
 //	install  move copy and identity into place                                     (durable)
 //	bump     jump the revisions ahead and mark everything before as compacted      (durable)
-//	vip      probe, claim and announce the virtual IP, in parallel with the next step
 //	units    start the control plane in order; if this host lost power under it in the same
 //	         term, the revisions jump before that
 //	readyz   wait until the API says that it is ready

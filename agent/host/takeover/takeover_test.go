@@ -158,26 +158,6 @@ func TestPromote(t *testing.T) {
 	}
 }
 
-// TestClaimBesideBump: the claim waits for an answer that does not come, and the disk works meanwhile.
-func TestClaimBesideBump(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := &host{term: 1, hang: "bump 1→2", disk: make(chan struct{})}
-		done := make(chan error)
-		go func() {
-			_, err := newTakeover(t, filepath.Join(t.TempDir(), "journal"), h).Promote(t.Context(), 2, false)
-			done <- err
-		}()
-		synctest.Wait()
-		if want := []string{"verify", "aside 2", "install 2", "claim"}; !slices.Equal(h.did, want) {
-			t.Errorf("before the revisions have jumped: %v", h.did)
-		}
-		close(h.disk)
-		if err := <-done; err != nil || h.done() != whole {
-			t.Errorf("%v: %s", err, h.done())
-		}
-	})
-}
-
 // TestBeginUnderIt checks that Begin learns of a control plane that was found running.
 func TestBeginUnderIt(t *testing.T) {
 	h := &host{active: true}
@@ -403,6 +383,23 @@ func FuzzJournal(f *testing.F) {
 		j, err := OpenJournal(path, slog.New(slog.DiscardHandler))
 		if err != nil || len(j.Steps) > maxJournal {
 			t.Errorf("%v, or more steps than the file has room for", err)
+		}
+	})
+}
+
+// TestClaimBeforeDatastore: a slow card does not keep the virtual IP from the services that need no API.
+func TestClaimBeforeDatastore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &host{term: 1, hang: "verify", disk: make(chan struct{})}
+		go func() {
+			defer close(h.disk)
+			synctest.Wait()
+			if !slices.Equal(h.did, []string{"claim"}) {
+				t.Errorf("while the replica is verified, the host has done %q", h.did)
+			}
+		}()
+		if _, err := newTakeover(t, filepath.Join(t.TempDir(), "journal"), h).Promote(t.Context(), 2, false); err != nil {
+			t.Error(err)
 		}
 	})
 }
