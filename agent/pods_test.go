@@ -13,7 +13,7 @@ import (
 
 func TestWholePodsMove(t *testing.T) {
 	t.Parallel()
-	for victim, want := range map[string]string{"m4": "mark m4, delete m4", "n1": "mark n1, withdraw n1, delete n1"} {
+	for victim, want := range map[string]string{"m4": "mark m4, delete m4", "n1": "mark n1, withdraw n1, taint n1, delete n1"} {
 		t.Run(victim, func(t *testing.T) {
 			whole.Run(t, whole.PodHosts, func(t *testing.T, w *whole.World) {
 				k := whole.StartWithPods(w)
@@ -40,7 +40,7 @@ func TestWholePodsMove(t *testing.T) {
 }
 
 func TestWholePodsDuringPromotion(t *testing.T) {
-	const moved = "mark n1, withdraw n1, delete n1"
+	const moved = "refuse, mark n1, withdraw n1, taint n1, delete n1, create n1"
 	whole.Run(t, whole.PodHosts, func(t *testing.T, w *whole.World) {
 		k := whole.StartWithPods(w)
 		n2 := w.Host("n2")
@@ -56,6 +56,26 @@ func TestWholePodsDuringPromotion(t *testing.T) {
 		h, err := n2.Ask().History(t.Context())
 		if k.Done() != moved || err != nil || len(h.Losses) != 1 {
 			t.Errorf("after the promotion relevo has done %q, and the history has %+v (%v)", k.Done(), h.Losses, err)
+		}
+	})
+}
+
+// TestWholeKeptPodDuringPromotion: a pod that must not run twice gets no replacement ahead of the controllers either.
+// The master is done before gossip gives the host up, and must not examine it again then.
+func TestWholeKeptPodDuringPromotion(t *testing.T) {
+	const kept = "refuse, mark n1, withdraw n1, taint n1"
+	whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		k := whole.StartWithPods(w)
+		k.Locked(func() { k.Strategy = "Recreate" })
+		n2 := w.Host("n2")
+		n2.Set(func() {
+			n2.ReadyAt = time.Now().Add(time.Minute)
+			n2.ListsEarly = true
+		})
+		k.PowerOff("n1")
+		time.Sleep(30 * time.Second)
+		if got := k.Done(); got != kept {
+			t.Errorf("relevo did %q, want %q", got, kept)
 		}
 	})
 }

@@ -76,6 +76,8 @@ type Host struct {
 	Kept KeptDatabases
 	// Leaving is called before a switchover takes the virtual IP from this host; see hotstandby.Refuse. nil: nothing is to do.
 	Leaving func(ctx context.Context) error
+	// Refuse is [gate.Refuse]. nil: connections to lost pods time out.
+	Refuse func(addresses []netip.Addr, period time.Duration) error
 	// Restarting reports whether the agent that is being stopped starts again at once, as in an
 	// upgrade. The control plane is left alone then. nil: it never does.
 	Restarting func(ctx context.Context) bool
@@ -143,6 +145,7 @@ func New(h Config) (*Host, error) {
 		LeaseNote:    note,
 		KernelFence:  apiFence{c, inspector},
 		LeaseWatch:   unitWatch{m},
+		Refuse:       gate.Refuse,
 		Downgrading:  downgrading,
 		Restarting:   func(ctx context.Context) bool { return m.Restarting(ctx, Unit) },
 		UngatedTerm:  ungatedTerm,

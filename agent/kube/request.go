@@ -36,6 +36,7 @@ type Request struct {
 	Path        string        // may have a query
 	Body        any           // sent as JSON; nil = none
 	ContentType string        // "" = a merge patch for PATCH, else JSON
+	As          string        // the user to impersonate; "" = none
 	Timeout     time.Duration // 0 = only the context limits the request
 }
 
@@ -131,6 +132,9 @@ func (c *Client) newRequest(ctx context.Context, r Request) (*http.Request, erro
 	req, err := http.NewRequestWithContext(ctx, r.Method, target, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
+	}
+	if r.As != "" {
+		req.Header.Set("Impersonate-User", r.As)
 	}
 	req.Header.Set("Accept", "application/json, */*")
 	if r.Method == http.MethodPatch {

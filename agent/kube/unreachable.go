@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -68,6 +69,7 @@ type NodePod struct {
 	Terminating          bool
 	Owner                Owner
 	Spec                 Placement
+	Addresses            []netip.Addr // none in its host's network
 }
 
 // Owner is the controller of an object. The zero value means that it has none.
@@ -94,8 +96,14 @@ func (c *Client) NodePods(ctx context.Context, node string) ([]NodePod, error) {
 				Namespace, Name, UID, DeletionTimestamp string
 				OwnerReferences                         []Owner
 			}
-			Spec   Placement
-			Status struct{ Conditions []condition }
+			Spec struct {
+				Placement
+				HostNetwork bool
+			}
+			Status struct {
+				Conditions []condition
+				PodIPs     []struct{ IP string }
+			}
 		}
 	}
 	if err := c.Get(ctx, CoreV1+"/pods?fieldSelector=status.phase!=Failed,status.phase!=Succeeded,spec.nodeName="+node, &list); err != nil {
@@ -104,8 +112,14 @@ func (c *Client) NodePods(ctx context.Context, node string) ([]NodePod, error) {
 	var pods []NodePod
 	for _, item := range list.Items {
 		meta := item.Metadata
+		var addresses []netip.Addr
+		for _, entry := range item.Status.PodIPs {
+			if address, err := netip.ParseAddr(entry.IP); err == nil && !item.Spec.HostNetwork {
+				addresses = append(addresses, address)
+			}
+		}
 		pods = append(pods, NodePod{
-			Namespace: meta.Namespace, Name: meta.Name, UID: meta.UID, Owner: controllerOf(meta.OwnerReferences), Spec: item.Spec,
+			Namespace: meta.Namespace, Name: meta.Name, UID: meta.UID, Owner: controllerOf(meta.OwnerReferences), Spec: item.Spec.Placement, Addresses: addresses,
 			Ready: slices.Contains(item.Status.Conditions, condition{"Ready", "True"}), Terminating: meta.DeletionTimestamp != "",
 		})
 	}
@@ -184,6 +198,20 @@ func (c *Client) MarkUnreachable(ctx context.Context, node string, pods []NodePo
 		return err
 	}
 	return c.setReady(ctx, nodesPath+"/"+node, map[string]string{}, "Unknown")
+}
+
+// Taint does what the node lifecycle controller does after MarkUnreachable: it keeps new pods from the Node. The controller
+// removes the taint when the kubelet reports again. A Node whose kubelet has done so already is left alone.
+func (c *Client) Taint(ctx context.Context, node string) (tainted bool, err error) {
+	found, err := c.changeNode(ctx, node, func(n *APINode) map[string]any {
+		tainted = slices.ContainsFunc(n.Status.Conditions, func(c NodeCondition) bool { return c.Type == "Ready" && c.Status == "Unknown" })
+		if !tainted || n.summary().Unheard {
+			return nil
+		}
+		raw, _ := json.Marshal(taint{Key: TaintUnreachable, Effect: "NoSchedule"}) // of strings: it cannot fail
+		return map[string]any{"metadata": map[string]any{}, "spec": map[string]any{"taints": append(n.Spec.Taints, raw)}}
+	})
+	return found && tainted, err
 }
 
 // setReady leaves lastHeartbeatTime alone: the controller would take a new one for a sign of life.

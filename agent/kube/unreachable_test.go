@@ -34,6 +34,7 @@ func realUnreachable(t *testing.T, r *realAPI) {
 	create(apps+"/replicasets", `{`+ownedBy("Deployment")+`, "spec": {`+template+`}}`)
 	create(core+"/pods", `{`+ownedBy("ReplicaSet")+`, `+podSpec+`}`)
 	ok(t, c.Write(ctx, http.MethodPatch, core+"/pods/web/status", json.RawMessage(`{`+ready+`}`)))
+	ok(t, c.Write(ctx, http.MethodPatch, core+"/pods/web/status", json.RawMessage(`{"status": {"podIP": "10.244.2.2"}}`)))
 	create(slices, `{"metadata": {"name": "web", "labels": {"endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io"}}, "addressType": "IPv4", "endpoints": [
 		{"addresses": ["10.244.1.2"], "nodeName": "other", "conditions": {"ready": true}}, {"addresses": ["10.244.2.2"], "nodeName": "gone", "conditions": {"ready": true}}]}`)
 
@@ -42,7 +43,7 @@ func realUnreachable(t *testing.T, r *realAPI) {
 		t.Errorf("the lease is %+v (%v)", lease, err)
 	}
 	pods, err := c.NodePods(ctx, "gone")
-	if err != nil || len(pods) != 1 || !pods[0].Ready || pods[0].Spec.Volumes[0]["hostPath"] == nil {
+	if err != nil || len(pods) != 1 || !pods[0].Ready || len(pods[0].Addresses) != 1 || pods[0].Spec.Volumes[0]["hostPath"] == nil {
 		t.Fatalf("the pods are %+v (%v)", pods, err)
 	}
 	set, err := c.ReplicaSetOf(ctx, pods[0])
@@ -51,10 +52,13 @@ func realUnreachable(t *testing.T, r *realAPI) {
 	}
 	check := func(when string, wantReady bool) {
 		t.Helper()
+		if tainted, err := c.Taint(ctx, "gone"); err != nil || tainted == wantReady {
+			t.Errorf("%s: Taint returns %v, %v", when, tainted, err)
+		}
 		var node APINode
 		ok(t, c.Read(ctx, nodesPath+"/gone", &node))
 		pods, err := c.NodePods(ctx, "gone")
-		if err != nil || len(pods) != 1 || pods[0].Ready != wantReady || pods[0].Terminating == wantReady || node.Ready() != wantReady {
+		if err != nil || len(pods) != 1 || pods[0].Ready != wantReady || pods[0].Terminating == wantReady || node.Ready() != wantReady || node.summary().Unheard == wantReady {
 			t.Errorf("%s: the Node has %+v, and the pods are %+v (%v)", when, node.Status.Conditions, pods, err)
 		}
 	}
@@ -76,5 +80,16 @@ func realUnreachable(t *testing.T, r *realAPI) {
 	ok(t, c.Read(ctx, slices+"/web", &slice))
 	if other, gone := *slice.Endpoints[0].Conditions.Ready, *slice.Endpoints[1].Conditions.Ready; !other || gone {
 		t.Errorf("ready endpoints: of the other Node %v, of the lost one %v", other, gone)
+	}
+
+	ok(t, c.CreateReplacement(ctx, pods[0]))
+	ok(t, c.Write(ctx, http.MethodPatch, apps+"/replicasets/web", json.RawMessage(`{"spec": {"replicas": 0}}`)))
+	ok(t, c.CreateReplacement(ctx, pods[0]))
+	created, err := c.Pods(ctx, "kube-system", "a=a")
+	if err != nil || len(created) != 1 {
+		t.Fatalf("the replacements are %+v (%v)", created, err)
+	}
+	if _, owner := created[0].controller(); owner != "web" {
+		t.Errorf("the replacement belongs to %q", owner)
 	}
 }

@@ -2,7 +2,6 @@ package kube
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -84,20 +83,6 @@ func (w *Webhook) Advice() string {
 		return "have it allow the request, or narrow its rules: `kubectl edit " + w.configuration + "`"
 	}
 	return fmt.Sprintf("bring its server back, or skip it while it is down: `kubectl patch %s -p '{\"webhooks\":[{\"name\":%q,\"failurePolicy\":\"Ignore\"}]}'`", w.configuration, w.Name)
-}
-
-// TryTaint finds out whether Kubernetes could taint a Node as unreachable. It stores nothing.
-func (c *Client) TryTaint(ctx context.Context, name string) error {
-	var node APINode
-	if err := c.Read(ctx, nodesPath+"/"+name, &node); err != nil {
-		return fmt.Errorf("read the node %s: %w", name, err)
-	}
-	raw, _ := json.Marshal(taint{Key: TaintUnreachable, Effect: "NoSchedule"}) // of strings: it cannot fail
-	patch := map[string]any{"spec": map[string]any{"taints": append(node.taintsWithout(TaintUnreachable), raw)}}
-	if err := c.patchAdmitted(ctx, nodesPath+"/"+name+"?dryRun=All", mergePatch, patch); err != nil {
-		return fmt.Errorf("try to taint the node %s: %w", name, err)
-	}
-	return nil
 }
 
 // patchAdmitted sends a patch, and waits for any webhook.

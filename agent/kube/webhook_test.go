@@ -45,15 +45,13 @@ func realWebhook(t *testing.T, r *realAPI) {
 		ok(t, c.Read(ctx, nodesPath+"/off", &node))
 		return node.summary()
 	}
-	if err := c.TryTaint(ctx, "off"); err != nil || summary().Unheard {
-		t.Fatalf("without a webhook the trial returns %v, and leaves %+v", err, summary())
-	}
+	ok(t, c.MarkUnreachable(ctx, "off", nil))
 
 	create(hooks, `{"metadata": {"name": "storage"}, "webhooks": [{"name": %q, "failurePolicy": "Fail", "sideEffects": "None", "admissionReviewVersions": ["v1"],
 		"clientConfig": {"service": {"namespace": "hooks", "name": "hook"}},
 		"rules": [{"operations": ["CREATE", "UPDATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["nodes", "pods/status", "configmaps"]}]}]}`, name)
 	ok(t, hosts.Until(ctx, "the webhook to apply", func(ctx context.Context) error {
-		if err := c.TryTaint(ctx, "off"); WebhookOf(err) == nil {
+		if err := c.Write(ctx, http.MethodPatch, nodesPath+"/off?dryRun=All", struct{}{}); WebhookOf(err) == nil {
 			return fmt.Errorf("the trial returns %v", err)
 		}
 		return nil
@@ -62,9 +60,11 @@ func realWebhook(t *testing.T, r *realAPI) {
 	ok(t, err)
 	pods[0].Ready = true
 	_, canaryErr := c.Canary(ctx, "n1", 9)
+	_, taintErr := c.Taint(ctx, "off")
 	var advice string
 	for what, err := range map[string]error{
 		"canary":                 canaryErr,
+		"taint":                  taintErr,
 		"pods":                   c.MarkUnreachable(ctx, "off", pods),
 		"a Node without its pod": c.MarkOff(ctx, "bare", "bare", "off"),
 	} {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -70,7 +71,7 @@ func (k *Pods) Done() (actions string) {
 
 func (k *Pods) tainted(node string) bool {
 	at, marked := k.marked[node]
-	return marked && k.WebhookOn == "" && time.Since(at) >= controllerDelay
+	return marked && k.WebhookOn == "" && time.Since(at) >= controllerDelay || slices.Contains(k.actions, "taint "+node)
 }
 
 func (k *Pods) NodeList(context.Context) (nodes []kube.Node, err error) {
@@ -140,6 +141,18 @@ func (k *Pods) DeletePod(_ context.Context, pod kube.NodePod) error {
 		return errors.New("a webhook does not answer")
 	}
 	k.actions = append(k.actions, "delete "+pod.Name)
+	return nil
+}
+
+func (k *Pods) CreateReplacement(_ context.Context, pod kube.NodePod) error {
+	k.Locked(func() { k.actions = append(k.actions, "create "+pod.Name) })
+	return nil
+}
+
+// refuse is only called in a world with pods.
+func (w *World) refuse([]netip.Addr, time.Duration) error {
+	k := w.pods.(*Pods)
+	k.Locked(func() { k.actions = append(k.actions, "refuse") })
 	return nil
 }
 

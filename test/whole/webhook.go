@@ -9,13 +9,14 @@ import (
 
 var errWebhook = errors.New(`failed calling webhook "nodes.example.org": no endpoints available`)
 
-func (k *Pods) TryTaint(context.Context, string) error {
+func (k *Pods) Taint(_ context.Context, node string) (bool, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.WebhookOn != "" {
-		return errWebhook
+		return false, errWebhook
 	}
-	return nil
+	k.actions = append(k.actions, "taint "+node)
+	return true, nil
 }
 
 func (*Pods) FindWebhook(_ context.Context, err error) *kube.Webhook { return kube.WebhookOf(err) }

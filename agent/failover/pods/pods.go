@@ -1,7 +1,7 @@
 // Package pods takes the pods of a lost host out of the endpoints, and has those without data replaced.
 //
 // Gossip or a failover raises a suspicion. The master then reads the Node lease and asks the voters (witness.go),
-// decides (decide.go, pure), does early what Kubernetes would do minutes later (suspect.go), and records it
+// decides (decide.go, pure), does early what Kubernetes would do minutes later (suspect.go, replace.go), and records it
 // (history.go). That leaves nothing behind that it would have to undo, and never claims that a host is off. disk.go
 // has the pods of a host that answers, and whose disk has failed.
 package pods
@@ -43,10 +43,11 @@ type Kubernetes interface {
 	ReadyOwners(ctx context.Context, namespace string) ([]string, error)
 	MarkUnreachable(ctx context.Context, node string, pods []kube.NodePod) error
 	WithdrawEndpoints(ctx context.Context, node string) error
-	TryTaint(ctx context.Context, node string) error
+	Taint(ctx context.Context, node string) (tainted bool, err error)
 	FindWebhook(ctx context.Context, err error) *kube.Webhook
 	SetDiskFailed(ctx context.Context, node string, failed bool) error
 	DeletePod(ctx context.Context, pod kube.NodePod) error
+	CreateReplacement(ctx context.Context, pod kube.NodePod) error
 	Get(ctx context.Context, path string, into any) error
 	Apply(ctx context.Context, path string, object any) error
 	Close()

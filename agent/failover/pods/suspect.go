@@ -2,7 +2,7 @@ package pods
 
 import (
 	"context"
-	"errors"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -18,6 +18,8 @@ import (
 const (
 	pollInterval = 300 * time.Millisecond
 	longestPoll  = 15 * time.Second
+	// discoveryTimeout is how long the API server waits for an aggregated API.
+	discoveryTimeout = 5 * time.Second
 )
 
 // suspect is one absence of a host.
@@ -40,6 +42,7 @@ type suspect struct {
 	awaited   map[string][]string // by namespace, the controllers that need a ready pod
 	wasReady  map[string]bool     // by UID
 
+	creating     bool // relevo creates the replacements
 	lostSince    time.Time
 	original     []kube.NodePod // before the first deletion
 	nextReplace  time.Time      // see replaceIfBlocked
@@ -69,10 +72,20 @@ func (s *suspect) run(ctx context.Context) {
 		s.cluster.Log.Info("leaving the pods of an absent host to Kubernetes", "node", s.member.Node, "why", s.verdict)
 		return
 	}
-	if len(s.wasReady) == 0 && s.loss.Replaced == 0 { // it had no pods, or an earlier master has dealt with them
-		return
+	if len(s.wasReady) > 0 || s.loss.Replaced > 0 { // else it had no pods, or an earlier master has dealt with them
+		s.recordLoss(ctx)
 	}
-	s.recordLoss(ctx)
+	s.poll(ctx, s.gossipAgrees)
+}
+
+// gossipAgrees keeps the verdict on a deposed master until gossip has given it up, or it is back. Gossip's report would
+// otherwise count as a new absence, and the host's volumes would wait for a second verdict.
+func (s *suspect) gossipAgrees(ctx context.Context) (bool, error) {
+	if !s.deposed || s.failed.Load() || s.returned.Load() {
+		return true, nil
+	}
+	v, err := s.judge(ctx)
+	return v != lost, err
 }
 
 // recordLoss adds the loss to the history, and later when its services were back.
@@ -125,9 +138,13 @@ func (s *suspect) step(ctx context.Context) (done bool, err error) {
 		return s.verdict.final() || s.verdict == renewing && !s.failed.Load(), err
 	}
 	if s.loss.At.IsZero() || s.node.NotReady == "" {
-		return false, s.replaceIfBlocked(ctx, s.withdraw(ctx))
+		starting := s.controlPlaneStarts()
+		if err := s.withdraw(ctx); err != nil || !s.deposed {
+			return false, s.replaceIfBlocked(ctx, err)
+		}
+		return s.replaceAhead(ctx, starting)
 	}
-	// The scheduler goes by the controller's taint, and could choose the lost host again until that is there.
+	// The scheduler goes by the taint, and could choose the lost host again until that is there.
 	if !s.node.Unheard {
 		return false, s.awaitTaint(ctx)
 	}
@@ -224,6 +241,7 @@ func (s *suspect) withdraw(ctx context.Context) error {
 			s.noteServing(pod)
 		}
 	}
+	s.refuseConnections(pods)
 	if err := s.client.MarkUnreachable(ctx, s.node.Name, pods); err != nil {
 		return err
 	}
@@ -239,58 +257,27 @@ func (s *suspect) withdraw(ctx context.Context) error {
 	return s.client.WithdrawEndpoints(ctx, s.node.Name)
 }
 
+// refuseConnections ends the wait of an API server that starts. It is not ready until each aggregated API has answered
+// or timed out, and k3s starts nothing else meanwhile. A stock k3s has metrics-server on its first master.
+func (s *suspect) refuseConnections(pods []kube.NodePod) {
+	if s.host.Refuse == nil || !s.controlPlaneStarts() {
+		return
+	}
+	var addresses []netip.Addr
+	for _, pod := range pods {
+		addresses = append(addresses, pod.Addresses...)
+	}
+	if err := s.host.Refuse(addresses, discoveryTimeout); err != nil {
+		s.cluster.WarnOnce("the API server may wait some seconds for the pods of "+s.member.Node, err)
+	}
+}
+
 // noteServing records the controller of a ready pod, so that the loss can be blamed if the next pod does not start.
 func (s *suspect) noteServing(pod kube.NodePod) {
 	owner := pod.Namespace + "/" + pod.Owner.Name
 	if pod.Ready && pod.Owner.Name != "" && len(s.loss.Serving) < maxServing && !slices.Contains(s.loss.Serving, owner) {
 		s.loss.Serving = append(s.loss.Serving, owner)
 	}
-}
-
-// replace deletes the pods without data. One that fails does not hold up the others.
-func (s *suspect) replace(ctx context.Context) error {
-	pods, err := s.client.NodePods(ctx, s.node.Name)
-	if err != nil {
-		return err
-	}
-	if s.original == nil {
-		s.original = pods
-	}
-	s.loss.Kept = nil
-	for _, pod := range pods {
-		s.noteServing(pod)
-		if !pod.Terminating && pod.Owner.Kind != "DaemonSet" && pod.Owner.Kind != "Node" {
-			err = errors.Join(err, s.replacePod(ctx, pod))
-		}
-	}
-	return err
-}
-
-func (s *suspect) replacePod(ctx context.Context, pod kube.NodePod) error {
-	set, err := s.client.ReplicaSetOf(ctx, pod)
-	if err != nil {
-		return err
-	}
-	name := pod.Namespace + "/" + pod.Name
-	if why := ReasonToKeep(pod, set); why != "" {
-		if len(s.loss.Kept) < maxKept {
-			s.loss.Kept = append(s.loss.Kept, api.KeptPod{Pod: name, Why: why})
-		}
-		return nil
-	}
-	if err := s.client.DeletePod(ctx, pod); err != nil {
-		return err
-	}
-	s.cluster.Log.Info("deleted a pod of a lost host, so that it is replaced", "node", s.member.Node, "pod", name)
-	if !slices.ContainsFunc(s.original, func(p kube.NodePod) bool { return p.UID == pod.UID }) {
-		return nil // a replacement that was scheduled to the lost host
-	}
-	s.loss.Replaced++
-	// A pod that was broken before is not waited for. If all were marked already, there is no telling.
-	if s.wasReady[pod.UID] || len(s.wasReady) == 0 {
-		s.awaited[pod.Namespace] = append(s.awaited[pod.Namespace], pod.Owner.Name)
-	}
-	return nil
 }
 
 // servicesBack asks for one ready pod of each workload, since anti-affinity may leave no host for the last replica.

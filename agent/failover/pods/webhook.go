@@ -17,12 +17,14 @@ import (
 // taintPatience is the interval of the node controller.
 const taintPatience = 5 * time.Second
 
-// awaitTaint has the pods replaced without the taint if a webhook prevents that.
+// awaitTaint taints the Node if the node controller is late. It has the pods replaced without the taint if a webhook
+// prevents that.
 func (s *suspect) awaitTaint(ctx context.Context) error {
 	if time.Since(s.lostSince) < taintPatience {
 		return nil
 	}
-	return s.replaceIfBlocked(ctx, s.client.TryTaint(ctx, s.node.Name))
+	_, err := s.client.Taint(ctx, s.node.Name)
+	return s.replaceIfBlocked(ctx, err)
 }
 
 // replaceIfBlocked returns err, and first deletes the pods if a webhook caused it. The scheduler may put replacements on

@@ -1,0 +1,105 @@
+package pods
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/lease"
+)
+
+// concurrentPods are replaced at once, so that their writes share the wait for the disk and the standbys.
+const concurrentPods = 8
+
+// controlPlaneStarts reports whether the API serves before it is ready. The controllers are seconds away then.
+func (m *Mover) controlPlaneStarts() bool { return m.cluster.Phase() == lease.Promoting }
+
+// replaceAhead does not wait for the controllers of a new master. If the control plane is still starting, no scheduler
+// can miss the taint. That and the kubelets then work seconds before the ReplicaSet controller, so relevo creates the pods.
+func (s *suspect) replaceAhead(ctx context.Context, starting bool) (done bool, err error) {
+	limited, cancel := context.WithTimeout(ctx, taintPatience)
+	defer cancel()
+	tainted, _ := s.client.Taint(limited, s.node.Name) // a webhook may not be reachable yet; awaitTaint reports what lasts
+	if !tainted || !starting {
+		return false, nil
+	}
+	s.creating = true
+	defer func() { s.creating = false }()
+	return true, s.replace(ctx)
+}
+
+// replace deletes the pods without data. One that fails does not hold up the others.
+func (s *suspect) replace(ctx context.Context) error {
+	pods, err := s.client.NodePods(ctx, s.node.Name)
+	if err != nil {
+		return err
+	}
+	if s.original == nil {
+		s.original = slices.Clone(pods)
+	}
+	for _, pod := range pods {
+		s.noteServing(pod)
+	}
+	pods = slices.DeleteFunc(pods, func(pod kube.NodePod) bool {
+		return pod.Terminating || pod.Owner.Kind == "DaemonSet" || pod.Owner.Kind == "Node"
+	})
+	whyKept := make([]string, len(pods))
+	errs := make([]error, len(pods))
+	var group errgroup.Group
+	group.SetLimit(concurrentPods)
+	for i, pod := range pods {
+		group.Go(func() error {
+			whyKept[i], errs[i] = s.replacePod(ctx, pod)
+			return nil
+		})
+	}
+	_ = group.Wait() // errs has the errors
+	s.loss.Kept = nil
+	for i, pod := range pods {
+		switch {
+		case errs[i] != nil:
+		case whyKept[i] == "":
+			s.noteReplaced(pod)
+		case len(s.loss.Kept) < maxKept:
+			s.loss.Kept = append(s.loss.Kept, api.KeptPod{Pod: pod.Namespace + "/" + pod.Name, Why: whyKept[i]})
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// replacePod deletes a pod, or tells why not. It changes nothing in s.
+func (s *suspect) replacePod(ctx context.Context, pod kube.NodePod) (whyKept string, err error) {
+	set, err := s.client.ReplicaSetOf(ctx, pod)
+	if err != nil {
+		return "", err
+	}
+	if why := ReasonToKeep(pod, set); why != "" {
+		return why, nil
+	}
+	if err := s.client.DeletePod(ctx, pod); err != nil {
+		return "", err
+	}
+	log := s.cluster.Log.With("node", s.member.Node, "pod", pod.Namespace+"/"+pod.Name)
+	log.Info("deleted a pod of a lost host, so that it is replaced")
+	if s.creating {
+		if err := s.client.CreateReplacement(ctx, pod); err != nil {
+			log.Info("leaving the creation of a replacement to Kubernetes", "err", err)
+		}
+	}
+	return "", nil
+}
+
+func (s *suspect) noteReplaced(pod kube.NodePod) {
+	if !slices.ContainsFunc(s.original, func(p kube.NodePod) bool { return p.UID == pod.UID }) {
+		return // a replacement that was scheduled to the lost host
+	}
+	s.loss.Replaced++
+	// A pod that was broken before is not waited for. If all were marked already, there is no telling.
+	if s.wasReady[pod.UID] || len(s.wasReady) == 0 {
+		s.awaited[pod.Namespace] = append(s.awaited[pod.Namespace], pod.Owner.Name)
+	}
+}
