@@ -3,52 +3,137 @@
 package e2e
 
 import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
+
+	"relevo.dev/relevo/test/hosts"
 )
 
-// headline has the figures of one column of the README.
-type headline struct {
-	api      *race
-	services *outage
+// figures are those of one setup. An empty sample was not measured.
+type figures struct {
+	write, survivor, single, reboot sample
+	lease                           sample
+	memory, flushes                 sample // MB, and for 100 writes
+	lost, acked                     int
 }
 
-func measureHeadline(t *testing.T, v rival, newLab func(*testing.T) *podLab) (h headline) {
-	t.Run(v.name+": API", func(t *testing.T) {
-		h.api = newRace(t, v)
-		h.api.measureIdle()
-		h.api.measureWrites()
-		h.api.measureFailures()
-	})
-	t.Run(v.name+": services", func(t *testing.T) {
-		l := newLab(t)
-		h.services = l.cutPower(l.node("n1"))
-		h.services.waitSingle(t, 10*time.Minute)
-	})
-	return h
+// setup is a row of the headline figures. key names it in $RIVALS.
+type setup struct {
+	key, name string
+	measure   func(t *testing.T, cuts int, f *figures)
 }
 
-// headlines measures what the README quotes, with one cluster at a time.
+var k3sSetups = []setup{
+	{"k3s", "relevo", func(t *testing.T, cuts int, f *figures) {
+		r := newRelevoRace(t, debFile(t, version))
+		r.awaitSpread()
+		f.lease = sample{r.lease().Seconds()}
+		r.measure(cuts, f)
+	}},
+	{"k3s-release", "release 6 (b757c05c)", func(t *testing.T, cuts int, f *figures) {
+		newRelevoRace(t, releasedDeb(t, "0.0.6")).measure(cuts, f)
+	}},
+	{"k3s-etcd", "3 servers with etcd, keepalived", func(t *testing.T, cuts int, f *figures) { newEtcdRace(t).measure(cuts, f) }},
+	{"k3s-etcd-spread", "the same, Traefik on each", func(t *testing.T, cuts int, f *figures) {
+		r := newEtcdRace(t)
+		r.spreadByHand()
+		r.measure(cuts, f)
+	}},
+}
+
+const shortestLease = 3 * time.Second
+
+var unitSetups = []setup{
+	{"relevo", "relevo, lease of 3 s", rival{raceRelevo(options{ttl: shortestLease}), steadyRelevo}.measure},
+	{"hot", "the same, hot standby", rival{raceRelevo(options{ttl: shortestLease, hot: true}), steadyHot}.measure},
+	{"etcd", "3 × etcd, keepalived", rival{raceEtcd, steadyEtcd}.measure},
+}
+
+// chooseSetups returns those in $RIVALS, or else all.
+func chooseSetups(t *testing.T) (chosen []setup) {
+	all := slices.Concat(k3sSetups, unitSetups)
+	var keys []string
+	for _, s := range all {
+		keys = append(keys, s.key)
+	}
+	known := strings.Join(keys, ",")
+	for key := range strings.SplitSeq(cmp.Or(os.Getenv("RIVALS"), known), ",") {
+		i := slices.Index(keys, key)
+		if i < 0 {
+			t.Fatalf("RIVALS has %q; choose among %s", key, known)
+		}
+		if i < len(k3sSetups) && hosts.RealK3s() == "" {
+			t.Fatalf("the headline figures of %s need a real k3s: set RELEVO_K3S, as docs/dev/testing.md describes", key)
+		}
+		chosen = append(chosen, all[i])
+	}
+	return chosen
+}
+
+// headlines measures what the README quotes, with one cluster at a time and $REPEATS power cuts each. An incomplete
+// result is only printed.
 func (b *bench) headlines(p func(string, ...any)) {
-	relevo := measureHeadline(b.t, relevoRival, func(t *testing.T) *podLab {
-		l := newPodLab(t, options{})
-		l.waitSteady(2 * time.Minute)
-		return l
-	})
-	etcd := measureHeadline(b.t, etcdRival, func(t *testing.T) *podLab { return newEtcdPodLab(t, "") })
-	if b.t.Failed() {
-		b.t.Fatal("not all four clusters were measured")
+	cuts, err := strconv.Atoi(cmp.Or(os.Getenv("REPEATS"), "5"))
+	ok(b.t, err)
+	of := map[string]figures{}
+	for _, s := range chooseSetups(b.t) {
+		var f figures
+		b.t.Run(s.key, func(t *testing.T) { s.measure(t, cuts, &f) })
+		b.t.Logf("%s: %+v", s.key, f)
+		of[s.key] = f
 	}
-	p("`make bench RUN=headline` runs one cluster at a time, with default settings. Rows two and three are from one power cut, by the method of")
-	p("[the next section](#services-after-a-power-cut). The others follow the [race](#race); the first is the median of %d power cuts.\n", raceRounds)
-	p("| | %s | %s |\n|---|---|---|", relevoRival.name, etcdRival.name)
-	row := func(what, format string, value func(headline) float64) {
-		p("| %s | "+format+" | "+format+" |", what, value(relevo), value(etcd))
+	if b.t.Failed() || len(of) < len(k3sSetups)+len(unitSetups) {
+		p = func(format string, args ...any) { fmt.Printf(format+"\n", args...) }
 	}
-	row("master's power cut to the first API write", "%.1f s", func(h headline) float64 { return h.api.write.at(0.5) })
-	row("master's power cut to the last failed DNS query", "%.0f s", func(h headline) float64 { return h.services.dns })
-	row("master's power cut until its stateless pod answers again", "%.0f s", func(h headline) float64 { return h.services.single })
-	row("control-plane memory of all hosts", "%.0f MB", func(h headline) float64 { return h.api.memory[0] + h.api.memory[1] + h.api.memory[2] })
-	row("disk flushes per 100 writes", "%.0f", func(h headline) float64 { return 100 * float64(flushes(h.api.perWrite)) / float64(h.api.writes) })
-	p("\nOf the acknowledged writes, relevo lost %d of %d, and etcd %d of %d.", relevo.api.lost, relevo.api.acked, etcd.api.lost, etcd.api.acked)
+	p("`make bench RUN=headline`, by [this method](#method-of-the-headline-figures). Seconds after a power cut of the master: the median of %d (least to most).\n", cuts)
+	p("| k3s | a service whose pod survived | a single stateless pod of the master | first API write | longest gap of one rolling reboot |\n|---|---|---|---|---|")
+	for _, s := range k3sSetups {
+		f := of[s.key]
+		p("| %s | %s | %s | %s | %s |", s.name, f.survivor.cell(1), f.single.cell(1), f.write.cell(1), f.reboot.cell(1))
+	}
+	p("\n| own units | first API write | control-plane memory of all hosts, MB | disk flushes per 100 writes | acknowledged writes lost |\n|---|---|---|---|---|")
+	for _, s := range unitSetups {
+		f := of[s.key]
+		p("| %s | %s | %s | %s | %d of %d |", s.name, f.write.cell(1), f.memory.cell(0), f.flushes.cell(0), f.lost, f.acked)
+	}
+	writeHeadlineAims(p, of)
+}
+
+func writeHeadlineAims(p func(string, ...any), of map[string]figures) {
+	p("\n| aim | limit, s | measured | |\n|---|---|---|---|")
+	aim := func(what string, measured, base sample, factor, plus float64) {
+		if len(measured) == 0 || len(base) == 0 {
+			return
+		}
+		limit := factor*base.at(0.5) + plus
+		verdict := "met"
+		if measured.at(0.5) > limit {
+			verdict = "**missed**"
+		}
+		p("| %s | %.1f | %.1f | %s |", what, limit, measured.at(0.5), verdict)
+	}
+	relevo := of["k3s"]
+	aim("a service whose pod survived: the lease + 1 s", relevo.survivor, relevo.lease, 1, 1)
+	aim("the same: a tenth of the three servers' time with their defaults", relevo.survivor, of["k3s-etcd"].survivor, 0.1, 0)
+	aim("a single stateless pod: 0.6 of release 6's time", relevo.single, of["k3s-release"].single, 0.6, 0)
+	aim("first API write: 0.7 of release 6's time", relevo.write, of["k3s-release"].write, 0.7, 0)
+	aim("the same with own units and a hot standby: 1.2 times etcd's", of["hot"].write, of["etcd"].write, 1.2, 0)
+	aim("a rolling reboot: no gap over 2 s", relevo.reboot, sample{2}, 1, 0)
+}
+
+// cell has the median and the range.
+func (s sample) cell(decimals int) string {
+	switch len(s) {
+	case 0:
+		return "–"
+	case 1:
+		return fmt.Sprintf("%.*f", decimals, s[0])
+	}
+	return fmt.Sprintf("%.*f (%.*f to %.*f)", decimals, s.at(0.5), decimals, s.at(0), decimals, s.at(1))
 }

@@ -63,8 +63,8 @@ func TestBench(t *testing.T) {
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
 		{"Headline figures", b.headlines},
-		{"Services after a power cut", b.services}, {"Pods under packet loss", b.packetLoss},
-		{"Race", b.race}, {"Everyday events on slow hosts", b.everyday}, {"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
+		{"Method of the headline figures", nil}, {"Pods under packet loss", b.packetLoss},
+		{"Everyday events on slow hosts", b.everyday}, {"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
 		{failoverTitle, b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
 		{"Backups", b.backups}, {"Copies of changed blocks", b.changedBlocks}, {"Return of a protected namespace", b.volumes},
@@ -247,7 +247,7 @@ func (b *bench) failovers(p func(string, ...any)) {
 	p("| **power cut to the first write through the virtual IP** | %s |", b.total.row())
 	p("| longest time without a write for the client that wrote before | %s |", b.silence.row())
 	aim := leaseTTL.Seconds() + 1.5 + b.bare.at(0.5)
-	p("\n`vip` runs beside `units`. Aim at the median: lease TTL (6 s) + 1.5 s + the bare start = %.3f s; measured %.3f s.\n", aim, b.total.at(0.5))
+	p("\n`vip` runs beside the other steps. Aim at the median: lease TTL (6 s) + 1.5 s + the bare start = %.3f s; measured %.3f s.\n", aim, b.total.at(0.5))
 	lost, acked := 0, 0
 	for i := range b.lost {
 		lost, acked = lost+b.lost[i], acked+b.acked[i]

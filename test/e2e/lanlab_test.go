@@ -20,34 +20,54 @@ type lanLab struct {
 }
 
 func newLANLab(t *testing.T, o hosts.Options) *lanLab {
+	l := deployLANLab(t, debFile(t, version), o)
+	l.startObserver(l.nodes[:2]...)
+	return l
+}
+
+// deployLANLab takes any package of relevo.
+func deployLANLab(t *testing.T, deb string, o hosts.Options) *lanLab {
 	o.Apps = true
 	o.Ingress = true
-	c := newBareCluster(t, o)
+	c := newBareClusterOf(t, deb, o)
 	c.nodes = c.nodes[:3]
 	n1 := c.nodes[0]
-	addresses := []string{hosts.VIP}
 	for _, n := range c.nodes {
-		addresses = append(addresses, n.IP.String())
 		if hosts.RealK3s() == "" { // a real one allows it unasked, for ServiceLB
 			n.k3sSettings(t, "kubelet-arg: [allowed-unsafe-sysctls=net.ipv4.ip_forward]\n")
 		}
 	}
-	_, ofServer := hosts.K3sHere()
-	n1.k3sSettings(t, strings.Replace(ofServer, "servicelb, ", "", 1))
+	n1.k3sSettings(t, withServiceLB())
 	c.found(t, c.nodes[1:]...)
 	n1.runsJob(t, "deploy k3s --yes --no-switchover --master n1 --standby n2 --worker n3"+atVIP, func() {})
 	c.endRehearsals(t)
+	return serveLAN(c.cluster)
+}
+
+// withServiceLB returns the settings of a server.
+func withServiceLB() string {
+	_, ofServer := hosts.K3sHere()
+	return strings.Replace(ofServer, "servicelb, ", "", 1)
+}
+
+// serveLAN adds the services and their client to a running k3s.
+func serveLAN(c *cluster) *lanLab {
+	t := c.t
+	n1 := c.nodes[0]
 	var err error
 	c.kube, err = n1.K3sAdmin(within(t, 10*time.Second))
 	ok(t, err)
 
-	l := &lanLab{podLab: &podLab{cluster: c.cluster}}
+	l := &lanLab{podLab: &podLab{cluster: c}}
 	l.addTraefik(n1)
 	l.addSite(n1)
 	l.addDNSServer(n1)
 	l.waitPodsReady()
 	n1.must(t, "pgrep -x traefik; pgrep -x coredns; pgrep -x httpd")
-	l.startObserver(c.nodes[:2]...)
+	addresses := []string{hosts.VIP}
+	for _, n := range c.nodes {
+		addresses = append(addresses, n.IP.String())
+	}
 	l.lan = c.lab.StartLANClient(addresses...)
 	t.Cleanup(func() { ok(t, l.lan.Stop()) })
 	return l

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -20,57 +19,27 @@ import (
 )
 
 const (
-	raceRounds  = 3
-	raceWriters = 8
-	racePeriod  = 30 * time.Second // in which a standby stores its replica once
-	watchAge    = 5 * time.Second  // the standbys learn of a connection after the next renewal of the lease
-	racePace    = 100 * time.Millisecond
-	raceCard    = 1500 // MB
-	cutOffFor   = 20 * time.Second
-	giveUp      = 2 * time.Minute
-	watchLimit  = time.Minute // from the power cut
+	racePeriod = 30 * time.Second // in which a standby stores its replica once
+	racePace   = 100 * time.Millisecond
+	raceCard   = 1500 // MB
+	giveUp     = 2 * time.Minute
 )
 
-// race measures one rival.
+// race measures one rival with own units, on disks as slow as SD cards.
 type race struct {
 	c      *cluster
 	client *node // is no part of the rival
 	rival
-
-	write          sample  // seconds from the power cut to the first write
-	watch          float64 // seconds from the first power cut to the first event of an open watch
-	lost, acked    int
-	wentBack       bool          // a resourceVersion is older after the failure
-	memory         []float64     // MB, of the rival's processes on n1, n2 and n3
-	perWrite, idle []hosts.Wear  // of n1, n2 and n3; idle is for racePeriod
-	writes         int           // that perWrite stands for
-	speed          float64       // acknowledged writes a second
-	cutOff         time.Duration // how long a leader without its peers acknowledges writes
-	cutOffLost     int           // of them
-
-	idleBytes, writeBytes float64 // that reach all cards in an idle hour, and for one write
-	switchover            sample  // longest time without a write; empty without relevo
 }
 
-// race compares relevo with what people would use instead, on disks as slow as SD cards.
-func (b *bench) race(p func(string, ...any)) {
-	var all []*race
-	for _, v := range rivals {
-		b.t.Run(v.name, func(t *testing.T) {
-			r := newRace(t, v)
-			r.measureIdle()
-			r.measureWrites()
-			r.measureSpeed()
-			r.measureSwitchover()
-			r.measureFailures()
-			r.measureCutOff()
-			all = append(all, r)
-		})
+func (v rival) measure(t *testing.T, cuts int, f *figures) {
+	r := newRace(t, v)
+	time.Sleep(racePeriod) // not a synchronisation: what the start left behind is on the disk by then
+	f.memory = sample{r.memory()}
+	f.flushes = sample{100 * r.flushesPerWrite()}
+	for i := range cuts {
+		r.cutPower(i, f)
 	}
-	if b.t.Failed() || len(all) != len(rivals) {
-		b.t.Fatal("the race has no complete result")
-	}
-	writeRace(p, all)
 }
 
 func newRace(t *testing.T, v rival) *race {
@@ -114,140 +83,59 @@ func (r *race) waitVirtualIP(n *node) {
 	}))
 }
 
-// wear returns what each card has written since an earlier call. nil = since the start.
-func (r *race) wear(since []hosts.Wear) (out []hosts.Wear) {
-	for i, n := range r.c.nodes {
-		w, err := n.Wear()
-		ok(r.c.t, err)
-		if since != nil {
-			w = hosts.Wear{Flushes: w.Flushes - since[i].Flushes, Bytes: w.Bytes - since[i].Bytes}
-		}
-		out = append(out, w)
-	}
-	return out
-}
-
-// measureSpeed measures how fast clients can write.
-func (r *race) measureSpeed() {
-	c, t := r.c, r.c.t
-	var ws writers
-	for i := range raceWriters {
-		ws = append(ws, c.startWriter(r.client, fmt.Sprintf("fast%d", i)))
-	}
-	ws[0].waitFor(t, 10, time.Minute)
-	was, begin := ws.count(), time.Now()
-	ws[0].waitFor(t, 100, 5*time.Minute)
-	r.speed = float64(ws.count()-was) / time.Since(begin).Seconds()
-	ws.end()
-	t.Logf("%.0f writes/s", r.speed)
-}
-
-// written returns the bytes that have reached all cards, with what the kernel would write later.
-func (r *race) written() (bytes float64) {
+// flushes adds up those of all cards.
+func (r *race) flushes() (sum int) {
 	for _, n := range r.c.nodes {
-		_, err := n.Run(within(r.c.t, 2*time.Minute), "sync", "--file-system", "/")
+		wear, err := n.Wear()
 		ok(r.c.t, err)
+		sum += wear.Flushes
 	}
-	for _, w := range r.wear(nil) {
-		bytes += float64(w.Bytes)
-	}
-	return bytes
+	return sum
 }
 
-// measureWrites measures what a write costs when the client does not hurry.
-func (r *race) measureWrites() {
-	bytes := r.written()
-	before := r.wear(nil)
+// flushesPerWrite has a client that does not hurry.
+func (r *race) flushesPerWrite() float64 {
+	r.c.each(r.c.t, "sync --file-system /")
+	before := r.flushes()
 	w := r.c.startWriterWith("paced", racePace, r.c.configMapCreator(hosts.VIP, r.client))
 	time.Sleep(racePeriod)
 	w.end()
-	r.perWrite, r.writes = r.wear(before), w.count()
-	r.writeBytes = (r.written() - bytes) / float64(r.writes)
-	r.c.t.Logf("%d paced writes: %+v, %.0f bytes each", r.writes, r.perWrite, r.writeBytes)
+	return float64(r.flushes()-before) / float64(w.count())
 }
 
-// measureSwitchover hands the mastership to n2 and back, under writes.
-func (r *race) measureSwitchover() {
-	if r.standby == nil {
-		return
-	}
-	c, t := r.c, r.c.t
-	for _, to := range []*node{c.nodes[1], c.nodes[0]} {
-		c.waitSteady(2 * time.Minute)
-		r.standby(c, to)
-		r.dropCaches()
-		w := c.startWriter(r.client, "to-"+to.Name)
-		w.waitFor(t, 50, time.Minute)
-		_, err := to.Run(within(t, 2*time.Minute), "relevo", "switchover", to.Name)
-		ok(t, err)
-		w.waitFor(t, 50, time.Minute)
-		w.end()
-		r.switchover = append(r.switchover, w.gap.Seconds())
-	}
-	t.Logf("switchover: %v s without a write", r.switchover)
-}
-
-func (r *race) dropCaches() { ok(r.c.t, os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0)) }
-
-// measureIdle measures what the rival costs while nobody uses it.
-func (r *race) measureIdle() {
-	time.Sleep(racePeriod) // not a synchronisation: what the start left behind is on the disk by then
-	bytes := r.written()
-	before := r.wear(nil)
-	time.Sleep(racePeriod)
-	r.idle = r.wear(before)
-	r.idleBytes = (r.written() - bytes) / racePeriod.Hours()
-	for _, n := range r.c.nodes {
-		out, err := n.Script(within(r.c.t, 10*time.Second), `for p in /proc/[0-9]*; do
-	case $(cat $p/comm) in relevo|kine|kube-apiserver|etcd|keepalived|versitygw) cat $p/smaps_rollup;; esac
-done | awk '/^Pss:/ {n += $2} END {print n+0}'`)
+// memory returns the MB of the rival's processes on all hosts.
+func (r *race) memory() (sum float64) {
+	const script = `for p in /proc/[0-9]*; do
+	case $(cat $p/comm) in relevo|kine|kube-apiserver|etcd|keepalived) cat $p/smaps_rollup;; esac
+done | awk '/^Pss:/ {n += $2} END {print n+0}'`
+	for _, out := range r.c.each(r.c.t, script) {
+		kb, err := strconv.ParseFloat(out, 64)
 		ok(r.c.t, err)
-		kb, err := strconv.ParseFloat(strings.TrimSpace(out), 64)
-		ok(r.c.t, err)
-		r.memory = append(r.memory, kb/1000)
+		sum += kb / 1000
 	}
-	r.c.t.Logf("memory %v MB, idle for %v: %+v, %.0f bytes an hour", r.memory, racePeriod, r.idle, r.idleBytes)
+	return sum
 }
 
-// measureFailures cuts the power of n1 under writes.
-func (r *race) measureFailures() {
-	c, t := r.c, r.c.t
-	n1 := c.nodes[0]
-	for i := range raceRounds {
-		r.steady(r)
-		var informer *informer
-		if i == 0 {
-			informer = c.startInformer(r.client)
-			time.Sleep(watchAge)
+// cutPower cuts that of n1 under writes, with a cold page cache.
+func (r *race) cutPower(round int, f *figures) {
+	c := r.c
+	t := c.t
+	r.steady(r)
+	w := c.startWriter(r.client, fmt.Sprint("round", round))
+	w.waitFor(t, 50, time.Minute)
+	ok(t, os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0))
+	w.waitFor(t, 20, time.Minute) // with what the running programs need
+	cut := c.powerOff(c.nodes[0])
+	f.write = append(f.write, r.firstWrite(fmt.Sprint("first", round)).at.Sub(cut).Seconds())
+	w.end()
+	stored := c.storedObjects(r.client)
+	for _, acked := range w.acked {
+		if _, there := stored.versions[acked.name]; !there {
+			f.lost++
 		}
-		w := c.startWriter(r.client, fmt.Sprintf("round%d", i))
-		w.waitFor(t, 50, time.Minute)
-		if informer != nil {
-			informer.waitHas(t, w.newest().name, time.Minute)
-		}
-		r.dropCaches()
-		w.waitFor(t, 20, time.Minute) // with what the running programs need
-		cut := c.powerOff(n1)
-		if r.byHand != nil {
-			r.byHand(r)
-		}
-		written := r.firstWrite(fmt.Sprintf("first%d", i))
-		r.write = append(r.write, written.at.Sub(cut).Seconds())
-		w.end()
-		if informer != nil {
-			hosts.Until(within(t, watchLimit-time.Since(cut)), "the informer to see it", func(context.Context) error {
-				if _, there, _ := informer.store.GetByKey("default/" + written.name); !there {
-					return errors.New("not there")
-				}
-				return nil
-			})
-			r.watch = time.Since(cut).Seconds()
-		}
-		lost, wentBack := r.missing(w)
-		r.lost, r.acked, r.wentBack = r.lost+lost, r.acked+w.count(), r.wentBack || wentBack
-		t.Logf("power cut: first write after %.2f s, first event of an open watch after %.2f s, %d of %d lost", r.write[i], r.watch, lost, w.count())
-		ok(t, n1.Boot(within(t, time.Minute)))
 	}
+	f.acked += w.count()
+	ok(t, c.nodes[0].Boot(within(t, time.Minute)))
 }
 
 // firstWrite starts a client with a new connection, like kubectl, at each racePace until one has written. A single
@@ -278,35 +166,4 @@ func (r *race) firstWrite(prefix string) write {
 		case <-tick:
 		}
 	}
-}
-
-// missing counts the acknowledged writes that are lost, and reports whether resourceVersions went
-// back.
-func (r *race) missing(w *writer) (lost int, wentBack bool) {
-	stored := r.c.storedObjects(r.client)
-	for _, a := range w.acked {
-		if _, there := stored.versions[a.name]; !there {
-			lost++
-		}
-	}
-	return lost, stored.revision < w.newest().rv
-}
-
-// measureCutOff separates n1 from its peers, but not from its clients.
-func (r *race) measureCutOff() {
-	c, t := r.c, r.c.t
-	r.steady(r)
-	n1 := c.nodes[0]
-	w := c.startWriterTo(n1.IP.String(), r.client, "cut-off")
-	w.waitFor(t, 50, time.Minute)
-	ok(t, c.lab.Partition(within(t, 10*time.Second), c.hostsOf(n1), c.hostsOf(c.nodes[1:]...)))
-	cut := time.Now()
-	time.Sleep(cutOffFor) // not a synchronisation: this is what is measured
-	w.end()
-	r.cutOff = max(0, w.newest().at.Sub(cut))
-	ok(t, c.lab.Heal(within(t, 10*time.Second)))
-	r.steady(r)
-	r.firstWrite("healed") // keepalived had the address on both sides, and the client may still send to the wrong one
-	r.cutOffLost, _ = r.missing(w)
-	t.Logf("cut off: the last write was acknowledged after %.1f s; %d are lost", r.cutOff.Seconds(), r.cutOffLost)
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"testing"
 	"time"
 
 	"relevo.dev/relevo/test/hosts"
@@ -17,29 +18,10 @@ import (
 // rival is one way to have a control plane that survives the loss of a board. n1, n2 and n3 belong
 // to it, and the client is on n4.
 type rival struct {
-	name  string
 	setUp func(r *race) // n1 serves the virtual IP afterwards
 	// steady waits until n1, whose loss is the worst, can be lost again. All hosts are on.
 	steady func(r *race)
-	// byHand does what a person has to do after the loss of n1. nil = nothing.
-	byHand func(r *race)
-	// standby waits until a host can get the mastership by a switchover. nil = there is none.
-	standby func(c *cluster, n *node)
 }
-
-var rivals = []rival{
-	relevoRival,
-	{name: "relevo, hot standby", setUp: raceRelevo(options{hot: true}), steady: steadyHot, standby: (*cluster).waitHot},
-	{name: "relevo, hot standby, lease of 3 s", setUp: raceRelevo(options{hot: true, ttl: 3 * time.Second}), steady: steadyHot, standby: (*cluster).waitHot},
-	etcdRival,
-	{name: "2 × kine on S3, keepalived", setUp: raceS3, steady: steadyS3},
-	{name: "1 server, backup put back by hand", setUp: raceBackup, steady: steadyBackup, byHand: restoreBackup},
-}
-
-var (
-	relevoRival = rival{name: "relevo", setUp: raceRelevo(options{}), steady: steadyRelevo, standby: func(c *cluster, _ *node) { c.waitReady(2*time.Minute, "", 0) }}
-	etcdRival   = rival{name: "3 × etcd, keepalived", setUp: raceEtcd, steady: steadyEtcd}
-)
 
 func raceRelevo(o options) func(*race) {
 	o.small, o.extra = true, "max_failovers: 100\n"
@@ -94,6 +76,17 @@ vrrp_instance VI_1 {
 
 const checkAPIServer = "#!/bin/sh\ncurl -sfk --max-time 2 https://localhost:6443/ -o /dev/null || [ $? = 22 ]\n"
 
+// configureKeepalived gives a host its rank; 0 has the virtual IP whenever it can.
+func (n *node) configureKeepalived(t *testing.T, rank int) {
+	state := "MASTER"
+	if rank > 0 {
+		state = "BACKUP"
+	}
+	ctx := within(t, time.Minute)
+	ok(t, n.WriteFile(ctx, "/etc/keepalived/keepalived.conf", fmt.Appendf(nil, keepalivedConf, state, 101-rank), 0o644))
+	ok(t, n.WriteFile(ctx, "/etc/keepalived/check_apiserver.sh", []byte(checkAPIServer), 0o755))
+}
+
 // serve gives servers the cluster's identity, a datastore of their own, an API server, and
 // keepalived. datastore returns the command that takes kine's place.
 func (r *race) serve(servers []*node, datastore func(n *node) string) {
@@ -109,12 +102,7 @@ func (r *race) serve(servers []*node, datastore func(n *node) string) {
 			r.copyFiles(ctx, servers[0], n, hosts.Identity...)
 		}
 		ok(t, n.WriteFile(ctx, "/etc/systemd/system/kine.service.d/50-other.conf", []byte("[Service]\nExecStart=\nExecStart="+datastore(n)+"\n"), 0o644))
-		state := "MASTER"
-		if i > 0 {
-			state = "BACKUP"
-		}
-		ok(t, n.WriteFile(ctx, "/etc/keepalived/keepalived.conf", fmt.Appendf(nil, keepalivedConf, state, 101-i), 0o644))
-		ok(t, n.WriteFile(ctx, "/etc/keepalived/check_apiserver.sh", []byte(checkAPIServer), 0o755))
+		n.configureKeepalived(t, i)
 		_, err = n.Script(ctx, "systemctl daemon-reload; systemctl enable -q keepalived kube-apiserver kine; systemctl start --no-block kine")
 		ok(t, err)
 	}
@@ -190,103 +178,7 @@ func steadyEtcd(r *race) {
 	}))
 }
 
-const s3Unit = `[Service]
-Environment=ROOT_ACCESS_KEY=race ROOT_SECRET_KEY=race-secret
-ExecStart=/usr/local/bin/versitygw --quiet --port :7070 posix /var/lib/s3
-Restart=always
-
-[Install]
-WantedBy=multi-user.target
-`
-
-// raceS3 keeps the datastore in a bucket on n3.
-func raceS3(r *race) {
-	r.boot()
-	t, store := r.c.t, r.c.nodes[2]
-	server, kine, err := hosts.S3Rival(t.Context(), os.Stderr)
-	ok(t, err)
-	ctx := within(t, 10*time.Minute)
-	ok(t, store.CopyIn(ctx, server, "/usr/local/bin/versitygw", 0o755))
-	ok(t, store.WriteFile(ctx, "/etc/systemd/system/s3.service", []byte(s3Unit), 0o600))
-	_, err = store.Script(ctx, "mkdir -p /var/lib/s3/kine; systemctl daemon-reload; systemctl enable -q --now s3")
-	ok(t, err)
-	r.serve(r.c.nodes[:2], func(n *node) string {
-		ok(t, n.CopyIn(ctx, kine, "/usr/local/bin/kine-s3", 0o755))
-		return fmt.Sprintf("/usr/local/bin/kine-s3 --endpoint t4:///var/lib/t4?node-id=%s --s3-bucket kine --s3-endpoint http://%s:7070 --s3-access-key race --s3-secret-key race-secret "+
-			"--peer-bind-address 0.0.0.0:3380 --peer-advertise-address %s:3380 --metrics-bind-address 0 --listen-address 127.0.0.1:2379", n.Name, store.IP, n.IP)
-	})
-}
-
-// steadyS3 makes n1 the leader, like steadyEtcd.
-func steadyS3(r *race) {
-	n1, n2, store := r.c.nodes[0], r.c.nodes[1], r.c.nodes[2]
-	r.waitVirtualIP(n1)
-	r.waitAPI(n2)
-	leads := func(ctx context.Context, name string) error {
-		lock, err := store.ReadFile(ctx, "/var/lib/s3/kine/leader-lock")
-		if err == nil && !strings.Contains(string(lock), `"`+name+`"`) {
-			err = fmt.Errorf("the lock is %s", lock)
-		}
-		return err
-	}
-	if ctx := within(r.c.t, 3*time.Minute); leads(ctx, "n1") != nil {
-		_, err := n2.Run(ctx, "systemctl", "stop", "kine")
-		ok(r.c.t, err)
-		ok(r.c.t, hosts.Until(ctx, "n1 to lead", func(ctx context.Context) error { return leads(ctx, "n1") }))
-		_, err = n2.Run(ctx, "systemctl", "start", "kine")
-		ok(r.c.t, err)
-	}
-	r.waitAPI(n1)
-	r.waitAPI(n2)
-}
-
-// raceBackup has the control plane on n1, and its programs, identity and backup on n2.
-func raceBackup(r *race) {
-	r.boot()
-	t, c := r.c.t, r.c
-	var err error
-	c.kube, err = c.lab.InstallKube(within(t, 10*time.Minute), c.hostsOf(c.nodes[:2]...)...)
-	ok(t, err)
-	r.copyFiles(within(t, time.Minute), c.nodes[0], c.nodes[1], hosts.Identity...)
-	r.takeVirtualIP(c.nodes[0])
-}
-
 func (r *race) takeVirtualIP(n *node) {
 	_, err := n.Script(within(r.c.t, 10*time.Second), fmt.Sprintf("ip address add %s/%d dev eth0; arping -c 2 -A -I eth0 %[1]s >/dev/null", hosts.VIP, hosts.Prefix))
-	ok(r.c.t, err)
-}
-
-// steadyBackup moves the control plane back to n1 with its data if it is on n2, and makes a backup.
-func steadyBackup(r *race) {
-	t, n1, n2 := r.c.t, r.c.nodes[0], r.c.nodes[1]
-	ctx := within(t, 5*time.Minute) // an API server waits a minute for clients that watch, and is stopped twice
-	const stop = "systemctl stop kube-apiserver kine"
-	if state, _ := n2.UnitState(ctx, hosts.Units[0]); state == "active" {
-		_, err := n2.Script(ctx, stop+"; ip address del "+hosts.VIP+"/24 dev eth0")
-		ok(t, err)
-		_, err = n1.Script(ctx, stop+"; rm -f "+hosts.Datastore+"*")
-		ok(t, err)
-		r.copyFiles(ctx, n2, n1, "/var/lib/kine")
-		r.takeVirtualIP(n1)
-		_, err = n1.Run(ctx, "systemctl", "start", "kine", "kube-apiserver")
-		ok(t, err)
-	}
-	r.waitAPI(n1)
-	// A copy of the files while nobody writes.
-	_, err := n1.Script(ctx, stop)
-	ok(t, err)
-	_, err = n2.Script(ctx, "rm -rf /var/lib/kine")
-	ok(t, err)
-	r.copyFiles(ctx, n1, n2, "/var/lib/kine")
-	_, err = n1.Run(ctx, "systemctl", "start", "kine", "kube-apiserver")
-	ok(t, err)
-	r.waitAPI(n1)
-}
-
-// restoreBackup starts the control plane on n2, on the copy. It takes no time to notice the loss or
-// to type.
-func restoreBackup(r *race) {
-	r.takeVirtualIP(r.c.nodes[1])
-	_, err := r.c.nodes[1].Run(within(r.c.t, time.Minute), "systemctl", "start", "kine", "kube-apiserver")
 	ok(r.c.t, err)
 }

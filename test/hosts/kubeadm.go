@@ -237,15 +237,8 @@ func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error)
 		return nil, err
 	}
 	join := "kubeadm join " + endpoint + ":6443 --token abcdef.0123456789abcdef --discovery-token-unsafe-skip-ca-verification --ignore-preflight-errors=all --node-name "
-	for i, h := range hosts[1:] {
-		command := join + h.Name
-		if l.StackedEtcd && i < 2 {
-			if err := copyAuthorities(ctx, first, h); err != nil {
-				return nil, err
-			}
-			command += " --control-plane --apiserver-advertise-address " + h.IP.String()
-		}
-		if _, err := h.Script(ctx, command); err != nil {
+	for _, h := range hosts[1:] {
+		if _, err := h.Script(ctx, join+h.Name); err != nil {
 			return nil, fmt.Errorf("join %s to the cluster of kubeadm: %w", h.Name, err)
 		}
 	}
@@ -257,19 +250,4 @@ func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error)
 		}
 	}
 	return parseKubeconfig(text)
-}
-
-// copyAuthorities copies the keys that all control planes of a cluster share.
-func copyAuthorities(ctx context.Context, from, to *Host) error {
-	for _, name := range []string{"ca.crt", "ca.key", "sa.key", "sa.pub", "front-proxy-ca.crt", "front-proxy-ca.key", "etcd/ca.crt", "etcd/ca.key"} {
-		path := "/etc/kubernetes/pki/" + name
-		content, err := from.ReadFile(ctx, path)
-		if err != nil {
-			return err
-		}
-		if err := to.WriteFile(ctx, path, content, 0o600); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -67,8 +67,6 @@ type Lab struct {
 	Dir string
 	// OwnEndpoint makes InstallKubeadm set no controlPlaneEndpoint.
 	OwnEndpoint bool
-	// StackedEtcd makes InstallKubeadm give the first three hosts a control plane and an etcd member each.
-	StackedEtcd bool
 	// KubeadmMore has more lines for the ClusterConfiguration of InstallKubeadm. Patches lie in /root/patches.
 	KubeadmMore string
 

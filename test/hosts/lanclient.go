@@ -164,6 +164,23 @@ func (c *LANClient) WaitSilence(ctx context.Context, address string, length time
 	})
 }
 
+// WaitQuiet waits until both services have answered all new requests at an address for some time.
+func (c *LANClient) WaitQuiet(ctx context.Context, address string, length time.Duration) error {
+	begin := time.Now()
+	return c.waitEach(ctx, address+" to answer steadily", func(t *lanTarget) error {
+		if t.address != address {
+			return nil
+		}
+		fresh := t.results[t.indexAt(begin):]
+		for _, r := range slices.Backward(fresh) {
+			if r.err != nil || fresh[len(fresh)-1].sent.Sub(r.sent) >= length {
+				return r.err
+			}
+		}
+		return fmt.Errorf("it has answered for less than %v", length)
+	})
+}
+
 func (c *LANClient) waitEach(ctx context.Context, what string, check func(*lanTarget) error) error {
 	return Until(ctx, what, func(context.Context) error {
 		c.mu.Lock()
