@@ -41,7 +41,7 @@ func (o *operator) listedService() api.WorkloadStatus {
 		}
 		c.Hosts = append(c.Hosts, h)
 	}
-	return judge.Workloads(&c)[0]
+	return judge.Statuses(judge.Services(&c))[0]
 }
 
 // notifiedAdvice returns the message about a problem, from its advice on.
