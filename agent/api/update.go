@@ -40,7 +40,7 @@ type Waiting struct {
 // PathUpdateNode is the stream by which a host sends a [NodeRequest] to the master, which responds with a [NodeState].
 const PathUpdateNode = "/v1/update/node"
 
-// NodeRequest asks for the state of a Node, and optionally changes it. Older masters ignore Only, Workloads and Address.
+// NodeRequest asks for the state of a Node, and optionally changes it. Older masters ignore Only, Workloads, Address and Replace.
 type NodeRequest struct {
 	Name      string   `json:"name"`
 	Drain     bool     `json:"drain,omitempty"`     // cordon it, and evict its pods
@@ -49,7 +49,23 @@ type NodeRequest struct {
 	Workloads bool     `json:"workloads,omitempty"` // list them; not with Drain
 	// Address replaces [NodeState.Address]; not with Drain or Uncordon.
 	Address netip.Addr `json:"address,omitzero"`
+	// Replace moves the stateless pods ahead of a drain.
+	Replace ReplacePhase `json:"replace,omitempty"`
 }
+
+// ReplacePhase is a phase in the replacement of a Node's stateless pods.
+type ReplacePhase string
+
+// The phases, in their order.
+const (
+	// ReplaceStart cordons the Node and starts the replacements. [NodeState.Remaining] has the pods that wait for theirs.
+	ReplaceStart ReplacePhase = "start"
+	// ReplaceFinish evicts the pods whose replacement is ready, and keeps the others.
+	ReplaceFinish ReplacePhase = "finish"
+)
+
+// Cordons reports whether the request cordons the Node.
+func (r NodeRequest) Cordons() bool { return r.Drain || r.Replace == ReplaceStart }
 
 // NodeState is the state of a Node. It is empty if the Node does not exist.
 type NodeState struct {

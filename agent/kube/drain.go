@@ -33,7 +33,7 @@ func (c *Client) MaintainNode(ctx context.Context, req api.NodeRequest) (state a
 		err = c.readdress(ctx, &node, req.Address)
 	case req.Uncordon && node.Annotations[cordonAnnotation] != "":
 		err = c.setCordon(ctx, req.Name, nil, false)
-	case req.Drain && !node.Spec.Unschedulable:
+	case req.Cordons() && !node.Spec.Unschedulable:
 		err = c.setCordon(ctx, req.Name, "for maintenance", true)
 	}
 	if err != nil {
@@ -45,6 +45,11 @@ func (c *Client) MaintainNode(ctx context.Context, req api.NodeRequest) (state a
 		state.Workloads, err = c.workloads(ctx, req.Name)
 	}
 	return state, err
+}
+
+// CordonedByOperator reports whether the Node has a cordon that is not relevo's.
+func (n *APINode) CordonedByOperator() bool {
+	return n.Spec.Unschedulable && n.Annotations[cordonAnnotation] == ""
 }
 
 // setCordon cordons or uncordons a Node. A nil annotation is deleted.
@@ -72,9 +77,7 @@ func (c *Client) evictPods(ctx context.Context, req api.NodeRequest, state *api.
 		}
 		reason := "terminating"
 		if meta.DeletionTimestamp == "" {
-			eviction := map[string]any{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": map[string]string{"name": meta.Name, "namespace": meta.Namespace}}
-			err := c.Create(ctx, "/api/v1/namespaces/"+meta.Namespace+"/pods/"+meta.Name+"/eviction", eviction, nil)
-			if err != nil && !IsNotFound(err) {
+			if err := c.Evict(ctx, meta.Namespace, meta.Name); err != nil {
 				reason = strings.TrimSuffix(err.Error(), ".")
 			}
 		}
@@ -88,6 +91,16 @@ func (c *Client) evictPods(ctx context.Context, req api.NodeRequest, state *api.
 	return nil
 }
 
+// Evict deletes a pod, if it is there and its disruption budget allows that.
+func (c *Client) Evict(ctx context.Context, namespace, name string) error {
+	eviction := map[string]any{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": map[string]string{"name": name, "namespace": namespace}}
+	err := c.Create(ctx, "/api/v1/namespaces/"+namespace+"/pods/"+name+"/eviction", eviction, nil)
+	if IsNotFound(err) {
+		return nil
+	}
+	return err
+}
+
 func (p Pod) stuckTerminating() bool {
 	graceEnd, err := time.Parse(time.RFC3339, p.Metadata.DeletionTimestamp)
 	return err == nil && time.Since(graceEnd) > stuckAfter
@@ -96,7 +109,8 @@ func (p Pod) stuckTerminating() bool {
 // controller returns what recreates a pod. For a static pod, or one without a controller, that is the pod itself.
 func (p Pod) controller() (kind, name string) {
 	for _, owner := range p.Metadata.OwnerReferences {
-		if owner.Controller && owner.Kind != "Node" {
+		// A ReplicaSet owns a pod without controlling it while the pod is replaced ahead of a drain.
+		if owner.Kind == "ReplicaSet" || (owner.Controller && owner.Kind != "Node") {
 			return owner.Kind, owner.Name
 		}
 	}

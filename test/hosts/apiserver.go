@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -49,6 +50,15 @@ func StartAPIServer(t *testing.T) *APIServer {
 
 // Start starts the API server again after Kill. It does not wait.
 func (s *APIServer) Start() { s.running = s.run(s.program, s.args...) }
+
+// StartControllers runs some of Kubernetes' controllers until the test ends. The server has to be ready.
+func (s *APIServer) StartControllers(names ...string) {
+	login := s.File("kubeconfig", fmt.Sprintf(`{"apiVersion": "v1", "kind": "Config", "current-context": "a",
+"contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}], "users": [{"name": "a", "user": {"token": %q}}],
+"clusters": [{"name": "a", "cluster": {"server": %q, "certificate-authority": %q}}]}`, LoopbackToken, s.URL, s.CAFile))
+	s.run(filepath.Join(filepath.Dir(s.program), "kube-controller-manager"), "--kubeconfig="+login, "--leader-elect=false", "--secure-port=0",
+		"--controllers="+strings.Join(names, ","))
+}
 
 // Kill kills the API server.
 func (s *APIServer) Kill() {

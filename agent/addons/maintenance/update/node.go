@@ -44,7 +44,7 @@ func (p *Planner) serveNode(ctx context.Context, out io.Writer, in jobs.Request)
 		return err
 	}
 	defer client.Close()
-	state, err := client.MaintainNode(ctx, req)
+	state, err := maintainNode(ctx, client, req)
 	// Own units may give relevo no rights on Nodes, which must not fail an update.
 	if err != nil && (!kube.IsForbidden(err) || in.Query.Has(paramRetried)) {
 		return err

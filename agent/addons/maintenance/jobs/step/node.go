@@ -2,6 +2,7 @@ package step
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -37,7 +38,7 @@ func (h *Host) sendNodeRequest(ctx context.Context, req api.NodeRequest) (state 
 		return state, err
 	}
 	file := CordonFile(h.Config.DataDir)
-	if req.Drain && !Exists(file) {
+	if req.Cordons() && !Exists(file) {
 		if err := durable.Replace(file, []byte(req.Name), 0o600); err != nil {
 			return state, wait.Permanent(err)
 		}
@@ -55,6 +56,32 @@ func (h *Host) sendNodeRequest(ctx context.Context, req api.NodeRequest) (state 
 		_ = os.Remove(file) // if it stays, the agent only repeats the request
 	}
 	return state, nil
+}
+
+const (
+	// replaceLimit is how long replacements may take to become ready, with a pull of their images.
+	replaceLimit = 2 * time.Minute
+	// endpointsDelay lets proxies learn of a change, which none of them reports. Traefik applies one every two seconds.
+	endpointsDelay = 3 * time.Second
+)
+
+// ReplacePods cordons a Node, and evicts its stateless pods once their replacements are ready. Whatever fails or takes
+// too long is left to [Host.Drain].
+func (h *Host) ReplacePods(ctx context.Context, node string, timeout time.Duration) {
+	var delay time.Duration
+	_ = h.Within(ctx, min(cmp.Or(timeout, replaceLimit), replaceLimit), func() error {
+		state, err := h.sendNodeRequest(ctx, api.NodeRequest{Name: node, Replace: api.ReplaceStart})
+		if err != nil || len(state.Remaining) == 0 {
+			return err
+		}
+		delay = endpointsDelay
+		return errors.New("waiting for a replacement of the pod " + state.Remaining[0])
+	})
+	if !wait.For(ctx, delay) {
+		return
+	}
+	_, _ = h.sendNodeRequest(ctx, api.NodeRequest{Name: node, Replace: api.ReplaceFinish})
+	wait.For(ctx, delay) // a switchover may follow, during which they learn nothing
 }
 
 // Drain cordons a Node, evicts its pods and waits until they are gone. Like kubectl, it ignores pods that arrive later:

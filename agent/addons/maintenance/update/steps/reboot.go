@@ -56,6 +56,11 @@ func (t *task) drainAndReboot(ctx context.Context) error {
 	if err := t.Within(ctx, t.Evict, func() error { return t.CheckInhibitors(ctx) }); err != nil {
 		return blockedError{err}
 	}
+	if _, err := t.openTurn(ctx); err != nil {
+		return err
+	}
+	// This comes before a master's switchover, after which proxies take a while to follow the endpoints again.
+	t.ReplacePods(ctx, t.Name, t.Evict)
 	if err := t.beginTurn(ctx); err != nil {
 		return err
 	}

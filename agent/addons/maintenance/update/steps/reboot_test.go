@@ -121,7 +121,7 @@ func TestRebootOfTheMaster(t *testing.T) {
 		}
 		h.reboots()
 		h.Step(plan.Check, forced, done)
-		want := []string{string(api.VerbSwitchover), string(api.VerbAppCopy), "drain", string(api.VerbAppCopy), "systemctl reboot", "uncordon"}
+		want := []string{"replace", string(api.VerbSwitchover), string(api.VerbAppCopy), "drain", string(api.VerbAppCopy), "systemctl reboot", "uncordon"}
 		if got := slices.DeleteFunc(h.Log, func(entry string) bool { return !slices.Contains(want, entry) }); !slices.Equal(got, want) {
 			h.Errorf("got %q, want %q", got, want)
 		}
@@ -135,6 +135,21 @@ func TestRebootOfTheMaster(t *testing.T) {
 			h.Error("the master was changed, or would go first in the next update")
 		}
 	})
+}
+
+func TestRebootWithoutReplacements(t *testing.T) {
+	for name, failure := range map[string]error{"never ready": nil, "the request fails": errors.New("no")} {
+		test(t, name, func(h *fakeHost) {
+			h.OnNode = func(req api.NodeRequest, s *api.NodeState) error {
+				if req.Replace == "" {
+					return nil
+				}
+				s.Remaining = []string{"shop/web-1"}
+				return failure
+			}
+			h.reboots()
+		})
+	}
 }
 
 func TestFailedRebootLeavesNoCordon(t *testing.T) {
@@ -184,7 +199,7 @@ func TestUpdatePostponesABlockedReboot(t *testing.T) {
 		"pi1 is full": func(h *fakeHost) {
 			h.runApp()
 			h.OnOrder = func(api.Order) (api.Done, error) {
-				if h.Cordoned {
+				if h.Did("drain") {
 					return api.Done{}, errors.New("pi1 is full")
 				}
 				return api.Done{}, nil

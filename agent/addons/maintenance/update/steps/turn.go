@@ -25,8 +25,26 @@ func (t *task) missedWindow() bool {
 
 // beginTurn returns when this host may go down: the quorum can spare it, its baseline is saved, and it is not the master.
 func (t *task) beginTurn(ctx context.Context) error {
-	var s api.Status
-	err := t.Within(ctx, step.ClusterTimeout, func() (err error) {
+	earlier := t.marker.Baseline
+	s, err := t.openTurn(ctx)
+	if err != nil {
+		return err
+	}
+	canTakeOver := func(st api.Standby) bool { return !st.Never && (st.Ready || !t.Urgent) }
+	if s.Role != api.RoleMaster || !slices.ContainsFunc(s.Standbys, canTakeOver) {
+		return nil
+	}
+	if err := t.Switchover(ctx, "", "its update"); err != nil {
+		// An open turn goes first in the next run, where this failure would keep all other hosts from their updates.
+		t.marker.Baseline = earlier
+		return err
+	}
+	return nil
+}
+
+// openTurn waits until the quorum can spare this host, and saves its baseline.
+func (t *task) openTurn(ctx context.Context) (s api.Status, err error) {
+	err = t.Within(ctx, step.ClusterTimeout, func() (err error) {
 		s, err = t.Status(ctx)
 		switch {
 		case err != nil:
@@ -41,28 +59,15 @@ func (t *task) beginTurn(ctx context.Context) error {
 		return t.CheckSpareVote(ctx)
 	})
 	if err != nil {
-		return err
+		return s, err
 	}
-	earlier := t.marker.Baseline
-	if earlier == nil {
+	if t.marker.Baseline == nil {
 		t.marker.Baseline, err = t.captureBaseline(ctx, s)
 		if err != nil {
-			return err
+			return s, err
 		}
 	}
-	if err := t.saveMarker(); err != nil {
-		return err
-	}
-	canTakeOver := func(st api.Standby) bool { return !st.Never && (st.Ready || !t.Urgent) }
-	if s.Role != api.RoleMaster || !slices.ContainsFunc(s.Standbys, canTakeOver) {
-		return nil
-	}
-	if err := t.Switchover(ctx, "", "its update"); err != nil {
-		// An open turn goes first in the next run, where this failure would keep all other hosts from their updates.
-		t.marker.Baseline = earlier
-		return err
-	}
-	return nil
+	return s, t.saveMarker()
 }
 
 // finishTurn waits until the host is back at its baseline.

@@ -179,8 +179,11 @@ func (a agent) Stream(_ context.Context, _ string, _ url.Values, body io.Reader)
 			return nil, err
 		}
 	}
-	if req.Drain && !h.Cordoned {
-		h.Cordoned = true
+	h.Cordoned = h.Cordoned || req.Cordons()
+	if req.Replace == api.ReplaceFinish {
+		h.Log = append(h.Log, "replace")
+	}
+	if req.Drain && len(req.Only) == 0 {
 		h.Log = append(h.Log, "drain")
 	}
 	if req.Uncordon && h.Cordoned {

@@ -1,0 +1,238 @@
+package update
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/failover/pods"
+	"relevo.dev/relevo/agent/kube"
+)
+
+// A pod is replaced by releasing it from its ReplicaSet: without hashLabel it no longer counts there, but stays in its
+// Services and disruption budgets. The Deployment is not changed, so Flux or an autoscaler has nothing to undo. The
+// ReplicaSet remains the pod's owner for the garbage collector, and the pod itself has all that a later master needs.
+const (
+	hashLabel     = "pod-template-hash"
+	releasedLabel = "relevo.dev/replaced" // has the value of hashLabel
+)
+
+// schedulingGrace is how long the replacement of a service's only pod may find no Node.
+const schedulingGrace = 15 * time.Second
+
+// replica is a pod of a Deployment.
+type replica struct {
+	Metadata struct {
+		kube.ObjectMeta
+		DeletionTimestamp string
+		OwnerReferences   []ownerReference
+	}
+	Spec   kube.Placement
+	Status struct{ Conditions []condition }
+}
+
+type condition struct{ Type, Status string }
+
+type ownerReference struct {
+	APIVersion         string `json:"apiVersion"`
+	Kind               string `json:"kind"`
+	Name               string `json:"name"`
+	UID                string `json:"uid"`
+	Controller         bool   `json:"controller"`
+	BlockOwnerDeletion bool   `json:"blockOwnerDeletion"`
+}
+
+func (p replica) ready() bool {
+	return slices.Contains(p.Status.Conditions, condition{"Ready", "True"})
+}
+
+// replicaSet returns the name of the pod's only owner; "" = that is no ReplicaSet.
+func (p replica) replicaSet() string {
+	if owners := p.Metadata.OwnerReferences; len(owners) == 1 && owners[0].Kind == "ReplicaSet" {
+		return owners[0].Name
+	}
+	return ""
+}
+
+func (p replica) isSibling(other replica) bool {
+	return p.Metadata.Namespace == other.Metadata.Namespace && p.replicaSet() == other.replicaSet()
+}
+
+// controller is a ReplicaSet or a Deployment.
+type controller struct {
+	Metadata struct{ OwnerReferences []ownerReference }
+	Spec     struct {
+		Replicas int
+		Template struct{ Spec kube.Placement }
+		Strategy struct {
+			Type          string
+			RollingUpdate struct{ MaxSurge json.RawMessage }
+		}
+	}
+}
+
+// mayDouble reports whether a pod bears a replacement beside it, and whether that would go to another Node.
+func mayDouble(pod replica, set, deployment controller) bool {
+	strategy := deployment.Spec.Strategy
+	if surge := string(strategy.RollingUpdate.MaxSurge); surge == "0" || surge == `"0%"` {
+		return false
+	}
+	if slices.ContainsFunc(pod.Spec.Tolerations, func(t kube.Toleration) bool { return t.Key == "node.kubernetes.io/unschedulable" }) {
+		return false
+	}
+	judged := kube.NodePod{Owner: kube.Owner{Kind: "ReplicaSet"}, Spec: pod.Spec}
+	return pods.ReasonToKeep(judged, &kube.ReplicaSet{Template: set.Spec.Template.Spec, Owned: true, Strategy: strategy.Type}) == ""
+}
+
+type progress int
+
+const (
+	starting progress = iota
+	replaced
+	stuck // waiting is of no use
+)
+
+// progressOf judges the replacement of a pod on node by the pods that its ReplicaSet has, and the number that it wants.
+func progressOf(siblings []replica, desired int, node string, now time.Time) progress {
+	if len(siblings) < desired {
+		return starting
+	}
+	elsewhere := slices.DeleteFunc(slices.Clone(siblings), func(p replica) bool { return p.Spec.NodeName == node })
+	served := slices.ContainsFunc(elsewhere, replica.ready)
+	for _, pod := range elsewhere {
+		unschedulable := slices.Contains(pod.Status.Conditions, condition{"PodScheduled", "False"})
+		givenUp := unschedulable && (served || now.Sub(pod.Metadata.CreationTimestamp) > schedulingGrace)
+		if !pod.ready() && !givenUp {
+			return starting
+		}
+	}
+	if served && !slices.ContainsFunc(elsewhere, func(p replica) bool { return !p.ready() }) {
+		return replaced
+	}
+	return stuck
+}
+
+// replacer moves the stateless pods of a cordoned Node.
+type replacer struct {
+	client *kube.Client
+	node   string
+}
+
+// maintainNode is [kube.Client.MaintainNode] with the replacement of pods. Whoever removes a cordon also ends that.
+func maintainNode(ctx context.Context, client *kube.Client, req api.NodeRequest) (api.NodeState, error) {
+	state, err := client.MaintainNode(ctx, req)
+	r := replacer{client: client, node: req.Name}
+	switch {
+	case err != nil:
+	case req.Replace == api.ReplaceStart && state.Ready:
+		state.Remaining, err = r.start(ctx)
+	case req.Replace == api.ReplaceFinish, req.Uncordon:
+		err = r.finish(ctx)
+	}
+	return state, err
+}
+
+// start releases the pods that may be doubled, and returns those that wait for their replacement.
+func (r replacer) start(ctx context.Context) (waiting []string, err error) {
+	released, err := r.localPods(ctx, releasedLabel)
+	if err != nil {
+		return nil, err
+	}
+	controlled, err := r.localPods(ctx, hashLabel)
+	if err != nil {
+		return nil, err
+	}
+	// A replacement that has come to this Node despite the cordon is not replaced in turn.
+	controlled = slices.DeleteFunc(controlled, func(p replica) bool { return !p.ready() || slices.ContainsFunc(released, p.isSibling) })
+	for _, pod := range slices.Concat(controlled, released) {
+		var p progress
+		if pod.Metadata.Labels[releasedLabel] == "" {
+			p, err = r.release(ctx, pod)
+		} else {
+			p, err = r.progress(ctx, pod)
+		}
+		if err != nil && !kube.Inconclusive(err) { // what a rule of the cluster refuses is left to the drain
+			return nil, err
+		}
+		if p == starting {
+			waiting = append(waiting, pod.Metadata.Namespace+"/"+pod.Metadata.Name)
+		}
+	}
+	return waiting, nil
+}
+
+// finish evicts the released pods that are replaced, and returns the others to their ReplicaSets. These then delete
+// their surplus, beginning with the pods that are not ready.
+func (r replacer) finish(ctx context.Context) error {
+	released, err := r.localPods(ctx, releasedLabel)
+	if kube.IsForbidden(err) { // so none was released
+		return nil
+	}
+	for _, pod := range released {
+		p, _ := r.progress(ctx, pod) // in doubt the pod stays
+		if p != replaced || r.client.Evict(ctx, pod.Metadata.Namespace, pod.Metadata.Name) != nil {
+			err = errors.Join(err, r.relabel(ctx, pod, releasedLabel, hashLabel))
+		}
+	}
+	return err
+}
+
+func (r replacer) release(ctx context.Context, pod replica) (progress, error) {
+	set, err := r.controller(ctx, pod, "replicasets", pod.replicaSet())
+	owners := set.Metadata.OwnerReferences
+	if err != nil || len(owners) != 1 || owners[0].Kind != "Deployment" {
+		return stuck, err
+	}
+	deployment, err := r.controller(ctx, pod, "deployments", owners[0].Name)
+	if err != nil || !mayDouble(pod, set, deployment) {
+		return stuck, err
+	}
+	if err := r.relabel(ctx, pod, hashLabel, releasedLabel); err != nil {
+		return stuck, err
+	}
+	return starting, nil
+}
+
+func (r replacer) progress(ctx context.Context, pod replica) (progress, error) {
+	set, setErr := r.controller(ctx, pod, "replicasets", pod.replicaSet())
+	siblings, podsErr := r.livePods(ctx, "/namespaces/"+pod.Metadata.Namespace, hashLabel+"="+pod.Metadata.Labels[releasedLabel], "")
+	if err := cmp.Or(setErr, podsErr); err != nil {
+		return stuck, err
+	}
+	siblings = slices.DeleteFunc(siblings, func(other replica) bool { return !pod.isSibling(other) })
+	return progressOf(siblings, set.Spec.Replicas, r.node, time.Now()), nil
+}
+
+// relabel releases a pod or returns it, in one write.
+func (r replacer) relabel(ctx context.Context, pod replica, from, to string) error {
+	meta := pod.Metadata
+	owner := meta.OwnerReferences[0]
+	owner.Controller = to == hashLabel
+	patch := map[string]any{"labels": map[string]any{from: nil, to: meta.Labels[from]}, "ownerReferences": []ownerReference{owner}}
+	err := r.client.Merge(ctx, kube.CoreV1+"/namespaces/"+meta.Namespace+"/pods/"+meta.Name, map[string]any{"metadata": patch}, nil)
+	if err != nil && !kube.IsNotFound(err) {
+		return fmt.Errorf("give the pod %s/%s the label %s: %w", meta.Namespace, meta.Name, to, err)
+	}
+	return nil
+}
+
+func (r replacer) controller(ctx context.Context, pod replica, resource, name string) (c controller, err error) {
+	err = r.client.Get(ctx, "/apis/apps/v1/namespaces/"+pod.Metadata.Namespace+"/"+resource+"/"+name, &c)
+	return c, err
+}
+
+func (r replacer) localPods(ctx context.Context, label string) ([]replica, error) {
+	return r.livePods(ctx, "", label, ",spec.nodeName="+r.node)
+}
+
+// livePods lists pods of ReplicaSets that have not ended and are not terminating.
+func (r replacer) livePods(ctx context.Context, scope, labels, moreFields string) ([]replica, error) {
+	var list struct{ Items []replica }
+	err := r.client.Get(ctx, kube.CoreV1+scope+"/pods?labelSelector="+labels+"&fieldSelector=status.phase!=Failed,status.phase!=Succeeded"+moreFields, &list)
+	return slices.DeleteFunc(list.Items, func(p replica) bool { return p.Metadata.DeletionTimestamp != "" || p.replicaSet() == "" }), err
+}
