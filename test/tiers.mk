@@ -89,7 +89,7 @@ prepare: # prints folders for PATH
 	@go run ./test/hosts/prepare
 
 # These packages have tests with real programs, and need no lab.
-WITH_PROGRAMS = $(patsubst %,./agent/%,addons/volumes/apps addons/volumes/storage/steps kube services/kubesvc controlplane/kubeadm addons/web replica replica/etcd replica/kine replica/lost $(if $(SLOW),addons/volumes/workloads cluster/quorum)) ./avahi ./test/k3s
+WITH_PROGRAMS = $(patsubst %,./agent/%,addons/maintenance/spread addons/maintenance/update addons/volumes/apps addons/volumes/storage/steps kube services/kubesvc controlplane/kubeadm addons/web replica replica/etcd replica/kine replica/lost $(if $(SLOW),addons/volumes/workloads cluster/quorum)) ./avahi ./test/k3s
 programs:
 	$(as_root)
 	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts

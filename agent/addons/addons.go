@@ -22,6 +22,7 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/poweroff"
 	"relevo.dev/relevo/agent/addons/maintenance/renumber"
 	renumbersteps "relevo.dev/relevo/agent/addons/maintenance/renumber/steps"
+	"relevo.dev/relevo/agent/addons/maintenance/spread"
 	"relevo.dev/relevo/agent/addons/maintenance/update"
 	updatesteps "relevo.dev/relevo/agent/addons/maintenance/update/steps"
 	"relevo.dev/relevo/agent/addons/notify"
@@ -91,6 +92,7 @@ func wire(core *agent.Core, o Outside) {
 	runner := agent.Add(core, jobs.New(c, core.Audit, o.Steps))
 	core.Reports.Jobs = runner
 	core.Reports.Deploy = agent.Add(core, deploy.New(c, core.Audit, runner))
+	agent.Add(core, spread.New(c))
 	agent.Add(core, localtraffic.New(c))
 	agent.Add(core, update.New(c, runner))
 	agent.Add(core, apps.NewLogs(c, core.Audit))

@@ -31,6 +31,8 @@ type DeploySpec struct {
 	Workers      []string `json:"workers,omitempty"`
 	Voters       []string `json:"voters,omitempty"` // get no k3s
 	NoSwitchover bool     `json:"no_switchover,omitempty"`
+	// Spread runs Traefik and CoreDNS on every candidate; nil = as chosen before, or else true.
+	Spread *bool `json:"spread,omitempty"`
 }
 
 // K3sSource tells where the asked board gets the files of k3s.

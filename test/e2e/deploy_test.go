@@ -3,15 +3,12 @@
 package e2e
 
 import (
-	"context"
-	"fmt"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"relevo.dev/relevo/agent/api"
@@ -132,33 +129,4 @@ func (c *bareCluster) deployOnPage(t *testing.T, n *node) *browser.Browser {
 	b.See("n1 is the master;")
 	b.Inspect("deploy-done")
 	return b
-}
-
-// standInCoreDNS does for the stand-in of k3s what its manifests, the controllers and the kubelets would: it makes the
-// Deployment, and calls two pods ready when that asks for them.
-func (c *bareCluster) standInCoreDNS(ctx context.Context, from *node) error {
-	kube, err := from.K3sAdmin(ctx)
-	if err != nil {
-		return err
-	}
-	c.kube = kube
-	client := c.dynamicClient(hosts.VIP, from, 5*time.Second)
-	create := func(group, resource, text string) error {
-		var o unstructured.Unstructured
-		if err := o.UnmarshalJSON([]byte(text)); err != nil {
-			return err
-		}
-		_, err := client.Resource(schema.GroupVersionResource{Group: group, Version: "v1", Resource: resource}).Namespace("kube-system").Create(ctx, &o, metav1.CreateOptions{})
-		return err
-	}
-	d, err := client.Resource(schema.GroupVersionResource{Group: "apps", Version: "v1", Resource: "deployments"}).Namespace("kube-system").Get(ctx, "coredns", metav1.GetOptions{})
-	if err != nil {
-		return fmt.Errorf("%w (%v)", err, create("apps", "deployments", `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "coredns"}, "spec": {"selector": {"matchLabels": {"k8s-app": "kube-dns"}},
-			"template": {"metadata": {"labels": {"k8s-app": "kube-dns"}}, "spec": {"containers": [{"name": "coredns", "image": "coredns"}]}}}}`))
-	}
-	if replicas, _, _ := unstructured.NestedInt64(d.Object, "spec", "replicas"); replicas != 2 {
-		return fmt.Errorf("it has %d replicas", replicas)
-	}
-	return create("discovery.k8s.io", "endpointslices", `{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": {"name": "kube-dns-1", "labels": {"kubernetes.io/service-name": "kube-dns"}},
-		"addressType": "IPv4", "endpoints": [{"addresses": ["10.42.0.2"], "nodeName": "n1"}, {"addresses": ["10.42.1.2"], "nodeName": "n2"}]}`)
 }

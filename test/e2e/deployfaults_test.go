@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -75,15 +74,6 @@ func TestDeployFaults(t *testing.T) {
 	t.Log("two people at once, and a power cut in each step")
 	old, err = n2.job(t.Context())
 	ok(t, err)
-	dns := make(chan error, 1)
-	go func() {
-		dns <- hosts.Until(within(t, 20*time.Minute), "two pods of CoreDNS", func(ctx context.Context) error {
-			if hosts.RealK3s() != "" {
-				return nil
-			}
-			return c.standInCoreDNS(ctx, n1)
-		})
-	}()
 	for _, n := range []*node{n1, n2} {
 		n.must(t, "systemd-run --quiet --collect --unit deploy relevo "+deploy)
 	}
@@ -95,7 +85,6 @@ func TestDeployFaults(t *testing.T) {
 		t.Logf("the next run goes on after: %s", j.Error)
 		n1.types(t, deploy, 0, "Done in")
 	}
-	ok(t, <-dns)
 	c.waitReady(2*time.Minute, "", 0)
 	n3.types(t, "deploy k3s", 0, "Nothing is missing.")
 }

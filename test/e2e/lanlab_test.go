@@ -25,8 +25,8 @@ func newLANLab(t *testing.T, o hosts.Options) *lanLab {
 	return l
 }
 
-// deployLANLab takes any package of relevo.
-func deployLANLab(t *testing.T, deb string, o hosts.Options) *lanLab {
+// deployLANLab takes any package of relevo. It also enables the named components of a real k3s.
+func deployLANLab(t *testing.T, deb string, o hosts.Options, components ...string) *lanLab {
 	o.Apps = true
 	o.Ingress = true
 	c := newBareClusterOf(t, deb, o)
@@ -37,11 +37,15 @@ func deployLANLab(t *testing.T, deb string, o hosts.Options) *lanLab {
 			n.k3sSettings(t, "kubelet-arg: [allowed-unsafe-sysctls=net.ipv4.ip_forward]\n")
 		}
 	}
-	n1.k3sSettings(t, withServiceLB())
+	settings := withServiceLB()
+	for _, name := range components {
+		settings = strings.Replace(settings, name+", ", "", 1)
+	}
+	n1.k3sSettings(t, settings)
 	c.found(t, c.nodes[1:]...)
 	n1.runsJob(t, "deploy k3s --yes --no-switchover --master n1 --standby n2 --worker n3"+atVIP, func() {})
 	c.endRehearsals(t)
-	return serveLAN(c.cluster)
+	return serveLAN(c.cluster, components...)
 }
 
 // withServiceLB returns the settings of a server.
@@ -51,7 +55,7 @@ func withServiceLB() string {
 }
 
 // serveLAN adds the services and their client to a running k3s.
-func serveLAN(c *cluster) *lanLab {
+func serveLAN(c *cluster, components ...string) *lanLab {
 	t := c.t
 	n1 := c.nodes[0]
 	var err error
@@ -59,6 +63,7 @@ func serveLAN(c *cluster) *lanLab {
 	ok(t, err)
 
 	l := &lanLab{podLab: &podLab{cluster: c}}
+	l.pods = 2 * len(components) // one on each candidate
 	l.addTraefik(n1)
 	l.addSite(n1)
 	l.addDNSServer(n1)

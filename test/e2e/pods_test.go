@@ -92,7 +92,7 @@ func newK3sPodLab(t *testing.T) *podLab {
 	_, ofServer := hosts.K3sHere()
 	n1.k3sSettings(t, strings.Replace(ofServer, "coredns, ", "", 1))
 	c.found(t, c.nodes[1:]...)
-	n1.runsJob(t, "deploy k3s --yes --no-switchover --worker n4"+atVIP, func() {})
+	n1.runsJob(t, "deploy k3s --yes --no-switchover --spread=false --worker n4"+atVIP, func() {})
 	var err error
 	c.kube, err = n1.K3sAdmin(within(t, 10*time.Second))
 	ok(t, err)

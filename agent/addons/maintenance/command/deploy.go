@@ -49,6 +49,7 @@ func newDeployK3sCommand(a *cli.App) *cobra.Command {
 	f.StringSliceVar(&spec.Workers, "worker", nil, "`names` of hosts that only run pods")
 	f.StringSliceVar(&spec.Voters, "voter", nil, "`names` of hosts that get no k3s")
 	f.BoolVar(&spec.NoSwitchover, "no-switchover", false, "skip the final test, which interrupts the API twice for a few seconds")
+	spread := f.Bool("spread", false, "run Traefik and CoreDNS on every candidate; --spread=false undoes it (default: as before, or true)")
 	to := f.String("download-to", "", "only download k3s into this `directory`, for --from")
 	arches := f.StringSlice("arch", []string{"arm64", "armhf", "amd64"}, "with --download-to: the `architectures`")
 	j := addJobFlags(a, cmd)
@@ -65,6 +66,9 @@ func newDeployK3sCommand(a *cli.App) *cobra.Command {
 		}
 		if f.Changed("arch") {
 			return errors.New("the hosts tell their architectures themselves: leave --arch out, or add --download-to")
+		}
+		if f.Changed("spread") {
+			spec.Spread = spread
 		}
 		j.pin = func(plan *api.Job) { // so that a channel is resolved once
 			if spec.VIP = plan.VIP; plan.From != "" {

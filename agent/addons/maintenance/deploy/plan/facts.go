@@ -33,7 +33,7 @@ const (
 	Node       = "node"
 	Copy       = "copy"
 	Switchover = "switchover"
-	DNS        = "dns"
+	Spread     = "dns" // an older master doubles CoreDNS instead
 	Finish     = "finish"
 	Status     = "status"
 
@@ -64,6 +64,8 @@ type Args struct {
 	First bool `json:"first,omitempty"`
 	// DrainFirst makes Resign drain the Node. An older host ignores it, whereas it would refuse a new step.
 	DrainFirst bool `json:"drain,omitempty"`
+	// NoSpread makes Spread turn it off.
+	NoSpread bool `json:"no_spread,omitempty"`
 	// The networks for the first server, where k3s's defaults do not fit.
 	Pods     netip.Prefix `json:"pods,omitzero"`
 	Services netip.Prefix `json:"services,omitzero"`
@@ -142,8 +144,8 @@ type Facts struct {
 // APIFacts is what the server of a board tells.
 type APIFacts struct {
 	Nodes      []string     `json:"nodes"`
-	Advertised []netip.Addr `json:"advertised"`    // to agents and pods
-	DNS        int          `json:"dns,omitempty"` // replicas of CoreDNS
+	Advertised []netip.Addr `json:"advertised"`       // to agents and pods
+	Spread     *SpreadFacts `json:"spread,omitempty"` // nil from an older relevo
 }
 
 // Ports lists those that k3s needs, and two that its Traefik takes from whoever has them.

@@ -40,7 +40,7 @@ func agent(b *Board) {
 
 func server(b *Board) {
 	b.Version, b.ServerUnit, b.CA, b.Server, b.Ports = version, true, "ours", true, []int{6443, 10250}
-	b.API = &APIFacts{Advertised: []netip.Addr{b.Networks[0].Addr()}, DNS: 1}
+	b.API = &APIFacts{Advertised: []netip.Addr{b.Networks[0].Addr()}, Spread: &SpreadFacts{}}
 }
 
 // worker, standby and master are what a deployment leaves.
@@ -56,7 +56,7 @@ func standby(b *Board) {
 
 func master(b *Board) {
 	standby(b)
-	b.Server, b.Marker.Role, b.API = true, api.RoleMaster, &APIFacts{Advertised: []netip.Addr{vip.Addr()}, DNS: 2, Nodes: []string{"pi1", "pi9"}}
+	b.Server, b.Marker.Role, b.API = true, api.RoleMaster, &APIFacts{Advertised: []netip.Addr{vip.Addr()}, Spread: &SpreadFacts{Chosen: true, On: true}, Nodes: []string{"pi1", "pi9"}}
 }
 
 func half(b *Board) { b.Marker.Whole = false }
@@ -200,6 +200,36 @@ func TestSteps(t *testing.T) {
 	} {
 		if _, got, _ := tell(complete(Cast(clusterOf(c.boards...), api.DeploySpec{}))); got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", name, got, c.want)
+		}
+	}
+}
+
+func TestSpread(t *testing.T) {
+	yes := true
+	no := false
+	for name, c := range map[string]struct {
+		now        *SpreadFacts
+		flag       *bool
+		args, says string // args "" = no step
+	}{
+		"offered":         {&SpreadFacts{}, nil, "{}", "MB of memory"},
+		"an exception":    {&SpreadFacts{Exceptions: []string{"ACME"}}, nil, "{}", "ACME"},
+		"declined":        {&SpreadFacts{}, &no, `{"no_spread":true}`, ""},
+		"declined before": {&SpreadFacts{Chosen: true}, nil, "", ""},
+		"turned on":       {&SpreadFacts{Chosen: true}, &yes, "{}", "MB of memory"},
+		"undone":          {&SpreadFacts{Chosen: true, On: true}, &no, `{"no_spread":true}`, "goes back"},
+		"older master":    {nil, nil, "", ""},
+		"asked of it":     {nil, &no, "", "this release"},
+	} {
+		first := pi(1, master)
+		first.API.Spread = c.now
+		job := complete(Cast(clusterOf(first, pi(2, standby)), api.DeploySpec{Spread: c.flag}))
+		args := ""
+		if len(job.Steps) > 0 {
+			args = string(job.Steps[0].Args)
+		}
+		if _, steps, texts := tell(job); args != c.args || !strings.Contains(texts, c.says) {
+			t.Errorf("%s: %s with %s: %s", name, steps, args, texts)
 		}
 	}
 }

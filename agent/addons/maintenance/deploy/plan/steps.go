@@ -75,7 +75,7 @@ func (d *Draft) advertises() bool {
 
 // NewBuilder returns a builder that knows which steps of a deployment run on the master.
 func NewBuilder(job api.Job) *jobs.Builder {
-	return &jobs.Builder{Job: job, OnMaster: []string{Node, DNS, DeleteNode, Reclaim}}
+	return &jobs.Builder{Job: job, OnMaster: []string{Node, Spread, DeleteNode, Reclaim}}
 }
 
 // Job completes the plan with the answers to [Draft.Needs].
@@ -151,9 +151,7 @@ func (d *Draft) addSteps(j *jobs.Builder, vip netip.Prefix) {
 	each(changed, always(Node))
 	inTurn(standbys, always(Candidate))
 	each(standbys, always(Copy))
-	if nodes := len(d.where(d.runsK3s)); nodes > 1 && (m.API == nil && d.lacks(m) || m.API != nil && (m.API.DNS == 1 || m.API.DNS == 0 && m.Marker.Half())) {
-		inTurn([]*Board{m}, always(DNS))
-	}
+	d.addSpread(j)
 	if len(standbys) > 0 && !d.spec.NoSwitchover {
 		inTurn([]*Board{standbys[0], m}, always(Switchover))
 	}

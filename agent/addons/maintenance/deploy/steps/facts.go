@@ -24,6 +24,7 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
 	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	"relevo.dev/relevo/agent/addons/maintenance/spread"
 	storagesteps "relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
@@ -282,10 +283,11 @@ func queryAPI(ctx context.Context, dataDir string, port int) (*plan.APIFacts, er
 	if err != nil {
 		return nil, err
 	}
-	f.DNS, err = c.DNSReplicas(ctx)
+	state, err := spread.Read(ctx, c)
 	if err != nil {
 		return nil, err
 	}
+	f.Spread = &plan.SpreadFacts{Chosen: state.Chosen, On: state.On, Exceptions: state.Exceptions()}
 	return &f, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/maintenance/spread"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
@@ -78,41 +79,26 @@ func (t *task) awaitReplica(ctx context.Context) error {
 	})
 }
 
-// How long the pods of CoreDNS may take, with a pull of their image.
-const dnsLimit = 3 * time.Minute
+// spreadLimit is how long the pods of Traefik and CoreDNS may take, with a pull of their images.
+const spreadLimit = 3 * time.Minute
 
-// scaleDNS makes two pods of k3s's one CoreDNS. Its manifest spreads them over hosts and names no number, so the
-// number stays when the next master applies it again.
-func (t *task) scaleDNS(ctx context.Context) error {
-	if s := t.Detect(ctx).Server; s != nil && slices.Contains(s.All("disable"), "coredns") {
-		return nil
+// chooseSpread turns the spread on or off, and waits for the agent to carry that out. It does not wait for a Traefik
+// that k3s has yet to install.
+func (t *task) chooseSpread(ctx context.Context) error {
+	if err := t.withAPI(ctx, func(c *kube.Client) error { return spread.Choose(ctx, c, !t.NoSpread) }); err != nil {
+		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, dnsLimit)
+	limited, cancel := context.WithTimeout(ctx, spreadLimit)
 	defer cancel()
 	err := t.withAPI(limited, func(c *kube.Client) error {
-		replicas, err := c.DNSReplicas(limited)
-		switch {
-		case err != nil:
-			return err
-		case replicas == 0:
-			return errors.New("waiting for the Deployment coredns")
-		case replicas == 1:
-			if err := c.ScaleDNS(limited, 2); err != nil {
-				return err
-			}
-			return errors.New("a second pod of CoreDNS is starting")
-		}
-		pods, _, err := c.DNSPods(limited)
-		if err != nil {
+		state, err := spread.Read(limited, c)
+		if err != nil || len(state.Pending()) == 0 {
 			return err
 		}
-		if !slices.ContainsFunc(pods, func(p kube.DNSPod) bool { return p.Node != pods[0].Node }) {
-			return fmt.Errorf("waiting for CoreDNS on two hosts; pods that are ready: %d", len(pods))
-		}
-		return nil
+		return errors.New("waiting for the pods of " + strings.Join(state.Pending(), " and "))
 	})
 	if err != nil && ctx.Err() == nil {
-		t.Warn("CoreDNS does not run on two hosts yet, so names could fail after a failover: `kubectl -n kube-system describe pods -l k8s-app=kube-dns` shows why (" + err.Error() + ")")
+		t.Warn("Traefik and CoreDNS are not in place yet: `kubectl -n kube-system get pods -o wide` and `sudo relevo doctor` on the master show why (" + err.Error() + ")")
 		return nil
 	}
 	return err

@@ -44,7 +44,7 @@ func List(open step.Opener) map[string]step.Step {
 		plan.Join:       change(step.Slow, (*task).join),
 		plan.Node:       verify(2*step.Quick, (*task).awaitNode),
 		plan.Copy:       verify(step.Slow, (*task).awaitReplica),
-		plan.DNS:        change(2*step.Quick, (*task).scaleDNS),
+		plan.Spread:     change(2*step.Quick, (*task).chooseSpread),
 		plan.Switchover: change(step.Slow, (*task).takeOver),
 		plan.Finish:     change(step.Quick, (*task).finish),
 		plan.Status:     verify(step.Quick, (*task).awaitStatus),

@@ -1,0 +1,7 @@
+//go:build mutants
+
+package spread
+
+var switchedOff string
+
+func off(name string) bool { return name == switchedOff }

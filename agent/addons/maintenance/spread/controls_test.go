@@ -1,0 +1,13 @@
+//go:build mutants
+
+package spread
+
+import "testing"
+
+func TestNegativeControls(t *testing.T) {
+	switchedOff = "state"
+	defer func() { switchedOff = "" }()
+	if reason := traefikWith(t, withACME).reasonToLeave(); reason != "" {
+		t.Errorf("without the protection Traefik is still left alone: it %s", reason)
+	}
+}

@@ -1,0 +1,137 @@
+// Package spread keeps one pod of k3s's Traefik and CoreDNS on every candidate, and has each Node prefer its own. The
+// host that gets the virtual IP then serves without waiting for Kubernetes.
+//
+// The master patches the two Deployments and Services, and labels Nodes. It leaves the manifests alone, which k3s
+// rewrites at each start, and the one HelmChartConfig, which is the owner's. decide.go is pure.
+package spread
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// settleTime joins the many changes of a rollout or a failover.
+const settleTime = 2 * time.Second
+
+// Keeper carries out the owner's choice while this host is the master.
+type Keeper struct {
+	cluster  *cluster.Directory
+	phases   <-chan struct{}
+	findings atomic.Pointer[[]api.Finding]
+}
+
+// New returns the Keeper of an agent.
+func New(directory *cluster.Directory) *Keeper {
+	return &Keeper{cluster: directory, phases: directory.WatchPhase()}
+}
+
+// Findings returns the lines for `relevo doctor`.
+func (k *Keeper) Findings() []api.Finding {
+	if findings := k.findings.Load(); findings != nil {
+		return *findings
+	}
+	return nil
+}
+
+// Run works until ctx ends.
+func (k *Keeper) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		phaseCtx, endPhase := context.WithCancel(ctx)
+		var wg sync.WaitGroup
+		phase := k.cluster.Phase()
+		if phase == lease.Master && !k.cluster.Simulated && k.cluster.Config.Candidate.ControlPlane.Kind == config.KindK3s {
+			wg.Go(func() { k.follow(phaseCtx) })
+		}
+		for wait.On(ctx, k.phases) && k.cluster.Phase() == phase {
+		}
+		endPhase()
+		wg.Wait()
+		k.findings.Store(nil)
+	}
+	return nil
+}
+
+// follow reconciles after each change. Until the owner has chosen, it watches only for that.
+func (k *Keeper) follow(ctx context.Context) {
+	client, err := kube.OpenMaster(k.cluster.Config.Candidate.ControlPlane.API)
+	for err != nil { // The status reports an API that cannot be used.
+		if !wait.For(ctx, time.Minute) {
+			return
+		}
+		client, err = kube.OpenMaster(k.cluster.Config.Candidate.ControlPlane.API)
+	}
+	defer client.Close()
+	changed := make(chan struct{}, 1)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { client.WakeOnChange(ctx, namespacesPath, changed) })
+	watchRest := sync.OnceFunc(func() {
+		// Kubelets report every five minutes, so goneAfter needs no timer.
+		for _, path := range []string{nodesPath, deploymentsPath, servicesPath} {
+			wg.Go(func() { client.WakeOnChange(ctx, path, changed) })
+		}
+		wg.Go(func() { k.wakeOnCandidates(ctx, changed) })
+	})
+	for wait.On(ctx, changed) {
+		backoff := wait.Backoff{First: settleTime, Longest: time.Minute}
+		for wait.For(ctx, backoff.Next()) {
+			if !k.cluster.Pool.Ready() { // members would seem to have left
+				continue
+			}
+			state, err := Read(ctx, client)
+			if err == nil && state.Chosen {
+				watchRest()
+				err = state.reconcile(ctx, client, k.cluster.KnownMembers())
+			}
+			if kube.IsConflict(err) {
+				continue
+			}
+			findings := state.findings(err)
+			k.findings.Store(&findings)
+			if err == nil {
+				break
+			}
+		}
+	}
+}
+
+func (k *Keeper) wakeOnCandidates(ctx context.Context, changed chan<- struct{}) {
+	members := k.cluster.Pool.Watch()
+	defer k.cluster.Pool.Unwatch(members)
+	var before []string
+	for wait.On(ctx, members) {
+		now := k.cluster.Standbys(cluster.View{})
+		if !slices.Equal(now, before) {
+			wait.Wake(changed)
+		}
+		before = now
+	}
+}
+
+func (s State) findings(err error) (findings []api.Finding) {
+	add := func(result, what, do string) {
+		findings = append(findings, api.Finding{Check: "ingress and DNS", Result: result, What: what, Do: do})
+	}
+	switch {
+	case len(s.workloads) == 0:
+	case err != nil && s.Chosen:
+		add(api.FindingWarning, "Traefik and CoreDNS do not follow the candidates: "+err.Error(), "remove that cause; relevo tries again every minute")
+	case !s.Chosen && len(s.Exceptions()) < len(s.workloads):
+		add(api.FindingOK, "they would answer sooner after a failover with a pod on every candidate: `sudo relevo deploy k3s` shows the cost, and asks", "")
+	case s.On:
+		for _, sentence := range s.Exceptions() {
+			add(api.FindingOK, sentence, "")
+		}
+	}
+	return findings
+}

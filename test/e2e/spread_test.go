@@ -1,0 +1,110 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/test/hosts"
+)
+
+const systemDeployments = "/apis/apps/v1/namespaces/kube-system/deployments/"
+
+// waitPlaced waits until all pods of a Deployment are ready, and are on these Nodes.
+func (l *podLab) waitPlaced(name string, want ...string) {
+	l.t.Helper()
+	l.waitPods(fmt.Sprint(name, " to run on ", want), func(pods []kube.Pod) error {
+		var nodes []string
+		for _, pod := range pods {
+			if !strings.HasPrefix(pod.Metadata.Name, name+"-") {
+				continue
+			}
+			if !pod.Ready() {
+				return fmt.Errorf("%+v", pod)
+			}
+			nodes = append(nodes, pod.Spec.NodeName)
+		}
+		slices.Sort(nodes)
+		if !slices.Equal(nodes, want) {
+			return fmt.Errorf("it runs on %v", nodes)
+		}
+		return nil
+	})
+}
+
+// spreadTraefik takes away the affinity for which relevo has left Traefik alone.
+func (l *lanLab) spreadTraefik(t *testing.T) {
+	l.kubeDo(t, http.MethodPatch, systemDeployments+"traefik", `{"spec": {"template": {"spec": {"affinity": null}}}}`)
+	l.pods++
+	l.waitPlaced("traefik", "n1", "n2")
+}
+
+// killReplacement ends a reboot while it waits for a replacement that never becomes ready. The old pod has to stay.
+func (l *lanLab) killReplacement(t *testing.T, master *node) {
+	n3 := l.nodes[2]
+	l.addWorkload("deployments", "fussy", 1, "", preferring(n3)+`"containers": [{"name": "web", "image": "`+hosts.Busybox+`", "command": ["httpd", "-f"],
+		"env": [{"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}],
+		"readinessProbe": {"exec": {"command": ["sh", "-c", "[ $NODE = n3 ]"]}, "timeoutSeconds": 10}}],`)
+	l.waitPlaced("fussy", "n3")
+	process := n3.must(t, "pgrep -xf 'httpd -f'")
+	master.must(t, "systemd-run --quiet --collect relevo reboot --yes n3")
+	master.waitPrints(t, "relevo update status -o json", "a replacement of the pod kube-system/fussy")
+	n3.must(t, "systemctl kill --kill-whom=main --signal=KILL 'relevo-step@*'")
+	master.must(t, "relevo update stop || true") // the job may have failed already
+	master.waitJob(t)
+	n3.waitPrints(t, "test -e /var/lib/relevo/cordon || echo uncordoned", "uncordoned")
+	l.waitPlaced("fussy", "n3")
+	if now := n3.must(t, "pgrep -xf 'httpd -f'"); now != process {
+		t.Errorf("the pod is the process %s, and was %s", now, process)
+	}
+	l.kubeDo(t, http.MethodDelete, systemDeployments+"fussy", "")
+	l.pods--
+}
+
+// TestSpread follows the spread through a rolling reboot, a new candidate and its undoing.
+// With a real k3s it includes CoreDNS, whose manifest each new master applies again.
+func TestSpread(t *testing.T) {
+	t.Parallel()
+	names := []string{"traefik"}
+	if hosts.RealK3s() != "" {
+		names = append(names, "coredns")
+	}
+	l := deployLANLab(t, debFile(t, version), hosts.Options{}, names[1:]...)
+	n1 := l.nodes[0]
+	n3 := l.nodes[2]
+	l.spreadTraefik(t)
+	t.Log(n1.must(t, "ps -C traefik,coredns -o pid= | while read pid; do grep -E 'Name|Rss' /proc/$pid/status; done"))
+	generations := func(t *testing.T) (all []string) {
+		for _, name := range names {
+			l.waitPlaced(name, "n1", "n2")
+			_, rest, _ := strings.Cut(l.kubeDo(t, http.MethodGet, systemDeployments+name, ""), `"generation":`)
+			generation, _, _ := strings.Cut(rest, ",")
+			all = append(all, generation)
+		}
+		return all
+	}
+	l.part("a reboot is killed", l.killReplacement)
+	l.part("a rolling reboot", func(t *testing.T, _ *node) {
+		before := generations(t)
+		n3.runsJob(t, "reboot --all --yes", func() {})
+		l.auditLAN(handoverLimit, n1.IP.String(), l.nodes[1].IP.String(), n3.IP.String())
+		if after := generations(t); !slices.Equal(after, before) {
+			t.Errorf("the Deployments %v have changed from the generations %v to %v", names, before, after)
+		}
+	})
+	l.part("a new standby, and the undoing", func(t *testing.T, _ *node) {
+		n1.runsJob(t, "deploy k3s --yes --no-switchover --standby n3", func() {})
+		for _, name := range names {
+			l.waitPlaced(name, "n1", "n2", "n3")
+		}
+		n1.types(t, "deploy k3s --yes --spread=false", 0, "Traefik goes back to one pod")
+		l.pods--
+		l.waitPodsReady()
+		n1.types(t, "deploy k3s", 0, "Nothing is missing.")
+	})
+}
