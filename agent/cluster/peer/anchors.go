@@ -98,7 +98,7 @@ func (i *Identity) leaf() *x509.Certificate { return i.own.Load().chain.Leaf }
 func (i *Identity) setCertificate(cert *x509.Certificate) {
 	own := &credential{chain: tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: i.key, Leaf: cert}}
 	for _, ca := range i.trustedCAs() {
-		if cert.CheckSignatureFrom(ca) == nil {
+		if signedBy(cert, ca) {
 			own.issuer = ca
 			break
 		}
@@ -119,7 +119,7 @@ func (i *Identity) setCertificate(cert *x509.Certificate) {
 func (i *Identity) issuerOf(cert *x509.Certificate, via []*x509.Certificate) (*x509.Certificate, error) {
 	cas := i.trustedCAs()
 	for _, ca := range cas {
-		if cert.CheckSignatureFrom(ca) == nil {
+		if signedBy(cert, ca) {
 			return ca, nil
 		}
 	}
