@@ -10,6 +10,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
@@ -38,7 +39,9 @@ type SavedRecord struct {
 // encodes the record again without its Kubernetes objects.
 func (s SavedRecord) encode() ([]byte, error) {
 	var b bytes.Buffer
-	packed := gzip.NewWriter(&b)
+	packed := compressors.Get().(*gzip.Writer)
+	defer compressors.Put(packed)
+	packed.Reset(&b)
 	if err := errors.Join(json.NewEncoder(packed).Encode(s), packed.Close()); err != nil {
 		return nil, err
 	}
@@ -48,6 +51,9 @@ func (s SavedRecord) encode() ([]byte, error) {
 	}
 	return b.Bytes(), nil
 }
+
+// compressors are reused: a new one clears about a megabyte, and a move saves its record after every step.
+var compressors = sync.Pool{New: func() any { return gzip.NewWriter(nil) }}
 
 // decodeSavedRecord unpacks the record that a host has saved. It returns nil if the workload was purged, or if the
 // content is damaged or belongs to another name or revision.
