@@ -1,3 +1,6 @@
+// These tests make thousands of handshakes. Those of package peer and on hosts have the post-quantum key exchange.
+//go:debug tlsmlkem=0
+
 package addons_test
 
 import (

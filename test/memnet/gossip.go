@@ -67,7 +67,7 @@ func (g *Gossip) WriteTo(b []byte, addr string) (time.Time, error) {
 	}
 	g.n.mu.Lock()
 	to := g.n.gossip[addr]
-	down := g.n.cut[[2]string{g.ip, hostOf(addr)}]
+	down := g.n.cutFlag(g.ip, hostOf(addr)).Load()
 	g.n.mu.Unlock()
 	if to == nil || down {
 		return now, nil // a lost datagram is no error

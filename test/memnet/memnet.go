@@ -14,6 +14,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,7 +22,7 @@ import (
 type Network struct {
 	mu       sync.Mutex
 	hosts    map[string]*listener
-	cut      map[[2]string]bool
+	cut      map[[2]string]*atomic.Bool
 	walled   map[string]bool
 	conns    map[*conn]struct{}
 	gossip   map[string]*Gossip
@@ -30,7 +31,7 @@ type Network struct {
 
 // New returns a network without hosts.
 func New() *Network {
-	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]bool{}, walled: map[string]bool{}, conns: map[*conn]struct{}{}, received: map[string]int{}}
+	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]*atomic.Bool{}, walled: map[string]bool{}, conns: map[*conn]struct{}{}, received: map[string]int{}}
 }
 
 // Received returns how many bytes of streams and datagrams a host has received.
@@ -70,7 +71,7 @@ func (n *Network) Listen(addr string) (net.Listener, error) {
 func (n *Network) Dialer(from string) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		n.mu.Lock()
-		l, down := n.hosts[addr], n.cut[[2]string{from, hostOf(addr)}] || n.cut[[2]string{hostOf(addr), from}]
+		l, down := n.hosts[addr], n.cutFlag(from, hostOf(addr)).Load() || n.cutFlag(hostOf(addr), from).Load()
 		walled := n.walled[hostOf(addr)] || n.walled[addr]
 		down = down || (walled && from != hostOf(addr))
 		n.mu.Unlock()
@@ -109,7 +110,7 @@ func (n *Network) Heal(a, b string) { n.setCut(a, b, false) }
 
 func (n *Network) setCut(a, b string, down bool) {
 	n.mu.Lock()
-	n.cut[[2]string{a, b}] = down
+	n.cutFlag(a, b).Store(down)
 	var conns []*conn
 	for c := range n.conns {
 		if c.from == b && c.to == a { // the ends that read what a sends
@@ -117,7 +118,7 @@ func (n *Network) setCut(a, b string, down bool) {
 		}
 	}
 	n.mu.Unlock()
-	for _, c := range conns { // without n.mu: a stream locks the network while it is locked itself
+	for _, c := range conns {
 		c.in.wake()
 	}
 }
@@ -141,14 +142,24 @@ func (n *Network) Drop(host string) {
 func (n *Network) IsCut(a, b string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.cut[[2]string{a, b}]
+	return n.cutFlag(a, b).Load()
+}
+
+// cutFlag returns the flag that all streams from a to b share. The caller holds n.mu.
+func (n *Network) cutFlag(a, b string) *atomic.Bool {
+	way := [2]string{a, b}
+	if n.cut[way] == nil {
+		n.cut[way] = new(atomic.Bool)
+	}
+	return n.cut[way]
 }
 
 func (n *Network) connect(a, b string) (net.Conn, net.Conn) {
-	ab, ba := newStream(func() bool { return n.IsCut(a, b) }), newStream(func() bool { return n.IsCut(b, a) })
+	n.mu.Lock()
+	ab := &stream{cut: n.cutFlag(a, b)}
+	ba := &stream{cut: n.cutFlag(b, a)}
 	x := &conn{n: n, from: a, to: b, in: ba, out: ab}
 	y := &conn{n: n, from: b, to: a, in: ab, out: ba}
-	n.mu.Lock()
 	n.conns[x], n.conns[y] = struct{}{}, struct{}{}
 	n.mu.Unlock()
 	return x, y
@@ -191,16 +202,14 @@ func (a address) String() string { return string(a) }
 // stream is one direction of a connection.
 type stream struct {
 	mu      sync.Mutex
-	changed chan struct{} // closed and replaced at every change
+	changed chan struct{} // closed at the next change; nil = nobody waits
 	buf     []byte
 	closed  bool
-	isCut   func() bool
+	cut     *atomic.Bool
 }
 
 // maxBuffered limits the data in one direction, like the buffers of a socket.
 const maxBuffered = 256 << 10
-
-func newStream(isCut func() bool) *stream { return &stream{changed: make(chan struct{}), isCut: isCut} }
 
 func (q *stream) wake() {
 	q.mu.Lock()
@@ -209,8 +218,10 @@ func (q *stream) wake() {
 }
 
 func (q *stream) wakeLocked() {
-	close(q.changed)
-	q.changed = make(chan struct{})
+	if q.changed != nil {
+		close(q.changed)
+		q.changed = nil
+	}
 }
 
 // wait blocks until ready returns true, the connection is closed, or the deadline has passed.
@@ -220,6 +231,9 @@ func (q *stream) wait(deadline func() time.Time, ready func() bool) error {
 		q.mu.Lock()
 		if ready() {
 			return nil // locked
+		}
+		if q.changed == nil {
+			q.changed = make(chan struct{})
 		}
 		ch, d := q.changed, deadline()
 		closed := q.closed
@@ -254,7 +268,7 @@ type conn struct {
 
 func (c *conn) Read(p []byte) (int, error) {
 	err := c.in.wait(func() time.Time { c.mu.Lock(); defer c.mu.Unlock(); return c.rd },
-		func() bool { return len(c.in.buf) > 0 && !c.in.isCut() })
+		func() bool { return len(c.in.buf) > 0 && !c.in.cut.Load() })
 	if err != nil {
 		return 0, err
 	}

@@ -39,7 +39,8 @@ func Seeds(usual uint64) uint64 {
 }
 
 // Main is the TestMain of a package that opens very many files in [InMemory]. It drops them from the log of inputs for
-// Go's cache of results. Go ignores them anyway, but only after resolving each path, at every look-up.
+// Go's cache of results. Go ignores them anyway, but only after resolving each path, at every look-up. It also drops
+// repeated absolute paths.
 func Main(m *testing.M) {
 	m.Run()
 	path := flag.Lookup("test.testlogfile").Value.String()
@@ -51,10 +52,13 @@ func Main(m *testing.M) {
 		log.Fatal(err)
 	}
 	var kept []byte
+	seen := map[string]bool{}
 	for line := range bytes.Lines(all) {
-		if !bytes.Contains(line, []byte(" "+memory+"/"+prefix)) {
-			kept = append(kept, line...)
+		if seen[string(line)] || bytes.Contains(line, []byte(" "+memory+"/"+prefix)) {
+			continue
 		}
+		kept = append(kept, line...)
+		seen[string(line)] = bytes.HasPrefix(line, []byte("open /")) || bytes.HasPrefix(line, []byte("stat /"))
 	}
 	if err := os.WriteFile(path, kept, 0o600); err != nil {
 		log.Fatal(err)

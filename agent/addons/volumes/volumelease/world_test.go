@@ -152,7 +152,7 @@ func (w *world) cover() error {
 func (w *world) store(voters ...string) {
 	w.revision.Serial++
 	var content bytes.Buffer
-	packed := gzip.NewWriter(&content)
+	packed, _ := gzip.NewWriterLevel(&content, gzip.NoCompression)
 	json.NewEncoder(packed).Encode(storage.SavedRecord{Record: w.record, Stamp: plan.Stamp{Revision: w.revision}})
 	packed.Close()
 	if w.deleted {

@@ -214,8 +214,7 @@ func (w *world) machine(name string) *machine {
 func (h *machine) path(rest string) string { return filepath.Join(h.root, h.app, rest) }
 
 func (h *machine) glob(pattern string) []string {
-	paths, _ := filepath.Glob(h.path(pattern))
-	return paths
+	return glob(h.path(pattern))
 }
 
 func readLog(dir string) string {
@@ -464,8 +463,11 @@ func (w *world) checkStep(h *machine, name string, args steps.Args, before []str
 			w.copies[h.name+"/"+filepath.Base(filepath.Dir(dir))] = readLog(dir)
 		}
 	}
+	if name != steps.Activate {
+		return
+	}
 	work := w.record().Work
-	if name != steps.Activate || work == nil {
+	if work == nil {
 		return
 	}
 	log := readLog(h.path("data"))

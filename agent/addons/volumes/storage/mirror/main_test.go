@@ -1,0 +1,9 @@
+package mirror
+
+import (
+	"testing"
+
+	"relevo.dev/relevo/test/scratch"
+)
+
+func TestMain(m *testing.M) { scratch.Main(m) }
