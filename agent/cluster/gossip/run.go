@@ -244,7 +244,7 @@ func (p *Pool) sendTags(ctx context.Context, s *serf.Serf, conf *serf.Config, ap
 // rejoin joins again and again: every few seconds while alone, every minute if there are addresses
 // of members that this host does not see.
 func (p *Pool) rejoin(ctx context.Context, s *serf.Serf) {
-	told := 0
+	var told []string
 	retry := wait.Backoff{First: firstWait, Longest: longestWait}
 	for {
 		alone := p.joinRound(ctx, s)
@@ -252,9 +252,8 @@ func (p *Pool) rejoin(ctx context.Context, s *serf.Serf) {
 		switch {
 		case alone:
 			pause = retry.Next()
-		case told < tellReturn:
-			p.tellOfReturn(s)
-			told++
+		case len(told) < tellReturn:
+			told = append(told, p.tellOfReturn(s, told))
 			pause = longestWait
 		case p.conflicts.recentClaim():
 			pause = 2 * firstWait // the others will soon drop this host's old address
@@ -274,14 +273,22 @@ const tellReturn = 3
 // tellOfReturn tells all members that this host is there. One of them may hear of its former departure only
 // after its return, from another that had not noticed the return yet. It would take this host for one that
 // leaves, for ever: Serf does not correct that.
-func (p *Pool) tellOfReturn(s *serf.Serf) {
-	for _, m := range s.Members() {
+//
+// It does so through one member, whose name it returns, and prefers one that is not in told. A member that has
+// restarted does not know that the others hold this host for failed, and they do until this host hears that and objects.
+func (p *Pool) tellOfReturn(s *serf.Serf, told []string) string {
+	members := s.Members()
+	slices.SortStableFunc(members, func(a, b serf.Member) int {
+		return cmp.Compare(slices.Index(told, a.Name), slices.Index(told, b.Name))
+	})
+	for _, m := range members {
 		if m.Name != p.cfg.Node && m.Status == serf.StatusAlive {
 			if _, err := s.Join([]string{addrPort(&m).String()}, true); err == nil {
-				return
+				return m.Name
 			}
 		}
 	}
+	return ""
 }
 
 // joinRound tries addresses at which there should be members that this host does not see. It

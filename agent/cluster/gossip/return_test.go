@@ -1,0 +1,32 @@
+package gossip
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestReturnThroughRestartedMember: c returns through a, which has forgotten that c failed. b has not.
+func TestReturnThroughRestartedMember(t *testing.T) {
+	for range 30 { // Serf lists the members in a random order
+		dir := t.TempDir()
+		synctest.Test(t, func(t *testing.T) {
+			l := newLab(t, dir)
+			a := l.start("a", 1)
+			b := l.start("b", 2, addr(1))
+			c := l.start("c", 3, addr(1))
+			l.eventually("three joined", time.Minute, allSee(a, b, c))
+			time.Sleep(time.Minute) // a new member calls the others more often
+			c.stop()
+			l.eventually("c is missed", time.Minute, func() bool { return b.sees("c") == Failed })
+			time.Sleep(3 * time.Second) // the news of it dies down
+			a.stop()
+			a = l.start("a", 1, addr(2))
+			time.Sleep(23 * time.Second)
+			l.nw.SetFirewall(ip(3), true) // or b may happen to call c
+			c = l.start("c", 3, addr(1))
+			l.eventually("c is back", 2*longestWait, allSee(a, b, c))
+			stopAll(a, b, c)
+		})
+	}
+}
