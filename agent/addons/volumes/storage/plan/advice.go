@@ -113,7 +113,7 @@ func (s Situation) describeLossy(remedy api.Remedy) string {
 	case api.RemedyUntie:
 		return host + " was removed: move its devices to another host, and take its name, paths and volumes out of the service"
 	case api.RemedyRestoreCopy:
-		if s.Obstacle.Elsewhere != "" {
+		if s.Fault == FaultOff && s.Obstacle.Elsewhere != "" {
 			return RestoreCommand(s.Name, remedy) + " starts it on " + s.Obstacle.Elsewhere
 		}
 		return RestoreCommand(s.Name, remedy) + " starts it from its copy"
