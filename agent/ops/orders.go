@@ -61,6 +61,9 @@ func (h *Handler) askMaster(ctx context.Context, o api.Order) (d api.Done, err e
 	case v.Holder == h.node:
 		return h.order(ctx, h.node, o)
 	}
+	if o.Verb == api.VerbWorkloadsProtect { // It takes seconds for each service.
+		ctx = peer.Patiently(ctx)
+	}
 	err = h.cluster.Port.PostJSON(ctx, v.Holder, PathOrder, o, &d)
 	var answer *peer.StatusError
 	if err == nil || errors.As(err, &answer) {

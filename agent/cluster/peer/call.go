@@ -190,6 +190,14 @@ func (p *Port) idleTimeout() time.Duration {
 	return 4 * time.Minute
 }
 
+type patientKey struct{}
+
+// Patiently returns a context whose calls wait for an answer until it ends, and not only for half a minute. TCP still
+// notices a host that has gone.
+func Patiently(ctx context.Context) context.Context {
+	return context.WithValue(ctx, patientKey{}, true)
+}
+
 // Do sends a request to node, over a kept connection if there is one. Of the request's URL only
 // path and query count. The caller closes the body of the answer. The request's context limits
 // everything, reading the body included. A connection whose request failed is not used again;
@@ -201,6 +209,11 @@ func (p *Port) Do(node string, req *http.Request) (*http.Response, error) {
 	t, err := p.transport(node)
 	if err != nil {
 		return nil, fmt.Errorf("call %s: %w", node, err)
+	}
+	if req.Context().Value(patientKey{}) != nil {
+		t = t.Clone()
+		t.ResponseHeaderTimeout = 0
+		t.DisableKeepAlives = true
 	}
 	r := req.WithContext(req.Context()) // a copy: the caller's request stays as it is
 	r.URL = &url.URL{Scheme: "http", Host: node, Path: req.URL.Path, RawPath: req.URL.RawPath, RawQuery: req.URL.RawQuery}
