@@ -87,7 +87,7 @@ func (w workload) replacementEdits(pod Pod) []api.Edit {
 		edit = api.Edit{Code: api.EditReplicas, Text: "make it a Deployment, or " + replicas}
 	case pods.ReasonToKeep(withoutVolumes, rolling) != "":
 		edit = api.Edit{Code: api.EditToleration, Text: "remove its toleration of " + kube.TaintUnreachable}
-	case w.Spec.Strategy.Type == "Recreate":
+	case w.Spec.Strategy.Type == "Recreate" && pods.ReasonToKeep(pod.NodePod, rolling) == "":
 		edit = api.Edit{Code: api.EditRecreate, Text: "if two of its pods may run at once, change its strategy from Recreate to RollingUpdate"}
 		edit.Commands = []string{w.patchCommand(object{"strategy": object{"type": "RollingUpdate"}})}
 	case len(w.volumesOf(pod.Spec))+len(sourcesOf(pod.Spec, "nfs")) > 0:

@@ -35,6 +35,7 @@ func TestProtection(t *testing.T) {
 		"pinned neighbour":     {claimed, func(s *scene) { s.add(Deployment, "worker", affinity) }, "failover moves"},
 		"NFS":                  {claimed, func(s *scene) { s.bind(`"local": null, "nodeAffinity": null, "nfs": {"server": "nas"}`) }, "none evicted nfs"},
 		"Recreate":             {"", func(s *scene) { s.Controllers[0].Spec.Strategy.Type = "Recreate" }, "none evicted recreate+"},
+		"Recreate on NFS":      {`"volumes": [{"name": "v", "nfs": {"server": "nas"}}],`, func(s *scene) { s.Controllers[0].Spec.Strategy.Type = "Recreate" }, "none evicted nfs"},
 		"toleration":           {`"tolerations": [{"operator": "Exists", "tolerationSeconds": null}],`, nil, "none waits toleration"},
 		"a volume of Helm":     {claimed, func(s *scene) { s.Volumes[0].Metadata.Labels = map[string]string{"meta.helm.sh/release-name": "a"} }, "none data-lost volume"},
 		"a stranger":           {claimed, func(s *scene) { s.Hosts[1].Member = false }, "refused data-lost"},
