@@ -99,13 +99,19 @@ func (w workload) replacementEdits(pod Pod) []api.Edit {
 }
 
 // joinEdits returns the first edit, and names the others in its text. Their commands are safe only after the first.
-func joinEdits(edits []api.Edit) *api.Edit {
+func (w workload) joinEdits(edits []api.Edit) *api.Edit {
 	if len(edits) == 0 {
 		return nil
 	}
 	first := edits[0]
 	for _, next := range edits[1:] {
 		first.Text += ". After that: " + next.Text
+	}
+	for _, owner := range w.Metadata.OwnerReferences {
+		if owner.Controller && first.Commands != nil {
+			first.Text += ". Change that in the " + owner.Kind + " " + owner.Name + ", whose operator would undo an edit of the " + w.Kind
+			first.Commands = nil
+		}
 	}
 	return &first
 }

@@ -25,6 +25,7 @@ type Controller struct {
 	Metadata struct {
 		Namespace, Name   string
 		CreationTimestamp time.Time
+		OwnerReferences   []kube.Owner
 	}
 	Spec struct {
 		Replicas int

@@ -70,7 +70,7 @@ func (w workload) decideProtection(s api.WorkloadStatus, pod Pod) Protection {
 	users, shared := w.sharers(p.Claims)
 	edits := w.findEdits(pod, h, users, hasData)
 	if p.Outcome != api.OutcomeMoves {
-		p.Edit = joinEdits(edits)
+		p.Edit = w.joinEdits(edits)
 	}
 	if !hasData {
 		return p

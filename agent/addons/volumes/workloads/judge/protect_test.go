@@ -6,6 +6,7 @@ import (
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 )
 
 func TestProtection(t *testing.T) {
@@ -40,6 +41,9 @@ func TestProtection(t *testing.T) {
 		"a volume of Helm":     {claimed, func(s *scene) { s.Volumes[0].Metadata.Labels = map[string]string{"meta.helm.sh/release-name": "a"} }, "none data-lost volume"},
 		"a stranger":           {claimed, func(s *scene) { s.Hosts[1].Member = false }, "refused data-lost"},
 		"no pod failover":      {claimed, func(s *scene) { s.Outlook.Disabled = true }, "copy waits"},
+		"pinned by an operator": {claimed + `"nodeName": "n2",`, func(s *scene) {
+			s.Controllers[0].Metadata.OwnerReferences = []kube.Owner{{Kind: "Prometheus", Name: "main", Controller: true}}
+		}, "copy stays-down pin"},
 		"tied to its namespace": {claimed, func(s *scene) {
 			record := s.protect(&api.AutoFailover{Ready: true}).Record
 			record.Claims = append(record.Claims, plan.Claim{})
