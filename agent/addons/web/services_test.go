@@ -253,7 +253,7 @@ func TestPageOfRecordsInOneNamespace(t *testing.T) {
 	answers["status"] = status
 	s := openHousehold(t, answers)
 	s.See("has no recent copy")
-	s.has(".edge :is(.copy code, .row > button)", "sudo relevo volume copy default/gitea,Protect all,sudo relevo volume unprotect wiki")
+	s.has(".edge :is(.copy code, .row > button)", "sudo relevo volume copy default/gitea,Protect all,sudo relevo volume unprotect wiki --keep-services")
 	s.Press("Volumes")
 	s.See("dashboards")
 	s.has(".volumes :is(h2, tbody th bdi)", "default/gitea,repositories,default/grafana,dashboards,default/home-assistant,default/vaultwarden,wiki,pages")

@@ -124,7 +124,7 @@ func showVolumes(p *cli.Page, v api.Volumes, _ []string) {
 	}
 	if advise {
 		p.Line()
-		p.Text("`sudo relevo volume protect NAMESPACE` copies the volumes of one to a second host.")
+		p.Text("`sudo relevo workloads protect --all` copies the volumes of each service to a second host.")
 	}
 }
 

@@ -136,7 +136,7 @@ func volumeOrdersFor(v api.Volumes, order api.Order, keepServices bool) (orders 
 	case keepServices:
 		names = []string{api.NamespaceApp(chosen.namespace)}
 	case len(names) > 1 && order.App.Copy != "":
-		return nil, fmt.Errorf("each service has its own copies, so --copy is for one: %s lists those of the first",
+		return nil, fmt.Errorf("each service has its own copies, so --copy is for one: type %s for those of the first",
 			api.AppCommand("restore", names[0], "--dry-run"))
 	}
 	for _, name := range names {

@@ -43,7 +43,7 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 		return false
 	}
 	done = true
-	var unprotected []string
+	uncopied := map[string][]claims.Volume{} // by namespace
 	for _, volume := range inv.bound() {
 		ref := volume.Spec.ClaimRef
 		div := divisions[ref.Namespace]
@@ -56,9 +56,10 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 			done = false
 		}
 		if lostRecord || (!covered && !inv.isAccepted(volume)) {
-			unprotected = append(unprotected, claimRef(volume))
+			uncopied[ref.Namespace] = append(uncopied[ref.Namespace], volume)
 		}
 	}
+	unprotected := w.claimsAtRisk(ctx, inv, uncopied)
 	refusals := map[string]string{}
 	for _, stored := range records {
 		// Orphans are protected volumes that the record lacks, after a restore of the cluster. The record's worker repairs
@@ -79,6 +80,22 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 	w.unprotected = unprotected
 	w.refusals = refusals
 	return done
+}
+
+// claimsAtRisk returns the sorted claims of some volumes, without those that an operator replicates.
+func (w *Workload) claimsAtRisk(ctx context.Context, inv inventory, byNamespace map[string][]claims.Volume) (refs []string) {
+	for namespace, volumes := range byNamespace {
+		if len(volumes) > 1 {
+			if consumers, err := w.consumers(ctx, namespace); err == nil { // In doubt all are reported.
+				volumes = consumers.WithoutReplicas(volumes, inv.claims)
+			}
+		}
+		for _, volume := range volumes {
+			refs = append(refs, claimRef(volume))
+		}
+	}
+	slices.Sort(refs)
+	return refs
 }
 
 // divideProtected returns the division of each namespace that has a record.

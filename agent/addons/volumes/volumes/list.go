@@ -320,7 +320,7 @@ func (w *Workload) Problems(records []plan.Record) (out []api.Problem) {
 		Values:   api.Values{Name: first, Count: len(w.unprotected)},
 		What:     "local volumes have no copy: " + api.SomeOf(w.unprotected),
 		Why:      "their data is lost with its host, and is in no backup",
-		Do: "`sudo relevo workloads protect --all` protects each service, " + api.AppCommand("protect", name) + " copies those of one namespace together, and " +
+		Do: "`sudo relevo workloads protect --all` protects each service that it can; for volumes that it leaves, such as those of replicas, " +
 			unprotectCommand(name, records) + " accepts the risk",
 	})
 }

@@ -82,7 +82,7 @@ func TestCopyOnRemovedHostIsNone(t *testing.T) {
 func TestProtectMoveLoseUnprotect(t *testing.T) {
 	volumeScenario(t, func(o *operator) {
 		original, running := o.volumeOf(claimName), o.containers[0]
-		o.reports(api.CodeVolumeUnprotected, "`sudo relevo volume protect notes`")
+		o.reports(api.CodeVolumeUnprotected, "`sudo relevo workloads protect --all`")
 		o.lists("data-notes-0 n2 false")
 		o.refused("volume move notes", "is not protected")
 		o.must("volume protect notes --copy-on n3")

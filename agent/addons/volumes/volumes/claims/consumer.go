@@ -291,6 +291,9 @@ func (c Consumer) avoids(other Consumer) bool {
 	if c.workload == "" || c.workload != other.workload {
 		return false
 	}
+	if c.operator() != "" { // It may place its replicas without telling the scheduler.
+		return true
+	}
 	for _, preferred := range c.spec.Affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution {
 		if preferred.PodAffinityTerm.matches(other.labels) {
 			return true

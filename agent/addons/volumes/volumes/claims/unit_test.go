@@ -53,7 +53,7 @@ func TestServices(t *testing.T) {
 
 func TestReplicasThatPreferToBeApart(t *testing.T) {
 	pod := func(name, owner string) Consumers {
-		return consumer(t, "pod", fmt.Sprintf(`{"metadata": {"name": %q, "ownerReferences": [{"kind": "Cluster", "name": %q}]},
+		return consumer(t, "pod", fmt.Sprintf(`{"metadata": {"name": %q, "ownerReferences": [{"kind": "StatefulSet", "name": %q}]},
 			"spec": {"affinity": {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [
 				{"podAffinityTerm": {"topologyKey": "kubernetes.io/hostname", "labelSelector": {}}}]}}}}`, name, owner))
 	}

@@ -90,7 +90,7 @@ type Reference struct {
 type Claim struct {
 	Metadata struct {
 		Namespace, Name, UID string
-		OwnerReferences      []struct{ Kind string }
+		OwnerReferences      []kube.Owner
 	}
 	Spec   struct{ VolumeName string }
 	Status struct{ Phase string }
@@ -114,7 +114,7 @@ func (v Volume) Foreign() bool { return v.Path() != "" && v.Metadata.Labels[plan
 // ClaimAmong returns the claim that is bound to a volume. That of an ephemeral volume ends with its pod, and does not count.
 func (v Volume) ClaimAmong(all []Claim) (Claim, bool) {
 	for _, c := range all {
-		ephemeral := slices.Contains(c.Metadata.OwnerReferences, struct{ Kind string }{"Pod"})
+		ephemeral := slices.ContainsFunc(c.Metadata.OwnerReferences, func(owner kube.Owner) bool { return owner.Kind == "Pod" })
 		ref := v.Spec.ClaimRef
 		if ref != nil && ref.UID == c.Metadata.UID && c.Spec.VolumeName == v.Metadata.Name && !ephemeral {
 			return c, true
