@@ -208,7 +208,8 @@ func (k *kubeCluster) MarkOff(ctx context.Context, host, addr, why string) error
 	case err != nil:
 		return err
 	case i < 0:
-		return fmt.Errorf("Kubernetes has no Node of %s, so nothing waits for it: `kubectl get nodes` lists them", host)
+		return fmt.Errorf("Kubernetes has no Node of %[1]s: `kubectl get nodes` lists them. If it was deleted while a volume still waits for it, "+
+			"type `echo '{\"apiVersion\":\"v1\",\"kind\":\"Node\",\"metadata\":{\"name\":%[2]q}}' | kubectl create -f -` and try again", host, names[host])
 	case kubeletAnswers(ctx, nodes[i].Address):
 		return fmt.Errorf("%s is on, since it answers at %s: if only its agent has stopped, type `sudo systemctl restart relevo` there; otherwise switch it off first, or two could write the same data", host, nodes[i].Address)
 	}

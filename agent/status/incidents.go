@@ -71,6 +71,11 @@ func adviseOnDeadHosts(all problemList, summary *api.WorkloadSummary) {
 			all[i].Do = fmt.Sprintf("check its power and its network; if it is gone for good, pull its plug and type "+
 				"`sudo relevo remove %[1]s --off`, or `sudo relevo token create --replace %[1]s --off` for a new host", p.Values.Node)
 		}
+		// Without its Node, a service that has no record could no longer be traced to the host.
+		if p.Code == api.CodeNodeNotReady && p.Values.Node == "" && slices.ContainsFunc(summary.Of(p.Values.Name), api.WorkloadStatus.Alarming) {
+			all[i].Do = "keep the Node until its services are back"
+			all[i].Incident = p.Values.Name
+		}
 		if p.Code == api.CodeVotersAway || p.Code == api.CodeNoFailoverVoters {
 			for node := range strings.SplitSeq(p.Values.Node, ", ") {
 				all[i].Do = strings.Replace(all[i].Do, "--replace "+node+"`", "--replace "+node+" --off` (pull its plug first)", 1)
@@ -133,6 +138,10 @@ func downProblem(host string, down []api.WorkloadStatus) api.Problem {
 		if w.Do != "" && !included && !slices.Contains(advice, w.Do) {
 			advice = append(advice, w.Do)
 		}
+	}
+	for i := 1; i < len(advice); i++ { // The repair of the host is named once.
+		repair, _, _ := strings.Cut(advice[0], "; or ")
+		advice[i] = strings.TrimPrefix(advice[i], repair+"; or ")
 	}
 	if len(advice) > maxAdvice {
 		advice = append(advice[:maxAdvice], "`relevo workloads` has the rest")

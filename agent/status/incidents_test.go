@@ -71,3 +71,15 @@ func TestNoWaitingForStuckWork(t *testing.T) {
 		t.Errorf("%+v", lead)
 	}
 }
+
+func TestNodeOfRemovedHostIsKept(t *testing.T) {
+	all := problemList{{Code: api.CodeNodeNotReady, Values: about{Name: "n2"}, Do: "`kubectl delete node n2`"}}
+	down := []api.WorkloadStatus{
+		{Incident: "n2", State: api.WorkloadDown, Do: "repair it; or do this"},
+		{Incident: "n2", State: api.WorkloadDown, Do: "repair it; or do that"},
+	}
+	got := groupIncidents(all, api.Status{Workloads: &api.WorkloadSummary{Total: 2, Affected: down}})
+	if got[0].Do != "repair it; or do this. Also: do that" || got[1].Do != "keep the Node until its services are back" {
+		t.Errorf("%+v", got)
+	}
+}

@@ -237,6 +237,15 @@ func (c *Controller) hostStates(records ...plan.Record) plan.HostStates {
 			hosts.Off[place.Host] = c.offNodes[place.Node] && !hosts.Alive[place.Host]
 		}
 	}
+	for _, record := range records {
+		// People delete the Node of a removed host, and its mark with it. A kubelet that started would register again.
+		primary := record.Primary.Host
+		_, hasNode := c.offNodes[record.Primary.Node]
+		nodeDeleted := len(c.offNodes) > 0 && !hasNode
+		if nodeDeleted && record.WasDeclaredOff() && c.Hosts.WasRemoved(primary) && !hosts.Alive[primary] {
+			hosts.Off[primary] = true
+		}
+	}
 	return hosts
 }
 

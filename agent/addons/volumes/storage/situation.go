@@ -51,6 +51,7 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 		Fault:      c.faultOf(record, state),
 		Copy:       copyStateOf(c.Hosts, record),
 		Recovering: record.Work.Recovers(),
+		Declared:   record.Work.Recovers() && record.DeclaredOff != "",
 		Refills:    record.DeclaredOff == record.Primary.Host && !c.Hosts.Paused(),
 		Leaving:    record.Work.Leaves(),
 		Stuck:      state.whyStuck(),

@@ -42,6 +42,10 @@ func (s Situation) SharedAdvice(remedies []api.Remedy) string {
 			return "pull its plug and " + s.typeLost() + effect
 		case api.RemedyLeaveDisk:
 			return s.typeLost() + effect
+		case api.RemedyEquipCopyHost:
+			if s.Failover != nil && s.Failover.Lacks != "" {
+				return "give " + s.CopyHost + " what " + api.AppTitle(s.Name) + " needs (" + s.Failover.Lacks + "), and it moves by itself"
+			}
 		}
 		return s.describe(remedy)
 	})
@@ -107,11 +111,14 @@ func (s Situation) describeLossy(remedy api.Remedy) string {
 	case api.RemedyEquipAndLost:
 		return "give " + s.CopyHost + " what its pods need, pull the plug of " + host + ", and " + s.typeLost()
 	case api.RemedyEquipAndRestore:
+		if s.Obstacle.Override == "" { // Only its manifest can end a pin.
+			return "let it run on another host (" + s.Obstacle.Why + "), and type " + RestoreCommand(s.Name, remedy)
+		}
 		return "give another host what it needs (" + s.Obstacle.Why + "), and type " + RestoreCommand(s.Name, remedy)
 	case api.RemedyMakeNode:
 		return "it returns by itself once " + host + " is a ready Node; with k3s, `sudo relevo deploy k3s` makes it one"
 	case api.RemedyUntie:
-		return host + " was removed: move its devices to another host, and take its name, paths and volumes out of the service"
+		return host + " was removed: move its devices and labels to another host, and take its name, paths and volumes out of the service"
 	case api.RemedyRestoreCopy:
 		if s.Fault == FaultOff && s.Obstacle.Elsewhere != "" {
 			return RestoreCommand(s.Name, remedy) + " starts it on " + s.Obstacle.Elsewhere
@@ -196,7 +203,7 @@ func (s Situation) Problem(r Recovery) api.Problem {
 	}
 	copyIsReady := s.Copy == CopyUsable && (p.Code == api.CodeAppWaitsLost || s.Fault == FaultDisk)
 	switch {
-	case copyIsReady && r.NeedsHost():
+	case copyIsReady && r.NeedsHost() && !r.Checking:
 		p.Case = api.CaseTied
 		p.Why += "; it cannot start from its copy: " + r.Why
 	case p.Code == api.CodeAppWaitsLost && s.Failover != nil && s.Failover.Last.Waits():

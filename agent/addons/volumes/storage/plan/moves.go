@@ -28,6 +28,11 @@ func (r *Record) noteMove(now, copied time.Time) {
 // Recovers reports whether the work, which may be nil, is about to replace the primary by a copy.
 func (w *Work) Recovers() bool { return w != nil && w.Verb != api.VerbAppMove && w.switchPending() }
 
+// WasDeclaredOff reports whether the data is still on a primary that was declared off.
+func (r *Record) WasDeclaredOff() bool {
+	return r.DeclaredOff == r.Primary.Host || (r.Work.Recovers() && r.Work.PrimaryWasOff)
+}
+
 // Leaves reports whether the work, which may be nil, is about to move the data to another host without loss.
 func (w *Work) Leaves() bool { return w != nil && w.Verb == api.VerbAppMove && w.switchPending() }
 

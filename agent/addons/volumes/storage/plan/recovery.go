@@ -71,6 +71,7 @@ type Situation struct {
 	Obstacle   Obstacle       // to `relevo lost`; with FaultFull, to a move
 	Failed     Obstacle       // of the last operation
 	Recovering bool           // see [Work.Recovers]
+	Declared   bool           // `relevo lost` has begun that recovery, so an Obstacle will end it
 	Leaving    bool           // see [Work.Leaves]
 	Refills    bool           // with FaultDataGone, relevo restores it once the host takes pods
 	Shortage   string         // with FaultFull, what the host is short of
@@ -115,10 +116,10 @@ type Recovery struct {
 // result into words.
 func DecideRecovery(s Situation) Recovery {
 	r := Recovery{WhyManual: s.whyManual(), Moving: s.isMoving(), Admission: s.admission()}
-	if r.Moving && s.Fault.Silences() && !s.Recovering && s.Failover.Unchecked {
+	if r.Moving && s.isInDoubt() {
 		r.Moving = false
 		r.Checking = true
-		r.WhyManual = "it is not known yet whether it can start on " + s.CopyHost
+		r.WhyManual = "relevo is still checking whether it can start on " + s.CopyHost
 	}
 	r.Outcome, r.Why = s.outcome(r)
 	switch {
@@ -128,6 +129,14 @@ func DecideRecovery(s Situation) Recovery {
 		r.Remedies = s.remedies(r)
 	}
 	return r
+}
+
+// isInDoubt reports whether a service that seems to be moving may well be unable to start on its second host.
+func (s Situation) isInDoubt() bool {
+	if s.Recovering {
+		return s.Declared && s.Obstacle.Why != ""
+	}
+	return s.Fault.Silences() && s.Failover.Unchecked
 }
 
 // IsStuck reports whether its work is held up by something other than the fault of its host.
@@ -187,7 +196,7 @@ func (s Situation) isMoving() bool {
 	return auto.Possible && !auto.Overdue
 }
 
-// outcome reads r.Moving and r.WhyManual.
+// outcome reads r.Moving, r.Checking and r.WhyManual.
 func (s Situation) outcome(r Recovery) (api.Outcome, string) {
 	auto := s.Failover
 	switch {
@@ -207,7 +216,7 @@ func (s Situation) outcome(r Recovery) (api.Outcome, string) {
 		return api.OutcomeStaysDown, WhyCopyHostIdle(s.CopyHost)
 	case s.Obstacle.Why != "":
 		return api.OutcomeStaysDown, s.Obstacle.Why
-	case auto != nil && auto.Unsuitable:
+	case r.Checking || (auto != nil && auto.Unsuitable):
 		return api.OutcomeStaysDown, r.WhyManual
 	}
 	return api.OutcomeWaits, r.WhyManual

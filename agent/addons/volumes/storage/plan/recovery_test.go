@@ -18,6 +18,11 @@ func TestDecideRecovery(t *testing.T) {
 		s.Failover = &FailoverState{Forecast: held, Last: held, Overdue: true}
 	}
 	unchecked := func(s *Situation) { s.Failover = &FailoverState{Possible: true, Unchecked: true} }
+	declared := func(s *Situation) {
+		pinned(s)
+		s.Recovering = true
+		s.Declared = true
+	}
 	removed := func(s *Situation) {
 		lacks(s)
 		s.Membership = Removed
@@ -37,7 +42,7 @@ func TestDecideRecovery(t *testing.T) {
 		{FaultSilent, lacks, api.OutcomeStaysDown, "switch-on", true},
 		{FaultSilent, partial, api.OutcomeStaysDown, "switch-on abandon-uncopied", true},
 		{FaultSilent, leaseHeld, api.OutcomeMoves, "", false},
-		{FaultSilent, unchecked, api.OutcomeWaits, "", false},
+		{FaultSilent, unchecked, api.OutcomeStaysDown, "", false},
 		{FaultSilent, removed, api.OutcomeStaysDown, "rejoin equip-and-lost", true},
 		{FaultOff, removed, api.OutcomeStaysDown, "equip-and-restore", false},
 		{FaultOff, unrecorded, api.OutcomeStaysDown, "untie", false},
@@ -45,6 +50,7 @@ func TestDecideRecovery(t *testing.T) {
 		{FaultOff, plain, api.OutcomeWaits, "switch-on restore", false},
 		{FaultOff, lacks, api.OutcomeStaysDown, "switch-on equip-and-restore", false},
 		{FaultOff, pinned, api.OutcomeStaysDown, "switch-on", false},
+		{FaultOff, declared, api.OutcomeStaysDown, "", false},
 		{FaultOff, partial, api.OutcomeStaysDown, "switch-on restore-partly", false},
 		{FaultOff, uncopied, api.OutcomeDataLost, "switch-on restore-older", false},
 		{FaultDisk, pinned, api.OutcomeStaysDown, "repair-disk", true},

@@ -90,6 +90,7 @@ func TestDeviceOfRemovedHost(t *testing.T) {
 		o.set(o.machine("n2"), left)
 		o.pass(30 * time.Second)
 		o.reports(api.CodeAppWaitsRestore, "give another host what it needs")
+		o.machine("n2").noNode = true // Its mark goes with it.
 		o.machine("n4").putFile(device)
 		o.pass(70 * time.Second)
 		o.reports(api.CodeAppWaitsRestore, "`sudo relevo app restore notes` starts it on n4")
