@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -62,6 +63,23 @@ func TestSlowHandshakeServesNextCall(t *testing.T) {
 			}
 			cancel()
 			time.Sleep(dialTimeout)
+		}
+	})
+}
+
+func TestOnlyPatientCallWaitsForMinutes(t *testing.T) {
+	ids := cluster(t, "n1", "n2")
+	synctest.Test(t, func(t *testing.T) {
+		nw := newLab()
+		a, stopA := nw.port(t, ids["n1"], "n1", nil)
+		defer stopA()
+		_, stopB := nw.port(t, ids["n2"], "n2", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(3 * time.Minute) }))
+		defer stopB()
+		if err := a.PostJSON(t.Context(), "n2", "/slow", nil, nil); err == nil {
+			t.Error("an ordinary call has waited")
+		}
+		if err := a.PostJSON(Patiently(t.Context()), "n2", "/slow", nil, nil); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -68,3 +68,17 @@ func TestSelectServices(t *testing.T) {
 		}
 	}
 }
+
+func TestInterruptionIsNoRefusal(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	p := protector{refusals: new(refusals), volumes: []api.Volume{{Claim: "data", Service: api.ServiceApp("home", "hass")}}}
+	p.submit = func(context.Context, storage.Request) (api.AppPlan, error) {
+		cancel()
+		return api.AppPlan{}, ctx.Err()
+	}
+	p.run(ctx, []judge.Service{{Key: "hass", Protection: judge.Protection{Action: api.ProtectCopy, Claims: []string{"data"}}}})
+	if why := p.refusals.recent()["hass"]; why != "" {
+		t.Errorf("it remembers %q", why)
+	}
+}
