@@ -120,6 +120,7 @@ labs_partial = $(if $(findstring /,$(RUN))$(FAULT)$(EVENTS)$(KINDS),.,$(if $(lab
 # These subtests are slow, in tests that are not.
 SLOW_PARTS = ^TestOutages$$/^Faults$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
+	^TestAdvice$$/^(replacement|removal|afterwards)$$ \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
 labs: FORMAT = testname
 labs:

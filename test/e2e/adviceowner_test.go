@@ -62,8 +62,9 @@ type homeOwner struct {
 
 // part runs a subtest, unless an earlier one has not come to its end.
 func (l *adviceLab) part(name string, play func(*homeOwner)) {
-	ended := false
+	ended := true // also if -run or -skip leaves it out
 	l.run(name, func(t *testing.T) {
+		ended = false
 		o := &homeOwner{adviceLab: l, t: t, began: time.Now(), earlier: len(notificationsIn(t, &l.inbox))}
 		defer o.report()
 		play(o)
