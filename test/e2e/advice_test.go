@@ -62,7 +62,6 @@ func (l *adviceLab) playStory() {
 	})
 	l.incident("removal", (*homeOwner).removeHostWithStick)
 	l.part("afterwards", func(o *homeOwner) {
-		o.choose("accept-loss")
 		o.waitForgotten("n1")
 		o.waitData(o.t, ownedServices...)
 	})
