@@ -111,3 +111,13 @@ func TestMoveOfADownServiceResolvesNothing(t *testing.T) {
 	s.see(time.Minute, s.servicesAre(0, "")...)
 	s.expect(t, "Resolved: all services run again")
 }
+
+func TestGapInAnOutageIsNoEpisode(t *testing.T) {
+	s := newSender("a")
+	for _, gap := range []time.Duration{time.Second, time.Minute, time.Minute} {
+		s.see(time.Minute, s.servicesAre(1, "help")...)
+		s.see(gap, s.servicesAre(0, "")...)
+	}
+	const began, ended = "1 are down", "Resolved: all services run again"
+	s.expect(t, began, ended, began, ended)
+}

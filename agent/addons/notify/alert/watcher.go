@@ -146,6 +146,8 @@ func (w *Watcher) advance(a analysis) {
 		}
 		if present != t.present {
 			*t = track{present: present, since: a.Now, episodes: t.episodes}
+			// A service changes its state several times on its way back. Until its end is reported, that is one outage.
+			t.counted = open && !entry.Flapping && entry.Problem.Code == api.CodeWorkloadsDown
 		}
 		if open && !t.open && !present { // another sender has reported it
 			t.since = a.Now
