@@ -182,6 +182,7 @@ func (c *Controller) watchHosts() {
 				c.collectTraces()
 				c.updateDownCounts()
 			}
+			c.clearEndedPressure(records)
 			currentStates := c.hostStates(records...)
 			c.notifyWorkers(previousStates, currentStates)
 			// `relevo pause` blocks automatic failovers, so the goroutines that decide on them (guards) look again.

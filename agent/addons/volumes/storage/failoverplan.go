@@ -181,7 +181,8 @@ func (c *Controller) describeAutoFailover(app *api.App, record *plan.Record, sta
 // It ignores brief obstacles, the time before the first check and copy, and a paused cluster, which is reported
 // elsewhere.
 func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) *api.Problem {
-	if !record.NeedsLease() || !record.ShouldRun() || c.Hosts.Paused() {
+	// A pause and a lack of voters are problems of the cluster, and no command for this workload would help.
+	if !record.NeedsLease() || !record.ShouldRun() || c.Hosts.Paused() || len(c.Hosts.VoterNames()) < lease.VolumeVoters {
 		return nil
 	}
 	forecast := c.forecastFailover(record, state)

@@ -54,6 +54,24 @@ func (c *Controller) updatePressure(app api.App) {
 	}
 }
 
+// clearEndedPressure does not await the next check of all pods, or a service that runs again would raise an alarm.
+func (c *Controller) clearEndedPressure(records []plan.Record) {
+	for _, record := range records {
+		if record.Work != nil || c.stateOf(record.Name).pressure.host == "" {
+			continue
+		}
+		if shortage, err := c.findShortage(&record); err != nil || shortage != "" {
+			continue
+		}
+		c.mu.Lock()
+		if w := c.workers[record.Name]; w != nil {
+			w.state.pressure = pressure{}
+			w.state.downChecks = 0
+		}
+		c.mu.Unlock()
+	}
+}
+
 // findShortage returns what the primary is short of, if a pod waits for a Node. Pods that still run are left alone.
 func (c *Controller) findShortage(record *plan.Record) (string, error) {
 	node, err := c.primaryNode(c.ctx, record)

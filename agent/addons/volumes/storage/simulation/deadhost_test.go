@@ -36,6 +36,12 @@ func TestFullHostAdvisesMove(t *testing.T) {
 		if p := o.service.Problems(); len(p) != 1 || p[0].Remedies != "make-room" {
 			o.violate("without a host to move to: %+v", p)
 		}
+		o.machine("n2").full = false
+		o.control()
+		o.pass(6 * time.Second)
+		if p := o.service.Problems(); len(p) > 0 {
+			o.violate("with room again: %+v", p)
+		}
 	})
 }
 
