@@ -210,7 +210,8 @@ func (p *protector) request(ctx context.Context, u *unit, dryRun bool) (api.AppP
 	}
 	for ctx.Err() == nil {
 		found, err := p.submit(ctx, storage.Request{Order: order, Admin: true}) // The verb needs that role.
-		if ctx.Err() != nil && (err != nil || dryRun) { // Hosts that had no time to answer have refused nothing.
+		// Hosts that had no time to answer have refused nothing.
+		if ctx.Err() != nil && (err != nil || dryRun) {
 			break
 		}
 		if len(found.Obstacles) == 0 {
