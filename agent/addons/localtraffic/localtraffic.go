@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/masterloop"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -28,13 +28,13 @@ const (
 // Checker follows the Services while this host is the master.
 type Checker struct {
 	cluster  *cluster.Directory
-	phases   <-chan struct{}
+	loop     masterloop.Loop
 	problems atomic.Pointer[[]api.Problem]
 }
 
 // New returns the Checker of an agent.
 func New(directory *cluster.Directory) *Checker {
-	return &Checker{cluster: directory, phases: directory.WatchPhase()}
+	return &Checker{cluster: directory, loop: masterloop.New(directory)}
 }
 
 // Problems returns the warnings, for `relevo status`.
@@ -47,32 +47,16 @@ func (c *Checker) Problems() []api.Problem {
 
 // Run works until ctx ends.
 func (c *Checker) Run(ctx context.Context) error {
-	for ctx.Err() == nil {
-		phaseCtx, endPhase := context.WithCancel(ctx)
-		var wg sync.WaitGroup
-		phase := c.cluster.Phase()
-		if phase == lease.Master && !c.cluster.Simulated && c.cluster.VIP().IsValid() {
-			wg.Go(func() { c.follow(phaseCtx) })
-		}
-		for wait.On(ctx, c.phases) && c.cluster.Phase() == phase {
-		}
-		endPhase()
-		wg.Wait()
-		c.problems.Store(nil)
-	}
+	c.loop.Run(ctx, c.follow)
 	return nil
 }
 
 // follow checks after each change of a Service. It polls only while one has the policy, since its pods may change.
-func (c *Checker) follow(ctx context.Context) {
-	client, err := kube.OpenMaster(c.cluster.Config.Candidate.ControlPlane.API)
-	for err != nil { // The status reports an API that cannot be used.
-		if !wait.For(ctx, time.Minute) {
-			return
-		}
-		client, err = kube.OpenMaster(c.cluster.Config.Candidate.ControlPlane.API)
+func (c *Checker) follow(ctx context.Context, client *kube.Client) {
+	if !c.cluster.VIP().IsValid() {
+		return
 	}
-	defer client.Close()
+	defer c.problems.Store(nil)
 	changed := make(chan struct{}, 1)
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -12,11 +12,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/masterloop"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -26,13 +26,13 @@ const settleTime = 2 * time.Second
 // Keeper carries out the owner's choice while this host is the master.
 type Keeper struct {
 	cluster  *cluster.Directory
-	phases   <-chan struct{}
+	loop     masterloop.Loop
 	findings atomic.Pointer[[]api.Finding]
 }
 
 // New returns the Keeper of an agent.
 func New(directory *cluster.Directory) *Keeper {
-	return &Keeper{cluster: directory, phases: directory.WatchPhase()}
+	return &Keeper{cluster: directory, loop: masterloop.New(directory)}
 }
 
 // Findings returns the lines for `relevo doctor`.
@@ -45,32 +45,16 @@ func (k *Keeper) Findings() []api.Finding {
 
 // Run works until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
-	for ctx.Err() == nil {
-		phaseCtx, endPhase := context.WithCancel(ctx)
-		var wg sync.WaitGroup
-		phase := k.cluster.Phase()
-		if phase == lease.Master && !k.cluster.Simulated && k.cluster.Config.Candidate.ControlPlane.Kind == config.KindK3s {
-			wg.Go(func() { k.follow(phaseCtx) })
-		}
-		for wait.On(ctx, k.phases) && k.cluster.Phase() == phase {
-		}
-		endPhase()
-		wg.Wait()
-		k.findings.Store(nil)
-	}
+	k.loop.Run(ctx, k.follow)
 	return nil
 }
 
 // follow reconciles after each change. Until the owner has chosen, it watches only for that.
-func (k *Keeper) follow(ctx context.Context) {
-	client, err := kube.OpenMaster(k.cluster.Config.Candidate.ControlPlane.API)
-	for err != nil { // The status reports an API that cannot be used.
-		if !wait.For(ctx, time.Minute) {
-			return
-		}
-		client, err = kube.OpenMaster(k.cluster.Config.Candidate.ControlPlane.API)
+func (k *Keeper) follow(ctx context.Context, client *kube.Client) {
+	if k.cluster.Config.Candidate.ControlPlane.Kind != config.KindK3s {
+		return
 	}
-	defer client.Close()
+	defer k.findings.Store(nil)
 	changed := make(chan struct{}, 1)
 	var wg sync.WaitGroup
 	defer wg.Wait()
