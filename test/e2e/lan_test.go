@@ -21,7 +21,7 @@ const (
 	handoverLimit = 45 * time.Second
 )
 
-// TestLAN checks what a household sees of its ingress and its DNS server while relevo cannot do its work.
+// TestLAN checks what a household sees of its ingress and its DNS server while relevo cannot do its work, or reboots a host.
 func TestLAN(t *testing.T) {
 	t.Parallel()
 	l := newLANLab(t, hosts.Options{})
@@ -31,6 +31,7 @@ func TestLAN(t *testing.T) {
 	l.part("the agent is stopped", l.stopAgent)
 	l.part("the cable is out", l.unplugMaster)
 	l.part("a partition", l.partitionMaster)
+	l.part("Traefik is spread, and the site's host reboots", l.rebootSiteHost)
 }
 
 // TestLANFaults has the variants of TestLAN that take longer.

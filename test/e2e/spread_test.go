@@ -42,6 +42,21 @@ func (l *lanLab) spreadTraefik(t *testing.T) {
 	l.kubeDo(t, http.MethodPatch, systemDeployments+"traefik", `{"spec": {"template": {"spec": {"affinity": null}}}}`)
 	l.pods++
 	l.waitPlaced("traefik", "n1", "n2")
+	l.waitObject(t, systemPath+"/services/traefik", `"trafficDistribution":"PreferSameNode"`, true)
+}
+
+// rebootSiteHost gives the site a start that takes longer than the audit allows, so a plain drain would fail it.
+func (l *lanLab) rebootSiteHost(t *testing.T, master *node) {
+	const start = 2 * steadyLimit
+	n3 := l.nodes[2]
+	l.kubeDo(t, http.MethodPatch, systemDeployments+"site", fmt.Sprintf(`{"spec": {"template": {"spec": {%s
+		"initContainers": [{"name": "start", "image": %q, "command": ["sleep", "%.0f"]}]}}}}`, preferring(n3), hosts.Busybox, start.Seconds()))
+	l.spreadTraefik(t)
+	l.waitPlaced("site", "n3")
+	l.waitAnswers()
+	l.lan.Take()
+	master.runsJob(t, "reboot --yes n3", func() {})
+	l.auditLAN(start, n3.IP.String())
 }
 
 // killReplacement ends a reboot while it waits for a replacement that never becomes ready. The old pod has to stay.
