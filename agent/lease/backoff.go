@@ -16,14 +16,14 @@ func (a *Arbiter) extraWait() time.Duration {
 	return a.backoff(a.heardAt())
 }
 
-// backoff is one lease after two automatic failovers within an hour, and doubles with each further one. It is
+// backoff is [Timings.Patience] after two automatic failovers within an hour, and doubles with each further one. It is
 // bounded, so a dead master is always replaced.
 func (a *Arbiter) backoff(now Time) time.Duration {
 	n, _ := a.recentFailovers(now)
 	if a.policy.MaxFailovers != Unlimited || n < 2 {
 		return 0
 	}
-	return min(a.tm.TTL<<min(n-2, 3), a.tm.Restart())
+	return min(a.tm.Patience()<<min(n-2, 3), a.tm.Restart())
 }
 
 // staysUntil returns until when a holder in trouble is not asked to step down. Two such hosts would hand the term

@@ -243,7 +243,7 @@ func (c *controller) run(ctx context.Context) error {
 // turnLimit returns how long systemd's watchdog may wait for the next turn.
 func (c *controller) turnLimit(now lease.Time) time.Duration {
 	if c.host == nil {
-		return c.timings.TTL
+		return c.timings.Patience()
 	}
 	return c.holder.Watchdog(now)
 }
