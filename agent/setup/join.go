@@ -187,6 +187,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		}
 	}
 	p.port = portOfMembers(in.Peers)
+	p.ttl = in.LeaseTTL
 	if err := p.writeConfig(in.Cluster(), node); err != nil {
 		return err
 	}
@@ -194,7 +195,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		return err
 	}
 	p.adoptPort(out)
-	p.adoptLeaseTTL(out, in.LeaseTTL)
+	p.adoptLeaseTTL(out)
 	id, err := in.Install(p.PKI, p.Gossip)
 	if err != nil {
 		return err
@@ -324,6 +325,7 @@ func (p *target) byInvitation(out io.Writer, text []byte) error {
 	_, err = peer.Load(p.PKI)
 	isNew := errors.Is(err, fs.ErrNotExist)
 	p.port = portOfInvitation(text)
+	p.ttl = leaseTTLOfInvitation(text)
 	if err := p.writeConfig(inv.Cluster, inv.Node); err != nil {
 		return err
 	}
@@ -340,7 +342,7 @@ func (p *target) byInvitation(out io.Writer, text []byte) error {
 		return err
 	}
 	p.adoptPort(out)
-	p.adoptLeaseTTL(out, leaseTTLOfInvitation(text))
+	p.adoptLeaseTTL(out)
 	fmt.Fprintf(out, "This host is now %s in the cluster %s (%.8s…).\n\n", id.Node(), id.Cluster(), id.ClusterID())
 	fmt.Fprintf(out, "  configuration  %s (%s)\n", p.Config, p.configState())
 	p.warnOfMemory(out, Here)

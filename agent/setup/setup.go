@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
@@ -37,7 +38,9 @@ type target struct {
 
 	port      int  // the cluster's gossip port; 0 = not known
 	portAdded bool // this command added it to the configuration that was there
-	ttlAdded  bool // the same for the cluster's lease_ttl
+
+	ttl      time.Duration // the same two for the cluster's lease_ttl
+	ttlAdded bool
 
 	joinList  []string // gossip addresses of members
 	candidate string   // the section `candidate:`; "" = an example in comments
@@ -200,7 +203,7 @@ data_dir: %q
 # survives the loss of one, with five the loss of two.
 voter: %t
 
-# Ports between the agents: gossip uses tcp and udp, everything else tcp with TLS.
+%s# Ports between the agents: gossip uses tcp and udp, everything else tcp with TLS.
 gossip:
   port: %d
   key_file: %q
@@ -211,7 +214,7 @@ peer:
 # Members are found by mDNS. If mDNS does not reach them, list some of them here.
 join: [%s]
 
-%s`, config.Scalar(cluster), config.Scalar(node), p.Data, !p.guest, p.newPort(), p.Gossip, p.PKI, strings.Join(p.joinList, ", "), cmp.Or(p.candidate, exampleCandidate))
+%s`, config.Scalar(cluster), config.Scalar(node), p.Data, !p.guest, p.newLeaseLines(), p.newPort(), p.Gossip, p.PKI, strings.Join(p.joinList, ", "), cmp.Or(p.candidate, exampleCandidate))
 }
 
 // exampleCandidate goes into the configuration where no control plane was found.

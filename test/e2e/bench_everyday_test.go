@@ -204,7 +204,7 @@ func (ws writers) silenceAfter(last time.Time) (sum time.Duration) {
 
 const everydayMethod = `One sequence on [slow hosts](testing.md#slow-hosts), from seed %d: each everyday event %d times, and each power cut once.
 
-- **relevo:** two candidates and a small voter, with the default lease and synchronous replication.
+- **relevo:** two candidates and a small voter, with a lease of 6 s and synchronous replication.
 - **etcd:** three members as large as the candidates, each with an API server, and keepalived. The master has the virtual IP and leads etcd.
 - **1 server:** kine and an API server. It is spared the power cuts.
 
