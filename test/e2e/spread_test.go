@@ -57,6 +57,7 @@ func (l *lanLab) rebootSiteHost(t *testing.T, master *node) {
 	l.lan.Take()
 	master.runsJob(t, "reboot --yes n3", func() {})
 	l.auditLAN(start, n3.IP.String())
+	master.must(t, "! { relevo status -o json || true; relevo services; } | grep -E 'annotation|traefik.*_http'")
 }
 
 // killReplacement ends a reboot while it waits for a replacement that never becomes ready. The old pod has to stay.

@@ -11,12 +11,14 @@ import (
 )
 
 const (
-	// annotation holds the owner's choice on the namespace, relevo's number of replicas on a Deployment, and "true" on a
-	// Service whose trafficDistribution is relevo's.
-	annotation     = "relevo.dev/spread"
-	candidateLabel = "relevo.dev/candidate"
-	hostnameLabel  = "kubernetes.io/hostname"
-	preferSameNode = "PreferSameNode"
+	// annotation holds the owner's choice on the namespace, and relevo's number of replicas on a Deployment.
+	annotation = "relevo.dev/spread"
+	// serviceAnnotation marks a Service whose trafficDistribution is relevo's. One that began with relevo.dev/ would ask
+	// every release to announce the Service by mDNS.
+	serviceAnnotation = "spread.relevo.dev/traffic"
+	candidateLabel    = "relevo.dev/candidate"
+	hostnameLabel     = "kubernetes.io/hostname"
+	preferSameNode    = "PreferSameNode"
 )
 
 // component is a part of k3s that is spread.
@@ -129,7 +131,7 @@ func (w workload) reasonToLeave() string {
 	case ownReplicas, w.values.Deployment.Replicas != nil:
 		return "has its own number of replicas"
 	case w.hasOwnPlacement():
-		return "has its own placement"
+		return "has its own placement: an affinity, a nodeSelector or topologySpreadConstraints"
 	}
 	return ""
 }
@@ -192,7 +194,7 @@ func (w workload) patch(hosts int) object {
 		"labelSelector": object{"matchLabels": spec.Selector.MatchLabels}, "matchLabelKeys": []string{"pod-template-hash"},
 	}
 	placement := object{"nodeSelector": object{candidateLabel: "true"}, "topologySpreadConstraints": []object{constraint}}
-	return annotated(w.live.Metadata.ObjectMeta, strconv.Itoa(hosts), object{"replicas": hosts, "template": object{"spec": placement}})
+	return annotated(w.live.Metadata.ObjectMeta, annotation, strconv.Itoa(hosts), object{"replicas": hosts, "template": object{"spec": placement}})
 }
 
 // undoPatch spares what the owner has set since.
@@ -212,12 +214,12 @@ func (w workload) undoPatch() object {
 	if w.live.Spec.Replicas == w.spreadTo() && !w.autoscaled && w.values.Deployment.Replicas == nil {
 		spec["replicas"] = w.unspread
 	}
-	return annotated(w.live.Metadata.ObjectMeta, nil, spec)
+	return annotated(w.live.Metadata.ObjectMeta, annotation, nil, spec)
 }
 
 // annotated returns a patch that fails if the object has changed since it was judged. A nil value deletes the annotation.
-func annotated(meta kube.ObjectMeta, value any, spec object) object {
-	return object{"metadata": object{"resourceVersion": meta.ResourceVersion, "annotations": object{annotation: value}}, "spec": spec}
+func annotated(meta kube.ObjectMeta, key string, value any, spec object) object {
+	return object{"metadata": object{"resourceVersion": meta.ResourceVersion, "annotations": object{key: value}}, "spec": spec}
 }
 
 type service struct {
@@ -229,13 +231,13 @@ type service struct {
 func (s service) patch(spread bool) object {
 	switch {
 	case spread && s.Spec.TrafficDistribution == "":
-		return annotated(s.Metadata, "true", object{"trafficDistribution": preferSameNode})
-	case spread, s.Metadata.Annotations[annotation] == "":
+		return annotated(s.Metadata, serviceAnnotation, "true", object{"trafficDistribution": preferSameNode})
+	case spread, s.Metadata.Annotations[serviceAnnotation] == "":
 		return nil
 	case s.Spec.TrafficDistribution == preferSameNode:
-		return annotated(s.Metadata, nil, object{"trafficDistribution": nil})
+		return annotated(s.Metadata, serviceAnnotation, nil, object{"trafficDistribution": nil})
 	}
-	return annotated(s.Metadata, nil, object{})
+	return annotated(s.Metadata, serviceAnnotation, nil, object{})
 }
 
 // misplaced returns a pod to move to a candidate that has none; "" = there is none. Kubernetes moves no running pod, and

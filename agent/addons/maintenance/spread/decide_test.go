@@ -100,3 +100,11 @@ func TestMisplaced(t *testing.T) {
 		}
 	}
 }
+
+// TestServiceIsNotAnnounced: package kubesvc takes each annotation with relevo's prefix as such a wish.
+func TestServiceIsNotAnnounced(t *testing.T) {
+	patch, err := json.Marshal(service{}.patch(true))
+	if err != nil || !strings.Contains(string(patch), preferSameNode) || strings.Contains(string(patch), `"relevo.dev/`) {
+		t.Errorf("the patch is %s (%v)", patch, err)
+	}
+}
