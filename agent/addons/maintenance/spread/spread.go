@@ -7,6 +7,7 @@ package spread
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -113,6 +114,11 @@ func (s State) findings(err error) (findings []api.Finding) {
 	case !s.Chosen && len(s.Exceptions()) < len(s.workloads):
 		add(api.FindingOK, "they would answer sooner after a failover with a pod on every candidate: `sudo relevo deploy k3s` shows the cost, and asks", "")
 	case s.On:
+		for _, w := range s.workloads {
+			if w.spreadTo() > 0 {
+				add(api.FindingOK, fmt.Sprintf("%s is spread over %d candidates; pods that are ready: %d", w.title, w.spreadTo(), w.live.Status.ReadyReplicas), "")
+			}
+		}
 		for _, sentence := range s.Exceptions() {
 			add(api.FindingOK, sentence, "")
 		}

@@ -11,7 +11,7 @@ type SpreadFacts struct {
 
 const (
 	spreadOffer = "the master and each standby get a pod of k3s's Traefik and CoreDNS, so that services answer sooner after a failover; " +
-		"that restarts these pods, and takes about 150 MB of memory on each host: --spread=false leaves it out"
+		"that restarts these pods, and takes up to 150 MB of memory on each host: --spread=false leaves it out"
 	spreadUndo = "Traefik goes back to one pod and CoreDNS to two, on any hosts"
 )
 
@@ -35,7 +35,10 @@ func (d *Draft) addSpread(j *jobs.Builder) {
 	case now.Chosen && on == now.On, on && len(d.where(d.serves)) < 2:
 		return
 	case on:
-		j.Warnings = append(append(j.Warnings, spreadOffer), now.Exceptions...)
+		j.Warnings = append(j.Warnings, spreadOffer)
+		for _, exception := range now.Exceptions {
+			j.Warnings = append(j.Warnings, "an exception: "+exception)
+		}
 	case now.On:
 		j.Warnings = append(j.Warnings, spreadUndo)
 	}

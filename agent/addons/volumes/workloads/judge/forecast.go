@@ -28,7 +28,7 @@ func (w workload) forecast(relevant []Pod, spread bool) api.Forecast {
 			return staysDown(h.Name + " is its NFS server")
 		}
 		if why := w.cluster.Outlook.WhyNoMaster(h.Name); why != "" && f.Risks == nil {
-			f.Risks = []string{why + ", so requests would still be sent there"}
+			f.Risks = []string{why + ", so requests would still be sent to its pod on that host"}
 		}
 		switch {
 		case w.forecastOn(pod, h).Outcome != api.OutcomeDataLost:
