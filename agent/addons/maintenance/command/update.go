@@ -156,7 +156,7 @@ func showTurns(p *cli.Page, job *api.Job) {
 		p.Line()
 	}
 	if len(rows) > 0 && job.Verb == api.VerbReboot {
-		p.Text("A master hands over first. Applications are away until their host is back.")
+		p.Text("A master hands over first. Stateless pods are replaced beforehand; those with local data are away until their host is back.")
 	}
 	showRemarks(p, job)
 }
