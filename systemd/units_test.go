@@ -35,7 +35,7 @@ func TestExposure(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip("SKIPPED: no systemd-analyze here")
 	}
-	for name, most := range map[string]float64{"relevo.service": 2.4, "relevo-packet@.service": 1.7, "relevo-web.service": 1.6} {
+	for name, most := range map[string]float64{"relevo.service": 2.3, "relevo-packet@.service": 1.7, "relevo-web.service": 1.6} {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)

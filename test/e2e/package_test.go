@@ -28,7 +28,7 @@ func packageTests(t *testing.T, c *cluster) {
 		for _, u := range []struct {
 			unit   []string
 			atMost float64
-		}{{[]string{"relevo.service"}, 2.4}, {[]string{"--offline=true", "/usr/lib/systemd/system/relevo-packet@.service"}, 1.7}} {
+		}{{[]string{"relevo.service"}, 2.4 /* with CAP_KILL, for cgroup v1 */}, {[]string{"--offline=true", "/usr/lib/systemd/system/relevo-packet@.service"}, 1.7}} {
 			out, err := m.Run(within(t, 30*time.Second), append([]string{"systemd-analyze", "security", "--no-pager"}, u.unit...)...)
 			ok(t, err)
 			lines := strings.Split(strings.TrimSpace(out), "\n")

@@ -117,7 +117,8 @@ func (f freezer) killAll() error {
 			if pid <= 1 { // 0 stands for a process in another PID namespace.
 				continue
 			}
-			if err := kill(pid); err != nil {
+			// Without CAP_KILL, the processes of other users can be reached only through their cgroup.
+			if err := kill(pid); err != nil && killGroup(filepath.Dir(path)) != nil {
 				return err
 			}
 			// In cgroup v1 a frozen process does not even die. It thaws when it is moved to the parent.
@@ -127,6 +128,11 @@ func (f freezer) killAll() error {
 		}
 		return nil
 	})
+}
+
+// killGroup fails in cgroup v1, and before Linux 5.14.
+func killGroup(dir string) error {
+	return os.WriteFile(filepath.Join(dir, "cgroup.kill"), []byte("1"), 0)
 }
 
 func kill(pid int) error {

@@ -6,8 +6,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
+	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Plain files stand for the cgroups of each driver and version. TestAutoFailover has real ones.
@@ -52,5 +56,42 @@ func TestSuspender(t *testing.T) {
 		if left, err := s.Kill(pods); len(left) > 0 || err != nil {
 			t.Errorf("%s: %q is left; %v", group, left, err)
 		}
+	}
+}
+
+// The agent has no CAP_KILL in cgroup v2, and a pod may run as any user.
+func TestKillWithoutCapability(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("SKIPPED: cgroups need root")
+	}
+	root := t.TempDir()
+	process := exec.CommandContext(t.Context(), "sleep", "30")
+	process.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534}}
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	check(process.Start())
+	runtime.LockOSThread() // The thread ends with the test, and its mounts and capabilities with it.
+	check(unix.Unshare(unix.CLONE_NEWNS))
+	check(unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
+	check(unix.Mount("cgroup2", root, "cgroup2", 0, ""))
+	defer unix.Unmount(root, unix.MNT_DETACH)
+	pod, err := os.MkdirTemp(root, "rlv-kill-")
+	check(err)
+	defer os.Remove(pod)
+	check(os.WriteFile(pod+"/cgroup.procs", fmt.Append(nil, process.Process.Pid), 0))
+	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+	var capabilities [2]unix.CapUserData
+	check(unix.Capget(&header, &capabilities[0]))
+	capabilities[0].Effective = 1 << unix.CAP_SYS_ADMIN
+	check(unix.Capset(&header, &capabilities[0]))
+	if kill(process.Process.Pid) == nil {
+		t.Error("the signal is allowed, so the test proves nothing")
+	}
+	if err := (freezer{file: pod + "/" + freezerV2.file}).killAll(); process.Wait() == nil || err != nil {
+		t.Errorf("the process was not killed: %v", err)
 	}
 }
