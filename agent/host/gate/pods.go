@@ -31,19 +31,29 @@ type PodFence struct{ Clock func() time.Duration }
 
 // Until replaces all deadlines. With none it removes the rules.
 func (f PodFence) Until(deadlines map[netip.Addr]time.Duration) error {
+	if len(deadlines) == 0 {
+		return lift(podChains)
+	}
 	c, err := dial()
-	if len(deadlines) == 0 && errors.Is(err, errNoTables) {
+	if err != nil {
+		return err
+	}
+	defer c.CloseLasting()
+	return renew(c, podChains, f.Clock, func(arrival time.Duration) ([]*nftables.Rule, error) { return addPodSets(c, deadlines, arrival) })
+}
+
+// lift empties some chains, and deletes the sets of their tables.
+func lift(chains []*nftables.Chain) error {
+	c, err := dial()
+	if errors.Is(err, errNoTables) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
 	defer c.CloseLasting()
-	if len(deadlines) > 0 {
-		return renew(c, podChains, f.Clock, func(arrival time.Duration) ([]*nftables.Rule, error) { return addPodSets(c, deadlines, arrival) })
-	}
-	if old := setsOf(c, podChains); len(old) > 0 {
-		return replaceRules(c, podChains, nil, old)
+	if old := setsOf(c, chains); len(old) > 0 {
+		return replaceRules(c, chains, nil, old)
 	}
 	return nil
 }
@@ -95,11 +105,7 @@ func addPodSets(c *nftables.Conn, deadlines map[netip.Addr]time.Duration, arriva
 
 // Intact reports whether the kernel has rules for pods.
 func (PodFence) Intact() bool {
-	c := new(nftables.Conn)
-	return !slices.ContainsFunc(podChains, func(chain *nftables.Chain) bool {
-		rules, _ := c.GetRules(chain.Table, chain) // an error means that there is no such table
-		return len(rules) == 0
-	})
+	return !slices.ContainsFunc(podChains, func(chain *nftables.Chain) bool { return !hasRules(chain) })
 }
 
 // bypasses has, by a network interface that gives it away, each datapath whose packets need not pass nftables.

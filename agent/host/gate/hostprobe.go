@@ -1,0 +1,93 @@
+package gate
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/vishvananda/netlink"
+)
+
+// FindCards fills in what a fence has to know of the host's interfaces. LAN stays as it is while none has the address.
+func (f *HostFence) FindCards(own netip.Addr) error {
+	links, linksErr := netlink.LinkList()
+	addresses, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	if err := cmp.Or(linksErr, err); err != nil {
+		return fmt.Errorf("list the network interfaces: %w", err)
+	}
+	f.Cards = nil
+	f.Addresses = nil
+	lan := 0
+	for _, found := range addresses {
+		address, _ := netip.AddrFromSlice(found.IP)
+		if address = address.Unmap(); address.Is4() {
+			f.Addresses = append(f.Addresses, address)
+		}
+		if address == own.Unmap() {
+			lan = found.LinkIndex
+		}
+	}
+	for _, link := range links {
+		attrs := link.Attrs()
+		if attrs.Index == lan {
+			f.LAN = attrs.Name
+		}
+		if attrs.EncapType == "ether" && (link.Type() == "device" || attrs.Name == f.LAN) {
+			f.Cards = append(f.Cards, Card{attrs.Name, attrs.Index})
+		}
+	}
+	return nil
+}
+
+// plainLinks are the kinds of interface whose packets reach a card with their own ports.
+var plainLinks = []string{"device", "bridge", "bond", "vlan", "macvlan", "ipvlan", "veth"}
+
+// HostFenceCovers returns nil if a [HostFence] would stop all that the host sends, and leave it a way to some peers.
+func HostFenceCovers(peers []netip.Addr) error {
+	for _, peer := range peers {
+		routes, _ := netlink.RouteGet(peer.AsSlice()) // Without a route, the fence makes no difference.
+		for _, route := range routes {
+			if link, err := netlink.LinkByIndex(route.LinkIndex); err == nil && !slices.Contains(plainLinks, link.Type()) {
+				return fmt.Errorf("it reaches %v through %s (%s), which the fence would cut for good", peer, link.Attrs().Name, link.Type())
+			}
+		}
+	}
+	return PodFence{}.Covers(nil)
+}
+
+// ProbeHostFence returns why this kernel cannot silence the host, or nil. It works like [Probe], and sends packets: a
+// kernel that took the rules, and misread the ports at this hook, would never let the host renew its lease.
+func ProbeHostFence() error {
+	return inNewNamespace(func() error {
+		const allowed, other = 7946, 2049
+		fence := HostFence{Cards: []Card{{"lo", 1}}, LAN: "lo", Ports: []uint16{allowed}}
+		if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1}}); err != nil {
+			return fmt.Errorf("%w: %w", ErrNotProbed, err)
+		}
+		if err := fence.Until(func() time.Duration { return 0 }, 0); err != nil {
+			return err
+		}
+		if !hearsItself(allowed, 2*time.Second) || hearsItself(other, 50*time.Millisecond) {
+			return errors.New("its hook egress does not tell ports apart")
+		}
+		return nil
+	})
+}
+
+func hearsItself(port int, patience time.Duration) bool {
+	socket, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
+	if err != nil {
+		return false
+	}
+	defer socket.Close()
+	if _, err := socket.WriteTo([]byte{0}, socket.LocalAddr()); err != nil {
+		return false
+	}
+	_ = socket.SetReadDeadline(time.Now().Add(patience)) // It fails only on a closed socket.
+	_, err = socket.Read(make([]byte, 1))
+	return err == nil
+}
