@@ -29,6 +29,7 @@ import (
 	notifycmd "relevo.dev/relevo/agent/addons/notify/command"
 	"relevo.dev/relevo/agent/addons/volumes/apps"
 	volumescmd "relevo.dev/relevo/agent/addons/volumes/command"
+	"relevo.dev/relevo/agent/addons/volumes/hostfence"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	storagesteps "relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/addons/volumes/volumelease"
@@ -99,17 +100,19 @@ func wire(core *agent.Core, o Outside) {
 	agent.Add(core, renumber.New(c, core.Host, runner, core.Switcher))
 	store := agent.Add(core, storage.New(c, core.Audit, runner, core.Mastership, core.Pods, apps.NewWorkload, volumes.NewWorkload))
 	leases := agent.Add(core, volumelease.New(c, core.Memory))
+	fences := agent.Add(core, hostfence.New(c, store, leases, core.Memory))
 	claims := agent.Add(core, volumes.New(c, store))
 	applications := agent.Add(core, apps.New(c, store, claims))
 	agent.Add(core, poweroff.New(c, core.Audit, runner, core.Mastership, core.Switcher, applications))
 
 	core.Reports.Backups = agent.Add(core, backup.New(backup.Config{Cluster: c, Host: core.Host, Takeover: core.Takeover, Journal: core.Journal,
 		Mastership: core.Mastership, Audit: core.Audit, Hooks: core.Hooks, ConfigPath: core.ConfigPath, Job: o.BackupJob, HoldData: store.HoldData}))
-	core.Reports.Workloads = agent.Add(core, workloads.New(c, store, claims, core.Pods))
+	core.Reports.Workloads = agent.Add(core, workloads.New(c, store, claims, core.Pods, fences))
 	notifications := agent.Add(core, notify.New(c, core.Hooks, core.Status))
 
 	core.AfterPause(leases.AwaitPause)
 	core.BeforeStop(notifications.Resign)
+	core.BeforeStop(fences.Leave)
 	core.BeforeStop(leases.Leave)
 }
 
@@ -121,6 +124,7 @@ func RootSteps() map[string]step.Step {
 		deploysteps.List(step.Local),
 		updatesteps.List(step.Local),
 		storagesteps.Local().Steps(),
+		hostfence.Steps(),
 		poweroff.Steps(step.Local),
 		renumbersteps.List(step.Local),
 	} {

@@ -207,6 +207,7 @@ const (
 	CodeAppData         Code = "app-data"
 	CodeAppCopy         Code = "app-copy"
 	CodePodsSuspended   Code = "pods-suspended"
+	CodeHostFenced      Code = "host-fenced"
 	CodeAppMoved        Code = "app-moved"
 	CodeAppFailover     Code = "app-failover"
 )

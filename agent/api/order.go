@@ -81,6 +81,8 @@ type Order struct {
 	Update *UpdateSpec `json:"update,omitempty"`
 	// App is for the [AppVerbs]; nil = the defaults.
 	App *AppSpec `json:"app,omitempty"`
+	// Fence is for VerbWorkloadsProtect: whether the hosts of the services may fall silent for them; nil = as before.
+	Fence *bool `json:"fence,omitempty"`
 	// Digest is that of the plan which the person has agreed to; "" = any.
 	Digest string `json:"digest,omitempty"`
 }

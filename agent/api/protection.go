@@ -13,6 +13,8 @@ type ProtectionPlan struct {
 	Services []ServicePlan `json:"services"`
 	// Digest stands for the plan. An order with it leaves out each service whose plan has changed since.
 	Digest string `json:"digest"`
+	// Fences means that [Order.Fence] was heeded. An older release ignores it.
+	Fences bool `json:"fences,omitempty"`
 }
 
 // ProtectAction is what relevo does for one service.
@@ -23,11 +25,15 @@ const (
 	ProtectNothing  ProtectAction = "none"     // it survives already, or only its [Edit] helps
 	ProtectFailover ProtectAction = "failover" // copies, and an automatic failover
 	ProtectCopy     ProtectAction = "copy"     // only copies
+	ProtectFence    ProtectAction = "fence"    // its host gets a fence; only with [Order.Fence], like the next
+	ProtectUnfence  ProtectAction = "unfence"
 	ProtectRefused  ProtectAction = "refused"
 )
 
 // Changes reports whether the action begins any work.
-func (a ProtectAction) Changes() bool { return a == ProtectFailover || a == ProtectCopy }
+func (a ProtectAction) Changes() bool {
+	return a == ProtectFailover || a == ProtectCopy || a == ProtectFence || a == ProtectUnfence
+}
 
 // ServicePlan is the part of a [ProtectionPlan] for one service.
 type ServicePlan struct {

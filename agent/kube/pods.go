@@ -129,6 +129,8 @@ type Node struct {
 	Unheard                     bool      // its kubelet has been silent for a while
 	SilentSince                 time.Time // when Kubernetes gave its kubelet up; zero = it has not
 	Off                         bool      // somebody has said that it is out of service
+	FenceTaint                  bool      // it is out of service only by [Client.MarkFenced], which is no reason to give its data up
+	FencedBoot                  string    // see [Node.IsFenced]
 	DiskFailed                  bool      // see [Client.SetDiskFailed]
 	Pressure                    string    // what its kubelet is so short of that it evicts pods, such as "disk space"
 }
@@ -167,6 +169,7 @@ func (c *Client) NodeList(ctx context.Context) ([]Node, error) {
 func (n *APINode) summary() Node {
 	s := Node{Name: n.Name, Labels: n.Labels, Architecture: n.Status.NodeInfo.Architecture, Memory: n.Status.Allocatable.Memory}
 	s.Boot = n.Status.NodeInfo.BootID
+	s.FencedBoot = n.Annotations[fencedBoot]
 	for _, a := range n.Status.Addresses {
 		if a.Type == "InternalIP" && s.Address == "" {
 			s.Address = a.Address
@@ -187,7 +190,10 @@ func (n *APINode) summary() Node {
 		}
 		s.Unheard = s.Unheard || t.Key == TaintUnreachable
 		s.DiskFailed = s.DiskFailed || t.Key == taintDiskFailed
-		s.Off = s.Off || t.Key == outOfService
+		if t.Key == outOfService {
+			s.FenceTaint = n.Annotations[taintedBy] == byFence
+			s.Off = !s.FenceTaint
+		}
 		s.Pressure = cmp.Or(s.Pressure, shortages[t.Key])
 		if t.Effect != "PreferNoSchedule" {
 			s.Closed = cmp.Or(closedBy[t.Key], "it has the taint "+t.Key+", so it takes no pods")

@@ -96,11 +96,19 @@ const webhookStart = time.Minute
 // MarkOff is [Client.MarkLost] for a host that is surely off. If the mark needs a webhook that ran on this host, MarkOff
 // first deletes that webhook's pods there, as Kubernetes would after the mark.
 func (c *Client) MarkOff(ctx context.Context, name, host, why string) error {
+	return c.pastWebhooks(ctx, name, host, func() error {
+		_, err := c.MarkLost(ctx, name, host, why, true)
+		return err
+	})
+}
+
+// pastWebhooks repeats mark while a webhook that it needs is being moved from the Node.
+func (c *Client) pastWebhooks(ctx context.Context, name, host string, mark func() error) error {
 	giveUp := time.Now().Add(webhookStart)
 	replacing := map[webhookService]bool{}
 	var blocked error
 	for {
-		_, err := c.MarkLost(ctx, name, host, why, true)
+		err := mark()
 		hook := c.FindWebhook(ctx, err)
 		if err != nil && blocked != nil && ctx.Err() != nil {
 			return blocked

@@ -31,13 +31,14 @@ var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/l
 	agent/failover/fence agent/failover/resident agent/failover/diskwatch agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/losses agent/failover/pods
 	agent/membership agent/services agent/status agent/setup agent/ops agent cmd/relevo/cli
 	agent/addons/masterloop agent/addons/cloudy agent/addons/localtraffic agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs
-	agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads
+	agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/hostfence agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads
 	agent/addons/maintenance/spread agent/addons/maintenance/deploy agent/addons/maintenance/update agent/addons/maintenance/poweroff agent/addons/maintenance/renumber
 	agent/addons/notify agent/addons/backup/bootstrap agent/addons/maintenance/deploy/steps agent/addons/maintenance/update/steps agent/addons/maintenance/renumber/steps agent/addons/web
 	agent/addons/maintenance/command agent/addons/backup/command agent/addons/volumes/command agent/addons cmd`)
 
 // upward lists the places where a lower layer gets a function of a higher one, and why.
 var upward = map[string]string{
+	"agent/addons/volumes/hostfence: volumelease.HolderConfig": "the same holder keeps the lease of a host, with another kernel and other voters",
 	"agent: server.Config":                         "requests of people come in at the bottom, and status and ops answer them",
 	"agent/membership: server.Config":              "the agent of a removed host answers them itself",
 	"agent/addons/web: api.NewRemoteClient":        "the page brings the connection of a session",
@@ -52,7 +53,7 @@ var upward = map[string]string{
 // components lists the packages with state that others share. A library that one of them owns may call its owner back.
 var components = strings.Fields(`agent/api agent/api/server agent/cluster agent/cluster/peer agent/cluster/rpc agent/events agent/host agent/host/takeover
 	agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/losses agent/failover/pods
-	agent/membership agent/membership/trust agent/membership/rolling agent/services agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads agent/addons/maintenance/deploy agent/addons/maintenance/update agent/addons/maintenance/poweroff agent/addons/maintenance/renumber agent/status agent/addons/notify agent/ops`)
+	agent/membership agent/membership/trust agent/membership/rolling agent/services agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/hostfence agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads agent/addons/maintenance/deploy agent/addons/maintenance/update agent/addons/maintenance/poweroff agent/addons/maintenance/renumber agent/status agent/addons/notify agent/ops`)
 
 func layer(pkg string) int {
 	for ; pkg != "."; pkg = path.Dir(pkg) {

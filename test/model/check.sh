@@ -1,5 +1,5 @@
 #!/bin/bash
-# Checks lease.pml, pledge.pml, gate.pml and volume.pml with spin: that the promises hold, that each protection is missed when
+# Checks lease.pml, pledge.pml, gate.pml, volume.pml and hostfence.pml with spin: that the promises hold, that each protection is missed when
 # it is switched off, and that the model reaches the states that matter. The last line is
 # the result.
 set -eu -o pipefail
@@ -75,6 +75,11 @@ holds volume "no pod is heard after its volume has moved"
 volume_off="VOLUME_NO_WAIT VOLUME_NO_REVOKE VOLUME_COUNT_BLIND VOLUME_ANY_PODS VOLUME_ENDLESS_ALONE VOLUME_ANY_ORDER VOLUME_NO_RESTART_WAIT VOLUME_KEEP_NOTE VOLUME_TRUST_OLD_DISK"
 for f in $volume_off SEE_VOLUME_MOVED; do red "$f" "-D$f"; done
 
+model=hostfence.pml
+holds hostfence "no write of a fenced host reaches the storage"
+host_off="HOST_NO_RULE HOST_NO_REBOOT HOST_NO_REVOKE HOST_ANY_BOOT HOST_READMIT"
+for f in $host_off SEE_HOST_DOOMED; do red "$f" "-D$f"; done
+
 model=lease.pml
 off="NO_S3_WAIT NO_DRIFT_MARGIN NO_FENCE WATCH_AFTER_EXIT NO_TERM_CHECK NO_FIRST_ACK NO_CONFIRM NO_RAFT_TERM ACK_WHILE_PROPOSED FORGET_RELEASE NO_EXEC_CONDITION NO_NOTE_START"
 (
@@ -97,5 +102,5 @@ holds waits "a control plane that waits in silence" -DMAXTERM=2 -DWAITS
 wait $controls || { echo "model: the controls did not run"; exit 1; }
 [ ! -e "$dir/green" ] || { echo "model: FAILED: a protection can be switched off, and spin does not notice"; exit 1; }
 n=$(ls "$dir"/*.red | wc -l)
-[ "$n" = 42 ] || { echo "model: FAILED: $n of 42 controls ran"; exit 1; }
-echo "model: ok: $total states, at most one live control plane and no write lost in each; red, as they must be: $off GRANT_WHILE_PAUSED NO_KERNEL_FENCE WAIT_UNFENCED $pledge_off $gate_off $volume_off; reached: a silenced master, one that resumes, a lease that outlasts its term, a failover, the way back, a resume, a protected failover, a moved volume"
+[ "$n" = 48 ] || { echo "model: FAILED: $n of 48 controls ran"; exit 1; }
+echo "model: ok: $total states, at most one live control plane and no write lost in each; red, as they must be: $off GRANT_WHILE_PAUSED NO_KERNEL_FENCE WAIT_UNFENCED $pledge_off $gate_off $volume_off $host_off; reached: a silenced master, one that resumes, a lease that outlasts its term, a failover, the way back, a resume, a protected failover, a moved volume, a fenced host"

@@ -22,28 +22,40 @@ func newProtectCommand(a *cli.App) *cobra.Command {
 		Short: "Make services survive their host",
 		Long: "Give services a copy of their data on a second host, and an automatic failover where that is\n" +
 			"possible. The command shows one plan, asks, and waits for the first copies. For each service that\n" +
-			"still would not survive, it names the edit that would do it. It changes no manifest, and can be repeated.",
+			"still would not survive, it names the edit that would do it. It changes no manifest, and can be repeated.\n\n" +
+			"With --fence, services on NFS, Longhorn or the host's network come back too. Their host then falls\n" +
+			"silent as a whole while it cannot reach most voters, and reboots if they have moved meanwhile.",
 	}
 	j := &appCommand{Proposal: maintenancecmd.NewProposal(a, cmd)}
 	all := cmd.Flags().Bool("all", false, "all services that are not stopped")
+	fence := cmd.Flags().Bool("fence", false, "fence the whole host where a service needs that; --fence=false ends it")
+	force := cmd.Flags().Bool("force", false, "with --fence: also a host that has the storage of other hosts' pods")
 	cmd.Args = func(_ *cobra.Command, names []string) error {
 		if *all == (len(names) > 0) || slices.Contains(names, "") {
 			return errors.New("give either --all, or names that `relevo workloads` lists")
 		}
+		if *force && !*fence {
+			return errors.New("--force applies to a fence: add --fence")
+		}
 		return nil
 	}
-	cmd.RunE = j.runProtect
+	cmd.RunE = func(cmd *cobra.Command, names []string) error {
+		order := api.Order{Verb: api.VerbWorkloadsProtect, To: strings.Join(names, ","), By: j.Env("SUDO_USER"), Force: *force, DryRun: true}
+		if cmd.Flags().Changed("fence") {
+			order.Fence = fence
+		}
+		return j.runProtect(cmd, order)
+	}
 	return cmd
 }
 
-func (j *appCommand) runProtect(cmd *cobra.Command, names []string) error {
+func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) error {
 	ctx := cmd.Context()
 	c, err := j.Client()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	order := api.Order{Verb: api.VerbWorkloadsProtect, To: strings.Join(names, ","), By: j.Env("SUDO_USER"), DryRun: true}
 	plan, err := orderProtection(ctx, c, order)
 	if err != nil {
 		return err
@@ -85,13 +97,16 @@ func orderProtection(ctx context.Context, c *api.Client, order api.Order) (*api.
 	if api.FailureOf(err) == api.FailureUnsupported || (err == nil && done.Protection == nil) {
 		return nil, errors.New("the relevo of this host or of the master is too old for this: upgrade it, or use `sudo relevo volume protect`")
 	}
+	if err == nil && order.Fence != nil && !done.Protection.Fences {
+		return nil, errors.New("the relevo of this host or of the master is too old for --fence: upgrade it")
+	}
 	return done.Protection, err
 }
 
 // followProtection waits for all work, and marks what has failed as refused.
 func (j *appCommand) followProtection(ctx context.Context, c *api.Client, plan *api.ProtectionPlan) error {
 	for i, s := range plan.Services {
-		if !s.Action.Changes() {
+		if !s.Action.Changes() || s.App == "" {
 			continue
 		}
 		if j.Out == cli.FormatTable {
@@ -129,6 +144,8 @@ var protectActionTitles = map[api.ProtectAction]string{
 	api.ProtectNothing:  "no change",
 	api.ProtectFailover: "copies, failover",
 	api.ProtectCopy:     "copies",
+	api.ProtectFence:    "fence",
+	api.ProtectUnfence:  "no fence",
 	api.ProtectRefused:  "not possible",
 }
 
@@ -171,6 +188,10 @@ func showProtectionEnd(p *cli.Page, plan *api.ProtectionPlan) {
 			results.add(s.Title, "copied to "+s.CopyHost+", with automatic failover")
 		case api.ProtectCopy:
 			results.add(s.Title, "copied to "+s.CopyHost+", without automatic failover")
+		case api.ProtectFence:
+			results.add(s.Title, "its host, now "+s.Host+", has a fence")
+		case api.ProtectUnfence:
+			results.add(s.Title, "no host is fenced for it any more")
 		case api.ProtectRefused:
 			results.add(s.Title, "not possible: "+s.Why)
 		}

@@ -50,6 +50,7 @@ type Controller struct {
 	recordLoaded   chan struct{}
 	wakeExaminer   chan struct{} // see runExaminations
 	loads          loadCache
+	hostFences     sync.Map // see SetHostFence
 	wg             sync.WaitGroup
 
 	mu         sync.Mutex

@@ -55,6 +55,9 @@ func (d *Draft) planAutoFailover(ctx context.Context) error {
 			record.SetInterval(failoverCopyInterval)
 		}
 	}
+	if d.Request.WholeHost != nil {
+		record.AutoFailover.WholeHost = *d.Request.WholeHost
+	}
 	d.parseDurationFlag("--failover-wait", spec.FailoverWait, &record.AutoFailover.Wait)
 	d.parseDurationFlag("--max-loss", spec.MaxLoss, &record.AutoFailover.MaxLoss)
 	// A copy is a whole interval old when the next begins, so a tighter limit would often block the failover.

@@ -139,6 +139,9 @@ func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, r
 	if !record.Work.IsAutoFailover() && c.Hosts.Alive(record.CopyTarget.Host) {
 		err = c.checkFailoverTarget(ctx, record, record.CopyTarget)
 	}
+	if err == nil && record.NeedsHostFence() {
+		return c.CheckHostFence(record.Primary.Host)
+	}
 	podLacksAddress := len(fenced.Checksums()) < len(pods) // Checksums leaves out the pods without an address.
 	if err == nil && podLacksAddress {
 		return errors.New("one of its pods has not started, and has no address to fence")

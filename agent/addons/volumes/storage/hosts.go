@@ -63,6 +63,8 @@ type Kubernetes interface {
 	Warning(ctx context.Context, p kube.Pod) string
 	NodeList(ctx context.Context) ([]kube.Node, error)
 	NodeLease(ctx context.Context, node string) (kube.NodeLease, error)
+	MarkFenced(ctx context.Context, node, host, boot string) error
+	Unmark(ctx context.Context, node string) error
 	WakeOnChange(ctx context.Context, collection string, wake chan<- struct{})
 }
 

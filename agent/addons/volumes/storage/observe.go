@@ -3,6 +3,7 @@ package storage
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -56,7 +57,8 @@ func (c *Controller) observeAndDecide(ctx context.Context, state workerState, de
 		decision := decide(record, seen)
 		switch decision.Needs {
 		case plan.ProbeVotes:
-			seen.Votes = c.askVoters(ctx, record)
+			// A missing answer counts against the move.
+			seen.Votes, _ = c.AskVoters(ctx, PathLeaseWitness, LeaseQuestion{Name: record.Name, Host: record.Primary.Host})
 		case plan.ProbePods:
 			pods, err := c.podsOnPrimary(ctx, record)
 			seen.Pods = &plan.Result[[]plan.Pod]{Value: pods, Err: err}
@@ -66,6 +68,7 @@ func (c *Controller) observeAndDecide(ctx context.Context, state workerState, de
 			seen.KubeletHeard = &plan.Result[time.Time]{Value: nodeLease.Written, Err: cmp.Or(nodeErr, err)}
 			seen.NodeBoot = node.Boot
 			seen.NodeUnheard = node.Unheard
+			seen.NodeFenced = node.IsFenced()
 		case plan.ProbeCopyConfirmed:
 			// Ask the host with the copy when that copy was last found equal to the data.
 			var facts steps.Facts
@@ -80,10 +83,9 @@ func (c *Controller) observeAndDecide(ctx context.Context, state workerState, de
 	}
 }
 
-// askVoters asks all reachable voters, in parallel, when they last renewed the lease of a volume's primary.
-func (c *Controller) askVoters(ctx context.Context, record *plan.Record) *plan.Votes {
-	votes := &plan.Votes{Voters: c.Hosts.VoterNames(), Witnesses: map[string]lease.VolumeWitness{}}
-	question := LeaseQuestion{Name: record.Name, Host: record.Primary.Host}
+// AskVoters asks all reachable voters, in parallel, when they last renewed a lease. It also returns one of the failures.
+func (c *Controller) AskVoters(ctx context.Context, path string, question any) (votes *plan.Votes, failure error) {
+	votes = &plan.Votes{Voters: c.Hosts.VoterNames(), Witnesses: map[string]lease.VolumeWitness{}}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, voter := range votes.Voters {
@@ -92,17 +94,19 @@ func (c *Controller) askVoters(ctx context.Context, record *plan.Record) *plan.V
 		}
 		wg.Go(func() {
 			var answer lease.VolumeWitness
-			if err := c.Hosts.Call(ctx, voter, PathLeaseWitness, question, &answer); err != nil {
-				return // A missing answer counts against the move.
-			}
+			err := c.Hosts.Call(ctx, voter, path, question, &answer)
 			mu.Lock()
 			defer mu.Unlock()
+			if err != nil {
+				failure = fmt.Errorf("the voter %s: %w", voter, err)
+				return
+			}
 			votes.Witnesses[voter] = answer
 		})
 	}
 	wg.Wait()
 	votes.At = c.Hosts.Now()
-	return votes
+	return votes, failure
 }
 
 // podsOnPrimary returns the pods on the primary, for comparison with those that its lease names.

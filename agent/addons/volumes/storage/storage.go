@@ -123,7 +123,8 @@ type Request struct {
 	Admin  bool            `json:"admin,omitempty"`
 	Source json.RawMessage `json:"source,omitempty"` // what the workload has added on the host that was asked
 
-	Automatic bool `json:"-"` // the master itself has made it
+	Automatic bool  `json:"-"` // the master itself has made it
+	WholeHost *bool `json:"-"` // sets [plan.AutoFailover.WholeHost]
 }
 
 // Forward sends an order to the master, with the caller's role, and adds the master's plan to the reply. source is

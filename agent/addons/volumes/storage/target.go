@@ -61,8 +61,11 @@ func (c *Controller) examineTarget(ctx context.Context, record *plan.Record, pla
 	if err != nil {
 		return report, err
 	}
-	if why := cmp.Or(templates.WhyUnfenceable(), uncopied); why != "" {
+	if why := templates.WhyUnfenceable(); why != "" && !record.NeedsHostFence() {
 		return report, errors.New(why)
+	}
+	if uncopied != "" {
+		return report, errors.New(uncopied)
 	}
 	if place.Host == "" {
 		return report, errors.New("no other host takes its copies")

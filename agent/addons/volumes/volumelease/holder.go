@@ -106,6 +106,8 @@ type HolderConfig struct {
 	Kernel    Kernel
 	Peers     Peers
 	Processes Processes
+	// WholeHost is for the lease of a host, with the rules H2 and H3 of package hostfence.
+	WholeHost bool
 }
 
 // Holder renews the leases of this host's volumes, and fences their pods when a lease expires.
@@ -152,11 +154,7 @@ func (h *Holder) Run(ctx context.Context) {
 func (h *Holder) Resume() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var saved map[string]*heldLease
-	text, err := durable.ReadBounded(h.config.StateFile, maxStateBytes)
-	if err == nil {
-		err = json.Unmarshal(text, &saved)
-	}
+	saved, err := readLeases(h.config.StateFile)
 	for name, held := range saved {
 		// A lease that the master has set since this agent's start is newer than the saved one.
 		if held != nil && h.leases[name] == nil {
@@ -170,6 +168,49 @@ func (h *Holder) Resume() {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		h.config.Log.Warn("cannot read the leases of this host's volumes", "err", err)
 	}
+}
+
+func readLeases(stateFile string) (saved map[string]*heldLease, err error) {
+	text, err := durable.ReadBounded(stateFile, maxStateBytes)
+	if err == nil {
+		err = json.Unmarshal(text, &saved)
+	}
+	return saved, err
+}
+
+// HasMoved reports whether the holder with a state file knows that a lease has ended for good.
+func HasMoved(stateFile, name string) bool {
+	saved, err := readLeases(stateFile)
+	return err == nil && saved[name] != nil && saved[name].Moved
+}
+
+// Deadline returns the end of a lease, and whether there is such a lease.
+func (h *Holder) Deadline(name string) (lease.Time, bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if held := h.leases[name]; held != nil {
+		return held.Deadline, true
+	}
+	return 0, false
+}
+
+// Release is [Holder.SetPods] for a lease that is not needed any more. It is dropped once the voters know that.
+func (h *Holder) Release(fenced storage.FencedPods) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	held, err := h.leaseFor(fenced)
+	if err != nil {
+		return err
+	}
+	if held.supersedes(fenced.Revision) {
+		return errOutdated
+	}
+	held.setPods(fenced)
+	held.namedAt = h.config.Clock()
+	held.disabled = true
+	h.voters = fenced.Voters
+	wait.Wake(h.renewNow)
+	return nil
 }
 
 // SetPods takes the master's list of the pods that use a volume, and begins a lease if there is none. It waits for up
@@ -390,9 +431,9 @@ func (h *Holder) awaitUnfenced(ctx context.Context) bool {
 	return true
 }
 
-// abandon drops the leases that are still valid, which lifts their fences. It is for a host that was removed from the
+// Abandon drops the leases that are still valid, which lifts their fences. It is for a host that was removed from the
 // cluster, whose volumes no master will move.
-func (h *Holder) abandon() {
+func (h *Holder) Abandon() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.leases) > 0 {

@@ -20,6 +20,13 @@ import (
 
 func (v *Voter) notePath(name string) string { return steps.StatePath(v.root, name) + ".lease" }
 
+// DeleteFiles deletes a record that will not be asked for again, and its note. What stays only takes room.
+func (v *Voter) DeleteFiles(name string) {
+	if os.RemoveAll(v.notePath(name)) == nil {
+		_ = os.Remove(steps.StatePath(v.root, name))
+	}
+}
+
 // recall returns what the note of a volume tells a voter that has just started.
 func (v *Voter) recall(name string) *voterVolume {
 	volume := new(voterVolume)

@@ -37,8 +37,21 @@ func (s *Service) handlePause(ctx context.Context, from string, _ cluster.Empty)
 func (s *Service) pause(ctx context.Context) pauseReply {
 	ctx, cancel := context.WithTimeout(ctx, pausePatience)
 	defer cancel()
-	unfenced := s.holder.Pause(ctx) && !s.masterLeaseEnds()
-	return pauseReply{Unfenced: unfenced, Fenced: s.voter.fencedHosts()}
+	reply := pauseReply{Unfenced: true}
+	for _, holder := range s.holders {
+		reply.Unfenced = holder.Pause(ctx) && reply.Unfenced
+	}
+	for _, voter := range s.voters {
+		reply.Fenced = union(reply.Fenced, voter.FencedHosts())
+	}
+	reply.Unfenced = reply.Unfenced && !s.masterLeaseEnds()
+	return reply
+}
+
+// IncludeInPause has a pause wait for the leases of a holder and a voter. It is called before anything runs.
+func (s *Service) IncludeInPause(holder *Holder, voter *Voter) {
+	s.holders = append(s.holders, holder)
+	s.voters = append(s.voters, voter)
 }
 
 // masterLeaseEnds reports whether this host is the master, and has yet to learn of the pause from its next renewal.

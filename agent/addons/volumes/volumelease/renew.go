@@ -153,7 +153,8 @@ func (h *Holder) endRound(round lease.VolumeRound, replies []RenewReply) (allGra
 	if anyGranted { // The replies to a failed round may be too few to tell of a pause.
 		h.paused = h.config.Clock() < h.pausedUntil || slices.ContainsFunc(replies, func(r RenewReply) bool { return r.Paused })
 	}
-	if !allGranted {
+	// New voters may have missed the revocation of a host's lease, so only the master names them after its end (H3).
+	if !allGranted && (!h.config.WholeHost || h.untilNextExpiry() > 0) {
 		h.adoptVoters(round, replies)
 	}
 	h.applyChanges()
@@ -204,7 +205,7 @@ func (h *Holder) applyNewerRecord(held *heldLease, replies []RenewReply) {
 	if newest.Terms.Allows(h.config.Node) { // The move was rolled back.
 		held.Surrendered = false
 	}
-	if newest.Terms.Host != h.config.Node {
+	if newest.Terms.Host != h.config.Node || (h.config.WholeHost && newest.Terms.Revoked) {
 		held.Moved = true
 		held.Pods.Revision = newest.Revision // so that SetPods refuses a late request from before the move
 		held.Deadline = min(held.Deadline, h.config.Clock())

@@ -55,6 +55,10 @@ type Service struct {
 	memory  *resident.Keeper
 	holder  *Holder
 	voter   *Voter
+
+	// A pause waits for these, which include the two above.
+	holders []*Holder
+	voters  []*Voter
 }
 
 // New returns the lease holder and the voter of an agent.
@@ -73,7 +77,9 @@ func New(directory *cluster.Directory, memory *resident.Keeper) *Service {
 		Peers:     port{directory},
 		Processes: steps.NewSuspender(),
 	})
-	return &Service{cluster: directory, memory: memory, holder: holder, voter: NewVoter(steps.Root, directory.Clock)}
+	s := &Service{cluster: directory, memory: memory, holder: holder, voter: NewVoter(steps.Root, directory.Clock)}
+	s.IncludeInPause(s.holder, s.voter)
+	return s
 }
 
 // port calls through the peer port, which is opened after the components are made.
@@ -131,7 +137,7 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 	s.holder.Run(ctx)
 	if errors.Is(context.Cause(ctx), membership.ErrRemoved) {
-		s.holder.abandon()
+		s.holder.Abandon()
 	}
 	return nil
 }

@@ -291,16 +291,16 @@ func TestLateFreezeIsUndone(t *testing.T) {
 
 func TestPauseReturnsWhenPodsAreSafe(t *testing.T) {
 	scenario(t, func(w *world) {
-		w.want("a voter knows of the fence", len(w.voters["n2"].fencedHosts())+len(w.voters["n3"].fencedHosts()) > 0)
+		w.want("a voter knows of the fence", len(w.voters["n2"].FencedHosts())+len(w.voters["n3"].FencedHosts()) > 0)
 		w.want("it succeeds before the voters report the pause", w.holder.Pause(context.Background()))
 		w.pass(3 * time.Second)
-		w.want("a voter cannot know yet that its grant has arrived", len(w.voters["n2"].fencedHosts()) == 1)
+		w.want("a voter cannot know yet that its grant has arrived", len(w.voters["n2"].FencedHosts()) == 1)
 		w.cut()
-		w.want("the pods are never silent", w.pass(5*ttl) == 0 && len(w.voters["n2"].fencedHosts()) == 0)
+		w.want("the pods are never silent", w.pass(5*ttl) == 0 && len(w.voters["n2"].FencedHosts()) == 0)
 	})
 	scenario(t, func(w *world) {
 		w.cut()
-		reply := (&Service{holder: w.holder, voter: w.voters["n1"]}).pause(context.Background())
+		reply := (&Service{holders: []*Holder{w.holder}, voters: []*Voter{w.voters["n1"]}}).pause(context.Background())
 		w.want("it fails without the voters", !reply.Unfenced)
 	})
 }

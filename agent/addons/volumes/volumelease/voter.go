@@ -39,6 +39,9 @@ type answer struct {
 
 // Voter grants leases by the records that the master has stored on this host.
 type Voter struct {
+	// ReadTerms decodes a record. It may be replaced before the first call.
+	ReadTerms func(root, name string) (_ steps.Revision, _ plan.LeaseTerms, found bool)
+
 	root      string
 	clock     leasefile.Clock
 	startedAt lease.Time
@@ -61,7 +64,7 @@ type voterVolume struct {
 
 // NewVoter returns a Voter that reads the records saved below root.
 func NewVoter(root string, clock leasefile.Clock) *Voter {
-	return &Voter{root: root, clock: clock, startedAt: clock(), saving: make(chan struct{}, 1), volumes: map[string]*voterVolume{}}
+	return &Voter{ReadTerms: storage.ReadLeaseTerms, root: root, clock: clock, startedAt: clock(), saving: make(chan struct{}, 1), volumes: map[string]*voterVolume{}}
 }
 
 // reloadRecord reads the lease terms of a volume from this host's disk, if their file has changed.
@@ -79,7 +82,7 @@ func (v *Voter) reloadRecord(name string) {
 	if unchanged {
 		return
 	}
-	revision, terms, found := storage.ReadLeaseTerms(v.root, name)
+	revision, terms, found := v.ReadTerms(v.root, name)
 	if !found {
 		return
 	}
@@ -153,9 +156,9 @@ func (v *voterVolume) allows(now lease.Time, host string) bool {
 	return v.terms.Allows(host) || (v.terms.Deleted() && holder == host)
 }
 
-// fencedHosts returns the hosts to which this voter has granted a lease that has yet to end. A host stays listed for a
+// FencedHosts returns the hosts to which this voter has granted a lease that has yet to end. A host stays listed for a
 // while after it has asked for one without an end, since the answers may not have reached it.
-func (v *Voter) fencedHosts() (hosts []string) {
+func (v *Voter) FencedHosts() (hosts []string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, volume := range v.volumes {

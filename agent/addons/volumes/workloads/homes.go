@@ -64,8 +64,13 @@ func writeHomes(ctx context.Context, client storage.Kubernetes, homes map[string
 			data[key] = string(text)
 		}
 	}
-	object := map[string]any{"metadata": map[string]any{"name": homesName}, "data": data}
-	err := client.Merge(ctx, configMaps+"/"+homesName, object, nil)
+	return mergeConfigMap(ctx, client, homesName, data)
+}
+
+// mergeConfigMap sets some keys of a ConfigMap in kube-system. nil deletes one.
+func mergeConfigMap(ctx context.Context, client storage.Kubernetes, name string, data map[string]any) error {
+	object := map[string]any{"metadata": map[string]any{"name": name}, "data": data}
+	err := client.Merge(ctx, configMaps+"/"+name, object, nil)
 	if kube.IsNotFound(err) {
 		return client.Create(ctx, configMaps, object, nil)
 	}

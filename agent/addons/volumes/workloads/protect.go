@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/hostfence"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/api"
@@ -53,6 +54,16 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 		return reply, err
 	}
 	p := protector{order: order, volumes: listed.Volumes, submit: controller.Submit, refusals: &s.refusals}
+	ctx, cancel := context.WithTimeout(ctx, protectPatience)
+	defer cancel()
+	if order.Fence != nil {
+		p.fences = planFences(order, seen, services, func(host string) error { return hostfence.Check(ctx, controller.Hosts, host) })
+		p.fences.ttl = controller.Hosts.VolumeLease().TTL
+		services, _ = selectServices(judge.Services(seen), order.To) // Only the consents have changed.
+		if err := s.beginFences(ctx, controller, order, p.fences, services); err != nil {
+			return reply, err
+		}
+	}
 	reply.Protection = p.run(ctx, services)
 	if !order.DryRun {
 		reply.Text = "`relevo workloads` shows which services would survive their host"
@@ -99,6 +110,7 @@ type protector struct {
 	volumes  []api.Volume
 	submit   func(context.Context, storage.Request) (api.AppPlan, error)
 	refusals *refusals
+	fences   fencePlan
 
 	busyUntil time.Time // when it stops waiting for other work
 }
@@ -107,11 +119,10 @@ type protector struct {
 type unit struct {
 	plan   api.ServicePlan // without what differs between its services
 	digest string
+	wanted judge.Protection
 }
 
 func (p *protector) run(ctx context.Context, services []judge.Service) *api.ProtectionPlan {
-	ctx, cancel := context.WithTimeout(ctx, protectPatience)
-	defer cancel()
 	// All are planned first, as in the dry run, since the work on one record can keep another busy.
 	p.busyUntil = time.Now().Add(planPatience)
 	units := map[string]*unit{}
@@ -124,7 +135,8 @@ func (p *protector) run(ctx context.Context, services []judge.Service) *api.Prot
 			}
 		}
 	}
-	result := &api.ProtectionPlan{Services: []api.ServicePlan{}, Digest: "-"} // An empty one would agree to anything.
+	result := &api.ProtectionPlan{Services: []api.ServicePlan{}, Digest: "-" + p.fences.digest} // An empty one would agree to anything.
+	result.Fences = p.order.Fence != nil
 	p.busyUntil = time.Now().Add(protectPatience)
 	for _, u := range ordered {
 		result.Digest += u.digest
@@ -133,7 +145,7 @@ func (p *protector) run(ctx context.Context, services []judge.Service) *api.Prot
 		}
 	}
 	for _, service := range services {
-		result.Services = append(result.Services, p.describe(service, units)...)
+		result.Services = append(result.Services, p.fences.describe(service, p.describe(service, units))...)
 	}
 	return result
 }
@@ -161,7 +173,7 @@ func (p *protector) recordsOf(service judge.Service) (names []string) {
 // planUnit falls back to copies if only the automatic failover is refused.
 func (p *protector) planUnit(ctx context.Context, record string, wanted judge.Protection) *unit {
 	const dryRun = true
-	u := &unit{plan: api.ServicePlan{App: record, Action: wanted.Action, Why: wanted.Why}}
+	u := &unit{plan: api.ServicePlan{App: record, Action: wanted.Action, Why: wanted.Why}, wanted: wanted}
 	found, err := p.request(ctx, u, dryRun)
 	if err != nil && wanted.Action == api.ProtectFailover && !wanted.Upgrade {
 		u.plan.Action = api.ProtectCopy
@@ -205,11 +217,15 @@ func (p *protector) request(ctx context.Context, u *unit, dryRun bool) (api.AppP
 	if api.AppNamespace(order.To) == "" {
 		order.Verb = api.VerbAppCopy
 	}
-	if u.plan.Action == api.ProtectFailover {
-		order.App.AutoFailover = new(true)
+	if failsOver := u.plan.Action == api.ProtectFailover; failsOver || u.wanted.Unfence {
+		order.App.AutoFailover = &failsOver
+	}
+	request := storage.Request{Order: order, Admin: true} // The verb needs that role.
+	if u.wanted.Fence || u.wanted.Unfence {
+		request.WholeHost = &u.wanted.Fence
 	}
 	for ctx.Err() == nil {
-		found, err := p.submit(ctx, storage.Request{Order: order, Admin: true}) // The verb needs that role.
+		found, err := p.submit(ctx, request)
 		// Hosts that had no time to answer have refused nothing.
 		if ctx.Err() != nil && (err != nil || dryRun) {
 			break

@@ -27,10 +27,14 @@ func (s *Service) read(ctx context.Context, controller *storage.Controller) (*ju
 	if c.Controllers, err = readControllers(ctx, client); err != nil || len(c.Controllers) == 0 { // An operator is one itself.
 		return c, err
 	}
-	var podsErr, volumesErr, hostsErr, recordsErr, homesErr error
+	var podsErr, volumesErr, hostsErr, recordsErr, homesErr, consentsErr error
 	var wg sync.WaitGroup
 	wg.Go(func() { c.Pods, podsErr = readPods(ctx, client) })
-	wg.Go(func() { c.Volumes, c.Attached, volumesErr = readVolumes(ctx, client) })
+	wg.Go(func() {
+		c.Volumes, c.Attached, volumesErr = readVolumes(ctx, client)
+		s.readReplicas(ctx, client, c)
+	})
+	wg.Go(func() { c.Consents, consentsErr = readConsents(ctx, client) })
 	wg.Go(func() { c.Hosts, hostsErr = s.readHosts(ctx, client) })
 	wg.Go(func() { c.Records, recordsErr = controller.Overviews(ctx) })
 	wg.Go(func() { c.Losses = s.mover.Losses(ctx) })
@@ -43,13 +47,18 @@ func (s *Service) read(ctx context.Context, controller *storage.Controller) (*ju
 	})
 	c.Outlook = controller.Outlook()
 	wg.Wait()
+	for i, h := range c.Hosts {
+		if err := controller.CheckHostFence(h.Name); err != nil {
+			c.Hosts[i].NoFence = err.Error()
+		}
+	}
 	if ahead := s.cluster.ClockAhead(s.cluster.Config.Node); ahead != 0 { // The API server has this host's clock.
 		for _, objects := range []any{&c.Controllers, &c.Pods, &c.Hosts} {
 			sanitize.Shift(objects, -ahead)
 		}
 	}
 	c.Now = s.cluster.Now()
-	return c, cmp.Or(podsErr, volumesErr, hostsErr, recordsErr, homesErr)
+	return c, cmp.Or(podsErr, volumesErr, hostsErr, recordsErr, homesErr, consentsErr)
 }
 
 func readControllers(ctx context.Context, client storage.Kubernetes) (all []judge.Controller, err error) {

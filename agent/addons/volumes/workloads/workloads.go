@@ -2,7 +2,7 @@
 // `relevo workloads`, the status, the web UI and notifications.
 //
 // Any member takes the question. The master reads Kubernetes (read.go), only when it is asked, and package judge draws
-// the conclusions. protect.go acts on them.
+// the conclusions. protect.go acts on them, and fence.go has the hosts of some services fenced.
 package workloads
 
 import (
@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/hostfence"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/volumes"
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
@@ -50,6 +51,10 @@ type Service struct {
 	storage *storage.Service
 	volumes *volumes.Service
 	mover   *pods.Mover
+	fences  *hostfence.Service
+
+	phases                 <-chan struct{}
+	consented, podsChanged chan struct{} // wake keepFences
 
 	refusals refusals
 	query    wait.Query[*report]
@@ -66,8 +71,17 @@ type report struct {
 }
 
 // New returns the Service of an agent.
-func New(directory *cluster.Directory, store *storage.Service, claims *volumes.Service, mover *pods.Mover) *Service {
-	return &Service{cluster: directory, storage: store, volumes: claims, mover: mover}
+func New(directory *cluster.Directory, store *storage.Service, claims *volumes.Service, mover *pods.Mover, fences *hostfence.Service) *Service {
+	return &Service{
+		cluster:     directory,
+		storage:     store,
+		volumes:     claims,
+		mover:       mover,
+		fences:      fences,
+		phases:      directory.WatchPhase(),
+		consented:   make(chan struct{}, 1),
+		podsChanged: make(chan struct{}, 1),
+	}
 }
 
 // Register mounts the calls of members, and the list for people.

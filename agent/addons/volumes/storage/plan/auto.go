@@ -20,7 +20,12 @@ type AutoFailover struct {
 	MaxLoss  time.Duration `json:"max_loss"`           // a copy that lacks more waits for the owner
 	Pulled   string        `json:"pulled,omitempty"`   // the second host and the release whose images it has fetched
 	LeftFull time.Time     `json:"left_full,omitzero"` // when it last began to leave a full host
+	// WholeHost means that it moves only from a host that is fenced as a whole, so its pods need no addresses of their own.
+	WholeHost bool `json:"whole_host,omitempty"`
 }
+
+// NeedsHostFence reports whether the record has [AutoFailover.WholeHost].
+func (r *Record) NeedsHostFence() bool { return r.AutoFailover != nil && r.AutoFailover.WholeHost }
 
 // MayLeaveFullHost reports whether the workload moves by itself from a host that is too full to run it. It does so
 // once a day at most, since it may be what fills each host.

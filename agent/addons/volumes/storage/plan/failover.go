@@ -38,6 +38,7 @@ const (
 	ReasonHostNotLost     Reason = "host-not-lost"
 	ReasonLeaseHeld       Reason = "lease-held"
 	ReasonLeaseUnproven   Reason = "lease-unproven"
+	ReasonHostUnfenced    Reason = "host-unfenced"
 	ReasonLongWait        Reason = "long-wait"
 	ReasonDiskWait        Reason = "disk-wait"
 	ReasonKubeletRan      Reason = "kubelet-ran"
@@ -113,6 +114,7 @@ type Observation struct {
 	// These come with KubeletHeard.
 	NodeBoot    string // the boot that the primary's kubelet last reported
 	NodeUnheard bool   // Kubernetes has given that kubelet up
+	NodeFenced  bool   // that boot is silent for good, as a whole
 }
 
 // Forecast stands in for the facts that can be observed only after a loss.
@@ -217,15 +219,19 @@ func checkPrimaryLost(record *Record, seen Observation) Decision {
 		return checkFailedDisk(record, seen)
 	}
 	const mustBeRevoked = false // The lease is revoked only after the failover has begun.
-	expiry := checkLeaseExpired(record, seen, mustBeRevoked)
+	return checkNotReturning(checkLeaseExpired(record, seen, mustBeRevoked), seen, record.AutoFailover.longWait())
+}
+
+// checkNotReturning passes the decision about a lease on, unless its host may be back soon.
+func checkNotReturning(expiry Decision, seen Observation, patience time.Duration) Decision {
 	// Pod failover spares a host that was lost with many others, and never suspects one that has not booted.
 	mayOutwait := seen.PodFailover && !seen.Paused
-	overdue := seen.NodeUnheard && expiry.lapse.Silent >= record.AutoFailover.longWait()
+	overdue := seen.NodeUnheard && expiry.lapse.Silent >= patience
 	switch {
 	case seen.NotLost == nil:
 	case mayOutwait && (overdue || (expiry.Waits() && expiry.Reason != ReasonLeaseHeld)):
 	case mayOutwait && seen.NodeUnheard:
-		return waitFor(ReasonHostNotLost, "%w, so relevo waits %s for it", seen.NotLost, FormatDuration(record.AutoFailover.longWait()))
+		return waitFor(ReasonHostNotLost, "%w, so relevo waits %s for it", seen.NotLost, FormatDuration(patience))
 	default:
 		return Decision{Reason: ReasonHostNotLost, Err: seen.NotLost}
 	}
@@ -285,17 +291,14 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 	}
 	// Lapsed also fails if Kubernetes has a pod on the primary that the last renewal did not list. The first call omits
 	// that check, so that the pods are fetched only after the lease has expired.
-	if seen.Pods != nil && seen.KubeletHeard != nil {
+	if seen.Pods != nil && seen.KubeletHeard != nil && !seen.NodeFenced && !record.AutoFailover.WholeHost {
 		question.Pods = mayHaveStarted(seen.Pods.Value, seen.KubeletHeard.Value)
 	}
-	lapse, err := question.Lapsed()
+	expiry := checkLapsed(question)
+	lapse := expiry.lapse
 	switch {
-	case errors.Is(err, lease.ErrVolumeRestarted):
-		return waitFor(ReasonLongWait, "%w, so relevo waits %s from their start", err, FormatDuration(question.LongWait))
-	case errors.Is(err, lease.ErrVolumeHeld):
-		return Decision{Reason: ReasonLeaseHeld, Err: err}
-	case err != nil:
-		return Decision{Reason: ReasonLeaseUnproven, Err: err}
+	case expiry.Waits():
+		return expiry
 	case seen.Pods == nil:
 		return askFor(ProbePods)
 	case seen.Pods.Err != nil:
@@ -304,8 +307,10 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 		return askFor(ProbeKubeletHeard)
 	case seen.KubeletHeard.Err != nil:
 		return Decision{Reason: ReasonProbeFailed, Err: seen.KubeletHeard.Err}
-	}
-	if kubeletRanAlone(lapse, seen) {
+	case seen.NodeFenced: // That covers any pod.
+	case record.AutoFailover.WholeHost:
+		return waitFor(ReasonHostUnfenced, "%s is not fenced as a whole", record.Primary.Host)
+	case kubeletRanAlone(lapse, seen):
 		return Decision{Reason: ReasonKubeletRan, Err: kubeletRanError(record.Primary.Host)}
 	}
 	lastHeard := seen.Votes.At.Add(-lapse.Silent)
@@ -313,6 +318,20 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 		lastHeard = seen.KubeletHeard.Value
 	}
 	return Decision{LastHeard: lastHeard.UTC(), lapse: lapse}
+}
+
+// checkLapsed returns a decision with the proof that a lease has ended, or one that waits.
+func checkLapsed(question lease.VolumeQuestion) Decision {
+	lapse, err := question.Lapsed()
+	switch {
+	case errors.Is(err, lease.ErrVolumeRestarted):
+		return waitFor(ReasonLongWait, "%w, so relevo waits %s from their start", err, FormatDuration(question.LongWait))
+	case errors.Is(err, lease.ErrVolumeHeld):
+		return Decision{Reason: ReasonLeaseHeld, Err: err}
+	case err != nil:
+		return Decision{Reason: ReasonLeaseUnproven, Err: err}
+	}
+	return Decision{lapse: lapse}
 }
 
 // kubeletRanAlone reports whether the kubelet may have started pods since the agent's last renewal, above all after a

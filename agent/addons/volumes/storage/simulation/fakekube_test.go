@@ -70,7 +70,7 @@ func (w *world) control() {
 		w.Pod = &pod{UID: fmt.Sprintf("%032d", w.next()), Version: version}
 	}
 	for _, h := range w.machines {
-		if w.Pod != nil && w.Pod.Node == "" && w.admits(h.name) && !w.Off[h.name] && !h.full {
+		if w.Pod != nil && w.Pod.Node == "" && w.admits(h.name) && !w.Off[h.name] && !h.tainted && !h.full {
 			w.Pod.Node = h.name
 		}
 	}
@@ -244,8 +244,8 @@ func (k fakeKube) Pods(ctx context.Context, _, _ string) (pods []kube.Pod, err e
 				status = `{"podIPs": [{"ip": "` + p.address().String() + `"}], "conditions": [{"type": "Ready", "status": "True"}]}`
 			}
 		}
-		return json.Unmarshal(fmt.Appendf(nil, `[{"metadata": {"name": %q, "uid": %[1]q, "namespace": %q, "deletionTimestamp": %q, "creationTimestamp": %q}, "spec": {"nodeName": %q}, "status": %s}]`,
-			p.UID, folder.Namespace(appName), deleted, p.Unreported, p.Node, status), &pods)
+		return json.Unmarshal(fmt.Appendf(nil, `[{"metadata": {"name": %q, "uid": %[1]q, "namespace": %q, "deletionTimestamp": %q, "creationTimestamp": %q}, "spec": {"nodeName": %q, "hostNetwork": %v}, "status": %s}]`,
+			p.UID, folder.Namespace(appName), deleted, p.Unreported, p.Node, k.hostNetwork, status), &pods)
 	})
 	return pods, err
 }
@@ -275,7 +275,9 @@ func (w *world) setLabel(node, key string, set bool) {
 
 func (w *world) node(name string) kube.Node {
 	n := kube.Node{Name: name, Address: name, Architecture: "arm64", Memory: "1Gi", Off: w.Off[name], Unheard: w.machine(name).deadKubelet, Labels: map[string]string{"kubernetes.io/hostname": name}}
-	n.Boot = fmt.Sprint(w.machine(name).kubeletBoot)
+	n.Boot = w.machine(name).bootID(w.machine(name).kubeletBoot)
+	n.FencedBoot = w.machine(name).fencedBoot
+	n.FenceTaint = w.machine(name).tainted
 	n.Unheard = n.Unheard || w.machine(name).unseen
 	if w.machine(name).full {
 		n.Pressure = "disk space"

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing/synctest"
 	"time"
@@ -26,6 +27,7 @@ type leaseAgent struct {
 	machine *machine
 	holder  *volumelease.Holder
 	voter   *volumelease.Voter
+	whole   *fenceAgent
 	stop    func()
 }
 
@@ -50,7 +52,9 @@ func (w *world) startLeases(h *machine) {
 		cancel()
 		wg.Wait()
 	}
+	agent.whole = newFenceAgent(agent)
 	h.leases = agent
+	wg.Go(func() { agent.whole.holder.Run(ctx, true) })
 	agent.holder.Resume()
 	wg.Go(func() { agent.holder.Run(ctx) })
 	synctest.Wait()
@@ -73,6 +77,9 @@ func (w *world) Call(ctx context.Context, host, path string, in, out any) error 
 	}
 	ctx, cancel := context.WithTimeout(ctx, api.AskTimeout)
 	defer cancel()
+	if strings.HasPrefix(path, "/v1/hostfence/") {
+		return h.leases.whole.answer(ctx, in, out)
+	}
 	if path == storage.PathLeasePods {
 		return h.leases.holder.SetPods(ctx, in.(storage.FencedPods))
 	}
@@ -88,12 +95,21 @@ func (w *world) Call(ctx context.Context, host, path string, in, out any) error 
 	return convert(witness, out)
 }
 
-// PostJSON delivers a holder's renewal to a voter.
-func (a *leaseAgent) PostJSON(ctx context.Context, node, _ string, in, out any) error {
+// dial returns the agent of a voter, or nil if it cannot be reached.
+func (a *leaseAgent) dial(ctx context.Context, node string) *leaseAgent {
 	wait.For(ctx, time.Millisecond)
 	to := a.world.machine(node)
 	connected := to.state == up && (a.machine.state == up || a.machine.reachesVoters)
 	if ctx.Err() != nil || to.leases == nil || !connected && to != a.machine {
+		return nil
+	}
+	return to.leases
+}
+
+// PostJSON delivers a holder's renewal to a voter.
+func (a *leaseAgent) PostJSON(ctx context.Context, node, _ string, in, out any) error {
+	to := a.dial(ctx, node)
+	if to == nil {
 		return jobs.ErrSilent
 	}
 	for _, renewal := range in.(lease.VolumeRound).Renewals {
@@ -101,7 +117,7 @@ func (a *leaseAgent) PostJSON(ctx context.Context, node, _ string, in, out any) 
 			a.world.staleRenewals.Add(1)
 		}
 	}
-	return convert(to.leases.voter.Renew(ctx, a.machine.name, in.(lease.VolumeRound), a.world.VoterNames()), out)
+	return convert(to.voter.Renew(ctx, a.machine.name, in.(lease.VolumeRound), a.world.VoterNames()), out)
 }
 
 func (a *leaseAgent) Until(deadlines map[netip.Addr]lease.Time) error {
@@ -132,7 +148,7 @@ func (a *leaseAgent) Kill(pods []string) (left []string, _ error) {
 // silenced reports whether the kernel drops the packets of a container.
 func (w *world) silenced(c *container) bool {
 	deadline, fenced := w.machine(c.Node).fence[c.address()]
-	return fenced && deadline <= monotonic()
+	return (fenced && deadline <= monotonic()) || w.machine(c.Node).isSilent()
 }
 
 // checkOneInstance checks that no container is heard while a later one has its volume.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/addons/volumes/hostfence"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 )
 
@@ -17,6 +18,16 @@ func TestNegativeControls(t *testing.T) {
 			if got := simulateFailover(t, seed, hazard.script); !strings.HasPrefix(got, "TWO WRITERS") {
 				t.Errorf("%s, seed %d: without the step %s, want two writers, got %q", hazard.name, seed, hazard.step, got)
 			}
+		}
+	}
+}
+
+func TestNegativeControlsOfHostFence(t *testing.T) {
+	defer hostfence.SwitchOff("")
+	for name, script := range fenceHazards {
+		hostfence.SwitchOff(name)
+		if got := simulateFence(t, 0, script); !strings.HasPrefix(got, "TWO WRITERS") {
+			t.Errorf("without the %s, want two writers, got %q", name, got)
 		}
 	}
 }

@@ -73,7 +73,7 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 		o.control()
 		return api.AppPlan{}, nil
 	}
-	r := storage.Request{Order: api.Order{Verb: api.Verb("app-" + words[1]), To: words[2], App: &api.AppSpec{}}, Admin: true, Source: o.source()}
+	r := storage.Request{Order: api.Order{Verb: api.Verb("app-" + words[1]), To: words[2], App: &api.AppSpec{}}, Admin: true, Source: o.source(), WholeHost: &o.hostNetwork}
 	if words[0] == "volume" || o.isNamespace() && r.To == appName {
 		r.To, r.Source = api.NamespaceApp(strings.Replace(r.To, "/", ".", 1)), nil
 		r.Verb = cmp.Or(volumeVerbs[words[1]], r.Verb)
@@ -137,6 +137,7 @@ func (o *operator) set(h *machine, state hostState) {
 		o.crashLeases(h)
 		os.Remove(h.leaseFile())
 		h.fence = nil
+		h.whole = wholeFence{}
 		h.boots++
 		o.kill(func(c *container) bool { return c.Node == h.name })
 	}

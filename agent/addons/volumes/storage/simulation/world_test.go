@@ -23,6 +23,7 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/addons/volumes/apps"
 	"relevo.dev/relevo/agent/addons/volumes/apps/folder"
+	"relevo.dev/relevo/agent/addons/volumes/hostfence"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
@@ -85,6 +86,7 @@ type machine struct {
 	kubeletBoot   int  // as its kubelet last reported it
 	diskHangs     bool // no step ends
 	tags          map[string]string
+	machineFence
 }
 
 // container has mounted the data, and follows the directory wherever that is moved.
@@ -117,6 +119,7 @@ type world struct {
 	service  *storage.Service
 	endTerm  func()
 	leaseTTL time.Duration // 0 = the default
+	worldFences
 
 	staleRenewals atomic.Int32 // which say that the copy is too old
 
@@ -185,6 +188,7 @@ func (w *world) beginTerm(master *machine) {
 	}
 	wg.Go(func() { w.service.RunController(ctx, claimsKube{fakeKube{w}}, "10.0.0.1") })
 	synctest.Wait()
+	w.keepFences(ctx, &wg)
 }
 
 func (w *world) next() int {
@@ -245,6 +249,7 @@ func (w *world) passBriefly(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 	w.checkOneInstance()
+	w.checkSharedStorage()
 }
 
 func (w *world) kill(selected func(*container) bool) {
@@ -255,7 +260,7 @@ func (w *world) kill(selected func(*container) bool) {
 func (w *world) runKubelets() {
 	connected := func(node string) bool {
 		h := w.machine(node)
-		return (h.state == up || h.state == left) && !h.deadKubelet && !h.diskHangs
+		return (h.state == up || h.state == left) && !h.deadKubelet && !h.diskHangs && !h.isSilent()
 	}
 	p := w.Pod
 	w.kill(func(c *container) bool {
@@ -369,6 +374,10 @@ func (w *world) Ask(ctx context.Context, host, name string, args, result any) er
 	}
 	if h := w.machine(host); name == steps.Store && (h.storeFails || h.storeDelay > 0 && !wait.For(ctx, h.storeDelay)) {
 		return errors.New("input/output error")
+	}
+	if name == hostfence.Prepare {
+		w.machine(host).whole.prepared = true
+		return nil
 	}
 	return w.runStep(ctx, w.machine(host), name, args.(steps.Args), result)
 }

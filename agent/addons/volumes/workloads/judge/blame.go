@@ -243,7 +243,8 @@ func (w workload) resultsFrom(pod Pod, loss api.HostLoss) bool {
 	}
 	// `relevo lost` has pods replaced, and may be typed hours later. But only a Deployment tells that from a restart.
 	mayBeRestart := w.lastServed().IsZero() && w.cluster.Now.Sub(pod.Created) < startTime
-	return w.cluster.hostNamed(loss.Node).Node.Off && !mayBeRestart && !w.lastMove().At.After(loss.At)
+	node := w.cluster.hostNamed(loss.Node).Node
+	return (node.Off || node.FenceTaint) && !mayBeRestart && !w.lastMove().At.After(loss.At)
 }
 
 // servedAt reports whether the workload had a ready pod on a host when that was lost.

@@ -32,8 +32,8 @@ func (w workload) findEdits(pod Pod, h Host, users claims.Consumers, hasData boo
 		}
 		add(api.EditHostPath, text+" (if all hosts have the same there, annotate its pod with "+podspec.HostPathsShared+"=true instead)", commands...)
 	}
-	if w.mountsNFSOf(pod, h) {
-		add(api.EditNFS, "serve its NFS volume from another machine than "+h.Name+", or move that data to a local claim")
+	if w.whyLosesStorage(pod, h) != "" {
+		add(api.EditNFS, "serve its network volume from another machine than "+h.Name+", or move that data to a local claim")
 	}
 	for _, needed := range users.Templates().Needs().Paths {
 		if needed.Device {
@@ -43,8 +43,8 @@ func (w workload) findEdits(pod Pod, h Host, users claims.Consumers, hasData boo
 	if why := w.whyPinnedEverywhere(users, h); why != "" {
 		add(api.EditPin, why+": remove that, or let it allow a second host", w.unpinCommands()...)
 	}
-	if why := users.Templates().WhyUnfenceable(); why != "" && hasData {
-		add(api.EditHostNetwork, why)
+	if why := users.Templates().WhyUnfenceable(); why != "" && hasData && w.consent() == "" {
+		add(api.EditHostNetwork, why+w.offerFence())
 	}
 	if len(edits) > 0 {
 		return edits

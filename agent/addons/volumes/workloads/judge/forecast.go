@@ -24,8 +24,8 @@ func (w workload) forecast(relevant []Pod, spread bool) api.Forecast {
 	f := api.Forecast{Outcome: api.OutcomeContinues}
 	for _, pod := range relevant {
 		h := w.hostOf(pod)
-		if w.mountsNFSOf(pod, h) {
-			return staysDown(h.Name + " is its NFS server")
+		if why := w.whyLosesStorage(pod, h); why != "" && !slices.ContainsFunc(relevant, func(other Pod) bool { return w.whyLosesStorage(other, h) == "" }) {
+			return staysDown(why)
 		}
 		if why := w.cluster.Outlook.WhyNoMaster(h.Name); why != "" && f.Risks == nil {
 			f.Risks = []string{why + ", so requests would still be sent to its pod on that host"}
@@ -75,7 +75,7 @@ func (w workload) situationOn(pod Pod, h Host) (s plan.Situation) {
 	} else if why := cmp.Or(w.whyNeedsDevice(), w.whyNowhereElse(pod, h)); why != "" {
 		s.Replacement = staysDown(why)
 	} else {
-		s.Replacement = w.forecastReplacement(pod, h)
+		s.Replacement = w.withFence(w.forecastReplacement(pod, h), pod, h)
 	}
 	if s.Fault == plan.NoFault { // Otherwise the record's view counts, as in the other outputs.
 		if s.Failover != nil && s.Host.Node != h.Node.Name { // Its data has left that host already.
@@ -91,9 +91,7 @@ func (w workload) situationOn(pod Pod, h Host) (s plan.Situation) {
 		}
 	}
 	s.Uncopied = w.whyUncopied(pod)
-	if w.mountsNFSOf(pod, h) {
-		s.Tied = h.Name + " is its NFS server"
-	}
+	s.Tied = w.whyLosesStorage(pod, h)
 	s.NoMaster = w.cluster.Outlook.WhyNoMaster(h.Name)
 	return s
 }
@@ -126,16 +124,6 @@ func (w workload) whyUncopied(pod Pod) string {
 		return "no copy has the hostPath " + strings.Join(paths, ", ")
 	}
 	return ""
-}
-
-// mountsNFSOf reports whether a pod mounts a directory that a host exports.
-func (w workload) mountsNFSOf(pod Pod, h Host) bool {
-	isHost := func(server string) bool {
-		name, _, _ := strings.Cut(server, ".")
-		return server != "" && (server == h.Node.Address || name == h.Name)
-	}
-	return slices.ContainsFunc(w.volumesOf(pod.Spec), func(v Volume) bool { return isHost(v.server) }) ||
-		slices.ContainsFunc(sourcesOf(pod.Spec, "nfs"), func(s source) bool { return isHost(s.Server) })
 }
 
 // recordSituation returns the situation of the workload's record. Until the host with the copy has been examined,

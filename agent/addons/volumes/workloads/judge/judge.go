@@ -9,6 +9,7 @@
 //	hostpath.go  whether it has left its data behind
 //	ingress.go   how clients reach it, and whether they can
 //	protect.go   what relevo can do to make it survive
+//	fence.go     whether the fence of its host would help, and which hosts have network storage
 //	edit.go      what only its owner can do
 package judge
 
@@ -38,8 +39,10 @@ type Cluster struct {
 	Losses      []api.HostLoss // newest first
 	Outlook     pods.Outlook
 	Network     Network
-	Homes       map[string]Home   // by [Service.Key]
-	Refusals    map[string]string // likewise: why its protection was refused lately
+	Homes       map[string]Home    // by [Service.Key]
+	Refusals    map[string]string  // likewise: why its protection was refused lately
+	Consents    map[string]Consent // likewise
+	Replicas    []Replica
 }
 
 // hostNamed prefers a member to the Node of its predecessor. It returns the zero value for a host without a Node.
@@ -64,6 +67,7 @@ type Host struct {
 	Excused   bool      // it was shut down or reboots, and is not overdue
 	Changed   time.Time // when its agent last came or went
 	LastHeard time.Time // when its kubelet last renewed its lease; read only if it is in doubt
+	NoFence   string    // why it would not be fenced after its loss
 }
 
 func (h Host) hostname() string { return cmp.Or(h.Node.Labels[hostnameLabel], h.Node.Name) }

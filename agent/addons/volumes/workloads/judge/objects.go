@@ -186,6 +186,8 @@ func byAge(a, b Pod) int { return a.Created.Compare(b.Created) }
 type Volume struct {
 	claims.Volume
 	server   string // of NFS
+	portal   string // of iSCSI, without the port
+	longhorn string // its name there
 	released bool   // its claim is gone, and another may have that name
 }
 
@@ -193,13 +195,21 @@ type Volume struct {
 func (v *Volume) UnmarshalJSON(text []byte) error {
 	var rest struct {
 		Spec struct {
-			NFS source
-			CSI struct{ VolumeAttributes source }
+			NFS   source
+			ISCSI struct{ TargetPortal string }
+			CSI   struct {
+				Driver, VolumeHandle string
+				VolumeAttributes     source
+			}
 		}
 		Status struct{ Phase string }
 	}
 	err := errors.Join(json.Unmarshal(text, &v.Volume), json.Unmarshal(text, &rest))
 	v.server = cmp.Or(rest.Spec.NFS.Server, rest.Spec.CSI.VolumeAttributes.Server)
+	v.portal, _, _ = strings.Cut(rest.Spec.ISCSI.TargetPortal, ":")
+	if rest.Spec.CSI.Driver == "driver.longhorn.io" {
+		v.longhorn = rest.Spec.CSI.VolumeHandle
+	}
 	v.released = rest.Status.Phase == "Released" || rest.Status.Phase == "Failed"
 	return err
 }

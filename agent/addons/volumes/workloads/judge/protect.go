@@ -23,6 +23,10 @@ type Protection struct {
 	// Upgrade means that it has its copies, and only the automatic failover is new.
 	Upgrade bool
 	Edit    *api.Edit
+
+	Fence   bool   // its owner has agreed to a fence, and that helps
+	NoFence string // why its host would get none
+	Unfence bool   // its record relies on a fence that it is not to have
 }
 
 // addProtection decides how a workload could survive, and advises that.
@@ -73,6 +77,7 @@ func (w workload) decideProtection(s api.WorkloadStatus, pod Pod) Protection {
 		p.Edit = w.joinEdits(edits)
 	}
 	if !hasData {
+		w.chooseFence(&p, pod, h)
 		return p
 	}
 	if why := w.whyUnprotectable(volumes, h); why != "" {
@@ -82,19 +87,33 @@ func (w workload) decideProtection(s api.WorkloadStatus, pod Pod) Protection {
 	p.Split = w.record != nil && api.AppService(w.record.Record.Name) == "" && len(p.Claims) > 0 &&
 		slices.ContainsFunc(w.record.Record.ClaimNames(), func(claim string) bool { return !slices.Contains(shared, claim) })
 	p.Upgrade = !p.Split && w.record != nil && !slices.ContainsFunc(volumes, func(v Volume) bool { return !v.IsProtected() })
+	p.Fence = w.consent() != "" && (users.Templates().WhyUnfenceable() != "" || w.usesNetworkStorage(pod))
+	p.Unfence = w.record != nil && w.record.Record.NeedsHostFence() && !w.recordHasConsent()
+	if p.Fence {
+		p.NoFence = cmp.Or(w.whyFenceRefused(h), w.cluster.whyNoFailover())
+	}
 	w.chooseAction(&p, h, edits)
+	p.Fence = p.Fence && !hasEdit(edits, api.EditHostPath, api.EditPin, api.EditNFS)
 	return p
+}
+
+func hasEdit(edits []api.Edit, codes ...api.EditCode) bool {
+	return slices.ContainsFunc(edits, func(e api.Edit) bool { return slices.Contains(codes, e.Code) })
 }
 
 // chooseAction completes the protection of a workload whose data relevo can copy.
 func (w workload) chooseAction(p *Protection, h Host, edits []api.Edit) {
-	needs := func(codes ...api.EditCode) bool {
-		return slices.ContainsFunc(edits, func(e api.Edit) bool { return slices.Contains(codes, e.Code) })
-	}
+	needs := func(codes ...api.EditCode) bool { return hasEdit(edits, codes...) }
 	whyManual := w.cluster.whyNoFailover()
 	// A device may be plugged into the second host at any time, so it does not count here.
 	failsOver := whyManual == "" && !needs(api.EditHostPath, api.EditPin, api.EditHostNetwork, api.EditNFS)
 	switch whyNoCopy := w.cluster.whyNoCopy(h); {
+	case p.Unfence && !failsOver:
+		p.Action = api.ProtectCopy
+		p.Outcome = api.OutcomeWaits
+	case p.Unfence, p.Upgrade && p.Fence && failsOver && !w.record.Record.NeedsHostFence():
+		p.Action = api.ProtectFailover
+		p.Outcome = api.OutcomeMoves
 	case p.Upgrade && w.record.Record.AutoFailover != nil:
 		return
 	case p.Upgrade && !failsOver:

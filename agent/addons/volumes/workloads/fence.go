@@ -1,0 +1,234 @@
+package workloads
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/hostfence"
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// consentsName is the ConfigMap that has a [judge.Consent] for some [judge.Service.Key].
+const consentsName = "relevo-fenced-services"
+
+const (
+	// demandPause lies between two readings of all pods, which change in bursts.
+	demandPause = 5 * time.Second
+	// demandAge limits how long a change goes unnoticed that touches no pod, such as a failed replica.
+	demandAge = 5 * time.Minute
+	// fencePatience is how long `protect` waits for the hosts' leases.
+	fencePatience = time.Minute
+)
+
+func readConsents(ctx context.Context, client storage.Kubernetes) (map[string]judge.Consent, error) {
+	var stored struct{ Data map[string]judge.Consent }
+	err := client.Get(ctx, configMaps+"/"+consentsName, &stored)
+	return stored.Data, err
+}
+
+// readReplicas asks Longhorn, if a volume is from there. Without its answer the rest is still of use.
+func (s *Service) readReplicas(ctx context.Context, client storage.Kubernetes, c *judge.Cluster) {
+	if !slices.ContainsFunc(c.Volumes, judge.Volume.OnLonghorn) {
+		return
+	}
+	if err := client.Get(ctx, "/apis/longhorn.io/v1beta2/replicas"+fromCache, &struct{ Items any }{&c.Replicas}); err != nil {
+		s.cluster.WarnOnce("cannot read which hosts have the replicas of Longhorn", err)
+	}
+}
+
+// Run has the fences follow their services whenever this host is the master, until ctx ends.
+func (s *Service) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		switch controller := s.storage.Controller(); {
+		case s.cluster.Simulated || s.cluster.Phase() != lease.Master:
+			wait.On(ctx, s.phases)
+		case controller == nil || controller.Context().Err() != nil:
+			wait.For(ctx, time.Second/2)
+		default:
+			s.keepFences(controller.Context(), controller)
+		}
+	}
+	return nil
+}
+
+// keepFences tells a keeper which hosts need a fence. Without any consent it sleeps until there is one.
+func (s *Service) keepFences(ctx context.Context, controller *storage.Controller) {
+	keeper := hostfence.NewKeeper(controller, s.cluster.Log)
+	defer keeper.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	watchPods := sync.OnceFunc(func() { wg.Go(func() { controller.Kube.WakeOnChange(ctx, "/api/v1/pods", s.podsChanged) }) })
+	used := s.fences.InUse() // A restore of the cluster may have taken the consents away, and left the leases.
+	backoff := wait.Backoff{First: time.Second, Longest: time.Minute}
+	for ctx.Err() == nil {
+		consents, err := readConsents(ctx, controller.Kube)
+		used = used || len(consents) > 0
+		if err == nil && used {
+			err = s.demandFences(ctx, controller.Kube, keeper, consents)
+		}
+		switch {
+		case err != nil:
+			s.cluster.Log.Debug("cannot read which hosts need a fence", "err", err)
+			wait.ForOr(ctx, backoff.Next(), s.consented)
+			continue
+		case len(consents) == 0:
+			wait.On(ctx, s.consented)
+		default:
+			watchPods()
+			wait.ForOr(ctx, demandPause, s.consented)
+			wait.ForOr(ctx, demandAge, s.podsChanged)
+		}
+		backoff.Reset()
+	}
+}
+
+func (s *Service) demandFences(ctx context.Context, client storage.Kubernetes, keeper *hostfence.Keeper, consents map[string]judge.Consent) (err error) {
+	c := &judge.Cluster{Consents: consents}
+	if c.Hosts, err = s.readHosts(ctx, client); err != nil {
+		return err
+	}
+	if c.Pods, err = readPods(ctx, client); err != nil {
+		return err
+	}
+	if c.Volumes, _, err = readVolumes(ctx, client); err != nil {
+		return err
+	}
+	s.readReplicas(ctx, client, c)
+	wanted := judge.FencedHosts(c)
+	var demands []hostfence.Demand
+	for _, h := range c.Hosts {
+		if h.Member {
+			demands = append(demands, hostfence.Demand{Host: h.Name, Node: h.Node.Name, Wanted: wanted[h.Name]})
+		}
+	}
+	keeper.Want(demands)
+	return nil
+}
+
+// fencePlan is the part of an order that changes consents. The zero value changes none.
+type fencePlan struct {
+	changes map[string]judge.Consent // by key; "" withdraws it
+	refused map[string]string        // by key
+	digest  string
+	ttl     time.Duration
+}
+
+// planFences decides which of some services get or lose a fence, and leaves their consents in seen. check asks a host.
+func planFences(order api.Order, seen *judge.Cluster, selected []judge.Service, check func(host string) error) fencePlan {
+	p := fencePlan{changes: map[string]judge.Consent{}, refused: map[string]string{}}
+	var consent judge.Consent
+	if *order.Fence && order.Force {
+		consent = judge.Insisted
+	} else if *order.Fence {
+		consent = judge.Agreed
+	}
+	before := seen.Consents
+	assume := func() {
+		seen.Consents = map[string]judge.Consent{}
+		maps.Copy(seen.Consents, before)
+		maps.Copy(seen.Consents, p.changes)
+	}
+	for _, service := range selected {
+		if had := before[service.Key]; had != consent && (had == "" || consent != judge.Agreed) {
+			p.changes[service.Key] = consent
+		}
+	}
+	assume()
+	obstacles := map[string]string{} // by host
+	for _, service := range judge.Services(seen) {
+		if consent == "" || !slices.ContainsFunc(selected, func(s judge.Service) bool { return s.Key == service.Key }) {
+			continue
+		}
+		if !service.Protection.Fence {
+			delete(p.changes, service.Key)
+			continue
+		}
+		host := service.Hosts[0]
+		if _, asked := obstacles[host]; !asked && service.Protection.NoFence == "" {
+			obstacles[host] = ""
+			if err := check(host); err != nil {
+				obstacles[host] = host + " cannot be fenced: " + err.Error()
+			}
+		}
+		if why := cmp.Or(service.Protection.NoFence, obstacles[host]); why != "" {
+			p.refused[service.Key] = why
+			delete(p.changes, service.Key)
+		}
+	}
+	assume()
+	sum := sha256.Sum256(fmt.Append(nil, p.changes))
+	p.digest = fmt.Sprintf("%x-", sum[:4])
+	return p
+}
+
+// beginFences stores the consents of a plan, and waits for the leases of the hosts.
+func (s *Service) beginFences(ctx context.Context, controller *storage.Controller, order api.Order, p fencePlan, services []judge.Service) error {
+	if order.DryRun || len(p.changes) == 0 {
+		return nil
+	}
+	if order.Digest != "" && !strings.Contains(order.Digest, p.digest) {
+		return fmt.Errorf("nothing was begun, since %s", whyOutdated)
+	}
+	data := map[string]any{}
+	for key, consent := range p.changes {
+		data[key] = nil
+		if consent != "" {
+			data[key] = consent
+		}
+	}
+	if err := mergeConfigMap(ctx, controller.Kube, consentsName, data); err != nil {
+		return fmt.Errorf("store which services have a fence: %w", err)
+	}
+	wait.Wake(s.consented)
+	wait.Wake(s.podsChanged)
+	ctx, cancel := context.WithTimeout(ctx, fencePatience)
+	defer cancel()
+	for _, service := range services {
+		if p.changes[service.Key] == "" {
+			continue
+		}
+		for controller.CheckHostFence(service.Hosts[0]) != nil && wait.For(ctx, time.Second/4) {
+		}
+		if err := controller.CheckHostFence(service.Hosts[0]); err != nil {
+			p.refused[service.Key] = err.Error() + "; relevo keeps trying until you type " + api.ProtectCommand(service.Title+" --fence=false")
+		}
+	}
+	return nil
+}
+
+// describe adds the change of a service's fence to its lines in the plan.
+func (p fencePlan) describe(service judge.Service, lines []api.ServicePlan) []api.ServicePlan {
+	line := api.ServicePlan{Title: service.Title, Outcome: lines[0].Outcome, Edit: lines[0].Edit}
+	consent, changes := p.changes[service.Key]
+	switch {
+	case p.refused[service.Key] != "":
+		line.Action = api.ProtectRefused
+		line.Why = p.refused[service.Key]
+	case !changes:
+		return lines
+	case consent == "":
+		line.Action = api.ProtectUnfence
+	default:
+		line.Action = api.ProtectFence
+		line.Host = service.Hosts[0]
+		line.Price = []string{
+			fmt.Sprintf("whichever host runs it falls silent as a whole, with all its other services, when it cannot reach most voters for %.0f s; only relevo and SSH still answer", p.ttl.Seconds()),
+			"once that host counts as lost, all its pods are deleted, so one with a hostPath may start empty elsewhere; the host reboots when it returns, and drops what it had not written to the network",
+		}
+		if lines[0].Action == api.ProtectNothing {
+			line.Outcome = api.OutcomeMoves
+		}
+	}
+	return append(slices.DeleteFunc(lines, func(l api.ServicePlan) bool { return l.Action == api.ProtectNothing }), line)
+}
