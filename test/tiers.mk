@@ -142,7 +142,7 @@ test-arm: ## an emulated ARMv6 and an ARMv7 board boot, install the package, joi
 test-machine: FORMAT = testname
 test-machine: ## an emulated Debian 13 is master and host of a volume, and runs labs in cgroup v2 (root)
 	$(as_root)
-	@$(call gotest,$@) -tags e2e,booted -p 1 -timeout 2h -run '^TestMachine' ./test/hosts ./test/e2e
+	@$(call gotest,$@) -tags e2e,booted -p 1 -timeout 3h -run '^TestMachine' ./test/hosts ./test/e2e
 	@$(call verdict,$@)
 
 nemesis disks: FORMAT = standard-verbose

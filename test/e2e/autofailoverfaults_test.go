@@ -67,15 +67,19 @@ func (l *autoLab) secondFaults() (all []plannedFault) {
 			all = append(all, plannedFault{slowFault: f, role: role})
 		}
 	}
-	deletePod := func(ctx context.Context, _ victim) error {
-		pods := l.dynamicClient(hosts.VIP, l.lab, 5*time.Second).Resource(schema.GroupVersionResource{Version: "v1", Resource: "pods"})
-		return asCommand(pods.Namespace("wiki").Delete(ctx, "wiki-0", metav1.DeleteOptions{}))
-	}
+	deletePod := l.deletePodFault("wiki", "wiki-0")
 	return append(all, slices.Repeat([]plannedFault{
 		{slowFault: slowFault{name: "power cut", hits: hitsPower, cause: cutPower}, role: onMaster},
 		{slowFault: slowFault{name: "pod deleted", cause: deletePod, onset: 3 * time.Second}, role: onHost},
 		{slowFault: slowFault{name: "firewall flush", cause: scriptFault("nft flush ruleset")}, role: onHost},
 	}, 4)...)
+}
+
+func (l *autoLab) deletePodFault(namespace, name string) func(context.Context, victim) error {
+	return func(ctx context.Context, _ victim) error {
+		pods := l.dynamicClient(hosts.VIP, l.lab, 5*time.Second).Resource(schema.GroupVersionResource{Version: "v1", Resource: "pods"})
+		return asCommand(pods.Namespace(namespace).Delete(ctx, name, metav1.DeleteOptions{}))
+	}
 }
 
 // healing is the moment from which the end of a round's faults is counted.
@@ -218,7 +222,7 @@ func (l *autoLab) playRound(t *testing.T, plan autoRound, result *autoResult) {
 			t.Error(err)
 		}
 	}()
-	result.notes = l.causeRound(t, plan, before)
+	result.notes = l.causeRound(t, plan, before, l.waitHealing)
 	result.advised = l.waitOrFollowAdvice(t)
 	l.voter().insists(t, "volume copy wiki --accept-loss")
 	result.moved = l.waitArmed(t).host != before.host
@@ -228,7 +232,7 @@ func (l *autoLab) playRound(t *testing.T, plan autoRound, result *autoResult) {
 }
 
 // causeRound returns when the faults are healed, with notes on how it went.
-func (l *autoLab) causeRound(t *testing.T, plan autoRound, roles autoRoles) (notes string) {
+func (l *autoLab) causeRound(t *testing.T, plan autoRound, roles autoRoles, waitHealing func(context.Context, healing, autoRoles, time.Time) bool) (notes string) {
 	ctx, byRole, begin := within(t, 5*time.Minute), roles.byName(), time.Now()
 	faults := []plannedFault{plan.loss, plan.other}
 	errs := make([]error, len(faults))
@@ -255,13 +259,13 @@ func (l *autoLab) causeRound(t *testing.T, plan autoRound, roles autoRoles) (not
 	if plan.allowsMove() {
 		patience = 5 * l.lease
 	}
-	if l.waitHealing(within(t, patience), plan.heal, roles, begin) {
+	if waitHealing(within(t, patience), plan.heal, roles, begin) {
 		l.sleep(t, plan.healAfter)
 	} else {
 		notes = "healed without it"
 		if plan.allowsMove() { // The log has to tell why.
 			roles.second.says(t, "status")
-			roles.second.says(t, "volume wiki")
+			roles.second.says(t, "workloads")
 		}
 	}
 	running.Wait()

@@ -173,7 +173,7 @@ func (h *Host) restartContainer() (*exec.Cmd, error) {
 			return nil, err
 		}
 	}
-	if h.lab.opts.realK3s() { // flannel's interfaces and rules do not outlive a boot
+	if h.lab.opts.realK3s() || h.lab.opts.NAS { // interfaces, rules and sockets do not outlive a boot
 		if err := h.addLink(context.Background()); err != nil {
 			return nil, err
 		}
@@ -195,6 +195,9 @@ func (h *Host) container() (*exec.Cmd, error) {
 			return nil, err
 		}
 		c.Args = append(c.Args, "--bind="+dir+":/var/lib/containerd")
+	}
+	if h.Name == "nas" && h.lab.opts.Machine != "" { // An NFS server opens files by their handles.
+		c.Args = append(c.Args, "--system-call-filter=open_by_handle_at")
 	}
 	if h.lab.opts.needsNodeBoot() {
 		c.Args = append(c.Args, "--system-call-filter=bpf", nodeBoot)
@@ -220,11 +223,16 @@ func (h *Host) kill() error {
 		err = h.cutCard() // first, because the end of a container syncs the disk below its overlay
 	}
 	err = errors.Join(err, h.writeCgroup("cgroup.kill", "1"))
-	if h.lab.opts.Apps { // In cgroup v1 a pod that is paused for a copy dies only when it is thawed.
+	h.ThawPods()
+	return err
+}
+
+// ThawPods lets a host end that is going down. In cgroup v1 a frozen pod dies only when it is thawed.
+func (h *Host) ThawPods() {
+	if h.lab.opts.Apps {
 		const thaw = `find /sys/fs/cgroup/freezer/rlv-*-"$0" -name freezer.state -exec sh -c 'for f; do echo THAWED >"$f"; done' sh {} +`
 		_ = exec.Command("sh", "-c", thaw, h.machineID).Run() // It may have had no pod.
 	}
-	return err
 }
 
 // waitDead waits until no process of the host is left, and removes its network.

@@ -55,6 +55,8 @@ type Options struct {
 	Charts bool
 	// Ingress adds the images Traefik, DNSServer and ServiceLB to the registry of Apps, and lets pods have host ports.
 	Ingress bool
+	// NAS adds to Apps with the stand-in of k3s what AddNAS needs, and lets pods mount its directory as an NFS volume.
+	NAS bool
 	// Machine names a host that is no container, but an emulated PC with Debian 13, its kernel and NetworkManager. From
 	// its first boot on only commands reach its files and its network, and its journal is on its console.
 	Machine string
@@ -148,6 +150,12 @@ func Image(ctx context.Context, o Options) (string, error) {
 		return k3sLayer.on(ctx, o.Out, base)
 	case o.Apps && o.K3s:
 		base, err = appsLayer(ctx, o.Out, base)
+		if err == nil && o.NAS && o.Machine != "" {
+			base, err = ganeshaLayer.on(ctx, o.Out, base)
+		}
+		if err == nil && o.NAS {
+			base, err = nasLayer.on(ctx, o.Out, base)
+		}
 		programs, errKube := kubeLayer(ctx, o.Out)
 		return programs + ":" + base, errors.Join(err, errKube)
 	case o.Apps:

@@ -3,6 +3,7 @@
 set -e
 cd "$1/root"
 for layer in $(echo "$2" | tr : ' '); do
+	[ -d "$layer/usr/local" ] || continue
 	tar -C "$layer" -c --exclude=kubeadm --exclude='kube-*.tar' --exclude=etcd.tar usr/local | tar -x --skip-old-files
 done
 mkdir -p opt/cni

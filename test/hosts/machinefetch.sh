@@ -3,7 +3,7 @@
 set -e
 mmdebstrap --variant=minbase --include="$3" \
 	--include=linux-image-amd64,udev,e2fsprogs,network-manager,openssh-server \
-	--include=containerd,runc,containernetworking-plugins,iptables,conntrack,rsync \
+	--include=containerd,runc,containernetworking-plugins,iptables,conntrack,rsync,nfs-common \
 	--include=systemd-container,mmdebstrap \
 	--dpkgopt=force-unsafe-io --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
 	--setup-hook='cd "$1"; mkdir -p etc/initramfs-tools/conf.d usr/share/initramfs-tools/modules.d

@@ -31,7 +31,7 @@ func main() {
 func prepare(ctx context.Context) (path []string, err error) {
 	g, ctx := errgroup.WithContext(ctx)
 	out := os.Stderr
-	for _, o := range []hosts.Options{{Kube: true}, {Kubeadm: true}, {K3s: true, Apps: true}} {
+	for _, o := range []hosts.Options{{Kube: true}, {Kubeadm: true}, {K3s: true, Apps: true, NAS: true}} {
 		o.Out = out
 		g.Go(func() error { _, err := hosts.Image(ctx, o); return err })
 	}
