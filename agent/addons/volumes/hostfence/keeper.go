@@ -145,8 +145,12 @@ func (g *guard) run(ctx context.Context) {
 
 // surroundings changes with all that calls for a check. It takes no request.
 func (g *guard) surroundings() string {
-	member, _ := g.Hosts.Member(g.host)
-	return fmt.Sprint(*g.demand.Load(), member.Status, member.Tags[cluster.TagProcess], g.Hosts.VoterNames(), g.Hosts.Paused())
+	text := fmt.Sprint(*g.demand.Load(), g.Hosts.Paused())
+	for _, name := range append([]string{g.host}, g.Hosts.VoterNames()...) {
+		member, _ := g.Hosts.Member(name)
+		text += fmt.Sprintln(name, g.Hosts.Alive(name), member.Tags[cluster.TagProcess])
+	}
+	return text
 }
 
 // awaitChange reports whether the surroundings have changed within a time. A new voter needs its record well within a lease.
@@ -219,7 +223,25 @@ func (g *guard) tend(ctx context.Context, node kube.Node, status Status, wanted 
 	if node.Boot != status.Boot {
 		return errors.New("its kubelet has not reported since the boot")
 	}
-	return nil
+	return checkWitnesses(g.host, votes)
+}
+
+// checkWitnesses fails if the loss of a host could not be proven because a voter has yet to hear it renew its lease.
+func checkWitnesses(host string, votes *plan.Votes) (err error) {
+	knowing := 0
+	for _, voter := range votes.Voters {
+		switch witness, answers := votes.Witnesses[voter]; {
+		case voter == host || !answers:
+		case witness.TTL == 0 || witness.Endless:
+			err = fmt.Errorf("the voter %s has yet to hear of its lease", voter)
+		default:
+			knowing++
+		}
+	}
+	if 2*knowing > len(votes.Voters) {
+		return nil
+	}
+	return err
 }
 
 // prepare runs that step. It is slow to repeat one that has failed, since each run writes to the host's journal.

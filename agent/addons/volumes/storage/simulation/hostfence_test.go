@@ -250,6 +250,25 @@ var fenceScenarios = map[string]func(*operator, *machine){
 			o.violate("n2 was not silent, or its pod was restarted")
 		}
 	},
+	"a voter returns that was off when the lease began": func(o *operator, n2 *machine) {
+		n3 := o.machine("n3")
+		o.set(n3, poweredOff)
+		os.RemoveAll(n3.run + "/host-leases")
+		o.live(35 * time.Second)
+		n2.missesVoter = "n3"
+		o.set(n3, up)
+		if o.live(3 * time.Second); o.service.Controller().CheckHostFence("n2") == nil {
+			o.violate("the fence counts as ready, although n3 could prove nothing")
+		}
+		n2.missesVoter = ""
+		o.live(6 * time.Second)
+		o.set(n2, poweredOff)
+		if o.live(3 * time.Minute); !n2.tainted {
+			o.violate("n2 is not fenced")
+		}
+		o.set(n2, up)
+		o.expectArmed("n3", 1)
+	},
 	"its agent stops": func(o *operator, n2 *machine) {
 		n2.leases.whole.holder.Leave(o.t.Context())
 		o.crashLeases(n2)
