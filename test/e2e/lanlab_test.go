@@ -63,7 +63,7 @@ func serveLAN(c *cluster, components ...string) *lanLab {
 	c.kube, err = n1.K3sAdmin(within(t, 10*time.Second))
 	ok(t, err)
 
-	// On a test host with a real k3s, the scopes of ServiceLB's containers can hold a shutdown up for systemd's 90 s.
+	// On a test host the scopes of ServiceLB's containers can hold a shutdown up for systemd's 90 s.
 	c.each(t, `d=/etc/systemd/system/cri-containerd-.scope.d; mkdir -p $d; printf '[Scope]\nTimeoutStopSec=5\n' >$d/stop.conf; systemctl daemon-reload`)
 	l := &lanLab{podLab: &podLab{cluster: c}}
 	l.pods = 2 * len(components) // one on each candidate
