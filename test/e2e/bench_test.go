@@ -62,7 +62,7 @@ func TestBench(t *testing.T) {
 	const failoverTitle = "Failover: power cut of the master"
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
-		{"Headline figures", b.headlines},
+		{"Headline figures", b.headlines}, {"Where the time of a failover goes", nil},
 		{"Method of the headline figures", nil}, {"Pods under packet loss", b.packetLoss},
 		{"Everyday events on slow hosts", b.everyday}, {"A lease of 3 s", nil}, {"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
