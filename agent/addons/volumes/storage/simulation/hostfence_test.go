@@ -298,6 +298,10 @@ var fenceScenarios = map[string]func(*operator, *machine){
 		o.set(n2, up)
 		o.live(time.Minute)
 		n2.missesVoter = "n3"
+		if o.live(time.Minute); n2.boots != 1 {
+			o.violate("n2 has not learnt of the revocation from n1")
+		}
+		n2.missesVoter = ""
 		o.expectArmed("n2", 1)
 	},
 	"packets begin to bypass the rules": func(o *operator, n2 *machine) {
