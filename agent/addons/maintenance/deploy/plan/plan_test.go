@@ -214,6 +214,7 @@ func TestSpread(t *testing.T) {
 	}{
 		"offered":         {&SpreadFacts{}, nil, "{}", "MB of memory"},
 		"an exception":    {&SpreadFacts{Exceptions: []string{"ACME"}}, nil, "{}", "ACME"},
+		"a later one":     {&SpreadFacts{Chosen: true, On: true, Exceptions: []string{"ACME"}}, nil, "", "ACME"},
 		"declined":        {&SpreadFacts{}, &no, `{"no_spread":true}`, ""},
 		"declined before": {&SpreadFacts{Chosen: true}, nil, "", ""},
 		"turned on":       {&SpreadFacts{Chosen: true}, &yes, "{}", "MB of memory"},

@@ -11,7 +11,7 @@ type SpreadFacts struct {
 
 const (
 	spreadOffer = "the master and each standby get a pod of k3s's Traefik and CoreDNS, so that services answer sooner after a failover; " +
-		"that restarts these pods, and takes up to 150 MB of memory on each host: --spread=false leaves it out"
+		"that replaces any present ones, and takes up to 150 MB of memory on each of these hosts: --spread=false leaves it out"
 	spreadUndo = "Traefik goes back to one pod and CoreDNS to two, on any hosts"
 )
 
@@ -32,6 +32,9 @@ func (d *Draft) addSpread(j *jobs.Builder) {
 		on = *d.spec.Spread
 	}
 	switch {
+	case now.On && on:
+		j.Warnings = append(j.Warnings, now.Exceptions...)
+		return
 	case now.Chosen && on == now.On, on && len(d.where(d.serves)) < 2:
 		return
 	case on:
