@@ -194,21 +194,30 @@ func (h *Holder) Deadline(name string) (lease.Time, bool) {
 	return 0, false
 }
 
+// takeList stores the master's list of pods and voters, unless the lease has a newer one. The caller holds h.mu.
+func (h *Holder) takeList(fenced storage.FencedPods) (*heldLease, error) {
+	held, err := h.leaseFor(fenced)
+	if err != nil {
+		return nil, err
+	}
+	if held.supersedes(fenced.Revision) {
+		return nil, errOutdated
+	}
+	held.setPods(fenced)
+	held.namedAt = h.config.Clock()
+	h.voters = fenced.Voters
+	return held, nil
+}
+
 // Release is [Holder.SetPods] for a lease that is not needed any more. It is dropped once the voters know that.
 func (h *Holder) Release(fenced storage.FencedPods) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	held, err := h.leaseFor(fenced)
+	held, err := h.takeList(fenced)
 	if err != nil {
 		return err
 	}
-	if held.supersedes(fenced.Revision) {
-		return errOutdated
-	}
-	held.setPods(fenced)
-	held.namedAt = h.config.Clock()
 	held.disabled = true
-	h.voters = fenced.Voters
 	wait.Wake(h.renewNow)
 	return nil
 }
@@ -222,22 +231,16 @@ func (h *Holder) SetPods(ctx context.Context, fenced storage.FencedPods) error {
 	fenceErr := h.config.Kernel.Covers(fenced.Addresses())
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	held, err := h.leaseFor(fenced)
+	held, err := h.takeList(fenced)
 	if err != nil {
 		return err
 	}
-	if held.supersedes(fenced.Revision) {
-		return errOutdated
-	}
-	held.setPods(fenced)
-	held.namedAt = h.config.Clock()
 	if fenced.CopyFreshFor > 0 { // A new master does not know at first that an old copy is current.
 		held.CopyFreshUntil = held.namedAt + fenced.CopyFreshFor
 	}
 	held.Surrendered = false
 	held.disabled = false
 	held.fenceErr = fenceErr
-	h.voters = fenced.Voters
 	// Three rounds may be needed: one is already under way, the next begins the lease, and the third gives it a
 	// deadline.
 	const maxRounds = 3
