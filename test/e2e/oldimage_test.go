@@ -56,7 +56,7 @@ func TestOldImageMixed(t *testing.T) {
 	c.waitMasterSeenBy(2*time.Minute, n4, c.term+1)
 	w.end()
 	ok(t, c.lab.Heal(within(t, 10*time.Second)))
-	t.Logf("%+v", c.waitLossOn(m))
+	t.Logf("%+v", c.waitLossOn(m, c.term+1))
 	s, err := n4.status(within(t, 10*time.Second))
 	ok(t, err)
 	for _, p := range s.Problems {
@@ -98,11 +98,11 @@ func oldImageTests(c *cluster, datastore string) {
 		n4.must(t, "relevo pause") // so nothing stops the master
 		m, w := replaceByHand(t, "paused")
 		standby := c.nodes[1]
-		c.waitLossOn(standby)
+		c.waitLossOn(standby, c.term)
 		c.waitMaster(2*time.Minute, m.Name, c.term)
 		standby.must(t, "systemctl restart relevo")
-		c.waitLossOn(c.nodes[2])
-		p := c.waitLossOn(standby)
+		c.waitLossOn(c.nodes[2], c.term)
+		p := c.waitLossOn(standby, c.term)
 		t.Logf("%+v", p)
 
 		var answer struct{ Reports []lost.Report }
@@ -167,8 +167,8 @@ func (c *cluster) writeToAllDisks(prefix string) *writer {
 	return w
 }
 
-// waitLossOn waits until each member reports the lost writes that a host has set aside.
-func (c *cluster) waitLossOn(keeper *node) (p api.Problem) {
+// waitLossOn waits until each member reports the lost writes of a term that a host has set aside.
+func (c *cluster) waitLossOn(keeper *node, term uint64) (p api.Problem) {
 	c.t.Helper()
 	for _, n := range c.nodes {
 		ok(c.t, hosts.Until(within(c.t, 2*time.Minute), n.Name+" to report the loss on "+keeper.Name, func(ctx context.Context) error {
@@ -176,7 +176,9 @@ func (c *cluster) waitLossOn(keeper *node) (p api.Problem) {
 			if err != nil {
 				return err
 			}
-			i := slices.IndexFunc(s.Problems, func(p api.Problem) bool { return p.Code == api.CodeWritesLost && p.Values.Node == keeper.Name })
+			i := slices.IndexFunc(s.Problems, func(p api.Problem) bool {
+				return p.Code == api.CodeWritesLost && p.Values == api.Values{Node: keeper.Name, Name: fmt.Sprint(term)}
+			})
 			if i < 0 {
 				return fmt.Errorf("the problems are %+v", s.Problems)
 			}

@@ -74,6 +74,8 @@ func (k Key) Noise() bool {
 		return true
 	case k.Resource == "configmaps":
 		return k.Namespace == "kube-system" && k.Name == "relevo-canary"
+	case k.Resource == "endpoints", k.Resource == "endpointslices": // An API server rewrites its own at each start and stop.
+		return k.Namespace == "default" && k.Name == "kubernetes"
 	}
 	return k.Resource == "" && k.Name == "/registry/health"
 }
