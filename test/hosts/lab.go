@@ -299,7 +299,9 @@ func (l *Lab) PowerCut(ctx context.Context, hosts ...*Host) error {
 	}
 	var errs []error
 	for _, h := range hosts {
-		errs = append(errs, h.LinkDown(ctx))
+		if h.On() { // The link of an emulated machine goes with it.
+			errs = append(errs, h.LinkDown(ctx))
+		}
 	}
 	for _, h := range hosts {
 		h.cardMu.Lock()
