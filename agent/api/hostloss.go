@@ -19,6 +19,8 @@ type HostLoss struct {
 	BackAt time.Time `json:"back_at,omitzero"`
 	// DiskFailed is set if the host still answered. Then only the replaced pods left the endpoints.
 	DiskFailed bool `json:"disk_failed,omitempty"`
+	// FencedAt is when the lease of the whole host was revoked, and the pods in Kept were deleted too.
+	FencedAt time.Time `json:"fenced_at,omitzero"`
 }
 
 // KeptPod is a pod of a lost host that relevo did not replace.

@@ -210,6 +210,7 @@ func (l *fenceLab) loseCable(t *testing.T) {
 	t.Logf("the wiki is back %.1f s after the cut", time.Since(cut).Seconds())
 	l.waitObject(t, "/api/v1/nodes/n2", "node.kubernetes.io/out-of-service", true)
 	l.voter().says(t, "status")
+	l.voter().waitPrints(t, "relevo history", "- fenced at")
 
 	setCables(t, (*hosts.Host).LinkUp, n2)
 	l.nas.waitPrints(t, fmt.Sprint("ping -c 1 -W 1 ", n2.IP), "1 received")

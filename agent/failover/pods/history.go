@@ -77,17 +77,53 @@ func readLosses(ctx context.Context, client Kubernetes) ([]api.HostLoss, error) 
 
 // record adds a loss, or updates it.
 func (m *Mover) record(ctx context.Context, client Kubernetes, loss api.HostLoss) error {
+	return m.changeLosses(ctx, client, func(losses []api.HostLoss) []api.HostLoss { return withLoss(losses, loss) })
+}
+
+// RecordFence notes in the history that a host is silent for good, and all its pods are deleted.
+func (m *Mover) RecordFence(ctx context.Context, host string, lastHeard time.Time) error {
+	client, err := m.connect()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return m.changeLosses(ctx, client, func(losses []api.HostLoss) []api.HostLoss {
+		return withFence(losses, host, lastHeard.UTC(), m.cluster.Now().UTC())
+	})
+}
+
+// withLoss keeps the fence of the same absence, which may have been noted first.
+func withLoss(losses []api.HostLoss, loss api.HostLoss) []api.HostLoss {
+	i := slices.IndexFunc(losses, func(l api.HostLoss) bool { return l.Node == loss.Node && l.At.Equal(loss.At) })
+	if i < 0 {
+		i = slices.IndexFunc(losses, func(l api.HostLoss) bool { return l.Node == loss.Node && l.FencedAt.After(loss.At) })
+	}
+	if i < 0 {
+		return append([]api.HostLoss{loss}, losses[:min(len(losses), maxLosses-1)]...)
+	}
+	loss.FencedAt = losses[i].FencedAt
+	losses[i] = loss
+	return losses
+}
+
+// withFence adds a loss if there is none since lastHeard, as when a host does not boot after a blackout.
+func withFence(losses []api.HostLoss, host string, lastHeard, now time.Time) []api.HostLoss {
+	i := slices.IndexFunc(losses, func(l api.HostLoss) bool { return l.Node == host && l.At.After(lastHeard) })
+	if i < 0 {
+		return withLoss(losses, api.HostLoss{Node: host, At: now, LastHeard: lastHeard, FencedAt: now})
+	}
+	losses[i].FencedAt = now
+	return losses
+}
+
+func (m *Mover) changeLosses(ctx context.Context, client Kubernetes, change func([]api.HostLoss) []api.HostLoss) error {
 	m.recordMu.Lock()
 	defer m.recordMu.Unlock()
 	losses, err := readLosses(ctx, client)
 	if err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(losses, func(l api.HostLoss) bool { return l.Node == loss.Node && l.At.Equal(loss.At) }); i >= 0 {
-		losses[i] = loss
-	} else {
-		losses = append([]api.HostLoss{loss}, losses[:min(len(losses), maxLosses-1)]...)
-	}
+	losses = change(losses)
 	text, err := json.Marshal(losses)
 	if err != nil {
 		return err

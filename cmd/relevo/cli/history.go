@@ -170,7 +170,12 @@ func showLoss(p *Page, loss api.HostLoss, indent string) {
 	case loss.Replaced > 0:
 		p.Text(indent+"- pods replaced: %d; not all their services were seen ready: `kubectl get pods -A` shows them", loss.Replaced)
 	}
+	fate := "was not replaced"
+	if !loss.FencedAt.IsZero() {
+		fate = "waited for the fence"
+		p.Text(indent+"- fenced at %s: all its pods were deleted, and it was silenced until its next boot", loss.FencedAt.In(p.Now.Location()).Format(time.TimeOnly))
+	}
 	for _, kept := range loss.Kept {
-		p.Text(indent+"- %s was not replaced: it %s", kept.Pod, kept.Why)
+		p.Text(indent+"- %s %s: it %s", kept.Pod, fate, kept.Why)
 	}
 }

@@ -270,6 +270,7 @@ func (g *guard) fence(ctx context.Context, node kube.Node) error {
 	if node.IsFenced() {
 		return nil
 	}
+	var lastHeard time.Time
 	for _, action := range []Action{Ask, Revoke} {
 		if action == Revoke && offRevoke {
 			break
@@ -277,7 +278,8 @@ func (g *guard) fence(ctx context.Context, node kube.Node) error {
 		seen := plan.Observation{NodeUnheard: node.Unheard, Paused: g.Hosts.Paused(), PodFailover: g.Hosts.PodFailoverEnabled()}
 		seen.Votes, _ = g.move(ctx, action, node.Boot) // A missing answer counts against the fence.
 		heartbeat, err := g.Kube.NodeLease(ctx, node.Name)
-		seen.KubeletHeard = &plan.Result[time.Time]{Value: heartbeat.Written, Err: err}
+		lastHeard = heartbeat.Written
+		seen.KubeletHeard = &plan.Result[time.Time]{Value: lastHeard, Err: err}
 		seen.NotLost = g.Hosts.CheckLost(g.host)
 		seen.LastReturn = g.Hosts.LastReturn()
 		seen.Now = g.Hosts.Now()
@@ -289,5 +291,8 @@ func (g *guard) fence(ctx context.Context, node kube.Node) error {
 		return err
 	}
 	g.log.Warn("a host is fenced: its pods start elsewhere, and it reboots when it returns", "node", g.host)
+	if err := g.Hosts.RecordFence(ctx, g.host, lastHeard); err != nil {
+		g.log.Warn("cannot note the fence in the history", "node", g.host, "err", err)
+	}
 	return nil
 }

@@ -48,6 +48,7 @@ type Hosts interface {
 	LastReturn() time.Time       // when another member last came to life, in the cluster's time
 	PodFailoverEnabled() bool    // the master looks for lost hosts
 	CheckLost(host string) error // nil = it has found one lost; see [pods.Mover.CheckLost]
+	RecordFence(ctx context.Context, host string, lastHeard time.Time) error
 }
 
 // Kubernetes is the part of [kube.Client] that the controller uses.
@@ -94,6 +95,11 @@ func (h clusterHosts) PodFailoverEnabled() bool { return h.mover.Enabled() }
 // CheckLost returns nil if this master has declared the host lost, and the host has not returned since. Otherwise the
 // error says why the host does not count as lost. The verdict comes from h.mover, which runs pod failover.
 func (h clusterHosts) CheckLost(host string) error { return h.mover.CheckLost(host) }
+
+// RecordFence notes the fence of a whole host in the history.
+func (h clusterHosts) RecordFence(ctx context.Context, host string, lastHeard time.Time) error {
+	return h.mover.RecordFence(ctx, host, lastHeard)
+}
 
 // Paused reports whether `relevo pause` is in effect.
 func (h clusterHosts) Paused() bool { return h.Quorum.State().Pause.Phase != quorum.Running }

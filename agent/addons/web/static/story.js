@@ -20,6 +20,7 @@ export function story(c, lostSince = false) {
 // podsStory tells what became of the pods of a lost host.
 export function podsStory(loss) {
   const values = {node: loss.node, when: moment(loss.at), seconds: number(Math.round((Date.parse(loss.back_at) - Date.parse(loss.at)) / 1000))};
-  const keys = [loss.disk_failed ? 'story.pods.disk' : 'story.pods', loss.back_at ? 'story.pods.back' : loss.replaced && 'story.pods.pending', loss.kept && 'story.pods.kept'];
+  const keys = [loss.disk_failed ? 'story.pods.disk' : 'story.pods', loss.back_at ? 'story.pods.back' : loss.replaced && 'story.pods.pending',
+    loss.fenced_at ? 'story.pods.fenced' : loss.kept && 'story.pods.kept'];
   return withCode(keys.filter(Boolean).map(key => t(key, values)).join(' '));
 }

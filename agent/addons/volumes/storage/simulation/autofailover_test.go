@@ -47,6 +47,8 @@ func (w *world) CheckLost(host string) error {
 	return nil
 }
 
+func (*world) RecordFence(context.Context, string, time.Time) error { return nil }
+
 func (k fakeKube) NodeLease(_ context.Context, node string) (kube.NodeLease, error) {
 	return kube.NodeLease{Written: k.machine(node).kubeletHeard}, nil
 }
