@@ -126,6 +126,8 @@ func (g *guard) run(ctx context.Context) {
 		case !demand.Wanted:
 			reported = storage.ErrFencePending
 		case found.lost && elapsed < 2*g.Hosts.VolumeLease().Wait(): // Its lease has yet to end.
+		case errors.Is(found.err, plan.ErrStraggler): // Only time has to pass.
+			reported = nil
 		default:
 			reported = found.err
 		}

@@ -226,6 +226,9 @@ func (p fencePlan) describe(service judge.Service, lines []api.ServicePlan) []ap
 			fmt.Sprintf("whichever host runs it falls silent as a whole, with all its other services, when it cannot reach most voters for %.0f s; only relevo and SSH still answer", p.ttl.Seconds()),
 			"once that host counts as lost, all its pods are deleted, so one with a hostPath may start empty elsewhere; the host reboots when it returns, and drops what it had not written to the network",
 		}
+		if others := service.Protection.AlsoStops; others != "" {
+			line.Price = append(line.Price, others)
+		}
 		if lines[0].Action == api.ProtectNothing {
 			line.Outcome = api.OutcomeMoves
 		}

@@ -3,6 +3,7 @@ package workloads
 import (
 	"encoding/json"
 	"errors"
+	"strings"
 	"testing"
 
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
@@ -42,6 +43,8 @@ func TestPlanFences(t *testing.T) {
 		lines := p.run(t.Context(), judge.Services(seen)).Services
 		if len(lines) != 1 || lines[0].Action != step.want || seen.Consents["StatefulSet_home_db"] != step.consent {
 			t.Errorf("step %d: got %+v and %v", i, lines, seen.Consents)
+		} else if price := strings.Join(lines[0].Price, " "); step.want == api.ProtectFence && !strings.Contains(price, "n2 is its NFS server") {
+			t.Errorf("the price omits the pod that loses its storage: %s", price)
 		}
 	}
 }

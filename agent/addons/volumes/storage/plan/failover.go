@@ -189,7 +189,7 @@ func DecideFailover(record *Record, seen Observation) Decision {
 // of the voters will never renew it (rule V4 in package lease).
 func DecideRevoked(record *Record, seen Observation) Decision {
 	const mustBeRevoked = true
-	return checkLeaseExpired(record, seen, mustBeRevoked)
+	return checkHostFenced(checkLeaseExpired(record, seen, mustBeRevoked), record, seen)
 }
 
 // checkPrepared is part of predicting whether a workload would fail over if its primary were lost now. It returns a
@@ -219,8 +219,21 @@ func checkPrimaryLost(record *Record, seen Observation) Decision {
 		return checkFailedDisk(record, seen)
 	}
 	const mustBeRevoked = false // The lease is revoked only after the failover has begun.
-	return checkNotReturning(checkLeaseExpired(record, seen, mustBeRevoked), seen, record.AutoFailover.longWait())
+	loss := checkNotReturning(checkLeaseExpired(record, seen, mustBeRevoked), seen, record.AutoFailover.longWait())
+	return checkHostFenced(loss, record, seen)
 }
+
+// checkHostFenced passes a decision on, unless the pods need the fence of their whole host, and lack it. It comes last,
+// because the fence waits for the same reasons as the volume, and those tell the owner more.
+func checkHostFenced(loss Decision, record *Record, seen Observation) Decision {
+	if !loss.Waits() && record.AutoFailover.WholeHost && !seen.NodeFenced {
+		return waitFor(ReasonHostUnfenced, "%s is not fenced as a whole", record.Primary.Host)
+	}
+	return loss
+}
+
+// ErrStraggler is the reason of a [Decision] with [ReasonStraggler].
+var ErrStraggler = errors.New("other hosts have just returned, so it may follow")
 
 // checkNotReturning passes the decision about a lease on, unless its host may be back soon.
 func checkNotReturning(expiry Decision, seen Observation, patience time.Duration) Decision {
@@ -240,7 +253,7 @@ func checkNotReturning(expiry Decision, seen Observation, patience time.Duration
 	}
 	// After an outage of several hosts, the primary may only be slower to boot than the others.
 	if seen.LastReturn.After(expiry.LastHeard) && seen.Now.Sub(seen.LastReturn) < stragglerWait {
-		return waitFor(ReasonStraggler, "other hosts have just returned, so it may follow")
+		return Decision{Reason: ReasonStraggler, Err: ErrStraggler}
 	}
 	return expiry
 }
@@ -307,9 +320,7 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 		return askFor(ProbeKubeletHeard)
 	case seen.KubeletHeard.Err != nil:
 		return Decision{Reason: ReasonProbeFailed, Err: seen.KubeletHeard.Err}
-	case seen.NodeFenced: // That covers any pod.
-	case record.AutoFailover.WholeHost:
-		return waitFor(ReasonHostUnfenced, "%s is not fenced as a whole", record.Primary.Host)
+	case seen.NodeFenced, record.AutoFailover.WholeHost: // The fence of the host covers any pod; see checkHostFenced.
 	case kubeletRanAlone(lapse, seen):
 		return Decision{Reason: ReasonKubeletRan, Err: kubeletRanError(record.Primary.Host)}
 	}

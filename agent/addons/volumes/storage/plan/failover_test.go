@@ -73,6 +73,11 @@ func TestDecideFailover(t *testing.T) {
 		{"kubelet outlived the agent", func() { seen.KubeletHeard.Value = lostAt.Add(11 * time.Second) }, ReasonKubeletRan, moves},
 		{"kubelet unknown", func() { seen.KubeletHeard.Err = failure }, ReasonProbeFailed, moves},
 		{"another host returned since", func() { seen.LastReturn = lostAt.Add(time.Second) }, ReasonStraggler, moves},
+		{"host not fenced", func() { record.AutoFailover.WholeHost = true }, ReasonHostUnfenced, moves},
+		{"host not fenced, since another returned", func() {
+			record.AutoFailover.WholeHost = true
+			seen.LastReturn = lostAt.Add(time.Second)
+		}, ReasonStraggler, moves},
 		{"another host returned before", func() { seen.LastReturn = lostAt.Add(-time.Second) }, moves, moves},
 		{"straggler is overdue", func() {
 			seen.LastReturn = seen.Now

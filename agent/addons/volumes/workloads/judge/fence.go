@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
 )
 
@@ -66,7 +67,8 @@ func (x *index) whyNeededByOthers(h Host) string {
 	for _, pod := range x.Pods {
 		if node := pod.Spec.NodeName; node != "" && node != h.Node.Name {
 			if why := x.whyHasStorage(pod.Namespace, pod, h); why != "" {
-				return "a fence would also stop " + pod.Namespace + "/" + cmp.Or(pod.Owner.Name, pod.Name) + ", since " + why
+				service := pod.controller[strings.LastIndex(pod.controller, "_")+1:] // See keyOf.
+				return "a fence would also stop " + pod.Namespace + "/" + cmp.Or(service, pod.Name) + ", since " + why
 			}
 		}
 	}
@@ -74,12 +76,13 @@ func (x *index) whyNeededByOthers(h Host) string {
 }
 
 // FencedHosts returns the members that need a fence. It reads Consents, Hosts, Pods, Volumes and Replicas.
-func FencedHosts(c *Cluster) map[string]bool {
-	x := newIndex(c)
+func FencedHosts(c *Cluster) map[string]bool { return newIndex(c).fenced }
+
+func (x *index) findFencedHosts() map[string]bool {
 	wanted := map[string]bool{}
-	for _, pod := range c.Pods {
+	for _, pod := range x.Pods {
 		h := x.hosts[pod.Spec.NodeName]
-		consent := c.Consents[pod.controller]
+		consent := x.Consents[pod.controller]
 		if consent != "" && h.Member && !wanted[h.Name] && x.whyHasStorage(pod.Namespace, pod, h) == "" {
 			wanted[h.Name] = consent == Insisted || x.whyNeededByOthers(h) == ""
 		}
@@ -100,17 +103,39 @@ func (w workload) whyFenceRefused(h Host) string {
 	return ""
 }
 
-// withFence corrects the forecast for a pod without local data, if its owner has agreed to a fence.
+// withFence corrects the forecast for a pod without local data, if it or a neighbour has a fence.
 func (w workload) withFence(f api.Forecast, pod Pod, h Host) api.Forecast {
-	if w.consent() == "" || f.Outcome == api.OutcomeReplaced || pod.Spec.ToleratesOutOfService() {
-		return f
-	}
-	if h.NoFence != "" {
-		f.Why = cmp.Or(w.whyFenceRefused(h), h.NoFence)
-	} else if f.Why = w.cluster.Outlook.WhyNotLost(h.Node.Name); f.Why == "" {
+	obstacle := cmp.Or(h.NoFence, w.cluster.Outlook.WhyNotLost(h.Node.Name))
+	switch {
+	case f.Outcome == api.OutcomeReplaced || pod.Spec.ToleratesOutOfService():
+	case w.consent() == "" && w.cluster.fenced[h.Name] && obstacle == "":
+		return api.Forecast{Outcome: api.OutcomeMoves, Why: "once " + h.Name + " is fenced for another service"}
+	case w.consent() == "":
+	case obstacle == "":
 		return api.Forecast{Outcome: api.OutcomeMoves, Why: "once " + h.Name + " is fenced"}
+	case h.NoFence != "":
+		f.Why = cmp.Or(w.whyFenceRefused(h), obstacle)
+	default:
+		f.Why = obstacle
 	}
 	return f
+}
+
+// describeLostStorage corrects the state of a workload whose ready pods all have their storage on a lost host.
+func (w workload) describeLostStorage(s *api.WorkloadStatus, ready []Pod) {
+	for _, h := range w.cluster.Hosts {
+		fault := w.cluster.fault(h)
+		if !h.Silent || fault == "" || slices.ContainsFunc(ready, func(pod Pod) bool { return w.whyLosesStorage(pod, h) == "" }) {
+			continue
+		}
+		tie := w.whyLosesStorage(ready[0], h)
+		s.State = api.WorkloadImpaired
+		s.Why = tie + ", and " + fault
+		if !h.Excused {
+			s.Incident = h.Name
+			s.Do = adviseOn(plan.Situation{Host: plan.Place{Host: h.Name, Node: h.Node.Name}, Fault: plan.FaultSilent, Tied: tie})
+		}
+	}
 }
 
 // usesNetworkStorage reports whether a pod writes to a volume that the kernel reaches over the network.
@@ -134,8 +159,14 @@ func (w workload) chooseFence(p *Protection, pod Pod, h Host) {
 	case w.consent() != "":
 		p.Fence = true
 		p.Edit = nil
-		p.NoFence = cmp.Or(w.whyFenceRefused(h), w.cluster.whyNoFailover())
+		w.checkFence(p, h)
 	}
+}
+
+// checkFence adds what speaks against the fence of a host.
+func (w workload) checkFence(p *Protection, h Host) {
+	p.NoFence = cmp.Or(w.whyFenceRefused(h), w.cluster.whyNoFailover())
+	p.AlsoStops = w.cluster.whyNeededByOthers(h)
 }
 
 // recordHasConsent reports whether any workload that moves with this one has its owner's consent.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 )
@@ -29,11 +30,15 @@ func TestFence(t *testing.T) {
 		want    string
 	}{
 		{"", nil, false, "waits for `relevo lost`: a StatefulSet"},
+		{"", func(s *scene) {
+			s.add(StatefulSet, "db", "")
+			s.Consents["StatefulSet_home_db"] = Agreed
+		}, true, "moves: once n2 is fenced for another service"},
 		{Agreed, nil, true, "moves: once n2 is fenced"},
 		{Agreed, func(s *scene) { s.Hosts[1].NoFence = "it has Cilium" }, true, "waits for `relevo lost`: it has Cilium"},
 		{Agreed, func(s *scene) { s.Outlook.Paused = true }, true, "waits for `relevo lost`: the cluster is paused"},
 		{Agreed, func(s *scene) { s.Pods[0].Spec.Tolerations[0].Key = "" }, true, "waits for `relevo lost`"},
-		{Agreed, serveOthers, false, "waits for `relevo lost`: a fence would also stop home/films"},
+		{Agreed, serveOthers, false, "waits for `relevo lost`: a fence would also stop home/films, since"},
 		{Insisted, serveOthers, true, "waits for `relevo lost`: it has no lease"},
 		{Agreed, onLonghorn(""), true, "moves"},
 		{Agreed, onLonghorn("now"), false, "stays down: n2 has the only replica"},
@@ -51,6 +56,21 @@ func TestFence(t *testing.T) {
 		if hosts := FencedHosts(&s.Cluster); !strings.HasPrefix(got, c.want) || hosts["n2"] != c.fenced || hosts["n3"] {
 			t.Errorf("got %q and the fences %v, want %q", got, hosts, c.want)
 		}
+	}
+}
+
+func TestStorageOnLostHost(t *testing.T) {
+	s := newScene(t)
+	s.add(Deployment, "films", `"volumes": [{"name": "v", "nfs": {"server": "10.0.0.2"}}],`)
+	s.Pods[0].Spec.NodeName = "n3"
+	s.Hosts[1].Silent = true
+	if got := s.list()[0]; got.State != api.WorkloadRunning {
+		t.Errorf("only the agent of its server is silent: got %+v", got)
+	}
+	s.Hosts[1].LastHeard = now.Add(-time.Minute)
+	got := s.list()[0]
+	if got.State != api.WorkloadImpaired || got.Incident != "n2" || !strings.Contains(got.Do, "switch n2 on") || strings.Contains(got.Do, "relevo lost") {
+		t.Errorf("its server is lost: got %+v", got)
 	}
 }
 

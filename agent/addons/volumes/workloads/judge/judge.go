@@ -100,6 +100,7 @@ type index struct {
 	hosts       map[string]Host       // by Node
 	volumes     map[string]Volume     // by NAMESPACE/CLAIM
 	offers      map[string]plan.Offer // by Node
+	fenced      map[string]bool       // see [FencedHosts]
 }
 
 func newIndex(c *Cluster) *index {
@@ -129,6 +130,7 @@ func newIndex(c *Cluster) *index {
 		}
 	}
 	x.controllers = slices.Concat(c.Controllers, operatorsOf(c.Pods))
+	x.fenced = x.findFencedHosts()
 	return x
 }
 

@@ -24,9 +24,10 @@ type Protection struct {
 	Upgrade bool
 	Edit    *api.Edit
 
-	Fence   bool   // its owner has agreed to a fence, and that helps
-	NoFence string // why its host would get none
-	Unfence bool   // its record relies on a fence that it is not to have
+	Fence     bool   // its owner has agreed to a fence, and that helps
+	NoFence   string // why its host would get none
+	AlsoStops string // which service of another host the fence would stop, and why
+	Unfence   bool   // its record relies on a fence that it is not to have
 }
 
 // addProtection decides how a workload could survive, and advises that.
@@ -90,7 +91,7 @@ func (w workload) decideProtection(s api.WorkloadStatus, pod Pod) Protection {
 	p.Fence = w.consent() != "" && (users.Templates().WhyUnfenceable() != "" || w.usesNetworkStorage(pod))
 	p.Unfence = w.record != nil && w.record.Record.NeedsHostFence() && !w.recordHasConsent()
 	if p.Fence {
-		p.NoFence = cmp.Or(w.whyFenceRefused(h), w.cluster.whyNoFailover())
+		w.checkFence(&p, h)
 	}
 	w.chooseAction(&p, h, edits)
 	p.Fence = p.Fence && !hasEdit(edits, api.EditHostPath, api.EditPin, api.EditNFS)

@@ -166,6 +166,7 @@ func (w workload) describe() Service {
 	s.Forecast = w.forecast(relevant, s.Ready > 0 && len(s.Hosts) > 1)
 	if s.Ready > 0 {
 		w.of(relevant[0]).describeRunning(&s.WorkloadStatus, relevant[0])
+		w.describeLostStorage(&s.WorkloadStatus, relevant)
 		w.describeStray(&s)
 	} else {
 		w.describeOutage(&s.WorkloadStatus)
