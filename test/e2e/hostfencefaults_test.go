@@ -30,7 +30,7 @@ func newFencedDiary(t *testing.T, o hosts.Options, ttl time.Duration) *fenceLab 
 // TestHostFenceCases has what must restart nothing, and the control of the server's record.
 func TestHostFenceCases(t *testing.T) {
 	t.Parallel()
-	l := newFencedDiary(t, hosts.Options{}, shortTTL)
+	l := newFenceLab(t, hosts.Options{}, shortTTL, "statefulsets")
 	harmless := func(play func(*testing.T, autoRoles)) func(*testing.T) {
 		return func(t *testing.T) {
 			r := l.waitDiaryArmed(t)
@@ -42,6 +42,7 @@ func TestHostFenceCases(t *testing.T) {
 		}
 	}
 	l.runParts([]fencePart{
+		{"the owner opts in", l.optIn},
 		{"a pause", harmless(l.pauseFence)},
 		{"the other agents stop", harmless(l.stopVoters)},
 		{"the switch is off", harmless(l.silenceAll)},
@@ -64,6 +65,7 @@ func (l *fenceLab) pauseFence(t *testing.T, r autoRoles) {
 }
 
 func (l *fenceLab) stopVoters(t *testing.T, r autoRoles) {
+	r.host.waitPrints(t, "nft list table inet relevo_volumes", "expires")
 	others := slices.DeleteFunc(slices.Clone(l.nodes), func(n *node) bool { return n == r.host })
 	for _, n := range others {
 		n.must(t, "systemctl stop --no-block relevo")
@@ -71,8 +73,11 @@ func (l *fenceLab) stopVoters(t *testing.T, r autoRoles) {
 	for _, n := range others {
 		n.must(t, "systemctl stop relevo")
 	}
-	l.sleep(t, l.lease/2) // The host would have taken a lease with an end again by now.
+	l.sleep(t, l.lease+time.Second)
 	r.host.checkNoFence(t)
+	if status := r.host.must(t, "relevo status -o json || true"); strings.Contains(status, string(api.CodePodsSuspended)) {
+		t.Errorf("the wiki is suspended: %s", status)
+	}
 	for _, n := range others {
 		n.must(t, "systemctl start --no-block relevo")
 	}

@@ -18,6 +18,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -53,6 +54,7 @@ type Service struct {
 	cluster  *cluster.Directory
 	hosts    storage.Hosts
 	memory   *resident.Keeper
+	leases   *volumelease.Service
 	holder   *Holder
 	voter    *Voter
 	stopping atomic.Bool
@@ -60,7 +62,7 @@ type Service struct {
 
 // New returns the Service of an agent.
 func New(directory *cluster.Directory, store *storage.Service, leases *volumelease.Service, memory *resident.Keeper) *Service {
-	s := &Service{cluster: directory, hosts: store.Hosts, memory: memory}
+	s := &Service{cluster: directory, hosts: store.Hosts, memory: memory, leases: leases}
 	s.voter = NewVoter(filepath.Join(directory.Config.DataDir, "host-leases"), directory.Clock)
 	s.holder = NewHolder(&localMachine{cluster: directory, hosts: store.Hosts}, volumelease.HolderConfig{
 		Node:      directory.Config.Node,
@@ -126,12 +128,13 @@ func (s *Service) handleHold(ctx context.Context, from string, mandate Mandate) 
 	return cluster.Empty{}, s.holder.Hold(ctx, mandate)
 }
 
+// handleRelax includes the volumes of a fenced host, whose pods would otherwise be suspended all the same.
 func (s *Service) handleRelax(ctx context.Context, from string, _ cluster.Empty) (cluster.Empty, error) {
 	err := s.cluster.Enrolled(ctx, from)
-	if err == nil {
+	if _, holds := s.holder.leases.Deadline(s.holder.machine.Boot()); err == nil && holds {
 		ctx, cancel := context.WithTimeout(ctx, leaveLimit)
 		defer cancel()
-		s.holder.leases.Pause(ctx)
+		s.leases.PauseHolders(ctx)
 	}
 	return cluster.Empty{}, err
 }
@@ -158,17 +161,19 @@ func (s *Service) Leave(ctx context.Context) {
 	defer cancel()
 	s.stopping.Store(true)
 	var wg sync.WaitGroup
-	for _, host := range s.voter.FencedHosts() {
-		if host != s.hosts.Self() && s.hosts.Alive(host) {
-			wg.Go(func() {
-				if err := s.cluster.Ask(ctx, host, PathRelax, cluster.Empty{}, nil); err != nil {
-					s.cluster.Log.Warn("cannot tell a fenced host that this voter stops", "node", host, "err", err)
-				}
-			})
-		}
+	if s.InUse() && s.hosts.IsVoter(s.hosts.Self()) {
+		// All are told, since a lease that has no end now may be about to get one.
+		wg.Go(func() { s.cluster.EachOther(func(host string) { s.announceStop(ctx, host) }) })
 	}
 	s.holder.Leave(ctx)
 	wg.Wait()
+}
+
+func (s *Service) announceStop(ctx context.Context, host string) {
+	err := s.cluster.Ask(ctx, host, PathRelax, cluster.Empty{}, nil)
+	if err != nil && slices.Contains(s.voter.FencedHosts(), host) {
+		s.cluster.Log.Warn("cannot tell a fenced host that this voter stops", "node", host, "err", err)
+	}
 }
 
 // Problems reports that this host is silent. It does so itself, because it may be cut off from the master.

@@ -3,6 +3,7 @@ package volumelease
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -37,15 +38,23 @@ func (s *Service) handlePause(ctx context.Context, from string, _ cluster.Empty)
 func (s *Service) pause(ctx context.Context) pauseReply {
 	ctx, cancel := context.WithTimeout(ctx, pausePatience)
 	defer cancel()
-	reply := pauseReply{Unfenced: true}
-	for _, holder := range s.holders {
-		reply.Unfenced = holder.Pause(ctx) && reply.Unfenced
-	}
+	reply := pauseReply{Unfenced: s.PauseHolders(ctx)}
 	for _, voter := range s.voters {
 		reply.Fenced = union(reply.Fenced, voter.FencedHosts())
 	}
 	reply.Unfenced = reply.Unfenced && !s.masterLeaseEnds()
 	return reply
+}
+
+// PauseHolders is [Holder.Pause] for all leases of this host. One that has ended must not delay the others.
+func (s *Service) PauseHolders(ctx context.Context) (unfenced bool) {
+	results := make([]bool, len(s.holders))
+	var wg sync.WaitGroup
+	for i, holder := range s.holders {
+		wg.Go(func() { results[i] = holder.Pause(ctx) })
+	}
+	wg.Wait()
+	return !slices.Contains(results, false)
 }
 
 // IncludeInPause has a pause wait for the leases of a holder and a voter. It is called before anything runs.
