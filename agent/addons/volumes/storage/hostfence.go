@@ -9,7 +9,7 @@ import (
 // This file has what the controller knows of the fences of whole hosts. Package hostfence keeps them.
 
 // ErrFencePending is the state of a host whose fence nobody has reported on.
-var ErrFencePending = errors.New("none is set up yet; if that lasts, `sudo relevo workloads protect --all --fence --dry-run` tells why")
+var ErrFencePending = errors.New("it is refused, or not set up yet; `sudo relevo workloads protect --all --fence --dry-run` tells why")
 
 // Context ends when this host stops being the master.
 func (c *Controller) Context() context.Context { return c.ctx }
