@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/lease"
 )
 
 // QuorumDir is the folder below the data directory with raft's log and vote. The vote is bound to the
@@ -70,3 +71,6 @@ func (s silentStream) Accept() (net.Conn, error) {
 func (silentStream) Dial(to raft.ServerAddress, _ time.Duration) (net.Conn, error) {
 	return nil, fmt.Errorf("connect to %s: this host forgets its votes, so it takes no part in raft", to)
 }
+
+// Patience returns [lease.Timings.Patience] for this host's lease.
+func (d *Directory) Patience() time.Duration { return lease.Timings{TTL: d.Config.LeaseTTL}.Patience() }

@@ -373,14 +373,14 @@ func (h *Holder) Wake(now Time) Time {
 }
 
 // Watchdog returns how long PID 1 may wait for the next sign of life before it kills the agent
-// and runs the fence. With a lease it is TTL/3 at most. Near its end it is shorter, so that an
+// and runs the fence. It is Patience/3 at most. Near the end of a lease it is shorter, so that an
 // agent that hangs from now on is found in time to stop the units inside the lease (S5). The
 // caller steps the machine at least every TTL/6, and at the moment at which a stop begins.
 func (h *Holder) Watchdog(now Time) Time {
+	d := h.tm.Patience() / 3
 	if !h.hasFiniteLease() {
-		return h.tm.Patience() / 3
+		return d
 	}
-	d := h.tm.TTL / 3
 	kernelEnforces := h.Overdue(now) && h.mayOutlastLease(now)
 	if kernelEnforces || h.abandoned(now) {
 		return d

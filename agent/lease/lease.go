@@ -135,7 +135,7 @@ const (
 const minPatience = 6 * time.Second
 
 // Patience is the unit of the waits for things that a short lease does not make faster: a switch or a host that
-// boots, an agent that restarts, a control plane that stops.
+// boots, an agent that restarts, a control plane that stops, a busy host.
 func (t Timings) Patience() time.Duration { return max(t.TTL, minPatience) }
 
 // Renew returns the pause between two renewals. It leaves six attempts in a lease.

@@ -23,11 +23,14 @@ func TestWaitsDoNotShrink(t *testing.T) {
 	}
 }
 
-// TestShortLeaseKeepsWaits covers two waits that no lease has to contain.
+// TestShortLeaseKeepsWaits covers waits that no lease has to contain.
 func TestShortLeaseKeepsWaits(t *testing.T) {
 	short := Timings{MinTTL}
 	if got := NewHolder("n2", short, Lease{}, false).Watchdog(0); got != 2*time.Second {
 		t.Errorf("the watchdog of a standby is %v", got)
+	}
+	if got := NewHolder("n1", short, Lease{Term: 1, Deadline: MinTTL}, true).Watchdog(0); got != 2*time.Second {
+		t.Errorf("the watchdog of a master with a fresh lease is %v", got)
 	}
 	flapping := Arbiter{tm: short, policy: Policy{MaxFailovers: Unlimited}, failovers: map[uint64]Time{2: 0, 3: 0}}
 	if got := flapping.backoff(time.Minute); got != 6*time.Second {

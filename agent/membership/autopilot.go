@@ -29,7 +29,7 @@ func (m *Manager) TendVoters(ctx context.Context, members []gossip.Member, since
 		return
 	}
 	peers, left := m.PlanInput(servers, members, since)
-	ctx, cancel := context.WithTimeout(ctx, 2*m.cluster.Config.LeaseTTL)
+	ctx, cancel := context.WithTimeout(ctx, 2*m.cluster.Patience())
 	defer cancel()
 	s := m.cluster.Quorum.State()
 	steps := quorum.Plan(servers, peers, left, s.Holder)

@@ -66,9 +66,7 @@ func (m *Manager) otherMembers() (nodes []string) {
 }
 
 // searchLimit returns how long a host that has started looks for the other members.
-func (m *Manager) searchLimit() time.Duration {
-	return lease.Timings{TTL: m.cluster.Config.LeaseTTL}.Patience()
-}
+func (m *Manager) searchLimit() time.Duration { return m.cluster.Patience() }
 
 // lookForOthers waits until all members have answered, but not for ever: they may really be off.
 func (m *Manager) lookForOthers(ctx context.Context) error {

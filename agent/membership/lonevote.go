@@ -38,7 +38,7 @@ func (m *Manager) followMaster(ctx context.Context, servers []quorum.Server, pee
 // HandOverVote keeps an agent that stops with the only vote running until the next master has that vote.
 func (m *Manager) HandOverVote(ctx context.Context) {
 	m.stopping.Store(true)
-	ctx, cancel := context.WithTimeout(ctx, 2*m.cluster.Config.LeaseTTL)
+	ctx, cancel := context.WithTimeout(ctx, 2*m.cluster.Patience())
 	defer cancel()
 	for m.owesVote() {
 		wait.Wake(m.tend)

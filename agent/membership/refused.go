@@ -101,7 +101,7 @@ func (m *Manager) acceptRemoval(ctx context.Context, x Removal) error {
 	}
 	// This host may be its own arbiter, and would renew its lease for ever.
 	m.mastership.Post(ctx, lease.StepDown{Term: m.cluster.Term.Load(), Why: "this host was removed from the cluster"})
-	ctx, cancel := context.WithTimeout(ctx, 2*m.cluster.Config.LeaseTTL) // a lease has no end while the cluster is paused
+	ctx, cancel := context.WithTimeout(ctx, 2*m.cluster.Patience()) // a lease has no end while the cluster is paused
 	defer cancel()
 	t := time.NewTicker(100 * time.Millisecond)
 	defer t.Stop()

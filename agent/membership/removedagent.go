@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
@@ -63,10 +64,10 @@ func (a *RemovedAgent) Doctor(context.Context) (api.Doctor, error) {
 
 // pulse keeps systemd's watchdog quiet.
 func (a *RemovedAgent) pulse(ctx context.Context) error {
-	t := time.NewTicker(a.cfg.LeaseTTL / 12)
+	t := time.NewTicker(lease.Timings{TTL: a.cfg.LeaseTTL}.Patience() / 12)
 	defer t.Stop()
 	for {
-		a.notify.Pulse(a.cfg.LeaseTTL / 3)
+		a.notify.Pulse(lease.Timings{TTL: a.cfg.LeaseTTL}.Patience() / 3)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -98,7 +99,7 @@ func (a *RemovedAgent) tryStopMaster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.LeaseTTL)
+	ctx, cancel := context.WithTimeout(ctx, lease.Timings{TTL: a.cfg.LeaseTTL}.Patience())
 	defer cancel()
 	active, err := h.ControlPlane.AnyActive(ctx)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// hangLimit limits, in TTLs, how long the controller's loop may stand still before the agent ends.
+// hangLimit limits, in units of [lease.Timings.Patience], how long the controller's loop may stand still before the agent ends.
 const hangLimit = 3
 
 // exitHung is the exit code of an agent that ends because its controller hangs.
@@ -33,7 +33,7 @@ func (s *Supervisor) stalledFor() time.Duration {
 // watchdog is quicker, but it does not watch a unit that has not reported yet that it is ready, as
 // after a restart during a blackout. The fence stops the control plane in time.
 func (s *Supervisor) endIfHung(ctx context.Context) error {
-	t := time.NewTicker(s.cluster.Config.LeaseTTL)
+	t := time.NewTicker(s.cluster.Patience())
 	defer t.Stop()
 	for {
 		select {
@@ -41,7 +41,7 @@ func (s *Supervisor) endIfHung(ctx context.Context) error {
 			return nil
 		case <-t.C:
 		}
-		if still := s.stalledFor(); still > hangLimit*s.cluster.Config.LeaseTTL {
+		if still := s.stalledFor(); still > hangLimit*s.cluster.Patience() {
 			s.log.Error("the agent's loop stands still: the process ends, and systemd starts it again", "for", still.Round(time.Second))
 			s.outside.Exit(exitHung)
 			return nil
@@ -51,7 +51,7 @@ func (s *Supervisor) endIfHung(ctx context.Context) error {
 
 // Alive returns an error if the controller hangs.
 func (s *Supervisor) Alive() error {
-	if d := s.stalledFor(); d > s.cluster.Config.LeaseTTL {
+	if d := s.stalledFor(); d > s.cluster.Patience() {
 		return fmt.Errorf("the agent hangs: it has decided nothing for %v", d.Round(time.Second))
 	}
 	return nil

@@ -58,7 +58,7 @@ func (s *Supervisor) probeMaster(ctx context.Context) error {
 		}
 		err := validEndpoint(target)
 		if err == nil {
-			probeCtx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL/2)
+			probeCtx, cancel := context.WithTimeout(ctx, s.cluster.Patience()/2)
 			err = probe(probeCtx, target)
 			cancel()
 		}

@@ -27,7 +27,7 @@ func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover
 	s.log.Info("this host is the master", "term", term, "steps", text)
 	s.apiState.Store(apiStateOf(takeover.Unproven(steps)))
 	s.workedAt.Store(int64(s.cluster.Clock()))
-	ctx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL)
+	ctx, cancel := context.WithTimeout(ctx, s.cluster.Patience())
 	defer cancel()
 	var checking sync.WaitGroup // a firewall may drop the check's connection, and the note must not wait for that
 	checking.Go(func() { s.checkCoverage(ctx, term) })
@@ -47,7 +47,7 @@ func (s *Supervisor) wasPromoted(term uint64) bool {
 
 // relief reports whether another host could take over from this one, whose control plane does not come up.
 func (s *Supervisor) relief(ctx context.Context, why error) bool {
-	ctx, cancel := context.WithTimeout(ctx, 2*s.cluster.Config.LeaseTTL)
+	ctx, cancel := context.WithTimeout(ctx, 2*s.cluster.Patience())
 	defer cancel()
 	if s.cluster.Quorum.State().Pause.Phase == quorum.Running {
 		if f, _ := s.ForecastSettled(ctx, ""); f.To != "" {
@@ -79,7 +79,7 @@ func (s *Supervisor) settled(ctx context.Context, term uint64, steps []takeover.
 		s.steps.Store(&all)
 	}
 	if results := resultsOf(steps); results != "" {
-		ctx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL)
+		ctx, cancel := context.WithTimeout(ctx, s.cluster.Patience())
 		defer cancel()
 		if err := s.addNote(ctx, term, s.node+" tidied up: "+results); err != nil {
 			s.log.Warn("the history lacks what followed this promotion", "err", err)

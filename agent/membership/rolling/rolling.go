@@ -189,13 +189,9 @@ func (q *Queue) passOn(ctx context.Context) {
 	}
 }
 
-func (q *Queue) patience() time.Duration {
-	return lease.Timings{TTL: q.cluster.Config.LeaseTTL}.Patience()
-}
-
 // say tells the arbiter something.
 func (q *Queue) say(ctx context.Context, what string) (reply, error) {
-	ctx, cancel := context.WithTimeout(ctx, q.patience()/2)
+	ctx, cancel := context.WithTimeout(ctx, q.cluster.Patience()/2)
 	defer cancel()
 	return cluster.CallArbiter(ctx, q.cluster.Arbiter, Path, request{what}, q.handle)
 }
@@ -232,7 +228,7 @@ func (q *Queue) needed(ctx context.Context, node string) string {
 	if err != nil {
 		return err.Error()
 	}
-	ctx, cancel := context.WithTimeout(ctx, q.patience()/6)
+	ctx, cancel := context.WithTimeout(ctx, q.cluster.Patience()/6)
 	defer cancel()
 	voters, away := 0, make(chan string, len(servers))
 	var asked sync.WaitGroup
