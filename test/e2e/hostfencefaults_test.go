@@ -43,8 +43,8 @@ func TestHostFenceCases(t *testing.T) {
 	}
 	l.runParts([]fencePart{
 		{"the owner opts in", l.optIn},
-		{"a pause", harmless(l.pauseFence)},
 		{"the other agents stop", harmless(l.stopVoters)},
+		{"a pause", harmless(l.pauseFence)},
 		{"the switch is off", harmless(l.silenceAll)},
 		{"negative control", l.dropRules},
 		{"relevo is removed", harmless(l.removeFence)},
@@ -65,7 +65,6 @@ func (l *fenceLab) pauseFence(t *testing.T, r autoRoles) {
 }
 
 func (l *fenceLab) stopVoters(t *testing.T, r autoRoles) {
-	r.host.waitPrints(t, "nft list table inet relevo_volumes", "expires")
 	others := slices.DeleteFunc(slices.Clone(l.nodes), func(n *node) bool { return n == r.host })
 	for _, n := range others {
 		n.must(t, "systemctl stop --no-block relevo")
