@@ -88,7 +88,8 @@ func (l *autoLab) part(name string, run func(*testing.T)) {
 }
 
 func (l *autoLab) upgradeHost(t *testing.T, n *node) {
-	ok(t, l.installDeb(within(t, 2*time.Minute), n, debFile(t, version)))
+	present := debFile(t, version)
+	ok(t, l.installDeb(within(t, 2*time.Minute), n, present))
 	l.voter().waitPrints(t, `relevo members -o json | tr -d ' \n' | grep -o '"node":"`+n.Name+`"[^}]*'`, version)
 }
 

@@ -40,7 +40,8 @@ func TestCopies(t *testing.T) {
 	n4.insists(t, "backup --no-start --applications /root/old")
 
 	upgrade := func(n *node) {
-		ok(t, l.installDeb(within(t, 3*time.Minute), n, debFile(t, version)))
+		present := debFile(t, version)
+		ok(t, l.installDeb(within(t, 3*time.Minute), n, present))
 		l.waitArmed(t)
 	}
 	waitEqual := func(from, to *node) {

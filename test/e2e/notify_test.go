@@ -41,7 +41,8 @@ func TestNotify(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, commonOptions)
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
-	ok(t, n4.CopyIn(within(t, time.Minute), releasedDeb(t, "0.0.3"), "/root/old.deb", 0o644))
+	oldDeb := releasedDeb(t, "0.0.3")
+	ok(t, n4.CopyIn(within(t, time.Minute), oldDeb, "/root/old.deb", 0o644))
 	n4.must(t, "dpkg -i /root/old.deb")
 	token := n4.startNtfy(t)
 	var in inbox.Inbox

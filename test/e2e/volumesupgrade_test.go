@@ -43,7 +43,8 @@ func TestVolumesUpgrade(t *testing.T) {
 	}
 	upgrade := func(n *node) {
 		t.Helper()
-		ok(t, c.installDeb(within(t, 2*time.Minute), n, debFile(t, version)))
+		present := debFile(t, version)
+		ok(t, c.installDeb(within(t, 2*time.Minute), n, present))
 		n4.waitPrints(t, "relevo members -o json | tr -d ' \n' | grep -o '\"node\":\""+n.Name+"\"[^}]*'", version)
 		n4.waitPrints(t, "relevo app >&2 && echo serves", "serves")
 		c.waitSteady(3 * time.Minute)
