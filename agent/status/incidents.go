@@ -128,10 +128,14 @@ func belongsTo(p api.Problem, host string, workloads []api.WorkloadStatus, s api
 func downProblem(host string, down []api.WorkloadStatus) api.Problem {
 	var names, advice []string
 	state := "down"
+	tie := "ran on"
 	for _, w := range down {
 		names = append(names, w.Title)
 		if w.State == api.WorkloadImpaired {
 			state = "down or impaired"
+			if !slices.Contains(w.Hosts, host) { // That may only have its storage.
+				tie = "relied on"
+			}
 		}
 		// Advice that offers a second way includes the advice that has only the first.
 		included := slices.ContainsFunc(down, func(o api.WorkloadStatus) bool { return o.Do != w.Do && strings.HasPrefix(o.Do, w.Do) })
@@ -151,11 +155,11 @@ func downProblem(host string, down []api.WorkloadStatus) api.Problem {
 		Code:     api.CodeWorkloadsDown,
 		Values:   about{Node: host, Name: api.SomeOf(names)},
 		Incident: host,
-		What:     fmt.Sprintf("%d services that ran on %s are %s", len(down), host, state),
+		What:     fmt.Sprintf("%d services that %s %s are %s", len(down), tie, host, state),
 		Do:       cmp.Or(strings.Join(advice, ". Also: "), "wait: relevo is bringing them back, and `relevo workloads --watch` shows how far it is"),
 	}
 	if len(down) == 1 {
-		p.What = names[0] + ", which ran on " + host + ", is " + string(down[0].State)
+		p.What = names[0] + ", which " + tie + " " + host + ", is " + string(down[0].State)
 	}
 	if len(advice) == 0 {
 		p.Case = api.CaseRecovering

@@ -134,6 +134,9 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 		s.Why += "; on " + w.hostOf(newest).Name + ": " + cmp.Or(newest.trouble, "its new pod is not ready")
 		s.Do = w.adviseOnPod(newest)
 	default:
+		if recovery.Outcome == api.OutcomeMoves && w.record == nil {
+			s.Why += "; it moves by itself unless that is back soon"
+		}
 		s.Do = situation.SharedAdvice(recovery.Remedies)
 	}
 	return true

@@ -105,6 +105,9 @@ func (w workload) whyFenceRefused(h Host) string {
 
 // withFence corrects the forecast for a pod without local data, if it or a neighbour has a fence.
 func (w workload) withFence(f api.Forecast, pod Pod, h Host) api.Forecast {
+	if h.Silent && h.Announced { // Its guard takes it for lost at first.
+		h.NoFence = h.Name + " has lifted its fence, since its agent was stopped"
+	}
 	obstacle := cmp.Or(h.NoFence, w.cluster.Outlook.WhyNotLost(h.Node.Name))
 	switch {
 	case f.Outcome == api.OutcomeReplaced || pod.Spec.ToleratesOutOfService():

@@ -38,6 +38,10 @@ func TestFence(t *testing.T) {
 		{Agreed, func(s *scene) { s.Hosts[1].NoFence = "it has Cilium" }, true, "waits for `relevo lost`: it has Cilium"},
 		{Agreed, func(s *scene) { s.Outlook.Paused = true }, true, "waits for `relevo lost`: the cluster is paused"},
 		{Agreed, func(s *scene) { s.Pods[0].Spec.Tolerations[0].Key = "" }, true, "waits for `relevo lost`"},
+		{Agreed, func(s *scene) {
+			s.lose(time.Minute)
+			s.Hosts[1].Announced = true
+		}, true, "waits for `relevo lost`: n2 has lifted its fence"},
 		{Agreed, serveOthers, false, "waits for `relevo lost`: a fence would also stop home/films, since"},
 		{Insisted, serveOthers, true, "waits for `relevo lost`: it has no lease"},
 		{Agreed, onLonghorn(""), true, "moves"},
