@@ -63,13 +63,16 @@ func wallShift() (shift int64) {
 func buildShifted(t *testing.T) (bin string) {
 	root, err := exec.Command("go", "env", "GOROOT").Output()
 	ok(t, err)
-	src := filepath.Join(strings.TrimSpace(string(root)), "src/time")
+	dir := t.TempDir()
+	// Go takes no overlay for a path in the module cache, where a downloaded toolchain lies.
+	alias := filepath.Join(dir, "go")
+	ok(t, os.Symlink(strings.TrimSpace(string(root)), alias))
+	src := filepath.Join(alias, "src/time")
 	text, err := os.ReadFile(filepath.Join(src, "time.go"))
 	ok(t, err)
 	if !strings.Contains(string(text), nowLine) {
 		t.Fatal("the source of time.Now has changed in this Go; adapt nowLine")
 	}
-	dir := t.TempDir()
 	changed := strings.Replace(string(text), nowLine, nowLine+"\tsec += wallShift()\n", 1)
 	over, err := json.Marshal(map[string]any{"Replace": map[string]string{
 		filepath.Join(src, "time.go"): filepath.Join(dir, "time.go"), filepath.Join(src, "shift.go"): filepath.Join(dir, "shift.go")}})
@@ -78,8 +81,8 @@ func buildShifted(t *testing.T) (bin string) {
 		ok(t, os.WriteFile(filepath.Join(dir, name), b, 0o644))
 	}
 	bin = filepath.Join(dir, "relevo")
-	cmd := exec.CommandContext(t.Context(), "nice", "-n", "19", "go", "build", "-trimpath", "-overlay", filepath.Join(dir, "overlay.json"), "-o", bin, "./cmd/relevo")
-	cmd.Dir, cmd.Env = "../..", append(os.Environ(), "CGO_ENABLED=0")
+	cmd := exec.CommandContext(t.Context(), "nice", "-n", "19", alias+"/bin/go", "build", "-trimpath", "-overlay", filepath.Join(dir, "overlay.json"), "-o", bin, "./cmd/relevo")
+	cmd.Dir, cmd.Env = "../..", append(os.Environ(), "CGO_ENABLED=0", "GOROOT="+alias, "GOTOOLCHAIN=local")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build with a clock that can be moved: %v\n%s", err, out)
 	}
