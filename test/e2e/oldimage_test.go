@@ -80,7 +80,7 @@ func oldImageTests(c *cluster, datastore string) {
 		putBack := m.imageData(t, datastore)
 		w := c.writeToAllDisks(prefix)
 		units := strings.Join(hosts.Units, " ")
-		m.must(t, "systemctl stop --no-block "+units+"; systemctl kill -s KILL "+units+" || true; systemctl stop "+units)
+		m.must(t, "systemctl stop --no-block "+units+"; systemctl kill -s KILL "+units+" || true; systemctl stop "+units+"; systemctl reset-failed")
 		putBack()
 		m.must(t, "systemctl start --no-block "+units)
 		return m, w
@@ -124,6 +124,8 @@ func oldImageTests(c *cluster, datastore string) {
 		if after := standby.must(t, pins); before == "" || after != "" {
 			t.Errorf("pinned before the acknowledgement: %q, after it: %q", before, after)
 		}
+		// A sample of health may have seen the killed units, and its warning is slow to end.
+		n4.waitPrints(t, "relevo status | grep UnitFailed || echo settled", "settled")
 		c.waitNoProblems()
 	})
 }
