@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -76,10 +77,14 @@ func failoverTest(t *testing.T, c *cluster) {
 }
 
 // waitNoProblems waits until the status has no problems.
-func (c *cluster) waitNoProblems() {
+// waitNoProblems overlooks the problems that contain one of some texts.
+func (c *cluster) waitNoProblems(except ...string) {
 	c.t.Helper()
 	ok(c.t, hosts.Until(within(c.t, 30*time.Second), "no problems", func(ctx context.Context) error {
 		st, err := c.nodes[3].status(ctx)
+		for _, text := range except {
+			st.Problems = slices.DeleteFunc(st.Problems, func(p api.Problem) bool { return strings.Contains(p.What, text) })
+		}
 		if err == nil && st.Degraded() {
 			err = fmt.Errorf("%+v", st.Problems)
 		}

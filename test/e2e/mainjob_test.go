@@ -156,7 +156,11 @@ func TestMainJob(t *testing.T) {
 			t.Errorf("the images of %s are %q", n.Name, files)
 		}
 	}
-	c.waitNoProblems()
+	var expected []string
+	if hosts.RealK3s() == "" { // Every release of the stand-in starts the same API server.
+		expected = []string{"a failover to this host is an upgrade"}
+	}
+	c.waitNoProblems(expected...)
 }
 
 // runPod starts a pod on a host, and waits until a command has succeeded in it.
