@@ -256,7 +256,7 @@ var faults = []fault{
 		n := w.target()
 		f := func(i, j int) bool { return i == n.id || j == n.id }
 		for k := range 6 {
-			w.after(time.Duration(k)*5*time.Second, func() { w.cut(k%2 == 0, f) })
+			w.after(time.Duration(k)*5*time.Second, func() { w.cut(k%2 == 0 && !w.quiet, f) })
 		}
 		return n.name
 	}},
