@@ -93,7 +93,7 @@ func TestHandicapNegativeControls(t *testing.T) {
 		t.Run(off, func(t *testing.T) {
 			lease.SwitchOff(off)
 			defer lease.SwitchOff("")
-			for seed := uint64(1); seed <= 250; seed++ {
+			for seed := uint64(1); seed <= 2000; seed++ { // Only one schedule in 200 needs R3.
 				cfg := lastingHandicap(seed, fault)
 				cfg.NoReserve = off == "reserve"
 				if err := checkHandicap(cfg, Run(cfg)); err != nil {
