@@ -109,7 +109,15 @@ func (b *Browser) Focus(name string) {
 func (b *Browser) Press(name string) {
 	b.t.Helper()
 	b.Focus(name)
+	// A page learns of a new fragment later, and then moves the focus. That must not come between the next Focus and its key.
+	inPage := b.Eval(`document.activeElement.matches('a[href^="#"]')`) == "true"
+	if inPage {
+		b.Eval("addEventListener('hashchange', () => window.knownHash = location.hash, {once: true}), window.knownHash = location.hash")
+	}
 	b.key("Enter", 13, "\r")
+	if inPage {
+		b.Wait("window.knownHash == location.hash")
+	}
 }
 
 // Type writes into the field with a name.
