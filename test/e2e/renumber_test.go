@@ -42,6 +42,9 @@ func TestRenumberK3s(t *testing.T) {
 	n3.types(t, "vip set "+n4.IP.String()+" --dry-run", 3, "has it")
 
 	t.Log("the hosts boot behind a new router")
+	if hosts.RealK3s() == "" { // containerd would not start with fixed routes through the old subnet.
+		c.each(t, "sed -i '/ip route/d' /etc/systemd/system/containerd.service.d/60-routes.conf")
+	}
 	ok(t, c.lab.PowerCut(within(t, time.Minute)))
 	c.renumber(t, 78)
 	for _, n := range c.nodes[:3] {
@@ -55,6 +58,7 @@ func TestRenumberK3s(t *testing.T) {
 	c.checkNoAddress(t, c.nodes[:3], "10.77.0.")
 	ok(t, n4.PowerOn(within(t, time.Minute)))
 	n3.waitPrints(t, "relevo status", "n4 may still use the old address")
+	n3.waitPrints(t, "relevo members | grep -c alive", "4")
 	n3.runsJob(t, "vip set "+otherVIP+" --yes", func() {})
 	n3.types(t, "vip set "+otherVIP, 0, "Nothing is missing")
 
