@@ -91,12 +91,14 @@ func TestDiskNegativeControls(t *testing.T) {
 func TestHandicapNegativeControls(t *testing.T) {
 	for off, fault := range map[string]string{"unreachable standby": "firewall", "unreachable arbiter": "firewall", "reserve": "disk full"} {
 		t.Run(off, func(t *testing.T) {
-			lease.SwitchOff(off)
-			defer lease.SwitchOff("")
 			for seed := uint64(1); seed <= 2000; seed++ { // Only one schedule in 200 needs R3.
 				cfg := lastingHandicap(seed, fault)
 				cfg.NoReserve = off == "reserve"
-				if err := checkHandicap(cfg, Run(cfg)); err != nil {
+				lease.SwitchOff(off)
+				err := checkHandicap(cfg, Run(cfg))
+				lease.SwitchOff("")
+				cfg.NoReserve = false
+				if err != nil && checkHandicap(cfg, Run(cfg)) == nil { // A schedule that fails anyway proves nothing.
 					t.Logf("noticed with seed %d: %v", seed, err)
 					return
 				}
