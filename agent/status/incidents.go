@@ -133,7 +133,7 @@ func downProblem(host string, down []api.WorkloadStatus) api.Problem {
 		names = append(names, w.Title)
 		if w.State == api.WorkloadImpaired {
 			state = "down or impaired"
-			if !slices.Contains(w.Hosts, host) { // That may only have its storage.
+			if w.DataOn == "" && !slices.Contains(w.Hosts, host) { // The host only has its network storage.
 				tie = "relied on"
 			}
 		}

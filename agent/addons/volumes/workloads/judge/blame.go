@@ -135,7 +135,7 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 		s.Do = w.adviseOnPod(newest)
 	default:
 		if recovery.Outcome == api.OutcomeMoves && w.record == nil {
-			s.Why += "; it moves by itself unless that is back soon"
+			s.Why += "; it moves by itself unless " + h.Name + " is back soon"
 		}
 		s.Do = situation.SharedAdvice(recovery.Remedies)
 	}
