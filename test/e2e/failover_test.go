@@ -76,8 +76,7 @@ func failoverTest(t *testing.T, c *cluster) {
 	c.waitNoProblems()
 }
 
-// waitNoProblems waits until the status has no problems.
-// waitNoProblems overlooks the problems that contain one of some texts.
+// waitNoProblems waits until the status has no problems, apart from those that contain one of some texts.
 func (c *cluster) waitNoProblems(except ...string) {
 	c.t.Helper()
 	ok(c.t, hosts.Until(within(c.t, 30*time.Second), "no problems", func(ctx context.Context) error {
