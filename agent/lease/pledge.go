@@ -40,6 +40,7 @@ type pledges struct {
 	others    Time  // when the last pledge to an earlier holder ends
 	unknownAt Time  // pledges from before this moment are not known; 0 = all are
 	cleared   Claim // as the arbiter: the holder that a majority has cleared
+	askedAt   Time  // as the arbiter: when a holder that was not cleared last asked for a renewal
 	level     int   // as the arbiter: the lowest level among the voters
 }
 

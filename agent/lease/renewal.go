@@ -17,6 +17,7 @@ func (a *Arbiter) onRenewal(now Time, r Renewal) []Action {
 	}
 	claim := a.uncleared()
 	if claim != (Claim{}) {
+		a.pledges.askedAt = now
 		if err := a.Clear(now, claim); err != nil {
 			return []Action{Refuse{r.ID, err.Error()}}
 		}
@@ -148,8 +149,9 @@ func (a *Arbiter) refuseReason(r Renewal) string {
 // plane before there was a lease, and goes on until its first renewal. No wait ends that.
 func (a *Arbiter) neverServed() bool { return a.fact.ServedTerm == 0 }
 
-// heardAt returns the moment from which S3 counts.
-func (a *Arbiter) heardAt() Time { return max(a.lastAck, a.termSince) }
+// heardAt returns the moment from which S3 counts. A holder that waits to be cleared is not silent, and its
+// successor would have to wait for the same voters.
+func (a *Arbiter) heardAt() Time { return max(a.lastAck, a.termSince, a.pledges.askedAt) }
 
 // leaseEnd returns when the lease of the holder has surely run out (S3), and it is not waited for any more.
 func (a *Arbiter) leaseEnd() Time { return a.heardAt() + a.longerTimings().Wait() + a.extraWait() }

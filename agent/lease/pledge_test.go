@@ -1,0 +1,29 @@
+package lease
+
+import (
+	"testing"
+	"time"
+)
+
+// TestUnclearedHolderIsNotSilent: a voter that has just started cannot clear a new holder for one lease. As the arbiter
+// it must not count the renewals that it refuses meanwhile as missing.
+func TestUnclearedHolderIsNotSilent(t *testing.T) {
+	const start = time.Minute
+	tm := Timings{3 * time.Second}
+	a := NewArbiter("n1", tm, Policy{})
+	a.Step(start, Fact{Term: 2, Holder: "n2", Machine: 2, TTL: tm.TTL, ServedTerm: 1, Voters: 3, Electorate: "n1 n2 n3",
+		Tenure: Tenure{Level, 1, tm.TTL}})
+	a.Step(start, Led{})
+
+	asked := start + tm.TTL
+	answer := a.Step(asked, Renewal{ID: 1, From: "n2", Term: 2, Machine: 2, TTL: tm.TTL})
+	if _, refused := answer[0].(Refuse); !refused {
+		t.Fatalf("the answer before the holder is cleared: %v", answer)
+	}
+	if j := a.Judge(asked + tm.Renew()); j.Over {
+		t.Errorf("the term ends before the next renewal: %s", j.Reason)
+	}
+	if !a.Judge(asked + tm.Wait()).Over {
+		t.Error("the term does not end although the holder has stopped asking")
+	}
+}
