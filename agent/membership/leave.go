@@ -79,7 +79,7 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 	defer cancel()
 	votes := ""
 	if m.cluster.IsVoter(m.node) {
-		votes = "; the others replace its vote within seconds"
+		votes = "; its vote goes to another host within seconds, if one can take it"
 	}
 	m.switcher.HandOver(ctx, m.node+" leaves the cluster") // only with --force is there still a term to give back
 	warning := m.warnWithout(ctx, m.node)

@@ -62,7 +62,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 			m.log.Debug("a removed member stays in the gossip pool for now", "node", o.To, "err", err)
 		}
 	}
-	d.Text = o.To + " is removed: the others refuse it from now on and replace its vote within seconds, and the gossip key, which it knows, is being changed" + warning
+	d.Text = o.To + " is removed: the others refuse it from now on, its vote goes to another host if one can take it, and the gossip key, which it knows, is being changed" + warning
 	if o.Force && len(accesses) > 0 {
 		d.Text += ". Accesses created on it are revoked: " + strings.Join(accesses, ", ")
 	}
