@@ -27,7 +27,7 @@ func (b *bench) powerCuts(p func(string, ...any)) {
 	}
 	l.write(p)
 	m := b.replicaBenchmarks("Cut")
-	p("The same without hosts, more often (`go test ./agent/replica -bench Cut`): the cable of a real kine and of its agent's stream is pulled %.0f times under %.0f writes/s; %.0f of %.0f", m["Cut rounds"], m["Cut writes/s"], m["Cut lost"], m["Cut acked"])
+	p("The same without hosts, more often (`go test -tags bench ./agent/replica -bench Cut`): the cable of a real kine and of its agent's stream is pulled %.0f times under %.0f writes/s; %.0f of %.0f", m["Cut rounds"], m["Cut writes/s"], m["Cut lost"], m["Cut acked"])
 	p("acknowledged writes are missing from the replica, in %.0f rounds none.\n", m["Cut rounds-without"])
 	p("| median | 90th percentile | 99th percentile | most |\n|---|---|---|---|")
 	p("| %.1f | %.1f | **%.1f** | %.1f |", m["Cut ms-median"], m["Cut ms-p90"], m["Cut ms-p99"], m["Cut ms-most"])
@@ -145,7 +145,7 @@ func (b *bench) replicationCost(p func(string, ...any)) {
 
 // replicaBenchmarks runs benchmarks of agent/replica. It returns the results by benchmark and unit.
 func (b *bench) replicaBenchmarks(which string) map[string]float64 {
-	out, err := exec.CommandContext(b.t.Context(), "go", "test", "../../agent/replica", "-run", "^$", "-bench", which, "-benchtime", "1x", "-timeout", "30m").CombinedOutput()
+	out, err := exec.CommandContext(b.t.Context(), "go", "test", "-tags", "bench", "../../agent/replica", "-run", "^$", "-bench", which, "-benchtime", "1x", "-timeout", "30m").CombinedOutput()
 	b.t.Logf("%s", out)
 	ok(b.t, err)
 	m := map[string]float64{}
