@@ -47,6 +47,7 @@ func stream(h *whole.Host, path string, body []byte) string {
 // members warn while that fails.
 func TestWholeBackupSchedule(t *testing.T) {
 	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.LengthenLease()
 		time.Sleep(30 * time.Minute) // of the wait for the full hour, while no agent runs
 		w.Found()
 		n1, v3 := w.Host("n1"), w.Host("v3")

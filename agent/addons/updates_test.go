@@ -17,6 +17,7 @@ import (
 // TestWholeWindow: all boards have the window, and one update begins in it, not before.
 func TestWholeWindow(t *testing.T) {
 	run(t, "v1 v2 v3", func(t *testing.T, w *whole.World) {
+		w.LengthenLease()
 		opens := time.Now().Add(12 * time.Minute).Truncate(time.Minute)
 		for _, h := range w.Hosts {
 			h.Config.Updates.Window = config.Window{Days: [7]bool{true, true, true, true, true, true, true}, Length: 20 * time.Minute,
@@ -49,6 +50,7 @@ func TestWholeWindow(t *testing.T) {
 // not do it again, although it has not helped.
 func TestWholeRenewal(t *testing.T) {
 	run(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+		w.LengthenLease()
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
 		opens := time.Now().Add(11 * time.Minute).Truncate(time.Minute)
 		for i, h := range []*whole.Host{n1, n2} {
@@ -78,7 +80,9 @@ func TestWholeRenewal(t *testing.T) {
 
 // TestWholePlannedRestart: nobody is told to mend a board that reboots on purpose, until it is overdue.
 func TestWholePlannedRestart(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.LengthenLease()
+		w.Found()
 		w.Ready("n1", 1)
 		n1, n2 := w.Host("n1"), w.Host("n2")
 		_ = addonsOf(n2).steps.with(func() { addonsOf(n2).steps.boots = updateplan.Reboot })

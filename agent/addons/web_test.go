@@ -84,7 +84,9 @@ func (b tab) login(link string) tab {
 // TestWholeWebSessions: a link works once and for ten minutes, and its session may do what its role allows until
 // it ends.
 func TestWholeWebSessions(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.LengthenLease()
+		w.Found()
 		w.Ready("n1", 1)
 		const pause = `{"verb":"pause","why":"dusting","by":"root"}`
 		v3 := w.Host("v3")

@@ -155,6 +155,13 @@ func (w *World) Skip(d time.Duration) {
 	}
 }
 
+// LengthenLease saves most heartbeats of a test that waits for other timers than the lease. It is called before the hosts boot.
+func (w *World) LengthenLease() {
+	for _, h := range w.Hosts {
+		h.Config.LeaseTTL = 24 * time.Second
+	}
+}
+
 func (w *World) Host(name string) *Host {
 	return w.Hosts[slices.IndexFunc(w.Hosts, func(h *Host) bool { return h.Name == name })]
 }

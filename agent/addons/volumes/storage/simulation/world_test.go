@@ -230,9 +230,9 @@ func readLog(dir string) string {
 }
 
 func (w *world) record() (r plan.Record) {
-	var c storage.ConfigMap
-	convert(w.Objects[w.names().Record], &c)
-	json.Unmarshal([]byte(c.Data["record.json"]), &r)
+	data, _ := w.Objects[w.names().Record]["data"].(map[string]any)
+	text, _ := data["record.json"].(string)
+	json.Unmarshal([]byte(text), &r)
 	return r
 }
 
