@@ -1,5 +1,5 @@
 # The tests, in tiers; docs/dev/testing.md explains them. Nothing here runs a failed test again.
-.PHONY: test test-build test-cached test-uncached vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
+.PHONY: test test-build test-core test-cached test-uncached vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
 
 RESULTS ?= .cache/results
 # LABS is the number of labs with hosts that run at once.
@@ -29,30 +29,35 @@ test vet lint race race-build armv6 bits32 prepare programs labs: export GOGC = 
 STARTS_PROGRAMS = $(shell go list -e -tags mutants -f '{{.ImportPath}} {{.Imports}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/os\/exec/ { print $$1 }')
 TESTS_KERNEL = $(addprefix relevo.dev/relevo/,agent/host/vip avahi/lan health)
 UNCACHED = $(sort $(filter-out %/quorum,$(STARTS_PROGRAMS)) $(TESTS_KERNEL))
-# The tag is in GOFLAGS, so that tests which run the go command find all packages compiled.
-with_controls = GOFLAGS="$$GOFLAGS -tags=mutants"
+# These flags are in GOFLAGS, so that tests which run the go command find all packages compiled. Inlining takes a third
+# of the compiler's time, and pays only in the simulator.
+with_controls = GOFLAGS="$$GOFLAGS -tags=mutants '-gcflags=relevo.dev/...=-l -dwarf=false' -gcflags=relevo.dev/relevo/agent/lease/...=-dwarf=false"
 # These start first, so that none of them runs alone in the end.
-LONGEST = $(addprefix relevo.dev/relevo/,agent agent/addons agent/addons/volumes/storage/simulation agent/lease/sim agent/host/vip test/golden test/release)
+LONGEST = $(addprefix relevo.dev/relevo/,agent/addons agent/addons/volumes/storage/simulation agent/lease/sim agent/host/vip test/golden test/release)
 longest_first = $(filter $(LONGEST),$(1)) $(filter-out $(LONGEST),$(1))
 # All processors are busy, and then the linker is cheaper with one thread. Many tests wait, so more packages run than
 # there are processors.
 UNIT_FLAGS = -timeout 20m -toolexec 'env GOMAXPROCS=1' -p $$(($$(nproc) + 1))
 
-# The two groups run side by side, so what they share is compiled before. The uncached tests wait in real time, and
+# The groups run side by side, so what they share is compiled before. The uncached tests wait in real time, and
 # get the processor first.
 test-build:
 	@$(TOOL) -n gotestsum >/dev/null
 	@$(with_controls) go list -e -export ./... >/dev/null
+test-core: test-build
+	@$(call gotest_cached,core,$(with_controls) nice -n 5) $(UNIT_FLAGS) ./agent
+# Tests in fake time mostly wake each other's goroutines, which is cheaper with fewer threads.
 test-cached: test-build
-	@$(call gotest_cached,unit,$(with_controls) nice -n 5) $(UNIT_FLAGS) $(call longest_first,$(filter-out $(UNCACHED),$(shell go list -e -tags mutants ./...)))
+	@$(call gotest_cached,unit,$(with_controls) nice -n 5) $(UNIT_FLAGS) -cpu $$((($$(nproc) + 1) / 2)) \
+		$(call longest_first,$(filter-out relevo.dev/relevo/agent $(UNCACHED),$(shell go list -e -tags mutants ./...)))
 test-uncached: test-build
 	@$(call gotest,uncached,$(with_controls)) $(UNIT_FLAGS) $(call longest_first,$(UNCACHED))
 
 test: ## unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
-	@rm -f $(RESULTS)/{unit,uncached}.json
+	@rm -f $(RESULTS)/{core,unit,uncached}.json
 	@failed=0; \
-		$(MAKE) --no-print-directory -k -j2 test-cached test-uncached || failed=1; \
-		$(call verdict,unit uncached) || failed=1; \
+		$(MAKE) --no-print-directory -k -j3 test-core test-cached test-uncached || failed=1; \
+		$(call verdict,core unit uncached) || failed=1; \
 		echo 'The tests on hosts were not run. They need root: $(sudo) make e2e'; \
 		exit $$failed
 
@@ -106,7 +111,7 @@ prepare: # prints folders for PATH
 WITH_PROGRAMS = $(patsubst %,./agent/%,addons/maintenance/spread addons/maintenance/update addons/volumes/apps addons/volumes/storage/steps kube services/kubesvc controlplane/kubeadm addons/web replica replica/etcd replica/kine replica/lost $(if $(SLOW),addons/volumes/workloads cluster/quorum)) ./avahi ./test/k3s
 programs:
 	$(as_root)
-	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
+	@$(call gotest,$@,$(with_controls)) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
 
 # $(call listed,COLUMN,VALUE) returns the tests in those rows of test/e2e/features.
 listed = $(shell awk '/^[a-z]/ && $$$(1) == "$(2)" { $$1 = $$2 = ""; print }' test/e2e/features)
