@@ -61,6 +61,12 @@ type Situation struct {
 	NoMaster string // why the cluster has no master without the host
 	NotLost  string // why the master would not declare the host lost
 
+	// Only a single service has these.
+	Strays      bool // nothing keeps its pod from starting on another host, without the uncopied data
+	Booting     bool // the host's agent has just started, and its kubelet may follow
+	JustFailed  bool // a new pod has not had time to start
+	Rescheduled bool // its newest pod is on a sound host
+
 	// Replacement is what becomes of its pods if it has no record. The fields below are then empty.
 	Replacement api.Forecast
 
@@ -99,14 +105,27 @@ type FailoverState struct {
 	Lacks      string // what that lacks for them
 }
 
+// Awaited is what a service waits for while its host has a fault.
+type Awaited int
+
+// Only a service that awaits a person has remedies.
+const (
+	AwaitsPerson Awaited = iota
+	AwaitsStart          // of its host, or of a new pod
+	AwaitsMove           // see [Recovery.Moving]
+	AwaitsNewPod         // which should be ready by now, so the host is no longer the cause
+)
+
 // Recovery says what becomes of a service without its host, and what a person can do.
 type Recovery struct {
-	Outcome   api.Outcome
-	Why       string
-	WhyManual string       // why its automatic failover would not begin
-	Moving    bool         // relevo is bringing it back, or only time has to pass
-	Checking  bool         // relevo is finding out whether it can
-	Remedies  []api.Remedy // alternatives, the safest first; none if nothing is wrong, or while it is moving or checking
+	Outcome     api.Outcome
+	Why         string
+	StartsEmpty bool // on another host
+	Awaits      Awaited
+	WhyManual   string       // why its automatic failover would not begin
+	Moving      bool         // relevo is bringing it back, or only time has to pass
+	Checking    bool         // relevo is finding out whether it can
+	Remedies    []api.Remedy // alternatives, the safest first; none if nothing is wrong, or while it is checking
 	// Admission has the alternatives that let an order proceed on a silent host. That takes `relevo lost` even where
 	// this alone would bring nothing back, as before the restore of a backup.
 	Admission []api.Remedy
@@ -122,13 +141,35 @@ func DecideRecovery(s Situation) Recovery {
 		r.WhyManual = "relevo is still checking whether it can start on " + s.CopyHost
 	}
 	r.Outcome, r.Why = s.outcome(r)
+	if s.Strays {
+		r.StartsEmpty = true
+		r.Why += ", and it starts empty on another host"
+	}
+	r.Awaits = s.awaited(r)
 	switch {
+	case r.Awaits != AwaitsPerson:
 	case s.IsStuck():
 		r.Remedies = []api.Remedy{api.RemedyUnblock}
-	case s.Fault != NoFault && !r.Moving && !r.Checking:
+	case s.Fault != NoFault && !r.Checking:
 		r.Remedies = s.remedies(r)
 	}
 	return r
+}
+
+// awaited reads r.Moving and r.Outcome.
+func (s Situation) awaited(r Recovery) Awaited {
+	returnsByItself := r.Outcome == api.OutcomeReplaced || r.Outcome == api.OutcomeMoves
+	switch {
+	case s.Booting && s.Fault != FaultDataGone: // A replacement may have no kubelet to wait for.
+		return AwaitsStart
+	case r.Moving:
+		return AwaitsMove
+	case returnsByItself && s.JustFailed:
+		return AwaitsStart
+	case s.Rescheduled && r.Outcome != api.OutcomeWaits:
+		return AwaitsNewPod
+	}
+	return AwaitsPerson
 }
 
 // isInDoubt reports whether a service that seems to be moving may well be unable to start on its second host.

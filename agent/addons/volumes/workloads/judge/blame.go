@@ -118,6 +118,9 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 		s.Incident = h.Name
 	}
 	situation := w.situationOn(pod, h)
+	situation.Booting = booting
+	situation.JustFailed = failedAt.IsZero() || x.Now.Sub(failedAt) <= startTime
+	situation.Rescheduled = replaced
 	recovery := plan.DecideRecovery(situation)
 	s.Forecast = w.forecastOn(pod, h)
 	if s.Forecast.StartsEmpty {
@@ -125,15 +128,13 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 	} else if recovery.Outcome == api.OutcomeDataLost { // It is too late to protect it, and too early to give it up.
 		s.Forecast.Why = "it returns only with " + h.Name
 	}
-	switch overdue := x.Now.Sub(failedAt) > startTime && !failedAt.IsZero(); {
-	case booting && situation.Fault != plan.FaultDataGone: // A replacement may have no kubelet to wait for.
-	case recovery.Moving:
+	switch recovery.Awaits {
+	case plan.AwaitsMove:
 		s.Why += "; it is about to move"
-	case recovery.Outcome == api.OutcomeReplaced && !overdue, recovery.Outcome == api.OutcomeMoves && !overdue:
-	case replaced && recovery.Outcome != api.OutcomeWaits:
+	case plan.AwaitsNewPod:
 		s.Why += "; on " + w.hostOf(newest).Name + ": " + cmp.Or(newest.trouble, "its new pod is not ready")
 		s.Do = w.adviseOnPod(newest)
-	default:
+	case plan.AwaitsPerson:
 		if recovery.Outcome == api.OutcomeMoves && w.record == nil {
 			s.Why += "; it moves by itself unless " + h.Name + " is back soon"
 		}

@@ -48,11 +48,7 @@ func (w workload) forecastOn(pod Pod, h Host) api.Forecast {
 	w = w.of(pod)
 	situation := w.situationOn(pod, h)
 	recovery := plan.DecideRecovery(situation)
-	f := api.Forecast{Outcome: recovery.Outcome, Why: recovery.Why}
-	if w.mayStray() && w.whyNowhereElse(pod, h) == "" {
-		f.StartsEmpty = true
-		f.Why += ", and it starts empty on another host"
-	}
+	f := api.Forecast{Outcome: recovery.Outcome, Why: recovery.Why, StartsEmpty: recovery.StartsEmpty}
 	if recovery.NeedsHost() {
 		return f
 	}
@@ -91,6 +87,7 @@ func (w workload) situationOn(pod Pod, h Host) (s plan.Situation) {
 		}
 	}
 	s.Uncopied = w.whyUncopied(pod)
+	s.Strays = w.mayStray() && w.whyNowhereElse(pod, h) == ""
 	s.Tied = w.whyLosesStorage(pod, h)
 	s.NoMaster = w.cluster.Outlook.WhyNoMaster(h.Name)
 	return s
