@@ -19,6 +19,8 @@ func (a App) warnWithout(node string) string {
 		return ""
 	case a.State == AppRemoved:
 		return fmt.Sprintf("%s keeps data of the removed application %s", node, a.Name)
+	case a.Board != node && a.State == AppWaiting && !a.Remedies.lostSuffices():
+		return fmt.Sprintf("%s has the only reachable copy of %s: %s", node, subject, a.Why)
 	case a.Board != node && a.State == AppWaiting:
 		return fmt.Sprintf("%s has the only reachable copy of %s: if %s is off, `sudo relevo lost %[3]s` starts the application from it", node, subject, a.Board)
 	case a.Board != node:
@@ -27,6 +29,8 @@ func (a App) warnWithout(node string) string {
 		return fmt.Sprintf("%s is on %s, where relevo could no longer copy or move it: %s moves it first", subject, node, AppCommand("move", a.Name))
 	case a.Folder != "" && a.CopyBoard == "":
 		return fmt.Sprintf("%s has the only data of %s: bring it back, or restore the application from a backup", node, subject)
+	case !a.Remedies.lostSuffices():
+		return fmt.Sprintf("%s waits for %s: %s", subject, node, a.Why)
 	}
 	return fmt.Sprintf("%s waits for %s: if that is off, `sudo relevo lost %[2]s` starts the application on another host first", subject, node)
 }

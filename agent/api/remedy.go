@@ -1,6 +1,9 @@
 package api
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // Remedy is the code of one way to bring back a service whose host has failed. The web UI has a text for each.
 type Remedy string
@@ -41,6 +44,14 @@ const (
 
 // Remedies lists alternatives with spaces between them, the safest first. As a string it keeps [Problem] comparable.
 type Remedies string
+
+// NoRemedyNeeded is what an [App] has while relevo brings it back, or finds out whether it can.
+const NoRemedyNeeded Remedies = "wait"
+
+// lostSuffices reports whether `relevo lost` is advised, and alone starts an application that waits. An older master names no remedies.
+func (r Remedies) lostSuffices() bool {
+	return r == "" || slices.Contains(strings.Fields(string(r)), string(RemedyDeclareLost))
+}
 
 // JoinRemedies returns a list of remedies.
 func JoinRemedies(all []Remedy) Remedies {

@@ -132,6 +132,16 @@ func TestAllOutputsHaveTheSameRemedy(t *testing.T) {
 	}
 }
 
+func TestMovingVolumeNeedsNoRemedy(t *testing.T) {
+	autoScenario(t, func(o *operator) {
+		o.set(o.machine("n2"), poweredOff)
+		o.pass(5 * time.Second)
+		if all, _ := o.states(); all[0].State != api.AppWaiting || all[0].Remedies != api.NoRemedyNeeded {
+			o.t.Errorf("before its failover: %+v", all[0])
+		}
+	})
+}
+
 func TestAdviceFollowsTheKubelet(t *testing.T) {
 	scenario(t, func(o *operator) {
 		o.stopAgent("n2")
