@@ -134,7 +134,7 @@ func demo(ctx context.Context) (err error) {
 	}); err != nil {
 		return fmt.Errorf("%w: %+v", err, st)
 	}
-	logf("%d standbys have its data; %d voters, %s is the arbiter; a failover would go to %s", readyStandbys(st), st.Quorum.Voters, st.Quorum.Leader, st.Failover.To)
+	logf("%d standbys have its data; %d voters, %s is the arbiter", readyStandbys(st), st.Quorum.Voters, st.Quorum.Leader)
 
 	var urls []string
 	for _, n := range nodes[:3] {

@@ -108,7 +108,7 @@ func (p passes) listOutdated(out io.Writer, featureList string) error {
 		}
 	}
 	if lines.Len() > 0 {
-		fmt.Fprintf(out, "Not passed in full on this tree (? = no pass on record); `make e2e FEATURE=NAME` runs them:\n%s", &lines)
+		fmt.Fprintf(out, "For information, not yet passed in full on this tree (? = no pass on record); `make e2e FEATURE=NAME` runs them:\n%s", &lines)
 	}
 	return nil
 }
