@@ -71,7 +71,7 @@ func TestBackupApplications(t *testing.T) {
 		if now := n2.must(t, list+"; test -s ../aside-*/www/second"); now != then {
 			t.Errorf("the data is\n%s\nand was\n%s", now, then)
 		}
-		n3.types(t, "app restore notes -y --key /root/key --to n3 --from "+with.File, 1, "n3: it is no Node", "nothing was changed")
+		n3.types(t, "app restore notes -y --key /root/key --to n3 --from "+with.File, 1, "n3: it is not a Kubernetes Node", "nothing was changed")
 		// A step that fails while the file is still being sent.
 		n2.must(t, "systemd-run --unit=holds flock /run/relevo/steps/app-notes.lock sleep infinity")
 		n2.waitPrints(t, "flock -n /run/relevo/steps/app-notes.lock true || echo held", "held")

@@ -15,7 +15,8 @@ import (
 // it upgrades host by host, and uses the records, copies and backups of each release with the other.
 func TestVolumesUpgrade(t *testing.T) {
 	t.Parallel()
-	c := newBareClusterOf(t, releasedDeb(t, "0.0.4"), hosts.Options{Apps: true})
+	// The hosts have disks of their own: on one that is four fifths full, only five copies are kept.
+	c := newBareClusterOf(t, releasedDeb(t, "0.0.4"), hosts.Options{CardMB: 6000, Apps: true})
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	c.deployWithProvisioner(t)
 	c.createWiki(t, n2, hosts.RealK3s() != "")
