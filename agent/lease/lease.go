@@ -23,7 +23,8 @@
 //	    TTL×(1+drift) + margin has passed, or H released the term, or a fence device
 //	    confirmed that H is off. A release must carry the ID of the newest ack: one that
 //	    arrives after H was acknowledged again does not count. TTL is the longer of A's
-//	    and H's.
+//	    and H's. A renewal of an H that is not yet cleared (S11) restarts the wait, even if
+//	    it is refused.
 //	S4  A candidate starts units only after its term is committed and its own first renewal
 //	    in that term is acknowledged.
 //	S5  H finishes stopping inside its lease. It begins TTL/3 before the end, and kills what
