@@ -204,7 +204,10 @@ func (l *autoLab) blackOut(t *testing.T) {
 	}
 	begin := time.Now()
 	others := slices.DeleteFunc(l.hostsOf(l.nodes...), func(h *hosts.Host) bool { return h == r.host.Host })
-	ok(t, l.lab.Boot(within(t, 2*time.Minute), others...))
+	for _, h := range others { // A worker's boot ends only with a master, which first waits a minute for the missing standby.
+		ok(t, h.PowerOn(within(t, time.Minute)))
+	}
+	r.second.waitPrints(t, "relevo status", "API works")
 	r.second.waitPrints(t, "relevo volume -o json", "waits 5 min")
 	r.second.says(t, "status")
 	ok(t, hosts.Until(within(t, 8*time.Minute), "the wiki to move", func(context.Context) error {
