@@ -112,7 +112,9 @@ func (f Fence) addSets(c *nftables.Conn, timeout time.Duration) (rules []*nftabl
 
 	c.AddTable(fenceTable)
 	c.AddTable(arpFenceTable)
-	rules = append(rules, &nftables.Rule{Table: fenceTable, Chain: fenceChain, Exprs: append(isLocalReset(), accept)})
+	for _, match := range localEnds() {
+		rules = append(rules, &nftables.Rule{Table: fenceTable, Chain: fenceChain, Exprs: append(match, accept)})
+	}
 	var ports [][]byte
 	for _, port := range f.Ports {
 		ports = append(ports, portBytes(port))
@@ -131,12 +133,25 @@ func addressAt(offset uint32) expr.Any {
 	return &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 4}
 }
 
-// isLocalReset matches resets on loopback. They tell this host's own clients to look for the next master.
-func isLocalReset() []expr.Any {
-	const loopbackIndex, flagsOffset, rst = 1, 13, 0x04
+// localEnds returns the matches for a reset, and for a FIN without data, on loopback. These tell this host's own clients
+// to look for the next master. The FIN could not be sent again later, since its address goes with the term.
+func localEnds() [][]expr.Any {
+	const fin, rst, ipHeader = 0x01, 0x04, 20
+	matches := [][]expr.Any{isLocalWith(rst)}
+	for _, words := range []byte{5, 8} { // without and with timestamps
+		onlyHeaders := []expr.Any{&expr.Meta{Key: expr.MetaKeyLEN, Register: 1},
+			compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, ipHeader+4*uint32(words))...)}
+		matches = append(matches, slices.Concat(isLocalWith(fin), hasHeaderOf(words), onlyHeaders))
+	}
+	return matches
+}
+
+// isLocalWith matches the packets on loopback that have a flag of TCP.
+func isLocalWith(flag byte) []expr.Any {
+	const loopbackIndex, flagsOffset = 1, 13
 	return append(isTCP(expr.CmpOpEq),
 		&expr.Meta{Key: expr.MetaKeyOIF, Register: 1}, compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, loopbackIndex)...),
-		header(flagsOffset, 1), &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{rst}, Xor: []byte{0}}, compare(expr.CmpOpNeq, 0))
+		header(flagsOffset, 1), &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{flag}, Xor: []byte{0}}, compare(expr.CmpOpNeq, 0))
 }
 
 // replaceRules replaces the rules and deletes the old sets, in one transaction. The chains always stay: when a

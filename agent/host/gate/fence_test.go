@@ -2,8 +2,10 @@ package gate
 
 import (
 	"errors"
+	"io"
 	"net"
 	"net/netip"
+	"os"
 	"os/exec"
 	"syscall"
 	"testing"
@@ -100,6 +102,35 @@ func TestFenceLifted(t *testing.T) {
 		client.SetReadDeadline(time.Now().Add(time.Minute))
 		if n, err := client.Read(make([]byte, 1)); (n == 0) != stopped || errors.Is(err, syscall.ECONNRESET) != stopped {
 			t.Errorf("stopped %v: the client has read %d bytes: %v", stopped, n, err)
+		}
+	}
+}
+
+// TestFenceLetsLocalClientsSeeTheEnd: a FIN that is dropped never arrives, because the virtual IP goes next.
+func TestFenceLetsLocalClientsSeeTheEnd(t *testing.T) {
+	if !inOwnNetwork(t) {
+		return
+	}
+	for _, timestamps := range []string{"0", "1"} {
+		must(t, os.WriteFile("/proc/sys/net/ipv4/tcp_timestamps", []byte(timestamps), 0))
+		must(t, testFence().Until(time.Hour))
+		idleServer, idleClient := connect(t, "127.0.0.50:6443")
+		server, client := connect(t, "127.0.0.50:6443")
+		must(t, testFence().Until(0))
+
+		idleServer.Close()
+		idleClient.SetReadDeadline(time.Now().Add(10 * time.Second))
+		if _, err := idleClient.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+			t.Errorf("timestamps %s: the client of a closed socket reads: %v", timestamps, err)
+		}
+
+		// This response leaves in one packet with the FIN, and is as long as the timestamps.
+		raw, err := server.(*net.TCPConn).SyscallConn()
+		must(t, err)
+		must(t, raw.Control(func(fd uintptr) { must(t, syscall.Sendto(int(fd), make([]byte, 12), syscall.MSG_MORE, nil)) }))
+		server.Close()
+		if arrives(client, 100*time.Millisecond) {
+			t.Errorf("timestamps %s: a response has left with the FIN", timestamps)
 		}
 	}
 }

@@ -138,10 +138,14 @@ func (g *Gate) rules(queue expr.Any) [][]expr.Any {
 // length of the header. It reads the byte after that, and does not match if there is none.
 func withData() (matches [][]expr.Any) {
 	for words := byte(5); words <= 15; words++ {
-		matches = append(matches, []expr.Any{header(12, 1), &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{0xf0}, Xor: []byte{0}},
-			compare(expr.CmpOpEq, words<<4), header(4*uint32(words), 1), compare(expr.CmpOpGte, 0)})
+		matches = append(matches, append(hasHeaderOf(words), header(4*uint32(words), 1), compare(expr.CmpOpGte, 0)))
 	}
 	return matches
+}
+
+// hasHeaderOf matches a length of TCP's header, in words of four bytes.
+func hasHeaderOf(words byte) []expr.Any {
+	return []expr.Any{header(12, 1), &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{0xf0}, Xor: []byte{0}}, compare(expr.CmpOpEq, words<<4)}
 }
 
 func isTCP(op expr.CmpOp) []expr.Any {
