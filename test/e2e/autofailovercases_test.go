@@ -207,7 +207,7 @@ func (l *autoLab) blackOut(t *testing.T) {
 	for _, h := range others { // A worker's boot ends only with a master, which first waits a minute for the missing standby.
 		ok(t, h.PowerOn(within(t, time.Minute)))
 	}
-	r.second.waitPrints(t, "relevo status", "API works")
+	l.waitMasterOnAll(4*time.Minute, "", 0, false)
 	r.second.waitPrints(t, "relevo volume -o json", "waits 5 min")
 	r.second.says(t, "status")
 	ok(t, hosts.Until(within(t, 8*time.Minute), "the wiki to move", func(context.Context) error {
