@@ -30,6 +30,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/test/demo/standin"
+	"relevo.dev/relevo/test/ports"
 )
 
 func main() {
@@ -290,7 +291,7 @@ func prepare(root string) ([]*node, error) {
 	for i, name := range []string{"n1", "n2", "n3", "n4"} {
 		n := &node{name: name, dir: filepath.Join(root, name), candidate: i < 3}
 		for _, p := range []*int{&n.gossip, &n.peer, &n.api} {
-			port, err := freePort()
+			port, err := ports.Reserve()
 			if err != nil {
 				return nil, err
 			}
@@ -370,16 +371,6 @@ socket: %s
 `, filepath.Join(n.dir, "state.db"), n.url(), filepath.Join(root, "api-ca.crt"), filepath.Join(root, "token"))
 	}
 	return b.String()
-}
-
-func freePort() (int, error) {
-	// Gossip needs the port for UDP, too, which is not checked.
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port, nil
 }
 
 // writeCertificate writes a self-signed certificate for 127.0.0.1 and its key.

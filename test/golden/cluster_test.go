@@ -7,7 +7,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"net"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -17,6 +16,7 @@ import (
 
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/test/demo/standin"
+	"relevo.dev/relevo/test/ports"
 )
 
 // cluster runs three agents of test/demo on loopback, each in its own process. n1 founds the
@@ -51,7 +51,7 @@ func newCluster(t *testing.T) *cluster {
 	})
 	c.build()
 	for _, name := range []string{"n1", "n2", "n3"} {
-		h := &host{name: name, dir: filepath.Join(dir, name), gossip: freePort(t), peer: freePort(t), api: freePort(t)}
+		h := &host{name: name, dir: filepath.Join(dir, name), gossip: ports.Must(t), peer: ports.Must(t), api: ports.Must(t)}
 		c.hosts = append(c.hosts, h)
 		c.writeTrust(h)
 	}
@@ -201,15 +201,6 @@ func (c *cluster) ask(args ...string) (answer any, err error) {
 		err = json.Unmarshal(out, &answer)
 	}
 	return answer, err
-}
-
-// freePort returns a port that is free for TCP. Gossip needs it for UDP, too, which is not checked.
-func freePort(t *testing.T) int {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
 }
 
 func must(t *testing.T, err error) {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"relevo.dev/relevo/test/ports"
 )
 
 // APIServer runs kube-apiserver on kine, on loopback, without a host around it.
@@ -29,9 +31,7 @@ func StartAPIServer(t *testing.T) *APIServer {
 	bin, err := ControlPlane(t.Context(), os.Stderr)
 	s := &APIServer{t: t, dir: t.TempDir(), program: bin.APIServer}
 	s.must(err)
-	port, err := FreePort()
-	s.must(err)
-	kine := fmt.Sprintf("127.0.0.1:%d", port)
+	kine := ports.Loopback(t)
 	s.run(bin.Kine, "--endpoint", "sqlite://"+s.dir+"/state.db?_journal=WAL&cache=shared&_busy_timeout=30000",
 		"--listen-address", kine, "--metrics-bind-address", "0")
 	s.URL, s.args, err = LoopbackAPI(s.dir, kine)

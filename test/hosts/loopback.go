@@ -6,9 +6,10 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
+
+	"relevo.dev/relevo/test/ports"
 )
 
 // LoopbackToken is the token of a cluster administrator at an API server with the arguments of
@@ -19,7 +20,7 @@ const LoopbackToken = "secret"
 // URL and arguments. etcd is the address of kine, host:port. The server creates its own
 // certificate, dir/apiserver.crt.
 func LoopbackAPI(dir, etcd string) (url string, args []string, err error) {
-	port, err := FreePort()
+	port, err := ports.Reserve()
 	if err != nil {
 		return "", nil, err
 	}
@@ -41,14 +42,4 @@ func LoopbackAPI(dir, etcd string) (url string, args []string, err error) {
 		"--service-account-key-file=" + sa, "--service-account-signing-key-file=" + sa, "--service-account-issuer=https://kubernetes.default.svc",
 		"--token-auth-file=" + tokens, "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/16",
 	}, nil
-}
-
-// FreePort returns a TCP port of loopback that was free a moment ago.
-func FreePort() (int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port, nil
 }

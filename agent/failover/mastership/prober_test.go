@@ -3,7 +3,6 @@ package mastership
 import (
 	"context"
 	"encoding/pem"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -11,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"relevo.dev/relevo/test/ports"
 )
 
 func TestProber(t *testing.T) {
@@ -68,16 +69,11 @@ func TestProber(t *testing.T) {
 		}
 	})
 	t.Run("nothing listens", func(t *testing.T) {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		l.Close()
 		p := newProber("")
 		defer p.close()
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if err := p.probe(ctx, l.Addr().String()); err == nil || !strings.Contains(err.Error(), "refused") || strings.Contains(err.Error(), "Get ") {
+		if err := p.probe(ctx, ports.Loopback(t)); err == nil || !strings.Contains(err.Error(), "refused") || strings.Contains(err.Error(), "Get ") {
 			t.Error(err)
 		}
 	})

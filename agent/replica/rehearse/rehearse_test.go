@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -19,6 +18,7 @@ import (
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
+	"relevo.dev/relevo/test/ports"
 )
 
 // This test binary also acts as the control plane's programs: it serves the canary from the
@@ -133,12 +133,7 @@ func newWorld(t *testing.T) *world {
 	if err := os.RemoveAll(pki); err != nil { // these are the master's files, which a standby does not have
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := l.Addr().String()
-	l.Close()
+	addr := ports.Loopback(t)
 	return &world{t, Config{
 		Dir: filepath.Join(dir, "rehearsal"), Copy: w.Path, Datastore: "/var/lib/kine/state.db", Mirror: mirror, Identity: []string{pki}, Term: 3,
 		Programs: []Program{{Argv: []string{os.Args[0], addr, "sqlite:///var/lib/kine/state.db?_journal=WAL", pki + "/token"}, Env: []string{programEnv + "=serve"}}},

@@ -29,6 +29,7 @@ import (
 
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
 	"relevo.dev/relevo/test/hosts"
+	"relevo.dev/relevo/test/ports"
 )
 
 // Programs returns the etcds to test with: those of $RELEVO_TEST_ETCD (a list of paths), or Debian's and that of
@@ -148,12 +149,7 @@ func Start(t testing.TB, program, dir, name string, c *TLS, flags ...string) *Se
 
 func freeURL(t testing.TB) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return "http://" + l.Addr().String()
+	return "http://" + ports.Loopback(t)
 }
 
 // Stop ends etcd in order.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/test/hosts"
+	"relevo.dev/relevo/test/ports"
 )
 
 // Program returns the path of kine: $RELEVO_TEST_KINE, or that of test/kine. Building it takes minutes, so
@@ -45,12 +46,7 @@ type Server struct {
 // otherwise it compacts often, and keeps little.
 func Start(t testing.TB, program, path string, args ...string) *Server {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := l.Addr().String()
-	l.Close()
+	addr := ports.Loopback(t)
 	log, err := os.Create(path + ".log")
 	if err != nil {
 		t.Fatal(err)

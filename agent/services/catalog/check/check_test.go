@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"relevo.dev/relevo/test/ports"
 )
 
 // TestHysteresis runs series of results, o = success and x = failure, and compares the state
@@ -108,12 +110,7 @@ func TestTries(t *testing.T) {
 	defer srv.Close()
 	safe := httptest.NewTLSServer(http.NotFoundHandler())
 	defer safe.Close()
-	gone, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	nobody := gone.Addr().String()
-	gone.Close()
+	nobody := ports.Loopback(t)
 	_, port, _ := net.SplitHostPort(srv.Listener.Addr().String())
 	r := New(func() string { return "127.0.0.1" }, func(context.Context, string) error { return errors.New("it is failed") })
 	for _, c := range []struct {

@@ -25,6 +25,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"relevo.dev/relevo/test/ports"
 )
 
 // Cluster is a cluster with one master.
@@ -120,16 +122,10 @@ func New(t *testing.T) *Cluster {
 // listen takes a port that is free at the virtual IP as well.
 func (c *Cluster) listen() net.Listener {
 	c.t.Helper()
-	for {
-		l, err := net.Listen("tcp", own+":0")
-		c.ok(err)
-		c.port = netip.MustParseAddrPort(l.Addr().String()).Port()
-		if free, err := net.Listen("tcp", netip.AddrPortFrom(c.VIP, c.port).String()); err == nil {
-			c.ok(free.Close())
-			return l
-		}
-		c.ok(l.Close())
-	}
+	c.port = uint16(ports.Must(c.t))
+	l, err := net.Listen("tcp", fmt.Sprintf("%s:%d", own, c.port))
+	c.ok(err)
+	return l
 }
 
 // HoldVIP makes the API answer at the virtual IP, as relevo's agent does.
