@@ -97,6 +97,7 @@ var podsStay = []stayCase{
 	{"agent and kubelet are dead, and the host is on", "witnesses", "", func(w *whole.World, k *whole.Pods) {
 		k.StopKubelet("m4")
 		w.Host("m4").Crash()
+		w.Net.PowerOn(w.Host("m4").IP)
 	}},
 	{"most voters have an older release", "witnesses", "", func(w *whole.World, k *whole.Pods) {
 		for _, name := range []string{"n2", "v3"} {

@@ -8,14 +8,11 @@ package memnet
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"net"
-	"os"
 	"sync"
 	"sync/atomic"
-	"time"
+	"syscall"
 )
 
 // Network is a set of hosts that can reach each other.
@@ -24,6 +21,7 @@ type Network struct {
 	hosts    map[string]*listener
 	cut      map[[2]string]*atomic.Bool
 	walled   map[string]bool
+	powered  map[string]bool
 	conns    map[*conn]struct{}
 	gossip   map[string]*Gossip
 	received map[string]int // bytes, by host
@@ -31,7 +29,7 @@ type Network struct {
 
 // New returns a network without hosts.
 func New() *Network {
-	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]*atomic.Bool{}, walled: map[string]bool{}, conns: map[*conn]struct{}{}, received: map[string]int{}}
+	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]*atomic.Bool{}, walled: map[string]bool{}, powered: map[string]bool{}, conns: map[*conn]struct{}{}, received: map[string]int{}}
 }
 
 // Received returns how many bytes of streams and datagrams a host has received.
@@ -64,6 +62,7 @@ func (n *Network) Listen(addr string) (net.Listener, error) {
 	}
 	l := &listener{n: n, addr: addr, conns: make(chan net.Conn, 64), done: make(chan struct{})}
 	n.hosts[addr] = l
+	n.powered[hostOf(addr)] = true
 	return l, nil
 }
 
@@ -74,24 +73,33 @@ func (n *Network) Dialer(from string) func(ctx context.Context, network, addr st
 		l, down := n.hosts[addr], n.cutFlag(from, hostOf(addr)).Load() || n.cutFlag(hostOf(addr), from).Load()
 		walled := n.walled[hostOf(addr)] || n.walled[addr]
 		down = down || (walled && from != hostOf(addr))
+		powered := n.powered[hostOf(addr)]
 		n.mu.Unlock()
 		if down {
 			<-ctx.Done() // like a SYN without an answer
-			return nil, fmt.Errorf("dial %s: %w", addr, ctx.Err())
+			return nil, dialError(addr, ctx.Err())
+		}
+		if l == nil && !powered {
+			return nil, dialError(addr, syscall.EHOSTUNREACH)
 		}
 		if l == nil {
-			return nil, fmt.Errorf("dial %s: connection refused", addr)
+			return nil, dialError(addr, syscall.ECONNREFUSED)
 		}
 		a, b := n.connect(from, hostOf(addr))
 		select {
 		case l.conns <- b:
 			return a, nil
 		case <-l.done:
-			return nil, fmt.Errorf("dial %s: connection refused", addr)
+			return nil, dialError(addr, syscall.ECONNREFUSED)
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil, dialError(addr, ctx.Err())
 		}
 	}
+}
+
+// dialError has the type of package net, by which agents tell an absent host from one that rejects them.
+func dialError(addr string, cause error) error {
+	return &net.OpError{Op: "dial", Addr: address(addr), Err: cause}
 }
 
 // SetFirewall has a host drop new connections from others, or ends that. Its own connections and established ones go on.
@@ -119,7 +127,7 @@ func (n *Network) setCut(a, b string, down bool) {
 	}
 	n.mu.Unlock()
 	for _, c := range conns {
-		c.in.wake()
+		c.in.readers.wake()
 	}
 }
 
@@ -136,6 +144,21 @@ func (n *Network) Drop(host string) {
 	for _, c := range gone {
 		c.Close()
 	}
+}
+
+// PowerOn has a host refuse calls to the ports at which nobody listens. Listen implies it.
+func (n *Network) PowerOn(host string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.powered[host] = true
+}
+
+// PowerOff drops the connections of a host, and makes it unreachable.
+func (n *Network) PowerOff(host string) {
+	n.mu.Lock()
+	delete(n.powered, host)
+	n.mu.Unlock()
+	n.Drop(host)
 }
 
 // IsCut reports whether the way from a to b is cut.
@@ -156,8 +179,8 @@ func (n *Network) cutFlag(a, b string) *atomic.Bool {
 
 func (n *Network) connect(a, b string) (net.Conn, net.Conn) {
 	n.mu.Lock()
-	ab := &stream{cut: n.cutFlag(a, b)}
-	ba := &stream{cut: n.cutFlag(b, a)}
+	ab := newStream(n.cutFlag(a, b))
+	ba := newStream(n.cutFlag(b, a))
 	x := &conn{n: n, from: a, to: b, in: ba, out: ab}
 	y := &conn{n: n, from: b, to: a, in: ab, out: ba}
 	n.conns[x], n.conns[y] = struct{}{}, struct{}{}
@@ -198,143 +221,3 @@ type address string
 
 func (address) Network() string  { return "mem" }
 func (a address) String() string { return string(a) }
-
-// stream is one direction of a connection.
-type stream struct {
-	mu      sync.Mutex
-	changed chan struct{} // closed at the next change; nil = nobody waits
-	buf     []byte
-	closed  bool
-	cut     *atomic.Bool
-}
-
-// maxBuffered limits the data in one direction, like the buffers of a socket.
-const maxBuffered = 256 << 10
-
-func (q *stream) wake() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.wakeLocked()
-}
-
-func (q *stream) wakeLocked() {
-	if q.changed != nil {
-		close(q.changed)
-		q.changed = nil
-	}
-}
-
-// wait blocks until ready returns true, the connection is closed, or the deadline has passed.
-// Without an error it returns with the stream locked.
-func (q *stream) wait(deadline func() time.Time, ready func() bool) error {
-	for {
-		q.mu.Lock()
-		if ready() {
-			return nil // locked
-		}
-		if q.changed == nil {
-			q.changed = make(chan struct{})
-		}
-		ch, d := q.changed, deadline()
-		closed := q.closed
-		q.mu.Unlock()
-		if closed {
-			return io.EOF
-		}
-		var timeout <-chan time.Time
-		if !d.IsZero() {
-			left := time.Until(d)
-			if left <= 0 {
-				return os.ErrDeadlineExceeded
-			}
-			t := time.NewTimer(left)
-			defer t.Stop()
-			timeout = t.C
-		}
-		select {
-		case <-ch:
-		case <-timeout:
-		}
-	}
-}
-
-type conn struct {
-	n        *Network
-	from, to string
-	in, out  *stream
-	mu       sync.Mutex
-	rd, wd   time.Time
-}
-
-func (c *conn) Read(p []byte) (int, error) {
-	err := c.in.wait(func() time.Time { c.mu.Lock(); defer c.mu.Unlock(); return c.rd },
-		func() bool { return len(c.in.buf) > 0 && !c.in.cut.Load() })
-	if err != nil {
-		return 0, err
-	}
-	n := copy(p, c.in.buf)
-	c.in.buf = c.in.buf[n:]
-	c.in.wakeLocked()
-	c.in.mu.Unlock()
-	c.n.count(c.from, n)
-	return n, nil
-}
-
-func (c *conn) Write(p []byte) (int, error) {
-	total := 0
-	for len(p) > 0 {
-		err := c.out.wait(func() time.Time { c.mu.Lock(); defer c.mu.Unlock(); return c.wd },
-			func() bool { return len(c.out.buf) < maxBuffered && !c.out.closed })
-		if errors.Is(err, io.EOF) {
-			return total, io.ErrClosedPipe
-		}
-		if err != nil {
-			return total, err
-		}
-		n := min(len(p), maxBuffered-len(c.out.buf))
-		c.out.buf = append(c.out.buf, p[:n]...)
-		c.out.wakeLocked()
-		c.out.mu.Unlock()
-		p, total = p[n:], total+n
-	}
-	return total, nil
-}
-
-func (c *conn) Close() error {
-	for _, q := range []*stream{c.in, c.out} {
-		q.mu.Lock()
-		if !q.closed {
-			q.closed = true
-			q.wakeLocked()
-		}
-		q.mu.Unlock()
-	}
-	c.n.mu.Lock()
-	delete(c.n.conns, c)
-	c.n.mu.Unlock()
-	return nil
-}
-
-func (c *conn) LocalAddr() net.Addr  { return address(c.from) }
-func (c *conn) RemoteAddr() net.Addr { return address(c.to) }
-
-func (c *conn) SetDeadline(t time.Time) error {
-	c.SetReadDeadline(t)
-	return c.SetWriteDeadline(t)
-}
-
-func (c *conn) SetReadDeadline(t time.Time) error {
-	c.mu.Lock()
-	c.rd = t
-	c.mu.Unlock()
-	c.in.wake()
-	return nil
-}
-
-func (c *conn) SetWriteDeadline(t time.Time) error {
-	c.mu.Lock()
-	c.wd = t
-	c.mu.Unlock()
-	c.out.wake()
-	return nil
-}

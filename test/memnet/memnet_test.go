@@ -2,11 +2,16 @@ package memnet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"net"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"relevo.dev/relevo/test/ports"
 )
 
 func TestCutAndHeal(t *testing.T) {
@@ -47,4 +52,22 @@ func TestCutAndHeal(t *testing.T) {
 		}
 		l.Close()
 	})
+}
+
+// TestRefusalLooksReal holds the error for an absent server to that of the kernel.
+func TestRefusalLooksReal(t *testing.T) {
+	absent := ports.Loopback(t)
+	_, kernel := net.Dial("tcp", absent)
+	n := New()
+	n.PowerOn("127.0.0.1")
+	_, simulated := n.Dialer("a")(t.Context(), "tcp", absent)
+	for _, err := range []error{kernel, simulated} {
+		if op, ok := errors.AsType[*net.OpError](err); !ok || op.Op != "dial" || !errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("%T: %[1]v", err)
+		}
+	}
+	n.PowerOff("127.0.0.1")
+	if _, err := n.Dialer("a")(t.Context(), "tcp", absent); !errors.Is(err, syscall.EHOSTUNREACH) {
+		t.Errorf("a host without power: %v", err)
+	}
 }

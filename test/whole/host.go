@@ -268,7 +268,7 @@ func (h *Host) Crash() {
 func (h *Host) Unplug() {
 	h.World.Tell("%s: power cut", h.Name)
 	h.World.Isolate(h, true)
-	h.World.Net.Drop(h.IP)
+	h.World.Net.PowerOff(h.IP)
 	h.Mu.Lock()
 	h.off, h.Restarting, h.running, h.note = true, true, false, lease.Lease{}
 	h.GateShut, h.Unsent = false, nil

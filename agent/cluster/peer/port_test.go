@@ -98,7 +98,7 @@ func TestCalls(t *testing.T) {
 			t.Error("the caller's request was changed")
 		}
 		wants(t, a.PostJSON(ctx, "../n2", "/who", nil, &who), "only a-z")
-		wants(t, a.PostJSON(ctx, "n9", "/who", nil, &who), "connect to n9", "refused")
+		wants(t, a.PostJSON(ctx, "n9", "/who", nil, &who), "connect to n9", "no route to host")
 		stopB()
 		stopA()
 		if err := a.PostJSON(ctx, "n2", "/who", nil, &who); !errors.Is(err, net.ErrClosed) {
