@@ -2,20 +2,16 @@ package whole
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"syscall"
 	"time"
 
-	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/revlog"
-	"relevo.dev/relevo/agent/util/wait"
 )
 
 // testData is the disk of a host as a promotion uses it.
@@ -108,96 +104,6 @@ func (d *testData) Missing(context.Context) string {
 	return ""
 }
 
-// testSource gives the whole datastore away with each answer.
-type testSource struct {
-	h  *Host
-	hc host.Config
-}
-
-func (s *testSource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	term := s.hc.Cluster.ServedTerm()
-	if term == 0 || s.Rewound() || (*testData)(s.h).Missing(r.Context()) != "" {
-		http.Error(w, "not the master", http.StatusServiceUnavailable)
-		return
-	}
-	s.h.Mu.Lock()
-	if s.h.Unreadable {
-		s.h.Mu.Unlock()
-		http.Error(w, "disk I/O error", http.StatusInternalServerError)
-		return
-	}
-	d := DataState{Rows: s.h.OwnData.Rows, Term: term}
-	s.h.sent = d.Last()
-	s.h.Mu.Unlock()
-	json.NewEncoder(w).Encode(d)
-}
-
-// testFollower asks for it five times a second.
-type testFollower struct {
-	h        *Host
-	hc       host.Config
-	confirms chan struct{}
-}
-
-func (f *testFollower) Run(ctx context.Context) error {
-	for {
-		asked := f.h.World.Now()
-		d, err := f.get(ctx)
-		f.h.Mu.Lock()
-		if err == nil && !f.h.off && !f.h.Stale && d.Term >= f.h.CopyData.Term {
-			if last := f.h.CopyData.Last(); last > 0 && !HasRow(d.Rows, last) {
-				f.h.aside = append(f.h.aside, f.h.CopyData)
-				f.h.run++
-			}
-			f.h.CopyData, f.h.Fresh = d, asked
-			wait.Wake(f.confirms)
-		}
-		f.h.Mu.Unlock()
-		if Spend(ctx, 200*time.Millisecond) != nil {
-			return nil
-		}
-	}
-}
-
-func (f *testFollower) get(ctx context.Context) (d DataState, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	resp, err := f.hc.Cluster.Follow(ctx, mastership.PathReplica+"all")
-	if err != nil {
-		return d, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return d, fmt.Errorf("%s", resp.Status)
-	}
-	return d, json.NewDecoder(resp.Body).Decode(&d)
-}
-
-func (f *testFollower) Position() replica.Position {
-	f.h.Mu.Lock()
-	defer f.h.Mu.Unlock()
-	rev := int64(f.h.CopyData.Last())
-	p := replica.Position{Revision: rev, HeadRevision: rev, FreshAt: f.h.Fresh, Complete: len(f.h.CopyData.Rows) > 0, Term: f.h.CopyData.Term, Run: f.h.run}
-	if f.h.Fresh > 0 {
-		p.Confirmed = rev
-	}
-	return p
-}
-
-func (f *testFollower) Confirms() <-chan struct{} { return f.confirms }
-
-func (s *testSource) Revision(context.Context) (int64, error) {
-	s.h.Mu.Lock()
-	defer s.h.Mu.Unlock()
-	if s.h.off {
-		return 0, ErrOff
-	}
-	if s.h.Unreadable {
-		return 0, errors.New("disk I/O error")
-	}
-	return int64(s.h.OwnData.Last()), nil
-}
-
 func (d *testData) WentDown() bool {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
@@ -246,8 +152,8 @@ func (c *testCopy) Compare(ctx context.Context, _ int) (revlog.Comparison, error
 func (c *testCopy) Anew(context.Context, string) error { return errors.New("not in this world") }
 
 func (c *testCopy) Prove(ctx context.Context, after, upTo int64) (replica.Proof, error) {
-	there, err := (&testFollower{h: c.h, hc: c.hc}).get(ctx)
-	if err != nil {
+	var there DataState
+	if err := fetch(ctx, c.hc, pathOnce, func(d DataState) { there = d }); err != nil {
 		return replica.Proof{}, err
 	}
 	for c.h.CopyRevision() < uint64(upTo) {

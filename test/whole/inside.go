@@ -18,7 +18,10 @@ import (
 // a change of a component changes this file, and not every test.
 
 // Ask returns what the agent of h answers to people and programs.
-func (h *Host) Ask() agent.Answers { return h.Agent.Answers() }
+func (h *Host) Ask() agent.Answers {
+	h.World.asked.Add(1)
+	return h.Agent.Answers()
+}
 
 // State returns what was agreed on, as far as h knows.
 func (h *Host) State() quorum.State { return h.Agent.Cluster.Quorum.State() }

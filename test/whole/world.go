@@ -35,6 +35,7 @@ type World struct {
 	Net     *memnet.Network
 	Started time.Time
 	skipped atomic.Int64 // see Skip
+	asked   atomic.Int64 // calls of Host.Ask
 	Machine string       // an empty folder in place of / for the health checks
 	Hosts   []*Host
 	Log     *tail
@@ -226,16 +227,24 @@ func (w *World) Master() string {
 	return w.serving.Name
 }
 
-// Until waits for ok, and fails the test after limit of fake time. Long waits ask less often.
+// Until waits for ok, and fails the test after limit of fake time. Long waits ask less often. So do those that use
+// [Host.Ask], since a status calls every member.
 func (w *World) Until(limit time.Duration, what string, ok func() bool) {
 	w.T.Helper()
-	for begin := time.Now(); !ok(); time.Sleep(max(20*time.Millisecond, min(time.Since(begin)/500, 200*time.Millisecond))) {
+	begin := time.Now()
+	for asked := w.asked.Load(); !ok(); asked = w.asked.Load() {
 		for _, h := range w.Hosts {
 			h.RestartAfterOldVote()
 		}
-		if time.Since(begin) > limit {
+		waited := time.Since(begin)
+		if waited > limit {
 			w.T.Fatalf("after %v of fake time still not: %s", limit, what)
 		}
+		pause := min(waited/500, 200*time.Millisecond)
+		if w.asked.Load() != asked {
+			pause = min(waited/4, time.Second, limit-waited)
+		}
+		time.Sleep(max(20*time.Millisecond, pause))
 	}
 }
 
