@@ -201,7 +201,9 @@ func TestWholeNameAndKey(t *testing.T) {
 
 // TestWholeVoterReplaced: a voter is off for long. The member that had no vote gets its vote. A host that has booted since lists the one that is off as well. When that is back, it is in reserve.
 func TestWholeVoterReplaced(t *testing.T) {
-	whole.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *whole.World) {
+	whole.Run(t, "n1 n2 n3 v4", func(t *testing.T, w *whole.World) {
+		w.LengthenLease()
+		w.Found()
 		w.Steady("n1", 1)
 		w.Enrolled(4)
 		spare := w.Voteless()

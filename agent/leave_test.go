@@ -198,7 +198,9 @@ func leaveAsBefore(h *whole.Host) {
 // TestWholeBackWithoutVote: a voter with an older relevo leaves, and comes back without a vote. Its raft log is out of date, and
 // it does not rely on it: it refuses an access that was revoked meanwhile, and deletes the CA's key.
 func TestWholeBackWithoutVote(t *testing.T) {
-	whole.Founded(t, "n1 n2 v3 v4", func(t *testing.T, w *whole.World) {
+	whole.Run(t, "n1 n2 v3 v4", func(t *testing.T, w *whole.World) {
+		w.LengthenLease()
+		w.Found()
 		w.Enrolled(4)
 		w.Keyed(3)
 		back := w.Host("v3")

@@ -27,6 +27,7 @@ func findingOf(h *whole.Host, check string) api.Finding {
 // TestWholeMemoryLock: candidates and voters lock their memory, others do not, and a host that may not goes on.
 func TestWholeMemoryLock(t *testing.T) {
 	whole.Run(t, "n1 n2 v3 v4 m5", func(t *testing.T, w *whole.World) {
+		w.LengthenLease()
 		n1, n2, v3, v4 := w.Host("n1"), w.Host("n2"), w.Host("v3"), w.Host("v4")
 		locks := func(h *whole.Host, l resident.Level) {
 			t.Helper()
