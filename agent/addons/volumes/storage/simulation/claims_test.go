@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"encoding/json"
 	"fmt"
 	"os"
 	"path"
@@ -93,7 +92,7 @@ func (o *operator) changeClaims() {
 		o.install(host)
 	case dice < 7:
 		o.uninstall()
-	case dice < 10 && o.Objects[claimsPath+"/"+replica] == nil:
+	case dice < 10 && o.Objects[claimsPath+"/"+replica] == "":
 		o.tell("%s on %s", replica, host)
 		o.provision(replica, host)
 	case dice < 10:
@@ -172,9 +171,12 @@ func TestRestoreBringsDeletedClaimsBack(t *testing.T) {
 func (o *operator) forgetFormerClaims() {
 	r := asObject(o.record())
 	delete(r, "former")
-	text, _ := json.Marshal(r)
-	o.Objects[o.names().Record]["data"].(map[string]any)["record.json"] = string(text)
-	o.Objects[o.names().Record]["data"].(map[string]any)["revision.json"] = strings.Replace(o.Objects[o.names().Record]["data"].(map[string]any)["revision.json"].(string), `"digest":"`, `"digest":"old`, 1)
+	var stored map[string]any
+	o.Objects[o.names().Record].decode(&stored)
+	data := stored["data"].(map[string]any)
+	data["record.json"] = encode(r)
+	data["revision.json"] = strings.Replace(data["revision.json"].(string), `"digest":"`, `"digest":"old`, 1)
+	o.Objects[o.names().Record] = encode(stored)
 	o.failOver()
 	o.pass(10 * time.Second)
 }

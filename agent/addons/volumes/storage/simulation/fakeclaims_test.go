@@ -2,7 +2,6 @@ package simulation
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"relevo.dev/relevo/agent/addons/volumes/apps/folder"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
@@ -27,13 +25,6 @@ const (
 )
 
 func (w *world) isNamespace() bool { return api.AppNamespace(w.name) != "" }
-
-func object(format string, args ...any) (o folder.Object) {
-	if err := json.Unmarshal(fmt.Appendf(nil, format, args...), &o); err != nil {
-		panic(err)
-	}
-	return o
-}
 
 // provision does what local-path-provisioner does for a new claim.
 func (w *world) provision(claim, node string) {
@@ -54,11 +45,9 @@ func (w *world) deleteClaim(claim string) {
 	wait.Wake(w.volumesChanged)
 }
 
-func (w *world) volumeOf(claim string) (v claims.Volume) {
-	var c claims.Claim
-	convert(w.Objects[claimsPath+"/"+claim], &c)
-	convert(w.Objects[volumesPath+"/"+c.Spec.VolumeName], &v)
-	return v
+func (w *world) volumeOf(claim string) claims.Volume {
+	name := peek[claims.Claim](w, w.Objects[claimsPath+"/"+claim]).Spec.VolumeName
+	return peek[claims.Volume](w, w.Objects[volumesPath+"/"+name])
 }
 
 // admits reports whether the volume of the pod allows a Node.
@@ -112,23 +101,24 @@ func (k claimsKube) Get(ctx context.Context, query string, into any) error {
 	if !slices.Contains([]string{volumesPath, claimsPath, systemConfigMaps, "/api/v1/namespaces/notes/pods"}, collection) && !strings.HasPrefix(collection, workloadsPath) {
 		return k.fakeKube.Get(ctx, query, into)
 	}
-	pods, _ := k.Pods(ctx, "", "")
+	var pods []kube.Pod
+	if path.Base(collection) == "pods" {
+		pods, _ = k.Pods(ctx, "", "")
+	}
 	return k.request(ctx, func() error {
-		var items []any
+		var items []document
 		for key, o := range k.Objects {
 			if path.Dir(key) == collection && path.Base(collection) != "pods" {
 				items = append(items, o)
 			}
 		}
-		if path.Base(collection) == "pods" && len(pods) > 0 {
-			p := object(`{"metadata": {"name": %q, "uid": %[1]q, "deletionTimestamp": %q, "ownerReferences": [{"kind": "StatefulSet"}]},
-				"spec": {"nodeName": %q, "nodeSelector": {%s}, "containers": [{"image": "notes:1"}], "volumes": [{"persistentVolumeClaim": {"claimName": %q}}, {"persistentVolumeClaim": {"claimName": %q}}]}}`,
-				pods[0].Metadata.UID, pods[0].Metadata.DeletionTimestamp, pods[0].Spec.NodeName, k.nodeSelector, claimName, k.alsoMounts)
-			p["metadata"].(map[string]any)["creationTimestamp"] = k.Pod.Unreported
-			p["status"] = pods[0].Status
+		if len(pods) > 0 {
+			p := object(`{"metadata": {"name": %q, "uid": %[1]q, "deletionTimestamp": %q, "creationTimestamp": %q, "ownerReferences": [{"kind": "StatefulSet"}]},
+				"spec": {"nodeName": %q, "nodeSelector": {%s}, "containers": [{"image": "notes:1"}], "volumes": [{"persistentVolumeClaim": {"claimName": %q}}, {"persistentVolumeClaim": {"claimName": %q}}]}, "status": %s}`,
+				pods[0].Metadata.UID, pods[0].Metadata.DeletionTimestamp, k.Pod.Unreported, pods[0].Spec.NodeName, k.nodeSelector, claimName, k.alsoMounts, encode(pods[0].Status))
 			items = append(items, p)
 		}
-		return convert(folder.Object{"items": items}, into)
+		return listOf(items...).decode(into)
 	})
 }
 
@@ -136,7 +126,7 @@ func (k claimsKube) Get(ctx context.Context, query string, into any) error {
 func (k claimsKube) changeVolume(ctx context.Context, at string, change func(*claims.Volume) error) error {
 	return k.write(ctx, func() error {
 		var v claims.Volume
-		convert(k.Objects[at], &v)
+		k.Objects[at].decode(&v)
 		if err := change(&v); err != nil {
 			return err
 		}

@@ -20,7 +20,7 @@ import (
 
 // datastore is what a backup of the simulated cluster has, and a restore turns back.
 type datastore struct {
-	Objects     map[string]folder.Object // by path
+	Objects     map[string]document // by path
 	Replicas    int
 	Uninstalled bool // the StatefulSet is deleted
 	Pod         *pod
@@ -36,14 +36,6 @@ type pod struct {
 	Unreported string // when it was created, if no kubelet has seen it
 }
 
-func convert(from, into any) error {
-	text, err := json.Marshal(from)
-	if err != nil || into == nil {
-		return err
-	}
-	return json.Unmarshal(text, into)
-}
-
 func (d datastore) clone() (c datastore) {
 	convert(d, &c)
 	return c
@@ -51,10 +43,18 @@ func (d datastore) clone() (c datastore) {
 
 var deploymentPath = deploymentsPath + "/" + appName
 
+type deployment struct {
+	Spec struct {
+		Template struct {
+			Spec struct{ Containers []folder.Container }
+		}
+	}
+}
+
 // control does what the controllers and the scheduler do for a Deployment with the strategy Recreate.
 func (w *world) control() {
 	version := 0
-	if containers, _ := w.Objects[deploymentPath].Containers(); w.Replicas > 0 && len(containers) > 0 {
+	if containers := peek[deployment](w, w.Objects[deploymentPath]).Spec.Template.Spec.Containers; w.Replicas > 0 && len(containers) > 0 {
 		fmt.Sscanf(containers[0].Image, "notes:%d", &version)
 	}
 	if w.isNamespace() && !w.Uninstalled {
@@ -105,13 +105,15 @@ func (k fakeKube) write(ctx context.Context, handle func() error) error {
 func (k fakeKube) Get(ctx context.Context, path string, into any) error {
 	return k.request(ctx, func() error {
 		path, _, _ = strings.Cut(path, "?")
-		var item folder.Object
+		var item document
 		switch {
 		case path == "/api/v1/configmaps":
 			item = k.Objects[appPath+"/configmaps/relevo-app"]
 		case strings.HasSuffix(path, "/deployments"):
-			if convert(k.Objects[deploymentPath], &item); item != nil {
-				item["spec"].(map[string]any)["replicas"] = k.Replicas
+			var scaled folder.Object
+			if k.Objects[deploymentPath].decode(&scaled); scaled != nil {
+				scaled["spec"].(map[string]any)["replicas"] = k.Replicas
+				item = encode(scaled)
 			}
 		case strings.Contains(path, "/pods/relevo-pull-") && k.machine(path[len(path)-2:]).noImage:
 			return json.Unmarshal([]byte(`{"metadata": {"uid": "pull"}, "status": {"containerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull"}}}]}}`), into)
@@ -120,12 +122,12 @@ func (k fakeKube) Get(ctx context.Context, path string, into any) error {
 		case strings.Contains(path, "/pods/relevo-pull-"):
 			return json.Unmarshal([]byte(`{"metadata": {"uid": "pull"}, "status": {"containerStatuses": [{}]}}`), into)
 		default:
-			return convert(k.Objects[path], into)
+			return k.Objects[path].decode(into)
 		}
-		if item == nil {
+		if item == "" {
 			return nil
 		}
-		return convert(folder.Object{"items": []any{item}}, into)
+		return listOf(item).decode(into)
 	})
 }
 
@@ -135,17 +137,17 @@ func (k fakeKube) put(path string, object, into any) error {
 	_, namespace, _ := strings.Cut(path, "/namespaces/")
 	namespace, _, _ = strings.Cut(namespace, "/")
 	maps.Copy(o["metadata"].(map[string]any), folder.Object{"uid": path, "namespace": namespace, "resourceVersion": fmt.Sprint(k.next())})
-	if path == deploymentPath && k.Objects[path] == nil {
+	if path == deploymentPath && k.Objects[path] == "" {
 		k.Replicas = 1
 	}
-	k.Objects[path] = o
-	return convert(o, into)
+	k.Objects[path] = encode(o)
+	return k.Objects[path].decode(into)
 }
 
 func (k fakeKube) Create(ctx context.Context, path string, object, into any) error {
 	return k.write(ctx, func() error {
 		path += "/" + asObject(object).Name()
-		if k.Objects[path] != nil {
+		if k.Objects[path] != "" {
 			return &kube.StatusError{Code: http.StatusConflict, Reason: "AlreadyExists"}
 		}
 		return k.put(path, object, into)
@@ -166,7 +168,7 @@ func (k fakeKube) Merge(ctx context.Context, path string, patch, into any) error
 			Spec struct{ Replicas int }
 		}
 		convert(patch, &p)
-		convert(k.Objects[path], &present)
+		k.Objects[path].decode(&present)
 		switch node, isNode := strings.CutPrefix(path, "/api/v1/nodes/"); {
 		case isNode && k.machine(node).noNode:
 			return &kube.StatusError{Code: http.StatusNotFound}
@@ -183,7 +185,7 @@ func (k fakeKube) Merge(ctx context.Context, path string, patch, into any) error
 				Metadata map[string]any `json:"metadata"`
 				Data     map[string]any `json:"data"`
 			}
-			convert(k.Objects[path], &merged)
+			k.Objects[path].decode(&merged)
 			convert(patch, &merged)
 			return k.put(path, merged, into)
 		case p.Metadata.ResourceVersion != present.Metadata.ResourceVersion:
@@ -204,7 +206,7 @@ func (k fakeKube) Delete(ctx context.Context, path string) error {
 				k.Pod = nil
 			}
 		}
-		maps.DeleteFunc(k.Objects, func(key string, _ folder.Object) bool { return key == path || strings.HasPrefix(key, path+"/") })
+		maps.DeleteFunc(k.Objects, func(key string, _ document) bool { return key == path || strings.HasPrefix(key, path+"/") })
 		return nil
 	})
 }

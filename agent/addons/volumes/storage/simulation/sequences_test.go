@@ -160,7 +160,7 @@ func (o *operator) backUp() {
 func (o *operator) restoreCluster(backup int) {
 	o.tell("restore of backup %d", backup)
 	var installed []string
-	if o.backups[backup].Objects[o.names().Record] != nil {
+	if o.backups[backup].Objects[o.names().Record] != "" {
 		installed = []string{o.name}
 	}
 	done := o.service.HoldData(o.t.Context(), installed)

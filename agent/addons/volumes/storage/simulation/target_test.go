@@ -255,7 +255,7 @@ func TestWaitingSparesTheAPI(t *testing.T) {
 			o.set(o.machine("n2"), poweredOff)
 			o.pass(5 * time.Minute)
 			t.Logf("lacks the image: %v, %d requests", lacksImage, o.requests)
-			if o.requests > 1200 {
+			if o.requests > 900 {
 				o.violate("it has made %d requests in five minutes", o.requests)
 			}
 		})

@@ -168,7 +168,7 @@ func TestProtectedNamespaceFollowsItsClaims(t *testing.T) {
 		o.deleteClaim("new")
 		o.runs(1, "n3")
 		var released claims.Volume
-		convert(o.Objects[volumesPath+"/"+name], &released)
+		o.Objects[volumesPath+"/"+name].decode(&released)
 		if released.Spec.ReclaimPolicy != claims.Retain || released.Path() != storageDir+name || readLog(o.machine("n3").run+released.Path()) != "new" {
 			o.violate("the volume of a deleted claim is %+v", released)
 		}

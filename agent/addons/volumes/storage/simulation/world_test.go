@@ -22,7 +22,6 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/addons/volumes/apps"
-	"relevo.dev/relevo/agent/addons/volumes/apps/folder"
 	"relevo.dev/relevo/agent/addons/volumes/hostfence"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
@@ -122,6 +121,7 @@ type world struct {
 	worldFences
 
 	staleRenewals atomic.Int32 // which say that the copy is too old
+	decoded       sync.Map     // see peek
 
 	mu sync.Mutex
 	datastore
@@ -157,7 +157,7 @@ type world struct {
 func newWorld(t *testing.T, fault string) *world {
 	w := &world{t: t, name: appName, fault: fault, offers: map[string]chan net.Conn{}, steps: map[string]int{}, activated: map[string]string{}, copies: map[string]string{}}
 	w.datastore = datastore{OtherLabels: map[string]string{}, Labelled: map[string]bool{}, Off: map[string]bool{},
-		Objects: map[string]folder.Object{"/api/v1/namespaces/kube-system": {"metadata": map[string]any{"uid": "cluster"}}}}
+		Objects: map[string]document{"/api/v1/namespaces/kube-system": `{"metadata": {"uid": "cluster"}}`}}
 	for _, name := range []string{"n1", "n2", "n3", "n4"} {
 		dir := scratch.InMemory(t)
 		w.machines = append(w.machines, &machine{name: name, app: appName, root: dir + steps.Root, run: dir})
@@ -215,25 +215,9 @@ func (w *world) machine(name string) *machine {
 	return &machine{state: poweredOff}
 }
 
-func (h *machine) path(rest string) string { return filepath.Join(h.root, h.app, rest) }
-
-func (h *machine) glob(pattern string) []string {
-	return glob(h.path(pattern))
-}
-
-func readLog(dir string) string {
-	text, err := os.ReadFile(dir + "/log")
-	if err != nil {
-		text, _ = os.ReadFile(dir + "/" + claimName + "/log")
-	}
-	return string(text)
-}
-
-func (w *world) record() (r plan.Record) {
-	data, _ := w.Objects[w.names().Record]["data"].(map[string]any)
-	text, _ := data["record.json"].(string)
-	json.Unmarshal([]byte(text), &r)
-	return r
+func (w *world) record() plan.Record {
+	stored := peek[storage.ConfigMap](w, w.Objects[w.names().Record])
+	return peek[plan.Record](w, document(stored.Data["record.json"]))
 }
 
 // pass lets time pass. Afterwards all other goroutines are blocked, so the test needs no lock.
@@ -439,7 +423,7 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 	if name == steps.Give {
 		args.Pods = nil // They have no processes, and write only while no step runs.
 	}
-	before := h.glob("copies/*/copy.json")
+	before := h.countCopies()
 	text, _ := json.Marshal(args)
 	got, err := host.Steps()[name].Do(ctx, text, new(step.Report))
 	w.mu.Lock()
@@ -463,8 +447,8 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 }
 
 // checkStep checks what a step has done to the copies of a host.
-func (w *world) checkStep(h *machine, name string, args steps.Args, before []string) {
-	if len(h.glob("copies/*/copy.json")) < len(before) && name != steps.Purge && !(name == steps.Activate && (w.mayDelete || len(before) == 1)) { // The only copy may become the data.
+func (w *world) checkStep(h *machine, name string, args steps.Args, before int) {
+	if before > 0 && h.countCopies() < before && name != steps.Purge && !(name == steps.Activate && (w.mayDelete || before == 1)) { // The only copy may become the data.
 		w.violate("COPIES DELETED by %s on %s", name, h.name)
 	}
 	if name == steps.Keep || name == steps.Retire {
