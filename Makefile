@@ -73,6 +73,7 @@ deb: ## dist/relevo_VERSION_{armhf,armel,arm64,amd64}.deb, relevo-web, relevo-ap
 	@rm -rf $(DIST) && mkdir -p $(DIST)/stage
 	@printf 'relevo (%s) stable; urgency=medium\n\n  * See /usr/share/doc/relevo/CHANGELOG.md.\n\n -- %s  %s\n' '$(VERSION)' "$$MAINTAINER" \
 		"$$(date -uR -d @$(SOURCE_DATE_EPOCH))" | gzip -9n > $(DIST)/stage/changelog.gz
+	@cp "$$($(TOOL) -n nfpm)" $(DIST)/stage/nfpm
 	@go build -o $(DIST)/stage/relevo ./cmd/relevo
 	@{ $(DIST)/stage/relevo man; cat packaging/relevo.1; } | gzip -9n > $(DIST)/stage/relevo.1.gz
 	@for shell in bash zsh fish; do $(DIST)/stage/relevo completion $$shell > $(DIST)/stage/$$shell-completion; done
@@ -88,7 +89,7 @@ deb: ## dist/relevo_VERSION_{armhf,armel,arm64,amd64}.deb, relevo-web, relevo-ap
 	@$(foreach p,apps cloudy web,$(call deb_for_all,$(p),$(DIST)/relevo-$(p)_$(VERSION)_all.deb);)
 
 # $(call nfpm,CONFIG,FILE) is quiet unless it fails. nfpm prints its errors to standard output.
-nfpm = log=$$($(TOOL) nfpm package -f $(1) -p deb -t $(2)) || { echo "$$log" >&2; exit 1; }
+nfpm = log=$$($(DIST)/stage/nfpm package -f $(1) -p deb -t $(2)) || { echo "$$log" >&2; exit 1; }
 
 # $(call deb_for_all,FOLDER,FILE) builds a package without a program.
 deb_for_all = sed -e "s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${STAGE}|$(DIST)/stage|" packaging/$(1)/nfpm.yaml > $(DIST)/stage/$(1).yaml; \
