@@ -1,5 +1,5 @@
 # The tests, in tiers; docs/dev/testing.md explains them. Nothing here runs a failed test again.
-.PHONY: test test-build test-core test-volumes test-cached test-uncached vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
+.PHONY: test test-build test-long test-cached test-uncached vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
 
 RESULTS ?= .cache/results
 # LABS is the number of labs with hosts that run at once.
@@ -33,31 +33,29 @@ UNCACHED = $(sort $(filter-out %/quorum,$(STARTS_PROGRAMS)) $(TESTS_KERNEL))
 # of the compiler's time, and pays only in the simulator.
 with_controls = GOFLAGS="$$GOFLAGS -tags=mutants '-gcflags=relevo.dev/...=-l -dwarf=false' -gcflags=relevo.dev/relevo/agent/lease/...=-dwarf=false"
 # These start first, so that none of them runs alone in the end.
-LONGEST = $(addprefix relevo.dev/relevo/,agent/addons agent/lease/sim agent/host/vip test/golden test/release)
-longest_first = $(filter $(LONGEST),$(1)) $(filter-out $(LONGEST),$(1))
+START_FIRST = $(addprefix relevo.dev/relevo/,agent/addons agent/lease/sim agent/host/vip test/golden test/release)
+in_start_order = $(filter $(START_FIRST),$(1)) $(filter-out $(START_FIRST),$(1))
 # All processors are busy, and then the linker is cheaper with one thread. Many tests wait, so more packages run than
 # there are processors.
 UNIT_FLAGS = -timeout 20m -toolexec 'env GOMAXPROCS=1' -p $$(($$(nproc) + 1))
 # Tests in fake time mostly wake each other's goroutines, which is cheaper with fewer threads.
 FEWER_THREADS = -cpu $$((($$(nproc) + 1) / 2))
-SIMULATION = relevo.dev/relevo/agent/addons/volumes/storage/simulation
-UNIT_GROUPS = core $(if $(wildcard agent/addons),volumes) cached uncached
+LONG = $(addprefix relevo.dev/relevo/,agent $(wildcard agent/addons/volumes/storage/simulation))
+UNIT_GROUPS = long cached uncached
 
 # The groups run side by side, so what they share is compiled before. The uncached tests wait in real time, and
 # get the processor first.
 test-build:
 	@$(TOOL) -n gotestsum >/dev/null
 	@$(with_controls) go list -e -export ./... >/dev/null
-test-core: test-build
-	@$(call gotest_cached,core,$(with_controls) nice -n 5) $(UNIT_FLAGS) ./agent
-# After an edit in an add-on this one would run alone in the end, so it does not yield.
-test-volumes: test-build
-	@$(call gotest_cached,volumes,$(with_controls)) $(UNIT_FLAGS) $(FEWER_THREADS) $(SIMULATION)
+# These would run alone in the end, so they do not yield.
+test-long: test-build
+	@$(call gotest_cached,long,$(with_controls)) $(UNIT_FLAGS) $(FEWER_THREADS) $(LONG)
 test-cached: test-build
 	@$(call gotest_cached,cached,$(with_controls) nice -n 5) $(UNIT_FLAGS) $(FEWER_THREADS) \
-		$(call longest_first,$(filter-out relevo.dev/relevo/agent $(SIMULATION) $(UNCACHED),$(shell go list -e -tags mutants ./...)))
+		$(call in_start_order,$(filter-out $(LONG) $(UNCACHED),$(shell go list -e -tags mutants ./...)))
 test-uncached: test-build
-	@$(call gotest,uncached,$(with_controls)) $(UNIT_FLAGS) $(call longest_first,$(UNCACHED))
+	@$(call gotest,uncached,$(with_controls)) $(UNIT_FLAGS) $(call in_start_order,$(UNCACHED))
 
 test: ## unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
 	@rm -f $(UNIT_GROUPS:%=$(RESULTS)/%.json)

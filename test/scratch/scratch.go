@@ -6,6 +6,7 @@ import (
 	"flag"
 	"log"
 	"os"
+	"runtime/debug"
 	"strconv"
 	"testing"
 )
@@ -42,6 +43,7 @@ func Seeds(usual uint64) uint64 {
 // Go's cache of results. Go ignores them anyway, but only after resolving each path, at every look-up. It also drops
 // repeated absolute paths.
 func Main(m *testing.M) {
+	debug.SetGCPercent(800) // These tests keep little, and make much garbage.
 	m.Run()
 	path := flag.Lookup("test.testlogfile").Value.String()
 	if path == "" {
