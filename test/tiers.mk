@@ -1,5 +1,5 @@
 # The tests, in tiers; docs/dev/testing.md explains them. Nothing here runs a failed test again.
-.PHONY: test test-build test-long test-cached test-uncached vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
+.PHONY: test test-build test-whole test-volumes test-others vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
 
 RESULTS ?= .cache/results
 # LABS is the number of labs with hosts that run at once.
@@ -32,36 +32,44 @@ UNCACHED = $(sort $(filter-out %/quorum,$(STARTS_PROGRAMS)) $(TESTS_KERNEL))
 # These flags are in GOFLAGS, so that tests which run the go command find all packages compiled. Inlining takes a third
 # of the compiler's time, and pays only in the simulator.
 with_controls = GOFLAGS="$$GOFLAGS -tags=mutants '-gcflags=relevo.dev/...=-l -dwarf=false' -gcflags=relevo.dev/relevo/agent/lease/...=-dwarf=false"
+WHOLE = $(addprefix relevo.dev/relevo/,agent $(wildcard agent/addons))
+VOLUMES = $(addprefix relevo.dev/relevo/,$(wildcard agent/addons/volumes/storage/simulation))
+CACHED = $(filter-out $(WHOLE) $(VOLUMES) $(UNCACHED),$(shell go list -e -tags mutants ./...))
 # These start first, so that none of them runs alone in the end.
-START_FIRST = $(addprefix relevo.dev/relevo/,agent/addons agent/lease/sim agent/host/vip test/golden test/release)
-in_start_order = $(filter $(START_FIRST),$(1)) $(filter-out $(START_FIRST),$(1))
-# All processors are busy, and then the linker is cheaper with one thread. Many tests wait, so more packages run than
-# there are processors.
-UNIT_FLAGS = -timeout 20m -toolexec 'env GOMAXPROCS=1' -p $$(($$(nproc) + 1))
+LONGEST = $(addprefix relevo.dev/relevo/,agent/lease/sim agent/replica agent/host/vip test/golden test/release)
+longest_first = $(filter $(LONGEST),$(1)) $(filter-out $(LONGEST),$(1))
+# All processors are busy, and then compiler and linker are cheaper with one thread. Both end before their garbage matters.
+UNIT_FLAGS = -timeout 20m -toolexec 'env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=1GiB'
 # Tests in fake time mostly wake each other's goroutines, which is cheaper with fewer threads.
-FEWER_THREADS = -cpu $$((($$(nproc) + 1) / 2))
-LONG = $(addprefix relevo.dev/relevo/,agent $(wildcard agent/addons/volumes/storage/simulation))
-UNIT_GROUPS = long cached uncached
+HALF = $$((($$(nproc) + 1) / 2))
+# The next test needs the stacks and the memory again.
+KEEP_MEMORY = GODEBUG=gcshrinkstackoff=1,madvdontneed=0
+UNIT_RECORDS = whole $(if $(VOLUMES),volumes) cached uncached
 
-# The groups run side by side, so what they share is compiled before. The uncached tests wait in real time, and
-# get the processor first.
+# The next three run side by side, so what they share is compiled before.
 test-build:
 	@$(TOOL) -n gotestsum >/dev/null
 	@$(with_controls) go list -e -export ./... >/dev/null
-# These would run alone in the end, so they do not yield.
-test-long: test-build
-	@$(call gotest_cached,long,$(with_controls)) $(UNIT_FLAGS) $(FEWER_THREADS) $(LONG)
-test-cached: test-build
-	@$(call gotest_cached,cached,$(with_controls) nice -n 5) $(UNIT_FLAGS) $(FEWER_THREADS) \
-		$(call in_start_order,$(filter-out $(LONG) $(UNCACHED),$(shell go list -e -tags mutants ./...)))
-test-uncached: test-build
-	@$(call gotest,uncached,$(with_controls)) $(UNIT_FLAGS) $(call in_start_order,$(UNCACHED))
+# Whole agents take a fifth more processor time if they take turns with other work, so all else yields to them.
+test-whole: test-build
+	@$(call gotest_cached,whole,$(with_controls) $(KEEP_MEMORY)) $(UNIT_FLAGS) -cpu $(HALF) -p $(HALF) -parallel $(HALF) $(WHOLE)
+# After an edit in an add-on these would run alone in the end, so they yield less. They overlap, because they wait for
+# ticks of the kernel's clock.
+test-volumes: test-build
+	@$(call gotest_cached,volumes,$(with_controls) $(KEEP_MEMORY) nice -n 6) $(UNIT_FLAGS) -cpu $(HALF) -parallel $$(($$(nproc) + 1)) $(VOLUMES)
+# Many of these wait, so more packages run than there are processors.
+test-others: UNIT_FLAGS += -p $$(($$(nproc) + 1))
+test-others: test-build
+	@failed=0; \
+		$(call gotest,uncached,$(with_controls) nice -n 9) $(UNIT_FLAGS) $(call longest_first,$(UNCACHED)) || failed=1; \
+		$(call gotest_cached,cached,$(with_controls) $(KEEP_MEMORY) nice -n 9) $(UNIT_FLAGS) -cpu $(HALF) $(call longest_first,$(CACHED)) || failed=1; \
+		exit $$failed
 
 test: ## unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
-	@rm -f $(UNIT_GROUPS:%=$(RESULTS)/%.json)
+	@rm -f $(UNIT_RECORDS:%=$(RESULTS)/%.json)
 	@failed=0; \
-		$(MAKE) --no-print-directory -k -j $(UNIT_GROUPS:%=test-%) || failed=1; \
-		$(call verdict,$(UNIT_GROUPS)) || failed=1; \
+		$(MAKE) --no-print-directory -k -j test-whole $(if $(VOLUMES),test-volumes) test-others || failed=1; \
+		$(call verdict,$(UNIT_RECORDS)) || failed=1; \
 		echo 'The tests on hosts were not run. They need root: $(sudo) make e2e'; \
 		exit $$failed
 
