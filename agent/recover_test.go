@@ -331,10 +331,24 @@ func TestWholeRecoverRefused(t *testing.T) {
 	})
 }
 
+// withVotelessCandidate runs a test in which n1, v2 and v3 vote. n4 boots later, since it would get the vote of a host
+// that gossip finds late.
+func withVotelessCandidate(t *testing.T, f func(t *testing.T, w *whole.World)) {
+	whole.Run(t, "n1 v2 v3 n4", func(t *testing.T, w *whole.World) {
+		w.Host("n1").Adopt(100)
+		for _, h := range w.Hosts[:3] {
+			h.Boot()
+		}
+		w.Voteless().Boot()
+		w.Steady("n1", 1)
+		f(t, w)
+	})
+}
+
 // TestWholeRecoverVoter: the last voter cannot be the master. It goes on all the same, and a person has the
 // remaining candidate promoted.
 func TestWholeRecoverVoter(t *testing.T) {
-	whole.Founded(t, "n1 v2 v3 n4", func(t *testing.T, w *whole.World) {
+	withVotelessCandidate(t, func(t *testing.T, w *whole.World) {
 		n1, v2, v3, n4 := w.Host("n1"), w.Host("v2"), w.Host("v3"), w.Host("n4")
 		w.Enrolled(4)
 		w.Keyed(3)
@@ -364,7 +378,7 @@ func TestWholeRecoverVoter(t *testing.T) {
 // TestWholeRecoverPaused: a paused master runs without a deadline. So it has to be among the lost hosts, even
 // if it has no vote.
 func TestWholeRecoverPaused(t *testing.T) {
-	whole.Founded(t, "n1 v2 v3 n4", func(t *testing.T, w *whole.World) {
+	withVotelessCandidate(t, func(t *testing.T, w *whole.World) {
 		n1, n4 := w.Host("n1"), w.Host("n4")
 		w.Enrolled(4)
 		w.Keyed(3)
