@@ -192,8 +192,13 @@ func (d *testStateDisk) Write(context.Context) error { return d.Check() }
 
 func (d *testStateDisk) CompletedWrites() string { return "" }
 
+// leaveInstant separates a fault from a disk probe of the same fake instant. An agent could not tell which came first,
+// and would take the probe as proof that the disk still works.
+func leaveInstant() { time.Sleep(time.Nanosecond) }
+
 // FailDisk has the only disk of a host answer with an error. nil repairs it.
 func (h *Host) FailDisk(err error) {
+	leaveInstant()
 	h.World.Tell("%s: the disk answers %v", h.Name, err)
 	h.Set(func() {
 		h.stateErr = err

@@ -420,6 +420,7 @@ func (w *World) CopyCard(h *Host, ip string) *Host {
 
 // HangDisk makes the disk hang until c is closed; nil = it answers.
 func (h *Host) HangDisk(c chan struct{}) {
+	leaveInstant()
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
 	h.disk = c
