@@ -38,8 +38,10 @@ func main() {
 
 // result is the last event of a test in `go test -json`, or of a package if Test is empty.
 type result struct {
-	Action, Package, Test, Output string
-	Elapsed                       float64
+	Action, Package, Test, Output, OutputType string
+	Elapsed                                   float64
+
+	excerpt excerpt
 }
 
 func (r result) name() string {
@@ -65,25 +67,25 @@ func judge(out io.Writer, skipList string, records []string) error {
 	}
 	slices.SortStableFunc(results, func(x, y result) int { return cmp.Compare(y.Elapsed, x.Elapsed) })
 	count := map[string]int{}
-	var notes strings.Builder
+	var skips, failures strings.Builder
 	for _, r := range results {
 		if r.Test != "" && r.Elapsed >= slowTest && strings.Count(r.Test, "/") <= 1 {
 			fmt.Fprintf(out, "%5.0f s  %s\n", r.Elapsed, r.name())
 		}
 		switch why, listed := allowed[r.name()]; {
 		case r.Action == "fail":
-			fmt.Fprintf(&notes, "FAILED   %s\n", r.name())
+			fmt.Fprintf(&failures, "FAILED   %s\n%s", r.name(), strings.Join(r.excerpt.lines, ""))
 		case r.Test == "":
 			continue
 		case r.Action == "skip" && skipList != "" && !listed:
-			fmt.Fprintf(&notes, "FAILED   %s was skipped, and is not in %s: %s\n", r.name(), skipList, r.Output)
+			fmt.Fprintf(&failures, "FAILED   %s was skipped, and is not in %s: %s\n", r.name(), skipList, r.Output)
 			r.Action = "fail"
 		case r.Action == "skip":
-			fmt.Fprintf(&notes, "skipped  %s: %s\n", r.name(), cmp.Or(why, r.Output))
+			fmt.Fprintf(&skips, "skipped  %s: %s\n", r.name(), cmp.Or(why, r.Output))
 		}
 		count[r.Action]++
 	}
-	fmt.Fprintf(out, "%s%d passed, %d failed, %d skipped\n", &notes, count["pass"], count["fail"], count["skip"])
+	fmt.Fprintf(out, "%s%s%d passed, %d failed, %d skipped\n", &skips, &failures, count["pass"], count["fail"], count["skip"])
 	if count["fail"] > 0 || count["pass"] == 0 {
 		return errors.New("the tests have not passed")
 	}
@@ -110,10 +112,12 @@ func readRecord(path string) (results []result, err error) {
 		case "output":
 			if r.Package != "" && !strings.HasPrefix(line, "=== ") && !strings.HasPrefix(line, "--- ") {
 				r.Output = line
+				r.excerpt.add(e)
 				running[e.name()] = r
 			}
 		case "pass", "fail", "skip":
 			e.Output = r.Output
+			e.excerpt = r.excerpt
 			results = append(results, e)
 			delete(running, e.name())
 		}

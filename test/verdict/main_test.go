@@ -53,3 +53,22 @@ func TestJudge(t *testing.T) {
 		})
 	}
 }
+
+func TestVerdictEndsWithTheErrors(t *testing.T) {
+	logs := func(kind, line string, times int) string {
+		const event = `{"Action":"output","Package":"relevo.dev/relevo/p","Test":"A","Output":"%s\n","OutputType":%q}`
+		return strings.Repeat(fmt.Sprintf(event, line, kind), times)
+	}
+	record := filepath.Join(t.TempDir(), "record")
+	text := events("start, run A") + logs("", "step", 500) + logs("error", "cause", 1) + logs("", "journal", 500) +
+		logs("error", "effect", 1) + logs("error-continue", "detail", 500) + events("fail A, run B, skip B, pass")
+	if err := os.WriteFile(record, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	want := "FAILED   p A\n" + strings.Repeat("step\n", excerptContext) + "cause\neffect\n" +
+		strings.Repeat("detail\n", excerptLines-excerptContext-2) + "0 passed, 1 failed, 1 skipped\n"
+	var out strings.Builder
+	if err := judge(&out, "", []string{record}); err == nil || !strings.HasSuffix(out.String(), want) {
+		t.Errorf("%v:\n%s", err, &out)
+	}
+}
