@@ -119,6 +119,19 @@ func TestWholePoweroffDeadHost(t *testing.T) {
 	}
 }
 
+// TestWholePoweroffBusyCard: the first read of the stopped datastore takes too long.
+func TestWholePoweroffBusyCard(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		w.Enrolled(3)
+		busy := make(chan struct{})
+		w.Host("n1").HangDisk(busy)
+		time.AfterFunc(13*time.Second, func() { close(busy) }) // The stop itself waits for a read, too.
+		if job := powerOffAll(w.Host("v3")); job.State != api.JobDone {
+			t.Error(job.Error)
+		}
+	})
+}
+
 // TestWholePoweroffRefused: if the hosts stay on, the master starts again by itself.
 func TestWholePoweroffRefused(t *testing.T) {
 	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {

@@ -16,6 +16,10 @@ import (
 // ParkLimit is how long a parked master waits for its shutdown or restart. Then it starts the control plane again.
 const ParkLimit = 3 * time.Minute
 
+// headLimit is how long the read of the newest revision is repeated. The card may still be writing what the control plane
+// has left.
+const headLimit = 8 * time.Second
+
 // ErrNotHolder means that this host has no term to park.
 var ErrNotHolder = errors.New("the host is not the master")
 
@@ -45,7 +49,11 @@ func (s *Switcher) Park(ctx context.Context, why string) error {
 // ProveEqual compares a standby's replica and identity with those of this parked master. If the whole datastore takes too
 // long, the proof covers the newest revisions.
 func (s *Switcher) ProveEqual(ctx context.Context, node string) (proof replica.Proof, err error) {
-	head, err := s.readiness.OwnRevision(ctx)
+	var head uint64
+	err = wait.Retry(ctx, headLimit, func() (err error) {
+		head, err = s.readiness.OwnRevision(ctx)
+		return err
+	})
 	if err != nil {
 		return proof, err
 	}
