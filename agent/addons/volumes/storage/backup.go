@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -122,21 +121,36 @@ func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBacku
 		Order: api.Order{Verb: api.VerbAppCopy, To: name, By: s.requester(ctx), App: &api.AppSpec{Backup: backup}},
 	}
 	result, err := AskMaster(ctx, s.cluster, PathOrder, request, s.handleOrder)
-	for err == nil && wait.For(ctx, time.Second/2) {
+	if err != nil {
+		return result, err
+	}
+	return result, awaitCopy(ctx, name, s.statesOfKind)
+}
+
+// pollPatience is how long the master may fail to report on a copy. The copy continues meanwhile.
+const pollPatience = 30 * time.Second
+
+// awaitCopy polls the status of a workload until its requested copy has succeeded or failed.
+func awaitCopy(ctx context.Context, name string, statesOfKind func(context.Context, string) ([]api.App, error)) error {
+	for wait.For(ctx, time.Second/2) {
 		var states []api.App
-		states, err = s.statesOfKind(ctx, name)
+		err := wait.Retry(ctx, pollPatience, func() (err error) {
+			states, err = statesOfKind(ctx, name)
+			return err
+		})
 		i := slices.IndexFunc(states, func(a api.App) bool { return a.Name == name })
 		switch {
-		case err != nil: // ends the loop
-		case i < 0 || (states[i].Work != nil && states[i].Work.Verb != request.Verb):
-			err = errors.New("another operation has interrupted the copy: check with `relevo app`")
+		case err != nil:
+			return err
+		case i < 0 || (states[i].Work != nil && states[i].Work.Verb != api.VerbAppCopy):
+			return errors.New("another operation has interrupted the copy: check with `relevo app`")
 		case states[i].Failed != nil:
-			err = errors.New(states[i].Failed.Why)
+			return errors.New(states[i].Failed.Why)
 		case states[i].Work == nil: // The master saved the work before it answered, so no work means that it is done.
-			return result, nil
+			return nil
 		}
 	}
-	return result, cmp.Or(err, ctx.Err())
+	return ctx.Err()
 }
 
 // receiveBackup streams the archive in the request's body to a host, which unpacks it for a restore.

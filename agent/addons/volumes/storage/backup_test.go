@@ -1,0 +1,34 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+// The copy takes a minute, and the master is silent for some of that.
+func TestAwaitCopyOutlastsSilence(t *testing.T) {
+	for silence, want := range map[time.Duration]error{0: nil, 20 * time.Second: nil, time.Hour: ErrNotServing} {
+		synctest.Test(t, func(t *testing.T) {
+			begin := time.Now()
+			done := false
+			err := awaitCopy(t.Context(), "notes", func(context.Context, string) ([]api.App, error) {
+				switch {
+				case time.Since(begin) < silence:
+					return nil, ErrNotServing
+				case time.Since(begin) < time.Minute:
+					return []api.App{{Name: "notes", Work: &api.AppWork{Verb: api.VerbAppCopy}}}, nil
+				}
+				done = true
+				return []api.App{{Name: "notes"}}, nil
+			})
+			if !errors.Is(err, want) || done != (err == nil) {
+				t.Errorf("after a silence of %v: %v, want %v; the copy is done: %v", silence, err, want, done)
+			}
+		})
+	}
+}
