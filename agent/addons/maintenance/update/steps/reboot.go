@@ -117,13 +117,16 @@ func (t *task) localApps(ctx context.Context) []api.App {
 		return nil
 	}
 	var all api.Apps
-	_ = t.Within(ctx, time.Minute, func() (err error) { // a master that cannot list applications manages none
+	err := t.Within(ctx, time.Minute, func() (err error) {
 		all, err = t.Agent.Apps(ctx)
 		if all.Unknown != "" {
 			return errors.New(all.Unknown)
 		}
 		return err
 	})
+	if err != nil && ctx.Err() == nil { // As a failure, it would block the update that mends the master.
+		t.Warn(fmt.Sprintf("the applications and volumes on %s may be neither copied nor checked, since the master has not listed them: %v", t.Config.Node, err))
+	}
 	return slices.DeleteFunc(all.WithNamespaces(), func(a api.App) bool { return a.Board != t.Config.Node })
 }
 

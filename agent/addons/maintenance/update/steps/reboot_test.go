@@ -137,6 +137,16 @@ func TestRebootOfTheMaster(t *testing.T) {
 	})
 }
 
+func TestRebootWithoutListOfVolumes(t *testing.T) {
+	test(t, "it continues, and warns", func(h *fakeHost) {
+		h.runApp()
+		h.Applications = nil
+		h.AppsUnknown = "the master is busy"
+		h.reboots()
+		h.Step(plan.Check, forced, done, "neither copied nor checked", h.AppsUnknown)
+	})
+}
+
 func TestRebootWithoutReplacements(t *testing.T) {
 	for name, failure := range map[string]error{"never ready": nil, "the request fails": errors.New("no")} {
 		test(t, name, func(h *fakeHost) {

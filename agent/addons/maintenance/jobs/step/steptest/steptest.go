@@ -33,6 +33,7 @@ type Host struct {
 
 	Cluster      api.Status
 	Applications []api.App
+	AppsUnknown  string // why the master does not list them
 	Cordoned     bool
 	Units        map[string]systemd.State // others are inactive
 	Inhibitors   []string
@@ -155,7 +156,7 @@ func (agent) Members(context.Context) (api.Members, error)         { return api.
 func (agent) K3sKeys(context.Context, string) (api.K3sKeys, error) { return api.K3sKeys{}, nil }
 
 func (a agent) Apps(context.Context) (api.Apps, error) {
-	return api.Apps{Apps: slices.Clone(a.h.Applications)}, nil
+	return api.Apps{Apps: slices.Clone(a.h.Applications), Unknown: a.h.AppsUnknown}, nil
 }
 
 func (a agent) Do(_ context.Context, o api.Order) (api.Done, error) {
