@@ -34,6 +34,7 @@ type situation struct {
 	voters  int
 	paused  bool
 	job     string // the name of a running job
+	listErr error  // why the members' data may be incomplete
 }
 
 // plan has no obstacles, because a UPS does not wait. The master goes after the standbys, so that none is promoted, and
@@ -90,10 +91,13 @@ func (s situation) warnings(master string, standbys, lost []string) (out []strin
 	if s.job != "" {
 		out = append(out, s.job+" is running: it is interrupted, and continues after the boot")
 	}
+	if s.listErr != nil {
+		out = append(out, "applications and volumes may keep their older copies, since the master has not listed them: "+s.listErr.Error())
+	}
 	switch {
 	case master == "" && len(standbys) == 0: // no Kubernetes
 	case master == "":
-		out = append(out, "there is no master, so the replicas are not compared")
+		out = append(out, "there is no master, so the replicas are not compared, and no volume is copied")
 	case s.paused:
 		out = append(out, "failover is paused, so the cluster starts again only with "+master)
 	case len(standbys) == 0:

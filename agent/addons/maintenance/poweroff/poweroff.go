@@ -16,7 +16,6 @@ import (
 
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
-	"relevo.dev/relevo/agent/addons/volumes/apps"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
@@ -35,9 +34,10 @@ const (
 	PathStop     = "/v1/poweroff/stop"
 )
 
-// With the short calls before them, the copies, the stop and three stages stay below the three minutes that the manual promises.
+// With the short calls before them, the list, the copies, the stop and three stages stay below the three minutes that the manual promises.
 const (
 	askTimeout   = 5 * time.Second
+	listTimeout  = 15 * time.Second
 	copyTimeout  = 45 * time.Second
 	stopTimeout  = 25 * time.Second
 	stageTimeout = 25 * time.Second
@@ -55,15 +55,15 @@ type Coordinator struct {
 	jobs       *jobs.Runner
 	mastership *mastership.Supervisor
 	switcher   *switchover.Switcher
-	apps       *apps.Catalogue
+	data       Data
 
 	by        atomic.Pointer[string] // who powers the cluster off; nil = nobody
 	announced chan struct{}
 }
 
 // New returns a Coordinator.
-func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, m *mastership.Supervisor, s *switchover.Switcher, k *apps.Catalogue) *Coordinator {
-	return &Coordinator{cluster: c, audit: a, jobs: j, mastership: m, switcher: s, apps: k, announced: make(chan struct{}, 1)}
+func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, m *mastership.Supervisor, s *switchover.Switcher, d Data) *Coordinator {
+	return &Coordinator{cluster: c, audit: a, jobs: j, mastership: m, switcher: s, data: d, announced: make(chan struct{}, 1)}
 }
 
 // Register mounts the calls.
@@ -181,7 +181,7 @@ func (c *Coordinator) order(ctx context.Context, req api.Order, res api.Done) (a
 	job := s.plan()
 	job.Leader, job.By, job.Started = s.here, req.By, c.cluster.Now().UTC()
 	ctx = context.WithoutCancel(ctx) // the caller's connection may pass through one of the hosts
-	c.copyData(ctx, s.members, job.Steps)
+	copyData(ctx, c.data, s.members, job.Steps)
 	c.execute(ctx, &job)
 	job.State, job.Ended = api.JobDone, c.cluster.Now().UTC()
 	for _, st := range job.Steps {
@@ -211,41 +211,8 @@ func (c *Coordinator) observe(ctx context.Context) situation {
 			s.members = append(s.members, member{node: m.Node, role: c.cluster.RoleOf(m, view), lost: m.Status != gossip.Alive})
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	for _, app := range c.apps.Copied(limited) {
-		if i := slices.IndexFunc(s.members, func(m member) bool { return m.node == app.Board }); i >= 0 {
-			s.members[i].data = append(s.members[i].data, app.Name)
-		}
-	}
+	s.listData(ctx, c.data)
 	return s
-}
-
-// copyData runs the Copy steps, for the case that a host does not start again.
-func (c *Coordinator) copyData(ctx context.Context, members []member, steps []api.JobStep) {
-	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
-	defer cancel()
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	for _, m := range members {
-		i := slices.IndexFunc(steps, func(s api.JobStep) bool { return s.Node == m.node && s.Name == Copy })
-		if i < 0 {
-			continue
-		}
-		wg.Go(func() {
-			var failures []error
-			for _, name := range m.data {
-				if err := c.apps.Copy(ctx, name); err != nil {
-					failures = append(failures, fmt.Errorf("%s keeps its older copy: %w", api.AppSubject(name), err))
-				}
-			}
-			var titles []string
-			for _, name := range m.data {
-				titles = append(titles, api.AppTitle(name))
-			}
-			steps[i].StepProgress = result("copied "+api.SomeOf(titles), errors.Join(failures...))
-		})
-	}
 }
 
 // askInhibitors adds warnings to the members. It also shows which of them take no steps.

@@ -171,13 +171,24 @@ func isOlderVersion(a, b string) bool {
 	return slices.Compare(x[:n], y[:n]) < 0
 }
 
-// Copied returns the applications and protected namespaces that get copies; none if no master answers.
-func (c *Catalogue) Copied(ctx context.Context) []api.App {
-	all, _ := c.list(ctx)
+// Copied returns the applications and protected namespaces that get copies. After an error the list is incomplete.
+func (c *Catalogue) Copied(ctx context.Context) ([]api.App, error) {
+	if c.cluster.Simulated { // There is no Kubernetes.
+		return nil, nil
+	}
+	applications, err := storage.AskMaster(ctx, c.cluster, storage.PathApps, cluster.Empty{}, c.handleList)
+	if errors.Is(err, storage.ErrTooOld) {
+		return nil, nil
+	}
+	var all api.Apps
+	for _, app := range applications {
+		all.Apps = append(all.Apps, app.App)
+	}
+	err = cmp.Or(err, c.addVolumes(ctx, &all))
 	return slices.DeleteFunc(all.WithNamespaces(), func(a api.App) bool {
 		// CopyBoard is the host that receives the copies.
 		return a.CopyBoard == "" || a.State == api.AppRemoved
-	})
+	}), err
 }
 
 // Copy copies the current data of an application or protected namespace to its second host, and blocks until that is
