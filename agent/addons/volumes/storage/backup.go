@@ -120,18 +120,27 @@ func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBacku
 	request := Request{
 		Order: api.Order{Verb: api.VerbAppCopy, To: name, By: s.requester(ctx), App: &api.AppSpec{Backup: backup}},
 	}
+	before, err := s.cluster.Agreed(ctx)
+	if err != nil {
+		return api.AppPlan{}, err
+	}
 	result, err := AskMaster(ctx, s.cluster, PathOrder, request, s.handleOrder)
 	if err != nil {
 		return result, err
 	}
-	return result, awaitCopy(ctx, name, s.statesOfKind)
+	return result, awaitCopy(ctx, name, s.statesOfKind, func() bool {
+		now, err := s.cluster.Agreed(ctx)
+		return err == nil && now.Term == before.Term
+	})
 }
+
+var errMasterChanged = errors.New("the master may have changed during the copy, so its result is not known: try again")
 
 // pollPatience is how long the master may fail to report on a copy. The copy continues meanwhile.
 const pollPatience = 30 * time.Second
 
 // awaitCopy polls the status of a workload until its requested copy has succeeded or failed.
-func awaitCopy(ctx context.Context, name string, statesOfKind func(context.Context, string) ([]api.App, error)) error {
+func awaitCopy(ctx context.Context, name string, statesOfKind func(context.Context, string) ([]api.App, error), sameTerm func() bool) error {
 	for wait.For(ctx, time.Second/2) {
 		var states []api.App
 		err := wait.Retry(ctx, pollPatience, func() (err error) {
@@ -146,6 +155,8 @@ func awaitCopy(ctx context.Context, name string, statesOfKind func(context.Conte
 			return errors.New("another operation has interrupted the copy: check with `relevo app`")
 		case states[i].Failed != nil:
 			return errors.New(states[i].Failed.Why)
+		case states[i].Work == nil && !sameTerm(): // A new master's replica may have lacked the request.
+			return errMasterChanged
 		case states[i].Work == nil: // The master saved the work before it answered, so no work means that it is done.
 			return nil
 		}

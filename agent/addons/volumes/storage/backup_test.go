@@ -25,10 +25,19 @@ func TestAwaitCopyOutlastsSilence(t *testing.T) {
 				}
 				done = true
 				return []api.App{{Name: "notes"}}, nil
-			})
+			}, func() bool { return true })
 			if !errors.Is(err, want) || done != (err == nil) {
 				t.Errorf("after a silence of %v: %v, want %v; the copy is done: %v", silence, err, want, done)
 			}
 		})
 	}
+}
+
+func TestAwaitCopyDistrustsNewMaster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		idle := func(context.Context, string) ([]api.App, error) { return []api.App{{Name: "notes"}}, nil }
+		if err := awaitCopy(t.Context(), "notes", idle, func() bool { return false }); !errors.Is(err, errMasterChanged) {
+			t.Errorf("got %v, want %v", err, errMasterChanged)
+		}
+	})
 }
