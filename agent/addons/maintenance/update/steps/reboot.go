@@ -125,7 +125,7 @@ func (t *task) localApps(ctx context.Context) []api.App {
 		return err
 	})
 	if err != nil && ctx.Err() == nil { // As a failure, it would block the update that mends the master.
-		t.Warn(fmt.Sprintf("the applications and volumes on %s may be neither copied nor checked, since the master has not listed them: %v", t.Config.Node, err))
+		t.Warn(fmt.Sprintf("the applications and volumes on %s were perhaps neither copied nor checked, since the master has not listed them: %v", t.Config.Node, err))
 	}
 	return slices.DeleteFunc(all.WithNamespaces(), func(a api.App) bool { return a.Board != t.Config.Node })
 }
