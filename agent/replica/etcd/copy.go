@@ -25,8 +25,8 @@ type Copy struct {
 	saved state // as on disk
 	state       // with what waits
 	rows  []revlog.Row
-	gone  []revision // entries on disk that a compaction removed
-	bytes int64      // of rows
+	gone  map[revision]bool // entries on disk that a compaction removed
+	bytes int64             // of rows
 
 	writeErr error // see WriteErr
 }
@@ -44,7 +44,7 @@ func OpenCopy(path string) (*Copy, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return fail(err)
 	}
-	c := &Copy{path: path}
+	c := &Copy{path: path, gone: map[revision]bool{}}
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		if err := c.update(func(*bolt.Tx) error { return nil }); err != nil {
 			return fail(err)
@@ -186,8 +186,8 @@ func (c *Copy) Retain(ctx context.Context, after, upTo int64, list []revlog.Surv
 				return err
 			}
 			rev := revision{row.ID, sub}
-			if !slices.Contains(c.gone, rev) && !stays(&row) {
-				c.gone = append(c.gone, rev)
+			if !c.gone[rev] && !stays(&row) {
+				c.gone[rev] = true
 				deleted++
 			}
 			if ctx.Err() != nil {
@@ -254,7 +254,7 @@ func (c *Copy) Commit(ctx context.Context) error {
 		c.writeErr = err
 		return errors.Join(err, c.Rollback(ctx))
 	}
-	c.saved, c.rows, c.gone, c.bytes = c.state, nil, nil, 0
+	c.saved, c.rows, c.gone, c.bytes = c.state, nil, map[revision]bool{}, 0
 	return nil
 }
 
@@ -265,7 +265,7 @@ func (c *Copy) write(tx *bolt.Tx) error {
 	}
 	c.txID = tx.ID()
 	keys := tx.Bucket(keyBucket)
-	for _, r := range c.gone {
+	for r := range c.gone {
 		for _, k := range [][]byte{r.bytes(), append(r.bytes(), tombstone)} {
 			if err := keys.Delete(k); err != nil {
 				return err
@@ -349,7 +349,7 @@ func dropLeases(tx *bolt.Tx) error {
 
 // Rollback forgets what waits.
 func (c *Copy) Rollback(context.Context) error {
-	c.state, c.rows, c.gone, c.bytes = c.saved, nil, nil, 0
+	c.state, c.rows, c.gone, c.bytes = c.saved, nil, map[revision]bool{}, 0
 	return nil
 }
 
