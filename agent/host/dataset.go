@@ -120,7 +120,7 @@ func (d *Dataset) store() store {
 	if d.Etcd != nil {
 		return etcdStore{d.Etcd, d.Copy}
 	}
-	return kineStore{d.Path, d.Copy, d.DataDir}
+	return kineStore{d.Path, d.Copy, d.DataDir, d.log}
 }
 
 // Aside puts the datastore at the control plane's path aside.

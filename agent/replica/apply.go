@@ -58,6 +58,11 @@ func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan err
 				return nil, err
 			}
 			silence.Reset(f.cfg.stallAfter) // an SD card may take seconds, which is not the master's silence
+		case c := <-f.compactionDue(in):
+			if err := f.compact(ctx, c); err != nil {
+				return nil, err
+			}
+			silence.Reset(f.cfg.stallAfter)
 		case task := <-f.tasks:
 			err := task.do(ctx)
 			if errors.Is(err, errCopyAgainAsked) {

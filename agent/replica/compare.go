@@ -15,6 +15,7 @@ import (
 // indexes. An error means only that the two could not be compared, unless the error says
 // that the copy is damaged, or is ErrMasterDamaged.
 func (f *Follower) Compare(ctx context.Context, limit int) (revlog.Comparison, error) {
+	defer f.holdCompaction()()
 	r, err := f.openCommitted(ctx)
 	if err != nil {
 		return revlog.Comparison{}, err

@@ -1,8 +1,9 @@
 // Package replica keeps a standby's copy of the master's state: the datastore, row by row, and
 // the identity (CA, keys, tokens), file by file.
 //
-// It knows one master and one standby, and the stream between them. On the master it only reads
-// the datastore and the identity, and serves both through [Source]. On the standby [Follower]
+// It knows one master and one standby, and the stream between them. On the master it reads
+// the datastore and the identity, and serves both through [Source]; only repair.go writes there.
+// On the standby [Follower]
 // writes only below <data_dir>/replica. It takes no part in promotions: takeover installs the copy
 // with the functions of replica/kine or replica/etcd, and replica/files.
 //

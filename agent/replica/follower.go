@@ -82,10 +82,11 @@ type Follower struct {
 	identityDigests chan string // newest digest heard; capacity 1
 	tasks           chan streamTask
 
-	applied   atomic.Uint64 // frames that changed the copy
-	busy      atomic.Bool   // the copy is being written
-	confirmed confirmation
-	reading   reading
+	applied     atomic.Uint64 // frames that changed the copy
+	busy        atomic.Bool   // the copy is being written
+	comparisons atomic.Int32  // that are running; see holdCompaction
+	confirmed   confirmation
+	reading     reading
 
 	// Only Run's goroutine uses the rest.
 	copyChecked   bool  // the entire check was run, and nothing has hinted at damage since
@@ -94,6 +95,7 @@ type Follower struct {
 	copy          Copy
 	torn          bool  // the open transaction is not a state that the master ever had
 	survivorsUpTo int64 // survivors were compared up to here, since the last mark
+	compactedAt   int64 // the replica's revision at the last step of its compaction
 	writeErr      error // why rows of the last stream could not be written
 }
 

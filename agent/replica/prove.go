@@ -41,6 +41,7 @@ func (f *Follower) Prove(ctx context.Context, after, upTo int64) (Proof, error) 
 	if err := f.Wait(ctx, func(pos Position) bool { return pos.Revision >= upTo }); err != nil {
 		return p, fmt.Errorf("the replica is at revision %d, the master at %d: %w", f.Position().Revision, upTo, err)
 	}
+	defer f.holdCompaction()()
 	r, err := f.openCommitted(ctx)
 	if err != nil {
 		return p, err

@@ -110,12 +110,13 @@ func equal(t *testing.T, f *Follower, w *kinetest.Writer) {
 	stop := run(t, f.Run)
 	await(t, f, "the head", fresh(w))
 	stop()
-	if diff := kinetest.Diff(kinetest.Dump(t, f.CopyPath()), kinetest.Dump(t, w.Path)); diff != "" {
-		t.Fatalf("the copy differs:\n%s", diff)
-	}
 	info, err := kine.Verify(t.Context(), f.CopyPath(), true)
 	if err != nil {
 		t.Fatal(err)
+	}
+	w.Compact(min(info.Compact, w.Head()-1000)) // so far the replica may have compacted itself
+	if diff := kinetest.Diff(kinetest.Dump(t, f.CopyPath()), kinetest.Dump(t, w.Path)); diff != "" {
+		t.Fatalf("the copy differs:\n%s", diff)
 	}
 	r, err := kine.OpenReader(t.Context(), w.Path)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/replica/files"
+	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/agent/replica/revlog"
 	"relevo.dev/relevo/agent/replica/verify"
 )
@@ -50,7 +51,7 @@ type SourceConfig struct {
 	beat time.Duration
 }
 
-// Source serves the master's state to standbys. It only reads.
+// Source serves the master's state to standbys.
 type Source struct {
 	cfg     SourceConfig
 	scanner *files.Scanner
@@ -58,12 +59,14 @@ type Source struct {
 
 	lastHead  atomic.Int64 // see Revision
 	sent      atomic.Int64 // the highest revision sent since this host began to serve
+	repairs   atomic.Int64 // counts the times that a repair has changed the survivors
 	rewound   atomic.Bool
 	damaged   atomic.Bool // see SetDamaged
 	metDamage atomic.Pointer[Damage]
 
-	openMu sync.Mutex // held while the reader is opened or closed
-	paused bool       // guarded by openMu
+	openMu     sync.Mutex // held while the reader is opened or closed
+	paused     bool       // guarded by openMu
+	stopRepair func()     // likewise; nil = none was started on this reader
 
 	mu             sync.Mutex
 	reader         Reader
@@ -175,6 +178,9 @@ func (s *Source) reopen(ctx context.Context) {
 	}
 	s.noteDamage(err)
 	s.setReader(r, err)
+	if k, isKine := r.(*kine.Reader); isKine {
+		s.stopRepair = s.startRepair(ctx, k)
+	}
 }
 
 // reopenNow has Run call reopen, and waits for that.
@@ -196,6 +202,10 @@ var errNotServing = errors.New("this agent is not the master")
 func (s *Source) closeReader(why error) {
 	r, _, _ := s.current()
 	s.setReader(nil, why)
+	if s.stopRepair != nil {
+		s.stopRepair()
+		s.stopRepair = nil
+	}
 	if r == nil {
 		return
 	}

@@ -32,6 +32,7 @@ type stream struct {
 	forks        []revlog.Fork
 	pos          int64     // the standby has everything up to here
 	sentCompact  int64     // compact revision whose survivors were sent; -1 = none yet
+	sentRepairs  int64     // Source.repairs when they were sent
 	lastCompact  int64     // compact revision last read; -1 = none yet
 	torn         bool      // rows were sent that the standby can use only with the survivors
 	quietSince   time.Time // when lastCompact last changed
@@ -178,7 +179,9 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 		st.lastCompact, st.quietSince = b.Compact, now
 	}
 	optional := !st.torn && b.Compact <= st.pos
-	if st.lastCompact == st.sentCompact || optional && st.src.onlyAppends() {
+	repairs := st.src.repairs.Load()
+	unchanged := st.lastCompact == st.sentCompact && repairs == st.sentRepairs
+	if unchanged || optional && st.src.onlyAppends() {
 		return false, nil
 	}
 	if st.sentCompact >= 0 && !st.torn && now.Sub(st.quietSince) < compactQuiet && now.Sub(st.pendingSince) < compactMaxWait {
@@ -193,7 +196,7 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 		} else if err := st.sendRowsDuring(ctx, read); err != nil {
 			return false, err
 		}
-		if errors.Is(err, revlog.ErrCompacted) {
+		if errors.Is(err, revlog.ErrCompacted) || st.src.repairs.Load() != repairs {
 			return true, nil
 		}
 		if st.src.noteDamage(err) && optional {
@@ -222,6 +225,7 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 		return false, err
 	}
 	st.sentCompact, st.torn = b.Compact, false
+	st.sentRepairs = repairs
 	return false, nil
 }
 

@@ -29,6 +29,9 @@ func (t *Takeover) insist(ctx context.Context, s step) (StepRecord, error) {
 		rec, err := t.runStep(ctx, s)
 		rec.Took = time.Since(begin)
 		switch {
+		case errors.Is(err, ErrContinue) && ctx.Err() == nil:
+			t.Log.Info("takeover step continues", "step", s.name, "why", err)
+			continue
 		case err == nil, offInsist, !s.running, ctx.Err() != nil, t.firstHung() != nil:
 			return rec, err
 		case errors.Is(err, ErrUnchecked):

@@ -28,6 +28,25 @@ func TestRebuildIsAwaited(t *testing.T) {
 	}
 }
 
+// TestProgressIsAwaited: a backlog that takes longer than the limit of a step must not fail the promotion.
+func TestProgressIsAwaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		takeover := New(Config{Journal: &Journal{}, Log: slog.New(slog.DiscardHandler)})
+		left := 10
+		compact := silent(func(ctx context.Context) error {
+			wait.For(ctx, 30*time.Second)
+			left--
+			if left > 0 {
+				return ErrContinue
+			}
+			return ctx.Err()
+		})
+		if _, err := takeover.insist(t.Context(), step{name: "bump", limit: time.Minute, do: compact}); err != nil || left != 0 {
+			t.Errorf("%d parts are left: %v", left, err)
+		}
+	})
+}
+
 func TestRebuildEstimateMayHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := make(chan time.Duration)

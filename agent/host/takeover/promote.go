@@ -15,7 +15,7 @@ type step struct {
 	durable  bool // done once in a term, and noted in the journal
 	parallel bool // runs beside the next steps, up to the first in which the control plane runs; never durable
 	running  bool // the control plane may run during it; see insist
-	rebuilds bool // the datastore may open during it; see Config.RebuildTime
+	rebuilds bool // the datastore may open or be compacted during it; see Config.RebuildTime
 	limit    time.Duration
 	do       func(context.Context) (did string, err error) // did: see StepRecord
 	onDone   func()                                        // called after success, before the note
@@ -108,7 +108,7 @@ func (t *Takeover) restoreSteps(ctx context.Context, term uint64, own bool) ([]s
 		j.Term, j.Steps, j.Finished = term, nil, false
 	}
 	bump := func(from uint64) step {
-		return step{name: "bump", durable: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.Data.Bump(ctx, term, from) }),
+		return step{name: "bump", durable: true, rebuilds: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.Data.Bump(ctx, term, from) }),
 			onDone: func() { j.setOwn(term) }}
 	}
 	switch {

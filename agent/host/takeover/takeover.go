@@ -93,6 +93,8 @@ var (
 	ErrUnchecked = errors.New("not checked")
 	// ErrForeign means that the API does not serve the datastore that was installed.
 	ErrForeign = errors.New("the API serves an empty or foreign datastore")
+	// ErrContinue means that a step has done a part of finite work within its time, and is to be called again.
+	ErrContinue = errors.New("the step has more to do")
 )
 
 // API proves that the control plane works.

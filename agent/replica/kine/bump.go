@@ -5,9 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
-	"time"
 
 	"relevo.dev/relevo/agent/replica/revlog"
 	"relevo.dev/relevo/agent/util/durable"
@@ -24,13 +22,13 @@ const Gap = 1_000_000
 // them, is still promoted to revisions beyond all that the old master used.
 const cutGap = Gap / 10
 
-// pruneBudget limits the pruning after the jump, because the API server waits for it.
-const pruneBudget = 500 * time.Millisecond
-
 // Bumped describes a jump of the revisions.
 type Bumped struct {
 	From int64 // newest revision before the jump
 	To   int64 // newest revision after it; everything before is compacted
+	// Uncompacted tells why the revisions jumped without a compaction; nil = they did not. kine then accepts a
+	// watch from a lost revision, and only the API server's cache refuses it.
+	Uncompacted error
 }
 
 // Bump makes sure that revisions never go back over a promotion: it jumps the log ahead by gap
@@ -59,9 +57,8 @@ type Bumped struct {
 // The id of the gap row is also above the old compaction mark, which may be above MAX(id) if
 // the newest rows were tombstones.
 //
-// kine 0.17 compacts from its mark on, so superseded rows below the new mark would stay for
-// ever. Bump removes them for a short while, oldest first, and leaves the rest to the next
-// promotion.
+// The mark may pass only rows that are compacted, so Bump compacts the whole log first; see ErrUnfinished.
+// If the rows cannot be deleted, as in a damaged file, the mark stays behind.
 func Bump(ctx context.Context, path string, term uint64, gap int64) (Bumped, error) {
 	return jump(ctx, path, cause{term: term}, gap)
 }
@@ -108,20 +105,8 @@ func jump(ctx context.Context, path string, why cause, gap int64) (Bumped, error
 	if _, err := readSchema(ctx, db); err != nil {
 		return fail(err)
 	}
-	tx, err := db.BeginTx(ctx, nil)
-	if err != nil {
+	if b, err = compactAndJump(ctx, db, why, gap); err != nil {
 		return fail(err)
-	}
-	if b, err = bump(ctx, tx, why, gap); err != nil {
-		return fail(errors.Join(err, tx.Rollback()))
-	}
-	if err := tx.Commit(); err != nil {
-		return fail(err)
-	}
-	// The revisions have jumped and there is no other copy, so pruning must not fail the promotion.
-	// It may write each page once more, and a WAL that fills the disk cannot be checkpointed.
-	if st, err := os.Stat(path); err == nil && Space(filepath.Dir(path), st.Size()+spaceMargin/2) == nil {
-		_ = pruneSuperseded(ctx, db, b.From)
 	}
 	if err := closeWithoutWAL(ctx, path, db); err != nil {
 		return fail(err)
@@ -135,8 +120,8 @@ func jump(ctx context.Context, path string, why cause, gap int64) (Bumped, error
 	return b, nil
 }
 
-func bump(ctx context.Context, tx *sql.Tx, why cause, gap int64) (Bumped, error) {
-	notes, err := readNotes(ctx, tx)
+func compactAndJump(ctx context.Context, db *sql.DB, why cause, gap int64) (Bumped, error) {
+	notes, err := readNotes(ctx, db)
 	if err != nil {
 		return Bumped{}, err
 	}
@@ -150,7 +135,7 @@ func bump(ctx context.Context, tx *sql.Tx, why cause, gap int64) (Bumped, error)
 	if n := len(notes.Forks); done && n > 0 {
 		return Bumped{From: notes.Forks[n-1].From, To: notes.Forks[n-1].Gap}, nil
 	}
-	m, err := readMarks(ctx, tx)
+	m, err := readMarks(ctx, db)
 	if err != nil {
 		return Bumped{}, err
 	}
@@ -164,46 +149,47 @@ func bump(ctx context.Context, tx *sql.Tx, why cause, gap int64) (Bumped, error)
 	if offFloor {
 		to = from + gap
 	}
-	row := gapRow(to)
-	if _, err := tx.ExecContext(ctx, `INSERT INTO kine(`+rowColumns+`) VALUES(?,?,?,?,?,?,?,NULL,NULL)`,
-		row.ID, row.Name, row.Created, row.Deleted, row.CreateRevision, row.PrevRevision, row.Lease); err != nil {
-		return Bumped{}, err
-	}
-	if !offCompactMark {
-		if _, err := tx.ExecContext(ctx, `UPDATE kine SET prev_revision = ? WHERE name = ?`, to-1, revlog.CompactKey); err != nil {
-			return Bumped{}, err
-		}
-	}
 	notes.Bumped, notes.Boot = why.term, why.boot
 	notes.Forks = revlog.AddFork(notes.Forks, revlog.Fork{Term: why.term, From: from, Gap: to})
-	if err := writeNotes(ctx, tx, notes); err != nil {
-		return Bumped{}, err
+	b := Bumped{From: from, To: to}
+	if !offCompactMark {
+		err = compactStopped(ctx, db, m)
+		if err == nil {
+			err = writeJump(ctx, db, to, notes, true)
+		}
+		if err == nil || ctx.Err() != nil || errors.Is(err, ErrUnfinished) {
+			return b, err
+		}
+		b.Uncompacted = err // this may be the only copy, and kine may still be able to serve it
 	}
-	return Bumped{From: from, To: to}, nil
+	return b, writeJump(ctx, db, to, notes, false)
 }
 
-// pruneSuperseded deletes what kine's own compaction up to upTo would delete, oldest first, in steps
-// of ids, until done or out of time.
-func pruneSuperseded(ctx context.Context, db *sql.DB, upTo int64) error {
-	tx, err := db.BeginTx(ctx, nil)
-	if err != nil {
-		return err
-	}
-	const step = 2000
-	begin := time.Now()
-	for from := int64(0); from < upTo && time.Since(begin) < pruneBudget; {
-		to := upTo
-		err := tx.QueryRowContext(ctx, `SELECT id FROM kine WHERE id > ? AND id <= ? ORDER BY id LIMIT 1 OFFSET ?`, from, upTo, step).Scan(&to)
-		if err != nil && !errors.Is(err, sql.ErrNoRows) {
-			return errors.Join(err, tx.Rollback())
+// writeJump adds the row with the high id and the notes. With compact it also moves the mark to just below that row.
+func writeJump(ctx context.Context, db *sql.DB, to int64, notes revlog.Notes, compact bool) error {
+	write := func(tx *sql.Tx) error {
+		if compact {
+			marks, err := readMarks(ctx, tx)
+			if err != nil {
+				return err
+			}
+			if err := compactRange(ctx, tx, marks.Compact, to-1); err != nil {
+				return err
+			}
 		}
-		_, err = tx.ExecContext(ctx, `DELETE FROM kine WHERE id IN (
-			SELECT prev_revision FROM kine WHERE name != ?1 AND prev_revision != 0 AND id > ?2 AND id <= ?3
-			UNION ALL SELECT id FROM kine WHERE deleted != 0 AND id > ?2 AND id <= ?3)`, revlog.CompactKey, from, to)
-		if err != nil {
-			return errors.Join(err, tx.Rollback())
+		if _, err := tx.ExecContext(ctx, `DROP TABLE IF EXISTS `+compactedTable); err != nil {
+			return err
 		}
-		from = to
+		row := gapRow(to)
+		if _, err := tx.ExecContext(ctx, `INSERT INTO kine(`+rowColumns+`) VALUES(?,?,?,?,?,?,?,NULL,NULL)`,
+			row.ID, row.Name, row.Created, row.Deleted, row.CreateRevision, row.PrevRevision, row.Lease); err != nil {
+			return err
+		}
+		return writeNotes(ctx, tx, notes)
 	}
-	return tx.Commit()
+	err := transact(ctx, db, write)
+	if isFull(err) && checkpoint(ctx, db) == nil { // the compaction's WAL took the room
+		err = transact(ctx, db, write)
+	}
+	return err
 }

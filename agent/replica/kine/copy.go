@@ -29,6 +29,7 @@ type Copy struct {
 	schema       revlog.Schema // of the copy
 	masterSchema revlog.Schema // of the master's datastore
 	pos          int64         // highest id, including the open transaction
+	mark         int64         // compacted up to here, likewise
 
 	dirty    int64 // bytes of rows since the last commit
 	writeErr error // see WriteErr
@@ -205,6 +206,10 @@ func (c *Copy) Apply(ctx context.Context, rows []revlog.Row) error {
 func (c *Copy) Retain(ctx context.Context, after, upTo int64, list []revlog.Survivor) (deleted int, err error) {
 	ctx = context.WithoutCancel(ctx)
 	err = c.inTx(ctx, func(tx *sql.Tx) error {
+		list, err := withoutCompacted(ctx, tx, after, upTo, list)
+		if err != nil {
+			return fmt.Errorf("compare the replica: %w", err)
+		}
 		gone, fill, err := c.compareSurvivors(ctx, tx, after, upTo, list)
 		if err != nil {
 			return err
@@ -295,6 +300,14 @@ func (c *Copy) Mark(ctx context.Context, compacts []revlog.CompactRow, seq int64
 	had, err := readMarks(ctx, q)
 	if err != nil {
 		return fmt.Errorf("read the compaction mark: %w", err)
+	}
+	c.mark = 0
+	for _, m := range compacts {
+		c.mark = max(c.mark, m.Revision)
+	}
+	if had.Compact > c.mark { // see Compact
+		compacts = had.Compacts
+		c.mark = had.Compact
 	}
 	if slices.Equal(had.Compacts, compacts) && had.Seq >= seq {
 		return nil // an unchanged mark costs no write
@@ -409,6 +422,7 @@ func (c *Copy) reload(ctx context.Context) (err error) {
 		return err
 	}
 	c.pos = m.Head
+	c.mark = m.Compact
 	return nil
 }
 

@@ -53,7 +53,7 @@ func checkValues(ctx context.Context, q querier) error {
 	return rows.Err()
 }
 
-func hasIndex(ctx context.Context, q querier, name string) (has bool, err error) {
+func inSchema(ctx context.Context, q querier, name string) (has bool, err error) {
 	err = q.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_master WHERE name = ?`, name).Scan(&has)
 	return has, err
 }
@@ -61,7 +61,7 @@ func hasIndex(ctx context.Context, q querier, name string) (has bool, err error)
 // checkRange compares the ids of a range with an index. At a garbled id SQLite ends a scan or skips rows without an
 // error, and a standby would take the missing ones for compacted.
 func checkRange(ctx context.Context, q querier, after, upTo int64) error {
-	if has, err := hasIndex(ctx, q, "kine_id_deleted_index"); !has || offRange {
+	if has, err := inSchema(ctx, q, "kine_id_deleted_index"); !has || offRange {
 		return err
 	}
 	var equal bool
@@ -78,7 +78,7 @@ func checkName(ctx context.Context, q querier, r *revlog.Row) error {
 	if !strings.ContainsFunc(r.Name, func(c rune) bool { return c < ' ' || c > '~' }) {
 		return nil
 	}
-	if has, err := hasIndex(ctx, q, "kine_name_id_index"); !has {
+	if has, err := inSchema(ctx, q, "kine_name_id_index"); !has {
 		return err
 	}
 	var found bool
@@ -135,17 +135,9 @@ func (r *Reader) SurvivorIDs(ctx context.Context, after, upTo, compact int64, li
 }
 
 func indexedIDs(ctx context.Context, q querier, index string, after, upTo int64, limit int) (list []revlog.Survivor, err error) {
-	rows, err := q.QueryContext(ctx, `SELECT id FROM kine INDEXED BY `+index+` WHERE id > ? AND id <= ? ORDER BY id LIMIT ?`, after, upTo, limit)
-	if err != nil {
-		return nil, err
+	ids, err := queryIDs(ctx, q, `SELECT id FROM kine INDEXED BY `+index+` WHERE id > ? AND id <= ? ORDER BY id LIMIT ?`, after, upTo, limit)
+	for _, id := range ids {
+		list = append(list, revlog.Survivor{ID: id, Meta: revlog.NoMeta})
 	}
-	defer rows.Close()
-	for rows.Next() {
-		s := revlog.Survivor{Meta: revlog.NoMeta}
-		if err := rows.Scan(&s.ID); err != nil {
-			return nil, err
-		}
-		list = append(list, s)
-	}
-	return list, rows.Err()
+	return list, err
 }

@@ -1,7 +1,7 @@
 // Package kine reads, copies and restores the SQLite datastore of kine, the etcd shim under k3s.
 //
 // It knows kine's table, its versions, and the files of a SQLite database; of hosts, masters and
-// streams it knows nothing. A live datastore it only reads. It writes to the standby's copy, and to
+// streams it knows nothing. A live datastore it only reads, except in Repair. It writes to the standby's copy, and to
 // the datastore's path while kine is stopped. The caller carries the rows from one to the other:
 //
 //	live datastore → Reader → (the caller) → Copy → Install → datastore of the next master

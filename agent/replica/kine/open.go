@@ -100,6 +100,19 @@ func isConstraint(err error) bool {
 	return errors.As(err, &e) && e.Code()&0xff == 19 // SQLITE_CONSTRAINT
 }
 
+// isFull reports whether a write found no room. SQLite reports a quota, or a full disk under its -shm file, as an I/O error.
+func isFull(err error) bool {
+	var e *sqlite.Error
+	if !errors.As(err, &e) {
+		return false
+	}
+	switch e.Code() {
+	case 13, 778, 4874: // SQLITE_FULL, SQLITE_IOERR_WRITE, SQLITE_IOERR_SHMSIZE
+		return true
+	}
+	return false
+}
+
 // check runs SQLite's quick check, or with full the one that also compares the indexes with the
 // table, and that of the values.
 func check(ctx context.Context, q querier, path string, full bool) error {

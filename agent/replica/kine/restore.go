@@ -132,14 +132,7 @@ func seal(ctx context.Context, path string, change func(*revlog.Notes)) error {
 	}
 	was := n
 	if change(&n); !n.Equal(&was) {
-		tx, err := db.BeginTx(ctx, nil)
-		if err != nil {
-			return err
-		}
-		if err := writeNotes(ctx, tx, n); err != nil {
-			return errors.Join(err, tx.Rollback())
-		}
-		if err := tx.Commit(); err != nil {
+		if err := transact(ctx, db, func(tx *sql.Tx) error { return writeNotes(ctx, tx, n) }); err != nil {
 			return err
 		}
 	}

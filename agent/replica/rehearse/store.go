@@ -2,6 +2,7 @@ package rehearse
 
 import (
 	"context"
+	"errors"
 
 	"relevo.dev/relevo/agent/replica/etcd"
 	"relevo.dev/relevo/agent/replica/kine"
@@ -41,8 +42,12 @@ func (Kine) Verify(ctx context.Context, path string) (head int64, complete bool,
 
 // Bump implements [Store].
 func (Kine) Bump(ctx context.Context, path string, term uint64) (int64, error) {
-	b, err := kine.Bump(ctx, path, term, kine.Gap)
-	return b.To, err
+	for {
+		b, err := kine.Bump(ctx, path, term, kine.Gap)
+		if !errors.Is(err, kine.ErrUnfinished) {
+			return b.To, err
+		}
+	}
 }
 
 // Open implements [Store].

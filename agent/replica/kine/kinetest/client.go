@@ -28,6 +28,9 @@ func NewClient(address string, dial func(ctx context.Context, network, address s
 	return &Client{http: &http.Client{Transport: tr, Timeout: 30 * time.Second}, url: "http://" + address}
 }
 
+// BePatient keeps silent connections, for a server on this machine. Call it before the first request.
+func (c *Client) BePatient() { c.http.Transport.(*http.Transport).HTTP2 = nil }
+
 // Close closes the client's connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
@@ -83,6 +86,28 @@ func (c *Client) List(ctx context.Context, prefix string) (revs map[string]int64
 		return err
 	})
 	return revs, at, err
+}
+
+// Values returns the values of the keys from key up to end, or with an empty end that of one key.
+func (c *Client) Values(ctx context.Context, key, end string) (map[string]string, error) {
+	answer, err := c.call(ctx, "/etcdserverpb.KV/Range", append(field(1, []byte(key)), field(2, []byte(end))...))
+	if err != nil {
+		return nil, err
+	}
+	values := map[string]string{}
+	err = fields(answer, func(n int, _ uint64, keyValue []byte) error { // RangeResponse
+		if n != 2 {
+			return nil
+		}
+		texts := map[int]string{}
+		err := fields(keyValue, func(n int, _ uint64, data []byte) error {
+			texts[n] = string(data)
+			return nil
+		})
+		values[texts[1]] = texts[5]
+		return err
+	})
+	return values, err
 }
 
 // compare encodes TxnRequest.compare: the mod revision of key equals rev.

@@ -175,6 +175,68 @@ func (w *Writer) Compact(to int64) {
 	}
 }
 
+// JumpAsRelease7 raises the revisions as that release did on a nearly full disk: it moves the compaction mark, and
+// deletes nothing.
+func (w *Writer) JumpAsRelease7(term uint64) {
+	w.T.Helper()
+	from := w.Head()
+	to := from + 1_000_000
+	w.Exec(`INSERT INTO kine(id, name, created, deleted, create_revision, prev_revision, lease) VALUES(?1, 'gap-' || ?1, 0, 1, 0, 0, 0)`, to)
+	w.Exec(`UPDATE kine SET prev_revision = ? WHERE name = 'compact_rev_key'`, to-1)
+	w.Exec(`CREATE TABLE IF NOT EXISTS relevo (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID`)
+	w.Exec(`INSERT OR REPLACE INTO relevo VALUES('forks', ?), ('bumped', ?)`, fmt.Sprintf("%d:%d:%d", term, from, to), fmt.Sprint(term))
+}
+
+// Leftovers counts the rows that kine's own compaction up to the mark would have deleted.
+func Leftovers(t testing.TB, path string) (n int) {
+	t.Helper()
+	db := openReadOnly(t, path)
+	defer db.Close()
+	err := db.QueryRow(`WITH below AS (SELECT id, name, deleted FROM kine WHERE id <= (SELECT max(prev_revision) FROM kine WHERE name = 'compact_rev_key'))
+		SELECT count(*) FROM below WHERE deleted != 0 OR id NOT IN (SELECT max(id) FROM below GROUP BY name)`).Scan(&n)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+// Objects returns what a list of all keys would.
+func Objects(t testing.TB, path string) (objects string) {
+	t.Helper()
+	db := openReadOnly(t, path)
+	defer db.Close()
+	err := db.QueryRow(`SELECT group_concat(id || ' ' || name, char(10) ORDER BY name) FROM kine
+		WHERE deleted = 0 AND id IN (SELECT max(id) FROM kine GROUP BY name)`).Scan(&objects)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return objects
+}
+
+func openReadOnly(t testing.TB, path string) *sql.DB {
+	t.Helper()
+	db, err := sql.Open("sqlite", "file://"+(&url.URL{Path: path}).EscapedPath()+"?mode=ro&_pragma=busy_timeout(30000)")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return db
+}
+
+// Churn makes n writes to a dozen keys, of which a fifth are deletions, and compacts nothing.
+func (w *Writer) Churn(r *rand.Rand, n int) {
+	w.T.Helper()
+	w.Exec("BEGIN")
+	for range n {
+		key := fmt.Sprintf("/registry/configmaps/default/k%d", r.IntN(12))
+		if r.IntN(5) == 0 && w.last[key] != 0 && !w.dead[key] {
+			w.Delete(key)
+		} else {
+			w.Put(key, strings.Repeat("x", r.IntN(300)))
+		}
+	}
+	w.Exec("COMMIT")
+}
+
 // Random does n random things: mostly updates, some deletes and compactions, and ids that are
 // skipped and filled later.
 func (w *Writer) Random(r *rand.Rand, n int) {
@@ -205,10 +267,7 @@ func (w *Writer) Random(r *rand.Rand, n int) {
 // Dump returns the whole table as text, with the storage class of every value.
 func Dump(t testing.TB, path string) string {
 	t.Helper()
-	db, err := sql.Open("sqlite", "file://"+(&url.URL{Path: path}).EscapedPath()+"?mode=ro&_pragma=busy_timeout(30000)")
-	if err != nil {
-		t.Fatal(err)
-	}
+	db := openReadOnly(t, path)
 	defer db.Close()
 	rows, err := db.Query(`SELECT id || '|' || name || '|' || quote(created) || quote(deleted) || '|' || quote(create_revision) || '|' || quote(prev_revision) || '|' ||
 		quote(lease) || '|' || typeof(value) || quote(value) || '|' || typeof(old_value) || quote(old_value) FROM kine ORDER BY id`)

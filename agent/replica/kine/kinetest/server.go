@@ -32,6 +32,23 @@ func Program(t testing.TB) string {
 	return p
 }
 
+// Programs returns Program, and with SLOW=1 also the kine of k3s 1.36.3 and the newest, by their versions.
+func Programs(t testing.TB) map[string]string {
+	t.Helper()
+	programs := map[string]string{"default": Program(t)}
+	if os.Getenv("SLOW") == "" {
+		return programs
+	}
+	for _, version := range []string{"v0.16.4", "v0.18.0"} {
+		p, err := hosts.KineRelease(t.Context(), os.Stderr, version)
+		if err != nil {
+			t.Fatal(err)
+		}
+		programs[version] = p
+	}
+	return programs
+}
+
 // Server is a running kine with a client.
 type Server struct {
 	t    testing.TB

@@ -1,0 +1,138 @@
+package replica
+
+import (
+	"context"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strconv"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/replica/kept"
+	"relevo.dev/relevo/agent/replica/kine"
+	"relevo.dev/relevo/agent/replica/kine/kinetest"
+	"relevo.dev/relevo/agent/replica/revlog"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// poll waits for a state of a file, of which no channel tells.
+func poll(t *testing.T, what string, reached func() bool) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	for !reached() {
+		if !wait.For(ctx, 20*time.Millisecond) {
+			t.Fatalf("waiting for %s: %v", what, ctx.Err())
+		}
+	}
+}
+
+// TestReplicaCompactsAhead: the replica drops a backlog, and still counts as equal while the master catches up.
+func TestReplicaCompactsAhead(t *testing.T) {
+	t.Parallel()
+	random := rand.New(rand.NewPCG(1, 2))
+	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
+	w.Churn(random, 1500)
+	cfg := config(t, getter(address(newHost(t, w, "home"))))
+	for round := range int64(3) {
+		f := NewFollower(cfg)
+		stop := run(t, f.Run)
+		w.Churn(random, 600)
+		await(t, f, "the head", fresh(w))
+		poll(t, "the compaction of the replica", func() bool {
+			info, err := kine.Verify(t.Context(), f.CopyPath(), false)
+			return err == nil && w.Head()-info.Compact < 1500
+		})
+		if c, err := f.Compare(t.Context(), 10); err != nil || !c.Equal() {
+			t.Fatalf("%+v, %v", c, err)
+		}
+		_, err := f.Prove(t.Context(), 0, w.Head())
+		noError(t, err)
+		stop()
+		if aside, err := kept.List(f.CopyPath()); len(aside) > 0 || err != nil {
+			t.Fatalf("the replica was set aside: %v, %v", aside, err)
+		}
+		w.Compact(300 * (round + 1))
+	}
+	w.Compact(w.Head() - 1)
+	equal(t, NewFollower(cfg), w)
+}
+
+// TestRepairReachesReplica: a master that keeps running removes its leftovers, and so does its standby.
+func TestRepairReachesReplica(t *testing.T) {
+	t.Parallel()
+	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
+	w.Churn(rand.New(rand.NewPCG(1, 2)), 1200)
+	w.JumpAsRelease7(1)
+	objects := kinetest.Objects(t, w.Path)
+	w.Exec("BEGIN IMMEDIATE") // the repair waits until the replica has the leftovers
+	f := NewFollower(config(t, getter(address(newHost(t, w, "home")))))
+	run(t, f.Run)
+	await(t, f, "the head", fresh(w))
+	if kinetest.Leftovers(t, f.CopyPath()) == 0 {
+		t.Fatal("the replica has no leftovers")
+	}
+	w.Exec("COMMIT")
+	for _, path := range []string{w.Path, f.CopyPath()} {
+		poll(t, "the repair of "+path, func() bool { return kinetest.Leftovers(t, path) == 0 })
+		if got := kinetest.Objects(t, path); got != objects {
+			t.Errorf("%s has\n%s\nwant\n%s", path, got, objects)
+		}
+	}
+}
+
+// repairedMidway is a Reader that is repaired before it lists the second part of its survivors.
+type repairedMidway struct {
+	*kine.Reader
+	source *Source
+}
+
+func (r repairedMidway) Survivors(ctx context.Context, after, upTo, compact int64, limit int) ([]revlog.Survivor, bool, error) {
+	if after > 0 {
+		r.source.repair(ctx, r.Reader)
+	}
+	return r.Reader.Survivors(ctx, after, upTo, compact, limit)
+}
+
+// TestRepairDuringList: a standby must not be told to keep an old version, and to delete its tombstone.
+func TestRepairDuringList(t *testing.T) {
+	t.Parallel()
+	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
+	version := w.Put("/registry/secret", "old")
+	w.Churn(rand.New(rand.NewPCG(1, 2)), 1100)
+	w.Delete("/registry/secret")
+	tombstone := w.Head()
+	w.JumpAsRelease7(1)
+	r, err := kine.OpenReader(t.Context(), w.Path)
+	noError(t, err)
+	defer r.Close()
+	source := NewSource(SourceConfig{Path: w.Path, Cluster: "home", Term: func() (uint64, bool) { return 1, true }})
+	source.setReader(repairedMidway{r, source}, nil)
+	server := httptest.NewServer(source)
+	defer server.Close()
+	resp, err := http.Get(server.URL + pathRows + "?cluster=home&term=1&after=" + strconv.FormatInt(w.Head(), 10))
+	noError(t, err)
+	defer resp.Body.Close()
+
+	has := map[int64]bool{version: true, tombstone: true}
+	for has[tombstone] {
+		fr, err := readFrame(resp.Body)
+		noError(t, err)
+		if fr.kind == kindBeat {
+			t.Fatal("the tombstone has survived")
+		}
+		for id := range has {
+			if fr.kind == kindSurvivors && id > fr.after && id <= fr.upTo {
+				delete(has, id)
+			}
+		}
+		for _, s := range fr.survivors {
+			has[s.ID] = true
+		}
+		if has[version] && !has[tombstone] {
+			t.Fatal("the deleted object is back on the standby")
+		}
+	}
+}

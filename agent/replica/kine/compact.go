@@ -1,0 +1,142 @@
+package kine
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"relevo.dev/relevo/agent/replica/revlog"
+)
+
+// kine relies on one invariant: at or below the compaction mark, a key has at most one row, and that is no tombstone.
+// Since 0.17.1 its compaction never looks below the mark. So the mark moves only in the transaction that deletes the
+// rows which it passes.
+
+// A step of a compaction passes this much of the log at most, which bounds its time and the size of the WAL.
+const (
+	stepRows  = 500
+	stepBytes = 4 << 20
+)
+
+// ErrUnfinished means that a compaction has made progress, and has used half of its context's time. The next call
+// continues it. So a caller can tell a large backlog from a disk that hangs.
+var ErrUnfinished = errors.New("the compaction is not finished")
+
+// obsoleteQuery selects the rows that a compaction from ?1 to ?2 deletes. Unlike kine's, it finds old versions by
+// their name, so a tombstone never goes without a leftover of its key.
+const obsoleteQuery = `SELECT old.id FROM
+		(SELECT name, max(id) AS id FROM kine NOT INDEXED WHERE id > ?1 AND id <= ?2 AND name != '` + revlog.CompactKey + `' GROUP BY name) AS newest
+		CROSS JOIN kine AS old ON old.name = newest.name AND old.id < newest.id
+	UNION SELECT id FROM kine WHERE deleted != 0 AND id > ?1 AND id <= ?2`
+
+// stepEnd returns the revision at which a step of at most maxRows ends, on the way from mark to target.
+func stepEnd(ctx context.Context, q querier, mark, target int64, maxRows int) (int64, error) {
+	rows, err := q.QueryContext(ctx, `SELECT id, coalesce(length(value),0) + coalesce(length(old_value),0) FROM kine
+		WHERE id > ? AND id <= ? ORDER BY id`, mark, target)
+	if err != nil {
+		return 0, err
+	}
+	defer rows.Close()
+	var bytes int64
+	for count := 1; rows.Next(); count++ {
+		var id, size int64
+		if err := rows.Scan(&id, &size); err != nil {
+			return 0, err
+		}
+		if id <= mark {
+			return 0, fmt.Errorf("%w: revision %d follows %d", revlog.ErrDamaged, id, mark)
+		}
+		bytes += size
+		if count >= maxRows || bytes >= stepBytes {
+			return id, nil
+		}
+	}
+	return target, rows.Err()
+}
+
+// compactRange compacts the log from its mark up to a revision.
+func compactRange(ctx context.Context, tx *sql.Tx, mark, upTo int64) error {
+	if !offCompaction {
+		if _, err := tx.ExecContext(ctx, `DELETE FROM kine WHERE id IN (`+obsoleteQuery+`)`, mark, upTo); err != nil {
+			return fmt.Errorf("compact up to revision %d: %w", upTo, err)
+		}
+	}
+	_, err := tx.ExecContext(ctx, `UPDATE kine SET prev_revision = ? WHERE name = ? AND coalesce(prev_revision,0) = ?`, upTo, revlog.CompactKey, mark)
+	return err
+}
+
+// compactStopped removes the leftovers of a datastore whose kine is stopped, and compacts all but its newest row.
+// That row stays because it is the datastore's revision. Each step is a transaction that kine could have made.
+func compactStopped(ctx context.Context, db *sql.DB, marks revlog.Marks) error {
+	deadline, limited := ctx.Deadline()
+	halfTime := time.Now().Add(time.Until(deadline) / 2)
+	found, err := findLeftovers(ctx, db, marks)
+	if err != nil {
+		return err
+	}
+	leftovers := append(found.superseded, found.tombstones...)
+	mark := marks.Compact
+	target := marks.Head - 1
+	maxRows := stepRows
+	progressed := false
+	for len(leftovers) > 0 || mark < target {
+		if progressed && limited && time.Now().After(halfTime) {
+			return ErrUnfinished
+		}
+		deleted := 0
+		end := mark
+		err := transact(ctx, db, func(tx *sql.Tx) (err error) {
+			if len(leftovers) > 0 {
+				deleted, err = deleteSome(ctx, tx, leftovers[:min(len(leftovers), maxRows)])
+				return err
+			}
+			if end, err = stepEnd(ctx, tx, mark, target, maxRows); err != nil {
+				return err
+			}
+			return compactRange(ctx, tx, mark, end)
+		})
+		switch {
+		case err == nil:
+			leftovers = leftovers[deleted:]
+			mark = end
+			progressed = true
+		case isFull(err):
+			// An empty WAL makes room. If it was empty already, the step is too large for this disk.
+			hadPages, checkpointErr := emptyWAL(ctx, db)
+			if !hadPages {
+				maxRows /= 2
+			}
+			if checkpointErr != nil || maxRows == 0 {
+				return errors.Join(err, checkpointErr)
+			}
+		default:
+			return err
+		}
+	}
+	return nil
+}
+
+// emptyWAL is checkpoint, and reports whether the WAL had committed pages.
+func emptyWAL(ctx context.Context, q querier) (hadPages bool, err error) {
+	var busy, pages, moved int64
+	if err := q.QueryRowContext(ctx, "PRAGMA wal_checkpoint(PASSIVE)").Scan(&busy, &pages, &moved); err != nil {
+		return false, fmt.Errorf("checkpoint: %w", err)
+	}
+	return pages > 0, checkpoint(ctx, q)
+}
+
+// transact commits what f has done, or rolls it back if f fails.
+func transact(ctx context.Context, db *sql.DB, f func(*sql.Tx) error) error {
+	// database/sql would roll a cancelled transaction back in a goroutine, and keep the file open meanwhile.
+	tx, err := db.BeginTx(context.WithoutCancel(ctx), nil)
+	if err != nil {
+		return err
+	}
+	if err := f(tx); err != nil {
+		_ = tx.Rollback() // on a full disk SQLite has done it
+		return err
+	}
+	return tx.Commit()
+}

@@ -1,0 +1,84 @@
+package kine
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+
+	"relevo.dev/relevo/agent/replica/revlog"
+)
+
+// A replica compacts itself ahead of its master. Otherwise a promotion would have to delete the master's whole
+// backlog while the API is down. The ids of the deleted rows stay in compactedTable for as long as the master may
+// list them as survivors, so that any other missing row still counts as damage.
+const compactedTable = "relevo_compacted"
+
+// keptRevisions is the history that a replica keeps, as kine does by default. `relevo diff-lost` reads it.
+const keptRevisions = 1000
+
+// CompactionDue reports whether Compact has a step to do.
+func (c *Copy) CompactionDue() bool {
+	return c.notes.Complete && c.pos-c.mark >= keptRevisions+stepRows && !offCompaction
+}
+
+// Compact does one step of a compaction in the open transaction, which must hold a state that the master had.
+func (c *Copy) Compact(ctx context.Context) error {
+	ctx = context.WithoutCancel(ctx) // see Apply
+	err := c.inTx(ctx, func(tx *sql.Tx) error {
+		end, err := stepEnd(ctx, tx, c.mark, c.pos-keptRevisions, stepRows)
+		if err != nil {
+			return err
+		}
+		if _, err := tx.ExecContext(ctx, `CREATE TABLE IF NOT EXISTS `+compactedTable+` (id INTEGER PRIMARY KEY)`); err != nil {
+			return err
+		}
+		if _, err := tx.ExecContext(ctx, `INSERT OR IGNORE INTO `+compactedTable+` `+obsoleteQuery, c.mark, end); err != nil {
+			return err
+		}
+		if err := compactRange(ctx, tx, c.mark, end); err != nil {
+			return err
+		}
+		c.mark = end
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("compact the replica: %w", err)
+	}
+	return nil
+}
+
+// withoutCompacted returns the master's survivors of a range without those that the replica has compacted. It forgets
+// the ids that the master does not list any more.
+func withoutCompacted(ctx context.Context, tx *sql.Tx, after, upTo int64, list []revlog.Survivor) ([]revlog.Survivor, error) {
+	if exists, err := inSchema(ctx, tx, compactedTable); !exists {
+		return list, err
+	}
+	compacted, err := queryIDs(ctx, tx, `SELECT id FROM `+compactedTable+` WHERE id > ? AND id <= ? ORDER BY id`, after, upTo)
+	if err != nil || len(compacted) == 0 {
+		return list, err
+	}
+	var rest []revlog.Survivor
+	listed := make([]bool, len(compacted))
+	for _, s := range list {
+		if i, found := slices.BinarySearch(compacted, s.ID); found {
+			listed[i] = true
+		} else {
+			rest = append(rest, s)
+		}
+	}
+	forget, err := tx.PrepareContext(ctx, `DELETE FROM `+compactedTable+` WHERE id = ?`)
+	if err != nil {
+		return nil, err
+	}
+	defer forget.Close()
+	for i, id := range compacted {
+		if listed[i] {
+			continue
+		}
+		if _, err := forget.ExecContext(ctx, id); err != nil {
+			return nil, err
+		}
+	}
+	return rest, nil
+}

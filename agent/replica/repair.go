@@ -1,0 +1,42 @@
+package replica
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/replica/kine"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// startRepair removes what an earlier release has left below kine's compaction mark; see [kine.Reader.Repair]. A jump
+// does that too, but a master may run for months without one.
+func (s *Source) startRepair(ctx context.Context, r *kine.Reader) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { s.repair(ctx, r) })
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+func (s *Source) repair(ctx context.Context, r *kine.Reader) {
+	retry := wait.Backoff{First: 5 * s.cfg.beat, Longest: 5 * time.Minute}
+	for !s.damaged.Load() {
+		deleted, err := r.Repair(ctx, func() { s.repairs.Add(1) })
+		if deleted > 0 {
+			s.cfg.Log.Warn("removed obsolete rows that an earlier release left in the datastore; deleted objects may have returned: "+
+				"see /usr/share/doc/relevo/CHANGELOG.md", "rows", deleted)
+		}
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		pause := retry.Next()
+		s.cfg.Log.Error("cannot remove obsolete rows from the datastore, so deleted objects may return; `relevo switchover` removes them too",
+			"retry", pause, "err", err)
+		if !wait.For(ctx, pause) {
+			return
+		}
+	}
+}
