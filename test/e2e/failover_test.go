@@ -26,6 +26,7 @@ func failoverTest(t *testing.T, c *cluster) {
 	m, n4 := c.nodes[0], c.nodes[3]
 
 	w := c.startWriter(n4, "a")
+	edits := c.startEditor(n4, "failover")
 	inf := c.startInformer(n4)
 	w.waitFor(t, 300, time.Minute)
 	c.waitProtected(2)
@@ -54,6 +55,8 @@ func failoverTest(t *testing.T, c *cluster) {
 	checkExpired(t, c, before.rv)
 	w.end()
 	c.checkNoLoss(c.check(w, n4))
+	edits.waitFor(t, 10, time.Minute)
+	edits.check(c)
 	inf.mu.Lock()
 	if len(inf.wentBack) > 0 {
 		t.Errorf("the informer saw resourceVersions go back: %v", inf.wentBack)

@@ -85,6 +85,7 @@ func (c *cluster) playRound(round int, pair faultPair, earlier listing, r *round
 		c.waitSteady(3 * time.Minute)
 	}
 	ws := c.startSlowWriters(c.waitHealed(), fmt.Sprint("round", round), 200*time.Millisecond)
+	edits := c.startEditor(c.outsider(), fmt.Sprint("round", round))
 	master, before, begin := c.waitHealed(), c.termsAfter(0)[0].Term, time.Now()
 	t.Logf("%s: %s is the master in term %d; %s after %v, until %v", begin.Format("15:04:05.0"), master.Name, before, pair, pair.faults[1].after, pair.length)
 	byRole := map[string]*node{onMaster: master, onStandby: c.nodes[1-slices.Index(c.nodes, master)], onVoter: c.voter()}
@@ -93,6 +94,7 @@ func (c *cluster) playRound(round int, pair faultPair, earlier listing, r *round
 	c.waitHealed()
 	ws[0].waitFor(t, 3, 3*time.Minute)
 	ws.end()
+	edits.end()
 
 	var stored listing
 	ok(t, hosts.Until(within(t, 3*time.Minute), "a list of the objects", func(ctx context.Context) (err error) {
@@ -107,6 +109,9 @@ func (c *cluster) playRound(round int, pair faultPair, earlier listing, r *round
 		}
 	}
 	older := len(missing) > r.lost
+	for _, difference := range edits.differences(c) {
+		missing = append(missing, write{name: difference})
+	}
 	if r.lost = len(missing); r.lost == 0 {
 		c.acknowledge(t)
 		return stored

@@ -27,6 +27,7 @@ func TestSlowHosts(t *testing.T) {
 	c.waitSteady(2 * time.Minute) // an arbiter on the busy card could decide nothing
 	master := c.waitHealed()
 	ws := c.startSlowWriters(master, "restart", 50*time.Millisecond)
+	edits := c.startEditor(c.outsider(), "edited")
 	var bulk errgroup.Group
 	ctx := within(t, 5*time.Minute)
 	bulk.Go(func() error { return master.WriteBulk(ctx, 250) })
@@ -64,6 +65,7 @@ func TestSlowHosts(t *testing.T) {
 	if missing := append(ws, before...).check(c, c.outsider()); len(missing) > 0 {
 		t.Errorf("after the end of the disk the API lacks %s", describeWrites(missing))
 	}
+	edits.check(c)
 }
 
 // outsider returns the fast host beside a small cluster, which no fault hits.

@@ -20,7 +20,7 @@ import (
 
 // releases maps released versions to their commits. This version has to work beside each of them,
 // and to read what they stored.
-var releases = map[string]string{"0.0.1": "87a51ce", "0.0.2": "5873bf5", "0.0.3": "c14b2752", "0.0.4": "7fe6fedd", "0.0.5": "92fd7414", "0.0.6": "b757c05c"}
+var releases = map[string]string{"0.0.1": "87a51ce", "0.0.2": "5873bf5", "0.0.3": "c14b2752", "0.0.4": "7fe6fedd", "0.0.5": "92fd7414", "0.0.6": "b757c05c", "0.0.7": "2097766c"}
 
 // releasedDeb builds the package of a release from the repository's history, once.
 func releasedDeb(t *testing.T, version string) string {
@@ -47,7 +47,7 @@ make -s -C "$1" deb VERSION="$3" SOURCE_DATE_EPOCH=0 DEB_ARCHES="$4:$4:"`
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	for earlier, commit := range releases {
-		if slow || earlier == "0.0.6" { // most clusters run the latest
+		if slow || earlier == "0.0.7" { // most clusters run the latest
 			t.Run(commit, func(t *testing.T) { upgradeTest(t, earlier) })
 		}
 	}
