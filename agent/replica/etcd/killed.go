@@ -21,6 +21,7 @@ type killed struct {
 	*file
 	tail    []revlog.Row
 	leases  map[int64]int64 // the time of each lease after the tail; nil = the log has nothing new
+	alarms  alarms          // after the tail
 	compact int64           // asked for in the tail
 	last    logEntry        // with which the tail ends
 }
@@ -55,6 +56,9 @@ func (k *killed) replay(ctx context.Context, tx *bolt.Tx, log string) error {
 		return err
 	}
 	p := replay{now: map[string]revlog.Row{}, leases: map[int64]int64{}, head: max(head, 1)} // an empty etcd is at revision 1
+	if p.alarms, err = readAlarms(tx); err != nil {
+		return err
+	}
 	if b := tx.Bucket(leaseBucket); b != nil {
 		c := b.Cursor()
 		for id, v := c.First(); len(id) == 8; id, v = c.Next() {
@@ -86,6 +90,7 @@ func (k *killed) replay(ctx context.Context, tx *bolt.Tx, log string) error {
 		p.rows[i].Value = bytes.Clone(p.rows[i].Value) // that of an old row is memory of the database
 	}
 	k.tail, k.leases, k.compact, k.last = p.rows, p.leases, p.compact, entries[len(entries)-1]
+	k.alarms = p.alarms
 	return nil
 }
 
@@ -105,7 +110,7 @@ func applyLog(ctx context.Context, tx *bolt.Tx, member string) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(putRows(tx, k.tail), replaceLeases(tx, k.leases)); err != nil {
+	if err := errors.Join(putRows(tx, k.tail), replaceLeases(tx, k.leases), k.alarms.write(tx)); err != nil {
 		return err
 	}
 	_, compact, err := position(tx)

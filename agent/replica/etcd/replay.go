@@ -16,6 +16,7 @@ import (
 type replay struct {
 	now     map[string]revlog.Row // the objects
 	leases  map[int64]int64       // the time of each lease, in seconds
+	alarms  alarms
 	head    int64
 	compact int64
 	rows    []revlog.Row // what the requests have changed
@@ -30,6 +31,7 @@ const (
 	requestCompaction  protowire.Number = 7
 	requestLeaseGrant  protowire.Number = 8
 	requestLeaseRevoke protowire.Number = 9
+	requestAlarm       protowire.Number = 10
 )
 
 func (p *replay) apply(request []byte) error {
@@ -41,10 +43,12 @@ func (p *replay) apply(request []byte) error {
 	}
 	p.changed = 0
 	if ferr := fields(request, func(num protowire.Number, _ uint64, b []byte) {
-		if err != nil {
+		if err != nil || p.alarms.refuse(num, b) {
 			return
 		}
 		switch num {
+		case requestAlarm:
+			err = p.alarms.apply(b)
 		case requestPut:
 			if !p.lacksLease(b) {
 				err = p.put(b)
