@@ -105,6 +105,7 @@ func Verify(ctx context.Context, path string, full bool) (in Info, err error) {
 // there. etcd must not run.
 func Aside(dataDir string, term uint64) (string, error) {
 	member := memberDir(dataDir)
+	removeEmptyMember(dataDir)
 	if _, err := os.Stat(member); errors.Is(err, os.ErrNotExist) {
 		return "", nil
 	}
@@ -146,6 +147,7 @@ func setAside(path string, term uint64) (string, error) {
 func Install(ctx context.Context, copyPath, dataDir string, term uint64) error {
 	fail := func(err error) error { return fmt.Errorf("install %s in %s: %w", copyPath, dataDir, err) }
 	member := memberDir(dataDir)
+	removeEmptyMember(dataDir)
 	if _, err := os.Stat(member); err == nil {
 		if n, err := ReadNotes(dataDir); err == nil && term != 0 && n.Installed == term {
 			return nil
@@ -160,45 +162,59 @@ func Install(ctx context.Context, copyPath, dataDir string, term uint64) error {
 	if !ok {
 		return fail(errors.New("its owner is not known"))
 	}
-	// The folder gets its name last, so that it is there as a whole or not at all.
-	begun := member + ".relevo-new"
-	db := filepath.Join(begun, "snap", "db")
-	if _, err := os.Stat(copyPath); err == nil {
-		if err := update(copyPath, func(tx *bolt.Tx) error {
-			n, err := readNotes(tx)
-			if err != nil {
-				return err
-			}
-			n.Installed = term
-			return writeNotes(tx, &n)
-		}); err != nil {
-			return fail(err)
-		}
-		if err := os.RemoveAll(begun); err != nil {
-			return fail(err)
-		}
-		if err := os.MkdirAll(filepath.Dir(db), 0o700); err != nil {
-			return fail(err)
-		}
-		if err := move(ctx, copyPath, db); err != nil {
-			return fail(err)
-		}
-	}
-	for _, path := range []string{begun, filepath.Dir(db), db} {
-		if err := durable.GiveTo(path, int(owner.Uid), int(owner.Gid)); err != nil {
-			return fail(err)
-		}
-	}
-	if err := errors.Join(durable.Sync(filepath.Dir(db)), durable.Sync(begun)); err != nil {
+	if _, err := os.Stat(copyPath); err != nil { // update would create it
 		return fail(err)
 	}
-	if err := os.Rename(begun, member); err != nil {
+	if err := update(copyPath, func(tx *bolt.Tx) error {
+		n, err := readNotes(tx)
+		if err != nil {
+			return err
+		}
+		n.Installed = term
+		return writeNotes(tx, &n)
+	}); err != nil {
 		return fail(err)
 	}
-	if err := durable.Sync(dataDir); err != nil {
+	if err := moveIn(ctx, copyPath, dataDir, int(owner.Uid), int(owner.Gid)); err != nil {
 		return fail(err)
 	}
 	return nil
+}
+
+// moveIn prepares all else before its one rename. After a power cut the data is thus the replica or the datastore.
+func moveIn(ctx context.Context, copyPath, dataDir string, uid, gid int) error {
+	member := memberDir(dataDir)
+	db := Database(dataDir)
+	if err := os.MkdirAll(filepath.Dir(db), 0o700); err != nil {
+		return err
+	}
+	for _, path := range []string{member, filepath.Dir(db), copyPath} {
+		if err := durable.GiveTo(path, uid, gid); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(durable.Sync(member), durable.Sync(dataDir)); err != nil {
+		return err
+	}
+	err := os.Rename(copyPath, db)
+	if errors.Is(err, syscall.EXDEV) {
+		partial := member + ".relevo-new"
+		defer os.Remove(partial) // it may be what fills the disk
+		err = errors.Join(os.RemoveAll(partial), durable.Copy(ctx, copyPath, partial, 0o600), durable.GiveTo(partial, uid, gid))
+		if err == nil {
+			err = os.Rename(partial, db)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return durable.Sync(filepath.Dir(db))
+}
+
+// removeEmptyMember removes the directories of an Install that was cut off. It fails on any that has content.
+func removeEmptyMember(dataDir string) {
+	_ = syscall.Rmdir(filepath.Dir(Database(dataDir)))
+	_ = syscall.Rmdir(memberDir(dataDir))
 }
 
 // Restore makes a data directory with a copy of the standby's copy, which stays.
@@ -212,15 +228,6 @@ func Restore(ctx context.Context, copyPath, dataDir string) error {
 		return fmt.Errorf("copy %s to %s: %w", copyPath, dataDir, err)
 	}
 	return nil
-}
-
-// move renames a file, or copies it to another file system.
-func move(ctx context.Context, from, to string) error {
-	err := os.Rename(from, to)
-	if errors.Is(err, syscall.EXDEV) {
-		return durable.Copy(ctx, from, to, 0o600)
-	}
-	return err
 }
 
 // Bumped describes a jump of the revisions.
