@@ -2,7 +2,6 @@ package files
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -87,9 +86,8 @@ func backUp(dir, path string, r *os.Root, rel string) error {
 // since, and the control plane would create its objects again. A folder that the master does
 // not have is left alone: then this host's identity differs from the master's there.
 //
-// The error lists the files that stay. It is no reason to stop the promotion: an object that
-// comes back does less harm than a missing control plane.
-func moveExtras(ctx context.Context, dir string, spec Spec, installed []Entry) (moved []string, err error) {
+// The error lists the files that could not be moved. It is no reason to stop the promotion.
+func moveExtras(dir string, spec Spec, installed []Entry) (moved []string, err error) {
 	has := map[string]string{}
 	for _, e := range installed {
 		has[e.Path] = e.Kind
@@ -106,14 +104,11 @@ func moveExtras(ctx context.Context, dir string, spec Spec, installed []Entry) (
 		}
 		err = fs.WalkDir(r.FS(), ".", func(rel string, d fs.DirEntry, err error) error {
 			path := filepath.Join(folder, rel)
-			if err == nil {
-				err = ctx.Err()
-			}
 			if err != nil || d.IsDir() || has[path] != "" {
 				return err
 			}
 			if err := moveExtra(dir, path, r, rel); err != nil {
-				errs = append(errs, fmt.Errorf("move %s away: %w", path, err))
+				errs = append(errs, fmt.Errorf("move %s away: %w; %s", path, err, switchOff(r, rel, path)))
 				return nil
 			}
 			moved = append(moved, path)
@@ -122,6 +117,20 @@ func moveExtras(ctx context.Context, dir string, spec Spec, installed []Entry) (
 		errs = append(errs, err, r.Close())
 	}
 	return moved, errors.Join(errs...)
+}
+
+// offSuffix makes k3s ignore a manifest: it reads only .yaml, .yml and .json.
+const offSuffix = ".relevo-off"
+
+// switchOff renames a file in its directory, which needs no room for a copy. It describes the outcome.
+func switchOff(r *os.Root, rel, path string) string {
+	if strings.HasSuffix(rel, offSuffix) {
+		return "it stays without effect"
+	}
+	if err := errors.Join(r.Rename(rel, rel+offSuffix), syncPath(filepath.Dir(path))); err != nil {
+		return "its objects may come back: " + err.Error()
+	}
+	return "it has the ending " + offSuffix + " instead"
 }
 
 // moveExtra saves a file beside the versions of it that were kept before, and removes it.

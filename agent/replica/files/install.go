@@ -76,7 +76,7 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 	if done.Written = int(written.Load()); err != nil {
 		return done, err
 	}
-	done.Aside, done.Left = moveExtras(ctx, dir, spec, all)
+	done.Aside, done.Left = moveExtras(dir, spec, all)
 	return done, nil
 }
 

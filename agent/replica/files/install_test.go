@@ -158,7 +158,7 @@ func TestDeletedOnTheMaster(t *testing.T) {
 }
 
 // TestNotMovedAway checks that a folder that the master does not have is left alone, and that a
-// file that cannot be kept stays and is reported.
+// file that cannot be kept is switched off and reported.
 func TestNotMovedAway(t *testing.T) {
 	w := server(t)
 	if err := os.RemoveAll(filepath.Join(w.root, "manifests")); err != nil {
@@ -179,7 +179,8 @@ func TestNotMovedAway(t *testing.T) {
 	if done := w.install(); done.Aside != nil || done.Left == nil || !strings.Contains(done.Left.Error(), big) {
 		t.Errorf("%+v", done)
 	}
-	w.stat("manifests/big.yaml")
+	w.install()
+	w.stat("manifests/big.yaml.relevo-off")
 }
 
 // TestHidden: a manifest that waits for the lease is part of the identity under its own name, and is installed
