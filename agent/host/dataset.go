@@ -29,16 +29,17 @@ type Dataset struct {
 	// Etcd is the one at Path; nil = kine.
 	Etcd *etcd.Datastore
 
-	cluster  string // ID of the cluster: notes that relevo left in a database of another one do not count
-	mirror   string // folder with the copy of the master's identity
-	identity files.Spec
-	ca       string                    // file with the API's CA; "" = the API has no TLS
-	localize func() error              // turns the identity of another master into this host's; nil = they are alike
-	makeOwn  func(ctx context.Context) // fits the settings to this host before each start; nil = they fit
-	written  bootNote                  // of the control plane that writes to Path
-	checked  lastCheck
-	jumped   atomic.Bool // the revisions have jumped, and no canary has passed since
-	log      *slog.Logger
+	cluster   string // ID of the cluster: notes that relevo left in a database of another one do not count
+	mirror    string // folder with the copy of the master's identity
+	identity  files.Spec
+	ca        string                    // file with the API's CA; "" = the API has no TLS
+	localize  func() error              // turns the identity of another master into this host's; nil = they are alike
+	makeOwn   func(ctx context.Context) // fits the settings to this host before each start; nil = they fit
+	dropCache func(ctx context.Context) // ends the API server of a hot standby; nil = there is none
+	written   bootNote                  // of the control plane that writes to Path
+	checked   lastCheck
+	jumped    atomic.Bool // the revisions have jumped, and no canary has passed since
+	log       *slog.Logger
 	// source has Path open to serve it to standbys, and closes it while the file is moved.
 	source interface {
 		Pause()
@@ -120,7 +121,7 @@ func (d *Dataset) store() store {
 	if d.Etcd != nil {
 		return etcdStore{d.Etcd, d.Copy}
 	}
-	return kineStore{d.Path, d.Copy, d.DataDir, d.log}
+	return kineStore{d.Path, d.Copy, d.DataDir, d.reportJump}
 }
 
 // Aside puts the datastore at the control plane's path aside.
@@ -162,7 +163,7 @@ func describeAside(done files.Installed, aside string) string {
 		said = append(said, fmt.Sprintf("put aside, since the master did not have it any more: %s%s, now in %s", done.Aside[0], more, aside))
 	}
 	if done.Left != nil {
-		said = append(said, "what the master did not have any more may come back: "+done.Left.Error())
+		said = append(said, "what the master did not have any more could not be put aside: "+done.Left.Error())
 	}
 	return strings.Join(said, "; ")
 }
@@ -182,6 +183,22 @@ func (d *Dataset) Bump(ctx context.Context, term, from uint64) error {
 	}
 	d.jumped.Store(true)
 	return d.written.renew() // this gap also covers what an earlier power cut lost
+}
+
+// reportJump handles the outcome of a jump in kine's datastore, and returns the error for the takeover.
+func (d *Dataset) reportJump(ctx context.Context, b kine.Bumped, err error) error {
+	if errors.Is(err, kine.ErrUnfinished) {
+		return fmt.Errorf("%w: %w", takeover.ErrContinue, err)
+	}
+	if err != nil || b.Uncompacted == nil {
+		return err
+	}
+	d.log.Error("the datastore could not be compacted, and is served with its history; `relevo doctor` checks its disk",
+		"file", d.Path, "err", b.Uncompacted)
+	if d.dropCache != nil { // only the compaction would have made it list again
+		d.dropCache(ctx)
+	}
+	return nil
 }
 
 // CopyTerm returns the term of the master that the copy is of; 0 if there is no complete copy. A

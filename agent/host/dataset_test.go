@@ -220,7 +220,7 @@ func TestDescribeAside(t *testing.T) {
 		{files.Installed{Written: 3}, ""},
 		{files.Installed{Aside: []string{"/s/a.yaml"}}, "put aside, since the master did not have it any more: /s/a.yaml, now in /kept"},
 		{files.Installed{Aside: []string{"/s/a.yaml", "/s/b", "/s/c"}, Left: errCut},
-			"put aside, since the master did not have it any more: /s/a.yaml and 2 more, now in /kept; what the master did not have any more may come back: power cut"},
+			"put aside, since the master did not have it any more: /s/a.yaml and 2 more, now in /kept; what the master did not have any more could not be put aside: power cut"},
 	} {
 		if got := describeAside(tt.done, "/kept"); got != tt.want {
 			t.Errorf("%q, want %q", got, tt.want)

@@ -124,6 +124,7 @@ func New(h Config) (*Host, error) {
 	standby, notHot := newHotStandby(h, m, follower)
 	if standby != nil {
 		unitConfig.Hot, unitConfig.LeaseFiles = standby, append(unitConfig.LeaseFiles, hotstandby.MarkPath)
+		data.dropCache = func(ctx context.Context) { standby.Hold(ctx, false) }
 	}
 	units := controlplane.New(unitConfig)
 	api := &kubeAPI{cfg: c.ControlPlane.API, node: h.Node, kubeNode: h.Cluster.KubernetesNode, data: data}

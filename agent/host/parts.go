@@ -92,6 +92,7 @@ type Source interface {
 	Rewound() bool                               // see [replica.Source.Rewound]
 	AcceptRewind()
 	MetDamage() *replica.Damage
+	RepairErr() error // see [replica.Source.RepairErr]
 }
 
 // KeptDatabases reads the databases that this host has set aside. See [lost.Places].

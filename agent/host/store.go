@@ -3,14 +3,11 @@ package host
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/etcd"
 	"relevo.dev/relevo/agent/replica/kine"
@@ -46,7 +43,7 @@ type store interface {
 // kineStore has the control plane's database at path, and the copy of the master's at copy.
 type kineStore struct {
 	path, copy, dataDir string
-	log                 *slog.Logger
+	reportJump          func(context.Context, kine.Bumped, error) error
 }
 
 func (s kineStore) ownFile() string { return s.path }
@@ -87,24 +84,13 @@ func (s kineStore) install(ctx context.Context, term uint64) error {
 }
 
 func (s kineStore) bump(ctx context.Context, term uint64, gap int64) error {
-	return s.reportJump(kine.Bump(ctx, s.path, term, gap))
+	b, err := kine.Bump(ctx, s.path, term, gap)
+	return s.reportJump(ctx, b, err)
 }
 
 func (s kineStore) bumpAfterCut(ctx context.Context, term uint64, boot string) (from, to int64, err error) {
 	b, err := kine.BumpAfterCut(ctx, s.path, term, boot)
-	return b.From, b.To, s.reportJump(b, err)
-}
-
-// reportJump logs a jump without a compaction, and returns the error for the takeover.
-func (s kineStore) reportJump(b kine.Bumped, err error) error {
-	if errors.Is(err, kine.ErrUnfinished) {
-		return fmt.Errorf("%w: %w", takeover.ErrContinue, err)
-	}
-	if err == nil && b.Uncompacted != nil {
-		s.log.Error("the datastore could not be compacted, and is served with its history; `relevo doctor` checks its disk",
-			"file", s.path, "err", b.Uncompacted)
-	}
-	return err
+	return b.From, b.To, s.reportJump(ctx, b, err)
 }
 
 func (s kineStore) sync() error { return kine.Sync(s.path) }

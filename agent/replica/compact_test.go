@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"relevo.dev/relevo/agent/replica/kept"
 	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
@@ -58,6 +60,44 @@ func TestReplicaCompactsAhead(t *testing.T) {
 	}
 	w.Compact(w.Head() - 1)
 	equal(t, NewFollower(cfg), w)
+}
+
+// TestFailedCompaction: a replica that cannot compact itself goes on following, and loses no row.
+func TestFailedCompaction(t *testing.T) {
+	t.Parallel()
+	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
+	cfg := config(t, getter(address(newHost(t, w, "home"))))
+	f := NewFollower(cfg)
+	equal(t, f, w)
+	replica := kinetest.New(t, f.CopyPath(), false)
+	replica.Exec(`CREATE TABLE relevo_compacted (id INTEGER PRIMARY KEY, surplus)`) // each step fails on it
+	cfg.SyncEvery = time.Hour
+	f = NewFollower(cfg)
+	stop := run(t, f.Run)
+	w.Churn(rand.New(rand.NewPCG(1, 2)), 2200)
+	await(t, f, "the attempt", func(p Position) bool { return p.Committed >= 1500 })
+	w.Put("/registry/last", "1")
+	await(t, f, "the head", fresh(w))
+	stop()
+	if diff := kinetest.Diff(kinetest.Dump(t, f.CopyPath()), kinetest.Dump(t, w.Path)); diff != "" {
+		t.Fatal(diff)
+	}
+}
+
+// TestRepairOnFullDisk: a repair that has no room says so, and continues when there is some.
+func TestRepairOnFullDisk(t *testing.T) {
+	dir := t.TempDir()
+	smallDisk(t, dir)
+	w := kinetest.New(t, filepath.Join(dir, "state.db"), false)
+	w.Churn(rand.New(rand.NewPCG(1, 2)), 100)
+	w.JumpAsRelease7(1)
+	source := newHost(t, w, "home").src
+	poll(t, "the refusal", func() bool { return source.RepairErr() != nil })
+	noError(t, unix.Mount("small", dir, "tmpfs", unix.MS_REMOUNT, "size=100m"))
+	poll(t, "the repair", func() bool { return source.RepairErr() == nil })
+	if n := kinetest.Leftovers(t, w.Path); n > 0 {
+		t.Errorf("%d rows are left", n)
+	}
 }
 
 // TestRepairReachesReplica: a master that keeps running removes its leftovers, and so does its standby.

@@ -93,10 +93,11 @@ type Follower struct {
 	toReplay      int64 // what the previous agent has confirmed, until the journal is replayed
 	unjournaled   bool  // the open transaction has changes without which the journal cannot be replayed
 	copy          Copy
-	torn          bool  // the open transaction is not a state that the master ever had
-	survivorsUpTo int64 // survivors were compared up to here, since the last mark
-	compactedAt   int64 // the replica's revision at the last step of its compaction
-	writeErr      error // why rows of the last stream could not be written
+	torn          bool          // the open transaction is not a state that the master ever had
+	survivorsUpTo int64         // survivors were compared up to here, since the last mark
+	compactedAt   int64         // the replica's revision at the last step of its compaction
+	compactFrom   time.Duration // no step before this time of the Clock
+	writeErr      error         // why rows of the last stream could not be written
 }
 
 // CopyPath returns the path of the copy, for Verify and Install.

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -22,8 +23,14 @@ func (s *Source) startRepair(ctx context.Context, r *kine.Reader) (stop func()) 
 }
 
 func (s *Source) repair(ctx context.Context, r *kine.Reader) {
+	defer s.repairErr.Store(nil)
 	retry := wait.Backoff{First: 5 * s.cfg.beat, Longest: 5 * time.Minute}
-	for !s.damaged.Load() {
+	for {
+		for s.damaged.Load() { // its indexes may lie about what is obsolete
+			if !wait.For(ctx, retry.Next()) {
+				return
+			}
+		}
 		deleted, err := r.Repair(ctx, func() { s.repairs.Add(1) })
 		if deleted > 0 {
 			s.cfg.Log.Warn("removed obsolete rows that an earlier release left in the datastore; deleted objects may have returned: "+
@@ -32,11 +39,21 @@ func (s *Source) repair(ctx context.Context, r *kine.Reader) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
+		if errors.Is(err, kine.ErrLeftovers) {
+			s.repairErr.Store(&err)
+		}
 		pause := retry.Next()
-		s.cfg.Log.Error("cannot remove obsolete rows from the datastore, so deleted objects may return; `relevo switchover` removes them too",
-			"retry", pause, "err", err)
+		s.cfg.Log.Warn("the search for obsolete rows in the datastore, or their removal, has failed", "retry", pause, "err", err)
 		if !wait.For(ctx, pause) {
 			return
 		}
 	}
+}
+
+// RepairErr returns why obsolete rows that were found in the datastore are still there; nil = nothing has failed.
+func (s *Source) RepairErr() error {
+	if err := s.repairErr.Load(); err != nil {
+		return *err
+	}
+	return nil
 }

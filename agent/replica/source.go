@@ -60,6 +60,7 @@ type Source struct {
 	lastHead  atomic.Int64 // see Revision
 	sent      atomic.Int64 // the highest revision sent since this host began to serve
 	repairs   atomic.Int64 // counts the times that a repair has changed the survivors
+	repairErr atomic.Pointer[error]
 	rewound   atomic.Bool
 	damaged   atomic.Bool // see SetDamaged
 	metDamage atomic.Pointer[Damage]

@@ -68,3 +68,5 @@ func (d *testData) FindDamage(context.Context, bool) (string, error) {
 }
 
 func (*testSource) MetDamage() *replica.Damage { return nil }
+
+func (*testSource) RepairErr() error { return nil }

@@ -315,7 +315,9 @@ func (s *Standby) Hold(ctx context.Context, use bool) {
 		return
 	}
 	err := errors.New("this host takes over with its own data")
-	if st != warm {
+	if st == held && !use {
+		err = errors.New("its cache would outlast the takeover")
+	} else if st != warm {
 		err = errors.New("it has not started yet")
 	} else if use {
 		err = s.check(ctx)

@@ -46,6 +46,12 @@ func (c *compaction) stuck(p revlog.Position, now lease.Time) bool {
 
 // inspectCompaction checks whether kine compacts the datastore of this master.
 func (c *Checker) inspectCompaction(ctx context.Context) []controlplane.Obstacle {
+	if err := c.host.Source.RepairErr(); err != nil {
+		return []controlplane.Obstacle{{
+			What: "deleted objects may return: " + err.Error(),
+			Do:   "correct that, and relevo tries again within five minutes; or `sudo relevo switchover`",
+		}}
+	}
 	p, err := c.host.Data.OwnPosition(ctx)
 	if err != nil {
 		c.log.Debug("whether kine compacts is not known", "err", err)

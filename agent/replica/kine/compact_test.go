@@ -159,11 +159,10 @@ func TestCompactedCopyFindsHoles(t *testing.T) {
 	noError(t, err)
 	defer c.Close(ctx)
 	pull(t, r, c)
-	noError(t, errors.Join(c.Index(ctx), c.SetNotes(ctx, revlog.Notes{Complete: true})))
+	noError(t, errors.Join(c.Index(ctx), c.SetNotes(ctx, revlog.Notes{Complete: true}), c.Commit(ctx)))
 	for c.CompactionDue() {
 		noError(t, c.Compact(ctx))
 	}
-	noError(t, c.Commit(ctx))
 	checkClean(t, c.path, kinetest.Objects(t, w.Path))
 
 	w.Compact(stepRows)

@@ -22,12 +22,12 @@ func (c *Copy) CompactionDue() bool {
 	return c.notes.Complete && c.pos-c.mark >= keptRevisions+stepRows && !offCompaction
 }
 
-// Compact does one step of a compaction in the open transaction, which must hold a state that the master had.
+// Compact does one step of a compaction. It has its own transaction, so a failure loses no row. Call it after Commit.
 func (c *Copy) Compact(ctx context.Context) error {
-	ctx = context.WithoutCancel(ctx) // see Apply
-	err := c.inTx(ctx, func(tx *sql.Tx) error {
-		end, err := stepEnd(ctx, tx, c.mark, c.pos-keptRevisions, stepRows)
-		if err != nil {
+	var end int64
+	ctx = context.WithoutCancel(ctx) // database/sql would drop an interrupted connection
+	err := transact(ctx, c.db, func(tx *sql.Tx) (err error) {
+		if end, err = stepEnd(ctx, tx, c.mark, c.pos-keptRevisions, stepRows); err != nil {
 			return err
 		}
 		if _, err := tx.ExecContext(ctx, `CREATE TABLE IF NOT EXISTS `+compactedTable+` (id INTEGER PRIMARY KEY)`); err != nil {
@@ -36,15 +36,12 @@ func (c *Copy) Compact(ctx context.Context) error {
 		if _, err := tx.ExecContext(ctx, `INSERT OR IGNORE INTO `+compactedTable+` `+obsoleteQuery, c.mark, end); err != nil {
 			return err
 		}
-		if err := compactRange(ctx, tx, c.mark, end); err != nil {
-			return err
-		}
-		c.mark = end
-		return nil
+		return compactRange(ctx, tx, c.mark, end)
 	})
 	if err != nil {
 		return fmt.Errorf("compact the replica: %w", err)
 	}
+	c.mark = end
 	return nil
 }
 

@@ -3,6 +3,7 @@ package kine
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -122,6 +123,9 @@ func deleteSome(ctx context.Context, tx *sql.Tx, ids []int64) (int, error) {
 	return len(ids), nil
 }
 
+// ErrLeftovers means that Repair has found leftovers, and could not delete them.
+var ErrLeftovers = errors.New("old versions that an earlier release left in the datastore cannot be removed")
+
 // Repair deletes the leftovers of a datastore, while kine may run, and returns their number. It writes only if there
 // are any, and never to a datastore whose revisions have not jumped.
 //
@@ -142,12 +146,12 @@ func (r *Reader) Repair(ctx context.Context, changed func()) (int, error) {
 	// Checkpoints are left to kine. Before SQLite 3.51.3, two processes that checkpoint can lose commits.
 	db, err := openReadWrite(ctx, r.path, false, "wal_autocheckpoint(0)", "synchronous(NORMAL)", "cache_size(-1024)")
 	if err != nil {
-		return 0, fmt.Errorf("open the datastore %s for writing: %w", r.path, err)
+		return 0, fmt.Errorf("%w: open %s: %w", ErrLeftovers, r.path, err)
 	}
 	defer db.Close()
 	for _, ids := range [][]int64{found.superseded, found.tombstones} {
 		if err := r.deleteInTurns(ctx, db, ids); err != nil {
-			return 0, fmt.Errorf("delete obsolete rows in %s: %w", r.path, err)
+			return 0, fmt.Errorf("%w: %w", ErrLeftovers, err)
 		}
 		changed()
 	}

@@ -37,7 +37,8 @@ func findRewind(ctx context.Context, s Store, k *Kept, old, present database) er
 			p.common = max(p.common, f.Gap)
 		}
 	}
-	// Within one history, the present database is the longer one and is compacted at least as far.
+	// Within one history, the present database is the longer one and is compacted at least as far, unless it
+	// still has the old one's newest row.
 	differs := p.conflict || noJump && (k.Head > present.pos.Head || p.onlyPresent > 0 && p.onlyPresent <= old.pos.Compact)
 	switch {
 	case !differs:
