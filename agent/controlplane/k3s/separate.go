@@ -82,7 +82,9 @@ func Separate(root, unit string, srv *Settings, wishes ...FlagValue) (Plan, erro
 	if alone {
 		return p, nil
 	}
-	if _, err := os.Lstat(hostPath(root, file)); !errors.Is(err, fs.ErrNotExist) {
+	p.Files[file] = append([]byte("# What only k3s's server is told. `k3s agent` would end on it in config.yaml, which the\n# server reads as well: there is a link to it in the folder beside.\n"), theirs...)
+	present, _ := readSmallFile(hostPath(root, file)) // a run that was cut off has left the same text
+	if _, err := os.Lstat(hostPath(root, file)); !errors.Is(err, fs.ErrNotExist) && !bytes.Equal(present, p.Files[file]) {
 		return p, fmt.Errorf("%s is there already, and %s does not read it", file, unit)
 	}
 	if v := srv.env[configVariable]; v.text != "" {
@@ -92,7 +94,6 @@ func Separate(root, unit string, srv *Settings, wishes ...FlagValue) (Plan, erro
 		p.Files[ConfigFile] = []byte("# What k3s is told on this node, as server and as agent.\n") // the server exits if the link leads to nothing
 	}
 	p.Links = links
-	p.Files[file] = append([]byte("# What only k3s's server is told. `k3s agent` would end on it in config.yaml, which the\n# server reads as well: there is a link to it in the folder beside.\n"), theirs...)
 	p.Files["/etc/systemd/system/"+unit+".d/40-config.conf"] = []byte("[Service]\nEnvironment=" + configVariable + "=" + file + "\n")
 	p.Reload = true
 	return p, nil

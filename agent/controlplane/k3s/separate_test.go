@@ -37,6 +37,21 @@ func carryOut(t testing.TB, root string, p Plan, server systemd.Exec) systemd.Ex
 	return server
 }
 
+// TestSeparateAfterCut: a run that ended after its first file can be repeated.
+func TestSeparateAfterCut(t *testing.T) {
+	root := t.TempDir()
+	wish := FlagValue{"tls-san", "10.0.0.100"}
+	first, err := Separate(root, "k3s.service", &Settings{file: ConfigFile}, wish)
+	if err != nil {
+		t.Fatal(err)
+	}
+	carryOut(t, root, Plan{Files: map[string][]byte{ServerFile: first.Files[ServerFile]}}, systemd.Exec{})
+	second, err := Separate(root, "k3s.service", &Settings{file: ConfigFile}, wish)
+	if err != nil || !slices.Equal(second.Paths(), first.Paths()) {
+		t.Errorf("the second run writes %v, the first %v: %v", second.Paths(), first.Paths(), err)
+	}
+}
+
 func TestSeparate(t *testing.T) {
 	const conf = "/etc/rancher/k3s/config.yaml"
 	vip := []FlagValue{{"tls-san", "10.0.0.100"}, {"advertise-address", "10.0.0.100"}}

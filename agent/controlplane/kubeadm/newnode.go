@@ -66,18 +66,25 @@ func AdmitKubelet(root, name string, master map[string][]byte) error {
 	if err != nil {
 		return fail(err)
 	}
-	for path, text := range map[string][]byte{
-		caPath:                             master[caPath],
-		first:                              append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})...),
-		filepath.Join(Dir, "kubelet.conf"): conf,
-	} {
+	write := func(path string, text []byte) error {
 		path = filepath.Join(root, path)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), durable.Replace(path, text, 0o600)); err != nil {
-			return fail(err)
-		}
+		return errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), durable.Replace(path, text, 0o600))
 	}
-	if err := os.Remove(filepath.Join(root, current)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	pair := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert})
+	pair = append(pair, pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})...)
+	if err := errors.Join(write(caPath, master[caPath]), write(first, pair)); err != nil {
 		return fail(err)
 	}
-	return os.Symlink(first, filepath.Join(root, current))
+	link := filepath.Join(root, current)
+	if err := os.Remove(link); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fail(err)
+	}
+	if err := errors.Join(os.Symlink(first, link), durable.Sync(filepath.Dir(link))); err != nil {
+		return fail(err)
+	}
+	// This file comes last, because it counts as the proof that the kubelet has credentials.
+	if err := write(filepath.Join(Dir, "kubelet.conf"), conf); err != nil {
+		return fail(err)
+	}
+	return nil
 }
