@@ -103,6 +103,10 @@ func (c *Controller) Submit(ctx context.Context, request Request) (result api.Ap
 			break
 		}
 	}
+	if c.awaitsVerification(request.To) && slices.Contains(c.heldNames, request.To) {
+		return result, fmt.Errorf("the cluster was restored, and the record of %s is not yet compared with the hosts' disks: "+
+			"try again in a minute, or see `relevo status`", api.AppSubject(request.To))
+	}
 	for range submitAttempts {
 		if result, err = c.planAndBegin(ctx, request); !kube.IsConflict(err) {
 			break
