@@ -177,8 +177,8 @@ var errorCases = []struct {
 	{"list key", head + "? [a]\n: b\n", []string{`:2:3: a key must be a word, not a list`}},
 	{"no value", head + "gossip:\n", []string{`relevo.yaml:2:1: gossip: has no value`}},
 	{"section is text", head + "gossip: 7946\n", []string{`:2:9: gossip: is the number "7946": a section with keys is needed (port, key_file)`}},
-	{"several at once", "cluster: Home\nlease_ttl: 2s\nvoter: 1\nx: y\n", []string{
-		`relevo.yaml:1:10: cluster: "Home": only a-z`,
+	{"several at once", "cluster: h_me\nlease_ttl: 2s\nvoter: 1\nx: y\n", []string{
+		`relevo.yaml:1:10: cluster: "h_me": only a-z`,
 		`relevo.yaml:2:12: lease_ttl: "2s" is too short: 3s to 1m are allowed`,
 		`relevo.yaml:3:8: voter: is the number "1": true or false is needed`,
 		`relevo.yaml:4:1: unknown key "x"`,
@@ -210,7 +210,7 @@ var errorCases = []struct {
 		`join[4]: is empty: a text is needed`, `join[5]: is a section: a text`, `join[6]: "-a" is not a host`, `join[7]: "x:01": port "01"`,
 	}},
 	{"join twice by default", head + "join: [x, 'x:7946']\n", []string{`:2:11: join[1]: "x:7946" is in the list twice`}},
-	{"join is text", head + "join: x\n", []string{`join: is the text "x": a list is needed, such as [a, b]`}},
+	{"join is text", head + "join: x, y\n", []string{`join: is the text "x, y": a list is needed, such as [a, b]`}},
 	{"interface", head + "interface: much-too-long-name\n", []string{`interface: "much-too-long-name" is not the name of a network interface`}},
 	{"advertise", head + "advertise: 0.0.0.0\n", []string{`advertise: "0.0.0.0" is not the address of one host`}},
 	{"advertise name", head + "advertise: pi\n", []string{`advertise: "pi" is not an IP address`}},
@@ -271,6 +271,16 @@ func k3s(more string) string {
 }
 
 // TestEtcdIsDerived checks that `kind: etcd` is enough for an etcd that only its own host reaches.
+func TestNameAndListAsPeopleWriteThem(t *testing.T) {
+	c, err := Parse(strings.NewReader("cluster: HOME\nnode: Pi1\njoin: 192.168.1.20\n"), "relevo.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.Cluster != "home" || c.Node != "pi1" || len(c.Join) != 1 || !strings.HasPrefix(c.Join[0], "192.168.1.20") {
+		t.Errorf("cluster %q, node %q, join %q", c.Cluster, c.Node, c.Join)
+	}
+}
+
 func TestEtcdIsDerived(t *testing.T) {
 	c := mustParse(t, strings.Replace(candidate1(""), "path: /var/lib/kine/x.db", "kind: etcd", 1))
 	if got, want := c.Candidate.ControlPlane.Datastore, (Datastore{Kind: DatastoreEtcd, Path: "/var/lib/etcd", URL: "http://127.0.0.1:2379"}); got != want {

@@ -59,6 +59,7 @@ func name(p *string) setter {
 		if !ok {
 			return
 		}
+		s = strings.ToLower(s) // as DNS does
 		if err := checkName(s); err != nil {
 			d.Fail(n, path, "%v", err)
 			return
@@ -176,6 +177,9 @@ func socketPath(p *string) setter {
 // list reads a list of different texts. item checks and normalises each.
 func list(p *[]string, most int, item func(string) (string, error)) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
+		if n.Tag == "!!str" && n.Value != "" && !strings.ContainsAny(n.Value, ", ") { // one entry needs no brackets
+			n = &yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{n}}
+		}
 		if n.Kind != yaml.SequenceNode {
 			d.Fail(n, path, "is %s: a list is needed, such as [a, b]", yamlread.Describe(n))
 			return
