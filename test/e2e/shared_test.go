@@ -36,6 +36,7 @@ func TestUpkeep(t *testing.T) {
 	o := commonOptions
 	o.ttl = longLease
 	s := share(t, o)
+	s.run("Journald", journaldTest)
 	s.run("Restart", restartTests)
 	s.run("Rotate", rotateTests)
 	s.run("Rename", renameTests)

@@ -44,7 +44,7 @@ func newAgentCommand(a *App) *cobra.Command {
 		}
 		var level slog.LevelVar
 		level.Set(cfg.Log.Level)
-		journal := UnderJournal(a.Env("JOURNAL_STREAM"), a.Stderr)
+		journal := a.UnderJournal()
 		log := NewLogger(a.Stderr, &level, journal)
 		opts := agent.Options{Version: a.version, Log: log, ConfigPath: *path, Level: &level, Runs: k.runs, Addons: a.Addons.Components}
 		if instead {

@@ -15,6 +15,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"relevo.dev/relevo/systemd"
 )
 
 // Main carries out the command line of this process, and returns the exit code.
@@ -25,8 +27,8 @@ func Main(version string, addons Addons) int {
 		Addons:  addons,
 		version: version,
 		stdin:   os.Stdin,
-		Stdout:  os.Stdout,
-		Stderr:  os.Stderr,
+		Stdout:  systemd.Output(os.Stdout),
+		Stderr:  systemd.Output(os.Stderr),
 		Now:     time.Now,
 		Env:     os.Getenv,
 		screen:  terminal(os.Stdout),

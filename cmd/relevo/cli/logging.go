@@ -2,13 +2,11 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"sync"
 
-	"golang.org/x/sys/unix"
+	"relevo.dev/relevo/systemd"
 )
 
 // NewLogger returns a logger that writes key=value pairs, one line for each event. For the journal,
@@ -80,17 +78,8 @@ func priority(l slog.Level) string {
 	return "<7>"
 }
 
-// UnderJournal reports whether w goes to the journal. JOURNAL_STREAM alone does not prove it:
-// child processes inherit it even if their output goes elsewhere. So its device and inode are
-// compared with those of w.
-func UnderJournal(stream string, w io.Writer) bool {
-	f, ok := w.(*os.File)
-	if !ok || stream == "" {
-		return false
-	}
-	var st unix.Stat_t
-	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
-		return false
-	}
-	return stream == fmt.Sprintf("%d:%d", st.Dev, st.Ino)
+// UnderJournal reports whether standard error goes to the journal.
+func (a *App) UnderJournal() bool {
+	_, is := a.Stderr.(*systemd.LogStream)
+	return is
 }

@@ -63,7 +63,7 @@ func NewWebCommand(a *cli.App) *cobra.Command {
 		}
 		agent := api.NewClient(a.Socket)
 		defer agent.Close()
-		s := web.New(web.Config{Agent: agent, StateDir: webStateDir, Log: cli.NewLogger(a.Stderr, slog.LevelInfo, cli.UnderJournal(a.Env("JOURNAL_STREAM"), a.Stderr))})
+		s := web.New(web.Config{Agent: agent, StateDir: webStateDir, Log: cli.NewLogger(a.Stderr, slog.LevelInfo, a.UnderJournal())})
 		defer s.Close()
 		g, ctx := errgroup.WithContext(cmd.Context())
 		g.Go(func() error { return s.Serve(ctx, open[0], open[1]) })
