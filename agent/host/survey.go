@@ -43,7 +43,6 @@ func survey(n lan.Network, ifname string, own netip.Addr, leased func(ifname str
 	describe := func(l netlink.Link, p netip.Prefix) detect.Network {
 		at := l.Attrs()
 		x := detect.Network{Interface: at.Name, Own: p, DHCP: ranges}
-		x.Wired = at.EncapType == "ether" && l.Type() != "tuntap" && !detect.Wireless("/", at.Name)
 		for _, r := range n.Defaults {
 			if r.LinkIndex == at.Index {
 				x.Gateway, _ = netip.AddrFromSlice(r.Gw.To4())

@@ -231,9 +231,6 @@ func (f *Init) propose(ctx context.Context, p *target, found detect.Found) error
 			return err
 		}
 	}
-	if network, err := f.survey(""); err == nil && network.Wired {
-		p.ttl = wiredLeaseTTL
-	}
 	if !found.Candidate() || f.VoteOnly {
 		if found.Candidate() {
 			f.Say("It only votes, because of --vote-only.")

@@ -26,7 +26,6 @@ type newcomer struct {
 	found   detect.Found
 	taken   map[string]string
 	answers string // what the user types; "" = there is no terminal
-	wired   bool
 	flags   Init
 }
 
@@ -38,7 +37,7 @@ func (n newcomer) init(t *testing.T) (cfg *config.Config, out string, err error)
 	f.Node = "n1"
 	f.Look = func(context.Context) detect.Found { return n.found }
 	f.survey = func(string) (detect.Network, error) {
-		return detect.Network{Interface: "eth0", Wired: n.wired, Own: netip.MustParsePrefix("192.168.1.20/24"), Gateway: netip.MustParseAddr("192.168.1.1")}, nil
+		return detect.Network{Interface: "eth0", Own: netip.MustParsePrefix("192.168.1.20/24"), Gateway: netip.MustParseAddr("192.168.1.1")}, nil
 	}
 	f.whoHas = func(_ context.Context, _ string, ip netip.Addr) (string, error) { return n.taken[ip.String()], nil }
 	f.systemd = func() bool { return false }

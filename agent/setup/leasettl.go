@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/controlplane/detect"
-	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
@@ -18,13 +16,8 @@ import (
 	"relevo.dev/relevo/agent/util/yamledit"
 )
 
-// wiredLeaseTTL goes into the first configuration of a cluster on cables. The key's default stays, since existing
-// configurations rely on it.
-const wiredLeaseTTL = 3 * time.Second
-
 func leaseLines(ttl time.Duration) string {
 	return `# How long the master may be unheard before a standby takes over; the same on all hosts.
-# Use at least 6s if a voter or a candidate is on Wi-Fi.
 lease_ttl: ` + config.Short(ttl) + "\n"
 }
 
@@ -36,15 +29,10 @@ func (p *target) newLeaseLines() string {
 	return leaseLines(p.ttl) + "\n"
 }
 
-// warnOfShortLease tells the owner of a host without a cable that the cluster has a lease for cables.
-func warnOfShortLease(out io.Writer, ttl time.Duration, survey func(string) (detect.Network, error)) {
-	if ttl == 0 || ttl >= config.DefaultLeaseTTL {
-		return
-	}
-	if network, err := survey(""); err == nil && !network.Wired {
-		fmt.Fprintf(out, "%s has no cable, and the cluster's lease_ttl is only %s, so a short dropout may cause a failover.\n"+
-			"If this host votes or is a candidate, set `lease_ttl: %s` on every host, and restart the agents one at a time.\n\n",
-			network.Interface, config.Short(ttl), config.Short(config.DefaultLeaseTTL))
+// warnOfShortLease tells the owner of a joining host that the cluster's lease is shorter than the default.
+func warnOfShortLease(out io.Writer, ttl time.Duration) {
+	if ttl != 0 && ttl < config.DefaultLeaseTTL {
+		fmt.Fprintf(out, "The cluster's lease_ttl is only %s, so a link that renegotiates can cause a failover. `sudo relevo doctor` tells how to change it.\n\n", config.Short(ttl))
 	}
 }
 
@@ -69,7 +57,7 @@ func leaseTTLOfInvitation(text []byte) time.Duration {
 // adoptLeaseTTL writes the cluster's lease_ttl into an existing configuration that sets none. Members may differ in
 // it, so a failure is only reported.
 func (p *target) adoptLeaseTTL(out io.Writer) {
-	warnOfShortLease(out, p.ttl, host.Survey)
+	warnOfShortLease(out, p.ttl)
 	if p.existing == nil || p.ttl == 0 || p.ttl == p.existing.LeaseTTL {
 		return
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -13,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 )
@@ -62,9 +60,7 @@ func (r *Reporter) agentFindings() (out []api.Finding) {
 	if err := r.cluster.Pool.Err(); err != nil {
 		out = append(out, api.Finding{Check: "names", Result: api.FindingWrong, What: err.Error(), Do: renameAdvice})
 	}
-	if worst, over := r.parts.Mastership.Lateness(); over > 0 {
-		out = append(out, judgeLease(r.cluster.Config.LeaseTTL, worst, over))
-	}
+	out = append(out, r.leaseFindings()...)
 	switch {
 	case r.host == nil || r.cluster.Phase() != lease.Standby:
 	case r.host.Hot != nil:
@@ -143,28 +139,6 @@ func describeHot(hot bool, memory int64, why string) api.Finding {
 		f.What = "the API server starts on the replica when that has been complete for half a minute"
 	default:
 		f.What = "a takeover has to start the API server first: " + why
-	}
-	return f
-}
-
-// leaseWatched is how long renewals are observed before they say something about the network.
-const leaseWatched = time.Hour
-
-// judgeLease tells which lease_ttl the network carries, from how late the renewals of a master were
-// at worst.
-func judgeLease(ttl, worst, over time.Duration) api.Finding {
-	f := api.Finding{Check: "lease", Result: api.FindingOK}
-	if over < leaseWatched {
-		f.What = fmt.Sprintf("lease_ttl is %s; which one this network carries is known in %.0f min, after an hour as the master", config.Short(ttl), math.Ceil((leaseWatched - over).Minutes()))
-		return f
-	}
-	f.What = fmt.Sprintf("lease_ttl is %s; renewals were at most %v late in the last %s", config.Short(ttl), worst.Round(time.Millisecond), config.Short(over.Truncate(time.Hour)))
-	switch least := min(lease.ShortestFor(worst), lease.MaxTTL); {
-	case least > ttl:
-		f.Result = api.FindingWarning
-		f.Do = fmt.Sprintf("set `lease_ttl: %s` on every host and restart the agents one after the other, or use a cable and a faster card: a master that cannot renew its lease stops", config.Short(least))
-	case least < ttl:
-		f.What += fmt.Sprintf("; %s would do on this network, and a lost master would be replaced %s sooner", config.Short(least), config.Short(ttl-least))
 	}
 	return f
 }

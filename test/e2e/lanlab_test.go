@@ -21,7 +21,6 @@ type lanLab struct {
 
 func newLANLab(t *testing.T, o hosts.Options) *lanLab {
 	l := deployLANLab(t, debFile(t, version), o)
-	l.each(t, "grep -x 'lease_ttl: 3s' /etc/relevo/relevo.yaml") // as `init` and `join` have chosen
 	l.startObserver(l.nodes[:2]...)
 	return l
 }

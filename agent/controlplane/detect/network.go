@@ -15,7 +15,6 @@ import (
 // Network describes the network that the cluster will use.
 type Network struct {
 	Interface string
-	Wired     bool         // neither Wi-Fi nor a tunnel
 	Own       netip.Prefix // this host's address, with the length of the network's prefix
 	Gateway   netip.Addr
 	// DHCP holds the ranges that a DHCP server gives out, as far as this host knows them: it serves
