@@ -14,6 +14,8 @@ type Exec struct {
 	Args             []string // the arguments after the program's name
 	Environment      []string // NAME=value
 	EnvironmentFiles []string // paths of files that may be missing
+	Needs            []string // environment files and programs of ExecStartPre= without which the start fails
+	User             string   // "" = root, or a user that systemd creates
 }
 
 // Exec returns the last ExecStart= of a service.
@@ -83,6 +85,11 @@ func (m *Manager) execStart(ctx context.Context, unit string) ([]Exec, error) {
 			}
 		}
 	}
+	before, _ := p["ExecStartPre"].([][]any)
+	all.Needs = append(neededPaths(files, 1), neededPaths(before, 2)...)
+	if p["DynamicUser"] != true {
+		all.User, _ = p["User"].(string)
+	}
 	// a(sasbttttuii): path, arguments, ignore failure, times, pid, code, status. The first
 	// argument is the program's name, which may differ from the path.
 	var out []Exec
@@ -101,6 +108,19 @@ func (m *Manager) execStart(ctx context.Context, unit string) ([]Exec, error) {
 		out = []Exec{all}
 	}
 	return out, nil
+}
+
+// neededPaths returns the path with which each entry begins, unless its field at optional is true.
+func neededPaths(entries [][]any, optional int) (paths []string) {
+	for _, entry := range entries {
+		if len(entry) <= optional || entry[optional] != false {
+			continue
+		}
+		if path, ok := entry[0].(string); ok {
+			paths = append(paths, path)
+		}
+	}
+	return paths
 }
 
 // Show returns properties of a unit as text. Properties that the unit does not have are left

@@ -103,6 +103,8 @@ type InspectorConfig struct {
 	Root    string // "" except in tests
 	// Own returns this host's address in the network of the VIP; nil = unknown.
 	Own func() netip.Addr
+	// PortTaken reports whether a program listens on a port at all addresses; nil = unknown.
+	PortTaken func(port uint16) bool
 	// Ask runs a program with --version; nil = the program itself runs.
 	Ask func(ctx context.Context, path string) ([]byte, error)
 	// Images runs a program that lists the images of containers; nil = the program itself runs.
@@ -140,9 +142,14 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 	}
 	var found []Obstacle
 	execs := map[string]systemd.Exec{}
+	portTaken := i.checkPortFree() // before the states, or a unit that has just started would count as another program
+	stopped := true
 	for _, u := range slices.Concat(i.cfg.Units, i.cfg.StandbyUnits) {
 		standby := !slices.Contains(i.cfg.Units, u)
 		s, err := i.cfg.Systemd.State(ctx, u)
+		if !standby && s.Active != "inactive" && s.Active != "failed" {
+			stopped = false
+		}
 		switch {
 		case err != nil:
 			found = append(found, Obstacle{What: err.Error(), Do: "see whether systemd works: systemctl status"})
@@ -165,6 +172,9 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 			continue
 		}
 		execs[u] = e
+		if !standby {
+			found = append(found, i.checkUnit(u, e)...)
+		}
 		p, err := i.versions.of(ctx, e.Path)
 		if err != nil && ctx.Err() == nil {
 			found = append(found, Obstacle{Blocks: !standby, What: fmt.Sprintf("%s cannot start: %v", u, err), Do: "install the same version as on the master"})
@@ -182,6 +192,9 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 	}
 	d := i.describe(execs)
 	found = slices.Concat(found, i.kind.inspect(ctx, i, execs, &facts), d.flaws, i.checkKeepalived(ctx))
+	if stopped && (facts.idle || !i.kind.Traits().Pods) { // the kubelet runs manifests without relevo's unit, too
+		found = append(found, portTaken...)
+	}
 	i.share(d, &facts)
 	return facts, found
 }

@@ -109,6 +109,7 @@ func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec,
 	} else {
 		add(false, "set candidate.vip in the configuration, and let k3s advertise it", "without a virtual IP the k3s agents do not find the server after a failover")
 	}
+	out = append(out, i.checkK3sHost(s)...)
 	out = append(out, i.checkStandby(ctx, s, execs)...)
 	facts.server, facts.Settings = s, map[string]string{}
 	for _, flag := range k3s.Critical {

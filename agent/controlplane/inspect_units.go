@@ -33,6 +33,7 @@ func (unitsKind) describe(i *Inspector, execs map[string]systemd.Exec) (d descri
 			alike := slices.DeleteFunc(slices.Clone(l), func(f flags.Flag) bool { return !isAlike(f) })
 			d.alike, d.reads = map[string]flags.List{"kube-apiserver": alike}, alike.Files(onHost)
 			d.listens(l.Last("bind-address"), i.cfg.VIP)
+			d.flaws = append(d.flaws, i.checkOutput("--audit-log-path", l.Get("audit-log-path"), unit)...)
 			if f := l.Last("secure-port"); f.Value != "" && f.Value != strconv.Itoa(i.cfg.Port) {
 				d.flaw(fmt.Sprintf("the API server has %v, and relevo looks on port %d", f, i.cfg.Port), advisePort)
 			}

@@ -7,13 +7,14 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/host/sockets"
 )
 
 // NewInspector makes an Inspector of the control plane that a candidate is configured to run.
 func NewInspector(c *config.Candidate, m controlplane.UnitReader) *controlplane.Inspector {
 	cp := c.ControlPlane
 	in := controlplane.InspectorConfig{Kind: cp.Kind, Units: cp.Units, StandbyUnits: cp.StandbyUnits, Identity: cp.Identity, CanCopy: cp.CanCopy,
-		Systemd: m, Port: config.PortOf(cp.API.URL), DataDir: cp.DataDir, Datastore: cp.Datastore.Path}
+		Systemd: m, Port: config.PortOf(cp.API.URL), DataDir: cp.DataDir, Datastore: cp.Datastore.Path, PortTaken: sockets.IsTaken}
 	if c.VIP != nil {
 		in.VIP, in.Port = c.VIP.Address.Addr(), c.VIP.Port
 		in.Own = func() netip.Addr { return addressBeside(c.VIP.Address) }

@@ -26,6 +26,7 @@ const (
 	Established = 1 << 1
 	Closing     = 1<<4 | 1<<9 | 1<<11 // FIN-WAIT-1, LAST-ACK, CLOSING: its own FIN is not acknowledged
 	halfOpen    = 1 << 3              // SYN-RECV
+	listening   = 1 << 10
 )
 
 // Of lists the sockets of a port that are in one of the states. The kernel does the choosing: a node has
@@ -52,6 +53,12 @@ func Of(port uint16, states uint32) (list []Socket, err error) {
 		}
 	}
 	return list, nil
+}
+
+// IsTaken reports whether a program is known to listen on a port at all addresses.
+func IsTaken(port uint16) bool {
+	list, _ := Of(port, listening)
+	return slices.ContainsFunc(list, func(s Socket) bool { return s.Local.Addr().IsUnspecified() })
 }
 
 // NotForwarded connects to an address of this host. It returns nil if that is refused, or if the other end is a
