@@ -9,6 +9,7 @@ import (
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/failover/diskwatch"
 	"relevo.dev/relevo/agent/failover/drain"
+	"relevo.dev/relevo/agent/failover/grace"
 	"relevo.dev/relevo/agent/failover/losses"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/pods"
@@ -44,6 +45,7 @@ func (a *agent) wire() {
 		Outside: mastership.Outside{Exit: o.Exit, Fence: o.Fence, Probe: o.Probe}}))
 	a.synchronous = add(a, synchronous.New(c, h, a.mastership, a.readiness, a.timeline))
 	add(a, reconnect.New(c, h))
+	add(a, grace.New(c, h))
 	memory := add(a, resident.New(c, o.Memory))
 	ledger := add(a, losses.New(c, h, a.readiness))
 	mover := add(a, pods.New(c, h, a.timeline, o.Pods))

@@ -68,6 +68,7 @@ type Host struct {
 	Saver        Saver     // nil: this host gives and takes no backup
 	LeaseNote    leaseNote
 	KernelFence  KernelFence // nil: the kernel does not end the lease
+	NodeGrace    NodeGrace   // nil: the Nodes get no new grace period after a silence
 	LeaseWatch   LeaseWatch  // nil: only the agent itself stops the control plane
 	Hot          Hot         // nil: the control plane does not run on a standby
 	NotHot       string      // why, if the board is too small for it
@@ -145,6 +146,7 @@ func New(h Config) (*Host, error) {
 		Saver:        saver{h, follower, source, inspector, m},
 		LeaseNote:    note,
 		KernelFence:  apiFence{c, inspector},
+		NodeGrace:    nodeGrace{c, inspector},
 		LeaseWatch:   unitWatch{m},
 		Refuse:       gate.Refuse,
 		Downgrading:  downgrading,

@@ -183,6 +183,14 @@ type KernelFence interface {
 	Lift(stopped bool) error
 }
 
+// NodeGrace lets a control plane resume after a silence; see package grace.
+type NodeGrace interface {
+	// Reserve keeps the other processes of this host from the API for a period; 0 ends that.
+	Reserve(period time.Duration) error
+	// Renew begins the grace period of each ready Node anew.
+	Renew(ctx context.Context) error
+}
+
 // FenceScope holds the exceptions to what a [KernelFence] does.
 type FenceScope struct {
 	Muted         bool // the ports are silent at once

@@ -62,7 +62,11 @@ const (
 
 // dialer notices within half a minute that the host at the other end is gone: a watch may
 // have nothing to say for minutes.
-var dialer = net.Dialer{Timeout: 10 * time.Second, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 4}}
+var dialer = net.Dialer{
+	Timeout:         10 * time.Second,
+	KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 4},
+	Control:         markSocket,
+}
 
 // init silences client-go. It would write a line for each request while a token file is missing,
 // past the agent's log and onto the SD card. What matters comes back as an error, too.

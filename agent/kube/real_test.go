@@ -16,6 +16,7 @@ func TestReal(t *testing.T) {
 	server := hosts.StartAPIServer(t)
 	(&realAPI{t, server}).awaitReady()
 	t.Run("Canary", func(t *testing.T) { realCanary(t, &realAPI{t, server}) })
+	t.Run("Grace", func(t *testing.T) { realGrace(t, &realAPI{t, server}) })
 	t.Run("Takeover", func(t *testing.T) { realTakeover(t, &realAPI{t, server}) })
 	t.Run("Unreachable", func(t *testing.T) { realUnreachable(t, &realAPI{t, server}) })
 	t.Run("Webhook", func(t *testing.T) { realWebhook(t, &realAPI{t, server}) })

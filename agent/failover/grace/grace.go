@@ -1,0 +1,111 @@
+// Package grace keeps a control plane that resumes after a silence from blaming its Nodes for that silence.
+//
+// While the lease has lapsed, no kubelet can renew its Node lease, but the controller manager goes on counting. As soon
+// as it is heard again, it would mark every Node and its pods as not ready. So the API is reserved for the agent, among
+// the processes of this host, until the agent has renewed the grace period of each Node.
+package grace
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+const (
+	// reservation is how long the kernel keeps the other processes out if the agent hangs or ends.
+	reservation = 15 * time.Second
+	// extendEvery is long, because each change of nftables restarts an iptables-restore that is under way.
+	extendEvery = 5 * time.Second
+	// renewLimit is how long the other processes wait at most after the API has resumed.
+	renewLimit = reservation - extendEvery
+
+	pollInterval = 250 * time.Millisecond
+)
+
+// standing is the part of [cluster.Directory] that a Keeper reads.
+type standing interface {
+	Phase() lease.Phase
+	Duty() *lease.Duty
+}
+
+// Keeper is this host's part.
+type Keeper struct {
+	nodes    host.NodeGrace // nil = this host has no API to reserve
+	standing standing
+	phases   <-chan struct{}
+	clock    func() lease.Time
+	log      *slog.Logger
+}
+
+// New makes a Keeper. h is nil on a host that is no candidate.
+func New(c *cluster.Directory, h *host.Host) *Keeper {
+	if h == nil || h.NodeGrace == nil {
+		return &Keeper{}
+	}
+	return &Keeper{nodes: h.NodeGrace, standing: c, phases: c.WatchPhase(), clock: c.Clock, log: c.Log}
+}
+
+// Run works until ctx ends.
+func (k *Keeper) Run(ctx context.Context) error {
+	for k.nodes != nil && ctx.Err() == nil {
+		switch {
+		case k.standing.Phase() != lease.Named:
+			wait.On(ctx, k.phases)
+		case k.hasLapsed():
+			k.bridgeSilence(ctx)
+		default: // a restarted agent, whose lease may yet lapse without a change of the phase
+			wait.ForOr(ctx, pollInterval, k.phases)
+		}
+	}
+	return nil
+}
+
+// hasLapsed reports whether the control plane runs beyond the end of its lease.
+func (k *Keeper) hasLapsed() bool {
+	duty := k.standing.Duty()
+	return duty != nil && duty.Runs && duty.Until != 0 && duty.Until <= k.clock()
+}
+
+// bridgeSilence returns when the control plane has resumed, or is being stopped.
+func (k *Keeper) bridgeSilence(ctx context.Context) {
+	defer k.reserve(0)
+	for k.standing.Phase() == lease.Named {
+		k.reserve(reservation)
+		if !wait.ForOr(ctx, extendEvery, k.phases) {
+			return
+		}
+	}
+	if !k.mayServe() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, renewLimit)
+	defer cancel()
+	err := wait.Retry(ctx, 0, func() error {
+		if !k.mayServe() {
+			return wait.Permanent(errors.New("the lease has ended again"))
+		}
+		return k.nodes.Renew(ctx)
+	})
+	if err != nil {
+		k.log.Warn("Kubernetes may mark sound Nodes as not ready until their kubelets have connected again", "err", err)
+		return
+	}
+	k.log.Info("the API was silent, so the grace period of each ready Node begins anew")
+}
+
+func (k *Keeper) mayServe() bool {
+	phase := k.standing.Phase()
+	return phase == lease.Promoting || phase == lease.Master
+}
+
+func (k *Keeper) reserve(period time.Duration) {
+	if err := k.nodes.Reserve(period); err != nil {
+		k.log.Warn("cannot change the rule that keeps this host's controllers from the API after a silence", "period", period, "err", err)
+	}
+}

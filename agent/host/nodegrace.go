@@ -1,0 +1,36 @@
+package host
+
+import (
+	"context"
+	"time"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/host/gate"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// nodeGrace is the [NodeGrace] for every port of this host's API.
+type nodeGrace struct {
+	candidate *config.Candidate
+	inspector *controlplane.Inspector
+}
+
+func (g nodeGrace) Reserve(period time.Duration) error {
+	return gate.Reserve(apiPorts(g.candidate, g.inspector.LastAPIPorts()), kube.SocketPriority, period)
+}
+
+// Renew opens its own connections, since TCP has backed off on those that lived through the silence.
+func (g nodeGrace) Renew(ctx context.Context) error {
+	client, err := kube.OpenMaster(g.candidate.ControlPlane.API)
+	if err != nil {
+		return wait.Permanent(err)
+	}
+	defer client.Close()
+	err = client.RenewGrace(ctx)
+	if kube.IsForbidden(err) {
+		return wait.Permanent(err)
+	}
+	return err
+}
