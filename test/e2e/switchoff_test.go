@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"slices"
 	"testing"
@@ -16,6 +17,8 @@ import (
 const (
 	// switchOffFor exceeds Kubernetes' grace period, and ends while the silent control plane still waits.
 	switchOffFor = 55 * time.Second
+	// kubeletLateBy is how much later the worker's kubelet reaches the API. Otherwise it races the controller.
+	kubeletLateBy = 25 * time.Second
 	// gracePeriod is that of Kubernetes, with a pass of its controller.
 	gracePeriod = 55 * time.Second
 )
@@ -55,11 +58,15 @@ func (l *lanLab) switchOff(t *testing.T, master *node) (blamed []string) {
 	processBefore := master.must(t, process)
 	before := l.readySince(t)
 	setCables(t, (*hosts.Host).LinkDown, l.nodes...)
+	worker := l.nodes[2]
+	worker.must(t, fmt.Sprintf("nft 'table ip late { chain c { type filter hook output priority 0; tcp dport %d drop; }; }'", hosts.APIPort))
 	l.sleep(t, switchOffFor)
 	setCables(t, (*hosts.Host).LinkUp, l.nodes...)
 	l.waitAnswers()
 	l.lan.Take()
-	l.sleep(t, gracePeriod)
+	l.sleep(t, kubeletLateBy)
+	worker.must(t, "nft delete table ip late")
+	l.sleep(t, gracePeriod-kubeletLateBy)
 	if master.must(t, process) != processBefore {
 		t.Fatal("the control plane did not resume, so this test proves nothing")
 	}

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+
+	"relevo.dev/relevo/agent/kube"
 )
 
 // innerPort returns the port of kube-apiserver itself, on loopback.
@@ -25,7 +27,8 @@ func (o *options) forward(l net.Listener) error {
 		}
 		go func() {
 			defer client.Close()
-			api, err := net.Dial("tcp", "127.0.0.1:"+o.innerPort())
+			// In k3s this hop is a function call, which no firewall holds back. So it gets the agent's exemption.
+			api, err := kube.Dial(context.Background(), "tcp", "127.0.0.1:"+o.innerPort())
 			if err != nil {
 				return
 			}
