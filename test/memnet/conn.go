@@ -107,17 +107,23 @@ type conn struct {
 	n        *Network
 	from, to string
 	in, out  *stream
+	cpu      *processor
+	hasRead  atomic.Bool
 }
 
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.in.read(p)
 	if n > 0 {
 		c.n.count(c.from, n)
+		c.cpu.process(!c.hasRead.Swap(true) && p[0] == tlsHandshake)
 	}
 	return n, err
 }
 
 func (c *conn) Write(p []byte) (int, error) { return c.out.write(p) }
+
+// Stalled reports whether TCP would have to repeat what this end sends.
+func (c *conn) Stalled() bool { return c.out.cut.Load() || c.in.cut.Load() }
 
 func (c *conn) Close() error {
 	c.in.close()

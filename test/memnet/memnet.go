@@ -25,11 +25,14 @@ type Network struct {
 	conns    map[*conn]struct{}
 	gossip   map[string]*Gossip
 	received map[string]int // bytes, by host
+
+	processors map[string]*processor
 }
 
 // New returns a network without hosts.
 func New() *Network {
-	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]*atomic.Bool{}, walled: map[string]bool{}, powered: map[string]bool{}, conns: map[*conn]struct{}{}, received: map[string]int{}}
+	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]*atomic.Bool{}, walled: map[string]bool{}, powered: map[string]bool{}, conns: map[*conn]struct{}{}, received: map[string]int{},
+		processors: map[string]*processor{}}
 }
 
 // Received returns how many bytes of streams and datagrams a host has received.
@@ -178,11 +181,13 @@ func (n *Network) cutFlag(a, b string) *atomic.Bool {
 }
 
 func (n *Network) connect(a, b string) (net.Conn, net.Conn) {
+	cpuA := n.processorOf(a)
+	cpuB := n.processorOf(b)
 	n.mu.Lock()
 	ab := newStream(n.cutFlag(a, b))
 	ba := newStream(n.cutFlag(b, a))
-	x := &conn{n: n, from: a, to: b, in: ba, out: ab}
-	y := &conn{n: n, from: b, to: a, in: ab, out: ba}
+	x := &conn{n: n, from: a, to: b, in: ba, out: ab, cpu: cpuA}
+	y := &conn{n: n, from: b, to: a, in: ab, out: ba, cpu: cpuB}
 	n.conns[x], n.conns[y] = struct{}{}, struct{}{}
 	n.mu.Unlock()
 	return x, y
