@@ -19,6 +19,7 @@ type stream struct {
 	buf     bytes.Buffer
 	closed  bool
 	cut     *atomic.Bool
+	jammed  bool // a packet is too large for the path, so nothing arrives any more
 	readers waiters
 	writers waiters
 }
@@ -65,7 +66,7 @@ func (w *waiters) wait() error {
 func (q *stream) read(p []byte) (int, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for q.buf.Len() == 0 || q.cut.Load() {
+	for q.buf.Len() == 0 || q.cut.Load() || q.jammed {
 		if q.closed {
 			return 0, io.EOF
 		}
@@ -95,6 +96,19 @@ func (q *stream) write(p []byte) (total int, err error) {
 	return total, err
 }
 
+func (q *stream) setJammed(jammed bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.jammed = jammed
+	q.readers.Broadcast()
+}
+
+func (q *stream) isBlocked() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.jammed || q.cut.Load()
+}
+
 func (q *stream) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -109,6 +123,7 @@ type conn struct {
 	in, out  *stream
 	cpu      *processor
 	hasRead  atomic.Bool
+	small    *atomic.Bool // both ends send only small packets
 }
 
 func (c *conn) Read(p []byte) (int, error) {
@@ -120,10 +135,18 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (c *conn) Write(p []byte) (int, error) { return c.out.write(p) }
+func (c *conn) Write(p []byte) (int, error) {
+	if !c.small.Load() && c.n.isTooLarge(c.from, c.to, len(p)) {
+		c.out.setJammed(true)
+	}
+	return c.out.write(p)
+}
+
+// UseSmallPackets does to a new connection what TCP_MAXSEG does.
+func UseSmallPackets(c net.Conn) { c.(*conn).small.Store(true) }
 
 // Stalled reports whether TCP would have to repeat what this end sends.
-func (c *conn) Stalled() bool { return c.out.cut.Load() || c.in.cut.Load() }
+func (c *conn) Stalled() bool { return c.out.isBlocked() || c.in.cut.Load() }
 
 func (c *conn) Close() error {
 	c.in.close()

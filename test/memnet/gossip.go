@@ -69,7 +69,7 @@ func (g *Gossip) WriteTo(b []byte, addr string) (time.Time, error) {
 	to := g.n.gossip[addr]
 	down := g.n.cutFlag(g.ip, hostOf(addr)).Load()
 	g.n.mu.Unlock()
-	if to == nil || down {
+	if to == nil || down || g.n.isTooLarge(g.ip, to.ip, len(b)) {
 		return now, nil // a lost datagram is no error
 	}
 	select {

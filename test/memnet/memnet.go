@@ -26,13 +26,14 @@ type Network struct {
 	gossip   map[string]*Gossip
 	received map[string]int // bytes, by host
 
+	narrow     map[string]bool // see DropLargePackets
 	processors map[string]*processor
 }
 
 // New returns a network without hosts.
 func New() *Network {
 	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]*atomic.Bool{}, walled: map[string]bool{}, powered: map[string]bool{}, conns: map[*conn]struct{}{}, received: map[string]int{},
-		processors: map[string]*processor{}}
+		narrow: map[string]bool{}, processors: map[string]*processor{}}
 }
 
 // Received returns how many bytes of streams and datagrams a host has received.
@@ -113,6 +114,30 @@ func (n *Network) SetFirewall(host string, on bool) {
 	n.walled[host] = on
 }
 
+// largePacket is the size above which a narrow path drops a packet.
+const largePacket = 1400
+
+// DropLargePackets has the path to and from a host lose them without an error, or ends that.
+func (n *Network) DropLargePackets(host string, on bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.narrow[host] = on
+	for c := range n.conns {
+		if !on && (c.from == host || c.to == host) {
+			c.out.setJammed(false)
+		}
+	}
+}
+
+func (n *Network) isTooLarge(from, to string, size int) bool {
+	if size <= largePacket || from == to {
+		return false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.narrow[from] || n.narrow[to]
+}
+
 // Cut stops all data from host a to host b, in this direction only.
 func (n *Network) Cut(a, b string) { n.setCut(a, b, true) }
 
@@ -186,8 +211,9 @@ func (n *Network) connect(a, b string) (net.Conn, net.Conn) {
 	n.mu.Lock()
 	ab := newStream(n.cutFlag(a, b))
 	ba := newStream(n.cutFlag(b, a))
-	x := &conn{n: n, from: a, to: b, in: ba, out: ab, cpu: cpuA}
-	y := &conn{n: n, from: b, to: a, in: ab, out: ba, cpu: cpuB}
+	small := new(atomic.Bool)
+	x := &conn{n: n, from: a, to: b, in: ba, out: ab, cpu: cpuA, small: small}
+	y := &conn{n: n, from: b, to: a, in: ab, out: ba, cpu: cpuB, small: small}
 	n.conns[x], n.conns[y] = struct{}{}, struct{}{}
 	n.mu.Unlock()
 	return x, y

@@ -7,7 +7,7 @@ import (
 
 // Instructions that an ARMv6 agent needs, and that a Raspberry Pi Model B+ runs in a second.
 const (
-	handshakeCost = 18_000_000
+	HandshakeCost = 18_000_000
 	messageCost   = 500_000
 	ModelBPlus    = 250_000_000
 )
@@ -55,7 +55,7 @@ func (p *processor) process(isHandshake bool) {
 	cost := time.Duration(messageCost)
 	if isHandshake {
 		p.handshakes++
-		cost = handshakeCost
+		cost = HandshakeCost
 	}
 	var wait time.Duration
 	if p.speed > 0 {

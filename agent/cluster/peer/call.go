@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strconv"
 	"sync"
 	"time"
 )
@@ -67,22 +68,15 @@ func (p *Port) dial(ctx context.Context, node, proto string) (net.Conn, error) {
 // dialAt connects to node at an address, and verifies that node answers there.
 func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, error) {
 	if p.Shunned(node) {
-		return nil, fmt.Errorf("connect to %s: %w", node, errShunned)
+		return nil, connectError(node, errShunned)
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	c, err := p.cfg.Dial(ctx, "tcp", addr)
+	c, done, err := p.connect(ctx, route{node: node, proto: proto, addr: addr})
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", node, err)
+		return nil, connectError(node, err)
 	}
-	if !p.track(c) {
-		c.Close()
-		return nil, fmt.Errorf("connect to %s: the peer port is closed: %w", node, net.ErrClosed)
-	}
-	setTimeouts(c)
-	if proto == ProtoHTTP {
-		defer p.countHandshake(node)()
-	}
+	defer done()
+	ctx, cancel := context.WithTimeout(ctx, lateLimit)
+	defer cancel()
 	conf := p.cfg.Identity.mutualTLS(node, proto)
 	if proto == ProtoWhy {
 		conf = p.cfg.Identity.askWhyTLS()
@@ -113,20 +107,34 @@ func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, 
 		c.Close()
 		return nil, fmt.Errorf("connect to %s at %s: %w", node, addr, explain(err))
 	}
-	return &peerConn{Conn: tc, node: node, closed: sync.OnceFunc(func() { p.untrack(c) })}, nil
+	return &peerConn{Conn: tc, plain: c, node: node, closed: sync.OnceFunc(func() { p.untrack(c) })}, nil
 }
 
-// countHandshake counts an outgoing handshake until done is called.
-func (p *Port) countHandshake(node string) (done func()) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.handshakes[node]++
-	return func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		decrement(p.handshakes, node)
+// connect opens a plain connection, and waits until its handshake may begin. The caller calls done after that.
+func (p *Port) connect(ctx context.Context, r route) (c net.Conn, done func(), err error) {
+	caller := callerOf(ctx)
+	waiting, cancel := context.WithTimeout(caller, lateLimit)
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	dialing, cancelDial := context.WithTimeout(waiting, dialTimeout)
+	defer cancelDial()
+	if c, err = p.cfg.Dial(dialing, "tcp", r.addr); err != nil {
+		return nil, nil, err
 	}
+	if !p.track(c) {
+		c.Close()
+		return nil, nil, fmt.Errorf("the peer port is closed: %w", net.ErrClosed)
+	}
+	setTimeouts(c)
+	if done, err = p.awaitTurn(waiting, r, c); err != nil {
+		p.untrack(c)
+		c.Close()
+		return nil, nil, err
+	}
+	return c, done, nil
 }
+
+func connectError(node string, err error) error { return fmt.Errorf("connect to %s: %w", node, err) }
 
 // Meet verifies that node answers at an address (host:port) with its certificate.
 func (p *Port) Meet(ctx context.Context, addr, node string) error {
@@ -215,13 +223,18 @@ func (p *Port) Do(node string, req *http.Request) (*http.Response, error) {
 		t.ResponseHeaderTimeout = 0
 		t.DisableKeepAlives = true
 	}
-	r := req.WithContext(req.Context()) // a copy: the caller's request stays as it is
+	needsConn, hasConn := context.WithCancel(req.Context())
+	defer hasConn()
+	var used usedConn
+	r := req.WithContext(used.watch(withCaller(req.Context(), needsConn), hasConn)) // a copy: the caller's request stays as it is
 	r.URL = &url.URL{Scheme: "http", Host: node, Path: req.URL.Path, RawPath: req.URL.RawPath, RawQuery: req.URL.RawQuery}
 	r.Host = node // the scheme is http because the dialler does the TLS
 	sent := time.Now()
 	res, err := t.RoundTrip(r)
 	if err != nil {
-		p.dropIfSilent(node, err)
+		if used.conn.Load() != nil {
+			p.dropIfSilent(node, err)
+		}
 		p.noteRefusal(node, err)
 		return nil, explain(err)
 	}
@@ -233,18 +246,9 @@ func (p *Port) Do(node string, req *http.Request) (*http.Response, error) {
 
 // dropIfSilent closes the idle connections to a node that did not answer in time: if it lost its
 // power, they are dead as well.
-//
-// That also cancels the dials to it, so it is skipped while a single handshake is under way. A slow host that calls
-// fifty others finishes none in time, and would begin them all anew with each attempt.
 func (p *Port) dropIfSilent(node string, err error) {
 	var ne net.Error
-	if !errors.Is(err, context.DeadlineExceeded) && !(errors.As(err, &ne) && ne.Timeout()) {
-		return
-	}
-	p.mu.Lock()
-	connecting := p.handshakes[node] == 1
-	p.mu.Unlock()
-	if !connecting {
+	if errors.Is(err, context.DeadlineExceeded) || errors.As(err, &ne) && ne.Timeout() {
 		p.dropIdle(node)
 	}
 }
@@ -270,35 +274,58 @@ func (p *Port) PostJSON(ctx context.Context, node, path string, in, out any) err
 	if len(body) > MaxBody {
 		return fmt.Errorf("%s on %s: the request has %d bytes, and %d are allowed", path, node, len(body), MaxBody)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, path, bytes.NewReader(body))
+	header := http.Header{}
+	post := func(ctx context.Context) ([]byte, error) { return p.post(ctx, node, path, header, body) }
+	var answer []byte
+	// Short calls are those that are repeated. A long one, such as an order, ends when its caller hangs up.
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < lateLimit {
+		header.Set(waitHeader, strconv.FormatInt(time.Until(deadline).Milliseconds(), 10))
+		answer, err = p.outlive(ctx, node, post)
+	} else {
+		answer, err = post(ctx)
+	}
+	if _, refused := errors.AsType[*StatusError](err); refused {
+		return err
+	}
 	if err != nil {
 		return fmt.Errorf("%s on %s: %w", path, node, err)
 	}
-	req.Header.Set("Content-Type", "application/json")
-	req.Header.Set("Date", p.cfg.Identity.Clock.Local().UTC().Format(http.TimeFormat))
-	res, err := p.Do(node, req)
-	if err != nil {
-		return fmt.Errorf("%s on %s: %w", path, node, err)
-	}
-	defer res.Body.Close()
-	if res.StatusCode != http.StatusOK && res.StatusCode != http.StatusNoContent {
-		msg, _ := io.ReadAll(io.LimitReader(res.Body, maxErrorText))
-		return &StatusError{node, path, res.StatusCode, oneLine(msg, maxErrorText)}
-	}
-	// Read it to the end: otherwise the connection could not be used again.
-	body, err = io.ReadAll(io.LimitReader(res.Body, MaxBody+1))
-	switch {
-	case err != nil:
-		p.dropIfSilent(node, err)
-		return fmt.Errorf("%s on %s: read the response: %w", path, node, err)
-	case len(body) > MaxBody:
-		return fmt.Errorf("%s on %s: its answer has more than %d bytes", path, node, MaxBody)
-	case out == nil:
+	if out == nil {
 		return nil
 	}
-	if err := json.Unmarshal(body, out); err != nil {
+	if err := json.Unmarshal(answer, out); err != nil {
 		// The error quotes the input: a number may be as long as the whole answer.
 		return fmt.Errorf("%s on %s: invalid response: %s", path, node, oneLine([]byte(err.Error()), maxErrorText))
 	}
 	return nil
+}
+
+// post sends JSON, and returns the body of the answer.
+func (p *Port) post(ctx context.Context, node, path string, header http.Header, body []byte) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, path, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	req.Header = header
+	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("Date", p.cfg.Identity.Clock.Local().UTC().Format(http.TimeFormat))
+	res, err := p.Do(node, req)
+	if err != nil {
+		return nil, err
+	}
+	defer res.Body.Close()
+	if res.StatusCode != http.StatusOK && res.StatusCode != http.StatusNoContent {
+		msg, _ := io.ReadAll(io.LimitReader(res.Body, maxErrorText))
+		return nil, &StatusError{node, path, res.StatusCode, oneLine(msg, maxErrorText)}
+	}
+	// Read it to the end: otherwise the connection could not be used again.
+	answer, err := io.ReadAll(io.LimitReader(res.Body, MaxBody+1))
+	switch {
+	case err != nil:
+		p.dropIfSilent(node, err)
+		return nil, fmt.Errorf("read the response: %w", err)
+	case len(answer) > MaxBody:
+		return nil, fmt.Errorf("its answer has more than %d bytes", MaxBody)
+	}
+	return answer, nil
 }

@@ -43,6 +43,8 @@ func (c *slowStart) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
+func (c *slowStart) Stalled() bool { return stalled(c.Conn) }
+
 func TestSlowHandshakeServesNextCall(t *testing.T) {
 	ids := cluster(t, "n1", "n2")
 	synctest.Test(t, func(t *testing.T) {

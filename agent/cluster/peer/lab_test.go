@@ -35,6 +35,8 @@ func (c *labConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
+func (c *labConn) Stalled() bool { return c.muted.Load() || stalled(c.Conn) }
+
 func (n *labNet) dialer(from string) func(context.Context, string, string) (net.Conn, error) {
 	dial := n.Dialer(from)
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {

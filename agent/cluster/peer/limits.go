@@ -18,7 +18,7 @@ const (
 	maxPerNode       = 32              // of one authenticated node
 	maxPending       = 64              // unfinished handshakes; some 20 KiB each
 	maxPendingPerIP  = 16              // a whole cluster may sit behind one address (loopback)
-	handshakeTimeout = 5 * time.Second // a handshake takes under 0.1 s on ARMv6
+	handshakeTimeout = 5 * time.Second // of an unknown address; a handshake takes under 0.1 s on ARMv6
 	// Handshakes of all unknown addresses together. A member whose address is not known yet
 	// counts as unknown.
 	unknownPerSecond = 10

@@ -74,13 +74,17 @@ type Port struct {
 	// [Port.MissedCA].
 	unknownCA atomic.Pointer[time.Time]
 
-	handlers sync.WaitGroup // that run; none begins once the port is closed
+	handlers sync.WaitGroup  // that run, and work that outlives its caller; none begins once the port is closed
+	life     context.Context // ends when the port is closed
+	end      context.CancelFunc
 
 	mu         sync.Mutex
 	closed     bool
 	open       map[net.Conn]remote        // the plain connections below TLS, in both directions
 	transports map[string]*http.Transport // by node
-	handshakes map[string]int             // unfinished ones of this host's HTTP calls, by node
+	handshakes map[route]*handshake       // the newest unfinished one of this host's calls
+	spares     map[route]chan net.Conn    // see dialOrInherit
+	late       map[string]int             // answers that outlive their callers, by node
 	shunned    map[string]time.Time       // end of the refusal, by node
 	guests     map[string]bool            // nodes that showed a guest's certificate
 }
@@ -104,12 +108,14 @@ func Listen(cfg PortConfig) (*Port, error) {
 		}
 		cfg.Listener = l
 	}
-	p := &Port{cfg: cfg, limits: newAdmission(maxConns, cfg.Friend), open: map[net.Conn]remote{}, transports: map[string]*http.Transport{}, handshakes: map[string]int{}, guests: map[string]bool{}}
+	p := &Port{cfg: cfg, limits: newAdmission(maxConns, cfg.Friend), open: map[net.Conn]remote{}, transports: map[string]*http.Transport{}, guests: map[string]bool{},
+		handshakes: map[route]*handshake{}, spares: map[route]chan net.Conn{}, late: map[string]int{}}
+	p.life, p.end = context.WithCancel(context.Background())
 	p.raft = &RaftLayer{port: p, accepted: make(chan net.Conn), done: make(chan struct{})}
 	p.clients = &clientListener{chanListener: chanListener{addr: cfg.Listener.Addr(), conns: make(chan net.Conn), done: make(chan struct{})}}
 	p.server = &http.Server{
 		Handler:           http.HandlerFunc(p.serveUnlessClosed),
-		ReadHeaderTimeout: handshakeTimeout,
+		ReadHeaderTimeout: lateLimit, // counts from the handshake, which may have outlived its caller
 		IdleTimeout:       5 * time.Minute,
 		MaxHeaderBytes:    8 << 10,
 		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
@@ -188,6 +194,8 @@ func (p *Port) serveUnlessClosed(w http.ResponseWriter, r *http.Request) {
 	p.handlers.Add(1)
 	p.mu.Unlock()
 	defer p.handlers.Done()
+	r, cancel := withCallersDeadline(r)
+	defer cancel()
 	p.serveRequest(w, r)
 }
 
@@ -207,6 +215,7 @@ func (p *Port) Close() error {
 	for c := range conns {
 		c.Close()
 	}
+	p.end()
 	p.server.Close()
 	for _, t := range callers {
 		t.CloseIdleConnections()
@@ -224,10 +233,7 @@ func (p *Port) serveConn(ctx context.Context, c net.Conn, at *slot, web *chanLis
 	setTimeouts(c)
 	tc := tls.Server(c, p.acceptTLS())
 	pc := &peerConn{Conn: tc, closed: sync.OnceFunc(func() { p.untrack(c); at.release() })}
-	// These 5 s include the wait until that part takes the connection.
-	hctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
-	defer cancel()
-	err := p.authenticate(hctx, tc, pc, at)
+	err := p.authenticate(ctx, tc, pc, at)
 	if err == nil && tc.ConnectionState().NegotiatedProtocol == ProtoJoin {
 		if err := p.serveJoin(ctx, tc, at); err != nil && ctx.Err() == nil {
 			p.refusals.warn(p.cfg.Log, "a host was not let in", c.RemoteAddr(), err)
@@ -272,16 +278,24 @@ func (p *Port) serveConn(ctx context.Context, c net.Conn, at *slot, web *chanLis
 	case to <- conn:
 	case <-done:
 		pc.Close()
-	case <-hctx.Done(): // raft is not running
+	case <-ctx.Done():
+		pc.Close()
+	case <-time.After(handshakeTimeout): // raft is not running
 		pc.Close()
 	}
 }
 
 // authenticate authenticates the peer and takes a place for it.
 func (p *Port) authenticate(ctx context.Context, tc *tls.Conn, pc *peerConn, at *slot) error {
+	limit := handshakeTimeout
+	if at.fromMember {
+		limit = lateLimit
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	if err := tc.HandshakeContext(ctx); err != nil {
 		if ctx.Err() != nil {
-			return fmt.Errorf("no handshake within %s", handshakeTimeout)
+			return fmt.Errorf("no handshake within %s", limit)
 		}
 		return err
 	}
@@ -319,6 +333,7 @@ func (p *Port) authenticate(ctx context.Context, tc *tls.Conn, pc *peerConn, at 
 // peerConn is an authenticated connection.
 type peerConn struct {
 	net.Conn
+	plain  net.Conn // below TLS, if this host has dialled
 	node   string
 	access Access            // of a client, which has no node
 	cert   *x509.Certificate // that the node showed

@@ -2,8 +2,10 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"os"
 	"sync"
 	"time"
 )
@@ -45,11 +47,35 @@ func (l *RaftLayer) Addr() net.Addr { return nodeAddr(l.port.cfg.Identity.node) 
 func (l *RaftLayer) Dial(node string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	c, err := l.port.dial(ctx, node, ProtoRaft)
+	c, err := l.port.dialOrInherit(ctx, node, ProtoRaft)
 	if err != nil {
 		return nil, fmt.Errorf("raft: %w", err)
 	}
-	return c, nil
+	return &raftConn{peerConn: c.(*peerConn), recheck: timeout}, nil
+}
+
+// raftConn waits beyond raft's deadline for the answer of a slow host, since raft closes a connection that times out.
+type raftConn struct {
+	*peerConn
+	recheck time.Duration
+	sent    time.Time
+}
+
+func (c *raftConn) Write(b []byte) (int, error) {
+	c.sent = time.Now()
+	return c.peerConn.Write(b)
+}
+
+func (c *raftConn) Read(b []byte) (int, error) {
+	for {
+		n, err := c.peerConn.Read(b)
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || stalled(c.plain) || time.Since(c.sent) >= lateLimit {
+			return n, err
+		}
+		if err := c.SetReadDeadline(time.Now().Add(c.recheck)); err != nil {
+			return 0, err
+		}
+	}
 }
 
 type nodeAddr string

@@ -29,3 +29,21 @@ func setTimeouts(c net.Conn) {
 		})
 	}
 }
+
+// stalled reports whether the other host has failed to acknowledge what was sent on a plain connection. A kernel
+// acknowledges at once, however busy its host is: so that host is off, or the network loses packets.
+func stalled(c net.Conn) bool {
+	t, ok := c.(*net.TCPConn)
+	if !ok {
+		other, ok := c.(interface{ Stalled() bool })
+		return !ok || other.Stalled()
+	}
+	repeats := true // also if the kernel does not tell
+	if raw, err := t.SyscallConn(); err == nil {
+		raw.Control(func(fd uintptr) {
+			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+			repeats = err != nil || info.Retransmits > 0 || info.Probes > 0
+		})
+	}
+	return repeats
+}

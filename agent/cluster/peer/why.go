@@ -96,7 +96,7 @@ func (p *Port) serveWhy(c *tls.Conn, at *slot) error {
 // Why asks node why it refuses this host. The caller has to check that the CA signed the answer.
 func (p *Port) Why(ctx context.Context, node string) (v Verdict, err error) {
 	asked := p.refusing.Load()
-	c, err := p.dial(ctx, node, ProtoWhy)
+	c, err := p.dialOrInherit(ctx, node, ProtoWhy)
 	if err != nil {
 		return v, err
 	}

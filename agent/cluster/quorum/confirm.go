@@ -61,15 +61,20 @@ func (q *Quorum) Confirm(ctx context.Context, ask func(ctx context.Context, node
 	}
 	answers := make(chan answer, len(others)) // buffered: nobody reads the late ones
 	if have < need {
-		asking, callOff := context.WithCancelCause(context.WithoutCancel(ctx))
+		// With a deadline, a call that is called off keeps its connection to a slow voter.
+		limited, release := context.WithTimeout(context.WithoutCancel(ctx), q.times.rpc+q.times.detect)
+		asking, cancel := context.WithCancelCause(limited)
+		callOff := func(cause error) {
+			cancel(cause)
+			release()
+		}
 		var calls sync.WaitGroup
 		defer func() {
 			if have < need {
 				callOff(context.Cause(ctx))
 				return
 			}
-			// A call that is called off loses its connection, and the next one needs a TLS handshake. So the
-			// slower voters get a moment to answer, though nobody waits for them.
+			// The slower voters get a moment to answer, though nobody waits for them: ask may learn from them.
 			late := time.AfterFunc(q.times.heartbeat, func() { callOff(nil) })
 			q.spawn(func() { calls.Wait(); late.Stop(); callOff(nil) })
 		}()

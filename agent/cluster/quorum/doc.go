@@ -17,6 +17,7 @@
 //	room.go                          what it reserves for a full disk
 //	transport.go, timing.go, election.go,
 //	heartbeats.go, transfer.go       raft's calls and clocks
+//	callers.go                       who may call raft
 //	quorum.go, run.go                Open, Run, and the methods
 //	confirm.go                       the proof for S2 and S3
 //	pledge.go                        what a voter has to know for S10

@@ -73,7 +73,9 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 		return errAbstains
 	}
 	if isHeartbeat(args) {
+		late := time.AfterFunc(t.times.rpc, func() { t.heartbeats.note(id, false) }) // the call goes on for a slow voter
 		err := t.NetworkTransport.AppendEntries(id, target, args, resp)
+		late.Stop()
 		t.heartbeats.note(id, err == nil)
 		return err
 	}

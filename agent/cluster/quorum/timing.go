@@ -17,7 +17,7 @@ type timings struct {
 	commit       time.Duration // an idle leader compares logs every commit to 2×commit
 	hold         time.Duration // another node's question before an election counts as pending for this time
 	retry        time.Duration // a node that was refused asks again after this time
-	rpc          time.Duration // limit of one call between voters, dialling included
+	rpc          time.Duration // limit of a dial, and of a call whose connection has stalled
 	transferRest time.Duration // see transferRest; 0 = every voter may be asked at any time, even an absent one
 }
 

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -26,6 +27,8 @@ type transport struct {
 	gate       *gate
 	raft       atomic.Pointer[raft.Raft] // nil until raft has started
 	offered    atomic.Uint64             // the last entry of the newest snapshot that an arbiter has sent
+	held       sync.Map                  // by node, its connection that waits in admit
+	asking     sync.Map                  // by server, a channel that is full while it is asked for a vote
 	calls      chan raft.RPC
 	closed     chan struct{}
 	once       sync.Once
@@ -38,7 +41,7 @@ func newTransport(node string, stream raft.StreamLayer, times timings, gate *gat
 		node: node, stream: owned, times: times, gate: gate, began: time.Now(), election: newElection(node, times.hold),
 		calls: make(chan raft.RPC), closed: make(chan struct{}),
 	}
-	owned.mayCall = t.mayCall
+	owned.admit = t.admit
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: owned, MaxPool: poolSize, Timeout: times.rpc, Logger: log,
 		// Pipelining would cost a connection and two goroutines for each voter, for an entry or two
@@ -79,7 +82,7 @@ func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 			}
 		}
 		var answer raft.RequestPreVoteResponse
-		err := t.again(func() error { return t.NetworkTransport.RequestPreVote(id, target, args, &answer) })
+		err := t.ask(id, func() error { return t.NetworkTransport.RequestPreVote(id, target, args, &answer) })
 		answer.Granted = t.election.answered(id, err == nil && answer.Granted)
 		*resp = answer
 		if err != nil || answer.Granted || answer.Term > args.Term || time.Since(start) > t.times.detect || !t.standing(args.Term) {
@@ -162,7 +165,37 @@ func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, arg
 	if t.gate.abstains.Load() {
 		return errAbstains
 	}
-	return t.again(func() error { return t.NetworkTransport.RequestVote(id, target, args, resp) })
+	return t.ask(id, func() error { return t.NetworkTransport.RequestVote(id, target, args, resp) })
+}
+
+// ask makes one call for a vote at a time. Raft begins an election without waiting for the answers of the last one,
+// and each would take another connection to a slow voter.
+func (t *transport) ask(id raft.ServerID, call func() error) error {
+	entry, _ := t.asking.LoadOrStore(id, make(chan struct{}, 1))
+	busy := entry.(chan struct{})
+	select {
+	case busy <- struct{}{}:
+		defer func() { <-busy }()
+		return t.again(call)
+	case <-time.After(t.times.rpc):
+		return fmt.Errorf("%s has not answered the last question yet", id)
+	case <-t.closed:
+		return raft.ErrTransportShutdown
+	}
+}
+
+// TimeoutNow does not wait for a late answer, since raft takes no entry until it returns.
+func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+	var answer raft.TimeoutNowResponse
+	done := make(chan error, 1)
+	go func() { done <- t.NetworkTransport.TimeoutNow(id, target, args, &answer) }() // Close ends it
+	select {
+	case err := <-done:
+		*resp = answer
+		return err
+	case <-time.After(t.times.rpc):
+		return fmt.Errorf("%s has not answered within %v", id, t.times.rpc)
+	}
 }
 
 // again repeats a call that failed quickly, as often as there may be stale connections.
@@ -188,43 +221,13 @@ func (t *transport) Close() error {
 	return err
 }
 
-// Raft accepts any caller that has a higher raft term, and takes the log from it. So only voters
-// may call it: another member could depose every arbiter, and make this node accept any entry.
-
-// anyMemberAfter is the number of detection times without a leader after which a node lets other
-// members call as well: the voters may have changed while it was away.
-const anyMemberAfter = 10
-
-// mayCall reports whether the node at the other end of a connection may call raft here.
-func (t *transport) mayCall(conn net.Conn) bool {
-	from, ok := conn.(interface{ Peer() string })
-	r := t.raft.Load()
-	if t.gate.unproven.Load() {
-		return false // a voter tries again
-	}
-	if !ok || r == nil {
-		return !ok // raft has not started and could not answer: a voter tries again
-	}
-	servers := r.GetConfiguration().Configuration().Servers
-	for _, s := range servers {
-		if string(s.ID) == from.Peer() && s.Suffrage == raft.Voter {
-			return true
-		}
-	}
-	heard := r.LastContact()
-	if heard.Before(t.began) {
-		heard = t.began
-	}
-	return len(servers) == 0 || r.State() != raft.Leader && time.Since(heard) > anyMemberAfter*t.times.detect
-}
-
 // ownedStream keeps a list of its open connections.
 type ownedStream struct {
 	raft.StreamLayer
-	mayCall func(net.Conn) bool
-	mu      sync.Mutex
-	conns   map[*ownedConn]struct{}
-	closed  bool
+	admit  func(net.Conn) bool
+	mu     sync.Mutex
+	conns  map[*ownedConn]struct{}
+	closed bool
 }
 
 type ownedConn struct {
@@ -256,13 +259,11 @@ func (s *ownedStream) own(conn net.Conn, err error) (net.Conn, error) {
 }
 
 func (s *ownedStream) Accept() (net.Conn, error) {
-	for {
-		conn, err := s.StreamLayer.Accept()
-		if err != nil || s.mayCall(conn) {
-			return s.own(conn, err)
-		}
-		_ = conn.Close()
+	conn, err := s.StreamLayer.Accept()
+	if err != nil {
+		return nil, err
 	}
+	return s.own(acceptedConn{conn, sync.OnceValue(func() bool { return s.admit(conn) })}, nil)
 }
 
 func (s *ownedStream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
