@@ -315,6 +315,9 @@ func (w *World) NetOf(h *Host) *agent.Net {
 				return nil, errors.New("no route to host")
 			}
 			c, err := w.Net.Dialer(h.IP)(ctx, network, addr)
+			if err == nil && peer.WantsSmallPackets(ctx) {
+				memnet.UseSmallPackets(c)
+			}
 			h.Set(func() {
 				if err == nil && h.Wrap != nil {
 					c = h.Wrap(c)

@@ -70,7 +70,7 @@ func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, 
 	if p.Shunned(node) {
 		return nil, connectError(node, errShunned)
 	}
-	c, done, err := p.connect(ctx, route{node: node, proto: proto, addr: addr})
+	c, done, err := p.connect(ctx, route{node: node, proto: proto, addr: addr, small: WantsSmallPackets(ctx)})
 	if err != nil {
 		return nil, connectError(node, err)
 	}
@@ -218,7 +218,7 @@ func (p *Port) Do(node string, req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, fmt.Errorf("call %s: %w", node, err)
 	}
-	if req.Context().Value(patientKey{}) != nil {
+	if req.Context().Value(patientKey{}) != nil || WantsSmallPackets(req.Context()) {
 		t = t.Clone()
 		t.ResponseHeaderTimeout = 0
 		t.DisableKeepAlives = true

@@ -31,6 +31,7 @@ const (
 type route struct {
 	node, proto string
 	addr        string // "" = any
+	small       bool   // see InSmallPackets
 }
 
 // handshake is one that this host has begun.

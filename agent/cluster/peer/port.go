@@ -96,7 +96,7 @@ func Listen(cfg PortConfig) (*Port, error) {
 		return nil, errors.New("open the peer port: identity, log and resolve are needed")
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = (&net.Dialer{}).DialContext
+		cfg.Dial = dialTCP
 	}
 	if cfg.Handler == nil {
 		cfg.Handler = http.NotFoundHandler()

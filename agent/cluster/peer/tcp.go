@@ -1,7 +1,9 @@
 package peer
 
 import (
+	"context"
 	"net"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -46,4 +48,34 @@ func stalled(c net.Conn) bool {
 		})
 	}
 	return repeats
+}
+
+// smallSegment fits every IPv4 path.
+const smallSegment = 536
+
+type smallPacketsKey struct{}
+
+// InSmallPackets returns a context whose calls each take a new connection, on which both sides send only small packets. Such
+// a call succeeds on a path that loses large ones.
+func InSmallPackets(ctx context.Context) context.Context {
+	return context.WithValue(ctx, smallPacketsKey{}, true)
+}
+
+// WantsSmallPackets tells PortConfig.Dial that it dials for [InSmallPackets].
+func WantsSmallPackets(ctx context.Context) bool { return ctx.Value(smallPacketsKey{}) != nil }
+
+// dialTCP is the default of PortConfig.Dial.
+func dialTCP(ctx context.Context, network, addr string) (net.Conn, error) {
+	var d net.Dialer
+	if WantsSmallPackets(ctx) {
+		d.Control = func(_, _ string, raw syscall.RawConn) (err error) {
+			// Before the connection is made, so that the other side is told.
+			set := func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, smallSegment) }
+			if failed := raw.Control(set); failed != nil {
+				return failed
+			}
+			return err
+		}
+	}
+	return d.DialContext(ctx, network, addr)
 }
