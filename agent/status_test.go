@@ -133,8 +133,21 @@ func TestWholeDoctor(t *testing.T) {
 			return out
 		}
 		for check, f := range look() {
-			if f.Result != api.FindingOK {
+			want := api.FindingOK
+			if check == "machine-id" || check == "lease" { // these hosts have none, and the master is new
+				want = api.FindingUnknown
+			}
+			if f.Result != want {
 				t.Errorf("all is well, and %s is %+v", check, f)
+			}
+		}
+		notCompared := func() {
+			t.Helper()
+			found := look()
+			for _, check := range []string{"MTU", "clocks", "versions"} {
+				if f := found[check]; f.Result != api.FindingUnknown || !strings.Contains(f.What, "v3") || f.Do == "" {
+					t.Errorf("%s without an answer of v3: %+v", check, f)
+				}
 			}
 		}
 		// A host that is cut off, before gossip has lost it.
@@ -142,10 +155,12 @@ func TestWholeDoctor(t *testing.T) {
 		if f := look()["ports"]; f.Result != api.FindingWrong || !strings.Contains(f.What, "v3 does not answer") || f.Do == "" {
 			t.Errorf("%+v", f)
 		}
+		notCompared()
 		time.Sleep(time.Minute) // until gossip has lost it
 		if f := look()["ports"]; f.Result != api.FindingOK || !strings.Contains(f.What, "n2 reached this host") {
 			t.Errorf("a lost member is asked: %+v", f)
 		}
+		notCompared()
 	})
 }
 

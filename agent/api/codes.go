@@ -26,6 +26,9 @@ const (
 // CaseFirewall marks a problem with hosts that are on, and whose ports are blocked.
 const CaseFirewall Case = "firewall"
 
+// CaseAccepting is a [CodeBoardSilent] with a host that is on, and accepts connections.
+const CaseAccepting Case = "accepting"
+
 // CaseFull is a [CodeNoFailoverDisk] or [CodeNoQuorumDisk] with voters whose disks are full, and have not failed.
 const CaseFull Case = "full"
 

@@ -35,6 +35,7 @@ const (
 	unexplained silence = iota
 	filtered            // it is on, and packets to relevo's ports get lost
 	refusing            // it is on, and refuses connections: its agent is stopped, or a firewall rejects them
+	accepting           // it is on, and takes connections: its agent hangs or is overloaded, or large packets get lost
 )
 
 // explainSilence judges the results of connecting to relevo's ports of a host, and to others.
@@ -49,7 +50,7 @@ func explainSilence(relevo, others []error) silence {
 	case slices.ContainsFunc(relevo, refused):
 		return refusing
 	}
-	return unexplained
+	return accepting
 }
 
 // knocks holds what connecting to the silent members has shown.
@@ -166,6 +167,7 @@ func areOn(nodes []string) string {
 
 // advise replaces the advice to switch on hosts that are on.
 func (k knocks) advise(problems problemList) {
+	k.adviseAccepting(problems)
 	f, ok := k.finding()
 	if !ok {
 		return
@@ -203,6 +205,24 @@ func (k knocks) advise(problems problemList) {
 		p.Do = advice
 		if len(rest) > 0 {
 			p.Do += ". Check the power and the network of " + strings.Join(rest, " and ")
+		}
+	}
+}
+
+// adviseAccepting leads to the cause where a host takes connections, and does not answer.
+func (k knocks) adviseAccepting(problems problemList) {
+	for i := range problems {
+		p := &problems[i]
+		if k.silence[p.Values.Node] != accepting || p.Case == api.CaseNeeded {
+			continue
+		}
+		advice := p.Values.Node + " is on, and accepts connections: `relevo doctor` tells whether the network loses large packets (MTU)"
+		switch p.Code {
+		case api.CodeBoardSilent:
+			p.Case = api.CaseAccepting
+			p.Do = advice + ". If not, `journalctl -u relevo` and `top` there tell whether its agent hangs, or it is overloaded"
+		case api.CodeBoardLost, api.CodeMasterSilent:
+			p.Do = advice + ". Otherwise " + p.Do // it may be frozen for good
 		}
 	}
 }

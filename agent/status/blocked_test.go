@@ -17,7 +17,7 @@ func TestExplainSilence(t *testing.T) {
 	}{
 		"off":                          {[]error{dropped, dropped}, []error{dropped, dropped}, unexplained},
 		"off, and ARP has given up":    {[]error{prohibited, prohibited}, []error{prohibited, prohibited}, unexplained},
-		"frozen":                       {[]error{nil, nil}, []error{nil, refused}, unexplained},
+		"frozen":                       {[]error{nil, nil}, []error{nil, refused}, accepting},
 		"ufw on a Node":                {[]error{dropped, dropped}, []error{dropped, nil}, filtered},
 		"firewalld without Kubernetes": {[]error{prohibited, prohibited}, []error{refused, refused}, filtered},
 		"only gossip is blocked":       {[]error{nil, dropped}, []error{dropped, dropped}, filtered},

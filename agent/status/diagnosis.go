@@ -99,7 +99,6 @@ func (in observations) controlPlaneFindings(s api.Status, own controlplane.Facts
 	if in.candidate == nil {
 		return nil
 	}
-	const check = "control plane"
 	all := in.answers[s.Node].Findings
 	for _, f := range all {
 		isUnreadyForIt := func(st api.Standby) bool { return st.Node == s.Node && !st.Ready && st.Why == readiness.Sentence(f) }
@@ -110,10 +109,10 @@ func (in observations) controlPlaneFindings(s api.Status, own controlplane.Facts
 		if f.Blocks {
 			result = api.FindingWrong
 		}
-		out = append(out, api.Finding{Check: check, Result: result, What: f.What, Do: cmp.Or(f.Do, readiness.SeeJournal)})
+		out = append(out, api.Finding{Check: ControlPlaneCheck, Result: result, What: f.What, Do: cmp.Or(f.Do, readiness.SeeJournal)})
 	}
 	if len(all) == 0 && own.Kind != "" { // else the agent has not looked yet
-		out = append(out, api.Finding{Check: check, Result: api.FindingOK, What: strings.TrimPrefix(own.Version()+"; ", "; ") + "its programs and settings are right"})
+		out = append(out, api.Finding{Check: ControlPlaneCheck, Result: api.FindingOK, What: strings.TrimPrefix(own.Version()+"; ", "; ") + "its programs and settings are right"})
 	}
 	return out
 }

@@ -46,6 +46,8 @@ func judgeLease(ttl, worst, over time.Duration) api.Finding {
 		f.Result = api.FindingWarning
 		f.Do = advice + ", or use a cable and a faster card: a master that cannot renew its lease stops"
 	case over < leaseWatched:
+		f.Result = api.FindingUnknown
+		f.Do = "run `relevo doctor` here again then"
 		f.What += fmt.Sprintf("; which one this network carries is known in %.0f min, after an hour as the master", math.Ceil((leaseWatched - over).Minutes()))
 	case least < ttl:
 		f.What += fmt.Sprintf("; %s would do on this network, and a lost master would be replaced %s sooner", config.Short(least), config.Short(ttl-least))

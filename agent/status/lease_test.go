@@ -33,7 +33,7 @@ func TestJudgeLease(t *testing.T) {
 	if f := judgeLease(3*s, 0, 0); f.Result != api.FindingWarning || !strings.Contains(f.What, "renegotiates") {
 		t.Errorf("a short lease on a standby: %+v", f)
 	}
-	if f := judgeLease(6*s, 5*s, 90*s); f.Result != api.FindingOK || !strings.Contains(f.What, "is known in 59 min") {
+	if f := judgeLease(6*s, 5*s, 90*s); f.Result != api.FindingUnknown || !strings.Contains(f.What, "is known in 59 min") {
 		t.Errorf("a new master: %+v", f)
 	}
 }

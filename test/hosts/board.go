@@ -210,7 +210,7 @@ func (b *Board) Isolate(ctx context.Context) error {
 	return b.lab.setRules(ctx, func(rules []rule) []rule {
 		rules = slices.Clone(rules)
 		for _, h := range b.lab.hosts {
-			rules = append(rules, rule{b.Name, h.Name, 100}, rule{h.Name, b.Name, 100})
+			rules = append(rules, rule{from: b.Name, to: h.Name, percent: 100}, rule{from: h.Name, to: b.Name, percent: 100})
 		}
 		return rules
 	})

@@ -142,6 +142,7 @@ ip -n $1 route replace default via $4`
 type rule struct {
 	from, to string
 	percent  int
+	over     int // only packets of more bytes; 0 = all
 }
 
 // Partition splits the network: hosts reach only their own group, and hosts in no group reach
@@ -156,7 +157,7 @@ func (l *Lab) Partition(ctx context.Context, groups ...[]*Host) error {
 			}
 			for _, from := range a {
 				for _, to := range b {
-					rules = append(rules, rule{from.Name, to.Name, 100})
+					rules = append(rules, rule{from: from.Name, to: to.Name, percent: 100})
 				}
 			}
 		}
@@ -176,7 +177,23 @@ func (l *Lab) Loss(ctx context.Context, from, to *Host, percent int) error {
 	return l.setRules(ctx, func(rules []rule) []rule {
 		rules = slices.DeleteFunc(slices.Clone(rules), func(r rule) bool { return r.from == from.Name && r.to == to.Name })
 		if percent > 0 {
-			rules = append(rules, rule{from.Name, to.Name, percent})
+			rules = append(rules, rule{from: from.Name, to: to.Name, percent: percent})
+		}
+		return rules
+	})
+}
+
+// DropLarge drops the packets of more than size bytes between a host and others, in both directions. Other rules stay.
+func (l *Lab) DropLarge(ctx context.Context, size int, h *Host, others ...*Host) error {
+	for _, end := range append([]*Host{h}, others...) {
+		// Otherwise the bridge sees many small segments as one packet.
+		if _, err := l.sh(ctx, "ip -n $1 link set eth0 gso_max_segs 1", end.Name); err != nil {
+			return fmt.Errorf("switch the segmentation offload of %s off: %w", end.Name, err)
+		}
+	}
+	return l.setRules(ctx, func(rules []rule) []rule {
+		for _, o := range others {
+			rules = slices.Concat(rules, []rule{{h.Name, o.Name, 100, size}, {o.Name, h.Name, 100, size}})
 		}
 		return rules
 	})
@@ -214,8 +231,14 @@ func (l *Lab) setRules(ctx context.Context, change func([]rule) []rule) error {
 		if r.percent < 100 {
 			share = fmt.Sprintf("numgen random mod 100 < %d ", r.percent)
 		}
+		if r.over > 0 {
+			share += fmt.Sprintf("meta length > %d ", r.over)
+		}
 		fmt.Fprintf(&nft, "add rule bridge rlv cut iifname \"%s\" oifname \"%s\" %sdrop\n", r.from, r.to, share)
 		fmt.Fprintf(&say, " %s>%s %d%%", r.from, r.to, r.percent)
+		if r.over > 0 {
+			fmt.Fprintf(&say, " over %d bytes", r.over)
+		}
 	}
 	c := l.command(ctx, "ip", "netns", "exec", bridgeNetns, "nft", "-f", "-")
 	c.Stdin = strings.NewReader(nft.String())

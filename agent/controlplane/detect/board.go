@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/health"
 )
 
 // Board checks what can be checked on a board without asking anybody; candidate tells that it may run the
@@ -22,6 +23,8 @@ func Board(root string, candidate bool) []api.Finding {
 		f := api.Finding{Check: "board", Result: api.FindingOK, What: "large enough for a control plane"}
 		if why := h.voteOnly(runtime.GOARCH); why != "" {
 			f = api.Finding{Check: "board", Result: api.FindingWrong, What: why, Do: "remove `candidate:` from its configuration: it can still vote"}
+		} else if _, err := health.MemoryTotal(root); err != nil {
+			f = api.Finding{Check: "board", Result: api.FindingUnknown, What: "its memory cannot be seen: " + err.Error(), Do: "`free -m` shows it: a control plane needs 1 GB"}
 		}
 		out = append(out, f, h.memoryCgroup())
 	}

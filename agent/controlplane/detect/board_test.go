@@ -42,6 +42,7 @@ func TestBoard(t *testing.T) {
 			"proc/swaps": "Filename Type Size Used Priority\n/var/swap file 102396 0 -2\n"}, true, map[string]string{"board": "ok", "memory cgroup": "wrong", "swap": "warning"}},
 		"cgroup v2": {map[string]string{"sys/fs/cgroup/cgroup.controllers": "cpuset memory pids\n", "proc/swaps": "Filename Type Size Used Priority\n/dev/zram0 partition 102396 0 100\n"}, true, map[string]string{"memory cgroup": "ok", "swap": "ok"}},
 		"cgroup v1": {map[string]string{"proc/cgroups": "memory\t3\t80\t1\n"}, true, map[string]string{"memory cgroup": "ok"}},
+		"no /proc":  {nil, true, map[string]string{"board": "unknown", "swap": "unknown"}},
 		"a Zero":    {map[string]string{"proc/meminfo": "MemTotal: 443080 kB\n"}, true, map[string]string{"board": "wrong", "memory cgroup": "unknown"}},
 	} {
 		all := Board(board(t, c.files), c.candidate)

@@ -12,8 +12,12 @@ import (
 // swap checks for swap that writes to a disk, and wears an SD card out, and for any swap beside a
 // kubelet, which does not start with it by default. k3s has a kubelet of its own, which does.
 func (h hostRoot) swap() api.Finding {
+	swaps := h.read("proc/swaps")
+	if len(swaps) == 0 { // it has a heading even without any swap
+		return api.Finding{Check: "swap", Result: api.FindingUnknown, What: "/proc/swaps cannot be read", Do: "`free -m` shows whether there is any"}
+	}
 	var on, wears []string
-	for line := range bytes.Lines(h.read("proc/swaps")) {
+	for line := range bytes.Lines(swaps) {
 		w := strings.Fields(string(line))
 		if len(w) < 5 || w[0] == "Filename" {
 			continue

@@ -46,3 +46,9 @@ func Examine(ctx context.Context, cfg *config.Config, m controlplane.UnitReader,
 	out = append(out, in.Copied(ctx, mirror.Read)...)
 	return facts.Version(), append(out, judgeMirroredCerts(mirror.Certificates(), master.Facts.Served, apiNamesOf(c, cfg.Advertise), cp.Kind, time.Now())...)
 }
+
+// KnowsMaster reports whether [Examine] has a master to compare a standby with.
+func KnowsMaster(cfg *config.Config) bool {
+	master, err := readMasterFacts(masterFactsPath(cfg.DataDir))
+	return err == nil && master.Node != ""
+}

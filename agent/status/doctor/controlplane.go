@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/url"
 	"os"
@@ -14,16 +15,15 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
 	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/health/storage"
 	"relevo.dev/relevo/systemd"
 )
-
-// controlPlaneCheck is the check of what this host needs to run the control plane.
-const controlPlaneCheck = "control plane"
 
 // checkControlPlane checks programs, versions, k3s's settings and certificates in the place of an agent
 // that does not tell it. Only the agent knows whether this host could take over.
@@ -32,25 +32,33 @@ func checkControlPlane(ctx context.Context, m *systemd.Manager, cfg *config.Conf
 	for _, u := range cfg.Candidate.ControlPlane.Units {
 		s, err := m.State(ctx, u)
 		if err != nil {
-			return []api.Finding{{Check: controlPlaneCheck, Result: api.FindingUnknown, What: err.Error(), Do: askSystemd}}
+			return []api.Finding{{Check: status.ControlPlaneCheck, Result: api.FindingUnknown, What: err.Error(), Do: askSystemd}}
 		}
 		active = active && !s.Down()
 	}
 	version, found := readiness.Examine(ctx, cfg, m, active)
+	return judgeControlPlane(version, found, active || readiness.KnowsMaster(cfg))
+}
+
+// judgeControlPlane turns obstacles into findings. compared is false on a standby that knows nothing of the master.
+func judgeControlPlane(version string, found []controlplane.Obstacle, compared bool) []api.Finding {
+	if len(found) == 0 && !compared {
+		return []api.Finding{status.NotCompared}
+	}
 	var out []api.Finding
 	for _, f := range found {
 		result := api.FindingWarning
 		if f.Blocks {
 			result = api.FindingWrong
 		}
-		out = append(out, api.Finding{Check: controlPlaneCheck, Result: result, What: f.What, Do: f.Do})
+		out = append(out, api.Finding{Check: status.ControlPlaneCheck, Result: result, What: f.What, Do: f.Do})
 	}
 	if len(out) == 0 {
 		what := "its programs and settings are right"
 		if version != "" {
 			what = version + "; " + what
 		}
-		out = append(out, api.Finding{Check: controlPlaneCheck, Result: api.FindingOK, What: what})
+		out = append(out, api.Finding{Check: status.ControlPlaneCheck, Result: api.FindingOK, What: what})
 	}
 	return out
 }
@@ -105,8 +113,11 @@ func checkSpace(datastore string) api.Finding {
 		}
 	}
 	need := uint64(256 << 20)
-	if st, err := os.Stat(datastore); err == nil {
+	st, err := os.Stat(datastore)
+	if err == nil {
 		need += 3 * uint64(st.Size())
+	} else if free >= need && !errors.Is(err, fs.ErrNotExist) {
+		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: "cannot read the size of the datastore: " + err.Error(), Do: "run `relevo doctor` as root"}
 	}
 	f.What = fmt.Sprintf("%d MB free in %s", free>>20, dir)
 	if free < need {
@@ -122,7 +133,10 @@ func checkSpace(datastore string) api.Finding {
 func checkCertificate(ctx context.Context, c config.API, vip string) api.Finding {
 	f := api.Finding{Check: "API certificate", Result: api.FindingOK}
 	u, err := url.Parse(c.URL)
-	if err != nil || u.Scheme != "https" {
+	if err != nil {
+		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: err.Error(), Do: "correct candidate.control_plane.api.url"}
+	}
+	if u.Scheme != "https" {
 		return api.Finding{Check: f.Check, Result: api.FindingOK, What: "the API is used without TLS"}
 	}
 	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} // the certificate is verified below

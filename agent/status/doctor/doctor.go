@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/vip"
+	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -56,7 +57,7 @@ func Examine(ctx context.Context, cfg *config.Config, c *api.Client) []api.Findi
 	for _, u := range cp.Units {
 		out = append(out, checkUnit(ctx, m, u))
 	}
-	if !slices.ContainsFunc(others, func(f api.Finding) bool { return f.Check == controlPlaneCheck }) { // the agent has not told it
+	if !slices.ContainsFunc(others, func(f api.Finding) bool { return f.Check == status.ControlPlaneCheck }) { // the agent has not told it
 		out = append(out, checkControlPlane(ctx, m, cfg)...)
 	}
 	if cp.Kind == config.KindK3s {

@@ -21,7 +21,9 @@ func judgeHandOver(patience time.Duration, err error, took time.Duration, known 
 	f := api.Finding{Check: "reboot of the master", Result: api.FindingOK}
 	switch {
 	case err != nil:
-		f.What = "logind does not delay a shutdown; systemd still waits up to 45 s for the hand-over when it stops relevo.service"
+		f.Result = api.FindingUnknown
+		f.What = "cannot check whether logind delays a shutdown: " + err.Error()
+		f.Do = "see `systemctl status systemd-logind`; without it, systemd still waits up to 45 s for the hand-over when it stops relevo.service"
 	case !known:
 		f.What = fmt.Sprintf("logind waits %v for a hand-over; none was measured yet", patience)
 	case took > patience:

@@ -266,11 +266,16 @@ func checkOwners(ctx context.Context, m *systemd.Manager, cfg *config.Config) []
 
 // checkUnitFiles looks for unit files that were changed by hand: an upgrade does not replace them.
 func checkUnitFiles(ctx context.Context, m *systemd.Manager) api.Finding {
+	return judgeUnitFiles(m.Show(ctx, host.Unit, "FragmentPath", "DropInPaths", "NeedDaemonReload"))
+}
+
+func judgeUnitFiles(p map[string]string, err error) api.Finding {
 	f := api.Finding{Check: "unit files", Result: api.FindingOK, What: "as installed by the package"}
-	p, err := m.Show(ctx, host.Unit, "FragmentPath", "DropInPaths", "NeedDaemonReload")
 	switch {
 	case err != nil:
 		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: err.Error(), Do: askSystemd}
+	case p["FragmentPath"] == "":
+		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: "systemd finds no file of relevo.service", Do: "install the package again"}
 	case p["NeedDaemonReload"] == "true" || p["NeedDaemonReload"] == "yes":
 		return api.Finding{
 			Check:  f.Check,

@@ -1,6 +1,7 @@
 package spread
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/kube"
@@ -106,5 +108,13 @@ func TestServiceIsNotAnnounced(t *testing.T) {
 	patch, err := json.Marshal(service{}.patch(true))
 	if err != nil || !strings.Contains(string(patch), preferSameNode) || strings.Contains(string(patch), `"relevo.dev/`) {
 		t.Errorf("the patch is %s (%v)", patch, err)
+	}
+}
+
+func TestFindingsWithoutAPI(t *testing.T) {
+	for _, s := range []State{{}, {workloads: []workload{{}}}} {
+		if found := s.findings(context.DeadlineExceeded); len(found) != 1 || found[0].Result != api.FindingUnknown {
+			t.Errorf("%+v", found)
+		}
 	}
 }

@@ -108,8 +108,10 @@ func (s State) findings(err error) (findings []api.Finding) {
 		findings = append(findings, api.Finding{Check: "ingress and DNS", Result: result, What: what, Do: do})
 	}
 	switch {
+	case err != nil && (!s.Chosen || len(s.workloads) == 0):
+		add(api.FindingUnknown, "cannot check where Traefik and CoreDNS run: "+err.Error(), "run `relevo doctor` again in a minute")
 	case len(s.workloads) == 0:
-	case err != nil && s.Chosen:
+	case err != nil:
 		add(api.FindingWarning, "Traefik and CoreDNS do not follow the candidates: "+err.Error(), "remove that cause; relevo tries again every minute")
 	case !s.Chosen && len(s.Exceptions()) < len(s.workloads):
 		add(api.FindingOK, "they would answer sooner after a failover with a pod on every candidate: `sudo relevo deploy k3s` shows the cost, and asks", "")
