@@ -52,25 +52,27 @@ func (t *transport) admit(c net.Conn) bool {
 		return true
 	}
 	// An older release opens one connection after the other, which would use up its places on the port.
-	if older, held := t.held.Swap(node, c); held {
-		_ = older.(net.Conn).Close()
+	replaced := make(chan struct{})
+	if older, held := t.held.Swap(node, replaced); held {
+		close(older.(chan struct{}))
 	}
+	defer t.held.CompareAndDelete(node, replaced)
 	for begin := time.Now(); time.Since(begin) < holdLimit; {
 		pause := t.times.detect
 		if t.gate.unproven.Load() { // that ends soon, and an election may be waiting for it
 			pause = t.times.retry
 		}
-		if !t.sleep(pause) {
-			break
-		}
-		if newest, _ := t.held.Load(node); newest != c {
+		select {
+		case <-time.After(pause):
+		case <-replaced:
+			return false
+		case <-t.closed:
 			return false
 		}
 		if t.mayCall(node) {
-			return t.held.CompareAndDelete(node, c)
+			return true
 		}
 	}
-	t.held.CompareAndDelete(node, c)
 	return false
 }
 

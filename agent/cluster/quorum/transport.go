@@ -27,7 +27,7 @@ type transport struct {
 	gate       *gate
 	raft       atomic.Pointer[raft.Raft] // nil until raft has started
 	offered    atomic.Uint64             // the last entry of the newest snapshot that an arbiter has sent
-	held       sync.Map                  // by node, its connection that waits in admit
+	held       sync.Map                  // by node, a channel that ends the wait of its connection in admit
 	asking     sync.Map                  // by server, a channel that is full while it is asked for a vote
 	calls      chan raft.RPC
 	closed     chan struct{}
