@@ -192,7 +192,7 @@ func (k knocks) advise(problems problemList) {
 		default:
 			continue
 		}
-		named := strings.Fields(strings.ReplaceAll(p.Values.Node, ",", " "))
+		named := namedIn(*p)
 		rest := slices.DeleteFunc(slices.Clone(named), func(node string) bool { return slices.Contains(on, node) })
 		if len(named) > 0 && len(rest) == len(named) {
 			continue
@@ -209,20 +209,31 @@ func (k knocks) advise(problems problemList) {
 	}
 }
 
-// adviseAccepting leads to the cause where a host takes connections, and does not answer.
+// adviseAccepting leads to the cause where hosts take connections, and do not answer.
 func (k knocks) adviseAccepting(problems problemList) {
 	for i := range problems {
 		p := &problems[i]
-		if k.silence[p.Values.Node] != accepting || p.Case == api.CaseNeeded {
+		named := namedIn(*p)
+		if p.Code == api.CodeWritesUnprotected {
+			named = strings.Fields(p.Why)
+		}
+		on := slices.DeleteFunc(k.membersThatAre(accepting), func(node string) bool { return !slices.Contains(named, node) })
+		if len(on) == 0 || p.Case == api.CaseNeeded {
 			continue
 		}
-		advice := p.Values.Node + " is on, and accepts connections: `relevo doctor` tells whether the network loses large packets (MTU)"
+		advice := areOn(on) + ", and connections are accepted: `relevo doctor` tells whether the network loses large packets (MTU)"
 		switch p.Code {
 		case api.CodeBoardSilent:
 			p.Case = api.CaseAccepting
 			p.Do = advice + ". If not, `journalctl -u relevo` and `top` there tell whether its agent hangs, or it is overloaded"
-		case api.CodeBoardLost, api.CodeMasterSilent:
-			p.Do = advice + ". Otherwise " + p.Do // it may be frozen for good
+		case api.CodeBoardLost, api.CodeMasterSilent, api.CodeVotersAway, api.CodeNoFailoverVoters, api.CodeNoFailoverSwitchOn,
+			api.CodeNoQuorum, api.CodeNoQuorumAlone, api.CodeWritesUnprotected:
+			p.Do = advice + ". Otherwise " + p.Do // a host may be frozen for good
 		}
 	}
+}
+
+// namedIn lists the hosts that a problem is about.
+func namedIn(p api.Problem) []string {
+	return strings.Fields(strings.ReplaceAll(p.Values.Node, ",", " "))
 }

@@ -54,3 +54,18 @@ func TestAdviceWithStoppedAgent(t *testing.T) {
 		t.Error(do)
 	}
 }
+
+// TestAdviceWithAcceptingHost: each advice to look at its power first says that it is on.
+func TestAdviceWithAcceptingHost(t *testing.T) {
+	var problems problemList
+	problems.critical(api.CodeNoFailoverSwitchOn, about{Node: "n2"}, "", "", "switch n2 on")
+	problems.critical(api.CodeNoQuorum, boards([]string{"n2", "n3"}), "", "", "switch n2 and n3 on")
+	problems.warn(api.CodeWritesUnprotected, about{}, "", "n2 did not confirm a write within 1s", "check the power")
+	problems.warn(api.CodeBoardLost, about{Node: "n3"}, "", "", "check its power")
+	knocks{silence: map[string]silence{"n2": accepting, "n3": unexplained}}.advise(problems)
+	for _, p := range problems {
+		if told := strings.HasPrefix(p.Do, "n2 is on") && strings.Contains(p.Do, "large packets"); told == (p.Values.Node == "n3") {
+			t.Errorf("%+v", p)
+		}
+	}
+}
