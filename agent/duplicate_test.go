@@ -90,7 +90,7 @@ func TestWholeSameMachineID(t *testing.T) {
 			}
 			return named, found
 		}
-		if named, found := told(); named != "" || !strings.HasPrefix(found, "ok ") {
+		if named, found := told(); named != "" || !strings.HasPrefix(found, "unknown ") { // they have none yet
 			t.Errorf("the status names %q, %s", named, found)
 		}
 		if err := os.MkdirAll(filepath.Join(w.Machine, "etc"), 0o755); err != nil {

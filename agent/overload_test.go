@@ -32,7 +32,7 @@ func bootSlowly(t *testing.T, h *whole.Host) {
 func TestWholeSlowVoter(t *testing.T) {
 	for _, ttl := range []time.Duration{3 * time.Second, 6 * time.Second} {
 		t.Run(ttl.String(), func(t *testing.T) {
-			whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+			whole.Run(t, "n1 n2 v3 m4 m5", func(t *testing.T, w *whole.World) {
 				for _, h := range w.Hosts {
 					h.Config.LeaseTTL = ttl
 				}
