@@ -82,12 +82,29 @@ func undecidedAsides(record *plan.Record) []plan.Aside {
 	return slices.DeleteFunc(slices.Clone(record.Asides), plan.Aside.Uncompared)
 }
 
-// asideError describes set-aside data that may have lost writes, with the commands that restore it or give it up.
-func asideError(record *plan.Record, aside plan.Aside) dataLossError {
-	return dataLossError{
-		why:    aside.Host + " is back, and has put aside data that may be newer than the copy which replaced it",
-		advice: RestoreCommand(record.Name, " --copy "+aside.Host+"/"+aside.Name) + " goes back to that, and " + acceptAdvice(record),
+// asideError describes set-aside data that may have lost writes, with the ways to restore it or give it up. A restore
+// is refused while the host with that data is away, so the advice is then to bring it back.
+func (c *Controller) asideError(record *plan.Record, aside plan.Aside) dataLossError {
+	const hasData = " has put aside data that may be newer than the copy which replaced it"
+	host := aside.Host
+	unusable := func(state, remedy string) dataLossError {
+		return dataLossError{
+			why:    host + hasData + ", and " + state,
+			advice: "to go back to that, first " + remedy + "; or " + acceptAdvice(record),
+		}
 	}
+	switch {
+	case diskFailed(c.Hosts, host):
+		return unusable("its disk has failed since", "repair the disk of "+host)
+	case c.Hosts.Alive(host):
+		return dataLossError{
+			why:    host + " is back, and" + hasData,
+			advice: RestoreCommand(record.Name, " --copy "+host+"/"+aside.Name) + " goes back to that, and " + acceptAdvice(record),
+		}
+	case c.Hosts.WasRemoved(host):
+		return unusable("was removed since", "let "+host+" join again (`relevo token create`)")
+	}
+	return unusable("does not answer", "switch "+host+" on, or start its agent")
 }
 
 func acceptAdvice(record *plan.Record) string {
@@ -102,7 +119,7 @@ func (c *Controller) lostWrites(record *plan.Record, state workerState) (problem
 		problems = append(problems, *problem)
 	}
 	for _, aside := range undecidedAsides(record) {
-		add(aside.Host, asideError(record, aside))
+		add(aside.Host, c.asideError(record, aside))
 	}
 	for _, stale := range record.Stale {
 		host := stale.Place.Host

@@ -37,6 +37,27 @@ func TestNoProblemHidesDataThatWasPutAside(t *testing.T) {
 	})
 }
 
+// No restore is advised that would be refused, and the loss can still be accepted.
+func TestHostWithDataPutAsideIsLostAgain(t *testing.T) {
+	for advice, lose := range map[string]func(*operator){
+		"switch n2 on":          func(o *operator) { o.set(o.machine("n2"), poweredOff) },
+		"let n2 join again":     func(o *operator) { o.set(o.machine("n2"), left) },
+		"repair the disk of n2": func(o *operator) { o.failDisk("n2") },
+	} {
+		scenario(t, func(o *operator) {
+			aside := o.putAside()
+			lose(o)
+			o.pass(5 * time.Minute)
+			o.refused("app restore notes --copy n2/"+aside, "no reachable host has the copy")
+			if p := o.problem(api.CodeAppData); !strings.Contains(p.Do, advice) || strings.Contains(p.Do, "restore") || strings.Contains(p.Why, "is back") {
+				o.violate("the status has %+v, and not %q", p, advice)
+			}
+			o.types("app copy notes --accept-loss")
+			o.runs(1, "n3")
+		})
+	}
+}
+
 func TestHostReturnsWithoutItsDataDisk(t *testing.T) {
 	for _, repairs := range []bool{true, false} {
 		scenario(t, func(o *operator) {
