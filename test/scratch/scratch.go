@@ -4,6 +4,7 @@ package scratch
 import (
 	"bytes"
 	"flag"
+	"iter"
 	"log"
 	"os"
 	"runtime/debug"
@@ -31,9 +32,18 @@ func below(t testing.TB, parent string) string {
 	return dir
 }
 
-// Seeds returns how many seeds a random test tries: $SEEDS, or else usual.
-func Seeds(usual uint64) uint64 {
-	if n, err := strconv.ParseUint(os.Getenv("SEEDS"), 10, 64); err == nil {
+// Seeds returns the seeds that a random test tries: $SEEDS of them, or else usual, from $SEED or 0 on.
+func Seeds(usual uint64) iter.Seq[uint64] {
+	first := number("SEED", 0)
+	end := first + number("SEEDS", usual)
+	return func(yield func(uint64) bool) {
+		for seed := first; seed < end && yield(seed); seed++ {
+		}
+	}
+}
+
+func number(variable string, usual uint64) uint64 {
+	if n, err := strconv.ParseUint(os.Getenv(variable), 10, 64); err == nil {
 		return n
 	}
 	return usual

@@ -2,8 +2,10 @@ package simulation
 
 import (
 	"fmt"
+	"iter"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -293,8 +295,13 @@ func TestPowerCutsFindFaults(t *testing.T) {
 }
 
 // TestVolumeSequences is [TestSequences] for a protected namespace.
-func TestVolumeSequences(t *testing.T) {
-	for seed := range scratch.Seeds(12) {
+func TestVolumeSequences(t *testing.T) { playVolumeSequences(t, scratch.Seeds(10)) }
+
+// TestFoundVolumeSeeds: in these a host is lost again after it has put data aside.
+func TestFoundVolumeSeeds(t *testing.T) { playVolumeSequences(t, slices.Values([]uint64{1021, 1048})) }
+
+func playVolumeSequences(t *testing.T, seeds iter.Seq[uint64]) {
+	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			violation := simulate(t, seed, "", func(o *operator) {

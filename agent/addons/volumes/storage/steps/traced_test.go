@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -245,7 +246,7 @@ func TestJournalledDataIsReadInFull(t *testing.T) {
 func TestTracedCopiesUnderWrites(t *testing.T) {
 	p := newTracedPair(t, 4096, "rw")
 	pod := p.startPod("bank")
-	for range 3 * scratch.Seeds(2) {
+	for range 3 * len(slices.Collect(scratch.Seeds(2))) {
 		c := p.mustCopy(pod)
 		_, err := checkBank(t, p.second.Root+"/a/data.new")
 		if damaged := p.verify(); err != nil || damaged != "" || !c.Traced {
