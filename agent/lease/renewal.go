@@ -2,6 +2,8 @@ package lease
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 )
 
@@ -108,7 +110,7 @@ func (a *Arbiter) ackFor(now Time, r Renewal) Ack {
 // refuseAll rejects the renewals that wait for a quorum.
 func (a *Arbiter) refuseAll(why string) []Action {
 	var out []Action
-	for id := range a.pending {
+	for _, id := range slices.Sorted(maps.Keys(a.pending)) { // The same events must give the same actions.
 		out = append(out, Refuse{id, why})
 	}
 	return out
