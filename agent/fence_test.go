@@ -17,15 +17,19 @@ import (
 // fenced is founded with a fence device.
 func fenced(t *testing.T, device func(w *whole.World, ctx context.Context, o mastership.FenceOrder) error, f func(t *testing.T, w *whole.World)) {
 	whole.Run(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
-		w.Fence = func(ctx context.Context, o mastership.FenceOrder) error { return device(w, ctx, o) }
-		for _, h := range w.Hosts {
-			h.Config.Fence = config.Fence{Command: []string{"/bin/false"}, Timeout: 10 * time.Second}
-		}
-		w.Hosts[0].Adopt(100)
-		w.Start()
-		w.Steady("n1", 1)
+		foundWithFence(w, func(ctx context.Context, o mastership.FenceOrder) error { return device(w, ctx, o) })
 		f(t, w)
 	})
+}
+
+func foundWithFence(w *whole.World, device func(context.Context, mastership.FenceOrder) error) {
+	w.Fence = device
+	for _, h := range w.Hosts {
+		h.Config.Fence = config.Fence{Command: []string{"/bin/false"}, Timeout: 10 * time.Second}
+	}
+	w.Hosts[0].Adopt(100)
+	w.Start()
+	w.Steady("n1", 1)
 }
 
 // TestWholeFenceDevice: when the device confirms that the master is off, a standby takes over before the

@@ -29,6 +29,17 @@ func TestOldImageNegativeControls(t *testing.T) {
 	}
 }
 
+// TestFencedMasterNegativeControl: without the comparison, the fenced master serves what was on its disk.
+func TestFencedMasterNegativeControl(t *testing.T) {
+	readiness.SwitchOff("comparison")
+	defer readiness.SwitchOff("")
+	fenceAfterOneWayLink(t, whole.RunSerial, func(lost []uint64) {
+		if len(lost) == 0 {
+			t.Error("nothing is lost")
+		}
+	})
+}
+
 // TestSilentLossNegativeControls: without each protection, a loss is silent or its data may be pruned.
 func TestSilentLossNegativeControls(t *testing.T) {
 	for _, off := range []string{"report", "pin"} {
