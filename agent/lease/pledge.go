@@ -51,6 +51,10 @@ func (a *Arbiter) Pledge(now Time, from string, c Claim, ttl time.Duration) erro
 	switch {
 	case !f.names(from, c.Term) || c.Machine != f.Machine:
 		return fmt.Errorf("%s does not hold term %d: %v", from, c.Term, f)
+	case a.fence.pendingID != 0:
+		// With the holder's own pledge this one is a majority of three. The holder would give up the standbys that it
+		// has missed, and answer writes that only it has, just before its power is cut.
+		return fmt.Errorf("%s is being switched off by the fence", from)
 	case !f.HasPledges() || ttl > f.Tenure.TTL:
 		return fmt.Errorf("the voters have not recorded that they can extend a lease of %v", ttl)
 	}

@@ -27,3 +27,22 @@ func TestUnclearedHolderIsNotSilent(t *testing.T) {
 		t.Error("the term does not end although the holder has stopped asking")
 	}
 }
+
+func TestNoPledgeWhileTheFenceIsAtWork(t *testing.T) {
+	const start = time.Minute
+	tm := Timings{6 * time.Second}
+	a := NewArbiter("n3", tm, Policy{Fence: true, MaxFailovers: Unlimited})
+	a.Step(start, Fact{Term: 1, Holder: "n1", Machine: 1, TTL: tm.TTL, ServedTerm: 1, InSync: []string{"n1", "n2"}, Voters: 3,
+		Tenure: Tenure{Level, 1, tm.TTL}})
+	a.Step(start, Led{})
+
+	now := start + tm.TTL - tm.StopBefore()
+	order := a.Step(now, Reported{CandidateReport{Node: "n2", Ready: true}})[0].(Fence)
+	if a.Pledge(now, "n1", Claim{1, 1}, tm.TTL) == nil {
+		t.Error("the arbiter extends the lease of the host that it has switched off")
+	}
+	a.Step(now, FenceFailed{ID: order.ID})
+	if err := a.Pledge(now, "n1", Claim{1, 1}, tm.TTL); err != nil {
+		t.Errorf("after the device has failed: %v", err)
+	}
+}
