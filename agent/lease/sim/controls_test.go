@@ -13,7 +13,39 @@ import (
 // longer, and logs the seed to put here.
 var luckySeeds = map[string]uint64{"the end of ExecCondition": 511, "unreachable arbiter": 683}
 
-func firstSeed(control string) uint64 { return max(1, luckySeeds[control]) }
+func firstSeed(control string) uint64 { return max(*first, luckySeeds[control]) }
+
+// mustFind returns a seed with which a control is noticed.
+func mustFind(t *testing.T, control string, count uint64, notices func(seed uint64) bool) uint64 {
+	t.Helper()
+	from := firstSeed(control)
+	found := search(from, func(seed uint64) bool { return seed < from+count }, notices)
+	if found == 0 {
+		t.Fatalf("%d schedules did not notice that the protection was off", count)
+	}
+	t.Logf("noticed after %d schedules, with seed %d", found-from+1, found)
+	return found
+}
+
+// mustBreak finds a schedule of the family that fails with a protection off, and passes with all on. set changes its
+// configuration, and may be nil.
+func (f family) mustBreak(t *testing.T, off string, set func(*Config)) {
+	t.Helper()
+	lease.SwitchOff(off)
+	defer lease.SwitchOff("")
+	seed := mustFind(t, off, 20_000, func(seed uint64) bool {
+		cfg := f.config(seed)
+		if set != nil {
+			set(&cfg)
+		}
+		_, err := f.run(cfg)
+		return err != nil
+	})
+	lease.SwitchOff("")
+	if _, err := f.run(f.config(seed)); err != nil {
+		t.Errorf("seed %d fails anyway, and proves nothing: %v", seed, err)
+	}
+}
 
 // TestNegativeControls switches off each protection. A schedule must notice: a control that
 // stays green means that the simulator does not look where it should.
@@ -65,11 +97,8 @@ func TestNegativeControls(t *testing.T) {
 				}
 				return cfg
 			}
-			failed, _, done := play(firstSeed(c.name), func(done int64) bool { return done < int64(6**schedules) }, mk, true)
-			if failed == 0 {
-				t.Fatalf("%d schedules did not notice that the protection was off", done)
-			}
-			t.Logf("noticed after %d schedules, with seed %d: %s", done, failed, Run(mk(failed)).Violation)
+			failed := mustFind(t, c.name, 60_000, func(seed uint64) bool { return Run(mk(seed)).Unsafe })
+			t.Log(Run(mk(failed)).Violation)
 		})
 	}
 }
@@ -77,18 +106,7 @@ func TestNegativeControls(t *testing.T) {
 // TestDiskNegativeControls: without D1 or D3 a hung master is never replaced, and without D4 a write is lost.
 func TestDiskNegativeControls(t *testing.T) {
 	for off, fault := range map[string]string{"lag ends": "disk hangs", "abandon": "disk hangs", "unproven": "disk drops off"} {
-		t.Run(off, func(t *testing.T) {
-			lease.SwitchOff(off)
-			defer lease.SwitchOff("")
-			for seed := uint64(1); seed <= 100; seed++ {
-				cfg := lastingDiskFault(seed, fault)
-				if err := checkRecovery(cfg, Run(cfg)); err != nil {
-					t.Logf("noticed with seed %d: %v", seed, err)
-					return
-				}
-			}
-			t.Error("no schedule noticed that the protection was off")
-		})
+		t.Run(off, func(t *testing.T) { failedDisk(fault).mustBreak(t, off, nil) })
 	}
 }
 
@@ -97,19 +115,7 @@ func TestDiskNegativeControls(t *testing.T) {
 func TestHandicapNegativeControls(t *testing.T) {
 	for off, fault := range map[string]string{"unreachable standby": "firewall", "unreachable arbiter": "firewall", "reserve": "disk full"} {
 		t.Run(off, func(t *testing.T) {
-			for seed := firstSeed(off); seed < firstSeed(off)+2000; seed++ { // Only one schedule in 200 needs R3.
-				cfg := lastingHandicap(seed, fault)
-				cfg.NoReserve = off == "reserve"
-				lease.SwitchOff(off)
-				err := checkHandicap(cfg, Run(cfg))
-				lease.SwitchOff("")
-				cfg.NoReserve = false
-				if err != nil && checkHandicap(cfg, Run(cfg)) == nil { // A schedule that fails anyway proves nothing.
-					t.Logf("noticed with seed %d: %v", seed, err)
-					return
-				}
-			}
-			t.Error("no schedule noticed that the protection was off")
+			handicapped(fault).mustBreak(t, off, func(c *Config) { c.NoReserve = off == "reserve" })
 		})
 	}
 }

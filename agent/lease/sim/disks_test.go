@@ -16,15 +16,19 @@ func lastingDiskFault(seed uint64, fault string) Config {
 		Disks: true, Lasting: true, Writes: true, Asynchronous: seed%4 == 1}
 }
 
-// checkRecovery holds a schedule with one such fault to its bound, and to losing no confirmed write.
-func checkRecovery(cfg Config, r Result) error {
-	return checkWritesResume(cfg, r, outageBounds[cfg.Only[0]])
+var lastingDiskFaults = []family{failedDisk("disk read-only"), failedDisk("disk drops off"), failedDisk("disk hangs")}
+
+// failedDisk holds a schedule with one such fault to its bound, and to losing no confirmed write.
+func failedDisk(fault string) family {
+	return family{
+		name:    fault,
+		exact:   true,
+		config:  func(seed uint64) Config { return lastingDiskFault(seed, fault) },
+		promise: func(cfg Config, r Result) error { return checkWritesResume(cfg, r, outageBounds[fault]) },
+	}
 }
 
 func checkWritesResume(cfg Config, r Result, bound time.Duration) error {
-	if r.Violation != "" {
-		return fmt.Errorf("%s", r.Violation)
-	}
 	if err := noLoss(r); err != nil && !cfg.Asynchronous {
 		return err
 	}
@@ -39,33 +43,22 @@ func checkWritesResume(cfg Config, r Result, bound time.Duration) error {
 // TestWritesResumeAfterDiskFailure: with a sound majority and a standby that has the writes, an API takes writes
 // again, whatever one disk does.
 func TestWritesResumeAfterDiskFailure(t *testing.T) {
-	for fault := range outageBounds {
+	for _, f := range lastingDiskFaults {
 		failovers := 0
 		rounds := *schedules / 40
-		for seed := *first; seed < *first+uint64(rounds); seed++ {
-			cfg := lastingDiskFault(seed, fault)
-			r := Run(cfg)
-			if err := checkRecovery(cfg, r); err != nil {
-				_, story := replayed(cfg)
-				t.Fatalf("%s, seed %d: %v\n%s", fault, seed, err, story)
-			}
-			failovers += r.Failovers
-		}
+		f.play(t, rounds, func(_ Config, r Result) { failovers += r.Failovers })
 		if failovers < rounds/4 {
-			t.Errorf("%s: only %d of %d schedules hit the master", fault, failovers, rounds)
+			t.Errorf("%s: only %d of %d schedules hit the master", f.name, failovers, rounds)
 		}
 	}
 }
 
-// TestDisksAmongOtherFaults holds the rules of safety while disks fail and return together with any other fault.
-func TestDisksAmongOtherFaults(t *testing.T) {
-	mk := func(seed uint64) Config {
-		cfg := config(seed)
-		cfg.Disks = true
-		cfg.Writes = true
-		return cfg
-	}
-	if failed, _, _ := play(*first, func(done int64) bool { return done < int64(*schedules/10) }, mk, false); failed != 0 {
-		report(t, mk(failed))
-	}
-}
+// disksAmongOthers holds the rules of safety while disks fail and return together with any other fault.
+var disksAmongOthers = family{name: "disks among others", config: func(seed uint64) Config {
+	cfg := config(seed)
+	cfg.Disks = true
+	cfg.Writes = true
+	return cfg
+}}
+
+func TestDisksAmongOtherFaults(t *testing.T) { disksAmongOthers.play(t, *schedules/10, nil) }

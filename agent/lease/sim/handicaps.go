@@ -110,12 +110,17 @@ func (n *node) calls(to *node, p protocol) bool {
 	return n.kept[connection{to, p}] == ends
 }
 
+// reaches reports whether m answers a request of n.
+func (n *node) reaches(m *node) bool {
+	links := n.w.links
+	return m.up && !m.stopped && !m.frozen && !links[n.id][m.id].down && !links[m.id][n.id].down && n.calls(m, overHTTP)
+}
+
 // witnesses returns the voters and candidates that answer n, with the outcome of their callback.
 func (n *node) witnesses(reaches func(m *node) bool) (all []lease.Witness) {
 	w := n.w
 	for _, m := range w.nodes[:w.res.Hosts] {
-		answers := m.up && !m.stopped && !m.frozen && !w.links[n.id][m.id].down && !w.links[m.id][n.id].down
-		if m != n && (m.candidate || n.voters().has(m)) && answers && n.calls(m, overHTTP) {
+		if m != n && (m.candidate || n.voters().has(m)) && n.reaches(m) {
 			all = append(all, lease.Witness{Node: m.name, Reached: reaches(m), CanLead: n.voters().has(m) && !m.firewall})
 		}
 	}
@@ -163,7 +168,8 @@ func (n *node) handOverIfDue() {
 func (n *node) losesPreVote() bool {
 	votes := 1
 	for _, m := range n.w.nodes {
-		if m != n && m.up && n.voters().has(m) && !m.hasLeader() && !m.hasNewerLog(len(n.raft.log), n.lastTerm()) {
+		answers := m.up && (!n.w.cfg.RealVoters || n.reaches(m))
+		if m != n && answers && n.voters().has(m) && !m.hasLeader() && !m.hasNewerLog(len(n.raft.log), n.lastTerm()) {
 			votes++
 		}
 	}

@@ -11,6 +11,12 @@ func lastingHandicap(seed uint64, fault string) Config {
 		Handicaps: true, Lasting: true, Writes: true}
 }
 
+var lastingHandicaps = []family{handicapped("firewall"), handicapped("disk full")}
+
+func handicapped(fault string) family {
+	return family{name: fault, exact: true, config: func(seed uint64) Config { return lastingHandicap(seed, fault) }, promise: checkHandicap}
+}
+
 // checkHandicap holds such a schedule to the bound of a disk that is found failed at once.
 func checkHandicap(cfg Config, r Result) error {
 	const lastWrites = 10 * time.Second // those of a lease that is running out prove nothing
@@ -20,37 +26,26 @@ func checkHandicap(cfg Config, r Result) error {
 
 // TestWritesResumeWithHandicap: whichever role has it, an API takes writes again after the next fault.
 func TestWritesResumeWithHandicap(t *testing.T) {
-	for _, fault := range handicapFaults {
+	for _, f := range lastingHandicaps {
 		roles := map[string]int{}
-		for seed := *first; seed < *first+uint64(max(250, *schedules/40)); seed++ {
-			cfg := lastingHandicap(seed, fault.name)
-			r := Run(cfg)
-			if err := checkHandicap(cfg, r); err != nil {
-				_, story := replayed(cfg)
-				t.Fatalf("%s on the %s, seed %d: %v\n%s", fault.name, r.Role, seed, err, story)
-			}
-			roles[r.Role]++
-		}
+		f.play(t, max(250, *schedules/40), func(_ Config, r Result) { roles[r.Role]++ })
 		for _, role := range []string{"master", "standby", "voter"} {
 			if roles[role] == 0 || roles[role+" and arbiter"] == 0 {
-				t.Errorf("%s has missed a role of the %s: %v", fault.name, role, roles)
+				t.Errorf("%s has missed a role of the %s: %v", f.name, role, roles)
 			}
 		}
 	}
 }
 
-// TestHandicapsAmongOtherFaults holds the rules of safety while they come and go together with other faults.
-func TestHandicapsAmongOtherFaults(t *testing.T) {
-	mk := func(seed uint64) Config {
-		cfg := config(seed)
-		cfg.Handicaps = true
-		cfg.Writes = true
-		if seed%4 < 2 {
-			cfg.Only = []string{"firewall", "disk full", "agent killed", "power cut", "isolated", "switchover"}
-		}
-		return cfg
+// handicapsAmongOthers holds the rules of safety while they come and go together with other faults.
+var handicapsAmongOthers = family{name: "handicaps among others", config: func(seed uint64) Config {
+	cfg := config(seed)
+	cfg.Handicaps = true
+	cfg.Writes = true
+	if seed%4 < 2 {
+		cfg.Only = []string{"firewall", "disk full", "agent killed", "power cut", "isolated", "switchover"}
 	}
-	if failed, _, _ := play(*first, func(done int64) bool { return done < int64(*schedules/20) }, mk, false); failed != 0 {
-		report(t, mk(failed))
-	}
-}
+	return cfg
+}}
+
+func TestHandicapsAmongOtherFaults(t *testing.T) { handicapsAmongOthers.play(t, *schedules/20, nil) }

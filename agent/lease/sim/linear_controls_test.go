@@ -28,18 +28,14 @@ func TestNegativeControlsLinearizable(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			lease.SwitchOff(c.off)
 			defer lease.SwitchOff("")
-			for seed := uint64(1); seed < 3000; seed++ {
-				cfg := config(seed)
-				cfg.Clients, cfg.Blind = true, true
+			mustFind(t, c.name+" in a history", 20_000, func(seed uint64) bool {
+				cfg := histories.config(seed)
+				cfg.Blind = true
 				if c.set != nil {
 					c.set(&cfg)
 				}
-				if err := linearizable(Run(cfg)); err != nil {
-					t.Logf("noticed after %d schedules: %v", seed, err)
-					return
-				}
-			}
-			t.Error("no history shows that the protection was off")
+				return linearizable(Run(cfg)) != nil
+			})
 		})
 	}
 }
@@ -47,18 +43,6 @@ func TestNegativeControlsLinearizable(t *testing.T) {
 // TestNegativeControlsNoLoss switches off each rule of the synchronous copy. The clients alone must show it.
 func TestNegativeControlsNoLoss(t *testing.T) {
 	for name, off := range map[string]string{"the master goes on before the removal is committed": "removal", "a standby outside the set is promoted": "outside"} {
-		t.Run(name, func(t *testing.T) {
-			lease.SwitchOff(off)
-			defer lease.SwitchOff("")
-			for seed := uint64(1); seed < 20_000; seed++ {
-				cfg := oneFault(seed)
-				cfg.Blind = true
-				if err := noLoss(Run(cfg)); err != nil {
-					t.Logf("noticed after %d schedules: %v", seed, err)
-					return
-				}
-			}
-			t.Error("no history shows that the protection was off")
-		})
+		t.Run(name, func(t *testing.T) { besideLaggingStandby.mustBreak(t, off, func(c *Config) { c.Blind = true }) })
 	}
 }

@@ -93,37 +93,26 @@ func linearizable(r Result) error {
 	return nil
 }
 
-// TestLinearizable checks that (term, holder) is one register for all clients, whether they
+// histories checks that (term, holder) is one register for all clients, whether they
 // read through the arbiter or locally under a lease.
-func TestLinearizable(t *testing.T) {
-	end := time.Now().Add(7 * time.Second)
-	ops, n := 0, 0
-	for seed := *first; time.Now().Before(end) && n < *schedules; seed++ {
+var histories = family{
+	name: "histories",
+	config: func(seed uint64) Config {
 		cfg := config(seed)
 		cfg.Clients = true
-		r := Run(cfg)
-		if r.Violation != "" {
-			t.Fatalf("seed %d: %s", seed, r.Violation)
-		}
-		if err := linearizable(r); err != nil {
-			notLinearizable(t, cfg)
-			return
-		}
-		ops += len(r.Ops) + len(r.Views)
-		n++
-	}
-	t.Logf("%d histories, %d operations", n, ops)
-	if ops < 100*n || n == 0 {
-		t.Error("too few operations: nothing was tested")
-	}
+		return cfg
+	},
+	promise: func(_ Config, r Result) error { return linearizable(r) },
 }
 
-// notLinearizable prints the history of cfg, shrunk.
-func notLinearizable(t *testing.T, cfg Config) {
-	t.Helper()
-	small := Shrink(cfg, func(c Config) bool { return linearizable(Run(c)) != nil })
-	r, s := replayed(small)
-	t.Errorf("seed %d: %v\n%s", cfg.Seed, linearizable(r), s)
+func TestLinearizable(t *testing.T) {
+	ops := 0
+	n := *schedules / 10
+	histories.play(t, n, func(_ Config, r Result) { ops += len(r.Ops) + len(r.Views) })
+	t.Logf("%d histories, %d operations", n, ops)
+	if ops < 100*n {
+		t.Error("too few operations: nothing was tested")
+	}
 }
 
 // TestClientsOnlyLook checks that observing clients do not change a schedule.

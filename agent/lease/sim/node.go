@@ -364,6 +364,9 @@ func (n *node) promote(job int, term uint64, step int) {
 		case n.disk.fault != diskSound:
 			n.promote(job, term, step)
 			return
+		case step == 0 && n.newerStandby(term) != nil:
+			n.stepHolder(lease.StepDown{Term: term, To: n.newerStandby(term).name, Why: "its data is outdated", Automatic: true})
+			return
 		case step == 3:
 			if n.gate != nil {
 				n.install(term)

@@ -12,7 +12,7 @@ import (
 func (c Config) older() bool { return c.Seed%7 == 0 }
 
 // eager reports whether voters pledge although they hear an arbiter. Real ones do not, but safety must not depend on it.
-func (c Config) eager() bool { return c.Seed%2 == 1 }
+func (c Config) eager() bool { return c.Seed%2 == 1 && !c.RealVoters }
 
 // level returns the feature level of the voters.
 func (w *world) level() int {
@@ -59,7 +59,9 @@ func (n *node) askPledges(a lease.AskPledges) {
 // pledge answers that. A voter that hears an arbiter names it instead.
 func (n *node) pledge(holder *node, term uint64) (arbiter *node, pledged bool) {
 	r := &n.raft
-	if r.role == follower && r.leader >= 0 && n.clock() < n.heardLeader+electionMin && !n.w.cfg.eager() {
+	hearsArbiter := r.role == follower && r.leader >= 0 && n.clock() < n.heardLeader+n.w.electionMin()
+	pledgesAnyway := n.w.cfg.eager() || (n == holder && n.w.cfg.RealVoters)
+	if hearsArbiter && !pledgesAnyway {
 		return n.w.leaderOf(n), false
 	}
 	if n.suspended || (n.appliedTo < n.owed && !n.w.cfg.NoCatchUp) {

@@ -8,8 +8,8 @@ import (
 )
 
 // raft is a small, ordinary Raft. It can lose leaders, split votes, keep uncommitted entries,
-// and let an old leader believe that it still leads. Its timings are those of the real one
-// (package quorum).
+// and let an old leader believe that it still leads. Its timings grow with the lease, as those of
+// the real one do (package quorum).
 type raft struct {
 	// On disk.
 	term  uint64
@@ -42,20 +42,21 @@ const (
 	leader
 )
 
-const (
-	electionMin = 1200 * time.Millisecond
-	electionMax = 2400 * time.Millisecond
-	heartbeat   = 300 * time.Millisecond
-)
+// electionMin is the time without contact after which a leader steps down, and a follower may stand.
+func (w *world) electionMin() time.Duration { return w.tm.TTL / 5 }
+
+// heartbeat is the longest pause between two of them.
+func (w *world) heartbeat() time.Duration { return max(w.tm.TTL/20, 250*time.Millisecond) }
 
 func (n *node) resetElection() {
-	n.raft.deadline = n.clock() + n.w.between(electionMin, electionMax)
+	n.raft.deadline = n.clock() + n.w.between(n.w.electionMin(), 2*n.w.electionMin())
 }
 
 // tickRaft sends heartbeats or asks for votes, on the node's own clock.
 func (n *node) tickRaft() {
 	r := &n.raft
-	n.afterLocal(heartbeat/2+n.w.between(0, heartbeat/2), r.tick)
+	half := n.w.heartbeat() / 2
+	n.afterLocal(half+n.w.between(0, half), r.tick)
 	if !n.voters().has(n) || n.suspended || n.votesStalled() {
 		return
 	}
@@ -74,7 +75,7 @@ func (n *node) tickRaft() {
 		n.renewVotes()
 		n.replicate()
 	case n.clock() < r.deadline:
-	case n.firewall && n.losesPreVote():
+	case (n.firewall || n.w.cfg.RealVoters) && n.losesPreVote():
 		r.leader = -1
 		n.resetElection()
 	default:
@@ -110,7 +111,7 @@ func (n *node) lastTerm() uint64 {
 
 func (n *node) hasLeader() bool {
 	r := &n.raft
-	return r.role == leader || (r.leader >= 0 && n.clock() < r.deadline-electionMin/2)
+	return r.role == leader || (r.leader >= 0 && n.clock() < r.deadline-n.w.electionMin()/2)
 }
 
 func (n *node) hasNewerLog(last int, lastTerm uint64) bool {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -54,6 +55,7 @@ func (w *world) onCommitted(n *node, f lease.Fact) {
 func Run(cfg Config) Result {
 	w := &world{cfg: cfg, rng: newDice(cfg.Seed, 0x7265_6c65_766f)}
 	w.tm = lease.Timings{TTL: []time.Duration{3, 6, 6, 10}[w.rng.IntN(4)] * time.Second}
+	w.tm.TTL = cmp.Or(cfg.TTL, w.tm.TTL)
 	w.clientDice = newDice(cfg.Seed, 0x636c_6965_6e74)
 	w.hasFence = cfg.Seed%3 == 0
 	w.fenceDice = newDice(cfg.Seed, 0x6665_6e63_65)
@@ -174,7 +176,7 @@ func (w *world) plan() {
 	}
 }
 
-// mend ends every fault. From here on the cluster must find its way by itself.
+// mend ends the faults, but for those of [node.isHeldUp]. From here on the cluster must find its way by itself.
 func (w *world) mend() {
 	w.trace("all faults end")
 	w.quiet = true
@@ -200,13 +202,21 @@ func (w *world) mend() {
 	w.after(time.Second, w.settle)
 }
 
-// settle counts the seconds for which the mended cluster has its one master.
+// settle counts the seconds for which the mended cluster has its one master, and an arbiter.
 func (w *world) settle() {
 	w.settled++
-	if w.masters() != 1 || (w.res.Role != "" && w.now < w.res.FailedAt+10*time.Second) {
+	awaitsStrike := w.res.Role != "" && w.now < w.res.FailedAt+10*time.Second
+	// A master may live on pledges, but needs an arbiter to stop waiting for a standby.
+	elects := !w.cfg.Lasting && !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.up && n.raft.ledTerm != 0 })
+	if w.masters() != 1 || elects || awaitsStrike || slices.ContainsFunc(w.nodes, (*node).isHeldUp) {
 		w.settled = 0
 	}
 	w.after(time.Second, w.settle)
+}
+
+// isHeldUp reports whether a fault lasts that only time ends: a freeze, a stall, or an agent that cannot exit.
+func (n *node) isHeldUp() bool {
+	return n.frozen || (n.stalled() && n.disk.fault == diskSound) || n.w.now < n.exitAt
 }
 
 func (w *world) masters() int {

@@ -3,6 +3,7 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -109,6 +110,18 @@ func SameFailure(r Result) func(Config) bool {
 	}
 }
 
+// switches returns the boolean fields, by their keys in the line of [Config.String].
+func (cfg *Config) switches() map[string]*bool {
+	return map[string]*bool{
+		"nowatch": &cfg.NoWatch, "watchafterexit": &cfg.WatchAfterExit, "nokernelfence": &cfg.NoKernelFence,
+		"noexeccondition": &cfg.NoExecCondition, "nostartmargin": &cfg.NoStartMargin, "noconfirm": &cfg.NoConfirm,
+		"lyingfence": &cfg.LyingFence, "nomemory": &cfg.NoMemory, "nocatchup": &cfg.NoCatchUp, "noreserve": &cfg.NoReserve,
+		"nocomparison": &cfg.NoComparison, "clients": &cfg.Clients, "writes": &cfg.Writes, "asynchronous": &cfg.Asynchronous,
+		"disks": &cfg.Disks, "handicaps": &cfg.Handicaps, "lasting": &cfg.Lasting, "blind": &cfg.Blind, "onetime": &cfg.OneTime,
+		"lagging": &cfg.Lagging, "punctual": &cfg.Punctual, "realvoters": &cfg.RealVoters,
+	}
+}
+
 // String returns the schedule in one line, which [Parse] reads.
 func (cfg Config) String() string {
 	s := []string{fmt.Sprintf("seed=%d", cfg.Seed), fmt.Sprintf("length=%v", cfg.Length), fmt.Sprintf("faults=%d", cfg.Faults)}
@@ -118,12 +131,11 @@ func (cfg Config) String() string {
 		}
 	}
 	add(cfg.Loss != 0, "loss=%v", cfg.Loss)
-	add(cfg.NoWatch, "nowatch=true")
-	add(cfg.WatchAfterExit, "watchafterexit=true")
-	add(cfg.NoKernelFence, "nokernelfence=true")
-	add(cfg.NoExecCondition, "noexeccondition=true")
-	add(cfg.NoStartMargin, "nostartmargin=true")
-	add(cfg.NoConfirm, "noconfirm=true")
+	add(cfg.TTL != 0, "ttl=%v", cfg.TTL)
+	switches := cfg.switches()
+	for _, key := range slices.Sorted(maps.Keys(switches)) {
+		add(*switches[key], "%s=true", key)
+	}
 	add(len(cfg.Only) > 0, "only=%s", strings.ReplaceAll(strings.Join(cfg.Only, "+"), " ", "_"))
 	if cfg.Keep != nil {
 		var k []string
@@ -142,12 +154,6 @@ func (cfg Config) String() string {
 	add(cfg.Sooner != 0, "sooner=%v", cfg.Sooner)
 	add(cfg.Until != 0, "until=%v", cfg.Until)
 	add(cfg.Hosts != 0, "hosts=%d", cfg.Hosts)
-	add(cfg.OneTime, "onetime=true")
-	add(cfg.Writes, "writes=true")
-	add(cfg.Asynchronous, "asynchronous=true")
-	add(cfg.Disks, "disks=true")
-	add(cfg.Handicaps, "handicaps=true")
-	add(cfg.Lasting, "lasting=true")
 	add(cfg.Calm != 0, "calm=%v", cfg.Calm)
 	add(cfg.Luck != 0, "luck=%d", cfg.Luck)
 	return strings.Join(s, ",")
@@ -169,18 +175,6 @@ func Parse(s string) (cfg Config, err error) {
 			cfg.Faults, e = strconv.Atoi(v)
 		case "loss":
 			cfg.Loss, e = strconv.ParseFloat(v, 64)
-		case "nowatch":
-			cfg.NoWatch, e = strconv.ParseBool(v)
-		case "watchafterexit":
-			cfg.WatchAfterExit, e = strconv.ParseBool(v)
-		case "nokernelfence":
-			cfg.NoKernelFence, e = strconv.ParseBool(v)
-		case "noexeccondition":
-			cfg.NoExecCondition, e = strconv.ParseBool(v)
-		case "nostartmargin":
-			cfg.NoStartMargin, e = strconv.ParseBool(v)
-		case "noconfirm":
-			cfg.NoConfirm, e = strconv.ParseBool(v)
 		case "only":
 			for _, n := range list {
 				cfg.Only = append(cfg.Only, strings.ReplaceAll(n, "_", " "))
@@ -213,22 +207,15 @@ func Parse(s string) (cfg Config, err error) {
 			cfg.Hosts, e = strconv.Atoi(v)
 		case "luck":
 			cfg.Luck, e = strconv.ParseUint(v, 10, 64)
-		case "writes":
-			cfg.Writes, e = strconv.ParseBool(v)
-		case "asynchronous":
-			cfg.Asynchronous, e = strconv.ParseBool(v)
-		case "disks":
-			cfg.Disks, e = strconv.ParseBool(v)
-		case "handicaps":
-			cfg.Handicaps, e = strconv.ParseBool(v)
-		case "lasting":
-			cfg.Lasting, e = strconv.ParseBool(v)
 		case "calm":
 			cfg.Calm, e = time.ParseDuration(v)
-		case "onetime":
-			cfg.OneTime, e = strconv.ParseBool(v)
+		case "ttl":
+			cfg.TTL, e = time.ParseDuration(v)
 		default:
 			e = errors.New("unknown key")
+			if on := cfg.switches()[k]; on != nil {
+				*on, e = strconv.ParseBool(v)
+			}
 		}
 		if e != nil {
 			return cfg, fmt.Errorf("schedule %q: %q: %w", s, f, e)

@@ -42,7 +42,8 @@ func TestNegativeControlsAreShrunk(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s, story := replayed(back)
+			s := Run(back)
+			story, _ := anyFaults.story(back)
 			if !s.Unsafe || len(s.Faults) > c.faults {
 				t.Errorf("%d faults of %d are left: %q", len(s.Faults), len(r.Faults), s.Violation)
 			}

@@ -4,21 +4,21 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 )
 
 var (
-	seedFlag  = flag.Uint64("seed", 0, "replay this one seed with its trace")
-	replay    = flag.String("replay", "", "replay this schedule with its trace, as a shrunk one was printed")
-	schedules = flag.Int("schedules", 10_000, "how many schedules to play")
-	first     = flag.Uint64("first", 1, "first seed")
-	soak      = flag.Duration("soak", 0, "play schedules for as long as this instead")
+	familyFlag = flag.String("family", anyFaults.name, "the family of -seed or -replay")
+	seedFlag   = flag.Uint64("seed", 0, "replay this one seed with its trace")
+	replayFlag = flag.String("replay", "", "replay this schedule with its trace, as a failure has printed it")
+	schedules  = flag.Int("schedules", 10_000, "how many schedules to play")
+	first      = flag.Uint64("first", 1, "first seed")
+	soak       = flag.Duration("soak", 0, "play every family for as long as this instead")
 )
 
 // TestMain collects garbage less often. A schedule keeps so little that the collector would run all
@@ -32,137 +32,148 @@ func config(seed uint64) Config {
 	return Config{Seed: seed, Length: 2 * time.Minute, Faults: -1}
 }
 
-// play runs many schedules on all processors. It returns the first seed that failed, or 0.
-func play(first uint64, more func(done int64) bool, mk func(uint64) Config, unsafe bool) (failed uint64, total Result, done int64) {
-	var next, bad, n atomic.Uint64
-	next.Store(first - 1)
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for range runtime.GOMAXPROCS(0) {
-		wg.Go(func() {
-			for bad.Load() == 0 && more(int64(n.Load())) {
-				seed := next.Add(1)
-				r := Run(mk(seed))
-				n.Add(1)
-				mu.Lock()
-				total.Failovers += r.Failovers
-				total.Steps += r.Steps
-				total.Fenced += r.Fenced
-				total.Pledged += r.Pledged
-				total.Resumed += r.Resumed
-				total.Exposure = max(total.Exposure, r.Exposure)
-				mu.Unlock()
-				if r.Violation != "" && (r.Unsafe || !unsafe) {
-					bad.CompareAndSwap(0, seed)
-				}
-			}
-		})
-	}
-	wg.Wait()
-	return bad.Load(), total, int64(n.Load())
-}
-
-// replayed runs a schedule and returns it in words: the faults that it needs to fail, and its
-// trace.
-func replayed(cfg Config) (Result, string) {
-	var b strings.Builder
-	cfg.Trace = func(s string) { b.WriteString(s + "\n") }
-	r := Run(cfg)
-	return r, fmt.Sprintf("%d faults are needed:\n  %s\nreplay: go test ./agent/lease/sim -run Schedules -v -replay '%v'\n%s",
-		len(r.Faults), strings.Join(r.Faults, "\n  "), cfg, b.String())
-}
-
-// report prints a failing schedule, shrunk, with its trace.
-func report(t *testing.T, cfg Config) {
-	t.Helper()
-	r := Run(cfg)
-	if r.Violation == "" {
-		return
-	}
-	_, s := replayed(Shrink(cfg, SameFailure(r)))
-	t.Errorf("seed %d: %s\nShrunk: %s", cfg.Seed, r.Violation, s)
-}
+var anyFaults = family{name: "any faults", config: config}
 
 func TestSchedules(t *testing.T) {
-	if *replay != "" || *seedFlag != 0 {
-		cfg, err := config(*seedFlag), error(nil)
-		if *replay != "" {
-			if cfg, err = Parse(*replay); err != nil {
-				t.Fatal(err)
-			}
+	switch {
+	case *replayFlag != "":
+		story, err := replay(*familyFlag, *replayFlag)
+		t.Log(story)
+		if err != nil {
+			t.Error(err)
 		}
-		r, s := replayed(cfg)
-		t.Logf("%s\n%s", r.Violation, s)
-		if *replay == "" {
-			report(t, cfg)
-		} else if r.Violation != "" {
-			t.Fail()
-		}
-		return
+	case *seedFlag != 0:
+		replaySeed(t)
+	case *soak > 0:
+		playAllFamilies(t)
+	default:
+		playAnyFaults(t)
 	}
+}
+
+func replaySeed(t *testing.T) {
+	f, err := familyNamed(*familyFlag)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg := f.config(*seedFlag)
+	story, err := f.story(cfg)
+	t.Log(story)
+	if err != nil {
+		t.Error(f.report(cfg))
+	}
+}
+
+// playAllFamilies plays each seed in every family, until the time of -soak is over.
+func playAllFamilies(t *testing.T) {
 	end := time.Now().Add(*soak)
-	failed, total, done := play(*first, func(done int64) bool {
-		if *soak > 0 {
-			return time.Now().Before(end)
-		}
-		return done < int64(*schedules)
-	}, config, false)
-	t.Logf("%d schedules from seed %d, %d failovers, %d hosts fenced, %d decisions, longest exposure of a thawed host %v",
-		done, *first, total.Failovers, total.Fenced, total.Steps, total.Exposure)
-	if failed != 0 {
-		report(t, config(failed))
+	var seeds atomic.Int64
+	failing := func(seed uint64) int {
+		return slices.IndexFunc(families, func(f family) bool {
+			_, err := f.run(f.config(seed))
+			return err != nil
+		})
 	}
+	failed := search(*first, func(uint64) bool { return time.Now().Before(end) }, func(seed uint64) bool {
+		seeds.Add(1)
+		return failing(seed) >= 0
+	})
+	t.Logf("%d seeds from %d on, each in %d families", seeds.Load(), *first, len(families))
+	if failed != 0 {
+		f := families[failing(failed)]
+		t.Error(f.report(f.config(failed)))
+	}
+}
+
+func playAnyFaults(t *testing.T) {
+	var total Result
+	anyFaults.play(t, *schedules, func(_ Config, r Result) {
+		total.Failovers += r.Failovers
+		total.Steps += r.Steps
+		total.Fenced += r.Fenced
+		total.Pledged += r.Pledged
+		total.Resumed += r.Resumed
+		total.Exposure = max(total.Exposure, r.Exposure)
+	})
+	t.Logf("%d schedules from seed %d, %d failovers, %d hosts fenced, %d decisions, longest exposure of a thawed host %v",
+		*schedules, *first, total.Failovers, total.Fenced, total.Steps, total.Exposure)
 	if total.Failovers == 0 || total.Fenced == 0 || total.Pledged == 0 || total.Resumed == 0 {
 		t.Errorf("a failover, a fence, pledges or a resumed control plane were in no schedule: %+v", total)
 	}
 }
 
-// TestHealthyMasterStays: a fault that leaves the master alive, and lets no other host get a majority without it,
-// stops nothing. Voters of an older release are the control.
+// healthyMaster has the faults that leave the master alive, and let no other host get a majority without it.
+var healthyMaster = []family{harmless("no arbiter"), harmless("switch off"), harmless("agent restarted")}
+
+// harmless plays that fault alone. Renewals that are stuck for seconds would be a second one, and may rightly end the term.
+func harmless(fault string) family {
+	return family{
+		name:  fault,
+		exact: true,
+		config: func(seed uint64) Config {
+			return Config{Seed: seed, Length: 50 * time.Second, Calm: 40 * time.Second, Faults: 1, Only: []string{fault}, Punctual: true}
+		},
+		promise: func(cfg Config, r Result) error {
+			if disturbed(cfg, r) && !cfg.older() {
+				return fmt.Errorf("%d stops and %d failovers", r.Stops, r.Failovers)
+			}
+			return nil
+		},
+	}
+}
+
+// disturbed reports whether n1 was stopped or replaced, although the kernel fence covers it and the voters behave as
+// real ones do.
+func disturbed(cfg Config, r Result) bool {
+	return cfg.Seed%5 != 0 && !cfg.eager() && r.Stops+r.Failovers > 0
+}
+
+// TestHealthyMasterStays: such a fault stops nothing. Voters of an older release are the control.
 func TestHealthyMasterStays(t *testing.T) {
-	for _, fault := range []string{"no arbiter", "switch off", "agent restarted"} {
-		stops := map[bool]int{}
-		for seed := uint64(2); seed <= 800; seed += 2 { // not eager
-			cfg := Config{Seed: seed, Length: 50 * time.Second, Calm: 40 * time.Second, Faults: 1, Only: []string{fault}}
-			r, older := Run(cfg), cfg.older()
-			if r.Violation != "" {
-				t.Fatalf("%s, seed %d: %s", fault, seed, r.Violation)
+	for _, f := range healthyMaster {
+		stops := 0
+		f.play(t, 400, func(cfg Config, r Result) {
+			if disturbed(cfg, r) {
+				stops++
 			}
-			if seed%5 != 0 && r.Stops+r.Failovers > 0 { // the kernel fence covers n1
-				if stops[older]++; !older {
-					t.Errorf("%s, seed %d: %d stops and %d failovers", r.Faults, seed, r.Stops, r.Failovers)
-				}
-			}
-		}
-		if stops[true] == 0 {
-			t.Errorf("control: %s has stopped no master of an older release", fault)
+		})
+		if stops == 0 {
+			t.Errorf("control: %s has stopped no master of an older release", f.name)
 		}
 	}
 }
 
 func pledgesAndRestarts(c *Config) {
-	c.Hosts, c.Only = 3, []string{"pledger restarts", "switchover", "late release"}
+	c.Hosts = 3
+	c.Only = []string{"pledger restarts", "switchover", "late release"}
 }
 
-// TestRareFaults plays the faults that only the controls would meet often, with all protections on.
-func TestRareFaults(t *testing.T) {
-	mk := func(seed uint64) Config {
-		cfg := config(seed)
-		pledgesAndRestarts(&cfg)
-		return cfg
-	}
-	if failed, _, _ := play(*first, func(done int64) bool { return done < int64(*schedules/10) }, mk, false); failed != 0 {
-		report(t, mk(failed))
-	}
+// rareFaults has those that only the controls would meet often.
+var rareFaults = family{name: "rare faults", config: func(seed uint64) Config {
+	cfg := config(seed)
+	pledgesAndRestarts(&cfg)
+	return cfg
+}}
+
+func TestRareFaults(t *testing.T) { rareFaults.play(t, *schedules/10, nil) }
+
+// messageLoss alone does not change the master.
+var messageLoss = family{
+	name:  "message loss",
+	exact: true,
+	config: func(seed uint64) Config {
+		return Config{Seed: seed, Length: 10 * time.Minute, Loss: 0.05}
+	},
+	promise: func(_ Config, r Result) error {
+		if r.Failovers > 0 {
+			return fmt.Errorf("%d failovers", r.Failovers)
+		}
+		return nil
+	},
 }
 
-// TestNoFalseFailover checks that message loss alone does not change the master.
-func TestNoFalseFailover(t *testing.T) {
-	cfg := Config{Seed: 1, Length: 24 * time.Hour, Faults: 0, Loss: 0.05}
-	if r := Run(cfg); r.Violation != "" || r.Failovers != 0 {
-		t.Errorf("24 h at 5 %% loss: %d failovers, %s", r.Failovers, r.Violation)
-	}
-}
+// TestNoFalseFailover plays 24 hours.
+func TestNoFalseFailover(t *testing.T) { messageLoss.play(t, 144, nil) }
 
 func TestSameSeedSameStory(t *testing.T) {
 	story := func() string {

@@ -24,7 +24,7 @@ func (n *node) voters() hostSet {
 }
 
 // hears reports whether the leader n has heard from m lately.
-func (n *node) hears(m *node) bool { return n.clock()-n.raft.heard[m.id] < electionMin }
+func (n *node) hears(m *node) bool { return n.clock()-n.raft.heard[m.id] < n.w.electionMin() }
 
 // card is what the disk of a voter holds of its vote.
 type card struct {

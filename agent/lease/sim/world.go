@@ -21,6 +21,7 @@ type Config struct {
 	Seed   uint64
 	Length time.Duration // how long faults happen; a quiet time follows
 	Faults int           // how many faults happen; <0 = the seed decides
+	TTL    time.Duration // 0 = the seed decides
 	Loss   float64       // message loss during the whole schedule
 	// Protections outside of package lease that can be switched off (negative controls).
 	NoWatch         bool          // no lease watch stops the units
@@ -33,10 +34,14 @@ type Config struct {
 	NoMemory        bool          // a host votes with an older copy of its vote
 	NoCatchUp       bool          // a voter pledges before it has applied its log
 	NoReserve       bool          // a voter with a full disk can store nothing
+	NoComparison    bool          // a master that went down serves its data without asking the standbys
 	Only            []string      // the faults to choose from, by name; none = all
 	Clients         bool          // clients observe the cluster, see Result.Ops and Result.Views
 	Writes          bool          // clients write, and the copy is synchronous, see Result.Writes
 	Asynchronous    bool          // with Writes: no standby confirms them
+	Lagging         bool          // with Writes: a standby that does not confirm gets them only once in a renewal
+	Punctual        bool          // no message is stuck for seconds, unless a fault says so
+	RealVoters      bool          // they hold a pre-vote, are never eager, and always pledge to their own host
 	Disks           bool          // disks fail while their hosts live on
 	Handicaps       bool          // hosts get firewalls and full disks
 	Lasting         bool          // neither is ever repaired
@@ -259,7 +264,7 @@ func (w *world) deliver(e *event) {
 		if l.down || again >= 1600*time.Millisecond {
 			continue
 		}
-		if w.chance(0.002) {
+		if w.chance(0.002) && !w.cfg.Punctual {
 			d += w.between(0, 4*time.Second) // a retransmission, or a switch that is stuck
 		}
 		w.schedule(d, e)

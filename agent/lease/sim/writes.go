@@ -110,6 +110,23 @@ func (w *world) checkPromise(term uint64) {
 	}
 }
 
+// newerStandby plays readiness.CompareData for a master that went down and resumes its term. It returns the standby
+// with the most writes that n lacks; nil = none answers with any. The real one also waits for silent standbys, and
+// compares before other promotions.
+func (n *node) newerStandby(term uint64) (newest *node) {
+	if !n.wentDown || n.ownTerm != term || n.w.cfg.NoComparison {
+		return nil
+	}
+	data := n.own
+	for _, m := range n.w.nodes {
+		if m != n && n.reaches(m) && m.copyTerm == term && m.copy != data && m.copy.has(data) {
+			newest = m
+			data = m.copy
+		}
+	}
+	return newest
+}
+
 // install makes the copy the datastore, unless that is the newest.
 func (n *node) install(term uint64) {
 	if served := n.raft.applied.ServedTerm; n.ownTerm != term && (n.ownTerm < served || (n.ownTerm == 0 && served > 0)) {
@@ -137,7 +154,8 @@ func (n *node) stream() {
 	data := n.own
 	term := n.ownTerm
 	for _, m := range n.w.nodes {
-		if m != n && m.candidate && m.calls(n, overHTTP) {
+		lags := m.asynchronous && n.w.cfg.Lagging
+		if m != n && m.candidate && !lags && m.calls(n, overHTTP) {
 			n.w.send(n, m, func() {
 				if m.raft.applied.Term == term && m.phase() == lease.Standby && m.takesData() && !m.copy.has(data) {
 					m.follow(n, data)

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -39,42 +40,58 @@ func oneFault(seed uint64) Config {
 		Only: []string{"power cut", "isolated", "one way", "agent killed", "agent stopped", "host frozen", "agent cannot exit", "disk stalls"}}
 }
 
-// TestNoWriteIsLost holds the promise of the synchronous copy, as clients see it.
+// singleFault holds the promise of the synchronous copy, as clients see it.
+var singleFault = family{name: "one fault", exact: true, config: oneFault, promise: func(_ Config, r Result) error { return noLoss(r) }}
+
+// besideLaggingStandby does the same where the choice of the successor matters. It needs real voters. Others can give
+// the master its lease back while the fence device is at work: it then empties its set, and loses power as a second fault.
+var besideLaggingStandby = family{name: "one fault beside a lagging standby", exact: true, promise: singleFault.promise, config: func(seed uint64) Config {
+	cfg := oneFault(seed)
+	cfg.Lagging = true
+	cfg.RealVoters = true
+	return cfg
+}}
+
 func TestNoWriteIsLost(t *testing.T) {
 	lossless := 0
-	for seed := *first; seed < *first+uint64(*schedules/10); seed++ {
-		r := Run(oneFault(seed))
-		if err := noLoss(r); err != nil || r.Violation != "" {
-			_, story := replayed(oneFault(seed))
-			t.Fatalf("seed %d: %v %s\n%s", seed, err, r.Violation, story)
-		}
-		lossless += r.Lossless
+	for _, f := range []family{singleFault, besideLaggingStandby} {
+		f.play(t, *schedules/20, func(_ Config, r Result) { lossless += r.Lossless })
 	}
-	if t.Logf("%d failovers without loss", lossless); lossless < *schedules/100 {
+	t.Logf("%d failovers without loss", lossless)
+	if lossless < *schedules/100 {
 		t.Error("too few: nothing was tested")
 	}
 }
 
-// TestWordOfTheArbiter lets any faults happen together. Then writes may be lost, but not where the arbiter has said
-// that none is. In the end the master must answer, and mostly have a confirmer.
-func TestWordOfTheArbiter(t *testing.T) {
-	lossless, protected, n := 0, 0, *schedules/5
-	for seed := *first; seed < *first+uint64(n); seed++ {
+// wordOfTheArbiter lets any faults happen together. Then writes may be lost, but not where the arbiter has said
+// that none is. In the end the master must answer.
+var wordOfTheArbiter = family{
+	name: "word of the arbiter",
+	config: func(seed uint64) Config {
 		cfg := config(seed)
 		cfg.Writes = true
-		r := Run(cfg)
-		if r.Violation == "" && r.Silent {
-			r.Violation = "the master answers no more"
+		return cfg
+	},
+	promise: func(_ Config, r Result) error {
+		if r.Silent {
+			return errors.New("the master answers no more")
 		}
-		if r.Violation != "" {
-			_, story := replayed(cfg)
-			t.Fatalf("seed %d: %s\n%s", seed, r.Violation, story)
-		}
-		if lossless += r.Lossless; r.Protected {
+		return nil
+	},
+}
+
+// TestWordOfTheArbiter also expects that the master mostly has a confirmer in the end.
+func TestWordOfTheArbiter(t *testing.T) {
+	var lossless, protected int
+	n := *schedules / 5
+	wordOfTheArbiter.play(t, n, func(_ Config, r Result) {
+		lossless += r.Lossless
+		if r.Protected {
 			protected++
 		}
-	}
-	if t.Logf("%d terms began without loss; %d of %d schedules ended protected", lossless, protected, n); lossless < n/4 || protected < n*3/4 {
+	})
+	t.Logf("%d terms began without loss; %d of %d schedules ended protected", lossless, protected, n)
+	if lossless < n/4 || protected < n*3/4 {
 		t.Error("too few: nothing was tested")
 	}
 }

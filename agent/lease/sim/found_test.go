@@ -1,0 +1,30 @@
+package sim
+
+import (
+	"testing"
+	"time"
+)
+
+// TestFoundSeeds plays schedules that have failed.
+func TestFoundSeeds(t *testing.T) {
+	for _, c := range []struct {
+		what   string
+		family family
+		seed   uint64
+		ttl    time.Duration // 0 = the seed decides
+	}{
+		{"a fenced master without confirmers boots onto older data", singleFault, 400227, 0},
+		{"the arbiter is unplugged for a third of a short lease", harmless("no arbiter"), 203772, 3 * time.Second},
+		{"the switch is off for a third of a short lease", harmless("switch off"), 8178, 0},
+		{"a freeze outlasts the other faults", wordOfTheArbiter, 100012, 0},
+		{"a stall outlasts the other faults", wordOfTheArbiter, 201472, 0},
+		{"a new holder waits to be cleared beside an unreachable voter", handicapped("firewall"), 641, 0},
+	} {
+		cfg := c.family.config(c.seed)
+		cfg.TTL = c.ttl
+		cfg.Punctual = false // That would be another story.
+		if _, err := c.family.run(cfg); err != nil {
+			t.Errorf("%s: %s", c.what, c.family.report(cfg))
+		}
+	}
+}
