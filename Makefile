@@ -54,8 +54,8 @@ bench: ## measure: failover, losses, replication, idle cost, size (root); RUN= c
 	@SLOW=1 BENCH='$(RUN)' go test -tags e2e,bench -count 1 -timeout 6h -v -run '^TestBench' ./test/e2e
 	@go test -tags e2e,bench -count 1 -timeout 60m -v -run '^TestBench.*$(RUN)' ./agent/addons/volumes/storage/steps
 
-soak: ## the lease simulator for SOAK= (default 10m); prints a failing seed, shrunk
-	@go test ./agent/lease/sim -run Schedules -soak $${SOAK:-10m} -first $${FIRST:-$$(date +%s)000} -timeout 0 -v
+soak: ## every family of the lease's schedules and of the volumes' sequences, for SOAK= (default 10m) from the seed FIRST=
+	@test/soak $${SOAK:-10m} $${FIRST:-$$(date +%s)000}
 
 model: ## the lease with fence and watchdog as a formal model, every state of it (spin; under 2 GB)
 	@test/model/check.sh
