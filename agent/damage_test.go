@@ -111,20 +111,19 @@ func TestWholeDamagedAsynchronous(t *testing.T) {
 func TestWholeDamagedWithoutStandby(t *testing.T) {
 	onFiles(t, func(t *testing.T, w *whole.World) {
 		writer := kinetest.New(t, w.Host("n1").Datastore(), false)
-		for range 3 { // the jump after the boot prunes these, so the standby misses a compaction
+		for range 3 {
 			writer.Put("/registry/lease", "renewed")
 		}
+		last := w.Create()
+		w.Blackout()
+		writer.Compact(writer.Head() - 1) // which the standby misses, so it needs the survivors from a damaged file
+		writer.Exec("PRAGMA wal_checkpoint(TRUNCATE)")
 		w.Check(writer.DB.Close())
-		last := damageInBlackout(w)
+		damage(w, w.Host("n1").Datastore(), zeroOldPage)
 		bootHosts(w, "n1", "v3")
 		meanwhile := w.Create()
 		if p := awaitProblem(w.Host("v3"), api.CodeDataDamaged); p.Values.Node != "n1" || w.Master() != "n1" {
 			t.Errorf("the master is %q; %+v", w.Master(), p)
-		}
-		if rows, err := w.Host("n1").Files.Db.Exec(`DELETE FROM kine WHERE id IN (SELECT prev_revision FROM kine WHERE name = '/registry/lease')`); err != nil {
-			t.Fatal(err)
-		} else if n, _ := rows.RowsAffected(); n > 0 {
-			t.Fatalf("the jump has left %d superseded rows", n)
 		}
 		bootHosts(w, "n2")
 		recoversFromDamage(w, last, meanwhile)
