@@ -118,23 +118,25 @@ func (p *Port) dialEither(ctx context.Context, first, second, node, proto string
 	return nil, errs[0]
 }
 
-// Knock opens a plain connection to the port of node, and closes it. Each of the node's addresses gets limit.
+// Knock opens a plain connection to the port of node, and closes it. Each of the node's addresses gets limit. At the one
+// that it came from last it must authenticate, since that may belong to a member which masquerades for it.
 func (p *Port) Knock(ctx context.Context, node string, limit time.Duration) error {
-	knock := func(addr string) error {
-		ctx, cancel := context.WithTimeout(ctx, limit)
-		defer cancel()
-		c, err := p.cfg.Dial(ctx, "tcp", addr)
-		if err == nil {
-			c.Close()
-		}
-		return err
-	}
 	addr, err := p.cfg.Resolve(node)
 	if err != nil {
 		return err
 	}
-	if second := p.lastIPs.alternative(node, addr); second != "" && knock(second) == nil {
+	first, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	c, err := p.cfg.Dial(first, "tcp", addr)
+	if err == nil {
+		c.Close()
 		return nil
 	}
-	return knock(addr)
+	second := p.lastIPs.alternative(node, addr)
+	if second == "" {
+		return err
+	}
+	ctx, cancel = context.WithTimeout(ctx, limit)
+	defer cancel()
+	return p.Meet(ctx, second, node)
 }
