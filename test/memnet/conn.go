@@ -124,6 +124,7 @@ type conn struct {
 	cpu      *processor
 	hasRead  atomic.Bool
 	small    *atomic.Bool // both ends send only small packets
+	dialled  bool         // by from
 }
 
 func (c *conn) Read(p []byte) (int, error) {

@@ -212,7 +212,7 @@ func (n *Network) connect(a, b string) (net.Conn, net.Conn) {
 	ab := newStream(n.cutFlag(a, b))
 	ba := newStream(n.cutFlag(b, a))
 	small := new(atomic.Bool)
-	x := &conn{n: n, from: a, to: b, in: ba, out: ab, cpu: cpuA, small: small}
+	x := &conn{n: n, from: a, to: b, in: ba, out: ab, cpu: cpuA, small: small, dialled: true}
 	y := &conn{n: n, from: b, to: a, in: ab, out: ba, cpu: cpuB, small: small}
 	n.conns[x], n.conns[y] = struct{}{}, struct{}{}
 	n.mu.Unlock()
