@@ -55,7 +55,7 @@ func (a *agent) wire() {
 	a.trust = add(a, trust.New(c, h, a.audit, a.timeline))
 	a.rolling = add(a, rolling.New(c, h, a.mastership, o.Restarting))
 	a.absence = add(a, absence.New(c, a.rolling))
-	add(a, reach.New(c, h, a.timeline))
+	add(a, reach.New(c, h, a.mastership, a.timeline))
 	a.membership = add(a, membership.New(membership.Config{Cluster: c, Host: h, Audit: a.audit, Notify: a.notify, Timeline: a.timeline,
 		Events: notifier, Mastership: a.mastership, Switcher: a.switcher, Trust: a.trust}))
 

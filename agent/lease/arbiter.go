@@ -192,6 +192,8 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		if a.leading && e.Term == a.fact.Term && e.From != a.fact.Holder {
 			a.noteProbe(now, e)
 		}
+	case Suspected:
+		a.onSuspected(now, e)
 	case Gossiped:
 		a.noteGossip(e)
 	case Failover:

@@ -20,6 +20,8 @@ type CandidateReport struct {
 	Doubt bool `json:",omitempty"`
 	// DiskBusy means that its disk does not finish a write now, so a promotion would take long.
 	DiskBusy bool `json:",omitempty"`
+	// OwnTerm is the term of its own datastore, if it has no newer replica and could go on with that (R5); else 0.
+	OwnTerm uint64 `json:",omitempty"`
 	// For a cluster that has no master yet:
 	OwnRevision uint64 // highest revision in its own datastore; 0 = there is none
 	Founder     bool   // this host ran `relevo init`
@@ -68,6 +70,7 @@ type (
 		Term     uint64
 		OK, Ever bool
 		Why      string // why it did not reach the API
+		Sightings
 	}
 	// Gossiped reports whether gossip considers Node alive.
 	Gossiped struct {

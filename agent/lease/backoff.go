@@ -12,6 +12,8 @@ func (a *Arbiter) extraWait() time.Duration {
 		return 0
 	case a.restartsAt != 0:
 		return a.tm.Restart()
+	case a.suspectsItself():
+		return max(a.tm.suspicion(), a.backoff(a.heardAt()))
 	}
 	return a.backoff(a.heardAt())
 }

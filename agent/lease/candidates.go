@@ -61,6 +61,7 @@ func (a *Arbiter) reservedForHolder(now Time) bool {
 func (a *Arbiter) verdict(now Time, r report) Verdict {
 	v := Verdict{Node: r.Node, Revision: r.Revision}
 	lag, known := a.lag(r)
+	standsIn := a.hasWhatClientsSaw(now, r)
 	switch {
 	case a.reservedForHolder(now) && r.Node != a.fact.Holder:
 		v.Reason = ReasonAwaitsNewer
@@ -68,14 +69,14 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 	case a.justReleased(now, r):
 		v.Reason = ReasonJustReleased
 		v.Why = "it gave the term back a moment ago"
-	case !a.isReady(r):
+	case !a.isReady(r) && !standsIn:
 		v.Reason = cmp.Or(r.Reason, ReasonOther)
 		v.Why = r.Why
 		v.Reported = true
 	case r.NeverPromote:
 		v.Reason = ReasonNever
 		v.Why = "it is configured never to be promoted"
-	case a.isCurrent(r), a.hasNewestRemainingData(now, r):
+	case a.isCurrent(r), a.hasNewestRemainingData(now, r), standsIn:
 	case known:
 		v.Reason = ReasonLag
 		v.Why = fmt.Sprintf("it is %v behind, more than max_lag allows", lag.Round(time.Millisecond))
@@ -132,7 +133,7 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 			continue
 		}
 		lag, _ := a.lag(r)
-		j.Notes = append(j.Notes, fmt.Sprintf("%s: ready, revision %d, lag %v", r.Node, r.Revision, lag.Round(time.Millisecond)))
+		j.Notes = append(j.Notes, fmt.Sprintf("%s: ready, revision %d, lag %v", r.Node, r.servedRevision(), lag.Round(time.Millisecond)))
 		if r.DiskBusy {
 			j.Notes[len(j.Notes)-1] += "; its disk is busy"
 		}
@@ -191,7 +192,7 @@ func (a *Arbiter) compareData(x, y report) int {
 	if disk != 0 && a.hasAll(x) && a.hasAll(y) {
 		return disk
 	}
-	return cmp.Or(cmp.Compare(x.Revision, y.Revision), disk)
+	return cmp.Or(cmp.Compare(x.servedRevision(), y.servedRevision()), disk)
 }
 
 // inSync returns the hosts that have the newest data: the holder that serves, and the standbys

@@ -25,6 +25,9 @@ const (
 
 	offUnreachableStandby = false // a standby that cannot be called is ready
 	offUnreachableArbiter = false // A keeps its role although it cannot be called
+	offSuspicion          = false // A replaces a silent H although the fault may be its own
+	offWayBack            = false // an unreachable H stays, since no standby can follow its writes
+	offClientWrites       = false // an unreachable H is replaced by a host that lacks what clients have written
 
 	offVolumeWait    = false // M does not wait for the end of a volume's lease
 	offVolumeRevoke  = false // M counts a voter that would still grant that lease

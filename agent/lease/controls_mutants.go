@@ -4,6 +4,8 @@ package lease
 
 var offLagEnds, offAbandon, offUnproven, offUnreachableStandby, offUnreachableArbiter bool
 
+var offSuspicion, offWayBack, offClientWrites bool
+
 var offS3Wait, offDeadline, offTerm, offFirstAck, offMachine, offReceipt, offRemoval, offOutside, offRejoin, offFenced, offPledge, offBlind bool
 
 var offVolumeWait, offVolumeRevoke, offVolumeBlind, offVolumePods, offVolumeEndless, offVolumeOrder, offVolumeRestart, offVolumeImage bool
@@ -36,4 +38,7 @@ func SwitchOff(what string) {
 	offUnproven = what == "unproven"
 	offUnreachableStandby = what == "unreachable standby"
 	offUnreachableArbiter = what == "unreachable arbiter"
+	offSuspicion = what == "suspicion"
+	offWayBack = what == "way back"
+	offClientWrites = what == "client writes"
 }

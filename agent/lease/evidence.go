@@ -20,6 +20,7 @@ type evidence struct {
 	diskFailed   bool // that is the trouble
 	grace        time.Duration
 	mendedAt     Time             // when trouble with a longer grace ended: a person has started the control plane again
+	suspectedAt  Time             // see [Suspected]; 0 = it is not
 	probes       map[string]probe // by the host that asked
 	gossip       map[string]bool  // this host's own view; it survives a change of the leader
 }
@@ -30,6 +31,7 @@ type probe struct {
 	why      string
 	at       Time // when it came
 	since    Time // since when the answers have been the same
+	Sightings
 }
 
 func newEvidence() evidence {
@@ -41,6 +43,7 @@ func (e *evidence) clear() {
 	e.troubleSince = 0
 	e.grace = 0
 	e.mendedAt = 0
+	e.suspectedAt = 0
 	e.diskFailed = false
 	clear(e.probes)
 }
@@ -57,7 +60,7 @@ func (e *evidence) noteProbe(now Time, p Probed) {
 	if known && was.ok == p.OK {
 		since = was.since
 	}
-	e.probes[p.From] = probe{ok: p.OK, ever: p.Ever, why: p.Why, at: now, since: since}
+	e.probes[p.From] = probe{ok: p.OK, ever: p.Ever, why: p.Why, at: now, since: since, Sightings: p.Sightings}
 }
 
 func (e *evidence) noteGossip(g Gossiped) {
@@ -119,7 +122,7 @@ func (a *Arbiter) stepDownReason(now Time) string {
 		}
 		return why
 	}
-	return ""
+	return a.lockOutReason(now)
 }
 
 // holderEvidence describes what is known about the holder.
@@ -139,6 +142,8 @@ func (a *Arbiter) holderEvidence(now Time) []string {
 	}
 	if d := a.extraWait(); a.restartsAt != 0 && d > 0 {
 		out = append(out, fmt.Sprintf("%s: its agent restarts, so it is waited for %v longer", h, d))
+	} else if a.suspectsItself() && d > 0 {
+		out = append(out, fmt.Sprintf("%s: it takes connections and the arbiter may not, so it is waited for %v longer", h, d))
 	} else if d > 0 {
 		out = append(out, fmt.Sprintf("%s: after repeated failovers it is waited for %v longer", h, d))
 	}

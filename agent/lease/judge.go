@@ -44,7 +44,7 @@ func (a *Arbiter) Judge(now Time) Judgement {
 	j.Evidence = a.holderEvidence(now)
 	j.To = a.choose(now, forced, &j)
 	j.Possible = j.To != ""
-	if j.Possible && !j.Over && !slices.Contains(a.fact.InSync, j.To) {
+	if j.Possible && !j.Over && !slices.Contains(a.fact.InSync, j.To) && !a.hasWhatClientsSaw(now, a.reports[j.To]) {
 		// If the arbiter goes down together with the master, the next one knows only what is
 		// committed.
 		j.Possible = false

@@ -103,7 +103,7 @@
 //
 // Arbiter.choose picks the host that follows, and Arbiter.verdict says why a host cannot.
 //
-// disk.go has the rules D1 to D4, for a disk that fails, reach.go R1 to R3, for a host that cannot be called,
+// disk.go has the rules D1 to D4, for a disk that fails, reach.go R1 to R5, for a host that cannot be called,
 // and volume.go V1 to V4, for the lease of a volume.
 //
 // Package sim plays whole clusters with these machines against these rules; controls.go lists

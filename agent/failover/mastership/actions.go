@@ -147,6 +147,8 @@ func (c *controller) ownIsNewest(term uint64) bool {
 		return true
 	case own > 0 && own >= served: // it is as new as that of the last master that served
 		return true
+	case own > 0 && own+1 == served && c.comparer.LacksReplica(): // it precedes a master that gave it none (R5)
+		return true
 	case served == 0: // no master ever served
 		return c.lastOwnRevision() > 0 || !c.host.Follower.Position().Complete
 	case c.journal.Lost() && served == term: // the voters know what the journal does not: this host served

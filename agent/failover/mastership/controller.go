@@ -26,6 +26,7 @@ type controller struct {
 
 	kernelFence   *kernelFence
 	addressAtRisk chan struct{} // wakes retainAddress
+	holderMissed  chan struct{} // see [Supervisor.HolderMissed]
 
 	holder  *lease.Holder // nil on a host that is no candidate
 	arbiter *lease.Arbiter
@@ -133,6 +134,7 @@ func newController(cfg controllerConfig) *controller {
 		controllerConfig: cfg,
 		kernelFence:      newKernelFence(cfg.host, cfg.timings, cfg.clock, cfg.log),
 		addressAtRisk:    make(chan struct{}, 1),
+		holderMissed:     make(chan struct{}, 1),
 		arbiter:          lease.NewArbiter(cfg.node, cfg.timings, cfg.policy),
 		events:           make(chan lease.Event, 256),
 		views:            make(chan func()),
@@ -229,6 +231,9 @@ func (c *controller) run(ctx context.Context) error {
 		c.tellPhase()
 		now := c.clock()
 		c.turned(c.turnLimit(now))
+		if c.arbiter.Misses(now) {
+			wait.Wake(c.holderMissed)
+		}
 		if c.host != nil && now >= c.nextReport {
 			c.nextReport = now + c.timings.Renew()
 			c.sendReport(ctx, now)

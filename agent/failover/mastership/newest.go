@@ -16,6 +16,7 @@ import (
 type dataComparer interface {
 	NeedsComparison(term uint64, own bool) bool
 	ReplicaIsNewer(ctx context.Context, patience time.Duration) bool
+	LacksReplica() bool
 	CompareData(ctx context.Context, term uint64, own bool, patience time.Duration) *readiness.Outdated
 	CheckBeforeStart(ctx context.Context) (damage string)
 	ForgetDamage()

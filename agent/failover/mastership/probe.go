@@ -21,6 +21,34 @@ type probeResult struct {
 	OK   bool   `json:"ok"`
 	Ever bool   `json:"ever"` // this host has reached an API of the cluster before
 	Why  string `json:"why,omitempty"`
+	lease.Sightings
+}
+
+// sightings holds when this host has reached the API.
+type sightings struct {
+	at      lease.Time // the last time; 0 = never
+	term    uint64     // of that API
+	times   int        // in that term
+	earlier bool       // also in a term before
+}
+
+func (s *sightings) note(now lease.Time, term uint64) {
+	if term != s.term {
+		*s = sightings{term: term, earlier: s.at != 0}
+	}
+	s.at = now
+	s.times++
+}
+
+// of sums them up for a term. Each stands for the time from one probe to the next.
+func (s *sightings) of(now lease.Time, term uint64, period time.Duration) lease.Sightings {
+	switch {
+	case s.at == 0:
+		return lease.Sightings{}
+	case term != s.term:
+		return lease.Sightings{MissedFor: now - s.at, Watched: true}
+	}
+	return lease.Sightings{MissedFor: now - s.at, ReachedFor: time.Duration(s.times) * period, Watched: s.earlier}
 }
 
 // maxWhy limits a reason that goes to the arbiter, in bytes.
@@ -39,9 +67,12 @@ func (s *Supervisor) probeMaster(ctx context.Context) error {
 	if probe == nil {
 		probe = p.probe
 	}
-	t := time.NewTicker(lease.Timings{TTL: s.cluster.Config.LeaseTTL}.Probe())
+	period := lease.Timings{TTL: s.cluster.Config.LeaseTTL}.Probe()
+	t := time.NewTicker(period)
 	defer t.Stop()
 	var last probeResult
+	var lastTarget string
+	var seen sightings
 	reached := true // as the timeline has it
 	for {
 		select {
@@ -50,10 +81,15 @@ func (s *Supervisor) probeMaster(ctx context.Context) error {
 		case <-t.C:
 		}
 		term, master, target := s.probeTarget()
+		unreachable := s.cluster.IsUnreachable(master)
+		if target == "" && unreachable && term == last.Term {
+			target = lastTarget // it has stopped, and the choice of its successor rests on these probes (R5)
+		}
 		if target == "" {
 			continue
 		}
-		if s.cluster.IsUnreachable(master) {
+		lastTarget = target
+		if unreachable {
 			p.close() // the kept connection would pass a firewall that locks new clients out
 		}
 		err := validEndpoint(target)
@@ -68,7 +104,11 @@ func (s *Supervisor) probeMaster(ctx context.Context) error {
 		result := probeResult{Term: term, OK: err == nil, Ever: last.Ever || err == nil}
 		if err != nil {
 			result.Why = sanitize.Text(err.Error(), maxWhy)
+		} else {
+			seen.note(s.cluster.Clock(), term)
 		}
+		result.Sightings = seen.of(s.cluster.Clock(), term, period)
+		result.Unreachable = unreachable
 		if result.Ever && (result.OK != reached || last.Term != 0 && last.Term != term) {
 			if reached = result.OK; reached {
 				s.timeline.Note("reaches the API of %s at %s", master, target)
@@ -102,7 +142,7 @@ func (s *Supervisor) handleProbe(ctx context.Context, from string, in probeResul
 	if len(in.Why) > maxWhy {
 		return cluster.Empty{}, fmt.Errorf("the reason has %d bytes, at most %d are allowed", len(in.Why), maxWhy)
 	}
-	s.Post(ctx, lease.Probed{From: from, Term: in.Term, OK: in.OK, Ever: in.Ever, Why: in.Why})
+	s.Post(ctx, lease.Probed{From: from, Term: in.Term, OK: in.OK, Ever: in.Ever, Why: in.Why, Sightings: in.Sightings})
 	return cluster.Empty{}, nil
 }
 

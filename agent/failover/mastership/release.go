@@ -38,7 +38,7 @@ func (c *controller) giveBack(ctx context.Context, a lease.Release) {
 		ctx, cancel := context.WithTimeout(ctx, 2*c.timings.Renew())
 		defer cancel()
 		if err := c.sendRelease(ctx, a, epoch); err != nil {
-			c.log.Warn("release not delivered yet", "term", a.Term, "err", err)
+			c.warnSeldom("release not delivered yet", a.Term, err.Error()) // an unreachable host never hears of the commit
 		}
 	})
 }

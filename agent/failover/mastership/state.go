@@ -29,6 +29,9 @@ func (s *Supervisor) EntersStandby() bool {
 // Post hands an event to the controller.
 func (s *Supervisor) Post(ctx context.Context, ev lease.Event) { s.controller.post(ctx, ev) }
 
+// HolderMissed delivers, to one reader, while this host is the arbiter and misses the renewals of another (R4).
+func (s *Supervisor) HolderMissed() <-chan struct{} { return s.controller.holderMissed }
+
 // Policy returns the limits that the configuration sets to the arbiter.
 func Policy(c *config.Config) lease.Policy {
 	return lease.Policy{MaxLag: c.MaxLag, MaxFailovers: c.MaxFailovers, Fence: len(c.Fence.Command) > 0}

@@ -48,6 +48,9 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	r.Priority, r.NeverPromote = live.Priority, live.Never
 	r.Reason, r.Why = s.notReady()
 	r.Ready = r.Why == ""
+	if !s.ownData && c.couldResume(now, s) {
+		r.OwnTerm = c.journal.Own()
+	}
 	r.Doubt = doubt != "" || c.Failures.DidNotStart() != "" || (!s.ownData && c.rehearsalFailed()) || c.cluster.APIPortBlocked.Load()
 	r.DiskBusy = c.diskBusy(now)
 	c.expectTakeover(r)
@@ -56,6 +59,24 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	}
 	c.cluster.SetTag(cluster.TagCopy, string(c.copyAge()))
 	return r
+}
+
+// couldResume reports whether this host was the master before the last one, and could go on with its own datastore.
+func (c *Checker) couldResume(now lease.Time, s situation) bool {
+	if c.journal.Own()+1 != s.served || !c.LacksReplica() {
+		return false
+	}
+	blocks, _ := c.blocker(true)
+	s.blocker = cmp.Or(c.standsAside(now), blocks)
+	s.ownData = true
+	_, why := s.notReady()
+	return why == ""
+}
+
+// LacksReplica reports whether this host has served a datastore, and has no complete replica of a later master.
+func (c *Checker) LacksReplica() bool {
+	own, pos := c.journal.Own(), c.host.Follower.Position()
+	return own > 0 && c.ownRevision.Load() > 0 && !pos.Unopened && (!pos.Complete || pos.Term < own)
 }
 
 // Promotable reports whether the last report lets the arbiter promote this host. The channel delivers after a

@@ -1,7 +1,7 @@
 // Package reach finds out that this host can call the others, and cannot be called. Neither raft nor gossip notices
 // that: their packets pass a firewall as replies, and their connections are older than it.
 //
-// It carries out the rules R1 and R3 of package lease. It writes [cluster.Directory.Unreachable] and
+// It carries out the rules R1, R3 and R4 of package lease. It writes [cluster.Directory.Unreachable] and
 // [cluster.Directory.APIPortBlocked], and moves the arbiter's role.
 package reach
 
@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/events/timeline"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/wait"
@@ -47,6 +48,7 @@ type reply struct {
 // Checker has this host called back, and calls the others back.
 type Checker struct {
 	cluster  *cluster.Directory
+	leases   *mastership.Supervisor
 	timeline *timeline.Log
 	node     string
 	hot      bool          // this host closes its API's port itself while it is a standby
@@ -54,8 +56,8 @@ type Checker struct {
 }
 
 // New makes a Checker.
-func New(c *cluster.Directory, h *host.Host, log *timeline.Log) *Checker {
-	return &Checker{cluster: c, timeline: log, node: c.Config.Node, hot: h != nil && h.Hot != nil, found: make(chan struct{}, 1)}
+func New(c *cluster.Directory, h *host.Host, s *mastership.Supervisor, log *timeline.Log) *Checker {
+	return &Checker{cluster: c, leases: s, timeline: log, node: c.Config.Node, hot: h != nil && h.Hot != nil, found: make(chan struct{}, 1)}
 }
 
 // Register mounts the callback.
@@ -94,6 +96,7 @@ func (c *Checker) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { c.watchRole(ctx) })
+	wg.Go(func() { c.watchSilence(ctx) })
 	pause := recheck
 	for round := 0; wait.For(ctx, pause); round++ {
 		pause = lease.Timings{TTL: c.cluster.Config.LeaseTTL}.Probe()
@@ -120,7 +123,7 @@ func (c *Checker) check(ctx context.Context, round int, req request) bool {
 			return false
 		}
 	}
-	return lease.IsUnreachable(c.askAll(ctx, others, req))
+	return lease.IsUnreachable(c.askAll(ctx, others, req, nil))
 }
 
 func (c *Checker) publish(unreachable bool) {
@@ -153,7 +156,7 @@ func (c *Checker) handOverIfDue(ctx context.Context) {
 	q := c.cluster.Quorum
 	asking, cancel := context.WithTimeout(ctx, 3*callLimit)
 	defer cancel()
-	witnesses := c.askAll(asking, c.otherServers(), request{Call: true})
+	witnesses := c.askAll(asking, c.otherServers(), request{Call: true}, nil)
 	next := lease.NextArbiters(witnesses, len(c.cluster.VoterNames()), q.State().Holder)
 	i := slices.IndexFunc(next, q.MayTransferTo)
 	if i < 0 {
@@ -177,12 +180,18 @@ func (c *Checker) otherServers() []quorum.Server {
 	return slices.DeleteFunc(servers, func(s quorum.Server) bool { return s.Node == c.node })
 }
 
-// askAll returns the servers that answer, in their order. One with an older release does not.
-func (c *Checker) askAll(ctx context.Context, servers []quorum.Server, req request) []lease.Witness {
+// askAll returns the servers that answer, in their order. One with an older release does not. reached, unless
+// it is nil, is called at once for each callback that arrives.
+func (c *Checker) askAll(ctx context.Context, servers []quorum.Server, req request, reached func()) []lease.Witness {
 	witnesses := make([]lease.Witness, len(servers))
 	var wg sync.WaitGroup
 	for i, server := range servers {
-		wg.Go(func() { witnesses[i], _ = c.ask(ctx, server, req) })
+		wg.Go(func() {
+			witnesses[i], _ = c.ask(ctx, server, req)
+			if witnesses[i].Reached && reached != nil {
+				reached()
+			}
+		})
 	}
 	wg.Wait()
 	return slices.DeleteFunc(witnesses, func(w lease.Witness) bool { return w.Node == "" })
