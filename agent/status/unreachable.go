@@ -70,7 +70,7 @@ func (in observations) explainUnreachable(all problemList, s api.Status) problem
 	for _, node := range nodes {
 		causes = append(causes, api.Problem{Severity: api.Warning, Code: api.CodeBoardSilent, Case: api.CaseFirewall, Values: about{Node: node},
 			What: node + " is on, but a firewall blocks new connections to it",
-			Why:  "it calls the other hosts, and they cannot call back; older connections last only until an agent restarts",
+			Why:  "it calls the other hosts, and they cannot call back; older connections last only until an agent restarts. A route that sends its answers into a VPN has the same effect",
 			Do:   in.firewallAdvice([]string{node})})
 	}
 	return append(causes, all...)
@@ -78,5 +78,6 @@ func (in observations) explainUnreachable(all problemList, s api.Status) problem
 
 func (in observations) firewallAdvice(nodes []string) string {
 	return "allow " + in.ports + " in the firewall of " + strings.Join(nodes, " and ") + ": `sudo relevo doctor` there prints the command. " +
-		"A candidate also needs the API's port (docs/install.md, Firewall)"
+		"A candidate also needs the API's port (docs/install.md, Firewall). " +
+		"Without a firewall, `ip route get` with another host's address must show the LAN's interface there; with Tailscale: `sudo tailscale set --accept-routes=false`"
 }
