@@ -109,6 +109,12 @@ func (q *stream) isBlocked() bool {
 	return q.jammed || q.cut.Load()
 }
 
+func (q *stream) isCut() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.cut.Load()
+}
+
 func (q *stream) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -147,7 +153,7 @@ func (c *conn) Write(p []byte) (int, error) {
 func UseSmallPackets(c net.Conn) { c.(*conn).small.Store(true) }
 
 // Stalled reports whether TCP would have to repeat what this end sends.
-func (c *conn) Stalled() bool { return c.out.isBlocked() || c.in.cut.Load() }
+func (c *conn) Stalled() bool { return c.out.isBlocked() || c.in.isCut() }
 
 func (c *conn) Close() error {
 	c.in.close()
