@@ -19,6 +19,7 @@ func TestFoundSeeds(t *testing.T) {
 		{"a freeze outlasts the other faults", wordOfTheArbiter, 100012, 0},
 		{"a stall outlasts the other faults", wordOfTheArbiter, 201472, 0},
 		{"a new holder waits to be cleared beside an unreachable voter", handicapped("firewall"), 641, 0},
+		{"a copy of the master's card has its last writes after a blackout", disksAmongOthers, 1798966624231, 0},
 	} {
 		cfg := c.family.config(c.seed)
 		cfg.TTL = c.ttl

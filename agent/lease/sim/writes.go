@@ -119,7 +119,8 @@ func (n *node) newerStandby(term uint64) (newest *node) {
 	}
 	data := n.own
 	for _, m := range n.w.nodes {
-		if m != n && n.reaches(m) && m.copyTerm == term && m.copy != data && m.copy.has(data) {
+		// Hosts are asked by name, so a board with a copy of this one's card is not.
+		if m.name != n.name && n.reaches(m) && m.copyTerm == term && m.copy != data && m.copy.has(data) {
 			newest = m
 			data = m.copy
 		}
