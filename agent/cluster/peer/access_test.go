@@ -142,8 +142,9 @@ func asTimeout(err error, into *net.Error) bool {
 // TestClientsTakeNoPlace: however many clients are connected, a member can connect.
 func TestClientsTakeNoPlace(t *testing.T) {
 	a := newAdmission(2, nil)
+	conn, _ := net.Pipe()
 	at := func() *slot {
-		p, err := a.acquire(&net.TCPAddr{IP: net.IPv4(10, 0, 0, 9)})
+		p, err := a.acquire(conn)
 		if err != nil {
 			t.Fatal(err)
 		}

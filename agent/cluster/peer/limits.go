@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,6 +24,8 @@ const (
 	// counts as unknown.
 	unknownPerSecond = 10
 	unknownBurst     = 200 // several times a whole cluster that starts
+	// evictAfter is the age from which a member's handshake gives its place to a newer one from the same address.
+	evictAfter = time.Second
 )
 
 // admission counts connections. Peers in a handshake and authenticated nodes have separate shares,
@@ -41,6 +44,8 @@ type admission struct {
 	clients  int                  // sum of nodes that are accesses, see clients.go
 	domains  int                  // sum of nodes that are peerings, see domain.go
 	joiners  int                  // sum of joining
+	// begun has the unfinished handshakes of members, the oldest first.
+	begun []*slot
 	// credit holds the handshakes that unknown addresses may still begin, as of credited. It is
 	// limited because each handshake costs a signature.
 	credit   float64
@@ -77,11 +82,13 @@ type slot struct {
 	fromMember bool
 	joiner     bool
 	released   bool
+	conn       net.Conn
+	since      time.Time
 }
 
-// acquire takes a place for a peer that begins a handshake.
-func (a *admission) acquire(from net.Addr) (*slot, error) {
-	ip := ipOf(from)
+// acquire takes a place for a peer that begins a handshake on c.
+func (a *admission) acquire(c net.Conn) (*slot, error) {
+	ip := ipOf(c.RemoteAddr())
 	known := a.isMember(ip)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -89,7 +96,7 @@ func (a *admission) acquire(from net.Addr) (*slot, error) {
 	if known {
 		n = &a.members
 	}
-	if a.pending[ip] >= maxPendingPerIP {
+	if a.pending[ip] >= maxPendingPerIP && !a.evictOldest(ip) {
 		return nil, fmt.Errorf("%d handshakes from %s are unfinished", maxPendingPerIP, ip)
 	}
 	if *n >= maxPending {
@@ -100,7 +107,24 @@ func (a *admission) acquire(from net.Addr) (*slot, error) {
 	}
 	a.pending[ip]++
 	*n++
-	return &slot{a: a, ip: ip, fromMember: known}, nil
+	at := &slot{a: a, ip: ip, fromMember: known, conn: c, since: time.Now()}
+	if known {
+		a.begun = append(a.begun, at)
+	}
+	return at, nil
+}
+
+// evictOldest ends a handshake of a member, and reports whether there was an old one. On a path that loses large packets
+// none finishes, and together they would keep out the call in small packets that finds the cause.
+func (a *admission) evictOldest(ip string) bool {
+	i := slices.IndexFunc(a.begun, func(at *slot) bool { return at.ip == ip })
+	if i < 0 || time.Since(a.begun[i].since) < evictAfter {
+		return false
+	}
+	oldest := a.begun[i]
+	oldest.releaseLocked()
+	oldest.conn.Close()
+	return true
 }
 
 // promote turns the place of an unknown peer into that of a node.
@@ -153,6 +177,7 @@ func (p *slot) releaseLocked() {
 	}
 	if p.fromMember {
 		p.a.members--
+		p.a.begun = slices.DeleteFunc(p.a.begun, func(at *slot) bool { return at == p })
 	} else {
 		p.a.unknown--
 	}

@@ -47,6 +47,27 @@ func callN2(a *Port, path string) error {
 	return withinSecond(func(ctx context.Context) error { return a.PostJSON(ctx, "n2", path, nil, nil) })
 }
 
+// TestLostGreetingsLeaveRoom: handshakes whose first packet never arrives do not lock their member out.
+func TestLostGreetingsLeaveRoom(t *testing.T) {
+	withSlowPeer(t, 0, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), func(t *testing.T, _ *labNet, a, _ *Port) {
+		addr, err := a.cfg.Resolve("n2")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range maxPendingPerIP {
+			c, err := a.cfg.Dial(t.Context(), "tcp", addr)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+		}
+		time.Sleep(evictAfter)
+		if err := callN2(a, "/who"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // TestImpatientCallersShareHandshake: it takes longer than any caller waits, and longer than a stranger's may.
 func TestImpatientCallersShareHandshake(t *testing.T) {
 	for name, call := range map[string]func(a *Port) error{

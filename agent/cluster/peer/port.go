@@ -175,7 +175,7 @@ func (p *Port) Run(ctx context.Context) error {
 			continue
 		}
 		retry.Reset()
-		at, err := p.limits.acquire(c.RemoteAddr())
+		at, err := p.limits.acquire(c)
 		if err != nil {
 			c.Close() // a member tries again
 			p.refusals.warn(p.cfg.Log, "refused a connection to the peer port", c.RemoteAddr(), err)
