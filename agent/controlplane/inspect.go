@@ -103,8 +103,8 @@ type InspectorConfig struct {
 	Root    string // "" except in tests
 	// Own returns this host's address in the network of the VIP; nil = unknown.
 	Own func() netip.Addr
-	// PortTaken reports whether a program listens on a port at all addresses; nil = unknown.
-	PortTaken func(port uint16) bool
+	// Listeners returns the addresses at which programs listen on a port; nil = unknown.
+	Listeners func(port uint16) []netip.Addr
 	// Ask runs a program with --version; nil = the program itself runs.
 	Ask func(ctx context.Context, path string) ([]byte, error)
 	// Images runs a program that lists the images of containers; nil = the program itself runs.
@@ -142,7 +142,7 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 	}
 	var found []Obstacle
 	execs := map[string]systemd.Exec{}
-	portTaken := i.checkPortFree() // before the states, or a unit that has just started would count as another program
+	listeners := i.listeners() // before the states, or a unit that has just started would count as another program
 	stopped := true
 	for _, u := range slices.Concat(i.cfg.Units, i.cfg.StandbyUnits) {
 		standby := !slices.Contains(i.cfg.Units, u)
@@ -193,7 +193,7 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 	d := i.describe(execs)
 	found = slices.Concat(found, i.kind.inspect(ctx, i, execs, &facts), d.flaws, i.checkKeepalived(ctx))
 	if stopped && (facts.idle || !i.kind.Traits().Pods) { // the kubelet runs manifests without relevo's unit, too
-		found = append(found, portTaken...)
+		found = append(found, i.checkPortFree(listeners, d.bind)...)
 	}
 	i.share(d, &facts)
 	return facts, found

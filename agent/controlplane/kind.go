@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"strings"
@@ -76,6 +77,7 @@ type description struct {
 	reads   []flags.File // that must be the same on every master
 	folders []string     // likewise
 	ports   []uint16     // on which the API answers, if relevo.yaml does not name all
+	bind    netip.Addr   // at which the API listens; invalid = unknown
 	// flaws lists the settings that keep it from moving to another host.
 	flaws []Obstacle
 	// all has every setting that matters for a start, and is the same on every host if shared.
@@ -90,6 +92,7 @@ func (d *description) flaw(what, do string) {
 
 // listens checks where the API listens: bind is the flag with its address.
 func (d *description) listens(bind flags.Flag, vip netip.Addr) {
+	d.bind, _ = netip.ParseAddr(cmp.Or(bind.Value, "0.0.0.0"))
 	if vip.IsValid() && bind.Value != "" && bind.Value != vip.String() && bind.Value != "0.0.0.0" && bind.Value != "::" {
 		d.flaw("the API listens at one address, with "+bind.String()+", so nobody reaches it at the virtual IP "+vip.String(), "remove that setting, and restart the control plane")
 	}

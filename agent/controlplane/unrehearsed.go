@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"os/user"
@@ -71,13 +72,23 @@ func (i *Inspector) checkUnit(unit string, e systemd.Exec) (out []Obstacle) {
 	return out
 }
 
-// checkPortFree is for a host whose control plane is stopped.
-func (i *Inspector) checkPortFree() []Obstacle {
-	if i.cfg.PortTaken == nil || !i.cfg.PortTaken(uint16(i.cfg.Port)) {
+func (i *Inspector) listeners() []netip.Addr {
+	if i.cfg.Listeners == nil {
+		return nil
+	}
+	return i.cfg.Listeners(uint16(i.cfg.Port))
+}
+
+// checkPortFree is for a host whose control plane is stopped. Its API would listen at bind, if that is known.
+func (i *Inspector) checkPortFree(listeners []netip.Addr, bind netip.Addr) []Obstacle {
+	conflicts := slices.ContainsFunc(listeners, func(at netip.Addr) bool {
+		return at.IsUnspecified() || at == bind || (bind.IsUnspecified() && at.Is4())
+	})
+	if !conflicts && (bind.IsValid() || len(listeners) == 0) {
 		return nil
 	}
 	what := fmt.Sprintf("another program listens on port %d, which the API needs", i.cfg.Port)
-	return []Obstacle{{Blocks: true, What: what, Do: fmt.Sprintf("stop it, or give it another port: `sudo ss -ltnp sport :%d` names it", i.cfg.Port)}}
+	return []Obstacle{{Blocks: conflicts, What: what, Do: fmt.Sprintf("stop it, or give it another port: `sudo ss -ltnp sport :%d` names it", i.cfg.Port)}}
 }
 
 // checkK3sHost checks the settings of a k3s server that name a part of its host.

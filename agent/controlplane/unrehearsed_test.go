@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -18,7 +19,12 @@ func TestWhatNoRehearsalTries(t *testing.T) {
 			h.units["k3s.service"] = e
 		}
 	}
-	takePort := func(h *k3sHost) { h.cfg.PortTaken = func(port uint16) bool { return port == 6443 } }
+	listener := func(address string) func(*k3sHost) {
+		return func(h *k3sHost) {
+			h.cfg.Listeners = func(uint16) []netip.Addr { return []netip.Addr{netip.MustParseAddr(address)} }
+		}
+	}
+	takePort := listener("::")
 	t.Setenv("PATH", t.TempDir())
 	for name, c := range map[string]struct {
 		arrange func(*k3sHost)
@@ -40,6 +46,11 @@ func TestWhatNoRehearsalTries(t *testing.T) {
 		"no environment file":       {unit(func(e *systemd.Exec) { e.Needs = []string{"/agent.env", "/etc/k3s.env"} }), "/etc/k3s.env is missing", true},
 		"no such user":              {unit(func(e *systemd.Exec) { e.User = "no-such-user" }), "who is not in /etc/passwd", false},
 		"the port is taken":         {takePort, "another program listens on port 6443", true},
+		"taken at one address":      {listener("10.0.0.1"), "another program listens on port 6443", true},
+		"taken at an address that the API leaves alone": {func(h *k3sHost) {
+			listener("10.0.0.1")(h)
+			h.arg("--bind-address=10.0.0.100")
+		}, "", false},
 		"the server has the port": {func(h *k3sHost) {
 			takePort(h)
 			h.state["k3s.service"] = systemd.State{Load: "loaded", Active: "activating"}

@@ -14,7 +14,7 @@ import (
 func NewInspector(c *config.Candidate, m controlplane.UnitReader) *controlplane.Inspector {
 	cp := c.ControlPlane
 	in := controlplane.InspectorConfig{Kind: cp.Kind, Units: cp.Units, StandbyUnits: cp.StandbyUnits, Identity: cp.Identity, CanCopy: cp.CanCopy,
-		Systemd: m, Port: config.PortOf(cp.API.URL), DataDir: cp.DataDir, Datastore: cp.Datastore.Path, PortTaken: sockets.IsTaken}
+		Systemd: m, Port: config.PortOf(cp.API.URL), DataDir: cp.DataDir, Datastore: cp.Datastore.Path, Listeners: sockets.Listeners}
 	if c.VIP != nil {
 		in.VIP, in.Port = c.VIP.Address.Addr(), c.VIP.Port
 		in.Own = func() netip.Addr { return addressBeside(c.VIP.Address) }

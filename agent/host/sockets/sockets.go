@@ -55,10 +55,13 @@ func Of(port uint16, states uint32) (list []Socket, err error) {
 	return list, nil
 }
 
-// IsTaken reports whether a program is known to listen on a port at all addresses.
-func IsTaken(port uint16) bool {
+// Listeners returns the addresses at which programs are known to listen on a port.
+func Listeners(port uint16) (addresses []netip.Addr) {
 	list, _ := Of(port, listening)
-	return slices.ContainsFunc(list, func(s Socket) bool { return s.Local.Addr().IsUnspecified() })
+	for _, s := range list {
+		addresses = append(addresses, s.Local.Addr().Unmap())
+	}
+	return addresses
 }
 
 // NotForwarded connects to an address of this host. It returns nil if that is refused, or if the other end is a
