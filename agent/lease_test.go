@@ -114,6 +114,22 @@ func TestWholeLongerLease(t *testing.T) {
 	}
 }
 
+// TestWholeLinkRenegotiates: the default lease outlasts a link that is away for 3.07 s, at any moment between two renewals.
+func TestWholeLinkRenegotiates(t *testing.T) {
+	whole.Founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+		leveled(w)
+		n1 := w.Host("n1")
+		for range 5 {
+			w.Isolate(n1, true)
+			time.Sleep(3070 * time.Millisecond)
+			w.Isolate(n1, false)
+			time.Sleep(10*time.Second + 130*time.Millisecond)
+			w.Ready("n1", 1)
+		}
+		w.Undisturbed()
+	})
+}
+
 // TestWholeShortLease: the shortest lease outlasts the same switch and the same restart as the default one.
 func TestWholeShortLease(t *testing.T) {
 	whole.Run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
