@@ -204,7 +204,7 @@ func unlessUnheard(f api.Finding, unheard []string) api.Finding {
 // judgeMTU judges the size of packets. narrow are the members that only small ones reach.
 func judgeMTU(differences remarks, narrow []string) api.Finding {
 	if len(narrow) == 0 {
-		return differences.finding("MTU", api.FindingWarning, "large messages arrive, and no member reports a different MTU", "",
+		return differences.finding("MTU", api.FindingWarning, "large messages arrive between this host and the others, and no member reports a different MTU", "",
 			"set the same MTU on all of them: a frame that is too large for one is lost without an error")
 	}
 	what := "large packets get lost between this host and " + strings.Join(narrow, " and ") + ": only a call in small packets is answered"

@@ -98,7 +98,7 @@ func (g *Guard) aboutStandbys(members []gossip.Member) (why, do string) {
 		case m.Tags[cluster.TagConfirms] == cluster.ConfirmsOff:
 			reason, remedy = "is not set to confirm", "on "+m.Node+": "+api.SetSynchronous
 		case late && g.cluster.Clock() < at+lateLasts:
-			reason, remedy = fmt.Sprintf("did not confirm a write within %v", lease.ConfirmWithin), "check the power and the network of "+m.Node+"; it confirms again by itself"
+			reason, remedy = fmt.Sprintf("did not confirm a write within %v", lease.ConfirmWithin), "check the power and the network of "+m.Node+", which `relevo doctor` on the master tests; it confirms again by itself"
 		}
 		reasons, do = append(reasons, m.Node+" "+reason), cmp.Or(do, remedy)
 	}

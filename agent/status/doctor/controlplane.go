@@ -128,6 +128,9 @@ func checkSpace(datastore string) api.Finding {
 	return f
 }
 
+// handshakeLimit keeps a silent program on the API's port from using up the time of the other checks.
+const handshakeLimit = 10 * time.Second
+
 // checkCertificate checks whether clients of the virtual IP will accept the API server's
 // certificate.
 func checkCertificate(ctx context.Context, c config.API, vip string) api.Finding {
@@ -139,6 +142,8 @@ func checkCertificate(ctx context.Context, c config.API, vip string) api.Finding
 	if u.Scheme != "https" {
 		return api.Finding{Check: f.Check, Result: api.FindingOK, What: "the API is used without TLS"}
 	}
+	ctx, cancel := context.WithTimeout(ctx, handshakeLimit)
+	defer cancel()
 	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} // the certificate is verified below
 	conn, err := d.DialContext(ctx, "tcp", u.Host)
 	var op *net.OpError
