@@ -20,7 +20,7 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// Inside is an agent with its components exposed, for test/whole. The program uses [Run].
+// Inside is an agent with its components exposed, for test/testcluster. The program uses [Run].
 type Inside struct {
 	agent *agent
 

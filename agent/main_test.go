@@ -1,6 +1,3 @@
-// These tests make thousands of handshakes. Those of package peer and on hosts have the post-quantum key exchange.
-//go:debug tlsmlkem=0
-
 package agent_test
 
 import (

@@ -32,7 +32,7 @@ UNCACHED = $(sort $(filter-out %/quorum,$(STARTS_PROGRAMS)) $(TESTS_KERNEL))
 # These flags are in GOFLAGS, so that tests which run the go command find all packages compiled. Inlining takes a third
 # of the compiler's time, and pays only in the simulator.
 with_controls = GOFLAGS="$$GOFLAGS -tags=mutants '-gcflags=relevo.dev/...=-l -dwarf=false' -gcflags=relevo.dev/relevo/agent/lease/...=-dwarf=false"
-WHOLE = $(addprefix relevo.dev/relevo/,agent $(wildcard agent/addons))
+WHOLE = $(addprefix relevo.dev/relevo/,test/integration $(wildcard agent/addons))
 VOLUMES = $(addprefix relevo.dev/relevo/,$(wildcard agent/addons/volumes/storage/simulation))
 CACHED = $(filter-out $(WHOLE) $(VOLUMES) $(UNCACHED),$(shell go list -e -tags mutants ./...))
 # These start first, so that none of them runs alone in the end.
@@ -99,12 +99,12 @@ RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable|RulesWithPromtool)$
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
 RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff NoLoss GateOutlivesAgent Blackout Pause PauseWithOlderRelease Guest Hooks Join Leave \
 	KubernetesSwitchover LoneVoterWaits Metrics RecoverTwo Removal Services Doctor Switchover VerifyAndRehearse WebSessions
-race_whole = $(if $(SLOW),.,^TestWhole($(call either,$(RACE_WHOLE)))$$)
+race_whole = $(if $(SLOW),.,^Test($(call either,$(RACE_WHOLE)))$$)
 race-build: # only compiles, which can wait for idle processors
-	@CGO_ENABLED=1 go test -vet off -exec true $(RACE) ./agent ./agent/addons >/dev/null
+	@CGO_ENABLED=1 go test -vet off -exec true $(RACE) $(WHOLE) >/dev/null
 race: ## the race detector (gcc)
 	@$(call gotest,$@,CGO_ENABLED=1) -timeout 30m $(if $(SLOW),,-skip '$(RACE_SLOW)') $(RACE)
-	@$(call gotest,race-whole,CGO_ENABLED=1) -timeout 60m -run '$(race_whole)' $(RACE_FLAGS) ./agent ./agent/addons
+	@$(call gotest,race-whole,CGO_ENABLED=1) -timeout 60m -run '$(race_whole)' $(RACE_FLAGS) $(WHOLE)
 
 # health reads /proc and /sys, where alignment and the size of an int matter.
 armv6: ## build for ARMv6, check its size, and run the tests of health on an emulated arm1176 (qemu-user-static)
@@ -182,7 +182,7 @@ test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faul
 	GOARCH=arm64 $(GOBUILD) -o /dev/null ./cmd/relevo
 	PATH=$$PATH:$$($(MAKE) -s prepare) $(MAKE) race SLOW=1
 	$(MAKE) verdict SKIPS=.ci/skips RECORDS="race race-whole"
-	SLOW=1 go test -count 1 -timeout 60m -run TestWholeDamagedFiles ./agent
+	SLOW=1 go test -count 1 -timeout 60m -run TestDamagedFiles ./test/integration
 	$(MAKE) e2e SKIPS=.ci/skips SLOW=1 LABS=2 RUN=Test
 	for v in $(KUBERNETES); do RELEVO_TEST_KUBERNETES=$$v $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Kubeadm|K3s)$$'; done
 	RELEVO_TEST_DEBIAN=trixie $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Upkeep)/^(Switchover|Failover|Package)|^TestRepository|^TestUpdate\b'

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 // testStick is the disk for a host's backups.
@@ -24,10 +24,10 @@ type testStick struct {
 }
 
 // writeBackup runs in the place of `relevo backup --scheduled`. Without the stick it is killed before it tells anything.
-func writeBackup(ctx context.Context, h *whole.Host) error {
+func writeBackup(ctx context.Context, h *testcluster.Host) error {
 	var s testStick
 	h.Set(func() { addonsOf(h).stick.tries++; s = addonsOf(h).stick })
-	if err := whole.Spend(ctx, time.Minute); err != nil || s.pulled {
+	if err := testcluster.Spend(ctx, time.Minute); err != nil || s.pulled {
 		return errors.New("it failed")
 	}
 	h.Set(func() { addonsOf(h).stick.written++ })
@@ -37,16 +37,16 @@ func writeBackup(ctx context.Context, h *whole.Host) error {
 }
 
 // stream gives the agent a stream as its socket does, and returns the answer.
-func stream(h *whole.Host, path string, body []byte) string {
+func stream(h *testcluster.Host, path string, body []byte) string {
 	w := httptest.NewRecorder()
 	h.Agent.Mux.Streams[path](w, httptest.NewRequest(http.MethodPost, path, bytes.NewReader(body)))
 	return w.Body.String()
 }
 
-// TestWholeBackupSchedule: a voter writes a backup when it gets a folder, on request, and when the next is due. All
+// TestBackupSchedule: a voter writes a backup when it gets a folder, on request, and when the next is due. All
 // members warn while that fails.
-func TestWholeBackupSchedule(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+func TestBackupSchedule(t *testing.T) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		w.LengthenLease()
 		time.Sleep(30 * time.Minute) // of the wait for the full hour, while no agent runs
 		w.Found()

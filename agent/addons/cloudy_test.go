@@ -12,14 +12,14 @@ import (
 	"relevo.dev/relevo/agent/addons/cloudy"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/services/catalog"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestWholeCloudy: two of three agents take part in Cloudy's ring, in which there is another bridge. The ring
+// TestCloudy: two of three agents take part in Cloudy's ring, in which there is another bridge. The ring
 // has each marked service once, also those of the third member. Every member lists the services of the ring
 // once.
-func TestWholeCloudy(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+func TestCloudy(t *testing.T) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		for _, h := range w.Hosts[:2] {
 			h.Config.Cloudy = config.Cloudy{Bridge: true, Join: []string{"10.0.9.9:5000"}, Port: 5000, MicroCloud: "ours", Publish: config.PublishMarked}
 		}

@@ -13,18 +13,18 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 // mockDomain speaks for a domain as the test tells it to.
 type mockDomain struct {
-	w          *whole.World
+	w          *testcluster.World
 	ca         *peer.Authority
 	invitation peering.Invitation
 	conn       *tls.Conn
 }
 
-func newMockDomain(w *whole.World, pki string, accept api.Order) *mockDomain {
+func newMockDomain(w *testcluster.World, pki string, accept api.Order) *mockDomain {
 	ca, err := peer.LoadAuthority(pki)
 	i, lineErr := peering.ParseInvitation(accept.Domain.Line)
 	if err != nil || lineErr != nil {
@@ -72,9 +72,9 @@ func (d *mockDomain) list(services string, end time.Duration) peering.Message {
 	return peering.Message{Signed: s}
 }
 
-// TestWholeDomainsRefusals: what a faulty domain sends does not count, and both sides are told why.
-func TestWholeDomainsRefusals(t *testing.T) {
-	alone(t, func(t *testing.T, w *whole.World, home *whole.Host) {
+// TestDomainsRefusals: what a faulty domain sends does not count, and both sides are told why.
+func TestDomainsRefusals(t *testing.T) {
+	alone(t, func(t *testing.T, w *testcluster.World, home *testcluster.Host) {
 		offerFiles(home, markedPage("Photos"))
 		school := newDomain(w, "school", 1, "vs1")[0]
 		school.Crash()

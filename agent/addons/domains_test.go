@@ -13,18 +13,18 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/services/catalog"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestWholeDomains: a peering with a domain behind NAT goes through a failover and a cut link without a write, and
+// TestDomains: a peering with a domain behind NAT goes through a failover and a cut link without a write, and
 // its end reaches a board that was off.
-func TestWholeDomains(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+func TestDomains(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(3)
 		w.Keyed(3)
 		home := slices.Clone(w.Hosts)
 		n1, n2, v3 := home[0], home[1], home[2]
-		school := newDomain(w, "school", whole.BehindNAT, "vs1", "ms2") // ms2 calls, and has no key of the CA
+		school := newDomain(w, "school", testcluster.BehindNAT, "vs1", "ms2") // ms2 calls, and has no key of the CA
 		offerFiles(school[0], markedPage("Timetable"))
 		school[1].MustOrder(inviteDomain(n1, ""))
 		listForeign(w, 10*time.Second, "timetable.school", home...)
@@ -70,9 +70,9 @@ func TestWholeDomains(t *testing.T) {
 	})
 }
 
-// TestWholeDomainsPublish: another domain gets what was chosen and lives, and nothing of a guest or of a third domain.
-func TestWholeDomainsPublish(t *testing.T) {
-	alone(t, func(t *testing.T, w *whole.World, home *whole.Host) {
+// TestDomainsPublish: another domain gets what was chosen and lives, and nothing of a guest or of a third domain.
+func TestDomainsPublish(t *testing.T) {
+	alone(t, func(t *testing.T, w *testcluster.World, home *testcluster.Host) {
 		guest := w.NewBoard("m2", "10.0.0.2")
 		guest.JoinAndBoot(w.Token("v1", api.TokenSpec{Guest: true}), "v1")
 		w.Enrolled(2)
@@ -106,8 +106,8 @@ func TestWholeDomainsPublish(t *testing.T) {
 	})
 }
 
-func TestWholeDomainsInvitations(t *testing.T) {
-	alone(t, func(t *testing.T, w *whole.World, home *whole.Host) {
+func TestDomainsInvitations(t *testing.T) {
+	alone(t, func(t *testing.T, w *testcluster.World, home *testcluster.Host) {
 		school, twin := newDomain(w, "school", 1, "vs1")[0], newDomain(w, "home", 2, "vh1")[0]
 		as := func(o api.Order, name string) api.Order { o.To = name; return o }
 		late, revoked := inviteDomain(home, ""), inviteDomain(home, "nobody")
@@ -140,10 +140,10 @@ func TestWholeDomainsInvitations(t *testing.T) {
 	})
 }
 
-// TestWholeDomainsRotate: a peering outlasts a change of the CA, two more that the other domain misses, and a power cut
+// TestDomainsRotate: a peering outlasts a change of the CA, two more that the other domain misses, and a power cut
 // of both domains. The former CA counts no more.
-func TestWholeDomainsRotate(t *testing.T) {
-	alone(t, func(t *testing.T, w *whole.World, home *whole.Host) {
+func TestDomainsRotate(t *testing.T) {
+	alone(t, func(t *testing.T, w *testcluster.World, home *testcluster.Host) {
 		school := newDomain(w, "school", 1, "vs1")[0]
 		accept := inviteDomain(school, "")
 		home.MustOrder(accept)

@@ -8,13 +8,13 @@ import (
 	"relevo.dev/relevo/agent"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/status"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestWholeDoor: a method with a name of the door and another signature would never be called. Nor would the second
+// TestDoor: a method with a name of the door and another signature would never be called. Nor would the second
 // action for an order.
-func TestWholeDoor(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+func TestDoor(t *testing.T) {
+	founded(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) {
 		d := w.Host("n1").Agent
 		for _, c := range d.Components {
 			if _, collects := c.(*status.Reporter); collects {

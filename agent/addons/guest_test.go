@@ -40,14 +40,14 @@ import (
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/agent/status/story"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestWholeGuest: a board joins as a guest, though its configuration makes it a voter and a candidate. All
+// TestGuest: a board joins as a guest, though its configuration makes it a voter and a candidate. All
 // see a guest, the guest sees all, and an order that is typed on it is refused by the member that it asks. It
 // gets new certificates, and becomes a full member by joining anew.
-func TestWholeGuest(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+func TestGuest(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		ctx := t.Context()
 		n1, g := w.Host("n1"), w.NewBoard("n4", "10.0.0.4")
 		g.JoinAndBoot(w.Token("n2", api.TokenSpec{Guest: true}), "n1")
@@ -103,7 +103,7 @@ func TestWholeGuest(t *testing.T) {
 		if v, err := g.Ask().Audit(ctx); err != nil || len(v.Failed) > 0 {
 			t.Errorf("audit on a guest: %v, %v", v.Failed, err)
 		}
-		screen := whole.AccessClient(t, w, "n1", api.AccessRequest{Name: "screen", Role: api.Admin, Seconds: 3600}, "n4")
+		screen := testcluster.AccessClient(t, w, "n1", api.AccessRequest{Name: "screen", Role: api.Admin, Seconds: 3600}, "n4")
 		if _, err := screen.Do(ctx, api.Order{Verb: api.VerbPause}); err == nil || !strings.Contains(err.Error(), "is a guest") {
 			t.Errorf("pause by an admin's access, asked of a guest: %v", err)
 		}
@@ -170,11 +170,11 @@ var guestCallsTold = map[string]bool{
 	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,
 }
 
-// TestWholeHostileGuest: a guest with a program of its own claims in gossip and in its answers that it votes,
+// TestHostileGuest: a guest with a program of its own claims in gossip and in its answers that it votes,
 // has the newest copy, is the arbiter and the master. No member believes that, raft does not talk to it, and
 // it may make no calls but those for guests.
-func TestWholeHostileGuest(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+func TestHostileGuest(t *testing.T) {
+	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		ctx := t.Context()
 		w.Enrolled(4)
 		n1, evil := w.Host("n1"), w.NewBoard("a5", "10.0.0.5")
@@ -241,10 +241,10 @@ func TestWholeHostileGuest(t *testing.T) {
 	})
 }
 
-// TestWholeUnheardGuest: a member hears a guest alone, and has not heard yet that it is one. It does not ask
+// TestUnheardGuest: a member hears a guest alone, and has not heard yet that it is one. It does not ask
 // the guest what an access may do, nor for the arbiter.
-func TestWholeUnheardGuest(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+func TestUnheardGuest(t *testing.T) {
+	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(4)
 		m4, evil := w.Host("m4"), w.NewBoard("a5", "10.0.0.5")
 		tok := w.Token("n1", api.TokenSpec{Guest: true})
@@ -274,10 +274,10 @@ func TestWholeUnheardGuest(t *testing.T) {
 	})
 }
 
-// TestWholeFirstGuest: the first guest is let in only when every voter has told that its relevo knows what a
+// TestFirstGuest: the first guest is let in only when every voter has told that its relevo knows what a
 // guest is.
-func TestWholeFirstGuest(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+func TestFirstGuest(t *testing.T) {
+	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		guests := api.Order{Verb: api.VerbTokenCreate, Token: &api.TokenSpec{Guest: true}}
 		w.Host("n2").Crash()
 		w.Missed("n2")
@@ -296,7 +296,7 @@ func TestWholeFirstGuest(t *testing.T) {
 }
 
 // runFalseMaster runs a program on a guest that claims to be the master and the arbiter.
-func runFalseMaster(h *whole.Host) (*peer.Port, func()) {
+func runFalseMaster(h *testcluster.Host) (*peer.Port, func()) {
 	h.World.T.Helper()
 	lie := map[string]any{
 		membership.PathDeclaration: membership.Declaration{Voter: true, Candidate: true}, cluster.PathMemberState: cluster.MemberState{Arbiter: h.Name, Guests: true}, ops.PathGranted: ops.GrantReply{Access: api.Access{Role: api.Admin}},
@@ -309,7 +309,7 @@ func runFalseMaster(h *whole.Host) (*peer.Port, func()) {
 }
 
 // joinAsGuest joins with a token and starts nothing.
-func joinAsGuest(h *whole.Host, t peer.Token, at string) {
+func joinAsGuest(h *testcluster.Host, t peer.Token, at string) {
 	h.World.T.Helper()
 	in, err := h.Join(t, h.Name, at)
 	if err == nil {

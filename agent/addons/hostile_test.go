@@ -40,7 +40,7 @@ import (
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/agent/status/story"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 // callPaths lists all calls that agents answer each other.
@@ -85,11 +85,11 @@ func mutate(r *rand.Rand, body string) []byte {
 	return b
 }
 
-// TestWholeHostileMember: a member without vote and copy, but with a valid certificate, sends any claim to
+// TestHostileMember: a member without vote and copy, but with a valid certificate, sends any claim to
 // every call. What was agreed on does not change, no agent stops, and no claim makes a host the next master.
-func TestWholeHostileMember(t *testing.T) {
+func TestHostileMember(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(4)
 		rogue := w.Host("m4")
 		agreed := func() string {
@@ -185,10 +185,10 @@ func (d dialsOnly) Accept() (net.Conn, error) { <-d.done; return nil, net.ErrClo
 
 func (d dialsOnly) Close() error { close(d.done); return nil }
 
-// TestWholeRaftIntruder: a member without a vote speaks raft as a leader in a higher raft term. The voters
+// TestRaftIntruder: a member without a vote speaks raft as a leader in a higher raft term. The voters
 // refuse it: the arbiter and the raft term stay.
-func TestWholeRaftIntruder(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+func TestRaftIntruder(t *testing.T) {
+	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(4)
 		n1, m4 := w.Host("n1"), w.Host("m4")
 		before, arbiter := n1.Agent.Cluster.Quorum.RaftTerm(), n1.Arbiter()
@@ -210,11 +210,11 @@ func TestWholeRaftIntruder(t *testing.T) {
 	})
 }
 
-// TestWholeLiar: a member claims in gossip that it votes. It answers with an old roster, names itself as the
+// TestLiar: a member claims in gossip that it votes. It answers with an old roster, names itself as the
 // arbiter, and claims to have done what it was asked for. The others still find the arbiter and the newest
 // roster, a host can still join, and none is kept out by the claim that its name is taken.
-func TestWholeLiar(t *testing.T) {
-	founded(t, "n1 n2 v3 m0 m4", func(t *testing.T, w *whole.World) {
+func TestLiar(t *testing.T) {
+	founded(t, "n1 n2 v3 m0 m4", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(5)
 		w.Keyed(3)
 		n1, m0, m4 := w.Host("n1"), w.Host("m0"), w.Host("m4")
@@ -232,8 +232,8 @@ func TestWholeLiar(t *testing.T) {
 			t.Errorf("m4 takes %q for the arbiter, and it is %s", got, want)
 		}
 		w.Until(time.Minute, "m4 knows who was removed", func() bool { return m4.Roster().WasRemoved("ghost") })
-		m6 := &whole.Host{World: w, Name: "m6", IP: "10.0.0.6", Dir: n1.Dir + "-m6"}
-		m6.Config = whole.NewConfig(t, m6, n1.Config.Join)
+		m6 := &testcluster.Host{World: w, Name: "m6", IP: "10.0.0.6", Dir: n1.Dir + "-m6"}
+		m6.Config = testcluster.NewConfig(t, m6, n1.Config.Join)
 		w.Trust(m6)
 		w.Hosts = append(w.Hosts, m6)
 		m6.Boot()
@@ -254,7 +254,7 @@ func TestWholeLiar(t *testing.T) {
 
 // runLiar runs a program on h that answers with an old roster, and as the arbiter, and gossips that it votes.
 // The returned function ends it.
-func runLiar(h *whole.Host, old cluster.SignedRoster) func() {
+func runLiar(h *testcluster.Host, old cluster.SignedRoster) func() {
 	h.World.T.Helper()
 	mux := &rpc.Mux{}
 	rpc.Handle(mux, trust.PathRoster, func(context.Context, string, trust.RosterRequest) (cluster.SignedRoster, error) { return old, nil })

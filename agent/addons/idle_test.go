@@ -8,7 +8,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 // wakeUps returns how often the loop of that name has waited and gone on, in all agents of this process.
@@ -27,12 +27,12 @@ func wakeUps(loop string) (n int64) {
 	return n
 }
 
-// TestWholeUnusedFeaturesSleep: the loop of a feature does not wake while the feature is unused, and does when a person
+// TestUnusedFeaturesSleep: the loop of a feature does not wake while the feature is unused, and does when a person
 // begins to use it. The test runs alone, since the profile is that of the whole process.
-func TestWholeUnusedFeaturesSleep(t *testing.T) {
+func TestUnusedFeaturesSleep(t *testing.T) {
 	runtime.SetBlockProfileRate(1)
 	defer runtime.SetBlockProfileRate(0)
-	runSerial(t, "v1", func(t *testing.T, w *whole.World) {
+	runSerial(t, "v1", func(t *testing.T, w *testcluster.World) {
 		w.Start()
 		w.Enrolled(1)
 		h := w.Hosts[0]

@@ -19,7 +19,7 @@ import (
 	updateplan "relevo.dev/relevo/agent/addons/maintenance/update/plan"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/wait"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 // testSteps stands for the root unit of a board that has no Kubernetes. A step takes three seconds.
@@ -96,7 +96,7 @@ func (s *testSteps) count(name string) (n int) {
 }
 
 // jobOf returns the job that a host leads.
-func jobOf(h *whole.Host) api.Job {
+func jobOf(h *testcluster.Host) api.Job {
 	var own struct{ Job api.Job }
 	if err := h.Port().PostJSON(h.World.T.Context(), h.Name, jobs.PathOwn, nil, &own); err != nil {
 		h.World.T.Error(err)
@@ -104,7 +104,7 @@ func jobOf(h *whole.Host) api.Job {
 	return own.Job
 }
 
-func jobEnds(h *whole.Host, state api.JobState, says string) {
+func jobEnds(h *testcluster.Host, state api.JobState, says string) {
 	h.World.T.Helper()
 	h.World.Until(20*time.Minute, "the job ends", func() bool { time.Sleep(time.Second); return jobOf(h).State != api.JobRunning })
 	if j := jobOf(h); j.State != state || !strings.Contains(j.Error, says) {
@@ -112,19 +112,19 @@ func jobEnds(h *whole.Host, state api.JobState, says string) {
 	}
 }
 
-// TestWholeJobs: one job runs at a time. It outlives the power cut of a board and of its leader, and ends at a step
+// TestJobs: one job runs at a time. It outlives the power cut of a board and of its leader, and ends at a step
 // that fails, at a board that stays away, and when a person says so.
-func TestWholeJobs(t *testing.T) {
-	run(t, "v1 v2 v3", func(t *testing.T, w *whole.World) {
+func TestJobs(t *testing.T) {
+	run(t, "v1 v2 v3", func(t *testing.T, w *testcluster.World) {
 		w.Start()
 		w.Enrolled(3)
 		v1, v2, v3 := w.Host("v1"), w.Host("v2"), w.Host("v3")
 		w.Until(time.Minute, "three voters", func() bool { return len(v1.Voters()) == 3 })
 		deploy := api.Order{Verb: api.VerbDeploy, Deploy: &api.DeploySpec{K3sSource: api.K3sSource{Proxy: "http://ann:secret@proxy"}}}
-		reaches := func(h *whole.Host, name string, times int) {
+		reaches := func(h *testcluster.Host, name string, times int) {
 			w.Until(5*time.Minute, h.Name+" at "+name, func() bool { return addonsOf(h).steps.count(name) >= times })
 		}
-		cut := func(h *whole.Host) {
+		cut := func(h *testcluster.Host) {
 			h.Crash()
 			_ = addonsOf(h).steps.with(func() { addonsOf(h).steps.began = nil })
 		}

@@ -7,12 +7,12 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestWholeCallAfterJoin: a member without a vote takes calls from a host that has just joined, as `relevo deploy` makes them.
-func TestWholeCallAfterJoin(t *testing.T) {
-	run(t, "n1 m2 m3", func(t *testing.T, w *whole.World) {
+// TestCallAfterJoin: a member without a vote takes calls from a host that has just joined, as `relevo deploy` makes them.
+func TestCallAfterJoin(t *testing.T) {
+	run(t, "n1 m2 m3", func(t *testing.T, w *testcluster.World) {
 		n1, m2, m3 := w.Host("n1"), w.Host("m2"), w.Host("m3")
 		m2.Wipe()
 		m3.Wipe()

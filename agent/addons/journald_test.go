@@ -4,13 +4,13 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestWholeJournaldReadsNothing: neither the log nor the audit holds up a renewal or a failover, and the audit arrives later.
-func TestWholeJournaldReadsNothing(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
-		j := &whole.Journald{Reads: make(chan struct{})}
+// TestJournaldReadsNothing: neither the log nor the audit holds up a renewal or a failover, and the audit arrives later.
+func TestJournaldReadsNothing(t *testing.T) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		j := &testcluster.Journald{Reads: make(chan struct{})}
 		for _, h := range w.Hosts {
 			h.Journald = j
 		}

@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestWholePodsLeaveFailedDisk: the kubelet still renews its lease. The next master removes the taint.
-func TestWholePodsLeaveFailedDisk(t *testing.T) {
-	run(t, whole.PodHosts, func(t *testing.T, w *whole.World) {
-		k := whole.StartWithPods(w)
+// TestPodsLeaveFailedDisk: the kubelet still renews its lease. The next master removes the taint.
+func TestPodsLeaveFailedDisk(t *testing.T) {
+	run(t, testcluster.PodHosts, func(t *testing.T, w *testcluster.World) {
+		k := testcluster.StartWithPods(w)
 		n1, m4 := w.Host("n1"), w.Host("m4")
 		n1.MustOrder(api.Order{Verb: api.VerbPause})
 		m4.FailDisk(syscall.EIO)

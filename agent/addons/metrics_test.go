@@ -8,13 +8,13 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestWholeMetrics: running agents show the metrics of api.Families, from which docs/metrics.md is made, and
+// TestMetrics: running agents show the metrics of api.Families, from which docs/metrics.md is made, and
 // no others; and the figures are right.
-func TestWholeMetrics(t *testing.T) {
-	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *whole.World) {
+func TestMetrics(t *testing.T) {
+	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *testcluster.World) {
 		w.Host("n3").FailUnits("lamp.service")
 		time.Sleep(time.Minute)
 		w.Host("n1").Crash()
@@ -25,11 +25,11 @@ func TestWholeMetrics(t *testing.T) {
 		})
 		for _, n := range []string{"n2", "n3"} {
 			if n != m.Name {
-				whole.VerifyAndRehearse(t, m, n)
+				testcluster.VerifyAndRehearse(t, m, n)
 			}
 		}
 		shown := map[string][]api.Sample{}
-		values := func(h *whole.Host, name string, labels ...string) []float64 {
+		values := func(h *testcluster.Host, name string, labels ...string) []float64 {
 			var out []float64
 			for _, f := range h.Ask().Metrics() {
 				for _, s := range f.Samples {
@@ -44,7 +44,7 @@ func TestWholeMetrics(t *testing.T) {
 			}
 			return out
 		}
-		var arbiter *whole.Host
+		var arbiter *testcluster.Host
 		for _, h := range w.Hosts {
 			if h.Agent == nil {
 				continue
@@ -75,7 +75,7 @@ func TestWholeMetrics(t *testing.T) {
 			}
 		}
 		for _, f := range api.Families() {
-			// TestWholeDomains has those that need a peering, TestWholeBackupSchedule those of backups, and TestApps those of applications.
+			// TestDomains has those that need a peering, TestBackupSchedule those of backups, and TestApps those of applications.
 			if strings.HasPrefix(f.Name, "relevo_") && !strings.HasPrefix(f.Name, "relevo_app_") && !strings.HasPrefix(f.Name, "relevo_backup_") && !strings.HasPrefix(f.Name, "relevo_domain_") && !strings.HasPrefix(f.Name, "relevo_host_") && len(shown[f.Name]) == 0 {
 				t.Errorf("nobody shows %s", f.Name)
 			}

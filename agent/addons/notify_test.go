@@ -18,15 +18,15 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/events/hooks"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 const allWell = `Problems: 0\.`
 
-// TestWholeNotifySenderDies: the master, which also sends, loses power. The hooks get the same message, and the
+// TestNotifySenderDies: the master, which also sends, loses power. The hooks get the same message, and the
 // heartbeat continues.
-func TestWholeNotifySenderDies(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+func TestNotifySenderDies(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1, v3 := w.Host("n1"), w.Host("v3")
 		if sender := targetsOf(v3).Sender; sender != "n1" {
 			t.Fatalf("%q sends", sender)
@@ -49,9 +49,9 @@ func TestWholeNotifySenderDies(t *testing.T) {
 	})
 }
 
-// TestWholeNotifyShortFailure: the master is back before its loss is a problem worth a message.
-func TestWholeNotifyShortFailure(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+// TestNotifyShortFailure: the master is back before its loss is a problem worth a message.
+func TestNotifyShortFailure(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1 := w.Host("n1")
 		n1.Crash()
 		time.Sleep(15 * time.Second)
@@ -63,8 +63,8 @@ func TestWholeNotifyShortFailure(t *testing.T) {
 	})
 }
 
-func TestWholeNotifyHooksAlone(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+func TestNotifyHooksAlone(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		v3 := w.Host("v3")
 		v3.InstallHook()
 		w.Host("n2").Crash()
@@ -76,9 +76,9 @@ func TestWholeNotifyHooksAlone(t *testing.T) {
 	})
 }
 
-// TestWholeNotifyStandbyBreaks also restarts all agents, which repeats nothing.
-func TestWholeNotifyStandbyBreaks(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+// TestNotifyStandbyBreaks also restarts all agents, which repeats nothing.
+func TestNotifyStandbyBreaks(t *testing.T) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		n1, n2 := w.Host("n1"), w.Host("n2")
 		n1.InstallVersion("v1.34.3")
 		n2.InstallVersion("v1.34.3")
@@ -106,8 +106,8 @@ func TestWholeNotifyStandbyBreaks(t *testing.T) {
 	})
 }
 
-func TestWholeNotifyAPIDownAfterBoot(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+func TestNotifyAPIDownAfterBoot(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		for _, h := range w.Hosts {
 			h.Crash()
 			h.Set(func() { h.ReadyAt = time.Now().Add(time.Hour) })
@@ -118,8 +118,8 @@ func TestWholeNotifyAPIDownAfterBoot(t *testing.T) {
 	})
 }
 
-func TestWholeNotifyNoQuorum(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+func TestNotifyNoQuorum(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
 		n1.Crash()
 		n2.Crash()
@@ -141,8 +141,8 @@ func TestWholeNotifyNoQuorum(t *testing.T) {
 	})
 }
 
-func TestWholeNotifyPartition(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+func TestNotifyPartition(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1, v3 := w.Host("n1"), w.Host("v3")
 		o.pullCable(n1, true)
 		o.gets(time.Minute, "n1 is unreachable")
@@ -172,9 +172,9 @@ func TestWholeNotifyPartition(t *testing.T) {
 	})
 }
 
-// TestWholeNotifyFlapping: two cables are loose for seven minutes, one of them the sender's.
-func TestWholeNotifyFlapping(t *testing.T) {
-	notified(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World, o *owner) {
+// TestNotifyFlapping: two cables are loose for seven minutes, one of them the sender's.
+func TestNotifyFlapping(t *testing.T) {
+	notified(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World, o *owner) {
 		for i := range 14 {
 			o.pullCable(w.Host("n1"), i%2 == 0)
 			time.Sleep(10 * time.Second)
@@ -197,8 +197,8 @@ func TestWholeNotifyFlapping(t *testing.T) {
 	})
 }
 
-func TestWholeNotifyPlanned(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+func TestNotifyPlanned(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
 		_ = addonsOf(n2).steps.with(func() { addonsOf(n2).steps.boots = updateplan.Reboot })
 		n1.MustOrder(api.Order{Verb: api.VerbReboot, To: "n2"})
@@ -232,9 +232,9 @@ func TestWholeNotifyPlanned(t *testing.T) {
 	})
 }
 
-// TestWholeNotifyTargetDown: its messages outlive the sender, and take another host's route if they must.
-func TestWholeNotifyTargetDown(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+// TestNotifyTargetDown: its messages outlive the sender, and take another host's route if they must.
+func TestNotifyTargetDown(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1, v3 := w.Host("n1"), w.Host("v3")
 		second, stop := newOwner(w, "10.0.0.201")
 		defer stop()
@@ -265,28 +265,28 @@ func TestWholeNotifyTargetDown(t *testing.T) {
 	})
 }
 
-func TestWholeNotifyWrongClock(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+func TestNotifyWrongClock(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1 := w.Host("n1")
-		n1.Ahead.Store(int64(-whole.Months))
+		n1.Ahead.Store(int64(-testcluster.Months))
 		if n := o.gets(time.Minute, "the clock of n1 is 242 days behind"); n.Sender != "n1" || time.Since(n.At).Abs() > time.Minute {
 			t.Errorf("sent by %s at %v", n.Sender, n.At)
 		}
-		n1.Ahead.Store(int64(whole.Months))
+		n1.Ahead.Store(int64(testcluster.Months))
 		o.getsNothing(time.Minute)
 		n1.Ahead.Store(0)
 		o.gets(time.Minute, "Resolved", allWell)
 	})
 }
 
-// TestWholeNotifyNewHosts: a new member gets the targets, and a guest does not.
-func TestWholeNotifyNewHosts(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+// TestNotifyNewHosts: a new member gets the targets, and a guest does not.
+func TestNotifyNewHosts(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		member, guest := w.NewBoard("m4", "10.0.0.4"), w.NewBoard("m5", "10.0.0.5")
 		member.JoinAndBoot(w.Token("n2", api.TokenSpec{}), "n1")
 		guest.JoinAndBoot(w.Token("n2", api.TokenSpec{Guest: true}), "n1")
 		o.getsNothing(time.Minute)
-		for h, want := range map[*whole.Host]bool{member: true, guest: false} {
+		for h, want := range map[*testcluster.Host]bool{member: true, guest: false} {
 			if _, err := os.Stat(filepath.Join(h.Dir, "notify.json")); (err == nil) != want {
 				t.Errorf("the targets on %s: %v", h.Name, err)
 			}
@@ -304,8 +304,8 @@ func TestWholeNotifyNewHosts(t *testing.T) {
 	})
 }
 
-func TestWholeNotifySenderDiskFails(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+func TestNotifySenderDiskFails(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1 := w.Host("n1")
 		n1.FailDisk(syscall.EROFS)
 		if n := o.gets(time.Minute, "n2 took over", "the disk of n1 has failed"); n.Sender == "n1" {
@@ -317,11 +317,11 @@ func TestWholeNotifySenderDiskFails(t *testing.T) {
 	})
 }
 
-// TestWholeLossOfFailover: the last writes of a master that was cut off are a loss only if they were answered.
-func TestWholeLossOfFailover(t *testing.T) {
+// TestLossOfFailover: the last writes of a master that was cut off are a loss only if they were answered.
+func TestLossOfFailover(t *testing.T) {
 	for name, synchronous := range map[string]bool{"synchronous": true, "asynchronous": false} {
 		t.Run(name, func(t *testing.T) {
-			notified(t, "n1 n2 v3", func(t *testing.T, w *whole.World, o *owner) {
+			notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 				n1 := w.Host("n1")
 				n1.SetSynchronous(synchronous)
 				time.Sleep(5 * time.Second)

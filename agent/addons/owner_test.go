@@ -12,7 +12,7 @@ import (
 	"relevo.dev/relevo/agent/addons/notify/alert"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/inbox"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 const secretPath = "/s3cret"
@@ -20,12 +20,12 @@ const secretPath = "/s3cret"
 // owner reads the notifications that arrive at a webhook in the test's network.
 type owner struct {
 	inbox.Inbox
-	w    *whole.World
+	w    *testcluster.World
 	ip   string
 	read int
 }
 
-func newOwner(w *whole.World, ip string) (o *owner, stop func() error) {
+func newOwner(w *testcluster.World, ip string) (o *owner, stop func() error) {
 	o = &owner{w: w, ip: ip}
 	l, err := w.Net.Listen(ip + ":80")
 	if err != nil {
@@ -37,8 +37,8 @@ func newOwner(w *whole.World, ip string) (o *owner, stop func() error) {
 }
 
 // notified runs a test with a settled cluster that has a target.
-func notified(t *testing.T, names string, f func(t *testing.T, w *whole.World, o *owner)) {
-	founded(t, names, func(t *testing.T, w *whole.World) {
+func notified(t *testing.T, names string, f func(t *testing.T, w *testcluster.World, o *owner)) {
+	founded(t, names, func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(len(w.Hosts))
 		o, stop := newOwner(w, "10.0.0.200")
 		defer stop()
@@ -50,7 +50,7 @@ func notified(t *testing.T, names string, f func(t *testing.T, w *whole.World, o
 
 func (o *owner) spec() *api.NotifySpec { return &api.NotifySpec{URL: "http://" + o.ip + secretPath} }
 
-func (o *owner) subscribe(on *whole.Host) api.Done {
+func (o *owner) subscribe(on *testcluster.Host) api.Done {
 	o.w.T.Helper()
 	done := on.MustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: o.spec()})
 	o.gets(0, "test message")
@@ -88,19 +88,19 @@ func (o *owner) getsNothing(during time.Duration) {
 }
 
 // cutOff sets whether hosts are unable to reach the owner.
-func (o *owner) cutOff(cut bool, hosts ...*whole.Host) {
+func (o *owner) cutOff(cut bool, hosts ...*testcluster.Host) {
 	for _, h := range hosts {
-		o.w.Cut(h, &whole.Host{IP: o.ip}, cut)
+		o.w.Cut(h, &testcluster.Host{IP: o.ip}, cut)
 	}
 }
 
-func (o *owner) pullCable(h *whole.Host, out bool) {
+func (o *owner) pullCable(h *testcluster.Host, out bool) {
 	o.cutOff(out, h)
 	o.w.Isolate(h, out)
 }
 
-func targetsOf(h *whole.Host) api.Notifications {
-	list, err := whole.Component[*notify.Manager](h).List(h.World.T.Context())
+func targetsOf(h *testcluster.Host) api.Notifications {
+	list, err := testcluster.Component[*notify.Manager](h).List(h.World.T.Context())
 	if err != nil {
 		h.World.T.Fatal(err)
 	}

@@ -7,11 +7,11 @@ import (
 
 	"relevo.dev/relevo/agent/addons/maintenance/poweroff"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 // powerOffAll requests the shutdown on h, and plays systemd for each host that gets the step.
-func powerOffAll(h *whole.Host) api.Job {
+func powerOffAll(h *testcluster.Host) api.Job {
 	w := h.World
 	for _, o := range w.Hosts {
 		_ = addonsOf(o).steps.with(func() { addonsOf(o).steps.boots = poweroff.Off })
@@ -44,13 +44,13 @@ func powerOffAll(h *whole.Host) api.Job {
 	return *(<-done).Job
 }
 
-// TestWholePoweroff: the standbys lag when the command starts, and any one host stays dead afterwards.
-func TestWholePoweroff(t *testing.T) {
+// TestPoweroff: the standbys lag when the command starts, and any one host stays dead afterwards.
+func TestPoweroff(t *testing.T) {
 	for _, c := range []struct{ hosts, on, dead string }{
 		{"n1 n2 n3", "n1", "n1"}, {"n1 n2 v3", "n2", "n1"}, {"n1 n2 v3", "v3", "n2"}, {"n1 n2 v3 m4", "m4", "v3"},
 	} {
 		t.Run("on "+c.on+" without "+c.dead, func(t *testing.T) {
-			founded(t, c.hosts, func(t *testing.T, w *whole.World) {
+			founded(t, c.hosts, func(t *testing.T, w *testcluster.World) {
 				w.Enrolled(len(w.Hosts))
 				n2 := w.Host("n2")
 				n2.FreezeCopy()
@@ -88,7 +88,7 @@ func TestWholePoweroff(t *testing.T) {
 						t.Errorf("a countdown was shown: %v; the history has %+v, %v", counted, h, err)
 					}
 				}
-				if m := w.Host(w.Master()); !whole.HasRow(m.Data().Rows, last) || addonsOf(m).steps.count(poweroff.Off) != 1 {
+				if m := w.Host(w.Master()); !testcluster.HasRow(m.Data().Rows, last) || addonsOf(m).steps.count(poweroff.Off) != 1 {
 					t.Errorf("%s has the rows %v, want %d; its steps are %v", m.Name, m.Data().Rows, last, addonsOf(m).steps.names)
 				}
 			})
@@ -96,11 +96,11 @@ func TestWholePoweroff(t *testing.T) {
 	}
 }
 
-// TestWholePoweroffDeadHost: hosts have lost their power so recently that gossip still lists them.
-func TestWholePoweroffDeadHost(t *testing.T) {
+// TestPoweroffDeadHost: hosts have lost their power so recently that gossip still lists them.
+func TestPoweroffDeadHost(t *testing.T) {
 	for _, dead := range []string{"n1", "n2", "n1 n2"} {
 		t.Run(dead, func(t *testing.T) {
-			founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+			founded(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) {
 				w.Enrolled(3)
 				for name := range strings.FieldsSeq(dead) {
 					w.Host(name).Unplug()
@@ -119,9 +119,9 @@ func TestWholePoweroffDeadHost(t *testing.T) {
 	}
 }
 
-// TestWholePoweroffBusyCard: the first read of the stopped datastore takes too long.
-func TestWholePoweroffBusyCard(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+// TestPoweroffBusyCard: the first read of the stopped datastore takes too long.
+func TestPoweroffBusyCard(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(3)
 		busy := make(chan struct{})
 		w.Host("n1").HangDisk(busy)
@@ -132,9 +132,9 @@ func TestWholePoweroffBusyCard(t *testing.T) {
 	})
 }
 
-// TestWholePoweroffRefused: if the hosts stay on, the master starts again by itself.
-func TestWholePoweroffRefused(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+// TestPoweroffRefused: if the hosts stay on, the master starts again by itself.
+func TestPoweroffRefused(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(3)
 		for _, h := range w.Hosts {
 			_ = addonsOf(h).steps.with(func() { addonsOf(h).steps.fails = poweroff.Off })
@@ -154,8 +154,8 @@ func TestWholePoweroffRefused(t *testing.T) {
 	})
 }
 
-func TestWholeNewestDataWinsAfterPoweroff(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+func TestNewestDataWinsAfterPoweroff(t *testing.T) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		w.StartReplicating()
 		putBack := w.Host("n1").Image()
 		last := w.WriteReplicated()

@@ -10,14 +10,14 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/renumber/plan"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 var nextVIP = netip.MustParseAddr("10.1.0.250")
 
 // renumbered runs a test with a cluster whose root units find themselves in the network of nextVIP.
-func renumbered(t *testing.T, f func(t *testing.T, w *whole.World)) {
-	run(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+func renumbered(t *testing.T, f func(t *testing.T, w *testcluster.World)) {
+	run(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		for _, h := range w.Hosts[:2] {
 			h.Config.Candidate.VIP = &config.VIP{Address: netip.MustParsePrefix("10.0.0.1/24"), Port: 6443} // where probes find n1
 		}
@@ -29,22 +29,22 @@ func renumbered(t *testing.T, f func(t *testing.T, w *whole.World)) {
 	})
 }
 
-func markMove(h *whole.Host, m plan.Marker) {
+func markMove(h *testcluster.Host, m plan.Marker) {
 	if err := renumber.SaveMarker(h.Dir, m); err != nil {
 		h.World.T.Fatal(err)
 	}
 }
 
-// TestWholeVIPSet: the master parks and restarts in its term, a host that is off is left out, and its return is reported once.
-func TestWholeVIPSet(t *testing.T) {
-	renumbered(t, func(t *testing.T, w *whole.World) {
+// TestVIPSet: the master parks and restarts in its term, a host that is off is left out, and its return is reported once.
+func TestVIPSet(t *testing.T) {
+	renumbered(t, func(t *testing.T, w *testcluster.World) {
 		n1, n2, m4 := w.Host("n1"), w.Host("n2"), w.Host("m4")
 		m4.Crash()
 		w.Missed("m4")
 		n1.RefusesOrder(api.Order{Verb: api.VerbVIPSet, To: "router"}, "cannot be a virtual IP")
 		n1.MustOrder(api.Order{Verb: api.VerbVIPSet, To: nextVIP.String()})
 		w.Until(time.Minute, "n1 restarts", func() bool { return addonsOf(n1).steps.count(plan.Restart) > 0 })
-		park := func(from *whole.Host) error {
+		park := func(from *testcluster.Host) error {
 			response, err := from.Agent.Cluster.Stream(t.Context(), "n1", api.PathVIPPark, nil, nil)
 			if err != nil {
 				return err
@@ -75,9 +75,9 @@ func TestWholeVIPSet(t *testing.T) {
 	})
 }
 
-// TestWholeVIPDeferred: a stored move starts only when the host has another address.
-func TestWholeVIPDeferred(t *testing.T) {
-	renumbered(t, func(t *testing.T, w *whole.World) {
+// TestVIPDeferred: a stored move starts only when the host has another address.
+func TestVIPDeferred(t *testing.T) {
+	renumbered(t, func(t *testing.T, w *testcluster.World) {
 		m4 := w.Host("m4")
 		for jobs, own := range []string{m4.IP, "10.9.0.4"} {
 			m4.Shutdown()

@@ -8,7 +8,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/health"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 // TestTagsFit: the longest values of all tags fit into what gossip carries, also if every condition holds,
@@ -31,7 +31,7 @@ func TestTagsFit(t *testing.T) {
 	if _, err := gossip.New(gossip.Config{Node: "n1", Keys: [][]byte{make([]byte, 16)}, Tags: tags, Log: slog.New(slog.DiscardHandler)}); err != nil {
 		t.Error(err)
 	}
-	founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+	founded(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) {
 		for _, h := range w.Hosts {
 			for k := range h.Agent.Cluster.Tags() {
 				if tags[k] == "" {

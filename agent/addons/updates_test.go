@@ -11,12 +11,12 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/status/story"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestWholeWindow: all boards have the window, and one update begins in it, not before.
-func TestWholeWindow(t *testing.T) {
-	run(t, "v1 v2 v3", func(t *testing.T, w *whole.World) {
+// TestWindow: all boards have the window, and one update begins in it, not before.
+func TestWindow(t *testing.T) {
+	run(t, "v1 v2 v3", func(t *testing.T, w *testcluster.World) {
 		w.LengthenLease()
 		opens := time.Now().Add(12 * time.Minute).Truncate(time.Minute)
 		for _, h := range w.Hosts {
@@ -46,14 +46,14 @@ func TestWholeWindow(t *testing.T) {
 	})
 }
 
-// TestWholeRenewal: the master has a certificate renewed that nobody has, although a board is off. The next master does
+// TestRenewal: the master has a certificate renewed that nobody has, although a board is off. The next master does
 // not do it again, although it has not helped.
-func TestWholeRenewal(t *testing.T) {
-	run(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+func TestRenewal(t *testing.T) {
+	run(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		w.LengthenLease()
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
 		opens := time.Now().Add(11 * time.Minute).Truncate(time.Minute)
-		for i, h := range []*whole.Host{n1, n2} {
+		for i, h := range []*testcluster.Host{n1, n2} {
 			h.Config.Candidate.ControlPlane.Kind = config.KindK3s
 			h.Config.Updates.Renewal.Begin = time.Duration(opens.Hour()*60+opens.Minute()+2*i) * time.Minute
 		}
@@ -78,9 +78,9 @@ func TestWholeRenewal(t *testing.T) {
 	})
 }
 
-// TestWholePlannedRestart: nobody is told to mend a board that reboots on purpose, until it is overdue.
-func TestWholePlannedRestart(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+// TestPlannedRestart: nobody is told to mend a board that reboots on purpose, until it is overdue.
+func TestPlannedRestart(t *testing.T) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		w.LengthenLease()
 		w.Found()
 		w.Ready("n1", 1)
@@ -99,7 +99,7 @@ func TestWholePlannedRestart(t *testing.T) {
 		if w := s.Writes; w == nil || w.Why != "n2 restarts on purpose" || strings.Contains(w.Do, "switch") {
 			t.Errorf("the writes while it restarts: %+v", w)
 		}
-		told, err := whole.Component[*story.Teller](n1).Events(t.Context())
+		told, err := testcluster.Component[*story.Teller](n1).Events(t.Context())
 		if err != nil || len(told.Events) == 0 || !told.Events[0].Planned {
 			t.Errorf("the story: %+v, %v", told, err)
 		}
@@ -110,9 +110,9 @@ func TestWholePlannedRestart(t *testing.T) {
 	})
 }
 
-// TestWholeFailedReboot: a host that fails after its reboot was refused is lost, not restarting.
-func TestWholeFailedReboot(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+// TestFailedReboot: a host that fails after its reboot was refused is lost, not restarting.
+func TestFailedReboot(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		w.Ready("n1", 1)
 		n1, n2 := w.Host("n1"), w.Host("n2")
 		_ = addonsOf(n2).steps.with(func() { addonsOf(n2).steps.boots = updateplan.Reboot })

@@ -8,12 +8,12 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/volumelease"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestWholePauseWithOlderRelease: the master and the other voter cannot be told of the pause, and have to learn of it.
-func TestWholePauseWithOlderRelease(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *whole.World) {
+// TestPauseWithOlderRelease: the master and the other voter cannot be told of the pause, and have to learn of it.
+func TestPauseWithOlderRelease(t *testing.T) {
+	founded(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) {
 		for _, name := range []string{"n1", "n3"} {
 			w.Host(name).Agent.Mux.Handle("POST "+name+volumelease.PathPause, http.NotFoundHandler())
 		}

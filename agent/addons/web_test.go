@@ -12,7 +12,7 @@ import (
 	"relevo.dev/relevo/agent/addons/web"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/ops"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 // tab sends what the script of the page sends.
@@ -53,14 +53,14 @@ type pageAgent struct{ *ops.Handler }
 func (pageAgent) Ahead() time.Duration { return 0 }
 
 // newTab starts the page on a host.
-func newTab(t *testing.T, h *whole.Host) tab {
+func newTab(t *testing.T, h *testcluster.Host) tab {
 	page := web.New(web.Config{Agent: pageAgent{h.Agent.Ops}, StateDir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Via: h.World.Net.Dialer("10.99.0.77")})
 	t.Cleanup(page.Close)
 	return tab{t, page, http.Header{}}
 }
 
 // link returns the body of the request that a link leads to. Its session lasts for five minutes.
-func (b tab) link(h *whole.Host, name string, role api.AccessRole) string {
+func (b tab) link(h *testcluster.Host, name string, role api.AccessRole) string {
 	b.t.Helper()
 	l, err := h.Agent.Ops.Login(b.t.Context(), api.AccessRequest{Name: name, Role: role, Seconds: 300})
 	if err != nil {
@@ -81,10 +81,10 @@ func (b tab) login(link string) tab {
 	return b.with("Cookie", c.Name+"="+c.Value).with("Relevo-Session", session.Half)
 }
 
-// TestWholeWebSessions: a link works once and for ten minutes, and its session may do what its role allows until
+// TestWebSessions: a link works once and for ten minutes, and its session may do what its role allows until
 // it ends.
-func TestWholeWebSessions(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+func TestWebSessions(t *testing.T) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		w.LengthenLease()
 		w.Found()
 		w.Ready("n1", 1)
@@ -134,9 +134,9 @@ func TestWholeWebSessions(t *testing.T) {
 	})
 }
 
-// TestWholeWebElsewhere: a session goes on with another agent, without a quorum, and at the page of another board.
-func TestWholeWebElsewhere(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *whole.World) {
+// TestWebElsewhere: a session goes on with another agent, without a quorum, and at the page of another board.
+func TestWebElsewhere(t *testing.T) {
+	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		w.Ready("n1", 1)
 		m4 := w.Host("m4") // has neither the CA's key nor the accesses
 		b := newTab(t, m4)
@@ -157,9 +157,9 @@ func TestWholeWebElsewhere(t *testing.T) {
 	})
 }
 
-// TestWholeWebLoginAgain: a link is not used up while the voters cannot agree on its access.
-func TestWholeWebLoginAgain(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *whole.World) {
+// TestWebLoginAgain: a link is not used up while the voters cannot agree on its access.
+func TestWebLoginAgain(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		b := newTab(t, w.Host("v3"))
 		link := b.link(w.Host("v3"), "kitchen", api.Viewer)
 		w.Host("n1").Crash()

@@ -6,7 +6,7 @@ import (
 
 	"relevo.dev/relevo/agent"
 	"relevo.dev/relevo/agent/addons"
-	"relevo.dev/relevo/test/whole"
+	"relevo.dev/relevo/test/testcluster"
 )
 
 // The tests of this package run whole agents with all add-ons. They begin with run, runSerial or founded, in place of
@@ -14,7 +14,7 @@ import (
 
 // hostAddons is what the add-ons use of a board.
 type hostAddons struct {
-	host  *whole.Host
+	host  *testcluster.Host
 	steps testSteps
 	stick testStick
 }
@@ -24,22 +24,22 @@ func (a *hostAddons) Wire(c *agent.Core) {
 	addons.Components(addons.Outside{Steps: &a.steps, BackupJob: backup})(c)
 }
 
-func addonsOf(h *whole.Host) *hostAddons { return h.Addons().(*hostAddons) }
+func addonsOf(h *testcluster.Host) *hostAddons { return h.Addons().(*hostAddons) }
 
-func runSerial(t *testing.T, names string, f func(*testing.T, *whole.World)) {
-	whole.RunSerial(t, names, func(t *testing.T, w *whole.World) {
-		w.NewAddons = func(h *whole.Host) whole.Addons { return &hostAddons{host: h} }
+func runSerial(t *testing.T, names string, f func(*testing.T, *testcluster.World)) {
+	testcluster.RunSerial(t, names, func(t *testing.T, w *testcluster.World) {
+		w.NewAddons = func(h *testcluster.Host) testcluster.Addons { return &hostAddons{host: h} }
 		f(t, w)
 	})
 }
 
-func run(t *testing.T, names string, f func(*testing.T, *whole.World)) {
+func run(t *testing.T, names string, f func(*testing.T, *testcluster.World)) {
 	t.Parallel()
 	runSerial(t, names, f)
 }
 
-func founded(t *testing.T, names string, f func(*testing.T, *whole.World)) {
-	run(t, names, func(t *testing.T, w *whole.World) {
+func founded(t *testing.T, names string, f func(*testing.T, *testcluster.World)) {
+	run(t, names, func(t *testing.T, w *testcluster.World) {
 		w.Found()
 		f(t, w)
 	})

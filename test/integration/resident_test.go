@@ -1,0 +1,61 @@
+package integration
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/failover/resident"
+	"relevo.dev/relevo/test/testcluster"
+)
+
+// findingOf returns the result of one check of `relevo doctor`, or the zero value.
+func findingOf(h *testcluster.Host, check string) api.Finding {
+	h.World.T.Helper()
+	d, err := h.Agent.Status.Doctor(h.World.T.Context())
+	if err != nil {
+		h.World.T.Fatal(err)
+	}
+	if i := slices.IndexFunc(d.Findings, func(f api.Finding) bool { return f.Check == check }); i >= 0 {
+		return d.Findings[i]
+	}
+	return api.Finding{}
+}
+
+// TestMemoryLock: candidates and voters lock their memory, others do not, and a host that may not goes on.
+func TestMemoryLock(t *testing.T) {
+	testcluster.Run(t, "n1 n2 v3 v4 m5", func(t *testing.T, w *testcluster.World) {
+		w.LengthenLease()
+		n1, n2, v3, v4 := w.Host("n1"), w.Host("n2"), w.Host("v3"), w.Host("v4")
+		locks := func(h *testcluster.Host, l resident.Level) {
+			t.Helper()
+			w.Until(15*time.Minute, h.Name+" locks what it should", func() bool { return h.Memory.Level.Load() == int32(l) })
+			if f := findingOf(h, "memory lock"); (f.Result == api.FindingOK) != (l != resident.Unlocked) {
+				t.Errorf("doctor on %s says %+v", h.Name, f)
+			}
+		}
+		n2.Memory.Refuses.Store(true)
+		n1.Adopt(100)
+		for _, h := range []*testcluster.Host{n1, n2, v3} {
+			h.Boot()
+		}
+		w.Steady("n1", 1)
+		v4.Boot()
+		w.Host("m5").Boot()
+		time.Sleep(time.Minute)
+		locks(n1, resident.Whole)
+		locks(v3, resident.Touched)
+		locks(v4, resident.Unlocked)
+		locks(w.Host("m5"), resident.Unlocked)
+		if f := findingOf(n2, "memory lock"); f.Result != api.FindingWarning || !strings.Contains(f.Do, "CAP_IPC_LOCK") {
+			t.Errorf("doctor on a host that cannot lock says %+v", f)
+		}
+
+		w.Isolate(v3, true)
+		locks(v4, resident.Touched)
+		w.Isolate(v3, false)
+		locks(v3, resident.Unlocked)
+	})
+}
