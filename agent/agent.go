@@ -55,7 +55,7 @@ type agent struct {
 	notify   *systemd.Notifier
 	timeline *timeline.Log
 
-	door        door
+	registry    registry
 	readiness   *readiness.Checker
 	mastership  *mastership.Supervisor
 	switcher    *switchover.Switcher
@@ -217,7 +217,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if err := a.buildNet(ctx, keys); err != nil {
 		return err
 	}
-	a.cluster.API, err = server.Listen(server.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.door.mux.Questions, Streams: a.door.mux.Streams, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Now: a.cluster.Now, Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
+	a.cluster.API, err = server.Listen(server.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.registry.mux.Questions, Streams: a.registry.mux.Streams, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Now: a.cluster.Now, Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
 	return err
 }
 
@@ -290,7 +290,7 @@ func (a *agent) runParts(ctx context.Context) error {
 		case <-asked.Done():
 			a.notify.Stopping()
 			a.absence.Begin(ctx)
-			for _, hook := range a.door.beforeStop {
+			for _, hook := range a.registry.beforeStop {
 				hook(ctx)
 			}
 			a.rolling.Await(ctx)
@@ -310,7 +310,7 @@ func (a *agent) runParts(ctx context.Context) error {
 
 // parts returns what runs until the agent ends. The first that ends with an error ends all.
 func (a *agent) parts() []func(context.Context) error {
-	parts := append(slices.Clip(a.door.runs), a.cluster.Pool.Run, a.cluster.Quorum.Run, a.cluster.Announcements.Run, a.cluster.API.Run, a.audit.Run,
+	parts := append(slices.Clip(a.registry.runs), a.cluster.Pool.Run, a.cluster.Quorum.Run, a.cluster.Announcements.Run, a.cluster.API.Run, a.audit.Run,
 		a.watchAddress, a.watchReload, a.awaitRecovery)
 	if a.hooks != nil {
 		parts = append(parts, a.hooks.Run)

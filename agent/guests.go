@@ -24,7 +24,7 @@ func (a *agent) guestMay(c peer.Call) error {
 	if c.Request != nil {
 		call = c.Request.URL.Path
 	}
-	if call == peer.ProtoHTTP || a.door.mux.ForGuests(call) {
+	if call == peer.ProtoHTTP || a.registry.mux.ForGuests(call) {
 		return nil
 	}
 	if c.Request == nil {

@@ -52,7 +52,7 @@ func (in *Inside) Open(ctx context.Context) error {
 	err := a.open(ctx)
 	*in = Inside{agent: a, Cluster: a.cluster, Host: a.host, Monitor: a.monitor, Readiness: a.readiness, Mastership: a.mastership,
 		Synchronous: a.synchronous, Trust: a.trust, Membership: a.membership, Services: a.services, Status: a.status, Ops: a.ops,
-		Components: a.door.components, Actions: a.door.actions, Mux: &a.door.mux}
+		Components: a.registry.components, Actions: a.registry.actions, Mux: &a.registry.mux}
 	return err
 }
 
@@ -71,8 +71,8 @@ func (in *Inside) Asked(e api.Event) { in.agent.asked(e) }
 // Removed returns nil unless the host was removed from its cluster.
 func (in *Inside) Removed() *membership.RemovedAgent { return in.agent.removed.Load() }
 
-// DoorInterfaces lists the optional interfaces of a component.
-func DoorInterfaces() []reflect.Type {
+// ComponentInterfaces lists the optional interfaces of a component.
+func ComponentInterfaces() []reflect.Type {
 	return []reflect.Type{reflect.TypeFor[runner](), reflect.TypeFor[registrar](), reflect.TypeFor[executor](),
 		reflect.TypeFor[status.ProblemSource](), reflect.TypeFor[status.MetricSource](), reflect.TypeFor[status.ServiceSource](), reflect.TypeFor[status.FindingSource]()}
 }

@@ -62,16 +62,16 @@ func (a *agent) wire() {
 	a.services = add(a, services.New(c, h, services.Outside{OpenServices: o.Services}))
 	a.status = status.New(c, h, status.Parts{Audit: a.audit, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
-		Pods: mover, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: &a.door.reports})
+		Pods: mover, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: &a.registry.reports})
 	if o.Addons != nil {
 		o.Addons(&Core{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Audit: a.audit, Hooks: a.hooks,
 			Mastership: a.mastership, Switcher: a.switcher, Memory: memory, Pods: mover, Services: a.services, Status: a.status,
-			Reports: &a.door.reports, ConfigPath: o.ConfigPath, Gossip: cmp.Or(o.Net, &Net{}).Gossip, agent: a})
+			Reports: &a.registry.reports, ConfigPath: o.ConfigPath, Gossip: cmp.Or(o.Net, &Net{}).Gossip, agent: a})
 	}
 	add(a, story.New(c, a.services))
 	add(a, a.status)
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,
-		Losses: ledger, AfterPause: a.door.afterPause, Actions: a.door.actions}))
+		Losses: ledger, AfterPause: a.registry.afterPause, Actions: a.registry.actions}))
 }
 
 // newTakeover returns what promotes and demotes this host; nil = it is no candidate.

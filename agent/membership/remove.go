@@ -43,7 +43,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 	}
 	warning := m.warnWithout(ctx, o.To)
 	hadCAKey := m.cluster.IsVoter(o.To) || m.trust.KeepsSpareKey(o.To)
-	accesses, tokens := m.cluster.Quorum.State().Doors(o.To)
+	accesses, tokens := m.cluster.Quorum.State().IssuedOn(o.To)
 	tokens = slices.DeleteFunc(tokens, func(id string) bool {
 		k, _ := s.Trust.Token(id)
 		return k.Revoked || k.Used >= k.Uses || m.cluster.Now().After(k.Until)

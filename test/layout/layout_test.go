@@ -146,7 +146,7 @@ func TestLayout(t *testing.T) {
 
 	t.Run("the core stands alone", func(t *testing.T) {
 		for _, wrong := range addonImports(t, os.DirFS("../..")) {
-			t.Errorf("%s: let the add-on in through door.go, or move the test below agent/addons", wrong)
+			t.Errorf("%s: let the add-on in through agent.Core or cli.Addons, or move the test below agent/addons", wrong)
 		}
 	})
 
@@ -268,7 +268,7 @@ func handedUpward(t *testing.T, name string, set *token.FileSet, files []*ast.Fi
 	return found
 }
 
-// keeps reports whether a function may keep its arguments. The others call them before they return, or are the door.
+// keeps reports whether a function may keep its arguments. The others call them before they return, or register a handler.
 func keeps(function string) bool {
 	return !slices.Contains([]string{"CallArbiter", "EachOther", "Handle", "HandleGuests", "Serve", "Stream", "Relay", "Offer", "Answer", "EachProgress", "Image", "Rehearse", "Restore",
 		"Actions", "AskMaster", "Retry", "AwaitPods"}, function)

@@ -138,10 +138,10 @@ func (s State) createdVia(by string) []string {
 	return slices.Compact(on)
 }
 
-// Doors returns what may let a thief of a member's board back in: the names of the accesses and the
+// IssuedOn returns what may let a thief of a member's board back in: the names of the accesses and the
 // IDs of the tokens that were created through that member, and the token with which it joined. If
 // the member is removed by force, they are withdrawn as well.
-func (s State) Doors(node string) (accesses, tokens []string) {
+func (s State) IssuedOn(node string) (accesses, tokens []string) {
 	made := func(on []string) bool { return slices.Contains(on, node) }
 	for _, x := range s.Access {
 		if made(x.CreatedVia) {

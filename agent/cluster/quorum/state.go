@@ -199,8 +199,8 @@ func (s State) apply(c Command) (State, error) {
 			return refuse("%w", err)
 		}
 		if c.Op == OpRemove && c.Force {
-			doors, _ := s.Doors(c.Node)
-			s.Access = slices.DeleteFunc(slices.Clone(s.Access), func(x Access) bool { return slices.Contains(doors, x.Name) })
+			issued, _ := s.IssuedOn(c.Node)
+			s.Access = slices.DeleteFunc(slices.Clone(s.Access), func(x Access) bool { return slices.Contains(issued, x.Name) })
 		}
 		s.Trust = t
 		if c.Op == OpCA {

@@ -241,11 +241,11 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		return t, t.changeCA(c)
 
 	case OpRemove:
-		_, doors := s.Doors(c.Node)
-		if c.Force && len(doors) > 0 {
+		_, issued := s.IssuedOn(c.Node)
+		if c.Force && len(issued) > 0 {
 			t.Tokens = slices.Clone(t.Tokens)
 			for i := range t.Tokens {
-				t.Tokens[i].Revoked = t.Tokens[i].Revoked || slices.Contains(doors, t.Tokens[i].ID)
+				t.Tokens[i].Revoked = t.Tokens[i].Revoked || slices.Contains(issued, t.Tokens[i].ID)
 			}
 		}
 		var err error

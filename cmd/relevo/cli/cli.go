@@ -5,7 +5,7 @@
 // prints the answer as a page, JSON or YAML (page.go, format.go). Text from the network is
 // printed through Page or sanitize.Printable only, so that it cannot control the terminal.
 //
-// The commands of add-ons are built from what is exported here, and come in through door.go.
+// The commands of add-ons are built from what is exported here, and come in through addons.go.
 package cli
 
 import (

@@ -35,8 +35,8 @@ type (
 	executor  interface{ Orders() []api.Action }
 )
 
-// door holds what the components have brought.
-type door struct {
+// registry holds what the components have brought.
+type registry struct {
 	components []any
 	runs       []func(context.Context) error
 	mux        rpc.Mux
@@ -73,18 +73,18 @@ func Add[T any](c *Core, component T) T { return add(c.agent, component) }
 
 // AfterPause has `relevo pause` wait for hook once the voters have agreed. An error fails the command, and the pause stays.
 func (c *Core) AfterPause(hook func(context.Context) error) {
-	c.agent.door.afterPause = append(c.agent.door.afterPause, hook)
+	c.agent.registry.afterPause = append(c.agent.registry.afterPause, hook)
 }
 
 // BeforeStop has hook called when the agent is asked to stop, while all components still run. The hooks run in
 // the order of these calls. The master hands over after them, so each must limit its own time.
 func (c *Core) BeforeStop(hook func(context.Context)) {
-	c.agent.door.beforeStop = append(c.agent.door.beforeStop, hook)
+	c.agent.registry.beforeStop = append(c.agent.registry.beforeStop, hook)
 }
 
 // add takes a component in, and returns it.
 func add[T any](a *agent, component T) T {
-	d, c := &a.door, any(component)
+	d, c := &a.registry, any(component)
 	d.components = append(d.components, c)
 	if x, ok := c.(runner); ok {
 		d.runs = append(d.runs, x.Run)

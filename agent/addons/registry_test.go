@@ -11,18 +11,18 @@ import (
 	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestDoor: a method with a name of the door and another signature would never be called. Nor would the second
+// TestRegistry: a method with the name of a component interface and another signature would never be called. Nor would the second
 // action for an order.
-func TestDoor(t *testing.T) {
+func TestRegistry(t *testing.T) {
 	founded(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) {
 		d := w.Host("n1").Agent
 		for _, c := range d.Components {
 			if _, collects := c.(*status.Reporter); collects {
 				continue
 			}
-			for _, door := range agent.DoorInterfaces() {
-				if _, has := reflect.TypeOf(c).MethodByName(door.Method(0).Name); has && !reflect.TypeOf(c).Implements(door) {
-					t.Errorf("%T has %s, but not as %v", c, door.Method(0).Name, door.Method(0).Type)
+			for _, iface := range agent.ComponentInterfaces() {
+				if _, has := reflect.TypeOf(c).MethodByName(iface.Method(0).Name); has && !reflect.TypeOf(c).Implements(iface) {
+					t.Errorf("%T has %s, but not as %v", c, iface.Method(0).Name, iface.Method(0).Type)
 				}
 			}
 		}
