@@ -46,7 +46,7 @@ func (a *agent) awaitAddress(ctx context.Context) error {
 	for told := false; ; told = true {
 		boots := leasefile.Boottime() < bootLasts
 		_, _, err := a.address()
-		mistake := fitsNetwork(a.cluster.Config)
+		mistake := validateNetwork(a.cluster.Config)
 		switch err = cmp.Or(mistake, err); {
 		case err == nil:
 			if n, _ := lan.Look(); !boots || time.Since(begin) > betterLimit || a.cluster.Config.Interface != "" || !n.AwaitsAddress() {

@@ -168,14 +168,14 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if cfg, err = a.configure(); err != nil {
 		return err
 	}
-	if err := fits(cfg, a.cluster.Identity); err != nil {
+	if err := validateMembership(cfg, a.cluster.Identity); err != nil {
 		return err
 	}
 	if a.opts.Net == nil {
 		if err := a.awaitAddress(ctx); err != nil {
 			return err
 		}
-		if err := fitsMachine(cfg); err != nil {
+		if err := validateMachine(cfg); err != nil {
 			return err
 		}
 	}

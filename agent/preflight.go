@@ -29,10 +29,10 @@ func CheckHost(ctx context.Context, cfg *config.Config) error {
 	if err != nil {
 		return err
 	}
-	if err := fits(cfg, id); err != nil {
+	if err := validateMembership(cfg, id); err != nil {
 		return err
 	}
-	if err := fitsMachine(cfg); err != nil {
+	if err := validateMachine(cfg); err != nil {
 		return err
 	}
 	if err := writable(cfg.DataDir); err != nil {
@@ -44,8 +44,8 @@ func CheckHost(ctx context.Context, cfg *config.Config) error {
 	return host.CheckUnits(ctx, cfg.Candidate.ControlPlane.Units)
 }
 
-// fits checks a configuration against this host's membership.
-func fits(cfg *config.Config, id *peer.Identity) error {
+// validateMembership checks a configuration against this host's membership.
+func validateMembership(cfg *config.Config, id *peer.Identity) error {
 	if id.Cluster() != cfg.Cluster {
 		return fmt.Errorf("the configuration is for the cluster %s, this host belongs to %s: write `cluster: %[2]s`, or join the other cluster with `sudo relevo join --leave-old TOKEN`", cfg.Cluster, id.Cluster())
 	}
@@ -58,16 +58,16 @@ func fits(cfg *config.Config, id *peer.Identity) error {
 	return nil
 }
 
-// fitsMachine checks a configuration against the network and the folders of this host.
-func fitsMachine(cfg *config.Config) error {
+// validateMachine checks a configuration against the network and the folders of this host.
+func validateMachine(cfg *config.Config) error {
 	if st, err := os.Stat(filepath.Dir(cfg.Socket)); cfg.Socket != "" && cfg.Socket != config.DefaultSocket && (err != nil || !st.IsDir()) {
 		return fmt.Errorf("socket: there is no folder %s: make it, or remove the key", filepath.Dir(cfg.Socket)) // systemd makes the usual one
 	}
-	return fitsNetwork(cfg)
+	return validateNetwork(cfg)
 }
 
-// fitsNetwork does so for the network.
-func fitsNetwork(cfg *config.Config) error {
+// validateNetwork does so for the network.
+func validateNetwork(cfg *config.Config) error {
 	if cfg.Interface != "" && !cfg.Advertise.IsValid() {
 		if _, err := net.InterfaceByName(cfg.Interface); err != nil {
 			return fmt.Errorf("interface: %s is not there: `ip -br link` lists the interfaces of this host", cfg.Interface)
