@@ -7,4 +7,4 @@ const (
 	OldMountTries = oldMountTries
 )
 
-func (in *Inside) AwaitDisk(ctx context.Context) error { return in.agent.awaitDisk(ctx) }
+func (in *Internals) AwaitDisk(ctx context.Context) error { return in.agent.awaitDisk(ctx) }

@@ -42,7 +42,7 @@ func (a *agent) wire() {
 	drainer := drain.New(c, a.readiness, a.timeline)
 	a.mastership = add(a, mastership.New(mastership.Config{Cluster: c, Host: h, Takeover: promoter, Readiness: a.readiness, Drain: drainer,
 		Audit: a.audit, Journal: a.journal, Monitor: a.monitor, Disks: disks, Notify: a.notify, Timeline: a.timeline,
-		Outside: mastership.Outside{Exit: o.Exit, Fence: o.Fence, Probe: o.Probe}}))
+		Overrides: mastership.Overrides{Exit: o.Exit, Fence: o.Fence, Probe: o.Probe}}))
 	a.synchronous = add(a, synchronous.New(c, h, a.mastership, a.readiness, a.timeline))
 	add(a, reconnect.New(c, h))
 	add(a, grace.New(c, h))
@@ -59,7 +59,7 @@ func (a *agent) wire() {
 	a.membership = add(a, membership.New(membership.Config{Cluster: c, Host: h, Audit: a.audit, Notify: a.notify, Timeline: a.timeline,
 		Events: notifier, Mastership: a.mastership, Switcher: a.switcher, Trust: a.trust}))
 
-	a.services = add(a, services.New(c, h, services.Outside{OpenServices: o.Services}))
+	a.services = add(a, services.New(c, h, services.Overrides{OpenServices: o.Services}))
 	a.status = status.New(c, h, status.Parts{Audit: a.audit, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
 		Pods: mover, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: &a.registry.reports})

@@ -42,7 +42,7 @@ import (
 // All returns what the add-ons bring to the program.
 func All() cli.Addons {
 	return cli.Addons{
-		Components: Components(Outside{}),
+		Components: Components(Overrides{}),
 		Commands:   commands,
 		Examples: []map[string]string{
 			volumescmd.Examples(), maintenancecmd.Examples(), backupcmd.Examples(), notifycmd.Examples(), webcmd.Examples(), domainscmd.Examples(),
@@ -71,8 +71,8 @@ func commands(a *cli.App) []cli.Group {
 	}
 }
 
-// Outside replaces what the add-ons use outside the agent, in tests.
-type Outside struct {
+// Overrides replaces what the add-ons use outside the agent, in tests.
+type Overrides struct {
 	// Steps runs the steps of jobs; nil = relevo-step@.service does.
 	Steps jobs.Units
 	// BackupJob writes a scheduled backup; nil = `relevo backup` does, as a service of systemd.
@@ -80,12 +80,12 @@ type Outside struct {
 }
 
 // Components returns the value for [agent.Options.Addons].
-func Components(o Outside) func(*agent.Core) {
+func Components(o Overrides) func(*agent.Core) {
 	return func(core *agent.Core) { wire(core, o) }
 }
 
 // wire makes the components, from the lowest layer up: each gets the ones that it calls.
-func wire(core *agent.Core, o Outside) {
+func wire(core *agent.Core, o Overrides) {
 	c := core.Cluster
 	agent.Add(core, community.New(c, core.Services, core.Gossip))
 	agent.Add(core, domains.New(c, core.Audit, core.Hooks, core.Services))

@@ -21,7 +21,7 @@ type hostAddons struct {
 
 func (a *hostAddons) Wire(c *agent.Core) {
 	backup := func(ctx context.Context) error { return writeBackup(ctx, a.host) }
-	addons.Components(addons.Outside{Steps: &a.steps, BackupJob: backup})(c)
+	addons.Components(addons.Overrides{Steps: &a.steps, BackupJob: backup})(c)
 }
 
 func addonsOf(h *testcluster.Host) *hostAddons { return h.Addons().(*hostAddons) }

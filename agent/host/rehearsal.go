@@ -154,7 +154,7 @@ func RunRehearsal(ctx context.Context, path string) error {
 		return rehearse.Abort(spec, fmt.Errorf("create the API client of the rehearsal: %w", err))
 	}
 	defer c.Close()
-	return rehearse.Inside(ctx, spec, c)
+	return rehearse.RunInSandbox(ctx, spec, c)
 }
 
 // setUpNetwork gives the empty network of the sandbox what an API server looks for when it starts: a

@@ -47,14 +47,14 @@ type Announcer struct {
 	balancerProblems atomic.Pointer[[]catalog.Problem]
 }
 
-// Outside replaces what an [Announcer] uses outside the agent, in tests. A function that is nil is the real one.
-type Outside struct {
+// Overrides replaces what an [Announcer] uses outside the agent, in tests. A function that is nil is the real one.
+type Overrides struct {
 	// OpenServices follows the Services of Kubernetes. It returns the source and what closes it.
 	OpenServices func(cfg config.Kubernetes, api config.KubernetesAPI) (Source, func(), error)
 }
 
 // New makes an Announcer. h is nil on a host that is no candidate.
-func New(c *cluster.Directory, h *host.Host, o Outside) *Announcer {
+func New(c *cluster.Directory, h *host.Host, o Overrides) *Announcer {
 	a := &Announcer{cluster: c, node: c.Config.Node, log: c.Log, host: h, openServices: o.OpenServices,
 		phaseChanged: c.WatchPhase(), dutyChanged: c.WatchPhase(), browseAsked: make(chan struct{}, 1)}
 	a.noteBalancer(nil)

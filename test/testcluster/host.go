@@ -36,7 +36,7 @@ type Host struct {
 	Config        *config.Config
 	Machine       string // in place of / for what the agent sees of this board; "" = World.Machine
 
-	Agent *agent.Inside
+	Agent *agent.Internals
 	stop  context.CancelFunc
 	Done  chan error
 	// OldCard means that its vote may be older than its promises. An agent that finds out ends, and is started again.
@@ -120,7 +120,7 @@ func (d DataState) Last() uint64 {
 }
 
 // NewAgent makes the agent of this board.
-func (h *Host) NewAgent() *agent.Inside {
+func (h *Host) NewAgent() *agent.Internals {
 	limits := health.DefaultThresholds()
 	limits.Earliest = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC) // fake time begins in 2000
 	limits.UnsyncedFor = 30 * 24 * time.Hour                      // the kernel is that of the machine that runs the test
@@ -128,7 +128,7 @@ func (h *Host) NewAgent() *agent.Inside {
 	if h.World.NewAddons != nil {
 		addons = h.Addons().Wire
 	}
-	return agent.NewInside(h.Config, h.Journald.attach(agent.Options{
+	return agent.NewInternals(h.Config, h.Journald.attach(agent.Options{
 		Health:     limits,
 		HealthRoot: cmp.Or(h.Machine, h.World.Machine),
 		Units:      h,

@@ -73,8 +73,8 @@ func (s *Supervisor) askFence(ctx context.Context, node string, term uint64) err
 	}
 	ctx, cancel := context.WithTimeout(ctx, cfg.Timeout)
 	defer cancel()
-	if s.outside.Fence != nil {
-		return s.outside.Fence(ctx, o)
+	if s.overrides.Fence != nil {
+		return s.overrides.Fence(ctx, o)
 	}
 	return runFence(ctx, cfg.Command, o)
 }

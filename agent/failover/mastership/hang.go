@@ -43,7 +43,7 @@ func (s *Supervisor) endIfHung(ctx context.Context) error {
 		}
 		if still := s.stalledFor(); still > hangLimit*s.cluster.Patience() {
 			s.log.Error("the agent's loop stands still: the process ends, and systemd starts it again", "for", still.Round(time.Second))
-			s.outside.Exit(exitHung)
+			s.overrides.Exit(exitHung)
 			return nil
 		}
 	}

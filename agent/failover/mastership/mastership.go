@@ -72,7 +72,7 @@ type Supervisor struct {
 	disks     *diskwatch.Watcher
 	notify    *systemd.Notifier
 	timeline  *timeline.Log
-	outside   Outside
+	overrides Overrides
 
 	controller *controller
 	executor   *executor // nil on a host that is no candidate
@@ -112,11 +112,11 @@ type Config struct {
 	Disks     *diskwatch.Watcher
 	Notify    *systemd.Notifier
 	Timeline  *timeline.Log
-	Outside   Outside
+	Overrides Overrides
 }
 
-// Outside replaces what a [Supervisor] does outside the agent, in tests. A function that is nil is the real one.
-type Outside struct {
+// Overrides replaces what a [Supervisor] does outside the agent, in tests. A function that is nil is the real one.
+type Overrides struct {
 	Exit  func(code int)                                 // ends the process
 	Fence func(ctx context.Context, o FenceOrder) error  // switches a lost master off, as fence.command does
 	Probe func(ctx context.Context, target string) error // asks the API at an address and port whether it works
@@ -125,9 +125,9 @@ type Outside struct {
 // New makes a Supervisor with its controller and, on a candidate, its executor.
 func New(c Config) *Supervisor {
 	s := &Supervisor{marked: make(chan struct{}, 1), notes: notes{due: make(chan struct{}, 1)}, cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, host: c.Host, readiness: c.Readiness,
-		audit: c.Audit, journal: c.Journal, monitor: c.Monitor, disks: c.Disks, notify: c.Notify, timeline: c.Timeline, outside: c.Outside}
-	if s.outside.Exit == nil {
-		s.outside.Exit = os.Exit
+		audit: c.Audit, journal: c.Journal, monitor: c.Monitor, disks: c.Disks, notify: c.Notify, timeline: c.Timeline, overrides: c.Overrides}
+	if s.overrides.Exit == nil {
+		s.overrides.Exit = os.Exit
 	}
 	if c.Host != nil {
 		s.executor = s.newExecutor(c.Takeover)

@@ -63,7 +63,7 @@ func (s *Supervisor) probeMaster(ctx context.Context) error {
 	}
 	p := newProber(s.caFile())
 	defer p.close()
-	probe := s.outside.Probe
+	probe := s.overrides.Probe
 	if probe == nil {
 		probe = p.probe
 	}

@@ -49,7 +49,7 @@ type Config struct {
 	// database is rehearsed.
 	Memory    int64
 	Available func() (int64, error)
-	// Sandbox runs Inside with the spec file in a sandbox, and waits for its end.
+	// Sandbox runs RunInSandbox with the spec file in a sandbox, and waits for its end.
 	Sandbox func(ctx context.Context, spec string) error
 	// Start limits the time until the API is ready.
 	Start time.Duration

@@ -144,7 +144,7 @@ func newWorld(t *testing.T) *world {
 			if err != nil {
 				return err
 			}
-			return Inside(ctx, s, asker(s.API))
+			return RunInSandbox(ctx, s, asker(s.API))
 		},
 	}, kinetest.Dump(t, w.Path)}
 }

@@ -21,7 +21,7 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// Spec tells Inside what to run. Rehearse passes it to the sandbox as a file.
+// Spec tells RunInSandbox what to run. Rehearse passes it to the sandbox as a file.
 type Spec struct {
 	Programs []Program     `json:"programs"`
 	API      API           `json:"api"`
@@ -30,7 +30,7 @@ type Spec struct {
 	Result   string        `json:"result"`          // path of the file for the outcome
 }
 
-// outcome is the result of Inside, which returns it as a file.
+// outcome is the result of RunInSandbox, which returns it as a file.
 type outcome struct {
 	Canary string `json:"canary,omitempty"` // content of the canary
 	Error  string `json:"error,omitempty"`
@@ -71,15 +71,15 @@ type Asker interface {
 	ReadCanary(ctx context.Context) (string, error)
 }
 
-// Inside starts the programs, waits until the API is ready, reads the canary, kills the
+// RunInSandbox starts the programs, waits until the API is ready, reads the canary, kills the
 // programs, and writes the outcome. It is called in the sandbox, by a process of its own.
-func Inside(ctx context.Context, s Spec, ask Asker) error {
+func RunInSandbox(ctx context.Context, s Spec, ask Asker) error {
 	var o outcome
 	err := runInside(ctx, s, ask, &o)
 	return writeOutcome(s, o, err)
 }
 
-// Abort reports an error that keeps the sandbox from calling Inside, and returns it.
+// Abort reports an error that keeps the sandbox from calling RunInSandbox, and returns it.
 func Abort(s Spec, err error) error { return writeOutcome(s, outcome{}, err) }
 
 func writeOutcome(s Spec, o outcome, err error) error {

@@ -20,8 +20,8 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// Inside is an agent with its components exposed, for test/testcluster. The program uses [Run].
-type Inside struct {
+// Internals is an agent with its components exposed, for test/testcluster. The program uses [Run].
+type Internals struct {
 	agent *agent
 
 	Cluster     *cluster.Directory
@@ -41,35 +41,35 @@ type Inside struct {
 	Mux        *rpc.Mux
 }
 
-// NewInside returns an agent that has no components yet.
-func NewInside(cfg *config.Config, opts Options) *Inside {
-	return &Inside{agent: newAgent(cfg, opts)}
+// NewInternals returns an agent that has no components yet.
+func NewInternals(cfg *config.Config, opts Options) *Internals {
+	return &Internals{agent: newAgent(cfg, opts)}
 }
 
 // Open makes the components, and sets the fields.
-func (in *Inside) Open(ctx context.Context) error {
+func (in *Internals) Open(ctx context.Context) error {
 	a := in.agent
 	err := a.open(ctx)
-	*in = Inside{agent: a, Cluster: a.cluster, Host: a.host, Monitor: a.monitor, Readiness: a.readiness, Mastership: a.mastership,
+	*in = Internals{agent: a, Cluster: a.cluster, Host: a.host, Monitor: a.monitor, Readiness: a.readiness, Mastership: a.mastership,
 		Synchronous: a.synchronous, Trust: a.trust, Membership: a.membership, Services: a.services, Status: a.status, Ops: a.ops,
 		Components: a.registry.components, Actions: a.registry.actions, Mux: &a.registry.mux}
 	return err
 }
 
 // Run runs an opened agent until ctx ends.
-func (in *Inside) Run(ctx context.Context) error { return in.agent.run(ctx) }
+func (in *Internals) Run(ctx context.Context) error { return in.agent.run(ctx) }
 
 // Answers is what the agent's API serves.
 type Answers = answers
 
 // Answers bypasses the socket.
-func (in *Inside) Answers() Answers { return in.agent.answers().(answers) }
+func (in *Internals) Answers() Answers { return in.agent.answers().(answers) }
 
 // Asked audits a request, as the API does.
-func (in *Inside) Asked(e api.Event) { in.agent.asked(e) }
+func (in *Internals) Asked(e api.Event) { in.agent.asked(e) }
 
 // Removed returns nil unless the host was removed from its cluster.
-func (in *Inside) Removed() *membership.RemovedAgent { return in.agent.removed.Load() }
+func (in *Internals) Removed() *membership.RemovedAgent { return in.agent.removed.Load() }
 
 // ComponentInterfaces lists the optional interfaces of a component.
 func ComponentInterfaces() []reflect.Type {
