@@ -100,7 +100,7 @@ func (a *App) createAccess(ctx context.Context, r api.AccessRequest, out string)
 }
 
 func newAccessListCommand(a *App) *cobra.Command {
-	return Question[api.AccessList]{
+	return QueryCommand[api.AccessList]{
 		Use:   "list",
 		Short: "List the credentials of remote users and browsers",
 		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.AccessList, error) {

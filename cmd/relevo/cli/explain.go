@@ -16,7 +16,7 @@ import (
 
 func newExplainCommand(a *App) *cobra.Command {
 	var term uint64
-	cmd := Question[api.Explanation]{
+	cmd := QueryCommand[api.Explanation]{
 		Use:   "explain",
 		Short: "Explain the last change of master, and what would happen if the master failed",
 		Long: "Explain why the master of a term became the master, what would happen if it failed now,\n" +

@@ -14,7 +14,7 @@ import (
 )
 
 func newHealthCommand(a *App) *cobra.Command {
-	return Question[api.Health]{
+	return QueryCommand[api.Health]{
 		Use:   "health [NODE]",
 		Short: "Show the health of the hosts",
 		Long:  "Show the health of all hosts, or the details of one.\n\nExit code 3 if one of these hosts has a problem, or is unreachable.",

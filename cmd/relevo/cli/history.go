@@ -13,7 +13,7 @@ import (
 )
 
 func newHistoryCommand(a *App) *cobra.Command {
-	cmd := Question[api.History]{
+	cmd := QueryCommand[api.History]{
 		Use:   "history",
 		Short: "List failovers and switchovers, newest first",
 		Long: "List failovers, switchovers, moves of data, and what became of the pods of lost hosts, newest first.\n" +
@@ -22,7 +22,7 @@ func newHistoryCommand(a *App) *cobra.Command {
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.History, error) { return c.History(ctx) },
 		Show: func(p *Page, h api.History, _ []string) { showHistory(p, h) },
 	}.Command(a)
-	audit := Question[api.Audit]{
+	audit := QueryCommand[api.Audit]{
 		Use:  "history",
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Audit, error) { return c.Audit(ctx) },
 		Show: func(p *Page, v api.Audit, _ []string) { showAudit(p, v) },

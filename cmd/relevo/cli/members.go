@@ -9,7 +9,7 @@ import (
 )
 
 func newMembersCommand(a *App) *cobra.Command {
-	return Question[api.Members]{
+	return QueryCommand[api.Members]{
 		Use:   "members",
 		Short: "List the hosts of the cluster",
 		Ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Members, error) { return c.Members(ctx) },

@@ -52,7 +52,7 @@ func (k check) command(a *App) *cobra.Command {
 		if len(args) > 0 {
 			req.To = args[0]
 		}
-		done, err := a.Order(cmd.Context(), req)
+		done, err := a.SendRequest(cmd.Context(), req)
 		if err != nil {
 			return err
 		}

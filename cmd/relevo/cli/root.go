@@ -130,8 +130,8 @@ func NewRootCommand(a *App) *cobra.Command {
 
 	groups := []Group{
 		{ID: "look", Title: "Inspect the cluster:", Commands: []*cobra.Command{newStatusCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a), newHistoryCommand(a), newExplainCommand(a)}},
-		{ID: "master", Title: "Move the master, and pause failover for maintenance:", Commands: append([]*cobra.Command{newSwitchoverCommand(a)}, newOrderCommands(a, masterOrders)...)},
-		{ID: "hosts", Title: "Create a cluster, add and remove hosts:", Commands: append([]*cobra.Command{newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a)}, newOrderCommands(a, hostOrders)...)},
+		{ID: "master", Title: "Move the master, and pause failover for maintenance:", Commands: append([]*cobra.Command{newSwitchoverCommand(a)}, newActionCommands(a, masterActions)...)},
+		{ID: "hosts", Title: "Create a cluster, add and remove hosts:", Commands: append([]*cobra.Command{newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a)}, newActionCommands(a, hostActions)...)},
 		{ID: "repair", Title: "Find problems, check the replicas, recover:", Commands: []*cobra.Command{newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a)}},
 		{ID: "keys", Title: "Manage access and keys:", Commands: []*cobra.Command{newAccessCommand(a), newRotateCommand(a), newKubernetesCommand(a)}},
 		{ID: "tool", Title: "Configuration, version and help:", Commands: []*cobra.Command{newConfigCommand(a), newVersionCommand(a)}},

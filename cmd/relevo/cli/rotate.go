@@ -22,10 +22,10 @@ func newRotateCommand(a *App) *cobra.Command {
 		{"tokens", "Revoke all tokens that were created so far"},
 	} {
 		cmd.AddCommand(&cobra.Command{Use: what.what, Short: what.short, Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.PrintDone(a.Order(cmd.Context(), api.Order{Verb: api.VerbRotate, To: what.what}))
+			return a.PrintDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbRotate, To: what.what}))
 		}})
 	}
-	cmd.AddCommand(newRotateCACommand(a), Question[api.Rotation]{
+	cmd.AddCommand(newRotateCACommand(a), QueryCommand[api.Rotation]{
 		Use:   "status",
 		Short: "Show the progress of a key rotation",
 		Ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Rotation, error) { return c.Rotation(ctx) },
@@ -63,7 +63,7 @@ func newRotateCACommand(a *App) *cobra.Command {
 		if *cancel {
 			o.Verb = api.VerbRotateCancel
 		}
-		return a.PrintDone(a.Order(cmd.Context(), o))
+		return a.PrintDone(a.SendRequest(cmd.Context(), o))
 	}
 	return cmd
 }

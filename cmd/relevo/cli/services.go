@@ -27,7 +27,7 @@ func newServicesCommand(a *App) *cobra.Command {
 	var kind, node string
 	var limit time.Duration
 	var none string // what to print if nothing is left to list
-	return Question[api.Services]{
+	return QueryCommand[api.Services]{
 		Use:   "services",
 		Short: "List the services of the cluster, or of the whole LAN",
 		Long: "List the services of all members: the agents' own, those of files in\n" +

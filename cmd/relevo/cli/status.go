@@ -13,7 +13,7 @@ import (
 )
 
 func newStatusCommand(a *App) *cobra.Command {
-	cmd := Question[api.Status]{
+	cmd := QueryCommand[api.Status]{
 		Use:   "status",
 		Short: "Show the state of the cluster, problems first",
 		Long: "Show the state of the cluster, problems first: master, quorum, replication lag, and\n" +

@@ -21,7 +21,7 @@ func newTokenCommand(a *App) *cobra.Command {
 			"and holds a secret: anyone who has it can add a host, until the token is used up,\n" +
 			"expired or revoked. The secret is shown once and stored nowhere.",
 	}
-	cmd.AddCommand(newTokenCreateCommand(a), newTokenRevokeCommand(a), Question[api.Tokens]{
+	cmd.AddCommand(newTokenCreateCommand(a), newTokenRevokeCommand(a), QueryCommand[api.Tokens]{
 		Use:   "list",
 		Short: "List the tokens, newest first",
 		Ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Tokens, error) { return c.Tokens(ctx) },
@@ -76,7 +76,7 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 			return err
 		}
 		spec.TTL = time.Duration(ttl).Seconds()
-		done, err := a.Order(cmd.Context(), api.Order{Verb: api.VerbTokenCreate, Token: &spec})
+		done, err := a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbTokenCreate, Token: &spec})
 		if err != nil {
 			return err
 		}
@@ -142,7 +142,7 @@ func newTokenRevokeCommand(a *App) *cobra.Command {
 		case len(args) == 1 || !*all:
 			return errors.New("name one token by its ID from `relevo token list`, or use --all")
 		}
-		return a.PrintDone(a.Order(cmd.Context(), o))
+		return a.PrintDone(a.SendRequest(cmd.Context(), o))
 	}
 	return cmd
 }

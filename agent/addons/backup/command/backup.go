@@ -153,7 +153,7 @@ func showStart(p *cli.Page, r api.Rehearsal) {
 }
 
 func newBackupListCommand(a *cli.App) *cobra.Command {
-	return cli.Question[api.Backups]{
+	return cli.QueryCommand[api.Backups]{
 		Use:   "list [FOLDER]",
 		Short: "List the backups that the members have written, or those in a folder",
 		Long: "List the backups that the members have written and not pruned, without a look at their\n" +

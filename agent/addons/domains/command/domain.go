@@ -21,7 +21,7 @@ import (
 
 // NewDomainCommand returns `relevo domain`.
 func NewDomainCommand(a *cli.App) *cobra.Command {
-	list := cli.Question[api.Domains]{
+	list := cli.QueryCommand[api.Domains]{
 		Use:   "domain",
 		Short: "List, invite and revoke other clusters that share services with this one",
 		Long: "List the peered domains. A domain is a cluster as other clusters see it: they get only its\n" +
@@ -44,7 +44,7 @@ func NewDomainCommand(a *cli.App) *cobra.Command {
 		Short: "End the peering with a domain, or an invitation by its ID",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.PrintDone(a.Order(cmd.Context(), api.Order{Verb: api.VerbDomainRevoke, To: args[0]}))
+			return a.PrintDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbDomainRevoke, To: args[0]}))
 		},
 	}, list.Command(a))
 	return cmd
@@ -67,7 +67,7 @@ func newDomainInviteCommand(a *cli.App) *cobra.Command {
 	at := cmd.Flags().StringSlice("at", nil, "`host:port` that a router forwards to a host's peer port (default: the hosts' addresses)")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		spec := api.DomainSpec{TTL: max(1, time.Duration(ttl).Seconds()), At: *at} // 0 would mean a day
-		done, err := a.Order(cmd.Context(), api.Order{Verb: api.VerbDomainInvite, To: *name, Domain: &spec})
+		done, err := a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbDomainInvite, To: *name, Domain: &spec})
 		if err != nil {
 			return err
 		}
@@ -100,7 +100,7 @@ func newDomainAcceptCommand(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.PrintDone(a.Order(cmd.Context(), api.Order{Verb: api.VerbDomainAccept, To: cmp.Or(*name, i.Domain), Domain: &api.DomainSpec{Line: i.Line()}}))
+		return a.PrintDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbDomainAccept, To: cmp.Or(*name, i.Domain), Domain: &api.DomainSpec{Line: i.Line()}}))
 	}
 	return cmd
 }

@@ -135,7 +135,7 @@ func newDeployUndoCommand(a *cli.App) *cobra.Command {
 }
 
 func newJobStatusCommand(a *cli.App, what string) *cobra.Command {
-	return cli.Question[api.Jobs]{
+	return cli.QueryCommand[api.Jobs]{
 		Use: "status", Short: "Show the progress of the last " + what,
 		Long: "Show the progress of the last " + what + ", on any member. Exit code 3 means that it has failed.",
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Jobs, error) { return c.Job(ctx) },

@@ -20,7 +20,7 @@ import (
 
 // NewNotifyCommand returns `relevo notify`.
 func NewNotifyCommand(a *cli.App) *cobra.Command {
-	list := cli.Question[api.Notifications]{
+	list := cli.QueryCommand[api.Notifications]{
 		Use:   "notify",
 		Short: "Get a message when a problem begins or ends",
 		Long: "List the targets that get a message when a problem of `relevo status` begins or ends. They\n" +
@@ -105,7 +105,7 @@ func targetOrder(verb api.Verb, name string) api.Order {
 }
 
 func orderNotify(ctx context.Context, a *cli.App, o api.Order) error {
-	done, err := a.Order(ctx, o)
+	done, err := a.SendRequest(ctx, o)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 
 // NewAppCommand returns `relevo app`.
 func NewAppCommand(a *cli.App) *cobra.Command {
-	cmd := cli.Question[api.Apps]{
+	cmd := cli.QueryCommand[api.Apps]{
 		Use: "app [NAME]", Short: "List applications; install, update, move and remove them", Args: cobra.MaximumNArgs(1),
 		Long: "List the applications of the catalogue and those that are installed: where each runs, how to\n" +
 			"open it, and how old the copy of its data is. With a name, show the details and\n" +

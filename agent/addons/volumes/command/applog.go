@@ -20,7 +20,7 @@ func newAppLogCommand(a *cli.App) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		done, err := a.Order(cmd.Context(), api.Order{Verb: api.VerbAppLog, To: args[0]})
+		done, err := a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbAppLog, To: args[0]})
 		if err != nil {
 			return err
 		}

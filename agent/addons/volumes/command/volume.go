@@ -30,7 +30,7 @@ var volumeOrders = []appOrder{
 
 // NewVolumeCommand returns `relevo volume`.
 func NewVolumeCommand(a *cli.App) *cobra.Command {
-	cmd := cli.Question[api.Volumes]{
+	cmd := cli.QueryCommand[api.Volumes]{
 		Use: "volume [NAMESPACE[/SERVICE]]", Short: "List local volumes; protect, move and restore them", Args: cobra.MaximumNArgs(1),
 		Long: "List the PersistentVolumeClaims whose data is on one host, such as those of k3s's local-path:\n" +
 			"their host, their size, whether they are protected, and the age of the copy. Exit code 3 means\nthat the pods of a protected namespace do not run.",

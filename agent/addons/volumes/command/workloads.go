@@ -16,7 +16,7 @@ const maxInlineWhy = 32
 
 // NewWorkloadsCommand returns `relevo workloads`.
 func NewWorkloadsCommand(a *cli.App) *cobra.Command {
-	cmd := cli.Question[api.Workloads]{
+	cmd := cli.QueryCommand[api.Workloads]{
 		Use:   "workloads",
 		Short: "Show which services run, and which would survive their host",
 		Long: "List all Deployments, StatefulSets and pods of operators: whether each runs, where, and what would happen\n" +
@@ -35,7 +35,7 @@ func NewWorkloadsCommand(a *cli.App) *cobra.Command {
 }
 
 func newAcceptLossCommand(a *cli.App) *cobra.Command {
-	cmd := cli.Order{
+	cmd := cli.ActionCommand{
 		Verb:  api.VerbAcceptLoss,
 		Use:   "accept-loss [NAME]",
 		Node:  true,

@@ -11,9 +11,9 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// Order describes a command that changes something in the cluster. The agent decides whether the
+// ActionCommand describes a command that changes something in the cluster. The agent decides whether the
 // caller's role allows it: docs/security.md.
-type Order struct {
+type ActionCommand struct {
 	Verb             api.Verb
 	Use, Short, Long string
 	To, Force        string // help texts of the flags; "" = the command has no such flag
@@ -22,9 +22,9 @@ type Order struct {
 	Departs          bool   // the command takes a host out of the cluster, or out of service
 }
 
-// masterOrders are about who is the master, hostOrders about who belongs to the cluster.
+// masterActions are about who is the master, hostActions about who belongs to the cluster.
 var (
-	masterOrders = []Order{
+	masterActions = []ActionCommand{
 		{Verb: api.VerbPause, Use: "pause", Short: "Turn automatic failover off, for maintenance",
 			Long: "Turn automatic failover off, for maintenance: the master keeps running even if it loses\n" +
 				"contact with the others, and no standby is promoted. `relevo resume` turns it on again."},
@@ -49,7 +49,7 @@ var (
 			Force:  "stop the master even if checks fail",
 			Follow: true},
 	}
-	hostOrders = []Order{
+	hostActions = []ActionCommand{
 		{Verb: api.VerbLeave, Use: "leave", Short: "Remove this host from the cluster", Departs: true,
 			Long:  "Remove this host from the cluster, and give its vote to another. A master hands over\nfirst, and leaves only when its successor serves.\nThe host stays away, also after a restart, until it joins again with a new token.\n`apt remove relevo` does this automatically.",
 			Force: "leave even if Kubernetes stops, or the others have no quorum to replace this host's vote"},
@@ -69,7 +69,7 @@ var (
 	}
 )
 
-func newOrderCommands(a *App, orders []Order) []*cobra.Command {
+func newActionCommands(a *App, orders []ActionCommand) []*cobra.Command {
 	var out []*cobra.Command
 	for _, o := range orders {
 		out = append(out, o.Command(a))
@@ -78,7 +78,7 @@ func newOrderCommands(a *App, orders []Order) []*cobra.Command {
 }
 
 // Command returns the command, with the flag --why.
-func (o Order) Command(a *App) *cobra.Command {
+func (o ActionCommand) Command(a *App) *cobra.Command {
 	cmd := &cobra.Command{Use: o.Use, Short: o.Short, Long: o.Long, Args: cobra.NoArgs}
 	if o.Node {
 		cmd.Args = cobra.ExactArgs(1)
@@ -151,8 +151,8 @@ func (a *App) PrintMaster(m *api.Master, begin time.Time) {
 	fmt.Fprintf(a.Stdout, "%s is the master in term %d, after %v\n", sanitize.Printable(m.Node), m.Term, a.Now().Sub(begin).Round(100*time.Millisecond))
 }
 
-// Order sends an order to the agent and returns its answer.
-func (a *App) Order(ctx context.Context, o api.Order) (api.Done, error) {
+// SendRequest sends an order to the agent and returns its answer.
+func (a *App) SendRequest(ctx context.Context, o api.Order) (api.Done, error) {
 	o.By = a.Env("SUDO_USER")
 	c, err := a.Client()
 	if err != nil {

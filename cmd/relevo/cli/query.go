@@ -13,8 +13,8 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// Question describes a command that asks the agent and prints the answer.
-type Question[T any] struct {
+// QueryCommand describes a command that asks the agent and prints the answer.
+type QueryCommand[T any] struct {
 	Use, Short, Long string
 	Args             cobra.PositionalArgs
 	Ask              func(ctx context.Context, c *api.Client, args []string) (T, error)
@@ -25,7 +25,7 @@ type Question[T any] struct {
 }
 
 // Command returns the command, with the flags --output and --watch.
-func (q Question[T]) Command(a *App) *cobra.Command {
+func (q QueryCommand[T]) Command(a *App) *cobra.Command {
 	cmd := &cobra.Command{Use: q.Use, Short: q.Short, Long: q.Long, Args: q.Args}
 	if cmd.Args == nil {
 		cmd.Args = cobra.NoArgs
@@ -63,14 +63,14 @@ func (q Question[T]) Command(a *App) *cobra.Command {
 	return cmd
 }
 
-func (q Question[T]) render(a *App, f Format, v T, args []string) (string, error) {
+func (q QueryCommand[T]) render(a *App, f Format, v T, args []string) (string, error) {
 	if f == formatHAProxy {
 		return q.HAProxy(v), nil
 	}
 	return a.render(f, v, func(p *Page) { q.Show(p, v, args) })
 }
 
-func (q Question[T]) setCode(a *App, v T) {
+func (q QueryCommand[T]) setCode(a *App, v T) {
 	if q.Code != nil {
 		a.Code = q.Code(v)
 	}
@@ -78,7 +78,7 @@ func (q Question[T]) setCode(a *App, v T) {
 
 // watch asks every second. On a terminal it redraws the page in place; otherwise it prints each
 // new answer below the last. The last answer decides the exit code.
-func (q Question[T]) watch(ctx context.Context, a *App, c *api.Client, f Format, args []string) error {
+func (q QueryCommand[T]) watch(ctx context.Context, a *App, c *api.Client, f Format, args []string) error {
 	live := a.screen != nil && f == FormatTable
 	if live {
 		a.screen.open(a.Stdout)
