@@ -106,11 +106,11 @@ func newAccessListCommand(a *App) *cobra.Command {
 		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.AccessList, error) {
 			return c.AccessList(ctx)
 		},
-		Show: func(p *Page, l api.AccessList, _ []string) { showAccess(p, l) },
+		Show: func(p *Printer, l api.AccessList, _ []string) { showAccess(p, l) },
 	}.Command(a)
 }
 
-func showAccess(p *Page, l api.AccessList) {
+func showAccess(p *Printer, l api.AccessList) {
 	if len(l.Access) == 0 {
 		p.Text("Nobody has access from other hosts: `relevo access create` gives it.")
 		return

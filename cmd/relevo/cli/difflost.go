@@ -71,7 +71,7 @@ func (q *diffLost) run(ctx context.Context, a *App, places lost.Places) error {
 	if err != nil {
 		return AsRoot(err)
 	}
-	p := a.NewPage()
+	p := a.NewPrinter()
 	var answer any
 	if q.term == 0 {
 		answer = q.list(p, found)
@@ -102,7 +102,7 @@ type keptEntry struct {
 	Error string `json:"error,omitempty"`
 }
 
-func (q *diffLost) list(p *Page, f lost.Found) keptAnswer {
+func (q *diffLost) list(p *Printer, f lost.Found) keptAnswer {
 	answer := keptAnswer{Against: f.Against, Terms: f.Terms, Kept: []keptEntry{}}
 	var rows [][]Span
 	for _, k := range f.Kept {
@@ -155,7 +155,7 @@ type lostAnswer struct {
 
 // diff compares every datastore of the term with the present one. It can return an answer
 // together with an error; the answer is nil if no datastore could be compared.
-func (q *diffLost) diff(ctx context.Context, a *App, p *Page, f lost.Found) (any, error) {
+func (q *diffLost) diff(ctx context.Context, a *App, p *Printer, f lost.Found) (any, error) {
 	answer := lostAnswer{Term: q.term}
 	var errs []error
 	for _, k := range f.Kept {
@@ -224,7 +224,7 @@ func (q *diffLost) noDatastore(f lost.Found) error {
 
 // showLost writes a report for somebody who has just lost data. saved means that the values were
 // written to a folder.
-func showLost(p *Page, r *lost.Report, saved bool) {
+func showLost(p *Printer, r *lost.Report, saved bool) {
 	if !r.Lost() || r.Changes() == 0 && len(r.Objects)+len(r.Noise) == 0 {
 		p.Text("Nothing was lost: the master of term %d had everything when it took over.", r.Term)
 		return

@@ -49,12 +49,12 @@ func newDoctorCommand(a *App) *cobra.Command {
 				a.Code = ExitDegraded
 			}
 		}
-		return a.Print(out, found, func(p *Page) { showFindings(p, found) })
+		return a.Print(out, found, func(p *Printer) { showFindings(p, found) })
 	}
 	return cmd
 }
 
-func showFindings(p *Page, found []api.Finding) {
+func showFindings(p *Printer, found []api.Finding) {
 	const indent = 29 // of What
 	for _, f := range found {
 		s := Span{Text: fmt.Sprintf("%-8s", f.Result)}

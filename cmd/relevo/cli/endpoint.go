@@ -167,7 +167,7 @@ func left(states []endpoint.State) (n int) {
 }
 
 func showEndpoint(a *App, m *endpoint.Move, states []endpoint.State) string {
-	p := a.NewPage()
+	p := a.NewPrinter()
 	switch m.Endpoint {
 	case m.Target:
 		p.Text("The cluster's endpoint is %s, and leads to the virtual IP.", m.Target)

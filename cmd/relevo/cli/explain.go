@@ -24,13 +24,13 @@ func newExplainCommand(a *App) *cobra.Command {
 		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.Explanation, error) {
 			return c.Explain(ctx, term)
 		},
-		Show: func(p *Page, e api.Explanation, _ []string) { showExplanation(p, e) },
+		Show: func(p *Printer, e api.Explanation, _ []string) { showExplanation(p, e) },
 	}.Command(a)
 	cmd.Flags().Uint64Var(&term, "term", 0, "`number` of the term (default: the current one)")
 	return cmd
 }
 
-func showExplanation(p *Page, e api.Explanation) {
+func showExplanation(p *Printer, e api.Explanation) {
 	switch {
 	case e.Change != nil:
 		showHistory(p, api.History{Changes: []api.Change{*e.Change}})
@@ -80,7 +80,7 @@ func showExplanation(p *Page, e api.Explanation) {
 
 // showTimeline lists what the members saw. Times are relative to the moment when the first of them
 // learned of the new term.
-func showTimeline(p *Page, e api.Explanation) {
+func showTimeline(p *Printer, e api.Explanation) {
 	if len(e.Timeline) == 0 {
 		return
 	}

@@ -21,7 +21,7 @@ func TestStatusOfManyHostsFitsScreen(t *testing.T) {
 	add(45, api.CodeBoardLost, "", "the member HOST is lost")
 	add(4, api.CodeCondition, "Hot", "HOST: 8NUMBER degrees")
 	add(3, api.CodeCondition, "DiskFull", "HOST: NUMBER MB free")
-	p := &Page{columns: 80}
+	p := &Printer{columns: 80}
 	ShowStatus(p, s)
 	text := p.String()
 	if n := strings.Count(text, "\n"); n > 24 {

@@ -39,17 +39,17 @@ func (f *Format) Set(s string) error {
 }
 
 // render returns v as JSON or YAML, or as the page that show writes.
-func (a *App) render(f Format, v any, show func(p *Page)) (string, error) {
+func (a *App) render(f Format, v any, show func(p *Printer)) (string, error) {
 	if f != FormatTable {
 		return encode(f, v)
 	}
-	p := a.NewPage()
+	p := a.NewPrinter()
 	show(p)
 	return p.String(), nil
 }
 
 // Print writes what render returns to the standard output.
-func (a *App) Print(f Format, v any, show func(p *Page)) error {
+func (a *App) Print(f Format, v any, show func(p *Printer)) error {
 	text, err := a.render(f, v, show)
 	if err == nil {
 		_, err = fmt.Fprint(a.Stdout, text)

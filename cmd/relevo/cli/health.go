@@ -76,7 +76,7 @@ func healthProblems(h api.Health) []api.Problem {
 	return out
 }
 
-func showHealth(p *Page, h api.Health, args []string) {
+func showHealth(p *Printer, h api.Health, args []string) {
 	if len(h.Nodes) == 0 {
 		p.Text("No host has reported its health yet.")
 		return
@@ -110,7 +110,7 @@ func showHealth(p *Page, h api.Health, args []string) {
 }
 
 // showBoard writes everything that is known of a board, and why the rest is unknown.
-func showBoard(p *Page, n api.NodeHealth) {
+func showBoard(p *Printer, n api.NodeHealth) {
 	r := n.Report
 	if r == nil {
 		p.Text("%s: no report: %s", n.Node, Dash(n.Why))
@@ -144,7 +144,7 @@ func weighs(t health.Type) string {
 }
 
 // boardDetails returns what was measured, without what the board does not have.
-func boardDetails(p *Page, node string, r *health.Report) details {
+func boardDetails(p *Printer, node string, r *health.Report) details {
 	rows := details{{{Faint, "Node"}, {Bold, node}}}
 	row := rows.row
 	row("Board", Dash(r.Board.Model), with("serial ", r.Board.Serial), with("in a container of ", r.Board.Container))

@@ -20,12 +20,12 @@ func newHistoryCommand(a *App) *cobra.Command {
 			"With --audit, list the merged audit log of all members: requests (including refused and\n" +
 			"denied ones), credentials, terms and votes.",
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.History, error) { return c.History(ctx) },
-		Show: func(p *Page, h api.History, _ []string) { showHistory(p, h) },
+		Show: func(p *Printer, h api.History, _ []string) { showHistory(p, h) },
 	}.Command(a)
 	audit := QueryCommand[api.Audit]{
 		Use:  "history",
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Audit, error) { return c.Audit(ctx) },
-		Show: func(p *Page, v api.Audit, _ []string) { showAudit(p, v) },
+		Show: func(p *Printer, v api.Audit, _ []string) { showAudit(p, v) },
 	}.Command(a)
 	var who bool
 	cmd.Flags().BoolVar(&who, "audit", false, "show the audit log: who did what, and from where")
@@ -45,7 +45,7 @@ func newHistoryCommand(a *App) *cobra.Command {
 	return cmd
 }
 
-func showAudit(p *Page, v api.Audit) {
+func showAudit(p *Printer, v api.Audit) {
 	if len(v.Records) == 0 {
 		p.Text("Nothing has been recorded yet.")
 	}
@@ -67,7 +67,7 @@ func showAudit(p *Page, v api.Audit) {
 
 const noMasterYet = "This cluster has had no master yet."
 
-func showHistory(p *Page, h api.History) {
+func showHistory(p *Printer, h api.History) {
 	if len(h.Changes) == 0 {
 		p.Text(noMasterYet)
 		return
@@ -133,7 +133,7 @@ type sideEvent struct {
 }
 
 // sideEvents returns the losses and the moves, newest first.
-func sideEvents(p *Page, h api.History, indent string) (events []sideEvent) {
+func sideEvents(p *Printer, h api.History, indent string) (events []sideEvent) {
 	for _, loss := range h.Losses {
 		events = append(events, sideEvent{loss.At, func() { showLoss(p, loss, indent) }})
 	}
@@ -144,7 +144,7 @@ func sideEvents(p *Page, h api.History, indent string) (events []sideEvent) {
 	return events
 }
 
-func showDataMove(p *Page, move api.Move, indent string) {
+func showDataMove(p *Printer, move api.Move, indent string) {
 	how := move.Verb.Noun()
 	if !move.LastHeard.IsZero() {
 		how = "automatic " + how
@@ -157,7 +157,7 @@ func showDataMove(p *Page, move api.Move, indent string) {
 	p.Text(indent+"%s", how)
 }
 
-func showLoss(p *Page, loss api.HostLoss, indent string) {
+func showLoss(p *Printer, loss api.HostLoss, indent string) {
 	at := loss.At.In(p.Now.Location()).Format(time.DateTime)
 	what := "its pods left the endpoints"
 	if loss.DiskFailed {

@@ -10,7 +10,7 @@ import (
 
 // TestHistoryColumn checks that the names stand in one column, however long a term's number is.
 func TestHistoryColumn(t *testing.T) {
-	p := &Page{Now: now}
+	p := &Printer{Now: now}
 	showHistory(p, api.History{Changes: []api.Change{{Term: 1007, Holder: "pi3", Reason: "why", At: now}, {Term: 999, Holder: "pi2", At: now}}})
 	for _, want := range []string{"term 1007 pi3 became", "\n          why\n", "\nterm 999  pi2 became"} {
 		if !strings.Contains(p.String(), want) {
@@ -20,7 +20,7 @@ func TestHistoryColumn(t *testing.T) {
 }
 
 func TestHistoryLosses(t *testing.T) {
-	p := &Page{Now: now}
+	p := &Printer{Now: now}
 	showHistory(p, api.History{Changes: []api.Change{{Term: 2, Holder: "pi2", At: now.Add(-time.Minute)}}, Losses: []api.HostLoss{
 		{Node: "pi1", At: now, Replaced: 2, BackAt: now.Add(3 * time.Second), Kept: []api.KeptPod{{Pod: "a/db-0", Why: "belongs to a StatefulSet"}}},
 		{Node: "pi4", At: now.Add(-time.Hour), Replaced: 1},

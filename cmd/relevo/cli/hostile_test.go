@@ -32,8 +32,8 @@ func harmless(t *testing.T, text string) {
 }
 
 // shows returns a function that decodes an answer as T and prints it on a page.
-func shows[T any](show func(p *Page, v T)) func(p *Page, b []byte) (any, error) {
-	return func(p *Page, b []byte) (any, error) {
+func shows[T any](show func(p *Printer, v T)) func(p *Printer, b []byte) (any, error) {
+	return func(p *Printer, b []byte) (any, error) {
 		var v T
 		if err := json.Unmarshal(b, &v); err != nil {
 			return nil, err
@@ -44,12 +44,12 @@ func shows[T any](show func(p *Page, v T)) func(p *Page, b []byte) (any, error) 
 }
 
 // shown lists the functions that print the answers of an agent.
-var shown = []func(p *Page, b []byte) (any, error){
-	shows(ShowStatus), shows(showMembers), shows(showHistory), shows(showExplanation), shows(func(p *Page, s api.Services) { showServices(p, s, "none") }), shows(showBrowsed),
+var shown = []func(p *Printer, b []byte) (any, error){
+	shows(ShowStatus), shows(showMembers), shows(showHistory), shows(showExplanation), shows(func(p *Printer, s api.Services) { showServices(p, s, "none") }), shows(showBrowsed),
 	shows(showAudit), shows(showTokens), shows(showRotation), shows(showAccess), shows(showFindings), shows(ShowProblems),
-	shows(func(p *Page, h api.Health) { showHealth(p, h, nil) }),
-	shows(func(p *Page, h api.Health) { showHealth(p, h, []string{"n1"}) }),
-	shows(func(p *Page, h api.Health) {
+	shows(func(p *Printer, h api.Health) { showHealth(p, h, nil) }),
+	shows(func(p *Printer, h api.Health) { showHealth(p, h, []string{"n1"}) }),
+	shows(func(p *Printer, h api.Health) {
 		p.b.WriteString(topText(&App{Now: func() time.Time { return p.Now }}, h, 80))
 	}),
 }
@@ -74,7 +74,7 @@ func FuzzShown(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, what uint8, b []byte) {
-		p := &Page{Now: now}
+		p := &Printer{Now: now}
 		v, err := shown[int(what)%len(shown)](p, b)
 		if err != nil {
 			return

@@ -32,7 +32,7 @@ func workloadsDetail(s *api.WorkloadSummary) string {
 }
 
 // showIncidents lists the problems of a status. Each incident is one, with its services and its other effects.
-func showIncidents(p *Page, s api.Status) {
+func showIncidents(p *Printer, s api.Status) {
 	var leads []api.Problem
 	incidents := map[string]api.Incident{}
 	for _, incident := range s.Incidents() {

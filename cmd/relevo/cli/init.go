@@ -81,7 +81,7 @@ func Welcome(ctx context.Context, a *App, f *setup.Init) error {
 	}
 	defer c.Close()
 	return f.Welcome(ctx, setup.Agent{Client: c, By: a.Env("SUDO_USER")}, func(s api.Status) string {
-		page := a.NewPage()
+		page := a.NewPrinter()
 		ShowStatus(page, s)
 		return page.String()
 	})

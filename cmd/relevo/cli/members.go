@@ -13,11 +13,11 @@ func newMembersCommand(a *App) *cobra.Command {
 		Use:   "members",
 		Short: "List the hosts of the cluster",
 		Ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Members, error) { return c.Members(ctx) },
-		Show:  func(p *Page, m api.Members, _ []string) { showMembers(p, m) },
+		Show:  func(p *Printer, m api.Members, _ []string) { showMembers(p, m) },
 	}.Command(a)
 }
 
-func showMembers(p *Page, m api.Members) {
+func showMembers(p *Printer, m api.Members) {
 	if len(m.Members) == 0 {
 		p.Text("No members yet: this host's agent has not found the cluster so far.")
 		return

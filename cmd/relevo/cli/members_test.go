@@ -10,7 +10,7 @@ import (
 // TestShowMembers: a board that may vote and has no vote is no voter to people, and one that gossip has never
 // heard is listed, too.
 func TestShowMembers(t *testing.T) {
-	p := &Page{Now: now}
+	p := &Printer{Now: now}
 	showMembers(p, api.Members{Members: []api.Member{
 		{Node: "pi1", Address: "10.0.0.1:7946", Status: "alive", Role: api.RoleMaster, Voter: true, Candidate: true},
 		{Node: "pi2", Address: "10.0.0.2:7946", Status: "alive", Role: api.RoleVoter, Voter: true, Arbiter: true},

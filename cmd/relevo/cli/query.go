@@ -18,7 +18,7 @@ type QueryCommand[T any] struct {
 	Use, Short, Long string
 	Args             cobra.PositionalArgs
 	Ask              func(ctx context.Context, c *api.Client, args []string) (T, error)
-	Show             func(p *Page, answer T, args []string)
+	Show             func(p *Printer, answer T, args []string)
 	Code             func(answer T) int // nil: always ExitOK
 	Flags            func(cmd *cobra.Command)
 	HAProxy          func(answer T) string // nil: there is no such format
@@ -67,7 +67,7 @@ func (q QueryCommand[T]) render(a *App, f Format, v T, args []string) (string, e
 	if f == formatHAProxy {
 		return q.HAProxy(v), nil
 	}
-	return a.render(f, v, func(p *Page) { q.Show(p, v, args) })
+	return a.render(f, v, func(p *Printer) { q.Show(p, v, args) })
 }
 
 func (q QueryCommand[T]) setCode(a *App, v T) {

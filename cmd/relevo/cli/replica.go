@@ -59,7 +59,7 @@ func (k check) command(a *App) *cobra.Command {
 		if k.failed(done) {
 			a.Code = ExitDegraded
 		}
-		return a.Print(out, done, func(p *Page) {
+		return a.Print(out, done, func(p *Printer) {
 			for line := range strings.Lines(done.Text) {
 				p.Text("%s", strings.TrimSuffix(line, "\n"))
 			}

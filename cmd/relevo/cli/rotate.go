@@ -29,7 +29,7 @@ func newRotateCommand(a *App) *cobra.Command {
 		Use:   "status",
 		Short: "Show the progress of a key rotation",
 		Ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Rotation, error) { return c.Rotation(ctx) },
-		Show:  func(p *Page, r api.Rotation, _ []string) { showRotation(p, r) },
+		Show:  func(p *Printer, r api.Rotation, _ []string) { showRotation(p, r) },
 	}.Command(a))
 	return cmd
 }
@@ -68,7 +68,7 @@ func newRotateCACommand(a *App) *cobra.Command {
 	return cmd
 }
 
-func showRotation(p *Page, r api.Rotation) {
+func showRotation(p *Printer, r api.Rotation) {
 	if r.GossipKey.Stage == 0 && r.CA.Stage == 0 {
 		p.Text("No key change is in progress.")
 	}
@@ -88,7 +88,7 @@ func showRotation(p *Page, r api.Rotation) {
 	}
 }
 
-func showStep(p *Page, what string, s api.RotationStep) {
+func showStep(p *Printer, what string, s api.RotationStep) {
 	switch {
 	case s.Stage == 0:
 	case len(s.Behind) > 0:

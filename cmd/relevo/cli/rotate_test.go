@@ -30,7 +30,7 @@ func TestRemovedSaysSo(t *testing.T) {
 // TestRotationBegun checks that the status names --cancel as long as a change of the CA can be
 // undone.
 func TestRotationBegun(t *testing.T) {
-	p := &Page{Now: now}
+	p := &Printer{Now: now}
 	showRotation(p, api.Rotation{CA: api.CARotation{RotationStep: api.RotationStep{Stage: 1, Stages: 3, Behind: []string{"n3"}}, Missing: []string{"n1", "n3"}}})
 	golden(t, "rotation-begun", p.String())
 }

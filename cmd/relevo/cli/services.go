@@ -62,7 +62,7 @@ func newServicesCommand(a *App) *cobra.Command {
 			return v, err
 		},
 		HAProxy: haproxyConfig,
-		Show: func(p *Page, s api.Services, _ []string) {
+		Show: func(p *Printer, s api.Services, _ []string) {
 			if browse {
 				showBrowsed(p, s)
 			} else {
@@ -121,7 +121,7 @@ func browseServices(ctx context.Context, c *api.Client, limit time.Duration) (v 
 	}
 }
 
-func showBrowsed(p *Page, s api.Services) {
+func showBrowsed(p *Printer, s api.Services) {
 	if s.Backend == "off" {
 		p.Text("mDNS is turned off: see mdns.backend in the configuration.")
 		return
@@ -138,7 +138,7 @@ func showBrowsed(p *Page, s api.Services) {
 }
 
 // showServices prints the services, or none if there are none.
-func showServices(p *Page, s api.Services, none string) {
+func showServices(p *Printer, s api.Services, none string) {
 	if len(s.Problems) > 0 {
 		ShowProblems(p, s.Problems)
 		p.Line()

@@ -21,7 +21,7 @@ func newStatusCommand(a *App) *cobra.Command {
 			"Exit code 3 if there are problems. With --check the exit codes are those of Nagios\n" +
 			"plug-ins: 0 OK, 1 warning, 2 critical, 3 the agent does not respond.",
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Status, error) { return c.Status(ctx) },
-		Show: func(p *Page, s api.Status, _ []string) { ShowStatus(p, s) },
+		Show: func(p *Printer, s api.Status, _ []string) { ShowStatus(p, s) },
 		Code: func(s api.Status) int {
 			if s.Degraded() {
 				return ExitDegraded
@@ -35,7 +35,7 @@ func newStatusCommand(a *App) *cobra.Command {
 
 // ShowStatus serves a person who was woken at night: the first line tells whether the cluster
 // works, then come the problems with what to do about them, then the details.
-func ShowStatus(p *Page, s api.Status) {
+func ShowStatus(p *Printer, s api.Status) {
 	if s.Removed != nil { // a removed host knows nothing else
 		word := Span{Red, "REMOVED"}
 		if s.Removed.Left {
@@ -73,7 +73,7 @@ func ShowStatus(p *Page, s api.Status) {
 }
 
 // ShowProblems lists problems in their order, which is the worst first.
-func ShowProblems(p *Page, problems []api.Problem) {
+func ShowProblems(p *Printer, problems []api.Problem) {
 	for _, pr := range problems {
 		colour := Yellow
 		if pr.Severity == api.Critical {
@@ -88,7 +88,7 @@ func ShowProblems(p *Page, problems []api.Problem) {
 }
 
 // showDetail writes a line below a problem, unless its text is empty.
-func showDetail(p *Page, label string, detail Span) {
+func showDetail(p *Printer, label string, detail Span) {
 	if detail.Text == "" {
 		return
 	}
@@ -108,7 +108,7 @@ func (d *details) row(name string, parts ...string) {
 }
 
 // statusDetails returns the lines between problems and standbys.
-func statusDetails(p *Page, s api.Status) details {
+func statusDetails(p *Printer, s api.Status) details {
 	var rows details
 	row := rows.row
 	if text := workloadsDetail(s.Workloads); text != "" {
@@ -234,7 +234,7 @@ func vipPlace(s api.Status) (where string) {
 }
 
 // masterDetails returns what is known of the holder of the lease.
-func masterDetails(p *Page, m api.Master) []string {
+func masterDetails(p *Printer, m api.Master) []string {
 	since, lease, works := "", "", ""
 	if ago := p.Since(m.Since); ago != "" {
 		since = " since " + ago
@@ -258,7 +258,7 @@ func masterDetails(p *Page, m api.Master) []string {
 	return []string{m.Node + since, lease, m.APIURL, works}
 }
 
-func standbys(p *Page, s api.Status) [][]Span {
+func standbys(p *Printer, s api.Status) [][]Span {
 	var rows [][]Span
 	for _, st := range s.Standbys {
 		ready := Span{Green, "yes"}
@@ -292,7 +292,7 @@ func standbys(p *Page, s api.Status) [][]Span {
 func revisions(n uint64) string { return Count(int(min(n, 1<<30)), "revision", "revisions") }
 
 // showChecks lists the last checks of each standby's copy.
-func showChecks(p *Page, standbys []api.Standby) {
+func showChecks(p *Printer, standbys []api.Standby) {
 	for _, st := range standbys {
 		if text := lastChecks(p, st); text != "" {
 			p.Text("%s: %s", st.Node, text)
@@ -301,7 +301,7 @@ func showChecks(p *Page, standbys []api.Standby) {
 }
 
 // lastChecks returns the results of the last comparison and rehearsal, "" if there are none.
-func lastChecks(p *Page, st api.Standby) string {
+func lastChecks(p *Printer, st api.Standby) string {
 	var parts []string
 	if v := st.Verified; v != nil {
 		switch {
@@ -333,7 +333,7 @@ func lastChecks(p *Page, st api.Standby) string {
 	return strings.Join(parts, "; ")
 }
 
-func ago(p *Page, at time.Time) string {
+func ago(p *Printer, at time.Time) string {
 	if s := p.Since(at); s != "" {
 		return s + " ago"
 	}
@@ -352,7 +352,7 @@ func BackupSchedule(w api.BackupWriter) string {
 }
 
 // backupDetails describes the backups of a board in `relevo status`.
-func backupDetails(p *Page, w api.BackupWriter) []string {
+func backupDetails(p *Printer, w api.BackupWriter) []string {
 	if w.Newest == nil {
 		return []string{"none yet", w.Node + " " + BackupSchedule(w)}
 	}

@@ -97,7 +97,7 @@ func (a *App) printPlan(plan api.Plan, out Format, conclusion string) error {
 	if !plan.Possible {
 		a.Code = ExitDegraded
 	}
-	return a.Print(out, plan, func(p *Page) {
+	return a.Print(out, plan, func(p *Printer) {
 		var found []api.Finding
 		for _, c := range plan.Checks {
 			found = append(found, api.Finding{Check: c.Check, Result: c.Result, What: c.What, Do: c.Do})

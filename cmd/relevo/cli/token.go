@@ -25,7 +25,7 @@ func newTokenCommand(a *App) *cobra.Command {
 		Use:   "list",
 		Short: "List the tokens, newest first",
 		Ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Tokens, error) { return c.Tokens(ctx) },
-		Show:  func(p *Page, t api.Tokens, _ []string) { showTokens(p, t) },
+		Show:  func(p *Printer, t api.Tokens, _ []string) { showTokens(p, t) },
 	}.Command(a))
 	return cmd
 }
@@ -147,7 +147,7 @@ func newTokenRevokeCommand(a *App) *cobra.Command {
 	return cmd
 }
 
-func showTokens(p *Page, t api.Tokens) {
+func showTokens(p *Printer, t api.Tokens) {
 	if len(t.Tokens) == 0 {
 		p.Text("There are no tokens: `relevo token create` creates one.")
 		return

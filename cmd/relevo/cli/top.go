@@ -116,7 +116,7 @@ func runTop(ctx context.Context, a *App, c *api.Client) error {
 
 // topText returns one frame: a summary, a table, and a line for each condition that holds.
 func topText(a *App, h api.Health, columns int) string {
-	p := a.NewPage()
+	p := a.NewPrinter()
 	p.columns = 0 // a table that is redrawn has one line for each board
 	alive, master := 0, "no host"
 	for _, n := range h.Nodes {

@@ -12,7 +12,7 @@ const minWrapped = 20
 
 // flow writes spans from column at on. A word that does not fit begins a new line, which starts with
 // indent spaces.
-func (p *Page) flow(at, indent int, spans ...Span) {
+func (p *Printer) flow(at, indent int, spans ...Span) {
 	if p.columns == 0 {
 		for _, s := range spans {
 			p.write(s)

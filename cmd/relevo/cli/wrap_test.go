@@ -24,7 +24,7 @@ func TestFlow(t *testing.T) {
 		{30, 25, 25, "one two three", "one\n    two three"}, // no room for a column
 		{1, 0, 0, "ab", "a\nb"},
 	} {
-		p := &Page{columns: c.columns}
+		p := &Printer{columns: c.columns}
 		if p.flow(c.at, c.indent, Span{Text: c.text}); p.String() != c.want {
 			t.Errorf("%d columns from %d: %q, want %q", c.columns, c.at, p.String(), c.want)
 		}

@@ -95,7 +95,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		if !written.Good() || !written.Started() && !w.NoStart && !w.Scheduled || conf.Applications && written.Lacks != "" {
 			a.Code = cli.ExitDegraded
 		}
-		if err := a.Print(out, written, func(p *cli.Page) { showWritten(p, written) }); err != nil || w.Scheduled || same {
+		if err := a.Print(out, written, func(p *cli.Printer) { showWritten(p, written) }); err != nil || w.Scheduled || same {
 			return err
 		}
 		d := setup.Dialogue{Yes: nightly, Out: a.Stderr}
@@ -120,7 +120,7 @@ func ownConfig(a *cli.App, path string) (*config.Config, error) {
 	return c, cli.AsRoot(err)
 }
 
-func showWritten(p *cli.Page, w job.Written) {
+func showWritten(p *cli.Printer, w job.Written) {
 	how := "not encrypted"
 	if w.Encrypted {
 		how = "encrypted"
@@ -134,14 +134,14 @@ func showWritten(p *cli.Page, w job.Written) {
 	showWarnings(p, w.Warnings)
 }
 
-func showWarnings(p *cli.Page, warnings []string) {
+func showWarnings(p *cli.Printer, warnings []string) {
 	for _, text := range warnings {
 		p.Line(cli.Span{Colour: cli.Yellow, Text: "warning: "}, cli.Span{Text: text})
 	}
 }
 
 // showStart tells what became of the start of a control plane on a backup.
-func showStart(p *cli.Page, r api.Rehearsal) {
+func showStart(p *cli.Printer, r api.Rehearsal) {
 	switch {
 	case r.Failed():
 		p.Line(cli.Span{Colour: cli.Red, Text: "The control plane does not start on it"}, cli.Span{Text: ", on " + r.Node + ": " + r.Error})
@@ -187,7 +187,7 @@ func newBackupListCommand(a *cli.App) *cobra.Command {
 	}.Command(a)
 }
 
-func showBackups(p *cli.Page, all api.Backups, args []string) {
+func showBackups(p *cli.Printer, all api.Backups, args []string) {
 	var rows [][]cli.Span
 	heads := []string{"AGE", "SIZE", "STARTED", "HOST", "FILE", "RETENTION", "WITH THE DATA OF"}
 	if !slices.ContainsFunc(all.Backups, func(b api.Backup) bool { return len(b.WithData) > 0 }) {
@@ -227,7 +227,7 @@ func showBackups(p *cli.Page, all api.Backups, args []string) {
 }
 
 // showData tells of which applications a backup has the data.
-func showData(p *cli.Page, b api.Backup) {
+func showData(p *cli.Printer, b api.Backup) {
 	if len(b.WithData) > 0 {
 		p.Text("The data of %s lies beside it, in a file each.", strings.Join(b.WithData, ", "))
 	}
@@ -237,7 +237,7 @@ func showData(p *cli.Page, b api.Backup) {
 	showUnprotected(p, b)
 }
 
-func showUnprotected(p *cli.Page, b api.Backup) {
+func showUnprotected(p *cli.Printer, b api.Backup) {
 	if b.Unprotected != "" {
 		p.Line(cli.Span{Colour: cli.Yellow, Text: "Note: "}, cli.Span{Text: "the backup lacks the unprotected volumes " + b.Unprotected + ": see `relevo volume`"})
 	}

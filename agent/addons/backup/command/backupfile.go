@@ -57,7 +57,7 @@ func AddKeyFlag(a *cli.App, cmd *cobra.Command) (open func(path string) (*job.Fi
 }
 
 // describeBackup returns one sentence about a backup.
-func describeBackup(p *cli.Page, m archive.Manifest) {
+func describeBackup(p *cli.Printer, m archive.Manifest) {
 	p.Text("The backup is of the cluster %s (%s), from %s (%s ago), at revision %d.", m.Cluster, staging.Versions(m),
 		m.At.Local().Format(time.DateTime), p.Since(m.At), m.Revision)
 }
@@ -123,7 +123,7 @@ func newBackupCheckCommand(a *cli.App) *cobra.Command {
 			a.Code = cli.ExitDegraded
 		}
 		progress.End()
-		return a.Print(out, result, func(p *cli.Page) {
+		return a.Print(out, result, func(p *cli.Printer) {
 			describeBackup(p, result.Manifest)
 			p.Text("Every sum is right.")
 			if result.Checked != nil {
@@ -169,7 +169,7 @@ func newBackupOpenCommand(a *cli.App) *cobra.Command {
 			if m.Kind == string(config.KindK3s) {
 				kubectl = "sudo k3s" + strings.TrimPrefix(kubectl, "sudo")
 			}
-			p := a.NewPage()
+			p := a.NewPrinter()
 			describeBackup(p, m)
 			fmt.Fprintf(a.Stdout, "%sIts API is open, on a copy that nothing else reads. In another terminal on this host:\n\n  %s get all,configmaps,secrets -A\n  %[2]s -n default get configmap NAME -o yaml\n\n"+
 				"To bring an object back, take resourceVersion and uid out of it, and `kubectl apply` it. Ctrl-C ends this.\n", p.String(), kubectl)

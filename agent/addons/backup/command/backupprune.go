@@ -49,7 +49,7 @@ func newBackupPruneCommand(a *cli.App) *cobra.Command {
 			d := setup.Dialogue{Yes: *yes, Out: a.Stdout}
 			if out == cli.FormatTable {
 				d.In = cli.Interactive(cmd.InOrStdin())
-				if err := a.Print(out, plan, func(p *cli.Page) { showPrunePlan(p, plan) }); err != nil {
+				if err := a.Print(out, plan, func(p *cli.Printer) { showPrunePlan(p, plan) }); err != nil {
 					return false, err
 				}
 			}
@@ -61,7 +61,7 @@ func newBackupPruneCommand(a *cli.App) *cobra.Command {
 		if err != nil {
 			return cli.AsRoot(err)
 		}
-		return a.Print(out, plan, func(p *cli.Page) { showPruned(p, plan.Pruned) })
+		return a.Print(out, plan, func(p *cli.Printer) { showPruned(p, plan.Pruned) })
 	}
 	return cmd
 }
@@ -77,7 +77,7 @@ func backupDirectory(cmd *cobra.Command, cfg *config.Config, path string, args [
 	return cfg.Backup.Folder, nil
 }
 
-func showPrunePlan(p *cli.Page, plan job.PrunePlan) {
+func showPrunePlan(p *cli.Printer, plan job.PrunePlan) {
 	var rows [][]cli.Span
 	for _, b := range plan.Backups {
 		rows = append(rows, []cli.Span{{Text: filepath.Base(b.File)}, {Text: cli.Size(float64(b.Bytes))}, {Text: b.Retention}})
@@ -90,7 +90,7 @@ func showPrunePlan(p *cli.Page, plan job.PrunePlan) {
 	}
 }
 
-func showPruned(p *cli.Page, files []string) {
+func showPruned(p *cli.Printer, files []string) {
 	for _, file := range files {
 		p.Text("Pruned %s.", file)
 	}

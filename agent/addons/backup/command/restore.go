@@ -89,7 +89,7 @@ func NewRestoreCommand(a *cli.App) *cobra.Command {
 				"a claim that is not protected and was deleted since comes back without its data")
 		}
 		plan := restorePlan{contents.Manifest, found}
-		if err := a.Print(out, plan, func(p *cli.Page) { showRestore(p, plan) }); err != nil || *dryRun {
+		if err := a.Print(out, plan, func(p *cli.Printer) { showRestore(p, plan) }); err != nil || *dryRun {
 			if !found.Rehearsal.OK {
 				a.Code = cli.ExitDegraded
 			}
@@ -166,7 +166,7 @@ func restore(ctx context.Context, a *cli.App, agent *api.Client, q url.Values, p
 	return err
 }
 
-func showRestore(p *cli.Page, plan restorePlan) {
+func showRestore(p *cli.Printer, plan restorePlan) {
 	describeBackup(p, plan.Manifest)
 	showStart(p, plan.Rehearsal)
 	if !plan.Rehearsal.OK && len(plan.Changes) == 0 { // only --force compares such a backup

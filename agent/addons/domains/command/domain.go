@@ -29,7 +29,7 @@ func NewDomainCommand(a *cli.App) *cobra.Command {
 			"unreachable: its services are not listed, and the exit code is 3.",
 		Args: cli.UnknownCommand,
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Domains, error) { return c.Domains(ctx) },
-		Show: func(p *cli.Page, d api.Domains, _ []string) { showDomains(p, d) },
+		Show: func(p *cli.Printer, d api.Domains, _ []string) { showDomains(p, d) },
 		Code: func(d api.Domains) int {
 			if slices.ContainsFunc(d.Peerings, func(p api.Peering) bool { return p.State == api.PeeringSilent }) {
 				return cli.ExitDegraded
@@ -105,7 +105,7 @@ func newDomainAcceptCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func showDomains(p *cli.Page, d api.Domains) {
+func showDomains(p *cli.Printer, d api.Domains) {
 	if len(d.Peerings) == 0 {
 		p.Text("%s knows no other domain: `sudo relevo domain invite` invites one.", d.Domain)
 		return

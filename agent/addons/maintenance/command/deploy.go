@@ -139,7 +139,7 @@ func newJobStatusCommand(a *cli.App, what string) *cobra.Command {
 		Use: "status", Short: "Show the progress of the last " + what,
 		Long: "Show the progress of the last " + what + ", on any member. Exit code 3 means that it has failed.",
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Jobs, error) { return c.Job(ctx) },
-		Show: func(p *cli.Page, v api.Jobs, _ []string) {
+		Show: func(p *cli.Printer, v api.Jobs, _ []string) {
 			if v.Job == nil {
 				p.Text("No host that answers has led a deployment or an update.")
 			} else {
@@ -192,7 +192,7 @@ func NewStepCommand(a *cli.App, steps func() map[string]step.Step) *cobra.Comman
 }
 
 // giveKubeconfig writes an administrator's kubeconfig for the person behind sudo. A file that is there stays.
-func giveKubeconfig(ctx context.Context, a *cli.App, c *api.Client, p *cli.Page) error {
+func giveKubeconfig(ctx context.Context, a *cli.App, c *api.Client, p *cli.Printer) error {
 	people := kubeconfig.Owners(a.Env("SUDO_USER"))
 	if a.Context != "" || len(people) == 0 {
 		p.Text("For kubectl, type `sudo relevo kubernetes config` on the master or a standby.")

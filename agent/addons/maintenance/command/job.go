@@ -38,9 +38,9 @@ func title(s api.JobStep) string { return cmp.Or(stepTitles[s.Name], s.Name) }
 // jobCommand is a command that shows a plan, asks, and follows the job.
 type jobCommand struct {
 	*Proposal
-	show  func(*cli.Page, *api.Job)                                               // the plan
-	pin   func(plan *api.Job)                                                     // fixes in the order what the plan has chosen; nil = nothing
-	after func(ctx context.Context, a *cli.App, c *api.Client, p *cli.Page) error // when all is done
+	show  func(*cli.Printer, *api.Job)                                               // the plan
+	pin   func(plan *api.Job)                                                        // fixes in the order what the plan has chosen; nil = nothing
+	after func(ctx context.Context, a *cli.App, c *api.Client, p *cli.Printer) error // when all is done
 }
 
 func addJobFlags(a *cli.App, cmd *cobra.Command) *jobCommand {
@@ -60,7 +60,7 @@ func (j *jobCommand) run(cmd *cobra.Command, o api.Order) error {
 		return err
 	}
 	if j.Out == cli.FormatTable || j.DryRun || len(job.Obstacles) > 0 {
-		if err := j.Print(j.Out, job, func(p *cli.Page) { j.show(p, job) }); err != nil {
+		if err := j.Print(j.Out, job, func(p *cli.Printer) { j.show(p, job) }); err != nil {
 			return err
 		}
 	}
@@ -100,7 +100,7 @@ func (j *jobCommand) follow(ctx context.Context, c *api.Client, job *api.Job) (*
 	lines, told := 0, map[int]bool{}
 	for heard := j.Now(); ; {
 		if j.OnTerminal() && j.Out == cli.FormatTable && len(job.Boards) <= maxLive {
-			p := j.NewPage()
+			p := j.NewPrinter()
 			showProgress(p, job)
 			// Without wrapping, each line is one row of the terminal.
 			fmt.Fprint(j.Stdout, strings.Repeat("\x1b[A", lines), "\r\x1b[J\x1b[?7l", p.String(), "\x1b[?7h")
@@ -129,7 +129,7 @@ func (j *jobCommand) follow(ctx context.Context, c *api.Client, job *api.Job) (*
 }
 
 func (j *jobCommand) end(ctx context.Context, c *api.Client, job *api.Job) error {
-	p := j.NewPage()
+	p := j.NewPrinter()
 	if job.State == api.JobFailed {
 		if j.Out != cli.FormatTable {
 			_ = j.Print(j.Out, job, nil) // the failure matters more
@@ -155,10 +155,10 @@ func (j *jobCommand) end(ctx context.Context, c *api.Client, job *api.Job) error
 			fmt.Fprintf(j.Stderr, "relevo: no kubeconfig was written: %s; `%s` on the master writes one\n", sanitize.Printable(err.Error()), cli.KubeconfigCommand)
 		}
 	}
-	return j.Print(j.Out, job, func(out *cli.Page) { out.Append(p) })
+	return j.Print(j.Out, job, func(out *cli.Printer) { out.Append(p) })
 }
 
-func showPlan(p *cli.Page, job *api.Job) {
+func showPlan(p *cli.Printer, job *api.Job) {
 	var rows [][]cli.Span
 	for _, b := range job.Boards {
 		change := cli.Span{Colour: cli.Faint, Text: "no"}
@@ -189,7 +189,7 @@ func showPlan(p *cli.Page, job *api.Job) {
 }
 
 // showRemarks writes what a person should know before a job.
-func showRemarks(p *cli.Page, job *api.Job) {
+func showRemarks(p *cli.Printer, job *api.Job) {
 	before := p.Len()
 	for _, b := range job.Boards {
 		for _, text := range b.Goes {
@@ -213,7 +213,7 @@ func showRemarks(p *cli.Page, job *api.Job) {
 }
 
 // showProgress writes a line for each board that has steps.
-func showProgress(p *cli.Page, job *api.Job) {
+func showProgress(p *cli.Printer, job *api.Job) {
 	var rows [][]cli.Span
 	for _, b := range job.Boards {
 		steps := job.StepsOf(b.Node)
@@ -246,7 +246,7 @@ func describeStep(s api.JobStep) string {
 	return text
 }
 
-func showEnd(p *cli.Page, job *api.Job) {
+func showEnd(p *cli.Printer, job *api.Job) {
 	switch p.Line(); job.State {
 	case api.JobDone:
 		p.Text("Done in %s.", cli.Duration(job.Ended.Sub(job.Started)))

@@ -40,7 +40,7 @@ func powerOff(cmd *cobra.Command, j *jobCommand) error {
 		if err != nil {
 			return err
 		}
-		if err := j.Print(j.Out, plan, func(p *cli.Page) { showTurns(p, plan) }); err != nil || j.DryRun {
+		if err := j.Print(j.Out, plan, func(p *cli.Printer) { showTurns(p, plan) }); err != nil || j.DryRun {
 			return err
 		}
 		if err := j.Agreed(cmd, false); err != nil {
@@ -55,10 +55,10 @@ func powerOff(cmd *cobra.Command, j *jobCommand) error {
 	if job.State != api.JobDone || len(job.Warnings) > 0 {
 		j.Code = cli.ExitDegraded
 	}
-	return j.Print(j.Out, job, func(p *cli.Page) { showPoweroff(p, job) })
+	return j.Print(j.Out, job, func(p *cli.Printer) { showPoweroff(p, job) })
 }
 
-func showPoweroff(p *cli.Page, job *api.Job) {
+func showPoweroff(p *cli.Printer, job *api.Job) {
 	var rows [][]cli.Span
 	for _, s := range job.Steps {
 		result := cli.Span{Colour: cli.Green, Text: s.Note}

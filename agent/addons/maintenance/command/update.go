@@ -36,7 +36,7 @@ func NewUpdateCommand(a *cli.App) *cobra.Command {
 		if !*apply {
 			o.Verb, j.DryRun = api.VerbUpdates, true
 		}
-		j.show = func(p *cli.Page, job *api.Job) {
+		j.show = func(p *cli.Printer, job *api.Job) {
 			if showWaiting(p, job); !*apply && len(job.Obstacles) == 0 {
 				p.Text("`sudo relevo update --apply` refreshes the package lists, and installs the updates.")
 			}
@@ -89,7 +89,7 @@ func NewUpgradeCommand(a *cli.App) *cobra.Command {
 	return group
 }
 
-func showWaiting(p *cli.Page, job *api.Job) {
+func showWaiting(p *cli.Printer, job *api.Job) {
 	var rows [][]cli.Span
 	for _, b := range job.Boards {
 		w := b.Waits
@@ -136,7 +136,7 @@ func showWaiting(p *cli.Page, job *api.Job) {
 }
 
 // showTurns lists the steps in their order.
-func showTurns(p *cli.Page, job *api.Job) {
+func showTurns(p *cli.Printer, job *api.Job) {
 	if job.Version != "" {
 		p.Line(cli.Span{Colour: cli.Bold, Text: "k3s " + job.Version}, cli.Span{Text: strings.TrimSuffix(", from "+job.From, ", from ")})
 	}

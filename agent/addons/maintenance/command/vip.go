@@ -29,7 +29,7 @@ func NewVIPCommand(a *cli.App) *cobra.Command {
 	return group
 }
 
-func showMove(p *cli.Page, job *api.Job) {
+func showMove(p *cli.Printer, job *api.Job) {
 	p.Line(cli.Span{Colour: cli.Bold, Text: "Virtual IP " + job.VIP})
 	p.Line()
 	var rows [][]cli.Span

@@ -29,7 +29,7 @@ func NewNotifyCommand(a *cli.App) *cobra.Command {
 		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.Notifications, error) {
 			return c.Notifications(ctx)
 		},
-		Show: func(p *cli.Page, n api.Notifications, _ []string) { showNotifications(p, n) },
+		Show: func(p *cli.Printer, n api.Notifications, _ []string) { showNotifications(p, n) },
 		Code: func(n api.Notifications) int { return targetsCode(n.Targets) },
 	}
 	cmd := list.Command(a)
@@ -130,7 +130,7 @@ func targetsCode(targets []api.NotifyTarget) int {
 	return cli.ExitOK
 }
 
-func showNotifications(p *cli.Page, n api.Notifications) {
+func showNotifications(p *cli.Printer, n api.Notifications) {
 	if len(n.Targets) == 0 {
 		p.Text("The cluster has no notification target: `sudo relevo notify add URL` adds one.")
 		return

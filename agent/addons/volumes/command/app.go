@@ -57,7 +57,7 @@ func askApps(ctx context.Context, c *api.Client, args []string) (api.Apps, error
 
 var appColours = map[api.AppState]string{api.AppRunning: cli.Green, api.AppDown: cli.Red, api.AppWaiting: cli.Red, api.AppWorking: cli.Yellow}
 
-func showApps(p *cli.Page, v api.Apps, args []string) {
+func showApps(p *cli.Printer, v api.Apps, args []string) {
 	if len(args) == 1 && args[0] != "list" {
 		x := v.Apps[0]
 		if v.Unknown != "" && x.State == api.AppAvailable {
@@ -104,7 +104,7 @@ func showApps(p *cli.Page, v api.Apps, args []string) {
 // memoryOf counts as the boards' memory is sold, and as "512 are needed" does.
 func memoryOf(x api.App) string { return fmt.Sprintf("%d MB", x.Memory>>20) }
 
-func copyOf(p *cli.Page, x api.App) cli.Span {
+func copyOf(p *cli.Printer, x api.App) cli.Span {
 	if x.CopyBoard == "" && x.CameBack != nil {
 		return cli.Span{Colour: cli.Yellow, Text: "none yet since it came back"}
 	}
@@ -117,7 +117,7 @@ func copyOf(p *cli.Page, x api.App) cli.Span {
 	return cli.Span{Text: p.Since(x.Copied) + " old, on " + x.CopyBoard}
 }
 
-func showAppNotes(p *cli.Page, x api.App) {
+func showAppNotes(p *cli.Printer, x api.App) {
 	note := func(colour, text string) { p.Line(cli.Span{Colour: colour, Text: x.Name + ": "}, cli.Span{Text: text}) }
 	if x.Work != nil {
 		note(cli.Yellow, describeWork(x.Work))
@@ -157,7 +157,7 @@ func showAppNotes(p *cli.Page, x api.App) {
 	}
 }
 
-func showApp(p *cli.Page, x api.App) {
+func showApp(p *cli.Printer, x api.App) {
 	p.Line(cli.Span{Colour: cli.Bold, Text: x.Title["en"] + " " + x.Version}, cli.Span{Text: ": "}, cli.Span{Colour: appColours[x.State], Text: string(x.State)})
 	p.Text("%s", x.About["en"])
 	p.Line()

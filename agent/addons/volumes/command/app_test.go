@@ -10,7 +10,7 @@ import (
 
 func TestOnlyACopyHasAnAge(t *testing.T) {
 	for _, aside := range []bool{false, true} {
-		var p cli.Page
+		var p cli.Printer
 		showAppNotes(&p, api.App{CameBack: &api.AppReturn{From: "n3", Aside: aside}})
 		if got := p.String(); !strings.Contains(got, "it left n3") || strings.Contains(got, " old") == aside {
 			t.Errorf("aside is %v: %s", aside, got)

@@ -38,7 +38,7 @@ func (j *appCommand) addFromFlags(cmd *cobra.Command, spec *api.AppSpec) {
 		if progress.End(); err != nil {
 			return nil, cli.AsRoot(err)
 		}
-		if p := j.NewPage(); j.Out == cli.FormatTable {
+		if p := j.NewPrinter(); j.Out == cli.FormatTable {
 			p.Text("%s has %s of data, as it was %s ago.", file.Path, cli.Size(float64(m.Bytes)), p.Since(m.At))
 			fmt.Fprint(j.Stdout, p.String())
 		}

@@ -281,7 +281,7 @@ func (j *appCommand) propose(cmd *cobra.Command, o api.Order, plans []*api.AppPl
 	}
 	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && (o.Verb != api.VerbAppCopy || setsAutoFailover(o.App))
 	if j.Out == cli.FormatTable || j.DryRun || len(sum.Steps) == 0 {
-		if err := j.Print(j.Out, sum, func(out *cli.Page) {
+		if err := j.Print(j.Out, sum, func(out *cli.Printer) {
 			for _, p := range plans {
 				showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge, api.VerbVolumeUnprotect}, o.Verb))
 			}
@@ -311,7 +311,7 @@ func (j *appCommand) begin(ctx context.Context, c *api.Client, o api.Order, p *a
 		return nil, err
 	}
 	if p = done.App; j.Out == cli.FormatTable && len(p.Logins) > 0 { // now, since the wait may be cut short
-		out := j.NewPage()
+		out := j.NewPrinter()
 		out.Line(cli.Span{Colour: cli.Bold, Text: "Write this down. It is shown only once."})
 		for _, l := range p.Logins {
 			out.Text("  %s: %s", l.Label["en"], l.Value)
@@ -341,7 +341,7 @@ func (j *appCommand) finish(ctx context.Context, c *api.Client, verb api.Verb, p
 	if len(ends) > 1 {
 		result.Parts = ends
 	}
-	return cmp.Or(failures, j.Print(j.Out, result, func(out *cli.Page) {
+	return cmp.Or(failures, j.Print(j.Out, result, func(out *cli.Printer) {
 		for i, p := range plans {
 			showAppEnd(out, p, ends[i])
 		}
@@ -364,7 +364,7 @@ func failureOf(verb api.Verb, x api.App) error {
 	return fmt.Errorf("the %s of %s has failed: %s\nIts state now: %s. When that is mended, type the command again", verb.Noun(), subject, f.Why, x.State)
 }
 
-func showAppPlan(p *cli.Page, plan *api.AppPlan, withPlaces bool) {
+func showAppPlan(p *cli.Printer, plan *api.AppPlan, withPlaces bool) {
 	showAppCopies(p, plan.Copies)
 	if withPlaces && len(plan.Steps) > 0 {
 		version := plan.Version
@@ -404,7 +404,7 @@ func showAppPlan(p *cli.Page, plan *api.AppPlan, withPlaces bool) {
 	}
 }
 
-func showAppCopies(p *cli.Page, copies []api.AppCopy) {
+func showAppCopies(p *cli.Printer, copies []api.AppCopy) {
 	if len(copies) == 0 {
 		return
 	}
@@ -466,7 +466,7 @@ func (j *appCommand) followApp(ctx context.Context, c *api.Client, name string) 
 	}
 }
 
-func showAppEnd(p *cli.Page, plan *api.AppPlan, x *api.App) {
+func showAppEnd(p *cli.Printer, plan *api.AppPlan, x *api.App) {
 	switch {
 	case api.AppNamespace(plan.Name) != "":
 		showNamespaceEnd(p, api.AppTitle(plan.Name), x)

@@ -61,14 +61,14 @@ func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) error {
 		return err
 	}
 	if j.DryRun || !slices.ContainsFunc(plan.Services, func(s api.ServicePlan) bool { return s.Action.Changes() }) {
-		err := j.Print(j.Out, plan, func(p *cli.Page) {
+		err := j.Print(j.Out, plan, func(p *cli.Printer) {
 			showProtection(p, plan)
 			showEdits(p, plan)
 		})
 		return cmp.Or(err, j.NotBegun(titlesWith(plan, api.ProtectRefused)))
 	}
 	if j.Out == cli.FormatTable {
-		page := j.NewPage()
+		page := j.NewPrinter()
 		showProtection(page, plan)
 		fmt.Fprintln(j.Stdout, page.String())
 	}
@@ -84,7 +84,7 @@ func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) error {
 	if err := j.followProtection(ctx, c, plan); err != nil {
 		return err
 	}
-	err = j.Print(j.Out, plan, func(p *cli.Page) { showProtectionEnd(p, plan) })
+	err = j.Print(j.Out, plan, func(p *cli.Printer) { showProtectionEnd(p, plan) })
 	if refused := titlesWith(plan, api.ProtectRefused); len(refused) > 0 {
 		return fmt.Errorf("could not protect %s: correct that, and type the command again", api.SomeOf(refused))
 	}
@@ -149,7 +149,7 @@ var protectActionTitles = map[api.ProtectAction]string{
 	api.ProtectRefused:  "not possible",
 }
 
-func showProtection(p *cli.Page, plan *api.ProtectionPlan) {
+func showProtection(p *cli.Printer, plan *api.ProtectionPlan) {
 	if len(plan.Services) == 0 {
 		p.Text("The cluster runs no service.")
 		return
@@ -180,7 +180,7 @@ func showProtection(p *cli.Page, plan *api.ProtectionPlan) {
 	price.show(p)
 }
 
-func showProtectionEnd(p *cli.Page, plan *api.ProtectionPlan) {
+func showProtectionEnd(p *cli.Printer, plan *api.ProtectionPlan) {
 	var results notes
 	for _, s := range plan.Services {
 		switch s.Action {
@@ -200,7 +200,7 @@ func showProtectionEnd(p *cli.Page, plan *api.ProtectionPlan) {
 	showEdits(p, plan)
 }
 
-func showEdits(p *cli.Page, plan *api.ProtectionPlan) {
+func showEdits(p *cli.Printer, plan *api.ProtectionPlan) {
 	last := ""
 	for _, s := range plan.Services {
 		if s.Edit == nil || s.Title == last {

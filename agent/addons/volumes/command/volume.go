@@ -84,7 +84,7 @@ func askVolumes(ctx context.Context, c *api.Client, args []string) (api.Volumes,
 	return v, nil
 }
 
-func showVolumes(p *cli.Page, v api.Volumes, _ []string) {
+func showVolumes(p *cli.Printer, v api.Volumes, _ []string) {
 	var rows [][]cli.Span
 	advise := false
 	for _, x := range v.Volumes {
@@ -138,7 +138,7 @@ func volumeSize(v api.Volume) string {
 	return cli.Size(float64(*v.Bytes))
 }
 
-func showNamespaceNotes(p *cli.Page, x api.App, hasServices bool) {
+func showNamespaceNotes(p *cli.Printer, x api.App, hasServices bool) {
 	if x.State == api.AppRemoved {
 		note := "it has no claim any more; its copies are kept until " + api.AppCommand("unprotect", x.Name, "--purge")
 		if hasServices {
@@ -150,7 +150,7 @@ func showNamespaceNotes(p *cli.Page, x api.App, hasServices bool) {
 	showAppNotes(p, x)
 }
 
-func showNamespaceEnd(p *cli.Page, namespace string, x *api.App) {
+func showNamespaceEnd(p *cli.Printer, namespace string, x *api.App) {
 	if x == nil {
 		p.Text("The volumes of %s are not protected.", namespace)
 		return

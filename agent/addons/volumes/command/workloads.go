@@ -22,7 +22,7 @@ func NewWorkloadsCommand(a *cli.App) *cobra.Command {
 		Long: "List all Deployments, StatefulSets and pods of operators: whether each runs, where, and what would happen\n" +
 			"if that host failed now. Exit code 3 means that one is down through a host's failure or a move,\nor that no master answers.",
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Workloads, error) { return c.Workloads(ctx) },
-		Show: func(p *cli.Page, v api.Workloads, _ []string) { showWorkloads(p, v) },
+		Show: func(p *cli.Printer, v api.Workloads, _ []string) { showWorkloads(p, v) },
 		Code: func(v api.Workloads) int {
 			if v.Unknown != "" || slices.ContainsFunc(v.Workloads, api.WorkloadStatus.Alarming) {
 				return cli.ExitDegraded
@@ -69,7 +69,7 @@ func (n *notes) add(title, text string) {
 	n.titles[text] = append(n.titles[text], title)
 }
 
-func (n *notes) show(p *cli.Page) {
+func (n *notes) show(p *cli.Printer) {
 	if len(n.texts) > 0 {
 		p.Line()
 	}
@@ -93,7 +93,7 @@ func (n *notes) addPrecautions(all []api.WorkloadStatus) {
 	}
 }
 
-func showWorkloads(p *cli.Page, v api.Workloads) {
+func showWorkloads(p *cli.Printer, v api.Workloads) {
 	if v.Unknown != "" {
 		p.Line(cli.Span{Colour: cli.Red, Text: "Not known which services run: "}, cli.Span{Text: v.Unknown})
 		return

@@ -23,9 +23,9 @@ const (
 	plain  = "\x1b[0m"
 )
 
-// Page collects text for a person. All of it goes through spans, which are cleaned, so text from
+// Printer collects text for a person. All of it goes through spans, which are cleaned, so text from
 // the network cannot control the terminal.
-type Page struct {
+type Printer struct {
 	b       strings.Builder
 	Now     time.Time
 	colour  bool
@@ -33,10 +33,10 @@ type Page struct {
 	ascii   bool // the terminal shows no other characters
 }
 
-// NewPage returns an empty page for the standard output. If that is a terminal, the page has its
+// NewPrinter returns an empty page for the standard output. If that is a terminal, the page has its
 // width, the colours that it wants, and the characters that it can show. Scripts get whole lines.
-func (a *App) NewPage() *Page {
-	p := &Page{Now: a.Now()}
+func (a *App) NewPrinter() *Printer {
+	p := &Printer{Now: a.Now()}
 	if a.agent != nil {
 		p.Now = p.Now.Add(-a.agent.Ahead())
 	}
@@ -47,15 +47,15 @@ func (a *App) NewPage() *Page {
 }
 
 // String returns the text so far.
-func (p *Page) String() string { return p.b.String() }
+func (p *Printer) String() string { return p.b.String() }
 
 // Len returns the length of that text.
-func (p *Page) Len() int { return p.b.Len() }
+func (p *Printer) Len() int { return p.b.Len() }
 
 // Append adds the text of another page.
-func (p *Page) Append(other *Page) { p.b.WriteString(other.String()) }
+func (p *Printer) Append(other *Printer) { p.b.WriteString(other.String()) }
 
-func (p *Page) write(s Span) {
+func (p *Printer) write(s Span) {
 	text := sanitize.Printable(s.Text)
 	if p.ascii {
 		text = toASCII(text)
@@ -67,7 +67,7 @@ func (p *Page) write(s Span) {
 }
 
 // Line writes a line of spans. What follows after a break is indented as far as the first word.
-func (p *Page) Line(spans ...Span) {
+func (p *Printer) Line(spans ...Span) {
 	indent := 0
 	if len(spans) > 0 {
 		indent = len(spans[0].Text) - len(strings.TrimLeft(spans[0].Text, " "))
@@ -77,10 +77,10 @@ func (p *Page) Line(spans ...Span) {
 }
 
 // Text writes a formatted line without colour.
-func (p *Page) Text(format string, args ...any) { p.Line(Span{Text: fmt.Sprintf(format, args...)}) }
+func (p *Printer) Text(format string, args ...any) { p.Line(Span{Text: fmt.Sprintf(format, args...)}) }
 
 // Unwrapped writes a line that has to stay in one piece, such as a command to paste.
-func (p *Page) Unwrapped(text string) {
+func (p *Printer) Unwrapped(text string) {
 	p.write(Span{Text: text})
 	p.b.WriteByte('\n')
 }
@@ -93,7 +93,7 @@ const (
 )
 
 // Table writes rows with aligned columns.
-func (p *Page) Table(head []string, rows [][]Span) {
+func (p *Printer) Table(head []string, rows [][]Span) {
 	all := make([][]Span, 0, len(rows)+1)
 	if len(head) > 0 {
 		h := make([]Span, len(head))
@@ -135,7 +135,7 @@ func (p *Page) Table(head []string, rows [][]Span) {
 func width(s string) int { return utf8.RuneCountInString(sanitize.Printable(s)) }
 
 // Since returns the time that has passed since t, "" if t is not set.
-func (p *Page) Since(t time.Time) string {
+func (p *Printer) Since(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
