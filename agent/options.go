@@ -50,10 +50,10 @@ type Options struct {
 	HealthRoot string
 	Units      health.UnitLister // nil = systemd's, unless Host is given
 	// Hooks runs the hooks in HooksDir that HooksOwner owns; nil = as services of systemd, and none if
-	// Host is set. HooksNote replaces the file in /run that notes what they were told.
-	Hooks               hooks.Program
-	HooksDir, HooksNote string
-	HooksOwner          int
+	// Host is set. HooksStateFile replaces the file in /run that notes what they were told.
+	Hooks                    hooks.Program
+	HooksDir, HooksStateFile string
+	HooksOwner               int
 	// Restarting reports whether an agent that is being stopped starts again at once; nil = systemd
 	// tells.
 	Restarting func(ctx context.Context) bool

@@ -34,7 +34,7 @@ import (
 // it needs the orders of all others.
 func (a *agent) wire() {
 	c, h, o := a.cluster, a.host, a.opts
-	notifier := add(a, events.New(c, a.hooks, o.HooksNote, a.monitor, a.timeline))
+	notifier := add(a, events.New(c, a.hooks, o.HooksStateFile, a.monitor, a.timeline))
 
 	disks := add(a, diskwatch.New(c, h, a.monitor, a.timeline, o.Disk))
 	promoter := a.newTakeover()

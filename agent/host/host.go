@@ -66,7 +66,7 @@ type Host struct {
 	Copy         Copy      // nil: the copy is never compared
 	Rehearser    rehearser // nil: no promotion is rehearsed
 	Saver        Saver     // nil: this host gives and takes no backup
-	LeaseNote    leaseNote
+	LeaseFile    leaseStore
 	KernelFence  KernelFence // nil: the kernel does not end the lease
 	NodeGrace    NodeGrace   // nil: the Nodes get no new grace period after a silence
 	LeaseWatch   LeaseWatch  // nil: only the agent itself stops the control plane
@@ -129,9 +129,9 @@ func New(h Config) (*Host, error) {
 	}
 	units := controlplane.New(unitConfig)
 	api := &kubeAPI{cfg: c.ControlPlane.API, node: h.Node, kubeNode: h.Cluster.KubernetesNode, data: data}
-	note := &LeaseNoteFile{Path: leasefile.DefaultPath, Node: h.Node, TTL: h.Config.LeaseTTL, Units: c.ControlPlane.Units}
+	note := &LeaseFile{Path: leasefile.DefaultPath, Node: h.Node, TTL: h.Config.LeaseTTL, Units: c.ControlPlane.Units}
 	host := &Host{
-		ControlPlane: notedUnits{units},
+		ControlPlane: recordedUnits{units},
 		Data:         data,
 		API:          api,
 		Kubernetes:   &kubeCluster{api, controllers(c.ControlPlane), kind, time.Now},
@@ -144,7 +144,7 @@ func New(h Config) (*Host, error) {
 		Kept:         KeptData(h.Config),
 		Rehearser:    &sandboxRehearser{cfg: h.Config, unit: "relevo-rehearsal", in: h.Config.DataDir, copy: follower.CopyPath(), mirror: follower.MirrorDir(), systemd: m, board: func() kubeadm.Board { return ownBoard(h) }},
 		Saver:        saver{h, follower, source, inspector, m},
-		LeaseNote:    note,
+		LeaseFile:    note,
 		KernelFence:  apiFence{c, inspector},
 		NodeGrace:    nodeGrace{c, inspector},
 		LeaseWatch:   unitWatch{m},
@@ -165,7 +165,7 @@ func New(h Config) (*Host, error) {
 			return facts.K3s()
 		},
 		Prepare: func(ctx context.Context) error {
-			noteWorker(ctx, h)
+			recordWorker(ctx, h)
 			if kind.OneProgram { // its agent needs the address, too
 				makeOwn(ctx, h, inspector)
 				inspector.APIPorts() // the first renewal needs them, and must not wait for the disk

@@ -154,8 +154,8 @@ type Settings struct {
 	Links    map[string]string // to some of these
 }
 
-// leaseNote keeps the lease where the fence and the units find it.
-type leaseNote interface {
+// leaseStore keeps the lease where the fence and the units find it.
+type leaseStore interface {
 	Write(term uint64, deadline lease.Time, mayStart bool) error
 	AllowWait(allowed bool) error // see [leasefile.AllowWait]
 	MayWait() bool

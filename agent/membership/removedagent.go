@@ -120,7 +120,7 @@ func (a *RemovedAgent) tryStopMaster(ctx context.Context) error {
 			return err
 		}
 	}
-	return h.LeaseNote.Remove()
+	return h.LeaseFile.Remove()
 }
 
 // refusal returns the answer to everything that a removed host cannot do.

@@ -23,7 +23,7 @@ func newHost(dir string, standin ...string) func(host.Config) (*host.Host, error
 		return &host.Host{
 			ControlPlane: cp, Data: data, Source: source, Follower: follower,
 			API:       host.NewAPI(h.Config.Candidate.ControlPlane.API, h.Node),
-			LeaseNote: &host.LeaseNoteFile{Path: filepath.Join(dir, "lease"), Node: h.Node, TTL: h.Config.LeaseTTL, Units: []string{"standin"}},
+			LeaseFile: &host.LeaseFile{Path: filepath.Join(dir, "lease"), Node: h.Node, TTL: h.Config.LeaseTTL, Units: []string{"standin"}},
 			Prepare:   func(context.Context) error { return os.RemoveAll(filepath.Join(dir, "lease")) },
 		}, nil
 	}

@@ -138,10 +138,10 @@ func (a *testAPI) Healthy(ctx context.Context) error {
 	return cmp.Or(a.APIErr, a.CheckErr)
 }
 
-// testNote is the note of the lease in /run.
-type testNote Host
+// testLeaseFile is the note of the lease in /run.
+type testLeaseFile Host
 
-func (n *testNote) Write(term uint64, deadline lease.Time, _ bool) error {
+func (n *testLeaseFile) Write(term uint64, deadline lease.Time, _ bool) error {
 	n.Mu.Lock()
 	hang := n.Hang
 	n.Mu.Unlock()
@@ -156,14 +156,14 @@ func (n *testNote) Write(term uint64, deadline lease.Time, _ bool) error {
 	return n.NoteErr
 }
 
-func (n *testNote) Remove() error {
+func (n *testLeaseFile) Remove() error {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	n.note, n.WaitAllowed = lease.Lease{}, false
 	return nil
 }
 
-func (n *testNote) AllowWait(allowed bool) error {
+func (n *testLeaseFile) AllowWait(allowed bool) error {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	n.WaitAllowed = allowed && !n.off
@@ -171,13 +171,13 @@ func (n *testNote) AllowWait(allowed bool) error {
 	return nil
 }
 
-func (n *testNote) MayWait() bool {
+func (n *testLeaseFile) MayWait() bool {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.WaitAllowed
 }
 
-func (n *testNote) Read() (lease.Lease, error) {
+func (n *testLeaseFile) Read() (lease.Lease, error) {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.note, nil

@@ -52,7 +52,7 @@ type worker struct {
 
 // StayWorker returns when the agent runs, or when the standby units have started.
 func StayWorker(ctx context.Context, m *systemd.Manager, log *slog.Logger) error {
-	note, err := host.ReadWorkerNote()
+	note, err := host.ReadWorkerState()
 	if err != nil {
 		return err
 	}

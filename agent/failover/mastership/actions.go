@@ -33,7 +33,7 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 			c.kernelFence.set(ctx, 0)
 		}
 		c.noted = 0
-		if err := c.host.LeaseNote.Remove(); err != nil {
+		if err := c.host.LeaseFile.Remove(); err != nil {
 			c.log.Error("lease note not removed", "err", err)
 		}
 	case lease.Promote:
@@ -105,7 +105,7 @@ func (c *controller) propose(ctx context.Context, term uint64, cmd quorum.Comman
 
 // writeLeaseNote writes the lease where the fence and the units' ExecCondition read it.
 func (c *controller) writeLeaseNote(term uint64, deadline lease.Time) {
-	if err := c.host.LeaseNote.Write(term, deadline, c.holder.MayStart() && !c.data.due.Load()); err != nil {
+	if err := c.host.LeaseFile.Write(term, deadline, c.holder.MayStart() && !c.data.due.Load()); err != nil {
 		c.log.Error("lease not noted: the fence acts on the older one", "term", term, "err", err)
 		return
 	}

@@ -214,12 +214,12 @@ func (s *Supervisor) checkCoverage(ctx context.Context, term uint64) {
 
 // allowWait notes for the lease watch, and for the next agent, whether the control plane may outlast its lease.
 func (c *controller) allowWait(allowed bool) {
-	if err := c.host.LeaseNote.AllowWait(allowed); err != nil {
+	if err := c.host.LeaseFile.AllowWait(allowed); err != nil {
 		c.log.Error("cannot note whether the control plane may outlast its lease", "err", err)
 	}
 }
 
 // isFenced reports whether it may, and the kernel has the rules now. The lease watch looks at the same.
 func (c *controller) isFenced() bool {
-	return c.host.KernelFence != nil && c.host.LeaseNote.MayWait() && c.host.KernelFence.Intact()
+	return c.host.KernelFence != nil && c.host.LeaseFile.MayWait() && c.host.KernelFence.Intact()
 }

@@ -220,7 +220,7 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 		return err
 	}
 	s.adopted = active
-	noted, err := s.host.LeaseNote.Read()
+	noted, err := s.host.LeaseFile.Read()
 	if err != nil {
 		// A damaged note is no lease; what runs is stopped as soon as the state is known.
 		s.log.Error("the note of the lease cannot be read", "err", err)

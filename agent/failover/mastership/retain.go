@@ -183,7 +183,7 @@ func (r *retention) renew(ctx context.Context, now lease.Time) error {
 // apiMayBeHeard reports whether the loss of the address is all that keeps clients from an API without a lease.
 func (r *retention) apiMayBeHeard(ctx context.Context) bool {
 	h := r.s.host
-	r.covered = r.covered || h.LeaseNote.MayWait() // a stop removes that note
+	r.covered = r.covered || h.LeaseFile.MayWait() // a stop removes that note
 	if !r.claim.late || !r.claim.runs {
 		return false
 	}

@@ -22,13 +22,13 @@ import (
 const WorkerUnit = "relevo-worker.service"
 
 const (
-	workerNotePath = "/var/lib/relevo/worker.json"
+	workerStatePath = "/var/lib/relevo/worker.json"
 	// standbyMark exists from the start of the standby units until a promotion. Whoever stops them meanwhile means it.
 	standbyMark = "/run/relevo/standby-units"
 )
 
-// WorkerNote is what [WorkerUnit] needs of the configuration, whose mistake may be why the agent is down.
-type WorkerNote struct {
+// WorkerState is what [WorkerUnit] needs of the configuration, whose mistake may be why the agent is down.
+type WorkerState struct {
 	Units        []string     `json:"units"`
 	StandbyUnits []string     `json:"standby_units"`
 	VIP          netip.Prefix `json:"vip,omitzero"`
@@ -36,11 +36,11 @@ type WorkerNote struct {
 	VIPInterface string       `json:"vip_interface,omitempty"`
 }
 
-// noteWorker updates the note. On a busy card the write ends later, since a master's first renewal must not wait for it.
-func noteWorker(ctx context.Context, h Config) {
+// recordWorker updates the note. On a busy card the write ends later, since a master's first renewal must not wait for it.
+func recordWorker(ctx context.Context, h Config) {
 	var write wait.Query[error]
 	write.Get(ctx, 200*time.Millisecond, func(context.Context) error {
-		err := writeWorkerNote(h)
+		err := writeWorkerState(h)
 		if err != nil {
 			h.Log.Warn("without its agent this host may not stay a Node", "err", err)
 		}
@@ -48,10 +48,10 @@ func noteWorker(ctx context.Context, h Config) {
 	})
 }
 
-// writeWorkerNote writes the note if it has changed.
-func writeWorkerNote(h Config) error {
+// writeWorkerState writes the note if it has changed.
+func writeWorkerState(h Config) error {
 	c := h.Config.Candidate
-	note := WorkerNote{Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, Interface: h.Config.Interface}
+	note := WorkerState{Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, Interface: h.Config.Interface}
 	if c.VIP != nil {
 		note.VIP = c.VIP.Address
 		note.VIPInterface = c.VIP.Interface
@@ -60,44 +60,44 @@ func writeWorkerNote(h Config) error {
 	if err != nil {
 		return err
 	}
-	if was, _ := os.ReadFile(workerNotePath); bytes.Equal(was, text) {
+	if was, _ := os.ReadFile(workerStatePath); bytes.Equal(was, text) {
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(workerNotePath), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(workerStatePath), 0o700); err != nil {
 		return err
 	}
-	return durable.Replace(workerNotePath, text, 0o600)
+	return durable.Replace(workerStatePath, text, 0o600)
 }
 
-// ReadWorkerNote returns the note of the last agent.
-func ReadWorkerNote() (note WorkerNote, err error) {
-	text, err := durable.ReadBounded(workerNotePath, 64<<10)
+// ReadWorkerState returns the note of the last agent.
+func ReadWorkerState() (note WorkerState, err error) {
+	text, err := durable.ReadBounded(workerStatePath, 64<<10)
 	if err == nil {
 		err = json.Unmarshal(text, &note)
 	}
 	if err != nil {
-		return note, fmt.Errorf("read the standby units from %s: %w; `sudo systemctl restart relevo` writes it again", workerNotePath, err)
+		return note, fmt.Errorf("read the standby units from %s: %w; `sudo systemctl restart relevo` writes it again", workerStatePath, err)
 	}
 	return note, nil
 }
 
 // ForgetWorker removes the note from a host that is no candidate any more.
 func ForgetWorker() error {
-	if _, err := os.Lstat(workerNotePath); errors.Is(err, fs.ErrNotExist) { // os.Remove would wait for a frozen disk
+	if _, err := os.Lstat(workerStatePath); errors.Is(err, fs.ErrNotExist) { // os.Remove would wait for a frozen disk
 		return nil
 	}
-	return os.Remove(workerNotePath)
+	return os.Remove(workerStatePath)
 }
 
 // ControlPlane returns the units that the note names.
-func (n WorkerNote) ControlPlane(m controlplane.Manager, log *slog.Logger) ControlPlane {
-	return notedUnits{controlplane.New(controlplane.Config{Units: n.Units, StandbyUnits: n.StandbyUnits, StandbyIfThere: true, Manager: m, Log: log})}
+func (n WorkerState) ControlPlane(m controlplane.Manager, log *slog.Logger) ControlPlane {
+	return recordedUnits{controlplane.New(controlplane.Config{Units: n.Units, StandbyUnits: n.StandbyUnits, StandbyIfThere: true, Manager: m, Log: log})}
 }
 
-// notedUnits keeps standbyMark up to date.
-type notedUnits struct{ *controlplane.Units }
+// recordedUnits keeps standbyMark up to date.
+type recordedUnits struct{ *controlplane.Units }
 
-func (u notedUnits) EnterStandby(ctx context.Context) error {
+func (u recordedUnits) EnterStandby(ctx context.Context) error {
 	if err := u.Units.EnterStandby(ctx); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (u notedUnits) EnterStandby(ctx context.Context) error {
 	return nil
 }
 
-func (u notedUnits) LeaveStandby(ctx context.Context) error {
+func (u recordedUnits) LeaveStandby(ctx context.Context) error {
 	defer os.Remove(standbyMark)
 	return u.Units.LeaveStandby(ctx)
 }

@@ -14,8 +14,8 @@ import (
 	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
-// LeaseNoteFile keeps the lease in a file, where the fence and the units find it.
-type LeaseNoteFile struct {
+// LeaseFile keeps the lease in a file, where the fence and the units find it.
+type LeaseFile struct {
 	Path, Node string
 	TTL        time.Duration
 	Units      []string
@@ -23,21 +23,21 @@ type LeaseNoteFile struct {
 }
 
 // Write notes the lease.
-func (n *LeaseNoteFile) Write(term uint64, deadline lease.Time, mayStart bool) error {
+func (n *LeaseFile) Write(term uint64, deadline lease.Time, mayStart bool) error {
 	return leasefile.Write(n.Path, leasefile.Lease{Node: n.Node, Term: term, Deadline: deadline, TTL: n.TTL, Units: n.Units, VIP: n.vip, Start: mayStart})
 }
 
 // Remove removes the note.
-func (n *LeaseNoteFile) Remove() error { return leasefile.Remove(n.Path) }
+func (n *LeaseFile) Remove() error { return leasefile.Remove(n.Path) }
 
 // AllowWait notes whether the units may outlast the lease.
-func (n *LeaseNoteFile) AllowWait(allowed bool) error { return leasefile.AllowWait(n.Path, allowed) }
+func (n *LeaseFile) AllowWait(allowed bool) error { return leasefile.AllowWait(n.Path, allowed) }
 
 // MayWait reports whether they may.
-func (n *LeaseNoteFile) MayWait() bool { return leasefile.MayWait(n.Path) }
+func (n *LeaseFile) MayWait() bool { return leasefile.MayWait(n.Path) }
 
 // Read returns the lease that is noted, the zero lease if none is.
-func (n *LeaseNoteFile) Read() (lease.Lease, error) {
+func (n *LeaseFile) Read() (lease.Lease, error) {
 	l, err := leasefile.Read(n.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return lease.Lease{}, nil
@@ -65,7 +65,7 @@ const (
 
 // ReserveRun reserves the room for the lease, and tells what is left for other programs.
 func (h *Host) ReserveRun() (space RunSpace) {
-	note, isFile := h.LeaseNote.(*LeaseNoteFile)
+	note, isFile := h.LeaseFile.(*LeaseFile)
 	if !isFile {
 		return space
 	}
