@@ -210,7 +210,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 		return err
 	}
 	a.wire()
-	a.membership.ReadPromises()
+	a.membership.ReadWatermarks()
 	if err := errors.Join(a.membership.ForgetDeparted(), a.trust.ReadRoster(), a.mastership.ReadTerm()); err != nil {
 		return err
 	}

@@ -86,7 +86,7 @@ func (m *Manager) askUnheard(ctx context.Context, h *hearing) error {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, limit)
 			defer cancel()
-			errs[i] = m.confirmPromise(ctx, node)
+			errs[i] = m.confirmWatermark(ctx, node)
 		})
 	}
 	wg.Wait()

@@ -52,11 +52,11 @@ type Manager struct {
 	switcher   *switchover.Switcher
 	trust      *trust.Registrar
 
-	leaving   atomic.Bool             // this host leaves the cluster, or has left
-	removal   atomic.Pointer[Removal] // nil = this host was not removed, as far as it knows
-	departure departure
-	promises  promises
-	departed  chan Removal // buffered by one: this host has left, see watchRemoval
+	leaving    atomic.Bool             // this host leaves the cluster, or has left
+	removal    atomic.Pointer[Removal] // nil = this host was not removed, as far as it knows
+	departure  departure
+	watermarks watermarks
+	departed   chan Removal // buffered by one: this host has left, see watchRemoval
 
 	tend       chan struct{} // wakes the autopilot
 	stopping   atomic.Bool   // the agent stops
@@ -100,13 +100,13 @@ func (m *Manager) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathDeclaration, m.handleDeclaration)
 	rpc.Handle(mux, PathUnseat, m.handleUnseat)
 	rpc.Handle(mux, PathShun, m.HandleShun)
-	rpc.Handle(mux, PathPromise, m.handlePromise)
+	rpc.Handle(mux, PathWatermark, m.handleWatermark)
 }
 
 // Run looks after the members until ctx ends. It ends with [ErrRemoved] if this host was removed.
 func (m *Manager) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, part := range []func(context.Context) error{m.watchMembers, m.questionMembers, m.watchRemoval, m.checkAfterBoot, m.keepPromises} {
+	for _, part := range []func(context.Context) error{m.watchMembers, m.questionMembers, m.watchRemoval, m.checkAfterBoot, m.exchangeWatermarks} {
 		g.Go(func() error { return part(ctx) })
 	}
 	return g.Wait()

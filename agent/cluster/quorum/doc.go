@@ -12,7 +12,7 @@
 //	trust.go, trustcommand.go,
 //	authorities.go, access.go        the part of it that is about members, CAs and accesses
 //	store.go, ballot.go, journal.go  the files of a voter on its SD card
-//	promise.go                       what happens to a voter whose files are too old
+//	watermark.go                       what happens to a voter whose files are too old
 //	disk.go                          what a voter does whose disk takes no write
 //	room.go                          what it reserves for a full disk
 //	transport.go, timing.go, election.go,
@@ -30,7 +30,7 @@
 // and a moment later the write of a small file (the mark of how far the log must reach). A voter
 // that cannot vouch for its former promises (a damaged or shortened file, an SD card of another
 // board) does not open its store. It cannot notice alone that its directory was emptied, or replaced by an older
-// copy: the other voters tell it. In both cases they renew its vote, see promise.go. If none of them answers,
+// copy: the other voters tell it. In both cases they renew its vote, see watermark.go. If none of them answers,
 // the error names what a person can do.
 //
 // # Timings

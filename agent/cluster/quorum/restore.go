@@ -12,9 +12,9 @@ import (
 
 // Saved is what a backup has of the agreement.
 type Saved struct {
-	State   State    `json:"state"`
-	Reach   Promise  `json:"reach"`   // of raft, on the voter that gave it
-	Servers []Server `json:"servers"` // the voters and candidates
+	State   State     `json:"state"`
+	Reach   Watermark `json:"reach"`   // of raft, on the voter that gave it
+	Servers []Server  `json:"servers"` // the voters and candidates
 }
 
 // Save returns the agreement for a backup. Tokens and accesses stay out: one that is withdrawn after the backup must

@@ -23,78 +23,78 @@ import (
 //
 // The others' memory is a file of its own, so that it outlives a power cut of all hosts.
 
-// PathPromise is the route by which a voter tells another one what it has promised.
-const PathPromise = "/v1/raft/promise"
+// PathWatermark is the route by which a voter tells another one what it has promised.
+const PathWatermark = "/v1/raft/promise"
 
 type (
-	// PromiseRequest says what the caller has promised, and how far its store reaches.
-	PromiseRequest struct {
-		quorum.Promise
+	// WatermarkRequest says what the caller has promised, and how far its store reaches.
+	WatermarkRequest struct {
+		quorum.Watermark
 		Last uint64 `json:"last"` // the last entry in its store, agreed on or not
 	}
-	// PromiseReply says what the caller had promised before, as far as the answering host knows.
-	PromiseReply struct {
-		Known quorum.Promise `json:"known"`
-		Voter bool           `json:"voter"` // the caller has a vote, as far as the answering host knows
-		Own   quorum.Promise `json:"own"`   // of the answering host
+	// WatermarkReply says what the caller had promised before, as far as the answering host knows.
+	WatermarkReply struct {
+		Known quorum.Watermark `json:"known"`
+		Voter bool             `json:"voter"` // the caller has a vote, as far as the answering host knows
+		Own   quorum.Watermark `json:"own"`   // of the answering host
 	}
 )
 
 const (
-	promisesFile = "promises.json"
-	maxPromises  = 64       // members whose promises are remembered
-	maxFileBytes = 16 << 10 // of the file
-	// promisesPause is the time between two writes of the file. A change of the arbiter brings several
-	// promises, and the file may be a little older than they are.
-	promisesPause = time.Minute
-	// promisesRound is the time between two looks for promises to tell, if nothing wakes the loop.
-	promisesRound = 5 * time.Second
+	watermarksFile = "promises.json"
+	maxWatermarks  = 64       // members whose watermarks are remembered
+	maxFileBytes   = 16 << 10 // of the file
+	// watermarksPause is the time between two writes of the file. A change of the arbiter brings several
+	// watermarks, and the file may be a little older than they are.
+	watermarksPause = time.Minute
+	// watermarksRound is the time between two looks for watermarks to tell, if nothing wakes the loop.
+	watermarksRound = 5 * time.Second
 	// proofRound is the same while this host waits for the proof of its own vote.
 	proofRound = 250 * time.Millisecond
 	// restAnswers is how long to wait for the other answers after the first one.
 	restAnswers = 250 * time.Millisecond
 )
 
-// promisesNote is the content of the file. What was promised in another cluster does not count.
-type promisesNote struct {
+// storedWatermarks is the content of the file. What was promised in another cluster does not count.
+type storedWatermarks struct {
 	Cluster string `json:"cluster"` // ID
 	// By has an entry for this host itself from the discovery that its store is too old, until the next start.
-	By map[string]quorum.Promise `json:"by"`
+	By map[string]quorum.Watermark `json:"by"`
 }
 
-// promises remembers what other voters have promised.
-type promises struct {
+// watermarks remembers what other voters have promised.
+type watermarks struct {
 	mu      sync.Mutex
-	by      map[string]quorum.Promise
+	by      map[string]quorum.Watermark
 	changed bool      // since the file was written
 	written time.Time // when the file was written
-	told    map[string]quorum.Promise
+	told    map[string]quorum.Watermark
 }
 
 // heard reports whether node was told the newest promise of this host.
-func (p *promises) heard(node string, own quorum.Promise) bool {
+func (p *watermarks) heard(node string, own quorum.Watermark) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.told[node] == own
 }
 
 // tell notes that node was told a promise of this host.
-func (p *promises) tell(node string, own quorum.Promise) {
+func (p *watermarks) tell(node string, own quorum.Watermark) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.told) >= maxPromises {
+	if len(p.told) >= maxWatermarks {
 		clear(p.told) // members that are gone
 	}
 	p.told[node] = own
 }
 
 // set notes what node has promised; zero = nothing is known.
-func (p *promises) set(node string, known quorum.Promise) (was quorum.Promise) {
+func (p *watermarks) set(node string, known quorum.Watermark) (was quorum.Watermark) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	was = p.by[node]
 	p.by[node], p.changed = known, p.changed || was != known
-	if known == (quorum.Promise{}) {
+	if known == (quorum.Watermark{}) {
 		delete(p.by, node)
 	}
 	return was
@@ -107,67 +107,67 @@ const tooOld = "the vote on this host's disk is older than what this host has pr
 // it.
 var errForgot = errors.New(tooOld + " The agent starts again, and lets the others renew the vote")
 
-func (m *Manager) handlePromise(_ context.Context, from string, in PromiseRequest) (PromiseReply, error) {
-	out := PromiseReply{Voter: m.cluster.IsVoter(from), Own: m.cluster.Quorum.Promise()}
-	m.promises.mu.Lock()
-	defer m.promises.mu.Unlock()
-	known, ok := m.promises.by[from]
+func (m *Manager) handleWatermark(_ context.Context, from string, in WatermarkRequest) (WatermarkReply, error) {
+	out := WatermarkReply{Voter: m.cluster.IsVoter(from), Own: m.cluster.Quorum.Watermark()}
+	m.watermarks.mu.Lock()
+	defer m.watermarks.mu.Unlock()
+	known, ok := m.watermarks.by[from]
 	out.Known = known
-	reach := quorum.Promise{Term: in.Term, Index: in.Last}
-	if next := known.With(in.Promise); next != known && reach.Keeps(known) && (ok || len(m.promises.by) < maxPromises) {
-		m.promises.by[from], m.promises.changed = next, true
+	reach := quorum.Watermark{Term: in.Term, Index: in.Last}
+	if next := known.Max(in.Watermark); next != known && reach.Covers(known) && (ok || len(m.watermarks.by) < maxWatermarks) {
+		m.watermarks.by[from], m.watermarks.changed = next, true
 	}
 	return out, nil
 }
 
-// ReadPromises reads what the other voters had promised when this host was last up.
-func (m *Manager) ReadPromises() {
-	m.promises.by, m.promises.told = map[string]quorum.Promise{}, map[string]quorum.Promise{}
-	raw, err := durable.ReadBounded(m.promisesPath(), maxFileBytes)
+// ReadWatermarks reads what the other voters had promised when this host was last up.
+func (m *Manager) ReadWatermarks() {
+	m.watermarks.by, m.watermarks.told = map[string]quorum.Watermark{}, map[string]quorum.Watermark{}
+	raw, err := durable.ReadBounded(m.watermarksPath(), maxFileBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	var n promisesNote
+	var n storedWatermarks
 	if err == nil {
 		err = json.Unmarshal(raw, &n)
 	}
 	if err != nil {
 		// The other voters have files of their own, so this one is no reason to stay out.
-		m.log.Warn("what the other voters have promised is forgotten: its file cannot be read", "file", m.promisesPath(), "err", err)
+		m.log.Warn("what the other voters have promised is forgotten: its file cannot be read", "file", m.watermarksPath(), "err", err)
 		return
 	}
 	if n.Cluster == m.cluster.Identity.ClusterID() && n.By != nil {
-		m.promises.by = n.By
+		m.watermarks.by = n.By
 	}
 }
 
-func (m *Manager) promisesPath() string {
-	return filepath.Join(m.cluster.Config.DataDir, promisesFile)
+func (m *Manager) watermarksPath() string {
+	return filepath.Join(m.cluster.Config.DataDir, watermarksFile)
 }
 
-// writePromises writes the file if anything has changed, at most once a minute unless now is set.
-func (m *Manager) writePromises(now bool) {
-	m.promises.mu.Lock()
-	due := m.promises.changed && (now || time.Since(m.promises.written) >= promisesPause)
+// writeWatermarks writes the file if anything has changed, at most once a minute unless now is set.
+func (m *Manager) writeWatermarks(now bool) {
+	m.watermarks.mu.Lock()
+	due := m.watermarks.changed && (now || time.Since(m.watermarks.written) >= watermarksPause)
 	var raw []byte
 	if due {
-		raw, _ = json.Marshal(promisesNote{m.cluster.Identity.ClusterID(), m.promises.by}) // it has numbers and names
-		m.promises.changed, m.promises.written = false, time.Now()
+		raw, _ = json.Marshal(storedWatermarks{m.cluster.Identity.ClusterID(), m.watermarks.by}) // it has numbers and names
+		m.watermarks.changed, m.watermarks.written = false, time.Now()
 	}
-	m.promises.mu.Unlock()
+	m.watermarks.mu.Unlock()
 	if !due {
 		return
 	}
-	if err := durable.Replace(m.promisesPath(), raw, 0o600); err != nil {
+	if err := durable.Replace(m.watermarksPath(), raw, 0o600); err != nil {
 		m.cluster.WarnOnce("what the other voters have promised could not be stored", err)
-		m.promises.mu.Lock()
-		m.promises.changed = true // try again in the next round after the pause
-		m.promises.mu.Unlock()
+		m.watermarks.mu.Lock()
+		m.watermarks.changed = true // try again in the next round after the pause
+		m.watermarks.mu.Unlock()
 	}
 }
 
 // OpenVote opens raft, and lets it begin if another voter confirms that the vote on this host's disk is not
-// older than its promises. If nobody answers, keepPromises goes on asking.
+// older than its promises. If nobody answers, exchangeWatermarks goes on asking.
 func (m *Manager) OpenVote(ctx context.Context) error {
 	if m.cluster.Forgets {
 		return m.cluster.OpenQuorum() // it takes no part in raft
@@ -178,13 +178,13 @@ func (m *Manager) OpenVote(ctx context.Context) error {
 		return err
 	}
 	answered := false
-	noted := m.promises.set(m.node, quorum.Promise{})
+	noted := m.watermarks.set(m.node, quorum.Watermark{})
 	if !suspended && !offPromises {
-		answers := m.askPromises(ctx)
+		answers := m.queryWatermarks(ctx)
 		answered = len(answers) > 0
-		forgot, known := forgotten(stored, false, append(answers, PromiseReply{Known: noted, Voter: true}))
+		forgot, known := forgotten(stored, false, append(answers, WatermarkReply{Known: noted, Voter: true}))
 		// A host with a vote has received entries before it was restarted.
-		forgot = forgot || stored.Index == 0 && slices.ContainsFunc(answers, func(a PromiseReply) bool { return a.Voter })
+		forgot = forgot || stored.Index == 0 && slices.ContainsFunc(answers, func(a WatermarkReply) bool { return a.Voter })
 		switch {
 		case damaged && !answered:
 			return fmt.Errorf("%w. No other voter answers now. As soon as one does, the others renew this vote by themselves", err)
@@ -213,11 +213,11 @@ func (m *Manager) OpenVote(ctx context.Context) error {
 // forgotten reports whether a store is older than what the others know, and what the next one has to reach
 // before this host may vote again. alone tells that by this store it is the only voter. Then nothing can have been
 // agreed on that it lacks, and it does harm even if the others have taken its vote.
-func forgotten(stored quorum.Promise, alone bool, answers []PromiseReply) (forgot bool, known quorum.Promise) {
+func forgotten(stored quorum.Watermark, alone bool, answers []WatermarkReply) (forgot bool, known quorum.Watermark) {
 	for _, a := range answers {
-		forgot = forgot || (a.Voter || alone) && !stored.Keeps(a.Known) || alone && a.Own.Index > stored.Index
+		forgot = forgot || (a.Voter || alone) && !stored.Covers(a.Known) || alone && a.Own.Index > stored.Index
 		// The host that answers may have missed the newest promise, but has not missed what was agreed on.
-		known = known.With(a.Known).With(a.Own)
+		known = known.Max(a.Known).Max(a.Own)
 	}
 	return forgot, known
 }
@@ -231,25 +231,25 @@ func (m *Manager) isAlone() bool {
 // votesAlone reports whether this host is the only voter, as far as it knows.
 func (m *Manager) votesAlone() bool { return m.cluster.IsVoter(m.node) && m.isAlone() }
 
-// askPromises asks the members that this host knew when it was last up what it has promised.
-func (m *Manager) askPromises(ctx context.Context) (out []PromiseReply) {
+// queryWatermarks asks the members that this host knew when it was last up what it has promised.
+func (m *Manager) queryWatermarks(ctx context.Context) (out []WatermarkReply) {
 	var nodes []string
 	for _, node := range m.cluster.Pool.Known() {
-		if node != m.node && len(nodes) < maxPromises {
+		if node != m.node && len(nodes) < maxWatermarks {
 			nodes = append(nodes, node)
 		}
 	}
 	for _, e := range m.cluster.Roster().Members {
-		if e.Node != m.node && !slices.Contains(nodes, e.Node) && len(nodes) < maxPromises {
+		if e.Node != m.node && !slices.Contains(nodes, e.Node) && len(nodes) < maxWatermarks {
 			nodes = append(nodes, e.Node)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
-	answers := make(chan *PromiseReply, len(nodes)) // room for all: the loop below may end early
+	answers := make(chan *WatermarkReply, len(nodes)) // room for all: the loop below may end early
 	for _, node := range nodes {
 		go func() {
-			r, err := m.askPromise(ctx, node, PromiseRequest{})
+			r, err := m.queryWatermark(ctx, node, WatermarkRequest{})
 			if err != nil {
 				answers <- nil
 				return
@@ -275,12 +275,12 @@ func (m *Manager) askPromises(ctx context.Context) (out []PromiseReply) {
 	return out
 }
 
-// askPromise tells a member what this host has promised, and returns what it had heard before. A member with
+// queryWatermark tells a member what this host has promised, and returns what it had heard before. A member with
 // an older relevo has heard nothing.
-func (m *Manager) askPromise(ctx context.Context, node string, in PromiseRequest) (r PromiseReply, err error) {
-	err = m.cluster.Port.PostJSON(ctx, node, PathPromise, in, &r)
+func (m *Manager) queryWatermark(ctx context.Context, node string, in WatermarkRequest) (r WatermarkReply, err error) {
+	err = m.cluster.Port.PostJSON(ctx, node, PathWatermark, in, &r)
 	if peer.Unknown(err) {
-		return PromiseReply{}, nil
+		return WatermarkReply{}, nil
 	}
 	if err == nil && m.cluster.Port.Guest(node) {
 		err = fmt.Errorf("%s is a guest, and has no vote", node)
@@ -288,10 +288,10 @@ func (m *Manager) askPromise(ctx context.Context, node string, in PromiseRequest
 	return r, err
 }
 
-// keepPromises tells the other voters, until ctx ends, what this host has promised, and writes down what they
+// exchangeWatermarks tells the other voters, until ctx ends, what this host has promised, and writes down what they
 // have. It returns errForgot if one of them knows a newer promise of this host.
-func (m *Manager) keepPromises(ctx context.Context) error {
-	defer m.writePromises(true)
+func (m *Manager) exchangeWatermarks(ctx context.Context) error {
+	defer m.writeWatermarks(true)
 	// A store from the days when this host voted alone knows no other voter, and would give it the next term.
 	// So a voter that gossip finds is asked at once.
 	members := m.cluster.Pool.Watch()
@@ -299,11 +299,11 @@ func (m *Manager) keepPromises(ctx context.Context) error {
 	for {
 		changed := m.cluster.Changed()
 		m.forgetRemoved()
-		if err := m.tellPromise(ctx, m.cluster.Quorum.Unproven()); err != nil {
+		if err := m.sendWatermark(ctx, m.cluster.Quorum.Unproven()); err != nil {
 			return err
 		}
-		m.writePromises(false)
-		pause := promisesRound
+		m.writeWatermarks(false)
+		pause := watermarksRound
 		if m.cluster.Quorum.Unproven() {
 			pause = proofRound
 		}
@@ -325,35 +325,35 @@ func (m *Manager) keepPromises(ctx context.Context) error {
 // get its new vote before it has the log.
 func (m *Manager) forgetRemoved() {
 	roster := m.cluster.Roster()
-	m.promises.mu.Lock()
-	defer m.promises.mu.Unlock()
-	for node := range m.promises.by {
+	m.watermarks.mu.Lock()
+	defer m.watermarks.mu.Unlock()
+	for node := range m.watermarks.by {
 		if roster.WasRemoved(node) && !m.cluster.IsVoter(node) {
-			delete(m.promises.by, node)
-			m.promises.changed = true
+			delete(m.watermarks.by, node)
+			m.watermarks.changed = true
 		}
 	}
 }
 
-// tellPromise tells the voters that have not heard it what this host has promised. The first that confirms it
+// sendWatermark tells the voters that have not heard it what this host has promised. The first that confirms it
 // proves the vote, if nobody did at the start. toAll includes the members that gossip does not hear.
-func (m *Manager) tellPromise(ctx context.Context, toAll bool) error {
+func (m *Manager) sendWatermark(ctx context.Context, toAll bool) error {
 	q := m.cluster.Quorum
 	if q.Suspended() {
 		return nil // it promises nothing
 	}
 	unproven := q.Unproven()
-	own := q.Promise()
+	own := q.Watermark()
 	var forgot, confirmed atomic.Bool
 	var wg sync.WaitGroup
 	for _, node := range m.cluster.Voters(toAll) {
-		if !unproven && m.promises.heard(node, own) {
+		if !unproven && m.watermarks.heard(node, own) {
 			continue
 		}
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, answerLimit)
 			defer cancel()
-			switch err := m.confirmPromise(ctx, node); {
+			switch err := m.confirmWatermark(ctx, node); {
 			case err == nil:
 				confirmed.Store(true)
 			case errors.Is(err, errForgot):
@@ -371,20 +371,20 @@ func (m *Manager) tellPromise(ctx context.Context, toAll bool) error {
 	return nil
 }
 
-// confirmPromise tells a member what this host has promised. It returns errForgot if that one knows more.
-func (m *Manager) confirmPromise(ctx context.Context, node string) error {
+// confirmWatermark tells a member what this host has promised. It returns errForgot if that one knows more.
+func (m *Manager) confirmWatermark(ctx context.Context, node string) error {
 	q := m.cluster.Quorum
-	own := q.Promise()
-	r, err := m.askPromise(ctx, node, PromiseRequest{own, q.Stored().Index})
+	own := q.Watermark()
+	r, err := m.queryWatermark(ctx, node, WatermarkRequest{own, q.Stored().Index})
 	if err != nil {
 		return err
 	}
 	alone := m.votesAlone() // first: the store may grow meanwhile
-	if old, known := forgotten(q.Stored(), alone, []PromiseReply{r}); old && !offPromises {
-		m.promises.set(m.node, known) // the next start may find nobody to ask
-		m.writePromises(true)
+	if old, known := forgotten(q.Stored(), alone, []WatermarkReply{r}); old && !offPromises {
+		m.watermarks.set(m.node, known) // the next start may find nobody to ask
+		m.writeWatermarks(true)
 		return errForgot
 	}
-	m.promises.tell(node, own)
+	m.watermarks.tell(node, own)
 	return nil
 }

@@ -25,23 +25,25 @@ import (
 // without a vote. The others then take the vote from this node, it receives the agreed state like a new
 // member, and gets a vote again.
 
-// Promise says how far a voter has committed itself.
-type Promise struct {
+// Watermark is the Raft term and index that a voter has promised to remember.
+type Watermark struct {
 	Term  uint64 `json:"term"`  // it helps no arbiter of an older raft term
 	Index uint64 `json:"index"` // it has the entries up to this one, which are agreed on
 }
 
-// Keeps reports whether a store that reaches to p keeps the promise o.
-func (p Promise) Keeps(o Promise) bool { return p.Term >= o.Term && p.Index >= o.Index }
+// Covers reports whether a store that reaches p has everything up to o.
+func (p Watermark) Covers(o Watermark) bool { return p.Term >= o.Term && p.Index >= o.Index }
 
-// With returns the promise that has the newer term and the newer index of both.
-func (p Promise) With(o Promise) Promise { return Promise{max(p.Term, o.Term), max(p.Index, o.Index)} }
+// Max returns the watermark that has the newer term and the newer index of both.
+func (p Watermark) Max(o Watermark) Watermark {
+	return Watermark{max(p.Term, o.Term), max(p.Index, o.Index)}
+}
 
 // gate says what raft may do. A store does not become old while it is in use, so only a failed disk closes it again.
 type gate struct {
 	unproven  atomic.Bool
-	suspended atomic.Pointer[Promise] // nil = this node may vote
-	abstains  atomic.Bool             // see [Quorum.SetDiskFailed]
+	suspended atomic.Pointer[Watermark] // nil = this node may vote
+	abstains  atomic.Bool               // see [Quorum.SetDiskFailed]
 
 	noRoom, unreachable atomic.Bool // see [Quorum.Unfit]
 }
@@ -49,15 +51,15 @@ type gate struct {
 // votes reports whether this node may vote, and may stand for election.
 func (g *gate) votes() bool { return !g.unproven.Load() && g.suspended.Load() == nil }
 
-// Promise returns what this node has promised.
-func (q *Quorum) Promise() Promise { return Promise{q.raft.CurrentTerm(), q.raft.AppliedIndex()} }
+// Watermark returns what this node has promised.
+func (q *Quorum) Watermark() Watermark { return Watermark{q.raft.CurrentTerm(), q.raft.AppliedIndex()} }
 
 // Stored returns how far this node's store reaches.
-func (q *Quorum) Stored() Promise { return Promise{q.raft.CurrentTerm(), q.raft.LastIndex()} }
+func (q *Quorum) Stored() Watermark { return Watermark{q.raft.CurrentTerm(), q.raft.LastIndex()} }
 
 // Stored returns how far the store in cfg.Dir reaches, and whether it has no vote until it is renewed. Its
 // error wraps ErrDamaged if the store cannot be trusted. Nobody else may use the folder meanwhile.
-func Stored(cfg Config) (reach Promise, suspended bool, err error) {
+func Stored(cfg Config) (reach Watermark, suspended bool, err error) {
 	s, err := openStore(cfg.Dir, cfg.Node, cfg.Cluster, func(error) {}, newLogger(cfg.Log))
 	if err != nil {
 		return reach, false, err
@@ -89,12 +91,12 @@ func (q *Quorum) Unproven() bool { return q.gate.unproven.Load() }
 // Suspended reports whether this node has no vote until the others have renewed it.
 func (q *Quorum) Suspended() bool { return q.gate.suspended.Load() != nil }
 
-const suspendedFile = "suspended" // in the folder of the store, holds a Promise as JSON
+const suspendedFile = "suspended" // in the folder of the store, holds a Watermark as JSON
 
 // Suspend puts the store in cfg.Dir aside, and makes an empty one that has no vote until the other voters
 // have renewed it. known is what they know this node has promised. Nobody else may use the folder
 // meanwhile.
-func Suspend(cfg Config, known Promise) error {
+func Suspend(cfg Config, known Watermark) error {
 	fail := func(err error) error { return fmt.Errorf("replacing the vote of this node in %s: %w", cfg.Dir, err) }
 	next, aside := cfg.Dir+".new", cfg.Dir+".before"
 	if err := errors.Join(os.RemoveAll(next), os.MkdirAll(next, 0o700)); err != nil {
@@ -128,13 +130,13 @@ func Suspend(cfg Config, known Promise) error {
 }
 
 // readSuspension returns what Suspend noted in dir, nil if this node may vote.
-func readSuspension(dir string) (*Promise, error) {
+func readSuspension(dir string) (*Watermark, error) {
 	path := filepath.Join(dir, suspendedFile)
 	raw, err := durable.ReadBounded(path, 1<<10)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	var p Promise
+	var p Watermark
 	if err == nil {
 		err = json.Unmarshal(raw, &p)
 	}
@@ -148,7 +150,7 @@ func readSuspension(dir string) (*Promise, error) {
 // knows all that was agreed on until then. It gets a new vote as any other member does.
 func (q *Quorum) endSuspension() {
 	known := q.gate.suspended.Load()
-	if known == nil || q.raft.AppliedIndex() < q.raft.LastIndex() || !q.Promise().Keeps(*known) {
+	if known == nil || q.raft.AppliedIndex() < q.raft.LastIndex() || !q.Watermark().Covers(*known) {
 		return // the newest list of voters may not be agreed on yet
 	}
 	servers, err := q.Servers()
