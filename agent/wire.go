@@ -27,7 +27,7 @@ import (
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
-	"relevo.dev/relevo/agent/status/story"
+	"relevo.dev/relevo/agent/status/activity"
 )
 
 // wire makes the components, from the lowest layer up: each gets the ones that it calls. ops comes last, since
@@ -68,7 +68,7 @@ func (a *agent) wire() {
 			Mastership: a.mastership, Switcher: a.switcher, Memory: memory, Pods: mover, Services: a.services, Status: a.status,
 			Reports: &a.registry.reports, ConfigPath: o.ConfigPath, Gossip: cmp.Or(o.Net, &Net{}).Gossip, agent: a})
 	}
-	add(a, story.New(c, a.services))
+	add(a, activity.New(c, a.services))
 	add(a, a.status)
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,
 		Losses: ledger, AfterPause: a.registry.afterPause, Actions: a.registry.actions}))

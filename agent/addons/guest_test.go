@@ -39,7 +39,7 @@ import (
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
-	"relevo.dev/relevo/agent/status/story"
+	"relevo.dev/relevo/agent/status/activity"
 	"relevo.dev/relevo/test/testcluster"
 )
 
@@ -154,7 +154,7 @@ var guestCallsTold = map[string]bool{
 	ops.PathAccess: false, ops.PathIssue: false, ops.PathAccesses: false, drain.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
 	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathWatermark: false, rolling.Path: false,
 
-	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, story.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
+	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, activity.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
 	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false, pods.PathWitness: false, absence.Path: false, absence.PathStopping: false, pods.PathLosses: false,
 	readiness.PathPosition: false, losses.PathAcknowledge: false,

@@ -39,13 +39,13 @@ import (
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
-	"relevo.dev/relevo/agent/status/story"
+	"relevo.dev/relevo/agent/status/activity"
 	"relevo.dev/relevo/test/testcluster"
 )
 
 // callPaths lists all calls that agents answer each other.
 var callPaths = []string{reach.Path, mastership.PathConfirmers, synchronous.PathConfirm + "?term=1", reconnect.Path, pods.PathWitness, absence.Path, absence.PathStopping, pods.PathLosses, mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, mastership.PathPledge, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, ops.PathOrder, mastership.PathProbe, status.PathSeen, membership.PathWho, cluster.PathCheck,
-	status.PathReach, status.PathAudit, cluster.PathHistory, ops.PathAccess, ops.PathIssue, ops.PathAccesses, ops.PathGranted, ops.PathPage, status.PathDay, status.PathNodes, status.PathPods, story.Path, drain.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
+	status.PathReach, status.PathAudit, cluster.PathHistory, ops.PathAccess, ops.PathIssue, ops.PathAccesses, ops.PathGranted, ops.PathPage, status.PathDay, status.PathNodes, status.PathPods, activity.Path, drain.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
 	trust.PathRoster, trust.PathEnrol, trust.PathCertify, trust.PathCAKey, membership.PathDeclaration, cluster.PathMemberState, trust.PathRotation, membership.PathUnseat, membership.PathShun, mastership.PathReplica + "stream", mastership.PathReplica + "sums", mastership.PathReplica + "files", rolling.Path, membership.PathWatermark,
 	notify.PathSync, notify.PathRelay, notify.PathHook, volumelease.PathRenew, storage.PathLeasePods, storage.PathLeaseWitness, storage.PathLeaseSurrender, volumelease.PathPause}
 

@@ -10,7 +10,7 @@ import (
 	updateplan "relevo.dev/relevo/agent/addons/maintenance/update/plan"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/status/story"
+	"relevo.dev/relevo/agent/status/activity"
 	"relevo.dev/relevo/test/testcluster"
 )
 
@@ -99,7 +99,7 @@ func TestPlannedRestart(t *testing.T) {
 		if w := s.Writes; w == nil || w.Why != "n2 restarts on purpose" || strings.Contains(w.Do, "switch") {
 			t.Errorf("the writes while it restarts: %+v", w)
 		}
-		told, err := testcluster.Component[*story.Teller](n1).Events(t.Context())
+		told, err := testcluster.Component[*activity.Recorder](n1).Events(t.Context())
 		if err != nil || len(told.Events) == 0 || !told.Events[0].Planned {
 			t.Errorf("the story: %+v, %v", told, err)
 		}

@@ -116,7 +116,7 @@ func switchAround(t *testing.T, copies Copies, start starter) {
 			t.Fatalf("term %d: got\n%.2000s\nwant\n%.2000s", term, got, want)
 		}
 		url, stopSource = serve(t, m.own, term)
-		h := newHeir(t, dirs[term%2]+".replica", old, copies, url, term)
+		h := newSuccessor(t, dirs[term%2]+".replica", old, copies, url, term)
 		standby, stopStandby = h.Follower, run(t, h.Run)
 		await(t, standby, "the wait for the successor", func(p Position) bool { return strings.Contains(p.Err, "next master serves") })
 		if n := h.fetched.Load(); n > 0 || !exists(old.File()) {

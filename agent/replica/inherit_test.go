@@ -30,17 +30,17 @@ func serve(t *testing.T, d Datastore, term uint64) (url *atomic.Value, stop func
 	return url, stop
 }
 
-// heir is the follower of an old master.
-type heir struct {
+// successor is the follower of an old master.
+type successor struct {
 	*Follower
 	fetched   atomic.Int64 // bytes
 	succeeded atomic.Bool
 	changed   chan struct{}
 }
 
-// newHeir returns that of a host that has given back the term before the master's.
-func newHeir(t *testing.T, dir string, own Movable, copies Copies, master *atomic.Value, term uint64) *heir {
-	h := &heir{changed: make(chan struct{}, 2)}
+// newSuccessor returns that of a host that has given back the term before the master's.
+func newSuccessor(t *testing.T, dir string, own Movable, copies Copies, master *atomic.Value, term uint64) *successor {
+	h := &successor{changed: make(chan struct{}, 2)}
 	cfg := config(t, func(ctx context.Context, uri string) (*http.Response, error) {
 		resp, err := getter(master)(ctx, uri)
 		if err == nil && strings.HasPrefix(uri, pathRows) {
@@ -64,13 +64,13 @@ func newHeir(t *testing.T, dir string, own Movable, copies Copies, master *atomi
 	return h
 }
 
-func (h *heir) Write(p []byte) (int, error) {
+func (h *successor) Write(p []byte) (int, error) {
 	h.fetched.Add(int64(len(p)))
 	return len(p), nil
 }
 
 // succeed tells that the new master serves.
-func (h *heir) succeed() {
+func (h *successor) succeed() {
 	h.succeeded.Store(true)
 	close(h.changed)
 }
@@ -96,9 +96,9 @@ func object(i int) (key, value string) {
 func TestInherit(t *testing.T) {
 	type sides struct {
 		old, next *kinetest.Writer
-		h         *heir
+		h         *successor
 	}
-	// leaveCopy gives the heir the copy of a master that had written this, and had jumped so far.
+	// leaveCopy gives the successor the copy of a master that had written this, and had jumped so far.
 	leaveCopy := func(t *testing.T, s sides, gap int64) {
 		w := kinetest.New(t, s.h.CopyPath(), false)
 		w.Put("/registry/stale", "1")
@@ -151,7 +151,7 @@ func TestInherit(t *testing.T) {
 				s.next.Put(object(i))
 			}
 			var master atomic.Value
-			s.h = newHeir(t, t.TempDir(), Kine(s.old.Path), nil, &master, 2)
+			s.h = newSuccessor(t, t.TempDir(), Kine(s.old.Path), nil, &master, 2)
 			tt.before(t, s)
 			had := kinetest.Dump(t, s.old.Path)
 			for _, w := range []*kinetest.Writer{s.old, s.next} {

@@ -106,12 +106,12 @@ func (in observations) diskProblem(node string, failure *cluster.DiskFailure, s 
 		return p
 	}
 	p.Severity = api.Critical
-	switch heir := newestCopy(s.Standbys); {
+	switch successor := newestCopy(s.Standbys); {
 	case s.Failover.Possible:
 		p.Do = "wait some seconds: " + s.Failover.To + " takes over. Then " + p.Do
-	case s.Quorum.Voters == 1 && heir != nil:
+	case s.Quorum.Voters == 1 && successor != nil:
 		p.Why += "; it has the only vote, so no standby takes over by itself"
-		p.Do = restart + ". If the disk is broken: leave it off, and after two minutes `sudo relevo recover` on " + heir.Node
+		p.Do = restart + ". If the disk is broken: leave it off, and after two minutes `sudo relevo recover` on " + successor.Node
 	default:
 		p.Why += "; it stays the master, since no standby can take over"
 		p.Do = "keep this disk, which may have the newest data, and make a failover possible if you can. Otherwise " + restart + "; `relevo status` then shows the next step"

@@ -9,7 +9,7 @@ import (
 	"relevo.dev/relevo/agent/legacy"
 )
 
-// TestChangeClaimsOnlyWhatIsNoted has the notes that are missing or say less. TestStory has those of real agents.
+// TestChangeClaimsOnlyWhatIsNoted has the notes that are missing or say less. TestActivity has those of real agents.
 func TestChangeClaimsOnlyWhatIsNoted(t *testing.T) {
 	const heard, promoted = "n1: renewed 8s ago", "n2 promoted in 4s: units 4s"
 	at, whole := time.Date(2026, 1, 1, 14, 2, 8, 0, time.UTC), lease.LosslessNote("n2")

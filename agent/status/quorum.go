@@ -84,22 +84,22 @@ func (in observations) silentVotersProblem(s api.Status, missing []string) api.P
 	if len(missing) == 1 {
 		theyAre = "it is"
 	}
-	heir, keyless := in.recoveryHost(s)
+	successor, keyless := in.recoveryHost(s)
 	do := "switch " + strings.Join(missing, " and ") + " on, or repair the network: then the cluster goes on by itself. Only if " + theyAre + " lost for good: "
 	if keyless {
-		do += "copy /etc/relevo/pki/ca.key from the card of " + missing[0] + " to " + heir +
+		do += "copy /etc/relevo/pki/ca.key from the card of " + missing[0] + " to " + successor +
 			", since no host that is left has it, or restore a backup with `sudo relevo init --restore`. With the key: "
 	}
-	do += "`sudo relevo recover` on " + cmp.Or(heir, "a candidate that is left") + ", two minutes after the loss was noticed"
-	noReplica := len(s.Standbys) > 0 && heir == ""
-	incomplete := slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Node == heir && st.Reason == lease.ReasonIncomplete })
+	do += "`sudo relevo recover` on " + cmp.Or(successor, "a candidate that is left") + ", two minutes after the loss was noticed"
+	noReplica := len(s.Standbys) > 0 && successor == ""
+	incomplete := slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Node == successor && st.Reason == lease.ReasonIncomplete })
 	if noReplica || incomplete {
 		do += ". That needs a complete replica, which no host reports now; without one, restore a backup with `sudo relevo init --restore`"
 	}
 	return api.Problem{
 		Severity: api.Critical,
 		Code:     api.CodeNoQuorum,
-		Values:   about{Node: boards(missing).Node, Other: heir},
+		Values:   about{Node: boards(missing).Node, Other: successor},
 		What:     "there is no quorum, so no standby can take over: " + cause,
 		Why:      in.describeQuorumLoss(s),
 		Do:       do,

@@ -185,12 +185,12 @@ func TestRecoverAsAdvised(t *testing.T) {
 			testcluster.Run(t, c.hosts, func(t *testing.T, w *testcluster.World) {
 				c.lose(w)
 				time.Sleep(time.Minute)
-				heir := w.Host(awaitProblem(w.Host(c.asked), api.CodeNoQuorum).Values.Other)
-				plan := recoverable(heir)
+				successor := w.Host(awaitProblem(w.Host(c.asked), api.CodeNoQuorum).Values.Other)
+				plan := recoverable(successor)
 				if data := plan.Checks[len(plan.Checks)-1]; !strings.Contains(data.What, c.data) {
-					t.Errorf("of the data %s says %+v", heir.Name, data)
+					t.Errorf("of the data %s says %+v", successor.Name, data)
 				}
-				recoverWithout(heir, strings.Join(plan.Lost, ","))
+				recoverWithout(successor, strings.Join(plan.Lost, ","))
 				votesAlone(w, w.Host(c.master))
 				if rows := w.Host(c.master).Data().Rows; !testcluster.HasRow(rows, 100) {
 					t.Errorf("%s serves %v", c.master, rows)

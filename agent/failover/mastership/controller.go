@@ -102,7 +102,7 @@ type controllerConfig struct {
 	// The others are those of cluster, readiness and drain; see [New].
 	mayRequestLease func() bool
 	comparer        dataComparer
-	awaitHeir       func(ctx context.Context, deadline lease.Time) lease.Verdict
+	awaitSuccessor  func(ctx context.Context, deadline lease.Time) lease.Verdict
 	report          func(now lease.Time, phase lease.Phase, active bool) lease.CandidateReport
 	lastOwnRevision func() uint64
 	holdsTerm       func(term uint64) bool

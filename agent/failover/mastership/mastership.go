@@ -157,7 +157,7 @@ func New(c Config) *Supervisor {
 		report:           s.ownReport,
 		lastOwnRevision:  c.Readiness.LastOwnRevision,
 		comparer:         c.Readiness,
-		awaitHeir:        s.awaitHeir,
+		awaitSuccessor:   s.awaitSuccessor,
 		holdsTerm:        c.Drain.HoldsTerm,
 		drain:            c.Drain.Drain,
 	})

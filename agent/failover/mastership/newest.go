@@ -64,19 +64,19 @@ func (c *controller) promoteIfNewest(term uint64, own bool) {
 		}
 		deadline := c.clock() + patience
 		outdated := c.comparer.CompareData(ctx, term, own, patience)
-		var heir lease.Verdict
+		var successor lease.Verdict
 		if damage != "" && outdated == nil {
-			heir = c.awaitHeir(ctx, deadline)
+			successor = c.awaitSuccessor(ctx, deadline)
 		}
 		c.view(ctx, func() {
 			switch {
 			case ctx.Err() != nil:
 			case outdated != nil:
 				c.step(c.base, yieldTo(term, outdated))
-			case heir.Node != "":
-				// After a blackout the heir lacks the last writes. It may fetch those that can still be read.
-				c.data.due.Store(heir.Revision > c.lastOwnRevision())
-				c.step(c.base, lease.StepDown{Term: term, To: heir.Node, Why: damage, Automatic: true})
+			case successor.Node != "":
+				// After a blackout the successor lacks the last writes. It may fetch those that can still be read.
+				c.data.due.Store(successor.Revision > c.lastOwnRevision())
+				c.step(c.base, lease.StepDown{Term: term, To: successor.Node, Why: damage, Automatic: true})
 			default:
 				c.startPromotion(term, own)
 			}
@@ -97,9 +97,9 @@ func yieldTo(term uint64, o *readiness.Outdated) lease.StepDown {
 	return lease.StepDown{Term: term, To: o.Newer, Why: o.String(), Automatic: true}
 }
 
-// awaitHeir returns the standby that would get the next term if this host gave its own back; the zero value = none.
+// awaitSuccessor returns the standby that would get the next term if this host gave its own back; the zero value = none.
 // Until the deadline it waits for one that was in sync.
-func (s *Supervisor) awaitHeir(ctx context.Context, deadline lease.Time) lease.Verdict {
+func (s *Supervisor) awaitSuccessor(ctx context.Context, deadline lease.Time) lease.Verdict {
 	renew := s.controller.timings.Renew()
 	deadline = max(deadline, s.cluster.Clock()+2*renew) // for the next reports
 	for {
@@ -108,21 +108,21 @@ func (s *Supervisor) awaitHeir(ctx context.Context, deadline lease.Time) lease.V
 		if state.Pause.Phase != quorum.Running || !slices.ContainsFunc(inSync, func(node string) bool { return node != s.node }) {
 			return lease.Verdict{}
 		}
-		f, _ := s.ForecastNow(ctx) // without an arbiter there is no heir
-		if heir := heirIn(f.Verdicts); heir.Node != "" || s.cluster.Clock() >= deadline || !wait.For(ctx, renew/2) {
-			return heir
+		f, _ := s.ForecastNow(ctx) // without an arbiter there is no successor
+		if successor := successorIn(f.Verdicts); successor.Node != "" || s.cluster.Clock() >= deadline || !wait.For(ctx, renew/2) {
+			return successor
 		}
 	}
 }
 
-// heirIn returns the standby with the newest replica among those that are ready, or only wait for the holder.
-func heirIn(verdicts []lease.Verdict) (heir lease.Verdict) {
+// successorIn returns the standby with the newest replica among those that are ready, or only wait for the holder.
+func successorIn(verdicts []lease.Verdict) (successor lease.Verdict) {
 	for _, v := range verdicts {
-		if (v.Reason == "" || v.Reason == lease.ReasonAwaitsNewer) && v.Revision > heir.Revision {
-			heir = v
+		if (v.Reason == "" || v.Reason == lease.ReasonAwaitsNewer) && v.Revision > successor.Revision {
+			successor = v
 		}
 	}
-	return heir
+	return successor
 }
 
 // checkRewind hands over if the datastore was replaced by an older one under this master. In a pause nothing may stop

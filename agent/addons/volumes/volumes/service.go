@@ -39,7 +39,7 @@ func (inv inventory) divide(namespace string, records []*plan.Record, consumers 
 	var names []string
 	for _, volume := range inv.boundIn(namespace) {
 		claim := volume.Spec.ClaimRef.Name
-		if owner := cmp.Or(div.heir(claim), div.holder(volume)); owner != nil && owner.IsService() && !owner.Excludes(claim) {
+		if owner := cmp.Or(div.successor(claim), div.holder(volume)); owner != nil && owner.IsService() && !owner.Excludes(claim) {
 			fixed[claim] = api.AppService(owner.Name)
 		} else if div.excluded(claim) { // It ties no services together.
 			continue
@@ -70,8 +70,8 @@ func (div division) holder(volume claims.Volume) *plan.Record {
 	return div.find(func(r *plan.Record) bool { return claimOf(r, volume) != nil })
 }
 
-// heir returns the service that is taking a claim over from the namespace, or nil.
-func (div division) heir(claim string) *plan.Record {
+// successor returns the service that is taking a claim over from the namespace, or nil.
+func (div division) successor(claim string) *plan.Record {
 	return div.find(func(r *plan.Record) bool { return slices.Contains(r.Inherits, claim) })
 }
 
@@ -96,7 +96,7 @@ func (div division) joining(record *plan.Record) []claims.Volume {
 
 // handsOver reports whether a record has to give a claim up to a service.
 func (div division) handsOver(record *plan.Record, claim plan.Claim) bool {
-	return !record.IsService() && div.heir(claim.Name) != nil
+	return !record.IsService() && div.successor(claim.Name) != nil
 }
 
 // leaves reports whether a claim no longer belongs in its record.
@@ -122,7 +122,7 @@ func (div division) whyTied(record *plan.Record) string {
 			command = api.AppCommand("unprotect", other.Name)
 		}
 		for _, claim := range other.ClaimNames() {
-			if pod := div.consumers.Sharing(claim, record.ClaimNames()); pod != "" && div.heir(claim) == nil {
+			if pod := div.consumers.Sharing(claim, record.ClaimNames()); pod != "" && div.successor(claim) == nil {
 				return pod + " also mounts the claim " + claim + " of " + api.AppSubject(other.Name) +
 					", so neither can change its host: " + command + " lets that claim join " + api.AppTitle(record.Name)
 			}

@@ -10,12 +10,12 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/services/catalog"
-	"relevo.dev/relevo/agent/status/story"
+	"relevo.dev/relevo/agent/status/activity"
 	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestStory: each board tells when the master failed and when the next one served, also one without a vote.
-func TestStory(t *testing.T) {
+// TestActivity: each board tells when the master failed and when the next one served, also one without a vote.
+func TestActivity(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		w.Ready("n1", 1)
 		w.Until(time.Minute, "an arbiter that outlives n1 has heard it", func() bool {
@@ -68,7 +68,7 @@ func TestEvents(t *testing.T) {
 		step(cut(true), "m4  false")
 		step(cut(false), "m4  true")
 		for _, h := range w.Hosts {
-			told, err := testcluster.Component[*story.Teller](h).Events(t.Context())
+			told, err := testcluster.Component[*activity.Recorder](h).Events(t.Context())
 			var got []string
 			for _, e := range slices.Backward(told.Events) {
 				got = append(got, fmt.Sprintf("%s %s %v", e.Node, e.Service, e.Up))

@@ -1,8 +1,8 @@
-// Package story remembers which boards and services went and came, for the page.
+// Package activity records which hosts and services went and came, for the web UI.
 //
 // Each agent notes what it sees, in memory, when gossip or the catalog wake it. One that is asked compares its notes
 // with those of the voters: its own lack the time when it was off, and while it was cut off all others seemed lost.
-package story
+package activity
 
 import (
 	"cmp"
@@ -35,8 +35,8 @@ const (
 	together = time.Minute
 )
 
-// notes is what one agent has seen.
-type notes struct {
+// observations is what one agent has seen.
+type observations struct {
 	Since  time.Time       `json:"since"`  // it has all events from then on
 	Events []api.Happening `json:"events"` // oldest first
 }
@@ -44,8 +44,8 @@ type notes struct {
 // subject is a board, or a service.
 type subject struct{ node, service string }
 
-// Teller keeps the notes of this host, and answers [api.PathEvents].
-type Teller struct {
+// Recorder keeps the notes of this host, and answers [api.PathEvents].
+type Recorder struct {
 	cluster *cluster.Directory
 	catalog *catalog.Catalog
 	changed chan struct{} // the catalog
@@ -64,23 +64,23 @@ type event struct {
 }
 
 // New makes a Teller.
-func New(c *cluster.Directory, s *services.Announcer) *Teller {
-	t := &Teller{cluster: c, catalog: s.Catalog, changed: make(chan struct{}, 1), started: time.Now()}
+func New(c *cluster.Directory, s *services.Announcer) *Recorder {
+	t := &Recorder{cluster: c, catalog: s.Catalog, changed: make(chan struct{}, 1), started: time.Now()}
 	s.Watch(t.changed)
 	return t
 }
 
 // Register mounts Path, which guests may call, too, and the question of people.
-func (t *Teller) Register(mux *rpc.Mux) {
-	rpc.HandleGuests(mux, Path, func(context.Context, string, cluster.Empty) (notes, error) { return t.own(), nil })
+func (t *Recorder) Register(mux *rpc.Mux) {
+	rpc.HandleGuests(mux, Path, func(context.Context, string, cluster.Empty) (observations, error) { return t.own(), nil })
 	mux.Questions = append(mux.Questions, server.Answer(api.PathEvents, t.Events))
 }
 
 // Run notes what changes until ctx ends.
-func (t *Teller) Run(ctx context.Context) error {
+func (t *Recorder) Run(ctx context.Context) error {
 	members := t.cluster.Pool.Watch()
 	for {
-		t.look(t.cluster.Pool.Members(), t.catalog.All())
+		t.observe(t.cluster.Pool.Members(), t.catalog.All())
 		wait.For(ctx, t.catalog.Pace())
 		select {
 		case <-ctx.Done():
@@ -91,8 +91,8 @@ func (t *Teller) Run(ctx context.Context) error {
 	}
 }
 
-// look notes what is not as it was at the last look. A service is down if its check fails, or if it is missing.
-func (t *Teller) look(members []gossip.Member, entries []catalog.Entry) {
+// observe notes what is not as it was at the last look. A service is down if its check fails, or if it is missing.
+func (t *Recorder) observe(members []gossip.Member, entries []catalog.Entry) {
 	up := map[subject]bool{}
 	planned := map[subject]bool{}
 	for _, m := range members {
@@ -130,11 +130,11 @@ func (t *Teller) look(members []gossip.Member, entries []catalog.Entry) {
 }
 
 // own returns the notes of this host, in the cluster's time.
-func (t *Teller) own() notes {
+func (t *Recorder) own() observations {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.cluster.Now().UTC()
-	n := notes{Since: now.Add(-time.Since(t.started))}
+	n := observations{Since: now.Add(-time.Since(t.started))}
 	for _, e := range t.events {
 		n.Events = append(n.Events, api.Happening{At: now.Add(-time.Since(e.at)), Up: e.up, Node: e.node, Service: e.service, Planned: e.planned})
 	}
@@ -145,7 +145,7 @@ func (t *Teller) own() notes {
 }
 
 // Events returns what this host and the voters have seen. An older release has no notes.
-func (t *Teller) Events(ctx context.Context) (api.Happenings, error) {
+func (t *Recorder) Events(ctx context.Context) (api.Happenings, error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
 	defer cancel()
 	others := t.cluster.Voters(false)
@@ -154,7 +154,7 @@ func (t *Teller) Events(ctx context.Context) (api.Happenings, error) {
 	var wg sync.WaitGroup
 	for _, node := range others[:min(len(others), maxOthers)] {
 		wg.Go(func() {
-			var n notes
+			var n observations
 			if t.cluster.Port.PostJSON(ctx, node, Path, cluster.Empty{}, &n) != nil {
 				return
 			}
@@ -171,7 +171,7 @@ func (t *Teller) Events(ctx context.Context) (api.Happenings, error) {
 
 type witness struct {
 	node string
-	notes
+	observations
 }
 
 // saw reports whether a witness has noted an event, too.
