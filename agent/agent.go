@@ -98,7 +98,7 @@ func (a *agent) open(ctx context.Context) error {
 		return err
 	}
 	gone.Log(a.cluster.Log, a.cluster.Identity.Cluster())
-	a.stayOut(*gone)
+	a.enterRemovedState(*gone)
 	return nil
 }
 
@@ -113,7 +113,7 @@ func (a *agent) run(ctx context.Context) error {
 	case errors.Is(err, errRecovers):
 		return a.recover()
 	case errors.Is(err, membership.ErrRemoved):
-		a.stayOut(*a.membership.Removed())
+		a.enterRemovedState(*a.membership.Removed())
 		ctx, stop := context.WithCancel(ctx)
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -217,12 +217,12 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if err := a.buildNet(ctx, keys); err != nil {
 		return err
 	}
-	a.cluster.API, err = server.Listen(server.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.registry.mux.Questions, Streams: a.registry.mux.Streams, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Now: a.cluster.Now, Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
+	a.cluster.API, err = server.Listen(server.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.auditRequest, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.registry.mux.Questions, Streams: a.registry.mux.Streams, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Now: a.cluster.Now, Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
 	return err
 }
 
-// stayOut leaves only the removed agent, which takes no part in the cluster.
-func (a *agent) stayOut(x membership.Removal) {
+// enterRemovedState leaves only the removed agent, which takes no part in the cluster.
+func (a *agent) enterRemovedState(x membership.Removal) {
 	a.removed.Store(membership.NewRemovedAgent(x, a.cluster.Config, a.cluster.Identity, a.cluster.Version, a.notify, a.cluster.Log, func() (*host.Host, error) {
 		if a.host == nil {
 			if err := a.buildHost(a.cluster.Config.Interface); err != nil {

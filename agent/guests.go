@@ -18,8 +18,8 @@ import (
 // (quorum.Enrolled), and its certificate says so. Nothing here trusts the guest: the member that it
 // calls refuses it, and drops tags that a guest must not gossip.
 
-// guestMay decides about each call of a guest (peer.PortConfig).
-func (a *agent) guestMay(c peer.Call) error {
+// authorizeGuest decides about each call of a guest (peer.PortConfig).
+func (a *agent) authorizeGuest(c peer.Call) error {
 	call := c.Proto
 	if c.Request != nil {
 		call = c.Request.URL.Path

@@ -65,8 +65,8 @@ type Answers = answers
 // Answers bypasses the socket.
 func (in *Internals) Answers() Answers { return in.agent.answers().(answers) }
 
-// Asked audits a request, as the API does.
-func (in *Internals) Asked(e api.Event) { in.agent.asked(e) }
+// AuditRequest audits a request, as the API does.
+func (in *Internals) AuditRequest(e api.Event) { in.agent.auditRequest(e) }
 
 // Removed returns nil unless the host was removed from its cluster.
 func (in *Internals) Removed() *membership.RemovedAgent { return in.agent.removed.Load() }

@@ -46,7 +46,7 @@ func (a *agent) buildNet(ctx context.Context, keys [][]byte) (err error) {
 	}
 	mux := &a.registry.mux
 	a.cluster.Port, err = peer.Listen(peer.PortConfig{
-		Identity: a.cluster.Identity, Listener: l, Address: listen, Handler: mux, Guests: a.guestMay,
+		Identity: a.cluster.Identity, Listener: l, Address: listen, Handler: mux, Guests: a.authorizeGuest,
 		Dial: dial, Resolve: a.cluster.Resolve, Join: mux.Port.Join, Why: mux.Port.Why, Domains: mux.Port.Domains, Uploads: mux.Port.Uploads, Friend: a.cluster.IsMemberAddr, Log: a.cluster.Log,
 	})
 	if err != nil {

@@ -94,7 +94,7 @@ type answers struct {
 
 func (a *agent) answers() api.Source { return answers{a.status, a.services, a.trust, a.ops} }
 
-// asked records what somebody wanted to change (server.Config).
-func (a *agent) asked(e api.Event) {
+// auditRequest records what somebody wanted to change (server.Config).
+func (a *agent) auditRequest(e api.Event) {
 	a.audit.Note(audit.Record{By: e.Who.Name, From: e.Who.From, Action: e.Action, Target: e.Target, Outcome: e.Outcome, Why: e.Why})
 }

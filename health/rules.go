@@ -27,7 +27,7 @@ var rules = [...]rule{
 	{DiskFull, settle, "disk", lookFull},
 	{InodesFull, settle, "disk", lookInodes},
 	{DiskSlow, 5 * time.Minute, "drive", lookSlow},
-	{ClockImplausible, 0, "clock", lookPlausible},
+	{ClockImplausible, 0, "clock", checkClockDate},
 	{FilesystemErrors, 0, "ext4", lookErrors},
 	{CardWornOut, 0, "mmc", lookWorn},
 	{UnderVoltage, countSpan, "under-voltage", lookVoltage},
@@ -308,7 +308,7 @@ func (t Thresholds) plausible(at time.Time) bool {
 	return !at.Before(t.Earliest) && at.Year() < farFuture
 }
 
-func lookPlausible(l *findings, r *Report) {
+func checkClockDate(l *findings, r *Report) {
 	switch {
 	case r.At.IsZero():
 		l.unclear("", "", "")

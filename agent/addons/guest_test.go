@@ -75,7 +75,7 @@ func TestGuest(t *testing.T) {
 			t.Errorf("a backup on a guest: %s", answer)
 		}
 		// The guest records the same order as its API got it: the audit shows one of the two.
-		g.Agent.Asked(api.Event{Who: api.Who{Name: "ann", From: "the socket"}, Action: string(api.VerbPause), Outcome: api.Refused, Why: "it is a guest"})
+		g.Agent.AuditRequest(api.Event{Who: api.Who{Name: "ann", From: "the socket"}, Action: string(api.VerbPause), Outcome: api.Refused, Why: "it is a guest"})
 		w.Until(10*time.Second, "the audit has the pause as the guest recorded it, and the removal as the others did", func() bool {
 			v, err := w.Host("v3").Ask().Audit(ctx)
 			told := map[string]int{}

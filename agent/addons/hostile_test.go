@@ -166,7 +166,7 @@ func TestHostileMember(t *testing.T) {
 		if _, err := rogue.Ask().Do(t.Context(), api.Order{Verb: api.VerbAcknowledge, By: "bob"}); err != nil {
 			t.Fatal(err)
 		}
-		rogue.Agent.Asked(api.Event{Who: api.Who{Name: "bob", From: "the socket"}, Action: string(api.VerbAcknowledge), Outcome: api.Carried}) // as its API records it
+		rogue.Agent.AuditRequest(api.Event{Who: api.Who{Name: "bob", From: "the socket"}, Action: string(api.VerbAcknowledge), Outcome: api.Carried}) // as its API records it
 		w.Until(10*time.Second, "the audit shows it once", func() bool {
 			v, err := w.Host("n2").Ask().Audit(t.Context())
 			told := slices.DeleteFunc(v.Records, func(r api.AuditRecord) bool { return r.Action != string(api.VerbAcknowledge) })

@@ -49,7 +49,7 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 		c.note("kills its control plane: %s", a.Why)
 		c.executor.kill()
 	case lease.Release:
-		c.giveBack(ctx, a)
+		c.releaseTerm(ctx, a)
 
 	// The arbiter's machine.
 	case lease.Confirm:

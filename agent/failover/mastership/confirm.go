@@ -62,7 +62,7 @@ func (c *controller) confirm(ctx context.Context, a lease.Confirm) {
 		c.levels.set(c.node, lease.Level)
 		done := lease.Confirmed{ID: a.ID, OK: err == nil, Cleared: a.Clear, Level: c.levels.lowest(c.voters(), recorded)}
 		done.VotersDiskless = c.disks.VotersDiskless(diskless)
-		_ = c.view(c.base, func() {
+		_ = c.runInLoop(c.base, func() {
 			if a.Clear != (lease.Claim{}) { // the machine has to know the voters that were asked
 				c.observeQuorum(c.base)
 			}
@@ -105,7 +105,7 @@ func (s *Supervisor) clear(ctx context.Context, claim lease.Claim) error {
 	for {
 		var refusal error
 		changed, behind := s.cluster.Changed(), false
-		err := c.view(ctx, func() { refusal, behind = c.arbiter.Clear(c.clock(), claim), c.fact.Term < claim.Term })
+		err := c.runInLoop(ctx, func() { refusal, behind = c.arbiter.Clear(c.clock(), claim), c.fact.Term < claim.Term })
 		if err != nil || !behind {
 			return errors.Join(err, refusal)
 		}

@@ -49,7 +49,7 @@ func (s *Supervisor) handleConfirmers(ctx context.Context, from string, in confi
 	defer cancel()
 	for {
 		changed, recording := s.cluster.Changed(), false
-		err := c.view(ctx, func() {
+		err := c.runInLoop(ctx, func() {
 			c.step(c.base, lease.ConfirmersAsked{From: from, Machine: in.Machine, Term: in.Term, Base: in.Base, Set: in.Set, Unproven: in.Unproven})
 			r, recording = lease.Recorded{Term: c.fact.ServedTerm, ID: c.fact.Confirmers.ID}, c.arbiter.Recording()
 		})

@@ -163,9 +163,9 @@ func (c *controller) post(ctx context.Context, ev lease.Event) {
 	}
 }
 
-// view runs f in the goroutine of run and waits for it. If it returns an error, f has not run and
+// runInLoop runs f in the goroutine of run and waits for it. If it returns an error, f has not run and
 // never will, so the caller may use again what f writes to.
-func (c *controller) view(ctx context.Context, f func()) error {
+func (c *controller) runInLoop(ctx context.Context, f func()) error {
 	done := make(chan struct{})
 	var taken atomic.Bool // by the loop, which runs f, or by the caller, which gives up
 	call := func() {
@@ -330,5 +330,5 @@ func (c *controller) tellPhase() {
 
 // setPolicy gives the arbiter's machine other limits.
 func (c *controller) setPolicy(ctx context.Context, p lease.Policy) error {
-	return c.view(ctx, func() { c.arbiter.SetPolicy(p) })
+	return c.runInLoop(ctx, func() { c.arbiter.SetPolicy(p) })
 }

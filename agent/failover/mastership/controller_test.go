@@ -153,7 +153,7 @@ func TestViewGivenUp(t *testing.T) {
 		n, begun := 0, make(chan struct{})
 		ended := make(chan error, 1)
 		go func() {
-			err := c.view(ctx, func() {
+			err := c.runInLoop(ctx, func() {
 				close(begun)
 				for i := range 1000 {
 					n = i

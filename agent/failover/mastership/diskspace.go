@@ -45,6 +45,6 @@ func (s *Supervisor) checkSpace(ctx context.Context, d *diskSpace) {
 	d.why = ""
 	if free, total, err := s.host.Data.FreeSpace(ctx); err == nil && d.isScarce(free, total) {
 		d.why = fmt.Sprintf("the file system of its datastore has %d MB left of %d MB; on a full one kine acknowledges what it does not store", free/1e6, total/1e6)
-		s.shouldLeave(d.why, s.cluster.Clock())
+		s.requestStepDown(d.why, s.cluster.Clock())
 	}
 }

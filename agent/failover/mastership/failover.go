@@ -21,7 +21,7 @@ func (s *Supervisor) Failover(ctx context.Context, o api.Order, d api.Done) (api
 
 func (c *controller) failover(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
 	var err error
-	viewErr := c.view(ctx, func() {
+	viewErr := c.runInLoop(ctx, func() {
 		now := c.clock()
 		alive, known := c.arbiter.Alive(now)
 		switch s := c.quorum.State(); {

@@ -188,7 +188,7 @@ func (f *kernelFence) lift(stopped bool) bool {
 // whether a standby could take over meanwhile: false means that this host has no lease, or that the cluster is paused.
 func (s *Supervisor) Mute(ctx context.Context) (expires bool) {
 	c := s.controller
-	_ = c.view(ctx, func() { expires = c.kernelFence.mute(ctx) }) // without the loop `relevo fence` mutes it
+	_ = c.runInLoop(ctx, func() { expires = c.kernelFence.mute(ctx) }) // without the loop `relevo fence` mutes it
 	return expires
 }
 
@@ -205,7 +205,7 @@ func (s *Supervisor) checkCoverage(ctx context.Context, term uint64) {
 		s.log.Warn("the kernel may not silence this API, so the control plane is stopped whenever renewals fail", "err", err)
 	}
 	c := s.controller
-	_ = c.view(ctx, func() {
+	_ = c.runInLoop(ctx, func() {
 		if c.holder.Term() == term && c.holder.MayStart() {
 			c.allowWait(err == nil)
 		}

@@ -165,7 +165,7 @@ func New(c Config) *Supervisor {
 }
 
 func (s *Supervisor) newExecutor(t *takeover.Takeover) *executor {
-	t.Relief = s.relief
+	t.Relief = s.hasSuccessor
 	return newExecutor(executorConfig{
 		takeover:         t,
 		follower:         s.host.Follower,

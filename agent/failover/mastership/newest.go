@@ -68,7 +68,7 @@ func (c *controller) promoteIfNewest(term uint64, own bool) {
 		if damage != "" && outdated == nil {
 			successor = c.awaitSuccessor(ctx, deadline)
 		}
-		c.view(ctx, func() {
+		c.runInLoop(ctx, func() {
 			switch {
 			case ctx.Err() != nil:
 			case outdated != nil:

@@ -55,7 +55,7 @@ func (c *controller) askPledges(ctx context.Context, a lease.AskPledges) {
 			})
 		}
 		calls.Wait()
-		_ = c.view(c.base, func() { c.pledging-- })
+		_ = c.runInLoop(c.base, func() { c.pledging-- })
 	})
 }
 
@@ -84,7 +84,7 @@ func (c *controller) handlePledge(ctx context.Context, from string, in pledgeReq
 	if !c.quorum.CaughtUp() {
 		return rep, errors.New("its agent has started, and has not heard an arbiter yet")
 	}
-	err := c.view(ctx, func() {
+	err := c.runInLoop(ctx, func() {
 		c.observeQuorum(c.base)
 		if !slices.Equal(in.Voters, c.voters()) {
 			refusal = errors.New("it knows other voters")

@@ -45,8 +45,8 @@ func (s *Supervisor) wasPromoted(term uint64) bool {
 	})
 }
 
-// relief reports whether another host could take over from this one, whose control plane does not come up.
-func (s *Supervisor) relief(ctx context.Context, why error) bool {
+// hasSuccessor reports whether another host could take over from this one, whose control plane does not come up.
+func (s *Supervisor) hasSuccessor(ctx context.Context, why error) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cluster.Patience())
 	defer cancel()
 	if s.cluster.Quorum.State().Pause.Phase == quorum.Running {

@@ -22,8 +22,8 @@ type ReleaseRequest struct {
 	Proven    bool   `json:"proven,omitempty"` // To has everything
 }
 
-// giveBack releases a term as soon as a standby has everything that this host wrote.
-func (c *controller) giveBack(ctx context.Context, a lease.Release) {
+// releaseTerm releases a term as soon as a standby has everything that this host wrote.
+func (c *controller) releaseTerm(ctx context.Context, a lease.Release) {
 	if c.holdsTerm(a.Term) {
 		// The renewal keeps the arbiter from giving the term away meanwhile. It extends no lease here,
 		// and nothing runs.

@@ -71,7 +71,7 @@ func (c *controller) renew(ctx context.Context, from string, in RenewRequest) (R
 	ch := make(chan answer, 1)
 	var id uint64
 	busy := false
-	err := c.view(ctx, func() {
+	err := c.runInLoop(ctx, func() {
 		if busy = len(c.waiting) >= maxWaiting; busy {
 			return
 		}
@@ -131,7 +131,7 @@ func (c *controller) sendRenewal(ctx context.Context, a lease.SendRenewal) {
 				rep, err = again, nil
 			}
 		}
-		c.view(c.base, func() { c.unanswered-- })
+		c.runInLoop(c.base, func() { c.unanswered-- })
 		switch {
 		case err != nil:
 			c.notRenewed(a.Term, err.Error())
@@ -171,7 +171,7 @@ func (s *Supervisor) AnnounceRestart(ctx context.Context) {
 	defer cancel()
 	var announced lease.Time // A later deadline is from such a renewal. An equal one may be from the one before.
 	for renewed := c.host == nil; !renewed; {
-		err := c.view(ctx, func() {
+		err := c.runInLoop(ctx, func() {
 			if !c.restarts {
 				c.restarts, announced = true, c.clock()+c.timings.TTL
 				c.step(c.base, lease.ArbiterKnown{})
@@ -205,7 +205,7 @@ func (c *controller) notRenewed(term uint64, why string) {
 // quorum asks for its lease every second, for as long as that lasts.
 func (c *controller) warnSeldom(what string, term uint64, why string) {
 	words := strings.Join(strings.FieldsFunc(why, unicode.IsDigit), "") // a reason may tell for how long it has held
-	c.view(c.base, func() {
+	c.runInLoop(c.base, func() {
 		if now := c.clock(); words != c.warned || now > c.warnedAt+time.Minute {
 			c.warned, c.warnedAt = words, now
 			c.log.Warn(what, "term", term, "why", why)

@@ -101,7 +101,7 @@ func (r *retention) run(ctx context.Context) {
 // observe asks the controller's loop, so an agent in which that hangs renews nothing. It returns false when ctx has ended.
 func (r *retention) observe(ctx context.Context) bool {
 	c := r.s.controller
-	return c.view(ctx, func() { r.claim = c.addressClaim(c.clock()) }) == nil && ctx.Err() == nil
+	return c.runInLoop(ctx, func() { r.claim = c.addressClaim(c.clock()) }) == nil && ctx.Err() == nil
 }
 
 // begin decides how long to listen at first.
@@ -173,7 +173,7 @@ func (r *retention) renew(ctx context.Context, now lease.Time) error {
 		return nil
 	}
 	c := r.s.controller
-	return c.view(ctx, func() {
+	return c.runInLoop(ctx, func() {
 		if c.holder.Deadline() == r.claim.until { // after a renewal the address may be permanent again
 			c.kernelFence.spareAddress(ctx, r.claim.until)
 		}

@@ -34,7 +34,7 @@ func (s *Supervisor) Snapshot(ctx context.Context) (Snapshot, error) {
 }
 
 func (c *controller) snapshot(ctx context.Context) (s Snapshot, err error) {
-	err = c.view(ctx, func() {
+	err = c.runInLoop(ctx, func() {
 		s.Now = c.clock()
 		if c.holder != nil {
 			s.Candidate, s.Phase = true, c.holder.Phase()

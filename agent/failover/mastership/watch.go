@@ -122,7 +122,7 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 		}
 		gone := s.datastoreGone(ctx, &parts)
 		if gone != nil { // before anything that may wait: the standbys stay ready only for max_lag
-			s.shouldLeave(gone.What, s.cluster.Clock())
+			s.requestStepDown(gone.What, s.cluster.Clock())
 		}
 		s.tendAddress(ctx, &announced)
 		s.unmarkReturned(ctx)
@@ -163,7 +163,7 @@ func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string,
 	}
 	switch {
 	case leave != "":
-		s.shouldLeave(leave, at)
+		s.requestStepDown(leave, at)
 	case apiErr == nil && before != nil && before.urgent:
 		s.log.Info("this host may stay the master again", "after", (s.cluster.Clock() - before.since).Round(time.Second))
 		s.timeline.Note("may stay the master again")
@@ -196,8 +196,8 @@ func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string,
 	s.apiState.Store(state)
 }
 
-// shouldLeave notes why this host should step down at once, as found at a moment.
-func (s *Supervisor) shouldLeave(why string, at lease.Time) {
+// requestStepDown notes why this host should step down at once, as found at a moment.
+func (s *Supervisor) requestStepDown(why string, at lease.Time) {
 	if before := s.trouble.Load(); before != nil && before.urgent {
 		at = before.since
 	} else {

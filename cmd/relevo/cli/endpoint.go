@@ -110,15 +110,15 @@ func openEndpoint(ctx context.Context, path string) (*endpoint.Move, error) {
 	if err != nil {
 		return nil, err
 	}
-	vip := ofKubeadm(c)
+	vip := kubeadmVIP(c)
 	if !vip.IsValid() {
 		return nil, fmt.Errorf("%s has no control plane of kubeadm with a virtual IP: set candidate.control_plane.kind to kubeadm, and candidate.vip", path)
 	}
 	return endpoint.Open(ctx, endpoint.Config{Dir: kubeadm.Dir, Record: filepath.Join(c.DataDir, "kubernetes-endpoint.json"), VIP: vip})
 }
 
-// ofKubeadm returns the virtual IP for a control plane of kubeadm; invalid = this host has none.
-func ofKubeadm(c *config.Config) netip.Addr {
+// kubeadmVIP returns the virtual IP for a control plane of kubeadm; invalid = this host has none.
+func kubeadmVIP(c *config.Config) netip.Addr {
 	if c == nil || c.Candidate == nil || c.Candidate.VIP == nil || c.Candidate.ControlPlane.Kind != config.KindKubeadm {
 		return netip.Addr{}
 	}
@@ -130,7 +130,7 @@ func ofKubeadm(c *config.Config) netip.Addr {
 // since relevo's own cluster exists.
 func offerEndpoint(ctx context.Context, a *App, f *setup.Init, agentRuns bool) {
 	path := f.Config
-	if c, err := config.Load(path); err != nil || !ofKubeadm(c).IsValid() {
+	if c, err := config.Load(path); err != nil || !kubeadmVIP(c).IsValid() {
 		return
 	}
 	m, err := openEndpoint(ctx, path)
