@@ -82,7 +82,7 @@ vet:
 lint: vet ## vet, gofmt, staticcheck, no file over 500 lines
 	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
 	@git ls-files '*.go' | xargs wc -l | awk '$$1 > 500 && $$2 != "total" { print $$2 " has over 500 lines: split it"; bad = 1 } END { exit bad }'
-	go run ./test/style agent/lease agent/status agent/addons/volumes
+	go run ./test/style agent/lease/... agent/status/... agent/addons/volumes/...
 	$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
 
 vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for a copy of Go's database)

@@ -1,5 +1,5 @@
-// Command style refuses two ways to pack Go code: parallel assignments other than swaps, and && inside || without
-// brackets. It checks the folders that it is given and all below them, except tests.
+// Command style refuses ways to pack Go code into few lines; its constants list them. It checks the directories that
+// it is given, except tests. As for the go command, DIR/... includes all directories below.
 package main
 
 import (
@@ -12,20 +12,25 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
 const (
 	parallelAssignment = "parallel assignment: write one on each line"
 	mixedOperators     = "&& inside ||: name the condition, or put it in brackets"
+	crowdedLiteral     = "more than four keyed fields on a line: write one on each line"
+	unrelatedCondition = "the condition ignores what the if statement assigns: assign it on the line before"
 )
+
+const maxFieldsOnLine = 4
 
 func main() {
 	exitCode := 0
-	for _, folder := range os.Args[1:] {
-		findings, err := checkFolder(folder)
+	for _, dir := range os.Args[1:] {
+		findings, err := checkDirectory(dir)
 		if err != nil {
-			findings = append(findings, fmt.Sprintf("checking the style of %s: %v", folder, err))
+			findings = append(findings, fmt.Sprintf("checking the style of %s: %v", dir, err))
 		}
 		for _, finding := range findings {
 			fmt.Fprintln(os.Stderr, finding)
@@ -35,13 +40,17 @@ func main() {
 	os.Exit(exitCode)
 }
 
-// checkFolder returns one line for each finding. A missing folder has none, since an add-on may be removed.
-func checkFolder(folder string) ([]string, error) {
-	if _, err := os.Stat(folder); errors.Is(err, fs.ErrNotExist) {
+// checkDirectory returns one line for each finding. A missing directory has none, since an add-on may be removed.
+func checkDirectory(pattern string) ([]string, error) {
+	dir, recursive := strings.CutSuffix(pattern, "/...")
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	var findings []string
-	err := filepath.WalkDir(folder, func(path string, _ fs.DirEntry, err error) error {
+	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() && path != dir && !recursive {
+			return fs.SkipDir
+		}
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
@@ -60,7 +69,7 @@ func checkFile(path string) ([]string, error) {
 	}
 	var findings []string
 	for node := range ast.Preorder(file) {
-		if objection := objectTo(node); objection != "" {
+		if objection := objectTo(positions, node); objection != "" {
 			findings = append(findings, fmt.Sprintf("%v: %s", positions.Position(node.Pos()), objection))
 		}
 	}
@@ -68,7 +77,7 @@ func checkFile(path string) ([]string, error) {
 }
 
 // objectTo returns what is wrong with a node, or "".
-func objectTo(node ast.Node) string {
+func objectTo(positions *token.FileSet, node ast.Node) string {
 	switch node := node.(type) {
 	case *ast.AssignStmt:
 		if len(node.Rhs) > 1 && !isSwap(node) {
@@ -82,8 +91,51 @@ func objectTo(node ast.Node) string {
 		if node.Op == token.LOR && (isAnd(node.X) || isAnd(node.Y)) {
 			return mixedOperators
 		}
+	case *ast.CompositeLit:
+		if isCrowded(positions, node) {
+			return crowdedLiteral
+		}
+	case *ast.IfStmt:
+		if ignoresAssignment(node) {
+			return unrelatedCondition
+		}
 	}
 	return ""
+}
+
+// isCrowded reports whether a line of the literal has too many named fields.
+func isCrowded(positions *token.FileSet, literal *ast.CompositeLit) bool {
+	fieldsOnLine := map[int]int{}
+	for _, element := range literal.Elts {
+		field, isKeyed := element.(*ast.KeyValueExpr)
+		if !isKeyed {
+			continue
+		}
+		if _, isNamed := field.Key.(*ast.Ident); !isNamed {
+			continue
+		}
+		line := positions.Position(field.Pos()).Line
+		fieldsOnLine[line]++
+		if fieldsOnLine[line] > maxFieldsOnLine {
+			return true
+		}
+	}
+	return false
+}
+
+// ignoresAssignment reports whether s has the form `if x = …; condition`, with a condition that does not use x.
+func ignoresAssignment(s *ast.IfStmt) bool {
+	assignment, isAssignment := s.Init.(*ast.AssignStmt)
+	if !isAssignment || assignment.Tok == token.DEFINE {
+		return false
+	}
+	for node := range ast.Preorder(s.Cond) {
+		used, isExpression := node.(ast.Expr)
+		if isExpression && slices.ContainsFunc(assignment.Lhs, func(target ast.Expr) bool { return isSame(target, used) }) {
+			return false
+		}
+	}
+	return true
 }
 
 func isSwap(s *ast.AssignStmt) bool {
