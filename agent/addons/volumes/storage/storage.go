@@ -6,7 +6,7 @@
 // in Kubernetes, where the next master finds it (package plan).
 //
 // The primary is the host whose data is in use. The copy target receives its copies. Data that was replaced is set
-// aside, and never deleted. docs/dev/architecture.md follows a failover and a move through the code.
+// aside, and never deleted. docs/dev/volume-engine.md follows a failover and a move through the code.
 package storage
 
 import (
