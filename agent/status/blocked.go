@@ -228,7 +228,8 @@ func (k knocks) adviseAccepting(problems problemList) {
 			p.Do = advice + ". If not, `journalctl -u relevo` and `top` there tell whether its agent hangs, or it is overloaded"
 		case api.CodeBoardLost, api.CodeMasterSilent, api.CodeVotersAway, api.CodeNoFailoverVoters, api.CodeNoFailoverSwitchOn,
 			api.CodeNoQuorum, api.CodeNoQuorumAlone, api.CodeWritesUnprotected:
-			p.Do = advice + ". Otherwise " + p.Do // a host may be frozen for good
+			// The kernel of a frozen host accepts connections, too.
+			p.Do = advice + ". If you cannot log in there either, treat it as off: " + p.Do
 		}
 	}
 }

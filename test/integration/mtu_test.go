@@ -25,7 +25,7 @@ func TestLargePacketsLost(t *testing.T) {
 		if p, _ := n1.ProblemWith(api.CodeBoardSilent); p.Case != api.CaseAccepting || !strings.Contains(p.Do, "large packets") || strings.Contains(p.Do, "power") {
 			t.Errorf("the status on the master: %+v", p)
 		}
-		if p, _ := n2.ProblemWith(api.CodeMasterSilent); !strings.HasPrefix(p.Do, "n1 is on") {
+		if p, _ := n2.ProblemWith(api.CodeMasterSilent); !strings.HasPrefix(p.Do, "n1 is on") || !strings.Contains(p.Do, "treat it as off: switch n1 on") {
 			t.Errorf("the status on the standby: %+v", p)
 		}
 		for h, others := range map[*testcluster.Host]string{n1: "n2:", n2: "n1 and v3:"} {
