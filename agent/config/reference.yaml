@@ -20,10 +20,11 @@ interface: ""
 # that has a network (no /32).
 advertise: ""
 
-# How long the master may go on without renewing its lease: 3s to 60s. All other timings of
-# a failover follow from this. With a shorter time a dead master is replaced sooner; with a
-# longer one a slow network or SD card does no harm. Making it longer on the master's host
-# restarts the control plane. With less than 6s, a link that renegotiates can cause a failover.
+# How long the master may go on without renewing its lease: 3s to 60s. With a shorter time a
+# dead master is replaced sooner; with a longer one a slow network or SD card does no harm.
+# The other timings of a failover follow from this, but the waits for a switch, a boot or a
+# restart never fall below those of 6s. Making it longer on the master's host can restart the
+# control plane. With less than 6s, a link that renegotiates can cause a failover.
 lease_ttl: 6s
 
 # A standby whose replica is older than this is not promoted automatically.
