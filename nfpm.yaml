@@ -82,6 +82,9 @@ contents:
   - src: docs/*.md
     dst: /usr/share/doc/relevo/docs
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: docs/reference/*.md
+    dst: /usr/share/doc/relevo/docs/reference
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: docs/dev/benchmarks.md
     dst: /usr/share/doc/relevo/docs/dev/benchmarks.md
     file_info: {mode: 0644, mtime: "${MTIME}"}
