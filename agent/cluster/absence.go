@@ -10,14 +10,14 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
-// AbsenceReason tells why a member is away on purpose.
+// AbsenceReason says why a member is away on purpose.
 type AbsenceReason string
 
 // The reasons, as they travel between members.
 const (
-	AgentRestarts AbsenceReason = "r" // and its host stays on, as in an upgrade
-	AgentStops    AbsenceReason = "s" // alone or with its host
-	HostReboots   AbsenceReason = "b" // or powers off, on an order to relevo
+	AgentRestarts AbsenceReason = "r" // the agent restarts and its host stays on, as in an upgrade
+	AgentStops    AbsenceReason = "s" // the agent stops, alone or with its host
+	HostReboots   AbsenceReason = "b" // the host reboots or powers off, at a request to relevo
 )
 
 // Absence is a planned absence of a member. The zero value is none. It lapses when the member's next agent starts.
@@ -42,39 +42,48 @@ func (a Absence) tag() string {
 	return tag
 }
 
-// GossipedAbsence returns the absence in a member's tags. Older releases have two other tags for it.
-func GossipedAbsence(tags map[string]string) (a Absence) {
+// GossipedAbsence returns the absence that a member's tags announce. Older releases announce it in TagNotify and
+// TagRestarts instead of TagAbsence.
+func GossipedAbsence(tags map[string]string) Absence {
 	if tag := tags[TagAbsence]; tag != "" {
 		deadline, begun := strings.CutSuffix(tag[1:], begunMark)
-		return Absence{AbsenceReason(tag[:1]), time.Unix(int64(TagNumber(deadline)), 0), begun}
+		return Absence{Reason: AbsenceReason(tag[:1]), Until: parseUnixTime(deadline), Begun: begun}
 	}
+	var absence Absence
 	if flags, _, _ := strings.Cut(tags[TagNotify], "."); strings.Contains(flags, NotifyFlagStopping) {
-		a.Reason, a.Begun = AgentRestarts, true // the flag does not tell, and this reason excuses the least
+		absence.Reason = AgentRestarts // the flag gives no reason, and this one excuses the least
+		absence.Begun = true
 	}
 	if deadline := tags[TagRestarts]; deadline != "" {
-		a.Reason, a.Until = HostReboots, time.Unix(int64(TagNumber(deadline)), 0)
+		absence.Reason = HostReboots
+		absence.Until = parseUnixTime(deadline)
 	}
-	return a
+	return absence
 }
 
-// absences holds this host's absence, and those that others have told it directly.
+func parseUnixTime(seconds string) time.Time { return time.Unix(int64(TagNumber(seconds)), 0) }
+
+// absences holds this host's absence, and the absences that other members have reported by a direct call.
 type absences struct {
-	mu   sync.Mutex
-	own  Absence
-	told map[string]toldAbsence // by member
+	mu       sync.Mutex
+	local    Absence
+	reported map[string]reportedAbsence // by member
 }
 
-type toldAbsence struct {
+type reportedAbsence struct {
 	Absence
-	process string // TagProcess of the agent that told it
+	process string // TagProcess of the agent that reported it
 }
 
 // PlanReboot announces that this host is about to go down, and is due back within limit.
 func (d *Directory) PlanReboot(limit time.Duration) {
-	d.changeAbsence(func(a *Absence) { a.Reason, a.Until = HostReboots, d.Now().Add(limit) })
+	d.changeAbsence(func(a *Absence) {
+		a.Reason = HostReboots
+		a.Until = d.Now().Add(limit)
+	})
 }
 
-// CancelReboot withdraws that, unless the agent is stopping.
+// CancelReboot withdraws the announcement of a reboot, unless the agent is already stopping.
 func (d *Directory) CancelReboot() {
 	d.changeAbsence(func(a *Absence) {
 		if !a.Begun {
@@ -85,56 +94,68 @@ func (d *Directory) CancelReboot() {
 
 // BeginAbsence announces that this agent stops. A planned reboot keeps its reason and its deadline.
 func (d *Directory) BeginAbsence(reason AbsenceReason, limit time.Duration) {
-	d.changeAbsence(func(a *Absence) { *a = Absence{cmp.Or(a.Reason, reason), cmp.Or(a.Until, d.Now().Add(limit)), true} })
+	d.changeAbsence(func(a *Absence) {
+		a.Reason = cmp.Or(a.Reason, reason)
+		a.Until = cmp.Or(a.Until, d.Now().Add(limit))
+		a.Begun = true
+	})
 }
 
+// changeAbsence applies change to this host's absence, and gossips the result.
 func (d *Directory) changeAbsence(change func(*Absence)) {
 	d.absences.mu.Lock()
 	defer d.absences.mu.Unlock()
-	own := &d.absences.own
-	change(own)
-	forOlder := ""
-	if own.Reason == HostReboots {
-		forOlder = strconv.FormatInt(own.Until.Unix(), 10)
+	absence := &d.absences.local
+	change(absence)
+	rebootDeadline := "" // for older releases
+	if absence.Reason == HostReboots {
+		rebootDeadline = strconv.FormatInt(absence.Until.Unix(), 10)
 	}
-	d.SetTag(TagAbsence, own.tag())
-	d.SetTag(TagRestarts, forOlder)
+	d.SetTag(TagAbsence, absence.tag())
+	d.SetTag(TagRestarts, rebootDeadline)
 }
 
-// OwnAbsence returns what this host has announced.
+// OwnAbsence returns the absence that this host has announced.
 func (d *Directory) OwnAbsence() Absence {
 	d.absences.mu.Lock()
 	defer d.absences.mu.Unlock()
-	return d.absences.own
+	return d.absences.local
 }
 
-// NoteAbsence records the call with which a process of a member has said that it ends. Its tag may come too late.
+// NoteAbsence records that a member's agent, identified by its TagProcess, has called to say that it stops and is
+// due back within limit. The agent calls because its gossip tag may arrive too late.
 func (d *Directory) NoteAbsence(node, process string, reason AbsenceReason, limit time.Duration) {
 	d.absences.mu.Lock()
 	defer d.absences.mu.Unlock()
-	if d.absences.told == nil {
-		d.absences.told = map[string]toldAbsence{}
+	if d.absences.reported == nil {
+		d.absences.reported = map[string]reportedAbsence{}
 	}
-	d.absences.told[node] = toldAbsence{Absence{reason, d.Now().Add(limit), true}, process}
+	absence := Absence{Reason: reason, Until: d.Now().Add(limit), Begun: true}
+	d.absences.reported[node] = reportedAbsence{absence, process}
 }
 
-// AbsenceOf returns what a member has announced, even if it is overdue.
+// AbsenceOf returns the absence that a member has announced by gossip or by a call, even if the member is overdue.
 func (d *Directory) AbsenceOf(m gossip.Member) Absence {
 	d.absences.mu.Lock()
-	told, ok := d.absences.told[m.Node]
+	reported, ok := d.absences.reported[m.Node]
 	d.absences.mu.Unlock()
-	a := GossipedAbsence(m.Tags)
-	switch {
-	case !ok || told.process != m.Tags[TagProcess]:
-	case a.Reason == HostReboots: // the call of an older release has no reason
-		a.Begun = true
-	case m.Tags[TagProcess] != "" || d.Now().Before(told.Until): // without that tag only time ends it
-		a = told.Absence
+	gossiped := GossipedAbsence(m.Tags)
+	process := m.Tags[TagProcess]
+	if !ok || reported.process != process { // the member's current agent has not called
+		return gossiped
 	}
-	return a
+	if gossiped.Reason == HostReboots { // the call of an older release has no reason
+		gossiped.Begun = true
+		return gossiped
+	}
+	// Without TagProcess a new agent cannot be recognised, so only the deadline ends a reported absence.
+	if process != "" || d.Now().Before(reported.Until) {
+		return reported.Absence
+	}
+	return gossiped
 }
 
-// Excused returns the absence of a member that is not overdue, or else none.
+// Excused returns a member's planned absence. It returns the zero value if there is none, or the member is overdue.
 func (d *Directory) Excused(m gossip.Member) Absence {
 	if a := d.AbsenceOf(m); d.Now().Before(a.Until) {
 		return a

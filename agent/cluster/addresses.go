@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"net"
 	"net/netip"
 	"slices"
@@ -12,15 +13,14 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
-// maxListed limits the members in a list that this host asks or hands out: whoever has the gossip key
+// maxListedMembers limits the members in a list that this host asks or hands out: whoever has the gossip key
 // can invent any number of them.
-const maxListed = 16
+const maxListedMembers = 16
 
-// maxContextAddrs leaves room for this host and the virtual IP in the file of an access, which holds
-// 64 addresses.
-const maxContextAddrs = 60
+// maxCredentialAddrs leaves room for this host and the virtual IP in a credential file, which holds 64 addresses.
+const maxCredentialAddrs = 60
 
-// VIP returns the cluster's virtual IP as this host's configuration has it; the zero value = none.
+// VIP returns the cluster's virtual IP from this host's configuration, or the zero value if there is none.
 func (d *Directory) VIP() netip.Addr {
 	if c := d.Config.Candidate; c != nil && c.VIP != nil {
 		return c.VIP.Address.Addr()
@@ -31,102 +31,114 @@ func (d *Directory) VIP() netip.Addr {
 // Resolve returns the address of a member's peer port. Gossip brings a new DHCP address at once.
 func (d *Directory) Resolve(node string) (string, error) {
 	if node == d.Config.Node {
-		return net.JoinHostPort(d.Addr.Load().String(), strconv.Itoa(d.Config.Peer.Port)), nil
+		return d.withPeerPort(d.Addr.Load().String()), nil
 	}
-	m, ok := d.Member(node)
+	member, ok := d.Member(node)
 	if !ok {
-		// Gossip has not heard of it since this agent started: try where it was before.
-		if addr, ok := d.Pool.Lookup(node); ok {
-			return net.JoinHostPort(addr, strconv.Itoa(d.Config.Peer.Port)), nil
-		}
-		for _, e := range d.Announcements.Found() {
-			if d.IsOurAgent(e) && e.Name == node {
-				return net.JoinHostPort(e.Addr.String(), strconv.Itoa(e.Port)), nil
-			}
-		}
-		if ip, ok := d.Port.Callers()[node]; ok {
-			return net.JoinHostPort(ip, strconv.Itoa(d.Config.Peer.Port)), nil
-		}
-		return "", fmt.Errorf("%s is not in the pool", node)
+		return d.resolveWithoutGossip(node)
 	}
-	port := m.Tags[TagPeerPort]
-	if port == "" {
-		port = strconv.Itoa(d.Config.Peer.Port)
+	if port := member.Tags[TagPeerPort]; port != "" {
+		return net.JoinHostPort(member.Addr, port), nil
 	}
-	return net.JoinHostPort(m.Addr, port), nil
+	return d.withPeerPort(member.Addr), nil
 }
 
-// PeerAddrs lists the peer ports for the file of an access: this host's first, the virtual IP's last.
-func (d *Directory) PeerAddrs() []string {
-	var out []string
-	add := func(s string) {
-		if !slices.Contains(out, s) {
-			out = append(out, s)
+// resolveWithoutGossip finds the peer port of a member that gossip has not seen since this agent started. It tries
+// the member's last known address, then mDNS, then the address from which the member has called.
+func (d *Directory) resolveWithoutGossip(node string) (string, error) {
+	if ip, ok := d.Pool.Lookup(node); ok {
+		return d.withPeerPort(ip), nil
+	}
+	for _, entry := range d.Announcements.Found() {
+		if d.IsOurAgent(entry) && entry.Name == node {
+			return net.JoinHostPort(entry.Addr.String(), strconv.Itoa(entry.Port)), nil
 		}
 	}
-	if here, err := d.Resolve(d.Config.Node); err == nil {
-		add(here)
+	if ip, ok := d.Port.Callers()[node]; ok {
+		return d.withPeerPort(ip), nil
+	}
+	return "", fmt.Errorf("%s is not in the pool", node)
+}
+
+// withPeerPort joins ip and the number of the peer port in this host's configuration.
+func (d *Directory) withPeerPort(ip string) string {
+	return net.JoinHostPort(ip, strconv.Itoa(d.Config.Peer.Port))
+}
+
+// PeerAddrs lists the peer ports to write into a credential file: this host's first, the virtual IP's last.
+func (d *Directory) PeerAddrs() []string {
+	var addrs []string
+	add := func(addr string) {
+		if !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	if addr, err := d.Resolve(d.Config.Node); err == nil {
+		add(addr)
 	}
 	for _, m := range d.Pool.Members() {
-		// A guest does not know what an access may do, and cannot answer its owner.
-		if addr, err := d.Resolve(m.Node); err == nil && len(out) < maxContextAddrs && !d.Port.Guest(m.Node) {
+		addr, err := d.Resolve(m.Node)
+		// A guest does not know what a credential permits, and cannot answer its owner.
+		if err == nil && len(addrs) < maxCredentialAddrs && !d.Port.Guest(m.Node) {
 			add(addr)
 		}
 	}
-	if v := d.VIP(); v.IsValid() {
-		add(net.JoinHostPort(v.String(), strconv.Itoa(d.Config.Peer.Port)))
+	if vip := d.VIP(); vip.IsValid() {
+		add(d.withPeerPort(vip.String()))
 	}
-	return out
+	return addrs
 }
 
 // VoterAddrs lists the peer ports of other members that are alive and gossip that they vote.
-func (d *Directory) VoterAddrs() (out []string) {
+func (d *Directory) VoterAddrs() (addrs []string) {
 	for _, node := range d.gossipedVoters() {
-		if at, err := d.Resolve(node); err == nil {
-			out = append(out, at)
+		if addr, err := d.Resolve(node); err == nil {
+			addrs = append(addrs, addr)
 		}
 	}
-	return out[:min(len(out), maxListed)]
+	return addrs[:min(len(addrs), maxListedMembers)]
 }
 
 // GossipAddrs lists the gossip ports of the members that are alive, this host's first.
 func (d *Directory) GossipAddrs() []string {
-	out := []string{net.JoinHostPort(d.Addr.Load().String(), strconv.Itoa(d.Config.Gossip.Port))}
+	addrs := []string{net.JoinHostPort(d.Addr.Load().String(), strconv.Itoa(d.Config.Gossip.Port))}
 	for _, m := range d.Pool.Members() {
 		if m.Status == gossip.Alive && m.Node != d.Config.Node {
-			out = append(out, net.JoinHostPort(m.Addr, strconv.Itoa(m.Port)))
+			addrs = append(addrs, net.JoinHostPort(m.Addr, strconv.Itoa(m.Port)))
 		}
 	}
-	return out[:min(len(out), maxListed)]
+	return addrs[:min(len(addrs), maxListedMembers)]
 }
 
 // JoinAddrs lists the gossip ports at which to look for members: those in the configuration, and
 // those that mDNS shows as members of this cluster.
 func (d *Directory) JoinAddrs(context.Context) []string {
-	out := append([]string(nil), d.Live.Load().Join...)
-	for _, e := range d.Announcements.Found() {
-		if !d.IsOurAgent(e) || e.Name == d.Config.Node || e.Local {
+	addrs := append([]string(nil), d.Live.Load().Join...)
+	for _, entry := range d.Announcements.Found() {
+		if !d.IsOurAgent(entry) || entry.Name == d.Config.Node || entry.Local {
 			continue
 		}
-		if p, err := strconv.Atoi(e.Value(TextGossip)); err == nil && p > 0 && p < 65536 {
-			out = append(out, net.JoinHostPort(e.Addr.String(), strconv.Itoa(p)))
+		port, err := strconv.Atoi(entry.Value(TextGossip))
+		if err == nil && port > 0 && port <= math.MaxUint16 {
+			addrs = append(addrs, net.JoinHostPort(entry.Addr.String(), strconv.Itoa(port)))
 		}
 	}
-	return out
+	return addrs
 }
 
 // NoteMemberAddrs remembers the addresses of the enrolled members for IsMemberAddr. Others in the pool
 // do not count: whoever has the gossip key can invent members, and would take the connections that
 // the peer port reserves for the real ones.
 func (d *Directory) NoteMemberAddrs() {
-	now, known := map[string]bool{}, d.Roster().Trust()
+	addrs := map[string]bool{}
+	roster := d.Roster().Trust()
 	for _, m := range d.Pool.Members() {
-		if _, ok := known.Member(m.Node); ok {
-			now[m.Addr] = true
+		if _, enrolled := roster.Member(m.Node); enrolled {
+			addrs[m.Addr] = true
 		}
 	}
-	if was := d.memberAddrs.Load(); was == nil || !maps.Equal(*was, now) {
-		d.memberAddrs.Store(&now)
+	if previous := d.memberAddrs.Load(); previous == nil || !maps.Equal(*previous, addrs) {
+		d.memberAddrs.Store(&addrs)
 	}
 }
 

@@ -34,12 +34,12 @@ const (
 	TextVIP     = "vip"     // the cluster's virtual IP
 )
 
-// IsOurAgent reports whether an entry is that of an agent of this cluster.
+// IsOurAgent reports whether an mDNS entry announces an agent of this cluster.
 func (d *Directory) IsOurAgent(e avahi.Entry) bool {
 	return e.Type == AgentType && e.Value(TextCluster) == d.Identity.ClusterID()
 }
 
-// IsLiveAgent reports whether an entry is that of a member which gossip hears at the same address.
+// IsLiveAgent reports whether an mDNS entry announces a member that gossip shows as alive at the same address.
 func (d *Directory) IsLiveAgent(e avahi.Entry) bool {
 	if !d.IsOurAgent(e) {
 		return false

@@ -20,7 +20,7 @@ type ArbiterClient struct {
 	Node   string // this host
 	Quorum leaderAPI
 	Peers  Peers
-	// Seek asks the members for the arbiter, on a host that raft does not tell it. It returns "" if
+	// Seek asks the members for the arbiter, on a host that does not learn it from raft. It returns "" if
 	// nobody knows.
 	Seek func(ctx context.Context) string
 }
@@ -37,111 +37,120 @@ type Peers interface {
 }
 
 // CallArbiter calls the arbiter. If this host is the arbiter, it calls local instead.
-func CallArbiter[In, Out any](ctx context.Context, c *ArbiterClient, path string, in In, local func(ctx context.Context, from string, in In) (Out, error)) (Out, error) {
+func CallArbiter[In, Out any](
+	ctx context.Context, c *ArbiterClient, path string, in In,
+	local func(ctx context.Context, from string, in In) (Out, error),
+) (Out, error) {
 	var out Out
-	to := c.Quorum.Leader()
-	if to == "" {
-		to = c.Seek(ctx)
+	arbiter := c.Quorum.Leader()
+	if arbiter == "" {
+		arbiter = c.Seek(ctx)
 	}
-	switch to {
+	switch arbiter {
 	case "":
 		return out, ErrNoArbiter
 	case c.Node:
 		return local(ctx, c.Node, in)
 	default:
-		err := c.Peers.PostJSON(ctx, to, path, in, &out)
+		err := c.Peers.PostJSON(ctx, arbiter, path, in, &out)
 		return out, err
 	}
 }
 
 const (
-	// ArbiterPoll is the time between two looks for an arbiter.
+	// ArbiterPoll is the time between two checks for an arbiter.
 	ArbiterPoll = 50 * time.Millisecond
-	// ArbiterTimeout limits the wait for one: an election takes less.
+	// ArbiterTimeout limits the wait for an arbiter: an election takes less.
 	ArbiterTimeout = 2 * time.Second
 )
 
-// Await waits until an arbiter is known, so that an order does not fail only because the arbiter
+// Await waits until an arbiter is known, so that a request does not fail only because the arbiter
 // changes at that moment.
 func (c *ArbiterClient) Await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, ArbiterTimeout)
 	defer cancel()
-	t := time.NewTicker(ArbiterPoll)
-	defer t.Stop()
-	known := func() bool {
-		switch c.Quorum.Leader() {
-		case "":
-			return c.Seek(ctx) != ""
-		case c.Node: // elected a moment ago, it may not have applied the log yet
-			return c.Quorum.IsLeader()
-		}
-		return true
-	}
-	for !known() {
+	ticker := time.NewTicker(ArbiterPoll)
+	defer ticker.Stop()
+	for !c.hasArbiter(ctx) {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%w: `relevo members` shows which voters are missing: switch them on, or repair the network. Only if they are lost for good: `sudo relevo recover` on a candidate that is left", ErrNoArbiter)
-		case <-t.C:
+			return fmt.Errorf("%w: `relevo members` shows which voters are missing: switch them on, or repair the network. "+
+				"Only if they are lost for good: `sudo relevo recover` on a candidate that is left", ErrNoArbiter)
+		case <-ticker.C:
 		}
 	}
 	return nil
 }
 
-// FindArbiter asks the voters which host is the arbiter. Only hosts need it that receive nothing from
-// raft; on others it returns "". It believes the majority, since a member may falsely gossip that it
-// votes.
+// hasArbiter reports whether raft or the other members name an arbiter that can be called.
+func (c *ArbiterClient) hasArbiter(ctx context.Context) bool {
+	switch c.Quorum.Leader() {
+	case "":
+		return c.Seek(ctx) != ""
+	case c.Node: // if it was elected a moment ago, it may not have applied the log yet
+		return c.Quorum.IsLeader()
+	}
+	return true
+}
+
+// FindArbiter asks the voters which host is the arbiter. Only a host that receives nothing from raft needs to ask;
+// on other hosts it returns "". It believes the majority, since a member may falsely gossip that it votes.
 func (d *Directory) FindArbiter(ctx context.Context) (best string) {
 	// A holder whose raft has never caught up could not serve, and would only keep the lease from a standby.
-	seeks := d.StateDiskFailed() || d.RaftLeftBehind() && d.Quorum.CaughtUp()
-	if d.Informed() && !seeks {
+	mustAsk := d.StateDiskFailed() || (d.RaftLeftBehind() && d.Quorum.CaughtUp())
+	if d.Informed() && !mustAsk {
 		return ""
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	nodes := d.Voters(false)
-	answers := make(chan string, len(nodes)) // room for all: the loop below may end early
-	for _, node := range nodes {
-		go func() {
-			var s MemberState
-			if d.AskVoter(ctx, node, PathMemberState, Empty{}, &s) != nil {
-				s.Arbiter = ""
-			}
-			answers <- s.Arbiter
-		}()
+	voters := d.Voters(false)
+	answers := make(chan string, len(voters)) // room for all: the loop below may end early
+	for _, voter := range voters {
+		go func() { answers <- d.askForArbiter(ctx, voter) }()
 	}
-	named := map[string]int{}
-	for range nodes {
+	mentions := map[string]int{}
+	for range voters {
 		arbiter := <-answers
 		if arbiter == "" || arbiter == d.Config.Node {
 			continue
 		}
-		if named[arbiter]++; named[arbiter] > named[best] {
+		mentions[arbiter]++
+		if mentions[arbiter] > mentions[best] {
 			best = arbiter
 		}
-		if 2*named[best] > len(nodes) {
+		if 2*mentions[best] > len(voters) {
 			break
 		}
 	}
 	return best
 }
 
-// Voters lists other members to ask what was agreed on: the arbiter first, then those that gossip that
-// they vote. If alone is set, it adds every member that was ever met, that mDNS shows or that has called,
-// for a host that hears nobody.
-func (d *Directory) Voters(alone bool) []string {
-	var out []string
+// askForArbiter returns the arbiter that a voter names, or "" if the voter knows none or does not answer.
+func (d *Directory) askForArbiter(ctx context.Context, voter string) string {
+	var state MemberState
+	if d.AskVoter(ctx, voter, PathMemberState, Empty{}, &state) != nil {
+		return ""
+	}
+	return state.Arbiter
+}
+
+// Voters lists the other members that can be asked for the agreed state: the arbiter first, then the members that
+// gossip that they vote. A host whose gossip reaches nobody sets isolated. The list then also has the members that
+// this host has ever met, that mDNS shows, or that have called it.
+func (d *Directory) Voters(isolated bool) []string {
+	var nodes []string
 	add := func(node string) {
-		if node != "" && node != d.Config.Node && !slices.Contains(out, node) {
-			out = append(out, node)
+		if node != "" && node != d.Config.Node && !slices.Contains(nodes, node) {
+			nodes = append(nodes, node)
 		}
 	}
 	add(d.Quorum.Leader())
 	for _, node := range d.gossipedVoters() {
 		add(node)
 	}
-	if alone {
+	if isolated {
 		known := d.Pool.Known()
-		if len(known) > maxListed { // the voters are among them, so each attempt tries others
+		if len(known) > maxListedMembers { // the voters are among them, so each attempt tries others
 			rand.Shuffle(len(known), func(i, j int) { known[i], known[j] = known[j], known[i] })
 		}
 		for _, node := range known {
@@ -154,14 +163,18 @@ func (d *Directory) Voters(alone bool) []string {
 			add(node)
 		}
 	}
-	return out[:min(len(out), maxListed)]
+	return nodes[:min(len(nodes), maxListedMembers)]
 }
 
 // gossipedVoters lists the other live members that may vote. Callers keep only the first few, and in a large cluster
 // most are in reserve and know nothing, so those with a vote come first. Members that are not enrolled come last:
 // whoever has the gossip key can invent them.
 func (d *Directory) gossipedVoters() []string {
-	var ranked [4][]string
+	const (
+		penaltyNoVote      = 1
+		penaltyNotEnrolled = 2
+	)
+	var ranked [penaltyNoVote + penaltyNotEnrolled + 1][]string
 	roster := d.Roster().Trust()
 	for _, m := range d.Pool.Members() {
 		if m.Status != gossip.Alive || m.Node == d.Config.Node || m.Tags[TagVoter] == "" {
@@ -169,10 +182,10 @@ func (d *Directory) gossipedVoters() []string {
 		}
 		rank := 0
 		if m.Tags[TagHasVote] == "" {
-			rank++
+			rank += penaltyNoVote
 		}
 		if _, enrolled := roster.Member(m.Node); !enrolled {
-			rank += 2
+			rank += penaltyNotEnrolled
 		}
 		ranked[rank] = append(ranked[rank], m.Node)
 	}

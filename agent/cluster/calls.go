@@ -18,7 +18,7 @@ import (
 // Empty is a message without content.
 type Empty = rpc.None
 
-// Calls that one component answers and others make.
+// Paths of calls that several components make. The comment on each names the component that answers it.
 const (
 	PathSummary     = "/v1/summary"     // status
 	PathCheck       = "/v1/check"       // readiness
@@ -49,21 +49,21 @@ func (d *Directory) AskVoter(ctx context.Context, node, path string, in, out any
 	return err
 }
 
-// Reach opens a TCP connection and closes it at once. It returns why that does not work.
+// Reach tests whether addr accepts a TCP connection within limit, and closes the connection at once.
 func (d *Directory) Reach(ctx context.Context, addr string, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	c, err := d.Dial(ctx, "tcp", addr)
+	conn, err := d.Dial(ctx, "tcp", addr)
 	if err != nil {
 		return err
 	}
-	c.Close()
+	conn.Close()
 	return nil
 }
 
-// Stream begins a stream on a member, which may be this host. The caller closes its answer.
-func (d *Directory) Stream(ctx context.Context, node, path string, q url.Values, body io.Reader) (io.ReadCloser, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, path+"?"+q.Encode(), body)
+// Stream starts a streaming call to a member, which may be this host. The caller closes the returned body.
+func (d *Directory) Stream(ctx context.Context, node, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, path+"?"+query.Encode(), body)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +78,8 @@ func (d *Directory) Stream(ctx context.Context, node, path string, q url.Values,
 	return api.Streamed(resp)
 }
 
-// Enrolled refuses a caller that has only a certificate of the CA, and not the key that the roster has for it.
+// Enrolled returns an error unless the key of the caller's certificate is the one that the roster lists for from.
+// A certificate that the CA has signed is not enough.
 func (d *Directory) Enrolled(ctx context.Context, from string) error {
 	check := func() error {
 		if cert := peer.CertOf(ctx); cert == nil || !d.Roster().Has(from, peer.KeySum(cert)) {
@@ -89,7 +90,7 @@ func (d *Directory) Enrolled(ctx context.Context, from string) error {
 	if check() == nil {
 		return nil
 	}
-	// The caller may just have joined. Gossip takes seconds to tell of the new roster.
+	// The caller may just have joined. Gossip takes seconds to spread the new roster.
 	wait.Wake(d.UnknownCaller)
 	return wait.Retry(ctx, time.Second, check)
 }

@@ -37,14 +37,14 @@ type Directory struct {
 	Started time.Time
 	// Dial opens connections to other hosts.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	// Simulated is set in the demo and in tests: the board and its Kubernetes are not this machine's.
+	// Simulated is set in the demo and in tests: the hardware and Kubernetes are simulated, not this machine's.
 	Simulated bool
 
-	Identity *peer.Identity             // this host's certificate, and the CAs that it believes
-	Machine  uint64                     // tells this machine from any other, also from a copy of its card
+	Identity *peer.Identity             // this host's certificate, and the CAs that it trusts
+	Machine  uint64                     // identifies this machine, and differs even on a clone of its SD card
 	Founder  bool                       // the cluster was founded on this host
-	Forgets  bool                       // what this host's agent writes is gone after a boot: it stays out of raft
-	InMemory *api.Finding               // what this host cannot be because of that; nil = all that is configured
+	Forgets  bool                       // the agent's files are lost at each boot, so this host stays out of raft
+	InMemory *api.Finding               // the configured roles that this host gives up because of Forgets; nil = none
 	Addr     atomic.Pointer[netip.Addr] // at which the other members reach this host now
 
 	Pool          *gossip.Pool   // gossip
@@ -55,12 +55,12 @@ type Directory struct {
 	API           *server.Server // for people and programs
 
 	Term atomic.Uint64 // the newest term that this host has heard of; mastership writes it
-	Seen statusTimes   // membership writes it
+	Seen statusTimes   // since when each member has its gossip status; membership writes it
 	// TermAtStart is the newest term that an earlier process knew. It does not change.
 	TermAtStart lease.Fact
 
 	// DroppedByRaft is true on a host that lost its vote while it was off: its own log still lists it
-	// as a server, and raft does not tell it otherwise. Membership finds that out by asking others.
+	// as a server, and raft sends it no correction. Membership finds that out by asking others.
 	DroppedByRaft atomic.Bool
 
 	// Awaited names the members whose answer this host, the only voter, needs before it becomes the master
@@ -84,7 +84,7 @@ type Directory struct {
 	diskFailure atomic.Pointer[DiskFailure]
 	roster      atomic.Pointer[Roster] // in force; nil = none yet
 	memberAddrs atomic.Pointer[map[string]bool]
-	warned      atomic.Pointer[string] // the newest text of WarnOnce
+	lastWarning atomic.Pointer[string] // the newest text of WarnOnce
 
 	changeMu sync.Mutex
 	change   chan struct{} // closed at the next change of the agreed state; nil = nobody waits
@@ -93,8 +93,16 @@ type Directory struct {
 // New makes a Directory that knows its configuration only. The agent sets the exported fields while
 // it opens the connections.
 func New(cfg *config.Config, version string, clock leasefile.Clock, log *slog.Logger) *Directory {
-	d := &Directory{Config: cfg, Version: version, Clock: clock, Log: log, Started: time.Now(), Arbiter: &ArbiterClient{}, Dial: (&net.Dialer{}).DialContext}
-	d.UnknownCaller = make(chan struct{}, 1)
+	d := &Directory{
+		Config:        cfg,
+		Version:       version,
+		Clock:         clock,
+		Log:           log,
+		Started:       time.Now(),
+		Arbiter:       &ArbiterClient{},
+		Dial:          (&net.Dialer{}).DialContext,
+		UnknownCaller: make(chan struct{}, 1),
+	}
 	d.Live.Store(cfg)
 	return d
 }
@@ -105,9 +113,9 @@ func (d *Directory) KubernetesNode() string {
 }
 
 // WarnOnce logs a failure, and stays silent as long as the same one repeats.
-func (d *Directory) WarnOnce(what string, err error) {
-	text := what + err.Error()
-	if was := d.warned.Swap(&text); was == nil || *was != text {
-		d.Log.Warn(what, "err", err)
+func (d *Directory) WarnOnce(message string, err error) {
+	text := message + err.Error()
+	if previous := d.lastWarning.Swap(&text); previous == nil || *previous != text {
+		d.Log.Warn(message, "err", err)
 	}
 }

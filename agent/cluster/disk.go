@@ -30,7 +30,7 @@ func (d *Directory) StateDiskFailed() bool {
 	return failure != nil && failure.State
 }
 
-// SetDiskFailure notes and gossips what DiskFailure returns.
+// SetDiskFailure records the failure of this host's disk, or nil for none. It informs raft and, by gossip, the members.
 func (d *Directory) SetDiskFailure(failure *DiskFailure) {
 	d.diskFailure.Store(failure)
 	d.Quorum.SetDiskFailed(d.StateDiskFailed())
@@ -44,7 +44,8 @@ func (d *Directory) SetDiskFailure(failure *DiskFailure) {
 // DiskFailed reports whether a member has gossiped that the disk with its data_dir has failed.
 func DiskFailed(m gossip.Member) bool { return m.Tags[TagDiskFailed] != "" }
 
-// AskDiskFailure asks a member itself for the failure of its disk. Whoever has the gossip key can forge its tag.
+// AskDiskFailure asks a member directly whether its disk has failed. The member's gossip tag is no proof: whoever has
+// the gossip key can forge it.
 func (d *Directory) AskDiskFailure(ctx context.Context, node string) (*DiskFailure, error) {
 	if node == d.Config.Node {
 		return d.DiskFailure(), nil
@@ -58,19 +59,21 @@ func (d *Directory) AskDiskFailure(ctx context.Context, node string) (*DiskFailu
 	return summary.DiskFailure, nil
 }
 
-// VotersDiskless reports whether the live voters lack a majority without those whose disk has failed. known names
-// one such member that gossip may not show yet, or is empty.
-func (d *Directory) VotersDiskless(known string) bool {
+// VotersDiskless reports whether a live voter's disk has failed, and the live voters with a working disk are no
+// majority. knownFailed names a member whose disk has failed although gossip may not show it yet, or is empty.
+func (d *Directory) VotersDiskless(knownFailed string) bool {
 	voters := d.VoterNames()
-	var sound, failed int
+	var working, failed int
 	for _, node := range voters {
-		switch m, _ := d.Member(node); {
-		case m.Status != gossip.Alive:
-		case DiskFailed(m), node == known:
+		member, _ := d.Member(node)
+		if member.Status != gossip.Alive {
+			continue
+		}
+		if DiskFailed(member) || node == knownFailed {
 			failed++
-		default:
-			sound++
+		} else {
+			working++
 		}
 	}
-	return failed > 0 && 2*sound <= len(voters)
+	return failed > 0 && 2*working <= len(voters)
 }

@@ -8,31 +8,31 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// liveConfig holds the settings in force.
-type liveConfig struct{ now atomic.Pointer[settings] }
+// liveConfig holds the current configuration, which a reload replaces.
+type liveConfig struct{ current atomic.Pointer[settings] }
 
 type settings struct {
 	config   *config.Config
-	replaced chan struct{} // closed when others are in force
+	replaced chan struct{} // closed when a reload replaces config
 }
 
-// Load returns the settings in force.
-func (l *liveConfig) Load() *config.Config { return l.now.Load().config }
+// Load returns the current configuration.
+func (l *liveConfig) Load() *config.Config { return l.current.Load().config }
 
-// Store puts other settings in force.
+// Store replaces the configuration, and wakes everything that waits for a change of it.
 func (l *liveConfig) Store(cfg *config.Config) {
-	if was := l.now.Swap(&settings{cfg, make(chan struct{})}); was != nil {
-		close(was.replaced)
+	if previous := l.current.Swap(&settings{cfg, make(chan struct{})}); previous != nil {
+		close(previous.replaced)
 	}
 }
 
-// Replaced returns a channel that is closed when other settings are in force.
-func (l *liveConfig) Replaced() <-chan struct{} { return l.now.Load().replaced }
+// Replaced returns a channel that is closed when the current configuration is replaced.
+func (l *liveConfig) Replaced() <-chan struct{} { return l.current.Load().replaced }
 
-// Await returns as soon as the settings are as wanted, so that the loop of a feature need not wake while that is
-// switched off. It returns false if ctx has ended.
+// Await blocks until the configuration satisfies wanted, so that the loop of a feature need not wake while the feature
+// is switched off. It returns false if ctx has ended.
 func (l *liveConfig) Await(ctx context.Context, wanted func(*config.Config) bool) bool {
-	for s := l.now.Load(); !wanted(s.config); s = l.now.Load() {
+	for s := l.current.Load(); !wanted(s.config); s = l.current.Load() {
 		if !wait.On(ctx, s.replaced) {
 			return false
 		}

@@ -8,48 +8,57 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
-// KnownMembers returns all members by name, without those that were removed, which gossip remembers for
-// a day. After a start gossip never hears of a member that is off: as soon as this host has found the
-// others, such a member counts as failed.
-func (d *Directory) KnownMembers() (out []gossip.Member) {
-	r, searched := d.Roster(), d.Pool.Ready()
-	heard := map[string]bool{d.Config.Node: true}
+// KnownMembers returns all members, sorted by name. It leaves out removed members, which gossip remembers for a day.
+// After a start, gossip never learns of a member that is off. So once this host has found the others, an enrolled
+// member that gossip lacks is listed as failed.
+func (d *Directory) KnownMembers() (members []gossip.Member) {
+	roster := d.Roster()
+	poolReady := d.Pool.Ready()
+	inPool := map[string]bool{d.Config.Node: true}
 	for _, m := range d.Pool.Members() {
-		heard[m.Node] = true
-		if !r.WasRemoved(m.Node) {
-			out = append(out, m)
+		inPool[m.Node] = true
+		if !roster.WasRemoved(m.Node) {
+			members = append(members, m)
 		}
 	}
-	for _, e := range r.Members {
-		if !searched || heard[e.Node] {
-			continue
+	for _, enrolled := range roster.Members {
+		if poolReady && !inPool[enrolled.Node] {
+			members = append(members, d.asFailedMember(enrolled))
 		}
-		m := gossip.Member{Node: e.Node, Status: gossip.Failed}
-		if addr, ok := d.Pool.Lookup(e.Node); ok {
-			m.Addr, m.Port = addr, d.Config.Gossip.Port
-		}
-		if e.Guest {
-			m.Tags = map[string]string{TagRole: string(api.RoleGuest)}
-		}
-		out = append(out, m)
 	}
-	slices.SortFunc(out, func(x, y gossip.Member) int { return strings.Compare(x.Node, y.Node) })
-	return out
+	slices.SortFunc(members, func(a, b gossip.Member) int { return strings.Compare(a.Node, b.Node) })
+	return members
+}
+
+// asFailedMember describes an enrolled member that gossip has not seen: as failed, at its last known address.
+func (d *Directory) asFailedMember(enrolled quorum.Enrolled) gossip.Member {
+	member := gossip.Member{Node: enrolled.Node, Status: gossip.Failed}
+	if addr, ok := d.Pool.Lookup(enrolled.Node); ok {
+		member.Addr = addr
+		member.Port = d.Config.Gossip.Port
+	}
+	if enrolled.Guest {
+		member.Tags = map[string]string{TagRole: string(api.RoleGuest)}
+	}
+	return member
 }
 
 // Member finds a member in the gossip pool.
 func (d *Directory) Member(node string) (gossip.Member, bool) { return d.Pool.Member(node) }
 
-// RoleOf returns what a member is for a plan: a guest, the master of v, a standby, or else a member, with a vote or without.
+// RoleOf returns a member's role in the view v: guest, master, standby or plain member. A voter counts as a plain member.
 func (d *Directory) RoleOf(m gossip.Member, v View) api.Role {
+	isCandidate := m.Tags[TagCandidate] != ""
+	mayBeCandidate := isCandidate || m.Tags[TagVersion] == "" // its tags are unknown
 	switch {
 	case d.Port.Guest(m.Node):
 		return api.RoleGuest
-	case m.Node == v.Holder && !v.Released && (m.Tags[TagCandidate] != "" || m.Tags[TagVersion] == ""): // without tags it may be a candidate
+	case v.isMaster(m.Node) && mayBeCandidate:
 		return api.RoleMaster
-	case m.Tags[TagCandidate] != "":
+	case isCandidate:
 		return api.RoleStandby
 	}
 	return api.RoleMember
@@ -58,7 +67,7 @@ func (d *Directory) RoleOf(m gossip.Member, v View) api.Role {
 // Standbys lists the candidates that are alive, without the master of v.
 func (d *Directory) Standbys(v View) (nodes []string) {
 	for _, m := range d.Pool.Members() {
-		if m.Status == gossip.Alive && m.Tags[TagCandidate] != "" && (m.Node != v.Holder || v.Released) {
+		if m.Status == gossip.Alive && m.Tags[TagCandidate] != "" && !v.isMaster(m.Node) {
 			nodes = append(nodes, m.Node)
 		}
 	}
@@ -67,19 +76,19 @@ func (d *Directory) Standbys(v View) (nodes []string) {
 }
 
 // Announced lists the members of this cluster that mDNS shows, without this host.
-func (d *Directory) Announced() (out []string) {
+func (d *Directory) Announced() (nodes []string) {
 	for _, e := range d.Announcements.Found() {
 		if d.IsOurAgent(e) && !e.Local {
-			out = append(out, e.Name)
+			nodes = append(nodes, e.Name)
 		}
 	}
-	return out
+	return nodes
 }
 
 // statusTimes remembers since when each member has the status that it has.
 type statusTimes struct {
-	mu sync.Mutex
-	at map[string]statusTime
+	mu     sync.Mutex
+	byNode map[string]statusTime
 }
 
 type statusTime struct {
@@ -87,25 +96,25 @@ type statusTime struct {
 	since  time.Time
 }
 
-// Update notes the members as they are now, and returns those whose status changed.
-func (s *statusTimes) Update(ms []gossip.Member) (changed []gossip.Member) {
+// Update records the members' current statuses, and returns the members whose status has changed.
+func (s *statusTimes) Update(members []gossip.Member) (changed []gossip.Member) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.at == nil {
-		s.at = map[string]statusTime{}
+	if s.byNode == nil {
+		s.byNode = map[string]statusTime{}
 	}
-	for _, m := range ms {
-		if s.at[m.Node].status != m.Status {
-			s.at[m.Node] = statusTime{m.Status, time.Now()}
+	for _, m := range members {
+		if s.byNode[m.Node].status != m.Status {
+			s.byNode[m.Node] = statusTime{m.Status, time.Now()}
 			changed = append(changed, m)
 		}
 	}
 	return changed
 }
 
-// Since returns when a member got its status; the zero time = it was never seen.
+// Since returns when a member got its current status, or the zero time if it was never seen.
 func (s *statusTimes) Since(node string) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.at[node].since
+	return s.byNode[node].since
 }

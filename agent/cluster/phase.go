@@ -12,17 +12,17 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// phase holds where this host stands with its lease. Mastership writes it.
+// phase holds the state of this host's lease, and the channels that watch it. Mastership writes it.
 type phase struct {
-	now      atomic.Int64
-	served   atomic.Uint64
-	watchers watchers
+	current    atomic.Int64
+	servedTerm atomic.Uint64
+	watchers   watchers
 
 	duty         atomic.Pointer[lease.Duty]
 	dutyWatchers watchers
 }
 
-// watchers get a wake-up each. They are added before the agent runs.
+// watchers is a list of channels to signal after a change. It has no lock: all are added before the agent runs.
 type watchers []chan struct{}
 
 func (ws *watchers) add() <-chan struct{} {
@@ -38,15 +38,16 @@ func (ws watchers) wake() {
 }
 
 // Phase returns the phase of this host's lease. A host that is no candidate is always a standby.
-func (d *Directory) Phase() lease.Phase { return lease.Phase(d.phase.now.Load()) }
+func (d *Directory) Phase() lease.Phase { return lease.Phase(d.phase.current.Load()) }
 
-// ServedTerm returns the term whose datastore this host gives to standbys; 0 = none.
-func (d *Directory) ServedTerm() uint64 { return d.phase.served.Load() }
+// ServedTerm returns the term whose datastore this host serves to standbys, or 0 if it serves none.
+func (d *Directory) ServedTerm() uint64 { return d.phase.servedTerm.Load() }
 
-// SetPhase notes what Phase and ServedTerm return.
-func (d *Directory) SetPhase(p lease.Phase, served uint64) {
-	d.phase.served.Store(served)
-	if lease.Phase(d.phase.now.Swap(int64(p))) == p {
+// SetPhase records the phase of this host's lease, and the term whose datastore it serves to standbys. If the phase
+// has changed, it updates the gossip tags and wakes the watchers.
+func (d *Directory) SetPhase(p lease.Phase, servedTerm uint64) {
+	d.phase.servedTerm.Store(servedTerm)
+	if lease.Phase(d.phase.current.Swap(int64(p))) == p {
 		return
 	}
 	d.GossipTags()
@@ -56,22 +57,23 @@ func (d *Directory) SetPhase(p lease.Phase, served uint64) {
 // WatchPhase returns a channel that delivers after each change of the phase. Call it before the agent runs.
 func (d *Directory) WatchPhase() <-chan struct{} { return d.phase.watchers.add() }
 
-// Duty returns where this host stands with its lease, in full; nil = that is not known yet.
+// Duty returns the full state of this host's lease, or nil if that is not known yet.
 func (d *Directory) Duty() *lease.Duty { return d.phase.duty.Load() }
 
-// SetDuty notes what Duty returns.
+// SetDuty records the full state of this host's lease, and wakes the watchers if it has changed.
 func (d *Directory) SetDuty(duty lease.Duty) {
-	if was := d.Duty(); was != nil && *was == duty {
+	if previous := d.Duty(); previous != nil && *previous == duty {
 		return
 	}
 	d.phase.duty.Store(&duty)
 	d.phase.dutyWatchers.wake()
 }
 
-// WatchDuty works like WatchPhase. On the master it delivers with each renewal.
+// WatchDuty returns a channel that delivers after each change of [Directory.Duty]: on the master, after each renewal.
+// Call it before the agent runs.
 func (d *Directory) WatchDuty() <-chan struct{} { return d.phase.dutyWatchers.add() }
 
-// Role returns what this host is in the cluster.
+// Role returns this host's role in the cluster. A host that is being promoted already counts as the master.
 func (d *Directory) Role() api.Role {
 	candidate := d.Config.Candidate != nil
 	switch {
@@ -88,14 +90,14 @@ func (d *Directory) Role() api.Role {
 }
 
 // Endpoint returns the address and port at which the API is reached from outside while this host is the
-// master, for gossip; "" = nowhere, since the API speaks plain http on loopback.
+// master, for gossip. It returns "" if this host is no candidate, or its API speaks plain http on loopback.
 func (d *Directory) Endpoint() string {
-	c := d.Config.Candidate
+	candidate := d.Config.Candidate
 	switch {
-	case c == nil || !strings.HasPrefix(c.ControlPlane.API.URL, "https:"):
+	case candidate == nil || !strings.HasPrefix(candidate.ControlPlane.API.URL, "https:"):
 		return ""
-	case c.VIP != nil:
-		return net.JoinHostPort(c.VIP.Address.Addr().String(), strconv.Itoa(c.VIP.Port))
+	case candidate.VIP != nil:
+		return net.JoinHostPort(candidate.VIP.Address.Addr().String(), strconv.Itoa(candidate.VIP.Port))
 	}
-	return net.JoinHostPort(d.Addr.Load().String(), strconv.Itoa(config.PortOf(c.ControlPlane.API.URL)))
+	return net.JoinHostPort(d.Addr.Load().String(), strconv.Itoa(config.PortOf(candidate.ControlPlane.API.URL)))
 }

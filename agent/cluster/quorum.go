@@ -13,7 +13,7 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// QuorumDir is the folder below the data directory with raft's log and vote. The vote is bound to the
+// QuorumDir is the directory below the data directory with raft's log and vote. The vote is bound to the
 // name of the host.
 const QuorumDir = "raft"
 
@@ -28,13 +28,19 @@ func (d *Directory) OpenQuorum() (err error) {
 
 // QuorumConfig returns this host's configuration of raft.
 func (d *Directory) QuorumConfig() quorum.Config {
+	stream := RaftStream{d.Port.RaftLayer()}
+	cfg := quorum.Config{Node: d.Config.Node, Cluster: d.Identity.ClusterID(), TTL: d.Config.LeaseTTL, Log: d.Log}
 	if d.Forgets && !offSilence {
-		return quorum.Config{Node: d.Config.Node, Cluster: d.Identity.ClusterID(), Stream: silentStream{RaftStream{d.Port.RaftLayer()}}, TTL: d.Config.LeaseTTL, Log: d.Log}
+		cfg.Stream = silentStream{stream}
+		return cfg
 	}
-	return quorum.Config{
-		Node: d.Config.Node, Cluster: d.Identity.ClusterID(), Dir: filepath.Join(d.Config.DataDir, QuorumDir), Bootstrap: d.Founder && !d.Roster().hasOthers(d.Config.Node), Unproven: true, Voter: d.Config.Voter,
-		Now: d.Now, Stream: RaftStream{d.Port.RaftLayer()}, TTL: d.Config.LeaseTTL, Log: d.Log,
-	}
+	cfg.Stream = stream
+	cfg.Dir = filepath.Join(d.Config.DataDir, QuorumDir)
+	cfg.Bootstrap = d.Founder && !d.Roster().hasOthers(d.Config.Node)
+	cfg.Unproven = true
+	cfg.Voter = d.Config.Voter
+	cfg.Now = d.Now
+	return cfg
 }
 
 // WantsVote reports whether this host wants a vote: its configuration allows it, and no former vote of it has
@@ -43,7 +49,7 @@ func (d *Directory) WantsVote() bool {
 	return d.Config.Voter && (d.Quorum == nil || !d.Quorum.Suspended())
 }
 
-// RaftStream fits the peer port's layer to raft's interface.
+// RaftStream adapts the peer port's layer to raft's interface.
 type RaftStream struct{ *peer.RaftLayer }
 
 // Dial connects to a server, whose address for raft is its name.
@@ -51,9 +57,9 @@ func (s RaftStream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn
 	return s.RaftLayer.Dial(string(to), timeout)
 }
 
-// silentStream keeps raft apart from all other servers. A host that forgets its votes has it until it is no
-// server any more: a vote that it gave again could make a second arbiter. With no server in its own list,
-// its raft does not stand for election either.
+// silentStream cuts raft off from all other servers. A host that loses its votes at each boot uses it until it has
+// been removed from raft's servers: if it voted twice, there could be a second arbiter. With no server in its own
+// list, its raft does not stand for election either.
 type silentStream struct{ RaftStream }
 
 // Accept refuses every caller. It returns when the stream is closed.

@@ -13,7 +13,7 @@ type unreachable struct {
 	until map[string]lease.Time // when the finding is too old
 }
 
-// SetUnreachable notes until when a host, which may be this one, counts as unreachable; 0 = it does not.
+// SetUnreachable records until when a host, which may be this one, counts as unreachable. 0 marks it as reachable.
 func (d *Directory) SetUnreachable(node string, until lease.Time) {
 	if node == d.Config.Node {
 		d.Quorum.SetUnreachable(until != 0)
@@ -43,11 +43,11 @@ func (d *Directory) Unreachable() (nodes []string) {
 	return nodes
 }
 
-// IsUnreachable reports whether a host is one of these.
+// IsUnreachable reports whether a host has found that the others cannot connect to it.
 func (d *Directory) IsUnreachable(node string) bool { return slices.Contains(d.Unreachable(), node) }
 
-// RaftLeftBehind reports whether the other voters may go on without this host's raft, which cannot store what it hears,
-// or cannot be called.
+// RaftLeftBehind reports whether this host's raft may be out of date while the other voters go on, because it cannot
+// store what it receives or cannot be called.
 func (d *Directory) RaftLeftBehind() bool {
-	return d.StateDiskFailed() || d.Quorum.Unfit() && d.Quorum.Leader() == ""
+	return d.StateDiskFailed() || (d.Quorum.Unfit() && d.Quorum.Leader() == "")
 }

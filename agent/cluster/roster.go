@@ -33,14 +33,26 @@ type SignedRoster struct {
 // MaxSignatures limits the signatures that are verified.
 const MaxSignatures = 4
 
-// RosterOf takes the roster out of the replicated state, which has the tokens, too.
+// RosterOf takes the roster out of the replicated state, and leaves the tokens behind.
 func RosterOf(t quorum.Trust) Roster {
-	return Roster{Version: t.Version, Members: t.Members, Removed: t.Removed, Gossip: t.Gossip, CA: t.CA}
+	return Roster{
+		Version: t.Version,
+		Members: t.Members,
+		Removed: t.Removed,
+		Gossip:  t.Gossip,
+		CA:      t.CA,
+	}
 }
 
-// Trust returns the roster as a part of the replicated state, whose methods it shares.
+// Trust converts the roster to a [quorum.Trust] without tokens, so that the methods of that type can be used on it.
 func (r Roster) Trust() quorum.Trust {
-	return quorum.Trust{Version: r.Version, Members: r.Members, Removed: r.Removed, Gossip: r.Gossip, CA: r.CA}
+	return quorum.Trust{
+		Version: r.Version,
+		Members: r.Members,
+		Removed: r.Removed,
+		Gossip:  r.Gossip,
+		CA:      r.CA,
+	}
 }
 
 // Roster returns the roster in force; it is empty until there is one.
@@ -57,7 +69,7 @@ func (d *Directory) SetRoster(r Roster) {
 	d.GossipTags()
 }
 
-// Rules makes of the roster what the peer port verifies certificates with.
+// Rules converts the roster to the rules by which the peer port verifies certificates.
 func (r Roster) Rules() (peer.Rules, error) {
 	rules := peer.Rules{Keys: map[string][]byte{}, Removed: map[string]bool{}, RemovedKeys: map[string][]byte{}, Guests: map[string]bool{}}
 	for _, m := range r.Members {
@@ -66,10 +78,10 @@ func (r Roster) Rules() (peer.Rules, error) {
 			rules.Guests[m.Node] = true
 		}
 	}
-	for _, x := range r.Removed {
-		rules.Removed[x.Node] = true
-		if len(x.Key) > 0 {
-			rules.RemovedKeys[x.Node] = x.Key
+	for _, removed := range r.Removed {
+		rules.Removed[removed.Node] = true
+		if len(removed.Key) > 0 {
+			rules.RemovedKeys[removed.Node] = removed.Key
 		}
 	}
 	return rules, r.addCAs(&rules)
@@ -88,17 +100,17 @@ func (r Roster) hasOthers(node string) bool {
 
 // WasRemoved reports whether node was removed and has not joined again.
 func (r Roster) WasRemoved(node string) bool {
-	_, back := r.Trust().Member(node)
-	return !back && slices.ContainsFunc(r.Removed, func(x quorum.Removed) bool { return x.Node == node })
+	_, enrolled := r.Trust().Member(node)
+	return !enrolled && slices.ContainsFunc(r.Removed, func(removed quorum.Removed) bool { return removed.Node == node })
 }
 
-// MemberState tells how far a member has followed the changes of roster and CA.
+// MemberState reports how far a member has followed the changes of roster and CA.
 type MemberState struct {
 	Version uint64   `json:"version"`           // of its roster
 	CAKeys  []string `json:"ca_keys,omitempty"` // fingerprints of the CAs whose keys it keeps
 	CAs     []string `json:"cas,omitempty"`     // fingerprints of the CAs that it trusts
 	CA      string   `json:"ca,omitempty"`      // fingerprint of the CA that signed its certificate
-	Arbiter string   `json:"arbiter,omitempty"` // as it knows it
+	Arbiter string   `json:"arbiter,omitempty"` // the arbiter that it knows of
 	Guests  bool     `json:"guests,omitempty"`  // its relevo knows what a guest is
 }
 
@@ -123,15 +135,16 @@ func ParseCAs(a quorum.Authorities) (cas []*x509.Certificate, cross *x509.Certif
 	return cas, cross, nil
 }
 
-// addCAs puts the trusted CAs into rules. While the CA is changed, the former one counts for the members
-// alone that have no certificate by the new one yet.
+// addCAs puts the trusted CAs into rules. While the CA is changed, the former CA is valid only for the members
+// that have no certificate from the new one yet.
 func (r Roster) addCAs(rules *peer.Rules) error {
 	cas, cross, err := ParseCAs(r.CA)
-	if err != nil || r.CA.Stage == 0 {
-		rules.CAs = cas
+	rules.CAs = cas
+	if err != nil || r.CA.Stage == 0 { // at stage 0 the CA is not being changed
 		return err
 	}
-	rules.CAs, rules.Cross, rules.Waiting = cas, cross, map[string]bool{}
+	rules.Cross = cross
+	rules.Waiting = map[string]bool{}
 	rules.Former = cas[r.CA.Stage-1] // the first at stage 1, the second at stage 2
 	for _, n := range r.Trust().Waiting() {
 		rules.Waiting[n] = true

@@ -9,7 +9,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
-// View is what the voters agreed on, as a member's summary tells it. A host that neither votes nor is
+// View is what the voters agreed on, as a member's summary reports it. A host that neither votes nor is
 // a candidate receives nothing from raft: it takes the view of those that do.
 type View struct {
 	Term     uint64       `json:"term"`
@@ -30,23 +30,32 @@ func (v View) Includes(node string) bool {
 // OwnView returns the agreed state as this host knows it. It fails where raft's configuration cannot
 // be read.
 func (d *Directory) OwnView() (View, error) {
-	st := d.Quorum.State()
-	v := View{Term: st.Term, Holder: st.Holder, Released: st.Released, Pause: st.Pause, Arbiter: d.Quorum.Leader()}
-	if f := d.TermAtStart; f.Term > v.Term && v.Arbiter == "" { // raft replays its log only with a quorum
-		v.Term, v.Holder, v.Released = f.Term, f.Holder, f.Released
+	state := d.Quorum.State()
+	view := View{
+		Term:     state.Term,
+		Holder:   state.Holder,
+		Released: state.Released,
+		Pause:    state.Pause,
+		Arbiter:  d.Quorum.Leader(),
 	}
-	for _, h := range st.History {
-		if h.Term == v.Term {
-			v.Since = h.At.UTC()
+	// Raft replays its log only with a quorum. Until then the previous agent's term may be the newer one.
+	if saved := d.TermAtStart; saved.Term > view.Term && view.Arbiter == "" {
+		view.Term = saved.Term
+		view.Holder = saved.Holder
+		view.Released = saved.Released
+	}
+	for _, change := range state.History {
+		if change.Term == view.Term {
+			view.Since = change.At.UTC()
 		}
 	}
 	var err error
-	v.Servers, err = d.Servers()
-	return v, err
+	view.Servers, err = d.Servers()
+	return view, err
 }
 
 // Servers lists the hosts in raft's configuration. It is empty on a host that raft has dropped, whose
-// own copy is out of date.
+// own list is out of date.
 func (d *Directory) Servers() ([]quorum.Server, error) {
 	if d.DroppedByRaft.Load() && d.Quorum.Leader() == "" {
 		return nil, nil
@@ -56,13 +65,13 @@ func (d *Directory) Servers() ([]quorum.Server, error) {
 
 // IsVoter reports whether node has a vote.
 func (d *Directory) IsVoter(node string) bool {
-	s, found := d.server(node)
+	s, found := d.findServer(node)
 	return found && s.Voter
 }
 
 // VoterNames lists the hosts that have a vote, sorted.
 func (d *Directory) VoterNames() (names []string) {
-	servers, _ := d.Servers() // Then there are none.
+	servers, _ := d.Servers() // after an error the list is empty
 	for _, s := range servers {
 		if s.Voter {
 			names = append(names, s.Node)
@@ -73,11 +82,12 @@ func (d *Directory) VoterNames() (names []string) {
 
 // IsServer reports whether node is in raft's configuration: it votes, or is a candidate.
 func (d *Directory) IsServer(node string) bool {
-	_, found := d.server(node)
+	_, found := d.findServer(node)
 	return found
 }
 
-func (d *Directory) server(node string) (quorum.Server, bool) {
+// findServer finds node in raft's configuration.
+func (d *Directory) findServer(node string) (quorum.Server, bool) {
 	servers, err := d.Servers()
 	i := slices.IndexFunc(servers, func(s quorum.Server) bool { return s.Node == node })
 	if err != nil || i < 0 {
@@ -129,7 +139,8 @@ func (d *Directory) OtherMaster(ctx context.Context) (node string, err error) {
 	}
 }
 
-// Follow asks the master for its datastore. It waits while no other host is the master.
+// Follow sends the master a GET request for uri, by which a standby replicates the datastore. It waits while no other
+// host is the master.
 func (d *Directory) Follow(ctx context.Context, uri string) (*http.Response, error) {
 	master, err := d.OtherMaster(ctx)
 	if err != nil {
@@ -141,3 +152,6 @@ func (d *Directory) Follow(ctx context.Context, uri string) (*http.Response, err
 	}
 	return d.Port.Do(master, req)
 }
+
+// isMaster reports whether node holds the term and has not released it.
+func (v View) isMaster(node string) bool { return node == v.Holder && !v.Released }

@@ -17,7 +17,7 @@ const (
 	TagCandidate = "c"
 	TagVoter     = "w" // it may vote
 	TagHasVote   = "o" // it is one of the few that do; an older release has none
-	TagRenews    = "n" // its vote is taken away, and it will want another one
+	TagRenews    = "n" // its vote is being taken away, and it will then want a new one
 	TagForgets   = "f" // its state lies in memory: it must not be a server of raft
 	TagRole      = "r"
 	TagTerm      = "t"
@@ -49,18 +49,18 @@ const (
 
 // tags holds the tags that components have set.
 type tags struct {
-	mu  sync.Mutex // also held while they are gossiped, or the older ones could come last
-	set map[string]string
+	mu     sync.Mutex // also held while they are gossiped, or the older ones could come last
+	values map[string]string
 }
 
-// SetTag gossips a tag that only its component knows; "" takes it away. It does not wait.
+// SetTag sets one of this host's gossip tags on behalf of a component; "" removes the tag. It does not wait for gossip.
 func (d *Directory) SetTag(key, value string) {
 	d.tags.mu.Lock()
-	same := d.tags.set[key] == value
-	if d.tags.set == nil {
-		d.tags.set = map[string]string{}
+	same := d.tags.values[key] == value
+	if d.tags.values == nil {
+		d.tags.values = map[string]string{}
 	}
-	d.tags.set[key] = value
+	d.tags.values[key] = value
 	d.tags.mu.Unlock()
 	if !same {
 		d.GossipTags()
@@ -69,12 +69,12 @@ func (d *Directory) SetTag(key, value string) {
 
 // GossipTags gossips the present state of this host, if it has changed. It does not wait.
 func (d *Directory) GossipTags() {
-	if d.Pool == nil { // it begins with Tags
+	if d.Pool == nil { // the pool is not open yet, and will start with the result of Tags
 		return
 	}
 	d.tags.mu.Lock()
 	defer d.tags.mu.Unlock()
-	if err := d.Pool.SetTags(d.ownTags()); err != nil {
+	if err := d.Pool.SetTags(d.buildTags()); err != nil {
 		d.WarnOnce("tags not gossiped", err)
 	}
 }
@@ -83,45 +83,52 @@ func (d *Directory) GossipTags() {
 func (d *Directory) Tags() map[string]string {
 	d.tags.mu.Lock()
 	defer d.tags.mu.Unlock()
-	return d.ownTags()
+	return d.buildTags()
 }
 
-func (d *Directory) ownTags() map[string]string {
-	t := map[string]string{TagVersion: d.Version, TagPeerPort: strconv.Itoa(d.Config.Peer.Port), TagRole: string(d.Role()), TagMachine: d.MachineTag(),
-		TagHealth: d.tags.set[TagHealth], TagCatalog: d.tags.set[TagCatalog]}
-	for key, value := range d.tags.set {
+// buildTags combines the tags that components have set with the tags for this host's state. The caller holds d.tags.mu.
+func (d *Directory) buildTags() map[string]string {
+	tags := map[string]string{
+		TagVersion:  d.Version,
+		TagPeerPort: strconv.Itoa(d.Config.Peer.Port),
+		TagRole:     string(d.Role()),
+		TagMachine:  d.MachineTag(),
+		TagHealth:   d.tags.values[TagHealth],
+		TagCatalog:  d.tags.values[TagCatalog],
+	}
+	for key, value := range d.tags.values {
 		if value != "" {
-			t[key] = value
+			tags[key] = value
 		}
 	}
 	if d.Role() != api.RoleStandby {
-		delete(t, TagCopy)
+		delete(tags, TagCopy)
 	}
 	if d.Config.Candidate != nil {
-		t[TagCandidate] = "1"
+		tags[TagCandidate] = "1"
 	}
 	if d.WantsVote() {
-		t[TagVoter] = "1"
+		tags[TagVoter] = "1"
 	}
 	if d.Quorum != nil && d.IsVoter(d.Config.Node) {
-		t[TagHasVote] = "1"
+		tags[TagHasVote] = "1"
 	}
 	if d.Quorum != nil && d.Quorum.Suspended() {
-		t[TagRenews] = "1"
+		tags[TagRenews] = "1"
 	}
 	if d.Forgets {
-		t[TagForgets] = "1"
+		tags[TagForgets] = "1"
 	}
-	if e := d.Endpoint(); e != "" && d.Phase() == lease.Master {
-		t[TagAPI] = e
+	if endpoint := d.Endpoint(); endpoint != "" && d.Phase() == lease.Master {
+		tags[TagAPI] = endpoint
 	}
-	if n := d.Term.Load(); n > 0 {
-		t[TagTerm] = strconv.FormatUint(n, 10)
+	if term := d.Term.Load(); term > 0 {
+		tags[TagTerm] = strconv.FormatUint(term, 10)
 	}
-	if n := d.Roster().Version; n > 0 {
-		t[TagTrust] = strconv.FormatUint(n, 10)
+	if version := d.Roster().Version; version > 0 {
+		tags[TagTrust] = strconv.FormatUint(version, 10)
 	}
-	return t
+	return tags
 }
 
 // MachineTag returns the gossip tag that identifies this machine, whatever its name is.
@@ -130,31 +137,31 @@ func (d *Directory) MachineTag() string { return strconv.FormatUint(d.Machine, 1
 // guestTags lists what a guest may say of itself.
 var guestTags = []string{TagVersion, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust, TagNotify, TagAbsence}
 
-// TrimTags drops the tags of a guest that claim more than a guest is.
+// TrimTags reduces a guest's tags to guestTags and the role of a guest. It returns the tags of other members unchanged.
 func (d *Directory) TrimTags(node string, tags map[string]string) map[string]string {
 	if !d.Port.Guest(node) {
 		return tags
 	}
-	out := map[string]string{TagRole: string(api.RoleGuest)}
-	for _, t := range guestTags {
-		if v, ok := tags[t]; ok {
-			out[t] = v
+	trimmed := map[string]string{TagRole: string(api.RoleGuest)}
+	for _, key := range guestTags {
+		if v, ok := tags[key]; ok {
+			trimmed[key] = v
 		}
 	}
-	return out
+	return trimmed
 }
 
 // Conditions returns the conditions that a member gossiped last. A digest that cannot be read counts
 // as none.
 func Conditions(m gossip.Member) []health.Type {
-	g, err := health.ParseDigest(m.Tags[TagHealth])
+	digest, err := health.ParseDigest(m.Tags[TagHealth])
 	if err != nil {
 		return nil
 	}
-	return g.Types
+	return digest.Types
 }
 
-// TagNumber reads the number in a tag; 0 = there is none.
+// TagNumber parses the decimal number in a tag's value. It returns 0 if there is none.
 func TagNumber(s string) uint64 {
 	n, _ := strconv.ParseUint(s, 10, 64)
 	return n

@@ -10,44 +10,56 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// Now returns the time of day as most members have it. Whatever ends at a time of day, or is stored with one for
-// all to read, goes by it.
+// Now returns the cluster's time: the time of day on which most members agree. Use it for deadlines and timestamps
+// that other members read.
 func (d *Directory) Now() time.Time { return d.Identity.Clock.Now() }
 
-// ClockAhead returns how far the clock of a member is ahead of that; 0 = it agrees, or is not known.
+// ClockAhead returns how far a member's clock is ahead of the cluster's time, or 0 if it agrees or is not known.
 func (d *Directory) ClockAhead(node string) time.Duration {
 	if node == d.Config.Node {
-		node = ""
+		node = "" // the clock's name for this host
 	}
 	return d.Identity.Clock.Ahead(node)
 }
 
-// InClusterTime returns v, which has times by the clock of a member, with the times of the cluster.
-func InClusterTime[T any](d *Directory, node string, v T) T {
+// InClusterTime returns value with all its timestamps converted from node's clock to the cluster's time.
+func InClusterTime[T any](d *Directory, node string, value T) T {
 	ahead := d.ClockAhead(node)
 	if ahead == 0 {
-		return v
+		return value
 	}
-	var own T // others may be reading the lists of v
-	if text, err := json.Marshal(v); err != nil || json.Unmarshal(text, &own) != nil {
-		return v
+	var clone T // a deep copy, since other goroutines may be reading the slices in value
+	encoded, err := json.Marshal(value)
+	if err != nil || json.Unmarshal(encoded, &clone) != nil {
+		return value
 	}
-	sanitize.Shift(&own, -ahead)
-	return own
+	sanitize.Shift(&clone, -ahead)
+	return clone
 }
 
-// clockInterval is how often the servers of raft read each other's clocks, unless other calls tell them.
+// clockInterval is how often the servers of raft read each other's clocks, unless other calls bring the time.
 const clockInterval = time.Minute
 
-// ReadClocks calls those servers of raft whose time this host has not heard lately.
+// ReadClocks calls each live server of raft from which this host has no recent clock sample.
 func (d *Directory) ReadClocks(ctx context.Context) {
-	servers, _ := d.Servers() // without them this host decides nothing
+	servers, _ := d.Servers() // a host that knows no servers decides nothing, and needs no samples
 	var wg sync.WaitGroup
 	for _, s := range servers {
-		m, _ := d.Member(s.Node)
-		if ago, ok := d.Identity.Clock.Heard(s.Node); s.Node != d.Config.Node && m.Status == gossip.Alive && (!ok || ago > clockInterval) {
+		if d.isLivePeer(s.Node) && d.clockSampleIsStale(s.Node) {
 			wg.Go(func() { _ = d.Ask(ctx, s.Node, PathMemberState, Empty{}, nil) }) // any answer has the time
 		}
 	}
 	wg.Wait()
+}
+
+// isLivePeer reports whether node is another member, and gossip shows it as alive.
+func (d *Directory) isLivePeer(node string) bool {
+	member, _ := d.Member(node)
+	return node != d.Config.Node && member.Status == gossip.Alive
+}
+
+// clockSampleIsStale reports whether node's clock has not been read within clockInterval.
+func (d *Directory) clockSampleIsStale(node string) bool {
+	age, ok := d.Identity.Clock.Heard(node)
+	return !ok || age > clockInterval
 }

@@ -9,32 +9,34 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // SummaryLimit limits the wait for the members' summaries.
 const SummaryLimit = 1500 * time.Millisecond
 
-// Known is the part of a member's summary that tells what the voters agreed on.
+// Known is the part of a member's summary that reports what the voters agreed on.
 type Known struct {
 	Arbiter string `json:"arbiter"`        // as the member knows it
-	View    *View  `json:"view,omitempty"` // null if raft does not tell the member
+	View    *View  `json:"view,omitempty"` // null if raft does not replicate to the member
 }
 
-// Agreed returns what the voters agreed on. It asks the other members only if raft does not tell
-// this host, or is left behind.
+// Agreed returns what the voters agreed on. It asks the other members only if raft does not replicate to
+// this host, or this host's raft may be out of date.
 func (d *Directory) Agreed(ctx context.Context) (View, error) {
-	own, err := d.OwnView()
-	informed := own.Includes(d.Config.Node)
-	if err != nil || informed && !d.RaftLeftBehind() {
-		return own, err
+	local, err := d.OwnView()
+	if err != nil {
+		return local, err
 	}
-	others := d.OthersView(ctx)
-	if informed && others.Arbiter == "" {
-		return own, nil
+	inRaft := local.Includes(d.Config.Node)
+	if inRaft && !d.RaftLeftBehind() {
+		return local, nil
 	}
-	return others, nil
+	remote := d.OthersView(ctx)
+	if inRaft && remote.Arbiter == "" {
+		return local, nil
+	}
+	return remote, nil
 }
 
 // Master returns the holder of the term, or an error if there is none.
@@ -46,21 +48,21 @@ func (d *Directory) Master(ctx context.Context) (string, error) {
 	return v.Holder, err
 }
 
-// OthersView returns what the other members know of the agreement.
+// OthersView asks all other live members for the agreed state, and returns the [BestView] of their answers.
 func (d *Directory) OthersView(ctx context.Context) View {
 	ctx, cancel := context.WithTimeout(ctx, SummaryLimit)
 	defer cancel()
 	var mu sync.Mutex
 	answers := map[string]Known{}
 	d.EachOther(func(node string) {
-		var k Known
-		if d.Port.PostJSON(ctx, node, PathSummary, Empty{}, &k) != nil || d.Port.Guest(node) {
+		var answer Known
+		if d.Port.PostJSON(ctx, node, PathSummary, Empty{}, &answer) != nil || d.Port.Guest(node) {
 			return
 		}
-		sanitize.All(&k, sanitize.MaxItems)
+		sanitize.All(&answer, sanitize.MaxItems)
 		mu.Lock()
 		defer mu.Unlock()
-		answers[node] = k
+		answers[node] = answer
 	})
 	return BestView(answers)
 }
@@ -78,22 +80,25 @@ func (d *Directory) EachOther(ask func(node string)) {
 
 // BestView returns the view of the member that most answers list as one of raft's servers. So a
 // member that only lists itself does not win. Among equals the newest term counts, and then a view
-// that has an arbiter. A view without its own member does not count: raft does not tell such a host.
+// that has an arbiter. A view without its own member does not count: raft does not replicate to that member.
 func BestView(answers map[string]Known) (best View) {
-	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(answers)), func(n string) bool { return answers[n].View == nil || !answers[n].View.Includes(n) })
-	listed := map[string]int{} // how many views have a node
+	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(answers)), func(node string) bool {
+		view := answers[node].View
+		return view == nil || !view.Includes(node)
+	})
+	mostListings := 0
 	for _, node := range nodes {
-		servers := answers[node].View.Servers
-		for i, server := range servers {
-			if slices.IndexFunc(servers, func(o quorum.Server) bool { return o.Node == server.Node }) == i { // a node counts once in each view
-				listed[server.Node]++
+		view := *answers[node].View
+		listings := 0
+		for _, other := range nodes {
+			if answers[other].View.Includes(node) {
+				listings++
 			}
 		}
-	}
-	most := 0
-	for _, node := range nodes {
-		if v, n := answers[node].View, listed[node]; n > most || n == most && (v.Term > best.Term || v.Term == best.Term && best.Arbiter == "") {
-			most, best = n, *v
+		winsTie := view.Term > best.Term || (view.Term == best.Term && best.Arbiter == "")
+		if listings > mostListings || (listings == mostListings && winsTie) {
+			mostListings = listings
+			best = view
 			best.Arbiter = answers[node].Arbiter
 		}
 	}
