@@ -19,37 +19,40 @@ const graceTime = time.Second
 
 // hungStep is a step that was abandoned and may still run.
 type hungStep struct {
-	what  string
-	since time.Time
-	ended chan struct{}
+	description string
+	since       time.Time
+	ended       chan struct{}
 }
 
-// runBounded runs f and waits for it for limit at most.
-func (t *Takeover) runBounded(ctx context.Context, limit time.Duration, what string, f func(context.Context) error) error {
+// runBounded runs f in a goroutine with a timeout of limit. If f has not returned graceTime after its context ended,
+// runBounded abandons it, records it as hung under description, and returns an error.
+func (t *Takeover) runBounded(ctx context.Context, limit time.Duration, description string, f func(context.Context) error) error {
 	begin := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, limit)
-	done, ended := make(chan error, 1), make(chan struct{})
+	result := make(chan error, 1)
+	ended := make(chan struct{})
 	go func() {
 		defer cancel()
 		defer close(ended)
-		done <- f(ctx)
+		result <- f(ctx)
 	}()
 	select {
-	case err := <-done:
+	case err := <-result:
 		return err
 	case <-ctx.Done():
 	}
-	wait := time.NewTimer(graceTime)
-	defer wait.Stop()
+	grace := time.NewTimer(graceTime)
+	defer grace.Stop()
 	select {
-	case err := <-done:
+	case err := <-result:
 		return err
-	case <-wait.C:
+	case <-grace.C:
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.hung = append(t.hung, hungStep{what, begin, ended})
-	return fmt.Errorf("it hangs and was abandoned after %v; check that the disk answers: %w", time.Since(begin).Round(time.Second), ctx.Err())
+	t.hung = append(t.hung, hungStep{description, begin, ended})
+	elapsed := time.Since(begin).Round(time.Second)
+	return fmt.Errorf("it hangs and was abandoned after %v; check that the disk answers: %w", elapsed, ctx.Err())
 }
 
 // firstHung returns the oldest abandoned step that still runs, nil if there is none.
@@ -70,13 +73,13 @@ func (t *Takeover) firstHung() *hungStep {
 	return &t.hung[0]
 }
 
-// Hangs describes what still runs of an earlier promotion, "" if nothing does.
+// Hangs describes the oldest abandoned step that still runs. It returns "" if there is none.
 func (t *Takeover) Hangs() string {
 	s := t.firstHung()
 	if s == nil {
 		return ""
 	}
-	return fmt.Sprintf("%s has been hanging for %v; check that the disk answers", s.what, time.Since(s.since).Round(time.Second))
+	return fmt.Sprintf("%s has been hanging for %v; check that the disk answers", s.description, time.Since(s.since).Round(time.Second))
 }
 
 // Idle waits until every abandoned step has ended.

@@ -16,11 +16,11 @@ import (
 const addressTries = 5
 
 // Demote stops the control plane and releases the virtual IP. It tries again, whatever fails,
-// until no unit is active or ctx ends, and returns nil only if no unit is active. The caller sees
-// to the deadline of the lease: it may call [Takeover.Kill] meanwhile.
+// until no unit is active or ctx ends, and returns nil only if no unit is active. The caller enforces
+// the deadline of the lease: it may call [Takeover.Kill] meanwhile.
 func (t *Takeover) Demote(ctx context.Context) error {
 	retry := wait.Backoff{First: 50 * time.Millisecond, Longest: time.Second}
-	for n := 1; ; n++ {
+	for attempt := 1; ; attempt++ {
 		// The units stop first: clients get an error from a stopped API at once, but wait for a
 		// vanished address. An address that cannot be released does not delay the stop.
 		var errs []error
@@ -36,7 +36,8 @@ func (t *Takeover) Demote(ctx context.Context) error {
 		// An error of the stop does not count, only what still runs: a unit may have been removed,
 		// or the answer was lost.
 		active, err := t.ControlPlane.AnyActive(ctx)
-		if err == nil && !active && (releaseErr == nil || n == addressTries) {
+		stopped := err == nil && !active
+		if stopped && (releaseErr == nil || attempt == addressTries) {
 			if len(errs) > 0 {
 				t.Log.Warn("the control plane has stopped, with errors", "err", errors.Join(errs...))
 			}
@@ -80,7 +81,7 @@ func (t *Takeover) stopUnits(ctx context.Context) error {
 	return err
 }
 
-// Rest notes that the control plane was stopped in order. It may fail: without the note the
+// Rest records that the control plane was stopped cleanly. A failure is only logged: without the record the
 // revisions jump at the next start, which is harmless.
 func (t *Takeover) Rest(ctx context.Context) {
 	if err := t.runBounded(ctx, settleLimit, "noting that the control plane has stopped", t.Data.End); err != nil {

@@ -13,10 +13,10 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// maxJournal limits the size of the journal file. A journal has a dozen steps of a line each.
-const maxJournal = 64 << 10
+// maxJournalSize limits the size of the journal file. A journal has a dozen steps of a line each.
+const maxJournalSize = 64 << 10
 
-// StepRecord tells what became of one step.
+// StepRecord is the outcome of one step of a takeover.
 type StepRecord struct {
 	Name string        `json:"name"`
 	Took time.Duration `json:"took_ns"`
@@ -40,50 +40,49 @@ type Journal struct {
 	// means that this datastore, if there is one, is older than relevo.
 	OwnTerm uint64 `json:"own_term,omitempty"`
 
-	path string
-	own  atomic.Uint64 // copy of OwnTerm for other goroutines
-	lost bool
+	path          string
+	sharedOwnTerm atomic.Uint64 // copy of OwnTerm for other goroutines
+	lost          bool
 }
 
 // Lost reports whether an earlier journal was damaged and its content is unknown. It is false
 // on a new host, which never had one.
 func (j *Journal) Lost() bool { return j.lost }
 
-// OwnData returns OwnTerm. It may be called while a takeover runs.
-func (j *Journal) Own() uint64 { return j.own.Load() }
+// Own returns the term of this host's own datastore. Unlike the field OwnTerm, it may be used while a takeover runs.
+func (j *Journal) Own() uint64 { return j.sharedOwnTerm.Load() }
 
-func (j *Journal) setOwn(term uint64) {
+func (j *Journal) setOwnTerm(term uint64) {
 	j.OwnTerm = term
-	j.own.Store(term)
+	j.sharedOwnTerm.Store(term)
 }
 
 // OpenJournal reads the journal at path. A missing file gives an empty journal. So does a
 // damaged one, which is renamed to path.damaged: after a power cut, an SD card that
 // acknowledged writes too early leaves an empty file. Losing the journal overwrites nothing.
-// The datastore itself notes which promotion installed it, the voters know whether this host
-// served, and whatever lies where a copy is to go is set aside in any case.
+// The datastore itself records which promotion installed it, the voters know whether this host
+// served, and whatever lies where a replica is to go is set aside in any case.
 func OpenJournal(path string, log *slog.Logger) (*Journal, error) {
-	kept := path + ".damaged"
+	damagedPath := path + ".damaged"
 	j, err := readJournal(path)
 	if errors.Is(err, errDamagedJournal) {
-		if err := os.Rename(path, kept); err != nil {
+		if err := os.Rename(path, damagedPath); err != nil {
 			return nil, fmt.Errorf("rename the damaged takeover journal: %w", err)
 		}
-		log.Error("the takeover journal is damaged; it was renamed and a new one begun", "kept", kept, "err", err)
-		j, err = &Journal{path: path}, nil
-	}
-	if err != nil {
+		log.Error("the takeover journal is damaged; it was renamed and a new one begun", "kept", damagedPath, "err", err)
+		j = &Journal{path: path}
+	} else if err != nil {
 		return nil, err
 	}
 	// The damaged journal may also be from an agent that ended before it wrote a new one.
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		_, err := os.Stat(kept)
+		_, err := os.Stat(damagedPath)
 		j.lost = err == nil
 	}
 	return j, nil
 }
 
-// OwnTerm returns OwnTerm of the journal at path. It changes nothing on disk, unlike
+// OwnTerm reads the term of this host's own datastore from the journal at path. It changes nothing on disk, unlike
 // [OpenJournal].
 func OwnTerm(path string) (uint64, error) {
 	j, err := readJournal(path)
@@ -95,6 +94,7 @@ func OwnTerm(path string) (uint64, error) {
 
 var errDamagedJournal = errors.New("is damaged")
 
+// readJournal parses the journal at path. A missing file gives an empty journal, an invalid one errDamagedJournal.
 func readJournal(path string) (*Journal, error) {
 	j := &Journal{path: path}
 	f, err := os.Open(path)
@@ -105,7 +105,7 @@ func readJournal(path string) (*Journal, error) {
 		return nil, fmt.Errorf("read the takeover journal: %w", err)
 	}
 	defer f.Close()
-	dec := json.NewDecoder(&limitedReader{f, maxJournal})
+	dec := json.NewDecoder(&limitedReader{f, maxJournalSize})
 	dec.DisallowUnknownFields()
 	err = dec.Decode(j)
 	if err == nil && dec.More() {
@@ -114,34 +114,56 @@ func readJournal(path string) (*Journal, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the takeover journal %s %w: %w", path, errDamagedJournal, err)
 	}
-	j.own.Store(j.OwnTerm)
+	j.sharedOwnTerm.Store(j.OwnTerm)
 	return j, nil
 }
 
 // limitedReader is an io.LimitedReader that fails at its limit, so that a cut journal cannot
 // look complete.
 type limitedReader struct {
-	f *os.File
-	n int
+	file      *os.File
+	remaining int
 }
 
 func (l *limitedReader) Read(p []byte) (int, error) {
-	if l.n <= 0 {
-		return 0, fmt.Errorf("it is larger than %d bytes", maxJournal)
+	if l.remaining <= 0 {
+		return 0, fmt.Errorf("it is larger than %d bytes", maxJournalSize)
 	}
-	n, err := l.f.Read(p[:min(len(p), l.n)])
-	l.n -= n
+	n, err := l.file.Read(p[:min(len(p), l.remaining)])
+	l.remaining -= n
 	return n, err
 }
 
-// done reports whether the step succeeded in this term.
-func (j *Journal) done(step string) bool {
+// hasCompleted reports whether the step succeeded in this term.
+func (j *Journal) hasCompleted(step string) bool {
 	for _, s := range j.Steps {
 		if s.Name == step && s.Err == "" {
 			return true
 		}
 	}
 	return false
+}
+
+// beginTerm forgets the steps of an earlier term. It changes nothing if the journal is at term already.
+func (j *Journal) beginTerm(term uint64) {
+	if j.Term != term {
+		j.Term = term
+		j.Steps = nil
+		j.Finished = false
+	}
+}
+
+// isHalfPromoted reports whether the promotion that installed the datastore was cut off.
+func (j *Journal) isHalfPromoted(data OwnData) bool {
+	installedByNewest := data.InstalledBy != 0 && data.InstalledBy == j.Term
+	return data.InstalledBy > j.OwnTerm || (installedByNewest && !j.Finished)
+}
+
+// isFirstMaster reports whether no promotion has finished on this host's own datastore, or changed it. A host that
+// serves such a datastore is the cluster's first master, even if an earlier attempt never came to serve.
+func (j *Journal) isFirstMaster() bool {
+	neverServed := j.OwnTerm == j.Term && !j.Finished && len(j.Steps) == 0
+	return j.OwnTerm == 0 || neverServed
 }
 
 // write replaces the file so that a power cut leaves the old journal or the new one.
@@ -152,8 +174,9 @@ func (j *Journal) write(b []byte) error {
 	return nil
 }
 
-// Vouch begins the journal of a host whose new datastore takes the place of that of a term, since a person has ended
-// that cluster. A host that has a journal has had a part in it, and keeps what it knows.
+// Vouch creates a journal which says that this host's datastore belongs to term. It is for a host whose new datastore
+// takes the place of that term's, because the user has ended the Kubernetes cluster of that term. An existing journal
+// is kept: its host took part in that cluster.
 func Vouch(path string, term uint64) error {
 	text, err := json.Marshal(&Journal{Term: term, OwnTerm: term, Finished: true})
 	if err == nil {

@@ -10,32 +10,44 @@ import (
 	"time"
 )
 
+// claimLimit limits the step that claims the virtual IP.
+const claimLimit = 10 * time.Second
+
+// step is one action of a takeover, with the rules for running it.
 type step struct {
-	name     string
-	durable  bool // done once in a term, and noted in the journal
-	parallel bool // runs beside the next steps, up to the first in which the control plane runs; never durable
-	running  bool // the control plane may run during it; see insist
-	rebuilds bool // the datastore may open or be compacted during it; see Config.RebuildTime
-	limit    time.Duration
-	do       func(context.Context) (did string, err error) // did: see StepRecord
-	onDone   func()                                        // called after success, before the note
+	name             string
+	durable          bool // done once in a term, and recorded in the journal
+	parallel         bool // runs beside the next steps, up to the first in which the control plane runs; never durable
+	controlPlaneRuns bool // the control plane may run during it; see runStepWithRetries
+	rebuilds         bool // the datastore may open or be compacted during it; see Config.RebuildTime
+	limit            time.Duration
+	do               stepFunc
+	onDone           func() // called after success, before the journal is written
 }
 
-// silent adapts a function that has nothing to add to the step's name.
-func silent(f func(context.Context) error) func(context.Context) (string, error) {
+// stepFunc does the work of a step. It returns the text for [StepRecord.Did], which may be empty.
+type stepFunc func(context.Context) (did string, err error)
+
+// withoutDescription converts f to a stepFunc that returns no description of what it did.
+func withoutDescription(f func(context.Context) error) stepFunc {
 	return func(ctx context.Context) (string, error) { return "", f(ctx) }
 }
 
-// Promote makes this host the master of term. own means that the datastore at the control
-// plane's own path is the one to serve. The records of the steps are returned with an error, too.
-func (t *Takeover) Promote(ctx context.Context, term uint64, own bool) ([]StepRecord, error) {
-	canary := step{name: "canary", running: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.API.Canary(ctx, term) })}
-	records, err := t.bringUp(ctx, term, own, canary)
+// Promote makes this host the master of term. With serveOwn it serves the datastore at the control plane's own path,
+// and otherwise installs the replica. It returns the records of the steps even with an error.
+func (t *Takeover) Promote(ctx context.Context, term uint64, serveOwn bool) ([]StepRecord, error) {
+	canary := step{
+		name:             "canary",
+		controlPlaneRuns: true,
+		limit:            t.StartTimeout,
+		do:               withoutDescription(func(ctx context.Context) error { return t.API.Canary(ctx, term) }),
+	}
+	records, err := t.bringUp(ctx, term, serveOwn, canary)
 	if err != nil {
 		return records, err
 	}
 	t.Journal.Finished = true
-	return records, t.save(ctx)
+	return records, t.saveJournal(ctx)
 }
 
 // Resume is Promote for a control plane that has passed the canary in term, and that relevo has not stopped since. It
@@ -45,97 +57,131 @@ func (t *Takeover) Resume(ctx context.Context, term uint64) ([]StepRecord, error
 	return t.bringUp(ctx, term, true)
 }
 
-// bringUp carries out the steps until the API is ready, and then more.
-func (t *Takeover) bringUp(ctx context.Context, term uint64, own bool, more ...step) ([]StepRecord, error) {
-	j := t.Journal
-	if term < j.Term {
-		return nil, fmt.Errorf("promote for term %d: this host has already seen term %d", term, j.Term)
+// bringUp runs the steps of a promotion until the API is ready, and then finalSteps.
+func (t *Takeover) bringUp(ctx context.Context, term uint64, serveOwn bool, finalSteps ...step) ([]StepRecord, error) {
+	if term < t.Journal.Term {
+		return nil, fmt.Errorf("promote for term %d: this host has already seen term %d", term, t.Journal.Term)
 	}
-	wait, cancel := context.WithTimeout(ctx, t.StartTimeout)
-	err := t.Idle(wait)
+	idleCtx, cancel := context.WithTimeout(ctx, t.StartTimeout)
+	err := t.Idle(idleCtx)
 	cancel()
-	var steps []step
+	var dataSteps []step
 	var restored []StepRecord
 	if err == nil {
 		restored, err = t.beginRestore(ctx, term)
 	}
 	if err == nil {
-		steps, err = t.restoreSteps(ctx, term, own && restored == nil)
+		dataSteps, err = t.planDatastoreSteps(ctx, term, serveOwn && restored == nil)
 	}
 	if err != nil {
 		return restored, fmt.Errorf("promotion for term %d: %w", term, err)
 	}
-	if t.Address != nil {
-		// The claim comes first: the other services at the address need no datastore.
-		steps = slices.Insert(steps, 0, step{name: "vip", limit: 10 * time.Second, parallel: true,
-			do: silent(func(ctx context.Context) error { return t.Address.Claim(ctx, term) })})
-	}
-	steps = append(steps,
-		step{name: "units", running: true, rebuilds: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.startUnits(ctx, term) })},
-		step{name: "readyz", running: true, rebuilds: true, limit: t.StartTimeout, do: silent(t.API.WaitReady)})
-	records, err := t.run(ctx, append(steps, more...))
+	// The virtual IP comes first: the other services at that address need no datastore.
+	steps := slices.Concat(t.addressSteps(term), dataSteps, t.startSteps(term), finalSteps)
+	records, err := t.runSteps(ctx, steps)
 	return append(restored, records...), err
 }
 
-// restoreSteps returns the steps that bring the datastore to serve to the control plane's own
-// path. It returns none if that datastore is there already.
-func (t *Takeover) restoreSteps(ctx context.Context, term uint64, own bool) ([]step, error) {
-	j := t.Journal
-	var present OwnData
-	var copyTerm uint64
-	var copyErr error
+// addressSteps returns the step that claims the virtual IP, or none if there is no virtual IP.
+func (t *Takeover) addressSteps(term uint64) []step {
+	if t.Address == nil {
+		return nil
+	}
+	claim := func(ctx context.Context) error { return t.Address.Claim(ctx, term) }
+	return []step{{name: "vip", limit: claimLimit, parallel: true, do: withoutDescription(claim)}}
+}
+
+// startSteps returns the steps that start the control plane and wait until its API is ready.
+func (t *Takeover) startSteps(term uint64) []step {
+	return []step{{
+		name:             "units",
+		controlPlaneRuns: true,
+		rebuilds:         true,
+		limit:            t.StartTimeout,
+		do:               withoutDescription(func(ctx context.Context) error { return t.startUnits(ctx, term) }),
+	}, {
+		name:             "readyz",
+		controlPlaneRuns: true,
+		rebuilds:         true,
+		limit:            t.StartTimeout,
+		do:               withoutDescription(t.API.WaitReady),
+	}}
+}
+
+// planDatastoreSteps chooses the datastore to serve in term, and begins that term in the journal. It returns the steps that
+// put the datastore at the control plane's own path, or none if it is there already.
+func (t *Takeover) planDatastoreSteps(ctx context.Context, term uint64, serveOwn bool) ([]step, error) {
+	journal := t.Journal
+	var own OwnData
+	var replicaTerm uint64
+	var replicaErr error // matters only if the replica is needed
 	err := t.runBounded(ctx, t.StartTimeout, "the look at the datastore", func(ctx context.Context) (err error) {
-		if present, err = t.Data.Own(ctx); err != nil {
+		if own, err = t.Data.Own(ctx); err != nil {
 			return fmt.Errorf("look at this host's own datastore: %w", err)
 		}
-		copyTerm, copyErr = t.Data.CopyTerm(ctx)
+		replicaTerm, replicaErr = t.Data.CopyTerm(ctx)
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	t.recover(present)
-	// The promotion that installed this datastore was cut off.
-	cut := present.InstalledBy > j.OwnTerm || present.InstalledBy != 0 && present.InstalledBy == j.Term && !j.Finished
-	// This host is the first master, even if it never came to serve. Nobody has seen revisions of
-	// another one, and there may be no datastore yet in which they could jump.
-	first := j.OwnTerm == 0 || j.OwnTerm == j.Term && !j.Finished && len(j.Steps) == 0
-	// A restore was cut off when the datastore was aside. No other copy is as new as the own datastore.
-	if !present.Exists && !first && copyTerm >= j.OwnTerm {
-		own = false
+	t.reconcileJournal(own)
+	halfPromoted := journal.isHalfPromoted(own)
+	firstMaster := journal.isFirstMaster()
+	// A restore was cut off when the datastore was aside. No other replica is as new as the own datastore.
+	if !own.Exists && !firstMaster && replicaTerm >= journal.OwnTerm {
+		serveOwn = false
 	}
-	if j.Term != term {
-		j.Term, j.Steps, j.Finished = term, nil, false
-	}
-	bump := func(from uint64) step {
-		return step{name: "bump", durable: true, rebuilds: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.Data.Bump(ctx, term, from) }),
-			onDone: func() { j.setOwn(term) }}
-	}
+	journal.beginTerm(term)
 	switch {
-	case j.OwnTerm == term && !present.Exists && !first:
-		// The control plane would create an empty datastore, and the standbys would copy that.
+	case journal.OwnTerm == term && !own.Exists && !firstMaster:
+		// The control plane would create an empty datastore, and the standbys would replicate that.
 		return nil, errors.New("the datastore that this host served is gone; check that its disk is mounted and its file system undamaged")
-	case j.OwnTerm == term:
+	case journal.OwnTerm == term:
 		return nil, nil
-	case own && first:
-		j.setOwn(term)
-		return nil, t.save(ctx)
-	case own, cut && present.InstalledBy == term:
-		return []step{bump(j.OwnTerm)}, nil
+	case serveOwn && firstMaster:
+		// Nobody has seen revisions of another master, and there may be no datastore yet in which they could jump.
+		journal.setOwnTerm(term)
+		return nil, t.saveJournal(ctx)
+	case serveOwn, halfPromoted && own.InstalledBy == term:
+		return []step{t.bumpStep(term, journal.OwnTerm)}, nil
+	case replicaErr != nil:
+		return nil, fmt.Errorf("look at the replica: %w", replicaErr)
+	case replicaTerm == 0 && halfPromoted: // without a replica, the half-promoted datastore is the best that there is
+		return []step{t.bumpStep(term, journal.OwnTerm)}, nil
 	}
-	if copyErr != nil {
-		return nil, fmt.Errorf("look at the replica: %w", copyErr)
+	return t.installSteps(term, replicaTerm), nil
+}
+
+// installSteps returns the steps that turn the replica, which holds the data of replicaTerm, into the datastore of term.
+func (t *Takeover) installSteps(term, replicaTerm uint64) []step {
+	verify := step{name: "verify", limit: t.StartTimeout, do: withoutDescription(t.Data.Verify)}
+	setAside := step{
+		name:    "aside",
+		durable: true,
+		limit:   t.StartTimeout,
+		do:      withoutDescription(func(ctx context.Context) error { return t.Data.Aside(ctx, term) }),
 	}
-	if copyTerm == 0 && cut { // without a copy, the half-promoted datastore is the best that there is
-		return []step{bump(j.OwnTerm)}, nil
+	install := step{
+		name:    "install",
+		durable: true,
+		limit:   t.StartTimeout,
+		do:      func(ctx context.Context) (string, error) { return t.Data.Install(ctx, term) },
+		onDone:  func() { t.Journal.setOwnTerm(replicaTerm) },
 	}
-	return []step{
-		{name: "verify", limit: t.StartTimeout, do: silent(t.Data.Verify)},
-		{name: "aside", durable: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.Data.Aside(ctx, term) })},
-		{name: "install", durable: true, limit: t.StartTimeout, do: func(ctx context.Context) (string, error) { return t.Data.Install(ctx, term) },
-			onDone: func() { j.setOwn(copyTerm) }},
-		bump(copyTerm),
-	}, nil
+	return []step{verify, setAside, install, t.bumpStep(term, replicaTerm)}
+}
+
+// bumpStep returns the step that makes the revisions jump ahead for term, in a datastore with the data of contentTerm.
+func (t *Takeover) bumpStep(term, contentTerm uint64) step {
+	return step{
+		name:     "bump",
+		durable:  true,
+		rebuilds: true,
+		limit:    t.StartTimeout,
+		do:       withoutDescription(func(ctx context.Context) error { return t.Data.Bump(ctx, term, contentTerm) }),
+		onDone:   func() { t.Journal.setOwnTerm(term) },
+	}
 }
 
 // startUnits starts the control plane on the datastore at its own path.
@@ -143,42 +189,32 @@ func (t *Takeover) startUnits(ctx context.Context, term uint64) error {
 	if err := errors.Join(t.ControlPlane.LeaveStandby(ctx), ctx.Err()); err != nil {
 		return err
 	}
-	runs, err := t.ControlPlane.AnyActive(ctx)
+	running, err := t.ControlPlane.AnyActive(ctx)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(t.Data.Begin(ctx, term, runs), ctx.Err()); err != nil {
+	if err := errors.Join(t.Data.Begin(ctx, term, running), ctx.Err()); err != nil {
 		return err
 	}
 	return t.ControlPlane.Start(ctx)
 }
 
-// run carries out the steps in order, except for those that the journal has already.
-func (t *Takeover) run(ctx context.Context, steps []step) ([]StepRecord, error) {
-	j := t.Journal
+// runSteps carries out the steps in order, and skips the durable ones that the journal has already. A parallel step runs in
+// the background until a step has failed, or the first step in which the control plane runs has ended.
+func (t *Takeover) runSteps(ctx context.Context, steps []step) ([]StepRecord, error) {
 	var records []StepRecord
-	note := func(s step, rec StepRecord, err error) error {
+	finish := func(s step, rec StepRecord, err error) error {
 		records = append(records, rec)
-		if s.onDone != nil && err == nil {
-			s.onDone()
-		}
-		if s.durable && err == nil {
-			j.Steps = append(j.Steps, rec)
-			err = t.save(ctx)
-		}
-		t.Log.Info("takeover step", "term", j.Term, "step", s.name, "took", rec.Took.Round(time.Millisecond), "did", rec.Did, "err", rec.Err)
-		if err != nil {
-			return fmt.Errorf("promotion for term %d, step %s: %w", j.Term, s.name, err)
-		}
-		return nil
+		return t.finishStep(ctx, s, rec, err)
 	}
 	waitParallel := func() error { return nil }
 	for _, s := range steps {
-		if s.durable && j.done(s.name) {
+		if s.durable && t.Journal.hasCompleted(s.name) {
 			continue
 		}
 		if err := ctx.Err(); err != nil { // the parallel step may succeed all the same
-			return records, errors.Join(fmt.Errorf("promotion for term %d cancelled before step %s: %w", j.Term, s.name, err), waitParallel())
+			err = fmt.Errorf("promotion for term %d cancelled before step %s: %w", t.Journal.Term, s.name, err)
+			return records, errors.Join(err, waitParallel())
 		}
 		if s.parallel {
 			done := make(chan error, 1)
@@ -190,12 +226,13 @@ func (t *Takeover) run(ctx context.Context, steps []step) ([]StepRecord, error) 
 			}()
 			waitParallel = func() error {
 				err := <-done
-				return note(s, rec, err)
+				return finish(s, rec, err)
 			}
 			continue
 		}
-		rec, err := t.insist(ctx, s)
-		if err = note(s, rec, err); err == nil && !s.running {
+		rec, err := t.runStepWithRetries(ctx, s)
+		err = finish(s, rec, err)
+		if err == nil && !s.controlPlaneRuns {
 			continue
 		}
 		if err := errors.Join(err, waitParallel()); err != nil {
@@ -206,8 +243,27 @@ func (t *Takeover) run(ctx context.Context, steps []step) ([]StepRecord, error) 
 	return records, nil
 }
 
-// save writes the journal to disk.
-func (t *Takeover) save(ctx context.Context) error {
+// finishStep logs a step that has ended with err, and writes a successful durable step to the journal. It returns
+// the error that ends the promotion, if any.
+func (t *Takeover) finishStep(ctx context.Context, s step, rec StepRecord, err error) error {
+	journal := t.Journal
+	if s.onDone != nil && err == nil {
+		s.onDone()
+	}
+	if s.durable && err == nil {
+		journal.Steps = append(journal.Steps, rec)
+		err = t.saveJournal(ctx)
+	}
+	took := rec.Took.Round(time.Millisecond)
+	t.Log.Info("takeover step", "term", journal.Term, "step", s.name, "took", took, "did", rec.Did, "err", rec.Err)
+	if err != nil {
+		return fmt.Errorf("promotion for term %d, step %s: %w", journal.Term, s.name, err)
+	}
+	return nil
+}
+
+// saveJournal writes the journal to disk.
+func (t *Takeover) saveJournal(ctx context.Context) error {
 	b, err := json.Marshal(t.Journal)
 	if err != nil {
 		return err
@@ -215,10 +271,12 @@ func (t *Takeover) save(ctx context.Context) error {
 	return t.runBounded(ctx, t.StartTimeout, "writing the takeover journal", func(context.Context) error { return t.Journal.write(b) })
 }
 
+// runStep runs a step once, within its time limit, and returns its record.
 func (t *Takeover) runStep(ctx context.Context, s step) (StepRecord, error) {
 	begin := time.Now()
 	did := ""
-	err := t.runBounded(ctx, s.limit, fmt.Sprintf("step %s of the promotion for term %d", s.name, t.Journal.Term), func(ctx context.Context) error {
+	description := fmt.Sprintf("step %s of the promotion for term %d", s.name, t.Journal.Term)
+	err := t.runBounded(ctx, s.limit, description, func(ctx context.Context) error {
 		text, err := s.do(ctx)
 		if err == nil {
 			did = text
@@ -234,7 +292,7 @@ func (t *Takeover) runStep(ctx context.Context, s step) (StepRecord, error) {
 	return rec, err
 }
 
-// PromotedIn begins a [Summary]. The history keeps that as text, and is searched for it, also by other releases.
+// PromotedIn is the prefix of a [Summary]. It must not change: this and other releases search the history for it.
 const PromotedIn = "promoted in "
 
 // Summary describes the steps of a promotion: "promoted in 2.5s: vip 0.2s (in parallel), units 0.1s, readyz 2.4s".

@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// Backup is a datastore with an identity that a person wants served in the place of the newest.
+// Backup is a datastore with an identity that the user wants served instead of the newest one.
 type Backup interface {
-	// BecomeCopy puts it in the place of this host's copy, which nothing has open. It returns a description.
+	// BecomeCopy replaces this host's replica, which nothing has open, with the backup. It describes what it did.
 	BecomeCopy(ctx context.Context, term uint64) (string, error)
 }
 
@@ -18,20 +18,22 @@ type plannedRestore struct {
 	backup Backup
 }
 
-// PlanRestore has the promotion for term serve a backup, if this host gets that term. nil calls that off.
+// PlanRestore makes the promotion for term serve a backup, if this host gets that term. A nil backup cancels the plan.
 //
-// The backup becomes the copy, and from then on the promotion is that of any standby. So wherever it is cut off, this
+// The backup becomes the replica, and from then on the promotion is that of any standby. So wherever it is cut off, this
 // host serves either all that it had or all of the backup, and what it had is kept aside.
 func (t *Takeover) PlanRestore(term uint64, b Backup) {
 	t.restore.mu.Lock()
 	defer t.restore.mu.Unlock()
-	t.restore.term, t.restore.backup = term, b
+	t.restore.term = term
+	t.restore.backup = b
 }
 
 // Restores reports whether a restore is planned for term.
-func (t *Takeover) Restores(term uint64) bool { return t.plannedFor(term) != nil }
+func (t *Takeover) Restores(term uint64) bool { return t.plannedBackup(term) != nil }
 
-func (t *Takeover) plannedFor(term uint64) Backup {
+// plannedBackup returns the backup that is to be restored in term, or nil.
+func (t *Takeover) plannedBackup(term uint64) Backup {
 	t.restore.mu.Lock()
 	defer t.restore.mu.Unlock()
 	if t.restore.term != term {
@@ -40,14 +42,18 @@ func (t *Takeover) plannedFor(term uint64) Backup {
 	return t.restore.backup
 }
 
-// beginRestore makes the backup the copy, if one is planned for term.
-func (t *Takeover) beginRestore(ctx context.Context, term uint64) (begun []StepRecord, err error) {
-	b := t.plannedFor(term)
-	if b == nil {
+// beginRestore replaces the replica with the backup that is planned for term. Without one it returns no records.
+func (t *Takeover) beginRestore(ctx context.Context, term uint64) ([]StepRecord, error) {
+	backup := t.plannedBackup(term)
+	if backup == nil {
 		return nil, nil
 	}
-	t.PlanRestore(0, nil)
-	rec, err := t.runStep(ctx, step{name: "restore", limit: t.StartTimeout, do: func(ctx context.Context) (string, error) { return b.BecomeCopy(ctx, term) }})
+	t.PlanRestore(0, nil) // a plan is used only once
+	rec, err := t.runStep(ctx, step{
+		name:  "restore",
+		limit: t.StartTimeout,
+		do:    func(ctx context.Context) (string, error) { return backup.BecomeCopy(ctx, term) },
+	})
 	t.Log.Warn("takeover step", "term", term, "step", rec.Name, "did", rec.Did, "err", rec.Err)
 	return []StepRecord{rec}, err
 }

@@ -8,52 +8,63 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// overdueEvery is how often a step that is over its time asks whether another host could take over.
-const overdueEvery = 10 * time.Second
+// overdueRetryInterval is how often an overdue step is retried, and checks whether another host could take over.
+const overdueRetryInterval = 10 * time.Second
 
 // StartError means that the control plane did not come up as it should.
 type StartError struct{ error }
 
 func (e StartError) Unwrap() error { return e.error }
 
-// insist carries out a step. One during which the control plane may run fails only for a host that would do
-// better. Without one the control plane gets all the time that it needs: to stop it would help nobody.
-func (t *Takeover) insist(ctx context.Context, s step) (StepRecord, error) {
+// runStepWithRetries runs a step of a promotion, and retries it if the control plane may be running. Such a step fails only
+// if the API serves foreign data or another host could take over. Otherwise the control plane gets all the time
+// that it needs: to stop it would help nobody.
+func (t *Takeover) runStepWithRetries(ctx context.Context, s step) (StepRecord, error) {
 	begin := time.Now()
 	if s.rebuilds && t.RebuildTime != nil {
-		var estimate wait.Query[time.Duration] // it asks the disk, which may hang
-		s.limit = max(s.limit, estimate.Get(ctx, s.limit, func(context.Context) time.Duration { return t.RebuildTime() }))
+		var query wait.Query[time.Duration] // RebuildTime reads the disk, which may hang
+		rebuildTime := query.Get(ctx, s.limit, func(context.Context) time.Duration { return t.RebuildTime() })
+		s.limit = max(s.limit, rebuildTime)
 	}
 	for {
-		last := time.Now()
+		attemptBegan := time.Now()
 		rec, err := t.runStep(ctx, s)
 		rec.Took = time.Since(begin)
 		switch {
 		case errors.Is(err, ErrContinue) && ctx.Err() == nil:
 			t.Log.Info("takeover step continues", "step", s.name, "why", err)
 			continue
-		case err == nil, offInsist, !s.running, ctx.Err() != nil, t.firstHung() != nil:
+		case err == nil, !t.mayRetry(ctx, s):
 			return rec, err
 		case errors.Is(err, ErrUnchecked):
-			return unproven(rec, err), nil
+			return markUnproven(rec, err), nil
 		case errors.Is(err, ErrForeign) || t.Relief == nil || t.Relief(ctx, err):
 			return rec, StartError{err}
-		case s.name == "canary": // the API is ready, and standbys must be able to copy
-			return unproven(rec, err), nil
+		case s.name == "canary": // the API is ready, and standbys must be able to replicate
+			return markUnproven(rec, err), nil
 		}
-		s.limit = overdueEvery
-		if !wait.For(ctx, overdueEvery-time.Since(last)) {
+		s.limit = overdueRetryInterval
+		if !wait.For(ctx, overdueRetryInterval-time.Since(attemptBegan)) {
 			return rec, err
 		}
 	}
 }
 
-func unproven(rec StepRecord, why error) StepRecord {
-	rec.Err, rec.Did, rec.unproven = "", "serves without proof: "+why.Error(), why
+// mayRetry reports whether a failed step may be tried again: the control plane may be running during it, the
+// promotion is not cancelled, and no abandoned step still runs.
+func (t *Takeover) mayRetry(ctx context.Context, s step) bool {
+	return !offInsist && s.controlPlaneRuns && ctx.Err() == nil && t.firstHung() == nil
+}
+
+// markUnproven turns the record of a failed step into a success that lacks the proof that the API works.
+func markUnproven(rec StepRecord, why error) StepRecord {
+	rec.Err = ""
+	rec.Did = "serves without proof: " + why.Error()
+	rec.unproven = why
 	return rec
 }
 
-// Unproven returns why a promotion has ended without the proof that the API works; nil = it has that.
+// Unproven returns why a promotion has ended without the proof that the API works, or nil if it has the proof.
 func Unproven(records []StepRecord) error {
 	if len(records) == 0 {
 		return nil

@@ -16,11 +16,11 @@ func TestRebuildIsAwaited(t *testing.T) {
 	for rebuild, succeeds := range map[time.Duration]bool{0: false, 10 * time.Minute: true} {
 		synctest.Test(t, func(t *testing.T) {
 			takeover := New(Config{RebuildTime: func() time.Duration { return rebuild }, Journal: &Journal{}, Log: slog.New(slog.DiscardHandler)})
-			start := silent(func(ctx context.Context) error {
+			start := withoutDescription(func(ctx context.Context) error {
 				wait.For(ctx, 6*time.Minute)
 				return ctx.Err()
 			})
-			_, err := takeover.insist(t.Context(), step{name: "units", running: true, rebuilds: true, limit: time.Minute, do: start})
+			_, err := takeover.runStepWithRetries(t.Context(), step{name: "units", controlPlaneRuns: true, rebuilds: true, limit: time.Minute, do: start})
 			if (err == nil) != succeeds {
 				t.Errorf("with %v for the rebuild: %v", rebuild, err)
 			}
@@ -33,7 +33,7 @@ func TestProgressIsAwaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		takeover := New(Config{Journal: &Journal{}, Log: slog.New(slog.DiscardHandler)})
 		left := 10
-		compact := silent(func(ctx context.Context) error {
+		compact := withoutDescription(func(ctx context.Context) error {
 			wait.For(ctx, 30*time.Second)
 			left--
 			if left > 0 {
@@ -41,7 +41,7 @@ func TestProgressIsAwaited(t *testing.T) {
 			}
 			return ctx.Err()
 		})
-		if _, err := takeover.insist(t.Context(), step{name: "bump", limit: time.Minute, do: compact}); err != nil || left != 0 {
+		if _, err := takeover.runStepWithRetries(t.Context(), step{name: "bump", limit: time.Minute, do: compact}); err != nil || left != 0 {
 			t.Errorf("%d parts are left: %v", left, err)
 		}
 	})
@@ -52,8 +52,8 @@ func TestRebuildEstimateMayHang(t *testing.T) {
 		disk := make(chan time.Duration)
 		defer close(disk)
 		takeover := New(Config{RebuildTime: func() time.Duration { return <-disk }, Journal: &Journal{}, Log: slog.New(slog.DiscardHandler)})
-		start := silent(func(context.Context) error { return nil })
-		if _, err := takeover.insist(t.Context(), step{name: "units", running: true, rebuilds: true, limit: time.Minute, do: start}); err != nil {
+		start := withoutDescription(func(context.Context) error { return nil })
+		if _, err := takeover.runStepWithRetries(t.Context(), step{name: "units", controlPlaneRuns: true, rebuilds: true, limit: time.Minute, do: start}); err != nil {
 			t.Error(err)
 		}
 	})

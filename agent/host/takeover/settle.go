@@ -28,7 +28,7 @@ type Cluster interface {
 	MarkLost(ctx context.Context, s Succession) (string, error)
 }
 
-// Nothing waits for Settle, because the API serves already.
+// Limits for the steps of Settle. Nothing waits for them, because the API serves already.
 const (
 	settleLimit = 10 * time.Second // for one attempt
 	settleTries = 3
@@ -37,59 +37,65 @@ const (
 
 // Settle carries out the steps that follow a promotion, when the API serves:
 //
-//	leases    free the controllers' leases that their dead holders left behind     (noted)
-//	announce  announce the virtual IP once more: a switch may have missed it         (noted)
-//	node      mark the old master's Node object                                    (noted)
+//	leases    free the controllers' leases that their dead holders left behind
+//	announce  announce the virtual IP once more: a switch may have missed it
+//	node      mark the old master's Node object
 //
 // None of them can stop a promotion: a step that fails is tried again, then logged and skipped.
-// Each is done once in a term, even if the agent restarts meanwhile.
-func (t *Takeover) Settle(ctx context.Context, s Succession) []StepRecord {
-	var steps []step
-	add := func(name string, do func(ctx context.Context) (string, error)) {
+// Each is recorded in the journal, and so done once in a term, even if the agent restarts meanwhile.
+func (t *Takeover) Settle(ctx context.Context, succession Succession) []StepRecord {
+	journal := t.Journal
+	term := succession.Term
+	if journal.Term != term {
+		return nil // this host has begun another term meanwhile
+	}
+	var records []StepRecord
+	journalChanged := false
+	for _, s := range t.settleSteps(succession) {
+		if journal.hasCompleted(s.name) {
+			continue
+		}
+		rec := t.runSettleStep(ctx, s)
+		records = append(records, rec)
+		took := rec.Took.Round(time.Millisecond)
+		if rec.Err == "" {
+			journal.Steps = append(journal.Steps, rec)
+			journalChanged = true
+			t.Log.Info("takeover step", "term", term, "step", rec.Name, "took", took, "did", rec.Did)
+		} else {
+			t.Log.Warn("takeover step failed; the master serves without it", "term", term, "step", rec.Name, "took", took, "err", rec.Err)
+		}
+		if ctx.Err() != nil {
+			break // this host is being demoted
+		}
+	}
+	if journalChanged {
+		if err := t.saveJournal(ctx); err != nil {
+			t.Log.Warn("cannot note the steps after the promotion; the next start repeats them", "term", term, "err", err)
+		}
+	}
+	return records
+}
+
+// settleSteps returns the steps of [Takeover.Settle] that apply to this host.
+func (t *Takeover) settleSteps(s Succession) (steps []step) {
+	add := func(name string, do stepFunc) {
 		steps = append(steps, step{name: name, limit: settleLimit, do: do})
 	}
 	if t.Cluster != nil {
 		add("leases", func(ctx context.Context) (string, error) { return t.Cluster.ClearLeases(ctx, s) })
 	}
 	if t.Address != nil {
-		add("announce", silent(t.Address.Announce))
+		add("announce", withoutDescription(t.Address.Announce))
 	}
 	if t.Cluster != nil {
 		add("node", func(ctx context.Context) (string, error) { return t.Cluster.MarkLost(ctx, s) })
 	}
-	j := t.Journal
-	if j.Term != s.Term {
-		return nil // this host has begun another term meanwhile
-	}
-	var records []StepRecord
-	noted := false
-	for _, st := range steps {
-		if j.done(st.name) {
-			continue
-		}
-		rec := t.tryStep(ctx, st)
-		records = append(records, rec)
-		if rec.Err == "" {
-			j.Steps = append(j.Steps, rec)
-			noted = true
-			t.Log.Info("takeover step", "term", s.Term, "step", rec.Name, "took", rec.Took.Round(time.Millisecond), "did", rec.Did)
-		} else {
-			t.Log.Warn("takeover step failed; the master serves without it", "term", s.Term, "step", rec.Name, "took", rec.Took.Round(time.Millisecond), "err", rec.Err)
-		}
-		if ctx.Err() != nil {
-			break // this host is being demoted
-		}
-	}
-	if noted {
-		if err := t.save(ctx); err != nil {
-			t.Log.Warn("cannot note the steps after the promotion; the next start repeats them", "term", s.Term, "err", err)
-		}
-	}
-	return records
+	return steps
 }
 
-// tryStep carries out a step, settleTries times at most.
-func (t *Takeover) tryStep(ctx context.Context, st step) StepRecord {
+// runSettleStep carries out a step, settleTries times at most.
+func (t *Takeover) runSettleStep(ctx context.Context, st step) StepRecord {
 	begin := time.Now()
 	rec, err := t.runStep(ctx, st)
 	for n := 1; err != nil && n < settleTries; n++ {

@@ -3,15 +3,15 @@
 // It knows the order of the steps, how long each may take, and, from its journal, how far an
 // earlier takeover came. It decides nothing: the caller says when to promote and for which term.
 // It writes no file but the journal. Everything else on the host it reaches through the
-// interfaces in [Config]: the control plane's units, the datastore and its copy, the virtual IP
+// interfaces in [Config]: the control plane's units, the datastore and its replica, the virtual IP
 // and the Kubernetes API. What became of each step goes back to the caller as [StepRecord]s.
 //
 // Promotion of a standby:
 //
 //	vip      probe, claim and announce the virtual IP, in parallel with the steps up to units
-//	verify   check the copy, the identity, and that its certificates are valid by this clock
+//	verify   check the replica, the identity, and that its certificates are valid by this clock
 //	aside    keep what lies at the datastore's path; it is never overwritten       (durable)
-//	install  move copy and identity into place                                     (durable)
+//	install  move replica and identity into place                                  (durable)
 //	bump     jump the revisions ahead and mark everything before as compacted      (durable)
 //	units    start the control plane in order; if this host lost power under it in the same
 //	         term, the revisions jump before that
@@ -20,14 +20,14 @@
 //	         that was installed
 //
 // From units on a control plane may run, and the failure of a promotion would stop it. So these steps
-// fail only if another host could take over, or if the API serves other data; see [Takeover.insist].
+// fail only if another host could take over, or if the API serves other data; see [Takeover.runStepWithRetries].
 //
-// Durable steps are noted in the journal. After a crash or a power cut the promotion continues
+// Durable steps are recorded in the journal. After a crash or a power cut the promotion continues
 // behind the last of them. [Takeover.Settle] describes what follows once the master serves.
 //
 // A host whose own datastore is the newest restores nothing. The first master, and an agent that
 // restarts within its term, begin with units; a host that gets the mastership back begins with
-// bump. So does a host whose promotion was cut off after install: the copy has become its own
+// bump. So does a host whose promotion was cut off after install: the replica has become its own
 // datastore, and there is no other.
 package takeover
 
@@ -50,7 +50,7 @@ type ControlPlane interface {
 	LeaveStandby(ctx context.Context) error
 }
 
-// Data works on the datastore and on the standby's copy of it. Every method may be called again
+// Data works on the datastore and on the standby's replica of it. Every method may be called again
 // after a crash.
 type Data interface {
 	Verify(ctx context.Context) error
@@ -60,24 +60,24 @@ type Data interface {
 	// Bump jumps the revisions ahead for term. from is the term of the datastore's content, 0
 	// if unknown.
 	Bump(ctx context.Context, term, from uint64) error
-	// Begin is called before the control plane starts on the datastore, or, with runs, when it
+	// Begin is called before the control plane starts on the datastore, or, with running, when it
 	// was found running. If the host lost power under the control plane, Begin jumps the
 	// revisions within the term.
-	Begin(ctx context.Context, term uint64, runs bool) error
+	Begin(ctx context.Context, term uint64, running bool) error
 	// End is called when the control plane has stopped.
 	End(ctx context.Context) error
-	// CopyTerm returns the term of the master that the copy was made from, 0 if there is no
-	// complete copy.
+	// CopyTerm returns the term of the master that the replica was made from, 0 if there is no
+	// complete replica.
 	CopyTerm(ctx context.Context) (uint64, error)
-	// OwnData describes the datastore at the control plane's own path.
+	// Own describes the datastore at the control plane's own path.
 	Own(ctx context.Context) (OwnData, error)
 }
 
-// OwnData describes the datastore at the control plane's own path, by the notes inside it.
+// OwnData describes the datastore at the control plane's own path, by the records inside it.
 type OwnData struct {
 	Exists      bool
 	InstalledBy uint64 // term whose promotion installed it; 0 = none did
-	ContentTerm uint64 // term of its content: that of the copied master, until the revisions jump
+	ContentTerm uint64 // term of its content: that of the replicated master, until the revisions jump
 }
 
 // Address is the virtual IP.
@@ -139,19 +139,20 @@ type Takeover struct {
 // New returns a Takeover.
 func New(cfg Config) *Takeover { return &Takeover{Config: cfg} }
 
-// Recover corrects the journal after a power cut between the rename that installed the copy and
-// the note of it.
+// Recover corrects the journal after a power cut between the rename that installed the replica and
+// the journal's record of that step.
 func (t *Takeover) Recover(ctx context.Context) error {
 	own, err := t.Data.Own(ctx)
 	if err != nil {
 		return fmt.Errorf("look at this host's own datastore: %w", err)
 	}
-	t.recover(own)
+	t.reconcileJournal(own)
 	return nil
 }
 
-func (t *Takeover) recover(own OwnData) {
+// reconcileJournal takes the datastore's term from the datastore itself if it was installed later than the journal knows.
+func (t *Takeover) reconcileJournal(own OwnData) {
 	if own.InstalledBy > t.Journal.OwnTerm {
-		t.Journal.setOwn(own.ContentTerm)
+		t.Journal.setOwnTerm(own.ContentTerm)
 	}
 }

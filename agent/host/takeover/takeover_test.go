@@ -381,7 +381,7 @@ func FuzzJournal(f *testing.F) {
 			t.Fatal(err)
 		}
 		j, err := OpenJournal(path, slog.New(slog.DiscardHandler))
-		if err != nil || len(j.Steps) > maxJournal {
+		if err != nil || len(j.Steps) > maxJournalSize {
 			t.Errorf("%v, or more steps than the file has room for", err)
 		}
 	})
