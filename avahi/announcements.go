@@ -21,7 +21,7 @@ type Config struct {
 	// Browse lists the types of services to look for all the time.
 	Browse []string
 	// Tracked reports whether the caller learns by other means that a found service moves or
-	// ends. Among many services, avahi-daemon is not asked to watch such a one. nil = none is.
+	// ends. Among many services, avahi-daemon is not asked to watch a tracked one. nil = none is tracked.
 	Tracked func(Entry) bool
 	// Host is the name of this host in what zeroconf announces; "" = the host name of the
 	// system.
@@ -54,91 +54,112 @@ type Published struct {
 	Service           // as the caller declared it
 	ActualName string // as other hosts see it: cut if it was too long, numbered if it was taken
 	State      State
-	// Reason tells why it is not announced, or what differs from the declaration.
+	// Reason says why it is not announced, or what differs from the declaration.
 	Reason string
 }
 
 // status is the state of an offer in the backend.
 type status struct {
-	state        State
-	name, reason string
+	state  State
+	name   string // the name that is announced or tried
+	reason string
 }
 
-// assignedName is the name under which a service was announced, which may differ from its own.
-type assignedName struct{ typ, own, given string }
+// assignedName is the name under which a service was announced, which may differ from the declared one.
+type assignedName struct{ typ, declared, actual string }
 
-func (n assignedName) of(o offer) string {
-	if n.typ != o.Type || n.own != o.Name {
+// nameFor returns the assigned name if o still has the type and name that it was assigned for, and otherwise "".
+func (n assignedName) nameFor(o offer) string {
+	if n.typ != o.Type || n.declared != o.Name {
 		return ""
 	}
-	return n.given
+	return n.actual
 }
 
 // Announcements announces the services of this host, and collects those of others.
 type Announcements struct {
 	cfg   Config
-	found *found
+	found *foundServices
 
 	mu            sync.Mutex
-	want          map[string]Service // as the caller declared them
-	offers        map[string]offer   // those of them that can be announced
+	declared      map[string]Service // as the caller declared them
+	offers        map[string]offer   // the declared services that can be announced
 	refused       map[string]string  // why the rest cannot
 	handedOver    map[string]bool    // keys that are withdrawn without a goodbye
 	status        map[string]status
 	names         map[string]assignedName // what is announced
-	previousNames map[string]assignedName // the names that the previous backend used, until
-	previousUntil time.Time
+	previousNames map[string]assignedName // the names that the previous backend used
+	previousUntil time.Time               // when that backend ended
 	backend       string
-	why           string // why nothing is announced yet
-	browsed       map[string]int
-	offersChanged chan struct{} // buffered by one: offers changed
-	typesChanged  chan struct{} // buffered by one: browsed changed
+	waitReason    string         // why nothing is announced yet
+	browsed       map[string]int // the number of callers that browse each type
+	offersChanged chan struct{}  // buffered by one: offers changed
+	typesChanged  chan struct{}  // buffered by one: browsed changed
 }
 
 // New returns Announcements. They do nothing before [Announcements.Run].
 func New(cfg Config) *Announcements {
-	b := &Announcements{cfg: cfg, found: newFound(), handedOver: map[string]bool{}, status: map[string]status{}, names: map[string]assignedName{}, browsed: map[string]int{},
-		offersChanged: make(chan struct{}, 1), typesChanged: make(chan struct{}, 1), why: "announcing has not begun yet"}
-	b.Browse(cfg.Browse...)
-	return b
+	a := &Announcements{
+		cfg:           cfg,
+		found:         newFoundServices(),
+		handedOver:    map[string]bool{},
+		status:        map[string]status{},
+		names:         map[string]assignedName{},
+		browsed:       map[string]int{},
+		offersChanged: make(chan struct{}, 1),
+		typesChanged:  make(chan struct{}, 1),
+		waitReason:    "announcing has not begun yet",
+	}
+	a.Browse(cfg.Browse...)
+	return a
 }
 
 // Publish declares all services that should be announced, by keys that the caller chooses. The
 // package withdraws services that are no longer in the set, and changes the others in place if
 // possible. Publish returns at once, and costs almost nothing if nothing has changed.
-func (b *Announcements) Publish(want map[string]Service) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.want != nil && maps.EqualFunc(want, b.want, equalServices) {
+func (a *Announcements) Publish(want map[string]Service) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.declared != nil && maps.EqualFunc(want, a.declared, equalServices) {
 		return
 	}
-	b.want = make(map[string]Service, len(want))
+	a.declared = make(map[string]Service, len(want))
 	for key, s := range want {
-		s.TXT, s.Subtypes = slices.Clone(s.TXT), slices.Clone(s.Subtypes)
-		b.want[key] = s
-		delete(b.handedOver, key)
+		s.TXT = slices.Clone(s.TXT)
+		s.Subtypes = slices.Clone(s.Subtypes)
+		a.declared[key] = s
+		delete(a.handedOver, key)
 	}
-	was := b.refused
-	b.offers, b.refused = offersOf(b.want)
-	for key, why := range b.refused {
-		if was[key] != why {
-			b.cfg.Log.Warn("service not announced", "key", key, "err", why)
+	previouslyRefused := a.refused
+	a.offers, a.refused = buildOffers(a.declared)
+	for key, why := range a.refused {
+		if previouslyRefused[key] != why {
+			a.cfg.Log.Warn("service not announced", "key", key, "err", why)
 		}
 	}
-	maps.DeleteFunc(b.status, func(key string, _ status) bool { _, ok := b.offers[key]; return !ok })
-	maps.DeleteFunc(b.names, func(key string, _ assignedName) bool { _, ok := b.offers[key]; return !ok })
-	signal(b.offersChanged)
-	signal(b.found.changes)
+	keepOffered(a.status, a.offers)
+	keepOffered(a.names, a.offers)
+	signal(a.offersChanged)
+	signal(a.found.changes)
 }
 
-// HandOver tells that another host announces this service from now on. The next Publish withdraws
+// keepOffered deletes the entries of byKey whose key is not in offers.
+func keepOffered[V any](byKey map[string]V, offers map[string]offer) {
+	for key := range byKey {
+		if _, ok := offers[key]; !ok {
+			delete(byKey, key)
+		}
+	}
+}
+
+// HandOver declares that another host announces this service from now on. The next Publish withdraws
 // it without a goodbye. Browsers forget a service one second after a goodbye, and Avahi on the
 // other host contradicts only some of them.
-func (b *Announcements) HandOver(key string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.status[key].state == Announced {
-		b.handedOver[key] = true
+func (a *Announcements) HandOver(key string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.status[key].state == Announced {
+		a.handedOver[key] = true
 	}
 }
 
@@ -148,83 +169,99 @@ func equalServices(a, b Service) bool {
 }
 
 // Published returns all declared services with their state, sorted by key.
-func (b *Announcements) Published() []Published {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	out := make([]Published, 0, len(b.want))
-	for _, key := range slices.Sorted(maps.Keys(b.want)) {
-		p := Published{Key: key, Service: b.want[key], ActualName: b.want[key].Name, State: Refused, Reason: b.refused[key]}
-		if o, ok := b.offers[key]; ok {
-			st, ok := b.status[key]
-			if !ok {
-				st = status{Waiting, o.Name, b.why}
-			}
-			p.ActualName, p.State, p.Reason = st.name, st.state, join(o.note, st.reason)
-		}
-		out = append(out, p)
+func (a *Announcements) Published() []Published {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	list := make([]Published, 0, len(a.declared))
+	for _, key := range slices.Sorted(maps.Keys(a.declared)) {
+		current := a.statusOf(key)
+		list = append(list, Published{
+			Key:        key,
+			Service:    a.declared[key],
+			ActualName: current.name,
+			State:      current.state,
+			Reason:     current.reason,
+		})
 	}
-	return out
+	return list
 }
 
-func join(notes ...string) string {
-	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
+// statusOf returns the status of a declared service, with all reasons joined. The caller holds the lock.
+func (a *Announcements) statusOf(key string) status {
+	o, offered := a.offers[key]
+	if !offered {
+		return status{Refused, a.declared[key].Name, a.refused[key]}
+	}
+	current, ok := a.status[key]
+	if !ok {
+		current = status{Waiting, o.Name, a.waitReason}
+	}
+	current.reason = joinReasons(o.adjustments, current.reason)
+	return current
+}
+
+// joinReasons joins the reasons that are not empty.
+func joinReasons(reasons ...string) string {
+	return strings.Join(slices.DeleteFunc(reasons, func(reason string) bool { return reason == "" }), "; ")
 }
 
 // Browse looks for services of these types until stop is called. [AllTypes] finds everything.
 // On a busy LAN that is much traffic, so use it only while somebody wants to see the result.
-func (b *Announcements) Browse(types ...string) (stop func()) {
+func (a *Announcements) Browse(types ...string) (stop func()) {
 	types = sortedTypes(types)
-	b.changeBrowsed(types, 1)
-	return sync.OnceFunc(func() { b.changeBrowsed(types, -1) })
+	a.changeBrowsed(types, 1)
+	return sync.OnceFunc(func() { a.changeBrowsed(types, -1) })
 }
 
-func (b *Announcements) changeBrowsed(types []string, n int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, t := range types {
-		if b.browsed[t] += n; b.browsed[t] == 0 {
-			delete(b.browsed, t)
+// changeBrowsed adds delta to the number of callers that browse each of types.
+func (a *Announcements) changeBrowsed(types []string, delta int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, typ := range types {
+		a.browsed[typ] += delta
+		if a.browsed[typ] == 0 {
+			delete(a.browsed, typ)
 		}
 	}
-	signal(b.typesChanged)
+	signal(a.typesChanged)
 }
 
 // Found returns the services in the LAN of the types that are browsed.
-func (b *Announcements) Found() []Entry { return b.found.all() }
+func (a *Announcements) Found() []Entry { return a.found.all() }
 
 // Changes signals that a service was found or lost, or that the state of a declared one has
 // changed.
-func (b *Announcements) Changes() <-chan struct{} { return b.found.changes }
+func (a *Announcements) Changes() <-chan struct{} { return a.found.changes }
 
 // Backend returns the backend in use: avahi, zeroconf, off, or "" if there is none now.
-func (b *Announcements) Backend() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.backend
+func (a *Announcements) Backend() string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.backend
 }
 
 // The methods below are for the backends.
 
-func (b *Announcements) currentOffers() map[string]offer {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.offers // replaced at each change, never modified
+func (a *Announcements) currentOffers() map[string]offer {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.offers // replaced at each change, never modified
 }
 
 // takeHandedOver reports, once, whether a service that is being withdrawn goes on at another host.
-func (b *Announcements) takeHandedOver(key string) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	defer delete(b.handedOver, key)
-	return b.handedOver[key]
+func (a *Announcements) takeHandedOver(key string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	defer delete(a.handedOver, key)
+	return a.handedOver[key]
 }
 
-// browsedTypes returns the types to look for. all tells that every type is wanted.
-func (b *Announcements) browsedTypes() (types []string, all bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	all = b.browsed[AllTypes] > 0
-	for t := range b.browsed {
+// browsedTypes returns the types to look for. all reports whether every type is wanted.
+func (a *Announcements) browsedTypes() (types []string, all bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	all = a.browsed[AllTypes] > 0
+	for t := range a.browsed {
 		if t != AllTypes {
 			types = append(types, t)
 		}
@@ -233,74 +270,77 @@ func (b *Announcements) browsedTypes() (types []string, all bool) {
 	return types, all
 }
 
-// setStatus records the state of an offer. It logs only changes.
-func (b *Announcements) setStatus(key string, o offer, st status) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	was := b.status[key]
-	if _, ok := b.offers[key]; !ok || was == st {
+// setStatus records the state of an offer, unless it was withdrawn meanwhile. It logs a new refusal or a new substitute name.
+func (a *Announcements) setStatus(key string, o offer, current status) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	previous := a.status[key]
+	if _, ok := a.offers[key]; !ok || previous == current {
 		return
 	}
-	b.status[key] = st
-	delete(b.names, key)
-	if st.state == Announced {
-		b.names[key] = assignedName{o.Type, o.Name, st.name}
+	a.status[key] = current
+	delete(a.names, key)
+	if current.state == Announced {
+		a.names[key] = assignedName{o.Type, o.Name, current.name}
 	}
-	signal(b.found.changes)
+	signal(a.found.changes)
 	switch {
-	case st.state == Refused && was.reason != st.reason:
-		b.cfg.Log.Warn("service not announced", "name", o.Name, "type", o.Type, "err", st.reason)
-	case st.state == Announced && st.name != o.Name && was.name != st.name:
-		b.cfg.Log.Warn("service announced under another name", "name", o.Name, "type", o.Type, "now", st.name)
+	case current.state == Refused && previous.reason != current.reason:
+		a.cfg.Log.Warn("service not announced", "name", o.Name, "type", o.Type, "err", current.reason)
+	case current.state == Announced && current.name != o.Name && previous.name != current.name:
+		a.cfg.Log.Warn("service announced under another name", "name", o.Name, "type", o.Type, "now", current.name)
 	}
 }
 
 // setBackend switches to another backend, or to none, and records the reason.
-func (b *Announcements) setBackend(backend, why string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if backend == "" && b.backend == "" && b.why == why {
+func (a *Announcements) setBackend(backend, why string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if backend == "" && a.backend == "" && a.waitReason == why {
 		return
 	}
-	if b.backend != backend {
-		b.cfg.Log.Info("announcing services", "backend", backend, "services", len(b.offers), "reason", why)
+	if a.backend != backend {
+		a.cfg.Log.Info("announcing services", "backend", backend, "services", len(a.offers), "reason", why)
 	}
-	b.backend, b.why = backend, why
-	if len(b.names) > 0 {
-		b.previousNames, b.previousUntil, b.names = b.names, time.Now(), map[string]assignedName{}
+	a.backend = backend
+	a.waitReason = why
+	if len(a.names) > 0 {
+		a.previousNames = a.names
+		a.previousUntil = time.Now()
+		a.names = map[string]assignedName{}
 	}
-	clear(b.status)
-	clear(b.handedOver)
-	signal(b.offersChanged)
-	signal(b.typesChanged)
-	signal(b.found.changes)
+	clear(a.status)
+	clear(a.handedOver)
+	signal(a.offersChanged)
+	signal(a.typesChanged)
+	signal(a.found.changes)
 }
 
-// previousName returns the name under which the previous backend announced a service until just
-// now. No other host can have taken it meanwhile.
-func (b *Announcements) previousName(key string, o offer) string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if time.Since(b.previousUntil) > settleTime {
+// previousName returns the name under which the previous backend announced a service, or "" if that backend ended more
+// than settleTime ago. Within that time no other host can have taken the name.
+func (a *Announcements) previousName(key string, o offer) string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if time.Since(a.previousUntil) > settleTime {
 		return ""
 	}
-	return b.previousNames[key].of(o)
+	return a.previousNames[key].nameFor(o)
 }
 
 // Run announces and browses until ctx ends. It restarts a backend that fails, for ever: broken
 // multicast DNS is no reason for an agent to stop.
-func (b *Announcements) Run(ctx context.Context) error {
-	z := &zeroconfBackend{b: b, cfg: b.cfg, handover: func() bool { return ctx.Err() == nil }}
-	switch b.cfg.Backend {
+func (a *Announcements) Run(ctx context.Context) error {
+	builtIn := &zeroconfBackend{announcements: a, cfg: a.cfg, handover: func() bool { return ctx.Err() == nil }}
+	switch a.cfg.Backend {
 	case "off":
-		b.setBackend("off", "announcing is switched off in the configuration")
+		a.setBackend("off", "announcing is switched off in the configuration")
 		<-ctx.Done()
 	case "zeroconf":
-		z.run(ctx, "the configuration says so")
+		builtIn.run(ctx, "the configuration says so")
 	case "avahi":
-		(&daemon{b: b, cfg: b.cfg}).run(ctx)
+		(&daemon{announcements: a, cfg: a.cfg}).run(ctx)
 	default:
-		(&daemon{b: b, cfg: b.cfg, substitute: z.run}).run(ctx)
+		(&daemon{announcements: a, cfg: a.cfg, substitute: builtIn.run}).run(ctx)
 	}
 	return nil
 }
@@ -311,24 +351,26 @@ type background struct {
 	done   chan struct{}
 }
 
-func (w *background) start(ctx context.Context, f func(context.Context)) {
-	if w.cancel != nil {
+// start runs f in a new goroutine, unless one was started and not yet stopped.
+func (b *background) start(ctx context.Context, f func(context.Context)) {
+	if b.cancel != nil {
 		return
 	}
-	ctx, w.cancel = context.WithCancel(ctx)
+	ctx, b.cancel = context.WithCancel(ctx)
 	done := make(chan struct{})
-	w.done = done
+	b.done = done
 	go func() {
 		defer close(done)
 		f(ctx)
 	}()
 }
 
-func (w *background) stop() {
-	if w.cancel == nil {
+// stop cancels the goroutine, if there is one, and waits for its end.
+func (b *background) stop() {
+	if b.cancel == nil {
 		return
 	}
-	w.cancel()
-	<-w.done
-	w.cancel = nil
+	b.cancel()
+	<-b.done
+	b.cancel = nil
 }

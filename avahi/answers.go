@@ -10,164 +10,195 @@ import (
 	"github.com/miekg/dns"
 )
 
-// records holds what is answered for, by the folded name in the question.
+// records holds the DNS records to answer with, by their name in lower case.
 type records map[string][]dns.RR
 
-// hostAnswersOf returns the addresses of hosts, by their folded labels.
-func hostAnswersOf(hosts map[string][]netip.Addr) records {
-	out := records{}
+// add stores a record under its name in lower case.
+func (rs records) add(record dns.RR) {
+	name := foldName(record.Header().Name)
+	rs[name] = append(rs[name], record)
+}
+
+// addressRecords returns the A and AAAA records for hosts, whose keys are host labels in lower case.
+func addressRecords(hosts map[string][]netip.Addr) records {
+	rs := records{}
 	for label, addrs := range hosts {
 		name := label + ".local."
 		for _, addr := range addrs {
-			h := dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET | flushBit, Ttl: hostTTL}
+			header := dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET | flushBit, Ttl: hostTTL}
 			if addr.Is4() {
-				out[name] = append(out[name], &dns.A{Hdr: h, A: addr.AsSlice()})
+				rs[name] = append(rs[name], &dns.A{Hdr: header, A: addr.AsSlice()})
 			} else {
-				h.Rrtype = dns.TypeAAAA
-				out[name] = append(out[name], &dns.AAAA{Hdr: h, AAAA: addr.AsSlice()})
+				header.Rrtype = dns.TypeAAAA
+				rs[name] = append(rs[name], &dns.AAAA{Hdr: header, AAAA: addr.AsSlice()})
 			}
 		}
 	}
-	return out
+	return rs
 }
 
-// subtypeAnswersOf returns the instances of subtypes such as _universal._sub._ipp._tcp. Other hosts
-// may have more of them, so the answers are not complete: they have no flushBit.
-func subtypeAnswersOf(instances map[string][]string) records {
-	out := records{}
-	for subtype, all := range instances {
-		for _, instance := range all {
-			r := pointer(subtype, instance, ptrTTL)
-			name := foldName(r.Hdr.Name)
-			out[name] = append(out[name], r)
+// subtypeRecords returns the PTR records from subtypes, such as _universal._sub._ipp._tcp, to their instances.
+// Other hosts may have more instances, so the answers are not complete: they have no flushBit.
+func subtypeRecords(instancesBySubtype map[string][]string) records {
+	rs := records{}
+	for subtype, instances := range instancesBySubtype {
+		for _, instance := range instances {
+			rs.add(ptrRecord(subtype, instance, ptrTTL))
 		}
 	}
-	return out
+	return rs
 }
 
-// serviceAnswersOf returns the records of services. The library answers for them, but only if a question has the same
-// letter case; see answer.
-func serviceAnswersOf(services []offer) records {
-	out := records{}
-	add := func(r dns.RR) { out[foldName(r.Header().Name)] = append(out[foldName(r.Header().Name)], r) }
+// serviceRecords returns the SRV, TXT and PTR records of services. They are needed for queries that spell a name in
+// another letter case, which the library does not answer.
+func serviceRecords(services []offer) records {
+	rs := records{}
 	for _, o := range services {
-		h := dns.RR_Header{Name: o.instance() + ".local.", Rrtype: dns.TypeSRV, Class: dns.ClassINET | flushBit, Ttl: hostTTL}
-		add(&dns.SRV{Hdr: h, Port: uint16(o.Port), Target: o.Host + ".local."})
-		h.Rrtype, h.Ttl = dns.TypeTXT, ptrTTL
-		add(&dns.TXT{Hdr: h, Txt: wireTXT(o.TXT)})
-		add(pointer(o.Type, o.instance(), ptrTTL))
+		header := dns.RR_Header{Name: o.instance() + ".local.", Rrtype: dns.TypeSRV, Class: dns.ClassINET | flushBit, Ttl: hostTTL}
+		rs.add(&dns.SRV{Hdr: header, Port: uint16(o.Port), Target: o.Host + ".local."})
+		header.Rrtype = dns.TypeTXT
+		header.Ttl = ptrTTL
+		rs.add(&dns.TXT{Hdr: header, Txt: wireTXT(o.TXT)})
+		rs.add(ptrRecord(o.Type, o.instance(), ptrTTL))
 	}
-	return out
+	return rs
 }
 
-// ofLibrary reports whether the library answers a question with a record: one of a service, spelt as it is.
-func ofLibrary(q dns.Question, r dns.RR) bool {
-	h := r.Header()
-	return q.Name == h.Name && h.Rrtype != dns.TypeA && h.Rrtype != dns.TypeAAAA && !strings.Contains(h.Name, "._sub.")
+// libraryAnswers reports whether the zeroconf library already answers question with record. It answers with the
+// records of services if the letter case matches, and never with addresses or subtypes.
+func libraryAnswers(question dns.Question, record dns.RR) bool {
+	header := record.Header()
+	isAddress := header.Rrtype == dns.TypeA || header.Rrtype == dns.TypeAAAA
+	isSubtype := strings.Contains(header.Name, "._sub.")
+	return question.Name == header.Name && !isAddress && !isSubtype
 }
 
 // subtypeName returns the name under which a subtype is looked for.
 func subtypeName(sub, typ string) string { return sub + "._sub." + typ }
 
 // instance returns the name of the service in DNS, without .local.
-func (o offer) instance() string { return presentation(o.Name) + "." + o.Type }
+func (o offer) instance() string { return escapeLabel(o.Name) + "." + o.Type }
 
-func pointer(from, to string, ttl uint32) *dns.PTR {
+// ptrRecord returns a PTR record between two names in the domain .local.
+func ptrRecord(from, to string, ttl uint32) *dns.PTR {
 	return &dns.PTR{Hdr: dns.RR_Header{Name: from + ".local.", Rrtype: dns.TypePTR, Class: dns.ClassINET, Ttl: ttl}, Ptr: to + ".local."}
 }
 
 // without returns copies of the records that others does not have, in the order of their names.
-func (all records) without(others records) (out []dns.RR) {
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		for _, r := range all[name] {
+func (rs records) without(others records) (missing []dns.RR) {
+	for _, name := range slices.Sorted(maps.Keys(rs)) {
+		for _, r := range rs[name] {
 			if !slices.ContainsFunc(others[name], func(o dns.RR) bool { return dns.IsDuplicate(r, o) }) {
-				out = append(out, dns.Copy(r))
+				missing = append(missing, dns.Copy(r))
 			}
 		}
 	}
-	return out
+	return missing
 }
 
-// since returns the records that tell other hosts what has changed: first those to forget.
-func (all records) since(was records) []dns.RR {
-	gone := was.without(all)
+// changesSince returns the records that announce the change from previous to rs. The removed records come first, with a TTL of 0.
+func (rs records) changesSince(previous records) []dns.RR {
+	gone := previous.without(rs)
 	for _, r := range gone {
 		r.Header().Ttl = 0
 	}
-	return append(gone, all.without(was)...)
+	return append(gone, rs.without(previous)...)
 }
 
-// answer returns the answer to a packet, nil if there is none. last holds when each name was last
-// answered for. A legacy client gets its own answer.
-func (all records) answer(packet []byte, legacy bool, last map[string]time.Time, now time.Time) []byte {
-	// Most packets in a LAN are answers. Do not waste time on parsing them.
-	if len(packet) < 12 || packet[2]&0x80 != 0 {
+// answer returns the response to a packet, or nil if there is none. It limits the rate of multicast answers by
+// lastAnswered, which it updates for each name. A legacy client, which uses unicast DNS, is always answered.
+func (rs records) answer(packet []byte, legacy bool, lastAnswered map[string]time.Time, now time.Time) []byte {
+	query, ok := parseQuery(packet)
+	if !ok {
 		return nil
 	}
-	var q dns.Msg
-	if q.Unpack(packet) != nil || q.Opcode != dns.OpcodeQuery {
-		return nil
-	}
-	a := dns.Msg{Compress: true}
-	a.Response, a.Authoritative = true, true
+	response := newResponse(nil)
 	if legacy {
-		a.Id, a.Question = q.Id, q.Question
+		response.Id = query.Id
+		response.Question = query.Question
 	}
-	pause := hostPause
-	if len(q.Ns) > 0 { // another host is about to take the name
-		pause = probeWait
+	minInterval := answerInterval
+	if len(query.Ns) > 0 { // a probe: another host is about to take the name
+		minInterval = probeAnswerInterval
 	}
-	told := map[string]bool{}
-	for _, question := range q.Question {
+	answered := map[string]bool{}
+	for _, question := range query.Question {
 		name := foldName(question.Name)
-		if told[name] || question.Qclass&^flushBit != dns.ClassINET || !legacy && now.Sub(last[name]) < pause {
+		tooSoon := !legacy && now.Sub(lastAnswered[name]) < minInterval
+		if answered[name] || tooSoon || question.Qclass&^flushBit != dns.ClassINET {
 			continue
 		}
-		var found []dns.RR
-		for _, r := range all[name] {
-			switch {
-			case question.Qtype != dns.TypeANY && question.Qtype != r.Header().Rrtype, ofLibrary(question, r):
-			case legacy:
-				r = dns.Copy(r)
-				r.Header().Ttl, r.Header().Class = legacyTTL, dns.ClassINET
-				found = append(found, r)
-			case !knownAnswer(r, q.Answer):
-				found = append(found, r)
-			}
-		}
-		if len(found) == 0 {
+		matches := rs.matching(question, query.Answer, legacy)
+		if len(matches) == 0 {
 			continue
 		}
-		told[name] = true
+		answered[name] = true
 		if !legacy {
-			last[name] = now
+			lastAnswered[name] = now
 		}
-		a.Answer = append(a.Answer, found...)
+		response.Answer = append(response.Answer, matches...)
 	}
-	if len(a.Answer) == 0 {
+	if len(response.Answer) == 0 {
 		return nil
 	}
-	p, err := a.Pack()
+	packed, err := response.Pack()
 	if err != nil {
 		return nil
 	}
-	return p
+	return packed
 }
 
-// knownAnswer reports whether the client already has this answer, and will keep it for a while.
-func knownAnswer(r dns.RR, known []dns.RR) bool {
-	return slices.ContainsFunc(known, func(k dns.RR) bool {
-		kh, rh := k.Header(), r.Header()
-		if kh.Rrtype != rh.Rrtype || kh.Ttl < rh.Ttl/2 || !strings.EqualFold(kh.Name, rh.Name) {
+// parseQuery parses a packet, and reports whether it is a standard DNS query.
+func parseQuery(packet []byte) (query dns.Msg, ok bool) {
+	const headerSize = 12
+	const responseBit = 0x80 // in the third byte
+	// Most packets in a LAN are responses. Do not waste time on parsing them.
+	if len(packet) < headerSize || packet[2]&responseBit != 0 {
+		return query, false
+	}
+	ok = query.Unpack(packet) == nil && query.Opcode == dns.OpcodeQuery
+	return query, ok
+}
+
+func newResponse(answers []dns.RR) *dns.Msg {
+	return &dns.Msg{MsgHdr: dns.MsgHdr{Response: true, Authoritative: true}, Compress: true, Answer: answers}
+}
+
+// matching returns the records that answer question, except those that the library sends. A multicast client does
+// not get the records that it lists as known. A legacy client gets all, with a short TTL and without flushBit.
+func (rs records) matching(question dns.Question, known []dns.RR, legacy bool) (matches []dns.RR) {
+	for _, record := range rs[foldName(question.Name)] {
+		typeMatches := question.Qtype == dns.TypeANY || question.Qtype == record.Header().Rrtype
+		if !typeMatches || libraryAnswers(question, record) {
+			continue
+		}
+		if legacy {
+			record = dns.Copy(record)
+			record.Header().Ttl = legacyTTL
+			record.Header().Class = dns.ClassINET
+		} else if isKnownAnswer(record, known) {
+			continue
+		}
+		matches = append(matches, record)
+	}
+	return matches
+}
+
+// isKnownAnswer reports whether record is among the answers that a client has, with at least half of its TTL left.
+func isKnownAnswer(record dns.RR, known []dns.RR) bool {
+	ours := record.Header()
+	return slices.ContainsFunc(known, func(cached dns.RR) bool {
+		theirs := cached.Header()
+		if theirs.Rrtype != ours.Rrtype || theirs.Ttl < ours.Ttl/2 || !strings.EqualFold(theirs.Name, ours.Name) {
 			return false
 		}
-		switch k := k.(type) {
+		switch cached := cached.(type) {
 		case *dns.A:
-			return k.A.Equal(r.(*dns.A).A)
+			return cached.A.Equal(record.(*dns.A).A)
 		case *dns.AAAA:
-			return k.AAAA.Equal(r.(*dns.AAAA).AAAA)
+			return cached.AAAA.Equal(record.(*dns.AAAA).AAAA)
 		case *dns.PTR:
-			return strings.EqualFold(k.Ptr, r.(*dns.PTR).Ptr)
+			return strings.EqualFold(cached.Ptr, record.(*dns.PTR).Ptr)
 		}
 		return false
 	})

@@ -13,12 +13,12 @@ import (
 
 // The names on the bus, and the constants of Avahi (avahi-common/defs.h).
 const (
-	busName       = "org.freedesktop.Avahi"
-	ifServer      = busName + ".Server"
-	ifGroup       = busName + ".EntryGroup"
-	ifBrowser     = busName + ".ServiceBrowser"
-	ifTypeBrowser = busName + ".ServiceTypeBrowser"
-	ifResolver    = busName + ".ServiceResolver"
+	busName              = "org.freedesktop.Avahi"
+	serverInterface      = busName + ".Server"
+	groupInterface       = busName + ".EntryGroup"
+	browserInterface     = busName + ".ServiceBrowser"
+	typeBrowserInterface = busName + ".ServiceTypeBrowser"
+	resolverInterface    = busName + ".ServiceResolver"
 
 	serverRunning    = 2
 	groupRegistering = 1
@@ -29,6 +29,7 @@ const (
 	anyProtocol      = int32(-1)
 	protoIPv4        = int32(0)
 	protoIPv6        = int32(1)
+	defaultDomain    = "" // .local
 	noFlags          = uint32(0)
 	flagNoReverse    = uint32(16)     // AVAHI_PUBLISH_NO_REVERSE: the address may already have a name
 	flagsSilent      = uint32(64 | 4) // AVAHI_PUBLISH_UPDATE, _NO_ANNOUNCE
@@ -48,9 +49,9 @@ const (
 // bus is a connection to D-Bus. One goroutine makes the calls and reads the signals, so it
 // always sees a signal of an object after the reply that created the object.
 type bus struct {
-	conn *dbus.Conn
-	in   *inbox
-	stop context.CancelFunc
+	conn  *dbus.Conn
+	inbox *inbox
+	stop  context.CancelFunc
 }
 
 // inbox queues signals in their order, up to inboxSize.
@@ -77,20 +78,14 @@ func (in *inbox) DeliverSignal(_, _ string, s *dbus.Signal) {
 func dialBus(ctx context.Context, cfg Config) (*bus, error) {
 	ctx, stop := context.WithCancel(ctx)
 	// This ends the attempt if the bus accepts the connection but does not answer.
-	t := time.AfterFunc(busTimeout, stop)
+	timeout := time.AfterFunc(busTimeout, stop)
 	in := newInbox()
 	dial := cfg.dial
 	if dial == nil {
-		dial = func(ctx context.Context, in *inbox) (*dbus.Conn, error) {
-			opts := []dbus.ConnOption{dbus.WithContext(ctx), dbus.WithSignalHandler(in)}
-			if cfg.BusAddress == "" {
-				return dbus.ConnectSystemBus(opts...)
-			}
-			return dbus.Connect(cfg.BusAddress, opts...)
-		}
+		dial = cfg.connectBus
 	}
 	conn, err := dial(ctx, in)
-	if err == nil && !t.Stop() {
+	if err == nil && !timeout.Stop() {
 		conn.Close()
 		err = fmt.Errorf("no answer within %v", busTimeout)
 	}
@@ -98,16 +93,25 @@ func dialBus(ctx context.Context, cfg Config) (*bus, error) {
 		stop()
 		return nil, fmt.Errorf("connect to D-Bus: %w", err)
 	}
-	return &bus{conn: conn, in: in, stop: stop}, nil
+	return &bus{conn: conn, inbox: in, stop: stop}, nil
 }
 
-func (k *bus) close() {
-	k.conn.Close()
-	k.stop()
+// connectBus connects to the configured D-Bus, and delivers its signals to in.
+func (cfg Config) connectBus(ctx context.Context, in *inbox) (*dbus.Conn, error) {
+	opts := []dbus.ConnOption{dbus.WithContext(ctx), dbus.WithSignalHandler(in)}
+	if cfg.BusAddress == "" {
+		return dbus.ConnectSystemBus(opts...)
+	}
+	return dbus.Connect(cfg.BusAddress, opts...)
+}
+
+func (b *bus) close() {
+	b.conn.Close()
+	b.stop()
 }
 
 // closed returns a channel that is closed when the connection breaks.
-func (k *bus) closed() <-chan struct{} { return k.conn.Context().Done() }
+func (b *bus) closed() <-chan struct{} { return b.conn.Context().Done() }
 
 var (
 	errBusLost = errors.New("D-Bus closed the connection")
@@ -115,24 +119,24 @@ var (
 )
 
 // call calls avahi-daemon. It never starts avahi-daemon.
-func (k *bus) call(ctx context.Context, path dbus.ObjectPath, method string, args ...any) *dbus.Call {
+func (b *bus) call(ctx context.Context, path dbus.ObjectPath, method string, args ...any) *dbus.Call {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return k.conn.Object(busName, path).CallWithContext(ctx, method, dbus.FlagNoAutoStart, args...)
+	return b.conn.Object(busName, path).CallWithContext(ctx, method, dbus.FlagNoAutoStart, args...)
 }
 
 // newObject asks avahi-daemon to create an object.
-func (k *bus) newObject(ctx context.Context, method string, args ...any) (path dbus.ObjectPath, err error) {
-	err = k.call(ctx, "/", ifServer+"."+method, args...).Store(&path)
+func (b *bus) newObject(ctx context.Context, method string, args ...any) (path dbus.ObjectPath, err error) {
+	err = b.call(ctx, "/", serverInterface+"."+method, args...).Store(&path)
 	return path, err
 }
 
-// avahiError returns the name that avahi-daemon gave to an error, such as CollisionError. It
+// avahiErrorName returns the name that avahi-daemon gave to an error, such as CollisionError. It
 // returns "" if the error did not come from avahi-daemon; then the next call fails as well.
-func avahiError(err error) string {
-	if de, ok := errors.AsType[dbus.Error](err); ok {
-		if word, ok := strings.CutPrefix(de.Name, busName+"."); ok {
-			return word
+func avahiErrorName(err error) string {
+	if busErr, ok := errors.AsType[dbus.Error](err); ok {
+		if name, ok := strings.CutPrefix(busErr.Name, busName+"."); ok {
+			return name
 		}
 	}
 	return ""

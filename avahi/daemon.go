@@ -17,25 +17,27 @@ const (
 	offerRetry = 30 * time.Second
 )
 
-// daemon works through avahi-daemon, and runs a substitute while that does not run.
+// daemon is the backend that works through avahi-daemon. While avahi-daemon is away, it runs a substitute backend.
 type daemon struct {
-	b          *Announcements
-	cfg        Config
-	substitute func(ctx context.Context, why string) // nil = wait for avahi-daemon
+	announcements *Announcements
+	cfg           Config
+	substitute    func(ctx context.Context, why string) // nil = wait for avahi-daemon
 
 	substituteRun background // the substitute, while it runs
 	finder        background
 	bus           *bus
 	groups        *groups
-	present       bool // avahi-daemon is on the bus
-	running       bool
-	lastError     string // the last logged error
+	onBus         bool        // avahi-daemon is on the bus
+	running       bool        // avahi-daemon has its host name, and accepts services
+	retry         *time.Timer // for the next attempt after a failure or a refusal
+	lastError     string      // the last logged error
 }
 
+// run connects to D-Bus, and reconnects after each failure, until ctx ends.
 func (d *daemon) run(ctx context.Context) {
 	defer d.substituteRun.stop()
 	for ctx.Err() == nil {
-		err := d.session(ctx)
+		err := d.runSession(ctx)
 		if ctx.Err() != nil {
 			return
 		}
@@ -44,22 +46,23 @@ func (d *daemon) run(ctx context.Context) {
 			d.cfg.Log.Warn("avahi-daemon cannot be reached", "err", err)
 		}
 		d.useSubstitute(ctx, err.Error())
-		pause(ctx, busRetry)
+		sleep(ctx, busRetry)
 	}
 }
 
 // longestBackoff limits the result of backoff.
 const longestBackoff = 4 * time.Minute
 
-// backoff doubles first for each earlier failure. It takes up to a quarter off at random, because hosts that boot
-// together also fail together.
+// backoff returns the pause before a retry: first, doubled for each earlier failure.
+// It takes up to a quarter off at random, because hosts that boot together also fail together.
 func backoff(first time.Duration, failures int) time.Duration {
-	d := min(first<<min(failures, 10), longestBackoff)
-	return d - rand.N(d/4)
+	const maxDoublings = 10 // keeps the shift from overflowing
+	pause := min(first<<min(failures, maxDoublings), longestBackoff)
+	return pause - rand.N(pause/4)
 }
 
-// pause waits. It returns false if ctx has ended.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -70,24 +73,25 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// session works on one connection to D-Bus until that breaks.
-func (d *daemon) session(ctx context.Context) (err error) {
+// runSession works on one connection to D-Bus until that breaks.
+func (d *daemon) runSession(ctx context.Context) (err error) {
 	if d.bus, err = dialBus(ctx, d.cfg); err != nil {
 		return err
 	}
 	// Closing the connection withdraws all services; so does a crash.
 	defer d.bus.close()
 	defer d.finder.stop()
-	d.present, d.running = false, false
-	has, err := d.listen(ctx)
+	d.onBus = false
+	d.running = false
+	onBus, err := d.subscribe(ctx)
 	if err != nil {
 		return err
 	}
 	d.lastError = ""
-	again := stoppedTimer()
-	defer again.Stop()
-	if has {
-		d.onStart(ctx, again)
+	d.retry = stoppedTimer()
+	defer d.retry.Stop()
+	if onBus {
+		d.onStart(ctx)
 	} else {
 		d.useSubstitute(ctx, notRunning)
 	}
@@ -97,121 +101,137 @@ func (d *daemon) session(ctx context.Context) (err error) {
 			return nil
 		case <-d.bus.closed():
 			return errBusLost
-		case <-d.bus.in.full:
+		case <-d.bus.inbox.full:
 			return errFlooded
-		case s := <-d.bus.in.signals:
-			d.onSignal(ctx, s, again)
-		case <-d.b.offersChangedIf(d.running):
-			d.publish(ctx, again)
+		case s := <-d.bus.inbox.signals:
+			d.onSignal(ctx, s)
+		case <-d.offersChanged():
+			d.publish(ctx)
 		case <-d.probeOverdue():
-			d.retryAfter(ctx, d.groups.restartStuck(ctx), again)
-		case <-again.C:
-			if d.running {
-				d.groups.retryRefused()
-				d.publish(ctx, again)
-			} else if d.present {
-				d.askState(ctx, again)
-			}
+			d.scheduleRetry(ctx, d.groups.restartStuck(ctx))
+		case <-d.retry.C:
+			d.onRetry(ctx)
 		}
 	}
 }
 
-// probeOverdue delivers when avahi-daemon should have finished checking a name; nil if it checks none.
+// onRetry tries the refused offers again. If avahi-daemon is on the bus but not known to run, it asks for its state.
+func (d *daemon) onRetry(ctx context.Context) {
+	if d.running {
+		d.groups.retryRefused()
+		d.publish(ctx)
+	} else if d.onBus {
+		d.askState(ctx)
+	}
+}
+
+// probeOverdue returns a channel that delivers when avahi-daemon should have finished checking that a name is free.
+// It returns nil, which never delivers, if no name is being checked.
 func (d *daemon) probeOverdue() <-chan time.Time {
 	if !d.running {
 		return nil
 	}
-	g := d.groups.firstDue()
+	g := d.groups.earliestProbe()
 	if g == nil {
 		return nil
 	}
-	return time.After(time.Until(g.due))
+	return time.After(time.Until(g.probeDeadline))
 }
 
-// listen subscribes to avahi-daemon's starts, stops and states. has tells whether it runs now.
-func (d *daemon) listen(ctx context.Context) (has bool, err error) {
+// subscribe subscribes to avahi-daemon's starts, stops and states. It reports whether avahi-daemon is on the bus now.
+func (d *daemon) subscribe(ctx context.Context) (onBus bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()
 	for _, m := range [][]dbus.MatchOption{
 		{dbus.WithMatchSender("org.freedesktop.DBus"), dbus.WithMatchMember("NameOwnerChanged"), dbus.WithMatchArg(0, busName)},
-		{dbus.WithMatchSender(busName), dbus.WithMatchInterface(ifServer), dbus.WithMatchMember("StateChanged")},
+		{dbus.WithMatchSender(busName), dbus.WithMatchInterface(serverInterface), dbus.WithMatchMember("StateChanged")},
 	} {
 		if err := d.bus.conn.AddMatchSignalContext(ctx, m...); err != nil {
 			return false, fmt.Errorf("listen on D-Bus: %w", err)
 		}
 	}
-	if err := d.bus.conn.BusObject().CallWithContext(ctx, "org.freedesktop.DBus.NameHasOwner", 0, busName).Store(&has); err != nil {
+	if err := d.bus.conn.BusObject().CallWithContext(ctx, "org.freedesktop.DBus.NameHasOwner", 0, busName).Store(&onBus); err != nil {
 		return false, fmt.Errorf("ask D-Bus for avahi-daemon: %w", err)
 	}
-	return has, nil
+	return onBus, nil
 }
 
 const notRunning = "avahi-daemon does not run"
 
+// stoppedTimer returns a timer that does not fire before it is reset.
 func stoppedTimer() *time.Timer {
 	t := time.NewTimer(time.Hour)
 	t.Stop()
 	return t
 }
 
-// offersChangedIf returns the signal of changed offers, or nil if the caller cannot act on it.
-func (b *Announcements) offersChangedIf(can bool) <-chan struct{} {
-	if !can {
+// offersChanged returns the channel that signals changed offers. While avahi-daemon accepts no services it returns
+// nil, so that the signal stays pending.
+func (d *daemon) offersChanged() <-chan struct{} {
+	if !d.running {
 		return nil
 	}
-	return b.offersChanged
+	return d.announcements.offersChanged
 }
 
-func (d *daemon) onSignal(ctx context.Context, s *dbus.Signal, again *time.Timer) {
+// onSignal handles a D-Bus signal about avahi-daemon or one of its entry groups.
+func (d *daemon) onSignal(ctx context.Context, s *dbus.Signal) {
 	switch s.Name {
 	case "org.freedesktop.DBus.NameOwnerChanged":
-		var name, old, now string
-		if dbus.Store(s.Body, &name, &old, &now) != nil || name != busName {
-			return
-		}
-		if d.present {
-			d.cfg.Log.Warn("avahi-daemon has stopped")
-			d.present, d.running = false, false
-			d.finder.stop()
-			// Do not wait for a restart: other hosts forget a service within a second after a
-			// clean stop, and a new avahi-daemon needs that long to find its host name.
-			d.useSubstitute(ctx, notRunning)
-		}
-		if now != "" {
-			d.onStart(ctx, again)
-		}
-	case ifServer + ".StateChanged":
+		d.onOwnerChanged(ctx, s)
+	case serverInterface + ".StateChanged":
 		var state int32
 		var msg string
-		if d.present && dbus.Store(s.Body, &state, &msg) == nil {
-			d.onState(ctx, state, again)
+		if d.onBus && dbus.Store(s.Body, &state, &msg) == nil {
+			d.onState(ctx, state)
 		}
-	case ifGroup + ".StateChanged":
+	case groupInterface + ".StateChanged":
 		if d.running {
-			d.retryAfter(ctx, d.groups.onStateChanged(ctx, s), again)
+			d.scheduleRetry(ctx, d.groups.onStateChanged(ctx, s))
 		}
+	}
+}
+
+// onOwnerChanged handles the signal that avahi-daemon has left the bus, joined it, or both.
+func (d *daemon) onOwnerChanged(ctx context.Context, s *dbus.Signal) {
+	var name, oldOwner, newOwner string
+	if dbus.Store(s.Body, &name, &oldOwner, &newOwner) != nil || name != busName {
+		return
+	}
+	if d.onBus {
+		d.cfg.Log.Warn("avahi-daemon has stopped")
+		d.onBus = false
+		d.running = false
+		d.finder.stop()
+		// Do not wait for a restart: other hosts forget a service within a second after a
+		// clean stop, and a new avahi-daemon needs that long to find its host name.
+		d.useSubstitute(ctx, notRunning)
+	}
+	if newOwner != "" {
+		d.onStart(ctx)
 	}
 }
 
 // onStart begins anew with an avahi-daemon that has none of our services.
-func (d *daemon) onStart(ctx context.Context, again *time.Timer) {
-	d.present = true
-	d.groups = newGroups(d.bus, d.b)
-	d.askState(ctx, again)
+func (d *daemon) onStart(ctx context.Context) {
+	d.onBus = true
+	d.groups = newGroups(d.bus, d.announcements)
+	d.askState(ctx)
 }
 
-func (d *daemon) askState(ctx context.Context, again *time.Timer) {
+// askState asks avahi-daemon for its state, and acts on the answer.
+func (d *daemon) askState(ctx context.Context) {
 	var state int32
-	if err := d.bus.call(ctx, "/", ifServer+".GetState").Store(&state); err != nil {
-		d.retryAfter(ctx, fmt.Errorf("ask avahi-daemon for its state: %w", err), again)
+	if err := d.bus.call(ctx, "/", serverInterface+".GetState").Store(&state); err != nil {
+		d.scheduleRetry(ctx, fmt.Errorf("ask avahi-daemon for its state: %w", err))
 		return
 	}
-	d.onState(ctx, state, again)
+	d.onState(ctx, state)
 }
 
-// onState follows the state of avahi-daemon. It accepts no services before it has a host name,
-// and forgets them when it takes another one.
-func (d *daemon) onState(ctx context.Context, state int32, again *time.Timer) {
+// onState switches to avahi-daemon and publishes the offers when its state becomes "running". In other states
+// avahi-daemon is choosing a host name: it accepts no services, and has dropped the earlier ones.
+func (d *daemon) onState(ctx context.Context, state int32) {
 	if state != serverRunning {
 		if d.running {
 			d.groups.invalidate()
@@ -224,34 +244,35 @@ func (d *daemon) onState(ctx context.Context, state int32, again *time.Timer) {
 		// Stop the substitute first: two programs on one host with the same services would be a
 		// collision.
 		d.substituteRun.stop()
-		d.b.setBackend("avahi", "avahi-daemon has not confirmed it yet")
-		d.finder.start(ctx, func(ctx context.Context) { lookThroughAvahi(ctx, d.cfg, d.b) })
+		d.announcements.setBackend("avahi", "avahi-daemon has not confirmed it yet")
+		d.finder.start(ctx, func(ctx context.Context) { browseThroughAvahi(ctx, d.cfg, d.announcements) })
 	}
-	d.publish(ctx, again)
+	d.publish(ctx)
 }
 
 // useSubstitute runs the substitute, if there is one, while avahi-daemon does not run.
 func (d *daemon) useSubstitute(ctx context.Context, why string) {
 	if d.substitute == nil {
-		d.b.setBackend("", why)
+		d.announcements.setBackend("", why)
 		return
 	}
 	d.substituteRun.start(ctx, func(ctx context.Context) { d.substitute(ctx, why) })
 }
 
-func (d *daemon) publish(ctx context.Context, again *time.Timer) {
-	d.retryAfter(ctx, d.groups.reconcile(ctx), again)
+// publish brings avahi-daemon in line with the current offers, and schedules a retry if that fails.
+func (d *daemon) publish(ctx context.Context) {
+	d.scheduleRetry(ctx, d.groups.reconcile(ctx))
 }
 
-// retryAfter logs an error, and schedules another attempt if one is needed.
-func (d *daemon) retryAfter(ctx context.Context, err error, again *time.Timer) {
+// scheduleRetry logs err, if any, and sets the retry timer after an error or while an offer is refused.
+func (d *daemon) scheduleRetry(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
 	}
 	if err != nil {
 		d.cfg.Log.Warn("avahi-daemon failed", "err", err)
-		again.Reset(busTimeout)
+		d.retry.Reset(busTimeout)
 	} else if d.groups.anyRefused() {
-		again.Reset(offerRetry)
+		d.retry.Reset(offerRetry)
 	}
 }

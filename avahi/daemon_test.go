@@ -152,7 +152,7 @@ func TestEveryNameIsTaken(t *testing.T) {
 		av.start()
 		for name, i := "Web", 0; i < 50; i++ {
 			av.others(fakeService{name: name, typ: "_http._tcp"})
-			name = alternative(name)
+			name = alternativeName(name)
 		}
 		b.Publish(map[string]Service{"x": web("Web", 80), "y": web("Other", 81)})
 		after(15 * time.Second)

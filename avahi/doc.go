@@ -8,22 +8,23 @@
 // services ([Announcements.Browse]), and gets a bounded list of those found ([Announcements.Found]).
 //
 //	service.go    which services can be announced
-//	offers.go     from the declared set to services with unique names
+//	offers.go     turns the declared set into offers: valid services with unique names
 //	plan.go       the steps from what is announced to what should be
 //	names.go      names: cut, numbered, escaped, made printable
 //	types.go      service types, and what people call them
-//	entry.go      a found service, made harmless
+//	entry.go      a found service, sanitized
 //	found.go      all found services, bounded
 //	announcements.go  the Announcements, and which backend works for them
 //	bus.go        a connection to D-Bus
 //	daemon.go     follows avahi-daemon as it starts, runs and stops
 //	groups.go     announces through avahi-daemon
 //	lookup.go     finds services through avahi-daemon
-//	parking.go    which of them avahi-daemon need not watch
+//	parking.go    which found services avahi-daemon need not watch
 //	zeroconf.go   announces without avahi-daemon
+//	grandcat.go   adapts the library for multicast DNS
 //	rounds.go     finds services without avahi-daemon
-//	hosts.go      sends answers for host names and subtypes without avahi-daemon
-//	answers.go    which answers those are
+//	responder.go  sends answers for host names and subtypes without avahi-daemon
+//	answers.go    builds the DNS records and packets for the responder
 //	links.go      the interfaces and addresses to use without avahi-daemon
 //
 // Names and texts from the network are hostile. The package limits their number and length, and

@@ -29,39 +29,44 @@ func (e Entry) Value(key string) string {
 	return ""
 }
 
-// These limit the memory for one service of another host, in bytes. A DNS label of 63 bytes
+// Limits on the memory for one service of another host: maxTexts in TXT strings, the others in bytes. A DNS label of 63 bytes
 // becomes four times as long if everything in it is escaped.
 const (
-	maxShownName = 4 * MaxName
-	maxShownText = 2 * MaxTXT
-	maxTexts     = 64
-	maxAllTexts  = 1600
+	maxShownName     = 4 * MaxName
+	maxShownText     = 2 * MaxTXT
+	maxTexts         = 64
+	maxTotalTextSize = 1600
 )
 
-// clean makes an entry from the network harmless. false = the entry is invalid.
-func (e Entry) clean() (Entry, bool) {
-	if e.Name == "" || !ValidType(e.Type) || e.Port < 0 || e.Port > 65535 || !e.Addr.IsValid() || e.Addr.IsUnspecified() || e.Addr.IsMulticast() || e.Addr.IsLoopback() {
+// sanitize sanitizes an entry from the network: it escapes and limits the texts. It returns false if the entry is invalid.
+func (e Entry) sanitize() (Entry, bool) {
+	reachable := e.Addr.IsValid() && !e.Addr.IsUnspecified() && !e.Addr.IsMulticast() && !e.Addr.IsLoopback()
+	if e.Name == "" || !ValidType(e.Type) || !validPort(e.Port) || !reachable {
 		return e, false
 	}
-	e.Name, e.Host, e.Addr = Printable(e.Name, maxShownName), Printable(e.Host, maxShownName), e.Addr.Unmap().WithZone("")
-	var txt []string
-	total := 0
-	for _, t := range e.TXT {
-		if t == "" || len(t) > MaxTXT {
+	e.Name = Printable(e.Name, maxShownName)
+	e.Host = Printable(e.Host, maxShownName)
+	e.Addr = e.Addr.Unmap().WithZone("")
+	var kept []string
+	totalSize := 0
+	for _, text := range e.TXT {
+		if text == "" || len(text) > MaxTXT {
 			continue // a service without texts has one empty text
 		}
-		t = Printable(t, maxShownText)
-		if total += len(t); total > maxAllTexts || len(txt) == maxTexts {
+		text = Printable(text, maxShownText)
+		totalSize += len(text)
+		if totalSize > maxTotalTextSize || len(kept) == maxTexts {
 			break
 		}
-		txt = append(txt, t)
+		kept = append(kept, text)
 	}
-	e.TXT = txt
+	e.TXT = kept
 	return e, true
 }
 
 func (e Entry) equal(o Entry) bool {
-	return e.Name == o.Name && e.Type == o.Type && e.Host == o.Host && e.Addr == o.Addr && e.Port == o.Port && e.Local == o.Local && slices.Equal(e.TXT, o.TXT)
+	return e.Name == o.Name && e.Type == o.Type && e.Host == o.Host && e.Addr == o.Addr &&
+		e.Port == o.Port && e.Local == o.Local && slices.Equal(e.TXT, o.TXT)
 }
 
 func compareEntries(a, b Entry) int {

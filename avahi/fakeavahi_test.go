@@ -98,7 +98,7 @@ func (f *fakeAvahi) setState(state int32) {
 	}
 	f.state = state
 	for _, c := range f.bus.everybody() {
-		c.signal("/", ifServer+".StateChanged", state, "")
+		c.signal("/", serverInterface+".StateChanged", state, "")
 	}
 }
 
@@ -132,9 +132,9 @@ func (f *fakeAvahi) handle(c *busClient, m call) {
 	case f.frozen:
 	case f.refuses[m.member] != "":
 		c.fail(m, busName+"."+f.refuses[m.member])
-	case m.ifc == ifServer:
+	case m.ifc == serverInterface:
 		f.server(c, m)
-	case m.ifc == ifGroup:
+	case m.ifc == groupInterface:
 		f.group(c, m)
 	case m.member == "Free":
 		delete(f.viewers, m.path)
@@ -158,7 +158,7 @@ func (f *fakeAvahi) server(c *busClient, m call) {
 		f.groups[string(path)] = &fakeGroup{owner: c, services: map[string]fakeService{}, hosts: map[string]string{}}
 		c.reply(m, path)
 	case "GetAlternativeServiceName":
-		c.reply(m, alternative(m.body[0].(string)))
+		c.reply(m, alternativeName(m.body[0].(string)))
 	case "GetAlternativeHostName":
 		c.reply(m, m.body[0].(string)+"-2")
 	case "ServiceTypeBrowserNew":
@@ -169,7 +169,7 @@ func (f *fakeAvahi) server(c *busClient, m call) {
 		for _, s := range f.lan {
 			if !seen[s.typ] {
 				seen[s.typ] = true
-				c.signal(path, ifTypeBrowser+".ItemNew", int32(2), protoIPv4, s.typ, "local", noFlags)
+				c.signal(path, typeBrowserInterface+".ItemNew", int32(2), protoIPv4, s.typ, "local", noFlags)
 			}
 		}
 	case "ServiceBrowserNew":
@@ -179,7 +179,7 @@ func (f *fakeAvahi) server(c *busClient, m call) {
 		c.reply(m, path)
 		for _, key := range slices.Sorted(maps.Keys(f.lan)) {
 			if s := f.lan[key]; s.typ == typ {
-				c.signal(path, ifBrowser+".ItemNew", int32(2), protoIPv4, s.name, s.typ, "local", noFlags)
+				c.signal(path, browserInterface+".ItemNew", int32(2), protoIPv4, s.name, s.typ, "local", noFlags)
 			}
 		}
 	case "ServiceResolverNew":
@@ -195,7 +195,7 @@ func (f *fakeAvahi) server(c *busClient, m call) {
 
 func (f *fakeAvahi) tell(c *busClient, path dbus.ObjectPath, s fakeService) {
 	if s.mute {
-		c.signal(path, ifResolver+".Failure", "Timeout reached")
+		c.signal(path, resolverInterface+".Failure", "Timeout reached")
 		return
 	}
 	v := f.viewers[string(path)]
@@ -206,7 +206,7 @@ func (f *fakeAvahi) tell(c *busClient, path dbus.ObjectPath, s fakeService) {
 	s.addr = v.addr
 	txt := txtBytes(s.txt)
 	slices.Reverse(txt)
-	c.signal(path, ifResolver+".Found", int32(2), protoIPv4, s.name, s.typ, "local", s.host+".local", protoIPv4, s.addr, s.port, txt, noFlags)
+	c.signal(path, resolverInterface+".Found", int32(2), protoIPv4, s.name, s.typ, "local", s.host+".local", protoIPv4, s.addr, s.port, txt, noFlags)
 }
 
 func (f *fakeAvahi) group(c *busClient, m call) {
@@ -268,7 +268,7 @@ func (f *fakeAvahi) group(c *busClient, m call) {
 func (f *fakeAvahi) become(g *fakeGroup, path string, state int32) {
 	g.state = state
 	g.round++
-	g.owner.signal(dbus.ObjectPath(path), ifGroup+".StateChanged", state, "")
+	g.owner.signal(dbus.ObjectPath(path), groupInterface+".StateChanged", state, "")
 }
 
 // decide tells after a second whether the names are free.
@@ -302,9 +302,9 @@ func (f *fakeAvahi) others(s fakeService) {
 		path := dbus.ObjectPath(path)
 		switch {
 		case v.kind == "types" && !had:
-			v.owner.signal(path, ifTypeBrowser+".ItemNew", int32(2), protoIPv4, s.typ, "local", noFlags)
+			v.owner.signal(path, typeBrowserInterface+".ItemNew", int32(2), protoIPv4, s.typ, "local", noFlags)
 		case v.kind == "services" && v.typ == s.typ && !had:
-			v.owner.signal(path, ifBrowser+".ItemNew", int32(2), protoIPv4, s.name, s.typ, "local", noFlags)
+			v.owner.signal(path, browserInterface+".ItemNew", int32(2), protoIPv4, s.name, s.typ, "local", noFlags)
 		case v.kind == "resolver" && v.typ == s.typ && v.name == s.name:
 			f.tell(v.owner, path, s)
 		}
@@ -322,9 +322,9 @@ func (f *fakeAvahi) withdrawn(name, typ string) {
 	for path, v := range f.viewers {
 		switch {
 		case v.kind == "services" && v.typ == typ:
-			v.owner.signal(dbus.ObjectPath(path), ifBrowser+".ItemRemove", int32(2), protoIPv4, name, typ, "local", noFlags)
+			v.owner.signal(dbus.ObjectPath(path), browserInterface+".ItemRemove", int32(2), protoIPv4, name, typ, "local", noFlags)
 		case v.kind == "types" && last:
-			v.owner.signal(dbus.ObjectPath(path), ifTypeBrowser+".ItemRemove", int32(2), protoIPv4, typ, "local", noFlags)
+			v.owner.signal(dbus.ObjectPath(path), typeBrowserInterface+".ItemRemove", int32(2), protoIPv4, typ, "local", noFlags)
 		}
 	}
 }

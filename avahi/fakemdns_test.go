@@ -62,7 +62,7 @@ func (f *fakeMDNS) browse(ctx context.Context, typ string, ifs []net.Interface, 
 	if err != nil {
 		return err
 	}
-	if pause(ctx, 100*time.Millisecond) {
+	if sleep(ctx, 100*time.Millisecond) {
 		f.mu.Lock()
 		lan := slices.Clone(f.lan)
 		f.mu.Unlock()
@@ -79,7 +79,7 @@ func (f *fakeMDNS) browse(ctx context.Context, typ string, ifs []net.Interface, 
 	return nil
 }
 
-func (f *fakeMDNS) answer([]net.Interface) (hostAnswers, error) {
+func (f *fakeMDNS) newResponder([]net.Interface) (responder, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.broken != nil {
@@ -90,7 +90,7 @@ func (f *fakeMDNS) answer([]net.Interface) (hostAnswers, error) {
 
 type fakeHosts struct{ f *fakeMDNS }
 
-func (h fakeHosts) set(m map[string][]netip.Addr) { h.f.set(func() { h.f.hosts = m }) }
+func (h fakeHosts) setHosts(m map[string][]netip.Addr) { h.f.set(func() { h.f.hosts = m }) }
 func (h fakeHosts) setSubtypes(m map[string][]string) {
 	h.f.set(func() { h.f.subtypes = m })
 }
@@ -134,7 +134,7 @@ func (l *testLinks) set(addrs ...string) {
 func (l *testLinks) look() links {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return linksOf([]net.Interface{{Index: 2, Name: "eth0"}}, func(net.Interface) (out []net.Addr) {
+	return ipv4Links([]net.Interface{{Index: 2, Name: "eth0"}}, func(net.Interface) (out []net.Addr) {
 		for _, a := range l.addrs {
 			out = append(out, &net.IPNet{IP: net.ParseIP(a), Mask: net.CIDRMask(24, 32)})
 		}

@@ -3,7 +3,6 @@ package avahi
 import (
 	"maps"
 	"slices"
-	"sort"
 	"sync"
 	"time"
 )
@@ -16,77 +15,77 @@ const maxEntries = 1000
 // another one has begun to look. All hosts can answer in that time.
 const settleTime = 10 * time.Second
 
-// found holds the services that were found. One finder at a time writes into it.
-type found struct {
-	mu      sync.Mutex
-	entries map[string]Entry // by an ID that the finder chooses
-	stale   map[string]Entry // the results of the previous finder
-	until   time.Time        // when stale becomes invalid
-	changes chan struct{}    // buffered by one
+// foundServices holds the services that were found. One finder at a time, a [lookup] or [rounds], writes into it.
+type foundServices struct {
+	mu         sync.Mutex
+	entries    map[string]Entry // by an ID that the finder chooses
+	stale      map[string]Entry // the results of the previous finder
+	staleUntil time.Time        // when stale becomes invalid
+	changes    chan struct{}    // buffered by one
 }
 
-func newFound() *found {
-	return &found{entries: map[string]Entry{}, changes: make(chan struct{}, 1)}
+func newFoundServices() *foundServices {
+	return &foundServices{entries: map[string]Entry{}, changes: make(chan struct{}, 1)}
 }
 
 // all returns all services, sorted. One that was found on two interfaces appears once.
-func (f *found) all() []Entry {
+func (f *foundServices) all() []Entry {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := make([]Entry, 0, len(f.entries))
-	fresh := make(map[[2]string]bool, len(f.entries))
+	list := make([]Entry, 0, len(f.entries))
+	fresh := make(map[instanceKey]bool, len(f.entries))
 	for _, id := range slices.Sorted(maps.Keys(f.entries)) {
-		e := f.entries[id]
-		out = append(out, e)
-		fresh[[2]string{e.Type, e.Name}] = true
+		entry := f.entries[id]
+		list = append(list, entry)
+		fresh[instanceKey{entry.Type, entry.Name}] = true
 	}
-	if time.Now().Before(f.until) {
+	if time.Now().Before(f.staleUntil) {
 		for _, id := range slices.Sorted(maps.Keys(f.stale)) {
-			if e := f.stale[id]; !fresh[[2]string{e.Type, e.Name}] {
-				out = append(out, e)
+			if entry := f.stale[id]; !fresh[instanceKey{entry.Type, entry.Name}] {
+				list = append(list, entry)
 			}
 		}
 	}
-	sort.SliceStable(out, func(i, j int) bool { return compareEntries(out[i], out[j]) < 0 })
-	return slices.CompactFunc(out, func(a, b Entry) bool { return compareEntries(a, b) == 0 })
+	slices.SortStableFunc(list, compareEntries)
+	return slices.CompactFunc(list, func(a, b Entry) bool { return compareEntries(a, b) == 0 })
 }
 
-// add stores a service under id. It returns false if there is no room.
-func (f *found) add(id string, e Entry) bool {
-	e, ok := e.clean()
+// add stores a service under id, or removes id if the service is invalid. It returns false if there is no room.
+func (f *foundServices) add(id string, entry Entry) bool {
+	entry, ok := entry.sanitize()
 	if !ok {
 		f.remove(id)
 		return true
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	was, had := f.entries[id]
-	if !had && len(f.entries) >= maxEntries {
+	previous, exists := f.entries[id]
+	if !exists && len(f.entries) >= maxEntries {
 		return false
 	}
-	f.entries[id] = e
-	if !had || !was.equal(e) {
+	f.entries[id] = entry
+	if !exists || !previous.equal(entry) {
 		signal(f.changes)
 	}
 	return true
 }
 
-func (f *found) remove(id string) {
+func (f *foundServices) remove(id string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if _, had := f.entries[id]; had {
+	if _, exists := f.entries[id]; exists {
 		delete(f.entries, id)
 		signal(f.changes)
 	}
 }
 
 // keepTypes removes services of types that are not watched.
-func (f *found) keepTypes(watched func(typ string) bool) {
+func (f *foundServices) keepTypes(watched func(typ string) bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, m := range []map[string]Entry{f.entries, f.stale} {
-		for id, e := range m {
-			if !watched(e.Type) {
+		for id, entry := range m {
+			if !watched(entry.Type) {
 				delete(m, id)
 				signal(f.changes)
 			}
@@ -94,40 +93,41 @@ func (f *found) keepTypes(watched func(typ string) bool) {
 	}
 }
 
-// ids returns the IDs of the services of a type that the present finder has found.
-func (f *found) ids(typ string) []string {
+// idsOfType returns the IDs of the services of a type that the present finder has found.
+func (f *foundServices) idsOfType(typ string) []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var out []string
-	for id, e := range f.entries {
-		if e.Type == typ {
-			out = append(out, id)
+	var ids []string
+	for id, entry := range f.entries {
+		if entry.Type == typ {
+			ids = append(ids, id)
 		}
 	}
-	return out
+	return ids
 }
 
-// begin starts with a new finder. The results of the previous one stay valid for settleTime.
-func (f *found) begin() {
+// beginFinder prepares for a new finder. The results of the previous one stay valid for settleTime.
+func (f *foundServices) beginFinder() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.entries) > 0 {
-		f.stale, f.entries = f.entries, map[string]Entry{}
-		f.until = time.Now().Add(settleTime)
+		f.stale = f.entries
+		f.entries = map[string]Entry{}
+		f.staleUntil = time.Now().Add(settleTime)
 	}
 }
 
-// settled drops the results of the previous finder. A finder calls it when it has looked for
-// settleTime.
-func (f *found) settled() {
+// dropExpired drops the results of the previous finder if they have expired.
+func (f *foundServices) dropExpired() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.stale) > 0 && !time.Now().Before(f.until) {
+	if len(f.stale) > 0 && !time.Now().Before(f.staleUntil) {
 		f.stale = nil
 		signal(f.changes)
 	}
 }
 
+// signal sends on ch without blocking. If a signal is already pending, the two count as one.
 func signal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:

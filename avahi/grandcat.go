@@ -17,23 +17,24 @@ import (
 type mdns interface {
 	// register announces a service on a host label until stop is called.
 	register(o offer, label string, addrs []netip.Addr, ifs []net.Interface) (stop func(), err error)
-	// browse asks for a type, and calls each with every answer until ctx ends. For AllTypes the
+	// browse asks for a type, and calls onEntry with every answer until ctx ends. For AllTypes the
 	// entries have only a type.
-	browse(ctx context.Context, typ string, ifs []net.Interface, each func(Entry)) error
-	// answer resolves host names, as set declares them, until stop is called.
-	answer(ifs []net.Interface) (hostAnswers, error)
+	browse(ctx context.Context, typ string, ifs []net.Interface, onEntry func(Entry)) error
+	// newResponder starts a responder on the interfaces.
+	newResponder(ifs []net.Interface) (responder, error)
 }
 
-// hostAnswers answers queries for host labels and subtypes, which the library does not.
-type hostAnswers interface {
-	set(hosts map[string][]netip.Addr)
+// responder answers queries for host labels and subtypes, which the library does not.
+type responder interface {
+	// setHosts declares the addresses of each host label.
+	setHosts(hosts map[string][]netip.Addr)
 	// setSubtypes declares the services of each subtype, both as names in DNS without .local.
 	setSubtypes(instances map[string][]string)
 	// setServices declares the services, each with the label of its host.
 	setServices(all []offer)
 	announce() // sends the addresses without a query
-	// keep has other hosts remember services for some seconds that are withdrawn here only
-	// because another backend takes over.
+	// keep makes other hosts remember services for some seconds after their withdrawal, so that
+	// another backend or host can take them over.
 	keep(services []offer)
 	stop()
 }
@@ -45,6 +46,7 @@ type grandcat struct{}
 // library writes to the global logger.
 var silenceLibrary = sync.OnceFunc(func() { log.SetOutput(filteredWriter{log.Writer(), "zeroconf"}) })
 
+// filteredWriter passes messages on to w, except those that contain word.
 type filteredWriter struct {
 	w    io.Writer
 	word string
@@ -64,14 +66,16 @@ func (grandcat) register(o offer, label string, addrs []netip.Addr, ifs []net.In
 		ips = append(ips, a.String())
 	}
 	// The library keeps the slice, so it gets its own.
-	srv, err := zeroconf.RegisterProxy(presentation(o.Name), o.Type, "local.", libraryPort(o.Port), label, ips, wireTXT(o.TXT), slices.Clone(ifs))
+	ifs = slices.Clone(ifs)
+	srv, err := zeroconf.RegisterProxy(escapeLabel(o.Name), o.Type, "local.", libraryPort(o.Port), label, ips, wireTXT(o.TXT), ifs)
 	if err != nil {
 		return nil, err
 	}
 	return srv.Shutdown, nil
 }
 
-// libraryPort returns a port that the library accepts. It refuses 0, and sends the lower 16 bits.
+// libraryPort returns a port that the library accepts. The library refuses 0, but sends only the lower
+// 16 bits, so 65536 stands for 0.
 func libraryPort(port int) int {
 	if port == 0 {
 		return 1 << 16
@@ -85,14 +89,14 @@ func wireTXT(txt []string) []string {
 	if len(txt) == 0 {
 		return []string{""}
 	}
-	out := make([]string, 0, len(txt))
+	escaped := make([]string, 0, len(txt))
 	for _, t := range txt {
-		out = append(out, strings.ReplaceAll(t, `\`, `\\`))
+		escaped = append(escaped, strings.ReplaceAll(t, `\`, `\\`))
 	}
-	return out
+	return escaped
 }
 
-func (grandcat) browse(ctx context.Context, typ string, ifs []net.Interface, each func(Entry)) error {
+func (grandcat) browse(ctx context.Context, typ string, ifs []net.Interface, onEntry func(Entry)) error {
 	silenceLibrary()
 	r, err := zeroconf.NewResolver(zeroconf.SelectIPTraffic(zeroconf.IPv4), zeroconf.SelectIfaces(ifs))
 	if err != nil {
@@ -106,38 +110,38 @@ func (grandcat) browse(ctx context.Context, typ string, ifs []net.Interface, eac
 	}
 	// The library closes the channel when ctx ends, and hangs if nobody reads until then. It
 	// remembers every answer, so after too many it is stopped.
-	for n := 0; ; n++ {
-		a, ok := <-answers
-		if !ok {
-			return nil
-		}
-		if n == maxEntries {
+	received := 0
+	for answer := range answers {
+		received++
+		if received > maxEntries {
 			cancel()
+			continue
 		}
-		if n < maxEntries {
-			readAnswer(typ, a, each)
-		}
+		readAnswer(typ, answer, onEntry)
 	}
+	return nil
 }
 
 // maxAddrs limits the addresses of one service.
 const maxAddrs = 8
 
-func readAnswer(typ string, a *zeroconf.ServiceEntry, each func(Entry)) {
+// readAnswer converts an answer of the library, and calls onEntry with one entry per IPv4 address. For [AllTypes] it
+// calls onEntry once, with an entry that has only a type.
+func readAnswer(typ string, answer *zeroconf.ServiceEntry, onEntry func(Entry)) {
 	if typ == AllTypes {
-		if t := WithoutLocal(a.Instance); ValidType(t) {
-			each(Entry{Type: t})
+		if t := WithoutLocal(answer.Instance); ValidType(t) {
+			onEntry(Entry{Type: t})
 		}
 		return
 	}
-	e := Entry{Name: unescape(a.Instance), Type: typ, Host: unescape(WithoutLocal(a.HostName)), Port: a.Port}
-	for _, t := range a.Text[:min(len(a.Text), maxTexts)] {
-		e.TXT = append(e.TXT, unescape(t))
+	entry := Entry{Name: unescape(answer.Instance), Type: typ, Host: unescape(WithoutLocal(answer.HostName)), Port: answer.Port}
+	for _, t := range answer.Text[:min(len(answer.Text), maxTexts)] {
+		entry.TXT = append(entry.TXT, unescape(t))
 	}
-	for _, ip := range a.AddrIPv4[:min(len(a.AddrIPv4), maxAddrs)] {
+	for _, ip := range answer.AddrIPv4[:min(len(answer.AddrIPv4), maxAddrs)] {
 		if addr, ok := netip.AddrFromSlice(ip); ok {
-			e.Addr = addr.Unmap()
-			each(e)
+			entry.Addr = addr.Unmap()
+			onEntry(entry)
 		}
 	}
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/miekg/dns"
 )
 
-const probingName = "avahi-daemon checks whether the name is free"
+const probingReason = "avahi-daemon checks whether the name is free"
 
-// maxTries limits how many names are tried before a service is refused. A hostile host could
+// maxNameTries limits how many names are tried before a service is refused. A hostile host could
 // claim every name.
-const maxTries = 10
+const maxNameTries = 10
 
 // probeLimit is how long avahi-daemon may check a name. It needs a second or two.
 const probeLimit = 20 * time.Second
@@ -25,246 +25,288 @@ const probeLimit = 20 * time.Second
 // groups announces through avahi-daemon. Each service has an entry group, and so has each host
 // label of its own. It belongs to the goroutine of the bus.
 type groups struct {
-	bus     *bus
-	b       *Announcements
-	have    map[string]*group
-	byPath  map[dbus.ObjectPath]*group
-	refused map[string]offer // not tried again before retryRefused, or until the offer changes
+	bus           *bus
+	announcements *Announcements
+	byKey         map[string]*group
+	byPath        map[dbus.ObjectPath]*group
+	refused       map[string]offer // not tried again before retryRefused, or until the offer changes
 }
 
+// group is an entry group of avahi-daemon, which holds one service or one host label.
 type group struct {
-	key    string
-	path   dbus.ObjectPath
-	offer  offer  // the zero offer = the group is empty
-	name   string // the name that is tried or announced
-	tries  int
-	status status
-	due    time.Time // when the check of its name counts as stuck
-	stuck  int       // checks in a row that did not end
+	key           string
+	path          dbus.ObjectPath
+	offer         offer  // the zero offer = the group is empty
+	name          string // the name that is tried or announced
+	tries         int    // name collisions in a row
+	status        status
+	probeDeadline time.Time // when the check of its name counts as stuck
+	stuckProbes   int       // checks in a row that did not end
 }
 
-// hostKey begins the key of a host label. Host labels are handled like services without a type.
-// No service has such a key, and it sorts before all of them, because services refer to the
-// labels.
-const hostKey = "\x00"
+// The key of a group begins with one of these prefixes. Host labels are handled like services without a type.
+// They sort before all services, because services refer to them.
+const (
+	hostKeyPrefix    = "\x00"
+	serviceKeyPrefix = "s"
+)
 
-func newGroups(k *bus, b *Announcements) *groups {
-	return &groups{bus: k, b: b, have: map[string]*group{}, byPath: map[dbus.ObjectPath]*group{}, refused: map[string]offer{}}
+// isHostLabel reports whether the offer was made by withHostLabels for a host label, and is no service.
+func (o offer) isHostLabel() bool { return o.Type == "" }
+
+func newGroups(conn *bus, announcements *Announcements) *groups {
+	return &groups{
+		bus:           conn,
+		announcements: announcements,
+		byKey:         map[string]*group{},
+		byPath:        map[dbus.ObjectPath]*group{},
+		refused:       map[string]offer{},
+	}
 }
 
-// withHosts adds an offer for each host label that the offers use.
-func withHosts(offers map[string]offer) map[string]offer {
-	out := make(map[string]offer, len(offers))
+// withHostLabels returns the offers by the keys of their groups, and adds an offer for each host label that has an address.
+func withHostLabels(offers map[string]offer) map[string]offer {
+	byGroupKey := make(map[string]offer, len(offers))
 	for key, o := range offers {
 		if o.Addr.IsValid() {
-			label := hostKey + foldName(o.Host)
-			if was, ok := out[label]; !ok || o.Host < was.Name {
-				out[label] = offer{Service: Service{Name: o.Host, Addr: o.Addr}}
+			label := hostKeyPrefix + foldName(o.Host)
+			// Of several spellings of a label the smallest wins, so that the order of the map does not matter.
+			if other, ok := byGroupKey[label]; !ok || o.Host < other.Name {
+				byGroupKey[label] = offer{Service: Service{Name: o.Host, Addr: o.Addr}}
 			}
 			o.Addr = netip.Addr{} // a service stays the same if the address of its host changes
 		}
-		out["s"+key] = o
+		byGroupKey[serviceKeyPrefix+key] = o
 	}
-	return out
+	return byGroupKey
 }
 
 // reconcile announces and withdraws until avahi-daemon has what is wanted. It records what
 // avahi-daemon refuses. An error means that avahi-daemon does not answer at all.
-func (k *groups) reconcile(ctx context.Context) error {
-	want := withHosts(k.b.currentOffers())
-	for key, o := range k.refused {
+func (gs *groups) reconcile(ctx context.Context) error {
+	want := withHostLabels(gs.announcements.currentOffers())
+	for key, o := range gs.refused {
 		if w, ok := want[key]; ok && w.same(o) {
 			delete(want, key)
 		} else {
-			delete(k.refused, key)
+			delete(gs.refused, key)
 		}
 	}
-	have := make(map[string]offer, len(k.have))
-	for key, g := range k.have {
+	have := make(map[string]offer, len(gs.byKey))
+	for key, g := range gs.byKey {
 		have[key] = g.offer
 	}
-	p := planFor(have, want)
+	return gs.applyPlan(ctx, planFor(have, want), want)
+}
+
+// applyPlan makes the calls to avahi-daemon for a plan that leads to the offers in want.
+func (gs *groups) applyPlan(ctx context.Context, p plan, want map[string]offer) error {
 	for _, key := range p.drop {
-		if service, ok := strings.CutPrefix(key, "s"); ok && k.b.takeHandedOver(service) {
-			k.silence(ctx, k.have[key])
+		if service, ok := strings.CutPrefix(key, serviceKeyPrefix); ok && gs.announcements.takeHandedOver(service) {
+			gs.suppressGoodbye(ctx, gs.byKey[key])
 		}
-		if err := k.drop(ctx, k.have[key]); err != nil {
+		if err := gs.drop(ctx, gs.byKey[key]); err != nil {
 			return err
 		}
 	}
 	for _, key := range p.change { // empty all first: two services may swap their names
-		if err := k.reset(ctx, k.have[key]); err != nil {
+		if err := gs.reset(ctx, gs.byKey[key]); err != nil {
 			return err
 		}
 	}
 	for _, key := range p.change {
-		if err := k.announce(ctx, k.have[key], want[key]); err != nil {
+		if err := gs.announce(ctx, gs.byKey[key], want[key]); err != nil {
 			return err
 		}
 	}
 	for _, key := range p.add {
-		if err := k.add(ctx, key, want[key]); err != nil {
+		if err := gs.add(ctx, key, want[key]); err != nil {
 			return err
 		}
 	}
 	for _, key := range p.text {
-		if err := k.updateTXT(ctx, k.have[key], want[key]); err != nil {
+		if err := gs.updateTXT(ctx, gs.byKey[key], want[key]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (k *groups) add(ctx context.Context, key string, o offer) error {
-	path, err := k.bus.newObject(ctx, "EntryGroupNew")
-	if word := avahiError(err); word != "" {
-		k.refuse(key, o, word)
+// add creates an entry group for a new offer, and announces the offer in it.
+func (gs *groups) add(ctx context.Context, key string, o offer) error {
+	path, err := gs.bus.newObject(ctx, "EntryGroupNew")
+	if errName := avahiErrorName(err); errName != "" {
+		gs.refuse(key, o, errName)
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("announce %s: %w", o.Name, err)
 	}
 	g := &group{key: key, path: path}
-	k.have[key], k.byPath[path] = g, g
-	return k.announce(ctx, g, o)
+	gs.byKey[key] = g
+	gs.byPath[path] = g
+	return gs.announce(ctx, g, o)
 }
 
 // announce puts an offer into an empty group, first under its own name.
-func (k *groups) announce(ctx context.Context, g *group, o offer) error {
-	g.name, g.tries = o.Name, 0
-	return k.fill(ctx, g, o)
+func (gs *groups) announce(ctx context.Context, g *group, o offer) error {
+	g.name = o.Name
+	g.tries = 0
+	return gs.fillAndCommit(ctx, g, o)
 }
 
-// fill puts an offer into an empty group and commits it. If another service on this host has
+// fillAndCommit puts an offer into an empty group and commits it. If another service on this host has
 // the name, it tries the next one.
-func (k *groups) fill(ctx context.Context, g *group, o offer) error {
+func (gs *groups) fillAndCommit(ctx context.Context, g *group, o offer) error {
 	for {
-		err := k.addRecords(ctx, g, o)
+		err := gs.addRecords(ctx, g, o)
 		if err == nil {
-			err = k.bus.call(ctx, g.path, ifGroup+".Commit").Err
+			err = gs.callGroup(ctx, g, "Commit")
 		}
-		switch word := avahiError(err); {
+		switch errName := avahiErrorName(err); {
 		case err == nil:
 			g.offer = o
-			g.due = time.Now().Add(backoff(probeLimit, g.stuck))
-			k.setStatus(g, status{Waiting, g.name, probingName})
+			g.probeDeadline = time.Now().Add(backoff(probeLimit, g.stuckProbes))
+			gs.setStatus(g, status{Waiting, g.name, probingReason})
 			return nil
-		case word == "":
+		case errName == "":
 			return fmt.Errorf("announce %s: %w", o.Name, err)
-		case word != "CollisionError":
-			return k.giveUp(ctx, g, o, word)
+		case errName != "CollisionError":
+			return gs.giveUp(ctx, g, o, errName)
 		}
-		if err := k.reset(ctx, g); err != nil {
+		if err := gs.reset(ctx, g); err != nil {
 			return err
 		}
-		if ok, err := k.rename(ctx, g, o); !ok {
+		if ok, err := gs.chooseNextName(ctx, g, o); !ok {
 			return err
 		}
 	}
 }
 
-func (k *groups) addRecords(ctx context.Context, g *group, o offer) error {
-	if o.Type == "" {
+// addRecords adds the records of an offer to its group: the address of a host label, or a service with its subtypes.
+func (gs *groups) addRecords(ctx context.Context, g *group, o offer) error {
+	if o.isHostLabel() {
 		proto := protoIPv4
 		if o.Addr.Is6() {
 			proto = protoIPv6
 		}
-		return k.bus.call(ctx, g.path, ifGroup+".AddAddress", anyInterface, proto, flagNoReverse, g.name+".local", o.Addr.String()).Err
+		return gs.callGroup(ctx, g, "AddAddress", anyInterface, proto, flagNoReverse, g.name+".local", o.Addr.String())
 	}
-	host := ""
-	if o.Host != "" {
-		host = o.Host + ".local"
-		if h := k.have[hostKey+foldName(o.Host)]; h != nil {
-			host = h.name + ".local"
-		}
+	host := gs.targetHost(o)
+	err := gs.callGroup(ctx, g, "AddService", anyInterface, anyProtocol, noFlags,
+		g.name, o.Type, defaultDomain, host, uint16(o.Port), txtBytes(o.TXT))
+	if err != nil {
+		return err
 	}
-	err := k.bus.call(ctx, g.path, ifGroup+".AddService", anyInterface, anyProtocol, noFlags, g.name, o.Type, "", host, uint16(o.Port), txtBytes(o.TXT)).Err
 	for _, sub := range o.Subtypes {
-		if err == nil {
-			err = k.bus.call(ctx, g.path, ifGroup+".AddServiceSubtype", anyInterface, anyProtocol, noFlags, g.name, o.Type, "", subtypeName(sub, o.Type)).Err
+		err := gs.callGroup(ctx, g, "AddServiceSubtype", anyInterface, anyProtocol, noFlags,
+			g.name, o.Type, defaultDomain, subtypeName(sub, o.Type))
+		if err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
+}
+
+// targetHost returns the host name that a service points to, or "" for this host's own name.
+func (gs *groups) targetHost(o offer) string {
+	if o.Host == "" {
+		return ""
+	}
+	if label := gs.byKey[hostKeyPrefix+foldName(o.Host)]; label != nil {
+		return label.name + ".local" // it may have been renamed after a collision
+	}
+	return o.Host + ".local"
+}
+
+// callGroup calls a method of an entry group in avahi-daemon.
+func (gs *groups) callGroup(ctx context.Context, g *group, method string, args ...any) error {
+	return gs.bus.call(ctx, g.path, groupInterface+"."+method, args...).Err
 }
 
 func txtBytes(txt []string) [][]byte {
-	out := make([][]byte, 0, len(txt))
+	texts := make([][]byte, 0, len(txt))
 	for _, t := range txt {
-		out = append(out, []byte(t))
+		texts = append(texts, []byte(t))
 	}
-	return out
+	return texts
 }
 
 // updateTXT changes the texts of an announced service in place. The change waits while the name is
 // checked: avahi-daemon would take its own probe with the old texts for that of another host.
-func (k *groups) updateTXT(ctx context.Context, g *group, o offer) error {
+func (gs *groups) updateTXT(ctx context.Context, g *group, o offer) error {
 	if g.status.state == Waiting {
 		return nil
 	}
-	err := k.bus.call(ctx, g.path, ifGroup+".UpdateServiceTxt", anyInterface, anyProtocol, noFlags, g.name, o.Type, "", txtBytes(o.TXT)).Err
-	if word := avahiError(err); word != "" {
-		return k.giveUp(ctx, g, o, word)
+	err := gs.callGroup(ctx, g, "UpdateServiceTxt", anyInterface, anyProtocol, noFlags, g.name, o.Type, defaultDomain, txtBytes(o.TXT))
+	if errName := avahiErrorName(err); errName != "" {
+		return gs.giveUp(ctx, g, o, errName)
 	}
 	if err != nil {
 		return fmt.Errorf("change the texts of %s: %w", o.Name, err)
 	}
 	g.offer = o
-	k.setStatus(g, g.status)
+	gs.setStatus(g, g.status)
 	return nil
 }
 
 // reset removes everything from a group, and keeps the group.
-func (k *groups) reset(ctx context.Context, g *group) error {
+func (gs *groups) reset(ctx context.Context, g *group) error {
 	g.offer = offer{}
-	if err := k.bus.call(ctx, g.path, ifGroup+".Reset").Err; err != nil && avahiError(err) == "" {
+	if err := gs.callGroup(ctx, g, "Reset"); err != nil && avahiErrorName(err) == "" {
 		return fmt.Errorf("withdraw %s: %w", g.name, err)
 	}
 	return nil
 }
 
-// silence keeps avahi-daemon from saying goodbye for the records by which browsers list a service.
-// It says none for a record that is not to be announced, and an update sets that flag. A failure
-// costs only that goodbye.
-func (k *groups) silence(ctx context.Context, g *group) {
-	var instance []byte // as on the wire
+// suppressGoodbye keeps avahi-daemon from sending a goodbye for the PTR records by which browsers list a service.
+// avahi-daemon sends none for a record that is flagged as not to be announced, so each record is updated with that
+// flag. After a failure the goodbye is sent, which does no other harm.
+func (gs *groups) suppressGoodbye(ctx context.Context, g *group) {
+	var instance []byte // the service's name in the wire format of DNS: each label follows its length
 	for _, label := range slices.Concat([]string{g.name}, strings.Split(g.offer.Type, "."), []string{"local", ""}) {
-		instance = append(append(instance, byte(len(label))), label...)
+		instance = append(instance, byte(len(label)))
+		instance = append(instance, label...)
 	}
-	lists := []string{g.offer.Type}
+	ptrNames := []string{g.offer.Type}
 	for _, sub := range g.offer.Subtypes {
-		lists = append(lists, subtypeName(sub, g.offer.Type))
+		ptrNames = append(ptrNames, subtypeName(sub, g.offer.Type))
 	}
-	for _, list := range lists {
-		err := k.bus.call(ctx, g.path, ifGroup+".AddRecord", anyInterface, anyProtocol, flagsSilent, list+".local", uint16(dns.ClassINET), dns.TypePTR, uint32(ptrTTL), instance).Err
+	for _, name := range ptrNames {
+		err := gs.callGroup(ctx, g, "AddRecord", anyInterface, anyProtocol, flagsSilent,
+			name+".local", uint16(dns.ClassINET), dns.TypePTR, uint32(ptrTTL), instance)
 		if err != nil {
-			k.b.cfg.Log.Debug("cannot withdraw without a goodbye", "name", g.name, "err", err)
+			gs.announcements.cfg.Log.Debug("cannot withdraw without a goodbye", "name", g.name, "err", err)
 			return
 		}
 	}
 }
 
-func (k *groups) drop(ctx context.Context, g *group) error {
-	delete(k.have, g.key)
-	delete(k.byPath, g.path)
-	if err := k.bus.call(ctx, g.path, ifGroup+".Free").Err; err != nil && avahiError(err) == "" {
+// drop frees a group, which withdraws what it holds.
+func (gs *groups) drop(ctx context.Context, g *group) error {
+	delete(gs.byKey, g.key)
+	delete(gs.byPath, g.path)
+	if err := gs.callGroup(ctx, g, "Free"); err != nil && avahiErrorName(err) == "" {
 		return fmt.Errorf("withdraw %s: %w", g.name, err)
 	}
 	return nil
 }
 
-// rename selects the next name to try. It returns false if there is none.
-func (k *groups) rename(ctx context.Context, g *group, o offer) (bool, error) {
-	if g.tries++; g.tries >= maxTries {
-		return false, k.giveUp(ctx, g, o, fmt.Sprintf("other hosts have this name and the next %d", maxTries-1))
+// chooseNextName gives an empty group the next name to try. If there is none, it refuses the offer, frees the group and
+// returns false.
+func (gs *groups) chooseNextName(ctx context.Context, g *group, o offer) (bool, error) {
+	g.tries++
+	if g.tries >= maxNameTries {
+		return false, gs.giveUp(ctx, g, o, fmt.Sprintf("other hosts have this name and the next %d", maxNameTries-1))
 	}
 	method := "GetAlternativeServiceName"
-	if o.Type == "" {
+	if o.isHostLabel() {
 		method = "GetAlternativeHostName"
 	}
 	var next string
-	err := k.bus.call(ctx, "/", ifServer+"."+method, g.name).Store(&next)
-	if word := avahiError(err); word != "" {
-		return false, k.giveUp(ctx, g, o, word)
+	err := gs.bus.call(ctx, "/", serverInterface+"."+method, g.name).Store(&next)
+	if errName := avahiErrorName(err); errName != "" {
+		return false, gs.giveUp(ctx, g, o, errName)
 	}
 	if err != nil {
 		return false, fmt.Errorf("find another name for %s: %w", o.Name, err)
@@ -273,22 +315,24 @@ func (k *groups) rename(ctx context.Context, g *group, o offer) (bool, error) {
 	return true, nil
 }
 
-func (k *groups) giveUp(ctx context.Context, g *group, o offer, why string) error {
-	k.refuse(g.key, o, why)
-	return k.drop(ctx, g)
+// giveUp records an offer as refused, and frees its group.
+func (gs *groups) giveUp(ctx context.Context, g *group, o offer, why string) error {
+	gs.refuse(g.key, o, why)
+	return gs.drop(ctx, g)
 }
 
-func (k *groups) refuse(key string, o offer, why string) {
-	if o.Type == "" {
-		k.b.cfg.Log.Warn("host name not announced", "host", o.Name, "address", o.Addr, "err", why)
+// refuse records that avahi-daemon does not accept an offer, so that it is left out until the next retry.
+func (gs *groups) refuse(key string, o offer, why string) {
+	if o.isHostLabel() {
+		gs.announcements.cfg.Log.Warn("host name not announced", "host", o.Name, "address", o.Addr, "err", why)
 	}
-	k.refused[key] = o
-	k.setKeyStatus(key, o, status{Refused, o.Name, "avahi-daemon refuses it: " + why})
+	gs.refused[key] = o
+	gs.setKeyStatus(key, o, status{Refused, o.Name, "avahi-daemon refuses it: " + why})
 }
 
 // onStateChanged follows the state of a group.
-func (k *groups) onStateChanged(ctx context.Context, s *dbus.Signal) error {
-	g := k.byPath[s.Path]
+func (gs *groups) onStateChanged(ctx context.Context, s *dbus.Signal) error {
+	g := gs.byPath[s.Path]
 	var state int32
 	var msg string
 	if g == nil || g.offer.Name == "" || dbus.Store(s.Body, &state, &msg) != nil {
@@ -296,56 +340,66 @@ func (k *groups) onStateChanged(ctx context.Context, s *dbus.Signal) error {
 	}
 	switch state {
 	case groupRegistering:
-		k.setStatus(g, status{Waiting, g.name, probingName})
+		gs.setStatus(g, status{Waiting, g.name, probingReason})
 	case groupEstablished:
-		g.tries, g.stuck = 0, 0
-		reason := ""
-		if g.name != g.offer.Name {
-			reason = "another host has the name " + g.offer.Name
-		}
-		k.setStatus(g, status{Announced, g.name, reason})
-		if key, ok := strings.CutPrefix(g.key, "s"); ok {
-			if o, ok := k.b.currentOffers()[key]; ok && !slices.Equal(o.TXT, g.offer.TXT) {
-				return k.reconcile(ctx)
-			}
-		}
+		return gs.onEstablished(ctx, g)
 	case groupCollision:
-		return k.onCollision(ctx, g)
+		return gs.onCollision(ctx, g)
 	case groupFailure:
-		return k.giveUp(ctx, g, g.offer, Printable(msg, maxShownText))
+		return gs.giveUp(ctx, g, g.offer, Printable(msg, maxShownText))
 	}
 	return nil
 }
 
-// onCollision renames a service because another host has its name.
-func (k *groups) onCollision(ctx context.Context, g *group) error {
+// onEstablished records that a group is announced, and applies a change of its texts that had to wait for that.
+func (gs *groups) onEstablished(ctx context.Context, g *group) error {
+	g.tries = 0
+	g.stuckProbes = 0
+	reason := ""
+	if g.name != g.offer.Name {
+		reason = "another host has the name " + g.offer.Name
+	}
+	gs.setStatus(g, status{Announced, g.name, reason})
+	key, isService := strings.CutPrefix(g.key, serviceKeyPrefix)
+	if !isService {
+		return nil
+	}
+	if wanted, ok := gs.announcements.currentOffers()[key]; ok && !slices.Equal(wanted.TXT, g.offer.TXT) {
+		return gs.reconcile(ctx)
+	}
+	return nil
+}
+
+// onCollision renames a service or a host label because another host has its name.
+func (gs *groups) onCollision(ctx context.Context, g *group) error {
 	o := g.offer
-	if err := k.reset(ctx, g); err != nil {
+	if err := gs.reset(ctx, g); err != nil {
 		return err
 	}
-	if ok, err := k.rename(ctx, g, o); !ok {
+	if ok, err := gs.chooseNextName(ctx, g, o); !ok {
 		return err
 	}
-	if err := k.fill(ctx, g, o); err != nil || o.Type != "" {
+	if err := gs.fillAndCommit(ctx, g, o); err != nil || !o.isHostLabel() {
 		return err
 	}
 	// The host has another label now, so services that refer to it must be announced again.
-	k.b.cfg.Log.Warn("another host has this host name", "host", o.Name, "now", g.name)
-	for _, key := range slices.Sorted(maps.Keys(k.have)) {
-		if s := k.have[key]; strings.EqualFold(s.offer.Host, o.Name) {
-			if err := k.reset(ctx, s); err != nil {
+	gs.announcements.cfg.Log.Warn("another host has this host name", "host", o.Name, "now", g.name)
+	for _, key := range slices.Sorted(maps.Keys(gs.byKey)) {
+		if s := gs.byKey[key]; strings.EqualFold(s.offer.Host, o.Name) {
+			if err := gs.reset(ctx, s); err != nil {
 				return err
 			}
 		}
 	}
-	return k.reconcile(ctx)
+	return gs.reconcile(ctx)
 }
 
-// firstDue returns the group whose check should end first; nil if no name is being checked.
-func (k *groups) firstDue() *group {
+// earliestProbe returns the group whose check should end first; nil if no name is being checked.
+func (gs *groups) earliestProbe() *group {
 	var first *group
-	for _, g := range k.have {
-		if g.offer.Name != "" && g.status.state == Waiting && (first == nil || g.due.Before(first.due)) {
+	for _, g := range gs.byKey {
+		probing := g.offer.Name != "" && g.status.state == Waiting
+		if probing && (first == nil || g.probeDeadline.Before(first.probeDeadline)) {
 			first = g
 		}
 	}
@@ -356,51 +410,52 @@ func (k *groups) firstDue() *group {
 // avahi-daemon 0.8 waits for its probes for ever: remove_announcer does not lower n_probing, but a reset does.
 //
 // A check that is only late is left alone, because every daemon on the LAN has to process a new registration.
-func (k *groups) restartStuck(ctx context.Context) error {
-	g := k.firstDue()
+func (gs *groups) restartStuck(ctx context.Context) error {
+	g := gs.earliestProbe()
 	asked := time.Now()
 	var state int32
-	err := k.bus.call(ctx, g.path, ifGroup+".GetState").Store(&state)
-	g.due = time.Now().Add(probeLimit)
+	err := gs.bus.call(ctx, g.path, groupInterface+".GetState").Store(&state)
+	g.probeDeadline = time.Now().Add(probeLimit)
 	if err != nil {
 		return fmt.Errorf("ask for the state of %s: %w", g.name, err)
 	}
-	if time.Since(asked) > slowCall {
+	if time.Since(asked) > slowCall { // avahi-daemon is overloaded, so the check is only late
 		return nil
 	}
-	if state == groupEstablished && len(k.bus.in.signals) > 0 { // its signal has not been read yet
+	if state == groupEstablished && len(gs.bus.inbox.signals) > 0 { // its signal has not been read yet
 		return nil
 	}
-	k.b.cfg.Log.Warn("avahi-daemon did not finish checking a name; registering it again", "name", g.name)
-	g.stuck++
+	gs.announcements.cfg.Log.Warn("avahi-daemon did not finish checking a name; registering it again", "name", g.name)
+	g.stuckProbes++
 	o := g.offer
-	if err := k.reset(ctx, g); err != nil {
+	if err := gs.reset(ctx, g); err != nil {
 		return err
 	}
-	return k.fill(ctx, g, o)
+	return gs.fillAndCommit(ctx, g, o)
 }
 
 // invalidate empties every group, because avahi-daemon takes another host name and has dropped
 // them.
-func (k *groups) invalidate() {
-	for _, g := range k.have {
+func (gs *groups) invalidate() {
+	for _, g := range gs.byKey {
 		g.offer = offer{}
-		k.setKeyStatus(g.key, offer{}, status{Waiting, g.name, "avahi-daemon looks for a host name"})
+		gs.setKeyStatus(g.key, offer{}, status{Waiting, g.name, "avahi-daemon looks for a host name"})
 	}
 }
 
 // retryRefused lets everything that was refused be tried again.
-func (k *groups) retryRefused() { clear(k.refused) }
+func (gs *groups) retryRefused() { clear(gs.refused) }
 
-func (k *groups) anyRefused() bool { return len(k.refused) > 0 }
+func (gs *groups) anyRefused() bool { return len(gs.refused) > 0 }
 
-func (k *groups) setStatus(g *group, st status) {
-	g.status = st
-	k.setKeyStatus(g.key, g.offer, st)
+func (gs *groups) setStatus(g *group, newStatus status) {
+	g.status = newStatus
+	gs.setKeyStatus(g.key, g.offer, newStatus)
 }
 
-func (k *groups) setKeyStatus(key string, o offer, st status) {
-	if key, ok := strings.CutPrefix(key, "s"); ok {
-		k.b.setStatus(key, o, st)
+// setKeyStatus passes the status of a group's key on to the Announcements, unless the key is that of a host label.
+func (gs *groups) setKeyStatus(key string, o offer, newStatus status) {
+	if key, ok := strings.CutPrefix(key, serviceKeyPrefix); ok {
+		gs.announcements.setStatus(key, o, newStatus)
 	}
 }

@@ -211,10 +211,10 @@ func (h *labHost) hostName() (name string) {
 	defer c.Close()
 	var state int32
 	o := c.Object(busName, "/")
-	if o.Call(ifServer+".GetState", dbus.FlagNoAutoStart).Store(&state) != nil || state != serverRunning {
+	if o.Call(serverInterface+".GetState", dbus.FlagNoAutoStart).Store(&state) != nil || state != serverRunning {
 		return ""
 	}
-	o.Call(ifServer+".GetHostName", dbus.FlagNoAutoStart).Store(&name)
+	o.Call(serverInterface+".GetHostName", dbus.FlagNoAutoStart).Store(&name)
 	return name
 }
 

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"sort"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -20,80 +19,96 @@ func realInterfaces() []net.Interface {
 	if err != nil {
 		return nil
 	}
-	return multicast(leading)
+	return multicastInterfaces(leading)
 }
 
-// multicast returns those of some interfaces that are up and can carry mDNS.
-func multicast(all []netlink.Link) (out []net.Interface) {
-	for _, l := range all {
-		at := l.Attrs()
-		if at.Flags&net.FlagUp != 0 && at.Flags&net.FlagMulticast != 0 {
-			out = append(out, net.Interface{Index: at.Index, MTU: at.MTU, Name: at.Name, HardwareAddr: at.HardwareAddr, Flags: at.Flags})
+// multicastInterfaces returns the interfaces in candidates that are up and support multicast.
+func multicastInterfaces(candidates []netlink.Link) (ifaces []net.Interface) {
+	for _, link := range candidates {
+		attrs := link.Attrs()
+		if attrs.Flags&net.FlagUp == 0 || attrs.Flags&net.FlagMulticast == 0 {
+			continue
 		}
+		ifaces = append(ifaces, net.Interface{
+			Index:        attrs.Index,
+			MTU:          attrs.MTU,
+			Name:         attrs.Name,
+			HardwareAddr: attrs.HardwareAddr,
+			Flags:        attrs.Flags,
+		})
 	}
-	return out
+	return ifaces
 }
 
 // links holds the interfaces in use, and the addresses of this host on them.
 type links struct {
-	ifs   []net.Interface
-	addrs []netip.Addr
+	ifaces []net.Interface
+	addrs  []netip.Addr
 }
 
-func (l links) equal(o links) bool {
-	return slices.Equal(l.addrs, o.addrs) && slices.EqualFunc(l.ifs, o.ifs, func(a, b net.Interface) bool { return a.Index == b.Index && a.Name == b.Name })
+func (l links) equal(other links) bool {
+	sameInterface := func(a, b net.Interface) bool { return a.Index == b.Index && a.Name == b.Name }
+	return slices.Equal(l.addrs, other.addrs) && slices.EqualFunc(l.ifaces, other.ifaces, sameInterface)
 }
 
-// linksOf returns the interfaces that have an IPv4 address.
-func linksOf(ifs []net.Interface, addrs func(net.Interface) []net.Addr) links {
-	var l links
-	for _, i := range ifs {
-		var has []netip.Prefix
-		for _, a := range addrs(i) {
-			n, ok := a.(*net.IPNet)
-			if !ok {
-				continue
-			}
-			if ip, ok := netip.AddrFromSlice(n.IP); ok && ip.Unmap().Is4() && !ip.Unmap().IsLoopback() {
-				ones, all := n.Mask.Size()
-				has = append(has, netip.PrefixFrom(ip.Unmap(), 32-(all-ones)))
-			}
+// ipv4Links returns the interfaces that have an IPv4 address, and their sorted addresses without the floating ones.
+func ipv4Links(ifaces []net.Interface, addrsOf func(net.Interface) []net.Addr) links {
+	var usable links
+	for _, iface := range ifaces {
+		prefixes := ipv4Prefixes(addrsOf(iface))
+		for _, prefix := range lan.WithoutFloating(prefixes) {
+			usable.addrs = append(usable.addrs, prefix.Addr())
 		}
-		for _, p := range lan.WithoutFloating(has) {
-			l.addrs = append(l.addrs, p.Addr())
-		}
-		if len(has) > 0 {
-			l.ifs = append(l.ifs, i)
+		if len(prefixes) > 0 {
+			usable.ifaces = append(usable.ifaces, iface)
 		}
 	}
-	sort.Slice(l.addrs, func(i, j int) bool { return l.addrs[i].Less(l.addrs[j]) })
-	l.addrs = slices.Compact(l.addrs)
-	return l
+	slices.SortFunc(usable.addrs, netip.Addr.Compare)
+	usable.addrs = slices.Compact(usable.addrs)
+	return usable
 }
 
-// without removes addresses that are announced under other labels.
+// ipv4Prefixes converts the IPv4 addresses in addrs, except those of loopback.
+func ipv4Prefixes(addrs []net.Addr) (prefixes []netip.Prefix) {
+	for _, addr := range addrs {
+		network, ok := addr.(*net.IPNet)
+		if !ok {
+			continue
+		}
+		ip, ok := netip.AddrFromSlice(network.IP)
+		ip = ip.Unmap()
+		if ok && ip.Is4() && !ip.IsLoopback() {
+			ones, bits := network.Mask.Size() // the mask may have 32 bits or 128
+			hostBits := bits - ones
+			prefixes = append(prefixes, netip.PrefixFrom(ip, ip.BitLen()-hostBits))
+		}
+	}
+	return prefixes
+}
+
+// without returns l without the virtual IPs, which are announced under host labels of their own.
 func (l links) without(vips map[netip.Addr]bool) links {
 	l.addrs = slices.DeleteFunc(slices.Clone(l.addrs), func(a netip.Addr) bool { return vips[a] })
 	return l
 }
 
 func systemAddrs(i net.Interface) []net.Addr {
-	as, err := i.Addrs()
+	addrs, err := i.Addrs()
 	if err != nil {
 		return nil // the interface is gone
 	}
-	return as
+	return addrs
 }
 
-// ownLabel returns the host label that zeroconf announces. It differs from the host's own
-// label, which an avahi-daemon may announce.
-func ownLabel(host string) string {
+// zeroconfHostLabel returns the host label that zeroconf announces, such as "pi1-relevo" for the host pi1. It differs from
+// the host's name, which an avahi-daemon may announce.
+func zeroconfHostLabel(host string) string {
 	if host == "" {
 		host, _ = os.Hostname()
 	}
 	host, _, _ = strings.Cut(host, ".")
 	host = strings.Map(func(r rune) rune {
-		if !letterDigitHyphen(r) {
+		if !isLetterDigitHyphen(r) {
 			return '-'
 		}
 		return r

@@ -23,25 +23,25 @@ const (
 	floodPause = time.Minute
 )
 
-// lookThroughAvahi finds services until ctx ends. It has its own connection: avahi-daemon
+// browseThroughAvahi finds services until ctx ends. It has its own connection: avahi-daemon
 // limits the objects of a connection, and the services of other hosts must not use up the room
 // for ours.
-func lookThroughAvahi(ctx context.Context, cfg Config, b *Announcements) {
+func browseThroughAvahi(ctx context.Context, cfg Config, announcements *Announcements) {
 	for failures := 0; ; failures++ {
 		begun := time.Now()
-		err := (&lookup{cfg: cfg, b: b}).run(ctx)
+		err := (&lookup{cfg: cfg, announcements: announcements}).run(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		if time.Since(begun) > longestBackoff {
-			failures = 0
+			failures = 0 // it had worked for a long time
 		}
 		wait := backoff(busRetry, failures)
 		if errors.Is(err, errFlooded) {
 			wait = max(wait, floodPause)
 		}
 		cfg.Log.Warn("the search for services was interrupted", "err", err, "again_in", wait.Round(time.Second))
-		if !pause(ctx, wait) {
+		if !sleep(ctx, wait) {
 			return
 		}
 	}
@@ -50,31 +50,32 @@ func lookThroughAvahi(ctx context.Context, cfg Config, b *Announcements) {
 // lookup holds the browsers and resolvers of one connection. A resolver lives as long as its
 // service, because it reports changed texts and addresses; parking.go has the exception.
 type lookup struct {
-	cfg Config
-	b   *Announcements
-	bus objects
+	cfg           Config
+	announcements *Announcements
+	bus           objectClient
 
-	all        dbus.ObjectPath            // the browser of types; "" = there is none
-	announced  map[string]int             // the types that it has found, and on how many interfaces
-	browsers   map[string]dbus.ObjectPath // by type
-	byBrowser  map[dbus.ObjectPath]string
-	items      map[string]*item // by id
-	byPath     map[dbus.ObjectPath]*item
-	overflowed map[string]bool  // the types of services for which there was no room
-	review     <-chan time.Time // delivers when reviewParked is due; nil = it is not
-	overloaded bool             // avahi-daemon is slow, so new resolvers wait for the next retry
+	typeBrowser dbus.ObjectPath            // the browser of types; "" = there is none
+	foundTypes  map[string]int             // the types that it has found, and on how many interfaces
+	browsers    map[string]dbus.ObjectPath // by type
+	byBrowser   map[dbus.ObjectPath]string
+	services    map[string]*browsedService // by id
+	byResolver  map[dbus.ObjectPath]*browsedService
+	overflowed  map[string]bool  // the types of services for which there was no room
+	review      <-chan time.Time // delivers when reviewParked is due; nil = it is not
+	retry       *time.Timer      // delivers when retryUnanswered is due
+	overloaded  bool             // avahi-daemon is slow, so new resolvers wait for the next retry
 }
 
-// objects are the objects that avahi-daemon keeps for a connection; see [bus].
-type objects interface {
+// objectClient creates and calls the objects that avahi-daemon keeps for a connection. A [bus] implements it.
+type objectClient interface {
 	newObject(ctx context.Context, method string, args ...any) (dbus.ObjectPath, error)
 	call(ctx context.Context, path dbus.ObjectPath, method string, args ...any) *dbus.Call
 }
 
-// item is a service on one interface.
-type item struct {
+// browsedService is a service on one interface.
+type browsedService struct {
 	id                string
-	ifc, proto        int32
+	iface, proto      int32
 	name, typ, domain string
 	local             bool
 	host              string          // where it was last found
@@ -83,17 +84,18 @@ type item struct {
 	parked            bool
 }
 
+// run browses and resolves on a new connection to D-Bus, until ctx ends or the connection fails.
 func (l *lookup) run(ctx context.Context) error {
 	bus, err := dialBus(ctx, l.cfg)
 	if err != nil {
 		return err
 	}
 	defer bus.close() // frees every browser and resolver
-	l.begin(bus)
-	settle, retry := time.NewTimer(settleTime), stoppedTimer()
+	l.attach(bus)
+	defer l.retry.Stop()
+	settle := time.NewTimer(settleTime)
 	defer settle.Stop()
-	defer retry.Stop()
-	if err := l.reconcile(ctx, retry); err != nil {
+	if err := l.reconcile(ctx); err != nil {
 		return err
 	}
 	for {
@@ -103,18 +105,18 @@ func (l *lookup) run(ctx context.Context) error {
 			return nil
 		case <-bus.closed():
 			return errBusLost
-		case <-bus.in.full:
+		case <-bus.inbox.full:
 			return errFlooded
-		case s := <-bus.in.signals:
-			err = l.onSignal(ctx, s, retry)
-		case <-l.b.typesChanged:
-			err = l.reconcile(ctx, retry)
-		case <-retry.C:
-			err = l.retryUnanswered(ctx, retry)
+		case s := <-bus.inbox.signals:
+			err = l.onSignal(ctx, s)
+		case <-l.announcements.typesChanged:
+			err = l.reconcile(ctx)
+		case <-l.retry.C:
+			err = l.retryUnanswered(ctx)
 		case <-l.review:
-			err = l.reviewParked(ctx, retry)
+			err = l.reviewParked(ctx)
 		case <-settle.C:
-			l.b.found.settled()
+			l.announcements.found.dropExpired()
 		}
 		if err != nil {
 			return err
@@ -122,80 +124,99 @@ func (l *lookup) run(ctx context.Context) error {
 	}
 }
 
-// begin starts with a connection that has no objects yet.
-func (l *lookup) begin(bus objects) {
+// attach sets up the lookup for a connection that has no objects yet.
+func (l *lookup) attach(bus objectClient) {
 	l.bus = bus
-	l.announced, l.browsers, l.byBrowser = map[string]int{}, map[string]dbus.ObjectPath{}, map[dbus.ObjectPath]string{}
-	l.items, l.byPath, l.overflowed = map[string]*item{}, map[dbus.ObjectPath]*item{}, map[string]bool{}
-	l.b.found.begin()
+	l.foundTypes = map[string]int{}
+	l.browsers = map[string]dbus.ObjectPath{}
+	l.byBrowser = map[dbus.ObjectPath]string{}
+	l.services = map[string]*browsedService{}
+	l.byResolver = map[dbus.ObjectPath]*browsedService{}
+	l.overflowed = map[string]bool{}
+	l.retry = stoppedTimer()
+	l.announcements.found.beginFinder()
 }
 
-// reconcile browses exactly the types that are wanted.
-func (l *lookup) reconcile(ctx context.Context, retry *time.Timer) error {
-	want, all := l.b.browsedTypes()
-	if err := l.browseTypes(ctx, all, retry); err != nil {
+// reconcile starts and stops browsers until exactly the wanted types are browsed.
+func (l *lookup) reconcile(ctx context.Context) error {
+	types, all := l.announcements.browsedTypes()
+	if err := l.setTypeBrowser(ctx, all); err != nil {
 		return err
 	}
-	for t := range l.announced {
-		want = append(want, t)
+	for typ := range l.foundTypes {
+		types = append(types, typ)
 	}
-	want = sortedTypes(want)
-	for t, path := range l.browsers {
-		if _, ok := slices.BinarySearch(want, t); !ok {
-			if err := l.stop(ctx, t, path); err != nil {
-				return err
-			}
-		}
+	types = sortedTypes(types)
+	isWanted := func(typ string) bool {
+		_, ok := slices.BinarySearch(types, typ)
+		return ok
 	}
-	l.b.found.keepTypes(func(t string) bool { _, ok := slices.BinarySearch(want, t); return ok || all })
-	for _, t := range want {
-		if l.browsers[t] != "" || len(l.browsers) >= maxTypes {
+	for typ, path := range l.browsers {
+		if isWanted(typ) {
 			continue
 		}
-		path, err := l.bus.newObject(ctx, "ServiceBrowserNew", anyInterface, protoIPv4, t, "", noFlags)
-		if avahiError(err) != "" {
-			l.cfg.Log.Debug("type not looked for", "type", t, "err", err)
-			retry.Reset(resolveRetry)
+		if err := l.stopBrowser(ctx, typ, path); err != nil {
+			return err
+		}
+	}
+	l.announcements.found.keepTypes(func(typ string) bool { return all || isWanted(typ) })
+	for _, typ := range types {
+		if l.browsers[typ] != "" || len(l.browsers) >= maxTypes {
 			continue
 		}
-		if err != nil {
-			return fmt.Errorf("look for %s: %w", t, err)
+		err := l.startBrowser(ctx, typ)
+		if avahiErrorName(err) != "" {
+			l.cfg.Log.Debug("type not looked for", "type", typ, "err", err)
+			l.retry.Reset(resolveRetry)
+		} else if err != nil {
+			return fmt.Errorf("look for %s: %w", typ, err)
 		}
-		l.browsers[t], l.byBrowser[path] = path, t
 	}
 	return nil
 }
 
-func (l *lookup) browseTypes(ctx context.Context, all bool, retry *time.Timer) (err error) {
+// startBrowser asks avahi-daemon to report the services of a type.
+func (l *lookup) startBrowser(ctx context.Context, typ string) error {
+	path, err := l.bus.newObject(ctx, "ServiceBrowserNew", anyInterface, protoIPv4, typ, defaultDomain, noFlags)
+	if err != nil {
+		return err
+	}
+	l.browsers[typ] = path
+	l.byBrowser[path] = typ
+	return nil
+}
+
+// setTypeBrowser starts or stops the browser that reports which types of services exist.
+func (l *lookup) setTypeBrowser(ctx context.Context, enabled bool) (err error) {
 	switch {
-	case all && l.all == "":
-		l.all, err = l.bus.newObject(ctx, "ServiceTypeBrowserNew", anyInterface, protoIPv4, "", noFlags)
-		if avahiError(err) != "" {
+	case enabled && l.typeBrowser == "":
+		l.typeBrowser, err = l.bus.newObject(ctx, "ServiceTypeBrowserNew", anyInterface, protoIPv4, defaultDomain, noFlags)
+		if avahiErrorName(err) != "" {
 			l.cfg.Log.Debug("types not looked for", "err", err)
-			retry.Reset(resolveRetry)
+			l.retry.Reset(resolveRetry)
 			return nil
 		}
 		if err != nil {
 			return fmt.Errorf("look for all types: %w", err)
 		}
-	case !all && l.all != "":
-		err = l.free(ctx, l.all, ifTypeBrowser)
-		l.all = ""
-		clear(l.announced)
+	case !enabled && l.typeBrowser != "":
+		err = l.free(ctx, l.typeBrowser, typeBrowserInterface)
+		l.typeBrowser = ""
+		clear(l.foundTypes)
 	}
 	return err
 }
 
-// stop stops browsing a type.
-func (l *lookup) stop(ctx context.Context, typ string, path dbus.ObjectPath) error {
+// stopBrowser frees the browser of a type, and forgets the services of that type.
+func (l *lookup) stopBrowser(ctx context.Context, typ string, path dbus.ObjectPath) error {
 	delete(l.browsers, typ)
 	delete(l.byBrowser, path)
-	if err := l.free(ctx, path, ifBrowser); err != nil {
+	if err := l.free(ctx, path, browserInterface); err != nil {
 		return err
 	}
-	for _, it := range l.items {
-		if it.typ == typ {
-			if err := l.forget(ctx, it); err != nil {
+	for _, service := range l.services {
+		if service.typ == typ {
+			if err := l.forget(ctx, service); err != nil {
 				return err
 			}
 		}
@@ -203,157 +224,166 @@ func (l *lookup) stop(ctx context.Context, typ string, path dbus.ObjectPath) err
 	return nil
 }
 
-func (l *lookup) free(ctx context.Context, path dbus.ObjectPath, ifc string) error {
-	if err := l.bus.call(ctx, path, ifc+".Free").Err; err != nil && avahiError(err) == "" {
+// free frees an object in avahi-daemon. It fails only if avahi-daemon does not answer.
+func (l *lookup) free(ctx context.Context, path dbus.ObjectPath, iface string) error {
+	if err := l.bus.call(ctx, path, iface+".Free").Err; err != nil && avahiErrorName(err) == "" {
 		return fmt.Errorf("stop looking: %w", err)
 	}
 	return nil
 }
 
-func (l *lookup) onSignal(ctx context.Context, s *dbus.Signal, retry *time.Timer) error {
+// onSignal handles a signal of a browser or a resolver. One that has failed is freed, and created again at the next retry.
+func (l *lookup) onSignal(ctx context.Context, s *dbus.Signal) error {
 	switch s.Name {
-	case ifTypeBrowser + ".ItemNew", ifTypeBrowser + ".ItemRemove":
-		return l.onType(ctx, s, retry)
-	case ifBrowser + ".ItemNew", ifBrowser + ".ItemRemove":
-		return l.onService(ctx, s, retry)
-	case ifResolver + ".Found":
-		return l.onResolved(ctx, s, retry)
-	case ifResolver + ".Failure":
-		if it := l.byPath[s.Path]; it != nil {
-			retry.Reset(resolveRetry)
-			l.b.found.remove(it.id)
-			return l.unresolve(ctx, it)
+	case typeBrowserInterface + ".ItemNew", typeBrowserInterface + ".ItemRemove":
+		return l.onType(ctx, s)
+	case browserInterface + ".ItemNew", browserInterface + ".ItemRemove":
+		return l.onService(ctx, s)
+	case resolverInterface + ".Found":
+		return l.onResolved(ctx, s)
+	case resolverInterface + ".Failure":
+		if service := l.byResolver[s.Path]; service != nil {
+			l.retry.Reset(resolveRetry)
+			l.announcements.found.remove(service.id)
+			return l.stopResolver(ctx, service)
 		}
-	case ifBrowser + ".Failure":
-		if t, ok := l.byBrowser[s.Path]; ok {
-			retry.Reset(resolveRetry)
-			return l.stop(ctx, t, s.Path)
+	case browserInterface + ".Failure":
+		if typ, ok := l.byBrowser[s.Path]; ok {
+			l.retry.Reset(resolveRetry)
+			return l.stopBrowser(ctx, typ, s.Path)
 		}
-	case ifTypeBrowser + ".Failure":
-		if s.Path == l.all {
-			retry.Reset(resolveRetry)
-			return l.browseTypes(ctx, false, retry)
+	case typeBrowserInterface + ".Failure":
+		if s.Path == l.typeBrowser {
+			l.retry.Reset(resolveRetry)
+			return l.setTypeBrowser(ctx, false)
 		}
 	}
 	return nil
 }
 
-// onType handles that a type of services has appeared or disappeared.
-func (l *lookup) onType(ctx context.Context, s *dbus.Signal, retry *time.Timer) error {
-	var ifc, proto int32
-	var t, domain string
+// onType handles the signal that a type of services has appeared on an interface, or disappeared from it.
+func (l *lookup) onType(ctx context.Context, s *dbus.Signal) error {
+	var iface, proto int32
+	var typ, domain string
 	var flags uint32
-	if s.Path != l.all || dbus.Store(s.Body, &ifc, &proto, &t, &domain, &flags) != nil || !ValidType(t) {
+	if s.Path != l.typeBrowser || dbus.Store(s.Body, &iface, &proto, &typ, &domain, &flags) != nil || !ValidType(typ) {
 		return nil
 	}
-	was := l.announced[t]
+	wasKnown := l.foundTypes[typ] > 0
 	if strings.HasSuffix(s.Name, "New") {
-		if was == 0 && len(l.announced) >= maxTypes {
+		if !wasKnown && len(l.foundTypes) >= maxTypes {
 			return nil
 		}
-		l.announced[t]++
-	} else if was > 0 {
-		if l.announced[t]--; l.announced[t] == 0 {
-			delete(l.announced, t)
+		l.foundTypes[typ]++
+	} else if wasKnown {
+		l.foundTypes[typ]--
+		if l.foundTypes[typ] == 0 {
+			delete(l.foundTypes, typ)
 		}
 	}
-	if (was == 0) == (l.announced[t] == 0) {
+	if isKnown := l.foundTypes[typ] > 0; isKnown == wasKnown {
 		return nil
 	}
-	return l.reconcile(ctx, retry)
+	return l.reconcile(ctx)
 }
 
-// onService handles that a service has appeared or disappeared.
-func (l *lookup) onService(ctx context.Context, s *dbus.Signal, retry *time.Timer) error {
-	it := &item{}
+// onService handles the signal that a service has appeared or disappeared.
+func (l *lookup) onService(ctx context.Context, s *dbus.Signal) error {
+	service := &browsedService{}
 	var flags uint32
-	if dbus.Store(s.Body, &it.ifc, &it.proto, &it.name, &it.typ, &it.domain, &flags) != nil || l.byBrowser[s.Path] != it.typ {
+	err := dbus.Store(s.Body, &service.iface, &service.proto, &service.name, &service.typ, &service.domain, &flags)
+	if err != nil || l.byBrowser[s.Path] != service.typ {
 		return nil
 	}
-	it.id = fmt.Sprintf("%d/%d/%s/%s", it.ifc, it.proto, it.typ, it.name)
-	it.local = flags&flagsLocal != 0
-	was := l.items[it.id]
+	service.id = fmt.Sprintf("%d/%d/%s/%s", service.iface, service.proto, service.typ, service.name)
+	service.local = flags&flagsLocal != 0
+	known := l.services[service.id]
 	if strings.HasSuffix(s.Name, "Remove") {
-		if was != nil {
-			return l.forget(ctx, was)
+		if known != nil {
+			return l.forget(ctx, known)
 		}
 		return nil
 	}
-	if was != nil {
+	if known != nil {
 		return nil
 	}
-	if len(l.items) >= maxEntries {
+	if len(l.services) >= maxEntries { // no room: the next retry browses the type again
 		if len(l.overflowed) == 0 {
-			retry.Reset(resolveRetry)
+			l.retry.Reset(resolveRetry)
 		}
-		l.overflowed[it.typ] = true
+		l.overflowed[service.typ] = true
 		return nil
 	}
-	l.items[it.id] = it
-	return l.resolve(ctx, it, retry)
+	l.services[service.id] = service
+	return l.startResolver(ctx, service)
 }
 
-// resolve starts a resolver. Each one sends questions to all hosts, so among many services it yields to an overloaded
-// daemon: the daemons of the other hosts are probably overloaded as well.
-func (l *lookup) resolve(ctx context.Context, it *item, retry *time.Timer) error {
+// startResolver starts a resolver for a service. A resolver sends queries to all hosts, so none is started while there are
+// many services and avahi-daemon is overloaded: the daemons of the other hosts are probably overloaded as well.
+func (l *lookup) startResolver(ctx context.Context, service *browsedService) error {
 	if l.overloaded {
 		return nil
 	}
 	asked := time.Now()
-	path, err := l.bus.newObject(ctx, "ServiceResolverNew", it.ifc, it.proto, it.name, it.typ, it.domain, protoIPv4, noFlags)
-	if l.crowded() && time.Since(asked) > slowCall {
+	path, err := l.bus.newObject(ctx, "ServiceResolverNew",
+		service.iface, service.proto, service.name, service.typ, service.domain, protoIPv4, noFlags)
+	if l.isCrowded() && time.Since(asked) > slowCall {
 		l.overloaded = true
-		retry.Reset(backoff(resolveRetry, 0))
+		l.retry.Reset(backoff(resolveRetry, 0))
 	}
-	if avahiError(err) != "" {
-		retry.Reset(resolveRetry)
+	if avahiErrorName(err) != "" {
+		l.retry.Reset(resolveRetry)
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("find the address of %s: %w", Printable(it.name, maxShownName), err)
+		return fmt.Errorf("find the address of %s: %w", Printable(service.name, maxShownName), err)
 	}
-	it.resolver, l.byPath[path] = path, it
+	service.resolver = path
+	l.byResolver[path] = service
 	return nil
 }
 
-func (l *lookup) unresolve(ctx context.Context, it *item) error {
-	path := it.resolver
+// stopResolver frees the resolver of a service, if it has one.
+func (l *lookup) stopResolver(ctx context.Context, service *browsedService) error {
+	path := service.resolver
 	if path == "" {
 		return nil
 	}
-	delete(l.byPath, path)
-	it.resolver, it.host = "", ""
-	return l.free(ctx, path, ifResolver)
+	delete(l.byResolver, path)
+	service.resolver = ""
+	service.host = ""
+	return l.free(ctx, path, resolverInterface)
 }
 
-func (l *lookup) forget(ctx context.Context, it *item) error {
-	delete(l.items, it.id)
-	l.b.found.remove(it.id)
-	return l.unresolve(ctx, it)
+// forget removes a service from the results, and frees its resolver.
+func (l *lookup) forget(ctx context.Context, service *browsedService) error {
+	delete(l.services, service.id)
+	l.announcements.found.remove(service.id)
+	return l.stopResolver(ctx, service)
 }
 
-// retryUnanswered asks again for everything that was not answered.
-func (l *lookup) retryUnanswered(ctx context.Context, retry *time.Timer) error {
+// retryUnanswered starts the missing resolvers and browsers, and browses again the types whose services found no room.
+func (l *lookup) retryUnanswered(ctx context.Context) error {
 	l.overloaded = false
-	for _, it := range l.items {
-		if it.resolver == "" && !it.parked {
-			if err := l.resolve(ctx, it, retry); err != nil {
+	for _, service := range l.services {
+		if service.resolver == "" && !service.parked {
+			if err := l.startResolver(ctx, service); err != nil {
 				return err
 			}
 		}
 	}
-	for t := range l.overflowed {
-		if len(l.items) >= maxEntries {
+	for typ := range l.overflowed {
+		if len(l.services) >= maxEntries {
 			break
 		}
-		if err := l.browseAgain(ctx, t); err != nil {
+		if err := l.browseAgain(ctx, typ); err != nil {
 			return err
 		}
 	}
 	if len(l.overflowed) > 0 {
-		retry.Reset(resolveRetry)
+		l.retry.Reset(resolveRetry)
 	}
-	return l.reconcile(ctx, retry)
+	return l.reconcile(ctx)
 }
 
 // browseAgain replaces the browser of a type, because a new one reports all services again. The
@@ -364,54 +394,73 @@ func (l *lookup) browseAgain(ctx context.Context, typ string) error {
 		delete(l.overflowed, typ)
 		return nil
 	}
-	path, err := l.bus.newObject(ctx, "ServiceBrowserNew", anyInterface, protoIPv4, typ, "", noFlags)
-	if avahiError(err) != "" {
+	err := l.startBrowser(ctx, typ)
+	if avahiErrorName(err) != "" {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("look for %s: %w", typ, err)
 	}
 	delete(l.overflowed, typ)
-	l.browsers[typ], l.byBrowser[path] = path, typ
-	return l.free(ctx, old, ifBrowser)
+	return l.free(ctx, old, browserInterface)
 }
 
-// onResolved handles the address and the texts of a service.
-func (l *lookup) onResolved(ctx context.Context, s *dbus.Signal, retry *time.Timer) error {
-	it := l.byPath[s.Path]
-	var ifc, proto, aproto int32
-	var name, typ, domain, host, addr string
-	var port uint16
-	var txt [][]byte
-	var flags uint32
-	if it == nil || dbus.Store(s.Body, &ifc, &proto, &name, &typ, &domain, &host, &aproto, &addr, &port, &txt, &flags) != nil {
+// onResolved stores the address and the texts that a resolver reports. Among many services it parks a new one.
+func (l *lookup) onResolved(ctx context.Context, s *dbus.Signal) error {
+	service := l.byResolver[s.Path]
+	if service == nil {
 		return nil
 	}
-	if it.host != "" && it.host != host {
+	entry, host, err := service.parseResolved(s)
+	if err != nil {
+		return nil // a malformed signal is ignored
+	}
+	if service.host != "" && service.host != host {
 		// The service has moved to another host, as after a failover. avahi-daemon 0.8 then
 		// still reports the address of the old host. A new resolver reports the right one.
-		if err := l.unresolve(ctx, it); err != nil {
+		if err := l.stopResolver(ctx, service); err != nil {
 			return err
 		}
-		return l.resolve(ctx, it, retry)
+		return l.startResolver(ctx, service)
 	}
-	it.host = host
-	ip, _ := netip.ParseAddr(addr)
-	e := Entry{Name: it.name, Type: it.typ, Host: WithoutLocal(host), Addr: ip, Port: int(port), Local: it.local || flags&flagsLocal != 0}
-	for _, t := range slices.Backward(txt) { // avahi-daemon sends them in reverse order
-		e.TXT = append(e.TXT, string(t))
-	}
-	l.b.found.add(it.id, e)
-	isNew := it.entry.Type == ""
-	it.entry = e
-	if !l.crowded() {
+	service.host = host
+	l.announcements.found.add(service.id, entry)
+	isNew := service.entry.Type == ""
+	service.entry = entry
+	if !l.isCrowded() {
 		return nil
 	}
 	if l.review == nil {
-		l.review = time.After(reviewEvery)
+		l.review = time.After(reviewInterval)
 	}
 	if isNew {
-		return l.park(ctx, it)
+		return l.park(ctx, service)
 	}
 	return nil
+}
+
+// parseResolved reads the signal Found of the service's resolver. host is the full name of the service's host.
+func (service *browsedService) parseResolved(s *dbus.Signal) (entry Entry, host string, err error) {
+	var iface, proto, addrProto int32
+	var name, typ, domain, addr string
+	var port uint16
+	var texts [][]byte
+	var flags uint32
+	err = dbus.Store(s.Body, &iface, &proto, &name, &typ, &domain, &host, &addrProto, &addr, &port, &texts, &flags)
+	if err != nil {
+		return Entry{}, "", err
+	}
+	ip, _ := netip.ParseAddr(addr) // an entry without a valid address is dropped when it is stored
+	entry = Entry{
+		Name:  service.name,
+		Type:  service.typ,
+		Host:  WithoutLocal(host),
+		Addr:  ip,
+		Port:  int(port),
+		Local: service.local || flags&flagsLocal != 0,
+	}
+	for _, text := range slices.Backward(texts) { // avahi-daemon sends them in reverse order
+		entry.TXT = append(entry.TXT, string(text))
+	}
+	return entry, host, nil
 }

@@ -234,7 +234,7 @@ func TestManyServices(t *testing.T) {
 
 func TestCleanEntry(t *testing.T) {
 	e := Entry{Name: "a\nb", Type: "_http._tcp", Host: "pi\x1b", Addr: netip.MustParseAddr("::ffff:10.0.0.1"), Port: 80, TXT: []string{"", "a=1", "b\x00=2", strings.Repeat("x", 256)}}
-	got, ok := e.clean()
+	got, ok := e.sanitize()
 	if want := fmt.Sprint(Entry{`a\nb`, "_http._tcp", `pi\x1b`, netip.MustParseAddr("10.0.0.1"), 80, []string{"a=1", `b\x00=2`}, false}); !ok || fmt.Sprint(got) != want {
 		t.Errorf("%v, want %s", got, want)
 	}
@@ -244,7 +244,7 @@ func TestCleanEntry(t *testing.T) {
 	for range 10000 {
 		e.TXT = append(e.TXT, "x")
 	}
-	if got, _ := e.clean(); len(got.TXT) != maxTexts {
+	if got, _ := e.sanitize(); len(got.TXT) != maxTexts {
 		t.Errorf("%d texts are kept", len(got.TXT))
 	}
 	for what, change := range map[string]func(*Entry){
@@ -253,7 +253,7 @@ func TestCleanEntry(t *testing.T) {
 		"multicast": func(e *Entry) { e.Addr = netip.MustParseAddr("224.0.0.251") },
 	} {
 		bad := e
-		if change(&bad); func() bool { _, ok := bad.clean(); return ok }() {
+		if change(&bad); func() bool { _, ok := bad.sanitize(); return ok }() {
 			t.Errorf("%s: taken for a service", what)
 		}
 	}
@@ -293,19 +293,19 @@ func TestTrackedServicesAreNotWatched(t *testing.T) {
 		}
 		b.Browse("_http._tcp")
 		after(2 * time.Second)
-		want("at first", fewServices)
+		want("at first", parkingThreshold)
 		after(time.Hour)
 		want("later", 0)
 
 		av.others(fakeService{name: "pi0", typ: "_http._tcp", host: "pi", addr: "10.0.0.10", port: 80})
 		lost.Store(true)
-		after(reviewEvery)
+		after(reviewInterval)
 		want("one is not tracked", 1)
 		if e := b.Found()[0]; e.Addr.String() != "10.0.0.10" {
 			t.Errorf("its new address is not found: %+v", e)
 		}
 		lost.Store(false)
-		after(reviewEvery)
+		after(reviewInterval)
 		want("it is tracked again", 0)
 	}, func(cfg *Config) {
 		cfg.Tracked = func(e Entry) bool { return e.Name != "pi0" || !lost.Load() }

@@ -30,15 +30,18 @@ func checkHost(label string) error {
 	if label == "" || len(label) > MaxName {
 		return fmt.Errorf("1 to %d bytes are allowed, these are %d", MaxName, len(label))
 	}
-	if label[0] == '-' || label[len(label)-1] == '-' || strings.ContainsFunc(label, func(r rune) bool { return !letterDigitHyphen(r) }) {
+	hasOtherChars := strings.ContainsFunc(label, func(r rune) bool { return !isLetterDigitHyphen(r) })
+	if hasOtherChars || hasOuterHyphen(label) {
 		return errors.New("letters, digits, and hyphens within are allowed")
 	}
 	return nil
 }
 
-func letterDigitHyphen(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-'
-}
+func hasOuterHyphen(s string) bool { return strings.HasPrefix(s, "-") || strings.HasSuffix(s, "-") }
+
+func isASCIILetter(r rune) bool { return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') }
+
+func isLetterDigitHyphen(r rune) bool { return isASCIILetter(r) || (r >= '0' && r <= '9') || r == '-' }
 
 // Cut shortens a text to at most n bytes, as names are cut that are too long. It cuts between
 // characters, and leaves no part of an emoji (joiners, modifiers).
@@ -52,7 +55,7 @@ func Cut(s string, n int) string {
 	for n > 0 {
 		next, _ := utf8.DecodeRuneInString(s[n:])
 		last, size := utf8.DecodeLastRuneInString(s[:n])
-		if !joins(next) && last != zeroWidthJoiner {
+		if !modifiesPrevious(next) && last != zeroWidthJoiner {
 			break
 		}
 		n -= size
@@ -60,26 +63,36 @@ func Cut(s string, n int) string {
 	return strings.TrimRight(s[:n], " ")
 }
 
-const zeroWidthJoiner, zeroWidthNonJoiner = '\u200d', '\u200c'
+const (
+	zeroWidthJoiner    = '\u200d'
+	zeroWidthNonJoiner = '\u200c'
+)
 
-// joins reports whether a character changes the one before it.
-func joins(r rune) bool {
-	return r == zeroWidthJoiner || unicode.In(r, unicode.Mn, unicode.Me) || r >= 0x1f3fb && r <= 0x1f3ff
+// modifiesPrevious reports whether a character changes the one before it.
+func modifiesPrevious(r rune) bool {
+	isSkinTone := r >= 0x1f3fb && r <= 0x1f3ff
+	return r == zeroWidthJoiner || unicode.In(r, unicode.Mn, unicode.Me) || isSkinTone
 }
 
-// alternative returns the next name to try: "Web", "Web #2", "Web #3". avahi-daemon counts in
+// alternativeName returns the next name to try: "Web", "Web #2", "Web #3". avahi-daemon counts in
 // the same way.
-func alternative(name string) string {
-	base, n := name, 2
-	if b, num, ok := cutLast(name, " #"); ok {
-		if v, err := strconv.Atoi(num); err == nil && v >= 2 && v < 1e6 && strconv.Itoa(v) == num {
-			base, n = b, v+1
+func alternativeName(name string) string {
+	const maxNumber = 1_000_000
+	base := name
+	next := 2
+	if before, digits, ok := cutLast(name, " #"); ok {
+		number, err := strconv.Atoi(digits)
+		canonical := err == nil && strconv.Itoa(number) == digits // no sign, no leading zero
+		if canonical && number >= 2 && number < maxNumber {
+			base = before
+			next = number + 1
 		}
 	}
-	suffix := " #" + strconv.Itoa(n)
+	suffix := " #" + strconv.Itoa(next)
 	return Cut(base, MaxName-len(suffix)) + suffix
 }
 
+// cutLast cuts s around the last sep. A sep at the very beginning does not count.
 func cutLast(s, sep string) (before, after string, ok bool) {
 	i := strings.LastIndex(s, sep)
 	if i <= 0 {
@@ -101,7 +114,7 @@ func foldName(name string) string {
 // Printable makes a text from the network safe to show. It returns at most n bytes, and escapes
 // characters that are not visible.
 func Printable(s string, n int) string {
-	if len(s) <= n && !strings.ContainsFunc(s, unprintable) && utf8.ValidString(s) {
+	if len(s) <= n && !strings.ContainsFunc(s, isUnprintable) && utf8.ValidString(s) {
 		return s
 	}
 	var b strings.Builder
@@ -111,7 +124,7 @@ func Printable(s string, n int) string {
 		switch {
 		case r == utf8.RuneError && size == 1:
 			piece = fmt.Sprintf(`\x%02x`, s[i])
-		case unprintable(r):
+		case isUnprintable(r):
 			piece = strings.Trim(strconv.QuoteRune(r), "'")
 		}
 		if b.Len()+len(piece) > n {
@@ -123,15 +136,15 @@ func Printable(s string, n int) string {
 	return b.String()
 }
 
-// unprintable reports whether a character moves the cursor, changes the direction of writing,
+// isUnprintable reports whether a character moves the cursor, changes the direction of writing,
 // or is invalid. Joiners and variation selectors are allowed, because emoji and Persian need them.
-func unprintable(r rune) bool {
+func isUnprintable(r rune) bool {
 	return !unicode.IsGraphic(r) && r != zeroWidthJoiner && r != zeroWidthNonJoiner && !unicode.Is(unicode.Variation_Selector, r)
 }
 
-// presentation returns a label as a DNS library prints it. The library compares names in this
-// form.
-func presentation(label string) string {
+// escapeLabel escapes a label into the presentation format of DNS: a backslash before special characters, and \DDD
+// for bytes outside printable ASCII. The library compares names in this form.
+func escapeLabel(label string) string {
 	var b strings.Builder
 	for i := range len(label) {
 		switch c := label[i]; {
@@ -147,7 +160,7 @@ func presentation(label string) string {
 	return b.String()
 }
 
-// unescape reverses presentation.
+// unescape decodes the escapes of the presentation format of DNS: \X for the character X, and \DDD for a decimal byte.
 func unescape(s string) string {
 	if !strings.Contains(s, `\`) {
 		return s

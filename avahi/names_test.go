@@ -39,7 +39,7 @@ func TestAlternative(t *testing.T) {
 		"Web": "Web #2", "Web #2": "Web #3", "Web #9": "Web #10", "Web #x": "Web #x #2", "Web #1": "Web #1 #2", " #2": " #2 #2",
 		"Web #02": "Web #02 #2", "Web #99999999999999": "Web #99999999999999 #2", long: strings.Repeat("☎", 20) + " #2",
 	} {
-		if got := alternative(in); got != want {
+		if got := alternativeName(in); got != want {
 			t.Errorf("after %q: %q, want %q", in, got, want)
 		}
 	}
@@ -74,7 +74,7 @@ func TestUnescape(t *testing.T) {
 func TestOwnLabel(t *testing.T) {
 	for in, want := range map[string]string{"pi1": "pi1-relevo", "pi1.lan": "pi1-relevo", "a_b c": "a-b-c-relevo", "...": "relevo", "é": "relevo",
 		strings.Repeat("x", 70): strings.Repeat("x", 56) + "-relevo"} {
-		if got := ownLabel(in); got != want || checkHost(got) != nil {
+		if got := zeroconfHostLabel(in); got != want || checkHost(got) != nil {
 			t.Errorf("%q: %q, want %q", in, got, want)
 		}
 	}
@@ -98,7 +98,7 @@ func FuzzName(f *testing.F) {
 			if checkName(s.Name) != nil {
 				t.Fatalf("%q became %q", name, s.Name)
 			}
-			wire := presentation(s.Name)
+			wire := escapeLabel(s.Name)
 			if unescape(wire) != s.Name {
 				t.Fatalf("%q is written %q and read %q", s.Name, wire, unescape(wire))
 			}
@@ -110,7 +110,7 @@ func FuzzName(f *testing.F) {
 			if back, _, err := dns.UnpackDomainName(buf, 0); err != nil || back != full || dns.CountLabel(back) != 4 {
 				t.Fatalf("%q comes back as %q, %v", full, back, err)
 			}
-			s.Name = alternative(s.Name)
+			s.Name = alternativeName(s.Name)
 		}
 	})
 }

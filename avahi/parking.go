@@ -6,35 +6,39 @@ import (
 )
 
 // A resolver makes avahi-daemon ask for three records after 1, 2, 4, … seconds, also when it has them. If every host
-// watches every other, each hears a number of questions that grows with the square of the hosts. So among many
+// watches every other, each receives a number of queries that grows with the square of the hosts. So among many
 // services a new one is parked: its result is kept, and its resolver is freed. It stays parked as long as
 // [Config.Tracked] holds for it, which the caller has until the next review to find out.
 const (
-	fewServices = 12
-	reviewEvery = time.Minute
+	parkingThreshold = 12
+	reviewInterval   = time.Minute
 )
 
-func (l *lookup) crowded() bool { return l.cfg.Tracked != nil && len(l.items) > fewServices }
+// isCrowded reports whether there are so many services that the tracked ones are parked.
+func (l *lookup) isCrowded() bool { return l.cfg.Tracked != nil && len(l.services) > parkingThreshold }
 
-func (l *lookup) park(ctx context.Context, it *item) error {
-	it.parked = true
-	return l.unresolve(ctx, it)
+// park frees the resolver of a service, and keeps the service in the results.
+func (l *lookup) park(ctx context.Context, service *browsedService) error {
+	service.parked = true
+	return l.stopResolver(ctx, service)
 }
 
 // reviewParked parks the services that the caller tracks, and watches the others again.
-func (l *lookup) reviewParked(ctx context.Context, retry *time.Timer) error {
+func (l *lookup) reviewParked(ctx context.Context) error {
 	l.review = nil
-	if l.crowded() {
-		l.review = time.After(reviewEvery)
+	if l.isCrowded() {
+		l.review = time.After(reviewInterval)
 	}
-	for _, it := range l.items {
+	for _, service := range l.services {
 		var err error
-		switch tracked := l.crowded() && l.cfg.Tracked(it.entry); {
-		case tracked && it.host != "":
-			err = l.park(ctx, it)
-		case !tracked && it.parked:
-			it.parked = false
-			err = l.resolve(ctx, it, retry)
+		tracked := l.isCrowded() && l.cfg.Tracked(service.entry)
+		resolved := service.host != ""
+		switch {
+		case tracked && resolved:
+			err = l.park(ctx, service)
+		case !tracked && service.parked:
+			service.parked = false
+			err = l.startResolver(ctx, service)
 		}
 		if err != nil {
 			return err

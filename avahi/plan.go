@@ -14,16 +14,17 @@ type plan struct {
 	add    []string // new services
 }
 
+// planFor compares the announced offers with the wanted ones, and returns the keys that need each kind of step.
 func planFor(have, want map[string]offer) plan {
 	var p plan
 	for _, key := range slices.Sorted(maps.Keys(have)) {
-		w, ok := want[key]
-		switch h := have[key]; {
-		case !ok:
+		wanted, stillWanted := want[key]
+		switch current := have[key]; {
+		case !stillWanted:
 			p.drop = append(p.drop, key)
-		case !h.sameRecords(w):
+		case !current.sameRecords(wanted):
 			p.change = append(p.change, key)
-		case !h.same(w):
+		case !current.same(wanted):
 			p.text = append(p.text, key)
 		}
 	}

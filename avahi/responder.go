@@ -22,167 +22,176 @@ import (
 // So this file answers for all three.
 
 const (
-	hostTTL   = 120         // seconds; RFC 6762, 10
-	ptrTTL    = 4500        // likewise, for records without a host name
-	legacyTTL = 10          // seconds, for clients without multicast DNS; RFC 6762, 6.7
-	hostPause = time.Second // between two answers about a name; RFC 6762, 6
-	probeWait = 250 * time.Millisecond
-	mdnsPort  = 5353
-	flushBit  = 1 << 15 // in a class: the answer is complete; in a question: answer by unicast
+	hostTTL             = 120                    // seconds; RFC 6762, 10
+	ptrTTL              = 4500                   // seconds, for records without a host name; RFC 6762, 10
+	legacyTTL           = 10                     // seconds, for clients without multicast DNS; RFC 6762, 6.7
+	answerInterval      = time.Second            // between two answers about a name; RFC 6762, 6
+	probeAnswerInterval = 250 * time.Millisecond // between two answers to probes for a name
+	mdnsPort            = 5353
+	flushBit            = 1 << 15 // in a class: the answer is complete; in a question: answer by unicast
 )
 
 var mdnsGroup = net.UDPAddr{IP: net.IPv4(224, 0, 0, 251), Port: mdnsPort}
 
-// hostSockets answers on each interface.
-type hostSockets struct {
+// socketResponder implements [responder] with one socket on each interface.
+type socketResponder struct {
 	conns    []*net.UDPConn
 	hosts    records
 	subtypes records
 	services records
-	all      atomic.Pointer[records] // those three
+	all      atomic.Pointer[records] // hosts, subtypes and services together, for the goroutines that answer
 	wg       sync.WaitGroup
 }
 
-func (grandcat) answer(ifs []net.Interface) (hostAnswers, error) {
-	h := &hostSockets{}
-	h.all.Store(&records{})
+// newResponder starts a responder without records. It fails only if it can listen on none of the interfaces.
+func (grandcat) newResponder(ifs []net.Interface) (responder, error) {
+	r := &socketResponder{}
+	r.all.Store(&records{})
 	var errs []error
-	for _, i := range ifs {
-		c, err := listenMDNS(i)
+	for _, iface := range ifs {
+		conn, err := listenMDNS(iface)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("listen for multicast DNS on %s: %w", i.Name, err))
+			errs = append(errs, fmt.Errorf("listen for multicast DNS on %s: %w", iface.Name, err))
 			continue
 		}
-		h.conns = append(h.conns, c)
-		h.wg.Go(func() { h.serve(c) })
+		r.conns = append(r.conns, conn)
+		r.wg.Go(func() { r.serve(conn) })
 	}
-	if len(h.conns) == 0 {
+	if len(r.conns) == 0 {
 		return nil, errors.Join(errs...)
 	}
-	return h, nil
+	return r, nil
 }
 
-// listenMDNS receives multicast DNS on one interface only.
-func listenMDNS(i net.Interface) (*net.UDPConn, error) {
-	c, err := net.ListenMulticastUDP("udp4", &i, &mdnsGroup)
+// listenMDNS opens a socket that receives multicast DNS on one interface only.
+func listenMDNS(iface net.Interface) (*net.UDPConn, error) {
+	conn, err := net.ListenMulticastUDP("udp4", &iface, &mdnsGroup)
 	if err != nil {
 		return nil, err
 	}
-	raw, err := c.SyscallConn()
+	raw, err := conn.SyscallConn()
 	if err == nil {
-		var serr error
+		var sockoptErr error
 		err = raw.Control(func(fd uintptr) {
-			serr = errors.Join(
+			sockoptErr = errors.Join(
 				unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MULTICAST_ALL, 0),
-				unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, 255),
-				unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MULTICAST_LOOP, 1)) // programs on this host also ask
+				unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, 255), // RFC 6762, 11
+				unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MULTICAST_LOOP, 1))  // programs on this host also ask
 		})
-		err = errors.Join(err, serr)
+		err = errors.Join(err, sockoptErr)
 	}
 	if err != nil {
-		c.Close()
+		conn.Close()
 		return nil, err
 	}
-	return c, nil
+	return conn, nil
 }
 
-func (h *hostSockets) set(hosts map[string][]netip.Addr) {
-	was := h.hosts
-	h.hosts = hostAnswersOf(hosts)
-	h.publish()
-	for name, all := range h.hosts {
-		if !slices.EqualFunc(was[name], all, dns.IsDuplicate) {
-			h.announce()
+// setHosts replaces the addresses of the host labels, and announces them all if any is new or has changed.
+func (r *socketResponder) setHosts(hosts map[string][]netip.Addr) {
+	previous := r.hosts
+	r.hosts = addressRecords(hosts)
+	r.mergeRecords()
+	for name, all := range r.hosts {
+		if !slices.EqualFunc(previous[name], all, dns.IsDuplicate) {
+			r.announce()
 			return
 		}
 	}
 }
 
-func (h *hostSockets) setSubtypes(instances map[string][]string) {
-	was := h.subtypes
-	h.subtypes = subtypeAnswersOf(instances)
-	h.publish()
-	h.send(h.subtypes.since(was))
+// setSubtypes replaces the instances of the subtypes, and announces the differences.
+func (r *socketResponder) setSubtypes(instances map[string][]string) {
+	previous := r.subtypes
+	r.subtypes = subtypeRecords(instances)
+	r.mergeRecords()
+	r.send(r.subtypes.changesSince(previous))
 }
 
-func (h *hostSockets) setServices(all []offer) {
-	h.services = serviceAnswersOf(all)
-	h.publish()
+func (r *socketResponder) setServices(all []offer) {
+	r.services = serviceRecords(all)
+	r.mergeRecords()
 }
 
-// publish lets the answers begin that hosts, subtypes and services hold now.
-func (h *hostSockets) publish() {
+// mergeRecords makes the current hosts, subtypes and services visible to the goroutines that answer queries.
+func (r *socketResponder) mergeRecords() {
 	all := records{}
-	maps.Copy(all, h.hosts)
-	maps.Copy(all, h.subtypes)
-	maps.Copy(all, h.services)
-	h.all.Store(&all)
+	maps.Copy(all, r.hosts)
+	maps.Copy(all, r.subtypes)
+	maps.Copy(all, r.services)
+	r.all.Store(&all)
 }
 
-func (h *hostSockets) announce() { h.send(h.hosts.without(nil)) }
+// announce sends all address records without being asked.
+func (r *socketResponder) announce() { r.send(r.hosts.without(nil)) }
 
 // keepTTL sets how long other hosts remember a service that changes its backend, in seconds.
 // They forget a withdrawn one after one second, and avahi-daemon needs about as long to check
 // whether the name is free.
 const keepTTL = 10
 
-func (h *hostSockets) keep(services []offer) {
-	var out []dns.RR
+// keep announces the PTR records of services with keepTTL, which overrides the goodbye that the library has sent.
+func (r *socketResponder) keep(services []offer) {
+	var pointers []dns.RR
 	for _, o := range services {
-		out = append(out, pointer(o.Type, o.instance(), keepTTL))
+		pointers = append(pointers, ptrRecord(o.Type, o.instance(), keepTTL))
 		for _, sub := range o.Subtypes {
-			out = append(out, pointer(subtypeName(sub, o.Type), o.instance(), keepTTL))
+			pointers = append(pointers, ptrRecord(subtypeName(sub, o.Type), o.instance(), keepTTL))
 		}
 	}
-	h.send(out)
+	r.send(pointers)
 }
 
-// send announces records without a question.
-func (h *hostSockets) send(all []dns.RR) {
-	for part := range slices.Chunk(all, 10) { // so many fit into one packet
-		m := &dns.Msg{Compress: true, Answer: part}
-		m.Response, m.Authoritative = true, true
-		p, err := m.Pack()
+// recordsPerPacket is how many records surely fit into one packet.
+const recordsPerPacket = 10
+
+// send multicasts records on every interface without being asked.
+func (r *socketResponder) send(all []dns.RR) {
+	for chunk := range slices.Chunk(all, recordsPerPacket) {
+		packet, err := newResponse(chunk).Pack()
 		if err != nil {
 			continue
 		}
-		for _, c := range h.conns {
-			c.WriteToUDP(p, &mdnsGroup) // the backend notices an interface that is gone
+		for _, conn := range r.conns {
+			conn.WriteToUDP(packet, &mdnsGroup) // the backend notices an interface that is gone
 		}
 	}
 }
 
-func (h *hostSockets) stop() {
-	for _, c := range h.conns {
-		c.Close()
+func (r *socketResponder) stop() {
+	for _, conn := range r.conns {
+		conn.Close()
 	}
-	h.wg.Wait()
+	r.wg.Wait()
 }
 
-func (h *hostSockets) serve(c *net.UDPConn) {
-	buf := make([]byte, 9000) // RFC 6762, 17
-	last := map[string]time.Time{}
+// serve answers the queries that arrive on conn until it is closed.
+func (r *socketResponder) serve(conn *net.UDPConn) {
+	const maxPacketSize = 9000 // RFC 6762, 17
+	buf := make([]byte, maxPacketSize)
+	lastAnswered := map[string]time.Time{}
 	for {
-		n, from, err := c.ReadFromUDPAddrPort(buf)
+		n, from, err := conn.ReadFromUDPAddrPort(buf)
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
 		if err != nil {
-			time.Sleep(probeWait) // the interface may be down; do not spin
+			time.Sleep(probeAnswerInterval) // the interface may be down; do not spin
 			continue
 		}
-		all := *h.all.Load()
-		if len(last) > 2*len(all) {
-			clear(last)
+		current := *r.all.Load()
+		if len(lastAnswered) > 2*len(current) { // most of its names have been withdrawn
+			clear(lastAnswered)
 		}
-		answer := all.answer(buf[:n], from.Port() != mdnsPort, last, time.Now())
-		if answer == nil {
+		legacy := from.Port() != mdnsPort
+		response := current.answer(buf[:n], legacy, lastAnswered, time.Now())
+		if response == nil {
 			continue
 		}
 		to := mdnsGroup.AddrPort()
-		if from.Port() != mdnsPort {
+		if legacy {
 			to = from
 		}
-		c.WriteToUDPAddrPort(answer, to)
+		conn.WriteToUDPAddrPort(response, to)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-var ourHosts = hostAnswersOf(map[string][]netip.Addr{"pi1-relevo": {netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")}})
+var ourHosts = addressRecords(map[string][]netip.Addr{"pi1-relevo": {netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")}})
 
 // knownFor returns the answers that a client already has, for some seconds more.
 func knownFor(ttl uint32, answers []dns.RR) (out []dns.RR) {
@@ -100,7 +100,7 @@ func TestAnswerHosts(t *testing.T) {
 	last := map[string]time.Time{}
 	p := ask(t, nil, q("pi1-relevo.local.", dns.TypeA))
 	probe := ask(t, func(m *dns.Msg) {
-		m.Ns = hostAnswersOf(map[string][]netip.Addr{"pi1-relevo": {netip.MustParseAddr("10.0.0.66")}}).without(nil)
+		m.Ns = addressRecords(map[string][]netip.Addr{"pi1-relevo": {netip.MustParseAddr("10.0.0.66")}}).without(nil)
 	}, q("pi1-relevo.local.", dns.TypeANY))
 	for i, c := range []struct {
 		packet []byte
@@ -117,7 +117,7 @@ func TestAnswerHosts(t *testing.T) {
 // nothing more than before.
 func TestAnswerSubtypes(t *testing.T) {
 	o := offer{Service: Service{Name: "Büro 1.OG", Type: "_ipp._tcp"}}
-	ours := subtypeAnswersOf(map[string][]string{subtypeName("_universal", "_ipp._tcp"): {o.instance(), "Other._ipp._tcp"}})
+	ours := subtypeRecords(map[string][]string{subtypeName("_universal", "_ipp._tcp"): {o.instance(), "Other._ipp._tcp"}})
 	q := func(name string) dns.Question {
 		return dns.Question{Name: name, Qtype: dns.TypePTR, Qclass: dns.ClassINET | flushBit}
 	}
@@ -163,14 +163,14 @@ func TestAnswerSubtypes(t *testing.T) {
 // hear nothing while nothing changes.
 func TestSubtypesSince(t *testing.T) {
 	of := func(instances ...string) records {
-		return subtypeAnswersOf(map[string][]string{"_universal._sub._ipp._tcp": instances})
+		return subtypeRecords(map[string][]string{"_universal._sub._ipp._tcp": instances})
 	}
 	var got []string
-	for _, r := range of("B", "C").since(of("A", "B")) {
+	for _, r := range of("B", "C").changesSince(of("A", "B")) {
 		got = append(got, fmt.Sprint(r.(*dns.PTR).Ptr, r.Header().Ttl))
 	}
 	wantList(t, "changes", got, "A.local.0", "C.local.4500")
-	if same := of("A").since(of("A")); len(same) > 0 {
+	if same := of("A").changesSince(of("A")); len(same) > 0 {
 		t.Errorf("%v is sent where nothing changed", same)
 	}
 }
@@ -211,7 +211,7 @@ func FuzzAnswer(f *testing.F) {
 		for range 100 {
 			a.Text, a.AddrIPv4 = append(a.Text, txt), append(a.AddrIPv4, net.IP(ip))
 		}
-		found := newFound()
+		found := newFoundServices()
 		n := 0
 		readAnswer("_http._tcp", a, func(e Entry) {
 			n++
@@ -233,7 +233,7 @@ func FuzzAnswer(f *testing.F) {
 					t.Errorf("%q is not fit to be shown", s)
 				}
 			}
-			if size > 4*maxShownName+maxAllTexts || len(e.TXT) > maxTexts || e.Port < 0 || e.Port > 65535 || e.Addr.IsLoopback() {
+			if size > 4*maxShownName+maxTotalTextSize || len(e.TXT) > maxTexts || e.Port < 0 || e.Port > 65535 || e.Addr.IsLoopback() {
 				t.Errorf("%d bytes: %+v", size, e)
 			}
 		}
@@ -274,14 +274,14 @@ func TestMulticast(t *testing.T) {
 	for i, flags := range []net.Flags{both, net.FlagMulticast, net.FlagUp, both | net.FlagBroadcast} {
 		all = append(all, &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: i, Flags: flags}})
 	}
-	if got := multicast(all); len(got) != 2 || got[0].Index != 0 || got[1].Index != 3 {
+	if got := multicastInterfaces(all); len(got) != 2 || got[0].Index != 0 || got[1].Index != 3 {
 		t.Errorf("%+v", got)
 	}
 }
 
 // TestAnswerOtherCase: a question for a service in another letter case is answered. The library answers the others.
 func TestAnswerOtherCase(t *testing.T) {
-	ours := serviceAnswersOf([]offer{{Service: Service{Name: "Living Room", Type: "_http._tcp", Host: "pi1", Port: 80, TXT: []string{"path=/"}}}})
+	ours := serviceRecords([]offer{{Service: Service{Name: "Living Room", Type: "_http._tcp", Host: "pi1", Port: 80, TXT: []string{"path=/"}}}})
 	for _, c := range []struct {
 		name string
 		kind uint16

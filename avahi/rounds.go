@@ -13,174 +13,195 @@ import (
 )
 
 // The library asks only until the first answer, and does not report removals. So this file asks
-// in rounds, each with a new question, and compares the answers. Short rounds notice changes
+// in rounds, each with a new query, and compares the answers. Short rounds notice changes
 // quickly. While nothing changes the rounds grow longer, because all hosts answer each
-// question.
+// query.
 const (
 	shortRound = 3 * time.Second
 	longRound  = 24 * time.Second
-	// allPause is the pause after a round for all types.
-	allPause = 7 * time.Second
-	// missedMax is the number of rounds without an answer after which a service counts as
+	// allTypesPause is the pause after a round for all types.
+	allTypesPause = 7 * time.Second
+	// maxMissedRounds is the number of rounds without an answer after which a service counts as
 	// removed. One lost packet is not enough.
-	missedMax = 3
+	maxMissedRounds = 3
 )
 
 // rounds finds services without avahi-daemon.
 type rounds struct {
-	b          *Announcements
-	mdns       mdns
-	log        *slog.Logger
-	interfaces func() []net.Interface
-	local      func(host string) bool
+	announcements *Announcements
+	mdns          mdns
+	log           *slog.Logger
+	interfaces    func() []net.Interface
+	isLocalHost   func(host string) bool
 
-	missed map[string]map[string]int // by type and id
-	types  []string                  // the types that the newest round for all types has found
+	missed     map[string]map[string]int // the rounds in a row that a service did not answer, by type and id
+	foundTypes []string                  // the types that the newest round for all types has found
 }
 
+// run queries for the browsed types in one round after another, until ctx ends.
 func (r *rounds) run(ctx context.Context) {
 	r.missed = map[string]map[string]int{}
-	r.b.found.begin()
-	length := shortRound
+	r.announcements.found.beginFinder()
+	nextLength := shortRound
 	for ctx.Err() == nil {
-		types, all := r.b.browsedTypes()
+		types, all := r.selectTypes()
+		length := nextLength
 		if all {
-			types, length = sortedTypes(append(types, r.types...)), shortRound
-			types = types[:min(len(types), maxTypes)]
-		} else {
-			r.types = nil
+			length = shortRound
 		}
-		wanted := func(t string) bool { return slices.Contains(types, t) }
-		r.b.found.keepTypes(wanted)
-		maps.DeleteFunc(r.missed, func(t string, _ map[string]int) bool { return !wanted(t) })
-		ifs := r.interfaces()
+		ifaces := r.interfaces()
 		if len(types) == 0 && !all {
-			ifs = nil
+			ifaces = nil // there is nothing to ask for
 		}
-		began, took := time.Now(), length
-		whole, missing := r.round(ctx, types, all, ifs, length)
-		switch {
-		case !whole || missing:
-			length = shortRound
-		default:
-			length = min(2*length, longRound)
+		began := time.Now()
+		completed, missing := r.runRound(ctx, types, all, ifaces, length)
+		nextLength = shortRound
+		if completed && !missing {
+			nextLength = min(2*length, longRound)
 		}
-		r.b.found.settled()
-		// A round that could not ask anything ends at once.
-		wait := max(0, took-time.Since(began))
+		r.announcements.found.dropExpired()
+		// A round that could not ask anything ends at once, so the rest of its time is waited here.
+		delay := max(0, length-time.Since(began))
 		if all {
-			wait = allPause
+			delay = allTypesPause
 		}
-		if whole && !r.wait(ctx, wait) {
-			length = shortRound
+		if completed && !r.wait(ctx, delay) {
+			nextLength = shortRound
 		}
 	}
 }
 
-// wait waits before the next round. It returns false if other types are wanted meanwhile.
+// selectTypes returns the types for the next round, and whether every type is wanted. It forgets the services of
+// other types.
+func (r *rounds) selectTypes() (types []string, all bool) {
+	types, all = r.announcements.browsedTypes()
+	if all {
+		types = sortedTypes(append(types, r.foundTypes...))
+		types = types[:min(len(types), maxTypes)]
+	} else {
+		r.foundTypes = nil
+	}
+	isWanted := func(typ string) bool { return slices.Contains(types, typ) }
+	r.announcements.found.keepTypes(isWanted)
+	maps.DeleteFunc(r.missed, func(typ string, _ map[string]int) bool { return !isWanted(typ) })
+	return types, all
+}
+
+// wait waits for d. It returns false at once if ctx ends or the browsed types change.
 func (r *rounds) wait(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-ctx.Done():
 		return false
-	case <-r.b.typesChanged:
+	case <-r.announcements.typesChanged:
 		return false
 	case <-t.C:
 		return true
 	}
 }
 
-// round asks once for every type, and compares the answers with the known services. whole is
-// false if other types were wanted before its end.
-func (r *rounds) round(ctx context.Context, types []string, all bool, ifs []net.Interface, length time.Duration) (whole, missing bool) {
+// runRound queries once for each type, and compares the answers with the known services. completed is false if ctx ended
+// or the browsed types changed before its end. missing reports whether a known service did not answer.
+func (r *rounds) runRound(
+	ctx context.Context, types []string, all bool, ifs []net.Interface, length time.Duration,
+) (completed, missing bool) {
 	if len(ifs) == 0 {
 		return r.wait(ctx, length), false
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var (
-		mu     sync.Mutex
-		seen   = map[string]bool{}
-		others []string
-		asked  []string
-		g      errgroup.Group
-	)
-	g.SetLimit(atOnce)
-	ask := func(typ string, each func(Entry)) {
-		g.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, length)
-			defer cancel()
-			err := r.mdns.browse(ctx, typ, ifs, each)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				r.log.Debug("looking for services failed", "type", typ, "err", err)
-				return nil
-			}
-			asked = append(asked, typ)
-			return nil
-		})
+	if all {
+		types = slices.Concat([]string{AllTypes}, types)
 	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if all {
-			ask(AllTypes, func(e Entry) {
-				mu.Lock()
-				defer mu.Unlock()
-				if len(others) < maxTypes {
-					others = append(others, e.Type)
-				}
-			})
-		}
-		for _, t := range types {
-			ask(t, func(e Entry) {
-				id := e.Type + "/" + e.Name + "@" + e.Addr.String()
-				e.Local = r.local(e.Host)
-				r.b.found.add(id, e)
-				mu.Lock()
-				defer mu.Unlock()
-				if len(seen) < maxEntries {
-					seen[id] = true
-				}
-			})
-		}
-		g.Wait()
-	}()
-	whole = true
+	done := make(chan *roundResult, 1)
+	go func() { done <- r.queryTypes(ctx, types, ifs, length) }()
+	var result *roundResult
 	select {
-	case <-done:
-	case <-r.b.typesChanged:
-		whole = false
+	case result = <-done:
+	case <-r.announcements.typesChanged:
 		cancel()
 		<-done
 	}
-	if !whole || ctx.Err() != nil {
+	if ctx.Err() != nil {
 		return false, false
 	}
-	if all && slices.Contains(asked, AllTypes) {
-		r.types = sortedTypes(others)
+	if slices.Contains(result.queried, AllTypes) {
+		r.foundTypes = sortedTypes(result.foundTypes)
 	}
-	for _, t := range asked {
-		missing = r.compare(t, seen) || missing
+	for _, typ := range result.queried {
+		if r.countMisses(typ, result.answered) {
+			missing = true
+		}
 	}
 	return true, missing
 }
 
-// compare removes services that did not answer for some rounds. It returns whether any is
-// missing.
-func (r *rounds) compare(typ string, seen map[string]bool) (missing bool) {
+// roundResult collects the answers of one round.
+type roundResult struct {
+	mu         sync.Mutex
+	queried    []string        // the types whose query did not fail
+	answered   map[string]bool // the IDs of the services that answered
+	foundTypes []string        // the answers to AllTypes
+}
+
+// queryTypes browses each type for length, several at a time, and stores the services that answer.
+func (r *rounds) queryTypes(ctx context.Context, types []string, ifs []net.Interface, length time.Duration) *roundResult {
+	result := &roundResult{answered: map[string]bool{}}
+	var queries errgroup.Group
+	queries.SetLimit(maxParallelQueries)
+	for _, typ := range types {
+		queries.Go(func() error {
+			ctx, cancel := context.WithTimeout(ctx, length)
+			defer cancel()
+			err := r.mdns.browse(ctx, typ, ifs, func(entry Entry) { r.storeAnswer(result, typ, entry) })
+			result.mu.Lock()
+			defer result.mu.Unlock()
+			if err != nil {
+				r.log.Debug("looking for services failed", "type", typ, "err", err)
+				return nil
+			}
+			result.queried = append(result.queried, typ)
+			return nil
+		})
+	}
+	queries.Wait()
+	return result
+}
+
+// storeAnswer records an answer to the query for typ: a type for [AllTypes], and otherwise a service.
+func (r *rounds) storeAnswer(result *roundResult, typ string, entry Entry) {
+	if typ == AllTypes {
+		result.mu.Lock()
+		defer result.mu.Unlock()
+		if len(result.foundTypes) < maxTypes {
+			result.foundTypes = append(result.foundTypes, entry.Type)
+		}
+		return
+	}
+	id := entry.Type + "/" + entry.Name + "@" + entry.Addr.String()
+	entry.Local = r.isLocalHost(entry.Host)
+	r.announcements.found.add(id, entry)
+	result.mu.Lock()
+	defer result.mu.Unlock()
+	if len(result.answered) < maxEntries {
+		result.answered[id] = true
+	}
+}
+
+// countMisses counts a miss for each known service of typ that is not in seen, and removes a service after maxMissedRounds
+// misses in a row. It reports whether any service was missing.
+func (r *rounds) countMisses(typ string, seen map[string]bool) (missing bool) {
 	missed := map[string]int{}
-	for _, id := range r.b.found.ids(typ) {
+	for _, id := range r.announcements.found.idsOfType(typ) {
 		if seen[id] {
 			continue
 		}
 		missing = true
-		if n := r.missed[typ][id] + 1; n < missedMax {
+		if n := r.missed[typ][id] + 1; n < maxMissedRounds {
 			missed[id] = n
 		} else {
-			r.b.found.remove(id)
+			r.announcements.found.remove(id)
 		}
 	}
 	r.missed[typ] = missed

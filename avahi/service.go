@@ -3,6 +3,7 @@ package avahi
 import (
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -45,10 +46,10 @@ func (s Service) Check() error {
 }
 
 // Fit returns the service as it can be announced. It cuts a name that is too long and drops
-// texts for which there is no room; notes tells what it changed. A service that cannot be
+// texts for which there is no room; notes lists what it changed. A service that cannot be
 // announced at all is an error.
 func (s Service) Fit() (fitted Service, notes []string, err error) {
-	wrong := func(format string, args ...any) (Service, []string, error) {
+	invalid := func(format string, args ...any) (Service, []string, error) {
 		return Service{}, nil, fmt.Errorf("service %s: %w", Printable(s.Name, MaxName), fmt.Errorf(format, args...))
 	}
 	if len(s.Name) > MaxName && utf8.ValidString(s.Name) {
@@ -56,33 +57,33 @@ func (s Service) Fit() (fitted Service, notes []string, err error) {
 		s.Name = Cut(s.Name, MaxName)
 	}
 	if err := checkName(s.Name); err != nil {
-		return wrong("the name is invalid: %w", err)
+		return invalid("the name is invalid: %w", err)
 	}
 	if !ValidType(s.Type) {
-		return wrong("type %s: something like _http._tcp or _sip._udp is allowed", Printable(s.Type, MaxName))
+		return invalid("type %s: something like _http._tcp or _sip._udp is allowed", Printable(s.Type, MaxName))
 	}
-	if s.Port < 0 || s.Port > 65535 {
-		return wrong("port %d: 0 to 65535 is allowed", s.Port)
+	if !validPort(s.Port) {
+		return invalid("port %d: 0 to 65535 is allowed", s.Port)
 	}
 	if s.Addr.IsValid() && s.Host == "" {
-		return wrong("an address needs a host label of its own")
+		return invalid("an address needs a host label of its own")
 	}
 	if s.Host != "" {
 		if err := checkHost(s.Host); err != nil {
-			return wrong("host label %s: %w", Printable(s.Host, MaxName), err)
+			return invalid("host label %s: %w", Printable(s.Host, MaxName), err)
 		}
 	}
 	if s.Addr.IsUnspecified() || s.Addr.IsMulticast() || s.Addr.Zone() != "" {
-		return wrong("%v is no address that a host can be reached at", s.Addr)
+		return invalid("%v is no address that a host can be reached at", s.Addr)
 	}
 	s.Addr = s.Addr.Unmap()
 	s.Subtypes = slices.Compact(slices.Sorted(slices.Values(s.Subtypes)))
 	if len(s.Subtypes) > maxSubtypes {
-		return wrong("%d subtypes, %d are allowed", len(s.Subtypes), maxSubtypes)
+		return invalid("%d subtypes, %d are allowed", len(s.Subtypes), maxSubtypes)
 	}
 	for _, t := range s.Subtypes {
 		if !ValidSubtype(t) {
-			return wrong("subtype %s: something like _printer is allowed", Printable(t, MaxName))
+			return invalid("subtype %s: something like _printer is allowed", Printable(t, MaxName))
 		}
 	}
 	txt, left := fitTXT(s.TXT)
@@ -90,13 +91,17 @@ func (s Service) Fit() (fitted Service, notes []string, err error) {
 	return s, append(notes, left...), nil
 }
 
-// fitTXT keeps the texts that are valid and for which there is room, in their order.
+func validPort(port int) bool { return port >= 0 && port <= math.MaxUint16 }
+
+// fitTXT keeps the texts that are valid and for which there is room, in their order. notes explains each text that is
+// left out. After maxNotes of those it gives up on the remaining texts.
 func fitTXT(txt []string) (kept, notes []string) {
+	const maxNotes = 8
 	for _, t := range txt {
 		next, err := AddTXT(kept, t)
 		if err != nil {
 			notes = append(notes, err.Error())
-			if len(notes) == 8 {
+			if len(notes) == maxNotes {
 				return kept, append(notes, "and perhaps more")
 			}
 		}
@@ -105,22 +110,23 @@ func fitTXT(txt []string) (kept, notes []string) {
 	return kept, notes
 }
 
-// AddTXT adds a text to those of a service. With an error, which tells why it is left out, it returns
-// them as they were.
-func AddTXT(all []string, t string) ([]string, error) {
-	err := checkTXT(t)
-	total := 1 + len(t)
-	for _, other := range all {
+// AddTXT appends text to the texts of a service. If text is invalid or there is no room for it, AddTXT returns the
+// texts unchanged, and an error that says why.
+func AddTXT(texts []string, text string) ([]string, error) {
+	const maxShownKey = 40
+	err := checkTXT(text)
+	total := 1 + len(text) // each text has a length byte
+	for _, other := range texts {
 		total += 1 + len(other)
 	}
 	if err == nil && total > MaxTXTs {
 		err = fmt.Errorf("all texts together would have %d bytes, %d are allowed", total, MaxTXTs)
 	}
 	if err != nil {
-		key, _, _ := strings.Cut(t, "=")
-		return all, fmt.Errorf("the text %s is left out: %w", Printable(key, 40), err)
+		key, _, _ := strings.Cut(text, "=")
+		return texts, fmt.Errorf("the text %s is left out: %w", Printable(key, maxShownKey), err)
 	}
-	return append(all, t), nil
+	return append(texts, text), nil
 }
 
 // checkTXT returns an error if a string cannot be a text of a service (RFC 6763, 6.4). A value

@@ -81,7 +81,7 @@ func TestOffers(t *testing.T) {
 	vip := Service{Name: "V", Type: "_http._tcp", Port: 1, Host: "home", Addr: netip.MustParseAddr("10.0.0.1")}
 	other := vip
 	other.Host, other.Addr = "HOME", netip.MustParseAddr("10.0.0.2")
-	offers, refused := offersOf(map[string]Service{
+	offers, refused := buildOffers(map[string]Service{
 		"1": web("Web", 1), "2": web("web", 2), "3": web("Web #2", 3), "4": {Name: "Web", Type: "_ipp._tcp", Port: 4},
 		"5": vip, "6": other, "7": web("", 7),
 	})
@@ -96,7 +96,7 @@ func TestOffers(t *testing.T) {
 	for i := range 2 * maxOffers {
 		many[fmt.Sprintf("%05d", i)] = web("Same", 1)
 	}
-	offers, refused = offersOf(many)
+	offers, refused = buildOffers(many)
 	names := map[string]bool{}
 	for _, o := range offers {
 		names[o.Name] = true

@@ -82,12 +82,11 @@ func FuzzSignals(f *testing.F) {
 		av.refuse = func() bool { return len(s) > 0 && s[0]%16 == 15 }
 		log := slog.New(slog.DiscardHandler)
 		board := New(Config{Browse: []string{"_http._tcp", "_ipp._tcp"}, Log: log})
-		l := &lookup{cfg: Config{Log: log}, b: board}
-		l.begin(av)
-		retry := stoppedTimer()
-		defer retry.Stop()
+		l := &lookup{cfg: Config{Log: log}, announcements: board}
+		l.attach(av)
+		defer l.retry.Stop()
 		ctx := context.Background()
-		if err := l.reconcile(ctx, retry); err != nil {
+		if err := l.reconcile(ctx); err != nil {
 			t.Fatal(err)
 		}
 		types := []string{"_http._tcp", "_ipp._tcp", "_x._udp", "_y._tcp", "no type"}
@@ -98,13 +97,13 @@ func FuzzSignals(f *testing.F) {
 			var err error
 			switch s.one(8) {
 			case 0, 1:
-				sig.Name = ifBrowser + ".ItemNew"
+				sig.Name = browserInterface + ".ItemNew"
 				sig.Body = []any{int32(s.one(2)), int32(0), names[s.one(len(names))] + s.text(), types[s.one(len(types))], "local", uint32(s.one(32))}
 			case 2:
-				sig.Name = ifBrowser + ".ItemRemove"
+				sig.Name = browserInterface + ".ItemRemove"
 				sig.Body = []any{int32(s.one(2)), int32(0), names[s.one(len(names))], types[s.one(len(types))], "local", uint32(0)}
 			case 3:
-				sig.Name = ifResolver + ".Found"
+				sig.Name = resolverInterface + ".Found"
 				txt := [][]byte{}
 				for range s.one(4) {
 					txt = append(txt, slices.Repeat([]byte(s.text()), 1+s.one(3)*40))
@@ -112,13 +111,13 @@ func FuzzSignals(f *testing.F) {
 				addr := []string{"10.0.0.9", "fe80::1%eth0", "::ffff:10.0.0.1", "127.0.0.1", s.text()}[s.one(5)]
 				sig.Body = []any{int32(0), int32(0), s.text(), s.text(), "local", s.text(), int32(0), addr, uint16(s.one(256) * 257), txt, uint32(s.one(32))}
 			case 4:
-				sig.Name = []string{ifResolver, ifBrowser, ifTypeBrowser}[s.one(3)] + ".Failure"
+				sig.Name = []string{resolverInterface, browserInterface, typeBrowserInterface}[s.one(3)] + ".Failure"
 				sig.Body = []any{s.text()}
 			case 5:
-				sig.Name = ifTypeBrowser + []string{".ItemNew", ".ItemRemove"}[s.one(2)]
+				sig.Name = typeBrowserInterface + []string{".ItemNew", ".ItemRemove"}[s.one(2)]
 				sig.Body = []any{int32(0), int32(0), types[s.one(len(types))] + s.text(), "local", uint32(0)}
 			case 6: // nothing that belongs together
-				sig.Name = []string{ifResolver + ".Found", ifBrowser + ".ItemNew", ifTypeBrowser + ".ItemNew", s.text()}[s.one(4)]
+				sig.Name = []string{resolverInterface + ".Found", browserInterface + ".ItemNew", typeBrowserInterface + ".ItemNew", s.text()}[s.one(4)]
 				for range s.one(9) {
 					sig.Body = append(sig.Body, []any{s.text(), int32(1), uint32(2), [][]byte{{1}}, uint16(3)}[s.one(5)])
 				}
@@ -131,23 +130,23 @@ func FuzzSignals(f *testing.F) {
 					gone()
 					gone = func() {}
 				case 2:
-					err = l.retryUnanswered(ctx, retry)
+					err = l.retryUnanswered(ctx)
 				}
 				if err == nil {
-					err = l.reconcile(ctx, retry)
+					err = l.reconcile(ctx)
 				}
 			}
 			if err == nil {
-				err = l.onSignal(ctx, sig, retry)
+				err = l.onSignal(ctx, sig)
 			}
 			if err != nil {
 				t.Fatalf("looking breaks off: %v", err)
 			}
 		}
 		known := map[dbus.ObjectPath]bool{}
-		for p, it := range l.byPath {
+		for p, it := range l.byResolver {
 			known[p] = true
-			if it.resolver != p || l.items[it.id] != it || l.browsers[it.typ] == "" {
+			if it.resolver != p || l.services[it.id] != it || l.browsers[it.typ] == "" {
 				t.Errorf("%s resolves %+v, which is not looked for", p, it)
 			}
 		}
@@ -157,19 +156,19 @@ func FuzzSignals(f *testing.F) {
 				t.Errorf("%s looks for %q and %q", p, typ, l.byBrowser[p])
 			}
 		}
-		if l.all != "" {
-			known[l.all] = true
+		if l.typeBrowser != "" {
+			known[l.typeBrowser] = true
 		}
 		for p, what := range av.live {
 			if !known[p] {
 				t.Errorf("a %s is left behind", what)
 			}
 		}
-		if len(known) != len(av.live) || len(av.wrong) > 0 || len(l.browsers) > maxTypes || len(l.items) > maxEntries {
+		if len(known) != len(av.live) || len(av.wrong) > 0 || len(l.browsers) > maxTypes || len(l.services) > maxEntries {
 			t.Errorf("%d objects are known, %d are there; %v", len(known), len(av.live), av.wrong)
 		}
 		for id, e := range board.found.entries {
-			if l.items[id] == nil {
+			if l.services[id] == nil {
 				t.Errorf("%s is gone, and is told of", id)
 			}
 			for _, text := range append(e.TXT, e.Name, e.Host) {
@@ -183,11 +182,11 @@ func FuzzSignals(f *testing.F) {
 
 // path returns one of the existing paths, or none.
 func path(l *lookup, s *script) dbus.ObjectPath {
-	paths := []string{"/none", string(l.all)}
+	paths := []string{"/none", string(l.typeBrowser)}
 	for p := range l.byBrowser {
 		paths = append(paths, string(p))
 	}
-	for p := range l.byPath {
+	for p := range l.byResolver {
 		paths = append(paths, string(p))
 	}
 	slices.Sort(paths)

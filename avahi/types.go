@@ -16,10 +16,8 @@ func ValidType(t string) bool {
 	if !ok {
 		name, ok = strings.CutSuffix(t, "._udp")
 	}
-	if name, under := strings.CutPrefix(name, "_"); ok && under {
-		return validTypeName(name)
-	}
-	return false
+	name, hasUnderscore := strings.CutPrefix(name, "_")
+	return ok && hasUnderscore && validTypeName(name)
 }
 
 // WithoutLocal returns a name without its last dot and without the domain .local, in whatever letter case.
@@ -33,16 +31,17 @@ func WithoutLocal(name string) string {
 
 // ValidSubtype reports whether a subtype such as _printer is valid.
 func ValidSubtype(t string) bool {
-	name, under := strings.CutPrefix(t, "_")
-	return under && validTypeName(name)
+	name, hasUnderscore := strings.CutPrefix(t, "_")
+	return hasUnderscore && validTypeName(name)
 }
 
+// validTypeName reports whether the name of a type or subtype, without its leading underscore, is valid.
 func validTypeName(name string) bool {
-	if name == "" || len(name) > MaxName-1 || name[0] == '-' || name[len(name)-1] == '-' {
+	if name == "" || len(name) > MaxName-1 || hasOuterHyphen(name) {
 		return false
 	}
-	letters := strings.ContainsFunc(name, func(r rune) bool { return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' })
-	return letters && !strings.ContainsFunc(name, func(r rune) bool { return !letterDigitHyphen(r) && r != '_' })
+	hasOtherChars := strings.ContainsFunc(name, func(r rune) bool { return !isLetterDigitHyphen(r) && r != '_' })
+	return strings.ContainsFunc(name, isASCIILetter) && !hasOtherChars
 }
 
 // typeNames holds everyday names of the types that are common in a LAN. IANA lists the rest.
@@ -141,11 +140,14 @@ func TypeName(t string) string {
 }
 
 // sortedTypes returns the valid types, sorted, each once.
-func sortedTypes(ts []string) []string {
-	out := slices.Clone(ts)
-	slices.Sort(out)
-	return slices.DeleteFunc(slices.Compact(out), func(t string) bool { return t != AllTypes && !ValidType(t) })
+func sortedTypes(types []string) []string {
+	sorted := slices.Clone(types)
+	slices.Sort(sorted)
+	return slices.DeleteFunc(slices.Compact(sorted), func(t string) bool { return t != AllTypes && !ValidType(t) })
 }
 
 // KnownType reports whether [TypeName] has an everyday name for a service type.
-func KnownType(t string) bool { _, ok := typeNames[foldName(t)]; return ok }
+func KnownType(t string) bool {
+	_, ok := typeNames[foldName(t)]
+	return ok
+}

@@ -18,80 +18,93 @@ import (
 )
 
 const (
-	// linksEvery sets how often the interfaces and addresses are checked.
-	linksEvery = 5 * time.Second
-	// lookUpFor gives other hosts time to claim a name. A probe of multicast DNS takes 750 ms.
-	lookUpFor = time.Second
+	// linkCheckInterval sets how often the interfaces and addresses are checked.
+	linkCheckInterval = 5 * time.Second
+	// nameQueryTime gives other hosts time to claim a name. A probe of multicast DNS takes 750 ms.
+	nameQueryTime = time.Second
 	// maxServers limits how many services the library announces. Each costs two sockets and 128
 	// KiB of buffers.
 	maxServers = 64
-	// atOnce limits how many questions are asked at the same time, each with its own socket.
-	atOnce = 8
+	// maxParallelQueries limits how many queries run at the same time, each with its own socket.
+	maxParallelQueries = 8
 )
 
 // zeroconfBackend speaks multicast DNS itself, for hosts without avahi-daemon.
 type zeroconfBackend struct {
-	b    *Announcements
-	cfg  Config
-	mdns mdns
+	announcements *Announcements
+	cfg           Config
+	mdns          mdns
 	// handover reports whether another backend takes over when this one stops.
 	handover func() bool
 
-	label   string
-	links   links
-	have    map[string]*registered  // by key
-	names   map[string]assignedName // the last name of each service, which it gets again
-	refused map[string]retryAt
-	hosts   hostAnswers
-	labels  atomic.Pointer[map[string][]netip.Addr] // the host labels of this host, folded
+	label      string
+	links      links
+	registered map[string]*registration // by key
+	names      map[string]assignedName  // the last name of each service, which it gets again
+	refused    map[string]refusal
+	responder  responder
+	labels     atomic.Pointer[map[string][]netip.Addr] // the host labels of this host, folded
 }
 
-type registered struct {
+// registration is a service that the library announces.
+type registration struct {
 	offer offer
 	name  string
 	stop  func()
 }
 
 // asAnnounced returns the offer with the name under which it is announced.
-func (r *registered) asAnnounced() offer {
+func (r *registration) asAnnounced() offer {
 	o := r.offer
 	o.Name = r.name
 	return o
 }
 
-type retryAt struct {
-	offer offer
-	at    time.Time
+// refusal is a refused offer, and the time before which it is not tried again unless it changes.
+type refusal struct {
+	offer   offer
+	retryAt time.Time
 }
 
+// run announces and browses until ctx ends. why is the reason for using this backend, which is logged.
 func (z *zeroconfBackend) run(ctx context.Context, why string) {
 	z.mdns = z.cfg.mdns
 	if z.mdns == nil {
 		z.mdns = grandcat{}
 	}
-	z.label = ownLabel(z.cfg.Host)
-	z.links, z.have, z.names, z.refused = links{}, map[string]*registered{}, map[string]assignedName{}, map[string]retryAt{}
+	z.label = zeroconfHostLabel(z.cfg.Host)
+	z.links = links{}
+	z.registered = map[string]*registration{}
+	z.names = map[string]assignedName{}
+	z.refused = map[string]refusal{}
 	z.labels.Store(&map[string][]netip.Addr{})
-	z.b.setBackend("zeroconf", why)
-	r := rounds{b: z.b, mdns: z.mdns, log: z.cfg.Log, interfaces: func() []net.Interface { return z.currentLinks().ifs }, local: z.isOwn}
+	z.announcements.setBackend("zeroconf", why)
+	browser := rounds{
+		announcements: z.announcements,
+		mdns:          z.mdns,
+		log:           z.cfg.Log,
+		interfaces:    func() []net.Interface { return z.currentLinks().ifaces },
+		isLocalHost:   z.isOwnLabel,
+	}
 	var finder background
-	finder.start(ctx, r.run)
+	finder.start(ctx, browser.run)
 	defer finder.stop()
-	defer z.withdrawForGood()
-	t := time.NewTicker(linksEvery)
+	defer z.shutDown()
+	t := time.NewTicker(linkCheckInterval)
 	defer t.Stop()
 	for {
 		z.publish(ctx)
 		select {
 		case <-ctx.Done():
 			return
-		case <-z.b.offersChanged:
+		case <-z.announcements.offersChanged:
 		case <-t.C:
 		}
 	}
 }
 
-func (z *zeroconfBackend) isOwn(host string) bool {
+// isOwnLabel reports whether this backend answers for a host label.
+func (z *zeroconfBackend) isOwnLabel(host string) bool {
 	_, ok := (*z.labels.Load())[foldName(host)]
 	return ok
 }
@@ -105,95 +118,107 @@ func (z *zeroconfBackend) currentLinks() links {
 	if ifaces == nil {
 		ifaces = realInterfaces
 	}
-	return linksOf(ifaces(), systemAddrs)
+	return ipv4Links(ifaces(), systemAddrs)
 }
 
-func (z *zeroconfBackend) withdraw() {
-	for _, r := range z.have {
+// withdrawAll withdraws all services, and stops the responder.
+func (z *zeroconfBackend) withdrawAll() {
+	for _, r := range z.registered {
 		r.stop()
 	}
-	clear(z.have)
-	z.stopHosts()
+	clear(z.registered)
+	z.stopResponder()
 }
 
-// withdrawForGood withdraws everything, because the library cannot stop without that. If
-// another backend takes over, other hosts keep the services for some seconds.
-func (z *zeroconfBackend) withdrawForGood() {
+// shutDown ends the backend. It withdraws everything, because the library cannot stop without that.
+// If another backend takes over, other hosts keep the services for some seconds.
+func (z *zeroconfBackend) shutDown() {
 	var kept []offer
-	for key, r := range z.have {
+	for key, r := range z.registered {
 		kept = append(kept, r.asAnnounced())
 		r.stop()
-		delete(z.have, key)
+		delete(z.registered, key)
 	}
-	if z.hosts != nil {
-		z.hosts.setSubtypes(nil)
+	if z.responder != nil {
+		z.responder.setSubtypes(nil)
 		if z.handover != nil && z.handover() {
-			z.hosts.keep(kept)
+			z.responder.keep(kept)
 		}
 	}
-	z.stopHosts()
+	z.stopResponder()
 }
 
-func (z *zeroconfBackend) stopHosts() {
-	if z.hosts != nil {
-		z.hosts.stop()
-		z.hosts = nil
+func (z *zeroconfBackend) stopResponder() {
+	if z.responder != nil {
+		z.responder.stop()
+		z.responder = nil
 	}
 }
 
-// publish announces what is wanted, on the present addresses.
+// publish brings the announced services in line with the current offers. After a change of the interfaces or addresses
+// it announces them all again.
 func (z *zeroconfBackend) publish(ctx context.Context) {
-	want := z.b.currentOffers()
+	want := z.announcements.currentOffers()
+	z.refreshLinks(want)
+	if len(z.links.addrs) == 0 {
+		for key, o := range want {
+			z.announcements.setStatus(key, o, status{Waiting, o.Name, "there is no interface with an IPv4 address to announce it on"})
+		}
+		return
+	}
+	have := make(map[string]offer, len(z.registered))
+	for key, r := range z.registered {
+		have[key] = r.offer
+	}
+	steps := planFor(have, want)
+	replaced := slices.Concat(steps.change, steps.text) // the library cannot change texts safely
+	withdrawn := slices.Concat(steps.drop, replaced)
+	z.withdrawKeys(withdrawn)
+	keepOffered(z.names, want)
+	keepOffered(z.refused, want)
+	z.syncResponderHosts(want, len(withdrawn) > 0)
+	z.add(ctx, slices.Concat(replaced, steps.add), want)
+	z.syncResponderServices()
+}
+
+// refreshLinks reads this host's interfaces and addresses, and withdraws everything if they have changed.
+func (z *zeroconfBackend) refreshLinks(want map[string]offer) {
 	vips := map[netip.Addr]bool{}
 	for _, o := range want {
 		vips[o.Addr] = true
 	}
-	now := z.currentLinks().without(vips)
-	if !now.equal(z.links) {
-		z.withdraw()
-		z.links = now
+	if current := z.currentLinks().without(vips); !current.equal(z.links) {
+		z.withdrawAll()
+		z.links = current
 	}
-	if len(now.addrs) == 0 {
-		for key, o := range want {
-			z.b.setStatus(key, o, status{Waiting, o.Name, "there is no interface with an IPv4 address to announce it on"})
-		}
-		return
-	}
-	have := make(map[string]offer, len(z.have))
-	for key, r := range z.have {
-		have[key] = r.offer
-	}
-	p := planFor(have, want)
-	again := slices.Concat(p.change, p.text) // the library cannot change texts safely
-	var moved []offer
-	for _, key := range slices.Concat(p.drop, again) {
-		if z.b.takeHandedOver(key) {
-			moved = append(moved, z.have[key].asAnnounced())
-		}
-		z.have[key].stop()
-		delete(z.have, key)
-	}
-	if z.hosts != nil && len(moved) > 0 { // the library always says goodbye
-		z.answerSubtypes()
-		z.hosts.keep(moved)
-	}
-	gone := func(key string) bool { _, ok := want[key]; return !ok }
-	maps.DeleteFunc(z.names, func(key string, _ assignedName) bool { return gone(key) })
-	maps.DeleteFunc(z.refused, func(key string, _ retryAt) bool { return gone(key) })
-	z.answerHostNames(want, len(p.drop)+len(again) > 0)
-	z.add(ctx, slices.Concat(again, p.add), want)
-	z.answerSubtypes()
 }
 
-// answerSubtypes answers for the services that are announced, and for their subtypes.
-func (z *zeroconfBackend) answerSubtypes() {
-	if z.hosts == nil {
+// withdrawKeys withdraws the services with these keys. The library always sends a goodbye, so other hosts are then
+// asked to keep the services that were handed over.
+func (z *zeroconfBackend) withdrawKeys(keys []string) {
+	var handedOver []offer
+	for _, key := range keys {
+		if z.announcements.takeHandedOver(key) {
+			handedOver = append(handedOver, z.registered[key].asAnnounced())
+		}
+		z.registered[key].stop()
+		delete(z.registered, key)
+	}
+	if z.responder != nil && len(handedOver) > 0 {
+		z.syncResponderServices()
+		z.responder.keep(handedOver)
+	}
+}
+
+// syncResponderServices gives the responder the services that are announced now, and their subtypes.
+func (z *zeroconfBackend) syncResponderServices() {
+	if z.responder == nil {
 		return
 	}
 	instances := map[string][]string{}
 	var services []offer
-	for _, key := range slices.Sorted(maps.Keys(z.have)) {
-		o := z.have[key].asAnnounced()
+	for _, key := range slices.Sorted(maps.Keys(z.registered)) {
+		o := z.registered[key].asAnnounced()
 		o.Host = cmp.Or(o.Host, z.label)
 		services = append(services, o)
 		for _, sub := range o.Subtypes {
@@ -201,13 +226,13 @@ func (z *zeroconfBackend) answerSubtypes() {
 			instances[name] = append(instances[name], o.instance())
 		}
 	}
-	z.hosts.setSubtypes(instances)
-	z.hosts.setServices(services)
+	z.responder.setSubtypes(instances)
+	z.responder.setServices(services)
 }
 
-// answerHostNames answers for the host labels. again announces them once more, because a
-// withdrawn service has removed the addresses of its host.
-func (z *zeroconfBackend) answerHostNames(want map[string]offer, again bool) {
+// syncResponderHosts gives the responder the host labels that the wanted offers need, and starts it if necessary.
+// Set reannounce after a withdrawal: the library's goodbye for a service also removes the addresses of its host.
+func (z *zeroconfBackend) syncResponderHosts(want map[string]offer, reannounce bool) {
 	labels := map[string][]netip.Addr{foldName(z.label): z.links.addrs}
 	for _, o := range want {
 		if o.Addr.IsValid() {
@@ -220,18 +245,18 @@ func (z *zeroconfBackend) answerHostNames(want map[string]offer, again bool) {
 		clear(labels)
 	}
 	z.labels.Store(&labels)
-	if z.hosts == nil && len(labels) > 0 {
-		h, err := z.mdns.answer(z.links.ifs)
+	if z.responder == nil && len(labels) > 0 {
+		h, err := z.mdns.newResponder(z.links.ifaces)
 		if err != nil {
 			z.cfg.Log.Debug("cannot answer for host names", "err", err)
 			return
 		}
-		z.hosts = h
+		z.responder = h
 	}
-	if z.hosts != nil {
-		z.hosts.set(labels)
-		if again {
-			z.hosts.announce()
+	if z.responder != nil {
+		z.responder.setHosts(labels)
+		if reannounce {
+			z.responder.announce()
 		}
 	}
 }
@@ -243,40 +268,40 @@ func (z *zeroconfBackend) namesThisHost(label string) bool {
 	return label != "" && (foldName(label) == foldName(system) || foldName(label) == foldName(z.cfg.Host))
 }
 
-// add announces new services. One that had its name until just now gets it at once. For the
-// others it first asks which names are free.
+// add announces the offers with these keys. A service that had a name until just now gets it again at once. For the
+// others add first asks the LAN which names are taken.
 func (z *zeroconfBackend) add(ctx context.Context, keys []string, want map[string]offer) {
-	var kept []offer // other hosts may just have learnt that they are gone
-	var fresh []string
-	ask := map[string]bool{}
+	var resumed []offer  // other hosts may just have received a goodbye for them
+	var unnamed []string // keys
+	typesToQuery := map[string]bool{}
 	for _, key := range keys {
 		o := want[key]
-		if r, ok := z.refused[key]; ok && r.offer.same(o) && time.Now().Before(r.at) {
+		if r, ok := z.refused[key]; ok && r.offer.same(o) && time.Now().Before(r.retryAt) {
 			continue
 		}
 		name := z.recentName(key, o)
 		if name == "" {
-			fresh = append(fresh, key)
-			ask[o.Type] = true
+			unnamed = append(unnamed, key)
+			typesToQuery[o.Type] = true
 			continue
 		}
 		z.register(key, o, name)
-		kept = append(kept, offer{Service: Service{Name: name, Type: o.Type}})
+		resumed = append(resumed, offer{Service: Service{Name: name, Type: o.Type}})
 	}
-	if z.hosts != nil {
-		z.hosts.keep(kept)
+	if z.responder != nil {
+		z.responder.keep(resumed)
 	}
-	if len(fresh) == 0 {
+	if len(unnamed) == 0 {
 		return
 	}
-	taken, err := z.takenNames(ctx, ask)
-	for _, key := range fresh {
+	taken, queryErr := z.queryTakenNames(ctx, typesToQuery)
+	for _, key := range unnamed {
 		if ctx.Err() != nil {
 			return
 		}
 		o := want[key]
-		name, none := z.freeName(o, taken)
-		if err := cmp.Or(err, none); err != nil {
+		name, nameErr := z.findFreeName(o, taken)
+		if err := cmp.Or(queryErr, nameErr); err != nil {
 			z.refuse(key, o, err)
 			continue
 		}
@@ -284,71 +309,79 @@ func (z *zeroconfBackend) add(ctx context.Context, keys []string, want map[strin
 	}
 }
 
+// refuse records that an offer cannot be announced, and when to try it again.
 func (z *zeroconfBackend) refuse(key string, o offer, err error) {
-	z.refused[key] = retryAt{o, time.Now().Add(offerRetry)}
-	z.b.setStatus(key, o, status{Refused, o.Name, err.Error()})
+	z.refused[key] = refusal{o, time.Now().Add(offerRetry)}
+	z.announcements.setStatus(key, o, status{Refused, o.Name, err.Error()})
 }
 
-// recentName returns the name that a service had until just now.
+// recentName returns the name that a service had until just now, in this backend or the previous one, or "".
 func (z *zeroconfBackend) recentName(key string, o offer) string {
-	return cmp.Or(z.names[key].of(o), z.b.previousName(key, o))
+	return cmp.Or(z.names[key].nameFor(o), z.announcements.previousName(key, o))
 }
 
+// register has the library announce an offer under name, and records the offer's status.
 func (z *zeroconfBackend) register(key string, o offer, name string) {
-	if len(z.have) >= maxServers {
+	if len(z.registered) >= maxServers {
 		z.refuse(key, o, fmt.Errorf("without avahi-daemon only %d services can be announced: install avahi-daemon", maxServers))
 		return
 	}
-	label, addrs := z.label, z.links.addrs
-	if o.Host != "" {
-		label = o.Host
-		if addrs = nil; o.Addr.IsValid() {
-			addrs = []netip.Addr{o.Addr}
-		} else if z.namesThisHost(label) {
-			addrs = z.links.addrs
-		}
-	}
-	r := &registered{offer: o, name: name}
+	label, addrs := z.targetHost(o)
+	service := &registration{offer: o, name: name}
 	var err error
-	if r.stop, err = z.mdns.register(r.asAnnounced(), label, addrs, z.links.ifs); err != nil {
+	if service.stop, err = z.mdns.register(service.asAnnounced(), label, addrs, z.links.ifaces); err != nil {
 		z.refuse(key, o, fmt.Errorf("announce %s: %w", o.Name, err))
 		return
 	}
 	delete(z.refused, key)
-	z.have[key], z.names[key] = r, assignedName{o.Type, o.Name, name}
-	var notes []string
-	switch plain := withoutDots(o.Name); {
-	case name != plain:
-		notes = append(notes, "another host has the name "+plain)
-	case plain != o.Name:
-		notes = append(notes, "without avahi-daemon, a name has no dots at its end")
+	z.registered[key] = service
+	z.names[key] = assignedName{o.Type, o.Name, name}
+	reason := ""
+	switch trimmed := trimTrailingDots(o.Name); {
+	case name != trimmed:
+		reason = "another host has the name " + trimmed
+	case trimmed != o.Name:
+		reason = "without avahi-daemon, a name has no dots at its end"
 	}
-	z.b.setStatus(key, o, status{Announced, name, join(notes...)})
+	z.announcements.setStatus(key, o, status{Announced, name, reason})
 }
 
-// withoutDots returns a name that the library accepts. It would cut dots at the end, and leave
-// half an escape.
-func withoutDots(name string) string {
+// targetHost returns the host label that a service points to, and the addresses to announce for that label.
+func (z *zeroconfBackend) targetHost(o offer) (label string, addrs []netip.Addr) {
+	switch {
+	case o.Host == "":
+		return z.label, z.links.addrs
+	case o.Addr.IsValid():
+		return o.Host, []netip.Addr{o.Addr}
+	case z.namesThisHost(o.Host):
+		return o.Host, z.links.addrs
+	}
+	return o.Host, nil // another host announces the label
+}
+
+// trimTrailingDots removes the dots at the end of a name, which the library would cut off, leaving half an escape. A name
+// that has only dots becomes a middle dot.
+func trimTrailingDots(name string) string {
 	if s := strings.TrimRight(name, "."); s != "" {
 		return s
 	}
 	return "·"
 }
 
-// takenNames asks which names other hosts have.
-func (z *zeroconfBackend) takenNames(ctx context.Context, types map[string]bool) (map[[2]string]Entry, error) {
+// queryTakenNames browses the types for a moment, and returns the services that answer, by their [foldedKey].
+func (z *zeroconfBackend) queryTakenNames(ctx context.Context, types map[string]bool) (map[instanceKey]Entry, error) {
 	var mu sync.Mutex
-	out := map[[2]string]Entry{}
+	taken := map[instanceKey]Entry{}
 	var g errgroup.Group
-	g.SetLimit(atOnce)
+	g.SetLimit(maxParallelQueries)
 	for t := range types {
 		g.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, lookUpFor)
+			ctx, cancel := context.WithTimeout(ctx, nameQueryTime)
 			defer cancel()
-			err := z.mdns.browse(ctx, t, z.links.ifs, func(e Entry) {
+			err := z.mdns.browse(ctx, t, z.links.ifaces, func(e Entry) {
 				mu.Lock()
 				defer mu.Unlock()
-				out[[2]string{t, foldName(e.Name)}] = e
+				taken[foldedKey(t, e.Name)] = e
 			})
 			if err != nil {
 				return fmt.Errorf("ask whether names are free: %w", err)
@@ -356,27 +389,28 @@ func (z *zeroconfBackend) takenNames(ctx context.Context, types map[string]bool)
 			return nil
 		})
 	}
-	return out, g.Wait()
+	return taken, g.Wait()
 }
 
-// freeName returns the name of the service, or the next one that no other host and no other
+// findFreeName returns the name of the service, or the next one that no other host and no other
 // service of this host has.
-func (z *zeroconfBackend) freeName(o offer, taken map[[2]string]Entry) (string, error) {
-	own := map[string]bool{}
-	for _, r := range z.have {
+func (z *zeroconfBackend) findFreeName(o offer, taken map[instanceKey]Entry) (string, error) {
+	localNames := map[string]bool{}
+	for _, r := range z.registered {
 		if r.offer.Type == o.Type {
-			own[foldName(r.name)] = true
+			localNames[foldName(r.name)] = true
 		}
 	}
 	label := cmp.Or(o.Host, z.label)
-	name := withoutDots(o.Name)
-	for range maxTries {
-		e, ok := taken[[2]string{o.Type, foldName(name)}]
+	name := trimTrailingDots(o.Name)
+	for range maxNameTries {
+		holder, inUse := taken[foldedKey(o.Type, name)]
 		// The same host label and port belong to an earlier process of this host.
-		if (!ok || foldName(e.Host) == foldName(label) && e.Port == o.Port) && !own[foldName(name)] {
+		isLeftover := foldName(holder.Host) == foldName(label) && holder.Port == o.Port
+		if (!inUse || isLeftover) && !localNames[foldName(name)] {
 			return name, nil
 		}
-		name = alternative(name)
+		name = alternativeName(name)
 	}
-	return "", fmt.Errorf("service %s: other hosts have this name and the next %d", o.Name, maxTries-1)
+	return "", fmt.Errorf("service %s: other hosts have this name and the next %d", o.Name, maxNameTries-1)
 }

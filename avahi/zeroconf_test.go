@@ -39,7 +39,7 @@ func TestPublishByZeroconf(t *testing.T) {
 		}
 		// The virtual IP on our own interface is not this host's address.
 		l.set("10.0.0.1", "10.0.0.50")
-		after(linksEvery + time.Second)
+		after(linkCheckInterval + time.Second)
 		if len(m.log) > 0 {
 			t.Errorf("the virtual IP was taken for a new address: %q", m.log)
 		}
@@ -51,16 +51,16 @@ func TestPublishByZeroconf(t *testing.T) {
 			t.Errorf("asked %v for a name that was ours", m.asked)
 		}
 		l.set("10.0.0.2")
-		after(linksEvery + time.Second)
+		after(linkCheckInterval + time.Second)
 		if l := m.log[len(m.log)-1]; l != "=X" {
 			t.Errorf("the last of all was %q, not to keep the service alive", l)
 		}
 		wantList(t, "another address", m.now(), "X _http._tcp pi1-relevo[10.0.0.2]:80 a=2")
 		l.set()
-		after(linksEvery + time.Second)
+		after(linkCheckInterval + time.Second)
 		wantList(t, "no address", append(m.now(), stands(b)...), "x waiting X")
 		l.set("10.0.0.3")
-		after(linksEvery + time.Second)
+		after(linkCheckInterval + time.Second)
 		b.Publish(map[string]Service{"x": web("X", 80, "a=3")})
 		after(time.Second)
 		wantList(t, "stands", stands(b), "x announced X")
@@ -129,7 +129,7 @@ func TestZeroconfNameTaken(t *testing.T) {
 				{Name: "Mine", Type: "_http._tcp", Host: "pi1-relevo", Addr: other, Port: 80}} // an earlier process of ours
 			for name, i := "All", 0; i < 50; i++ {
 				m.lan = append(m.lan, Entry{Name: name, Type: "_http._tcp", Host: "evil", Addr: other, Port: 80})
-				name = alternative(name)
+				name = alternativeName(name)
 			}
 		})
 		b.Publish(map[string]Service{"a": web("All", 1), "m": web("Mine", 80), "w": web("Web", 80), "w2": web("Web #2", 81)})
@@ -137,7 +137,7 @@ func TestZeroconfNameTaken(t *testing.T) {
 		// The keys decide which service gets "Web" and which "Web #2".
 		wantList(t, "stands", stands(b), "a refused All", "m announced Mine", "w announced Web #2", "w2 announced Web #3")
 		m.set(func() { m.lan = nil; m.asked = nil })
-		after(offerRetry + linksEvery + 2*time.Second)
+		after(offerRetry + linkCheckInterval + 2*time.Second)
 		wantList(t, "stands", stands(b), "a announced All", "m announced Mine", "w announced Web #2", "w2 announced Web #3")
 		if n := m.asked["_http._tcp"]; n != 1 {
 			t.Errorf("asked %d times", n)
@@ -161,7 +161,7 @@ func TestZeroconfLimit(t *testing.T) {
 		}
 		delete(want, "000")
 		b.Publish(want)
-		after(offerRetry + linksEvery + 2*time.Second)
+		after(offerRetry + linkCheckInterval + 2*time.Second)
 		if n := len(m.now()); n != maxServers {
 			t.Errorf("%d are announced when there is room again", n)
 		}
@@ -178,7 +178,7 @@ func TestZeroconfBroken(t *testing.T) {
 			t.Errorf("%+v", p)
 		}
 		m.set(func() { m.broken = nil })
-		after(offerRetry + linksEvery + 2*time.Second)
+		after(offerRetry + linkCheckInterval + 2*time.Second)
 		wantList(t, "registered", m.now(), "X _http._tcp pi1-relevo[10.0.0.1]:80")
 	})
 }
@@ -221,7 +221,7 @@ func TestRounds(t *testing.T) {
 				t.Fatal("lost after one round without an answer")
 			}
 		}
-		after(2*longRound + missedMax*shortRound)
+		after(2*longRound + maxMissedRounds*shortRound)
 		wantList(t, "gone", list(b), "Own _http._tcp pi1-relevo 10.0.0.1:80")
 		m.set(func() { m.broken = errBroken })
 		after(10 * longRound)

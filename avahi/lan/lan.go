@@ -1,5 +1,5 @@
-// Package lan tells which network interfaces of this host lead to a LAN. The others belong to
-// containers, virtual machines and tunnels: no other board is there.
+// Package lan finds out which network interfaces of this host lead to a LAN. The others belong to
+// containers, virtual machines and tunnels: no other host is there.
 //
 // It reads from the kernel (netlink) and changes nothing.
 package lan
@@ -16,19 +16,19 @@ import (
 // Links returns all interfaces of this host, and those of them that lead to a LAN, in the order
 // of the kernel.
 func Links() (all, leading []netlink.Link, err error) {
-	all, err = whole(netlink.LinkList)
+	all, err = retryDump(netlink.LinkList)
 	return all, Leading(all), err
 }
 
 // Addresses returns the IPv4 addresses of this host in the order of the kernel.
 func Addresses() ([]netlink.Addr, error) {
-	return whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
+	return retryDump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
 }
 
-// Leading returns those of all interfaces of a host that lead to a LAN.
+// Leading returns the interfaces that lead to a LAN. all must hold every interface of the host.
 func Leading(all []netlink.Link) (leading []netlink.Link) {
 	for _, l := range all {
-		if leads(all, l, maxDepth) {
+		if leadsToLAN(all, l, maxDepth) {
 			leading = append(leading, l)
 		}
 	}
@@ -40,7 +40,7 @@ func Connected(l netlink.Link) bool {
 	return l.Attrs().Flags&(net.FlagUp|net.FlagRunning) == net.FlagUp|net.FlagRunning
 }
 
-// Unplugged returns the names of the interfaces that lead to a LAN if none of them is connected.
+// Unplugged returns the names of the interfaces that lead to a LAN if none of them is connected, and otherwise nil.
 func Unplugged() []string {
 	_, leading, err := Links()
 	if err != nil {
@@ -49,6 +49,7 @@ func Unplugged() []string {
 	return unplugged(leading)
 }
 
+// unplugged returns the names of the interfaces in leading, or nil if any of them is connected.
 func unplugged(leading []netlink.Link) (names []string) {
 	for _, l := range leading {
 		if Connected(l) {
@@ -59,47 +60,50 @@ func unplugged(leading []netlink.Link) (names []string) {
 	return names
 }
 
-// maxDepth limits how many interfaces lie upon each other. The kernel allows as many.
+// maxDepth limits how deeply interfaces are stacked, as a VLAN on a bridge is. The kernel allows as many.
 const maxDepth = 8
 
 // foreignKinds are the kinds of interfaces that never lead to a LAN, as the kernel calls them. Tun is
 // also the kind of a tap, which leads into a virtual machine.
-var foreignKinds = []string{"dummy", "erspan", "geneve", "gre", "gretap", "ifb", "ip6gre", "ip6gretap", "ip6tnl", "ipip", "netkit", "nlmon", "ppp",
-	"sit", "tun", "tuntap", "vcan", "vti", "vti6", "vxlan", "wireguard", "xfrm"}
+var foreignKinds = []string{
+	"dummy", "erspan", "geneve", "gre", "gretap", "ifb", "ip6gre", "ip6gretap", "ip6tnl", "ipip", "netkit",
+	"nlmon", "ppp", "sit", "tun", "tuntap", "vcan", "vti", "vti6", "vxlan", "wireguard", "xfrm",
+}
 
-// outerEnds lists how the names of cables into containers begin on the outside: docker, podman, CNI
-// and LXC; systemd-nspawn; Calico; Cilium. Only the name tells: in a container the LAN, too, is the
-// end of such a cable.
-var outerEnds = []string{"veth", "ve-", "vb-", "cali", "lxc", "cilium_"}
+// containerVethPrefixes lists the name prefixes of the host's ends of veth pairs into containers: docker, podman, CNI
+// and LXC; systemd-nspawn; Calico; Cilium. Only the name identifies them: inside a container the LAN
+// interface is a veth, too.
+var containerVethPrefixes = []string{"veth", "ve-", "vb-", "cali", "lxc", "cilium_"}
 
-func leads(all []netlink.Link, l netlink.Link, depth int) bool {
-	at := l.Attrs()
-	if depth == 0 || at.Flags&(net.FlagLoopback|net.FlagPointToPoint) != 0 {
+// leadsToLAN reports whether link leads to a LAN. It follows bridges and VLANs through at most depth of the interfaces in all.
+func leadsToLAN(all []netlink.Link, link netlink.Link, depth int) bool {
+	attrs := link.Attrs()
+	if depth == 0 || attrs.Flags&(net.FlagLoopback|net.FlagPointToPoint) != 0 {
 		return false
 	}
-	switch kind := l.Type(); kind {
+	switch kind := link.Type(); kind {
 	case "bridge":
 		// The bridges of docker, podman, CNI and libvirt have only containers and virtual machines.
 		return slices.ContainsFunc(all, func(port netlink.Link) bool {
-			return port.Attrs().MasterIndex == at.Index && leads(all, port, depth-1)
+			return port.Attrs().MasterIndex == attrs.Index && leadsToLAN(all, port, depth-1)
 		})
 	case "veth":
-		return !slices.ContainsFunc(outerEnds, func(p string) bool { return strings.HasPrefix(at.Name, p) })
+		return !slices.ContainsFunc(containerVethPrefixes, func(p string) bool { return strings.HasPrefix(attrs.Name, p) })
 	case "vlan", "macvlan", "macvtap", "ipvlan":
-		under := slices.IndexFunc(all, func(o netlink.Link) bool { return o.Attrs().Index == at.ParentIndex })
-		// In a container, what lies under it is outside, and its number is another's here.
-		return at.NetNsID >= 0 || under < 0 || leads(all, all[under], depth-1)
+		parent := slices.IndexFunc(all, func(o netlink.Link) bool { return o.Attrs().Index == attrs.ParentIndex })
+		// In a container the parent is in another network namespace, and its index may be that of another interface here.
+		return attrs.NetNsID >= 0 || parent < 0 || leadsToLAN(all, all[parent], depth-1)
 	default:
 		return !slices.Contains(foreignKinds, kind)
 	}
 }
 
-// whole repeats a question to the kernel whose answer is incomplete, because something changed
-// meanwhile. On a host that starts many pods that is not rare.
-func whole[T any](ask func() (T, error)) (T, error) {
+// retryDump repeats a netlink dump that a concurrent change has interrupted. On a host that starts many pods
+// that is not rare.
+func retryDump[T any](dump func() (T, error)) (T, error) {
 	const tries = 5
 	for n := 1; ; n++ {
-		answer, err := ask()
+		answer, err := dump()
 		if !errors.Is(err, netlink.ErrDumpInterrupted) || n == tries {
 			return answer, err
 		}
