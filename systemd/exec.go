@@ -41,15 +41,11 @@ func (m *Manager) CommandLine(ctx context.Context, unit string) (argv, env []str
 
 // User returns the ID of the user that a service runs as.
 func (m *Manager) User(ctx context.Context, unit string) (uid int, err error) {
-	c, err := m.connect(ctx)
+	props, err := m.serviceProperties(ctx, unit)
 	if err != nil {
-		return 0, fmt.Errorf("look at %s: %w", unit, err)
+		return 0, err
 	}
-	p, err := c.GetUnitTypePropertiesContext(ctx, unit, "Service")
-	if err != nil {
-		return 0, fmt.Errorf("look at %s: %w", unit, err)
-	}
-	name, _ := p["User"].(string)
+	name, _ := props["User"].(string)
 	if name == "" {
 		return 0, nil
 	}
@@ -63,57 +59,76 @@ func (m *Manager) User(ctx context.Context, unit string) (uid int, err error) {
 	return strconv.Atoi(u.Uid)
 }
 
+// serviceProperties returns the properties that a unit has as a service.
+func (m *Manager) serviceProperties(ctx context.Context, unit string) (map[string]any, error) {
+	conn, err := m.connect(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("look at %s: %w", unit, err)
+	}
+	props, err := conn.GetUnitTypePropertiesContext(ctx, unit, "Service")
+	if err != nil {
+		return nil, fmt.Errorf("look at %s: %w", unit, err)
+	}
+	return props, nil
+}
+
 // execStart returns the commands of a service, at least one. Without an ExecStart= the only one
 // has no path.
 func (m *Manager) execStart(ctx context.Context, unit string) ([]Exec, error) {
-	c, err := m.connect(ctx)
+	props, err := m.serviceProperties(ctx, unit)
 	if err != nil {
-		return nil, fmt.Errorf("look at %s: %w", unit, err)
+		return nil, err
 	}
-	p, err := c.GetUnitTypePropertiesContext(ctx, unit, "Service")
-	if err != nil {
-		return nil, fmt.Errorf("look at %s: %w", unit, err)
-	}
-	var all Exec
-	all.Environment, _ = p["Environment"].([]string)
-	// a(sb): path, and whether it may be missing.
-	files, _ := p["EnvironmentFiles"].([][]any)
-	for _, f := range files {
-		if len(f) > 0 {
-			if path, ok := f[0].(string); ok {
-				all.EnvironmentFiles = append(all.EnvironmentFiles, path)
-			}
-		}
-	}
-	before, _ := p["ExecStartPre"].([][]any)
-	all.Needs = append(neededPaths(files, 1), neededPaths(before, 2)...)
-	if p["DynamicUser"] != true {
-		all.User, _ = p["User"].(string)
-	}
-	// a(sasbttttuii): path, arguments, ignore failure, times, pid, code, status. The first
+	shared := sharedExecSettings(props)
+	// An entry has the path, the arguments, and fields that do not matter here. The first
 	// argument is the program's name, which may differ from the path.
-	var out []Exec
-	list, _ := p["ExecStart"].([][]any)
-	for _, command := range list {
-		e := all
-		if len(command) > 1 {
-			e.Path, _ = command[0].(string)
-			if args, ok := command[1].([]string); ok && len(args) > 0 {
-				e.Args = args[1:]
+	entries, _ := props["ExecStart"].([][]any)
+	if len(entries) == 0 {
+		return []Exec{shared}, nil
+	}
+	var commands []Exec
+	for _, entry := range entries {
+		command := shared
+		if len(entry) > 1 {
+			command.Path, _ = entry[0].(string)
+			if args, ok := entry[1].([]string); ok && len(args) > 0 {
+				command.Args = args[1:]
 			}
 		}
-		out = append(out, e)
+		commands = append(commands, command)
 	}
-	if len(out) == 0 {
-		out = []Exec{all}
-	}
-	return out, nil
+	return commands, nil
 }
 
-// neededPaths returns the path with which each entry begins, unless its field at optional is true.
-func neededPaths(entries [][]any, optional int) (paths []string) {
+// sharedExecSettings reads from a service's properties what all its commands share: everything but Path and Args.
+func sharedExecSettings(props map[string]any) (shared Exec) {
+	const (
+		mayBeMissingField  = 1 // in an entry of EnvironmentFiles, after the path
+		ignoreFailureField = 2 // in an entry of ExecStartPre, after the path and the arguments
+	)
+	shared.Environment, _ = props["Environment"].([]string)
+	files, _ := props["EnvironmentFiles"].([][]any)
+	for _, file := range files {
+		if len(file) == 0 {
+			continue
+		}
+		if path, ok := file[0].(string); ok {
+			shared.EnvironmentFiles = append(shared.EnvironmentFiles, path)
+		}
+	}
+	preCommands, _ := props["ExecStartPre"].([][]any)
+	shared.Needs = append(neededPaths(files, mayBeMissingField), neededPaths(preCommands, ignoreFailureField)...)
+	if props["DynamicUser"] != true {
+		shared.User, _ = props["User"].(string)
+	}
+	return shared
+}
+
+// neededPaths returns the path in field 0 of each entry that is mandatory, which means that its field at the index
+// optionalField is false.
+func neededPaths(entries [][]any, optionalField int) (paths []string) {
 	for _, entry := range entries {
-		if len(entry) <= optional || entry[optional] != false {
+		if len(entry) <= optionalField || entry[optionalField] != false {
 			continue
 		}
 		if path, ok := entry[0].(string); ok {
@@ -126,21 +141,21 @@ func neededPaths(entries [][]any, optional int) (paths []string) {
 // Show returns properties of a unit as text. Properties that the unit does not have are left
 // out.
 func (m *Manager) Show(ctx context.Context, unit string, names ...string) (map[string]string, error) {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("look at %s: %w", unit, err)
 	}
-	out := map[string]string{}
+	values := map[string]string{}
 	for _, kind := range []string{"Unit", "Service"} {
-		p, err := c.GetUnitTypePropertiesContext(ctx, unit, kind)
+		props, err := conn.GetUnitTypePropertiesContext(ctx, unit, kind)
 		if err != nil {
 			return nil, fmt.Errorf("look at %s: %w", unit, err)
 		}
-		for _, n := range names {
-			if v, ok := p[n]; ok {
-				out[n] = fmt.Sprint(v)
+		for _, name := range names {
+			if v, ok := props[name]; ok {
+				values[name] = fmt.Sprint(v)
 			}
 		}
 	}
-	return out, nil
+	return values, nil
 }

@@ -19,43 +19,44 @@ const (
 	login1Manager = login1 + ".Manager"
 )
 
-// bus connects to the system's D-Bus. The caller closes the connection.
-func bus(ctx context.Context) (*godbus.Conn, error) {
+// connectSystemBus connects to the system's D-Bus. The caller closes the connection.
+func connectSystemBus(ctx context.Context) (*godbus.Conn, error) {
 	// The connection outlives this call, and so must not end with ctx.
-	c, err := godbus.ConnectSystemBus(godbus.WithContext(context.WithoutCancel(ctx)))
+	conn, err := godbus.ConnectSystemBus(godbus.WithContext(context.WithoutCancel(ctx)))
 	if err != nil {
 		return nil, fmt.Errorf("reach D-Bus: %w", err)
 	}
-	return c, nil
+	return conn, nil
 }
 
-// Shutdowns holds the delay lock of logind, and calls before when the host is about to be
-// switched off or restarted. The host waits until before returns, or until logind's delay has
-// passed, which also ends the context of before. tell gets the length of that delay as soon as
-// the lock is held.
+// Shutdowns holds a delay lock of logind, and calls beforeShutdown when the host is about to be
+// switched off or restarted. The host waits until beforeShutdown returns, or until logind's delay has
+// passed, which also ends the context of beforeShutdown. onLocked gets the length of that delay as soon as
+// the lock is held. who and why describe the lock in `systemd-inhibit --list`.
 //
 // Shutdowns returns when ctx ends, or with an error when it cannot wait any more.
-func Shutdowns(ctx context.Context, who, why string, tell func(patience time.Duration), before func(ctx context.Context)) error {
-	c, err := bus(ctx)
+func Shutdowns(ctx context.Context, who, why string, onLocked func(maxDelay time.Duration), beforeShutdown func(context.Context)) error {
+	conn, err := connectSystemBus(ctx)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
-	if err := c.AddMatchSignalContext(ctx, godbus.WithMatchInterface(login1Manager), godbus.WithMatchMember("PrepareForShutdown")); err != nil {
+	defer conn.Close()
+	err = conn.AddMatchSignalContext(ctx, godbus.WithMatchInterface(login1Manager), godbus.WithMatchMember("PrepareForShutdown"))
+	if err != nil {
 		return fmt.Errorf("wait for shutdowns: %w", err)
 	}
 	signals := make(chan *godbus.Signal, 8)
-	c.Signal(signals)
-	patience, err := inhibitDelay(ctx, c)
+	conn.Signal(signals)
+	maxDelay, err := inhibitDelay(ctx, conn)
 	if err != nil {
 		return err
 	}
-	lock, err := inhibit(ctx, c, who, why)
+	lock, err := inhibit(ctx, conn, who, why)
 	if err != nil {
 		return err
 	}
 	defer func() { lock.Close() }()
-	tell(patience)
+	onLocked(maxDelay)
 	for {
 		select {
 		case <-ctx.Done():
@@ -67,34 +68,37 @@ func Shutdowns(ctx context.Context, who, why string, tell func(patience time.Dur
 			case s.Name != login1Manager+".PrepareForShutdown" || len(s.Body) != 1:
 				continue
 			}
-			if off, _ := s.Body[0].(bool); off {
-				bctx, cancel := context.WithTimeout(ctx, patience)
-				before(bctx)
+			if shuttingDown, _ := s.Body[0].(bool); shuttingDown {
+				delayCtx, cancel := context.WithTimeout(ctx, maxDelay)
+				beforeShutdown(delayCtx)
 				cancel()
 				lock.Close()
 				continue
 			}
 			// The shutdown was cancelled: take the lock again for the next one.
 			lock.Close()
-			if lock, err = inhibit(ctx, c, who, why); err != nil {
+			if lock, err = inhibit(ctx, conn, who, why); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-func inhibit(ctx context.Context, c *godbus.Conn, who, why string) (*os.File, error) {
+// inhibit takes a lock that delays a shutdown. Closing the returned file releases it.
+func inhibit(ctx context.Context, conn *godbus.Conn, who, why string) (*os.File, error) {
 	var fd godbus.UnixFD
-	err := c.Object(login1, login1Path).CallWithContext(ctx, login1Manager+".Inhibit", 0, "shutdown", who, why, "delay").Store(&fd)
+	err := conn.Object(login1, login1Path).CallWithContext(ctx, login1Manager+".Inhibit", 0, "shutdown", who, why, "delay").Store(&fd)
 	if err != nil {
 		return nil, fmt.Errorf("ask logind to wait before a shutdown: %w", err)
 	}
 	return os.NewFile(uintptr(fd), "inhibitor"), nil
 }
 
-func inhibitDelay(ctx context.Context, c *godbus.Conn) (time.Duration, error) {
+// inhibitDelay asks logind how long a delay lock can hold up a shutdown. More than an hour is an error.
+func inhibitDelay(ctx context.Context, conn *godbus.Conn) (time.Duration, error) {
 	var v godbus.Variant
-	err := c.Object(login1, login1Path).CallWithContext(ctx, "org.freedesktop.DBus.Properties.Get", 0, login1Manager, "InhibitDelayMaxUSec").Store(&v)
+	logind := conn.Object(login1, login1Path)
+	err := logind.CallWithContext(ctx, "org.freedesktop.DBus.Properties.Get", 0, login1Manager, "InhibitDelayMaxUSec").Store(&v)
 	if err != nil {
 		return 0, fmt.Errorf("ask logind how long it waits: %w", err)
 	}
@@ -108,12 +112,12 @@ func inhibitDelay(ctx context.Context, c *godbus.Conn) (time.Duration, error) {
 // Patience returns how long logind waits for the holders of a delay lock (InhibitDelayMaxSec=
 // in logind.conf).
 func Patience(ctx context.Context) (time.Duration, error) {
-	c, err := bus(ctx)
+	conn, err := connectSystemBus(ctx)
 	if err != nil {
 		return 0, err
 	}
-	defer c.Close()
-	return inhibitDelay(ctx, c)
+	defer conn.Close()
+	return inhibitDelay(ctx, conn)
 }
 
 // inhibitor is an entry of logind's ListInhibitors.
@@ -125,24 +129,25 @@ type inhibitor struct {
 // Blockers returns the programs that ask logind not to switch off the host now, with their
 // reasons.
 func Blockers(ctx context.Context) ([]string, error) {
-	c, err := bus(ctx)
+	conn, err := connectSystemBus(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close()
+	defer conn.Close()
 	var list []inhibitor
-	if err := c.Object(login1, login1Path).CallWithContext(ctx, login1Manager+".ListInhibitors", 0).Store(&list); err != nil {
+	if err := conn.Object(login1, login1Path).CallWithContext(ctx, login1Manager+".ListInhibitors", 0).Store(&list); err != nil {
 		return nil, fmt.Errorf("ask logind which programs block a shutdown: %w", err)
 	}
-	return blockers(list), nil
+	return describeBlockers(list), nil
 }
 
-func blockers(list []inhibitor) (out []string) {
+// describeBlockers returns "who: why" for each inhibitor that blocks a shutdown.
+func describeBlockers(list []inhibitor) (descriptions []string) {
 	for _, i := range list {
 		// What is a list, such as "shutdown:sleep".
 		if i.Mode == "block" && slices.Contains(strings.Split(i.What, ":"), "shutdown") {
-			out = append(out, fmt.Sprintf("%s: %s", i.Who, i.Why))
+			descriptions = append(descriptions, fmt.Sprintf("%s: %s", i.Who, i.Why))
 		}
 	}
-	return out
+	return descriptions
 }

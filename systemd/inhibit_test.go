@@ -8,7 +8,7 @@ import (
 // TestBlockers checks that a program counts which blocks a shutdown together with other things,
 // as `systemd-inhibit` does by default.
 func TestBlockers(t *testing.T) {
-	got := blockers([]inhibitor{
+	got := describeBlockers([]inhibitor{
 		{What: "shutdown", Who: "apt", Why: "installs", Mode: "block"},
 		{What: "shutdown:sleep:idle", Who: "backup", Why: "copies", Mode: "block"},
 		{What: "shutdown:sleep", Who: "relevo", Why: "hands over", Mode: "delay"},

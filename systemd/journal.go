@@ -2,6 +2,7 @@ package systemd
 
 import (
 	"errors"
+
 	"github.com/coreos/go-systemd/v22/journal"
 )
 

@@ -50,7 +50,8 @@ func (s *LogStream) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// reconnect puts a new connection under the same descriptor, to which Go also writes a panic.
+// reconnect connects to journald again. The new connection takes over the file's descriptor, because Go also writes a
+// panic to that descriptor.
 func (s *LogStream) reconnect() error {
 	conn, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -1,7 +1,7 @@
 // Package systemd speaks to systemd and logind: it starts, stops and inspects units over D-Bus,
 // runs commands as transient units, sends notifications about this service, and delays a
-// shutdown of the host. It knows nothing of the agent or of leases. Orders come in through
-// methods; out go results and errors with the next command for a person.
+// shutdown of the host. It knows nothing of the agent or of leases. Its errors name the command
+// that the user can type to learn more.
 //
 // The unit files of relevo lie beside the code.
 package systemd
@@ -26,15 +26,15 @@ type State struct {
 	Active string // active, activating, deactivating, inactive, failed, reloading
 	Sub    string
 	Result string // success, exit-code, watchdog, exec-condition, …
-	// KillMode tells which processes of a service end when it is stopped: control-group, mixed,
+	// KillMode says which processes of a service end when it is stopped: control-group, mixed,
 	// process, none; "" for other units.
 	KillMode string
-	Text     string   // what the service says of itself; "" = nothing
+	Text     string   // the status line that the service has reported; "" = none
 	Requires []string // the units without which it cannot start
-	// Delegate tells that the service manages processes of others, as k3s does for containers.
+	// Delegate is set if the service manages processes of others, as k3s does for containers.
 	Delegate bool
 	PID      int // of the main process of a service; 0 = none
-	// Restart is the service's Restart=, and Restarts tells how often that has acted since somebody started it.
+	// Restart is the service's Restart=, and Restarts counts the automatic restarts since it was last started explicitly.
 	Restart  string
 	Restarts int
 	Age      time.Duration // since it became active; 0 = it never did
@@ -49,10 +49,10 @@ func (s State) Outlived() bool { return s.KillMode == "process" || s.KillMode ==
 // Down reports whether surely no process of the unit runs.
 func (s State) Down() bool { return s.Active == "inactive" || s.Active == "failed" }
 
-// refused reports whether a unit that should have started is down because of its
+// refusedByCondition reports whether a unit that should have started is down because of its
 // ExecCondition=. systemd keeps that result as long as it has the unit in memory, as it does
 // for a unit that is enabled. It unloads any other, and then reports "success".
-func (s State) refused() bool {
+func (s State) refusedByCondition() bool {
 	return s.Active == "inactive" && (s.Result == "exec-condition" || s.Result == "success")
 }
 
@@ -78,37 +78,38 @@ func (m *Manager) Close() {
 	}
 }
 
-// dial prefers the private socket of systemd, which works without D-Bus: the fence must not
-// depend on more than necessary. Only root may use it.
+// dial connects to systemd. It prefers systemd's private socket, which works without D-Bus but only for root:
+// fencing must not depend on more than necessary.
 func dial(ctx context.Context) (*dbus.Conn, error) {
-	c, err := dbus.NewSystemdConnectionContext(ctx)
+	conn, err := dbus.NewSystemdConnectionContext(ctx)
 	if err == nil {
-		return c, nil
+		return conn, nil
 	}
-	c, err2 := dbus.NewSystemConnectionContext(ctx)
-	if err2 != nil {
-		return nil, errors.Join(err, err2)
+	conn, busErr := dbus.NewSystemConnectionContext(ctx)
+	if busErr != nil {
+		return nil, errors.Join(err, busErr)
 	}
-	return c, nil
+	return conn, nil
 }
 
+// connect returns the open connection to systemd, and opens a new one if there is none.
 func (m *Manager) connect(ctx context.Context) (*dbus.Conn, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.conn != nil && m.conn.Connected() {
 		return m.conn, nil
 	}
-	if m.conn != nil { // of its two connections one may still be open
+	if m.conn != nil { // a dbus.Conn holds two connections, and one may still be open
 		m.conn.Close()
 		m.conn = nil
 	}
 	// The connection outlives this call, and so must not end with ctx.
-	c, err := m.dial(context.WithoutCancel(ctx))
+	conn, err := m.dial(context.WithoutCancel(ctx))
 	if err != nil {
 		return nil, fmt.Errorf("reach systemd: %w", err)
 	}
-	m.conn = c
-	return c, nil
+	m.conn = conn
+	return conn, nil
 }
 
 // errConnectionLost means that a connection ended before systemd had answered. systemd closes
@@ -117,41 +118,42 @@ func (m *Manager) connect(ctx context.Context) (*dbus.Conn, error) {
 var errConnectionLost = errors.New("the connection to systemd ended")
 
 const (
-	pollPause    = 200 * time.Millisecond // between checks of the connection
-	restartLimit = 20 * time.Second       // for systemd to re-execute itself
+	pollPause   = 200 * time.Millisecond // between checks of the connection
+	reexecLimit = 20 * time.Second       // for systemd to re-execute itself
 )
 
 // connectionError returns err, wrapped as errConnectionLost if the connection has ended.
-func connectionError(c *dbus.Conn, err error) error {
-	if err != nil && !c.Connected() {
+func connectionError(conn *dbus.Conn, err error) error {
+	if err != nil && !conn.Connected() {
 		return fmt.Errorf("%w: %w", errConnectionLost, err)
 	}
 	return err
 }
 
 // waitForJob returns the result of a job when it has ended.
-func waitForJob(ctx context.Context, c *dbus.Conn, done <-chan string) (string, error) {
-	look := time.NewTicker(pollPause)
-	defer look.Stop()
+func waitForJob(ctx context.Context, conn *dbus.Conn, done <-chan string) (string, error) {
+	ticker := time.NewTicker(pollPause)
+	defer ticker.Stop()
 	for {
 		select {
-		case r := <-done:
-			return r, nil
+		case result := <-done:
+			return result, nil
 		case <-ctx.Done():
 			return "", ctx.Err()
-		case <-look.C:
-			if !c.Connected() {
+		case <-ticker.C:
+			if !conn.Connected() {
 				return "", errConnectionLost
 			}
 		}
 	}
 }
 
-// retry calls f until systemd has answered. f must be safe to repeat: an order that systemd
-// already has changes nothing.
-func (m *Manager) retry(ctx context.Context, f func() error) error {
+// retryOnDisconnect calls f, and repeats it for up to reexecLimit while it fails with errConnectionLost. f must be safe to
+// repeat, as a request is that systemd has already queued.
+func (m *Manager) retryOnDisconnect(ctx context.Context, f func() error) error {
 	err := f()
-	for begin := time.Now(); errors.Is(err, errConnectionLost) && time.Since(begin) < restartLimit; {
+	begin := time.Now()
+	for errors.Is(err, errConnectionLost) && time.Since(begin) < reexecLimit {
 		select {
 		case <-ctx.Done():
 			return err
@@ -167,36 +169,39 @@ func (m *Manager) retry(ctx context.Context, f func() error) error {
 // ErrCanceled means that another job has replaced the one that was asked for, as when somebody stops the unit.
 var ErrCanceled = errors.New(`systemd says "canceled": something else has stopped or started it meanwhile`)
 
-// runJob starts a job and waits until it has succeeded.
-func (m *Manager) runJob(ctx context.Context, what, unit string, f func(*dbus.Conn, chan<- string) (int, error)) error {
-	c, err := m.connect(ctx)
+// runJob queues a job for a unit by calling enqueue, and waits until the job has succeeded. verb names the job in errors.
+func (m *Manager) runJob(ctx context.Context, verb, unit string, enqueue func(*dbus.Conn, chan<- string) (int, error)) error {
+	conn, err := m.connect(ctx)
 	if err != nil {
-		return fmt.Errorf("%s %s: %w", what, unit, err)
+		return fmt.Errorf("%s %s: %w", verb, unit, err)
 	}
 	done := make(chan string, 1)
-	if _, err := f(c, done); err != nil {
-		return fmt.Errorf("%s %s: %w", what, unit, connectionError(c, err))
+	if _, err := enqueue(conn, done); err != nil {
+		return fmt.Errorf("%s %s: %w", verb, unit, connectionError(conn, err))
 	}
-	switch r, err := waitForJob(ctx, c, done); {
+	result, err := waitForJob(ctx, conn, done)
+	switch {
 	case err != nil:
-		return fmt.Errorf("%s %s: %w", what, unit, err)
-	case r == "canceled":
-		return fmt.Errorf("%s %s: %w", what, unit, ErrCanceled)
-	case r != "done":
-		return fmt.Errorf("%s %s: systemd says %q; `systemctl status %s` and `journalctl -u %s` tell why", what, unit, r, unit, unit)
+		return fmt.Errorf("%s %s: %w", verb, unit, err)
+	case result == "canceled":
+		return fmt.Errorf("%s %s: %w", verb, unit, ErrCanceled)
+	case result != "done":
+		return fmt.Errorf("%s %s: systemd says %q; `systemctl status %s` and `journalctl -u %s` tell why", verb, unit, result, unit, unit)
 	}
 	return nil
 }
 
 // Start starts a unit and waits until it is active.
 func (m *Manager) Start(ctx context.Context, unit string) error {
-	return m.retry(ctx, func() error { return m.start(ctx, unit) })
+	return m.retryOnDisconnect(ctx, func() error { return m.startOnce(ctx, unit) })
 }
 
-func (m *Manager) start(ctx context.Context, unit string) error {
-	defer m.hurry(ctx, unit)()
-	err := m.runJob(ctx, "start", unit, func(c *dbus.Conn, done chan<- string) (int, error) {
-		return c.StartUnitContext(ctx, unit, "replace", done)
+// startOnce makes one attempt to start a unit, and checks that the unit is not down afterwards.
+func (m *Manager) startOnce(ctx context.Context, unit string) error {
+	stopWatching := m.watchForOnlineWait(ctx, unit)
+	defer stopWatching()
+	err := m.runJob(ctx, "start", unit, func(conn *dbus.Conn, done chan<- string) (int, error) {
+		return conn.StartUnitContext(ctx, unit, "replace", done)
 	})
 	if err != nil {
 		return err
@@ -205,7 +210,7 @@ func (m *Manager) start(ctx context.Context, unit string) error {
 	s, err := m.State(ctx, unit)
 	if err == nil && s.Down() {
 		err = fmt.Errorf("start %s: it is %s (%s); `systemctl status %s` tells why", unit, s.Active, s.Result, unit)
-		if s.refused() {
+		if s.refusedByCondition() {
 			err = refusedError{err}
 		}
 	}
@@ -216,6 +221,7 @@ func (m *Manager) start(ctx context.Context, unit string) error {
 // ExecCondition= refused. The unit has not failed.
 var ErrRefused = errors.New("its ExecCondition= says no")
 
+// refusedError makes an error match [ErrRefused] without changing its text.
 type refusedError struct{ error }
 
 func (refusedError) Is(target error) bool { return target == ErrRefused }
@@ -223,64 +229,65 @@ func (refusedError) Is(target error) bool { return target == ErrRefused }
 // Stop stops a unit and waits until it is down. A unit that systemd does not know is down:
 // systemd forgets only units without processes.
 func (m *Manager) Stop(ctx context.Context, unit string) error {
-	err := m.retry(ctx, func() error {
-		return m.runJob(ctx, "stop", unit, func(c *dbus.Conn, done chan<- string) (int, error) {
-			return c.StopUnitContext(ctx, unit, "replace", done)
+	err := m.retryOnDisconnect(ctx, func() error {
+		return m.runJob(ctx, "stop", unit, func(conn *dbus.Conn, done chan<- string) (int, error) {
+			return conn.StopUnitContext(ctx, unit, "replace", done)
 		})
 	})
-	if noSuchUnit(err) {
+	if isNoSuchUnit(err) {
 		return nil
 	}
 	return err
 }
 
-// isError reports whether systemd has answered with the error of a name.
+// isError reports whether err is systemd's D-Bus error with this name, such as "NoSuchUnit".
 func isError(err error, name string) bool {
-	var de godbus.Error
-	return errors.As(err, &de) && de.Name == "org.freedesktop.systemd1."+name
+	var busErr godbus.Error
+	return errors.As(err, &busErr) && busErr.Name == "org.freedesktop.systemd1."+name
 }
 
-func noSuchUnit(err error) bool { return isError(err, "NoSuchUnit") }
+func isNoSuchUnit(err error) bool { return isError(err, "NoSuchUnit") }
 
 // Kill sends SIGKILL to every process of a unit. It is no error if there is none.
 //
 // If the unit has KillMode=process and a delegated cgroup, only its main process gets the
 // signal. The others, such as the containers of a k3s server, are not its own and continue.
 func (m *Manager) Kill(ctx context.Context, unit string) error {
-	return m.retry(ctx, func() error { return m.kill(ctx, unit) })
+	return m.retryOnDisconnect(ctx, func() error { return m.killOnce(ctx, unit) })
 }
 
-func (m *Manager) kill(ctx context.Context, unit string) error {
-	c, err := m.connect(ctx)
+// killOnce makes one attempt at [Manager.Kill].
+func (m *Manager) killOnce(ctx context.Context, unit string) error {
+	conn, err := m.connect(ctx)
 	if err != nil {
 		return fmt.Errorf("kill %s: %w", unit, err)
 	}
-	whom := dbus.All
-	switch s, err := m.State(ctx, unit); {
-	case errors.Is(err, errConnectionLost):
+	state, err := m.State(ctx, unit)
+	if errors.Is(err, errConnectionLost) {
 		return err
-	case err == nil && s.KillMode == "process" && s.Delegate:
-		whom = dbus.Main
 	}
-	err = connectionError(c, c.KillUnitWithTarget(ctx, unit, whom, 9))
-	var de godbus.Error
-	if noSuchUnit(err) || errors.As(err, &de) && de.Name == "org.freedesktop.systemd1.NoSuchProcess" {
-		return nil
+	target := dbus.All
+	if err == nil && state.KillMode == "process" && state.Delegate {
+		target = dbus.Main
 	}
-	if err != nil && (err.Error() == "No matching processes to kill" || err.Error() == "No main process to kill") {
-		return nil
-	}
-	if err != nil {
+	err = connectionError(conn, conn.KillUnitWithTarget(ctx, unit, target, int32(syscall.SIGKILL)))
+	if err != nil && !isNothingToKill(err) {
 		return fmt.Errorf("kill %s: %w", unit, err)
 	}
 	return nil
 }
 
+// isNothingToKill reports whether err, which is not nil, says that a unit does not exist or has no process.
+func isNothingToKill(err error) bool {
+	return isNoSuchUnit(err) || isError(err, "NoSuchProcess") ||
+		err.Error() == "No matching processes to kill" || err.Error() == "No main process to kill"
+}
+
 // Signal sends a signal to every process of a unit.
 func (m *Manager) Signal(ctx context.Context, unit string, s syscall.Signal) error {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err == nil {
-		err = connectionError(c, c.KillUnitWithTarget(ctx, unit, dbus.All, int32(s)))
+		err = connectionError(conn, conn.KillUnitWithTarget(ctx, unit, dbus.All, int32(s)))
 	}
 	if err != nil {
 		return fmt.Errorf("send %v to %s: %w", s, unit, err)
@@ -294,9 +301,9 @@ func (m *Manager) ResetFailed(ctx context.Context, unit string) error {
 	if err != nil || s.Active != "failed" {
 		return err
 	}
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err == nil {
-		err = c.ResetFailedUnitContext(ctx, unit)
+		err = conn.ResetFailedUnitContext(ctx, unit)
 	}
 	if err != nil {
 		return fmt.Errorf("forget that %s failed: %w", unit, err)
@@ -304,11 +311,11 @@ func (m *Manager) ResetFailed(ctx context.Context, unit string) error {
 	return nil
 }
 
-// Enable has a unit start at each boot.
+// Enable makes a unit start at each boot.
 func (m *Manager) Enable(ctx context.Context, unit string) error {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err == nil {
-		_, _, err = c.EnableUnitFilesContext(ctx, []string{unit}, false, false)
+		_, _, err = conn.EnableUnitFilesContext(ctx, []string{unit}, false, false)
 	}
 	if err != nil {
 		return fmt.Errorf("enable %s: %w", unit, err)
@@ -318,45 +325,49 @@ func (m *Manager) Enable(ctx context.Context, unit string) error {
 
 // State returns the state of a unit.
 func (m *Manager) State(ctx context.Context, unit string) (State, error) {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err != nil {
 		return State{}, fmt.Errorf("look at %s: %w", unit, err)
 	}
-	p, err := c.GetUnitPropertiesContext(ctx, unit)
+	props, err := conn.GetUnitPropertiesContext(ctx, unit)
 	if err != nil {
-		return State{}, fmt.Errorf("look at %s: %w", unit, connectionError(c, err))
+		return State{}, fmt.Errorf("look at %s: %w", unit, connectionError(conn, err))
 	}
-	str := func(k string) string { s, _ := p[k].(string); return s }
-	s := State{Unit: unit, Load: str("LoadState"), Active: str("ActiveState"), Sub: str("SubState")}
-	s.Requires, _ = p["Requires"].([]string)
-	if q, err := c.GetUnitTypePropertiesContext(ctx, unit, "Service"); err == nil {
-		s.Result, _ = q["Result"].(string)
-		s.KillMode, _ = q["KillMode"].(string)
-		s.Text, _ = q["StatusText"].(string)
-		s.Delegate, _ = q["Delegate"].(bool)
-		pid, _ := q["MainPID"].(uint32)
+	s := State{Unit: unit}
+	s.Load, _ = props["LoadState"].(string)
+	s.Active, _ = props["ActiveState"].(string)
+	s.Sub, _ = props["SubState"].(string)
+	s.Requires, _ = props["Requires"].([]string)
+	s.File, _ = props["FragmentPath"].(string)
+	if service, err := conn.GetUnitTypePropertiesContext(ctx, unit, "Service"); err == nil { // other kinds of units fail
+		s.Result, _ = service["Result"].(string)
+		s.KillMode, _ = service["KillMode"].(string)
+		s.Text, _ = service["StatusText"].(string)
+		s.Delegate, _ = service["Delegate"].(bool)
+		pid, _ := service["MainPID"].(uint32)
 		s.PID = int(pid)
-		s.Restart, _ = q["Restart"].(string)
-		restarts, _ := q["NRestarts"].(uint32)
+		s.Restart, _ = service["Restart"].(string)
+		restarts, _ := service["NRestarts"].(uint32)
 		s.Restarts = int(restarts)
 	}
-	s.Age, s.Started = elapsed(p["ActiveEnterTimestampMonotonic"]), elapsed(p["InactiveExitTimestampMonotonic"])
-	s.File = str("FragmentPath")
-	if job, _ := p["Job"].([]any); len(job) > 0 { // (uo): its ID and its path
+	s.Age = elapsed(props["ActiveEnterTimestampMonotonic"])
+	s.Started = elapsed(props["InactiveExitTimestampMonotonic"])
+	if job, _ := props["Job"].([]any); len(job) > 0 { // its ID, which is 0 without a job, and its path
 		s.Queued = job[0] != uint32(0)
 	}
 	return s, nil
 }
 
-// Down is [State.Down] for a caller that polls. [Manager.State] has systemd compute hundreds of properties.
+// Down reports whether surely no process of a unit runs. It suits a caller that polls: it reads one property, whereas
+// [Manager.State] makes systemd compute hundreds.
 func (m *Manager) Down(ctx context.Context, unit string) (bool, error) {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err != nil {
 		return false, fmt.Errorf("look at %s: %w", unit, err)
 	}
-	p, err := c.GetUnitPropertyContext(ctx, unit, "ActiveState")
+	p, err := conn.GetUnitPropertyContext(ctx, unit, "ActiveState")
 	if err != nil {
-		return false, fmt.Errorf("look at %s: %w", unit, connectionError(c, err))
+		return false, fmt.Errorf("look at %s: %w", unit, connectionError(conn, err))
 	}
 	active, _ := p.Value.Value().(string)
 	return State{Active: active}.Down(), nil
@@ -374,11 +385,11 @@ func elapsed(timestamp any) time.Duration {
 
 // FailedUnits returns the names of the failed units.
 func (m *Manager) FailedUnits(ctx context.Context) ([]string, error) {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	units, err := c.ListUnitsFilteredContext(ctx, []string{"failed"})
+	units, err := conn.ListUnitsFilteredContext(ctx, []string{"failed"})
 	if err != nil {
 		return nil, err
 	}
@@ -391,9 +402,9 @@ func (m *Manager) FailedUnits(ctx context.Context) ([]string, error) {
 
 // Reload makes systemd read its unit files again.
 func (m *Manager) Reload(ctx context.Context) error {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err == nil {
-		err = c.ReloadContext(ctx)
+		err = conn.ReloadContext(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("make systemd read its units again: %w", err)
@@ -403,11 +414,11 @@ func (m *Manager) Reload(ctx context.Context) error {
 
 // Restarting reports whether a unit is being stopped only to be started again.
 func (m *Manager) Restarting(ctx context.Context, unit string) bool {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err != nil {
 		return false
 	}
-	jobs, err := c.ListJobsContext(ctx)
+	jobs, err := conn.ListJobsContext(ctx)
 	if err != nil {
 		return false
 	}

@@ -16,10 +16,10 @@ type Notifier struct {
 	socket   string // "" = there is no systemd
 	watchdog bool   // systemd expects signs of life
 
-	mu     sync.Mutex
-	status string
-	pulsed time.Time
-	next   time.Duration
+	mu        sync.Mutex
+	status    string        // the last status line
+	lastPulse time.Time     // when the last sign of life was sent
+	timeout   time.Duration // the watchdog timeout that systemd was last given
 }
 
 // NewNotifier reads the environment that systemd gives to a service with Type=notify.
@@ -29,15 +29,17 @@ func NewNotifier() *Notifier {
 		n.socket = s
 	}
 	pid := os.Getenv("WATCHDOG_PID")
-	if usec, err := strconv.ParseInt(os.Getenv("WATCHDOG_USEC"), 10, 64); err == nil && usec > 0 && (pid == "" || pid == strconv.Itoa(os.Getpid())) {
-		n.watchdog = true
-	}
+	forThisProcess := pid == "" || pid == strconv.Itoa(os.Getpid())
+	usec, err := strconv.ParseInt(os.Getenv("WATCHDOG_USEC"), 10, 64)
+	n.watchdog = err == nil && usec > 0 && forThisProcess
 	return n
 }
 
-// send waits while systemd's queue is full. If it fails, systemd notices a silent service by itself.
+// send sends a notification, and blocks while systemd's queue is full. It ignores errors: systemd notices a silent
+// service by itself.
 func (n *Notifier) send(state string) { _ = n.sendWith(state, 0) }
 
+// sendWith sends a notification with the given flags of sendto(2). Without systemd it does nothing.
 func (n *Notifier) sendWith(state string, flags int) error {
 	if n.socket == "" {
 		return nil
@@ -79,12 +81,12 @@ func (n *Notifier) Status(s string) {
 	}
 }
 
-// Pulse is a sign of life of the main loop. next is how long systemd may wait for the following
+// Pulse sends systemd's watchdog a sign of life from the main loop. next is how long systemd may wait for the following
 // one. It replaces WatchdogSec=, because the loop may have reason to run less often than that.
 // While next stays the same, Pulse notifies systemd only four times in that period.
 //
-// It never waits: systemd reads nothing while it is paged out, and the loop renews the lease. What finds no room is
-// sent by the next call.
+// Pulse never blocks: systemd reads nothing while it is paged out, and the loop renews the lease. If systemd's queue is
+// full, the next call tries again.
 func (n *Notifier) Pulse(next time.Duration) {
 	if !n.watchdog {
 		return
@@ -93,12 +95,13 @@ func (n *Notifier) Pulse(next time.Duration) {
 	defer n.mu.Unlock()
 	state := "WATCHDOG=1"
 	switch {
-	case next != n.next:
+	case next != n.timeout:
 		state = fmt.Sprintf("WATCHDOG_USEC=%d\n%s", next.Microseconds(), state)
-	case time.Since(n.pulsed) < next/4:
+	case time.Since(n.lastPulse) < next/4:
 		return
 	}
 	if n.sendWith(state, unix.MSG_DONTWAIT) == nil {
-		n.pulsed, n.next = time.Now(), next
+		n.lastPulse = time.Now()
+		n.timeout = next
 	}
 }

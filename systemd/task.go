@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/coreos/go-systemd/v22/dbus"
-	godbus "github.com/godbus/dbus/v5"
 )
 
 // Task is a program that PID 1 runs once, outside of this service. The limits of this service
@@ -23,36 +22,53 @@ type Task struct {
 	Limit time.Duration
 }
 
-// The limits of a task on a small board, and how many of its messages the journal keeps within
+// The limits of a task on a small host, and how many of its messages the journal keeps within
 // ten minutes (a few times more if the disk has much space).
 const (
-	taskMemory   = 64 << 20 // where memory cgroups are on
-	taskTasks    = 64
-	taskMessages = 50
+	taskMemory       = 64 << 20 // where memory cgroups are on
+	taskMaxProcesses = 64
+	taskMessages     = 50
 )
 
-// RunTask runs a task and waits for its end. The error tells how it failed; its output is in
+// properties returns the settings of the task's transient unit.
+func (t Task) properties() []dbus.Property {
+	return []dbus.Property{
+		dbus.PropDescription(t.Description),
+		dbus.PropType("oneshot"),
+		dbus.PropExecStart(t.Command, false),
+		property("Environment", t.Env),
+		property("StandardInput", "data"),
+		property("StandardInputData", t.Input),
+		property("StandardOutput", "journal"),
+		property("StandardError", "journal"),
+		property("SyslogIdentifier", t.Identifier),
+		property("LogRateLimitIntervalUSec", microseconds(10*time.Minute)),
+		property("LogRateLimitBurst", uint32(taskMessages)),
+		property("TimeoutStartUSec", microseconds(t.Limit)),
+		property("TimeoutStopUSec", microseconds(time.Second)),
+		property("KillMode", "control-group"),
+		property("MemoryMax", uint64(taskMemory)),
+		property("TasksMax", uint64(taskMaxProcesses)),
+		property("CPUWeight", uint64(20)),
+		property("IOWeight", uint64(20)),
+		property("Nice", int32(10)),
+		property("OOMScoreAdjust", int32(500)),
+		property("LimitCORE", uint64(0)),
+		property("CollectMode", "inactive-or-failed"),
+	}
+}
+
+// RunTask runs a task and waits for its end. The error says how it failed; its output is in
 // the journal. If ctx ends first, the task continues within its limit.
 func (m *Manager) RunTask(ctx context.Context, t Task) error {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err != nil {
 		return fmt.Errorf("run %s: %w", t.Command[0], err)
 	}
-	v := func(name string, value any) dbus.Property {
-		return dbus.Property{Name: name, Value: godbus.MakeVariant(value)}
-	}
-	props := []dbus.Property{
-		dbus.PropDescription(t.Description), dbus.PropType("oneshot"), dbus.PropExecStart(t.Command, false), v("Environment", t.Env),
-		v("StandardInput", "data"), v("StandardInputData", t.Input), v("StandardOutput", "journal"), v("StandardError", "journal"),
-		v("SyslogIdentifier", t.Identifier), v("LogRateLimitIntervalUSec", uint64((10 * time.Minute).Microseconds())), v("LogRateLimitBurst", uint32(taskMessages)),
-		v("TimeoutStartUSec", uint64(t.Limit.Microseconds())), v("TimeoutStopUSec", uint64(time.Second.Microseconds())),
-		v("KillMode", "control-group"), v("MemoryMax", uint64(taskMemory)), v("TasksMax", uint64(taskTasks)),
-		v("CPUWeight", uint64(20)), v("IOWeight", uint64(20)), v("Nice", int32(10)), v("OOMScoreAdjust", int32(500)), v("LimitCORE", uint64(0)),
-		v("CollectMode", "inactive-or-failed"),
-	}
+	props := t.properties()
 	done := make(chan string, 1)
 	start := func() error {
-		_, err := c.StartTransientUnitContext(ctx, t.Unit, "fail", props, done)
+		_, err := conn.StartTransientUnitContext(ctx, t.Unit, "fail", props, done)
 		return err
 	}
 	begin := time.Now()
@@ -66,16 +82,17 @@ func (m *Manager) RunTask(ctx context.Context, t Task) error {
 	if err != nil {
 		return fmt.Errorf("run %s as %s: %w", t.Command[0], t.Unit, err)
 	}
-	switch r, err := waitForJob(ctx, c, done); {
+	result, err := waitForJob(ctx, conn, done)
+	switch {
 	case err != nil:
 		return err
-	case r == "done":
+	case result == "done":
 		return nil
-	case r == "timeout", r == "failed" && time.Since(begin) >= t.Limit: // systemd 252 says the latter
+	case result == "timeout", result == "failed" && time.Since(begin) >= t.Limit: // systemd 252 reports a timeout as "failed"
 		return fmt.Errorf("it was killed after %v", t.Limit)
-	case r == "failed":
+	case result == "failed":
 		return errors.New("it failed")
 	default:
-		return fmt.Errorf("systemd says %q", r)
+		return fmt.Errorf("systemd says %q", result)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/dbus"
@@ -27,9 +28,15 @@ type Sandbox struct {
 	BindsTo          string        // a unit; the command ends with it
 }
 
-// RunSandbox runs the command until it ends, or kills it when ctx ends.
-func (m *Manager) RunSandbox(ctx context.Context, s Sandbox) error {
-	unit := s.Name + ".service"
+// property returns a setting of a transient unit. The Go type of value must match the D-Bus type of the setting.
+func property(name string, value any) dbus.Property {
+	return dbus.Property{Name: name, Value: godbus.MakeVariant(value)}
+}
+
+func microseconds(d time.Duration) uint64 { return uint64(d.Microseconds()) }
+
+// properties returns the settings of the sandbox's transient unit.
+func (s Sandbox) properties() []dbus.Property {
 	type mount struct{ Path, Options string }
 	type file struct {
 		Path    string
@@ -37,60 +44,68 @@ func (m *Manager) RunSandbox(ctx context.Context, s Sandbox) error {
 	}
 	files := make([]file, len(s.EnvironmentFiles))
 	for i, path := range s.EnvironmentFiles {
-		files[i] = file{path, true}
+		files[i] = file{Path: path, MayMiss: true}
 	}
-	v := godbus.MakeVariant
 	props := []dbus.Property{
 		dbus.PropDescription(s.Description),
 		dbus.PropType("oneshot"), // the job ends with the command
 		dbus.PropExecStart(s.Command, false),
-		{Name: "Environment", Value: v(s.Environment)},
-		{Name: "EnvironmentFiles", Value: v(files)},
-		{Name: "CollectMode", Value: v("inactive-or-failed")},
-		{Name: "TimeoutStartUSec", Value: v(uint64(s.Limit.Microseconds()))},
-		{Name: "TimeoutStopUSec", Value: v(uint64(time.Second.Microseconds()))},
-		{Name: "StandardOutput", Value: v("null")},
-		{Name: "StandardError", Value: v("journal")}, // the error of a failed job points there
-		{Name: "PrivateNetwork", Value: v(true)},
-		{Name: "TemporaryFileSystem", Value: v([]mount{{"/run", "mode=0755"}, {"/var/log", "mode=0755"}})},
-		{Name: "TasksMax", Value: v(uint64(512))},
-		{Name: "OOMScoreAdjust", Value: v(int32(900))},
-		{Name: "Nice", Value: v(int32(19))},
-		{Name: "IOSchedulingClass", Value: v(int32(3))}, // idle
+		property("Environment", s.Environment),
+		property("EnvironmentFiles", files),
+		property("CollectMode", "inactive-or-failed"),
+		property("TimeoutStartUSec", microseconds(s.Limit)),
+		property("TimeoutStopUSec", microseconds(time.Second)),
+		property("StandardOutput", "null"),
+		property("StandardError", "journal"), // the error of a failed job points there
+		property("PrivateNetwork", true),
+		property("TemporaryFileSystem", []mount{{"/run", "mode=0755"}, {"/var/log", "mode=0755"}}),
+		property("TasksMax", uint64(512)),
+		property("OOMScoreAdjust", int32(900)),
+		property("Nice", int32(19)),
+		property("IOSchedulingClass", int32(3)), // idle
 	}
-	props = append(props, confined(s.Write)...)
+	props = append(props, confinementProperties(s.Write)...)
 	if s.Memory > 0 {
-		props = append(props, dbus.Property{Name: "MemoryMax", Value: v(s.Memory)})
+		props = append(props, property("MemoryMax", s.Memory))
 	}
 	if s.BindsTo != "" {
-		props = append(props, dbus.Property{Name: "BindsTo", Value: v([]string{s.BindsTo})}, dbus.Property{Name: "After", Value: v([]string{s.BindsTo})})
+		props = append(props, property("BindsTo", []string{s.BindsTo}), property("After", []string{s.BindsTo}))
 	}
-	err := m.runJob(ctx, "run", unit, func(c *dbus.Conn, done chan<- string) (int, error) {
-		return c.StartTransientUnitContext(ctx, unit, "fail", props, done)
+	return props
+}
+
+// RunSandbox runs the command until it ends, or kills it when ctx ends. The error wraps [ErrCanceled] if the command
+// was kept from running by something else, such as a shutdown.
+func (m *Manager) RunSandbox(ctx context.Context, s Sandbox) error {
+	unit := s.Name + ".service"
+	props := s.properties()
+	err := m.runJob(ctx, "run", unit, func(conn *dbus.Conn, done chan<- string) (int, error) {
+		return conn.StartTransientUnitContext(ctx, unit, "fail", props, done)
 	})
-	if ctx.Err() != nil {
-		err = errors.Join(err, m.EndSandbox(context.WithoutCancel(ctx), s.Name))
-	} else if isError(err, "TransactionIsDestructive") { // The unit that it binds to is stopping.
-		err = fmt.Errorf("%w: %w", err, ErrCanceled)
-	} else if isError(err, "UnitExists") { // That of an earlier agent is slow to end, and may have touched the same files.
-		err = errors.Join(fmt.Errorf("%w: %w", err, ErrCanceled), m.EndSandbox(ctx, s.Name))
-	} else if err != nil && !errors.Is(err, ErrCanceled) && m.shuttingDown(ctx) {
-		err = fmt.Errorf("%w; the host is shutting down: %w", err, ErrCanceled)
+	switch {
+	case ctx.Err() != nil:
+		return errors.Join(err, m.EndSandbox(context.WithoutCancel(ctx), s.Name))
+	case isError(err, "TransactionIsDestructive"): // the unit that it binds to is stopping
+		return fmt.Errorf("%w: %w", err, ErrCanceled)
+	case isError(err, "UnitExists"): // an earlier agent's sandbox is slow to end, and may have touched the same files
+		return errors.Join(fmt.Errorf("%w: %w", err, ErrCanceled), m.EndSandbox(ctx, s.Name))
+	case err != nil && !errors.Is(err, ErrCanceled) && m.shuttingDown(ctx):
+		return fmt.Errorf("%w; the host is shutting down: %w", err, ErrCanceled)
 	}
 	return err
 }
 
 // shuttingDown reports whether the host goes down. systemd then refuses new units, and ends those that run.
 func (m *Manager) shuttingDown(ctx context.Context) bool {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err != nil {
 		return false
 	}
-	state, err := c.SystemStateContext(ctx)
+	state, err := conn.SystemStateContext(ctx)
 	return err == nil && state.Value.Value() == "stopping"
 }
 
-// Service is a program that PID 1 runs until it is told to end it. It has this host's network, and may
+// Service is a program that PID 1 runs until it is stopped. It has this host's network, and may
 // write only where it must.
 type Service struct {
 	Name        string // without .service
@@ -103,36 +118,35 @@ type Service struct {
 
 // StartService starts a program, and returns when it runs. EndSandbox ends it.
 func (m *Manager) StartService(ctx context.Context, s Service) error {
-	unit, v := s.Name+".service", godbus.MakeVariant
+	unit := s.Name + ".service"
 	props := []dbus.Property{
 		dbus.PropDescription(s.Description),
 		dbus.PropType("exec"),
 		dbus.PropExecStart(s.Command, false),
-		{Name: "Environment", Value: v(s.Environment)},
-		{Name: "CollectMode", Value: v("inactive-or-failed")},
-		{Name: "OOMScoreAdjust", Value: v(int32(900))},
-		{Name: "BindsTo", Value: v([]string{s.BindsTo})},
-		{Name: "After", Value: v([]string{s.BindsTo})},
+		property("Environment", s.Environment),
+		property("CollectMode", "inactive-or-failed"),
+		property("OOMScoreAdjust", int32(900)),
+		property("BindsTo", []string{s.BindsTo}),
+		property("After", []string{s.BindsTo}),
 	}
-	props = append(props, confined(s.Write)...)
-	return m.runJob(ctx, "start", unit, func(c *dbus.Conn, done chan<- string) (int, error) {
-		return c.StartTransientUnitContext(ctx, unit, "fail", props, done)
+	props = append(props, confinementProperties(s.Write)...)
+	return m.runJob(ctx, "start", unit, func(conn *dbus.Conn, done chan<- string) (int, error) {
+		return conn.StartTransientUnitContext(ctx, unit, "fail", props, done)
 	})
 }
 
-// confined keeps a service from everything that it need not touch. It may write to these directories only.
-func confined(write []string) []dbus.Property {
-	v := godbus.MakeVariant
+// confinementProperties returns the settings that isolate a service from the host, and let it write only to the writable directories.
+func confinementProperties(writable []string) []dbus.Property {
 	return []dbus.Property{
-		{Name: "PrivateTmp", Value: v(true)},
-		{Name: "PrivateDevices", Value: v(true)},
-		{Name: "ProtectSystem", Value: v("strict")},
-		{Name: "ProtectHome", Value: v("yes")},
-		{Name: "NoNewPrivileges", Value: v(true)},
-		{Name: "ReadWritePaths", Value: v(write)},
-		{Name: "ProtectControlGroups", Value: v(true)},
-		{Name: "ProtectKernelTunables", Value: v(true)},
-		{Name: "ProtectKernelModules", Value: v(true)},
+		property("PrivateTmp", true),
+		property("PrivateDevices", true),
+		property("ProtectSystem", "strict"),
+		property("ProtectHome", "yes"),
+		property("NoNewPrivileges", true),
+		property("ReadWritePaths", writable),
+		property("ProtectControlGroups", true),
+		property("ProtectKernelTunables", true),
+		property("ProtectKernelModules", true),
 	}
 }
 
@@ -141,14 +155,14 @@ func (m *Manager) EndSandbox(ctx context.Context, name string) error {
 	unit := name + ".service"
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err != nil {
 		return fmt.Errorf("end %s: %w", unit, err)
 	}
-	_ = c.KillUnitWithTarget(ctx, unit, dbus.All, 9) // no such unit: it has ended
+	_ = conn.KillUnitWithTarget(ctx, unit, dbus.All, int32(syscall.SIGKILL)) // no such unit: it has ended
 	done := make(chan string, 1)
-	if _, err := c.StopUnitContext(ctx, unit, "replace", done); err != nil {
-		if noSuchUnit(err) {
+	if _, err := conn.StopUnitContext(ctx, unit, "replace", done); err != nil {
+		if isNoSuchUnit(err) {
 			return nil
 		}
 		return fmt.Errorf("end %s: %w", unit, err)

@@ -3,11 +3,14 @@ package systemd
 import (
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/coreos/go-systemd/v22/dbus"
 )
 
 // Watchdog describes how PID 1 uses the hardware watchdog.
@@ -21,7 +24,7 @@ type Watchdog struct {
 // WatchdogDevice is a device in /sys/class/watchdog.
 //
 // The kernel of Raspberry Pi OS is built without its files (CONFIG_WATCHDOG_SYSFS), and so only
-// tells the names.
+// reports the names.
 type WatchdogDevice struct {
 	Name     string // watchdog0
 	Identity string // "Broadcom BCM2835 Watchdog timer"; without it the name of the hardware, "bcm2835-wdt"
@@ -32,29 +35,35 @@ type WatchdogDevice struct {
 
 // Watchdog returns the watchdog settings of PID 1.
 func (m *Manager) Watchdog(ctx context.Context) (Watchdog, error) {
-	c, err := m.connect(ctx)
+	conn, err := m.connect(ctx)
 	if err != nil {
 		return Watchdog{}, fmt.Errorf("ask systemd for its watchdog: %w", err)
 	}
-	get := func(name string) string {
-		v, err := c.GetManagerProperty(name)
-		if err != nil {
-			return "" // an older systemd
-		}
-		// The text form of a D-Bus value: "@t 10000000", "\"/dev/watchdog0\"".
-		if i := strings.LastIndexByte(v, ' '); i >= 0 && strings.HasPrefix(v, "@") {
-			v = v[i+1:]
-		}
-		return strings.Trim(v, `"`)
+	const infinity = math.MaxUint64
+	usec, _ := strconv.ParseUint(managerProperty(conn, "RuntimeWatchdogUSec"), 10, 64)
+	lastPing, _ := strconv.ParseUint(managerProperty(conn, "WatchdogLastPingTimestampMonotonic"), 10, 64)
+	watchdog := Watchdog{
+		Wanted: usec > 0,
+		Device: managerProperty(conn, "WatchdogDevice"),
+		Pinged: lastPing > 0 && lastPing != infinity,
 	}
-	usec, _ := strconv.ParseUint(get("RuntimeWatchdogUSec"), 10, 64)
-	ping, _ := strconv.ParseUint(get("WatchdogLastPingTimestampMonotonic"), 10, 64)
-	const infinity = 1<<64 - 1
-	w := Watchdog{Wanted: usec > 0, Device: get("WatchdogDevice"), Pinged: ping > 0 && ping != infinity}
 	if usec != infinity {
-		w.Runtime = time.Duration(usec) * time.Microsecond
+		watchdog.Runtime = time.Duration(usec) * time.Microsecond
 	}
-	return w, nil
+	return watchdog, nil
+}
+
+// managerProperty returns a property of PID 1 as plain text, or "" if this systemd is too old to have it.
+func managerProperty(conn *dbus.Conn, name string) string {
+	text, err := conn.GetManagerProperty(name)
+	if err != nil {
+		return ""
+	}
+	// Strip the type or the quotes from the text form of a D-Bus value: `@t 10000000`, `"/dev/watchdog0"`.
+	if i := strings.LastIndexByte(text, ' '); i >= 0 && strings.HasPrefix(text, "@") {
+		text = text[i+1:]
+	}
+	return strings.Trim(text, `"`)
 }
 
 // WatchdogDevices lists the hardware watchdogs below sys ("/sys").
@@ -63,29 +72,40 @@ func WatchdogDevices(sys string) []WatchdogDevice {
 	if err != nil {
 		return nil
 	}
-	var out []WatchdogDevice
-	for _, d := range dirs {
-		read := func(name string) string {
-			b, err := os.ReadFile(filepath.Join(d, name))
-			if err != nil || len(b) > 256 {
-				return ""
-			}
-			return strings.TrimSpace(string(b))
-		}
-		secs := func(name string) time.Duration {
-			n, err := strconv.Atoi(read(name))
-			if err != nil || n < 0 {
-				return 0
-			}
-			return time.Duration(n) * time.Second
-		}
-		identity := read("identity")
+	var devices []WatchdogDevice
+	for _, dir := range dirs {
+		identity := readAttribute(dir, "identity")
 		if identity == "" {
-			if hardware, err := os.Readlink(filepath.Join(d, "device")); err == nil {
+			if hardware, err := os.Readlink(filepath.Join(dir, "device")); err == nil {
 				identity = filepath.Base(hardware)
 			}
 		}
-		out = append(out, WatchdogDevice{Name: filepath.Base(d), Identity: identity, State: read("state"), Timeout: secs("timeout"), Most: secs("max_timeout")})
+		devices = append(devices, WatchdogDevice{
+			Name:     filepath.Base(dir),
+			Identity: identity,
+			State:    readAttribute(dir, "state"),
+			Timeout:  readSeconds(dir, "timeout"),
+			Most:     readSeconds(dir, "max_timeout"),
+		})
 	}
-	return out
+	return devices
+}
+
+// readAttribute returns the text of a file in a sysfs directory, or "" if it is unreadable or implausibly long.
+func readAttribute(dir, name string) string {
+	const maxSize = 256
+	content, err := os.ReadFile(filepath.Join(dir, name))
+	if err != nil || len(content) > maxSize {
+		return ""
+	}
+	return strings.TrimSpace(string(content))
+}
+
+// readSeconds returns the number of seconds in a file in a sysfs directory, or 0 if it has none.
+func readSeconds(dir, name string) time.Duration {
+	seconds, err := strconv.Atoi(readAttribute(dir, name))
+	if err != nil || seconds < 0 {
+		return 0
+	}
+	return time.Duration(seconds) * time.Second
 }
