@@ -70,7 +70,8 @@ func (t *Takeover) firstHung() *hungStep {
 	if len(t.hung) == 0 {
 		return nil
 	}
-	return &t.hung[0]
+	oldest := t.hung[0] // a copy, since the next call may clear that element
+	return &oldest
 }
 
 // Hangs describes the oldest abandoned step that still runs. It returns "" if there is none.
