@@ -9,84 +9,78 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-func (c *controller) doAll(ctx context.Context, actions []lease.Action) {
-	for _, a := range actions {
-		c.do(ctx, a)
+func (c *controller) executeAll(ctx context.Context, actions []lease.Action) {
+	for _, action := range actions {
+		c.execute(ctx, action)
 	}
 }
 
-// do carries out an action of either machine, or hands it to the executor.
-func (c *controller) do(ctx context.Context, a lease.Action) {
-	switch a := a.(type) {
+// execute carries out an action of the holder's or the arbiter's state machine, or hands it to the executor.
+func (c *controller) execute(ctx context.Context, action lease.Action) {
+	switch action := action.(type) {
 	// The holder's machine.
 	case lease.SendRenewal:
-		c.sendRenewal(ctx, a)
+		c.sendRenewal(ctx, action)
 	case lease.AskPledges:
-		c.askPledges(ctx, a)
+		c.askPledges(ctx, action)
 	case lease.SetLease:
-		c.kernelFence.set(ctx, a.Deadline)
-		c.writeLeaseNote(a.Term, a.Deadline)
+		c.kernelFence.setDeadline(ctx, action.Deadline)
+		c.writeLeaseFile(action.Term, action.Deadline)
 	case lease.ClearLease:
-		if c.keepsFence() {
-			c.kernelFence.set(ctx, c.clock())
-		} else {
-			c.kernelFence.set(ctx, 0)
-		}
-		c.noted = 0
-		if err := c.host.LeaseFile.Remove(); err != nil {
-			c.log.Error("lease note not removed", "err", err)
-		}
+		c.clearLease(ctx)
 	case lease.Promote:
-		if a.Late {
+		if action.Late {
 			c.executor.distrustWatch()
 		}
-		c.pendingTerm, c.wentDown = a.Term, false
+		c.pendingTerm = action.Term
+		c.wentDown = false
 		c.promotePending()
 	case lease.Demote:
-		c.demote(ctx, a)
+		c.demote(ctx, action)
 	case lease.Kill:
-		c.log.Warn("killing the control plane", "term", a.Term, "why", a.Why)
-		c.note("kills its control plane: %s", a.Why)
+		c.log.Warn("killing the control plane", "term", action.Term, "why", action.Why)
+		c.recordEvent("kills its control plane: %s", action.Why)
 		c.executor.kill()
 	case lease.Release:
-		c.releaseTerm(ctx, a)
+		c.releaseTerm(ctx, action)
 
 	// The arbiter's machine.
 	case lease.Confirm:
-		c.confirm(ctx, a)
+		c.confirmLeadership(ctx, action)
 	case lease.Ack:
-		c.reply(a.ID, answer{ok: true, stepDown: a.StepDown, stay: a.Stay})
+		c.answerRenewal(action.ID, renewalDecision{ok: true, stepDown: action.StepDown, stay: action.Stay})
 	case lease.Refuse:
-		c.reply(a.ID, answer{why: a.Why})
+		c.answerRenewal(action.ID, renewalDecision{why: action.Why})
 	case lease.Fence:
-		c.fenceHolder(ctx, a)
+		c.fenceHolder(ctx, action)
 	case lease.Blocked:
-		c.log.Error("the master is lost and nobody is promoted", "term", a.Term, "why", a.Why)
-		c.note("promotes nobody: %s", a.Why)
+		c.log.Error("the master is lost and nobody is promoted", "term", action.Term, "why", action.Why)
+		c.recordEvent("promotes nobody: %s", action.Why)
 	case lease.Propose:
-		c.log.Warn("giving the next term", "term", a.Term, "holder", a.Holder, "automatic", a.Automatic, "why", a.Reason)
-		c.note("gives term %d to %s: %s", a.Term, a.Holder, a.Reason)
-		c.propose(ctx, a.Term, quorum.Grant(a.Term, a.Holder, a.Machine, a.TTL, a.Reason, a.Automatic, a.Fenced, a.By, a.Notes))
+		c.log.Warn("giving the next term", "term", action.Term, "holder", action.Holder, "automatic", action.Automatic, "why", action.Reason)
+		c.recordEvent("gives term %d to %s: %s", action.Term, action.Holder, action.Reason)
+		c.propose(ctx, action.Term, quorum.Grant(action.Term, action.Holder, action.Machine, action.TTL,
+			action.Reason, action.Automatic, action.Fenced, action.By, action.Notes))
 	case lease.ProposeMachine:
-		if a.Machine != c.fact.Machine {
-			c.log.Warn("the holder is another machine of its name now", "term", a.Term, "holder", a.Holder)
-			c.note("notes that %s is another machine now", a.Holder)
+		if action.Machine != c.fact.Machine {
+			c.log.Warn("the holder is another machine of its name now", "term", action.Term, "holder", action.Holder)
+			c.recordEvent("notes that %s is another machine now", action.Holder)
 		}
-		c.propose(ctx, 0, quorum.Machine(a.Term, a.Holder, a.Machine, a.TTL))
+		c.propose(ctx, 0, quorum.Machine(action.Term, action.Holder, action.Machine, action.TTL))
 	case lease.ProposeRelease:
-		c.propose(ctx, a.Term, quorum.Release(a.Term, a.Holder, a.Why))
+		c.propose(ctx, action.Term, quorum.Release(action.Term, action.Holder, action.Why))
 	case lease.ProposeInSync:
-		c.proposeInOrder(ctx, quorum.InSync(a.Term, a.Nodes, a.Confirmers, a.Tenure))
+		c.proposeInOrder(ctx, quorum.InSync(action.Term, action.Nodes, action.Confirmers, action.Tenure))
 	case lease.ProposeResumed:
-		c.propose(ctx, 0, quorum.Resumed(a.Epoch))
+		c.propose(ctx, 0, quorum.Resumed(action.Epoch))
 	}
 }
 
-// propose hands a command to raft. Only two errors prove that it is not committed: the agreed state
-// refused it, or raft did not take it into its log. After any other error the state shows it later, or
-// does not.
+// propose hands a command to raft in the background, and reports to the arbiter's machine if it is certainly not
+// committed. Only two errors prove that: the agreed state refused the command, or raft did not take it into its log.
+// After any other error the command may still appear in the agreed state.
 func (c *controller) propose(ctx context.Context, term uint64, cmd quorum.Command) {
-	c.background(ctx, c.timings.TTL, func(ctx context.Context) {
+	c.runInBackground(ctx, c.timings.TTL, func(ctx context.Context) {
 		err := c.quorum.Apply(ctx, cmd)
 		if err == nil {
 			return
@@ -95,63 +89,78 @@ func (c *controller) propose(ctx context.Context, term uint64, cmd quorum.Comman
 		var refused *quorum.Refused
 		notTaken := errors.Is(err, quorum.ErrNotTaken)
 		if notTaken { // the cause lasts a moment
-			wait.For(c.base, c.timings.Renew()/4)
+			wait.For(c.runCtx, c.timings.Renew()/4)
 		}
 		if notTaken || errors.As(err, &refused) {
-			c.post(c.base, lease.Proposed{Term: term, Refused: true})
+			c.post(c.runCtx, lease.Proposed{Term: term, Refused: true})
 		}
 	})
 }
 
-// writeLeaseNote writes the lease where the fence and the units' ExecCondition read it.
-func (c *controller) writeLeaseNote(term uint64, deadline lease.Time) {
-	if err := c.host.LeaseFile.Write(term, deadline, c.holder.MayStart() && !c.data.due.Load()); err != nil {
+// writeLeaseFile writes the lease to the file that the fence and the units' ExecCondition read.
+func (c *controller) writeLeaseFile(term uint64, deadline lease.Time) {
+	mayStartUnits := c.holder.MayStart() && !c.dataCheck.due.Load()
+	if err := c.host.LeaseFile.Write(term, deadline, mayStartUnits); err != nil {
 		c.log.Error("lease not noted: the fence acts on the older one", "term", term, "err", err)
 		return
 	}
-	c.noted = deadline
+	c.writtenDeadline = deadline
 }
 
-// demote has the executor stop the control plane. The lease watch does so if this agent cannot.
-func (c *controller) demote(ctx context.Context, a lease.Demote) {
-	c.log.Warn("stopping the control plane", "term", a.Term, "why", a.Why)
-	c.note("stops its control plane: %s", a.Why)
-	c.data.abort()
-	c.pendingTerm = 0
-	c.allowWait(false)
-	if deadline := c.holder.Deadline(); deadline > 0 {
-		c.writeLeaseNote(a.Term, deadline) // from here on the note forbids starting units
-		c.kernelFence.restore(ctx)
+// clearLease removes the lease from the kernel fence and from the lease file.
+func (c *controller) clearLease(ctx context.Context) {
+	if c.keepsFence() {
+		c.kernelFence.setDeadline(ctx, c.clock())
+	} else {
+		c.kernelFence.setDeadline(ctx, 0)
 	}
-	c.executor.demote(a.Term)
+	c.writtenDeadline = 0
+	if err := c.host.LeaseFile.Remove(); err != nil {
+		c.log.Error("lease note not removed", "err", err)
+	}
+}
+
+// demote has the executor stop the control plane. If this agent cannot stop it, the lease watch does.
+func (c *controller) demote(ctx context.Context, action lease.Demote) {
+	c.log.Warn("stopping the control plane", "term", action.Term, "why", action.Why)
+	c.recordEvent("stops its control plane: %s", action.Why)
+	c.dataCheck.abort()
+	c.pendingTerm = 0
+	c.setMayOutlastLease(false)
+	if deadline := c.holder.Deadline(); deadline > 0 {
+		c.writeLeaseFile(action.Term, deadline) // from here on the file forbids starting units
+		c.kernelFence.reapply(ctx)
+	}
+	c.executor.demote(action.Term)
 }
 
 // promotePending has the executor promote this host as soon as its own raft knows the term. The
 // arbiter may renew the lease of a holder that has just booted and knows its term from disk alone:
-// ownIsNewest cannot judge before raft has caught up.
+// ownDatastoreIsNewest cannot judge before raft has caught up.
 func (c *controller) promotePending() {
 	if c.pendingTerm == 0 || c.fact.Term < c.pendingTerm {
 		return
 	}
 	term := c.pendingTerm
 	c.pendingTerm = 0
-	c.promoteIfNewest(term, c.ownIsNewest(term))
+	c.promoteIfNewest(term, c.ownDatastoreIsNewest(term))
 }
 
-// ownIsNewest reports whether to serve the datastore at the control plane's own path in term, and not
-// the copy.
-func (c *controller) ownIsNewest(term uint64) bool {
-	own, served := c.journal.Own(), c.fact.ServedTerm
+// ownDatastoreIsNewest reports whether this host should serve term from the datastore at the control plane's own
+// path. False means that it should serve its replica.
+func (c *controller) ownDatastoreIsNewest(term uint64) bool {
+	ownTerm := c.journal.Own()
+	servedTerm := c.fact.ServedTerm
 	switch {
-	case own == term: // this host has put it there for term already
+	case ownTerm == term: // this host has already installed the datastore for term
 		return true
-	case own > 0 && own >= served: // it is as new as that of the last master that served
+	case ownTerm > 0 && ownTerm >= servedTerm: // the datastore is as new as that of the last master that served
 		return true
-	case own > 0 && own+1 == served && c.comparer.LacksReplica(): // it precedes a master that gave it none (R5)
+	case ownTerm > 0 && ownTerm+1 == servedTerm && c.comparer.LacksReplica(): // the next master sent this host no replica (R5)
 		return true
-	case served == 0: // no master ever served
+	case servedTerm == 0: // no master ever served
 		return c.lastOwnRevision() > 0 || !c.host.Follower.Position().Complete
-	case c.journal.Lost() && served == term: // the voters know what the journal does not: this host served
+	case c.journal.Lost() && servedTerm == term: // the voters know what the journal does not: this host served
 		return c.lastOwnRevision() > 0
 	}
 	// A new host under the name of the master has no journal either, but has lost none: its own

@@ -28,7 +28,7 @@ func TestOwnIsNewest(t *testing.T) {
 		cfg.journal, cfg.lastOwnRevision = j, func() uint64 { return 5 }
 		c := newController(cfg)
 		c.fact = lease.Fact{Term: 3, ServedTerm: 3}
-		if c.ownIsNewest(3) != lost {
+		if c.ownDatastoreIsNewest(3) != lost {
 			t.Errorf("journal lost: %v; its own datastore is taken: %v", lost, !lost)
 		}
 	}

@@ -20,28 +20,28 @@ type raftTermReply struct {
 	Level    int    `json:"level,omitempty"` // [lease.Level] of the voter
 }
 
-// levels holds the feature level that each voter has told this host.
-type levels struct {
-	mu sync.Mutex
-	of map[string]int
+// voterLevels holds the feature level that each voter has reported to this host.
+type voterLevels struct {
+	mu     sync.Mutex
+	byNode map[string]int
 }
 
-func (l *levels) set(node string, level int) {
+func (l *voterLevels) set(node string, level int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.of == nil {
-		l.of = map[string]int{}
+	if l.byNode == nil {
+		l.byNode = map[string]int{}
 	}
-	l.of[node] = max(0, level)
+	l.byNode[node] = max(0, level)
 }
 
-// lowest returns the lowest level of the voters. One that has not answered counts as recorded.
-func (l *levels) lowest(voters []string, recorded int) int {
+// lowest returns the lowest feature level among voters. A voter that has not reported one counts as having recorded.
+func (l *voterLevels) lowest(voters []string, recorded int) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	least := lease.Level
 	for _, node := range voters {
-		level, known := l.of[node]
+		level, known := l.byNode[node]
 		if !known {
 			level = recorded
 		}
@@ -50,62 +50,70 @@ func (l *levels) lowest(voters []string, recorded int) int {
 	return least
 }
 
-// confirm asks a majority of the voters whether this host is still the arbiter, and tells its machine.
-func (c *controller) confirm(ctx context.Context, a lease.Confirm) {
+// confirmLeadership asks a majority of the voters, in the background, whether this host is still the arbiter. The
+// arbiter's machine gets the result as a [lease.Confirmed].
+func (c *controller) confirmLeadership(ctx context.Context, action lease.Confirm) {
 	recorded := c.fact.Tenure.Level
-	diskless := c.diskless
-	c.background(ctx, c.timings.TTL/3, func(ctx context.Context) {
-		err := c.quorum.Confirm(ctx, c.askRaftTerm(a.Clear))
+	diskless := c.disklessSender
+	c.runInBackground(ctx, c.timings.TTL/3, func(ctx context.Context) {
+		err := c.quorum.Confirm(ctx, c.raftTermQuery(action.Clear))
 		if err != nil {
 			c.log.Debug("quorum did not confirm", "err", err)
 		}
-		c.levels.set(c.node, lease.Level)
-		done := lease.Confirmed{ID: a.ID, OK: err == nil, Cleared: a.Clear, Level: c.levels.lowest(c.voters(), recorded)}
-		done.VotersDiskless = c.disks.VotersDiskless(diskless)
-		_ = c.runInLoop(c.base, func() {
-			if a.Clear != (lease.Claim{}) { // the machine has to know the voters that were asked
-				c.observeQuorum(c.base)
+		c.voterLevels.set(c.node, lease.Level)
+		confirmed := lease.Confirmed{ID: action.ID, OK: err == nil, Cleared: action.Clear}
+		confirmed.Level = c.voterLevels.lowest(c.voters(), recorded)
+		confirmed.VotersDiskless = c.disks.VotersDiskless(diskless)
+		_ = c.runInLoop(c.runCtx, func() {
+			if action.Clear != (lease.Claim{}) { // the machine has to know the voters that were asked
+				c.observeQuorum(c.runCtx)
 			}
-			c.step(c.base, done)
+			c.step(c.runCtx, confirmed)
 		})
 	})
 }
 
-// askRaftTerm returns the question to another voter, for [quorum.Quorum.Confirm].
-func (c *controller) askRaftTerm(claim lease.Claim) func(ctx context.Context, node string) (uint64, error) {
+// raftTermQuery returns the function with which [quorum.Quorum.Confirm] asks another voter for its raft term. That
+// function also records the voter's feature level. A claim that is not zero asks the voter to clear a new holder.
+func (c *controller) raftTermQuery(claim lease.Claim) func(ctx context.Context, node string) (uint64, error) {
 	return func(ctx context.Context, node string) (uint64, error) {
-		var out raftTermReply
-		err := c.peers.PostJSON(ctx, node, PathRaftTerm, raftTermRequest{claim}, &out)
+		var reply raftTermReply
+		err := c.peers.PostJSON(ctx, node, PathRaftTerm, raftTermRequest{claim}, &reply)
 		if err == nil {
-			c.levels.set(node, out.Level)
+			c.voterLevels.set(node, reply.Level)
 		}
-		return out.RaftTerm, err
+		return reply.RaftTerm, err
 	}
 }
 
-// handleRaftTerm answers askRaftTerm. The word of a host that forgot its vote counts for nothing: it may
-// have elected another arbiter.
+// handleRaftTerm returns this voter's raft term and feature level to the arbiter. A host that has forgotten its vote
+// refuses, since it may have elected another arbiter.
 func (s *Supervisor) handleRaftTerm(ctx context.Context, _ string, in raftTermRequest) (raftTermReply, error) {
 	if s.cluster.Quorum.Suspended() {
 		return raftTermReply{}, errors.New("its vote is not renewed yet")
 	}
 	if in.Clear != (lease.Claim{}) {
-		if err := s.clear(ctx, in.Clear); err != nil {
+		if err := s.clearNewHolder(ctx, in.Clear); err != nil {
 			return raftTermReply{}, err
 		}
 	}
 	return raftTermReply{s.cluster.Quorum.RaftTerm(), lease.Level}, nil
 }
 
-// clear returns nil if this voter clears a new holder (S11). It waits a moment for a term that is on its way.
-func (s *Supervisor) clear(ctx context.Context, claim lease.Claim) error {
+// clearNewHolder returns nil if this voter has no objection to the new holder that makes claim (S11). If the claimed
+// term has not reached this voter yet, it waits for it for one renewal interval.
+func (s *Supervisor) clearNewHolder(ctx context.Context, claim lease.Claim) error {
 	c := s.controller
 	ctx, cancel := context.WithTimeout(ctx, c.timings.Renew())
 	defer cancel()
 	for {
 		var refusal error
-		changed, behind := s.cluster.Changed(), false
-		err := c.runInLoop(ctx, func() { refusal, behind = c.arbiter.Clear(c.clock(), claim), c.fact.Term < claim.Term })
+		var behind bool
+		changed := s.cluster.Changed()
+		err := c.runInLoop(ctx, func() {
+			refusal = c.arbiter.Clear(c.clock(), claim)
+			behind = c.fact.Term < claim.Term
+		})
 		if err != nil || !behind {
 			return errors.Join(err, refusal)
 		}

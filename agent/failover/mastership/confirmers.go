@@ -22,57 +22,69 @@ type confirmersRequest struct {
 	Unproven bool `json:"unproven,omitempty"` // see [lease.ConfirmersAsked]
 }
 
-// recordLimit limits the wait for the voters. The gate asks again meanwhile.
-const recordLimit = time.Second
+// confirmersTimeout limits the wait for the voters to commit a set of confirmers. The gate asks again meanwhile.
+const confirmersTimeout = time.Second
 
 // AskConfirmers carries a request of the gate to the arbiter, and returns the answer as an event for the gate.
-func (s *Supervisor) AskConfirmers(ctx context.Context, a lease.AskConfirmers) (lease.Event, error) {
-	request := confirmersRequest{a.Term, s.cluster.Machine, a.Base, a.Set, s.isUnproven(ctx, a.Set)}
-	ctx, cancel := context.WithTimeout(ctx, recordLimit)
+func (s *Supervisor) AskConfirmers(ctx context.Context, action lease.AskConfirmers) (lease.Event, error) {
+	request := confirmersRequest{action.Term, s.cluster.Machine, action.Base, action.Set, s.isUnproven(ctx, action.Set)}
+	ctx, cancel := context.WithTimeout(ctx, confirmersTimeout)
 	defer cancel()
-	r, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, PathConfirmers, request, s.handleConfirmers)
+	recorded, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, PathConfirmers, request, s.handleConfirmers)
 	if peer.Unknown(err) {
 		return lease.NotKept{}, nil
 	}
-	return r, err
+	return recorded, err
 }
 
-// handleConfirmers answers with the set that is committed, when no other is on its way.
-func (s *Supervisor) handleConfirmers(ctx context.Context, from string, in confirmersRequest) (r lease.Recorded, err error) {
+// handleConfirmers passes the master's request for a new set of confirmers to the arbiter's machine. It waits until no
+// change of the set is in flight, and returns the ID of the committed set.
+func (s *Supervisor) handleConfirmers(ctx context.Context, from string, in confirmersRequest) (recorded lease.Recorded, err error) {
 	c := s.controller
 	for _, m := range in.Set.Members {
 		if err := peer.ValidNode(m.Node); err != nil {
-			return r, err
+			return recorded, err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, recordLimit)
+	asked := lease.ConfirmersAsked{
+		From:     from,
+		Machine:  in.Machine,
+		Term:     in.Term,
+		Base:     in.Base,
+		Set:      in.Set,
+		Unproven: in.Unproven,
+	}
+	ctx, cancel := context.WithTimeout(ctx, confirmersTimeout)
 	defer cancel()
 	for {
-		changed, recording := s.cluster.Changed(), false
+		var recording bool
+		changed := s.cluster.Changed()
 		err := c.runInLoop(ctx, func() {
-			c.step(c.base, lease.ConfirmersAsked{From: from, Machine: in.Machine, Term: in.Term, Base: in.Base, Set: in.Set, Unproven: in.Unproven})
-			r, recording = lease.Recorded{Term: c.fact.ServedTerm, ID: c.fact.Confirmers.ID}, c.arbiter.Recording()
+			c.step(c.runCtx, asked)
+			recorded = lease.Recorded{Term: c.fact.ServedTerm, ID: c.fact.Confirmers.ID}
+			recording = c.arbiter.Recording()
 		})
 		if err != nil || !recording {
-			return r, err
+			return recorded, err
 		}
 		select {
 		case <-ctx.Done():
-			return r, ctx.Err()
+			return recorded, ctx.Err()
 		case <-changed:
 		}
 	}
 }
 
-// proposeInOrder hands a command to raft after the one before. An older set of confirmers must never overtake a
-// newer one.
+// proposeInOrder hands a command to raft in the background, once the command of the previous call is done. An older
+// set of confirmers must never overtake a newer one.
 func (c *controller) proposeInOrder(ctx context.Context, cmd quorum.Command) {
-	before, done := c.lastProposal, make(chan struct{})
+	previous := c.lastProposal
+	done := make(chan struct{})
 	c.lastProposal = done
-	c.background(ctx, c.timings.TTL, func(ctx context.Context) {
+	c.runInBackground(ctx, c.timings.TTL, func(ctx context.Context) {
 		defer close(done)
-		if before != nil {
-			<-before // it has the same limit, and began earlier
+		if previous != nil {
+			<-previous // it has the same time limit, and began earlier
 		}
 		if ctx.Err() != nil {
 			return

@@ -62,17 +62,17 @@ func testConfig(t *testing.T, node string) controllerConfig {
 		policy:           lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: 2},
 		clock:            func() lease.Time { return time.Minute },
 		log:              log,
-		note:             func(string, ...any) {},
+		recordEvent:      func(string, ...any) {},
 		remoteArbiter:    &cluster.ArbiterClient{Node: node},
 		journal:          journal,
-		turned:           func(time.Duration) {},
-		stateCommitted:   func(lease.Fact) {},
-		phaseMoved:       func(lease.Phase, lease.Duty) {},
-		fence:            func(context.Context, lease.Fence) error { return nil },
+		onTurn:           func(time.Duration) {},
+		onStateCommitted: func(lease.Fact) {},
+		onPhase:          func(lease.Phase, lease.Duty) {},
+		switchOffHolder:  func(context.Context, lease.Fence) error { return nil },
 		fenceLimit:       func() time.Duration { return time.Second },
 		masterTrouble:    func() (string, time.Duration, time.Duration) { return "", 0, 0 },
 		mayRequestLease:  func() bool { return true },
-		report:           func(lease.Time, lease.Phase, bool) lease.CandidateReport { return lease.CandidateReport{} },
+		candidateReport:  func(lease.Time, lease.Phase, bool) lease.CandidateReport { return lease.CandidateReport{} },
 		lastOwnRevision:  func() uint64 { return 0 },
 		holdsTerm:        func(uint64) bool { return false },
 		drain:            func(_ context.Context, r lease.Release) (lease.Release, bool) { return r, true },
@@ -109,9 +109,9 @@ func TestConfirmedTooLate(t *testing.T) {
 		ask := func() (RenewReply, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
-			return c.renew(ctx, "n1", RenewRequest{Term: 1, Machine: 1})
+			return c.handleRenewal(ctx, "n1", RenewRequest{Term: 1, Machine: 1})
 		}
-		for i := range 4 * maxWaiting {
+		for i := range 4 * maxWaitingRenewals {
 			if rep, err := ask(); err != nil || rep.OK {
 				t.Fatalf("renewal %d, which the quorum does not confirm: %+v, %v", i, rep, err)
 			}
@@ -162,7 +162,7 @@ func TestViewGivenUp(t *testing.T) {
 			n++
 			ended <- err
 		}()
-		call := <-c.views
+		call := <-c.loopCalls
 		if runs {
 			go call()
 			<-begun

@@ -19,15 +19,15 @@ const (
 	minFreeShare  = 40 // of a small file system, a fortieth
 )
 
-// diskSpace is what a master knows of the room that its datastore has.
+// diskSpace is what a master knows of the free space on the file system of its datastore.
 type diskSpace struct {
-	scarce bool
-	why    string // this host should not stay the master; "" = there is room, or it is not known
+	scarce         bool
+	stepDownReason string // "" = there is enough space, or it is not known
 }
 
-// isScarce notes and reports whether free of total bytes are too few. Once they were, twice as much must
-// be free before there is room again.
-func (d *diskSpace) isScarce(free, total uint64) bool {
+// update records and reports whether the free space of a file system is scarce. Once it has been scarce, twice
+// the limit must be free before it counts as enough again.
+func (d *diskSpace) update(free, total uint64) bool {
 	limit := min(minFreeBytes, total/minFreeShare)
 	if d.scarce {
 		limit *= 2
@@ -36,15 +36,16 @@ func (d *diskSpace) isScarce(free, total uint64) bool {
 	return d.scarce
 }
 
-// checkSpace looks at the file system of a master's datastore. The arbiter learns of a lack of room with
-// the next renewal.
-func (s *Supervisor) checkSpace(ctx context.Context, d *diskSpace) {
+// checkSpace requests a step-down if the file system of this master's datastore is nearly full. The arbiter learns
+// of that with the next renewal.
+func (s *Supervisor) checkSpace(ctx context.Context, space *diskSpace) {
 	if s.cluster.Phase() != lease.Master {
 		return
 	}
-	d.why = ""
-	if free, total, err := s.host.Data.FreeSpace(ctx); err == nil && d.isScarce(free, total) {
-		d.why = fmt.Sprintf("the file system of its datastore has %d MB left of %d MB; on a full one kine acknowledges what it does not store", free/1e6, total/1e6)
-		s.requestStepDown(d.why, s.cluster.Clock())
+	space.stepDownReason = ""
+	if free, total, err := s.host.Data.FreeSpace(ctx); err == nil && space.update(free, total) {
+		space.stepDownReason = fmt.Sprintf("the file system of its datastore has %d MB left of %d MB; "+
+			"on a full one kine acknowledges what it does not store", free/1e6, total/1e6)
+		s.requestStepDown(space.stepDownReason, s.cluster.Clock())
 	}
 }

@@ -19,16 +19,16 @@ import (
 type executor struct {
 	executorConfig
 
-	mu     sync.Mutex
-	wanted *job               // nil = nothing new
-	cancel context.CancelFunc // of the job under way
+	mu      sync.Mutex
+	pending *job               // nil = nothing new
+	cancel  context.CancelFunc // of the job under way
 
-	enteredStandby atomic.Bool // the start of the standby units has ended, with or without success
-	distrusted     atomic.Bool // see distrustWatch
+	enteredStandby  atomic.Bool // the start of the standby units has ended, with or without success
+	watchDistrusted atomic.Bool // see distrustWatch
 
-	proven uint64 // the term in which the running control plane has passed the canary; it belongs to run
+	provenTerm uint64 // the term in which the running control plane has passed the canary; it belongs to run
 
-	wake  chan struct{} // something may be wanted; buffered by one
+	wake  chan struct{} // a job may be pending; buffered by one
 	kills chan struct{} // buffered by one
 }
 
@@ -40,38 +40,40 @@ type executorConfig struct {
 	hot      host.Hot        // nil = nothing of the control plane runs on a standby
 	log      *slog.Logger
 
-	// post tells the controller what became of a job.
+	// post reports the outcome of a job to the controller.
 	post func(ctx context.Context, ev lease.Event)
-	// promoted is called after a promotion.
-	promoted func(ctx context.Context, term uint64, steps []takeover.StepRecord)
-	// promotionFailed is called after a promotion that failed, and not if a demotion cut it off.
-	promotionFailed func(ctx context.Context, term uint64, err error)
-	// stopped is called when the control plane has stopped, and before the follower begins.
-	stopped func(ctx context.Context)
+	// onPromoted is called after a promotion.
+	onPromoted func(ctx context.Context, term uint64, steps []takeover.StepRecord)
+	// onPromotionFailed is called after a promotion that failed, and not if a demotion cut it off.
+	onPromotionFailed func(ctx context.Context, term uint64, err error)
+	// onStopped is called when the control plane has stopped, and before the follower begins.
+	onStopped func(ctx context.Context)
 	// succession returns what the voters agreed on about a term, for the steps after a promotion.
 	succession func(term uint64) takeover.Succession
-	// settled is called after these steps.
-	settled func(ctx context.Context, term uint64, steps []takeover.StepRecord)
+	// onSettled is called after the clean-up steps that follow a promotion.
+	onSettled func(ctx context.Context, term uint64, steps []takeover.StepRecord)
 	// awaitOtherMaster returns nil when another host is the master.
 	awaitOtherMaster func(ctx context.Context) error
 }
 
 // job is a promotion or a demotion.
 type job struct {
-	term    uint64
-	promote bool
-	own     bool // promote with the datastore at the control plane's own path, not with the copy
+	term            uint64
+	promote         bool
+	useOwnDatastore bool // promote with the datastore at the control plane's own path, not with the replica
 }
 
 func newExecutor(cfg executorConfig) *executor {
 	return &executor{executorConfig: cfg, wake: make(chan struct{}, 1), kills: make(chan struct{}, 1)}
 }
 
-// promote has this host promoted for term; for own, see job.
-func (e *executor) promote(term uint64, own bool) { e.want(&job{term, true, own}) }
+// promote queues the promotion of this host for term, with its own datastore or else with its replica.
+func (e *executor) promote(term uint64, useOwnDatastore bool) {
+	e.submit(&job{term: term, promote: true, useOwnDatastore: useOwnDatastore})
+}
 
-// demote has the control plane stopped.
-func (e *executor) demote(term uint64) { e.want(&job{term: term}) }
+// demote queues a job that stops the control plane.
+func (e *executor) demote(term uint64) { e.submit(&job{term: term}) }
 
 // kill has every process of the control plane killed at once.
 func (e *executor) kill() {
@@ -79,40 +81,41 @@ func (e *executor) kill() {
 }
 
 // distrustWatch has the next promotion replace the lease watch, if that may have begun to stop the units. The
-// renewed lease must have been noted.
-func (e *executor) distrustWatch() { e.distrusted.Store(true) }
+// renewed lease must be in the lease file already.
+func (e *executor) distrustWatch() { e.watchDistrusted.Store(true) }
 
-// want replaces the job that has not begun and cuts off the one under way.
-func (e *executor) want(j *job) {
+// submit makes j the next job. It replaces a job that has not begun, and cancels the one under way.
+func (e *executor) submit(j *job) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.wanted = j
+	e.pending = j
 	if e.cancel != nil {
 		e.cancel()
 	}
 	wait.Wake(e.wake)
 }
 
-// next waits for a job; nil = ctx has ended. After a wake-up there may be none: a job that replaced
-// another one woke the executor twice.
-func (e *executor) next(ctx context.Context) (*job, context.Context, context.CancelFunc) {
+// awaitJob waits for the next job, and returns it with a context that a later job cancels; nil = ctx has ended.
+// After a wake-up there may be no job: one that replaced another woke the executor twice.
+func (e *executor) awaitJob(ctx context.Context) (*job, context.Context, context.CancelFunc) {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil, nil, nil
 		case <-e.wake:
 		}
-		if j, jobCtx, cancel := e.take(ctx); j != nil {
+		if j, jobCtx, cancel := e.takePendingJob(ctx); j != nil {
 			return j, jobCtx, cancel
 		}
 	}
 }
 
-func (e *executor) take(ctx context.Context) (*job, context.Context, context.CancelFunc) {
+// takePendingJob removes the pending job and returns it with its context; nil = there is none.
+func (e *executor) takePendingJob(ctx context.Context) (*job, context.Context, context.CancelFunc) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	j := e.wanted
-	e.wanted = nil
+	j := e.pending
+	e.pending = nil
 	if j == nil {
 		return nil, nil, nil
 	}
@@ -120,26 +123,27 @@ func (e *executor) take(ctx context.Context) (*job, context.Context, context.Can
 	return j, ctx, e.cancel
 }
 
-// run works until ctx ends. standby reports whether the host starts as one.
+// run carries out jobs until ctx ends, and follows the master while this host is a standby. standby says whether
+// the host starts as one.
 func (e *executor) run(ctx context.Context, standby bool) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { e.runKills(ctx) })
-	f := &following{stop: func() {}, ended: make(chan struct{})}
-	close(f.ended)
+	follower := &followerRun{stop: func() {}, ended: make(chan struct{})}
+	close(follower.ended)
 	for {
 		if standby {
-			f = e.follow(ctx, f)
+			follower = e.startFollowing(ctx, follower)
 		}
-		j, jobCtx, cancel := e.next(ctx)
-		f.stop()
+		j, jobCtx, cancel := e.awaitJob(ctx)
+		follower.stop()
 		e.enteredStandby.Store(false)
 		if j == nil {
-			<-f.ended
+			<-follower.ended
 			return nil
 		}
 		if j.promote {
-			e.carryOutPromotion(ctx, jobCtx, j, f)
+			e.carryOutPromotion(ctx, jobCtx, j, follower)
 			standby = false
 		} else {
 			standby = e.carryOutDemotion(ctx, j)
@@ -149,42 +153,42 @@ func (e *executor) run(ctx context.Context, standby bool) error {
 }
 
 // carryOutDemotion stops the control plane and reports whether the host is a standby now. Only the end
-// of the agent cuts it off: a promotion that is wanted meanwhile waits for it.
+// of the agent cuts it off: a promotion that is submitted meanwhile waits for it.
 func (e *executor) carryOutDemotion(ctx context.Context, j *job) bool {
-	e.proven = 0
+	e.provenTerm = 0
 	if err := e.takeover.Demote(ctx); err != nil {
 		e.log.Error("demotion cut off", "term", j.term, "err", err)
 		return false
 	}
 	e.stopWatch(ctx)
-	e.stopped(ctx)
+	e.onStopped(ctx)
 	e.post(ctx, lease.Units{Active: false})
 	e.takeover.Rest(ctx)
 	return true
 }
 
-// errStillFollows means that the follower did not end, so the copy cannot be moved.
+// errStillFollows means that the follower did not end, so the replica cannot be moved.
 var errStillFollows = errors.New("the replica is still being written: does the disk answer?")
 
-// carryOutPromotion makes this host the master. jobCtx ends when another job cuts it off. f is the last
-// follower, which was told to end.
-func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, f *following) {
-	if e.distrusted.Swap(false) && e.watch != nil && !e.watch.Asleep() {
-		e.proven = 0
+// carryOutPromotion makes this host the master, and posts the result to the controller. jobCtx ends when another
+// job cuts the promotion off. follower is the last run of the follower, which has been asked to stop.
+func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, follower *followerRun) {
+	if e.watchDistrusted.Swap(false) && e.watch != nil && !e.watch.Asleep() {
+		e.provenTerm = 0
 		e.stopWatch(ctx)
 	}
 	e.startWatch(jobCtx)
 	var steps []takeover.StepRecord
-	// The follower must have ended in any case: the copy is about to be moved, or the master that it
+	// The follower must have ended in any case: the replica is about to be moved, or the master that it
 	// follows is this host.
 	err := errStillFollows
 	select {
-	case <-f.ended:
-		usesCopy := !j.own && !e.takeover.Restores(j.term)
+	case <-follower.ended:
+		usesReplica := !j.useOwnDatastore && !e.takeover.Restores(j.term)
 		if e.hot != nil {
-			e.hot.Hold(jobCtx, usesCopy)
+			e.hot.Hold(jobCtx, usesReplica)
 		}
-		if err = f.err; err == nil || !usesCopy {
+		if err = follower.err; err == nil || !usesReplica {
 			steps, err = e.promoteOrResume(jobCtx, j)
 		}
 	case <-jobCtx.Done():
@@ -196,25 +200,27 @@ func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, f *fol
 	}
 	e.post(ctx, lease.Promoted{Term: j.term, Err: err})
 	if err != nil {
-		e.promotionFailed(ctx, j.term, err)
+		e.onPromotionFailed(ctx, j.term, err)
 		return
 	}
-	e.promoted(jobCtx, j.term, steps)
-	e.settled(jobCtx, j.term, e.takeover.Settle(jobCtx, e.succession(j.term)))
+	e.onPromoted(jobCtx, j.term, steps)
+	e.onSettled(jobCtx, j.term, e.takeover.Settle(jobCtx, e.succession(j.term)))
 }
 
-// promoteOrResume proves a control plane once, and not after each late renewal, when the host tends to be busy.
+// promoteOrResume runs a full promotion, or only resumes the control plane if it has passed the canary in this term.
+// So the canary is not repeated after each late renewal, when the host tends to be busy.
 func (e *executor) promoteOrResume(ctx context.Context, j *job) ([]takeover.StepRecord, error) {
-	if e.proven == j.term {
+	if e.provenTerm == j.term {
 		return e.takeover.Resume(ctx, j.term)
 	}
-	steps, err := e.takeover.Promote(ctx, j.term, j.own)
+	steps, err := e.takeover.Promote(ctx, j.term, j.useOwnDatastore)
 	if err == nil && takeover.Unproven(steps) == nil {
-		e.proven = j.term
+		e.provenTerm = j.term
 	}
 	return steps, err
 }
 
+// runKills kills the control plane each time kill is called, until ctx ends.
 func (e *executor) runKills(ctx context.Context) {
 	for {
 		select {

@@ -79,16 +79,16 @@ func testExecutor(t *testing.T, h *willingHost, f host.Follower, standby bool, p
 	}
 	ignore := func(context.Context, uint64, []takeover.StepRecord) {}
 	e := newExecutor(executorConfig{
-		takeover:         takeover.New(takeover.Config{ControlPlane: h, Data: h, API: h, StartTimeout: lease.MaxTTL, Journal: j, Log: log}),
-		follower:         f,
-		log:              log,
-		post:             func(_ context.Context, ev lease.Event) { post(ev) },
-		promoted:         ignore,
-		promotionFailed:  func(context.Context, uint64, error) {},
-		stopped:          func(context.Context) {},
-		succession:       func(term uint64) takeover.Succession { return takeover.Succession{Term: term} },
-		settled:          ignore,
-		awaitOtherMaster: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
+		takeover:          takeover.New(takeover.Config{ControlPlane: h, Data: h, API: h, StartTimeout: lease.MaxTTL, Journal: j, Log: log}),
+		follower:          f,
+		log:               log,
+		post:              func(_ context.Context, ev lease.Event) { post(ev) },
+		onPromoted:        ignore,
+		onPromotionFailed: func(context.Context, uint64, error) {},
+		onStopped:         func(context.Context) {},
+		succession:        func(term uint64) takeover.Succession { return takeover.Succession{Term: term} },
+		onSettled:         ignore,
+		awaitOtherMaster:  func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)

@@ -25,74 +25,78 @@ type FenceOrder struct {
 }
 
 // fenceHolder has the fence device switch the holder off, and posts whether it is off.
-func (c *controller) fenceHolder(ctx context.Context, f lease.Fence) {
-	c.log.Warn("asking the fence device to switch the master off", "node", f.Node, "term", f.Term)
-	c.note("asks the fence device to switch %s off", f.Node)
-	c.background(ctx, c.fenceLimit(), func(ctx context.Context) {
+func (c *controller) fenceHolder(ctx context.Context, action lease.Fence) {
+	c.log.Warn("asking the fence device to switch the master off", "node", action.Node, "term", action.Term)
+	c.recordEvent("asks the fence device to switch %s off", action.Node)
+	c.runInBackground(ctx, c.fenceLimit(), func(ctx context.Context) {
 		begin := c.clock()
-		err := c.fence(ctx, f)
+		err := c.switchOffHolder(ctx, action)
 		took := (c.clock() - begin).Round(time.Millisecond)
 		if err != nil {
-			c.log.Error("the fence device does not confirm that the master is off: the next term waits until its lease has run out", "node", f.Node, "term", f.Term, "took", took, "err", err)
-			c.note("gets no confirmation from the fence device that %s is off: %v", f.Node, err)
-			c.post(c.base, lease.FenceFailed{ID: f.ID})
+			c.log.Error("the fence device does not confirm that the master is off: the next term waits until its lease has run out",
+				"node", action.Node, "term", action.Term, "took", took, "err", err)
+			c.recordEvent("gets no confirmation from the fence device that %s is off: %v", action.Node, err)
+			c.post(c.runCtx, lease.FenceFailed{ID: action.ID})
 			return
 		}
-		c.log.Warn("the fence device confirms that the master is off", "node", f.Node, "term", f.Term, "took", took)
-		c.note("gets the confirmation from the fence device that %s is off, after %v", f.Node, took)
-		c.post(c.base, lease.FenceConfirmed{ID: f.ID})
+		c.log.Warn("the fence device confirms that the master is off", "node", action.Node, "term", action.Term, "took", took)
+		c.recordEvent("gets the confirmation from the fence device that %s is off, after %v", action.Node, took)
+		c.post(c.runCtx, lease.FenceConfirmed{ID: action.ID})
 	})
 }
 
-// fenceLimit returns how long switchOff may take.
+// fenceLimit returns how long switchOffHolder may take.
 func (s *Supervisor) fenceLimit() time.Duration {
 	return s.cluster.Config.LeaseTTL/3 + s.cluster.Live.Load().Fence.Timeout + 2*time.Second
 }
 
-// switchOff asks the fence device, and returns nil if the host is off. Before that a quorum must confirm
+// switchOffHolder asks the fence device, and returns nil if the host is off. Before that a quorum must confirm
 // once more that this host is the arbiter: one that was replaced must not switch the new arbiter's master
 // off.
-func (s *Supervisor) switchOff(ctx context.Context, f lease.Fence) error {
+func (s *Supervisor) switchOffHolder(ctx context.Context, action lease.Fence) error {
 	confirmCtx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL/3)
-	err := s.cluster.Quorum.Confirm(confirmCtx, s.controller.askRaftTerm(lease.Claim{}))
+	err := s.cluster.Quorum.Confirm(confirmCtx, s.controller.raftTermQuery(lease.Claim{}))
 	cancel()
 	if err != nil {
 		return fmt.Errorf("not asked: %w", err)
 	}
-	if state := s.cluster.Quorum.State(); state.Term != f.Term || state.Holder != f.Node || state.Released {
-		return fmt.Errorf("not asked: %s does not hold term %d any more", f.Node, f.Term)
+	if state := s.cluster.Quorum.State(); state.Term != action.Term || state.Holder != action.Node || state.Released {
+		return fmt.Errorf("not asked: %s does not hold term %d any more", action.Node, action.Term)
 	}
-	return s.askFence(ctx, f.Node, f.Term)
+	return s.callFenceDevice(ctx, action.Node, action.Term)
 }
 
-func (s *Supervisor) askFence(ctx context.Context, node string, term uint64) error {
+// callFenceDevice has the configured fence command switch node off, and returns nil if the command confirms that.
+func (s *Supervisor) callFenceDevice(ctx context.Context, node string, term uint64) error {
 	cfg := s.cluster.Live.Load().Fence
-	o := FenceOrder{Node: node, Cluster: s.cluster.Identity.Cluster(), Arbiter: s.node, Term: term}
+	request := FenceOrder{Node: node, Cluster: s.cluster.Identity.Cluster(), Arbiter: s.node, Term: term}
 	if addr, err := s.cluster.Resolve(node); err == nil {
-		o.Address, _, _ = net.SplitHostPort(addr)
+		request.Address, _, _ = net.SplitHostPort(addr)
 	}
 	ctx, cancel := context.WithTimeout(ctx, cfg.Timeout)
 	defer cancel()
 	if s.overrides.Fence != nil {
-		return s.overrides.Fence(ctx, o)
+		return s.overrides.Fence(ctx, request)
 	}
-	return runFence(ctx, cfg.Command, o)
+	return runFenceCommand(ctx, cfg.Command, request)
 }
 
 // maxFenceOutput limits how much of the program's output is kept, in bytes.
 const maxFenceOutput = 4 << 10
 
-// runFence runs the program and waits until it and its children have ended.
-func runFence(ctx context.Context, command []string, o FenceOrder) error {
+// runFenceCommand runs the operator's fence command with the request in its environment, and waits until the command
+// and its children have ended. An error quotes the last line of its output.
+func runFenceCommand(ctx context.Context, command []string, request FenceOrder) error {
 	if len(command) == 0 {
 		return errors.New("fence.command is empty")
 	}
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Env = append(os.Environ(), "RELEVO_NODE="+o.Node, "RELEVO_ADDRESS="+o.Address, "RELEVO_TERM="+strconv.FormatUint(o.Term, 10),
-		"RELEVO_CLUSTER="+o.Cluster, "RELEVO_ARBITER="+o.Arbiter)
+	cmd.Env = append(os.Environ(), "RELEVO_NODE="+request.Node, "RELEVO_ADDRESS="+request.Address, "RELEVO_TERM="+strconv.FormatUint(request.Term, 10),
+		"RELEVO_CLUSTER="+request.Cluster, "RELEVO_ARBITER="+request.Arbiter)
 	cmd.Dir = "/"
-	out := &capped{max: maxFenceOutput}
-	cmd.Stdout, cmd.Stderr = out, out
+	output := &cappedBuffer{limit: maxFenceOutput}
+	cmd.Stdout = output
+	cmd.Stderr = output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second
@@ -103,25 +107,25 @@ func runFence(ctx context.Context, command []string, o FenceOrder) error {
 	case ctx.Err() != nil:
 		err = fmt.Errorf("no answer in time: %w", ctx.Err())
 	}
-	if text := out.lastLine(); text != "" {
+	if text := output.lastLine(); text != "" {
 		err = fmt.Errorf("%w: it said %q", err, text)
 	}
 	return fmt.Errorf("%s: %w", command[0], err)
 }
 
-// capped keeps the beginning of what is written to it.
-type capped struct {
-	b   bytes.Buffer
-	max int
+// cappedBuffer keeps the beginning of what is written to it.
+type cappedBuffer struct {
+	buf   bytes.Buffer
+	limit int
 }
 
-func (c *capped) Write(p []byte) (int, error) {
-	c.b.Write(p[:min(len(p), c.max-c.b.Len())])
+func (c *cappedBuffer) Write(p []byte) (int, error) {
+	c.buf.Write(p[:min(len(p), c.limit-c.buf.Len())])
 	return len(p), nil
 }
 
 // lastLine returns the last line, where programs tell why they failed.
-func (c *capped) lastLine() string {
-	text := strings.TrimSpace(c.b.String())
+func (c *cappedBuffer) lastLine() string {
+	text := strings.TrimSpace(c.buf.String())
 	return text[strings.LastIndexByte(text, '\n')+1:]
 }

@@ -23,7 +23,7 @@ func TestFenceCommand(t *testing.T) {
 	t.Run("is told whom it is about", func(t *testing.T) {
 		out := filepath.Join(t.TempDir(), "out")
 		p := script(t, `echo "$RELEVO_NODE $RELEVO_ADDRESS $RELEVO_TERM $RELEVO_CLUSTER $RELEVO_ARBITER $1" >"$2"`)
-		if err := runFence(t.Context(), []string{p, "a b;c", out}, o); err != nil {
+		if err := runFenceCommand(t.Context(), []string{p, "a b;c", out}, o); err != nil {
 			t.Fatal(err)
 		}
 		if b, err := os.ReadFile(out); err != nil || string(b) != "n1 10.0.0.1 7 home n2 a b;c\n" {
@@ -31,13 +31,13 @@ func TestFenceCommand(t *testing.T) {
 		}
 	})
 	t.Run("its failure is told with its last line", func(t *testing.T) {
-		err := runFence(t.Context(), []string{script(t, "echo much; echo 'plug 3 does not answer' >&2; exit 4")}, o)
+		err := runFenceCommand(t.Context(), []string{script(t, "echo much; echo 'plug 3 does not answer' >&2; exit 4")}, o)
 		if err == nil || !strings.Contains(err.Error(), "exit status 4") || !strings.Contains(err.Error(), "plug 3 does not answer") {
 			t.Error(err)
 		}
 	})
 	t.Run("floods are cut", func(t *testing.T) {
-		err := runFence(t.Context(), []string{script(t, "head -c 3000000 /dev/zero | tr '\\0' x; exit 1")}, o)
+		err := runFenceCommand(t.Context(), []string{script(t, "head -c 3000000 /dev/zero | tr '\\0' x; exit 1")}, o)
 		if err == nil || len(err.Error()) > 2*maxFenceOutput {
 			t.Errorf("%d bytes", len(err.Error()))
 		}
@@ -45,13 +45,13 @@ func TestFenceCommand(t *testing.T) {
 	t.Run("hangs with a child", func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		err := runFence(ctx, []string{script(t, "sleep 1000 & echo waiting; wait")}, o)
+		err := runFenceCommand(ctx, []string{script(t, "sleep 1000 & echo waiting; wait")}, o)
 		if err == nil || !strings.Contains(err.Error(), "no answer in time") {
 			t.Error(err)
 		}
 	})
 	for _, c := range [][]string{nil, {"/no/such/program"}, {"/"}} {
-		if err := runFence(t.Context(), c, o); err == nil {
+		if err := runFenceCommand(t.Context(), c, o); err == nil {
 			t.Errorf("%q confirmed", c)
 		}
 	}

@@ -5,31 +5,31 @@ import (
 	"sync"
 )
 
-// following is what runs on a standby: the follower, and the units that only a standby runs.
-type following struct {
+// followerRun is one run of what belongs to a standby: the follower, and the units that only a standby runs.
+type followerRun struct {
 	stop  context.CancelFunc // ends the follower; units that run already go on
 	ended chan struct{}      // closed when all of it has ended
-	err   error              // valid after that: why the copy lacks what it had a moment before
+	err   error              // the follower's result, valid once ended is closed: why the replica lacks what it had a moment before
 }
 
-// follow starts what runs on a standby. The follower waits until nothing else uses the copy: the
-// follower before it, or a step of a promotion that hangs.
-func (e *executor) follow(ctx context.Context, before *following) *following {
+// startFollowing starts the follower and the standby units in the background. The follower waits until nothing else
+// uses the replica: the previous run, or a step of a promotion that hangs.
+func (e *executor) startFollowing(ctx context.Context, previous *followerRun) *followerRun {
 	ctx, cancel := context.WithCancel(ctx)
-	f := &following{stop: cancel, ended: make(chan struct{})}
+	run := &followerRun{stop: cancel, ended: make(chan struct{})}
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		<-before.ended
+		<-previous.ended
 		if e.takeover.Idle(ctx) != nil {
 			return
 		}
-		// A step that was given up may have moved the copy into place after all.
+		// A step that was given up may have moved the replica into place after all.
 		if err := e.takeover.Recover(ctx); err != nil {
 			e.log.Warn("what the last promotion did is not known", "err", err)
 		}
-		e.stopped(ctx)
-		if f.err = e.follower.Run(ctx); f.err != nil {
-			e.log.Error("following the master ended", "err", f.err)
+		e.onStopped(ctx)
+		if run.err = e.follower.Run(ctx); run.err != nil {
+			e.log.Error("following the master ended", "err", run.err)
 		}
 	})
 	// The units of a standby wait until another host is the master: this one may be about to become it,
@@ -45,7 +45,7 @@ func (e *executor) follow(ctx context.Context, before *following) *following {
 	})
 	go func() {
 		wg.Wait()
-		close(f.ended)
+		close(run.ended)
 	}()
-	return f
+	return run
 }

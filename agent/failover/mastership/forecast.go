@@ -13,7 +13,7 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Forecast tells what the arbiter would do if the master were lost now.
+// Forecast describes what the arbiter would do if the master were lost now.
 type Forecast struct {
 	Possible bool     `json:"possible"`
 	To       string   `json:"to"` // the next master
@@ -29,14 +29,15 @@ type Forecast struct {
 	Verdicts []lease.Verdict `json:"verdicts,omitempty"`
 }
 
-// AddCodes completes the forecast of an arbiter that runs an older release.
+// AddCodes derives Blockers and Verdicts from the texts, if the forecast comes from an older release that sends no codes.
 func (f *Forecast) AddCodes() {
 	if len(f.Blockers) == 0 && len(f.Verdicts) == 0 {
-		f.Blockers, f.Verdicts = legacy.Blockers(f.Why), legacy.Verdicts(f.Notes)
+		f.Blockers = legacy.Blockers(f.Why)
+		f.Verdicts = legacy.Verdicts(f.Notes)
 	}
 }
 
-// Verdict returns the arbiter's opinion of a candidate, if it hears from it.
+// Verdict returns the arbiter's verdict on a candidate. heard is false if the arbiter has no report from it.
 func (f *Forecast) Verdict(node string) (v lease.Verdict, heard bool) {
 	for _, v := range f.Verdicts {
 		if v.Node == node {
@@ -62,12 +63,12 @@ func (f *Forecast) LastResort() string {
 	return ""
 }
 
-// ForceAdvice tells how to promote a standby that the arbiter does not choose, and what that costs.
+// ForceAdvice returns the advice on how to promote a standby that the arbiter does not choose, and what that costs.
 func ForceAdvice(node string) string {
 	return "`sudo relevo failover " + node + " --force` promotes " + node + ", and the writes that its replica lacks are lost"
 }
 
-// StandbyCheck tells whether the arbiter would choose the standby to.
+// StandbyCheck returns a finding that says whether the arbiter would accept the standby named to as the next master.
 func StandbyCheck(to string, f Forecast) api.Finding {
 	note := lease.NoteOf(f.Notes, to)
 	if v, heard := f.Verdict(to); heard && v.Reason == "" {
@@ -77,14 +78,25 @@ func StandbyCheck(to string, f Forecast) api.Finding {
 		Do: "`relevo status` tells what it lacks; name another with --to"}
 }
 
-// Told returns the forecast as other members get it; nil = this host is not the arbiter.
-func (x Snapshot) Told() *Forecast {
-	if !x.Arbiter {
+// Told returns the snapshot's forecast in the form that is sent to other members; nil = this host is not the arbiter.
+func (s Snapshot) Told() *Forecast {
+	if !s.Arbiter {
 		return nil
 	}
-	f := x.Forecast
-	return &Forecast{Possible: f.Possible, To: f.To, Why: f.Why, Notes: f.Notes, Evidence: f.Evidence, Over: f.Over, Wait: max(0, f.WaitUntil-x.Now).Seconds(), Young: x.Young, Settling: x.Settling,
-		Blockers: f.Blockers, Verdicts: f.Verdicts}
+	judgement := s.Forecast
+	return &Forecast{
+		Possible: judgement.Possible,
+		To:       judgement.To,
+		Why:      judgement.Why,
+		Notes:    judgement.Notes,
+		Evidence: judgement.Evidence,
+		Over:     judgement.Over,
+		Wait:     max(0, judgement.WaitUntil-s.Now).Seconds(),
+		Young:    s.Young,
+		Settling: s.Settling,
+		Blockers: judgement.Blockers,
+		Verdicts: judgement.Verdicts,
+	}
 }
 
 // Forecast asks the arbiter what would happen if the master were lost. It waits for an arbiter.
@@ -97,15 +109,16 @@ func (s *Supervisor) Forecast(ctx context.Context) (Forecast, error) {
 	return s.ForecastNow(ctx)
 }
 
-// ForecastNow works like Forecast, but fails if there is no arbiter.
+// ForecastNow asks the arbiter what would happen if the master were lost. It fails at once if there is no arbiter.
 func (s *Supervisor) ForecastNow(ctx context.Context) (Forecast, error) {
 	type summary struct { // the part of what status answers
 		Forecast *Forecast `json:"judge"`
 	}
-	got, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, cluster.PathSummary, cluster.Empty{}, func(ctx context.Context, _ string, _ cluster.Empty) (summary, error) {
-		x, _ := s.Snapshot(ctx) // a controller that hangs is no arbiter
-		return summary{x.Told()}, nil
-	})
+	answerLocally := func(ctx context.Context, _ string, _ cluster.Empty) (summary, error) {
+		snapshot, _ := s.Snapshot(ctx) // a controller that hangs is no arbiter
+		return summary{snapshot.Told()}, nil
+	}
+	got, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, cluster.PathSummary, cluster.Empty{}, answerLocally)
 	if err != nil {
 		return Forecast{}, err
 	}
@@ -117,21 +130,22 @@ func (s *Supervisor) ForecastNow(ctx context.Context) (Forecast, error) {
 	return *got.Forecast, nil
 }
 
-// ForecastSettled returns the forecast that decides on an order to hand over to a host; "" = to the
+// ForecastSettled returns the forecast that decides on a request to hand over to the host to; "" = to the
 // best standby. A new arbiter may not have heard every candidate, and a standby that has just caught
-// up is late until its next report. So before an order is refused, ForecastSettled waits for a
+// up counts as late until its next report. So before a request is refused, ForecastSettled waits for a
 // report and asks again.
 func (s *Supervisor) ForecastSettled(ctx context.Context, to string) (Forecast, error) {
-	f, err := s.Forecast(ctx)
-	ready := f.Possible
+	forecast, err := s.Forecast(ctx)
+	ready := forecast.Possible
 	if to != "" {
-		ready = StandbyCheck(to, f).Result == api.FindingOK
+		ready = StandbyCheck(to, forecast).Result == api.FindingOK
 	}
-	if err != nil || !f.Young && ready {
-		return f, err
+	if err != nil || (!forecast.Young && ready) {
+		return forecast, err
 	}
-	if !wait.For(ctx, 3*lease.Timings{TTL: s.cluster.Config.LeaseTTL}.Renew()/2) {
-		return f, ctx.Err()
+	renewInterval := lease.Timings{TTL: s.cluster.Config.LeaseTTL}.Renew()
+	if !wait.For(ctx, 3*renewInterval/2) {
+		return forecast, ctx.Err()
 	}
 	return s.Forecast(ctx)
 }

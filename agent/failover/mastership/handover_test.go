@@ -11,7 +11,7 @@ import (
 // TestStopwatch: only a planned stop is measured, from its beginning until the term is given back.
 func TestStopwatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var w stopwatch
+		var w handOverTimer
 		for _, tt := range []struct {
 			phase lease.Phase
 			ended bool

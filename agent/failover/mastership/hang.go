@@ -14,25 +14,25 @@ const hangLimit = 3
 // exitHung is the exit code of an agent that ends because its controller hangs.
 const exitHung = 3
 
-// turned notes that the controller's loop has turned, and tells systemd's watchdog when the next sign
-// of life comes at the latest.
-func (s *Supervisor) turned(limit time.Duration) {
+// onTurn is called after each turn of the controller's loop. It records that the loop is alive, and promises
+// systemd's watchdog the next sign of life within limit.
+func (s *Supervisor) onTurn(limit time.Duration) {
 	s.NoteTurn()
 	s.notify.Pulse(limit)
 }
 
-// NoteTurn starts the time that stalledFor returns anew.
+// NoteTurn records that the controller's loop is alive now, which restarts the detection of a hang.
 func (s *Supervisor) NoteTurn() { s.lastTurn.Store(int64(s.cluster.Clock())) }
 
-// stalledFor returns for how long the controller's loop has not turned.
-func (s *Supervisor) stalledFor() time.Duration {
+// loopStalledFor returns for how long the controller's loop has not turned.
+func (s *Supervisor) loopStalledFor() time.Duration {
 	return s.cluster.Clock() - lease.Time(s.lastTurn.Load())
 }
 
-// endIfHung ends the agent when the controller's loop stands still; systemd starts it again. systemd's
+// exitIfHung ends the agent when the controller's loop stands still; systemd starts it again. systemd's
 // watchdog is quicker, but it does not watch a unit that has not reported yet that it is ready, as
 // after a restart during a blackout. The fence stops the control plane in time.
-func (s *Supervisor) endIfHung(ctx context.Context) error {
+func (s *Supervisor) exitIfHung(ctx context.Context) error {
 	t := time.NewTicker(s.cluster.Patience())
 	defer t.Stop()
 	for {
@@ -41,7 +41,7 @@ func (s *Supervisor) endIfHung(ctx context.Context) error {
 			return nil
 		case <-t.C:
 		}
-		if still := s.stalledFor(); still > hangLimit*s.cluster.Patience() {
+		if still := s.loopStalledFor(); still > hangLimit*s.cluster.Patience() {
 			s.log.Error("the agent's loop stands still: the process ends, and systemd starts it again", "for", still.Round(time.Second))
 			s.overrides.Exit(exitHung)
 			return nil
@@ -51,7 +51,7 @@ func (s *Supervisor) endIfHung(ctx context.Context) error {
 
 // Alive returns an error if the controller hangs.
 func (s *Supervisor) Alive() error {
-	if d := s.stalledFor(); d > s.cluster.Patience() {
+	if d := s.loopStalledFor(); d > s.cluster.Patience() {
 		return fmt.Errorf("the agent hangs: it has decided nothing for %v", d.Round(time.Second))
 	}
 	return nil

@@ -23,28 +23,29 @@ type noteRequest struct {
 	Text string `json:"text"`
 }
 
-// notePause is the pause before a note is sent again. By then this host has learnt whether the last try was committed.
-const notePause = 250 * time.Millisecond
+// noteRetryPause is the pause before a note is sent again. By then this host has learnt whether the last try was committed.
+const noteRetryPause = 250 * time.Millisecond
 
-// addNote has the arbiter add a note to the agreed history. It waits out an election: a new master that is the
-// arbiter passes that duty on just when it notes its promotion.
-func (s *Supervisor) addNote(ctx context.Context, term uint64, text string) error {
-	noted := func(c quorum.Change) bool {
+// addHistoryNote has the arbiter attach text to a term in the agreed history. It retries through an election: a new
+// master that is the arbiter passes that duty on just when it records its promotion.
+func (s *Supervisor) addHistoryNote(ctx context.Context, term uint64, text string) error {
+	hasNote := func(c quorum.Change) bool {
 		return c.Term == term && slices.Contains(c.Notes, quorum.Note(term, text).Text)
 	}
-	for end := s.cluster.Clock() + cluster.ArbiterTimeout; ; {
-		_, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, PathNote, noteRequest{term, text}, s.handleNote)
-		if err == nil || s.cluster.Clock() >= end || !wait.For(ctx, notePause) {
+	deadline := s.cluster.Clock() + cluster.ArbiterTimeout
+	for {
+		_, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, PathNote, noteRequest{term, text}, s.handleHistoryNote)
+		if err == nil || s.cluster.Clock() >= deadline || !wait.For(ctx, noteRetryPause) {
 			return err
 		}
-		if slices.ContainsFunc(s.cluster.Quorum.State().History, noted) {
+		if slices.ContainsFunc(s.cluster.Quorum.State().History, hasNote) {
 			return nil
 		}
 	}
 }
 
-// handleNote takes a note on the arbiter, from the holder of the term alone.
-func (s *Supervisor) handleNote(ctx context.Context, from string, in noteRequest) (cluster.Empty, error) {
+// handleHistoryNote commits a note to the history, on the arbiter. Only the holder of the term may send one.
+func (s *Supervisor) handleHistoryNote(ctx context.Context, from string, in noteRequest) (cluster.Empty, error) {
 	if state := s.cluster.Quorum.State(); state.Holder != from || state.Term != in.Term {
 		return cluster.Empty{}, fmt.Errorf("%s does not hold term %d", from, in.Term)
 	}
@@ -53,53 +54,54 @@ func (s *Supervisor) handleNote(ctx context.Context, from string, in noteRequest
 
 // auditTerm writes a new term into the audit log of the arbiter. before is the newest term that this
 // host knew until now.
-func (s *Supervisor) auditTerm(f lease.Fact, before uint64) {
-	if f.Term == before || f.Released || !s.cluster.Quorum.IsLeader() {
+func (s *Supervisor) auditTerm(fact lease.Fact, before uint64) {
+	if fact.Term == before || fact.Released || !s.cluster.Quorum.IsLeader() {
 		return
 	}
-	r := audit.Record{Action: "new term", Target: f.Holder, Outcome: api.Carried}
-	for _, c := range s.cluster.Quorum.State().History {
-		if c.Term == f.Term {
-			r.By, r.Why = c.By, c.Reason
+	record := audit.Record{Action: "new term", Target: fact.Holder, Outcome: api.Carried}
+	for _, change := range s.cluster.Quorum.State().History {
+		if change.Term == fact.Term {
+			record.By = change.By
+			record.Why = change.Reason
 		}
 	}
-	s.audit.Note(r)
+	s.audit.Note(record)
 }
 
-// Changes returns how often the master changed since the agent started, by itself and by an order.
-func (s *Supervisor) Changes() (automatic, ordered int) { return s.changes.counts() }
+// Changes returns how often the master has changed since the agent started: automatically, and on request.
+func (s *Supervisor) Changes() (automatic, requested int) { return s.changes.counts() }
 
 // changeCount counts the changes of the master that are news to this agent. Changes that it knew before
 // its start do not count; nor, on a new host, those before it came. The history forgets old changes, and
 // a counter must not shrink.
 type changeCount struct {
-	mu                 sync.Mutex
-	newest             uint64 // term that was counted last; 0 = no term is known yet
-	automatic, ordered int
+	mu                   sync.Mutex
+	newestTerm           uint64 // term that was counted last; 0 = no term is known yet
+	automatic, requested int
 }
 
-// count adds the changes in the history of s that are not counted yet.
-func (c *changeCount) count(s quorum.State) {
+// count adds the changes in the history of state that are not counted yet.
+func (c *changeCount) count(state quorum.State) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	first := c.newest == 0
-	for _, h := range s.History {
-		if h.Term <= c.newest {
+	first := c.newestTerm == 0
+	for _, change := range state.History {
+		if change.Term <= c.newestTerm {
 			continue
 		}
-		c.newest = h.Term
+		c.newestTerm = change.Term
 		switch {
-		case first || h.Previous == "" || h.Previous == h.Holder:
-		case h.Automatic:
+		case first || change.Previous == "" || change.Previous == change.Holder: // old news, or no change of host
+		case change.Automatic:
 			c.automatic++
 		default:
-			c.ordered++
+			c.requested++
 		}
 	}
 }
 
-func (c *changeCount) counts() (automatic, ordered int) {
+func (c *changeCount) counts() (automatic, requested int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.automatic, c.ordered
+	return c.automatic, c.requested
 }

@@ -15,9 +15,9 @@ import (
 const (
 	// fenceRetryPause is the pause after a kernel has refused the fence. Each try may run modprobe.
 	fenceRetryPause = time.Minute
-	// fenceSweep is how often a host that needs no fence makes sure that it has none. A firewall that was saved
+	// fenceSweepInterval is how often a host that needs no fence makes sure that it has none. A firewall that was saved
 	// on a master brings the rules back.
-	fenceSweep = 5 * time.Second
+	fenceSweepInterval = 5 * time.Second
 )
 
 // kernelFence passes each deadline of the lease to the kernel (S9). That happens in a goroutine of its own, since
@@ -28,51 +28,53 @@ type kernelFence struct {
 	margin time.Duration // how long before its deadline the kernel gets the next one
 	log    *slog.Logger
 
-	orders  chan fenceOrder // buffered by one: the newest that run has not taken
-	last    fenceOrder
-	muted   bool // for the rest of this process
-	sweepAt lease.Time
+	updates chan fenceState // buffered by one: the newest state that run has not taken
+	last    fenceState      // the state that was sent last
+	muted   bool            // for the rest of this process
+	sweepAt lease.Time      // when the next sweep is due
 
 	// These belong to run.
-	applied fenceOrder // what the kernel has
+	applied fenceState // what the kernel has
 	retryAt lease.Time // 0 = the kernel has not refused
 }
 
-// fenceOrder is the state that the fence should have.
-type fenceOrder struct {
+// fenceState is the state that the fence should have.
+type fenceState struct {
 	deadline lease.Time // 0 = the control plane has stopped
 	scope    host.FenceScope
-	done     chan struct{}
+	done     chan struct{} // closed when run has applied or scheduled the state
 }
 
-func (o fenceOrder) expires() bool { return o.deadline != 0 && o.deadline != lease.Forever }
+// expires reports whether the state is that of a lease with an end, which the kernel has to enforce.
+func (s fenceState) expires() bool { return s.deadline != 0 && s.deadline != lease.Forever }
 
 func newKernelFence(h *host.Host, t lease.Timings, clock leasefile.Clock, log *slog.Logger) *kernelFence {
-	f := &kernelFence{clock: clock, margin: t.TTL * 3 / 10, log: log, orders: make(chan fenceOrder, 1)}
+	f := &kernelFence{clock: clock, margin: t.TTL * 3 / 10, log: log, updates: make(chan fenceState, 1)}
 	if h != nil {
 		f.kernel = h.KernelFence
 	}
 	return f
 }
 
-// set passes a deadline on. It waits only if the kernel has no deadline yet: an extension is safe at any delay.
-func (f *kernelFence) set(ctx context.Context, deadline lease.Time) {
-	o := fenceOrder{deadline: deadline, scope: host.FenceScope{Muted: f.muted}}
+// setDeadline passes the end of the lease to the kernel. It waits for that only if the kernel has no deadline yet: an
+// extension is safe at any delay.
+func (f *kernelFence) setDeadline(ctx context.Context, deadline lease.Time) {
+	state := fenceState{deadline: deadline, scope: host.FenceScope{Muted: f.muted}}
 	if deadline == f.last.deadline || deadline <= f.clock() { // only a renewal makes the address permanent again
-		o.scope.SparesAddress = f.last.scope.SparesAddress
+		state.scope.SparesAddress = f.last.scope.SparesAddress
 	}
-	f.send(ctx, o, o.expires() && !f.last.expires())
+	f.send(ctx, state, state.expires() && !f.last.expires())
 }
 
 // spareAddress takes a retained virtual IP out of the fence, until the lease that ends at deadline is renewed.
 func (f *kernelFence) spareAddress(ctx context.Context, deadline lease.Time) {
-	o := f.last
-	if !o.expires() { // a fence would be that of the previous agent
-		o = fenceOrder{deadline: deadline, scope: host.FenceScope{Muted: true}}
+	state := f.last
+	if !state.expires() { // a fence would be that of the previous agent
+		state = fenceState{deadline: deadline, scope: host.FenceScope{Muted: true}}
 	}
-	if o.expires() && !o.scope.SparesAddress {
-		o.scope.SparesAddress = true
-		f.send(ctx, o, false)
+	if state.expires() && !state.scope.SparesAddress {
+		state.scope.SparesAddress = true
+		f.send(ctx, state, false)
 	}
 }
 
@@ -86,43 +88,46 @@ func (f *kernelFence) mute(ctx context.Context) bool {
 	return f.last.expires()
 }
 
-// restore repeats the last order, in case another program has flushed the rules since the last renewal.
-func (f *kernelFence) restore(ctx context.Context) {
+// reapply sends the last state again, in case another program has flushed the rules since the last renewal.
+func (f *kernelFence) reapply(ctx context.Context) {
 	if f.last.expires() {
 		f.send(ctx, f.last, false)
 	}
 }
 
-// sweep lifts a fence that this host does not need, when that is due.
-func (f *kernelFence) sweep(ctx context.Context, now lease.Time, d lease.Duty) {
-	if now >= f.sweepAt && (d.Until == lease.Forever || d.Until == 0 && !d.Runs) {
-		f.sweepAt = now + fenceSweep
-		f.set(ctx, d.Until)
+// sweep lifts a fence that this host does not need, at most once per fenceSweepInterval.
+func (f *kernelFence) sweep(ctx context.Context, now lease.Time, duty lease.Duty) {
+	stopped := duty.Until == 0 && !duty.Runs
+	needsNoFence := duty.Until == lease.Forever || stopped
+	if now >= f.sweepAt && needsNoFence {
+		f.sweepAt = now + fenceSweepInterval
+		f.setDeadline(ctx, duty.Until)
 	}
 }
 
-func (f *kernelFence) send(ctx context.Context, o fenceOrder, await bool) {
-	o.done = make(chan struct{})
-	f.last = o
+// send hands state to run, in place of one that run has not taken yet. With await it waits until run has handled it.
+func (f *kernelFence) send(ctx context.Context, state fenceState, await bool) {
+	state.done = make(chan struct{})
+	f.last = state
 	if f.kernel == nil {
 		return
 	}
 	select {
-	case <-f.orders:
+	case <-f.updates:
 	default:
 	}
-	f.orders <- o
+	f.updates <- state
 	if await {
 		select {
-		case <-o.done:
+		case <-state.done:
 		case <-ctx.Done():
 		}
 	}
 }
 
-// run carries out the orders until ctx ends. The fence stays as it is then.
+// run applies each new state to the kernel until ctx ends. The fence stays as it is then.
 func (f *kernelFence) run(ctx context.Context) {
-	var newest fenceOrder
+	var newest fenceState
 	var due <-chan time.Time
 	for {
 		select {
@@ -130,9 +135,9 @@ func (f *kernelFence) run(ctx context.Context) {
 			return
 		case <-due:
 			f.apply(newest)
-		case newest = <-f.orders:
+		case newest = <-f.updates:
 			due = nil
-			if delay := f.delay(newest); delay > 0 {
+			if delay := f.allowedDelay(newest); delay > 0 {
 				due = time.After(delay)
 			} else {
 				f.apply(newest)
@@ -142,30 +147,35 @@ func (f *kernelFence) run(ctx context.Context) {
 	}
 }
 
-// delay returns how long an order may wait. Extensions are passed on seldom, because each change of nftables makes
-// iptables-save and iptables-restore begin again. With a change every second, kube-proxy might never finish on a Pi.
-func (f *kernelFence) delay(o fenceOrder) time.Duration {
-	extends := o.expires() && f.applied.expires() && o.deadline >= f.applied.deadline && o.scope == f.applied.scope
+// allowedDelay returns how long a new state may wait before it is applied. Extensions are passed on seldom, because
+// each change of nftables makes iptables-save and iptables-restore begin again. With a change every second, kube-proxy
+// might never finish on a Pi.
+func (f *kernelFence) allowedDelay(state fenceState) time.Duration {
+	bothExpire := state.expires() && f.applied.expires()
+	extends := bothExpire && state.deadline >= f.applied.deadline && state.scope == f.applied.scope
 	if !extends || !f.kernel.Intact() {
 		return 0
 	}
 	return f.applied.deadline - f.margin - f.clock()
 }
 
-func (f *kernelFence) apply(o fenceOrder) {
-	f.applied = fenceOrder{}
-	if !o.expires() {
-		f.lift(o.deadline == 0)
+// apply gives the kernel the deadline of state, or lifts the fence if the lease has no end. If the kernel refuses a
+// deadline, apply lifts the fence where that is safe, and makes no new attempt for fenceRetryPause.
+func (f *kernelFence) apply(state fenceState) {
+	f.applied = fenceState{}
+	if !state.expires() {
+		f.lift(state.deadline == 0)
 		return
 	}
 	if f.clock() < f.retryAt {
 		return
 	}
-	err := gate.Retry(func() error { return f.kernel.Until(o.deadline, o.scope) })
+	err := gate.Retry(func() error { return f.kernel.Until(state.deadline, state.scope) })
 	switch {
 	case err == nil:
-		f.applied, f.retryAt = o, 0
-	case errors.Is(err, gate.ErrStalled) || o.scope.Muted || f.clock() >= o.deadline:
+		f.applied = state
+		f.retryAt = 0
+	case errors.Is(err, gate.ErrStalled) || state.scope.Muted || f.clock() >= state.deadline:
 		f.log.Warn("the kernel keeps the previous end of the lease", "err", err)
 	case f.lift(false): // an older timeout would silence a master that has its lease
 		if f.retryAt == 0 {
@@ -192,8 +202,9 @@ func (s *Supervisor) Mute(ctx context.Context) (expires bool) {
 	return expires
 }
 
-// checkCoverage lets a control plane that serves in term outlast its lease, if the kernel would silence it (S5).
-func (s *Supervisor) checkCoverage(ctx context.Context, term uint64) {
+// checkFenceCoverage lets the control plane that serves term outlast its lease, if the kernel fence would silence
+// its API (S5).
+func (s *Supervisor) checkFenceCoverage(ctx context.Context, term uint64) {
 	if s.host.KernelFence == nil {
 		return
 	}
@@ -207,19 +218,20 @@ func (s *Supervisor) checkCoverage(ctx context.Context, term uint64) {
 	c := s.controller
 	_ = c.runInLoop(ctx, func() {
 		if c.holder.Term() == term && c.holder.MayStart() {
-			c.allowWait(err == nil)
+			c.setMayOutlastLease(err == nil)
 		}
 	})
 }
 
-// allowWait notes for the lease watch, and for the next agent, whether the control plane may outlast its lease.
-func (c *controller) allowWait(allowed bool) {
+// setMayOutlastLease records for the lease watch, and for the next agent, whether the control plane may outlast its lease.
+func (c *controller) setMayOutlastLease(allowed bool) {
 	if err := c.host.LeaseFile.AllowWait(allowed); err != nil {
 		c.log.Error("cannot note whether the control plane may outlast its lease", "err", err)
 	}
 }
 
-// isFenced reports whether it may, and the kernel has the rules now. The lease watch looks at the same.
+// isFenced reports whether the control plane may outlast its lease and the kernel has the fence's rules now. The lease
+// watch makes the same check.
 func (c *controller) isFenced() bool {
 	return c.host.KernelFence != nil && c.host.LeaseFile.MayWait() && c.host.KernelFence.Intact()
 }

@@ -15,7 +15,7 @@ func TestLateness(t *testing.T) {
 	renew := func(term, raft uint64, took time.Duration) {
 		sent := now
 		now += took
-		l.note(now, lease.Acked{Term: term, SentAt: sent}, raft, pause)
+		l.record(now, lease.Acked{Term: term, SentAt: sent}, raft, pause)
 		now = sent + max(pause, took)
 	}
 	renewFor := func(d time.Duration) {
@@ -25,7 +25,7 @@ func TestLateness(t *testing.T) {
 	}
 	want := func(what string, worst, over time.Duration) {
 		t.Helper()
-		if w, o := l.get(now); w != worst || o.Round(time.Minute) != over {
+		if w, o := l.worstOfLastDay(now); w != worst || o.Round(time.Minute) != over {
 			t.Errorf("%s: %v late in %v, want %v in %v", what, w, o, worst, over)
 		}
 	}
@@ -41,7 +41,7 @@ func TestLateness(t *testing.T) {
 	renewFor(25 * time.Hour)
 	want("a day later", 10*time.Millisecond, 24*time.Hour)
 	now += 30 * time.Hour
-	if worst, _ := l.get(now); worst != 0 {
+	if worst, _ := l.worstOfLastDay(now); worst != 0 {
 		t.Errorf("%v late after a day without a renewal", worst)
 	}
 	renew(4, 9, 5*time.Millisecond)

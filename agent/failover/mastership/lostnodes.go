@@ -29,13 +29,14 @@ func (s *Supervisor) readLostNodes(ctx context.Context) {
 	s.lostNodes.Store(&lost)
 }
 
-// OrderLost takes a person's word that a host is off.
-func (s *Supervisor) OrderLost(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
-	if err := s.markOff(ctx, o.To, "off, says "+o.By); err != nil {
-		return d, err
+// OrderLost carries out `relevo lost`: it marks a host as off because an operator says so.
+func (s *Supervisor) OrderLost(ctx context.Context, request api.Order, done api.Done) (api.Done, error) {
+	if err := s.markOff(ctx, request.To, "off, says "+request.By); err != nil {
+		return done, err
 	}
-	d.Text = o.To + " counts as off until it answers again. Its pods start on other hosts, and its applications and protected volumes from their copies, unless they cannot run there: `relevo workloads` shows them"
-	return d, nil
+	done.Text = request.To + " counts as off until it answers again. Its pods start on other hosts, and its applications " +
+		"and protected volumes from their copies, unless they cannot run there: `relevo workloads` shows them"
+	return done, nil
 }
 
 // SwitchOff has the fence device switch a silent host off, and marks it as `relevo lost` does.
@@ -43,31 +44,33 @@ func (s *Supervisor) SwitchOff(ctx context.Context, host string) error {
 	if s.cluster.Phase() != lease.Master {
 		return errors.New("this host is not the master any more")
 	}
-	if err := s.askFence(ctx, host, s.cluster.Term.Load()); err != nil {
+	if err := s.callFenceDevice(ctx, host, s.cluster.Term.Load()); err != nil {
 		return err
 	}
 	return s.markOff(ctx, host, "off, says the fence device")
 }
 
-// failLimit is how long gossip may take to give up a host whose plug was just pulled.
-const failLimit = 20 * time.Second
+// gossipFailureLimit is how long gossip may take to give up a host whose plug was just pulled.
+const gossipFailureLimit = 20 * time.Second
 
+// markOff marks the Node object of host as off, so that its pods start elsewhere. While gossip still counts the host
+// as alive, markOff waits for gossip to give it up, and refuses if its agent answers or that takes too long.
 func (s *Supervisor) markOff(ctx context.Context, host, why string) error {
 	if s.host == nil || s.host.Kubernetes == nil || s.cluster.Phase() != lease.Master {
 		return errors.New("the master does not serve at this moment: try again when `relevo status` shows one")
 	}
-	m, _ := s.cluster.Member(host)
-	for begin := time.Now(); m.Status == gossip.Alive; m, _ = s.cluster.Member(host) {
-		if host == s.node || s.cluster.Ask(ctx, host, cluster.PathSummary, cluster.Empty{}, nil) == nil || time.Since(begin) > failLimit || !wait.For(ctx, time.Second/4) {
-			if cluster.DiskFailed(m) {
-				return fmt.Errorf("the disk of %[1]s has failed, but its pods may still run: cut the power of %[1]s, then `sudo relevo lost %[1]s`", host)
-			}
-			return fmt.Errorf("%s is on, since its agent answers: `sudo relevo app move NAME` moves an application without loss, and `sudo relevo volume move NAMESPACE` volumes", host)
+	member, _ := s.cluster.Member(host)
+	begin := time.Now()
+	for member.Status == gossip.Alive {
+		isOn := host == s.node || s.cluster.Ask(ctx, host, cluster.PathSummary, cluster.Empty{}, nil) == nil
+		if isOn || time.Since(begin) > gossipFailureLimit || !wait.For(ctx, time.Second/4) {
+			return stillOnError(host, member)
 		}
+		member, _ = s.cluster.Member(host)
 	}
-	s.marking.Lock()
-	defer s.marking.Unlock()
-	if err := s.host.Kubernetes.MarkOff(ctx, host, m.Addr, sanitize.Line(why, 200)); err != nil {
+	s.lostNodesMu.Lock()
+	defer s.lostNodesMu.Unlock()
+	if err := s.host.Kubernetes.MarkOff(ctx, host, member.Addr, sanitize.Line(why, maxReasonBytes)); err != nil {
 		return err
 	}
 	s.readLostNodes(ctx)
@@ -75,20 +78,29 @@ func (s *Supervisor) markOff(ctx context.Context, host, why string) error {
 	return nil
 }
 
-// Marked delivers after a host was marked as off.
+// stillOnError explains why a host that gossip counts as alive is not marked as off.
+func stillOnError(host string, member gossip.Member) error {
+	if cluster.DiskFailed(member) {
+		return fmt.Errorf("the disk of %[1]s has failed, but its pods may still run: cut the power of %[1]s, then `sudo relevo lost %[1]s`", host)
+	}
+	return fmt.Errorf("%s is on, since its agent answers: `sudo relevo app move NAME` moves an application without loss, "+
+		"and `sudo relevo volume move NAMESPACE` volumes", host)
+}
+
+// Marked returns a channel that delivers after a host was marked as off.
 func (s *Supervisor) Marked() <-chan struct{} { return s.marked }
 
 // unmarkReturned removes the marks of hosts that are back.
 func (s *Supervisor) unmarkReturned(ctx context.Context) {
-	if !s.marking.TryLock() { // the next round does it
+	if !s.lostNodesMu.TryLock() { // the next round does it
 		return
 	}
-	defer s.marking.Unlock()
+	defer s.lostNodesMu.Unlock()
 	lost := s.lostNodes.Load()
 	if lost == nil || len(*lost) == 0 {
 		return
 	}
-	left := slices.DeleteFunc(slices.Clone(*lost), func(host string) bool {
+	stillLost := slices.DeleteFunc(slices.Clone(*lost), func(host string) bool {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
 		if !s.isBack(ctx, host) {
@@ -101,7 +113,7 @@ func (s *Supervisor) unmarkReturned(ctx context.Context) {
 		s.log.Info("a lost host is back: its Node object is not marked any more", "node", host)
 		return true
 	})
-	s.lostNodes.Store(&left)
+	s.lostNodes.Store(&stillLost)
 }
 
 // isBack reports whether a marked host is on again. A candidate must also know that it is not the master.

@@ -1,9 +1,10 @@
 // Package mastership carries out what package lease decides. On a candidate it starts and stops the
-// control plane. Nothing else does, except the fence and the agent of a removed host. On the arbiter it renews leases and gives terms to hosts.
+// control plane. Nothing else does, except the fence and the agent of a removed host. On the arbiter it
+// renews leases and gives terms to hosts.
 //
 // It knows the state machines of the lease ([lease.Holder] and [lease.Arbiter]), the promotion under
 // way, and what is wrong with a master's API, disk and virtual IP. It touches the control plane, its
-// datastore, the virtual IP and the note of the lease through package host, and it proposes terms to
+// datastore, the virtual IP and the lease file through package host, and it proposes terms to
 // the quorum.
 //
 // Data goes one way:
@@ -17,13 +18,13 @@
 // A renewal, from the holder to the arbiter and back:
 //
 //  1. The holder's machine asks for [lease.SendRenewal]. sendRenewal calls the arbiter.
-//  2. There, renew turns the call into a [lease.Renewal]. The arbiter's machine asks for
+//  2. There, handleRenewal turns the call into a [lease.Renewal]. The arbiter's machine asks for
 //     [lease.Confirm]: a majority of the voters must say that this host is still the arbiter.
-//  3. The arbiter's machine decides: [lease.Ack] or [lease.Refuse]. reply hands that to renew, which
-//     answers the call.
+//  3. The arbiter's machine decides: [lease.Ack] or [lease.Refuse]. answerRenewal hands that to
+//     handleRenewal, which answers the call.
 //  4. On the holder the answer becomes [lease.Acked] or [lease.NotRenewed]. After an Acked the
 //     holder's machine extends the lease with [lease.SetLease], which goes to the kernel and into the
-//     note that the fence reads. The first one of a term also brings [lease.Promote], for the executor.
+//     lease file that the fence reads. The first one of a term also brings [lease.Promote], for the executor.
 //
 // When renewals fail, askPledges asks the voters themselves.
 //
@@ -59,7 +60,7 @@ import (
 )
 
 // Supervisor runs the controller and the executor, watches a master's API, disk and virtual IP, and
-// notes in the [cluster.Directory] where this host stands.
+// publishes this host's phase in the [cluster.Directory].
 type Supervisor struct {
 	cluster   *cluster.Directory
 	node      string
@@ -77,23 +78,23 @@ type Supervisor struct {
 	controller *controller
 	executor   *executor // nil on a host that is no candidate
 
-	lastTurn atomic.Int64 // when the controller's loop turned last
-	notes    notes
-	handOver stopwatch
-	changes  changeCount
-	adopted  bool // the control plane ran already when the agent started
+	lastTurn      atomic.Int64 // when the controller's loop turned last
+	pendingWrites pendingWrites
+	handOverTimer handOverTimer
+	changes       changeCount
+	adopted       bool // the control plane ran already when the agent started
 
-	steps     atomic.Pointer[[]takeover.StepRecord]
-	lostNodes atomic.Pointer[[]string] // hosts whose Node objects are marked as lost
-	marking   sync.Mutex               // held while these change
-	marked    chan struct{}
+	steps       atomic.Pointer[[]takeover.StepRecord]
+	lostNodes   atomic.Pointer[[]string] // hosts whose Node objects are marked as lost
+	lostNodesMu sync.Mutex               // held while the marks change
+	marked      chan struct{}
 
-	trouble  atomic.Pointer[trouble] // of this master; nil = none
-	apiState atomic.Pointer[APIState]
-	workedAt atomic.Int64 // when the API last worked, by the lease's clock
+	trouble     atomic.Pointer[trouble] // of this master; nil = none
+	apiState    atomic.Pointer[APIState]
+	apiWorkedAt atomic.Int64 // when the API last worked, by the lease's clock
 
-	wroteAfter atomic.Int64             // the datastore has got a revision after this moment
-	emptying   atomic.Pointer[emptying] // the newest
+	wroteAfter      atomic.Int64                    // the datastore has got a revision after this moment
+	emptySetRequest atomic.Pointer[emptySetRequest] // the newest; see isUnproven
 
 	gone       atomic.Pointer[controlplane.Obstacle] // see Gone
 	promotedAt atomic.Int64                          // see ServingFor
@@ -103,7 +104,7 @@ type Supervisor struct {
 type Config struct {
 	Cluster   *cluster.Directory
 	Host      *host.Host         // nil = this host is no candidate
-	Takeover  *takeover.Takeover // nil likewise
+	Takeover  *takeover.Takeover // nil = this host is no candidate
 	Readiness *readiness.Checker
 	Drain     *drain.Drainer
 	Audit     *audit.Auditor
@@ -124,8 +125,22 @@ type Overrides struct {
 
 // New makes a Supervisor with its controller and, on a candidate, its executor.
 func New(c Config) *Supervisor {
-	s := &Supervisor{marked: make(chan struct{}, 1), notes: notes{due: make(chan struct{}, 1)}, cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, host: c.Host, readiness: c.Readiness,
-		audit: c.Audit, journal: c.Journal, monitor: c.Monitor, disks: c.Disks, notify: c.Notify, timeline: c.Timeline, overrides: c.Overrides}
+	s := &Supervisor{
+		cluster:       c.Cluster,
+		node:          c.Cluster.Config.Node,
+		log:           c.Cluster.Log,
+		host:          c.Host,
+		readiness:     c.Readiness,
+		audit:         c.Audit,
+		journal:       c.Journal,
+		monitor:       c.Monitor,
+		disks:         c.Disks,
+		notify:        c.Notify,
+		timeline:      c.Timeline,
+		overrides:     c.Overrides,
+		pendingWrites: pendingWrites{due: make(chan struct{}, 1)},
+		marked:        make(chan struct{}, 1),
+	}
 	if s.overrides.Exit == nil {
 		s.overrides.Exit = os.Exit
 	}
@@ -140,21 +155,21 @@ func New(c Config) *Supervisor {
 		clock:            c.Cluster.Clock,
 		timeOfDay:        c.Cluster.Now,
 		log:              s.log,
-		note:             c.Timeline.Note,
+		recordEvent:      c.Timeline.Note,
 		remoteArbiter:    c.Cluster.Arbiter,
 		host:             c.Host,
 		executor:         s.executor,
 		journal:          c.Journal,
-		turned:           s.turned,
-		stateCommitted:   s.stateCommitted,
-		phaseMoved:       s.phaseMoved,
-		fence:            s.switchOff,
+		onTurn:           s.onTurn,
+		onStateCommitted: s.onStateCommitted,
+		onPhase:          s.onPhase,
+		switchOffHolder:  s.switchOffHolder,
 		fenceLimit:       s.fenceLimit,
 		masterTrouble:    s.masterTrouble,
 		writesStalledFor: s.writesStalledFor,
 		disks:            c.Cluster,
 		mayRequestLease:  c.Cluster.BootChecked.Load,
-		report:           s.ownReport,
+		candidateReport:  s.candidateReport,
 		lastOwnRevision:  c.Readiness.LastOwnRevision,
 		comparer:         c.Readiness,
 		awaitSuccessor:   s.awaitSuccessor,
@@ -167,37 +182,37 @@ func New(c Config) *Supervisor {
 func (s *Supervisor) newExecutor(t *takeover.Takeover) *executor {
 	t.Relief = s.hasSuccessor
 	return newExecutor(executorConfig{
-		takeover:         t,
-		follower:         s.host.Follower,
-		watch:            s.host.LeaseWatch,
-		hot:              s.host.Hot,
-		log:              s.log,
-		post:             s.Post,
-		promoted:         s.promoted,
-		promotionFailed:  s.promotionFailed,
-		stopped:          s.readiness.RefreshOwnRevision,
-		succession:       s.succession,
-		settled:          s.settled,
-		awaitOtherMaster: func(ctx context.Context) error { _, err := s.cluster.OtherMaster(ctx); return err },
+		takeover:          t,
+		follower:          s.host.Follower,
+		watch:             s.host.LeaseWatch,
+		hot:               s.host.Hot,
+		log:               s.log,
+		post:              s.Post,
+		onPromoted:        s.onPromoted,
+		onPromotionFailed: s.onPromotionFailed,
+		onStopped:         s.readiness.RefreshOwnRevision,
+		succession:        s.succession,
+		onSettled:         s.onSettled,
+		awaitOtherMaster:  func(ctx context.Context) error { _, err := s.cluster.OtherMaster(ctx); return err },
 	})
 }
 
 // Register mounts the calls about the lease, and the datastore and the identity of the control plane for standbys.
 func (s *Supervisor) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathRenew, s.controller.renew)
+	rpc.Handle(mux, PathRenew, s.controller.handleRenewal)
 	rpc.Handle(mux, PathReport, s.handleReport)
 	rpc.Handle(mux, PathRelease, s.controller.handleRelease)
 	rpc.Handle(mux, PathRaftTerm, s.handleRaftTerm)
 	rpc.Handle(mux, PathPledge, s.controller.handlePledge)
-	rpc.Handle(mux, PathNote, s.handleNote)
+	rpc.Handle(mux, PathNote, s.handleHistoryNote)
 	rpc.Handle(mux, PathConfirmers, s.handleConfirmers)
 	rpc.Handle(mux, PathProbe, s.handleProbe)
 	if s.host != nil {
-		mux.Serve(PathReplica, s.forStandbys(s.host.Source))
+		mux.Serve(PathReplica, s.restrictToServers(s.host.Source))
 	}
 }
 
-// Orders lists what people may order of the arbiter.
+// Orders lists the operator's requests that this package carries out on the arbiter.
 func (s *Supervisor) Orders() []api.Action {
 	return []api.Action{{Verb: api.VerbFailover, On: api.OnArbiter, Do: s.Failover}}
 }
@@ -220,21 +235,21 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 		return err
 	}
 	s.adopted = active
-	noted, err := s.host.LeaseFile.Read()
+	stored, err := s.host.LeaseFile.Read()
 	if err != nil {
-		// A damaged note is no lease; what runs is stopped as soon as the state is known.
+		// A damaged lease file is no lease; what runs is stopped as soon as the state is known.
 		s.log.Error("the note of the lease cannot be read", "err", err)
 	}
-	if !active && noted.Term == 0 {
+	if !active && stored.Term == 0 {
 		s.executor.stopWatch(ctx)
 	}
 	if err := s.executor.takeover.Recover(ctx); err != nil {
 		s.log.Warn("what an earlier promotion did is not known", "err", err)
 	}
 	s.readiness.RefreshOwnRevision(ctx)
-	s.controller.resume(noted, active, s.cluster.TermAtStart)
-	s.controller.data.passed = active
-	s.controller.data.due.Store(!active)
+	s.controller.restoreHolder(stored, active, s.cluster.TermAtStart)
+	s.controller.dataCheck.passed = active
+	s.controller.dataCheck.due.Store(!active)
 	s.controller.wentDown = !active && s.host.Data.WentDown()
 	if s.host.Address != nil && !active {
 		// A crash left the virtual IP here. Without the lease this host may only retain it.
@@ -242,7 +257,8 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 			s.log.Error("left-over virtual IP not removed", "err", err)
 		}
 	}
-	s.log.Info("candidate", "control_plane_active", active, "lease_term", noted.Term, "known_term", s.cluster.TermAtStart.Term, "own_revision", s.readiness.LastOwnRevision())
+	s.log.Info("candidate", "control_plane_active", active, "lease_term", stored.Term,
+		"known_term", s.cluster.TermAtStart.Term, "own_revision", s.readiness.LastOwnRevision())
 	return nil
 }
 
@@ -252,7 +268,7 @@ const recoveryLimit = 45 * time.Second
 
 // Run runs the controller, the executor and the watches until ctx ends.
 func (s *Supervisor) Run(ctx context.Context) error {
-	loops := []func(context.Context) error{s.control, s.probeMaster, s.endIfHung, s.keepNotes}
+	loops := []func(context.Context) error{s.runController, s.probeMaster, s.exitIfHung, s.runStateWriter}
 	if s.host != nil {
 		loops = append(loops, func(ctx context.Context) error { return s.executor.run(ctx, !s.adopted) }, s.watchMaster)
 		if s.host.Address != nil {
@@ -264,21 +280,23 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		g.Go(func() error { return loop(ctx) })
 	}
 	err := g.Wait()
-	s.writeNotes()
+	s.writePendingState()
 	// With the control plane stopped the watchdog has nothing left to guard, and must not take the end of the
 	// other components for a hang.
-	if p := s.cluster.Phase(); (p == lease.Releasing || p == lease.Standby) && !s.cluster.Recovering.Load() {
-		s.notify.Pulse(windDown)
+	phase := s.cluster.Phase()
+	if stopped := phase == lease.Releasing || phase == lease.Standby; stopped && !s.cluster.Recovering.Load() {
+		s.notify.Pulse(windDownLimit)
 	}
 	return err
 }
 
-// windDown is how long the components may take to end when other members are gone: gossip waits seconds for them.
-const windDown = 15 * time.Second
+// windDownLimit is how long the components may take to end when other members are gone: gossip waits seconds for them.
+const windDownLimit = 15 * time.Second
 
-// control runs the controller. After it nothing tells systemd's watchdog that the agent is alive,
-// and a recovery takes longer than the watchdog waits. No lease is held without a quorum.
-func (s *Supervisor) control(ctx context.Context) error {
+// runController runs the controller until ctx ends. Afterwards nothing feeds systemd's watchdog, so if a recovery
+// follows, which takes longer than the watchdog waits, it extends the watchdog's limit. That is safe, because no
+// lease is held without a quorum.
+func (s *Supervisor) runController(ctx context.Context) error {
 	err := s.controller.run(ctx)
 	if s.cluster.Recovering.Load() {
 		s.notify.Pulse(recoveryLimit)

@@ -22,12 +22,12 @@ type dataComparer interface {
 	ForgetDamage()
 }
 
-// dataCheck is the state of that comparison. The holder makes it, with its lease, so that it also works in a pause,
-// with a lone voter and under an arbiter of an older release.
+// dataCheck is the state of the comparison of this host's data with that of the other candidates. The holder makes the
+// comparison, with its lease, so that it also works in a pause, with a lone voter and under an arbiter of an older release.
 type dataCheck struct {
 	// due keeps units from starting, and standbys from following: they would set their newer replicas aside.
 	due    atomic.Bool
-	passed bool               // once, since this agent started
+	passed bool               // a comparison has let this host start since the agent started
 	cancel context.CancelFunc // of the comparison under way
 }
 
@@ -39,84 +39,94 @@ func (d *dataCheck) abort() {
 }
 
 // promoteIfNewest has the executor promote this host, or gives the term to a host with newer or undamaged data.
-func (c *controller) promoteIfNewest(term uint64, own bool) {
-	if c.data.due.Load() {
+func (c *controller) promoteIfNewest(term uint64, useOwnDatastore bool) {
+	if c.dataCheck.due.Load() {
 		c.comparer.ForgetDamage()
 	}
-	if !c.data.due.Load() || !c.comparer.NeedsComparison(term, own) {
-		c.startPromotion(term, own)
+	if !c.dataCheck.due.Load() || !c.comparer.NeedsComparison(term, useOwnDatastore) {
+		c.startPromotion(term, useOwnDatastore)
 		return
 	}
 	patience := c.timings.Blackout()
-	if own && c.data.passed { // no card was swapped under this agent
+	if useOwnDatastore && c.dataCheck.passed { // no SD card was swapped under this agent
 		patience = 0
 	}
-	ctx, cancel := context.WithCancel(c.base)
-	c.data.cancel = cancel
-	c.calls.Go(func() {
+	ctx, cancel := context.WithCancel(c.runCtx)
+	c.dataCheck.cancel = cancel
+	c.backgroundCalls.Go(func() {
 		defer cancel()
-		if own && c.journal.Own() < term && c.comparer.ReplicaIsNewer(ctx, patience) {
-			own = false
-		}
-		var damage string
-		if own {
-			damage = c.comparer.CheckBeforeStart(ctx)
-		}
-		deadline := c.clock() + patience
-		outdated := c.comparer.CompareData(ctx, term, own, patience)
-		var successor lease.Verdict
-		if damage != "" && outdated == nil {
-			successor = c.awaitSuccessor(ctx, deadline)
-		}
-		c.runInLoop(ctx, func() {
-			switch {
-			case ctx.Err() != nil:
-			case outdated != nil:
-				c.step(c.base, yieldTo(term, outdated))
-			case successor.Node != "":
-				// After a blackout the successor lacks the last writes. It may fetch those that can still be read.
-				c.data.due.Store(successor.Revision > c.lastOwnRevision())
-				c.step(c.base, lease.StepDown{Term: term, To: successor.Node, Why: damage, Automatic: true})
-			default:
-				c.startPromotion(term, own)
-			}
-		})
+		c.compareAndPromote(ctx, term, useOwnDatastore, patience)
 	})
 }
 
-func (c *controller) startPromotion(term uint64, own bool) {
-	c.data.passed = true
-	if c.data.due.Swap(false) {
-		c.writeLeaseNote(term, c.holder.Deadline())
+// compareAndPromote checks this host's data for damage and compares it with that of the other candidates, waiting up to
+// patience for silent ones. Then it starts the promotion, or steps down for a better host. It runs outside the loop.
+func (c *controller) compareAndPromote(ctx context.Context, term uint64, useOwnDatastore bool, patience time.Duration) {
+	if useOwnDatastore && c.journal.Own() < term && c.comparer.ReplicaIsNewer(ctx, patience) {
+		useOwnDatastore = false
 	}
-	c.log.Info("promoting this host", "term", term)
-	c.executor.promote(term, own)
+	var damage string
+	if useOwnDatastore {
+		damage = c.comparer.CheckBeforeStart(ctx)
+	}
+	deadline := c.clock() + patience
+	outdated := c.comparer.CompareData(ctx, term, useOwnDatastore, patience)
+	var successor lease.Verdict
+	if damage != "" && outdated == nil {
+		successor = c.awaitSuccessor(ctx, deadline)
+	}
+	c.runInLoop(ctx, func() {
+		switch {
+		case ctx.Err() != nil: // a demotion has aborted the comparison
+		case outdated != nil:
+			c.step(c.runCtx, stepDownFor(term, outdated))
+		case successor.Node != "":
+			// After a blackout the successor lacks the last writes. It may fetch those that can still be read.
+			c.dataCheck.due.Store(successor.Revision > c.lastOwnRevision())
+			c.step(c.runCtx, lease.StepDown{Term: term, To: successor.Node, Why: damage, Automatic: true})
+		default:
+			c.startPromotion(term, useOwnDatastore)
+		}
+	})
 }
 
-func yieldTo(term uint64, o *readiness.Outdated) lease.StepDown {
-	return lease.StepDown{Term: term, To: o.Newer, Why: o.String(), Automatic: true}
+// startPromotion marks the data check as passed, which allows the units to start, and has the executor promote this host.
+func (c *controller) startPromotion(term uint64, useOwnDatastore bool) {
+	c.dataCheck.passed = true
+	if c.dataCheck.due.Swap(false) {
+		c.writeLeaseFile(term, c.holder.Deadline())
+	}
+	c.log.Info("promoting this host", "term", term)
+	c.executor.promote(term, useOwnDatastore)
+}
+
+// stepDownFor returns the event that gives term to the host with newer data.
+func stepDownFor(term uint64, outdated *readiness.Outdated) lease.StepDown {
+	return lease.StepDown{Term: term, To: outdated.Newer, Why: outdated.String(), Automatic: true}
 }
 
 // awaitSuccessor returns the standby that would get the next term if this host gave its own back; the zero value = none.
-// Until the deadline it waits for one that was in sync.
+// While another host is recorded as in sync, it waits for a successor until deadline.
 func (s *Supervisor) awaitSuccessor(ctx context.Context, deadline lease.Time) lease.Verdict {
 	renew := s.controller.timings.Renew()
 	deadline = max(deadline, s.cluster.Clock()+2*renew) // for the next reports
 	for {
 		state := s.cluster.Quorum.State()
 		inSync, _ := state.Synced()
-		if state.Pause.Phase != quorum.Running || !slices.ContainsFunc(inSync, func(node string) bool { return node != s.node }) {
+		otherInSync := slices.ContainsFunc(inSync, func(node string) bool { return node != s.node })
+		if state.Pause.Phase != quorum.Running || !otherInSync {
 			return lease.Verdict{}
 		}
-		f, _ := s.ForecastNow(ctx) // without an arbiter there is no successor
-		if successor := successorIn(f.Verdicts); successor.Node != "" || s.cluster.Clock() >= deadline || !wait.For(ctx, renew/2) {
+		forecast, _ := s.ForecastNow(ctx) // without an arbiter there is no successor
+		successor := bestSuccessor(forecast.Verdicts)
+		if successor.Node != "" || s.cluster.Clock() >= deadline || !wait.For(ctx, renew/2) {
 			return successor
 		}
 	}
 }
 
-// successorIn returns the standby with the newest replica among those that are ready, or only wait for the holder.
-func successorIn(verdicts []lease.Verdict) (successor lease.Verdict) {
+// bestSuccessor returns the standby with the newest replica among those that are ready, or only wait for the holder.
+func bestSuccessor(verdicts []lease.Verdict) (successor lease.Verdict) {
 	for _, v := range verdicts {
 		if (v.Reason == "" || v.Reason == lease.ReasonAwaitsNewer) && v.Revision > successor.Revision {
 			successor = v
@@ -133,8 +143,8 @@ func (s *Supervisor) checkRewind(ctx context.Context) {
 	}
 	if state := s.cluster.Quorum.State(); state.Pause.Phase == quorum.Running && s.readiness.NeedsComparison(state.Term, true) {
 		if outdated := s.readiness.CompareData(ctx, state.Term, true, 0); outdated != nil {
-			s.controller.data.due.Store(true)
-			s.Post(ctx, yieldTo(state.Term, outdated))
+			s.controller.dataCheck.due.Store(true)
+			s.Post(ctx, stepDownFor(state.Term, outdated))
 			return
 		}
 	}

@@ -9,106 +9,130 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// observeQuorum turns what raft knows into events.
+// observeQuorum reads raft's state and gives the state machines an event for each change: this host has become or
+// ceased to be the arbiter, the agreed state is new, or another arbiter is known.
 func (c *controller) observeQuorum(ctx context.Context) {
-	led := uint64(0)
+	ledRaftTerm := uint64(0)
 	if c.quorum.IsLeader() {
-		led = c.quorum.RaftTerm()
+		ledRaftTerm = c.quorum.RaftTerm()
 	}
-	// The raft term differs if leadership was lost and won again between two looks.
-	if c.ledTerm != 0 && led != c.ledTerm {
-		c.log.Info("this host is no longer the arbiter", "raft_term", c.ledTerm)
-		c.note("is no longer the arbiter")
+	// The raft term differs if leadership was lost and won again between two calls.
+	if c.ledRaftTerm != 0 && ledRaftTerm != c.ledRaftTerm {
+		c.log.Info("this host is no longer the arbiter", "raft_term", c.ledRaftTerm)
+		c.recordEvent("is no longer the arbiter")
 		c.step(ctx, lease.Lost{})
 	}
-	c.noteFailovers(ctx)
+	c.reportFailovers(ctx)
 	c.step(ctx, c.agreedState())
-	if led != 0 && led != c.ledTerm {
-		c.log.Info("this host is the arbiter", "raft_term", led)
-		c.note("is the arbiter now, elected in raft term %d", led)
+	if ledRaftTerm != 0 && ledRaftTerm != c.ledRaftTerm {
+		c.log.Info("this host is the arbiter", "raft_term", ledRaftTerm)
+		c.recordEvent("is the arbiter now, elected in raft term %d", ledRaftTerm)
 		c.step(ctx, lease.Led{})
 	}
-	c.ledTerm = led
-	if leader := c.quorum.Leader(); leader != c.leader {
-		c.leader = leader
-		switch leader {
-		case "":
-			c.note("knows no arbiter")
-		case c.node:
-		default:
-			c.note("takes %s for the arbiter", leader)
-			c.lastLeader = leader
-		}
-		if leader != "" && c.host != nil {
-			c.step(ctx, lease.ArbiterKnown{})
-		}
+	c.ledRaftTerm = ledRaftTerm
+	c.observeLeader(ctx)
+}
+
+// observeLeader records a change of the arbiter, and has a holder renew at once when there is a new one.
+func (c *controller) observeLeader(ctx context.Context) {
+	leader := c.quorum.Leader()
+	if leader == c.leader {
+		return
+	}
+	c.leader = leader
+	if leader == "" {
+		c.recordEvent("knows no arbiter")
+		return
+	}
+	if leader != c.node {
+		c.recordEvent("takes %s for the arbiter", leader)
+		c.lastLeader = leader
+	}
+	if c.host != nil {
+		c.step(ctx, lease.ArbiterKnown{})
 	}
 }
 
-// noteFailovers tells the arbiter's machine of automatic changes. One that this agent sees happen is dated by its
-// monotonic clock, so no time of day decides. Only those from before have nothing but their time of day.
-func (c *controller) noteFailovers(ctx context.Context) {
-	now, history := c.clock(), c.quorum.State().History
-	if c.arbiterSeen == 0 && c.quorum.Leader() != "" {
-		c.arbiterSeen = now + 1
+// reportFailovers gives the arbiter's machine the time of each new automatic failover in the history. One that this
+// agent sees happen is dated by its monotonic clock, so no time of day decides. Earlier ones have only their time of day.
+func (c *controller) reportFailovers(ctx context.Context) {
+	now := c.clock()
+	history := c.quorum.State().History
+	if c.arbiterSeenAt == 0 && c.quorum.Leader() != "" {
+		c.arbiterSeenAt = now + 1
 	}
-	caughtUp := c.arbiterSeen != 0 && now > c.arbiterSeen+c.timings.Renew() // raft has replayed what was missed
+	caughtUp := c.arbiterSeenAt != 0 && now > c.arbiterSeenAt+c.timings.Renew() // raft has replayed what was missed
 	for _, change := range history {
-		if change.Term <= c.counted {
+		if change.Term <= c.seenTerm {
 			continue
 		}
-		c.counted = change.Term
+		c.seenTerm = change.Term
 		switch {
 		case !caughtUp:
-			c.missed, c.datedBy = change.Term, time.Time{}
+			c.missedTerm = change.Term
+			c.datingOrigin = time.Time{}
 		case change.Automatic:
 			c.step(ctx, lease.FailedOver{Term: change.Term, At: now})
 		}
 	}
-	c.dateMissed(ctx)
+	c.dateMissedFailovers(ctx)
 }
 
-// dateMissed dates the automatic changes from before the start of this agent. It does so again when the cluster's time
-// has become another: a host that boots knows only its own clock at first.
-func (c *controller) dateMissed(ctx context.Context) {
-	if c.missed == 0 {
+// maxFailoverAge caps the age that is assumed for a failover from before the start of this agent.
+const maxFailoverAge = 2 * time.Hour
+
+// dateMissedFailovers converts the times of automatic failovers from before the start of this agent to the monotonic
+// clock, and gives them to the arbiter's machine. It repeats that when the cluster's time jumps: a host that boots
+// knows only its own clock at first.
+func (c *controller) dateMissedFailovers(ctx context.Context) {
+	if c.missedTerm == 0 {
 		return
 	}
-	now, today := c.clock(), c.timeOfDay()
-	zero := today.Add(-now) // it stays the same while the time only passes
-	if zero.Sub(c.datedBy).Abs() < peer.ClocksAgree {
+	now := c.clock()
+	today := c.timeOfDay()
+	origin := today.Add(-now) // it stays the same unless the time of day jumps
+	if origin.Sub(c.datingOrigin).Abs() < peer.ClocksAgree {
 		return
 	}
-	c.datedBy = zero
+	c.datingOrigin = origin
 	history := c.quorum.State().History
 	for _, change := range history {
-		if change.Term == c.missed && today.Before(change.At) { // the clock is behind: at least so much time has passed
+		if change.Term == c.missedTerm && today.Before(change.At) { // the clock is behind: at least so much time has passed
 			today = change.At
 		}
 	}
 	for _, change := range history {
-		if change.Automatic && change.Term <= c.missed {
-			c.step(ctx, lease.FailedOver{Term: change.Term, At: now - min(today.Sub(change.At).Abs(), 2*time.Hour)})
+		if change.Automatic && change.Term <= c.missedTerm {
+			age := min(today.Sub(change.At).Abs(), maxFailoverAge)
+			c.step(ctx, lease.FailedOver{Term: change.Term, At: now - age})
 		}
 	}
 }
 
 // agreedState returns what the voters agreed on, for the machines.
 func (c *controller) agreedState() lease.Fact {
-	s := c.quorum.State()
-	f := lease.Fact{
-		Term: s.Term, Holder: s.Holder, Machine: s.Machine, Released: s.Released, TTL: s.TTL,
-		Pause: lease.PausePhase(s.Pause.Phase), Epoch: s.Pause.Epoch,
-		ServedTerm: s.Served, AcknowledgedTerm: s.Ack,
+	state := c.quorum.State()
+	fact := lease.Fact{
+		Term:             state.Term,
+		Holder:           state.Holder,
+		Machine:          state.Machine,
+		Released:         state.Released,
+		TTL:              state.TTL,
+		Pause:            lease.PausePhase(state.Pause.Phase),
+		Epoch:            state.Pause.Epoch,
+		ServedTerm:       state.Served,
+		AcknowledgedTerm: state.Ack,
 	}
-	f.InSync, f.Confirmers = s.Synced()
-	f.Tenure = s.Tenure()
-	if n := len(s.History); n > 0 {
-		f.Vacated = s.History[n-1].Term == s.Term && s.History[n-1].Released
+	fact.InSync, fact.Confirmers = state.Synced()
+	fact.Tenure = state.Tenure()
+	if n := len(state.History); n > 0 {
+		last := state.History[n-1]
+		fact.Vacated = last.Term == state.Term && last.Released
 	}
 	voters := c.voters()
-	f.Voters, f.Electorate = len(voters), strings.Join(voters, " ")
-	return f
+	fact.Voters = len(voters)
+	fact.Electorate = strings.Join(voters, " ")
+	return fact
 }
 
 // voters lists the voters of the newest configuration that this host's raft has, by name.

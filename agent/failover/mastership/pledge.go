@@ -25,67 +25,73 @@ type pledgeReply struct {
 	Arbiter string `json:"arbiter,omitempty"` // as far as the voter knows
 }
 
-// askPledges asks all voters at once. A call that is cancelled loses its connection, so each runs to its end.
-func (c *controller) askPledges(ctx context.Context, a lease.AskPledges) {
-	if c.pledging >= maxUnanswered {
+// askPledges asks all voters for a pledge at once, in the background, and posts a [lease.Pledged] when a majority has
+// given one. If a voter names an arbiter that this host does not know, a renewal goes there. A call that is cancelled
+// loses its connection, so each runs to its end.
+func (c *controller) askPledges(ctx context.Context, action lease.AskPledges) {
+	if c.pledgeRounds >= maxUnanswered {
 		return
 	}
-	c.pledging++
-	req := pledgeRequest{lease.Claim{Term: a.Term, Machine: c.machine}, c.timings.TTL, c.voters()}
-	renewal, known := c.renewRequest(lease.SendRenewal{Term: a.Term, Epoch: c.fact.Epoch}), c.leader
-	c.background(ctx, c.timings.TTL/3, func(ctx context.Context) {
+	c.pledgeRounds++
+	req := pledgeRequest{lease.Claim{Term: action.Term, Machine: c.machine}, c.timings.TTL, c.voters()}
+	majority := int32(len(req.Voters)/2 + 1)
+	renewal := c.newRenewRequest(lease.SendRenewal{Term: action.Term, Epoch: c.fact.Epoch})
+	knownLeader := c.leader
+	c.runInBackground(ctx, c.timings.TTL/3, func(ctx context.Context) {
 		sent := c.clock()
 		var pledges atomic.Int32
 		var redirect sync.Once
 		var calls sync.WaitGroup
 		for _, node := range req.Voters {
 			calls.Go(func() {
-				rep, err := c.askPledge(ctx, node, req)
+				reply, err := c.askPledge(ctx, node, req)
 				if err != nil {
 					c.log.Debug("no pledge", "voter", node, "err", err)
 					return
 				}
-				if rep.Pledged && int(pledges.Add(1)) == len(req.Voters)/2+1 {
-					c.post(c.base, lease.Pledged{Term: a.Term, SentAt: sent})
+				if reply.Pledged && pledges.Add(1) == majority {
+					c.post(c.runCtx, lease.Pledged{Term: action.Term, SentAt: sent})
 				}
 				// This host's raft does not learn of a new arbiter while it waits for the disk.
-				if rep.Arbiter != known && rep.Arbiter != c.node && slices.Contains(req.Voters, rep.Arbiter) {
-					redirect.Do(func() { c.renewAt(ctx, rep.Arbiter, renewal) })
+				if reply.Arbiter != knownLeader && reply.Arbiter != c.node && slices.Contains(req.Voters, reply.Arbiter) {
+					redirect.Do(func() { c.renewAt(ctx, reply.Arbiter, renewal) })
 				}
 			})
 		}
 		calls.Wait()
-		_ = c.runInLoop(c.base, func() { c.pledging-- })
+		_ = c.runInLoop(c.runCtx, func() { c.pledgeRounds-- })
 	})
 }
 
-func (c *controller) askPledge(ctx context.Context, node string, req pledgeRequest) (rep pledgeReply, err error) {
+// askPledge asks one voter, which may be this host, for a pledge.
+func (c *controller) askPledge(ctx context.Context, node string, req pledgeRequest) (reply pledgeReply, err error) {
 	if node == c.node {
 		return c.handlePledge(ctx, node, req)
 	}
-	err = c.peers.PostJSON(ctx, node, PathPledge, req, &rep)
-	return rep, err
+	err = c.peers.PostJSON(ctx, node, PathPledge, req, &reply)
+	return reply, err
 }
 
 // renewAt sends a renewal to a host that a voter takes for the arbiter.
 func (c *controller) renewAt(ctx context.Context, arbiter string, req RenewRequest) {
-	var rep RenewReply
-	if sent := c.clock(); c.peers.PostJSON(ctx, arbiter, PathRenew, req, &rep) == nil && rep.OK {
-		c.acked(req, sent, rep)
+	var reply RenewReply
+	sent := c.clock()
+	if c.peers.PostJSON(ctx, arbiter, PathRenew, req, &reply) == nil && reply.OK {
+		c.postAcked(req, sent, reply)
 	}
 }
 
-// handlePledge gives a pledge, unless this voter hears an arbiter. That one would replace a master that it cannot
-// hear, and the pledge would only delay the next.
-func (c *controller) handlePledge(ctx context.Context, from string, in pledgeRequest) (rep pledgeReply, refusal error) {
-	if rep.Arbiter = c.quorum.HeardArbiter(); rep.Arbiter != "" && from != c.node {
-		return rep, nil
+// handlePledge gives the master from a pledge, unless this voter hears an arbiter. An arbiter would replace a master
+// that it cannot hear, and the pledge would only delay the next master.
+func (c *controller) handlePledge(ctx context.Context, from string, in pledgeRequest) (reply pledgeReply, refusal error) {
+	if reply.Arbiter = c.quorum.HeardArbiter(); reply.Arbiter != "" && from != c.node {
+		return reply, nil
 	}
 	if !c.quorum.CaughtUp() {
-		return rep, errors.New("its agent has started, and has not heard an arbiter yet")
+		return reply, errors.New("its agent has started, and has not heard an arbiter yet")
 	}
 	err := c.runInLoop(ctx, func() {
-		c.observeQuorum(c.base)
+		c.observeQuorum(c.runCtx)
 		if !slices.Equal(in.Voters, c.voters()) {
 			refusal = errors.New("it knows other voters")
 			return
@@ -93,8 +99,8 @@ func (c *controller) handlePledge(ctx context.Context, from string, in pledgeReq
 		refusal = c.arbiter.Pledge(c.clock(), from, in.Claim, in.TTL)
 	})
 	if c.quorum.IsLeader() {
-		rep.Arbiter = c.node
+		reply.Arbiter = c.node
 	}
-	rep.Pledged = err == nil && refusal == nil
-	return rep, errors.Join(err, refusal)
+	reply.Pledged = err == nil && refusal == nil
+	return reply, errors.Join(err, refusal)
 }

@@ -12,10 +12,10 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// PathProbe is the path of the call that tells the arbiter what a probe found.
+// PathProbe is the path of the call that reports the result of a probe to the arbiter.
 const PathProbe = "/v1/probe"
 
-// probeResult tells the arbiter whether a host reaches the API of the master.
+// probeResult reports to the arbiter whether a host reaches the API of the master.
 type probeResult struct {
 	Term uint64 `json:"term"`
 	OK   bool   `json:"ok"`
@@ -26,104 +26,122 @@ type probeResult struct {
 
 // sightings holds when this host has reached the API.
 type sightings struct {
-	at      lease.Time // the last time; 0 = never
-	term    uint64     // of that API
-	times   int        // in that term
-	earlier bool       // also in a term before
+	lastAt        lease.Time // the last time; 0 = never
+	term          uint64     // of that API
+	count         int        // in that term
+	inEarlierTerm bool       // also in a term before
 }
 
-func (s *sightings) note(now lease.Time, term uint64) {
+// record counts a successful probe of the API of term.
+func (s *sightings) record(now lease.Time, term uint64) {
 	if term != s.term {
-		*s = sightings{term: term, earlier: s.at != 0}
+		*s = sightings{term: term, inEarlierTerm: s.lastAt != 0}
 	}
-	s.at = now
-	s.times++
+	s.lastAt = now
+	s.count++
 }
 
-// of sums them up for a term. Each stands for the time from one probe to the next.
-func (s *sightings) of(now lease.Time, term uint64, period time.Duration) lease.Sightings {
+// summary returns for how long this host has reached the API of term, and for how long it has missed any API. Each
+// successful probe counts as one period.
+func (s *sightings) summary(now lease.Time, term uint64, period time.Duration) lease.Sightings {
 	switch {
-	case s.at == 0:
+	case s.lastAt == 0:
 		return lease.Sightings{}
 	case term != s.term:
-		return lease.Sightings{MissedFor: now - s.at, Watched: true}
+		return lease.Sightings{MissedFor: now - s.lastAt, Watched: true}
 	}
-	return lease.Sightings{MissedFor: now - s.at, ReachedFor: time.Duration(s.times) * period, Watched: s.earlier}
+	return lease.Sightings{MissedFor: now - s.lastAt, ReachedFor: time.Duration(s.count) * period, Watched: s.inEarlierTerm}
 }
 
-// maxWhy limits a reason that goes to the arbiter, in bytes.
-const maxWhy = 200
+// maxReasonBytes limits a reason that goes to the arbiter, in bytes.
+const maxReasonBytes = 200
 
-// probeMaster asks the API of the present master now and then, through the network as a client does, and
-// tells the arbiter. An API that works on its own host and that no other host reaches is of no use. Every
-// host that votes or is a candidate does this.
+// probeMaster probes the API of the present master at intervals, through the network as a client does, and
+// reports to the arbiter. An API that works on its own host and that no other host reaches is of no use. Every
+// host that votes or is a candidate runs it.
 func (s *Supervisor) probeMaster(ctx context.Context) error {
 	if s.cluster.Config.Candidate == nil && !s.cluster.Config.Voter {
 		return nil
 	}
-	p := newProber(s.caFile())
-	defer p.close()
-	probe := s.overrides.Probe
-	if probe == nil {
-		probe = p.probe
-	}
-	period := lease.Timings{TTL: s.cluster.Config.LeaseTTL}.Probe()
-	t := time.NewTicker(period)
-	defer t.Stop()
-	var last probeResult
-	var lastTarget string
-	var seen sightings
-	reached := true // as the timeline has it
-	for {
+	timings := lease.Timings{TTL: s.cluster.Config.LeaseTTL}
+	state := probeState{prober: newProber(s.caFile()), period: timings.Probe(), loggedReachable: true}
+	defer state.prober.close()
+	ticker := time.NewTicker(state.period)
+	defer ticker.Stop()
+	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-			return nil
-		case <-t.C:
-		}
-		term, master, target := s.probeTarget()
-		unreachable := s.cluster.IsUnreachable(master)
-		if target == "" && unreachable && term == last.Term {
-			target = lastTarget // it has stopped, and the choice of its successor rests on these probes (R5)
-		}
-		if target == "" {
-			continue
-		}
-		lastTarget = target
-		if unreachable {
-			p.close() // the kept connection would pass a firewall that locks new clients out
-		}
-		err := validEndpoint(target)
-		if err == nil {
-			probeCtx, cancel := context.WithTimeout(ctx, s.cluster.Patience()/2)
-			err = probe(probeCtx, target)
-			cancel()
-		}
-		if ctx.Err() != nil {
-			return nil
-		}
-		result := probeResult{Term: term, OK: err == nil, Ever: last.Ever || err == nil}
-		if err != nil {
-			result.Why = sanitize.Text(err.Error(), maxWhy)
-		} else {
-			seen.note(s.cluster.Clock(), term)
-		}
-		result.Sightings = seen.of(s.cluster.Clock(), term, period)
-		result.Unreachable = unreachable
-		if result.Ever && (result.OK != reached || last.Term != 0 && last.Term != term) {
-			if reached = result.OK; reached {
-				s.timeline.Note("reaches the API of %s at %s", master, target)
-			} else {
-				s.timeline.Note("does not reach the API of %s at %s: %s", master, target, result.Why)
-			}
-		}
-		last = result
-		callCtx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL/3)
-		_, err = cluster.CallArbiter(callCtx, s.cluster.Arbiter, PathProbe, result, s.handleProbe)
-		cancel()
-		if err != nil {
-			s.log.Debug("the result of a probe is not delivered", "err", err)
+		case <-ticker.C:
+			s.probeAndReport(ctx, &state)
 		}
 	}
+	return nil
+}
+
+// probeState is what probeMaster keeps from one probe to the next.
+type probeState struct {
+	prober          *prober
+	period          time.Duration
+	last            probeResult
+	lastTarget      string
+	seen            sightings
+	loggedReachable bool // what the timeline says of the API
+}
+
+// probeAndReport probes the master's API once, if there is one to probe, and sends the result to the arbiter.
+func (s *Supervisor) probeAndReport(ctx context.Context, state *probeState) {
+	term, master, target := s.probeTarget()
+	unreachable := s.cluster.IsUnreachable(master)
+	if target == "" && unreachable && term == state.last.Term {
+		target = state.lastTarget // the master has stopped, and the choice of its successor rests on these probes (R5)
+	}
+	if target == "" {
+		return
+	}
+	state.lastTarget = target
+	if unreachable {
+		state.prober.close() // the kept connection would pass a firewall that locks new clients out
+	}
+	err := s.probeAPI(ctx, state.prober, target)
+	if ctx.Err() != nil {
+		return
+	}
+	result := probeResult{Term: term, OK: err == nil, Ever: state.last.Ever || err == nil}
+	if err != nil {
+		result.Why = sanitize.Text(err.Error(), maxReasonBytes)
+	} else {
+		state.seen.record(s.cluster.Clock(), term)
+	}
+	result.Sightings = state.seen.summary(s.cluster.Clock(), term, state.period)
+	result.Unreachable = unreachable
+	termChanged := state.last.Term != 0 && state.last.Term != term
+	if result.Ever && (result.OK != state.loggedReachable || termChanged) {
+		state.loggedReachable = result.OK
+		if result.OK {
+			s.timeline.Note("reaches the API of %s at %s", master, target)
+		} else {
+			s.timeline.Note("does not reach the API of %s at %s: %s", master, target, result.Why)
+		}
+	}
+	state.last = result
+	ctx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL/3)
+	defer cancel()
+	if _, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, PathProbe, result, s.handleProbe); err != nil {
+		s.log.Debug("the result of a probe is not delivered", "err", err)
+	}
+}
+
+// probeAPI returns nil if target is a valid address and the API there answers in time.
+func (s *Supervisor) probeAPI(ctx context.Context, p *prober, target string) error {
+	if err := validateEndpoint(target); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.cluster.Patience()/2)
+	defer cancel()
+	if s.overrides.Probe != nil {
+		return s.overrides.Probe(ctx, target)
+	}
+	return p.probe(ctx, target)
 }
 
 // probeTarget returns the agreed term, its holder, and where that host says its API is. target is "" if
@@ -137,18 +155,26 @@ func (s *Supervisor) probeTarget() (term uint64, master, target string) {
 	return state.Term, state.Holder, target
 }
 
-// handleProbe takes the result of a host's probe on the arbiter.
+// handleProbe passes the result of a host's probe to the arbiter's machine.
 func (s *Supervisor) handleProbe(ctx context.Context, from string, in probeResult) (cluster.Empty, error) {
-	if len(in.Why) > maxWhy {
-		return cluster.Empty{}, fmt.Errorf("the reason has %d bytes, at most %d are allowed", len(in.Why), maxWhy)
+	if len(in.Why) > maxReasonBytes {
+		return cluster.Empty{}, fmt.Errorf("the reason has %d bytes, at most %d are allowed", len(in.Why), maxReasonBytes)
 	}
-	s.Post(ctx, lease.Probed{From: from, Term: in.Term, OK: in.OK, Ever: in.Ever, Why: in.Why, Sightings: in.Sightings})
+	s.Post(ctx, lease.Probed{
+		From:      from,
+		Term:      in.Term,
+		OK:        in.OK,
+		Ever:      in.Ever,
+		Why:       in.Why,
+		Sightings: in.Sightings,
+	})
 	return cluster.Empty{}, nil
 }
 
-// validEndpoint refuses a gossiped tag that is not just an address and a port.
-func validEndpoint(s string) error {
-	if ap, err := netip.ParseAddrPort(s); err != nil || !ap.Addr().IsValid() || ap.Addr().IsMulticast() || ap.Addr().IsUnspecified() {
+// validateEndpoint refuses a gossiped tag that is not just an address and a port.
+func validateEndpoint(s string) error {
+	endpoint, err := netip.ParseAddrPort(s)
+	if addr := endpoint.Addr(); err != nil || !addr.IsValid() || addr.IsMulticast() || addr.IsUnspecified() {
 		return fmt.Errorf("%.60q is no address of an API", s)
 	}
 	return nil

@@ -27,34 +27,41 @@ type prober struct {
 // the question is whether this is the cluster's API, and not its name. Without one, as on a host that only
 // votes, any server counts: the request contains nothing secret, and the answer is not used.
 func newProber(caFile string) *prober {
-	conf := &tls.Config{
-		MinVersion:         tls.VersionTLS12,
-		InsecureSkipVerify: true, // VerifyConnection does it, without a name
-		VerifyConnection: func(cs tls.ConnectionState) error {
-			if caFile == "" {
-				return nil
-			}
-			pem, err := os.ReadFile(caFile) // each time: the file may come after the start
-			if err != nil {
-				return nil
-			}
-			pool, inter := x509.NewCertPool(), x509.NewCertPool()
-			pool.AppendCertsFromPEM(pem)
-			for _, c := range cs.PeerCertificates[1:] {
-				inter.AddCert(c)
-			}
-			_, err = cs.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: pool, Intermediates: inter, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
-			if unknown := (x509.UnknownAuthorityError{}); errors.As(err, &unknown) {
-				return fmt.Errorf("another server has its address: %w", err)
-			}
-			return nil // the master itself finds out better what else is wrong with its certificate
+	transport := &http.Transport{
+		DialContext: (&net.Dialer{Timeout: 3 * time.Second}).DialContext,
+		TLSClientConfig: &tls.Config{
+			MinVersion:         tls.VersionTLS12,
+			InsecureSkipVerify: true, // VerifyConnection checks the issuer, but no name
+			VerifyConnection:   func(state tls.ConnectionState) error { return verifyIssuer(state.PeerCertificates, caFile) },
 		},
+		MaxIdleConns:       1,
+		IdleConnTimeout:    3 * time.Minute,
+		DisableCompression: true,
 	}
-	tr := &http.Transport{
-		DialContext: (&net.Dialer{Timeout: 3 * time.Second}).DialContext, TLSClientConfig: conf,
-		MaxIdleConns: 1, IdleConnTimeout: 3 * time.Minute, DisableCompression: true,
+	noRedirects := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &prober{client: &http.Client{Transport: transport, CheckRedirect: noRedirects}, transport: transport}
+}
+
+// verifyIssuer returns an error only if the CA in caFile can be read and has not issued chain.
+func verifyIssuer(chain []*x509.Certificate, caFile string) error {
+	if caFile == "" {
+		return nil
 	}
-	return &prober{&http.Client{Transport: tr, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}, tr}
+	pem, err := os.ReadFile(caFile) // each time: the file may come after the start
+	if err != nil {
+		return nil
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(pem)
+	intermediates := x509.NewCertPool()
+	for _, cert := range chain[1:] {
+		intermediates.AddCert(cert)
+	}
+	_, err = chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+	if errors.As(err, new(x509.UnknownAuthorityError)) {
+		return fmt.Errorf("another server has its address: %w", err)
+	}
+	return nil // the master itself finds out better what else is wrong with its certificate
 }
 
 func (p *prober) close() { p.transport.CloseIdleConnections() }
@@ -65,20 +72,23 @@ func (p *prober) close() { p.transport.CloseIdleConnections() }
 func (p *prober) probe(ctx context.Context, target string) error {
 	deadline, _ := ctx.Deadline() // every caller sets one
 	first, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
-	err := p.ask(first, target)
+	err := p.getReadyz(first, target)
 	cancel()
-	if err != nil && ctx.Err() == nil {
-		p.transport.CloseIdleConnections()
-		var connected atomic.Bool
-		err = p.ask(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{ConnectDone: func(_, _ string, err error) { connected.Store(err == nil) }}), target)
-		if connected.Load() && errors.Is(err, context.DeadlineExceeded) {
-			return nil
-		}
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	p.transport.CloseIdleConnections()
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{ConnectDone: func(_, _ string, err error) { connected.Store(err == nil) }}
+	err = p.getReadyz(httptrace.WithClientTrace(ctx, trace), target)
+	if connected.Load() && errors.Is(err, context.DeadlineExceeded) {
+		return nil
 	}
 	return err
 }
 
-func (p *prober) ask(ctx context.Context, target string) error {
+// getReadyz requests /readyz from the API at target. Any status below 500 counts as success.
+func (p *prober) getReadyz(ctx context.Context, target string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+target+"/readyz", nil)
 	if err != nil {
 		return err

@@ -11,8 +11,9 @@ import (
 	"relevo.dev/relevo/agent/legacy"
 )
 
-// promoted notes that this host has become the master. The executor calls it.
-func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover.StepRecord) {
+// onPromoted is called by the executor when this host has become the master. It resets what is known of the master's
+// health, checks the kernel fence, and writes the promotion's steps into the agreed history.
+func (s *Supervisor) onPromoted(ctx context.Context, term uint64, steps []takeover.StepRecord) {
 	s.readiness.Failures.Clear()
 	s.trouble.Store(nil) // from before a lease that lapsed, such as a missing link
 	s.steps.Store(&steps)
@@ -21,18 +22,18 @@ func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover
 	if s.wasPromoted(term) {
 		text = strings.Replace(text, takeover.PromotedIn, "resumed its term in ", 1)
 	}
-	if results := resultsOf(steps); results != "" {
+	if results := summarizeResults(steps); results != "" {
 		text += "; " + results
 	}
 	s.log.Info("this host is the master", "term", term, "steps", text)
 	s.apiState.Store(apiStateOf(takeover.Unproven(steps)))
-	s.workedAt.Store(int64(s.cluster.Clock()))
+	s.apiWorkedAt.Store(int64(s.cluster.Clock()))
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Patience())
 	defer cancel()
-	var checking sync.WaitGroup // a firewall may drop the check's connection, and the note must not wait for that
-	checking.Go(func() { s.checkCoverage(ctx, term) })
+	var checking sync.WaitGroup // a firewall may drop the check's connection, and the history must not wait for that
+	checking.Go(func() { s.checkFenceCoverage(ctx, term) })
 	defer checking.Wait()
-	if err := s.addNote(ctx, term, text); err != nil {
+	if err := s.addHistoryNote(ctx, term, text); err != nil {
 		s.log.Warn("the history lacks this promotion's times", "err", err)
 	}
 }
@@ -45,7 +46,8 @@ func (s *Supervisor) wasPromoted(term uint64) bool {
 	})
 }
 
-// hasSuccessor reports whether another host could take over from this one, whose control plane does not come up.
+// hasSuccessor reports whether another host could take over from this one, whose control plane does not come up
+// because of why. If none could, it records why as the state of the API.
 func (s *Supervisor) hasSuccessor(ctx context.Context, why error) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cluster.Patience())
 	defer cancel()
@@ -61,54 +63,57 @@ func (s *Supervisor) hasSuccessor(ctx context.Context, why error) bool {
 	return false
 }
 
-// promotionFailed notes why. The executor calls it; the holder's machine gives the term back.
-func (s *Supervisor) promotionFailed(ctx context.Context, term uint64, err error) {
+// onPromotionFailed records a failed promotion in the readiness, the timeline and the agreed history. The executor
+// calls it; the holder's machine gives the term back.
+func (s *Supervisor) onPromotionFailed(ctx context.Context, term uint64, err error) {
 	s.readiness.Failures.Add(s.cluster.Clock(), term, err)
 	s.timeline.Note("fails in its promotion for term %d: %v", term, err)
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL/3)
 	defer cancel()
-	if err := s.addNote(ctx, term, s.node+": "+err.Error()); err != nil {
+	if err := s.addHistoryNote(ctx, term, s.node+": "+err.Error()); err != nil {
 		s.log.Warn("the history does not tell that this promotion failed", "term", term, "err", err)
 	}
 }
 
-// settled notes what the steps after a promotion did. The executor calls it.
-func (s *Supervisor) settled(ctx context.Context, term uint64, steps []takeover.StepRecord) {
+// onSettled records the clean-up steps that followed a promotion, also in the agreed history. The executor calls it.
+func (s *Supervisor) onSettled(ctx context.Context, term uint64, steps []takeover.StepRecord) {
 	if before := s.steps.Load(); before != nil {
 		all := slices.Concat(*before, steps)
 		s.steps.Store(&all)
 	}
-	if results := resultsOf(steps); results != "" {
+	if results := summarizeResults(steps); results != "" {
 		ctx, cancel := context.WithTimeout(ctx, s.cluster.Patience())
 		defer cancel()
-		if err := s.addNote(ctx, term, s.node+" tidied up: "+results); err != nil {
+		if err := s.addHistoryNote(ctx, term, s.node+" tidied up: "+results); err != nil {
 			s.log.Warn("the history lacks what followed this promotion", "err", err)
 		}
 	}
 	s.readLostNodes(ctx)
 }
 
-// succession returns what the voters agreed on about a term.
+// succession returns from the agreed history how term began, and which other hosts held earlier terms.
 func (s *Supervisor) succession(term uint64) takeover.Succession {
-	out := takeover.Succession{Term: term}
+	succession := takeover.Succession{Term: term}
 	seen := map[string]bool{"": true, s.node: true}
-	for _, c := range s.cluster.Quorum.State().History {
-		if c.Term < term && !seen[c.Holder] {
-			seen[c.Holder] = true
-			out.Holders = append(out.Holders, c.Holder)
+	for _, change := range s.cluster.Quorum.State().History {
+		if change.Term < term && !seen[change.Holder] {
+			seen[change.Holder] = true
+			succession.Holders = append(succession.Holders, change.Holder)
 		}
-		if c.Term == term {
-			out.Planned, out.Fenced, out.Reason = c.Released, c.Fenced, c.Reason
-			if c.Previous != s.node {
-				out.Previous = c.Previous
+		if change.Term == term {
+			succession.Planned = change.Released
+			succession.Fenced = change.Fenced
+			succession.Reason = change.Reason
+			if change.Previous != s.node {
+				succession.Previous = change.Previous
 			}
 		}
 	}
-	return out
+	return succession
 }
 
-// resultsOf returns what steps report beyond their names, and what failed.
-func resultsOf(steps []takeover.StepRecord) string {
+// summarizeResults joins the errors and the results that steps report into one line; "" = there are none.
+func summarizeResults(steps []takeover.StepRecord) string {
 	var results []string
 	for _, r := range steps {
 		switch {

@@ -23,22 +23,22 @@ type ReleaseRequest struct {
 }
 
 // releaseTerm releases a term as soon as a standby has everything that this host wrote.
-func (c *controller) releaseTerm(ctx context.Context, a lease.Release) {
-	if c.holdsTerm(a.Term) {
+func (c *controller) releaseTerm(ctx context.Context, release lease.Release) {
+	if c.holdsTerm(release.Term) {
 		// The renewal keeps the arbiter from giving the term away meanwhile. It extends no lease here,
 		// and nothing runs.
-		c.sendRenewal(ctx, lease.SendRenewal{Term: a.Term, Epoch: c.fact.Epoch})
+		c.sendRenewal(ctx, lease.SendRenewal{Term: release.Term, Epoch: c.fact.Epoch})
 	}
 	epoch := c.fact.Epoch
-	c.background(ctx, lease.DrainLimit+c.timings.TTL, func(ctx context.Context) {
-		a, done := c.drain(ctx, a)
+	c.runInBackground(ctx, lease.DrainLimit+c.timings.TTL, func(ctx context.Context) {
+		release, done := c.drain(ctx, release)
 		if !done {
 			return // another call of drain is under way
 		}
 		ctx, cancel := context.WithTimeout(ctx, 2*c.timings.Renew())
 		defer cancel()
-		if err := c.sendRelease(ctx, a, epoch); err != nil {
-			c.warnSeldom("release not delivered yet", a.Term, err.Error()) // an unreachable host never hears of the commit
+		if err := c.sendRelease(ctx, release, epoch); err != nil {
+			c.warnThrottled("release not delivered yet", release.Term, err.Error()) // an unreachable host never hears of the commit
 		}
 	})
 }
@@ -47,20 +47,39 @@ func (c *controller) releaseTerm(ctx context.Context, a lease.Release) {
 // this host serves in the term already, and then the arbiter must not believe it. So this host first
 // asks for an acknowledgement, as for a renewal; it extends no lease here. Its receipt in the release
 // shows that nothing was acknowledged since.
-func (c *controller) sendRelease(ctx context.Context, a lease.Release, epoch uint64) error {
-	rep, err := cluster.CallArbiter(ctx, c.remoteArbiter, PathRenew, RenewRequest{Machine: c.machine, Term: a.Term, Epoch: epoch}, c.renew)
-	if err == nil && !rep.OK {
-		err = errors.New(rep.Why)
+func (c *controller) sendRelease(ctx context.Context, release lease.Release, epoch uint64) error {
+	renewal := RenewRequest{Machine: c.machine, Term: release.Term, Epoch: epoch}
+	reply, err := cluster.CallArbiter(ctx, c.remoteArbiter, PathRenew, renewal, c.handleRenewal)
+	if err == nil && !reply.OK {
+		err = errors.New(reply.Why)
 	}
 	if err != nil {
 		return err
 	}
-	_, err = cluster.CallArbiter(ctx, c.remoteArbiter, PathRelease, ReleaseRequest{Term: a.Term, Machine: c.machine, Receipt: rep.Receipt, Why: a.Why, To: a.To, Automatic: a.Automatic, Proven: a.Proven}, c.handleRelease)
+	request := ReleaseRequest{
+		Term:      release.Term,
+		Machine:   c.machine,
+		Receipt:   reply.Receipt,
+		Why:       release.Why,
+		To:        release.To,
+		Automatic: release.Automatic,
+		Proven:    release.Proven,
+	}
+	_, err = cluster.CallArbiter(ctx, c.remoteArbiter, PathRelease, request, c.handleRelease)
 	return err
 }
 
-// handleRelease takes a release on the arbiter.
+// handleRelease passes a holder's release of its term to the arbiter's machine.
 func (c *controller) handleRelease(ctx context.Context, from string, in ReleaseRequest) (cluster.Empty, error) {
-	c.post(ctx, lease.ReleaseAsked{From: from, Machine: in.Machine, Term: in.Term, Receipt: in.Receipt, Why: in.Why, To: in.To, Automatic: in.Automatic, Proven: in.Proven})
+	c.post(ctx, lease.ReleaseAsked{
+		From:      from,
+		Machine:   in.Machine,
+		Term:      in.Term,
+		Receipt:   in.Receipt,
+		Why:       in.Why,
+		To:        in.To,
+		Automatic: in.Automatic,
+		Proven:    in.Proven,
+	})
 	return cluster.Empty{}, nil
 }

@@ -15,22 +15,22 @@ import (
 // PathRenew is the path of the call that renews a lease.
 const PathRenew = "/v1/lease/renew"
 
-// RenewRequest asks the arbiter to renew a lease. The sender's name is not in it: the certificate of
-// the connection tells it.
+// RenewRequest asks the arbiter to renew a lease. The sender's name is not in it: that comes from the certificate of
+// the connection.
 type RenewRequest struct {
 	Term    uint64        `json:"term"`
 	Epoch   uint64        `json:"epoch"`
 	Serving bool          `json:"serving"`
 	Machine uint64        `json:"machine"` // identifies the sender's hardware
 	TTL     time.Duration `json:"ttl"`     // for how long the sender counts its lease
-	// Trouble tells what is wrong with the master, TroubleFor for how long it has been, and Grace for
+	// Trouble says what is wrong with the master, TroubleFor for how long it has been, and Grace for
 	// how long it may be.
 	Trouble    string        `json:"trouble,omitempty"`
 	TroubleFor time.Duration `json:"trouble_for,omitempty"`
 	Grace      time.Duration `json:"grace,omitempty"`
-	Leaving    string        `json:"leaving,omitempty"`   // why the sender stops at a person's order
+	Leaving    string        `json:"leaving,omitempty"`   // why the sender stops at an operator's request
 	WentDown   bool          `json:"went_down,omitempty"` // see [lease.Renewal]
-	Restarts   bool          `json:"restarts,omitempty"`  // likewise
+	Restarts   bool          `json:"restarts,omitempty"`  // see [lease.Renewal]
 	DiskFailed bool          `json:"disk_failed,omitempty"`
 	StalledFor time.Duration `json:"stalled_for,omitempty"`
 	Diskless   bool          `json:"diskless,omitempty"` // the sender can store no vote, either
@@ -45,46 +45,44 @@ type RenewReply struct {
 	Receipt  uint64 `json:"receipt,omitempty"`   // identifies this acknowledgement
 }
 
-// answer is what the arbiter's machine decided about a renewal.
-type answer struct {
+// renewalDecision is what the arbiter's machine decided about a renewal.
+type renewalDecision struct {
 	ok             bool
 	why            string
 	stepDown, stay string
 }
 
-// maxWaiting limits the renewals that wait for the quorum. A holder sends one in TTL/6 and waits TTL/3
+// maxWaitingRenewals limits the renewals that wait for the quorum. A holder sends one in TTL/6 and waits TTL/3
 // for it.
-const maxWaiting = 64
+const maxWaitingRenewals = 64
 
 // maxUnanswered limits the renewals that a holder has on their way. One is not enough: a slow answer
 // must not hold up the next try.
 const maxUnanswered = 4
 
-// errBusy means that maxWaiting is reached.
+// errBusy means that maxWaitingRenewals is reached.
 var errBusy = errors.New("the agent is busy; try again")
 
-// renew asks the arbiter's machine of this host to renew the lease of from.
-func (c *controller) renew(ctx context.Context, from string, in RenewRequest) (RenewReply, error) {
+// handleRenewal passes the renewal of the host from to the arbiter's machine of this host, and waits for its decision.
+func (c *controller) handleRenewal(ctx context.Context, from string, in RenewRequest) (RenewReply, error) {
 	if in.Machine == 0 {
 		return RenewReply{Why: "the renewal names no machine: the agent of " + from + " is of another version"}, nil
 	}
-	ch := make(chan answer, 1)
+	decided := make(chan renewalDecision, 1)
 	var id uint64
 	busy := false
 	err := c.runInLoop(ctx, func() {
-		if busy = len(c.waiting) >= maxWaiting; busy {
+		if busy = len(c.waitingRenewals) >= maxWaitingRenewals; busy {
 			return
 		}
-		c.lastID++
-		id = c.lastID
-		c.waiting[id] = ch
-		c.diskless = ""
+		c.lastRenewalID++
+		id = c.lastRenewalID
+		c.waitingRenewals[id] = decided
+		c.disklessSender = ""
 		if in.Diskless {
-			c.diskless = from
+			c.disklessSender = from
 		}
-		c.step(c.base, lease.Renewal{ID: id, From: from, Term: in.Term, Epoch: in.Epoch, Serving: in.Serving, Machine: in.Machine, TTL: in.TTL,
-			Trouble: in.Trouble, TroubleFor: in.TroubleFor, Grace: in.Grace, Leaving: in.Leaving, WentDown: in.WentDown, Restarts: in.Restarts,
-			DiskFailed: in.DiskFailed, StalledFor: in.StalledFor})
+		c.step(c.runCtx, in.event(id, from))
 	})
 	if err != nil {
 		return RenewReply{}, err
@@ -93,59 +91,91 @@ func (c *controller) renew(ctx context.Context, from string, in RenewRequest) (R
 		return RenewReply{}, errBusy
 	}
 	select {
-	case a := <-ch:
-		rep := RenewReply{OK: a.ok, Why: a.why, StepDown: a.stepDown, Stay: a.stay}
-		if a.ok {
-			rep.Receipt = id
+	case decision := <-decided:
+		reply := RenewReply{OK: decision.ok, Why: decision.why, StepDown: decision.stepDown, Stay: decision.stay}
+		if decision.ok {
+			reply.Receipt = id
 		}
-		return rep, nil
+		return reply, nil
 	case <-ctx.Done():
-		// The machine answers all the same, and reply removes the entry.
+		// The machine answers all the same, and answerRenewal removes the entry.
 		return RenewReply{}, ctx.Err()
 	}
 }
 
-// reply hands the decision of the arbiter's machine to the call of renew that waits for it.
-func (c *controller) reply(id uint64, a answer) {
-	if ch, ok := c.waiting[id]; ok {
-		delete(c.waiting, id)
+// event returns the request of the host from as an event for the arbiter's machine, which answers it under id.
+func (r RenewRequest) event(id uint64, from string) lease.Renewal {
+	return lease.Renewal{
+		ID:         id,
+		From:       from,
+		Term:       r.Term,
+		Epoch:      r.Epoch,
+		Serving:    r.Serving,
+		Machine:    r.Machine,
+		TTL:        r.TTL,
+		Trouble:    r.Trouble,
+		TroubleFor: r.TroubleFor,
+		Grace:      r.Grace,
+		Leaving:    r.Leaving,
+		WentDown:   r.WentDown,
+		Restarts:   r.Restarts,
+		DiskFailed: r.DiskFailed,
+		StalledFor: r.StalledFor,
+	}
+}
+
+// answerRenewal hands the decision of the arbiter's machine to the call of handleRenewal that waits for it.
+func (c *controller) answerRenewal(id uint64, a renewalDecision) {
+	if ch, ok := c.waitingRenewals[id]; ok {
+		delete(c.waitingRenewals, id)
 		ch <- a // buffered by one
 	}
 }
 
 // sendRenewal asks the arbiter to renew this host's lease, and posts what came of it.
-func (c *controller) sendRenewal(ctx context.Context, a lease.SendRenewal) {
-	if c.unanswered >= maxUnanswered || !c.mayRequestLease() {
+func (c *controller) sendRenewal(ctx context.Context, action lease.SendRenewal) {
+	if c.unansweredRenewals >= maxUnanswered || !c.mayRequestLease() {
 		return
 	}
-	c.unanswered++
-	req, last := c.renewRequest(a), c.lastLeader
-	c.background(ctx, c.timings.TTL/3, func(ctx context.Context) {
+	c.unansweredRenewals++
+	req := c.newRenewRequest(action)
+	lastLeader := c.lastLeader
+	c.runInBackground(ctx, c.timings.TTL/3, func(ctx context.Context) {
 		sent := c.clock() // the lease counts from before the request leaves (S1)
-		rep, err := cluster.CallArbiter(ctx, c.remoteArbiter, PathRenew, req, c.renew)
-		if errors.Is(err, cluster.ErrNoArbiter) && last != "" {
+		reply, err := cluster.CallArbiter(ctx, c.remoteArbiter, PathRenew, req, c.handleRenewal)
+		if errors.Is(err, cluster.ErrNoArbiter) && lastLeader != "" {
 			// After a moment without a network raft hears of the arbiter seconds later. A host that is
 			// no longer the arbiter refuses (S2).
-			var again RenewReply
-			if c.peers.PostJSON(ctx, last, PathRenew, req, &again) == nil && again.OK {
-				rep, err = again, nil
+			var lastLeaderReply RenewReply
+			if c.peers.PostJSON(ctx, lastLeader, PathRenew, req, &lastLeaderReply) == nil && lastLeaderReply.OK {
+				reply = lastLeaderReply
+				err = nil
 			}
 		}
-		c.runInLoop(c.base, func() { c.unanswered-- })
+		c.runInLoop(c.runCtx, func() { c.unansweredRenewals-- })
 		switch {
 		case err != nil:
-			c.notRenewed(a.Term, err.Error())
-		case !rep.OK:
-			c.notRenewed(a.Term, rep.Why)
+			c.postNotRenewed(action.Term, err.Error())
+		case !reply.OK:
+			c.postNotRenewed(action.Term, reply.Why)
 		default:
-			c.acked(req, sent, rep)
+			c.postAcked(req, sent, reply)
 		}
 	})
 }
 
-func (c *controller) renewRequest(a lease.SendRenewal) RenewRequest {
-	req := RenewRequest{Machine: c.machine, Term: a.Term, Epoch: a.Epoch, TTL: c.timings.TTL, Serving: c.holder.Phase() == lease.Master,
-		Leaving: c.holder.Leaving(), WentDown: c.wentDown, Restarts: c.restarts && c.holder.MayStart() && c.isFenced()}
+// newRenewRequest builds a renewal, with what the arbiter has to know of this host's health.
+func (c *controller) newRenewRequest(action lease.SendRenewal) RenewRequest {
+	req := RenewRequest{
+		Machine:  c.machine,
+		Term:     action.Term,
+		Epoch:    action.Epoch,
+		TTL:      c.timings.TTL,
+		Serving:  c.holder.Phase() == lease.Master,
+		Leaving:  c.holder.Leaving(),
+		WentDown: c.wentDown,
+		Restarts: c.restartAnnounced && c.holder.MayStart() && c.isFenced(),
+	}
 	if failure := c.disks.DiskFailure(); failure != nil {
 		req.DiskFailed = true
 		req.Diskless = failure.State
@@ -157,10 +187,11 @@ func (c *controller) renewRequest(a lease.SendRenewal) RenewRequest {
 	return req
 }
 
-// acked takes the arbiter's consent to a request that left at sent.
-func (c *controller) acked(req RenewRequest, sent lease.Time, rep RenewReply) {
-	c.post(c.base, lease.Acked{Term: req.Term, SentAt: sent, Epoch: req.Epoch})
-	c.followAdvice(req.Term, rep)
+// postAcked reports to the holder's machine that the arbiter has accepted req, which left at sent, and follows the
+// advice in the reply.
+func (c *controller) postAcked(req RenewRequest, sent lease.Time, reply RenewReply) {
+	c.post(c.runCtx, lease.Acked{Term: req.Term, SentAt: sent, Epoch: req.Epoch})
+	c.followAdvice(req.Term, reply)
 }
 
 // AnnounceRestart has each further renewal ask the arbiter to wait for this host's next agent. It returns after one
@@ -169,16 +200,22 @@ func (s *Supervisor) AnnounceRestart(ctx context.Context) {
 	c := s.controller
 	ctx, cancel := context.WithTimeout(ctx, c.timings.TTL/3)
 	defer cancel()
-	var announced lease.Time // A later deadline is from such a renewal. An equal one may be from the one before.
-	for renewed := c.host == nil; !renewed; {
+	if c.host == nil {
+		return
+	}
+	// A deadline after this one comes from a renewal with the announcement. An equal one may come from the renewal before.
+	var announced lease.Time
+	for {
+		var renewed bool
 		err := c.runInLoop(ctx, func() {
-			if !c.restarts {
-				c.restarts, announced = true, c.clock()+c.timings.TTL
-				c.step(c.base, lease.ArbiterKnown{})
+			if !c.restartAnnounced {
+				c.restartAnnounced = true
+				announced = c.clock() + c.timings.TTL
+				c.step(c.runCtx, lease.ArbiterKnown{}) // makes the holder renew at once
 			}
 			renewed = c.holder.Deadline() == 0 || c.holder.Deadline() > announced
 		})
-		if err != nil || !renewed && !wait.For(ctx, 10*time.Millisecond) {
+		if err != nil || renewed || !wait.For(ctx, 10*time.Millisecond) {
 			return
 		}
 	}
@@ -186,30 +223,32 @@ func (s *Supervisor) AnnounceRestart(ctx context.Context) {
 
 // followAdvice does what the arbiter asks of a holder that reported trouble: with its API, its disk or its
 // board.
-func (c *controller) followAdvice(term uint64, rep RenewReply) {
-	if rep.StepDown != "" {
-		c.log.Error("stepping down: this host should not stay the master, and a standby is ready", "term", term, "why", rep.StepDown)
-		c.post(c.base, lease.StepDown{Term: term, Why: rep.StepDown, Automatic: true})
+func (c *controller) followAdvice(term uint64, reply RenewReply) {
+	if reply.StepDown != "" {
+		c.log.Error("stepping down: this host should not stay the master, and a standby is ready", "term", term, "why", reply.StepDown)
+		c.post(c.runCtx, lease.StepDown{Term: term, Why: reply.StepDown, Automatic: true})
 	}
-	if rep.Stay != "" {
-		c.warnSeldom("this host should not stay the master, but no other can follow", term, rep.Stay)
+	if reply.Stay != "" {
+		c.warnThrottled("this host should not stay the master, but no other can follow", term, reply.Stay)
 	}
 }
 
-func (c *controller) notRenewed(term uint64, why string) {
-	c.post(c.base, lease.NotRenewed{Term: term})
-	c.warnSeldom("lease not renewed", term, why)
+// postNotRenewed reports a failed renewal to the holder's machine, and logs why.
+func (c *controller) postNotRenewed(term uint64, why string) {
+	c.post(c.runCtx, lease.NotRenewed{Term: term})
+	c.warnThrottled("lease not renewed", term, why)
 }
 
-// warnSeldom logs a warning once a minute at most while its reason stays the same: a host without a
+// warnThrottled logs a warning once a minute at most while its reason stays the same: a host without a
 // quorum asks for its lease every second, for as long as that lasts.
-func (c *controller) warnSeldom(what string, term uint64, why string) {
-	words := strings.Join(strings.FieldsFunc(why, unicode.IsDigit), "") // a reason may tell for how long it has held
-	c.runInLoop(c.base, func() {
-		if now := c.clock(); words != c.warned || now > c.warnedAt+time.Minute {
-			c.warned, c.warnedAt = words, now
+func (c *controller) warnThrottled(what string, term uint64, why string) {
+	withoutDigits := strings.Join(strings.FieldsFunc(why, unicode.IsDigit), "") // a reason may contain a growing duration
+	c.runInLoop(c.runCtx, func() {
+		if now := c.clock(); withoutDigits != c.lastWarning || now > c.warnedAt+time.Minute {
+			c.lastWarning = withoutDigits
+			c.warnedAt = now
 			c.log.Warn(what, "term", term, "why", why)
-			c.note("%s: %s", what, why)
+			c.recordEvent("%s: %s", what, why)
 		}
 	})
 }

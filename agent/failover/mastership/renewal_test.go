@@ -53,14 +53,14 @@ func TestRenewalWithoutLeader(t *testing.T) {
 			cfg.remoteArbiter = &cluster.ArbiterClient{Node: "n1", Quorum: noLeader{}, Peers: p, Seek: func(context.Context) string { return "" }}
 			c := newController(cfg)
 			c.connect(noLeader{}, p)
-			c.resume(lease.Lease{}, false, lease.Fact{})
-			c.base, c.lastLeader = t.Context(), test.last
+			c.restoreHolder(lease.Lease{}, false, lease.Fact{})
+			c.runCtx, c.lastLeader = t.Context(), test.last
 			c.sendRenewal(t.Context(), lease.SendRenewal{Term: 3})
 			ended := make(chan struct{})
-			go func() { c.calls.Wait(); close(ended) }()
+			go func() { c.backgroundCalls.Wait(); close(ended) }()
 			for going := true; going; {
 				select {
-				case f := <-c.views:
+				case f := <-c.loopCalls:
 					f()
 				case <-ended:
 					going = false
@@ -72,8 +72,8 @@ func TestRenewalWithoutLeader(t *testing.T) {
 				acked = e == lease.Acked{Term: 3, SentAt: time.Minute}
 			default:
 			}
-			if acked != test.acked || p.asked != test.asked || c.warned != test.why {
-				t.Errorf("%+v: acknowledged: %v, asked %d times, not renewed because %q", test, acked, p.asked, c.warned)
+			if acked != test.acked || p.asked != test.asked || c.lastWarning != test.why {
+				t.Errorf("%+v: acknowledged: %v, asked %d times, not renewed because %q", test, acked, p.asked, c.lastWarning)
 			}
 		}
 	})

@@ -7,7 +7,7 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// Snapshot tells where the holder's and the arbiter's machine stand.
+// Snapshot is the state of the holder's and the arbiter's machine at one moment.
 type Snapshot struct {
 	Now lease.Time
 	// Candidate is false on a host that runs no control plane. Phase, LeaseLeft and Report are
@@ -28,7 +28,7 @@ func (s Snapshot) Standby() bool {
 	return s.Candidate && (s.Phase == lease.Standby || s.Phase == lease.Named)
 }
 
-// Snapshot asks the controller. It fails if the controller does not turn before ctx ends.
+// Snapshot returns the current state of the lease's machines. It fails if ctx ends before the controller's loop answers.
 func (s *Supervisor) Snapshot(ctx context.Context) (Snapshot, error) {
 	return s.controller.snapshot(ctx)
 }
@@ -37,16 +37,20 @@ func (c *controller) snapshot(ctx context.Context) (s Snapshot, err error) {
 	err = c.runInLoop(ctx, func() {
 		s.Now = c.clock()
 		if c.holder != nil {
-			s.Candidate, s.Phase = true, c.holder.Phase()
+			s.Candidate = true
+			s.Phase = c.holder.Phase()
 			if d := c.holder.Deadline(); d > s.Now && d != lease.Forever {
 				s.LeaseLeft = d - s.Now
 			}
 			if s.Standby() {
-				s.Report = c.report(s.Now, s.Phase, c.holder.Active())
+				s.Report = c.candidateReport(s.Now, s.Phase, c.holder.Active())
 			}
 		}
 		if c.arbiter.Leading() {
-			s.Arbiter, s.Forecast, s.Young, s.Settling = true, c.arbiter.Judge(s.Now), c.arbiter.Young(s.Now), c.arbiter.Settling(s.Now)
+			s.Arbiter = true
+			s.Forecast = c.arbiter.Judge(s.Now)
+			s.Young = c.arbiter.Young(s.Now)
+			s.Settling = c.arbiter.Settling(s.Now)
 		}
 	})
 	return s, err

@@ -29,7 +29,8 @@ func (s *Supervisor) EntersStandby() bool {
 // Post hands an event to the controller.
 func (s *Supervisor) Post(ctx context.Context, ev lease.Event) { s.controller.post(ctx, ev) }
 
-// HolderMissed delivers, to one reader, while this host is the arbiter and misses the renewals of another (R4).
+// HolderMissed returns a channel, for one reader, that delivers while this host is the arbiter and misses the
+// renewals of another host (R4).
 func (s *Supervisor) HolderMissed() <-chan struct{} { return s.controller.holderMissed }
 
 // Policy returns the limits that the configuration sets to the arbiter.
@@ -42,20 +43,19 @@ func (s *Supervisor) SetPolicy(ctx context.Context, p lease.Policy) error {
 	return s.controller.setPolicy(ctx, p)
 }
 
-// phaseMoved notes where this host stands.
-func (s *Supervisor) phaseMoved(p lease.Phase, d lease.Duty) {
+// onPhase publishes the holder's phase and duty in the cluster directory, with the term whose data this host serves
+// (0 = none). Once the control plane has stopped, it makes the data check due again.
+func (s *Supervisor) onPhase(phase lease.Phase, duty lease.Duty) {
 	served := uint64(0)
 	switch {
-	case p >= lease.Promoting, d.Lapsed:
-		if s.journal.Own() == d.Term && !s.controller.data.due.Load() {
-			served = d.Term
+	case phase >= lease.Promoting, duty.Lapsed:
+		if s.journal.Own() == duty.Term && !s.controller.dataCheck.due.Load() {
+			served = duty.Term
 		}
-	default:
-		if !d.Runs { // a stopped datastore may be replaced
-			s.controller.data.due.Store(true)
-		}
+	case !duty.Runs: // a stopped datastore may be replaced
+		s.controller.dataCheck.due.Store(true)
 	}
-	s.cluster.SetPhase(p, served)
-	s.cluster.SetDuty(d)
-	s.timeHandOver(p)
+	s.cluster.SetPhase(phase, served)
+	s.cluster.SetDuty(duty)
+	s.timeHandOver(phase)
 }

@@ -8,9 +8,9 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// tendAddress keeps the virtual IP on this master: it corrects neighbours to which another host answers
+// maintainAddress keeps the virtual IP on this master: it corrects neighbours to which another host answers
 // for it, and announces it again when that is due.
-func (s *Supervisor) tendAddress(ctx context.Context, r *reminder) {
+func (s *Supervisor) maintainAddress(ctx context.Context, schedule *announceSchedule) {
 	if s.host.Address == nil {
 		return
 	}
@@ -23,7 +23,7 @@ func (s *Supervisor) tendAddress(ctx context.Context, r *reminder) {
 			alive++
 		}
 	}
-	if !r.due(s.cluster.Clock(), alive) {
+	if !schedule.takeDue(s.cluster.Clock(), alive) {
 		return
 	}
 	if err := s.host.Address.Announce(ctx); err != nil && ctx.Err() == nil {
@@ -31,8 +31,8 @@ func (s *Supervisor) tendAddress(ctx context.Context, r *reminder) {
 	}
 }
 
-// cutOff returns why the LAN does not reach the virtual IP on this host; "" = it does.
-func (s *Supervisor) cutOff() string {
+// addressUnreachableReason returns why the LAN does not reach the virtual IP on this host; "" = it does.
+func (s *Supervisor) addressUnreachableReason() string {
 	if a := s.host.Address; a != nil {
 		for _, t := range a.Troubles() {
 			if t.Cut {
@@ -43,26 +43,27 @@ func (s *Supervisor) cutOff() string {
 	return ""
 }
 
-// reminder decides when a master announces the virtual IP again. A neighbour that was cut off while the
+// announceSchedule decides when a master announces the virtual IP again. A neighbour that was cut off while the
 // address moved has not heard of it, and Linux goes on believing its table for up to 45 s before it asks
 // (base_reachable_time is 30 s, half of that more or less; seen on test hosts: 23 s and over 30 s
 // without the API, after the network was whole again).
-type reminder struct {
-	alive int        // members at the last look
+type announceSchedule struct {
+	alive int        // the number of live members at the last call of takeDue
 	next  lease.Time // 0 = at once
 }
 
-// remindInterval limits how long a neighbour may believe the old place if it is no member, or if gossip
+// announceInterval limits how long a neighbour may believe the old place if it is no member, or if gossip
 // did not miss it. An announcement is a broadcast of 42 bytes, six times.
-const remindInterval = 30 * time.Second
+const announceInterval = 30 * time.Second
 
-// due reports whether to announce now: when members came back, and at each interval.
-func (r *reminder) due(now lease.Time, alive int) bool {
+// takeDue reports whether to announce now, and if so schedules the next announcement. One is due at each interval, and
+// when the number of live members has grown.
+func (r *announceSchedule) takeDue(now lease.Time, alive int) bool {
 	more := alive > r.alive
 	r.alive = alive
 	if !more && now < r.next {
 		return false
 	}
-	r.next = now + remindInterval
+	r.next = now + announceInterval
 	return true
 }

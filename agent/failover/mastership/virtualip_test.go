@@ -8,7 +8,7 @@ import (
 )
 
 func TestReminder(t *testing.T) {
-	var r reminder
+	var r announceSchedule
 	for i, c := range []struct {
 		at    time.Duration
 		alive int
@@ -21,7 +21,7 @@ func TestReminder(t *testing.T) {
 		{time.Hour + 20*time.Second, 3, false},
 		{time.Hour + 45*time.Second, 3, true}, // for neighbours that are no members
 	} {
-		if got := r.due(lease.Time(c.at), c.alive); got != c.due {
+		if got := r.takeDue(lease.Time(c.at), c.alive); got != c.due {
 			t.Errorf("%d: due %v", i, got)
 		}
 	}

@@ -20,11 +20,11 @@ type trouble struct {
 	why    string
 	since  lease.Time
 	urgent bool // this host should step down at once, and not after the grace for its API
-	byHand bool // a person has stopped or restarted the control plane
+	manual bool // an operator has stopped or restarted the control plane
 }
 
-// currentTrouble returns nil if nothing is wrong. A failed disk does not depend on watchMaster, which may be waiting
-// for it.
+// currentTrouble returns what is wrong with this master; nil = nothing. It reads a disk failure directly, because
+// watchMaster may be blocked on that disk.
 func (s *Supervisor) currentTrouble() *trouble {
 	if failure := s.cluster.DiskFailure(); failure != nil && s.cluster.Phase() != lease.Standby {
 		return &trouble{why: failure.String(), since: failure.Since, urgent: true}
@@ -37,19 +37,20 @@ func (s *Supervisor) currentTrouble() *trouble {
 func (s *Supervisor) masterTrouble() (why string, lasts, grace time.Duration) {
 	grace = s.cluster.Config.Candidate.ControlPlane.API.Grace
 	if t := s.currentTrouble(); t != nil {
-		why, lasts = sanitize.Text(t.why, maxWhy), s.cluster.Clock()-t.since
+		why = sanitize.Text(t.why, maxReasonBytes)
+		lasts = s.cluster.Clock() - t.since
 		switch {
 		case t.urgent:
-			grace = min(grace, 1) // 0 stays 0: it means for ever
-		case t.byHand && grace > 0:
-			grace = s.byHandGrace()
+			grace = min(grace, time.Nanosecond) // 0 stays 0: it means for ever
+		case t.manual && grace > 0:
+			grace = s.manualStopGrace()
 		}
 	}
 	return why, lasts, grace
 }
 
-// byHandGrace returns how long a person may work on the control plane before a standby takes over.
-func (s *Supervisor) byHandGrace() time.Duration {
+// manualStopGrace returns how long a person may work on the control plane before a standby takes over.
+func (s *Supervisor) manualStopGrace() time.Duration {
 	api := s.cluster.Config.Candidate.ControlPlane.API
 	return max(10*time.Minute, api.Grace, api.StartTimeout)
 }
@@ -68,6 +69,7 @@ type APIState struct {
 	Fault api.APIFault
 }
 
+// apiStateOf converts the result of a check of the API into an APIState.
 func apiStateOf(err error) *APIState {
 	switch {
 	case err == nil:
@@ -78,92 +80,107 @@ func apiStateOf(err error) *APIState {
 	return &APIState{err.Error(), api.APIFault{Code: api.APIFailing}}
 }
 
-// APIState returns nil if the API was not checked.
+// APIState returns the result of the last check of this master's API; nil = it was not checked.
 func (s *Supervisor) APIState() *APIState { return s.apiState.Load() }
 
 const watchInterval = 5 * time.Second
 
-// watchMaster looks after the API, the disk and the virtual IP while this host is the master. systemd
+// masterWatch is what watchMaster keeps from one round to the next.
+type masterWatch struct {
+	api           apiCheck
+	gone          goneCheck
+	activity      datastoreActivity
+	space         diskSpace
+	announcements announceSchedule
+	tookOver      lease.Time // when this host followed another master; 0 = this agent has not seen it
+}
+
+// watchMaster checks the API, the disk and the virtual IP while this host is the master. systemd
 // restarts what fails. If that does not help, the arbiter decides whether this host steps down.
 func (s *Supervisor) watchMaster(ctx context.Context) error {
-	t := time.NewTicker(watchInterval)
-	defer t.Stop()
+	ticker := time.NewTicker(watchInterval)
+	defer ticker.Stop()
 	spaceTicker := time.NewTicker(spaceInterval)
 	defer spaceTicker.Stop()
-	var quiet silence
-	var tookOver lease.Time // when this host followed another master; 0 = this agent has not seen it
-	var space diskSpace
-	var announced reminder
-	check := apiCheck{s: s}
-	defer check.end()
-	var parts goneCheck
-	for {
+	watch := &masterWatch{api: apiCheck{supervisor: s}}
+	defer watch.api.abort()
+	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-			return nil
 		case <-spaceTicker.C:
-			s.checkSpace(ctx, &space)
+			s.checkSpace(ctx, &watch.space)
 			s.checkRewind(ctx)
-			continue
-		case <-t.C:
-		}
-		if phase := s.cluster.Phase(); phase != lease.Master {
-			check.end()
-			quiet.readAt = 0
-			tookOver = 0
-			space = diskSpace{}
-			announced = reminder{}
-			s.trouble.Store(nil)
-			s.gone.Store(nil)
-			if phase != lease.Promoting { // else it tells why that takes long
-				s.apiState.Store(nil)
+		case <-ticker.C:
+			if phase := s.cluster.Phase(); phase == lease.Master {
+				s.checkMaster(ctx, watch)
+			} else {
+				s.resetWatch(watch, phase)
 			}
-			continue
 		}
-		gone := s.datastoreGone(ctx, &parts)
-		if gone != nil { // before anything that may wait: the standbys stay ready only for max_lag
-			s.requestStepDown(gone.What, s.cluster.Clock())
-		}
-		s.tendAddress(ctx, &announced)
-		s.unmarkReturned(ctx)
-		asked := s.cluster.Clock()
-		err := check.result(ctx)
-		if ctx.Err() != nil {
-			return nil
-		}
-		if gone == nil {
-			gone = s.unitGone(ctx, &parts, err)
-		}
-		s.gone.Store(gone)
-		s.checkSilence(ctx, &quiet)
-		if tookOver == 0 && s.steps.Load() != nil && s.succession(s.cluster.Term.Load()).Previous != "" {
-			tookOver = s.cluster.Clock()
-		}
-		s.noteHealth(ctx, err, s.reasonToLeave(tookOver, space.why), asked)
+	}
+	return nil
+}
+
+// resetWatch forgets what was found while this host was the master.
+func (s *Supervisor) resetWatch(watch *masterWatch, phase lease.Phase) {
+	watch.api.abort()
+	watch.activity.readAt = 0
+	watch.tookOver = 0
+	watch.space = diskSpace{}
+	watch.announcements = announceSchedule{}
+	s.trouble.Store(nil)
+	s.gone.Store(nil)
+	if phase != lease.Promoting { // during a promotion the API's state explains why that takes long
+		s.apiState.Store(nil)
 	}
 }
 
-// noStandbyHelps reports whether the API may well work, or would fail on a standby in the same way.
-func noStandbyHelps(apiErr error) bool {
+// checkMaster runs one round of the checks of this master, and records the result for the next renewal.
+func (s *Supervisor) checkMaster(ctx context.Context, watch *masterWatch) {
+	gone := s.checkDatastoreGone(ctx, &watch.gone)
+	if gone != nil { // before anything that may wait: the standbys stay ready only for max_lag
+		s.requestStepDown(gone.What, s.cluster.Clock())
+	}
+	s.maintainAddress(ctx, &watch.announcements)
+	s.unmarkReturned(ctx)
+	checkedAt := s.cluster.Clock()
+	apiErr := watch.api.poll(ctx)
+	if ctx.Err() != nil {
+		return
+	}
+	if gone == nil {
+		gone = s.checkUnitGone(ctx, &watch.gone, apiErr)
+	}
+	s.gone.Store(gone)
+	s.checkDatastoreActivity(ctx, &watch.activity)
+	if watch.tookOver == 0 && s.steps.Load() != nil && s.succession(s.cluster.Term.Load()).Previous != "" {
+		watch.tookOver = s.cluster.Clock()
+	}
+	s.recordHealth(ctx, apiErr, s.reasonToLeave(watch.tookOver, watch.space.stepDownReason), checkedAt)
+}
+
+// failoverWouldNotHelp reports whether the API may well work, or would fail on a standby in the same way.
+func failoverWouldNotHelp(apiErr error) bool {
 	return errors.Is(apiErr, takeover.ErrUnchecked) || errors.Is(apiErr, host.ErrAlike)
 }
 
-// noteHealth notes what a look at this master found at a moment: the error of its API, and why it should
-// step down at once.
-func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string, at lease.Time) {
-	state, before := apiStateOf(apiErr), s.trouble.Load()
-	if noStandbyHelps(apiErr) {
+// recordHealth updates this master's trouble and the state of its API from a check made at the time at. apiErr is the
+// API's error; leaveReason is why this host should step down at once, or "".
+func (s *Supervisor) recordHealth(ctx context.Context, apiErr error, leaveReason string, at lease.Time) {
+	state := apiStateOf(apiErr)
+	before := s.trouble.Load()
+	if failoverWouldNotHelp(apiErr) {
 		if was := s.apiState.Load(); was == nil || *was != *state {
 			s.log.Warn("the API is not known to work, and this host stays the master", "err", apiErr)
 		}
 		apiErr = nil
 	}
 	if apiErr == nil {
-		s.workedAt.Store(int64(at))
+		s.apiWorkedAt.Store(int64(at))
 	}
 	switch {
-	case leave != "":
-		s.requestStepDown(leave, at)
+	case leaveReason != "":
+		s.requestStepDown(leaveReason, at)
 	case apiErr == nil && before != nil && before.urgent:
 		s.log.Info("this host may stay the master again", "after", (s.cluster.Clock() - before.since).Round(time.Second))
 		s.timeline.Note("may stay the master again")
@@ -173,30 +190,39 @@ func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string,
 		s.timeline.Note("finds its API working again")
 		s.trouble.Store(nil)
 	case apiErr != nil:
-		now := &trouble{why: state.Why, since: at}
+		current := &trouble{why: state.Why, since: at}
 		if before != nil && !before.urgent {
-			now.since, now.byHand = before.since, before.byHand
+			current.since = before.since
+			current.manual = before.manual
 		} else {
 			s.log.Warn("the API does not work", "err", apiErr)
 			s.timeline.Note("finds its API not working: %v", apiErr)
 		}
-		ctx, cancel := context.WithTimeout(ctx, watchInterval)
-		defer cancel()
-		what, failed := s.host.ControlPlane.ByHand(ctx, at-lease.Time(s.workedAt.Load()))
-		now.byHand = (now.byHand || what.Unit != "") && !failed
-		if what.Unit != "" && now.byHand {
-			state.Why = fmt.Sprintf("%s; a standby takes over if the API is not back within %s", what, config.Short(s.byHandGrace()))
-			now.why = state.Why
-			if what.Stopped {
-				state.Fault = api.APIFault{Code: api.APIStopped, Unit: what.Unit}
-			}
-		}
-		s.trouble.Store(now)
+		s.detectManualStop(ctx, current, state, at)
+		s.trouble.Store(current)
 	}
 	s.apiState.Store(state)
 }
 
-// requestStepDown notes why this host should step down at once, as found at a moment.
+// detectManualStop finds out whether the API fails because an operator has stopped or restarted a unit since it last
+// worked. If so, it says that in current and state, which gives the operator a longer grace.
+func (s *Supervisor) detectManualStop(ctx context.Context, current *trouble, state *APIState, at lease.Time) {
+	ctx, cancel := context.WithTimeout(ctx, watchInterval)
+	defer cancel()
+	intervention, unitFailed := s.host.ControlPlane.ByHand(ctx, at-lease.Time(s.apiWorkedAt.Load()))
+	current.manual = (current.manual || intervention.Unit != "") && !unitFailed
+	if intervention.Unit == "" || !current.manual {
+		return
+	}
+	state.Why = fmt.Sprintf("%s; a standby takes over if the API is not back within %s", intervention, config.Short(s.manualStopGrace()))
+	current.why = state.Why
+	if intervention.Stopped {
+		state.Fault = api.APIFault{Code: api.APIStopped, Unit: intervention.Unit}
+	}
+}
+
+// requestStepDown records why this host should step down at once; the next renewal carries that to the arbiter. at is
+// when it was found, unless an urgent trouble is older.
 func (s *Supervisor) requestStepDown(why string, at lease.Time) {
 	if before := s.trouble.Load(); before != nil && before.urgent {
 		at = before.since
@@ -207,13 +233,14 @@ func (s *Supervisor) requestStepDown(why string, at lease.Time) {
 	s.trouble.Store(&trouble{why: why, since: at, urgent: true})
 }
 
-// slowDiskStay is the time for which a new master stays although its disk is slow. The load has come with
+// slowDiskGrace is the time for which a new master stays although its disk is slow. The load has come with
 // the term, and two hosts with slow disks would hand it to and fro. That would use up the automatic changes
 // that are allowed in an hour, and no host could follow a master that is lost.
-const slowDiskStay = time.Hour
+const slowDiskGrace = time.Hour
 
-// reasonToLeave returns why this host should step down at once, or "": a removed control plane, damaged data, hardly any room for its datastore,
-// a virtual IP that the LAN does not reach here, or a health condition that weighs enough.
+// reasonToLeave returns why this host should step down at once, or "": a removed control plane, damaged data, hardly
+// any room for its datastore (noSpace), a virtual IP that the LAN does not reach here, or a serious health condition.
+// tookOver is when this host followed another master, or 0.
 func (s *Supervisor) reasonToLeave(tookOver lease.Time, noSpace string) string {
 	if gone := s.Gone(); gone != nil {
 		return gone.What
@@ -224,11 +251,12 @@ func (s *Supervisor) reasonToLeave(tookOver lease.Time, noSpace string) string {
 	if noSpace != "" {
 		return noSpace
 	}
-	if why := s.cutOff(); why != "" {
+	if why := s.addressUnreachableReason(); why != "" {
 		return why
 	}
 	for _, c := range health.Weigh(s.monitor.Conditions()).Leave {
-		if c.Type != health.DiskSlow || tookOver == 0 || s.cluster.Clock()-tookOver >= slowDiskStay {
+		tolerated := c.Type == health.DiskSlow && tookOver != 0 && s.cluster.Clock()-tookOver < slowDiskGrace
+		if !tolerated {
 			return c.Message
 		}
 	}

@@ -44,7 +44,7 @@ func TestNoteHealth(t *testing.T) {
 		{nil, "", "", "may stay the master again", "", false},
 	} {
 		before, _ := s.timeline.Lines(t.Context(), "", struct{}{})
-		s.noteHealth(t.Context(), look.api, look.leave, time.Minute)
+		s.recordHealth(t.Context(), look.api, look.leave, time.Minute)
 		after, _ := s.timeline.Lines(t.Context(), "", struct{}{})
 		var noted []string
 		for _, l := range after.Lines[len(before.Lines):] {
@@ -66,9 +66,9 @@ func TestGraceBeginsAnew(t *testing.T) {
 		log:      slog.New(slog.DiscardHandler),
 		timeline: &timeline.Log{Clock: clock, Term: func() uint64 { return 1 }},
 	}
-	s.noteHealth(t.Context(), nil, "the disk refuses a write", time.Minute)
-	s.noteHealth(t.Context(), errors.New("connection refused"), "", 9*time.Minute)
-	s.noteHealth(t.Context(), errors.New("connection refused"), "", 9*time.Minute+5*time.Second)
+	s.recordHealth(t.Context(), nil, "the disk refuses a write", time.Minute)
+	s.recordHealth(t.Context(), errors.New("connection refused"), "", 9*time.Minute)
+	s.recordHealth(t.Context(), errors.New("connection refused"), "", 9*time.Minute+5*time.Second)
 	if since := s.trouble.Load().since; since != 9*time.Minute {
 		t.Errorf("the API counts as failing since %v", since)
 	}
