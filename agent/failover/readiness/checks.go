@@ -17,21 +17,21 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// A standby checks from time to time, and when a person asks, that its copy is right and that a promotion
+// A standby checks from time to time, and when an operator asks, that its replica is right and that a promotion
 // would work. It runs one check at a time, and ends it at once when it is to become the master.
 
 // CheckKind names a kind of check.
 type CheckKind string
 
 const (
-	checkVerify   CheckKind = "verify"   // compares the copy with the master's datastore
+	checkVerify   CheckKind = "verify"   // compares the replica with the master's datastore
 	checkRehearse CheckKind = "rehearse" // tries a promotion in a sandbox
 )
 
 // CheckRequest asks a standby to begin a check, or, with an ID, for the result of that check.
 type CheckRequest struct {
 	Kind CheckKind `json:"kind"`
-	Keep bool      `json:"keep,omitempty"` // keep a copy that is wrong
+	Keep bool      `json:"keep,omitempty"` // keep a replica that is wrong
 	By   string    `json:"by,omitempty"`   // the person or program that asks
 	ID   uint64    `json:"id,omitempty"`
 }
@@ -60,89 +60,92 @@ func (r *Results) SetNode(node string) {
 	}
 }
 
-// checks holds the checks of this host. The IDs of an agent are greater than those of the agent before it.
-type checks struct {
-	mu      sync.Mutex
-	last    Results
-	firstID uint64 // the agent's first check has the next one
-	lastID  uint64 // of the newest check
-	running bool   // the newest check is not over
-	cutOff  uint64 // the ID of the last check that ended without a result
-	// callOff ends the newest check if the schedule began it; nil = a person did.
-	callOff chan struct{}
-	jobs    chan checkJob // nil: this host keeps no copy
+// checkState tracks the checks of this host. The IDs of an agent are greater than those of the agent before it.
+type checkState struct {
+	mu        sync.Mutex
+	last      Results
+	firstID   uint64 // the agent's first check has the next one
+	lastID    uint64 // of the newest check
+	running   bool   // the newest check is not over
+	abortedID uint64 // the ID of the last check that ended without a result
+	// preempt is closed to end the newest check, if the schedule began it; nil = an operator did.
+	preempt chan struct{}
+	jobs    chan checkJob // nil = this host keeps no replica
 }
 
+// checkJob is a check that waits for runChecks, or is under way.
 type checkJob struct {
 	CheckRequest
 	id        uint64
-	calledOff chan struct{}
+	preempted chan struct{}
 }
 
-// HandleCheck begins a check, or tells how far one is.
+// HandleCheck begins a check if the request has no ID. Otherwise it returns whether that check is over, and the results.
 func (c *Checker) HandleCheck(_ context.Context, _ string, in CheckRequest) (CheckReply, error) {
 	if in.ID == 0 {
-		return c.begin(in, true)
+		return c.beginCheck(in, true)
 	}
-	s := &c.checks
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	state := &c.checks
+	state.mu.Lock()
+	defer state.mu.Unlock()
 	switch {
-	case s.jobs == nil:
+	case state.jobs == nil:
 		return CheckReply{}, host.ErrNoCopy
-	case in.ID <= s.firstID || in.ID > s.lastID:
+	case in.ID <= state.firstID || in.ID > state.lastID:
 		return CheckReply{}, errors.New("the check was cut off: the agent was restarted")
-	case in.ID == s.cutOff: // the last results are those of an earlier check
+	case in.ID == state.abortedID: // the last results are those of an earlier check
 		return CheckReply{}, errors.New("the check was cut off by a shutdown or a promotion: try again when the host is a standby")
 	}
-	r := CheckReply{ID: in.ID, Over: in.ID < s.lastID || !s.running}
-	if r.Over {
-		r.Results = s.last
+	reply := CheckReply{ID: in.ID, Over: in.ID < state.lastID || !state.running}
+	if reply.Over {
+		reply.Results = state.last
 	}
-	return r, nil
+	return reply, nil
 }
 
-// begin begins a check. One that a person asks for ends one of the schedule, which then comes again.
-func (c *Checker) begin(in CheckRequest, person bool) (CheckReply, error) {
-	s := &c.checks
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// beginCheck queues a check and returns its ID. An operator's check preempts one of the schedule, which comes again
+// later. Any other check that is under way is an error.
+func (c *Checker) beginCheck(in CheckRequest, byOperator bool) (CheckReply, error) {
+	state := &c.checks
+	state.mu.Lock()
+	defer state.mu.Unlock()
 	switch {
-	case s.jobs == nil:
+	case state.jobs == nil:
 		return CheckReply{}, host.ErrNoCopy
-	case s.running && (!person || s.callOff == nil):
+	case state.running && (!byOperator || state.preempt == nil):
 		return CheckReply{}, errors.New("a check is under way already: try again when it is over")
 	case in.Kind != checkVerify && in.Kind != checkRehearse:
 		return CheckReply{}, fmt.Errorf("this agent does not know the check %q: it may be older than the one that asks", in.Kind)
-	case s.running:
-		close(s.callOff)
+	case state.running:
+		close(state.preempt)
 		select {
-		case <-s.jobs: // it had not begun
+		case <-state.jobs: // it had not begun
 		default:
 		}
 	}
-	if s.callOff = nil; !person {
-		s.callOff = make(chan struct{})
+	state.preempt = nil
+	if !byOperator {
+		state.preempt = make(chan struct{})
 	}
-	s.lastID++
-	s.running = true
-	s.jobs <- checkJob{in, s.lastID, s.callOff} // never waits: the channel has room for the only check
-	return CheckReply{ID: s.lastID}, nil
+	state.lastID++
+	state.running = true
+	state.jobs <- checkJob{in, state.lastID, state.preempt} // never waits: the channel has room for the only check
+	return CheckReply{ID: state.lastID}, nil
 }
 
-func (s *checks) results() Results {
+func (s *checkState) results() Results {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.last
 }
 
-// finish ends a check. before has the results from before it.
-func (s *checks) finish(id uint64, before Results) {
+// finish marks a check as over. If the results are still those from before it, the check counts as aborted.
+func (s *checkState) finish(id uint64, before Results) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running = id != s.lastID
 	if s.last == before {
-		s.cutOff = id
+		s.abortedID = id
 	}
 }
 
@@ -151,37 +154,36 @@ func (c *Checker) runChecks(ctx context.Context) error {
 	if c.host.Copy == nil {
 		return nil
 	}
-	s := &c.checks
-	s.mu.Lock()
-	s.jobs = make(chan checkJob, 1)
-	s.firstID = uint64(c.cluster.Started.UnixNano())
-	s.lastID = s.firstID
-	s.last = c.readResults()
-	s.mu.Unlock()
+	state := &c.checks
+	state.mu.Lock()
+	state.jobs = make(chan checkJob, 1)
+	state.firstID = uint64(c.cluster.Started.UnixNano())
+	state.lastID = state.firstID
+	state.last = c.readResults()
+	state.mu.Unlock()
 	if r := c.host.Rehearser; r != nil {
 		if err := r.Clean(ctx); err != nil {
 			c.log.Warn("what an interrupted rehearsal left behind is still there", "err", err)
 		}
 	}
-	t := time.NewTicker(time.Minute)
-	defer t.Stop()
+	ticker := time.NewTicker(time.Minute)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case j := <-s.jobs:
-			before := s.results()
-			c.check(ctx, j)
-			s.finish(j.id, before)
-		case <-t.C:
-			c.beginDue()
+		case job := <-state.jobs:
+			before := state.results()
+			c.runCheck(ctx, job)
+			state.finish(job.id, before)
+		case <-ticker.C:
+			c.beginDueCheck()
 		}
 	}
 }
 
-// check carries out one check, and ends it when this host stops being a standby.
-func (c *Checker) check(ctx context.Context, j checkJob) {
-	in := j.CheckRequest
+// runCheck carries out one check. It cancels the check when that is preempted, or this host stops being a standby.
+func (c *Checker) runCheck(ctx context.Context, job checkJob) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	done := make(chan struct{})
@@ -189,39 +191,45 @@ func (c *Checker) check(ctx context.Context, j checkJob) {
 	defer wg.Wait()
 	defer close(done)
 	wg.Go(func() {
-		t := time.NewTicker(200 * time.Millisecond)
-		defer t.Stop()
-		for c.cluster.Phase() == lease.Standby {
-			select {
-			case <-done:
-				return
-			case <-j.calledOff:
-				cancel(errors.New("a person has asked for another check"))
-				return
-			case <-t.C:
-			}
+		if cause := c.awaitInterruption(job, done); cause != nil {
+			cancel(cause)
 		}
-		cancel(fmt.Errorf("this host is %s", c.cluster.Phase()))
 	})
 	switch {
-	case in.Kind == checkVerify:
-		c.verify(ctx, in)
+	case job.Kind == checkVerify:
+		c.verify(ctx, job.CheckRequest)
 	case c.host.Rehearser == nil:
-		c.keepResult(func(r *Results) {
+		c.storeResult(func(r *Results) {
 			r.Rehearsed = &api.Rehearsal{Node: c.node, At: time.Now().UTC(), Error: "this host cannot rehearse"}
 		})
 	default:
-		c.rehearse(ctx, in)
+		c.rehearse(ctx, job.CheckRequest)
 	}
 }
 
-// keepResult changes the last results, also those on disk.
-func (c *Checker) keepResult(set func(*Results)) {
-	s := &c.checks
-	s.mu.Lock()
-	set(&s.last)
-	b, err := json.Marshal(s.last)
-	s.mu.Unlock()
+// awaitInterruption waits until job has to end early, and returns why. It returns nil when done is closed first.
+func (c *Checker) awaitInterruption(job checkJob, done <-chan struct{}) error {
+	ticker := time.NewTicker(200 * time.Millisecond)
+	defer ticker.Stop()
+	for c.cluster.Phase() == lease.Standby {
+		select {
+		case <-done:
+			return nil
+		case <-job.preempted:
+			return errors.New("a person has asked for another check")
+		case <-ticker.C:
+		}
+	}
+	return fmt.Errorf("this host is %s", c.cluster.Phase())
+}
+
+// storeResult applies update to the last results, and writes them to the disk.
+func (c *Checker) storeResult(update func(*Results)) {
+	state := &c.checks
+	state.mu.Lock()
+	update(&state.last)
+	b, err := json.Marshal(state.last)
+	state.mu.Unlock()
 	if err == nil {
 		err = durable.Replace(c.cluster.Config.ChecksPath(), b, 0o600)
 	}
@@ -230,6 +238,7 @@ func (c *Checker) keepResult(set func(*Results)) {
 	}
 }
 
+// readResults returns the results that an earlier process stored; none if they cannot be read.
 func (c *Checker) readResults() (r Results) {
 	b, err := os.ReadFile(c.cluster.Config.ChecksPath())
 	if err == nil {
@@ -242,15 +251,16 @@ func (c *Checker) readResults() (r Results) {
 	return r
 }
 
-// AddChecks adds the last results to what this standby tells people.
-func (c *Checker) AddChecks(st *api.Standby) {
+// AddChecks adds the last results of verification and rehearsal to the status of this standby.
+func (c *Checker) AddChecks(standby *api.Standby) {
 	if c.host != nil && !c.HasNewest() && !c.rehearsalFailed() {
-		st.NotRehearsed, _ = c.unrehearsed(time.Now())
+		standby.NotRehearsed, _ = c.rehearsalStatus(time.Now())
 	}
 	s := &c.checks
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st.Verified, st.Rehearsed = s.last.Verified, s.last.Rehearsed
+	standby.Verified = s.last.Verified
+	standby.Rehearsed = s.last.Rehearsed
 }
 
 // Metrics adds the last results to the metrics. A check that was never done has none.

@@ -44,7 +44,7 @@ func TestPersonComesFirst(t *testing.T) {
 	c := &Checker{}
 	s := &c.checks
 	s.jobs = make(chan checkJob, 1)
-	if _, err := c.begin(CheckRequest{Kind: checkRehearse}, false); err != nil {
+	if _, err := c.beginCheck(CheckRequest{Kind: checkRehearse}, false); err != nil {
 		t.Fatal(err)
 	}
 	scheduled := <-s.jobs
@@ -52,7 +52,7 @@ func TestPersonComesFirst(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	<-scheduled.calledOff
+	<-scheduled.preempted
 	s.finish(scheduled.id, s.last)
 	if r, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: mine.ID}); err != nil || r.Over {
 		t.Errorf("the end of the other check ended this one: %+v, %v", r, err)

@@ -12,39 +12,43 @@ import (
 
 // The first release of relevo put the compaction mark on the newest revision when it raised the revisions.
 // kine's own compactor never begins then, and the table grows until kine is started again. relevo cannot
-// mend that in the datastore of a kine that runs, so it tells people.
+// mend that in the datastore of a kine that runs, so it reports it to the operator.
 
 // compactionLimit is how long the mark may stay in place. kine and API servers compact every five minutes,
 // and kine's first two rounds may find nothing to do.
 const compactionLimit = 15 * time.Minute
 
-// retained is how many of the newest revisions kine never compacts.
-const retained = 1000
+// neverCompactedRevisions is how many of the newest revisions kine never compacts.
+const neverCompactedRevisions = 1000
 
-// isUncompacted reports whether there was something to compact since the revisions were raised, and the mark
-// is still where that put it.
+// isUncompacted reports whether kine's compaction mark is still where the last promotion put it when it raised the
+// revisions, although there are enough newer revisions to compact.
 func isUncompacted(p revlog.Position) bool {
-	n := len(p.Notes.Forks)
-	return n > 0 && p.Compact == p.Notes.Forks[n-1].Gap && p.Head > p.Compact+retained
+	if len(p.Notes.Forks) == 0 {
+		return false
+	}
+	lastFork := p.Notes.Forks[len(p.Notes.Forks)-1]
+	return p.Compact == lastFork.Gap && p.Head > p.Compact+neverCompactedRevisions
 }
 
-// compaction watches whether kine compacts the master's datastore.
-type compaction struct {
-	since lease.Time // when it was first seen uncompacted; 0 = it is compacted
+// compactionWatch watches whether kine compacts the master's datastore.
+type compactionWatch struct {
+	uncompactedSince lease.Time // when it was first seen uncompacted; 0 = it is compacted
 }
 
-// stuck reports whether kine has to be started again. The caller gives it every new position.
-func (c *compaction) stuck(p revlog.Position, now lease.Time) bool {
+// stuck records the datastore's position, and reports whether it has been uncompacted for compactionLimit. Then kine
+// has to be restarted.
+func (c *compactionWatch) stuck(p revlog.Position, now lease.Time) bool {
 	switch {
 	case !isUncompacted(p):
-		c.since = 0
-	case c.since == 0:
-		c.since = now
+		c.uncompactedSince = 0
+	case c.uncompactedSince == 0:
+		c.uncompactedSince = now
 	}
-	return c.since != 0 && now-c.since >= compactionLimit
+	return c.uncompactedSince != 0 && now-c.uncompactedSince >= compactionLimit
 }
 
-// inspectCompaction checks whether kine compacts the datastore of this master.
+// inspectCompaction returns an obstacle if the repair of this master's datastore has failed, or kine does not compact it.
 func (c *Checker) inspectCompaction(ctx context.Context) []controlplane.Obstacle {
 	if err := c.host.Source.RepairErr(); err != nil {
 		return []controlplane.Obstacle{{
@@ -57,9 +61,12 @@ func (c *Checker) inspectCompaction(ctx context.Context) []controlplane.Obstacle
 		c.log.Debug("whether kine compacts is not known", "err", err)
 		return nil
 	}
-	if !c.inspected.compaction.stuck(p, c.cluster.Clock()) {
+	if !c.inspection.compaction.stuck(p, c.cluster.Clock()) {
 		return nil
 	}
-	return []controlplane.Obstacle{{What: "kine has not compacted since the last takeover: its datastore grows until it is started again",
-		Do: fmt.Sprintf("`systemctl restart %s` once, when the API may be away for a moment", c.cluster.Config.Candidate.ControlPlane.Units[0])}}
+	unit := c.cluster.Config.Candidate.ControlPlane.Units[0]
+	return []controlplane.Obstacle{{
+		What: "kine has not compacted since the last takeover: its datastore grows until it is started again",
+		Do:   fmt.Sprintf("`systemctl restart %s` once, when the API may be away for a moment", unit),
+	}}
 }

@@ -34,7 +34,7 @@ func TestStuck(t *testing.T) {
 		{"never promoted", []revlog.Position{never, never, never}, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			var c compaction
+			var c compactionWatch
 			stuck := false
 			for i, p := range tt.seen {
 				stuck = c.stuck(p, lease.Time(i+1)*10*time.Minute)
@@ -59,7 +59,7 @@ func TestIsUncompacted(t *testing.T) {
 		t.Fatal(err)
 	}
 	w = kinetest.New(t, d.Path, false)
-	for i := range 2 * retained {
+	for i := range 2 * neverCompactedRevisions {
 		w.Put("/registry/leases/a", fmt.Sprint(i))
 	}
 	for mark, want := range map[int64]bool{b.To - 1: false, b.To: true} {

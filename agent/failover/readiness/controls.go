@@ -5,6 +5,6 @@ package readiness
 // These protections can be switched off in a test build (-tags mutants), as in agent/lease/controls.go.
 const (
 	offComparison = false // a holder starts without comparing its data with that of the other candidates
-	offPatience   = false // it waits for none that is silent
-	offDamage     = false // it never checks its own data for damage
+	offPatience   = false // a holder waits for no candidate that is silent
+	offDamage     = false // a holder never checks its own data for damage
 )

@@ -15,8 +15,8 @@ const (
 	// A check of a running datastore may hold up kine's writers. So it is short, and needs a sign of damage.
 	liveCheckLimit = 10 * time.Second
 	recheckAfter   = time.Minute
-	// stillAfter is twice the interval at which an API server renews its own lease.
-	stillAfter = 20 * time.Second
+	// idleRevisionLimit is twice the interval at which an API server renews its own lease.
+	idleRevisionLimit = 20 * time.Second
 )
 
 // Damage describes what is damaged in the data that this host served last; "" = nothing is known. SQLite also calls a
@@ -28,36 +28,37 @@ func (c *Checker) Damage() string {
 	return ""
 }
 
-// CheckBeforeStart looks for damage in this host's own datastore and identity, and returns the same as Damage.
+// CheckBeforeStart looks for damage in this host's own datastore and identity, and describes it; "" = none is known.
 func (c *Checker) CheckBeforeStart(ctx context.Context) string {
 	if c.cluster.Quorum.State().Served > 0 { // the first master may have no data yet
-		c.findDamage(ctx, true, startCheckLimit)
+		c.checkForDamage(ctx, true, startCheckLimit)
 	}
 	return c.Damage()
 }
 
-// asideFor is the time that an operator gets to force a failover.
-const asideFor = 5 * time.Minute
+// standAsidePeriod is the time that an operator gets to force a failover.
+const standAsidePeriod = 5 * time.Minute
 
 // StandAside keeps a host with damaged data from getting back the term that an operator has taken from it.
-func (c *Checker) StandAside() { c.asideUntil.Store(int64(c.cluster.Clock() + asideFor)) }
+func (c *Checker) StandAside() { c.standAsideUntil.Store(int64(c.cluster.Clock() + standAsidePeriod)) }
 
-// standsAside returns that as a reason not to be ready, or "".
-func (c *Checker) standsAside(now lease.Time) string {
-	if now >= lease.Time(c.asideUntil.Load()) {
+// standAsideReason returns the damage as a reason not to be ready, while the period of StandAside lasts; "" otherwise.
+func (c *Checker) standAsideReason(now lease.Time) string {
+	if now >= lease.Time(c.standAsideUntil.Load()) {
 		return ""
 	}
 	return c.Damage()
 }
 
-// ForgetDamage is called before each promotion that may replace the data.
+// ForgetDamage drops the results of earlier checks for damage. It is called before each promotion that may replace the data.
 func (c *Checker) ForgetDamage() {
 	c.damage.Store(nil)
 	c.unchecked.Store(nil)
 }
 
-// findDamage reports whether the check came to a result. One that a disk holds up is left behind.
-func (c *Checker) findDamage(ctx context.Context, beforeStart bool, limit time.Duration) bool {
+// checkForDamage checks this host's datastore and records what it finds. It reports whether the check came to a result
+// within limit. A check that a disk holds up goes on in the background, and no other begins until it ends.
+func (c *Checker) checkForDamage(ctx context.Context, beforeStart bool, limit time.Duration) bool {
 	if offDamage || !c.checkingDamage.CompareAndSwap(false, true) {
 		return false
 	}
@@ -81,7 +82,7 @@ func (c *Checker) findDamage(ctx context.Context, beforeStart bool, limit time.D
 	}
 	if found == nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			c.noteUnchecked(limit)
+			c.recordCheckTimeout(limit)
 		}
 		return false
 	}
@@ -90,17 +91,19 @@ func (c *Checker) findDamage(ctx context.Context, beforeStart bool, limit time.D
 	return true
 }
 
-// noteUnchecked tells the operator of a check that ran out of time.
-func (c *Checker) noteUnchecked(limit time.Duration) {
+// recordCheckTimeout records for `relevo doctor`, and logs once, that a check for damage ran out of time.
+func (c *Checker) recordCheckTimeout(limit time.Duration) {
 	what := fmt.Sprintf("the check of this host's datastore for damage did not finish within %v, so it is served unchecked", limit)
 	if c.unchecked.Swap(&what) == nil {
 		c.log.Warn(what, "do", adviseUnchecked)
 	}
 }
 
-const adviseUnchecked = "`sudo relevo replica verify` compares its rows with the replicas. If its disk was not just busy, the datastore needs a faster one"
+const adviseUnchecked = "`sudo relevo replica verify` compares its rows with the replicas. " +
+	"If its disk was not just busy, the datastore needs a faster one"
 
-// Findings has that for `relevo doctor`. It is no problem of the status, since nothing is known to be wrong.
+// Findings returns a warning for `relevo doctor` if the last check for damage ran out of time. The status shows no
+// problem for it, since nothing is known to be wrong.
 func (c *Checker) Findings() []api.Finding {
 	what := c.unchecked.Load()
 	if what == nil || !c.servedLast() {
@@ -109,6 +112,7 @@ func (c *Checker) Findings() []api.Finding {
 	return []api.Finding{{Check: "datastore", Result: api.FindingWarning, What: *what, Do: adviseUnchecked}}
 }
 
+// setDamage records the result of a check for damage, and logs damage that is new; "" = none was found.
 func (c *Checker) setDamage(found string) {
 	if found != "" && found != c.Damage() {
 		c.log.Error("this host's data is damaged", "what", found)
@@ -116,33 +120,37 @@ func (c *Checker) setDamage(found string) {
 	c.damage.Store(&found)
 }
 
-// scrub decides when a master checks its running datastore.
-type scrub struct {
-	revision  uint64
-	changedAt lease.Time // when the revision last changed
-	notBefore lease.Time
-	settled   bool // a check has come to a result at this revision
-	suspect   bool // there was a sign of damage at the last look
+// scrubSchedule decides when a master checks its running datastore.
+type scrubSchedule struct {
+	revision   uint64
+	changedAt  lease.Time // when the revision last changed
+	notBefore  lease.Time
+	conclusive bool // a check has come to a result at this revision
+	suspect    bool // there was a sign of damage at the last call of due
 }
 
-func (s *scrub) due(now lease.Time, revision uint64, suspect bool) bool {
+// due records the datastore's revision and whether damage is suspected, and reports whether to check now. A new
+// suspicion is checked at once. A lasting one, or a revision that stands still unchecked, is checked once per recheckAfter.
+func (s *scrubSchedule) due(now lease.Time, revision uint64, suspect bool) bool {
 	if revision != s.revision {
 		s.revision = revision
 		s.changedAt = now
-		s.settled = false
+		s.conclusive = false
 	}
-	news := suspect && !s.suspect
+	newlySuspect := suspect && !s.suspect
 	s.suspect = suspect
-	unproven := !s.settled && now-s.changedAt >= stillAfter
-	return news || now >= s.notBefore && (suspect || unproven)
+	idleAndUnchecked := !s.conclusive && now-s.changedAt >= idleRevisionLimit
+	mayRecheck := now >= s.notBefore
+	return newlySuspect || (mayRecheck && (suspect || idleAndUnchecked))
 }
 
-func (s *scrub) tried(now lease.Time, settled bool) {
+// recordAttempt records that a check began at now, and whether it came to a result.
+func (s *scrubSchedule) recordAttempt(now lease.Time, conclusive bool) {
 	s.notBefore = now + recheckAfter
-	s.settled = settled
+	s.conclusive = conclusive
 }
 
-// watchDamage looks after the datastore while this host is the master, until ctx ends.
+// watchDamage watches the datastore for damage whenever this host is the master, until ctx ends.
 func (c *Checker) watchDamage(ctx context.Context) error {
 	for {
 		select {
@@ -154,39 +162,52 @@ func (c *Checker) watchDamage(ctx context.Context) error {
 	}
 }
 
+// scrubWhileMaster checks the running datastore whenever there is a sign of damage: a read for a standby has failed, or
+// the revision stands still. It returns when this host is not the master.
 func (c *Checker) scrubWhileMaster(ctx context.Context) {
 	began := time.Now()
-	s := scrub{changedAt: c.cluster.Clock()}
+	schedule := scrubSchedule{changedAt: c.cluster.Clock()}
 	for c.cluster.Phase() == lease.Master {
 		select {
 		case <-ctx.Done():
 			return
 		case <-c.phaseChanged:
 			continue
-		case <-time.After(stillAfter / 2):
+		case <-time.After(idleRevisionLimit / 2):
 		}
 		revision, _ := c.OwnRevision(ctx) // one that cannot be read stands still
-		met := c.host.Source.MetDamage()
-		if met != nil && met.Last.Before(began) { // the file may have been another one, or half made
-			met = nil
+		readFailure := c.host.Source.MetDamage()
+		if readFailure != nil && readFailure.Last.Before(began) { // the file may have been another one, or half made
+			readFailure = nil
 		}
-		if now := c.cluster.Clock(); s.due(now, revision, met != nil || c.Damage() != "") {
-			s.tried(now, c.findDamage(ctx, false, liveCheckLimit))
-			if !s.settled && met != nil && c.cluster.Phase() == lease.Master { // the failed read is all that is known
-				c.setDamage("its datastore cannot be replicated: " + met.Err.Error())
-			}
+		now := c.cluster.Clock()
+		suspect := readFailure != nil || c.Damage() != ""
+		if !schedule.due(now, revision, suspect) {
+			continue
+		}
+		conclusive := c.checkForDamage(ctx, false, liveCheckLimit)
+		schedule.recordAttempt(now, conclusive)
+		if !conclusive && readFailure != nil && c.cluster.Phase() == lease.Master { // the failed read is all that is known
+			c.setDamage("its datastore cannot be replicated: " + readFailure.Err.Error())
 		}
 	}
 }
 
+// damageProblems returns a critical problem if the data that this host served last is damaged.
 func (c *Checker) damageProblems() []api.Problem {
 	found := c.Damage()
 	if found == "" {
 		return nil
 	}
-	return []api.Problem{{Severity: api.Critical, Code: api.CodeDataDamaged, Values: api.Values{Node: c.node},
-		What: "the control plane's data on " + c.node + " is damaged", Why: found + "; lists of the API may lack objects",
+	return []api.Problem{{
+		Severity: api.Critical,
+		Code:     api.CodeDataDamaged,
+		Values:   api.Values{Node: c.node},
+		What:     "the control plane's data on " + c.node + " is damaged",
+		Why:      found + "; lists of the API may lack objects",
 		Do: "a ready standby takes over by itself unless the cluster is paused, so switch one on. If it cannot catch up, " +
-			"`sudo relevo step-down --force --wait 0`, and when `relevo status` shows no master, `sudo relevo failover STANDBY --force` continues with its older replica. " +
-			"Without a standby, `sudo relevo restore FILE` goes back to a backup. Then check the disk of " + c.node}}
+			"`sudo relevo step-down --force --wait 0`, and when `relevo status` shows no master, " +
+			"`sudo relevo failover STANDBY --force` continues with its older replica. " +
+			"Without a standby, `sudo relevo restore FILE` goes back to a backup. Then check the disk of " + c.node,
+	}}
 }

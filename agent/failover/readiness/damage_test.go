@@ -18,11 +18,11 @@ func TestScrub(t *testing.T) {
 		"just after a check":   {lastWrite: 100, sign: 130, want: []int{120, 130}},
 		"checks do not finish": {lastWrite: 100, noResultUntil: 200, want: []int{120, 180, 240}},
 	} {
-		var s scrub
+		var s scrubSchedule
 		var got []int
 		for second := 10; second < 8000; second += 10 {
 			if now := time.Duration(second) * time.Second; s.due(now, uint64(min(second, c.lastWrite)), second == c.sign) {
-				s.tried(now, second > c.noResultUntil)
+				s.recordAttempt(now, second > c.noResultUntil)
 				got = append(got, second)
 			}
 		}

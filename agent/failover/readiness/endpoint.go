@@ -30,7 +30,8 @@ func (c *Checker) inspectEndpoint(ctx context.Context) []controlplane.Obstacle {
 		return found
 	}
 	// People point admin.conf past a proxy that the nodes still use.
-	if server := c.clusterEndpoint(ctx); server.Port() != "" && server.Port() != strconv.Itoa(c.cluster.Config.Candidate.VIP.Port) {
+	server := c.clusterEndpoint(ctx)
+	if port := server.Port(); port != "" && port != strconv.Itoa(c.cluster.Config.Candidate.VIP.Port) {
 		return c.inspectServer(ctx, server)
 	}
 	return nil
@@ -64,6 +65,7 @@ func (c *Checker) EndpointObstacles(ctx context.Context) []controlplane.Obstacle
 	return c.inspectEndpoint(ctx)
 }
 
+// inspectServer resolves the name of an API endpoint, and returns an obstacle if a failover would leave it behind.
 func (c *Checker) inspectServer(ctx context.Context, server *url.URL) []controlplane.Obstacle {
 	if server.Host == "" {
 		return nil
@@ -89,22 +91,27 @@ func judgeEndpoint(server *url.URL, resolved []netip.Addr, vip netip.AddrPort, m
 		if port == strconv.Itoa(int(vip.Port())) {
 			return nil
 		}
-		return []controlplane.Obstacle{{Do: move,
-			What: fmt.Sprintf("Kubernetes uses port %s of %s, and the API listens on %d: relevo moves no proxy, so nodes may lose the API at a failover", port, host, vip.Port())}}
+		what := fmt.Sprintf("Kubernetes uses port %s of %s, and the API listens on %d: "+
+			"relevo moves no proxy, so nodes may lose the API at a failover", port, host, vip.Port())
+		return []controlplane.Obstacle{{What: what, Do: move}}
 	}
 	if _, err := netip.ParseAddr(host); err == nil {
-		return []controlplane.Obstacle{{Do: move,
-			What: fmt.Sprintf("Kubernetes uses %s, an address of one host, and not the virtual IP %s: nodes would lose the API with that host", host, vip.Addr())}}
+		what := fmt.Sprintf("Kubernetes uses %s, an address of one host, and not the virtual IP %s: "+
+			"nodes would lose the API with that host", host, vip.Addr())
+		return []controlplane.Obstacle{{What: what, Do: move}}
 	}
-	if !namesMember(host, resolved, members) {
+	if !refersToMember(host, resolved, members) {
 		return nil
 	}
 	return []controlplane.Obstacle{{
-		What: fmt.Sprintf("Kubernetes uses %s, a name of one host, and not the virtual IP %s: nodes would lose the API with that host", host, vip.Addr()),
-		Do:   fmt.Sprintf("give that name the address %s for all nodes, or %s --replace-name", vip.Addr(), move)}}
+		What: fmt.Sprintf("Kubernetes uses %s, a name of one host, and not the virtual IP %s: "+
+			"nodes would lose the API with that host", host, vip.Addr()),
+		Do: fmt.Sprintf("give that name the address %s for all nodes, or %s --replace-name", vip.Addr(), move),
+	}}
 }
 
-func namesMember(name string, resolved []netip.Addr, members []gossip.Member) bool {
+// refersToMember reports whether a host name, which resolves to the addresses in resolved, stands for a single member.
+func refersToMember(name string, resolved []netip.Addr, members []gossip.Member) bool {
 	label, _, _ := strings.Cut(name, ".")
 	for _, m := range members {
 		if len(resolved) == 0 && strings.EqualFold(label, m.Node) { // such as pi1.local: Go's resolver has no mDNS

@@ -67,7 +67,7 @@ func TestExamine(t *testing.T) {
 	put("kube-apiserver", "#!/bin/sh\necho Kubernetes v1.35.0\n")
 	put("replica/identity/manifest.json", "{")
 	one(false, "read the mirrored identity")
-	put("master.json", strings.Repeat("x", maxFacts+1))
+	put("master.json", strings.Repeat("x", maxFactsBytes+1))
 	if _, err := readMasterFacts(filepath.Join(dir, "master.json")); err == nil || !strings.Contains(err.Error(), "is larger than 64 KiB") {
 		t.Errorf("%v", err)
 	}

@@ -14,37 +14,43 @@ import (
 // Failures remembers the promotions that failed on this host. For a while after one the host is not
 // ready, so that the arbiter chooses another. Each failure in a row doubles that time.
 type Failures struct {
-	mu      sync.Mutex
-	inRow   int
-	at      lease.Time
-	term    uint64
-	why     string
-	started bool       // it came as far as the control plane
-	until   lease.Time // when the host is ready again
+	mu          sync.Mutex
+	consecutive int
+	at          lease.Time
+	term        uint64
+	why         string
+	startFailed bool       // the last promotion came as far as starting the control plane
+	until       lease.Time // when the host is ready again
 }
 
 const (
-	minRest = 30 * time.Second
-	maxRest = 10 * time.Minute
+	minBackoff = 30 * time.Second
+	maxBackoff = 10 * time.Minute
 )
 
-// restAfter returns for how long a host is not ready after so many failures in a row.
-func restAfter(failures int) time.Duration {
-	return wait.Backoff{First: minRest, Longest: maxRest}.After(failures)
+// backoffAfter returns for how long a host is not ready after so many failures in a row.
+func backoffAfter(failures int) time.Duration {
+	return wait.Backoff{First: minBackoff, Longest: maxBackoff}.After(failures)
 }
 
+// Add records that the promotion for term has failed with err, and starts the time in which this host is not ready.
 func (f *Failures) Add(now lease.Time, term uint64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.inRow++
-	f.at, f.term, f.why, f.until = now, term, err.Error(), now+restAfter(f.inRow)
-	f.started = errors.As(err, new(takeover.StartError))
+	f.consecutive++
+	f.at = now
+	f.term = term
+	f.why = err.Error()
+	f.until = now + backoffAfter(f.consecutive)
+	f.startFailed = errors.As(err, new(takeover.StartError))
 }
 
+// Clear forgets the failures, after a promotion has succeeded.
 func (f *Failures) Clear() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.inRow, f.until = 0, 0
+	f.consecutive = 0
+	f.until = 0
 }
 
 // DidNotStart returns why the control plane did not come up in this host's last promotion; "" = it did, or was not
@@ -52,7 +58,7 @@ func (f *Failures) Clear() {
 func (f *Failures) DidNotStart() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.inRow == 0 || !f.started {
+	if f.consecutive == 0 || !f.startFailed {
 		return ""
 	}
 	return f.why

@@ -9,33 +9,36 @@ import (
 )
 
 const (
-	// hotAfter is how long a host is a standby before its API server starts on the copy. After a
-	// failover the boards have other work.
-	hotAfter = 20 * time.Second
-	hotCheck = 10 * time.Second
-	// A start that failed is tried again after hotRetry, twice that, and so on up to hotRetryMost.
-	hotRetry     = 30 * time.Second
-	hotRetryMost = 30 * time.Minute
+	// hotStartDelay is how long a host is a standby before its API server starts on the replica. After a
+	// failover the hosts have other work.
+	hotStartDelay    = 20 * time.Second
+	hotCheckInterval = 10 * time.Second
+	// A start that failed is tried again after hotRetry, twice that, and so on up to hotRetryMax.
+	hotRetry    = 30 * time.Second
+	hotRetryMax = 30 * time.Minute
 )
 
-// keepHot has the API server run on this host's copy while the host is a standby, until ctx ends.
-func (c *Checker) keepHot(ctx context.Context) error {
+// runHotStandby has the API server run on this host's replica while the host is a standby, until ctx ends.
+func (c *Checker) runHotStandby(ctx context.Context) error {
 	if c.host.Hot == nil {
 		return nil
 	}
-	t := time.NewTicker(hotCheck)
-	defer t.Stop()
-	next, was, retry := time.Now().Add(hotAfter), false, wait.Backoff{First: hotRetry, Longest: hotRetryMost}
+	ticker := time.NewTicker(hotCheckInterval)
+	defer ticker.Stop()
+	nextTry := time.Now().Add(hotStartDelay)
+	wasHot := false
+	retry := wait.Backoff{First: hotRetry, Longest: hotRetryMax}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case now := <-t.C:
+		case now := <-ticker.C:
 			if c.cluster.Phase() != lease.Standby || !c.host.Follower.Position().Complete {
-				next, was = now.Add(hotAfter), false
+				nextTry = now.Add(hotStartDelay)
+				wasHot = false
 				continue
 			}
-			if now.Before(next) {
+			if now.Before(nextTry) {
 				continue
 			}
 		}
@@ -47,11 +50,11 @@ func (c *Checker) keepHot(ctx context.Context) error {
 		case err != nil:
 			pause := retry.Next()
 			c.log.Info("the API server does not run on this standby: a takeover has to start it", "why", err, "retry", pause)
-			next = time.Now().Add(pause)
-		case hot && !was:
+			nextTry = time.Now().Add(pause)
+		case hot && !wasHot:
 			c.log.Info("hot standby: the API server runs on the replica", "memory_mb", memory>>20)
 			retry.Reset()
 		}
-		was = hot
+		wasHot = hot
 	}
 }

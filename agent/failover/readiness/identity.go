@@ -11,52 +11,63 @@ import (
 	"relevo.dev/relevo/agent/replica/files"
 )
 
-// How long before their end people are told of certificates. A new CA has to reach every client, which
+// How long before a certificate expires the operator is warned. A new CA has to reach every client, which
 // takes longer than to renew a leaf.
 const (
-	warnLeaf = 30 * 24 * time.Hour
-	warnCA   = 90 * 24 * time.Hour
+	leafExpiryWarning = 30 * 24 * time.Hour
+	caExpiryWarning   = 90 * 24 * time.Hour
 )
 
 // inspectIdentity inspects the identity's files on the master. served is the digest of the certificate that
 // its API shows; "" = not known.
 func (c *Checker) inspectIdentity(served string) []controlplane.Obstacle {
-	id, cp := c.host.Identity, c.cluster.Config.Candidate.ControlPlane
-	if id == nil || len(cp.Identity) == 0 {
+	identity := c.host.Identity
+	cp := c.cluster.Config.Candidate.ControlPlane
+	if identity == nil || len(cp.Identity) == 0 {
 		return nil
 	}
-	certs, err := scanIdentity(id.Scan)
+	certs, err := scanIdentity(identity.Scan)
 	if err != nil {
-		return []controlplane.Obstacle{{What: fmt.Sprintf("the master's keys and certificates are incomplete: %v", err), Do: "put these files back, or have a standby take over with its copy of them: `sudo relevo step-down --force`"}}
+		return []controlplane.Obstacle{{
+			What: fmt.Sprintf("the master's keys and certificates are incomplete: %v", err),
+			Do:   "put these files back, or have a standby take over with its copy of them: `sudo relevo step-down --force`",
+		}}
 	}
 	return judgeCerts(certs, served, cp.Kind, time.Now())
 }
 
 // scanIdentity returns the certificates of an identity. An error means that files are missing or damaged.
-func scanIdentity(s *files.Scanner) ([]files.Cert, error) {
-	man, certs, err := s.Certificates()
+func scanIdentity(scanner *files.Scanner) ([]files.Cert, error) {
+	manifest, certs, err := scanner.Certificates()
 	if err == nil {
-		err = s.Whole(man)
+		err = scanner.Whole(manifest)
 	}
 	return certs, err
 }
 
 // inspectMirror inspects this standby's copy of the identity. served is the digest of the certificate that
 // the master's API shows; "" = not known.
-func (c *Checker) inspectMirror(served string) (out []controlplane.Obstacle) {
-	id, cp := c.host.Identity, c.cluster.Config.Candidate.ControlPlane
-	if id == nil || len(cp.Identity) == 0 {
+func (c *Checker) inspectMirror(served string) (obstacles []controlplane.Obstacle) {
+	identity := c.host.Identity
+	cp := c.cluster.Config.Candidate.ControlPlane
+	if identity == nil || len(cp.Identity) == 0 {
 		return nil
 	}
 	if pos := c.host.Follower.Position(); pos.Complete && pos.IdentityErr != "" {
-		out = append(out, controlplane.Obstacle{What: "its copy of the identity is an old one: " + pos.IdentityErr, Do: "repair the file on the master, or have a standby take over with the previous version: `sudo relevo step-down --force`. " +
-			"If it is meant to be empty, put an empty line into it"})
+		obstacles = append(obstacles, controlplane.Obstacle{
+			What: "its copy of the identity is an old one: " + pos.IdentityErr,
+			Do: "repair the file on the master, or have a standby take over with the previous version: `sudo relevo step-down --force`. " +
+				"If it is meant to be empty, put an empty line into it",
+		})
 	}
-	if kept := slices.DeleteFunc(slices.Clone(id.Mirror.Vanished()), files.Kept.Temporary); len(kept) > 0 {
-		out = append(out, controlplane.Obstacle{What: fmt.Sprintf("%s vanished on the master; the copy here is kept until %s", andMore(kept[0].Path, len(kept), "file"), kept[0].Since.Add(files.KeepVanished).Format(time.DateTime)),
-			Do: "put it back on the master, unless it was removed on purpose"})
+	if kept := slices.DeleteFunc(slices.Clone(identity.Mirror.Vanished()), files.Kept.Temporary); len(kept) > 0 {
+		keptUntil := kept[0].Since.Add(files.KeepVanished).Format(time.DateTime)
+		obstacles = append(obstacles, controlplane.Obstacle{
+			What: fmt.Sprintf("%s vanished on the master; the copy here is kept until %s", andMore(kept[0].Path, len(kept), "file"), keptUntil),
+			Do:   "put it back on the master, unless it was removed on purpose",
+		})
 	}
-	return append(out, judgeMirroredCerts(id.Mirror.Certificates(), served, c.apiNames(), cp.Kind, time.Now())...)
+	return append(obstacles, judgeMirroredCerts(identity.Mirror.Certificates(), served, c.apiNames(), cp.Kind, time.Now())...)
 }
 
 // andMore names the first of n things: "x.key", or "x.key (and 2 more files)".
@@ -70,59 +81,65 @@ func andMore(first string, n int, thing string) string {
 	return fmt.Sprintf("%s (and %d more %ss)", first, n-1, thing)
 }
 
-// judgeCerts judges the certificates on the master: which end soon, and whether the one that the API shows
-// is among them.
+// judgeCerts warns of certificates on the master that expire soon, and if the one that the API shows is not among
+// them. served is the digest of that one; "" = not known.
 func judgeCerts(certs []files.Cert, served string, kind config.Kind, now time.Time) []controlplane.Obstacle {
-	var out []controlplane.Obstacle
+	var obstacles []controlplane.Obstacle
 	var leaves, cas []files.Cert
-	inside := false
-	for _, c := range certs {
-		inside = inside || c.SHA256 == served
-		switch left := c.NotAfter.Sub(now); {
-		case c.IsCA && left < warnCA:
-			cas = append(cas, c)
-		case !c.IsCA && left < warnLeaf && (kind != config.KindK3s || !k3s.NotRenewed(c.Path)):
-			leaves = append(leaves, c)
+	servedInIdentity := false
+	for _, cert := range certs {
+		servedInIdentity = servedInIdentity || cert.SHA256 == served
+		switch left := cert.NotAfter.Sub(now); {
+		case cert.IsCA && left < caExpiryWarning:
+			cas = append(cas, cert)
+		case !cert.IsCA && left < leafExpiryWarning && (kind != config.KindK3s || !k3s.NotRenewed(cert.Path)):
+			leaves = append(leaves, cert)
 		}
 	}
-	first := func(l []files.Cert) files.Cert {
-		return slices.MinFunc(l, func(a, b files.Cert) int { return a.NotAfter.Compare(b.NotAfter) })
-	}
 	if len(leaves) > 0 {
-		c := first(leaves)
-		out = append(out, controlplane.Obstacle{What: "the certificate " + andMore(c.Path, len(leaves), "certificate") + " " + ends(c.NotAfter, now), Do: traits(kind).Renew})
+		obstacles = append(obstacles, controlplane.Obstacle{What: describeFirstExpiry(leaves, "certificate", now), Do: traits(kind).Renew})
 	}
 	if len(cas) > 0 {
-		c := first(cas)
-		out = append(out, controlplane.Obstacle{What: "the CA " + andMore(c.Path, len(cas), "CA") + " " + ends(c.NotAfter, now), Do: "make a new CA and give it to every client: that takes time"})
+		obstacles = append(obstacles, controlplane.Obstacle{
+			What: describeFirstExpiry(cas, "CA", now),
+			Do:   "make a new CA and give it to every client: that takes time",
+		})
 	}
-	if served != "" && !inside && !traits(kind).OneProgram && len(certs) > 0 {
-		out = append(out, controlplane.Obstacle{What: "the certificate that the API shows is not part of the identity: a standby would show another, or none",
-			Do: "add its file and that of its key to candidate.control_plane.identity"})
+	if served != "" && !servedInIdentity && !traits(kind).OneProgram && len(certs) > 0 {
+		obstacles = append(obstacles, controlplane.Obstacle{
+			What: "the certificate that the API shows is not part of the identity: a standby would show another, or none",
+			Do:   "add its file and that of its key to candidate.control_plane.identity",
+		})
 	}
-	return out
+	return obstacles
+}
+
+// describeFirstExpiry names the one of certs that expires first, as in "the CA ca.crt (and 1 more CA) ends on 2030-01-02".
+func describeFirstExpiry(certs []files.Cert, noun string, now time.Time) string {
+	first := slices.MinFunc(certs, func(a, b files.Cert) int { return a.NotAfter.Compare(b.NotAfter) })
+	return "the " + noun + " " + andMore(first.Path, len(certs), noun) + " " + describeExpiry(first.NotAfter, now)
 }
 
 // judgeMirroredCerts judges the certificates that a standby would use. It finds only those with which a
 // control plane would not work. k3s renews a leaf when it starts, and adds the names from its own
 // configuration, so its leaves need no judgement.
-func judgeMirroredCerts(certs []files.Cert, served string, n apiNames, kind config.Kind, now time.Time) []controlplane.Obstacle {
-	var out []controlplane.Obstacle
+func judgeMirroredCerts(certs []files.Cert, served string, names apiNames, kind config.Kind, now time.Time) []controlplane.Obstacle {
+	var obstacles []controlplane.Obstacle
 	block := func(what, do string) {
-		out = append(out, controlplane.Obstacle{Blocks: true, What: what, Do: do})
+		obstacles = append(obstacles, controlplane.Obstacle{Blocks: true, What: what, Do: do})
 	}
-	for _, c := range certs {
+	for _, cert := range certs {
 		switch {
-		case c.IsCA && !c.Extra && c.NotAfter.Before(now):
-			block("the CA "+c.Path+" "+ends(c.NotAfter, now), "make a new one on the master")
-		case traits(kind).OneProgram || c.SHA256 != served:
-		case c.NotAfter.Before(now):
-			block("the certificate of the API, "+c.Path+", "+ends(c.NotAfter, now), traits(kind).Renew)
+		case cert.IsCA && !cert.Extra && cert.NotAfter.Before(now):
+			block("the CA "+cert.Path+" "+describeExpiry(cert.NotAfter, now), "make a new one on the master")
+		case traits(kind).OneProgram || cert.SHA256 != served: // k3s renews it, or the API does not show it
+		case cert.NotAfter.Before(now):
+			block("the certificate of the API, "+cert.Path+", "+describeExpiry(cert.NotAfter, now), traits(kind).Renew)
 		default:
-			if lack := n.missingIn(c.Certificate); len(lack) > 0 {
-				block(fmt.Sprintf("the certificate of the API, %s, does not name %v", c.Path, lack), adviseNames(kind, lack))
+			if missing := names.missingIn(cert.Certificate); len(missing) > 0 {
+				block(fmt.Sprintf("the certificate of the API, %s, does not name %v", cert.Path, missing), adviseNames(kind, missing))
 			}
 		}
 	}
-	return out
+	return obstacles
 }

@@ -16,65 +16,72 @@ import (
 // which the host has to take over. The master inspects what it serves. A standby also compares itself with
 // the master.
 const (
-	inspectEvery = 15 * time.Second
-	askEvery     = time.Minute // over the network
+	inspectInterval       = 15 * time.Second
+	remoteInspectInterval = time.Minute // over the network
 )
 
-// inspection holds what the inspections found. Only the loop in inspect writes, under mu; so it reads
-// without.
+// inspection holds what the inspections found. Only the goroutine of runInspections writes to it, under mu, so that
+// goroutine may read without the lock.
 type inspection struct {
 	mu       sync.Mutex
 	facts    controlplane.Facts
 	findings []controlplane.Obstacle // about this host alone
 	compared []controlplane.Obstacle // on a standby: about this host beside the master
-	served   []controlplane.Obstacle // on the master: about its API and datastore, as of the last look
+	served   []controlplane.Obstacle // on the master: about its API and datastore, as of the last check of them
 	master   masterFacts
 
-	compaction compaction // only the loop uses it
+	compaction compactionWatch // only the loop uses it
 }
 
-// inspect inspects this host until ctx ends.
-func (c *Checker) inspect(ctx context.Context) error {
+// runInspections inspects this host every inspectInterval and on request, until ctx ends. The checks that use the
+// network run only every remoteInspectInterval, unless something has changed or somebody waits for them.
+func (c *Checker) runInspections(ctx context.Context) error {
 	if c.host.Inspector == nil {
 		return nil
 	}
-	in := &c.inspected
+	inspection := &c.inspection
 	if m, err := readMasterFacts(masterFactsPath(c.cluster.Config.DataDir)); err != nil {
 		c.log.Warn("what is known of the last master cannot be read", "err", err)
 	} else {
-		in.mu.Lock()
-		in.master = m
-		in.mu.Unlock()
+		inspection.mu.Lock()
+		inspection.master = m
+		inspection.mu.Unlock()
 	}
-	t := time.NewTicker(inspectEvery)
-	defer t.Stop()
-	var asked lease.Time
+	ticker := time.NewTicker(inspectInterval)
+	defer ticker.Stop()
+	var askedAt lease.Time
 	var lastPhase lease.Phase
 	var lastTerm uint64
-	var waits chan struct{} // closed when a person has the answer; nil = nobody waits
+	var waiter chan struct{} // closed when the inspection that InspectNow has asked for is done; nil = nobody waits
 	for {
-		phase, term, now := c.cluster.Phase(), c.cluster.Term.Load(), c.cluster.Clock()
-		ask := asked == 0 || waits != nil || now-asked >= askEvery || phase != lastPhase || term != lastTerm ||
-			phase == lease.Master && len(in.served) > 0 // whoever mends that waits for the result
-		if ask {
-			asked, lastPhase, lastTerm = now, phase, term
+		phase := c.cluster.Phase()
+		term := c.cluster.Term.Load()
+		now := c.cluster.Clock()
+		due := askedAt == 0 || now-askedAt >= remoteInspectInterval
+		changed := phase != lastPhase || term != lastTerm
+		apiHasFindings := phase == lease.Master && len(inspection.served) > 0 // whoever mends that waits for the result
+		useNetwork := due || changed || apiHasFindings || waiter != nil
+		if useNetwork {
+			askedAt = now
+			lastPhase = phase
+			lastTerm = term
 		}
-		if !c.inspectOnce(ctx, phase, ask) {
-			asked = 0 // just after the start nobody answers yet
+		if !c.inspectOnce(ctx, phase, useNetwork) {
+			askedAt = 0 // just after the start nobody answers yet
 		}
 		if phase == lease.Standby && c.ownRevision.Load() == 0 && c.servedLast() {
 			c.RefreshOwnRevision(ctx) // the disk may have been mounted after the agent started
 		}
-		c.beginDue()
-		if waits != nil {
-			close(waits)
-			waits = nil
+		c.beginDueCheck()
+		if waiter != nil {
+			close(waiter)
+			waiter = nil
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.C:
-		case waits = <-c.look:
+		case <-ticker.C:
+		case waiter = <-c.inspectRequests:
 		}
 	}
 }
@@ -87,7 +94,7 @@ func (c *Checker) InspectNow(ctx context.Context) {
 	}
 	done := make(chan struct{})
 	select {
-	case c.look <- done:
+	case c.inspectRequests <- done:
 	case <-ctx.Done():
 		return
 	}
@@ -97,23 +104,23 @@ func (c *Checker) InspectNow(ctx context.Context) {
 	}
 }
 
-// inspectOnce replaces the findings. It asks over the network only if ask is true, and reports whether it
-// got an answer then.
-func (c *Checker) inspectOnce(ctx context.Context, phase lease.Phase, ask bool) (answered bool) {
+// inspectOnce inspects this host and replaces the findings. It uses the network only if useNetwork is true. It returns
+// false if it asked the master and got no answer.
+func (c *Checker) inspectOnce(ctx context.Context, phase lease.Phase, useNetwork bool) (answered bool) {
 	answered = true
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	in := &c.inspected
-	master := in.master
+	inspection := &c.inspection
+	master := inspection.master
 	facts, findings := c.host.Inspector.Look(ctx)
-	findings = append(findings, judgeRun(c.host.ReserveRun(), c.cluster.Config.Candidate.ControlPlane.Kind)...)
+	findings = append(findings, judgeRunSpace(c.host.ReserveRun(), c.cluster.Config.Candidate.ControlPlane.Kind)...)
 	var compared []controlplane.Obstacle
 	switch phase {
 	case lease.Master:
-		findings = append(findings, c.inspectMaster(ctx, &facts, ask)...)
+		findings = append(findings, c.inspectMaster(ctx, &facts, useNetwork)...)
 	case lease.Standby:
-		if ask {
-			master, answered = c.refreshMaster(ctx, master)
+		if useNetwork {
+			master, answered = c.refreshMasterFacts(ctx, master)
 		}
 		findings = append(findings, findOtherServer(c.cluster.Config.Candidate.ControlPlane, c.journal.Own(), master)...)
 		compared = c.compareWithMaster(ctx, facts, master)
@@ -123,34 +130,38 @@ func (c *Checker) inspectOnce(ctx context.Context, phase lease.Phase, ask bool) 
 	if ctx.Err() != nil {
 		return answered
 	}
-	in.mu.Lock()
-	defer in.mu.Unlock()
+	inspection.mu.Lock()
+	defer inspection.mu.Unlock()
 	for _, f := range slices.Concat(findings, compared) {
-		if !slices.Contains(in.findings, f) && !slices.Contains(in.compared, f) {
+		if !slices.Contains(inspection.findings, f) && !slices.Contains(inspection.compared, f) {
 			c.log.Warn("found a problem that would show in a failover", "what", f.What, "do", f.Do, "blocks_takeover", f.Blocks)
 		}
 	}
-	in.facts, in.findings, in.compared, in.master = facts, findings, compared, master
+	inspection.facts = facts
+	inspection.findings = findings
+	inspection.compared = compared
+	inspection.master = master
 	return answered
 }
 
 // inspectMaster inspects what this host serves as the master, and adds to facts what the API says of itself.
-func (c *Checker) inspectMaster(ctx context.Context, facts *controlplane.Facts, ask bool) []controlplane.Obstacle {
-	in := &c.inspected
-	if ask {
+func (c *Checker) inspectMaster(ctx context.Context, facts *controlplane.Facts, useNetwork bool) []controlplane.Obstacle {
+	inspection := &c.inspection
+	if useNetwork {
 		served := append(c.inspectAPI(ctx, facts), c.inspectCompaction(ctx)...)
-		in.mu.Lock()
-		in.served = served
-		in.mu.Unlock()
+		inspection.mu.Lock()
+		inspection.served = served
+		inspection.mu.Unlock()
 	} else {
-		facts.Running, facts.Served = in.facts.Running, in.facts.Served
+		facts.Running = inspection.facts.Running
+		facts.Served = inspection.facts.Served
 	}
-	return slices.Concat(in.served, c.inspectIdentity(facts.Served))
+	return slices.Concat(inspection.served, c.inspectIdentity(facts.Served))
 }
 
-// refreshMaster asks the master for its facts and keeps them on disk. It returns known if there is no answer.
-func (c *Checker) refreshMaster(ctx context.Context, known masterFacts) (m masterFacts, answered bool) {
-	m, err := c.askMaster(ctx)
+// refreshMasterFacts asks the master for its facts and keeps them on disk. It returns known if there is no answer.
+func (c *Checker) refreshMasterFacts(ctx context.Context, known masterFacts) (m masterFacts, answered bool) {
+	m, err := c.fetchMasterFacts(ctx)
 	switch {
 	case err != nil:
 		c.log.Debug("the master was not asked for its versions", "err", err)
@@ -165,46 +176,53 @@ func (c *Checker) refreshMaster(ctx context.Context, known masterFacts) (m maste
 }
 
 // compareWithMaster finds out whether this standby could go on with the master's data: the versions, the
-// copied identity, what this host needs beside it, and the room for the copy.
-func (c *Checker) compareWithMaster(ctx context.Context, facts controlplane.Facts, master masterFacts) (out []controlplane.Obstacle) {
+// copied identity, what this host needs beside it, and the room for the replica.
+func (c *Checker) compareWithMaster(ctx context.Context, facts controlplane.Facts, master masterFacts) []controlplane.Obstacle {
+	var obstacles []controlplane.Obstacle
 	if master.Node != "" {
-		out = controlplane.Compare(facts, master.Facts)
+		obstacles = controlplane.Compare(facts, master.Facts)
 	}
-	out = append(out, c.inspectMirror(master.Facts.Served)...)
-	if i := c.host.Inspector; i != nil && c.host.Identity != nil {
-		out = append(out, i.Copied(ctx, c.host.Identity.Mirror.Read)...)
+	obstacles = append(obstacles, c.inspectMirror(master.Facts.Served)...)
+	if c.host.Inspector != nil && c.host.Identity != nil {
+		obstacles = append(obstacles, c.host.Inspector.Copied(ctx, c.host.Identity.Mirror.Read)...)
 	}
-	out = append(out, inspectSpace(ctx, c.host.Data)...)
-	return out
+	obstacles = append(obstacles, inspectSpace(ctx, c.host.Data)...)
+	return obstacles
 }
 
-// blocker returns the first finding that keeps this host from taking over, as a sentence; "" = none.
+// takeoverBlocker returns the first finding that keeps this host from taking over, as a sentence; "" = none.
 //
 // A host with the newest data of the cluster (newest) goes on with its own, as it would without relevo. So it is
 // not compared with the last master, and what is found about its control plane is only a doubt.
-func (c *Checker) blocker(newest bool) (blocks, doubt string) {
-	first := func(all []controlplane.Obstacle) string {
-		if i := slices.IndexFunc(all, func(f controlplane.Obstacle) bool { return f.Blocks }); i >= 0 {
-			return Sentence(all[i])
-		}
-		return ""
-	}
-	in := &c.inspected
+func (c *Checker) takeoverBlocker(newest bool) (blocks, doubt string) {
+	inspection := &c.inspection
 	address := c.inspectAddress()
-	in.mu.Lock()
-	defer in.mu.Unlock()
+	inspection.mu.Lock()
+	defer inspection.mu.Unlock()
 	if newest {
-		return first(address), first(in.findings)
+		return firstBlocking(address), firstBlocking(inspection.findings)
 	}
-	return first(slices.Concat(in.findings, address, in.compared)), ""
+	return firstBlocking(slices.Concat(inspection.findings, address, inspection.compared)), ""
 }
 
-// settings returns the digest of what a rehearsal here would try; known is false before the first look at the master.
-func (c *Checker) settings() (digest string, known bool) {
-	in := &c.inspected
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	return controlplane.Rehearsed(in.facts, in.master.Facts), c.host.Inspector == nil || in.facts.Kind != "" && in.master.Node != ""
+// firstBlocking returns the first obstacle that blocks a takeover, as a sentence; "" = none does.
+func firstBlocking(obstacles []controlplane.Obstacle) string {
+	for _, obstacle := range obstacles {
+		if obstacle.Blocks {
+			return Sentence(obstacle)
+		}
+	}
+	return ""
+}
+
+// settingsDigest returns the digest of what a rehearsal here would try. known is false until this host has been
+// inspected and has the facts of a master.
+func (c *Checker) settingsDigest() (digest string, known bool) {
+	inspection := &c.inspection
+	inspection.mu.Lock()
+	defer inspection.mu.Unlock()
+	inspected := inspection.facts.Kind != "" && inspection.master.Node != ""
+	return controlplane.Rehearsed(inspection.facts, inspection.master.Facts), c.host.Inspector == nil || inspected
 }
 
 // Sentence returns a finding as one line.
@@ -216,14 +234,15 @@ func Sentence(f controlplane.Obstacle) string {
 }
 
 // Found returns the version of the control plane here, and all findings.
-func (c *Checker) Found() (version string, out []controlplane.Obstacle) {
-	in := &c.inspected
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	return in.facts.Version(), slices.Concat(in.findings, in.compared, c.unannounced(), c.inspectAddress(), c.lastStart(), c.BlockedAPIPort())
+func (c *Checker) Found() (version string, obstacles []controlplane.Obstacle) {
+	inspection := &c.inspection
+	inspection.mu.Lock()
+	defer inspection.mu.Unlock()
+	return inspection.facts.Version(), slices.Concat(inspection.findings, inspection.compared,
+		c.announceObstacles(), c.inspectAddress(), c.failedStartObstacles(), c.BlockedAPIPort())
 }
 
-// BlockedAPIPort tells of a firewall before this host's API port. The host stays ready, and is chosen last: the
+// BlockedAPIPort returns an obstacle if a firewall blocks this host's API port. The host stays ready, and is chosen last: the
 // firewall may allow that port at the virtual IP alone, which a standby cannot try.
 func (c *Checker) BlockedAPIPort() []controlplane.Obstacle {
 	if !c.cluster.APIPortBlocked.Load() {
@@ -236,42 +255,41 @@ func (c *Checker) BlockedAPIPort() []controlplane.Obstacle {
 	}}
 }
 
-// lastStart tells of a takeover in which the control plane did not come up, once this host is ready again.
-func (c *Checker) lastStart() []controlplane.Obstacle {
+// failedStartObstacles returns an obstacle if the control plane did not come up in the last takeover, once this host
+// is ready again.
+func (c *Checker) failedStartObstacles() []controlplane.Obstacle {
 	if c.host == nil || c.Failures.DidNotStart() == "" || c.promotionBlocker(c.cluster.Clock()) != "" {
 		return nil
 	}
-	return []controlplane.Obstacle{{What: "its last takeover failed, so it is chosen last: " + c.Failures.DidNotStart(),
-		Do: "correct that, and prove it with `sudo relevo switchover " + c.node + "`; `sudo systemctl restart relevo` there forgets it"}}
+	return []controlplane.Obstacle{{
+		What: "its last takeover failed, so it is chosen last: " + c.Failures.DidNotStart(),
+		Do:   "correct that, and prove it with `sudo relevo switchover " + c.node + "`; `sudo systemctl restart relevo` there forgets it",
+	}}
 }
 
 // inspectAddress finds out whether the LAN would reach the virtual IP on this host, and who else has it.
-func (c *Checker) inspectAddress() (out []controlplane.Obstacle) {
-	if c.host == nil {
+func (c *Checker) inspectAddress() (obstacles []controlplane.Obstacle) {
+	if c.host == nil || c.host.Address == nil {
 		return nil
 	}
-	if a := c.host.Address; a != nil {
-		for _, t := range a.Troubles() {
-			out = append(out, controlplane.Obstacle{What: t.What, Do: t.Do, Blocks: t.Cut})
-		}
+	for _, trouble := range c.host.Address.Troubles() {
+		obstacles = append(obstacles, controlplane.Obstacle{What: trouble.What, Do: trouble.Do, Blocks: trouble.Cut})
 	}
-	return out
+	return obstacles
 }
 
-// unannounced finds out whether this host could announce the virtual IP. It blocks nothing: the host would
-// take the address all the same.
-func (c *Checker) unannounced() []controlplane.Obstacle {
-	if c.host == nil {
+// announceObstacles returns an obstacle if this host could not announce the virtual IP. It blocks nothing: the host
+// would take the address all the same.
+func (c *Checker) announceObstacles() []controlplane.Obstacle {
+	if c.host == nil || c.host.Address == nil {
 		return nil
 	}
-	n := c.host.Address
-	if n == nil {
-		return nil
-	}
-	err := n.SocketError()
+	err := c.host.Address.SocketError()
 	if err == nil {
 		return nil
 	}
-	return []controlplane.Obstacle{{What: "it cannot tell the network where the virtual IP is, so clients would look for the API elsewhere for up to a minute: " + err.Error(),
-		Do: "`systemctl status relevo-packet.socket` and `systemctl restart relevo-packet.socket`; the agent tries again by itself"}}
+	return []controlplane.Obstacle{{
+		What: "it cannot tell the network where the virtual IP is, so clients would look for the API elsewhere for up to a minute: " + err.Error(),
+		Do:   "`systemctl status relevo-packet.socket` and `systemctl restart relevo-packet.socket`; the agent tries again by itself",
+	}}
 }

@@ -65,10 +65,10 @@ func TestStandbyComparesTokens(t *testing.T) {
 		host: &host.Host{Inspector: tokenLooker{token}, Identity: id, Follower: noCopy{}, Data: roomy{}}}
 	c.cluster.Addr.Store(&netip.Addr{})
 	c.inspectOnce(t.Context(), lease.Standby, false)
-	if why, _ := c.blocker(false); why != "of the master, <nil>" {
+	if why, _ := c.takeoverBlocker(false); why != "of the master, <nil>" {
 		t.Errorf("it is blocked by %q", why)
 	}
-	if why, _ := c.blocker(true); why != "" {
+	if why, _ := c.takeoverBlocker(true); why != "" {
 		t.Errorf("with the newest data, it is blocked by %q", why)
 	}
 }

@@ -26,30 +26,30 @@ type masterFacts struct {
 	Facts controlplane.Facts `json:"facts"`
 }
 
-// maxFacts limits the size of the file, in bytes.
-const maxFacts = 64 << 10
+// maxFactsBytes limits the size of the file, in bytes.
+const maxFactsBytes = 64 << 10
 
 func masterFactsPath(dataDir string) string { return filepath.Join(dataDir, "master.json") }
 
-// askMaster asks the present master for its facts.
-func (c *Checker) askMaster(ctx context.Context) (masterFacts, error) {
-	s := c.cluster.Quorum.State()
-	if s.Holder == "" || s.Holder == c.node || s.Released {
+// fetchMasterFacts asks the present master for its facts.
+func (c *Checker) fetchMasterFacts(ctx context.Context) (masterFacts, error) {
+	state := c.cluster.Quorum.State()
+	if state.Holder == "" || state.Holder == c.node || state.Released {
 		return masterFacts{}, errors.New("no other host is the master")
 	}
-	m := masterFacts{Node: s.Holder, Term: s.Term}
+	master := masterFacts{Node: state.Holder, Term: state.Term}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if err := c.cluster.Port.PostJSON(ctx, s.Holder, PathFacts, cluster.Empty{}, &m.Facts); err != nil {
-		return m, err
+	if err := c.cluster.Port.PostJSON(ctx, state.Holder, PathFacts, cluster.Empty{}, &master.Facts); err != nil {
+		return master, err
 	}
-	if m.Facts.Kind == "" {
-		return m, errors.New("the master has not inspected itself yet")
+	if master.Facts.Kind == "" {
+		return master, errors.New("the master has not inspected itself yet")
 	}
-	return m, nil
+	return master, nil
 }
 
-// handleFacts answers another host's askMaster.
+// handleFacts returns to a standby what this host runs as the master. The facts are empty until it has inspected that.
 func (c *Checker) handleFacts(context.Context, string, cluster.Empty) (controlplane.Facts, error) {
 	own, _, _ := c.Programs()
 	if own.Idle() {
@@ -61,12 +61,13 @@ func (c *Checker) handleFacts(context.Context, string, cluster.Empty) (controlpl
 // Programs returns what this host would run as the master, and what the last master that was another host
 // runs.
 func (c *Checker) Programs() (own controlplane.Facts, master string, theirs controlplane.Facts) {
-	in := &c.inspected
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	return in.facts, in.master.Node, in.master.Facts
+	inspection := &c.inspection
+	inspection.mu.Lock()
+	defer inspection.mu.Unlock()
+	return inspection.facts, inspection.master.Node, inspection.master.Facts
 }
 
+// readMasterFacts reads the stored facts of the last master. They are empty if the file does not exist.
 func readMasterFacts(path string) (m masterFacts, err error) {
 	text, err := os.ReadFile(path)
 	switch {
@@ -74,8 +75,8 @@ func readMasterFacts(path string) (m masterFacts, err error) {
 		return m, nil
 	case err != nil:
 		return m, err
-	case len(text) > maxFacts:
-		return m, fmt.Errorf("%s is larger than %d KiB", path, maxFacts>>10)
+	case len(text) > maxFactsBytes:
+		return m, fmt.Errorf("%s is larger than %d KiB", path, maxFactsBytes>>10)
 	}
 	return m, json.Unmarshal(text, &m)
 }
@@ -85,8 +86,8 @@ func writeMasterFacts(path string, m masterFacts) error {
 	if err != nil {
 		return err
 	}
-	if len(text) > maxFacts {
-		return fmt.Errorf("the master's facts are larger than %d KiB", maxFacts>>10)
+	if len(text) > maxFactsBytes {
+		return fmt.Errorf("the master's facts are larger than %d KiB", maxFactsBytes>>10)
 	}
 	return durable.Replace(path, text, 0o600)
 }

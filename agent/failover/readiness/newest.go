@@ -10,7 +10,7 @@ import (
 // The voters know who served last, but not whether that host's disk has gone back in time since. Only the other
 // disks can tell. This file has the decisions, and survey.go asks the candidates.
 
-// dataPosition tells how new a datastore or a replica is. The zero value means no data.
+// dataPosition says how new a datastore or a replica is. The zero value means no data.
 type dataPosition struct {
 	Term     uint64 `json:"term"`
 	Revision uint64 `json:"revision"`
@@ -20,13 +20,14 @@ type dataPosition struct {
 
 // comparison holds what decides whether a host may serve its data.
 type comparison struct {
-	term     uint64 // that it holds
+	term     uint64 // the term that the host holds
 	served   uint64 // the term that was served last
 	previous string // the holder of the term before
 	chosen   bool   // an operator chose this host for the term, or it is the first master
 	own      dataPosition
 }
 
+// newComparison returns the comparison for a host that holds term and has data at the position own.
 func newComparison(s quorum.State, term uint64, own dataPosition) comparison {
 	c := comparison{term: term, served: s.Served, chosen: s.Served == 0, own: own}
 	for _, change := range s.History {
@@ -38,7 +39,7 @@ func newComparison(s quorum.State, term uint64, own dataPosition) comparison {
 	return c
 }
 
-// losesTo reports whether other has writes that this host must not serve without.
+// losesTo reports whether the data at the position other has writes that this host must not serve without.
 func (c comparison) losesTo(other dataPosition) bool {
 	switch {
 	case other.Term < c.own.Term || other.Revision <= c.own.Revision:
@@ -51,8 +52,8 @@ func (c comparison) losesTo(other dataPosition) bool {
 	return !c.chosen
 }
 
-// newest returns the host with the newest data, if this host loses to it.
-func (c comparison) newest(others map[string]dataPosition) (node string) {
+// newerHost returns the host with the newest data among those that this host loses to; "" = there is none.
+func (c comparison) newerHost(others map[string]dataPosition) (node string) {
 	for _, n := range slices.Sorted(maps.Keys(others)) {
 		if c.losesTo(others[n]) && others[n].Revision > others[node].Revision {
 			node = n
@@ -64,5 +65,7 @@ func (c comparison) newest(others map[string]dataPosition) (node string) {
 // waitsFor reports whether a silent candidate is worth the wait. Before a new term, the arbiter has already waited for
 // the previous holder.
 func (c comparison) waitsFor(node string) bool {
-	return !offPatience && (c.served >= c.term || !c.chosen && node != c.previous)
+	termWasServed := c.served >= c.term
+	mayBeNewer := !c.chosen && node != c.previous
+	return !offPatience && (termWasServed || mayBeNewer)
 }

@@ -32,7 +32,7 @@ func TestComparison(t *testing.T) {
 			t.Errorf("%s: loses %v, waits %v", c.name, loses, waits)
 		}
 	}
-	if got := (comparison{term: 1}).newest(map[string]dataPosition{"n2": {1, 5, 0}, "n3": {1, 9, 0}, "n4": {1, 7, 0}}); got != "n3" {
+	if got := (comparison{term: 1}).newerHost(map[string]dataPosition{"n2": {1, 5, 0}, "n3": {1, 9, 0}, "n4": {1, 7, 0}}); got != "n3" {
 		t.Errorf("the newest is %q", got)
 	}
 }

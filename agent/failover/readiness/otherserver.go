@@ -18,6 +18,8 @@ func findOtherServer(cp config.ControlPlane, own uint64, master masterFacts) []c
 	if _, err := os.Stat(cp.Datastore.Path); err != nil {
 		return nil
 	}
-	return []controlplane.Obstacle{{What: "there is the data of another k3s server here, in " + cp.Datastore.Path + ": k3s's installer starts the server that it installs",
-		Do: k3s.AdviseRemoval(cp.Units[0], cp.DataDir) + "; nothing of it is part of this cluster"}}
+	return []controlplane.Obstacle{{
+		What: "there is the data of another k3s server here, in " + cp.Datastore.Path + ": k3s's installer starts the server that it installs",
+		Do:   k3s.AdviseRemoval(cp.Units[0], cp.DataDir) + "; nothing of it is part of this cluster",
+	}}
 }

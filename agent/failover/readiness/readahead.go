@@ -16,23 +16,23 @@ import (
 // silentAfter is one and a half heartbeats of an idle master.
 const silentAfter = 1500 * time.Millisecond
 
-// silentIn returns in what time the master counts as silent if nothing more is heard of it. False: its silence
-// would not make this host take over.
-func silentIn(r lease.CandidateReport) (time.Duration, bool) {
+// timeUntilSilent returns in what time the master counts as silent if nothing more is heard of it. matters is false if
+// its silence would not make this host take over.
+func timeUntilSilent(r lease.CandidateReport) (remaining time.Duration, matters bool) {
 	return max(0, silentAfter-r.FreshAge), r.Ready && r.FreshAge > 0
 }
 
-// expectTakeover sets the time at which readAhead looks whether the master is silent. Waiting for the next
+// scheduleReadAhead sets the time at which readAhead looks whether the master is silent. Waiting for the next
 // report would waste up to a sixth of the lease.
-func (c *Checker) expectTakeover(r lease.CandidateReport) {
-	if d, ok := silentIn(r); ok {
-		c.silence.Reset(d)
+func (c *Checker) scheduleReadAhead(r lease.CandidateReport) {
+	if d, ok := timeUntilSilent(r); ok {
+		c.silenceTimer.Reset(d)
 	} else {
-		c.silence.Stop()
+		c.silenceTimer.Stop()
 	}
 }
 
-// readAhead calls Prepare each time the master becomes silent, until ctx ends.
+// readAhead calls Prepare each time the master becomes silent, until ctx ends. It also times a test write then, for diskBusy.
 func (c *Checker) readAhead(ctx context.Context) error {
 	var readFor lease.Time // when the silence began for which this host has read
 	var writes sync.WaitGroup
@@ -41,27 +41,30 @@ func (c *Checker) readAhead(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-c.silence.C:
+		case <-c.silenceTimer.C:
 		}
-		heard := c.host.Follower.Position().FreshAt
-		if age := c.cluster.Clock() - heard; age < silentAfter {
-			c.silence.Reset(silentAfter - age)
-		} else if heard != readFor {
-			readFor = heard
-			if c.writeBegan.CompareAndSwap(0, int64(c.cluster.Clock())) {
-				writes.Go(func() {
-					_ = c.host.Data.TryWrite(ctx) // only its duration matters here
-					c.writeBegan.Store(0)
-				})
-			}
-			c.Prepare(ctx, "the master is silent")
+		heardAt := c.host.Follower.Position().FreshAt
+		if age := c.cluster.Clock() - heardAt; age < silentAfter {
+			c.silenceTimer.Reset(silentAfter - age)
+			continue
 		}
+		if heardAt == readFor {
+			continue
+		}
+		readFor = heardAt
+		if c.testWriteBegan.CompareAndSwap(0, int64(c.cluster.Clock())) {
+			writes.Go(func() {
+				_ = c.host.Data.TryWrite(ctx) // only its duration matters here
+				c.testWriteBegan.Store(0)
+			})
+		}
+		c.Prepare(ctx, "the master is silent")
 	}
 }
 
 // diskBusy reports whether the write that readAhead has tried is taking long. The arbiter then prefers another standby.
 func (c *Checker) diskBusy(now lease.Time) bool {
-	began := lease.Time(c.writeBegan.Load())
+	began := lease.Time(c.testWriteBegan.Load())
 	return began != 0 && now-began >= time.Second
 }
 
@@ -72,13 +75,13 @@ const maxDataAhead = 64 << 20
 // Prepare reads what a takeover needs from the disk into memory and checks it, or as much as it can before ctx
 // ends. It also asks who has the virtual IP. The checks use the processor while the disk reads the programs.
 func (c *Checker) Prepare(ctx context.Context, why string) {
-	begin, budget := time.Now(), c.spareMemory()
-	var read int64
+	begin := time.Now()
+	budget := c.spareMemory()
 	var checks sync.WaitGroup
 	if a := c.host.Address; a != nil {
 		checks.Go(func() { _, _ = a.Owner(ctx) }) // without an answer the takeover asks by itself
 	}
-	read = host.ReadAhead(ctx, c.host.Data.TakeoverFiles(), min(budget, maxDataAhead))
+	read := host.ReadAhead(ctx, c.host.Data.TakeoverFiles(), min(budget, maxDataAhead))
 	checks.Go(func() {
 		if err := c.host.Data.Precheck(ctx); err != nil && ctx.Err() == nil && c.cluster.Phase() == lease.Standby {
 			c.log.Warn("a takeover on this host may fail", "err", err)
@@ -96,9 +99,9 @@ func (c *Checker) coldPrograms() (paths []string) {
 			return nil // reading the rest of them would only keep the card busy
 		}
 	}
-	c.inspected.mu.Lock()
-	defer c.inspected.mu.Unlock()
-	for _, p := range c.inspected.facts.Programs {
+	c.inspection.mu.Lock()
+	defer c.inspection.mu.Unlock()
+	for _, p := range c.inspection.facts.Programs {
 		paths = append(paths, p.Path)
 	}
 	return paths

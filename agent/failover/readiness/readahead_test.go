@@ -21,7 +21,7 @@ func TestSilent(t *testing.T) {
 		{"this host goes on with its own data", lease.CandidateReport{Ready: true}, 0, false},
 		{"there was no copy since the start", lease.CandidateReport{Ready: true, FreshAge: -1}, 0, false},
 	} {
-		if in, got := silentIn(tt.r); got != tt.want || got && in != tt.in {
+		if in, got := timeUntilSilent(tt.r); got != tt.want || got && in != tt.in {
 			t.Errorf("%s: %v in %v", tt.what, got, in)
 		}
 	}

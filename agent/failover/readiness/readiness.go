@@ -3,16 +3,16 @@
 //
 //   - inspect.go looks at this host every 15 s and keeps the findings: its control plane, the identity
 //     (identity.go), the space on the disk (space.go), and the versions of the last master (master.go).
-//   - checks.go compares the copy with the master's datastore (verify.go) and rehearses a promotion
-//     (rehearsal.go), at the times in schedule.go or when a person asks. A standby whose
-//     rehearsal failed is chosen last. A copy that is wrong is copied again, and is not ready until that is done.
+//   - checks.go compares the replica with the master's datastore (verify.go) and rehearses a promotion
+//     (rehearsal.go), at the times in schedule.go or when an operator asks. A standby whose
+//     rehearsal failed is chosen last. A replica that is wrong is copied again, and is not ready until that is done.
 //   - survey.go asks the other candidates, before this host serves, whether one has newer data.
 //   - damage.go checks this host's own data, before and while it serves it.
 //   - readahead.go uses the last seconds of a lost master's lease, and the time before a switchover.
 //
 // The package reads this host (package host), asks the master for its versions, and writes only its own
-// notes, and the copy anew if it is wrong. It never starts, stops or promotes the control plane. Its answers go to the arbiter (Report) and
-// to people (Found, AddChecks, Metrics).
+// state files, and the replica anew if it is wrong. It never starts, stops or promotes the control plane. Its
+// answers go to the arbiter (Report) and to operators (Found, AddChecks, Metrics).
 package readiness
 
 import (
@@ -44,25 +44,25 @@ type Checker struct {
 
 	Failures Failures // mastership adds and clears them
 
-	ownRevision atomic.Uint64      // see LastOwnRevision
-	silence     *time.Timer        // see expectTakeover
-	writeBegan  atomic.Int64       // see diskBusy; 0 = no write is under way
-	reading     chan struct{}      // has room for the one reader of this host's own datastore
-	look        chan chan struct{} // see InspectNow
-	inspected   inspection
-	checks      checks
+	ownRevision     atomic.Uint64      // see LastOwnRevision
+	silenceTimer    *time.Timer        // see scheduleReadAhead
+	testWriteBegan  atomic.Int64       // see diskBusy; 0 = no write is under way
+	readSlot        chan struct{}      // has room for the one reader of this host's own datastore
+	inspectRequests chan chan struct{} // see InspectNow
+	inspection      inspection
+	checks          checkState
 
 	promotable        atomic.Bool
 	promotableChanged chan struct{}
 
-	outdated atomic.Pointer[Outdated]
-	awaited  atomic.Pointer[[]string] // the candidates that CompareData waits for
+	outdated          atomic.Pointer[Outdated]
+	awaitedCandidates atomic.Pointer[[]string] // the candidates that CompareData waits for
 
-	damage         atomic.Pointer[string] // see Damage
-	unchecked      atomic.Pointer[string] // see Findings
-	asideUntil     atomic.Int64           // see StandAside
-	checkingDamage atomic.Bool
-	phaseChanged   <-chan struct{}
+	damage          atomic.Pointer[string] // see Damage
+	unchecked       atomic.Pointer[string] // see Findings
+	standAsideUntil atomic.Int64           // see StandAside
+	checkingDamage  atomic.Bool
+	phaseChanged    <-chan struct{}
 
 	history        atomic.Value // History
 	historyChanged chan struct{}
@@ -73,9 +73,21 @@ func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.J
 	if h != nil {
 		d.SetTag(cluster.TagCopy, string(api.CopyStale))
 	}
-	return &Checker{cluster: d, node: d.Config.Node, log: d.Log, host: h, takeover: t, journal: j, monitor: m,
-		reading: make(chan struct{}, 1), silence: time.NewTimer(lease.Forever), look: make(chan chan struct{}), promotableChanged: make(chan struct{}, 1),
-		historyChanged: make(chan struct{}, 1), phaseChanged: d.WatchPhase()}
+	return &Checker{
+		cluster:           d,
+		node:              d.Config.Node,
+		log:               d.Log,
+		host:              h,
+		takeover:          t,
+		journal:           j,
+		monitor:           m,
+		readSlot:          make(chan struct{}, 1),
+		silenceTimer:      time.NewTimer(lease.Forever),
+		inspectRequests:   make(chan chan struct{}),
+		promotableChanged: make(chan struct{}, 1),
+		historyChanged:    make(chan struct{}, 1),
+		phaseChanged:      d.WatchPhase(),
+	}
 }
 
 // Register mounts the calls with which other members ask about this host.
@@ -91,7 +103,7 @@ func (c *Checker) Run(ctx context.Context) error {
 		return nil
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	for _, run := range []func(context.Context) error{c.inspect, c.runChecks, c.readAhead, c.keepHot, c.watchDamage} {
+	for _, run := range []func(context.Context) error{c.runInspections, c.runChecks, c.readAhead, c.runHotStandby, c.watchDamage} {
 		g.Go(func() error { return run(ctx) })
 	}
 	return g.Wait()

@@ -18,17 +18,19 @@ func (c *Checker) rehearse(ctx context.Context, in CheckRequest) {
 	limited, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("it took longer than %v", limit))
 	defer cancel()
 	begin := time.Now()
-	settings, _ := c.settings()
+	settings, _ := c.settingsDigest()
 	report := c.host.Rehearser.Rehearse(limited, c.cluster.Term.Load())
 	if ctx.Err() != nil || errors.Is(report.Err, systemd.ErrCanceled) { // systemd stops it before it stops the agent
 		return // a promotion, a person or the end of the agent cut it off, so the result says nothing
 	}
-	r := report.Result(c.node, begin)
-	r.Seconds, r.Settings = time.Since(begin).Seconds(), settings
+	result := report.Result(c.node, begin)
+	result.Seconds = time.Since(begin).Seconds()
+	result.Settings = settings
 	if report.Err != nil {
-		c.log.Error("the rehearsal of a promotion failed", "by", in.By, "depth", r.Depth, "err", report.Err)
+		c.log.Error("the rehearsal of a promotion failed", "by", in.By, "depth", result.Depth, "err", report.Err)
 	} else {
-		c.log.Info("rehearsed a promotion", "by", in.By, "depth", r.Depth, "ready_after", report.Ready.Round(time.Millisecond), "not_deeper", r.Why)
+		c.log.Info("rehearsed a promotion", "by", in.By, "depth", result.Depth,
+			"ready_after", report.Ready.Round(time.Millisecond), "not_deeper", result.Why)
 	}
-	c.keepResult(func(res *Results) { res.Rehearsed = &r })
+	c.storeResult(func(res *Results) { res.Rehearsed = &result })
 }

@@ -1,21 +1,21 @@
 package readiness
 
 import (
-	"slices"
-
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
 )
 
-// remedies tells what helps against each reason. "It" is the standby, since operators read this on any host.
+// remedies lists what helps against each reason. "It" is the standby, since operators read this on any host.
 var remedies = []struct {
 	reason lease.Reason
-	passes bool // by itself
+	passes bool // the reason goes away by itself
 	do     string
 }{
-	{lease.ReasonIdentityOutside, false, "if the hosts run different releases of relevo, finish the upgrade; else make `identity:` under candidate.control_plane in /etc/relevo/relevo.yaml the same as on the master, then `sudo systemctl restart relevo`"},
-	{lease.ReasonIdentityLink, false, "add that path to `identity:` under candidate.control_plane in relevo.yaml on every candidate, then `sudo systemctl restart relevo`"},
+	{lease.ReasonIdentityOutside, false, "if the hosts run different releases of relevo, finish the upgrade; else make `identity:` " +
+		"under candidate.control_plane in /etc/relevo/relevo.yaml the same as on the master, then `sudo systemctl restart relevo`"},
+	{lease.ReasonIdentityLink, false, "add that path to `identity:` under candidate.control_plane in relevo.yaml on every candidate, " +
+		"then `sudo systemctl restart relevo`"},
 	{lease.ReasonIdentityMissing, false, "put these files back on the master: they are copied within seconds"},
 	{lease.ReasonDiskFailed, false, "repair or replace its disk: `relevo status` has the steps"},
 	{lease.ReasonUnwritten, false, "`df -h` and `journalctl -k` show whether its disk is full or fails"},
@@ -26,7 +26,8 @@ var remedies = []struct {
 	{lease.ReasonIncomplete, true, "wait while the data is copied; if that does not end, `journalctl -u relevo` tells why"},
 	{lease.ReasonLag, false, "`relevo health` shows whether its card or its network is slow, and `journalctl -u relevo` whether it follows the master"},
 	{lease.ReasonStale, false, "switch the last master on, or repair the network between the two: the replica then catches up by itself"},
-	{lease.ReasonOutOfSync, false, "the last master has data that this replica lacks: switch it on if it is off; if it runs, `journalctl -u relevo` shows why the replica does not catch up"},
+	{lease.ReasonOutOfSync, false, "the last master has data that this replica lacks: switch it on if it is off; " +
+		"if it runs, `journalctl -u relevo` shows why the replica does not catch up"},
 	{lease.ReasonOutdated, true, "wait: it becomes a standby when the host with the newer data serves"},
 	{lease.ReasonNoCandidate, true, "wait a minute after it has joined; if it stays so, `sudo systemctl restart relevo`"},
 	{lease.ReasonUnheard, false, "check its network: the arbiter must reach it, and it the arbiter"},
@@ -42,13 +43,17 @@ var remedies = []struct {
 const SeeJournal = "`journalctl -u relevo` shows since when that is so"
 
 // Remedy returns what helps on a host that is not ready to take over for a reason, and whether waiting is
-// enough. why tells which of that host's conditions or obstacles is meant.
+// enough. If why is the text of one of that host's obstacles or conditions, their advice comes first.
 func Remedy(reason lease.Reason, why string, conditions []health.Condition, found []controlplane.Obstacle) (do string, passes bool) {
-	if i := slices.IndexFunc(found, func(f controlplane.Obstacle) bool { return f.Do != "" && Sentence(f) == why }); i >= 0 {
-		return found[i].Do, false
+	for _, obstacle := range found {
+		if obstacle.Do != "" && Sentence(obstacle) == why {
+			return obstacle.Do, false
+		}
 	}
-	if i := slices.IndexFunc(conditions, func(c health.Condition) bool { return c.Advice != "" && c.Message == why }); i >= 0 {
-		return conditions[i].Advice, false
+	for _, condition := range conditions {
+		if condition.Advice != "" && condition.Message == why {
+			return condition.Advice, false
+		}
 	}
 	for _, r := range remedies {
 		if r.reason == reason {

@@ -23,12 +23,12 @@ func TestRemedy(t *testing.T) {
 		"a change of the master":             {phase: lease.Stopping},
 		"the agent stops it":                 {running: true},
 		"when it has rested":                 {promotionBlocker: "its promotion for term 3 failed 5s ago, and it rests for 25s more: no room"},
-		"wait while the data is copied":      {copy: replica.Position{Err: "not connected to a master yet"}},
-		"`identity:`":                        {copy: replica.Position{Reason: lease.ReasonIdentityOutside, Err: `identity entry "/x": it is not below the identity in this host's configuration: /y`}},
-		"put these files back":               {copy: replica.Position{Reason: lease.ReasonIdentityMissing, Err: "the identity on the master is incomplete: /x is missing"}},
-		"brought up to date":                 {copy: ready, served: 4},
-		"whether its disk is full":           {copy: replica.Position{Complete: true, Unwritten: "rows from the master could not be written to the copy: no space left on device"}},
-		"the replica starts again by itself": {copy: replica.Position{Complete: true, Stalled: "the stream has stalled: the master had revision 7 5s ago, the replica has 6"}},
+		"wait while the data is copied":      {replica: replica.Position{Err: "not connected to a master yet"}},
+		"`identity:`":                        {replica: replica.Position{Reason: lease.ReasonIdentityOutside, Err: `identity entry "/x": it is not below the identity in this host's configuration: /y`}},
+		"put these files back":               {replica: replica.Position{Reason: lease.ReasonIdentityMissing, Err: "the identity on the master is incomplete: /x is missing"}},
+		"brought up to date":                 {replica: ready, served: 4},
+		"whether its disk is full":           {replica: replica.Position{Complete: true, Unwritten: "rows from the master could not be written to the copy: no space left on device"}},
+		"the replica starts again by itself": {replica: replica.Position{Complete: true, Stalled: "the stream has stalled: the master had revision 7 5s ago, the replica has 6"}},
 	} {
 		reason, why := s.notReady()
 		if parsed := legacy.Reason(why); parsed != reason && reason != lease.ReasonUnhealthy && reason != lease.ReasonObstacle {

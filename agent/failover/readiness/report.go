@@ -11,54 +11,64 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// Report tells the arbiter whether this host is ready to take over now, and if not, why. The arbiter chooses
-// the next master among the hosts that are ready. notReady, below, decides.
+// Report returns for the arbiter whether this host is ready to take over now, and if not, why. The arbiter chooses
+// the next master among the hosts that are ready. situation.notReady decides. Report also updates what depends on the
+// result: History, Promotable, the gossip tag of the replica's age, and the timer for reading ahead.
 //
-// phase is that of this host's lease. running reports whether the units of its control plane run.
+// phase is that of this host's lease. running says whether the units of its control plane run.
 func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.CandidateReport {
 	served := c.cluster.Quorum.State().Served
 	newest := c.servedLast()
-	blocks, doubt := c.blocker(newest)
+	blocks, doubt := c.takeoverBlocker(newest)
 	s := situation{
 		diskFailure:      c.cluster.DiskFailure(),
 		conditions:       c.monitor.Conditions(),
 		phase:            phase,
 		running:          running,
-		blocker:          cmp.Or(c.standsAside(now), blocks),
+		blocker:          cmp.Or(c.standAsideReason(now), blocks),
 		promotionBlocker: c.promotionBlocker(now),
-		copy:             c.host.Follower.Position(),
+		replica:          c.host.Follower.Position(),
 		served:           served,
 		outdated:         c.Outdated(),
 	}
-	c.noteHistory(&s)
-	r := lease.CandidateReport{
-		Node: c.node, Machine: c.cluster.Machine, TTL: c.cluster.Config.LeaseTTL, Running: running,
-		Revision: uint64(max(0, s.copy.Revision)), Run: s.copy.Run, FreshAge: -1, OwnRevision: c.ownRevision.Load(),
+	c.updateHistory(&s)
+	report := lease.CandidateReport{
+		Node:        c.node,
+		Machine:     c.cluster.Machine,
+		TTL:         c.cluster.Config.LeaseTTL,
+		Running:     running,
+		Revision:    uint64(max(0, s.replica.Revision)),
+		Run:         s.replica.Run,
+		FreshAge:    -1, // unless the replica has ever been fresh
+		OwnRevision: c.ownRevision.Load(),
 		// The founder's mark goes when the first term is given. A founder that failed to serve in that
 		// term still has it in its journal.
 		Founder: c.cluster.Founder || c.journal.Own() > 0,
 	}
-	if s.copy.FreshAt > 0 {
-		r.FreshAge = max(0, now-s.copy.FreshAt)
+	if s.replica.FreshAt > 0 {
+		report.FreshAge = max(0, now-s.replica.FreshAt)
 	}
-	if newest && r.OwnRevision > 0 {
-		s.ownData, r.Revision, r.FreshAge = true, r.OwnRevision, 0
+	if newest && report.OwnRevision > 0 {
+		s.ownData = true
+		report.Revision = report.OwnRevision
+		report.FreshAge = 0
 	}
 	live := c.cluster.Live.Load().Candidate
-	r.Priority, r.NeverPromote = live.Priority, live.Never
-	r.Reason, r.Why = s.notReady()
-	r.Ready = r.Why == ""
+	report.Priority = live.Priority
+	report.NeverPromote = live.Never
+	report.Reason, report.Why = s.notReady()
+	report.Ready = report.Why == ""
 	if !s.ownData && c.couldResume(now, s) {
-		r.OwnTerm = c.journal.Own()
+		report.OwnTerm = c.journal.Own()
 	}
-	r.Doubt = doubt != "" || c.Failures.DidNotStart() != "" || (!s.ownData && c.rehearsalFailed()) || c.cluster.APIPortBlocked.Load()
-	r.DiskBusy = c.diskBusy(now)
-	c.expectTakeover(r)
-	if may := r.Ready && !r.NeverPromote; c.promotable.Swap(may) != may {
+	report.Doubt = doubt != "" || c.Failures.DidNotStart() != "" || (!s.ownData && c.rehearsalFailed()) || c.cluster.APIPortBlocked.Load()
+	report.DiskBusy = c.diskBusy(now)
+	c.scheduleReadAhead(report)
+	if promotable := report.Ready && !report.NeverPromote; c.promotable.Swap(promotable) != promotable {
 		wait.Wake(c.promotableChanged)
 	}
-	c.cluster.SetTag(cluster.TagCopy, string(c.copyAge()))
-	return r
+	c.cluster.SetTag(cluster.TagCopy, string(c.replicaAge()))
+	return report
 }
 
 // couldResume reports whether this host was the master before the last one, and could go on with its own datastore.
@@ -66,8 +76,8 @@ func (c *Checker) couldResume(now lease.Time, s situation) bool {
 	if c.journal.Own()+1 != s.served || !c.LacksReplica() {
 		return false
 	}
-	blocks, _ := c.blocker(true)
-	s.blocker = cmp.Or(c.standsAside(now), blocks)
+	blocks, _ := c.takeoverBlocker(true)
+	s.blocker = cmp.Or(c.standAsideReason(now), blocks)
 	s.ownData = true
 	_, why := s.notReady()
 	return why == ""
@@ -75,8 +85,10 @@ func (c *Checker) couldResume(now lease.Time, s situation) bool {
 
 // LacksReplica reports whether this host has served a datastore, and has no complete replica of a later master.
 func (c *Checker) LacksReplica() bool {
-	own, pos := c.journal.Own(), c.host.Follower.Position()
-	return own > 0 && c.ownRevision.Load() > 0 && !pos.Unopened && (!pos.Complete || pos.Term < own)
+	ownTerm := c.journal.Own()
+	pos := c.host.Follower.Position()
+	hasServed := ownTerm > 0 && c.ownRevision.Load() > 0
+	return hasServed && !pos.Unopened && (!pos.Complete || pos.Term < ownTerm)
 }
 
 // Promotable reports whether the last report lets the arbiter promote this host. The channel delivers after a
@@ -91,16 +103,16 @@ func (c *Checker) promotionBlocker(now lease.Time) string {
 	return cmp.Or(c.takeover.Hangs(), c.Failures.NotReady(now))
 }
 
-// situation holds all on which it depends whether a host is ready.
+// situation holds everything that decides whether a host is ready.
 type situation struct {
 	diskFailure      *cluster.DiskFailure
-	conditions       []health.Condition // of the board
+	conditions       []health.Condition // of the host
 	phase            lease.Phase
 	running          bool             // the units of the control plane run
 	blocker          string           // what an inspection found against a takeover
 	promotionBlocker string           // why a promotion could not be carried out now
-	ownData          bool             // the host goes on with its own datastore and needs no copy
-	copy             replica.Position // of the master's datastore and identity
+	ownData          bool             // the host goes on with its own datastore and needs no replica
+	replica          replica.Position // of the master's datastore and identity
 	served           uint64           // the term that was served last
 	outdated         *Outdated        // nil = no host is known to have newer data
 }
@@ -129,16 +141,16 @@ func (s *situation) notReady() (lease.Reason, string) {
 		return lease.ReasonPromotionFailed, s.promotionBlocker
 	case s.ownData:
 		return "", ""
-	case !s.copy.Complete && s.copy.Err != "":
-		return incompleteReason(s.copy.Reason), "its copy is not complete: " + s.copy.Err
-	case !s.copy.Complete:
+	case !s.replica.Complete && s.replica.Err != "":
+		return incompleteReason(s.replica.Reason), "its copy is not complete: " + s.replica.Err
+	case !s.replica.Complete:
 		return lease.ReasonIncomplete, "its copy is not complete"
-	case s.copy.Term < s.served:
-		return lease.ReasonOldTerm, fmt.Sprintf("its copy is of term %d, the newest is of term %d", s.copy.Term, s.served)
-	case s.copy.Unwritten != "":
-		return lease.ReasonUnwritten, s.copy.Unwritten
-	case s.copy.Stalled != "":
-		return lease.ReasonStalled, s.copy.Stalled
+	case s.replica.Term < s.served:
+		return lease.ReasonOldTerm, fmt.Sprintf("its copy is of term %d, the newest is of term %d", s.replica.Term, s.served)
+	case s.replica.Unwritten != "":
+		return lease.ReasonUnwritten, s.replica.Unwritten
+	case s.replica.Stalled != "":
+		return lease.ReasonStalled, s.replica.Stalled
 	}
 	return "", ""
 }
@@ -158,7 +170,7 @@ func (c *Checker) HasNewest() bool {
 }
 
 // servedLast reports whether this host served last, or was promoted since, as far as it knows. An agent that
-// starts without an arbiter knows what was agreed on up to its last snapshot only. Then the copy may tell of a
+// starts without an arbiter knows what was agreed on up to its last snapshot only. Then the replica may be of a
 // later master.
 func (c *Checker) servedLast() bool {
 	own := c.journal.Own()

@@ -10,18 +10,18 @@ import (
 
 // TestNotReady breaks one thing after the other on a host that is ready. The newest reason is told.
 func TestNotReady(t *testing.T) {
-	s := situation{copy: replica.Position{Complete: true, Term: 3}, served: 3}
+	s := situation{replica: replica.Position{Complete: true, Term: 3}, served: 3}
 	for _, tt := range []struct {
 		what   string
 		change func()
 		want   string
 	}{
 		{"all is well", func() {}, ""},
-		{"the stream stands still", func() { s.copy.Stalled = "the stream stands still" }, "the stream stands still"},
-		{"the disk is full", func() { s.copy.Unwritten = "the disk is full" }, "the disk is full"},
+		{"the stream stands still", func() { s.replica.Stalled = "the stream stands still" }, "the stream stands still"},
+		{"the disk is full", func() { s.replica.Unwritten = "the disk is full" }, "the disk is full"},
 		{"another host served since", func() { s.served = 4 }, "its copy is of term 3, the newest is of term 4"},
-		{"the copy was begun anew", func() { s.copy.Complete = false }, "its copy is not complete"},
-		{"the master is away", func() { s.copy.Err = "no answer" }, "its copy is not complete: no answer"},
+		{"the copy was begun anew", func() { s.replica.Complete = false }, "its copy is not complete"},
+		{"the master is away", func() { s.replica.Err = "no answer" }, "its copy is not complete: no answer"},
 		{"it served last", func() { s.ownData = true }, ""},
 		{"a promotion failed", func() { s.promotionBlocker = "it rests" }, "it rests"},
 		{"a unit is missing", func() { s.blocker = "install it" }, "install it"},

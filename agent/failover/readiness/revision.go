@@ -9,7 +9,7 @@ import (
 // readLimit limits how long a caller waits for this host's own datastore to be read.
 const readLimit = 5 * time.Second
 
-var errDisk = errors.New("this host's own datastore cannot be read: its disk does not answer")
+var errDiskHangs = errors.New("this host's own datastore cannot be read: its disk does not answer")
 
 // OwnRevision reads the newest revision of this host's own datastore. A disk that hangs holds the reader in
 // the kernel for as long as it likes. The caller does not wait for that: it may have a term to give back.
@@ -21,13 +21,13 @@ func (c *Checker) OwnRevision(ctx context.Context) (uint64, error) {
 		err error
 	}
 	select {
-	case c.reading <- struct{}{}:
+	case c.readSlot <- struct{}{}:
 	case <-ctx.Done():
-		return 0, errDisk
+		return 0, errDiskHangs
 	}
 	done := make(chan answer, 1)
 	go func() {
-		defer func() { <-c.reading }()
+		defer func() { <-c.readSlot }()
 		rev, err := c.host.Data.OwnRevision(ctx)
 		done <- answer{rev, err}
 	}()
@@ -35,7 +35,7 @@ func (c *Checker) OwnRevision(ctx context.Context) (uint64, error) {
 	case r := <-done:
 		return r.rev, r.err
 	case <-ctx.Done():
-		return 0, errDisk
+		return 0, errDiskHangs
 	}
 }
 
@@ -50,8 +50,8 @@ func (c *Checker) RefreshOwnRevision(ctx context.Context) {
 	c.ownRevision.Store(rev)
 }
 
-// LastOwnRevision returns the revision that was kept last; 0 = none.
+// LastOwnRevision returns the revision of this host's own datastore as it was read last; 0 = none.
 func (c *Checker) LastOwnRevision() uint64 { return c.ownRevision.Load() }
 
-// KeepOwnRevision keeps a revision that the caller has read.
+// KeepOwnRevision stores a revision of this host's own datastore that the caller has read, for LastOwnRevision.
 func (c *Checker) KeepOwnRevision(rev uint64) { c.ownRevision.Store(rev) }

@@ -19,7 +19,7 @@ func TestJudgeRun(t *testing.T) {
 		{host.RunSpace{NoBytes: true, Unreserved: syscall.ENOSPC}, config.KindK3s, true},
 		{host.RunSpace{NoInodes: true}, config.KindUnits, true},
 	} {
-		if found := judgeRun(c.space, c.kind); len(found) != 1 || found[0].Blocks != c.blocks {
+		if found := judgeRunSpace(c.space, c.kind); len(found) != 1 || found[0].Blocks != c.blocks {
 			t.Errorf("%+v: %+v", c, found)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// settleTime is how long after its start an agent begins no check of its schedule.
-const settleTime = 10 * time.Minute
+// startupDelay is how long after its start an agent begins no check of its schedule.
+const startupDelay = 10 * time.Minute
 
 // dueCheck returns the check that is due; "" = none. It measures intervals in either direction: so a wall
 // clock that was set back does not stop the checks, and one that jumps does not begin one every minute.
@@ -19,59 +19,70 @@ func (c *Checker) dueCheck(now time.Time) CheckKind {
 	if c.cluster.Phase() != lease.Standby || !c.host.Follower.Position().Complete {
 		return ""
 	}
-	if why, due := c.unrehearsed(now); why != "" && due {
+	if why, due := c.rehearsalStatus(now); why != "" && due {
 		return checkRehearse
 	}
-	if time.Since(c.cluster.Started) < settleTime {
+	if time.Since(c.cluster.Started) < startupDelay {
 		return ""
 	}
-	s := &c.checks
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if every := c.cluster.Live.Load().Candidate.Replica.VerifyInterval; every > 0 && (s.last.Verified == nil || Apart(now, s.last.Verified.At) > every+c.jitter(every/8)) {
+	state := &c.checks
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	if c.verificationDue(now, state.last.Verified) {
 		return checkVerify
 	}
-	if c.rehearsalDue(now, s.last.Rehearsed) {
+	if c.rehearsalDue(now, state.last.Rehearsed) {
 		return checkRehearse
 	}
 	return ""
 }
 
-// beginDue begins the check that is due, unless one is under way.
-func (c *Checker) beginDue() {
+// verificationDue reports whether the replica should be compared with the master's datastore again.
+func (c *Checker) verificationDue(now time.Time, last *api.Verification) bool {
+	interval := c.cluster.Live.Load().Candidate.Replica.VerifyInterval
+	if interval <= 0 {
+		return false
+	}
+	return last == nil || Apart(now, last.At) > interval+c.jitter(interval/8)
+}
+
+// beginDueCheck begins the check that is due, unless one is under way.
+func (c *Checker) beginDueCheck() {
 	if kind := c.dueCheck(time.Now()); kind != "" {
-		if _, err := c.begin(CheckRequest{Kind: kind, By: "the agent's schedule"}, false); err != nil {
+		if _, err := c.beginCheck(CheckRequest{Kind: kind, By: "the agent's schedule"}, false); err != nil {
 			c.log.Debug("check not begun", "kind", string(kind), "err", err)
 		}
 	}
 }
 
-// againAfter is when a rehearsal is repeated that failed or lacked room. Each writes the whole copy to the card.
-const againAfter = 24 * time.Hour
+// rehearsalRetryInterval is when a rehearsal is repeated that failed or lacked room. Each writes the whole replica to the SD card.
+const rehearsalRetryInterval = 24 * time.Hour
 
-// unrehearsed tells why no rehearsal has proven that this standby starts the control plane with the present
+// rehearsalStatus returns why no rehearsal has proven that this standby starts the control plane with the present
 // settings; "" = one has. due means that one should begin now.
-func (c *Checker) unrehearsed(now time.Time) (why string, due bool) {
+func (c *Checker) rehearsalStatus(now time.Time) (why string, due bool) {
 	if c.host.Rehearser == nil {
 		return "this host cannot rehearse", false
 	}
-	settings, known := c.settings()
-	blocks, _ := c.blocker(false)
-	pos, state := c.host.Follower.Position(), c.cluster.Quorum.State()
+	settings, known := c.settingsDigest()
+	blocks, _ := c.takeoverBlocker(false)
+	pos := c.host.Follower.Position()
+	state := c.cluster.Quorum.State()
 	c.checks.mu.Lock()
 	last := c.checks.last.Rehearsed
 	c.checks.mu.Unlock()
-	same := last != nil && (last.Settings == settings || !known)
-	on := c.cluster.Live.Load().Candidate.Rehearsal.Every != 0
-	can := on && known && blocks == "" && pos.Complete && pos.Term == state.Term && state.Served == state.Term && !state.Released // no takeover is under way
+	sameSettings := last != nil && (last.Settings == settings || !known)
+	enabled := c.cluster.Live.Load().Candidate.Rehearsal.Every != 0
+	noTakeoverUnderWay := pos.Term == state.Term && state.Served == state.Term && !state.Released
+	canRehearse := enabled && known && blocks == "" && pos.Complete && noTakeoverUnderWay
 	switch {
-	case same && last.OK:
+	case sameSettings && last.OK:
 		return last.Why, false
-	case same:
-		return cmp.Or(last.Why, "the last rehearsal failed"), can && Apart(now, last.At) > againAfter
-	case !on:
+	case sameSettings:
+		return cmp.Or(last.Why, "the last rehearsal failed"), canRehearse && Apart(now, last.At) > rehearsalRetryInterval
+	case !enabled:
 		return "candidate.rehearsal.every is off; `sudo relevo rehearse " + c.node + "` does it once", false
-	case !can:
+	case !canRehearse:
 		return "it is not ready yet", false
 	case last != nil:
 		return "settings or versions have changed, and the next rehearsal is not over yet", true
@@ -90,7 +101,11 @@ func (c *Checker) rehearsalFailed() bool {
 // hour after the configured time, in which every host has a minute of its own.
 func (c *Checker) rehearsalDue(now time.Time, last *api.Rehearsal) bool {
 	conf := c.cluster.Live.Load().Candidate.Rehearsal
-	if c.host.Rehearser == nil || conf.Every == 0 || last != nil && Apart(now, last.At) < conf.Every-12*time.Hour {
+	if c.host.Rehearser == nil || conf.Every == 0 {
+		return false
+	}
+	const slack = 12 * time.Hour // or a rehearsal would miss its hour, and come a day late
+	if last != nil && Apart(now, last.At) < conf.Every-slack {
 		return false
 	}
 	if conf.Every < 24*time.Hour {
@@ -101,11 +116,11 @@ func (c *Checker) rehearsalDue(now time.Time, last *api.Rehearsal) bool {
 	return !now.Before(at) && now.Before(at.Add(time.Hour))
 }
 
-// jitter returns a duration below most, always the same for one host, so that hosts do not all check at once.
-func (c *Checker) jitter(most time.Duration) time.Duration {
+// jitter returns a duration below limit, always the same for one host, so that hosts do not all check at once.
+func (c *Checker) jitter(limit time.Duration) time.Duration {
 	h := fnv.New64a()
 	h.Write([]byte(c.node))
-	return time.Duration(h.Sum64() % uint64(most))
+	return time.Duration(h.Sum64() % uint64(limit))
 }
 
 // Apart returns the time between two moments, in whichever order they are.

@@ -17,9 +17,9 @@ import (
 	"relevo.dev/relevo/agent/controlplane"
 )
 
-// inspectAPI inspects what the API server on this master tells its clients. It adds the version and the
+// inspectAPI inspects what the API server on this master shows to its clients. It adds the version and the
 // digest of the certificate to facts.
-func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (out []controlplane.Obstacle) {
+func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (obstacles []controlplane.Obstacle) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	api := c.host.API
@@ -31,29 +31,32 @@ func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (ou
 	}
 	vip := c.cluster.VIP()
 	if vip.IsValid() && traits(kind).Pods {
-		out = append(out, c.inspectEndpoint(ctx)...)
+		obstacles = append(obstacles, c.inspectEndpoint(ctx)...)
 	} else if vip.IsValid() {
-		at, err := api.Advertised(ctx)
-		if err == nil && len(at) > 0 && !slices.Equal(at, []netip.Addr{vip}) {
-			out = append(out, controlplane.Obstacle{What: fmt.Sprintf("the API server advertises %s and not the virtual IP %s: what runs in the cluster would look for the API on a host that is lost", joinAddrs(at), vip),
-				Do: "on every candidate " + traits(kind).Advise("advertise-address", vip.String())})
+		advertised, err := api.Advertised(ctx)
+		if err == nil && len(advertised) > 0 && !slices.Equal(advertised, []netip.Addr{vip}) {
+			obstacles = append(obstacles, controlplane.Obstacle{
+				What: fmt.Sprintf("the API server advertises %s and not the virtual IP %s: "+
+					"what runs in the cluster would look for the API on a host that is lost", joinAddrs(advertised), vip),
+				Do: "on every candidate " + traits(kind).Advise("advertise-address", vip.String()),
+			})
 		}
 	}
 	// An API that does not answer is found by mastership, which watches it.
 	if chain, err := api.Served(ctx); err == nil && len(chain) > 0 {
 		sum := sha256.Sum256(chain[0].Raw)
 		facts.Served = hex.EncodeToString(sum[:])
-		out = append(out, judgeServedCert(chain[0], c.apiNames(), kind, time.Now())...)
+		obstacles = append(obstacles, judgeServedCert(chain[0], c.apiNames(), kind, time.Now())...)
 	}
-	return out
+	return obstacles
 }
 
-func joinAddrs(l []netip.Addr) string {
-	var s []string
-	for _, a := range l {
-		s = append(s, a.String())
+func joinAddrs(addrs []netip.Addr) string {
+	var texts []string
+	for _, a := range addrs {
+		texts = append(texts, a.String())
 	}
-	return strings.Join(s, ", ")
+	return strings.Join(texts, ", ")
 }
 
 // apiNames holds the names and addresses by which clients reach the API on this host.
@@ -69,23 +72,23 @@ func (c *Checker) apiNames() apiNames {
 
 // apiNamesOf returns the names in the configuration; own is the address of this host.
 func apiNamesOf(c *config.Candidate, own netip.Addr) apiNames {
-	n := apiNames{own: own}
+	names := apiNames{own: own}
 	if u, err := url.Parse(c.ControlPlane.API.URL); err == nil && u.Scheme == "https" {
-		n.api = cmp.Or(c.ControlPlane.API.ServerName, u.Hostname())
+		names.api = cmp.Or(c.ControlPlane.API.ServerName, u.Hostname())
 	}
 	if c.VIP != nil {
-		n.vip = c.VIP.Address.Addr()
+		names.vip = c.VIP.Address.Addr()
 	}
-	return n
+	return names
 }
 
 // missingIn returns the names that a certificate lacks. Clients use the virtual IP, or the host's address
 // if there is none. The agent uses the name in its configuration.
-func (n apiNames) missingIn(c *x509.Certificate) []string {
-	var out []string
+func (n apiNames) missingIn(cert *x509.Certificate) []string {
+	var missing []string
 	add := func(name string) {
-		if name != "" && c.VerifyHostname(name) != nil && !slices.Contains(out, name) {
-			out = append(out, name)
+		if name != "" && cert.VerifyHostname(name) != nil && !slices.Contains(missing, name) {
+			missing = append(missing, name)
 		}
 	}
 	add(n.api)
@@ -94,23 +97,29 @@ func (n apiNames) missingIn(c *x509.Certificate) []string {
 	} else if n.own.IsValid() {
 		add(n.own.String())
 	}
-	return out
+	return missing
 }
 
-// judgeServedCert judges the certificate that the master shows to its clients.
-func judgeServedCert(c *x509.Certificate, n apiNames, kind config.Kind, now time.Time) []controlplane.Obstacle {
-	var out []controlplane.Obstacle
-	if lack := n.missingIn(c); len(lack) > 0 {
-		out = append(out, controlplane.Obstacle{What: fmt.Sprintf("the certificate of the API does not name %v", lack), Do: adviseNames(kind, lack)})
+// judgeServedCert warns if the certificate that the master shows to its clients lacks a name, or expires soon.
+func judgeServedCert(cert *x509.Certificate, names apiNames, kind config.Kind, now time.Time) []controlplane.Obstacle {
+	var obstacles []controlplane.Obstacle
+	if missing := names.missingIn(cert); len(missing) > 0 {
+		obstacles = append(obstacles, controlplane.Obstacle{
+			What: fmt.Sprintf("the certificate of the API does not name %v", missing),
+			Do:   adviseNames(kind, missing),
+		})
 	}
-	if left := c.NotAfter.Sub(now); left < warnLeaf {
-		out = append(out, controlplane.Obstacle{What: "the certificate of the API " + ends(c.NotAfter, now), Do: traits(kind).Renew})
+	if left := cert.NotAfter.Sub(now); left < leafExpiryWarning {
+		obstacles = append(obstacles, controlplane.Obstacle{
+			What: "the certificate of the API " + describeExpiry(cert.NotAfter, now),
+			Do:   traits(kind).Renew,
+		})
 	}
-	return out
+	return obstacles
 }
 
-// ends tells when a certificate ends or ended.
-func ends(at, now time.Time) string {
+// describeExpiry returns "ends on DATE", or "ended on DATE" for a certificate that has expired.
+func describeExpiry(at, now time.Time) string {
 	if at.Before(now) {
 		return "ended on " + at.Format(time.DateOnly)
 	}
@@ -119,9 +128,11 @@ func ends(at, now time.Time) string {
 
 func traits(kind config.Kind) controlplane.Traits { return controlplane.KindOf(kind).Traits() }
 
-func adviseNames(kind config.Kind, lack []string) string {
+// adviseNames returns how to get the missing names into the API's certificate, for a kind of control plane.
+func adviseNames(kind config.Kind, missing []string) string {
 	if t := traits(kind); t.OneProgram {
-		return "on every candidate " + t.Advise("tls-san", "["+strings.Join(lack, ", ")+"]") + "; then restart k3s on the master at a quiet moment"
+		return "on every candidate " + t.Advise("tls-san", "["+strings.Join(missing, ", ")+"]") +
+			"; then restart k3s on the master at a quiet moment"
 	}
 	if traits(kind).Pods {
 		return "on the master: sudo relevo kubernetes endpoint move"

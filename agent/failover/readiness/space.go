@@ -16,27 +16,32 @@ func inspectSpace(ctx context.Context, d host.Data) []controlplane.Obstacle {
 	err := d.CheckSpace(ctx)
 	var missing host.MissingDirError
 	if errors.As(err, &missing) {
-		return []controlplane.Obstacle{{Blocks: true, Gone: true, What: missing.Error(), Do: "mount its disk; if it was deleted: `sudo mkdir -p " + string(missing) + "`"}}
+		advice := "mount its disk; if it was deleted: `sudo mkdir -p " + string(missing) + "`"
+		return []controlplane.Obstacle{{Blocks: true, Gone: true, What: missing.Error(), Do: advice}}
 	}
 	var full *kine.NoSpace
 	if errors.As(err, &full) {
-		return []controlplane.Obstacle{{Blocks: true, What: "a takeover would find no room for the replica in " + full.Dir, Do: adviseSpace(full)}}
+		what := "a takeover would find no room for the replica in " + full.Dir
+		return []controlplane.Obstacle{{Blocks: true, What: what, Do: adviseSpace(full)}}
 	}
 	if errors.As(d.CheckRebuild(ctx), &full) {
-		return []controlplane.Obstacle{{What: "kine 0.14.15 and later rebuild their database when they start, and would fill the file system of " + full.Dir + " with it", Do: adviseSpace(full)}}
+		what := "kine 0.14.15 and later rebuild their database when they start, and would fill the file system of " + full.Dir + " with it"
+		return []controlplane.Obstacle{{What: what, Do: adviseSpace(full)}}
 	}
 	return nil
 }
 
-// adviseSpace tells how much room is needed, in steps of 64 MiB: a finding that changes is logged again.
+// adviseSpace says how much room is needed, rounded up to steps of 64 MiB: a finding that changes is logged again.
 func adviseSpace(full *kine.NoSpace) string {
-	const step = 64 << 20
-	return fmt.Sprintf("make room there: %d MiB free are enough", (full.Need+step-1)/step*step>>20)
+	const stepMiB = 64
+	const step = stepMiB << 20
+	steps := (full.Need + step - 1) / step
+	return fmt.Sprintf("make room there: %d MiB free are enough", steps*stepMiB)
 }
 
-// judgeRun tells what a full /run means for a takeover. systemd starts units without free bytes. A container runtime
+// judgeRunSpace returns an obstacle if /run is full. systemd starts units without free bytes. A container runtime
 // does not, and nothing can be reserved for it.
-func judgeRun(space host.RunSpace, kind config.Kind) []controlplane.Obstacle {
+func judgeRunSpace(space host.RunSpace, kind config.Kind) []controlplane.Obstacle {
 	found := controlplane.Obstacle{Blocks: true, Do: "delete what fills it, which `sudo du -xah /run | sort -h | tail` shows, or reboot the host"}
 	switch {
 	case space.NoInodes:

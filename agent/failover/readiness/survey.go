@@ -32,9 +32,9 @@ const (
 
 var errUnopened = errors.New("its replica has not been read yet")
 
-// Outdated tells that another host has newer data than this one.
+// Outdated records that another host has newer data than this one.
 type Outdated struct {
-	Newer       string
+	Newer       string // the name of that host
 	own, theirs uint64 // revisions
 	served      uint64 // it applies until a later term is served
 }
@@ -51,11 +51,13 @@ func (c *Checker) Outdated() *Outdated {
 	return nil
 }
 
-// NeedsComparison reports whether [Checker.CompareData] has to precede the promotion for term. It need not in an ordinary
-// failover: this agent has seen its replica catch up with the last master, and the arbiter has compared the standbys.
+// NeedsComparison reports whether [Checker.CompareData] has to precede the promotion for term, and drops the result of
+// the last comparison. own means that the host would serve its own datastore. An ordinary failover needs no comparison:
+// this agent has seen its replica catch up with the last master, and the arbiter has compared the standbys.
 func (c *Checker) NeedsComparison(term uint64, own bool) bool {
 	c.outdated.Store(nil)
-	pos, served := c.host.Follower.Position(), c.cluster.Quorum.State().Served
+	pos := c.host.Follower.Position()
+	served := c.cluster.Quorum.State().Served
 	followed := !own && pos.FreshAt > 0 && pos.Term == served && served < term
 	return !followed && !c.takeover.Restores(term) && !offComparison
 }
@@ -64,57 +66,60 @@ func (c *Checker) NeedsComparison(term uint64, own bool) bool {
 // have forgotten. That happens when the disk of a lone voter goes back in time.
 func (c *Checker) ReplicaIsNewer(ctx context.Context, patience time.Duration) bool {
 	deadline := c.cluster.Clock() + patience
-	pos, err := c.position(ctx, false)
+	pos, err := c.localPosition(ctx, false)
 	for err != nil && c.cluster.Clock() < deadline && wait.For(ctx, positionRetry) {
-		pos, err = c.position(ctx, false)
+		pos, err = c.localPosition(ctx, false)
 	}
 	known := slices.ContainsFunc(c.cluster.Quorum.State().History, func(h quorum.Change) bool { return h.Term == pos.Term })
 	return pos.Term > c.journal.Own() && pos.Revision > c.LastOwnRevision() && !known
 }
 
-// CompareData asks the other candidates whether one has newer data than this host's own datastore, or else its
-// replica. It waits up to patience for silent ones. What cannot be found out keeps no master down, so the result is
-// nil then.
+// CompareData asks the other candidates whether one has newer data than this host: than its own datastore if own is
+// true, else than its replica. It waits up to patience for silent ones. It returns nil if none has, and also if that
+// cannot be found out, so that a doubt keeps no master down.
 func (c *Checker) CompareData(ctx context.Context, term uint64, own bool, patience time.Duration) *Outdated {
-	defer c.awaited.Store(nil)
+	defer c.awaitedCandidates.Store(nil)
 	deadline := c.cluster.Clock() + patience
 	others := map[string]dataPosition{}
 	var mine dataPosition
-	unread := errUnopened
+	readErr := errUnopened // nil once mine has been read
 	for {
 		state := c.cluster.Quorum.State()
 		// The others come first, since a running datastore goes on writing.
-		silent := c.askPositions(ctx, state, others)
-		if unread != nil {
-			mine, unread = c.position(ctx, own)
+		silent := c.collectPositions(ctx, state, others)
+		if readErr != nil {
+			mine, readErr = c.localPosition(ctx, own)
 		}
-		if ctx.Err() != nil || unread == nil && own && mine.Revision == 0 {
-			return nil // the promotion tells what is wrong with a missing or damaged datastore
+		noOwnData := readErr == nil && own && mine.Revision == 0 // the promotion reports a missing or damaged datastore
+		if ctx.Err() != nil || noOwnData {
+			return nil
 		}
-		judged := newComparison(state, term, mine)
-		if node := judged.newest(others); node != "" && unread == nil {
-			o := &Outdated{Newer: node, own: mine.Revision, theirs: others[node].Revision, served: max(state.Served, min(term, others[node].Term))}
-			c.outdated.Store(o)
-			return o
+		comparison := newComparison(state, term, mine)
+		if node := comparison.newerHost(others); node != "" && readErr == nil {
+			theirs := others[node]
+			outdated := &Outdated{Newer: node, own: mine.Revision, theirs: theirs.Revision, served: max(state.Served, min(term, theirs.Term))}
+			c.outdated.Store(outdated)
+			return outdated
 		}
-		silent = slices.DeleteFunc(silent, func(node string) bool { return !judged.waitsFor(node) })
-		if len(silent) == 0 && unread == nil {
+		silent = slices.DeleteFunc(silent, func(node string) bool { return !comparison.waitsFor(node) })
+		if len(silent) == 0 && readErr == nil {
 			return nil
 		}
 		if c.cluster.Clock() >= deadline {
-			c.log.Warn("this host serves its data without proof that it is the newest", "silent", silent, "err", unread)
+			c.log.Warn("this host serves its data without proof that it is the newest", "silent", silent, "err", readErr)
 			return nil
 		}
-		c.awaited.Store(&silent)
+		c.awaitedCandidates.Store(&silent)
 		wait.For(ctx, positionRetry)
 	}
 }
 
-// position returns that of this host's own datastore, or else of its replica. After an error it may be known later.
-func (c *Checker) position(ctx context.Context, own bool) (dataPosition, error) {
+// localPosition returns the position of this host's own datastore if own is true, else that of its replica. An error
+// means that it is not known yet.
+func (c *Checker) localPosition(ctx context.Context, own bool) (dataPosition, error) {
 	if own {
 		revision, err := c.OwnRevision(ctx)
-		if errors.Is(err, errDisk) || errors.Is(err, context.DeadlineExceeded) {
+		if errors.Is(err, errDiskHangs) || errors.Is(err, context.DeadlineExceeded) {
 			return dataPosition{}, err
 		}
 		return dataPosition{Term: c.journal.Own(), Revision: revision}, nil
@@ -129,23 +134,24 @@ func (c *Checker) position(ctx context.Context, own bool) (dataPosition, error) 
 	}
 }
 
-// handlePosition answers with the newest data on this host.
+// handlePosition returns the position of the newest data on this host: its replica or its own datastore.
 func (c *Checker) handlePosition(ctx context.Context, _ string, in positionRequest) (dataPosition, error) {
 	if c.host == nil {
 		return dataPosition{}, nil
 	}
-	pos, err := c.position(ctx, false)
-	if own := (dataPosition{Term: c.journal.Own(), Revision: c.LastOwnRevision()}); own.Term > pos.Term && own.Revision > 0 {
+	pos, err := c.localPosition(ctx, false)
+	own := dataPosition{Term: c.journal.Own(), Revision: c.LastOwnRevision()}
+	if own.Term > pos.Term && own.Revision > 0 {
 		pos = own
 		if own.Term > in.Served {
-			pos.Inherited = c.revisionAfter(ctx, in.Served)
+			pos.Inherited = c.inheritedRevision(ctx, in.Served)
 		}
 	}
 	return pos, err
 }
 
-// revisionAfter returns where this host's own datastore ended before its first promotion after a term; 0 = not known.
-func (c *Checker) revisionAfter(ctx context.Context, term uint64) (revision uint64) {
+// inheritedRevision returns where this host's own datastore ended before its first promotion after a term; 0 = not known.
+func (c *Checker) inheritedRevision(ctx context.Context, term uint64) (revision uint64) {
 	p, _ := c.host.Data.OwnPosition(ctx) // a datastore that cannot be read cannot win
 	for _, fork := range slices.Backward(p.Notes.Forks) {
 		if fork.Term <= term || fork.Term > c.journal.Own() { // the latter is of an earlier cluster
@@ -156,8 +162,9 @@ func (c *Checker) revisionAfter(ctx context.Context, term uint64) (revision uint
 	return revision
 }
 
-// askPositions adds the missing answers to known. It returns the silent candidates that are alive or were in sync.
-func (c *Checker) askPositions(ctx context.Context, state quorum.State, known map[string]dataPosition) (silent []string) {
+// collectPositions asks the candidates that are not in known yet for their positions, all at once, and adds the answers
+// to known. It returns those that did not answer although they are alive or were in sync.
+func (c *Checker) collectPositions(ctx context.Context, state quorum.State, known map[string]dataPosition) (silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, positionTimeout)
 	defer cancel()
 	servers, _ := c.cluster.Servers() // without them there is nobody to ask
@@ -168,9 +175,10 @@ func (c *Checker) askPositions(ctx context.Context, state quorum.State, known ma
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range servers {
-		m, gossiped := c.cluster.Member(s.Node)
-		expected := slices.Contains(state.InSync, s.Node) || m.Status == gossip.Alive && m.Tags[cluster.TagCandidate] != ""
-		if gossiped && !expected {
+		member, inGossip := c.cluster.Member(s.Node)
+		liveCandidate := member.Status == gossip.Alive && member.Tags[cluster.TagCandidate] != ""
+		expected := liveCandidate || slices.Contains(state.InSync, s.Node)
+		if inGossip && !expected {
 			continue
 		}
 		wg.Go(func() {
@@ -189,6 +197,7 @@ func (c *Checker) askPositions(ctx context.Context, state quorum.State, known ma
 	return silent
 }
 
+// askPosition asks node how new its data is. A host with an older release lacks that call, and is asked for its status.
 func (c *Checker) askPosition(ctx context.Context, node string, served uint64) (pos dataPosition, err error) {
 	if err := c.cluster.Port.PostJSON(ctx, node, PathPosition, positionRequest{served}, &pos); !peer.Unknown(err) {
 		return pos, err
@@ -214,7 +223,7 @@ func legacyPosition(s *api.Standby, served uint64) (dataPosition, error) {
 	return dataPosition{Term: served, Revision: *s.Revision}, nil
 }
 
-// Problems tells why this host does not start its control plane, or should not run it.
+// Problems returns why this host does not start its control plane, or should not run it.
 func (c *Checker) Problems() []api.Problem {
 	if o := c.Outdated(); o != nil {
 		do := fmt.Sprintf("%s takes over if it is ready; if it does not, `sudo relevo failover %[1]s --force`. "+
@@ -222,14 +231,25 @@ func (c *Checker) Problems() []api.Problem {
 		if c.cluster.Quorum.State().Pause.Phase == quorum.Paused {
 			do = "`sudo relevo resume`; then " + do
 		}
-		return []api.Problem{{Severity: api.Critical, Code: api.CodeDataOutdated, Values: api.Values{Node: c.node, Other: o.Newer},
-			What: c.node + " does not serve, since " + o.Newer + " has newer data", Why: o.String(), Do: do}}
+		return []api.Problem{{
+			Severity: api.Critical,
+			Code:     api.CodeDataOutdated,
+			Values:   api.Values{Node: c.node, Other: o.Newer},
+			What:     c.node + " does not serve, since " + o.Newer + " has newer data",
+			Why:      o.String(),
+			Do:       do,
+		}}
 	}
-	if silent := c.awaited.Load(); silent != nil && len(*silent) > 0 {
+	if silent := c.awaitedCandidates.Load(); silent != nil && len(*silent) > 0 {
 		nodes := strings.Join(*silent, ", ")
-		return []api.Problem{{Severity: api.Warning, Code: api.CodeDataOutdatedWait, Values: api.Values{Node: c.node, Other: nodes},
-			What: c.node + " waits for " + nodes + ", which may have newer data",
-			Do:   fmt.Sprintf("switch %s on, or wait: %s starts after %v at most", nodes, c.node, lease.Timings{TTL: c.cluster.Config.LeaseTTL}.Blackout())}}
+		longestWait := lease.Timings{TTL: c.cluster.Config.LeaseTTL}.Blackout()
+		return []api.Problem{{
+			Severity: api.Warning,
+			Code:     api.CodeDataOutdatedWait,
+			Values:   api.Values{Node: c.node, Other: nodes},
+			What:     c.node + " waits for " + nodes + ", which may have newer data",
+			Do:       fmt.Sprintf("switch %s on, or wait: %s starts after %v at most", nodes, c.node, longestWait),
+		}}
 	}
 	return c.damageProblems()
 }

@@ -16,48 +16,64 @@ const (
 	maxDifferences = 20              // in its result
 )
 
-// differences names for people where a row is that the other side lacks.
-var differences = map[revlog.Where]string{revlog.OnlyHere: "in the replica only", revlog.OnlyThere: "on the master only", revlog.Both: "not the same"}
+// differenceLabels describes for operators how a row differs.
+var differenceLabels = map[revlog.Where]string{
+	revlog.OnlyHere:  "in the replica only",
+	revlog.OnlyThere: "on the master only",
+	revlog.Both:      "not the same",
+}
 
-// verify compares the copy with the master's datastore, and has the whole copied again if they differ. A copy
-// with one wrong row is not trusted with the others. The old copy is kept aside, so that people can look for
+// verify compares the replica with the master's datastore, and has all of it copied again if they differ. A replica
+// with one wrong row is not trusted with the others. The old replica is kept aside, so that operators can look for
 // the reason.
 func (c *Checker) verify(ctx context.Context, in CheckRequest) {
 	ctx, cancel := context.WithTimeoutCause(ctx, verifyLimit, fmt.Errorf("it took longer than %v", verifyLimit))
 	defer cancel()
 	begin := time.Now()
-	cmp, err := c.host.Copy.Compare(ctx, maxDifferences)
-	v := &api.Verification{Node: c.node, At: begin.UTC(), Equal: err == nil && cmp.Equal(), Rows: cmp.Rows, Revision: cmp.UpTo, More: cmp.More, Seconds: time.Since(begin).Seconds()}
-	for _, d := range cmp.Differences {
-		v.Differences = append(v.Differences, api.RowDifference{Revision: d.Revision, Key: d.Name, Where: differences[d.Where]})
+	comparison, err := c.host.Copy.Compare(ctx, maxDifferences)
+	result := &api.Verification{
+		Node:     c.node,
+		At:       begin.UTC(),
+		Equal:    err == nil && comparison.Equal(),
+		Rows:     comparison.Rows,
+		Revision: comparison.UpTo,
+		More:     comparison.More,
+		Seconds:  time.Since(begin).Seconds(),
+	}
+	for _, d := range comparison.Differences {
+		result.Differences = append(result.Differences, api.RowDifference{Revision: d.Revision, Key: d.Name, Where: differenceLabels[d.Where]})
 	}
 	switch {
 	case err != nil && replica.IsDamaged(err) && ctx.Err() == nil:
-		v.Error = "the replica is damaged: " + err.Error()
+		result.Error = "the replica is damaged: " + err.Error()
 		c.log.Error("the replica is damaged", "by", in.By, "err", err)
 		if !in.Keep {
-			err := c.host.Copy.Anew(ctx, v.Error)
-			if v.Healing = err == nil; err != nil {
-				v.Error += "; and it could not be copied again: " + err.Error()
+			err := c.host.Copy.Anew(ctx, result.Error)
+			result.Healing = err == nil
+			if err != nil {
+				result.Error += "; and it could not be copied again: " + err.Error()
 			}
 		}
 	case errors.Is(err, replica.ErrMasterDamaged):
-		v.Error = err.Error() + "; this replica is kept, and `sudo relevo step-down --force` has a standby take over"
+		result.Error = err.Error() + "; this replica is kept, and `sudo relevo step-down --force` has a standby take over"
 		c.log.Error("the master's datastore is damaged", "by", in.By, "err", err)
 	case err != nil:
-		v.Error = errors.Join(err, context.Cause(ctx)).Error()
+		result.Error = errors.Join(err, context.Cause(ctx)).Error()
 		c.log.Warn("the replica could not be compared with the master's datastore", "by", in.By, "err", err)
-	case v.Equal:
-		c.log.Info("the replica is equal to the master's datastore", "by", in.By, "rows", v.Rows, "revision", v.Revision, "took", time.Since(begin).Round(time.Millisecond))
+	case result.Equal:
+		c.log.Info("the replica is equal to the master's datastore", "by", in.By,
+			"rows", result.Rows, "revision", result.Revision, "took", time.Since(begin).Round(time.Millisecond))
 	default:
-		d := v.Differences[0]
-		c.log.Error("the replica differs from the master's datastore", "by", in.By, "revision", d.Revision, "key", d.Key, "where", d.Where, "differences", len(v.Differences), "more", v.More)
+		d := result.Differences[0]
+		c.log.Error("the replica differs from the master's datastore", "by", in.By,
+			"revision", d.Revision, "key", d.Key, "where", d.Where, "differences", len(result.Differences), "more", result.More)
 		if !in.Keep {
 			err := c.host.Copy.Anew(ctx, fmt.Sprintf("it differs from the master's datastore at revision %d (%s)", d.Revision, d.Key))
-			if v.Healing = err == nil; err != nil {
-				v.Error = "it could not be copied again: " + err.Error()
+			result.Healing = err == nil
+			if err != nil {
+				result.Error = "it could not be copied again: " + err.Error()
 			}
 		}
 	}
-	c.keepResult(func(r *Results) { r.Verified = v })
+	c.storeResult(func(r *Results) { r.Verified = result })
 }

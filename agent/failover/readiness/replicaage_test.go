@@ -33,7 +33,7 @@ func TestCopyAge(t *testing.T) {
 		{"not on disk", replica.Position{Complete: true, FreshAt: now, Unwritten: "the disk is full"}, time.Minute, api.CopyStale},
 		{"half a copy", replica.Position{FreshAt: now}, time.Minute, api.CopyStale},
 	} {
-		if got := copyAge(tt.pos, now, tt.maxLag); got != tt.want {
+		if got := replicaAge(tt.pos, now, tt.maxLag); got != tt.want {
 			t.Errorf("%s: %s, not %s", tt.name, got, tt.want)
 		}
 	}
