@@ -18,40 +18,42 @@ import (
 // PathPresence is the call with which a candidate finds out whether another still answers.
 const PathPresence = "/v1/switchover/presence"
 
-// Presence is the message of that call.
+// Presence is the request of the call at PathPresence.
 type Presence struct {
 	Ends bool `json:"ends"` // the caller's agent stops; older releases announce their absence so
 }
 
 const (
-	// presenceLimit limits one such call.
+	// presenceLimit limits one call at PathPresence.
 	presenceLimit = time.Second
-	// goodbyeLasts is how long Ends counts. By then gossip knows, or the member is back.
-	goodbyeLasts = time.Minute
+	// absenceDuration is how long [Presence.Ends] counts. By then gossip knows, or the member is back.
+	absenceDuration = time.Minute
 )
 
-// Register mounts the call.
+// Register mounts the call at PathPresence.
 func (s *Switcher) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathPresence, func(_ context.Context, from string, in Presence) (cluster.Empty, error) {
-		if m, _ := s.cluster.Member(from); in.Ends {
-			s.cluster.NoteAbsence(from, m.Tags[cluster.TagProcess], cluster.AgentStops, goodbyeLasts)
+		if in.Ends {
+			member, _ := s.cluster.Member(from)
+			s.cluster.NoteAbsence(from, member.Tags[cluster.TagProcess], cluster.AgentStops, absenceDuration)
 		}
 		return cluster.Empty{}, nil
 	})
 }
 
-// stays reports whether a member has not announced that it is going away.
-func (s *Switcher) stays(node string) bool {
+// isStaying reports whether a member has not begun an announced absence that is longer than a restart of its agent.
+func (s *Switcher) isStaying(node string) bool {
 	m, _ := s.cluster.Member(node)
-	a := s.cluster.Excused(m)
-	return !a.Begun || !a.Lasting()
+	absence := s.cluster.Excused(m)
+	return !absence.Begun || !absence.Lasting()
 }
 
-func (s *Switcher) restarts(ctx context.Context) bool {
+// agentRestarts reports whether this agent is stopping only to be started again.
+func (s *Switcher) agentRestarts(ctx context.Context) bool {
 	return s.host.Restarting != nil && s.host.Restarting(ctx)
 }
 
-// otherCandidates lists those that are alive for gossip.
+// otherCandidates lists the other candidates that gossip counts as alive.
 func (s *Switcher) otherCandidates() []string {
 	return s.cluster.Standbys(cluster.View{Holder: s.node})
 }
@@ -60,31 +62,32 @@ func (s *Switcher) otherCandidates() []string {
 func (s *Switcher) anyAnswers(ctx context.Context, nodes []string) bool {
 	ctx, cancel := context.WithTimeout(ctx, presenceLimit)
 	defer cancel()
-	var taken atomic.Bool
+	var answered atomic.Bool
 	var wg sync.WaitGroup
 	for _, n := range nodes {
 		wg.Go(func() {
 			if s.cluster.Port.PostJSON(ctx, n, PathPresence, Presence{}, &cluster.Empty{}) == nil {
-				taken.Store(true)
+				answered.Store(true)
 			}
 		})
 	}
 	wg.Wait()
-	return taken.Load()
+	return answered.Load()
 }
 
-// inVain returns why nobody gains if this host, whose control plane has stopped, waits until the term is given
-// back; "" = it is worth the wait.
-func (s *Switcher) inVain(ctx context.Context, term uint64, waited time.Duration) string {
+// reasonNotToWait returns why nobody gains if this host, whose control plane has stopped, waits until the term is given
+// back; "" = it is worth the wait. waited is how long the hand-over has taken so far.
+func (s *Switcher) reasonNotToWait(ctx context.Context, term uint64, waited time.Duration) string {
 	if s.drain.Parked(term) {
 		return "the master is parked"
 	}
 	// A switchover ends by itself, and keeps the next term from a standby that lacks data. An agent that has
 	// just started needs a moment to find the others.
-	if s.drain.HoldsTerm(term) || !s.cluster.Pool.Ready() && waited < s.cluster.Config.LeaseTTL {
+	if s.drain.HoldsTerm(term) || (!s.cluster.Pool.Ready() && waited < s.cluster.Config.LeaseTTL) {
 		return ""
 	}
-	if standbys := s.otherCandidates(); !slices.ContainsFunc(standbys, s.stays) && !s.anyAnswers(ctx, standbys) {
+	standbys := s.otherCandidates()
+	if !slices.ContainsFunc(standbys, s.isStaying) && !s.anyAnswers(ctx, standbys) {
 		return "no standby is left"
 	}
 	// A host that has lost most of the others doubts its own network, so its gossip takes long to give them up.

@@ -16,9 +16,9 @@ import (
 // ParkLimit is how long a parked master waits for its shutdown or restart. Then it starts the control plane again.
 const ParkLimit = 3 * time.Minute
 
-// headLimit is how long the read of the newest revision is repeated. The card may still be writing what the control plane
-// has left.
-const headLimit = 8 * time.Second
+// revisionReadLimit is how long the read of the newest revision is retried. The SD card may still be writing what the
+// control plane has left.
+const revisionReadLimit = 8 * time.Second
 
 // ErrNotHolder means that this host has no term to park.
 var ErrNotHolder = errors.New("the host is not the master")
@@ -50,7 +50,7 @@ func (s *Switcher) Park(ctx context.Context, why string) error {
 // long, the proof covers the newest revisions.
 func (s *Switcher) ProveEqual(ctx context.Context, node string) (proof replica.Proof, err error) {
 	var head uint64
-	err = wait.Retry(ctx, headLimit, func() (err error) {
+	err = wait.Retry(ctx, revisionReadLimit, func() (err error) {
 		head, err = s.readiness.OwnRevision(ctx)
 		return err
 	})
@@ -71,12 +71,15 @@ func (s *Switcher) ProveEqual(ctx context.Context, node string) (proof replica.P
 	if err != nil {
 		return proof, err
 	}
-	return proof, wait.Retry(ctx, targetLimit, func() error {
-		for _, f := range s.askTarget(ctx, node, term) {
-			if f.Result == api.FindingWrong && (f.Check == "identity" || f.Check == "standby") {
-				return errors.New(f.What)
-			}
+	return proof, wait.Retry(ctx, targetLimit, func() error { return s.checkIdentity(ctx, node, term) })
+}
+
+// checkIdentity returns an error if the standby node does not answer, or its identity differs from this master's.
+func (s *Switcher) checkIdentity(ctx context.Context, node string, term uint64) error {
+	for _, finding := range s.runTargetChecks(ctx, node, term) {
+		if finding.Result == api.FindingWrong && (finding.Check == "identity" || finding.Check == "standby") {
+			return errors.New(finding.What)
 		}
-		return nil
-	})
+	}
+	return nil
 }

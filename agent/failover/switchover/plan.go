@@ -17,77 +17,76 @@ import (
 	"relevo.dev/relevo/agent/replica"
 )
 
-// Limits of the checks. The whole order has to be answered within 30 s.
+// Limits of the checks. The whole request has to be answered within 30 s.
 const (
-	compareLimit = 15 * time.Second // of the comparison of the whole copy
+	compareLimit = 15 * time.Second // of the comparison of the whole replica
 	tailLimit    = 4 * time.Second  // of each of the two comparisons of its newest part
 	targetLimit  = 5 * time.Second  // of the standby's own checks
 	prepareLimit = 15 * time.Second // from the first check until the standby has read ahead
 )
 
-// fewRows is how many revisions are compared at least. One may have more than a megabyte.
-const fewRows = 20
+// minComparedRows is how many revisions are compared at least. One may have more than a megabyte.
+const minComparedRows = 20
 
 // plan checks whether a switchover from this master would work. to names the standby; "" = the best one.
 func (s *Switcher) plan(ctx context.Context, to string) api.Plan {
 	state := s.cluster.Quorum.State()
-	p := api.Plan{From: s.node, To: to, Term: state.Term}
+	plan := api.Plan{From: s.node, To: to, Term: state.Term}
 	forecast, err := s.mastership.ForecastSettled(ctx, to)
-	if err == nil && p.To == "" {
-		p.To = forecast.To
+	if err == nil && plan.To == "" {
+		plan.To = forecast.To
 	}
-	p.Add(api.Checked("quorum", err, "a majority of the voters is there, the arbiter is "+s.cluster.Quorum.Leader(), "bring the missing voters back: `relevo members` shows which"))
-	p.Add(pauseCheck(state.Pause))
-	p.Add(s.masterCheck())
+	plan.Add(api.Checked("quorum", err, "a majority of the voters is there, the arbiter is "+s.cluster.Quorum.Leader(),
+		"bring the missing voters back: `relevo members` shows which"))
+	plan.Add(pauseCheck(state.Pause))
+	plan.Add(s.masterCheck())
 	for _, obstacle := range s.readiness.EndpointObstacles(ctx) {
-		p.Add(api.Finding{Check: "endpoint", Result: api.FindingWarning, What: obstacle.What, Do: obstacle.Do})
+		plan.Add(api.Finding{Check: "endpoint", Result: api.FindingWarning, What: obstacle.What, Do: obstacle.Do})
 	}
-	if p.To == "" {
-		p.Add(api.Finding{Check: "standby", Result: api.FindingWrong, What: "no standby is ready to take over: " + strings.Join(forecast.Why, "; "), Do: "`relevo status` tells what each standby lacks"})
-		return p
+	if plan.To == "" {
+		what := "no standby is ready to take over: " + strings.Join(forecast.Why, "; ")
+		plan.Add(api.Finding{Check: "standby", Result: api.FindingWrong, What: what, Do: "`relevo status` tells what each standby lacks"})
+		return plan
 	}
 	if err == nil {
-		p.Add(mastership.StandbyCheck(p.To, forecast))
+		plan.Add(mastership.StandbyCheck(plan.To, forecast))
 	}
-	m, ok := s.cluster.Member(p.To)
+	m, ok := s.cluster.Member(plan.To)
 	if !ok || m.Status != gossip.Alive {
-		p.Add(api.Finding{Check: "standby", Result: api.FindingWrong, What: p.To + " is not there", Do: "`relevo members` shows who is"})
-		return p
+		plan.Add(api.Finding{Check: "standby", Result: api.FindingWrong, What: plan.To + " is not there", Do: "`relevo members` shows who is"})
+		return plan
 	}
 	var wg sync.WaitGroup
-	var there []api.Finding
-	wg.Go(func() { there = s.askTarget(ctx, p.To, state.Term) })
-	data := s.dataCheck(ctx, &p)
+	var targetFindings []api.Finding
+	wg.Go(func() { targetFindings = s.runTargetChecks(ctx, plan.To, state.Term) })
+	data := s.dataCheck(ctx, &plan)
 	wg.Wait()
-	p.Add(data)
-	p.Add(addRival(there, s.rival())...)
-	p.Possible = len(p.Wrong()) == 0
-	return p
+	plan.Add(data)
+	plan.Add(warnOfRival(targetFindings, s.rivalAddress())...)
+	plan.Possible = len(plan.Wrong()) == 0
+	return plan
 }
 
-// rival returns the hardware address of another device that answers for the virtual IP, as this master has
+// rivalAddress returns the hardware address of another device that answers for the virtual IP, as this master has
 // heard; "" = none does.
-func (s *Switcher) rival() string {
-	if s.host == nil {
+func (s *Switcher) rivalAddress() string {
+	if s.host == nil || s.host.Address == nil {
 		return ""
 	}
-	a := s.host.Address
-	if a == nil {
-		return ""
-	}
-	is, err := a.State()
+	state, err := s.host.Address.State()
 	if err != nil {
 		return ""
 	}
-	return is.Rival
+	return state.Rival
 }
 
-// addRival corrects what the standby found out about the virtual IP. It has asked once, and this master may
-// have answered first.
-func addRival(found []api.Finding, rival string) []api.Finding {
+// warnOfRival turns the standby's good finding about the virtual IP into a warning if this master knows a rival device
+// with that address. The standby has probed only once, and this master may have answered first.
+func warnOfRival(found []api.Finding, rival string) []api.Finding {
 	for i, f := range found {
 		if f.Check == checkVIP && f.Result == api.FindingOK && rival != "" {
-			found[i] = api.Finding{Check: checkVIP, Result: api.FindingWarning, What: rival + " answers for it, too: a duplicate address", Do: "find that device; is the address inside the DHCP range?"}
+			what := rival + " answers for it, too: a duplicate address"
+			found[i] = api.Finding{Check: checkVIP, Result: api.FindingWarning, What: what, Do: adviseDuplicateAddress}
 		}
 	}
 	return found
@@ -104,66 +103,77 @@ func pauseCheck(p quorum.Pause) api.Finding {
 
 // masterCheck warns if this master's API does not work. That is no reason to stay.
 func (s *Switcher) masterCheck() api.Finding {
-	if e := s.mastership.APIState(); e != nil && e.Why != "" {
-		return api.Finding{Check: "master", Result: api.FindingWarning, What: "the API of " + s.node + " " + e.Fault.Describe(e.Why)}
+	if state := s.mastership.APIState(); state != nil && state.Why != "" {
+		return api.Finding{Check: "master", Result: api.FindingWarning, What: "the API of " + s.node + " " + state.Fault.Describe(state.Why)}
 	}
 	return api.Finding{Check: "master", Result: api.FindingOK, What: s.node + " serves"}
 }
 
-// dataCheck lets the standby compare its whole copy with the datastore, and notes in p up to which revision
-// they are equal. If that takes too long, the newest part must do.
-func (s *Switcher) dataCheck(ctx context.Context, p *api.Plan) api.Finding {
+// dataCheck has the standby compare its whole replica with the datastore, and records in plan up to which revision
+// they are equal. If that takes too long, it compares only the newest revisions, and warns.
+func (s *Switcher) dataCheck(ctx context.Context, plan *api.Plan) api.Finding {
 	prove := func(after int64, limit time.Duration) (proof replica.Proof, err error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		return proof, s.cluster.Port.PostJSON(ctx, p.To, drain.PathProve, drain.ProveRequest{Term: p.Term, After: after}, &proof)
+		return proof, s.cluster.Port.PostJSON(ctx, plan.To, drain.PathProve, drain.ProveRequest{Term: plan.Term, After: after}, &proof)
 	}
 	begin := time.Now()
 	proof, err := prove(0, compareLimit)
-	c := api.Finding{Check: "data", Result: api.FindingOK, What: fmt.Sprintf("the replica on %s is equal: %v, compared in %v", p.To, proof, time.Since(begin).Round(time.Millisecond))}
-	const verify = "`relevo replica verify %s` finds the rows and copies anew"
-	for _, rows := range []int64{drain.TailRows, fewRows} {
+	took := time.Since(begin).Round(time.Millisecond)
+	finding := api.Finding{Check: "data", Result: api.FindingOK}
+	finding.What = fmt.Sprintf("the replica on %s is equal: %v, compared in %v", plan.To, proof, took)
+	adviseVerify := fmt.Sprintf("`relevo replica verify %s` finds the rows and copies anew", plan.To)
+	for _, rows := range []int64{drain.TailRows, minComparedRows} {
 		if !errors.Is(err, context.DeadlineExceeded) {
 			break
 		}
-		own := int64(s.readiness.LastOwnRevision())
-		if rev, err := s.readiness.OwnRevision(ctx); err == nil {
-			own = int64(rev)
+		head := int64(s.readiness.LastOwnRevision())
+		if revision, err := s.readiness.OwnRevision(ctx); err == nil {
+			head = int64(revision)
 		}
-		proof, err = prove(max(0, own-rows), tailLimit)
-		c.Result, c.Do = api.FindingWarning, fmt.Sprintf(verify, p.To)
-		c.What = fmt.Sprintf("the whole replica was not compared within %v; the newest part is equal: %v", compareLimit, proof)
+		proof, err = prove(max(0, head-rows), tailLimit)
+		finding.Result = api.FindingWarning
+		finding.Do = adviseVerify
+		finding.What = fmt.Sprintf("the whole replica was not compared within %v; the newest part is equal: %v", compareLimit, proof)
 	}
-	switch {
-	case errors.Is(err, context.DeadlineExceeded):
-		c.Result, c.What, c.Do = api.FindingWrong, fmt.Sprintf("%s has not compared even the newest %d revisions within %v", p.To, fewRows, tailLimit), "try again when both hosts are less busy"
-	case err != nil:
-		c.Result, c.What, c.Do = api.FindingWrong, err.Error(), fmt.Sprintf(verify, p.To)
-	default:
-		p.Checked = proof.UpTo
+	if errors.Is(err, context.DeadlineExceeded) {
+		what := fmt.Sprintf("%s has not compared even the newest %d revisions within %v", plan.To, minComparedRows, tailLimit)
+		return api.Finding{Check: "data", Result: api.FindingWrong, What: what, Do: "try again when both hosts are less busy"}
 	}
-	return c
+	if err != nil {
+		return api.Finding{Check: "data", Result: api.FindingWrong, What: err.Error(), Do: adviseVerify}
+	}
+	plan.Checked = proof.UpTo
+	return finding
 }
 
-// askTarget lets the standby check itself.
-func (s *Switcher) askTarget(ctx context.Context, to string, term uint64) []api.Finding {
+// runTargetChecks asks the standby to check whether a promotion would work there, and returns its findings. It sends
+// what the standby has to match: this master's version, identity and hardware addresses.
+func (s *Switcher) runTargetChecks(ctx context.Context, to string, term uint64) []api.Finding {
 	ctx, cancel := context.WithTimeout(ctx, targetLimit)
 	defer cancel()
-	in := targetRequest{Term: term, Version: s.cluster.Version}
-	var out []api.Finding
+	request := targetRequest{Term: term, Version: s.cluster.Version}
+	var findings []api.Finding
 	whole, configured, err := s.host.Source.IdentityDigest()
 	if err != nil {
-		out = append(out, api.Finding{Check: "identity", Result: api.FindingWrong, What: "this master cannot read its own: " + err.Error()})
+		findings = append(findings, api.Finding{Check: "identity", Result: api.FindingWrong, What: "this master cannot read its own: " + err.Error()})
 	}
-	in.Identity, in.Whole = configured, whole
-	if v := s.host.Address; v != nil {
-		if hw, err := v.Hardware(); err == nil {
-			in.Hardware, in.Cards = hw.String(), v.Cards()
+	request.Identity = configured
+	request.Whole = whole
+	if address := s.host.Address; address != nil {
+		if hardware, err := address.Hardware(); err == nil {
+			request.Hardware = hardware.String()
+			request.Cards = address.Cards()
 		}
 	}
-	var there []api.Finding
-	if err := s.cluster.Port.PostJSON(ctx, to, PathTarget, in, &there); err != nil {
-		return append(out, api.Finding{Check: "standby", Result: api.FindingWrong, What: to + " did not check itself: " + err.Error(), Do: "check that relevo has the same version on both"})
+	var targetFindings []api.Finding
+	if err := s.cluster.Port.PostJSON(ctx, to, PathTarget, request, &targetFindings); err != nil {
+		return append(findings, api.Finding{
+			Check:  "standby",
+			Result: api.FindingWrong,
+			What:   to + " did not check itself: " + err.Error(),
+			Do:     "check that relevo has the same version on both",
+		})
 	}
-	return append(out, there...)
+	return append(findings, targetFindings...)
 }

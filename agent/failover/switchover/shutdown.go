@@ -9,8 +9,8 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// retryLogind is the pause before logind is asked again: it may be restarted, or not exist on this host.
-const retryLogind = time.Minute
+// logindRetryPause is the pause before logind is asked again: it may be restarted, or not exist on this host.
+const logindRetryPause = time.Minute
 
 // Run gives the term back before this host is switched off or restarted, while logind holds the shutdown
 // back. Without logind, or when its limit is over, systemd stops the agent, which then goes on with HandOver.
@@ -19,27 +19,30 @@ func (s *Switcher) Run(ctx context.Context) error {
 		return nil
 	}
 	lastErr := ""
+	onInhibited := func(limit time.Duration) {
+		s.log.Info("logind waits for a hand-over before a shutdown", "at_most", limit)
+		lastErr = ""
+	}
+	onShutdown := func(ctx context.Context) {
+		s.timeline.Note("is told that its host is about to be switched off")
+		s.handOverForShutdown(ctx)
+	}
 	for {
-		err := s.host.Shutdowns(ctx, func(limit time.Duration) {
-			s.log.Info("logind waits for a hand-over before a shutdown", "at_most", limit)
-			lastErr = ""
-		}, func(ctx context.Context) {
-			s.timeline.Note("is told that its host is about to be switched off")
-			s.shuttingDown(ctx)
-		})
+		err := s.host.Shutdowns(ctx, onInhibited, onShutdown)
 		if err != nil && err.Error() != lastErr && ctx.Err() == nil {
 			lastErr = err.Error()
 			s.log.Info("logind does not wait for a hand-over before a shutdown; systemd waits when it stops the agent", "err", err)
 		}
-		if !wait.For(ctx, retryLogind) {
+		if !wait.For(ctx, logindRetryPause) {
 			return nil
 		}
 	}
 }
 
-// shuttingDown gives the term back if this host holds it.
-func (s *Switcher) shuttingDown(ctx context.Context) {
-	if p := s.cluster.Phase(); p == lease.Standby || p == lease.Named && s.cluster.Quorum.State().Holder != s.node {
+// handOverForShutdown gives the term back if this host holds it.
+func (s *Switcher) handOverForShutdown(ctx context.Context) {
+	phase := s.cluster.Phase()
+	if phase == lease.Standby || (phase == lease.Named && s.cluster.Quorum.State().Holder != s.node) {
 		return
 	}
 	s.HandOver(ctx, fmt.Sprintf("%s is being shut down", s.node))
@@ -55,7 +58,7 @@ func (s *Switcher) HandOver(ctx context.Context, why string) {
 	if s.host == nil || s.cluster.Phase() == lease.Standby {
 		return
 	}
-	if s.restarts(ctx) {
+	if s.agentRestarts(ctx) {
 		s.log.Info("the agent restarts: the control plane keeps running on its lease")
 		return
 	}
@@ -67,25 +70,34 @@ func (s *Switcher) HandOver(ctx context.Context, why string) {
 	// Drain gives up waiting for a standby well before this limit.
 	ctx, cancel := context.WithTimeout(ctx, lease.HandOverLimit(s.cluster.Config.LeaseTTL))
 	defer cancel()
+	s.stepDownAndWait(ctx, why)
+}
+
+// stepDownAndWait asks the holder's machine to step down, and polls until this host is a standby, waiting is of no use,
+// or ctx ends. It logs which of these happened.
+func (s *Switcher) stepDownAndWait(ctx context.Context, why string) {
 	begin := time.Now()
-	t := time.NewTicker(20 * time.Millisecond)
-	defer t.Stop()
-	for was, p := lease.Standby, s.cluster.Phase(); p != lease.Standby; was, p = p, s.cluster.Phase() {
+	ticker := time.NewTicker(20 * time.Millisecond)
+	defer ticker.Stop()
+	previous := lease.Standby
+	for phase := s.cluster.Phase(); phase != lease.Standby; phase = s.cluster.Phase() {
 		term := s.cluster.Term.Load()
 		switch {
-		case p == lease.Releasing:
-			if vain := s.inVain(ctx, term, time.Since(begin)); vain != "" {
-				s.log.Info("the control plane has stopped, and the term is not given back", "why", vain, "took", time.Since(begin).Round(time.Millisecond))
+		case phase == lease.Releasing:
+			if reason := s.reasonNotToWait(ctx, term, time.Since(begin)); reason != "" {
+				s.log.Info("the control plane has stopped, and the term is not given back",
+					"why", reason, "took", time.Since(begin).Round(time.Millisecond))
 				return
 			}
-		case p != was: // a holder that stops because its lease has run out takes the order only afterwards
+		case phase != previous: // a holder that stops because its lease has run out accepts the request only afterwards
 			s.mastership.Post(ctx, lease.StepDown{Term: term, Why: why})
 		}
+		previous = phase
 		select {
 		case <-ctx.Done():
 			s.log.Error("the term was not given back in time: the fence stops the control plane", "phase", s.cluster.Phase().String())
 			return
-		case <-t.C:
+		case <-ticker.C:
 		}
 	}
 	s.log.Info("the term is given back", "took", time.Since(begin).Round(time.Millisecond))

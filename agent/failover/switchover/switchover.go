@@ -5,7 +5,7 @@
 // The order of a switchover:
 //
 //	plan      the master checks itself (plan.go) and asks the standby to check itself (target.go)
-//	prepare   the standby reads its copy and its programs into memory
+//	prepare   the standby reads its replica and its programs into memory
 //	step down the control plane stops
 //	drain     a standby proves that it has everything, before the term is given back (package drain)
 //
@@ -45,68 +45,80 @@ type Switcher struct {
 
 // New makes a Switcher.
 func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readiness.Checker, d *drain.Drainer, t *timeline.Log) *Switcher {
-	return &Switcher{cluster: c, node: c.Config.Node, log: c.Log, host: h, mastership: m, readiness: r, drain: d, timeline: t}
+	return &Switcher{
+		cluster:    c,
+		node:       c.Config.Node,
+		log:        c.Log,
+		host:       h,
+		mastership: m,
+		readiness:  r,
+		drain:      d,
+		timeline:   t,
+	}
 }
 
-// Orders lists what people may order of the master.
+// Orders lists the operator's requests that this package carries out on the master.
 func (s *Switcher) Orders() []api.Action {
-	return []api.Action{{Verb: api.VerbSwitchover, On: api.OnMaster, Do: s.Switchover}, {Verb: api.VerbStepDown, On: api.OnMaster, Do: s.Switchover}}
+	return []api.Action{
+		{Verb: api.VerbSwitchover, On: api.OnMaster, Do: s.Switchover},
+		{Verb: api.VerbStepDown, On: api.OnMaster, Do: s.Switchover},
+	}
 }
 
 // Switchover begins a switchover or a step-down from this host, or only plans it. A step-down with Force
 // stops the master whatever the checks find, and promises nothing.
-func (s *Switcher) Switchover(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+func (s *Switcher) Switchover(ctx context.Context, request api.Order, done api.Done) (api.Done, error) {
 	if s.host == nil || s.cluster.Phase() != lease.Master {
-		return d, fmt.Errorf("%s is not the master", s.node)
+		return done, fmt.Errorf("%s is not the master", s.node)
 	}
-	if o.To == s.node {
-		return d, fmt.Errorf("%s is the master already", o.To)
+	if request.To == s.node {
+		return done, fmt.Errorf("%s is the master already", request.To)
 	}
-	if p := s.cluster.Quorum.State().Pause.Phase; p != quorum.Running && !o.DryRun {
-		return d, fmt.Errorf("the cluster is %s, so no host would follow: `relevo resume` first", p)
+	if p := s.cluster.Quorum.State().Pause.Phase; p != quorum.Running && !request.DryRun {
+		return done, fmt.Errorf("the cluster is %s, so no host would follow: `relevo resume` first", p)
 	}
-	why := string(o.Verb) + " asked for by " + o.By
-	if o.Why != "" {
-		why += ": " + o.Why
+	why := string(request.Verb) + " asked for by " + request.By
+	if request.Why != "" {
+		why += ": " + request.Why
 	}
-	if o.Force && o.Verb == api.VerbStepDown {
-		d.Text = fmt.Sprintf("%s gives term %d back, as soon as a standby has everything, or after %v", s.node, d.Term, lease.DrainLimit)
-		s.mastership.Post(ctx, lease.StepDown{Term: d.Term, Why: why, To: o.To})
-		return d, nil
+	if request.Force && request.Verb == api.VerbStepDown {
+		done.Text = fmt.Sprintf("%s gives term %d back, as soon as a standby has everything, or after %v", s.node, done.Term, lease.DrainLimit)
+		s.mastership.Post(ctx, lease.StepDown{Term: done.Term, Why: why, To: request.To})
+		return done, nil
 	}
-	preparing, cancel := context.WithTimeout(ctx, prepareLimit)
+	prepareCtx, cancel := context.WithTimeout(ctx, prepareLimit)
 	defer cancel()
-	p := s.plan(ctx, o.To)
-	d.Plan = &p
-	if o.DryRun {
-		return d, nil
+	plan := s.plan(ctx, request.To)
+	done.Plan = &plan
+	if request.DryRun {
+		return done, nil
 	}
-	if !p.Possible {
-		return d, fmt.Errorf("not switched over: %s; `relevo switchover --dry-run` lists every check", strings.Join(p.Wrong(), "; "))
+	if !plan.Possible {
+		return done, fmt.Errorf("not switched over: %s; `relevo switchover --dry-run` lists every check", strings.Join(plan.Wrong(), "; "))
 	}
 	// A standby that is too slow, or has an older relevo, takes over all the same.
-	if err := s.cluster.Port.PostJSON(preparing, p.To, PathPrepare, prepareRequest{p.Term}, &cluster.Empty{}); err != nil {
-		s.log.Info("the standby has not read ahead, so its takeover may take longer", "node", p.To, "err", err)
+	if err := s.cluster.Port.PostJSON(prepareCtx, plan.To, PathPrepare, prepareRequest{plan.Term}, &cluster.Empty{}); err != nil {
+		s.log.Info("the standby has not read ahead, so its takeover may take longer", "node", plan.To, "err", err)
 	}
-	s.leaving(ctx)
+	s.refuseLateClients(ctx)
 	if err := ctx.Err(); err != nil {
-		return d, fmt.Errorf("not switched over: the order was called off while %s prepared: %w", p.To, err)
+		return done, fmt.Errorf("not switched over: the order was called off while %s prepared: %w", plan.To, err)
 	}
-	d.Text = fmt.Sprintf("%s stops and gives term %d to %s, as soon as that has everything", s.node, d.Term, p.To)
-	s.drain.BeginLossless(d.Term, p.Checked)
-	s.mastership.Post(ctx, lease.StepDown{Term: d.Term, Why: why, To: p.To})
-	return d, nil
+	done.Text = fmt.Sprintf("%s stops and gives term %d to %s, as soon as that has everything", s.node, done.Term, plan.To)
+	s.drain.BeginLossless(done.Term, plan.Checked)
+	s.mastership.Post(ctx, lease.StepDown{Term: done.Term, Why: why, To: plan.To})
+	return done, nil
 }
 
-// leavingLimit limits what only saves clients a second.
-const leavingLimit = time.Second
+// refuseClientsLimit limits refuseLateClients, which only saves clients a second.
+const refuseClientsLimit = time.Second
 
-// leaving has this host refuse the clients that will still come to it after the stop.
-func (s *Switcher) leaving(ctx context.Context) {
+// refuseLateClients has this host refuse the clients that will still come to it after the stop.
+func (s *Switcher) refuseLateClients(ctx context.Context) {
 	if s.host.Leaving == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, leavingLimit)
+	ctx, cancel := context.WithTimeout(ctx, refuseClientsLimit)
 	defer cancel()
 	if err := s.host.Leaving(ctx); err != nil {
 		s.log.Info("clients that connect during the switchover may wait a second longer", "err", err)

@@ -37,30 +37,36 @@ type Target struct {
 
 // NewTarget makes a Target.
 func NewTarget(c *cluster.Directory, h *host.Host, m *health.Monitor, r *readiness.Checker) *Target {
-	return &Target{cluster: c, node: c.Config.Node, host: h, monitor: m, readiness: r}
+	return &Target{
+		cluster:   c,
+		node:      c.Config.Node,
+		host:      h,
+		monitor:   m,
+		readiness: r,
+	}
 }
 
-// Register mounts the calls.
+// Register mounts the calls with which the master checks and prepares this standby.
 func (t *Target) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, drain.PathProve, t.handleProve)
 	rpc.Handle(mux, PathTarget, t.handleChecks)
 	rpc.Handle(mux, PathPrepare, t.handlePrepare)
 }
 
-// handleProve compares this standby's copy with the datastore of the master, which asks.
+// handleProve compares this standby's replica with the datastore of the master, which asks.
 func (t *Target) handleProve(ctx context.Context, from string, in drain.ProveRequest) (replica.Proof, error) {
 	if t.host == nil || t.host.Copy == nil {
 		return replica.Proof{}, host.ErrNoCopy
 	}
-	if s := t.stateOf(ctx, in.Term); s.Holder != from || s.Term != in.Term || s.Released {
+	if s := t.awaitTerm(ctx, in.Term); s.Holder != from || s.Term != in.Term || s.Released {
 		return replica.Proof{}, fmt.Errorf("%s does not hold term %d", from, in.Term)
 	}
 	return t.host.Copy.Prove(ctx, in.After, in.UpTo)
 }
 
-// stateOf returns the agreed state. If this agent has just started and has not heard of a term yet, it waits
-// for it: an idle arbiter sends its log up to half a lease apart.
-func (t *Target) stateOf(ctx context.Context, term uint64) quorum.State {
+// awaitTerm returns the agreed state once that has reached term, or after one lease at most. An agent that has just
+// started may not know the term yet: an idle arbiter sends its log up to half a lease apart.
+func (t *Target) awaitTerm(ctx context.Context, term uint64) quorum.State {
 	ctx, cancel := context.WithTimeout(ctx, t.cluster.Config.LeaseTTL)
 	defer cancel()
 	for {
@@ -77,12 +83,12 @@ func (t *Target) stateOf(ctx context.Context, term uint64) quorum.State {
 	}
 }
 
-// mayFollow returns an error unless this host is a candidate and master holds term.
-func (t *Target) mayFollow(ctx context.Context, master string, term uint64) error {
+// checkMayFollow returns an error unless this host is a candidate and master holds term.
+func (t *Target) checkMayFollow(ctx context.Context, master string, term uint64) error {
 	if t.host == nil {
 		return fmt.Errorf("%s is no candidate", t.node)
 	}
-	if s := t.stateOf(ctx, term); s.Holder != master || s.Term != term {
+	if s := t.awaitTerm(ctx, term); s.Holder != master || s.Term != term {
 		return fmt.Errorf("%s does not hold term %d", master, term)
 	}
 	return nil
@@ -95,7 +101,7 @@ type prepareRequest struct {
 
 // handlePrepare reads ahead while the master, which asks, still serves.
 func (t *Target) handlePrepare(ctx context.Context, from string, in prepareRequest) (cluster.Empty, error) {
-	err := t.mayFollow(ctx, from, in.Term)
+	err := t.checkMayFollow(ctx, from, in.Term)
 	if err == nil {
 		t.readiness.Prepare(ctx, "switchover from "+from)
 	}
@@ -107,7 +113,7 @@ type targetRequest struct {
 	Term     uint64 `json:"term"`
 	Version  string `json:"version"`            // of the master's relevo
 	Identity string `json:"identity,omitempty"` // digest of its identity, as the configuration names it
-	Whole    string `json:"whole,omitempty"`    // with all that the control plane reads
+	Whole    string `json:"whole,omitempty"`    // digest of its identity, with all files that the control plane reads
 	Hardware string `json:"hardware,omitempty"` // address of the interface with the virtual IP
 	// Cards has all of its hardware addresses in the LAN: with cable and Wi-Fi in one network both answer.
 	Cards []string `json:"cards,omitempty"`
@@ -115,21 +121,23 @@ type targetRequest struct {
 
 // handleChecks checks for the master, which asks, whether a promotion would work here.
 func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest) ([]api.Finding, error) {
-	if err := t.mayFollow(ctx, from, in.Term); err != nil {
+	if err := t.checkMayFollow(ctx, from, in.Term); err != nil {
 		return nil, err
 	}
-	var out []api.Finding
-	add := func(c api.Finding) { out = append(out, c) }
+	var findings []api.Finding
+	add := func(c api.Finding) { findings = append(findings, c) }
 	pos := t.host.Follower.Position()
 	if in.Identity != "" {
 		var err error
 		if pos.IdentityDigest != cmp.Or(in.Whole, in.Identity) {
 			err = fmt.Errorf("certificates, keys or tokens here are not those of %s", from)
 		}
-		add(api.Checked("identity", err, "the same files as on "+from, "wait some seconds after a change; if it stays, `relevo status` tells why they are not copied"))
+		add(api.Checked("identity", err, "the same files as on "+from,
+			"wait some seconds after a change; if it stays, `relevo status` tells why they are not copied"))
 	}
 	if in.Version != t.cluster.Version {
-		add(api.Finding{Check: "version", Result: api.FindingWarning, What: fmt.Sprintf("relevo %s here, %s on %s", t.cluster.Version, in.Version, from), Do: "upgrade the older one"})
+		what := fmt.Sprintf("relevo %s here, %s on %s", t.cluster.Version, in.Version, from)
+		add(api.Finding{Check: "version", Result: api.FindingWarning, What: what, Do: "upgrade the older one"})
 	} else {
 		add(api.Checked("version", nil, "relevo "+in.Version+" on both", ""))
 	}
@@ -138,7 +146,8 @@ func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest
 	}
 	add(api.Checked("units", t.host.ControlPlane.Check(ctx), "systemd knows every unit of the control plane", "install them as on "+from))
 	add(api.Checked("space", t.host.Data.CheckSpace(ctx), "there is room for the replica beside the old datastore", "make room"))
-	add(api.Checked("certificates", t.host.Data.Certificates(time.Now()), "those of the control plane are valid by this host's clock", "set the clock (timedatectl), or renew the certificates on "+from))
+	add(api.Checked("certificates", t.host.Data.Certificates(time.Now()), "those of the control plane are valid by this host's clock",
+		"set the clock (timedatectl), or renew the certificates on "+from))
 	add(healthCheck(t.monitor.Conditions()))
 	for _, o := range t.readiness.BlockedAPIPort() {
 		add(api.Finding{Check: "firewall", Result: api.FindingWrong, What: o.What, Do: o.Do})
@@ -147,32 +156,32 @@ func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest
 		add(addressCheck(ctx, v, from, append(in.Cards, in.Hardware)))
 	}
 	if t.host.Inhibitors != nil {
-		add(blockedCheck(ctx, t.host.Inhibitors))
+		add(inhibitorsCheck(ctx, t.host.Inhibitors))
 	}
-	return out, nil
+	return findings, nil
 }
 
 // programsCheck compares the versions of what would run here (k3s, or kine and the API server) with those on
 // the master.
 func (t *Target) programsCheck(from string) api.Finding {
 	own, node, theirs := t.readiness.Programs()
-	c := api.Finding{Check: "programs", Result: api.FindingUnknown, What: "what " + from + " runs is not known here yet", Do: "try again in a minute"}
 	if node != from || len(own.Programs) == 0 {
-		return c
+		what := "what " + from + " runs is not known here yet"
+		return api.Finding{Check: "programs", Result: api.FindingUnknown, What: what, Do: "try again in a minute"}
 	}
-	c = api.Finding{Check: "programs", Result: api.FindingOK, What: own.ProgramsAnd(from, theirs)}
-	for _, f := range controlplane.Skew(own, theirs) {
-		switch { // the finding names the versions, too
-		case f.Blocks:
-			return api.Finding{Check: "programs", Result: api.FindingWrong, What: f.What, Do: f.Do}
-		case c.Result == api.FindingOK:
-			c.Result, c.What, c.Do = api.FindingWarning, f.What, f.Do
+	finding := api.Finding{Check: "programs", Result: api.FindingOK, What: own.ProgramsAnd(from, theirs)}
+	for _, skew := range controlplane.Skew(own, theirs) { // its text names the versions, too
+		if skew.Blocks {
+			return api.Finding{Check: "programs", Result: api.FindingWrong, What: skew.What, Do: skew.Do}
+		}
+		if finding.Result == api.FindingOK {
+			finding = api.Finding{Check: "programs", Result: api.FindingWarning, What: skew.What, Do: skew.Do}
 		}
 	}
-	return c
+	return finding
 }
 
-// healthCheck refuses a board that could not stay the master.
+// healthCheck refuses a host whose health would not let it stay the master, and warns of any other condition.
 func healthCheck(conditions []health.Condition) api.Finding {
 	if bad := health.Weigh(conditions).NotReady; len(bad) > 0 {
 		return api.Finding{Check: "health", Result: api.FindingWrong, What: bad[0].Message, Do: bad[0].Advice}
@@ -188,32 +197,34 @@ func healthCheck(conditions []health.Condition) api.Finding {
 // checkVIP names the check of the virtual IP.
 const checkVIP = "virtual IP"
 
+const adviseDuplicateAddress = "find that device; is the address inside the DHCP range?"
+
 // addressCheck asks the network which host has the virtual IP. cards are the hardware addresses of the master;
 // an empty one is not known.
-func addressCheck(ctx context.Context, v host.Address, from string, cards []string) api.Finding {
-	c := api.Finding{Check: checkVIP, Result: api.FindingWarning}
-	switch owner, err := v.Owner(ctx); {
+func addressCheck(ctx context.Context, address host.Address, from string, cards []string) api.Finding {
+	owner, err := address.Owner(ctx)
+	switch {
 	case err != nil:
-		c.Result, c.What = api.FindingWrong, err.Error()
+		return api.Finding{Check: checkVIP, Result: api.FindingWrong, What: err.Error()}
 	case owner == nil:
-		c.What = "no host answers for it, not even " + from
+		return api.Finding{Check: checkVIP, Result: api.FindingWarning, What: "no host answers for it, not even " + from}
 	case !slices.Contains(cards, "") && !slices.Contains(cards, owner.String()):
-		c.What, c.Do = fmt.Sprintf("%v answers for it, which is not %s: a duplicate address", owner, from), "find that device; is the address inside the DHCP range?"
-	default:
-		c.Result, c.What = api.FindingOK, "only "+from+" answers for it"
+		what := fmt.Sprintf("%v answers for it, which is not %s: a duplicate address", owner, from)
+		return api.Finding{Check: checkVIP, Result: api.FindingWarning, What: what, Do: adviseDuplicateAddress}
 	}
-	return c
+	return api.Finding{Check: checkVIP, Result: api.FindingOK, What: "only " + from + " answers for it"}
 }
 
-// blockedCheck warns if a program asks that this host is not restarted now, as an upgrade of packages does.
+// inhibitorsCheck warns if a program asks that this host is not restarted now, as an upgrade of packages does.
 // The mastership had better come later.
-func blockedCheck(ctx context.Context, blocked func(ctx context.Context) ([]string, error)) api.Finding {
-	who, err := blocked(ctx)
+func inhibitorsCheck(ctx context.Context, listInhibitors func(ctx context.Context) ([]string, error)) api.Finding {
+	inhibitors, err := listInhibitors(ctx)
 	switch {
 	case err != nil:
 		return api.Finding{Check: "inhibitors", Result: api.FindingUnknown, What: err.Error()}
-	case len(who) > 0:
-		return api.Finding{Check: "inhibitors", Result: api.FindingWarning, What: strings.Join(who, "; "), Do: "wait until it is done; `systemd-inhibit --list` shows it"}
+	case len(inhibitors) > 0:
+		const advice = "wait until it is done; `systemd-inhibit --list` shows it"
+		return api.Finding{Check: "inhibitors", Result: api.FindingWarning, What: strings.Join(inhibitors, "; "), Do: advice}
 	}
 	return api.Finding{Check: "inhibitors", Result: api.FindingOK, What: "nothing is under way that must not be interrupted"}
 }

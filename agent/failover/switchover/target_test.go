@@ -70,10 +70,10 @@ func TestAddRival(t *testing.T) {
 	found := func() []api.Finding {
 		return []api.Finding{{Check: "health", Result: api.FindingOK}, {Check: checkVIP, Result: api.FindingOK}}
 	}
-	if got := addRival(found(), ""); got[1].Result != api.FindingOK {
+	if got := warnOfRival(found(), ""); got[1].Result != api.FindingOK {
 		t.Errorf("nobody else answers: %+v", got)
 	}
-	got := addRival(found(), "02:00:00:00:00:09")
+	got := warnOfRival(found(), "02:00:00:00:00:09")
 	if got[0].Result != api.FindingOK || got[1].Result != api.FindingWarning || !strings.HasPrefix(got[1].What, "02:00:00:00:00:09 answers") {
 		t.Errorf("%+v", got)
 	}
