@@ -18,7 +18,7 @@ import (
 )
 
 // PathConfirm is the path of the call in whose body a standby confirms, as long as it follows the master. A call for
-// each write would cost a board more than the write.
+// each write would cost a host more than the write.
 //
 // A message is the standby's run and a revision, of eight bytes each. The revision "withdrawn" is the last: the
 // master answers when it waits for this standby no more.
@@ -30,10 +30,11 @@ const (
 	maxMessages = peer.MaxBody/messageSize - 1 // then the next call goes on
 )
 
-// Register mounts the call.
+// Register mounts the call at PathConfirm.
 func (g *Guard) Register(mux *rpc.Mux) { mux.Serve(PathConfirm, http.HandlerFunc(g.serveConfirm)) }
 
-// serveConfirm takes the confirmations of one standby on the master.
+// serveConfirm reads the stream of one standby's confirmations, on the master, and gives each to the gate's machine.
+// Only the newest call of a standby counts, and only while this host runs the term that the call names.
 func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
 	from := peer.NodeOf(r)
 	term, err := strconv.ParseUint(r.URL.Query().Get("term"), 10, 64)
@@ -46,54 +47,58 @@ func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	g.mu.Lock()
-	g.callers[from]++
-	call := g.callers[from]
+	g.callCounts[from]++
+	call := g.callCounts[from]
 	g.mu.Unlock()
-	who := lease.Confirmer{Node: from}
-	tell := func(ev lease.Event) bool {
+	confirmer := lease.Confirmer{Node: from}
+	// deliver gives an event to the machine if this call still counts, and reports whether it does.
+	deliver := func(ev lease.Event) bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		counts := g.duty.Runs && g.duty.Term == term && g.callers[from] == call
-		if counts {
+		current := g.duty.Runs && g.duty.Term == term && g.callCounts[from] == call
+		if current {
 			g.stepLocked(ev)
 		}
-		return counts
+		return current
 	}
-	for b := make([]byte, messageSize); ; {
-		if _, err := io.ReadFull(r.Body, b); err == io.EOF {
-			return
-		} else if err != nil {
-			tell(lease.Withdrawn{Confirmer: who})
+	message := make([]byte, messageSize)
+	for {
+		_, err := io.ReadFull(r.Body, message)
+		if err == io.EOF {
 			return
 		}
-		who.Run = binary.BigEndian.Uint64(b)
-		revision := int64(binary.BigEndian.Uint64(b[8:]))
-		if revision < 0 {
+		if err != nil {
+			deliver(lease.Withdrawn{Confirmer: confirmer})
+			return
+		}
+		confirmer.Run = binary.BigEndian.Uint64(message)
+		revision := int64(binary.BigEndian.Uint64(message[8:]))
+		if revision < 0 { // withdrawn
 			break
 		}
-		if !tell(lease.Offered{Confirmer: who, Revision: revision}) {
+		if !deliver(lease.Offered{Confirmer: confirmer, Revision: revision}) {
 			refuse(fmt.Sprintf("%s does not serve term %d", g.cluster.Config.Node, term))
 			return
 		}
 	}
-	if tell(lease.Withdrawn{Confirmer: who}) {
+	if deliver(lease.Withdrawn{Confirmer: confirmer}) {
 		ctx, cancel := context.WithTimeout(r.Context(), leaveLimit)
 		defer cancel()
-		g.await(ctx, func() bool { return !g.machine.WaitsFor(who) })
+		g.waitUntil(ctx, func() bool { return !g.machine.WaitsFor(confirmer) })
 	}
 }
 
-// offers reports whether this host would confirm: it could be promoted with what it gets.
-func (g *Guard) offers() bool {
+// canConfirm reports whether this host confirms writes: it is configured to, is not stopping, and could be promoted.
+func (g *Guard) canConfirm() bool {
 	promotable, _ := g.readiness.Promotable()
-	return promotable && g.isOn() && !g.leaving.Load()
+	return promotable && g.isEnabled() && !g.leaving.Load()
 }
 
-// awaitNews returns when what this standby would tell may have changed, or when done delivers.
-func (g *Guard) awaitNews(ctx context.Context, done <-chan struct{}) {
+// awaitConfirmChange returns when what this standby would confirm may have changed, or when done delivers.
+func (g *Guard) awaitConfirmChange(ctx context.Context, done <-chan struct{}) {
 	_, promotable := g.readiness.Promotable()
 	var confirms <-chan struct{}
-	if g.offers() {
+	if g.canConfirm() {
 		confirms = g.host.Follower.Confirms()
 	}
 	select {
@@ -105,39 +110,41 @@ func (g *Guard) awaitNews(ctx context.Context, done <-chan struct{}) {
 	}
 }
 
-// confirm calls each master that wants confirmations, until ctx ends.
-func (g *Guard) confirm(ctx context.Context) {
+// runConfirmer keeps a stream of confirmations open to the present master, if that wants them, until ctx ends.
+func (g *Guard) runConfirmer(ctx context.Context) {
 	retry := wait.Backoff{First: 100 * time.Millisecond, Longest: 2 * time.Second}
 	for ctx.Err() == nil {
 		changed := g.cluster.Changed()
-		s, pos := g.cluster.Quorum.State(), g.host.Follower.Position()
-		if !g.offers() || pos.Confirmed == 0 || pos.Term != s.Term || s.Released {
-			g.awaitNews(ctx, changed)
+		state := g.cluster.Quorum.State()
+		pos := g.host.Follower.Position()
+		if !g.canConfirm() || pos.Confirmed == 0 || pos.Term != state.Term || state.Released {
+			g.awaitConfirmChange(ctx, changed)
 			continue
 		}
-		if m, _ := g.cluster.Member(s.Holder); m.Tags[cluster.TagConfirms] != cluster.ConfirmsOn {
-			wait.ForOr(ctx, retry.Longest, changed) // the hosts are set differently, as while a person changes that
+		if master, _ := g.cluster.Member(state.Holder); master.Tags[cluster.TagConfirms] != cluster.ConfirmsOn {
+			wait.ForOr(ctx, retry.Longest, changed) // the hosts are configured differently, as while an operator changes that
 			continue
 		}
 		begin := time.Now()
-		err := g.confirmTo(ctx, s.Holder, s.Term)
+		err := g.confirmTo(ctx, state.Holder, state.Term)
 		if time.Since(begin) > retry.Longest {
 			retry.Reset()
 		}
 		if err != nil {
-			g.cluster.Log.Debug("writes are not confirmed", "master", s.Holder, "err", err)
+			g.cluster.Log.Debug("writes are not confirmed", "master", state.Holder, "err", err)
 			wait.ForOr(ctx, retry.Next(), changed)
 		}
 	}
 }
 
-// confirmTo makes one call.
+// confirmTo streams confirmations to master in the body of one HTTP request. It returns when the master answers, the
+// term ends, or this standby has no more to send in that request.
 func (g *Guard) confirmTo(ctx context.Context, master string, term uint64) error {
-	g.change(func() { g.confirming = true })
-	defer g.change(func() { g.confirming = false })
+	g.update(func() { g.confirming = true })
+	defer g.update(func() { g.confirming = false })
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	body, out := io.Pipe()
+	body, bodyWriter := io.Pipe()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, PathConfirm+"?term="+strconv.FormatUint(term, 10), body)
 	if err != nil {
 		return err
@@ -146,7 +153,8 @@ func (g *Guard) confirmTo(ctx context.Context, master string, term uint64) error
 	go func() {
 		resp, err := g.cluster.Port.Do(master, req)
 		if err == nil {
-			if resp.Body.Close(); resp.StatusCode != http.StatusOK {
+			resp.Body.Close()
+			if resp.StatusCode != http.StatusOK {
 				err = errors.New(resp.Status)
 			}
 		}
@@ -154,45 +162,57 @@ func (g *Guard) confirmTo(ctx context.Context, master string, term uint64) error
 		cancel()
 		answered <- err
 	}()
-	// A master that is lost takes no more bytes, and only the next term tells so in time.
+	// A master that is lost takes no more bytes, and only the next term shows that in time.
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
-		for changed := g.cluster.Changed(); ctx.Err() == nil && g.cluster.Quorum.State().Term == term; changed = g.cluster.Changed() {
-			select {
-			case <-ctx.Done():
-			case <-changed:
-			}
-		}
+		g.awaitOtherTerm(ctx, term)
 		cancel()
-		out.CloseWithError(ctx.Err())
+		bodyWriter.CloseWithError(ctx.Err())
 	}()
-	g.send(ctx, out, term)
-	out.CloseWithError(ctx.Err())
+	g.sendConfirmations(ctx, bodyWriter, term)
+	bodyWriter.CloseWithError(ctx.Err())
 	<-watched
 	return <-answered
 }
 
-// send writes a message whenever the copy has got further in a term.
-func (g *Guard) send(ctx context.Context, out io.Writer, term uint64) {
+// awaitOtherTerm returns when the agreed term is not term, or ctx ends.
+func (g *Guard) awaitOtherTerm(ctx context.Context, term uint64) {
+	for {
+		changed := g.cluster.Changed()
+		if ctx.Err() != nil || g.cluster.Quorum.State().Term != term {
+			return
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		}
+	}
+}
+
+// sendConfirmations writes a message to w whenever the replica has advanced in term. It returns after maxMessages, after
+// a failed write, or after the message that withdraws this standby.
+func (g *Guard) sendConfirmations(ctx context.Context, w io.Writer, term uint64) {
 	var last [messageSize]byte
-	for n := 0; n < maxMessages && ctx.Err() == nil; g.awaitNews(ctx, nil) {
-		pos, offers := g.host.Follower.Position(), g.offers()
+	for sent := 0; sent < maxMessages && ctx.Err() == nil; g.awaitConfirmChange(ctx, nil) {
+		pos := g.host.Follower.Position()
+		canConfirm := g.canConfirm()
 		switch {
-		case !offers:
+		case !canConfirm:
 			pos.Confirmed = withdrawn
 		case pos.Term != term:
 			pos.Confirmed = 0
 		}
-		var b [messageSize]byte
-		binary.BigEndian.PutUint64(b[:], pos.Run)
-		binary.BigEndian.PutUint64(b[8:], uint64(pos.Confirmed))
-		if b == last {
+		var message [messageSize]byte
+		binary.BigEndian.PutUint64(message[:], pos.Run)
+		binary.BigEndian.PutUint64(message[8:], uint64(pos.Confirmed))
+		if message == last {
 			continue
 		}
-		if _, err := out.Write(b[:]); err != nil || !offers {
+		if _, err := w.Write(message[:]); err != nil || !canConfirm {
 			return
 		}
-		last, n = b, n+1
+		last = message
+		sent++
 	}
 }

@@ -16,39 +16,40 @@ import (
 // many seconds. All writes wait then in any case, and it is the worst moment to serve unprotected.
 const readLimit = 25 * time.Second
 
-// keepRule carries out Shut and Open in their order, until ctx ends.
-func (g *Guard) keepRule(ctx context.Context) {
+// runRuleActions carries out the queued [lease.Shut] and [lease.Open] actions in their order, until ctx ends.
+func (g *Guard) runRuleActions(ctx context.Context) {
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	closeQueue := func(*lease.Open) {}
 	defer func() { closeQueue(nil) }()
 	for {
 		g.mu.Lock()
-		todo := g.todo
+		pending := g.ruleActions
 		g.mu.Unlock()
-		if len(todo) == 0 {
+		if len(pending) == 0 {
 			select {
 			case <-ctx.Done():
 				return
-			case <-g.orders:
+			case <-g.ruleActionAdded:
 				continue
 			}
 		}
-		switch a := todo[0].(type) {
+		switch action := pending[0].(type) {
 		case lease.Open:
-			closeQueue(&a)
+			closeQueue(&action)
 			closeQueue = func(*lease.Open) {}
-			g.open(ctx, a.Stopped)
+			g.openGate(ctx, action.Stopped)
 		case lease.Shut:
 			closeQueue(nil)
-			closeQueue = g.shut(ctx, &readers, a.N)
+			closeQueue = g.shutGate(ctx, &readers, action.N)
 		}
-		g.change(func() { g.todo = g.todo[1:] })
+		g.update(func() { g.ruleActions = g.ruleActions[1:] })
 	}
 }
 
-// open removes the rule. It tries until that has worked, since the API is silent without it.
-func (g *Guard) open(ctx context.Context, stopped bool) {
+// openGate removes the kernel rule that holds the API's answers. It retries until that has worked, since the API is
+// silent while nobody reads the rule's queue.
+func (g *Guard) openGate(ctx context.Context, stopped bool) {
 	for {
 		err := g.host.Gate.Open(stopped)
 		if err != nil {
@@ -60,21 +61,21 @@ func (g *Guard) open(ctx context.Context, stopped bool) {
 	}
 }
 
-// shut puts the rule in force and has its queue read. It returns the function that ends the reading; without
-// an Open that drops what waits.
-func (g *Guard) shut(ctx context.Context, readers *sync.WaitGroup, n uint64) (closeQueue func(*lease.Open)) {
-	q, err := g.host.Gate.Shut()
+// shutGate installs the kernel rule that holds the API's answers, and starts a reader of its packet queue. The returned
+// function ends the reader and closes the queue: with a [lease.Open] it drains the waiting packets, with nil it drops them.
+func (g *Guard) shutGate(ctx context.Context, readers *sync.WaitGroup, shutID uint64) (closeQueue func(*lease.Open)) {
+	queue, err := g.host.Gate.Shut()
 	if err != nil {
-		g.broken(n, err)
+		g.reportBroken(shutID, err)
 		return func(*lease.Open) {}
 	}
 	g.mu.Lock()
-	g.queue = q
+	g.queue = queue
 	g.mu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
 	readers.Go(func() {
-		if err := g.read(ctx, q, n); ctx.Err() == nil {
-			g.broken(n, err)
+		if err := g.readQueue(ctx, queue, shutID); ctx.Err() == nil {
+			g.reportBroken(shutID, err)
 		}
 	})
 	return func(open *lease.Open) {
@@ -82,55 +83,63 @@ func (g *Guard) shut(ctx context.Context, readers *sync.WaitGroup, n uint64) (cl
 		cancel() // with the lock, so that no packet of this queue is taken for one of the next
 		g.mu.Unlock()
 		if open != nil {
-			if err := q.Drain(open.Stopped); err != nil {
+			if err := queue.Drain(open.Stopped); err != nil {
 				g.cluster.WarnOnce("packets of the API were not let pass", err)
 			}
 		}
-		q.Close()
+		queue.Close()
 	}
 }
 
-// read tells the machine which revision the datastore had after each bunch of packets. It returns why it cannot
-// go on. A disk that hangs may keep it, so nobody waits for it but the end of the agent.
-func (g *Guard) read(ctx context.Context, q gate.Queue, n uint64) error {
-	slow := time.AfterFunc(readLimit, func() { g.broken(n, fmt.Errorf("the datastore did not tell its revision within %v", readLimit)) })
+// readQueue reports to the gate's machine which revision the datastore had after each batch of held packets. It returns
+// why it cannot go on. A disk that hangs may block it, so only the end of the agent waits for it.
+func (g *Guard) readQueue(ctx context.Context, queue gate.Queue, shutID uint64) error {
+	slow := time.AfterFunc(readLimit, func() {
+		g.reportBroken(shutID, fmt.Errorf("the datastore did not tell its revision within %v", readLimit))
+	})
 	defer slow.Stop()
-	for packet, anew := uint32(0), true; ; {
+	var packet uint32 // the newest that is held
+	newlyShut := true // the rule has just been installed, or put back after a flush
+	for {
 		slow.Reset(readLimit)
 		rev, err := g.host.Source.Revision(ctx)
-		if slow.Stop(); err != nil {
+		slow.Stop()
+		if err != nil {
 			return fmt.Errorf("the datastore does not tell its revision: %w", err)
 		}
 		g.mu.Lock()
 		switch {
 		case ctx.Err() != nil:
-		case anew:
+		case newlyShut:
 			g.observed.broken = nil
-			g.stepLocked(lease.IsShut{N: n, Revision: rev})
+			g.stepLocked(lease.IsShut{N: shutID, Revision: rev})
 		default:
 			g.stepLocked(lease.Held{Packet: packet, Revision: rev})
 		}
 		g.mu.Unlock()
-		packet, err = q.Next(ctx)
-		if anew = errors.Is(err, gate.ErrFlushed); anew {
-			g.flushed()
+		packet, err = queue.Next(ctx)
+		newlyShut = errors.Is(err, gate.ErrFlushed)
+		if newlyShut {
+			g.recordFlush()
 		} else if err != nil {
 			return fmt.Errorf("the packet queue broke: %w", err)
 		}
 	}
 }
 
-func (g *Guard) broken(n uint64, why error) {
+// reportBroken reports to the gate's machine that the API's answers cannot be held, and logs why if that is new.
+func (g *Guard) reportBroken(shutID uint64, why error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if was := g.observed.broken; g.duty.Serves && (was == nil || was.Error() != why.Error()) {
 		g.cluster.Log.Warn("the API's answers cannot be held, so writes are not protected", "err", why)
 		g.observed.broken = why
 	}
-	g.stepLocked(lease.Broken{N: n})
+	g.stepLocked(lease.Broken{N: shutID})
 }
 
-func (g *Guard) flushed() {
+// recordFlush logs and counts that another program has removed the rule with the rest of the firewall.
+func (g *Guard) recordFlush() {
 	g.cluster.Log.Warn("another program has flushed the firewall: writes were not protected until the rule was back")
 	g.timeline.Note("finds its firewall flushed, and holds the API's answers again")
 	g.mu.Lock()

@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// leaveLimit is how long an agent that is about to end waits for a change of the set.
+	// leaveLimit is how long an agent that is about to end waits for a change of the set of confirmers.
 	leaveLimit = time.Second
-	// catchUpPoll is the pause between two questions to the arbiter.
+	// catchUpPoll is the pause between two queries to the arbiter.
 	catchUpPoll = 100 * time.Millisecond
 )
 
-// Leave prepares the end of this agent. A standby leaves the set, so that no response waits for it.
+// Leave prepares the end of this agent. A standby leaves the set of confirmers, so that no response waits for it.
 //
 // A master whose control plane keeps running cannot know when the next agent will come, and nothing is replicated
 // until then. So it silences its API, keeps the set and the rule, and ends when a standby has all that was
@@ -36,8 +36,8 @@ func (g *Guard) Leave(ctx context.Context) {
 	g.Reconsider()
 	ctx, cancel := context.WithTimeout(ctx, leaveLimit)
 	defer cancel()
-	g.await(ctx, func() bool {
-		return !g.confirming && len(g.todo) == 0 && (g.machine == nil || g.machine.IsOpen())
+	g.waitUntil(ctx, func() bool {
+		return !g.confirming && len(g.ruleActions) == 0 && (g.machine == nil || g.machine.IsOpen())
 	})
 }
 
@@ -57,13 +57,14 @@ func (g *Guard) awaitSuccessor(ctx context.Context) error {
 		return fmt.Errorf("read the revision of the datastore: %w", err)
 	}
 	for {
-		f, err := g.mastership.ForecastNow(ctx)
+		forecast, err := g.mastership.ForecastNow(ctx)
 		if err == nil {
-			v, _ := f.Verdict(f.To)
-			if f.To == "" && !f.Young || v.Revision >= uint64(head) {
+			verdict, _ := forecast.Verdict(forecast.To)
+			noSuccessor := forecast.To == "" && !forecast.Young
+			if noSuccessor || verdict.Revision >= uint64(head) {
 				return nil
 			}
-			err = fmt.Errorf("the standby %s is at revision %d of %d", f.To, v.Revision, head)
+			err = fmt.Errorf("the standby %s is at revision %d of %d", forecast.To, verdict.Revision, head)
 		}
 		if !g.cluster.Duty().Leased || !wait.For(ctx, catchUpPoll) {
 			return err

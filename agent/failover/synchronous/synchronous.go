@@ -1,4 +1,4 @@
-// Package synchronous makes the copy synchronous: an answer of the API leaves the master only when the standbys have
+// Package synchronous makes replication synchronous: an answer of the API leaves the master only when the standbys have
 // the revision that the datastore had then. It carries out what [lease.Gate] decides.
 //
 //	API ──▶ kernel holds the packet ──▶ hold.go reads the revision ──▶ Gate ──▶ the packet passes
@@ -25,7 +25,8 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Guard is this host's part, as the master and as a standby.
+// Guard is this host's part in synchronous replication. On the master it holds the API's answers; on a standby it
+// confirms writes.
 type Guard struct {
 	cluster    *cluster.Directory
 	host       *host.Host // nil = this host is no candidate
@@ -33,47 +34,60 @@ type Guard struct {
 	readiness  *readiness.Checker
 	timeline   *timeline.Log
 
-	duties     <-chan struct{}
-	reconsider chan struct{} // for Run
-	reoffer    chan struct{} // for confirm
-	orders     chan struct{} // todo has grown
-	asks       chan lease.AskConfirmers
-	timer      *time.Timer
-	leaving    atomic.Bool // the agent is about to end
+	dutyChanged       <-chan struct{}
+	reconsider        chan struct{} // for Run
+	reoffer           chan struct{} // for runConfirmer
+	ruleActionAdded   chan struct{} // ruleActions has grown
+	confirmerRequests chan lease.AskConfirmers
+	timer             *time.Timer
+	leaving           atomic.Bool // the agent is about to end
 
-	mu         sync.Mutex
-	changed    sync.Cond   // see await
-	confirming bool        // as a standby it has a call to the master open
-	machine    *lease.Gate // nil = the duty is not known yet
-	duty       lease.Duty
-	wakeAt     lease.Time     // of timer
-	sweepAt    lease.Time     // see tellDuty
-	todo       []lease.Action // Shut and Open; the first may be under way
-	queue      gate.Queue     // nil = none is read
-	callers    map[string]int // how often each standby has called, see serveConfirm
-	observed   observed
+	mu          sync.Mutex
+	changed     sync.Cond   // see waitUntil
+	confirming  bool        // as a standby it has a call to the master open
+	machine     *lease.Gate // nil = the duty is not known yet
+	duty        lease.Duty
+	wakeAt      lease.Time     // of timer
+	sweepAt     lease.Time     // see applyDuty
+	ruleActions []lease.Action // Shut and Open; the first may be under way
+	queue       gate.Queue     // nil = none is read
+	callCounts  map[string]int // how often each standby has called, see serveConfirm
+	observed    observed
 }
 
 // New makes a Guard. h is nil on a host that is no candidate.
 func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readiness.Checker, t *timeline.Log) *Guard {
-	g := &Guard{cluster: c, host: h, mastership: m, readiness: r, timeline: t, duties: c.WatchDuty(),
-		reconsider: make(chan struct{}, 1), reoffer: make(chan struct{}, 1), orders: make(chan struct{}, 1), asks: make(chan lease.AskConfirmers, 1),
-		timer: time.NewTimer(lease.Forever), wakeAt: lease.Forever, callers: map[string]int{}, observed: observed{late: map[string]lease.Time{}}}
+	g := &Guard{
+		cluster:           c,
+		host:              h,
+		mastership:        m,
+		readiness:         r,
+		timeline:          t,
+		dutyChanged:       c.WatchDuty(),
+		reconsider:        make(chan struct{}, 1),
+		reoffer:           make(chan struct{}, 1),
+		ruleActionAdded:   make(chan struct{}, 1),
+		confirmerRequests: make(chan lease.AskConfirmers, 1),
+		timer:             time.NewTimer(lease.Forever),
+		wakeAt:            lease.Forever,
+		callCounts:        map[string]int{},
+		observed:          observed{late: map[string]lease.Time{}},
+	}
 	g.changed.L = &g.mu
 	g.Reconsider()
 	return g
 }
 
-// isOn reports whether this host is set to take part.
-func (g *Guard) isOn() bool {
+// isEnabled reports whether this host is configured for synchronous replication.
+func (g *Guard) isEnabled() bool {
 	c := g.cluster.Live.Load().Candidate
 	return c != nil && c.Replica.Synchronous
 }
 
-// Reconsider takes a new configuration over.
+// Reconsider applies the current configuration: it gossips whether this host confirms writes, and wakes the Guard's loops.
 func (g *Guard) Reconsider() {
 	tag := cluster.ConfirmsOff
-	if g.isOn() {
+	if g.isEnabled() {
 		tag = cluster.ConfirmsOn
 	}
 	g.cluster.SetTag(cluster.TagConfirms, tag)
@@ -81,26 +95,27 @@ func (g *Guard) Reconsider() {
 	wait.Wake(g.reoffer)
 }
 
-// Run works until ctx ends. The rule stays as it is then: see [Guard.Leave].
+// Run holds the API's answers on a master, and confirms writes on a standby, until ctx ends. The kernel rule stays as
+// it is then: see [Guard.Leave].
 func (g *Guard) Run(ctx context.Context) error {
 	if g.host == nil || g.host.Gate == nil {
 		return nil
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { g.keepRule(ctx) })
-	wg.Go(func() { g.confirm(ctx) })
-	found := g.host.Gate.IsShut()
+	wg.Go(func() { g.runRuleActions(ctx) })
+	wg.Go(func() { g.runConfirmer(ctx) })
+	shutAtStart := g.host.Gate.IsShut()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-g.duties:
-			g.tellDuty(found)
+		case <-g.dutyChanged:
+			g.applyDuty(shutAtStart)
 		case <-g.reconsider:
-			g.tellDuty(found)
-		case a := <-g.asks:
-			wg.Go(func() { g.ask(ctx, a) })
+			g.applyDuty(shutAtStart)
+		case a := <-g.confirmerRequests:
+			wg.Go(func() { g.requestConfirmers(ctx, a) })
 		case <-g.timer.C:
 			g.mu.Lock()
 			g.wakeAt = lease.Forever
@@ -110,34 +125,41 @@ func (g *Guard) Run(ctx context.Context) error {
 	}
 }
 
-// tellDuty tells the machine where this host stands. found tells whether the rule was there at the agent's start.
-func (g *Guard) tellDuty(found bool) {
+// applyDuty gives the gate's machine this host's current duty, and whether its writes are to be confirmed. The first call
+// makes the machine; shutAtStart says whether the kernel rule was there when the agent started.
+func (g *Guard) applyDuty(shutAtStart bool) {
 	known := g.cluster.Duty()
 	if known == nil {
 		return
 	}
-	d, older := *known, ""
-	if d.Wanted = d.Runs && g.isOn() && !g.leaving.Load(); d.Wanted {
-		older = g.olderVoter()
-		d.Wanted = older == ""
+	duty := *known
+	duty.Wanted = duty.Runs && g.isEnabled() && !g.leaving.Load()
+	var olderVoter string
+	if duty.Wanted {
+		olderVoter = g.olderVoter()
+		duty.Wanted = olderVoter == ""
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.machine == nil {
-		g.machine = lease.NewGate(found, rand.Uint64()>>1)
+		g.machine = lease.NewGate(shutAtStart, rand.Uint64()>>1)
 	}
-	starts := d.Runs && !g.duty.Runs
-	g.duty, g.observed.olderVoter = d, older
-	g.stepLocked(d)
+	starts := duty.Runs && !g.duty.Runs
+	g.duty = duty
+	g.observed.olderVoter = olderVoter
+	g.stepLocked(duty)
 	// A firewall that was saved while the rule was there brings it back, and nobody would read what it holds.
-	if now := g.cluster.Clock(); g.machine.IsOpen() && len(g.todo) == 0 && (starts || d.Runs && g.isOn() && now >= g.sweepAt) {
-		g.sweepAt, g.todo = now+sweepEvery, append(g.todo, lease.Open{})
-		wait.Wake(g.orders)
+	now := g.cluster.Clock()
+	sweepDue := duty.Runs && g.isEnabled() && now >= g.sweepAt
+	if g.machine.IsOpen() && len(g.ruleActions) == 0 && (starts || sweepDue) {
+		g.sweepAt = now + sweepInterval
+		g.ruleActions = append(g.ruleActions, lease.Open{})
+		wait.Wake(g.ruleActionAdded)
 	}
 }
 
-// sweepEvery is how often a master whose gate is open makes sure of that.
-const sweepEvery = 5 * time.Second
+// sweepInterval is how often a master whose gate is open makes sure that the kernel has no rule.
+const sweepInterval = 5 * time.Second
 
 // olderVoter returns a voter that would promote any standby, since its release knows no confirmers; "" = there is none.
 func (g *Guard) olderVoter() string {
@@ -155,8 +177,8 @@ func (g *Guard) step(ev lease.Event) {
 	g.stepLocked(ev)
 }
 
-// stepLocked gives an event to the machine. Packets pass in the goroutine that brings it, since a client waits for
-// each; all that may take time is handed on.
+// stepLocked gives an event to the gate's machine and executes its actions. The caller holds the lock. Packets are let
+// pass in the caller's goroutine, since a client waits for each; all that may take time is handed to other goroutines.
 func (g *Guard) stepLocked(ev lease.Event) {
 	if g.machine == nil {
 		return
@@ -169,19 +191,20 @@ func (g *Guard) stepLocked(ev lease.Event) {
 				g.cluster.WarnOnce("packets of the API were not let pass", err)
 			}
 		case lease.Shut, lease.Open:
-			g.todo = append(g.todo, a)
-			wait.Wake(g.orders)
+			g.ruleActions = append(g.ruleActions, a)
+			wait.Wake(g.ruleActionAdded)
 		case lease.AskConfirmers:
 			select {
-			case g.asks <- a:
+			case g.confirmerRequests <- a:
 			default: // the machine asks again
 			}
 		case lease.Late:
 			g.observed.late[a.Node] = now
-			g.cluster.Log.Warn("a standby has not confirmed a write in time, and is taken out of the set", "node", a.Node, "within", lease.ConfirmWithin)
+			g.cluster.Log.Warn("a standby has not confirmed a write in time, and is taken out of the set",
+				"node", a.Node, "within", lease.ConfirmWithin)
 		}
 	}
-	g.noteConfirmers()
+	g.recordConfirmers()
 	g.changed.Broadcast()
 	if at := g.machine.Wake(); at < g.wakeAt {
 		g.wakeAt = at
@@ -189,7 +212,8 @@ func (g *Guard) stepLocked(ev lease.Event) {
 	}
 }
 
-func (g *Guard) ask(ctx context.Context, a lease.AskConfirmers) {
+// requestConfirmers asks the arbiter for a new set of confirmers, and gives the answer to the gate's machine.
+func (g *Guard) requestConfirmers(ctx context.Context, a lease.AskConfirmers) {
 	ev, err := g.mastership.AskConfirmers(ctx, a)
 	if err != nil {
 		g.cluster.Log.Debug("the set of confirmers is not changed yet", "err", err)
@@ -198,9 +222,10 @@ func (g *Guard) ask(ctx context.Context, a lease.AskConfirmers) {
 	g.step(ev)
 }
 
-// await returns when done, which is called with the lock, or when ctx ends.
-func (g *Guard) await(ctx context.Context, done func() bool) {
-	defer context.AfterFunc(ctx, func() { g.change(func() {}) })()
+// waitUntil returns when done reports true, or ctx ends. It calls done with the lock held.
+func (g *Guard) waitUntil(ctx context.Context, done func() bool) {
+	stop := context.AfterFunc(ctx, func() { g.update(func() {}) }) // wakes the loop below
+	defer stop()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for !done() && ctx.Err() == nil {
@@ -208,8 +233,8 @@ func (g *Guard) await(ctx context.Context, done func() bool) {
 	}
 }
 
-// change calls f with the lock, and has await look again.
-func (g *Guard) change(f func()) {
+// update calls f with the lock held, and has waitUntil check its condition again.
+func (g *Guard) update(f func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	f()
