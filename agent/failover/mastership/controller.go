@@ -271,8 +271,8 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 	now := c.clock()
 	switch e := ev.(type) {
 	case lease.Fact:
-		newHolder := e.Term != c.fact.Term || e.Holder != c.fact.Holder
-		if newHolder || e.Released != c.fact.Released || e.Pause != c.fact.Pause {
+		termChanged := e.Term != c.fact.Term || e.Holder != c.fact.Holder
+		if termChanged || e.Released != c.fact.Released || e.Pause != c.fact.Pause {
 			c.log.Info("state committed", "term", e.Term, "holder", e.Holder, "released", e.Released, "pause", string(e.Pause))
 			c.recordEvent("has it committed: %v", e)
 		}

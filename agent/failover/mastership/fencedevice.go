@@ -16,7 +16,7 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// FenceOrder tells a fence device which host to switch off.
+// FenceOrder names the host that a fence device is to switch off.
 type FenceOrder struct {
 	Node, Address string
 	Term          uint64 // which Node holds
@@ -91,8 +91,13 @@ func runFenceCommand(ctx context.Context, command []string, request FenceOrder) 
 		return errors.New("fence.command is empty")
 	}
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Env = append(os.Environ(), "RELEVO_NODE="+request.Node, "RELEVO_ADDRESS="+request.Address, "RELEVO_TERM="+strconv.FormatUint(request.Term, 10),
-		"RELEVO_CLUSTER="+request.Cluster, "RELEVO_ARBITER="+request.Arbiter)
+	cmd.Env = append(os.Environ(),
+		"RELEVO_NODE="+request.Node,
+		"RELEVO_ADDRESS="+request.Address,
+		"RELEVO_TERM="+strconv.FormatUint(request.Term, 10),
+		"RELEVO_CLUSTER="+request.Cluster,
+		"RELEVO_ARBITER="+request.Arbiter,
+	)
 	cmd.Dir = "/"
 	output := &cappedBuffer{limit: maxFenceOutput}
 	cmd.Stdout = output
@@ -124,7 +129,7 @@ func (c *cappedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// lastLine returns the last line, where programs tell why they failed.
+// lastLine returns the last line that was kept, where programs usually say why they failed.
 func (c *cappedBuffer) lastLine() string {
 	text := strings.TrimSpace(c.buf.String())
 	return text[strings.LastIndexByte(text, '\n')+1:]

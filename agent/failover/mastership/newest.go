@@ -27,7 +27,7 @@ type dataComparer interface {
 type dataCheck struct {
 	// due keeps units from starting, and standbys from following: they would set their newer replicas aside.
 	due    atomic.Bool
-	passed bool               // a comparison has let this host start since the agent started
+	passed bool               // the control plane has been allowed to start, or was running, under this agent
 	cancel context.CancelFunc // of the comparison under way
 }
 

@@ -125,10 +125,10 @@ func (r RenewRequest) event(id uint64, from string) lease.Renewal {
 }
 
 // answerRenewal hands the decision of the arbiter's machine to the call of handleRenewal that waits for it.
-func (c *controller) answerRenewal(id uint64, a renewalDecision) {
+func (c *controller) answerRenewal(id uint64, decision renewalDecision) {
 	if ch, ok := c.waitingRenewals[id]; ok {
 		delete(c.waitingRenewals, id)
-		ch <- a // buffered by one
+		ch <- decision // buffered by one
 	}
 }
 
@@ -221,8 +221,8 @@ func (s *Supervisor) AnnounceRestart(ctx context.Context) {
 	}
 }
 
-// followAdvice does what the arbiter asks of a holder that reported trouble: with its API, its disk or its
-// board.
+// followAdvice acts on the arbiter's answer to a holder that has reported trouble with its API, its disk or its
+// hardware: it steps down, or warns that no other host can take over.
 func (c *controller) followAdvice(term uint64, reply RenewReply) {
 	if reply.StepDown != "" {
 		c.log.Error("stepping down: this host should not stay the master, and a standby is ready", "term", term, "why", reply.StepDown)

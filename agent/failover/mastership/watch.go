@@ -49,7 +49,7 @@ func (s *Supervisor) masterTrouble() (why string, lasts, grace time.Duration) {
 	return why, lasts, grace
 }
 
-// manualStopGrace returns how long a person may work on the control plane before a standby takes over.
+// manualStopGrace returns how long an operator may work on the control plane before a standby takes over.
 func (s *Supervisor) manualStopGrace() time.Duration {
 	api := s.cluster.Config.Candidate.ControlPlane.API
 	return max(10*time.Minute, api.Grace, api.StartTimeout)

@@ -36,9 +36,9 @@ type compactionWatch struct {
 	uncompactedSince lease.Time // when it was first seen uncompacted; 0 = it is compacted
 }
 
-// stuck records the datastore's position, and reports whether it has been uncompacted for compactionLimit. Then kine
+// observe records the datastore's position, and reports whether it has been uncompacted for compactionLimit. Then kine
 // has to be restarted.
-func (c *compactionWatch) stuck(p revlog.Position, now lease.Time) bool {
+func (c *compactionWatch) observe(p revlog.Position, now lease.Time) bool {
 	switch {
 	case !isUncompacted(p):
 		c.uncompactedSince = 0
@@ -61,7 +61,7 @@ func (c *Checker) inspectCompaction(ctx context.Context) []controlplane.Obstacle
 		c.log.Debug("whether kine compacts is not known", "err", err)
 		return nil
 	}
-	if !c.inspection.compaction.stuck(p, c.cluster.Clock()) {
+	if !c.inspection.compaction.observe(p, c.cluster.Clock()) {
 		return nil
 	}
 	unit := c.cluster.Config.Candidate.ControlPlane.Units[0]

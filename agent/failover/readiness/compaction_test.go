@@ -37,7 +37,7 @@ func TestStuck(t *testing.T) {
 			var c compactionWatch
 			stuck := false
 			for i, p := range tt.seen {
-				stuck = c.stuck(p, lease.Time(i+1)*10*time.Minute)
+				stuck = c.observe(p, lease.Time(i+1)*10*time.Minute)
 			}
 			if stuck != tt.stuck {
 				t.Errorf("%v, want %v", stuck, tt.stuck)

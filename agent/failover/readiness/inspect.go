@@ -86,7 +86,7 @@ func (c *Checker) runInspections(ctx context.Context) error {
 	}
 }
 
-// InspectNow inspects this host anew, for a person who has just mended something. It returns when that is done
+// InspectNow inspects this host anew, for an operator who has just mended something. It returns when that is done
 // or ctx ends, and at once on a host that is not inspected.
 func (c *Checker) InspectNow(ctx context.Context) {
 	if c.host == nil || c.host.Inspector == nil {

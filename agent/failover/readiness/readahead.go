@@ -22,7 +22,7 @@ func timeUntilSilent(r lease.CandidateReport) (remaining time.Duration, matters 
 	return max(0, silentAfter-r.FreshAge), r.Ready && r.FreshAge > 0
 }
 
-// scheduleReadAhead sets the time at which readAhead looks whether the master is silent. Waiting for the next
+// scheduleReadAhead sets the time at which readAhead checks whether the master is silent. Waiting for the next
 // report would waste up to a sixth of the lease.
 func (c *Checker) scheduleReadAhead(r lease.CandidateReport) {
 	if d, ok := timeUntilSilent(r); ok {

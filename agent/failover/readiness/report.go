@@ -61,7 +61,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	if !s.ownData && c.couldResume(now, s) {
 		report.OwnTerm = c.journal.Own()
 	}
-	report.Doubt = doubt != "" || c.Failures.DidNotStart() != "" || (!s.ownData && c.rehearsalFailed()) || c.cluster.APIPortBlocked.Load()
+	report.Doubt = doubt != "" || c.takeoverMayFail(s.ownData)
 	report.DiskBusy = c.diskBusy(now)
 	c.scheduleReadAhead(report)
 	if promotable := report.Ready && !report.NeverPromote; c.promotable.Swap(promotable) != promotable {
@@ -69,6 +69,12 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	}
 	c.cluster.SetTag(cluster.TagCopy, string(c.replicaAge()))
 	return report
+}
+
+// takeoverMayFail reports whether the arbiter should choose this host last: its last start has failed, a rehearsal of
+// the replica that it would serve has failed, or a firewall blocks its API's port. ownData means that it needs no replica.
+func (c *Checker) takeoverMayFail(ownData bool) bool {
+	return c.Failures.DidNotStart() != "" || (!ownData && c.rehearsalFailed()) || c.cluster.APIPortBlocked.Load()
 }
 
 // couldResume reports whether this host was the master before the last one, and could go on with its own datastore.

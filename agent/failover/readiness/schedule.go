@@ -104,7 +104,7 @@ func (c *Checker) rehearsalDue(now time.Time, last *api.Rehearsal) bool {
 	if c.host.Rehearser == nil || conf.Every == 0 {
 		return false
 	}
-	const slack = 12 * time.Hour // or a rehearsal would miss its hour, and come a day late
+	const slack = 12 * time.Hour // without it a rehearsal could miss its hour, and come a day late
 	if last != nil && Apart(now, last.At) < conf.Every-slack {
 		return false
 	}

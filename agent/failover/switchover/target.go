@@ -108,7 +108,7 @@ func (t *Target) handlePrepare(ctx context.Context, from string, in prepareReque
 	return cluster.Empty{}, err
 }
 
-// targetRequest tells the standby what it has to match.
+// targetRequest holds what the standby has to match.
 type targetRequest struct {
 	Term     uint64 `json:"term"`
 	Version  string `json:"version"`            // of the master's relevo

@@ -194,25 +194,25 @@ func (g *Guard) awaitOtherTerm(ctx context.Context, term uint64) {
 // a failed write, or after the message that withdraws this standby.
 func (g *Guard) sendConfirmations(ctx context.Context, w io.Writer, term uint64) {
 	var last [messageSize]byte
-	for sent := 0; sent < maxMessages && ctx.Err() == nil; g.awaitConfirmChange(ctx, nil) {
+	for sent := 0; sent < maxMessages && ctx.Err() == nil; {
 		pos := g.host.Follower.Position()
 		canConfirm := g.canConfirm()
 		switch {
 		case !canConfirm:
 			pos.Confirmed = withdrawn
-		case pos.Term != term:
+		case pos.Term != term: // the replica follows another term
 			pos.Confirmed = 0
 		}
 		var message [messageSize]byte
 		binary.BigEndian.PutUint64(message[:], pos.Run)
 		binary.BigEndian.PutUint64(message[8:], uint64(pos.Confirmed))
-		if message == last {
-			continue
+		if message != last {
+			if _, err := w.Write(message[:]); err != nil || !canConfirm {
+				return
+			}
+			last = message
+			sent++
 		}
-		if _, err := w.Write(message[:]); err != nil || !canConfirm {
-			return
-		}
-		last = message
-		sent++
+		g.awaitConfirmChange(ctx, nil)
 	}
 }
