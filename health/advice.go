@@ -2,12 +2,14 @@ package health
 
 import "strings"
 
-// advice returns what a person can do about a condition. For some conditions it depends on the
-// reason, or on the folders whose file systems it concerns; without any, these are not known.
-func advice(t Type, reason string, folders ...string) string {
-	where, find := mountPoints(folders), ""
-	if where == "" {
-		where, find = "MOUNTPOINT", "see with `df` and `df -i` which file system is full; "
+// advice returns what a person can do about a condition. For some conditions it depends on the reason, or on dirs, the
+// directories whose file systems are affected. dirs is empty if they are not known.
+func advice(t Type, reason string, dirs ...string) string {
+	mounts := mountPoints(dirs)
+	firstStep := ""
+	if mounts == "" {
+		mounts = "MOUNTPOINT"
+		firstStep = "see with `df` and `df -i` which file system is full; "
 	}
 	switch t {
 	case ReadOnlyRoot:
@@ -18,15 +20,17 @@ func advice(t Type, reason string, folders ...string) string {
 	case FilesystemErrorsGrowing:
 		return "save what you need now, then replace the card or disk; `journalctl -k -g EXT4-fs` shows the errors"
 	case FilesystemErrors:
-		return "have the file system repaired at the next start (fsck.mode=force fsck.repair=yes on the kernel's command line); if the errors come back, replace the card or disk"
+		return "have the file system repaired at the next start (fsck.mode=force fsck.repair=yes on the kernel's command line); " +
+			"if the errors come back, replace the card or disk"
 	case DiskErrors:
 		return "try another cable, port or power supply; if the errors go on, replace the drive: `journalctl -k` shows them"
 	case DiskFull:
-		return find + "find what fills it with `du -xh " + where + " | sort -h | tail`, and remove it"
+		return firstStep + "find what fills it with `du -xh " + mounts + " | sort -h | tail`, and remove it"
 	case InodesFull:
-		return find + "find the folder of many small files with `du -x --inodes " + where + " | sort -n | tail`, and remove them"
+		return firstStep + "find the folder of many small files with `du -x --inodes " + mounts + " | sort -n | tail`, and remove them"
 	case DiskSlow:
-		return "see with `iostat -x 5` what writes; an SD card that is slow without a cause is dying: use a better one (class A2), an SSD or an eMMC"
+		return "see with `iostat -x 5` what writes; an SD card that is slow without a cause is dying: " +
+			"use a better one (class A2), an SSD or an eMMC"
 	case CardWornOut:
 		return "copy it to a new one soon: at the end of its life an eMMC refuses writes or loses data"
 	case UnderVoltage:
@@ -36,11 +40,15 @@ func advice(t Type, reason string, folders ...string) string {
 	case Hot:
 		return "give it air or a heat sink"
 	case MemoryPressure:
-		return "see with `ps aux --sort -rss | head` what takes it; compressed swap in memory helps small hosts (`apt install zram-tools`; Raspberry Pi OS 13 has it)"
+		return "see with `ps aux --sort -rss | head` what takes it; " +
+			"compressed swap in memory helps small hosts (`apt install zram-tools`; Raspberry Pi OS 13 has it)"
 	case ClockNotSynchronized:
-		return "see the NTP service in `timedatectl`: if it is n/a, `sudo apt install systemd-timesyncd`; if inactive, `sudo timedatectl set-ntp true`; if active, no time server is reached: let a router or a host with a clock serve NTP"
+		return "see the NTP service in `timedatectl`: if it is n/a, `sudo apt install systemd-timesyncd`; " +
+			"if inactive, `sudo timedatectl set-ntp true`; " +
+			"if active, no time server is reached: let a router or a host with a clock serve NTP"
 	case ClockImplausible:
-		return "a Pi has no clock that goes on without power: let it reach a time server (`timedatectl` shows whether it does) or add an RTC module"
+		return "a Pi has no clock that goes on without power: " +
+			"let it reach a time server (`timedatectl` shows whether it does) or add an RTC module"
 	case ClockJumped:
 		return "see with `journalctl -t systemd-timesyncd -t chronyd -t ntpd` who set it; two programs that set the clock fight each other"
 	case LinkFlapping:
@@ -103,15 +111,15 @@ func Words(t Type) string {
 	return string(t)
 }
 
-// mountPoints returns what a shell turns into the mount points of folders: what fills a file system may lie
-// beside the folder for which it is measured.
-func mountPoints(folders []string) string {
-	var out []string
-	for _, f := range folders {
-		if f != "/" {
-			f = "$(df --output=target " + f + " | tail -1)"
+// mountPoints returns shell words that expand to the mount points of dirs. The advice searches the whole file system,
+// because what fills it may lie outside the directory that was measured.
+func mountPoints(dirs []string) string {
+	var words []string
+	for _, dir := range dirs {
+		if dir != "/" {
+			dir = "$(df --output=target " + dir + " | tail -1)"
 		}
-		out = append(out, f)
+		words = append(words, dir)
 	}
-	return strings.Join(out, " ")
+	return strings.Join(words, " ")
 }

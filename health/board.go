@@ -6,22 +6,28 @@ import (
 )
 
 // readBoard reads the device tree, which every Raspberry Pi has, or the DMI tables of a PC.
-func readBoard(f *files) Board {
-	const tree, dmi = "/proc/device-tree/", "/sys/class/dmi/id/"
-	b := Board{Model: f.text(tree+"model", 80), Serial: f.text(tree+"serial-number", 32), Container: readContainer(f)}
-	if n, ok := f.be32(tree + "system/linux,revision"); ok && n != 0 {
-		b.Revision = strconv.FormatUint(uint64(n), 16)
+func readBoard(f *fileReader) Board {
+	const tree = "/proc/device-tree/"
+	const dmi = "/sys/class/dmi/id/"
+	board := Board{
+		Model:     f.readText(tree+"model", 80),
+		Serial:    f.readText(tree+"serial-number", 32),
+		Container: readContainer(f),
 	}
-	if b.Model == "" {
-		b.Model = strings.TrimSpace(f.text(dmi+"sys_vendor", 40) + " " + f.text(dmi+"product_name", 40))
+	if revision, ok := f.readBigEndian32(tree + "system/linux,revision"); ok && revision != 0 {
+		board.Revision = strconv.FormatUint(uint64(revision), 16)
 	}
-	return b
+	if board.Model == "" {
+		board.Model = strings.TrimSpace(f.readText(dmi+"sys_vendor", 40) + " " + f.readText(dmi+"product_name", 40))
+	}
+	return board
 }
 
-func readContainer(f *files) string {
+// readContainer returns the kind of container that this process runs in, or "" if it detects none.
+func readContainer(f *fileReader) string {
 	switch {
 	case f.exists("/run/systemd/container"): // written by systemd as the first process
-		return f.text("/run/systemd/container", 32)
+		return f.readText("/run/systemd/container", 32)
 	case f.exists("/.dockerenv"):
 		return "docker"
 	case f.exists("/run/.containerenv"):
@@ -30,13 +36,13 @@ func readContainer(f *files) string {
 	return ""
 }
 
-func (b Board) raspberry() bool { return strings.HasPrefix(b.Model, "Raspberry Pi") }
+func (b Board) isRaspberryPi() bool { return strings.HasPrefix(b.Model, "Raspberry Pi") }
 
-// tellsVoltage reports whether the board has the circuit that detects low voltage. The driver
+// detectsUnderVoltage reports whether the board has the circuit that detects low voltage. The driver
 // exists on all boards, but always reports 0 on those without the circuit: the Zero family and
 // the first A and B (Raspberry Pi documentation, "Power supply warnings": all since the B+
 // except the Zero range).
-func (b Board) tellsVoltage() bool {
-	return b.raspberry() && !strings.Contains(b.Model, "Zero") &&
+func (b Board) detectsUnderVoltage() bool {
+	return b.isRaspberryPi() && !strings.Contains(b.Model, "Zero") &&
 		!strings.HasPrefix(b.Model, "Raspberry Pi Model B Rev") && !strings.HasPrefix(b.Model, "Raspberry Pi Model A Rev")
 }

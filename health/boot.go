@@ -29,59 +29,59 @@ const (
 const cardReset = 0x20
 
 // readBoot finds out why the kernel was started. It tries the most reliable source first.
-func readBoot(f *files) Boot {
-	if crashed(f) {
+func readBoot(f *fileReader) Boot {
+	if hasCrashDump(f) {
 		return Boot{Cause: BootCrash}
 	}
 	for _, name := range []string{"power_reset", "reset_event"} { // the first is the newer name
-		n, _ := f.be32(chosenPower + name)
+		bits, _ := f.readBigEndian32(chosenPower + name)
 		switch {
-		case n&resetBrownout != 0:
+		case bits&resetBrownout != 0:
 			return Boot{Cause: BootBrownout}
-		case n&resetOverheat != 0:
+		case bits&resetOverheat != 0:
 			return Boot{Cause: BootOverheat}
-		case n&resetOvervoltage != 0:
+		case bits&resetOvervoltage != 0:
 			return Boot{Cause: BootOvervoltage}
-		case n&resetWatchdog != 0:
+		case bits&resetWatchdog != 0:
 			return Boot{Cause: BootWatchdog}
 		}
 	}
-	status := f.text("/sys/class/watchdog/watchdog0/bootstatus", 20)
-	if n, err := strconv.ParseUint(status, 0, 32); err == nil && n&cardReset != 0 {
+	status := f.readText("/sys/class/watchdog/watchdog0/bootstatus", 20)
+	if bits, err := strconv.ParseUint(status, 0, 32); err == nil && bits&cardReset != 0 {
 		return Boot{Cause: BootWatchdog}
 	}
-	if n, ok := f.be32("/proc/device-tree/chosen/bootloader/rsts"); ok {
+	if bits, ok := f.readBigEndian32("/proc/device-tree/chosen/bootloader/rsts"); ok {
 		switch {
-		case n&rstsWatchdogFull != 0:
+		case bits&rstsWatchdogFull != 0:
 			return Boot{Cause: BootRestart}
-		case n&rstsPowerOn != 0:
+		case bits&rstsPowerOn != 0:
 			return Boot{Cause: BootPowerOn}
 		}
 	}
 	return Boot{}
 }
 
-// crashed reports whether the kernel left its last messages when it crashed. systemd-pstore moves
-// them away at each start, and keeps those of earlier crashes, too.
-func crashed(f *files) bool {
+// hasCrashDump reports whether the previous boot ended in a kernel crash that left its log in pstore. At each boot
+// systemd-pstore moves such logs to an archive, which also holds those of earlier crashes.
+func hasCrashDump(f *fileReader) bool {
 	for _, name := range f.list("/sys/fs/pstore") {
 		if strings.HasPrefix(name, "dmesg-") {
 			return true
 		}
 	}
-	// The clock may have been set since, so that it does not tell what is from this start. This
-	// link is as old as the start of systemd-pstore, by the same clock.
-	moved, err := f.lstat("/run/systemd/units/invocation:systemd-pstore.service")
+	// The clock may have been set since the boot, so the current time cannot show which files are from this boot.
+	// This link was created when systemd-pstore started, and was stamped by the same clock as the files.
+	pstoreStart, err := f.lstat("/run/systemd/units/invocation:systemd-pstore.service")
 	if err != nil {
 		return false
 	}
-	const kept = "/var/lib/systemd/pstore"
-	for _, name := range f.list(kept) {
-		// Messages in several parts are in a folder with a number as its name.
+	const archive = "/var/lib/systemd/pstore"
+	for _, name := range f.list(archive) {
+		// Messages in several parts are in a directory with a number as its name.
 		if _, err := strconv.ParseUint(name, 10, 64); err != nil && !strings.HasPrefix(name, "dmesg-") {
 			continue
 		}
-		if st, err := f.lstat(kept + "/" + name); err == nil && st.Mtim.Nano() >= moved.Mtim.Nano() {
+		if st, err := f.lstat(archive + "/" + name); err == nil && st.Mtim.Nano() >= pstoreStart.Mtim.Nano() {
 			return true
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// clockStep holds both clocks at the previous round.
-type clockStep struct {
+// clockReading holds the wall clock and the monotonic clock at one moment.
+type clockReading struct {
 	wall  time.Time
 	mono  time.Duration
 	known bool
@@ -21,32 +21,36 @@ const maxClockGap = 50 * time.Millisecond
 // readClocks returns the wall clock, and how far it was set since the last measurement. A process that is held up
 // between the two readings would take the delay for a step, so that round measures none and the next one covers it.
 func (m *Monitor) readClocks() (at time.Time, step Value) {
-	now := clockStep{mono: m.cfg.Clock(), known: true}
+	now := clockReading{mono: m.cfg.Clock(), known: true}
 	at = m.cfg.Now()
-	now.wall = at.Round(0)
+	now.wall = at.Round(0) // without Go's monotonic reading
 	if m.cfg.Clock()-now.mono > maxClockGap {
 		return at, Value{}
 	}
-	was := m.lastClocks
+	previous := m.lastClocks
 	m.lastClocks = now
-	if !was.known {
+	if !previous.known {
 		return at, Value{}
 	}
-	return at, Of((now.wall.Sub(was.wall) - (now.mono - was.mono)).Seconds())
+	wallElapsed := now.wall.Sub(previous.wall)
+	monoElapsed := now.mono - previous.mono
+	return at, Of((wallElapsed - monoElapsed).Seconds())
 }
 
-// syncStale is the age from which a synchronisation no longer counts. systemd-timesyncd asks at
+// maxSyncAge is the age from which a synchronisation no longer counts. systemd-timesyncd asks at
 // least every 2048 s and touches its file each time, so by then five attempts have failed.
-const syncStale = 3 * time.Hour
+const maxSyncAge = 3 * time.Hour
 
-var errNoSync = errors.New("cannot tell whether the clock follows a time server: systemd-timesyncd does not run here, and the kernel does not answer or does not know")
+var errNoSync = errors.New("cannot tell whether the clock follows a time server: " +
+	"systemd-timesyncd does not run here, and the kernel does not answer or does not know")
 
+// collectClock finds out whether the clock follows a time server, from systemd-timesyncd or else from the kernel.
 func (m *Monitor) collectClock(_ context.Context, r *Report) error {
 	r.Clock.RTC = m.static.rtc
 
 	const dir = "/run/systemd/timesync"
 	mark, err := m.files.stat(dir + "/synchronized")
-	if err == nil && r.At.Sub(time.Unix(mark.Mtim.Unix())) < syncStale {
+	if err == nil && r.At.Sub(time.Unix(mark.Mtim.Unix())) < maxSyncAge {
 		r.Clock.Synchronized = Yes
 		return nil
 	}
@@ -61,13 +65,13 @@ func (m *Monitor) collectClock(_ context.Context, r *Report) error {
 		if err != nil && !m.files.exists(dir) {
 			return errNoSync
 		}
-		r.Clock.Synchronized = No // timesyncd runs, but has not succeeded lately
+		r.Clock.Synchronized = No // timesyncd runs, but has not succeeded recently
 	}
 	return nil
 }
 
-// unsynchronized asks the kernel whether its clock follows no time source.
-func unsynchronized() Truth {
+// kernelClockUnsynchronized asks the kernel whether its clock follows no time source.
+func kernelClockUnsynchronized() Truth {
 	var t unix.Timex // zero: only read
 	state, err := unix.Adjtimex(&t)
 	if err != nil {

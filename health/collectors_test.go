@@ -65,7 +65,7 @@ func TestHwmonNumbersChange(t *testing.T) {
 func TestVoltageDips(t *testing.T) {
 	h := boot(t, boards(t)["pi4"])
 	h.next()
-	alarm := func(s string) { h.put("sys/class/hwmon/hwmon1/in0_lcrit_alarm", s+"\n"); h.peekVoltage() }
+	alarm := func(s string) { h.put("sys/class/hwmon/hwmon1/in0_lcrit_alarm", s+"\n"); h.pollVoltageAlarm() }
 	for _, s := range []string{"1", "1", "0", "1", "0"} {
 		alarm(s)
 	}
@@ -86,7 +86,7 @@ func TestWhoTellsVoltage(t *testing.T) {
 		"Raspberry Pi Model B Plus Rev 1.2": true, "Raspberry Pi 2 Model B Rev 1.1": true, "Raspberry Pi 5 Model B Rev 1.0": true, "Raspberry Pi Model A Plus Rev 1.1": true,
 		"Raspberry Pi Model B Rev 2": false, "Raspberry Pi Model A Rev 2": false, "Raspberry Pi Zero Rev 1.3": false, "Raspberry Pi Zero 2 W Rev 1.0": false, "": false, "NUC": false,
 	} {
-		if got := (Board{Model: model}).tellsVoltage(); got != want {
+		if got := (Board{Model: model}).detectsUnderVoltage(); got != want {
 			t.Errorf("%q: %v", model, got)
 		}
 	}
@@ -165,7 +165,7 @@ func TestMMC(t *testing.T) {
 	}
 	for text, want := range map[string]Value{"0x12\n": Of(18), "": {}, "0x": {}, "-1": {}, "Not supported by driver\n": {}, "# Command Timeout Occurred:\t 3\n": {},
 		"# Command Timeout Occurred:\t 3\n# Data CRC Errors Occurred:\t 2\n# Tuning Error Occurred:\t 9\n# Request Timedout:\t 5\n": Of(7)} {
-		if got := readErrors([]byte(text)); got != want {
+		if got := parseErrorCount([]byte(text)); got != want {
 			t.Errorf("%q: %v, want %v", text, got, want)
 		}
 	}
@@ -194,7 +194,7 @@ func TestSignal(t *testing.T) {
 	for text, want := range map[string]Value{
 		" 0000   55.  -55.  -256  0": Of(-55), " 0000 70 201. 0": Of(-55), " 0000 0 0 0": {}, " 0000 50. 60. 0": {}, " 0000 1 -300 0": {}, "": {}, " 0000 x y": {},
 	} {
-		if got := readSignal([]byte(text)); got != want {
+		if got := parseSignal([]byte(text)); got != want {
 			t.Errorf("%q: %v, want %v", text, got, want)
 		}
 	}

@@ -30,11 +30,11 @@ const (
 
 // Types returns all conditions, in the order in which they are shown.
 func Types() []Type {
-	out := make([]Type, len(conditionKinds))
-	for i, k := range conditionKinds {
-		out[i] = k.typ
+	types := make([]Type, len(conditionKinds))
+	for i, kind := range conditionKinds {
+		types[i] = kind.typ
 	}
-	return out
+	return types
 }
 
 // Condition is a fact about this host that a person, or the failover, should know.

@@ -17,45 +17,58 @@ var (
 	errNoCPU  = errors.New("/proc/stat has no processor times")
 )
 
+// collectCPU reports the number of cores, and how they have spent their time since the previous round.
 func (m *Monitor) collectCPU(_ context.Context, r *Report) error {
 	before := m.cpu
 	m.cpu = cpuTimes{}
-	b, err := m.files.read("/proc/stat")
+	text, err := m.files.read("/proc/stat")
 	if err != nil {
-		return orMissing(err, errNoStat)
+		return replaceNotExist(err, errNoStat)
 	}
-	cores := 0
-	var now cpuTimes
-	for len(b) > 0 {
-		var l []byte
-		l, b = line(b)
-		if !bytes.HasPrefix(l, []byte("cpu")) {
-			break
-		}
-		name, rest := field(l)
-		if len(name) > 3 {
-			cores++
-			continue
-		}
-		// user nice system idle iowait irq softirq steal; guest is part of user. The first line
-		// also counts cores that were switched off since.
-		var t [8]float64
-		if n := numbers(rest, t[:]); n >= 5 {
-			now.busy = t[0] + t[1] + t[2] + t[5] + t[6] + t[7]
-			now.wait = t[4]
-			now.all = now.busy + t[3] + t[4]
-			now.known = now.all > 0
-		}
-	}
+	now, cores := parseCPUTimes(text)
 	if cores == 0 || !now.known {
 		return errNoCPU
 	}
 	r.CPUs = Of(float64(cores))
 	m.cpu = now
-	busy, wait, all := now.busy-before.busy, now.wait-before.wait, now.all-before.all
+	busy := now.busy - before.busy
+	wait := max(0, now.wait-before.wait) // this counter may go back
+	all := now.all - before.all
 	if before.known && all > 0 && busy >= 0 {
 		r.CPUPercent = Of(min(100, 100*busy/all))
-		r.IOWaitPercent = Of(min(100, 100*max(0, wait)/all)) // this counter may go back
+		r.IOWaitPercent = Of(min(100, 100*wait/all))
 	}
 	return nil
+}
+
+// parseCPUTimes parses the start of /proc/stat: the line "cpu" with the totals, and a line "cpuN" for each core.
+// The totals include cores that have been switched off.
+func parseCPUTimes(text []byte) (times cpuTimes, cores int) {
+	// The columns. The time of virtual machines is part of user.
+	const (
+		user = iota
+		nice
+		system
+		idle
+		iowait
+		irq
+		softirq
+		steal
+	)
+	for line := range lines(text) {
+		if !bytes.HasPrefix(line, []byte("cpu")) {
+			break
+		}
+		name, rest := cutField(line)
+		var ticks [steal + 1]float64
+		if string(name) != "cpu" {
+			cores++
+		} else if parseNumbers(rest, ticks[:]) > iowait {
+			times.busy = ticks[user] + ticks[nice] + ticks[system] + ticks[irq] + ticks[softirq] + ticks[steal]
+			times.wait = ticks[iowait]
+			times.all = times.busy + ticks[idle] + ticks[iowait]
+			times.known = times.all > 0
+		}
+	}
+	return times, cores
 }

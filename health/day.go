@@ -11,10 +11,10 @@ import (
 const (
 	DayStep   = 10 * time.Minute
 	DayPoints = int(24 * time.Hour / DayStep)
-	// EarlyStep is that of [Day.Early], which ends when it has DayPoints.
-	EarlyStep  = 30 * time.Second
-	earlyTime  = EarlyStep * time.Duration(DayPoints)
-	dayChanges = 32
+	// EarlyStep is the step of [Day.Early], which is dropped once it has DayPoints points.
+	EarlyStep     = 30 * time.Second
+	earlyDuration = EarlyStep * time.Duration(DayPoints)
+	maxDayChanges = 32
 )
 
 // Day is the last day of a host. It is kept in memory, so it begins when the agent starts.
@@ -39,53 +39,65 @@ type Series struct {
 	step int // of the last point, counted on the monotonic clock
 }
 
-// with returns the day after one more round. It leaves d as it is, since others may be reading it.
-func (d Day) with(now time.Duration, r Report, changes []Change) Day {
-	all := slices.Clip(d.Changes)
-	for _, c := range changes {
-		if c.Status == Yes || c.Was == Yes {
-			all = append(all, c)
+// withReport returns the day extended by one round. It leaves d unchanged, since others may be reading it.
+func (d Day) withReport(now time.Duration, r Report, changes []Change) Day {
+	history := slices.Clip(d.Changes)
+	for _, change := range changes {
+		if change.Status == Yes || change.Was == Yes {
+			history = append(history, change)
 		}
 	}
-	next := Day{Series: d.Series.with(int(now/DayStep), r), Changes: all[max(0, len(all)-dayChanges):]}
-	if time.Duration(len(next.Load))*DayStep <= earlyTime {
-		early := cmp.Or(d.Early, &Series{}).with(int(now/EarlyStep), r)
+	next := Day{
+		Series:  d.Series.withReport(int(now/DayStep), r),
+		Changes: history[max(0, len(history)-maxDayChanges):],
+	}
+	if covered := time.Duration(len(next.Load)) * DayStep; covered <= earlyDuration {
+		early := cmp.Or(d.Early, &Series{}).withReport(int(now/EarlyStep), r)
 		next.Early = &early
 	}
 	return next
 }
 
-func (d Series) with(step int, r Report) Series {
-	add := func(series []Value, v Value) []Value {
-		more := min(max(0, step-d.step), DayPoints)
-		if len(series) == 0 {
-			more = 1
-		}
-		v.v = math.Round(v.v*100) / 100
-		if last := len(series) - 1; more == 0 && higher(series[last], v) == series[last] {
-			return series // most rounds bring no new maximum, and need no copy
-		}
-		series = slices.Concat(series, make([]Value, more))
-		series[len(series)-1] = higher(series[len(series)-1], v)
-		return series[max(0, len(series)-DayPoints):]
-	}
-	var disk Value
-	for _, x := range r.Disks {
-		if x.Meant != Yes {
-			disk = higher(disk, usedPercent(x.Free, x.Total))
+// withReport returns the series with the values of r merged into the point for step. It leaves s unchanged.
+func (s Series) withReport(step int, r Report) Series {
+	var fullestDisk Value
+	for _, disk := range r.Disks {
+		if disk.Meant != Yes {
+			fullestDisk = maxValue(fullestDisk, usedPercent(disk.Free, disk.Total))
 		}
 	}
-	low := map[Truth]Value{No: Of(0), Yes: Of(1)}[r.Power.UnderVoltage]
+	underVoltage := map[Truth]Value{No: Of(0), Yes: Of(1)}[r.Power.UnderVoltage]
+	newPoints := min(max(0, step-s.step), DayPoints)
 	return Series{
-		Temperature: add(d.Temperature, r.Temperature), UnderVoltage: add(d.UnderVoltage, low), Disk: add(d.Disk, disk),
-		Memory: add(d.Memory, usedPercent(r.MemoryAvailable, r.MemoryTotal)), Load: add(d.Load, r.Load1),
-		CPU: add(d.CPU, r.CPUPercent), Traffic: add(d.Traffic, r.Traffic),
-		step: step,
+		Temperature:  addSample(s.Temperature, newPoints, r.Temperature),
+		UnderVoltage: addSample(s.UnderVoltage, newPoints, underVoltage),
+		Disk:         addSample(s.Disk, newPoints, fullestDisk),
+		Memory:       addSample(s.Memory, newPoints, usedPercent(r.MemoryAvailable, r.MemoryTotal)),
+		Load:         addSample(s.Load, newPoints, r.Load1),
+		CPU:          addSample(s.CPU, newPoints, r.CPUPercent),
+		Traffic:      addSample(s.Traffic, newPoints, r.Traffic),
+		step:         step,
 	}
 }
 
-func higher(a, b Value) Value {
-	if !a.known || b.known && b.v > a.v {
+// addSample appends newPoints unknown points, and raises the last point to sample, rounded to two decimals. It returns
+// at most the newest DayPoints, and never modifies the slice that it is given.
+func addSample(points []Value, newPoints int, sample Value) []Value {
+	if len(points) == 0 {
+		newPoints = 1
+	}
+	sample.number = math.Round(sample.number*100) / 100
+	if last := len(points) - 1; newPoints == 0 && maxValue(points[last], sample) == points[last] {
+		return points // most rounds bring no new maximum, and need no copy
+	}
+	points = slices.Concat(points, make([]Value, newPoints))
+	points[len(points)-1] = maxValue(points[len(points)-1], sample)
+	return points[max(0, len(points)-DayPoints):]
+}
+
+// maxValue returns the greater of two values. A known value is greater than an unknown one.
+func maxValue(a, b Value) Value {
+	if !a.known || (b.known && b.number > a.number) {
 		return b
 	}
 	return a
@@ -95,7 +107,7 @@ func usedPercent(free, total Value) Value {
 	if !free.known || !total.known {
 		return Value{}
 	}
-	return Of(100 - 100*free.v/total.v)
+	return Of(100 - 100*free.number/total.number)
 }
 
 // Day returns the last day. The caller must not change it.

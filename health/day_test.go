@@ -8,8 +8,8 @@ import (
 
 func TestDay(t *testing.T) {
 	hot := []Change{{Condition: Condition{Type: Hot, Status: Yes}}, {Condition: Condition{Type: DiskFull, Status: No}, Was: Maybe}}
-	first := Day{}.with(time.Hour, Report{Temperature: Of(-5), Disks: []Disk{{Total: Of(4), Free: Of(3)}, {Total: Of(1), Free: Of(0), Meant: Yes}}}, hot)
-	d := first.with(61*time.Minute, Report{Temperature: Of(70)}, nil).with(62*time.Minute, Report{Temperature: Of(50)}, nil).with(81*time.Minute, Report{Temperature: Of(40)}, nil)
+	first := Day{}.withReport(time.Hour, Report{Temperature: Of(-5), Disks: []Disk{{Total: Of(4), Free: Of(3)}, {Total: Of(1), Free: Of(0), Meant: Yes}}}, hot)
+	d := first.withReport(61*time.Minute, Report{Temperature: Of(70)}, nil).withReport(62*time.Minute, Report{Temperature: Of(50)}, nil).withReport(81*time.Minute, Report{Temperature: Of(40)}, nil)
 	if !slices.Equal(d.Temperature, []Value{Of(70), {}, Of(40)}) || !slices.Equal(d.Disk, []Value{Of(25), {}, {}}) || len(d.Changes) != 1 {
 		t.Errorf("want the worst of each step, a gap, and one change: %+v", d)
 	}
@@ -20,9 +20,9 @@ func TestDay(t *testing.T) {
 		t.Errorf("want a point for each 30 s of the first minutes: %v", got)
 	}
 	for now := 2 * time.Hour; now < 72*time.Hour; now += time.Minute {
-		d = d.with(now, Report{Temperature: Of(1)}, hot)
+		d = d.withReport(now, Report{Temperature: Of(1)}, hot)
 	}
-	if len(d.Temperature) != DayPoints || d.Temperature[0] != Of(1) || len(d.Changes) != dayChanges || d.Early != nil {
+	if len(d.Temperature) != DayPoints || d.Temperature[0] != Of(1) || len(d.Changes) != maxDayChanges || d.Early != nil {
 		t.Errorf("after three days: %d points, %d changes", len(d.Temperature), len(d.Changes))
 	}
 }

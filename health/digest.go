@@ -3,6 +3,7 @@ package health
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -12,23 +13,23 @@ import (
 const digestVersion = "1"
 
 // MaxDigest is the length of the longest digest in bytes. Gossip carries 512 bytes for
-// everything that a member reports.
+// everything that a member publishes.
 const MaxDigest = 64
 
 // Digest writes the present conditions as a short text for gossip. The text does not depend on
 // their order.
 func Digest(conditions []Condition) string {
-	var b strings.Builder
-	b.WriteString(digestVersion)
-	for _, k := range conditionKinds {
-		for _, c := range conditions {
-			if c.Type == k.typ && c.Status == Yes && b.Len()+len(k.code) <= MaxDigest {
-				b.WriteString(k.code)
+	var digest strings.Builder
+	digest.WriteString(digestVersion)
+	for _, kind := range conditionKinds {
+		for _, condition := range conditions {
+			if condition.Type == kind.typ && condition.Status == Yes && digest.Len()+len(kind.code) <= MaxDigest {
+				digest.WriteString(kind.code)
 				break
 			}
 		}
 	}
-	return b.String()
+	return digest.String()
 }
 
 // Gossiped is the content of a digest.
@@ -49,26 +50,25 @@ func ParseDigest(s string) (Gossiped, error) {
 	if !ok || len(codes)%2 != 0 {
 		return Gossiped{}, fmt.Errorf("read the digest of conditions %q: %w", s, errDigest)
 	}
-	said := [len(conditionKinds)]bool{}
-	var g Gossiped
+	var present [len(conditionKinds)]bool
+	var gossiped Gossiped
 	for ; codes != ""; codes = codes[2:] {
-		if codes[0] < 'a' || codes[0] > 'z' || codes[1] < 'a' || codes[1] > 'z' {
+		code := codes[:2]
+		if !isLowerCase(code[0]) || !isLowerCase(code[1]) {
 			return Gossiped{}, fmt.Errorf("read the digest of conditions %q: %w", s, errDigest)
 		}
-		known := false
-		for i, k := range conditionKinds {
-			if k.code == codes[:2] {
-				said[i], known = true, true
-			}
-		}
-		if !known {
-			g.Strange++
+		if i := slices.IndexFunc(conditionKinds[:], func(kind conditionKind) bool { return kind.code == code }); i >= 0 {
+			present[i] = true
+		} else {
+			gossiped.Strange++
 		}
 	}
-	for i, k := range conditionKinds {
-		if said[i] {
-			g.Types = append(g.Types, k.typ)
+	for i, kind := range conditionKinds {
+		if present[i] {
+			gossiped.Types = append(gossiped.Types, kind.typ)
 		}
 	}
-	return g, nil
+	return gossiped, nil
 }
+
+func isLowerCase(c byte) bool { return c >= 'a' && c <= 'z' }

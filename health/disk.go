@@ -19,75 +19,89 @@ import (
 
 // mount is a file system that is measured.
 type mount struct {
-	path    string // as requested
-	point   string // where it is mounted; "" = unknown
-	kind    string // ext4
-	device  string // mmcblk0p2; "" = none, or unknown
-	drive   string
-	meant   Truth  // read-only on purpose
-	state   bool   // it holds files that this host must be able to write
-	folder  string // with the first of them
-	options string // the path of ext4's list of options; "" = none
+	path          string // as requested
+	point         string // where it is mounted; "" = unknown
+	kind          string // ext4
+	device        string // mmcblk0p2; "" = none, or unknown
+	drive         string
+	meantReadOnly Truth  // read-only on purpose
+	holdsState    bool   // it holds files that this host must be able to write
+	stateDir      string // the first directory with such files; "" = none
+	optionsPath   string // the path of ext4's list of options; "" = none
 }
 
+// findMounts adds the file systems of /, DataDir and ExtraDirs to the inventory, each once.
 func (m *Monitor) findMounts() {
-	folder := func(p string) mount {
-		p = path.Clean(m.system.resolve(p))
-		return mount{path: p, state: true, folder: p}
-	}
-	wanted := []mount{{path: "/"}}
-	if d := m.cfg.DataDir; d != "" {
-		wanted = append(wanted, folder(d))
-	}
-	also := len(wanted)
-	for _, d := range m.cfg.ExtraDirs {
-		wanted = append(wanted, folder(d))
-	}
-	if b, err := m.files.read("/proc/self/mountinfo"); err == nil {
-		for i := range wanted {
-			t := &wanted[i]
-			on := storage.Find(b, t.path)
-			// A file system that spans devices has its own device numbers.
-			t.point, t.kind, t.device = on.Point, on.Kind, on.Where
-		}
-	}
-	mounts := wanted[:1]
-	for i, t := range wanted[1:] {
-		switch k := slices.IndexFunc(mounts, func(o mount) bool { return o.point == t.point }); {
-		case t.point != "" && k >= 0:
-			mounts[k].state, mounts[k].folder = true, cmp.Or(mounts[k].folder, t.folder)
-		case i+1 < also:
-			mounts = append(mounts, t)
-		case t.point != "":
-			t.path = t.point // the directory may not exist yet
-			mounts = append(mounts, t)
+	dirs := m.locateDirs()
+	mounts := dirs[:1]
+	for i, dir := range dirs[1:] {
+		isDataDir := i == 0 && m.cfg.DataDir != ""
+		existing := slices.IndexFunc(mounts, func(other mount) bool { return other.point == dir.point })
+		switch {
+		case dir.point != "" && existing >= 0:
+			mounts[existing].holdsState = true
+			mounts[existing].stateDir = cmp.Or(mounts[existing].stateDir, dir.stateDir)
+		case isDataDir:
+			mounts = append(mounts, dir)
+		case dir.point != "":
+			dir.path = dir.point // the directory may not exist yet
+			mounts = append(mounts, dir)
 		}
 	}
 	for i := range mounts {
-		t := &mounts[i]
-		t.device = m.deviceOf(t.device)
-		t.drive = m.driveOf(t.device)
-		t.meant = meantReadOnly(m.static.fstab, t.point, t.kind)
-		if t.kind == "ext4" && t.device != "" {
-			t.options = "/proc/fs/ext4/" + t.device + "/options"
-		}
-		for k := range m.inventory.drives {
-			if t.state && t.drive != "" && m.inventory.drives[k].name == t.drive {
-				m.inventory.drives[k].state = true
-			}
-		}
+		m.inspectMount(&mounts[i])
 	}
 	m.inventory.mounts = mounts
 }
 
-// deviceOf returns the name of a block device, given "179:2 /dev/root".
-func (m *Monitor) deviceOf(s string) string {
-	numbers, source, _ := strings.Cut(s, " ")
-	if b, err := m.files.read("/sys/dev/block/" + numbers + "/uevent"); err == nil && numbers != "" {
-		for len(b) > 0 {
-			var l []byte
-			l, b = line(b)
-			if name, ok := bytes.CutPrefix(l, []byte("DEVNAME=")); ok {
+// locateDirs returns the mount of /, then of DataDir if it is set, then of each of ExtraDirs. The field device still
+// has the form of mountinfo, "179:2 /dev/root".
+func (m *Monitor) locateDirs() []mount {
+	stateMount := func(dir string) mount {
+		dir = path.Clean(m.system.resolve(dir))
+		return mount{path: dir, holdsState: true, stateDir: dir}
+	}
+	mounts := []mount{{path: "/"}}
+	if m.cfg.DataDir != "" {
+		mounts = append(mounts, stateMount(m.cfg.DataDir))
+	}
+	for _, dir := range m.cfg.ExtraDirs {
+		mounts = append(mounts, stateMount(dir))
+	}
+	mountinfo, err := m.files.read("/proc/self/mountinfo")
+	if err != nil {
+		return mounts
+	}
+	for i := range mounts {
+		found := storage.Find(mountinfo, mounts[i].path)
+		mounts[i].point = found.Point
+		mounts[i].kind = found.Kind
+		mounts[i].device = found.Where // with the source: a file system that spans devices has its own numbers
+	}
+	return mounts
+}
+
+// inspectMount completes a mount from locateDirs. If it holds this host's state, its drive is marked as holding it too.
+func (m *Monitor) inspectMount(fs *mount) {
+	fs.device = m.deviceOf(fs.device)
+	fs.drive = m.driveOf(fs.device)
+	fs.meantReadOnly = meantReadOnly(m.static.fstab, fs.point, fs.kind)
+	if fs.kind == "ext4" && fs.device != "" {
+		fs.optionsPath = "/proc/fs/ext4/" + fs.device + "/options"
+	}
+	for i := range m.inventory.drives {
+		if fs.holdsState && fs.drive != "" && m.inventory.drives[i].name == fs.drive {
+			m.inventory.drives[i].holdsState = true
+		}
+	}
+}
+
+// deviceOf returns the name of a block device, given its numbers and source as in "179:2 /dev/root". "" means unknown.
+func (m *Monitor) deviceOf(numbersAndSource string) string {
+	numbers, source, _ := strings.Cut(numbersAndSource, " ")
+	if uevent, err := m.files.read("/sys/dev/block/" + numbers + "/uevent"); err == nil && numbers != "" {
+		for line := range lines(uevent) {
+			if name, ok := bytes.CutPrefix(line, []byte("DEVNAME=")); ok {
 				return path.Base(printable(string(name), 32))
 			}
 		}
@@ -100,72 +114,84 @@ func (m *Monitor) deviceOf(s string) string {
 
 var errMeasure = errors.New("the file system cannot be measured")
 
+// collectDisks reports the space and inodes of each file system in the inventory, and whether it is read-only.
 func (m *Monitor) collectDisks(ctx context.Context, r *Report) error {
 	r.Disks = make([]Disk, 0, len(m.inventory.mounts))
 	var errs error
-	for _, t := range m.inventory.mounts {
-		d := Disk{Path: t.path, Device: t.device, Drive: t.drive, Meant: t.meant, State: t.state}
-		u, err := m.system.usage(ctx, t.path)
+	for _, fs := range m.inventory.mounts {
+		measured := Disk{
+			Path:   fs.path,
+			Device: fs.device,
+			Drive:  fs.drive,
+			Meant:  fs.meantReadOnly,
+			State:  fs.holdsState,
+		}
+		usage, err := m.system.usage(ctx, fs.path)
 		switch {
 		case err != nil:
-			errs = errors.Join(errs, fmt.Errorf("measure the file system of %s: %w", t.path, err))
-		case u.Total == 0 || u.Free > u.Total:
+			errs = errors.Join(errs, fmt.Errorf("measure the file system of %s: %w", fs.path, err))
+		case usage.Total == 0 || usage.Free > usage.Total:
 			errs = errMeasure
 		default:
-			d.Total, d.Free = Of(float64(u.Total)), Of(float64(u.Free))
-			if u.InodesTotal > 0 && u.InodesFree <= u.InodesTotal {
-				d.Inodes, d.InodesFree = Of(float64(u.InodesTotal)), Of(float64(u.InodesFree))
+			measured.Total = Of(float64(usage.Total))
+			measured.Free = Of(float64(usage.Free))
+			if usage.InodesTotal > 0 && usage.InodesFree <= usage.InodesTotal {
+				measured.Inodes = Of(float64(usage.InodesTotal))
+				measured.InodesFree = Of(float64(usage.InodesFree))
 			}
 		}
-		d.ReadOnly = m.system.readOnly(t.path)
-		// ext4 does not tell the rest of the kernel any more that it has stopped writing after errors.
-		// Since 6.15 it shows that here; for older kernels see findRefusals.
-		if d.ReadOnly == No && t.options != "" {
-			if b, err := m.files.read(t.options); err == nil && (hasLine(b, "emergency_ro") || hasLine(b, "shutdown")) {
-				d.ReadOnly = Yes
-			}
+		measured.ReadOnly = m.system.readOnly(fs.path)
+		if measured.ReadOnly == No && fs.optionsPath != "" && m.ext4StoppedWriting(fs.optionsPath) {
+			measured.ReadOnly = Yes
 		}
-		r.Disks = append(r.Disks, d)
+		r.Disks = append(r.Disks, measured)
 	}
 	return errs
 }
 
-func hasLine(b []byte, want string) bool {
-	for len(b) > 0 {
-		var l []byte
-		if l, b = line(b); string(l) == want {
+// ext4StoppedWriting reports whether ext4 has stopped writing after errors, which statfs no longer shows. Since Linux
+// 6.15 its list of options does; for older kernels see detectRefusedWrites.
+func (m *Monitor) ext4StoppedWriting(optionsPath string) bool {
+	options, err := m.files.read(optionsPath)
+	if err != nil {
+		return false
+	}
+	for option := range lines(options) {
+		if string(option) == "emergency_ro" || string(option) == "shutdown" {
 			return true
 		}
 	}
 	return false
 }
 
-// system holds the questions to the kernel that need no file. Tests replace it.
+// system holds the system calls that the monitor makes besides reading files. Tests replace it.
 type system struct {
 	usage          func(ctx context.Context, path string) (*disk.UsageStat, error)
 	readOnly       func(path string) Truth
-	tryWrite       func(folder string) error
+	tryWrite       func(dir string) error
 	resolve        func(path string) string // symbolic links
 	unsynchronized func() Truth             // whether the kernel's clock has no time source
-	page           float64                  // bytes; 16 KiB on a Pi 5
+	pageSize       float64                  // bytes; 16 KiB on a Pi 5
 }
 
-// realSystem asks the kernel, for paths below root.
+// realSystem returns the real system calls, with all paths taken relative to root.
 func realSystem(root string) system {
-	at := func(p string) string { return path.Join("/", root, p) }
+	inRoot := func(p string) string { return path.Join("/", root, p) }
 	return system{
 		// gopsutil takes space and inodes from one statfs call.
-		usage: func(ctx context.Context, p string) (*disk.UsageStat, error) { return disk.UsageWithContext(ctx, at(p)) },
+		usage: func(ctx context.Context, p string) (*disk.UsageStat, error) {
+			return disk.UsageWithContext(ctx, inRoot(p))
+		},
 		readOnly: func(p string) Truth {
 			var st unix.Statfs_t
-			if err := unix.Statfs(at(p), &st); err != nil {
+			if err := unix.Statfs(inRoot(p), &st); err != nil {
 				return Maybe
 			}
 			return TruthOf(st.Flags&unix.ST_RDONLY != 0)
 		},
-		tryWrite:       func(p string) error { return storage.TryWrite(at(p)) },
+		tryWrite:       func(p string) error { return storage.TryWrite(inRoot(p)) },
 		resolve:        func(p string) string { return storage.Resolve(root, p) },
-		unsynchronized: unsynchronized,
-		page:           float64(os.Getpagesize()),
+		unsynchronized: kernelClockUnsynchronized,
+		pageSize:       float64(os.Getpagesize()),
 	}
 }

@@ -10,9 +10,9 @@ import (
 // drive is a whole block device.
 type drive struct {
 	name, kind    string
-	errors        string // path; "" = it does not count
-	worn, reserve Value
-	state         bool
+	errorsPath    string // the file with its error counters; "" = none
+	worn, reserve Value  // see WornPercent and Reserve of [Drive]
+	holdsState    bool   // it holds files that this host must be able to write
 }
 
 // driveTimes holds the counters of a drive at the previous round.
@@ -25,29 +25,35 @@ type driveTimes struct {
 	stalled          time.Duration // if waiting: since when the drive has not answered
 }
 
-// sector is the unit of /proc/diskstats, whatever the drive uses.
-const sector = 512
+// sectorSize is the unit of /proc/diskstats, whatever the drive uses.
+const sectorSize = 512
 
 // maxDrives limits the length of a report.
 const maxDrives = 8
 
 var errNoDiskstats = errors.New("there is no /proc/diskstats")
 
+// findDrives adds the whole block devices to the inventory.
 func (m *Monitor) findDrives() {
 	for _, name := range m.files.list("/sys/block") {
-		// Memory, loop and optical devices do not wear out. The boot partitions of an eMMC
-		// belong to it.
-		switch {
-		case len(m.inventory.drives) == maxDrives || strings.Contains(name, "boot") && strings.HasPrefix(name, "mmcblk"):
-			continue
-		case strings.HasPrefix(name, "loop"), strings.HasPrefix(name, "ram"), strings.HasPrefix(name, "zram"), strings.HasPrefix(name, "sr"),
-			strings.HasPrefix(name, "fd"), strings.HasPrefix(name, "nbd"), strings.HasPrefix(name, "mtdblock"):
+		if len(m.inventory.drives) == maxDrives || isIgnoredDevice(name) {
 			continue
 		}
 		d := drive{name: name}
-		m.findMMC(&d)
+		m.inspectDrive(&d)
 		m.inventory.drives = append(m.inventory.drives, d)
 	}
+}
+
+// isIgnoredDevice reports whether a block device does not count as a drive. Memory, loop and optical devices do not
+// wear out, and the boot partitions of an eMMC belong to the eMMC.
+func isIgnoredDevice(name string) bool {
+	for _, prefix := range []string{"loop", "ram", "zram", "sr", "fd", "nbd", "mtdblock"} {
+		if strings.HasPrefix(name, prefix) {
+			return true
+		}
+	}
+	return strings.HasPrefix(name, "mmcblk") && strings.Contains(name, "boot")
 }
 
 // driveOf returns the whole device of a partition.
@@ -60,65 +66,88 @@ func (m *Monitor) driveOf(device string) string {
 	return ""
 }
 
+// collectDrives reports the traffic and the write latency of each drive in the inventory.
 func (m *Monitor) collectDrives(_ context.Context, r *Report) error {
 	if len(m.inventory.drives) == 0 {
 		return nil // mostly a container; Disks has all that is known
 	}
 	r.Drives = make([]Drive, len(m.inventory.drives))
 	for i, d := range m.inventory.drives {
-		r.Drives[i] = Drive{Name: d.name, Kind: d.kind, State: d.state}
+		r.Drives[i] = Drive{Name: d.name, Kind: d.kind, State: d.holdsState}
 	}
-	b, err := m.files.read("/proc/diskstats")
+	text, err := m.files.read("/proc/diskstats")
 	if err != nil {
-		return orMissing(err, errNoDiskstats)
+		return replaceNotExist(err, errNoDiskstats)
 	}
 	now := m.cfg.Clock()
-	for len(b) > 0 {
-		var l []byte
-		l, b = line(b)
-		_, l = field(l)
-		_, l = field(l)
-		name, rest := field(l)
+	for line := range lines(text) {
+		_, line = cutField(line) // major number
+		_, line = cutField(line) // minor number
+		name, rest := cutField(line)
 		for i := range r.Drives {
 			if string(name) == r.Drives[i].Name {
-				m.readDrive(rest, now, &r.Drives[i])
+				m.parseDiskstats(rest, now, &r.Drives[i])
 			}
 		}
 	}
 	for name := range m.driveTimes {
 		if m.driveTimes[name].at != now {
-			delete(m.driveTimes, name)
+			delete(m.driveTimes, name) // the drive has disappeared
 		}
 	}
 	return nil
 }
 
-// readDrive reads the numbers after the name in /proc/diskstats (kernel documentation,
-// admin-guide/iostats): reads, merged, sectors, ms; writes, merged, sectors, ms; in flight,
-// busy ms, weighted ms; since 4.18 the same four for discards; since 5.5 flushes, ms.
-func (m *Monitor) readDrive(b []byte, now time.Duration, d *Drive) {
-	var n [17]float64
-	have := numbers(b, n[:])
-	if have < 11 {
+// The columns after the name in /proc/diskstats that are used (kernel documentation, admin-guide/iostats).
+const (
+	statReads          = 0
+	statSectorsRead    = 2
+	statWrites         = 4
+	statSectorsWritten = 6
+	statWriteMs        = 7
+	statInFlight       = 8
+	statBusyMs         = 9
+	statDiscards       = 11 // since Linux 4.18; every kernel has the columns before it
+	statFlushes        = 15 // since Linux 5.5
+	statFlushMs        = 16
+)
+
+// parseDiskstats fills d from its columns in /proc/diskstats, and keeps the counters for the next round.
+func (m *Monitor) parseDiskstats(columns []byte, now time.Duration, d *Drive) {
+	var stats [statFlushMs + 1]float64
+	parsed := parseNumbers(columns, stats[:])
+	if parsed < statDiscards {
 		return
 	}
-	d.Read, d.Written, d.Busy, d.InFlight = Of(n[2]*sector), Of(n[6]*sector), Of(n[9]/1000), Of(n[8])
-	was, known := m.driveTimes[d.Name]
-	is := driveTimes{at: now, done: n[0] + n[4] + n[11] + n[15], writes: n[4], writeMs: n[7], flushes: n[15], flushMs: n[16], waiting: n[8] > 0, stalled: now}
-	d.WriteSeconds = mean(known, is.writes-was.writes, is.writeMs-was.writeMs)
-	if have == len(n) {
-		d.FlushSeconds = mean(known, is.flushes-was.flushes, is.flushMs-was.flushMs)
+	d.Read = Of(stats[statSectorsRead] * sectorSize)
+	d.Written = Of(stats[statSectorsWritten] * sectorSize)
+	d.Busy = Of(stats[statBusyMs] / 1000)
+	d.InFlight = Of(stats[statInFlight])
+	current := driveTimes{
+		at:      now,
+		done:    stats[statReads] + stats[statWrites] + stats[statDiscards] + stats[statFlushes],
+		writes:  stats[statWrites],
+		writeMs: stats[statWriteMs],
+		flushes: stats[statFlushes],
+		flushMs: stats[statFlushMs],
+		waiting: stats[statInFlight] > 0,
+		stalled: now,
 	}
-	if known && is.waiting && was.waiting && is.done == was.done {
-		is.stalled = was.stalled
-		d.WriteSeconds = Of((now - is.stalled).Seconds())
+	previous, known := m.driveTimes[d.Name]
+	d.WriteSeconds = meanSeconds(known, current.writes-previous.writes, current.writeMs-previous.writeMs)
+	if parsed == len(stats) {
+		d.FlushSeconds = meanSeconds(known, current.flushes-previous.flushes, current.flushMs-previous.flushMs)
 	}
-	m.driveTimes[d.Name] = is
+	if known && current.waiting && previous.waiting && current.done == previous.done {
+		current.stalled = previous.stalled
+		d.WriteSeconds = Of((now - current.stalled).Seconds())
+	}
+	m.driveTimes[d.Name] = current
 }
 
-// mean returns the mean seconds of one command. The kernel's counters of milliseconds have 32
-// bits.
-func mean(known bool, count, ms float64) Value {
+// meanSeconds returns the mean duration of count commands that took ms milliseconds in all. It is unknown unless the
+// inputs are known, and if ms is negative: the kernel's counters of milliseconds wrap at 32 bits.
+func meanSeconds(known bool, count, ms float64) Value {
 	if !known || count <= 0 || ms < 0 {
 		return Value{}
 	}

@@ -93,13 +93,13 @@ func boot(t testing.TB, f fixture) *host {
 	h.files(f, "")
 	h.Monitor = New(Config{Root: h.dir, DataDir: "/var/lib/relevo", Units: h,
 		Now: func() time.Time { return h.wall }, Clock: func() time.Duration { return h.mono }})
-	h.system = system{page: 4096,
+	h.system = system{pageSize: 4096,
 		usage: func(_ context.Context, p string) (*disk.UsageStat, error) {
 			d, ok := h.disks[p]
 			if !ok {
 				return nil, os.ErrNotExist
 			}
-			get := func(v Value) uint64 { return uint64(v.v) }
+			get := func(v Value) uint64 { return uint64(v.number) }
 			return &disk.UsageStat{Total: get(d.Total), Free: get(d.Free), InodesTotal: get(d.Inodes), InodesFree: get(d.InodesFree)}, nil
 		},
 		readOnly:       func(p string) Truth { return h.disks[p].ReadOnly },
@@ -113,19 +113,19 @@ func boot(t testing.TB, f fixture) *host {
 // files writes the files of one round: prefix is "" or "+".
 func (h *host) files(f fixture, prefix string) {
 	h.t.Helper()
-	for name, text := range f {
+	for name, readText := range f {
 		if later := strings.HasPrefix(name, "+"); later != (prefix == "+") {
 			continue
 		}
 		switch name = strings.TrimPrefix(name, "+"); name {
 		case "statfs":
-			h.disks = readStatfs(h.t, text)
+			h.disks = readStatfs(h.t, readText)
 		case "adjtimex":
-			h.adjtimex = map[string]Truth{"synchronized": No, "unsynchronized": Yes}[strings.TrimSpace(text)]
+			h.adjtimex = map[string]Truth{"synchronized": No, "unsynchronized": Yes}[strings.TrimSpace(readText)]
 		case "units":
-			h.units = strings.Fields(text)
+			h.units = strings.Fields(readText)
 		default:
-			h.put(name, text)
+			h.put(name, readText)
 		}
 	}
 }

@@ -6,37 +6,40 @@ import (
 	"relevo.dev/relevo/health/storage"
 )
 
-// fstabEntry is the wish of a person for one file system.
+// fstabEntry is a line of /etc/fstab: how the administrator wants a file system to be mounted.
 type fstabEntry struct {
 	point    string
 	readOnly bool
 }
 
-func readFstab(f *files) []fstabEntry {
-	b, err := f.read("/etc/fstab")
+const maxFstabEntries = 64
+
+func readFstab(f *fileReader) []fstabEntry {
+	text, err := f.read("/etc/fstab")
 	if err != nil {
 		return nil
 	}
-	var out []fstabEntry
-	for len(b) > 0 && len(out) < 64 {
-		var l []byte
-		l, b = line(b)
-		w := strings.Fields(string(l))
-		if len(w) < 4 || strings.HasPrefix(w[0], "#") {
+	var entries []fstabEntry
+	for line := range lines(text) {
+		if len(entries) == maxFstabEntries {
+			break
+		}
+		fields := strings.Fields(string(line)) // device, mount point, type, options
+		if len(fields) < 4 || strings.HasPrefix(fields[0], "#") {
 			continue
 		}
-		e := fstabEntry{point: storage.Unescape(w[1])}
-		for o := range strings.SplitSeq(w[3], ",") {
-			switch o {
+		entry := fstabEntry{point: storage.Unescape(fields[1])}
+		for option := range strings.SplitSeq(fields[3], ",") {
+			switch option {
 			case "ro":
-				e.readOnly = true
+				entry.readOnly = true
 			case "rw":
-				e.readOnly = false
+				entry.readOnly = false
 			}
 		}
-		out = append(out, e)
+		entries = append(entries, entry)
 	}
-	return out
+	return entries
 }
 
 // meantReadOnly reports whether a file system is read-only on purpose.

@@ -1,4 +1,4 @@
-// Package health measures the host that it runs on, and tells what is wrong with it before the
+// Package health measures the host that it runs on, and reports what is wrong with it before the
 // host fails. It knows nothing of clusters.
 //
 // A [Monitor] reads about fifty small files of /proc and /sys per round, and fills one

@@ -103,7 +103,7 @@ func sane(t *testing.T, r Report) {
 
 // Every file of every board becomes garbage, one after the other and all at once.
 func TestGarbage(t *testing.T) {
-	huge := strings.Repeat("9", 2*maxFile)
+	huge := strings.Repeat("9", 2*maxFileSize)
 	lines := strings.Repeat("eth0: 1 2 3 4 5 6 7 8 9 10 11 12\n", 20000)
 	for _, board := range []string{"pi5", "zero2w"} {
 		f := boards(t)[board]
@@ -171,7 +171,7 @@ func TestVanishing(t *testing.T) {
 		t.Errorf("%+v", r) // the thermal zone is still there
 	}
 	h.files(f, "")
-	h.mono += inventoryEvery
+	h.mono += inventoryInterval
 	if r := h.two(f); len(r.Ext4) != 1 || len(r.Links) != 2 || !r.CPUPercent.known {
 		t.Errorf("did not come back: %+v", r)
 	}
@@ -193,10 +193,10 @@ func TestFIFO(t *testing.T) {
 
 // An endless file is read up to the limit, and the buffer does not grow further.
 func TestReadIsBounded(t *testing.T) {
-	h := boot(t, fixture{"proc/huge": strings.Repeat("x", 9*maxFile)})
+	h := boot(t, fixture{"proc/huge": strings.Repeat("x", 9*maxFileSize)})
 	for range 2 {
 		b, err := h.Monitor.files.read("/proc/huge")
-		if err != nil || len(b) != maxFile || cap(h.Monitor.files.buf) > 2*maxFile {
+		if err != nil || len(b) != maxFileSize || cap(h.Monitor.files.buf) > 2*maxFileSize {
 			t.Errorf("%d bytes in a buffer of %d, %v", len(b), cap(h.Monitor.files.buf), err)
 		}
 	}

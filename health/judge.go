@@ -11,147 +11,162 @@ import (
 // and the same reports give the same conditions. It is not safe for concurrent use.
 type Judge struct {
 	thresholds Thresholds
-	// asked means that a person waits for the result. Then messages are written anew, and a condition
-	// that goes by a present value ends as soon as the value is good.
-	asked     bool
-	now       time.Duration
-	wall      time.Time
-	tracks    map[trackKey]*track
-	counts    map[countKey]*window
-	hotSensor stuck
-	states    [len(conditionKinds)]state
-	out       []Condition
+	// onDemand means that a person waits for the result. Then messages are refreshed, and a condition
+	// that depends on a current value ends as soon as the value is good.
+	onDemand   bool
+	now        time.Duration
+	wall       time.Time
+	tracks     map[trackKey]*track
+	counts     map[countKey]*counterWindow
+	hotSensor  stuckDetector
+	states     [len(conditionKinds)]conditionState
+	conditions []Condition
 }
 
-// trackKey names one thing that a condition may concern: a disk, a link. about is "" if there
-// is only one.
+// trackKey names one subject of a condition, such as a disk or a link. subject is "" if the host has only one.
 type trackKey struct {
-	typ   Type
-	about string
+	typ     Type
+	subject string
 }
 
-// countKey names one counter of such a thing.
+// countKey names one of the counters that a condition watches for a subject.
 type countKey struct {
 	trackKey
-	what string
+	counter string
 }
 
-// state is the state of a condition over all things that it concerns.
-type state struct {
-	status  Truth
-	begun   bool
-	since   time.Duration
-	wall    time.Time
-	holding int // the number of things with the problem
+// conditionState is the state of a condition over all its subjects.
+type conditionState struct {
+	status      Truth
+	initialized bool
+	since       time.Duration
+	wall        time.Time
+	affected    int // the number of subjects with the problem
 }
 
 // NewJudge returns a Judge that has seen no report: every condition is unknown.
 func NewJudge(t Thresholds) *Judge {
-	j := &Judge{thresholds: t, tracks: map[trackKey]*track{}, counts: map[countKey]*window{}}
+	j := &Judge{thresholds: t, tracks: map[trackKey]*track{}, counts: map[countKey]*counterWindow{}}
 	for _, k := range conditionKinds {
-		j.out = append(j.out, Condition{Type: k.typ, Reason: "NotMeasured"})
+		j.conditions = append(j.conditions, Condition{Type: k.typ, Reason: "NotMeasured"})
 	}
 	return j
 }
 
-// maxStep is more seconds than there are between 1970 and any real date, and fits into a
+// maxClockStepSeconds is more seconds than there are between 1970 and any real date, and fits into a
 // time.Duration.
-const maxStep = 9e9
+const maxClockStepSeconds = 9e9
 
-// Observe takes the report of the moment now, on a clock that nobody sets. It returns the
+// Observe judges the report that was taken at now, a time on a monotonic clock. It returns the
 // conditions whose status has changed; after the first report, all that are known.
 func (j *Judge) Observe(now time.Duration, r *Report) []Change {
-	j.now, j.wall = max(now, j.now), r.At
+	j.now = max(now, j.now)
+	j.wall = r.At
 	// Dates for people follow the wall clock when somebody sets it.
-	if step, ok := r.Clock.Step.Get(); ok && math.Abs(step) > 1 && math.Abs(step) < maxStep {
+	if step, ok := r.Clock.Step.Get(); ok && math.Abs(step) > 1 && math.Abs(step) < maxClockStepSeconds {
 		for i := range j.states {
 			j.states[i].wall = j.states[i].wall.Add(time.Duration(step * float64(time.Second)))
 		}
 	}
-	l := findings{j: j}
+	f := findings{judge: j}
 	for i := range rules {
-		l.rule = &rules[i]
-		l.rule.check(&l, r)
+		f.rule = &rules[i]
+		f.rule.check(&f, r)
 	}
-	for k, t := range j.tracks {
-		// A thing that has disappeared, such as an unplugged disk, has no condition.
-		if j.now-t.last > forget {
-			delete(j.tracks, k)
-		}
-	}
-	for k, w := range j.counts {
-		if j.now-w.last > 2*w.span {
-			delete(j.counts, k)
-		}
-	}
+	j.forgetMissingSubjects()
 	before := j.states
-	j.out = j.conclude(r.Unknown)
+	j.conditions = j.aggregate(r.Unknown)
 	var changes []Change
-	for i, c := range j.out {
-		if c.Status != before[i].status {
-			changes = append(changes, Change{c, before[i].status})
+	for i, condition := range j.conditions {
+		if condition.Status != before[i].status {
+			changes = append(changes, Change{Condition: condition, Was: before[i].status})
 		}
 	}
 	return changes
 }
 
-// Conditions returns the conditions after the last report, each type once, the most serious
-// first. The caller must not change them.
-func (j *Judge) Conditions() []Condition { return j.out }
-
-// maxAbout limits how many things a message names, and maxMessage its bytes.
-const maxAbout, maxMessage = 3, 600
-
-// conclude makes one condition of all tracks of a type. It is true if one of them is, and
-// unknown only if all of them are.
-func (j *Judge) conclude(why []Unknown) []Condition {
-	out := make([]Condition, len(conditionKinds))
-	for i := range conditionKinds {
-		out[i].Type = conditionKinds[i].typ
-	}
-	var holding [len(conditionKinds)]int // the number of things with the problem
-	var news [len(conditionKinds)]bool   // one of them has a new message
+// forgetMissingSubjects drops the tracks and counters of subjects that have disappeared, such as an unplugged disk.
+func (j *Judge) forgetMissingSubjects() {
 	for key, t := range j.tracks {
-		for i := range conditionKinds {
-			if conditionKinds[i].typ == key.typ {
-				out[i].Status = max(out[i].Status, t.status)
-				if t.status == Yes {
-					holding[i]++
-					news[i] = news[i] || t.told == j.now
-				}
-			}
+		if j.now-t.lastSeen > forgetAfter {
+			delete(j.tracks, key)
 		}
 	}
-	for i := range out {
-		c, s := &out[i], &j.states[i]
-		switch {
-		case c.Status == Yes && s.status == Yes && s.holding == holding[i] && !news[i]:
-			c.Reason, c.Message, c.Advice = j.out[i].Reason, j.out[i].Message, j.out[i].Advice
-		case c.Status != No:
-			j.tell(c, rules[i].source, why)
+	for key, window := range j.counts {
+		if j.now-window.lastSeen > 2*window.span {
+			delete(j.counts, key)
 		}
-		s.holding = holding[i]
-		if c.Status != s.status || !s.begun {
-			s.status, s.begun, s.since, s.wall = c.Status, true, j.now, j.wall
-		}
-		c.Since, c.For = s.wall, (j.now - s.since).Seconds()
 	}
-	return out
 }
 
-// tell writes the reason of a condition, or why it is unknown.
-func (j *Judge) tell(c *Condition, source string, why []Unknown) {
-	var about []string
+// Conditions returns the conditions after the last report, each type once, the most serious
+// first. The caller must not change them.
+func (j *Judge) Conditions() []Condition { return j.conditions }
+
+// The limits of a condition's message.
+const (
+	maxSubjects = 3
+	maxMessage  = 600 // bytes
+)
+
+// aggregate combines the tracks of each type into one condition, and updates j.states. A condition is true if one of
+// its tracks is, and unknown only if all of them are. unknowns lists the collectors that could not measure.
+func (j *Judge) aggregate(unknowns []Unknown) []Condition {
+	conditions := make([]Condition, len(conditionKinds))
+	for i, kind := range conditionKinds {
+		status, affected, hasNewMessage := j.summarizeTracks(kind.typ)
+		condition := &conditions[i]
+		condition.Type = kind.typ
+		condition.Status = status
+		state := &j.states[i]
+		switch {
+		case status == Yes && state.status == Yes && state.affected == affected && !hasNewMessage:
+			condition.Reason = j.conditions[i].Reason
+			condition.Message = j.conditions[i].Message
+			condition.Advice = j.conditions[i].Advice
+		case status != No:
+			j.describe(condition, rules[i].source, unknowns)
+		}
+		if status != state.status || !state.initialized {
+			*state = conditionState{status: status, initialized: true, since: j.now, wall: j.wall}
+		}
+		state.affected = affected
+		condition.Since = state.wall
+		condition.For = (j.now - state.since).Seconds()
+	}
+	return conditions
+}
+
+// summarizeTracks returns the worst status among the tracks of a type, how many of them have the problem, and whether
+// one of those got a new message in this round.
+func (j *Judge) summarizeTracks(typ Type) (status Truth, affected int, hasNewMessage bool) {
 	for key, t := range j.tracks {
-		if key.typ == c.Type && t.status == c.Status && t.message != "" {
-			about = append(about, key.about)
+		if key.typ != typ {
+			continue
+		}
+		status = max(status, t.status) // Maybe < No < Yes
+		if t.status == Yes {
+			affected++
+			hasNewMessage = hasNewMessage || t.messageAt == j.now
 		}
 	}
-	slices.Sort(about)
-	about = about[:min(len(about), maxAbout)]
-	messages := make([]string, len(about))
-	for i, name := range about {
-		t := j.tracks[trackKey{c.Type, name}]
+	return status, affected, hasNewMessage
+}
+
+// describe sets the reason, message and advice of a true or unknown condition from its tracks. If they do not explain
+// an unknown one, the message is the error of the collector named source, taken from unknowns.
+func (j *Judge) describe(c *Condition, source string, unknowns []Unknown) {
+	var subjects []string
+	for key, t := range j.tracks {
+		if key.typ == c.Type && t.status == c.Status && t.message != "" {
+			subjects = append(subjects, key.subject)
+		}
+	}
+	slices.Sort(subjects)
+	subjects = subjects[:min(len(subjects), maxSubjects)]
+	messages := make([]string, len(subjects))
+	for i, subject := range subjects {
+		t := j.tracks[trackKey{c.Type, subject}]
 		if i == 0 {
 			c.Reason = t.reason
 		}
@@ -160,126 +175,145 @@ func (j *Judge) tell(c *Condition, source string, why []Unknown) {
 	c.Message = printable(strings.Join(messages, "; "), maxMessage)
 	switch {
 	case c.Status == Yes:
-		c.Advice = advice(c.Type, c.Reason, about...)
+		c.Advice = advice(c.Type, c.Reason, subjects...)
 	case c.Message == "":
-		c.Reason, c.Message = "NotMeasured", "nothing on this host has told it yet"
-		for _, u := range why {
-			if u.What == source {
-				c.Message = u.Why
+		c.Reason = "NotMeasured"
+		c.Message = "nothing on this host has told it yet"
+		for _, unknown := range unknowns {
+			if unknown.What == source {
+				c.Message = unknown.Why
 			}
 		}
 	}
 }
 
-// findings takes the results of a rule.
+// findings receives what a rule finds out about each of its subjects, and applies it to the judge's tracks. Messages
+// are passed as functions, so that they are only formatted when they are needed.
 type findings struct {
-	j    *Judge
-	rule *rule
+	judge *Judge
+	rule  *rule
 }
 
-// bad reports the problem for one thing. The condition becomes true after it has lasted for
-// after.
-func (l *findings) bad(about string, after time.Duration, reason string, message func() string) {
-	t := l.track(about)
-	t.step(l.j.now, Yes, after)
-	l.explain(t, reason, message)
+// reportBad records that subject has the problem. The condition becomes true once that has lasted for after.
+func (f *findings) reportBad(subject string, after time.Duration, reason string, message func() string) {
+	t := f.touchTrack(subject)
+	t.observe(f.judge.now, Yes, after)
+	f.refreshMessage(t, reason, message)
 }
 
-// explain writes the message of a condition that holds, unless it has a recent one.
-func (l *findings) explain(t *track, reason string, message func() string) {
-	if t.status == Yes && (t.reason != reason || l.j.asked || l.j.now-t.told >= retell) {
-		t.reason, t.message, t.told = reason, message(), l.j.now
+// refreshMessage sets the reason and message of a track that has the problem, unless they are still up to date.
+func (f *findings) refreshMessage(t *track, reason string, message func() string) {
+	outdated := t.reason != reason || f.judge.onDemand || f.judge.now-t.messageAt >= messageMaxAge
+	if t.status == Yes && outdated {
+		t.reason = reason
+		t.message = message()
+		t.messageAt = f.judge.now
 	}
 }
 
-// fine reports clearly that there is no problem.
-func (l *findings) fine(about string) {
-	after := l.rule.clearAfter
-	if l.j.asked && after <= settle {
+// reportGood records that subject clearly does not have the problem. The condition ends once that has lasted for the
+// rule's clearAfter, or at once if a person waits for the result and the rule depends on a current value.
+func (f *findings) reportGood(subject string) {
+	after := f.rule.clearAfter
+	if f.judge.onDemand && after <= settleTime {
 		after = 0
 	}
-	l.track(about).step(l.j.now, No, after)
+	f.touchTrack(subject).observe(f.judge.now, No, after)
 }
 
-// between reports a value that is neither bad nor clearly fine. The condition stays as it is.
-func (l *findings) between(about, reason string, message func() string) {
-	t := l.track(about)
-	t.toward = t.status
+// reportBorderline records a value that is neither bad nor clearly good. A known status stays as it is, and an unknown
+// one becomes false.
+func (f *findings) reportBorderline(subject, reason string, message func() string) {
+	t := f.touchTrack(subject)
+	t.finding = t.status
 	if t.status == Maybe {
-		t.become(No)
+		t.setStatus(No)
 	}
-	l.explain(t, reason, message)
+	f.refreshMessage(t, reason, message)
 }
 
-// quiet reports that this round has no evidence, which is normal. A condition that was on its
-// way to end still is: a card may be written only now and then.
-func (l *findings) quiet(about string) {
-	if t := l.track(about); t.toward != No {
-		t.toward = t.status
+// reportNoEvidence records that this round says nothing about subject, which is normal. A countdown to the start of
+// the condition is cancelled, but one to its end goes on: a card may be written only now and then.
+func (f *findings) reportNoEvidence(subject string) {
+	if t := f.touchTrack(subject); t.finding != No {
+		t.finding = t.status
 	}
 }
 
-// unclear reports that the value could not be measured. For a while the condition stays as it
-// is.
-func (l *findings) unclear(about, reason, message string) {
-	t := l.track(about)
-	t.step(l.j.now, Maybe, forget)
+// reportUnknown records that subject could not be measured. Its status becomes unknown after forgetAfter.
+func (f *findings) reportUnknown(subject string) { f.reportUnknownBecause(subject, "", "") }
+
+// reportUnknownBecause is reportUnknown with an explanation, which is shown once the status is unknown.
+func (f *findings) reportUnknownBecause(subject, reason, message string) {
+	t := f.touchTrack(subject)
+	t.observe(f.judge.now, Maybe, forgetAfter)
 	if t.status == Maybe {
-		t.reason, t.message = reason, message
+		t.reason = reason
+		t.message = message
 	}
 }
 
-// event reports whether something bad happened lately. If nothing did, that proves nothing.
-func (l *findings) event(about string, happened bool, reason string, message func() string) {
+// reportEvent records whether something bad has happened to subject recently. An event raises the condition at once.
+// The absence of events ends a raised condition, but otherwise proves nothing.
+func (f *findings) reportEvent(subject string, happened bool, reason string, message func() string) {
 	switch {
 	case happened:
-		l.bad(about, 0, reason, message)
-	case l.track(about).status == Yes:
-		l.fine(about)
+		f.reportBad(subject, 0, reason, message)
+	case f.touchTrack(subject).status == Yes:
+		f.reportGood(subject)
 	default:
-		l.quiet(about)
+		f.reportNoEvidence(subject)
 	}
 }
 
-// high reports a value that is bad from raise on, and fine below clear.
-func (l *findings) high(about string, v, raise, clear float64, after time.Duration, reason string, message func() string) {
+// limit is a threshold with hysteresis. A value between raise and clear leaves the condition as it is.
+type limit struct {
+	raise, clear float64
+	after        time.Duration // how long a value must be bad until the condition is raised
+}
+
+// checkUpperLimit records a value that is bad from upper.raise upwards, and good below upper.clear.
+func (f *findings) checkUpperLimit(subject string, value float64, upper limit, reason string, message func() string) {
 	switch {
-	case v >= raise:
-		l.bad(about, after, reason, message)
-	case v < clear:
-		l.fine(about)
+	case value >= upper.raise:
+		f.reportBad(subject, upper.after, reason, message)
+	case value < upper.clear:
+		f.reportGood(subject)
 	default:
-		l.between(about, reason, message)
+		f.reportBorderline(subject, reason, message)
 	}
 }
 
-// low is like high, for a value that should not be small.
-func (l *findings) low(about string, v, raise, clear float64, after time.Duration, reason string, message func() string) {
-	l.high(about, -v, -raise, -clear, after, reason, message)
+// checkLowerLimit records a value that is bad from lower.raise downwards, and good above lower.clear.
+func (f *findings) checkLowerLimit(subject string, value float64, lower limit, reason string, message func() string) {
+	negated := limit{raise: -lower.raise, clear: -lower.clear, after: lower.after}
+	f.checkUpperLimit(subject, -value, negated, reason, message)
 }
 
-// growth returns by how much a counter has grown within span.
-func (l *findings) growth(about, what string, v Value, span time.Duration) (float64, bool) {
-	n, ok := v.Get()
+// counterGrowth records the value of a subject's counter, and returns by how much it has grown within span. The name
+// counter may be "" if the rule watches only one. The result is false if value is unknown.
+func (f *findings) counterGrowth(subject, counter string, value Value, span time.Duration) (float64, bool) {
+	count, ok := value.Get()
 	if !ok {
 		return 0, false
 	}
-	k := countKey{trackKey{l.rule.typ, about}, what}
-	w := l.j.counts[k]
-	if w == nil {
-		w = &window{span: span}
-		l.j.counts[k] = w
+	key := countKey{trackKey{f.rule.typ, subject}, counter}
+	window := f.judge.counts[key]
+	if window == nil {
+		window = &counterWindow{span: span}
+		f.judge.counts[key] = window
 	}
-	return w.add(l.j.now, n), true
+	return window.add(f.judge.now, count), true
 }
 
-func (l *findings) track(about string) *track {
-	k := trackKey{l.rule.typ, about}
-	t := l.j.tracks[k]
+// touchTrack returns the current rule's track for subject, creating it if necessary, and marks it as seen now.
+func (f *findings) touchTrack(subject string) *track {
+	k := trackKey{f.rule.typ, subject}
+	t := f.judge.tracks[k]
 	if t == nil {
 		t = &track{}
-		l.j.tracks[k] = t
+		f.judge.tracks[k] = t
 	}
-	t.last = l.j.now
+	t.lastSeen = f.judge.now
 	return t
 }

@@ -71,7 +71,7 @@ func TestConditions(t *testing.T) {
 	memory := func(r *Report, v float64) { r.MemoryAvailable = Of(v) }
 	stall := func(r *Report, v float64) { r.Pressure.Memory.Full60 = Of(v) }
 	signal := func(r *Report, v float64) { r.Links[1].Signal = Of(v) }
-	flip := func(r *Report, v float64) { r.Links[0].CarrierChanges = Of(r.Links[0].CarrierChanges.v + v) }
+	flip := func(r *Report, v float64) { r.Links[0].CarrierChanges = Of(r.Links[0].CarrierChanges.number + v) }
 	voltage := func(v Truth) func(*Report) { return func(r *Report) { r.Power.UnderVoltage = v } }
 	once := func(f func(*Report)) func(*Report) {
 		done := false
@@ -167,7 +167,7 @@ func TestConditions(t *testing.T) {
 func TestAsked(t *testing.T) {
 	s := newStage(t, DiskFull)
 	s.play(time.Minute, func(r *Report) { r.Disks[0].Free, r.Power.UnderVoltage = Of(1e6), Yes })
-	s.asked = true
+	s.onDemand = true
 	const round = 10 * time.Second
 	free := func(mb float64) func(*Report) {
 		return func(r *Report) { r.Disks[0].Free, r.Power.UnderVoltage = Of(mb*1e6), No }
@@ -337,7 +337,7 @@ func TestSinceAfterClockWasSet(t *testing.T) {
 }
 
 func TestWindow(t *testing.T) {
-	w := &window{span: 10 * time.Minute}
+	w := &counterWindow{span: 10 * time.Minute}
 	for _, c := range []struct {
 		at   time.Duration
 		v    float64

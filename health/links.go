@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
+// link locates a network interface.
 type link struct {
-	name           string
-	state, changes string // paths; "" = /sys does not show the link
-	speed          Value
+	name                   string
+	statePath, changesPath string // paths; "" = /sys does not show the link
+	speed                  Value
 }
 
 // maxLinks limits the length of a report.
@@ -21,29 +24,22 @@ var (
 	errNoNet   = errors.New("there is no /proc/net/dev")
 )
 
-// findLinks takes the interfaces that have hardware: a Kubernetes node has dozens of others. A
-// container may have none; then all but lo count.
+// findLinks adds the network interfaces that have hardware to the inventory: a Kubernetes node has dozens of others.
+// A container may have none; then all but lo count.
 //
 // /proc/net shows the network of this process. /sys may show that of the process which mounted
 // it. So /proc/net decides which links there are, and /sys only adds details.
 func (m *Monitor) findLinks() {
-	const class = "/sys/class/net/"
 	names := m.linkNames()
-	for _, hardware := range []bool{true, false} {
+	for _, needsHardware := range []bool{true, false} {
 		for _, name := range names {
-			p := class + name
-			if name == "lo" || len(m.inventory.links) == maxLinks || hardware && !m.files.exists(p+"/device") {
+			if name == "lo" || len(m.inventory.links) == maxLinks {
 				continue
 			}
-			l := link{name: name}
-			if m.files.exists(p) {
-				l.state, l.changes = p+"/operstate", p+"/carrier_changes"
+			dir := "/sys/class/net/" + name
+			if !needsHardware || m.files.exists(dir+"/device") {
+				m.inventory.links = append(m.inventory.links, m.inspectLink(name, dir))
 			}
-			// Mbit/s; -1 or an error while it is down, and for Wi-Fi.
-			if mbit, ok := m.files.value(p + "/speed").Get(); ok && mbit > 0 && mbit < 1e6 {
-				l.speed = Of(mbit * 1e6)
-			}
-			m.inventory.links = append(m.inventory.links, l)
 		}
 		if len(m.inventory.links) > 0 {
 			return
@@ -51,90 +47,118 @@ func (m *Monitor) findLinks() {
 	}
 }
 
+// inspectLink returns the inventory's entry for the interface whose directory in /sys is dir.
+func (m *Monitor) inspectLink(name, dir string) link {
+	found := link{name: name}
+	if m.files.exists(dir) {
+		found.statePath = dir + "/operstate"
+		found.changesPath = dir + "/carrier_changes"
+	}
+	// Mbit/s; -1 or an error while it is down, and for Wi-Fi.
+	if mbit, ok := m.files.readValue(dir + "/speed").Get(); ok && mbit > 0 && mbit < 1e6 {
+		found.speed = Of(mbit * 1e6)
+	}
+	return found
+}
+
 // linkNames returns the interfaces in the network of this process, in the kernel's order.
 func (m *Monitor) linkNames() []string {
-	b, err := m.files.read("/proc/net/dev")
+	text, err := m.files.read("/proc/net/dev")
 	if err != nil {
 		return nil
 	}
 	var names []string
-	for len(b) > 0 && len(names) < maxEntries {
-		var l []byte
-		l, b = line(b)
-		if name, _, ok := bytes.Cut(l, []byte{':'}); ok {
-			// Only a valid interface name may become part of a path.
-			if n := string(bytes.TrimLeft(name, " ")); n != "" && len(n) < 16 && !strings.ContainsAny(n, "/ \t|") && n[0] != '.' {
-				names = append(names, n)
-			}
+	for line := range lines(text) {
+		if len(names) == maxEntries {
+			break
+		}
+		if name, _, ok := cutLinkName(line); ok && isValidLinkName(name) {
+			names = append(names, string(name))
 		}
 	}
 	return names
 }
 
+// cutLinkName splits a line of /proc/net/dev or /proc/net/wireless into the interface's name and its columns.
+func cutLinkName(line []byte) (name, columns []byte, ok bool) {
+	name, columns, ok = bytes.Cut(line, []byte{':'})
+	return bytes.TrimLeft(name, " "), columns, ok
+}
+
+// isValidLinkName reports whether name can be that of an interface, and so may become part of a path.
+func isValidLinkName(name []byte) bool {
+	return len(name) > 0 && len(name) < unix.IFNAMSIZ && !bytes.ContainsAny(name, "/ \t|") && name[0] != '.'
+}
+
+// collectLinks reports the state and the counters of each link in the inventory.
 func (m *Monitor) collectLinks(_ context.Context, r *Report) error {
 	if len(m.inventory.links) == 0 {
 		return errNoLinks
 	}
 	r.Links = make([]Link, len(m.inventory.links))
-	for i, l := range m.inventory.links {
-		to := &r.Links[i]
-		to.Name, to.Speed = printable(l.name, 16), l.speed
-		if l.state == "" {
-			continue
-		}
-		b, err := m.files.read(l.state)
-		if err != nil {
-			m.markStale()
-			continue
-		}
-		switch first, _ := line(b); string(first) {
-		case "up":
-			to.Up = Yes
-		case "down", "lowerlayerdown", "notpresent", "dormant":
-			to.Up = No
-			to.Speed = Value{}
-		}
-		if n, ok := m.files.value(l.changes).Get(); ok && n >= 0 {
-			to.CarrierChanges = Of(n)
-		}
+	for i, source := range m.inventory.links {
+		r.Links[i] = m.readLinkState(source)
 	}
-	b, err := m.files.read("/proc/net/dev")
+	text, err := m.files.read("/proc/net/dev")
 	if err != nil {
 		m.markStale()
-		return orMissing(err, errNoNet)
+		return replaceNotExist(err, errNoNet)
 	}
-	for len(b) > 0 {
-		var l []byte
-		l, b = line(b)
-		name, rest, ok := bytes.Cut(l, []byte{':'})
-		if !ok {
-			continue
-		}
-		name = bytes.TrimLeft(name, " ")
+	for line := range lines(text) {
+		name, columns, ok := cutLinkName(line)
 		for i := range r.Links {
-			if string(name) == m.inventory.links[i].name {
-				readLink(rest, &r.Links[i])
+			if ok && string(name) == m.inventory.links[i].name {
+				parseLinkCounters(columns, &r.Links[i])
 			}
 		}
 	}
 	for i := range r.Links {
 		if !r.Links[i].Packets.known {
-			m.markStale()
+			m.markStale() // the link has disappeared
 		}
 	}
 	return nil
 }
 
-// readLink reads the numbers after the name in /proc/net/dev: bytes, packets, errors, drops and
-// four more for received data, then the same for sent data.
-func readLink(b []byte, to *Link) {
-	var n [12]float64
-	if numbers(b, n[:]) < len(n) {
-		return
+// readLinkState returns what /sys shows of a link: whether it is up, its speed and how often its carrier has changed.
+func (m *Monitor) readLinkState(source link) Link {
+	result := Link{Name: printable(source.name, unix.IFNAMSIZ), Speed: source.speed}
+	if source.statePath == "" {
+		return result
 	}
-	to.Received, to.Sent = Of(n[0]), Of(n[8])
-	to.Packets, to.Errors, to.Drops = Of(n[1]+n[9]), Of(n[2]+n[10]), Of(n[3]+n[11])
+	text, err := m.files.read(source.statePath)
+	if err != nil {
+		m.markStale()
+		return result
+	}
+	switch state, _ := cutLine(text); string(state) {
+	case "up":
+		result.Up = Yes
+	case "down", "lowerlayerdown", "notpresent", "dormant":
+		result.Up = No
+		result.Speed = Value{}
+	}
+	if changes, ok := m.files.readValue(source.changesPath).Get(); ok && changes >= 0 {
+		result.CarrierChanges = Of(changes)
+	}
+	return result
 }
 
-// wireless reports whether a link has a name that the kernel and systemd give to Wi-Fi.
-func wireless(name string) bool { return strings.HasPrefix(name, "wl") }
+// parseLinkCounters sets the counters of a link from its columns in /proc/net/dev.
+func parseLinkCounters(columns []byte, to *Link) {
+	var counters [12]float64
+	if parseNumbers(columns, counters[:]) < len(counters) {
+		return
+	}
+	// Each direction begins with bytes, packets, errors and drops.
+	received := counters[:8]
+	sent := counters[8:]
+	to.Received = Of(received[0])
+	to.Sent = Of(sent[0])
+	to.Packets = Of(received[1] + sent[1])
+	to.Errors = Of(received[2] + sent[2])
+	to.Drops = Of(received[3] + sent[3])
+}
+
+// isWireless reports whether a link has a name that the kernel and systemd give to Wi-Fi.
+func isWireless(name string) bool { return strings.HasPrefix(name, "wl") }

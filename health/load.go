@@ -13,12 +13,14 @@ var (
 func (m *Monitor) collectLoad(_ context.Context, r *Report) error {
 	b, err := m.files.read("/proc/loadavg")
 	if err != nil {
-		return orMissing(err, errNoLoad)
+		return replaceNotExist(err, errNoLoad)
 	}
-	var n [3]float64
-	if numbers(b, n[:]) < 3 {
+	var loads [3]float64
+	if parseNumbers(b, loads[:]) < len(loads) {
 		return errBadLoad
 	}
-	r.Load1, r.Load5, r.Load15 = Of(n[0]), Of(n[1]), Of(n[2])
+	r.Load1 = Of(loads[0])
+	r.Load5 = Of(loads[1])
+	r.Load15 = Of(loads[2])
 	return nil
 }

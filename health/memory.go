@@ -15,7 +15,7 @@ var (
 func (m *Monitor) collectMemory(_ context.Context, r *Report) error {
 	b, err := m.files.read("/proc/meminfo")
 	if err != nil {
-		return orMissing(err, errNoMeminfo)
+		return replaceNotExist(err, errNoMeminfo)
 	}
 	return parseMeminfo(b, r)
 }
@@ -23,7 +23,7 @@ func (m *Monitor) collectMemory(_ context.Context, r *Report) error {
 // MemoryTotal returns the size of the memory in bytes. root is "/" except in tests.
 func MemoryTotal(root string) (int64, error) {
 	r, err := readMeminfo(root)
-	return int64(r.MemoryTotal.v), err
+	return int64(r.MemoryTotal.number), err
 }
 
 // MemoryAvailable returns how many bytes the kernel can provide without swapping.
@@ -35,7 +35,7 @@ func MemoryAvailable() (int64, error) {
 	if !r.MemoryAvailable.known {
 		return 0, errors.New("/proc/meminfo has no valid MemAvailable")
 	}
-	return int64(r.MemoryAvailable.v), nil
+	return int64(r.MemoryAvailable.number), nil
 }
 
 func readMeminfo(root string) (*Report, error) {
@@ -47,12 +47,11 @@ func readMeminfo(root string) (*Report, error) {
 	return r, parseMeminfo(text, r)
 }
 
-func parseMeminfo(b []byte, r *Report) error {
+// parseMeminfo sets the memory and swap values of r from /proc/meminfo. Values that contradict each other stay unknown.
+func parseMeminfo(text []byte, r *Report) error {
 	var total, available, swap, swapFree Value
-	for len(b) > 0 {
-		var l []byte
-		l, b = line(b)
-		key, rest := field(l)
+	for line := range lines(text) {
+		key, rest := cutField(line)
 		var to *Value
 		switch string(key) {
 		case "MemTotal:":
@@ -66,20 +65,20 @@ func parseMeminfo(b []byte, r *Report) error {
 		default:
 			continue
 		}
-		var kib [1]float64
-		if numbers(rest, kib[:]) == 1 {
-			*to = Of(kib[0] * 1024)
+		if kib, ok := parseFirstNumber(rest); ok {
+			*to = Of(kib * 1024)
 		}
 	}
-	if all, ok := total.Get(); !ok || all == 0 {
+	if !total.known || total.number == 0 {
 		return errBadMeminfo
 	}
 	r.MemoryTotal = total
-	if available.v <= total.v {
+	if available.number <= total.number {
 		r.MemoryAvailable = available
 	}
-	if swap.known && swapFree.known && swapFree.v <= swap.v {
-		r.SwapTotal, r.SwapUsed = swap, Of(swap.v-swapFree.v)
+	if swap.known && swapFree.known && swapFree.number <= swap.number {
+		r.SwapTotal = swap
+		r.SwapUsed = Of(swap.number - swapFree.number)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func TestKillsAtALimitAreNotTheHosts(t *testing.T) {
 		{10, 90, 2}, // the reclaim was in the round before
 		{11, 90, 2},
 	} {
-		if got := c.count(Of(round.kills), Of(round.stalls)); got != Of(round.want) {
+		if got := c.update(Of(round.kills), Of(round.stalls)); got != Of(round.want) {
 			t.Errorf("round %d: %v, want %v", i, got, round.want)
 		}
 	}

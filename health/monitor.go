@@ -34,23 +34,23 @@ type Config struct {
 
 // Monitor measures the host, and judges the results.
 type Monitor struct {
-	cfg    Config
-	static static // read once
-	system system // system calls; replaced in tests
-	writes writing
-	asked  chan chan struct{} // see MeasureNow
+	cfg             Config
+	static          staticInfo // read once
+	system          system     // system calls; replaced in tests
+	writes          writeStats
+	measureRequests chan chan struct{} // see MeasureNow
 
-	round      sync.Mutex // one round at a time; guards all below
-	files      *files
-	inventory  inventory
-	cpu        cpuTimes
-	kills      killCounter
-	lastClocks clockStep
-	voltage    underVoltage
-	packages   Value // the throttling counter of an x86 processor in the last round
-	driveTimes map[string]driveTimes
-	tries      map[string]*writeTry // by device
-	judge      *Judge
+	roundMu       sync.Mutex // one round at a time; guards all below
+	files         *fileReader
+	inventory     inventory
+	cpu           cpuTimes
+	kills         killCounter
+	lastClocks    clockReading
+	voltage       underVoltage
+	throttleCount Value // the throttling counter of an x86 processor in the last round
+	driveTimes    map[string]driveTimes
+	writeTries    map[string]*writeTry // by device
+	judge         *Judge
 
 	mu         sync.Mutex
 	latest     Report
@@ -72,13 +72,21 @@ func New(cfg Config) *Monitor {
 		cfg.Clock = func() time.Duration { return time.Since(start) }
 	}
 	if cfg.Probe > 0 {
-		cfg.Probe = max(cfg.Probe, minProbe)
+		cfg.Probe = max(cfg.Probe, minProbeInterval)
 	}
 	if cfg.Thresholds == (Thresholds{}) {
 		cfg.Thresholds = DefaultThresholds()
 	}
-	m := &Monitor{cfg: cfg, files: openRoot(cfg.Root), system: realSystem(cfg.Root), driveTimes: map[string]driveTimes{}, tries: map[string]*writeTry{},
-		judge: NewJudge(cfg.Thresholds), thresholds: cfg.Thresholds, asked: make(chan chan struct{})}
+	m := &Monitor{
+		cfg:             cfg,
+		files:           openRoot(cfg.Root),
+		system:          realSystem(cfg.Root),
+		driveTimes:      map[string]driveTimes{},
+		writeTries:      map[string]*writeTry{},
+		judge:           NewJudge(cfg.Thresholds),
+		thresholds:      cfg.Thresholds,
+		measureRequests: make(chan chan struct{}),
+	}
 	m.static = m.readStatic()
 	m.conditions = m.judge.Conditions()
 	return m
@@ -89,51 +97,58 @@ func New(cfg Config) *Monitor {
 func (m *Monitor) Run(ctx context.Context, changed func(Report, []Change)) error {
 	var probes sync.WaitGroup
 	defer probes.Wait()
-	t := time.NewTicker(m.cfg.Interval)
-	defer t.Stop()
-	var peek <-chan time.Time // ticks between the rounds if there is a voltage alarm
-	probed := m.cfg.Clock()
-	var asked chan struct{} // closed when the round is over; nil = nobody waits for it
+	roundTicker := time.NewTicker(m.cfg.Interval)
+	defer roundTicker.Stop()
+	var voltageTicks <-chan time.Time // nil until the host is known to have a voltage alarm
+	lastProbe := m.cfg.Clock()
+	var request chan struct{} // of MeasureNow, closed when the round is over; nil = nobody waits for it
 	for {
-		r, changes := m.collect(ctx, asked != nil)
+		report, changes := m.collect(ctx, request != nil)
 		if changed != nil && ctx.Err() == nil {
-			changed(r, changes)
+			changed(report, changes)
 		}
-		if asked != nil {
-			close(asked)
-			asked = nil
+		if request != nil {
+			close(request)
 		}
-		if now := m.cfg.Clock(); m.cfg.Probe > 0 && now-probed >= m.cfg.Probe && m.writes.idle() {
-			probed = now
-			probes.Go(m.probe)
+		if now := m.cfg.Clock(); m.cfg.Probe > 0 && now-lastProbe >= m.cfg.Probe && m.writes.idle() {
+			lastProbe = now
+			probes.Go(m.probeDisk)
 		}
-		if peek == nil && m.hasVoltage() {
-			p := time.NewTicker(voltagePoll)
-			defer p.Stop()
-			peek = p.C
+		if voltageTicks == nil && m.hasVoltageAlarm() {
+			voltageTicker := time.NewTicker(voltagePollInterval)
+			defer voltageTicker.Stop()
+			voltageTicks = voltageTicker.C
 		}
-		for again := true; again; {
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-peek:
-				m.peekVoltage()
-			case <-t.C:
-				again = false
-			case asked = <-m.asked:
-				again = false
-			}
+		var ok bool
+		if request, ok = m.waitForRound(ctx, roundTicker.C, voltageTicks); !ok {
+			return nil
 		}
 	}
 }
 
-// MeasureNow has Run measure at once, for a person who has just mended something. A condition that
-// goes by a present value ends without the usual delay if the value is good. It reports whether that
-// was done before ctx ended.
+// waitForRound polls the voltage alarm until the next round is due. It returns the request of MeasureNow, if one has
+// made the round due. ok is false if ctx has ended.
+func (m *Monitor) waitForRound(ctx context.Context, roundTicks, voltageTicks <-chan time.Time) (request chan struct{}, ok bool) {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil, false
+		case <-voltageTicks:
+			m.pollVoltageAlarm()
+		case <-roundTicks:
+			return nil, true
+		case request = <-m.measureRequests:
+			return request, true
+		}
+	}
+}
+
+// MeasureNow makes Run measure at once, for a person who has just repaired something. A condition that depends on a
+// current value ends without the usual delay if the value is good. It reports whether the round finished before ctx ended.
 func (m *Monitor) MeasureNow(ctx context.Context) bool {
 	done := make(chan struct{})
 	select {
-	case m.asked <- done:
+	case m.measureRequests <- done:
 	case <-ctx.Done():
 		return false
 	}
@@ -170,7 +185,7 @@ func (m *Monitor) SetThresholds(t Thresholds) {
 // collector fills a part of the report. It leaves an unknown value unknown, never zero, and its
 // error says why.
 type collector struct {
-	what    string
+	name    string
 	collect func(*Monitor, context.Context, *Report) error
 }
 
@@ -186,7 +201,7 @@ var collectors = []collector{
 	{"disk", (*Monitor).collectDisks},
 	{"ext4", (*Monitor).collectExt4},
 	{"drive", (*Monitor).collectDrives},
-	{"mmc", (*Monitor).collectMMC},
+	{"mmc", (*Monitor).collectWearAndErrors},
 	{"writes", (*Monitor).collectWrites},
 	{"temperature", (*Monitor).collectTemperature},
 	{"cooling", (*Monitor).collectCooling},
@@ -204,25 +219,29 @@ var collectors = []collector{
 // cannot be measured is unknown.
 func (m *Monitor) Collect(ctx context.Context) (Report, []Change) { return m.collect(ctx, false) }
 
-// collect does that. asked tells that a person waits for the result.
-func (m *Monitor) collect(ctx context.Context, asked bool) (Report, []Change) {
-	m.round.Lock()
-	defer m.round.Unlock()
+// collect runs one round: it calls every collector, judges the report and stores the results. onDemand means that a
+// person waits for them.
+func (m *Monitor) collect(ctx context.Context, onDemand bool) (Report, []Change) {
+	m.roundMu.Lock()
+	defer m.roundMu.Unlock()
 	now := m.cfg.Clock()
-	m.takeInventory(now)
+	m.refreshInventory(now)
 	r := Report{Board: m.static.board, Boot: m.static.boot, MemoryCgroup: m.static.memoryCgroup}
 	r.At, r.Clock.Step = m.readClocks()
 	r.Power.SupplyAmperes = m.static.supply
 	for _, c := range collectors {
 		if err := c.collect(m, ctx, &r); err != nil {
-			r.Unknown = append(r.Unknown, Unknown{What: c.what, Why: printable(err.Error(), 200)})
+			r.Unknown = append(r.Unknown, Unknown{What: c.name, Why: printable(err.Error(), 200)})
 		}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r.Traffic = traffic(&m.latest, &r)
-	m.judge.thresholds, m.judge.asked = m.thresholds, asked
+	m.judge.thresholds = m.thresholds
+	m.judge.onDemand = onDemand
 	changes := m.judge.Observe(now, &r)
-	m.latest, m.conditions, m.day = r, m.judge.Conditions(), m.day.with(now, r, changes)
+	m.latest = r
+	m.conditions = m.judge.Conditions()
+	m.day = m.day.withReport(now, r, changes)
 	return r, changes
 }

@@ -9,34 +9,38 @@ import (
 
 var errNoPressure = errors.New("the kernel does not measure pressure: add psi=1 to its command line (cmdline.txt of a Raspberry Pi)")
 
+// collectPressure reports how long tasks had to wait for the processor, for memory and for I/O.
 func (m *Monitor) collectPressure(_ context.Context, r *Report) error {
-	var first error
-	for _, p := range []struct {
+	sources := []struct {
 		path string
 		to   *Pressure
-	}{{"/proc/pressure/cpu", &r.Pressure.CPU}, {"/proc/pressure/memory", &r.Pressure.Memory}, {"/proc/pressure/io", &r.Pressure.IO}} {
-		b, err := m.files.read(p.path)
+	}{
+		{"/proc/pressure/cpu", &r.Pressure.CPU},
+		{"/proc/pressure/memory", &r.Pressure.Memory},
+		{"/proc/pressure/io", &r.Pressure.IO},
+	}
+	var failure error
+	for _, source := range sources {
+		text, err := m.files.read(source.path)
 		if err != nil {
-			// A kernel without it may still have the files, and refuse to read them.
-			first = errNoPressure
+			// A kernel that does not measure pressure may still have the files, and refuse to read them.
+			failure = errNoPressure
 			continue
 		}
-		readPressure(b, p.to)
+		parsePressure(text, source.to)
 	}
-	return first
+	return failure
 }
 
-// readPressure reads "some avg10=0.00 avg60=0.04 avg300=0.15 total=208", and the same for full.
+// parsePressure reads "some avg10=0.00 avg60=0.04 avg300=0.15 total=208", and the same for full.
 // Averages are in percent, totals in microseconds.
-func readPressure(b []byte, to *Pressure) {
-	for len(b) > 0 {
-		var l []byte
-		l, b = line(b)
-		kind, rest := field(l)
-		for w, rest := field(rest); len(w) > 0; w, rest = field(rest) {
-			key, text, _ := bytes.Cut(w, []byte{'='})
-			n, err := strconv.ParseFloat(string(text), 64)
-			if err != nil || !(n >= 0) {
+func parsePressure(text []byte, to *Pressure) {
+	for line := range lines(text) {
+		kind, rest := cutField(line)
+		for word, rest := cutField(rest); len(word) > 0; word, rest = cutField(rest) {
+			key, value, _ := bytes.Cut(word, []byte{'='})
+			n, err := strconv.ParseFloat(string(value), 64)
+			if err != nil || !(n >= 0) { // negative or NaN
 				continue
 			}
 			share := Value{}

@@ -47,7 +47,7 @@ type Report struct {
 	// memory that they use. Unknown without such a device. Source: mm_stat of zram.
 	ZramData   Value `json:"zram_data_bytes"`
 	ZramMemory Value `json:"zram_memory_bytes"`
-	// MemoryCgroup tells that control groups can limit memory. kubelet needs that, and a
+	// MemoryCgroup is true if control groups can limit memory. kubelet needs that, and a
 	// Raspberry Pi has it only with cgroup_enable=memory on the kernel's command line.
 	MemoryCgroup Truth `json:"memory_cgroup"`
 
@@ -108,7 +108,7 @@ const (
 	BootCrash       = "crash" // the kernel left a dump
 )
 
-// Boot tells why the kernel was started.
+// Boot describes why the kernel was started.
 type Boot struct {
 	Cause string `json:"cause,omitempty"` // "" = unknown
 }
@@ -140,9 +140,9 @@ type Disk struct {
 	Free       Value `json:"free_bytes"`
 	Inodes     Value `json:"inodes"` // unknown if the file system does not count them
 	InodesFree Value `json:"inodes_free"`
-	// ReadOnly tells that writes are refused, as after errors on an SD card.
+	// ReadOnly is true if writes are refused, as after errors on an SD card.
 	ReadOnly Truth `json:"read_only"`
-	// Meant tells that it was mounted read-only on purpose. Source: /etc/fstab, and the kind of
+	// Meant is true if it was mounted read-only on purpose. Source: /etc/fstab, and the kind of
 	// file system.
 	Meant Truth `json:"read_only_meant"`
 	State bool  `json:"state,omitempty"` // it holds files that this host must be able to write
@@ -203,14 +203,14 @@ type Cooling struct {
 
 // Power holds the state of the power supply and its effects.
 type Power struct {
-	// UnderVoltage tells that the voltage is below 4.63 V (±5 %), or was since the previous
+	// UnderVoltage is true if the voltage is below 4.63 V (±5 %), or was since the previous
 	// round. Unknown on boards without the circuit: the Zero family, the first A and B, other
 	// makes.
 	UnderVoltage Truth `json:"under_voltage"`
 	// UnderVoltages counts how often that began since the agent started.
 	UnderVoltages Value `json:"under_voltages_total"`
-	// Throttled tells that the processor runs slower than requested, to stay cool. It is never
-	// false on a Raspberry Pi, whose firmware also does that, and tells nobody.
+	// Throttled is true if the processor runs slower than requested, to stay cool. It is never
+	// false on a Raspberry Pi, whose firmware also does that without reporting it.
 	Throttled   Truth  `json:"throttled"`
 	ThrottledBy string `json:"throttled_by,omitempty"` // kernel, processor
 	// SupplyAmperes is the current that the supply offers; only a Pi 5 asks it.
@@ -238,7 +238,7 @@ type ClockState struct {
 	// Synchronized with a time server. Source: the file of systemd-timesyncd, or what other
 	// programs reported to the kernel.
 	Synchronized Truth `json:"synchronized"`
-	// RTC tells that there is a clock which runs without power. Of the Raspberry Pis only the 5
+	// RTC is true if there is a clock which runs without power. Of the Raspberry Pis only the 5
 	// has one, and only with a battery.
 	RTC Truth `json:"rtc"`
 	// Step is the change of the clock since the previous round in seconds; forward is positive.

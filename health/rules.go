@@ -17,160 +17,172 @@ type rule struct {
 	check      func(*findings, *Report)
 }
 
-// countSpan is the time over which events are counted that may happen once.
+// countSpan is the period over which sporadic events, such as errors, are counted.
 const countSpan = 10 * time.Minute
 
 var rules = [...]rule{
-	{ReadOnlyRoot, settle, "disk", lookReadOnly},
-	{FilesystemErrorsGrowing, 0, "ext4", lookErrorsGrowing},
-	{DiskErrors, 0, "mmc", lookDriveErrors},
-	{DiskFull, settle, "disk", lookFull},
-	{InodesFull, settle, "disk", lookInodes},
-	{DiskSlow, 5 * time.Minute, "drive", lookSlow},
+	{ReadOnlyRoot, settleTime, "disk", checkReadOnly},
+	{FilesystemErrorsGrowing, 0, "ext4", checkNewFilesystemErrors},
+	{DiskErrors, 0, "mmc", checkDriveErrors},
+	{DiskFull, settleTime, "disk", checkDiskSpace},
+	{InodesFull, settleTime, "disk", checkInodes},
+	{DiskSlow, 5 * time.Minute, "drive", checkWriteLatency},
 	{ClockImplausible, 0, "clock", checkClockDate},
-	{FilesystemErrors, 0, "ext4", lookErrors},
-	{CardWornOut, 0, "mmc", lookWorn},
-	{UnderVoltage, countSpan, "under-voltage", lookVoltage},
-	{Throttled, 2 * time.Minute, "throttling", lookThrottled},
-	{Hot, settle, "temperature", lookHot},
-	{MemoryPressure, settle, "memory", lookMemory},
-	{ClockNotSynchronized, 0, "clock", lookSynchronized},
-	{ClockJumped, countSpan, "clock", lookJumped},
-	{LinkFlapping, 0, "links", lookFlapping},
-	{LinkErrors, 0, "links", lookLinkErrors},
-	{WeakSignal, settle, "wifi", lookSignal},
-	{UnitFailed, settle, "units", lookUnits},
+	{FilesystemErrors, 0, "ext4", checkFilesystemErrors},
+	{CardWornOut, 0, "mmc", checkWear},
+	{UnderVoltage, countSpan, "under-voltage", checkVoltage},
+	{Throttled, 2 * time.Minute, "throttling", checkThrottling},
+	{Hot, settleTime, "temperature", checkTemperature},
+	{MemoryPressure, settleTime, "memory", checkMemory},
+	{ClockNotSynchronized, 0, "clock", checkClockSync},
+	{ClockJumped, countSpan, "clock", checkClockStep},
+	{LinkFlapping, 0, "links", checkLinkFlapping},
+	{LinkErrors, 0, "links", checkLinkErrors},
+	{WeakSignal, settleTime, "wifi", checkSignal},
+	{UnitFailed, settleTime, "units", checkUnits},
 }
 
-func lookReadOnly(l *findings, r *Report) {
+// checkReadOnly looks for file systems that are read-only but should not be, and for failing writes of the agent.
+func checkReadOnly(f *findings, r *Report) {
 	for i := range r.Disks {
-		d := &r.Disks[i]
+		disk := &r.Disks[i]
 		switch {
-		case d.ReadOnly == Maybe:
-			l.unclear(d.Path, "", "")
-		case d.ReadOnly == Yes && (d.State || d.Meant != Yes):
-			l.bad(d.Path, 0, "WritesRefused", func() string {
-				return fmt.Sprintf("the file system of %s is read-only", d.Path)
+		case disk.ReadOnly == Maybe:
+			f.reportUnknown(disk.Path)
+		case disk.ReadOnly == Yes && (disk.State || disk.Meant != Yes):
+			f.reportBad(disk.Path, 0, "WritesRefused", func() string {
+				return fmt.Sprintf("the file system of %s is read-only", disk.Path)
 			})
 		default: // a root that is read-only on purpose is fine if the agent's state can be written
-			l.fine(d.Path)
+			f.reportGood(disk.Path)
 		}
 	}
-	n, _ := l.growth("writes", "", r.Writes.Failed, countSpan)
-	l.event("writes", n >= 2, "WritesFail", func() string { // a single failure may have another cause
-		return fmt.Sprintf("%.0f writes of the agent failed in the last 10 minutes", n)
+	failures, _ := f.counterGrowth("writes", "", r.Writes.Failed, countSpan)
+	f.reportEvent("writes", failures >= 2, "WritesFail", func() string { // a single failure may have another cause
+		return fmt.Sprintf("%.0f writes of the agent failed in the last 10 minutes", failures)
 	})
 }
 
-// hostDependsOn reports whether is holds for a disk that this host depends on, and not only for
-// one with private files. If it is unknown what a disk lies on, every device counts.
-func hostDependsOn(r *Report, is func(d *Disk) bool) bool {
-	return len(r.Disks) == 0 || slices.ContainsFunc(r.Disks, func(d Disk) bool { return is(&d) })
+// hostDependsOn reports whether one of the file systems that this host needs, which are those in r.Disks, matches.
+// If none of them is known, it assumes so.
+func hostDependsOn(r *Report, matches func(disk Disk) bool) bool {
+	return len(r.Disks) == 0 || slices.ContainsFunc(r.Disks, matches)
 }
 
 // growingFor limits how long new errors of a file system count as growing.
 const growingFor = time.Hour
 
-func lookErrorsGrowing(l *findings, r *Report) {
+// checkNewFilesystemErrors looks for ext4 errors within growingFor, on file systems that this host depends on.
+func checkNewFilesystemErrors(f *findings, r *Report) {
 	for i := range r.Ext4 {
-		e := &r.Ext4[i]
-		n, ok := l.growth(e.Device, "", e.Errors, growingFor)
+		fs := &r.Ext4[i]
+		newErrors, ok := f.counterGrowth(fs.Device, "", fs.Errors, growingFor)
 		if !ok {
-			l.unclear(e.Device, "", "")
+			f.reportUnknown(fs.Device)
 			continue
 		}
 		// The superblock also knows errors from before the agent started.
-		age := r.At.Sub(e.LastError)
-		recent := !e.LastError.IsZero() && age >= 0 && age < growingFor
-		if (n > 0 || recent) && hostDependsOn(r, func(d *Disk) bool { return d.Device == "" || d.Device == e.Device }) {
-			total, _ := e.Errors.Get()
-			l.bad(e.Device, 0, "NewErrors", func() string {
-				return fmt.Sprintf("the file system on %s met new errors within the last hour, %.0f in all", e.Device, total)
+		age := r.At.Sub(fs.LastError)
+		recent := !fs.LastError.IsZero() && age >= 0 && age < growingFor
+		mayBeOnDevice := func(disk Disk) bool { return disk.Device == "" || disk.Device == fs.Device }
+		if (newErrors > 0 || recent) && hostDependsOn(r, mayBeOnDevice) {
+			total, _ := fs.Errors.Get()
+			f.reportBad(fs.Device, 0, "NewErrors", func() string {
+				return fmt.Sprintf("the file system on %s met new errors within the last hour, %.0f in all", fs.Device, total)
 			})
 		} else {
-			l.fine(e.Device)
+			f.reportGood(fs.Device)
 		}
 	}
 }
 
-func lookErrors(l *findings, r *Report) {
+// checkFilesystemErrors looks for ext4 errors of any age that e2fsck has not repaired.
+func checkFilesystemErrors(f *findings, r *Report) {
 	for i := range r.Ext4 {
-		e := &r.Ext4[i]
-		switch n, ok := e.Errors.Get(); {
+		fs := &r.Ext4[i]
+		switch count, ok := fs.Errors.Get(); {
 		case !ok:
-			l.unclear(e.Device, "", "")
-		case n > 0:
+			f.reportUnknown(fs.Device)
+		case count > 0:
 			when := ""
-			if !e.LastError.IsZero() {
-				when = ", the last on " + e.LastError.Format("2006-01-02 15:04 MST")
+			if !fs.LastError.IsZero() {
+				when = ", the last on " + fs.LastError.Format("2006-01-02 15:04 MST")
 			}
-			l.bad(e.Device, 0, "NotRepaired", func() string {
-				return fmt.Sprintf("the file system on %s has met %.0f errors%s", e.Device, n, when)
+			f.reportBad(fs.Device, 0, "NotRepaired", func() string {
+				return fmt.Sprintf("the file system on %s has met %.0f errors%s", fs.Device, count, when)
 			})
 		default:
-			l.fine(e.Device)
+			f.reportGood(fs.Device)
 		}
 	}
 }
 
-func lookDriveErrors(l *findings, r *Report) {
+// checkDriveErrors looks for drives that this host depends on and that had too many errors within countSpan.
+func checkDriveErrors(f *findings, r *Report) {
 	for i := range r.Drives {
-		d := &r.Drives[i]
-		n, ok := l.growth(d.Name, "", d.Errors, countSpan)
+		drive := &r.Drives[i]
+		count, ok := f.counterGrowth(drive.Name, "", drive.Errors, countSpan)
+		mayBeOnDrive := func(disk Disk) bool { return disk.Drive == drive.Name || !isSingleDrive(disk.Drive) }
 		switch {
 		case !ok:
-			l.unclear(d.Name, "", "")
-		case n >= l.j.thresholds.DriveErrors && hostDependsOn(r, func(o *Disk) bool { return o.Drive == d.Name || !singleDrive(o.Drive) }):
-			l.bad(d.Name, 0, "ErrorsCounted", func() string {
-				return fmt.Sprintf("the drive %s had %.0f errors in the last 10 minutes", d.Name, n)
+			f.reportUnknown(drive.Name)
+		case count >= f.judge.thresholds.DriveErrors && hostDependsOn(r, mayBeOnDrive):
+			f.reportBad(drive.Name, 0, "ErrorsCounted", func() string {
+				return fmt.Sprintf("the drive %s had %.0f errors in the last 10 minutes", drive.Name, count)
 			})
 		default:
-			l.fine(d.Name)
+			f.reportGood(drive.Name)
 		}
 	}
 }
 
-// singleDrive reports whether a drive is known and does not consist of others.
-func singleDrive(drive string) bool {
+// isSingleDrive reports whether a drive is known and does not consist of others.
+func isSingleDrive(drive string) bool {
 	return drive != "" && !strings.HasPrefix(drive, "dm-") && !strings.HasPrefix(drive, "md") && !strings.HasPrefix(drive, "bcache")
 }
 
-func lookFull(l *findings, r *Report) {
+// clearFactor is the hysteresis of the limits on free space, inodes and memory: the condition ends above this multiple.
+const clearFactor = 1.5
+
+// checkDiskSpace looks for file systems with too little free space.
+func checkDiskSpace(f *findings, r *Report) {
 	for i := range r.Disks {
-		d := &r.Disks[i]
-		total, ok1 := d.Total.Get()
-		free, ok2 := d.Free.Get()
-		if !ok1 || !ok2 {
-			l.unclear(d.Path, "", "")
+		disk := &r.Disks[i]
+		total, hasTotal := disk.Total.Get()
+		free, hasFree := disk.Free.Get()
+		if !hasTotal || !hasFree {
+			f.reportUnknown(disk.Path)
 			continue
 		}
-		if d.Meant == Yes && d.ReadOnly == Yes {
-			l.fine(d.Path) // a read-only image is always full
+		if disk.Meant == Yes && disk.ReadOnly == Yes {
+			f.reportGood(disk.Path) // a read-only image is always full
 			continue
 		}
-		limit := min(max(total*l.j.thresholds.DiskFreeShare, l.j.thresholds.DiskFreeBytes), total/2)
-		l.low(d.Path, free, limit, limit*1.5, 0, "SpaceLow", func() string {
-			return fmt.Sprintf("%s has %.0f MB left of %.0f MB", d.Path, free/1e6, total/1e6)
+		minFree := max(total*f.judge.thresholds.DiskFreeShare, f.judge.thresholds.DiskFreeBytes)
+		minFree = min(minFree, total/2) // a file system that is half empty is never full
+		f.checkLowerLimit(disk.Path, free, limit{raise: minFree, clear: minFree * clearFactor}, "SpaceLow", func() string {
+			return fmt.Sprintf("%s has %.0f MB left of %.0f MB", disk.Path, free/1e6, total/1e6)
 		})
 	}
 }
 
-func lookInodes(l *findings, r *Report) {
+// checkInodes looks for file systems with too few free inodes.
+func checkInodes(f *findings, r *Report) {
 	for i := range r.Disks {
-		d := &r.Disks[i]
-		total, ok1 := d.Inodes.Get()
-		free, ok2 := d.InodesFree.Get()
-		if !ok1 || !ok2 || total == 0 {
-			l.unclear(d.Path, "NotCounted", "the file system of "+d.Path+" does not count inodes")
+		disk := &r.Disks[i]
+		total, hasTotal := disk.Inodes.Get()
+		free, hasFree := disk.InodesFree.Get()
+		if !hasTotal || !hasFree || total == 0 {
+			f.reportUnknownBecause(disk.Path, "NotCounted", "the file system of "+disk.Path+" does not count inodes")
 			continue
 		}
-		if d.Meant == Yes && d.ReadOnly == Yes {
-			l.fine(d.Path)
+		if disk.Meant == Yes && disk.ReadOnly == Yes {
+			f.reportGood(disk.Path)
 			continue
 		}
-		limit := l.j.thresholds.InodesFreeShare
-		l.low(d.Path, free/total, limit, limit*1.5, 0, "InodesLow", func() string {
-			return fmt.Sprintf("%s can take %.0f more files of %.0f, whatever the space", d.Path, free, total)
+		minShare := f.judge.thresholds.InodesFreeShare
+		f.checkLowerLimit(disk.Path, free/total, limit{raise: minShare, clear: minShare * clearFactor}, "InodesLow", func() string {
+			return fmt.Sprintf("%s can take %.0f more files of %.0f, whatever the space", disk.Path, free, total)
 		})
 	}
 }
@@ -178,84 +190,105 @@ func lookInodes(l *findings, r *Report) {
 // slowFor sets how long a disk has to be slow: an upgrade causes shorter bursts.
 const slowFor = time.Minute
 
-func lookSlow(l *findings, r *Report) {
-	slow := func(about string, v Value, what string) {
-		s, ok := v.Get()
-		if !ok {
-			l.quiet(about) // nothing was written
-			return
-		}
-		l.high(about, s, l.j.thresholds.SlowWriteSeconds, l.j.thresholds.SlowWriteSeconds/2, slowFor, "WritesSlow", func() string {
-			return fmt.Sprintf("%s took %.1f s", what, s)
-		})
-	}
-	below, quick := false, false // whether a drive reports its times, and is fast
+// checkWriteLatency looks for slow writes: those of all programs to the drives with this host's state, and the agent's own.
+func checkWriteLatency(f *findings, r *Report) {
+	threshold := f.judge.thresholds.SlowWriteSeconds
+	slow := limit{raise: threshold, clear: threshold / 2, after: slowFor}
+	hasStateDrive := false
+	driveIsFast := false
 	for i := range r.Drives {
-		if d := &r.Drives[i]; d.State {
-			v := d.WriteSeconds
-			if f, ok := d.FlushSeconds.Get(); ok && f > v.v {
-				v = d.FlushSeconds
-			}
-			slow(d.Name, v, "a write to the drive "+d.Name)
-			below, quick = true, v.known && v.v < l.j.thresholds.SlowWriteSeconds/2
+		drive := &r.Drives[i]
+		if !drive.State {
+			continue
 		}
+		latency := drive.WriteSeconds
+		if flush, ok := drive.FlushSeconds.Get(); ok && flush > latency.number {
+			latency = drive.FlushSeconds
+		}
+		reportLatency(f, drive.Name, latency, slow, "a write to the drive "+drive.Name)
+		hasStateDrive = true
+		driveIsFast = latency.known && latency.number < slow.clear
 	}
-	// The agent may write nothing for weeks, so the drive tells when the problem is over.
-	switch over := !r.Writes.Slowest.known && l.track("agent").status == Yes; {
-	case over && quick:
-		l.fine("agent")
-	case over && !below:
-		l.unclear("agent", "", "")
+	// The agent may write nothing for weeks, so the drive has to show when the problem is over.
+	idleSinceSlowWrite := !r.Writes.Slowest.known && f.touchTrack("agent").status == Yes
+	switch {
+	case idleSinceSlowWrite && driveIsFast:
+		f.reportGood("agent")
+	case idleSinceSlowWrite && !hasStateDrive:
+		f.reportUnknown("agent")
 	default:
-		slow("agent", r.Writes.Slowest, "a write of the agent")
+		reportLatency(f, "agent", r.Writes.Slowest, slow, "a write of the agent")
 	}
 }
 
-func lookWorn(l *findings, r *Report) {
+// reportLatency compares the duration of a write with the limit slow. description names the write in the message.
+func reportLatency(f *findings, subject string, latency Value, slow limit, description string) {
+	seconds, ok := latency.Get()
+	if !ok {
+		f.reportNoEvidence(subject) // nothing was written
+		return
+	}
+	f.checkUpperLimit(subject, seconds, slow, "WritesSlow", func() string {
+		return fmt.Sprintf("%s took %.1f s", description, seconds)
+	})
+}
+
+// The values of [Drive.Reserve] that warn of an eMMC's end.
+const (
+	reserveWarning = 2 // 80 % of the spare blocks are used
+	reserveUrgent  = 3 // 90 %
+)
+
+// checkWear looks for an eMMC that has nearly used up its life or its spare blocks.
+func checkWear(f *findings, r *Report) {
 	for i := range r.Drives {
-		d := &r.Drives[i]
-		worn, ok1 := d.WornPercent.Get()
-		reserve, ok2 := d.Reserve.Get()
+		drive := &r.Drives[i]
+		worn, hasWorn := drive.WornPercent.Get()
+		reserve, hasReserve := drive.Reserve.Get()
 		switch {
-		case !ok1 && !ok2:
-			l.unclear(d.Name, "", "")
-		case worn >= l.j.thresholds.WornPercent:
-			l.bad(d.Name, 0, "LifeUsed", func() string {
-				return fmt.Sprintf("%s has used %.0f %% of the life that its maker promises", d.Name, worn)
+		case !hasWorn && !hasReserve:
+			f.reportUnknown(drive.Name)
+		case worn >= f.judge.thresholds.WornPercent:
+			f.reportBad(drive.Name, 0, "LifeUsed", func() string {
+				return fmt.Sprintf("%s has used %.0f %% of the life that its maker promises", drive.Name, worn)
 			})
-		case reserve >= 2:
-			l.bad(d.Name, 0, "SparesUsed", func() string {
-				return fmt.Sprintf("%s has used %s of its spare blocks", d.Name, map[bool]string{true: "90 %", false: "80 %"}[reserve >= 3])
+		case reserve >= reserveWarning:
+			used := "80 %"
+			if reserve >= reserveUrgent {
+				used = "90 %"
+			}
+			f.reportBad(drive.Name, 0, "SparesUsed", func() string {
+				return fmt.Sprintf("%s has used %s of its spare blocks", drive.Name, used)
 			})
 		default:
-			l.fine(d.Name)
+			f.reportGood(drive.Name)
 		}
 	}
 }
 
-func lookVoltage(l *findings, r *Report) {
+func checkVoltage(f *findings, r *Report) {
 	switch r.Power.UnderVoltage {
 	case Yes:
-		l.bad("", 0, "BelowLimit", func() string {
+		f.reportBad("", 0, "BelowLimit", func() string {
 			return "the host gets less than 4.63 V"
 		})
 	case No:
-		l.fine("")
+		f.reportGood("")
 	default:
-		l.unclear("", "", "")
+		f.reportUnknown("")
 	}
 }
 
-func lookThrottled(l *findings, r *Report) {
-	switch by := r.Power.ThrottledBy; r.Power.Throttled {
+func checkThrottling(f *findings, r *Report) {
+	switch r.Power.Throttled {
 	case Yes:
-		l.bad("", 30*time.Second, "Slowed", func() string {
-			return fmt.Sprintf("the %s slows the processor down to stay cool", by)
+		f.reportBad("", 30*time.Second, "Slowed", func() string {
+			return fmt.Sprintf("the %s slows the processor down to stay cool", r.Power.ThrottledBy)
 		})
 	case No:
-		l.fine("")
+		f.reportGood("")
 	default:
-		l.unclear("", "", "")
+		f.reportUnknown("")
 	}
 }
 
@@ -263,171 +296,181 @@ func lookThrottled(l *findings, r *Report) {
 // working processor always changes by some thousandths of a degree.
 const stuckFor = 30 * time.Minute
 
-func lookHot(l *findings, r *Report) {
-	c, ok := r.Temperature.Get()
+// checkTemperature looks for a hot processor. It distrusts a sensor that is stuck at a high value.
+func checkTemperature(f *findings, r *Report) {
+	celsius, ok := r.Temperature.Get()
 	if !ok {
-		l.unclear("", "", "")
+		f.reportUnknown("")
 		return
 	}
-	same := l.j.hotSensor.same(l.j.now, c)
-	if c >= l.j.thresholds.HotCelsius && same >= stuckFor {
-		l.unclear("", "SensorStuck", fmt.Sprintf("the sensor has said exactly %.1f °C for half an hour", c))
+	hot := f.judge.thresholds.HotCelsius
+	unchanged := f.judge.hotSensor.unchangedFor(f.judge.now, celsius)
+	if celsius >= hot && unchanged >= stuckFor {
+		f.reportUnknownBecause("", "SensorStuck", fmt.Sprintf("the sensor has said exactly %.1f °C for half an hour", celsius))
 		return
 	}
-	l.high("", c, l.j.thresholds.HotCelsius, l.j.thresholds.HotCelsius-5, 30*time.Second, "TooHot", func() string {
-		return fmt.Sprintf("the processor has %.0f °C, and slows down from %.0f °C on", c, l.j.thresholds.HotCelsius)
+	f.checkUpperLimit("", celsius, limit{raise: hot, clear: hot - 5, after: 30 * time.Second}, "TooHot", func() string {
+		return fmt.Sprintf("the processor has %.0f °C, and slows down from %.0f °C on", celsius, hot)
 	})
 }
 
-func lookMemory(l *findings, r *Report) {
-	total, ok1 := r.MemoryTotal.Get()
-	free, ok2 := r.MemoryAvailable.Get()
-	if ok1 && ok2 && total > 0 {
-		share := l.j.thresholds.MemoryFreeShare
-		l.low("available", free/total, share, share*1.5, time.Minute, "MemoryLow", func() string {
+// checkMemory looks for three signs of a lack of memory: little is available, all tasks stall, or the kernel kills some.
+func checkMemory(f *findings, r *Report) {
+	total, hasTotal := r.MemoryTotal.Get()
+	free, hasFree := r.MemoryAvailable.Get()
+	if hasTotal && hasFree && total > 0 {
+		minShare := f.judge.thresholds.MemoryFreeShare
+		low := limit{raise: minShare, clear: minShare * clearFactor, after: time.Minute}
+		f.checkLowerLimit("available", free/total, low, "MemoryLow", func() string {
 			return fmt.Sprintf("%.0f MB of %.0f MB memory are left", free/1e6, total/1e6)
 		})
 	} else {
-		l.unclear("available", "", "")
+		f.reportUnknown("available")
 	}
 	if stall, ok := r.Pressure.Memory.Full60.Get(); ok {
-		l.high("stall", stall, l.j.thresholds.MemoryStallPercent, l.j.thresholds.MemoryStallPercent/2, 0, "Stalled", func() string {
+		maxStall := f.judge.thresholds.MemoryStallPercent
+		f.checkUpperLimit("stall", stall, limit{raise: maxStall, clear: maxStall / 2}, "Stalled", func() string {
 			return fmt.Sprintf("all programs waited for memory %.0f %% of the last minute", stall)
 		})
 	}
-	n, _ := l.growth("killed", "", r.HostOOMKills, countSpan)
-	l.event("killed", n > 0, "OutOfMemory", func() string {
-		return fmt.Sprintf("the kernel killed %.0f programs for lack of memory in the last 10 minutes", n)
+	kills, _ := f.counterGrowth("killed", "", r.HostOOMKills, countSpan)
+	f.reportEvent("killed", kills > 0, "OutOfMemory", func() string {
+		return fmt.Sprintf("the kernel killed %.0f programs for lack of memory in the last 10 minutes", kills)
 	})
 }
 
-// farFuture is later than every real date.
-const farFuture = 2100
+// farFutureYear is later than every real date.
+const farFutureYear = 2100
 
-func (t Thresholds) plausible(at time.Time) bool {
-	return !at.Before(t.Earliest) && at.Year() < farFuture
+func (t Thresholds) isPlausibleDate(at time.Time) bool {
+	return !at.Before(t.Earliest) && at.Year() < farFutureYear
 }
 
-func checkClockDate(l *findings, r *Report) {
+func checkClockDate(f *findings, r *Report) {
 	switch {
 	case r.At.IsZero():
-		l.unclear("", "", "")
-	case l.j.thresholds.plausible(r.At):
-		l.fine("")
+		f.reportUnknown("")
+	case f.judge.thresholds.isPlausibleDate(r.At):
+		f.reportGood("")
 	default:
-		l.bad("", 0, "DateImpossible", func() string {
+		f.reportBad("", 0, "DateImpossible", func() string {
 			return "the clock says that it is " + r.At.UTC().Format("2006-01-02 15:04 MST")
 		})
 	}
 }
 
-func lookSynchronized(l *findings, r *Report) {
+func checkClockSync(f *findings, r *Report) {
 	switch r.Clock.Synchronized {
 	case Yes:
-		l.fine("")
+		f.reportGood("")
 	case No:
-		l.bad("", l.j.thresholds.UnsyncedFor, "NoTimeServer", func() string {
+		f.reportBad("", f.judge.thresholds.UnsyncedFor, "NoTimeServer", func() string {
 			return "the clock follows no time server"
 		})
 	default:
-		l.unclear("", "", "")
+		f.reportUnknown("")
 	}
 }
 
-// settling limits the time after a boot in which a host without its own clock may set it, in
-// seconds.
-const settling = 600
+// bootGraceSeconds is the uptime until which a host without a real-time clock is expected to set its clock.
+const bootGraceSeconds = 600
 
-func lookJumped(l *findings, r *Report) {
-	step, ok := r.Clock.Step.Get()
-	step = max(-maxStep, min(maxStep, step))
-	by := time.Duration(step * float64(time.Second))
-	up, _ := r.Uptime.Get()
+// checkClockStep looks for a jump of the wall clock. It excuses a jump that corrects a clock which was known to be wrong.
+func checkClockStep(f *findings, r *Report) {
+	seconds, ok := r.Clock.Step.Get()
+	seconds = max(-maxClockStepSeconds, min(maxClockStepSeconds, seconds))
+	step := time.Duration(seconds * float64(time.Second))
+	wasImplausible := !f.judge.thresholds.isPlausibleDate(r.At.Add(-step))
+	justBootedWithoutRTC := r.Clock.RTC != Yes && r.Uptime.number < bootGraceSeconds
 	switch {
 	case !ok:
-		l.unclear("", "", "")
-	case math.Abs(step) < l.j.thresholds.JumpSeconds:
-		l.fine("")
-	case !l.j.thresholds.plausible(r.At.Add(-by)), r.Clock.RTC != Yes && up < settling:
-		l.quiet("") // the clock was wrong before, and is right now
-	case step > 0:
-		l.bad("", 0, "Set", func() string {
-			return fmt.Sprintf("the clock was set forward by %v", by.Round(time.Second))
+		f.reportUnknown("")
+	case math.Abs(seconds) < f.judge.thresholds.JumpSeconds:
+		f.reportGood("")
+	case wasImplausible || justBootedWithoutRTC:
+		f.reportNoEvidence("")
+	case seconds > 0:
+		f.reportBad("", 0, "Set", func() string {
+			return fmt.Sprintf("the clock was set forward by %v", step.Round(time.Second))
 		})
 	default:
-		l.bad("", 0, "Set", func() string {
-			return fmt.Sprintf("the clock was set back by %v", -by.Round(time.Second))
+		f.reportBad("", 0, "Set", func() string {
+			return fmt.Sprintf("the clock was set back by %v", -step.Round(time.Second))
 		})
 	}
 }
 
-func lookFlapping(l *findings, r *Report) {
+func checkLinkFlapping(f *findings, r *Report) {
 	for i := range r.Links {
-		k := &r.Links[i]
-		n, ok := l.growth(k.Name, "", k.CarrierChanges, countSpan)
+		link := &r.Links[i]
+		changes, ok := f.counterGrowth(link.Name, "", link.CarrierChanges, countSpan)
 		switch {
 		case !ok:
-			l.unclear(k.Name, "", "")
-		case n >= l.j.thresholds.CarrierChanges:
-			l.bad(k.Name, 0, "CarrierChanges", func() string {
-				return fmt.Sprintf("the link %s came or went %.0f times in the last 10 minutes", k.Name, n)
+			f.reportUnknown(link.Name)
+		case changes >= f.judge.thresholds.CarrierChanges:
+			f.reportBad(link.Name, 0, "CarrierChanges", func() string {
+				return fmt.Sprintf("the link %s came or went %.0f times in the last 10 minutes", link.Name, changes)
 			})
 		default:
-			l.fine(k.Name)
+			f.reportGood(link.Name)
 		}
 	}
 }
 
-// fewErrors is the number of errors below which their share means nothing.
-const fewErrors = 100
+// minLinkErrors is the number of errors below which their share means nothing.
+const minLinkErrors = 100
 
-func lookLinkErrors(l *findings, r *Report) {
+func checkLinkErrors(f *findings, r *Report) {
 	for i := range r.Links {
-		k := &r.Links[i]
-		errs, ok1 := l.growth(k.Name, "errors", k.Errors, countSpan)
-		packets, ok2 := l.growth(k.Name, "packets", k.Packets, countSpan)
+		link := &r.Links[i]
+		errs, hasErrors := f.counterGrowth(link.Name, "errors", link.Errors, countSpan)
+		packets, hasPackets := f.counterGrowth(link.Name, "packets", link.Packets, countSpan)
 		switch {
-		case !ok1 || !ok2:
-			l.unclear(k.Name, "", "")
-		case errs >= fewErrors && errs >= packets*l.j.thresholds.LinkErrorShare:
-			l.bad(k.Name, 0, "PacketsDamaged", func() string {
-				return fmt.Sprintf("%.0f of %.0f packets of %s were damaged in the last 10 minutes", errs, packets, k.Name)
+		case !hasErrors || !hasPackets:
+			f.reportUnknown(link.Name)
+		case errs >= minLinkErrors && errs >= packets*f.judge.thresholds.LinkErrorShare:
+			f.reportBad(link.Name, 0, "PacketsDamaged", func() string {
+				return fmt.Sprintf("%.0f of %.0f packets of %s were damaged in the last 10 minutes", errs, packets, link.Name)
 			})
 		default:
-			l.fine(k.Name)
+			f.reportGood(link.Name)
 		}
 	}
 }
 
-func lookSignal(l *findings, r *Report) {
+// checkSignal looks for Wi-Fi links with a weak signal.
+func checkSignal(f *findings, r *Report) {
+	threshold := f.judge.thresholds.WeakDBm
+	weak := limit{raise: threshold, clear: threshold + 4, after: 2 * time.Minute}
 	for i := range r.Links {
-		k := &r.Links[i]
-		dbm, ok := k.Signal.Get()
+		link := &r.Links[i]
+		dbm, ok := link.Signal.Get()
 		switch {
 		case ok:
-			l.low(k.Name, dbm, l.j.thresholds.WeakDBm, l.j.thresholds.WeakDBm+4, 2*time.Minute, "SignalWeak", func() string {
-				return fmt.Sprintf("%s hears its access point with %.0f dBm", k.Name, dbm)
+			f.checkLowerLimit(link.Name, dbm, weak, "SignalWeak", func() string {
+				return fmt.Sprintf("%s hears its access point with %.0f dBm", link.Name, dbm)
 			})
-		case wireless(k.Name):
-			l.unclear(k.Name, "", "")
+		case isWireless(link.Name):
+			f.reportUnknown(link.Name)
 		default:
-			l.fine(k.Name) // a cable has no signal to lose
+			f.reportGood(link.Name) // a cable has no signal to lose
 		}
 	}
 }
 
-func lookUnits(l *findings, r *Report) {
+func checkUnits(f *findings, r *Report) {
 	switch names := r.Units.Failed; {
 	case !r.Units.Known:
-		l.unclear("", "", "")
+		f.reportUnknown("")
 	case len(names) == 0:
-		l.fine("")
+		f.reportGood("")
 	default:
 		more := ""
-		if n := len(names) - maxAbout; n > 0 {
-			names, more = names[:maxAbout], fmt.Sprintf(" and %d more", n)
+		if n := len(names) - maxSubjects; n > 0 {
+			names = names[:maxSubjects]
+			more = fmt.Sprintf(" and %d more", n)
 		}
-		l.bad("", 0, "Failed", func() string {
+		f.reportBad("", 0, "Failed", func() string {
 			return "systemd could not keep running: " + strings.Join(names, ", ") + more
 		})
 	}

@@ -12,23 +12,27 @@ var errNoSelf = errors.New("there is no /proc/self")
 
 // collectSelf measures the agent's own process.
 func (m *Monitor) collectSelf(_ context.Context, r *Report) error {
-	a := &r.Agent
-	a.Goroutines = Of(float64(runtime.NumGoroutine()))
-	var limit unix.Rlimit
-	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) == nil && limit.Cur < 1<<40 {
-		a.FilesMax = Of(float64(limit.Cur))
+	r.Agent.Goroutines = Of(float64(runtime.NumGoroutine()))
+	const unlimited = 1 << 40
+	var fileLimit unix.Rlimit
+	if unix.Getrlimit(unix.RLIMIT_NOFILE, &fileLimit) == nil && fileLimit.Cur < unlimited {
+		r.Agent.FilesMax = Of(float64(fileLimit.Cur))
 	}
-	open := -1.0 // the directory itself
-	if m.files.eachName("/proc/self/fd", func([]byte) bool { open++; return true }) == nil {
-		a.Files = Of(max(0, open))
+	descriptors := 0.0
+	err := m.files.eachName("/proc/self/fd", func([]byte) bool {
+		descriptors++
+		return true
+	})
+	if err == nil {
+		r.Agent.Files = Of(max(0, descriptors-1)) // without the one that lists the directory
 	}
-	b, err := m.files.read("/proc/self/statm")
+	text, err := m.files.read("/proc/self/statm")
 	if err != nil {
-		return orMissing(err, errNoSelf)
+		return replaceNotExist(err, errNoSelf)
 	}
-	var n [2]float64 // in pages: the program, and its part in RAM
-	if numbers(b, n[:]) == 2 {
-		a.Memory = Of(n[1] * m.system.page)
+	var pages [2]float64 // total size, resident size
+	if parseNumbers(text, pages[:]) == len(pages) {
+		r.Agent.Memory = Of(pages[1] * m.system.pageSize)
 	}
 	return nil
 }

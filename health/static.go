@@ -1,7 +1,7 @@
 package health
 
-// static holds what does not change while the kernel runs.
-type static struct {
+// staticInfo holds what does not change while the kernel runs.
+type staticInfo struct {
 	board        Board
 	boot         Boot
 	memoryCgroup Truth
@@ -10,15 +10,19 @@ type static struct {
 	fstab        []fstabEntry
 }
 
-func (m *Monitor) readStatic() static {
-	f := m.files
-	s := static{board: readBoard(f), boot: readBoot(f), memoryCgroup: readMemoryCgroup(f), fstab: readFstab(f)}
-	s.rtc = readRTC(f)
-	// In mA, as the supply reported by USB-C, USB-PD or PoE. Pi 5 only.
-	if n, ok := f.be32(chosenPower + "max_current"); ok && n > 0 && n < 100_000 {
-		s.supply = Of(float64(n) / 1000)
+func (m *Monitor) readStatic() staticInfo {
+	info := staticInfo{
+		board:        readBoard(m.files),
+		boot:         readBoot(m.files),
+		memoryCgroup: readMemoryCgroup(m.files),
+		fstab:        readFstab(m.files),
+		rtc:          readRTC(m.files),
 	}
-	return s
+	// Only a Pi 5 has this: the current that the supply offered by USB-C, USB-PD or PoE.
+	if milliamperes, ok := m.files.readBigEndian32(chosenPower + "max_current"); ok && milliamperes > 0 && milliamperes < 100_000 {
+		info.supply = Of(float64(milliamperes) / 1000)
+	}
+	return info
 }
 
 // A Pi 5 has a clock also without a battery. It then begins in 1970 at each power cut.
@@ -27,12 +31,15 @@ const (
 	rtcEarliest = 1_577_836_800 // 2020
 )
 
-func readRTC(f *files) Truth {
+// readRTC reports whether the host has a real-time clock that keeps running without power.
+func readRTC(f *fileReader) Truth {
 	const clock = "/sys/class/rtc/rtc0"
 	if !f.exists("/sys/class") {
 		return Maybe
 	}
-	microvolts, known := f.value(clock + "/battery_voltage").Get()
-	at, set := f.value(clock + "/since_epoch").Get()
-	return TruthOf(f.exists(clock) && !(known && microvolts < rtcVolts*1e6) && !(set && at < rtcEarliest))
+	microvolts, hasVoltage := f.readValue(clock + "/battery_voltage").Get()
+	unixTime, hasTime := f.readValue(clock + "/since_epoch").Get()
+	lacksBattery := hasVoltage && microvolts < rtcVolts*1e6
+	lostTime := hasTime && unixTime < rtcEarliest
+	return TruthOf(f.exists(clock) && !lacksBattery && !lostTime)
 }

@@ -9,76 +9,90 @@ import (
 
 var errNoVmstat = errors.New("there is no /proc/vmstat")
 
+const maxZramDevices = 8
+
+// findZram adds the compressed swap devices to the inventory.
 func (m *Monitor) findZram() {
 	for _, name := range m.files.list("/sys/block") {
-		if strings.HasPrefix(name, "zram") && len(m.inventory.zram) < 8 {
+		if strings.HasPrefix(name, "zram") && len(m.inventory.zram) < maxZramDevices {
 			m.inventory.zram = append(m.inventory.zram, "/sys/block/"+name+"/mm_stat")
 		}
 	}
 }
 
+// collectSwap reports the use of zram, the traffic to and from swap, and the kills for lack of memory.
 func (m *Monitor) collectSwap(_ context.Context, r *Report) error {
+	m.collectZram(r)
+	text, err := m.files.read("/proc/vmstat")
+	if err != nil {
+		return replaceNotExist(err, errNoVmstat)
+	}
+	var stalls Value
+	for line := range lines(text) {
+		key, rest := cutField(line)
+		switch string(key) {
+		case "pswpin":
+			if pages, ok := parseFirstNumber(rest); ok {
+				r.SwapIn = Of(pages * m.system.pageSize)
+			}
+		case "pswpout":
+			if pages, ok := parseFirstNumber(rest); ok {
+				r.SwapOut = Of(pages * m.system.pageSize)
+			}
+		case "oom_kill":
+			if kills, ok := parseFirstNumber(rest); ok {
+				r.OOMKills = Of(kills)
+			}
+		default:
+			if !bytes.HasPrefix(key, []byte("allocstall")) { // one for each zone
+				continue
+			}
+			if count, ok := parseFirstNumber(rest); ok {
+				stalls = Of(stalls.number + count)
+			}
+		}
+	}
+	r.HostOOMKills = m.kills.update(r.OOMKills, stalls)
+	return nil
+}
+
+// collectZram adds up the data in all compressed swap devices, and the memory that they use.
+func (m *Monitor) collectZram(r *Report) {
 	for _, path := range m.inventory.zram {
-		b, err := m.files.read(path)
+		text, err := m.files.read(path)
 		if err != nil {
 			m.markStale()
 			continue
 		}
-		// In bytes: the data, the compressed data, and all memory that zram uses.
-		var n [3]float64
-		if numbers(b, n[:]) == 3 {
-			r.ZramData, r.ZramMemory = Of(r.ZramData.v+n[0]), Of(r.ZramMemory.v+n[2])
+		var sizes [3]float64 // in bytes: the data, the compressed data, and all memory that zram uses
+		if parseNumbers(text, sizes[:]) == len(sizes) {
+			r.ZramData = Of(r.ZramData.number + sizes[0])
+			r.ZramMemory = Of(r.ZramMemory.number + sizes[2])
 		}
 	}
-	b, err := m.files.read("/proc/vmstat")
-	if err != nil {
-		return orMissing(err, errNoVmstat)
-	}
-	var stalls Value
-	for len(b) > 0 {
-		var l []byte
-		l, b = line(b)
-		key, rest := field(l)
-		var n [1]float64
-		switch string(key) {
-		case "pswpin":
-			if numbers(rest, n[:]) == 1 {
-				r.SwapIn = Of(n[0] * m.system.page)
-			}
-		case "pswpout":
-			if numbers(rest, n[:]) == 1 {
-				r.SwapOut = Of(n[0] * m.system.page)
-			}
-		case "oom_kill":
-			if numbers(rest, n[:]) == 1 {
-				r.OOMKills = Of(n[0])
-			}
-		default:
-			if bytes.HasPrefix(key, []byte("allocstall")) && numbers(rest, n[:]) == 1 { // one for each zone
-				stalls = Of(stalls.v + n[0])
-			}
-		}
-	}
-	r.HostOOMKills = m.kills.count(r.OOMKills, stalls)
-	return nil
 }
 
-// killCounter tells the kills for the host's lack of memory from those at a control group's limit. The kernel has one
+// killCounter separates the kills for the host's lack of memory from those at a control group's limit. The kernel has one
 // counter for both. But it reclaims memory before it kills, and counts an allocstall only if it does so for the host.
 type killCounter struct {
 	kills, stalls Value // of the previous round
 	stalled       bool  // in that round: a round may end between the reclaim and the kill
-	ofHost        float64
+	hostKills     float64
 }
 
-func (c *killCounter) count(kills, stalls Value) Value {
+// update takes the kernel's counters of OOM kills and allocation stalls, and returns how many kills since the first
+// call were due to the host's lack of memory. If stalls is unknown, every kill counts.
+func (c *killCounter) update(kills, stalls Value) Value {
 	if !kills.known {
 		return Value{}
 	}
-	stalled := !stalls.known || c.stalls.known && stalls.v != c.stalls.v
-	if c.kills.known && kills.v > c.kills.v && (stalled || c.stalled) {
-		c.ofHost += kills.v - c.kills.v
+	stalled := !stalls.known || (c.stalls.known && stalls.number != c.stalls.number)
+	hasNewKills := c.kills.known && kills.number > c.kills.number
+	if hasNewKills && (stalled || c.stalled) {
+		c.hostKills += kills.number - c.kills.number
 	}
-	c.kills, c.stalls, c.stalled = kills, stalls, stalled
-	return Of(c.ofHost)
+	c.kills = kills
+	c.stalls = stalls
+	c.stalled = stalled
+	return Of(c.hostKills)
 }

@@ -4,19 +4,18 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sort"
 	"strings"
 )
 
-// hwmon is a device in /sys/class/hwmon. Its number may belong to another device after a
-// restart, or after one was unplugged, so the name is read every time.
-type hwmon struct{ name, path string }
+// sysfsDevice is a numbered device in /sys/class/hwmon or /sys/class/thermal. Its number may belong to another device
+// after a restart, or after one was unplugged, so its name is read from namePath every time.
+type sysfsDevice struct{ name, namePath string }
 
 // sensor is a temperature sensor.
 type sensor struct {
-	of   hwmon // the device, or a thermal zone
-	file string
-	rank int
+	device sysfsDevice // a hwmon device, or a thermal zone
+	file   string
+	rank   int // the index in cpuSensors; lower is better
 }
 
 // cpuSensors lists the names of sensors in the processor: Raspberry Pi and other ARM boards,
@@ -24,7 +23,10 @@ type sensor struct {
 var cpuSensors = []string{"cpu_thermal", "cpu-thermal", "soc_thermal", "coretemp", "k10temp", "x86_pkg_temp", "acpitz"}
 
 // A working processor is within these limits. A sensor that reports 0 or 200 is broken.
-const minCelsius, maxCelsius = -40, 130
+const (
+	minCelsius = -40
+	maxCelsius = 130
+)
 
 var (
 	errNoSensor   = errors.New("this host has no temperature sensor")
@@ -34,35 +36,44 @@ var (
 // maxSensors limits the work on a host with many sensors.
 const maxSensors = 32
 
+// findSensors adds the temperature sensors to the inventory, best first, and the voltage alarm of a Raspberry Pi.
 func (m *Monitor) findSensors() {
-	const class, zones = "/sys/class/hwmon/", "/sys/class/thermal/"
-	for _, dir := range m.files.list(class) {
-		h := hwmon{path: class + dir + "/name"}
-		if h.name = m.files.text(h.path, 32); h.name == "" {
+	const hwmon = "/sys/class/hwmon/"
+	for _, dir := range m.files.list(hwmon) {
+		device := m.identifyDevice(hwmon + dir + "/name")
+		if device.name == "" {
 			continue
 		}
-		if h.name == "rpi_volt" {
-			m.inventory.voltage = h
+		if device.name == "rpi_volt" {
+			m.inventory.voltage = device
 			continue
 		}
-		for _, file := range m.files.list(class + dir) {
+		for _, file := range m.files.list(hwmon + dir) {
 			if strings.HasPrefix(file, "temp") && strings.HasSuffix(file, "_input") {
-				m.addSensor(sensor{of: h, file: class + dir + "/" + file})
+				m.addSensor(sensor{device: device, file: hwmon + dir + "/" + file})
 			}
 		}
 	}
-	for _, dir := range m.files.list(zones) {
-		if h := (hwmon{path: zones + dir + "/type"}); strings.HasPrefix(dir, "thermal_zone") {
-			if h.name = m.files.text(h.path, 32); h.name != "" {
-				m.addSensor(sensor{of: h, file: zones + dir + "/temp"})
-			}
+	const thermal = "/sys/class/thermal/"
+	for _, dir := range m.files.list(thermal) {
+		if !strings.HasPrefix(dir, "thermal_zone") {
+			continue
+		}
+		if device := m.identifyDevice(thermal + dir + "/type"); device.name != "" {
+			m.addSensor(sensor{device: device, file: thermal + dir + "/temp"})
 		}
 	}
-	sort.SliceStable(m.inventory.sensors, func(i, j int) bool { return m.inventory.sensors[i].rank < m.inventory.sensors[j].rank })
+	slices.SortStableFunc(m.inventory.sensors, func(a, b sensor) int { return a.rank - b.rank })
 }
 
+// identifyDevice returns the device whose name is in the file namePath. The name is "" if the file cannot be read.
+func (m *Monitor) identifyDevice(namePath string) sysfsDevice {
+	return sysfsDevice{name: m.files.readText(namePath, 32), namePath: namePath}
+}
+
+// addSensor ranks a sensor by the name of its device, and adds it to the inventory unless that is full.
 func (m *Monitor) addSensor(s sensor) {
-	s.rank = slices.IndexFunc(cpuSensors, func(name string) bool { return strings.HasPrefix(s.of.name, name) })
+	s.rank = slices.IndexFunc(cpuSensors, func(name string) bool { return strings.HasPrefix(s.device.name, name) })
 	if s.rank < 0 {
 		s.rank = len(cpuSensors)
 	}
@@ -71,34 +82,34 @@ func (m *Monitor) addSensor(s sensor) {
 	}
 }
 
-// sameDevice reports whether a device is still the one that was found.
-func (m *Monitor) sameDevice(h hwmon) bool {
-	b, err := m.files.read(h.path)
-	if first, _ := line(b); err == nil && string(first) == h.name {
+// verifyDevice reports whether a device still has the name that it was found with. If not, it marks the inventory stale.
+func (m *Monitor) verifyDevice(device sysfsDevice) bool {
+	b, err := m.files.read(device.namePath)
+	if first, _ := cutLine(b); err == nil && string(first) == device.name {
 		return true
 	}
 	m.markStale()
 	return false
 }
 
-// collectTemperature returns the highest temperature of the best kind of sensor that reports a
+// collectTemperature reports the highest temperature of the best kind of sensor that reports a
 // possible value.
 func (m *Monitor) collectTemperature(_ context.Context, r *Report) error {
 	rank := -1
-	for i, s := range m.inventory.sensors {
-		if r.Temperature.known && s.rank != rank {
+	for i, sensor := range m.inventory.sensors {
+		if r.Temperature.known && sensor.rank != rank {
 			break
 		}
-		if i == 0 || s.of != m.inventory.sensors[i-1].of {
-			if !m.sameDevice(s.of) {
-				continue
-			}
+		isFirstOfDevice := i == 0 || sensor.device != m.inventory.sensors[i-1].device
+		if isFirstOfDevice && !m.verifyDevice(sensor.device) {
+			continue
 		}
-		milli, err := m.files.number(s.file)
-		if c := milli / 1000; err == nil && c >= minCelsius && c <= maxCelsius && c != 0 {
-			if !r.Temperature.known || c > r.Temperature.v {
-				r.Temperature, rank = Of(c), s.rank
-			}
+		millidegrees, err := m.files.readNumber(sensor.file)
+		celsius := millidegrees / 1000
+		isPossible := err == nil && celsius >= minCelsius && celsius <= maxCelsius && celsius != 0
+		if isPossible && (!r.Temperature.known || celsius > r.Temperature.number) {
+			r.Temperature = Of(celsius)
+			rank = sensor.rank
 		}
 	}
 	switch {

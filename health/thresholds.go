@@ -59,34 +59,46 @@ type Thresholds struct {
 // DefaultThresholds returns the defaults, which the fields explain.
 func DefaultThresholds() Thresholds {
 	return Thresholds{
-		DiskFreeShare: 0.05, DiskFreeBytes: 256 << 20, InodesFreeShare: 0.05, SlowWriteSeconds: 0.5, DriveErrors: 3, WornPercent: 90,
-		HotCelsius: 80, MemoryFreeShare: 0.05, MemoryStallPercent: 10, UnsyncedFor: 15 * time.Minute,
-		Earliest: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), JumpSeconds: 5, CarrierChanges: 6, LinkErrorShare: 0.01, WeakDBm: -75,
+		DiskFreeShare:      0.05,
+		DiskFreeBytes:      256 << 20,
+		InodesFreeShare:    0.05,
+		SlowWriteSeconds:   0.5,
+		DriveErrors:        3,
+		WornPercent:        90,
+		HotCelsius:         80,
+		MemoryFreeShare:    0.05,
+		MemoryStallPercent: 10,
+		UnsyncedFor:        15 * time.Minute,
+		Earliest:           time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
+		JumpSeconds:        5,
+		CarrierChanges:     6,
+		LinkErrorShare:     0.01,
+		WeakDBm:            -75,
 	}
 }
 
 // Validate returns an error for values that nobody can have meant.
 func (t Thresholds) Validate() error {
 	var errs []error
-	in := func(what string, v, low, high float64) {
+	checkRange := func(what string, v, low, high float64) {
 		if !(v >= low && v <= high) {
 			errs = append(errs, fmt.Errorf("%s is %v: %v to %v is allowed", what, v, low, high))
 		}
 	}
-	in("DiskFreeShare", t.DiskFreeShare, 0, 0.5)
-	in("DiskFreeBytes", t.DiskFreeBytes, 0, 1<<50)
-	in("InodesFreeShare", t.InodesFreeShare, 0, 0.5)
-	in("SlowWriteSeconds", t.SlowWriteSeconds, 0.01, 60)
-	in("DriveErrors", t.DriveErrors, 1, 1e6)
-	in("WornPercent", t.WornPercent, 10, 110)
-	in("HotCelsius", t.HotCelsius, 40, 120)
-	in("MemoryFreeShare", t.MemoryFreeShare, 0, 0.5)
-	in("MemoryStallPercent", t.MemoryStallPercent, 1, 100)
-	in("UnsyncedFor (seconds)", t.UnsyncedFor.Seconds(), 0, 30*86400)
-	in("JumpSeconds", t.JumpSeconds, 0.5, 86400)
-	in("CarrierChanges", t.CarrierChanges, 2, 1000)
-	in("LinkErrorShare", t.LinkErrorShare, 0.0001, 1)
-	in("WeakDBm", t.WeakDBm, -110, -30)
+	checkRange("DiskFreeShare", t.DiskFreeShare, 0, 0.5)
+	checkRange("DiskFreeBytes", t.DiskFreeBytes, 0, 1<<50)
+	checkRange("InodesFreeShare", t.InodesFreeShare, 0, 0.5)
+	checkRange("SlowWriteSeconds", t.SlowWriteSeconds, 0.01, 60)
+	checkRange("DriveErrors", t.DriveErrors, 1, 1e6)
+	checkRange("WornPercent", t.WornPercent, 10, 110)
+	checkRange("HotCelsius", t.HotCelsius, 40, 120)
+	checkRange("MemoryFreeShare", t.MemoryFreeShare, 0, 0.5)
+	checkRange("MemoryStallPercent", t.MemoryStallPercent, 1, 100)
+	checkRange("UnsyncedFor (seconds)", t.UnsyncedFor.Seconds(), 0, 30*86400)
+	checkRange("JumpSeconds", t.JumpSeconds, 0.5, 86400)
+	checkRange("CarrierChanges", t.CarrierChanges, 2, 1000)
+	checkRange("LinkErrorShare", t.LinkErrorShare, 0.0001, 1)
+	checkRange("WeakDBm", t.WeakDBm, -110, -30)
 	if y := t.Earliest.Year(); y < 1970 || y > 2100 {
 		errs = append(errs, fmt.Errorf("the field Earliest is in the year %d: 1970 to 2100 is allowed", y))
 	}

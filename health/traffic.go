@@ -8,7 +8,7 @@ import (
 // traffic returns the bytes per second that the links received and sent between two reports. A link that is new, or
 // whose counters were reset or have wrapped, does not count.
 func traffic(before, now *Report) Value {
-	seconds := now.Uptime.v - before.Uptime.v
+	seconds := now.Uptime.number - before.Uptime.number
 	if !before.Uptime.known || seconds <= 0 {
 		return Value{}
 	}
@@ -18,9 +18,10 @@ func traffic(before, now *Report) Value {
 		if i < 0 {
 			continue
 		}
-		received, sent := link.Received.v-before.Links[i].Received.v, link.Sent.v-before.Links[i].Sent.v
+		received := link.Received.number - before.Links[i].Received.number
+		sent := link.Sent.number - before.Links[i].Sent.number
 		if received >= 0 && sent >= 0 {
-			sum = Of(sum.v + math.Round((received+sent)/seconds))
+			sum = Of(sum.number + math.Round((received+sent)/seconds))
 		}
 	}
 	return sum

@@ -13,13 +13,13 @@ var (
 func (m *Monitor) collectUptime(_ context.Context, r *Report) error {
 	b, err := m.files.read("/proc/uptime")
 	if err != nil {
-		return orMissing(err, errNoUptime)
+		return replaceNotExist(err, errNoUptime)
 	}
-	var n [1]float64
-	// More than ten thousand days cannot be an uptime.
-	if numbers(b, n[:]) < 1 || n[0] > 864_000_000 {
+	const maxUptime = 10_000 * 24 * 60 * 60 // ten thousand days
+	seconds, ok := parseFirstNumber(b)
+	if !ok || seconds > maxUptime {
 		return errBadUptime
 	}
-	r.Uptime = Of(n[0])
+	r.Uptime = Of(seconds)
 	return nil
 }

@@ -8,8 +8,8 @@ import (
 
 // Value is a number that may be unknown. The zero Value is unknown.
 type Value struct {
-	v     float64
-	known bool
+	number float64
+	known  bool
 }
 
 // Of returns a known Value. NaN and infinity stay unknown.
@@ -21,14 +21,14 @@ func Of(v float64) Value {
 }
 
 // Get returns the number, and whether it is known.
-func (v Value) Get() (float64, bool) { return v.v, v.known }
+func (v Value) Get() (float64, bool) { return v.number, v.known }
 
 // MarshalJSON writes null for an unknown value.
 func (v Value) MarshalJSON() ([]byte, error) {
 	if !v.known {
 		return []byte("null"), nil
 	}
-	return json.Marshal(v.v)
+	return json.Marshal(v.number)
 }
 
 // UnmarshalJSON reads null as unknown.

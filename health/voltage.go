@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// voltagePoll sets how often the alarm is read. The kernel asks the firmware every 2 s whether
+// voltagePollInterval sets how often the alarm is read. The kernel asks the firmware every 2 s whether
 // the voltage has fallen since the last time (drivers/hwmon/raspberrypi-hwmon.c), and the alarm
 // covers only that time. Reading it less often would miss most short dips.
-const voltagePoll = 2 * time.Second
+const voltagePollInterval = 2 * time.Second
 
 // underVoltage holds what is remembered between two reads.
 type underVoltage struct {
@@ -25,29 +25,31 @@ var (
 	errBadVoltage = errors.New("the sensor for low voltage reports neither yes nor no")
 )
 
-func (m *Monitor) hasVoltage() bool {
-	m.round.Lock()
-	defer m.round.Unlock()
-	return m.inventory.voltage.path != "" && m.static.board.tellsVoltage()
+// hasVoltageAlarm reports whether the host has an under-voltage alarm that works.
+func (m *Monitor) hasVoltageAlarm() bool {
+	m.roundMu.Lock()
+	defer m.roundMu.Unlock()
+	return m.inventory.voltage.namePath != "" && m.static.board.detectsUnderVoltage()
 }
 
-// peekVoltage reads the alarm between two rounds.
-func (m *Monitor) peekVoltage() {
-	m.round.Lock()
-	defer m.round.Unlock()
-	_ = m.lookVoltage() // the next round reports the error
+// pollVoltageAlarm reads the alarm between two rounds.
+func (m *Monitor) pollVoltageAlarm() {
+	m.roundMu.Lock()
+	defer m.roundMu.Unlock()
+	_ = m.readVoltageAlarm() // the next round reports the error
 }
 
-func (m *Monitor) lookVoltage() error {
-	h := m.inventory.voltage
-	if h.path == "" || !m.sameDevice(h) {
+// readVoltageAlarm reads the under-voltage alarm into m.voltage. The caller holds m.roundMu.
+func (m *Monitor) readVoltageAlarm() error {
+	device := m.inventory.voltage
+	if device.namePath == "" || !m.verifyDevice(device) {
 		return errNoVoltage
 	}
-	n, err := m.files.number(strings.TrimSuffix(h.path, "name") + "in0_lcrit_alarm")
-	if err != nil || n != 0 && n != 1 {
+	flag, err := m.files.readNumber(strings.TrimSuffix(device.namePath, "name") + "in0_lcrit_alarm")
+	if err != nil || (flag != 0 && flag != 1) {
 		return errBadVoltage
 	}
-	alarm := n == 1
+	alarm := flag == 1
 	if alarm && !m.voltage.alarm {
 		m.voltage.count++
 	}
@@ -56,14 +58,16 @@ func (m *Monitor) lookVoltage() error {
 	return nil
 }
 
+// collectVoltage reports whether the voltage was too low at any time since the previous round.
 func (m *Monitor) collectVoltage(_ context.Context, r *Report) error {
-	if m.inventory.voltage.path != "" && !m.static.board.tellsVoltage() {
+	if m.inventory.voltage.namePath != "" && !m.static.board.detectsUnderVoltage() {
 		return errNoDetector
 	}
-	if err := m.lookVoltage(); err != nil {
+	if err := m.readVoltageAlarm(); err != nil {
 		return err
 	}
-	r.Power.UnderVoltage, r.Power.UnderVoltages = TruthOf(m.voltage.seen), Of(m.voltage.count)
+	r.Power.UnderVoltage = TruthOf(m.voltage.seen)
+	r.Power.UnderVoltages = Of(m.voltage.count)
 	m.voltage.seen = false
 	return nil
 }

@@ -6,10 +6,9 @@ import "time"
 type conditionKind struct {
 	typ  Type
 	code string // two letters in a digest, which must never change
-	// standby and master are the effect on the lease. After standby a standby is no longer
-	// ready. After master a master should hand over while it still can, if a standby is ready.
-	// Negative = never.
-	standby, master time.Duration
+	// Once the condition has lasted for standbyAfter, a standby is no longer ready. After masterAfter a master
+	// should hand over while it still can, if a standby is ready. Negative = never.
+	standbyAfter, masterAfter time.Duration
 }
 
 const never time.Duration = -1
@@ -21,7 +20,7 @@ const never time.Duration = -1
 // makes the host slow or hard to reach has none: the lease itself notices that, and a change of
 // the master costs seconds.
 //
-// A master waits longer than a standby. Otherwise, if a card went bad on all boards on the same
+// A master waits longer than a standby. Otherwise, if a card went bad on all hosts on the same
 // day, the lease would go round in circles. Nothing here ever stops a control plane without a
 // ready standby.
 var conditionKinds = [...]conditionKind{
@@ -36,17 +35,17 @@ var conditionKinds = [...]conditionKind{
 	{CardWornOut, "cw", never, never},              // weeks of warning
 	{UnderVoltage, "uv", never, never},             // it comes and goes with the load, which moves with the master
 	{Throttled, "th", never, never},                // slow is not broken
-	{Hot, "ht", never, never},                      //
-	{MemoryPressure, "mp", never, never},           // systemd and the probe of the API notice the effects
-	{ClockNotSynchronized, "cs", never, never},     // normal in a LAN without internet
-	{ClockJumped, "cj", never, never},              // no decision depends on the wall clock
-	{LinkFlapping, "lf", never, never},             // the renewals of the lease test the link
-	{LinkErrors, "le", never, never},               //
-	{WeakSignal, "ws", never, never},               //
-	{UnitFailed, "uf", never, never},               // the units of the control plane are watched elsewhere
+	{Hot, "ht", never, never},
+	{MemoryPressure, "mp", never, never},       // systemd and the probe of the API notice the effects
+	{ClockNotSynchronized, "cs", never, never}, // normal in a LAN without internet
+	{ClockJumped, "cj", never, never},          // no decision depends on the wall clock
+	{LinkFlapping, "lf", never, never},         // the renewals of the lease test the link
+	{LinkErrors, "le", never, never},
+	{WeakSignal, "ws", never, never},
+	{UnitFailed, "uf", never, never}, // the units of the control plane are watched elsewhere
 }
 
-// kindOf returns the entry of a type.
+// kindOf returns the entry of conditionKinds for a type, and whether there is one.
 func kindOf(t Type) (conditionKind, bool) {
 	for _, k := range conditionKinds {
 		if k.typ == t {
@@ -72,7 +71,7 @@ func WeightOf(t Type) Weight {
 	if !ok {
 		return Weight{never, never}
 	}
-	return Weight{k.standby, k.master}
+	return Weight{k.standbyAfter, k.masterAfter}
 }
 
 // Verdict is the effect of all conditions of a host on the lease.
@@ -84,20 +83,20 @@ type Verdict struct {
 
 // Weigh judges conditions by how long they have lasted.
 func Weigh(conditions []Condition) Verdict {
-	var v Verdict
-	for _, k := range conditionKinds {
-		for _, c := range conditions {
-			if c.Type != k.typ || c.Status != Yes {
+	var verdict Verdict
+	for _, kind := range conditionKinds {
+		for _, condition := range conditions {
+			if condition.Type != kind.typ || condition.Status != Yes {
 				continue
 			}
-			held := time.Duration(c.For * float64(time.Second))
-			if k.standby >= 0 && held >= k.standby {
-				v.NotReady = append(v.NotReady, c)
+			lasted := time.Duration(condition.For * float64(time.Second))
+			if kind.standbyAfter >= 0 && lasted >= kind.standbyAfter {
+				verdict.NotReady = append(verdict.NotReady, condition)
 			}
-			if k.master >= 0 && held >= k.master {
-				v.Leave = append(v.Leave, c)
+			if kind.masterAfter >= 0 && lasted >= kind.masterAfter {
+				verdict.Leave = append(verdict.Leave, condition)
 			}
 		}
 	}
-	return v
+	return verdict
 }

@@ -14,7 +14,7 @@ func TestTable(t *testing.T) {
 		if rules[i].typ != k.typ {
 			t.Errorf("rule %d is of %s, the table's of %s", i, rules[i].typ, k.typ)
 		}
-		if !slices.ContainsFunc(collectors, func(c collector) bool { return c.what == rules[i].source }) {
+		if !slices.ContainsFunc(collectors, func(c collector) bool { return c.name == rules[i].source }) {
 			t.Errorf("%s: there is no collector %q", k.typ, rules[i].source)
 		}
 		if len(k.code) != 2 || codes[k.code] {
@@ -26,8 +26,8 @@ func TestTable(t *testing.T) {
 		}
 		// Otherwise a master could hand over because of a condition, and get the lease back at
 		// once.
-		if k.master >= 0 && (k.standby < 0 || k.standby > k.master) {
-			t.Errorf("%s: a master leaves after %v, a standby is ready until %v", k.typ, k.master, k.standby)
+		if k.masterAfter >= 0 && (k.standbyAfter < 0 || k.standbyAfter > k.masterAfter) {
+			t.Errorf("%s: a master leaves after %v, a standby is ready until %v", k.typ, k.masterAfter, k.standbyAfter)
 		}
 	}
 	if len(rules) != len(conditionKinds) || len(Types()) != len(conditionKinds) {

@@ -9,40 +9,34 @@ import (
 
 var errNoWireless = errors.New("the kernel does not report the Wi-Fi signal: there is no /proc/net/wireless")
 
-// collectWiFi reads " wlan0: 0000   55.  -55.  -256 …": state, quality, level, noise.
+// collectWiFi adds the signal level from /proc/net/wireless to the Wi-Fi links in r.
 func (m *Monitor) collectWiFi(_ context.Context, r *Report) error {
-	b, err := m.files.read("/proc/net/wireless")
+	text, err := m.files.read("/proc/net/wireless")
 	if err != nil {
 		for _, l := range r.Links {
-			if wireless(l.Name) {
-				return orMissing(err, errNoWireless)
+			if isWireless(l.Name) {
+				return replaceNotExist(err, errNoWireless)
 			}
 		}
 		return nil // a host without Wi-Fi
 	}
-	for len(b) > 0 {
-		var l []byte
-		l, b = line(b)
-		name, rest, ok := bytes.Cut(l, []byte{':'})
-		if !ok {
-			continue
-		}
-		name = bytes.TrimLeft(name, " ")
+	for line := range lines(text) {
+		name, columns, ok := cutLinkName(line)
 		for i := range r.Links {
-			if string(name) == r.Links[i].Name {
-				r.Links[i].Signal = readSignal(rest)
+			if ok && string(name) == r.Links[i].Name {
+				r.Links[i].Signal = parseSignal(columns)
 			}
 		}
 	}
 	return nil
 }
 
-// readSignal returns the level if it can be in dBm. Some drivers report it as an unsigned byte.
-// Others report a share of something, which counts as unknown.
-func readSignal(b []byte) Value {
-	_, b = field(b)
-	_, b = field(b)
-	word, _ := field(b)
+// parseSignal returns the signal level in dBm from the columns of /proc/net/wireless, "0000   55.  -55.  -256 …".
+// Some drivers report the level as an unsigned byte. Others report a percentage, which counts as unknown.
+func parseSignal(columns []byte) Value {
+	_, columns = cutField(columns) // state
+	_, columns = cutField(columns) // quality
+	word, _ := cutField(columns)
 	level, err := strconv.ParseFloat(string(bytes.TrimSuffix(word, []byte{'.'})), 64)
 	if err != nil {
 		return Value{}

@@ -12,19 +12,19 @@ import (
 	"relevo.dev/relevo/health/storage"
 )
 
-// minProbe is the shortest time between two probes: 144 writes of 4 KiB a day. With the blocks
+// minProbeInterval is the shortest time between two probes: 144 writes of 4 KiB a day. With the blocks
 // of the journal and an erase block for each, a card writes some tens of MB a day.
-const minProbe = 10 * time.Minute
+const minProbeInterval = 10 * time.Minute
 
-// writing measures the agent's durable writes.
-type writing struct {
-	mu       sync.Mutex
-	next     int
-	underWay map[int]time.Duration // when each began
-	slowest  time.Duration         // since the last round
-	fresh    bool                  // a write has ended since the last round
-	count    float64
-	failed   float64
+// writeStats measures the agent's durable writes.
+type writeStats struct {
+	mu        sync.Mutex
+	nextID    int
+	inFlight  map[int]time.Duration // when each began
+	slowest   time.Duration         // since the last round
+	completed bool                  // a write has ended since the last round
+	count     float64
+	failed    float64
 }
 
 // Writing records the beginning of a durable write. The caller calls done when the write has
@@ -36,60 +36,64 @@ type writing struct {
 // (WriteSeconds and FlushSeconds of a [Drive]). Config.Probe adds writes for people who want to
 // know about an idle disk.
 func (m *Monitor) Writing() (done func(error)) {
-	w := &m.writes
+	stats := &m.writes
 	now := m.cfg.Clock()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.underWay == nil {
-		w.underWay = map[int]time.Duration{}
+	stats.mu.Lock()
+	defer stats.mu.Unlock()
+	if stats.inFlight == nil {
+		stats.inFlight = map[int]time.Duration{}
 	}
-	id := w.next
-	w.next++
-	w.underWay[id] = now
+	id := stats.nextID
+	stats.nextID++
+	stats.inFlight[id] = now
 	return func(err error) {
 		now := m.cfg.Clock()
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		began, ok := w.underWay[id]
+		stats.mu.Lock()
+		defer stats.mu.Unlock()
+		began, ok := stats.inFlight[id]
 		if !ok {
 			return // called twice
 		}
-		delete(w.underWay, id)
-		w.slowest, w.fresh = max(w.slowest, now-began), true
-		w.count++
+		delete(stats.inFlight, id)
+		stats.slowest = max(stats.slowest, now-began)
+		stats.completed = true
+		stats.count++
 		// A full disk is another condition, which statfs reports more reliably.
 		if err != nil && !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
-			w.failed++
+			stats.failed++
 		}
 	}
 }
 
 // idle reports whether no write is under way. A probe behind one that hangs would show nothing.
-func (w *writing) idle() bool {
+func (w *writeStats) idle() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return len(w.underWay) == 0
+	return len(w.inFlight) == 0
 }
 
+// collectWrites reports the agent's slowest durable write since the previous round, including those still in flight.
 func (m *Monitor) collectWrites(_ context.Context, r *Report) error {
 	now := m.cfg.Clock()
-	w := &m.writes
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	slowest := w.slowest
-	for _, began := range w.underWay {
+	stats := &m.writes
+	stats.mu.Lock()
+	defer stats.mu.Unlock()
+	slowest := stats.slowest
+	for _, began := range stats.inFlight {
 		slowest = max(slowest, now-began)
 	}
-	if w.fresh || len(w.underWay) > 0 {
+	if stats.completed || len(stats.inFlight) > 0 {
 		r.Writes.Slowest = Of(slowest.Seconds())
 	}
-	w.slowest, w.fresh = 0, false
-	r.Writes.Count, r.Writes.Failed = Of(w.count), Of(w.failed)
+	stats.slowest = 0
+	stats.completed = false
+	r.Writes.Count = Of(stats.count)
+	r.Writes.Failed = Of(stats.failed)
 	return nil
 }
 
-// probe overwrites one block, and waits until it is on the disk.
-func (m *Monitor) probe() {
+// probeDisk overwrites one block, and waits until it is on the disk.
+func (m *Monitor) probeDisk() {
 	done := m.Writing()
 	done(storage.TryWrite(path.Join("/", m.cfg.Root, m.cfg.DataDir)))
 }

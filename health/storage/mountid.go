@@ -18,7 +18,7 @@ func MountID(dir string) string {
 			}
 		}
 	}
-	// Before Linux 6.8 this mount ID may be reused. The device's entry then still tells of a disk that was plugged in again.
+	// Before Linux 6.8 this mount ID may be reused. The device's entry then still reveals a disk that was plugged in again.
 	var stat unix.Statx_t
 	_ = unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_MNT_ID_UNIQUE, &stat) // Zeros equal no directory that works.
 	// A unit with a sandbox gets new mounts at each start, whereas those of PID 1 last.
@@ -31,7 +31,7 @@ func MountID(dir string) string {
 	return fmt.Sprintf("%s.%d.%d", device, inodeOf("/sys/dev/block/"+device), stat.Mnt_id)
 }
 
-// inodeOf returns 0 for a path that does not exist.
+// inodeOf returns the inode number of path, or 0 if it does not exist.
 func inodeOf(path string) uint64 {
 	var stat unix.Stat_t
 	_ = unix.Stat(path, &stat)

@@ -1,5 +1,5 @@
-// Package storage tells where a folder lies, and whether what is written there is still there after a
-// boot. It reads /proc/self/mountinfo, and writes nothing but what [TryWrite] says.
+// Package storage finds the file system that a directory lies on, and whether its files survive a reboot.
+// It reads /proc/self/mountinfo. Only [TryWrite] writes anything.
 package storage
 
 import (
@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -17,27 +18,29 @@ import (
 // Mount is a mounted file system, as a line of mountinfo has it: "36 35 179:2 / /mnt rw,noatime master:1
 // - ext4 /dev/root rw".
 type Mount struct {
-	Point   string // where it is mounted; "" = unknown
-	Kind    string // ext4
-	Where   string // 179:2 /dev/root
-	Source  string // /dev/root
-	here    []byte // options of this mount alone; a part of the text that was searched, like the next
-	options []byte // of the file system itself
+	Point        string // where it is mounted; "" = unknown
+	Kind         string // ext4
+	Where        string // 179:2 /dev/root
+	Source       string // /dev/root
+	mountOptions []byte // of this mount alone; points into the mountinfo text
+	superOptions []byte // of the file system itself; points into the mountinfo text
 }
 
 // ReadOnlyHere reports whether this mount refuses writes although its file system takes them. A service
 // with mounts of its own has one like that if it started before somebody made the file system writable.
-func (m Mount) ReadOnlyHere() bool { return readOnly(m.here) && !readOnly(m.options) }
+func (m Mount) ReadOnlyHere() bool {
+	return hasReadOnlyOption(m.mountOptions) && !hasReadOnlyOption(m.superOptions)
+}
 
-func readOnly(options []byte) bool {
+func hasReadOnlyOption(options []byte) bool {
 	first, _, _ := bytes.Cut(options, []byte(","))
 	return string(first) == "ro"
 }
 
-// entry is a line that was not copied yet.
-type entry struct{ id, parent, device, root, point, here, kind, source, options []byte }
+// mountinfoLine holds the fields of one line of mountinfo. They point into its text.
+type mountinfoLine struct{ id, parent, device, root, point, mountOptions, kind, source, superOptions []byte }
 
-func parse(line []byte) (e entry, ok bool) {
+func parseMountinfoLine(line []byte) (e mountinfoLine, ok bool) {
 	head, tail, ok := bytes.Cut(line, []byte(" - "))
 	if !ok {
 		return e, false
@@ -47,51 +50,69 @@ func parse(line []byte) (e entry, ok bool) {
 	e.device, head, _ = bytes.Cut(head, []byte(" "))
 	e.root, head, _ = bytes.Cut(head, []byte(" "))
 	e.point, head, _ = bytes.Cut(head, []byte(" "))
-	e.here, _, _ = bytes.Cut(head, []byte(" "))
+	e.mountOptions, _, _ = bytes.Cut(head, []byte(" "))
 	e.kind, tail, _ = bytes.Cut(tail, []byte(" "))
-	e.source, e.options, _ = bytes.Cut(tail, []byte(" "))
+	e.source, e.superOptions, _ = bytes.Cut(tail, []byte(" "))
 	if bytes.IndexByte(e.point, '\\') >= 0 {
 		e.point = []byte(Unescape(string(e.point)))
 	}
 	return e, len(e.point) > 0
 }
 
-// maxSteps limits the mounts on the way to one folder. A text that the kernel did not write could have
-// a circle.
-const maxSteps = 64
+// maxMountDepth limits the mounts on the way to one directory. A text that the kernel did not write could have a cycle.
+const maxMountDepth = 64
 
-// Find returns the file system on which a path lies, or the zero Mount. It goes from mount to mount as
+// Find returns the file system on which the path target lies, or the zero Mount. It goes from mount to mount as
 // the kernel does, since a mount that came later may hide one below it.
-func Find(mountinfo []byte, p string) Mount {
-	var at entry
-	for range maxSteps {
-		var next entry
-		for rest := mountinfo; len(rest) > 0; {
-			var line []byte
-			line, rest, _ = bytes.Cut(rest, []byte("\n"))
-			e, ok := parse(line)
-			switch {
-			case !ok || !isBelow(p, e.point) || bytes.Equal(e.id, at.id):
-			case at.id == nil: // the root, which no other mount here has below it
-				if len(e.point) == 1 && next.id == nil {
-					next = e
-				}
-			case bytes.Equal(e.parent, at.id) && (next.id == nil || len(e.point) <= len(next.point)):
-				next = e
-			}
-		}
+func Find(mountinfo []byte, target string) Mount {
+	var current mountinfoLine
+	for range maxMountDepth {
+		next := nextMount(mountinfo, current, target)
 		if next.id == nil {
 			break
 		}
-		at = next
+		current = next
 	}
-	where := string(at.device) + " " + string(at.source)
-	return Mount{Point: string(at.point), Kind: string(at.kind), Where: where, Source: where[len(at.device)+1:], here: at.here, options: at.options}
+	where := string(current.device) + " " + string(current.source)
+	return Mount{
+		Point:        string(current.point),
+		Kind:         string(current.kind),
+		Where:        where,
+		Source:       where[len(current.device)+1:],
+		mountOptions: current.mountOptions,
+		superOptions: current.superOptions,
+	}
 }
 
-func isBelow(p string, dir []byte) bool {
+// nextMount returns the child of the mount current that the path target enters first, or the zero value if there is
+// none. If current is the zero value, it returns the first mount of /.
+func nextMount(mountinfo []byte, current mountinfoLine, target string) (next mountinfoLine) {
+	for rest := mountinfo; len(rest) > 0; {
+		var line []byte
+		line, rest, _ = bytes.Cut(rest, []byte("\n"))
+		mount, ok := parseMountinfoLine(line)
+		if !ok || !isBelow(target, mount.point) || bytes.Equal(mount.id, current.id) {
+			continue
+		}
+		if current.id == nil {
+			if isRoot := len(mount.point) == 1; isRoot && next.id == nil {
+				next = mount
+			}
+		} else if bytes.Equal(mount.parent, current.id) && (next.id == nil || len(mount.point) <= len(next.point)) {
+			next = mount
+		}
+	}
+	return next
+}
+
+// isBelow reports whether the path target is dir or lies below it.
+func isBelow(target string, dir []byte) bool {
+	if string(dir) == "/" {
+		return true
+	}
 	n := len(dir)
-	return string(dir) == "/" || len(p) >= n && p[:n] == string(dir) && (len(p) == n || p[n] == '/')
+	hasPrefix := len(target) >= n && target[:n] == string(dir)
+	return hasPrefix && (len(target) == n || target[n] == '/')
 }
 
 // Unescape replaces the octal escapes of blanks in mount points.
@@ -113,41 +134,39 @@ func Unescape(s string) string {
 	return b.String()
 }
 
-// hiddenInMemory lists upper folders of overlays on a tmpfs that no mount shows any more: those of the
+// hiddenTmpfsUpperDirs lists upper directories of overlays on a tmpfs that no mount shows any more: those of the
 // overlay that raspi-config made up to Raspberry Pi OS 11, and of systemd.volatile=overlay.
-var hiddenInMemory = []string{"/upper/data", "/run/systemd/overlay-sysroot/upper"}
+var hiddenTmpfsUpperDirs = []string{"/upper/data", "/run/systemd/overlay-sysroot/upper"}
 
-// Memory returns in which kind of memory a path lies, for people; "" = it lies on a disk, or that cannot
-// be seen. there reports whether a folder exists.
+// Memory describes, for people, the kind of memory in which the path p lies. It returns "" if p lies on a disk, or if
+// that cannot be seen.
 //
-// An overlay keeps what its upper folder keeps. In a container that folder usually is one of the host and
-// cannot be found. It counts as one on a disk, as container programs make it.
-func Memory(mountinfo []byte, p string, there func(folder string) bool) string {
-	m := Find(mountinfo, p)
+// An overlay is as durable as its upper directory. In a container that directory usually belongs to the host and
+// cannot be found. It then counts as lying on a disk, where container runtimes put it.
+func Memory(mountinfo []byte, p string, dirExists func(dir string) bool) string {
+	mount := Find(mountinfo, p)
 	switch {
-	case m.Kind == "tmpfs" || m.Kind == "ramfs" || m.Kind == "rootfs":
-		return "a " + m.Kind
-	case strings.HasPrefix(m.Source, "/dev/zram") || strings.HasPrefix(m.Source, "/dev/ram"):
-		return m.Source
-	case m.Kind != "overlay":
+	case mount.Kind == "tmpfs" || mount.Kind == "ramfs" || mount.Kind == "rootfs":
+		return "a " + mount.Kind
+	case strings.HasPrefix(mount.Source, "/dev/zram") || strings.HasPrefix(mount.Source, "/dev/ram"):
+		return mount.Source
+	case mount.Kind != "overlay":
 		return ""
 	}
-	for option := range strings.SplitSeq(string(m.options), ",") {
+	for option := range strings.SplitSeq(string(mount.superOptions), ",") {
 		upper, ok := strings.CutPrefix(option, "upperdir=")
 		if !ok {
 			continue
 		}
 		upper = path.Clean(Unescape(upper))
-		for _, known := range hiddenInMemory {
-			if upper == known {
-				return "an overlay with its changes in a tmpfs"
-			}
+		if slices.Contains(hiddenTmpfsUpperDirs, upper) {
+			return "an overlay with its changes in a tmpfs"
 		}
-		// The upper folder of an overlay cannot lie on an overlay: one that seems to is another folder.
-		if on := Find(mountinfo, upper); !path.IsAbs(upper) || on.Kind == "overlay" || !there(upper) {
+		// An upper directory cannot lie on an overlay. If it seems to, the path names another directory here.
+		if on := Find(mountinfo, upper); !path.IsAbs(upper) || on.Kind == "overlay" || !dirExists(upper) {
 			return ""
 		}
-		if kind := Memory(mountinfo, upper, there); kind != "" {
+		if kind := Memory(mountinfo, upper, dirExists); kind != "" {
 			return "an overlay with its changes in " + kind
 		}
 	}
@@ -157,7 +176,7 @@ func Memory(mountinfo []byte, p string, there func(folder string) bool) string {
 // maxMountinfo is enough for thousands of mounts. Those that matter were made before the containers.
 const maxMountinfo = 1 << 20
 
-func readMounts(root string) ([]byte, error) {
+func readMountinfo(root string) ([]byte, error) {
 	f, err := os.Open(filepath.Join(root, "proc/self/mountinfo"))
 	if err != nil {
 		return nil, err
@@ -166,40 +185,40 @@ func readMounts(root string) ([]byte, error) {
 	return b, errors.Join(err, f.Close())
 }
 
-// Bind tells which directory of a file system is mounted where.
+// Bind describes which directory of a file system is mounted where.
 type Bind struct {
 	Root, Point string
 	Device      string // 179:2
 }
 
 // Binds returns the mounts that a process sees; none if it has ended.
-func Binds(pid int) (all []Bind) {
+func Binds(pid int) (binds []Bind) {
 	mountinfo, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/mountinfo")
 	for line := range bytes.Lines(mountinfo) {
-		if e, ok := parse(line); ok {
-			all = append(all, Bind{Unescape(string(e.root)), string(e.point), string(e.device)})
+		if e, ok := parseMountinfoLine(line); ok {
+			binds = append(binds, Bind{Root: Unescape(string(e.root)), Point: string(e.point), Device: string(e.device)})
 		}
 	}
-	return all
+	return binds
 }
 
-// Under returns the file system on which a folder of this machine lies, as this process sees it, or the
-// zero Mount. The folder need not exist yet.
-func Under(folder string) Mount {
-	b, err := readMounts("/")
+// Under returns the file system on which a directory of this machine lies, as this process sees it, or the
+// zero Mount. The directory need not exist yet.
+func Under(dir string) Mount {
+	b, err := readMountinfo("/")
 	if err != nil {
 		return Mount{}
 	}
-	return Find(b, Resolve("/", folder))
+	return Find(b, Resolve("/", dir))
 }
 
-// InMemory is [Memory] for a folder of this machine, which need not exist yet. root is "/" except in tests.
-func InMemory(root, folder string) (string, error) {
-	b, err := readMounts(root)
+// InMemory is [Memory] for a directory of this machine, which need not exist yet. root is "/" except in tests.
+func InMemory(root, dir string) (string, error) {
+	b, err := readMountinfo(root)
 	if err != nil {
 		return "", err
 	}
-	return Memory(b, Resolve(root, folder), func(p string) bool {
+	return Memory(b, Resolve(root, dir), func(p string) bool {
 		st, err := os.Stat(filepath.Join(root, p))
 		return err == nil && st.IsDir()
 	}), nil
@@ -210,9 +229,9 @@ func Resolve(root, p string) string {
 	if root != "" && root != "/" {
 		return p
 	}
-	for there := p; there != "/" && there != "."; there = filepath.Dir(there) {
-		if q, err := filepath.EvalSymlinks(there); err == nil {
-			return q + p[len(there):]
+	for prefix := p; prefix != "/" && prefix != "."; prefix = filepath.Dir(prefix) {
+		if resolved, err := filepath.EvalSymlinks(prefix); err == nil {
+			return resolved + p[len(prefix):]
 		}
 	}
 	return p
@@ -223,10 +242,10 @@ const blockSize = 4 << 10
 
 const probeFile = "health.probe"
 
-// TryWrite overwrites one block of a file in folder, and waits until it is on the disk. Each try wears
+// TryWrite overwrites one block of a file in dir, and waits until it is on the disk. Each try wears
 // an SD card.
-func TryWrite(folder string) error {
-	name := filepath.Join(folder, probeFile)
+func TryWrite(dir string) error {
+	name := filepath.Join(dir, probeFile)
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err == nil {
 		_, err = f.WriteAt(make([]byte, blockSize), 0)
