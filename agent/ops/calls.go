@@ -12,12 +12,12 @@ const (
 	PathPage     = "/v1/web/certificate"
 )
 
-// Register mounts the calls that bring orders and questions about accesses to this host.
+// Register mounts the calls with which other members forward requests, and manage and look up credentials.
 func (h *Handler) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathOrder, h.handleOrder)
-	rpc.Handle(mux, PathAccess, h.handleAccessRevoke)
-	rpc.Handle(mux, PathIssue, h.handleAccessIssue)
-	rpc.Handle(mux, PathAccesses, h.handleAccessList)
+	rpc.Handle(mux, PathOrder, h.handleRequest)
+	rpc.Handle(mux, PathAccess, h.handleRevokeCredential)
+	rpc.Handle(mux, PathIssue, h.handleIssueCredential)
+	rpc.Handle(mux, PathAccesses, h.handleListCredentials)
 	rpc.Handle(mux, PathGranted, h.HandleGranted)
-	rpc.Handle(mux, PathPage, h.handlePageCertificate)
+	rpc.Handle(mux, PathPage, h.handleWebCertificate)
 }

@@ -12,27 +12,27 @@ import (
 	"relevo.dev/relevo/agent/failover/readiness"
 )
 
-// checkStandbys verifies the copy of one standby or of all, or rehearses a promotion there. It takes
+// checkStandbys verifies the replica of one standby or of all, or rehearses a promotion there. It takes
 // one standby after the other, and waits for the results.
 func (h *Handler) checkStandbys(ctx context.Context, o api.Order, _ api.Done) (api.Done, error) {
 	d := api.Done{Term: h.cluster.Quorum.State().Term}
-	v, err := h.cluster.Agreed(ctx)
+	view, err := h.cluster.Agreed(ctx)
 	if err != nil {
 		return d, err
 	}
 	targets := []string{o.To}
 	if o.To == "" {
-		targets = h.cluster.Standbys(v)
+		targets = h.cluster.Standbys(view)
 	}
 	if len(targets) == 0 {
 		return d, errors.New("there is no standby: `relevo members` shows which hosts are candidates")
 	}
 	var texts []string
 	for _, node := range targets {
-		if node == v.Holder && !v.Released {
+		if node == view.Holder && !view.Released {
 			return d, fmt.Errorf("%s %s: %[2]s is the master, and keeps no replica", o.Verb, node)
 		}
-		r, err := h.checkOn(ctx, node, readiness.CheckRequest{Kind: readiness.CheckKind(o.Verb), Keep: o.Keep, By: o.By})
+		r, err := h.runCheck(ctx, node, readiness.CheckRequest{Kind: readiness.CheckKind(o.Verb), Keep: o.Keep, By: o.By})
 		if err != nil {
 			return d, fmt.Errorf("%s %s: %w", o.Verb, node, err)
 		}
@@ -49,34 +49,35 @@ func (h *Handler) checkStandbys(ctx context.Context, o api.Order, _ api.Done) (a
 	return d, nil
 }
 
-// checkOn starts a check on a node, which may be this one, and waits for its end.
-func (h *Handler) checkOn(ctx context.Context, node string, in readiness.CheckRequest) (r readiness.CheckReply, err error) {
+// runCheck starts a verification or a rehearsal on a host, which may be this one, and polls until it has ended.
+func (h *Handler) runCheck(ctx context.Context, node string, request readiness.CheckRequest) (reply readiness.CheckReply, err error) {
 	if _, ok := h.cluster.Member(node); !ok {
-		return r, fmt.Errorf("%s is no member: `relevo members` lists them", node)
+		return reply, fmt.Errorf("%s is no member: `relevo members` lists them", node)
 	}
-	t := time.NewTicker(250 * time.Millisecond)
-	defer t.Stop()
+	ticker := time.NewTicker(250 * time.Millisecond)
+	defer ticker.Stop()
 	for {
 		if node == h.node {
-			r, err = h.readiness.HandleCheck(ctx, node, in)
+			reply, err = h.readiness.HandleCheck(ctx, node, request)
 		} else {
-			err = h.cluster.Port.PostJSON(ctx, node, cluster.PathCheck, in, &r)
-			r.Results.SetNode(node)
+			err = h.cluster.Port.PostJSON(ctx, node, cluster.PathCheck, request, &reply)
+			reply.Results.SetNode(node)
 		}
-		if err != nil || r.Over {
-			return r, err
+		if err != nil || reply.Over {
+			return reply, err
 		}
-		in.ID = r.ID
+		request.ID = reply.ID
 		select {
 		case <-ctx.Done():
-			return r, fmt.Errorf("%w; the check continues, and `relevo status` will show the result", ctx.Err())
-		case <-t.C:
+			return reply, fmt.Errorf("%w; the check continues, and `relevo status` will show the result", ctx.Err())
+		case <-ticker.C:
 		}
 	}
 }
 
 const healingText = "the replica was set aside, and a new one is being made; until then this standby is not ready"
 
+// verifiedText describes, for a person, the result of comparing a standby's replica with the master's datastore.
 func verifiedText(v api.Verification) string {
 	switch {
 	case v.Error != "" && v.Healing:
@@ -90,17 +91,17 @@ func verifiedText(v api.Verification) string {
 	if v.More {
 		count = "at least " + count
 	}
-	t := fmt.Sprintf("%s: differs from the master at %s revisions", v.Node, count)
+	text := fmt.Sprintf("%s: differs from the master at %s revisions", v.Node, count)
 	for _, d := range v.Differences {
-		t += fmt.Sprintf("\n  revision %d, %s: %s", d.Revision, d.Key, d.Where)
+		text += fmt.Sprintf("\n  revision %d, %s: %s", d.Revision, d.Key, d.Where)
 	}
 	switch {
 	case v.Healing:
-		t += "\n  " + healingText
+		text += "\n  " + healingText
 	case v.Error != "":
-		t += "\n  " + v.Error
+		text += "\n  " + v.Error
 	}
-	return t
+	return text
 }
 
 func rehearsedText(r api.Rehearsal) string {

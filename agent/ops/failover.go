@@ -9,24 +9,23 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// A failover that a person orders waits until the old lease has surely ended, and only the arbiter knows of
-// the order. A new arbiter would promote a standby by itself then, or none, and count the change as an
-// automatic one. So the host on which the person typed gives the order again to each new arbiter, until there
-// is a new term.
+// A manual failover waits until the old lease has surely ended, and meanwhile only the arbiter knows of the request.
+// A new arbiter would promote a standby by itself, or none, and count the change as an automatic one. So the host on
+// which the person typed the command resends the request to each new arbiter, until there is a new term.
 
-// orderedFailover is a failover that an arbiter has accepted.
-type orderedFailover struct {
-	order   api.Order
-	term    uint64 // that ends
-	arbiter string // that knows of it
+// manualFailover is a person's request for a failover that an arbiter has accepted.
+type manualFailover struct {
+	request api.Order
+	term    uint64 // the term that the failover ends
+	arbiter string // the arbiter that knows of the request
 }
 
-// maxRepeats limits how often an order is given again: the old master may be alive again, and then every
+// maxResends limits how often in a row resending may fail: the old master may be alive again, and then every
 // arbiter refuses.
-const maxRepeats = 3
+const maxResends = 3
 
-// followFailover has Run give an order again if the arbiter changes. A newer order takes the place of an older.
-func (h *Handler) followFailover(f orderedFailover) {
+// followFailover hands a failover to Run, which resends it if the arbiter changes. It replaces one that is still queued.
+func (h *Handler) followFailover(f manualFailover) {
 	for {
 		select {
 		case h.failovers <- f:
@@ -36,52 +35,57 @@ func (h *Handler) followFailover(f orderedFailover) {
 	}
 }
 
-// Run follows the failovers that people order here until ctx ends.
+// Run follows the failovers that people request on this host, until ctx ends.
 func (h *Handler) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case f := <-h.failovers:
-			h.repeat(ctx, f)
+			h.resendFailover(ctx, f)
 		}
 	}
 }
 
-// repeat gives the order f again to each new arbiter, until there is a new term or a newer order.
-func (h *Handler) repeat(ctx context.Context, f orderedFailover) {
+// resendFailover sends the request of a manual failover to each new arbiter. It returns when there is a new term or
+// a newer request, when maxResends attempts in a row have failed, or when a hand-over would have timed out.
+func (h *Handler) resendFailover(ctx context.Context, failover manualFailover) {
 	timings := lease.Timings{TTL: h.cluster.Config.LeaseTTL}
 	ctx, cancel := context.WithTimeout(ctx, lease.HandOverLimit(timings.TTL))
 	defer cancel()
-	t := time.NewTicker(timings.Renew() / 2)
-	defer t.Stop()
-	knows := true     // the present arbiter knows of the order
-	var due time.Time // the next attempt: a new arbiter has to hear the others first
-	for tries := 0; tries < maxRepeats; {
+	ticker := time.NewTicker(timings.Renew() / 2)
+	defer ticker.Stop()
+	arbiterKnows := true
+	var nextAttempt time.Time
+	for attempts := 0; attempts < maxResends; {
 		select {
 		case <-ctx.Done():
 			return
 		case newer := <-h.failovers:
 			h.followFailover(newer)
 			return
-		case <-t.C:
+		case <-ticker.C:
 		}
-		v, err := h.cluster.Agreed(ctx)
-		if err == nil && v.Term > f.term {
+		view, err := h.cluster.Agreed(ctx)
+		if err == nil && view.Term > failover.term {
 			return
 		}
-		if err == nil && v.Arbiter != f.arbiter {
-			knows, f.arbiter, due = false, v.Arbiter, time.Now().Add(timings.Stale()+timings.Renew()/2)
+		if err == nil && view.Arbiter != failover.arbiter {
+			arbiterKnows = false
+			failover.arbiter = view.Arbiter
+			nextAttempt = time.Now().Add(timings.Stale() + timings.Renew()/2) // a new arbiter has to hear the others first
 		}
-		if knows || f.arbiter == "" || time.Now().Before(due) {
+		if arbiterKnows || failover.arbiter == "" || time.Now().Before(nextAttempt) {
 			continue
 		}
-		tries++
-		if _, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, f.order, h.order); err != nil {
-			h.log.Warn("the new arbiter has not taken over the order to fail over", "arbiter", f.arbiter, "by", f.order.By, "err", err)
-			due = time.Now().Add(timings.Renew())
+		attempts++
+		if _, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, failover.request, h.execute); err != nil {
+			h.log.Warn("the new arbiter has not taken over the order to fail over",
+				"arbiter", failover.arbiter, "by", failover.request.By, "err", err)
+			nextAttempt = time.Now().Add(timings.Renew())
 			continue
 		}
-		knows, tries = true, 0
+		arbiterKnows = true
+		attempts = 0
 	}
 }

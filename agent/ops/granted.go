@@ -14,13 +14,13 @@ import (
 )
 
 type (
-	// GrantRequest asks a member what an access may do.
+	// GrantRequest asks a member what a credential may do.
 	GrantRequest struct {
 		Name    string `json:"name"`
 		Serial  string `json:"serial"`
 		Arbiter bool   `json:"arbiter,omitempty"` // only the arbiter may answer
 	}
-	// GrantReply has the access, or, in Why, the reason why it is refused.
+	// GrantReply has the credential, or, in Why, the reason why it is refused.
 	GrantReply struct {
 		Access api.Access `json:"access"`
 		Why    string     `json:"why,omitempty"`
@@ -30,19 +30,20 @@ type (
 	}
 )
 
-// grantLimit is how long the arbiter may take to answer, since a person waits.
-const grantLimit = 2 * time.Second
+// lookupTimeout is how long the arbiter may take to answer, since a person waits.
+const lookupTimeout = 2 * time.Second
 
-// Granted returns what an access may do, or why it is refused. It is called for each request of a
-// person on another machine. A host that raft does not tell asks a voter.
+// Granted returns what a credential may do, or why it is refused. It is called for each request of a person on
+// another machine. A host without the replicated state asks the voters, one after the other.
 func (h *Handler) Granted(name, serial string) (api.Access, error) {
-	in := GrantRequest{Name: name, Serial: serial}
-	g, err := GrantReply{}, error(cluster.ErrNoArbiter)
+	request := GrantRequest{Name: name, Serial: serial}
+	var reply GrantReply
+	var err error = cluster.ErrNoArbiter // if there is no voter to ask
 	if h.cluster.Informed() {
-		g, err = h.HandleGranted(context.Background(), "", in)
+		reply, err = h.HandleGranted(context.Background(), "", request)
 	} else {
 		for _, node := range h.cluster.Voters(false) {
-			if err = h.cluster.AskVoter(context.Background(), node, PathGranted, in, &g); err == nil {
+			if err = h.cluster.AskVoter(context.Background(), node, PathGranted, request, &reply); err == nil {
 				break
 			}
 		}
@@ -50,60 +51,69 @@ func (h *Handler) Granted(name, serial string) (api.Access, error) {
 	switch {
 	case err != nil:
 		return api.Access{}, fmt.Errorf("%w %s now: %w", api.ErrUnchecked, name, err)
-	case g.Unsure:
-		return api.Access{}, fmt.Errorf("%w %s now: %s", api.ErrUnchecked, name, g.Why)
-	case g.Why != "":
-		return api.Access{}, errors.New(g.Why)
+	case reply.Unsure:
+		return api.Access{}, fmt.Errorf("%w %s now: %s", api.ErrUnchecked, name, reply.Why)
+	case reply.Why != "":
+		return api.Access{}, errors.New(reply.Why)
 	}
-	return g.Access, nil
+	return reply.Access, nil
 }
 
-// HandleGranted looks an access up. If this host does not know it, it was revoked, or created a
-// moment ago. Its file must work at every member at once, so the arbiter is asked then.
-func (h *Handler) HandleGranted(ctx context.Context, _ string, in GrantRequest) (GrantReply, error) {
+// HandleGranted looks a credential up. If this host does not know it, it was revoked, or created a
+// moment ago. A new credential must work at every member at once, so the arbiter is asked then.
+func (h *Handler) HandleGranted(ctx context.Context, _ string, request GrantRequest) (GrantReply, error) {
 	if !h.cluster.Informed() { // its list may be old, and only gossip calls it a voter
 		return GrantReply{}, fmt.Errorf("%s is no voter or candidate", h.node)
 	}
-	if in.Arbiter && !h.cluster.Quorum.IsLeader() {
+	if request.Arbiter && !h.cluster.Quorum.IsLeader() {
 		return GrantReply{}, cluster.ErrNoArbiter
 	}
 	// Older releases compare this text: do not change it.
-	revoked := GrantReply{Why: fmt.Sprintf("the access %.80s was revoked", in.Name), Revoked: true}
-	if !in.Arbiter && h.Lookups.revoked(in.Serial) {
+	revoked := GrantReply{Why: fmt.Sprintf("the access %.80s was revoked", request.Name), Revoked: true}
+	if !request.Arbiter && h.Lookups.isRevoked(request.Serial) {
 		return revoked, nil
 	}
-	for _, x := range h.cluster.Quorum.State().Access {
-		if x.Name != in.Name || x.Serial != in.Serial {
+	for _, credential := range h.cluster.Quorum.State().Access {
+		if credential.Name != request.Name || credential.Serial != request.Serial {
 			continue
 		}
-		if !h.cluster.Now().Before(x.Expires) {
-			return GrantReply{Why: fmt.Sprintf("the access %s ended on %s: an admin can create another one with `relevo access create`", in.Name, x.Expires.UTC().Format(time.DateTime))}, nil
+		if !h.cluster.Now().Before(credential.Expires) {
+			why := fmt.Sprintf("the access %s ended on %s: an admin can create another one with `relevo access create`",
+				request.Name, credential.Expires.UTC().Format(time.DateTime))
+			return GrantReply{Why: why}, nil
 		}
-		return GrantReply{Access: accessOf(x)}, nil
+		return GrantReply{Access: toAPICredential(credential)}, nil
 	}
-	if in.Arbiter {
+	if request.Arbiter {
 		return revoked, nil
 	}
-	unsure := GrantReply{Why: revoked.Why + ", or this member does not know it yet", Unsure: true} // older releases go by these words
-	if !h.Lookups.begin() {
-		return unsure, nil
+	if reply, ok := h.lookUpAtArbiter(ctx, request); ok {
+		return reply, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, grantLimit)
-	defer cancel()
-	in.Arbiter = true
-	g, err := GrantReply{}, h.cluster.Arbiter.Await(ctx)
-	if err == nil {
-		g, err = cluster.CallArbiter(ctx, h.cluster.Arbiter, PathGranted, in, h.HandleGranted)
-	}
-	h.Lookups.end(in.Serial, err == nil && (g.Revoked || legacy.AccessRevoked(g.Why)))
-	if err != nil {
-		return unsure, nil
-	}
-	return g, nil
+	// Older releases compare this text, too.
+	return GrantReply{Why: revoked.Why + ", or this member does not know it yet", Unsure: true}, nil
 }
 
-// lookups limits the questions to the arbiter about accesses that this host does not know. The owner
-// of a revoked access can use it any number of times.
+// lookUpAtArbiter asks the arbiter about a credential that this host does not know. ok is false if there have been too
+// many such lookups, or if the arbiter does not answer in time.
+func (h *Handler) lookUpAtArbiter(ctx context.Context, request GrantRequest) (reply GrantReply, ok bool) {
+	if !h.Lookups.begin() {
+		return reply, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	request.Arbiter = true
+	err := h.cluster.Arbiter.Await(ctx)
+	if err == nil {
+		reply, err = cluster.CallArbiter(ctx, h.cluster.Arbiter, PathGranted, request, h.HandleGranted)
+	}
+	revoked := err == nil && (reply.Revoked || legacy.AccessRevoked(reply.Why))
+	h.Lookups.end(request.Serial, revoked)
+	return reply, err == nil
+}
+
+// lookups limits the queries to the arbiter about credentials that this host does not know. The owner
+// of a revoked credential can present it any number of times.
 type lookups struct {
 	Mu      sync.Mutex
 	Running int
@@ -111,14 +121,14 @@ type lookups struct {
 }
 
 const (
-	maxLookups     = 4  // at once; further accesses are refused
+	maxLookups     = 4  // at once; further unknown credentials are refused
 	maxRevoked     = 64 // remembered
 	rememberLookup = 30 * time.Second
 )
 
-// revoked reports whether the arbiter has called an access revoked a moment ago. No serial is used
+// isRevoked reports whether the arbiter has called a credential revoked a moment ago. No serial is used
 // twice, so that stays true.
-func (l *lookups) revoked(serial string) bool {
+func (l *lookups) isRevoked(serial string) bool {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()
 	at, ok := l.Revoked[serial]
@@ -137,6 +147,7 @@ func (l *lookups) begin() bool {
 	return true
 }
 
+// end finishes a lookup that begin has allowed, and remembers the serial if the arbiter has called it revoked.
 func (l *lookups) end(serial string, revoked bool) {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()

@@ -20,7 +20,7 @@ func TestLookups(t *testing.T) {
 	for i := range asked {
 		l.end(fmt.Sprint(i), i > 0)
 	}
-	if l.revoked("0") || !l.revoked("1") {
+	if l.isRevoked("0") || !l.isRevoked("1") {
 		t.Error("0 is called revoked, or 1 is not")
 	}
 	for i := range 1000 {

@@ -9,21 +9,21 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
-// guestsKnown returns an error if a voter or candidate may run a relevo that does not know guests.
+// requireGuestSupport returns an error if a voter or candidate may run a relevo that does not know guests.
 // Such a relevo stops at the first entry in raft's log about a guest, so that it does not take the
 // guest for a full member. Once the cluster has a guest, nobody is asked: an older relevo has
 // stopped by then.
-func (h *Handler) guestsKnown(ctx context.Context) error {
+func (h *Handler) requireGuestSupport(ctx context.Context) error {
 	if slices.ContainsFunc(h.cluster.Roster().Members, func(m quorum.Enrolled) bool { return m.Guest }) {
 		return nil
 	}
-	v, err := h.cluster.Agreed(ctx)
+	view, err := h.cluster.Agreed(ctx)
 	if err != nil {
 		return err
 	}
 	var servers []quorum.Enrolled
-	for _, s := range v.Servers {
-		servers = append(servers, quorum.Enrolled{Node: s.Node})
+	for _, server := range view.Servers {
+		servers = append(servers, quorum.Enrolled{Node: server.Node})
 	}
 	states, _ := h.trust.MemberStates(ctx, servers)
 	return KnowGuests(servers, states)
@@ -31,12 +31,14 @@ func (h *Handler) guestsKnown(ctx context.Context) error {
 
 // KnowGuests returns an error if one of the servers does not know guests, or has not answered.
 func KnowGuests(servers []quorum.Enrolled, states map[string]cluster.MemberState) error {
-	for _, s := range servers {
-		switch st, ok := states[s.Node]; {
+	for _, server := range servers {
+		switch state, ok := states[server.Node]; {
 		case !ok:
-			return fmt.Errorf("the first guest waits for %s, which does not answer: if its relevo is too old to know guests, it would stop. Switch it on, or take it out with `sudo relevo remove %[1]s`", s.Node)
-		case !st.Guests:
-			return fmt.Errorf("%s has a relevo that does not know guests, and would stop: upgrade it first", s.Node)
+			return fmt.Errorf("the first guest waits for %s, which does not answer: "+
+				"if its relevo is too old to know guests, it would stop. "+
+				"Switch it on, or take it out with `sudo relevo remove %[1]s`", server.Node)
+		case !state.Guests:
+			return fmt.Errorf("%s has a relevo that does not know guests, and would stop: upgrade it first", server.Node)
 		}
 	}
 	return nil

@@ -10,34 +10,34 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
-// checkName returns an error if an order names a host that the cluster does not have.
-func (h *Handler) checkName(o api.Order, s quorum.State) error {
-	if o.To == "" {
+// validateTarget returns an error if a request names a host that the cluster does not have.
+func (h *Handler) validateTarget(request api.Order, state quorum.State) error {
+	if request.To == "" {
 		return nil
 	}
-	_, inPool := h.cluster.Member(o.To)
-	_, enrolled := s.Trust.Member(o.To)
+	_, inPool := h.cluster.Member(request.To)
+	_, enrolled := state.Trust.Member(request.To)
 	if inPool || enrolled {
 		return nil
 	}
-	switch o.Verb {
+	switch request.Verb {
 	case api.VerbSwitchover, api.VerbStepDown, api.VerbFailover:
-		return unknownName(o.To, h.cluster.Standbys(cluster.View{Holder: s.Holder, Released: s.Released}))
+		return unknownHostError(request.To, h.cluster.Standbys(cluster.View{Holder: state.Holder, Released: state.Released}))
 	case api.VerbRemove:
-		if h.cluster.Roster().WasRemoved(o.To) {
-			return fmt.Errorf("%s was removed already", o.To)
+		if h.cluster.Roster().WasRemoved(request.To) {
+			return fmt.Errorf("%s was removed already", request.To)
 		}
 		var names []string
-		for _, m := range s.Trust.Members {
+		for _, m := range state.Trust.Members {
 			names = append(names, m.Node)
 		}
-		return unknownName(o.To, names)
+		return unknownHostError(request.To, names)
 	}
-	return nil // the order brings a new name, or none
+	return nil // the request brings a new name, or none
 }
 
-// unknownName tells a person who mistyped a name which names there are.
-func unknownName(name string, names []string) error {
+// unknownHostError returns the error for a mistyped host name, which lists the valid names.
+func unknownHostError(name string, names []string) error {
 	if len(names) == 0 {
 		return fmt.Errorf("no host is called %q: `relevo members` lists them", name)
 	}
@@ -45,9 +45,9 @@ func unknownName(name string, names []string) error {
 	return fmt.Errorf("no host is called %q: choose one of %s", name, strings.Join(names, ", "))
 }
 
-// unknownPlan is the answer to a dry run that names a host which the cluster does not have.
-func unknownPlan(from string, o api.Order, term uint64, err error) *api.Plan {
-	p := &api.Plan{From: from, To: o.To, Term: term}
-	p.Add(api.Finding{Check: "standby", Result: api.FindingWrong, What: err.Error(), Do: "name one of them with --to"})
-	return p
+// unknownHostPlan is the answer to a dry run that names a host which the cluster does not have.
+func unknownHostPlan(from string, request api.Order, term uint64, err error) *api.Plan {
+	plan := &api.Plan{From: from, To: request.To, Term: term}
+	plan.Add(api.Finding{Check: "standby", Result: api.FindingWrong, What: err.Error(), Do: "name one of them with --to"})
+	return plan
 }

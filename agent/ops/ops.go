@@ -1,11 +1,11 @@
-// Package ops carries out what people ask for, and manages the accesses with which people on
+// Package ops carries out what people ask for, and manages the credentials with which people on
 // other machines may ask.
 //
-// An order comes in from the API of any member, which has checked the sender's role. It goes to the
+// A request, an [api.Order], comes in from the API of any member, which has checked the sender's role. It goes to the
 // host that can carry it out: the master for a switchover, the standbys for a comparison or a rehearsal,
-// this host for itself, the arbiter for everything else. There the component that has listed the order in its
+// this host for itself, the arbiter for everything else. There the component that has listed its verb in its
 // method Orders carries it out. The result goes back to the person, and into the audit. The package itself changes
-// only accesses, tokens and pauses, by agreement of the voters.
+// only credentials, tokens and pauses, by agreement of the voters.
 package ops
 
 import (
@@ -25,7 +25,7 @@ import (
 	"relevo.dev/relevo/agent/status"
 )
 
-// Handler takes orders. It implements a part of [api.Source], and [api.Grants].
+// Handler routes and carries out people's requests. It implements a part of [api.Source], and [api.Grants].
 type Handler struct {
 	cluster    *cluster.Directory
 	node       string
@@ -43,7 +43,7 @@ type Handler struct {
 	Lookups    lookups
 	logins     logins
 	recoveries chan quorum.Recovery // buffered by one
-	failovers  chan orderedFailover // buffered by one, see Run
+	failovers  chan manualFailover  // buffered by one, see Run
 }
 
 // Config holds what a [Handler] needs.
@@ -61,17 +61,34 @@ type Config struct {
 	AfterPause []func(context.Context) error
 }
 
-// New makes a Handler.
+// New returns a Handler that knows the actions in c and those of this package.
 func New(c Config) *Handler {
-	h := &Handler{cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, audit: c.Audit, host: c.Host,
-		afterPause: c.AfterPause, losses: c.Losses, membership: c.Membership, readiness: c.Readiness, status: c.Status, trust: c.Trust,
-		actions: map[api.Verb]api.Action{}, recoveries: make(chan quorum.Recovery, 1), failovers: make(chan orderedFailover, 1)}
-	for _, a := range slices.Concat(c.Actions, []api.Action{
-		{Verb: api.VerbPause, Do: h.pause}, {Verb: api.VerbResume, Do: h.resume}, {Verb: api.VerbAcknowledge, Do: h.acknowledge},
-		{Verb: api.VerbRecover, On: api.OnThisHost, Do: h.recover},
-		{Verb: api.VerbVerify, On: api.OnThisHost, Do: h.checkStandbys}, {Verb: api.VerbRehearse, On: api.OnThisHost, Do: h.checkStandbys},
-	}) {
-		h.actions[a.Verb] = a
+	h := &Handler{
+		cluster:    c.Cluster,
+		node:       c.Cluster.Config.Node,
+		log:        c.Cluster.Log,
+		audit:      c.Audit,
+		host:       c.Host,
+		afterPause: c.AfterPause,
+		losses:     c.Losses,
+		membership: c.Membership,
+		readiness:  c.Readiness,
+		status:     c.Status,
+		trust:      c.Trust,
+		actions:    map[api.Verb]api.Action{},
+		recoveries: make(chan quorum.Recovery, 1),
+		failovers:  make(chan manualFailover, 1),
+	}
+	builtIn := []api.Action{
+		{Verb: api.VerbPause, Do: h.pause},
+		{Verb: api.VerbResume, Do: h.resume},
+		{Verb: api.VerbAcknowledge, Do: h.acknowledge},
+		{Verb: api.VerbRecover, On: api.OnThisHost, Do: h.recoverQuorum},
+		{Verb: api.VerbVerify, On: api.OnThisHost, Do: h.checkStandbys},
+		{Verb: api.VerbRehearse, On: api.OnThisHost, Do: h.checkStandbys},
+	}
+	for _, action := range slices.Concat(c.Actions, builtIn) {
+		h.actions[action.Verb] = action
 	}
 	return h
 }

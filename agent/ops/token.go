@@ -12,11 +12,11 @@ import (
 	"relevo.dev/relevo/agent/membership/trust"
 )
 
-// createToken makes a token on this host. The arbiter gets only its public half.
-func (h *Handler) createToken(ctx context.Context, o api.Order) (api.Done, error) {
+// createToken makes a join token on this host, and registers it with the arbiter, which gets only its public half.
+func (h *Handler) createToken(ctx context.Context, request api.Order) (api.Done, error) {
 	spec := api.TokenSpec{}
-	if o.Token != nil {
-		spec = *o.Token
+	if request.Token != nil {
+		spec = *request.Token
 	}
 	ttl := time.Duration(spec.TTL * float64(time.Second))
 	if ttl == 0 {
@@ -35,15 +35,24 @@ func (h *Handler) createToken(ctx context.Context, o api.Order) (api.Done, error
 		}
 	}
 	if spec.Guest {
-		if err := h.guestsKnown(ctx); err != nil {
+		if err := h.requireGuestSupport(ctx); err != nil {
 			return api.Done{}, err
 		}
 	}
-	t := peer.NewToken(h.cluster.Identity)
-	o.Token = &api.TokenSpec{TTL: ttl.Seconds(), Uses: spec.Uses, Node: spec.Node, Replace: spec.Replace, Guest: spec.Guest, ID: t.ID(), Key: t.Public(), CA: h.cluster.Identity.IssuingCA()}
-	d, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, o, h.order)
-	if err == nil {
-		d.Token = t.String()
+	token := peer.NewToken(h.cluster.Identity)
+	request.Token = &api.TokenSpec{
+		TTL:     ttl.Seconds(),
+		Uses:    spec.Uses,
+		Node:    spec.Node,
+		Replace: spec.Replace,
+		Guest:   spec.Guest,
+		ID:      token.ID(),
+		Key:     token.Public(),
+		CA:      h.cluster.Identity.IssuingCA(),
 	}
-	return d, err
+	done, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, request, h.execute)
+	if err == nil {
+		done.Token = token.String()
+	}
+	return done, err
 }

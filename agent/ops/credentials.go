@@ -1,0 +1,176 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/config"
+)
+
+// The limits of a credential's lifetime.
+const (
+	minCredentialLifetime = time.Minute
+	MaxAccess             = 10 * 366 * 24 * time.Hour
+)
+
+// AccessList returns all credentials. Raft replicates them only to voters and candidates; any other host asks
+// the arbiter.
+func (h *Handler) AccessList(ctx context.Context) (api.AccessList, error) {
+	if h.cluster.Informed() {
+		return h.handleListCredentials(ctx, "", cluster.Empty{})
+	}
+	return cluster.CallArbiter(ctx, h.cluster.Arbiter, PathAccesses, cluster.Empty{}, h.handleListCredentials)
+}
+
+// handleListCredentials returns the credentials in this host's replicated state, sorted by name.
+func (h *Handler) handleListCredentials(context.Context, string, cluster.Empty) (api.AccessList, error) {
+	var list api.AccessList
+	for _, credential := range h.cluster.Quorum.State().Access {
+		list.Access = append(list.Access, toAPICredential(credential))
+	}
+	slices.SortStableFunc(list.Access, func(a, b api.Access) int { return cmp.Compare(a.Name, b.Name) })
+	return list, nil
+}
+
+func toAPICredential(stored quorum.Access) api.Access {
+	return api.Access{
+		Name:    stored.Name,
+		Role:    api.AccessRole(stored.Role),
+		Nodes:   stored.Nodes,
+		Actions: stored.Actions,
+		Expires: stored.Expires.UTC(),
+		By:      stored.By,
+		Created: stored.At.UTC(),
+	}
+}
+
+// AccessOrder asks the arbiter, which has the CA's key, to create a credential.
+type AccessOrder struct {
+	Request api.AccessRequest `json:"request"`
+	By      string            `json:"by"`
+}
+
+// AccessCreate creates a credential: the arbiter signs its certificate, and the voters agree on what it may do.
+func (h *Handler) AccessCreate(ctx context.Context, request api.AccessRequest) (api.AccessCreated, error) {
+	return h.createCredential(ctx, AccessOrder{Request: request, By: h.sender(ctx)})
+}
+
+// createCredential validates a request for a credential, and has the arbiter issue it.
+func (h *Handler) createCredential(ctx context.Context, issue AccessOrder) (api.AccessCreated, error) {
+	if err := CheckAccess(issue.Request); err != nil {
+		return api.AccessCreated{}, err
+	}
+	if err := h.cluster.Arbiter.Await(ctx); err != nil {
+		return api.AccessCreated{}, fmt.Errorf("create the access %s: %w", issue.Request.Name, err)
+	}
+	created, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathIssue, issue, h.handleIssueCredential)
+	if err != nil {
+		return created, fmt.Errorf("create the access %s: %w", issue.Request.Name, err)
+	}
+	created.Addresses = h.cluster.PeerAddrs() // this member first, since the person reaches it
+	return created, nil
+}
+
+// handleIssueCredential runs on the arbiter. It signs the certificate of a new credential, and stores the credential
+// in the replicated state.
+func (h *Handler) handleIssueCredential(ctx context.Context, from string, issue AccessOrder) (created api.AccessCreated, err error) {
+	request := issue.Request
+	// The target is the same as in the record of the member that was asked. Otherwise the audit
+	// would show the event twice.
+	defer func() { h.audit.RecordForwarded(from, issue.By, "access create", request.Target(), "", err) }()
+	if err := checkSender(from, issue.By); err != nil {
+		return created, err
+	}
+	if err := CheckAccess(request); err != nil {
+		return created, err
+	}
+	if !h.cluster.Quorum.IsLeader() {
+		return created, cluster.ErrNoArbiter
+	}
+	until := h.cluster.Now().Add(time.Duration(request.Seconds) * time.Second).UTC().Truncate(time.Second)
+	cert, ca, err := peer.IssueAccess(h.cluster.Config.Peer.PKIDir, request.Name, request.PublicKey, until)
+	if err != nil {
+		return created, fmt.Errorf("the arbiter, %s, cannot sign it: %w", h.node, err)
+	}
+	credential := quorum.Access{
+		Name:    request.Name,
+		Serial:  peer.AccessSerial(cert),
+		Role:    string(request.Role),
+		Nodes:   request.Nodes,
+		Actions: request.Actions,
+		Expires: until,
+		By:      issue.By,
+		CA:      quorum.CASum(ca.Raw),
+	}
+	if err := h.cluster.Quorum.Apply(ctx, quorum.GiveAccess(credential)); err != nil {
+		return created, err
+	}
+	credential.At = h.cluster.Now()
+	return api.AccessCreated{
+		Access:      toAPICredential(credential),
+		Cluster:     h.cluster.Identity.Cluster(),
+		CA:          ca.Raw,
+		Certificate: cert.Raw,
+	}, nil
+}
+
+// CheckAccess validates the role, lifetime, key, hosts and actions of a request for a credential.
+func CheckAccess(request api.AccessRequest) error {
+	if !slices.Contains(api.AccessRoles, request.Role) {
+		return fmt.Errorf("%q is no role: use viewer, operator or admin", request.Role)
+	}
+	if request.Seconds > int64(MaxAccess/time.Second) || request.Seconds < int64(minCredentialLifetime/time.Second) {
+		return fmt.Errorf("an access lasts from %s to 10 years", config.Short(minCredentialLifetime))
+	}
+	if len(request.PublicKey) != ed25519.PublicKeySize {
+		return errors.New("the key is no ed25519 key")
+	}
+	for _, n := range request.Nodes {
+		if err := peer.ValidNode(n); err != nil {
+			return err
+		}
+	}
+	for _, action := range request.Actions {
+		if !slices.ContainsFunc(api.Rules, func(rule api.Rule) bool { return rule.Action == action }) {
+			return fmt.Errorf("%q is no action that an access can be limited to: docs/reference/http-api.md lists them", action)
+		}
+		owner := api.Who{Name: request.Name, Role: request.Role, Remote: true}
+		if err := owner.May(action, ""); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// revokeRequest asks the arbiter to revoke a credential.
+type revokeRequest struct {
+	Revoke string `json:"revoke"` // its name
+	By     string `json:"by"`
+}
+
+// AccessRevoke has the arbiter revoke the credential with the given name.
+func (h *Handler) AccessRevoke(ctx context.Context, name string) (api.Done, error) {
+	request := revokeRequest{Revoke: name, By: h.sender(ctx)}
+	if _, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathAccess, request, h.handleRevokeCredential); err != nil {
+		return api.Done{}, fmt.Errorf("revoke the access %s: %w", name, err)
+	}
+	return api.Done{Text: name + " is refused from now on, by every member that the voters reach", Term: h.cluster.Term.Load()}, nil
+}
+
+// handleRevokeCredential runs on the arbiter, and revokes a credential in the replicated state.
+func (h *Handler) handleRevokeCredential(ctx context.Context, from string, request revokeRequest) (_ cluster.Empty, err error) {
+	defer func() { h.audit.RecordForwarded(from, request.By, "access revoke", request.Revoke, "", err) }()
+	if err := checkSender(from, request.By); err != nil {
+		return cluster.Empty{}, err
+	}
+	return cluster.Empty{}, h.cluster.Quorum.Apply(ctx, quorum.RevokeAccess(request.Revoke, request.By))
+}
