@@ -18,7 +18,8 @@ type directory struct {
 	monitor *health.Monitor
 }
 
-// Check also goes by the health monitor, which sees the errors that ext4 counts.
+// Check returns an error if the directory's file system is read-only or shut down. It also consults the health monitor,
+// which sees the errors that ext4 counts.
 func (d directory) Check() error {
 	readOnly := func(disk health.Disk) bool {
 		return disk.ReadOnly == health.Yes && (disk.Path == d.path || disk.Path == d.mount.Point)
@@ -31,9 +32,10 @@ func (d directory) Check() error {
 
 func (d directory) CompletedWrites() string { return storage.CompletedWrites(d.mount.Device()) }
 
-// stateDisk has data_dir.
+// stateDisk is the disk with data_dir.
 type stateDisk struct{ directory }
 
+// Check checks the file system, and then reads a block from the device itself.
 func (d stateDisk) Check() error {
 	if err := d.directory.Check(); err != nil {
 		return err
@@ -43,12 +45,13 @@ func (d stateDisk) Check() error {
 
 func (d stateDisk) Write(context.Context) error { return storage.TryWrite(d.path) }
 
-// datastoreDisk has the datastore. That directory is another program's, so no file stays in it to be read back.
+// datastoreDisk is the disk with the datastore. That directory is another program's, so no file stays in it to be read back.
 type datastoreDisk struct {
 	directory
 	host *host.Host
 }
 
+// Write tries a write beside the datastore, and lets the health monitor time it.
 func (d datastoreDisk) Write(ctx context.Context) error {
 	done := d.monitor.Writing()
 	err := d.host.Data.TryWrite(ctx)

@@ -36,24 +36,31 @@ type Watcher struct {
 // New makes a Watcher. simulated replaces the disk with data_dir and the pods in tests, and is nil otherwise.
 func New(c *cluster.Directory, h *host.Host, monitor *health.Monitor, log *timeline.Log, simulated Disk) *Watcher {
 	w := &Watcher{cluster: c, timeline: log, reported: make(chan struct{})}
-	state := directory{c.Config.DataDir, storage.Under(c.Config.DataDir), monitor}
+	state := directory{path: c.Config.DataDir, mount: storage.Under(c.Config.DataDir), monitor: monitor}
 	if simulated != nil {
-		w.add(state.path, simulated).hasPods = true
+		w.addProber(state.path, simulated).hasPods = true
 	} else {
-		w.add(state.path, stateDisk{state}).hasPods = state.mount.Device() == storage.Under(kubeletDir).Device()
+		stateProber := w.addProber(state.path, stateDisk{state})
+		stateProber.hasPods = state.mount.Device() == storage.Under(kubeletDir).Device()
 	}
 	if h != nil {
 		data := directory{path: filepath.Dir(c.Config.Candidate.ControlPlane.Datastore.Data()), monitor: monitor}
 		if !c.Simulated {
 			data.mount = storage.Under(data.path)
 		}
-		w.datastore = w.add(data.path, datastoreDisk{data, h})
+		w.datastore = w.addProber(data.path, datastoreDisk{data, h})
 	}
 	return w
 }
 
-func (w *Watcher) add(dir string, disk Disk) *prober {
-	p := &prober{dir: dir, disk: disk, clock: w.cluster.Clock, due: make(chan struct{}, 1), result: result{soundAt: w.cluster.Clock()}}
+func (w *Watcher) addProber(dir string, disk Disk) *prober {
+	p := &prober{
+		dir:    dir,
+		disk:   disk,
+		clock:  w.cluster.Clock,
+		due:    make(chan struct{}, 1),
+		result: result{soundAt: w.cluster.Clock()},
+	}
 	w.probers = append(w.probers, p)
 	return p
 }
@@ -61,7 +68,7 @@ func (w *Watcher) add(dir string, disk Disk) *prober {
 // Run probes until ctx ends.
 func (w *Watcher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() { w.keepRoom(ctx) })
+	wg.Go(func() { w.keepVoteSpaceReserved(ctx) })
 	for _, p := range w.probers {
 		wg.Go(func() { p.run(ctx, w.publish) })
 	}
@@ -69,9 +76,9 @@ func (w *Watcher) Run(ctx context.Context) error {
 	return nil
 }
 
-// keepRoom renews the room that is reserved for this host's vote, after each probe. It is no part of a probe, since
-// allocating on a full disk can be slow, which is no stall.
-func (w *Watcher) keepRoom(ctx context.Context) {
+// keepVoteSpaceReserved renews the disk space that is reserved for this host's vote, after each probe. It is no part
+// of a probe, since allocating on a full disk can be slow, which is no stall.
+func (w *Watcher) keepVoteSpaceReserved(ctx context.Context) {
 	for {
 		reported := w.nextResult()
 		if _, stalled := w.StalledSince(); !stalled {
@@ -90,8 +97,8 @@ func (w *Watcher) nextResult() <-chan struct{} {
 	return w.reported
 }
 
-// failure returns the gravest failure, or nil.
-func (w *Watcher) failure() *cluster.DiskFailure {
+// gravestFailure returns the failure of the disk with data_dir, else that of the datastore's disk, or nil.
+func (w *Watcher) gravestFailure() *cluster.DiskFailure {
 	for _, p := range w.probers {
 		if why := p.latest().failure; why != "" {
 			return &cluster.DiskFailure{Why: why, State: p != w.datastore, Pods: p.hasPods, Since: w.cluster.Clock()}
@@ -100,7 +107,8 @@ func (w *Watcher) failure() *cluster.DiskFailure {
 	return nil
 }
 
-// publish tells the other components of a failure that has begun, spread or ended.
+// publish wakes those who wait for a probe's result, and reports a failure that has begun, spread or ended to the
+// other components.
 func (w *Watcher) publish() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -108,7 +116,7 @@ func (w *Watcher) publish() {
 	w.reported = make(chan struct{})
 
 	before := w.cluster.DiskFailure()
-	failure := w.failure()
+	failure := w.gravestFailure()
 	switch {
 	case failure == nil && before != nil:
 		w.cluster.SetDiskFailure(nil)
@@ -152,11 +160,12 @@ func (w *Watcher) SoundSince(ctx context.Context, since lease.Time, patience tim
 	return false
 }
 
-// SuspectDatastore has a write tried beside the datastore of this candidate.
+// SuspectDatastore triggers a test write beside the datastore. Only a candidate may call it.
 func (w *Watcher) SuspectDatastore() {
 	w.datastore.suspected.Store(true)
 	wait.Wake(w.datastore.due)
 }
 
-// DatastoreFull returns why that write has found no room, or nil. A full disk has not failed.
+// DatastoreFull returns the error of the last test write beside the datastore if it found no space, and otherwise nil.
+// A full disk does not count as failed.
 func (w *Watcher) DatastoreFull() error { return w.datastore.latest().full }

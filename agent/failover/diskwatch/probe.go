@@ -23,7 +23,7 @@ const (
 	// A disk that has completed another write within quietLimit is only busy. It gets busyLimit instead.
 	quietLimit = 30 * time.Second
 	busyLimit  = 3 * time.Minute
-	// hangPoll is the time between two looks at a probe that has not returned.
+	// hangPoll is the time between two checks on a probe that has not returned.
 	hangPoll = time.Second
 	// retryPause lies between the two writes that have to fail.
 	retryPause = 250 * time.Millisecond
@@ -39,9 +39,9 @@ type Disk interface {
 	CompletedWrites() string
 }
 
-// isHung decides about a probe that has waited for some time, on a device that has been quiet for some time.
+// isHung reports whether a disk hangs, given how long a probe has waited and how long the device has completed no write.
 func isHung(waited, quiet time.Duration) bool {
-	return waited >= hangLimit && quiet >= quietLimit || waited >= busyLimit
+	return (waited >= hangLimit && quiet >= quietLimit) || waited >= busyLimit
 }
 
 // result is what the probes of a directory have found.
@@ -86,13 +86,13 @@ func (p *prober) run(ctx context.Context, publish func()) {
 		done := make(chan result, 1)
 		before := p.latest()
 		go func() { done <- p.probe(ctx, before) }()
-		p.await(ctx, done, report)
+		p.awaitResult(ctx, done, report)
 	}
 }
 
-// await reports the result of a probe, and until then that it is overdue. It counts its own looks, so the time in
+// awaitResult reports the result of a probe, and until then that it is overdue. It counts its own polls, so the time in
 // which the whole process stood still is not held against the disk.
-func (p *prober) await(ctx context.Context, done <-chan result, report func(result)) {
+func (p *prober) awaitResult(ctx context.Context, done <-chan result, report func(result)) {
 	var waited, quiet time.Duration
 	completed := ""
 	for {
@@ -119,11 +119,13 @@ func (p *prober) await(ctx context.Context, done <-chan result, report func(resu
 	}
 }
 
-// probe checks the disk. It writes only to settle a suspicion, or to see a failure end.
+// probe checks the disk, whose previous result is before. It writes only to settle a suspicion, or to find out whether
+// a failure or a lack of space has ended.
 func (p *prober) probe(ctx context.Context, before result) result {
 	began := p.clock()
 	checkFailed := storage.IsDiskError(p.disk.Check())
-	suspected := p.suspected.Swap(false) || checkFailed && !p.checkFailed
+	newlyFailed := checkFailed && !p.checkFailed
+	suspected := p.suspected.Swap(false) || newlyFailed
 	p.checkFailed = checkFailed
 	if !suspected && before.failure == "" && before.full == nil {
 		return result{soundAt: began}

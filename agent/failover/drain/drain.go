@@ -1,5 +1,5 @@
 // Package drain holds a planned release back until a standby has proven that it has everything. Mastership asks it
-// before each release, and switchover tells it which stop must lose nothing.
+// before each release, and switchover announces which stop must lose nothing.
 package drain
 
 import (
@@ -25,14 +25,14 @@ type Drainer struct {
 	readiness *readiness.Checker
 	timeline  *timeline.Log
 
-	mu       sync.Mutex
-	term     uint64
-	lossless bool           // a switchover: only a standby that has everything gets the term
-	checked  int64          // if lossless: up to this revision the copies were equal before the stop
-	since    time.Time      // when the control plane was found stopped; zero = it was not yet
-	parked   time.Time      // until then the term is kept, see Park
-	busy     bool           // a call of Drain looks for a standby
-	result   *lease.Release // how the term is given back; nil = not known yet
+	mu          sync.Mutex
+	term        uint64
+	lossless    bool           // a switchover: only a standby that has everything gets the term
+	checked     int64          // if lossless: up to this revision the replicas were equal before the stop
+	stoppedAt   time.Time      // when the control plane was found stopped; zero = it was not yet
+	parkedUntil time.Time      // until then the term is kept, see Park
+	busy        bool           // a call of Drain looks for a standby
+	result      *lease.Release // how the term is given back; nil = not known yet
 }
 
 const (
@@ -41,14 +41,14 @@ const (
 	preferLimit = 5 * time.Second
 	// TailRows is how many of the newest revisions are compared if the whole was not.
 	TailRows = 2000
-	// proveLimit limits one question to a standby.
-	proveLimit = 3 * time.Second
+	// proveTimeout limits one query to a standby.
+	proveTimeout = 3 * time.Second
 )
 
-// PathProve is the call with which the master asks a standby whether its copy has everything.
+// PathProve is the call with which the master asks a standby whether its replica has everything.
 const PathProve = "/v1/switchover/prove"
 
-// ProveRequest asks a standby to compare the revisions of its copy with those of the master that asks.
+// ProveRequest asks a standby to compare the revisions of its replica with those of the master that asks.
 type ProveRequest struct {
 	Term  uint64 `json:"term"`
 	After int64  `json:"after"` // the first revision that counts is above it
@@ -60,39 +60,46 @@ func New(c *cluster.Directory, r *readiness.Checker, t *timeline.Log) *Drainer {
 	return &Drainer{cluster: c, readiness: r, timeline: t}
 }
 
-// BeginLossless notes that the next stop is a switchover.
+// BeginLossless records that the next stop is a switchover, which must lose nothing. checked is the revision up to
+// which the replicas have been compared already.
 func (d *Drainer) BeginLossless(term uint64, checked int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.begin(term)
-	d.lossless, d.checked = true, checked
+	d.resetForTerm(term)
+	d.lossless = true
+	d.checked = checked
 }
 
-func (d *Drainer) begin(term uint64) {
-	d.term, d.lossless, d.checked, d.since, d.result = term, false, 0, time.Time{}, nil
-	d.parked = time.Time{}
+// resetForTerm forgets any earlier stop, and begins that of term. The caller holds d.mu.
+func (d *Drainer) resetForTerm(term uint64) {
+	d.term = term
+	d.lossless = false
+	d.checked = 0
+	d.stoppedAt = time.Time{}
+	d.parkedUntil = time.Time{}
+	d.result = nil
 }
 
-// Park holds the release of a term back for a time, whatever the standbys have.
+// Park holds the release of a term back for limit, whatever the standbys have.
 func (d *Drainer) Park(term uint64, limit time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.begin(term)
-	d.parked = time.Now().Add(limit)
+	d.resetForTerm(term)
+	d.parkedUntil = time.Now().Add(limit)
 }
 
 // Parked reports whether Park still holds the term.
 func (d *Drainer) Parked(term uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.term == term && time.Now().Before(d.parked)
+	return d.term == term && time.Now().Before(d.parkedUntil)
 }
 
 // Overdue reports whether the term is ready to be given back, and the time that standbys get has passed.
 func (d *Drainer) Overdue(term uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.term == term && d.result != nil && time.Since(d.since) > lease.DrainLimit
+	return d.term == term && d.result != nil && time.Since(d.stoppedAt) > lease.DrainLimit
 }
 
 // HoldsTerm reports whether the master is parked, or a switchover still looks for a complete standby. Until it ends, the
@@ -100,123 +107,147 @@ func (d *Drainer) Overdue(term uint64) bool {
 func (d *Drainer) HoldsTerm(term uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.term == term && (d.lossless || !d.parked.IsZero()) && d.result == nil
+	return d.term == term && (d.lossless || !d.parkedUntil.IsZero()) && d.result == nil
 }
 
-// Drain holds back the planned release r until a standby has everything. It returns the release to carry
+// Drain holds back a planned release until a standby has everything. It returns the release to carry
 // out, with the proof in its reason, or false if that is not known yet.
 //
 // If no standby has everything after lease.DrainLimit, a switchover releases the term in favour of this host
 // itself, so that nothing is lost. Any other planned stop releases it as it is, and one for a restore, which wants the
 // next term for this host, does so at once.
-func (d *Drainer) Drain(ctx context.Context, r lease.Release) (lease.Release, bool) {
+func (d *Drainer) Drain(ctx context.Context, release lease.Release) (lease.Release, bool) {
 	d.mu.Lock()
-	if d.term != r.Term {
-		d.begin(r.Term)
+	if d.term != release.Term {
+		d.resetForTerm(release.Term)
 	}
 	if d.result != nil { // the release is on its way to the arbiter
 		defer d.mu.Unlock()
 		return *d.result, true
 	}
-	if d.busy || time.Now().Before(d.parked) {
+	if d.busy || time.Now().Before(d.parkedUntil) {
 		d.mu.Unlock()
-		return r, false
+		return release, false
 	}
-	if d.since.IsZero() {
-		d.since = time.Now()
+	if d.stoppedAt.IsZero() {
+		d.stoppedAt = time.Now()
 	}
 	d.busy = true
-	lossless, checked, since := d.lossless, d.checked, d.since
+	lossless := d.lossless
+	checked := d.checked
+	stoppedAt := d.stoppedAt
 	d.mu.Unlock()
-	defer func() { d.mu.Lock(); d.busy = false; d.mu.Unlock() }()
-	d.cluster.Log.Info("waiting for a standby to have everything before the term is given back", "term", r.Term)
+	defer func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.busy = false
+	}()
+	d.cluster.Log.Info("waiting for a standby to have everything before the term is given back", "term", release.Term)
 	for {
-		out, done := d.tryDrain(ctx, r, time.Since(since), lossless, checked)
+		result, done := d.tryDrain(ctx, release, time.Since(stoppedAt), lossless, checked)
 		if done {
 			d.mu.Lock()
-			d.result = &out
+			d.result = &result
 			d.mu.Unlock()
-			return out, true
+			return result, true
 		}
 		if !wait.For(ctx, 50*time.Millisecond) {
-			return r, false
+			return release, false
 		}
 	}
 }
 
-// tryDrain asks the standbys once. age is the time since the control plane stopped.
-func (d *Drainer) tryDrain(ctx context.Context, r lease.Release, age time.Duration, lossless bool, checked int64) (lease.Release, bool) {
-	if !lossless && !r.Automatic && r.To != d.cluster.Config.Node && d.readiness.Damage() != "" {
+// tryDrain asks the standbys once whether they have everything. It returns the release to carry out, or false if Drain
+// has to try again. age is the time since the control plane stopped; lossless and checked are those of [Drainer].
+func (d *Drainer) tryDrain(ctx context.Context, release lease.Release, age time.Duration, lossless bool, checked int64) (lease.Release, bool) {
+	self := d.cluster.Config.Node
+	timedOut := age > lease.DrainLimit
+	if !lossless && !release.Automatic && release.To != self && d.readiness.Damage() != "" {
 		d.readiness.StandAside()
 	}
-	own, err := d.readiness.OwnRevision(ctx)
+	newest, err := d.readiness.OwnRevision(ctx)
 	if err == nil {
-		d.readiness.KeepOwnRevision(own)
+		d.readiness.KeepOwnRevision(newest)
 	}
-	if !lossless && (r.To == d.cluster.Config.Node || age > lease.DrainLimit || err != nil || own == 0 || d.cluster.ServedTerm() == 0) {
-		return r, true
+	if !lossless {
+		nothingToCompare := err != nil || newest == 0 || d.cluster.ServedTerm() == 0
+		if release.To == self || timedOut || nothingToCompare {
+			return release, true
+		}
 	}
 	if err == nil {
-		after := max(0, int64(own)-TailRows)
+		request := ProveRequest{Term: release.Term, After: max(0, int64(newest)-TailRows), UpTo: int64(newest)}
 		if lossless {
-			after = checked
+			request.After = checked
 		} else if d.readiness.Damage() != "" { // its rows cannot be compared
-			after = int64(own)
+			request.After = request.UpTo
 		}
-		var to string
-		var p replica.Proof
-		if to, p, err = d.findComplete(ctx, r, after, int64(own), r.To != "" && age < preferLimit); err == nil {
-			d.cluster.Log.Info("a standby has everything", "node", to, "revision", p.UpTo, "rows", p.Rows, "since", p.After, "checksum", p.Digest)
-			d.timeline.Note("finds that %s has everything: %v", to, p)
-			r.To, r.Proven, r.Why = to, true, fmt.Sprintf("%s; %s has everything: %v", r.Why, to, p)
-			return r, true
+		only := ""
+		if age < preferLimit {
+			only = release.To
+		}
+		var standby string
+		var proof replica.Proof
+		if standby, proof, err = d.findCompleteStandby(ctx, request, only); err == nil {
+			return d.releaseTo(release, standby, proof), true
 		}
 	}
-	if lossless && age > lease.DrainLimit {
-		d.cluster.Log.Error("no standby has everything: this host goes on as the master", "term", r.Term, "err", err)
+	if lossless && timedOut {
+		d.cluster.Log.Error("no standby has everything: this host goes on as the master", "term", release.Term, "err", err)
 		d.timeline.Note("finds no standby that has everything, and wants the next term itself: %v", err)
-		r.To, r.Why = d.cluster.Config.Node, fmt.Sprintf("%s; no standby has everything, so %s goes on: %v", r.Why, d.cluster.Config.Node, err)
-		return r, true
+		release.To = self
+		release.Why = fmt.Sprintf("%s; no standby has everything, so %s goes on: %v", release.Why, self, err)
+		return release, true
 	}
-	return r, false
+	return release, false
+}
+
+// releaseTo logs that a standby has proven to have everything, and returns the release in its favour.
+func (d *Drainer) releaseTo(release lease.Release, standby string, proof replica.Proof) lease.Release {
+	d.cluster.Log.Info("a standby has everything",
+		"node", standby, "revision", proof.UpTo, "rows", proof.Rows, "since", proof.After, "checksum", proof.Digest)
+	d.timeline.Note("finds that %s has everything: %v", standby, proof)
+	release.To = standby
+	release.Proven = true
+	release.Why = fmt.Sprintf("%s; %s has everything: %v", release.Why, standby, proof)
+	return release
 }
 
 var errNoOther = errors.New("no other standby is there")
 
-// findComplete returns the first standby that proves to have all revisions above after, up to own, the newest
-// of this host. It asks all at once, or only r.To.
-func (d *Drainer) findComplete(ctx context.Context, r lease.Release, after, own int64, only bool) (node string, p replica.Proof, err error) {
+// findCompleteStandby returns the first standby that proves to have all revisions of the request. It asks the standby
+// named only, or all at once if that is "".
+func (d *Drainer) findCompleteStandby(ctx context.Context, request ProveRequest, only string) (string, replica.Proof, error) {
 	state := d.cluster.Quorum.State()
 	nodes := d.cluster.Standbys(cluster.View{Holder: state.Holder, Released: state.Released})
-	if only {
-		nodes = []string{r.To}
+	if only != "" {
+		nodes = []string{only}
 	}
-	nodes = slices.DeleteFunc(nodes, func(n string) bool { return n == d.cluster.Config.Node })
+	nodes = slices.DeleteFunc(nodes, func(node string) bool { return node == d.cluster.Config.Node })
 	type answer struct {
-		node string
-		p    replica.Proof
-		err  error
+		node  string
+		proof replica.Proof
+		err   error
 	}
-	ctx, cancel := context.WithTimeout(ctx, proveLimit)
-	defer cancel()
+	ctx, cancel := context.WithTimeout(ctx, proveTimeout)
 	answers := make(chan answer, len(nodes))
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	defer cancel() // the first answer is enough
-	for _, n := range nodes {
+	defer cancel() // before the wait: the first proof is enough
+	for _, node := range nodes {
 		wg.Go(func() {
-			var p replica.Proof
-			err := d.cluster.Port.PostJSON(ctx, n, PathProve, ProveRequest{r.Term, after, own}, &p)
-			answers <- answer{n, p, err}
+			var proof replica.Proof
+			err := d.cluster.Port.PostJSON(ctx, node, PathProve, request, &proof)
+			answers <- answer{node, proof, err}
 		})
 	}
 	var errs []error
 	for range nodes {
-		a := <-answers
-		if a.err == nil && a.p.UpTo == own {
-			return a.node, a.p, nil
+		reply := <-answers
+		if reply.err == nil && reply.proof.UpTo == request.UpTo {
+			return reply.node, reply.proof, nil
 		}
-		errs = append(errs, a.err)
+		errs = append(errs, reply.err)
 	}
-	return "", p, errors.Join(append(errs, errNoOther)...)
+	return "", replica.Proof{}, errors.Join(append(errs, errNoOther)...)
 }

@@ -67,15 +67,15 @@ func (*fakeUnits) State(context.Context, string) (systemd.State, error) {
 // newFence returns a fence whose clock begins at 0, with a function that notes a lease of 6 s.
 func newFence(t *testing.T, units *fakeUnits) (f *Fence, note func(deadline time.Duration)) {
 	begin := time.Now()
-	f = &Fence{file: filepath.Join(t.TempDir(), "lease"), watched: true, clock: func() time.Duration { return time.Since(begin) }, systemd: units, out: &bytes.Buffer{},
-		noteGate: func(uint64) error { return nil },
-		intact:   func() bool { return !units.flushed.Load() },
-		mute:     func() error { return units.call(t.Context(), "mute") },
-		open:     func(stopped bool) error { return units.call(t.Context(), fmt.Sprint("open ", stopped)) },
-		release:  func(netip.Addr) error { return units.call(t.Context(), "release") }}
+	f = &Fence{leasePath: filepath.Join(t.TempDir(), "lease"), watched: true, clock: func() time.Duration { return time.Since(begin) }, systemd: units, out: &bytes.Buffer{},
+		recordIfUngated:   func(uint64) error { return nil },
+		hasKernelFence:    func() bool { return !units.flushed.Load() },
+		muteAPI:           func() error { return units.call(t.Context(), "mute") },
+		removeKernelRules: func(stopped bool) error { return units.call(t.Context(), fmt.Sprint("open ", stopped)) },
+		releaseVIP:        func(netip.Addr) error { return units.call(t.Context(), "release") }}
 	return f, func(deadline time.Duration) {
 		l := leasefile.Lease{Node: "n1", Term: 3, TTL: 6 * time.Second, Deadline: deadline, Units: []string{"kine.service", "kube-apiserver.service"}, VIP: netip.MustParseAddr("192.0.2.1")}
-		if err := leasefile.Write(f.file, l); err != nil {
+		if err := leasefile.Write(f.leasePath, l); err != nil {
 			t.Error(err)
 		}
 	}
@@ -120,7 +120,7 @@ func TestFence(t *testing.T) {
 				if got := strings.Join(units.calls, ", "); got != c.want {
 					t.Errorf("it did %q, want %q", got, c.want)
 				}
-				if _, err := os.Stat(f.file); (err == nil) != c.kept {
+				if _, err := os.Stat(f.leasePath); (err == nil) != c.kept {
 					t.Errorf("the lease file: %v", err)
 				}
 			})
@@ -171,7 +171,7 @@ func TestWatchWaits(t *testing.T) {
 	}{
 		"nothing happens":   {func(*Fence, *fakeUnits) {}, 66 * time.Second},
 		"a flush":           {func(_ *Fence, u *fakeUnits) { u.flushed.Store(true) }, 20*time.Second + flushPoll},
-		"the agent objects": {func(f *Fence, _ *fakeUnits) { _ = leasefile.AllowWait(f.file, false) }, 20*time.Second + flushPoll},
+		"the agent objects": {func(f *Fence, _ *fakeUnits) { _ = leasefile.AllowWait(f.leasePath, false) }, 20*time.Second + flushPoll},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -179,10 +179,10 @@ func TestWatchWaits(t *testing.T) {
 				f, note := newFence(t, units)
 				note(6 * time.Second)
 				time.AfterFunc(20*time.Second+time.Millisecond, func() { c.after20s(f, units) })
-				if err := errors.Join(leasefile.AllowWait(f.file, true), f.Watch(t.Context())); err != nil {
+				if err := errors.Join(leasefile.AllowWait(f.leasePath, true), f.Watch(t.Context())); err != nil {
 					t.Error(err)
 				}
-				if got := strings.Join(units.calls, ", "); !strings.Contains(got, stop) || f.clock() != c.stopAt || leasefile.MayWait(f.file) {
+				if got := strings.Join(units.calls, ", "); !strings.Contains(got, stop) || f.clock() != c.stopAt || leasefile.MayWait(f.leasePath) {
 					t.Errorf("it did %q at %v", got, f.clock())
 				}
 			})
@@ -195,21 +195,21 @@ func TestWatchAsleep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, note := newFence(t, &fakeUnits{})
 		check := func(when string, want bool) {
-			if got := leasefile.WatchAsleep(f.file); got != want {
+			if got := leasefile.WatchAsleep(f.leasePath); got != want {
 				t.Errorf("%s: asleep is %v", when, got)
 			}
 		}
-		f.intact = func() bool {
+		f.hasKernelFence = func() bool {
 			check("while it decides", false)
 			return true
 		}
-		f.release = func(netip.Addr) error {
+		f.releaseVIP = func(netip.Addr) error {
 			check("while it stops", false)
 			return nil
 		}
 		note(6 * time.Second)
 		time.AfterFunc(20*time.Second+time.Millisecond, func() { check("while it waits", true) })
-		if err := errors.Join(leasefile.AllowWait(f.file, true), f.Watch(t.Context())); err != nil {
+		if err := errors.Join(leasefile.AllowWait(f.leasePath, true), f.Watch(t.Context())); err != nil {
 			t.Error(err)
 		}
 	})

@@ -41,28 +41,35 @@ func (f *Fence) StartWorker(ctx context.Context) {
 
 // worker does for a candidate what its agent would: it starts the standby units once another host is the master.
 type worker struct {
-	file    string // of the lease
-	clock   func() time.Duration
-	systemd controlplane.Manager
-	units   takeover.ControlPlane
-	log     *slog.Logger
-	// replaced reports whether another host has the virtual IP; nil = there is no such address.
-	replaced func(context.Context) bool
+	leasePath string // of the lease
+	clock     func() time.Duration
+	systemd   controlplane.Manager
+	units     takeover.ControlPlane
+	log       *slog.Logger
+	// vipIsElsewhere reports whether another host has the virtual IP; nil = there is no such address.
+	vipIsElsewhere func(context.Context) bool
 }
 
-// StayWorker returns when the agent runs, or when the standby units have started.
+// StayWorker keeps this candidate a Kubernetes Node while its agent is down, by starting the standby units once another
+// host is the master. It returns when the agent runs, when those units have started, or when ctx ends.
 func StayWorker(ctx context.Context, m *systemd.Manager, log *slog.Logger) error {
-	note, err := host.ReadWorkerState()
+	state, err := host.ReadWorkerState()
 	if err != nil {
 		return err
 	}
-	w := worker{file: leasefile.DefaultPath, clock: leasefile.Boottime, systemd: m, units: note.ControlPlane(m, log), log: log}
-	if note.VIP.IsValid() {
-		address, err := vip.New(vip.Config{Prefix: note.VIP, Interface: note.VIPInterface, Usual: note.Interface, Log: log})
+	w := worker{
+		leasePath: leasefile.DefaultPath,
+		clock:     leasefile.Boottime,
+		systemd:   m,
+		units:     state.ControlPlane(m, log),
+		log:       log,
+	}
+	if state.VIP.IsValid() {
+		address, err := vip.New(vip.Config{Prefix: state.VIP, Interface: state.VIPInterface, Usual: state.Interface, Log: log})
 		if err != nil {
 			return err
 		}
-		w.replaced = func(ctx context.Context) bool {
+		w.vipIsElsewhere = func(ctx context.Context) bool {
 			owner, _ := address.Owner(ctx) // an error means that the host has no network yet
 			return owner != nil
 		}
@@ -71,15 +78,18 @@ func StayWorker(ctx context.Context, m *systemd.Manager, log *slog.Logger) error
 	return nil
 }
 
+// run polls until the agent is active, or until it has started the standby units in the agent's place.
 func (w worker) run(ctx context.Context) {
-	for began := w.clock(); ; {
+	began := w.clock()
+	for {
 		waited := w.clock() - began
 		agent, err := w.systemd.State(ctx, host.Unit)
 		if err == nil && agent.Active == "active" {
 			return
 		}
 		staysDown := agent.Down() && !agent.Queued
-		if (staysDown || waited >= agentPatience) && w.isStandby(ctx) && w.enterStandby(ctx) {
+		givenUpOnAgent := staysDown || waited >= agentPatience
+		if givenUpOnAgent && w.isStandby(ctx) && w.enterStandby(ctx) {
 			return
 		}
 		pause := quickPoll
@@ -92,28 +102,30 @@ func (w worker) run(ctx context.Context) {
 	}
 }
 
-// isStandby reports whether the control plane has stopped here and runs elsewhere. It has the lease watch stop one
-// that waits in vain, since this host's kubelet uses that silent API.
+// isStandby reports whether the control plane has stopped here and runs elsewhere. If a silenced control plane still
+// waits here although another host has the virtual IP, it has the lease watch stop it: this host's kubelet uses that API.
 func (w worker) isStandby(ctx context.Context) bool {
-	l, err := leasefile.Read(w.file)
+	lease, err := leasefile.Read(w.leasePath)
 	if errors.Is(err, fs.ErrNotExist) {
-		if w.replaced != nil && !w.replaced(ctx) {
+		if w.vipIsElsewhere != nil && !w.vipIsElsewhere(ctx) {
 			return false
 		}
 		active, err := w.units.AnyActive(ctx)
 		return err == nil && !active && !w.hasLease()
 	}
-	if err == nil && w.clock() >= l.Deadline && leasefile.MayWait(w.file) && w.replaced != nil && w.replaced(ctx) {
-		w.log.Warn("another host has the virtual IP: the silent control plane waits no longer", "term", l.Term)
-		if err := leasefile.AllowWait(w.file, false); err != nil {
+	waitsInSilence := err == nil && w.clock() >= lease.Deadline && leasefile.MayWait(w.leasePath)
+	if waitsInSilence && w.vipIsElsewhere != nil && w.vipIsElsewhere(ctx) {
+		w.log.Warn("another host has the virtual IP: the silent control plane waits no longer", "term", lease.Term)
+		if err := leasefile.AllowWait(w.leasePath, false); err != nil {
 			w.log.Error("cannot end the wait", "err", err)
 		}
 	}
 	return false
 }
 
+// hasLease reports whether there is a lease file, even one that cannot be read.
 func (w worker) hasLease() bool {
-	_, err := leasefile.Read(w.file)
+	_, err := leasefile.Read(w.leasePath)
 	return !errors.Is(err, fs.ErrNotExist)
 }
 

@@ -63,15 +63,15 @@ func TestWorker(t *testing.T) {
 				f, note := newFence(t, &fakeUnits{})
 				if c.deadline != 0 {
 					note(c.deadline)
-					if err := leasefile.AllowWait(f.file, true); err != nil {
+					if err := leasefile.AllowWait(f.leasePath, true); err != nil {
 						t.Fatal(err)
 					}
 					go f.Watch(ctx)
 				}
 				units := &standbyUnits{controlPlaneRuns: c.runs}
-				w := worker{file: f.file, clock: f.clock, systemd: &agentUnit{state: systemd.State{Active: c.agent}}, units: units, log: slog.New(slog.DiscardHandler)}
+				w := worker{leasePath: f.leasePath, clock: f.clock, systemd: &agentUnit{state: systemd.State{Active: c.agent}}, units: units, log: slog.New(slog.DiscardHandler)}
 				if !c.noVIP {
-					w.replaced = func(context.Context) bool { return f.clock() >= c.replacedAt }
+					w.vipIsElsewhere = func(context.Context) bool { return f.clock() >= c.replacedAt }
 				}
 				w.run(ctx)
 				startedAt := never

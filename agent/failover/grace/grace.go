@@ -20,27 +20,27 @@ import (
 const (
 	// reservation is how long the kernel keeps the other processes out if the agent hangs or ends.
 	reservation = 15 * time.Second
-	// extendEvery is long, because each change of nftables restarts an iptables-restore that is under way.
-	extendEvery = 5 * time.Second
+	// extendInterval is long, because each change of nftables restarts an iptables-restore that is under way.
+	extendInterval = 5 * time.Second
 	// renewLimit is how long the other processes wait at most after the API has resumed.
-	renewLimit = reservation - extendEvery
+	renewLimit = reservation - extendInterval
 
 	pollInterval = 250 * time.Millisecond
 )
 
-// standing is the part of [cluster.Directory] that a Keeper reads.
-type standing interface {
+// leaseState is the part of [cluster.Directory] that a Keeper reads.
+type leaseState interface {
 	Phase() lease.Phase
 	Duty() *lease.Duty
 }
 
-// Keeper is this host's part.
+// Keeper renews the grace period of the Nodes when this host's control plane resumes after its lease had lapsed.
 type Keeper struct {
-	nodes    host.NodeGrace // nil = this host has no API to reserve
-	standing standing
-	phases   <-chan struct{}
-	clock    func() lease.Time
-	log      *slog.Logger
+	nodes  host.NodeGrace // nil = this host has no API to reserve
+	lease  leaseState
+	phases <-chan struct{}
+	clock  func() lease.Time
+	log    *slog.Logger
 }
 
 // New makes a Keeper. h is nil on a host that is no candidate.
@@ -48,14 +48,20 @@ func New(c *cluster.Directory, h *host.Host) *Keeper {
 	if h == nil || h.NodeGrace == nil {
 		return &Keeper{}
 	}
-	return &Keeper{nodes: h.NodeGrace, standing: c, phases: c.WatchPhase(), clock: c.Clock, log: c.Log}
+	return &Keeper{
+		nodes:  h.NodeGrace,
+		lease:  c,
+		phases: c.WatchPhase(),
+		clock:  c.Clock,
+		log:    c.Log,
+	}
 }
 
-// Run works until ctx ends.
+// Run bridges each lapse of this host's lease, until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	for k.nodes != nil && ctx.Err() == nil {
 		switch {
-		case k.standing.Phase() != lease.Named:
+		case k.lease.Phase() != lease.Named:
 			wait.On(ctx, k.phases)
 		case k.hasLapsed():
 			k.bridgeSilence(ctx)
@@ -68,16 +74,17 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 // hasLapsed reports whether the control plane runs beyond the end of its lease.
 func (k *Keeper) hasLapsed() bool {
-	duty := k.standing.Duty()
+	duty := k.lease.Duty()
 	return duty != nil && duty.Runs && duty.Until != 0 && duty.Until <= k.clock()
 }
 
-// bridgeSilence returns when the control plane has resumed, or is being stopped.
+// bridgeSilence keeps the API reserved for the agent while the lease has lapsed. If the control plane resumes, it renews
+// the grace period of the Nodes before it ends the reservation. If the control plane is stopped, it just ends it.
 func (k *Keeper) bridgeSilence(ctx context.Context) {
-	defer k.reserve(0)
-	for k.standing.Phase() == lease.Named {
-		k.reserve(reservation)
-		if !wait.ForOr(ctx, extendEvery, k.phases) {
+	defer k.reserveAPI(0)
+	for k.lease.Phase() == lease.Named {
+		k.reserveAPI(reservation)
+		if !wait.ForOr(ctx, extendInterval, k.phases) {
 			return
 		}
 	}
@@ -100,11 +107,12 @@ func (k *Keeper) bridgeSilence(ctx context.Context) {
 }
 
 func (k *Keeper) mayServe() bool {
-	phase := k.standing.Phase()
+	phase := k.lease.Phase()
 	return phase == lease.Promoting || phase == lease.Master
 }
 
-func (k *Keeper) reserve(period time.Duration) {
+// reserveAPI keeps this host's other processes from the API for period; 0 ends the reservation. It logs a failure.
+func (k *Keeper) reserveAPI(period time.Duration) {
 	if err := k.nodes.Reserve(period); err != nil {
 		k.log.Warn("cannot change the rule that keeps this host's controllers from the API after a silence", "period", period, "err", err)
 	}

@@ -77,7 +77,7 @@ func withKeeper(t *testing.T, name string, play func(*testing.T, *master)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := &master{start: time.Now(), phases: make(chan struct{}, 1)}
-			keeper := &Keeper{nodes: m, standing: m, phases: m.phases, clock: m.clock, log: slog.New(slog.DiscardHandler)}
+			keeper := &Keeper{nodes: m, lease: m, phases: m.phases, clock: m.clock, log: slog.New(slog.DiscardHandler)}
 			go keeper.Run(t.Context())
 			play(t, m)
 			synctest.Wait()

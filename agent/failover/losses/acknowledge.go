@@ -20,13 +20,14 @@ type acknowledgeReply struct {
 	Losses int `json:"losses"`
 }
 
-// Register mounts that call.
+// Register mounts the call at [PathAcknowledge].
 func (l *Ledger) Register(mux *rpc.Mux) { rpc.Handle(mux, PathAcknowledge, l.handleAcknowledge) }
 
+// handleAcknowledge marks all open losses of this host as acknowledged, and returns how many there were.
 func (l *Ledger) handleAcknowledge(_ context.Context, from string, _ cluster.Empty) (reply acknowledgeReply, err error) {
 	err = l.update(func(all []entry) []entry {
 		for i, e := range all {
-			if e.open() {
+			if e.isOpen() {
 				l.cluster.Log.Info("lost writes are acknowledged", "term", e.Term, "path", e.Path, "from", from)
 				all[i].Acknowledged = true
 				reply.Losses++

@@ -5,4 +5,7 @@ package losses
 var offReport, offPin bool
 
 // SwitchOff switches one protection off; "" switches all on.
-func SwitchOff(name string) { offReport, offPin = name == "report", name == "pin" }
+func SwitchOff(name string) {
+	offReport = name == "report"
+	offPin = name == "pin"
+}

@@ -10,27 +10,29 @@ import (
 )
 
 // isLoss reports whether an old database has writes that a client may have seen acknowledged, and that no operator
-// chose to roll back. ungated is a term in which this host may have bypassed its confirmers.
-func isLoss(k lost.Kept, history []quorum.Change, ungated uint64) bool {
-	if !k.Lost() || offReport {
+// chose to roll back. ungatedTerm is a term in which this host may have bypassed its confirmers.
+func isLoss(database lost.Kept, history []quorum.Change, ungatedTerm uint64) bool {
+	if !database.Lost() || offReport {
 		return false
 	}
-	i := slices.IndexFunc(history, func(c quorum.Change) bool { return c.Term == k.Term })
-	if i < 0 || k.Rewound { // the history tells only how a term began
+	i := slices.IndexFunc(history, func(change quorum.Change) bool { return change.Term == database.Term })
+	if i < 0 || database.Rewound { // the history shows only how a term began
 		return true
 	}
-	c := history[i]
+	change := history[i]
 	// The arbiter assumes that a holder which follows itself still has what it wrote.
-	lossless := k.Term != ungated+1 && c.Holder != c.Previous && slices.Contains(c.Notes, lease.LosslessNote(c.Holder))
-	return !lossless && !legacy.IsRestore(c.Reason, c.Notes, c.Holder)
+	followsUngatedTerm := database.Term == ungatedTerm+1
+	lossless := !followsUngatedTerm && change.Holder != change.Previous && slices.Contains(change.Notes, lease.LosslessNote(change.Holder))
+	return !lossless && !legacy.IsRestore(change.Reason, change.Notes, change.Holder)
 }
 
-// mayBeRestore reports whether the newest term was ordered, and its holder has yet to note how it was promoted.
+// mayBeRestore reports whether the newest term may turn out to have begun with the restore of a backup: a person has
+// requested it, and its holder has yet to record how it was promoted.
 func mayBeRestore(history []quorum.Change) bool {
 	if len(history) == 0 {
 		return false
 	}
-	c := history[len(history)-1]
-	_, promoted := legacy.PromotedIn(c.Notes, c.Holder)
-	return c.By != "" && !promoted
+	change := history[len(history)-1]
+	_, promoted := legacy.PromotedIn(change.Notes, change.Holder)
+	return change.By != "" && !promoted
 }

@@ -37,7 +37,8 @@ type entry struct {
 	Acknowledged bool `json:"acknowledged,omitempty"`
 }
 
-func (e entry) open() bool { return e.Objects > 0 && !e.Acknowledged }
+// isOpen reports whether the entry is a loss that an operator still has to acknowledge.
+func (e entry) isOpen() bool { return e.Objects > 0 && !e.Acknowledged }
 
 // Ledger keeps the losses of this host.
 type Ledger struct {
@@ -98,7 +99,8 @@ func (l *Ledger) Run(ctx context.Context) error {
 	return nil
 }
 
-// awaitPromotion waits until the history tells whether a forced failover has restored a backup. The note may never come.
+// awaitPromotion waits until the history shows whether a forced failover has restored a backup. That record may never
+// come, so it waits no longer than the API may take to start.
 func (l *Ledger) awaitPromotion(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, l.cluster.Config.Candidate.ControlPlane.API.StartTimeout)
 	defer cancel()
@@ -110,14 +112,15 @@ func (l *Ledger) awaitPromotion(ctx context.Context) {
 	}
 }
 
-func (l *Ledger) scanUntilDone(ctx context.Context, h readiness.History) bool {
+// scanUntilDone repeats scan, ever more slowly, until it succeeds. It returns false if ctx ends first.
+func (l *Ledger) scanUntilDone(ctx context.Context, history readiness.History) bool {
 	l.awaitPromotion(ctx)
 	if ctx.Err() != nil {
 		return false
 	}
 	retry := wait.Backoff{First: time.Second, Longest: time.Hour}
 	for {
-		err := l.scan(ctx, h)
+		err := l.scan(ctx, history)
 		if err == nil {
 			return true
 		}
@@ -131,53 +134,57 @@ func (l *Ledger) scanUntilDone(ctx context.Context, h readiness.History) bool {
 	}
 }
 
-func (l *Ledger) scan(ctx context.Context, h readiness.History) error {
-	found, err := l.kept.FindIn(ctx, h.Term, h.Master)
+// scan compares the old databases on this host with the cluster's present history, and records those with lost writes.
+func (l *Ledger) scan(ctx context.Context, history readiness.History) error {
+	found, err := l.kept.FindIn(ctx, history.Term, history.Master)
 	if err != nil {
 		return err
 	}
 	var errs []error
-	for _, k := range found.Kept {
+	for _, database := range found.Kept {
 		switch {
-		case errors.Is(k.Err, lost.ErrUnrelated), errors.Is(k.Err, lost.ErrDamaged):
-			l.cluster.Log.Warn("an old database cannot be searched for lost writes", "path", k.Path, "err", k.Err)
-		case k.Err != nil:
-			errs = append(errs, k.Err)
-		case k.Lost():
-			errs = append(errs, l.record(ctx, found, k))
+		case errors.Is(database.Err, lost.ErrUnrelated), errors.Is(database.Err, lost.ErrDamaged):
+			l.cluster.Log.Warn("an old database cannot be searched for lost writes", "path", database.Path, "err", database.Err)
+		case database.Err != nil:
+			errs = append(errs, database.Err)
+		case database.Lost():
+			errs = append(errs, l.recordDatabase(ctx, found, database))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// record adds a database that has a loss, or notes where a known one is now.
-func (l *Ledger) record(ctx context.Context, found lost.Found, k lost.Kept) error {
+// recordDatabase adds a database that has a loss, or updates the path of a known one.
+func (l *Ledger) recordDatabase(ctx context.Context, found lost.Found, database lost.Kept) error {
 	// Only this goroutine adds and removes entries, so the index stays valid.
-	if i := slices.IndexFunc(*l.entries.Load(), func(e entry) bool { return e.Head == k.Head }); i >= 0 {
+	if i := slices.IndexFunc(*l.entries.Load(), func(e entry) bool { return e.Head == database.Head }); i >= 0 {
 		return l.update(func(all []entry) []entry {
-			all[i].Kept = k
+			all[i].Kept = database
 			return all
 		})
 	}
-	if !isLoss(k, l.cluster.Quorum.State().History, l.ungatedTerm()) {
+	if !isLoss(database, l.cluster.Quorum.State().History, l.ungatedTerm()) {
 		return nil
 	}
-	objects, err := l.kept.Count(ctx, found, k)
+	objects, err := l.kept.Count(ctx, found, database)
 	if err != nil {
 		return err
 	}
 	if objects > 0 {
-		l.cluster.Log.Error("the master lacks writes that this host has set aside", "term", k.Term, "objects", objects, "path", k.Path)
+		l.cluster.Log.Error("the master lacks writes that this host has set aside",
+			"term", database.Term, "objects", objects, "path", database.Path)
 	}
 	return l.update(func(all []entry) []entry {
-		if i := slices.IndexFunc(all, func(e entry) bool { return !e.open() }); i >= 0 && len(all)-i > maxClosed {
-			all = slices.Delete(all, i, i+1)
+		oldestClosed := slices.IndexFunc(all, func(e entry) bool { return !e.isOpen() })
+		if oldestClosed >= 0 && len(all)-oldestClosed > maxClosed {
+			all = slices.Delete(all, oldestClosed, oldestClosed+1)
 		}
-		return append(all, entry{Kept: k, Objects: objects})
+		return append(all, entry{Kept: database, Objects: objects})
 	})
 }
 
-// update changes the entries, and then the pins and the file. So a full disk hides no loss.
+// update applies change to the entries, pins the databases of the open ones against pruning, and writes losses.json.
+// The entries in memory change first, so a full disk hides no loss.
 func (l *Ledger) update(change func([]entry) []entry) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -191,7 +198,7 @@ func (l *Ledger) update(change func([]entry) []entry) error {
 		return err
 	}
 	for _, e := range all {
-		err = errors.Join(err, l.kept.Pin(e.Kept, e.open() && !offPin))
+		err = errors.Join(err, l.kept.Pin(e.Kept, e.isOpen() && !offPin))
 	}
 	if err = errors.Join(err, durable.Replace(l.path, text, 0o600)); err != nil {
 		return fmt.Errorf("store the list of lost writes: %w", err)
@@ -201,21 +208,26 @@ func (l *Ledger) update(change func([]entry) []entry) error {
 }
 
 // Problems lists the losses that are not acknowledged, one for each term.
-func (l *Ledger) Problems() (out []api.Problem) {
+func (l *Ledger) Problems() (problems []api.Problem) {
 	node := l.cluster.Config.Node
 	for _, e := range *l.entries.Load() {
 		about := api.Values{Node: node, Name: strconv.FormatUint(e.Term, 10)}
-		if !e.open() || slices.ContainsFunc(out, func(p api.Problem) bool { return p.Values == about }) {
+		if !e.isOpen() || slices.ContainsFunc(problems, func(p api.Problem) bool { return p.Values == about }) {
 			continue
 		}
 		objects := fmt.Sprintf("%d objects", e.Objects)
 		if e.Objects == 1 {
 			objects = "1 object"
 		}
-		out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeWritesLost, Values: about,
-			What: fmt.Sprintf("writes were lost: %s has set aside changes to %s", node, objects),
-			Why:  fmt.Sprintf("the master of term %d served without them, and clients may have been told that they succeeded", e.Term),
-			Do:   fmt.Sprintf("`sudo relevo diff-lost %d` on %s lists them; apply again what you need, then `sudo relevo acknowledge`", e.Term, node)})
+		problems = append(problems, api.Problem{
+			Severity: api.Warning,
+			Code:     api.CodeWritesLost,
+			Values:   about,
+			What:     fmt.Sprintf("writes were lost: %s has set aside changes to %s", node, objects),
+			Why:      fmt.Sprintf("the master of term %d served without them, and clients may have been told that they succeeded", e.Term),
+			Do: fmt.Sprintf("`sudo relevo diff-lost %d` on %s lists them; apply again what you need, then `sudo relevo acknowledge`",
+				e.Term, node),
+		})
 	}
-	return out
+	return problems
 }

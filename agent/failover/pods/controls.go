@@ -2,5 +2,5 @@
 
 package pods
 
-// off reports whether a protection is switched off, which only a test build (-tags mutants) can do.
-func off(string) bool { return false }
+// isSwitchedOff reports whether a protection is switched off, which only a test build (-tags mutants) can do.
+func isSwitchedOff(string) bool { return false }

@@ -7,4 +7,4 @@ var switchedOff string
 // SwitchOff switches one protection of decide.go off; "" switches all on.
 func SwitchOff(name string) { switchedOff = name }
 
-func off(name string) bool { return name == switchedOff }
+func isSwitchedOff(name string) bool { return name == switchedOff }

@@ -29,7 +29,7 @@ type evidence struct {
 	othersDown int // other Nodes that a voter or Kubernetes finds unreachable
 }
 
-// verdict is the outcome of [decide], worded for the log.
+// verdict is the outcome of [decideVerdict], worded for the log.
 type verdict string
 
 const (
@@ -43,9 +43,9 @@ const (
 	noNode      verdict = "the host has no Node with a kubelet"
 )
 
-// final reports whether a verdict holds until the host is back. Otherwise the slowest host would count as lost
-// when many return, or when a pause ends.
-func (v verdict) final() bool {
+// isFinal reports whether a verdict holds until the host is back. If those verdicts were revised, the slowest host
+// would count as lost when many return, or when a pause ends.
+func (v verdict) isFinal() bool {
 	return slices.Contains([]verdict{paused, planned, manyDown, spared, noNode}, v)
 }
 
@@ -55,27 +55,29 @@ const (
 	renewalSlack = 2 * time.Second
 )
 
-// decide tells whether a host is lost, or why not.
-func decide(e evidence) verdict {
+// decideVerdict returns lost if the evidence shows that a host is lost, and otherwise the first reason against that.
+func decideVerdict(e evidence) verdict {
+	majorityConfirms := 2*e.witnesses > e.voters
+	overAThirdDown := e.othersDown > 0 && 3*(e.othersDown+1) > e.nodes // counting the suspect
 	switch {
-	case e.paused && !off("pause"):
+	case e.paused && !isSwitchedOff("pause"):
 		return paused
-	case e.planned && !off("planned"):
+	case e.planned && !isSwitchedOff("planned"):
 		return planned
-	case e.spared && !off("spared"):
+	case e.spared && !isSwitchedOff("spared"):
 		return spared
-	case !e.overdue() && !off("lease"):
+	case !e.isLeaseOverdue() && !isSwitchedOff("lease"):
 		return renewing
-	case 2*e.witnesses <= e.voters && !off("witnesses"):
+	case !majorityConfirms && !isSwitchedOff("witnesses"):
 		return unconfirmed
-	case e.othersDown > 0 && 3*(e.othersDown+1) > e.nodes && !off("many"):
+	case overAThirdDown && !isSwitchedOff("many"):
 		return manyDown
 	}
 	return lost
 }
 
-// longDead is how long before a host another must have fallen silent for the two to be separate failures.
-const longDead = 5 * time.Minute
+// outageWindow is the longest time by which one Node may fall silent before another in the same outage.
+const outageWindow = 5 * time.Minute
 
 // countOutage returns how many Nodes were in service until a suspect fell silent at since, and how many of the others
 // are down. A Node that is long dead says nothing about a failed switch, and its pods have been replaced already.
@@ -86,25 +88,27 @@ func countOutage(nodes []kube.Node, suspect string, unreachable map[string]bool,
 		}
 	}
 	for _, node := range nodes {
-		if !node.SilentSince.IsZero() && since.Sub(node.SilentSince) > longDead {
+		if !node.SilentSince.IsZero() && since.Sub(node.SilentSince) > outageWindow {
 			continue
 		}
 		inService++
 		// A Node that is ready again keeps its taint until the controller's next pass, which a lost master never makes.
-		if node.Name != suspect && (node.Unheard && node.NotReady != "" || unreachable[node.Name]) {
+		downForKubernetes := node.Unheard && node.NotReady != ""
+		if node.Name != suspect && (downForKubernetes || unreachable[node.Name]) {
 			othersDown++
 		}
 	}
 	return inService, othersDown
 }
 
-// overdue reports whether the kubelet has missed a renewal, which is due after a quarter of the lease. The time without
+// isLeaseOverdue reports whether the kubelet has missed a renewal, which is due after a quarter of the lease. The time without
 // an API does not count. A deposed master has missed a whole lease of relevo already, so it gets no more time.
-func (e evidence) overdue() bool {
+func (e evidence) isLeaseOverdue() bool {
 	if e.deposed && e.leaseAge >= e.serving {
 		return true
 	}
-	return min(e.leaseAge, e.serving) >= cmp.Or(e.leaseDuration, defaultLeaseDuration)/4+renewalSlack
+	renewalInterval := cmp.Or(e.leaseDuration, defaultLeaseDuration) / 4
+	return min(e.leaseAge, e.serving) >= renewalInterval+renewalSlack
 }
 
 // statelessVolumes are the keys of a volume whose content does not outlive its pod. Unknown types count as data.
@@ -113,11 +117,11 @@ var statelessVolumes = []string{"name", "configMap", "secret", "projected", "dow
 // defaultToleration is how long Kubernetes leaves a pod on an unreachable Node.
 const defaultToleration = 5 * time.Minute
 
-// ReasonToKeep tells why a pod of a lost host is left to Kubernetes; "" = it may be replaced now. The host may only be cut
+// ReasonToKeep returns why a pod of a lost host is left to Kubernetes; "" = it may be replaced now. The host may only be cut
 // off, so the pod must bear running beside its replacement. set is nil if the pod has no ReplicaSet.
 func ReasonToKeep(pod kube.NodePod, set *kube.ReplicaSet) string {
 	switch {
-	case off("data"):
+	case isSwitchedOff("data"):
 		return ""
 	case pod.Owner.Kind == "":
 		return "has no controller"
@@ -160,12 +164,14 @@ func readsTimeZone(spec kube.Placement, volume map[string]json.RawMessage) bool 
 	return file == "/etc/localtime" || file == "/etc/timezone" || strings.HasPrefix(file+"/", "/usr/share/zoneinfo/")
 }
 
-// toleratesLoss includes NoSchedule: the replacement of such a pod could be scheduled to the lost host.
+// toleratesLoss reports whether a toleration covers the taint of an unreachable Node. The effect NoSchedule counts too:
+// the replacement of a pod that tolerates it could be scheduled to the lost host.
 func toleratesLoss(t kube.Toleration) bool {
 	return (t.Key == "" || t.Key == kube.TaintUnreachable) && t.Effect != "PreferNoSchedule"
 }
 
-// outlastsDefault finds a toleration that a webhook, a flag of the API server or an edit of the pod has extended.
+// outlastsDefault reports whether a toleration keeps its pod on an unreachable Node for longer than defaultToleration.
+// A webhook, a flag of the API server or an edit of the pod may have extended it.
 func outlastsDefault(t kube.Toleration) bool {
 	return toleratesLoss(t) && (t.TolerationSeconds == nil || *t.TolerationSeconds > int64(defaultToleration/time.Second))
 }

@@ -30,7 +30,7 @@ func TestDecide(t *testing.T) {
 	} {
 		e := evidence{leaseAge: 12 * s, serving: time.Hour, voters: 3, witnesses: 2, nodes: 3}
 		c.change(&e)
-		if got := decide(e); got != c.want {
+		if got := decideVerdict(e); got != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -77,11 +77,11 @@ func TestLeaseAgeWithoutUsableTimestamp(t *testing.T) {
 		for _, written := range []time.Time{{}, time.Now().Add(time.Hour)} {
 			var s suspect
 			lease := kube.NodeLease{RenewTime: "1970", Written: written}
-			first := s.leaseAge(lease)
+			first := s.observeLeaseAge(lease)
 			time.Sleep(time.Minute)
-			second := s.leaseAge(lease)
+			second := s.observeLeaseAge(lease)
 			lease.RenewTime = "1969"
-			if renewed := s.leaseAge(lease); first != 0 || second != time.Minute || renewed != 0 {
+			if renewed := s.observeLeaseAge(lease); first != 0 || second != time.Minute || renewed != 0 {
 				t.Errorf("written at %v: the ages are %v, %v and %v", written, first, second, renewed)
 			}
 		}

@@ -34,9 +34,11 @@ func (m *Mover) watchDisks(ctx context.Context) {
 	var settled map[string]bool // the disks for which all is done
 	tainted := true             // an earlier master may have left a taint
 	for ctx.Err() == nil {
-		disks := m.gossipedDisks()
+		disks := m.diskFailuresInGossip()
 		anyFailed := slices.Contains(slices.Collect(maps.Values(disks)), true)
-		if settled != nil && maps.Equal(disks, settled) || !anyFailed && !tainted {
+		unchanged := settled != nil && maps.Equal(disks, settled)
+		nothingToDo := !anyFailed && !tainted
+		if unchanged || nothingToDo {
 			wait.On(ctx, changes)
 			continue
 		}
@@ -56,10 +58,10 @@ func (m *Mover) watchDisks(ctx context.Context) {
 	}
 }
 
-// gossipedDisks tells for each live member whether its disk has failed.
-func (m *Mover) gossipedDisks() map[string]bool {
+// diskFailuresInGossip returns for each live member whether its disk has failed.
+func (m *Mover) diskFailuresInGossip() map[string]bool {
 	failed := map[string]bool{}
-	for _, member := range m.members() {
+	for _, member := range m.otherMembers() {
 		if member.Status == gossip.Alive {
 			failed[member.Node] = cluster.DiskFailed(member)
 		}
@@ -67,7 +69,7 @@ func (m *Mover) gossipedDisks() map[string]bool {
 	return failed
 }
 
-// reconcileDisks evacuates the Nodes whose disk has failed, and opens those whose disk works again. It reports whether
+// reconcileDisks evacuates the Nodes whose disk has failed, and untaints those whose disk works again. It reports whether
 // a taint may be left.
 func (m *Mover) reconcileDisks(ctx context.Context) (tainted bool, err error) {
 	client, err := m.connect()
@@ -84,9 +86,10 @@ func (m *Mover) reconcileDisks(ctx context.Context) (tainted bool, err error) {
 		return true, err
 	}
 	self, _ := m.cluster.Member(m.cluster.Config.Node)
-	for _, member := range append(m.members(), self) {
+	for _, member := range append(m.otherMembers(), self) {
 		node := NodeOf(member, names, nodes)
-		if node.Name == "" || !node.DiskFailed && !cluster.DiskFailed(member) {
+		taintedOrFailed := node.DiskFailed || cluster.DiskFailed(member)
+		if node.Name == "" || !taintedOrFailed {
 			if member.Status == gossip.Alive {
 				m.blocked.Delete(member.Node)
 			}
@@ -95,13 +98,15 @@ func (m *Mover) reconcileDisks(ctx context.Context) (tainted bool, err error) {
 		tainted = true
 		if member.Status == gossip.Alive {
 			failure := m.reconcileDisk(ctx, client, member, node, nodes)
-			m.noteWebhook(ctx, client, member.Node, failure)
+			m.trackWebhookProblem(ctx, client, member.Node, failure)
 			err = errors.Join(err, failure)
 		}
 	}
 	return tainted, err
 }
 
+// reconcileDisk asks a member about the disk with its pods. If that has failed, it taints the member's Node and evacuates
+// it, unless the cluster is paused or no other of the nodes takes pods. If the disk works, it removes the taint.
 func (m *Mover) reconcileDisk(ctx context.Context, client Kubernetes, member gossip.Member, node kube.Node, nodes []kube.Node) error {
 	failure, err := m.cluster.AskDiskFailure(ctx, member.Node)
 	switch {
@@ -123,15 +128,22 @@ func (m *Mover) reconcileDisk(ctx context.Context, client Kubernetes, member gos
 	return m.evacuate(ctx, member, node)
 }
 
-// evacuate deletes the pods without data on a tainted Node.
+// evacuate deletes the pods without data on a tainted Node, and records that in the history in the background.
 func (m *Mover) evacuate(ctx context.Context, member gossip.Member, node kube.Node) error {
 	client, err := m.connect()
 	if err != nil {
 		return err
 	}
-	loss := api.HostLoss{Node: member.Node, At: m.cluster.Now().UTC(), DiskFailed: true}
-	s := &suspect{Mover: m, member: member, since: time.Now(), client: client, node: node, loss: loss, awaited: map[string][]string{}}
-	err = s.replace(ctx)
+	s := &suspect{
+		Mover:   m,
+		member:  member,
+		since:   time.Now(),
+		client:  client,
+		node:    node,
+		loss:    api.HostLoss{Node: member.Node, At: m.cluster.Now().UTC(), DiskFailed: true},
+		awaited: map[string][]string{},
+	}
+	err = s.replacePods(ctx)
 	m.evacuations.Go(func() {
 		defer client.Close()
 		if s.loss.Replaced > 0 {

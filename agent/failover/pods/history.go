@@ -17,12 +17,12 @@ import (
 
 // The losses are stored in a ConfigMap. Raft's state can get no new field, and a term has room for few notes.
 const (
-	recordName = "relevo-lost-hosts"
-	recordPath = kube.CoreV1 + "/namespaces/kube-system/configmaps/" + recordName
-	recordKey  = "losses"
-	maxLosses  = 20
-	maxKept    = 20
-	maxServing = 100
+	recordName  = "relevo-lost-hosts"
+	recordPath  = kube.CoreV1 + "/namespaces/kube-system/configmaps/" + recordName
+	recordKey   = "losses"
+	maxLosses   = 20
+	maxKeptPods = 20
+	maxServing  = 100
 )
 
 // Losses asks the master for the lost hosts, newest first. It returns none if no master answers.
@@ -42,6 +42,7 @@ func (m *Mover) Losses(ctx context.Context) (losses []api.HostLoss) {
 	return losses
 }
 
+// handleLosses returns the history of lost hosts, from the cache if it has been read. Only the master has it.
 func (m *Mover) handleLosses(ctx context.Context, _ string, _ cluster.Empty) ([]api.HostLoss, error) {
 	if m.cluster.Phase() != lease.Master {
 		return nil, nil
@@ -62,6 +63,7 @@ func (m *Mover) handleLosses(ctx context.Context, _ string, _ cluster.Empty) ([]
 	return losses, nil
 }
 
+// readLosses reads the history of lost hosts from its ConfigMap. It is empty if that is missing or damaged.
 func readLosses(ctx context.Context, client Kubernetes) ([]api.HostLoss, error) {
 	var object kube.APIConfigMap
 	if err := client.Get(ctx, recordPath, &object); err != nil {
@@ -75,24 +77,25 @@ func readLosses(ctx context.Context, client Kubernetes) ([]api.HostLoss, error) 
 	return losses, nil
 }
 
-// record adds a loss, or updates it.
-func (m *Mover) record(ctx context.Context, client Kubernetes, loss api.HostLoss) error {
-	return m.changeLosses(ctx, client, func(losses []api.HostLoss) []api.HostLoss { return withLoss(losses, loss) })
+// storeLoss adds a loss to the history, or updates its entry.
+func (m *Mover) storeLoss(ctx context.Context, client Kubernetes, loss api.HostLoss) error {
+	return m.updateLosses(ctx, client, func(losses []api.HostLoss) []api.HostLoss { return withLoss(losses, loss) })
 }
 
-// RecordFence notes in the history that a host is silent for good, and all its pods are deleted.
+// RecordFence records in the history that a host is silent for good, and all its pods are deleted.
 func (m *Mover) RecordFence(ctx context.Context, host string, lastHeard time.Time) error {
 	client, err := m.connect()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	return m.changeLosses(ctx, client, func(losses []api.HostLoss) []api.HostLoss {
+	return m.updateLosses(ctx, client, func(losses []api.HostLoss) []api.HostLoss {
 		return withFence(losses, host, lastHeard.UTC(), m.cluster.Now().UTC())
 	})
 }
 
-// withLoss keeps the fence of the same absence, which may have been noted first.
+// withLoss returns losses with loss added at the front, or in place of the entry for the same absence. That entry may
+// have been made for the host's fence, whose time is kept. At most maxLosses remain.
 func withLoss(losses []api.HostLoss, loss api.HostLoss) []api.HostLoss {
 	i := slices.IndexFunc(losses, func(l api.HostLoss) bool { return l.Node == loss.Node && l.At.Equal(loss.At) })
 	if i < 0 {
@@ -106,7 +109,8 @@ func withLoss(losses []api.HostLoss, loss api.HostLoss) []api.HostLoss {
 	return losses
 }
 
-// withFence adds a loss if there is none since lastHeard, as when a host does not boot after a blackout.
+// withFence returns losses with the host's loss since lastHeard marked as fenced at now. It adds that loss if there is
+// none, as when a host does not boot after a blackout.
 func withFence(losses []api.HostLoss, host string, lastHeard, now time.Time) []api.HostLoss {
 	i := slices.IndexFunc(losses, func(l api.HostLoss) bool { return l.Node == host && l.At.After(lastHeard) })
 	if i < 0 {
@@ -116,7 +120,8 @@ func withFence(losses []api.HostLoss, host string, lastHeard, now time.Time) []a
 	return losses
 }
 
-func (m *Mover) changeLosses(ctx context.Context, client Kubernetes, change func([]api.HostLoss) []api.HostLoss) error {
+// updateLosses reads the history of lost hosts, applies change, and writes the result to the ConfigMap and the cache.
+func (m *Mover) updateLosses(ctx context.Context, client Kubernetes, change func([]api.HostLoss) []api.HostLoss) error {
 	m.recordMu.Lock()
 	defer m.recordMu.Unlock()
 	losses, err := readLosses(ctx, client)
@@ -128,7 +133,12 @@ func (m *Mover) changeLosses(ctx context.Context, client Kubernetes, change func
 	if err != nil {
 		return err
 	}
-	object := kube.APIConfigMap{APIVersion: "v1", Kind: "ConfigMap", ObjectMeta: kube.ObjectMeta{Name: recordName}, Data: map[string]string{recordKey: string(text)}}
+	object := kube.APIConfigMap{
+		APIVersion: "v1",
+		Kind:       "ConfigMap",
+		ObjectMeta: kube.ObjectMeta{Name: recordName},
+		Data:       map[string]string{recordKey: string(text)},
+	}
 	if err := client.Apply(ctx, recordPath, object); err != nil {
 		return fmt.Errorf("write the ConfigMap %s: %w", recordName, err)
 	}

@@ -7,8 +7,8 @@ import (
 	"relevo.dev/relevo/agent/kube"
 )
 
-// Outlook has the facts that tell what the cluster could do after the loss of any one host. Every forecast for a
-// workload or a volume goes by it.
+// Outlook holds the facts that determine what the cluster could do after the loss of any one host. Every forecast for
+// a workload or a volume is based on it.
 type Outlook struct {
 	At        time.Time
 	Master    string
@@ -20,7 +20,7 @@ type Outlook struct {
 	Nodes     []kube.Node
 }
 
-// WhyNoMaster tells why the loss of a host would leave the cluster without a master, so that no pod starts anywhere.
+// WhyNoMaster returns why the loss of a host would leave the cluster without a master, so that no pod starts anywhere.
 // It returns "" if there would be one.
 func (o Outlook) WhyNoMaster(host string) string {
 	switch {
@@ -33,16 +33,22 @@ func (o Outlook) WhyNoMaster(host string) string {
 	return ""
 }
 
-// WhyNotLost tells why the master would not declare the host of a Node lost, and leave its pods to Kubernetes. It
+// WhyNotLost returns why the master would not declare the host of a Node lost, and leave its pods to Kubernetes. It
 // returns "" if it would.
 func (o Outlook) WhyNotLost(node string) string {
 	if o.Disabled {
 		return "candidate.pod_failover is off on the master"
 	}
 	// The evidence of a host that has really failed.
-	e := evidence{paused: o.Paused, leaseAge: time.Hour, serving: time.Hour, voters: 1, witnesses: 1}
+	e := evidence{
+		paused:    o.Paused,
+		leaseAge:  time.Hour,
+		serving:   time.Hour,
+		voters:    1,
+		witnesses: 1,
+	}
 	e.nodes, e.othersDown = countOutage(o.Nodes, node, nil, o.At)
-	switch v := decide(e); v {
+	switch v := decideVerdict(e); v {
 	case lost:
 		return ""
 	case manyDown:
@@ -60,7 +66,8 @@ func EvictedAfter(pod kube.NodePod) (time.Duration, bool) {
 		case t.TolerationSeconds == nil:
 			return 0, false
 		default:
-			return time.Duration(min(max(0, *t.TolerationSeconds), 1<<31)) * time.Second, true
+			const maxSeconds = 1 << 31 // keeps the Duration from overflowing
+			return time.Duration(min(max(0, *t.TolerationSeconds), maxSeconds)) * time.Second, true
 		}
 	}
 	return 0, true

@@ -3,7 +3,7 @@
 // Gossip or a failover raises a suspicion. The master then reads the Node lease and asks the voters (witness.go),
 // decides (decide.go, pure), does early what Kubernetes would do minutes later (suspect.go, replace.go), and records it
 // (history.go). That leaves nothing behind that it would have to undo, and never claims that a host is off. disk.go
-// has the pods of a host that answers, and whose disk has failed.
+// handles the pods of a host that still answers, but whose disk has failed.
 package pods
 
 import (
@@ -53,7 +53,7 @@ type Kubernetes interface {
 	Close()
 }
 
-// Mover is this host's part: as the master, and as a witness.
+// Mover fails over the pods of lost hosts while this host is the master, and serves the master as a witness otherwise.
 type Mover struct {
 	cluster   *cluster.Directory
 	host      *host.Host // nil = this host is no candidate
@@ -80,15 +80,23 @@ type Mover struct {
 
 // New makes a Mover. simulated replaces the master's API in tests, and is nil otherwise.
 func New(c *cluster.Directory, h *host.Host, log *timeline.Log, simulated Kubernetes) *Mover {
-	return &Mover{cluster: c, host: h, timeline: log, simulated: simulated, phases: c.WatchPhase(), surveying: make(chan struct{}, 1)}
+	return &Mover{
+		cluster:   c,
+		host:      h,
+		timeline:  log,
+		simulated: simulated,
+		phases:    c.WatchPhase(),
+		surveying: make(chan struct{}, 1),
+	}
 }
 
-// Register mounts the calls.
+// Register mounts the calls for a witness's report and for the history of lost hosts.
 func (m *Mover) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathWitness, m.handleWitness)
 	rpc.Handle(mux, PathLosses, m.handleLosses)
 }
 
+// connect returns a client for this master's API, which the caller closes. In a simulation without one it fails for good.
 func (m *Mover) connect() (Kubernetes, error) {
 	if m.simulated != nil {
 		return m.simulated, nil
@@ -101,23 +109,25 @@ func (m *Mover) connect() (Kubernetes, error) {
 
 // CheckLost returns nil if this master has found a host lost, and it has not been back since; else why not.
 func (m *Mover) CheckLost(host string) error {
-	v := unconfirmed
-	if s, found := m.judged.Load(host); found && !s.(*suspect).returned.Load() {
-		v = *s.(*suspect).outcome.Load()
+	outcome := unconfirmed
+	if stored, found := m.judged.Load(host); found {
+		if s := stored.(*suspect); !s.returned.Load() {
+			outcome = *s.outcome.Load()
+		}
 	}
 	if m.cluster.Quorum.State().Pause.Phase != quorum.Running {
-		v = paused
+		outcome = paused
 	}
-	if v == lost {
+	if outcome == lost {
 		return nil
 	}
-	return errors.New(string(v))
+	return errors.New(string(outcome))
 }
 
 // Enabled reports whether this host looks for lost hosts while it is the master.
 func (m *Mover) Enabled() bool { return m.cluster.Live.Load().Candidate.PodFailover }
 
-// Run works until ctx ends.
+// Run looks for lost hosts and failed disks whenever this host is the master, until ctx ends.
 func (m *Mover) Run(ctx context.Context) error {
 	for m.host != nil && ctx.Err() == nil {
 		m.runPhase(ctx)
@@ -125,7 +135,8 @@ func (m *Mover) Run(ctx context.Context) error {
 	return nil
 }
 
-// runPhase returns when the phase or the setting has changed. A promotion and the mastership after it count as one phase.
+// runPhase watches the members and their disks if this host holds the term and pod failover is enabled. It returns when
+// the lease's phase or that setting has changed. A promotion and the mastership after it count as one phase.
 func (m *Mover) runPhase(ctx context.Context) {
 	defer m.blocked.Clear()
 	var wg sync.WaitGroup
@@ -151,9 +162,12 @@ func (m *Mover) runPhase(ctx context.Context) {
 	if ctx.Err() != nil || !holdsTerm() {
 		return
 	}
-	wg.Go(func() { m.watch(ctx) })
+	wg.Go(func() { m.watchMembers(ctx) })
 	wg.Go(func() { m.watchDisks(ctx) })
-	for wait.On(ctx, m.phases) && holdsTerm() {
+	for wait.On(ctx, m.phases) {
+		if !holdsTerm() {
+			return
+		}
 	}
 }
 
@@ -163,13 +177,16 @@ func (m *Mover) awaitAPI(ctx context.Context) {
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	wg.Go(func() { m.surveyAhead(ctx) })
-	for m.cluster.Phase() == lease.Promoting && !m.host.ServesEarly(ctx) && wait.ForOr(ctx, pollInterval, m.phases) {
+	wg.Go(func() { m.keepSurveyFresh(ctx) })
+	for m.cluster.Phase() == lease.Promoting && !m.host.ServesEarly(ctx) {
+		if !wait.ForOr(ctx, pollInterval, m.phases) {
+			return
+		}
 	}
 }
 
-// deposed returns the previous master if its lease ran out.
-func (m *Mover) deposed() string {
+// deposedMaster returns the previous master if its lease ran out, and otherwise "".
+func (m *Mover) deposedMaster() string {
 	state := m.cluster.Quorum.State()
 	for _, change := range state.History {
 		if change.Term == state.Term && !change.Released && change.Previous != change.Holder {
@@ -179,9 +196,9 @@ func (m *Mover) deposed() string {
 	return ""
 }
 
-// watch examines a host once for each absence. Gossip lists only hosts that this agent has seen alive, so one that is
-// slow to boot after a blackout is not suspected.
-func (m *Mover) watch(ctx context.Context) {
+// watchMembers starts a suspect for each absence of a member, until ctx ends. Gossip lists only hosts that this agent
+// has seen alive, so one that is slow to boot after a blackout is not suspected.
+func (m *Mover) watchMembers(ctx context.Context) {
 	defer m.judged.Clear()
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -189,21 +206,31 @@ func (m *Mover) watch(ctx context.Context) {
 	defer m.cluster.Pool.Unwatch(changes)
 	servingSince := time.Now()
 	// After a failover the API may be back before gossip has given the old master up.
-	deposed := m.deposed()
-	if deposed != "" && m.askVoters(ctx, surveyLife).witnesses[deposed] == 0 {
+	deposed := m.deposedMaster()
+	if deposed != "" && m.surveyVoters(ctx, surveyMaxAge).witnesses[deposed] == 0 {
 		deposed = ""
 	}
 	suspects := map[string]*suspect{}
 	for {
-		for _, member := range m.members() {
+		for _, member := range m.otherMembers() {
 			failed := member.Status == gossip.Failed
 			s := suspects[member.Node]
-			if (s == nil || s.returned.Load()) && (failed || member.Node == deposed) {
-				s = &suspect{Mover: m, member: member, deposed: member.Node == deposed, servingSince: servingSince, since: time.Now()}
+			underSuspicion := s != nil && !s.returned.Load()
+			if !underSuspicion && (failed || member.Node == deposed) {
+				s = &suspect{
+					Mover:        m,
+					member:       member,
+					deposed:      member.Node == deposed,
+					servingSince: servingSince,
+					since:        time.Now(),
+				}
 				suspects[member.Node] = s
 				wg.Go(func() { s.run(ctx) })
 			}
-			if s != nil && s.failed.Swap(failed) && !failed {
+			if s == nil {
+				continue
+			}
+			if wasFailed := s.failed.Swap(failed); wasFailed && !failed {
 				s.returned.Store(true)
 			}
 		}
@@ -214,8 +241,8 @@ func (m *Mover) watch(ctx context.Context) {
 	}
 }
 
-// members returns the other hosts of the cluster, without guests.
-func (m *Mover) members() []gossip.Member {
+// otherMembers returns the other hosts of the cluster, without guests.
+func (m *Mover) otherMembers() []gossip.Member {
 	roster := m.cluster.Roster()
 	return slices.DeleteFunc(m.cluster.Pool.Members(), func(member gossip.Member) bool {
 		return member.Node == m.cluster.Config.Node || roster.WasRemoved(member.Node) || m.cluster.Port.Guest(member.Node)

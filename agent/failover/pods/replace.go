@@ -15,13 +15,15 @@ import (
 // concurrentPods are replaced at once, so that their writes share the wait for the disk and the standbys.
 const concurrentPods = 8
 
-// controlPlaneStarts reports whether the API serves before it is ready. The controllers are seconds away then.
-func (m *Mover) controlPlaneStarts() bool { return m.cluster.Phase() == lease.Promoting }
+// isControlPlaneStarting reports whether this master's promotion has not ended. Its API may serve already, but the
+// controllers are seconds away.
+func (m *Mover) isControlPlaneStarting() bool { return m.cluster.Phase() == lease.Promoting }
 
-// replaceAhead does not wait for the controllers of a new master. If the control plane is still starting, no scheduler
-// can miss the taint. That and the kubelets then work seconds before the ReplicaSet controller, so relevo creates the pods.
-func (s *suspect) replaceAhead(ctx context.Context, starting bool) (done bool, err error) {
-	limited, cancel := context.WithTimeout(ctx, taintPatience)
+// replaceBeforeControllers taints the Node of a deposed master without waiting for the new master's controllers. If the
+// control plane was still starting, no scheduler can miss that taint, so it also replaces the pods, and done is true.
+// The scheduler and the kubelets then work seconds before the ReplicaSet controller, so relevo creates the pods itself.
+func (s *suspect) replaceBeforeControllers(ctx context.Context, starting bool) (done bool, err error) {
+	limited, cancel := context.WithTimeout(ctx, taintTimeout)
 	defer cancel()
 	tainted, _ := s.client.Taint(limited, s.node.Name) // a webhook may not be reachable yet; awaitTaint reports what lasts
 	if !tainted || !starting {
@@ -29,11 +31,12 @@ func (s *suspect) replaceAhead(ctx context.Context, starting bool) (done bool, e
 	}
 	s.creating = true
 	defer func() { s.creating = false }()
-	return true, s.replace(ctx)
+	return true, s.replacePods(ctx)
 }
 
-// replace deletes the pods without data. One that fails does not hold up the others.
-func (s *suspect) replace(ctx context.Context) error {
+// replacePods deletes the suspect's pods that have no data, and records in s.loss which ones were replaced and
+// which were kept. A failure with one pod does not hold up the others.
+func (s *suspect) replacePods(ctx context.Context) error {
 	pods, err := s.client.NodePods(ctx, s.node.Name)
 	if err != nil {
 		return err
@@ -42,7 +45,7 @@ func (s *suspect) replace(ctx context.Context) error {
 		s.original = slices.Clone(pods)
 	}
 	for _, pod := range pods {
-		s.noteServing(pod)
+		s.recordServing(pod)
 	}
 	pods = slices.DeleteFunc(pods, func(pod kube.NodePod) bool {
 		return pod.Terminating || pod.Owner.Kind == "DaemonSet" || pod.Owner.Kind == "Node"
@@ -63,15 +66,16 @@ func (s *suspect) replace(ctx context.Context) error {
 		switch {
 		case errs[i] != nil:
 		case whyKept[i] == "":
-			s.noteReplaced(pod)
-		case len(s.loss.Kept) < maxKept:
+			s.recordReplaced(pod)
+		case len(s.loss.Kept) < maxKeptPods:
 			s.loss.Kept = append(s.loss.Kept, api.KeptPod{Pod: pod.Namespace + "/" + pod.Name, Why: whyKept[i]})
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// replacePod deletes a pod, or tells why not. It changes nothing in s.
+// replacePod deletes a pod so that it is replaced, or returns why it has to be kept. It changes nothing in s, so
+// several calls may run at once.
 func (s *suspect) replacePod(ctx context.Context, pod kube.NodePod) (whyKept string, err error) {
 	set, err := s.client.ReplicaSetOf(ctx, pod)
 	if err != nil {
@@ -93,12 +97,13 @@ func (s *suspect) replacePod(ctx context.Context, pod kube.NodePod) (whyKept str
 	return "", nil
 }
 
-func (s *suspect) noteReplaced(pod kube.NodePod) {
+// recordReplaced counts a deleted pod, and adds its controller to those that must get a ready pod again.
+func (s *suspect) recordReplaced(pod kube.NodePod) {
 	if !slices.ContainsFunc(s.original, func(p kube.NodePod) bool { return p.UID == pod.UID }) {
 		return // a replacement that was scheduled to the lost host
 	}
 	s.loss.Replaced++
-	// A pod that was broken before is not waited for. If all were marked already, there is no telling.
+	// A pod that was broken before is not waited for. If all were marked already, each may have been ready.
 	if s.wasReady[pod.UID] || len(s.wasReady) == 0 {
 		s.awaited[pod.Namespace] = append(s.awaited[pod.Namespace], pod.Owner.Name)
 	}

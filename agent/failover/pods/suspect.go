@@ -22,7 +22,7 @@ const (
 	discoveryTimeout = 5 * time.Second
 )
 
-// suspect is one absence of a host.
+// suspect follows one absence of a host, from the suspicion until its pods are replaced or left to Kubernetes.
 type suspect struct {
 	*Mover
 	member       gossip.Member
@@ -49,12 +49,13 @@ type suspect struct {
 	replacePause time.Duration
 }
 
+// run judges the suspect until there is a final verdict. If the host is lost, it fails its pods over and records that.
 func (s *suspect) run(ctx context.Context) {
 	// Gossip may never give a deposed master up. Its next absence is a new one then.
 	defer func() { s.returned.CompareAndSwap(false, s.deposed && !s.failed.Load()) }()
 	connect := func() (err error) {
 		if s.client, err = s.connect(); err != nil {
-			s.warn(err)
+			s.warnFailure(err)
 		}
 		return err
 	}
@@ -64,8 +65,8 @@ func (s *suspect) run(ctx context.Context) {
 	defer s.client.Close()
 	s.awaited = map[string][]string{}
 	s.wasReady = map[string]bool{}
-	s.poll(ctx, s.step)
-	if s.verdict.final() && s.renewTime != "" {
+	s.poll(ctx, s.advanceFailover)
+	if s.verdict.isFinal() && s.renewTime != "" {
 		s.spared.Store(s.member.Node, s.renewTime)
 	}
 	if s.loss.At.IsZero() {
@@ -75,12 +76,13 @@ func (s *suspect) run(ctx context.Context) {
 	if len(s.wasReady) > 0 || s.loss.Replaced > 0 { // else it had no pods, or an earlier master has dealt with them
 		s.recordLoss(ctx)
 	}
-	s.poll(ctx, s.gossipAgrees)
+	s.poll(ctx, s.gossipCaughtUp)
 }
 
-// gossipAgrees keeps the verdict on a deposed master until gossip has given it up, or it is back. Gossip's report would
-// otherwise count as a new absence, and the host's volumes would wait for a second verdict.
-func (s *suspect) gossipAgrees(ctx context.Context) (bool, error) {
+// gossipCaughtUp reports whether this suspect can end. The verdict on a deposed master has to be kept until gossip has
+// given the host up, or it is back. Gossip's report would otherwise count as a new absence, and the host's volumes would
+// wait for a second verdict.
+func (s *suspect) gossipCaughtUp(ctx context.Context) (bool, error) {
 	if !s.deposed || s.failed.Load() || s.returned.Load() {
 		return true, nil
 	}
@@ -88,45 +90,47 @@ func (s *suspect) gossipAgrees(ctx context.Context) (bool, error) {
 	return v != lost, err
 }
 
-// recordLoss adds the loss to the history, and later when its services were back.
+// recordLoss adds the loss to the history, and updates it once the moved workloads are ready again.
 func (s *suspect) recordLoss(ctx context.Context) {
-	s.poll(ctx, s.save)
-	if len(s.awaited) == 0 || !s.poll(ctx, s.servicesBack) {
+	s.poll(ctx, s.saveLoss)
+	if len(s.awaited) == 0 || !s.poll(ctx, s.workloadsRecovered) {
 		return
 	}
 	s.loss.BackAt = s.cluster.Now().UTC()
 	s.timeline.Note("sees a ready pod of each workload that it moved from %s", s.member.Node)
-	s.poll(ctx, s.save)
+	s.poll(ctx, s.saveLoss)
 }
 
-// poll repeats a step until it is done, ever more slowly. It gives up when Kubernetes acts by itself, which a
-// webhook may have kept it from.
+// poll repeats step, ever more slowly, and reports whether it got done without an error. It gives up after
+// defaultToleration, when Kubernetes acts by itself. That time starts again whenever a webhook blocks the step, since
+// the webhook blocks Kubernetes too.
 func (s *suspect) poll(ctx context.Context, step func(context.Context) (done bool, err error)) bool {
-	unblocked := s.since
+	lastBlocked := s.since
 	for {
 		done, err := step(ctx)
-		if s.noteWebhook(ctx, s.client, s.member.Node, err) {
-			unblocked = time.Now()
+		if s.trackWebhookProblem(ctx, s.client, s.member.Node, err) {
+			lastBlocked = time.Now()
 		}
 		if done && err == nil {
 			return true
 		}
 		if err != nil && ctx.Err() == nil {
-			s.warn(err)
+			s.warnFailure(err)
 		}
 		pause := min(pollInterval+time.Since(s.since)/20, longestPoll)
-		if time.Since(unblocked) > defaultToleration || !wait.For(ctx, pause) {
+		if time.Since(lastBlocked) > defaultToleration || !wait.For(ctx, pause) {
 			return false
 		}
 	}
 }
 
-func (s *suspect) warn(err error) {
+func (s *suspect) warnFailure(err error) {
 	s.cluster.WarnOnce("cannot fail over the pods of "+s.member.Node+"; Kubernetes does so after its own timeouts", err)
 }
 
-// step decides anew before each action.
-func (s *suspect) step(ctx context.Context) (done bool, err error) {
+// advanceFailover judges the suspect again and, if it is lost, takes the next step: it withdraws the pods from the
+// endpoints, waits for the Node's taint, or replaces the pods. done means that no further step is needed.
+func (s *suspect) advanceFailover(ctx context.Context) (done bool, err error) {
 	if s.returned.Load() {
 		return true, nil
 	}
@@ -135,31 +139,34 @@ func (s *suspect) step(ctx context.Context) (done bool, err error) {
 		s.judged.Store(s.member.Node, s)
 	}
 	if err != nil || s.verdict != lost {
-		return s.verdict.final() || s.verdict == renewing && !s.failed.Load(), err
+		isAlive := s.verdict == renewing && !s.failed.Load()
+		return s.verdict.isFinal() || isAlive, err
 	}
-	if s.loss.At.IsZero() || s.node.NotReady == "" {
-		starting := s.controlPlaneStarts()
-		if err := s.withdraw(ctx); err != nil || !s.deposed {
+	if withdrawn := !s.loss.At.IsZero() && s.node.NotReady != ""; !withdrawn {
+		starting := s.isControlPlaneStarting()
+		if err := s.withdrawPods(ctx); err != nil || !s.deposed {
 			return false, s.replaceIfBlocked(ctx, err)
 		}
-		return s.replaceAhead(ctx, starting)
+		return s.replaceBeforeControllers(ctx, starting)
 	}
 	// The scheduler goes by the taint, and could choose the lost host again until that is there.
 	if !s.node.Unheard {
 		return false, s.awaitTaint(ctx)
 	}
-	return true, s.replace(ctx)
+	return true, s.replacePods(ctx)
 }
 
-// judge gathers the evidence. It troubles the voters only if the verdict depends on them.
+// judge returns the current verdict on the suspect. It surveys the voters only if the verdict depends on them.
 func (s *suspect) judge(ctx context.Context) (verdict, error) {
 	v, err := s.judgeWith(ctx, s.lastSurvey())
 	if v != unconfirmed {
 		return v, err
 	}
-	return s.judgeWith(ctx, s.askVoters(ctx, surveyLife))
+	return s.judgeWith(ctx, s.surveyVoters(ctx, surveyMaxAge))
 }
 
+// judgeWith reads the suspect's Node and its lease, and decides on them and the voters' survey. It updates s.node
+// and s.loss.LastHeard.
 func (s *suspect) judgeWith(ctx context.Context, votes survey) (verdict, error) {
 	nodes, err := s.client.NodeList(ctx)
 	if err != nil {
@@ -183,27 +190,35 @@ func (s *suspect) judgeWith(ctx context.Context, votes survey) (verdict, error) 
 	}
 	sparedAt, _ := s.spared.Load(s.member.Node)
 	e := evidence{
-		paused: s.cluster.Quorum.State().Pause.Phase != quorum.Running, planned: s.cluster.Excused(s.member).Lasting(), deposed: s.deposed,
-		spared: sparedAt == lease.RenewTime, leaseAge: s.leaseAge(lease), leaseDuration: lease.Duration, serving: serving,
-		voters: votes.voters, witnesses: votes.witnesses[s.member.Node],
+		paused:        s.cluster.Quorum.State().Pause.Phase != quorum.Running,
+		planned:       s.cluster.Excused(s.member).Lasting(),
+		deposed:       s.deposed,
+		spared:        sparedAt == lease.RenewTime,
+		leaseAge:      s.observeLeaseAge(lease),
+		leaseDuration: lease.Duration,
+		serving:       serving,
+		voters:        votes.voters,
+		witnesses:     votes.witnesses[s.member.Node],
 	}
 	unreachable := map[string]bool{}
-	for _, member := range s.members() {
+	for _, member := range s.otherMembers() {
 		if votes.witnesses[member.Node] > 0 {
 			unreachable[NodeOf(member, names, nodes).Name] = true
 		}
 	}
 	e.nodes, e.othersDown = countOutage(nodes, s.node.Name, unreachable, s.since)
 	// The voters know only the agent's address. The kubelet may use another network.
-	if addr := s.node.Address; e.witnesses > 0 && addr != "" && addr != s.member.Addr && !s.unreachable(ctx, addr, kubeletPort) {
+	hasOtherAddress := s.node.Address != "" && s.node.Address != s.member.Addr
+	if e.witnesses > 0 && hasOtherAddress && !s.isUnreachable(ctx, s.node.Address, kubeletPort) {
 		e.witnesses = 0
 	}
-	return decide(e), nil
+	return decideVerdict(e), nil
 }
 
-// leaseAge does not depend on the kubelet's clock. The API server shares that of this host, and if it is set back,
-// the time for which the lease was seen unchanged still grows.
-func (s *suspect) leaseAge(lease kube.NodeLease) time.Duration {
+// observeLeaseAge returns the time since the kubelet renewed its Node lease, and remembers when it first saw that
+// renewal. It does not depend on the kubelet's clock: the API server, which stamps the write, shares this host's clock.
+// If that is set back, the time for which the lease was seen unchanged still grows.
+func (s *suspect) observeLeaseAge(lease kube.NodeLease) time.Duration {
 	if s.renewSeen.IsZero() || lease.RenewTime != s.renewTime {
 		s.renewTime = lease.RenewTime
 		s.renewSeen = time.Now()
@@ -214,7 +229,8 @@ func (s *suspect) leaseAge(lease kube.NodeLease) time.Duration {
 	return max(time.Since(s.renewSeen), time.Since(lease.Written))
 }
 
-// NodeOf returns the Node of a host, or one without a name. names has the Nodes of earlier masters.
+// NodeOf returns the Node of a host, or one without a name if none matches. names maps the hosts that have been the
+// master to their Nodes.
 func NodeOf(host gossip.Member, names map[string]string, nodes []kube.Node) kube.Node {
 	for _, matches := range []func(kube.Node) bool{
 		func(n kube.Node) bool { return n.Name == names[host.Node] },
@@ -229,8 +245,8 @@ func NodeOf(host gossip.Member, names map[string]string, nodes []kube.Node) kube
 	return kube.Node{}
 }
 
-// withdraw takes all pods of the host out of the endpoints.
-func (s *suspect) withdraw(ctx context.Context) error {
+// withdrawPods marks the suspect's Node and pods as unreachable, which takes the pods out of the endpoints.
+func (s *suspect) withdrawPods(ctx context.Context) error {
 	pods, err := s.client.NodePods(ctx, s.node.Name)
 	if err != nil {
 		return err
@@ -238,7 +254,7 @@ func (s *suspect) withdraw(ctx context.Context) error {
 	for _, pod := range pods {
 		if pod.Ready {
 			s.wasReady[pod.UID] = true
-			s.noteServing(pod)
+			s.recordServing(pod)
 		}
 	}
 	s.refuseConnections(pods)
@@ -257,10 +273,11 @@ func (s *suspect) withdraw(ctx context.Context) error {
 	return s.client.WithdrawEndpoints(ctx, s.node.Name)
 }
 
-// refuseConnections ends the wait of an API server that starts. It is not ready until each aggregated API has answered
-// or timed out, and k3s starts nothing else meanwhile. A stock k3s has metrics-server on its first master.
+// refuseConnections has the kernel refuse connections to the given pods while the control plane starts. The API server
+// is not ready until each aggregated API has answered or timed out, and k3s starts nothing else meanwhile. A stock k3s
+// has such an API, metrics-server, on its first master.
 func (s *suspect) refuseConnections(pods []kube.NodePod) {
-	if s.host.Refuse == nil || !s.controlPlaneStarts() {
+	if s.host.Refuse == nil || !s.isControlPlaneStarting() {
 		return
 	}
 	var addresses []netip.Addr
@@ -272,16 +289,17 @@ func (s *suspect) refuseConnections(pods []kube.NodePod) {
 	}
 }
 
-// noteServing records the controller of a ready pod, so that the loss can be blamed if the next pod does not start.
-func (s *suspect) noteServing(pod kube.NodePod) {
+// recordServing records the controller of a ready pod, so that the loss can be blamed if the next pod does not start.
+func (s *suspect) recordServing(pod kube.NodePod) {
 	owner := pod.Namespace + "/" + pod.Owner.Name
 	if pod.Ready && pod.Owner.Name != "" && len(s.loss.Serving) < maxServing && !slices.Contains(s.loss.Serving, owner) {
 		s.loss.Serving = append(s.loss.Serving, owner)
 	}
 }
 
-// servicesBack asks for one ready pod of each workload, since anti-affinity may leave no host for the last replica.
-func (s *suspect) servicesBack(ctx context.Context) (bool, error) {
+// workloadsRecovered reports whether each workload in s.awaited has a ready pod, and drops the namespaces that are
+// done. One pod is enough, since anti-affinity may leave no host for the last replica.
+func (s *suspect) workloadsRecovered(ctx context.Context) (bool, error) {
 	for namespace, owners := range s.awaited {
 		ready, err := s.client.ReadyOwners(ctx, namespace)
 		if err != nil || slices.ContainsFunc(owners, func(owner string) bool { return !slices.Contains(ready, owner) }) {
@@ -292,6 +310,7 @@ func (s *suspect) servicesBack(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-func (s *suspect) save(ctx context.Context) (bool, error) {
-	return true, s.record(ctx, s.client, s.loss)
+// saveLoss writes s.loss to the history. It has the form of a step for poll.
+func (s *suspect) saveLoss(ctx context.Context) (bool, error) {
+	return true, s.storeLoss(ctx, s.client, s.loss)
 }

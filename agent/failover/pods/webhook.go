@@ -14,32 +14,34 @@ import (
 // An admission webhook on Nodes can keep Kubernetes from tainting a lost one, and so from ever evicting its pods. The
 // webhook's own pod may be among them.
 
-// taintPatience is the interval of the node controller.
-const taintPatience = 5 * time.Second
+// taintTimeout is how long the node controller gets to taint a lost Node. It is the interval of that controller.
+const taintTimeout = 5 * time.Second
 
 // awaitTaint taints the Node if the node controller is late. It has the pods replaced without the taint if a webhook
 // prevents that.
 func (s *suspect) awaitTaint(ctx context.Context) error {
-	if time.Since(s.lostSince) < taintPatience {
+	if time.Since(s.lostSince) < taintTimeout {
 		return nil
 	}
 	_, err := s.client.Taint(ctx, s.node.Name)
 	return s.replaceIfBlocked(ctx, err)
 }
 
-// replaceIfBlocked returns err, and first deletes the pods if a webhook caused it. The scheduler may put replacements on
-// the lost Node, so that is repeated. Each deleted pod stays until the host is back, so the pauses double.
+// replaceIfBlocked deletes the suspect's pods if a webhook has caused err. It returns the error of that, or else err.
+// The scheduler may put replacements on the untainted Node, so the deletion is repeated. Each deleted pod stays until
+// the host is back, so the pauses between deletions double.
 func (s *suspect) replaceIfBlocked(ctx context.Context, err error) error {
 	if kube.WebhookOf(err) == nil || time.Now().Before(s.nextReplace) {
 		return err
 	}
 	s.replacePause = max(time.Second, 2*s.replacePause)
 	s.nextReplace = time.Now().Add(s.replacePause)
-	return cmp.Or(s.replace(ctx), err)
+	return cmp.Or(s.replacePods(ctx), err)
 }
 
-// noteWebhook keeps the outcome of a request about a host for [Mover.Problems], and reports whether a webhook blocked it.
-func (m *Mover) noteWebhook(ctx context.Context, client Kubernetes, host string, err error) bool {
+// trackWebhookProblem reports whether a webhook has caused err, the outcome of a request about host. It sets or clears
+// the host's entry in [Mover.Problems] accordingly.
+func (m *Mover) trackWebhookProblem(ctx context.Context, client Kubernetes, host string, err error) bool {
 	hook := client.FindWebhook(ctx, err)
 	if hook == nil {
 		m.blocked.Delete(host)

@@ -20,59 +20,63 @@ const (
 	probeAttempts = 6
 	probeStagger  = 100 * time.Millisecond
 	probeTimeout  = 1200 * time.Millisecond
-	// surveyLife is how long the voters' answers count.
-	surveyLife = 3 * time.Second
+	// surveyMaxAge is how long the voters' answers count.
+	surveyMaxAge = 3 * time.Second
 )
 
-// testimony covers all hosts, because gossip reports hosts that failed together one by one.
-type testimony struct {
+// witnessReport lists the hosts that one voter cannot reach. It covers all hosts, because gossip reports hosts that
+// failed together one by one.
+type witnessReport struct {
 	Unreachable []string `json:"unreachable"`
 }
 
-// survey sums up the testimonies. A voter of an older release gives none.
+// survey sums up the reports of the voters. A voter of an older release gives none.
 type survey struct {
 	at        time.Time
 	voters    int
 	witnesses map[string]int // by host, the voters that cannot reach it
 }
 
-func (m *Mover) handleWitness(ctx context.Context, from string, _ cluster.Empty) (testimony, error) {
+// handleWitness reports to the master which members this host cannot reach.
+func (m *Mover) handleWitness(ctx context.Context, from string, _ cluster.Empty) (witnessReport, error) {
 	if from != m.cluster.Quorum.State().Holder {
-		return testimony{}, fmt.Errorf("%s is not the master", from)
+		return witnessReport{}, fmt.Errorf("%s is not the master", from)
 	}
-	return m.testify(ctx), nil
+	return m.probeMembers(ctx), nil
 }
 
-func (m *Mover) testify(ctx context.Context) (out testimony) {
+// probeMembers probes all other members at once, and returns those of which neither the agent nor the kubelet answers.
+func (m *Mover) probeMembers(ctx context.Context) (report witnessReport) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, member := range m.members() {
+	for _, member := range m.otherMembers() {
 		wg.Go(func() {
-			if !m.unreachable(ctx, member.Addr, member.Tags[cluster.TagPeerPort], kubeletPort) {
+			if !m.isUnreachable(ctx, member.Addr, member.Tags[cluster.TagPeerPort], kubeletPort) {
 				return
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			out.Unreachable = append(out.Unreachable, member.Node)
+			report.Unreachable = append(report.Unreachable, member.Node)
 		})
 	}
 	wg.Wait()
-	return out
+	return report
 }
 
-// unreachable reports whether nothing answers at any of the ports. A refusal is an answer: the kernel sends it, however
+// isUnreachable reports whether nothing answers at any of the ports. A refusal is an answer: the kernel sends it, however
 // busy the host is, and pods outlive their kubelet. A fault of this host, such as a missing route, proves nothing.
-func (m *Mover) unreachable(ctx context.Context, addr string, ports ...string) bool {
+func (m *Mover) isUnreachable(ctx context.Context, addr string, ports ...string) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i := range probeAttempts {
 		wg.Go(func() {
-			err := m.cluster.Reach(ctx, net.JoinHostPort(addr, ports[i%len(ports)]), probeTimeout-time.Duration(i)*probeStagger)
+			timeout := probeTimeout - time.Duration(i)*probeStagger // so that all attempts end together
+			err := m.cluster.Reach(ctx, net.JoinHostPort(addr, ports[i%len(ports)]), timeout)
 			var netErr net.Error
 			timedOut := errors.As(err, &netErr) && netErr.Timeout()
 			if !timedOut && !errors.Is(err, syscall.EHOSTUNREACH) {
-				cancel()
+				cancel() // the host is not proven unreachable
 			}
 		})
 		if !wait.For(ctx, probeStagger) {
@@ -83,17 +87,18 @@ func (m *Mover) unreachable(ctx context.Context, addr string, ports ...string) b
 	return ctx.Err() == nil
 }
 
-// lastSurvey returns an empty survey if the last one is too old.
+// lastSurvey returns the last survey, or an empty one if that is older than surveyMaxAge.
 func (m *Mover) lastSurvey() survey {
 	last := m.survey.Load()
-	if last == nil || time.Since(last.at) > surveyLife {
+	if last == nil || time.Since(last.at) > surveyMaxAge {
 		return survey{}
 	}
 	return *last
 }
 
-// askVoters makes a new survey, unless the last one is younger than maxAge.
-func (m *Mover) askVoters(ctx context.Context, maxAge time.Duration) survey {
+// surveyVoters asks all voters which hosts they cannot reach, unless the last survey is younger than maxAge. It returns
+// an empty survey if the voters are not known or ctx ends.
+func (m *Mover) surveyVoters(ctx context.Context, maxAge time.Duration) survey {
 	m.surveying <- struct{}{}
 	defer func() { <-m.surveying }()
 	if last := m.lastSurvey(); time.Since(last.at) < maxAge {
@@ -103,15 +108,15 @@ func (m *Mover) askVoters(ctx context.Context, maxAge time.Duration) survey {
 	if err != nil {
 		return survey{}
 	}
-	result := survey{witnesses: map[string]int{}}
-	testimonies := make([]testimony, len(servers))
+	voters := 0
+	reports := make([]witnessReport, len(servers))
 	cancels := map[string]context.CancelFunc{}
 	var wg sync.WaitGroup
 	for i, server := range servers {
 		if !server.Voter {
 			continue
 		}
-		result.voters++
+		voters++
 		if server.Node == m.cluster.Config.Node {
 			continue
 		}
@@ -119,13 +124,13 @@ func (m *Mover) askVoters(ctx context.Context, maxAge time.Duration) survey {
 		defer cancel()
 		cancels[server.Node] = cancel
 		wg.Go(func() {
-			if err := m.cluster.AskVoter(ctx, server.Node, PathWitness, cluster.Empty{}, &testimonies[i]); err != nil {
-				testimonies[i] = testimony{}
+			if err := m.cluster.AskVoter(ctx, server.Node, PathWitness, cluster.Empty{}, &reports[i]); err != nil {
+				reports[i] = witnessReport{}
 			}
 		})
 	}
-	own := m.testify(ctx)
-	for _, host := range own.Unreachable {
+	ownReport := m.probeMembers(ctx)
+	for _, host := range ownReport.Unreachable {
 		if cancel := cancels[host]; cancel != nil { // its answer will not come
 			cancel()
 		}
@@ -135,23 +140,32 @@ func (m *Mover) askVoters(ctx context.Context, maxAge time.Duration) survey {
 		return survey{}
 	}
 	if m.cluster.IsVoter(m.cluster.Config.Node) {
-		testimonies = append(testimonies, own)
+		reports = append(reports, ownReport)
 	}
-	for _, t := range testimonies {
-		slices.Sort(t.Unreachable)
-		for _, host := range slices.Compact(t.Unreachable) {
-			result.witnesses[host]++
-		}
-	}
-	result.at = time.Now()
+	result := survey{at: time.Now(), voters: voters, witnesses: countWitnesses(reports)}
 	m.survey.Store(&result)
 	return result
 }
 
-// surveyAhead keeps a survey at hand while the control plane starts, so that the old master's pods can leave the
-// endpoints with the first writes.
-func (m *Mover) surveyAhead(ctx context.Context) {
-	deposed := m.deposed()
-	for deposed != "" && m.askVoters(ctx, 0).witnesses[deposed] > 0 && wait.For(ctx, surveyLife/3) {
+// countWitnesses returns for each host the number of reports that list it as unreachable.
+func countWitnesses(reports []witnessReport) map[string]int {
+	witnesses := map[string]int{}
+	for _, report := range reports {
+		slices.Sort(report.Unreachable)
+		for _, host := range slices.Compact(report.Unreachable) {
+			witnesses[host]++
+		}
+	}
+	return witnesses
+}
+
+// keepSurveyFresh repeats the survey for as long as a deposed master is unreachable, until ctx ends. It runs while the
+// control plane starts, so that the old master's pods can leave the endpoints with the first writes.
+func (m *Mover) keepSurveyFresh(ctx context.Context) {
+	deposed := m.deposedMaster()
+	for deposed != "" && m.surveyVoters(ctx, 0).witnesses[deposed] > 0 {
+		if !wait.For(ctx, surveyMaxAge/3) {
+			return
+		}
 	}
 }

@@ -1,4 +1,4 @@
-// Package reconnect ends the wait of clients whose master is gone. The master tells its standbys who is connected to
+// Package reconnect ends the wait of clients whose master is gone. The master sends its standbys the clients of
 // the virtual IP, and the one that takes over has these clients connect again. Without that an open watch stays
 // silent until its client asks by itself, which client-go does after 30 s.
 package reconnect
@@ -20,11 +20,11 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Path is the path of the call with which the master tells its clients.
+// Path is the path of the call with which the master sends the list of its clients to a standby.
 const Path = "/v1/clients"
 
-// list is that call's message.
-type list struct {
+// clientList holds the clients that are connected to the virtual IP of the master of a term.
+type clientList struct {
 	Term    uint64           `json:"term"`
 	Clients []netip.AddrPort `json:"clients"`
 }
@@ -32,139 +32,153 @@ type list struct {
 const (
 	// maxClients fit into one message. A node has some five connections.
 	maxClients = 2500
-	// retell is how long a standby whose agent has restarted may lack the list.
-	retell = 30 * time.Second
+	// resendInterval is how long a standby whose agent has restarted may lack the list.
+	resendInterval = 30 * time.Second
 	// Each client is prodded three times, a second apart: a segment may be lost.
-	prods, prodPause = 3, time.Second
-	// listPause is the time between two questions to an API that starts.
-	listPause = 100 * time.Millisecond
+	prods     = 3
+	prodPause = time.Second
+	// apiPollInterval is the time between two queries to an API that starts.
+	apiPollInterval = 100 * time.Millisecond
 )
 
-// Teller is this host's part, as the master and as a standby.
-type Teller struct {
+// Notifier sends the list of clients to the standbys while this host is the master. After a promotion it makes the
+// clients of the previous master connect again.
+type Notifier struct {
 	cluster *cluster.Directory
 	host    *host.Host // nil = this host is no candidate
 	duties  <-chan struct{}
 	phases  <-chan struct{}
 
-	mu    sync.Mutex
-	heard list // from the last master
+	mu       sync.Mutex
+	received clientList // from the last master
 }
 
-// New makes a Teller. h is nil on a host that is no candidate.
-func New(c *cluster.Directory, h *host.Host) *Teller {
-	return &Teller{cluster: c, host: h, duties: c.WatchDuty(), phases: c.WatchPhase()}
+// New makes a Notifier. h is nil on a host that is no candidate.
+func New(c *cluster.Directory, h *host.Host) *Notifier {
+	return &Notifier{cluster: c, host: h, duties: c.WatchDuty(), phases: c.WatchPhase()}
 }
 
-// Register mounts the call.
-func (t *Teller) Register(mux *rpc.Mux) { rpc.Handle(mux, Path, t.handle) }
+// Register mounts the call at [Path].
+func (n *Notifier) Register(mux *rpc.Mux) { rpc.Handle(mux, Path, n.handleClientList) }
 
-func (t *Teller) handle(_ context.Context, from string, in list) (cluster.Empty, error) {
-	if s := t.cluster.Quorum.State(); s.Holder != from || s.Term != in.Term {
-		return cluster.Empty{}, fmt.Errorf("%s does not hold term %d", from, in.Term)
+// handleClientList stores the list of clients that the current master sends.
+func (n *Notifier) handleClientList(_ context.Context, from string, list clientList) (cluster.Empty, error) {
+	if s := n.cluster.Quorum.State(); s.Holder != from || s.Term != list.Term {
+		return cluster.Empty{}, fmt.Errorf("%s does not hold term %d", from, list.Term)
 	}
-	in.Clients = in.Clients[:min(len(in.Clients), maxClients)]
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.heard = in
+	list.Clients = list.Clients[:min(len(list.Clients), maxClients)]
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.received = list
 	return cluster.Empty{}, nil
 }
 
-// Run works until ctx ends.
-func (t *Teller) Run(ctx context.Context) error {
-	if t.host == nil || t.host.Clients == nil {
+// Run publishes the list of clients, and prods those of the previous master after each promotion, until ctx ends.
+func (n *Notifier) Run(ctx context.Context) error {
+	if n.host == nil || n.host.Clients == nil {
 		return nil
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { t.tell(ctx) })
-	for t.awaitPhase(ctx, func(p lease.Phase) bool { return p == lease.Promoting || p == lease.Master }) {
-		t.prod(ctx)
-		t.awaitPhase(ctx, func(p lease.Phase) bool { return p != lease.Promoting && p != lease.Master })
+	wg.Go(func() { n.publishClients(ctx) })
+	holdsLease := func(p lease.Phase) bool { return p == lease.Promoting || p == lease.Master }
+	for n.awaitPhase(ctx, holdsLease) {
+		n.prodClients(ctx)
+		n.awaitPhase(ctx, func(p lease.Phase) bool { return !holdsLease(p) })
 	}
 	return nil
 }
 
-// awaitPhase returns false if ctx ends first.
-func (t *Teller) awaitPhase(ctx context.Context, wanted func(lease.Phase) bool) bool {
-	for ctx.Err() == nil && !wanted(t.cluster.Phase()) {
+// awaitPhase waits until the phase of this host's lease is a wanted one. It returns false if ctx ends first.
+func (n *Notifier) awaitPhase(ctx context.Context, wanted func(lease.Phase) bool) bool {
+	for ctx.Err() == nil && !wanted(n.cluster.Phase()) {
 		select {
 		case <-ctx.Done():
-		case <-t.phases:
+		case <-n.phases:
 		}
 	}
 	return ctx.Err() == nil
 }
 
-// prod has the clients of the last master connect again, as soon as the API lists. A client that is refused
-// waits longer each time. The socket is fetched before, while the API starts.
-func (t *Teller) prod(ctx context.Context) {
-	t.mu.Lock()
-	clients := t.heard.Clients
-	t.mu.Unlock()
+// prodClients makes the clients of the previous master connect again. It waits until this host's API serves, because a
+// client that is refused waits longer each time. The socket is opened before that, while the API starts.
+func (n *Notifier) prodClients(ctx context.Context) {
+	n.mu.Lock()
+	clients := n.received.Clients
+	n.mu.Unlock()
 	if len(clients) == 0 {
 		return
 	}
-	p, err := t.host.Clients.Prodder(ctx)
+	prodder, err := n.host.Clients.Prodder(ctx)
 	if err != nil {
-		t.cluster.Log.Warn("clients of the last master are not told to connect again, so their watches may be silent for a minute", "err", err)
+		n.cluster.Log.Warn("clients of the last master are not told to connect again, so their watches may be silent for a minute", "err", err)
 		return
 	}
-	defer p.Close()
-	for t.cluster.Phase() == lease.Promoting && !t.host.ServesEarly(ctx) {
-		if !wait.ForOr(ctx, listPause, t.phases) {
+	defer prodder.Close()
+	for n.cluster.Phase() == lease.Promoting && !n.host.ServesEarly(ctx) {
+		if !wait.ForOr(ctx, apiPollInterval, n.phases) {
 			return
 		}
 	}
-	for i := 0; i < prods && (i == 0 || wait.For(ctx, prodPause)) && t.cluster.Role() == api.RoleMaster; i++ {
-		if err := p.Prod(clients); i == 0 {
-			t.cluster.Log.Info("clients of the last master are told to connect again", "connections", len(clients), "err", err)
+	for i := range prods {
+		if i > 0 && !wait.For(ctx, prodPause) {
+			return
+		}
+		if n.cluster.Role() != api.RoleMaster {
+			return
+		}
+		err := prodder.Prod(clients)
+		if i == 0 {
+			n.cluster.Log.Info("clients of the last master are told to connect again", "connections", len(clients), "err", err)
 		}
 	}
 }
 
-// tell sends the list to each standby when it has changed. It looks after each renewal, when the agent is awake
-// in any case.
-func (t *Teller) tell(ctx context.Context) {
-	var last list
-	told := map[string]time.Time{}
+// publishClients sends the list of this master's clients to each standby when it has changed, and again after
+// resendInterval. It checks after each renewal of the lease, when the agent is awake in any case.
+func (n *Notifier) publishClients(ctx context.Context) {
+	var last clientList
+	sentAt := map[string]time.Time{} // by standby
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.duties:
+		case <-n.duties:
 		}
-		d := t.cluster.Duty()
-		if !d.Serves {
+		duty := n.cluster.Duty()
+		if !duty.Serves {
 			continue
 		}
-		clients, err := t.host.Clients.Connected()
+		clients, err := n.host.Clients.Connected()
 		if err != nil {
-			t.cluster.WarnOnce("the standbys are not told who is connected to the API", err)
+			n.cluster.WarnOnce("the standbys are not told who is connected to the API", err)
 			continue
 		}
-		if now := (list{d.Term, clients[:min(len(clients), maxClients)]}); now.Term != last.Term || !slices.Equal(now.Clients, last.Clients) {
-			last = now
-			clear(told)
+		current := clientList{Term: duty.Term, Clients: clients[:min(len(clients), maxClients)]}
+		if current.Term != last.Term || !slices.Equal(current.Clients, last.Clients) {
+			last = current
+			clear(sentAt)
 		}
-		nodes := slices.DeleteFunc(t.cluster.Standbys(cluster.View{Holder: t.cluster.Config.Node}), func(n string) bool { return time.Since(told[n]) < retell })
-		for i, err := range t.send(ctx, nodes, last) {
-			if err == nil || peer.Unknown(err) {
-				told[nodes[i]] = time.Now()
+		standbys := n.cluster.Standbys(cluster.View{Holder: n.cluster.Config.Node})
+		due := slices.DeleteFunc(standbys, func(node string) bool { return time.Since(sentAt[node]) < resendInterval })
+		for i, err := range n.send(ctx, due, last) {
+			if err == nil || peer.Unknown(err) { // an older release does not know the call
+				sentAt[due[i]] = time.Now()
 			}
 		}
 	}
 }
 
-// send calls the nodes at once, so that one that is lost keeps no other waiting.
-func (t *Teller) send(ctx context.Context, nodes []string, l list) []error {
+// send posts the list to all nodes at once, so that one that is lost keeps no other waiting. It returns an error or
+// nil for each node.
+func (n *Notifier) send(ctx context.Context, nodes []string, list clientList) []error {
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			errs[i] = t.cluster.Port.PostJSON(ctx, node, Path, l, nil)
+			errs[i] = n.cluster.Port.PostJSON(ctx, node, Path, list, nil)
 		})
 	}
 	wg.Wait()
