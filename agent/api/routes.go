@@ -13,6 +13,9 @@ type Route struct {
 	What         string // for the reference
 }
 
+// PathStacks is the route at which root on the agent's host reads the stacks of its goroutines.
+const PathStacks = "/v1/stacks"
+
 // Listener tells where a route is served.
 type Listener int
 
@@ -46,6 +49,7 @@ var Routes = []Route{
 	{http.MethodGet, PathPods, WithRole, "the names of the pods on each host"},
 	{http.MethodGet, "/v1/rotation", WithRole, "progress of a key rotation"},
 	{http.MethodGet, "/v1/services", WithRole, "the cluster's services; `?browse` for those of other devices on the LAN"},
+	{http.MethodGet, PathStacks, SocketOnly, "the stacks of the agent's goroutines, as text"},
 	{http.MethodGet, "/v1/status", WithRole, "master, standbys, quorum and [problems](problems.md)"},
 	{http.MethodGet, "/v1/tokens", WithRole, "join tokens"},
 	{http.MethodGet, PathVolumes, WithRole, "local volumes and protected namespaces"},

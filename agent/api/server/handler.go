@@ -16,7 +16,7 @@ import (
 )
 
 func (s *Server) socketHandler() http.Handler {
-	return s.withStreams(bounded(s.withPage(s.guard(s.routes(), s.localCaller))))
+	return s.withStreams(bounded(s.withPage(s.guard(withStacks(s.routes()), s.localCaller))))
 }
 
 // routes returns the handler for all questions and orders. guard must wrap it.
