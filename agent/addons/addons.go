@@ -9,6 +9,7 @@ import (
 	"relevo.dev/relevo/agent"
 	"relevo.dev/relevo/agent/addons/backup"
 	backupcmd "relevo.dev/relevo/agent/addons/backup/command"
+	bugreportcmd "relevo.dev/relevo/agent/addons/bugreport/command"
 	cloudycmd "relevo.dev/relevo/agent/addons/cloudy/command"
 	"relevo.dev/relevo/agent/addons/cloudy/community"
 	"relevo.dev/relevo/agent/addons/domains"
@@ -46,6 +47,7 @@ func All() cli.Addons {
 		Commands:   commands,
 		Examples: []map[string]string{
 			volumescmd.Examples(), maintenancecmd.Examples(), backupcmd.Examples(), notifycmd.Examples(), webcmd.Examples(), domainscmd.Examples(),
+			bugreportcmd.Examples(),
 		},
 		Init:            backupcmd.ExtendInit,
 		RenameObjection: func() error { return storagesteps.CheckRename(storagesteps.Root) },
@@ -58,6 +60,7 @@ func commands(a *cli.App) []cli.Group {
 	return []cli.Group{
 		{After: "status", Commands: []*cobra.Command{volumescmd.NewWorkloadsCommand(a)}},
 		{After: "explain", Commands: []*cobra.Command{webcmd.NewWebCommand(a), notifycmd.NewNotifyCommand(a)}},
+		{After: "doctor", Commands: []*cobra.Command{bugreportcmd.NewBugreportCommand(a)}},
 		{After: "remove", ID: "deploy", Title: "Install Kubernetes and applications:",
 			Commands: []*cobra.Command{maintenancecmd.NewDeployCommand(a), volumescmd.NewAppCommand(a), volumescmd.NewVolumeCommand(a)}},
 		{After: "volume", ID: "update", Title: "Maintain the hosts:",

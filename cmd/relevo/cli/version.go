@@ -33,3 +33,6 @@ func newVersionCommand(a *App) *cobra.Command {
 		},
 	}
 }
+
+// Version returns the release of this program.
+func (a *App) Version() string { return a.version }
