@@ -37,6 +37,7 @@ func TestUpkeep(t *testing.T) {
 	o.ttl = longLease
 	s := share(t, o)
 	s.run("Journald", journaldTest)
+	s.run("Bugreport", bugreportTests)
 	s.run("Restart", restartTests)
 	s.run("Rotate", rotateTests)
 	s.run("Rename", renameTests)
