@@ -15,38 +15,38 @@ import (
 // checkStandbys verifies the replica of one standby or of all, or rehearses a promotion there. It takes
 // one standby after the other, and waits for the results.
 func (h *Handler) checkStandbys(ctx context.Context, o api.Order, _ api.Done) (api.Done, error) {
-	d := api.Done{Term: h.cluster.Quorum.State().Term}
+	done := api.Done{Term: h.cluster.Quorum.State().Term}
 	view, err := h.cluster.Agreed(ctx)
 	if err != nil {
-		return d, err
+		return done, err
 	}
 	targets := []string{o.To}
 	if o.To == "" {
 		targets = h.cluster.Standbys(view)
 	}
 	if len(targets) == 0 {
-		return d, errors.New("there is no standby: `relevo members` shows which hosts are candidates")
+		return done, errors.New("there is no standby: `relevo members` shows which hosts are candidates")
 	}
 	var texts []string
 	for _, node := range targets {
 		if node == view.Holder && !view.Released {
-			return d, fmt.Errorf("%s %s: %[2]s is the master, and keeps no replica", o.Verb, node)
+			return done, fmt.Errorf("%s %s: %[2]s is the master, and keeps no replica", o.Verb, node)
 		}
-		r, err := h.runCheck(ctx, node, readiness.CheckRequest{Kind: readiness.CheckKind(o.Verb), Keep: o.Keep, By: o.By})
+		reply, err := h.runCheck(ctx, node, readiness.CheckRequest{Kind: readiness.CheckKind(o.Verb), Keep: o.Keep, By: o.By})
 		if err != nil {
-			return d, fmt.Errorf("%s %s: %w", o.Verb, node, err)
+			return done, fmt.Errorf("%s %s: %w", o.Verb, node, err)
 		}
-		if v := r.Verified; v != nil && o.Verb == api.VerbVerify {
-			d.Verified = append(d.Verified, *v)
+		if v := reply.Verified; v != nil && o.Verb == api.VerbVerify {
+			done.Verified = append(done.Verified, *v)
 			texts = append(texts, verifiedText(*v))
 		}
-		if v := r.Rehearsed; v != nil && o.Verb == api.VerbRehearse {
-			d.Rehearsed = append(d.Rehearsed, *v)
-			texts = append(texts, rehearsedText(*v))
+		if v := reply.Rehearsed; v != nil && o.Verb == api.VerbRehearse {
+			done.Rehearsed = append(done.Rehearsed, *v)
+			texts = append(texts, rehearsedText(*v, reply.Blocker))
 		}
 	}
-	d.Text = strings.Join(texts, "\n")
-	return d, nil
+	done.Text = strings.Join(texts, "\n")
+	return done, nil
 }
 
 // runCheck starts a verification or a rehearsal on a host, which may be this one, and polls until it has ended.
@@ -104,16 +104,21 @@ func verifiedText(v api.Verification) string {
 	return text
 }
 
-func rehearsedText(r api.Rehearsal) string {
+// rehearsedText describes a rehearsal. blocker says why the host is not ready all the same, since a sandbox cannot try
+// everything; "" = no such reason is known.
+func rehearsedText(r api.Rehearsal, blocker string) string {
 	if !r.OK {
 		return fmt.Sprintf("%s: the rehearsal failed: %s", r.Node, r.Error)
 	}
-	t := fmt.Sprintf("%s: a promotion would be ready in %.1f s (rehearsed: %s)", r.Node, r.ReadySeconds, r.Depth)
+	text := fmt.Sprintf("%s: a promotion would be ready in %.1f s (rehearsed: %s)", r.Node, r.ReadySeconds, r.Depth)
+	if blocker != "" {
+		text = fmt.Sprintf("%s: the rehearsal passed (%s), but %[1]s cannot take over: %[3]s", r.Node, r.Depth, blocker)
+	}
 	for _, s := range r.Steps {
-		t += fmt.Sprintf("\n  %-14s %.2f s", s.Name, s.Seconds)
+		text += fmt.Sprintf("\n  %-14s %.2f s", s.Name, s.Seconds)
 	}
 	if r.Why != "" {
-		t += "\n  the control plane was not started: " + r.Why
+		text += "\n  the control plane was not started: " + r.Why
 	}
-	return t
+	return text
 }

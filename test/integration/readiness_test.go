@@ -119,6 +119,10 @@ func TestBrokenStandby(t *testing.T) {
 		w.Until(time.Minute, "neither is ready", func() bool {
 			return whyOf(w, "n2") == readiness.Sentence(gone) && whyOf(w, "n3") == readiness.Sentence(gone)
 		})
+		rehearsed := n3.MustOrder(api.Order{Verb: api.VerbRehearse, To: "n2", By: "root"})
+		if !strings.Contains(rehearsed.Text, "n2 cannot take over: "+gone.What) || strings.Contains(rehearsed.Text, "would be ready") {
+			t.Errorf("the rehearsal of a blocked standby: %s", rehearsed.Text)
+		}
 		n3.InstallVersion("v1.34.1")
 		w.Until(time.Minute, "n3 is ready", func() bool { return whyOf(w, "n3") == "" })
 		w.Host("n1").Crash()

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/durable"
@@ -40,6 +42,8 @@ type CheckRequest struct {
 type CheckReply struct {
 	ID   uint64 `json:"id"`
 	Over bool   `json:"over,omitempty"`
+	// Blocker says what keeps the host from taking over whatever the results are; "" = nothing is known.
+	Blocker string `json:"blocker,omitempty"`
 	Results
 }
 
@@ -85,6 +89,18 @@ func (c *Checker) HandleCheck(_ context.Context, _ string, in CheckRequest) (Che
 	if in.ID == 0 {
 		return c.beginCheck(in, true)
 	}
+	reply, err := c.checkProgress(in)
+	if reply.Over {
+		_, obstacles := c.Found()
+		if i := slices.IndexFunc(obstacles, func(o controlplane.Obstacle) bool { return o.Blocks }); i >= 0 {
+			reply.Blocker = Sentence(obstacles[i])
+		}
+	}
+	return reply, err
+}
+
+// checkProgress returns whether the check with the request's ID is over, and if so the results.
+func (c *Checker) checkProgress(in CheckRequest) (CheckReply, error) {
 	state := &c.checks
 	state.mu.Lock()
 	defer state.mu.Unlock()

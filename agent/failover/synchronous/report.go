@@ -112,7 +112,7 @@ func (g *Guard) explainStandby(m gossip.Member) (reason, remedy string) {
 		return "is not set to confirm", "on " + m.Node + ": " + api.SetSynchronous
 	case wasLate && g.cluster.Clock() < lateAt+lateReportPeriod:
 		return fmt.Sprintf("did not confirm a write within %v", lease.ConfirmWithin),
-			"check the power and the network of " + m.Node + ", which `relevo doctor` on the master tests; it confirms again by itself"
+			"`relevo doctor` on the master tests the path to " + m.Node + ", also for lost large packets; it confirms again by itself"
 	}
 	return "is not ready, or has not caught up", "wait some seconds, or get " + m.Node + " ready"
 }
