@@ -16,21 +16,21 @@ import (
 )
 
 const (
-	// addressSettle delays the look at the addresses after a change: DHCP removes the old one first,
-	// and for that moment another interface may seem better.
-	addressSettle = 300 * time.Millisecond
-	// addressTurn repeats the look, in case that the kernel does not tell of a change.
-	addressTurn = 10 * time.Second
+	// addressSettleDelay is the wait between a change of the addresses and reading them. DHCP removes the old
+	// address first, and for that moment another interface may seem better.
+	addressSettleDelay = 300 * time.Millisecond
+	// addressPollInterval is how often the addresses are read in case the kernel fails to report a change.
+	addressPollInterval = 10 * time.Second
 )
 
 const (
-	// bootLasts is how long after a boot interfaces and addresses may still appear: as long as systemd waits for them.
-	bootLasts = 2 * time.Minute
-	// betterLimit is how long the agent then waits for an interface that is connected and has no address yet.
-	betterLimit = 10 * time.Second
+	// bootPeriod is how long after a boot interfaces and addresses may still appear: as long as systemd waits for them.
+	bootPeriod = 2 * time.Minute
+	// otherInterfaceTimeout is how long the agent waits during a boot for a connected interface that has no address yet.
+	otherInterfaceTimeout = 10 * time.Second
 )
 
-// address returns the interface and the address at which the others reach this host.
+// address returns the interface and the address at which the other members reach this host.
 func (a *agent) address() (ifname string, addr netip.Addr, err error) {
 	if a.cluster.Config.Advertise.IsValid() {
 		return a.cluster.Config.Interface, a.cluster.Config.Advertise, nil
@@ -38,56 +38,60 @@ func (a *agent) address() (ifname string, addr netip.Addr, err error) {
 	return host.ChooseInterface(a.cluster.Config.Interface, a.cluster.VIP())
 }
 
-// awaitAddress returns when this host has its address. network-online.target would also wait for every other
-// interface, two minutes for one without a cable. After the boot it does not wait for what looks like a mistake in the
-// configuration.
+// awaitAddress blocks until this host has its address. The agent cannot rely on network-online.target, which waits for
+// every interface: two minutes for one without a cable. After the boot period, an error that looks like a mistake in
+// the configuration is returned at once.
 func (a *agent) awaitAddress(ctx context.Context) error {
 	begin := time.Now()
-	for told := false; ; told = true {
-		boots := leasefile.Boottime() < bootLasts
-		_, _, err := a.address()
-		mistake := validateNetwork(a.cluster.Config)
-		switch err = cmp.Or(mistake, err); {
+	for logged := false; ; logged = true {
+		booting := leasefile.Boottime() < bootPeriod
+		_, _, addressErr := a.address()
+		configErr := validateNetwork(a.cluster.Config)
+		err := cmp.Or(configErr, addressErr)
+		switch {
 		case err == nil:
-			if n, _ := lan.Look(); !boots || time.Since(begin) > betterLimit || a.cluster.Config.Interface != "" || !n.AwaitsAddress() {
+			network, _ := lan.Look()
+			mayChooseAnother := booting && time.Since(begin) <= otherInterfaceTimeout && a.cluster.Config.Interface == ""
+			if !mayChooseAnother || !network.AwaitsAddress() {
 				return nil
 			}
 			err = errors.New("another interface is connected, and has no address yet")
-		case !boots && (mistake != nil || !errors.Is(err, lan.ErrNoAddress)):
+		case !booting && (configErr != nil || !errors.Is(err, lan.ErrNoAddress)):
 			return err
 		}
-		if !told {
+		if !logged {
 			a.cluster.Log.Info("the agent waits for its network", "why", err)
 		}
 		a.notify.Status("waits for its network: " + err.Error())
-		if !wait.For(ctx, max(addressSettle, min(time.Since(begin)/60, 2*time.Second))) {
+		backoff := min(time.Since(begin)/60, 2*time.Second)
+		if !wait.For(ctx, max(addressSettleDelay, backoff)) {
 			return ctx.Err()
 		}
 	}
 }
 
-// watchAddress tells the others when this host has another address, until ctx ends. It listens to the
-// kernel, since a lease runs for seconds only, and nobody finds an arbiter at its old address.
+// watchAddress publishes each change of this host's address, until ctx ends. It subscribes to the kernel's
+// notifications, since a lease lasts only seconds, and nobody finds an arbiter at its old address.
 func (a *agent) watchAddress(ctx context.Context) error {
 	if a.cluster.Config.Advertise.IsValid() {
 		return nil // it is configured
 	}
-	vip.WatchAddresses(ctx, addressSettle, addressTurn, a.cluster.Log, a.updateAddress)
+	vip.WatchAddresses(ctx, addressSettleDelay, addressPollInterval, a.cluster.Log, a.updateAddress)
 	return nil
 }
 
-// updateAddress looks which address this host has now.
+// updateAddress reads this host's address and, if it has changed, moves the peer port and gossip to the new one.
 func (a *agent) updateAddress(ctx context.Context) {
-	was := *a.cluster.Addr.Load()
+	previous := *a.cluster.Addr.Load()
 	_, addr, err := host.ChooseInterface(a.cluster.Config.Interface, a.cluster.VIP())
-	if err != nil || addr == was {
+	if err != nil || addr == previous {
 		return
 	}
-	a.cluster.Log.Warn("this host has another address now", "was", was.String(), "now", addr.String())
+	a.cluster.Log.Warn("this host has another address now", "was", previous.String(), "now", addr.String())
 	a.cluster.Addr.Store(&addr)
-	a.cluster.Port.Moved(was.String())
+	a.cluster.Port.Moved(previous.String())
 	if a.host != nil {
-		a.mastership.Post(ctx, lease.ArbiterKnown{}) // what was asked from there is asked again
+		a.mastership.Post(ctx, lease.ArbiterKnown{}) // repeats the requests that were sent from the old address
 	}
 	a.cluster.Pool.Restart(addr.String())
 }

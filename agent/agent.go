@@ -14,8 +14,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
@@ -38,12 +36,11 @@ import (
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/agent/util/spool"
-	"relevo.dev/relevo/avahi"
 	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
 
-// agent holds the components, and what several of them use.
+// agent holds the components of one host's agent, and the resources that they share.
 type agent struct {
 	opts     Options
 	cluster  *cluster.Directory
@@ -68,8 +65,8 @@ type agent struct {
 	status      *status.Reporter
 	ops         *ops.Handler
 
-	removed  atomic.Pointer[membership.RemovedAgent] // what is left of the agent of a host that was removed; nil = it was not
-	recovers quorum.Recovery
+	removed  atomic.Pointer[membership.RemovedAgent] // nil unless this host was removed from its cluster
+	recovery quorum.Recovery                         // the request of `relevo recover` that stopped the components
 }
 
 // Run runs the agent until ctx ends.
@@ -84,64 +81,67 @@ func Run(ctx context.Context, cfg *config.Config, opts Options) error {
 	return a.run(ctx)
 }
 
-// open makes all parts and runs none. A host that was removed from the cluster gets the removed agent
-// alone.
+// open builds the components without running them. On a host that was removed from its cluster it builds only a
+// [membership.RemovedAgent].
 func (a *agent) open(ctx context.Context) error {
-	gone, err := membership.ReadRemoval(a.cluster.Config)
+	removal, err := membership.ReadRemoval(a.cluster.Config)
 	if err != nil {
 		return err
 	}
-	if gone == nil {
+	if removal == nil {
 		return a.build(ctx)
 	}
 	if a.cluster.Identity, err = peer.Load(a.cluster.Config.Peer.PKIDir); err != nil {
 		return err
 	}
-	gone.Log(a.cluster.Log, a.cluster.Identity.Cluster())
-	a.enterRemovedState(*gone)
+	removal.Log(a.cluster.Log, a.cluster.Identity.Cluster())
+	a.enterRemovedState(*removal)
 	return nil
 }
 
-// run runs what open made until ctx ends. If the host is removed meanwhile, it goes on as the removed
-// agent.
+// run runs an opened agent until ctx ends. If the host is removed from its cluster meanwhile, run continues with a
+// [membership.RemovedAgent].
 func (a *agent) run(ctx context.Context) error {
-	if o := a.removed.Load(); o != nil {
-		return o.Run(ctx)
+	if removed := a.removed.Load(); removed != nil {
+		return removed.Run(ctx)
 	}
-	err := a.runParts(ctx)
+	err := a.runComponents(ctx)
 	switch {
-	case errors.Is(err, errRecovers):
-		return a.recover()
+	case errors.Is(err, errRecoveryRequested):
+		return a.becomeOnlyVoter()
 	case errors.Is(err, membership.ErrRemoved):
 		a.enterRemovedState(*a.membership.Removed())
 		ctx, stop := context.WithCancel(ctx)
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		defer stop()
-		wg.Go(func() { a.stayWorker(ctx) })
+		wg.Go(func() { a.enableWorkerUnits(ctx) })
 		return a.removed.Load().Run(ctx)
 	}
 	return err
 }
 
-// stayWorker runs once, when this host learns of its removal. From then on its units are a person's.
-func (a *agent) stayWorker(ctx context.Context) {
-	c := a.cluster.Config.Candidate
-	if c == nil || a.cluster.Simulated {
+// enableWorkerUnits keeps a removed candidate a Kubernetes worker by enabling its standby units. It runs once, when
+// the host learns of its removal. From then on the operator manages those units.
+func (a *agent) enableWorkerUnits(ctx context.Context) {
+	candidate := a.cluster.Config.Candidate
+	if candidate == nil || a.cluster.Simulated {
 		return
 	}
-	if err := host.EnableStandbyUnits(ctx, c.ControlPlane); err != nil && ctx.Err() == nil {
-		a.cluster.Log.Warn("this host may be no node of Kubernetes any more", "err", err, "do", "sudo systemctl enable --now "+strings.Join(c.ControlPlane.StandbyUnits, " "))
+	if err := host.EnableStandbyUnits(ctx, candidate.ControlPlane); err != nil && ctx.Err() == nil {
+		a.cluster.Log.Warn("this host may be no node of Kubernetes any more", "err", err,
+			"do", "sudo systemctl enable --now "+strings.Join(candidate.ControlPlane.StandbyUnits, " "))
 	}
 }
 
-// newAgent makes what all parts share.
+// newAgent returns an agent that has the clock, the logger and the cluster directory, and no components yet.
 func newAgent(cfg *config.Config, opts Options) *agent {
 	clock := opts.Clock
 	if clock == nil {
 		clock = leasefile.Boottime
 	}
-	// journald reads nothing while it is paged out or waits for the card, and the loop that renews the lease logs, too.
+	// Spool the log, so that it cannot block the loop that renews the lease: journald reads nothing while it is paged
+	// out or waits for the SD card.
 	if send := opts.Journal; send != nil {
 		var entries spool.Queue
 		opts.Log = spool.Logger(opts.Log)
@@ -158,54 +158,28 @@ func newAgent(cfg *config.Config, opts Options) *agent {
 	return a
 }
 
-// build makes all parts of a member.
-func (a *agent) build(ctx context.Context) (err error) {
-	cfg := a.cluster.Config
-	if a.cluster.Identity, err = peer.Load(cfg.Peer.PKIDir); err != nil {
+// build creates all components of a cluster member and opens its sockets. It may wait for the network and the disk.
+func (a *agent) build(ctx context.Context) error {
+	if err := a.loadIdentity(); err != nil {
 		return err
 	}
-	a.cluster.Identity.Clock.Own = a.opts.Wall
-	if cfg, err = a.configure(); err != nil {
+	if err := a.preflight(ctx); err != nil {
 		return err
 	}
-	if err := validateMembership(cfg, a.cluster.Identity); err != nil {
-		return err
-	}
-	if a.opts.Net == nil {
-		if err := a.awaitAddress(ctx); err != nil {
-			return err
-		}
-		if err := validateMachine(cfg); err != nil {
-			return err
-		}
-	}
-	keys, err := peer.ReadGossipKeys(cfg.Gossip.KeyFile)
+	gossipKeys, err := peer.ReadGossipKeys(a.cluster.Config.Gossip.KeyFile)
 	if err != nil {
 		return err
 	}
-	ifname, addr, err := a.address()
+	ifname, err := a.identifyMachine()
 	if err != nil {
 		return err
 	}
-	a.cluster.Addr.Store(&addr)
-	if a.cluster.Machine = a.opts.Machine; a.cluster.Machine == 0 {
-		if a.cluster.Machine, err = host.MachineID("/", host.MAC(ifname, addr)); err != nil {
-			return err
-		}
-	}
-	if err := a.awaitDisk(ctx); err != nil {
+	if err := a.openState(ctx); err != nil {
 		return err
 	}
-	if _, err := os.Stat(filepath.Join(cfg.DataDir, "bootstrap")); err == nil {
-		a.cluster.Founder = true
-	}
-	if a.journal, err = takeover.OpenJournal(filepath.Join(cfg.DataDir, "takeover.json"), a.cluster.Log); err != nil {
-		return err
-	}
-	a.audit = audit.NewAuditor(cfg.DataDir, cfg.Node, a.cluster.Term.Load, a.cluster.Now, a.opts.Journal, a.cluster.Log)
 	a.monitor = health.New(a.healthConfig())
 	a.hooks = a.newHooks()
-	a.cluster.Announcements = a.newAnnouncements(avahi.Config{Backend: string(cfg.MDNS.Backend), Browse: []string{cluster.AgentType, cluster.KubernetesType}, Tracked: a.cluster.IsLiveAgent, Host: cfg.Node, Log: a.cluster.Log})
+	a.cluster.Announcements = a.newAnnouncements()
 	if err := a.buildHost(ifname); err != nil {
 		return err
 	}
@@ -214,112 +188,180 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if err := errors.Join(a.membership.ForgetDeparted(), a.trust.ReadRoster(), a.mastership.ReadTerm()); err != nil {
 		return err
 	}
-	if err := a.buildNet(ctx, keys); err != nil {
+	return a.listen(ctx, gossipKeys)
+}
+
+// loadIdentity loads this host's certificate, and restricts the configuration to the roles that the host can have.
+func (a *agent) loadIdentity() (err error) {
+	if a.cluster.Identity, err = peer.Load(a.cluster.Config.Peer.PKIDir); err != nil {
 		return err
 	}
-	a.cluster.API, err = server.Listen(server.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.auditRequest, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.registry.mux.Questions, Streams: a.registry.mux.Streams, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Now: a.cluster.Now, Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
+	a.cluster.Identity.Clock.Own = a.opts.Wall
+	return a.restrictConfig()
+}
+
+// restrictConfig drops the roles that a guest, or a host without durable storage, cannot have, and makes the result
+// the live configuration.
+func (a *agent) restrictConfig() error {
+	a.cluster.Config = a.restrictIfGuest(a.cluster.Config)
+	err := a.applyStorageLimits()
+	a.cluster.Live.Store(a.cluster.Config)
 	return err
 }
 
-// enterRemovedState leaves only the removed agent, which takes no part in the cluster.
-func (a *agent) enterRemovedState(x membership.Removal) {
-	a.removed.Store(membership.NewRemovedAgent(x, a.cluster.Config, a.cluster.Identity, a.cluster.Version, a.notify, a.cluster.Log, func() (*host.Host, error) {
-		if a.host == nil {
-			if err := a.buildHost(a.cluster.Config.Interface); err != nil {
-				return nil, err
-			}
-		}
-		return a.host, nil
-	}))
+// identifyMachine stores this host's address and machine ID in the cluster directory. It returns the name of the
+// interface that has the address.
+func (a *agent) identifyMachine() (ifname string, err error) {
+	ifname, addr, err := a.address()
+	if err != nil {
+		return "", err
+	}
+	a.cluster.Addr.Store(&addr)
+	a.cluster.Machine = a.opts.Machine
+	if a.cluster.Machine == 0 {
+		a.cluster.Machine, err = host.MachineID("/", host.MAC(ifname, addr))
+	}
+	return ifname, err
 }
 
-// buildHost makes this host a candidate, if the configuration says so.
+// openState waits until the data directory is writable, and opens the takeover journal and the audit log in it.
+func (a *agent) openState(ctx context.Context) (err error) {
+	if err := a.awaitDisk(ctx); err != nil {
+		return err
+	}
+	cfg := a.cluster.Config
+	if isFounder(cfg) {
+		a.cluster.Founder = true
+	}
+	if a.journal, err = takeover.OpenJournal(filepath.Join(cfg.DataDir, "takeover.json"), a.cluster.Log); err != nil {
+		return err
+	}
+	a.audit = audit.NewAuditor(cfg.DataDir, cfg.Node, a.cluster.Term.Load, a.cluster.Now, a.opts.Journal, a.cluster.Log)
+	return nil
+}
+
+// isFounder reports whether the data directory has the marker file that lets this host found a cluster.
+func isFounder(cfg *config.Config) bool {
+	_, err := os.Stat(filepath.Join(cfg.DataDir, "bootstrap"))
+	return err == nil
+}
+
+// enterRemovedState creates the [membership.RemovedAgent] that runs in place of the components. It takes no part in
+// the cluster.
+func (a *agent) enterRemovedState(removal membership.Removal) {
+	c := a.cluster
+	a.removed.Store(membership.NewRemovedAgent(removal, c.Config, c.Identity, c.Version, a.notify, c.Log, a.ensureHost))
+}
+
+// ensureHost returns a.host, and builds it first if necessary. The result is nil on a host that is no candidate.
+func (a *agent) ensureHost() (*host.Host, error) {
+	if a.host == nil {
+		if err := a.buildHost(a.cluster.Config.Interface); err != nil {
+			return nil, err
+		}
+	}
+	return a.host, nil
+}
+
+// buildHost sets a.host, which manages the control plane and the virtual IP, if this host is configured as a candidate.
 func (a *agent) buildHost(ifname string) (err error) {
 	if a.cluster.Config.Candidate == nil {
 		if !a.cluster.Simulated {
-			_ = host.ForgetWorker() // a note that stays starts only what a former candidate runs anyway
+			_ = host.ForgetWorker() // A state file that remains starts only units that a former candidate runs anyway.
 		}
 		return nil
 	}
-	mk := a.opts.Host
-	if mk == nil {
-		mk = host.New
+	newHost := a.opts.Host
+	if newHost == nil {
+		newHost = host.New
 	}
-	a.host, err = mk(host.Config{
-		Config: a.cluster.Config, ClusterID: a.cluster.Identity.ClusterID(), Node: a.cluster.Config.Node, Interface: ifname, Clock: a.cluster.Clock, Log: a.cluster.Log,
-		Cluster: a.cluster, Journal: a.journal,
+	a.host, err = newHost(host.Config{
+		Config:    a.cluster.Config,
+		ClusterID: a.cluster.Identity.ClusterID(),
+		Node:      a.cluster.Config.Node,
+		Interface: ifname,
+		Clock:     a.cluster.Clock,
+		Log:       a.cluster.Log,
+		Cluster:   a.cluster,
+		Journal:   a.journal,
 	})
 	return err
 }
 
-// runParts starts all parts and waits until each has ended.
-func (a *agent) runParts(ctx context.Context) error {
+// runComponents runs all components until ctx ends or one of them fails, and returns when all have stopped.
+func (a *agent) runComponents(ctx context.Context) error {
 	a.mastership.NoteTurn()
 	if err := a.mastership.Prepare(ctx); err != nil {
 		return errors.Join(err, a.cluster.Port.Close(), a.cluster.Quorum.Close(), a.cluster.API.Close())
 	}
-	a.cluster.Log.Info("agent starts", "node", a.cluster.Config.Node, "cluster", a.cluster.Identity.Cluster(), "addr", a.cluster.Addr.Load().String(), "version", a.cluster.Version, "lease_ttl", a.cluster.Config.LeaseTTL)
+	a.cluster.Log.Info("agent starts", "node", a.cluster.Config.Node, "cluster", a.cluster.Identity.Cluster(),
+		"addr", a.cluster.Addr.Load().String(), "version", a.cluster.Version, "lease_ttl", a.cluster.Config.LeaseTTL)
 	if a.opts.Runs != nil {
 		a.opts.Runs()
 	}
-	// The port closes last: the Raft leader transfers leadership while the others stop.
+	// The peer port closes last: the Raft leader transfers leadership over it while the components stop.
 	portCtx, closePort := context.WithCancel(context.WithoutCancel(ctx))
 	portErr := make(chan error, 1)
-	// The parts go on after ctx ends, until this host has given its term back.
-	asked := ctx
-	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	// The components keep running after ctx ends, until this host has released its term.
+	runCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
-	g, ctx := errgroup.WithContext(ctx)
+	group, runCtx := errgroup.WithContext(runCtx)
 	go func() { portErr <- a.cluster.Port.Run(portCtx) }()
 	defer closePort()
-	g.Go(func() error {
+	group.Go(func() error {
 		select {
 		case err := <-portErr:
-			portErr <- err
+			portErr <- err // The final receive needs it, too.
 			return err
-		case <-ctx.Done():
+		case <-runCtx.Done():
 			return nil
 		}
 	})
-	for _, part := range a.parts() {
-		g.Go(func() error { return part(ctx) })
+	for _, run := range a.runFuncs() {
+		group.Go(func() error { return run(runCtx) })
 	}
-	g.Go(func() error {
+	group.Go(func() error {
 		select {
-		case <-ctx.Done(): // a part failed
-		case <-asked.Done():
-			a.notify.Stopping()
-			a.absence.Begin(ctx)
-			for _, hook := range a.registry.beforeStop {
-				hook(ctx)
-			}
-			a.rolling.Await(ctx)
-			a.switcher.HandOver(ctx, "the agent was stopped")
-			a.synchronous.Leave(ctx)
-			a.membership.HandOverVote(ctx)
-			a.absence.TellCandidates(ctx)
+		case <-runCtx.Done(): // A component failed.
+		case <-ctx.Done():
+			a.prepareToStop(runCtx)
 		}
 		a.cluster.Log.Info("agent stops")
 		stop()
 		return nil
 	})
-	err := g.Wait()
+	err := group.Wait()
 	closePort()
 	return errors.Join(err, <-portErr)
 }
 
-// parts returns what runs until the agent ends. The first that ends with an error ends all.
-func (a *agent) parts() []func(context.Context) error {
-	parts := append(slices.Clip(a.registry.runs), a.cluster.Pool.Run, a.cluster.Quorum.Run, a.cluster.Announcements.Run, a.cluster.API.Run, a.audit.Run,
+// prepareToStop hands this host's duties over to other members before a requested stop. The components must still run.
+func (a *agent) prepareToStop(ctx context.Context) {
+	a.notify.Stopping()
+	a.absence.Begin(ctx)
+	for _, hook := range a.registry.beforeStop {
+		hook(ctx)
+	}
+	a.rolling.Await(ctx)
+	a.switcher.HandOver(ctx, "the agent was stopped")
+	a.synchronous.Leave(ctx)
+	a.membership.HandOverVote(ctx)
+	a.absence.TellCandidates(ctx)
+}
+
+// runFuncs returns the agent's long-running functions. The first that returns an error stops all others.
+func (a *agent) runFuncs() []func(context.Context) error {
+	funcs := append(slices.Clip(a.registry.runFuncs),
+		a.cluster.Pool.Run, a.cluster.Quorum.Run, a.cluster.Announcements.Run, a.cluster.API.Run, a.audit.Run,
 		a.watchAddress, a.watchReload, a.awaitRecovery)
 	if a.hooks != nil {
-		parts = append(parts, a.hooks.Run)
+		funcs = append(funcs, a.hooks.Run)
 	}
 	if a.host != nil {
-		parts = append(parts, a.host.Source.Run)
-		if n := a.host.Address; n != nil {
-			parts = append(parts, n.Run)
+		funcs = append(funcs, a.host.Source.Run)
+		if a.host.Address != nil {
+			funcs = append(funcs, a.host.Address.Run)
 		}
 	}
-	return parts
+	return funcs
 }

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -20,18 +18,22 @@ import (
 	"relevo.dev/relevo/health/storage"
 )
 
-// diskRetry is the time between two tries to write the state. If the mount alone is read-only from the
-// beginning, maybe on purpose, the agent looks that often before it ends to see it anew.
-const diskRetry, oldMountTries = 10 * time.Second, 6
+const (
+	// diskRetry is the time between two attempts to write to the data directory.
+	diskRetry = 10 * time.Second
+	// staleMountTries is how often the agent retries before it exits to get fresh mounts, if only its own mount was
+	// read-only from the start. That may be on purpose.
+	staleMountTries = 6
+)
 
-// awaitDisk returns when the agent can write its state. A card that went read-only, or is full, may be
-// repaired. An agent that ended because of it would be started again twice a second.
+// awaitDisk blocks until the agent can write to its data directory. An SD card that is full or went read-only may be
+// repaired, and an agent that exited because of it would be restarted twice a second.
 //
-// It ends when the disk is writable and it cannot see that: relevo.service has mounts of its own, copied when
-// it started, and the copy of a read-only mount stays read-only.
+// awaitDisk fails if the file system is writable but this process's mount of it is not: relevo.service has its own
+// mounts, copied when it started, and the copy of a read-only mount stays read-only.
 func (a *agent) awaitDisk(ctx context.Context) error {
 	dir := a.cluster.Config.DataDir
-	refused := false // the file system itself was read-only
+	fileSystemWasReadOnly := false
 	for tries := 0; ; tries++ {
 		err := os.MkdirAll(dir, 0o700)
 		if err == nil {
@@ -40,15 +42,17 @@ func (a *agent) awaitDisk(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		err = unwritable(dir, err)
-		if !slices.ContainsFunc([]error{unix.EROFS, unix.EIO, unix.ENOSPC, unix.EDQUOT}, func(bad error) bool { return errors.Is(err, bad) }) {
+		err = explainUnwritable(dir, err)
+		if !isRepairableDiskError(err) {
 			return err
 		}
 		if errors.Is(err, unix.EROFS) {
-			if on := storage.Under(dir); !on.ReadOnlyHere() {
-				refused = true
-			} else if refused || tries >= oldMountTries {
-				return fmt.Errorf("the file system at %s is writable now, but this process still has it mounted read-only: the agent ends, and systemd starts it again with a fresh view; if this message comes again, type `%s`", on.Point, detect.Remount(dir))
+			if mount := storage.Under(dir); !mount.ReadOnlyHere() {
+				fileSystemWasReadOnly = true
+			} else if fileSystemWasReadOnly || tries >= staleMountTries {
+				return fmt.Errorf("the file system at %s is writable now, but this process still has it mounted read-only: "+
+					"the agent ends, and systemd starts it again with a fresh view; if this message comes again, type `%s`",
+					mount.Point, detect.Remount(dir))
 			}
 		}
 		if tries == 0 {
@@ -61,8 +65,13 @@ func (a *agent) awaitDisk(ctx context.Context) error {
 	}
 }
 
-// unwritable tells why the agent cannot write its state to dir, and where the remedy is.
-func unwritable(dir string, why error) error {
+// isRepairableDiskError reports whether err comes from a disk that is read-only, failing or full.
+func isRepairableDiskError(err error) bool {
+	return errors.Is(err, unix.EROFS) || errors.Is(err, unix.EIO) || errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
+}
+
+// explainUnwritable wraps the error of a write to the data directory dir with advice for the operator.
+func explainUnwritable(dir string, why error) error {
 	remount := ""
 	if errors.Is(why, unix.EROFS) {
 		remount = "; `" + detect.Remount(dir) + "` makes it writable if the disk is well"
@@ -73,33 +82,36 @@ func unwritable(dir string, why error) error {
 // ErrInMemory refuses to found a cluster on a host that would forget it at the next boot.
 var ErrInMemory = errors.New("this host cannot found a cluster")
 
-// remembered removes from a configuration what a host cannot be that forgets at a boot what it wrote, as
-// with the overlay file system of raspi-config.
-func (a *agent) remembered(cfg *config.Config) (out *config.Config, forgets bool, f api.Finding) {
-	d := host.DutyOf(cfg)
-	can, forgets, f := d.Remembered(cmp.Or(a.opts.HealthRoot, "/"))
-	if can == d {
-		return cfg, forgets, f
+// restrictToStorage returns cfg without the roles (voter, candidate) whose state this host would lose at a boot, as
+// it does with the overlay file system of raspi-config. forgets reports whether the agent's own state is lost then,
+// and finding describes the storage for the operator.
+func (a *agent) restrictToStorage(cfg *config.Config) (restricted *config.Config, forgets bool, finding api.Finding) {
+	configured := host.DutyOf(cfg)
+	possible, forgets, finding := configured.Remembered(cmp.Or(a.opts.HealthRoot, "/"))
+	if possible == configured {
+		return cfg, forgets, finding
 	}
 	next := *cfg
-	next.Voter = can.Voter
-	if !can.Candidate {
+	next.Voter = possible.Voter
+	if !possible.Candidate {
 		next.Candidate = nil
 	}
-	return &next, forgets, f
+	return &next, forgets, finding
 }
 
-// noteMemory applies that to the configuration of this agent, and refuses to found a cluster in memory.
-func (a *agent) noteMemory() error {
-	cfg, forgets, f := a.remembered(a.cluster.Config)
-	a.cluster.Config, a.cluster.Forgets = cfg, forgets
-	if f.Result != api.FindingWrong {
+// applyStorageLimits drops the roles whose state this host would lose at a boot from the agent's configuration, and
+// warns about it. It returns [ErrInMemory] if the host is to found a cluster that it would forget.
+func (a *agent) applyStorageLimits() error {
+	cfg, forgets, finding := a.restrictToStorage(a.cluster.Config)
+	a.cluster.Config = cfg
+	a.cluster.Forgets = forgets
+	if finding.Result != api.FindingWrong {
 		return nil
 	}
-	if _, err := os.Stat(filepath.Join(cfg.DataDir, "bootstrap")); err == nil && forgets {
-		return fmt.Errorf("%w: %s; %s", ErrInMemory, f.What, f.Do)
+	if isFounder(cfg) && forgets {
+		return fmt.Errorf("%w: %s; %s", ErrInMemory, finding.What, finding.Do)
 	}
-	a.cluster.InMemory = &f
-	a.cluster.Log.Warn(f.What, "do", f.Do)
+	a.cluster.InMemory = &finding
+	a.cluster.Log.Warn(finding.What, "do", finding.Do)
 	return nil
 }

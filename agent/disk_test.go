@@ -63,7 +63,7 @@ func TestDiskWritableElsewhere(t *testing.T) {
 		within   time.Duration // of that the agent ends
 	}{
 		"after a while":      {time.Hour, agent.DiskRetry},
-		"from the beginning": {0, agent.OldMountTries * agent.DiskRetry},
+		"from the beginning": {0, agent.StaleMountTries * agent.DiskRetry},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, "n1", func(t *testing.T, w *testcluster.World) {

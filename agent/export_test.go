@@ -3,8 +3,8 @@ package agent
 import "context"
 
 const (
-	DiskRetry     = diskRetry
-	OldMountTries = oldMountTries
+	DiskRetry       = diskRetry
+	StaleMountTries = staleMountTries
 )
 
 func (in *Internals) AwaitDisk(ctx context.Context) error { return in.agent.awaitDisk(ctx) }

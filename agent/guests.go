@@ -13,18 +13,18 @@ import (
 	"relevo.dev/relevo/agent/ops"
 )
 
-// A guest is a board that others may get their hands on. It gossips, is watched, shows its services
-// and sees everything; it decides nothing. The voters agreed on that when they let it in
-// (quorum.Enrolled), and its certificate says so. Nothing here trusts the guest: the member that it
-// calls refuses it, and drops tags that a guest must not gossip.
+// A guest is a host that untrusted people may have physical access to. It gossips, is monitored, announces its
+// services and reads everything, but decides nothing. The voters agreed on that when they admitted it
+// (quorum.Enrolled), and its certificate says so. Nothing here trusts the guest: the member that it calls refuses
+// the call, and drops the tags that a guest must not gossip.
 
-// authorizeGuest decides about each call of a guest (peer.PortConfig).
+// authorizeGuest returns an error unless a guest may make this call to the peer port. It audits a refused request.
 func (a *agent) authorizeGuest(c peer.Call) error {
-	call := c.Proto
+	route := c.Proto
 	if c.Request != nil {
-		call = c.Request.URL.Path
+		route = c.Request.URL.Path
 	}
-	if call == peer.ProtoHTTP || a.registry.mux.ForGuests(call) {
+	if route == peer.ProtoHTTP || a.registry.mux.ForGuests(route) {
 		return nil
 	}
 	if c.Request == nil {
@@ -35,53 +35,46 @@ func (a *agent) authorizeGuest(c peer.Call) error {
 	return err
 }
 
-// auditGuest records a refused order of a guest here, since the guest controls its own audit.
-func (a *agent) auditGuest(c peer.Call, err error) {
-	var in struct {
+// auditGuest records a guest's refused request in this host's audit log, since the guest controls its own log.
+func (a *agent) auditGuest(call peer.Call, refusal error) {
+	var request struct { // the fields of all bodies that are audited
 		api.Order
-		Revoke  string            `json:"revoke"`  // of an accessChange
-		Request api.AccessRequest `json:"request"` // of an accessOrder
-		Node    string            // of an UnseatRequest
+		Revoke  string            `json:"revoke"`  // sent to ops.PathAccess
+		Request api.AccessRequest `json:"request"` // sent to ops.PathIssue
+		Node    string            // sent to membership.PathUnseat
 	}
-	b, _ := io.ReadAll(io.LimitReader(c.Request.Body, rpc.MaxMessage))
-	if json.Unmarshal(b, &in) != nil {
+	body, _ := io.ReadAll(io.LimitReader(call.Request.Body, rpc.MaxMessage))
+	if json.Unmarshal(body, &request) != nil {
 		return
 	}
-	if looks, _ := in.IsDryRun(); looks {
+	if dryRun, _ := request.IsDryRun(); dryRun {
 		return
 	}
-	action, target := in.Action(), in.To
-	switch c.Request.URL.Path {
+	record := func(action, target string) {
+		a.audit.RecordForwarded(call.Node, request.By, action, target, request.Why, refusal)
+	}
+	switch call.Request.URL.Path {
 	case ops.PathOrder:
-	case membership.PathUnseat: // the first step of that
-		action, target = string(api.VerbRemove)+" --force", in.Node
+		record(request.Action(), request.To)
+	case membership.PathUnseat: // the first step of a forced removal
+		record(string(api.VerbRemove)+" --force", request.Node)
 	case ops.PathAccess:
-		action, target = "access revoke", in.Revoke
+		record("access revoke", request.Revoke)
 	case ops.PathIssue:
-		action, target = "access create", in.Request.Target()
-	default:
-		return
+		record("access create", request.Request.Target())
 	}
-	a.audit.RecordForwarded(c.Node, in.By, action, target, in.Why, err)
 }
 
-// permitted removes from a configuration what a guest cannot be.
-func (a *agent) permitted(cfg *config.Config) *config.Config {
+// restrictIfGuest returns cfg without the roles of voter and candidate if this host is a guest.
+func (a *agent) restrictIfGuest(cfg *config.Config) *config.Config {
 	if !a.cluster.Identity.Guest() {
 		return cfg
 	}
 	if cfg.Candidate != nil {
 		a.cluster.Log.Warn("this host is a guest in the cluster: it runs no control plane for it, whatever its configuration says")
 	}
-	out := *cfg
-	out.Voter, out.Candidate = false, nil
-	return &out
-}
-
-// configure applies the part of the configuration that is permitted, and possible on this host.
-func (a *agent) configure() (*config.Config, error) {
-	a.cluster.Config = a.permitted(a.cluster.Config)
-	err := a.noteMemory()
-	a.cluster.Live.Store(a.cluster.Config)
-	return a.cluster.Config, err
+	restricted := *cfg
+	restricted.Voter = false
+	restricted.Candidate = nil
+	return &restricted
 }

@@ -9,33 +9,49 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// healthConfig says what the monitor measures on this host, and with which limits.
+// healthConfig returns what the health monitor measures on this host, and its thresholds.
 func (a *agent) healthConfig() health.Config {
-	c := health.Config{Root: a.opts.HealthRoot, DataDir: a.cluster.Config.DataDir, Clock: a.cluster.Clock, Thresholds: a.opts.Health, Units: a.opts.Units, Probe: a.cluster.Config.Health.Probe}
-	if p := a.cluster.Config.Candidate; p != nil {
-		c.ExtraDirs = []string{filepath.Dir(p.ControlPlane.Datastore.Data())}
+	cfg := health.Config{
+		Root:       a.opts.HealthRoot,
+		DataDir:    a.cluster.Config.DataDir,
+		Clock:      a.cluster.Clock,
+		Thresholds: a.opts.Health,
+		Units:      a.opts.Units,
+		Probe:      a.cluster.Config.Health.Probe,
 	}
-	if c.Thresholds == (health.Thresholds{}) {
-		c.Thresholds = thresholds(a.cluster.Config.Health)
+	if cfg.Thresholds == (health.Thresholds{}) {
+		cfg.Thresholds = healthThresholds(a.cluster.Config.Health)
 	}
-	if c.Units == nil && a.opts.Host == nil {
-		c.Units = systemd.NewManager()
+	if cfg.Units == nil && a.opts.Host == nil {
+		cfg.Units = systemd.NewManager()
 	}
-	if p := a.cluster.Config.Candidate; p != nil && c.Units != nil {
-		c.Units = controlplane.Failures{Systemd: c.Units, Units: p.ControlPlane.Units, StandbyUnits: p.ControlPlane.StandbyUnits, Phase: a.cluster.Phase}
+	if candidate := a.cluster.Config.Candidate; candidate != nil {
+		plane := &candidate.ControlPlane
+		cfg.ExtraDirs = []string{filepath.Dir(plane.Datastore.Data())}
+		if cfg.Units != nil {
+			cfg.Units = controlplane.Failures{Systemd: cfg.Units, Units: plane.Units, StandbyUnits: plane.StandbyUnits, Phase: a.cluster.Phase}
+		}
 	}
-	return c
+	return cfg
 }
 
-// thresholds translates the limits of the configuration.
-func thresholds(c config.Health) health.Thresholds {
-	t := health.DefaultThresholds()
+// healthThresholds converts the health section of relevo.yaml to the monitor's thresholds.
+func healthThresholds(c config.Health) health.Thresholds {
 	share := func(percent int) float64 { return float64(percent) / 100 }
-	t.DiskFreeShare, t.DiskFreeBytes = share(c.DiskFreePercent), float64(c.DiskFreeMB)*(1<<20)
-	t.InodesFreeShare, t.MemoryFreeShare = share(c.InodesFreePercent), share(c.MemoryFreePercent)
-	t.SlowWriteSeconds, t.DriveErrors, t.WornPercent = c.SlowWrite.Seconds(), float64(c.DriveErrors), float64(c.WornPercent)
-	t.HotCelsius, t.MemoryStallPercent = float64(c.HotCelsius), float64(c.MemoryStallPercent)
-	t.UnsyncedFor, t.JumpSeconds = c.UnsyncedFor, c.ClockJump.Seconds()
-	t.CarrierChanges, t.LinkErrorShare, t.WeakDBm = float64(c.CarrierChanges), share(c.LinkErrorPercent), float64(c.WeakSignalDBm)
+	t := health.DefaultThresholds()
+	t.DiskFreeShare = share(c.DiskFreePercent)
+	t.DiskFreeBytes = float64(c.DiskFreeMB) * (1 << 20)
+	t.InodesFreeShare = share(c.InodesFreePercent)
+	t.MemoryFreeShare = share(c.MemoryFreePercent)
+	t.SlowWriteSeconds = c.SlowWrite.Seconds()
+	t.DriveErrors = float64(c.DriveErrors)
+	t.WornPercent = float64(c.WornPercent)
+	t.HotCelsius = float64(c.HotCelsius)
+	t.MemoryStallPercent = float64(c.MemoryStallPercent)
+	t.UnsyncedFor = c.UnsyncedFor
+	t.JumpSeconds = c.ClockJump.Seconds()
+	t.CarrierChanges = float64(c.CarrierChanges)
+	t.LinkErrorShare = share(c.LinkErrorPercent)
+	t.WeakDBm = float64(c.WeakSignalDBm)
 	return t
 }

@@ -17,7 +17,7 @@ func TestThresholds(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := thresholds(c.Health)
+		got := healthThresholds(c.Health)
 		if err := got.Validate(); err != nil {
 			t.Errorf("%s: %v", text, err)
 		}

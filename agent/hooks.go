@@ -9,26 +9,36 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// newHooks returns nil where no hook may run: in the demo.
+// newHooks returns the runner of the operator's hooks. It returns nil on a simulated host, such as the demo's, unless
+// [Options.Hooks] is set.
 func (a *agent) newHooks() *hooks.Runner {
-	c := hooks.Config{Dir: hooks.DefaultDir, Run: a.opts.Hooks, Cluster: a.cluster.Config.Cluster, Host: a.cluster.Config.Node, Log: a.cluster.Log}
+	cfg := hooks.Config{Dir: hooks.DefaultDir, Cluster: a.cluster.Config.Cluster, Host: a.cluster.Config.Node, Log: a.cluster.Log}
 	switch {
 	case a.opts.Hooks != nil:
-		c.Dir, c.Owner = a.opts.HooksDir, a.opts.HooksOwner
+		cfg.Run = a.opts.Hooks
+		cfg.Dir = a.opts.HooksDir
+		cfg.Owner = a.opts.HooksOwner
 	case a.opts.Host == nil:
-		c.Run = unitHook(systemd.NewManager())
+		cfg.Run = systemdHookRunner(systemd.NewManager())
 	default:
 		return nil
 	}
-	return hooks.New(c)
+	return hooks.New(cfg)
 }
 
-// unitHook runs each hook as a service of systemd. The agent has too few rights for a hook that
-// switches an LED or sends mail, and systemd kills with the service what the hook started.
-func unitHook(m *systemd.Manager) hooks.Program {
+// systemdHookRunner returns a function that runs a hook as a systemd service. The agent has too few privileges for a
+// hook that switches an LED or sends mail, and systemd kills the hook's child processes with the service.
+func systemdHookRunner(manager *systemd.Manager) hooks.Program {
 	return func(ctx context.Context, path string, env []string, stdin []byte, limit time.Duration) error {
 		name := filepath.Base(path)
-		return m.RunTask(ctx, systemd.Task{Unit: "relevo-hook-" + name + ".service", Description: "relevo: the hook " + name, Identifier: "relevo-hook",
-			Command: []string{path}, Env: env, Input: stdin, Limit: limit})
+		return manager.RunTask(ctx, systemd.Task{
+			Unit:        "relevo-hook-" + name + ".service",
+			Description: "relevo: the hook " + name,
+			Identifier:  "relevo-hook",
+			Command:     []string{path},
+			Env:         env,
+			Input:       stdin,
+			Limit:       limit,
+		})
 	}
 }

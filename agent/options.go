@@ -23,13 +23,13 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// Options hold what the command line knows and the configuration does not, and what the demo and the
-// tests put in the place of the real host.
+// Options holds the agent's settings that do not come from relevo.yaml, and the fakes that the demo and the tests
+// put in place of the real host.
 type Options struct {
 	Version    string
 	Log        *slog.Logger
 	ConfigPath string
-	// Reload asks for the configuration to be read again (SIGHUP); nil = never. That also sets Level.
+	// Reload delivers requests (SIGHUP) to read the configuration again; nil = never. A reload also sets Level.
 	Reload <-chan os.Signal
 	Level  *slog.LevelVar
 	// Runs is called when the agent has started with its configuration; nil = not called.
@@ -50,12 +50,11 @@ type Options struct {
 	HealthRoot string
 	Units      health.UnitLister // nil = systemd's, unless Host is given
 	// Hooks runs the hooks in HooksDir that HooksOwner owns; nil = as services of systemd, and none if
-	// Host is set. HooksStateFile replaces the file in /run that notes what they were told.
+	// Host is set. HooksStateFile replaces the file in /run that records which events the hooks were sent.
 	Hooks                    hooks.Program
 	HooksDir, HooksStateFile string
 	HooksOwner               int
-	// Restarting reports whether an agent that is being stopped starts again at once; nil = systemd
-	// tells.
+	// Restarting reports whether an agent that is being stopped starts again at once; nil = ask systemd.
 	Restarting func(ctx context.Context) bool
 	// Exit ends the process of an agent that hangs; nil = os.Exit.
 	Exit func(code int)
@@ -70,7 +69,7 @@ type Options struct {
 	Kubelet func(ctx context.Context, c *config.Candidate, master bool) host.Kubelet
 	// Pods is the API for the pods of lost hosts; nil = that of the master, unless Host is given.
 	Pods pods.Kubernetes
-	// Disk has data_dir; nil = that of this machine.
+	// Disk is the disk that holds data_dir; nil = this machine's.
 	Disk diskwatch.Disk
 	// Memory locks the agent's memory; nil = the kernel does, unless Host is given.
 	Memory resident.Locker
@@ -78,11 +77,11 @@ type Options struct {
 	Fence func(ctx context.Context, o mastership.FenceOrder) error
 }
 
-// Net replaces the network.
+// Net is a simulated network that replaces the real one.
 type Net struct {
 	Listen func(addr string) (net.Listener, error)
 	Dial   func(ctx context.Context, network, addr string) (net.Conn, error)
 	Gossip func(ip string, port int) (memberlist.NodeAwareTransport, error)
-	// Board carries the announcements of services; nil = DNS-SD.
+	// Announcements carries the announcements of services; nil = DNS-SD.
 	Announcements func(avahi.Config) cluster.Announcements
 }

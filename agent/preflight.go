@@ -21,9 +21,9 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// CheckHost returns why the agent of this host could not start with a configuration that has no mistake
-// in itself. The agent checks the same when it starts, and waits for a disk that takes no write. Only root can
-// read what it needs. The error is [fs.ErrNotExist] if this host is in no cluster.
+// CheckHost returns an error if this host's agent could not start with cfg, which must be valid in itself. The agent
+// runs the same checks when it starts, except that it waits for an unwritable disk. CheckHost needs root. The error
+// is [fs.ErrNotExist] if this host is in no cluster.
 func CheckHost(ctx context.Context, cfg *config.Config) error {
 	id, err := peer.Load(cfg.Peer.PKIDir)
 	if err != nil {
@@ -35,16 +35,31 @@ func CheckHost(ctx context.Context, cfg *config.Config) error {
 	if err := validateMachine(cfg); err != nil {
 		return err
 	}
-	if err := writable(cfg.DataDir); err != nil {
-		return notMissing{unwritable(cfg.DataDir, err)}
+	if err := checkWritable(cfg.DataDir); err != nil {
+		return opaqueError{explainUnwritable(cfg.DataDir, err)}
 	}
-	if err := checkVisible(ctx, cfg); err != nil || cfg.Candidate == nil {
+	if err := checkVisibleToAgent(ctx, cfg); err != nil || cfg.Candidate == nil {
 		return err
 	}
 	return host.CheckUnits(ctx, cfg.Candidate.ControlPlane.Units)
 }
 
-// validateMembership checks a configuration against this host's membership.
+// preflight checks the configuration against this host. On the real network it first waits for the host's address.
+func (a *agent) preflight(ctx context.Context) error {
+	if err := validateMembership(a.cluster.Config, a.cluster.Identity); err != nil {
+		return err
+	}
+	if a.opts.Net != nil {
+		return nil
+	}
+	if err := a.awaitAddress(ctx); err != nil {
+		return err
+	}
+	return validateMachine(a.cluster.Config)
+}
+
+// validateMembership checks that cfg names the cluster and the node of this host's certificate, and that the gossip
+// keys can be read.
 func validateMembership(cfg *config.Config, id *peer.Identity) error {
 	if id.Cluster() != cfg.Cluster {
 		return fmt.Errorf("the configuration is for the cluster %s, this host belongs to %s: write `cluster: %[2]s`, or join the other cluster with `sudo relevo join --leave-old TOKEN`", cfg.Cluster, id.Cluster())
@@ -53,27 +68,30 @@ func validateMembership(cfg *config.Config, id *peer.Identity) error {
 		return fmt.Errorf("the configuration names this host %s, its certificate %s: write `node: %[2]s`; `sudo relevo rename %[1]s` gives it the other name then", cfg.Node, id.Node())
 	}
 	if _, err := peer.ReadGossipKeys(cfg.Gossip.KeyFile); err != nil {
-		return notMissing{err}
+		return opaqueError{err}
 	}
 	return nil
 }
 
-// validateMachine checks a configuration against the network and the folders of this host.
+// validateMachine checks the socket's directory and the network settings of cfg against this host.
 func validateMachine(cfg *config.Config) error {
-	if st, err := os.Stat(filepath.Dir(cfg.Socket)); cfg.Socket != "" && cfg.Socket != config.DefaultSocket && (err != nil || !st.IsDir()) {
-		return fmt.Errorf("socket: there is no folder %s: make it, or remove the key", filepath.Dir(cfg.Socket)) // systemd makes the usual one
+	if cfg.Socket != "" && cfg.Socket != config.DefaultSocket { // systemd creates the default directory.
+		dir := filepath.Dir(cfg.Socket)
+		if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+			return fmt.Errorf("socket: there is no folder %s: make it, or remove the key", dir)
+		}
 	}
 	return validateNetwork(cfg)
 }
 
-// validateNetwork does so for the network.
+// validateNetwork checks the interface, advertised address and virtual IP against this host.
 func validateNetwork(cfg *config.Config) error {
 	if cfg.Interface != "" && !cfg.Advertise.IsValid() {
 		if _, err := net.InterfaceByName(cfg.Interface); err != nil {
 			return fmt.Errorf("interface: %s is not there: `ip -br link` lists the interfaces of this host", cfg.Interface)
 		}
 	}
-	if cfg.Advertise.IsValid() && !isOwn(cfg.Advertise) {
+	if cfg.Advertise.IsValid() && !isLocalAddress(cfg.Advertise) {
 		return fmt.Errorf("advertise: %s is no address of this host: `ip -br address` lists them; without the key relevo chooses one", cfg.Advertise)
 	}
 	if c := cfg.Candidate; c != nil && c.VIP != nil && !cfg.Advertise.IsValid() {
@@ -84,51 +102,60 @@ func validateNetwork(cfg *config.Config) error {
 	return nil
 }
 
-// checkVisible refuses a folder that systemd hides from the agent, and that commands see all the same.
-func checkVisible(ctx context.Context, cfg *config.Config) error {
-	key, path := inHome(cfg)
+// checkVisibleToAgent refuses a configured path that systemd hides from the agent, although commands can see it.
+func checkVisibleToAgent(ctx context.Context, cfg *config.Config) error {
+	key, path := findPathInHome(cfg)
 	if key == "" {
 		return nil
 	}
-	m := systemd.NewManager()
-	defer m.Close()
-	p, err := m.Show(ctx, host.Unit, "ProtectHome")
-	if err != nil || p["ProtectHome"] == "no" || p["ProtectHome"] == "" {
-		return nil // no systemd, or somebody lets the agent see it
+	manager := systemd.NewManager()
+	defer manager.Close()
+	properties, err := manager.Show(ctx, host.Unit, "ProtectHome")
+	if err != nil || properties["ProtectHome"] == "no" || properties["ProtectHome"] == "" {
+		return nil // There is no systemd, or the operator has turned the protection off.
 	}
 	return fmt.Errorf("%s: systemd hides %s from the agent (ProtectHome= of %s): choose a folder such as /var/lib/relevo", key, path, host.Unit)
 }
 
-// inHome returns the first key whose path lies in what ProtectHome= of systemd hides; "" = none.
-func inHome(cfg *config.Config) (key, path string) {
-	for _, k := range [][2]string{{"data_dir", cfg.DataDir}, {"peer.pki_dir", cfg.Peer.PKIDir}, {"gossip.key_file", cfg.Gossip.KeyFile}, {"socket", cfg.Socket}} {
+// findPathInHome returns the first configuration key whose path systemd's ProtectHome= hides, and that path. Both are
+// empty if there is none.
+func findPathInHome(cfg *config.Config) (key, path string) {
+	settings := []struct{ key, path string }{
+		{"data_dir", cfg.DataDir},
+		{"peer.pki_dir", cfg.Peer.PKIDir},
+		{"gossip.key_file", cfg.Gossip.KeyFile},
+		{"socket", cfg.Socket},
+	}
+	for _, setting := range settings {
 		for _, hidden := range []string{"/home/", "/root/", "/run/user/"} {
-			if strings.HasPrefix(k[1]+"/", hidden) {
-				return k[0], k[1]
+			if strings.HasPrefix(setting.path+"/", hidden) {
+				return setting.key, setting.path
 			}
 		}
 	}
 	return "", ""
 }
 
-func isOwn(a netip.Addr) bool {
-	has, err := host.HasAddress(a)
-	return has || err != nil || a.IsLoopback()
+// isLocalAddress reports whether addr is an address of this host. It assumes so if the addresses cannot be listed.
+func isLocalAddress(addr netip.Addr) bool {
+	has, err := host.HasAddress(addr)
+	return has || err != nil || addr.IsLoopback()
 }
 
-// writable returns why nothing can be written to a folder, which need not exist yet.
-func writable(dir string) error {
-	st, err := os.Stat(dir)
+// checkWritable returns an error unless dir is writable, or does not exist yet and could be created.
+func checkWritable(dir string) error {
+	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && dir != "/":
-		return writable(filepath.Dir(dir))
+		return checkWritable(filepath.Dir(dir))
 	case err != nil:
 		return err
-	case !st.IsDir():
+	case !info.IsDir():
 		return fmt.Errorf("%s: %w", dir, syscall.ENOTDIR)
 	}
 	return unix.Access(dir, unix.W_OK)
 }
 
-// notMissing hides [fs.ErrNotExist], which means that this host is in no cluster.
-type notMissing struct{ error }
+// opaqueError keeps an error's message and hides its chain. [CheckHost] uses it for a missing file, since its callers
+// take [fs.ErrNotExist] to mean that this host is in no cluster.
+type opaqueError struct{ error }

@@ -40,7 +40,7 @@ func TestCheckHost(t *testing.T) {
 		t.Errorf("the check made a folder: %v", err)
 	}
 	for path, key := range map[string]string{"/home/ann/relevo": "data_dir", "/root": "data_dir", "/homes/relevo": "", "/var/lib/relevo": ""} {
-		if got, _ := inHome(read(strings.Replace(strings.Replace(good, dir+"/lib", path, 1), dir, "/srv", -1))); got != key {
+		if got, _ := findPathInHome(read(strings.Replace(strings.Replace(good, dir+"/lib", path, 1), dir, "/srv", -1))); got != key {
 			t.Errorf("%s: %q is hidden from the agent, want %q", path, got, key)
 		}
 	}

@@ -8,27 +8,27 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
-// errRecovers ends all parts, since this host becomes the only voter.
-var errRecovers = errors.New("this host becomes the only voter")
+// errRecoveryRequested stops all components, so that `relevo recover` can make this host the only voter.
+var errRecoveryRequested = errors.New("this host becomes the only voter")
 
-// awaitRecovery waits for the order to go on as the only voter.
+// awaitRecovery waits for the request of `relevo recover`, stores it and returns errRecoveryRequested.
 func (a *agent) awaitRecovery(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case a.recovers = <-a.ops.Recoveries():
-		a.cluster.Log.Warn("this host becomes the only voter", "lost", strings.Join(a.recovers.Lost, ","), "by", a.recovers.By, "why", a.recovers.Why)
-		return errRecovers
+	case a.recovery = <-a.ops.Recoveries():
+		a.cluster.Log.Warn("this host becomes the only voter", "lost", strings.Join(a.recovery.Lost, ","), "by", a.recovery.By, "why", a.recovery.Why)
+		return errRecoveryRequested
 	}
 }
 
-// recover makes this host the only voter, after all parts have ended. Then the agent ends without an
-// error, and systemd starts it again.
-func (a *agent) recover() error {
-	s, err := quorum.Recover(a.cluster.QuorumConfig(), a.recovers)
+// becomeOnlyVoter rewrites the Raft state so that this host is the only voter. All components must have stopped.
+// The agent then exits without an error, and systemd starts it again.
+func (a *agent) becomeOnlyVoter() error {
+	state, err := quorum.Recover(a.cluster.QuorumConfig(), a.recovery)
 	if err != nil {
 		return err
 	}
-	a.cluster.Log.Warn("this host is the only voter now", "term", s.Term, "holder", s.Holder)
+	a.cluster.Log.Warn("this host is the only voter now", "term", state.Term, "holder", state.Holder)
 	return nil
 }

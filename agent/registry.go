@@ -20,11 +20,11 @@ import (
 	"relevo.dev/relevo/agent/status"
 )
 
-// A component is a package with New, and with those of these methods that it needs. [add] takes it in.
+// A component is a package with New, and with those of these methods that it needs. [add] registers it.
 //
 //	Run(ctx) error            runs until ctx ends; an error ends the agent
-//	Register(*rpc.Mux)        mounts the calls and questions that it answers
-//	Orders() []api.Action     lists the orders that it carries out, and on which host
+//	Register(*rpc.Mux)        mounts the calls and queries that it answers
+//	Orders() []api.Action     lists the requests that it carries out, and on which host
 //	Problems() []api.Problem  adds to `relevo status`, on every member
 //	Metrics(*api.Set)         adds to /metrics
 //	Services() []api.Service  adds to `relevo services`
@@ -35,10 +35,10 @@ type (
 	executor  interface{ Orders() []api.Action }
 )
 
-// registry holds what the components have brought.
+// registry holds the components, and the routes, actions, reports and hooks that they have registered.
 type registry struct {
 	components []any
-	runs       []func(context.Context) error
+	runFuncs   []func(context.Context) error
 	mux        rpc.Mux
 	actions    []api.Action
 	reports    status.Features
@@ -50,7 +50,7 @@ type registry struct {
 type Core struct {
 	Cluster    *cluster.Directory
 	Host       *host.Host         // nil on a host that is no candidate
-	Takeover   *takeover.Takeover // likewise
+	Takeover   *takeover.Takeover // nil on a host that is no candidate
 	Journal    *takeover.Journal
 	Audit      *audit.Auditor
 	Hooks      *hooks.Runner // nil where none may run
@@ -68,44 +68,49 @@ type Core struct {
 	agent *agent
 }
 
-// Add takes in a component of an add-on, and returns it.
+// Add registers a component of an add-on with the agent, and returns it.
 func Add[T any](c *Core, component T) T { return add(c.agent, component) }
 
-// AfterPause has `relevo pause` wait for hook once the voters have agreed. An error fails the command, and the pause stays.
+// AfterPause registers a hook that `relevo pause` waits for once the voters have agreed. An error from the hook fails
+// the command, but the cluster stays paused.
 func (c *Core) AfterPause(hook func(context.Context) error) {
 	c.agent.registry.afterPause = append(c.agent.registry.afterPause, hook)
 }
 
-// BeforeStop has hook called when the agent is asked to stop, while all components still run. The hooks run in
-// the order of these calls. The master hands over after them, so each must limit its own time.
+// BeforeStop registers a hook that is called when the agent is asked to stop, while all components still run. Hooks
+// run in the order of registration. The master hands over after them, so each must limit its own time.
 func (c *Core) BeforeStop(hook func(context.Context)) {
 	c.agent.registry.beforeStop = append(c.agent.registry.beforeStop, hook)
 }
 
-// add takes a component in, and returns it.
+// add registers a component with the agent and returns it, so that a constructor call can be wrapped.
 func add[T any](a *agent, component T) T {
-	d, c := &a.registry, any(component)
-	d.components = append(d.components, c)
-	if x, ok := c.(runner); ok {
-		d.runs = append(d.runs, x.Run)
-	}
-	if x, ok := c.(registrar); ok {
-		x.Register(&d.mux)
-	}
-	if x, ok := c.(executor); ok {
-		d.actions = append(d.actions, x.Orders()...)
-	}
-	if x, ok := c.(status.ProblemSource); ok {
-		d.reports.Problems = append(d.reports.Problems, x)
-	}
-	if x, ok := c.(status.MetricSource); ok {
-		d.reports.Metrics = append(d.reports.Metrics, x)
-	}
-	if x, ok := c.(status.ServiceSource); ok {
-		d.reports.Services = append(d.reports.Services, x)
-	}
-	if x, ok := c.(status.FindingSource); ok {
-		d.reports.Findings = append(d.reports.Findings, x)
-	}
+	a.registry.register(component)
 	return component
+}
+
+// register records a component, and files it under each optional interface that it implements.
+func (r *registry) register(component any) {
+	r.components = append(r.components, component)
+	if c, ok := component.(runner); ok {
+		r.runFuncs = append(r.runFuncs, c.Run)
+	}
+	if c, ok := component.(registrar); ok {
+		c.Register(&r.mux)
+	}
+	if c, ok := component.(executor); ok {
+		r.actions = append(r.actions, c.Orders()...)
+	}
+	if source, ok := component.(status.ProblemSource); ok {
+		r.reports.Problems = append(r.reports.Problems, source)
+	}
+	if source, ok := component.(status.MetricSource); ok {
+		r.reports.Metrics = append(r.reports.Metrics, source)
+	}
+	if source, ok := component.(status.ServiceSource); ok {
+		r.reports.Services = append(r.reports.Services, source)
+	}
+	if source, ok := component.(status.FindingSource); ok {
+		r.reports.Findings = append(r.reports.Findings, source)
+	}
 }

@@ -9,7 +9,7 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// watchReload reads the configuration again on request. A mistake in the file changes nothing.
+// watchReload reloads the configuration whenever [Options.Reload] asks for it, until ctx ends.
 func (a *agent) watchReload(ctx context.Context) error {
 	for {
 		select {
@@ -23,27 +23,30 @@ func (a *agent) watchReload(ctx context.Context) error {
 	}
 }
 
+// reload reads the configuration file and applies the settings that can change at run time. It logs those that need
+// a restart. A mistake in the file changes nothing.
 func (a *agent) reload(ctx context.Context) {
 	next, err := config.Load(a.opts.ConfigPath)
 	if err != nil {
 		a.cluster.Log.Error("configuration not taken over, the old one stays", "file", a.opts.ConfigPath, "err", err)
 		return
 	}
-	next, _, _ = a.remembered(a.permitted(next))
-	now, waiting := a.cluster.Live.Load().Reload(next)
-	a.cluster.Live.Store(now)
+	next, _, _ = a.restrictToStorage(a.restrictIfGuest(next))
+	applied, needRestart := a.cluster.Live.Load().Reload(next)
+	a.cluster.Live.Store(applied)
 	a.synchronous.Reconsider()
 	if a.opts.Health == (health.Thresholds{}) {
-		a.monitor.SetThresholds(thresholds(now.Health))
+		a.monitor.SetThresholds(healthThresholds(applied.Health))
 	}
 	if a.opts.Level != nil {
-		a.opts.Level.Set(now.Log.Level)
+		a.opts.Level.Set(applied.Log.Level)
 	}
-	if a.mastership.SetPolicy(ctx, mastership.Policy(now)) != nil {
-		return // the agent ends
+	if a.mastership.SetPolicy(ctx, mastership.Policy(applied)) != nil {
+		return // The agent is stopping.
 	}
-	if len(waiting) > 0 {
-		a.cluster.Log.Warn("configuration taken over but for what needs a restart of the agent", "file", a.opts.ConfigPath, "restart_for", strings.Join(waiting, ","))
+	if len(needRestart) > 0 {
+		a.cluster.Log.Warn("configuration taken over but for what needs a restart of the agent",
+			"file", a.opts.ConfigPath, "restart_for", strings.Join(needRestart, ","))
 		return
 	}
 	a.cluster.Log.Info("configuration taken over", "file", a.opts.ConfigPath)

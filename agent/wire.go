@@ -30,61 +30,147 @@ import (
 	"relevo.dev/relevo/agent/status/activity"
 )
 
-// wire makes the components, from the lowest layer up: each gets the ones that it calls. ops comes last, since
-// it needs the orders of all others.
+// wire creates the components from the lowest layer up, and hands each one those that it calls. ops comes last,
+// since it needs the actions of all others.
 func (a *agent) wire() {
-	c, h, o := a.cluster, a.host, a.opts
-	notifier := add(a, events.New(c, a.hooks, o.HooksStateFile, a.monitor, a.timeline))
+	c := a.cluster
+	h := a.host
+	notifier := add(a, events.New(c, a.hooks, a.opts.HooksStateFile, a.monitor, a.timeline))
 
-	disks := add(a, diskwatch.New(c, h, a.monitor, a.timeline, o.Disk))
+	disks := add(a, diskwatch.New(c, h, a.monitor, a.timeline, a.opts.Disk))
 	promoter := a.newTakeover()
 	a.readiness = add(a, readiness.New(c, h, promoter, a.journal, a.monitor))
 	drainer := drain.New(c, a.readiness, a.timeline)
-	a.mastership = add(a, mastership.New(mastership.Config{Cluster: c, Host: h, Takeover: promoter, Readiness: a.readiness, Drain: drainer,
-		Audit: a.audit, Journal: a.journal, Monitor: a.monitor, Disks: disks, Notify: a.notify, Timeline: a.timeline,
-		Overrides: mastership.Overrides{Exit: o.Exit, Fence: o.Fence, Probe: o.Probe}}))
+	a.mastership = add(a, mastership.New(mastership.Config{
+		Cluster:   c,
+		Host:      h,
+		Takeover:  promoter,
+		Readiness: a.readiness,
+		Drain:     drainer,
+		Audit:     a.audit,
+		Journal:   a.journal,
+		Monitor:   a.monitor,
+		Disks:     disks,
+		Notify:    a.notify,
+		Timeline:  a.timeline,
+		Overrides: mastership.Overrides{Exit: a.opts.Exit, Fence: a.opts.Fence, Probe: a.opts.Probe},
+	}))
 	a.synchronous = add(a, synchronous.New(c, h, a.mastership, a.readiness, a.timeline))
 	add(a, reconnect.New(c, h))
 	add(a, grace.New(c, h))
-	memory := add(a, resident.New(c, o.Memory))
+	memory := add(a, resident.New(c, a.opts.Memory))
 	ledger := add(a, losses.New(c, h, a.readiness))
-	mover := add(a, pods.New(c, h, a.timeline, o.Pods))
+	mover := add(a, pods.New(c, h, a.timeline, a.opts.Pods))
 	a.switcher = add(a, switchover.New(c, h, a.mastership, a.readiness, drainer, a.timeline))
 	add(a, switchover.NewTarget(c, h, a.monitor, a.readiness))
 
-	a.trust = add(a, trust.New(c, h, a.audit, a.timeline))
-	a.rolling = add(a, rolling.New(c, h, a.mastership, o.Restarting))
-	a.absence = add(a, absence.New(c, a.rolling))
-	add(a, reach.New(c, h, a.mastership, a.timeline))
-	a.membership = add(a, membership.New(membership.Config{Cluster: c, Host: h, Audit: a.audit, Notify: a.notify, Timeline: a.timeline,
-		Events: notifier, Mastership: a.mastership, Switcher: a.switcher, Trust: a.trust}))
+	a.wireMembership(notifier)
 
-	a.services = add(a, services.New(c, h, services.Overrides{OpenServices: o.Services}))
-	a.status = status.New(c, h, status.Parts{Audit: a.audit, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
-		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
-		Pods: mover, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: &a.registry.reports})
-	if o.Addons != nil {
-		o.Addons(&Core{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Audit: a.audit, Hooks: a.hooks,
-			Mastership: a.mastership, Switcher: a.switcher, Memory: memory, Pods: mover, Services: a.services, Status: a.status,
-			Reports: &a.registry.reports, ConfigPath: o.ConfigPath, Gossip: cmp.Or(o.Net, &Net{}).Gossip, agent: a})
-	}
+	a.services = add(a, services.New(c, h, services.Overrides{OpenServices: a.opts.Services}))
+	a.status = a.newStatusReporter(notifier, mover)
+	a.wireAddons(promoter, memory, mover)
 	add(a, activity.New(c, a.services))
 	add(a, a.status)
-	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,
-		Losses: ledger, AfterPause: a.registry.afterPause, Actions: a.registry.actions}))
+	a.ops = add(a, ops.New(ops.Config{
+		Cluster:    c,
+		Host:       h,
+		Audit:      a.audit,
+		Membership: a.membership,
+		Readiness:  a.readiness,
+		Status:     a.status,
+		Trust:      a.trust,
+		Losses:     ledger,
+		AfterPause: a.registry.afterPause,
+		Actions:    a.registry.actions,
+	}))
 }
 
-// newTakeover returns what promotes and demotes this host; nil = it is no candidate.
+// wireMembership creates the components that manage who belongs to the cluster. It needs the failover components.
+func (a *agent) wireMembership(notifier *events.Notifier) {
+	a.trust = add(a, trust.New(a.cluster, a.host, a.audit, a.timeline))
+	a.rolling = add(a, rolling.New(a.cluster, a.host, a.mastership, a.opts.Restarting))
+	a.absence = add(a, absence.New(a.cluster, a.rolling))
+	add(a, reach.New(a.cluster, a.host, a.mastership, a.timeline))
+	a.membership = add(a, membership.New(membership.Config{
+		Cluster:    a.cluster,
+		Host:       a.host,
+		Audit:      a.audit,
+		Notify:     a.notify,
+		Timeline:   a.timeline,
+		Events:     notifier,
+		Mastership: a.mastership,
+		Switcher:   a.switcher,
+		Trust:      a.trust,
+	}))
+}
+
+// newStatusReporter returns the component that answers `relevo status` and the other queries from the lower layers.
+func (a *agent) newStatusReporter(notifier *events.Notifier, mover *pods.Mover) *status.Reporter {
+	return status.New(a.cluster, a.host, status.Parts{
+		Audit:       a.audit,
+		ConfigFile:  &config.Checker{Path: a.opts.ConfigPath},
+		Events:      notifier,
+		Hooks:       a.hooks,
+		Mastership:  a.mastership,
+		Membership:  a.membership,
+		Monitor:     a.monitor,
+		Readiness:   a.readiness,
+		Services:    a.services,
+		Synchronous: a.synchronous,
+		Timeline:    a.timeline,
+		Pods:        mover,
+		Kubelet:     a.opts.Kubelet,
+		Root:        cmp.Or(a.opts.HealthRoot, "/"),
+		Features:    &a.registry.reports,
+	})
+}
+
+// wireAddons lets the add-ons, if there are any, register their components on top of the core's.
+func (a *agent) wireAddons(promoter *takeover.Takeover, memory *resident.Keeper, mover *pods.Mover) {
+	if a.opts.Addons == nil {
+		return
+	}
+	a.opts.Addons(&Core{
+		Cluster:    a.cluster,
+		Host:       a.host,
+		Takeover:   promoter,
+		Journal:    a.journal,
+		Audit:      a.audit,
+		Hooks:      a.hooks,
+		Mastership: a.mastership,
+		Switcher:   a.switcher,
+		Memory:     memory,
+		Pods:       mover,
+		Services:   a.services,
+		Status:     a.status,
+		Reports:    &a.registry.reports,
+		ConfigPath: a.opts.ConfigPath,
+		Gossip:     cmp.Or(a.opts.Net, &Net{}).Gossip,
+		agent:      a,
+	})
+}
+
+// newTakeover returns the component that promotes and demotes this host, or nil if the host is no candidate.
 func (a *agent) newTakeover() *takeover.Takeover {
-	h, cfg := a.host, a.cluster.Config
-	if h == nil {
+	if a.host == nil {
 		return nil
 	}
-	return takeover.New(takeover.Config{ControlPlane: h.ControlPlane, Data: h.Data, Address: h.Address, API: h.API, Cluster: h.Kubernetes,
-		StartTimeout: cfg.Candidate.ControlPlane.API.StartTimeout, RebuildTime: h.RebuildTime, StopGrace: cfg.LeaseTTL / 3, Journal: a.journal, Log: a.cluster.Log})
+	cfg := a.cluster.Config
+	return takeover.New(takeover.Config{
+		ControlPlane: a.host.ControlPlane,
+		Data:         a.host.Data,
+		Address:      a.host.Address,
+		API:          a.host.API,
+		Cluster:      a.host.Kubernetes,
+		StartTimeout: cfg.Candidate.ControlPlane.API.StartTimeout,
+		RebuildTime:  a.host.RebuildTime,
+		StopGrace:    cfg.LeaseTTL / 3,
+		Journal:      a.journal,
+		Log:          a.cluster.Log,
+	})
 }
 
-// answers joins the answers of the components to people and programs (api.Source).
+// answers implements [api.Source] by embedding the components that serve its methods.
 type answers struct {
 	*status.Reporter
 	*services.Announcer
@@ -94,7 +180,14 @@ type answers struct {
 
 func (a *agent) answers() api.Source { return answers{a.status, a.services, a.trust, a.ops} }
 
-// auditRequest records what somebody wanted to change (server.Config).
+// auditRequest writes a request that the API received, and its outcome, to the audit log.
 func (a *agent) auditRequest(e api.Event) {
-	a.audit.Note(audit.Record{By: e.Who.Name, From: e.Who.From, Action: e.Action, Target: e.Target, Outcome: e.Outcome, Why: e.Why})
+	a.audit.Note(audit.Record{
+		By:      e.Who.Name,
+		From:    e.Who.From,
+		Action:  e.Action,
+		Target:  e.Target,
+		Outcome: e.Outcome,
+		Why:     e.Why,
+	})
 }
