@@ -76,7 +76,8 @@ func explainUnwritable(dir string, why error) error {
 	if errors.Is(why, unix.EROFS) {
 		remount = "; `" + detect.Remount(dir) + "` makes it writable if the disk is well"
 	}
-	return fmt.Errorf("write to %s, where the agent keeps its votes: %w%s; docs/install.md, Read-only and overlay file systems, has what must be writable", dir, why, remount)
+	return fmt.Errorf("write to %s, where the agent keeps its votes: %w%s; "+
+		"docs/install.md, Read-only and overlay file systems, has what must be writable", dir, why, remount)
 }
 
 // ErrInMemory refuses to found a cluster on a host that would forget it at the next boot.

@@ -30,7 +30,8 @@ func (a *agent) authorizeGuest(c peer.Call) error {
 	if c.Request == nil {
 		return fmt.Errorf("%s is a guest in this cluster, and %s is nothing for guests", c.Node, c.Proto)
 	}
-	err := fmt.Errorf("%s is a guest in this cluster: it sees everything and decides nothing. Type that on %s, or on another member that is no guest", c.Node, a.cluster.Config.Node)
+	err := fmt.Errorf("%s is a guest in this cluster: it sees everything and decides nothing. "+
+		"Type that on %s, or on another member that is no guest", c.Node, a.cluster.Config.Node)
 	a.auditGuest(c, err)
 	return err
 }

@@ -29,7 +29,8 @@ func (a *agent) healthConfig() health.Config {
 		plane := &candidate.ControlPlane
 		cfg.ExtraDirs = []string{filepath.Dir(plane.Datastore.Data())}
 		if cfg.Units != nil {
-			cfg.Units = controlplane.Failures{Systemd: cfg.Units, Units: plane.Units, StandbyUnits: plane.StandbyUnits, Phase: a.cluster.Phase}
+			cfg.Units = controlplane.Failures{Systemd: cfg.Units, Units: plane.Units, StandbyUnits: plane.StandbyUnits,
+				Phase: a.cluster.Phase}
 		}
 	}
 	return cfg

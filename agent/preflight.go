@@ -62,10 +62,12 @@ func (a *agent) preflight(ctx context.Context) error {
 // keys can be read.
 func validateMembership(cfg *config.Config, id *peer.Identity) error {
 	if id.Cluster() != cfg.Cluster {
-		return fmt.Errorf("the configuration is for the cluster %s, this host belongs to %s: write `cluster: %[2]s`, or join the other cluster with `sudo relevo join --leave-old TOKEN`", cfg.Cluster, id.Cluster())
+		return fmt.Errorf("the configuration is for the cluster %s, this host belongs to %s: "+
+			"write `cluster: %[2]s`, or join the other cluster with `sudo relevo join --leave-old TOKEN`", cfg.Cluster, id.Cluster())
 	}
 	if id.Node() != cfg.Node {
-		return fmt.Errorf("the configuration names this host %s, its certificate %s: write `node: %[2]s`; `sudo relevo rename %[1]s` gives it the other name then", cfg.Node, id.Node())
+		return fmt.Errorf("the configuration names this host %s, its certificate %s: write `node: %[2]s`; "+
+			"`sudo relevo rename %[1]s` gives it the other name then", cfg.Node, id.Node())
 	}
 	if _, err := peer.ReadGossipKeys(cfg.Gossip.KeyFile); err != nil {
 		return opaqueError{err}
@@ -92,7 +94,8 @@ func validateNetwork(cfg *config.Config) error {
 		}
 	}
 	if cfg.Advertise.IsValid() && !isLocalAddress(cfg.Advertise) {
-		return fmt.Errorf("advertise: %s is no address of this host: `ip -br address` lists them; without the key relevo chooses one", cfg.Advertise)
+		return fmt.Errorf("advertise: %s is no address of this host: `ip -br address` lists them; without the key relevo chooses one",
+			cfg.Advertise)
 	}
 	if c := cfg.Candidate; c != nil && c.VIP != nil && !cfg.Advertise.IsValid() {
 		if _, _, err := host.ChooseInterface(cfg.Interface, c.VIP.Address.Addr()); errors.Is(err, lan.ErrOwnAddress) {
@@ -114,7 +117,8 @@ func checkVisibleToAgent(ctx context.Context, cfg *config.Config) error {
 	if err != nil || properties["ProtectHome"] == "no" || properties["ProtectHome"] == "" {
 		return nil // There is no systemd, or the operator has turned the protection off.
 	}
-	return fmt.Errorf("%s: systemd hides %s from the agent (ProtectHome= of %s): choose a folder such as /var/lib/relevo", key, path, host.Unit)
+	return fmt.Errorf("%s: systemd hides %s from the agent (ProtectHome= of %s): choose a folder such as /var/lib/relevo",
+		key, path, host.Unit)
 }
 
 // findPathInHome returns the first configuration key whose path systemd's ProtectHome= hides, and that path. Both are

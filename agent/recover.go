@@ -17,7 +17,8 @@ func (a *agent) awaitRecovery(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	case a.recovery = <-a.ops.Recoveries():
-		a.cluster.Log.Warn("this host becomes the only voter", "lost", strings.Join(a.recovery.Lost, ","), "by", a.recovery.By, "why", a.recovery.Why)
+		a.cluster.Log.Warn("this host becomes the only voter", "lost", strings.Join(a.recovery.Lost, ","), "by", a.recovery.By,
+			"why", a.recovery.Why)
 		return errRecoveryRequested
 	}
 }
