@@ -28,7 +28,7 @@ func TestWhyAbsent(t *testing.T) {
 		"systemd says nothing":  {systemd.State{}, nil, "", false},
 		"its disk is in motion": {systemd.State{Active: "inactive"}, []systemd.State{{Unit: "var-lib-relevo.mount", Active: "activating"}}, "", false},
 	} {
-		err := judgeAbsent(c.unit, c.required)
+		err := explainUnitStates(c.unit, c.required)
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) || errors.Is(err, api.ErrNotRunning) != c.down {
 			t.Errorf("%s: %v", name, err)
 		}

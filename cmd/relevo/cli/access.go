@@ -34,10 +34,10 @@ func newAccessCommand(a *App) *cobra.Command {
 }
 
 func newAccessCreateCommand(a *App) *cobra.Command {
-	var r api.AccessRequest
+	var request api.AccessRequest
 	role := string(api.Viewer)
 	ttl := Days(30 * 24 * time.Hour)
-	out := ""
+	path := ""
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a credential file for NAME",
@@ -47,29 +47,33 @@ func newAccessCreateCommand(a *App) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&role, "role", role, "viewer, operator or admin")
 	cmd.Flags().Var(&ttl, "ttl", "how long it is valid: 12h, 30d, 1y")
-	cmd.Flags().StringSliceVar(&r.Nodes, "node", nil, "limit it to this `node`; can be repeated")
-	cmd.Flags().StringSliceVar(&r.Actions, "action", nil, "limit it to this `action`; can be repeated")
-	cmd.Flags().StringVarP(&out, "file", "f", "", "`file` to write (default: NAME.relevo)")
+	cmd.Flags().StringSliceVar(&request.Nodes, "node", nil, "limit it to this `node`; can be repeated")
+	cmd.Flags().StringSliceVar(&request.Actions, "action", nil, "limit it to this `action`; can be repeated")
+	cmd.Flags().StringVarP(&path, "file", "f", "", "`file` to write (default: NAME.relevo)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		r.Name, r.Role, r.Seconds = args[0], api.AccessRole(role), int64(time.Duration(ttl)/time.Second)
-		if out == "" {
-			out = r.Name + ".relevo"
+		request.Name = args[0]
+		request.Role = api.AccessRole(role)
+		request.Seconds = int64(time.Duration(ttl) / time.Second)
+		if path == "" {
+			path = request.Name + ".relevo"
 		}
-		if _, err := os.Lstat(out); !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s exists already: remove it, or choose another file with --file", out)
+		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s exists already: remove it, or choose another file with --file", path)
 		}
-		return AsRoot(a.createAccess(cmd.Context(), r, out))
+		return AsRoot(a.createCredential(cmd.Context(), request, path))
 	}
 	return cmd
 }
 
-func (a *App) createAccess(ctx context.Context, r api.AccessRequest, out string) error {
+// createCredential generates a key, has the agent issue a certificate for it, and writes both to a new file at path.
+// If the file cannot be written, it revokes the credential.
+func (a *App) createCredential(ctx context.Context, request api.AccessRequest, path string) error {
 	pub, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return err
 	}
-	r.PublicKey = pub
-	der, err := x509.MarshalPKCS8PrivateKey(key)
+	request.PublicKey = pub
+	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return err
 	}
@@ -78,24 +82,35 @@ func (a *App) createAccess(ctx context.Context, r api.AccessRequest, out string)
 		return err
 	}
 	defer c.Close()
-	made, err := c.AccessCreate(ctx, r)
+	issued, err := c.AccessCreate(ctx, request)
 	if err != nil {
 		return err
 	}
-	file := &peer.Context{Cluster: made.Cluster, Name: made.Access.Name, Role: string(made.Access.Role), Expires: made.Access.Expires,
-		Addresses: made.Addresses, CA: made.CA, Cert: made.Certificate, Key: der}
+	file := &peer.Context{
+		Cluster:   issued.Cluster,
+		Name:      issued.Access.Name,
+		Role:      string(issued.Access.Role),
+		Expires:   issued.Access.Expires,
+		Addresses: issued.Addresses,
+		CA:        issued.CA,
+		Cert:      issued.Certificate,
+		Key:       keyDER,
+	}
 	text, err := file.Text()
 	if err == nil {
-		err = durable.New(out, text, 0o600)
+		err = durable.New(path, text, 0o600)
 	}
 	if err != nil {
-		// The key is lost, so nobody can use the access.
-		if _, undo := c.AccessRevoke(context.WithoutCancel(ctx), r.Name); undo != nil {
-			return fmt.Errorf("write the access file: %w; the access could not be revoked either (%w): run `relevo access revoke %s`", err, undo, r.Name)
+		// The key is lost, so nobody can use the credential.
+		if _, revokeErr := c.AccessRevoke(context.WithoutCancel(ctx), request.Name); revokeErr != nil {
+			return fmt.Errorf("write the access file: %w; the access could not be revoked either (%w): run `relevo access revoke %s`",
+				err, revokeErr, request.Name)
 		}
 		return fmt.Errorf("write the access file: %w; the access was revoked again: choose another file with --file", err)
 	}
-	fmt.Fprintf(a.Stdout, "%s has access as %s until %s. The file %s is a secret. Use it like this:\n\n  relevo --context %[4]s status\n", sanitize.Printable(made.Access.Name), sanitize.Printable(string(made.Access.Role)), made.Access.Expires.Local().Format(time.DateTime), out)
+	fmt.Fprintf(a.Stdout, "%s has access as %s until %s. The file %s is a secret. Use it like this:\n\n  relevo --context %[4]s status\n",
+		sanitize.Printable(issued.Access.Name), sanitize.Printable(string(issued.Access.Role)),
+		issued.Access.Expires.Local().Format(time.DateTime), path)
 	return nil
 }
 
@@ -106,22 +121,23 @@ func newAccessListCommand(a *App) *cobra.Command {
 		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.AccessList, error) {
 			return c.AccessList(ctx)
 		},
-		Show: func(p *Printer, l api.AccessList, _ []string) { showAccess(p, l) },
+		Show: func(p *Printer, l api.AccessList, _ []string) { showCredentials(p, l) },
 	}.Command(a)
 }
 
-func showAccess(p *Printer, l api.AccessList) {
-	if len(l.Access) == 0 {
+func showCredentials(p *Printer, list api.AccessList) {
+	if len(list.Access) == 0 {
 		p.Text("Nobody has access from other hosts: `relevo access create` gives it.")
 		return
 	}
 	var rows [][]Span
-	for _, x := range l.Access {
-		end := Span{Text: "in " + Duration(x.Expires.Sub(p.Now))}
-		if !p.Now.Before(x.Expires) {
-			end = Span{Red, "ended " + p.Since(x.Expires) + " ago"}
+	for _, entry := range list.Access {
+		expiry := Span{Text: "in " + Duration(entry.Expires.Sub(p.Now))}
+		if !p.Now.Before(entry.Expires) {
+			expiry = Span{Red, "ended " + p.Since(entry.Expires) + " ago"}
 		}
-		rows = append(rows, []Span{{Text: x.Name}, {Text: string(x.Role)}, end, {Text: Dash(strings.Join(x.Nodes, ","))}, {Text: Dash(strings.Join(x.Actions, ","))}, {Text: x.By}})
+		rows = append(rows, []Span{{Text: entry.Name}, {Text: string(entry.Role)}, expiry,
+			{Text: Dash(strings.Join(entry.Nodes, ","))}, {Text: Dash(strings.Join(entry.Actions, ","))}, {Text: entry.By}})
 	}
 	p.Table([]string{"NAME", "ROLE", "ENDS", "ONLY NODES", "ONLY ACTIONS", "GIVEN BY"}, rows)
 }
@@ -154,7 +170,7 @@ func (d *Days) String() string {
 	return time.Duration(*d).String()
 }
 
-// Set reads 90m, 12h, 30d, 1y.
+// Set parses a positive duration such as 90m, 12h, 30d or 1y.
 func (d *Days) Set(s string) error {
 	invalid := fmt.Errorf("%q is not a valid duration: write for instance 12h, 30d or 1y", s)
 	if years, err := strconv.ParseUint(strings.TrimSuffix(s, "y"), 10, 16); err == nil && strings.HasSuffix(s, "y") {

@@ -22,7 +22,7 @@ type ActionCommand struct {
 	Departs          bool   // the command takes a host out of the cluster, or out of service
 }
 
-// masterActions are about who is the master, hostActions about who belongs to the cluster.
+// masterActions are the commands that control which host is the master. hostActions take a host out of the cluster.
 var (
 	masterActions = []ActionCommand{
 		{Verb: api.VerbPause, Use: "pause", Short: "Turn automatic failover off, for maintenance",
@@ -40,8 +40,10 @@ var (
 			Force:  "ignore readiness, lag, the failover limit and the number of voters; writes that the replica lacks are lost",
 			Follow: true},
 		{Verb: api.VerbAcknowledge, Use: "acknowledge", Short: "Acknowledge recent failovers and lost writes",
-			Long: "Acknowledge recent failovers. They no longer count against\nmax_failovers, or for the backoff that delays the next failover.\n\n" +
-				"It also acknowledges the lost writes that `relevo status` reports. Their data may be pruned\nafterwards, so run `relevo diff-lost` first."},
+			Long: "Acknowledge recent failovers. They no longer count against\n" +
+				"max_failovers, or for the backoff that delays the next failover.\n\n" +
+				"It also acknowledges the lost writes that `relevo status` reports. Their data may be pruned\n" +
+				"afterwards, so run `relevo diff-lost` first."},
 		{Verb: api.VerbStepDown, Use: "step-down", Short: "Demote the master; see switchover",
 			Long: "Demote the master. Without --force this does the same as `relevo switchover`. With\n" +
 				"--force the master stops even if no standby is ready, and writes that no standby has\nmay be lost.",
@@ -51,63 +53,69 @@ var (
 	}
 	hostActions = []ActionCommand{
 		{Verb: api.VerbLeave, Use: "leave", Short: "Remove this host from the cluster", Departs: true,
-			Long:  "Remove this host from the cluster, and give its vote to another. A master hands over\nfirst, and leaves only when its successor serves.\nThe host stays away, also after a restart, until it joins again with a new token.\n`apt remove relevo` does this automatically.",
+			Long: "Remove this host from the cluster, and give its vote to another. A master hands over\n" +
+				"first, and leaves only when its successor serves.\n" +
+				"The host stays away, also after a restart, until it joins again with a new token.\n" +
+				"`apt remove relevo` does this automatically.",
 			Force: "leave even if Kubernetes stops, or the others have no quorum to replace this host's vote"},
-		{Verb: api.VerbLost, Use: "lost NODE", Short: "Declare a host powered off, so that its pods and applications move", Node: true, Departs: true,
+		{Verb: api.VerbLost, Use: "lost NODE", Short: "Declare a host powered off, so that its pods and applications move",
+			Node: true, Departs: true,
 			Long: "Declare a host powered off (manual fencing). Kubernetes reschedules its pods and frees its\n" +
 				"volumes at once, and its applications start elsewhere from their newest copy. Unplug it\n" +
 				"first: a host that is only partitioned keeps running its containers, so there would be two\n" +
 				"writers. It remains a member, and may return.\n\n" +
 				"A host whose disk has failed may stay on. Its agent then ends the pods of its applications\n" +
 				"and protected volumes, and only these move."},
-		{Verb: api.VerbRemove, Use: "remove NODE", Short: "Remove a lost host from the cluster", Node: true, Departs: true,
+		{Verb: api.VerbRemove, Use: "remove NODE", Short: "Remove a lost host from the cluster",
+			Node: true, Departs: true,
 			Long: "Remove a host that has failed and will not come back. Another host gets its vote, its\n" +
 				"certificate is refused from then on, and the gossip key is changed.\n\n" +
 				"It shows what its services lose, and starts them elsewhere as `relevo lost` does, once you\n" +
 				"confirm that its plug is pulled: at the prompt, or with --off. Otherwise its pods are left alone.",
-			Force: "remove it although it may have the newest data or is alive, for instance because it was stolen; credentials and tokens created on it are revoked"},
+			Force: "remove it although it may have the newest data or is alive, for instance because it was stolen; " +
+				"credentials and tokens created on it are revoked"},
 	}
 )
 
-func newActionCommands(a *App, orders []ActionCommand) []*cobra.Command {
-	var out []*cobra.Command
-	for _, o := range orders {
-		out = append(out, o.Command(a))
+func newActionCommands(a *App, actions []ActionCommand) []*cobra.Command {
+	var commands []*cobra.Command
+	for _, action := range actions {
+		commands = append(commands, action.Command(a))
 	}
-	return out
+	return commands
 }
 
-// Command returns the command, with the flag --why.
-func (o ActionCommand) Command(a *App) *cobra.Command {
-	cmd := &cobra.Command{Use: o.Use, Short: o.Short, Long: o.Long, Args: cobra.NoArgs}
-	if o.Node {
+// Command builds the cobra command, with the flag --why and the other flags that the action takes.
+func (action ActionCommand) Command(a *App) *cobra.Command {
+	cmd := &cobra.Command{Use: action.Use, Short: action.Short, Long: action.Long, Args: cobra.NoArgs}
+	if action.Node {
 		cmd.Args = cobra.ExactArgs(1)
 	}
-	req := api.Order{Verb: o.Verb}
+	req := api.Order{Verb: action.Verb}
 	cmd.Flags().StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
-	if o.To != "" {
-		cmd.Flags().StringVar(&req.To, "to", "", o.To)
-		argumentFor(cmd, "to", "NODE")
+	if action.To != "" {
+		cmd.Flags().StringVar(&req.To, "to", "", action.To)
+		addArgumentForFlag(cmd, "to", "NODE")
 	}
-	if o.Force != "" {
-		cmd.Flags().BoolVar(&req.Force, "force", false, o.Force)
+	if action.Force != "" {
+		cmd.Flags().BoolVar(&req.Force, "force", false, action.Force)
 	}
-	var flags departure
-	if o.Departs {
+	var flags departureFlags
+	if action.Departs {
 		flags.addYes(cmd)
 	}
-	switch o.Verb {
+	switch action.Verb {
 	case api.VerbRemove:
 		flags.addOff(cmd)
 	case api.VerbLost:
 		cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "only show what becomes of its services")
 	}
 	var wait *masterWait
-	if o.Follow {
-		wait = addWait(cmd, time.Minute)
+	if action.Follow {
+		wait = addWaitFlag(cmd, time.Minute)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if o.Node {
+		if action.Node {
 			req.To = args[0]
 		}
 		req.By = a.Env("SUDO_USER")
@@ -116,8 +124,8 @@ func (o ActionCommand) Command(a *App) *cobra.Command {
 			return err
 		}
 		defer c.Close()
-		if o.Departs {
-			if err := a.prepareOrder(cmd, c, req, flags); err != nil {
+		if action.Departs {
+			if err := a.prepareDeparture(cmd, c, req, flags); err != nil {
 				return err
 			}
 		}
@@ -133,14 +141,14 @@ func (o ActionCommand) Command(a *App) *cobra.Command {
 		if done.Text != "" {
 			fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
 		}
-		if !o.Follow || wait.off() {
+		if !action.Follow || wait.disabled() {
 			return nil
 		}
-		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.Stderr)
+		master, err := wait.awaitMaster(cmd.Context(), c.Status, done.Term, a.Stderr)
 		if err != nil {
 			return err
 		}
-		a.PrintMaster(m, begin)
+		a.PrintMaster(master, begin)
 		return nil
 	}
 	return cmd
@@ -148,21 +156,23 @@ func (o ActionCommand) Command(a *App) *cobra.Command {
 
 // PrintMaster prints which host is the master, and the time since begin.
 func (a *App) PrintMaster(m *api.Master, begin time.Time) {
-	fmt.Fprintf(a.Stdout, "%s is the master in term %d, after %v\n", sanitize.Printable(m.Node), m.Term, a.Now().Sub(begin).Round(100*time.Millisecond))
+	elapsed := a.Now().Sub(begin).Round(100 * time.Millisecond)
+	fmt.Fprintf(a.Stdout, "%s is the master in term %d, after %v\n", sanitize.Printable(m.Node), m.Term, elapsed)
 }
 
-// SendRequest sends an order to the agent and returns its answer.
-func (a *App) SendRequest(ctx context.Context, o api.Order) (api.Done, error) {
-	o.By = a.Env("SUDO_USER")
+// SendRequest sends a request to the agent in the name of the user who ran sudo, and returns the answer.
+func (a *App) SendRequest(ctx context.Context, request api.Order) (api.Done, error) {
+	request.By = a.Env("SUDO_USER")
 	c, err := a.Client()
 	if err != nil {
 		return api.Done{}, err
 	}
 	defer c.Close()
-	return c.Do(ctx, o)
+	return c.Do(ctx, request)
 }
 
-// PrintDone prints the agent's answer to an order. It takes and returns the order's error.
+// PrintDone prints the agent's answer to a request unless err is set, and returns err. It takes the results of
+// [App.SendRequest] as they are.
 func (a *App) PrintDone(done api.Done, err error) error {
 	if err == nil {
 		fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))

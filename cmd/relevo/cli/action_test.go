@@ -85,17 +85,17 @@ func TestOrders(t *testing.T) {
 func TestWhyNot(t *testing.T) {
 	c := api.NewClient(serve(t, &fake{}))
 	defer c.Close()
-	if got := whyNot(t.Context(), c, "n1", 0); got != ": the lease of n1 ran out" {
+	if got := whyTermLost(t.Context(), c, "n1", 0); got != ": the lease of n1 ran out" {
 		t.Errorf("%q", got)
 	}
-	if got := whyNot(t.Context(), c, "n1", 1); got != "" { // that change was earlier
+	if got := whyTermLost(t.Context(), c, "n1", 1); got != "" { // that change was earlier
 		t.Errorf("%q", got)
 	}
 }
 
 func TestNamesOfLost(t *testing.T) {
 	for typed, want := range map[string]string{"n1 n3\n": "n1 n3", "n1, n3\n": "n1 n3", "n3": "n3", "\n": "", "": ""} {
-		got, err := namesOfLost(io.Discard, bufio.NewReader(strings.NewReader(typed)), []string{"n1", "n3"})
+		got, err := askLostNames(io.Discard, bufio.NewReader(strings.NewReader(typed)), []string{"n1", "n3"})
 		if strings.Join(got, " ") != want || (err == nil) != (want != "") {
 			t.Errorf("%q: %v, %v", typed, got, err)
 		}

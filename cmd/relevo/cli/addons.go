@@ -16,7 +16,7 @@ type Addons struct {
 	Components func(*agent.Core)
 	Commands   func(*App) []Group
 	Examples   []map[string]string // see [AllExamples]
-	// Init extends `relevo init`: it may add flags and wrap cmd.RunE, by when f is complete.
+	// Init extends `relevo init`: it may add flags and wrap cmd.RunE. f is complete when RunE is called.
 	Init func(a *App, cmd *cobra.Command, f *setup.Init)
 	// RenameObjection is [setup.Rename.Objection].
 	RenameObjection func() error

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"log/slog"
@@ -29,42 +30,55 @@ func newAgentCommand(a *App) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		k := keptConfig{path: *path, clock: leasefile.Boottime}
-		if *path == config.DefaultPath { // the agent of this host, not one of `make demo`
-			k.dir = filepath.Dir(leasefile.DefaultPath)
-		}
-		cfg, instead, err := k.load()
-		var invalid *config.Error
-		if errors.As(err, &invalid) && !invalid.Passing && !k.other { // a restart would not help
-			return Permanent(err)
-		}
-		if err != nil {
-			return err
-		}
-		var level slog.LevelVar
-		level.Set(cfg.Log.Level)
-		journal := a.UnderJournal()
-		log := NewLogger(a.Stderr, &level, journal)
-		opts := agent.Options{Version: a.version, Log: log, ConfigPath: *path, Level: &level, Runs: k.runs, Addons: a.Addons.Components}
-		if instead {
-			log.Error("the agent cannot start with its configuration file and uses the last one that worked, to keep its control plane running; the message before this one gives the reason: correct the file and restart the agent", "file", *path)
-		}
-		if journal {
-			opts.Journal = systemd.Journal
-		}
-		hup := make(chan os.Signal, 1)
-		signal.Notify(hup, syscall.SIGHUP)
-		defer signal.Stop(hup)
-		opts.Reload = hup
-		err = k.ended(agent.Run(cmd.Context(), cfg, opts))
-		if err == nil {
-			return nil
-		}
-		if _, loadErr := peer.Load(cfg.Peer.PKIDir); errors.Is(loadErr, fs.ErrNotExist) || errors.Is(err, agent.ErrInMemory) { // not in a cluster yet, or it cannot be
-			return Permanent(err)
-		}
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return a.runAgent(cmd.Context(), *path) }
+	return cmd
+}
+
+// runAgent runs this host's agent with the configuration file at path, until ctx ends. It marks an error that a
+// restart cannot cure as [Permanent].
+func (a *App) runAgent(ctx context.Context, path string) error {
+	fallback := configFallback{path: path, clock: leasefile.Boottime}
+	if path == config.DefaultPath { // the agent of this host, not one of `make demo`
+		fallback.dir = filepath.Dir(leasefile.DefaultPath)
+	}
+	cfg, fellBack, err := fallback.load()
+	var invalid *config.Error
+	if errors.As(err, &invalid) && !invalid.Passing && !fallback.canFallBack {
+		return Permanent(err)
+	}
+	if err != nil {
 		return err
 	}
-	return cmd
+	var level slog.LevelVar
+	level.Set(cfg.Log.Level)
+	log := NewLogger(a.Stderr, &level, a.UnderJournal())
+	if fellBack {
+		log.Error("the agent cannot start with its configuration file and uses the last one that worked, to keep its control plane "+
+			"running; the message before this one gives the reason: correct the file and restart the agent", "file", path)
+	}
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
+	opts := agent.Options{
+		Version:    a.version,
+		Log:        log,
+		ConfigPath: path,
+		Reload:     hangups,
+		Level:      &level,
+		Runs:       fallback.recordStart,
+		Addons:     a.Addons.Components,
+	}
+	if a.UnderJournal() {
+		opts.Journal = systemd.Journal
+	}
+	err = fallback.recordFailure(agent.Run(ctx, cfg, opts))
+	if err == nil {
+		return nil
+	}
+	_, identityErr := peer.Load(cfg.Peer.PKIDir)
+	inNoCluster := errors.Is(identityErr, fs.ErrNotExist)
+	if inNoCluster || errors.Is(err, agent.ErrInMemory) {
+		return Permanent(err)
+	}
+	return err
 }

@@ -8,12 +8,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// checkArguments makes cmd say in its own words what is wrong with the number of its arguments. The
-// words after the name in Use tell how many there are: NODE is needed, [NODE] is not, and
-// LINE... may come in pieces.
-func checkArguments(cmd *cobra.Command) {
-	rest := cmd.Args
-	if rest == nil || cmd.HasSubCommands() { // any number is right, or the word is meant as a command
+// addArgumentCheck wraps cmd.Args with clearer errors about a wrong number of arguments. It takes the expected
+// arguments from cmd.Use: NODE is required, [NODE] is optional, and LINE... may be several words.
+func addArgumentCheck(cmd *cobra.Command) {
+	original := cmd.Args
+	if original == nil || cmd.HasSubCommands() { // any number is right, or the word is meant as a command
 		return
 	}
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -29,12 +28,13 @@ func checkArguments(cmd *cobra.Command) {
 			}
 			return fmt.Errorf("`%s` needs %s: write it at the end", cmd.CommandPath(), strings.TrimSuffix(wanted[len(args)], "..."))
 		}
-		return rest(cmd, args)
+		return original(cmd, args)
 	}
 }
 
-// argumentFor makes cmd take an argument that says the same as its flag.
-func argumentFor(cmd *cobra.Command, flag, placeholder string) {
+// addArgumentForFlag gives cmd an optional argument that sets the named flag, so that `relevo switchover pi2` means
+// `relevo switchover --to pi2`.
+func addArgumentForFlag(cmd *cobra.Command, flag, placeholder string) {
 	cmd.Use += " [" + placeholder + "]"
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,34 +22,37 @@ const (
 	checkUnknown
 )
 
-var checkWords = []string{"OK", "WARNING", "CRITICAL", "UNKNOWN"}
+var checkStateNames = []string{"OK", "WARNING", "CRITICAL", "UNKNOWN"}
 
-// checkLimit is less than the ten seconds after which monitoring gives a plug-in up.
-const checkLimit = 8 * time.Second
+// checkTimeout is shorter than the ten seconds after which monitoring systems kill a plug-in.
+const checkTimeout = 8 * time.Second
 
-// addCheck adds --check to `relevo status`: one line for monitoring, in place of the page.
-func addCheck(a *App, cmd *cobra.Command) {
+// addCheckFlag adds --check to `relevo status`: it prints one line for monitoring in place of the usual output.
+func addCheckFlag(a *App, cmd *cobra.Command) {
 	check := cmd.Flags().Bool("check", false, "act as a Nagios plug-in: one line, and exit code 0, 1, 2 or 3")
 	cmd.MarkFlagsMutuallyExclusive("check", "watch")
 	cmd.MarkFlagsMutuallyExclusive("check", "output")
-	show := cmd.RunE
+	showStatus := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !*check {
-			return show(cmd, args)
+			return showStatus(cmd, args)
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), checkLimit)
+		ctx, cancel := context.WithTimeout(cmd.Context(), checkTimeout)
 		defer cancel()
-		s, err := askStatus(ctx, a)
-		text := ""
-		if a.Code, text = checkStatus(s); err != nil {
-			a.Code, text = checkUnknown, plugInText(err.Error())
+		s, err := fetchStatus(ctx, a)
+		var text string
+		if err == nil {
+			a.Code, text = plugInResult(s)
+		} else {
+			a.Code = checkUnknown
+			text = plugInText(err.Error())
 		}
-		_, err = fmt.Fprintf(a.Stdout, "%s - %s\n", checkWords[a.Code], text)
+		_, err = fmt.Fprintf(a.Stdout, "%s - %s\n", checkStateNames[a.Code], text)
 		return err
 	}
 }
 
-func askStatus(ctx context.Context, a *App) (api.Status, error) {
+func fetchStatus(ctx context.Context, a *App) (api.Status, error) {
 	c, err := a.Client()
 	if err != nil {
 		return api.Status{}, err
@@ -57,15 +61,15 @@ func askStatus(ctx context.Context, a *App) (api.Status, error) {
 	return c.Status(ctx)
 }
 
-// checkStatus returns the exit code and the text of a plug-in: the worst problem, or the state if there
-// is none, and then the performance data.
-func checkStatus(s api.Status) (code int, text string) {
+// plugInResult returns the exit code and the output line of a monitoring plug-in. The line has the worst problem, or
+// the cluster's state if there is none, and then the performance data.
+func plugInResult(s api.Status) (code int, text string) {
 	if s.Degraded() {
-		code, text = checkWarning, s.Problems[0].What
-		for _, p := range s.Problems {
-			if p.Severity == api.Critical && code != checkCritical {
-				code, text = checkCritical, p.What
-			}
+		code = checkWarning
+		text = s.Problems[0].What
+		if i := slices.IndexFunc(s.Problems, isCritical); i >= 0 {
+			code = checkCritical
+			text = s.Problems[i].What
 		}
 		if more := len(s.Incidents()) - 1; more > 0 {
 			text += " (and " + Count(more, "more problem", "more problems") + ")"
@@ -73,44 +77,48 @@ func checkStatus(s api.Status) (code int, text string) {
 	} else {
 		text = s.Headline()
 	}
-	if s.Removed != nil { // it knows no numbers
+	if s.Removed != nil { // A removed host has no performance data.
 		return code, plugInText(text)
 	}
-	return code, plugInText(text) + " | " + performance(s)
+	return code, plugInText(text) + " | " + performanceData(s)
 }
 
-// performance returns the numbers as label=value;warning;critical;least;most. A limit of "2:" means that
-// less than 2 is wrong.
-func performance(s api.Status) string {
-	lag, ready := "U", 0 // U = not known
-	least := 0.0
-	for _, st := range s.Standbys {
-		if !st.Ready {
+// performanceData returns the cluster's figures in the Nagios format label=value;warning;critical;min;max. A
+// threshold of "2:" alerts below 2.
+func performanceData(s api.Status) string {
+	const unknown = "U"
+	lag := unknown // of the ready standby that lags least
+	leastLag := 0.0
+	ready := 0
+	for _, standby := range s.Standbys {
+		if !standby.Ready {
 			continue
 		}
 		ready++
-		if st.LagSeconds != nil && (lag == "U" || *st.LagSeconds < least) {
-			least = *st.LagSeconds
-			lag = decimal(least) + "s"
+		if standby.LagSeconds != nil && (lag == unknown || *standby.LagSeconds < leastLag) {
+			leastLag = *standby.LagSeconds
+			lag = formatDecimal(leastLag) + "s"
 		}
 	}
 	if s.MaxLag > 0 {
-		lag += ";" + decimal(s.MaxLag)
+		lag += ";" + formatDecimal(s.MaxLag)
 	}
-	q := s.Quorum
-	needed := ";;1:"
+	standbyThresholds := ";;1:"
 	if s.ServicesOnly {
-		needed = ""
+		standbyThresholds = ""
 	}
-	return fmt.Sprintf("lag=%s voters=%d;%d:;%d:;0;%d standbys=%d%s term=%d problems=%d", lag, q.Online, q.Voters, q.Voters/2+1, q.Voters, ready, needed, s.Term, len(s.Problems))
+	voters := s.Quorum.Voters
+	return fmt.Sprintf("lag=%s voters=%d;%d:;%d:;0;%d standbys=%d%s term=%d problems=%d",
+		lag, s.Quorum.Online, voters, voters/2+1, voters, ready, standbyThresholds, s.Term, len(s.Problems))
 }
 
-func decimal(f float64) string {
+// formatDecimal formats f with at most two decimals, and without trailing zeros.
+func formatDecimal(f float64) string {
 	text := strconv.FormatFloat(f, 'f', 2, 64)
 	return strings.TrimRight(strings.TrimRight(text, "0"), ".")
 }
 
-// plugInText makes a text fit for the one line of a plug-in, in which a bar begins the numbers.
+// plugInText puts s on one printable line, and replaces "|", which starts a plug-in's performance data.
 func plugInText(s string) string {
 	return strings.ReplaceAll(sanitize.Printable(strings.Join(strings.Fields(s), " ")), "|", "/")
 }

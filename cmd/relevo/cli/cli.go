@@ -1,9 +1,9 @@
 // Package cli is the command line of relevo.
 //
 // root.go has the exit codes and lists the commands; each command has a file of its own.
-// A command reads flags, calls the agent (ask.go, order.go) or a package below agent/, and
-// prints the answer as a page, JSON or YAML (page.go, format.go). Text from the network is
-// printed through Page or sanitize.Printable only, so that it cannot control the terminal.
+// A command reads flags, calls the agent (query.go, action.go) or a package below agent/, and
+// prints the answer as text, JSON or YAML (printer.go, format.go). Text from the network is
+// printed through [Printer] or sanitize.Printable only, so that it cannot control the terminal.
 //
 // The commands of add-ons are built from what is exported here, and come in through addons.go.
 package cli
@@ -31,7 +31,7 @@ func Main(version string, addons Addons) int {
 		Stderr:  systemd.Output(os.Stderr),
 		Now:     time.Now,
 		Env:     os.Getenv,
-		screen:  terminal(os.Stdout),
+		screen:  screenOf(os.Stdout),
 	}
 	if program := addons.Programs[filepath.Base(os.Args[0])]; program != nil {
 		return program(ctx, os.Args[1:], a)

@@ -13,70 +13,77 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// completeLimit is how long the shell waits for the names of hosts.
-const completeLimit = time.Second
+// completionTimeout is how long the shell waits for the names of hosts.
+const completionTimeout = time.Second
 
 type completer = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective)
 
-// complete makes the shell complete the arguments and flags of cmd and of the commands below it. The
-// words in the help tell what they take: `node` and NODE are hosts of the cluster, `file` and FILE
-// are files.
-func (a *App) complete(cmd *cobra.Command) {
+// registerCompletions sets up shell completion for the arguments and flags of cmd and its subcommands. The
+// placeholders in the help decide what is offered: `node` and NODE are hosts of the cluster, `file` and FILE are files.
+func (a *App) registerCompletions(cmd *cobra.Command) {
 	for _, c := range cmd.Commands() {
-		a.complete(c)
+		a.registerCompletions(c)
 	}
 	switch {
-	case cmd.HasSubCommands(), cmd.ValidArgsFunction != nil, strings.Contains(cmd.Use, "FILE"):
+	case cmd.HasSubCommands(), cmd.ValidArgsFunction != nil, strings.Contains(cmd.Use, "FILE"): // Keep the completion as it is.
 	case strings.Contains(cmd.Use, "NODE"):
 		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 			if len(args) > 0 {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			return a.hosts(cmd, args, typed)
+			return a.completeHostNames(cmd, args, typed)
 		}
 	default:
 		cmd.ValidArgsFunction = cobra.NoFileCompletions
 	}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		var values completer
-		switch word, _ := pflag.UnquoteUsage(f); {
-		case f.Name == "output" && strings.Contains(f.Usage, string(formatHAProxy)):
-			values = cobra.FixedCompletions(append(slices.Clone(formats), string(formatHAProxy)), cobra.ShellCompDirectiveNoFileComp)
-		case f.Name == "output" && f.Value.Type() == "format":
-			values = cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp)
-		case f.Name == "role":
-			values = cobra.FixedCompletions([]string{string(api.Viewer), string(api.Operator), string(api.Admin)}, cobra.ShellCompDirectiveNoFileComp)
-		case slices.Contains([]string{"node", "NODE", "host", "names"}, word):
-			values = a.hosts
-		case slices.Contains([]string{"file", "path", "folder", "directory"}, word):
-			return
-		default:
-			values = cobra.NoFileCompletions
+		if values := a.flagCompleter(f); values != nil {
+			_ = cmd.RegisterFlagCompletionFunc(f.Name, values) // It fails for a flag that already has a function.
 		}
-		_ = cmd.RegisterFlagCompletionFunc(f.Name, values) // it fails for a flag that has a function already
 	})
 }
 
-// hosts returns the members that begin with what was typed, also after a comma. It asks the agent,
-// and returns none if that does not answer at once: nobody wants an error in the middle of a line.
-func (a *App) hosts(cmd *cobra.Command, _ []string, typed string) (names []string, _ cobra.ShellCompDirective) {
+// flagCompleter returns the function that completes the values of a flag, or nil if the shell completes file names.
+func (a *App) flagCompleter(f *pflag.Flag) completer {
+	oneOf := func(values ...string) completer {
+		return cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)
+	}
+	switch placeholder, _ := pflag.UnquoteUsage(f); {
+	case f.Name == "output" && strings.Contains(f.Usage, string(formatHAProxy)):
+		return oneOf(append(slices.Clone(formats), string(formatHAProxy))...)
+	case f.Name == "output" && f.Value.Type() == "format":
+		return oneOf(formats...)
+	case f.Name == "role":
+		return oneOf(string(api.Viewer), string(api.Operator), string(api.Admin))
+	case slices.Contains([]string{"node", "NODE", "host", "names"}, placeholder):
+		return a.completeHostNames
+	case slices.Contains([]string{"file", "path", "folder", "directory"}, placeholder):
+		return nil
+	}
+	return cobra.NoFileCompletions
+}
+
+// completeHostNames returns the members whose names complete what was typed, also in a comma-separated list. It
+// returns none if the agent does not answer at once: nobody wants an error in the middle of a command line.
+func (a *App) completeHostNames(cmd *cobra.Command, _ []string, typed string) (names []string, _ cobra.ShellCompDirective) {
 	const directive = cobra.ShellCompDirectiveNoFileComp
 	c, err := a.Client()
 	if err != nil {
 		return nil, directive
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(cmd.Context(), completeLimit)
+	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
-	m, err := c.Members(ctx)
+	list, err := c.Members(ctx)
 	if err != nil {
 		return nil, directive
 	}
-	before := typed[:strings.LastIndex(typed, ",")+1]
-	takesOver := cmd.Flags().Lookup("to") != nil
-	for _, n := range m.Members {
-		if strings.HasPrefix(before+n.Node, typed) && (!takesOver || n.Role == api.RoleStandby) {
-			names = append(names, cobra.CompletionWithDesc(before+sanitize.Printable(n.Node), sanitize.Printable(string(n.Role)+", "+n.Status)))
+	prefix := typed[:strings.LastIndex(typed, ",")+1]
+	onlyStandbys := cmd.Flags().Lookup("to") != nil // --to names the next master.
+	for _, member := range list.Members {
+		if strings.HasPrefix(prefix+member.Node, typed) && (!onlyStandbys || member.Role == api.RoleStandby) {
+			description := sanitize.Printable(string(member.Role) + ", " + member.Status)
+			names = append(names, cobra.CompletionWithDesc(prefix+sanitize.Printable(member.Node), description))
 		}
 	}
 	return names, directive

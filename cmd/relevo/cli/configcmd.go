@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -26,25 +27,7 @@ func newConfigCommand(a *App) *cobra.Command {
 				"interface that is missing. Nothing is changed, and the agent need not run. The default\n" +
 				"FILE is " + config.DefaultPath + ".",
 			Args: cobra.MaximumNArgs(1),
-			RunE: func(cmd *cobra.Command, args []string) error {
-				path := configPath(args)
-				c, err := config.LoadForPeople(path)
-				if err != nil {
-					return err
-				}
-				// A file for another host can be checked here, too.
-				if name, _ := os.Hostname(); path == config.DefaultPath || c.Node == name {
-					if err := setup.OutsideVIP(c, host.Survey); err != nil {
-						return fmt.Errorf("%s: %w", path, err)
-					}
-				}
-				note, err := judgeHere(path, agent.CheckHost(cmd.Context(), c))
-				if err != nil {
-					return err
-				}
-				fmt.Fprintf(a.Stdout, "%s: OK\n%s", path, note)
-				return nil
-			},
+			RunE: func(cmd *cobra.Command, args []string) error { return a.checkConfig(cmd.Context(), configPath(args)) },
 		},
 		&cobra.Command{
 			Use:   "show [FILE]",
@@ -62,21 +45,42 @@ func newConfigCommand(a *App) *cobra.Command {
 	return cmd
 }
 
-// judgeHere turns the reason why this host's agent could not start with a configuration into an error, if
-// it is the agent's own one. Another file may be meant for another host, so that a note says it.
-func judgeHere(path string, why error) (note string, err error) {
-	own := path == config.DefaultPath
-	switch {
-	case why == nil:
-		return "", nil
-	case errors.Is(why, fs.ErrPermission):
-		return "Only root can check whether the agent of this host can start with it.\n", nil
-	case errors.Is(why, fs.ErrNotExist) && !own:
-		return "", nil // a host without a cluster
-	case own && !errors.Is(why, fs.ErrNotExist):
-		return "", fmt.Errorf("the agent cannot start with %s: %w", path, why)
+// checkConfig carries out `relevo config check`: it validates the file at path, in itself and against this host.
+func (a *App) checkConfig(ctx context.Context, path string) error {
+	cfg, err := config.LoadForPeople(path)
+	if err != nil {
+		return err
 	}
-	return fmt.Sprintf("The agent of this host could not start with it: %s.\n", sanitize.Printable(why.Error())), nil
+	// A file for another host need not fit this host's network.
+	if hostname, _ := os.Hostname(); path == config.DefaultPath || cfg.Node == hostname {
+		if err := setup.OutsideVIP(cfg, host.Survey); err != nil {
+			return fmt.Errorf("%s: %w", path, err)
+		}
+	}
+	remark, err := explainHostCheck(path, agent.CheckHost(ctx, cfg))
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(a.Stdout, "%s: OK\n%s", path, remark)
+	return nil
+}
+
+// explainHostCheck turns the result of [agent.CheckHost] for the file at path into an error or a remark. Only the
+// agent's own file can fail: any other may be meant for another host.
+func explainHostCheck(path string, checkErr error) (remark string, err error) {
+	isAgentsFile := path == config.DefaultPath
+	inNoCluster := errors.Is(checkErr, fs.ErrNotExist)
+	switch {
+	case checkErr == nil:
+		return "", nil
+	case errors.Is(checkErr, fs.ErrPermission):
+		return "Only root can check whether the agent of this host can start with it.\n", nil
+	case inNoCluster && !isAgentsFile:
+		return "", nil
+	case isAgentsFile && !inNoCluster:
+		return "", fmt.Errorf("the agent cannot start with %s: %w", path, checkErr)
+	}
+	return fmt.Sprintf("The agent of this host could not start with it: %s.\n", sanitize.Printable(checkErr.Error())), nil
 }
 
 func configPath(args []string) string {

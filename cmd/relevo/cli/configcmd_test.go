@@ -25,7 +25,7 @@ func TestJudgeHere(t *testing.T) {
 		{"pi2.yaml", other, "could not start with it: the configuration names this host pi2", false},
 		{"pi2.yaml", fs.ErrNotExist, "", false},
 	} {
-		note, err := judgeHere(c.path, c.why)
+		note, err := explainHostCheck(c.path, c.why)
 		if (err != nil) != c.fails || !strings.Contains(note, c.note) || (c.note == "") != (note == "") {
 			t.Errorf("%s, %v: %q, %v", c.path, c.why, note, err)
 		}

@@ -15,58 +15,62 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// `lost`, `remove` and a replacement show one plan, and bring the services back by one order. A host that is cut off
-// looks like a dead one, so that order needs a person's word. Neither --yes nor --force gives it.
+// `relevo lost`, `relevo remove` and --replace show the same plan, and restart a dead host's services elsewhere with
+// the same request, which declares the host powered off. A partitioned host looks like a dead one, so the operator
+// must confirm that request explicitly. Neither --yes nor --force does.
 
-// lossPlan tells what becomes of the services of a host that is declared off.
+// lossPlan describes what becomes of the services of a host that is declared off.
 type lossPlan struct {
-	lines    []string
-	concerns bool // the host has services
-	waits    bool // some wait for the declaration
-	uncopied bool // some would start without their data
+	lines        []string
+	hasServices  bool // the host has services
+	servicesWait bool // some wait for the declaration
+	startsEmpty  bool // some would start without their data
 }
 
+// planLoss asks the agent which applications and services depend on node, and describes what becomes of each.
 func (a *App) planLoss(ctx context.Context, c *api.Client, node string) (plan lossPlan) {
-	// An agent without these lists has no such services. The order itself reports one that does not answer.
+	// An agent without these lists has no such services. The later request reports an agent that does not answer.
 	apps, _ := c.Apps(ctx)
 	services, _ := c.Workloads(ctx)
 	if unknown := cmp.Or(services.Unknown, apps.Unknown); unknown != "" {
 		plan.lines = append(plan.lines, "Warning: not all services of "+node+" can be listed: "+unknown)
 	}
-	for _, x := range apps.WithNamespaces() {
-		if !strings.EqualFold(x.Board, node) || x.State == api.AppRemoved {
+	for _, app := range apps.WithNamespaces() {
+		if !strings.EqualFold(app.Board, node) || app.State == api.AppRemoved {
 			continue
 		}
-		line := api.AppSubject(x.Name) + " has no copy, and waits for " + node
-		if x.CopyBoard != "" {
-			line = fmt.Sprintf("%s has a copy on %s that is %s old; later writes are only on %s", api.AppSubject(x.Name), x.CopyBoard, Duration(a.Now().Sub(x.Copied)), node)
+		line := api.AppSubject(app.Name) + " has no copy, and waits for " + node
+		if app.CopyBoard != "" {
+			line = fmt.Sprintf("%s has a copy on %s that is %s old; later writes are only on %s",
+				api.AppSubject(app.Name), app.CopyBoard, Duration(a.Now().Sub(app.Copied)), node)
 		}
 		plan.lines = append(plan.lines, line)
-		plan.concerns = true
-		plan.waits = plan.waits || x.State == api.AppWaiting
+		plan.hasServices = true
+		plan.servicesWait = plan.servicesWait || app.State == api.AppWaiting
 	}
 	for _, w := range services.Workloads {
-		plan.add(w, node)
+		plan.addWorkload(w, node)
 	}
 	return plan
 }
 
-// add describes a service if it depends on the host.
-func (p *lossPlan) add(w api.WorkloadStatus, node string) {
-	if !slices.Contains(w.Hosts, node) && (w.Incident != node || !w.Alarming()) {
+// addWorkload adds to the plan what becomes of a workload, if it runs on node or is down because of node.
+func (p *lossPlan) addWorkload(w api.WorkloadStatus, node string) {
+	dependsOnNode := slices.Contains(w.Hosts, node) || (w.Incident == node && w.Alarming())
+	if !dependsOnNode {
 		return
 	}
-	p.concerns = true
+	p.hasServices = true
 	switch outcome := w.Forecast.Outcome; {
 	case w.Forecast.StartsEmpty:
-		p.uncopied = true
+		p.startsEmpty = true
 		p.lines = append(p.lines, "Warning: "+w.Title+" starts empty on another host: the data of its hostPath is only on "+node)
 	case outcome == api.OutcomeDataLost:
 		p.lines = append(p.lines, "Warning: "+w.Title+" stays down: it has data that is only on "+node)
 	case outcome == api.OutcomeStaysDown:
 		p.lines = append(p.lines, "Warning: "+w.Title+" stays down: "+w.Forecast.Why)
 	case outcome == api.OutcomeWaits && w.App == "":
-		p.waits = p.waits || w.State == api.WorkloadDown
+		p.servicesWait = p.servicesWait || w.State == api.WorkloadDown
 		p.lines = append(p.lines, w.Title+" starts on another host")
 	}
 }
@@ -81,7 +85,7 @@ func (p *lossPlan) show(d setup.Dialogue) {
 func (a *App) confirmLost(ctx context.Context, c *api.Client, node string, d setup.Dialogue) error {
 	plan := a.planLoss(ctx, c, node)
 	plan.show(d)
-	if !plan.uncopied || d.In == nil {
+	if !plan.startsEmpty || d.In == nil {
 		return nil
 	}
 	yes, err := d.Insisted("Continue nevertheless")
@@ -91,26 +95,28 @@ func (a *App) confirmLost(ctx context.Context, c *api.Client, node string, d set
 	return errors.New("nothing was changed: scale to zero what must not start without its data, or add --yes")
 }
 
-// departure has the flags of a command that takes a host out, or replaces it.
-type departure struct{ off, yes bool }
+// departureFlags has the flags of a command that takes a host out, or replaces it.
+type departureFlags struct{ off, yes bool }
 
-func (f *departure) addOff(cmd *cobra.Command) {
+func (f *departureFlags) addOff(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.off, "off", false, "you have pulled the dead host's plug: start its services elsewhere, as relevo lost does")
 }
 
-func (f *departure) addYes(cmd *cobra.Command) {
+func (f *departureFlags) addYes(cmd *cobra.Command) {
 	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not ask if services depend on the host")
 }
 
-// recoverServices shows the plan for a host that goes for good, and declares it off if the person says that it is. It
-// reports whether it has done so.
+// recoverServices shows what becomes of the services of a host that goes for good. If the operator confirms that the
+// host is powered off, with --off or at the prompt, it declares the host off, which restarts the services elsewhere.
+// It reports whether the host was declared off.
 func (a *App) recoverServices(ctx context.Context, c *api.Client, node string, off bool, d setup.Dialogue) (bool, error) {
 	plan := a.planLoss(ctx, c, node)
-	if !off && !plan.waits && (!plan.concerns || isAlive(ctx, c, node)) {
+	relevant := off || plan.servicesWait || (plan.hasServices && !isAlive(ctx, c, node))
+	if !relevant {
 		return false, nil
 	}
 	plan.show(d)
-	if !off && plan.waits && d.In != nil && !d.Yes {
+	if !off && plan.servicesWait && d.In != nil && !d.Yes {
 		d.Say("If %s is only cut off, its services still run, and would then run twice.", node)
 		var err error
 		if off, err = d.Insisted("Have you pulled the plug of " + node); err != nil {
@@ -118,13 +124,13 @@ func (a *App) recoverServices(ctx context.Context, c *api.Client, node string, o
 		}
 	}
 	if !off {
-		if plan.waits {
+		if plan.servicesWait {
 			d.Say("Warning: its services wait, since %[1]s may still run them: pull its plug and type `sudo relevo lost %[1]s`", node)
 		}
 		return false, nil
 	}
 	done, err := c.Do(ctx, api.Order{Verb: api.VerbLost, To: node, By: a.Env("SUDO_USER")})
-	if err != nil && !plan.concerns { // It may be no Node, or the cluster may need the new host to get a master.
+	if err != nil && !plan.hasServices { // The host may be no Kubernetes Node, or the cluster may need the new host to get a master.
 		d.Say("Warning: %s is not declared off: %s", node, sanitize.Printable(err.Error()))
 		return false, nil
 	}
@@ -135,14 +141,16 @@ func (a *App) recoverServices(ctx context.Context, c *api.Client, node string, o
 	return true, nil
 }
 
+// isAlive reports whether the agent lists node as a live member.
 func isAlive(ctx context.Context, c *api.Client, node string) bool {
-	all, _ := c.Members(ctx) // The order itself reports an agent that does not answer.
+	all, _ := c.Members(ctx) // The later request reports an agent that does not answer.
 	return slices.ContainsFunc(all.Members, func(m api.Member) bool { return m.Node == node && m.Status == "alive" })
 }
 
-// prepareReplacement recovers the services of a member that a new host is to replace; "" = none is.
-func (a *App) prepareReplacement(cmd *cobra.Command, node string, f departure) error {
-	if node == "" && f.off {
+// prepareReplacement recovers the services of the member node, which a new host is to replace. An empty node means
+// that no member is replaced.
+func (a *App) prepareReplacement(cmd *cobra.Command, node string, flags departureFlags) error {
+	if node == "" && flags.off {
 		return errors.New("--off is about the host that is replaced: add --replace")
 	}
 	if node == "" {
@@ -153,25 +161,27 @@ func (a *App) prepareReplacement(cmd *cobra.Command, node string, f departure) e
 		return err
 	}
 	defer c.Close()
-	_, err = a.recoverServices(cmd.Context(), c, node, f.off, setup.Dialogue{In: Interactive(cmd.InOrStdin()), Out: a.Stderr, Yes: f.yes})
+	dialogue := setup.Dialogue{In: Interactive(cmd.InOrStdin()), Out: a.Stderr, Yes: flags.yes}
+	_, err = a.recoverServices(cmd.Context(), c, node, flags.off, dialogue)
 	return err
 }
 
-// prepareOrder shows what an order about a host means for its services, asks, and recovers those of a removed host.
-func (a *App) prepareOrder(cmd *cobra.Command, c *api.Client, order api.Order, f departure) error {
+// prepareDeparture runs before the request of `relevo leave`, `lost` or `remove`. It shows what the request means for
+// the host's services and asks for confirmation. For `remove` it also recovers those services.
+func (a *App) prepareDeparture(cmd *cobra.Command, c *api.Client, request api.Order, flags departureFlags) error {
 	ctx := cmd.Context()
-	d := setup.Dialogue{In: Interactive(cmd.InOrStdin()), Out: a.Stderr, Yes: f.yes || order.Force || order.DryRun}
-	switch order.Verb {
+	dialogue := setup.Dialogue{In: Interactive(cmd.InOrStdin()), Out: a.Stderr, Yes: flags.yes || request.Force || request.DryRun}
+	switch request.Verb {
 	case api.VerbLost:
-		d.Out = a.Stdout
-		return a.confirmLost(ctx, c, order.To, d)
+		dialogue.Out = a.Stdout
+		return a.confirmLost(ctx, c, request.To, dialogue)
 	case api.VerbRemove:
-		off, err := a.recoverServices(ctx, c, order.To, f.off, d)
+		off, err := a.recoverServices(ctx, c, request.To, flags.off, dialogue)
 		if err != nil {
 			return err
 		}
-		d.Yes = d.Yes || off // A host that is off has no copy to save.
-		return confirmDeparture(ctx, c, order.To, off, d)
+		dialogue.Yes = dialogue.Yes || off // A host that is off has no data left to save.
+		return confirmDeparture(ctx, c, request.To, off, dialogue)
 	}
-	return confirmDeparture(ctx, c, "", false, d)
+	return confirmDeparture(ctx, c, "", false, dialogue)
 }

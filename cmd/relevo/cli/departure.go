@@ -11,9 +11,10 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// confirmDeparture warns and asks if applications depend on a host that is about to go; "" = the agent's host.
-// With off it has just been declared off, and that plan has covered the applications which ran on it.
-func confirmDeparture(ctx context.Context, c *api.Client, node string, off bool, d setup.Dialogue) error {
+// confirmDeparture warns, and asks for confirmation, if applications depend on a host that is about to go. An empty
+// node means the agent's host. declaredOff leaves out the applications that ran on the host, since the plan for
+// declaring it off has covered them.
+func confirmDeparture(ctx context.Context, c *api.Client, node string, declaredOff bool, d setup.Dialogue) error {
 	apps, err := c.Apps(ctx)
 	if err != nil || len(apps.WithNamespaces()) == 0 {
 		return nil // an agent without applications, or an error that the request itself reports better
@@ -28,8 +29,8 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, off bool,
 		}
 		node = s.Node
 	}
-	if off {
-		apps = api.Apps{Apps: slices.DeleteFunc(apps.WithNamespaces(), func(x api.App) bool { return x.Board == node })}
+	if declaredOff {
+		apps = api.Apps{Apps: slices.DeleteFunc(apps.WithNamespaces(), func(app api.App) bool { return app.Board == node })}
 	}
 	warnings := apps.WarnWithout(node)
 	if len(warnings) == 0 {
@@ -38,7 +39,7 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, off bool,
 	for _, warning := range warnings {
 		d.Say("Warning: %s", sanitize.Printable(warning))
 	}
-	if d.In == nil { // Scripts have never needed --yes here.
+	if d.In == nil { // Without a terminal the warning is enough: scripts need no --yes.
 		return nil
 	}
 	yes, err := d.Insisted("Continue nevertheless")
@@ -48,8 +49,8 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, off bool,
 	return errors.New("nothing was changed: move the applications as advised above, or add --yes")
 }
 
-// checkReplacement warns if a lost member, which a new host is to replace, may have the newest data. It does not
-// refuse: the same token lets the member itself join again. It reports whether `relevo deploy k3s` can set the new host up.
+// checkReplacement warns if a lost member, which a new host is to replace, may have the newest data. It only warns,
+// since the same token lets the member itself join again. It reports whether `relevo deploy k3s` can set up the new host.
 func (a *App) checkReplacement(ctx context.Context, node string) (deployable bool) {
 	c, err := a.Client()
 	if err != nil {
@@ -59,7 +60,8 @@ func (a *App) checkReplacement(ctx context.Context, node string) (deployable boo
 	s, _ := c.Status(ctx) // the request for the token reports an unreachable agent
 	for _, p := range s.Problems {
 		if p.Case == api.CaseNeeded && p.Values.Node == node {
-			fmt.Fprintf(a.Stderr, "Warning: no master serves, and %s may have the newest data. Follow `relevo status` before another host uses this token.\n", node)
+			fmt.Fprintf(a.Stderr, "Warning: no master serves, and %s may have the newest data. "+
+				"Follow `relevo status` before another host uses this token.\n", node)
 		}
 	}
 	return s.Master != nil && !s.NoDeploy

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,7 @@ import (
 )
 
 func newDiffLostCommand(a *App) *cobra.Command {
-	q := diffLost{out: FormatTable, config: config.DefaultPath}
+	options := diffLost{format: FormatTable, configPath: config.DefaultPath}
 	cmd := &cobra.Command{
 		Use:   "diff-lost [TERM]",
 		Short: "List the changes that a failover lost",
@@ -31,40 +32,41 @@ func newDiffLostCommand(a *App) *cobra.Command {
 			if err := cobra.MaximumNArgs(1)(cmd, args); err != nil || len(args) == 0 {
 				return err
 			}
-			if q.term, err = strconv.ParseUint(args[0], 10, 64); err != nil || q.term == 0 {
+			if options.term, err = strconv.ParseUint(args[0], 10, 64); err != nil || options.term == 0 {
 				return fmt.Errorf("TERM must be a number such as 7, not %q; `relevo history` lists the terms", args[0])
 			}
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&q.config, "config", q.config, "configuration `file`")
-	cmd.Flags().StringVar(&q.write, "write", "", "write the lost values into this new `directory`")
-	cmd.Flags().BoolVar(&q.all, "all", false, "also list what Kubernetes writes for itself: leases, events")
-	cmd.Flags().VarP(&q.out, "output", "o", "table, json or yaml")
+	cmd.Flags().StringVar(&options.configPath, "config", options.configPath, "configuration `file`")
+	cmd.Flags().StringVar(&options.writeDir, "write", "", "write the lost values into this new `directory`")
+	cmd.Flags().BoolVar(&options.all, "all", false, "also list what Kubernetes writes for itself: leases, events")
+	cmd.Flags().VarP(&options.format, "output", "o", "table, json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, err := config.LoadForPeople(q.config)
+		cfg, err := config.LoadForPeople(options.configPath)
 		if err != nil {
 			return err
 		}
 		if cfg.Candidate == nil {
 			return errors.New("this host cannot be the master, so it keeps no datastore: run this on a candidate")
 		}
-		return q.run(cmd.Context(), a, host.KeptData(cfg))
+		return options.run(cmd.Context(), a, host.KeptData(cfg))
 	}
 	return cmd
 }
 
 // diffLost holds the arguments of `relevo diff-lost`.
 type diffLost struct {
-	term   uint64 // 0 = none was given
-	config string
-	write  string
-	all    bool
-	out    Format
+	term       uint64 // 0 = none was given
+	configPath string
+	writeDir   string
+	all        bool
+	format     Format
 }
 
-func (q *diffLost) run(ctx context.Context, a *App, places lost.Places) error {
-	if q.term == 0 && (q.write != "" || q.all) {
+// run prints the datastores that this host has kept or, given a term, the changes that were lost before that term.
+func (d *diffLost) run(ctx context.Context, a *App, places lost.Places) error {
+	if d.term == 0 && (d.writeDir != "" || d.all) {
 		return errors.New("--write and --all need a TERM: `relevo diff-lost` without arguments lists the terms")
 	}
 	found, err := lost.Find(ctx, places)
@@ -73,23 +75,23 @@ func (q *diffLost) run(ctx context.Context, a *App, places lost.Places) error {
 	}
 	p := a.NewPrinter()
 	var answer any
-	if q.term == 0 {
-		answer = q.list(p, found)
-	} else if answer, err = q.diff(ctx, a, p, found); answer == nil {
+	if d.term == 0 {
+		answer = d.listKept(p, found)
+	} else if answer, err = d.diffTerm(ctx, a, p, found); answer == nil {
 		return AsRoot(err)
 	}
 	text := p.String()
-	if q.out != FormatTable {
-		var eerr error
-		if text, eerr = encode(q.out, answer); eerr != nil {
-			return errors.Join(err, eerr)
+	if d.format != FormatTable {
+		var encodeErr error
+		if text, encodeErr = encode(d.format, answer); encodeErr != nil {
+			return errors.Join(err, encodeErr)
 		}
 	}
-	_, perr := fmt.Fprint(a.Stdout, text)
-	return errors.Join(AsRoot(err), perr)
+	_, printErr := fmt.Fprint(a.Stdout, text)
+	return errors.Join(AsRoot(err), printErr)
 }
 
-// keptAnswer holds the answer to a question without a term.
+// keptAnswer is the JSON or YAML output of `relevo diff-lost` without a term.
 type keptAnswer struct {
 	Against string      `json:"compared_with"`
 	Terms   []uint64    `json:"promotions"`
@@ -102,27 +104,28 @@ type keptEntry struct {
 	Error string `json:"error,omitempty"`
 }
 
-func (q *diffLost) list(p *Printer, f lost.Found) keptAnswer {
-	answer := keptAnswer{Against: f.Against, Terms: f.Terms, Kept: []keptEntry{}}
+// listKept writes a table of the earlier masters' datastores that this host keeps, and returns the same as data.
+func (d *diffLost) listKept(p *Printer, found lost.Found) keptAnswer {
+	answer := keptAnswer{Against: found.Against, Terms: found.Terms, Kept: []keptEntry{}}
 	var rows [][]Span
-	for _, k := range f.Kept {
-		e := keptEntry{Kept: k, Lost: k.Lost()}
-		what := Span{Text: "-"}
+	for _, kept := range found.Kept {
+		entry := keptEntry{Kept: kept, Lost: kept.Lost()}
+		lostCell := Span{Text: "-"}
 		switch {
-		case k.Err != nil:
-			e.Error = k.Err.Error()
-			what = Span{Red, e.Error}
-		case e.Lost && k.Changes() > 0 && k.Rewound:
-			what = Span{Yellow, lastChanges(k.Changes()) + ", perhaps acknowledged: a disk went back in time"}
-		case e.Lost && k.Changes() > 0:
-			what = Span{Yellow, lastChanges(k.Changes())}
+		case kept.Err != nil:
+			entry.Error = kept.Err.Error()
+			lostCell = Span{Red, entry.Error}
+		case entry.Lost && kept.Changes() > 0 && kept.Rewound:
+			lostCell = Span{Yellow, describeLastChanges(kept.Changes()) + ", perhaps acknowledged: a disk went back in time"}
+		case entry.Lost && kept.Changes() > 0:
+			lostCell = Span{Yellow, describeLastChanges(kept.Changes())}
 		}
-		answer.Kept = append(answer.Kept, e)
+		answer.Kept = append(answer.Kept, entry)
 		term := "-"
-		if k.Term != 0 {
-			term = fmt.Sprint(k.Term)
+		if kept.Term != 0 {
+			term = fmt.Sprint(kept.Term)
 		}
-		rows = append(rows, []Span{{Text: term}, what, {Text: k.Path}})
+		rows = append(rows, []Span{{Text: term}, lostCell, {Text: kept.Path}})
 	}
 	if len(rows) == 0 {
 		p.Text("This host keeps no data of an earlier master. Run this on the host that was the master before the failover.")
@@ -132,58 +135,64 @@ func (q *diffLost) list(p *Printer, f lost.Found) keptAnswer {
 	p.Text("Where `relevo history` says that no acknowledged write is lost, no client was told of it.")
 	p.Line()
 	p.Table([]string{"NEW MASTER'S TERM", "LOST", "KEPT ON THIS HOST IN"}, rows)
-	if i := slices.IndexFunc(answer.Kept, func(e keptEntry) bool { return e.Lost && e.Err == nil && e.Changes() > 0 }); i >= 0 {
+	hasLostChanges := func(entry keptEntry) bool { return entry.Lost && entry.Err == nil && entry.Changes() > 0 }
+	if i := slices.IndexFunc(answer.Kept, hasLostChanges); i >= 0 {
 		p.Line()
 		p.Text("Next: `sudo relevo diff-lost %d` lists the objects, and what to do about each.", answer.Kept[i].Term)
 	}
 	return answer
 }
 
-// lastChanges counts the changes that were lost with a datastore.
-func lastChanges(n int64) string {
+// describeLastChanges returns "the last change" or "the last n changes".
+func describeLastChanges(n int64) string {
 	if n == 1 {
 		return "the last change"
 	}
 	return fmt.Sprintf("the last %d changes", n)
 }
 
-// lostAnswer holds the answer to a question about a term.
+// lostAnswer is the JSON or YAML output of `relevo diff-lost TERM`.
 type lostAnswer struct {
 	Term    uint64        `json:"term"`
 	Reports []lost.Report `json:"reports"`
 }
 
-// diff compares every datastore of the term with the present one. It can return an answer
-// together with an error; the answer is nil if no datastore could be compared.
-func (q *diffLost) diff(ctx context.Context, a *App, p *Printer, f lost.Found) (any, error) {
-	answer := lostAnswer{Term: q.term}
-	var errs []error
-	for _, k := range f.Kept {
+// compareKept compares each kept datastore of d.term with the present one. A damaged datastore yields both a report
+// and an error.
+func (d *diffLost) compareKept(ctx context.Context, found lost.Found) (reports []lost.Report, errs []error) {
+	for _, kept := range found.Kept {
 		switch {
-		case k.Err != nil:
-			errs = append(errs, fmt.Errorf("cannot compare %s, which was also kept: %w", k.Path, k.Err))
-		case k.Term == q.term:
-			r, err := lost.Diff(ctx, f, k, lost.Options{All: q.all})
+		case kept.Err != nil:
+			errs = append(errs, fmt.Errorf("cannot compare %s, which was also kept: %w", kept.Path, kept.Err))
+		case kept.Term == d.term:
+			report, err := lost.Diff(ctx, found, kept, lost.Options{All: d.all})
 			if err != nil {
-				errs = append(errs, fmt.Errorf("compare %s with %s: %w", k.Path, f.Against, err))
+				errs = append(errs, fmt.Errorf("compare %s with %s: %w", kept.Path, found.Against, err))
 			}
 			if err == nil || errors.Is(err, lost.ErrDamaged) {
-				answer.Reports = append(answer.Reports, r)
+				reports = append(reports, report)
 			}
 		}
 	}
-	if len(answer.Reports) == 0 {
-		return nil, errors.Join(append([]error{q.noDatastore(f)}, errs...)...)
+	return reports, errs
+}
+
+// diffTerm writes the changes that were lost before d.term to p, saves them with --write, and sets the exit code. It
+// can return a lostAnswer together with an error. The answer is nil if no datastore could be compared.
+func (d *diffLost) diffTerm(ctx context.Context, a *App, p *Printer, found lost.Found) (any, error) {
+	reports, errs := d.compareKept(ctx, found)
+	if len(reports) == 0 {
+		return nil, errors.Join(append([]error{d.noDatastoreError(found)}, errs...)...)
 	}
 	// Beside a loss, another database of the same term must not say that nothing was lost.
-	if lossy := slices.DeleteFunc(slices.Clone(answer.Reports), func(r lost.Report) bool { return !r.Lost() }); len(lossy) > 0 {
-		answer.Reports = lossy
+	if lossy := slices.DeleteFunc(slices.Clone(reports), func(r lost.Report) bool { return !r.Lost() }); len(lossy) > 0 {
+		reports = lossy
 	}
-	for i := range answer.Reports {
-		r := &answer.Reports[i]
-		if q.write != "" && r.Lost() {
-			dir := q.write
-			if len(answer.Reports) > 1 {
+	for i := range reports {
+		r := &reports[i]
+		if d.writeDir != "" && r.Lost() {
+			dir := d.writeDir
+			if len(reports) > 1 {
 				dir = fmt.Sprintf("%s-%d", strings.TrimRight(dir, "/"), i+1)
 			}
 			if err := lost.Write(ctx, r, dir); err != nil {
@@ -198,59 +207,48 @@ func (q *diffLost) diff(ctx context.Context, a *App, p *Printer, f lost.Found) (
 		if i > 0 {
 			p.Line()
 		}
-		showLost(p, r, q.write != "")
+		showLost(p, r, d.writeDir != "")
 	}
-	return answer, errors.Join(errs...)
+	return lostAnswer{Term: d.term, Reports: reports}, errors.Join(errs...)
 }
 
-// noDatastore explains why there is no datastore for the term.
-func (q *diffLost) noDatastore(f lost.Found) error {
-	if slices.Contains(f.Terms, q.term) {
-		return fmt.Errorf("this host keeps no datastore from before term %d: run this on the host that was the master before that term (`relevo history`); after a planned change that lost nothing, none is kept", q.term)
+// noDatastoreError returns the error that explains why this host keeps no datastore for d.term.
+func (d *diffLost) noDatastoreError(found lost.Found) error {
+	if slices.Contains(found.Terms, d.term) {
+		return fmt.Errorf("this host keeps no datastore from before term %d: run this on the host that was the master before that term "+
+			"(`relevo history`); after a planned change that lost nothing, none is kept", d.term)
 	}
-	if slices.Contains(f.Terms, q.term+1) {
-		return fmt.Errorf("nothing is known from before term %d: for what the master of that term has lost, name the next one: `sudo relevo diff-lost %d`", q.term, q.term+1)
+	if slices.Contains(found.Terms, d.term+1) {
+		return fmt.Errorf("nothing is known from before term %d: for what the master of that term has lost, name the next one: "+
+			"`sudo relevo diff-lost %d`", d.term, d.term+1)
 	}
 	known := "it has only its present term"
-	if len(f.Terms) > 0 {
+	if len(found.Terms) > 0 {
 		var terms []string
-		for _, t := range f.Terms {
+		for _, t := range found.Terms {
 			terms = append(terms, fmt.Sprint(t))
 		}
 		known = "it has " + strings.Join(terms, ", ")
 	}
-	return fmt.Errorf("term %d is not in the history of %s: %s; if the term is newer, wait until this host has copied the data of its master", q.term, f.Against, known)
+	return fmt.Errorf("term %d is not in the history of %s: %s; if the term is newer, "+
+		"wait until this host has copied the data of its master", d.term, found.Against, known)
 }
 
-// showLost writes a report for somebody who has just lost data. saved means that the values were
-// written to a folder.
+// showLost writes a report for an operator who has just lost data. saved means that --write has stored the values.
 func showLost(p *Printer, r *lost.Report, saved bool) {
-	if !r.Lost() || r.Changes() == 0 && len(r.Objects)+len(r.Noise) == 0 {
+	if !r.Lost() || (r.Changes() == 0 && len(r.Objects)+len(r.Noise) == 0) {
 		p.Text("Nothing was lost: the master of term %d had everything when it took over.", r.Term)
 		return
 	}
 	if r.Rewound {
-		p.Text("A master's datastore went back in time, so the master of term %d served without these changes. This host still has them, in %s.", r.Term, r.Path)
+		p.Text("A master's datastore went back in time, so the master of term %d served without these changes. "+
+			"This host still has them, in %s.", r.Term, r.Path)
 	} else {
-		p.Text("When the master of term %d took over, it lacked %s of the master before. This host still has the old data, in %s.", r.Term, lastChanges(r.Changes()), r.Path)
+		p.Text("When the master of term %d took over, it lacked %s of the master before. This host still has the old data, in %s.",
+			r.Term, describeLastChanges(r.Changes()), r.Path)
 	}
 	if len(r.Objects) > 0 {
-		p.Line()
-		var rows [][]Span
-		values := false
-		for _, o := range r.Objects {
-			was, now, do := lostWords(o)
-			values = values || o.Op == lost.Create || o.Op == lost.Update
-			rows = append(rows, []Span{{Text: Dash(o.Resource)}, {Text: Dash(o.Namespace)}, {Text: o.Name}, {Text: was}, {Text: now}, {Yellow, do}})
-		}
-		p.Table([]string{"RESOURCE", "NAMESPACE", "NAME", "LOST", "IN THE CLUSTER NOW", "WHAT TO DO"}, rows)
-		p.Line()
-		if !r.Rewound {
-			p.Text("If `relevo history` says of term %d that no acknowledged write is lost, no client was told that these changes succeeded.", r.Term)
-		}
-		if values && !saved {
-			p.Text("Use the files from which you made these objects, if you have them. If not, `sudo relevo diff-lost %d --write lost` saves what was lost into the folder lost.", r.Term)
-		}
+		showLostObjects(p, r, saved)
 	}
 	if r.More > 0 {
 		p.Text("%d more changes were lost, to objects beyond the first %d.", r.More, lost.DefaultLimit)
@@ -258,7 +256,7 @@ func showLost(p *Printer, r *lost.Report, saved bool) {
 	if len(r.Noise) > 0 {
 		var parts []string
 		for _, c := range r.Noise {
-			parts = append(parts, fmt.Sprintf("%d to %s", c.Writes, orOther(c.Resource)))
+			parts = append(parts, fmt.Sprintf("%d to %s", c.Writes, cmp.Or(c.Resource, "others")))
 		}
 		p.Text("Not listed are changes that Kubernetes makes again by itself (%s); --all lists them.", strings.Join(parts, ", "))
 	}
@@ -267,37 +265,55 @@ func showLost(p *Printer, r *lost.Report, saved bool) {
 	}
 }
 
-// lostWords returns in plain words what the lost changes had done to an object, what the cluster has of
-// it now, and what to do.
-func lostWords(o lost.Object) (was, now, do string) {
-	was = map[lost.Op]string{lost.Create: "it was created", lost.Update: "it was changed", lost.Delete: "it was deleted", lost.Passing: "it was created and deleted"}[o.Op]
-	now = map[lost.Now]string{lost.Older: "as it was before", lost.Newer: "written since", lost.Absent: "not there"}[o.Now]
-	gone := o.Now == lost.Absent
-	switch o.Op {
-	case lost.Delete, lost.Passing:
-		if do = "delete it again"; gone {
-			do = "nothing"
-		}
-	case lost.Create:
-		if do = "compare the two"; gone {
-			do = "create it again"
-		}
-	case lost.Update:
-		switch {
-		case gone:
-			do = "create it again, unless it was deleted since"
-		case o.Now == lost.Older:
-			do = "change it again"
-		default:
-			do = "compare the two"
-		}
+// showLostObjects writes a table of the objects whose changes were lost, and how to get their values back unless
+// --write has saved them already.
+func showLostObjects(p *Printer, r *lost.Report, saved bool) {
+	var rows [][]Span
+	hasLostValues := false
+	for _, object := range r.Objects {
+		change, state, advice := describeLostObject(object)
+		hasLostValues = hasLostValues || object.Op == lost.Create || object.Op == lost.Update
+		rows = append(rows, []Span{{Text: Dash(object.Resource)}, {Text: Dash(object.Namespace)}, {Text: object.Name},
+			{Text: change}, {Text: state}, {Yellow, advice}})
 	}
-	return was, now, do
+	p.Line()
+	p.Table([]string{"RESOURCE", "NAMESPACE", "NAME", "LOST", "IN THE CLUSTER NOW", "WHAT TO DO"}, rows)
+	p.Line()
+	if !r.Rewound {
+		p.Text("If `relevo history` says of term %d that no acknowledged write is lost, no client was told that these changes succeeded.",
+			r.Term)
+	}
+	if hasLostValues && !saved {
+		p.Text("Use the files from which you made these objects, if you have them. "+
+			"If not, `sudo relevo diff-lost %d --write lost` saves what was lost into the folder lost.", r.Term)
+	}
 }
 
-func orOther(resource string) string {
-	if resource == "" {
-		return "others"
+// describeLostObject returns, in plain words, what the lost changes had done to an object, its state in the cluster
+// now, and what the operator should do.
+func describeLostObject(o lost.Object) (change, state, advice string) {
+	change = map[lost.Op]string{
+		lost.Create:  "it was created",
+		lost.Update:  "it was changed",
+		lost.Delete:  "it was deleted",
+		lost.Passing: "it was created and deleted",
+	}[o.Op]
+	state = map[lost.Now]string{lost.Older: "as it was before", lost.Newer: "written since", lost.Absent: "not there"}[o.Now]
+	deleted := o.Op == lost.Delete || o.Op == lost.Passing
+	absent := o.Now == lost.Absent
+	switch {
+	case deleted && absent:
+		advice = "nothing"
+	case deleted:
+		advice = "delete it again"
+	case o.Op == lost.Create && absent:
+		advice = "create it again"
+	case o.Op == lost.Update && absent:
+		advice = "create it again, unless it was deleted since"
+	case o.Op == lost.Update && o.Now == lost.Older:
+		advice = "change it again"
+	case o.Op == lost.Create || o.Op == lost.Update:
+		advice = "compare the two"
 	}
-	return resource
+	return change, state, advice
 }

@@ -165,7 +165,7 @@ func TestDiffLostNowhere(t *testing.T) {
 func TestLostWords(t *testing.T) {
 	for _, op := range []lost.Op{lost.Create, lost.Update, lost.Delete, lost.Passing} {
 		for _, now := range []lost.Now{lost.Older, lost.Newer, lost.Absent} {
-			was, is, do := lostWords(lost.Object{Op: op, Now: now})
+			was, is, do := describeLostObject(lost.Object{Op: op, Now: now})
 			if gone := op == lost.Delete || op == lost.Passing; was == "" || is == "" || do == "" || (do == "nothing") != (gone && now == lost.Absent) {
 				t.Errorf("%s, %s: %q, %q, %q", op, now, was, is, do)
 			}

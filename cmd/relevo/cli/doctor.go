@@ -13,9 +13,12 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
+// doctorTimeout is long because `k3s --version` may read its large binary from a slow SD card, several times.
+const doctorTimeout = 90 * time.Second
+
 func newDoctorCommand(a *App) *cobra.Command {
 	path := config.DefaultPath
-	out := FormatTable
+	format := FormatTable
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check this host for problems that would affect a failover",
@@ -28,44 +31,46 @@ func newDoctorCommand(a *App) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&path, "config", path, "configuration `file`")
-	cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
+	cmd.Flags().VarP(&format, "output", "o", "table, json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, err := config.LoadForPeople(path)
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), 90*time.Second) // `k3s --version` may read its large binary from a slow card, several times
+		ctx, cancel := context.WithTimeout(cmd.Context(), doctorTimeout)
 		defer cancel()
-		var found []api.Finding
+		var findings []api.Finding
 		c, err := a.Client()
 		if err != nil {
-			found = []api.Finding{{Check: "agent", Result: api.FindingUnknown, What: err.Error(), Do: "correct --context, or leave it out to ask the agent of this host"}}
+			findings = []api.Finding{{Check: "agent", Result: api.FindingUnknown, What: err.Error(),
+				Do: "correct --context, or leave it out to ask the agent of this host"}}
 		} else {
 			defer c.Close()
 		}
-		found = append(found, doctor.Examine(ctx, cfg, c)...)
-		for _, f := range found {
+		findings = append(findings, doctor.Examine(ctx, cfg, c)...)
+		for _, f := range findings {
 			if f.Result == api.FindingWrong {
 				a.Code = ExitDegraded
 			}
 		}
-		return a.Print(out, found, func(p *Printer) { showFindings(p, found) })
+		return a.Print(format, findings, func(p *Printer) { showFindings(p, findings) })
 	}
 	return cmd
 }
 
-func showFindings(p *Printer, found []api.Finding) {
-	const indent = 29 // of What
-	for _, f := range found {
-		s := Span{Text: fmt.Sprintf("%-8s", f.Result)}
+// showFindings writes each finding as a line with its result, check and text, and its advice on the next line.
+func showFindings(p *Printer, findings []api.Finding) {
+	const indent = 29 // the width of the columns for the result and the check
+	for _, f := range findings {
+		result := Span{Text: fmt.Sprintf("%-8s", f.Result)}
 		switch f.Result {
 		case api.FindingWrong:
-			s.Colour = Red
+			result.Colour = Red
 		case api.FindingWarning:
-			s.Colour = Bold
+			result.Colour = Bold
 		}
-		p.flow(0, indent, s, Span{Text: fmt.Sprintf("%-20s %s", f.Check, sanitize.Printable(f.What))})
-		p.b.WriteByte('\n')
+		p.writeWrapped(0, indent, result, Span{Text: fmt.Sprintf("%-20s %s", f.Check, sanitize.Printable(f.What))})
+		p.buf.WriteByte('\n')
 		if f.Do != "" {
 			p.Text("%*sdo: %s", indent, "", sanitize.Printable(f.Do))
 		}

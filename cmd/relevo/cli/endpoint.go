@@ -17,7 +17,7 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// endpointMover moves a cluster of kubeadm to the virtual IP and back, step by step, after a question.
+// endpointMover moves a kubeadm cluster's API endpoint to the virtual IP and back, after asking the operator.
 type endpointMover struct{ setup.Dialogue }
 
 const endpointLong = "A cluster that `kubeadm init` made without controlPlaneEndpoint has the master's own address\n" +
@@ -43,8 +43,8 @@ func newKubernetesEndpointCommand(a *App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		fmt.Fprint(a.Stdout, showEndpoint(a, m, states))
-		if m.Obstacle == nil && left(states) > 0 {
+		fmt.Fprint(a.Stdout, endpointReport(a, m, states))
+		if m.Obstacle == nil && countPendingSteps(states) > 0 {
 			fmt.Fprint(a.Stdout, "\n`sudo relevo kubernetes endpoint move` changes the rest.\n")
 		}
 		return m.Obstacle
@@ -54,7 +54,7 @@ func newKubernetesEndpointCommand(a *App) *cobra.Command {
 }
 
 func newEndpointMoveCommand(a *App, path *string) *cobra.Command {
-	e := endpointMover{setup.Dialogue{Out: a.Stdout}}
+	mover := endpointMover{setup.Dialogue{Out: a.Stdout}}
 	cmd := &cobra.Command{
 		Use:   "move",
 		Short: "Make the cluster use the virtual IP",
@@ -63,10 +63,10 @@ func newEndpointMoveCommand(a *App, path *string) *cobra.Command {
 			"kubelets of the other nodes need one command each, which is printed at the end.",
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVarP(&e.Yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&mover.Yes, "yes", "y", false, "do not ask")
 	replaceName := cmd.Flags().Bool("replace-name", false, "use the virtual IP instead of a DNS name that resolves to another address")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		e.In = Interactive(cmd.InOrStdin())
+		mover.In = Interactive(cmd.InOrStdin())
 		m, err := openEndpoint(cmd.Context(), *path)
 		if err != nil {
 			return AsRoot(err)
@@ -75,13 +75,13 @@ func newEndpointMoveCommand(a *App, path *string) *cobra.Command {
 		if *replaceName {
 			m.ReplaceName()
 		}
-		return e.move(cmd.Context(), a, m)
+		return mover.move(cmd.Context(), a, m)
 	}
 	return cmd
 }
 
 func newEndpointRestoreCommand(a *App, path *string) *cobra.Command {
-	e := endpointMover{setup.Dialogue{Out: a.Stdout}}
+	mover := endpointMover{setup.Dialogue{Out: a.Stdout}}
 	cmd := &cobra.Command{
 		Use:   "restore",
 		Short: "Roll back `move`",
@@ -90,46 +90,48 @@ func newEndpointRestoreCommand(a *App, path *string) *cobra.Command {
 			"it. Once none does, --certificate removes it.",
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVarP(&e.Yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&mover.Yes, "yes", "y", false, "do not ask")
 	certificate := cmd.Flags().Bool("certificate", false, "also remove the virtual IP from the API server's certificate")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		e.In = Interactive(cmd.InOrStdin())
+		mover.In = Interactive(cmd.InOrStdin())
 		m, err := openEndpoint(cmd.Context(), *path)
 		if err != nil {
 			return AsRoot(err)
 		}
 		defer m.Close()
-		return e.restore(cmd.Context(), m, *certificate)
+		return mover.restore(cmd.Context(), m, *certificate)
 	}
 	return cmd
 }
 
-// openEndpoint looks at the cluster of the master on this host.
+// openEndpoint loads the configuration at path, and connects to the kubeadm cluster whose master is this host.
 func openEndpoint(ctx context.Context, path string) (*endpoint.Move, error) {
-	c, err := config.LoadForPeople(path)
+	cfg, err := config.LoadForPeople(path)
 	if err != nil {
 		return nil, err
 	}
-	vip := kubeadmVIP(c)
+	vip := kubeadmVIP(cfg)
 	if !vip.IsValid() {
-		return nil, fmt.Errorf("%s has no control plane of kubeadm with a virtual IP: set candidate.control_plane.kind to kubeadm, and candidate.vip", path)
+		return nil, fmt.Errorf("%s has no control plane of kubeadm with a virtual IP: "+
+			"set candidate.control_plane.kind to kubeadm, and candidate.vip", path)
 	}
-	return endpoint.Open(ctx, endpoint.Config{Dir: kubeadm.Dir, Record: filepath.Join(c.DataDir, "kubernetes-endpoint.json"), VIP: vip})
+	record := filepath.Join(cfg.DataDir, "kubernetes-endpoint.json")
+	return endpoint.Open(ctx, endpoint.Config{Dir: kubeadm.Dir, Record: record, VIP: vip})
 }
 
-// kubeadmVIP returns the virtual IP for a control plane of kubeadm; invalid = this host has none.
-func kubeadmVIP(c *config.Config) netip.Addr {
-	if c == nil || c.Candidate == nil || c.Candidate.VIP == nil || c.Candidate.ControlPlane.Kind != config.KindKubeadm {
+// kubeadmVIP returns the configured virtual IP if this host is a kubeadm candidate, and otherwise the zero address.
+func kubeadmVIP(cfg *config.Config) netip.Addr {
+	if cfg == nil || cfg.Candidate == nil || cfg.Candidate.VIP == nil || cfg.Candidate.ControlPlane.Kind != config.KindKubeadm {
 		return netip.Addr{}
 	}
-	return c.Candidate.VIP.Address.Addr()
+	return cfg.Candidate.VIP.Address.Addr()
 }
 
-// offerEndpoint moves the cluster of a new master to the virtual IP, if the person agrees. The agent has to run
-// before: it puts the virtual IP on the master. So without it there is only advice. A failure is printed as well,
-// since relevo's own cluster exists.
-func offerEndpoint(ctx context.Context, a *App, f *setup.Init, agentRuns bool) {
-	path := f.Config
+// offerEndpoint moves a new master's kubeadm cluster to the virtual IP, if the operator agrees. The agent must run,
+// since it assigns that address; otherwise offerEndpoint only prints advice. A failure is printed and not returned,
+// since relevo's own cluster exists by then.
+func offerEndpoint(ctx context.Context, a *App, initializer *setup.Init, agentRuns bool) {
+	path := initializer.Config
 	if c, err := config.Load(path); err != nil || !kubeadmVIP(c).IsValid() {
 		return
 	}
@@ -140,24 +142,25 @@ func offerEndpoint(ctx context.Context, a *App, f *setup.Init, agentRuns bool) {
 	if err == nil {
 		defer m.Close()
 		var states []endpoint.State
-		if states, err = m.Look(ctx); err == nil && left(states) == 0 {
+		if states, err = m.Look(ctx); err == nil && countPendingSteps(states) == 0 {
 			return
 		}
 	}
 	if !agentRuns {
-		f.Say("  - sudo relevo kubernetes endpoint move, so that Kubernetes uses the virtual IP")
+		initializer.Say("  - sudo relevo kubernetes endpoint move, so that Kubernetes uses the virtual IP")
 		return
 	}
 	if err == nil {
-		err = endpointMover{setup.Dialogue{In: f.In, Yes: f.Yes, Out: f.Out}}.move(ctx, a, m)
+		err = endpointMover{setup.Dialogue{In: initializer.In, Yes: initializer.Yes, Out: initializer.Out}}.move(ctx, a, m)
 	}
 	if err != nil {
-		f.Say("Kubernetes does not use the virtual IP yet: %s.\nUntil it does, no standby can take over: `sudo relevo kubernetes endpoint move` goes on.\n", sanitize.Printable(err.Error()))
+		initializer.Say("Kubernetes does not use the virtual IP yet: %s.\n"+
+			"Until it does, no standby can take over: `sudo relevo kubernetes endpoint move` goes on.\n", sanitize.Printable(err.Error()))
 	}
 }
 
-// left counts the steps that have to be done.
-func left(states []endpoint.State) (n int) {
+// countPendingSteps returns how many steps of the move are not done yet.
+func countPendingSteps(states []endpoint.State) (n int) {
 	for _, s := range states {
 		if !s.Done {
 			n++
@@ -166,7 +169,8 @@ func left(states []endpoint.State) (n int) {
 	return n
 }
 
-func showEndpoint(a *App, m *endpoint.Move, states []endpoint.State) string {
+// endpointReport returns a text with the cluster's endpoint and the state of each step of the move.
+func endpointReport(a *App, m *endpoint.Move, states []endpoint.State) string {
 	p := a.NewPrinter()
 	switch m.Endpoint {
 	case m.Target:
@@ -176,34 +180,34 @@ func showEndpoint(a *App, m *endpoint.Move, states []endpoint.State) string {
 	default:
 		p.Text("The cluster's endpoint is %s. With the virtual IP it is %s.", m.Endpoint, m.Target)
 	}
-	p.b.WriteByte('\n')
+	p.buf.WriteByte('\n')
 	var rows [][]Span
 	for _, s := range states {
-		word := Span{Green, "done"}
+		state := Span{Green, "done"}
 		switch {
 		case s.Missing:
-			word = Span{Faint, "not there"}
+			state = Span{Faint, "not there"}
 		case !s.Done:
-			word = Span{Yellow, "to do"}
+			state = Span{Yellow, "to do"}
 		}
-		rows = append(rows, []Span{word, {"", s.Name}, {"", s.Text}})
+		rows = append(rows, []Span{state, {"", s.Name}, {"", s.Text}})
 	}
 	p.Table(nil, rows)
 	return p.String()
 }
 
-// move shows the steps, and carries them out if the person agrees.
+// move shows the steps that point the cluster at the virtual IP, and carries them out if the operator agrees.
 func (e endpointMover) move(ctx context.Context, a *App, m *endpoint.Move) error {
 	states, err := m.Look(ctx)
 	if err != nil {
 		return err
 	}
-	e.Say("%s", showEndpoint(a, m, states))
+	e.Say("%s", endpointReport(a, m, states))
 	if m.Obstacle != nil {
 		return m.Obstacle
 	}
-	if left(states) == 0 {
-		e.Say("Nothing has to change. %s", nodesAdvice("the virtual IP", "https://"+m.Target))
+	if countPendingSteps(states) == 0 {
+		e.Say("Nothing has to change. %s", kubeletAdvice("the virtual IP", "https://"+m.Target))
 		return nil
 	}
 	if agreed, err := e.Agreed("Move the cluster to the virtual IP"); err != nil || !agreed {
@@ -217,16 +221,23 @@ func (e endpointMover) move(ctx context.Context, a *App, m *endpoint.Move) error
 			e.Say("  Waiting until relevo's agent has the virtual IP, for up to a minute.")
 		}
 		if err := m.Do(ctx, s.Step); err != nil {
-			return fmt.Errorf("%s: %w; what is done can stay, `sudo relevo kubernetes endpoint move` goes on from there, and `sudo relevo kubernetes endpoint restore` takes it back", s.Name, err)
+			return fmt.Errorf("%s: %w; what is done can stay, `sudo relevo kubernetes endpoint move` goes on from there, "+
+				"and `sudo relevo kubernetes endpoint restore` takes it back", s.Name, err)
 		}
 		e.Say("  %s: done", s.Name)
 	}
-	e.Say("\nThe cluster uses the virtual IP. %s\n", nodesAdvice("it", "https://"+m.Target))
+	e.Say("\nThe cluster uses the virtual IP. %s\n", kubeletAdvice("it", "https://"+m.Target))
 	if m.KubeletLeftBehind(ctx) {
 		e.Say("Run that command on this host as well: its kubelet uses the old endpoint.\n")
 	}
+	e.warnAboutOldAddress(ctx, m)
+	return nil
+}
+
+// warnAboutOldAddress lists the places that still name the master's own address after the move.
+func (e endpointMover) warnAboutOldAddress(ctx context.Context, m *endpoint.Move) {
 	others, err := m.Others(ctx)
-	if err != nil { // the cluster was moved all the same
+	if err != nil { // The move has succeeded all the same.
 		e.Say("Something else may name the master's own address: %s.\n", sanitize.Printable(err.Error()))
 	}
 	if len(others) > 0 {
@@ -236,16 +247,16 @@ func (e endpointMover) move(ctx context.Context, a *App, m *endpoint.Move) error
 		}
 		e.Say("")
 	}
-	return nil
 }
 
-// restore takes back the steps that were carried out, that of the certificate only if it is asked for.
+// restore undoes the steps of a move in reverse order, if the operator agrees. It removes the virtual IP from the API
+// server's certificate only if certificate is set.
 func (e endpointMover) restore(ctx context.Context, m *endpoint.Move, certificate bool) error {
 	states, err := m.Look(ctx)
 	if err != nil {
 		return err
 	}
-	states = slices.DeleteFunc(states, func(s endpoint.State) bool { return !s.CanUndo || s.Stays && !certificate })
+	states = slices.DeleteFunc(states, func(s endpoint.State) bool { return !s.CanUndo || (s.Stays && !certificate) })
 	if len(states) == 0 {
 		e.Say("Nothing has to be taken back. Only the host on which the cluster was moved knows what was there before.")
 		return nil
@@ -265,11 +276,12 @@ func (e endpointMover) restore(ctx context.Context, m *endpoint.Move, certificat
 	if i := slices.IndexFunc(states, func(s endpoint.State) bool { return s.Name == "cluster-info" }); i >= 0 {
 		server = states[i].Was
 	}
-	e.Say("\nThe cluster uses %s again. %s", server, nodesAdvice("it", server))
+	e.Say("\nThe cluster uses %s again. %s", server, kubeletAdvice("it", server))
 	return nil
 }
 
-// nodesAdvice tells how the kubelets of workers follow: no API can change their files.
-func nodesAdvice(what, server string) string {
+// kubeletAdvice returns the instructions that point the other nodes' kubelets at server, which the text calls what.
+// The operator has to follow them by hand, since no API can change those nodes' files.
+func kubeletAdvice(what, server string) string {
 	return fmt.Sprintf("On every other node, this makes the kubelet use %s, too:\n\n  %s", what, endpoint.KubeletCommand(server))
 }

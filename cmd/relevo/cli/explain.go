@@ -30,6 +30,7 @@ func newExplainCommand(a *App) *cobra.Command {
 	return cmd
 }
 
+// showExplanation writes the last change of master, the arbiter's forecast, the timeline and each member's view.
 func showExplanation(p *Printer, e api.Explanation) {
 	switch {
 	case e.Change != nil:
@@ -40,6 +41,14 @@ func showExplanation(p *Printer, e api.Explanation) {
 		p.Text(noMasterYet)
 	}
 	p.Line()
+	showForecast(p, e)
+	p.Line()
+	showTimeline(p, e)
+	showMemberViews(p, e)
+}
+
+// showForecast writes which standby the arbiter promotes, or would promote if the master failed, and its reasons.
+func showForecast(p *Printer, e api.Explanation) {
 	switch {
 	case e.Arbiter == "":
 		p.Text("No arbiter is known: no standby is promoted, and a master that reaches no arbiter stops its control plane.")
@@ -48,29 +57,33 @@ func showExplanation(p *Printer, e api.Explanation) {
 	case e.Over:
 		p.Text("The arbiter, %s, says: the term has ended, and no standby is promoted", e.Arbiter)
 	case e.Possible:
-		p.Text("The arbiter, %s, says: if the master failed now, %s would be promoted in %s.", e.Arbiter, e.To, seconds(e.Wait))
+		p.Text("The arbiter, %s, says: if the master failed now, %s would be promoted in %s.", e.Arbiter, e.To, formatSeconds(e.Wait))
 	default:
 		p.Text("The arbiter, %s, says: if the master failed now, no standby would be promoted", e.Arbiter)
 	}
 	if !e.Possible {
-		for i, b := range legacy.Blockers(e.Why) {
-			if lease.NoteOf(e.Notes, b.Node) == "" || len(e.Why) == 1 {
-				p.Text("  because %s", e.Why[i]) // the notes have the others
+		for i, blocker := range legacy.Blockers(e.Why) {
+			repeatedBelow := lease.NoteOf(e.Notes, blocker.Node) != ""
+			if !repeatedBelow || len(e.Why) == 1 {
+				p.Text("  because %s", e.Why[i])
 			}
 		}
 	}
 	for _, n := range append(slices.Clone(e.Holder), e.Notes...) {
 		p.Text("  - %s", n)
 	}
-	p.Line()
-	showTimeline(p, e)
+}
+
+// showMemberViews writes a table of how each member sees the cluster, and names those that did not answer.
+func showMemberViews(p *Printer, e api.Explanation) {
 	var rows [][]Span
-	for _, v := range e.Views {
-		left := "-"
-		if v.LeaseRemaining != nil {
-			left = seconds(*v.LeaseRemaining)
+	for _, view := range e.Views {
+		leaseLeft := "-"
+		if view.LeaseRemaining != nil {
+			leaseLeft = formatSeconds(*view.LeaseRemaining)
 		}
-		rows = append(rows, []Span{{Text: v.Node}, {Text: fmt.Sprint(v.Term)}, {Text: Dash(strings.TrimPrefix(v.Phase, "none"))}, {Text: Dash(v.Arbiter)}, {Text: left}, {Text: Dash(v.Copy)}})
+		rows = append(rows, []Span{{Text: view.Node}, {Text: fmt.Sprint(view.Term)}, {Text: Dash(strings.TrimPrefix(view.Phase, "none"))},
+			{Text: Dash(view.Arbiter)}, {Text: leaseLeft}, {Text: Dash(view.Copy)}})
 	}
 	p.Table([]string{"MEMBER", "TERM", "PHASE", "ITS ARBITER", "LEASE LEFT", "ITS REPLICA"}, rows)
 	for _, f := range e.Failed {
@@ -89,12 +102,12 @@ func showTimeline(p *Printer, e api.Explanation) {
 	} else {
 		p.Text("What the members saw, in seconds before or after the first of them learned of term %d:", e.Term)
 	}
-	for _, s := range e.Timeline {
-		at := s.At.Local().Format("15:04:05.000")
+	for _, event := range e.Timeline {
+		at := event.At.Local().Format("15:04:05.000")
 		if !e.Knew.IsZero() {
-			at += fmt.Sprintf(" %+9.3fs", s.At.Sub(e.Knew).Seconds())
+			at += fmt.Sprintf(" %+9.3fs", event.At.Sub(e.Knew).Seconds())
 		}
-		p.Text("  %s  %-10s %s", at, sanitize.Printable(s.Node), sanitize.Printable(s.Text))
+		p.Text("  %s  %-10s %s", at, sanitize.Printable(event.Node), sanitize.Printable(event.Text))
 	}
 	p.Line()
 }

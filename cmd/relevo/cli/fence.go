@@ -29,24 +29,24 @@ func newFenceCommand() *cobra.Command {
 	now := cmd.Flags().Bool("now", false, "only stop the control plane, if the lease has not been renewed")
 	watch := cmd.Flags().Bool("watch", false, "keep running until the lease is released or expires")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		m := systemd.NewManager()
-		defer m.Close()
-		f := fence.New(*file, m, cmd.ErrOrStderr())
+		manager := systemd.NewManager()
+		defer manager.Close()
+		fencer := fence.New(*file, manager, cmd.ErrOrStderr())
 		if *watch {
-			f.Preload(cmd.Context())
-			m.Close() // systemd would send every change of a unit over the open connection
-			defer f.StartWorker(cmd.Context())
-			return f.Watch(cmd.Context())
+			fencer.Preload(cmd.Context())
+			manager.Close() // systemd would send every change of a unit over the open connection
+			defer fencer.StartWorker(cmd.Context())
+			return fencer.Watch(cmd.Context())
 		}
-		if err := hotstandby.Clean(cmd.Context(), m); err != nil {
+		if err := hotstandby.Clean(cmd.Context(), manager); err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "fence: %v\n", err)
 		}
-		if _, agentEnded := os.LookupEnv("SERVICE_RESULT"); !agentEnded { // only systemd sets it
-			return f.RunByHand(cmd.Context(), *now)
+		if _, agentEnded := os.LookupEnv("SERVICE_RESULT"); !agentEnded { // Only systemd sets it, for ExecStopPost=.
+			return fencer.RunByHand(cmd.Context(), *now)
 		}
-		err := f.Run(cmd.Context(), *now)
-		if !m.Restarting(cmd.Context(), host.Unit) {
-			f.StartWorker(cmd.Context())
+		err := fencer.Run(cmd.Context(), *now)
+		if !manager.Restarting(cmd.Context(), host.Unit) {
+			fencer.StartWorker(cmd.Context())
 		}
 		return err
 	}
@@ -55,10 +55,15 @@ func newFenceCommand() *cobra.Command {
 
 // newStayWorkerCommand returns the command of relevo-worker.service.
 func newStayWorkerCommand() *cobra.Command {
-	return &cobra.Command{Use: "stay-worker", Hidden: true, Args: cobra.NoArgs, Short: "Keep a candidate a Node while its agent is down; systemd starts it",
+	return &cobra.Command{
+		Use:    "stay-worker",
+		Short:  "Keep a candidate a Node while its agent is down; systemd starts it",
+		Hidden: true,
+		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			m := systemd.NewManager()
-			defer m.Close()
-			return fence.StayWorker(cmd.Context(), m, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)))
-		}}
+			manager := systemd.NewManager()
+			defer manager.Close()
+			return fence.StayWorker(cmd.Context(), manager, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)))
+		},
+	}
 }

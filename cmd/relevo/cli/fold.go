@@ -9,9 +9,10 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-const foldFrom = 4 // hosts with the same problem
+// minFolded is how many hosts or services must have the same problem before it is shown only once.
+const minFolded = 4
 
-// problemKind is what problems have in common that are shown as one.
+// problemKind identifies problems that differ only in their host or service.
 type problemKind struct {
 	severity     api.Severity
 	code         api.Code
@@ -19,22 +20,22 @@ type problemKind struct {
 	text, advice string
 }
 
-// foldProblems keeps only the first of a problem that many hosts or services have, and names the others in it.
-func foldProblems(all []api.Problem) []api.Problem {
+// foldProblems merges a problem that many hosts or services have into its first occurrence, which then names the others.
+func foldProblems(problems []api.Problem) []api.Problem {
 	subjects := map[problemKind][]string{}
-	for _, p := range all {
+	for _, p := range problems {
 		if kind, subject := splitProblem(p); subject != "" && !slices.Contains(subjects[kind], subject) {
 			subjects[kind] = append(subjects[kind], subject)
 		}
 	}
-	var out []api.Problem
+	var folded []api.Problem
 	shown := map[problemKind]bool{}
-	for _, p := range all {
+	for _, p := range problems {
 		kind, _ := splitProblem(p)
 		if shown[kind] {
 			continue
 		}
-		if same := subjects[kind]; len(same) >= foldFrom {
+		if same := subjects[kind]; len(same) >= minFolded {
 			shown[kind] = true
 			noun := "hosts"
 			if p.Code == api.CodeUnannounced {
@@ -42,13 +43,13 @@ func foldProblems(all []api.Problem) []api.Problem {
 			}
 			p.What += fmt.Sprintf("; likewise %d other %s: %s (`relevo status -o json` has each)", len(same)-1, noun, api.SomeOf(same[1:]))
 		}
-		out = append(out, p)
+		folded = append(folded, p)
 	}
-	return out
+	return folded
 }
 
-// splitProblem splits a problem into its host or service, and what is equal for all that have it. The evidence is left out,
-// since it has addresses and measurements. So has the message of a condition.
+// splitProblem returns a problem's kind and its subject, which is a host or a service. The kind leaves out the
+// evidence and the message of a health condition, since their addresses and measurements differ between hosts.
 func splitProblem(p api.Problem) (kind problemKind, subject string) {
 	if p.Code == api.CodeUnannounced {
 		return problemKind{severity: p.Severity, code: p.Code, text: p.Why}, strings.TrimPrefix(p.Host+": "+p.Values.Name, ": ")
@@ -57,7 +58,13 @@ func splitProblem(p api.Problem) (kind problemKind, subject string) {
 	if host == "" {
 		return problemKind{}, ""
 	}
-	kind = problemKind{severity: p.Severity, code: p.Code, variant: p.Case, text: strings.ReplaceAll(p.What, host, "HOST"), advice: strings.ReplaceAll(p.Do, host, "HOST")}
+	kind = problemKind{
+		severity: p.Severity,
+		code:     p.Code,
+		variant:  p.Case,
+		text:     strings.ReplaceAll(p.What, host, "HOST"),
+		advice:   strings.ReplaceAll(p.Do, host, "HOST"),
+	}
 	if p.Code == api.CodeCondition {
 		kind.text = p.Values.Name
 	}

@@ -38,7 +38,7 @@ func (f *Format) Set(s string) error {
 	return nil
 }
 
-// render returns v as JSON or YAML, or as the page that show writes.
+// render returns v as JSON or YAML, or for [FormatTable] the text that show writes.
 func (a *App) render(f Format, v any, show func(p *Printer)) (string, error) {
 	if f != FormatTable {
 		return encode(f, v)
@@ -48,7 +48,7 @@ func (a *App) render(f Format, v any, show func(p *Printer)) (string, error) {
 	return p.String(), nil
 }
 
-// Print writes what render returns to the standard output.
+// Print writes v to the standard output as JSON or YAML or, for [FormatTable], writes the text that show produces.
 func (a *App) Print(f Format, v any, show func(p *Printer)) error {
 	text, err := a.render(f, v, show)
 	if err == nil {
@@ -59,51 +59,51 @@ func (a *App) Print(f Format, v any, show func(p *Printer)) error {
 
 // encode returns v as JSON or YAML. The output may go to a terminal, so unprintable characters
 // are escaped; the value stays the same.
-func encode(f Format, v any) (string, error) {
-	b, err := json.Marshal(v)
+func encode(format Format, v any) (string, error) {
+	data, err := json.Marshal(v)
 	if err == nil {
-		b, err = withNewNames(b)
+		data, err = addKeyAliases(data)
 	}
 	if err != nil {
 		return "", err
 	}
-	if f == FormatJSON {
-		return escape(f, string(b)) + "\n", nil
+	if format == FormatJSON {
+		return escapeUnprintable(format, string(data)) + "\n", nil
 	}
 	// JSON is valid YAML, so the YAML output is the JSON in another style. Both have the same
 	// keys in the same order, without a second set of struct tags.
-	var n yaml.Node
-	if err := yaml.Unmarshal([]byte(escape(f, string(b))), &n); err != nil {
+	var document yaml.Node
+	if err := yaml.Unmarshal([]byte(escapeUnprintable(format, string(data))), &document); err != nil {
 		return "", err
 	}
-	blockStyle(&n)
+	useBlockStyle(&document)
 	var out strings.Builder
 	enc := yaml.NewEncoder(&out)
 	enc.SetIndent(2)
-	if err := enc.Encode(&n); err != nil {
+	if err := enc.Encode(&document); err != nil {
 		return "", err
 	}
 	if err := enc.Close(); err != nil {
 		return "", err
 	}
-	return escape(f, out.String()), nil
+	return escapeUnprintable(format, out.String()), nil
 }
 
-// escape replaces unprintable characters with the escape sequences that strings have in JSON, and
+// escapeUnprintable replaces unprintable characters with the escape sequences that strings have in JSON, and
 // double-quoted strings in YAML: \u009b.
-func escape(f Format, text string) string {
-	special := func(r rune) bool { return r != '\n' && sanitize.Unprintable(r) }
-	if !strings.ContainsFunc(text, special) {
+func escapeUnprintable(format Format, text string) string {
+	needsEscape := func(r rune) bool { return r != '\n' && sanitize.Unprintable(r) }
+	if !strings.ContainsFunc(text, needsEscape) {
 		return text
 	}
 	var b strings.Builder
 	for _, r := range text {
 		switch hi, lo := utf16.EncodeRune(r); {
-		case !special(r):
+		case !needsEscape(r):
 			b.WriteRune(r)
 		case r <= 0xffff:
 			fmt.Fprintf(&b, "\\u%04x", r)
-		case f == FormatYAML:
+		case format == FormatYAML:
 			fmt.Fprintf(&b, "\\U%08x", r)
 		default:
 			fmt.Fprintf(&b, "\\u%04x\\u%04x", hi, lo)
@@ -112,8 +112,8 @@ func escape(f Format, text string) string {
 	return b.String()
 }
 
-// blockStyle removes the quotes and braces that came from JSON, where YAML can do without.
-func blockStyle(n *yaml.Node) {
+// useBlockStyle removes the quotes and braces that came from JSON, where YAML can do without.
+func useBlockStyle(n *yaml.Node) {
 	if len(n.Content) > 0 || n.Kind == yaml.ScalarNode {
 		n.Style = 0
 	}
@@ -121,6 +121,6 @@ func blockStyle(n *yaml.Node) {
 		n.Style = yaml.DoubleQuotedStyle
 	}
 	for _, c := range n.Content {
-		blockStyle(c)
+		useBlockStyle(c)
 	}
 }

@@ -15,10 +15,10 @@ import (
 
 const formatHAProxy Format = "haproxy"
 
-// orHAProxy is a flag value that takes that format, too.
-type orHAProxy struct{ *Format }
+// formatOrHAProxy is a flag value that accepts haproxy in addition to the usual formats.
+type formatOrHAProxy struct{ *Format }
 
-func (f orHAProxy) Set(s string) error {
+func (f formatOrHAProxy) Set(s string) error {
 	if Format(s) == formatHAProxy {
 		*f.Format = formatHAProxy
 	} else if f.Format.Set(s) != nil {
@@ -44,42 +44,51 @@ frontend relevo
     bind "${RELEVO_BIND-:80}"
 `
 
-// haproxyConfig returns sections for HAProxy that pass requests on to the web pages that live, by the first two
-// labels of the host name. Services come from other people: only checked labels and parsed addresses are written.
-func haproxyConfig(s api.Services) string {
-	backends := map[string]map[netip.AddrPort]bool{} // true = the place is in this domain
-	for _, v := range s.Services {
-		label, domain, _ := strings.Cut(strings.TrimSuffix(v.DNSName, ".internal"), ".")
-		if !strings.EqualFold(v.Type, "_http._tcp") || peer.ValidNode(label) != nil || peer.ValidCluster(domain) != nil || v.Port < 1 || v.Port > 65535 {
-			continue
-		}
-		for _, text := range v.Addresses {
-			addr, err := netip.ParseAddr(text)
-			if err != nil || addr.Zone() != "" {
-				continue
-			}
-			at := netip.AddrPortFrom(addr, uint16(v.Port))
-			for _, name := range []string{label + "." + domain, label + "." + dns.Any} {
-				if backends[name] == nil {
-					backends[name] = map[netip.AddrPort]bool{}
-				}
-				backends[name][at] = backends[name][at] || v.Domain == ""
-			}
-		}
-	}
+// haproxyConfig returns an HAProxy configuration that routes requests to the HTTP services by the first two labels of
+// the host name. Servers in other domains are backups if this domain has one.
+func haproxyConfig(services api.Services) string {
+	backends := haproxyBackends(services)
 	var rules, sections strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(backends)) {
 		fmt.Fprintf(&rules, "    use_backend %s if { hdr_beg(host) -i %[1]s. }\n", name)
 		fmt.Fprintf(&sections, "\nbackend %s\n", name)
-		places := backends[name]
-		anyNear := slices.Contains(slices.Collect(maps.Values(places)), true)
-		for i, at := range slices.SortedFunc(maps.Keys(places), netip.AddrPort.Compare) {
+		isLocal := backends[name]
+		anyLocal := slices.Contains(slices.Collect(maps.Values(isLocal)), true)
+		for i, server := range slices.SortedFunc(maps.Keys(isLocal), netip.AddrPort.Compare) {
 			backup := ""
-			if anyNear && !places[at] {
+			if anyLocal && !isLocal[server] {
 				backup = " backup"
 			}
-			fmt.Fprintf(&sections, "    server place%d %s check%s\n", i+1, at, backup)
+			fmt.Fprintf(&sections, "    server place%d %s check%s\n", i+1, server, backup)
 		}
 	}
 	return haproxyHead + rules.String() + sections.String()
+}
+
+// haproxyBackends maps the name of each backend to its servers, and each server to whether it is in this domain.
+// Other people announce services, so only validated labels and parsed addresses are returned.
+func haproxyBackends(services api.Services) map[string]map[netip.AddrPort]bool {
+	backends := map[string]map[netip.AddrPort]bool{}
+	for _, service := range services.Services {
+		label, domain, _ := strings.Cut(strings.TrimSuffix(service.DNSName, ".internal"), ".")
+		validName := peer.ValidNode(label) == nil && peer.ValidCluster(domain) == nil
+		validPort := service.Port >= 1 && service.Port <= 65535
+		if !strings.EqualFold(service.Type, "_http._tcp") || !validName || !validPort {
+			continue
+		}
+		for _, text := range service.Addresses {
+			addr, err := netip.ParseAddr(text)
+			if err != nil || addr.Zone() != "" {
+				continue
+			}
+			server := netip.AddrPortFrom(addr, uint16(service.Port))
+			for _, name := range []string{label + "." + domain, label + "." + dns.Any} {
+				if backends[name] == nil {
+					backends[name] = map[netip.AddrPort]bool{}
+				}
+				backends[name][server] = backends[name][server] || service.Domain == ""
+			}
+		}
+	}
+	return backends
 }

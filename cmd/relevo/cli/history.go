@@ -27,13 +27,14 @@ func newHistoryCommand(a *App) *cobra.Command {
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Audit, error) { return c.Audit(ctx) },
 		Show: func(p *Printer, v api.Audit, _ []string) { showAudit(p, v) },
 	}.Command(a)
-	var who bool
-	cmd.Flags().BoolVar(&who, "audit", false, "show the audit log: who did what, and from where")
-	terms := cmd.RunE
+	var withAudit bool
+	cmd.Flags().BoolVar(&withAudit, "audit", false, "show the audit log: who did what, and from where")
+	runHistory := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !who {
-			return terms(cmd, args)
+		if !withAudit {
+			return runHistory(cmd, args)
 		}
+		// The audit log has another type of answer, so a second command prints it, with this command's flags.
 		for _, f := range []string{"output", "watch"} {
 			if err := audit.Flags().Set(f, cmd.Flag(f).Value.String()); err != nil {
 				return err
@@ -45,85 +46,94 @@ func newHistoryCommand(a *App) *cobra.Command {
 	return cmd
 }
 
-func showAudit(p *Printer, v api.Audit) {
-	if len(v.Records) == 0 {
+func showAudit(p *Printer, audit api.Audit) {
+	if len(audit.Records) == 0 {
 		p.Text("Nothing has been recorded yet.")
 	}
 	var rows [][]Span
-	for _, r := range v.Records {
-		what := Span{Text: r.Outcome}
+	for _, r := range audit.Records {
+		outcome := Span{Text: r.Outcome}
 		if r.Outcome != api.Carried {
-			what.Colour = Yellow
+			outcome.Colour = Yellow
 		}
-		rows = append(rows, []Span{{Text: r.At.Local().Format(time.DateTime)}, {Text: r.Node}, {Text: Dash(r.By)}, {Text: Dash(r.From)}, {Text: r.Action}, {Text: Dash(r.Target)}, what, {Text: r.Why}})
+		rows = append(rows, []Span{{Text: r.At.Local().Format(time.DateTime)}, {Text: r.Node}, {Text: Dash(r.By)},
+			{Text: Dash(r.From)}, {Text: r.Action}, {Text: Dash(r.Target)}, outcome, {Text: r.Why}})
 	}
 	if len(rows) > 0 {
 		p.Table([]string{"TIME", "AT", "BY", "FROM", "ACTION", "TARGET", "OUTCOME", "WHY"}, rows)
 	}
-	for _, f := range v.Failed {
+	for _, f := range audit.Failed {
 		p.Text("no answer from %s", f)
 	}
 }
 
 const noMasterYet = "This cluster has had no master yet."
 
-func showHistory(p *Printer, h api.History) {
-	if len(h.Changes) == 0 {
+// showHistory writes the changes of master, merged with the lost hosts and the moves of data, newest first.
+func showHistory(p *Printer, history api.History) {
+	if len(history.Changes) == 0 {
 		p.Text(noMasterYet)
 		return
 	}
-	digits := 2 // of the longest term
-	for _, c := range h.Changes {
-		digits = max(digits, len(fmt.Sprint(c.Term)))
+	termDigits := 2
+	for _, change := range history.Changes {
+		termDigits = max(termDigits, len(fmt.Sprint(change.Term)))
 	}
-	indent := strings.Repeat(" ", len("term ")+digits+1)
-	events := sideEvents(p, h, indent)
-	for i, c := range h.Changes {
+	indent := strings.Repeat(" ", len("term ")+termDigits+1)
+	events := sideEvents(p, history, indent)
+	for i, change := range history.Changes {
 		if i > 0 {
 			p.Line()
 		}
-		for len(events) > 0 && events[0].at.After(c.At) {
+		for len(events) > 0 && events[0].at.After(change.At) {
 			events[0].show()
 			p.Line()
 			events = events[1:]
 		}
-		how := ""
-		switch {
-		case c.Automatic:
-			how = ", automatic"
-		case c.By != "":
-			how = ", requested by " + c.By
-		case c.Previous != "":
-			how = ", planned"
-		}
-		what := " became master"
-		if c.Previous != "" && c.Previous != c.Holder {
-			what = " took over from " + c.Previous
-		}
-		p.Line(Span{Bold, fmt.Sprintf("term %-*d ", digits, c.Term)}, Span{Bold, c.Holder}, Span{Text: what + ", "},
-			Span{Text: c.At.In(p.Now.Location()).Format("2006-01-02 15:04:05") + " (" + p.Since(c.At) + " ago)" + how})
-		if c.Reason != "" {
-			p.Text(indent+"%s", c.Reason)
-		}
-		for _, n := range c.Notes {
-			p.Text(indent+"- %s", n)
-		}
-		var steps []string
-		for _, s := range c.Steps {
-			t := s.Name + " " + seconds(s.Seconds)
-			if s.Error != "" {
-				t += " failed: " + s.Error
-			}
-			steps = append(steps, t)
-		}
-		if len(steps) > 0 {
-			p.Text(indent+"steps: %s", strings.Join(steps, ", "))
-		}
+		showMasterChange(p, change, termDigits, indent)
 	}
 	for _, event := range events {
 		p.Line()
 		event.show()
 	}
+}
+
+// showMasterChange writes one change of master: a headline with the term padded to termDigits, and then the reason
+// and the steps, each after indent.
+func showMasterChange(p *Printer, c api.Change, termDigits int, indent string) {
+	how := ""
+	switch {
+	case c.Automatic:
+		how = ", automatic"
+	case c.By != "":
+		how = ", requested by " + c.By
+	case c.Previous != "":
+		how = ", planned"
+	}
+	what := " became master"
+	if c.Previous != "" && c.Previous != c.Holder {
+		what = " took over from " + c.Previous
+	}
+	p.Line(Span{Bold, fmt.Sprintf("term %-*d ", termDigits, c.Term)}, Span{Bold, c.Holder}, Span{Text: what + ", "},
+		Span{Text: formatMoment(p, c.At) + how})
+	if c.Reason != "" {
+		p.Text(indent+"%s", c.Reason)
+	}
+	for _, remark := range c.Notes {
+		p.Text(indent+"- %s", remark)
+	}
+	var steps []string
+	for _, step := range c.Steps {
+		steps = append(steps, step.Name+" "+formatSeconds(step.Seconds)+withPrefix(" failed: ", step.Error))
+	}
+	if len(steps) > 0 {
+		p.Text(indent+"steps: %s", strings.Join(steps, ", "))
+	}
+}
+
+// formatMoment returns the local date and time of t, and its age: "2026-05-01 12:00:00 (3m ago)".
+func formatMoment(p *Printer, t time.Time) string {
+	return t.In(p.Now.Location()).Format(time.DateTime) + " (" + p.Since(t) + " ago)"
 }
 
 // sideEvent is an entry of the history that is no change of master.
@@ -132,7 +142,7 @@ type sideEvent struct {
 	show func()
 }
 
-// sideEvents returns the losses and the moves, newest first.
+// sideEvents returns the history's lost hosts and moves of data, newest first. Each writes itself to p when shown.
 func sideEvents(p *Printer, h api.History, indent string) (events []sideEvent) {
 	for _, loss := range h.Losses {
 		events = append(events, sideEvent{loss.At, func() { showLoss(p, loss, indent) }})
@@ -144,6 +154,7 @@ func sideEvents(p *Printer, h api.History, indent string) (events []sideEvent) {
 	return events
 }
 
+// showDataMove writes the history's entry for an application whose data moved to another host.
 func showDataMove(p *Printer, move api.Move, indent string) {
 	how := move.Verb.Noun()
 	if !move.LastHeard.IsZero() {
@@ -153,27 +164,29 @@ func showDataMove(p *Printer, move api.Move, indent string) {
 		how += ", with its copy of " + move.Copied.In(p.Now.Location()).Format(time.DateTime)
 	}
 	p.Line(Span{Bold, fmt.Sprintf("%-*s%s", len(indent), "moved", api.AppTitle(move.Name))},
-		Span{Text: fmt.Sprintf(" from %s to %s, %s (%s ago)", move.From, move.To, move.At.In(p.Now.Location()).Format(time.DateTime), p.Since(move.At))})
+		Span{Text: fmt.Sprintf(" from %s to %s, %s", move.From, move.To, formatMoment(p, move.At))})
 	p.Text(indent+"%s", how)
 }
 
+// showLoss writes the history's entry for a lost host: when it was lost, and what became of its pods.
 func showLoss(p *Printer, loss api.HostLoss, indent string) {
-	at := loss.At.In(p.Now.Location()).Format(time.DateTime)
 	what := "its pods left the endpoints"
 	if loss.DiskFailed {
 		what = "its disk failed"
 	}
-	p.Line(Span{Bold, fmt.Sprintf("%-*s%s", len(indent), "lost", loss.Node)}, Span{Text: ": " + what + ", " + at + " (" + p.Since(loss.At) + " ago)"})
+	p.Line(Span{Bold, fmt.Sprintf("%-*s%s", len(indent), "lost", loss.Node)}, Span{Text: ": " + what + ", " + formatMoment(p, loss.At)})
 	switch {
 	case !loss.BackAt.IsZero():
-		p.Text(indent+"- pods replaced: %d; their services were back %s later", loss.Replaced, seconds(loss.BackAt.Sub(loss.At).Seconds()))
+		p.Text(indent+"- pods replaced: %d; their services were back %s later",
+			loss.Replaced, formatSeconds(loss.BackAt.Sub(loss.At).Seconds()))
 	case loss.Replaced > 0:
 		p.Text(indent+"- pods replaced: %d; not all their services were seen ready: `kubectl get pods -A` shows them", loss.Replaced)
 	}
 	fate := "was not replaced"
 	if !loss.FencedAt.IsZero() {
 		fate = "waited for the fence"
-		p.Text(indent+"- fenced at %s: all its pods were deleted, and it was silenced until its next boot", loss.FencedAt.In(p.Now.Location()).Format(time.TimeOnly))
+		p.Text(indent+"- fenced at %s: all its pods were deleted, and it was silenced until its next boot",
+			loss.FencedAt.In(p.Now.Location()).Format(time.TimeOnly))
 	}
 	for _, kept := range loss.Kept {
 		p.Text(indent+"- %s %s: it %s", kept.Pod, fate, kept.Why)

@@ -46,11 +46,11 @@ func shows[T any](show func(p *Printer, v T)) func(p *Printer, b []byte) (any, e
 // shown lists the functions that print the answers of an agent.
 var shown = []func(p *Printer, b []byte) (any, error){
 	shows(ShowStatus), shows(showMembers), shows(showHistory), shows(showExplanation), shows(func(p *Printer, s api.Services) { showServices(p, s, "none") }), shows(showBrowsed),
-	shows(showAudit), shows(showTokens), shows(showRotation), shows(showAccess), shows(showFindings), shows(ShowProblems),
+	shows(showAudit), shows(showTokens), shows(showRotation), shows(showCredentials), shows(showFindings), shows(ShowProblems),
 	shows(func(p *Printer, h api.Health) { showHealth(p, h, nil) }),
 	shows(func(p *Printer, h api.Health) { showHealth(p, h, []string{"n1"}) }),
 	shows(func(p *Printer, h api.Health) {
-		p.b.WriteString(topText(&App{Now: func() time.Time { return p.Now }}, h, 80))
+		p.buf.WriteString(renderTop(&App{Now: func() time.Time { return p.Now }}, h, 80))
 	}),
 }
 
@@ -96,7 +96,7 @@ func FuzzShown(f *testing.F) {
 			var got, want any
 			plain, err := json.Marshal(v)
 			if err == nil {
-				plain, err = withNewNames(plain)
+				plain, err = addKeyAliases(plain)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -104,7 +104,7 @@ func FuzzShown(f *testing.F) {
 			if err := read([]byte(text), &got); err != nil {
 				t.Fatalf("%s: %v in\n%s", f, err, text)
 			}
-			if err := read([]byte(escape(f, string(plain))), &want); err != nil || !reflect.DeepEqual(got, want) {
+			if err := read([]byte(escapeUnprintable(f, string(plain))), &want); err != nil || !reflect.DeepEqual(got, want) {
 				t.Fatalf("%s: %v, %v became %v", f, err, want, got)
 			}
 		}

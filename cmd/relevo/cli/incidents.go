@@ -19,7 +19,7 @@ func WorkloadColour(w api.WorkloadStatus) string {
 	return Yellow
 }
 
-// workloadsDetail returns the line of `relevo status`, or "" if there is nothing to say.
+// workloadsDetail returns the "Services" line of `relevo status`, or "" if there is nothing to report.
 func workloadsDetail(s *api.WorkloadSummary) string {
 	switch {
 	case s == nil:
@@ -31,7 +31,8 @@ func workloadsDetail(s *api.WorkloadSummary) string {
 	return ""
 }
 
-// showIncidents lists the problems of a status. Each incident is one, with its services and its other effects.
+// showIncidents lists the problems of a status by incident: the leading problem, then the affected services and the
+// related problems.
 func showIncidents(p *Printer, s api.Status) {
 	var leads []api.Problem
 	incidents := map[string]api.Incident{}
@@ -46,18 +47,25 @@ func showIncidents(p *Printer, s api.Status) {
 			showDetail(p, "- ", Span{WorkloadColour(w), w.Line(p.Now)})
 		}
 		for _, related := range incident.Related {
-			text := related.What
-			waits := related.Code == api.CodeAppWaitsLost || related.Code == api.CodeAppWaitsRestore
-			aboutCopy := related.Code == api.CodeAppCopy || related.Code == api.CodeAppFailover
-			if waits || aboutCopy || related.Code == api.CodeDiskFailed {
-				text += " (" + related.Why + ")" // No line of a service has this reason.
-			}
-			// The lead has the advice for the services.
-			ownAdvice := aboutCopy || !related.FromReconciler() || (related.Code == api.CodeAppData && related.Case == "" && related.Remedies == "")
-			if ownAdvice && related.Do != "" {
-				text += ": " + related.Do
-			}
-			showDetail(p, "also: ", Span{Text: text})
+			showDetail(p, "also: ", Span{Text: describeRelatedProblem(related)})
 		}
 	}
+}
+
+// describeRelatedProblem returns the line for a problem that follows from an incident. It has the problem's reason and
+// advice only where the incident's other lines do not give them.
+func describeRelatedProblem(related api.Problem) string {
+	text := related.What
+	appWaits := related.Code == api.CodeAppWaitsLost || related.Code == api.CodeAppWaitsRestore
+	aboutCopy := related.Code == api.CodeAppCopy || related.Code == api.CodeAppFailover
+	if appWaits || aboutCopy || related.Code == api.CodeDiskFailed {
+		text += " (" + related.Why + ")" // No line of a service has this reason.
+	}
+	// The leading problem has the advice for the services.
+	plainDataProblem := related.Code == api.CodeAppData && related.Case == "" && related.Remedies == ""
+	needsOwnAdvice := aboutCopy || !related.FromReconciler() || plainDataProblem
+	if needsOwnAdvice && related.Do != "" {
+		text += ": " + related.Do
+	}
+	return text
 }

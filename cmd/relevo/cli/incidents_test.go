@@ -14,7 +14,7 @@ func TestIncidentKeepsAdviceForCopies(t *testing.T) {
 			{Code: api.CodeWorkloadsDown, Incident: "n2", What: "a service is down"},
 			{Code: code, Incident: "n2", What: "no copy", Why: "no room", Do: "free some"},
 		}})
-		if got := p.b.String(); !strings.Contains(got, "also: no copy (no room): free some") {
+		if got := p.buf.String(); !strings.Contains(got, "also: no copy (no room): free some") {
 			t.Errorf("%s:\n%s", code, got)
 		}
 	}

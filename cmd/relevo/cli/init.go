@@ -14,7 +14,8 @@ func newInitCommand(a *App) *cobra.Command {
 	return initCommand(a, setup.NewInit())
 }
 
-func initCommand(a *App, f setup.Init) *cobra.Command {
+// initCommand returns `relevo init` for the given setup, which tests replace.
+func initCommand(a *App, initializer setup.Init) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init",
 		Short: "Create a cluster on this host",
@@ -33,56 +34,59 @@ func initCommand(a *App, f setup.Init) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
-		f.Out = cmd.OutOrStdout()
-		if f.Config == config.DefaultPath { // else it is a trial that need not outlive a boot
-			f.InMemory = setup.Here
+		initializer.Out = cmd.OutOrStdout()
+		if initializer.Config == config.DefaultPath { // Any other path is a trial, whose state need not survive a boot.
+			initializer.InMemory = setup.Here
 		}
-		if !f.Yes {
-			f.In = Interactive(cmd.InOrStdin())
+		if !initializer.Yes {
+			initializer.In = Interactive(cmd.InOrStdin())
 		}
 	}
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return AsRoot(runInit(cmd.Context(), a, &f)) }
-	cmd.Flags().StringVar(&f.Cluster, "cluster", "", "`name` of the cluster: a-z, 0-9 and - (default: from the configuration, or home)")
-	cmd.Flags().StringVar(&f.Node, "node", "", "`name` of this host in the cluster (default: from the configuration, or the host name)")
-	cmd.Flags().StringVar(&f.Vip, "vip", "", "virtual IP, the `address` that moves with the master, or none (default: a free one)")
-	cmd.Flags().BoolVar(&f.VoteOnly, "vote-only", false, "this host only votes, and never runs the control plane")
-	cmd.Flags().BoolVar(&f.Another, "another", false, "create a cluster even if there is one on this network")
-	cmd.Flags().BoolVarP(&f.Yes, "yes", "y", false, "do not ask, and accept all proposals")
-	cmd.Flags().BoolVar(&f.NoStart, "no-start", false, "do not start the agent")
-	addPathFlags(cmd, &f.Paths, true)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return AsRoot(runInit(cmd.Context(), a, &initializer)) }
+	cmd.Flags().StringVar(&initializer.Cluster, "cluster", "",
+		"`name` of the cluster: a-z, 0-9 and - (default: from the configuration, or home)")
+	cmd.Flags().StringVar(&initializer.Node, "node", "",
+		"`name` of this host in the cluster (default: from the configuration, or the host name)")
+	cmd.Flags().StringVar(&initializer.Vip, "vip", "", "virtual IP, the `address` that moves with the master, or none (default: a free one)")
+	cmd.Flags().BoolVar(&initializer.VoteOnly, "vote-only", false, "this host only votes, and never runs the control plane")
+	cmd.Flags().BoolVar(&initializer.Another, "another", false, "create a cluster even if there is one on this network")
+	cmd.Flags().BoolVarP(&initializer.Yes, "yes", "y", false, "do not ask, and accept all proposals")
+	cmd.Flags().BoolVar(&initializer.NoStart, "no-start", false, "do not start the agent")
+	addPathFlags(cmd, &initializer.Paths, true)
 	if a.Addons.Init != nil {
-		a.Addons.Init(a, cmd, &f)
+		a.Addons.Init(a, cmd, &initializer)
 	}
 	return cmd
 }
 
-// runInit creates the cluster, and offers what else a new master needs.
-func runInit(ctx context.Context, a *App, f *setup.Init) error {
-	if f.Repeated(ctx) {
+// runInit creates the cluster, and then offers to point Kubernetes and the operator's kubeconfig at the virtual IP.
+func runInit(ctx context.Context, a *App, initializer *setup.Init) error {
+	if initializer.Repeated(ctx) {
 		return nil
 	}
-	defer f.End()
-	started, err := f.Run(ctx)
+	defer initializer.End()
+	started, err := initializer.Run(ctx)
 	if err != nil {
 		return err
 	}
-	if offerEndpoint(ctx, a, f, started); !started {
+	offerEndpoint(ctx, a, initializer, started)
+	if !started {
 		return nil
 	}
-	OfferKubeconfig(ctx, a, f)
-	return Welcome(ctx, a, f)
+	OfferKubeconfig(ctx, a, initializer)
+	return Welcome(ctx, a, initializer)
 }
 
 // Welcome prints the status of the new cluster, and the command with which other hosts join.
-func Welcome(ctx context.Context, a *App, f *setup.Init) error {
+func Welcome(ctx context.Context, a *App, initializer *setup.Init) error {
 	c, err := a.Client()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	return f.Welcome(ctx, setup.Agent{Client: c, By: a.Env("SUDO_USER")}, func(s api.Status) string {
-		page := a.NewPrinter()
-		ShowStatus(page, s)
-		return page.String()
+	return initializer.Welcome(ctx, setup.Agent{Client: c, By: a.Env("SUDO_USER")}, func(s api.Status) string {
+		p := a.NewPrinter()
+		ShowStatus(p, s)
+		return p.String()
 	})
 }

@@ -11,10 +11,10 @@ import (
 )
 
 func newInviteCommand(a *App) *cobra.Command {
-	var f setup.Paths
-	var to string
+	var paths setup.Paths
+	var output string
 	var replace bool
-	var flags departure
+	var flags departureFlags
 	cmd := &cobra.Command{
 		Use:   "invite NAME",
 		Short: "Create an invitation for another host",
@@ -40,25 +40,26 @@ func newInviteCommand(a *App) *cobra.Command {
 			if err := a.prepareReplacement(cmd, replaced, flags); err != nil {
 				return err
 			}
-			inv, err := setup.Invite(cmd.Context(), f, args[0], agent)
+			invitation, err := setup.Invite(cmd.Context(), paths, args[0], agent)
 			if err != nil {
 				return AsRoot(err)
 			}
-			if to == "-" {
-				_, err = cmd.OutOrStdout().Write(inv)
+			if output == "-" {
+				_, err = cmd.OutOrStdout().Write(invitation)
 				return err
 			}
-			if err := durable.New(to, inv, 0o600); err != nil {
+			if err := durable.New(output, invitation, 0o600); err != nil {
 				return AsRoot(fmt.Errorf("write the invitation: %w; choose another file with --output", err))
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "The invitation for %s is in %s. It is a secret. Copy it to %[1]s and run there:\n\n  sudo relevo join %[3]s\n\nThen delete the file here.\n", args[0], to, filepath.Base(to))
+			fmt.Fprintf(cmd.OutOrStdout(), "The invitation for %s is in %s. It is a secret. Copy it to %[1]s and run there:\n\n"+
+				"  sudo relevo join %[3]s\n\nThen delete the file here.\n", args[0], output, filepath.Base(output))
 			return nil
 		},
 	}
 	cmd.Flags().BoolVar(&replace, "replace", false, "let the invited host replace the member NAME, which is dead or was removed")
-	cmd.Flags().StringVarP(&to, "output", "o", "-", "`file` to write; - = standard output")
+	cmd.Flags().StringVarP(&output, "output", "o", "-", "`file` to write; - = standard output")
 	flags.addOff(cmd)
 	flags.addYes(cmd)
-	addPathFlags(cmd, &f, false)
+	addPathFlags(cmd, &paths, false)
 	return cmd
 }

@@ -7,8 +7,8 @@ import (
 )
 
 func newJoinCommand() *cobra.Command {
-	var f setup.Paths
-	j := setup.NewJoin()
+	var paths setup.Paths
+	join := setup.NewJoin()
 	cmd := &cobra.Command{
 		Use:   "join TOKEN|FILE|-",
 		Short: "Add this host to a cluster",
@@ -28,20 +28,20 @@ func newJoinCommand() *cobra.Command {
 			"configuration into a directory beside them. A master is refused.",
 		Args: cobra.MinimumNArgs(1), // a token may be typed with spaces
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if args[0] != "-" && !j.Yes {
-				j.In = Interactive(cmd.InOrStdin())
+			if args[0] != "-" && !join.Yes {
+				join.In = Interactive(cmd.InOrStdin())
 			}
-			j.Out = cmd.OutOrStdout()
-			return AsRoot(j.Run(cmd.Context(), f, args, cmd.InOrStdin()))
+			join.Out = cmd.OutOrStdout()
+			return AsRoot(join.Run(cmd.Context(), paths, args, cmd.InOrStdin()))
 		},
 	}
-	cmd.Flags().StringVar(&j.Node, "node", "", "`name` of this host in the cluster (default: from the configuration, or the host name)")
-	cmd.Flags().StringArrayVar(&j.Address, "address", nil, "`host[:port]` of a member, if mDNS does not reach it; can be repeated")
-	cmd.Flags().DurationVar(&j.Wait, "wait", j.Wait, "how long to look for members by mDNS")
-	cmd.Flags().BoolVar(&j.Leave, "leave-old", false, "leave the cluster of an earlier membership; its files are kept")
-	cmd.Flags().BoolVar(&j.Candidate, "candidate", false, "make this host a candidate, even if parts of the control plane are missing")
-	cmd.Flags().BoolVarP(&j.Yes, "yes", "y", false, "do not ask, and change the settings of k3s and the kubelet that need it")
-	cmd.Flags().BoolVar(&j.NoStart, "no-start", false, "do not start the agent")
-	addPathFlags(cmd, &f, true)
+	cmd.Flags().StringVar(&join.Node, "node", "", "`name` of this host in the cluster (default: from the configuration, or the host name)")
+	cmd.Flags().StringArrayVar(&join.Address, "address", nil, "`host[:port]` of a member, if mDNS does not reach it; can be repeated")
+	cmd.Flags().DurationVar(&join.Wait, "wait", join.Wait, "how long to look for members by mDNS")
+	cmd.Flags().BoolVar(&join.Leave, "leave-old", false, "leave the cluster of an earlier membership; its files are kept")
+	cmd.Flags().BoolVar(&join.Candidate, "candidate", false, "make this host a candidate, even if parts of the control plane are missing")
+	cmd.Flags().BoolVarP(&join.Yes, "yes", "y", false, "do not ask, and change the settings of k3s and the kubelet that need it")
+	cmd.Flags().BoolVar(&join.NoStart, "no-start", false, "do not start the agent")
+	addPathFlags(cmd, &paths, true)
 	return cmd
 }

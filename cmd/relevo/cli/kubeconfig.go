@@ -40,12 +40,12 @@ func newKubernetesConfigCommand(a *App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		admin, err := adminOf(cfg, identityReader(cfg, holdsLease()))
+		admin, err := loadKubeAdmin(cfg, identityReader(cfg, holdsLease()))
 		if err != nil {
 			return err
 		}
 		if *mend {
-			return mendNow(cmd.Context(), a, cfg, admin)
+			return runRepair(cmd.Context(), a, cfg, admin)
 		}
 		text, err := admin.Kubeconfig(cfg.Cluster)
 		if err == nil {
@@ -58,31 +58,31 @@ func newKubernetesConfigCommand(a *App) *cobra.Command {
 
 // holdsLease reports whether this host is the master.
 func holdsLease() bool {
-	l, err := leasefile.Read(leasefile.DefaultPath)
-	return err == nil && leasefile.Boottime() < l.Deadline
+	lease, err := leasefile.Read(leasefile.DefaultPath)
+	return err == nil && leasefile.Boottime() < lease.Deadline
 }
 
-// identityReader returns a function that reads the master's files. A standby has them in its mirror: those in
-// place are missing there, or are as old as its last mastership.
-func identityReader(cfg *config.Config, master bool) kubeconfig.Reader {
-	if master || cfg.Candidate == nil {
+// identityReader returns a function that reads the control plane's certificates and keys. On a standby it reads them
+// from the mirror of the master's files, since those at the usual paths are missing or date from its last term.
+func identityReader(cfg *config.Config, isMaster bool) kubeconfig.Reader {
+	if isMaster || cfg.Candidate == nil {
 		return kubeconfig.ReadFile
 	}
 	mirror := files.NewMirror(filepath.Join(cfg.DataDir, "replica", "identity"), host.IdentityOf(&cfg.Candidate.ControlPlane))
-	damaged := mirror.Load()
+	loadErr := mirror.Load()
 	return func(path string) ([]byte, error) {
-		if damaged != nil {
-			return nil, damaged
+		if loadErr != nil {
+			return nil, loadErr
 		}
 		data, err := mirror.Read(path)
-		if errors.Is(err, fs.ErrNotExist) { // it is no part of the identity, or this host was never a standby
+		if errors.Is(err, fs.ErrNotExist) { // The file is not mirrored, or this host was never a standby.
 			return kubeconfig.ReadFile(path)
 		}
 		return data, err
 	}
 }
 
-// KubeAdmin holds how an administrator reaches the API, whichever board is the master.
+// KubeAdmin holds how an administrator reaches the API, whichever host is the master.
 type KubeAdmin struct {
 	Scheme     string
 	At         netip.AddrPort // the virtual IP
@@ -90,39 +90,46 @@ type KubeAdmin struct {
 	kubeconfig.Credentials
 }
 
+// server returns the URL of the API server at the virtual IP.
 func (k KubeAdmin) server() string { return k.Scheme + "://" + k.At.String() }
 
-// adminOf collects the administrator's credentials from the master's files.
-func adminOf(cfg *config.Config, read kubeconfig.Reader) (KubeAdmin, error) {
-	c := cfg.Candidate
-	if c == nil {
-		return KubeAdmin{}, errors.New("this host is not a candidate, so it has no credentials for Kubernetes: run this on the master or on a standby, which `relevo members` lists")
+// loadKubeAdmin reads the Kubernetes administrator's credentials from the control plane's files.
+func loadKubeAdmin(cfg *config.Config, read kubeconfig.Reader) (KubeAdmin, error) {
+	candidate := cfg.Candidate
+	if candidate == nil {
+		return KubeAdmin{}, errors.New("this host is not a candidate, so it has no credentials for Kubernetes: " +
+			"run this on the master or on a standby, which `relevo members` lists")
 	}
-	if c.VIP == nil {
-		return KubeAdmin{}, errors.New("there is no virtual IP, so no address leads to every master: set candidate.vip in relevo.yaml on all candidates")
+	if candidate.VIP == nil {
+		return KubeAdmin{}, errors.New("there is no virtual IP, so no address leads to every master: " +
+			"set candidate.vip in relevo.yaml on all candidates")
 	}
-	cp := c.ControlPlane
-	k := KubeAdmin{Scheme: "https", At: netip.AddrPortFrom(c.VIP.Address.Addr(), uint16(c.VIP.Port))}
+	plane := candidate.ControlPlane
+	admin := KubeAdmin{Scheme: "https", At: netip.AddrPortFrom(candidate.VIP.Address.Addr(), uint16(candidate.VIP.Port))}
 	var err error
-	switch cp.Kind {
+	switch plane.Kind {
 	case config.KindK3s:
-		tls := filepath.Join(cp.DataDir, "server", "tls")
-		k.Credentials, err = kubeconfig.Files{CA: tls + "/server-ca.crt", Cert: tls + "/client-admin.crt", Key: tls + "/client-admin.key"}.Load(read)
+		tls := filepath.Join(plane.DataDir, "server", "tls")
+		paths := kubeconfig.Files{CA: tls + "/server-ca.crt", Cert: tls + "/client-admin.crt", Key: tls + "/client-admin.key"}
+		admin.Credentials, err = paths.Load(read)
 	case config.KindKubeadm:
-		k.Credentials, err = kubeconfig.Load(filepath.Join(kubeadm.Dir, "admin.conf"), read)
+		admin.Credentials, err = kubeconfig.Load(filepath.Join(kubeadm.Dir, "admin.conf"), read)
 		// A cluster whose endpoint is a DNS name has that name in the certificate, and not its address.
 		text, _ := read(filepath.Join(kubeadm.Dir, "pki", "apiserver.crt"))
-		if serving := kubeconfig.Certificates(text); len(serving) > 0 && serving[0].VerifyHostname(k.At.Addr().String()) != nil {
-			k.serverName = "kubernetes"
+		if serving := kubeconfig.Certificates(text); len(serving) > 0 && serving[0].VerifyHostname(admin.At.Addr().String()) != nil {
+			admin.serverName = "kubernetes"
 		}
 	default:
-		k.Scheme, _, _ = strings.Cut(cp.API.URL, ":")
-		k.Credentials, err = kubeconfig.Files{CA: cp.API.CAFile, Cert: cp.API.ClientCertFile, Key: cp.API.ClientKeyFile, Token: cp.API.TokenFile}.Load(read)
+		admin.Scheme, _, _ = strings.Cut(plane.API.URL, ":")
+		paths := kubeconfig.Files{CA: plane.API.CAFile, Cert: plane.API.ClientCertFile, Key: plane.API.ClientKeyFile,
+			Token: plane.API.TokenFile}
+		admin.Credentials, err = paths.Load(read)
 	}
 	if err != nil {
-		return KubeAdmin{}, fmt.Errorf("read the credentials of Kubernetes' administrator: %w; a standby has them with its first replica: run this on the master, which `relevo status` names", err)
+		return KubeAdmin{}, fmt.Errorf("read the credentials of Kubernetes' administrator: %w; "+
+			"a standby has them with its first replica: run this on the master, which `relevo status` names", err)
 	}
-	return k, nil
+	return admin, nil
 }
 
 // Kubeconfig returns the text of a kubeconfig. Its entries have the cluster's name, so that it can be merged with

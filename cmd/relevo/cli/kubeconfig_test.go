@@ -76,7 +76,7 @@ func TestKubeconfigOfEachKind(t *testing.T) {
 		}
 		cfg, err := config.Parse(strings.NewReader(text), "")
 		noError(t, err)
-		admin, err := adminOf(cfg, read)
+		admin, err := loadKubeAdmin(cfg, read)
 		if err != nil || want.refusal != "" {
 			if want.refusal == "" || !strings.Contains(fmt.Sprint(err), want.refusal) {
 				t.Errorf("%s: %v, want %q", candidate, err, want.refusal)
@@ -99,19 +99,19 @@ func TestKubeconfigOfEachKind(t *testing.T) {
 func TestNamesVIP(t *testing.T) {
 	url, ca := apiServer(t)
 	for vip, names := range map[string]bool{"127.0.0.1:6443": true, "192.168.1.100:6443": false} {
-		if err := namesVIP(t.Context(), url, KubeAdmin{Credentials: kubeconfig.Credentials{CA: ca}, At: netip.MustParseAddrPort(vip)}); (err == nil) != names {
+		if err := verifyVIPCertificate(t.Context(), url, KubeAdmin{Credentials: kubeconfig.Credentials{CA: ca}, At: netip.MustParseAddrPort(vip)}); (err == nil) != names {
 			t.Errorf("%s: %v", vip, err)
 		}
 	}
 }
 
 // mendLab returns a person's folder with ~/.kube, and a mender that gets the answer.
-func mendLab(t *testing.T, answer string) (m mender, p kubeconfig.Owner, out *strings.Builder) {
+func mendLab(t *testing.T, answer string) (m kubeconfigRepairer, p kubeconfig.Owner, out *strings.Builder) {
 	_, ca := apiServer(t)
 	p, out = kubeconfig.Owner{UID: os.Geteuid(), GID: os.Getegid(), Home: t.TempDir()}, &strings.Builder{}
 	noError(t, os.Mkdir(filepath.Join(p.Home, ".kube"), 0o755))
 	admin := KubeAdmin{Scheme: "https", At: netip.MustParseAddrPort("192.168.1.100:6443"), Credentials: kubeconfig.Credentials{CA: ca}}
-	return mender{admin, "pi1", out, setup.Dialogue{In: bufio.NewReader(strings.NewReader(answer)), Yes: false, Out: out}.Agreed}, p, out
+	return kubeconfigRepairer{admin, "pi1", out, setup.Dialogue{In: bufio.NewReader(strings.NewReader(answer)), Yes: false, Out: out}.Agreed}, p, out
 }
 
 func TestMendKubeconfig(t *testing.T) {
@@ -132,9 +132,9 @@ unknown: stays
 	old, want := fmt.Sprintf(form, "https://127.0.0.1:6443", "https://pi1.local:6443"), fmt.Sprintf(form, m.admin.server(), m.admin.server())
 	link, file := filepath.Join(p.Home, ".kube/config"), filepath.Join(p.Home, "dotfile")
 	noError(t, errors.Join(os.WriteFile(file, []byte(old), 0o600), os.Chmod(file, 0o640), os.Symlink("../dotfile", link), os.WriteFile(filepath.Join(p.Home, ".kube/ca.crt"), m.admin.CA, 0o600)))
-	for _, step := range []struct{ text, says string }{{old, mendCommand}, {want, "saved as config.before-relevo"}, {want, "stays as it is"}} {
+	for _, step := range []struct{ text, says string }{{old, repairCommand}, {want, "saved as config.before-relevo"}, {want, "stays as it is"}} {
 		out.Reset()
-		noError(t, m.mendAll([]kubeconfig.Owner{p}, config.KindK3s))
+		noError(t, m.repairAll([]kubeconfig.Owner{p}, config.KindK3s))
 		if text, _ := os.ReadFile(file); string(text) != step.text || !strings.Contains(out.String(), step.says) || !strings.Contains(out.String(), "export KUBECONFIG") {
 			t.Fatalf("want %q; it says:\n%s\nand leaves:\n%s", step.says, out, text)
 		}
@@ -158,7 +158,7 @@ func TestMendLeavesAlone(t *testing.T) {
 		if text != "" {
 			noError(t, os.WriteFile(path, []byte(text), 0o600))
 		}
-		err := m.mendAll([]kubeconfig.Owner{p}, config.KindKubeadm)
+		err := m.repairAll([]kubeconfig.Owner{p}, config.KindKubeadm)
 		if now, _ := os.ReadFile(path); string(now) != text || !strings.Contains(fmt.Sprint(out, err), c.says) {
 			t.Errorf("%s: %v\n%s\n%s", name, err, out, now)
 		}
@@ -175,12 +175,12 @@ func TestMendAsPerson(t *testing.T) {
 	link, file := filepath.Join(p.Home, ".kube/config"), filepath.Join(p.Home, "file")
 	old := `{"clusters": [{"cluster": {"server": "https://192.168.1.10:6443", "certificate-authority-data": "` + b64(string(m.admin.CA)) + `"}}]}`
 	noError(t, errors.Join(os.Chmod(filepath.Dir(p.Home), 0o755), os.Chmod(p.Home, 0o755), os.Chown(filepath.Dir(link), p.UID, p.GID), os.WriteFile(file, []byte(old), 0o664), os.Chmod(file, 0o664), os.Symlink(file, link)))
-	err := m.mendAll([]kubeconfig.Owner{p}, config.KindKubeadm)
+	err := m.repairAll([]kubeconfig.Owner{p}, config.KindKubeadm)
 	if text, _ := os.ReadFile(file); !errors.Is(err, fs.ErrPermission) || string(text) != old {
 		t.Fatalf("a link to root's file: %v\n%s", err, text)
 	}
 	noError(t, os.Chown(file, p.UID, 0))
-	noError(t, m.mendAll([]kubeconfig.Owner{p}, config.KindKubeadm))
+	noError(t, m.repairAll([]kubeconfig.Owner{p}, config.KindKubeadm))
 	for path, gid := range map[string]int{file: 0, link + ".before-relevo": p.GID} {
 		var st syscall.Stat_t
 		if err := syscall.Stat(path, &st); err != nil || int(st.Uid) != p.UID || int(st.Gid) != gid {

@@ -22,7 +22,8 @@ func newKubernetesCommand(a *App) *cobra.Command {
 			"candidate.control_plane.api. A ServiceAccount lets you limit its permissions, and lets\n" +
 			"other hosts report their Node conditions.",
 	}
-	cmd.AddCommand(newKubernetesConfigCommand(a), newKubernetesEndpointCommand(a), newKubernetesRBACCommand(a), newKubernetesTokenCommand(a))
+	cmd.AddCommand(newKubernetesConfigCommand(a), newKubernetesEndpointCommand(a),
+		newKubernetesRBACCommand(a), newKubernetesTokenCommand(a))
 	return cmd
 }
 
@@ -37,36 +38,37 @@ func newKubernetesRBACCommand(a *App) *cobra.Command {
 			"can also write events and the status of Nodes; --nodes limits that to some Nodes.",
 		Args: cobra.NoArgs,
 	}
-	r := kube.RBAC{}
-	cmd.Flags().StringVarP(&r.Namespace, "namespace", "n", kubeNamespace, "`namespace` of the ServiceAccount")
-	cmd.Flags().BoolVar(&r.Conditions, "conditions", false, "also allow writing Node conditions and events")
-	cmd.Flags().StringSliceVar(&r.Nodes, "nodes", nil, "`names` of the Nodes whose conditions it can write (default: all)")
-	cmd.Flags().BoolVar(&r.Balancer, "load-balancer", false, "also allow assigning Service addresses, for kubernetes.load_balancer")
-	cmd.Flags().StringVar(&r.Import, "import", "", "also allow writing Services in this `namespace`, for domains.import")
+	rbac := kube.RBAC{}
+	cmd.Flags().StringVarP(&rbac.Namespace, "namespace", "n", kubeNamespace, "`namespace` of the ServiceAccount")
+	cmd.Flags().BoolVar(&rbac.Conditions, "conditions", false, "also allow writing Node conditions and events")
+	cmd.Flags().StringSliceVar(&rbac.Nodes, "nodes", nil, "`names` of the Nodes whose conditions it can write (default: all)")
+	cmd.Flags().BoolVar(&rbac.Balancer, "load-balancer", false, "also allow assigning Service addresses, for kubernetes.load_balancer")
+	cmd.Flags().StringVar(&rbac.Import, "import", "", "also allow writing Services in this `namespace`, for domains.import")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := checkNamespace(r.Namespace); err != nil {
+		if err := checkNamespace(rbac.Namespace); err != nil {
 			return err
 		}
-		if r.Import != "" && checkNamespace(r.Import) != nil {
-			return fmt.Errorf("--import: %q is not a valid namespace: name the one in domains.import", r.Import)
+		if rbac.Import != "" && checkNamespace(rbac.Import) != nil {
+			return fmt.Errorf("--import: %q is not a valid namespace: name the one in domains.import", rbac.Import)
 		}
-		for _, n := range r.Nodes {
+		for _, n := range rbac.Nodes {
 			if len(validation.IsDNS1123Subdomain(n)) > 0 {
 				return fmt.Errorf("--nodes: %q is not a valid Node name: `kubectl get nodes` lists them", n)
 			}
 		}
-		if len(r.Nodes) > 0 && !r.Conditions {
-			return errors.New("--nodes limits which Nodes can be written, so it works only together with --conditions: add that, or leave --nodes out")
+		if len(rbac.Nodes) > 0 && !rbac.Conditions {
+			return errors.New("--nodes limits which Nodes can be written, so it works only together with --conditions: " +
+				"add that, or leave --nodes out")
 		}
-		fmt.Fprint(a.Stdout, kube.Manifests(r))
+		fmt.Fprint(a.Stdout, kube.Manifests(rbac))
 		return nil
 	}
 	return cmd
 }
 
-func checkNamespace(n string) error {
-	if len(validation.IsDNS1123Label(n)) > 0 {
-		return fmt.Errorf("--namespace: %q is not a valid namespace: use a-z, 0-9, and hyphens in between", n)
+func checkNamespace(name string) error {
+	if len(validation.IsDNS1123Label(name)) > 0 {
+		return fmt.Errorf("--namespace: %q is not a valid namespace: use a-z, 0-9, and hyphens in between", name)
 	}
 	return nil
 }
@@ -83,35 +85,25 @@ func newKubernetesTokenCommand(a *App) *cobra.Command {
 	}
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
 	namespace := cmd.Flags().StringP("namespace", "n", kubeNamespace, "`namespace` of the ServiceAccount")
-	lasts := cmd.Flags().Duration("duration", 0, "create a token that expires after this time, at least 10m; 0 = use the one that does not expire")
+	lifetime := cmd.Flags().Duration("duration", 0, "create a token that expires after this time, at least 10m; "+
+		"0 = use the one that does not expire")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := checkNamespace(*namespace); err != nil {
 			return err
 		}
-		if *lasts != 0 && *lasts < 10*time.Minute {
-			return fmt.Errorf("--duration: %v is too short, since Kubernetes tokens are valid for at least 10m: use more, or leave --duration out", *lasts)
+		if *lifetime != 0 && *lifetime < 10*time.Minute {
+			return fmt.Errorf("--duration: %v is too short, since Kubernetes tokens are valid for at least 10m: "+
+				"use more, or leave --duration out", *lifetime)
 		}
 		cfg, err := config.LoadForPeople(*path)
 		if err != nil {
 			return err
 		}
 		if cfg.Candidate == nil {
-			return errors.New("this host is not a candidate, so it has no credentials for the API server: run this on the master, or use `kubectl create token relevo -n " + *namespace + "`")
+			return errors.New("this host is not a candidate, so it has no credentials for the API server: " +
+				"run this on the master, or use `kubectl create token relevo -n " + *namespace + "`")
 		}
-		api := cfg.Candidate.ControlPlane.API
-		c, err := kube.New(kube.Config{URL: api.URL, ServerName: api.ServerName, CAFile: api.CAFile, TokenFile: api.TokenFile, ClientCertFile: api.ClientCertFile, ClientKeyFile: api.ClientKeyFile})
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
-		defer cancel()
-		var token string
-		if *lasts == 0 {
-			token, err = c.ReadToken(ctx, *namespace)
-		} else {
-			token, err = c.MakeToken(ctx, *namespace, *lasts)
-		}
+		token, err := fetchServiceAccountToken(cmd.Context(), cfg.Candidate.ControlPlane.API, *namespace, *lifetime)
 		if err != nil {
 			return err
 		}
@@ -119,4 +111,27 @@ func newKubernetesTokenCommand(a *App) *cobra.Command {
 		return nil
 	}
 	return cmd
+}
+
+// fetchServiceAccountToken gets a token of relevo's ServiceAccount from the API server: a new one that expires after
+// lifetime or, if lifetime is 0, the permanent one.
+func fetchServiceAccountToken(ctx context.Context, api config.API, namespace string, lifetime time.Duration) (string, error) {
+	client, err := kube.New(kube.Config{
+		URL:            api.URL,
+		ServerName:     api.ServerName,
+		CAFile:         api.CAFile,
+		TokenFile:      api.TokenFile,
+		ClientCertFile: api.ClientCertFile,
+		ClientKeyFile:  api.ClientKeyFile,
+	})
+	if err != nil {
+		return "", err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if lifetime == 0 {
+		return client.ReadToken(ctx, namespace)
+	}
+	return client.MakeToken(ctx, namespace, lifetime)
 }

@@ -24,20 +24,20 @@ func TestKeptConfig(t *testing.T) {
 	var broken bool // the agent cannot start with any configuration
 	// start simulates a start of the agent. comesUp tells whether the agent starts with the file.
 	start := func(comesUp bool) string {
-		k := keptConfig{path: path, dir: dir, clock: func() time.Duration { return now }}
+		k := configFallback{path: path, dir: dir, clock: func() time.Duration { return now }}
 		cfg, instead, err := k.load()
 		switch {
 		case err != nil:
 			return "fails"
 		case broken && instead:
-			k.ended(errors.New("address in use"))
+			k.recordFailure(errors.New("address in use"))
 			return "fails with that of before"
 		case !comesUp && !instead:
-			k.ended(errors.New("another cluster"))
+			k.recordFailure(errors.New("another cluster"))
 			return "fails"
 		}
-		k.runs()
-		k.ended(nil)
+		k.recordStart()
+		k.recordFailure(nil)
 		if instead {
 			return "goes on as " + cfg.Cluster
 		}

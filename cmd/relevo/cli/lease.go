@@ -26,10 +26,10 @@ func newLeaseCommand() *cobra.Command {
 			"start them without the lease: neither a boot, nor Restart=, nor an operator.",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if hotstandby.MayStart(hotstandby.MarkPath, ownUnit(), leasefile.Boottime()) {
-				return nil // on a standby, for the standby itself
+			if hotstandby.MayStart(hotstandby.MarkPath, currentUnit(), leasefile.Boottime()) {
+				return nil // A hot standby's units may start without the lease.
 			}
-			return leaseHeld(*file, leasefile.Boottime())
+			return checkLeaseHeld(*file, leasefile.Boottime())
 		},
 	}, &cobra.Command{
 		Use:   "paused",
@@ -38,7 +38,7 @@ func newLeaseCommand() *cobra.Command {
 			"does not end and no standby takes over.",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if l, err := leasefile.Read(*file); err != nil || l.Deadline != leasefile.Forever {
+			if lease, err := leasefile.Read(*file); err != nil || lease.Deadline != leasefile.Forever {
 				return errNotPaused
 			}
 			return nil
@@ -47,36 +47,40 @@ func newLeaseCommand() *cobra.Command {
 	return cmd
 }
 
-// ownUnit returns the service that this process belongs to; "" = none.
-func ownUnit() string {
-	b, err := os.ReadFile("/proc/self/cgroup")
+// currentUnit returns the systemd service that this process belongs to, or "" if there is none.
+func currentUnit() string {
+	cgroups, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return ""
 	}
-	for l := range strings.Lines(string(b)) { // hierarchy:controllers:path
-		if name := path.Base(strings.TrimSpace(l)); strings.HasSuffix(name, ".service") {
+	for line := range strings.Lines(string(cgroups)) { // hierarchy:controllers:path
+		if name := path.Base(strings.TrimSpace(line)); strings.HasSuffix(name, ".service") {
 			return name
 		}
 	}
 	return ""
 }
 
-var errNotPaused = errors.New("this host is not the master of a paused cluster; `relevo status` shows which host is the master, and whether failover is paused")
+var errNotPaused = errors.New("this host is not the master of a paused cluster; " +
+	"`relevo status` shows which host is the master, and whether failover is paused")
 
 // errNotHeld means that the unit must not start. systemd shows the text in the unit's log.
 var errNotHeld = errors.New("this host does not hold the master lease")
 
-func leaseHeld(file string, now time.Duration) error {
+// checkLeaseHeld returns errNotHeld, with the reason, unless the lease in file lets the control plane run at the
+// boot time now.
+func checkLeaseHeld(file string, now time.Duration) error {
 	const advice = "; `relevo status` shows which host does"
-	l, err := leasefile.Read(file)
+	lease, err := leasefile.Read(file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%w%s", errNotHeld, advice)
 	case err != nil:
 		return fmt.Errorf("%w: %w%s", errNotHeld, err, advice)
-	case now >= l.Deadline:
-		return fmt.Errorf("%w any more: the lease of term %d ended %v ago%s", errNotHeld, l.Term, (now - l.Deadline).Round(time.Millisecond), advice)
-	case !l.Held(now):
+	case now >= lease.Deadline:
+		return fmt.Errorf("%w any more: the lease of term %d ended %v ago%s",
+			errNotHeld, lease.Term, (now - lease.Deadline).Round(time.Millisecond), advice)
+	case !lease.Held(now):
 		return fmt.Errorf("%w for much longer, so the control plane is being stopped%s", errNotHeld, advice)
 	}
 	return nil

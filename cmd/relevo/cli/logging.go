@@ -15,21 +15,24 @@ func NewLogger(w io.Writer, level slog.Leveler, journal bool) *slog.Logger {
 	if !journal {
 		return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level}))
 	}
-	out := &prefixed{w: w}
-	inner := slog.NewTextHandler(out, &slog.HandlerOptions{Level: level, ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
-		if len(groups) == 0 && (a.Key == slog.TimeKey || a.Key == slog.LevelKey) {
-			return slog.Attr{}
-		}
-		return a
-	}})
+	out := &prefixWriter{w: w}
+	inner := slog.NewTextHandler(out, &slog.HandlerOptions{Level: level, ReplaceAttr: dropTimeAndLevel})
 	return slog.New(&journalHandler{inner: inner, out: out})
+}
+
+// dropTimeAndLevel is a [slog.HandlerOptions.ReplaceAttr] that removes the attributes which journald records itself.
+func dropTimeAndLevel(groups []string, attr slog.Attr) slog.Attr {
+	if len(groups) == 0 && (attr.Key == slog.TimeKey || attr.Key == slog.LevelKey) {
+		return slog.Attr{}
+	}
+	return attr
 }
 
 // journalHandler puts the priority before each line of another handler, as systemd expects it
 // (sd-daemon(3)).
 type journalHandler struct {
 	inner slog.Handler
-	out   *prefixed
+	out   *prefixWriter
 }
 
 func (h *journalHandler) Enabled(ctx context.Context, l slog.Level) bool {
@@ -39,7 +42,7 @@ func (h *journalHandler) Enabled(ctx context.Context, l slog.Level) bool {
 func (h *journalHandler) Handle(ctx context.Context, r slog.Record) error {
 	h.out.mu.Lock()
 	defer h.out.mu.Unlock()
-	h.out.prefix = priority(r.Level)
+	h.out.prefix = syslogPrefix(r.Level)
 	return h.inner.Handle(ctx, r)
 }
 
@@ -51,22 +54,22 @@ func (h *journalHandler) WithGroup(name string) slog.Handler {
 	return &journalHandler{h.inner.WithGroup(name), h.out}
 }
 
-// prefixed writes prefix before each write. The text handler writes whole lines.
-type prefixed struct {
+// prefixWriter writes prefix before each write. The text handler writes whole lines.
+type prefixWriter struct {
 	mu     sync.Mutex
 	w      io.Writer
 	prefix string
 }
 
-func (p *prefixed) Write(b []byte) (int, error) {
+func (p *prefixWriter) Write(b []byte) (int, error) {
 	if _, err := p.w.Write(append([]byte(p.prefix), b...)); err != nil {
 		return 0, err
 	}
 	return len(b), nil
 }
 
-// priority returns the syslog priority of a level: 3 error, 4 warning, 6 information, 7 debug.
-func priority(l slog.Level) string {
+// syslogPrefix returns the syslog priority of a level: 3 error, 4 warning, 6 information, 7 debug.
+func syslogPrefix(l slog.Level) string {
 	switch {
 	case l >= slog.LevelError:
 		return "<3>"
@@ -80,6 +83,6 @@ func priority(l slog.Level) string {
 
 // UnderJournal reports whether standard error goes to the journal.
 func (a *App) UnderJournal() bool {
-	_, is := a.Stderr.(*systemd.LogStream)
-	return is
+	_, isJournal := a.Stderr.(*systemd.LogStream)
+	return isJournal
 }

@@ -12,84 +12,90 @@ import (
 // newManCommand returns the command that prints the manual page. The package adds
 // packaging/relevo.1 to it, which has what the help does not say.
 func newManCommand(a *App) *cobra.Command {
-	return &cobra.Command{Use: "man", Hidden: true, Args: cobra.NoArgs, Short: "Print the manual page, made from the help texts",
+	return &cobra.Command{
+		Use:    "man",
+		Short:  "Print the manual page, made from the help texts",
+		Hidden: true,
+		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fmt.Fprint(a.Stdout, manual(cmd.Root()))
+			_, err := fmt.Fprint(a.Stdout, renderManPage(cmd.Root()))
 			return err
-		}}
+		},
+	}
 }
 
-// manual returns the manual page of all commands below root, in the language of man(7).
-func manual(root *cobra.Command) string {
-	var m man
-	m.line(`.TH RELEVO 1 "" "relevo" "User Commands"`)
-	m.line(".SH NAME\nrelevo \\- %s", roff(root.Short))
-	m.line(".SH SYNOPSIS\n.B relevo\n.I command\n.RI [ flags ]")
-	m.line(".SH DESCRIPTION")
-	m.text(root.Long)
-	m.examples(root)
-	m.line(".SH COMMANDS")
+// renderManPage returns the manual page of all commands below root, in the language of man(7).
+func renderManPage(root *cobra.Command) string {
+	var m manPage
+	m.writeLine(`.TH RELEVO 1 "" "relevo" "User Commands"`)
+	m.writeLine(".SH NAME\nrelevo \\- %s", escapeRoff(root.Short))
+	m.writeLine(".SH SYNOPSIS\n.B relevo\n.I command\n.RI [ flags ]")
+	m.writeLine(".SH DESCRIPTION")
+	m.writeParagraphs(root.Long)
+	m.writeExamples(root)
+	m.writeLine(".SH COMMANDS")
 	for _, g := range root.Groups() {
-		m.line(".SS %s", roff(strings.TrimSuffix(g.Title, ":")))
+		m.writeLine(".SS %s", escapeRoff(strings.TrimSuffix(g.Title, ":")))
 		for _, c := range root.Commands() {
 			if c.GroupID == g.ID {
-				m.command(c)
+				m.writeCommand(c)
 			}
 		}
 	}
-	m.line(".SH OPTIONS OF ALL COMMANDS")
-	m.flags(root.PersistentFlags())
+	m.writeLine(".SH OPTIONS OF ALL COMMANDS")
+	m.writeFlags(root.PersistentFlags())
 	return m.String()
 }
 
-// man collects the lines of a manual page.
-type man struct{ strings.Builder }
+// manPage collects the lines of a manual page.
+type manPage struct{ strings.Builder }
 
-func (m *man) line(format string, args ...any) { fmt.Fprintf(m, format+"\n", args...) }
+func (m *manPage) writeLine(format string, args ...any) { fmt.Fprintf(m, format+"\n", args...) }
 
-// command describes c and the commands below it.
-func (m *man) command(c *cobra.Command) {
+// writeCommand writes the entries of c and its subcommands, unless c is hidden.
+func (m *manPage) writeCommand(c *cobra.Command) {
 	if !c.IsAvailableCommand() {
 		return
 	}
 	_, arguments, _ := strings.Cut(c.Use, " ")
 	name := strings.TrimPrefix(c.CommandPath(), c.Root().Name()+" ")
-	m.line(".TP\n\\fB%s\\fP %s", roff(name), roff(arguments))
+	m.writeLine(".TP\n\\fB%s\\fP %s", escapeRoff(name), escapeRoff(arguments))
 	if c.Long == "" {
-		m.text(c.Short + ".")
+		m.writeParagraphs(c.Short + ".")
 	} else {
-		m.text(c.Long)
+		m.writeParagraphs(c.Long)
 	}
-	m.line(".RS")
-	own := pflag.NewFlagSet("", pflag.ContinueOnError)
-	own.AddFlagSet(c.LocalFlags())
+	m.writeLine(".RS")
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.AddFlagSet(c.LocalFlags())
 	c.InheritedFlags().VisitAll(func(f *pflag.Flag) {
 		if c.Root().PersistentFlags().Lookup(f.Name) == nil {
-			own.AddFlag(f)
+			flags.AddFlag(f)
 		}
 	})
-	m.flags(own)
-	m.examples(c)
-	m.line(".RE")
-	if c.Name() == "completion" { // one command for each shell says the same
+	m.writeFlags(flags)
+	m.writeExamples(c)
+	m.writeLine(".RE")
+	if c.Name() == "completion" { // Its subcommands, one for each shell, all say the same.
 		return
 	}
-	for _, below := range c.Commands() {
-		m.command(below)
+	for _, sub := range c.Commands() {
+		m.writeCommand(sub)
 	}
 }
 
-// text writes paragraphs.
-func (m *man) text(text string) {
+// writeParagraphs writes text, whose paragraphs are separated by empty lines.
+func (m *manPage) writeParagraphs(text string) {
 	for i, paragraph := range strings.Split(strings.TrimSpace(text), "\n\n") {
 		if i > 0 {
-			m.line(".sp")
+			m.writeLine(".sp")
 		}
-		m.line("%s", roff(paragraph))
+		m.writeLine("%s", escapeRoff(paragraph))
 	}
 }
 
-func (m *man) flags(flags *pflag.FlagSet) {
+// writeFlags writes an entry for each visible flag, with its default unless that is a zero value.
+func (m *manPage) writeFlags(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Hidden || f.Name == "help" {
 			return
@@ -102,18 +108,18 @@ func (m *man) flags(flags *pflag.FlagSet) {
 		if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
 			usage += " (default " + f.DefValue + ")"
 		}
-		m.line(".TP\n\\fB%s\\fP \\fI%s\\fP\n%s", roff(names), roff(value), roff(usage))
+		m.writeLine(".TP\n\\fB%s\\fP \\fI%s\\fP\n%s", escapeRoff(names), escapeRoff(value), escapeRoff(usage))
 	})
 }
 
-func (m *man) examples(c *cobra.Command) {
+func (m *manPage) writeExamples(c *cobra.Command) {
 	if c.Example != "" {
-		m.line(".PP\n.EX\n%s\n.EE", roff(c.Example))
+		m.writeLine(".PP\n.EX\n%s\n.EE", escapeRoff(c.Example))
 	}
 }
 
-// roff returns text that man prints as it is. What stands between backquotes becomes bold.
-func roff(text string) string {
+// escapeRoff escapes text so that man prints it literally, except that text between backquotes becomes bold.
+func escapeRoff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "^", `\(ha`, "~", `\(ti`, "\n.", "\n\\&.").Replace(text)
 	if strings.HasPrefix(text, ".") {
 		text = `\&` + text

@@ -24,41 +24,47 @@ func showMembers(p *Printer, m api.Members) {
 	}
 	var rows [][]Span
 	for _, n := range m.Members {
-		status := Span{Text: n.Status}
-		if n.Status == "failed" {
-			status.Colour = Red
-		}
-		if n.DiskFailed {
-			status = Span{Red, n.Status + ", disk failed"}
-		}
-		vote := "-"
-		switch {
-		case n.Arbiter:
-			vote = "arbiter"
-		case n.Voter:
-			vote = "voter"
-		case n.Reserve:
-			vote = "reserve"
-		}
-		role := Span{Text: roleWord(n.Role, n.Voter)}
-		if n.Status == memberLost && (n.Role == api.RoleMaster || n.Role == api.RoleStandby) {
-			role.Text = "was " + role.Text
-		}
-		if n.Role == api.RoleMaster {
-			role.Colour = Bold
-		}
-		if n.Copy != "" && n.Copy != api.CopyFresh {
-			role.Text += ", " + string(n.Copy)
-			role.Colour = Yellow
-		}
-		rows = append(rows, []Span{{Text: n.Node}, role, status, {Text: vote}, {Text: Dash(n.Address)}, {Text: Dash(n.Version)}, {Text: Dash(p.Since(n.Since))}, {Yellow, conditionNames(n.Conditions)}})
+		rows = append(rows, memberRow(p, n))
 	}
 	p.Table([]string{"NODE", "ROLE", "STATUS", "VOTE", "ADDRESS", "VERSION", "SINCE", "CONDITIONS"}, rows)
 }
 
-// roleWord returns the role of a member for people. A board without a vote is no voter to them, though it
-// may vote.
-func roleWord(role api.Role, votes bool) string {
+// memberRow returns a member's row in the table of `relevo members`.
+func memberRow(p *Printer, member api.Member) []Span {
+	status := Span{Text: member.Status}
+	if member.Status == statusFailed {
+		status.Colour = Red
+	}
+	if member.DiskFailed {
+		status = Span{Red, member.Status + ", disk failed"}
+	}
+	vote := "-"
+	switch {
+	case member.Arbiter:
+		vote = "arbiter"
+	case member.Voter:
+		vote = "voter"
+	case member.Reserve:
+		vote = "reserve"
+	}
+	role := Span{Text: displayRole(member.Role, member.Voter)}
+	if member.Status == statusFailed && (member.Role == api.RoleMaster || member.Role == api.RoleStandby) {
+		role.Text = "was " + role.Text
+	}
+	if member.Role == api.RoleMaster {
+		role.Colour = Bold
+	}
+	if member.Copy != "" && member.Copy != api.CopyFresh {
+		role.Text += ", " + string(member.Copy)
+		role.Colour = Yellow
+	}
+	return []Span{{Text: member.Node}, role, status, {Text: vote}, {Text: Dash(member.Address)}, {Text: Dash(member.Version)},
+		{Text: Dash(p.Since(member.Since))}, {Yellow, conditionNames(member.Conditions)}}
+}
+
+// displayRole returns a member's role as it is printed. A host that is eligible to vote but has no vote at present is
+// shown as a plain member.
+func displayRole(role api.Role, votes bool) string {
 	if role == api.RoleVoter && !votes {
 		role = api.RoleMember
 	}

@@ -13,16 +13,21 @@ import (
 // newPacketSocketCommand returns the command that relevo-packet.socket starts for each connection.
 // The connection is its standard input.
 func newPacketSocketCommand(a *App) *cobra.Command {
-	return &cobra.Command{Use: "packet-socket", Hidden: true, Args: cobra.NoArgs, Short: "Hand a packet socket to the agent; systemd starts it",
+	return &cobra.Command{
+		Use:    "packet-socket",
+		Short:  "Hand a packet socket to the agent; systemd starts it",
+		Hidden: true,
+		Args:   cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			c, err := net.FileConn(a.stdin)
+			conn, err := net.FileConn(a.stdin)
 			if err == nil {
-				defer c.Close()
-				if u, ok := c.(*net.UnixConn); ok {
-					return vip.Give(u)
+				defer conn.Close()
+				if unixConn, ok := conn.(*net.UnixConn); ok {
+					return vip.Give(unixConn)
 				}
 				err = errors.New("the standard input is not a unix socket")
 			}
 			return fmt.Errorf("systemd starts this command for relevo-packet.socket, it is not for use by hand: %w", err)
-		}}
+		},
+	}
 }

@@ -16,12 +16,14 @@ import (
 )
 
 // addPathFlags adds the flags for the paths of configuration, keys and state.
-func addPathFlags(cmd *cobra.Command, f *setup.Paths, withData bool) {
-	cmd.Flags().StringVar(&f.Config, "config", config.DefaultPath, "configuration `file`")
-	cmd.Flags().StringVar(&f.PKI, "pki-dir", "", "`directory` of the certificates (default: from the configuration, or /etc/relevo/pki)")
-	cmd.Flags().StringVar(&f.Gossip, "gossip-key-file", "", "`file` of the gossip key (default: from the configuration, or /etc/relevo/gossip.key)")
+func addPathFlags(cmd *cobra.Command, paths *setup.Paths, withData bool) {
+	cmd.Flags().StringVar(&paths.Config, "config", config.DefaultPath, "configuration `file`")
+	cmd.Flags().StringVar(&paths.PKI, "pki-dir", "", "`directory` of the certificates (default: from the configuration, or /etc/relevo/pki)")
+	cmd.Flags().StringVar(&paths.Gossip, "gossip-key-file", "",
+		"`file` of the gossip key (default: from the configuration, or /etc/relevo/gossip.key)")
 	if withData {
-		cmd.Flags().StringVar(&f.Data, "data-dir", "", "`directory` of the agent's state (default: from the configuration, or /var/lib/relevo)")
+		cmd.Flags().StringVar(&paths.Data, "data-dir", "",
+			"`directory` of the agent's state (default: from the configuration, or /var/lib/relevo)")
 	}
 }
 

@@ -15,65 +15,68 @@ type Span struct{ Colour, Text string }
 
 // The colours of a [Span].
 const (
-	Red    = "\x1b[31m"
-	Yellow = "\x1b[33m"
-	Green  = "\x1b[32m"
-	Bold   = "\x1b[1m"
-	Faint  = "\x1b[2m"
-	plain  = "\x1b[0m"
+	Red         = "\x1b[31m"
+	Yellow      = "\x1b[33m"
+	Green       = "\x1b[32m"
+	Bold        = "\x1b[1m"
+	Faint       = "\x1b[2m"
+	resetColour = "\x1b[0m"
 )
 
-// Printer collects text for a person. All of it goes through spans, which are cleaned, so text from
+// Printer collects formatted text for a person to read. It sanitizes everything that is written to it, so text from
 // the network cannot control the terminal.
 type Printer struct {
-	b       strings.Builder
+	buf     strings.Builder
 	Now     time.Time
 	colour  bool
 	columns int  // longer lines are wrapped; 0 = they are not
 	ascii   bool // the terminal shows no other characters
 }
 
-// NewPrinter returns an empty page for the standard output. If that is a terminal, the page has its
-// width, the colours that it wants, and the characters that it can show. Scripts get whole lines.
+// NewPrinter returns an empty Printer for the standard output. On a terminal it wraps lines, and uses the colours and
+// characters that the terminal supports. Scripts get whole lines.
 func (a *App) NewPrinter() *Printer {
 	p := &Printer{Now: a.Now()}
-	if a.agent != nil {
-		p.Now = p.Now.Add(-a.agent.Ahead())
+	if a.lastClient != nil {
+		p.Now = p.Now.Add(-a.lastClient.Ahead())
 	}
 	if a.screen != nil {
-		p.colour, p.columns, p.ascii = a.Env("NO_COLOR") == "" && a.Env("TERM") != "dumb", a.columns(), !utf8Locale(a.Env)
+		p.colour = a.Env("NO_COLOR") == "" && a.Env("TERM") != "dumb"
+		p.columns = a.columns()
+		p.ascii = !isUTF8Locale(a.Env)
 	}
 	return p
 }
 
 // String returns the text so far.
-func (p *Printer) String() string { return p.b.String() }
+func (p *Printer) String() string { return p.buf.String() }
 
-// Len returns the length of that text.
-func (p *Printer) Len() int { return p.b.Len() }
+// Len returns the number of bytes written so far.
+func (p *Printer) Len() int { return p.buf.Len() }
 
-// Append adds the text of another page.
-func (p *Printer) Append(other *Printer) { p.b.WriteString(other.String()) }
+// Append adds the text of another Printer.
+func (p *Printer) Append(other *Printer) { p.buf.WriteString(other.String()) }
 
-func (p *Printer) write(s Span) {
+// writeSpan writes a sanitized span in its colour, without wrapping it.
+func (p *Printer) writeSpan(s Span) {
 	text := sanitize.Printable(s.Text)
 	if p.ascii {
 		text = toASCII(text)
 	}
 	if p.colour && s.Colour != "" && text != "" {
-		text = s.Colour + text + plain
+		text = s.Colour + text + resetColour
 	}
-	p.b.WriteString(text)
+	p.buf.WriteString(text)
 }
 
-// Line writes a line of spans. What follows after a break is indented as far as the first word.
+// Line writes a line of spans. If it is wrapped, the following lines are indented as far as its first word.
 func (p *Printer) Line(spans ...Span) {
 	indent := 0
 	if len(spans) > 0 {
 		indent = len(spans[0].Text) - len(strings.TrimLeft(spans[0].Text, " "))
 	}
-	p.flow(0, indent, spans...)
-	p.b.WriteByte('\n')
+	p.writeWrapped(0, indent, spans...)
+	p.buf.WriteByte('\n')
 }
 
 // Text writes a formatted line without colour.
@@ -81,8 +84,8 @@ func (p *Printer) Text(format string, args ...any) { p.Line(Span{Text: fmt.Sprin
 
 // Unwrapped writes a line that has to stay in one piece, such as a command to paste.
 func (p *Printer) Unwrapped(text string) {
-	p.write(Span{Text: text})
-	p.b.WriteByte('\n')
+	p.writeSpan(Span{Text: text})
+	p.buf.WriteByte('\n')
 }
 
 // Limits of a table. Without them a short answer from a hostile agent could fill the memory: one
@@ -92,47 +95,60 @@ const (
 	maxRows   = 20000
 )
 
-// Table writes rows with aligned columns.
+// columnGap is the number of spaces between two columns of a table.
+const columnGap = 2
+
+// Table writes rows with aligned columns, below head unless that is empty.
 func (p *Printer) Table(head []string, rows [][]Span) {
 	all := make([][]Span, 0, len(rows)+1)
 	if len(head) > 0 {
-		h := make([]Span, len(head))
-		for i, t := range head {
-			h[i] = Span{Faint, t}
+		headRow := make([]Span, len(head))
+		for i, title := range head {
+			headRow[i] = Span{Faint, title}
 		}
-		all = append(all, h)
+		all = append(all, headRow)
 	}
 	all = append(all, rows[:min(len(rows), maxRows)]...)
-	var widths []int
+	widths := columnWidths(all)
 	for _, row := range all {
-		for i, c := range row {
-			if i == len(widths) {
-				widths = append(widths, 0)
-			}
-			widths[i] = max(widths[i], min(width(c.Text), maxColumn))
-		}
-	}
-	for _, row := range all {
-		last := len(row) - 1
-		for last > 0 && row[last].Text == "" {
-			last--
-		}
-		at := 0
-		for i, c := range row[:last] {
-			gap := max(widths[i]-width(c.Text), 0) + 2
-			p.write(c)
-			p.b.WriteString(strings.Repeat(" ", gap))
-			at += width(c.Text) + gap
-		}
-		p.flow(at, at, row[last])
-		p.b.WriteByte('\n')
+		p.writeRow(row, widths)
 	}
 	if more := len(rows) - maxRows; more > 0 {
 		p.Text("(%d more)", more)
 	}
 }
 
-func width(s string) int { return utf8.RuneCountInString(sanitize.Printable(s)) }
+// columnWidths returns the width of the widest cell in each column, but at most maxColumn.
+func columnWidths(rows [][]Span) (widths []int) {
+	for _, row := range rows {
+		for i, cell := range row {
+			if i == len(widths) {
+				widths = append(widths, 0)
+			}
+			widths[i] = max(widths[i], min(displayWidth(cell.Text), maxColumn))
+		}
+	}
+	return widths
+}
+
+// writeRow writes a table row, with its cells padded to widths. Its last cell with text is wrapped within its column.
+func (p *Printer) writeRow(row []Span, widths []int) {
+	last := len(row) - 1
+	for last > 0 && row[last].Text == "" {
+		last--
+	}
+	column := 0
+	for i, cell := range row[:last] {
+		gap := max(widths[i]-displayWidth(cell.Text), 0) + columnGap
+		p.writeSpan(cell)
+		p.buf.WriteString(strings.Repeat(" ", gap))
+		column += displayWidth(cell.Text) + gap
+	}
+	p.writeWrapped(column, column, row[last])
+	p.buf.WriteByte('\n')
+}
+
+func displayWidth(s string) int { return utf8.RuneCountInString(sanitize.Printable(s)) }
 
 // Since returns the time that has passed since t, "" if t is not set.
 func (p *Printer) Since(t time.Time) string {
@@ -144,11 +160,11 @@ func (p *Printer) Since(t time.Time) string {
 
 // Duration formats a duration with at most two units: 0.4s, 12s, 3m 20s, 2h 5m, 4d 3h.
 func Duration(d time.Duration) string {
-	two := func(big time.Duration, b string, small time.Duration, s string) string {
-		if rest := d % big / small; rest > 0 {
-			return fmt.Sprintf("%d%s %d%s", d/big, b, rest, s)
+	twoUnits := func(large time.Duration, largeName string, small time.Duration, smallName string) string {
+		if rest := d % large / small; rest > 0 {
+			return fmt.Sprintf("%d%s %d%s", d/large, largeName, rest, smallName)
 		}
-		return fmt.Sprintf("%d%s", d/big, b)
+		return fmt.Sprintf("%d%s", d/large, largeName)
 	}
 	const day = 24 * time.Hour
 	switch {
@@ -159,32 +175,35 @@ func Duration(d time.Duration) string {
 	case d < time.Minute:
 		return fmt.Sprintf("%ds", d/time.Second)
 	case d < time.Hour:
-		return two(time.Minute, "m", time.Second, "s")
+		return twoUnits(time.Minute, "m", time.Second, "s")
 	case d < day:
-		return two(time.Hour, "h", time.Minute, "m")
+		return twoUnits(time.Hour, "h", time.Minute, "m")
 	}
-	return two(day, "d", time.Hour, "h")
+	return twoUnits(day, "d", time.Hour, "h")
 }
 
-// seconds is [Duration] for a number from an answer, which may be of any size.
-func seconds(s float64) string {
-	return Duration(time.Duration(min(max(s, -3e9), 3e9) * float64(time.Second)))
+// formatSeconds formats a number of seconds like [Duration]. The number comes from an agent and may be of any size,
+// so it is clamped to what a time.Duration holds.
+func formatSeconds(seconds float64) string {
+	const limit = 3e9 // about 95 years
+	return Duration(time.Duration(min(max(seconds, -limit), limit) * float64(time.Second)))
 }
 
 // Size formats a number of bytes: 1.5 kB, 250 MB.
-func Size(b float64) string {
+func Size(bytes float64) string {
 	units := []string{"B", "kB", "MB", "GB", "TB", "PB"}
 	i := 0
-	for b >= 1000 && i < len(units)-1 {
-		b, i = b/1000, i+1
+	for bytes >= 1000 && i < len(units)-1 {
+		bytes /= 1000
+		i++
 	}
-	if i == 0 || b >= 100 {
-		return fmt.Sprintf("%.0f %s", b, units[i])
+	if i == 0 || bytes >= 100 {
+		return fmt.Sprintf("%.0f %s", bytes, units[i])
 	}
-	return fmt.Sprintf("%.1f %s", b, units[i])
+	return fmt.Sprintf("%.1f %s", bytes, units[i])
 }
 
-// Count returns "1 standby", "2 standbys".
+// Count returns n with the singular or plural noun: "1 standby", "2 standbys".
 func Count(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one

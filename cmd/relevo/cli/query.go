@@ -24,7 +24,7 @@ type QueryCommand[T any] struct {
 	HAProxy          func(answer T) string // nil: there is no such format
 }
 
-// Command returns the command, with the flags --output and --watch.
+// Command builds the cobra command, with the flags --output and --watch.
 func (q QueryCommand[T]) Command(a *App) *cobra.Command {
 	cmd := &cobra.Command{Use: q.Use, Short: q.Short, Long: q.Long, Args: q.Args}
 	if cmd.Args == nil {
@@ -37,7 +37,7 @@ func (q QueryCommand[T]) Command(a *App) *cobra.Command {
 	if q.HAProxy == nil {
 		cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
 	} else {
-		cmd.Flags().VarP(orHAProxy{&out}, "output", "o", "table, json, yaml or haproxy")
+		cmd.Flags().VarP(formatOrHAProxy{&out}, "output", "o", "table, json, yaml or haproxy")
 	}
 	watch := cmd.Flags().BoolP("watch", "w", false, "print it again whenever it changes, until Ctrl-C")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -76,56 +76,53 @@ func (q QueryCommand[T]) setCode(a *App, v T) {
 	}
 }
 
-// watch asks every second. On a terminal it redraws the page in place; otherwise it prints each
-// new answer below the last. The last answer decides the exit code.
-func (q QueryCommand[T]) watch(ctx context.Context, a *App, c *api.Client, f Format, args []string) error {
-	live := a.screen != nil && f == FormatTable
-	if live {
+// watch repeats the query every second until ctx ends. On a terminal it redraws the output in place, and survives
+// errors. Otherwise it prints each new answer below the last. The last answer decides the exit code.
+func (q QueryCommand[T]) watch(ctx context.Context, a *App, c *api.Client, format Format, args []string) (lastErr error) {
+	inPlace := a.screen != nil && format == FormatTable
+	lastText := ""
+	if inPlace {
 		a.screen.open(a.Stdout)
+		defer func() {
+			a.screen.close(a.Stdout)
+			fmt.Fprint(a.Stdout, lastText)
+		}()
 	}
-	t := time.NewTicker(time.Second)
-	defer t.Stop()
-	last := ""
-	var lastErr error
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
 	for {
-		v, err := q.Ask(ctx, c, args)
+		answer, err := q.Ask(ctx, c, args)
 		if ctx.Err() != nil {
-			break
+			return lastErr
 		}
 		text := ""
 		if err == nil {
-			q.setCode(a, v)
-			text, err = q.render(a, f, v, args)
+			q.setCode(a, answer)
+			text, err = q.render(a, format, answer, args)
 		}
 		lastErr = err
-		if err != nil && live {
-			// The agent may be restarting: keep asking.
-			text = "relevo: " + sanitize.Printable(err.Error()) + "\n\n" + last
-			a.screen.draw(a.Stdout, text)
-		} else if err != nil {
+		switch {
+		case err != nil && inPlace: // The agent may be restarting: keep asking.
+			a.screen.draw(a.Stdout, "relevo: "+sanitize.Printable(err.Error())+"\n\n"+lastText)
+		case err != nil:
 			return err
-		} else if text != last {
-			last = text
-			if live {
-				a.screen.draw(a.Stdout, text)
-			} else if f == FormatYAML {
-				fmt.Fprint(a.Stdout, "---\n", text)
-			} else {
-				fmt.Fprint(a.Stdout, text)
-			}
+		case text == lastText:
+		case inPlace:
+			a.screen.draw(a.Stdout, text)
+		case format == FormatYAML:
+			fmt.Fprint(a.Stdout, "---\n", text)
+		default:
+			fmt.Fprint(a.Stdout, text)
+		}
+		if err == nil {
+			lastText = text
 		}
 		select {
 		case <-ctx.Done():
-		case <-t.C:
-			continue
+			return lastErr
+		case <-ticker.C:
 		}
-		break
 	}
-	if live {
-		a.screen.close(a.Stdout)
-		fmt.Fprint(a.Stdout, last)
-	}
-	return lastErr
 }
 
 // Client returns a client of the agent on this host, or with --context of one on the network.
@@ -133,15 +130,15 @@ func (a *App) Client() (*api.Client, error) {
 	if a.Context == "" {
 		c := api.NewClient(a.Socket)
 		if a.Socket == config.DefaultSocket {
-			c.Absent = whyAbsent
+			c.Absent = diagnoseAbsentAgent
 		}
-		a.agent = c
+		a.lastClient = c
 		return c, nil
 	}
-	c, err := peer.LoadContext(a.Context)
+	credential, err := peer.LoadContext(a.Context)
 	if err != nil {
 		return nil, err
 	}
-	a.agent = api.NewRemoteClient("the cluster "+c.Cluster, c.Dial)
-	return a.agent, nil
+	a.lastClient = api.NewRemoteClient("the cluster "+credential.Cluster, credential.Dial)
+	return a.lastClient, nil
 }

@@ -11,7 +11,10 @@ import (
 // package stays.
 func newRemovalCommand(a *App) *cobra.Command {
 	return &cobra.Command{
-		Use: "before-removal", Short: "Let Kubernetes go on without relevo on this host, or refuse", Hidden: true, Args: cobra.NoArgs,
+		Use:    "before-removal",
+		Short:  "Let Kubernetes go on without relevo on this host, or refuse",
+		Hidden: true,
+		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return setup.BeforeRemoval(cmd.Context(), a.Env(uninstall.Variable), a.Env("SUDO_USER"), a.Stderr)
 		},

@@ -9,9 +9,9 @@ import (
 )
 
 func newRenameCommand(a *App) *cobra.Command {
-	var f setup.Paths
-	r := setup.NewRename()
-	r.Objection = a.Addons.RenameObjection
+	var paths setup.Paths
+	rename := setup.NewRename()
+	rename.Objection = a.Addons.RenameObjection
 	cmd := &cobra.Command{
 		Use:   "rename NAME",
 		Short: "Give this host another name in the cluster",
@@ -30,11 +30,12 @@ func newRenameCommand(a *App) *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			r.Agent = setup.Agent{Client: c, By: a.Env("SUDO_USER")}
-			return AsRoot(r.Run(cmd.Context(), cmd.OutOrStdout(), f, args[0]))
+			rename.Agent = setup.Agent{Client: c, By: a.Env("SUDO_USER")}
+			return AsRoot(rename.Run(cmd.Context(), cmd.OutOrStdout(), paths, args[0]))
 		},
 	}
-	cmd.Flags().StringArrayVar(&r.Address, "address", nil, "`host[:port]` of a member (default: the members that this host knows); can be repeated")
-	addPathFlags(cmd, &f, true)
+	cmd.Flags().StringArrayVar(&rename.Address, "address", nil,
+		"`host[:port]` of a member (default: the members that this host knows); can be repeated")
+	addPathFlags(cmd, &paths, true)
 	return cmd
 }

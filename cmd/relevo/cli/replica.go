@@ -9,18 +9,18 @@ import (
 	"relevo.dev/relevo/agent/host"
 )
 
-// check describes a command that makes standbys check their copies, and waits for the results. It
-// needs an operator, since it loads the boards and may replace a copy.
-type check struct {
+// replicaCheck describes a command that makes standbys check their replicas, and waits for the results. It needs the
+// operator role, since it loads the hosts and may replace a replica.
+type replicaCheck struct {
 	verb             api.Verb
 	use, short, long string
-	compareOnly      string // help text of --compare-only; "" = the command has no such flag
-	failed           func(d api.Done) bool
+	compareOnly      string                // help text of --compare-only; "" = the command has no such flag
+	failed           func(d api.Done) bool // reports whether the results call for exit code 3
 }
 
 func newReplicaCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{Use: "replica", Short: "Check the standbys' replicas"}
-	cmd.AddCommand(check{
+	cmd.AddCommand(replicaCheck{
 		verb: api.VerbVerify, use: "verify [NODE]", short: "Compare a standby's replica with the master's datastore",
 		long: "Compare a standby's replica (default: all) with the master's datastore, using range\n" +
 			"checksums, which need little network traffic. A replica that differs is set aside and\n" +
@@ -40,13 +40,14 @@ func newReplicaCommand(a *App) *cobra.Command {
 	return cmd
 }
 
-func (k check) command(a *App) *cobra.Command {
-	cmd := &cobra.Command{Use: k.use, Short: k.short, Long: k.long, Args: cobra.MaximumNArgs(1)}
-	req := api.Order{Verb: k.verb}
+// command builds the cobra command, which takes the name of a standby as an optional argument.
+func (check replicaCheck) command(a *App) *cobra.Command {
+	cmd := &cobra.Command{Use: check.use, Short: check.short, Long: check.long, Args: cobra.MaximumNArgs(1)}
+	req := api.Order{Verb: check.verb}
 	out := FormatTable
 	cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
-	if k.compareOnly != "" {
-		cmd.Flags().BoolVar(&req.Keep, "compare-only", false, k.compareOnly)
+	if check.compareOnly != "" {
+		cmd.Flags().BoolVar(&req.Keep, "compare-only", false, check.compareOnly)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
@@ -56,7 +57,7 @@ func (k check) command(a *App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if k.failed(done) {
+		if check.failed(done) {
 			a.Code = ExitDegraded
 		}
 		return a.Print(out, done, func(p *Printer) {
@@ -69,7 +70,7 @@ func (k check) command(a *App) *cobra.Command {
 }
 
 func newRehearseCommand(a *App) *cobra.Command {
-	return check{
+	return replicaCheck{
 		verb: api.VerbRehearse, use: "rehearse [NODE]", short: "Test a failover in a sandbox on a standby",
 		long: "Test a failover on a standby (default: all), without affecting the cluster. The replica is\n" +
 			"restored into a scratch directory and checked, and its revision is bumped, as in a real\n" +
@@ -90,6 +91,11 @@ func newRehearseCommand(a *App) *cobra.Command {
 
 // newRehearsalCommand returns the command that the agent starts in the sandbox of a rehearsal.
 func newRehearsalCommand() *cobra.Command {
-	return &cobra.Command{Use: "rehearsal SPEC", Hidden: true, Args: cobra.ExactArgs(1), Short: "Run a rehearsal inside its sandbox; started by the agent",
-		RunE: func(cmd *cobra.Command, args []string) error { return host.RunRehearsal(cmd.Context(), args[0]) }}
+	return &cobra.Command{
+		Use:    "rehearsal SPEC",
+		Short:  "Run a rehearsal inside its sandbox; started by the agent",
+		Hidden: true,
+		Args:   cobra.ExactArgs(1),
+		RunE:   func(cmd *cobra.Command, args []string) error { return host.RunRehearsal(cmd.Context(), args[0]) },
+	}
 }

@@ -38,20 +38,20 @@ type App struct {
 	Env            func(string) string
 	screen         *screen // nil if stdout is no terminal
 	stdin          *os.File
-	tick           time.Duration // how often top refreshes; 0 = topEvery; set by tests
+	topInterval    time.Duration // how often top refreshes; 0 = defaultTopInterval; set by tests
 
-	agent   *api.Client // the last that was asked; it knows the cluster's time
-	Socket  string
-	Context string // an access file for a remote cluster; "" = use the socket
-	started bool   // a command has started: errors from now on are not usage errors
-	Code    int    // exit code of a command that ends without an error
+	lastClient *api.Client // what Client returned last; it knows the cluster's time
+	Socket     string
+	Context    string // a credential file for a remote cluster; "" = use the socket
+	started    bool   // a command has started: errors from now on are not usage errors
+	Code       int    // exit code of a command that ends without an error
 }
 
 // Run executes one command line and returns the exit code.
 func Run(ctx context.Context, args []string, a *App) int {
 	root := NewRootCommand(a)
 	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
-		a.complete(root)
+		a.registerCompletions(root)
 	}
 	root.SetArgs(append([]string{}, args...)) // nil would mean os.Args to cobra
 	root.SetOut(a.Stdout)
@@ -69,7 +69,7 @@ func Run(ctx context.Context, args []string, a *App) int {
 		fmt.Fprintf(a.Stderr, "relevo: %s\n%sSee `%s --help`.\n", sanitize.PrintableLines(err.Error()), usage, cmd.CommandPath())
 		return ExitUsage
 	case errors.Is(err, api.ErrNotRunning) && a.Socket == config.DefaultSocket:
-		err = notRunning(err, config.DefaultPath)
+		err = explainNotRunning(err, config.DefaultPath)
 	}
 	fmt.Fprintf(a.Stderr, "relevo: %s\n", sanitize.PrintableLines(err.Error())) // it may hold text from the network
 	return exitCode(err)
@@ -84,15 +84,15 @@ func exitCode(err error) int {
 	return ExitError
 }
 
-// notRunning explains why no agent answers. Without a configuration the agent's unit does not
-// start, so the advice to start it would not help.
-func notRunning(err error, configuration string) error {
+// explainNotRunning adapts the error that no agent answers to a host that may have no configuration file. The agent's
+// unit does not start without one, so the advice to start it would not help.
+func explainNotRunning(err error, path string) error {
 	const advice = "`sudo relevo init` creates a cluster, `sudo relevo join TOKEN` joins one"
-	_, statErr := os.Stat(configuration)
+	_, statErr := os.Stat(path)
 	switch {
 	case errors.Is(statErr, fs.ErrNotExist):
 		return errors.New("this host is not in a cluster yet: " + advice)
-	case statErr != nil: // only root and the group relevo may look into the folder
+	case statErr != nil: // only root and the group relevo may look into the directory
 		return fmt.Errorf("%w; if this host is not in a cluster yet, %s", err, advice)
 	}
 	return err
@@ -124,20 +124,12 @@ func NewRootCommand(a *App) *cobra.Command {
 		socket = config.DefaultSocket
 	}
 	root.PersistentFlags().StringVar(&a.Socket, "socket", socket, "`path` of the agent's socket; also $RELEVO_SOCKET")
-	root.PersistentFlags().StringVar(&a.Context, "context", a.Env("RELEVO_CONTEXT"), "credential `file` from `relevo access create`, to reach a cluster over the network; also $RELEVO_CONTEXT")
-	// A command that asks has its own --yes in the place of this one, so scripts need not know which commands ask.
+	root.PersistentFlags().StringVar(&a.Context, "context", a.Env("RELEVO_CONTEXT"),
+		"credential `file` from `relevo access create`, to reach a cluster over the network; also $RELEVO_CONTEXT")
+	// Every command accepts --yes, so scripts need not know which ones prompt. Those that do override this flag.
 	root.PersistentFlags().BoolP("yes", "y", false, "do not ask; a command without questions ignores it")
 
-	groups := []Group{
-		{ID: "look", Title: "Inspect the cluster:", Commands: []*cobra.Command{newStatusCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a), newHistoryCommand(a), newExplainCommand(a)}},
-		{ID: "master", Title: "Move the master, and pause failover for maintenance:", Commands: append([]*cobra.Command{newSwitchoverCommand(a)}, newActionCommands(a, masterActions)...)},
-		{ID: "hosts", Title: "Create a cluster, add and remove hosts:", Commands: append([]*cobra.Command{newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a)}, newActionCommands(a, hostActions)...)},
-		{ID: "repair", Title: "Find problems, check the replicas, recover:", Commands: []*cobra.Command{newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a)}},
-		{ID: "keys", Title: "Manage access and keys:", Commands: []*cobra.Command{newAccessCommand(a), newRotateCommand(a), newKubernetesCommand(a)}},
-		{ID: "tool", Title: "Configuration, version and help:", Commands: []*cobra.Command{newConfigCommand(a), newVersionCommand(a)}},
-		{ID: "systemd", Title: "Started by systemd:", Commands: []*cobra.Command{newAgentCommand(a), newFirstbootCommand(a), newLeaseCommand(), newFenceCommand()}},
-		{Commands: []*cobra.Command{newRehearsalCommand(), newPacketSocketCommand(a), newStayWorkerCommand(), newStaticPodsCommand(a), newRemovalCommand(a), newManCommand(a)}},
-	}
+	groups := coreGroups(a)
 	if a.Addons.Commands != nil {
 		for _, g := range a.Addons.Commands(a) {
 			groups = insertGroup(groups, g)
@@ -152,54 +144,93 @@ func NewRootCommand(a *App) *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
+	addBuiltinCommands(root)
+	root.SetFlagErrorFunc(explainFlagError)
+	addExamples(root, AllExamples(a.Addons))
+	a.prepareCommands(root)
+	if help, _, err := root.Find([]string{"help"}); err == nil {
+		help.Args = checkHelpTopic
+	}
+	return root
+}
+
+// coreGroups returns the commands of the core, in the order of the help. The last group holds the hidden ones.
+func coreGroups(a *App) []Group {
+	return []Group{
+		{ID: "look", Title: "Inspect the cluster:", Commands: []*cobra.Command{
+			newStatusCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a),
+			newHistoryCommand(a), newExplainCommand(a),
+		}},
+		{ID: "master", Title: "Move the master, and pause failover for maintenance:", Commands: append([]*cobra.Command{
+			newSwitchoverCommand(a),
+		}, newActionCommands(a, masterActions)...)},
+		{ID: "hosts", Title: "Create a cluster, add and remove hosts:", Commands: append([]*cobra.Command{
+			newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a),
+		}, newActionCommands(a, hostActions)...)},
+		{ID: "repair", Title: "Find problems, check the replicas, recover:", Commands: []*cobra.Command{
+			newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a),
+		}},
+		{ID: "keys", Title: "Manage access and keys:", Commands: []*cobra.Command{
+			newAccessCommand(a), newRotateCommand(a), newKubernetesCommand(a),
+		}},
+		{ID: "tool", Title: "Configuration, version and help:", Commands: []*cobra.Command{newConfigCommand(a), newVersionCommand(a)}},
+		{ID: "systemd", Title: "Started by systemd:", Commands: []*cobra.Command{
+			newAgentCommand(a), newFirstbootCommand(a), newLeaseCommand(), newFenceCommand(),
+		}},
+		{Commands: []*cobra.Command{
+			newRehearsalCommand(), newPacketSocketCommand(a), newStayWorkerCommand(), newStaticPodsCommand(a),
+			newRemovalCommand(a), newManCommand(a),
+		}},
+	}
+}
+
+// addBuiltinCommands adds cobra's commands help and completion to root.
+func addBuiltinCommands(root *cobra.Command) {
 	root.SetHelpCommandGroupID("tool")
 	root.SetCompletionCommandGroupID("tool")
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
-	if c, _, err := root.Find([]string{"completion"}); err == nil {
-		c.Short = "Print the completions for bash, zsh or fish, which the package installs"
-		c.Long = c.Short + "."
+	if completion, _, err := root.Find([]string{"completion"}); err == nil {
+		completion.Short = "Print the completions for bash, zsh or fish, which the package installs"
+		completion.Long = completion.Short + "."
 	}
-	root.SetFlagErrorFunc(explainFlag)
-	addExamples(root, AllExamples(a.Addons))
-	a.prepare(root)
-	if help, _, err := root.Find([]string{"help"}); err == nil {
-		help.Args = func(_ *cobra.Command, args []string) error {
-			cmd, rest, err := root.Find(args)
-			if err != nil || !cmd.HasSubCommands() {
-				return err
-			}
-			return UnknownCommand(cmd, rest)
-		}
+}
+
+// checkHelpTopic refuses arguments of `relevo help` that name an unknown command.
+func checkHelpTopic(help *cobra.Command, args []string) error {
+	cmd, rest, err := help.Root().Find(args)
+	if err != nil || !cmd.HasSubCommands() {
+		return err
 	}
-	return root
+	return UnknownCommand(cmd, rest)
 }
 
 func init() {
 	cobra.EnableCommandSorting = false // what people need most comes first
 }
 
-// prepare makes every command from cmd down check its arguments, and set a.started when it starts.
-func (a *App) prepare(cmd *cobra.Command) {
+// prepareCommands wraps cmd and its subcommands, so that each checks its arguments, and sets a.started when it runs.
+// A command that only groups others prints its help.
+func (a *App) prepareCommands(cmd *cobra.Command) {
 	for _, c := range cmd.Commands() {
-		a.prepare(c)
+		a.prepareCommands(c)
 	}
 	if cmd.Runnable() {
-		checkArguments(cmd)
+		addArgumentCheck(cmd)
 	} else {
 		cmd.Args = UnknownCommand
 		cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 	}
-	if f := cmd.RunE; f != nil {
+	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			a.started = true
-			return f(cmd, args)
+			return run(cmd, args)
 		}
 	}
-	if f := cmd.Run; f != nil && cmd.RunE == nil {
+	if run := cmd.Run; run != nil && cmd.RunE == nil {
 		cmd.Run = func(cmd *cobra.Command, args []string) {
 			a.started = true
-			f(cmd, args)
+			run(cmd, args)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func TestNotRunning(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{there: "the agent is not running", filepath.Join(dir, "none"): "this host is not in a cluster yet", filepath.Join(there, "x"): "the agent is not running; if this host is not in a cluster yet"} {
-		if err := notRunning(api.ErrNotRunning, path); !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "relevo join") != (path != there) {
+		if err := explainNotRunning(api.ErrNotRunning, path); !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "relevo join") != (path != there) {
 			t.Errorf("%s: %v", path, err)
 		}
 	}

@@ -17,13 +17,14 @@ func newRotateCommand(a *App) *cobra.Command {
 		Long: "Rotate the cluster's keys, without downtime. An offline member authenticates with its\n" +
 			"certificate and gets the new keys when it returns.",
 	}
-	for _, what := range []struct{ what, short string }{
+	for _, secret := range []struct{ name, short string }{
 		{"gossip-key", "Rotate the gossip key on all members"},
 		{"tokens", "Revoke all tokens that were created so far"},
 	} {
-		cmd.AddCommand(&cobra.Command{Use: what.what, Short: what.short, Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.PrintDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbRotate, To: what.what}))
-		}})
+		rotate := func(cmd *cobra.Command, _ []string) error {
+			return a.PrintDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbRotate, To: secret.name}))
+		}
+		cmd.AddCommand(&cobra.Command{Use: secret.name, Short: secret.short, Args: cobra.NoArgs, RunE: rotate})
 	}
 	cmd.AddCommand(newRotateCACommand(a), QueryCommand[api.Rotation]{
 		Use:   "status",
@@ -35,7 +36,7 @@ func newRotateCommand(a *App) *cobra.Command {
 }
 
 func newRotateCACommand(a *App) *cobra.Command {
-	o := api.Order{Verb: api.VerbRotate, To: "ca"}
+	request := api.Order{Verb: api.VerbRotate, To: "ca"}
 	cmd := &cobra.Command{
 		Use:   "ca",
 		Short: "Replace the cluster's CA and all certificates",
@@ -50,45 +51,49 @@ func newRotateCACommand(a *App) *cobra.Command {
 			"are online answer, that takes only seconds.",
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVar(&o.Finish, "finish", false, "finish a rotation that waits for members; they have to join again with a token")
+	cmd.Flags().BoolVar(&request.Finish, "finish", false, "finish a rotation that waits for members; they have to join again with a token")
 	cancel := cmd.Flags().Bool("cancel", false, "roll back a rotation that has just begun, before the new CA issues certificates")
-	cmd.Flags().BoolVar(&o.Force, "force", false, "with --finish: also leave out members that are online")
+	cmd.Flags().BoolVar(&request.Force, "force", false, "with --finish: also leave out members that are online")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if o.Force && !o.Finish {
+		if request.Force && !request.Finish {
 			return errors.New("--force works only together with --finish: add that, or leave --force out")
 		}
-		if *cancel && o.Finish {
+		if *cancel && request.Finish {
 			return errors.New("--finish completes a change, --cancel undoes it: use only one of them")
 		}
 		if *cancel {
-			o.Verb = api.VerbRotateCancel
+			request.Verb = api.VerbRotateCancel
 		}
-		return a.PrintDone(a.SendRequest(cmd.Context(), o))
+		return a.PrintDone(a.SendRequest(cmd.Context(), request))
 	}
 	return cmd
 }
 
+// showRotation writes how far the rotations of the gossip key and the CA are. Stage 0 means that none is in progress.
 func showRotation(p *Printer, r api.Rotation) {
 	if r.GossipKey.Stage == 0 && r.CA.Stage == 0 {
 		p.Text("No key change is in progress.")
 	}
-	showStep(p, "The gossip key", r.GossipKey)
-	showStep(p, "The CA", r.CA.RotationStep)
+	showRotationStep(p, "The gossip key", r.GossipKey)
+	showRotationStep(p, "The CA", r.CA.RotationStep)
 	if r.CA.Stage == 1 {
 		p.Text("The new CA issues no certificates yet: `relevo rotate ca --cancel` undoes the change.")
 	}
 	if len(r.CA.Missing) > 0 && r.CA.Stage > 1 {
-		p.Text("No certificate from the new CA yet: %s. The old CA stays trusted for them until they are back or removed; `relevo rotate ca --finish` ends the wait.", strings.Join(r.CA.Missing, ", "))
+		p.Text("No certificate from the new CA yet: %s. The old CA stays trusted for them until they are back or removed; "+
+			"`relevo rotate ca --finish` ends the wait.", strings.Join(r.CA.Missing, ", "))
 	}
 	if len(r.CA.Access) > 0 {
-		p.Text("Access files that stop working with the old CA: %s. Create them again with `relevo access create`.", strings.Join(r.CA.Access, ", "))
+		p.Text("Access files that stop working with the old CA: %s. Create them again with `relevo access create`.",
+			strings.Join(r.CA.Access, ", "))
 	}
 	if len(r.Away) > 0 {
 		p.Text("Offline: %s. They get the new keys when they are back.", strings.Join(r.Away, ", "))
 	}
 }
 
-func showStep(p *Printer, what string, s api.RotationStep) {
+// showRotationStep writes the progress of the rotation of one key, which the text calls what, if one is in progress.
+func showRotationStep(p *Printer, what string, s api.RotationStep) {
 	switch {
 	case s.Stage == 0:
 	case len(s.Behind) > 0:

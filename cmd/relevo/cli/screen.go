@@ -11,7 +11,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// screen redraws a page in place on a terminal.
+// Control sequences of ANSI terminals.
+const (
+	cursorHome  = "\x1b[H"
+	cursorToRow = "\x1b[%d;1H" // a format; rows count from 1
+	eraseRight  = "\x1b[K"
+	eraseBelow  = "\x1b[J"
+	eraseLine   = "\r" + eraseRight
+)
+
+// screen redraws text in place on a terminal.
 type screen struct {
 	rows func() int // 0 = unknown
 	cols func() int // nil or 0 = unknown
@@ -23,8 +32,8 @@ type screen struct {
 // OnTerminal reports whether the standard output is a terminal.
 func (a *App) OnTerminal() bool { return a.screen != nil }
 
-// terminal returns the screen behind f, nil if f is not a terminal.
-func terminal(f *os.File) *screen {
+// screenOf returns the screen behind f, or nil if f is not a terminal.
+func screenOf(f *os.File) *screen {
 	if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err != nil {
 		return nil
 	}
@@ -38,16 +47,18 @@ func terminal(f *os.File) *screen {
 	return &screen{rows: func() int { return int(size().Row) }, cols: func() int { return int(size().Col) }}
 }
 
-// open switches to the terminal's alternate screen, hides the cursor and turns line wrapping
-// off. close undoes that.
-func (s *screen) open(w io.Writer)  { io.WriteString(w, "\x1b[?1049h\x1b[?25l\x1b[?7l\x1b[2J") }
+// open switches to the terminal's alternate screen, hides the cursor and turns line wrapping off.
+func (s *screen) open(w io.Writer) { io.WriteString(w, "\x1b[?1049h\x1b[?25l\x1b[?7l\x1b[2J") }
+
+// close turns line wrapping on, shows the cursor and returns to the terminal's normal screen.
 func (s *screen) close(w io.Writer) { io.WriteString(w, "\x1b[?7h\x1b[?25h\x1b[?1049l") }
 
 // draw shows text. It writes only the lines that changed, in one go: nothing flickers, and a slow
 // connection carries little.
 func (s *screen) draw(w io.Writer, text string) {
 	lines := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
-	rows, cols := s.rows(), 0
+	rows := s.rows()
+	cols := 0
 	if s.cols != nil {
 		cols = s.cols()
 	}
@@ -57,65 +68,73 @@ func (s *screen) draw(w io.Writer, text string) {
 	}
 	if s.drawn == nil || rows != s.lastRows || cols != s.lastCols {
 		// After a resize the terminal may have moved or wrapped the old lines: draw all.
-		s.drawn, s.lastRows, s.lastCols = lines, rows, cols
-		io.WriteString(w, "\x1b[H"+strings.Join(lines, "\x1b[K\r\n")+"\x1b[K\x1b[J")
+		s.drawn = lines
+		s.lastRows = rows
+		s.lastCols = cols
+		io.WriteString(w, cursorHome+strings.Join(lines, eraseRight+"\r\n")+eraseRight+eraseBelow)
 		return
 	}
-	var b strings.Builder
-	for i, l := range lines {
-		if i >= len(s.drawn) || l != s.drawn[i] {
-			fmt.Fprintf(&b, "\x1b[%d;1H%s\x1b[K", i+1, l)
+	var changes strings.Builder
+	for i, line := range lines {
+		if i >= len(s.drawn) || line != s.drawn[i] {
+			fmt.Fprintf(&changes, cursorToRow+"%s"+eraseRight, i+1, line)
 		}
 	}
 	if len(lines) < len(s.drawn) {
-		fmt.Fprintf(&b, "\x1b[%d;1H\x1b[J", len(lines)+1)
+		fmt.Fprintf(&changes, cursorToRow+eraseBelow, len(lines)+1)
 	}
 	s.drawn = slices.Clone(lines)
-	if b.Len() > 0 {
-		io.WriteString(w, b.String())
+	if changes.Len() > 0 {
+		io.WriteString(w, changes.String())
 	}
 }
 
-// readKeys makes a terminal pass on every key at once without showing it, and turns Ctrl-Z off,
+// enterCbreakMode makes a terminal pass on every key at once without showing it, and turns Ctrl-Z off,
 // which would leave the alternate screen open. The function that it returns undoes this. A file
 // that is not a terminal is left alone.
-func readKeys(f *os.File) (undo func()) {
+func enterCbreakMode(f *os.File) (undo func()) {
 	if f == nil {
 		return func() {}
 	}
 	fd := int(f.Fd())
-	was, err := unix.IoctlGetTermios(fd, unix.TCGETS)
+	original, err := unix.IoctlGetTermios(fd, unix.TCGETS)
 	if err != nil {
 		return func() {}
 	}
-	now := *was
-	now.Lflag &^= unix.ICANON | unix.ECHO
-	now.Cc[unix.VMIN], now.Cc[unix.VTIME], now.Cc[unix.VSUSP] = 1, 0, 0
-	if unix.IoctlSetTermios(fd, unix.TCSETS, &now) != nil {
+	cbreak := *original
+	cbreak.Lflag &^= unix.ICANON | unix.ECHO
+	cbreak.Cc[unix.VMIN] = 1
+	cbreak.Cc[unix.VTIME] = 0
+	cbreak.Cc[unix.VSUSP] = 0
+	if unix.IoctlSetTermios(fd, unix.TCSETS, &cbreak) != nil {
 		return func() {}
 	}
-	return func() { _ = unix.IoctlSetTermios(fd, unix.TCSETS, was) }
+	return func() { _ = unix.IoctlSetTermios(fd, unix.TCSETS, original) }
 }
 
-// keys calls pressed for every key until ctx or the input ends.
-func keys(ctx context.Context, f *os.File, pressed func(byte)) {
+// readKeys calls pressed for every byte that is read from f, until ctx or the input ends. It polls, since a blocking
+// read could not be cancelled.
+func readKeys(ctx context.Context, f *os.File, pressed func(byte)) {
+	const pollMillis = 100
 	fds := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}
-	var b [16]byte
+	var buf [16]byte
 	for ctx.Err() == nil {
-		n, err := unix.Poll(fds, 100)
-		if err == unix.EINTR || err == nil && n == 0 {
+		ready, err := unix.Poll(fds, pollMillis)
+		if err == unix.EINTR || (err == nil && ready == 0) {
 			continue
 		}
 		if err != nil {
 			return
 		}
-		if n, err = unix.Read(int(f.Fd()), b[:]); err == unix.EINTR {
+		n, err := unix.Read(int(f.Fd()), buf[:])
+		if err == unix.EINTR {
 			continue
-		} else if err != nil || n == 0 {
+		}
+		if err != nil || n == 0 {
 			return
 		}
-		for _, k := range b[:n] {
-			pressed(k)
+		for _, key := range buf[:n] {
+			pressed(key)
 		}
 	}
 }

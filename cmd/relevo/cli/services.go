@@ -18,15 +18,15 @@ import (
 // How long to browse, so that every host has time to answer. avahi-daemon knows most services
 // already. Without it a first round finds the types, and a second one the services of each type.
 const (
-	browseAvahi    = 5 * time.Second
-	browseZeroconf = 16 * time.Second
+	avahiBrowseTime    = 5 * time.Second
+	zeroconfBrowseTime = 16 * time.Second
 )
 
 func newServicesCommand(a *App) *cobra.Command {
 	var browse bool
 	var kind, node string
 	var limit time.Duration
-	var none string // what to print if nothing is left to list
+	var emptyMessage string // what to print if nothing is left to list
 	return QueryCommand[api.Services]{
 		Use:   "services",
 		Short: "List the services of the cluster, or of the whole LAN",
@@ -41,44 +41,50 @@ func newServicesCommand(a *App) *cobra.Command {
 			cmd.Flags().BoolVar(&browse, "browse", false, "list what other hosts announce on the LAN")
 			cmd.Flags().StringVar(&kind, "type", "", "list only this `type`, such as http or _http._tcp")
 			cmd.Flags().StringVar(&node, "node", "", "list only the services of this `host`")
-			argumentFor(cmd, "node", "NODE")
+			addArgumentForFlag(cmd, "node", "NODE")
 			cmd.Flags().DurationVar(&limit, "for", -1, "how long to browse (default: 5s with avahi-daemon, 16s without)")
 			cmd.Flags().Lookup("for").DefValue = "0s" // or the help would show -1ns
 		},
-		Ask: func(ctx context.Context, c *api.Client, _ []string) (v api.Services, err error) {
+		Ask: func(ctx context.Context, c *api.Client, _ []string) (services api.Services, err error) {
 			if browse {
-				v, err = browseServices(ctx, c, limit)
+				services, err = browseServices(ctx, c, limit)
 			} else {
-				v, err = c.Services(ctx)
+				services, err = c.Services(ctx)
 			}
-			v.Services = slices.DeleteFunc(v.Services, func(s api.Service) bool {
-				t := strings.TrimSuffix(strings.TrimSuffix(s.Type, "._tcp"), "._udp")
-				return kind != "" && !strings.EqualFold(kind, s.Type) && !strings.EqualFold("_"+kind, t) ||
-					node != "" && !strings.EqualFold(node, s.Node) && !strings.EqualFold(node, s.Host)
-			})
-			if err == nil && !browse && len(v.Services) == 0 {
-				none = noServices(ctx, c, kind, node)
+			services.Services = slices.DeleteFunc(services.Services, func(s api.Service) bool { return !matchesService(s, kind, node) })
+			if err == nil && !browse && len(services.Services) == 0 {
+				emptyMessage = explainNoServices(ctx, c, kind, node)
 			}
-			return v, err
+			return services, err
 		},
 		HAProxy: haproxyConfig,
 		Show: func(p *Printer, s api.Services, _ []string) {
 			if browse {
 				showBrowsed(p, s)
 			} else {
-				showServices(p, s, none)
+				showServices(p, s, emptyMessage)
 			}
 		},
 	}.Command(a)
 }
 
-// noServices tells why the list is empty. A mistyped name must not look like a host without services.
-func noServices(ctx context.Context, c *api.Client, kind, node string) string {
+// matchesService reports whether a service passes the filters --type and --node. An empty filter passes every service,
+// and the type may be short, as "http" for "_http._tcp".
+func matchesService(s api.Service, kind, node string) bool {
+	shortType := strings.TrimSuffix(strings.TrimSuffix(s.Type, "._tcp"), "._udp")
+	typeMatches := kind == "" || strings.EqualFold(kind, s.Type) || strings.EqualFold("_"+kind, shortType)
+	nodeMatches := node == "" || strings.EqualFold(node, s.Node) || strings.EqualFold(node, s.Host)
+	return typeMatches && nodeMatches
+}
+
+// explainNoServices returns the message for an empty list of services, given the filters --type and --node. A mistyped
+// name must not look like a host without services.
+func explainNoServices(ctx context.Context, c *api.Client, kind, node string) string {
 	if node != "" {
 		m, err := c.Members(ctx)
 		var names []string
-		for _, m := range m.Members {
-			names = append(names, m.Node)
+		for _, member := range m.Members {
+			names = append(names, member.Node)
 		}
 		if err == nil && !slices.Contains(names, strings.ToLower(node)) {
 			return fmt.Sprintf("No host is called %q: choose one of %s.", node, strings.Join(names, ", "))
@@ -97,30 +103,32 @@ func noServices(ctx context.Context, c *api.Client, kind, node string) string {
 
 // browseServices asks the agent until every host on the LAN has had time to answer it. A negative
 // limit means the default for the agent's mDNS backend.
-func browseServices(ctx context.Context, c *api.Client, limit time.Duration) (v api.Services, err error) {
-	t := time.NewTicker(time.Second)
-	defer t.Stop()
+func browseServices(ctx context.Context, c *api.Client, limit time.Duration) (services api.Services, err error) {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
 	for begin := time.Now(); ; {
-		if v, err = c.Browse(ctx); err != nil {
-			return v, err
+		if services, err = c.Browse(ctx); err != nil {
+			return services, err
 		}
 		enough := limit
 		if limit < 0 {
-			if enough = browseAvahi; v.Backend == "zeroconf" {
-				enough = browseZeroconf
+			enough = avahiBrowseTime
+			if services.Backend == "zeroconf" {
+				enough = zeroconfBrowseTime
 			}
 		}
-		if time.Since(begin) >= enough || v.Backend == "off" {
-			return v, nil
+		if time.Since(begin) >= enough || services.Backend == "off" {
+			return services, nil
 		}
 		select {
 		case <-ctx.Done():
-			return v, ctx.Err()
-		case <-t.C:
+			return services, ctx.Err()
+		case <-ticker.C:
 		}
 	}
 }
 
+// showBrowsed writes a table of the services that other hosts announce on the LAN.
 func showBrowsed(p *Printer, s api.Services) {
 	if s.Backend == "off" {
 		p.Text("mDNS is turned off: see mdns.backend in the configuration.")
@@ -132,32 +140,33 @@ func showBrowsed(p *Printer, s api.Services) {
 	}
 	var rows [][]Span
 	for _, v := range s.Services {
-		rows = append(rows, []Span{{Text: v.Name}, {Text: avahi.TypeName(v.Type)}, {Text: v.Type}, {Text: Dash(v.Host)}, {Text: Dash(firstAddress(v))}})
+		rows = append(rows, []Span{{Text: v.Name}, {Text: avahi.TypeName(v.Type)}, {Text: v.Type}, {Text: Dash(v.Host)},
+			{Text: Dash(firstAddress(v))}})
 	}
 	p.Table([]string{"NAME", "WHAT", "TYPE", "HOST", "ADDRESS"}, rows)
 }
 
-// showServices prints the services, or none if there are none.
-func showServices(p *Printer, s api.Services, none string) {
+// showServices writes the services' problems and a table of the services, or emptyMessage if there are no services.
+func showServices(p *Printer, s api.Services, emptyMessage string) {
 	if len(s.Problems) > 0 {
 		ShowProblems(p, s.Problems)
 		p.Line()
 	}
 	if len(s.Services) == 0 {
-		p.Text("%s", none)
+		p.Text("%s", emptyMessage)
 		return
 	}
 	head := []string{"NAME", "WHAT", "TYPE", "NODE", "ADDRESS", "ORIGIN", "HEALTH", "SINCE", "WHY"}
 	const nameColumn = 5
-	shared := slices.ContainsFunc(s.Services, func(v api.Service) bool { return v.Origin == "domain" || v.Published })
-	if shared {
+	showDNSNames := slices.ContainsFunc(s.Services, func(v api.Service) bool { return v.Origin == "domain" || v.Published })
+	if showDNSNames {
 		head = slices.Insert(head, nameColumn, "DNS NAME")
 	}
 	var rows [][]Span
 	for _, v := range s.Services {
-		row := []Span{{Text: v.Name}, {Text: avahi.TypeName(v.Type)}, {Text: v.Type}, {Text: Dash(v.Node)}, {Text: Dash(firstAddress(v))}, {Text: Dash(v.Origin)},
-			healthOf(v), {Text: Dash(p.Since(v.Since))}, {Text: v.Why}}
-		if shared {
+		row := []Span{{Text: v.Name}, {Text: avahi.TypeName(v.Type)}, {Text: v.Type}, {Text: Dash(v.Node)},
+			{Text: Dash(firstAddress(v))}, {Text: Dash(v.Origin)}, serviceHealthCell(v), {Text: Dash(p.Since(v.Since))}, {Text: v.Why}}
+		if showDNSNames {
 			row = slices.Insert(row, nameColumn, Span{Text: Dash(v.DNSName)})
 		}
 		rows = append(rows, row)
@@ -166,23 +175,26 @@ func showServices(p *Printer, s api.Services, none string) {
 }
 
 // firstAddress returns the first address of a service with its port, and "…" if there are more.
-func firstAddress(v api.Service) string {
-	if len(v.Addresses) == 0 {
+func firstAddress(service api.Service) string {
+	if len(service.Addresses) == 0 {
 		return ""
 	}
-	if v.Port == 0 {
-		return v.Addresses[0]
+	if service.Port == 0 {
+		return service.Addresses[0]
 	}
-	at := net.JoinHostPort(v.Addresses[0], strconv.Itoa(v.Port))
-	return at + strings.Repeat(" …", min(1, len(v.Addresses)-1))
+	at := net.JoinHostPort(service.Addresses[0], strconv.Itoa(service.Port))
+	if len(service.Addresses) > 1 {
+		return at + " …"
+	}
+	return at
 }
 
-func healthOf(v api.Service) Span {
-	switch v.Health {
+func serviceHealthCell(service api.Service) Span {
+	switch service.Health {
 	case "failing", "refused":
-		return Span{Red, v.Health}
+		return Span{Red, service.Health}
 	case "checking":
-		return Span{Yellow, v.Health}
+		return Span{Yellow, service.Health}
 	}
-	return Span{Text: Dash(v.Health)}
+	return Span{Text: Dash(service.Health)}
 }

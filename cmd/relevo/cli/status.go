@@ -29,36 +29,34 @@ func newStatusCommand(a *App) *cobra.Command {
 			return ExitOK
 		},
 	}.Command(a)
-	addCheck(a, cmd)
+	addCheckFlag(a, cmd)
 	return cmd
 }
 
-// ShowStatus serves a person who was woken at night: the first line tells whether the cluster
-// works, then come the problems with what to do about them, then the details.
+// ShowStatus writes the output of `relevo status` for an operator who was woken at night: first whether the cluster
+// works, then the problems with what to do about them, then the details.
 func ShowStatus(p *Printer, s api.Status) {
 	if s.Removed != nil { // a removed host knows nothing else
-		word := Span{Red, "REMOVED"}
+		state := Span{Red, "REMOVED"}
 		if s.Removed.Left {
-			word = Span{Yellow, "LEFT"}
+			state = Span{Yellow, "LEFT"}
 		}
-		p.Line(Span{Bold, s.Cluster}, Span{Text: ": "}, word, Span{Text: " — " + s.Node + " is no longer a member"})
+		p.Line(Span{Bold, s.Cluster}, Span{Text: ": "}, state, Span{Text: " — " + s.Node + " is no longer a member"})
 		p.Line()
 		ShowProblems(p, s.Problems)
 		return
 	}
-	word := Span{Green, "OK"}
+	state := Span{Green, "OK"}
 	if s.ServicesUnknown() { // A busy API causes that for moments, so it is no problem, and changes no exit code.
-		word = Span{Yellow, "UNKNOWN"}
+		state = Span{Yellow, "UNKNOWN"}
 	}
 	if s.Degraded() {
-		word = Span{Yellow, "DEGRADED"}
-		for _, pr := range s.Problems {
-			if pr.Severity == api.Critical {
-				word.Colour = Red
-			}
+		state = Span{Yellow, "DEGRADED"}
+		if slices.ContainsFunc(s.Problems, isCritical) {
+			state.Colour = Red
 		}
 	}
-	p.Line(Span{Bold, s.Cluster}, Span{Text: ": "}, word, Span{Text: " — " + s.Headline()})
+	p.Line(Span{Bold, s.Cluster}, Span{Text: ": "}, state, Span{Text: " — " + s.Headline()})
 	if s.Degraded() {
 		p.Line()
 		showIncidents(p, s)
@@ -67,23 +65,25 @@ func ShowStatus(p *Printer, s api.Status) {
 	p.Table(nil, statusDetails(p, s))
 	if len(s.Standbys) > 0 {
 		p.Line()
-		p.Table([]string{"STANDBY", "READY", "LAG", "REVISION", "NOTE"}, standbys(p, s))
+		p.Table([]string{"STANDBY", "READY", "LAG", "REVISION", "NOTE"}, standbyRows(p, s))
 		showChecks(p, s.Standbys)
 	}
 }
 
-// ShowProblems lists problems in their order, which is the worst first.
+func isCritical(problem api.Problem) bool { return problem.Severity == api.Critical }
+
+// ShowProblems writes each problem with its reason and advice, in the given order, which is the worst first.
 func ShowProblems(p *Printer, problems []api.Problem) {
-	for _, pr := range problems {
+	for _, problem := range problems {
 		colour := Yellow
-		if pr.Severity == api.Critical {
+		if isCritical(problem) {
 			colour = Red
 		}
-		severity := fmt.Sprintf("%-8s", pr.Severity)
-		p.flow(0, len(severity)+4, Span{Text: "  "}, Span{colour, severity}, Span{Text: "  "}, Span{Bold, pr.What})
-		p.b.WriteByte('\n')
-		showDetail(p, "why: ", Span{Text: pr.Why})
-		showDetail(p, "do:  ", Span{Text: pr.Do})
+		severity := fmt.Sprintf("%-8s", problem.Severity)
+		p.writeWrapped(0, len(severity)+4, Span{Text: "  "}, Span{colour, severity}, Span{Text: "  "}, Span{Bold, problem.What})
+		p.buf.WriteByte('\n')
+		showDetail(p, "why: ", Span{Text: problem.Why})
+		showDetail(p, "do:  ", Span{Text: problem.Do})
 	}
 }
 
@@ -93,247 +93,238 @@ func showDetail(p *Printer, label string, detail Span) {
 		return
 	}
 	label = "            " + label
-	p.b.WriteString(label)
-	p.flow(len(label), len(label), detail)
-	p.b.WriteByte('\n')
+	p.buf.WriteString(label)
+	p.writeWrapped(len(label), len(label), detail)
+	p.buf.WriteByte('\n')
 }
 
-// details holds a table of names and values.
-type details [][]Span
+// detailTable holds a table of names and values.
+type detailTable [][]Span
 
-// row adds a name and the parts of its value that are not empty.
-func (d *details) row(name string, parts ...string) {
+// add adds a name and the parts of its value that are not empty.
+func (d *detailTable) add(name string, parts ...string) {
 	parts = slices.DeleteFunc(parts, func(s string) bool { return s == "" })
 	*d = append(*d, []Span{{Faint, name}, {Text: strings.Join(parts, ", ")}})
 }
 
-// statusDetails returns the lines between problems and standbys.
-func statusDetails(p *Printer, s api.Status) details {
-	var rows details
-	row := rows.row
+// statusDetails returns the table that `relevo status` prints between the problems and the standbys.
+func statusDetails(p *Printer, s api.Status) detailTable {
+	var rows detailTable
 	if text := workloadsDetail(s.Workloads); text != "" {
-		row("Services", text)
+		rows.add("Services", text)
 	}
-
-	switch m := s.Master; {
+	switch {
 	case s.ServicesOnly && s.NoDeploy:
-		row("Master", "none is needed")
+		rows.add("Master", "none is needed")
 	case s.ServicesOnly:
-		row("Master", "none is needed; `sudo relevo deploy k3s` installs Kubernetes")
-	case m == nil:
-		row("Master", "none")
+		rows.add("Master", "none is needed; `sudo relevo deploy k3s` installs Kubernetes")
+	case s.Master == nil:
+		rows.add("Master", "none")
 	default:
-		row("Master", masterDetails(p, *m)...)
+		rows.add("Master", masterDetails(p, *s.Master)...)
 	}
-
-	countdown := slices.IndexFunc(s.Problems, func(p api.Problem) bool { return p.Case == api.CaseCountdown })
-	switch f := s.Failover; {
-	case s.ServicesOnly:
-	case countdown >= 0:
-		row("Failover", fmt.Sprintf("to %s in %s s", s.Problems[countdown].Values.Other, s.Problems[countdown].Values.Name))
-	case f.Manual:
-		row("Failover", "manual, as accepted: an operator can promote "+f.To)
-	case f.Possible && f.To != "":
-		row("Failover", "would go to "+f.To)
-	case f.Possible:
-		row("Failover", "possible")
-	case len(f.Why) == 0:
-		row("Failover", "not possible")
-	default:
-		row("Failover", "not possible: "+f.Why[0])
-		for _, w := range f.Why[1:] {
-			row("", w)
-		}
+	if !s.ServicesOnly {
+		addFailoverDetails(&rows, s)
 	}
-
-	switch w := s.Writes; {
-	case w == nil || !w.Synchronous && !w.Protected:
-	case w.Protected:
-		row("Writes", "protected: confirmed by "+strings.Join(w.By, " and "))
-	default:
-		row("Writes", "not protected: "+w.Why)
+	if writes := s.Writes; writes != nil && writes.Protected {
+		rows.add("Writes", "protected: confirmed by "+strings.Join(writes.By, " and "))
+	} else if writes != nil && writes.Synchronous {
+		rows.add("Writes", "not protected: "+writes.Why)
 	}
-
-	q := s.Quorum
-	voters := Count(q.Voters, "voter", "voters")
-	if q.HaveQuorum {
-		row("Quorum", fmt.Sprintf("%d of %s online", q.Online, voters), "arbiter "+q.Leader)
+	voters := Count(s.Quorum.Voters, "voter", "voters")
+	if s.Quorum.HaveQuorum {
+		rows.add("Quorum", fmt.Sprintf("%d of %s online", s.Quorum.Online, voters), "arbiter "+s.Quorum.Leader)
 	} else {
-		row("Quorum", "none", fmt.Sprintf("this host hears %d of %s", q.Online, voters))
+		rows.add("Quorum", "none", fmt.Sprintf("this host hears %d of %s", s.Quorum.Online, voters))
 	}
-
-	for _, w := range s.Backups {
-		row("Backup", backupDetails(p, w)...)
+	for _, writer := range s.Backups {
+		rows.add("Backup", backupDetails(p, writer)...)
 	}
 	if len(s.Guests) > 0 {
-		row("Guests", api.SomeOf(s.Guests))
+		rows.add("Guests", api.SomeOf(s.Guests))
 	}
-	if v := s.VIP; v != nil {
-		row("Address", v.Address, vipPlace(s))
+	if s.VIP != nil {
+		rows.add("Address", s.VIP.Address, describeVIPHolder(s))
 	}
-	if ps := s.Pause; ps != nil {
-		text := ps.Phase
-		if ps.By != "" {
-			text += " by " + ps.By
+	if pause := s.Pause; pause != nil {
+		rows.add("Pause", pause.Phase+withPrefix(" by ", pause.By)+withPrefix(" since ", p.Since(pause.Since))+withPrefix(": ", pause.Why))
+	}
+	for _, other := range s.Neighbours {
+		rows.add("Neighbour", fmt.Sprintf("the cluster %s (%.8s…) is on this network too", other.Cluster, other.ClusterID),
+			strings.Join(other.Nodes, ", "))
+	}
+	rows.add("This host", localHostDetails(s)...)
+	return rows
+}
+
+// addFailoverDetails adds the rows that say which host a failover would go to, or why none is possible.
+func addFailoverDetails(rows *detailTable, s api.Status) {
+	countdown := slices.IndexFunc(s.Problems, func(p api.Problem) bool { return p.Case == api.CaseCountdown })
+	switch failover := s.Failover; {
+	case countdown >= 0:
+		values := s.Problems[countdown].Values // Other is the successor, and Name the seconds that are left.
+		rows.add("Failover", fmt.Sprintf("to %s in %s s", values.Other, values.Name))
+	case failover.Manual:
+		rows.add("Failover", "manual, as accepted: an operator can promote "+failover.To)
+	case failover.Possible && failover.To != "":
+		rows.add("Failover", "would go to "+failover.To)
+	case failover.Possible:
+		rows.add("Failover", "possible")
+	case len(failover.Why) == 0:
+		rows.add("Failover", "not possible")
+	default:
+		rows.add("Failover", "not possible: "+failover.Why[0])
+		for _, reason := range failover.Why[1:] {
+			rows.add("", reason)
 		}
-		if ago := p.Since(ps.Since); ago != "" {
-			text += " since " + ago
-		}
-		if ps.Why != "" {
-			text += ": " + ps.Why
-		}
-		row("Pause", text)
 	}
-	for _, n := range s.Neighbours {
-		row("Neighbour", fmt.Sprintf("the cluster %s (%.8s…) is on this network too", n.Cluster, n.ClusterID), strings.Join(n.Nodes, ", "))
-	}
-	id := s.ClusterID
-	if len(id) > 12 {
-		id = id[:12]
-	}
-	if id != "" {
-		id = "cluster id " + id
-	}
+}
+
+// localHostDetails returns the parts of the row "This host": name, role, prospect of a vote, version and cluster ID.
+func localHostDetails(s api.Status) []string {
+	const shortIDLength = 12
+	shortID := s.ClusterID[:min(len(s.ClusterID), shortIDLength)]
 	vote := ""
 	switch {
-	case s.Reserve && s.Quorum.Voters == 1: // nobody is left to give it one
+	case s.Reserve && s.Quorum.Voters == 1: // If the only voter is lost, nobody is left to give this host a vote.
 		vote = "gets a vote when there are three hosts that may vote"
 	case s.Reserve:
 		vote = "gets a vote if a voter is lost"
 	}
-	row("This host", s.Node, roleWord(s.Role, !s.Reserve), vote, "relevo "+s.Version, id)
-	return rows
+	return []string{s.Node, displayRole(s.Role, !s.Reserve), vote, "relevo " + s.Version, withPrefix("cluster id ", shortID)}
 }
 
-// vipPlace tells which host has the virtual IP, and who else answers for it.
-func vipPlace(s api.Status) (where string) {
-	switch v, m := s.VIP, s.Master; {
-	case v.Missing:
-		where = "not on " + v.Holder + ", which should have it"
-	case m == nil && !v.Held:
+// describeVIPHolder says which host has the virtual IP, and who else answers for it. s.VIP must be set.
+func describeVIPHolder(s api.Status) (where string) {
+	vip := s.VIP
+	switch master := s.Master; {
+	case vip.Missing:
+		where = "not on " + vip.Holder + ", which should have it"
+	case master == nil && !vip.Held:
 		where = "on no host, since there is no master"
-	case m != nil && m.State == api.MasterUnknown:
-		where = m.Node + " had it last"
-	case m != nil && m.State == api.MasterStarting:
-		where = m.Node + " takes it now"
-	case m != nil && m.State == api.MasterStopping:
-		where = m.Node + " gives it up now"
-	case v.Held && v.Interface != "":
-		where = "on this host (" + v.Interface + ")"
-	case v.Held:
+	case master != nil && master.State == api.MasterUnknown:
+		where = master.Node + " had it last"
+	case master != nil && master.State == api.MasterStarting:
+		where = master.Node + " takes it now"
+	case master != nil && master.State == api.MasterStopping:
+		where = master.Node + " gives it up now"
+	case vip.Held && vip.Interface != "":
+		where = "on this host (" + vip.Interface + ")"
+	case vip.Held:
 		where = "on this host"
 	default:
-		where = "with " + v.Holder
+		where = "with " + vip.Holder
 	}
-	if also := strings.Join(s.VIP.Members, " and "); also != "" {
+	if also := strings.Join(vip.Members, " and "); also != "" {
 		where += ", and " + also + " has it, too"
-	} else if r := s.VIP.Rival; r != "" {
-		where += ", and " + r + " also answers for it"
+	} else if vip.Rival != "" {
+		where += ", and " + vip.Rival + " also answers for it"
 	}
 	return where
 }
 
-// masterDetails returns what is known of the holder of the lease.
+// masterDetails returns the parts of the row "Master": the host and since when, its lease, and the state of its API.
 func masterDetails(p *Printer, m api.Master) []string {
-	since, lease, works := "", "", ""
-	if ago := p.Since(m.Since); ago != "" {
-		since = " since " + ago
-	}
+	since := withPrefix(" since ", p.Since(m.Since))
+	var lease, apiState string
 	if m.LeaseRemaining != nil {
-		lease = "lease " + seconds(*m.LeaseRemaining) + " left"
+		lease = "lease " + formatSeconds(*m.LeaseRemaining) + " left"
 	}
 	switch m.API {
 	case "":
 	case "ok":
-		works = "API works"
+		apiState = "API works"
 	default:
-		works = "API " + m.APIFault.OrLegacy(m.API).Describe(m.API)
+		apiState = "API " + m.APIFault.OrLegacy(m.API).Describe(m.API)
 	}
 	switch m.State {
 	case api.MasterUnknown:
 		return []string{"not known: " + m.Node + " has the term" + since + ", and does not answer"}
 	case api.MasterStarting, api.MasterStopping:
-		return []string{m.Node + since, string(m.State), lease, m.APIURL, works}
+		return []string{m.Node + since, string(m.State), lease, m.APIURL, apiState}
 	}
-	return []string{m.Node + since, lease, m.APIURL, works}
+	return []string{m.Node + since, lease, m.APIURL, apiState}
 }
 
-func standbys(p *Printer, s api.Status) [][]Span {
+// standbyRows returns the rows of the table of standbys in `relevo status`.
+func standbyRows(p *Printer, s api.Status) [][]Span {
 	var rows [][]Span
-	for _, st := range s.Standbys {
+	for _, standby := range s.Standbys {
 		ready := Span{Green, "yes"}
-		if !st.Ready {
+		if !standby.Ready {
 			ready = Span{Red, "no"}
 		}
-		revision, lag := "?", "?"
-		if st.Revision != nil {
-			revision = fmt.Sprint(*st.Revision)
+		revision := "?"
+		if standby.Revision != nil {
+			revision = fmt.Sprint(*standby.Revision)
 		}
+		lag := "?"
 		switch {
-		case st.LagRevisions != nil && st.LagSeconds != nil && *st.LagRevisions > 0:
-			lag = fmt.Sprintf("%s (%s)", seconds(*st.LagSeconds), revisions(*st.LagRevisions))
-		case st.LagSeconds != nil:
-			lag = seconds(*st.LagSeconds)
-		case st.LagRevisions != nil:
-			lag = revisions(*st.LagRevisions)
+		case standby.LagRevisions != nil && standby.LagSeconds != nil && *standby.LagRevisions > 0:
+			lag = fmt.Sprintf("%s (%s)", formatSeconds(*standby.LagSeconds), formatRevisions(*standby.LagRevisions))
+		case standby.LagSeconds != nil:
+			lag = formatSeconds(*standby.LagSeconds)
+		case standby.LagRevisions != nil:
+			lag = formatRevisions(*standby.LagRevisions)
 		}
-		why := st.Why
-		if st.Hot {
+		why := standby.Why
+		if standby.Hot {
 			why = strings.TrimPrefix(why+"; hot", "; ")
 		}
-		if st.Never {
+		if standby.Never {
 			why = strings.TrimPrefix(why+"; promoted by hand only", "; ")
 		}
-		rows = append(rows, []Span{{Text: st.Node}, ready, {Text: lag}, {Text: revision}, {Text: why}})
+		rows = append(rows, []Span{{Text: standby.Node}, ready, {Text: lag}, {Text: revision}, {Text: why}})
 	}
 	return rows
 }
 
-func revisions(n uint64) string { return Count(int(min(n, 1<<30)), "revision", "revisions") }
+func formatRevisions(n uint64) string { return Count(int(min(n, 1<<30)), "revision", "revisions") }
 
-// showChecks lists the last checks of each standby's copy.
+// showChecks lists the last checks of each standby's replica.
 func showChecks(p *Printer, standbys []api.Standby) {
-	for _, st := range standbys {
-		if text := lastChecks(p, st); text != "" {
-			p.Text("%s: %s", st.Node, text)
+	for _, standby := range standbys {
+		if text := lastChecks(p, standby); text != "" {
+			p.Text("%s: %s", standby.Node, text)
 		}
 	}
 }
 
-// lastChecks returns the results of the last comparison and rehearsal, "" if there are none.
-func lastChecks(p *Printer, st api.Standby) string {
+// lastChecks describes the last verification and the last rehearsal of a standby's replica. It returns "" if there
+// were none.
+func lastChecks(p *Printer, standby api.Standby) string {
 	var parts []string
-	if v := st.Verified; v != nil {
+	if v := standby.Verified; v != nil {
 		switch {
 		case v.Equal:
-			parts = append(parts, "verified "+ago(p, v.At))
+			parts = append(parts, "verified "+formatAgo(p, v.At))
 		case v.Error != "":
-			parts = append(parts, "could not be verified "+ago(p, v.At)+": "+v.Error)
+			parts = append(parts, "could not be verified "+formatAgo(p, v.At)+": "+v.Error)
 		default:
-			parts = append(parts, "differed from the master "+ago(p, v.At))
+			parts = append(parts, "differed from the master "+formatAgo(p, v.At))
 		}
 	}
-	if st.NotRehearsed != "" {
-		parts = append(parts, "not rehearsed, because "+st.NotRehearsed)
+	if standby.NotRehearsed != "" {
+		parts = append(parts, "not rehearsed, because "+standby.NotRehearsed)
 	}
-	if r := st.Rehearsed; r != nil && (r.OK || r.Failed()) {
-		text := "last rehearsed " + ago(p, r.At)
+	if r := standby.Rehearsed; r != nil && (r.OK || r.Failed()) {
+		text := "last rehearsed " + formatAgo(p, r.At)
 		switch {
 		case !r.OK:
 			text += ", and failed"
-		case r.Why != "" && r.Why != st.NotRehearsed:
-			text += " with the " + r.Depth + " alone, ready in " + seconds(r.ReadySeconds) + " (" + r.Why + ")"
+		case r.Why != "" && r.Why != standby.NotRehearsed:
+			text += " with the " + r.Depth + " alone, ready in " + formatSeconds(r.ReadySeconds) + " (" + r.Why + ")"
 		case r.Why != "":
 			text += " with the " + r.Depth + " alone"
 		default:
-			text += " with the " + r.Depth + ", ready in " + seconds(r.ReadySeconds)
+			text += " with the " + r.Depth + ", ready in " + formatSeconds(r.ReadySeconds)
 		}
 		parts = append(parts, text)
 	}
 	return strings.Join(parts, "; ")
 }
 
-func ago(p *Printer, at time.Time) string {
+func formatAgo(p *Printer, at time.Time) string {
 	if s := p.Since(at); s != "" {
 		return s + " ago"
 	}
@@ -348,20 +339,20 @@ func BackupSchedule(w api.BackupWriter) string {
 	case w.Every == 0:
 		return "writes into " + w.Folder + " on request"
 	}
-	return "writes into " + w.Folder + " every " + seconds(w.Every)
+	return "writes into " + w.Folder + " every " + formatSeconds(w.Every)
 }
 
-// backupDetails describes the backups of a board in `relevo status`.
-func backupDetails(p *Printer, w api.BackupWriter) []string {
-	if w.Newest == nil {
-		return []string{"none yet", w.Node + " " + BackupSchedule(w)}
+// backupDetails describes the backups of a host in `relevo status`.
+func backupDetails(p *Printer, writer api.BackupWriter) []string {
+	if writer.Newest == nil {
+		return []string{"none yet", writer.Node + " " + BackupSchedule(writer)}
 	}
 	started := "never started"
-	if w.Started != nil {
-		started = "the last that was started is " + p.Since(w.Started.At) + " old"
+	if writer.Started != nil {
+		started = "the last that was started is " + p.Since(writer.Started.At) + " old"
 	}
-	if w.Newest.Started() {
+	if writer.Newest.Started() {
 		started = "started"
 	}
-	return []string{p.Since(w.Newest.At) + " ago", Size(float64(w.Newest.Bytes)) + " on " + w.Node, started}
+	return []string{p.Since(writer.Newest.At) + " ago", Size(float64(writer.Newest.Bytes)) + " on " + writer.Node, started}
 }

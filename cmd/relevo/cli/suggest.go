@@ -10,26 +10,26 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Habits returns commands that people know from kubectl, systemctl and other programs, with what does
-// the same here. They are suggested and never carried out.
+// Habits maps commands that people know from kubectl, systemctl and other programs to their equivalents here. An
+// equivalent is only suggested, never run.
 func Habits() map[string]string {
 	return map[string]string{
 		"nodes": "relevo members", "node": "relevo members", "hosts": "relevo members", "ls": "relevo members", "list": "relevo members",
 		"get": "relevo members", "peers": "relevo members",
 		"info": "relevo status", "cluster-info": "relevo status", "state": "relevo status", "ps": "relevo status", "show": "relevo status",
-		"describe": "relevo health", "svc": "relevo services", "events": "relevo history", "audit": "relevo history --audit",
-		"why":  "relevo explain",
+		"describe": "relevo health", "svc": "relevo services", "why": "relevo explain",
+		"events": "relevo history", "audit": "relevo history --audit",
 		"logs": "journalctl -u relevo", "log": "journalctl -u relevo", "journal": "journalctl -u relevo",
 		"start": "sudo systemctl start relevo", "restart": "sudo systemctl restart relevo", "reload": "sudo systemctl reload relevo",
 		"stop": "sudo systemctl stop relevo", "enable": "sudo systemctl enable relevo", "disable": "sudo systemctl disable relevo",
-		"promote": "sudo relevo switchover", "drain": "sudo relevo switchover", "move": "sudo relevo switchover", "handover": "sudo relevo switchover",
-		"demote": "sudo relevo switchover", "cordon": "sudo relevo pause", "maintenance": "sudo relevo pause",
+		"promote": "sudo relevo switchover", "drain": "sudo relevo switchover", "move": "sudo relevo switchover",
+		"handover": "sudo relevo switchover", "demote": "sudo relevo switchover",
+		"cordon": "sudo relevo pause", "maintenance": "sudo relevo pause",
 		"uncordon": "sudo relevo resume", "unpause": "sudo relevo resume", "continue": "sudo relevo resume",
 		"add": "sudo relevo token create", "delete": "sudo relevo remove", "rm": "sudo relevo remove", "kick": "sudo relevo remove",
 		"create": "sudo relevo init", "bootstrap": "sudo relevo init", "setup": "sudo relevo init",
-		"check": "sudo relevo doctor", "diagnose": "sudo relevo doctor", "verify": "sudo relevo replica verify", "login": "sudo relevo access create",
-		"edit":      "sudo nano /etc/relevo/relevo.yaml",
-		"uninstall": "sudo apt remove relevo",
+		"check": "sudo relevo doctor", "diagnose": "sudo relevo doctor", "verify": "sudo relevo replica verify",
+		"login": "sudo relevo access create", "edit": "sudo nano /etc/relevo/relevo.yaml", "uninstall": "sudo apt remove relevo",
 	}
 }
 
@@ -40,8 +40,8 @@ func UnknownCommand(cmd *cobra.Command, args []string) error {
 	}
 	msg := fmt.Sprintf("unknown command %q", args[0])
 	if !cmd.HasParent() {
-		if same := Habits()[strings.ToLower(args[0])]; same != "" {
-			return fmt.Errorf("%s: did you mean `%s`?", msg, same)
+		if equivalent := Habits()[strings.ToLower(args[0])]; equivalent != "" {
+			return fmt.Errorf("%s: did you mean `%s`?", msg, equivalent)
 		}
 	}
 	var names []string
@@ -53,8 +53,8 @@ func UnknownCommand(cmd *cobra.Command, args []string) error {
 	return errors.New(msg + didYouMean(args[0], names))
 }
 
-// explainFlag turns an error of the flags' parser into a message that tells what to write.
-func explainFlag(cmd *cobra.Command, err error) error {
+// explainFlagError turns an error of the flag parser into a message that says what to type.
+func explainFlagError(cmd *cobra.Command, err error) error {
 	if cmd.HasSubCommands() {
 		if wrong := UnknownCommand(cmd, cmd.Flags().Args()); wrong != nil { // the flag belongs to a command that was mistyped
 			return wrong
@@ -62,32 +62,33 @@ func explainFlag(cmd *cobra.Command, err error) error {
 	}
 	var unknown *pflag.NotExistError
 	var invalid *pflag.InvalidValueError
-	var alone *pflag.ValueRequiredError
+	var missingValue *pflag.ValueRequiredError
 	switch {
 	case errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "":
-		return unknownFlag(cmd, err, unknown.GetSpecifiedName())
+		return explainUnknownFlag(cmd, err, unknown.GetSpecifiedName())
 	case errors.As(err, &invalid):
-		f, right := invalid.GetFlag(), invalid.Unwrap().Error()
+		f := invalid.GetFlag()
+		advice := invalid.Unwrap().Error()
 		switch f.Value.Type() {
 		case "int", "uint64":
-			right = "write a number, such as 3"
+			advice = "write a number, such as 3"
 		case "duration":
 			if _, ours := f.Value.(*Days); !ours {
-				right = "write a number and its unit, such as 30s or 5m"
+				advice = "write a number and its unit, such as 30s or 5m"
 			}
 		case "bool":
-			right = "write true or false, or nothing"
+			advice = "write true or false, or nothing"
 		}
-		return fmt.Errorf("--%s %s: %s", f.Name, invalid.GetValue(), right)
-	case errors.As(err, &alone):
-		value, _ := pflag.UnquoteUsage(alone.GetFlag())
-		return fmt.Errorf("--%s needs a value: write the %s behind it", alone.GetFlag().Name, value)
+		return fmt.Errorf("--%s %s: %s", f.Name, invalid.GetValue(), advice)
+	case errors.As(err, &missingValue):
+		value, _ := pflag.UnquoteUsage(missingValue.GetFlag())
+		return fmt.Errorf("--%s needs a value: write the %s behind it", missingValue.GetFlag().Name, value)
 	}
 	return err
 }
 
-// unknownFlag adds the flag that was probably meant to the error about an unknown one.
-func unknownFlag(cmd *cobra.Command, err error, name string) error {
+// explainUnknownFlag adds the flag that was probably meant to the error about an unknown one.
+func explainUnknownFlag(cmd *cobra.Command, err error, name string) error {
 	if (name == "node" || name == "to" || name == "host") && strings.Contains(cmd.Use, "NODE") {
 		return fmt.Errorf("%w: give the name without a flag, as in `%s n2`", err, cmd.CommandPath())
 	}
@@ -100,20 +101,20 @@ func unknownFlag(cmd *cobra.Command, err error, name string) error {
 	return fmt.Errorf("%w%s", err, didYouMean("--"+name, names))
 }
 
-// didYouMean returns the names that resemble what was typed as the end of a message, "" if none
-// does.
+// didYouMean returns the suffix ": did you mean x or y?" with the names that resemble typed, or "" if none does. Names
+// that start with typed are preferred.
 func didYouMean(typed string, names []string) string {
 	all := &cobra.Command{SuggestionsMinimumDistance: 2} // cobra compares names of commands only
 	for _, n := range names {
 		all.AddCommand(&cobra.Command{Use: n, Run: func(*cobra.Command, []string) {}})
 	}
-	near := all.SuggestionsFor(typed)
-	begun := func(name string) bool { return strings.HasPrefix(name, typed) }
-	if slices.ContainsFunc(near, begun) {
-		near = slices.DeleteFunc(near, func(name string) bool { return !begun(name) })
+	similar := all.SuggestionsFor(typed)
+	hasPrefix := func(name string) bool { return strings.HasPrefix(name, typed) }
+	if slices.ContainsFunc(similar, hasPrefix) {
+		similar = slices.DeleteFunc(similar, func(name string) bool { return !hasPrefix(name) })
 	}
-	if len(near) == 0 {
+	if len(similar) == 0 {
 		return ""
 	}
-	return ": did you mean " + strings.Join(near, " or ") + "?"
+	return ": did you mean " + strings.Join(similar, " or ") + "?"
 }

@@ -15,7 +15,7 @@ import (
 
 func newSwitchoverCommand(a *App) *cobra.Command {
 	req := api.Order{Verb: api.VerbSwitchover}
-	out := FormatTable
+	format := FormatTable
 	cmd := &cobra.Command{
 		Use:   "switchover",
 		Short: "Make a standby the master, without data loss",
@@ -26,13 +26,13 @@ func newSwitchoverCommand(a *App) *cobra.Command {
 			"--dry-run lists every check and changes nothing. Exit code 3 then means that the\n" +
 			"switchover would be refused.",
 	}
-	f := cmd.Flags()
-	f.StringVar(&req.To, "to", "", "`node` that takes over (default: the one with the newest replica)")
-	argumentFor(cmd, "to", "NODE")
-	f.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
-	f.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
-	wait := addWait(cmd, time.Minute)
-	f.VarP(&out, "output", "o", "with --dry-run: table, json or yaml")
+	flags := cmd.Flags()
+	flags.StringVar(&req.To, "to", "", "`node` that takes over (default: the one with the newest replica)")
+	addArgumentForFlag(cmd, "to", "NODE")
+	flags.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
+	flags.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
+	wait := addWaitFlag(cmd, time.Minute)
+	flags.VarP(&format, "output", "o", "with --dry-run: table, json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		req.By = a.Env("SUDO_USER")
 		c, err := a.Client()
@@ -48,45 +48,45 @@ func newSwitchoverCommand(a *App) *cobra.Command {
 		case req.DryRun && done.Plan == nil:
 			return errors.New("the master's agent does not support --dry-run: upgrade relevo on the master")
 		case req.DryRun:
-			p := *done.Plan
-			conclusion := fmt.Sprintf("A switchover from %s to %s is possible.", p.From, p.To)
-			if !p.Possible {
-				conclusion = fmt.Sprintf("A switchover from %s to %s would be refused.", p.From, Dash(p.To))
+			plan := *done.Plan
+			conclusion := fmt.Sprintf("A switchover from %s to %s is possible.", plan.From, plan.To)
+			if !plan.Possible {
+				conclusion = fmt.Sprintf("A switchover from %s to %s would be refused.", plan.From, Dash(plan.To))
 			}
-			return a.printPlan(p, out, conclusion)
+			return a.printPlan(plan, format, conclusion)
 		}
 		fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
-		if wait.off() {
+		if wait.disabled() {
 			return nil
 		}
-		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.Stderr)
+		master, err := wait.awaitMaster(cmd.Context(), c.Status, done.Term, a.Stderr)
 		if err != nil {
 			return err
 		}
 		took := a.Now().Sub(begin).Round(100 * time.Millisecond)
-		if done.Plan != nil && m.Node == done.Plan.From {
-			return errBack(cmd.Context(), c, done, m, took)
+		if done.Plan != nil && master.Node == done.Plan.From {
+			return oldMasterReturnedError(cmd.Context(), c, done, master, took)
 		}
-		if req.To != "" && m.Node != req.To {
+		if req.To != "" && master.Node != req.To {
 			return fmt.Errorf("%s did not become the master%s; %s is the master in term %d, after %v; `relevo history` shows more",
-				req.To, whyNot(cmd.Context(), c, req.To, done.Term), m.Node, m.Term, took)
+				req.To, whyTermLost(cmd.Context(), c, req.To, done.Term), master.Node, master.Term, took)
 		}
-		a.PrintMaster(m, begin)
+		a.PrintMaster(master, begin)
 		return nil
 	}
 	return cmd
 }
 
-// whyNot returns why node lost a term that came after the term after, for the end of a sentence:
-// ": the reason", or "" if the history has none.
-func whyNot(ctx context.Context, c *api.Client, node string, after uint64) string {
+// whyTermLost looks up in the history why node lost a term that it got after oldTerm. It returns ": the reason", to
+// be appended to a sentence, or "" if the history has none.
+func whyTermLost(ctx context.Context, c *api.Client, node string, oldTerm uint64) string {
 	h, err := c.History(ctx)
 	if err != nil {
 		return ""
 	}
-	for _, ch := range slices.Backward(h.Changes) { // the newest is the first
-		if ch.Term > after+1 && ch.Previous == node && ch.Reason != "" {
-			return ": " + ch.Reason
+	for _, change := range slices.Backward(h.Changes) { // oldest first
+		if change.Term > oldTerm+1 && change.Previous == node && change.Reason != "" {
+			return ": " + change.Reason
 		}
 	}
 	return ""

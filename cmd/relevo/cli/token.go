@@ -44,15 +44,15 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 	cmd.Flags().Var(&ttl, "ttl", "how long it is valid: 30m, 12h, 7d")
 	cmd.Flags().IntVar(&spec.Uses, "uses", 1, "how many hosts may join with it")
 	cmd.Flags().StringVar(&spec.Node, "node", "", "the only host `name` that may join with it (default: any free name)")
-	argumentFor(cmd, "node", "NAME")
+	addArgumentForFlag(cmd, "node", "NAME")
 	cmd.Flags().StringVar(&replace, "replace", "", "let a new host replace the dead member `NODE`, whose certificates are refused then")
 	cmd.Flags().BoolVar(&spec.Guest, "guest", false, "hosts that join with it are guests: read-only members without a vote")
-	var flags departure
+	var flags departureFlags
 	flags.addOff(cmd)
 	flags.addYes(cmd)
-	name := cmd.Args
+	parseName := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if err := name(cmd, args); err != nil || replace == "" || spec.Node == "" && !spec.Guest {
+		if err := parseName(cmd, args); err != nil || replace == "" || (spec.Node == "" && !spec.Guest) {
 			return err
 		}
 		return fmt.Errorf("--replace %s lets a new host take the name and the vote of %[1]s: leave --node, NAME and --guest out", replace)
@@ -60,16 +60,19 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		deployable := false
 		if replace != "" {
-			spec.Node, spec.Replace = replace, true
+			spec.Node = replace
+			spec.Replace = true
 			deployable = a.checkReplacement(cmd.Context(), replace)
 		}
 		if spec.Uses < 1 {
-			return fmt.Errorf("--uses %d: such a token would let no host in; leave --uses out for one host, or write how many: `relevo token create --uses 3`", spec.Uses)
+			return fmt.Errorf("--uses %d: such a token would let no host in; "+
+				"leave --uses out for one host, or write how many: `relevo token create --uses 3`", spec.Uses)
 		}
 		if time.Duration(ttl) < time.Second {
-			return fmt.Errorf("--ttl: %v is too short, since a token is valid for at least 1s: use more, or leave --ttl out for a day", time.Duration(ttl))
+			return fmt.Errorf("--ttl: %v is too short, since a token is valid for at least 1s: use more, or leave --ttl out for a day",
+				time.Duration(ttl))
 		}
-		if err := a.checkFree(cmd.Context(), spec); err != nil {
+		if err := a.checkNameIsFree(cmd.Context(), spec); err != nil {
 			return err
 		}
 		if err := a.prepareReplacement(cmd, replace, flags); err != nil {
@@ -84,29 +87,36 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 			fmt.Fprintln(a.Stdout, sanitize.Printable(done.Token))
 			return nil
 		}
-		arguments := done.Token
-		whom := "one host"
-		switch {
-		case spec.Node != "":
-			whom = spec.Node + " alone"
-			arguments += " --node " + spec.Node // The new host may have any host name.
-		case spec.Uses != 1:
-			whom = fmt.Sprintf("%d hosts", spec.Uses)
-		}
-		if spec.Guest {
-			whom += ", as a guest: it sees everything and decides nothing"
-		}
-		fmt.Fprintf(a.Stdout, "On the new host:\n\n  sudo relevo join %s\n\nThe token is %s, for %s.\n", sanitize.Printable(arguments), sanitize.Printable(done.Text), whom)
-		if deployable {
-			fmt.Fprint(a.Stdout, "\nIf the new host lacks k3s, type here afterwards:\n\n  sudo relevo deploy k3s\n")
-		}
+		a.printJoinInstructions(done, spec, deployable)
 		return nil
 	}
 	return cmd
 }
 
-// checkFree refuses a token for a name that a living member has: the new host could not join.
-func (a *App) checkFree(ctx context.Context, spec api.TokenSpec) error {
+// printJoinInstructions prints the command with which a new host uses the token in done, and who may use it. With
+// deployable it adds how to install k3s on that host.
+func (a *App) printJoinInstructions(done api.Done, spec api.TokenSpec, deployable bool) {
+	arguments := done.Token
+	whom := "one host"
+	switch {
+	case spec.Node != "":
+		whom = spec.Node + " alone"
+		arguments += " --node " + spec.Node // The new host may have any host name.
+	case spec.Uses != 1:
+		whom = fmt.Sprintf("%d hosts", spec.Uses)
+	}
+	if spec.Guest {
+		whom += ", as a guest: it sees everything and decides nothing"
+	}
+	fmt.Fprintf(a.Stdout, "On the new host:\n\n  sudo relevo join %s\n\nThe token is %s, for %s.\n",
+		sanitize.Printable(arguments), sanitize.Printable(done.Text), whom)
+	if deployable {
+		fmt.Fprint(a.Stdout, "\nIf the new host lacks k3s, type here afterwards:\n\n  sudo relevo deploy k3s\n")
+	}
+}
+
+// checkNameIsFree refuses a token for a name that a living member has: the new host could not join.
+func (a *App) checkNameIsFree(ctx context.Context, spec api.TokenSpec) error {
 	if spec.Node == "" || spec.Replace {
 		return nil
 	}
@@ -121,7 +131,8 @@ func (a *App) checkFree(ctx context.Context, spec api.TokenSpec) error {
 	}
 	for _, n := range m.Members {
 		if n.Node == spec.Node && n.Status == "alive" {
-			return fmt.Errorf("%s is a member already, and it is alive, so no other host can join under this name: choose a free one; to put a new host in its place, switch %[1]s off and run `relevo token create --replace %[1]s`", n.Node)
+			return fmt.Errorf("%s is a member already, and it is alive, so no other host can join under this name: choose a free one; "+
+				"to put a new host in its place, switch %[1]s off and run `relevo token create --replace %[1]s`", n.Node)
 		}
 	}
 	return nil
@@ -135,33 +146,34 @@ func newTokenRevokeCommand(a *App) *cobra.Command {
 	}
 	all := cmd.Flags().Bool("all", false, "revoke all tokens that were created so far")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		o := api.Order{Verb: api.VerbTokenRevoke}
+		request := api.Order{Verb: api.VerbTokenRevoke}
 		switch {
 		case len(args) == 1 && !*all:
-			o.To = args[0]
+			request.To = args[0]
 		case len(args) == 1 || !*all:
 			return errors.New("name one token by its ID from `relevo token list`, or use --all")
 		}
-		return a.PrintDone(a.SendRequest(cmd.Context(), o))
+		return a.PrintDone(a.SendRequest(cmd.Context(), request))
 	}
 	return cmd
 }
 
-func showTokens(p *Printer, t api.Tokens) {
-	if len(t.Tokens) == 0 {
+func showTokens(p *Printer, list api.Tokens) {
+	if len(list.Tokens) == 0 {
 		p.Text("There are no tokens: `relevo token create` creates one.")
 		return
 	}
 	var rows [][]Span
-	for _, k := range t.Tokens {
-		who := Dash(k.Node)
-		if k.Replace {
+	for _, token := range list.Tokens {
+		who := Dash(token.Node)
+		if token.Replace {
 			who += " (replaced)"
 		}
-		if k.Guest {
+		if token.Guest {
 			who = strings.TrimPrefix(who+" (guest)", "- ")
 		}
-		rows = append(rows, []Span{{Text: k.ID}, {Text: k.State}, {Text: fmt.Sprintf("%d of %d", k.Used, k.Uses)}, {Text: k.Until.UTC().Format(time.RFC3339)}, {Text: who}, {Text: Dash(k.By)}})
+		rows = append(rows, []Span{{Text: token.ID}, {Text: token.State}, {Text: fmt.Sprintf("%d of %d", token.Used, token.Uses)},
+			{Text: token.Until.UTC().Format(time.RFC3339)}, {Text: who}, {Text: Dash(token.By)}})
 	}
 	p.Table([]string{"ID", "STATE", "USED", "GOOD UNTIL", "FOR", "MADE BY"}, rows)
 }

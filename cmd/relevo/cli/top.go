@@ -18,9 +18,9 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// topEvery sets how often `relevo top` asks. Boards measure every 10 s, but the master and the lag
-// of the copies change sooner.
-const topEvery = 2 * time.Second
+// defaultTopInterval is how often `relevo top` queries the agent. Hosts measure every 10 s, but the master and the
+// replication lag change sooner.
+const defaultTopInterval = 2 * time.Second
 
 func newTopCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
@@ -43,7 +43,7 @@ func newTopCommand(a *App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprint(a.Stdout, topText(a, h, a.columns()))
+			_, err = fmt.Fprint(a.Stdout, renderTop(a, h, a.columns()))
 			return err
 		}
 		return runTop(cmd.Context(), a, c)
@@ -63,28 +63,29 @@ func (a *App) columns() int {
 
 // runTop redraws the table until the user quits or a signal comes, and then restores the terminal.
 func runTop(ctx context.Context, a *App, c *api.Client) error {
-	ctx, end := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGQUIT)
-	defer end()
+	ctx, quit := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGQUIT)
+	defer quit()
 	resized := make(chan os.Signal, 1)
 	signal.Notify(resized, syscall.SIGWINCH)
 	defer signal.Stop(resized)
-	defer readKeys(a.stdin)()
+	restoreTerminal := enterCbreakMode(a.stdin)
+	defer restoreTerminal()
 	a.screen.open(a.Stdout)
 	defer a.screen.close(a.Stdout)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	defer end() // before the wait
+	defer quit() // This runs before wg.Wait, and stops the reader of keys.
 	if a.stdin != nil {
 		wg.Go(func() {
-			keys(ctx, a.stdin, func(b byte) {
+			readKeys(ctx, a.stdin, func(b byte) {
 				if b == 'q' || b == 'Q' {
-					end()
+					quit()
 				}
 			})
 		})
 	}
-	t := time.NewTicker(cmp.Or(a.tick, topEvery))
-	defer t.Stop()
+	ticker := time.NewTicker(cmp.Or(a.topInterval, defaultTopInterval))
+	defer ticker.Stop()
 	var last api.Health
 	for {
 		h, err := c.Health(ctx)
@@ -94,10 +95,10 @@ func runTop(ctx context.Context, a *App, c *api.Client) error {
 		if err == nil {
 			last = h
 		}
-		for again := true; again; {
+		for redraw := true; redraw; { // A resize redraws the last answer; a tick asks anew.
 			text := ""
 			if len(last.Nodes) > 0 {
-				text = topText(a, last, a.columns())
+				text = renderTop(a, last, a.columns())
 			}
 			if err != nil { // the agent may be restarting: keep asking
 				text = "relevo: " + sanitize.Printable(err.Error()) + "\n\n" + text
@@ -107,75 +108,93 @@ func runTop(ctx context.Context, a *App, c *api.Client) error {
 			case <-ctx.Done():
 				return nil
 			case <-resized:
-			case <-t.C:
-				again = false
+			case <-ticker.C:
+				redraw = false
 			}
 		}
 	}
 }
 
-// topText returns one frame: a summary, a table, and a line for each condition that holds.
-func topText(a *App, h api.Health, columns int) string {
+// renderTop returns one frame of `relevo top` for a terminal of the given width: a summary, a table of the hosts, and
+// a line for each health condition that holds.
+func renderTop(a *App, h api.Health, columns int) string {
 	p := a.NewPrinter()
-	p.columns = 0 // a table that is redrawn has one line for each board
-	alive, master := 0, "no host"
-	for _, n := range h.Nodes {
-		if n.Report != nil {
-			alive++
+	p.columns = 0 // Do not wrap: a table that is redrawn needs one line for each host.
+	reporting := 0
+	master := "no host"
+	var conditions []string
+	for _, node := range h.Nodes {
+		if node.Report != nil {
+			reporting++
 		}
-		if n.Role == api.RoleMaster && n.Report != nil {
-			master = n.Node
+		if node.Role == api.RoleMaster && node.Report != nil {
+			master = node.Node
 		}
+		conditions = append(conditions, conditionLines(node)...)
 	}
-	p.Line(Span{Bold, master}, Span{Text: " is the master, "}, Span{Text: fmt.Sprintf("%d of %s answer", alive, Count(len(h.Nodes), "host", "hosts"))})
+	answering := fmt.Sprintf("%d of %s answer", reporting, Count(len(h.Nodes), "host", "hosts"))
+	p.Line(Span{Bold, master}, Span{Text: " is the master, "}, Span{Text: answering})
 	p.Line()
-	const name = 16
-	rows := [][]Span{}
-	width := 0
-	for _, n := range h.Nodes {
-		cells := []Span{{Text: cut(n.Node, name)}, topRole(n)}
-		r := n.Report
-		if r == nil {
-			r = &health.Report{}
-		}
-		disk := "?"
-		if len(r.Disks) > 0 {
-			disk = used(r.Disks[0].Free, r.Disks[0].Total)
-		}
-		lag := "-"
-		if n.LagSeconds != nil {
-			lag = seconds(*n.LagSeconds)
-		}
-		for _, t := range []string{number(r.Temperature, "%.0f°C"), number(r.CPUPercent, "%.0f%%"), used(r.MemoryAvailable, r.MemoryTotal), disk, lag} {
-			cells = append(cells, Span{Text: fmt.Sprintf("%5s", t)})
-		}
-		rows = append(rows, cells)
-		w := 2 * len(cells)
-		for _, c := range cells {
-			w += len([]rune(c.Text))
-		}
-		width = max(width, w)
-	}
-	for i, n := range h.Nodes {
-		rows[i] = append(rows[i], Span{Yellow, cut(conditionNames(activeConditions(n)), max(columns-width-10, 12))})
-	}
-	p.Table([]string{"NODE", "ROLE", " TEMP", "  CPU", "  MEM", " DISK", "  LAG", "CONDITIONS"}, rows)
-	var lines []string
-	for _, n := range h.Nodes {
-		lines = append(lines, conditionLines(n)...)
-	}
-	if len(lines) > 0 {
+	p.Table([]string{"NODE", "ROLE", " TEMP", "  CPU", "  MEM", " DISK", "  LAG", "CONDITIONS"}, topRows(h.Nodes, columns))
+	if len(conditions) > 0 {
 		p.Line()
 	}
-	for _, l := range lines {
-		p.Line(Span{Text: cut(l, columns)})
+	for _, line := range conditions {
+		p.Line(Span{Text: truncate(line, columns)})
 	}
 	return p.String()
 }
 
-func topRole(n api.NodeHealth) Span {
+// topRows returns the rows of the table of `relevo top`. The names of the conditions are cut to the width that the
+// other cells leave of columns.
+func topRows(nodes []api.NodeHealth, columns int) (rows [][]Span) {
+	const (
+		margin             = 10 // for the padding of the columns
+		minConditionsWidth = 12
+	)
+	widest := 0
+	for _, node := range nodes {
+		cells := topCells(node)
+		rows = append(rows, cells)
+		width := columnGap * len(cells)
+		for _, cell := range cells {
+			width += len([]rune(cell.Text))
+		}
+		widest = max(widest, width)
+	}
+	room := max(columns-widest-margin, minConditionsWidth)
+	for i, node := range nodes {
+		rows[i] = append(rows[i], Span{Yellow, truncate(conditionNames(activeConditions(node)), room)})
+	}
+	return rows
+}
+
+// topCells returns a host's name, role and measurements for the table of `relevo top`.
+func topCells(node api.NodeHealth) []Span {
+	const maxNameWidth = 16
+	report := cmp.Or(node.Report, &health.Report{})
+	temperature := formatValue(report.Temperature, "%.0f°C")
+	cpu := formatValue(report.CPUPercent, "%.0f%%")
+	memory := formatUsedPercent(report.MemoryAvailable, report.MemoryTotal)
+	disk := "?"
+	if len(report.Disks) > 0 {
+		disk = formatUsedPercent(report.Disks[0].Free, report.Disks[0].Total)
+	}
+	lag := "-"
+	if node.LagSeconds != nil {
+		lag = formatSeconds(*node.LagSeconds)
+	}
+	cells := []Span{{Text: truncate(node.Node, maxNameWidth)}, topRoleCell(node)}
+	for _, text := range []string{temperature, cpu, memory, disk, lag} {
+		cells = append(cells, Span{Text: fmt.Sprintf("%5s", text)})
+	}
+	return cells
+}
+
+// topRoleCell returns a host's role, or "lost" or "silent" if it does not report.
+func topRoleCell(n api.NodeHealth) Span {
 	switch {
-	case n.Status == "failed":
+	case n.Status == statusFailed:
 		return Span{Red, "lost"}
 	case n.Report == nil:
 		return Span{Red, "silent"}
@@ -185,50 +204,51 @@ func topRole(n api.NodeHealth) Span {
 	return Span{Text: string(n.Role)}
 }
 
-// activeConditions returns the conditions that hold on a board. If the board does not report, they
-// are those that it last gossiped.
+// activeConditions returns the health conditions that hold on a host. For a host that does not report, it returns
+// those that the host last gossiped.
 func activeConditions(n api.NodeHealth) []health.Type {
 	if n.Report == nil {
 		return n.Gossiped
 	}
-	var out []health.Type
+	var active []health.Type
 	for _, c := range n.Conditions {
 		if c.Status == health.Yes {
-			out = append(out, c.Type)
+			active = append(active, c.Type)
 		}
 	}
-	return out
+	return active
 }
 
-// conditionLines describes the conditions that hold on a board, a line each.
+// conditionLines describes the conditions that hold on a host, one on each line.
 func conditionLines(n api.NodeHealth) []string {
-	var out []string
+	var lines []string
 	if n.Report == nil {
 		for _, c := range n.Gossiped {
-			out = append(out, n.Node+": "+health.Words(c)+", "+lastGossiped)
+			lines = append(lines, n.Node+": "+health.Words(c)+", "+lastGossiped)
 		}
-		return out
+		return lines
 	}
 	for _, c := range n.Conditions {
 		if c.Status == health.Yes {
-			out = append(out, fmt.Sprintf("%s: %s, for %s", n.Node, c.Message, seconds(c.For)))
+			lines = append(lines, fmt.Sprintf("%s: %s, for %s", n.Node, c.Message, formatSeconds(c.For)))
 		}
 	}
-	return out
+	return lines
 }
 
-// used returns the used share of a whole in percent.
-func used(left, whole health.Value) string {
-	a, ok1 := left.Get()
-	b, ok2 := whole.Get()
-	if !ok1 || !ok2 || b <= 0 {
+// formatUsedPercent returns the percentage of total that is not free, or "?" if it is unknown.
+func formatUsedPercent(free, total health.Value) string {
+	freeBytes, freeKnown := free.Get()
+	totalBytes, totalKnown := total.Get()
+	if !freeKnown || !totalKnown || totalBytes <= 0 {
 		return "?"
 	}
-	return fmt.Sprintf("%.0f%%", 100*(1-min(max(a/b, 0), 1)))
+	freeShare := min(max(freeBytes/totalBytes, 0), 1)
+	return fmt.Sprintf("%.0f%%", 100*(1-freeShare))
 }
 
-// cut shortens a text to a number of columns.
-func cut(s string, columns int) string {
+// truncate sanitizes s, and shortens it with an ellipsis to at most the given number of columns.
+func truncate(s string, columns int) string {
 	r := []rune(sanitize.Printable(s))
 	if len(r) <= columns {
 		return string(r)

@@ -191,7 +191,7 @@ func startTopOf(t *testing.T, rows, cols uint16, src *fake) *live {
 	l.cancel = cancel
 	go func() {
 		l.code <- Run(ctx, []string{"--socket", socket, "top"}, &App{stdin: slave, Stdout: slave, Stderr: slave, Now: func() time.Time { return now },
-			Env: func(k string) string { return map[string]string{"LANG": "C.UTF-8"}[k] }, screen: terminal(slave), tick: 5 * time.Millisecond})
+			Env: func(k string) string { return map[string]string{"LANG": "C.UTF-8"}[k] }, screen: screenOf(slave), topInterval: 5 * time.Millisecond})
 	}()
 	return l
 }
@@ -299,7 +299,7 @@ func TestTopMany(t *testing.T) {
 		n.LagSeconds = ptr(86399.0)
 		h.Nodes = append(h.Nodes, n)
 	}
-	for line := range strings.Lines(topText(&App{Now: func() time.Time { return now }}, h, 80)) {
+	for line := range strings.Lines(renderTop(&App{Now: func() time.Time { return now }}, h, 80)) {
 		if n := len([]rune(strings.TrimSuffix(line, "\n"))); n > 80 {
 			t.Errorf("%d columns: %s", n, line)
 		}

@@ -14,17 +14,7 @@ func newVersionCommand(a *App) *cobra.Command {
 		Short: "Print the version of relevo",
 		Args:  cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			commit := ""
-			if info, ok := debug.ReadBuildInfo(); ok {
-				for _, s := range info.Settings {
-					switch {
-					case s.Key == "vcs.revision" && len(s.Value) >= 12:
-						commit = s.Value[:12] + commit
-					case s.Key == "vcs.modified" && s.Value == "true":
-						commit += "+"
-					}
-				}
-			}
+			commit := buildCommit()
 			if commit != "" {
 				commit += ", "
 			}
@@ -36,3 +26,22 @@ func newVersionCommand(a *App) *cobra.Command {
 
 // Version returns the release of this program.
 func (a *App) Version() string { return a.version }
+
+// buildCommit returns the abbreviated commit that the program was built from, followed by "+" if the tree was
+// modified. It returns "" if the build has not recorded one.
+func buildCommit() (commit string) {
+	const shortLength = 12
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return ""
+	}
+	for _, setting := range info.Settings {
+		switch {
+		case setting.Key == "vcs.revision" && len(setting.Value) >= shortLength:
+			commit = setting.Value[:shortLength] + commit
+		case setting.Key == "vcs.modified" && setting.Value == "true":
+			commit += "+"
+		}
+	}
+	return commit
+}

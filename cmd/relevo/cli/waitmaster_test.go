@@ -42,13 +42,13 @@ func TestWaitForMaster(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cmd := &cobra.Command{}
-				w := addWait(cmd, time.Minute)
-				if err := cmd.ParseFlags(strings.Fields(c.args)); err != nil || w.off() {
-					t.Fatal(err, w.off())
+				w := addWaitFlag(cmd, time.Minute)
+				if err := cmd.ParseFlags(strings.Fields(c.args)); err != nil || w.disabled() {
+					t.Fatal(err, w.disabled())
 				}
 				var progress strings.Builder
 				begin := time.Now()
-				_, err := w.until(t.Context(), func(context.Context) (api.Status, error) {
+				_, err := w.awaitMaster(t.Context(), func(context.Context) (api.Status, error) {
 					return api.Status{Term: 1, Master: c.master(time.Since(begin)), Standbys: make([]api.Standby, 1)}, nil
 				}, 1, &progress)
 				if took := time.Since(begin); (err == nil) != c.works || (took-c.took).Abs() > time.Second || !strings.Contains(progress.String(), c.says) {
@@ -70,7 +70,7 @@ func TestWhyBack(t *testing.T) {
 			{Term: 5, Holder: "n1", Previous: "n1", Reason: "n2 has everything", Notes: []string{"n1: ready", "n2: not ready: its disk is full"}}, earlier},
 		"": {earlier},
 	} {
-		if got := whyBack(api.History{Changes: changes}, api.Plan{From: "n1", To: "n2"}, 4); got != want {
+		if got := whyOldMasterReturned(api.History{Changes: changes}, api.Plan{From: "n1", To: "n2"}, 4); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

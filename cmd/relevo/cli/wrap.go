@@ -7,48 +7,48 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// minWrapped is how much room a column needs so that its text is wrapped inside it.
-const minWrapped = 20
+// minWrapWidth is how much room a column needs so that its text is wrapped inside it.
+const minWrapWidth = 20
 
-// flow writes spans from column at on. A word that does not fit begins a new line, which starts with
-// indent spaces.
-func (p *Printer) flow(at, indent int, spans ...Span) {
+// writeWrapped writes spans, starting at the given column. A word that does not fit on the line begins a new one,
+// which starts with indent spaces.
+func (p *Printer) writeWrapped(column, indent int, spans ...Span) {
 	if p.columns == 0 {
 		for _, s := range spans {
-			p.write(s)
+			p.writeSpan(s)
 		}
 		return
 	}
-	if p.columns-indent < minWrapped {
+	if p.columns-indent < minWrapWidth {
 		indent = min(4, p.columns/2)
 	}
 	for _, s := range spans {
-		var out strings.Builder // what this line has of the span
+		var out strings.Builder // the part of the span that goes on the current line
 		for word := range strings.SplitAfterSeq(sanitize.Printable(s.Text), " ") {
 			for {
-				room := max(p.columns-at, 0)
+				room := max(p.columns-column, 0)
 				if utf8.RuneCountInString(strings.TrimRight(word, " ")) <= room {
 					break
 				}
-				if at <= indent { // a word that is longer than a line
+				if column <= indent { // The word is longer than a line: break it.
 					head := string([]rune(word)[:max(room, 1)])
 					out.WriteString(head)
 					word = word[len(head):]
 				}
-				p.write(Span{s.Colour, strings.TrimRight(out.String(), " ")})
+				p.writeSpan(Span{s.Colour, strings.TrimRight(out.String(), " ")})
 				out.Reset()
-				p.b.WriteString("\n" + strings.Repeat(" ", indent))
-				at = indent
+				p.buf.WriteString("\n" + strings.Repeat(" ", indent))
+				column = indent
 			}
 			out.WriteString(word)
-			at += utf8.RuneCountInString(word)
+			column += utf8.RuneCountInString(word)
 		}
-		p.write(Span{s.Colour, out.String()})
+		p.writeSpan(Span{s.Colour, out.String()})
 	}
 }
 
-// utf8Locale reports whether the locale has all characters. The first variable that is set counts.
-func utf8Locale(env func(string) string) bool {
+// isUTF8Locale reports whether the locale in the environment uses UTF-8. The first variable that is set decides.
+func isUTF8Locale(env func(string) string) bool {
 	for _, name := range []string{"LC_ALL", "LC_CTYPE", "LANG"} {
 		if v := strings.ToLower(env(name)); v != "" {
 			return strings.Contains(v, "utf-8") || strings.Contains(v, "utf8")
@@ -57,7 +57,7 @@ func utf8Locale(env func(string) string) bool {
 	return false
 }
 
-// toASCII replaces all other characters, one by one, so that columns stay aligned.
+// toASCII replaces each non-ASCII character with one ASCII character, so that columns stay aligned.
 func toASCII(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {

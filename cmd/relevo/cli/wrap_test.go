@@ -25,7 +25,7 @@ func TestFlow(t *testing.T) {
 		{1, 0, 0, "ab", "a\nb"},
 	} {
 		p := &Printer{columns: c.columns}
-		if p.flow(c.at, c.indent, Span{Text: c.text}); p.String() != c.want {
+		if p.writeWrapped(c.at, c.indent, Span{Text: c.text}); p.String() != c.want {
 			t.Errorf("%d columns from %d: %q, want %q", c.columns, c.at, p.String(), c.want)
 		}
 	}
@@ -54,7 +54,7 @@ func TestStatusFits(t *testing.T) {
 				}
 			}
 			want := whole
-			if !utf8Locale(func(k string) string { return env[k] }) {
+			if !isUTF8Locale(func(k string) string { return env[k] }) {
 				want = toASCII(whole)
 			}
 			if strings.ContainsFunc(want, func(r rune) bool { return r >= utf8.RuneSelf }) == (env["LC_ALL"] == "C" || len(env) == 0) {
@@ -90,7 +90,7 @@ func TestVIPPlace(t *testing.T) {
 		{api.VIP{Holder: "n1"}, silent, "n1 had it last"},
 		{api.VIP{}, nil, "on no host, since there is no master"},
 	} {
-		if got := vipPlace(api.Status{Node: "n1", Master: tt.master, VIP: &tt.vip}); got != tt.want {
+		if got := describeVIPHolder(api.Status{Node: "n1", Master: tt.master, VIP: &tt.vip}); got != tt.want {
 			t.Errorf("%+v: %q, want %q", tt.vip, got, tt.want)
 		}
 	}

@@ -29,16 +29,16 @@ func TestNewNames(t *testing.T) {
 		}
 		text += out
 	}
-	for _, n := range newNames {
+	for _, n := range keyAliases {
 		value := func(key string) string {
-			_, after, _ := strings.Cut(text[strings.Index(text, `"`+n.in+`":`):], `"`+key+`": `)
+			_, after, _ := strings.Cut(text[strings.Index(text, `"`+n.parent+`":`):], `"`+key+`": `)
 			line, _, _ := strings.Cut(after, "\n")
 			return strings.TrimSuffix(line, ",")
 		}
-		if value(n.old) == "" || value(n.old) != value(n.now) {
-			t.Errorf("%s: %s is %s, %s is %s", n.in, n.old, value(n.old), n.now, value(n.now))
+		if value(n.key) == "" || value(n.key) != value(n.alias) {
+			t.Errorf("%s: %s is %s, %s is %s", n.parent, n.key, value(n.key), n.alias, value(n.alias))
 		}
-		if row := "`" + n.old + "` | `" + n.now + "`"; !strings.Contains(string(manual), row) {
+		if row := "`" + n.key + "` | `" + n.alias + "`"; !strings.Contains(string(manual), row) {
 			t.Errorf("docs/operate.md does not have %s", row)
 		}
 	}
