@@ -67,6 +67,18 @@ func TestHabits(t *testing.T) {
 	}
 }
 
+// TestHelpBeginsWithFirstSteps checks that the help lists first what a new user types, also with all add-ons.
+func TestHelpBeginsWithFirstSteps(t *testing.T) {
+	_, help, _ := clitest.Run(t, included, nil, "--help")
+	var listed []string
+	for _, match := range regexp.MustCompile(`(?m)^  ([a-z-]+)  +[A-Z]`).FindAllStringSubmatch(help, 5) {
+		listed = append(listed, match[1])
+	}
+	if got, want := strings.Join(listed, " "), "init token join invite status"; got != want {
+		t.Errorf("the help begins with %q, want %q:\n%s", got, want, help)
+	}
+}
+
 func TestManual(t *testing.T) {
 	_, page, _ := clitest.Run(t, included, nil, "man")
 	visit(commandTree(), func(c *cobra.Command) {

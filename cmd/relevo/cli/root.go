@@ -157,6 +157,9 @@ func NewRootCommand(a *App) *cobra.Command {
 // coreGroups returns the commands of the core, in the order of the help. The last group holds the hidden ones.
 func coreGroups(a *App) []Group {
 	return []Group{
+		{ID: "start", Title: "Create a cluster, and add hosts:", Commands: []*cobra.Command{
+			newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a),
+		}},
 		{ID: "look", Title: "Inspect the cluster:", Commands: []*cobra.Command{
 			newStatusCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a),
 			newHistoryCommand(a), newExplainCommand(a),
@@ -164,8 +167,8 @@ func coreGroups(a *App) []Group {
 		{ID: "master", Title: "Move the master, and pause failover for maintenance:", Commands: append([]*cobra.Command{
 			newSwitchoverCommand(a),
 		}, newActionCommands(a, masterActions)...)},
-		{ID: "hosts", Title: "Create a cluster, add and remove hosts:", Commands: append([]*cobra.Command{
-			newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a),
+		{ID: "hosts", Title: "Rename and remove hosts:", Commands: append([]*cobra.Command{
+			newRenameCommand(a),
 		}, newActionCommands(a, hostActions)...)},
 		{ID: "repair", Title: "Find problems, check the replicas, recover:", Commands: []*cobra.Command{
 			newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a),
