@@ -30,7 +30,7 @@ func TestAdviceUpgraded(t *testing.T) {
 	deb := debFile(t, version)
 	l := newAdviceLab(t, releasedDeb(t, "0.0.6"), hosts.Options{})
 	for _, args := range []string{"default --auto-failover", "docs --auto-failover", "db", "home"} {
-		l.console().insists(t, "volume protect -y "+args)
+		l.console().repeat(t, "volume protect -y "+args, whileVolumeIsBusy, whileHostIsAway)
 	}
 	ok(t, l.installDeb(within(t, 2*time.Minute), l.spare, deb))
 	upgrader := &autoLab{bareCluster: l.bareCluster}

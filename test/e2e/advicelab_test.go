@@ -219,7 +219,7 @@ func (l *adviceLab) write(t *testing.T, text string, services ...ownedService) {
 func (l *adviceLab) writeAndCopy(t *testing.T, text string, s ownedService) {
 	t.Helper()
 	l.write(t, text, s)
-	l.console().insists(t, "volume copy "+s.String())
+	l.console().repeat(t, "volume copy "+s.String(), afterOutage)
 }
 
 var errWrongData = errors.New("it serves without its data")

@@ -24,7 +24,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -92,17 +91,10 @@ func (u visitor) reads(t *testing.T, page, want string) {
 // installs installs an application, and returns the names and passwords that are shown.
 func (n *node) installs(t *testing.T, args string) (logins []string) {
 	t.Helper()
-	var out string
-	var code int
 	// A kubelet that starts, as after a switchover, reports for some seconds that it is not ready.
-	for patience := within(t, time.Minute); ; {
-		out, code = n.says(t, "app install -y "+args)
-		if !strings.Contains(out, "its kubelet is not ready: try again") || !wait.For(patience, time.Second) {
-			break
-		}
-	}
-	if code != 0 || !strings.Contains(out, "runs on") {
-		t.Fatalf("it ends with %d, and does not run", code)
+	out := n.repeat(t, "app install -y "+args, refusals{"its kubelet is not ready"})
+	if !strings.Contains(out, "runs on") {
+		t.Fatal("it does not run")
 	}
 	_, shown, _ := strings.Cut(out, "shown only once")
 	shown, _, _ = strings.Cut(shown, "\n\n")

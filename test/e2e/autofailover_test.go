@@ -157,7 +157,7 @@ func (l *autoLab) returnOldHost(t *testing.T) {
 
 	aside := n2.must(t, "cd "+dir+"; echo aside-*")
 	console.waitPrints(t, "relevo status || true", "volume restore wiki --copy n2/"+aside)
-	console.insists(t, "volume restore wiki -y --copy n2/"+aside) // The kubelet may return later than the agent.
+	console.repeat(t, "volume restore wiki -y --copy n2/"+aside, afterOutage) // The kubelet may return later than the agent.
 	l.waitServing(t, n2)
 	l.waitWiki(t, "newer")
 	console.types(t, "volume copy wiki --accept-loss", 0)

@@ -131,7 +131,7 @@ func (l *autoLab) pauseAndUnplug(t *testing.T) {
 	l.waitServing(t, r.host)
 	r.master.must(t, "timeout 10 bash -c '</dev/tcp/"+hosts.VIP+"/6443'")
 	setCables(t, (*hosts.Host).LinkUp, l.nodes...)
-	r.master.insists(t, "resume")
+	r.master.resume(t)
 	l.checkStays(t, r.host, before)
 }
 
@@ -187,7 +187,7 @@ func (l *autoLab) dropCard(t *testing.T) {
 
 func (l *autoLab) loseReadOnlyCard(t *testing.T) {
 	r := l.waitArmed(t)
-	r.master.insists(t, "volume copy wiki --auto-failover=false")
+	r.master.repeat(t, "volume copy wiki --auto-failover=false", afterOutage)
 	r.host.waitPrints(t, "ls /run/relevo/volume-leases || echo gone", "gone")
 	ok(t, r.host.CardFails())
 	r.master.waitPrints(t, "relevo status | tr -s ' \n' ' '", "`sudo relevo lost "+r.host.Name+"`")

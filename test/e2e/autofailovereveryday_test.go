@@ -80,9 +80,9 @@ func (l *autoLab) harmlessEvents() []harmlessEvent {
 			boot(t, r.host)
 		}},
 		{"the host is unplugged during a pause", func(t *testing.T, r autoRoles) {
-			r.master.insists(t, "pause")
+			r.master.repeat(t, "pause", whileArbiterChanges)
 			unplug(t, beyondLease, r.host)
-			r.master.insists(t, "resume")
+			r.master.resume(t)
 		}},
 		{"relevo reboot of the host", func(t *testing.T, r autoRoles) { r.master.runsJob(t, "reboot -y "+r.host.Name, func() {}) }},
 		{"switchover to the host and back", func(t *testing.T, r autoRoles) {
@@ -109,7 +109,7 @@ func TestAutoFailoverEveryday(t *testing.T) {
 	ok(t, err)
 	l := newAutoWiki(t, slowBoards(), 6*time.Second)
 	l.nodes[1].writeWiki(t, storagePath, "first")
-	l.nodes[0].insists(t, "volume protect wiki -y --auto-failover --copy-on n3")
+	l.nodes[0].repeat(t, "volume protect wiki -y --auto-failover --copy-on n3", whileVolumeIsBusy, whileHostIsAway)
 	ok(t, l.lab.Throttle(within(t, 3*time.Minute)))
 	played, moves := 0, 0
 	defer func() { reportNemesis(t, "total: %d events, %d moves", played, moves) }()

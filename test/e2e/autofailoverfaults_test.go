@@ -211,7 +211,7 @@ func (l *autoLab) playRound(t *testing.T, plan autoRound, result *autoResult) {
 	}
 	text := fmt.Sprint(time.Now().UnixNano())
 	before.host.writeWiki(t, wikiData, text)
-	before.master.insists(t, "volume copy wiki")
+	before.master.repeat(t, "volume copy wiki", afterOutage)
 	before = l.waitFenced(t)
 	l.waitServing(t, before.host)
 	t.Logf("%s: %s; %s", time.Now().Format("15:04:05.0"), before, plan)
@@ -224,7 +224,7 @@ func (l *autoLab) playRound(t *testing.T, plan autoRound, result *autoResult) {
 	}()
 	result.notes = l.causeRound(t, plan, before, l.waitHealing)
 	result.advised = l.waitOrFollowAdvice(t)
-	l.voter().insists(t, "volume copy wiki --accept-loss")
+	l.voter().repeat(t, "volume copy wiki --accept-loss", afterOutage)
 	result.moved = l.waitArmed(t).host != before.host
 	l.waitWiki(t, text)
 	l.auditWiki(t, l.voter())

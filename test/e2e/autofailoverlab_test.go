@@ -152,26 +152,11 @@ func (l *autoLab) waitArmed(t *testing.T) (r autoRoles) {
 	return r
 }
 
-// insists repeats a command of relevo until it is accepted. One is refused while a host is still returning.
-func (n *node) insists(t *testing.T, args string) {
-	t.Helper()
-	t.Logf("%s$ relevo %s", n.Name, args)
-	refusal := ""
-	ok(t, hosts.Until(within(t, 6*time.Minute), "`relevo "+args+"` to succeed", func(ctx context.Context) error {
-		_, err := n.Script(ctx, "relevo "+args+" >&2") // The error has only that stream.
-		if err != nil && err.Error() != refusal {
-			refusal = err.Error()
-			t.Log(refusal)
-		}
-		return err
-	}))
-}
-
 // makeMaster switches over to a host, unless it is the master.
 func (l *autoLab) makeMaster(t *testing.T, n *node) {
 	t.Helper()
 	if l.currentMaster() != n {
-		n.insists(t, "switchover "+n.Name)
+		n.switchOver(t, n.Name)
 		l.waitReady(5*time.Minute, n.Name, 0)
 	}
 }

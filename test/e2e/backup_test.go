@@ -155,7 +155,7 @@ func (c *cluster) backUpFromMaster(t *testing.T, on *node, key *age.X25519Identi
 	for _, n := range standbys {
 		n.must(t, "systemctl start relevo")
 	}
-	master.waitPrints(t, "relevo resume && echo resumed", "resumed")
+	master.resume(t)
 	c.waitReady(2*time.Minute, master.Name, 0)
 	return b.File
 }
@@ -194,7 +194,7 @@ func (c *cluster) restoreBackup(t *testing.T, on *node, file string, then listin
 	informer.waitHas(t, "created", time.Minute)
 	// The revisions are now far above those of the backup, and of one promotion on it.
 	for range 2 {
-		master.waitPrints(t, "relevo switchover && echo done", "done")
+		master.switchOver(t, "")
 		c.waitReady(2*time.Minute, "", 0)
 		master = c.currentMaster()
 	}

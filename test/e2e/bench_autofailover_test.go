@@ -77,8 +77,8 @@ func newAutoBench(t *testing.T) *autoBench {
 	a.db.count(t)
 	a.sql(t, "alter system set max_wal_size = '64MB'") // else the log would be as large as the data
 	a.sql(t, "select pg_reload_conf()")
-	a.console.insists(t, "volume protect shop -y --on n4 --copy-on n2")
-	a.console.insists(t, "volume protect shop -y --auto-failover")
+	a.console.repeat(t, "volume protect shop -y --on n4 --copy-on n2", whileVolumeIsBusy, whileHostIsAway)
+	a.console.repeat(t, "volume protect shop -y --auto-failover", whileVolumeIsBusy, whileHostIsAway)
 	return a
 }
 
@@ -111,16 +111,16 @@ func (a *autoBench) fill(t *testing.T, pages int) {
 // copyNow returns when the second host has all that was committed.
 func (a *autoBench) copyNow(t *testing.T) {
 	a.sql(t, "checkpoint")
-	a.console.insists(t, "volume copy shop --accept-loss")
+	a.console.repeat(t, "volume copy shop --accept-loss", afterOutage)
 }
 
 // prepare brings the database to a host at full speed, and the mastership to another or the same.
 func (a *autoBench) prepare(t *testing.T, host, master string) autoRoles {
 	ok(t, a.lab.Unthrottle())
 	if a.waitArmed(t).host.Name != host {
-		a.console.insists(t, "volume move shop -y --to "+host)
+		a.console.repeat(t, "volume move shop -y --to "+host, afterOutage)
 	}
-	a.console.insists(t, "volume copy shop --accept-loss --copy-on "+map[string]string{"n2": "n4", "n4": "n2"}[host])
+	a.console.repeat(t, "volume copy shop --accept-loss --copy-on "+map[string]string{"n2": "n4", "n4": "n2"}[host], afterOutage)
 	a.makeMaster(t, a.node(master))
 	a.waitSteady(3 * time.Minute)
 	return a.waitArmed(t)
@@ -266,7 +266,7 @@ func (a *autoBench) measureCopies(t *testing.T, name string, copies int, start f
 
 	ok(t, a.lab.Unthrottle())
 	if len(pauses) > 0 { // what has changed since the last one
-		a.console.insists(t, "volume copy shop")
+		a.console.repeat(t, "volume copy shop", afterOutage)
 	}
 	after, wear := snapshot(t, r)
 	changed, written := after.ChangedSince(before), wear.Bytes-wearBefore.Bytes

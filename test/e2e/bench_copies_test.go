@@ -196,19 +196,19 @@ func (c *copyBench) measure(t *testing.T, row copyRow) {
 	every, err := time.ParseDuration(row.every)
 	ok(t, err)
 	ok(t, c.lab.Unthrottle())
-	c.console.insists(t, "volume copy shop --every 5m") // No copy may meet the writer below, which is in no pod.
+	c.console.repeat(t, "volume copy shop --every 5m", whileVolumeIsBusy, whileHostIsAway) // No copy may meet the writer below, which is in no pod.
 	grow := c.growPostgres
 	if row.database == "SQLite" {
 		grow = c.growSQLite
 	}
 	start := grow(t, row.megabytes)
-	c.console.insists(t, "volume copy shop")
+	c.console.repeat(t, "volume copy shop", whileVolumeIsBusy, whileHostIsAway)
 	if row.rsync {
 		c.second.must(t, "cp -a "+shopDir+"/data.new /var/tmp/rsync; sync -f /")
 	}
 	c.dropCaches(t)
 	end := start()
-	c.console.insists(t, "volume copy shop --every "+row.every)
+	c.console.repeat(t, "volume copy shop --every "+row.every, whileVolumeIsBusy, whileHostIsAway)
 	ok(t, c.lab.Throttle(within(t, 3*time.Minute)))
 	app := c.waitCopy(t, time.Time{})
 	before := c.written(t)
@@ -249,7 +249,7 @@ func (c *copyBench) measure(t *testing.T, row copyRow) {
 
 // timeRsync brings the duplicate from before the load up to date, while relevo makes no copy.
 func (c *copyBench) timeRsync(t *testing.T) time.Duration {
-	c.console.insists(t, "volume copy shop --every 5m")
+	c.console.repeat(t, "volume copy shop --every 5m", whileVolumeIsBusy, whileHostIsAway)
 	c.dropCaches(t)
 	ok(t, c.second.DropCache("/var/tmp/rsync"))
 	begin := time.Now()

@@ -15,11 +15,11 @@ func (b *bench) hostFence(p func(string, ...any)) {
 	b.t.Run("host fence", func(t *testing.T) {
 		l := newFenceLab(t, slowBoards(), 6*time.Second, "deployments")
 		l.waitForecast(t, "diary", api.OutcomeEvicted)
-		l.voter().insists(t, "workloads protect diary --fence --yes")
+		l.voter().repeat(t, "workloads protect diary --fence --yes", whileVolumeIsBusy, whileHostIsAway)
 		l.waitDiaryArmed(t)
 		standby = l.cutDiary(t, false)
 		master = l.cutDiary(t, true)
-		l.voter().insists(t, "workloads protect diary --fence=false --yes")
+		l.voter().repeat(t, "workloads protect diary --fence=false --yes", whileVolumeIsBusy, whileHostIsAway)
 		for _, n := range l.nodes[:3] {
 			n.must(t, "sed -i 's/pod_failover: true/pod_failover: false/' /etc/relevo/relevo.yaml; systemctl reload relevo")
 		}

@@ -25,7 +25,7 @@ func (b *bench) volumes(p func(string, ...any)) {
 			if round > 0 {
 				ok(t, other.Boot(within(t, time.Minute)))
 				c.waitStandby(3*time.Minute, other.Name)
-				console.waitPrints(t, "relevo volume copy wiki --copy-on "+other.Name, "old, on "+other.Name)
+				console.repeat(t, "volume copy wiki --copy-on "+other.Name, afterOutage)
 			}
 			seconds = append(seconds, c.loseWiki(t, console, on, fmt.Sprint("round", round)).Seconds())
 		}

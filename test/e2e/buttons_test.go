@@ -18,7 +18,7 @@ type buttonLab struct {
 }
 
 // TestButtons presses the buttons that no other test presses against a real agent, and checks the effect of each.
-// The others are in TestUse, TestShortWalk, TestDeploy, TestUpdate, TestBackup and TestWorkloads.
+// The others are in TestUse, TestShortWalks, TestDeploy, TestUpdate, TestBackup and TestWorkloads.
 func TestButtons(t *testing.T) {
 	t.Parallel()
 	c := newWikiCluster(t)

@@ -110,6 +110,6 @@ func TestWebhook(t *testing.T) {
 	worker.waitPrints(t, "relevo status", "nodes.example.org")
 	worker.waitPrints(t, "relevo lost n1 2>&1", "validatingwebhookconfiguration/storage")
 	l.kubeDo(t, http.MethodDelete, hooks+"/storage", "")
-	worker.waitPrints(t, "relevo lost n1", "counts as off")
+	worker.repeat(t, "lost n1", refusals{"validatingwebhookconfiguration/storage"}) // The API server forgets the hook a moment later.
 	worker.waitLosses(t, 1)
 }

@@ -32,12 +32,12 @@ func TestCopies(t *testing.T) {
 	l.mountTracefs(t)
 	l.createWiki(t, n2, hosts.RealK3s() != "")
 	l.waitWiki(t, "")
-	n4.insists(t, "volume protect wiki -y --auto-failover --copy-on n3")
+	n4.repeat(t, "volume protect wiki -y --auto-failover --copy-on n3", afterOutage)
 	n2.must(t, "cd "+wikiMedia+"; head -c 40M /dev/urandom >db; mkdir photos; head -c 110M /dev/urandom | split -b 200k - photos/")
 	old := n2.must(t, "cd "+wikiMedia+sumMedia)
-	n4.insists(t, "volume copy wiki")
+	n4.repeat(t, "volume copy wiki", afterOutage)
 	oldCopy := "n3/" + n3.must(t, "cd "+dir+"/copies; grep -L transient */copy.json | sort -n | tail -1 | cut -d/ -f1")
-	n4.insists(t, "backup --no-start --applications /root/old")
+	n4.repeat(t, "backup --no-start --applications /root/old", afterOutage)
 
 	upgrade := func(n *node) {
 		present := debFile(t, version)
@@ -53,7 +53,7 @@ func TestCopies(t *testing.T) {
 	change := func(from, to *node) api.App {
 		t.Helper()
 		from.must(t, "dd if=/dev/urandom of="+wikiMedia+"/db bs=4k seek=$(shuf -n1 -i0-9999) count=8 conv=notrunc")
-		n4.insists(t, "volume copy wiki")
+		n4.repeat(t, "volume copy wiki", afterOutage)
 		waitEqual(from, to)
 		return n1.waitProtected(t, "the copy", func(a api.App) bool { return a.Work == nil })
 	}
@@ -66,8 +66,8 @@ func TestCopies(t *testing.T) {
 	t.Log("a new host traces its writes for an old one")
 	upgrade(n1)
 	l.makeMaster(t, n1)
-	n4.insists(t, "volume move wiki -y --to n3")
-	n4.insists(t, "volume copy wiki --copy-on n2 --every 15s")
+	n4.repeat(t, "volume move wiki -y --to n3", afterOutage)
+	n4.repeat(t, "volume copy wiki --copy-on n2 --every 15s", afterOutage)
 	if a := change(n3, n2); a.CopyFullRead != "" {
 		t.Errorf("it has read all: %s", a.CopyFullRead)
 	}
@@ -98,15 +98,15 @@ cp -a --attributes-only `+dir+"/data.new/media-wiki-0/pictures/. .")
 	t.Log("the old release's copy and backup open")
 	for _, from := range []string{"--copy " + oldCopy, "--to n3 --from /root/old/*app-ns.wiki.*"} {
 		n3.must(t, "rm "+wikiMedia+"/db")
-		n4.insists(t, "volume restore wiki -y "+from)
+		n4.repeat(t, "volume restore wiki -y "+from, afterOutage)
 		n3.waitPrints(t, "cd "+wikiMedia+sumMedia, old)
 	}
 
 	t.Log("the trace ends with the protection, and with the package")
 	n3.waitPrints(t, countTraces, "1 traces")
-	n4.insists(t, "volume unprotect wiki -y")
+	n4.repeat(t, "volume unprotect wiki -y", afterOutage)
 	n3.waitPrints(t, countTraces, "0 traces")
-	n4.insists(t, "volume protect wiki -y --copy-on n2")
+	n4.repeat(t, "volume protect wiki -y --copy-on n2", afterOutage)
 	n3.waitPrints(t, countTraces, "1 traces")
 	n3.must(t, "apt-get remove -y -q relevo")
 	n3.waitPrints(t, countTraces, "0 traces")

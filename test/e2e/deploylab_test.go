@@ -49,7 +49,16 @@ func newBareCluster(t *testing.T, o hosts.Options, cgroupOff ...string) *bareClu
 // newBareClusterOf is newBareCluster with any package.
 func newBareClusterOf(t *testing.T, deb string, o hosts.Options, cgroupOff ...string) *bareCluster {
 	o.K3s = true
-	c := &bareCluster{cluster: &cluster{t: t, lab: hosts.NewLab(t, o)}, sent: map[string]int{}}
+	c := &bareCluster{cluster: &cluster{t: t, lab: hosts.NewLab(t, o)}}
+	c.bootBare(t, deb, cgroupOff...)
+	c.serveRelease(t)
+	c.startAudit(hosts.K3sUnit)
+	return c
+}
+
+// bootBare boots the four hosts, and installs the package.
+func (c *bareCluster) bootBare(t *testing.T, deb string, cgroupOff ...string) {
+	c.sent = map[string]int{}
 	hs, err := c.lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4")
 	ok(t, err)
 	ok(t, c.lab.Boot(t.Context()))
@@ -67,6 +76,10 @@ func newBareClusterOf(t *testing.T, deb string, o hosts.Options, cgroupOff ...st
 		})
 	}
 	ok(t, g.Wait())
+}
+
+// serveRelease runs the server with the release of k3s until t ends.
+func (c *bareCluster) serveRelease(t *testing.T) {
 	var l net.Listener
 	ok(t, c.lab.Do(func() (err error) {
 		l, err = net.Listen("tcp", strings.TrimPrefix(releaseServer, "http://"))
@@ -75,8 +88,6 @@ func newBareClusterOf(t *testing.T, deb string, o hosts.Options, cgroupOff ...st
 	server := &http.Server{Handler: c}
 	go server.Serve(l)
 	t.Cleanup(func() { server.Close() })
-	c.startAudit(hosts.K3sUnit)
-	return c
 }
 
 func (c *bareCluster) serve(files map[string][]byte, breaks int) {

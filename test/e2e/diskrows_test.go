@@ -279,7 +279,7 @@ func (r *diskRound) whileOff(n *node, damage func()) {
 func (r *diskRound) switchBack() {
 	r.waitHealed()
 	// The arbiter hears that a standby is ready a moment after the status does.
-	r.voter().waitPrints(r.t, "relevo switchover --dry-run --to "+r.master.Name+" >&2 && echo possible", "possible")
+	r.voter().waitSwitchoverPossible(r.t, r.master.Name)
 	r.voter().must(r.t, "relevo switchover --to "+r.master.Name)
 	r.waitWrites()
 }

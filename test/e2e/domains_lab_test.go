@@ -114,5 +114,10 @@ func (c *cluster) foundDomain(ctx context.Context, deb, name, network string, no
 func (n *node) peerWith(t *testing.T, inviter *node) {
 	t.Helper()
 	line := inviter.sh(t, "relevo domain invite")
-	n.waitPrints(t, "relevo domain accept "+line[:72]+" "+line[72:], "know each other")
+	// The inviter opens its port a moment after the invitation, and each domain needs a voter that signs.
+	notConnected := refusals{"accept the invitation of "}
+	out := n.repeat(t, "domain accept "+line[:72]+" "+line[72:], notConnected, whileAgentStarts)
+	if !strings.Contains(out, "know each other") {
+		t.Fatal("it does not say that the domains know each other")
+	}
 }

@@ -228,7 +228,7 @@ func (l *fenceLab) loseCable(t *testing.T) {
 }
 
 func (l *fenceLab) optOut(t *testing.T) {
-	l.voter().insists(t, "workloads protect diary wiki --fence=false --yes")
+	l.voter().repeat(t, "workloads protect diary wiki --fence=false --yes", afterOutage)
 	for _, n := range l.nodes {
 		n.waitPrints(t, leaseInKernel, "none")
 	}

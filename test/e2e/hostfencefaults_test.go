@@ -23,7 +23,7 @@ import (
 func newFencedDiary(t *testing.T, o hosts.Options, ttl time.Duration) *fenceLab {
 	l := newFenceLab(t, o, ttl, "statefulsets")
 	l.waitForecast(t, "diary", api.OutcomeWaits)
-	l.voter().insists(t, "workloads protect diary --fence --yes")
+	l.voter().repeat(t, "workloads protect diary --fence --yes", whileVolumeIsBusy, whileHostIsAway)
 	return l
 }
 
@@ -59,9 +59,9 @@ func (n *node) checkNoFence(t *testing.T) {
 }
 
 func (l *fenceLab) pauseFence(t *testing.T, r autoRoles) {
-	r.master.insists(t, "pause")
+	r.master.repeat(t, "pause", whileArbiterChanges)
 	r.host.checkNoFence(t)
-	r.master.insists(t, "resume")
+	r.master.resume(t)
 }
 
 func (l *fenceLab) stopVoters(t *testing.T, r autoRoles) {

@@ -94,7 +94,7 @@ echo 'L /dev/ttyUSB0 - - - - /dev/null' >/etc/tmpfiles.d/stick.conf; systemd-tmp
 	}
 	h.cordonOthers(t, false)
 	for _, s := range homeServices {
-		h.second.insists(t, fmt.Sprintf("volume protect %s -y --copy-on %s --auto-failover=%v", s.name, h.second.Name, s.name != "pinned"))
+		h.second.repeat(t, fmt.Sprintf("volume protect %s -y --copy-on %s --auto-failover=%v", s.name, h.second.Name, s.name != "pinned"), whileVolumeIsBusy, whileHostIsAway)
 	}
 	h.second.waitPrints(t, "relevo status | tr -s ' \n' ' '", "the Service dns/dns answers at the virtual IP only")
 	return h
@@ -168,7 +168,7 @@ func (h *household) arm(t *testing.T, text string) {
 		h.write(t, s, text)
 		ok(t, h.waitText(t, s, text))
 		if s.obstacle == "" {
-			h.second.insists(t, "volume copy "+s.name+" --accept-loss --copy-on "+h.second.Name)
+			h.second.repeat(t, "volume copy "+s.name+" --accept-loss --copy-on "+h.second.Name, afterOutage)
 		}
 	}
 	h.waitAll(t, "the forecasts", func(s homeService, a api.App) bool {

@@ -59,16 +59,9 @@ func TestJoin(t *testing.T) {
 	c.initOnTwoHosts()
 	n1, n4 := c.nodes[0], c.nodes[3]
 	t.Logf("two inits at once: %.1f s", time.Since(begin).Seconds())
-	var token string
-	ok(t, hosts.Until(ctx, "a token", func(ctx context.Context) error {
-		out, err := n1.typeLine(ctx, "relevo token create --uses 2")
-		if m := joinLine.FindStringSubmatch(out); m != nil {
-			token = m[1]
-		} else if err == nil {
-			err = fmt.Errorf("no token in %q", out)
-		}
-		return err
-	}))
+	const createToken = "relevo token create --uses 2"
+	typed := func(ctx context.Context) (string, error) { return n1.typeLine(ctx, createToken) }
+	token := tokenIn(t, repeatWhileRefused(t, createToken, typed, whileAgentStarts, whileArbiterChanges))
 	for _, n := range c.nodes[1:3] {
 		out, err := n.typeLine(ctx, "relevo join --leave-old "+strings.ToLower(token))
 		ok(t, err)
@@ -164,18 +157,18 @@ func (c *cluster) initOnTwoHosts() {
 // newToken returns a new token. args are further arguments of `relevo token create`.
 func (c *cluster) newToken(on *node, args ...string) string {
 	c.t.Helper()
-	var token string
-	// A new arbiter may refuse the first attempt.
-	ok(c.t, hosts.Until(within(c.t, time.Minute), "a token", func(ctx context.Context) error {
-		out, err := on.Run(ctx, append([]string{"relevo", "token", "create"}, args...)...)
-		if m := joinLine.FindStringSubmatch(out); m != nil {
-			token = m[1]
-		} else if err == nil {
-			err = fmt.Errorf("no token in %q", out)
-		}
-		return err
-	}))
-	return token
+	firstGuest := refusals{"the first guest waits for"}
+	return tokenIn(c.t, on.repeat(c.t, "token create "+strings.Join(args, " "), whileAgentStarts, whileArbiterChanges, whileCAChanges, firstGuest))
+}
+
+// tokenIn returns the token that `relevo token create` has printed.
+func tokenIn(t *testing.T, out string) string {
+	t.Helper()
+	m := joinLine.FindStringSubmatch(out)
+	if m == nil {
+		t.Fatalf("there is no token in %q", out)
+	}
+	return m[1]
 }
 
 // waitRemoved waits until a host's status says that it was removed. systemd has to show by whom,

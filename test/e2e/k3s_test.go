@@ -20,7 +20,7 @@ import (
 )
 
 // k3sVersion is what the stand-in calls itself. relevo compares it with the version of the API.
-var k3sVersion = hosts.APIVersion() + "+k3s1"
+var k3sVersion = hosts.K3sVersion()
 
 // k3sFailoverTest has a k3s server on SQLite and two agents that can take over, and cuts the server's
 // power under writes. A standby has to become the server with the data, the other agents have to

@@ -108,7 +108,7 @@ func TestFenceDoesNoHarm(t *testing.T) {
 	m.must(t, "systemctl stop relevo")
 	outlivesLease()
 	m.must(t, "systemctl start relevo")
-	m.waitPrints(t, "relevo resume >&2 && echo yes", "yes")
+	m.resume(t)
 	m.waitPrints(t, "nft list table inet relevo_lease", "expires")
 
 	m.must(t, "mount -o remount,size=64M /run; ! cat /dev/zero >/run/full")

@@ -122,10 +122,8 @@ func serviceTests(t *testing.T, c *cluster) {
 	mark = b.mark()
 	p = c.pollServices(n4)
 	// A host that has just booted may still have an old term for a moment.
-	ok(t, hosts.Until(within(t, time.Minute), m.Name+" to be accepted as the next master", func(ctx context.Context) error {
-		_, err := n4.Run(ctx, "relevo", "step-down", "--to", m.Name, "--why", "test")
-		return err
-	}))
+	n4.waitSwitchoverPossible(t, m.Name)
+	n4.repeat(t, "step-down --why test --to "+m.Name, whileStandbyCatchesUp)
 	c.waitMaster(2*time.Minute, m.Name, c.term+2)
 	c.waitOffered(t, m.Name, "first", "third")
 	t.Logf("switchover: longest time that n4's catalog had not both: %.1f s", p.end().Seconds())

@@ -58,7 +58,7 @@ func (l *lanLab) hideVIP(t *testing.T, master *node) {
 func (l *lanLab) masterWithPods(t *testing.T, master *node) *node {
 	n1 := l.nodes[0]
 	if master != n1 {
-		n1.insists(t, "switchover "+n1.Name)
+		n1.switchOver(t, n1.Name)
 		l.waitReady(3*time.Minute, n1.Name, 0)
 		l.waitHealed()
 		l.waitNodesRenew(l.nodes, time.Now())

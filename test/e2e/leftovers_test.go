@@ -37,7 +37,7 @@ func TestLeftovers(t *testing.T) {
 	}
 	c.waitHealed()
 	ok(t, c.lab.Throttle(within(t, time.Minute)))
-	c.voter().waitPrints(t, "relevo switchover --dry-run --to n2 >&2 && echo possible", "possible")
+	c.voter().waitSwitchoverPossible(t, "n2")
 	_, err := c.voter().Run(within(t, 10*time.Minute), "relevo", "switchover", "--to", "n2")
 	ok(t, err)
 	ok(t, c.lab.Unthrottle())

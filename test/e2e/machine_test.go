@@ -59,7 +59,7 @@ func newMachineLab(t *testing.T) *machineLab {
 	l.createWiki(t, l.pc, false)
 	l.waitWiki(t, "")
 	l.pc.writeWiki(t, storagePath, "first")
-	l.voter().insists(t, "volume protect wiki -y --auto-failover --copy-on n1")
+	l.voter().repeat(t, "volume protect wiki -y --auto-failover --copy-on n1", whileVolumeIsBusy, whileHostIsAway)
 	l.pods = l.lab.ObservePods(wikiPort)
 	t.Cleanup(l.pods.Stop)
 	l.startAuditFor(options{cards: true})
@@ -70,7 +70,7 @@ func newMachineLab(t *testing.T) *machineLab {
 // giveBothRoles makes the machine the master and the host of the wiki, and waits until both could fail over.
 func (l *machineLab) giveBothRoles(t *testing.T) autoRoles {
 	if l.waitArmed(t).host != l.pc {
-		l.voter().insists(t, "volume move wiki -y --to "+l.pc.Name)
+		l.voter().repeat(t, "volume move wiki -y --to "+l.pc.Name, afterOutage)
 	}
 	l.makeMaster(t, l.pc)
 	l.waitProtected(2)
@@ -119,7 +119,7 @@ func (l *machineLab) jumpClock(t *testing.T) {
 		for _, by := range []time.Duration{24 * time.Hour, -24 * time.Hour} {
 			ok(t, l.pc.StepClock(within(t, time.Minute), by))
 			l.sleep(t, 2*machineLease)
-			l.voter().insists(t, "volume copy wiki")
+			l.voter().repeat(t, "volume copy wiki", afterOutage)
 			l.voter().says(t, "status")
 		}
 	})
@@ -173,7 +173,7 @@ func (l *machineLab) pullCable(t *testing.T) {
 	r := l.failsOver(t, l.pc, func() { setCables(t, (*hosts.Host).LinkDown, l.pc) })
 	l.waitWikiFrozen(t)
 	l.plugOldHost(t, r)
-	l.voter().insists(t, "volume copy wiki --accept-loss")
+	l.voter().repeat(t, "volume copy wiki --accept-loss", afterOutage)
 }
 
 func (l *machineLab) reboot(t *testing.T) {

@@ -15,54 +15,6 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestShortWalk is the shortest way through a deployment, an application, a protected namespace, an update, the web UI,
-// a failover with its message, a new virtual IP, a poweroff, a recovery and a restore. A feature that is unplugged fails here.
-// The hosts have a route into k3s's default networks.
-func TestShortWalk(t *testing.T) {
-	t.Parallel()
-	c := newBareCluster(t, hosts.Options{Apps: true})
-	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
-	c.nodes = c.nodes[:3]
-	_, ofServer := hosts.K3sHere()
-	n1.k3sSettings(t, ofServer)
-	c.each(t, "ip route add unreachable 10.42.0.0/15")
-	c.found(t, n2, n3)
-
-	const deploy = "deploy k3s --no-switchover --voter n3" + atVIP
-	n3.types(t, deploy+" --dry-run", 0, "Networks pods 10.52.0.0/16, services 10.53.0.0/16", "overlaps the network 10.42.0.0/15")
-	n3.runsJob(t, deploy+" --yes", func() {})
-	n2.must(t, "grep -q 'service-cidr.*10.53.0.0/16' /etc/rancher/k3s/server.yaml")
-	n1.waitPrints(t, "nft list table inet relevo_gate", "6444")
-
-	c.createWiki(t, n1, false)
-	n3.putNotes(t, "notes")
-	guest := c.visitor("guest", n3.installs(t, "notes --on n1 --copy-on n2")[0])
-	n3.types(t, "app log notes", 0, "listening on 8080")
-	n1.writeNote(t, "first")
-	n3.types(t, "app move notes -y", 0, "runs on n2")
-	guest.reads(t, "first", "first")
-	c.protectAndMoveWiki(t, n3, n1, n2)
-
-	publishDoor(t, c.installDoor(t), 2, "[ $(hostname) != n1 ] || run-parts /etc/kernel/postinst.d")
-	boot := n1.must(t, bootID)
-	n3.runsJob(t, "update --apply -y", func() {})
-	c.haveDoor(t, "2 2 2")
-	if n1.must(t, bootID) == boot {
-		t.Error("n1 has not rebooted for its new kernel")
-	}
-	c.waitK3sServer(n2)
-	n3.waitPrints(t, "curl -sS --max-time 5 -u guest:"+guest.password+" "+notesURL+"first", "first")
-	n1.checkImports(t, 1)
-	n2.checkImports(t, 1)
-
-	c.loseMaster(t, n3, n2, n1)
-	n3.types(t, "vip set "+nextVIP+" --yes", 0, "Done in")
-	n1.checkWikiAt(t, nextVIP)
-	c.startAlone(t, n3, n1, n2)
-	n2.checkWikiAt(t, nextVIP)
-	c.restoreOn(t, n2, n4)
-}
-
 // checkImports checks how often k3s has imported an image archive on a host.
 func (n *node) checkImports(t *testing.T, want int) {
 	t.Helper()

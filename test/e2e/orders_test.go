@@ -150,10 +150,7 @@ func TestOrders(t *testing.T) {
 		if _, err := n4.Run(within(t, 10*time.Second), "relevo", "remove", s.Master.Node); err == nil || !strings.Contains(err.Error(), "is the master, and it is alive: `relevo switchover` hands over") {
 			t.Errorf("`relevo remove` of the live master was not refused: %v", err)
 		}
-		ok(t, hosts.Until(within(t, time.Minute), "the arbiter to know that "+lost.Name+" has failed, and to remove it", func(ctx context.Context) error {
-			_, err := n4.Run(ctx, "relevo", "remove", lost.Name)
-			return err
-		}))
+		n4.repeat(t, "remove "+lost.Name, refusals{lost.Name + " is alive", "--force removes " + lost.Name + " nevertheless"}, whileArbiterChanges)
 		ok(t, hosts.Until(within(t, time.Minute), "three voters online", func(ctx context.Context) error {
 			s, err := n4.status(ctx)
 			if err == nil && (s.Quorum.Voters != 3 || s.Quorum.Online != 3) {

@@ -77,11 +77,7 @@ func renameTests(t *testing.T, c *cluster) {
 		t.Errorf("the configuration lacks the new name, or Kubernetes' name of the host:\n%s", conf)
 	}
 	for _, to := range []string{"kitchen", m.Name} {
-		// A host that has just given its term back does not get the next one at once.
-		ok(t, hosts.Until(within(t, 2*time.Minute), "the term to go to "+to, func(ctx context.Context) error {
-			_, err := n4.Run(ctx, "relevo", "switchover", "--to", to)
-			return err
-		}))
+		n4.switchOver(t, to)
 		c.term++
 		c.waitReady(2*time.Minute, to, c.term)
 		if to == "kitchen" {

@@ -53,7 +53,7 @@ func TestRenumberK3s(t *testing.T) {
 	n3.waitPrints(t, "relevo status -o json | tr -d ' \n' | grep vip-outside", `"have_quorum":true`)
 	n3.types(t, "status", 3, "is not in the hosts' network, 10.78.0.0/24")
 	n3.types(t, "vip set 10.79.0.200 --yes", 1, "unused address in 10.78.0.0/24")
-	n1.types(t, "vip set "+otherVIP+" --yes", 3, "n4: left out", "Done in")
+	n1.types(t, "vip set "+otherVIP+" --yes", 3, "left out, since", "Done in")
 	n3.must(t, "grep -F "+otherVIP+" /root/.kube/config; grep -F "+n3.IP.String()+" /etc/rancher/k3s/config.yaml")
 	c.checkNoAddress(t, c.nodes[:3], "10.77.0.")
 	ok(t, n4.PowerOn(within(t, time.Minute)))
@@ -132,7 +132,8 @@ func TestRenumberRestore(t *testing.T) {
 			ok(t, n4.WriteFile(within(t, time.Minute), "/root/ca.crt", c.kube.CA, 0o600))
 			n4.must(t, "curl -sS --max-time 20 --cacert /root/ca.crt https://"+otherVIP+":6443/readyz")
 			n5.waitPrints(t, "relevo status", "n4 may still use the old address")
-			n5.waitPrints(t, "relevo vip set --yes "+otherVIP+" >/dev/null; test ! -e /var/lib/relevo/vip.json && echo finished", "finished")
+			n5.repeat(t, "vip set --yes "+otherVIP, refusals{"n4: left out", "may lead a job"}, whileArbiterChanges, whileMasterChanges)
+			n5.waitPrints(t, "test ! -e /var/lib/relevo/vip.json && echo finished", "finished")
 		})
 	}
 }

@@ -18,9 +18,6 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// cloudySerf is the version of HashiCorp's agent that Cloudy runs.
-const cloudySerf = "v0.10.2"
-
 // filter runs a shell script on this machine with text as its stdin. The hosts have no bzip2.
 func filter(t *testing.T, text, script string) string {
 	t.Helper()
@@ -124,7 +121,7 @@ func (c *cluster) waitBrowsed(n *node, name, kind string, want bool) {
 // power. It also connects to a Serf ring like that of Cloudy.
 func TestServices(t *testing.T) {
 	t.Parallel()
-	serf, err := hosts.Serf(t.Context(), os.Stderr, cloudySerf)
+	serf, err := hosts.Serf(t.Context(), os.Stderr, hosts.CloudySerf)
 	ok(t, err)
 	c := newMembers(t, func(name string) string {
 		if name == "n1" {

@@ -90,7 +90,7 @@ func unusualK3sTest(t *testing.T) {
 		ok(t, err)
 		ok(t, n2.WriteFile(t.Context(), "/root/k3s", binary, 0o755))
 		n2.must(t, "cp "+hosts.K3sProgram+" /opt/k3s; mv /root/k3s "+hosts.K3sProgram+"; systemctl restart relevo")
-		n2.waitPrints(t, "relevo switchover --to n2 2>&1 && echo switched", "switched")
+		n2.switchOver(t, "n2")
 		c.waitReady(2*time.Minute, "n2", 0)
 		n2.must(t, "test -s /srv/tls/server-ca.key -a -s /srv/db/state.db")
 		n2.waitPrints(t, "relevo doctor", "the kernel can hold")
@@ -120,7 +120,7 @@ func kubesprayTest(t *testing.T) {
 	c.waitStandby(2*time.Minute, "n2")
 	n4.types(t, "rehearse n2", 0, "rehearsed: control plane")
 	for _, n := range c.nodes[1:3] {
-		n4.waitPrints(t, "relevo switchover --to "+n.Name+" 2>&1 && echo switched", "switched")
+		n4.switchOver(t, n.Name)
 		c.waitReady(2*time.Minute, n.Name, 0)
 		n.must(t, "cd /etc/kubernetes; test pki -ef ssl; curl -sS --cacert ssl/ca.crt https://"+n.IP.String()+":6443/readyz")
 	}

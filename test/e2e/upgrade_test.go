@@ -4,11 +4,9 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -18,27 +16,15 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// releases maps released versions to their commits. This version has to work beside each of them,
-// and to read what they stored.
-var releases = map[string]string{"0.0.1": "87a51ce", "0.0.2": "5873bf5", "0.0.3": "c14b2752", "0.0.4": "7fe6fedd", "0.0.5": "92fd7414", "0.0.6": "b757c05c", "0.0.7": "2097766c"}
-
-// releasedDeb builds the package of a release from the repository's history, once.
+// releasedDeb returns the package of a release.
 func releasedDeb(t *testing.T, version string) string {
 	t.Helper()
-	commit := releases[version]
-	if out, err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
-		t.Skipf("SKIPPED: %s is not in this copy of the repository, so its package cannot be built: %v %s", commit, err, out)
+	deb, err := hosts.ReleasedDeb(t.Context(), os.Stderr, version)
+	if skip, isSkip := errors.AsType[*hosts.SkipError](err); isSkip {
+		t.Skip("SKIPPED: " + skip.Reason)
 	}
-	dir, err := hosts.Cached(t.Context(), os.Stderr, "release-"+commit, func(dir string) error {
-		const script = `git -C "$(git rev-parse --show-toplevel)" archive "$2" | tar -x -C "$1"
-make -s -C "$1" deb VERSION="$3" SOURCE_DATE_EPOCH=0 DEB_ARCHES="$4:$4:"`
-		if out, err := exec.CommandContext(t.Context(), "bash", "-ec", script, "bash", dir, commit, version, runtime.GOARCH).CombinedOutput(); err != nil {
-			return fmt.Errorf("%w\n%s", err, out)
-		}
-		return nil
-	})
 	ok(t, err)
-	return filepath.Join(dir, "dist", fmt.Sprintf("relevo_%s_%s.deb", version, runtime.GOARCH))
+	return deb
 }
 
 // TestUpgrade upgrades a cluster from an earlier release host by host, under writes, and moves the
@@ -46,8 +32,8 @@ make -s -C "$1" deb VERSION="$3" SOURCE_DATE_EPOCH=0 DEB_ARCHES="$4:$4:"`
 // version has to take over with data that the other stored.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	for earlier, commit := range releases {
-		if slow || earlier == "0.0.7" { // most clusters run the latest
+	for earlier, commit := range hosts.Releases {
+		if slow || earlier == hosts.LatestRelease {
 			t.Run(commit, func(t *testing.T) { upgradeTest(t, earlier) })
 		}
 	}
@@ -66,7 +52,7 @@ func upgradeTest(t *testing.T, earlier string) {
 	switchover := func(to *node, term uint64) {
 		t.Helper()
 		// The arbiter hears that a standby is ready a moment after the status does.
-		n4.waitPrints(t, "relevo switchover --dry-run --to "+to.Name+" >&2 && echo possible", "possible")
+		n4.waitSwitchoverPossible(t, to.Name)
 		_, err := n4.Run(within(t, 2*time.Minute), "relevo", "switchover", "--to", to.Name)
 		ok(t, err)
 		c.waitReady(2*time.Minute, to.Name, term)

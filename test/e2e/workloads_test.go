@@ -115,9 +115,9 @@ func TestWorkloads(t *testing.T) {
 	console.waitSamples(t, "all to run", runs)
 	for _, s := range sampleServices {
 		if s.protect != "" {
-			console.insists(t, "volume protect "+s.name+" -y "+s.protect)
+			console.repeat(t, "volume protect "+s.name+" -y "+s.protect, whileVolumeIsBusy, whileHostIsAway)
 		} else if s.volume == sampleClaim {
-			console.insists(t, "volume unprotect "+s.name+" -y")
+			console.repeat(t, "volume unprotect "+s.name+" -y", whileVolumeIsBusy, whileHostIsAway)
 		}
 	}
 	b := c.openPage(t, console)

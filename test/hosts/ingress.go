@@ -29,6 +29,19 @@ var ingressImages = []appImage{
 	{"servicelb", "rancher/klipper-lb", []string{serviceLBVersion}, map[string]any{"Cmd": []string{"entry"}, "Env": []string{imagePath}}},
 }
 
+// PrepareRegistry makes the images of applications and of the ingress, which the first lab with them would wait for.
+func PrepareRegistry(ctx context.Context, out io.Writer) error {
+	if err := Install(ctx, out, tools); err != nil { // ServiceLB's image gets this machine's nft.
+		return err
+	}
+	_, storage, err := appRegistry(ctx, out)
+	if err != nil {
+		return err
+	}
+	_, err = ingressRegistry(ctx, out, storage)
+	return err
+}
+
 // ingressRegistry returns a storage for the registry that has the images of another one, and ingressImages.
 func ingressRegistry(ctx context.Context, out io.Writer, base string) (string, error) {
 	conda, err := fromCondaForge(ctx, out, "traefik", "traefik="+traefikVersion)

@@ -73,6 +73,9 @@ func k3sFiles(h *Host, token string) map[string]string {
 	}
 }
 
+// K3sVersion returns the version that the stand-in of k3s has in most tests.
+func K3sVersion() string { return APIVersion() + "+k3s1" }
+
 // BuildK3s builds the stand-in of k3s (test/k3s) with a version like v1.37.2+k3s1.
 func BuildK3s(ctx context.Context, out io.Writer, version string) (path string, err error) {
 	root, err := repoRoot()

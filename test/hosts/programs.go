@@ -98,6 +98,9 @@ CGO_ENABLED=0 go build -C "$1" -trimpath -o "$PWD/kubeadm" -ldflags="-s -w -X $v
 for name in kube-apiserver kube-controller-manager kube-scheduler; do ln kubeadm $name; done
 cp %[2]s/kubelet %[2]s/kube-proxy .`
 
+// CloudySerf is the version of HashiCorp's agent that Cloudy runs.
+const CloudySerf = "v0.10.2"
+
 // Serf returns the path of a release of HashiCorp's agent.
 func Serf(ctx context.Context, out io.Writer, version string) (string, error) {
 	return goInstall(ctx, out, "github.com/hashicorp/serf/cmd/serf", version)

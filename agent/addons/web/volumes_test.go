@@ -10,7 +10,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// TestPageOfVolumes has the states that TestShortWalk does not reach.
+// TestPageOfVolumes has the states that TestShortWalks does not reach.
 func TestPageOfVolumes(t *testing.T) {
 	bytes, copied := int64(1_250_000_000), time.Now().Add(-12*time.Minute)
 	namespaces := []api.App{

@@ -1,11 +1,13 @@
 // Command prepare makes what the tests of .ci/run need, so that none of them waits for it: Debian's tools, the
-// images, kine, etcd and Kubernetes. It leaves what exists. A slow test makes what else it needs. The output is a list
-// of folders for PATH, with programs that unit tests compare with.
+// images, kine, etcd, Kubernetes, Serf and the latest release. It leaves what exists. A slow test makes what else it
+// needs. The output is a list of folders for PATH, with programs that unit tests compare with.
 package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"strings"
@@ -36,6 +38,8 @@ func prepare(ctx context.Context) (path []string, err error) {
 		g.Go(func() error { _, err := hosts.Image(ctx, o); return err })
 	}
 	g.Go(func() error { _, err := hosts.ControlPlane(ctx, out); return err })
+	g.Go(func() error { return download(ctx, out) })
+	g.Go(func() error { return compile(ctx, out) })
 	g.Go(func() error {
 		// Unit tests compare with these, and are skipped without them.
 		if err := hosts.Install(ctx, out, map[string]string{"bzip2": "bzip2", "groff": "groff-base", "perl": "perl", "dbus-daemon": "dbus-daemon", "systemd-analyze": "systemd", "git": "git", "rsync": "rsync",
@@ -56,4 +60,30 @@ func prepare(ctx context.Context) (path []string, err error) {
 	})
 	err = g.Wait()
 	return path, err
+}
+
+// download gets the programs of conda-forge one after the other, since micromamba has one cache for all.
+func download(ctx context.Context, out io.Writer) error {
+	if _, err := hosts.Kubernetes(ctx, out); err != nil {
+		return err
+	}
+	if _, err := hosts.Kubectl(ctx, out); err != nil {
+		return err
+	}
+	return hosts.PrepareRegistry(ctx, out)
+}
+
+// compile builds the programs whose compiler would otherwise take the processors from hosts with short leases.
+func compile(ctx context.Context, out io.Writer) error {
+	if _, err := hosts.Serf(ctx, out, hosts.CloudySerf); err != nil {
+		return err
+	}
+	if _, err := hosts.BuildK3s(ctx, out, hosts.K3sVersion()); err != nil {
+		return err
+	}
+	_, err := hosts.ReleasedDeb(ctx, out, hosts.LatestRelease)
+	if _, skipped := errors.AsType[*hosts.SkipError](err); skipped { // Its test reports that.
+		return nil
+	}
+	return err
 }

@@ -6,9 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
-	"net/http"
-	"path"
 	"strings"
 	"testing"
 	"time"
@@ -19,26 +16,12 @@ import (
 	"relevo.dev/relevo/test/inbox"
 )
 
-// The later parts of TestShortWalk.
-
-const (
-	hookAddress = "127.0.0.1:8099"
-	nextVIP     = "10.77.0.101"
-)
-
 // addTargetOnPage adds a webhook that every host has on its loopback.
 func (c *cluster) addTargetOnPage(t *testing.T, b *browser.Browser) *inbox.Inbox {
-	in := new(inbox.Inbox)
-	for _, n := range c.nodes {
-		var l net.Listener
-		ok(t, n.Do(func() (err error) { l, err = net.Listen("tcp4", hookAddress); return err }))
-		server := &http.Server{Handler: in}
-		go server.Serve(l)
-		t.Cleanup(func() { server.Close() })
-	}
+	in := c.serveWebhook(t)
 	b.Press("Alerts")
 	b.Press("Add a target")
-	b.Type("URL", "http://"+hookAddress+"/hook")
+	b.Type("URL", hookURL)
 	b.Press("Add a target")
 	b.See("Test accepted")
 	b.Press("Close")
@@ -83,12 +66,15 @@ func (n *node) waitPod(t *testing.T, prefix, host string) {
 	}))
 }
 
-// loseMaster cuts the power of the master, which has the wiki and a pod without data, and watches on the page of console.
-func (c *bareCluster) loseMaster(t *testing.T, console, master, standby *node) {
-	(&podLab{cluster: c.cluster}).addWorkload("deployments", "single", 1, "", preferring(master))
-	b := c.openPage(t, console)
+// loseMaster cuts the power of the master, which has the wiki and a pod without data, and watches in the web UI.
+func (w *walkLab) loseMaster(t *testing.T) {
+	console, master, standby := w.console, w.master, w.standby
+	w.needServices(t, master, standby)
+	(&podLab{cluster: w.cluster}).addWorkload("deployments", "single", 1, "", preferring(master))
+	b := w.openPage(t, console)
 	b.OpenEveryView()
-	in := c.addTargetOnPage(t, b)
+	in := w.addTargetOnPage(t, b)
+	w.hasWebhook = true
 	console.waitPod(t, "single-", master.Name)
 	b.Press("Hosts")
 	b.Press(master.Name)
@@ -115,10 +101,11 @@ func (c *bareCluster) loseMaster(t *testing.T, console, master, standby *node) {
 		return nil
 	}))
 
-	c.waitProtected(1)
+	w.waitProtected(1)
 	master.writeNote(t, "late")
-	c.powerOff(master)
-	c.waitK3sServer(standby)
+	w.powerOff(master)
+	w.waitK3sServer(standby)
+	w.swapCandidates()
 	console.waitPod(t, "single-", standby.Name)
 	if loss := console.waitLosses(t, 1); loss.Node != master.Name || loss.Replaced == 0 { // Kubernetes alone takes five minutes
 		t.Errorf("relevo has replaced no pod: %+v", loss)
@@ -128,13 +115,13 @@ func (c *bareCluster) loseMaster(t *testing.T, console, master, standby *node) {
 		t.Errorf("the message has %+v", n.Failovers)
 	}
 	services := serviceURLs{"wiki/wiki": wikiURL + "pages/text"}
-	if wiki := c.auditWorkloads(t, console, services)["wiki/wiki"]; wiki.State != api.WorkloadDown || wiki.Incident != master.Name {
+	if wiki := w.auditWorkloads(t, console, services)["wiki/wiki"]; wiki.State != api.WorkloadDown || wiki.Incident != master.Name {
 		t.Errorf("without its host the wiki is %+v", wiki)
 	}
 	b.Press("The host is off: " + master.Name)
 	b.Press("Yes, " + master.Name + " is off")
-	c.waitWiki(t, "copied")
-	c.auditWorkloads(t, console, services)
+	w.waitWiki(t, "copied")
+	w.auditWorkloads(t, console, services)
 	console.waitPrints(t, "relevo history", "wiki from "+master.Name+" to "+standby.Name)
 	b.Press("Close")
 	b.See("Runs on " + standby.Name + ".")
@@ -144,43 +131,10 @@ func (c *bareCluster) loseMaster(t *testing.T, console, master, standby *node) {
 	ok(t, master.PowerOn(within(t, time.Minute)))
 	console.waitPrints(t, "relevo status || true", "1 standby ready")
 	for _, what := range []string{"volume copy wiki", "app copy notes"} { // as soon as the host is in service again
-		console.waitPrints(t, "relevo "+what+" -y --copy-on "+master.Name+" 2>&1; echo exit $?", "exit 0")
+		console.repeat(t, what+" -y --copy-on "+master.Name, afterOutage)
 		console.waitPrints(t, "relevo status -o json || true", what+" --accept-loss") // both wrote on after their last copy
 	}
 	console.waitPrints(t, "relevo status || true", "sudo relevo workloads accept-loss")
-	console.insists(t, "workloads accept-loss")
+	console.repeat(t, "workloads accept-loss", afterOutage)
 	console.waitPrints(t, "relevo status -o json | grep accept-loss || echo accepted", "accepted")
-}
-
-// startAlone powers all hosts off, and brings the cluster back on its standby alone.
-func (c *bareCluster) startAlone(t *testing.T, console, master, standby *node) {
-	master.writeWiki(t, wikiData, "last")
-	console.types(t, "poweroff --all --yes", 0, "copied notes, wiki", "compare the replica equal")
-	c.waitOff(t)
-	ok(t, standby.PowerOn(within(t, time.Minute)))
-	standby.waitPrints(t, "cat "+path.Dir(wikiData)+"/copies/*/data/pages-wiki-0/text", "last")
-	ok(t, hosts.Until(within(t, 5*time.Minute), "recover to find no obstacle", func(ctx context.Context) error {
-		_, err := standby.Script(ctx, "sleep 3; relevo recover --dry-run >&2")
-		return err
-	}))
-	standby.types(t, "recover --yes --lost "+master.Name+","+console.Name, 0, standby.Name+" is the master in term")
-}
-
-// restoreOn backs the cluster up, loses its last host, and restores it on a bare one.
-func (c *bareCluster) restoreOn(t *testing.T, last, bare *node) {
-	file := last.must(t, "mkdir /root/saved; relevo backup --no-start /root/saved >&2 || test $? = 3; ls /root/saved/*.tar.gz")
-	file = carry(t, last, strings.TrimSpace(file), bare)
-	ok(t, bare.WriteFile(within(t, time.Minute), "/usr/local/bin/k3s", c.good["k3s"], 0o755))
-	c.powerOff(last)
-	bare.types(t, "init --yes --restore "+file, 0, bare.Name+" is the master")
-	bare.checkWikiAt(t, nextVIP)
-	bare.waitPrints(t, "relevo notify list", "webhook")
-}
-
-// checkWikiAt checks that the API at an address has the wiki's StatefulSet.
-func (n *node) checkWikiAt(t *testing.T, address string) {
-	t.Helper()
-	const tls = hosts.K3sDir + "/server/tls/"
-	n.waitPrints(t, fmt.Sprintf("curl -sS --max-time 5 --cacert %[1]sserver-ca.crt --cert %[1]sclient-admin.crt --key %[1]sclient-admin.key https://%s:%d%s/wiki",
-		tls, address, hosts.APIPort, wikiSet), "volumeClaimTemplates")
 }
