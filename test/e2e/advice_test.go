@@ -137,7 +137,7 @@ func (o *homeOwner) removeHostWithStick() {
 func (o *homeOwner) recordOf(s ownedService) api.App {
 	name := o.waitListed("a record", func(w api.WorkloadStatus) bool { return w.App != "" }, s)[s.String()].App
 	var all api.Volumes
-	ok(o.t, o.console().ask(within(o.t, time.Minute), &all, "volume"))
+	ok(o.t, o.console().ask(stepContext(o.t), &all, "volume"))
 	i := slices.IndexFunc(all.Namespaces, func(a api.App) bool { return a.Name == name })
 	if i < 0 {
 		o.t.Fatalf("%s is not among %+v", name, all.Namespaces)
@@ -173,7 +173,7 @@ func TestAdviceHostPath(t *testing.T) {
 		}
 		o.follow(ownedExcept(ownZigbee, ownNodeRED)...)
 		o.read("runs without its data, which is on n1")
-		ok(o.t, o.members["n1"].PowerOn(within(o.t, time.Minute)))
+		ok(o.t, o.members["n1"].PowerOn(stepContext(o.t)))
 		o.waitListed("the way back to its data", func(w api.WorkloadStatus) bool { return strings.Contains(w.Do, " patch ") && o.obey(w.Do) }, ownNodeRED)
 		ok(o.t, hosts.Until(within(o.t, 2*time.Minute), "nodered to have its data", func(ctx context.Context) error { return o.fetch(ctx, ownNodeRED) }))
 		o.recoverAll()

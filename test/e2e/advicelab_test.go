@@ -134,7 +134,7 @@ func newAdviceLab(t *testing.T, deb string, o hosts.Options) *adviceLab {
 func (l *adviceLab) installKubectl(t *testing.T) {
 	kubectl, err := hosts.Kubectl(t.Context(), os.Stderr)
 	ok(t, err)
-	ctx := within(t, time.Minute)
+	ctx := stepContext(t)
 	l.kube, err = l.nodes[0].K3sAdmin(ctx)
 	ok(t, err)
 	kubeconfig := l.nodes[0].must(t, "relevo kubernetes config")

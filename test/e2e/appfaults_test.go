@@ -39,7 +39,7 @@ func (n *node) waitAppStep(t *testing.T, step string) {
 // reboots boots a board, and waits until the notes could move there.
 func (c *cluster) reboots(t *testing.T, n *node) {
 	t.Helper()
-	ok(t, n.Boot(within(t, time.Minute)))
+	ok(t, n.Boot(stepContext(t)))
 	c.waitReady(3*time.Minute, "", 0)
 	ok(t, hosts.Until(within(t, 3*time.Minute), "the Node "+n.Name+" without taints", func(context.Context) error {
 		if text := c.kubeDo(t, http.MethodGet, "/api/v1/nodes/"+n.Name, ""); strings.Contains(text, `"taints"`) {
@@ -178,10 +178,10 @@ func TestAppFaults(t *testing.T) {
 	})
 	c.run("a board that is only cut off", func(t *testing.T) {
 		pod := n2.must(t, "pidof httpd")
-		ok(t, n2.LinkDown(within(t, 10*time.Second)))
+		ok(t, n2.LinkDown(stepContext(t)))
 		n4.waitApp(t, "notes", api.AppWaiting, "n2")
 		n4.types(t, "app restore notes -y", 1, "n2, where it may still run, does not answer")
-		ok(t, n2.LinkUp(within(t, 10*time.Second)))
+		ok(t, n2.LinkUp(stepContext(t)))
 		n2.must(t, "systemctl restart containerd") // for the lab's routes to other pods
 		n4.waitApp(t, "notes", api.AppRunning, "n2")
 		if now := n2.must(t, "pidof httpd"); now != pod {
@@ -195,7 +195,7 @@ func TestAppFence(t *testing.T) {
 	t.Parallel()
 	c := newAppsCluster(t, options{extra: "fence: {command: [/usr/local/sbin/plug], timeout: 6s}\n"})
 	n1, n2, n4 := c.nodes[0], c.nodes[1], c.nodes[3]
-	ok(t, n1.WriteFile(within(t, 10*time.Second), "/usr/local/sbin/plug", []byte(plug), 0o755))
+	ok(t, n1.WriteFile(stepContext(t), "/usr/local/sbin/plug", []byte(plug), 0o755))
 	n4.putNotes(t, "notes")
 	guest := c.visitor("guest", n4.installs(t, "notes --on n2")[0])
 	const other = "/api/v1/namespaces/default/pods"
@@ -203,7 +203,7 @@ func TestAppFence(t *testing.T) {
 		"containers": [{"name": "a", "image": "`+hosts.Busybox+`", "command": ["sleep", "9999"]}]}}`)
 	n2.writeNote(t, "first")
 	n4.types(t, "app copy notes", 0)
-	ok(t, n2.LinkDown(within(t, 10*time.Second)))
+	ok(t, n2.LinkDown(stepContext(t)))
 	ok(t, hosts.Until(within(t, 10*time.Minute), "the fence device to be asked", func(ctx context.Context) error {
 		_, err := n1.ReadFile(ctx, "/run/plug.asked")
 		return err
@@ -212,7 +212,7 @@ func TestAppFence(t *testing.T) {
 	if a, err := n4.app(t.Context(), "notes"); a.State != api.AppWaiting {
 		t.Fatalf("without proof it is %s on %s (%v)", a.State, a.Board, err)
 	}
-	ok(t, n2.PowerCut(within(t, 30*time.Second)))
+	ok(t, n2.PowerCut(stepContext(t)))
 	n1.must(t, "grep ^n2 /run/plug.asked; touch /run/plug.done")
 	n4.waitAppIs(t, "notes", "its return", func(a api.App) bool { return a.State == api.AppRunning && a.CameBack != nil })
 	guest.reads(t, "first", "first")

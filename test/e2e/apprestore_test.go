@@ -18,7 +18,7 @@ func TestAppRestore(t *testing.T) {
 	n1, n2, n3 := c.nodes[0], c.nodes[1], c.nodes[2]
 	install := func(deb string, nodes ...*node) {
 		for _, n := range nodes {
-			ok(t, n.CopyIn(within(t, time.Minute), deb, "/root/relevo.deb", 0o644))
+			ok(t, n.CopyIn(stepContext(t), deb, "/root/relevo.deb", 0o644))
 			n.must(t, "dpkg --force-confold -i /root/relevo.deb")
 			n3.waitPrints(t, "relevo app >&2 && echo serves", "serves")
 			c.waitSteady(2 * time.Minute)

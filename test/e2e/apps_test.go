@@ -27,7 +27,7 @@ func TestApps(t *testing.T) {
 		n4.putNotes(t, "notes")
 		n4.types(t, "app check /etc/relevo/apps/notes", 0, "no mistake")
 		const greeting = `"a" $(b) 'c': {d}` + "\n- ñ"
-		ok(t, n4.WriteFile(within(t, 10*time.Second), "/root/greeting", []byte(greeting+"\r\n"), 0o600))
+		ok(t, n4.WriteFile(stepContext(t), "/root/greeting", []byte(greeting+"\r\n"), 0o600))
 		n4.types(t, "app install notes --dry-run", 0, "namespace/app-notes", "deployment/notes", "http://notes.local:30090")
 		guest = c.visitor("guest", n4.installs(t, "notes --on n2 --copy-on n3 --set-file GREETING=/root/greeting")[0])
 		guest.reads(t, "", greeting)
@@ -159,7 +159,7 @@ func TestApps(t *testing.T) {
 			return nil
 		}))
 		t.Logf("both answer %.1f s after `relevo lost`", time.Since(said).Seconds())
-		ok(t, n2.Boot(within(t, time.Minute)))
+		ok(t, n2.Boot(stepContext(t)))
 		n2.waitPrints(t, "cd /var/lib/relevo-apps/mosquitto; test ! -e data && ls -d aside-* copies/1", "aside-")
 		n4.waitPrints(t, "relevo app move mosquitto --to n2 --dry-run", "Runs on")
 		n4.types(t, "app move mosquitto --to n2 -y", 0, "runs on n2")

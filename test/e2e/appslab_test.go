@@ -55,7 +55,7 @@ func newAppsCluster(t *testing.T, o options) *cluster {
 // installPackage installs one of the packages of data.
 func (c *cluster) installPackage(n *node, name string) {
 	c.t.Helper()
-	ok(c.t, c.installDeb(within(c.t, time.Minute), n, filepath.Join(filepath.Dir(debFile(c.t, version)), name+"_"+version+"_all.deb")))
+	ok(c.t, c.installDeb(stepContext(c.t), n, filepath.Join(filepath.Dir(debFile(c.t, version)), name+"_"+version+"_all.deb")))
 }
 
 // The application of docs/apps-own.md.
@@ -70,7 +70,7 @@ func (n *node) putNotes(t *testing.T, name string) {
 	page, err := os.ReadFile("../../docs/apps-own.md")
 	ok(t, err)
 	for _, m := range regexp.MustCompile("(?s)`/etc/relevo/apps/notes/(\\w+.yaml)`:\n\n```yml\n(.*?)```").FindAllSubmatch(page, -1) {
-		ok(t, n.WriteFile(within(t, 10*time.Second), "/etc/relevo/apps/"+name+"/"+string(m[1]), m[2], 0o644))
+		ok(t, n.WriteFile(stepContext(t), "/etc/relevo/apps/"+name+"/"+string(m[1]), m[2], 0o644))
 	}
 }
 

@@ -205,7 +205,7 @@ func (l *autoLab) blackOut(t *testing.T) {
 	begin := time.Now()
 	others := slices.DeleteFunc(l.hostsOf(l.nodes...), func(h *hosts.Host) bool { return h == r.host.Host })
 	for _, h := range others { // A worker's boot ends only with a master, which first waits a minute for the missing standby.
-		ok(t, h.PowerOn(within(t, time.Minute)))
+		ok(t, h.PowerOn(stepContext(t)))
 	}
 	l.waitMasterOnAll(4*time.Minute, "", 0, false)
 	r.second.waitPrints(t, "relevo volume -o json", "waits 5 min")

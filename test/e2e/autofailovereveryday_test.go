@@ -29,11 +29,11 @@ func (l *autoLab) harmlessEvents() []harmlessEvent {
 	beyondLease := l.lease + 20*s
 	boot := func(t *testing.T, nodes ...*node) { // without waiting: a host's boot ends only when there is an API
 		for _, n := range nodes {
-			ok(t, n.PowerOn(within(t, time.Minute)))
+			ok(t, n.PowerOn(stepContext(t)))
 		}
 	}
 	cut := func(t *testing.T, nodes ...*node) {
-		ok(t, l.lab.PowerCut(within(t, time.Minute), l.hostsOf(nodes...)...))
+		ok(t, l.lab.PowerCut(stepContext(t), l.hostsOf(nodes...)...))
 	}
 	besides := func(n *node) []*node {
 		return slices.DeleteFunc(slices.Clone(l.nodes), func(other *node) bool { return other == n })

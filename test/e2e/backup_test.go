@@ -68,8 +68,8 @@ func backupTests(t *testing.T, c *cluster, o options) {
 	step("write", func(t *testing.T) { plain = c.writeBackups(t, n4) })
 	step("encrypted, from the master", func(t *testing.T) { sealed = c.backUpFromMaster(t, n4, key) })
 
-	ok(t, cms.Delete(within(t, 10*time.Second), "deleted", metav1.DeleteOptions{}))
-	_, err = cms.Patch(within(t, 10*time.Second), "changed", types.MergePatchType, []byte(`{"data": {"since": "the backup"}}`), metav1.PatchOptions{})
+	ok(t, cms.Delete(stepContext(t), "deleted", metav1.DeleteOptions{}))
+	_, err = cms.Patch(stepContext(t), "changed", types.MergePatchType, []byte(`{"data": {"since": "the backup"}}`), metav1.PatchOptions{})
 	ok(t, err)
 	create("created")
 	c.run("open", func(t *testing.T) { c.openBackup(t, c.nodes[1], n4, plain) })
@@ -90,7 +90,7 @@ func (c *cluster) writeBackups(t *testing.T, on *node) string {
 	master := c.currentMaster()
 	on.fails(t, "mkdir -p "+stick+"; relevo backup "+stick, "no disk is mounted at "+stick)
 	on.plugStick(t, 64)
-	ok(t, on.WriteFile(within(t, 10*time.Second), "/etc/relevo/hooks.d/note", []byte("#!/bin/sh\n[ $RELEVO_EVENT != backup ] || echo $RELEVO_STATUS $RELEVO_FILE >>/run/backups\n"), 0o755))
+	ok(t, on.WriteFile(stepContext(t), "/etc/relevo/hooks.d/note", []byte("#!/bin/sh\n[ $RELEVO_EVENT != backup ] || echo $RELEVO_STATUS $RELEVO_FILE >>/run/backups\n"), 0o755))
 	first := on.backUp(t, stick+" --nightly")
 	on.waitPrints(t, "cat /run/backups", "ok "+first.File)
 	manifest := on.must(t, `cd "$(mktemp -d)"; test "$(stat -c %a `+first.File+`)" = 600; tar -xzf `+first.File+`; sha256sum --quiet -c SHA256SUMS; test -s relevo/pki/ca.key; cat backup.json`)
@@ -104,7 +104,7 @@ func (c *cluster) writeBackups(t *testing.T, on *node) string {
 
 	// Any member takes the order, and the board with the folder writes it in a service.
 	on.waitPrints(t, "relevo backup list", "writes into "+stick)
-	ok(t, c.installDeb(within(t, time.Minute), master, filepath.Join(filepath.Dir(debFile(t, version)), "relevo-web_"+version+"_all.deb")))
+	ok(t, c.installDeb(stepContext(t), master, filepath.Join(filepath.Dir(debFile(t, version)), "relevo-web_"+version+"_all.deb")))
 	link := regexp.MustCompile(`https://\S+`).FindString(master.must(t, "relevo web login keeper --role admin"))
 	b := browser.Start(t, browser.Options{Hosts: []string{master.IP.String()}, CA: []byte(master.must(t, "curl -sSfk https://127.0.0.1:7443/ca.crt")), In: c.lab.Do})
 	b.Open(link)
@@ -115,7 +115,7 @@ func (c *cluster) writeBackups(t *testing.T, on *node) string {
 	b.See(on.Name + " begins a backup")
 	on.waitPrints(t, "grep -c ^ok /run/backups", "2")
 	var list api.Backups
-	ok(t, master.ask(within(t, 10*time.Second), &list, "backup", "list"))
+	ok(t, master.ask(stepContext(t), &list, "backup", "list"))
 	if len(list.Backups) != 2 || list.Backups[0].Checked != nil || list.Backups[1].File != first.File || !list.Backups[1].Started() {
 		t.Errorf("%s lists %+v; want two, of which the first was started", master.Name, list.Backups)
 	}
@@ -170,7 +170,7 @@ func (c *cluster) openBackup(t *testing.T, on, from *node, file string) {
 	config.Dial = on.DialContext
 	client, err := dynamic.NewForConfig(config)
 	ok(t, err)
-	_, err = client.Resource(schema.GroupVersionResource{Version: "v1", Resource: "configmaps"}).Namespace("default").Get(within(t, time.Minute), "deleted", metav1.GetOptions{})
+	_, err = client.Resource(schema.GroupVersionResource{Version: "v1", Resource: "configmaps"}).Namespace("default").Get(stepContext(t), "deleted", metav1.GetOptions{})
 	ok(t, err)
 	on.must(t, "systemctl kill --signal=INT person")
 	on.waitPrints(t, "set +e; systemctl is-active person; ls -d /var/lib/relevo/backup*; systemctl list-units --no-legend 'relevo-backup*'; pgrep -f [b]ackup-open/; echo end", "inactive\nend")
@@ -230,12 +230,12 @@ func (c *cluster) restoreBackup(t *testing.T, on *node, file string, then listin
 func (c *cluster) restoreOnNewBoard(t *testing.T, o options, left *node, file string, key *age.X25519Identity, then listing) {
 	board, old := c.bareBoard(t, o, "n5"), c.nodes[:3]
 	restore := "echo " + key.String() + " | relevo init --yes --key - --restore " + carry(t, left, file, board) + " 2>&1"
-	if out, err := board.Script(within(t, time.Minute), restore); err == nil || !strings.Contains(out, "has the virtual IP") {
+	if out, err := board.Script(stepContext(t), restore); err == nil || !strings.Contains(out, "has the virtual IP") {
 		t.Fatalf("beside a master that lives: %v\n%s", err, out)
 	}
 	before, informer := c.storedObjects(left), c.startInformer(left)
 	informer.waitHas(t, "changed", time.Minute)
-	ok(t, c.lab.PowerCut(within(t, time.Minute), c.hostsOf(old...)...))
+	ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(old...)...))
 	begin := time.Now()
 	t.Log(board.must(t, restore))
 	t.Logf("from the command to its end: %.1f s", time.Since(begin).Seconds())
@@ -247,12 +247,12 @@ func (c *cluster) restoreOnNewBoard(t *testing.T, o options, left *node, file st
 	}
 
 	// They have a quorum among themselves, and no member that they know could tell them. The audit sees a second master.
-	ok(t, left.PowerCut(within(t, time.Minute)))
+	ok(t, left.PowerCut(stepContext(t)))
 	ok(t, c.lab.Boot(within(t, 2*time.Minute), c.hostsOf(old...)...))
 	for _, n := range old {
 		n.waitPrints(t, "relevo status", "relevo join TOKEN")
 	}
-	ok(t, left.Boot(within(t, time.Minute)))
+	ok(t, left.Boot(stepContext(t)))
 	board.waitPrints(t, "systemctl is-active relevo | grep -x active", "active")
 	if o.k3s != "" || o.kubeadm { // they are workers as before
 		c.waitNodesRenew(old[:2], time.Now())

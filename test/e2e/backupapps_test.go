@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"filippo.io/age"
 
@@ -96,7 +95,7 @@ func TestBackupApplications(t *testing.T) {
 			board.must(t, "mv "+carry(t, n3, file, board)+" /root/"+filepath.Base(file))
 		}
 		from := " --key /root/key --from /root/" + filepath.Base(with.File)
-		ok(t, c.lab.PowerCut(within(t, time.Minute), c.hostsOf(n1, n2, n3)...))
+		ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(n1, n2, n3)...))
 		board.types(t, "init --yes --key /root/key --restore /root/"+filepath.Base(with.File), 0, "The data of the application notes is not restored with the cluster")
 		board.waitApp(t, "notes", api.AppWaiting, "n2")
 		board.types(t, "app restore notes -y"+from, 1, "sudo relevo lost n2")

@@ -21,7 +21,7 @@ import (
 func backupFaults(t *testing.T, c *cluster) {
 	n4 := c.nodes[3]
 	create := func(t *testing.T, name string) {
-		_, err := c.client(n4, 10*time.Second).Create(within(t, 10*time.Second), configMap(name), metav1.CreateOptions{})
+		_, err := c.client(n4, 10*time.Second).Create(stepContext(t), configMap(name), metav1.CreateOptions{})
 		ok(t, err)
 	}
 	create(t, "then")
@@ -62,7 +62,7 @@ systemd-run --collect --unit=person sh -c 'exec 2<>/run/said; head -c 65536 /dev
 			n4.must(t, "until grep -qs '"+at+"' "+out+"; do sleep 0.02; done")
 			c.powerOff(master)
 			n4.waitPrints(t, "relevo status | grep ^Master | grep -vw "+master.Name, "API works")
-			ok(t, master.Boot(within(t, time.Minute)))
+			ok(t, master.Boot(stepContext(t)))
 			c.waitReady(2*time.Minute, "", 0)
 			n4.waitPrints(t, "systemctl is-active person", "inactive")
 			t.Log(n4.must(t, "cat "+out))
@@ -88,7 +88,7 @@ systemd-run --collect --unit=person sh -c 'exec 2<>/run/said; head -c 65536 /dev
 			}
 			t.Log(n4.must(t, "relevo restore --yes "+file+" 2>&1"))
 			if masterOff {
-				ok(t, master.Boot(within(t, time.Minute)))
+				ok(t, master.Boot(stepContext(t)))
 			}
 			c.waitSteady(2 * time.Minute)
 			c.checkAsThen(t, n4, then, before)
@@ -102,10 +102,10 @@ func (c *cluster) damageData(t *testing.T, some []*node) {
 	for _, n := range some {
 		paths[n] = n.must(t, "find /var/lib/kine /var/lib/relevo -name state.db -o -name state.db-wal")
 	}
-	ok(t, c.lab.PowerCut(within(t, time.Minute), c.hostsOf(c.nodes[:3]...)...))
+	ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(c.nodes[:3]...)...))
 	for _, n := range some {
 		for _, path := range strings.Fields(paths[n]) {
-			ok(t, n.WriteFile(within(t, time.Minute), path, []byte(strings.Repeat("no database ", 1000)), 0o600))
+			ok(t, n.WriteFile(stepContext(t), path, []byte(strings.Repeat("no database ", 1000)), 0o600))
 		}
 	}
 	ok(t, c.lab.Boot(within(t, 2*time.Minute), c.hostsOf(some...)...))

@@ -55,13 +55,13 @@ func (c *cluster) timeFailoverWith(rows int) (firstWrite, jump float64) {
 	ok(t, c.lab.Unthrottle())
 	c.waitHealed()
 	last := c.writeBacklog(rows, backlogBytes)
-	ok(t, c.lab.Throttle(within(t, time.Minute)))
+	ok(t, c.lab.Throttle(stepContext(t)))
 	c.waitSteady(5 * time.Minute)
 	w := c.startWriterWith(fmt.Sprint("backlog", time.Now().Unix()), everydayPace, c.reconnectingCreator())
 	w.waitFor(t, 20, 2*time.Minute)
 	master := c.waitHealed()
 	if rows > 0 { // kine refuses this if the API server has had the backlog compacted meanwhile
-		ok(t, c.kineClient().Compact(within(t, time.Minute), last-int64(rows)))
+		ok(t, c.kineClient().Compact(stepContext(t), last-int64(rows)))
 	}
 	cut := c.powerOff(master)
 	at, err := c.firstWriteWithout(within(t, 10*time.Minute), master, w)
@@ -69,7 +69,7 @@ func (c *cluster) timeFailoverWith(rows int) (firstWrite, jump float64) {
 	ok(t, c.lab.Unthrottle())
 	ok(t, master.Boot(within(t, 2*time.Minute)))
 	var history api.History
-	ok(t, c.waitHealed().ask(within(t, time.Minute), &history, "history"))
+	ok(t, c.waitHealed().ask(stepContext(t), &history, "history"))
 	if missing := (writers{w}).check(c, c.outsider()); len(missing) > 0 {
 		t.Errorf("the failover lost %s", describeWrites(missing))
 	}

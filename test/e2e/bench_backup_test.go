@@ -45,7 +45,7 @@ func (b *bench) backups(p func(string, ...any)) {
 		for i, file := range files {
 			board := c.bareBoard(t, o, fmt.Sprint("n", 5+i))
 			file = carry(t, n4, file, board)
-			ok(t, c.lab.PowerCut(within(t, time.Minute), c.hostsOf(running...)...))
+			ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(running...)...))
 			begin := time.Now()
 			board.must(t, "relevo init --yes --restore "+file)
 			written := (&race{c: c, client: n4}).firstWrite(fmt.Sprint("restored", i))
@@ -74,7 +74,7 @@ func (c *cluster) fill(from *node, hasMB, mb int) {
 	for i := hasMB << 20 / each; i < mb<<20/each; i++ {
 		random := make([]byte, each/4)
 		rand.Read(random)
-		_, err := client.Put(within(c.t, time.Minute), fmt.Sprint(customPrefix, "filling/", i), string(random)+strings.Repeat("a label ", each*3/32), 0)
+		_, err := client.Put(stepContext(c.t), fmt.Sprint(customPrefix, "filling/", i), string(random)+strings.Repeat("a label ", each*3/32), 0)
 		ok(c.t, err)
 	}
 }

@@ -35,7 +35,7 @@ The last column compares with a power cut of the same cluster, which can differ 
 func (b *bench) disks(p func(string, ...any)) {
 	repeats, err := strconv.Atoi(cmp.Or(os.Getenv("REPEATS"), "1"))
 	ok(b.t, err)
-	cut := diskFault{name: "power cut", cause: func(h *hosts.Host) error { return h.PowerCut(within(b.t, time.Minute)) }}
+	cut := diskFault{name: "power cut", cause: func(h *hosts.Host) error { return h.PowerCut(stepContext(b.t)) }}
 	faults := []diskFault{cut, deadDisk, hungDisk}
 	measure := func(key string) *everydayRun {
 		rival := slowRivals[slices.IndexFunc(slowRivals, func(v slowRival) bool { return v.key == key })]
@@ -76,7 +76,7 @@ func (r *everydayRun) timeFirstWrite(f diskFault) {
 	c := r.c
 	t := c.t
 	master := r.settle()[onMaster]
-	ok(t, c.lab.Throttle(within(t, time.Minute)))
+	ok(t, c.lab.Throttle(stepContext(t)))
 	w := c.startWriterWith(fmt.Sprint("disk", r.acked), everydayPace, c.reconnectingCreator())
 	var direct *writer
 	if r.key == "etcd" {

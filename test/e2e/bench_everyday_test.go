@@ -96,7 +96,7 @@ func (r *everydayRun) start(t *testing.T) {
 	r.c = &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Slow: profiles, Kube: true, Keepalived: !r.single})}
 	r.setUp(&race{c: r.c})
 	r.settle()
-	ok(t, r.c.lab.Throttle(within(t, time.Minute)))
+	ok(t, r.c.lab.Throttle(stepContext(t)))
 }
 
 // settle waits until the rival is ready for the next event, and returns its hosts by role.

@@ -137,7 +137,7 @@ func measureScale(t *testing.T, size int) (s scale) {
 	settled := time.Now()
 	s.bootAnnounced = settled.Sub(begin).Seconds()
 	for _, n := range c.nodes {
-		journal, err := n.Run(within(t, time.Minute), "journalctl", "--boot", "--unit=relevo.service", "--output=cat")
+		journal, err := n.Run(stepContext(t), "journalctl", "--boot", "--unit=relevo.service", "--output=cat")
 		ok(t, err)
 		s.restarts += strings.Count(journal, "Scheduled restart job")
 		s.searches += strings.Count(journal, "the search for services was interrupted")
@@ -156,7 +156,7 @@ func measureScale(t *testing.T, size int) (s scale) {
 		cut := c.powerOff(master)
 		written := (&race{c: c, client: client}).firstWrite(fmt.Sprint("first", i))
 		s.failover = append(s.failover, written.at.Sub(cut).Seconds())
-		ok(t, master.Boot(within(t, time.Minute)))
+		ok(t, master.Boot(stepContext(t)))
 	}
 	t.Logf("failovers: %v", s.failover)
 	if size == 5 {
@@ -251,7 +251,7 @@ func (c *cluster) growTo(size int) {
 	}
 	ok(t, g.Wait())
 	for _, n := range c.nodes[first:] {
-		_, err := n.Run(within(t, time.Minute), "systemctl", "start", "--no-block", "relevo.service")
+		_, err := n.Run(stepContext(t), "systemctl", "start", "--no-block", "relevo.service")
 		ok(t, err)
 	}
 }
@@ -319,7 +319,7 @@ func (c *cluster) waitStatusOf(what string, done func(api.Status) bool) (s api.S
 
 func (c *cluster) runStatus(n *node) shownStatus {
 	begin := time.Now()
-	text, err := n.Script(within(c.t, time.Minute), "cd /; script -qec 'stty cols 80; NO_COLOR=1 relevo status' /dev/null || [ $? = 3 ]")
+	text, err := n.Script(stepContext(c.t), "cd /; script -qec 'stty cols 80; NO_COLOR=1 relevo status' /dev/null || [ $? = 3 ]")
 	ok(c.t, err)
 	if strings.Contains(text, "DEGRADED") {
 		c.t.Log(text)
@@ -331,7 +331,7 @@ func (c *cluster) runStatus(n *node) shownStatus {
 func (c *cluster) idleMinute() []idleUse {
 	var dirs []string
 	for _, n := range c.nodes {
-		pid, err := n.Run(within(c.t, time.Minute), "systemctl", "show", "--property=MainPID", "--value", "relevo.service")
+		pid, err := n.Run(stepContext(c.t), "systemctl", "show", "--property=MainPID", "--value", "relevo.service")
 		ok(c.t, err)
 		dir, err := n.Path("/proc/" + strings.TrimSpace(pid))
 		ok(c.t, err)

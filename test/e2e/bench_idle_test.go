@@ -35,15 +35,15 @@ func (b *bench) idle(p func(string, ...any)) {
 	serf, err := hosts.Serf(t.Context(), os.Stderr, serfVersion)
 	ok(t, err)
 	for i, n := range c.nodes {
-		ok(t, n.CopyIn(within(t, time.Minute), serf, "/usr/local/bin/serf", 0o755))
+		ok(t, n.CopyIn(stepContext(t), serf, "/usr/local/bin/serf", 0o755))
 		args := []string{"systemd-run", "--unit=serf", "/usr/local/bin/serf", "agent", "-bind=" + n.IP.String() + ":7960", "-rpc-addr=127.0.0.1:7373"}
 		if i > 0 {
 			args = append(args, "-join="+c.nodes[0].IP.String()+":7960")
 		}
-		_, err := n.Run(within(t, time.Minute), args...)
+		_, err := n.Run(stepContext(t), args...)
 		ok(t, err)
 	}
-	s, err := c.nodes[0].status(within(t, 10*time.Second))
+	s, err := c.nodes[0].status(stepContext(t))
 	ok(t, err)
 	// Not a synchronisation: the measurement begins after the work of the start. Voters write down what the
 	// others have promised a minute after the arbiter has changed.
@@ -78,7 +78,7 @@ func (b *bench) idle(p func(string, ...any)) {
 		}
 	}
 	for _, n := range c.nodes {
-		_, err := n.Run(within(t, time.Minute), "systemctl", "stop", "serf.service")
+		_, err := n.Run(stepContext(t), "systemctl", "stop", "serf.service")
 		ok(t, err)
 	}
 }
@@ -87,9 +87,9 @@ func (b *bench) usages() map[string]usage {
 	out := map[string]usage{}
 	for _, n := range b.c.nodes {
 		for _, unit := range []string{"relevo", "serf"} {
-			pid, err := n.Run(within(b.t, 10*time.Second), "systemctl", "show", "--property=MainPID", "--value", unit+".service")
+			pid, err := n.Run(stepContext(b.t), "systemctl", "show", "--property=MainPID", "--value", unit+".service")
 			ok(b.t, err)
-			text, err := n.Script(within(b.t, 10*time.Second), fmt.Sprintf("cd /proc/%s; cat status io; cat task/*/status | grep ^voluntary; cut -d')' -f2 stat", strings.TrimSpace(pid)))
+			text, err := n.Script(stepContext(b.t), fmt.Sprintf("cd /proc/%s; cat status io; cat task/*/status | grep ^voluntary; cut -d')' -f2 stat", strings.TrimSpace(pid)))
 			ok(b.t, err)
 			out[n.Name+unit] = parseUsage(text)
 		}

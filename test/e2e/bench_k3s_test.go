@@ -74,7 +74,7 @@ func (r *k3sRace) drainAndReboot() {
 	for _, n := range slices.Backward(r.nodes) {
 		n.must(r.t, "k3s kubectl drain --ignore-daemonsets "+n.Name)
 		ok(r.t, n.Shutdown(within(r.t, 3*time.Minute)))
-		ok(r.t, n.Boot(within(r.t, time.Minute)))
+		ok(r.t, n.Boot(stepContext(r.t)))
 		r.master().must(r.t, "k3s kubectl uncordon "+n.Name)
 		r.waitSound()
 	}
@@ -189,7 +189,7 @@ func (r *k3sRace) measure(cuts int, f *figures) {
 		}
 		r.t.Logf("power cut of %s at %s: first write %.1f s, HTTP %.1f s, DNS %.1f s", master.Name, cut.Format("15:04:05.0"), f.write[i], back["HTTP"], back["DNS"])
 		r.logTimeline(master, cut)
-		ok(r.t, master.Boot(within(r.t, time.Minute)))
+		ok(r.t, master.Boot(stepContext(r.t)))
 	}
 	r.begin()
 	r.reboot()

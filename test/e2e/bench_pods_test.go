@@ -53,7 +53,7 @@ func measurePacketLoss(t *testing.T, duration time.Duration, p func(string, ...a
 	suspicions := 0
 	for _, n := range l.nodes {
 		n.must(t, "systemctl stop busy")
-		journal, err := n.Journal(within(t, time.Minute), "relevo.service")
+		journal, err := n.Journal(stepContext(t), "relevo.service")
 		ok(t, err)
 		suspicions += strings.Count(journal, "leaving the pods of an absent host")
 	}
@@ -63,7 +63,7 @@ func measurePacketLoss(t *testing.T, duration time.Duration, p func(string, ...a
 		return slices.ContainsFunc(after, func(now kube.Pod) bool { return now.Metadata.UID == old.Metadata.UID })
 	})
 	var history api.History
-	ok(t, l.node(status.Master.Node).ask(within(t, time.Minute), &history, "history"))
+	ok(t, l.node(status.Master.Node).ask(stepContext(t), &history, "history"))
 	p("Four Nodes of kubeadm with %d pods, for %.0f minutes. 10 %% of the packets between any two hosts are dropped in each direction,", l.pods, duration.Minutes())
 	p("and each host runs a busy loop (load average %s). Every 30 s one agent is restarted, killed, or frozen for up to 20 s. `max_failovers` is 100.\n", busy)
 	p("| agent faults | new terms | suspicions dismissed | hosts declared lost | pods moved (aim: 0) |\n|---|---|---|---|---|")

@@ -37,7 +37,7 @@ func (b *bench) cutPower(l *losses, i int) {
 	t, c := b.t, b.cluster()
 	c.waitSteady(2 * time.Minute)
 	n4 := c.nodes[3]
-	s, err := n4.status(within(t, 10*time.Second))
+	s, err := n4.status(stepContext(t))
 	ok(t, err)
 	m := c.node(s.Master.Node)
 	begin := time.Now()
@@ -57,7 +57,7 @@ func (b *bench) cutPower(l *losses, i int) {
 	}
 	l.acked, l.lost, l.age, l.writes = l.acked+k.count(), l.lost+len(missing), append(l.age, age), append(l.writes, rate)
 	next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
-	ok(t, m.Boot(within(t, time.Minute)))
+	ok(t, m.Boot(stepContext(t)))
 	c.waitReady(2*time.Minute, next, s.Term+1)
 	c.acknowledge(t)
 }
@@ -81,7 +81,7 @@ func (b *bench) lagUnder(ws writers) (l lag) {
 	t, c := b.t, b.cluster()
 	begin := time.Now()
 	for end := begin.Add(20 * time.Second); time.Now().Before(end); {
-		s, err := c.nodes[3].status(within(t, 10*time.Second))
+		s, err := c.nodes[3].status(stepContext(t))
 		if err != nil {
 			continue
 		}

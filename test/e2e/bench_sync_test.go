@@ -117,7 +117,7 @@ func (c *cluster) watchesAfterCuts(from *node) string {
 			}
 			wg.Wait()
 			t.Logf("first write %.1f, ready %.1f, informers %.1f and %.1f", first[i], seen[0][i], seen[1][i], seen[2][i])
-			ok(t, m.Boot(within(t, time.Minute)))
+			ok(t, m.Boot(stepContext(t)))
 		})
 	}
 	return fmt.Sprintf("%.1f | %.1f | %.1f | %.1f", first.at(0.5), seen[0].at(0.5), seen[1].at(0.5), seen[2].at(0.5))

@@ -148,10 +148,10 @@ func (b *bench) cluster() *cluster {
 func (b *bench) bareStart(n *node) {
 	t := b.t
 	for range bareRuns {
-		_, err := n.Run(within(t, time.Minute), append([]string{"systemctl", "stop"}, reversed(hosts.Units)...)...)
+		_, err := n.Run(stepContext(t), append([]string{"systemctl", "stop"}, reversed(hosts.Units)...)...)
 		ok(t, err)
 		begin := time.Now()
-		_, err = n.Run(within(t, time.Minute), append([]string{"systemctl", "start"}, hosts.Units...)...)
+		_, err = n.Run(stepContext(t), append([]string{"systemctl", "start"}, hosts.Units...)...)
 		ok(t, err)
 		ok(t, hosts.Until(within(t, time.Minute), "/readyz", func(ctx context.Context) error {
 			_, err := n.Run(ctx, "curl", "-sf", "--cacert", "/etc/kubernetes/pki/ca.crt", "https://127.0.0.1:6443/readyz")
@@ -177,7 +177,7 @@ func (b *bench) killControlPlane() {
 	for i := range 5 {
 		w := c.startWriter(n4, fmt.Sprintf("kill%d", i))
 		w.waitFor(t, 200, time.Minute)
-		_, err := m.Run(within(t, 10*time.Second), append([]string{"systemctl", "kill", "--signal=KILL"}, hosts.Units...)...)
+		_, err := m.Run(stepContext(t), append([]string{"systemctl", "kill", "--signal=KILL"}, hosts.Units...)...)
 		ok(t, err)
 		w.waitFor(t, 100, time.Minute)
 		w.end()
@@ -193,15 +193,15 @@ func (b *bench) failover() {
 	t, c := b.t, b.cluster()
 	c.waitSteady(2 * time.Minute)
 	n4 := c.nodes[3]
-	s, err := n4.status(within(t, 10*time.Second))
+	s, err := n4.status(stepContext(t))
 	ok(t, err)
 	m := c.node(s.Master.Node)
 	w := c.startWriter(n4, fmt.Sprintf("term%d", s.Term))
 	w.waitFor(t, 300, time.Minute)
 
-	ok(t, m.LinkDown(within(t, 10*time.Second)))
+	ok(t, m.LinkDown(stepContext(t)))
 	cut := time.Now()
-	ok(t, m.PowerCut(within(t, 30*time.Second)))
+	ok(t, m.PowerCut(stepContext(t)))
 	// A client with a new connection, like kubectl.
 	ok(t, hosts.Until(within(t, 2*time.Minute), "a write through the virtual IP", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
@@ -219,15 +219,15 @@ func (b *bench) failover() {
 		b.lostAge = append(b.lostAge, float64(cut.Sub(l.at).Microseconds())/1000)
 	}
 	c.waitMaster(time.Minute, "", s.Term+1)
-	now, err := n4.status(within(t, 10*time.Second))
+	now, err := n4.status(stepContext(t))
 	ok(t, err)
 	var h api.History
-	ok(t, c.node(now.Master.Node).ask(within(t, 10*time.Second), &h, "history"))
+	ok(t, c.node(now.Master.Node).ask(stepContext(t), &h, "history"))
 	b.step("term committed, after the power cut", h.Changes[0].At.Sub(cut).Seconds())
 	for _, st := range h.Changes[0].Steps {
 		b.step(st.Name, st.Seconds)
 	}
-	ok(t, m.Boot(within(t, time.Minute)))
+	ok(t, m.Boot(stepContext(t)))
 	c.waitReady(2*time.Minute, now.Master.Node, s.Term+1)
 }
 

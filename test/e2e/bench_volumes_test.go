@@ -23,7 +23,7 @@ func (b *bench) volumes(p func(string, ...any)) {
 		for round := range 3 {
 			on, other := c.nodes[1+round%2], c.nodes[2-round%2]
 			if round > 0 {
-				ok(t, other.Boot(within(t, time.Minute)))
+				ok(t, other.Boot(stepContext(t)))
 				c.waitStandby(3*time.Minute, other.Name)
 				console.repeat(t, "volume copy wiki --copy-on "+other.Name, afterOutage)
 			}

@@ -14,15 +14,15 @@ func blackoutTest(t *testing.T, c *cluster) {
 	w := c.startWriter(n4, "b")
 	w.waitFor(t, 200, time.Minute)
 	w.end()
-	st, err := n4.status(within(t, 10*time.Second))
+	st, err := n4.status(stepContext(t))
 	ok(t, err)
 	m := c.node(st.Master.Node)
 	online := c.holdOnline(t)
 	cut := time.Now()
-	ok(t, c.lab.PowerCut(within(t, 30*time.Second)))
+	ok(t, c.lab.PowerCut(stepContext(t)))
 	pretendReboot(t, m)
 	for _, n := range c.nodes {
-		ok(t, n.PowerOn(within(t, time.Minute)))
+		ok(t, n.PowerOn(stepContext(t)))
 	}
 	s := c.waitMaster(2*time.Minute, "", 0)
 	w2 := c.startWriter(n4, "c")
@@ -44,7 +44,7 @@ func blackoutTest(t *testing.T, c *cluster) {
 // after it, as the unit of k3s is. The function that it returns ends that.
 func (c *cluster) holdOnline(t *testing.T) (online func()) {
 	for _, n := range c.nodes {
-		_, err := n.Script(within(t, time.Minute), `cd /etc/systemd/system; mkdir -p network-online.target.wants kine.service.d
+		_, err := n.Script(stepContext(t), `cd /etc/systemd/system; mkdir -p network-online.target.wants kine.service.d
 printf '[Unit]\nBefore=network-online.target\n[Service]\nType=oneshot\nExecStart=/bin/sleep infinity\nSuccessExitStatus=TERM\n' >no-cable.service
 ln -s ../no-cable.service network-online.target.wants/
 ln -s /lib/systemd/system/network-online.target multi-user.target.wants/
@@ -53,7 +53,7 @@ printf '[Unit]\nWants=network-online.target\nAfter=network-online.target\n' >kin
 	}
 	return func() {
 		for _, n := range c.nodes {
-			_, err := n.Script(within(t, time.Minute), `test "$(systemctl is-active no-cable)" = activating; systemctl stop no-cable; cd /etc/systemd/system
+			_, err := n.Script(stepContext(t), `test "$(systemctl is-active no-cable)" = activating; systemctl stop no-cable; cd /etc/systemd/system
 rm no-cable.service network-online.target.wants/no-cable.service multi-user.target.wants/network-online.target kine.service.d/online.conf; systemctl daemon-reload`)
 			ok(t, err)
 		}
@@ -65,8 +65,8 @@ rm no-cable.service network-online.target.wants/no-cable.service multi-user.targ
 func pretendReboot(t *testing.T, n *node) {
 	t.Helper()
 	const note = "/var/lib/relevo/running"
-	if was, err := n.ReadFile(within(t, 10*time.Second), note); err != nil || len(was) == 0 {
+	if was, err := n.ReadFile(stepContext(t), note); err != nil || len(was) == 0 {
 		t.Fatalf("%s did not note that its control plane runs: %q, %v", n.Name, was, err)
 	}
-	ok(t, n.WriteFile(within(t, 10*time.Second), note, []byte("another run\n"), 0o600))
+	ok(t, n.WriteFile(stepContext(t), note, []byte("another run\n"), 0o600))
 }

@@ -61,11 +61,11 @@ func newBoard(t *testing.T, lab *hosts.Lab, m hosts.Model, machine string, more 
 	t.Cleanup(b.logFailure)
 
 	// The emulated USB would need a minute for the package.
-	ok(t, b.WriteBootFile(within(t, time.Minute), "package.deb", deb))
+	ok(t, b.WriteBootFile(stepContext(t), "package.deb", deb))
 	for _, name := range more {
 		deb, err := os.ReadFile(filepath.Join(filepath.Dir(file), name))
 		ok(t, err)
-		ok(t, b.WriteBootFile(within(t, time.Minute), name, deb))
+		ok(t, b.WriteBootFile(stepContext(t), name, deb))
 	}
 	ok(t, b.Boot(within(t, boardStep)))
 	if got := b.sh("uname -m"); got != machine {
@@ -132,9 +132,9 @@ func (b *board) joinByCard(c *cluster, member *node) (token string) {
 	t := b.t
 	t.Helper()
 	token = c.newToken(member)
-	ok(t, b.WriteBootFile(within(t, time.Minute), "relevo-join.txt", []byte("# for the shed\r\n"+token+"\r\n")))
+	ok(t, b.WriteBootFile(stepContext(t), "relevo-join.txt", []byte("# for the shed\r\n"+token+"\r\n")))
 	ok(t, b.Boot(within(t, boardStep)))
-	theirs, err := member.status(within(t, time.Minute))
+	theirs, err := member.status(stepContext(t))
 	ok(t, err)
 	b.waitStatus("that it is a member", func(s api.Status) bool {
 		return s.Node == b.Name && s.ClusterID == theirs.ClusterID && s.Quorum.HaveQuorum
@@ -154,12 +154,12 @@ func (b *board) joinByCard(c *cluster, member *node) (token string) {
 func (b *board) checkCard(token string) {
 	t := b.t
 	t.Helper()
-	files, err := b.BootFiles(within(t, time.Minute))
+	files, err := b.BootFiles(stepContext(t))
 	ok(t, err)
 	if !slices.Equal(files, []string{"relevo-join.log"}) {
 		t.Fatalf("the boot partition has %q, want only relevo-join.log", files)
 	}
-	log, err := b.ReadBootFile(within(t, time.Minute), "relevo-join.log")
+	log, err := b.ReadBootFile(stepContext(t), "relevo-join.log")
 	ok(t, err)
 	if !strings.Contains(log, "joined; relevo-join.txt was overwritten and deleted") || strings.Contains(log, token) {
 		t.Errorf("relevo-join.log does not say that the board joined, or has the token: %q", log)

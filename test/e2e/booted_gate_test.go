@@ -30,7 +30,7 @@ func TestBootedGate(t *testing.T) {
 			ok(t, err)
 			b := &board{added, t}
 			t.Cleanup(b.logFailure)
-			ok(t, b.WriteBootFile(within(t, time.Minute), "gate.test", program))
+			ok(t, b.WriteBootFile(stepContext(t), "gate.test", program))
 			ok(t, b.Boot(within(t, boardStep)))
 			out := b.sh("uname -r; /boot/firmware/gate.test -test.v")
 			if t.Log(out); !strings.Contains(out, "--- PASS") || strings.Contains(out, "--- SKIP") {

@@ -46,7 +46,7 @@ func TestBootedARMv6(t *testing.T) {
 	}
 	c.waitMembers(2, n1)
 
-	ok(t, b.PowerCut(within(t, time.Minute)))
+	ok(t, b.PowerCut(stepContext(t)))
 	b.checkCard(token)
 }
 
@@ -117,7 +117,7 @@ func TestBootedARMv7(t *testing.T) {
 	// The board gets the vote of n3.
 	_, err = n3.Run(within(t, 5*time.Minute), "relevo", "leave")
 	ok(t, err)
-	ok(t, n3.PowerCut(within(t, time.Minute)))
+	ok(t, n3.PowerCut(stepContext(t)))
 	c.nodes = c.nodes[:2]
 
 	c.failOverByBoard(b, client, n1, n2, 1, false)
@@ -128,7 +128,7 @@ func TestBootedARMv7(t *testing.T) {
 	ok(t, n1.Boot(within(t, 2*time.Minute)))
 	c.waitReady(boardStep, n2.Name, 2)
 	checkBoardPowerCut(t, b, token)
-	ok(t, c.lab.Heal(within(t, time.Minute)))
+	ok(t, c.lab.Heal(stepContext(t)))
 
 	c.failOverByBoard(b, client, n2, n1, 2, true)
 	b.checkUnits()
@@ -160,7 +160,7 @@ func (c *cluster) failOverByBoard(b *board, client, master, standby *node, term 
 	w.waitFor(t, 100, boardStep)
 
 	if late {
-		ok(t, b.Isolate(within(t, time.Minute)))
+		ok(t, b.Isolate(stepContext(t)))
 	}
 	cut := c.powerOff(master)
 	if late {
@@ -171,7 +171,7 @@ func (c *cluster) failOverByBoard(b *board, client, master, standby *node, term 
 			}
 			return err
 		}))
-		ok(t, c.lab.Heal(within(t, time.Minute)))
+		ok(t, c.lab.Heal(stepContext(t)))
 	}
 	c.waitMaster(boardStep, standby.Name, term+1)
 	w.waitFor(t, 50, boardStep)
@@ -210,9 +210,9 @@ func checkBoardPowerCut(t *testing.T, b *board, token string) {
 	voted := b.raftTerm()
 	b.sh("echo kept >/root/synced; sync /root/synced /root; echo lost >/root/unsynced")
 
-	ok(t, b.PowerCut(within(t, time.Minute)))
+	ok(t, b.PowerCut(stepContext(t)))
 	b.checkCard(token)
-	ok(t, b.Isolate(within(t, time.Minute)))
+	ok(t, b.Isolate(stepContext(t)))
 	// Not Boot: systemd waits for the agent, and the agent for the others.
 	ok(t, b.PowerOn(within(t, boardStep)))
 

@@ -25,8 +25,8 @@ func TestCard(t *testing.T) {
 
 	fill := func(t *testing.T, n *node) {
 		t.Helper()
-		_, _ = n.Script(within(t, time.Minute), "fallocate -l $(df --output=avail -B1 / | tail -1) /fill; dd if=/dev/zero of=/fill2 bs=1k 2>/dev/null; sync")
-		out, err := n.Script(within(t, 10*time.Second), "df --output=avail / | tail -1")
+		_, _ = n.Script(stepContext(t), "fallocate -l $(df --output=avail -B1 / | tail -1) /fill; dd if=/dev/zero of=/fill2 bs=1k 2>/dev/null; sync")
+		out, err := n.Script(stepContext(t), "df --output=avail / | tail -1")
 		ok(t, err)
 		if strings.TrimSpace(out) != "0" {
 			t.Fatalf("%s still has %s kB", n.Name, out)
@@ -34,7 +34,7 @@ func TestCard(t *testing.T) {
 	}
 	free := func(t *testing.T, n *node) {
 		t.Helper()
-		_, err := n.Run(within(t, time.Minute), "rm", "-f", "/fill", "/fill2")
+		_, err := n.Run(stepContext(t), "rm", "-f", "/fill", "/fill2")
 		ok(t, err)
 	}
 
@@ -42,7 +42,7 @@ func TestCard(t *testing.T) {
 		c.waitSteady(time.Minute)
 		w := c.startWriter(n4, "arbiter")
 		w.waitFor(t, 30, time.Minute)
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		a := c.node(s.Quorum.Leader)
 		fill(t, a)
@@ -89,7 +89,7 @@ func TestCard(t *testing.T) {
 		t.Helper()
 		c.waitSteady(time.Minute)
 		m := c.currentMaster()
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		before := c.startWriter(n4, "before"+m.Name)
 		before.waitFor(t, 100, time.Minute)
@@ -101,7 +101,7 @@ func TestCard(t *testing.T) {
 		t.Logf("%s is the master %.1f s after the card of %s failed", next, time.Since(begin).Seconds(), m.Name)
 		during.end()
 		var h api.History
-		ok(t, n4.ask(within(t, 10*time.Second), &h, "history"))
+		ok(t, n4.ask(stepContext(t), &h, "history"))
 		t.Logf("why: %s", h.Changes[0].Reason)
 		after := c.startWriter(n4, "after"+m.Name)
 		after.waitFor(t, 30, time.Minute)
@@ -123,7 +123,7 @@ func TestCard(t *testing.T) {
 
 	c.run("the card of the master is nearly full", func(t *testing.T) {
 		leaves(t, true, func(m *node) {
-			_, err := m.Script(within(t, time.Minute), "fallocate -l $(($(df --output=avail -B1 / | tail -1) - 25000000)) /fill")
+			_, err := m.Script(stepContext(t), "fallocate -l $(($(df --output=avail -B1 / | tail -1) - 25000000)) /fill")
 			ok(t, err)
 		}, func(m *node) { free(t, m) })
 	})
@@ -134,9 +134,9 @@ func TestCard(t *testing.T) {
 
 	c.run("the card of the master goes read-only", func(t *testing.T) {
 		leaves(t, false, func(m *node) { ok(t, m.CardFails()) }, func(m *node) {
-			ok(t, m.PowerCut(within(t, 30*time.Second)))
-			ok(t, m.RepairCard(within(t, time.Minute)))
-			ok(t, m.Boot(within(t, time.Minute)))
+			ok(t, m.PowerCut(stepContext(t)))
+			ok(t, m.RepairCard(stepContext(t)))
+			ok(t, m.Boot(stepContext(t)))
 		})
 	})
 }
@@ -144,7 +144,7 @@ func TestCard(t *testing.T) {
 // missing counts the acknowledged writes that the API does not have.
 func (c *cluster) missing(w *writer, from *node) int {
 	c.t.Helper()
-	list, err := c.client(from, 30*time.Second).List(within(c.t, time.Minute), metav1.ListOptions{})
+	list, err := c.client(from, 30*time.Second).List(stepContext(c.t), metav1.ListOptions{})
 	ok(c.t, err)
 	there := map[string]bool{}
 	for _, o := range list.Items {
@@ -164,18 +164,18 @@ func (c *cluster) missing(w *writer, from *node) int {
 func (c *cluster) putOldVoteBack(t *testing.T) {
 	c.waitSteady(time.Minute)
 	n4 := c.nodes[3]
-	s, err := n4.status(within(t, 10*time.Second))
+	s, err := n4.status(stepContext(t))
 	ok(t, err)
 	v := c.node(s.Quorum.Leader)
-	_, err = v.Script(within(t, time.Minute), "systemctl stop relevo && cp -a /var/lib/relevo/raft /var/lib/relevo/promises.json /root/ && systemctl start relevo")
+	_, err = v.Script(stepContext(t), "systemctl stop relevo && cp -a /var/lib/relevo/raft /var/lib/relevo/promises.json /root/ && systemctl start relevo")
 	ok(t, err)
 	c.waitSteady(time.Minute)
-	_, err = n4.Run(within(t, time.Minute), "relevo", "step-down", "--why", "test")
+	_, err = n4.Run(stepContext(t), "relevo", "step-down", "--why", "test")
 	ok(t, err)
 	c.waitSteady(time.Minute)
-	_, err = v.Script(within(t, time.Minute), "systemctl stop relevo && cd /var/lib/relevo && rm -r raft promises.json && cp -a /root/raft /root/promises.json . && systemctl start relevo")
+	_, err = v.Script(stepContext(t), "systemctl stop relevo && cd /var/lib/relevo && rm -r raft promises.json && cp -a /root/raft /root/promises.json . && systemctl start relevo")
 	ok(t, err)
-	_, err = n4.Run(within(t, time.Minute), "relevo", "step-down", "--why", "test")
+	_, err = n4.Run(stepContext(t), "relevo", "step-down", "--why", "test")
 	t.Logf("step-down while the vote of %s is renewed: %v", v.Name, err)
 	ok(t, hosts.Until(within(t, time.Minute), v.Name+" to want a vote again", func(ctx context.Context) error {
 		out, err := v.Script(ctx, "journalctl -u relevo -b --no-pager | grep -c 'may get a vote again'")

@@ -54,7 +54,7 @@ func deployForCharts(t *testing.T, bare *bareCluster) *chartCluster {
 
 	helm, err := hosts.Helm(t.Context(), os.Stderr)
 	ok(t, err)
-	ctx := within(t, time.Minute)
+	ctx := stepContext(t)
 	ok(t, c.console.CopyIn(ctx, helm, "/usr/local/bin/helm", 0o755))
 	ok(t, c.console.WriteFile(ctx, "/root/.kube/config", []byte(c.nodes[0].must(t, "relevo kubernetes config")), 0o600))
 	ok(t, fs.WalkDir(os.DirFS("testdata"), "charts", func(name string, entry fs.DirEntry, err error) error {

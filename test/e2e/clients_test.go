@@ -217,7 +217,7 @@ type listing struct {
 // storedObjects lists the ConfigMaps that the API has.
 func (c *cluster) storedObjects(from *node) listing {
 	c.t.Helper()
-	stored, err := c.listObjects(within(c.t, time.Minute), from)
+	stored, err := c.listObjects(stepContext(c.t), from)
 	ok(c.t, err)
 	return stored
 }

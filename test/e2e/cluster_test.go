@@ -113,7 +113,10 @@ func (o options) units() []string {
 // allHot reports whether the standbys of all clusters are to be hot.
 func allHot() bool { return os.Getenv("HOT") != "" }
 
-// within returns a context that limits one step. No test asserts how long a step takes.
+// stepContext limits one command or request. All have the same generous limit: no test asserts how long a step takes.
+func stepContext(t *testing.T) context.Context { return within(t, time.Minute) }
+
+// within returns a context that limits a wait for some state, or a command that is known to take long.
 func within(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), hosts.Stretch(d))
 	t.Cleanup(cancel)
@@ -220,7 +223,7 @@ func (c *cluster) setUp(o options, deb string) {
 		c.kube, err = lab.InstallKube(ctx, hs[:o.candidates()]...)
 	}
 	ok(t, err)
-	ok(t, hs[0].WaitUnit(within(t, time.Minute), units[len(units)-1], "active"))
+	ok(t, hs[0].WaitUnit(stepContext(t), units[len(units)-1], "active"))
 	step("control plane")
 	if o.bare != nil {
 		o.bare(c.nodes[0])
@@ -288,9 +291,9 @@ func (c *cluster) install(ctx context.Context, o options, deb string) error {
 // checkAdopted checks that relevo did not restart the API server that it found.
 func checkAdopted(t *testing.T, n1 *node) {
 	t.Helper()
-	out, err := n1.Run(within(t, 10*time.Second), "systemctl", "show", "--property=NRestarts,ActiveEnterTimestampMonotonic", "kube-apiserver.service")
+	out, err := n1.Run(stepContext(t), "systemctl", "show", "--property=NRestarts,ActiveEnterTimestampMonotonic", "kube-apiserver.service")
 	ok(t, err)
-	agent, err := n1.Run(within(t, 10*time.Second), "systemctl", "show", "--property=ExecMainStartTimestampMonotonic", "--value", "relevo.service")
+	agent, err := n1.Run(stepContext(t), "systemctl", "show", "--property=ExecMainStartTimestampMonotonic", "--value", "relevo.service")
 	ok(t, err)
 	var restarts, since, relevo int64
 	for _, l := range strings.Fields(out) {
@@ -416,7 +419,7 @@ func (n *node) status(ctx context.Context) (api.Status, error) {
 
 // acknowledge permits automatic failovers again after too many.
 func (c *cluster) acknowledge(t *testing.T) {
-	_, err := c.voter().Run(within(t, 20*time.Second), "relevo", "acknowledge")
+	_, err := c.voter().Run(stepContext(t), "relevo", "acknowledge")
 	if err != nil && !strings.Contains(err.Error(), "already") {
 		t.Log(err)
 	}

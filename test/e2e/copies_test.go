@@ -115,6 +115,6 @@ cp -a --attributes-only `+dir+"/data.new/media-wiki-0/pictures/. .")
 // mountTracefs lets all hosts trace the writes to their cards.
 func (l *autoLab) mountTracefs(t *testing.T) {
 	for _, n := range l.nodes {
-		ok(t, n.MountTracefs(within(t, time.Minute)))
+		ok(t, n.MountTracefs(stepContext(t)))
 	}
 }

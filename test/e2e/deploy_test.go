@@ -58,7 +58,7 @@ func TestDeploy(t *testing.T) {
 
 	t.Log("the master is killed")
 	var err error
-	c.kube, err = n4.Kubeconfig(within(t, 10*time.Second), "/root/.kube/config")
+	c.kube, err = n4.Kubeconfig(stepContext(t), "/root/.kube/config")
 	ok(t, err)
 	w := c.startWriter(n4, "deployed")
 	w.waitFor(t, 20, time.Minute)

@@ -63,12 +63,12 @@ func TestDeployFaults(t *testing.T) {
 	ok(t, err)
 	begin(n1, deploy)
 	c.waitStep(t, n2, old.ID, "", "")
-	ok(t, n3.PowerCut(within(t, time.Minute)))
+	ok(t, n3.PowerCut(stepContext(t)))
 	if j := n1.waitJob(t); !strings.Contains(j.Error, "n3, step") || !strings.Contains(j.Error, "it does not answer: check its power") {
 		t.Fatalf("the job ends with %q", j.Error)
 	}
 	n2.types(t, deploy, 1, "n3 may have a Kubernetes already")
-	ok(t, n3.Boot(within(t, time.Minute)))
+	ok(t, n3.Boot(stepContext(t)))
 	n1.waitPrints(t, "relevo members | grep n3", "alive")
 
 	t.Log("two people at once, and a power cut in each step")
@@ -193,7 +193,7 @@ func (c *bareCluster) cutEachStep(t *testing.T, j *api.Job) {
 		}
 		t.Logf("%s: power cut in %s", s.Node, s.Name)
 		n := c.node(s.Node)
-		ok(t, n.PowerCut(within(t, time.Minute)))
+		ok(t, n.PowerCut(stepContext(t)))
 		ok(t, n.Boot(within(t, 2*time.Minute)))
 	}
 }
@@ -220,7 +220,7 @@ func TestDeployAdopted(t *testing.T) {
 		n.waitPrints(t, "ls "+hosts.K3sDir+"/agent", "server-ca.crt")
 	}
 	var err error
-	c.kube, err = n1.K3sAdmin(within(t, 10*time.Second))
+	c.kube, err = n1.K3sAdmin(stepContext(t))
 	ok(t, err)
 	pods, foreign := c.podPIDs(n2), n4.must(t, "cat /etc/systemd/system/k3s*; ls -l /usr/local/bin")
 	c.serve(nil, 0)

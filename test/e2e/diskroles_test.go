@@ -78,7 +78,7 @@ func (r *diskRound) replaceSender() {
 		n.waitPrints(t, "cat /var/lib/relevo/notify-sent.json", `"term"`)
 	}
 	var list api.Notifications
-	ok(t, r.master.ask(within(t, time.Minute), &list, "notify"))
+	ok(t, r.master.ask(stepContext(t), &list, "notify"))
 	sender := r.node(list.Sender)
 	ok(t, sender.CardFails())
 	waitMessage("disk of " + sender.Name + " has failed")

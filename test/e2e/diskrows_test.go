@@ -161,7 +161,7 @@ func (r *diskRound) failBothDisks() {
 
 // killConfirmer takes away the master, and then the agent that has confirmed its last writes.
 func (r *diskRound) killConfirmer() {
-	ok(r.t, r.master.LinkDown(within(r.t, time.Minute)))
+	ok(r.t, r.master.LinkDown(stepContext(r.t)))
 	r.standby.must(r.t, "systemctl kill --kill-whom=main --signal=KILL relevo")
 	r.failOver()
 }
@@ -256,7 +256,7 @@ func (r *diskRound) zeroRaft() {
 // zeroFiles zeroes the files that find(1) selects, while the host is off.
 func (r *diskRound) zeroFiles(n *node, selection string) {
 	r.whileOff(n, func() {
-		files, err := n.ScriptOnDisk(within(r.t, time.Minute), "find "+selection+" -type f -size +0 | grep .")
+		files, err := n.ScriptOnDisk(stepContext(r.t), "find "+selection+" -type f -size +0 | grep .")
 		ok(r.t, err)
 		for _, file := range strings.Fields(files) {
 			ok(r.t, n.ZeroFile(file))

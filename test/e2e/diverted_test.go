@@ -42,7 +42,7 @@ func TestDiverted(t *testing.T) {
 		next := c.besides(old)
 		ws := writers{c.startLANWriter("successor")}
 		ws[0].waitFor(t, writesInTwoLeases, time.Minute)
-		ok(t, old.PowerCut(within(t, time.Minute)))
+		ok(t, old.PowerCut(stepContext(t)))
 		c.waitSuccessor(old)
 		undo := c.divert(next)
 		ok(t, old.Boot(within(t, 2*time.Minute)))
@@ -53,7 +53,7 @@ func TestDiverted(t *testing.T) {
 // divert lasts until undo is called, or the subtest ends.
 func (c *cluster) divert(n *node) (undo func()) {
 	t := c.t
-	ok(t, n.Divert(within(t, time.Minute)))
+	ok(t, n.Divert(stepContext(t)))
 	undo = sync.OnceFunc(func() { ok(t, n.Undivert(context.WithoutCancel(t.Context()))) })
 	t.Cleanup(undo)
 	return undo

@@ -38,7 +38,7 @@ func (n *node) route(t *testing.T) {
 // sh runs a script that has to succeed.
 func (n *node) sh(t *testing.T, script string) string {
 	t.Helper()
-	out, err := n.Script(within(t, time.Minute), script)
+	out, err := n.Script(stepContext(t), script)
 	ok(t, err)
 	return strings.TrimSpace(out)
 }

@@ -150,7 +150,7 @@ func useResolvers(t *testing.T, router, client *node) {
 
 // createBalanced creates a published Service of the type LoadBalancer, at port 8080.
 func (c *cluster) createBalanced(name string) {
-	ctx, sv := within(c.t, time.Minute), nodePort(name, 0)
+	ctx, sv := stepContext(c.t), nodePort(name, 0)
 	sv.SetAnnotations(map[string]string{"relevo.dev/domains": "true"})
 	sv.Object["spec"] = map[string]any{"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": []any{map[string]any{"name": "http", "port": int64(8080)}}}
 	_, err := c.resourceClient(c.nodes[2], schema.GroupVersionResource{Version: "v1", Resource: "services"}).Create(ctx, sv, metav1.CreateOptions{})

@@ -32,8 +32,8 @@ func TestEndpoint(t *testing.T) {
 	for i, h := range hs {
 		n := &node{h}
 		c.nodes = append(c.nodes, n)
-		ok(t, c.installDeb(within(t, time.Minute), n, deb))
-		ok(t, n.WriteFile(within(t, time.Minute), "/etc/relevo/relevo.yaml", []byte(config(n.Name, i < 2, options{kubeadm: true})), 0o640))
+		ok(t, c.installDeb(stepContext(t), n, deb))
+		ok(t, n.WriteFile(stepContext(t), "/etc/relevo/relevo.yaml", []byte(config(n.Name, i < 2, options{kubeadm: true})), 0o640))
 	}
 	n1, n2, n3 := c.nodes[0], c.nodes[1], c.nodes[2]
 	run := func(n *node, script string) string {
@@ -107,12 +107,12 @@ func endpointPlaces(t *testing.T, n *node) map[string]string {
 	const pki = "/etc/kubernetes/pki/"
 	places := map[string]string{}
 	read := func(place string, args ...string) string {
-		out, err := n.Run(within(t, 20*time.Second), args...)
+		out, err := n.Run(stepContext(t), args...)
 		ok(t, err)
 		places[place] = out
 		return out
 	}
-	_, err := n.Script(within(t, 20*time.Second), `for data in $(sed -n 's/^ *client-.*-data: //p' /etc/kubernetes/admin.conf); do echo $data | base64 -d; done >/root/admin.pem`)
+	_, err := n.Script(stepContext(t), `for data in $(sed -n 's/^ *client-.*-data: //p' /etc/kubernetes/admin.conf); do echo $data | base64 -d; done >/root/admin.pem`)
 	ok(t, err)
 	read("admin.conf", "cat", "/etc/kubernetes/admin.conf")
 	read("super-admin.conf", "cat", "/etc/kubernetes/super-admin.conf")

@@ -36,7 +36,7 @@ func TestEtcd(t *testing.T) {
 
 	c.run("what was lost is listed", func(t *testing.T) {
 		for _, args := range [][]string{{"relevo", "diff-lost"}, {"relevo", "diff-lost", "2"}} {
-			out, err := c.node("n1").Run(within(t, time.Minute), args...)
+			out, err := c.node("n1").Run(stepContext(t), args...)
 			t.Log(out)
 			var exit *exec.ExitError
 			if err != nil && !(errors.As(err, &exit) && exit.ExitCode() == 3) { // 3: something was lost
@@ -61,7 +61,7 @@ func TestEtcd(t *testing.T) {
 	c.waitNoProblems()
 	for _, n := range c.nodes {
 		var findings []api.Finding
-		ok(t, n.ask(within(t, time.Minute), &findings, "doctor"))
+		ok(t, n.ask(stepContext(t), &findings, "doctor"))
 		for _, f := range findings {
 			if f.Result == "wrong" {
 				t.Errorf("doctor on %s: %+v", n.Name, f)
@@ -80,9 +80,9 @@ func TestEtcdAlone(t *testing.T) {
 	w.waitFor(t, 200, time.Minute)
 	w.end()
 	c.powerOff(c.nodes[1])
-	_, err := n1.Run(within(t, time.Minute), "systemctl", "stop", "relevo.service")
+	_, err := n1.Run(stepContext(t), "systemctl", "stop", "relevo.service")
 	ok(t, err)
-	_, err = n1.Run(within(t, time.Minute), "systemctl", "start", "--no-block", "relevo.service")
+	_, err = n1.Run(stepContext(t), "systemctl", "start", "--no-block", "relevo.service")
 	ok(t, err)
 	c.waitMaster(2*time.Minute, "n1", 0)
 	if missing := c.check(w, n3); len(missing) > 0 {
@@ -97,7 +97,7 @@ func switchoverTest(t *testing.T, c *cluster, etcdDir string) {
 	c.waitStandbyFresh("n1")
 	ws := c.startWriters(n4, "switch")
 	ws[0].waitFor(t, 300, time.Minute)
-	before, err := n4.status(within(t, 10*time.Second))
+	before, err := n4.status(stepContext(t))
 	ok(t, err)
 	checkHeir := c.watchHeir(t, c.node(before.Master.Node), etcdDir+"/member/snap/db", "etcd.db")
 	out, err := n4.Run(within(t, 2*time.Minute), "relevo", "switchover", "--to", "n1")
@@ -109,7 +109,7 @@ func switchoverTest(t *testing.T, c *cluster, etcdDir string) {
 	if missing := ws.check(c, n4); len(missing) > 0 {
 		t.Errorf("a switchover lost %d writes: %v", len(missing), missing)
 	}
-	if out, err = n4.Run(within(t, 10*time.Second), "relevo", "history"); err != nil || !strings.Contains(out, "equal checksum") {
+	if out, err = n4.Run(stepContext(t), "relevo", "history"); err != nil || !strings.Contains(out, "equal checksum") {
 		t.Errorf("the history lacks the comparison of the data (%v):\n%s", err, out)
 	}
 	t.Log(out)

@@ -68,11 +68,11 @@ func failoverTest(t *testing.T, c *cluster) {
 	checkHistory(t, n4, s.Master.Node, m.Name, c.term+1)
 
 	// The old master boots with its units enabled.
-	ok(t, m.Boot(within(t, time.Minute)))
+	ok(t, m.Boot(stepContext(t)))
 	c.waitReady(2*time.Minute, s.Master.Node, c.term+1)
 	c.waitStandby(2*time.Minute, m.Name)
 	for _, u := range hosts.Units {
-		if state, err := m.UnitState(within(t, 10*time.Second), u); err != nil || state == "active" {
+		if state, err := m.UnitState(stepContext(t), u); err != nil || state == "active" {
 			t.Errorf("%s on the old master %s is %s (%v), want it stopped", u, m.Name, state, err)
 		}
 	}
@@ -176,7 +176,7 @@ func checkHistory(t *testing.T, n *node, master, before string, term uint64) {
 		}
 		return nil
 	}))
-	out, err := n.Run(within(t, 10*time.Second), "relevo", "history")
+	out, err := n.Run(stepContext(t), "relevo", "history")
 	ok(t, err)
 	t.Logf("relevo history on %s:\n%s", n.Name, out)
 }

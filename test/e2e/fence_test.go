@@ -28,15 +28,15 @@ func TestFence(t *testing.T) {
 			}
 			// With a note that is no valid lease, ExecCondition= refuses it, and logs why.
 			_, _ = n2.Script(within(t, 30*time.Second), "touch /run/relevo/lease; systemctl start "+u+" || true; rm /run/relevo/lease")
-			if state, err := n2.UnitState(within(t, 10*time.Second), u); err != nil || state == "active" {
+			if state, err := n2.UnitState(stepContext(t), u); err != nil || state == "active" {
 				t.Errorf("%s on a standby is %s (%v), want it stopped", u, state, err)
 			}
 			// A promotion relies on this result to know that the unit may start later.
-			result, err := n2.Run(within(t, 10*time.Second), "systemctl", "show", "--property=Result", "--value", u)
+			result, err := n2.Run(stepContext(t), "systemctl", "show", "--property=Result", "--value", u)
 			if err != nil || strings.TrimSpace(result) != "success" {
 				t.Errorf("the result of %s is %q (%v), want success", u, result, err)
 			}
-			out, err := n2.Journal(within(t, 10*time.Second), u)
+			out, err := n2.Journal(stepContext(t), u)
 			ok(t, err)
 			if !strings.Contains(out, "does not hold the master lease") {
 				t.Errorf("the journal of %s does not say why:\n%s", u, out)
@@ -49,7 +49,7 @@ func TestFence(t *testing.T) {
 		c.hangAgent(t, n1)
 		s := c.waitMaster(time.Minute, "", 0)
 		t.Logf("%s is the master in term %d", s.Master.Node, s.Master.Term)
-		out, err := n1.Journal(within(t, 10*time.Second), "relevo.service")
+		out, err := n1.Journal(stepContext(t), "relevo.service")
 		ok(t, err)
 		if !strings.Contains(out, "Watchdog timeout") {
 			t.Error("the journal has no watchdog timeout, so something else ended the agent")
@@ -59,7 +59,7 @@ func TestFence(t *testing.T) {
 
 	c.run("systemd executes itself anew", func(t *testing.T) {
 		before := c.controlPlaneState(n1)
-		_, err := n1.Run(within(t, 30*time.Second), "systemctl", "daemon-reexec")
+		_, err := n1.Run(stepContext(t), "systemctl", "daemon-reexec")
 		ok(t, err)
 		c.waitReady(time.Minute, "n1", 1)
 		c.checkUndisturbed(t, n1, before)
@@ -70,11 +70,11 @@ func TestFence(t *testing.T) {
 		w := c.startPatientWriter()
 		w.waitFor(t, 10, time.Minute)
 		for _, n := range c.nodes {
-			ok(t, n.LinkDown(within(t, 10*time.Second)))
+			ok(t, n.LinkDown(stepContext(t)))
 		}
 		n1.waitPrints(t, "journalctl -u relevo | grep 'is silent, and waits'", "silent")
 		for _, n := range c.nodes {
-			ok(t, n.LinkUp(within(t, 10*time.Second)))
+			ok(t, n.LinkUp(stepContext(t)))
 		}
 		w.waitFor(t, 10, time.Minute)
 		w.end()
@@ -84,7 +84,7 @@ func TestFence(t *testing.T) {
 
 	c.run("the cable is pulled", func(t *testing.T) {
 		before := c.controlPlaneState(n1)
-		ok(t, n1.LinkDown(within(t, 10*time.Second)))
+		ok(t, n1.LinkDown(stepContext(t)))
 		pulled := c.audit.Since()
 		// n1 has no network, so ask n4 for the new master, and n1 on the host itself.
 		s := c.waitMasterSeenBy(2*time.Minute, n4, 2)
@@ -94,7 +94,7 @@ func TestFence(t *testing.T) {
 		if !strings.Contains(out, "quorum") {
 			t.Error("n1 does not say that it has no quorum")
 		}
-		ok(t, n1.LinkUp(within(t, 10*time.Second)))
+		ok(t, n1.LinkUp(stepContext(t)))
 		for _, u := range hosts.Units {
 			ok(t, c.waitDown(n1, u))
 		}
@@ -105,21 +105,21 @@ func TestFence(t *testing.T) {
 
 	c.run("the cable is pulled, and the units ignore SIGTERM", func(t *testing.T) {
 		c.waitSteady(time.Minute)
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		m := c.node(s.Master.Node)
 		for _, u := range hosts.Units {
-			ok(t, m.WriteFile(within(t, 10*time.Second), "/etc/systemd/system/"+u+".d/90-deaf.conf", []byte("[Service]\nKillSignal=SIGCONT\nTimeoutStopSec=300s\n"), 0o644))
+			ok(t, m.WriteFile(stepContext(t), "/etc/systemd/system/"+u+".d/90-deaf.conf", []byte("[Service]\nKillSignal=SIGCONT\nTimeoutStopSec=300s\n"), 0o644))
 		}
-		_, err = m.Run(within(t, 30*time.Second), "systemctl", "daemon-reload")
+		_, err = m.Run(stepContext(t), "systemctl", "daemon-reload")
 		ok(t, err)
-		ok(t, m.LinkDown(within(t, 10*time.Second)))
+		ok(t, m.LinkDown(stepContext(t)))
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
-		ok(t, m.LinkUp(within(t, 10*time.Second)))
+		ok(t, m.LinkUp(stepContext(t)))
 		for _, u := range hosts.Units {
 			ok(t, c.waitDown(m, u))
 		}
-		_, err = m.Script(within(t, 30*time.Second), "rm /etc/systemd/system/*.d/90-deaf.conf; systemctl daemon-reload")
+		_, err = m.Script(stepContext(t), "rm /etc/systemd/system/*.d/90-deaf.conf; systemctl daemon-reload")
 		ok(t, err)
 		c.waitReady(2*time.Minute, next, s.Term+1)
 		c.checkNoChildren(t, next)
@@ -127,34 +127,34 @@ func TestFence(t *testing.T) {
 
 	c.run("the agent has no file descriptors left", func(t *testing.T) {
 		c.waitSteady(time.Minute)
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		m := c.node(s.Master.Node)
 		// The agent can open no connection and no file. Whether it keeps the lease does not matter:
 		// the audit checks that one host at most runs the control plane.
-		pid, err := m.Run(within(t, 10*time.Second), "systemctl", "show", "--property=MainPID", "--value", "relevo.service")
+		pid, err := m.Run(stepContext(t), "systemctl", "show", "--property=MainPID", "--value", "relevo.service")
 		ok(t, err)
-		_, err = m.Run(within(t, 10*time.Second), "prlimit", "--pid="+strings.TrimSpace(pid), "--nofile=8:8")
+		_, err = m.Run(stepContext(t), "prlimit", "--pid="+strings.TrimSpace(pid), "--nofile=8:8")
 		ok(t, err)
-		_, err = m.Run(within(t, 30*time.Second), "sleep", "15")
+		_, err = m.Run(stepContext(t), "sleep", "15")
 		ok(t, err)
-		_, err = m.Run(within(t, 30*time.Second), "systemctl", "kill", "--kill-whom=main", "--signal=KILL", "relevo.service")
+		_, err = m.Run(stepContext(t), "systemctl", "kill", "--kill-whom=main", "--signal=KILL", "relevo.service")
 		ok(t, err)
 		c.waitReady(2*time.Minute, "", 0)
 	})
 
 	c.run("the agent is stopped in an orderly way", func(t *testing.T) {
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		m := c.node(s.Master.Node)
 		w := c.startWriter(n4, "stop")
 		w.waitFor(t, 50, time.Minute)
 		begin := time.Now()
-		_, err = m.Run(within(t, time.Minute), "systemctl", "stop", "relevo.service")
+		_, err = m.Run(stepContext(t), "systemctl", "stop", "relevo.service")
 		ok(t, err)
 		t.Logf("systemctl stop relevo took %.1f s", time.Since(begin).Seconds())
 		for _, u := range hosts.Units {
-			if state, err := m.UnitState(within(t, 10*time.Second), u); err != nil || state == "active" {
+			if state, err := m.UnitState(stepContext(t), u); err != nil || state == "active" {
 				t.Errorf("after systemctl stop relevo, %s is %s (%v), want it stopped", u, state, err)
 			}
 		}
@@ -164,7 +164,7 @@ func TestFence(t *testing.T) {
 		if missing := c.check(w, n4); len(missing) > 0 {
 			t.Errorf("an orderly stop lost %d acknowledged writes: %v", len(missing), missing)
 		}
-		_, err = m.Run(within(t, time.Minute), "systemctl", "start", "relevo.service")
+		_, err = m.Run(stepContext(t), "systemctl", "start", "relevo.service")
 		ok(t, err)
 		c.waitReady(time.Minute, "", s.Term+1)
 		c.checkNoChildren(t, c.currentMaster().Name)
@@ -175,9 +175,9 @@ func TestFence(t *testing.T) {
 // child is named kine as well, so the audit counts it as the control plane.
 func addKineChildren(c *cluster) {
 	for _, n := range c.nodes[:3] {
-		_, err := n.Script(within(c.t, 20*time.Second), "mkdir -p /usr/local/lib/child && ln -s /bin/sleep /usr/local/lib/child/kine")
+		_, err := n.Script(stepContext(c.t), "mkdir -p /usr/local/lib/child && ln -s /bin/sleep /usr/local/lib/child/kine")
 		ok(c.t, err)
-		ok(c.t, n.WriteFile(within(c.t, 20*time.Second), "/etc/systemd/system/kine.service.d/10-child.conf", []byte(hosts.KineWithChild), 0o644))
+		ok(c.t, n.WriteFile(stepContext(c.t), "/etc/systemd/system/kine.service.d/10-child.conf", []byte(hosts.KineWithChild), 0o644))
 	}
 }
 
@@ -185,7 +185,7 @@ func addKineChildren(c *cluster) {
 func (c *cluster) checkNoChildren(t *testing.T, master string) {
 	t.Helper()
 	for _, n := range c.nodes[:3] {
-		out, err := n.Script(within(t, 10*time.Second), "pgrep -af '^/usr/local/lib/child/kine' || true")
+		out, err := n.Script(stepContext(t), "pgrep -af '^/usr/local/lib/child/kine' || true")
 		ok(t, err)
 		if is := strings.TrimSpace(out) != ""; is != (n.Name == master) {
 			t.Errorf("%s has children of kine: %q, want %v: the master is %s", n.Name, out, n.Name == master, master)
@@ -208,7 +208,7 @@ func (c *cluster) waitDown(n *node, unit string) error {
 // if it is disturbed.
 func (c *cluster) controlPlaneState(n *node) string {
 	c.t.Helper()
-	out, err := n.Run(within(c.t, 10*time.Second), "systemctl", "show", "--property=MainPID,NRestarts,ActiveState", "kube-apiserver.service", "kine.service")
+	out, err := n.Run(stepContext(c.t), "systemctl", "show", "--property=MainPID,NRestarts,ActiveState", "kube-apiserver.service", "kine.service")
 	ok(c.t, err)
 	return out
 }
@@ -222,7 +222,7 @@ func (c *cluster) checkUndisturbed(t *testing.T, n *node, before string) {
 
 func (c *cluster) restarts(n *node) string {
 	c.t.Helper()
-	out, err := n.Run(within(c.t, 10*time.Second), "systemctl", "show", "--property=NRestarts", "--value", "relevo.service")
+	out, err := n.Run(stepContext(c.t), "systemctl", "show", "--property=NRestarts", "--value", "relevo.service")
 	ok(c.t, err)
 	return strings.TrimSpace(out)
 }
@@ -235,5 +235,5 @@ func (c *cluster) waitRestarted(n *node, before string) {
 		}
 		return nil
 	}))
-	ok(c.t, n.WaitUnit(within(c.t, time.Minute), "relevo.service", "active"))
+	ok(c.t, n.WaitUnit(stepContext(c.t), "relevo.service", "active"))
 }

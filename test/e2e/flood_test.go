@@ -28,7 +28,7 @@ var floodPorts = []int{7946, 7947}
 // no member has. Some stay idle, some send garbage, some begin TLS with one of the port's
 // protocols, some close at once. opened returns the number of connections, and stop ends the flood.
 func (c *cluster) flood(t *testing.T, n *node) (opened func() int64, stop func()) {
-	_, err := n.Run(within(t, 10*time.Second), "ip", "address", "replace", strangerIP+"/32", "dev", "lo")
+	_, err := n.Run(stepContext(t), "ip", "address", "replace", strangerIP+"/32", "dev", "lo")
 	ok(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	var count atomic.Int64
@@ -57,7 +57,7 @@ func (c *cluster) flood(t *testing.T, n *node) (opened func() int64, stop func()
 	return count.Load, func() {
 		cancel()
 		wg.Wait()
-		_, err := n.Run(within(t, 10*time.Second), "ip", "address", "del", strangerIP+"/32", "dev", "lo")
+		_, err := n.Run(stepContext(t), "ip", "address", "del", strangerIP+"/32", "dev", "lo")
 		ok(t, err)
 	}
 }
@@ -115,7 +115,7 @@ func sendGarbage(ctx context.Context, c net.Conn, r *rand.Rand) {
 func (c *cluster) floodedFailover(t *testing.T) {
 	n4 := c.nodes[3]
 	m := c.currentMaster()
-	s, err := n4.status(within(t, 10*time.Second))
+	s, err := n4.status(stepContext(t))
 	ok(t, err)
 	opened, stop := c.flood(t, n4)
 	defer func() { stop(); t.Logf("%d connections were opened", opened()) }()
@@ -128,7 +128,7 @@ func (c *cluster) floodedFailover(t *testing.T) {
 		}))
 	}
 	many(1000)
-	ok(t, m.PowerCut(within(t, 30*time.Second)))
+	ok(t, m.PowerCut(stepContext(t)))
 	before := opened()
 	c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
 	many(before + 1000) // the flood went on during the failover
@@ -138,5 +138,5 @@ func (c *cluster) floodedFailover(t *testing.T) {
 			t.Errorf("the agent of %s has %d open files and %d goroutines, want 600 and 1000 at most", name, now.files, now.goroutines)
 		}
 	}
-	ok(t, m.Boot(within(t, time.Minute)))
+	ok(t, m.Boot(stepContext(t)))
 }

@@ -25,7 +25,7 @@ func freezeTest(t *testing.T, c *cluster) {
 	before := c.startWriter(n4, "before")
 	before.waitFor(t, 50, time.Minute)
 	before.end()
-	ok(t, was.Freeze(within(t, 10*time.Second)))
+	ok(t, was.Freeze(stepContext(t)))
 	m := c.waitMasterSeenBy(2*time.Minute, n4, c.term+1)
 
 	// The frozen host still has the virtual IP. Clients have to reach the new master.
@@ -39,7 +39,7 @@ func freezeTest(t *testing.T, c *cluster) {
 	}
 	ran := c.lab.Audit(hosts.Units...)
 	thawed := ran.Since()
-	ok(t, was.Thaw(within(t, 10*time.Second)))
+	ok(t, was.Thaw(stepContext(t)))
 	for _, u := range hosts.Units {
 		ok(t, c.waitDown(was, u))
 	}
@@ -81,12 +81,12 @@ func (n *node) ownsVirtualIP() bool {
 func checkVIP(t *testing.T, c *cluster, from *node, master string) {
 	t.Helper()
 	for _, n := range c.nodes[:3] {
-		out, err := n.Run(within(t, 10*time.Second), "ip", "-o", "-4", "address", "show")
+		out, err := n.Run(stepContext(t), "ip", "-o", "-4", "address", "show")
 		ok(t, err)
 		if has := containsField(out, hosts.VIP+"/32"); has != (n.Name == master) {
 			t.Errorf("%s has the virtual IP: %v, want %v: the master is %s", n.Name, has, !has, master)
 		}
 	}
-	_, err := c.client(from, 5*time.Second).List(within(t, 10*time.Second), metav1.ListOptions{Limit: 1})
+	_, err := c.client(from, 5*time.Second).List(stepContext(t), metav1.ListOptions{Limit: 1})
 	ok(t, err)
 }

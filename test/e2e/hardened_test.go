@@ -36,7 +36,7 @@ func harden(c *cluster) {
   - {name: policy, hostPath: /etc/kubernetes/audit.yaml, mountPath: /etc/kubernetes/audit.yaml, readOnly: true, pathType: File}
   - {name: audit, hostPath: /srv/audit, mountPath: /srv/audit, pathType: Directory}
   - {name: rules, hostPath: /etc/kubernetes/rules, mountPath: /etc/kubernetes/rules, readOnly: true, pathType: Directory}`
-	_, err := n1.Script(within(c.t, 10*time.Second), `mkdir -p /etc/kubernetes/enc /etc/kubernetes/rules /srv/audit /root/patches; cd /etc/kubernetes
+	_, err := n1.Script(stepContext(c.t), `mkdir -p /etc/kubernetes/enc /etc/kubernetes/rules /srv/audit /root/patches; cd /etc/kubernetes
 echo '{apiVersion: apiserver.config.k8s.io/v1, kind: EncryptionConfiguration, resources: [{resources: [secrets], providers: [{secretbox: {keys: [{name: a, secret: '$(head -c32 /dev/urandom | base64)'}]}}]}]}' | sed 's/^/#\n/' >enc/keys.yaml
 printf 'apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Metadata, resources: [{resources: [secrets]}]}]\n' >audit.yaml
 printf 'apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\nplugins: [{name: PodSecurity, path: /etc/kubernetes/rules/pods.yaml}]\n' >rules/all.yaml
@@ -54,7 +54,7 @@ func useHardened(t *testing.T, c *cluster) (check func(t *testing.T)) {
 	named := map[string]any{"name": "mine"}
 	n4 := c.nodes[3]
 	secrets, accounts := schema.GroupVersionResource{Version: "v1", Resource: "secrets"}, c.resourceClient(n4, schema.GroupVersionResource{Version: "v1", Resource: "serviceaccounts"})
-	ctx := within(t, time.Minute)
+	ctx := stepContext(t)
 	_, err := c.resourceClient(n4, secrets).Create(ctx, object(map[string]any{"apiVersion": "v1", "kind": "Secret", "metadata": named, "data": map[string]any{"a": "Yg=="}}), metav1.CreateOptions{})
 	ok(t, err)
 	_, err = accounts.Create(ctx, object(map[string]any{"apiVersion": "v1", "kind": "ServiceAccount", "metadata": named}), metav1.CreateOptions{})
@@ -68,9 +68,9 @@ func useHardened(t *testing.T, c *cluster) (check func(t *testing.T)) {
 			_, err := c.resourceClient(n4, secrets).Get(ctx, "mine", metav1.GetOptions{})
 			return err
 		}))
-		_, err := n4.Run(within(t, 20*time.Second), "curl", "-ksSf", "-H", "Authorization: Bearer "+token, "https://"+hosts.VIP+":6443/api")
+		_, err := n4.Run(stepContext(t), "curl", "-ksSf", "-H", "Authorization: Bearer "+token, "https://"+hosts.VIP+":6443/api")
 		ok(t, err)
-		_, err = c.currentMaster().Run(within(t, 10*time.Second), "grep", "-q", "secrets/mine", "/srv/audit/api.log")
+		_, err = c.currentMaster().Run(stepContext(t), "grep", "-q", "secrets/mine", "/srv/audit/api.log")
 		ok(t, err)
 	}
 }
@@ -100,15 +100,15 @@ func (c *cluster) waitRehearsed(names ...string) {
 func newAddressTest(t *testing.T, c *cluster) {
 	c.waitSteady(2 * time.Minute)
 	m, n4 := c.currentMaster(), c.nodes[3]
-	_, err := n4.Run(within(t, time.Minute), "relevo", "pause") // or a standby would take over
+	_, err := n4.Run(stepContext(t), "relevo", "pause") // or a standby would take over
 	ok(t, err)
 	c.powerOff(m)
-	ok(t, m.Readdress(within(t, 10*time.Second), netip.MustParseAddr("10.77.0.44")))
-	ok(t, m.Boot(within(t, time.Minute)))
+	ok(t, m.Readdress(stepContext(t), netip.MustParseAddr("10.77.0.44")))
+	ok(t, m.Boot(stepContext(t)))
 	w := c.startWriter(n4, "moved")
 	w.waitFor(t, 10, 3*time.Minute)
 	w.end()
-	_, err = n4.Run(within(t, time.Minute), "relevo", "resume")
+	_, err = n4.Run(stepContext(t), "relevo", "resume")
 	ok(t, err)
 	c.waitReady(3*time.Minute, m.Name, 0)
 }

@@ -18,7 +18,7 @@ import (
 // byHandTest stops the master's API server for longer than api.grace, as for work on its certificates.
 func byHandTest(t *testing.T, c *cluster) {
 	m, n4 := c.nodes[0], c.nodes[3]
-	_, err := m.Script(within(t, time.Minute), `systemctl stop --no-block kube-apiserver; systemctl kill -s KILL kube-apiserver || true
+	_, err := m.Script(stepContext(t), `systemctl stop --no-block kube-apiserver; systemctl kill -s KILL kube-apiserver || true
 systemctl stop kube-apiserver; systemctl reset-failed kube-apiserver`)
 	ok(t, err)
 	ok(t, hosts.Until(within(t, time.Minute), "status to tell it", func(ctx context.Context) error {
@@ -29,7 +29,7 @@ systemctl stop kube-apiserver; systemctl reset-failed kube-apiserver`)
 		return err
 	}))
 	c.sleep(t, commonOptions.grace+5*time.Second)
-	_, err = m.Run(within(t, time.Minute), "systemctl", "start", "kube-apiserver")
+	_, err = m.Run(stepContext(t), "systemctl", "start", "kube-apiserver")
 	ok(t, err)
 	c.waitNoProblems()
 	c.waitReady(time.Minute, m.Name, c.term)
@@ -39,11 +39,11 @@ systemctl stop kube-apiserver; systemctl reset-failed kube-apiserver`)
 func foreignTest(t *testing.T, c *cluster) {
 	m, standby, n4 := c.nodes[0], c.nodes[1], c.nodes[3]
 	const dropIn = "/etc/systemd/system/kine.service.d/60-elsewhere.conf"
-	ok(t, standby.WriteFile(within(t, 10*time.Second), dropIn, []byte("[Service]\nExecStart=\n"+
+	ok(t, standby.WriteFile(stepContext(t), dropIn, []byte("[Service]\nExecStart=\n"+
 		"ExecStart=/bin/sh -c 'exec /usr/local/bin/kine --endpoint sqlite:///var/tmp/empty.db --metrics-bind-address 0 --listen-address 127.0.0.1:2379'\n"), 0o644))
-	_, err := standby.Run(within(t, time.Minute), "systemctl", "daemon-reload")
+	_, err := standby.Run(stepContext(t), "systemctl", "daemon-reload")
 	ok(t, err)
-	_, err = c.client(n4, 20*time.Second).Create(within(t, 20*time.Second), configMap("before-the-empty-one"), metav1.CreateOptions{})
+	_, err = c.client(n4, 20*time.Second).Create(stepContext(t), configMap("before-the-empty-one"), metav1.CreateOptions{})
 	ok(t, err)
 	out, err := n4.Run(within(t, 3*time.Minute), "relevo", "switchover", standby.Name)
 	if err == nil || !strings.Contains(err.Error(), "an empty or foreign datastore") {
@@ -54,7 +54,7 @@ func foreignTest(t *testing.T, c *cluster) {
 		_, err := c.client(n4, 5*time.Second).Get(ctx, "before-the-empty-one", metav1.GetOptions{})
 		return err
 	}))
-	_, err = standby.Script(within(t, time.Minute), "rm "+dropIn+"; systemctl daemon-reload; systemctl restart relevo")
+	_, err = standby.Script(stepContext(t), "rm "+dropIn+"; systemctl daemon-reload; systemctl restart relevo")
 	ok(t, err)
 }
 
@@ -113,17 +113,17 @@ func TestLarge(t *testing.T) {
 	for i := range objects {
 		m := configMap(fmt.Sprint("large-", i))
 		m.Object["data"] = map[string]any{"text": strings.Repeat("relevo ", 100_000/7)}
-		if _, err := client.Create(within(t, time.Minute), m, metav1.CreateOptions{}); !apierrors.IsAlreadyExists(err) {
+		if _, err := client.Create(stepContext(t), m, metav1.CreateOptions{}); !apierrors.IsAlreadyExists(err) {
 			ok(t, err)
 		}
 	}
 	for _, n := range c.nodes[:2] {
-		_, err := n.Run(within(t, 10*time.Second), "systemd-run", "sh", "-c", "while :; do :; done")
+		_, err := n.Run(stepContext(t), "systemd-run", "sh", "-c", "while :; do :; done")
 		ok(t, err)
 	}
 	whole := func() {
 		t.Helper()
-		_, err := c.client(n3, time.Minute).Get(within(t, time.Minute), fmt.Sprint("large-", objects-1), metav1.GetOptions{})
+		_, err := c.client(n3, time.Minute).Get(stepContext(t), fmt.Sprint("large-", objects-1), metav1.GetOptions{})
 		ok(t, err)
 	}
 	c.waitReady(5*time.Minute, "n1", 1)

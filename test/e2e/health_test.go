@@ -29,12 +29,12 @@ func TestHealth(t *testing.T) {
 	}
 	c := newCluster(t, options{card: card, extra: "health: {unsynced_for: 0s, disk_free_mb: 16}\n", hosts: func(c *cluster) {
 		for _, n := range c.nodes { // the file of timesyncd, which is not installed
-			_, err := n.Script(within(t, 10*time.Second), "mkdir -p /run/systemd/timesync && touch /run/systemd/timesync/synchronized")
+			_, err := n.Script(stepContext(t), "mkdir -p /run/systemd/timesync && touch /run/systemd/timesync/synchronized")
 			ok(t, err)
 		}
-		disk, err := c.nodes[2].AddDisk(within(t, 10*time.Second), 96)
+		disk, err := c.nodes[2].AddDisk(stepContext(t), 96)
 		ok(t, err)
-		_, err = c.nodes[2].Script(within(t, 10*time.Second), "mkfs.ext4 -q -m 0 "+disk+" && mkdir -p /var/lib/relevo && mount "+disk+" /var/lib/relevo && chmod 700 /var/lib/relevo")
+		_, err = c.nodes[2].Script(stepContext(t), "mkfs.ext4 -q -m 0 "+disk+" && mkdir -p /var/lib/relevo && mount "+disk+" /var/lib/relevo && chmod 700 /var/lib/relevo")
 		ok(t, err)
 	}})
 	n2, n3, n4 := c.nodes[1], c.nodes[2], c.nodes[3]
@@ -74,7 +74,7 @@ until [ -e /root/well ]; do sleep 0.1; done
 	})
 
 	c.run("a unit that fails", func(t *testing.T) {
-		_, err := n2.Script(within(t, 10*time.Second), "systemd-run --quiet --unit=lamp false")
+		_, err := n2.Script(stepContext(t), "systemd-run --quiet --unit=lamp false")
 		ok(t, err)
 		known(t, "the failed unit of n2", n2, health.UnitFailed, true)
 		out, _ := n4.Run(within(t, 10*time.Second), "relevo", "health", n2.Name) // exit code 3
@@ -84,9 +84,9 @@ until [ -e /root/well ]; do sleep 0.1; done
 	})
 
 	c.run("a clock that follows nobody any more, and a small disk that is full", func(t *testing.T) {
-		_, err := n3.Script(within(t, 10*time.Second), "fallocate -l $(($(df --output=avail -B1 /var/lib/relevo | tail -1) - 4000000)) /var/lib/relevo/fill")
+		_, err := n3.Script(stepContext(t), "fallocate -l $(($(df --output=avail -B1 /var/lib/relevo | tail -1) - 4000000)) /var/lib/relevo/fill")
 		ok(t, err)
-		_, err = n2.Script(within(t, 10*time.Second), "rm /run/systemd/timesync/synchronized")
+		_, err = n2.Script(stepContext(t), "rm /run/systemd/timesync/synchronized")
 		ok(t, err)
 		known(t, "the clock of n2", n2, health.ClockNotSynchronized, true)
 		known(t, "the full disk of n3", n3, health.DiskFull, true)
@@ -109,7 +109,7 @@ until [ -e /root/well ]; do sleep 0.1; done
 			t.Logf("%s is not ready: %s", n3.Name, s.Standbys[i].Why)
 			return nil
 		}))
-		_, err = n3.Run(within(t, 10*time.Second), "rm", "/var/lib/relevo/fill")
+		_, err = n3.Run(stepContext(t), "rm", "/var/lib/relevo/fill")
 		ok(t, err)
 	})
 
@@ -129,14 +129,14 @@ until [ -e /root/well ]; do sleep 0.1; done
 			}
 			return nil
 		}))
-		told, err := n4.ReadFile(within(t, 10*time.Second), "/root/told")
+		told, err := n4.ReadFile(stepContext(t), "/root/told")
 		ok(t, err)
 		for _, line := range []string{"condition n2 UnitFailed true 1 0\n", "condition n2 ClockNotSynchronized true 1 0\n", "condition n3 DiskFull true 1 0\n"} {
 			if !strings.Contains(string(told), line) {
 				t.Errorf("the hook was not called with %q:\n%s", line, told)
 			}
 		}
-		ok(t, n4.WriteFile(within(t, 10*time.Second), "/root/well", nil, 0o644)) // ends the hook's loop
+		ok(t, n4.WriteFile(stepContext(t), "/root/well", nil, 0o644)) // ends the hook's loop
 		ok(t, hosts.Until(within(t, 90*time.Second), "the end of all processes of the hook that hung", func(ctx context.Context) error {
 			out, err := n4.Script(ctx, "pgrep -fc 'sleep [7]777' || true")
 			if err == nil && strings.TrimSpace(out) != "0" {
@@ -144,7 +144,7 @@ until [ -e /root/well ]; do sleep 0.1; done
 			}
 			return err
 		}))
-		out, err := n4.Script(within(t, 20*time.Second), "journalctl -t relevo-hook --output=cat | wc -c; journalctl --output=cat | grep -c 'Suppressed.*relevo-hook' || true")
+		out, err := n4.Script(stepContext(t), "journalctl -t relevo-hook --output=cat | wc -c; journalctl --output=cat | grep -c 'Suppressed.*relevo-hook' || true")
 		ok(t, err)
 		t.Logf("of the loud hook's megabytes the journal kept, in bytes, and how often it says that it dropped some: %s", strings.Join(strings.Fields(out), ", "))
 		var kept int
@@ -158,7 +158,7 @@ until [ -e /root/well ]; do sleep 0.1; done
 		dir, err := hosts.Unpacked(t.Context(), os.Stderr, "prometheus")
 		ok(t, err)
 		for _, n := range c.nodes {
-			out, err := n.Run(within(t, 10*time.Second), "curl", "-fsS", "http://127.0.0.1:7948/metrics")
+			out, err := n.Run(stepContext(t), "curl", "-fsS", "http://127.0.0.1:7948/metrics")
 			ok(t, err)
 			for line := range strings.Lines(out) {
 				f := strings.Fields(line)
@@ -166,7 +166,7 @@ until [ -e /root/well ]; do sleep 0.1; done
 					t.Errorf("%s has a metric that docs/metrics.md lacks: %s", n.Name, line)
 				}
 			}
-			check := exec.CommandContext(within(t, time.Minute), dir+"/promtool", "check", "metrics")
+			check := exec.CommandContext(stepContext(t), dir+"/promtool", "check", "metrics")
 			check.Stdin = bytes.NewReader([]byte(out))
 			if text, err := check.CombinedOutput(); err != nil || len(text) > 0 {
 				t.Errorf("promtool on %s: %v\n%s", n.Name, err, text)
@@ -178,23 +178,23 @@ until [ -e /root/well ]; do sleep 0.1; done
 		return
 	}
 	c.run("the card of the master fails", func(t *testing.T) {
-		_, err := n2.Script(within(t, 10*time.Second), "touch /run/systemd/timesync/synchronized; systemctl reset-failed lamp")
+		_, err := n2.Script(stepContext(t), "touch /run/systemd/timesync/synchronized; systemctl reset-failed lamp")
 		ok(t, err)
 		known(t, "n3 well again", n3, health.DiskFull, false)
 		c.waitSteady(time.Minute)
 		m := c.currentMaster()
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		ok(t, m.CardFails())
 		begin := time.Now()
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
 		var h api.History
-		ok(t, n4.ask(within(t, 10*time.Second), &h, "history"))
+		ok(t, n4.ask(stepContext(t), &h, "history"))
 		t.Logf("%s is the master %.1f s after the card of %s failed: %s", next, time.Since(begin).Seconds(), m.Name, h.Changes[0].Reason)
 		if why := h.Changes[0].Reason; next == m.Name || !strings.Contains(why, "stepped down") && !strings.Contains(why, "disk") && !strings.Contains(why, "file system") {
 			t.Errorf("%s is the master after the card of %s failed, with the reason %q", next, m.Name, why)
 		}
-		out, err := n4.Run(within(t, 20*time.Second), "relevo", "explain")
+		out, err := n4.Run(stepContext(t), "relevo", "explain")
 		ok(t, err)
 		if !strings.Contains(out, m.Name+" ") || !strings.Contains(out, "should not stay the master") {
 			t.Errorf("explain does not say why %s should not stay the master:\n%s", m.Name, out)

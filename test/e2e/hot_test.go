@@ -73,14 +73,14 @@ func TestHotStandby(t *testing.T) {
 	})
 
 	c.run("doctor tells what it costs", func(t *testing.T) {
-		out, _ := n2.Run(within(t, time.Minute), "relevo", "doctor", "-o", "json")
+		out, _ := n2.Run(stepContext(t), "relevo", "doctor", "-o", "json")
 		if !regexp.MustCompile(`it takes [1-9]\d\d MB`).MatchString(out) {
 			t.Errorf("an API server has some hundred MB: %s", out)
 		}
 	})
 
 	c.run("status tells who is hot", func(t *testing.T) {
-		out, _ := n4.Run(within(t, time.Minute), "relevo", "status")
+		out, _ := n4.Run(stepContext(t), "relevo", "status")
 		if !regexp.MustCompile(`(?m)^n2 .* hot$`).MatchString(out) {
 			t.Errorf("n2 is not: %s", out)
 		}
@@ -118,14 +118,14 @@ func TestHotStandby(t *testing.T) {
 		c.checkCache(informer, n4)
 		now := c.waitMaster(time.Minute, "", s.Term+1)
 		var h api.History
-		ok(t, c.node(now.Master.Node).ask(within(t, 10*time.Second), &h, "history"))
+		ok(t, c.node(now.Master.Node).ask(stepContext(t), &h, "history"))
 		t.Logf("%s: first write after %.2f s, %.2f s without a write for the old client, %d lost; steps %+v", what, first.Seconds(), w.gap.Seconds(), len(missing), h.Changes[0].Steps)
 		return c.node(now.Master.Node)
 	}
 	var master *node
 	c.run("the master loses power", func(t *testing.T) {
 		master = takeover(t, "power cut", n1, func() { c.powerOff(n1) })
-		ok(t, n1.Boot(within(t, time.Minute)))
+		ok(t, n1.Boot(stepContext(t)))
 		c.waitReady(2*time.Minute, master.Name, 0)
 		for _, n := range c.nodes[:3] {
 			if n != master {
@@ -137,12 +137,12 @@ func TestHotStandby(t *testing.T) {
 		to := c.nodes[(slices.Index(c.nodes, master)+1)%3]
 		// late is a client that has not heard of the next master yet.
 		late := c.nodes[(slices.Index(c.nodes, master)+2)%3]
-		card, err := master.Run(within(t, 10*time.Second), "ip", "-brief", "link", "show", "eth0")
+		card, err := master.Run(stepContext(t), "ip", "-brief", "link", "show", "eth0")
 		ok(t, err)
-		_, err = late.Run(within(t, 10*time.Second), "ip", "neighbour", "replace", hosts.VIP, "lladdr", strings.Fields(card)[2], "dev", "eth0", "nud", "permanent")
+		_, err = late.Run(stepContext(t), "ip", "neighbour", "replace", hosts.VIP, "lladdr", strings.Fields(card)[2], "dev", "eth0", "nud", "permanent")
 		ok(t, err)
 		next := takeover(t, "switchover", master, func() {
-			_, err := n4.Run(within(t, time.Minute), "relevo", "switchover", "--to", to.Name, "--wait", "0")
+			_, err := n4.Run(stepContext(t), "relevo", "switchover", "--to", to.Name, "--wait", "0")
 			ok(t, err)
 			ok(t, hosts.Until(within(t, time.Minute), "the old master to give the virtual IP up", func(ctx context.Context) error {
 				if out, err := master.Run(ctx, "ip", "-o", "address", "show", "to", hosts.VIP); err != nil || out != "" {
@@ -160,7 +160,7 @@ func TestHotStandby(t *testing.T) {
 			}
 			return nil
 		}))
-		_, err = late.Run(within(t, 10*time.Second), "ip", "neighbour", "delete", hosts.VIP, "dev", "eth0")
+		_, err = late.Run(stepContext(t), "ip", "neighbour", "delete", hosts.VIP, "dev", "eth0")
 		ok(t, err)
 		if next != to {
 			t.Errorf("%s is the master, not %s", next.Name, to.Name)

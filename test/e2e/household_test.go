@@ -235,7 +235,7 @@ func (h *household) round(t *testing.T, fault string) {
 
 	if fault == "disk" {
 		h.powerOff(h.home)
-		ok(t, h.home.RepairCard(within(t, time.Minute)))
+		ok(t, h.home.RepairCard(stepContext(t)))
 	}
 	if fault != "cable" {
 		ok(t, h.home.Boot(within(t, 2*time.Minute)))

@@ -299,7 +299,7 @@ func (c *cluster) leaveAndRejoin(on, board *node) {
 // rotateCA changes the CA, and waits until all members have the new one.
 func (c *cluster) rotateCA(on *node) {
 	c.t.Helper()
-	out, err := on.Run(within(c.t, 30*time.Second), "relevo", "rotate", "ca")
+	out, err := on.Run(stepContext(c.t), "relevo", "rotate", "ca")
 	ok(c.t, err)
 	c.t.Log(out)
 	c.waitRotated(on, "the CA")
@@ -335,7 +335,7 @@ func (c *cluster) replaceDeadBoard(on, dead, board *node) {
 	}
 	c.waitMembers(3, on, board)
 	c.rotateCA(on) // the dead board's certificate is invalid from now on
-	ok(c.t, dead.Boot(within(c.t, time.Minute)))
+	ok(c.t, dead.Boot(stepContext(c.t)))
 	c.waitRemoved(dead, "root@"+on.Name)
 	c.waitMembers(3, on, board)
 }

@@ -32,10 +32,10 @@ func TestJudgement(t *testing.T) {
 	var spare *hosts.Host
 	c := newCluster(t, options{grace: 10 * time.Second, extra: "max_failovers: 100\nfence: {command: [/usr/local/sbin/plug], timeout: 6s}\n", hosts: func(c *cluster) {
 		for _, n := range c.nodes {
-			ok(t, n.WriteFile(within(t, 10*time.Second), "/usr/local/sbin/plug", []byte(plug), 0o755))
+			ok(t, n.WriteFile(stepContext(t), "/usr/local/sbin/plug", []byte(plug), 0o755))
 		}
 		// A fifth board, which belongs to no cluster.
-		added, err := c.lab.AddHosts(within(t, time.Minute), "spare")
+		added, err := c.lab.AddHosts(stepContext(t), "spare")
 		ok(t, err)
 		spare = added[0]
 	}})
@@ -46,8 +46,8 @@ func TestJudgement(t *testing.T) {
 		m := c.currentMaster()
 		w := c.startWriter(n4, "card")
 		w.waitFor(t, 30, time.Minute)
-		ok(t, spare.CopyCard(within(t, time.Minute), m.Host))
-		ok(t, spare.PowerOn(within(t, time.Minute))) // without Boot, which would wait for the agent
+		ok(t, spare.CopyCard(stepContext(t), m.Host))
+		ok(t, spare.PowerOn(stepContext(t))) // without Boot, which would wait for the agent
 		copied := &node{spare}
 		ok(t, hosts.Until(within(t, time.Minute), "the copy to say what is wrong", func(ctx context.Context) error {
 			out, err := copied.Journal(ctx, "relevo.service")
@@ -58,9 +58,9 @@ func TestJudgement(t *testing.T) {
 		}))
 		c.sleep(t, 20*time.Second) // it could try to become the master
 		// Stopping it must not release the term of the real master.
-		_, err := copied.Run(within(t, time.Minute), "systemctl", "stop", "relevo.service")
+		_, err := copied.Run(stepContext(t), "systemctl", "stop", "relevo.service")
 		ok(t, err)
-		ok(t, spare.PowerCut(within(t, 30*time.Second)))
+		ok(t, spare.PowerCut(stepContext(t)))
 		c.waitReady(2*time.Minute, m.Name, 1)
 		w.end()
 		if lost := c.check(w, n4); len(lost) > 0 {
@@ -73,7 +73,7 @@ func TestJudgement(t *testing.T) {
 		m := c.currentMaster()
 		w := c.startWriter(n4, "wall")
 		w.waitFor(t, 30, time.Minute)
-		_, err := m.Script(within(t, 10*time.Second), fmt.Sprintf("nft add table inet wall; nft add chain inet wall in '{ type filter hook input priority 0; }'; nft add rule inet wall in iifname eth0 tcp dport %d drop", hosts.APIPort))
+		_, err := m.Script(stepContext(t), fmt.Sprintf("nft add table inet wall; nft add chain inet wall in '{ type filter hook input priority 0; }'; nft add rule inet wall in iifname eth0 tcp dport %d drop", hosts.APIPort))
 		ok(t, err)
 		begin := time.Now()
 		s := c.waitMasterSeenBy(3*time.Minute, n4, 2)
@@ -83,10 +83,10 @@ func TestJudgement(t *testing.T) {
 		if lost := c.check(w, n4); len(lost) > 0 {
 			t.Errorf("%d acknowledged writes are lost", len(lost))
 		}
-		_, err = m.Run(within(t, 10*time.Second), "nft", "delete", "table", "inet", "wall")
+		_, err = m.Run(stepContext(t), "nft", "delete", "table", "inet", "wall")
 		ok(t, err)
 		c.waitReady(2*time.Minute, s, 2)
-		out, err := n4.Run(within(t, 10*time.Second), "relevo", "explain", "--term", "2")
+		out, err := n4.Run(stepContext(t), "relevo", "explain", "--term", "2")
 		t.Logf("(%v)\n%s", err, out)
 		for _, part := range []string{"not reached through the network", "does not reach the API of " + m.Name, "gives term 2 to " + s} {
 			if !strings.Contains(out, part) {
@@ -98,11 +98,11 @@ func TestJudgement(t *testing.T) {
 	c.run("a host that hangs is switched off", func(t *testing.T) {
 		c.waitSteady(time.Minute)
 		m := c.currentMaster()
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		w := c.startWriter(n4, "fence")
 		w.waitFor(t, 30, time.Minute)
-		ok(t, m.Freeze(within(t, 10*time.Second)))
+		ok(t, m.Freeze(stepContext(t)))
 		begin := time.Now()
 		asked := ""
 		ok(t, hosts.Until(within(t, 30*time.Second), "the fence to be asked", func(ctx context.Context) error {
@@ -112,7 +112,7 @@ func TestJudgement(t *testing.T) {
 				}
 				if b, err := n.ReadFile(ctx, "/run/plug.asked"); err == nil {
 					asked = string(b)
-					ok(t, m.PowerCut(within(t, 30*time.Second)))
+					ok(t, m.PowerCut(stepContext(t)))
 					return n.WriteFile(ctx, "/run/plug.done", nil, 0o644)
 				}
 			}
@@ -128,15 +128,15 @@ func TestJudgement(t *testing.T) {
 		if lost := c.check(w, n4); len(lost) > 20 {
 			t.Errorf("%d acknowledged writes are lost", len(lost))
 		}
-		out, err := n4.Run(within(t, 10*time.Second), "relevo", "explain")
+		out, err := n4.Run(stepContext(t), "relevo", "explain")
 		t.Logf("(%v)\n%s", err, out)
 		if !strings.Contains(out, "the fence confirmed that it is off") {
 			t.Error("explain does not tell of the fence")
 		}
-		ok(t, m.Boot(within(t, time.Minute)))
+		ok(t, m.Boot(stepContext(t)))
 		c.waitReady(2*time.Minute, next, s.Term+1)
 		for _, n := range c.nodes {
-			_, err := n.Run(within(t, 10*time.Second), "rm", "-f", "/run/plug.asked", "/run/plug.done")
+			_, err := n.Run(stepContext(t), "rm", "-f", "/run/plug.asked", "/run/plug.done")
 			ok(t, err)
 		}
 	})
@@ -144,16 +144,16 @@ func TestJudgement(t *testing.T) {
 	c.run("a fence that does not answer", func(t *testing.T) {
 		c.waitSteady(time.Minute)
 		m := c.currentMaster()
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
-		ok(t, m.PowerCut(within(t, 10*time.Second)))
+		ok(t, m.PowerCut(stepContext(t)))
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
 		var h api.History
-		ok(t, n4.ask(within(t, 10*time.Second), &h, "history"))
+		ok(t, n4.ask(stepContext(t), &h, "history"))
 		if r := h.Changes[0].Reason; strings.Contains(r, "fence") {
 			t.Errorf("the fence did not answer, and the reason of the failover names it: %q", r)
 		}
-		ok(t, m.Boot(within(t, time.Minute)))
+		ok(t, m.Boot(stepContext(t)))
 		c.waitReady(2*time.Minute, next, s.Term+1)
 	})
 }

@@ -29,7 +29,7 @@ func k3sRehearsalTest(t *testing.T, c *cluster) {
 	// Everything that a k3s server or agent might create on a host.
 	traces := func() string {
 		t.Helper()
-		text, err := sb.Script(within(t, 30*time.Second), `set +e; exec 2>/dev/null
+		text, err := sb.Script(stepContext(t), `set +e; exec 2>/dev/null
 			ls -d /var/lib/relevo/rehearsal; find `+hosts.K3sDir+` -maxdepth 2; find /etc/rancher /etc/cni /opt/cni | sort
 			cut -d' ' -f2 /proc/self/mounts | sort; find /sys/fs/cgroup -name '*rehearsal*'
 			ip -o address | awk '{print $2, $4}'; ip rule; ip route show table all | grep -v cache | sort
@@ -60,13 +60,13 @@ func k3sRehearsalTest(t *testing.T, c *cluster) {
 	}
 	c.waitK3sAgent(sb)
 
-	_, err := sb.Script(within(t, 10*time.Second), `mkdir -p /etc/systemd/system/k3s.service.d
+	_, err := sb.Script(stepContext(t), `mkdir -p /etc/systemd/system/k3s.service.d
 		printf '[Service]\nExecStart=\nExecStart=`+hosts.K3sProgram+` server --moon=1\n' >/etc/systemd/system/k3s.service.d/moon.conf; systemctl daemon-reload`)
 	ok(t, err)
 	if r := rehearse(); r.OK || !strings.Contains(r.Error, "moon") {
 		t.Errorf("k3s has an unknown flag, --moon, and the rehearsal says %+v", r)
 	}
-	_, err = sb.Script(within(t, 10*time.Second), "rm /etc/systemd/system/k3s.service.d/moon.conf; systemctl daemon-reload")
+	_, err = sb.Script(stepContext(t), "rm /etc/systemd/system/k3s.service.d/moon.conf; systemctl daemon-reload")
 	ok(t, err)
 	if r := rehearse(); !r.OK {
 		t.Errorf("k3s is mended, and the rehearsal says %+v", r)

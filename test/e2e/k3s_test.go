@@ -54,7 +54,7 @@ func k3sFailoverTest(t *testing.T, c *cluster) {
 func (c *cluster) cutServerPower(t *testing.T, round int, inf *informer) (took time.Duration) {
 	n4 := c.nodes[3]
 	c.waitSteady(2 * time.Minute)
-	s, err := n4.status(within(t, 10*time.Second))
+	s, err := n4.status(stepContext(t))
 	ok(t, err)
 	m := c.node(s.Master.Node)
 	others := slices.DeleteFunc(slices.Clone(c.nodes[:3]), func(n *node) bool { return n == m })
@@ -81,7 +81,7 @@ func (c *cluster) cutServerPower(t *testing.T, round int, inf *informer) (took t
 			t.Errorf("the pods of %s did not survive the change of the master: their processes are %s, and were %s", n.Name, got, pods[n.Name])
 		}
 	}
-	ok(t, m.Boot(within(t, time.Minute)))
+	ok(t, m.Boot(stepContext(t)))
 	c.waitStandby(2*time.Minute, m.Name)
 	for _, n := range c.nodes[:3] {
 		if n.Name != next {
@@ -156,8 +156,8 @@ func (c *cluster) installK3s(n *node, version string) {
 	c.t.Helper()
 	bin, err := hosts.BuildK3s(within(c.t, 5*time.Minute), io.Discard, version)
 	ok(c.t, err)
-	ok(c.t, n.CopyIn(within(c.t, time.Minute), bin, hosts.K3sProgram+".new", 0o755))
-	_, err = n.Run(within(c.t, 10*time.Second), "mv", hosts.K3sProgram+".new", hosts.K3sProgram)
+	ok(c.t, n.CopyIn(stepContext(c.t), bin, hosts.K3sProgram+".new", 0o755))
+	_, err = n.Run(stepContext(c.t), "mv", hosts.K3sProgram+".new", hosts.K3sProgram)
 	ok(c.t, err)
 }
 

@@ -22,7 +22,7 @@ func newScriptsCluster(t *testing.T) *bareCluster {
 	c.found(t, c.nodes[1:]...)
 	c.deployScriptsCluster(t, " --master n1 --standby n2 --worker n3 --voter n4"+atVIP)
 	var err error
-	c.kube, err = c.nodes[3].Kubeconfig(within(t, 10*time.Second), "/root/.kube/config")
+	c.kube, err = c.nodes[3].Kubeconfig(stepContext(t), "/root/.kube/config")
 	ok(t, err)
 	return c
 }

@@ -33,7 +33,7 @@ func (n *node) setFrozen(t *testing.T, unit, frozen string) {
 func kernelFenceTest(t *testing.T, c *cluster) {
 	c.waitSteady(2 * time.Minute)
 	m, other := c.currentMaster(), c.nodes[len(c.nodes)-1]
-	before, err := other.status(within(t, 10*time.Second))
+	before, err := other.status(stepContext(t))
 	ok(t, err)
 	answers := func(from *node, timeout time.Duration) bool {
 		_, err := c.clientAt(m.IP.String(), from, timeout).List(t.Context(), metav1.ListOptions{Limit: 1})
@@ -47,7 +47,7 @@ func kernelFenceTest(t *testing.T, c *cluster) {
 	m.setSynchronous(t, false)
 	m.waitOpen(t)
 	const dropIn = "/run/systemd/system/relevo.service.d/90-undying.conf"
-	ok(t, m.WriteFile(within(t, 10*time.Second), dropIn, []byte("[Service]\nTimeoutAbortSec=infinity\n"), 0o644))
+	ok(t, m.WriteFile(stepContext(t), dropIn, []byte("[Service]\nTimeoutAbortSec=infinity\n"), 0o644))
 	m.must(t, "systemctl daemon-reload")
 	if api, arp := answers(other, time.Minute), answersARP(); !api || !arp {
 		t.Fatalf("within its lease the master (%s) answers for the API: %v, for the virtual IP: %v", mac, api, arp)
@@ -80,7 +80,7 @@ func kernelFenceTest(t *testing.T, c *cluster) {
 	m.must(t, "rm "+dropIn+"; systemctl daemon-reload")
 	m.setFrozen(t, "relevo.service", "0")
 	c.waitStandby(3*time.Minute, m.Name)
-	ok(t, m.WaitUnit(within(t, time.Minute), "relevo.service", "active"))
+	ok(t, m.WaitUnit(stepContext(t), "relevo.service", "active"))
 	m.must(t, "! nft list table arp relevo_lease | grep drop")
 	m.setSynchronous(t, true)
 	c.waitReady(2*time.Minute, next, before.Term+1)
@@ -115,7 +115,7 @@ func TestFenceDoesNoHarm(t *testing.T) {
 	outlivesLease()
 	m.must(t, "rm /run/full")
 
-	ok(t, m.CopyIn(within(t, time.Minute), old, "/root/old.deb", 0o644))
+	ok(t, m.CopyIn(stepContext(t), old, "/root/old.deb", 0o644))
 	_, err := m.Run(within(t, 2*time.Minute), "dpkg", "-i", "/root/old.deb")
 	ok(t, err)
 	outlivesLease()

@@ -37,10 +37,10 @@ func TestKubeadm(t *testing.T) {
 		}
 	})
 	// What kubeadm or a person changes on the master has to be there on the next one.
-	_, err := n1.Script(within(t, 20*time.Second), `cd /etc/kubernetes/manifests; sed 's/^    - --leader-elect=true/&\n    - --v=1/' kube-scheduler.yaml >/root/new; cp kube-scheduler.yaml kube-scheduler.yaml.bak; mv /root/new kube-scheduler.yaml`)
+	_, err := n1.Script(stepContext(t), `cd /etc/kubernetes/manifests; sed 's/^    - --leader-elect=true/&\n    - --v=1/' kube-scheduler.yaml >/root/new; cp kube-scheduler.yaml kube-scheduler.yaml.bak; mv /root/new kube-scheduler.yaml`)
 	ok(t, err)
 	c.run("failover", func(t *testing.T) { failoverTest(t, c) })
-	if out, err := c.currentMaster().Run(within(t, 10*time.Second), "pgrep", "-af", "^kube-scheduler"); err != nil || !strings.Contains(out, "--v=1") {
+	if out, err := c.currentMaster().Run(stepContext(t), "pgrep", "-af", "^kube-scheduler"); err != nil || !strings.Contains(out, "--v=1") {
 		t.Errorf("the new master runs %q (%v), without the change of the old one", out, err)
 	}
 
@@ -56,7 +56,7 @@ func TestKubeadm(t *testing.T) {
 		if c.currentMaster() == n1 {
 			old = c.node("n2")
 		}
-		_, err := old.Script(within(t, 20*time.Second), "cd /etc/kubernetes/manifests; for f in .*.yaml; do mv $f ${f#.}; done")
+		_, err := old.Script(stepContext(t), "cd /etc/kubernetes/manifests; for f in .*.yaml; do mv $f ${f#.}; done")
 		ok(t, err)
 		ok(t, hosts.Until(within(t, time.Minute), "the manifests to be hidden again", func(ctx context.Context) error {
 			out, err := old.Script(ctx, "ls /etc/kubernetes/manifests; systemctl is-active --quiet kubelet")
@@ -88,12 +88,12 @@ func TestKubeadm(t *testing.T) {
 
 	c.run("the cable is pulled, and the manifests are read-only", func(t *testing.T) {
 		c.waitSteady(2 * time.Minute)
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		m := c.node(s.Master.Node)
-		_, err = m.Script(within(t, 10*time.Second), "mount --bind -o ro /etc/kubernetes/manifests /etc/kubernetes/manifests")
+		_, err = m.Script(stepContext(t), "mount --bind -o ro /etc/kubernetes/manifests /etc/kubernetes/manifests")
 		ok(t, err)
-		ok(t, m.LinkDown(within(t, 10*time.Second)))
+		ok(t, m.LinkDown(stepContext(t)))
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
 		ok(t, hosts.Until(within(t, 5*time.Minute), m.Name+" to end its wait", func(context.Context) error {
 			if left := podProcesses(t, m); left != "" {
@@ -101,9 +101,9 @@ func TestKubeadm(t *testing.T) {
 			}
 			return nil
 		}))
-		_, err = m.Script(within(t, 10*time.Second), "umount -l /etc/kubernetes/manifests")
+		_, err = m.Script(stepContext(t), "umount -l /etc/kubernetes/manifests")
 		ok(t, err)
-		ok(t, m.LinkUp(within(t, 10*time.Second)))
+		ok(t, m.LinkUp(stepContext(t)))
 		c.waitReady(2*time.Minute, next, s.Term+1)
 	})
 
@@ -111,9 +111,9 @@ func TestKubeadm(t *testing.T) {
 		w := c.startWriter(n4, "dark")
 		w.waitFor(t, 100, time.Minute)
 		w.end()
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
-		ok(t, c.lab.PowerCut(within(t, time.Minute)))
+		ok(t, c.lab.PowerCut(stepContext(t)))
 		ok(t, c.lab.Boot(within(t, 2*time.Minute)))
 		c.waitReady(3*time.Minute, s.Master.Node, 0)
 		checkLoss(t, c.check(w, n4), time.Now())
@@ -122,7 +122,7 @@ func TestKubeadm(t *testing.T) {
 	c.checkNodes()
 	for _, n := range c.nodes {
 		var findings []api.Finding
-		ok(t, n.ask(within(t, time.Minute), &findings, "doctor"))
+		ok(t, n.ask(stepContext(t), &findings, "doctor"))
 		for _, f := range findings {
 			if f.Result == "wrong" {
 				t.Errorf("doctor on %s: %+v", n.Name, f)
@@ -136,7 +136,7 @@ func TestKubeadm(t *testing.T) {
 // not count: a standby begins one whenever the master's settings have changed.
 func podProcesses(t *testing.T, n *node) string {
 	t.Helper()
-	out, err := n.Script(within(t, 10*time.Second), "for p in etcd kube-apiserver kube-scheduler; do pgrep -ax $p | cut -d' ' -f1,2; done | grep -v /var/lib/relevo/rehearsal || true")
+	out, err := n.Script(stepContext(t), "for p in etcd kube-apiserver kube-scheduler; do pgrep -ax $p | cut -d' ' -f1,2; done | grep -v /var/lib/relevo/rehearsal || true")
 	ok(t, err)
 	return strings.Join(strings.Fields(out), " ")
 }

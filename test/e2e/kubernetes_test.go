@@ -36,9 +36,9 @@ func serviceTests(t *testing.T, c *cluster) {
 		c.resourceClient(n4, schema.GroupVersionResource{Group: "discovery.k8s.io", Version: "v1", Resource: "endpointslices"})
 	create := func(name string, port int) {
 		t.Helper()
-		_, err := endpoints.Create(within(t, 20*time.Second), endpointSlice(name), metav1.CreateOptions{})
+		_, err := endpoints.Create(stepContext(t), endpointSlice(name), metav1.CreateOptions{})
 		ok(t, err)
-		_, err = services.Create(within(t, 20*time.Second), nodePort(name, port), metav1.CreateOptions{})
+		_, err = services.Create(stepContext(t), nodePort(name, port), metav1.CreateOptions{})
 		ok(t, err)
 	}
 	remove := func(name string) {
@@ -57,7 +57,7 @@ func serviceTests(t *testing.T, c *cluster) {
 	}
 	patch := func(r dynamic.ResourceInterface, name, text string) {
 		t.Helper()
-		_, err := r.Patch(within(t, 20*time.Second), name, types.MergePatchType, []byte(text), metav1.PatchOptions{})
+		_, err := r.Patch(stepContext(t), name, types.MergePatchType, []byte(text), metav1.PatchOptions{})
 		ok(t, err)
 	}
 
@@ -114,7 +114,7 @@ func serviceTests(t *testing.T, c *cluster) {
 	b.waitGone(t, "second")
 	create("third", 30002)
 	b.waitSeen(t, "third", "30002")
-	ok(t, m.Boot(within(t, time.Minute)))
+	ok(t, m.Boot(stepContext(t)))
 	c.waitReady(2*time.Minute, s.Master.Node, c.term+1)
 
 	// Switchover. The old master announces the Services until the new one does.
@@ -130,11 +130,11 @@ func serviceTests(t *testing.T, c *cluster) {
 	c.sleep(t, 2*time.Second) // a goodbye of the old master takes effect after one
 	b.checkSteady(t, "a switchover", mark, "first", "third")
 	for _, n := range c.nodes {
-		if out, err := n.Run(within(t, 10*time.Second), "relevo", "services"); err != nil || strings.Contains(out, "#2") {
+		if out, err := n.Run(stepContext(t), "relevo", "services"); err != nil || strings.Contains(out, "#2") {
 			t.Errorf("relevo services on %s fails, or lists a duplicate with the suffix #2: %v\n%s", n.Name, err, out)
 		}
 	}
-	out, err := n4.Run(within(t, 10*time.Second), "relevo", "services")
+	out, err := n4.Run(stepContext(t), "relevo", "services")
 	ok(t, err)
 	b.mu.Lock()
 	t.Logf("avahi-browse resolved %d times over IPv6", b.overIPv6)

@@ -46,7 +46,7 @@ func TestLANFaults(t *testing.T) {
 // hideVIP is the audit's negative control. Only a client that clears its ARP entry notices this fault.
 func (l *lanLab) hideVIP(t *testing.T, master *node) {
 	master.must(t, fmt.Sprintf("nft 'table arp control { chain c { type filter hook output priority 0; arp saddr ip %s arp daddr ip %s drop; }; }'", hosts.VIP, hosts.SwitchIP))
-	ok(t, l.lan.WaitSilence(within(t, time.Minute), hosts.VIP, steadyLimit))
+	ok(t, l.lan.WaitSilence(stepContext(t), hosts.VIP, steadyLimit))
 	master.must(t, "nft delete table arp control")
 	l.waitAnswers()
 	if l.takeOutages().Audit(steadyLimit) == nil {
@@ -103,7 +103,7 @@ func (l *lanLab) bootWithoutAgent(t *testing.T, master *node) {
 	master = l.masterWithPods(t, master)
 	master.must(t, "systemctl disable --quiet relevo")
 	ok(t, master.Shutdown(within(t, 3*time.Minute)))
-	ok(t, master.PowerOn(within(t, time.Minute)))
+	ok(t, master.PowerOn(stepContext(t)))
 	l.waitPlainNode(master)
 	l.waitAnswers()
 	master.must(t, "if systemctl is-active relevo; then exit 1; fi; systemctl enable --quiet --now relevo")
@@ -139,7 +139,7 @@ func (l *lanLab) stopOtherAgents(t *testing.T, master *node) {
 
 	t.Log("an agent that hangs could not give the address up, so it must lose it")
 	master.must(t, hangScript)
-	ok(t, l.lan.WaitSilence(within(t, time.Minute), hosts.VIP, time.Second))
+	ok(t, l.lan.WaitSilence(stepContext(t), hosts.VIP, time.Second))
 	l.auditLAN(steadyLimit, hosts.VIP)
 	master.must(t, unhangScript)
 	for _, n := range l.others(master) {
@@ -151,7 +151,7 @@ func (l *lanLab) powerOthersOff(t *testing.T, master *node) {
 	master = l.masterWithPods(t, master)
 	others := l.hostsOf(l.others(master)...)
 	off := []string{others[0].IP.String(), others[1].IP.String()}
-	ok(t, l.lab.PowerCut(within(t, time.Minute), others...))
+	ok(t, l.lab.PowerCut(stepContext(t), others...))
 	l.checkOnlyAPISilent(t, master, off...)
 
 	t.Log("the control plane is stopped")

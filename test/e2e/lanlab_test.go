@@ -59,7 +59,7 @@ func serveLAN(c *cluster, components ...string) *lanLab {
 	t := c.t
 	n1 := c.nodes[0]
 	var err error
-	c.kube, err = n1.K3sAdmin(within(t, 10*time.Second))
+	c.kube, err = n1.K3sAdmin(stepContext(t))
 	ok(t, err)
 
 	// On a test host the scopes of ServiceLB's containers can hold a shutdown up for systemd's 90 s.

@@ -36,7 +36,7 @@ func TestLeftovers(t *testing.T) {
 		e.end()
 	}
 	c.waitHealed()
-	ok(t, c.lab.Throttle(within(t, time.Minute)))
+	ok(t, c.lab.Throttle(stepContext(t)))
 	c.voter().waitSwitchoverPossible(t, "n2")
 	_, err := c.voter().Run(within(t, 10*time.Minute), "relevo", "switchover", "--to", "n2")
 	ok(t, err)
@@ -115,5 +115,5 @@ func (c *cluster) writeBacklog(rows, valueBytes int) int64 {
 // compactKine has kine compact all that was written so far. It always keeps the last 1000 revisions.
 func (c *cluster) compactKine() {
 	c.t.Helper()
-	ok(c.t, c.kineClient().Compact(within(c.t, time.Minute), c.writeBacklog(1100, 1)))
+	ok(c.t, c.kineClient().Compact(stepContext(c.t), c.writeBacklog(1100, 1)))
 }

@@ -70,7 +70,7 @@ func TestLoss(t *testing.T) {
 	for i := range rounds(5) {
 		c.run(fmt.Sprintf("%02d the control plane is killed", i), func(t *testing.T) {
 			begin, term, m, cl := c.startRound(t, fmt.Sprintf("kill%d", i))
-			_, err := m.Script(within(t, 20*time.Second), "mv /usr/local/bin/kine /root/; systemctl kill --signal=KILL "+strings.Join(hosts.Units, " "))
+			_, err := m.Script(stepContext(t), "mv /usr/local/bin/kine /root/; systemctl kill --signal=KILL "+strings.Join(hosts.Units, " "))
 			ok(t, err)
 			cl.waitKineMoved(t)
 			next := c.waitMasterSeenBy(time.Minute, n4, term+1)
@@ -81,7 +81,7 @@ func TestLoss(t *testing.T) {
 			if i == 0 {
 				c.checkCache(inf, n4) // once: client-go may wait for half a minute
 			}
-			_, err = m.Script(within(t, 20*time.Second), "mv /root/kine /usr/local/bin/")
+			_, err = m.Script(stepContext(t), "mv /root/kine /usr/local/bin/")
 			ok(t, err)
 			c.endRound(t, m, next, term+1, begin)
 		})
@@ -92,14 +92,14 @@ func TestLoss(t *testing.T) {
 				// Cut the standbys off for a while, so that some writes are surely lost.
 				for _, n := range c.nodes[:3] {
 					if n != m {
-						ok(t, c.lab.Cut(within(t, 10*time.Second), m.Host, n.Host))
+						ok(t, c.lab.Cut(stepContext(t), m.Host, n.Host))
 					}
 				}
 				c.sleep(t, 1500*time.Millisecond)
 			}
 			cut := c.powerOff(m)
 			told := c.freshAt(m)
-			ok(t, c.lab.Heal(within(t, 10*time.Second)))
+			ok(t, c.lab.Heal(stepContext(t)))
 			cl.waitKineMoved(t)
 			next := c.waitMasterSeenBy(time.Minute, n4, term+1)
 			cl.api[0].waitFor(t, 10, time.Minute)
@@ -115,7 +115,7 @@ func TestLoss(t *testing.T) {
 			if jumpSince(oldest) == 0 && oldest.Before(told[next].Add(-reportDelay)) {
 				t.Errorf("that is more than the lag that %s reported", next)
 			}
-			ok(t, m.Boot(within(t, time.Minute)))
+			ok(t, m.Boot(stepContext(t)))
 			c.endRound(t, m, next, term+1, begin)
 			diffLost(t, c, m, term+1, prefix+"-", cl.all(), missing)
 			if i == rounds(5)-1 {
@@ -134,7 +134,7 @@ func (c *cluster) startRound(t *testing.T, prefix string) (begin time.Time, term
 	t.Helper()
 	begin = time.Now()
 	c.waitSteady(2 * time.Minute)
-	s, err := c.nodes[3].status(within(t, 10*time.Second))
+	s, err := c.nodes[3].status(stepContext(t))
 	ok(t, err)
 	t.Logf("in order after %.1f s", time.Since(begin).Seconds())
 	cl = c.startClients(c.nodes[3], prefix)
@@ -163,7 +163,7 @@ func (c *cluster) freshAt(m *node) map[string]time.Time {
 		if n == m {
 			continue
 		}
-		s, err := n.status(within(c.t, 20*time.Second))
+		s, err := n.status(stepContext(c.t))
 		ok(c.t, err)
 		if i := slices.IndexFunc(s.Standbys, func(b api.Standby) bool { return b.Node == n.Name }); i >= 0 {
 			out[n.Name] = s.Standbys[i].FreshAt

@@ -117,7 +117,7 @@ func (l *machineLab) refuseFlowtable(t *testing.T) {
 func (l *machineLab) jumpClock(t *testing.T) {
 	l.survives(t, func() {
 		for _, by := range []time.Duration{24 * time.Hour, -24 * time.Hour} {
-			ok(t, l.pc.StepClock(within(t, time.Minute), by))
+			ok(t, l.pc.StepClock(stepContext(t), by))
 			l.sleep(t, 2*machineLease)
 			l.voter().repeat(t, "volume copy wiki", afterOutage)
 			l.voter().says(t, "status")

@@ -46,7 +46,7 @@ func TestMachineNFS(t *testing.T) {
 		}
 		return nil
 	}))
-	ok(t, pc.PowerCut(within(t, time.Minute)))
+	ok(t, pc.PowerCut(stepContext(t)))
 	ok(t, pc.Boot(within(t, 10*time.Minute)))
 	l.waitDiaryArmed(t)
 	l.checkWriters(t)

@@ -18,7 +18,7 @@ import (
 // checkImports checks how often k3s has imported an image archive on a host.
 func (n *node) checkImports(t *testing.T, want int) {
 	t.Helper()
-	journal, err := n.Journal(within(t, time.Minute), hosts.K3sUnit, hosts.K3sAgentUnit)
+	journal, err := n.Journal(stepContext(t), hosts.K3sUnit, hosts.K3sAgentUnit)
 	ok(t, err)
 	if got := strings.Count(journal, "Importing images from"); got != want {
 		t.Errorf("%s has imported its images %d times, want %d", n.Name, got, want)
@@ -40,7 +40,7 @@ func TestMainJob(t *testing.T) {
 	c.found(t, n2, n3, n4)
 	n4.runsJob(t, "deploy k3s --yes --voter n4"+atVIP, func() {})
 	var err error
-	c.kube, err = n1.K3sAdmin(within(t, 10*time.Second))
+	c.kube, err = n1.K3sAdmin(stepContext(t))
 	ok(t, err)
 	c.waitNoProblems()
 
@@ -79,7 +79,7 @@ func TestMainJob(t *testing.T) {
 	t.Logf("the first write after %.1f s", ws.firstSince(before.rv+jump).Sub(cut).Seconds())
 	c.checkNoLoss(ws.check(c.cluster, n4))
 	works()
-	ok(t, n1.Boot(within(t, time.Minute)))
+	ok(t, n1.Boot(stepContext(t)))
 	c.waitStandby(3*time.Minute, "n1")
 	c.waitNodesRenew(servers, time.Now())
 	for _, n := range servers {

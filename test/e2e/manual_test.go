@@ -103,11 +103,11 @@ func TestManualK3s(t *testing.T) {
 		if n == pi1 {
 			text += ofServer
 		}
-		ok(t, n.WriteFile(within(t, 10*time.Second), "/etc/rancher/k3s/config.yaml", []byte(text), 0o600))
+		ok(t, n.WriteFile(stepContext(t), "/etc/rancher/k3s/config.yaml", []byte(text), 0o600))
 	}
 	const install = "curl -sfL https://get.k3s.io | INSTALL_K3S_SKIP_DOWNLOAD=true "
 	pi1.typeManual(t, []string{install + "sh -"})
-	token, err := pi1.Run(within(t, 10*time.Second), "cat", hosts.K3sDir+"/server/token")
+	token, err := pi1.Run(stepContext(t), "cat", hosts.K3sDir+"/server/token")
 	ok(t, err)
 	for _, n := range agents {
 		n.typeManual(t, []string{fmt.Sprintf("%sK3S_URL=https://%s:6443 K3S_TOKEN=%s sh -", install, pi1.IP, strings.TrimSpace(token))})
@@ -124,7 +124,7 @@ func TestManualK3s(t *testing.T) {
 	for _, n := range agents {
 		n.typeManual(t, manualLines(t, "k3s.md", "On pi2 and pi3, the agents"), "192.168.1.100", hosts.VIP, "1K3Q9ZXW-…", m[1])
 		// The page asks for this if there are settings of the whole cluster.
-		_, err := n.Script(within(t, 10*time.Second), "printf '"+strings.ReplaceAll(ofServer, "\n", `\n`)+"' >>/etc/rancher/k3s/server.yaml")
+		_, err := n.Script(stepContext(t), "printf '"+strings.ReplaceAll(ofServer, "\n", `\n`)+"' >>/etc/rancher/k3s/server.yaml")
 		ok(t, err)
 	}
 	ok(t, hosts.Until(within(t, 3*time.Minute), "two ready standbys and no problems", func(ctx context.Context) error {
@@ -148,19 +148,19 @@ func TestManualK3s(t *testing.T) {
 		t.Error("status does not say that all is well and pi1 is the master")
 	}
 
-	c.kube, err = pi1.K3sAdmin(within(t, 10*time.Second))
+	c.kube, err = pi1.K3sAdmin(stepContext(t))
 	ok(t, err)
 	w := c.startWriter(agents[1], "manual")
 	w.waitFor(t, 50, time.Minute)
 	pi1.waitPrints(t, "relevo status", "protected: confirmed by pi2 and pi3") // init and join have set that up
-	ok(t, pi1.LinkDown(within(t, 30*time.Second)))
+	ok(t, pi1.LinkDown(stepContext(t)))
 	cut := time.Now()
-	ok(t, pi1.PowerCut(within(t, 30*time.Second)))
+	ok(t, pi1.PowerCut(stepContext(t)))
 	c.waitK3sServer(c.node(c.waitMasterSeenBy(2*time.Minute, agents[1], 2)))
 	w.waitFor(t, 20, time.Minute)
 	w.end()
 	checkLoss(t, c.check(w, agents[1]), cut)
-	ok(t, pi1.Boot(within(t, time.Minute)))
+	ok(t, pi1.Boot(stepContext(t)))
 	c.waitK3sAgent(pi1)
 	kubeconfigTest(t, c)
 	mended = pi1.giveKubeconfig(t)

@@ -43,7 +43,7 @@ func TestManualUnits(t *testing.T) {
 			if n == master {
 				n4.typeManual(t, steps[1], here...)
 			}
-			_, err := n.Run(within(t, 30*time.Second), "cp", "/usr/local/bin/kine", "/usr/local/bin/kube-apiserver", "/root/")
+			_, err := n.Run(stepContext(t), "cp", "/usr/local/bin/kine", "/usr/local/bin/kube-apiserver", "/root/")
 			ok(t, err)
 			n.typeManual(t, steps[0], here...)
 		}
@@ -58,7 +58,7 @@ func TestManualUnits(t *testing.T) {
 		c.waitReady(2*time.Minute, master.Name, 0)
 		c.waitAPI(n4, vips[1])
 		for _, n := range c.nodes {
-			if out, err := n.Run(within(t, 10*time.Second), "ip", "-4", "address"); err != nil || strings.Contains(out, vips[0]+"/") {
+			if out, err := n.Run(stepContext(t), "ip", "-4", "address"); err != nil || strings.Contains(out, vips[0]+"/") {
 				t.Errorf("%s still has the old virtual IP (%v): %s", n.Name, err, out)
 			}
 		}
@@ -67,9 +67,9 @@ func TestManualUnits(t *testing.T) {
 
 	step("other host addresses", func(t *testing.T) {
 		for i, n := range c.nodes {
-			ok(t, n.Readdress(within(t, 10*time.Second), netip.AddrFrom4([4]byte{10, 77, 0, byte(60 + i)})))
+			ok(t, n.Readdress(stepContext(t), netip.AddrFrom4([4]byte{10, 77, 0, byte(60 + i)})))
 		}
-		ok(t, c.lab.PowerCut(within(t, 30*time.Second), c.hostsOf(c.nodes...)...))
+		ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(c.nodes...)...))
 		ok(t, c.lab.Boot(within(t, 2*time.Minute)))
 		c.waitReady(2*time.Minute, "", 0)
 		c.waitAPI(n4, vips[1])
@@ -78,9 +78,9 @@ func TestManualUnits(t *testing.T) {
 	step("a dead master", func(t *testing.T) {
 		c.waitSteady(2 * time.Minute)
 		dead, _ := c.roles()
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
-		ok(t, dead.PowerCut(within(t, 30*time.Second)))
+		ok(t, dead.PowerCut(stepContext(t)))
 		c.waitMasterSeenBy(time.Minute, n4, s.Term+1)
 		board := c.addBoard("n5")
 		steps := manualLines(t, "lost-host.md", "Replace a host")
@@ -112,13 +112,13 @@ func TestManualUnits(t *testing.T) {
 		c.checkUndisturbed(t, master, before)
 		c.waitAPI(n4, vips[1])
 		for _, n := range c.nodes {
-			left, err := n.Script(within(t, 10*time.Second), `find /etc /var/lib /run /usr -name '*relevo*' ! -path '/var/lib/dpkg/*' ! -path '/etc/kubernetes/*' ! -name '*.relevo-aside-*' 2>/dev/null; systemctl list-units --all --plain --no-legend 'relevo*'`)
+			left, err := n.Script(stepContext(t), `find /etc /var/lib /run /usr -name '*relevo*' ! -path '/var/lib/dpkg/*' ! -path '/etc/kubernetes/*' ! -name '*.relevo-aside-*' 2>/dev/null; systemctl list-units --all --plain --no-legend 'relevo*'`)
 			if err != nil || left != "" {
 				t.Errorf("%s still has %s (%v)", n.Name, left, err)
 			}
 		}
-		ok(t, master.PowerCut(within(t, 30*time.Second)))
-		ok(t, master.Boot(within(t, time.Minute)))
+		ok(t, master.PowerCut(stepContext(t)))
+		ok(t, master.Boot(stepContext(t)))
 		c.waitAPI(n4, vips[1])
 	})
 }
@@ -142,7 +142,7 @@ iif lo accept
 // roles returns the master and the other candidates.
 func (c *cluster) roles() (master *node, standbys []*node) {
 	c.t.Helper()
-	s, err := c.nodes[3].status(within(c.t, 10*time.Second))
+	s, err := c.nodes[3].status(stepContext(c.t))
 	ok(c.t, err)
 	if s.Master == nil {
 		c.t.Fatalf("there is no master: %+v", s.Problems)
@@ -178,7 +178,7 @@ var copyStep = regexp.MustCompile(`ssh (\S+) (tar -C / -chf - [^|]*) \| (sudo ta
 func (c *cluster) copyLacking(board *node, said string) {
 	t := c.t
 	t.Helper()
-	ctx := within(t, time.Minute)
+	ctx := stepContext(t)
 	m := copyStep.FindStringSubmatch(strings.ReplaceAll(said, "\r", ""))
 	if m == nil || !strings.Contains(m[2], "etc/systemd/system/kine.service") {
 		t.Fatalf("join does not tell how to copy the units:\n%s", said)

@@ -50,15 +50,15 @@ func TestMTU(t *testing.T) {
 		doctorSays(n1, api.FindingWrong, "large packets get lost between this host and n2:")
 		doctorSays(n2, api.FindingWrong, "large packets get lost between this host and n1 and n3:")
 	}
-	ok(t, c.lab.DropLarge(within(t, time.Minute), 1400, n2.Host, n1.Host, n3.Host))
+	ok(t, c.lab.DropLarge(stepContext(t), 1400, n2.Host, n1.Host, n3.Host))
 	isNamed()
 
 	// Now it has no connection from before.
-	_, err := n2.Run(within(t, time.Minute), "systemctl", "restart", "relevo")
+	_, err := n2.Run(stepContext(t), "systemctl", "restart", "relevo")
 	ok(t, err)
 	isNamed()
 
-	ok(t, c.lab.Heal(within(t, time.Minute)))
+	ok(t, c.lab.Heal(stepContext(t)))
 	doctorSays(n1, api.FindingOK, "large messages arrive")
 	c.waitStandby(2*time.Minute, "n2")
 }

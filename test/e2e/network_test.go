@@ -20,7 +20,7 @@ func networkTests(t *testing.T, c *cluster) {
 	moved, plain, n4 := c.nodes[1], c.nodes[2], c.nodes[3]
 	avahi := func(verb string) {
 		t.Helper()
-		_, err := plain.Script(within(t, time.Minute), "systemctl "+verb+" --now avahi-daemon.service avahi-daemon.socket; systemctl restart relevo.service")
+		_, err := plain.Script(stepContext(t), "systemctl "+verb+" --now avahi-daemon.service avahi-daemon.socket; systemctl restart relevo.service")
 		ok(t, err)
 	}
 	avahi("disable")
@@ -111,7 +111,7 @@ func networkTests(t *testing.T, c *cluster) {
 func (c *cluster) readdress(n *node, to string) {
 	t, n4 := c.t, c.nodes[3]
 	t.Helper()
-	ok(t, n.Readdress(within(t, 10*time.Second), netip.MustParseAddr(to)))
+	ok(t, n.Readdress(stepContext(t), netip.MustParseAddr(to)))
 	begin := time.Now()
 	ok(t, hosts.Until(within(t, 2*time.Minute), "n4 to know the new address of "+n.Name, func(ctx context.Context) error {
 		out, err := n4.Run(ctx, "relevo", "members")
@@ -128,12 +128,12 @@ func (c *cluster) moveArbiterToStandby() *node {
 	t, m, n4 := c.t, c.nodes[0], c.nodes[3]
 	t.Helper()
 	c.waitSteady(time.Minute)
-	s, err := m.status(within(t, 10*time.Second))
+	s, err := m.status(stepContext(t))
 	ok(t, err)
 	agent := func(verb string) {
 		t.Helper()
 		if s.Quorum.Leader == n4.Name {
-			_, err := n4.Run(within(t, time.Minute), "systemctl", verb, "relevo.service")
+			_, err := n4.Run(stepContext(t), "systemctl", verb, "relevo.service")
 			ok(t, err)
 		}
 	}

@@ -34,7 +34,7 @@ func (c *cluster) checkNoLoss(missing []write) {
 		c.t.Errorf("%d acknowledged writes are lost: %v", len(missing), missing)
 	}
 	var h api.History
-	ok(c.t, c.nodes[3].ask(within(c.t, 20*time.Second), &h, "history"))
+	ok(c.t, c.nodes[3].ask(stepContext(c.t), &h, "history"))
 	if notes := strings.Join(h.Changes[0].Notes, "; "); !strings.Contains(notes, "no acknowledged write is lost") {
 		c.t.Errorf("the history says: %s", notes)
 	}
@@ -44,7 +44,7 @@ func (c *cluster) checkNoLoss(missing []write) {
 // returns waits until the connection is reset, which only a new master can do.
 func (c *cluster) silentClient(from place) (awaitReset func()) {
 	t := c.t
-	raw, err := from.DialContext(within(t, 30*time.Second), "tcp", fmt.Sprintf("%s:%d", hosts.VIP, hosts.APIPort))
+	raw, err := from.DialContext(stepContext(t), "tcp", fmt.Sprintf("%s:%d", hosts.VIP, hosts.APIPort))
 	ok(t, err)
 	t.Cleanup(func() { raw.Close() })
 	ok(t, raw.(*net.TCPConn).SetKeepAlive(false))
@@ -93,11 +93,11 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 	for i := 0; i < n && !t.Failed(); i++ {
 		c.waitSteady(2 * time.Minute)
 		c.waitProtected(2)
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		m := c.node(s.Master.Node)
 		local := c.client(m, 0)
-		_, err = local.Create(within(t, time.Minute), configMap(fmt.Sprint("before", s.Term)), metav1.CreateOptions{})
+		_, err = local.Create(stepContext(t), configMap(fmt.Sprint("before", s.Term)), metav1.CreateOptions{})
 		ok(t, err)
 		var ws writers
 		for k, from := range []*node{n4, m, n4, m} {
@@ -110,7 +110,7 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 		c.waitProtected(2)
 		patient := make(chan error, 1)
 		if i%2 == 0 {
-			ok(t, m.LinkDown(within(t, 10*time.Second)))
+			ok(t, m.LinkDown(stepContext(t)))
 			ctx := within(t, 2*time.Minute)
 			go func() {
 				_, err := local.Create(ctx, configMap(fmt.Sprint("after", s.Term)), metav1.CreateOptions{})
@@ -122,7 +122,7 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 		ws[1:].end() // the old master answers no more; one client goes on with the new one
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
 		if m.On() {
-			ok(t, m.LinkUp(within(t, 10*time.Second)))
+			ok(t, m.LinkUp(stepContext(t)))
 			// A patient client on the old master hears of its end, and does not have to find out by its pings.
 			if err := <-patient; err == nil || strings.Contains(err.Error(), "client connection lost") {
 				t.Errorf("a write on the master that is cut off: %v", err)
@@ -131,7 +131,7 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 		}
 		c.checkNoLoss(ws.check(c, n4))
 		if acknowledged += ws.count(); !m.On() {
-			ok(t, m.Boot(within(t, time.Minute)))
+			ok(t, m.Boot(stepContext(t)))
 		}
 		c.waitReady(2*time.Minute, next, s.Term+1)
 	}
@@ -142,7 +142,7 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 
 // innerClient returns a client on a master at the address that k3s gives its scheduler; nil = the master has no k3s.
 func (c *cluster) innerClient(master *node) dynamic.ResourceInterface {
-	kubeconfig, err := master.ReadFile(within(c.t, 30*time.Second), hosts.K3sDir+"/server/cred/scheduler.kubeconfig")
+	kubeconfig, err := master.ReadFile(stepContext(c.t), hosts.K3sDir+"/server/cred/scheduler.kubeconfig")
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -193,7 +193,7 @@ func synchronousTest(t *testing.T, c *cluster) {
 
 	// The last standby that confirms is cut off from the master.
 	c.waitSteady(2 * time.Minute)
-	s, err := n4.status(within(t, 10*time.Second))
+	s, err := n4.status(stepContext(t))
 	ok(t, err)
 	standbys := slices.Clone(c.nodes[1:3])
 	if standbys[1].Name == s.Quorum.Leader { // the master has to reach the arbiter
@@ -201,12 +201,12 @@ func synchronousTest(t *testing.T, c *cluster) {
 	}
 	standbys[0].setSynchronous(t, false)
 	c.goesOn(w, "a standby leaves", 1)
-	ok(t, c.lab.Cut(within(t, 10*time.Second), m.Host, standbys[1].Host))
+	ok(t, c.lab.Cut(stepContext(t), m.Host, standbys[1].Host))
 	n4.waitPrints(t, "relevo status", "writes are not protected")
 	n4.waitPrints(t, "relevo explain", "the last writes may be lost")
 	m.waitOpen(t)
 	c.goesOn(w, "the last one is cut off", 0)
-	ok(t, c.lab.Heal(within(t, 10*time.Second)))
+	ok(t, c.lab.Heal(stepContext(t)))
 	standbys[0].setSynchronous(t, true)
 	c.goesOn(w, "both are back", 2)
 	w.end()
@@ -223,10 +223,10 @@ func (c *cluster) bootsAtOnce(m *node) {
 	c.waitProtected(2)
 	c.powerOff(m)
 	pretendReboot(t, m)
-	ok(t, m.PowerOn(within(t, time.Minute)))
+	ok(t, m.PowerOn(stepContext(t)))
 	c.waitReady(2*time.Minute, "", c.term+1)
 	c.checkNoLoss(nil)
-	out, _ := m.Script(within(t, 10*time.Second), "journalctl -u relevo | grep -c 'went down and may have lost'")
+	out, _ := m.Script(stepContext(t), "journalctl -u relevo | grep -c 'went down and may have lost'")
 	t.Logf("%s was refused its lease %s times; on a busy machine it boots too late for that", m.Name, strings.TrimSpace(out))
 }
 

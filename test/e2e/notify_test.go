@@ -30,7 +30,7 @@ func (c *cluster) listenOnSwitch() (l net.Listener) {
 func (n *node) startNtfy(t *testing.T) string {
 	binary, err := hosts.Ntfy(t.Context(), os.Stderr)
 	ok(t, err)
-	ok(t, n.CopyIn(within(t, time.Minute), binary, "/usr/local/bin/ntfy", 0o755))
+	ok(t, n.CopyIn(stepContext(t), binary, "/usr/local/bin/ntfy", 0o755))
 	n.must(t, `mkdir /etc/ntfy; printf 'listen-http: ":2586"\nauth-file: /root/users.db\nauth-default-access: read-only\n' >/etc/ntfy/server.yml; systemd-run ntfy serve`)
 	n.waitPrints(t, "curl -sS http://127.0.0.1:2586/v1/health", "true")
 	return n.must(t, "NTFY_PASSWORD=unused ntfy user add --role admin ann >&2; ntfy token add ann 2>&1 | grep -o 'tk_[a-z0-9]*'")
@@ -42,7 +42,7 @@ func TestNotify(t *testing.T) {
 	c := newCluster(t, commonOptions)
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	oldDeb := releasedDeb(t, "0.0.3")
-	ok(t, n4.CopyIn(within(t, time.Minute), oldDeb, "/root/old.deb", 0o644))
+	ok(t, n4.CopyIn(stepContext(t), oldDeb, "/root/old.deb", 0o644))
 	n4.must(t, "dpkg -i /root/old.deb")
 	token := n4.startNtfy(t)
 	var in inbox.Inbox
@@ -65,7 +65,7 @@ func TestNotify(t *testing.T) {
 		n4.waitPrints(t, "curl -sS 'http://127.0.0.1:2586/s3cret/raw?poll=1' | tail -1", text)
 	}
 
-	ok(t, n3.WriteFile(within(t, time.Minute), "/etc/relevo/hooks.d/note", []byte("#!/bin/sh\n[ $RELEVO_EVENT != problem ] || echo $RELEVO_STATUS $RELEVO_NODE >>/root/problems\n"), 0o755))
+	ok(t, n3.WriteFile(stepContext(t), "/etc/relevo/hooks.d/note", []byte("#!/bin/sh\n[ $RELEVO_EVENT != problem ] || echo $RELEVO_STATUS $RELEVO_NODE >>/root/problems\n"), 0o755))
 	n2.fails(t, fmt.Sprintf("relevo notify add ntfy+http://%s:2586/s3cret >&2", n4.IP), "403 Forbidden")
 	t.Log(n2.must(t, fmt.Sprintf(`set -e
 relevo notify remove ntfy --yes
@@ -79,10 +79,10 @@ relevo notify add --heartbeat http://%[4]s/ping`, token, n4.IP, mail.Addr(), web
 	t.Log(n3.must(t, "relevo notify list"))
 
 	c.waitSteady(2 * time.Minute)
-	ok(t, n1.PowerCut(within(t, time.Minute)))
+	ok(t, n1.PowerCut(stepContext(t)))
 	allGet(2, "Problem: n1 is unreachable")
 	n3.waitPrints(t, "cat /root/problems", "began n1")
-	ok(t, n1.Boot(within(t, time.Minute)))
+	ok(t, n1.Boot(stepContext(t)))
 	allGet(3, "Resolved: n1 is back")
 	if len(in.At("/ping")) < 2 {
 		t.Error("no heartbeat after its test")
@@ -96,7 +96,7 @@ relevo notify add --heartbeat http://%[4]s/ping`, token, n4.IP, mail.Addr(), web
 	n4.plugStick(t, 64)
 	file := n4.backUp(t, stick).File
 	board := c.bareBoard(t, commonOptions, "n5")
-	ok(t, c.lab.PowerCut(within(t, time.Minute), c.hostsOf(n1, n2, n3)...))
+	ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(n1, n2, n3)...))
 	board.must(t, "relevo init --yes --restore "+carry(t, n4, file, board))
 	if out := board.must(t, "relevo notify test"); strings.Count(out, "accepted the test") != 5 {
 		t.Errorf("after the restore:\n%s", out)

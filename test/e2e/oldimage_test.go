@@ -33,7 +33,7 @@ func TestOldImageMixed(t *testing.T) {
 	c.setUp(options{ttl: longLease, async: true, extra: commonOptions.extra}, old)
 	upgrade := func(nodes ...*node) {
 		for _, n := range nodes {
-			ok(t, c.installDeb(within(t, time.Minute), n, now))
+			ok(t, c.installDeb(stepContext(t), n, now))
 			c.waitReady(2*time.Minute, "", 0)
 		}
 		c.settle()
@@ -51,13 +51,13 @@ func TestOldImageMixed(t *testing.T) {
 	m = c.nodes[0]
 	w := c.startWriter(m, "alone")
 	w.waitFor(t, 10, time.Minute)
-	ok(t, c.lab.Partition(within(t, 10*time.Second), c.hostsOf(m), c.hostsOf(c.nodes[1:]...)))
+	ok(t, c.lab.Partition(stepContext(t), c.hostsOf(m), c.hostsOf(c.nodes[1:]...)))
 	w.waitFor(t, 10, time.Minute)
 	c.waitMasterSeenBy(2*time.Minute, n4, c.term+1)
 	w.end()
-	ok(t, c.lab.Heal(within(t, 10*time.Second)))
+	ok(t, c.lab.Heal(stepContext(t)))
 	t.Logf("%+v", c.waitLossOn(m, c.term+1))
-	s, err := n4.status(within(t, 10*time.Second))
+	s, err := n4.status(stepContext(t))
 	ok(t, err)
 	for _, p := range s.Problems {
 		if p.Code == api.CodeWritesLost && p.Values.Name != fmt.Sprint(c.term+1) {
@@ -106,7 +106,7 @@ func oldImageTests(c *cluster, datastore string) {
 		t.Logf("%+v", p)
 
 		var answer struct{ Reports []lost.Report }
-		ok(t, standby.ask(within(t, time.Minute), &answer, "diff-lost", p.Values.Name))
+		ok(t, standby.ask(stepContext(t), &answer, "diff-lost", p.Values.Name))
 		listed := map[string]bool{}
 		for _, r := range answer.Reports {
 			for _, o := range r.Objects {
@@ -135,11 +135,11 @@ func (c *cluster) bootOldImage(t *testing.T, datastore string) {
 	m := c.currentMaster()
 	putBack := m.imageData(t, datastore, "/var/lib/relevo")
 	w := c.writeToAllDisks("image")
-	ok(t, c.lab.PowerCut(within(t, 30*time.Second)))
+	ok(t, c.lab.PowerCut(stepContext(t)))
 	putBack()
 	pretendReboot(t, m)
 	for _, n := range c.nodes {
-		ok(t, n.PowerOn(within(t, time.Minute)))
+		ok(t, n.PowerOn(stepContext(t)))
 	}
 	c.settle()
 	if missing := c.check(w, c.nodes[3]); len(missing) > 0 {
@@ -155,7 +155,7 @@ func (n *node) imageData(t *testing.T, dirs ...string) (putBack func()) {
 trap 'kill -CONT $pids' EXIT; tar -cPf /root/image.tar %s`, hosts.Units[0], list))
 	n.must(t, "sync /root/image.tar")
 	return func() {
-		_, err := n.ScriptOnDisk(within(t, time.Minute), "find "+list+" -mindepth 1 -delete; tar -xPf /root/image.tar; rm /root/image.tar")
+		_, err := n.ScriptOnDisk(stepContext(t), "find "+list+" -mindepth 1 -delete; tar -xPf /root/image.tar; rm /root/image.tar")
 		ok(t, err)
 	}
 }

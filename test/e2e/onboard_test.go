@@ -43,7 +43,7 @@ func TestOnboard(t *testing.T) {
 		c.nodes = append(c.nodes, &node{h})
 	}
 	ok(t, lab.Boot(within(t, 2*time.Minute)))
-	g, ctx := errgroup.WithContext(within(t, time.Minute))
+	g, ctx := errgroup.WithContext(stepContext(t))
 	for _, n := range c.nodes {
 		g.Go(func() error { return c.installDeb(ctx, n, deb) })
 	}
@@ -54,7 +54,7 @@ func TestOnboard(t *testing.T) {
 	c.run("init, typed at a terminal", func(t *testing.T) {
 		begin := time.Now()
 		// An empty line accepts the proposed name.
-		out, err := n1.Script(within(t, time.Minute), `echo | script -qec 'relevo init' /dev/null`)
+		out, err := n1.Script(stepContext(t), `echo | script -qec 'relevo init' /dev/null`)
 		ok(t, err)
 		t.Logf("after %.1f s:\n%s", time.Since(begin).Seconds(), out)
 		m := regexp.MustCompile(`sudo relevo join ([0-9A-Z-]{30,})`).FindStringSubmatch(out)
@@ -66,18 +66,18 @@ func TestOnboard(t *testing.T) {
 	})
 
 	c.run("a card with a token", func(t *testing.T) {
-		_, err := n2.Script(within(t, 10*time.Second), "mkdir -p /boot/firmware")
+		_, err := n2.Script(stepContext(t), "mkdir -p /boot/firmware")
 		ok(t, err)
-		ok(t, n2.WriteFile(within(t, 10*time.Second), "/boot/firmware/relevo-join.txt", []byte("# for the shed\r\n"+token+"\r\n"), 0o644))
-		_, err = n2.Run(within(t, time.Minute), "systemctl", "start", "relevo-firstboot.service")
+		ok(t, n2.WriteFile(stepContext(t), "/boot/firmware/relevo-join.txt", []byte("# for the shed\r\n"+token+"\r\n"), 0o644))
+		_, err = n2.Run(stepContext(t), "systemctl", "start", "relevo-firstboot.service")
 		ok(t, err)
-		ok(t, n2.WaitUnit(within(t, time.Minute), "relevo.service", "active"))
-		if _, err := n2.ReadFile(within(t, 10*time.Second), "/boot/firmware/relevo-join.txt"); err == nil {
+		ok(t, n2.WaitUnit(stepContext(t), "relevo.service", "active"))
+		if _, err := n2.ReadFile(stepContext(t), "/boot/firmware/relevo-join.txt"); err == nil {
 			t.Error("the token is still on the card")
 		}
-		log, err := n2.ReadFile(within(t, 10*time.Second), "/boot/firmware/relevo-join.log")
+		log, err := n2.ReadFile(stepContext(t), "/boot/firmware/relevo-join.log")
 		ok(t, err)
-		journal, err := n2.Journal(within(t, 10*time.Second), "relevo-firstboot.service", "relevo.service")
+		journal, err := n2.Journal(stepContext(t), "relevo-firstboot.service", "relevo.service")
 		ok(t, err)
 		if !strings.Contains(string(log), "joined") || strings.Contains(string(log)+journal, token) {
 			t.Errorf("the log %q does not say that the host joined, or the token is in the log or the journal", log)
@@ -96,11 +96,11 @@ func TestOnboard(t *testing.T) {
 
 	c.run("roles on a host", func(t *testing.T) {
 		for _, add := range [][]string{{"useradd", "--groups", "relevo", "ann"}, {"useradd", "bob"}} {
-			_, err := n1.Run(within(t, 10*time.Second), add...)
+			_, err := n1.Run(stepContext(t), add...)
 			ok(t, err)
 		}
 		run := func(user string, args ...string) error {
-			_, err := n1.runAs(within(t, 20*time.Second), user, append([]string{"relevo"}, args...)...)
+			_, err := n1.runAs(stepContext(t), user, append([]string{"relevo"}, args...)...)
 			return err
 		}
 		for _, args := range [][]string{{"members"}, {"history"}, {"history", "--audit"}, {"pause", "--why", "new switch"}, {"resume"}, {"acknowledge"}} {
@@ -116,7 +116,7 @@ func TestOnboard(t *testing.T) {
 			wantDenied(t, run("bob", args...), "permission denied", args...)
 		}
 		// The configuration can give other users the status, and nothing else.
-		_, err := n1.Script(within(t, 30*time.Second), "echo 'access: {others: status}' >>/etc/relevo/relevo.yaml; systemctl restart relevo")
+		_, err := n1.Script(stepContext(t), "echo 'access: {others: status}' >>/etc/relevo/relevo.yaml; systemctl restart relevo")
 		ok(t, err)
 		ok(t, hosts.Until(within(t, 30*time.Second), "others to see the status", func(ctx context.Context) error {
 			_, err := n1.runAs(ctx, "bob", "relevo", "status")
@@ -138,14 +138,14 @@ func TestOnboard(t *testing.T) {
 
 	c.run("access from a host that is no member", func(t *testing.T) {
 		for _, role := range []string{"viewer", "operator"} {
-			_, err := n1.Run(within(t, 30*time.Second), "relevo", "access", "create", role, "--role", role, "--ttl", "24h", "-f", "/root/"+role)
+			_, err := n1.Run(stepContext(t), "relevo", "access", "create", role, "--role", role, "--ttl", "24h", "-f", "/root/"+role)
 			ok(t, err)
-			file, err := n1.ReadFile(within(t, 10*time.Second), "/root/"+role)
+			file, err := n1.ReadFile(stepContext(t), "/root/"+role)
 			ok(t, err)
-			ok(t, laptop.WriteFile(within(t, 10*time.Second), "/root/"+role, file, 0o600))
+			ok(t, laptop.WriteFile(stepContext(t), "/root/"+role, file, 0o600))
 		}
 		run := func(role string, args ...string) error {
-			_, err := laptop.Run(within(t, 20*time.Second), append([]string{"relevo", "--context", "/root/" + role}, args...)...)
+			_, err := laptop.Run(stepContext(t), append([]string{"relevo", "--context", "/root/" + role}, args...)...)
 			if err != nil && strings.Contains(err.Error(), "exit status 3") {
 				err = nil
 			}
@@ -161,14 +161,14 @@ func TestOnboard(t *testing.T) {
 		for _, args := range [][]string{{"leave"}, {"remove", "n2"}, {"failover", "--force", "--wait", "0"}, {"access", "list"}, {"token", "create"}} {
 			wantDenied(t, run("operator", args...), "needs the role admin", args...)
 		}
-		_, err := n1.Run(within(t, 20*time.Second), "relevo", "access", "revoke", "operator")
+		_, err := n1.Run(stepContext(t), "relevo", "access", "revoke", "operator")
 		ok(t, err)
 		wantDenied(t, run("operator", "status"), "was revoked", "status")
-		if out, err := n1.Run(within(t, 20*time.Second), "journalctl", "-q", "--no-pager", "RELEVO_BY=ann", "RELEVO_OUTCOME=denied"); err != nil || !strings.Contains(out, "needs the role admin") {
+		if out, err := n1.Run(stepContext(t), "journalctl", "-q", "--no-pager", "RELEVO_BY=ann", "RELEVO_OUTCOME=denied"); err != nil || !strings.Contains(out, "needs the role admin") {
 			t.Errorf("the journal has no entry with RELEVO_BY=ann and RELEVO_OUTCOME=denied: %v %s", err, out)
 		}
 		var v api.Audit
-		ok(t, n2.ask(within(t, 20*time.Second), &v, "history", "--audit"))
+		ok(t, n2.ask(stepContext(t), &v, "history", "--audit"))
 		b, _ := json.Marshal(v)
 		for _, want := range []string{`"by":"ann"`, "from the sofa", `"outcome":"denied"`, `"action":"access revoke","target":"operator","outcome":"done"`} {
 			if !strings.Contains(string(b), want) {
@@ -180,7 +180,7 @@ func TestOnboard(t *testing.T) {
 	c.run("the doctor, and a firewall", func(t *testing.T) {
 		firewall := func(rules string) {
 			t.Helper()
-			ok(t, n1.pipe(within(t, 10*time.Second), strings.NewReader(rules), "nft", "-f", "-"))
+			ok(t, n1.pipe(stepContext(t), strings.NewReader(rules), "nft", "-f", "-"))
 		}
 		ports := func(what string, is func(f api.Finding) bool) {
 			t.Helper()
@@ -241,13 +241,13 @@ func TestOnboard(t *testing.T) {
 	})
 
 	c.run("a card that was copied after its first start", func(t *testing.T) {
-		own, err := n2.Run(within(t, 10*time.Second), "cat", "/etc/machine-id")
+		own, err := n2.Run(stepContext(t), "cat", "/etc/machine-id")
 		ok(t, err)
-		theirs, err := n1.Run(within(t, 10*time.Second), "cat", "/etc/machine-id")
+		theirs, err := n1.Run(stepContext(t), "cat", "/etc/machine-id")
 		ok(t, err)
 		told := func() string {
 			t.Helper()
-			s, err := n1.status(within(t, 10*time.Second))
+			s, err := n1.status(stepContext(t))
 			ok(t, err)
 			for _, p := range s.Problems {
 				if strings.Contains(p.What, "machine-id") {
@@ -256,11 +256,11 @@ func TestOnboard(t *testing.T) {
 			}
 			return ""
 		}
-		ok(t, n2.WriteFile(within(t, 10*time.Second), "/etc/machine-id", []byte(theirs), 0o444))
+		ok(t, n2.WriteFile(stepContext(t), "/etc/machine-id", []byte(theirs), 0o444))
 		if got := told(); got != "n1 and n2 have one machine-id: a card was copied after its first start" {
 			t.Errorf("with the same machine-id on both hosts the status says %q", got)
 		}
-		ok(t, n2.WriteFile(within(t, 10*time.Second), "/etc/machine-id", []byte(own), 0o444))
+		ok(t, n2.WriteFile(stepContext(t), "/etc/machine-id", []byte(own), 0o444))
 		if got := told(); got != "" {
 			t.Errorf("with different machine-ids the status still says %q", got)
 		}

@@ -39,18 +39,18 @@ func TestOrders(t *testing.T) {
 	c.waitSteady(time.Minute)
 	n1, n3, n4 := c.nodes[0], c.nodes[2], c.nodes[3]
 	explain := func(t *testing.T, n *node) string {
-		out, err := n.Run(within(t, 20*time.Second), "relevo", "explain")
+		out, err := n.Run(stepContext(t), "relevo", "explain")
 		ok(t, err)
 		return out
 	}
 
 	c.run("only who has the role", func(t *testing.T) {
-		_, err := n4.Run(within(t, 10*time.Second), "useradd", "--groups", "relevo", "ann")
+		_, err := n4.Run(stepContext(t), "useradd", "--groups", "relevo", "ann")
 		ok(t, err)
-		if out, err := n4.Run(within(t, 10*time.Second), "setpriv", "--reuid=ann", "--init-groups", "--regid=ann", "relevo", "members"); err != nil {
+		if out, err := n4.Run(stepContext(t), "setpriv", "--reuid=ann", "--init-groups", "--regid=ann", "relevo", "members"); err != nil {
 			t.Errorf("a user in the group relevo cannot list the members: %v %s", err, out)
 		}
-		_, err = n4.Run(within(t, 10*time.Second), "setpriv", "--reuid=ann", "--init-groups", "--regid=ann", "relevo", "leave")
+		_, err = n4.Run(stepContext(t), "setpriv", "--reuid=ann", "--init-groups", "--regid=ann", "relevo", "leave")
 		if err == nil || !strings.Contains(err.Error(), "needs the role admin") {
 			t.Errorf("`relevo leave` of a user in the group relevo was not refused: %v", err)
 		}
@@ -79,7 +79,7 @@ func TestOrders(t *testing.T) {
 
 	c.run("paused, a master without the others keeps running, and nobody follows", func(t *testing.T) {
 		c.waitSteady(time.Minute)
-		_, err := n1.Run(within(t, 20*time.Second), "relevo", "pause", "--why", "new switch")
+		_, err := n1.Run(stepContext(t), "relevo", "pause", "--why", "new switch")
 		ok(t, err)
 		// The master has to hear of the pause before its lease ends.
 		ok(t, hosts.Until(within(t, 20*time.Second), "the master to hear of the pause", func(ctx context.Context) error {
@@ -89,7 +89,7 @@ func TestOrders(t *testing.T) {
 			}
 			return err
 		}))
-		ok(t, n3.LinkDown(within(t, 10*time.Second)))
+		ok(t, n3.LinkDown(stepContext(t)))
 		ok(t, hosts.Until(within(t, time.Minute), "the arbiter to see that the term is over", func(ctx context.Context) error {
 			var e api.Explanation
 			if err := n4.ask(ctx, &e, "explain"); err != nil {
@@ -104,11 +104,11 @@ func TestOrders(t *testing.T) {
 			t.Errorf("while paused %v run the control plane, want n3 alone", got)
 		}
 		wantFailoverRefused(t, n4, "paused")
-		ok(t, n3.LinkUp(within(t, 10*time.Second)))
-		_, err = n4.Run(within(t, 20*time.Second), "relevo", "resume")
+		ok(t, n3.LinkUp(stepContext(t)))
+		_, err = n4.Run(stepContext(t), "relevo", "resume")
 		ok(t, err)
 		c.waitReady(time.Minute, "n3", 2)
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		if s.Pause != nil {
 			t.Errorf("after resume the pause is still %+v", s.Pause)
@@ -117,11 +117,11 @@ func TestOrders(t *testing.T) {
 
 	c.run("too many failovers wait for a person", func(t *testing.T) {
 		c.waitSteady(time.Minute)
-		ok(t, n3.PowerCut(within(t, 30*time.Second))) // the first is automatic
+		ok(t, n3.PowerCut(stepContext(t))) // the first is automatic
 		m := c.node(c.waitMasterSeenBy(time.Minute, n4, 3))
-		ok(t, n3.Boot(within(t, time.Minute)))
+		ok(t, n3.Boot(stepContext(t)))
 		c.waitMasterOnAll(2*time.Minute, m.Name, 3, false)
-		ok(t, m.PowerCut(within(t, 30*time.Second)))
+		ok(t, m.PowerCut(stepContext(t)))
 		ok(t, hosts.Until(within(t, time.Minute), "the arbiter to refuse another", func(ctx context.Context) error {
 			out, err := n4.Run(ctx, "relevo", "explain")
 			if err == nil && !strings.Contains(out, "automatic failovers within an hour") {
@@ -133,13 +133,13 @@ func TestOrders(t *testing.T) {
 		if got := c.audit.Running(); len(got) > 0 {
 			t.Errorf("after too many failovers %v run the control plane, want no host", got)
 		}
-		_, err := n4.Run(within(t, 20*time.Second), "relevo", "acknowledge")
+		_, err := n4.Run(stepContext(t), "relevo", "acknowledge")
 		ok(t, err)
 		c.waitMasterSeenBy(time.Minute, n4, 4)
 	})
 
 	c.run("a lost host is removed", func(t *testing.T) {
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		var lost *node
 		for _, n := range c.nodes {
@@ -147,7 +147,7 @@ func TestOrders(t *testing.T) {
 				lost = n
 			}
 		}
-		if _, err := n4.Run(within(t, 10*time.Second), "relevo", "remove", s.Master.Node); err == nil || !strings.Contains(err.Error(), "is the master, and it is alive: `relevo switchover` hands over") {
+		if _, err := n4.Run(stepContext(t), "relevo", "remove", s.Master.Node); err == nil || !strings.Contains(err.Error(), "is the master, and it is alive: `relevo switchover` hands over") {
 			t.Errorf("`relevo remove` of the live master was not refused: %v", err)
 		}
 		n4.repeat(t, "remove "+lost.Name, refusals{lost.Name + " is alive", "--force removes " + lost.Name + " nevertheless"}, whileArbiterChanges)
@@ -158,11 +158,11 @@ func TestOrders(t *testing.T) {
 			}
 			return err
 		}))
-		_, err = n4.Run(within(t, 20*time.Second), "relevo", "acknowledge")
+		_, err = n4.Run(stepContext(t), "relevo", "acknowledge")
 		ok(t, err)
 		// When the removed host is back, the others refuse its certificate and are not disturbed.
 		// PowerOn instead of Boot, because its agent never becomes ready.
-		ok(t, lost.PowerOn(within(t, time.Minute)))
+		ok(t, lost.PowerOn(stepContext(t)))
 		ok(t, hosts.Until(within(t, time.Minute), "the host that was removed to be refused", func(ctx context.Context) error {
 			out, err := n4.Journal(ctx, "relevo.service")
 			if err == nil && !strings.Contains(out, "removed from the cluster: "+lost.Name) {
@@ -182,7 +182,7 @@ func TestOrders(t *testing.T) {
 			}
 			return err
 		}))
-		if now, err := n4.status(within(t, 10*time.Second)); err != nil || now.Master == nil || now.Master.Node != s.Master.Node {
+		if now, err := n4.status(stepContext(t)); err != nil || now.Master == nil || now.Master.Node != s.Master.Node {
 			t.Errorf("the removed host changed the master from %s to %+v, %v", s.Master.Node, now.Master, err)
 		}
 	})

@@ -29,7 +29,7 @@ func packageTests(t *testing.T, c *cluster) {
 			unit   []string
 			atMost float64
 		}{{[]string{"relevo.service"}, 2.4 /* with CAP_KILL, for cgroup v1 */}, {[]string{"--offline=true", "/usr/lib/systemd/system/relevo-packet@.service"}, 1.7}} {
-			out, err := m.Run(within(t, 30*time.Second), append([]string{"systemd-analyze", "security", "--no-pager"}, u.unit...)...)
+			out, err := m.Run(stepContext(t), append([]string{"systemd-analyze", "security", "--no-pager"}, u.unit...)...)
 			ok(t, err)
 			lines := strings.Split(strings.TrimSpace(out), "\n")
 			last := lines[len(lines)-1]
@@ -42,7 +42,7 @@ func packageTests(t *testing.T, c *cluster) {
 		}
 		for file, want := range map[string]string{"/etc/relevo/gossip.key": "600", "/etc/relevo/pki/node.key": "600",
 			"/run/relevo/lease": "600", "/var/lib/relevo": "700", "/etc/relevo": "750"} {
-			if mode, err := m.Run(within(t, 10*time.Second), "stat", "-c", "%a", file); err != nil || strings.TrimSpace(mode) != want {
+			if mode, err := m.Run(stepContext(t), "stat", "-c", "%a", file); err != nil || strings.TrimSpace(mode) != want {
 				t.Errorf("%s has mode %q (%v), not %s", file, strings.TrimSpace(mode), err, want)
 			}
 		}
@@ -62,7 +62,7 @@ func packageTests(t *testing.T, c *cluster) {
 	})
 
 	c.run("the agent's threads do not wake for microseconds", func(t *testing.T) {
-		out, err := m.Script(within(t, 10*time.Second), "cat /proc/$(systemctl show --property=MainPID --value relevo.service)/timerslack_ns")
+		out, err := m.Script(stepContext(t), "cat /proc/$(systemctl show --property=MainPID --value relevo.service)/timerslack_ns")
 		if err != nil || strings.TrimSpace(out) != "1000000" {
 			t.Errorf("the timer slack of the agent is %q ns (%v), want a millisecond", out, err)
 		}
@@ -72,22 +72,22 @@ func packageTests(t *testing.T, c *cluster) {
 
 	c.run("metrics and health for machines", func(t *testing.T) {
 		for path, want := range map[string]string{"metrics": "\nrelevo_is_master 1\n", "healthz": "ok\n", "readyz": "ok\n"} {
-			out, err := m.Run(within(t, 10*time.Second), "curl", "-sf", "http://127.0.0.1:7948/"+path)
+			out, err := m.Run(stepContext(t), "curl", "-sf", "http://127.0.0.1:7948/"+path)
 			if err != nil || !strings.Contains(out, want) {
 				t.Errorf("/%s lacks %q: %v\n%s", path, want, err, out)
 			}
 		}
-		if _, err := n4.Run(within(t, 10*time.Second), "curl", "-sf", "--max-time", "3", "http://"+m.IP.String()+":7948/metrics"); err == nil {
+		if _, err := n4.Run(stepContext(t), "curl", "-sf", "--max-time", "3", "http://"+m.IP.String()+":7948/metrics"); err == nil {
 			t.Error("another host can read the master's metrics, which the configuration does not allow")
 		}
-		out, err := m.Run(within(t, 10*time.Second), "systemctl", "show", "--property=StatusText", "--value", "relevo.service")
+		out, err := m.Run(stepContext(t), "systemctl", "show", "--property=StatusText", "--value", "relevo.service")
 		if err != nil || !strings.Contains(out, fmt.Sprintf("this host is the master in term %d", c.term)) {
 			t.Errorf("the status text of systemd is %q (%v), want that this host is the master in term %d", out, err, c.term)
 		}
 	})
 
 	c.run("a reload takes what it can, and refuses what is wrong", func(t *testing.T) {
-		good, err := m.ReadFile(within(t, 10*time.Second), "/etc/relevo/relevo.yaml")
+		good, err := m.ReadFile(stepContext(t), "/etc/relevo/relevo.yaml")
 		ok(t, err)
 		before := c.controlPlaneState(m)
 		for _, step := range []struct{ text, says string }{
@@ -96,8 +96,8 @@ func packageTests(t *testing.T, c *cluster) {
 			{strings.Replace(string(good), "node: "+m.Name+"\n", "node: "+m.Name+"\nmax_log: 20s\n", 1), "relevo.yaml:3:1"},
 			{string(good), "configuration taken over"},
 		} {
-			ok(t, m.WriteFile(within(t, 10*time.Second), "/etc/relevo/relevo.yaml", []byte(step.text), 0o640))
-			_, err := m.Run(within(t, 30*time.Second), "systemctl", "reload", "relevo.service")
+			ok(t, m.WriteFile(stepContext(t), "/etc/relevo/relevo.yaml", []byte(step.text), 0o640))
+			_, err := m.Run(stepContext(t), "systemctl", "reload", "relevo.service")
 			ok(t, err)
 			ok(t, hosts.Until(within(t, 20*time.Second), "the journal to say "+step.says, func(ctx context.Context) error {
 				out, err := m.Run(ctx, "journalctl", "-q", "--no-pager", "-n", "12", "-u", "relevo.service")
@@ -111,7 +111,7 @@ func packageTests(t *testing.T, c *cluster) {
 	})
 
 	c.run("upgrade of all hosts at once", func(t *testing.T) {
-		config, err := m.ReadFile(within(t, 10*time.Second), "/etc/relevo/relevo.yaml")
+		config, err := m.ReadFile(stepContext(t), "/etc/relevo/relevo.yaml")
 		ok(t, err)
 		before := c.controlPlaneState(m)
 		w := c.startPatientWriter() // requests wait while the master has no agent, and then for a standby
@@ -134,7 +134,7 @@ func packageTests(t *testing.T, c *cluster) {
 		c.waitReady(time.Minute, m.Name, c.term)
 		w.end()
 		c.checkUndisturbed(t, m, before)
-		if now, err := m.ReadFile(within(t, 10*time.Second), "/etc/relevo/relevo.yaml"); err != nil || string(now) != string(config) {
+		if now, err := m.ReadFile(stepContext(t), "/etc/relevo/relevo.yaml"); err != nil || string(now) != string(config) {
 			t.Errorf("the upgrade changed the configuration (%v):\n%s", err, now)
 		}
 		if missing := c.check(w, n4); len(missing) > 0 || w.errs > 0 {
@@ -143,17 +143,17 @@ func packageTests(t *testing.T, c *cluster) {
 	})
 
 	c.run("purge", func(t *testing.T) {
-		_, err := n4.Run(within(t, time.Minute), "apt-get", "purge", "-y", "-q", "relevo")
+		_, err := n4.Run(stepContext(t), "apt-get", "purge", "-y", "-q", "relevo")
 		ok(t, err)
 		for _, p := range []string{"/etc/relevo", "/var/lib/relevo", "/run/relevo", "/usr/bin/relevo", "/usr/lib/systemd/system/relevo.service", "/usr/lib/systemd/system/relevo-packet.socket", "/etc/systemd/system/multi-user.target.wants/relevo.service", "/var/lib/systemd/deb-systemd-helper-enabled/relevo.service.dsh-also"} {
-			if _, err := n4.Run(within(t, 10*time.Second), "stat", p); err == nil {
+			if _, err := n4.Run(stepContext(t), "stat", p); err == nil {
 				t.Errorf("purge left %s", p)
 			}
 		}
-		if state, err := n4.UnitState(within(t, 10*time.Second), "relevo-packet.socket"); err != nil || state == "active" {
+		if state, err := n4.UnitState(stepContext(t), "relevo-packet.socket"); err != nil || state == "active" {
 			t.Errorf("after the purge relevo-packet.socket is %s (%v), want it stopped", state, err)
 		}
-		if _, err := n4.Run(within(t, 10*time.Second), "getent", "group", "relevo"); err == nil {
+		if _, err := n4.Run(stepContext(t), "getent", "group", "relevo"); err == nil {
 			t.Error("purge left the group relevo")
 		}
 		c.waitMasterSeenBy(time.Minute, other, c.term)
@@ -174,10 +174,10 @@ func packageTests(t *testing.T, c *cluster) {
 		ok(t, err)
 		for _, u := range hosts.Units {
 			ok(t, c.waitDown(m, u))
-			if _, err := m.Run(within(t, 10*time.Second), "stat", "/etc/systemd/system/"+u+".d"); err == nil {
+			if _, err := m.Run(stepContext(t), "stat", "/etc/systemd/system/"+u+".d"); err == nil {
 				t.Errorf("the drop-in of %s is left on %s", u, m.Name)
 			}
-			_, err := m.Run(within(t, 10*time.Second), "systemctl", "--quiet", "is-enabled", u)
+			_, err := m.Run(stepContext(t), "systemctl", "--quiet", "is-enabled", u)
 			var exit *exec.ExitError
 			if !errors.As(err, &exit) {
 				t.Errorf("%s would start at the next boot of %s (%v)", u, m.Name, err)
@@ -186,13 +186,13 @@ func packageTests(t *testing.T, c *cluster) {
 		if next := c.waitMasterSeenBy(2*time.Minute, other, c.term+1); next == m.Name {
 			t.Errorf("%s is the master, but relevo was removed from it", next)
 		}
-		if _, err := m.ReadFile(within(t, 10*time.Second), "/etc/relevo/relevo.yaml"); errors.Is(err, fs.ErrNotExist) {
+		if _, err := m.ReadFile(stepContext(t), "/etc/relevo/relevo.yaml"); errors.Is(err, fs.ErrNotExist) {
 			t.Error("`apt-get remove` deleted the configuration")
 		}
-		ok(t, m.PowerCut(within(t, 30*time.Second)))
-		ok(t, m.Boot(within(t, time.Minute)))
+		ok(t, m.PowerCut(stepContext(t)))
+		ok(t, m.Boot(stepContext(t)))
 		for _, u := range hosts.Units {
-			if state, err := m.UnitState(within(t, 10*time.Second), u); err != nil || state == "active" {
+			if state, err := m.UnitState(stepContext(t), u); err != nil || state == "active" {
 				t.Errorf("%s on %s is %s after a boot (%v), want it stopped", u, m.Name, state, err)
 			}
 		}

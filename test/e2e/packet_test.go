@@ -24,55 +24,55 @@ func packetSockets(t *testing.T, c *cluster, master, voter *node) {
 
 	// Sockets that the agent has returned are bound to vip.etherNone, 0x00ff.
 	idle := func(n *node) (int, error) {
-		out, err := n.Run(within(t, 10*time.Second), "cat", "/proc/net/packet")
+		out, err := n.Run(stepContext(t), "cat", "/proc/net/packet")
 		return strings.Count(out, " 00ff "), err
 	}
-	caps, err := master.Script(within(t, 10*time.Second), "grep ^CapBnd /proc/$(systemctl show -p MainPID --value relevo.service)/status")
+	caps, err := master.Script(stepContext(t), "grep ^CapBnd /proc/$(systemctl show -p MainPID --value relevo.service)/status")
 	if err != nil || !strings.HasSuffix(strings.TrimSpace(caps), "0000000000005420") {
 		t.Errorf("the agent's capabilities are %q (%v), want NET_ADMIN, NET_BIND_SERVICE, IPC_LOCK and KILL alone", caps, err)
 	}
 	if n, err := idle(master); err != nil || n == 0 {
 		t.Errorf("the master has %d packet sockets that were used and returned (%v), want 1 at least: did it open its own?", n, err)
 	}
-	if mode, err := master.Run(within(t, 10*time.Second), "stat", "-c", "%a %U", "/run/relevo/packet.sock"); err != nil || strings.TrimSpace(mode) != "600 root" {
+	if mode, err := master.Run(stepContext(t), "stat", "-c", "%a %U", "/run/relevo/packet.sock"); err != nil || strings.TrimSpace(mode) != "600 root" {
 		t.Errorf("packet.sock has mode and owner %q (%v), want 600 root", mode, err)
 	}
-	if out, err := master.Run(within(t, 10*time.Second), "systemctl", "--failed", "--no-legend", "--plain"); err != nil || strings.Contains(out, "relevo") {
+	if out, err := master.Run(stepContext(t), "systemctl", "--failed", "--no-legend", "--plain"); err != nil || strings.Contains(out, "relevo") {
 		t.Errorf("units of relevo have failed: %s (%v)", out, err)
 	}
 
 	// The socket unit starts and stops with the agent.
 	for _, s := range []struct{ do, want string }{{"stop", "inactive"}, {"start", "active"}, {"restart", "active"}} {
-		_, err := voter.Run(within(t, time.Minute), "systemctl", s.do, "relevo.service")
+		_, err := voter.Run(stepContext(t), "systemctl", s.do, "relevo.service")
 		ok(t, err)
-		if is, err := voter.UnitState(within(t, 10*time.Second), packetSocket); err != nil || is != s.want {
+		if is, err := voter.UnitState(stepContext(t), packetSocket); err != nil || is != s.want {
 			t.Errorf("after systemctl %s relevo %s is %s (%v), want %s", s.do, packetSocket, is, err, s.want)
 		}
 	}
 
 	// It survives an agent that crashes repeatedly.
-	_, err = voter.Script(within(t, time.Minute), `p=0; for i in 1 2 3 4 5 6 7 8; do
+	_, err = voter.Script(stepContext(t), `p=0; for i in 1 2 3 4 5 6 7 8; do
 		until n=$(systemctl show -p MainPID --value relevo.service); [ "$n" != 0 ] && [ "$n" != "$p" ]; do :; done
 		p=$n; kill -KILL "$n"
 	done`)
 	ok(t, err)
-	ok(t, voter.WaitUnit(within(t, time.Minute), "relevo.service", "active"))
-	if is, err := voter.UnitState(within(t, 10*time.Second), packetSocket); err != nil || is != "active" {
+	ok(t, voter.WaitUnit(stepContext(t), "relevo.service", "active"))
+	if is, err := voter.UnitState(stepContext(t), packetSocket); err != nil || is != "active" {
 		t.Errorf("after eight crashes %s is %s (%v), want active", packetSocket, is, err)
 	}
 
 	// It starts at the first boot of a card, when the configuration appears only during the boot.
-	_, err = voter.Script(within(t, 10*time.Second), `mv /etc/relevo/relevo.yaml /root/relevo.yaml
+	_, err = voter.Script(stepContext(t), `mv /etc/relevo/relevo.yaml /root/relevo.yaml
 printf '[Unit]\nBefore=relevo.service\n[Service]\nType=oneshot\nExecStart=/bin/cp -p /root/relevo.yaml /etc/relevo/\n[Install]\nWantedBy=multi-user.target\n' > /etc/systemd/system/card.service
 systemctl -q enable card.service`)
 	ok(t, err)
-	ok(t, voter.PowerCut(within(t, 30*time.Second)))
-	ok(t, voter.Boot(within(t, time.Minute)))
-	ok(t, voter.WaitUnit(within(t, time.Minute), "relevo.service", "active"))
-	if is, err := voter.UnitState(within(t, 10*time.Second), packetSocket); err != nil || is != "active" {
+	ok(t, voter.PowerCut(stepContext(t)))
+	ok(t, voter.Boot(stepContext(t)))
+	ok(t, voter.WaitUnit(stepContext(t), "relevo.service", "active"))
+	if is, err := voter.UnitState(stepContext(t), packetSocket); err != nil || is != "active" {
 		t.Errorf("after the first boot of a card %s is %s (%v), want active", packetSocket, is, err)
 	}
-	_, err = voter.Run(within(t, 10*time.Second), "systemctl", "-q", "disable", "card.service")
+	_, err = voter.Run(stepContext(t), "systemctl", "-q", "disable", "card.service")
 	ok(t, err)
 
 	told := func(want bool) {
@@ -88,16 +88,16 @@ systemctl -q enable card.service`)
 			return err
 		}))
 		var found []struct{ Check, Result string }
-		ok(t, standby.ask(within(t, time.Minute), &found, "doctor"))
+		ok(t, standby.ask(stepContext(t), &found, "doctor"))
 		want2 := map[bool]string{true: "wrong", false: "ok"}[want]
 		if !slices.Contains(found, struct{ Check, Result string }{"packet socket", want2}) {
 			t.Errorf("the doctor's result for the packet socket is not %s: %+v", want2, found)
 		}
 	}
-	_, err = standby.Script(within(t, time.Minute), "systemctl mask --runtime --now "+packetSocket+" && systemctl restart relevo.service")
+	_, err = standby.Script(stepContext(t), "systemctl mask --runtime --now "+packetSocket+" && systemctl restart relevo.service")
 	ok(t, err)
 	told(true)
-	_, err = standby.Script(within(t, time.Minute), "systemctl unmask --runtime "+packetSocket+" && systemctl start "+packetSocket)
+	_, err = standby.Script(stepContext(t), "systemctl unmask --runtime "+packetSocket+" && systemctl start "+packetSocket)
 	ok(t, err)
 	told(false)
 	c.waitReady(time.Minute, master.Name, c.term)
@@ -125,12 +125,12 @@ systemctl -q enable card.service`)
 func (c *cluster) failoverWithoutAnnouncement(t *testing.T) {
 	candidates := c.nodes[:3]
 	for _, n := range candidates {
-		_, err := n.Script(within(t, time.Minute), "systemctl mask --runtime --now "+packetSocket+" && systemctl restart relevo.service")
+		_, err := n.Script(stepContext(t), "systemctl mask --runtime --now "+packetSocket+" && systemctl restart relevo.service")
 		ok(t, err)
 	}
 	c.waitReady(2*time.Minute, "", 0)
 	m, n4 := c.currentMaster(), c.nodes[3]
-	s, err := n4.status(within(t, 10*time.Second))
+	s, err := n4.status(stepContext(t))
 	ok(t, err)
 	w := c.startWriter(n4, "mute") // fills n4's ARP table with the old master
 	w.waitFor(t, 30, time.Minute)
@@ -143,9 +143,9 @@ func (c *cluster) failoverWithoutAnnouncement(t *testing.T) {
 	checkLoss(t, c.check(w, n4), cut)
 	for _, n := range candidates {
 		if n != m {
-			_, err := n.Script(within(t, time.Minute), "systemctl unmask --runtime "+packetSocket+" && systemctl start "+packetSocket)
+			_, err := n.Script(stepContext(t), "systemctl unmask --runtime "+packetSocket+" && systemctl start "+packetSocket)
 			ok(t, err)
 		}
 	}
-	ok(t, m.Boot(within(t, time.Minute)))
+	ok(t, m.Boot(stepContext(t)))
 }

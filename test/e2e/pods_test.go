@@ -94,7 +94,7 @@ func newK3sPodLab(t *testing.T) *podLab {
 	c.found(t, c.nodes[1:]...)
 	n1.runsJob(t, "deploy k3s --yes --no-switchover --spread=false --worker n4"+atVIP, func() {})
 	var err error
-	c.kube, err = n1.K3sAdmin(within(t, 10*time.Second))
+	c.kube, err = n1.K3sAdmin(stepContext(t))
 	ok(t, err)
 	l := &podLab{cluster: c.cluster, pods: len(c.nodes)}
 	c.kubeDo(t, http.MethodPatch, "/apis/apps/v1/namespaces/kube-system/deployments/coredns/scale", fmt.Sprintf(`{"spec": {"replicas": %d}}`, l.pods))

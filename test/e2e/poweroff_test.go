@@ -22,7 +22,7 @@ func TestPoweroff(t *testing.T) {
 	restartWithoutMaster := func() {
 		c.waitOff(t)
 		for _, n := range append(standbys, n4) {
-			ok(t, n.PowerOn(within(t, time.Minute)))
+			ok(t, n.PowerOn(stepContext(t)))
 		}
 		c.waitMasterSeenBy(3*time.Minute, n4, 2)
 		c.waitAPI(n4, hosts.VIP)
@@ -73,6 +73,6 @@ func TestPoweroffStalledAPI(t *testing.T) {
 	n1.must(t, "pkill -STOP"+server+"; systemd-run --on-active=6 --timer-property=AccuracySec=1ms pkill -CONT"+server)
 	n4.types(t, "poweroff --all --yes", 0, "copied wiki")
 	c.waitOff(t)
-	ok(t, n3.PowerOn(within(t, time.Minute)))
+	ok(t, n3.PowerOn(stepContext(t)))
 	n3.waitPrints(t, "cat "+path.Dir(wikiData)+"/copies/*/data/pages-wiki-0/text", "last")
 }

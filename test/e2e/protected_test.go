@@ -21,7 +21,7 @@ func (n *node) setSynchronous(t *testing.T, on bool) {
 	if on {
 		script += "printf '" + synchronousKey + "' >>/etc/relevo/relevo.yaml\n"
 	}
-	_, err := n.Script(within(t, 30*time.Second), script+"systemctl reload relevo")
+	_, err := n.Script(stepContext(t), script+"systemctl reload relevo")
 	ok(t, err)
 }
 
@@ -46,7 +46,7 @@ func (c *cluster) waitProtected(standbys int) (by []string) {
 func (c *cluster) startPods(nodes ...*node) (pods []place) {
 	t := c.t
 	for _, n := range nodes {
-		p, err := n.StartPod(within(t, 30*time.Second))
+		p, err := n.StartPod(stepContext(t))
 		ok(t, err)
 		t.Cleanup(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

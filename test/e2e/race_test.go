@@ -49,7 +49,7 @@ func newRace(t *testing.T, v rival) *race {
 	r.client = &node{lab.Host("n4")}
 	r.steady(r)
 	syscall.Sync() // the programs were just installed, and what is not written yet cannot be dropped from the cache
-	ok(t, r.c.lab.Throttle(within(t, time.Minute)))
+	ok(t, r.c.lab.Throttle(stepContext(t)))
 	return r
 }
 
@@ -135,7 +135,7 @@ func (r *race) cutPower(round int, f *figures) {
 		}
 	}
 	f.acked += w.count()
-	ok(t, c.nodes[0].Boot(within(t, time.Minute)))
+	ok(t, c.nodes[0].Boot(stepContext(t)))
 }
 
 // firstWrite starts a client with a new connection, like kubectl, at each racePace until one has written. A single

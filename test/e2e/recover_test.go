@@ -25,7 +25,7 @@ func TestRecover(t *testing.T) {
 	w.waitFor(t, 100, time.Minute)
 	refused := func(want string) {
 		t.Helper()
-		out, err := n2.typeLine(within(t, time.Minute), "relevo recover")
+		out, err := n2.typeLine(stepContext(t), "relevo recover")
 		if err == nil || !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
 			t.Errorf("recover: %v, want %q:\n%s", err, want, out)
 		}
@@ -84,7 +84,7 @@ func TestRecover(t *testing.T) {
 	}))
 	c.rejoin(n2, n1)
 	var v api.History
-	ok(t, n2.ask(within(t, 10*time.Second), &v, "history"))
+	ok(t, n2.ask(stepContext(t), &v, "history"))
 	if h := v.Changes[0]; h.Previous != "n1" || !strings.Contains(h.Reason, "lost for good") {
 		t.Errorf("the newest change in the history is %+v, want one after n1 that was lost for good", h)
 	}

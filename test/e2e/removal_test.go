@@ -155,7 +155,7 @@ func (c *cluster) initAgain(t *testing.T, m *node, processes func() string) {
 	ok(t, c.installDeb(within(t, 2*time.Minute), m, debFile(t, version)))
 	t.Log(m.must(t, "relevo init --yes --another"))
 	c.waitMasterSeenBy(2*time.Minute, m, 1)
-	s, err := m.status(within(t, 10*time.Second))
+	s, err := m.status(stepContext(t))
 	ok(t, err)
 	if s.VIP == nil || !s.VIP.Held || !strings.HasPrefix(s.VIP.Address, hosts.VIP+"/") {
 		t.Errorf("the virtual IP of the new cluster is %+v", s.VIP)
@@ -209,7 +209,7 @@ func TestRemoval(t *testing.T) {
 	step("the standby is off", func(t *testing.T) {
 		c.waitSteady(time.Minute)
 		before := processes()
-		ok(t, n2.PowerCut(within(t, 30*time.Second)))
+		ok(t, n2.PowerCut(stepContext(t)))
 		ok(t, hosts.Until(within(t, time.Minute), "n2 to be missed", func(ctx context.Context) error {
 			s, err := n3.status(ctx)
 			if err == nil && (s.Quorum.Online != 2 || !s.Quorum.HaveQuorum) {
@@ -220,7 +220,7 @@ func TestRemoval(t *testing.T) {
 		n1.wantRefused(t, "sudo relevo remove n2")
 		n3.wantRefused(t, "needs this host's vote")
 		c.checkUndisturbed(t, n1, before)
-		ok(t, n2.Boot(within(t, time.Minute)))
+		ok(t, n2.Boot(stepContext(t)))
 		c.waitReady(2*time.Minute, "n1", 1)
 	})
 

@@ -23,7 +23,7 @@ func renameTests(t *testing.T, c *cluster) {
 	ws[0].waitFor(t, 100, time.Minute)
 	refused := func(on *node, name, want string) {
 		t.Helper()
-		if out, err := on.typeLine(within(t, 30*time.Second), "relevo rename "+name); err == nil || !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
+		if out, err := on.typeLine(stepContext(t), "relevo rename "+name); err == nil || !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
 			t.Errorf("rename %s on %s: %v, want %q", name, on.Name, err, want)
 		}
 	}
@@ -32,7 +32,7 @@ func renameTests(t *testing.T, c *cluster) {
 	refused(n, n.Name, "is called "+n.Name+" already")
 	copies := func() string {
 		t.Helper()
-		out, err := n.Script(within(t, 10*time.Second), "stat -c '%i %n' /var/lib/relevo/replica/*.db")
+		out, err := n.Script(stepContext(t), "stat -c '%i %n' /var/lib/relevo/replica/*.db")
 		ok(t, err)
 		return out
 	}
@@ -71,7 +71,7 @@ func renameTests(t *testing.T, c *cluster) {
 		}
 	}
 	called("kitchen", n.Name)
-	conf, err := n.Run(within(t, 10*time.Second), "cat", "/etc/relevo/relevo.yaml")
+	conf, err := n.Run(stepContext(t), "cat", "/etc/relevo/relevo.yaml")
 	ok(t, err)
 	if !strings.Contains(conf, "\nnode: kitchen\n") || !strings.Contains(conf, "\n  node: "+n.Name+"\n") {
 		t.Errorf("the configuration lacks the new name, or Kubernetes' name of the host:\n%s", conf)
@@ -93,5 +93,5 @@ func renameTests(t *testing.T, c *cluster) {
 	}
 	// Later tests expect the configuration that they wrote.
 	conf = strings.Split(conf, "\n\n# What Kubernetes calls this host")[0] + "\n"
-	ok(t, n.WriteFile(within(t, 10*time.Second), "/etc/relevo/relevo.yaml", []byte(strings.Replace(conf, "node: kitchen", "node: "+n.Name, 1)), 0o640))
+	ok(t, n.WriteFile(stepContext(t), "/etc/relevo/relevo.yaml", []byte(strings.Replace(conf, "node: kitchen", "node: "+n.Name, 1)), 0o640))
 }

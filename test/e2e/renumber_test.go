@@ -16,7 +16,7 @@ const otherVIP = "10.78.0.200"
 // renumber moves all hosts to 10.N.0.0/24, where they get other host numbers, too.
 func (c *cluster) renumber(t *testing.T, network byte) {
 	for i, n := range c.nodes {
-		ok(t, n.Readdress(within(t, 10*time.Second), netip.AddrFrom4([4]byte{10, network, 0, network - 40 + byte(i)})))
+		ok(t, n.Readdress(stepContext(t), netip.AddrFrom4([4]byte{10, network, 0, network - 40 + byte(i)})))
 	}
 }
 
@@ -37,7 +37,7 @@ func TestRenumberK3s(t *testing.T) {
 	n3.waitPrints(t, "relevo members | grep -c alive", "4")
 	n3.types(t, "deploy k3s --yes --no-switchover --worker n3 --worker n4"+atVIP, 0)
 	var err error
-	c.kube, err = n1.K3sAdmin(within(t, 10*time.Second))
+	c.kube, err = n1.K3sAdmin(stepContext(t))
 	ok(t, err)
 	n3.types(t, "vip set "+n4.IP.String()+" --dry-run", 3, "has it")
 
@@ -45,10 +45,10 @@ func TestRenumberK3s(t *testing.T) {
 	if hosts.RealK3s() == "" { // containerd would not start with fixed routes through the old subnet.
 		c.each(t, "sed -i '/ip route/d' /etc/systemd/system/containerd.service.d/60-routes.conf")
 	}
-	ok(t, c.lab.PowerCut(within(t, time.Minute)))
+	ok(t, c.lab.PowerCut(stepContext(t)))
 	c.renumber(t, 78)
 	for _, n := range c.nodes[:3] {
-		ok(t, n.PowerOn(within(t, time.Minute)))
+		ok(t, n.PowerOn(stepContext(t)))
 	}
 	n3.waitPrints(t, "relevo status -o json | tr -d ' \n' | grep vip-outside", `"have_quorum":true`)
 	n3.types(t, "status", 3, "is not in the hosts' network, 10.78.0.0/24")
@@ -56,7 +56,7 @@ func TestRenumberK3s(t *testing.T) {
 	n1.types(t, "vip set "+otherVIP+" --yes", 3, "left out, since", "Done in")
 	n3.must(t, "grep -F "+otherVIP+" /root/.kube/config; grep -F "+n3.IP.String()+" /etc/rancher/k3s/config.yaml")
 	c.checkNoAddress(t, c.nodes[:3], "10.77.0.")
-	ok(t, n4.PowerOn(within(t, time.Minute)))
+	ok(t, n4.PowerOn(stepContext(t)))
 	n3.waitPrints(t, "relevo status", "n4 may still use the old address")
 	n3.waitPrints(t, "relevo members | grep -c alive", "4")
 	n3.runsJob(t, "vip set "+otherVIP+" --yes", func() {})
@@ -123,13 +123,13 @@ func TestRenumberRestore(t *testing.T) {
 			c.waitEnrolled()
 			n4 := c.nodes[3]
 			file := n4.must(t, "mkdir /root/saved; relevo backup /root/saved >&2 || true; ls /root/saved/*.tar.gz")
-			ok(t, c.lab.PowerCut(within(t, time.Minute), c.hostsOf(c.nodes[:3]...)...))
+			ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(c.nodes[:3]...)...))
 			n5 := c.bareBoard(t, o, "n5")
 			(&cluster{nodes: []*node{n4, n5}}).renumber(t, 78)
 			restore := "init --yes --restore " + carry(t, n4, strings.TrimSpace(file), n5)
 			n5.types(t, restore, 1, "in 10.78.0.0/24 with --vip")
 			n5.types(t, restore+" --vip "+otherVIP, 0, "relevo vip set "+otherVIP)
-			ok(t, n4.WriteFile(within(t, time.Minute), "/root/ca.crt", c.kube.CA, 0o600))
+			ok(t, n4.WriteFile(stepContext(t), "/root/ca.crt", c.kube.CA, 0o600))
 			n4.must(t, "curl -sS --max-time 20 --cacert /root/ca.crt https://"+otherVIP+":6443/readyz")
 			n5.waitPrints(t, "relevo status", "n4 may still use the old address")
 			n5.repeat(t, "vip set --yes "+otherVIP, refusals{"n4: left out", "may lead a job"}, whileArbiterChanges, whileMasterChanges)

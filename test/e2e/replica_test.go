@@ -23,7 +23,7 @@ func replicaTests(t *testing.T, c *cluster) {
 	client := c.client(n4, 5*time.Second)
 	object := configMap("tampered")
 	ok(t, unstructured.SetNestedField(object.Object, "AAAA-as-the-master-has-it", "data", "value"))
-	_, err := client.Create(within(t, time.Minute), object, metav1.CreateOptions{})
+	_, err := client.Create(stepContext(t), object, metav1.CreateOptions{})
 	ok(t, err)
 
 	c.run("lag under writes", func(t *testing.T) {
@@ -31,7 +31,7 @@ func replicaTests(t *testing.T, c *cluster) {
 		for i := range 8 {
 			ws = append(ws, c.startWriter(n4, fmt.Sprintf("w%d", i)))
 		}
-		begin, ctx := time.Now(), within(t, time.Minute)
+		begin, ctx := time.Now(), stepContext(t)
 		var lags []float64
 		for len(lags) < 100 {
 			s, err := n4.status(ctx)
@@ -53,7 +53,7 @@ func replicaTests(t *testing.T, c *cluster) {
 
 	verify := func(t *testing.T, args ...string) api.Verification {
 		var d api.Done
-		ok(t, n4.ask(within(t, time.Minute), &d, append([]string{"replica", "verify", sb.Name}, args...)...))
+		ok(t, n4.ask(stepContext(t), &d, append([]string{"replica", "verify", sb.Name}, args...)...))
 		if len(d.Verified) != 1 || d.Verified[0].Error != "" {
 			t.Fatalf("the answer is %+v, want one verification without an error", d)
 		}
@@ -67,7 +67,7 @@ func replicaTests(t *testing.T, c *cluster) {
 		}
 		// The file changes without the agent, as on a bad card. SQLite's own check does not notice
 		// it.
-		_, err := sb.Script(within(t, time.Minute), `set -e; systemctl stop relevo; cd /var/lib/relevo/replica; grep -qa AAAA-as state.db
+		_, err := sb.Script(stepContext(t), `set -e; systemctl stop relevo; cd /var/lib/relevo/replica; grep -qa AAAA-as state.db
 			LC_ALL=C sed -i s/AAAA-as-the-master-has-it/BBBB-as-the-master-has-it/ state.db; systemctl start --no-block relevo`)
 		ok(t, err)
 		c.waitStandby(time.Minute, sb.Name)
@@ -75,7 +75,7 @@ func replicaTests(t *testing.T, c *cluster) {
 		if v.Equal || v.Healing || len(v.Differences) != 1 || v.Differences[0].Key != "/registry/configmaps/default/tampered" || v.Differences[0].Where != "not the same" {
 			t.Fatalf("the comparison finds %+v, want the damaged row alone", v)
 		}
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		if !slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 			return p.Severity == api.Critical && strings.Contains(p.What, "the replica on "+sb.Name+" is not what the master has")
@@ -104,7 +104,7 @@ func replicaTests(t *testing.T, c *cluster) {
 	c.run("a rehearsal with the real programs", func(t *testing.T) {
 		// The standby may have been the master before, and still have its files.
 		look := "set +e; ls -d /var/lib/relevo/rehearsal /etc/kubernetes/pki; ls -l --full-time /var/lib/kine/state.db; systemctl is-active relevo-rehearsal; pgrep -l kine; pgrep -l kube-apiserver; true"
-		before, err := sb.Script(within(t, 10*time.Second), look)
+		before, err := sb.Script(stepContext(t), look)
 		ok(t, err)
 		w := c.startWriter(n4, "rehearsed")
 		r := rehearse(t)
@@ -119,11 +119,11 @@ func replicaTests(t *testing.T, c *cluster) {
 		if got := c.audit.Running(); len(got) != 1 || got[0] != m.Name {
 			t.Errorf("%v run the control plane, want the master %s alone", got, m.Name)
 		}
-		out, err := sb.Script(within(t, 10*time.Second), look)
+		out, err := sb.Script(stepContext(t), look)
 		if err != nil || out != before || strings.Contains(out, "rehearsal\n") || !strings.HasSuffix(out, "inactive\n") {
 			t.Errorf("the rehearsal left traces: %q, %v; before it was %q", out, err, before)
 		}
-		out, err = n4.Script(within(t, 10*time.Second), "relevo status || true")
+		out, err = n4.Script(stepContext(t), "relevo status || true")
 		ok(t, err)
 		if !strings.Contains(out, "last rehearsed") || !strings.Contains(out, "ready in") {
 			t.Errorf("the status does not name the last rehearsal:\n%s", out)
@@ -131,20 +131,20 @@ func replicaTests(t *testing.T, c *cluster) {
 	})
 
 	c.run("a rehearsal that fails is a problem", func(t *testing.T) {
-		_, err := sb.Script(within(t, 10*time.Second), "mv /usr/local/bin/kine /usr/local/bin/kine.away")
+		_, err := sb.Script(stepContext(t), "mv /usr/local/bin/kine /usr/local/bin/kine.away")
 		ok(t, err)
 		r := rehearse(t)
 		if r.OK || !strings.Contains(r.Error, "kine") {
 			t.Fatalf("kine is missing, and the rehearsal says %+v", r)
 		}
-		s, err := n4.status(within(t, 10*time.Second))
+		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		if !slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 			return strings.Contains(p.What, "rehearsal of a promotion on "+sb.Name+" failed")
 		}) {
 			t.Errorf("the status has no problem about the failed rehearsal: %+v", s.Problems)
 		}
-		_, err = sb.Script(within(t, 10*time.Second), "mv /usr/local/bin/kine.away /usr/local/bin/kine")
+		_, err = sb.Script(stepContext(t), "mv /usr/local/bin/kine.away /usr/local/bin/kine")
 		ok(t, err)
 		if r := rehearse(t); !r.OK {
 			t.Fatalf("kine is back, and the rehearsal still fails: %+v", r)
@@ -157,11 +157,11 @@ func replicaTests(t *testing.T, c *cluster) {
 			_, err := n4.Run(within(t, 3*time.Minute), "relevo", "rehearse", sb.Name)
 			done <- err
 		}()
-		ok(t, sb.WaitUnit(within(t, time.Minute), "relevo-rehearsal.service", "activating"))
-		ok(t, m.PowerCut(within(t, 30*time.Second)))
+		ok(t, sb.WaitUnit(stepContext(t), "relevo-rehearsal.service", "activating"))
+		ok(t, m.PowerCut(stepContext(t)))
 		next := c.waitMasterSeenBy(time.Minute, n4, c.term+1)
 		<-done // the rehearsal may fail or not
-		ok(t, m.Boot(within(t, time.Minute)))
+		ok(t, m.Boot(stepContext(t)))
 		c.waitReady(2*time.Minute, next, c.term+1)
 	})
 }

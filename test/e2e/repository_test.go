@@ -64,7 +64,7 @@ apt-get install -y relevo; relevo init --yes; systemctl is-active relevo`)
 
 	// The release workflow runs this before it publishes.
 	const try = "cd /srv; packaging/apt/try apt 1.0.0+1"
-	ok(t, n.CopyIn(within(t, time.Minute), dir+"/release.tar", "/srv/release.tar", 0o644))
+	ok(t, n.CopyIn(stepContext(t), dir+"/release.tar", "/srv/release.tar", 0o644))
 	n.fails(t, "tar -C /srv -xf /srv/release.tar; "+try, "use a host without relevo")
 	// relevo-apps depends on rsync, and the host reaches no Debian mirror.
 	n.must(t, `mkdir -p /srv/rsync/DEBIAN; printf 'Package: rsync\nVersion: 1\nArchitecture: all\n' >/srv/rsync/DEBIAN/control

@@ -82,7 +82,7 @@ func (n *node) configureKeepalived(t *testing.T, rank int) {
 	if rank > 0 {
 		state = "BACKUP"
 	}
-	ctx := within(t, time.Minute)
+	ctx := stepContext(t)
 	ok(t, n.WriteFile(ctx, "/etc/keepalived/keepalived.conf", fmt.Appendf(nil, keepalivedConf, state, 101-rank), 0o644))
 	ok(t, n.WriteFile(ctx, "/etc/keepalived/check_apiserver.sh", []byte(checkAPIServer), 0o755))
 }
@@ -136,7 +136,7 @@ func raceEtcd(r *race) {
 	var members []string
 	for _, n := range servers {
 		members = append(members, fmt.Sprintf("%s=http://%s:2380", n.Name, n.IP))
-		ok(t, n.CopyIn(within(t, time.Minute), etcd, "/usr/local/bin/etcd", 0o755))
+		ok(t, n.CopyIn(stepContext(t), etcd, "/usr/local/bin/etcd", 0o755))
 	}
 	r.serve(servers, func(n *node) string {
 		return fmt.Sprintf("/usr/local/bin/etcd --name %s --data-dir /var/lib/etcd --listen-client-urls http://127.0.0.1:2379 "+
@@ -179,6 +179,6 @@ func steadyEtcd(r *race) {
 }
 
 func (r *race) takeVirtualIP(n *node) {
-	_, err := n.Script(within(r.c.t, 10*time.Second), fmt.Sprintf("ip address add %s/%d dev eth0; arping -c 2 -A -I eth0 %[1]s >/dev/null", hosts.VIP, hosts.Prefix))
+	_, err := n.Script(stepContext(r.c.t), fmt.Sprintf("ip address add %s/%d dev eth0; arping -c 2 -A -I eth0 %[1]s >/dev/null", hosts.VIP, hosts.Prefix))
 	ok(r.c.t, err)
 }

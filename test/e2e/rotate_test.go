@@ -35,7 +35,7 @@ func (c *cluster) waitRotated(n *node, what string) {
 func (c *cluster) runOnAll(line string) (out []string) {
 	c.t.Helper()
 	for _, n := range c.nodes {
-		text, err := n.Script(within(c.t, 10*time.Second), line)
+		text, err := n.Script(stepContext(c.t), line)
 		ok(c.t, err)
 		out = append(out, strings.TrimSpace(text))
 	}
@@ -65,13 +65,13 @@ func rotateTests(t *testing.T, c *cluster) {
 		t.Helper()
 		var l api.Tokens
 		order("token", "create")
-		ok(t, m.ask(within(t, 10*time.Second), &l, "token", "list"))
+		ok(t, m.ask(stepContext(t), &l, "token", "list"))
 		return l.Tokens[0].ID
 	}
 	state := func(id string) string {
 		t.Helper()
 		var l api.Tokens
-		ok(t, m.ask(within(t, 10*time.Second), &l, "token", "list"))
+		ok(t, m.ask(stepContext(t), &l, "token", "list"))
 		for _, k := range l.Tokens {
 			if k.ID == id {
 				return k.State
@@ -108,7 +108,7 @@ func rotateTests(t *testing.T, c *cluster) {
 		}))
 	}
 	lets("/root/laptop.relevo")
-	_, err := away.Run(within(t, 30*time.Second), "systemctl", "stop", "relevo.service")
+	_, err := away.Run(stepContext(t), "systemctl", "stop", "relevo.service")
 	ok(t, err)
 	cas := "sha256sum </etc/relevo/pki/ca.crt; test ! -e /etc/relevo/pki/ca.key || sha256sum </etc/relevo/pki/ca.key"
 	old := c.runOnAll(cas)
@@ -128,7 +128,7 @@ func rotateTests(t *testing.T, c *cluster) {
 		return err
 	}))
 	t.Logf("all members but one have new certificates after %.1f s", time.Since(begin).Seconds())
-	_, err = away.Run(within(t, 30*time.Second), "systemctl", "start", "relevo.service")
+	_, err = away.Run(stepContext(t), "systemctl", "start", "relevo.service")
 	ok(t, err)
 	c.waitRotated(away, "the CA, with "+away.Name+" back")
 	for i, now := range c.runOnAll(cas) {
@@ -163,7 +163,7 @@ func rotateTests(t *testing.T, c *cluster) {
 	}
 	c.waitReady(time.Minute, m.Name, c.term)
 	var h api.History
-	ok(t, n4.ask(within(t, 10*time.Second), &h, "history"))
+	ok(t, n4.ask(stepContext(t), &h, "history"))
 	if h.Changes[0].Term != c.term {
 		t.Errorf("the rotations changed the master: %+v", h.Changes)
 	}

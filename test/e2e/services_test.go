@@ -139,12 +139,12 @@ func TestServices(t *testing.T) {
 	}
 	do := func(n *node, args ...string) {
 		c.t.Helper()
-		_, err := n.Run(within(c.t, 30*time.Second), args...)
+		_, err := n.Run(stepContext(c.t), args...)
 		ok(c.t, err)
 	}
 
 	// Start the ring early: a bridge that finds no ring looks less and less often.
-	ok(t, n4.CopyIn(within(t, time.Minute), serf, "/usr/local/bin/serf", 0o755))
+	ok(t, n4.CopyIn(stepContext(t), serf, "/usr/local/bin/serf", 0o755))
 	do(n4, "ip", "address", "add", "10.77.0.200/24", "dev", "eth0")
 	radio := filter(t, `[{"s":"radio","d":"Radio_Guifi","m":"cloudy.guifi.local","i":"10.1.2.3","p":"8000","e":"elsewhere","t":""}]`, "bzip2 -c | base64 -w0")
 	do(n4, "systemd-run", "--unit=ring", "/usr/local/bin/serf", "agent", "-protocol=4", "-profile=wan", "-node=cloudy", "-bind=10.77.0.200:5000", "-tag", "services="+radio)
@@ -188,7 +188,7 @@ func TestServices(t *testing.T) {
 
 	c.run("what others announce", func(t *testing.T) {
 		do(n2, "systemd-run", "--unit=printer", "avahi-publish", "-s", "Old printer", "_ipp._tcp", "631")
-		g, ctx := errgroup.WithContext(within(t, time.Minute))
+		g, ctx := errgroup.WithContext(stepContext(t))
 		for _, n := range []*node{n4, n3} { // each looks for ten seconds
 			g.Go(func() error {
 				out, err := n.Run(ctx, "relevo", "services", "--browse")
@@ -213,7 +213,7 @@ func TestServices(t *testing.T) {
 	})
 
 	c.run("a host dies", func(t *testing.T) {
-		ok(t, n1.PowerCut(within(t, time.Minute)))
+		ok(t, n1.PowerCut(stepContext(t)))
 		c.waitListed("Shop", "n1", "gone", n2, n3, n4)
 	})
 }

@@ -79,7 +79,7 @@ func (c *cluster) settle() {
 	c.t.Helper()
 	begin := time.Now()
 	c.waitSteady(2 * time.Minute)
-	s, err := c.voter().status(within(c.t, 10*time.Second))
+	s, err := c.voter().status(stepContext(c.t))
 	ok(c.t, err)
 	c.term = s.Term
 	for i, n := range c.nodes {

@@ -128,7 +128,7 @@ func (w *walkLab) loseMaster(t *testing.T) {
 	b.Inspect("walk-volumes-back")
 	b.Open("about:blank") // a page that polls takes processor time from all labs
 
-	ok(t, master.PowerOn(within(t, time.Minute)))
+	ok(t, master.PowerOn(stepContext(t)))
 	console.waitPrints(t, "relevo status || true", "1 standby ready")
 	for _, what := range []string{"volume copy wiki", "app copy notes"} { // as soon as the host is in service again
 		console.repeat(t, what+" -y --copy-on "+master.Name, afterOutage)

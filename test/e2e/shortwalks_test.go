@@ -120,7 +120,7 @@ func (w *walkLab) recoverAlone(t *testing.T) {
 	w.master.writeWiki(t, wikiData, "last")
 	w.console.types(t, "poweroff --all --yes", 0, "copied notes, wiki", "compare the replica equal")
 	w.waitOff(t)
-	ok(t, w.standby.PowerOn(within(t, time.Minute)))
+	ok(t, w.standby.PowerOn(stepContext(t)))
 	w.standby.waitPrints(t, "cat "+path.Dir(wikiData)+"/copies/*/data/pages-wiki-0/text", "last")
 	ok(t, hosts.Until(within(t, 5*time.Minute), "recover to find no obstacle", func(ctx context.Context) error {
 		_, err := w.standby.Script(ctx, "sleep 3; relevo recover --dry-run >&2")
@@ -137,7 +137,7 @@ func (w *walkLab) restoreOnSpare(t *testing.T) {
 	w.needWebhook(t)
 	file := w.master.must(t, "mkdir /root/saved; relevo backup --no-start /root/saved >&2 || test $? = 3; ls /root/saved/*.tar.gz")
 	file = carry(t, w.master, strings.TrimSpace(file), w.spare)
-	ok(t, w.spare.WriteFile(within(t, time.Minute), "/usr/local/bin/k3s", w.good["k3s"], 0o755))
+	ok(t, w.spare.WriteFile(stepContext(t), "/usr/local/bin/k3s", w.good["k3s"], 0o755))
 	for _, n := range []*node{w.standby, w.console, w.master} { // The master is the last, so that none takes over.
 		if n.On() {
 			w.powerOff(n)

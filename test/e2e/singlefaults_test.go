@@ -33,9 +33,9 @@ const shortList = 3
 var nemeses = []nemesis{
 	{"the API server hangs", func(t *testing.T, c *cluster, _ *rand.Rand) {
 		m := c.currentMaster()
-		_, err := m.Run(within(t, 10*time.Second), "systemctl", "kill", "--signal=STOP", "kube-apiserver.service")
+		_, err := m.Run(stepContext(t), "systemctl", "kill", "--signal=STOP", "kube-apiserver.service")
 		ok(t, err)
-		s, err := c.nodes[3].status(within(t, 10*time.Second))
+		s, err := c.nodes[3].status(stepContext(t))
 		ok(t, err)
 		c.waitMasterSeenBy(3*time.Minute, c.nodes[3], s.Term+1) // after api.grace another host takes over
 	}},
@@ -43,29 +43,29 @@ var nemeses = []nemesis{
 		m := c.currentMaster()
 		for _, n := range c.nodes {
 			if n != m {
-				ok(t, c.lab.Cut(within(t, 10*time.Second), m.Host, n.Host))
+				ok(t, c.lab.Cut(stepContext(t), m.Host, n.Host))
 			}
 		}
 		c.sleep(t, 20*time.Second)
 	}},
 	{"somebody else has the virtual IP", func(t *testing.T, c *cluster, _ *rand.Rand) {
 		n4 := c.nodes[3]
-		_, err := n4.Run(within(t, 10*time.Second), "ip", "address", "add", hosts.VIP+"/32", "dev", "eth0")
+		_, err := n4.Run(stepContext(t), "ip", "address", "add", hosts.VIP+"/32", "dev", "eth0")
 		ok(t, err)
 		_, err = n4.Run(within(t, 2*time.Minute), "relevo", "step-down", "--why", "nemesis")
 		ok(t, err)
-		_, err = n4.Run(within(t, 10*time.Second), "ip", "address", "del", hosts.VIP+"/32", "dev", "eth0")
+		_, err = n4.Run(stepContext(t), "ip", "address", "del", hosts.VIP+"/32", "dev", "eth0")
 		ok(t, err)
 	}},
 	{"a bridge: n1 and n2 do not hear each other", func(t *testing.T, c *cluster, r *rand.Rand) {
-		ok(t, c.lab.Partition(within(t, 10*time.Second), c.hostsOf(c.nodes[0]), c.hostsOf(c.nodes[1])))
+		ok(t, c.lab.Partition(stepContext(t), c.hostsOf(c.nodes[0]), c.hostsOf(c.nodes[1])))
 		c.sleep(t, 20*time.Second)
 	}},
 	{"a fifth of all packets is lost", func(t *testing.T, c *cluster, _ *rand.Rand) {
 		for _, a := range c.nodes {
 			for _, b := range c.nodes {
 				if a != b {
-					ok(t, c.lab.Loss(within(t, 10*time.Second), a.Host, b.Host, 20))
+					ok(t, c.lab.Loss(stepContext(t), a.Host, b.Host, 20))
 				}
 			}
 		}
@@ -74,9 +74,9 @@ var nemeses = []nemesis{
 	{"the master's link flaps", func(t *testing.T, c *cluster, _ *rand.Rand) {
 		m := c.currentMaster()
 		for range 3 {
-			ok(t, m.LinkDown(within(t, 10*time.Second)))
+			ok(t, m.LinkDown(stepContext(t)))
 			c.sleep(t, 5*time.Second)
-			ok(t, m.LinkUp(within(t, 10*time.Second)))
+			ok(t, m.LinkUp(stepContext(t)))
 			c.sleep(t, 5*time.Second)
 		}
 	}},
@@ -84,7 +84,7 @@ var nemeses = []nemesis{
 	{"a flood of connections, and a power cut of the master", func(t *testing.T, c *cluster, _ *rand.Rand) { c.floodedFailover(t) }},
 	{"power cut of any host", func(t *testing.T, c *cluster, r *rand.Rand) { c.powerCut(t, c.randomNode(r), r) }},
 	{"blackout", func(t *testing.T, c *cluster, _ *rand.Rand) {
-		ok(t, c.lab.PowerCut(within(t, 30*time.Second)))
+		ok(t, c.lab.PowerCut(stepContext(t)))
 		ok(t, c.lab.Boot(within(t, 2*time.Minute)))
 	}},
 	{"kill of an agent", func(t *testing.T, c *cluster, r *rand.Rand) { c.signal(t, c.randomNode(r), "relevo.service", "KILL") }},
@@ -95,24 +95,24 @@ var nemeses = []nemesis{
 	}},
 	{"the master freezes for a moment", func(t *testing.T, c *cluster, r *rand.Rand) {
 		m := c.currentMaster()
-		ok(t, m.Freeze(within(t, 10*time.Second)))
+		ok(t, m.Freeze(stepContext(t)))
 		c.sleep(t, time.Duration(500+r.IntN(1500))*time.Millisecond)
-		ok(t, m.Thaw(within(t, 10*time.Second)))
+		ok(t, m.Thaw(stepContext(t)))
 	}},
 	{"majority and minority", func(t *testing.T, c *cluster, r *rand.Rand) {
 		p := r.Perm(4)
-		ok(t, c.lab.Partition(within(t, 10*time.Second), c.hostsOf(c.nodes[p[0]]), c.hostsOf(c.nodes[p[1]], c.nodes[p[2]], c.nodes[p[3]])))
+		ok(t, c.lab.Partition(stepContext(t), c.hostsOf(c.nodes[p[0]]), c.hostsOf(c.nodes[p[1]], c.nodes[p[2]], c.nodes[p[3]])))
 		c.sleep(t, time.Duration(5+r.IntN(20))*time.Second)
 	}},
 	{"halves", func(t *testing.T, c *cluster, r *rand.Rand) {
 		p := r.Perm(4)
-		ok(t, c.lab.Partition(within(t, 10*time.Second), c.hostsOf(c.nodes[p[0]], c.nodes[p[1]]), c.hostsOf(c.nodes[p[2]], c.nodes[p[3]])))
+		ok(t, c.lab.Partition(stepContext(t), c.hostsOf(c.nodes[p[0]], c.nodes[p[1]]), c.hostsOf(c.nodes[p[2]], c.nodes[p[3]])))
 		c.sleep(t, time.Duration(5+r.IntN(20))*time.Second)
 	}},
 	{"the master's cable, with a client on the master", func(t *testing.T, c *cluster, _ *rand.Rand) { c.isolateMasterWithClient(t) }},
 	{"a ring", func(t *testing.T, c *cluster, _ *rand.Rand) {
 		for _, p := range [][2]int{{0, 2}, {2, 0}, {1, 3}, {3, 1}} {
-			ok(t, c.lab.Cut(within(t, 10*time.Second), c.nodes[p[0]].Host, c.nodes[p[1]].Host))
+			ok(t, c.lab.Cut(stepContext(t), c.nodes[p[0]].Host, c.nodes[p[1]].Host))
 		}
 		c.sleep(t, 20*time.Second)
 	}},
@@ -122,9 +122,9 @@ var nemeses = []nemesis{
 	}},
 	{"an upgrade of all agents in the middle of a failover", func(t *testing.T, c *cluster, r *rand.Rand) {
 		m := c.currentMaster()
-		s, err := c.nodes[3].status(within(t, 10*time.Second))
+		s, err := c.nodes[3].status(stepContext(t))
 		ok(t, err)
-		ok(t, m.PowerCut(within(t, 30*time.Second)))
+		ok(t, m.PowerCut(stepContext(t)))
 		ok(t, hosts.Until(within(t, time.Minute), "a promotion", func(ctx context.Context) error {
 			now, err := c.nodes[3].status(ctx)
 			if err == nil && now.Term == s.Term {
@@ -139,12 +139,12 @@ var nemeses = []nemesis{
 			}
 		}
 		ok(t, g.Wait())
-		ok(t, m.Boot(within(t, time.Minute)))
+		ok(t, m.Boot(stepContext(t)))
 	}},
 	{"the agent's loop hangs", func(t *testing.T, c *cluster, r *rand.Rand) { c.hangAgent(t, c.currentMaster()) }},
 	{"power cut of the master, and no packet sockets to be had", func(t *testing.T, c *cluster, _ *rand.Rand) { c.failoverWithoutAnnouncement(t) }},
 	{"systemctl restart of an agent", func(t *testing.T, c *cluster, r *rand.Rand) {
-		_, err := c.randomNode(r).Run(within(t, time.Minute), "systemctl", "restart", "relevo.service")
+		_, err := c.randomNode(r).Run(stepContext(t), "systemctl", "restart", "relevo.service")
 		ok(t, err)
 	}},
 }
@@ -154,7 +154,7 @@ var nemeses = []nemesis{
 func (c *cluster) hangAgent(t *testing.T, n *node) {
 	before := c.restarts(n)
 	// The host itself removes the pipe, before the next agent can hang on it, too.
-	_, err := n.Script(within(t, time.Minute), `pid=$(systemctl show --property=MainPID --value relevo.service)
+	_, err := n.Script(stepContext(t), `pid=$(systemctl show --property=MainPID --value relevo.service)
 until mkfifo /run/relevo/lease.new 2>/dev/null; do :; done
 while kill -0 "$pid" 2>/dev/null; do sleep 0.02; done
 rm -f /run/relevo/lease.new`)
@@ -173,13 +173,13 @@ func (c *cluster) sleep(t *testing.T, d time.Duration) {
 func (c *cluster) randomNode(r *rand.Rand) *node { return c.nodes[r.IntN(len(c.nodes))] }
 
 func (c *cluster) powerCut(t *testing.T, n *node, r *rand.Rand) {
-	ok(t, n.PowerCut(within(t, 30*time.Second)))
+	ok(t, n.PowerCut(stepContext(t)))
 	c.sleep(t, time.Duration(r.IntN(15))*time.Second)
-	ok(t, n.Boot(within(t, time.Minute)))
+	ok(t, n.Boot(stepContext(t)))
 }
 
 func (c *cluster) signal(t *testing.T, n *node, unit, signal string) {
-	_, err := n.Run(within(t, 10*time.Second), "systemctl", "kill", "--kill-whom=main", "--signal="+signal, unit)
+	_, err := n.Run(stepContext(t), "systemctl", "kill", "--kill-whom=main", "--signal="+signal, unit)
 	ok(t, err)
 	c.sleep(t, 3*time.Second)
 }
@@ -202,10 +202,10 @@ func runFaults(t *testing.T, c *cluster, list []nemesis, seed uint64) {
 			}
 			w := c.startWriter(c.nodes[3], fmt.Sprintf("nemesis%d", i))
 			w.waitFor(t, 30, time.Minute)
-			before, err := c.nodes[3].status(within(t, 10*time.Second))
+			before, err := c.nodes[3].status(stepContext(t))
 			ok(t, err)
 			f.do(t, c, r)
-			ok(t, c.lab.Heal(within(t, 10*time.Second)))
+			ok(t, c.lab.Heal(stepContext(t)))
 			ended := time.Now()
 			c.waitReady(4*time.Minute, "", 0)
 			if !c.nodes[3].On() {
@@ -238,7 +238,7 @@ func runFaults(t *testing.T, c *cluster, list []nemesis, seed uint64) {
 func (c *cluster) checkInvariants(t *testing.T, w *writer, lastTerm uint64, before api.Status, losesLease bool) uint64 {
 	t.Helper()
 	n4 := c.nodes[3]
-	s, err := n4.status(within(t, 10*time.Second))
+	s, err := n4.status(stepContext(t))
 	ok(t, err)
 	if s.Term < lastTerm {
 		t.Errorf("the term went back from %d to %d", lastTerm, s.Term)
@@ -256,7 +256,7 @@ func (c *cluster) checkInvariants(t *testing.T, w *writer, lastTerm uint64, befo
 	for _, n := range c.nodes[:3] {
 		is := n.Name == s.Master.Node
 		for _, u := range hosts.Units {
-			state, err := n.UnitState(within(t, 10*time.Second), u)
+			state, err := n.UnitState(stepContext(t), u)
 			if allHot() && !is && u == hosts.Units[1] {
 				if conn, err := n4.DialContext(within(t, 5*time.Second), "tcp", fmt.Sprintf("%s:%d", n.IP, hosts.APIPort)); err == nil {
 					conn.Close()
@@ -273,7 +273,7 @@ func (c *cluster) checkInvariants(t *testing.T, w *writer, lastTerm uint64, befo
 		t.Errorf("%v run the control plane, want the master %s alone", got, s.Master.Node)
 	}
 	var h api.History
-	ok(t, n4.ask(within(t, 10*time.Second), &h, "history"))
+	ok(t, n4.ask(stepContext(t), &h, "history"))
 	for i := 1; i < len(h.Changes); i++ {
 		if h.Changes[i].Term != h.Changes[i-1].Term-1 {
 			t.Errorf("the history jumps: term %d after %d", h.Changes[i-1].Term, h.Changes[i].Term)
@@ -306,13 +306,13 @@ func (c *cluster) isolateMasterWithClient(t *testing.T) {
 	}
 	synchronous(false, 0)
 	m := c.currentMaster()
-	at, err := m.status(within(t, 10*time.Second))
+	at, err := m.status(stepContext(t))
 	ok(t, err)
 	w := c.startWriter(m, fmt.Sprintf("alone%d", at.Term))
 	w.waitFor(t, 30, time.Minute)
-	ok(t, m.LinkDown(within(t, 10*time.Second)))
+	ok(t, m.LinkDown(stepContext(t)))
 	next := c.waitMasterSeenBy(time.Minute, c.nodes[3], at.Term+1)
-	ok(t, m.LinkUp(within(t, 10*time.Second)))
+	ok(t, m.LinkUp(stepContext(t)))
 	c.waitReady(2*time.Minute, next, at.Term+1)
 	c.waitStandby(2*time.Minute, m.Name)
 	w.end()
@@ -335,7 +335,7 @@ func (c *cluster) footprints(t *testing.T) map[string]footprint {
 		if !n.On() {
 			continue
 		}
-		text, err := n.Script(within(t, 10*time.Second), `ls /proc/"$(systemctl show --property=MainPID --value relevo.service)"/fd | wc -l
+		text, err := n.Script(stepContext(t), `ls /proc/"$(systemctl show --property=MainPID --value relevo.service)"/fd | wc -l
 curl -sf http://127.0.0.1:7948/metrics | grep '^go_goroutines ' | cut -d' ' -f2`)
 		ok(t, err)
 		var f footprint
@@ -350,7 +350,7 @@ curl -sf http://127.0.0.1:7948/metrics | grep '^go_goroutines ' | cut -d' ' -f2`
 // checkARP checks that the ARP entries for the virtual IP lead to the master.
 func (c *cluster) checkARP(t *testing.T, master string) {
 	t.Helper()
-	text, err := c.node(master).Run(within(t, 10*time.Second), "ip", "-o", "link", "show", "eth0")
+	text, err := c.node(master).Run(stepContext(t), "ip", "-o", "link", "show", "eth0")
 	ok(t, err)
 	for _, n := range c.nodes {
 		if n.Name == master {

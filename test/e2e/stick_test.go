@@ -17,7 +17,7 @@ const stick = "/media/usb"
 
 // plugStick gives a host a small disk at stick.
 func (n *node) plugStick(t *testing.T, mb int) {
-	device, err := n.AddDisk(within(t, 20*time.Second), mb)
+	device, err := n.AddDisk(stepContext(t), mb)
 	ok(t, err)
 	n.must(t, fmt.Sprintf("mkfs.ext4 -q %s; mkdir -p %s; mount %[1]s %[2]s", device, stick))
 }
@@ -34,9 +34,9 @@ func (n *node) backUp(t *testing.T, args string) (b api.Backup) {
 
 // carry copies a file to /root of another host.
 func carry(t *testing.T, from *node, file string, to *node) string {
-	data, err := from.ReadFile(within(t, time.Minute), file)
+	data, err := from.ReadFile(stepContext(t), file)
 	ok(t, err)
-	ok(t, to.WriteFile(within(t, time.Minute), "/root/backup", data, 0o600))
+	ok(t, to.WriteFile(stepContext(t), "/root/backup", data, 0o600))
 	return "/root/backup"
 }
 

@@ -42,7 +42,7 @@ func (n *node) inode(ctx context.Context, path string) (string, error) {
 // watchHeir is called before a planned change. The function that it returns is called after it, and checks that
 // the datastore of the old master has become its copy, in the place of one that it would have had to fetch.
 func (c *cluster) watchHeir(t *testing.T, old *node, datastore, copyName string) (check func()) {
-	inode, err := old.inode(within(t, 10*time.Second), datastore)
+	inode, err := old.inode(stepContext(t), datastore)
 	ok(t, err)
 	return func() {
 		t.Helper()
@@ -60,7 +60,7 @@ func (c *cluster) watchHeir(t *testing.T, old *node, datastore, copyName string)
 		if out, err := c.nodes[3].Run(within(t, 2*time.Minute), "relevo", "replica", "verify", old.Name); err != nil || !strings.Contains(out, "equal") {
 			t.Errorf("the copy on %s was not found equal: %v\n%s", old.Name, err, out)
 		}
-		if out, err := old.Run(within(t, time.Minute), "relevo", "diff-lost"); err != nil {
+		if out, err := old.Run(stepContext(t), "relevo", "diff-lost"); err != nil {
 			t.Errorf("diff-lost on %s: %v\n%s", old.Name, err, out)
 		}
 	}
@@ -94,20 +94,20 @@ func switchoverTests(t *testing.T, c *cluster) {
 			t.Error("the dry run does not compare the versions of the programs")
 		}
 		// A missing unit on the standby has to prevent the switchover.
-		_, err := to.Run(within(t, 10*time.Second), "systemctl", "mask", "kine.service")
+		_, err := to.Run(stepContext(t), "systemctl", "mask", "kine.service")
 		if err != nil { // the unit is a file in /etc
-			_, err = to.Script(within(t, 10*time.Second), "mv /etc/systemd/system/kine.service /root; systemctl daemon-reload")
+			_, err = to.Script(stepContext(t), "mv /etc/systemd/system/kine.service /root; systemctl daemon-reload")
 			ok(t, err)
 		}
-		out, err = n4.Run(within(t, time.Minute), "relevo", "switchover", "--dry-run", "--to", to.Name)
+		out, err = n4.Run(stepContext(t), "relevo", "switchover", "--dry-run", "--to", to.Name)
 		var exit *exec.ExitError
 		if !errors.As(err, &exit) || exit.ExitCode() != 3 || !strings.Contains(out, "kine.service is not-found") {
 			t.Errorf("the dry run with a unit missing on %s: %v, want exit status 3 and the unit's name\n%s", to.Name, err, out)
 		}
-		if _, err := n4.Run(within(t, time.Minute), "relevo", "switchover", "--to", to.Name); err == nil || !strings.Contains(err.Error(), "not switched over: units") {
+		if _, err := n4.Run(stepContext(t), "relevo", "switchover", "--to", to.Name); err == nil || !strings.Contains(err.Error(), "not switched over: units") {
 			t.Errorf("a switchover with a unit missing on %s was not refused: %v", to.Name, err)
 		}
-		_, err = to.Script(within(t, 10*time.Second), "mv /root/kine.service /etc/systemd/system/; systemctl daemon-reload")
+		_, err = to.Script(stepContext(t), "mv /root/kine.service /etc/systemd/system/; systemctl daemon-reload")
 		ok(t, err)
 	})
 
@@ -127,7 +127,7 @@ func switchoverTests(t *testing.T, c *cluster) {
 			t.Errorf("a switchover lost %d writes: %v", len(missing), missing)
 		}
 		c.checkCache(inf, n4)
-		out, err = n4.Run(within(t, 10*time.Second), "relevo", "history")
+		out, err = n4.Run(stepContext(t), "relevo", "history")
 		ok(t, err)
 		t.Log(out)
 		if !strings.Contains(out, "switchover asked for by root@n4: test; "+to.Name+" has everything: revision") || !strings.Contains(out, "equal checksum") {
@@ -140,7 +140,7 @@ func switchoverTests(t *testing.T, c *cluster) {
 		ws := c.startWriters(n4, "reboot")
 		ws[0].waitFor(t, 200, time.Minute)
 		checkHeir := c.watchHeir(t, to, hosts.Datastore, "state.db")
-		_, err := to.Run(within(t, 30*time.Second), "systemctl", "reboot")
+		_, err := to.Run(stepContext(t), "systemctl", "reboot")
 		ok(t, err)
 		m := c.waitMasterSeenBy(time.Minute, n4, c.term+2)
 		ws[0].waitFor(t, 50, time.Minute)
@@ -151,7 +151,7 @@ func switchoverTests(t *testing.T, c *cluster) {
 		c.waitReady(2*time.Minute, m, c.term+2)
 		c.checkCache(inf, n4)
 		var h api.History
-		ok(t, n4.ask(within(t, 10*time.Second), &h, "history"))
+		ok(t, n4.ask(stepContext(t), &h, "history"))
 		t.Logf("the history says: %s", h.Changes[0].Reason)
 		if h.Changes[0].Automatic || !strings.Contains(h.Changes[0].Reason, "has everything: revision") {
 			t.Errorf("a reboot of the master was not a planned change: %+v", h.Changes[0])

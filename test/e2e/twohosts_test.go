@@ -25,7 +25,7 @@ func newPair(t *testing.T, o options) *cluster {
 	ctx := within(t, 20*time.Minute)
 	c.kube, err = c.lab.InstallKube(ctx, hs...)
 	ok(t, err)
-	ok(t, hs[0].WaitUnit(within(t, time.Minute), hosts.Units[1], "active"))
+	ok(t, hs[0].WaitUnit(stepContext(t), hosts.Units[1], "active"))
 	c.startAudit(hosts.Units...)
 	ok(t, c.install(ctx, o, deb))
 	for _, n := range c.nodes {
@@ -92,7 +92,7 @@ func TestTwoHosts(t *testing.T) {
 
 	setFirewall := func(rules string) {
 		for _, n := range c.nodes {
-			ok(t, n.WriteFile(within(t, time.Minute), "/etc/nftables.conf", []byte("table inet filter\ndelete table inet filter\n"+rules), 0o644))
+			ok(t, n.WriteFile(stepContext(t), "/etc/nftables.conf", []byte("table inet filter\ndelete table inet filter\n"+rules), 0o644))
 			n.must(t, "systemctl reload-or-restart nftables")
 		}
 	}

@@ -119,7 +119,7 @@ func newK3sOfFour(t *testing.T, o hosts.Options) *bareCluster {
 		t.Fatal(j.Error)
 	}
 	var err error
-	c.kube, err = c.nodes[0].K3sAdmin(within(t, 10*time.Second))
+	c.kube, err = c.nodes[0].K3sAdmin(stepContext(t))
 	ok(t, err)
 	c.waitProtected(2)
 	return c
@@ -199,8 +199,8 @@ func TestUpdate(t *testing.T) {
 		publishDoor(t, repository, 5, "if [ -e /root/slow ]; then rm /root/slow; sleep 600; fi")
 		n1.runsJob(t, "update --apply -y", func() {
 			n4.waitPrints(t, "ls /root/slow 2>&1", "No such file")
-			ok(t, n4.PowerCut(within(t, time.Minute)))
-			ok(t, n4.Boot(within(t, time.Minute)))
+			ok(t, n4.PowerCut(stepContext(t)))
+			ok(t, n4.Boot(stepContext(t)))
 		})
 		c.haveDoor(t, "5 5 5 5")
 	})
@@ -328,6 +328,6 @@ func (n *node) shortenCertificate(t *testing.T, name string, left time.Duration)
 	own.Leaf.NotAfter = time.Now().Add(left)
 	der, err := x509.CreateCertificate(rand.Reader, own.Leaf, ca.Leaf, own.PrivateKey.(*ecdsa.PrivateKey).Public(), ca.PrivateKey)
 	ok(t, err)
-	ok(t, n.WriteFile(within(t, 10*time.Second), "/root/new.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644))
+	ok(t, n.WriteFile(stepContext(t), "/root/new.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644))
 	n.must(t, "mv /root/new.crt "+dir+name+".crt") // standbys would miss a temporary file there
 }

@@ -92,12 +92,12 @@ func TestUnattended(t *testing.T) {
 		for _, n := range []*node{n2, n3} {
 			n.must(t, "sed -i 's/^candidate:/&\\n  never: true/' /etc/relevo/relevo.yaml; systemctl reload relevo")
 		}
-		ok(t, n3.PowerCut(within(t, time.Minute)))
+		ok(t, n3.PowerCut(stepContext(t)))
 		sets(t, n1, "renew_at: '$(date +%H:%M)'", "the certificates@n1")
 		if out := n1.types(t, "update", 3, "until"); strings.Contains(out, "due") {
 			t.Error("it is still due")
 		}
-		ok(t, n3.Boot(within(t, time.Minute)))
+		ok(t, n3.Boot(stepContext(t)))
 		c.each(t, "sed -i '/^  never: true/d' /etc/relevo/relevo.yaml; systemctl reload relevo")
 		c.waitReady(2*time.Minute, "n1", 0)
 		c.waitNoProblems()
@@ -120,7 +120,7 @@ func TestRebootAll(t *testing.T) {
 			} else {
 				c.setUp(o, releasedDeb(t, "0.0.2"))
 				for _, n := range c.nodes[:3] {
-					ok(t, c.installDeb(within(t, time.Minute), n, deb))
+					ok(t, c.installDeb(stepContext(t), n, deb))
 					c.waitReady(time.Minute, "n1", 1)
 				}
 				c.nodes[1].types(t, "reboot --all --dry-run", 0, "it is left out")

@@ -46,8 +46,8 @@ func upgradeTest(t *testing.T, earlier string) {
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	upgrade := func(n *node) {
 		t.Helper()
-		ok(t, c.installDeb(within(t, time.Minute), n, now))
-		ok(t, n.WaitUnit(within(t, time.Minute), "relevo.service", "active"))
+		ok(t, c.installDeb(stepContext(t), n, now))
+		ok(t, n.WaitUnit(stepContext(t), "relevo.service", "active"))
 	}
 	switchover := func(to *node, term uint64) {
 		t.Helper()
@@ -96,7 +96,7 @@ func upgradeTest(t *testing.T, earlier string) {
 		t.Errorf("the failover lost the confirmed writes %v", missing)
 	}
 	c.waitSameStatus(s.Master.Node, 1, n3.Name)
-	ok(t, n3.Boot(within(t, time.Minute)))
+	ok(t, n3.Boot(stepContext(t)))
 	c.waitStandby(2*time.Minute, n3.Name)
 	c.waitSameStatus(s.Master.Node, 2, "")
 
@@ -131,14 +131,14 @@ func upgradeTest(t *testing.T, earlier string) {
 		back = n2
 	}
 	back.setSynchronous(t, false)
-	ok(t, back.CopyIn(within(t, time.Minute), old, "/root/old.deb", 0o644))
+	ok(t, back.CopyIn(stepContext(t), old, "/root/old.deb", 0o644))
 	_, err := back.Run(within(t, 2*time.Minute), "dpkg", "-i", "/root/old.deb")
 	ok(t, err)
 	n4.waitPrints(t, "relevo members -o json", earlier)
 	c.waitStandby(2*time.Minute, back.Name)
 	c.waitReady(2*time.Minute, s.Master.Node, 3)
 	var h api.History
-	if err := n4.ask(within(t, 20*time.Second), &h, "history"); err != nil || len(h.Changes) < 3 {
+	if err := n4.ask(stepContext(t), &h, "history"); err != nil || len(h.Changes) < 3 {
 		t.Errorf("the history has %d changes, want the 3 from before the upgrade: %+v, %v", len(h.Changes), h, err)
 	}
 }

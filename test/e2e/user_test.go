@@ -25,25 +25,25 @@ ask() { path=$1; shift; curl -sSf --cacert certificate-authority --cert client-c
 // kubeconfigTest: the master and each standby print a kubeconfig with which an administrator gets in at the virtual IP.
 func kubeconfigTest(t *testing.T, c *cluster) {
 	for _, n := range c.nodes[:3] {
-		out, err := n.Script(within(t, 30*time.Second), asAdmin+"grep server: config; ask /api/v1/namespaces/kube-system/secrets?limit=1 -o /dev/null\n"+
+		out, err := n.Script(stepContext(t), asAdmin+"grep server: config; ask /api/v1/namespaces/kube-system/secrets?limit=1 -o /dev/null\n"+
 			"if command -v kubeadm; then kubeadm token list --kubeconfig config; fi") // it reads the file as kubectl does
 		if err != nil || !strings.Contains(out, hosts.VIP) {
 			t.Errorf("the kubeconfig of %s: %v\n%s", n.Name, err, out)
 		}
 	}
-	_, err := c.nodes[0].Run(within(t, 10*time.Second), "setpriv", "--reuid=65534", "relevo", "kubernetes", "config")
+	_, err := c.nodes[0].Run(stepContext(t), "setpriv", "--reuid=65534", "relevo", "kubernetes", "config")
 	wantDenied(t, err, "run it with sudo", "another user than root")
 }
 
 // dnsTest: doctor reads from a real API server that CoreDNS is on the master alone.
 func dnsTest(t *testing.T, c *cluster) {
 	m := c.currentMaster()
-	_, err := m.Script(within(t, 30*time.Second), asAdmin+fmt.Sprintf(`ask /apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices -H 'Content-Type: application/json' -d '{
+	_, err := m.Script(stepContext(t), asAdmin+fmt.Sprintf(`ask /apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices -H 'Content-Type: application/json' -d '{
 "metadata": {"name": "dns", "labels": {"kubernetes.io/service-name": "kube-dns"}}, "addressType": "IPv4",
 "endpoints": [{"addresses": ["10.244.0.2"], "nodeName": %q, "targetRef": {"kind": "Pod", "name": "coredns-a"}}]}'`, m.Name))
 	ok(t, err)
 	var found []api.Finding
-	ok(t, m.ask(within(t, time.Minute), &found, "doctor"))
+	ok(t, m.ask(stepContext(t), &found, "doctor"))
 	if !slices.ContainsFunc(found, func(f api.Finding) bool {
 		return f.Result == api.FindingWarning && strings.Contains(f.What, "CoreDNS runs only on "+m.Name)
 	}) {
@@ -55,7 +55,7 @@ func dnsTest(t *testing.T, c *cluster) {
 // that the file names the virtual IP.
 func (n *node) giveKubeconfig(t *testing.T) (mended func()) {
 	t.Helper()
-	_, err := n.Script(within(t, 10*time.Second), `mkdir -p /root/.kube; cat >/root/.kube/config <<EOF
+	_, err := n.Script(stepContext(t), `mkdir -p /root/.kube; cat >/root/.kube/config <<EOF
 clusters:
 - name: default
   cluster:
@@ -65,7 +65,7 @@ EOF`)
 	ok(t, err)
 	return func() {
 		t.Helper()
-		if out, err := n.Run(within(t, 10*time.Second), "grep", "server:", "/root/.kube/config"); err != nil || !strings.Contains(out, hosts.VIP) {
+		if out, err := n.Run(stepContext(t), "grep", "server:", "/root/.kube/config"); err != nil || !strings.Contains(out, hosts.VIP) {
 			t.Errorf("root's kubeconfig on %s has %s (%v)", n.Name, out, err)
 		}
 	}
@@ -74,7 +74,7 @@ EOF`)
 // stopAll stops all agents together, as a shutdown does, and checks that each ends in order.
 func (c *cluster) stopAll(t *testing.T) {
 	begin := time.Now()
-	g, ctx := errgroup.WithContext(within(t, time.Minute))
+	g, ctx := errgroup.WithContext(stepContext(t))
 	for _, n := range c.nodes {
 		g.Go(func() error {
 			result, err := n.Script(ctx, "systemctl stop relevo.service; systemctl show --value -p Result relevo.service")

@@ -44,7 +44,7 @@ const wikiVolume = `{"metadata": {"name": "pvc-%[1]s", "annotations": {"pv.kuber
 // createWiki creates the namespace, and its volumes unless the cluster has a provisioner.
 func (c *cluster) createWiki(t *testing.T, on *node, provisioner bool) {
 	var err error
-	c.kube, err = c.nodes[0].K3sAdmin(within(t, 10*time.Second))
+	c.kube, err = c.nodes[0].K3sAdmin(stepContext(t))
 	ok(t, err)
 	c.kubeDo(t, http.MethodPost, "/api/v1/namespaces", `{"metadata": {"name": "wiki"}}`)
 	for claim, kind := range map[string]string{"pages": "local", "media": "hostPath"} {
@@ -120,7 +120,7 @@ func (c *bareCluster) deployWithProvisioner(t *testing.T) {
 	}
 	c.nodes[3].runsJob(t, "deploy k3s --yes --no-switchover "+roles+atVIP, func() {})
 	var err error
-	c.kube, err = c.nodes[0].K3sAdmin(within(t, 10*time.Second))
+	c.kube, err = c.nodes[0].K3sAdmin(stepContext(t))
 	ok(t, err)
 }
 
@@ -210,7 +210,7 @@ func TestVolumes(t *testing.T) {
 	c.waitWiki(t, "newer")
 
 	t.Logf("the wiki answers %.1f s after `relevo lost`", c.loseWiki(t, n4, n3, "copied").Seconds())
-	ok(t, n3.Boot(within(t, time.Minute)))
+	ok(t, n3.Boot(stepContext(t)))
 	n4.waitPrints(t, "relevo status || true", "--accept-loss")
 	n4.types(t, "volume restore wiki -y --to n1 --from "+stick+"/*ns.wiki*", 0, "are on n1")
 	c.waitWiki(t, "moved")

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"relevo.dev/relevo/agent/api"
 )
@@ -33,7 +32,7 @@ func TestDiskOrFirewallOfVoter(t *testing.T) {
 
 // dropNewConnections gives a host the default rules of ufw, and waits until all members name it.
 func (r *diskRound) dropNewConnections(n *node) (undo func()) {
-	ok(r.t, n.pipe(within(r.t, time.Minute), strings.NewReader(`table inet wall {
+	ok(r.t, n.pipe(stepContext(r.t), strings.NewReader(`table inet wall {
 	chain input {
 		type filter hook input priority 0; policy drop;
 		iif lo accept
@@ -76,7 +75,7 @@ func (r *diskRound) blockAPIPort() {
 	standby := r.node(r.master.waitUntil(r.t, "to have a standby", func(s api.Status) bool { return s.Failover.Possible }).Failover.To)
 	for _, verdict := range []string{"drop", "reject with icmpx admin-prohibited"} {
 		rules := "table inet wall {\nchain input {\ntype filter hook input priority 0\ntcp dport 6443 " + verdict + "\n}\n}\n"
-		ok(r.t, standby.pipe(within(r.t, time.Minute), strings.NewReader(rules), "nft", "-f", "-"))
+		ok(r.t, standby.pipe(stepContext(r.t), strings.NewReader(rules), "nft", "-f", "-"))
 		r.master.waitPrints(r.t, "relevo status -o json || true", standby.Name+": a firewall blocks its port 6443")
 		r.master.must(r.t, "! relevo switchover "+standby.Name)
 		standby.must(r.t, "nft delete table inet wall")

@@ -25,7 +25,7 @@ func TestWalk(t *testing.T) {
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	c.nodes = c.nodes[:3]
 	serf, err := hosts.Serf(t.Context(), os.Stderr, hosts.CloudySerf)
-	ok(t, errors.Join(err, n4.CopyIn(within(t, time.Minute), serf, "/usr/local/bin/serf", 0o755)))
+	ok(t, errors.Join(err, n4.CopyIn(stepContext(t), serf, "/usr/local/bin/serf", 0o755)))
 	n4.must(t, "systemd-run --unit=ring serf agent -protocol=4 -profile=wan -node=cloudy -bind="+n4.IP.String()+":5000")
 	_, ofServer := hosts.K3sHere()
 	n1.k3sSettings(t, ofServer)

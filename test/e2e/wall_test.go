@@ -99,19 +99,19 @@ func TestWallClock(t *testing.T) {
 		t.Helper()
 		shift := int64(time.Until(time.Date(year, 1, 2, 3, 4, 5, 0, time.UTC)) / time.Second)
 		for _, n := range nodes {
-			ok(t, n.WriteFile(within(t, 10*time.Second), wallFile, []byte(fmt.Sprint(shift)), 0o644))
+			ok(t, n.WriteFile(stepContext(t), wallFile, []byte(fmt.Sprint(shift)), 0o644))
 		}
 	}
 	mend := func(t *testing.T, nodes ...*node) {
 		t.Helper()
 		for _, n := range nodes {
-			_, err := n.Run(within(t, 10*time.Second), "rm", "-f", wallFile)
+			_, err := n.Run(stepContext(t), "rm", "-f", wallFile)
 			ok(t, err)
 		}
 	}
 	restart := func(t *testing.T, n *node) {
 		t.Helper()
-		_, err := n.Run(within(t, time.Minute), "systemctl", "restart", "--no-block", "relevo.service")
+		_, err := n.Run(stepContext(t), "systemctl", "restart", "--no-block", "relevo.service")
 		ok(t, err)
 	}
 	term := uint64(0)
@@ -131,7 +131,7 @@ func TestWallClock(t *testing.T) {
 				return nil
 			}},
 			{"the arbiter", func(t *testing.T) []*node {
-				s, err := n4.status(within(t, 10*time.Second))
+				s, err := n4.status(stepContext(t))
 				ok(t, err)
 				return []*node{c.node(s.Quorum.Leader)}
 			}},
@@ -141,7 +141,7 @@ func TestWallClock(t *testing.T) {
 				c.waitSteady(time.Minute)
 				w := c.startWriter(n4, strings.ReplaceAll(strings.ToLower(t.Name()[strings.Index(t.Name(), "/")+1:]), "_", "-"))
 				w.waitFor(t, 30, time.Minute)
-				before, err := n4.status(within(t, 10*time.Second))
+				before, err := n4.status(stepContext(t))
 				ok(t, err)
 				victims := f.do(t)
 				set(t, year, victims...)

@@ -28,13 +28,13 @@ func webTest(t *testing.T, c *cluster) {
 	master, standby, n4 := c.nodes[0], c.nodes[1], c.nodes[3]
 	on := func(n *node, script string) string {
 		t.Helper()
-		out, err := n.Script(within(t, time.Minute), script)
+		out, err := n.Script(stepContext(t), script)
 		ok(t, err)
 		return out
 	}
 	deb := filepath.Join(filepath.Dir(debFile(t, version)), "relevo-web_"+version+"_all.deb")
 	for _, n := range c.nodes {
-		ok(t, c.installDeb(within(t, time.Minute), n, deb))
+		ok(t, c.installDeb(stepContext(t), n, deb))
 	}
 	link := regexp.MustCompile(`https://\S+`).FindString
 	printed := on(n4, "relevo web login tablet --role admin")
@@ -61,7 +61,7 @@ func webTest(t *testing.T, c *cluster) {
 	b.Open(link(printed))
 	b.See(master.Name + " is the master;")
 	const services = "/etc/relevo/services.d/household.yaml"
-	ok(t, master.WriteFile(within(t, time.Minute), services, []byte(householdServices), 0o644))
+	ok(t, master.WriteFile(stepContext(t), services, []byte(householdServices), 0o644))
 	b.Wait(`document.querySelector('a[href="http://` + master.IP.String() + `:2342/"]')?.innerText.includes('Photo album')`)
 	b.Miss("Deploy k3s") // the cluster has its own units
 	b.Inspect("overview")
@@ -84,7 +84,7 @@ func webTest(t *testing.T, c *cluster) {
 	b.Press(next)
 	b.Wait("document.querySelector('.chart')")
 	b.Inspect("boards")
-	ok(t, master.Boot(within(t, time.Minute)))
+	ok(t, master.Boot(stepContext(t)))
 	b.Press("Events")
 	b.See(next + " took over")
 	b.See("The host " + master.Name + " stopped answering.")

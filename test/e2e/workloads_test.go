@@ -161,9 +161,9 @@ func TestWorkloads(t *testing.T) {
 	console.types(t, "status", 3, "3 services that ran on n1 are down")
 
 	// A copy from the last second before the cut would lack nothing, and leave no loss to accept.
-	_, writeErr := n1.ScriptOnDisk(within(t, time.Minute), "for f in $(find /var/lib/relevo-apps/ns.*/data/ -name beat); do echo >>$f; done; test -f \"$f\"")
+	_, writeErr := n1.ScriptOnDisk(stepContext(t), "for f in $(find /var/lib/relevo-apps/ns.*/data/ -name beat); do echo >>$f; done; test -f \"$f\"")
 	ok(t, writeErr)
-	ok(t, n1.PowerOn(within(t, time.Minute)))
+	ok(t, n1.PowerOn(stepContext(t)))
 	console.waitSamples(t, "all to run again", runs)
 	c.auditWorkloads(t, console, urls)
 	checkTwoMessages(t, in, before)

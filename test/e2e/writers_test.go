@@ -101,7 +101,7 @@ func (c *cluster) startKineWritersEvery(from *node, prefix string, pace time.Dur
 func (k *kineWriters) check(c *cluster) (missing []write) {
 	c.t.Helper()
 	k.end()
-	ctx := within(c.t, time.Minute)
+	ctx := stepContext(c.t)
 	revs, at, err := k.client.List(ctx, k.prefix)
 	ok(c.t, err)
 	stored := listing{map[string]uint64{}, uint64(at)}
@@ -115,9 +115,9 @@ func (k *kineWriters) check(c *cluster) (missing []write) {
 // so no answer comes later.
 func (c *cluster) powerOff(m *node) (cut time.Time) {
 	c.t.Helper()
-	ok(c.t, m.LinkDown(within(c.t, 30*time.Second)))
+	ok(c.t, m.LinkDown(stepContext(c.t)))
 	cut = time.Now()
-	ok(c.t, m.PowerCut(within(c.t, 30*time.Second)))
+	ok(c.t, m.PowerCut(stepContext(c.t)))
 	return cut
 }
 
