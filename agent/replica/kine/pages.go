@@ -38,7 +38,7 @@ func ReadPages(ctx context.Context, path string, use func(revlog.Image) error) e
 		return fail(err)
 	}
 	defer rows.Close()
-	image.File = &pages{rows: rows}
+	image.File = &pages{ctx: ctx, rows: rows}
 	return use(image)
 }
 
@@ -64,11 +64,16 @@ func liveKeys(ctx context.Context, tx *sql.Tx) ([]string, error) {
 
 // pages reads the pages of a database one after the other.
 type pages struct {
+	ctx  context.Context
 	rows *sql.Rows
 	left []byte // of the present one
 }
 
 func (p *pages) Read(b []byte) (n int, err error) {
+	// database/sql closes the rows from another goroutine, so they may outlast the context.
+	if err := context.Cause(p.ctx); err != nil {
+		return 0, err
+	}
 	for n < len(b) {
 		if len(p.left) == 0 {
 			if !p.rows.Next() {
