@@ -120,10 +120,12 @@ prepare: # prints folders for PATH
 	@go run ./test/hosts/prepare
 
 # These packages have tests with real programs, and need no lab.
-WITH_PROGRAMS = $(patsubst %,./agent/%,addons/maintenance/spread addons/maintenance/update addons/volumes/apps addons/volumes/storage/steps kube services/kubesvc controlplane/kubeadm addons/web replica replica/etcd replica/kine replica/lost $(if $(SLOW),addons/volumes/workloads cluster/quorum)) ./avahi ./test/k3s
+WITH_PROGRAMS = $(patsubst %,./agent/%,addons/maintenance/spread addons/maintenance/update addons/volumes/apps addons/volumes/storage/steps kube services/kubesvc controlplane/kubeadm addons/web replica replica/etcd replica/kine replica/lost $(if $(SLOW),addons/volumes/workloads cluster/quorum)) ./avahi ./test/k3s ./test/hosts
+# Only the tests in files with the tag e2e run here: `make test` runs the others of these packages.
+tagged_tests = $(shell grep -l '^//go:build.*e2e' $(WITH_PROGRAMS:%=%/*_test.go) | xargs grep -ohP '^func \KTest\w+' | sort -u)
 programs:
 	$(as_root)
-	@$(call gotest,$@,$(with_controls)) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
+	@$(call gotest,$@,$(with_controls)) -tags e2e,mutants -p 1 -timeout 30m -run '^($(call either,$(tagged_tests)))$$' $(WITH_PROGRAMS)
 
 # $(call listed,COLUMN,VALUE) returns the tests in those rows of test/e2e/features.
 listed = $(shell awk '/^[a-z]/ && $$$(1) == "$(2)" { $$1 = $$2 = ""; print }' test/e2e/features)
@@ -135,8 +137,10 @@ labs_skip = $(if $(SLOW)$(chosen),,$(call either,^Test($(call either,$(call list
 # labs_partial matches the tests of which only a part runs. That does not count as a pass.
 labs_partial = $(if $(findstring /,$(RUN))$(FAULT)$(EVENTS)$(KINDS),.,$(if $(labs_skip),$(call either,$(foreach p,$(SLOW_PARTS),$(firstword $(subst /, ,$(p)))))))
 # These subtests are slow, in tests that are not.
-SLOW_PARTS = ^TestOutages$$/^Faults$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
+SLOW_PARTS = ^TestOutages$$/^(OldImage|ByHand|Foreign|Faults)$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
+	^TestFence$$/^(the_cable_is_pulled._and|the_agent_has_no_file|the_agent_is_stopped) \
+	^TestAutoFailover$$/^(the_switch_is_off|relevo_is_removed)$$ ^TestLAN$$/^a_partition$$ \
 	^TestAdvice$$/^(replacement|removal|afterwards)$$ \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
 labs: FORMAT = testname
