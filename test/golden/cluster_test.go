@@ -65,7 +65,7 @@ func newCluster(t *testing.T) *cluster {
 // allAddons replaces test/demo/addons.go, so that the agents answer as those of a release do.
 const allAddons = `package main
 import "relevo.dev/relevo/agent/addons"
-var included = addons.Components(addons.Outside{})
+var included = addons.Components(addons.Overrides{})
 `
 
 // build builds relevo and the demo with `go run`, which caches the linked program, unlike `go
