@@ -25,9 +25,15 @@ type report struct {
 // pendingRelease is how the last holder released its term. It counts until the next term begins.
 type pendingRelease struct {
 	to        string // the successor that it wished for
+	toMachine uint64 // the machine that last reported under that name; 0 = none had
 	why       string
 	proven    bool // that successor has all of its data
 	automatic bool // no person had asked for it
+}
+
+// provesComplete reports whether r is from the successor that was found to have all of the holder's data.
+func (p pendingRelease) provesComplete(r report) bool {
+	return p.proven && r.Node == p.to && (p.toMachine == 0 || r.Machine == p.toMachine)
 }
 
 // fenceState is how far the fence device is with the present holder.
@@ -220,7 +226,7 @@ func (a *Arbiter) onReleaseAsked(now Time, e ReleaseAsked) []Action {
 		return nil
 	}
 	a.releasing = e.Term
-	a.release = pendingRelease{to: e.To, why: e.Why, proven: e.Proven, automatic: e.Automatic}
+	a.release = pendingRelease{to: e.To, toMachine: a.reports[e.To].Machine, why: e.Why, proven: e.Proven, automatic: e.Automatic}
 	a.releases[e.From] = pastRelease{now, e.Term}
 	return []Action{ProposeRelease{e.Term, e.From, e.Why}}
 }
@@ -234,17 +240,22 @@ func (a *Arbiter) onReported(now Time, c CandidateReport) {
 	}
 	c.TTL = min(max(0, c.TTL), MaxTTL)
 	r := report{CandidateReport: c, at: now, fitAt: was.fitAt}
+	// Reports are kept by name. A copy of a card must not hide the machine that has every write.
+	hasRival := known && was.Machine != r.Machine && a.isFresh(now, was)
+	if hasRival && a.hasAll(was) && !a.hasAll(r) {
+		return
+	}
 	if len(a.fact.Confirming()) > 0 && a.verdict(now, r).Reason == "" {
 		r.fitAt = now
 	}
 	a.reports[c.Node] = r
-	a.noteLeaving(now, c)
+	a.noteLeaving(now, r)
 }
 
 // noteLeaving notes that the holder stops, or has stopped, at a person's order. The arbiter that was told so
 // may have been another one.
-func (a *Arbiter) noteLeaving(now Time, r CandidateReport) {
-	if r.Leaving == "" || r.Node != a.fact.Holder || r.Machine != a.fact.Machine || r.LeavingTerm != a.fact.Term {
+func (a *Arbiter) noteLeaving(now Time, r report) {
+	if r.Leaving == "" || !a.fact.isHolder(r) || r.LeavingTerm != a.fact.Term {
 		return
 	}
 	a.leaving = r.Leaving

@@ -50,7 +50,7 @@ func (a *Arbiter) freshReports(now Time) []report {
 // next term itself. Any other host would lose writes, so the arbiter waits for it as long as it
 // waits for an unheard holder after a blackout.
 func (a *Arbiter) reservedForHolder(now Time) bool {
-	if a.reports[a.fact.Holder].Reason == ReasonDiskFailed {
+	if r := a.reports[a.fact.Holder]; a.fact.isHolder(r) && r.Reason == ReasonDiskFailed {
 		return false
 	}
 	last, ok := a.releases[a.fact.Holder]
@@ -63,7 +63,7 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 	lag, known := a.lag(r)
 	standsIn := a.hasWhatClientsSaw(now, r)
 	switch {
-	case a.reservedForHolder(now) && r.Node != a.fact.Holder:
+	case a.reservedForHolder(now) && !a.fact.isHolder(r):
 		v.Reason = ReasonAwaitsNewer
 		v.Why = "only " + a.fact.Holder + " has all of the data: waiting for it"
 	case a.justReleased(now, r):

@@ -76,9 +76,8 @@ func (a *Arbiter) hasAll(r report) bool {
 	if slices.Contains(f.Confirming(), Confirmer{r.Node, r.Run}) {
 		return true
 	}
-	gaveBack := f.Released && f.ServedTerm == f.Term
-	provenSuccessor := r.Node == a.release.to && a.release.proven
-	return gaveBack && (r.Node == f.Holder || provenSuccessor)
+	gaveBack := f.Released && f.holderHasServed()
+	return gaveBack && (f.isHolder(r) || a.release.provesComplete(r))
 }
 
 // mayLackWrites reports whether there are confirmers, and a host may lack what they have.

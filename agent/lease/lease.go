@@ -40,7 +40,8 @@
 //	    it, has confirmed the revision that the datastore had then. H asks to have a standby added
 //	    when that has all that H has answered. It stops waiting for one when its removal is committed.
 //	S8  A gives the next term to a member of the set, unless none can take it. It proposes no term
-//	    while a change of the set is under way, and no change after a term.
+//	    while a change of the set is under way, and no change after a term. What a host is known
+//	    to have, as a member or after a release, does not hold for a board with a copy of its SD card.
 //
 // A process that waits for its disk can neither act nor be killed, so S5 may fail. Then a last rule keeps both promises.
 //
@@ -209,6 +210,18 @@ type Fact struct {
 // names reports whether node holds term, and has not released it.
 func (f Fact) names(node string, term uint64) bool {
 	return f.Term == term && f.Holder == node && !f.Released && term != 0
+}
+
+// isHolder reports whether r is from the machine of the holder. A board with a copy of its SD card has the same name,
+// but not the writes since the copy was made. If no machine was recorded, the name is all that is known.
+func (f Fact) isHolder(r report) bool {
+	return r.Node == f.Holder && (f.Machine == 0 || r.Machine == f.Machine)
+}
+
+// holderHasServed reports whether the machine of the holder has served in this term. Without a [Tenure] only the
+// term is known.
+func (f Fact) holderHasServed() bool {
+	return f.ServedTerm == f.Term && (f.Tenure == Tenure{} || f.Tenure.Machine == f.Machine)
 }
 
 // newer reports whether f replaces g. Raft delivers facts in order, but after a restart it may

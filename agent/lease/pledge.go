@@ -95,9 +95,8 @@ func (a *Arbiter) uncleared() Claim {
 	f := a.fact
 	neverPledged := f.Tenure == Tenure{}
 	cleared := a.pledges.cleared == f.claim()
-	hasServed := f.ServedTerm == f.Term && f.Tenure.Machine == f.Machine
 	followsRelease := f.ServedTerm != f.Term && f.Vacated
-	if neverPledged || cleared || hasServed || followsRelease {
+	if neverPledged || cleared || f.holderHasServed() || followsRelease {
 		return Claim{}
 	}
 	return f.claim()

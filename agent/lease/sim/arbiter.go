@@ -28,7 +28,7 @@ func (n *node) doArbiterAction(a lease.Action) {
 		if w.cfg.Writes {
 			w.promises[a.Holder] = (promise{})
 			if n.arbiter.Judge(n.clock()).Lossless {
-				w.promises[a.Holder] = promise{a.Term, n.heardRuns[a.Holder]}
+				w.promises[a.Holder] = promise{a.Term, n.heardRuns[a.Machine]}
 			}
 		}
 		answer := w.startWrite(OpGrant, n.id, a.Holder, a.Term)

@@ -109,7 +109,7 @@ func (n *node) sendReport() {
 func (n *node) onReport(_ *node, e *message) {
 	if n.w.cfg.Writes {
 		r := e.report.(lease.Reported)
-		n.heardRuns[r.Node] = r.Run
+		n.heardRuns[r.Machine] = r.Run
 	}
 	n.stepArbiter(e.report)
 }

@@ -20,6 +20,8 @@ func TestFoundSeeds(t *testing.T) {
 		{"a stall outlasts the other faults", wordOfTheArbiter, 201472, 0},
 		{"a new holder waits to be cleared beside an unreachable voter", handicapped("firewall"), 641, 0},
 		{"a copy of the master's card has its last writes after a blackout", disksAmongOthers, 1798966624231, 0},
+		{"a copy of the master's card follows a release", disksAmongOthers, 1798969451591, 0},
+		{"a copy of the master's card follows a master with outdated data", disksAmongOthers, 7005392, 0},
 	} {
 		cfg := c.family.config(c.seed)
 		cfg.TTL = c.ttl

@@ -144,7 +144,7 @@ func (n *node) startAgent() {
 	n.freshAt = -1
 	n.raft = raft{term: n.raft.term, voted: n.raft.voted, log: n.raft.log, leader: -1, tick: n.tickRaft}
 	n.loopTimer = n.loop
-	n.heardRuns = map[string]uint64{}
+	n.heardRuns = map[uint64]uint64{}
 	n.appliedTo = 0
 	n.votedBy = nil
 	n.owed = lastCommand(n.raft.log)

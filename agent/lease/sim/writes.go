@@ -44,7 +44,7 @@ type store struct {
 	asynchronous    bool // it is set not to confirm
 	doubt           bool // its rehearsal has failed
 
-	heardRuns map[string]uint64 // of the others, as they reported to this host
+	heardRuns map[uint64]uint64 // by machine, as they reported to this host
 	gate      *lease.Gate
 	ticking   bool   // a timer of the gate runs
 	shut      bool   // the kernel's rule, which outlives the agent
