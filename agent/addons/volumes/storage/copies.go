@@ -252,6 +252,9 @@ func dataEmptiedError(record *plan.Record, how, flags string) dataLossError {
 	}
 }
 
+// errNoClaimYet is no loss: the former claims were handed back, and the next ones are not in the data directory yet.
+var errNoClaimYet = errors.New("none of its claims has finished joining the protection, so there is nothing to copy")
+
 // checkSource returns a [dataLossError] if the data on the primary is missing or has been emptied, because copying it
 // would displace a good copy. source describes the primary, and target the host that would receive the copy.
 func (t *Task) checkSource(source, target steps.Facts) error {
@@ -272,6 +275,8 @@ func (t *Task) checkSource(source, target steps.Facts) error {
 			advice: "move it back into " + plan.DataFolder(t.Record.Name, t.Record.Primary) + "; or " +
 				RestoreCommand(t.Record.Name, "") + " starts from the last copy",
 		}
+	case source.Empty && hadData && t.Record.AllClaimsJoining():
+		return errNoClaimYet
 	case source.Empty && hadData && !t.acceptsEmpty():
 		return dataEmptiedError(t.Record, "is empty, so it is not copied", "")
 	}

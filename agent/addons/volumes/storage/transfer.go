@@ -100,7 +100,7 @@ func (t *Task) prepareCopy(ctx context.Context, to plan.Place, now time.Time) (s
 		})
 		// All directories exist, so the error means that the data was emptied. Note the last good copy in the record
 		// now: once the pods write new files, checkSource will pass again.
-		if source.HasData && len(source.MissingClaims) == 0 {
+		if source.HasData && len(source.MissingClaims) == 0 && !errors.Is(err, errNoClaimYet) {
 			t.noteShrunk(to, target, now)
 		}
 		return source, target, err

@@ -55,6 +55,11 @@ func (r *Record) HasNoClaimsLeft() bool {
 	return r.Namespace() != "" && !slices.ContainsFunc(r.Claims, present)
 }
 
+// AllClaimsJoining reports whether the record has claims, and none has finished joining.
+func (r *Record) AllClaimsJoining() bool {
+	return len(r.Claims) > 0 && !slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.Joining })
+}
+
 // HasLeavingClaims reports whether a claim is being taken out of the protection.
 func (r *Record) HasLeavingClaims() bool {
 	return slices.ContainsFunc(r.Claims, func(c Claim) bool { return c.Leaving })

@@ -180,3 +180,33 @@ func (o *operator) forgetFormerClaims() {
 	o.failOver()
 	o.pass(10 * time.Second)
 }
+
+// TestRestoreInterruptsTheOnlyClaim: until that claim has joined, the data directory is empty or missing, and no
+// data is lost.
+func TestRestoreInterruptsTheOnlyClaim(t *testing.T) {
+	for _, host := range []string{"n2", "n4"} {
+		t.Run(host, func(t *testing.T) {
+			volumeScenario(t, func(o *operator) {
+				o.must("volume protect notes --copy-on n3")
+				o.backUp()
+				o.uninstall()
+				o.pass(time.Minute)
+				o.install(host)
+				for len(o.record().Claims) == 0 {
+					o.passBriefly(time.Millisecond)
+				}
+				o.passBriefly(20 * time.Millisecond)
+				o.restoreCluster(0)
+				for range 60 {
+					o.pass(time.Second)
+					for _, p := range o.service.Problems() {
+						if p.Code == api.CodeAppData {
+							o.violate("FALSE ALARM: %+v", p)
+						}
+					}
+				}
+				o.settle()
+			})
+		})
+	}
+}
