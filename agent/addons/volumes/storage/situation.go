@@ -56,6 +56,9 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 		Leaving:    record.Work.Leaves(),
 		Stuck:      state.whyStuck(),
 	}
+	if work := record.Work; work != nil && work.Step() == plan.Back && !c.Hosts.Alive(work.Target.Host) {
+		s.StuckOn = work.Target.Host
+	}
 	if c.Hosts.WasRemoved(record.Primary.Host) && s.Fault.Silences() {
 		s.Membership = plan.Removed
 	} else if member, _ := c.Hosts.Member(record.Primary.Host); member.Status == gossip.Left {

@@ -86,6 +86,9 @@ func (s Situation) describe(remedy api.Remedy) string {
 	case api.RemedyMakeRoom:
 		return "make room on " + host + ", whose kubelet takes pods again some minutes later"
 	case api.RemedyUnblock:
+		if s.StuckOn != "" {
+			return "switch " + s.StuckOn + " on: the rollback needs its copy from before the update, and relevo keeps trying"
+		}
 		return "remove what blocks relevo, which keeps trying: " + s.Stuck
 	}
 	return s.describeLossy(remedy)

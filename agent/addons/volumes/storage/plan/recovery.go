@@ -82,6 +82,7 @@ type Situation struct {
 	Refills    bool           // with FaultDataGone, relevo restores it once the host takes pods
 	Shortage   string         // with FaultFull, what the host is short of
 	Stuck      string         // why a step of its work has been failing for a while
+	StuckOn    string         // the silent host whose copy that step needs for a rollback; "" = none
 	Failover   *FailoverState // nil = it has no automatic failover
 }
 

@@ -233,3 +233,19 @@ func TestChosenSecondHostIsRemoved(t *testing.T) {
 		}
 	})
 }
+
+func TestRollbackWaitsForTheHostWithTheCopy(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.version = 3 // It does not start.
+		o.types("app update notes")
+		o.pass(13 * time.Second) // The copy is made, and the new version has not failed yet.
+		o.set(o.machine("n3"), poweredOff)
+		o.pass(6 * time.Minute)
+		o.reports(api.CodeAppStuck, "switch n3 on")
+		o.set(o.machine("n3"), up)
+		o.pass(2 * time.Minute)
+		if len(o.containers) != 1 || o.containers[0].Version != 1 {
+			o.violate("the update is not rolled back")
+		}
+	})
+}
