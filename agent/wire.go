@@ -165,6 +165,7 @@ func (a *agent) newTakeover() *takeover.Takeover {
 		StartTimeout: cfg.Candidate.ControlPlane.API.StartTimeout,
 		RebuildTime:  a.host.RebuildTime,
 		StopGrace:    cfg.LeaseTTL / 3,
+		AllowStart:   func() error { return a.host.LeaseFile.BarUnits(false) },
 		Journal:      a.journal,
 		Log:          a.cluster.Log,
 	})

@@ -36,6 +36,9 @@ func (n *LeaseFile) AllowWait(allowed bool) error { return leasefile.AllowWait(n
 // MayWait reports whether they may.
 func (n *LeaseFile) MayWait() bool { return leasefile.MayWait(n.Path) }
 
+// BarUnits notes whether the units must stay down in spite of the lease.
+func (n *LeaseFile) BarUnits(barred bool) error { return leasefile.BarUnits(n.Path, barred) }
+
 // Read returns the lease that is noted, the zero lease if none is.
 func (n *LeaseFile) Read() (lease.Lease, error) {
 	l, err := leasefile.Read(n.Path)

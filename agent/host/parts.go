@@ -159,6 +159,7 @@ type leaseStore interface {
 	Write(term uint64, deadline lease.Time, mayStart bool) error
 	AllowWait(allowed bool) error // see [leasefile.AllowWait]
 	MayWait() bool
+	BarUnits(barred bool) error // see [leasefile.BarUnits]
 	Remove() error
 	Read() (lease.Lease, error) // the zero lease if there is no note
 }

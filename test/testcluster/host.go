@@ -55,6 +55,8 @@ type Host struct {
 
 	// The lease, as it is outside of the agent.
 	note     lease.Lease   // in /run
+	mayStart bool          // as the note says
+	barred   bool          // see leasefile.BarUnits
 	Hang     chan struct{} // notes are not written until it is closed; nil = they are
 	NoteErr  error         // why notes cannot be written
 	watch    *time.Timer   // see testWatch
@@ -271,6 +273,7 @@ func (h *Host) Unplug() {
 	h.World.Net.PowerOff(h.IP)
 	h.Mu.Lock()
 	h.off, h.Restarting, h.running, h.note = true, true, false, lease.Lease{}
+	h.barred = false
 	h.GateShut, h.Unsent = false, nil
 	h.FenceAt, h.dropped, h.WaitAllowed = 0, nil, false
 	h.silentAt.Store(0)

@@ -47,6 +47,10 @@ func (p *testPlane) Start(ctx context.Context) error {
 		p.Mu.Unlock()
 		return err
 	}
+	if p.barred {
+		p.Mu.Unlock()
+		return errors.New("the units are barred")
+	}
 	was := p.running
 	p.running = true
 	p.Mu.Unlock()
@@ -141,7 +145,7 @@ func (a *testAPI) Healthy(ctx context.Context) error {
 // testLeaseFile is the note of the lease in /run.
 type testLeaseFile Host
 
-func (n *testLeaseFile) Write(term uint64, deadline lease.Time, _ bool) error {
+func (n *testLeaseFile) Write(term uint64, deadline lease.Time, mayStart bool) error {
 	n.Mu.Lock()
 	hang := n.Hang
 	n.Mu.Unlock()
@@ -152,6 +156,7 @@ func (n *testLeaseFile) Write(term uint64, deadline lease.Time, _ bool) error {
 	defer n.Mu.Unlock()
 	if !n.off && n.NoteErr == nil {
 		n.note = lease.Lease{Term: term, Deadline: deadline}
+		n.mayStart = mayStart
 	}
 	return n.NoteErr
 }
@@ -169,6 +174,22 @@ func (n *testLeaseFile) AllowWait(allowed bool) error {
 	n.WaitAllowed = allowed && !n.off
 	(*Host)(n).fenceMovedLocked()
 	return nil
+}
+
+func (n *testLeaseFile) BarUnits(barred bool) error {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	if !n.off {
+		n.barred = barred
+	}
+	return nil
+}
+
+// UnitsMayStart reports whether `relevo lease held` would let a person start the control plane.
+func (h *Host) UnitsMayStart() bool {
+	h.Mu.Lock()
+	defer h.Mu.Unlock()
+	return h.note.Term != 0 && h.mayStart && !h.barred
 }
 
 func (n *testLeaseFile) MayWait() bool {

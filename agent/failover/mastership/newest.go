@@ -93,6 +93,11 @@ func (c *controller) compareAndPromote(ctx context.Context, term uint64, useOwnD
 // startPromotion marks the data check as passed, which allows the units to start, and has the executor promote this host.
 func (c *controller) startPromotion(term uint64, useOwnDatastore bool) {
 	c.dataCheck.passed = true
+	if c.journal.Own() != term { // The takeover lifts the bar when the datastore is in place.
+		if err := c.host.LeaseFile.BarUnits(true); err != nil {
+			c.log.Warn("the control plane is not kept from starting before its datastore is in place", "err", err)
+		}
+	}
 	if c.dataCheck.due.Swap(false) {
 		c.writeLeaseFile(term, c.holder.Deadline())
 	}

@@ -196,6 +196,11 @@ func (t *Takeover) startUnits(ctx context.Context, term uint64) error {
 	if err := errors.Join(t.Data.Begin(ctx, term, running), ctx.Err()); err != nil {
 		return err
 	}
+	if t.AllowStart != nil {
+		if err := t.AllowStart(); err != nil {
+			return err
+		}
+	}
 	return t.ControlPlane.Start(ctx)
 }
 

@@ -121,9 +121,12 @@ type Config struct {
 	StopGrace time.Duration
 	// Relief is called with the reason why the control plane does not come up, and reports whether another
 	// host could take over now; nil = one always could.
-	Relief  func(ctx context.Context, why error) bool
-	Journal *Journal
-	Log     *slog.Logger
+	Relief func(ctx context.Context, why error) bool
+	// AllowStart is called when the datastore is in place, before the control plane is started; nil = nothing
+	// keeps that down.
+	AllowStart func() error
+	Journal    *Journal
+	Log        *slog.Logger
 }
 
 // Takeover carries out promotions and demotions. The caller must not run two at once.

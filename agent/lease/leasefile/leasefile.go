@@ -108,6 +108,25 @@ func MayWait(path string) bool {
 	return err == nil
 }
 
+// barSuffix names another empty file beside the lease.
+const barSuffix = ".barred"
+
+// BarUnits notes whether the units must stay down in spite of the lease in path. That is so while a promotion puts
+// the datastore in place: they would serve outdated data, and acknowledge writes that are put aside with it.
+// [Lease.Start] cannot say so, because the virtual IP depends on it too.
+func BarUnits(path string, barred bool) error {
+	if barred {
+		return os.WriteFile(path+barSuffix, nil, 0o600)
+	}
+	return remove(path + barSuffix)
+}
+
+// UnitsBarred returns what [BarUnits] has noted.
+func UnitsBarred(path string) bool {
+	_, err := os.Stat(path + barSuffix)
+	return err == nil
+}
+
 // MarkAsleep lets [WatchAsleep] report true until wake is called. The mark is a lock, so it ends with its process. It
 // has no effect unless the units may wait.
 func MarkAsleep(path string) (wake func()) {

@@ -59,14 +59,15 @@ func (n *node) unitsAfter(d time.Duration, f func()) {
 }
 
 // leaseHeld plays `relevo lease held`, which ExecCondition= runs. It refuses when the fence has
-// begun to stop the units: what starts then might come after the last kill. The real one also
-// refuses while the agent stops them. This one does not, which makes it harder to keep the rules.
+// begun to stop the units: what starts then might come after the last kill. It also refuses
+// until the takeover has put the datastore in place. The real one refuses while the agent stops the
+// units, too. This one does not, which makes it harder to keep the rules.
 func (n *node) leaseHeld() bool {
 	end := n.note.Deadline
 	if !n.w.cfg.NoStartMargin {
 		end -= n.w.tm.StopBefore()
 	}
-	return n.w.cfg.NoExecCondition || (n.note.Term != 0 && end > n.clock())
+	return n.w.cfg.NoExecCondition || (n.note.Term != 0 && n.note.Term == n.ownTerm && end > n.clock())
 }
 
 // startUnits starts the units for the agent, Restart=, a person or the boot.

@@ -67,7 +67,11 @@ var errNotPaused = errors.New("this host is not the master of a paused cluster; 
 // errNotHeld means that the unit must not start. systemd shows the text in the unit's log.
 var errNotHeld = errors.New("this host does not hold the master lease")
 
-// checkLeaseHeld returns errNotHeld, with the reason, unless the lease in file lets the control plane run at the
+// errBarred means that the unit must not start yet, although this host has the lease.
+var errBarred = errors.New("this host is becoming the master, and its datastore is not in place yet; " +
+	"relevo starts the control plane when it is, and `relevo status` shows the progress")
+
+// checkLeaseHeld returns errBarred or errNotHeld, with the reason, unless the lease in file lets the control plane run at the
 // boot time now.
 func checkLeaseHeld(file string, now time.Duration) error {
 	const advice = "; `relevo status` shows which host does"
@@ -82,6 +86,8 @@ func checkLeaseHeld(file string, now time.Duration) error {
 			errNotHeld, lease.Term, (now - lease.Deadline).Round(time.Millisecond), advice)
 	case !lease.Held(now):
 		return fmt.Errorf("%w for much longer, so the control plane is being stopped%s", errNotHeld, advice)
+	case leasefile.UnitsBarred(file):
+		return errBarred
 	}
 	return nil
 }
