@@ -41,6 +41,9 @@ type fenceState struct {
 	pendingID   uint64 // of the [Fence] that has no answer yet; 0 = none
 	retryAt     Time   // after a failure: the next [Fence] is due from here on
 	switchedOff string // the holder, once the device has confirmed it
+	// needless means that the holder has booted, and was refused its lease. It runs no control plane, and the next
+	// term may need its vote.
+	needless bool
 }
 
 // awaits reports whether an answer belongs to the order under way.
@@ -87,8 +90,9 @@ type Arbiter struct {
 	recording *Confirmers // the set that was proposed; until it is committed no term is (S8)
 	recordAt  Time        // when it is proposed again
 
-	fenceIDs  uint64 // the number of IDs that were given to [Fence]
-	requested *Failover
+	fenceIDs        uint64 // the number of IDs that were given to [Fence]
+	answeredFenceID uint64 // the highest of them that has an answer
+	requested       *Failover
 
 	// leaving tells why the holder stops at a person's order; "" = it does not. If its lease runs
 	// out before its release arrives, the change is that person's all the same.
@@ -147,6 +151,10 @@ func (a *Arbiter) Withdraw() { a.requested = nil }
 // SetPolicy replaces the policy.
 func (a *Arbiter) SetPolicy(p Policy) { a.policy = p }
 
+// Fencing reports whether the fence device was asked to switch a host off, and has not answered. The term may
+// have changed since.
+func (a *Arbiter) Fencing() bool { return a.answeredFenceID < a.fenceIDs }
+
 // Leading reports whether the machine acts.
 func (a *Arbiter) Leading() bool { return a.leading }
 
@@ -182,6 +190,7 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		maps.DeleteFunc(a.failovers, func(_ uint64, at Time) bool { return now-at >= time.Hour })
 		a.failovers[e.Term] = e.At
 	case FenceConfirmed:
+		a.answeredFenceID = max(a.answeredFenceID, e.ID)
 		// Only the answer to the order under way counts: no renewal was acknowledged since that
 		// was given. An older answer may be about a host that was off, but has booted and
 		// renewed since.
@@ -190,6 +199,7 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 			a.fence.pendingID = 0
 		}
 	case FenceFailed:
+		a.answeredFenceID = max(a.answeredFenceID, e.ID)
 		if a.fence.awaits(e.ID) {
 			a.fence.pendingID = 0
 			a.fence.retryAt = now + a.tm.TTL

@@ -56,7 +56,7 @@ func (a *Arbiter) Judge(now Time) Judgement {
 	// The device is asked only if another host can follow. It goes by names, so while two
 	// machines share the name of the holder it might switch the wrong one off.
 	mayFence := a.policy.Fence && a.machine.duplicateAt == 0 && a.fact.Holder != a.node
-	if mayFence && j.Possible && !j.Over && a.fence.pendingID == 0 {
+	if mayFence && !a.fence.needless && j.Possible && !j.Over && a.fence.pendingID == 0 {
 		j.FenceAt = max(a.fence.retryAt, a.fenceFrom())
 	}
 	return j

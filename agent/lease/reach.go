@@ -15,6 +15,7 @@ import (
 //	R2  An unreachable standby is not ready.
 //	R3  An unreachable A hands its role over once another host has lost its last connection to it, if the voters
 //	    that take connections are a majority. Until then it stays, because the next arbiter could not ask for its vote.
+//	    It also stays while the fence device switches H off, since that majority may include H.
 //	R4  While a silent H takes connections and nobody has connected to A, the silence may be A's fault. Then A waits
 //	    longer, so that R1 and R3 can act.
 //	R5  An unreachable H whose API no other host reaches is replaced. It gives nobody a replica, so its successor needs

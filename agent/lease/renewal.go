@@ -15,6 +15,7 @@ func (a *Arbiter) onRenewal(now Time, r Renewal) []Action {
 		return append(out, Refuse{r.ID, why})
 	}
 	if r.WentDown && a.prefersConfirmer(now) {
+		a.fence.needless = true
 		return []Action{Refuse{r.ID, r.From + " went down and may have lost its last writes, which a standby has: that takes over"}}
 	}
 	claim := a.uncleared()
@@ -68,6 +69,7 @@ func (a *Arbiter) noteAck(now Time, r Renewal, e Confirmed) {
 	}
 	a.lastAck = now
 	a.lastAckID = max(a.lastAckID, e.ID)
+	a.fence.needless = false
 	a.fence.switchedOff = "" // it was off, no host could follow, and now it is back
 	a.requested = nil        // the holder is alive, which voids the request for a failover
 	if r.Serving {

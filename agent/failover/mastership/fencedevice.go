@@ -45,6 +45,13 @@ func (c *controller) fenceHolder(ctx context.Context, action lease.Fence) {
 	})
 }
 
+// Fencing reports whether this host, as the arbiter, waits for the fence command to switch the master off.
+func (s *Supervisor) Fencing(ctx context.Context) bool {
+	var fencing bool
+	err := s.controller.runInLoop(ctx, func() { fencing = s.controller.arbiter.Fencing() })
+	return err == nil && fencing
+}
+
 // fenceLimit returns how long switchOffHolder may take.
 func (s *Supervisor) fenceLimit() time.Duration {
 	return s.cluster.Config.LeaseTTL/3 + s.cluster.Live.Load().Fence.Timeout + 2*time.Second

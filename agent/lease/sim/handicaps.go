@@ -147,7 +147,7 @@ func (n *node) checkReach() {
 }
 
 func (n *node) handOverIfDue() {
-	if n.raft.ledTerm == 0 {
+	if n.raft.ledTerm == 0 || n.arbiter.Fencing() {
 		return
 	}
 	witnesses := n.witnesses(func(m *node) bool { return m.calls(n, overHTTP) })

@@ -153,13 +153,16 @@ func (c *Checker) watchRole(ctx context.Context) {
 }
 
 func (c *Checker) handOverIfDue(ctx context.Context) {
+	if c.leases.Fencing(ctx) {
+		return
+	}
 	q := c.cluster.Quorum
 	asking, cancel := context.WithTimeout(ctx, 3*callLimit)
 	defer cancel()
 	witnesses := c.askAll(asking, c.otherServers(), request{Call: true}, nil)
 	next := lease.NextArbiters(witnesses, len(c.cluster.VoterNames()), q.State().Holder)
 	i := slices.IndexFunc(next, q.MayTransferTo)
-	if i < 0 {
+	if i < 0 || c.leases.Fencing(ctx) { // That may have begun while the witnesses were asked.
 		return
 	}
 	c.cluster.Log.Warn("another voter becomes the arbiter, because this host cannot be called", "to", next[i])
