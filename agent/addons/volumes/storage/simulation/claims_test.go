@@ -210,3 +210,24 @@ func TestRestoreInterruptsTheOnlyClaim(t *testing.T) {
 		})
 	}
 }
+
+// TestRestoreAfterUnprotectAvoidsALostHost: that host was away when the protection ended, so it still has its outdated
+// data, to which the volume in the backup leads.
+func TestRestoreAfterUnprotectAvoidsALostHost(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.backUp()
+		o.must("volume protect notes --copy-on n3")
+		o.must("volume copy notes")
+		o.types("lost n2")
+		o.pass(time.Minute)
+		o.write()
+		o.must("volume unprotect notes")
+		o.set(o.machine("n2"), up)
+		o.pass(time.Minute)
+		o.restoreCluster(0)
+		o.runs(1, "n3")
+		if held := o.machine("n2").glob("held"); len(held) > 0 {
+			o.violate("n2 still hides %v", held)
+		}
+	})
+}

@@ -137,8 +137,11 @@ func (t *task) hideData(context.Context) (any, error) {
 		// A claim that leaves the protection is moved out of dir, and leaves a symbolic link under its name. An old
 		// PersistentVolume from the backup would follow that link, perhaps to a later claim with the same name.
 		hasLeftoverLinks := onlyLinks(name, dir)
+		// A host that was away when the protection ended still has outdated data, and links to it at the original paths.
+		_, wasProtected := toCheck[name]
+		mayBeOutdated := wasProtected && exists(dir)
 		alreadyHidden := exists(t.host.heldPath(name))
-		mustHide := used || hasLeftoverLinks || alreadyHidden
+		mustHide := used || hasLeftoverLinks || mayBeOutdated || alreadyHidden
 		if !mustHide {
 			continue
 		}
