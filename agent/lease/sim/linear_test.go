@@ -71,11 +71,13 @@ func linearizable(r Result) error {
 	}
 	type reader struct{ node, life int }
 	newest := map[reader]uint64{}
-	grants := map[uint64]Op{}
+	grants := map[uint64][]Op{} // Several arbiters may propose one term, and none of them may learn the outcome.
+	holders := map[uint64]string{}
 	for _, o := range ops {
 		if o.Kind == OpGrant {
-			if g, ok := grants[o.Term]; !ok || g.Done == Never {
-				grants[o.Term] = o
+			grants[o.Term] = append(grants[o.Term], o)
+			if o.Done != Never {
+				holders[o.Term] = o.Holder
 			}
 		}
 	}
@@ -85,10 +87,13 @@ func linearizable(r Result) error {
 			return fmt.Errorf("n%d showed term %d after term %d", v.Node+1, v.Term, newest[by])
 		}
 		newest[by] = v.Term
-		g, ok := grants[v.Term]
-		if !ok || g.Call > v.At || g.Done != Never && g.Holder != v.Holder {
-			return fmt.Errorf("n%d showed term %d of %s, which no host wrote: %v", v.Node+1, v.Term, v.Holder, g)
+		if !slices.ContainsFunc(grants[v.Term], func(g Op) bool { return g.Holder == v.Holder && g.Call <= v.At }) {
+			return fmt.Errorf("n%d showed term %d of %s, which no host wrote: %v", v.Node+1, v.Term, v.Holder, grants[v.Term])
 		}
+		if holder, known := holders[v.Term]; known && holder != v.Holder {
+			return fmt.Errorf("n%d showed term %d of %s, which %s holds", v.Node+1, v.Term, v.Holder, holder)
+		}
+		holders[v.Term] = v.Holder
 	}
 	return nil
 }
