@@ -290,7 +290,7 @@ func (a *agent) buildHost(ifname string) (err error) {
 
 // runComponents runs all components until ctx ends or one of them fails, and returns when all have stopped.
 func (a *agent) runComponents(ctx context.Context) error {
-	a.mastership.NoteTurn()
+	a.mastership.MarkAlive()
 	if err := a.mastership.Prepare(ctx); err != nil {
 		return errors.Join(err, a.cluster.Port.Close(), a.cluster.Quorum.Close(), a.cluster.API.Close())
 	}

@@ -105,7 +105,7 @@ func (a *agent) restrictToStorage(cfg *config.Config) (restricted *config.Config
 func (a *agent) applyStorageLimits() error {
 	cfg, forgets, finding := a.restrictToStorage(a.cluster.Config)
 	a.cluster.Config = cfg
-	a.cluster.Forgets = forgets
+	a.cluster.VolatileState = forgets
 	if finding.Result != api.FindingWrong {
 		return nil
 	}

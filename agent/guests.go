@@ -40,8 +40,8 @@ func (a *agent) authorizeGuest(c peer.Call) error {
 func (a *agent) auditGuest(call peer.Call, refusal error) {
 	var request struct { // the fields of all bodies that are audited
 		api.Order
-		Revoke  string            `json:"revoke"`  // sent to ops.PathAccess
-		Request api.AccessRequest `json:"request"` // sent to ops.PathIssue
+		Revoke  string            `json:"revoke"`  // sent to ops.PathRevokeCredential
+		Request api.AccessRequest `json:"request"` // sent to ops.PathIssueCredential
 		Node    string            // sent to membership.PathUnseat
 	}
 	body, _ := io.ReadAll(io.LimitReader(call.Request.Body, rpc.MaxMessage))
@@ -55,13 +55,13 @@ func (a *agent) auditGuest(call peer.Call, refusal error) {
 		a.audit.RecordForwarded(call.Node, request.By, action, target, request.Why, refusal)
 	}
 	switch call.Request.URL.Path {
-	case ops.PathOrder:
+	case ops.PathRequest:
 		record(request.Action(), request.To)
 	case membership.PathUnseat: // the first step of a forced removal
 		record(string(api.VerbRemove)+" --force", request.Node)
-	case ops.PathAccess:
+	case ops.PathRevokeCredential:
 		record("access revoke", request.Revoke)
-	case ops.PathIssue:
+	case ops.PathIssueCredential:
 		record("access create", request.Request.Target())
 	}
 }

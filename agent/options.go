@@ -74,7 +74,7 @@ type Options struct {
 	// Memory locks the agent's memory; nil = the kernel does, unless Host is given.
 	Memory resident.Locker
 	// Fence switches a host off by a device; nil = fence.command.
-	Fence func(ctx context.Context, o mastership.FenceOrder) error
+	Fence func(ctx context.Context, o mastership.FenceRequest) error
 }
 
 // Net is a simulated network that replaces the real one.

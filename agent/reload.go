@@ -34,7 +34,7 @@ func (a *agent) reload(ctx context.Context) {
 	next, _, _ = a.restrictToStorage(a.restrictIfGuest(next))
 	applied, needRestart := a.cluster.Live.Load().Reload(next)
 	a.cluster.Live.Store(applied)
-	a.synchronous.Reconsider()
+	a.synchronous.ApplyConfig()
 	if a.opts.Health == (health.Thresholds{}) {
 		a.monitor.SetThresholds(healthThresholds(applied.Health))
 	}

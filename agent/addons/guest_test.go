@@ -150,9 +150,9 @@ func TestGuest(t *testing.T) {
 
 // guestCallsTold lists every call, and whether a guest may make it. Add a new call here.
 var guestCallsTold = map[string]bool{
-	reach.Path: false, mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, mastership.PathPledge: false, readiness.PathFacts: false, mastership.PathNote: false, ops.PathOrder: false, mastership.PathProbe: false, cluster.PathCheck: false,
-	ops.PathAccess: false, ops.PathIssue: false, ops.PathAccesses: false, drain.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
-	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathWatermark: false, rolling.Path: false,
+	reach.Path: false, mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, mastership.PathPledge: false, readiness.PathFacts: false, mastership.PathNote: false, ops.PathRequest: false, mastership.PathProbe: false, cluster.PathCheck: false,
+	ops.PathRevokeCredential: false, ops.PathIssueCredential: false, ops.PathListCredentials: false, drain.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
+	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathWebCertificate: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathWatermark: false, rolling.Path: false,
 
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, activity.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
@@ -223,7 +223,7 @@ func TestHostileGuest(t *testing.T) {
 				t.Errorf("%s sees %+v, %v", h.Name, s, err)
 			}
 		}
-		if _, left := n1.Agent.Membership.PlanInput([]quorum.Server{{Node: "a5", Voter: true}}, n1.Members(), n1.Agent.Cluster.Seen.Since); !slices.Equal(left, []string{"a5"}) {
+		if _, left := n1.Agent.Membership.PlanInput([]quorum.Server{{Node: "a5", Voter: true}}, n1.Members(), n1.Agent.Cluster.StatusTimes.Since); !slices.Equal(left, []string{"a5"}) {
 			t.Errorf("a voter with the name of a guest would keep its vote: %v", left)
 		}
 		// It claims not to have the new gossip key, and later the new certificate. Neither stops the change for long.
@@ -290,7 +290,7 @@ func TestFirstGuest(t *testing.T) {
 		w.Token("m4", api.TokenSpec{Guest: true})
 	})
 	old := map[string]cluster.MemberState{"n1": {Guests: true}, "n2": {}}
-	if err := ops.KnowGuests([]quorum.Enrolled{{Node: "n1"}, {Node: "n2"}}, old); err == nil || !strings.Contains(err.Error(), "n2 has a relevo that does not know guests") {
+	if err := ops.CheckGuestSupport([]quorum.Enrolled{{Node: "n1"}, {Node: "n2"}}, old); err == nil || !strings.Contains(err.Error(), "n2 has a relevo that does not know guests") {
 		t.Errorf("an older voter: %v", err)
 	}
 }
@@ -305,7 +305,7 @@ func runFalseMaster(h *testcluster.Host) (*peer.Port, func()) {
 			View: &cluster.View{Term: 99, Holder: h.Name, Servers: []quorum.Server{{Node: h.Name, Voter: true}}}},
 	}
 	answer := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(lie[r.URL.Path]) })
-	return h.RunRogue(answer, map[string]string{cluster.TagVoter: "1", cluster.TagCandidate: "1", cluster.TagRole: string(api.RoleMaster), cluster.TagTerm: "99", cluster.TagAPI: h.IP + ":6443", cluster.TagCopy: "fresh"})
+	return h.RunRogue(answer, map[string]string{cluster.TagVoter: "1", cluster.TagCandidate: "1", cluster.TagRole: string(api.RoleMaster), cluster.TagTerm: "99", cluster.TagAPI: h.IP + ":6443", cluster.TagReplicaAge: "fresh"})
 }
 
 // joinAsGuest joins with a token and starts nothing.

@@ -44,8 +44,8 @@ import (
 )
 
 // callPaths lists all calls that agents answer each other.
-var callPaths = []string{reach.Path, mastership.PathConfirmers, synchronous.PathConfirm + "?term=1", reconnect.Path, pods.PathWitness, absence.Path, absence.PathStopping, pods.PathLosses, mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, mastership.PathPledge, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, ops.PathOrder, mastership.PathProbe, status.PathSeen, membership.PathWho, cluster.PathCheck,
-	status.PathReach, status.PathAudit, cluster.PathHistory, ops.PathAccess, ops.PathIssue, ops.PathAccesses, ops.PathGranted, ops.PathPage, status.PathDay, status.PathNodes, status.PathPods, activity.Path, drain.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
+var callPaths = []string{reach.Path, mastership.PathConfirmers, synchronous.PathConfirm + "?term=1", reconnect.Path, pods.PathWitness, absence.Path, absence.PathStopping, pods.PathLosses, mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, mastership.PathPledge, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, ops.PathRequest, mastership.PathProbe, status.PathSeen, membership.PathWho, cluster.PathCheck,
+	status.PathReach, status.PathAudit, cluster.PathHistory, ops.PathRevokeCredential, ops.PathIssueCredential, ops.PathListCredentials, ops.PathGranted, ops.PathWebCertificate, status.PathDay, status.PathNodes, status.PathPods, activity.Path, drain.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
 	trust.PathRoster, trust.PathEnrol, trust.PathCertify, trust.PathCAKey, membership.PathDeclaration, cluster.PathMemberState, trust.PathRotation, membership.PathUnseat, membership.PathShun, mastership.PathReplica + "stream", mastership.PathReplica + "sums", mastership.PathReplica + "files", rolling.Path, membership.PathWatermark,
 	notify.PathSync, notify.PathRelay, notify.PathHook, volumelease.PathRenew, storage.PathLeasePods, storage.PathLeaseWitness, storage.PathLeaseSurrender, volumelease.PathPause}
 
@@ -150,7 +150,7 @@ func TestHostileMember(t *testing.T) {
 		}
 		// Root on every member may give orders. The arbiter records them with their origin, since the
 		// member may not do so itself.
-		if err := rogue.Port().PostJSON(t.Context(), w.Host("n1").Arbiter(), ops.PathOrder, api.Order{Verb: api.VerbPause, By: "ann@m4"}, nil); err != nil {
+		if err := rogue.Port().PostJSON(t.Context(), w.Host("n1").Arbiter(), ops.PathRequest, api.Order{Verb: api.VerbPause, By: "ann@m4"}, nil); err != nil {
 			t.Fatal(err)
 		}
 		w.Until(10*time.Second, "the order is in the audit", func() bool {

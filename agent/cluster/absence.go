@@ -122,9 +122,9 @@ func (d *Directory) OwnAbsence() Absence {
 	return d.absences.local
 }
 
-// NoteAbsence records that a member's agent, identified by its TagProcess, has called to say that it stops and is
+// RecordAbsence records that a member's agent, identified by its TagProcess, has called to say that it stops and is
 // due back within limit. The agent calls because its gossip tag may arrive too late.
-func (d *Directory) NoteAbsence(node, process string, reason AbsenceReason, limit time.Duration) {
+func (d *Directory) RecordAbsence(node, process string, reason AbsenceReason, limit time.Duration) {
 	d.absences.mu.Lock()
 	defer d.absences.mu.Unlock()
 	if d.absences.reported == nil {
@@ -155,13 +155,13 @@ func (d *Directory) AbsenceOf(m gossip.Member) Absence {
 	return gossiped
 }
 
-// Excused returns a member's planned absence. It returns the zero value if there is none, or the member is overdue.
-func (d *Directory) Excused(m gossip.Member) Absence {
+// ExcusedAbsence returns a member's planned absence. It returns the zero value if there is none, or the member is overdue.
+func (d *Directory) ExcusedAbsence(m gossip.Member) Absence {
 	if a := d.AbsenceOf(m); d.Now().Before(a.Until) {
 		return a
 	}
 	return Absence{}
 }
 
-// Lasting reports whether the member is away for more than a restart of its agent.
-func (a Absence) Lasting() bool { return a.Reason == AgentStops || a.Reason == HostReboots }
+// OutlastsRestart reports whether the member is away for more than a restart of its agent.
+func (a Absence) OutlastsRestart() bool { return a.Reason == AgentStops || a.Reason == HostReboots }

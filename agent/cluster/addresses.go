@@ -126,10 +126,10 @@ func (d *Directory) JoinAddrs(context.Context) []string {
 	return addrs
 }
 
-// NoteMemberAddrs remembers the addresses of the enrolled members for IsMemberAddr. Others in the pool
+// RefreshMemberAddrs remembers the addresses of the enrolled members for IsMemberAddr. Others in the pool
 // do not count: whoever has the gossip key can invent members, and would take the connections that
 // the peer port reserves for the real ones.
-func (d *Directory) NoteMemberAddrs() {
+func (d *Directory) RefreshMemberAddrs() {
 	addrs := map[string]bool{}
 	roster := d.Roster().Trust()
 	for _, m := range d.Pool.Members() {

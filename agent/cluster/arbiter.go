@@ -98,7 +98,7 @@ func (c *ArbiterClient) hasArbiter(ctx context.Context) bool {
 func (d *Directory) FindArbiter(ctx context.Context) (best string) {
 	// A holder whose raft has never caught up could not serve, and would only keep the lease from a standby.
 	mustAsk := d.StateDiskFailed() || (d.RaftLeftBehind() && d.Quorum.CaughtUp())
-	if d.Informed() && !mustAsk {
+	if d.ReceivesRaftLog() && !mustAsk {
 		return ""
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -156,7 +156,7 @@ func (d *Directory) Voters(isolated bool) []string {
 		for _, node := range known {
 			add(node)
 		}
-		for _, node := range d.Announced() {
+		for _, node := range d.AnnouncedMembers() {
 			add(node)
 		}
 		for _, node := range slices.Sorted(maps.Keys(d.Port.Callers())) {

@@ -49,8 +49,8 @@ func (d *Directory) AskVoter(ctx context.Context, node, path string, in, out any
 	return err
 }
 
-// Reach tests whether addr accepts a TCP connection within limit, and closes the connection at once.
-func (d *Directory) Reach(ctx context.Context, addr string, limit time.Duration) error {
+// ProbeTCP tests whether addr accepts a TCP connection within limit, and closes the connection at once.
+func (d *Directory) ProbeTCP(ctx context.Context, addr string, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	conn, err := d.Dial(ctx, "tcp", addr)
@@ -78,9 +78,9 @@ func (d *Directory) Stream(ctx context.Context, node, path string, query url.Val
 	return api.Streamed(resp)
 }
 
-// Enrolled returns an error unless the key of the caller's certificate is the one that the roster lists for from.
+// RequireEnrolled returns an error unless the key of the caller's certificate is the one that the roster lists for from.
 // A certificate that the CA has signed is not enough.
-func (d *Directory) Enrolled(ctx context.Context, from string) error {
+func (d *Directory) RequireEnrolled(ctx context.Context, from string) error {
 	check := func() error {
 		if cert := peer.CertOf(ctx); cert == nil || !d.Roster().Has(from, peer.KeySum(cert)) {
 			return fmt.Errorf("%s is not known as a member yet: try again in some seconds", from)

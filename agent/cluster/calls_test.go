@@ -14,7 +14,7 @@ func TestReach(t *testing.T) {
 	refused := errors.New("no route to host")
 	for _, want := range []error{refused, nil} {
 		d := &Directory{Dial: func(context.Context, string, string) (net.Conn, error) { return ours, want }}
-		if err := d.Reach(t.Context(), "10.0.0.1:1", time.Second); err != want {
+		if err := d.ProbeTCP(t.Context(), "10.0.0.1:1", time.Second); err != want {
 			t.Errorf("%v, want %v", err, want)
 		}
 	}

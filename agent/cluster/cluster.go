@@ -40,12 +40,12 @@ type Directory struct {
 	// Simulated is set in the demo and in tests: the hardware and Kubernetes are simulated, not this machine's.
 	Simulated bool
 
-	Identity *peer.Identity             // this host's certificate, and the CAs that it trusts
-	Machine  uint64                     // identifies this machine, and differs even on a clone of its SD card
-	Founder  bool                       // the cluster was founded on this host
-	Forgets  bool                       // the agent's files are lost at each boot, so this host stays out of raft
-	InMemory *api.Finding               // the configured roles that this host gives up because of Forgets; nil = none
-	Addr     atomic.Pointer[netip.Addr] // at which the other members reach this host now
+	Identity      *peer.Identity             // this host's certificate, and the CAs that it trusts
+	Machine       uint64                     // identifies this machine, and differs even on a clone of its SD card
+	Founder       bool                       // the cluster was founded on this host
+	VolatileState bool                       // the agent's files are lost at each boot, so this host stays out of raft
+	InMemory      *api.Finding               // the configured roles that this host gives up because of Forgets; nil = none
+	Addr          atomic.Pointer[netip.Addr] // at which the other members reach this host now
 
 	Pool          *gossip.Pool   // gossip
 	Port          *peer.Port     // calls between members
@@ -54,8 +54,8 @@ type Directory struct {
 	Arbiter       *ArbiterClient
 	API           *server.Server // for people and programs
 
-	Term atomic.Uint64 // the newest term that this host has heard of; mastership writes it
-	Seen statusTimes   // since when each member has its gossip status; membership writes it
+	Term        atomic.Uint64 // the newest term that this host has heard of; mastership writes it
+	StatusTimes statusTimes   // since when each member has its gossip status; membership writes it
 	// TermAtStart is the newest term that an earlier process knew. It does not change.
 	TermAtStart lease.Fact
 

@@ -59,9 +59,9 @@ func (d *Directory) AskDiskFailure(ctx context.Context, node string) (*DiskFailu
 	return summary.DiskFailure, nil
 }
 
-// VotersDiskless reports whether a live voter's disk has failed, and the live voters with a working disk are no
+// DiskFailuresBreakQuorum reports whether a live voter's disk has failed, and the live voters with a working disk are no
 // majority. knownFailed names a member whose disk has failed although gossip may not show it yet, or is empty.
-func (d *Directory) VotersDiskless(knownFailed string) bool {
+func (d *Directory) DiskFailuresBreakQuorum(knownFailed string) bool {
 	voters := d.VoterNames()
 	var working, failed int
 	for _, node := range voters {

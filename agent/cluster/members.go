@@ -75,8 +75,8 @@ func (d *Directory) Standbys(v View) (nodes []string) {
 	return nodes
 }
 
-// Announced lists the members of this cluster that mDNS shows, without this host.
-func (d *Directory) Announced() (nodes []string) {
+// AnnouncedMembers lists the members of this cluster that mDNS shows, without this host.
+func (d *Directory) AnnouncedMembers() (nodes []string) {
 	for _, e := range d.Announcements.Found() {
 		if d.IsOurAgent(e) && !e.Local {
 			nodes = append(nodes, e.Name)

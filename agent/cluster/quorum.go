@@ -30,7 +30,7 @@ func (d *Directory) OpenQuorum() (err error) {
 func (d *Directory) QuorumConfig() quorum.Config {
 	stream := RaftStream{d.Port.RaftLayer()}
 	cfg := quorum.Config{Node: d.Config.Node, Cluster: d.Identity.ClusterID(), TTL: d.Config.LeaseTTL, Log: d.Log}
-	if d.Forgets && !offSilence {
+	if d.VolatileState && !offSilence {
 		cfg.Stream = silentStream{stream}
 		return cfg
 	}

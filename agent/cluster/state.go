@@ -96,9 +96,9 @@ func (d *Directory) findServer(node string) (quorum.Server, bool) {
 	return servers[i], true
 }
 
-// Informed reports whether raft replicates the agreed state to this host. It does not to hosts that
+// ReceivesRaftLog reports whether raft replicates the agreed state to this host. It does not to hosts that
 // neither vote nor are candidates.
-func (d *Directory) Informed() bool {
+func (d *Directory) ReceivesRaftLog() bool {
 	servers, err := d.Servers()
 	return err != nil || View{Servers: servers}.Includes(d.Config.Node)
 }
@@ -124,8 +124,8 @@ func (d *Directory) NotifyChange() {
 	}
 }
 
-// OtherMaster waits until another host is the master, and returns its name.
-func (d *Directory) OtherMaster(ctx context.Context) (node string, err error) {
+// AwaitOtherMaster waits until another host is the master, and returns its name.
+func (d *Directory) AwaitOtherMaster(ctx context.Context) (node string, err error) {
 	for {
 		changed := d.Changed()
 		if s := d.Quorum.State(); s.Holder != "" && s.Holder != d.Config.Node && !s.Released {
@@ -142,7 +142,7 @@ func (d *Directory) OtherMaster(ctx context.Context) (node string, err error) {
 // Follow sends the master a GET request for uri, by which a standby replicates the datastore. It waits while no other
 // host is the master.
 func (d *Directory) Follow(ctx context.Context, uri string) (*http.Response, error) {
-	master, err := d.OtherMaster(ctx)
+	master, err := d.AwaitOtherMaster(ctx)
 	if err != nil {
 		return nil, err
 	}

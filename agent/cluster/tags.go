@@ -12,28 +12,28 @@ import (
 
 // Tags that a member gossips of itself; all together have 512 bytes.
 const (
-	TagVersion   = "v" // of relevo
-	TagPeerPort  = "p"
-	TagCandidate = "c"
-	TagVoter     = "w" // it may vote
-	TagHasVote   = "o" // it is one of the few that do; an older release has none
-	TagRenews    = "n" // its vote is being taken away, and it will then want a new one
-	TagForgets   = "f" // its state lies in memory: it must not be a server of raft
-	TagRole      = "r"
-	TagTerm      = "t"
-	TagMachine   = "m"  // Directory.Machine
-	TagAPI       = "a"  // address:port of the API, while this host serves it
-	TagHealth    = "h"  // health.Digest of the conditions that hold
-	TagCatalog   = "s"  // names the list of this host's services
-	TagNotify    = "no" // its part in notifications, and whether it starts
-	TagCloudy    = "y"  // address:port of this host in Cloudy's ring
-	TagCopy      = "l"  // api.CopyAge of a standby
-	TagTrust     = "k"  // Roster.Version
-	TagConfirms  = "q"  // ConfirmsOn or ConfirmsOff; an older release has none
-	TagRestarts  = "b"  // the deadline of HostReboots, for older releases
-	TagAbsence   = "g"  // its planned Absence
-	TagProcess   = "i"  // differs with each start of the agent
-	TagDomains   = "d"  // names its peerings, and the lists that it has from other domains
+	TagVersion       = "v" // of relevo
+	TagPeerPort      = "p"
+	TagCandidate     = "c"
+	TagVoter         = "w" // it may vote
+	TagHasVote       = "o" // it is one of the few that do; an older release has none
+	TagRenews        = "n" // its vote is being taken away, and it will then want a new one
+	TagVolatileState = "f" // its state lies in memory: it must not be a server of raft
+	TagRole          = "r"
+	TagTerm          = "t"
+	TagMachine       = "m"  // Directory.Machine
+	TagAPI           = "a"  // address:port of the API, while this host serves it
+	TagHealth        = "h"  // health.Digest of the conditions that hold
+	TagCatalog       = "s"  // names the list of this host's services
+	TagNotify        = "no" // its part in notifications, and whether it starts
+	TagCloudy        = "y"  // address:port of this host in Cloudy's ring
+	TagReplicaAge    = "l"  // api.CopyAge of a standby
+	TagTrust         = "k"  // Roster.Version
+	TagConfirms      = "q"  // ConfirmsOn or ConfirmsOff; an older release has none
+	TagRestarts      = "b"  // the deadline of HostReboots, for older releases
+	TagAbsence       = "g"  // its planned Absence
+	TagProcess       = "i"  // differs with each start of the agent
+	TagDomains       = "d"  // names its peerings, and the lists that it has from other domains
 
 	TagDiskFailed = "e" // see DiskFailed
 )
@@ -102,7 +102,7 @@ func (d *Directory) buildTags() map[string]string {
 		}
 	}
 	if d.Role() != api.RoleStandby {
-		delete(tags, TagCopy)
+		delete(tags, TagReplicaAge)
 	}
 	if d.Config.Candidate != nil {
 		tags[TagCandidate] = "1"
@@ -116,8 +116,8 @@ func (d *Directory) buildTags() map[string]string {
 	if d.Quorum != nil && d.Quorum.Suspended() {
 		tags[TagRenews] = "1"
 	}
-	if d.Forgets {
-		tags[TagForgets] = "1"
+	if d.VolatileState {
+		tags[TagVolatileState] = "1"
 	}
 	if endpoint := d.Endpoint(); endpoint != "" && d.Phase() == lease.Master {
 		tags[TagAPI] = endpoint

@@ -15,15 +15,15 @@ import (
 // SummaryLimit limits the wait for the members' summaries.
 const SummaryLimit = 1500 * time.Millisecond
 
-// Known is the part of a member's summary that reports what the voters agreed on.
-type Known struct {
+// SummaryView is the part of a member's summary that reports what the voters agreed on.
+type SummaryView struct {
 	Arbiter string `json:"arbiter"`        // as the member knows it
 	View    *View  `json:"view,omitempty"` // null if raft does not replicate to the member
 }
 
-// Agreed returns what the voters agreed on. It asks the other members only if raft does not replicate to
+// AgreedView returns what the voters agreed on. It asks the other members only if raft does not replicate to
 // this host, or this host's raft may be out of date.
-func (d *Directory) Agreed(ctx context.Context) (View, error) {
+func (d *Directory) AgreedView(ctx context.Context) (View, error) {
 	local, err := d.OwnView()
 	if err != nil {
 		return local, err
@@ -41,7 +41,7 @@ func (d *Directory) Agreed(ctx context.Context) (View, error) {
 
 // Master returns the holder of the term, or an error if there is none.
 func (d *Directory) Master(ctx context.Context) (string, error) {
-	v, err := d.Agreed(ctx)
+	v, err := d.AgreedView(ctx)
 	if err == nil && (v.Holder == "" || v.Released) {
 		err = errors.New("there is no master: `relevo status` shows why")
 	}
@@ -53,9 +53,9 @@ func (d *Directory) OthersView(ctx context.Context) View {
 	ctx, cancel := context.WithTimeout(ctx, SummaryLimit)
 	defer cancel()
 	var mu sync.Mutex
-	answers := map[string]Known{}
-	d.EachOther(func(node string) {
-		var answer Known
+	answers := map[string]SummaryView{}
+	d.ForEachLivePeer(func(node string) {
+		var answer SummaryView
 		if d.Port.PostJSON(ctx, node, PathSummary, Empty{}, &answer) != nil || d.Port.Guest(node) {
 			return
 		}
@@ -67,8 +67,8 @@ func (d *Directory) OthersView(ctx context.Context) View {
 	return BestView(answers)
 }
 
-// EachOther calls ask for all other members that are alive, at the same time, and waits for them.
-func (d *Directory) EachOther(ask func(node string)) {
+// ForEachLivePeer calls ask for all other members that are alive, at the same time, and waits for them.
+func (d *Directory) ForEachLivePeer(ask func(node string)) {
 	var wg sync.WaitGroup
 	for _, m := range d.KnownMembers() {
 		if m.Status == gossip.Alive && m.Node != d.Config.Node {
@@ -81,7 +81,7 @@ func (d *Directory) EachOther(ask func(node string)) {
 // BestView returns the view of the member that most answers list as one of raft's servers. So a
 // member that only lists itself does not win. Among equals the newest term counts, and then a view
 // that has an arbiter. A view without its own member does not count: raft does not replicate to that member.
-func BestView(answers map[string]Known) (best View) {
+func BestView(answers map[string]SummaryView) (best View) {
 	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(answers)), func(node string) bool {
 		view := answers[node].View
 		return view == nil || !view.Includes(node)

@@ -156,7 +156,7 @@ func TestPromotionGoesOnAfterCut(t *testing.T) {
 					if got := kinetest.Dump(t, d.Path); !strings.Contains(got, "/registry/ours") || !strings.Contains(got, "gap-") {
 						t.Errorf("served is\n%s", got)
 					}
-					if term := tk.Journal.Own(); term != next {
+					if term := tk.Journal.LoadOwnTerm(); term != next {
 						t.Errorf("the datastore counts as that of term %d", term)
 					}
 				})

@@ -11,7 +11,7 @@ import (
 func heritage(h Config, own replica.Movable, source *replica.Source) *replica.Heritage {
 	return &replica.Heritage{
 		Own: own, Source: source, Patience: h.Config.Candidate.ControlPlane.API.StartTimeout,
-		Handover: func() replica.Handover { return handover(h.Journal.Own(), h.Cluster.Quorum.State()) },
+		Handover: func() replica.Handover { return handover(h.Journal.LoadOwnTerm(), h.Cluster.Quorum.State()) },
 	}
 }
 

@@ -153,7 +153,7 @@ func wantsChange(servers []quorum.Server, other gossip.Member) bool {
 	if voter && cluster.DiskFailed(other) {
 		return true
 	}
-	return (other.Tags[cluster.TagVoter] != "") != voter || other.Tags[cluster.TagCandidate] != "" && !server || other.Tags[cluster.TagForgets] != "" && server
+	return (other.Tags[cluster.TagVoter] != "") != voter || other.Tags[cluster.TagCandidate] != "" && !server || other.Tags[cluster.TagVolatileState] != "" && server
 }
 
 // serverOf reports whether node is a Raft server, and whether it votes.

@@ -41,7 +41,7 @@ func (m *Manager) handleDeclaration(context.Context, string, cluster.Empty) (Dec
 }
 
 func (m *Manager) ownDeclaration() Declaration {
-	d := Declaration{Voter: m.cluster.WantsVote(), Candidate: m.cluster.Config.Candidate != nil, Leaving: m.leaving.Load(), Forgets: m.cluster.Forgets}
+	d := Declaration{Voter: m.cluster.WantsVote(), Candidate: m.cluster.Config.Candidate != nil, Leaving: m.leaving.Load(), Forgets: m.cluster.VolatileState}
 	if failure := m.cluster.DiskFailure(); failure != nil && failure.State {
 		d.DiskFailedFor = max(1, m.cluster.Clock()-failure.Since)
 	}

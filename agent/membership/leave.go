@@ -137,7 +137,7 @@ func (m *Manager) MayLeave() error {
 	if s := m.cluster.Quorum.State(); s.Pause.Phase != quorum.Running && s.Holder == m.node && !s.Released {
 		return fmt.Errorf("%s is the master, and the cluster is %s, so nobody would take over: `relevo resume` first", m.node, s.Pause.Phase)
 	}
-	if !m.cluster.Informed() {
+	if !m.cluster.ReceivesRaftLog() {
 		return nil // it has no vote, and Raft does not tell it whether there is a quorum
 	}
 	if m.cluster.Quorum.Leader() == "" {

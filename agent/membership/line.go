@@ -13,7 +13,7 @@ import (
 
 // Line returns the status in one line, for `systemctl status`.
 func (m *Manager) Line() string {
-	s, informed := m.cluster.Quorum.State(), m.cluster.Informed()
+	s, informed := m.cluster.Quorum.State(), m.cluster.ReceivesRaftLog()
 	master := "there is no master"
 	switch {
 	case s.Holder == "" || s.Released:

@@ -109,5 +109,5 @@ func (m *Manager) isFound(h *hearing, node string) bool {
 	}
 	at := m.cluster.Port.Presence(node)
 	// An announcement counts only while it lasts: caches keep it for two minutes after a power cut.
-	return h.gossiped[node] || at == peer.Proven || enrolled && (at == peer.Perhaps || slices.Contains(m.cluster.Announced(), node))
+	return h.gossiped[node] || at == peer.Proven || enrolled && (at == peer.Perhaps || slices.Contains(m.cluster.AnnouncedMembers(), node))
 }

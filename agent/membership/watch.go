@@ -26,14 +26,14 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 		if err := m.checkDuplicate(); err != nil {
 			return err
 		}
-		m.cluster.NoteMemberAddrs()
+		m.cluster.RefreshMemberAddrs()
 		members := m.cluster.Pool.Members()
 		m.events.MembersChanged(members)
-		for _, changed := range m.cluster.Seen.Update(members) {
+		for _, changed := range m.cluster.StatusTimes.Update(members) {
 			m.timeline.Note("gossip: %s is %s", changed.Node, changed.Status)
 			m.mastership.Post(ctx, lease.Gossiped{Node: changed.Node, Alive: changed.Status == gossip.Alive})
 		}
-		m.TendVoters(ctx, members, m.cluster.Seen.Since)
+		m.TendVoters(ctx, members, m.cluster.StatusTimes.Since)
 		if !ready && m.Ready() == nil {
 			ready = true
 			m.log.Info("this host is a member")

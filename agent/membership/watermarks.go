@@ -169,7 +169,7 @@ func (m *Manager) writeWatermarks(now bool) {
 // OpenVote opens raft, and lets it begin if another voter confirms that the vote on this host's disk is not
 // older than its promises. If nobody answers, exchangeWatermarks goes on asking.
 func (m *Manager) OpenVote(ctx context.Context) error {
-	if m.cluster.Forgets {
+	if m.cluster.VolatileState {
 		return m.cluster.OpenQuorum() // it takes no part in raft
 	}
 	stored, suspended, err := quorum.Stored(m.cluster.QuorumConfig())

@@ -16,7 +16,7 @@ import (
 // one standby after the other, and waits for the results.
 func (h *Handler) checkStandbys(ctx context.Context, o api.Order, _ api.Done) (api.Done, error) {
 	done := api.Done{Term: h.cluster.Quorum.State().Term}
-	view, err := h.cluster.Agreed(ctx)
+	view, err := h.cluster.AgreedView(ctx)
 	if err != nil {
 		return done, err
 	}

@@ -19,16 +19,16 @@ import (
 // The limits of a credential's lifetime.
 const (
 	minCredentialLifetime = time.Minute
-	MaxAccess             = 10 * 366 * 24 * time.Hour
+	MaxCredentialLifetime = 10 * 366 * 24 * time.Hour
 )
 
 // AccessList returns all credentials. Raft replicates them only to voters and candidates; any other host asks
 // the arbiter.
 func (h *Handler) AccessList(ctx context.Context) (api.AccessList, error) {
-	if h.cluster.Informed() {
+	if h.cluster.ReceivesRaftLog() {
 		return h.handleListCredentials(ctx, "", cluster.Empty{})
 	}
-	return cluster.CallArbiter(ctx, h.cluster.Arbiter, PathAccesses, cluster.Empty{}, h.handleListCredentials)
+	return cluster.CallArbiter(ctx, h.cluster.Arbiter, PathListCredentials, cluster.Empty{}, h.handleListCredentials)
 }
 
 // handleListCredentials returns the credentials in this host's replicated state, sorted by name.
@@ -53,26 +53,26 @@ func toAPICredential(stored quorum.Access) api.Access {
 	}
 }
 
-// AccessOrder asks the arbiter, which has the CA's key, to create a credential.
-type AccessOrder struct {
+// IssueRequest asks the arbiter, which has the CA's key, to create a credential.
+type IssueRequest struct {
 	Request api.AccessRequest `json:"request"`
 	By      string            `json:"by"`
 }
 
 // AccessCreate creates a credential: the arbiter signs its certificate, and the voters agree on what it may do.
 func (h *Handler) AccessCreate(ctx context.Context, request api.AccessRequest) (api.AccessCreated, error) {
-	return h.createCredential(ctx, AccessOrder{Request: request, By: h.sender(ctx)})
+	return h.createCredential(ctx, IssueRequest{Request: request, By: h.sender(ctx)})
 }
 
 // createCredential validates a request for a credential, and has the arbiter issue it.
-func (h *Handler) createCredential(ctx context.Context, issue AccessOrder) (api.AccessCreated, error) {
-	if err := CheckAccess(issue.Request); err != nil {
+func (h *Handler) createCredential(ctx context.Context, issue IssueRequest) (api.AccessCreated, error) {
+	if err := ValidateCredentialRequest(issue.Request); err != nil {
 		return api.AccessCreated{}, err
 	}
 	if err := h.cluster.Arbiter.Await(ctx); err != nil {
 		return api.AccessCreated{}, fmt.Errorf("create the access %s: %w", issue.Request.Name, err)
 	}
-	created, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathIssue, issue, h.handleIssueCredential)
+	created, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathIssueCredential, issue, h.handleIssueCredential)
 	if err != nil {
 		return created, fmt.Errorf("create the access %s: %w", issue.Request.Name, err)
 	}
@@ -82,7 +82,7 @@ func (h *Handler) createCredential(ctx context.Context, issue AccessOrder) (api.
 
 // handleIssueCredential runs on the arbiter. It signs the certificate of a new credential, and stores the credential
 // in the replicated state.
-func (h *Handler) handleIssueCredential(ctx context.Context, from string, issue AccessOrder) (created api.AccessCreated, err error) {
+func (h *Handler) handleIssueCredential(ctx context.Context, from string, issue IssueRequest) (created api.AccessCreated, err error) {
 	request := issue.Request
 	// The target is the same as in the record of the member that was asked. Otherwise the audit
 	// would show the event twice.
@@ -90,7 +90,7 @@ func (h *Handler) handleIssueCredential(ctx context.Context, from string, issue 
 	if err := checkSender(from, issue.By); err != nil {
 		return created, err
 	}
-	if err := CheckAccess(request); err != nil {
+	if err := ValidateCredentialRequest(request); err != nil {
 		return created, err
 	}
 	if !h.cluster.Quorum.IsLeader() {
@@ -123,12 +123,12 @@ func (h *Handler) handleIssueCredential(ctx context.Context, from string, issue 
 	}, nil
 }
 
-// CheckAccess validates the role, lifetime, key, hosts and actions of a request for a credential.
-func CheckAccess(request api.AccessRequest) error {
+// ValidateCredentialRequest validates the role, lifetime, key, hosts and actions of a request for a credential.
+func ValidateCredentialRequest(request api.AccessRequest) error {
 	if !slices.Contains(api.AccessRoles, request.Role) {
 		return fmt.Errorf("%q is no role: use viewer, operator or admin", request.Role)
 	}
-	if request.Seconds > int64(MaxAccess/time.Second) || request.Seconds < int64(minCredentialLifetime/time.Second) {
+	if request.Seconds > int64(MaxCredentialLifetime/time.Second) || request.Seconds < int64(minCredentialLifetime/time.Second) {
 		return fmt.Errorf("an access lasts from %s to 10 years", config.Short(minCredentialLifetime))
 	}
 	if len(request.PublicKey) != ed25519.PublicKeySize {
@@ -160,7 +160,7 @@ type revokeRequest struct {
 // AccessRevoke has the arbiter revoke the credential with the given name.
 func (h *Handler) AccessRevoke(ctx context.Context, name string) (api.Done, error) {
 	request := revokeRequest{Revoke: name, By: h.sender(ctx)}
-	if _, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathAccess, request, h.handleRevokeCredential); err != nil {
+	if _, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathRevokeCredential, request, h.handleRevokeCredential); err != nil {
 		return api.Done{}, fmt.Errorf("revoke the access %s: %w", name, err)
 	}
 	return api.Done{Text: name + " is refused from now on, by every member that the voters reach", Term: h.cluster.Term.Load()}, nil

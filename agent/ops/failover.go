@@ -66,7 +66,7 @@ func (h *Handler) resendFailover(ctx context.Context, failover manualFailover) {
 			return
 		case <-ticker.C:
 		}
-		view, err := h.cluster.Agreed(ctx)
+		view, err := h.cluster.AgreedView(ctx)
 		if err == nil && view.Term > failover.term {
 			return
 		}
@@ -79,7 +79,7 @@ func (h *Handler) resendFailover(ctx context.Context, failover manualFailover) {
 			continue
 		}
 		attempts++
-		if _, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, failover.request, h.execute); err != nil {
+		if _, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathRequest, failover.request, h.execute); err != nil {
 			h.log.Warn("the new arbiter has not taken over the order to fail over",
 				"arbiter", failover.arbiter, "by", failover.request.By, "err", err)
 			nextAttempt = time.Now().Add(timings.Renew())

@@ -39,7 +39,7 @@ func (h *Handler) Granted(name, serial string) (api.Access, error) {
 	request := GrantRequest{Name: name, Serial: serial}
 	var reply GrantReply
 	var err error = cluster.ErrNoArbiter // if there is no voter to ask
-	if h.cluster.Informed() {
+	if h.cluster.ReceivesRaftLog() {
 		reply, err = h.HandleGranted(context.Background(), "", request)
 	} else {
 		for _, node := range h.cluster.Voters(false) {
@@ -62,7 +62,7 @@ func (h *Handler) Granted(name, serial string) (api.Access, error) {
 // HandleGranted looks a credential up. If this host does not know it, it was revoked, or created a
 // moment ago. A new credential must work at every member at once, so the arbiter is asked then.
 func (h *Handler) HandleGranted(ctx context.Context, _ string, request GrantRequest) (GrantReply, error) {
-	if !h.cluster.Informed() { // its list may be old, and only gossip calls it a voter
+	if !h.cluster.ReceivesRaftLog() { // its list may be old, and only gossip calls it a voter
 		return GrantReply{}, fmt.Errorf("%s is no voter or candidate", h.node)
 	}
 	if request.Arbiter && !h.cluster.Quorum.IsLeader() {

@@ -17,7 +17,7 @@ func (h *Handler) requireGuestSupport(ctx context.Context) error {
 	if slices.ContainsFunc(h.cluster.Roster().Members, func(m quorum.Enrolled) bool { return m.Guest }) {
 		return nil
 	}
-	view, err := h.cluster.Agreed(ctx)
+	view, err := h.cluster.AgreedView(ctx)
 	if err != nil {
 		return err
 	}
@@ -26,11 +26,11 @@ func (h *Handler) requireGuestSupport(ctx context.Context) error {
 		servers = append(servers, quorum.Enrolled{Node: server.Node})
 	}
 	states, _ := h.trust.MemberStates(ctx, servers)
-	return KnowGuests(servers, states)
+	return CheckGuestSupport(servers, states)
 }
 
-// KnowGuests returns an error if one of the servers does not know guests, or has not answered.
-func KnowGuests(servers []quorum.Enrolled, states map[string]cluster.MemberState) error {
+// CheckGuestSupport returns an error if one of the servers does not know guests, or has not answered.
+func CheckGuestSupport(servers []quorum.Enrolled, states map[string]cluster.MemberState) error {
 	for _, server := range servers {
 		switch state, ok := states[server.Node]; {
 		case !ok:

@@ -17,9 +17,9 @@ import (
 	"relevo.dev/relevo/agent/status"
 )
 
-// MissedFor is how long a voter must have been missing, since hosts and switches reboot. It is
+// MinAbsence is how long a voter must have been missing, since hosts and switches reboot. It is
 // longer than any lease: a master that lost its voters has stopped by then.
-const MissedFor = 2 * time.Minute
+const MinAbsence = 2 * time.Minute
 
 // obstacle returns a finding that forbids a recovery. remedy says what the person can do.
 func obstacle(check, what, remedy string) api.Finding {
@@ -154,7 +154,7 @@ func (h *Handler) findLostVoters(
 	if len(lost) == 0 {
 		names := strings.Join(suspended, " and ")
 		plan.Add(obstacle("quorum", "the vote of "+names+" does not count, and too few others are left to renew it",
-			fmt.Sprintf("switch %s off, and run this again %v later; then let %[1]s join again", names, MissedFor)))
+			fmt.Sprintf("switch %s off, and run this again %v later; then let %[1]s join again", names, MinAbsence)))
 		return nil, false
 	}
 	return lost, true

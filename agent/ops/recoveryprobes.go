@@ -31,10 +31,10 @@ func (h *Handler) checkLostHosts(ctx context.Context, lost []string) []api.Findi
 	return findings
 }
 
-// checkLostHost returns an obstacle to a recovery unless the host has been missing for MissedFor, and nothing accepts
+// checkLostHost returns an obstacle to a recovery unless the host has been missing for MinAbsence, and nothing accepts
 // a connection at its last addresses.
 func (h *Handler) checkLostHost(ctx context.Context, node string) api.Finding {
-	since := h.cluster.Seen.Since(node)
+	since := h.cluster.StatusTimes.Since(node)
 	absence := "missing since " + since.Local().Format(time.DateTime)
 	if since.IsZero() {
 		since = h.cluster.Started
@@ -46,9 +46,9 @@ func (h *Handler) checkLostHost(ctx context.Context, node string) api.Finding {
 	case answering != "":
 		return obstacle(node, absence+", but something answers at "+answering,
 			"if it is only cut off, repair the network; if it is to go, switch it off")
-	case missingFor < MissedFor:
+	case missingFor < MinAbsence:
 		return obstacle(node, absence,
-			fmt.Sprintf("wait: a host that reboots is back within minutes; a recovery is possible %v after it went missing", MissedFor))
+			fmt.Sprintf("wait: a host that reboots is back within minutes; a recovery is possible %v after it went missing", MinAbsence))
 	case refusing != "":
 		return api.Finding{
 			Check:  node,
@@ -70,7 +70,7 @@ func (h *Handler) probeLastAddresses(ctx context.Context, node string) (answerin
 	for _, addr := range h.lastAddresses(node) {
 		for _, port := range ports {
 			endpoint := net.JoinHostPort(addr, strconv.Itoa(port))
-			switch err := h.cluster.Reach(ctx, endpoint, probeTimeout); {
+			switch err := h.cluster.ProbeTCP(ctx, endpoint, probeTimeout); {
 			case err == nil:
 				return endpoint, refusing
 			case errors.Is(err, syscall.ECONNREFUSED):
@@ -106,7 +106,7 @@ func (h *Handler) checkVIP(ctx context.Context, atLastMaster *api.VIP) (_ api.Fi
 	if !h.cluster.VIP().IsValid() {
 		return api.Finding{}, false
 	}
-	if endpoint := h.cluster.Endpoint(); endpoint != "" && h.cluster.Reach(ctx, endpoint, probeTimeout) == nil {
+	if endpoint := h.cluster.Endpoint(); endpoint != "" && h.cluster.ProbeTCP(ctx, endpoint, probeTimeout) == nil {
 		return obstacle(check, "an API answers at "+endpoint, remedy), true
 	}
 	if atLastMaster != nil && atLastMaster.Retained { // it would have yielded to any other device

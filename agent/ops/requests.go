@@ -38,7 +38,7 @@ func (h *Handler) forwardToArbiter(ctx context.Context, request api.Order) (api.
 	if request.Verb == api.VerbTokenCreate {
 		return h.createToken(ctx, request)
 	}
-	done, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, request, h.execute)
+	done, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathRequest, request, h.execute)
 	if err != nil {
 		return done, err
 	}
@@ -61,7 +61,7 @@ func (h *Handler) forwardToArbiter(ctx context.Context, request api.Order) (api.
 
 // forwardToMaster has the master, which may be this host, carry out a request.
 func (h *Handler) forwardToMaster(ctx context.Context, request api.Order) (done api.Done, err error) {
-	view, err := h.cluster.Agreed(ctx)
+	view, err := h.cluster.AgreedView(ctx)
 	switch {
 	case err != nil:
 		return done, err
@@ -73,7 +73,7 @@ func (h *Handler) forwardToMaster(ctx context.Context, request api.Order) (done 
 	if request.Verb == api.VerbWorkloadsProtect { // It takes seconds for each service.
 		ctx = peer.Patiently(ctx)
 	}
-	err = h.cluster.Port.PostJSON(ctx, view.Holder, PathOrder, request, &done)
+	err = h.cluster.Port.PostJSON(ctx, view.Holder, PathRequest, request, &done)
 	var answer *peer.StatusError
 	if err == nil || errors.As(err, &answer) {
 		return done, err

@@ -50,7 +50,7 @@ func (h *Handler) createToken(ctx context.Context, request api.Order) (api.Done,
 		Key:     token.Public(),
 		CA:      h.cluster.Identity.IssuingCA(),
 	}
-	done, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, request, h.execute)
+	done, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathRequest, request, h.execute)
 	if err == nil {
 		done.Token = token.String()
 	}

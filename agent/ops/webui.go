@@ -69,7 +69,7 @@ func (h *Handler) PageCertificate(ctx context.Context, key api.PageKey) (api.Pag
 	if peer.HasAuthority(h.cluster.Config.Peer.PKIDir) {
 		return h.handleWebCertificate(ctx, h.node, request)
 	}
-	return cluster.CallArbiter(ctx, h.cluster.Arbiter, PathPage, request, h.handleWebCertificate)
+	return cluster.CallArbiter(ctx, h.cluster.Arbiter, PathWebCertificate, request, h.handleWebCertificate)
 }
 
 // handleWebCertificate signs the certificate of a web UI with the key of the cluster's CA, which this host must have.
@@ -93,7 +93,7 @@ type logins struct {
 
 // login is a credential that is to be created when a browser presents its one-time code.
 type login struct {
-	request AccessOrder
+	request IssueRequest
 	created time.Time
 }
 
@@ -128,7 +128,7 @@ func (l *logins) take(code string) (login, bool) {
 // unused link leaves nothing behind. Whatever would prevent its creation is reported now, where the person can read it.
 func (h *Handler) Login(ctx context.Context, request api.AccessRequest) (api.Login, error) {
 	request.PublicKey = make([]byte, ed25519.PublicKeySize) // the browser brings the real one
-	if err := CheckAccess(request); err != nil {
+	if err := ValidateCredentialRequest(request); err != nil {
 		return api.Login{}, err
 	}
 	if err := peer.ValidAccess(request.Name); err != nil {
@@ -149,7 +149,7 @@ func (h *Handler) Login(ctx context.Context, request api.AccessRequest) (api.Log
 			"choose another name, or end it with `sudo relevo access revoke %[1]s`", request.Name)
 	}
 	code := rand.Text()
-	pending := login{request: AccessOrder{Request: request, By: h.sender(ctx)}, created: time.Now()}
+	pending := login{request: IssueRequest{Request: request, By: h.sender(ctx)}, created: time.Now()}
 	return api.Login{Code: code}, h.logins.put(code, pending)
 }
 

@@ -158,8 +158,8 @@ func (r *removal) look(ctx context.Context) uninstall.Facts {
 	f.Paused = leased && lease.Deadline == leasefile.Forever
 	running, _ := UnitsThatRun(ctx, r.cfg.Candidate.ControlPlane.Units)
 	runs := len(running) > 0 || r.kubeadmRuns()
-	own, _ := takeover.OwnTerm(filepath.Join(r.cfg.DataDir, "takeover.json"))
-	noted, err := mastership.NotedTerm(r.cfg.DataDir)
+	own, _ := takeover.ReadOwnTerm(filepath.Join(r.cfg.DataDir, "takeover.json"))
+	noted, err := mastership.ReadStoredTerm(r.cfg.DataDir)
 	term, holder := noted.Term, noted.Holder
 	if f.Status != nil && f.Status.Term > term {
 		term, holder = f.Status.Term, ""

@@ -103,7 +103,7 @@ func withoutRepeats(all []api.AuditRecord) []api.AuditRecord {
 	return slices.DeleteFunc(all, func(r api.AuditRecord) bool {
 		node, ok := strings.CutPrefix(r.From, audit.FromMember)
 		original := event{node, r.By, r.Action, r.Target, r.Outcome}
-		isNear := func(t time.Time) bool { return readiness.Apart(t, r.At) < time.Minute }
+		isNear := func(t time.Time) bool { return readiness.TimeBetween(t, r.At) < time.Minute }
 		return ok && node != r.Node && slices.ContainsFunc(at[original], isNear)
 	})
 }

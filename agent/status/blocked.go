@@ -113,7 +113,7 @@ func (r *Reporter) knock(ctx context.Context, members []gossip.Member) knocks {
 		}
 		results[i] = make([]error, len(addresses))
 		for j, address := range addresses {
-			wg.Go(func() { results[i][j] = r.cluster.Reach(ctx, address, knockLimit) })
+			wg.Go(func() { results[i][j] = r.cluster.ProbeTCP(ctx, address, knockLimit) })
 		}
 	}
 	wg.Go(func() { k.ports, k.open = r.portsAdvice(ctx) })

@@ -17,7 +17,7 @@ func (r *Reporter) Days(ctx context.Context) (api.Days, error) {
 	own := cluster.InClusterTime(r.cluster, r.node, r.parts.Monitor.Day())
 	out := api.Days{Step: health.DayStep.Seconds(), EarlyStep: health.EarlyStep.Seconds(), Nodes: map[string]health.Day{r.node: own}}
 	var mu sync.Mutex
-	r.cluster.EachOther(func(node string) {
+	r.cluster.ForEachLivePeer(func(node string) {
 		var d health.Day
 		if r.cluster.Port.PostJSON(ctx, node, PathDay, cluster.Empty{}, &d) != nil {
 			return

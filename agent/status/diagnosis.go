@@ -101,7 +101,9 @@ func (in observations) controlPlaneFindings(s api.Status, own controlplane.Facts
 	}
 	all := in.answers[s.Node].Findings
 	for _, f := range all {
-		isUnreadyForIt := func(st api.Standby) bool { return st.Node == s.Node && !st.Ready && st.Why == readiness.Sentence(f) }
+		isUnreadyForIt := func(st api.Standby) bool {
+			return st.Node == s.Node && !st.Ready && st.Why == readiness.DescribeObstacle(f)
+		}
 		if s.Quorum.HaveQuorum && slices.ContainsFunc(s.Standbys, isUnreadyForIt) {
 			continue
 		}

@@ -98,7 +98,7 @@ func TestDoctorTellsTheBlocker(t *testing.T) {
 		why, do string
 		found   []controlplane.Obstacle
 	}{
-		{readiness.Sentence(missing), "install it", []controlplane.Obstacle{missing}},
+		{readiness.DescribeObstacle(missing), "install it", []controlplane.Obstacle{missing}},
 		{`its copy is not complete: identity entry "/etc/x": it is not below the identity in this host's configuration: /etc/y`, "`identity:` under candidate.control_plane", nil},
 	} {
 		in := healthy()

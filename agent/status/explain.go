@@ -162,7 +162,7 @@ func (r *Reporter) timelines(ctx context.Context) []api.Sight {
 	}
 	own, _ := r.parts.Timeline.Lines(ctx, "", cluster.Empty{})
 	add(r.node, r.cluster.Now(), own)
-	r.cluster.EachOther(func(node string) {
+	r.cluster.ForEachLivePeer(func(node string) {
 		var reply timeline.Reply
 		asked := time.Now()
 		if r.cluster.Port.PostJSON(ctx, node, PathSeen, cluster.Empty{}, &reply) == nil {

@@ -23,7 +23,7 @@ var errNotReplayed = errors.New("cannot read the history, since it has not caugh
 // History lists the changes of master, newest first. Raft tells it only to voters and candidates;
 // another host asks one of them.
 func (r *Reporter) History(ctx context.Context) (api.History, error) {
-	if r.cluster.Informed() && !r.historyMayBeOld() {
+	if r.cluster.ReceivesRaftLog() && !r.historyMayBeOld() {
 		return r.handleHistory(ctx, r.node, cluster.Empty{})
 	}
 	var failed []string
@@ -36,7 +36,7 @@ func (r *Reporter) History(ctx context.Context) (api.History, error) {
 		}
 		failed = append(failed, err.Error())
 	}
-	if r.cluster.Informed() {
+	if r.cluster.ReceivesRaftLog() {
 		return r.handleHistory(ctx, r.node, cluster.Empty{})
 	}
 	return api.History{}, fmt.Errorf("this host keeps no history, since it is no voter or candidate yet, and no voter answers (%s): ask on a voter; `relevo members` lists them",
@@ -54,7 +54,7 @@ func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty)
 	q := r.cluster.Quorum
 	replayed := q.CaughtUp() // before the state is read
 	s := q.State()
-	if !r.cluster.Informed() { // its history may be old
+	if !r.cluster.ReceivesRaftLog() { // its history may be old
 		return out, fmt.Errorf("%s is no voter or candidate yet", r.node)
 	}
 	if r.historyMayBeOld() {

@@ -41,7 +41,7 @@ func (r *Reporter) kubelet(ctx context.Context) host.Kubelet {
 		inspect = host.InspectKubelet
 	}
 	phase := r.cluster.Phase()
-	entering := phase != lease.Master && r.parts.Mastership.EntersStandby()
+	entering := phase != lease.Master && r.parts.Mastership.StandbyUnitsPending()
 	k := inspect(ctx, cfg.Candidate, phase == lease.Master)
 	switch {
 	case phase != r.cluster.Phase(), entering && k.State == host.KubeletStopped:

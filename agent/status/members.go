@@ -15,7 +15,7 @@ import (
 // Members lists all members.
 func (r *Reporter) Members(ctx context.Context) (api.Members, error) {
 	voters := map[string]bool{}
-	v, err := r.cluster.Agreed(ctx)
+	v, err := r.cluster.AgreedView(ctx)
 	if err != nil {
 		r.cluster.WarnOnce("the voters are not known", err)
 	}
@@ -38,7 +38,7 @@ func (r *Reporter) Members(ctx context.Context) (api.Members, error) {
 			Arbiter:    m.Node == v.Arbiter,
 			Candidate:  m.Tags[cluster.TagCandidate] != "",
 			Version:    m.Tags[cluster.TagVersion],
-			Since:      r.cluster.Seen.Since(m.Node).UTC(),
+			Since:      r.cluster.StatusTimes.Since(m.Node).UTC(),
 			Conditions: cluster.Conditions(m),
 			Copy:       gossipedCopy(m),
 			DiskFailed: cluster.DiskFailed(m),
@@ -59,7 +59,7 @@ func gossipedRole(m gossip.Member) api.Role {
 // gossipedCopy returns the age of a standby's copy, or "" if the tag holds no known value: any
 // member can gossip anything.
 func gossipedCopy(m gossip.Member) api.CopyAge {
-	switch age := api.CopyAge(m.Tags[cluster.TagCopy]); age {
+	switch age := api.CopyAge(m.Tags[cluster.TagReplicaAge]); age {
 	case api.CopyFresh, api.CopyLate, api.CopyStale:
 		return age
 	}

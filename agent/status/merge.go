@@ -62,7 +62,7 @@ func (r *Reporter) observe(ctx context.Context) observations {
 		ownProblems: answers[r.node].Problems,
 	}
 	for _, m := range in.members {
-		if !in.hasAnswered(m.Node) && r.cluster.Excused(m).Reason == cluster.HostReboots {
+		if !in.hasAnswered(m.Node) && r.cluster.ExcusedAbsence(m).Reason == cluster.HostReboots {
 			in.restarting = append(in.restarting, m.Node)
 		}
 	}

@@ -35,7 +35,7 @@ func (r *Reporter) askPods(ctx context.Context) (pods api.Pods, err error) {
 	if r.cluster.Phase() == lease.Master {
 		return r.handlePods(ctx, r.node, cluster.Empty{})
 	}
-	view, err := r.cluster.Agreed(ctx)
+	view, err := r.cluster.AgreedView(ctx)
 	if err != nil {
 		return pods, err
 	}

@@ -104,7 +104,7 @@ func (in observations) obstacleProblems(out *problemList, s api.Status) {
 			}
 			toldGone = toldGone || f.Gone
 			// The reason why a standby is not ready is in the list already.
-			if !slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Node == node && st.Why == readiness.Sentence(f) }) {
+			if !slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Node == node && st.Why == readiness.DescribeObstacle(f) }) {
 				out.warn(api.CodeObstacle, about{Node: node}, node+": "+f.What, "", cmp.Or(f.Do, doctorOn(node)))
 			}
 		}
@@ -260,7 +260,7 @@ func describeClockOffset(ahead time.Duration) string {
 // membersWithStateInMemory lists the members that would vote if their state did not lie in memory.
 func (in observations) membersWithStateInMemory() (names []string) {
 	for _, m := range in.members {
-		if m.Tags[cluster.TagForgets] != "" && slices.ContainsFunc(in.answers[m.Node].Board, func(f api.Finding) bool { return f.Check == detect.CheckState }) {
+		if m.Tags[cluster.TagVolatileState] != "" && slices.ContainsFunc(in.answers[m.Node].Board, func(f api.Finding) bool { return f.Check == detect.CheckState }) {
 			names = append(names, m.Node)
 		}
 	}

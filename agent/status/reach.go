@@ -67,9 +67,9 @@ func (r *Reporter) handleReach(ctx context.Context, from string, in reachRequest
 		return out, err
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { out.Peer = errText(r.cluster.Reach(ctx, peerAddr, reachDial)) })
+	wg.Go(func() { out.Peer = errText(r.cluster.ProbeTCP(ctx, peerAddr, reachDial)) })
 	wg.Go(func() {
-		out.Gossip = errText(r.cluster.Reach(ctx, net.JoinHostPort(m.Addr, strconv.Itoa(m.Port)), reachDial))
+		out.Gossip = errText(r.cluster.ProbeTCP(ctx, net.JoinHostPort(m.Addr, strconv.Itoa(m.Port)), reachDial))
 	})
 	wg.Go(func() {
 		if _, err := r.cluster.Pool.Ping(from); err != nil {

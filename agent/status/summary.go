@@ -99,7 +99,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 		System:     r.systemID(),
 		Recovering: r.cluster.Recovering.Load(),
 		Suspended:  r.cluster.Quorum.Suspended(),
-		Unfit:      r.parts.Mastership.Unfit(),
+		Unfit:      r.parts.Mastership.UnfitReason(),
 	}
 	if state := r.parts.Mastership.APIState(); state != nil {
 		s.APIError = &state.Why
@@ -120,7 +120,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 		s.Kubelet = r.ownKubelet.Get(ctx, kubeletPatience, r.kubelet)
 	}
 	s.Gone = r.parts.Mastership.Gone()
-	_, s.Findings = r.parts.Readiness.Found()
+	_, s.Findings = r.parts.Readiness.Obstacles()
 	if f := r.boardFindings.Load(); f != nil {
 		s.Board = *f
 	}
@@ -160,14 +160,14 @@ func (r *Reporter) addMastership(s *Summary, x mastership.Snapshot) {
 	if x.Standby() {
 		s.Standby = r.standby(x.Report)
 	}
-	s.Forecast = x.Told()
+	s.Forecast = x.WireForecast()
 }
 
 // standby describes this host's copy of the datastore.
 func (r *Reporter) standby(c lease.CandidateReport) *api.Standby {
 	pos := r.host.Follower.Position()
 	out := &api.Standby{Node: r.node, Ready: c.Ready, Why: c.Why, Reason: c.Reason, Priority: c.Priority, Never: c.NeverPromote}
-	out.Version, _ = r.parts.Readiness.Found()
+	out.Version, _ = r.parts.Readiness.Obstacles()
 	setReplicaLag(out, c, pos.HeadRevision)
 	r.parts.Readiness.AddChecks(out)
 	if r.host.Hot != nil {
@@ -194,7 +194,7 @@ func (r *Reporter) askAll(ctx context.Context, req summaryRequest) (answers map[
 	var mu sync.Mutex
 	own := make(chan Summary, 1)
 	go func() { own <- r.summarize(ctx, req) }()
-	r.cluster.EachOther(func(node string) {
+	r.cluster.ForEachLivePeer(func(node string) {
 		var s Summary
 		err := r.cluster.Port.PostJSON(ctx, node, cluster.PathSummary, req, &s)
 		mu.Lock()
@@ -219,7 +219,7 @@ func (r *Reporter) askAll(ctx context.Context, req summaryRequest) (answers map[
 	return answers, failed
 }
 
-// viewFrom works like [cluster.Directory.Agreed] with answers that are there already.
+// viewFrom works like [cluster.Directory.AgreedView] with answers that are there already.
 func (r *Reporter) viewFrom(answers map[string]Summary) (cluster.View, error) {
 	if r.cluster.RaftLeftBehind() {
 		others := maps.Clone(answers)
@@ -235,9 +235,9 @@ func (r *Reporter) viewFrom(answers map[string]Summary) (cluster.View, error) {
 }
 
 func bestView(answers map[string]Summary) cluster.View {
-	known := map[string]cluster.Known{}
+	known := map[string]cluster.SummaryView{}
 	for node, s := range answers {
-		known[node] = cluster.Known{Arbiter: s.Arbiter, View: s.View}
+		known[node] = cluster.SummaryView{Arbiter: s.Arbiter, View: s.View}
 	}
 	return cluster.BestView(known)
 }

@@ -17,7 +17,7 @@ func TestAbsence(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 n3 m4", func(t *testing.T, w *testcluster.World) {
 		excused := func(on, node string) cluster.Absence {
 			m, _ := w.Host(on).Member(node)
-			return w.Host(on).Agent.Cluster.Excused(m)
+			return w.Host(on).Agent.Cluster.ExcusedAbsence(m)
 		}
 		// The pattern with a host is more specific than the agent's own.
 		mux, goodbyes := w.Host("n1").Agent.Mux, make(chan struct{}, 1)

@@ -92,9 +92,9 @@ func TestAccess(t *testing.T) {
 			t.Error(err)
 		}
 		silent := w.Host("n1").Port()
-		err = silent.PostJSON(t.Context(), arbiter, ops.PathIssue, ops.AccessOrder{Request: api.AccessRequest{Name: "eve", Role: "root"}, By: "eve@n1"}, nil)
+		err = silent.PostJSON(t.Context(), arbiter, ops.PathIssueCredential, ops.IssueRequest{Request: api.AccessRequest{Name: "eve", Role: "root"}, By: "eve@n1"}, nil)
 		refused("a member's own request", err, "is no role")
-		err = silent.PostJSON(t.Context(), arbiter, ops.PathOrder, api.Order{Verb: api.VerbRotate, To: "tokens", By: "eve@n1", DryRun: true}, nil)
+		err = silent.PostJSON(t.Context(), arbiter, ops.PathRequest, api.Order{Verb: api.VerbRotate, To: "tokens", By: "eve@n1", DryRun: true}, nil)
 		refused("a member's order that is not to be written down", err, "cannot be tried")
 		w.Until(10*time.Second, "each is in the audit", func() bool {
 			v, err := w.Host("n2").Ask().Audit(t.Context())
@@ -187,9 +187,9 @@ func TestAccessAtOnce(t *testing.T) {
 
 // TestAccessLength: a lifetime that is too short, too long or overflows is refused.
 func TestAccessLength(t *testing.T) {
-	for seconds, ok := range map[int64]bool{60: true, 59: false, -1: false, -9223372037: false, 1 << 62: false, -1 << 63: false, int64(ops.MaxAccess / time.Second): true} {
+	for seconds, ok := range map[int64]bool{60: true, 59: false, -1: false, -9223372037: false, 1 << 62: false, -1 << 63: false, int64(ops.MaxCredentialLifetime / time.Second): true} {
 		r := api.AccessRequest{Name: "x", Role: api.Viewer, Seconds: seconds, PublicKey: make([]byte, 32)}
-		if err := ops.CheckAccess(r); (err == nil) != ok {
+		if err := ops.ValidateCredentialRequest(r); (err == nil) != ok {
 			t.Errorf("%d s: %v", seconds, err)
 		}
 	}

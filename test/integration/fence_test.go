@@ -15,14 +15,14 @@ import (
 )
 
 // fenced is founded with a fence device.
-func fenced(t *testing.T, device func(w *testcluster.World, ctx context.Context, o mastership.FenceOrder) error, f func(t *testing.T, w *testcluster.World)) {
+func fenced(t *testing.T, device func(w *testcluster.World, ctx context.Context, o mastership.FenceRequest) error, f func(t *testing.T, w *testcluster.World)) {
 	testcluster.Run(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) {
-		foundWithFence(w, func(ctx context.Context, o mastership.FenceOrder) error { return device(w, ctx, o) })
+		foundWithFence(w, func(ctx context.Context, o mastership.FenceRequest) error { return device(w, ctx, o) })
 		f(t, w)
 	})
 }
 
-func foundWithFence(w *testcluster.World, device func(context.Context, mastership.FenceOrder) error) {
+func foundWithFence(w *testcluster.World, device func(context.Context, mastership.FenceRequest) error) {
 	w.Fence = device
 	for _, h := range w.Hosts {
 		h.Config.Fence = config.Fence{Command: []string{"/bin/false"}, Timeout: 10 * time.Second}
@@ -35,8 +35,8 @@ func foundWithFence(w *testcluster.World, device func(context.Context, mastershi
 // TestFenceDevice: when the device confirms that the master is off, a standby takes over before the
 // lease ends.
 func TestFenceDevice(t *testing.T) {
-	var asked []mastership.FenceOrder
-	fenced(t, func(w *testcluster.World, ctx context.Context, o mastership.FenceOrder) error {
+	var asked []mastership.FenceRequest
+	fenced(t, func(w *testcluster.World, ctx context.Context, o mastership.FenceRequest) error {
 		asked = append(asked, o)
 		w.Host(o.Node).Unplug()
 		return testcluster.Spend(ctx, 300*time.Millisecond)
@@ -60,11 +60,11 @@ func TestFenceDevice(t *testing.T) {
 
 // TestFenceFails: if the device refuses or does not answer, the standby waits for the end of the lease.
 func TestFenceFails(t *testing.T) {
-	for name, device := range map[string]func(w *testcluster.World, ctx context.Context, o mastership.FenceOrder) error{
-		"refuses": func(*testcluster.World, context.Context, mastership.FenceOrder) error {
+	for name, device := range map[string]func(w *testcluster.World, ctx context.Context, o mastership.FenceRequest) error{
+		"refuses": func(*testcluster.World, context.Context, mastership.FenceRequest) error {
 			return errors.New("no such socket")
 		},
-		"hangs": func(_ *testcluster.World, ctx context.Context, _ mastership.FenceOrder) error {
+		"hangs": func(_ *testcluster.World, ctx context.Context, _ mastership.FenceRequest) error {
 			<-ctx.Done()
 			return ctx.Err()
 		},
@@ -114,7 +114,7 @@ func TestLostNode(t *testing.T) {
 // TestFencedNode: if a fence device confirmed that the master is off, its Node is marked as out of
 // service, and the history says so.
 func TestFencedNode(t *testing.T) {
-	device := func(w *testcluster.World, _ context.Context, o mastership.FenceOrder) error {
+	device := func(w *testcluster.World, _ context.Context, o mastership.FenceRequest) error {
 		w.Host(o.Node).Unplug()
 		return nil
 	}

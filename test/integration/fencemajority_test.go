@@ -15,7 +15,7 @@ import (
 func TestRebootedMasterIsNotFenced(t *testing.T) {
 	testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		var asked atomic.Bool
-		foundWithFence(w, func(_ context.Context, o mastership.FenceOrder) error {
+		foundWithFence(w, func(_ context.Context, o mastership.FenceRequest) error {
 			asked.Store(true)
 			w.Host(o.Node).Unplug()
 			return nil
@@ -38,7 +38,7 @@ func TestRebootedMasterIsNotFenced(t *testing.T) {
 func TestUnreachableArbiterStaysWhileItFences(t *testing.T) {
 	testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		asked := make(chan struct{}, 1)
-		foundWithFence(w, func(ctx context.Context, o mastership.FenceOrder) error {
+		foundWithFence(w, func(ctx context.Context, o mastership.FenceRequest) error {
 			wait.Wake(asked)
 			if err := testcluster.Spend(ctx, 5*time.Second); err != nil {
 				return err

@@ -18,7 +18,7 @@ func fenceAfterOneWayLink(t *testing.T, run func(*testing.T, string, func(*testi
 	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
 		asked := make(chan struct{}, 1)
-		foundWithFence(w, func(ctx context.Context, _ mastership.FenceOrder) error {
+		foundWithFence(w, func(ctx context.Context, _ mastership.FenceRequest) error {
 			wait.Wake(asked)
 			<-ctx.Done()
 			return ctx.Err()

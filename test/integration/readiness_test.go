@@ -117,7 +117,7 @@ func TestBrokenStandby(t *testing.T) {
 		n2.InstallVersion("v1.34.1", gone)
 		n3.InstallVersion("v1.34.1", gone)
 		w.Until(time.Minute, "neither is ready", func() bool {
-			return whyOf(w, "n2") == readiness.Sentence(gone) && whyOf(w, "n3") == readiness.Sentence(gone)
+			return whyOf(w, "n2") == readiness.DescribeObstacle(gone) && whyOf(w, "n3") == readiness.DescribeObstacle(gone)
 		})
 		rehearsed := n3.MustOrder(api.Order{Verb: api.VerbRehearse, To: "n2", By: "root"})
 		if !strings.Contains(rehearsed.Text, "n2 cannot take over: "+gone.What) || strings.Contains(rehearsed.Text, "would be ready") {

@@ -308,7 +308,7 @@ func TestRecoverRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		n2.Boot()
-		time.Sleep(ops.MissedFor + time.Minute)
+		time.Sleep(ops.MinAbsence + time.Minute)
 		recoverRefused(n2, "n1", "does not have the key of the cluster's CA")
 		b, err := os.ReadFile(filepath.Join(n1.Config.Peer.PKIDir, peer.CAKeyFile))
 		if err == nil {
@@ -357,7 +357,7 @@ func TestRecoverVoter(t *testing.T) {
 		}
 		n1.Crash()
 		v3.Crash()
-		time.Sleep(ops.MissedFor + time.Minute)
+		time.Sleep(ops.MinAbsence + time.Minute)
 		recoverRefused(n4, "n1,v3", "type `sudo relevo recover` on v2 instead, which has the key")
 		p := recoverable(v2)
 		if c := p.Checks[len(p.Checks)-1]; p.To != "" || c.Do != "then promote n4 with `sudo relevo failover n4 --force`" {

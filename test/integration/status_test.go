@@ -18,7 +18,7 @@ import (
 func TestWithoutRaft(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		m4 := w.Host("m4")
-		if m4.Agent.Cluster.Informed() {
+		if m4.Agent.Cluster.ReceivesRaftLog() {
 			t.Fatal("raft replicates to m4: this proves nothing")
 		}
 		if g, err := m4.Agent.Ops.HandleGranted(t.Context(), "n1", ops.GrantRequest{Name: "laptop", Serial: "1"}); err == nil {
@@ -91,7 +91,7 @@ func TestWithoutRaft(t *testing.T) {
 		if _, err := m4.Order(api.Order{Verb: api.VerbVerify, To: "n1"}); err == nil || !strings.Contains(err.Error(), "is the master") {
 			t.Errorf("the master's copy is compared: %v", err)
 		}
-		if got, err := m4.Agent.Cluster.Agreed(t.Context()); err != nil || !slices.Equal(m4.Agent.Cluster.Standbys(got), []string{"n2"}) {
+		if got, err := m4.Agent.Cluster.AgreedView(t.Context()); err != nil || !slices.Equal(m4.Agent.Cluster.Standbys(got), []string{"n2"}) {
 			t.Errorf("the standbys: %v, %v", m4.Agent.Cluster.Standbys(got), err)
 		}
 		w.Host("n1").Crash()

@@ -151,7 +151,7 @@ func (h *Host) fence() {
 }
 
 // fenceDevice calls the device of the test.
-func (w *World) fenceDevice(ctx context.Context, o mastership.FenceOrder) error {
+func (w *World) fenceDevice(ctx context.Context, o mastership.FenceRequest) error {
 	w.Mu.Lock()
 	f := w.Fence
 	w.Mu.Unlock()

@@ -170,5 +170,5 @@ func (h *Host) SetSynchronous(on bool) {
 	cfg.Candidate, c.Replica.Synchronous = &c, on
 	h.Config = &cfg
 	h.Agent.Cluster.Live.Store(&cfg)
-	h.Agent.Synchronous.Reconsider()
+	h.Agent.Synchronous.ApplyConfig()
 }

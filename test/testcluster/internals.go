@@ -77,7 +77,7 @@ func (h *Host) Term() uint64 { return h.Agent.Cluster.Term.Load() }
 func (h *Host) Phase() lease.Phase { return h.Agent.Cluster.Phase() }
 
 // Failure returns why h is not promoted again for a while after a failed promotion; "" = it may be.
-func (h *Host) Failure() string { return h.Agent.Readiness.Failures.NotReady(h.World.Now()) }
+func (h *Host) Failure() string { return h.Agent.Readiness.Failures.BackoffReason(h.World.Now()) }
 
 // Members returns all that h has in its gossip pool.
 func (h *Host) Members() []gossip.Member { return h.Agent.Cluster.Pool.Members() }

@@ -42,9 +42,9 @@ type World struct {
 
 	Kubernetes *testKubernetes
 	Services   *fakeKube
-	pods       pods.Kubernetes                                          // nil = the cluster has none
-	LAN        *LAN                                                     // carries announcements; nil = none does
-	Fence      func(ctx context.Context, o mastership.FenceOrder) error // nil = there is no device
+	pods       pods.Kubernetes                                            // nil = the cluster has none
+	LAN        *LAN                                                       // carries announcements; nil = none does
+	Fence      func(ctx context.Context, o mastership.FenceRequest) error // nil = there is no device
 
 	// NewAddons is called once for each host; nil = the agents are the core alone.
 	NewAddons func(*Host) Addons

@@ -174,7 +174,7 @@ func (k *Keeper) forMembers(begin work) http.Handler {
 		by = sanitize.Line(by, 64) + "@" + from
 		q.Set(api.ParamBy, by)
 		var answer func(io.Writer) error
-		err := k.Cluster.Enrolled(ctx, from)
+		err := k.Cluster.RequireEnrolled(ctx, from)
 		switch {
 		case err != nil:
 		case !ok || r.Method != http.MethodPost:
@@ -195,7 +195,7 @@ func (k *Keeper) forMembers(begin work) http.Handler {
 
 // candidates returns the standbys, this host first, and the master; "" = there is none.
 func (k *Keeper) candidates(ctx context.Context) (standbys []string, master string, err error) {
-	v, err := k.Cluster.Agreed(ctx)
+	v, err := k.Cluster.AgreedView(ctx)
 	if err != nil {
 		return nil, "", err
 	}

@@ -181,7 +181,7 @@ type keysRequest struct {
 }
 
 func (k *Keeper) giveKeys(ctx context.Context, from string, in keysRequest) (keys peer.Keys, err error) {
-	if err = k.Cluster.Enrolled(ctx, from); err == nil && !k.Cluster.IsServer(from) {
+	if err = k.Cluster.RequireEnrolled(ctx, from); err == nil && !k.Cluster.IsServer(from) {
 		err = fmt.Errorf("%s is no candidate", from)
 	}
 	if err == nil {

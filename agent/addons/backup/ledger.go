@@ -200,7 +200,7 @@ func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
 		}
 	}
 	add(k.node, k.own(), nil)
-	k.Cluster.EachOther(func(node string) {
+	k.Cluster.ForEachLivePeer(func(node string) {
 		var of api.Backups
 		if k.Cluster.Port.Guest(node) {
 			return

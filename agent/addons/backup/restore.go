@@ -61,7 +61,7 @@ func (k *Keeper) serve(ctx context.Context, on *host.Stage, by string, tell func
 	state, master := k.Cluster.Quorum.State(), k.holdsTerm()
 	floor, err := k.floor(ctx, state, master)
 	if err == nil {
-		err = on.Claim(ctx, k.Cluster.Identity.ClusterID(), max(state.Served, k.Journal.Own()), floor)
+		err = on.Claim(ctx, k.Cluster.Identity.ClusterID(), max(state.Served, k.Journal.LoadOwnTerm()), floor)
 	}
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
@@ -136,7 +136,7 @@ func (k *Keeper) awaitPromotion(ctx context.Context, term uint64, steppedDown bo
 			}
 		case s.Term > term || s.Holder != k.node || s.Released:
 			return false
-		case phase == lease.Master && k.Journal.Own() == term:
+		case phase == lease.Master && k.Journal.LoadOwnTerm() == term:
 			return true
 		case !told:
 			told = true

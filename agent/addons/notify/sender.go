@@ -233,7 +233,7 @@ type relayRequest struct {
 }
 
 func (m *Manager) handleRelay(ctx context.Context, from string, req relayRequest) (cluster.Empty, error) {
-	if err := m.cluster.Enrolled(ctx, from); err != nil {
+	if err := m.cluster.RequireEnrolled(ctx, from); err != nil {
 		return cluster.Empty{}, err
 	}
 	r, ok := m.snapshot().recipient(req.Target)
@@ -251,7 +251,7 @@ func (m *Manager) postToHooks(ctx context.Context, node string, n api.Notificati
 }
 
 func (m *Manager) handleHook(ctx context.Context, from string, n api.Notification) (cluster.Empty, error) {
-	if err := m.cluster.Enrolled(ctx, from); err != nil {
+	if err := m.cluster.RequireEnrolled(ctx, from); err != nil {
 		return cluster.Empty{}, err
 	}
 	n.Sender = from

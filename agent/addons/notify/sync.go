@@ -28,7 +28,7 @@ func (m *Manager) handleSync(ctx context.Context, from string, req syncRequest) 
 	if err := m.refuseGuest(); err != nil {
 		return syncResponse{}, err
 	}
-	if err := m.cluster.Enrolled(ctx, from); err != nil {
+	if err := m.cluster.RequireEnrolled(ctx, from); err != nil {
 		return syncResponse{}, err
 	}
 	var changed bool

@@ -167,7 +167,7 @@ func (d *Drainer) tryDrain(ctx context.Context, release lease.Release, age time.
 	}
 	newest, err := d.readiness.OwnRevision(ctx)
 	if err == nil {
-		d.readiness.KeepOwnRevision(newest)
+		d.readiness.SetOwnRevision(newest)
 	}
 	if !lossless {
 		nothingToCompare := err != nil || newest == 0 || d.cluster.ServedTerm() == 0

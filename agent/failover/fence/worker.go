@@ -29,7 +29,7 @@ const (
 	slowPoll     = 10 * time.Second
 )
 
-// StartWorker has [StayWorker] run in its unit. systemd refuses that during a shutdown, and if there is nothing to do.
+// StartWorker has [KeepNodeRunning] run in its unit. systemd refuses that during a shutdown, and if there is nothing to do.
 func (f *Fence) StartWorker(ctx context.Context) {
 	if !f.watched {
 		return
@@ -50,9 +50,9 @@ type worker struct {
 	vipIsElsewhere func(context.Context) bool
 }
 
-// StayWorker keeps this candidate a Kubernetes Node while its agent is down, by starting the standby units once another
+// KeepNodeRunning keeps this candidate a Kubernetes Node while its agent is down, by starting the standby units once another
 // host is the master. It returns when the agent runs, when those units have started, or when ctx ends.
-func StayWorker(ctx context.Context, m *systemd.Manager, log *slog.Logger) error {
+func KeepNodeRunning(ctx context.Context, m *systemd.Manager, log *slog.Logger) error {
 	state, err := host.ReadWorkerState()
 	if err != nil {
 		return err

@@ -149,7 +149,7 @@ func (c *controller) promotePending() {
 // ownDatastoreIsNewest reports whether this host should serve term from the datastore at the control plane's own
 // path. False means that it should serve its replica.
 func (c *controller) ownDatastoreIsNewest(term uint64) bool {
-	ownTerm := c.journal.Own()
+	ownTerm := c.journal.LoadOwnTerm()
 	servedTerm := c.fact.ServedTerm
 	switch {
 	case ownTerm == term: // this host has already installed the datastore for term

@@ -63,7 +63,7 @@ func (c *controller) confirmLeadership(ctx context.Context, action lease.Confirm
 		c.voterLevels.set(c.node, lease.Level)
 		confirmed := lease.Confirmed{ID: action.ID, OK: err == nil, Cleared: action.Clear}
 		confirmed.Level = c.voterLevels.lowest(c.voters(), recorded)
-		confirmed.VotersDiskless = c.disks.VotersDiskless(diskless)
+		confirmed.VotersDiskless = c.disks.DiskFailuresBreakQuorum(diskless)
 		_ = c.runInLoop(c.runCtx, func() {
 			if action.Clear != (lease.Claim{}) { // the machine has to know the voters that were asked
 				c.observeQuorum(c.runCtx)

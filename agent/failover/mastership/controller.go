@@ -126,7 +126,7 @@ type quorumAPI interface {
 // diskAPI is the part of [cluster.Directory] that knows of failed disks.
 type diskAPI interface {
 	DiskFailure() *cluster.DiskFailure
-	VotersDiskless(known string) bool
+	DiskFailuresBreakQuorum(known string) bool
 }
 
 func newController(cfg controllerConfig) *controller {

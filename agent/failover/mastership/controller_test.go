@@ -182,5 +182,5 @@ func TestViewGivenUp(t *testing.T) {
 
 type soundDisks struct{}
 
-func (soundDisks) DiskFailure() *cluster.DiskFailure { return nil }
-func (soundDisks) VotersDiskless(string) bool        { return false }
+func (soundDisks) DiskFailure() *cluster.DiskFailure   { return nil }
+func (soundDisks) DiskFailuresBreakQuorum(string) bool { return false }

@@ -163,7 +163,7 @@ func (e *executor) carryOutDemotion(ctx context.Context, j *job) bool {
 	e.stopWatch(ctx)
 	e.onStopped(ctx)
 	e.post(ctx, lease.Units{Active: false})
-	e.takeover.Rest(ctx)
+	e.takeover.RecordCleanStop(ctx)
 	return true
 }
 
@@ -184,7 +184,7 @@ func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, follow
 	err := errStillFollows
 	select {
 	case <-follower.ended:
-		usesReplica := !j.useOwnDatastore && !e.takeover.Restores(j.term)
+		usesReplica := !j.useOwnDatastore && !e.takeover.RestorePlanned(j.term)
 		if e.hot != nil {
 			e.hot.Hold(jobCtx, usesReplica)
 		}

@@ -16,8 +16,8 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// FenceOrder names the host that a fence device is to switch off.
-type FenceOrder struct {
+// FenceRequest names the host that a fence device is to switch off.
+type FenceRequest struct {
 	Node, Address string
 	Term          uint64 // which Node holds
 	Cluster       string
@@ -76,7 +76,7 @@ func (s *Supervisor) switchOffHolder(ctx context.Context, action lease.Fence) er
 // callFenceDevice has the configured fence command switch node off, and returns nil if the command confirms that.
 func (s *Supervisor) callFenceDevice(ctx context.Context, node string, term uint64) error {
 	cfg := s.cluster.Live.Load().Fence
-	request := FenceOrder{Node: node, Cluster: s.cluster.Identity.Cluster(), Arbiter: s.node, Term: term}
+	request := FenceRequest{Node: node, Cluster: s.cluster.Identity.Cluster(), Arbiter: s.node, Term: term}
 	if addr, err := s.cluster.Resolve(node); err == nil {
 		request.Address, _, _ = net.SplitHostPort(addr)
 	}
@@ -93,7 +93,7 @@ const maxFenceOutput = 4 << 10
 
 // runFenceCommand runs the operator's fence command with the request in its environment, and waits until the command
 // and its children have ended. An error quotes the last line of its output.
-func runFenceCommand(ctx context.Context, command []string, request FenceOrder) error {
+func runFenceCommand(ctx context.Context, command []string, request FenceRequest) error {
 	if len(command) == 0 {
 		return errors.New("fence.command is empty")
 	}

@@ -19,7 +19,7 @@ func script(t *testing.T, text string) string {
 }
 
 func TestFenceCommand(t *testing.T) {
-	o := FenceOrder{Node: "n1", Address: "10.0.0.1", Cluster: "home", Arbiter: "n2", Term: 7}
+	o := FenceRequest{Node: "n1", Address: "10.0.0.1", Cluster: "home", Arbiter: "n2", Term: 7}
 	t.Run("is told whom it is about", func(t *testing.T) {
 		out := filepath.Join(t.TempDir(), "out")
 		p := script(t, `echo "$RELEVO_NODE $RELEVO_ADDRESS $RELEVO_TERM $RELEVO_CLUSTER $RELEVO_ARBITER $1" >"$2"`)

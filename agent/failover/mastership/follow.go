@@ -20,7 +20,7 @@ func (e *executor) startFollowing(ctx context.Context, previous *followerRun) *f
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		<-previous.ended
-		if e.takeover.Idle(ctx) != nil {
+		if e.takeover.AwaitIdle(ctx) != nil {
 			return
 		}
 		// A step that was given up may have moved the replica into place after all.

@@ -78,8 +78,8 @@ func StandbyCheck(to string, f Forecast) api.Finding {
 		Do: "`relevo status` tells what it lacks; name another with --to"}
 }
 
-// Told returns the snapshot's forecast in the form that is sent to other members; nil = this host is not the arbiter.
-func (s Snapshot) Told() *Forecast {
+// WireForecast returns the snapshot's forecast in the form that is sent to other members; nil = this host is not the arbiter.
+func (s Snapshot) WireForecast() *Forecast {
 	if !s.Arbiter {
 		return nil
 	}
@@ -116,7 +116,7 @@ func (s *Supervisor) ForecastNow(ctx context.Context) (Forecast, error) {
 	}
 	answerLocally := func(ctx context.Context, _ string, _ cluster.Empty) (summary, error) {
 		snapshot, _ := s.Snapshot(ctx) // a controller that hangs is no arbiter
-		return summary{snapshot.Told()}, nil
+		return summary{snapshot.WireForecast()}, nil
 	}
 	got, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, cluster.PathSummary, cluster.Empty{}, answerLocally)
 	if err != nil {

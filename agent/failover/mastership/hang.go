@@ -17,12 +17,12 @@ const exitHung = 3
 // onTurn is called after each turn of the controller's loop. It records that the loop is alive, and promises
 // systemd's watchdog the next sign of life within limit.
 func (s *Supervisor) onTurn(limit time.Duration) {
-	s.NoteTurn()
+	s.MarkAlive()
 	s.notify.Pulse(limit)
 }
 
-// NoteTurn records that the controller's loop is alive now, which restarts the detection of a hang.
-func (s *Supervisor) NoteTurn() { s.lastTurn.Store(int64(s.cluster.Clock())) }
+// MarkAlive records that the controller's loop is alive now, which restarts the detection of a hang.
+func (s *Supervisor) MarkAlive() { s.lastTurn.Store(int64(s.cluster.Clock())) }
 
 // loopStalledFor returns for how long the controller's loop has not turned.
 func (s *Supervisor) loopStalledFor() time.Duration {

@@ -29,8 +29,8 @@ func (s *Supervisor) readLostNodes(ctx context.Context) {
 	s.lostNodes.Store(&lost)
 }
 
-// OrderLost carries out `relevo lost`: it marks a host as off because an operator says so.
-func (s *Supervisor) OrderLost(ctx context.Context, request api.Order, done api.Done) (api.Done, error) {
+// MarkLost carries out `relevo lost`: it marks a host as off because an operator says so.
+func (s *Supervisor) MarkLost(ctx context.Context, request api.Order, done api.Done) (api.Done, error) {
 	if err := s.markOff(ctx, request.To, "off, says "+request.By); err != nil {
 		return done, err
 	}

@@ -118,9 +118,9 @@ type Config struct {
 
 // Overrides replaces what a [Supervisor] does outside the agent, in tests. A function that is nil is the real one.
 type Overrides struct {
-	Exit  func(code int)                                 // ends the process
-	Fence func(ctx context.Context, o FenceOrder) error  // switches a lost master off, as fence.command does
-	Probe func(ctx context.Context, target string) error // asks the API at an address and port whether it works
+	Exit  func(code int)                                  // ends the process
+	Fence func(ctx context.Context, o FenceRequest) error // switches a lost master off, as fence.command does
+	Probe func(ctx context.Context, target string) error  // asks the API at an address and port whether it works
 }
 
 // New makes a Supervisor with its controller and, on a candidate, its executor.
@@ -180,7 +180,7 @@ func New(c Config) *Supervisor {
 }
 
 func (s *Supervisor) newExecutor(t *takeover.Takeover) *executor {
-	t.Relief = s.hasSuccessor
+	t.HasSuccessor = s.hasSuccessor
 	return newExecutor(executorConfig{
 		takeover:          t,
 		follower:          s.host.Follower,
@@ -193,7 +193,7 @@ func (s *Supervisor) newExecutor(t *takeover.Takeover) *executor {
 		onStopped:         s.readiness.RefreshOwnRevision,
 		succession:        s.succession,
 		onSettled:         s.onSettled,
-		awaitOtherMaster:  func(ctx context.Context) error { _, err := s.cluster.OtherMaster(ctx); return err },
+		awaitOtherMaster:  func(ctx context.Context) error { _, err := s.cluster.AwaitOtherMaster(ctx); return err },
 	})
 }
 

@@ -62,7 +62,7 @@ func (c *controller) promoteIfNewest(term uint64, useOwnDatastore bool) {
 // compareAndPromote checks this host's data for damage and compares it with that of the other candidates, waiting up to
 // patience for silent ones. Then it starts the promotion, or steps down for a better host. It runs outside the loop.
 func (c *controller) compareAndPromote(ctx context.Context, term uint64, useOwnDatastore bool, patience time.Duration) {
-	if useOwnDatastore && c.journal.Own() < term && c.comparer.ReplicaIsNewer(ctx, patience) {
+	if useOwnDatastore && c.journal.LoadOwnTerm() < term && c.comparer.ReplicaIsNewer(ctx, patience) {
 		useOwnDatastore = false
 	}
 	var damage string
@@ -93,7 +93,7 @@ func (c *controller) compareAndPromote(ctx context.Context, term uint64, useOwnD
 // startPromotion marks the data check as passed, which allows the units to start, and has the executor promote this host.
 func (c *controller) startPromotion(term uint64, useOwnDatastore bool) {
 	c.dataCheck.passed = true
-	if c.journal.Own() != term { // The takeover lifts the bar when the datastore is in place.
+	if c.journal.LoadOwnTerm() != term { // The takeover lifts the bar when the datastore is in place.
 		if err := c.host.LeaseFile.BarUnits(true); err != nil {
 			c.log.Warn("the control plane is not kept from starting before its datastore is in place", "err", err)
 		}

@@ -6,8 +6,8 @@ import (
 	"relevo.dev/relevo/agent/legacy"
 )
 
-// NoteEqual records in the agreed history which standbys have a replica equal to the datastore of this stopped master,
+// RecordEqualReplicas records in the agreed history which standbys have a replica equal to the datastore of this stopped master,
 // at revision. If this master never starts again, that proves that its successor has lost nothing.
-func (s *Supervisor) NoteEqual(ctx context.Context, revision int64, standbys []string) error {
+func (s *Supervisor) RecordEqualReplicas(ctx context.Context, revision int64, standbys []string) error {
 	return s.addHistoryNote(ctx, s.cluster.Term.Load(), legacy.EqualNote(revision, standbys))
 }

@@ -21,8 +21,8 @@ func (s *Supervisor) ServingFor() time.Duration {
 	return s.cluster.Clock() - lease.Time(s.promotedAt.Load())
 }
 
-// EntersStandby reports whether this candidate has yet to start the units of a standby.
-func (s *Supervisor) EntersStandby() bool {
+// StandbyUnitsPending reports whether this candidate has yet to start the units of a standby.
+func (s *Supervisor) StandbyUnitsPending() bool {
 	return s.executor != nil && !s.executor.enteredStandby.Load()
 }
 
@@ -49,7 +49,7 @@ func (s *Supervisor) onPhase(phase lease.Phase, duty lease.Duty) {
 	served := uint64(0)
 	switch {
 	case phase >= lease.Promoting, duty.Lapsed:
-		if s.journal.Own() == duty.Term && !s.controller.dataCheck.due.Load() {
+		if s.journal.LoadOwnTerm() == duty.Term && !s.controller.dataCheck.due.Load() {
 			served = duty.Term
 		}
 	case !duty.Runs: // a stopped datastore may be replaced

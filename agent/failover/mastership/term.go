@@ -24,7 +24,7 @@ type storedTerm struct {
 
 // ReadTerm reads the newest term that an earlier process knew.
 func (s *Supervisor) ReadTerm() error {
-	fact, err := NotedTerm(s.cluster.Config.DataDir)
+	fact, err := ReadStoredTerm(s.cluster.Config.DataDir)
 	if errors.Is(err, errDamagedTerm) { // an agent that refused to start would stop no control plane either
 		s.log.Error("the newest term is not known until the voters tell it", "err", err)
 	} else if err != nil {
@@ -40,8 +40,8 @@ const termFile = "term.json"
 
 var errDamagedTerm = errors.New("is damaged")
 
-// NotedTerm returns the newest term that the agent with a data directory has known; term 0 = none.
-func NotedTerm(dataDir string) (lease.Fact, error) {
+// ReadStoredTerm returns the newest term that the agent with a data directory has known; term 0 = none.
+func ReadStoredTerm(dataDir string) (lease.Fact, error) {
 	path := filepath.Join(dataDir, termFile)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -80,7 +80,7 @@ func (s *Supervisor) onStateCommitted(fact lease.Fact) {
 
 // saveTerm writes the term to the disk, if it is new. On the founder it also removes the mark that lets it found a cluster.
 func (s *Supervisor) saveTerm(fact lease.Fact) {
-	stored, err := NotedTerm(s.cluster.Config.DataDir)
+	stored, err := ReadStoredTerm(s.cluster.Config.DataDir)
 	if err == nil && stored.Term == fact.Term && stored.Holder == fact.Holder && stored.Released == fact.Released {
 		return
 	}

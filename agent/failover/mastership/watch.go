@@ -55,8 +55,8 @@ func (s *Supervisor) manualStopGrace() time.Duration {
 	return max(10*time.Minute, api.Grace, api.StartTimeout)
 }
 
-// Unfit returns why this master should step down at once, or "".
-func (s *Supervisor) Unfit() string {
+// UnfitReason returns why this master should step down at once, or "".
+func (s *Supervisor) UnfitReason() string {
 	if t := s.currentTrouble(); t != nil && t.urgent {
 		return t.why
 	}

@@ -50,8 +50,8 @@ func TestNoteHealth(t *testing.T) {
 		for _, l := range after.Lines[len(before.Lines):] {
 			noted = append(noted, l.Text)
 		}
-		if got := strings.Join(noted, "; "); got != look.noted || s.Unfit() != look.unfit || s.APIState().Why != look.apiError || (s.trouble.Load() != nil) != look.troubleRemain {
-			t.Errorf("%+v: noted %q, unfit %q, API %q, trouble %v", look, got, s.Unfit(), s.APIState().Why, s.trouble.Load())
+		if got := strings.Join(noted, "; "); got != look.noted || s.UnfitReason() != look.unfit || s.APIState().Why != look.apiError || (s.trouble.Load() != nil) != look.troubleRemain {
+			t.Errorf("%+v: noted %q, unfit %q, API %q, trouble %v", look, got, s.UnfitReason(), s.APIState().Why, s.trouble.Load())
 		}
 	}
 }

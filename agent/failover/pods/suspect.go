@@ -191,7 +191,7 @@ func (s *suspect) judgeWith(ctx context.Context, votes survey) (verdict, error) 
 	sparedAt, _ := s.spared.Load(s.member.Node)
 	e := evidence{
 		paused:        s.cluster.Quorum.State().Pause.Phase != quorum.Running,
-		planned:       s.cluster.Excused(s.member).Lasting(),
+		planned:       s.cluster.ExcusedAbsence(s.member).OutlastsRestart(),
 		deposed:       s.deposed,
 		spared:        sparedAt == lease.RenewTime,
 		leaseAge:      s.observeLeaseAge(lease),

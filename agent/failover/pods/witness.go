@@ -72,7 +72,7 @@ func (m *Mover) isUnreachable(ctx context.Context, addr string, ports ...string)
 	for i := range probeAttempts {
 		wg.Go(func() {
 			timeout := probeTimeout - time.Duration(i)*probeStagger // so that all attempts end together
-			err := m.cluster.Reach(ctx, net.JoinHostPort(addr, ports[i%len(ports)]), timeout)
+			err := m.cluster.ProbeTCP(ctx, net.JoinHostPort(addr, ports[i%len(ports)]), timeout)
 			var netErr net.Error
 			timedOut := errors.As(err, &netErr) && netErr.Timeout()
 			if !timedOut && !errors.Is(err, syscall.EHOSTUNREACH) {

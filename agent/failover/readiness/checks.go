@@ -91,9 +91,9 @@ func (c *Checker) HandleCheck(_ context.Context, _ string, in CheckRequest) (Che
 	}
 	reply, err := c.checkProgress(in)
 	if reply.Over {
-		_, obstacles := c.Found()
+		_, obstacles := c.Obstacles()
 		if i := slices.IndexFunc(obstacles, func(o controlplane.Obstacle) bool { return o.Blocks }); i >= 0 {
-			reply.Blocker = Sentence(obstacles[i])
+			reply.Blocker = DescribeObstacle(obstacles[i])
 		}
 	}
 	return reply, err

@@ -38,7 +38,7 @@ func Examine(ctx context.Context, cfg *config.Config, units controlplane.UnitRea
 	if err != nil || master.Node == "" {
 		return facts.Version(), obstacles
 	}
-	if own, err := takeover.OwnTerm(filepath.Join(cfg.DataDir, "takeover.json")); err == nil {
+	if own, err := takeover.ReadOwnTerm(filepath.Join(cfg.DataDir, "takeover.json")); err == nil {
 		obstacles = append(obstacles, findOtherServer(cp, own, master)...)
 	}
 	obstacles = append(obstacles, controlplane.Compare(facts, master.Facts)...)

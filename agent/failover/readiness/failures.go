@@ -53,9 +53,9 @@ func (f *Failures) Clear() {
 	f.until = 0
 }
 
-// DidNotStart returns why the control plane did not come up in this host's last promotion; "" = it did, or was not
+// StartFailure returns why the control plane did not come up in this host's last promotion; "" = it did, or was not
 // started. A rehearsal may not see that fault.
-func (f *Failures) DidNotStart() string {
+func (f *Failures) StartFailure() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.consecutive == 0 || !f.startFailed {
@@ -64,8 +64,8 @@ func (f *Failures) DidNotStart() string {
 	return f.why
 }
 
-// NotReady returns why this host must not be chosen now; "" = it may be.
-func (f *Failures) NotReady(now lease.Time) string {
+// BackoffReason returns why this host must not be chosen now; "" = it may be.
+func (f *Failures) BackoffReason(now lease.Time) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if now >= f.until {

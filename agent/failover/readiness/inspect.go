@@ -122,7 +122,7 @@ func (c *Checker) inspectOnce(ctx context.Context, phase lease.Phase, useNetwork
 		if useNetwork {
 			master, answered = c.refreshMasterFacts(ctx, master)
 		}
-		findings = append(findings, findOtherServer(c.cluster.Config.Candidate.ControlPlane, c.journal.Own(), master)...)
+		findings = append(findings, findOtherServer(c.cluster.Config.Candidate.ControlPlane, c.journal.LoadOwnTerm(), master)...)
 		compared = c.compareWithMaster(ctx, facts, master)
 	default:
 		return answered // a change is under way
@@ -209,7 +209,7 @@ func (c *Checker) takeoverBlocker(newest bool) (blocks, doubt string) {
 func firstBlocking(obstacles []controlplane.Obstacle) string {
 	for _, obstacle := range obstacles {
 		if obstacle.Blocks {
-			return Sentence(obstacle)
+			return DescribeObstacle(obstacle)
 		}
 	}
 	return ""
@@ -225,16 +225,16 @@ func (c *Checker) settingsDigest() (digest string, known bool) {
 	return controlplane.Rehearsed(inspection.facts, inspection.master.Facts), c.host.Inspector == nil || inspected
 }
 
-// Sentence returns a finding as one line.
-func Sentence(f controlplane.Obstacle) string {
+// DescribeObstacle returns a finding as one line.
+func DescribeObstacle(f controlplane.Obstacle) string {
 	if f.Do == "" {
 		return f.What
 	}
 	return f.What + ": " + f.Do
 }
 
-// Found returns the version of the control plane here, and all findings.
-func (c *Checker) Found() (version string, obstacles []controlplane.Obstacle) {
+// Obstacles returns the version of the control plane here, and all findings.
+func (c *Checker) Obstacles() (version string, obstacles []controlplane.Obstacle) {
 	inspection := &c.inspection
 	inspection.mu.Lock()
 	defer inspection.mu.Unlock()
@@ -258,11 +258,11 @@ func (c *Checker) BlockedAPIPort() []controlplane.Obstacle {
 // failedStartObstacles returns an obstacle if the control plane did not come up in the last takeover, once this host
 // is ready again.
 func (c *Checker) failedStartObstacles() []controlplane.Obstacle {
-	if c.host == nil || c.Failures.DidNotStart() == "" || c.promotionBlocker(c.cluster.Clock()) != "" {
+	if c.host == nil || c.Failures.StartFailure() == "" || c.promotionBlocker(c.cluster.Clock()) != "" {
 		return nil
 	}
 	return []controlplane.Obstacle{{
-		What: "its last takeover failed, so it is chosen last: " + c.Failures.DidNotStart(),
+		What: "its last takeover failed, so it is chosen last: " + c.Failures.StartFailure(),
 		Do:   "correct that, and prove it with `sudo relevo switchover " + c.node + "`; `sudo systemctl restart relevo` there forgets it",
 	}}
 }

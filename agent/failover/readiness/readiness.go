@@ -71,7 +71,7 @@ type Checker struct {
 // New makes a Checker. h and t are nil on a host that is no candidate.
 func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.Journal, m *health.Monitor) *Checker {
 	if h != nil {
-		d.SetTag(cluster.TagCopy, string(api.CopyStale))
+		d.SetTag(cluster.TagReplicaAge, string(api.CopyStale))
 	}
 	return &Checker{
 		cluster:           d,

@@ -46,7 +46,7 @@ const SeeJournal = "`journalctl -u relevo` shows since when that is so"
 // enough. If why is the text of one of that host's obstacles or conditions, their advice comes first.
 func Remedy(reason lease.Reason, why string, conditions []health.Condition, found []controlplane.Obstacle) (do string, passes bool) {
 	for _, obstacle := range found {
-		if obstacle.Do != "" && Sentence(obstacle) == why {
+		if obstacle.Do != "" && DescribeObstacle(obstacle) == why {
 			return obstacle.Do, false
 		}
 	}

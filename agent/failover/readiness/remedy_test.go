@@ -18,7 +18,7 @@ func TestRemedy(t *testing.T) {
 	ready := replica.Position{Complete: true, Term: 3}
 	for want, s := range map[string]situation{
 		"replace the card":                   {conditions: []health.Condition{dying}},
-		"install it":                         {blocker: Sentence(unit)},
+		"install it":                         {blocker: DescribeObstacle(unit)},
 		"it takes over":                      {phase: lease.Named},
 		"a change of the master":             {phase: lease.Stopping},
 		"the agent stops it":                 {running: true},

@@ -43,7 +43,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 		OwnRevision: c.ownRevision.Load(),
 		// The founder's mark goes when the first term is given. A founder that failed to serve in that
 		// term still has it in its journal.
-		Founder: c.cluster.Founder || c.journal.Own() > 0,
+		Founder: c.cluster.Founder || c.journal.LoadOwnTerm() > 0,
 	}
 	if s.replica.FreshAt > 0 {
 		report.FreshAge = max(0, now-s.replica.FreshAt)
@@ -59,7 +59,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	report.Reason, report.Why = s.notReady()
 	report.Ready = report.Why == ""
 	if !s.ownData && c.couldResume(now, s) {
-		report.OwnTerm = c.journal.Own()
+		report.OwnTerm = c.journal.LoadOwnTerm()
 	}
 	report.Doubt = doubt != "" || c.takeoverMayFail(s.ownData)
 	report.DiskBusy = c.diskBusy(now)
@@ -67,19 +67,19 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	if promotable := report.Ready && !report.NeverPromote; c.promotable.Swap(promotable) != promotable {
 		wait.Wake(c.promotableChanged)
 	}
-	c.cluster.SetTag(cluster.TagCopy, string(c.replicaAge()))
+	c.cluster.SetTag(cluster.TagReplicaAge, string(c.replicaAge()))
 	return report
 }
 
 // takeoverMayFail reports whether the arbiter should choose this host last: its last start has failed, a rehearsal of
 // the replica that it would serve has failed, or a firewall blocks its API's port. ownData means that it needs no replica.
 func (c *Checker) takeoverMayFail(ownData bool) bool {
-	return c.Failures.DidNotStart() != "" || (!ownData && c.rehearsalFailed()) || c.cluster.APIPortBlocked.Load()
+	return c.Failures.StartFailure() != "" || (!ownData && c.rehearsalFailed()) || c.cluster.APIPortBlocked.Load()
 }
 
 // couldResume reports whether this host was the master before the last one, and could go on with its own datastore.
 func (c *Checker) couldResume(now lease.Time, s situation) bool {
-	if c.journal.Own()+1 != s.served || !c.LacksReplica() {
+	if c.journal.LoadOwnTerm()+1 != s.served || !c.LacksReplica() {
 		return false
 	}
 	blocks, _ := c.takeoverBlocker(true)
@@ -91,7 +91,7 @@ func (c *Checker) couldResume(now lease.Time, s situation) bool {
 
 // LacksReplica reports whether this host has served a datastore, and has no complete replica of a later master.
 func (c *Checker) LacksReplica() bool {
-	ownTerm := c.journal.Own()
+	ownTerm := c.journal.LoadOwnTerm()
 	pos := c.host.Follower.Position()
 	hasServed := ownTerm > 0 && c.ownRevision.Load() > 0
 	return hasServed && !pos.Unopened && (!pos.Complete || pos.Term < ownTerm)
@@ -106,7 +106,7 @@ func (c *Checker) Promotable() (bool, <-chan struct{}) {
 // promotionBlocker returns why this host must not be promoted now: a step of an earlier promotion hangs, or a
 // promotion has just failed. "" = nothing is against it.
 func (c *Checker) promotionBlocker(now lease.Time) string {
-	return cmp.Or(c.takeover.Hangs(), c.Failures.NotReady(now))
+	return cmp.Or(c.takeover.DescribeHungStep(), c.Failures.BackoffReason(now))
 }
 
 // situation holds everything that decides whether a host is ready.
@@ -179,6 +179,6 @@ func (c *Checker) HasNewest() bool {
 // starts without an arbiter knows what was agreed on up to its last snapshot only. Then the replica may be of a
 // later master.
 func (c *Checker) servedLast() bool {
-	own := c.journal.Own()
+	own := c.journal.LoadOwnTerm()
 	return own > 0 && own >= max(c.cluster.Quorum.State().Served, c.host.Follower.Position().Term)
 }

@@ -53,5 +53,5 @@ func (c *Checker) RefreshOwnRevision(ctx context.Context) {
 // LastOwnRevision returns the revision of this host's own datastore as it was read last; 0 = none.
 func (c *Checker) LastOwnRevision() uint64 { return c.ownRevision.Load() }
 
-// KeepOwnRevision stores a revision of this host's own datastore that the caller has read, for LastOwnRevision.
-func (c *Checker) KeepOwnRevision(rev uint64) { c.ownRevision.Store(rev) }
+// SetOwnRevision stores a revision of this host's own datastore that the caller has read, for LastOwnRevision.
+func (c *Checker) SetOwnRevision(rev uint64) { c.ownRevision.Store(rev) }

@@ -43,7 +43,7 @@ func (c *Checker) verificationDue(now time.Time, last *api.Verification) bool {
 	if interval <= 0 {
 		return false
 	}
-	return last == nil || Apart(now, last.At) > interval+c.jitter(interval/8)
+	return last == nil || TimeBetween(now, last.At) > interval+c.jitter(interval/8)
 }
 
 // beginDueCheck begins the check that is due, unless one is under way.
@@ -79,7 +79,7 @@ func (c *Checker) rehearsalStatus(now time.Time) (why string, due bool) {
 	case sameSettings && last.OK:
 		return last.Why, false
 	case sameSettings:
-		return cmp.Or(last.Why, "the last rehearsal failed"), canRehearse && Apart(now, last.At) > rehearsalRetryInterval
+		return cmp.Or(last.Why, "the last rehearsal failed"), canRehearse && TimeBetween(now, last.At) > rehearsalRetryInterval
 	case !enabled:
 		return "candidate.rehearsal.every is off; `sudo relevo rehearse " + c.node + "` does it once", false
 	case !canRehearse:
@@ -105,11 +105,11 @@ func (c *Checker) rehearsalDue(now time.Time, last *api.Rehearsal) bool {
 		return false
 	}
 	const slack = 12 * time.Hour // without it a rehearsal could miss its hour, and come a day late
-	if last != nil && Apart(now, last.At) < conf.Every-slack {
+	if last != nil && TimeBetween(now, last.At) < conf.Every-slack {
 		return false
 	}
 	if conf.Every < 24*time.Hour {
-		return last == nil || Apart(now, last.At) >= conf.Every
+		return last == nil || TimeBetween(now, last.At) >= conf.Every
 	}
 	day := now.In(schedule.Zone())
 	at := time.Date(day.Year(), day.Month(), day.Day(), 0, 0, 0, 0, day.Location()).Add(conf.At + c.jitter(time.Hour))
@@ -123,5 +123,5 @@ func (c *Checker) jitter(limit time.Duration) time.Duration {
 	return time.Duration(h.Sum64() % uint64(limit))
 }
 
-// Apart returns the time between two moments, in whichever order they are.
-func Apart(a, b time.Time) time.Duration { return a.Sub(b).Abs() }
+// TimeBetween returns the time between two moments, in whichever order they are.
+func TimeBetween(a, b time.Time) time.Duration { return a.Sub(b).Abs() }

@@ -59,7 +59,7 @@ func (c *Checker) NeedsComparison(term uint64, own bool) bool {
 	pos := c.host.Follower.Position()
 	served := c.cluster.Quorum.State().Served
 	followed := !own && pos.FreshAt > 0 && pos.Term == served && served < term
-	return !followed && !c.takeover.Restores(term) && !offComparison
+	return !followed && !c.takeover.RestorePlanned(term) && !offComparison
 }
 
 // ReplicaIsNewer reports whether this host's replica is of a later term than its own datastore, and one that the voters
@@ -71,7 +71,7 @@ func (c *Checker) ReplicaIsNewer(ctx context.Context, patience time.Duration) bo
 		pos, err = c.localPosition(ctx, false)
 	}
 	known := slices.ContainsFunc(c.cluster.Quorum.State().History, func(h quorum.Change) bool { return h.Term == pos.Term })
-	return pos.Term > c.journal.Own() && pos.Revision > c.LastOwnRevision() && !known
+	return pos.Term > c.journal.LoadOwnTerm() && pos.Revision > c.LastOwnRevision() && !known
 }
 
 // CompareData asks the other candidates whether one has newer data than this host: than its own datastore if own is
@@ -122,7 +122,7 @@ func (c *Checker) localPosition(ctx context.Context, own bool) (dataPosition, er
 		if errors.Is(err, errDiskHangs) || errors.Is(err, context.DeadlineExceeded) {
 			return dataPosition{}, err
 		}
-		return dataPosition{Term: c.journal.Own(), Revision: revision}, nil
+		return dataPosition{Term: c.journal.LoadOwnTerm(), Revision: revision}, nil
 	}
 	switch pos := c.host.Follower.Position(); {
 	case pos.Unopened:
@@ -140,7 +140,7 @@ func (c *Checker) handlePosition(ctx context.Context, _ string, in positionReque
 		return dataPosition{}, nil
 	}
 	pos, err := c.localPosition(ctx, false)
-	own := dataPosition{Term: c.journal.Own(), Revision: c.LastOwnRevision()}
+	own := dataPosition{Term: c.journal.LoadOwnTerm(), Revision: c.LastOwnRevision()}
 	if own.Term > pos.Term && own.Revision > 0 {
 		pos = own
 		if own.Term > in.Served {
@@ -154,7 +154,7 @@ func (c *Checker) handlePosition(ctx context.Context, _ string, in positionReque
 func (c *Checker) inheritedRevision(ctx context.Context, term uint64) (revision uint64) {
 	p, _ := c.host.Data.OwnPosition(ctx) // a datastore that cannot be read cannot win
 	for _, fork := range slices.Backward(p.Notes.Forks) {
-		if fork.Term <= term || fork.Term > c.journal.Own() { // the latter is of an earlier cluster
+		if fork.Term <= term || fork.Term > c.journal.LoadOwnTerm() { // the latter is of an earlier cluster
 			break
 		}
 		revision = uint64(fork.From)

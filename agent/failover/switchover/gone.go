@@ -35,7 +35,7 @@ func (s *Switcher) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathPresence, func(_ context.Context, from string, in Presence) (cluster.Empty, error) {
 		if in.Ends {
 			member, _ := s.cluster.Member(from)
-			s.cluster.NoteAbsence(from, member.Tags[cluster.TagProcess], cluster.AgentStops, absenceDuration)
+			s.cluster.RecordAbsence(from, member.Tags[cluster.TagProcess], cluster.AgentStops, absenceDuration)
 		}
 		return cluster.Empty{}, nil
 	})
@@ -44,8 +44,8 @@ func (s *Switcher) Register(mux *rpc.Mux) {
 // isStaying reports whether a member has not begun an announced absence that is longer than a restart of its agent.
 func (s *Switcher) isStaying(node string) bool {
 	m, _ := s.cluster.Member(node)
-	absence := s.cluster.Excused(m)
-	return !absence.Begun || !absence.Lasting()
+	absence := s.cluster.ExcusedAbsence(m)
+	return !absence.Begun || !absence.OutlastsRestart()
 }
 
 // agentRestarts reports whether this agent is stopping only to be started again.

@@ -33,7 +33,7 @@ func (g *Guard) Leave(ctx context.Context) {
 		return
 	}
 	g.leaving.Store(true)
-	g.Reconsider()
+	g.ApplyConfig()
 	ctx, cancel := context.WithTimeout(ctx, leaveLimit)
 	defer cancel()
 	g.waitUntil(ctx, func() bool {

@@ -100,7 +100,7 @@ func (g *Guard) explainStandbys(members []gossip.Member) (why, do string) {
 func (g *Guard) explainStandby(m gossip.Member) (reason, remedy string) {
 	lateAt, wasLate := g.observed.late[m.Node]
 	switch {
-	case g.cluster.Excused(m).Reason == cluster.HostReboots:
+	case g.cluster.ExcusedAbsence(m).Reason == cluster.HostReboots:
 		return "restarts on purpose", "wait until " + m.Node + " is back"
 	case m.Status != gossip.Alive:
 		return "is lost", "switch " + m.Node + " on, or start its agent"

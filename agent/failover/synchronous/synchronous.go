@@ -74,7 +74,7 @@ func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readin
 		observed:          observed{late: map[string]lease.Time{}},
 	}
 	g.changed.L = &g.mu
-	g.Reconsider()
+	g.ApplyConfig()
 	return g
 }
 
@@ -84,8 +84,8 @@ func (g *Guard) isEnabled() bool {
 	return c != nil && c.Replica.Synchronous
 }
 
-// Reconsider applies the current configuration: it gossips whether this host confirms writes, and wakes the Guard's loops.
-func (g *Guard) Reconsider() {
+// ApplyConfig applies the current configuration: it gossips whether this host confirms writes, and wakes the Guard's loops.
+func (g *Guard) ApplyConfig() {
 	tag := cluster.ConfirmsOff
 	if g.isEnabled() {
 		tag = cluster.ConfirmsOn

@@ -74,8 +74,8 @@ func (t *Takeover) firstHung() *hungStep {
 	return &oldest
 }
 
-// Hangs describes the oldest abandoned step that still runs. It returns "" if there is none.
-func (t *Takeover) Hangs() string {
+// DescribeHungStep describes the oldest abandoned step that still runs. It returns "" if there is none.
+func (t *Takeover) DescribeHungStep() string {
 	s := t.firstHung()
 	if s == nil {
 		return ""
@@ -83,13 +83,13 @@ func (t *Takeover) Hangs() string {
 	return fmt.Sprintf("%s has been hanging for %v; check that the disk answers", s.description, time.Since(s.since).Round(time.Second))
 }
 
-// Idle waits until every abandoned step has ended.
-func (t *Takeover) Idle(ctx context.Context) error {
+// AwaitIdle waits until every abandoned step has ended.
+func (t *Takeover) AwaitIdle(ctx context.Context) error {
 	for s := t.firstHung(); s != nil; s = t.firstHung() {
 		select {
 		case <-s.ended:
 		case <-ctx.Done():
-			return fmt.Errorf("%s: %w", t.Hangs(), ctx.Err())
+			return fmt.Errorf("%s: %w", t.DescribeHungStep(), ctx.Err())
 		}
 	}
 	return nil

@@ -81,9 +81,9 @@ func (t *Takeover) stopUnits(ctx context.Context) error {
 	return err
 }
 
-// Rest records that the control plane was stopped cleanly. A failure is only logged: without the record the
+// RecordCleanStop records that the control plane was stopped cleanly. A failure is only logged: without the record the
 // revisions jump at the next start, which is harmless.
-func (t *Takeover) Rest(ctx context.Context) {
+func (t *Takeover) RecordCleanStop(ctx context.Context) {
 	if err := t.runBounded(ctx, settleLimit, "noting that the control plane has stopped", t.Data.End); err != nil {
 		t.Log.Warn("cannot note that the control plane has stopped; revisions may jump at its next start", "err", err)
 	}

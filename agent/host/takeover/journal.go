@@ -22,9 +22,9 @@ type StepRecord struct {
 	Took time.Duration `json:"took_ns"`
 	Err  string        `json:"error,omitempty"`
 	Did  string        `json:"did,omitempty"` // what the step did, where its name does not say it
-	// Beside says that the step ran in parallel with the next one, so that its time is not
+	// Parallel says that the step ran in parallel with the next one, so that its time is not
 	// added to the total.
-	Beside bool `json:"beside,omitempty"`
+	Parallel bool `json:"beside,omitempty"`
 
 	unproven error // see Unproven
 }
@@ -36,12 +36,12 @@ type Journal struct {
 	Term     uint64       `json:"term"`
 	Steps    []StepRecord `json:"steps,omitempty"`
 	Finished bool         `json:"finished,omitempty"`
-	// OwnTerm is the term of the datastore at the control plane's own path on this host. 0
+	// ReadOwnTerm is the term of the datastore at the control plane's own path on this host. 0
 	// means that this datastore, if there is one, is older than relevo.
 	OwnTerm uint64 `json:"own_term,omitempty"`
 
 	path          string
-	sharedOwnTerm atomic.Uint64 // copy of OwnTerm for other goroutines
+	sharedOwnTerm atomic.Uint64 // copy of ReadOwnTerm for other goroutines
 	lost          bool
 }
 
@@ -49,8 +49,8 @@ type Journal struct {
 // on a new host, which never had one.
 func (j *Journal) Lost() bool { return j.lost }
 
-// Own returns the term of this host's own datastore. Unlike the field OwnTerm, it may be used while a takeover runs.
-func (j *Journal) Own() uint64 { return j.sharedOwnTerm.Load() }
+// LoadOwnTerm returns the term of this host's own datastore. Unlike the field ReadOwnTerm, it may be used while a takeover runs.
+func (j *Journal) LoadOwnTerm() uint64 { return j.sharedOwnTerm.Load() }
 
 func (j *Journal) setOwnTerm(term uint64) {
 	j.OwnTerm = term
@@ -82,9 +82,9 @@ func OpenJournal(path string, log *slog.Logger) (*Journal, error) {
 	return j, nil
 }
 
-// OwnTerm reads the term of this host's own datastore from the journal at path. It changes nothing on disk, unlike
+// ReadOwnTerm reads the term of this host's own datastore from the journal at path. It changes nothing on disk, unlike
 // [OpenJournal].
-func OwnTerm(path string) (uint64, error) {
+func ReadOwnTerm(path string) (uint64, error) {
 	j, err := readJournal(path)
 	if err != nil {
 		return 0, err
@@ -174,10 +174,10 @@ func (j *Journal) write(b []byte) error {
 	return nil
 }
 
-// Vouch creates a journal which says that this host's datastore belongs to term. It is for a host whose new datastore
+// SeedJournal creates a journal which says that this host's datastore belongs to term. It is for a host whose new datastore
 // takes the place of that term's, because the user has ended the Kubernetes cluster of that term. An existing journal
 // is kept: its host took part in that cluster.
-func Vouch(path string, term uint64) error {
+func SeedJournal(path string, term uint64) error {
 	text, err := json.Marshal(&Journal{Term: term, OwnTerm: term, Finished: true})
 	if err == nil {
 		err = durable.New(path, text, 0o600)

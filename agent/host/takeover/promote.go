@@ -63,7 +63,7 @@ func (t *Takeover) bringUp(ctx context.Context, term uint64, serveOwn bool, fina
 		return nil, fmt.Errorf("promote for term %d: this host has already seen term %d", term, t.Journal.Term)
 	}
 	idleCtx, cancel := context.WithTimeout(ctx, t.StartTimeout)
-	err := t.Idle(idleCtx)
+	err := t.AwaitIdle(idleCtx)
 	cancel()
 	var dataSteps []step
 	var restored []StepRecord
@@ -288,7 +288,7 @@ func (t *Takeover) runStep(ctx context.Context, s step) (StepRecord, error) {
 		}
 		return err
 	})
-	rec := StepRecord{Name: s.name, Beside: s.parallel, Took: time.Since(begin)}
+	rec := StepRecord{Name: s.name, Parallel: s.parallel, Took: time.Since(begin)}
 	if err != nil {
 		rec.Err = err.Error()
 	} else {
@@ -306,7 +306,7 @@ func Summary(records []StepRecord) string {
 	var parts []string
 	for _, r := range records {
 		part := fmt.Sprintf("%s %v", r.Name, r.Took.Round(time.Millisecond))
-		if r.Beside {
+		if r.Parallel {
 			part += " (in parallel)"
 		} else {
 			total += r.Took

@@ -29,8 +29,8 @@ func (t *Takeover) PlanRestore(term uint64, b Backup) {
 	t.restore.backup = b
 }
 
-// Restores reports whether a restore is planned for term.
-func (t *Takeover) Restores(term uint64) bool { return t.plannedBackup(term) != nil }
+// RestorePlanned reports whether a restore is planned for term.
+func (t *Takeover) RestorePlanned(term uint64) bool { return t.plannedBackup(term) != nil }
 
 // plannedBackup returns the backup that is to be restored in term, or nil.
 func (t *Takeover) plannedBackup(term uint64) Backup {

@@ -41,7 +41,7 @@ func TestRestore(t *testing.T) {
 		h.did, h.fail = nil, tt.fails
 		master.PlanRestore(2, backup{h})
 		steps, err := master.Promote(t.Context(), 2, true)
-		if (err != nil) != (tt.fails != "") || err == nil && (h.done() != "restore, "+whole || steps[0].Did != "restored it") || master.Restores(2) {
+		if (err != nil) != (tt.fails != "") || err == nil && (h.done() != "restore, "+whole || steps[0].Did != "restored it") || master.RestorePlanned(2) {
 			t.Errorf("when %q fails: %v, after %s", tt.fails, err, h.done())
 		}
 		h.did, h.fail, h.gone = nil, "", tt.gone

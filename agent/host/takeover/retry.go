@@ -38,7 +38,7 @@ func (t *Takeover) runStepWithRetries(ctx context.Context, s step) (StepRecord, 
 			return rec, err
 		case errors.Is(err, ErrUnchecked):
 			return markUnproven(rec, err), nil
-		case errors.Is(err, ErrForeign) || t.Relief == nil || t.Relief(ctx, err):
+		case errors.Is(err, ErrForeign) || t.HasSuccessor == nil || t.HasSuccessor(ctx, err):
 			return rec, StartError{err}
 		case s.name == "canary": // the API is ready, and standbys must be able to replicate
 			return markUnproven(rec, err), nil

@@ -119,9 +119,9 @@ type Config struct {
 	// server refuses writes from the moment it is asked to stop, and then waits up to a minute
 	// for watches that nobody ends.
 	StopGrace time.Duration
-	// Relief is called with the reason why the control plane does not come up, and reports whether another
+	// HasSuccessor is called with the reason why the control plane does not come up, and reports whether another
 	// host could take over now; nil = one always could.
-	Relief func(ctx context.Context, why error) bool
+	HasSuccessor func(ctx context.Context, why error) bool
 	// AllowStart is called when the datastore is in place, before the control plane is started; nil = nothing
 	// keeps that down.
 	AllowStart func() error

@@ -311,8 +311,8 @@ func TestHang(t *testing.T) {
 				case <-time.After(10 * time.Minute):
 					t.Errorf("after %v it still waits", time.Since(begin))
 				}
-				if !strings.Contains(tk.Hangs(), "hanging for") {
-					t.Errorf("it is not reported: %q", tk.Hangs())
+				if !strings.Contains(tk.DescribeHungStep(), "hanging for") {
+					t.Errorf("it is not reported: %q", tk.DescribeHungStep())
 				}
 				if _, err := tk.Promote(t.Context(), 3, false); err == nil || !strings.Contains(err.Error(), "hanging for") {
 					t.Errorf("another one began beside it: %v", err)
@@ -323,8 +323,8 @@ func TestHang(t *testing.T) {
 				if got := strings.TrimPrefix(strings.TrimPrefix(h.done(), before), ", "); got != step {
 					t.Errorf("it went on with %q", got)
 				}
-				if tk.Hangs() != "" {
-					t.Error(tk.Hangs())
+				if tk.DescribeHungStep() != "" {
+					t.Error(tk.DescribeHungStep())
 				}
 				h.hang = ""
 				if _, err := tk.Promote(t.Context(), 3, false); err != nil {
@@ -360,7 +360,7 @@ func TestDamagedJournal(t *testing.T) {
 			t.Fatal(err)
 		}
 		j, err := OpenJournal(path, slog.New(slog.DiscardHandler))
-		if err != nil || j.Term != 0 || j.Own() != 0 || !j.Lost() {
+		if err != nil || j.Term != 0 || j.LoadOwnTerm() != 0 || !j.Lost() {
 			t.Errorf("%q: %+v, %v", text, j, err)
 		}
 		if j, err := OpenJournal(path, slog.New(slog.DiscardHandler)); err != nil || !j.Lost() {

@@ -61,7 +61,7 @@ func (a *Announcer) handle(_ context.Context, from string, in notice) (cluster.E
 	if in.Reason == "" {
 		in.Reason, in.Left = cluster.AgentStops, stopLimit
 	}
-	a.cluster.NoteAbsence(from, sanitize.Line(in.Process, 32), cluster.AbsenceReason(sanitize.Line(string(in.Reason), 8)), min(in.Left, stopLimit))
+	a.cluster.RecordAbsence(from, sanitize.Line(in.Process, 32), cluster.AbsenceReason(sanitize.Line(string(in.Reason), 8)), min(in.Left, stopLimit))
 	return cluster.Empty{}, nil
 }
 
@@ -77,7 +77,7 @@ func (a *Announcer) Begin(ctx context.Context) {
 // TellCandidates calls each, since any may be the master soon. A restart cannot spare the time, and nobody acts on it.
 func (a *Announcer) TellCandidates(ctx context.Context) {
 	own := a.cluster.OwnAbsence()
-	if !own.Lasting() {
+	if !own.OutlastsRestart() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, callLimit)

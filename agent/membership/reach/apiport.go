@@ -45,12 +45,12 @@ func (c *Checker) knockAtAPI(ctx context.Context, node string, port uint16) (rep
 	if err != nil {
 		return reply{}, err
 	}
-	err = c.cluster.Reach(ctx, net.JoinHostPort(ip, strconv.Itoa(int(port))), connectLimit)
+	err = c.cluster.ProbeTCP(ctx, net.JoinHostPort(ip, strconv.Itoa(int(port))), connectLimit)
 	if !isFiltered(err) {
 		return reply{Reached: true}, nil
 	}
 	// If the peer port is silent too, the network or an old address may be the cause.
-	return reply{}, c.cluster.Reach(ctx, peerAddress, callLimit)
+	return reply{}, c.cluster.ProbeTCP(ctx, peerAddress, callLimit)
 }
 
 // isFiltered reports whether a connection was dropped, or was rejected as prohibited.

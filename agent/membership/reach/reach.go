@@ -176,7 +176,7 @@ func (c *Checker) handOverIfDue(ctx context.Context) {
 
 // otherServers lists the other voters and candidates, if this host is one.
 func (c *Checker) otherServers() []quorum.Server {
-	if !c.cluster.Informed() {
+	if !c.cluster.ReceivesRaftLog() {
 		return nil
 	}
 	servers, _ := c.cluster.Quorum.Servers() // none, if raft has stopped

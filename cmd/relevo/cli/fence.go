@@ -63,7 +63,7 @@ func newStayWorkerCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			manager := systemd.NewManager()
 			defer manager.Close()
-			return fence.StayWorker(cmd.Context(), manager, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)))
+			return fence.KeepNodeRunning(cmd.Context(), manager, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)))
 		},
 	}
 }

@@ -54,7 +54,7 @@ func (p *Planner) look(ctx context.Context) (c plan.Cluster, err error) {
 	if err := p.cluster.Arbiter.Await(ctx); err != nil {
 		return c, err
 	}
-	v, err := p.cluster.Agreed(ctx)
+	v, err := p.cluster.AgreedView(ctx)
 	if err != nil {
 		return c, err
 	}

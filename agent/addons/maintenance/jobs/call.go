@@ -142,7 +142,7 @@ func (r *Runner) call(ctx context.Context, node string, o step.Order) (out step.
 }
 
 func (r *Runner) handleStep(ctx context.Context, from string, o step.Order) (step.Outcome, error) {
-	if err := r.cluster.Enrolled(ctx, from); err != nil {
+	if err := r.cluster.RequireEnrolled(ctx, from); err != nil {
 		return step.Outcome{}, err
 	}
 	return r.pass(ctx, from, o)

@@ -118,7 +118,7 @@ func (r *Runner) look(ctx context.Context) view {
 	defer cancel()
 	var mu sync.Mutex
 	v := view{Jobs: api.Jobs{Job: r.own().Job}}
-	r.cluster.EachOther(func(node string) {
+	r.cluster.ForEachLivePeer(func(node string) {
 		var l led
 		err := r.cluster.Port.PostJSON(ctx, node, PathOwn, cluster.Empty{}, &l)
 		if peer.Unknown(err) || r.cluster.Port.Guest(node) {

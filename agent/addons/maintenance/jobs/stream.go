@@ -27,7 +27,7 @@ func (r *Runner) Offer(mux *rpc.Mux, path string, give func(ctx context.Context,
 		bothWays(w)
 		ctx, cancel := server.LiftLimits(req.Context(), w)
 		defer cancel()
-		if err := r.cluster.Enrolled(ctx, peer.NodeOf(req)); err != nil {
+		if err := r.cluster.RequireEnrolled(ctx, peer.NodeOf(req)); err != nil {
 			server.Refuse(w, err)
 			return
 		}

@@ -104,7 +104,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 }
 
 func (c *Coordinator) handleAnnounce(ctx context.Context, from string, req request) (cluster.Empty, error) {
-	if err := c.cluster.Enrolled(ctx, from); err != nil {
+	if err := c.cluster.RequireEnrolled(ctx, from); err != nil {
 		return cluster.Empty{}, err
 	}
 	by := sanitize.Line(req.By, 128)
@@ -116,7 +116,7 @@ func (c *Coordinator) handleAnnounce(ctx context.Context, from string, req reque
 
 // handleStop parks this master, and returns the result of each standby's comparison.
 func (c *Coordinator) handleStop(ctx context.Context, from string, req request) ([]api.StepProgress, error) {
-	if err := c.cluster.Enrolled(ctx, from); err != nil {
+	if err := c.cluster.RequireEnrolled(ctx, from); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
@@ -156,7 +156,7 @@ func (c *Coordinator) noteEqual(ctx context.Context, standbys []string, results 
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	if err := c.mastership.NoteEqual(ctx, revision, equal); err != nil {
+	if err := c.mastership.RecordEqualReplicas(ctx, revision, equal); err != nil {
 		c.cluster.Log.Warn("the history lacks that the replicas are equal", "err", err)
 	}
 }
@@ -199,7 +199,7 @@ func (c *Coordinator) observe(ctx context.Context) situation {
 	if j := c.jobs.Newest(ctx); j != nil && j.State == api.JobRunning {
 		s.job = j.Name()
 	}
-	view, _ := c.cluster.Agreed(ctx) // without it the plan has no master, and says so
+	view, _ := c.cluster.AgreedView(ctx) // without it the plan has no master, and says so
 	s.paused = view.Pause.Phase != ""
 	for _, server := range view.Servers {
 		if server.Voter {

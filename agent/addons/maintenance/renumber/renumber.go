@@ -103,7 +103,7 @@ func (p *Planner) observe(ctx context.Context, address netip.Addr) (plan.Cluster
 	if err := p.cluster.Arbiter.Await(ctx); err != nil {
 		return c, err
 	}
-	view, err := p.cluster.Agreed(ctx)
+	view, err := p.cluster.AgreedView(ctx)
 	if err != nil {
 		return c, err
 	}

@@ -101,7 +101,7 @@ func (p *Planner) look(ctx context.Context, packages bool) (c plan.Cluster, err 
 	if err := p.cluster.Arbiter.Await(ctx); err != nil {
 		return c, err
 	}
-	v, err := p.cluster.Agreed(ctx)
+	v, err := p.cluster.AgreedView(ctx)
 	if err != nil {
 		return c, err
 	}

@@ -64,7 +64,7 @@ func (l *Logs) handle(ctx context.Context, from string, order api.Order) ([]api.
 		return nil, storage.ErrNotServing
 	}
 	if from != l.cluster.Config.Node {
-		err := l.cluster.Enrolled(ctx, from)
+		err := l.cluster.RequireEnrolled(ctx, from)
 		const maxUserName = 128
 		// A refused request is audited too, so err is checked afterwards.
 		l.audit.RecordForwarded(from, sanitize.Line(order.By, maxUserName), string(api.VerbAppLog), name, "", err)

@@ -93,7 +93,7 @@ func (s *Service) Register(mux *rpc.Mux) {
 }
 
 func (s *Service) handleRenew(ctx context.Context, from string, round lease.VolumeRound) (volumelease.RenewReply, error) {
-	if err := s.cluster.Enrolled(ctx, from); err != nil {
+	if err := s.cluster.RequireEnrolled(ctx, from); err != nil {
 		return volumelease.RenewReply{}, err
 	}
 	reply := s.voter.Renew(ctx, from, round, s.cluster.VoterNames())
@@ -102,7 +102,7 @@ func (s *Service) handleRenew(ctx context.Context, from string, round lease.Volu
 }
 
 func (s *Service) handleRecord(ctx context.Context, from string, motion Motion) (lease.VolumeWitness, error) {
-	if err := s.cluster.Enrolled(ctx, from); err != nil {
+	if err := s.cluster.RequireEnrolled(ctx, from); err != nil {
 		return lease.VolumeWitness{}, err
 	}
 	if motion.Action != Ask && from != s.cluster.Quorum.State().Holder {
@@ -116,7 +116,7 @@ func (s *Service) handleStatus(context.Context, string, cluster.Empty) (Status, 
 }
 
 func (s *Service) handleHold(ctx context.Context, from string, mandate Mandate) (cluster.Empty, error) {
-	if err := s.cluster.Enrolled(ctx, from); err != nil {
+	if err := s.cluster.RequireEnrolled(ctx, from); err != nil {
 		return cluster.Empty{}, err
 	}
 	if !s.InUse() {
@@ -130,7 +130,7 @@ func (s *Service) handleHold(ctx context.Context, from string, mandate Mandate) 
 
 // handleRelax includes the volumes of a fenced host, whose pods would otherwise be suspended all the same.
 func (s *Service) handleRelax(ctx context.Context, from string, _ cluster.Empty) (cluster.Empty, error) {
-	err := s.cluster.Enrolled(ctx, from)
+	err := s.cluster.RequireEnrolled(ctx, from)
 	if _, holds := s.holder.leases.Deadline(s.holder.machine.Boot()); err == nil && holds {
 		ctx, cancel := context.WithTimeout(ctx, leaveLimit)
 		defer cancel()
@@ -163,7 +163,7 @@ func (s *Service) Leave(ctx context.Context) {
 	var wg sync.WaitGroup
 	if s.InUse() && s.hosts.IsVoter(s.hosts.Self()) {
 		// All are told, since a lease that has no end now may be about to get one.
-		wg.Go(func() { s.cluster.EachOther(func(host string) { s.announceStop(ctx, host) }) })
+		wg.Go(func() { s.cluster.ForEachLivePeer(func(host string) { s.announceStop(ctx, host) }) })
 	}
 	s.holder.Leave(ctx)
 	wg.Wait()

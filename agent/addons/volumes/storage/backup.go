@@ -120,7 +120,7 @@ func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBacku
 	request := Request{
 		Order: api.Order{Verb: api.VerbAppCopy, To: name, By: s.requester(ctx), App: &api.AppSpec{Backup: backup}},
 	}
-	before, err := s.cluster.Agreed(ctx)
+	before, err := s.cluster.AgreedView(ctx)
 	if err != nil {
 		return api.AppPlan{}, err
 	}
@@ -129,7 +129,7 @@ func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBacku
 		return result, err
 	}
 	return result, awaitCopy(ctx, name, s.statesOfKind, func() bool {
-		now, err := s.cluster.Agreed(ctx)
+		now, err := s.cluster.AgreedView(ctx)
 		return err == nil && now.Term == before.Term
 	})
 }

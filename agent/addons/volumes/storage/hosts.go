@@ -112,7 +112,7 @@ func (h clusterHosts) VolumeLease() lease.Timings {
 // LastReturn returns when another member most recently became reachable, by the cluster's clock.
 func (h clusterHosts) LastReturn() (last time.Time) {
 	for _, host := range Reachable(h) {
-		if since := h.Seen.Since(host); host != h.Self() && !since.IsZero() {
+		if since := h.StatusTimes.Since(host); host != h.Self() && !since.IsZero() {
 			// Convert the local time to the cluster's clock.
 			last = later(last, h.Now().Add(-time.Since(since)))
 		}
@@ -152,7 +152,7 @@ func (h clusterHosts) CanFence(ctx context.Context) bool {
 	if len(h.Live.Load().Fence.Command) == 0 {
 		return false
 	}
-	agreed, err := h.Agreed(ctx)
+	agreed, err := h.AgreedView(ctx)
 	return err == nil && agreed.Pause.Phase == ""
 }
 

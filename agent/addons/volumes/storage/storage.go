@@ -182,7 +182,7 @@ func (s *Service) handleOrder(ctx context.Context, from string, request Request)
 	case from == s.cluster.Config.Node:
 		return controller.Submit(ctx, request)
 	}
-	if err = s.cluster.Enrolled(ctx, from); err == nil {
+	if err = s.cluster.RequireEnrolled(ctx, from); err == nil {
 		result, err = controller.Submit(ctx, request)
 	}
 	if !request.DryRun {

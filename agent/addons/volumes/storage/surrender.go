@@ -92,7 +92,7 @@ func (s *Service) orderLost(ctx context.Context, order api.Order, done api.Done)
 	begun, err := s.LeaveFailedDisk(ctx, order.To)
 	if len(begun) == 0 {
 		// Its plug may just have been pulled.
-		done, offErr := s.mastership.OrderLost(ctx, order, done)
+		done, offErr := s.mastership.MarkLost(ctx, order, done)
 		if offErr == nil {
 			return done, nil
 		}

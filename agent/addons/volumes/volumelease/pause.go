@@ -29,7 +29,7 @@ type pauseReply struct {
 }
 
 func (s *Service) handlePause(ctx context.Context, from string, _ cluster.Empty) (pauseReply, error) {
-	if err := s.cluster.Enrolled(ctx, from); err != nil {
+	if err := s.cluster.RequireEnrolled(ctx, from); err != nil {
 		return pauseReply{}, err
 	}
 	return s.pause(ctx), nil
@@ -103,7 +103,7 @@ func (s *Service) announcePause(ctx context.Context) (dependent, old []string) {
 		}
 	}
 	note(s.cluster.Config.Node, s.pause(ctx))
-	s.cluster.EachOther(func(node string) {
+	s.cluster.ForEachLivePeer(func(node string) {
 		if s.cluster.Port.Guest(node) {
 			return
 		}

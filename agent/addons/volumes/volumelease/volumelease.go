@@ -101,7 +101,7 @@ func (s *Service) Register(mux *rpc.Mux) {
 
 // handleRenew answers an enrolled host's request to renew its leases, and tells it whether the cluster is paused.
 func (s *Service) handleRenew(ctx context.Context, from string, round lease.VolumeRound) (RenewReply, error) {
-	if err := s.cluster.Enrolled(ctx, from); err != nil {
+	if err := s.cluster.RequireEnrolled(ctx, from); err != nil {
 		return RenewReply{}, err
 	}
 	reply := s.voter.Renew(ctx, from, round, s.cluster.VoterNames())
@@ -111,7 +111,7 @@ func (s *Service) handleRenew(ctx context.Context, from string, round lease.Volu
 
 // handlePods passes the list of pods to fence from an enrolled host, the master, to the holder.
 func (s *Service) handlePods(ctx context.Context, from string, fenced storage.FencedPods) (cluster.Empty, error) {
-	if err := s.cluster.Enrolled(ctx, from); err != nil {
+	if err := s.cluster.RequireEnrolled(ctx, from); err != nil {
 		return cluster.Empty{}, err
 	}
 	s.memory.KeepWhole() // The code that surrenders the lease must not have to come from a failed disk.
@@ -120,7 +120,7 @@ func (s *Service) handlePods(ctx context.Context, from string, fenced storage.Fe
 
 // handleSurrender ends a lease for an enrolled host, the master, and tells it whether this host's disk has failed.
 func (s *Service) handleSurrender(ctx context.Context, from string, request storage.Surrender) (storage.SurrenderReply, error) {
-	err := s.cluster.Enrolled(ctx, from)
+	err := s.cluster.RequireEnrolled(ctx, from)
 	if err == nil && request.Pods != nil {
 		err = s.holder.Surrender(ctx, *request.Pods)
 	}

@@ -134,8 +134,8 @@ func (s *Service) readHosts(ctx context.Context, client storage.Kubernetes) (hos
 			host.Member = true
 			host.Silent = member.Status != gossip.Alive
 			host.Announced = s.cluster.AbsenceOf(member).Begun || member.Status == gossip.Left
-			host.Excused = s.cluster.Excused(member).Lasting()
-			host.Changed = s.cluster.Seen.Since(member.Node)
+			host.Excused = s.cluster.ExcusedAbsence(member).OutlastsRestart()
+			host.Changed = s.cluster.StatusTimes.Since(member.Node)
 		}
 		host.Removed = !host.Member && (slices.Contains(replaced, node.Name) || s.cluster.Roster().WasRemoved(node.Name))
 		if host.Silent || node.NotReady != "" {

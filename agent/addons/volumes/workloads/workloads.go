@@ -180,7 +180,7 @@ func (s *Service) isQuiet(r *report) bool {
 	return r != nil && r.err == nil && time.Since(r.at) < quietAge && slices.Equal(r.problems, s.storageProblems()) &&
 		!slices.ContainsFunc(r.workloads, func(w api.WorkloadStatus) bool { return w.State == api.WorkloadDown || w.Alarming() }) &&
 		!slices.ContainsFunc(s.cluster.KnownMembers(), func(m gossip.Member) bool {
-			return cluster.DiskFailed(m) || time.Since(s.cluster.Seen.Since(m.Node)) < 2*quietAge
+			return cluster.DiskFailed(m) || time.Since(s.cluster.StatusTimes.Since(m.Node)) < 2*quietAge
 		})
 }
 

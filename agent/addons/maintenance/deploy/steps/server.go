@@ -87,7 +87,7 @@ func (t *task) vouch(ctx context.Context) error {
 	if s.Term == 0 {
 		return nil
 	}
-	return takeover.Vouch(filepath.Join(t.Config.DataDir, "takeover.json"), s.Term)
+	return takeover.SeedJournal(filepath.Join(t.Config.DataDir, "takeover.json"), s.Term)
 }
 
 // awaitServer waits until the API of this host tells its clients the virtual IP.
