@@ -57,7 +57,7 @@ func TestCheckHost(t *testing.T) {
 		cfg := read(strings.Replace(good, c.old, c.new, 1))
 		checked := CheckHost(t.Context(), cfg)
 		started := newAgent(cfg, Options{Log: slog.New(slog.DiscardHandler)}).open(t.Context())
-		// The agent reads that folder first, and fails there.
+		// The agent reads that directory first, and fails there.
 		if checked == nil || started == nil || name != "a file for the state" && checked.Error() != started.Error() || !strings.Contains(checked.Error(), c.why) {
 			t.Errorf("%s: the check says %v, the agent %v", name, checked, started)
 		}

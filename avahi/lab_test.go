@@ -33,7 +33,7 @@ type labHost struct {
 	t       *testing.T
 	name    string
 	pid     string
-	dir     string // the same folder on this machine and in its Debian
+	dir     string // the same directory on this machine and in its Debian
 	bus     string
 	started []*exec.Cmd
 }

@@ -43,7 +43,7 @@ func stream(h *testcluster.Host, path string, body []byte) string {
 	return w.Body.String()
 }
 
-// TestBackupSchedule: a voter writes a backup when it gets a folder, on request, and when the next is due. All
+// TestBackupSchedule: a voter writes a backup when it gets a directory, on request, and when the next is due. All
 // members warn while that fails.
 func TestBackupSchedule(t *testing.T) {
 	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {

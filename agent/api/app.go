@@ -10,7 +10,7 @@ import (
 // With DryRun they only plan it.
 const (
 	VerbAppInstall Verb = "app-install"
-	VerbAppUpdate  Verb = "app-update" // to what its folder has now, or to other answers
+	VerbAppUpdate  Verb = "app-update" // to what its directory has now, or to other answers
 	VerbAppStop    Verb = "app-stop"
 	VerbAppStart   Verb = "app-start"
 	VerbAppMove    Verb = "app-move"    // to the board [AppSpec.On], without loss
@@ -131,8 +131,8 @@ type App struct {
 	AppInfo
 	State AppState `json:"state"`
 	Why   string   `json:"why,omitempty"`
-	Own   bool     `json:"own,omitempty"`    // its folder is in /etc/relevo/apps, so it needs an admin
-	Newer string   `json:"update,omitempty"` // the version of a folder that differs from what is installed
+	Own   bool     `json:"own,omitempty"`    // its directory is in /etc/relevo/apps, so it needs an admin
+	Newer string   `json:"update,omitempty"` // the version of a directory that differs from what is installed
 
 	Remedies Remedies `json:"remedies,omitempty"` // while its host has a fault
 
@@ -229,7 +229,7 @@ type AppPlan struct {
 	Excluded  []string  `json:"excluded,omitempty"`  // see [AppSpec.Exclude]
 	// AutoFailover has the settings, if the order sets any. Nothing is ready before the work has ended.
 	AutoFailover *AutoFailover `json:"auto_failover,omitempty"`
-	// BackupBoard gives or takes the data of a backup; its folder is below BackupDisk.
+	// BackupBoard gives or takes the data of a backup; its directory is below BackupDisk.
 	BackupBoard string `json:"backup_board,omitempty"`
 	BackupDisk  string `json:"backup_disk,omitempty"`
 	// Digest stands for the plan. An order with it is refused if the plan has changed since.

@@ -87,7 +87,7 @@ type Backups struct {
 	Failed    []string `json:"members_without_answer,omitempty"`
 }
 
-// BackupWriter describes a board that has a folder for backups, or has written one.
+// BackupWriter describes a board that has a directory for backups, or has written one.
 type BackupWriter struct {
 	Node    string  `json:"node"`
 	Folder  string  `json:"folder,omitempty"`        // "" = it writes where a person says
@@ -109,8 +109,8 @@ type BackupNote struct {
 	Apart   bool     `json:"apart,omitempty"`   // see BackupWriter
 	Failure string   `json:"failure,omitempty"` // why none was written
 	Pruned  []string `json:"pruned,omitempty"`
-	Gone    []string `json:"gone,omitempty"` // files that somebody else has taken out of the folder
-	// Plan has the File and the Retention of the backups that are left in the folder.
+	Gone    []string `json:"gone,omitempty"` // files that somebody else has taken out of the directory
+	// Plan has the File and the Retention of the backups that are left in the directory.
 	Plan []Backup `json:"plan,omitempty"`
 }
 

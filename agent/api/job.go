@@ -37,7 +37,7 @@ type DeploySpec struct {
 
 // K3sSource tells where the asked board gets the files of k3s.
 type K3sSource struct {
-	From     string `json:"from,omitempty"`     // a folder there, or the URL of a mirror; "" = k3s's releases
+	From     string `json:"from,omitempty"`     // a directory there, or the URL of a mirror; "" = k3s's releases
 	Channels string `json:"channels,omitempty"` // URL of a channel server; "" = k3s's
 	Proxy    string `json:"proxy,omitempty"`
 	NoProxy  string `json:"no_proxy,omitempty"`

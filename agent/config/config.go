@@ -3,7 +3,7 @@
 // It knows every key with its type, limits and default. It accepts a value in each form that can
 // only mean one thing, such as 6 s for 6s. An unknown key, a wrong type or a bad value is a
 // mistake, reported with file, line, column and what is allowed. All mistakes of a file are
-// reported together; only one that YAML itself forbids comes alone. reference.yaml in this folder
+// reported together; only one that YAML itself forbids comes alone. reference.yaml in this directory
 // explains every key.
 //
 // [Load] and [Parse] only read: the file, the host name, and the speed of the board, on which
@@ -218,7 +218,7 @@ type Datastore struct {
 	CAFile, ClientCertFile, ClientKeyFile string
 }
 
-// Data returns the path that exists once the control plane has data. Its folder is there before.
+// Data returns the path that exists once the control plane has data. Its directory is there before.
 func (d *Datastore) Data() string {
 	if d.Kind == DatastoreEtcd {
 		return filepath.Join(d.Path, "member")

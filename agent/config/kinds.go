@@ -214,7 +214,7 @@ func (cp *ControlPlane) Needed() []string {
 	return out
 }
 
-// Stored lists the folders of Identity whose files k3s compares with its datastore when it
+// Stored lists the directories of Identity whose files k3s compares with its datastore when it
 // starts, by their modification times.
 func (cp *ControlPlane) Stored() []string {
 	if cp.Kind != KindK3s {
@@ -224,7 +224,7 @@ func (cp *ControlPlane) Stored() []string {
 	return []string{filepath.Join(server, "tls"), filepath.Join(server, "cred")}
 }
 
-// Applied lists the folders of Identity whose files the control plane applies to the cluster,
+// Applied lists the directories of Identity whose files the control plane applies to the cluster,
 // whatever they are. k3s does this with its manifests at each start.
 func (cp *ControlPlane) Applied() []string {
 	if cp.Kind != KindK3s {
@@ -247,7 +247,7 @@ func (cp *ControlPlane) Hidden() map[string]string {
 }
 
 // CanCopy reports whether a standby takes a file that the master's control plane reads, although Identity does not
-// name it. It must lie in a folder of a control plane, and be nothing that a node has for itself.
+// name it. It must lie in a directory of a control plane, and be nothing that a node has for itself.
 func (cp *ControlPlane) CanCopy(path string) bool {
 	own := []string{cp.Datastore.Path, cp.Datastore.Path + "-wal", cp.Datastore.Path + "-shm", k3sNodeDir, "/var/lib/kubelet", kubeadm.Dir + "/kubelet.conf", kubeadm.Dir + "/manifests"}
 	for _, name := range []string{"config.yaml", "config.yaml.d", "server.yaml", "server.yaml.d", "k3s.yaml"} {

@@ -105,6 +105,6 @@ func ReadShared(section string) (*Candidate, error) {
 	return c.Candidate, nil
 }
 
-// usualPlace matches paths in folders that belong to a control plane. A candidate copies these files from the
+// usualPlace matches paths in directories that belong to a control plane. A candidate copies these files from the
 // master as root, and nothing else on the host may read them as a program or as settings.
 var usualPlace = regexp.MustCompile(`^/(etc|srv|var/lib)/(kube|kine|k3s|etcd|rancher)[^/]*/`)

@@ -111,7 +111,7 @@ func (i *Inspector) share(d description, facts *Facts) {
 	}
 	all := fmt.Sprint(facts.Settings, facts.Files)
 	for _, path := range copied {
-		sum, _ := sumOf(path) // that of nothing for a folder
+		sum, _ := sumOf(path) // that of nothing for a directory
 		all += path + sum
 	}
 	if d.shared {

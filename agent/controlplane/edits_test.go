@@ -83,7 +83,7 @@ var kubeadmEdits = []func(m *kubeadmMaster) outcome{
 		m.mounts["etcd"][0][1] = "/mnt/ssd/etcd"
 		return outcome{blocks: "/mnt/ssd/etcd (/etc/kubernetes/manifests/etcd.yaml line"}
 	},
-	func(m *kubeadmMaster) outcome { // the same folder, seen elsewhere
+	func(m *kubeadmMaster) outcome { // the same directory, seen elsewhere
 		m.mounts["etcd"][0][0] = "/data"
 		m.add("etcd", "data-dir", "/data/")
 		return outcome{}
@@ -240,7 +240,7 @@ func TestEditedK3s(t *testing.T) {
 	}
 }
 
-// rooted returns the settings of a host's server as they are seen below its own folder.
+// rooted returns the settings of a host's server as they are seen below its own directory.
 func rooted(t *testing.T, h *k3sHost) *k3s.Settings {
 	e := h.units["k3s.service"]
 	e.Environment = []string{"K3S_CONFIG_FILE=/etc/config.yaml"}

@@ -218,7 +218,7 @@ func (i *Inspector) Flaws(ctx context.Context) []Obstacle {
 	return append(i.describe(i.commands(ctx)).flaws, i.checkKeepalived(ctx)...)
 }
 
-// More lists the files and folders that the control plane reads beyond the identity, and that standbys copy.
+// More lists the files and directories that the control plane reads beyond the identity, and that standbys copy.
 func (i *Inspector) More() []string {
 	copied, _ := i.sorted(i.describeNow())
 	return copied

@@ -24,7 +24,7 @@ import (
 // of the master's that replaces them in a takeover.
 type Dataset struct {
 	Path    string // the control plane's own kine database, or the data directory of its etcd
-	DataDir string // of k3s, below which the folder of Path is made; "" = that folder has to exist
+	DataDir string // of k3s, below which the directory of Path is made; "" = that directory has to exist
 	Copy    string // the copy of the master's database
 	// Etcd is the one at Path; nil = kine.
 	Etcd *etcd.Datastore
@@ -57,7 +57,7 @@ func (d *Dataset) Verify(ctx context.Context) error {
 	if !notes.Complete {
 		return errors.New("the first replica from a master never came to its end")
 	}
-	// A k3s agent that never was a server lacks the folders of one. The data directory itself is not
+	// A k3s agent that never was a server lacks the directories of one. The data directory itself is not
 	// made: it may be a disk that is not mounted.
 	if dir := filepath.Dir(d.Path); d.DataDir != "" && strings.HasPrefix(dir, d.DataDir+"/") {
 		if _, err := os.Stat(d.DataDir); err != nil {

@@ -58,8 +58,8 @@ func prepareKubeadm(ctx context.Context, m *systemd.Manager, cp config.ControlPl
 			return err
 		}
 	}
-	// A host that was never a master has neither folder. The kubelet sees a manifest at once only if it has
-	// watched the folder before, and else after 20 s.
+	// A host that was never a master has neither directory. The kubelet sees a manifest at once only if it has
+	// watched the directory before, and else after 20 s.
 	for _, dir := range []string{cp.Datastore.Path, filepath.Dir(kubeadm.Manifests()[0])} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return fmt.Errorf("prepare this host for the control plane of kubeadm: %w", err)

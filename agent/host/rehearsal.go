@@ -30,7 +30,7 @@ const ServeLimit = 12 * time.Hour
 type sandboxRehearser struct {
 	cfg     *config.Config
 	unit    string // the service of the sandbox, without .service
-	in      string // the folder in which it makes its own
+	in      string // the directory in which it makes its own
 	serve   func(context.Context, rehearse.Served) error
 	copy    string // the copy of the master's datastore
 	mirror  string // folder with the copy of its identity

@@ -20,9 +20,9 @@ import (
 )
 
 // A control plane of kubeadm has its programs in the images of containers. For a rehearsal containerd shows their
-// files in folders, and the programs run in the same sandbox as those of any other control plane.
+// files in directories, and the programs run in the same sandbox as those of any other control plane.
 
-// imagesDir is outside of the rehearsal's own folder, which is removed with all that is in it.
+// imagesDir is outside of the rehearsal's own directory, which is removed with all that is in it.
 func (r *sandboxRehearser) imagesDir() string { return filepath.Join(r.in, "rehearsal-images") }
 
 // imageLimit limits how long containerd may take to show an image. With some file systems it copies it.
@@ -56,7 +56,7 @@ func (r *sandboxRehearser) podPrograms(ctx context.Context, mirror *files.Mirror
 	return out, nil
 }
 
-// showImage lets containerd show the files of an image in a folder, which it returns. PID 1 runs the command,
+// showImage lets containerd show the files of an image in a directory, which it returns. PID 1 runs the command,
 // since the agent may not mount anything.
 func (r *sandboxRehearser) showImage(ctx context.Context, image string) (string, error) {
 	dir := filepath.Join(r.imagesDir(), strings.NewReplacer("/", "_", ":", "_", "@", "_").Replace(image))

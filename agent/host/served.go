@@ -11,7 +11,7 @@ import (
 )
 
 // checkServed returns [takeover.ErrForeign] if the control plane does not work on this datastore. That is so if
-// its settings name another folder than relevo's. found is what the canary saw.
+// its settings name another directory than relevo's. found is what the canary saw.
 func (d *Dataset) checkServed(ctx context.Context, found kube.Canary) error {
 	p, err := d.OwnPosition(ctx) // an etcd that runs answers itself
 	if err != nil || p.Notes.Cluster != d.cluster || len(p.Notes.Forks) == 0 {

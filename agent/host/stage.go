@@ -22,7 +22,7 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// Stage is a folder in which a candidate has a backup, laid out as a standby's copy. Nothing else on the host is
+// Stage is a directory in which a candidate has a backup, laid out as a standby's copy. Nothing else on the host is
 // touched until [Stage.BecomeCopy].
 type Stage struct {
 	cfg  *config.Config
@@ -32,12 +32,12 @@ type Stage struct {
 	copied atomic.Bool
 }
 
-// NewStage returns the stage with this name, which is also that of its folder and of its sandbox.
+// NewStage returns the stage with this name, which is also that of its directory and of its sandbox.
 func NewStage(cfg *config.Config, name string) *Stage { return &Stage{cfg: cfg, name: name} }
 
 func (s *Stage) plane() *config.ControlPlane { return &s.cfg.Candidate.ControlPlane }
 
-// Dir returns its folder.
+// Dir returns its directory.
 func (s *Stage) Dir() string { return filepath.Join(s.cfg.DataDir, s.name) }
 
 func (s *Stage) database() string {
@@ -71,7 +71,7 @@ func (s *Stage) Remove(ctx context.Context) error {
 	defer m.Close()
 	if r := s.rehearser(m); r.begun() {
 		if err := r.Clean(context.WithoutCancel(ctx)); err != nil {
-			return err // an image may still be shown in the folder
+			return err // an image may still be shown in the directory
 		}
 	}
 	return os.RemoveAll(s.Dir())

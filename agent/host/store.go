@@ -65,11 +65,11 @@ func (s kineStore) rebuild() error {
 	return kine.CheckRebuild(s.copy, s.target(), "/var/tmp") // SQLite's own choice
 }
 
-// target returns the datastore's path. Where its folder does not exist yet, it returns a path on the same
+// target returns the datastore's path. Where its directory does not exist yet, it returns a path on the same
 // file system.
 func (s kineStore) target() string {
 	if _, err := os.Stat(filepath.Dir(s.path)); errors.Is(err, fs.ErrNotExist) && s.dataDir != "" {
-		return filepath.Join(s.dataDir, filepath.Base(s.path)) // Verify makes the folders below it
+		return filepath.Join(s.dataDir, filepath.Base(s.path)) // Verify makes the directories below it
 	}
 	return s.path
 }

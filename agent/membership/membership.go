@@ -3,7 +3,7 @@
 // It knows the members as gossip shows them, what each member declares about itself, and the roster.
 // It changes the Raft servers, the gossip pool, and three files in the state directory: departed (this
 // host has left), removed.json (this host was removed, or has left, and stays out) and promises.json (what
-// voters confirmed). It also puts away the folder of Raft of a host that has lost its vote.
+// voters confirmed). It also puts away the directory of Raft of a host that has lost its vote.
 //
 //	remove.go        the arbiter removes a member
 //	removal.go       the signed statement about it

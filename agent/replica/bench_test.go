@@ -25,7 +25,7 @@ import (
 // The standby runs in a process of its own, so that its memory and writes can be measured. That
 // process is this test binary once more.
 const (
-	standbyEnv = "RELEVO_TEST_STANDBY" // URL of the source and the folder; or
+	standbyEnv = "RELEVO_TEST_STANDBY" // URL of the source and the directory; or
 	discardArg = "discard"             // see discard
 )
 
@@ -79,7 +79,7 @@ func used() string {
 	return strings.Join(out, " ")
 }
 
-// onDisk returns a new folder in the source tree: the temporary folder may be a tmpfs, which
+// onDisk returns a new directory in the source tree: the temporary directory may be a tmpfs, which
 // writes nothing to disk.
 func onDisk(b *testing.B) string {
 	b.Helper()

@@ -21,7 +21,7 @@ type Datastore interface {
 
 // Copies knows how a standby keeps the copy of one kind of datastore.
 type Copies interface {
-	// File is the name of the copy in its folder.
+	// File is the name of the copy in its directory.
 	File() string
 	// Open opens the copy, or begins an empty one.
 	Open(ctx context.Context, path string) (Copy, error)

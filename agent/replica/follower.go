@@ -37,7 +37,7 @@ type FollowerConfig struct {
 	// Get sends a GET for uri (path and query) to the current master's peer port. It returns an
 	// error if no master is known.
 	Get verify.Getter
-	// Identity lists the files and folders that this host accepts as identity. If it is empty,
+	// Identity lists the files and directories that this host accepts as identity. If it is empty,
 	// the follower neither needs nor mirrors an identity.
 	Identity []string
 	// MayMiss lists those of Identity that may be absent. Needed lists files below it without
@@ -103,7 +103,7 @@ type Follower struct {
 // CopyPath returns the path of the copy, for Verify and Install.
 func (f *Follower) CopyPath() string { return filepath.Join(f.cfg.Dir, f.cfg.Copies.File()) }
 
-// MirrorDir returns the folder of the mirrored identity, for files.Install.
+// MirrorDir returns the directory of the mirrored identity, for files.Install.
 func (f *Follower) MirrorDir() string { return filepath.Join(f.cfg.Dir, "identity") }
 
 // Identity returns the mirror of the identity.

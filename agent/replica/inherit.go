@@ -164,7 +164,7 @@ func (f *Follower) tryInherit(ctx context.Context, h *Heritage) error {
 	return nil
 }
 
-// oneMount reports whether a file can be renamed from one folder to the other. Their devices do not tell: two
+// oneMount reports whether a file can be renamed from one directory to the other. Their devices do not tell: two
 // mounts may have the same. Linux compares the mounts before it looks for the file, so nothing is written.
 func oneMount(from, to string) bool {
 	const none = "relevo.no-such-file"

@@ -36,7 +36,7 @@ type SourceConfig struct {
 	// releases the term. While it does not serve, the datastore is closed. For promotions see
 	// Pause.
 	Term func() (term uint64, serving bool)
-	// Identity lists the files and folders that make up the identity.
+	// Identity lists the files and directories that make up the identity.
 	Identity []string
 	// MayMiss lists those of Identity that may be absent. Needed lists files below it that must
 	// be there.

@@ -27,7 +27,7 @@ type waker struct {
 	path    string            // of the datastore; "" = its Reader tells of changes, and nothing is watched
 	inotify *fsnotify.Watcher // nil = not available
 	mode    wakerMode
-	watched bool        // inotify watches the datastore's folder
+	watched bool        // inotify watches the datastore's directory
 	timer   *time.Timer // runs while due
 	due     bool        // a wake-up or a poll is scheduled
 	last    time.Time   // of the last wake-up
@@ -76,7 +76,7 @@ func (w *waker) close() {
 	}
 }
 
-// setFollowed tells the waker whether any standby follows. Repeated calls also find a folder
+// setFollowed tells the waker whether any standby follows. Repeated calls also find a directory
 // that did not exist before.
 func (w *waker) setFollowed(followed bool) {
 	switch {
@@ -106,7 +106,7 @@ func (w *waker) switchTo(m wakerMode) {
 		w.schedule()
 	}
 	if w.watched {
-		_ = w.inotify.Remove(filepath.Dir(w.path)) // fails if the folder went away
+		_ = w.inotify.Remove(filepath.Dir(w.path)) // fails if the directory went away
 		w.watched = false
 	}
 }
@@ -149,7 +149,7 @@ func (w *waker) onEvent(ev fsnotify.Event) (check bool) {
 		}
 	case ev.Name == w.path && !ev.Has(fsnotify.Write): // created, renamed, removed
 		return true
-	case ev.Name == filepath.Dir(w.path): // the folder itself went away
+	case ev.Name == filepath.Dir(w.path): // the directory itself went away
 		w.watched = false
 		return true
 	}

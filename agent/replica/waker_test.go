@@ -94,7 +94,7 @@ func TestWakerChangesOver(t *testing.T) {
 	is(notified, true)
 }
 
-// TestWakerMakesDo checks a waker whose folder is created later, and one without inotify.
+// TestWakerMakesDo checks a waker whose directory is created later, and one without inotify.
 func TestWakerMakesDo(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "db")
 	w, err := newWaker(filepath.Join(dir, "state.db"), false)

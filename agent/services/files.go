@@ -10,7 +10,7 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// watchFiles puts the services of the folder services.dir into the catalog, with the outcome of their
+// watchFiles puts the services of the directory services.dir into the catalog, with the outcome of their
 // checks, until ctx ends.
 func (a *Announcer) watchFiles(ctx context.Context) error {
 	if a.cluster.Config.Services.Dir == "" {

@@ -1,4 +1,4 @@
-// Package services shows what the LAN offers: this agent's own services, those in the folder of
+// Package services shows what the LAN offers: this agent's own services, those in the directory of
 // service files, and the Services of Kubernetes.
 //
 // Each source declares its entries in this host's catalog. The catalog exchanges them with those of

@@ -18,7 +18,7 @@ var bootNames = sync.OnceValue(func() map[string]*regexp.Regexp {
 	}
 })
 
-// bootFile returns the name under which the folder has the file that is meant by want; "" = it has
+// bootFile returns the name under which the directory has the file that is meant by want; "" = it has
 // none.
 func bootFile(dir, want string) (name string, err error) {
 	entries, err := os.ReadDir(dir)
@@ -45,7 +45,7 @@ func bootFile(dir, want string) (name string, err error) {
 	return names[0], nil
 }
 
-// strangers returns the files of a folder that seem to be meant for relevo, and are of no known kind.
+// strangers returns the files of a directory that seem to be meant for relevo, and are of no known kind.
 func strangers(dir string) (names []string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {

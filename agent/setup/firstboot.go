@@ -51,7 +51,7 @@ type FirstBoot struct {
 	join   func(ctx context.Context, out io.Writer, j joinFile) error
 	start  func(ctx context.Context) error // starts the agent
 
-	logged map[string]bool // lines that were logged, after their folder
+	logged map[string]bool // lines that were logged, after their directory
 }
 
 // NewFirstBoot returns the one of this host, whose configuration is at path.
@@ -112,7 +112,7 @@ func (f *FirstBoot) Run(ctx context.Context) bool {
 	}
 }
 
-// process handles the files of one folder. The power may fail after any step: the next boot finds
+// process handles the files of one directory. The power may fail after any step: the next boot finds
 // what was done, and continues.
 func (f *FirstBoot) process(ctx context.Context, dir string) error {
 	if err := f.installConfig(dir); err != nil {

@@ -181,7 +181,7 @@ func TestFirstbootWaits(t *testing.T) {
 func TestFirstbootReadOnly(t *testing.T) {
 	_, token := aToken(t)
 	f := newCard(t, map[string]string{bootConfig: "cluster: home\nnode: n2\n", bootJoin: token})
-	// A folder cannot be overwritten like a file, not even by root.
+	// A directory cannot be overwritten like a file, not even by root.
 	f.join = func(_ context.Context, _ io.Writer, j joinFile) error {
 		path := filepath.Join(f.boot, bootJoin)
 		return errors.Join(os.Remove(path), os.Mkdir(path, 0o755))

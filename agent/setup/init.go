@@ -54,7 +54,7 @@ type Init struct {
 	whoHas     func(ctx context.Context, ifname string, ip netip.Addr) (string, error)
 	systemd    func() bool
 	Try        func(ctx context.Context, c *config.Config) error // nil = the control plane is not tried
-	InMemory   func(folder string) (string, error)               // where a folder lies; nil = it is not asked
+	InMemory   func(folder string) (string, error)               // where a directory lies; nil = it is not asked
 }
 
 // NewInit returns one with the parts of this host.

@@ -142,7 +142,7 @@ func (l localHost) leave(ctx context.Context, out io.Writer, p *target, next pee
 }
 
 // setAside moves the keys, the entries of the data directory that old selects, and if told so the
-// configuration, into new folders beside them. It returns the folders. The host's own key goes
+// configuration, into new directories beside them. It returns the directories. The host's own key goes
 // first, so an agent that starts in between has none and exits.
 func (p *target) setAside(was peer.Membership, old func(name string) bool, configuration bool) (folders []string, err error) {
 	name := "left"

@@ -20,7 +20,7 @@ import (
 	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
-// tree returns the content of every file below a folder.
+// tree returns the content of every file below a directory.
 func tree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -54,7 +54,7 @@ func same(a, b map[string]string) bool {
 	return true
 }
 
-// left returns the folders with the old files of a host.
+// left returns the directories with the old files of a host.
 func (b box) left() (out []string) {
 	for _, parent := range []string{"etc", "lib"} {
 		all, _ := filepath.Glob(b.path(parent + "/left*"))

@@ -50,7 +50,7 @@ type target struct {
 	told     *peer.Candidacy // what the master runs; nil = the members did not tell
 	asMaster bool            // this host becomes a candidate with the master's units
 	lacks    []string        // files of these units that this host does not have
-	noDir    string          // the folder of the datastore, if it is missing
+	noDir    string          // the directory of the datastore, if it is missing
 	// copySection means that a person has to copy the section `candidate:` from the master.
 	copySection bool
 }
@@ -130,7 +130,7 @@ func (p *target) warnOfMemory(out io.Writer, inMemory func(folder string) (strin
 	}
 }
 
-// Here tells in which kind of memory a folder of this machine lies.
+// Here tells in which kind of memory a directory of this machine lies.
 func Here(folder string) (string, error) { return storage.InMemory("/", folder) }
 
 // OwnName returns the name of this host in the cluster: node, or by default the host name.

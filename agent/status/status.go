@@ -56,7 +56,7 @@ type Parts struct {
 	Readiness   *readiness.Checker
 	Synchronous *synchronous.Guard
 	Timeline    *timeline.Log
-	Root        string    // the folder that has this host's /etc; "/" outside tests
+	Root        string    // the directory that has this host's /etc; "/" outside tests
 	Features    *Features // complete when all components are made
 	// These supply the parts of a status that are no problems.
 	Pods interface {

@@ -162,7 +162,7 @@ func (b *Browser) Findings() string {
 		(document.documentElement.scrollWidth > innerWidth ? '\nit is wider than the screen' : ''))`))
 }
 
-// Inspect fails on findings, on a dark phone and on a light tablet. With $SCREENSHOTS it saves both in that folder.
+// Inspect fails on findings, on a dark phone and on a light tablet. With $SCREENSHOTS it saves both in that directory.
 func (b *Browser) Inspect(name string) {
 	b.t.Helper()
 	for _, s := range []struct {

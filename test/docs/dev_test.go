@@ -15,7 +15,7 @@ var (
 	codePath = regexp.MustCompile("`((?:agent|avahi|cmd|health|packaging|systemd|test)/[^` ]*)`")
 )
 
-// TestNamedCode checks that the tests, files and folders exist that the developers' pages name.
+// TestNamedCode checks that the tests, files and directories exist that the developers' pages name.
 func TestNamedCode(t *testing.T) {
 	var tests []string
 	for _, path := range trackedFiles(t, "*_test.go") {

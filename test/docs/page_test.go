@@ -11,7 +11,7 @@ import (
 	"unicode"
 )
 
-// root is the project's folder.
+// root is the project's directory.
 const root = "../.."
 
 // page is a page of the manual.

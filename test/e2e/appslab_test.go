@@ -64,7 +64,7 @@ const (
 	notesData = "/var/lib/relevo-apps/notes/data"
 )
 
-// putNotes writes that folder under a name.
+// putNotes writes that directory under a name.
 func (n *node) putNotes(t *testing.T, name string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/apps-own.md")

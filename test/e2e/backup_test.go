@@ -102,7 +102,7 @@ func (c *cluster) writeBackups(t *testing.T, on *node) string {
 		t.Errorf("the ConfigMaps were not counted: %s", manifest)
 	}
 
-	// Any member takes the order, and the board with the folder writes it in a service.
+	// Any member takes the order, and the board with the directory writes it in a service.
 	on.waitPrints(t, "relevo backup list", "writes into "+stick)
 	ok(t, c.installDeb(stepContext(t), master, filepath.Join(filepath.Dir(debFile(t, version)), "relevo-web_"+version+"_all.deb")))
 	link := regexp.MustCompile(`https://\S+`).FindString(master.must(t, "relevo web login keeper --role admin"))

@@ -53,7 +53,7 @@ func manualLines(t *testing.T, page, heading string) []string {
 	return slices.Concat(manualBlocks(t, page, heading, "sh")...)
 }
 
-// typeManual types lines of the manual on a host, in the folder with the package, and accepts every
+// typeManual types lines of the manual on a host, in the directory with the package, and accepts every
 // proposal. It returns the output. replace has pairs of a text in the manual and its replacement.
 func (n *node) typeManual(t *testing.T, lines []string, replace ...string) string {
 	t.Helper()

@@ -24,7 +24,7 @@ import (
 
 const aptServer = "http://" + hosts.SwitchIP + ":8001"
 
-// serveFolder serves a folder at aptServer.
+// serveFolder serves a directory at aptServer.
 func (c *cluster) serveFolder(t *testing.T, dir string) {
 	var l net.Listener
 	ok(t, c.lab.Do(func() (err error) { l, err = net.Listen("tcp", strings.TrimPrefix(aptServer, "http://")); return err }))

@@ -25,7 +25,7 @@ type fuzzer struct{ dir, name string }
 // after each input; this is five to fifty times as fast.
 var watched = []string{"encoding/...", "compress/bzip2", "crypto/x509", "net/netip", "gopkg.in/yaml.v3"}
 
-// fuzz runs every fuzzer whose folder and name (agent/cluster/peer/FuzzToken) match the pattern, one on
+// fuzz runs every fuzzer whose directory and name (agent/cluster/peer/FuzzToken) match the pattern, one on
 // each processor at a time.
 func fuzz(pattern string, each time.Duration) error {
 	match, err := regexp.Compile(pattern)
@@ -46,7 +46,7 @@ func fuzz(pattern string, each time.Duration) error {
 	}
 	// The fuzzers that ran least come first, so that an interrupted run is useful, too.
 	slices.SortStableFunc(all, func(x, y fuzzer) int { return cmp.Compare(runs.of[x], runs.of[y]) })
-	built := map[string]func() error{} // by folder, once each
+	built := map[string]func() error{} // by directory, once each
 	for _, f := range all {
 		if built[f.dir] == nil {
 			built[f.dir] = sync.OnceValue(func() error { return buildFuzzers(f.dir, binOf(bins, f.dir)) })
@@ -100,7 +100,7 @@ func binOf(bins, dir string) string {
 
 var fuzzFunc = regexp.MustCompile(`(?m)^func (Fuzz\w+)\(f \*testing\.F\)`)
 
-// fuzzers returns the fuzzers of the project, in the order of their folders.
+// fuzzers returns the fuzzers of the project, in the order of their directories.
 func fuzzers(match *regexp.Regexp) (all []fuzzer, err error) {
 	files, err := exec.Command("git", "ls-files", "*_test.go").Output()
 	if err != nil {

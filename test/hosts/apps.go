@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// appsLayerScript adds programs from the folder $1. With slave propagation the kubelet sees a disk that the host
+// appsLayerScript adds programs from the directory $1. With slave propagation the kubelet sees a disk that the host
 // mounts later.
 const appsLayerScript = `cp "$1/kube-proxy" "$1/kube-controller-manager" "$1/kube-scheduler" "$root/usr/local/bin/"
 sed -i s/--propagation=private/--propagation=slave/ "$root/usr/local/lib/run-pods"

@@ -26,8 +26,8 @@ const (
 	shellPort  = 2323    // of the shell that runs commands on a board; only the lab's network reaches it
 )
 
-// boardImage returns the folder with a new card, and with the kernel and initramfs of each model. It installs
-// the tools and makes the folder at the first call on a machine. Progress goes to out.
+// boardImage returns the directory with a new card, and with the kernel and initramfs of each model. It installs
+// the tools and makes the directory at the first call on a machine. Progress goes to out.
 func boardImage(ctx context.Context, out io.Writer) (string, error) {
 	if err := Install(ctx, out, boardTools); err != nil {
 		return "", err

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Cached returns a folder of the cache, which fill has filled once on this machine. It exists whole or not at all.
+// Cached returns a directory of the cache, which fill has filled once on this machine. It exists whole or not at all.
 // The key covers the Go toolchain, the calling function, and all that it uses of its own package. The name has to cover
 // the rest: that function's arguments, and what it reads at run time.
 func Cached(ctx context.Context, out io.Writer, name string, fill func(dir string) error) (string, error) {
@@ -51,7 +51,7 @@ func Cached(ctx context.Context, out io.Writer, name string, fill func(dir strin
 	return dir, os.Rename(tmp, dir)
 }
 
-// digest returns a short name for the things that a folder of the cache is made of.
+// digest returns a short name for the things that a directory of the cache is made of.
 func digest(parts ...any) string {
 	sum := sha256.Sum256(fmt.Appendln(nil, parts...))
 	return hex.EncodeToString(sum[:6])

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cardScript creates the disk of a host. $1 is its folder, $2 its name, $3 the base image, $4 the
+// cardScript creates the disk of a host. $1 is its directory, $2 its name, $3 the base image, $4 the
 // size of the card in MB. The card is an ext4 image that goes read-only at the first error, as on a
-// Raspberry Pi. With size 0 it is a folder on this machine's disk.
+// Raspberry Pi. With size 0 it is a directory on this machine's disk.
 const cardScript = `set -e
 mkdir -p "$1" "$1/root" "$1/card"
 if [ "$4" != 0 ]; then

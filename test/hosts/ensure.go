@@ -42,7 +42,7 @@ var basePackages = []string{
 	"systemd-sysv",
 }
 
-// baseSetup is a shell script that turns a new Debian in the folder $1 into the base image.
+// baseSetup is a shell script that turns a new Debian in the directory $1 into the base image.
 const baseSetup = `set -e
 cd "$1"
 # Every host gets its own.
@@ -64,7 +64,7 @@ var tools = map[string]string{
 	"mount": "mount", "journalctl": "systemd",
 }
 
-// Base returns the folder of the base image: Debian with systemd, D-Bus, avahi and avahi-utils. Nobody may write
+// Base returns the directory of the base image: Debian with systemd, D-Bus, avahi and avahi-utils. Nobody may write
 // to it. The first call on a machine installs tools and runs mmdebstrap; progress goes to out. The error is a
 // [*SkipError] if this machine cannot run hosts.
 func Base(ctx context.Context, out io.Writer) (base string, err error) {
@@ -102,7 +102,7 @@ func ensureCompiler(ctx context.Context, out io.Writer) error {
 	return Install(ctx, out, need)
 }
 
-// Unpacked returns the folder with the programs of a Debian package. Installing the package would start its
+// Unpacked returns the directory with the programs of a Debian package. Installing the package would start its
 // service.
 func Unpacked(ctx context.Context, out io.Writer, pkg string) (dir string, err error) {
 	dir, err = Cached(ctx, out, "unpacked-"+pkg, func(dir string) error {
@@ -186,7 +186,7 @@ umount "$d/c" "$d/m" "$d"; rmdir "$d"`
 
 func mirror() string { return cmp.Or(os.Getenv(mirrorEnv), "http://deb.debian.org/debian") }
 
-// cacheDir returns the folder for large files that outlive a test.
+// cacheDir returns the directory for large files that outlive a test.
 func cacheDir() (string, error) {
 	dir := cmp.Or(os.Getenv(cacheEnv), defaultCache)
 	if own, err := os.UserCacheDir(); dir == defaultCache && os.Geteuid() != 0 && err == nil {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// etcdInstead makes the unit of the datastore run etcd, with kubeadm's choice of folder and ports.
+// etcdInstead makes the unit of the datastore run etcd, with kubeadm's choice of directory and ports.
 const etcdInstead = `[Service]
 ExecStart=
 ExecStart=/usr/local/bin/etcd --name %s --data-dir /var/lib/etcd --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 \

@@ -135,7 +135,7 @@ func (h *Host) ScriptOnDisk(ctx context.Context, script string) (stdout string, 
 	return h.runOnDisk(ctx, nil, script)
 }
 
-// WriteFile atomically writes a file of a host that is on or off, and creates its folders.
+// WriteFile atomically writes a file of a host that is on or off, and creates its directories.
 func (h *Host) WriteFile(ctx context.Context, path string, data []byte, mode fs.FileMode) error {
 	return h.write(ctx, path, bytes.NewReader(data), mode)
 }
@@ -214,7 +214,7 @@ func (h *Host) Journal(ctx context.Context, units ...string) (string, error) {
 	return out, nil
 }
 
-// Dump writes each host's whole journal, its journal of each unit, and its console into a folder.
+// Dump writes each host's whole journal, its journal of each unit, and its console into a directory.
 func (l *Lab) Dump(ctx context.Context, dir string, units ...string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("dump the journals: %w", err)

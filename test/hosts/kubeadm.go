@@ -51,7 +51,7 @@ func podEtcd(ctx context.Context, out io.Writer) (string, error) {
 //go:embed pods.sh
 var podsScript string
 
-// podsLayerScript puts the programs of the folder $1 and the images of $2 into a layer. stdin is pods.sh.
+// podsLayerScript puts the programs of the directory $1 and the images of $2 into a layer. stdin is pods.sh.
 const podsLayerScript = `chroot "$root" systemctl disable --quiet containerd.service
 mkdir -p "$root/usr/local/lib/images" "$root/opt/cni" "$root/etc/cni/net.d"
 cp "$1/kubeadm" "$1/kubelet" "$root/usr/local/bin/"; cp "$2"/*.tar "$root/usr/local/lib/images/"

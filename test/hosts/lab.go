@@ -32,7 +32,7 @@ type Options struct {
 	Out io.Writer
 	// BootTimeout limits the boot of a host, which takes 1 to 3 s. 0 = 60 s.
 	BootTimeout time.Duration
-	// CardMB is the size of each host's card. 0 = a folder on this machine's disk. Only a card can
+	// CardMB is the size of each host's card. 0 = a directory on this machine's disk. Only a card can
 	// be full or fail.
 	CardMB int
 	// Slow has the profiles of slow hosts, by name.
@@ -65,7 +65,7 @@ type Options struct {
 // Lab is a set of hosts on one bridge. Its methods may be called from several
 // goroutines, but adding hosts and closing only from one.
 type Lab struct {
-	// Dir is the folder with the hosts' disks. Close removes it.
+	// Dir is the directory with the hosts' disks. Close removes it.
 	Dir string
 	// OwnEndpoint makes InstallKubeadm set no controlPlaneEndpoint.
 	OwnEndpoint bool

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// layer is a folder with Debian packages and more, which lies on top of the base image.
+// layer is a directory with Debian packages and more, which lies on top of the base image.
 type layer struct {
 	name     string
 	packages []string
@@ -16,7 +16,7 @@ type layer struct {
 	args     []string
 }
 
-// layerScript installs the packages $4 into the folder $1/upper, on top of the base image $2. $3 is the
+// layerScript installs the packages $4 into the directory $1/upper, on top of the base image $2. $3 is the
 // Debian mirror, $5 the script that follows. The remaining arguments are the script's.
 var layerScript = `set -e
 layer=$1 base=$2 mirror=$3 packages=$4 script=$5; shift 5

@@ -23,7 +23,7 @@ var machineDiskScript string
 
 // emulator is what the host of [Options.Machine] has instead of a container.
 type emulator struct {
-	debian  string // the folder with its system
+	debian  string // the directory with its system
 	hasDisk bool
 }
 
@@ -64,7 +64,7 @@ func (h *Host) makeMachineDisk(ctx context.Context) error {
 	return err
 }
 
-// machineScript runs qemu and the connection for commands, until the machine is off. Arguments: the host's folder,
+// machineScript runs qemu and the connection for commands, until the machine is off. Arguments: the host's directory,
 // its name, its MAC address. What qemu has written outlives it in the page cache, so it need not sync.
 // With random addresses qemu would translate each program again at each start.
 const machineScript = `set -e

@@ -71,7 +71,7 @@ func (h *Host) WatchPauses(ctx context.Context) (pauses []time.Duration, err err
 	return pauses, nil
 }
 
-// eachFile opens the regular files below a folder of the running host.
+// eachFile opens the regular files below a directory of the running host.
 func (h *Host) eachFile(dir string, use func(*os.File) error) error {
 	root, err := h.Path(dir)
 	if err != nil {
@@ -92,7 +92,7 @@ func (h *Host) eachFile(dir string, use func(*os.File) error) error {
 	})
 }
 
-// DropCache takes the content of the files below a folder out of the page cache. Unwritten pages stay.
+// DropCache takes the content of the files below a directory out of the page cache. Unwritten pages stay.
 func (h *Host) DropCache(dir string) error {
 	return h.eachFile(dir, func(f *os.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) })
 }
@@ -104,7 +104,7 @@ type Blocks map[uint64][]uint64
 
 var blockSeed = maphash.MakeSeed()
 
-// Blocks reads the files below a folder.
+// Blocks reads the files below a directory.
 func (h *Host) Blocks(dir string) (Blocks, error) {
 	all, buffer := Blocks{}, make([]byte, 256*blockSize)
 	return all, h.eachFile(dir, func(f *os.File) error {

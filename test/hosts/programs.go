@@ -77,7 +77,7 @@ func datastores(ctx context.Context, out io.Writer) (dir string, err error) {
 	return build(ctx, out, "test/kine", datastoresScript)
 }
 
-// Kubernetes returns the folder with kubeadm, the kubelet and the programs of a control plane. They come
+// Kubernetes returns the directory with kubeadm, the kubelet and the programs of a control plane. They come
 // from conda-forge. The error is a [*SkipError] on a machine that cannot install from there.
 func Kubernetes(ctx context.Context, out io.Writer) (dir string, err error) {
 	v, built := kubernetesRelease(), os.Getenv(kubernetesEnv) == fromSource
@@ -91,7 +91,7 @@ func Kubernetes(ctx context.Context, out io.Writer) (dir string, err error) {
 	return build(ctx, out, "test/kube", fmt.Sprintf(kubeScript, sourceRelease, dir))
 }
 
-// kubeScript builds the module $1 as the version %[1]s, and takes the kubelet and kube-proxy from the folder %[2]s.
+// kubeScript builds the module $1 as the version %[1]s, and takes the kubelet and kube-proxy from the directory %[2]s.
 const kubeScript = `grep -q 'k8s.io/kubernetes v%[1]s$' "$1/go.mod"
 v=k8s.io/component-base/version
 CGO_ENABLED=0 go build -C "$1" -trimpath -o "$PWD/kubeadm" -ldflags="-s -w -X $v.gitVersion=v%[1]s -X $v.gitMajor=1 -X $v.gitMinor=$(echo %[1]s | cut -d. -f2)"
@@ -118,7 +118,7 @@ func goInstall(ctx context.Context, out io.Writer, pkg, version string) (string,
 	return filepath.Join(dir, name), err
 }
 
-// fromCondaForge installs packages, and returns the folder of their programs.
+// fromCondaForge installs packages, and returns the directory of their programs.
 func fromCondaForge(ctx context.Context, out io.Writer, name string, packages ...string) (dir string, err error) {
 	dir, err = Cached(ctx, out, name+"-"+digest(packages), func(dir string) error {
 		if _, err := exec.LookPath("micromamba"); err != nil {
@@ -134,7 +134,7 @@ func fromCondaForge(ctx context.Context, out io.Writer, name string, packages ..
 // goBuild begins a script for build. The program is static, so that it runs on hosts with any C library.
 const goBuild = `CGO_ENABLED=0 go build -C "$1" -trimpath -ldflags='-s -w' -o`
 
-// build runs a script in a new folder of the cache, and returns that. $1 is the folder of a module of this repository.
+// build runs a script in a new directory of the cache, and returns that. $1 is the directory of a module of this repository.
 func build(ctx context.Context, out io.Writer, module, script string) (string, error) {
 	root, err := repoRoot()
 	if err != nil {
@@ -153,7 +153,7 @@ func build(ctx context.Context, out io.Writer, module, script string) (string, e
 	})
 }
 
-// kubeLayer returns a folder with kine and kube-apiserver below usr/local/bin, for use as an overlay's lower layer.
+// kubeLayer returns a directory with kine and kube-apiserver below usr/local/bin, for use as an overlay's lower layer.
 func kubeLayer(ctx context.Context, out io.Writer) (string, error) {
 	bin, err := ControlPlane(ctx, out)
 	if err != nil {
@@ -165,7 +165,7 @@ func kubeLayer(ctx context.Context, out io.Writer) (string, error) {
 	})
 }
 
-// repoRoot returns the folder with relevo's go.mod: the working directory or one above it.
+// repoRoot returns the directory with relevo's go.mod: the working directory or one above it.
 func repoRoot() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {

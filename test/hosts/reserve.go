@@ -10,13 +10,13 @@ import (
 )
 
 // A machine has a fixed number of places for labs, which all processes share. The lock of a place is
-// outside of the cache folder, because two processes can use different ones.
+// outside of the cache directory, because two processes can use different ones.
 const (
 	places    = 8
 	placeLock = "/run/lock/rlv-lab-%d.lock"
 )
 
-// place is the right to run one lab. The lab's cgroup and folder are named after it, so the next lab there
+// place is the right to run one lab. The lab's cgroup and directory are named after it, so the next lab there
 // finds what a killed one has left, and never touches a living one.
 type place struct {
 	name string

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// logsEnv names the folder for the journals of failed tests. The default is logs in the cache
+// logsEnv names the directory for the journals of failed tests. The default is logs in the cache
 // folder.
 const logsEnv = "RELEVO_TEST_LOGS"
 
@@ -21,7 +21,7 @@ var reportedUnits = []string{"relevo.service", "kine.service", "kube-apiserver.s
 
 // NewLab is [New] for a test. It skips the test on machines that cannot run hosts, and closes the
 // lab at the end. After a failure it prints the last lines of the control plane's and relevo's
-// journals, and saves the whole journals in a folder. Events of the hosts go to the test's log,
+// journals, and saves the whole journals in a directory. Events of the hosts go to the test's log,
 // with the seconds since the start.
 func NewLab(t testing.TB, o Options) *Lab {
 	t.Helper()

@@ -70,7 +70,7 @@ func TestDuplicate(t *testing.T) {
 // TestSameMachineID: hosts whose card was copied after its first start have one machine-id. The status
 // and the doctor warn of all at once.
 func TestSameMachineID(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) { // which share one folder in place of /
+	testcluster.Founded(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) { // which share one directory in place of /
 		told := func() (named string, found string) {
 			t.Helper()
 			st, err := w.Host("n2").Ask().Status(t.Context())

@@ -135,7 +135,7 @@ func TestOldVote(t *testing.T) {
 	}
 }
 
-// TestLostVote: the folder with a host's vote was emptied, or a file in it is damaged.
+// TestLostVote: the directory with a host's vote was emptied, or a file in it is damaged.
 func TestLostVote(t *testing.T) {
 	for name, spoil := range map[string]func(dir string) error{
 		"emptied": os.RemoveAll,

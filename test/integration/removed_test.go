@@ -243,7 +243,7 @@ func TestRefusalNotConfirmed(t *testing.T) {
 	})
 }
 
-// signRemoval makes the statement that h was removed, signed by the CA in the folder pki.
+// signRemoval makes the statement that h was removed, signed by the CA in the directory pki.
 func signRemoval(w *testcluster.World, h *testcluster.Host, pki string) peer.Verdict {
 	w.T.Helper()
 	ca, err := peer.LoadAuthority(pki)

@@ -28,7 +28,7 @@ import (
 type box struct {
 	t      *testing.T
 	pid    string
-	root   string // its root folder as this process sees it
+	root   string // its root directory as this process sees it
 	binary string // that the tests run, in the box
 	old    bool   // the program is k3s v1.21, not a later release
 }

@@ -23,8 +23,8 @@ import (
 
 const module = "relevo.dev/relevo/"
 
-// layers orders the folders, the lowest first. One imports and calls only those before it, and those of its own
-// name. A folder that is not listed belongs to the one above it in the tree.
+// layers orders the directories, the lowest first. One imports and calls only those before it, and those of its own
+// name. A directory that is not listed belongs to the one above it in the tree.
 var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/legacy agent/api
 	agent/kube/kubeconfig agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
@@ -169,7 +169,7 @@ func TestLayout(t *testing.T) {
 	})
 }
 
-// withAddons lists the folders and files that may import an add-on.
+// withAddons lists the directories and files that may import an add-on.
 var withAddons = []string{"agent/addons", "cmd/relevo/main.go", "test/docs", "test/e2e", "test/golden"}
 
 // addonImports finds all other imports of add-ons. It reads the files, so no build tag hides one.

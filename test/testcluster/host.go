@@ -391,7 +391,7 @@ func HasRow(rows []uint64, rev uint64) bool {
 	return false
 }
 
-// CopyDisk copies the files of a host into a new folder.
+// CopyDisk copies the files of a host into a new directory.
 func (w *World) CopyDisk(from, to string) {
 	w.T.Helper()
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {

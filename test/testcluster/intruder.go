@@ -19,7 +19,7 @@ import (
 	"relevo.dev/relevo/agent/membership"
 )
 
-// Impostor is a host called name, whose certificate was made with the CA's key in the folder stolen.
+// Impostor is a host called name, whose certificate was made with the CA's key in the directory stolen.
 func (w *World) Impostor(stolen string, name, ip string) *Host {
 	w.T.Helper()
 	h := w.Hosts[0].Replacement(ip, "impostor-"+name+ip)
@@ -67,7 +67,7 @@ func (h *Host) TryPort(at *Host) error {
 	return nil
 }
 
-// CopySecrets copies what a thief of a voter's card has, and returns the folder.
+// CopySecrets copies what a thief of a voter's card has, and returns the directory.
 func (h *Host) CopySecrets() string {
 	h.World.T.Helper()
 	dir := h.Dir + "-stolen"

@@ -36,7 +36,7 @@ type World struct {
 	Started time.Time
 	skipped atomic.Int64 // see Skip
 	asked   atomic.Int64 // calls of Host.Ask
-	Machine string       // an empty folder in place of / for the health checks
+	Machine string       // an empty directory in place of / for the health checks
 	Hosts   []*Host
 	Log     *tail
 

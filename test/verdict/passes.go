@@ -40,7 +40,7 @@ func readFeatures(path string) (map[string][]string, error) {
 	return features, nil
 }
 
-// passes is a folder with a file for each test on hosts, which names the tree on which it last passed.
+// passes is a directory with a file for each test on hosts, which names the tree on which it last passed.
 type passes struct {
 	dir  string
 	tree string // under test; "" = unknown

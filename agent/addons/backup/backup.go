@@ -4,7 +4,7 @@
 //	a check    job ─▶ its agent ─▶ a standby, or else the master: examine.go starts the control plane on it
 //	a restore  job ─▶ its agent ─▶ the master: examine.go, then restore.go has it promoted anew, on the backup
 //
-// On the board with the folder, ledger.go keeps what was written, and schedule.go starts the job at night.
+// On the board with the directory, ledger.go keeps what was written, and schedule.go starts the job at night.
 package backup
 
 import (

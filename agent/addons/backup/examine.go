@@ -24,7 +24,7 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// StageName names the folder and the sandbox of a backup that the agent has unpacked.
+// StageName names the directory and the sandbox of a backup that the agent has unpacked.
 const StageName = "backup-check"
 
 // keptFor is how long a backup stays unpacked while a person thinks about its restore.
@@ -182,7 +182,7 @@ func (k *Keeper) tidy(ctx context.Context) {
 	remove(StageName, &k.stage.mu, "")
 	if unlock, err := staging.LockOpening(k.Cluster.Config.DataDir); err == nil { // its command was killed
 		remove(staging.Opened, new(sync.Mutex), "")
-		_ = unlock() // only closes a folder
+		_ = unlock() // only closes a directory
 	}
 	for wait.On(ctx, k.stage.kept) {
 		k.stage.mu.Lock()

@@ -57,7 +57,7 @@ func (k *Keeper) readLedger() {
 	}
 }
 
-// with returns the record after a note. folder is that of the configuration.
+// with returns the record after a note. directory is that of the configuration.
 func (r record) with(n api.BackupNote, folder string, now time.Time) record {
 	r.Backups = slices.DeleteFunc(slices.Clone(r.Backups), func(b api.Backup) bool { return slices.Contains(n.Pruned, b.File) || slices.Contains(n.Gone, b.File) })
 	for i, b := range r.Backups {
@@ -76,7 +76,7 @@ func (r record) with(n api.BackupNote, folder string, now time.Time) record {
 			r.Backups[i].Retention = planned.Retention
 		}
 	}
-	// A backup into another folder is a person's, who has seen its outcome. But the first may be about to become the folder.
+	// A backup into another directory is a person's, who has seen its outcome. But the first may be about to become the directory.
 	if n.Folder == "" || n.Folder != folder && (folder != "" || n.Written == nil) {
 		return r
 	}

@@ -80,7 +80,7 @@ func (k *Keeper) Orders() []api.Action {
 	return []api.Action{{Verb: api.VerbBackup, On: api.OnThisHost, Do: k.order}}
 }
 
-// order has a board with a folder begin a backup.
+// order has a board with a directory begin a backup.
 func (k *Keeper) order(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
 	all, err := k.list(ctx)
 	if err != nil {

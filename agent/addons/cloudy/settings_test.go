@@ -107,7 +107,7 @@ func TestSettings(t *testing.T) {
 			t.Errorf("%s:\n got %+v\nwant %+v", name, got, c.want)
 		}
 	}
-	// A folder in place of a file is only reported.
+	// A directory in place of a file is only reported.
 	root := t.TempDir()
 	os.MkdirAll(filepath.Join(root, "etc/avahi-ps.conf"), 0o755)
 	if got := ReadSettings(root, none); len(got.Problems) != 1 || len(got.Backends) != 1 {

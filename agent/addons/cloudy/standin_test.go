@@ -153,7 +153,7 @@ func TestPublishRefuses(t *testing.T) {
 	if files, _ := os.ReadDir(dir); len(files) != 0 {
 		t.Errorf("%v was written", files)
 	}
-	// A folder that is not writable, and a full one.
+	// A directory that is not writable, and a full one.
 	file := filepath.Join(dir, "file")
 	os.WriteFile(file, nil, 0o644)
 	if out, code := call(t, Standin{Store: FileStore{Dir: file}}, "publish", "x", "http", "80"); code != 1 || !strings.Contains(out, "publish http 80") {

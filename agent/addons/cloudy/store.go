@@ -39,7 +39,7 @@ type FileStore struct {
 	Dir string
 }
 
-// DefaultServicesDir is the folder from which the agent reads services.
+// DefaultServicesDir is the directory from which the agent reads services.
 const DefaultServicesDir = "/etc/relevo/services.d"
 
 const (
@@ -144,7 +144,7 @@ func (s FileStore) Entries(context.Context) ([]Entry, error) {
 	return list, errors.Join(faults...)
 }
 
-// names returns the sorted names of our files; none if the folder does not exist.
+// names returns the sorted names of our files; none if the directory does not exist.
 func (s FileStore) names() ([]string, error) {
 	all, err := os.ReadDir(s.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -43,7 +43,7 @@ func listenSocket(path, group string, everybody bool, log *slog.Logger) (net.Lis
 	}
 	err = os.Chmod(tmp, mode)
 	if gid, ok := socketGroup(group); err == nil && ok {
-		// relevo.service gives the folder the setgid bit: the socket then has the right group
+		// relevo.service gives the directory the setgid bit: the socket then has the right group
 		// already, and nothing is left to do. The agent may not do more itself.
 		if err = durable.GiveTo(tmp, os.Geteuid(), gid); errors.Is(err, durable.ErrOwner) {
 			log.Warn("only root can use the socket: its group could not be set, so there are no operators", "group", group, "why", err, "do", "systemd-tmpfiles --create relevo.conf, then restart relevo")

@@ -16,7 +16,7 @@ import (
 )
 
 // A voter's store can be older than what the voter has promised: somebody put back an image of its SD
-// card, a virtual machine went back to a snapshot, or the folder was emptied. Such a voter could vote
+// card, a virtual machine went back to a snapshot, or the directory was emptied. Such a voter could vote
 // twice in one raft term, or help to elect an arbiter that lacks what was agreed on. It cannot notice
 // that alone. But the other voters remember what it confirmed to them (package membership asks them).
 //
@@ -58,7 +58,7 @@ func (q *Quorum) Watermark() Watermark { return Watermark{q.raft.CurrentTerm(), 
 func (q *Quorum) Stored() Watermark { return Watermark{q.raft.CurrentTerm(), q.raft.LastIndex()} }
 
 // Stored returns how far the store in cfg.Dir reaches, and whether it has no vote until it is renewed. Its
-// error wraps ErrDamaged if the store cannot be trusted. Nobody else may use the folder meanwhile.
+// error wraps ErrDamaged if the store cannot be trusted. Nobody else may use the directory meanwhile.
 func Stored(cfg Config) (reach Watermark, suspended bool, err error) {
 	s, err := openStore(cfg.Dir, cfg.Node, cfg.Cluster, func(error) {}, newLogger(cfg.Log))
 	if err != nil {
@@ -91,10 +91,10 @@ func (q *Quorum) Unproven() bool { return q.gate.unproven.Load() }
 // Suspended reports whether this node has no vote until the others have renewed it.
 func (q *Quorum) Suspended() bool { return q.gate.suspended.Load() != nil }
 
-const suspendedFile = "suspended" // in the folder of the store, holds a Watermark as JSON
+const suspendedFile = "suspended" // in the directory of the store, holds a Watermark as JSON
 
 // Suspend puts the store in cfg.Dir aside, and makes an empty one that has no vote until the other voters
-// have renewed it. known is what they know this node has promised. Nobody else may use the folder
+// have renewed it. known is what they know this node has promised. Nobody else may use the directory
 // meanwhile.
 func Suspend(cfg Config, known Watermark) error {
 	fail := func(err error) error { return fmt.Errorf("replacing the vote of this node in %s: %w", cfg.Dir, err) }

@@ -20,10 +20,10 @@ type Duty struct {
 // CheckState names the finding of [Duty.Remembered].
 const CheckState = "state"
 
-// StateAdvice tells a person what to do about a folder in memory.
+// StateAdvice tells a person what to do about a directory in memory.
 const StateAdvice = "put relevo's folder (`data_dir`) on a disk of its own, or switch the overlay file system off with `sudo raspi-config`: docs/install.md, Read-only and overlay file systems, has the lines"
 
-// Remount returns the command that makes a folder writable whose file system is mounted read-only.
+// Remount returns the command that makes a directory writable whose file system is mounted read-only.
 func Remount(folder string) string {
 	return "sudo mount -o remount,rw " + cmp.Or(storage.Under(folder).Point, "/")
 }

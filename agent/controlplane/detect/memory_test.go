@@ -7,7 +7,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// TestRemount checks that the command names the mount point, which need not be / or the folder itself.
+// TestRemount checks that the command names the mount point, which need not be / or the directory itself.
 func TestRemount(t *testing.T) {
 	if got := Remount("/proc/self/none"); got != "sudo mount -o remount,rw /proc" {
 		t.Error(got)

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// The certificates that k3s renews when it starts, below its data folder (k3s v1.36, pkg/daemons/control/deps and
+// The certificates that k3s renews when it starts, below its data directory (k3s v1.36, pkg/daemons/control/deps and
 // pkg/agent/config). Older releases made others, too. Those stay on the disk and run out, and nothing uses them.
 var (
 	AgentCertificates  = below("agent/", "client-kubelet serving-kubelet client-kube-proxy client-k3s-controller")

@@ -1,7 +1,7 @@
 // Package kubeadm handles the control plane that kubeadm made on a host: etcd, the API server and two
 // controllers as static pods of the kubelet.
 //
-// The kubelet runs what lies in its folder of manifests, and skips names that begin with a dot. So the
+// The kubelet runs what lies in its directory of manifests, and skips names that begin with a dot. So the
 // manifests are called .etcd.yaml and so on, unless this host holds the master lease. [Pods] renames them,
 // and ends the containers; the kubelet itself goes on as that of a worker. [Localize] turns the files of
 // another master into this host's.
@@ -18,7 +18,7 @@ const Unit = "relevo-kubeadm.service"
 // WatchUnit starts [Pods.Enforce] when a manifest appears.
 const WatchUnit = "relevo-kubeadm.path"
 
-// Dir is kubeadm's folder.
+// Dir is kubeadm's directory.
 const Dir = "/etc/kubernetes"
 
 // EtcdURL is where the control plane reaches its etcd.

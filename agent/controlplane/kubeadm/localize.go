@@ -171,7 +171,7 @@ func replaceWord(s, old, now, before, after string) string {
 }
 
 // Prepare makes the files below dir fit this host before the control plane starts. It follows an address that DHCP
-// has changed, and makes the folders without which the kubelet starts no pod. own is the host's address in its
+// has changed, and makes the directories without which the kubelet starts no pod. own is the host's address in its
 // network, and has reports whether the host has an address.
 func Prepare(dir string, own netip.Prefix, has func(netip.Addr) bool) error {
 	plane, err := ReadPlane(Here(dir), Components...)

@@ -28,7 +28,7 @@ type Pod struct {
 	own    []place  // where it names the board
 }
 
-// Mount is a file or folder of the host that a container sees.
+// Mount is a file or directory of the host that a container sees.
 type Mount struct {
 	At, Host string
 	Type     string // Kubernetes' name for what the kubelet expects there, such as Directory

@@ -151,7 +151,7 @@ func (c Plane) Flaws(vip netip.Addr) (out []Flaw) {
 	return out
 }
 
-// DataFrom tells where the manifest of etcd names the folder of its data.
+// DataFrom tells where the manifest of etcd names the directory of its data.
 func (c Plane) DataFrom() string { return c.pods[etcd].mountOf(c.pods[etcd].Flag("data-dir")).From }
 
 // Strays lists the files beside the four manifests from which the kubelet would run a part of a control plane. It
@@ -179,7 +179,7 @@ func Strays(dir string) (paths []string) {
 
 // Node holds what the kubelet of a host is told.
 type Node struct {
-	Manifests string // the folder of its static pods
+	Manifests string // the directory of its static pods
 	Runtime   string // the socket of the container runtime
 }
 

@@ -30,7 +30,7 @@ type Kubelet interface {
 
 // Pods runs the control plane's static pods. One process calls Run, others Kill and Guard.
 type Pods struct {
-	Dir     string // kubeadm's folder
+	Dir     string // kubeadm's directory
 	Mark    string // a file in /run, which exists while the pods may run
 	Proc    string // /proc, except in tests
 	Kubelet Kubelet

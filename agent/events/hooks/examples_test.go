@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// TestExamples runs the example hooks with replacements for mail and curl, and with a folder in
+// TestExamples runs the example hooks with replacements for mail and curl, and with a directory in
 // place of the LED.
 func TestExamples(t *testing.T) {
 	dir := t.TempDir()

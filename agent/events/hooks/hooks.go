@@ -1,7 +1,7 @@
 // Package hooks runs an administrator's own programs when a condition, a role or a member
 // changes.
 //
-// The agent passes events to [Runner.Post]. The runner reads the folder of hooks and calls its
+// The agent passes events to [Runner.Post]. The runner reads the directory of hooks and calls its
 // [Program] for each hook and event. A hook gets the facts as environment variables and as JSON
 // on its standard input. Results come back as [Runner.Problems] and [Runner.Runs].
 //
@@ -30,7 +30,7 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// DefaultDir is the folder for hooks.
+// DefaultDir is the directory for hooks.
 const DefaultDir = "/etc/relevo/hooks.d"
 
 // DefaultLimit is how long a hook may run for one event.
@@ -112,7 +112,7 @@ type Program func(ctx context.Context, path string, env []string, stdin []byte, 
 type Config struct {
 	Dir     string // absolute
 	Run     Program
-	Owner   int // user id that must own the folder and the files
+	Owner   int // user id that must own the directory and the files
 	Cluster string
 	Host    string
 	Log     *slog.Logger
@@ -121,7 +121,7 @@ type Config struct {
 // Limits and timing.
 const (
 	maxHooks   = 16
-	maxEntries = 256 // files in the folder
+	maxEntries = 256 // files in the directory
 	maxWaiting = 32  // events for one hook
 	rescan     = time.Minute
 	// graceTime is how much longer than its limit the end of a run is waited for. systemd does

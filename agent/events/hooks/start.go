@@ -87,7 +87,7 @@ func readHead(path string) []byte {
 	return head[:n]
 }
 
-// SwitchedOff returns the scripts in a folder of hooks that are not run because nobody may execute
+// SwitchedOff returns the scripts in a directory of hooks that are not run because nobody may execute
 // them. Somebody may have switched them off, or copied them from a medium that does not keep that
 // right.
 func SwitchedOff(dir string) (paths []string) {

@@ -22,7 +22,7 @@ func TestInspectSpace(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	d := &host.Dataset{DataDir: dir, Path: filepath.Join(dir, "server/db/state.db"), Copy: filepath.Join(dir, "copy.db")} // its folder is still to be made
+	d := &host.Dataset{DataDir: dir, Path: filepath.Join(dir, "server/db/state.db"), Copy: filepath.Join(dir, "copy.db")} // its directory is still to be made
 	if found := inspectSpace(t.Context(), d); len(found) > 0 {
 		t.Errorf("without a copy there is nothing to judge: %+v", found)
 	}

@@ -34,7 +34,7 @@ func Owners(sudoUser string) (out []Owner) {
 	return out
 }
 
-// Do runs f with the user's rights on files. So no link in a home folder can lead root to a file that its
+// Do runs f with the user's rights on files. So no link in a home directory can lead root to a file that its
 // owner could not change, and new files belong to that owner.
 func (o Owner) Do(f func() error) error {
 	if o.UID == os.Geteuid() {

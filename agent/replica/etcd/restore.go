@@ -18,8 +18,8 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// etcd's data directory has one folder, member, with the database in snap/db and the log in wal. A member's
-// log and membership do not fit another host. So Install makes the folder with the database alone. An etcd
+// etcd's data directory has one directory, member, with the database in snap/db and the log in wal. A member's
+// log and membership do not fit another host. So Install makes the directory with the database alone. An etcd
 // that starts on it begins a log, and makes itself the only member of a new cluster, as its command line
 // says. Tried with etcd 3.5, 3.6 and 3.7.
 

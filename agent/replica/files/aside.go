@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// AsideDir returns the folder in which Install keeps the files that it replaces or moves away,
-// by their paths. dir is the mirror's folder.
+// AsideDir returns the directory in which Install keeps the files that it replaces or moves away,
+// by their paths. dir is the mirror's directory.
 func AsideDir(dir string) string { return dir + "-aside" }
 
 // maxAside limits the number of versions that are kept of one file, after the first.
@@ -81,9 +81,9 @@ func backUp(dir, path string, r *os.Root, rel string) error {
 	return o.save(to)
 }
 
-// moveExtras moves to AsideDir the files in the applied folders that are not among the
+// moveExtras moves to AsideDir the files in the applied directories that are not among the
 // installed entries. If this host was the master before, such a file was deleted on the master
-// since, and the control plane would create its objects again. A folder that the master does
+// since, and the control plane would create its objects again. A directory that the master does
 // not have is left alone: then this host's identity differs from the master's there.
 //
 // The error lists the files that could not be moved. It is no reason to stop the promotion.

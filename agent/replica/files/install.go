@@ -84,9 +84,9 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 // serves all that wait with one flush.
 const parallelFiles = 16
 
-// installAll installs the folders and links in order, and then the files in them.
+// installAll installs the directories and links in order, and then the files in them.
 func installAll(all []Entry, install func(*Entry) error) error {
-	byName := map[string][]*Entry{} // files of one name take turns: through a linked folder they may be the same
+	byName := map[string][]*Entry{} // files of one name take turns: through a linked directory they may be the same
 	for i := range all {
 		if e, name := &all[i], filepath.Base(all[i].Path); e.Kind == kindFile {
 			byName[name] = append(byName[name], e)
@@ -167,7 +167,7 @@ func installEntry(dir string, e *Entry, base string) (wrote bool, err error) {
 	if err := backUp(dir, e.Path, r, rel); err != nil {
 		return false, err
 	}
-	// kubelet and others read whole folders, but skip names that begin with a dot.
+	// kubelet and others read whole directories, but skip names that begin with a dot.
 	tmp := filepath.Join(filepath.Dir(rel), "."+filepath.Base(rel)+".relevo-new")
 	if err := r.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err

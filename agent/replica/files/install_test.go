@@ -157,7 +157,7 @@ func TestDeletedOnTheMaster(t *testing.T) {
 	}
 }
 
-// TestNotMovedAway checks that a folder that the master does not have is left alone, and that a
+// TestNotMovedAway checks that a directory that the master does not have is left alone, and that a
 // file that cannot be kept is switched off and reported.
 func TestNotMovedAway(t *testing.T) {
 	w := server(t)

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// LayOut writes the mirrored identity below another folder, which it creates: /etc/x becomes
-// <under>/etc/x. The files belong to this process (0600, folders 0700) and have the
+// LayOut writes the mirrored identity below another directory, which it creates: /etc/x becomes
+// <under>/etc/x. The files belong to this process (0600, directories 0700) and have the
 // modification time that Install gives them. They are for looking at and for rehearsals.
 func LayOut(dir string, roots []string, under string) error {
 	man, err := load(dir, roots)

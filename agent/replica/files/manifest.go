@@ -16,7 +16,7 @@ import (
 
 // Spec defines an identity. All paths are absolute.
 type Spec struct {
-	Roots   []string // files and folders that belong to it
+	Roots   []string // files and directories that belong to it
 	MayMiss []string // those of Roots that may be absent, or vanish
 	Needed  []string // files without which the identity is incomplete
 	// Named returns the files that the settings of the control plane name; nil = they are not known.
@@ -27,9 +27,9 @@ type Spec struct {
 	// Hidden has those files of Roots that the control plane would use as soon as they are there, each with
 	// the path at which it waits. Install puts it there.
 	Hidden map[string]string
-	// Applied lists folders among Roots from which the control plane applies every file.
+	// Applied lists directories among Roots from which the control plane applies every file.
 	Applied []string
-	// More returns, on the master, further files and folders that the control plane reads by its present
+	// More returns, on the master, further files and directories that the control plane reads by its present
 	// settings; nil = there are none. They may be absent. A standby takes those that Accept allows.
 	More   func() []string
 	Accept func(path string) bool
@@ -63,7 +63,7 @@ const (
 	kindLink = "link"
 )
 
-// Entry describes one file, folder or symbolic link.
+// Entry describes one file, directory or symbolic link.
 type Entry struct {
 	Path   string `json:"path"` // absolute, clean
 	Kind   string `json:"kind"`
@@ -77,7 +77,7 @@ type Entry struct {
 	Target string `json:"target,omitempty"` // of a link
 }
 
-// Manifest lists the whole identity, folders before their content.
+// Manifest lists the whole identity, directories before their content.
 type Manifest struct {
 	Version int     `json:"version"`
 	Digest  string  `json:"digest"` // over all entries
@@ -233,7 +233,7 @@ func rootOf(path string, roots []string) string {
 	return ""
 }
 
-// syncPath waits until a file, or the renames in a folder, are on disk.
+// syncPath waits until a file, or the renames in a directory, are on disk.
 func syncPath(path string) error {
 	d, err := os.Open(path)
 	if err != nil {

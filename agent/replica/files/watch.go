@@ -53,7 +53,7 @@ func (s *Scanner) Run(ctx context.Context) error {
 				return nil
 			}
 			if rootOf(e.Name, roots) == "" {
-				continue // another file in the folder above a root
+				continue // another file in the directory above a root
 			}
 			if e.Has(fsnotify.Create | fsnotify.Remove | fsnotify.Rename) {
 				all = s.watchFolders(w, roots) // folders come and go
@@ -73,7 +73,7 @@ func (s *Scanner) listedRoots() []string {
 	return s.roots
 }
 
-// watchFolders watches the folders that are not watched yet, and reports whether all are.
+// watchFolders watches the directories that are not watched yet, and reports whether all are.
 func (s *Scanner) watchFolders(w *fsnotify.Watcher, roots []string) bool {
 	folders, complete := []string{}, true
 	for _, root := range roots {

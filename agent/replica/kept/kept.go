@@ -1,6 +1,6 @@
 // Package kept names, lists and removes the datastores that were set aside. They lie beside the path where
 // they were, and may be the only trace of writes that a failover lost. A datastore is a file, with its log
-// `-wal` beside it, or a folder.
+// `-wal` beside it, or a directory.
 package kept
 
 import (
@@ -71,7 +71,7 @@ func List(path string) ([]Datastore, error) {
 	return list, nil
 }
 
-// size returns that of a file, or of all files in a folder; 0 if it is not there.
+// size returns that of a file, or of all files in a directory; 0 if it is not there.
 func size(path string) (bytes int64) {
 	_ = filepath.WalkDir(path, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {

@@ -66,7 +66,7 @@ func installedFor(ctx context.Context, path string, term uint64) bool {
 }
 
 // Install puts the copy at dst, after Aside has set the old datastore aside, and gives it the
-// old one's owner and mode (or the folder's owner and 0600). On one file system it renames the
+// old one's owner and mode (or the directory's owner and 0600). On one file system it renames the
 // copy; across file systems it copies, syncs and renames. It may be called again after a crash:
 // once the database at dst is the one for this term, it does nothing.
 func Install(ctx context.Context, copyPath, dst string, term uint64) error {

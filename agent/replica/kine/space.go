@@ -11,7 +11,7 @@ import (
 // spaceMargin is left free for kine's WAL beside a restored datastore.
 const spaceMargin = 32 << 20
 
-// CheckSpace checks that the folder of dst has room for the copy. On the copy's own file system
+// CheckSpace checks that the directory of dst has room for the copy. On the copy's own file system
 // that is only a margin, because Install renames it.
 func CheckSpace(copyPath, dst string) error {
 	need, _, err := spaceNeeded(copyPath, dst)

@@ -46,7 +46,7 @@ type Object struct {
 	Writes   int    `json:"writes"`     // number of lost writes
 	Size     int64  `json:"size_bytes"` // of the newest value; 0 if the object was deleted
 	Now      Now    `json:"now"`
-	File     string `json:"file,omitempty"` // relative to the folder; set by Write
+	File     string `json:"file,omitempty"` // relative to the directory; set by Write
 }
 
 // Count is the number of writes to objects that are not listed.

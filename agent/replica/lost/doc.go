@@ -2,7 +2,7 @@
 // new one never saw.
 //
 // It knows the databases on this host, and how their histories parted. It changes none. What it
-// finds goes to the caller as a Report, and, if wanted, as files into a new folder.
+// finds goes to the caller as a Report, and, if wanted, as files into a new directory.
 //
 // Before a promotion jumps the revisions ahead, it notes in the datastore up to which revision it has
 // everything (kine.Fork: From). The note is replicated with the rest, so every later copy knows where

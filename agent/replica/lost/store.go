@@ -58,7 +58,7 @@ func (k Kine) IsDamaged(err error) bool {
 // IsEmpty implements [Store].
 func (Kine) IsEmpty(err error) bool { return errors.Is(err, kine.ErrEmpty) }
 
-// Etcd opens the folder "member" of an etcd, which may run, and copies.
+// Etcd opens the directory "member" of an etcd, which may run, and copies.
 type Etcd struct{ Own *etcd.Datastore }
 
 // Open implements [Store].

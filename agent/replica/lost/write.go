@@ -15,7 +15,7 @@ import (
 	"strings"
 )
 
-// IndexFile lists the objects in a folder that Write has written, and the deleted ones, which
+// IndexFile lists the objects in a directory that Write has written, and the deleted ones, which
 // have no file.
 const IndexFile = "index.json"
 
@@ -24,8 +24,8 @@ const IndexFile = "index.json"
 // For a value in JSON there is also a .json, indented. Objects without a namespace are in "_".
 // Write sets Object.File.
 //
-// Write creates the folder, or uses an empty one. There may be Secrets among the objects, so
-// only the folder's owner may have access. After an error the files that were written stay.
+// Write creates the directory, or uses an empty one. There may be Secrets among the objects, so
+// only the directory's owner may have access. After an error the files that were written stay.
 func Write(ctx context.Context, r *Report, dir string) error {
 	root, err := openFolder(dir)
 	if err != nil {
@@ -49,7 +49,7 @@ func Write(ctx context.Context, r *Report, dir string) error {
 	return nil
 }
 
-// openFolder creates the folder, or checks that it is empty. Through an os.Root nothing can be
+// openFolder creates the directory, or checks that it is empty. Through an os.Root nothing can be
 // written outside it, whatever the objects are called.
 func openFolder(dir string) (*os.Root, error) {
 	err := os.Mkdir(dir, 0o700)
@@ -66,7 +66,7 @@ func openFolder(dir string) (*os.Root, error) {
 	return root, nil
 }
 
-// checkPrivate checks that the folder is empty and that only its owner has access.
+// checkPrivate checks that the directory is empty and that only its owner has access.
 func checkPrivate(root *os.Root) error {
 	f, err := root.Open(".")
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
 )
 
-// files returns the files below a folder, path to content, and checks their modes.
+// files returns the files below a directory, path to content, and checks their modes.
 func files(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -131,7 +131,7 @@ func TestWrite(t *testing.T) {
 		t.Errorf("%d files", len(got))
 	}
 
-	// Write accepts only an empty folder with no access for others.
+	// Write accepts only an empty directory with no access for others.
 	if err := Write(t.Context(), &r, dir); err == nil || !strings.Contains(err.Error(), "not empty") {
 		t.Errorf("wrote twice: %v", err)
 	}

@@ -90,7 +90,7 @@ func isUnpacked(program, dataDir string) (bool, error) {
 }
 
 // archiveName returns the name of the archive in a k3s program, its SHA-256, which is also the
-// name of the folder that it is unpacked to. It returns "" for a program without an archive.
+// name of the directory that it is unpacked to. It returns "" for a program without an archive.
 func archiveName(r io.Reader) (string, error) {
 	const digits, end = 64, ".tar."
 	buf, n := make([]byte, 1<<20), 0
@@ -118,7 +118,7 @@ func archiveName(r io.Reader) (string, error) {
 	}
 }
 
-// prepareK3s makes the identity in the scratch folder usable for a k3s server there.
+// prepareK3s makes the identity in the scratch directory usable for a k3s server there.
 func (r *run) prepareK3s() error {
 	dir := r.identity + r.DataDir
 	// If a file differs from the datastore and is newer, k3s does not start. If it is older, k3s writes it

@@ -30,7 +30,7 @@ const CanaryKey = "/registry/configmaps/kube-system/relevo-canary"
 
 // Config configures one rehearsal.
 type Config struct {
-	Dir       string   // scratch folder; emptied before and removed after
+	Dir       string   // scratch directory; emptied before and removed after
 	Copy      string   // the standby's copy
 	Store     Store    // nil: Kine
 	Datastore string   // path of the control plane's database, or data directory of its etcd
@@ -98,7 +98,7 @@ type Step struct {
 
 const integrity = "integrity" // the step that a promotion skips
 
-// Rehearse rehearses a promotion. It removes the scratch folder in any case. When ctx ends, the
+// Rehearse rehearses a promotion. It removes the scratch directory in any case. When ctx ends, the
 // sandbox ends, too.
 func Rehearse(ctx context.Context, c Config) Report {
 	r := Report{Depth: Database}
@@ -138,7 +138,7 @@ func Clean(dir string) error {
 type run struct {
 	Config
 	report             *Report
-	database, identity string // in the scratch folder
+	database, identity string // in the scratch directory
 	marked             bool   // the copy has a canary
 }
 
@@ -255,7 +255,7 @@ func (r *run) canaryRow(ctx context.Context) error {
 	return errors.New("the database has no objects")
 }
 
-// pathPairs returns the control plane's paths and those in the scratch folder that replace
+// pathPairs returns the control plane's paths and those in the scratch directory that replace
 // them: old, new, old, new …
 func (r *run) pathPairs() []string {
 	aim := []string{r.Datastore, r.database}
@@ -268,7 +268,7 @@ func (r *run) pathPairs() []string {
 	return aim
 }
 
-// aimSettings lets the files of settings name the files in the scratch folder.
+// aimSettings lets the files of settings name the files in the scratch directory.
 func (r *run) aimSettings() error {
 	for _, path := range r.More {
 		if fi, err := os.Lstat(r.identity + path); err != nil || !fi.Mode().IsRegular() {
@@ -303,7 +303,7 @@ func (r *run) programs() ([]Program, string) {
 	for _, p := range r.Programs {
 		q := Program{Argv: []string{p.Argv[0]}}
 		for i, a := range p.Argv[1:] {
-			const audit = "audit-log-path" // its folder may not exist, and the sandbox may not write there
+			const audit = "audit-log-path" // its directory may not exist, and the sandbox may not write there
 			if before, _, is := strings.Cut(a, audit+"="); is {
 				a = before + audit + "=" + filepath.Join(r.Dir, "audit.log")
 			} else if strings.HasSuffix(p.Argv[i], "--"+audit) {

@@ -13,13 +13,13 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// The sandbox has no network to the outside. So a person reaches its API through a socket in the scratch folder. The
+// The sandbox has no network to the outside. So a person reaches its API through a socket in the scratch directory. The
 // first connection to it carries nothing: the sandbox ends with it, also if the process outside is killed.
 
 // Served describes a control plane that goes on in its sandbox.
 type Served struct {
-	API API    // with the files in the scratch folder
-	Dir string // that folder
+	API API    // with the files in the scratch directory
+	Dir string // that directory
 }
 
 func socketIn(dir string) string { return filepath.Join(dir, "api.sock") }

@@ -9,7 +9,7 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// Store does with a datastore in the scratch folder what a promotion does with the real one.
+// Store does with a datastore in the scratch directory what a promotion does with the real one.
 type Store interface {
 	// Restore copies the standby's copy to where the control plane will look for its datastore.
 	Restore(ctx context.Context, copy, to string) error

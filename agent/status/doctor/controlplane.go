@@ -81,7 +81,7 @@ func checkWorker(found detect.Found) []api.Finding {
 }
 
 // datastorePath returns a path on the disk that will hold the datastore. On a host that was never
-// a k3s server the last folders are missing: a takeover creates them inside k3s's folder.
+// a k3s server the last directories are missing: a takeover creates them inside k3s's directory.
 func datastorePath(cp config.ControlPlane) string {
 	path := cp.Datastore.Data()
 	inside, err := filepath.Rel(cp.DataDir, path)
@@ -93,7 +93,7 @@ func datastorePath(cp config.ControlPlane) string {
 			return filepath.Join(dir, filepath.Base(path))
 		}
 		if dir == cp.DataDir {
-			return path // k3s's folder is missing, too: its disk may not be mounted
+			return path // k3s's directory is missing, too: its disk may not be mounted
 		}
 	}
 }
@@ -192,7 +192,7 @@ func checkCertificate(ctx context.Context, c config.API, vip string) api.Finding
 }
 
 // checkKubelet warns of a kubelet of kubeadm that knows the API at another address or port than the virtual IP's.
-// dir is kubeadm's folder.
+// dir is kubeadm's directory.
 func checkKubelet(ctx context.Context, dir string, st *api.Status) []api.Finding {
 	if st == nil {
 		return nil

@@ -11,7 +11,7 @@ import (
 )
 
 // TestSpaceWithoutServer checks that a host that was never a k3s server can take over: the
-// takeover creates the folder.
+// takeover creates the directory.
 func TestSpaceWithoutServer(t *testing.T) {
 	disk := t.TempDir()
 	agents := filepath.Join(disk, "k3s")

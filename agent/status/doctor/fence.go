@@ -11,7 +11,7 @@ import (
 )
 
 // checkFence checks whether only root can change the program of fence.command, which runs as
-// root. This includes every folder above it.
+// root. This includes every directory above it.
 func checkFence(command []string) api.Finding {
 	f := api.Finding{Check: "fence device", Result: api.FindingOK}
 	if len(command) == 0 {
@@ -55,8 +55,8 @@ func checkFence(command []string) api.Finding {
 	return f
 }
 
-// writableBy names a user or group other than root that can write to a file or folder, "" if
-// there is none. The sticky bit of folders such as /tmp makes no difference.
+// writableBy names a user or group other than root that can write to a file or directory, "" if
+// there is none. The sticky bit of directories such as /tmp makes no difference.
 func writableBy(st fs.FileInfo) string {
 	switch sys, ok := st.Sys().(*syscall.Stat_t); {
 	case st.Mode()&0o002 != 0:

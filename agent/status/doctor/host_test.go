@@ -18,7 +18,7 @@ import (
 	"relevo.dev/relevo/agent/host/vip"
 )
 
-// TestReadOnlyDisk checks that the advice names the mount point of the folder's own file system.
+// TestReadOnlyDisk checks that the advice names the mount point of the directory's own file system.
 func TestReadOnlyDisk(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("only root can mount a file system")

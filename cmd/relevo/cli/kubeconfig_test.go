@@ -105,7 +105,7 @@ func TestNamesVIP(t *testing.T) {
 	}
 }
 
-// mendLab returns a person's folder with ~/.kube, and a mender that gets the answer.
+// mendLab returns a person's directory with ~/.kube, and a mender that gets the answer.
 func mendLab(t *testing.T, answer string) (m kubeconfigRepairer, p kubeconfig.Owner, out *strings.Builder) {
 	_, ca := apiServer(t)
 	p, out = kubeconfig.Owner{UID: os.Geteuid(), GID: os.Getegid(), Home: t.TempDir()}, &strings.Builder{}

@@ -1,6 +1,6 @@
 // Command prepare makes what the tests of .ci/run need, so that none of them waits for it: Debian's tools, the
 // images, kine, etcd, Kubernetes, Serf and the latest release. It leaves what exists. A slow test makes what else it
-// needs. The output is a list of folders for PATH, with programs that unit tests compare with.
+// needs. The output is a list of directories for PATH, with programs that unit tests compare with.
 package main
 
 import (

@@ -19,7 +19,7 @@ import (
 const (
 	dataManifestFile = "application.json" // the first entry
 	dataSumFile      = "stream.sha256"    // the last: the sum of all bytes before its content
-	// DataDir has all other entries, each after its folder.
+	// DataDir has all other entries, each after its directory.
 	DataDir = "data"
 )
 

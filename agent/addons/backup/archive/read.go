@@ -101,7 +101,7 @@ type reader struct {
 	sums    map[string]string // of what was read, by name
 }
 
-// next returns the name and the size of the next file. It passes folders, which a person's tar adds.
+// next returns the name and the size of the next file. It passes directories, which a person's tar adds.
 func (in *reader) next() (name string, size int64, err error) {
 	for {
 		h, err := in.tar.Next()

@@ -9,7 +9,7 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// OfferNightly offers to write a backup every night, with the folder, the recipients and the applications of conf.
+// OfferNightly offers to write a backup every night, with the directory, the recipients and the applications of conf.
 // present is what the configuration at path has.
 func OfferNightly(ctx context.Context, d setup.Dialogue, path string, conf, present config.Backup) error {
 	folder := conf.Folder

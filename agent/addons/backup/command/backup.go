@@ -38,7 +38,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 				return fmt.Errorf("`relevo backup` takes only FOLDER: leave %q out", args[1])
 			}
 			if _, err := os.Stat(strings.Join(args, "")); len(args) == 1 && err != nil && !strings.Contains(args[0], "/") {
-				return cli.UnknownCommand(cmd, args) // a mistyped command must not become a folder
+				return cli.UnknownCommand(cmd, args) // a mistyped command must not become a directory
 			}
 			return nil
 		},

@@ -1,4 +1,4 @@
-// Package folder keeps the folder of backups: whether it may be written to, what its files are called, and which of
+// Package folder keeps the directory of backups: whether it may be written to, what its files are called, and which of
 // them are this host's (index.go). It writes a file under a hidden name, and renames it last.
 package folder
 
@@ -23,7 +23,7 @@ import (
 	"relevo.dev/relevo/health/storage"
 )
 
-// Place describes where a folder lies.
+// Place describes where a directory lies.
 type Place struct {
 	Path  string        // without links
 	Mount storage.Mount // under it
@@ -34,7 +34,7 @@ type Place struct {
 	WasApart bool
 }
 
-// forDisks lists the folders below which disks are mounted.
+// forDisks lists the directories below which disks are mounted.
 var forDisks = []string{"/media", "/mnt", "/run/media"}
 
 func below(path, dir string) bool {
@@ -50,7 +50,7 @@ func placeOf(path string) Place {
 // Unmounted returns the mount point of a path whose disk is missing; "" = none is.
 func Unmounted(path string) string { return placeOf(path).unmounted() }
 
-// unmounted returns the folder at which a disk is missing; "" = none is.
+// unmounted returns the directory at which a disk is missing; "" = none is.
 func (p Place) unmounted() string {
 	for line := range strings.Lines(string(plaintext.Decode([]byte(p.Fstab)))) {
 		f := strings.Fields(line)
@@ -92,7 +92,7 @@ type Folder struct {
 	lock  *os.File
 }
 
-// Open checks and locks a folder. It makes the last part of its path if that is missing. dataDir has relevo's state.
+// Open checks and locks a directory. It makes the last part of its path if that is missing. dataDir has relevo's state.
 func Open(path, dataDir, owner string, wasApart bool) (*Folder, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -111,7 +111,7 @@ func Open(path, dataDir, owner string, wasApart bool) (*Folder, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the folder for backups: %w", err)
 	}
-	// Any other error means a file system without locks, such as NFS for a folder.
+	// Any other error means a file system without locks, such as NFS for a directory.
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
 		lock.Close()
 		return nil, fmt.Errorf("%w in %s: `journalctl -t relevo-backup -f` shows how far it is", ErrBusy, p.Path)
@@ -119,10 +119,10 @@ func Open(path, dataDir, owner string, wasApart bool) (*Folder, error) {
 	return &Folder{Place: p, owner: owner, lock: lock}, nil
 }
 
-// ErrBusy means that another process has the folder.
+// ErrBusy means that another process has the directory.
 var ErrBusy = errors.New("another backup is being written")
 
-// Close unlocks the folder.
+// Close unlocks the directory.
 func (f *Folder) Close() error { return f.lock.Close() }
 
 const makeRoom = "make room there, or lower backup.keep in relevo.yaml and type `sudo relevo backup prune`; with --dry-run it shows why each backup is kept"

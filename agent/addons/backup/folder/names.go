@@ -27,7 +27,7 @@ func Name(cluster string, at time.Time, encrypted bool) string {
 	return name + plain
 }
 
-// List lists the backups in a folder by their names, newest first. A name says nothing about who wrote the file.
+// List lists the backups in a directory by their names, newest first. A name says nothing about who wrote the file.
 func List(dir string) (out []api.Backup, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

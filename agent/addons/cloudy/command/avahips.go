@@ -26,7 +26,7 @@ func RunAvahiPS(ctx context.Context, args []string, a *cli.App) int {
 	return runAvahiPS(ctx, args, a, "")
 }
 
-// runAvahiPS takes as root the folder that holds etc; "" = /.
+// runAvahiPS takes as root the directory that holds etc; "" = /.
 func runAvahiPS(ctx context.Context, args []string, a *cli.App, root string) int {
 	host, err := os.Hostname()
 	if err != nil {

@@ -81,7 +81,7 @@ func newDeployK3sCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// k3sSource adds what the person's environment and folder say.
+// k3sSource adds what the person's environment and directory say.
 func k3sSource(a *cli.App, s api.K3sSource) (_ api.K3sSource, err error) {
 	for _, warning := range release.Unsupported(a.Env) {
 		fmt.Fprintln(a.Stderr, "warning:", warning)

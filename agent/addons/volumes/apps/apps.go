@@ -21,7 +21,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/rpc"
 )
 
-// Catalogue takes the orders that only applications have, and lists them. The host that is asked has the folders.
+// Catalogue takes the orders that only applications have, and lists them. The host that is asked has the directories.
 type Catalogue struct {
 	cluster *cluster.Directory
 	storage *storage.Service
@@ -51,10 +51,10 @@ func (c *Catalogue) Orders() []api.Action {
 	return storage.Actions(c.forward, api.VerbAppInstall, api.VerbAppUpdate, api.VerbAppStart, api.VerbAppRemove, api.VerbAppPurge)
 }
 
-// forward sends an order to the master. For an install or update it adds the application's folder from this host.
+// forward sends an order to the master. For an install or update it adds the application's directory from this host.
 func (c *Catalogue) forward(ctx context.Context, order api.Order, reply api.Done) (api.Done, error) {
 	if order.Verb != api.VerbAppInstall && order.Verb != api.VerbAppUpdate {
-		return c.storage.Forward(ctx, order, reply, nil) // The other verbs need no folder.
+		return c.storage.Forward(ctx, order, reply, nil) // The other verbs need no directory.
 	}
 	f, err := c.shelf.Find(strings.ToLower(order.To)) // To is the application's name.
 	if err != nil {
@@ -70,7 +70,7 @@ func (c *Catalogue) forward(ctx context.Context, order api.Order, reply api.Done
 // installed is an application as the master tells of it.
 type installed struct {
 	api.App
-	Sum string `json:"sum"` // of its folder
+	Sum string `json:"sum"` // of its directory
 }
 
 // handleList returns the installed applications. It fails unless this host is the master.
@@ -115,8 +115,8 @@ func (c *Catalogue) list(ctx context.Context) (api.Apps, error) {
 	return out, nil
 }
 
-// mergeOffer adds what a folder of the catalogue offers to a list of applications: one that can be installed, or an
-// update of an installed one. Own marks a folder that the owner has written, which only an admin may use or replace.
+// mergeOffer adds what a directory of the catalogue offers to a list of applications: one that can be installed, or an
+// update of an installed one. Own marks a directory that the owner has written, which only an admin may use or replace.
 func mergeOffer(all []installed, source *folder.Folder) []installed {
 	i := slices.IndexFunc(all, func(a installed) bool { return a.Name == source.Name })
 	if i < 0 {
@@ -130,7 +130,7 @@ func mergeOffer(all []installed, source *folder.Folder) []installed {
 		app.AppInfo = source.AppInfo
 		app.Own = app.Own || source.Own
 	case app.Sum != source.Checksum() && !isOlderVersion(source.Version, app.Version):
-		// Any change of the folder since the install is an update, unless it is a downgrade.
+		// Any change of the directory since the install is an update, unless it is a downgrade.
 		app.Newer = source.Version
 		app.Questions = source.Questions
 		app.Own = app.Own || source.Own

@@ -120,8 +120,8 @@ func (d *draft) planStart(ctx context.Context) {
 	d.CheckData(ctx)
 }
 
-// planInstall plans an install or update: it decodes the application's folder from the request, renders the new
-// release, and chooses the hosts. Only an admin may use or replace a custom (Own) folder. Obstacles are added to the
+// planInstall plans an install or update: it decodes the application's directory from the request, renders the new
+// release, and chooses the hosts. Only an admin may use or replace a custom (Own) directory. Obstacles are added to the
 // draft as refusals.
 func (d *draft) planInstall(ctx context.Context) error {
 	record := d.Record

@@ -17,7 +17,7 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// The folders of relevo-web.service. systemd removes webAddressFile when the page ends.
+// The directories of relevo-web.service. systemd removes webAddressFile when the page ends.
 const (
 	webStateDir    = "/var/lib/relevo-web"
 	webAddressFile = "/run/relevo-web/address"

@@ -37,7 +37,7 @@ var ErrNoMaster = errors.New("this host does not run the control plane of kubead
 
 // Config says which cluster is moved, and where to.
 type Config struct {
-	Dir    string // kubeadm's folder
+	Dir    string // kubeadm's directory
 	Record string // the file that notes what was there before
 	VIP    netip.Addr
 }

@@ -203,7 +203,7 @@ func put(t *testing.T, dir, name, text string) {
 	}
 }
 
-// TestSource follows a folder that is created, changed, removed and created again.
+// TestSource follows a directory that is created, changed, removed and created again.
 func TestSource(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "services.d")
 	sick := make(chan error, 100)

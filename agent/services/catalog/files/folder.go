@@ -21,13 +21,13 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// maxFiles limits how many files of the folder are read.
+// maxFiles limits how many files of the directory are read.
 const maxFiles = 500
 
-// Timing of watching the folder.
+// Timing of watching the directory.
 const (
-	settleTime = 100 * time.Millisecond // time without events before the folder is read: editors write in several steps
-	pollEvery  = 30 * time.Second       // time between reads if the folder cannot be watched or does not exist
+	settleTime = 100 * time.Millisecond // time without events before the directory is read: editors write in several steps
+	pollEvery  = 30 * time.Second       // time between reads if the directory cannot be watched or does not exist
 )
 
 // content holds the text of each file by its path, and errors for those that cannot be read.
@@ -40,7 +40,7 @@ func (c content) equal(o content) bool {
 	return maps.EqualFunc(c.texts, o.texts, bytes.Equal) && slices.EqualFunc(c.faults, o.faults, func(a, b *Error) bool { return *a == *b })
 }
 
-// read returns the content of a folder; a missing folder is empty.
+// read returns the content of a directory; a missing directory is empty.
 func read(dir string) content {
 	c := content{texts: map[string][]byte{}}
 	all, err := os.ReadDir(dir)
@@ -107,7 +107,7 @@ func readFile(path string) ([]byte, error) {
 	return text, err
 }
 
-// watch calls changed with the content of a folder, at once and after every change, until ctx
+// watch calls changed with the content of a directory, at once and after every change, until ctx
 // ends.
 func watch(ctx context.Context, dir string, log *slog.Logger, changed func(content)) {
 	last := read(dir)
@@ -131,7 +131,7 @@ func watch(ctx context.Context, dir string, log *slog.Logger, changed func(conte
 	}
 }
 
-// followEvents calls look after every change in dir. It returns when the folder cannot be
+// followEvents calls look after every change in dir. It returns when the directory cannot be
 // watched any more.
 func followEvents(ctx context.Context, dir string, look func()) error {
 	w, err := fsnotify.NewWatcher()
@@ -140,7 +140,7 @@ func followEvents(ctx context.Context, dir string, look func()) error {
 	}
 	defer w.Close()
 	if err := w.Add(dir); err != nil {
-		// If the folder does not exist yet, its parent reports when it is created.
+		// If the directory does not exist yet, its parent reports when it is created.
 		if !errors.Is(err, fs.ErrNotExist) || w.Add(filepath.Dir(dir)) != nil {
 			return err
 		}

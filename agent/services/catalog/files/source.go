@@ -22,7 +22,7 @@ import (
 // maxChecks limits the checks from all files together.
 const maxChecks = 200
 
-// Source turns the files of a folder into entries of the catalog.
+// Source turns the files of a directory into entries of the catalog.
 type Source struct {
 	Dir    string
 	Node   string // this host's name, which replaces %h
@@ -38,7 +38,7 @@ type Source struct {
 	logged   map[string]bool // problems that are in the log already
 }
 
-// Run watches the folder and checks the services until ctx ends.
+// Run watches the directory and checks the services until ctx ends.
 func (s *Source) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
@@ -62,7 +62,7 @@ func (s *Source) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// load takes over the new content of the folder.
+// load takes over the new content of the directory.
 func (s *Source) load(c content) {
 	entries, specs, problems := parse(c, s.Node)
 	logged := map[string]bool{}

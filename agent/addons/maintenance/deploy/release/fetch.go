@@ -257,7 +257,7 @@ func room(dir string, size, there int64) error {
 	return nil
 }
 
-// Free returns the free bytes of the file system on which a folder lies or would lie.
+// Free returns the free bytes of the file system on which a directory lies or would lie.
 func Free(dir string) int64 {
 	free, _, err := storage.Space(dir)
 	if err != nil && dir != filepath.Dir(dir) {

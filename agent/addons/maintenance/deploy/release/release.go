@@ -1,5 +1,5 @@
-// Package release gets the files of a release of k3s: from the web, from a folder, or from another board. It writes
-// only into the folder that it is given, where a file has its name only once its sum is right.
+// Package release gets the files of a release of k3s: from the web, from a directory, or from another board. It writes
+// only into the directory that it is given, where a file has its name only once its sum is right.
 package release
 
 import (
@@ -76,7 +76,7 @@ func Version(text string) string {
 // IsVersion reports whether a text is a version as k3s writes it. Such a text is safe in a path.
 func IsVersion(text string) bool { return text != "" && Version(text) == text }
 
-// Versions lists the subfolders that are named as versions, the oldest first.
+// Versions lists the subdirectories that are named as versions, the oldest first.
 func Versions(folder string) (names []string) {
 	entries, _ := os.ReadDir(folder) // then it has none
 	for _, e := range entries {
@@ -95,7 +95,7 @@ func Versions(folder string) (names []string) {
 	return names
 }
 
-// Store returns the folder in which a board keeps releases until they are installed.
+// Store returns the directory in which a board keeps releases until they are installed.
 func Store(dataDir string) string { return filepath.Join(dataDir, "k3s") }
 
 // parseSums reads what sha256sum writes. It returns the sums in hex by the names of the files.

@@ -30,13 +30,13 @@ const (
 	channels  = "https://update.k3s.io/v1-release/channels"
 )
 
-// IsURL reports whether a place is on the web, and no folder.
+// IsURL reports whether a place is on the web, and no directory.
 func IsURL(place string) bool {
 	scheme, _, found := strings.Cut(strings.ToLower(place), "://")
 	return found && (scheme == "http" || scheme == "https")
 }
 
-// Find returns a release. wanted is a version or a channel; "" = the stable one, or the newest in a folder.
+// Find returns a release. wanted is a version or a channel; "" = the stable one, or the newest in a directory.
 func Find(ctx context.Context, s api.K3sSource, wanted string) (src Source, version string, err error) {
 	if s.From != "" && !IsURL(s.From) {
 		return findInFolder(s.From, wanted)
@@ -136,7 +136,7 @@ func (w web) Open(ctx context.Context, name string, offset int64) (File, error) 
 	return File{}, err
 }
 
-// Folder has a release in a folder of this host.
+// Folder has a release in a directory of this host.
 type Folder string
 
 func (f Folder) String() string { return string(f) }
@@ -169,7 +169,7 @@ func (f Folder) Open(_ context.Context, name string, offset int64) (File, error)
 	}{io.NewSectionReader(file, offset, info.Size()-offset), file}, offset, info.Size()}, nil
 }
 
-// findInFolder finds a release in a subfolder that is named as its version, or in the folder itself.
+// findInFolder finds a release in a subdirectory that is named as its version, or in the directory itself.
 func findInFolder(folder, wanted string) (Source, string, error) {
 	if _, err := os.ReadDir(folder); err != nil {
 		return nil, "", fmt.Errorf("%w: check the name, and with `findmnt` that the stick is mounted on this host", err)

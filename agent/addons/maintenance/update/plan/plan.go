@@ -51,7 +51,7 @@ type Facts struct {
 	Kubeadm   bool   `json:"kubeadm,omitempty"`
 	Upgrading bool   `json:"upgrading,omitempty"` // its k3s was replaced, and that turn has not ended
 	NoApt     string `json:"no_apt,omitempty"`    // why it gets no packages
-	BacksUp   bool   `json:"backs_up,omitempty"`  // it has a folder for backups
+	BacksUp   bool   `json:"backs_up,omitempty"`  // it has a directory for backups
 }
 
 // Board is a member.

@@ -1,5 +1,5 @@
-// Package folder reads the folder of an application, finds its mistakes, and makes the objects that Kubernetes gets.
-// It touches nothing but that folder. docs/apps-own.md has the format.
+// Package folder reads the directory of an application, finds its mistakes, and makes the objects that Kubernetes gets.
+// It touches nothing but that directory. docs/apps-own.md has the format.
 package folder
 
 import (
@@ -27,7 +27,7 @@ import (
 	"relevo.dev/relevo/agent/util/plaintext"
 )
 
-// The places of folders. An own one hides one of the catalogue with the same name.
+// The places of directories. An own one hides one of the catalogue with the same name.
 const (
 	Catalogue = "/usr/share/relevo/apps"
 	Own       = "/etc/relevo/apps"
@@ -36,12 +36,12 @@ const (
 const (
 	infoFile = "app.yaml"
 	maxFile  = 256 << 10
-	// MaxSize limits a folder as JSON, without its comments: it travels to the master in one call.
+	// MaxSize limits a directory as JSON, without its comments: it travels to the master in one call.
 	MaxSize = 48 << 10
 	maxName = 40
 )
 
-// Folder is an application as its folder describes it.
+// Folder is an application as its directory describes it.
 type Folder struct {
 	Name string `json:"name"`
 	Own  bool   `json:"own,omitempty"`
@@ -65,10 +65,10 @@ func (f *Folder) Checksum() string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// Shelf names the two directories with application folders: the packaged catalogue, and the owner's own.
+// Shelf names the two directories with application directories: the packaged catalogue, and the owner's own.
 type Shelf struct{ Catalogue, Own string }
 
-// Names returns the names of all folders, sorted.
+// Names returns the names of all directories, sorted.
 func (s Shelf) Names() (names []string) {
 	for _, dir := range []string{s.Catalogue, s.Own} {
 		entries, _ := os.ReadDir(dir) // each is optional
@@ -82,7 +82,7 @@ func (s Shelf) Names() (names []string) {
 	return slices.Compact(names)
 }
 
-// Find reads and validates the folder of the named application, ignoring case. A folder in s.Own takes precedence over
+// Find reads and validates the directory of the named application, ignoring case. A directory in s.Own takes precedence over
 // the packaged catalogue's.
 func (s Shelf) Find(name string) (*Folder, error) {
 	names := s.Names()
@@ -144,7 +144,7 @@ func Read(dir string) (*Folder, []string) {
 	return read(strings.ToLower(filepath.Base(absolute)), os.DirFS(absolute))
 }
 
-// read parses and checks app.yaml and the manifests in a directory. It returns the folder, or else its mistakes.
+// read parses and checks app.yaml and the manifests in a directory. It returns the directory, or else its mistakes.
 func read(name string, dir fs.FS) (*Folder, []string) {
 	var m mistakes
 	source := &Folder{Name: name}

@@ -17,7 +17,7 @@ import (
 
 const catalogue = "../../../../../packaging/apps/catalogue"
 
-// example returns the files of the folder that the manual shows.
+// example returns the files of the directory that the manual shows.
 func example(t testing.TB) (info, manifests string) {
 	text, err := os.ReadFile("../../../../../docs/apps-own.md")
 	blocks := strings.Split(string(text), "```yml\n")
@@ -130,7 +130,7 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-// TestAsPeopleSave checks that other encodings, line ends and spellings give the same folder.
+// TestAsPeopleSave checks that other encodings, line ends and spellings give the same directory.
 func TestAsPeopleSave(t *testing.T) {
 	info, manifests := example(t)
 	want, _ := readTexts(info, manifests)

@@ -80,7 +80,7 @@ var architectures = map[string]string{
 	"arm/v7":  "arm",
 }
 
-// readInfo parses app.yaml into the folder, and adds a mistake for each invalid field.
+// readInfo parses app.yaml into the directory, and adds a mistake for each invalid field.
 func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 	var raw info
 	dec := yaml.NewDecoder(bytes.NewReader(text))

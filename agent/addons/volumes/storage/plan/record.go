@@ -59,12 +59,12 @@ type Record struct {
 	Moves        []api.Move      `json:"moves,omitempty"`    // newest first
 }
 
-// Release is one installed version of an application: its source folder with the operator's settings. Its Kubernetes
+// Release is one installed version of an application: its source directory with the operator's settings. Its Kubernetes
 // objects are stored in a Secret named after Number.
 type Release struct {
 	Number  int          `json:"number"`
 	Info    api.AppInfo  `json:"info"`
-	Sum     string       `json:"sum"` // of the folder
+	Sum     string       `json:"sum"` // of the directory
 	Own     bool         `json:"own,omitempty"`
 	Data    steps.Layout `json:"data"`
 	Level   string       `json:"level"`

@@ -204,12 +204,12 @@ func (t *task) unpack(ctx context.Context) error {
 	return writeJSON(t.restoredPath(restoredFile), activation{Ticket: t.args.Ticket, Copy: Copy{At: m.At, Size: m.Bytes}})
 }
 
-// extractor makes the entries of an archive. Each has to lie in a folder that an earlier one has made, so none is reached
+// extractor makes the entries of an archive. Each has to lie in a directory that an earlier one has made, so none is reached
 // through a link.
 type extractor struct {
 	*os.Root
 	ctx      context.Context
-	openDirs []*tar.Header // the folders that lead to the last entry; they get their modes and times when they are left
+	openDirs []*tar.Header // the directories that lead to the last entry; they get their modes and times when they are left
 }
 
 // unpackInto extracts the backup archive of the named workload into dir, and returns its manifest.

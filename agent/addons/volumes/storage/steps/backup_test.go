@@ -25,7 +25,7 @@ import (
 	"relevo.dev/relevo/test/scratch"
 )
 
-// boardWith returns a task on a new host, in whose folder of the application a script has run.
+// boardWith returns a task on a new host, in whose directory of the application a script has run.
 func boardWith(t *testing.T, script string) *task {
 	b := newHost(scratch.OnDisk(t), t.TempDir())
 	on := &task{host: b, args: Args{Name: "wiki", Ticket: "t"}, report: new(step.Report), dir: filepath.Join(b.Root, "wiki")}

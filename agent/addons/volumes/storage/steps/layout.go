@@ -16,7 +16,7 @@ type Layout struct {
 	Folders []string `json:"folders,omitempty"`
 }
 
-// Check refuses a negative owner, and folders that lead out of the data. Root creates them, so they must be safe.
+// Check refuses a negative owner, and directories that lead out of the data. Root creates them, so they must be safe.
 func (l Layout) Check() error {
 	if l.UID < 0 || l.GID < 0 {
 		return ErrOwner

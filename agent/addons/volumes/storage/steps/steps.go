@@ -38,7 +38,7 @@ import (
 	"relevo.dev/relevo/agent/host/gate"
 )
 
-// Root lies outside the folders of k3s and relevo, which their uninstallers delete.
+// Root lies outside the directories of k3s and relevo, which their uninstallers delete.
 const Root = "/var/lib/relevo-apps"
 
 // Format is the version of the transfer and of the directory. Hosts that report none copy with rsync.

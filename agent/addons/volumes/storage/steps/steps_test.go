@@ -139,7 +139,7 @@ func (p *pair) numbers() []int {
 	return slices.Sorted(maps.Keys(f.Copies))
 }
 
-// sh runs a script in the folder of the application on a host.
+// sh runs a script in the directory of the application on a host.
 func (p *pair) sh(b Host, script string) string {
 	p.Helper()
 	cmd := exec.Command("sh", "-ec", script)

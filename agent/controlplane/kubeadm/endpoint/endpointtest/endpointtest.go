@@ -1,5 +1,5 @@
 // Package endpointtest is a cluster as `kubeadm init` makes it without controlPlaneEndpoint, for tests: its files in
-// a folder, and on loopback an API server that has its ConfigMaps and nothing else.
+// a directory, and on loopback an API server that has its ConfigMaps and nothing else.
 package endpointtest
 
 import (
@@ -31,7 +31,7 @@ import (
 
 // Cluster is a cluster with one master.
 type Cluster struct {
-	Dir string     // kubeadm's folder
+	Dir string     // kubeadm's directory
 	VIP netip.Addr // nobody has it before HoldVIP
 	// Refuse makes the API server refuse a request; nil = none.
 	Refuse func(method, path string) bool
@@ -142,7 +142,7 @@ func (c *Cluster) Own() string { return fmt.Sprintf("https://%s:%d", own, c.port
 // AtVIP returns the same with the virtual IP.
 func (c *Cluster) AtVIP() string { return fmt.Sprintf("https://%s:%d", c.VIP, c.port) }
 
-// Read returns a file of kubeadm's folder.
+// Read returns a file of kubeadm's directory.
 func (c *Cluster) Read(name string) string {
 	c.t.Helper()
 	text, err := os.ReadFile(filepath.Join(c.Dir, name))
@@ -150,7 +150,7 @@ func (c *Cluster) Read(name string) string {
 	return string(text)
 }
 
-// Write writes a file of kubeadm's folder.
+// Write writes a file of kubeadm's directory.
 func (c *Cluster) Write(name, text string) {
 	c.t.Helper()
 	c.ok(os.WriteFile(filepath.Join(c.Dir, name), []byte(text), 0o600))
