@@ -236,7 +236,13 @@ func (a *Arbiter) onReleaseAsked(now Time, e ReleaseAsked) []Action {
 		return nil
 	}
 	a.releasing = e.Term
-	a.release = pendingRelease{to: e.To, toMachine: a.reports[e.To].Machine, why: e.Why, proven: e.Proven, automatic: e.Automatic}
+	a.release = pendingRelease{
+		to:        e.To,
+		toMachine: a.reports[e.To].Machine,
+		why:       e.Why,
+		proven:    e.Proven,
+		automatic: e.Automatic,
+	}
 	a.releases[e.From] = pastRelease{now, e.Term}
 	return []Action{ProposeRelease{e.Term, e.From, e.Why}}
 }

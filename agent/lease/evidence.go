@@ -60,7 +60,14 @@ func (e *evidence) noteProbe(now Time, p Probed) {
 	if known && was.ok == p.OK {
 		since = was.since
 	}
-	e.probes[p.From] = probe{ok: p.OK, ever: p.Ever, why: p.Why, at: now, since: since, Sightings: p.Sightings}
+	e.probes[p.From] = probe{
+		ok:        p.OK,
+		ever:      p.Ever,
+		why:       p.Why,
+		at:        now,
+		since:     since,
+		Sightings: p.Sightings,
+	}
 }
 
 func (e *evidence) noteGossip(g Gossiped) {

@@ -118,7 +118,13 @@ func (v *VolumeVoter) Note() *VolumeNote {
 // Recall gives a voter that has restarted the note from its disk.
 func (v *VolumeVoter) Recall(startedAt Time, note VolumeNote) {
 	round := VolumeRound{TTL: note.TTL, Voters: note.Voters}
-	*v = VolumeVoter{host: note.Host, at: startedAt, round: round, renewal: note.Renewal, recalled: true}
+	*v = VolumeVoter{
+		host:     note.Host,
+		at:       startedAt,
+		round:    round,
+		renewal:  note.Renewal,
+		recalled: true,
+	}
 }
 
 // Holder returns the host whose last grant by this voter has not run out, or "", and whether that grant has no end.

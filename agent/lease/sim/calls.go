@@ -63,7 +63,14 @@ func (n *node) sendReport() {
 	if to == nil {
 		return
 	}
-	c := lease.CandidateReport{Node: n.name, Machine: n.machine(), TTL: n.w.tm.TTL, Running: n.units != down, FreshAge: -1, Founder: n.id == 0}
+	c := lease.CandidateReport{
+		Node:     n.name,
+		Machine:  n.machine(),
+		TTL:      n.w.tm.TTL,
+		Running:  n.units != down,
+		FreshAge: -1,
+		Founder:  n.id == 0,
+	}
 	if (n.id == 0 && !n.wiped) || n.ownTerm > 0 {
 		c.OwnRevision = 1
 	}

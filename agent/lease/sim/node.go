@@ -142,7 +142,13 @@ func (n *node) startAgent() {
 	n.renewalAnswers = map[uint64]func(*lease.Ack){}
 	n.job = n.job + 1
 	n.freshAt = -1
-	n.raft = raft{term: n.raft.term, voted: n.raft.voted, log: n.raft.log, leader: -1, tick: n.tickRaft}
+	n.raft = raft{
+		term:   n.raft.term,
+		voted:  n.raft.voted,
+		log:    n.raft.log,
+		leader: -1,
+		tick:   n.tickRaft,
+	}
 	n.loopTimer = n.loop
 	n.heardRuns = map[uint64]uint64{}
 	n.appliedTo = 0

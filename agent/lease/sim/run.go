@@ -65,9 +65,16 @@ func Run(cfg Config) Result {
 	}
 	w.res.Hosts = count
 	for i := range count {
-		n := &node{w: w, id: i, name: fmt.Sprintf("n%d", i+1), thawed: -1, freshAt: -1, powered: true,
-			ppm:  int64(w.rng.IntN(20_001)) - 10_000,
-			skew: w.between(0, 1000*time.Second)}
+		n := &node{
+			w:       w,
+			id:      i,
+			name:    fmt.Sprintf("n%d", i+1),
+			thawed:  -1,
+			freshAt: -1,
+			powered: true,
+			ppm:     int64(w.rng.IntN(20_001)) - 10_000,
+			skew:    w.between(0, 1000*time.Second),
+		}
 		n.raft.voted = -1
 		if cfg.OneTime {
 			n.ppm = 0
@@ -80,7 +87,14 @@ func Run(cfg Config) Result {
 		w.links = append(w.links, make([]link, count))
 	}
 	if !w.hasFence { // a fence device goes by names, and would switch the wrong board off
-		w.spare = &node{w: w, id: count, name: "spare", thawed: -1, freshAt: -1, skew: w.between(0, 1000*time.Second)}
+		w.spare = &node{
+			w:       w,
+			id:      count,
+			name:    "spare",
+			thawed:  -1,
+			freshAt: -1,
+			skew:    w.between(0, 1000*time.Second),
+		}
 		w.spare.raft.voted = -1
 		w.nodes = append(w.nodes, w.spare)
 		w.links = append(w.links, nil)

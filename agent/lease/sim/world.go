@@ -237,7 +237,13 @@ func (w *world) send(from, to *node, f func()) {
 
 // sendMessage is send for the messages that hosts send all the time.
 func (w *world) sendMessage(from, to *node, hear func(to, from *node, e *message), what *message) {
-	w.deliver(&event{handle: hear, message: what, from: from, to: to, life: anyLife})
+	w.deliver(&event{
+		handle:  hear,
+		message: what,
+		from:    from,
+		to:      to,
+		life:    anyLife,
+	})
 }
 
 func (w *world) deliver(e *event) {

@@ -251,7 +251,14 @@ func (n *node) doGateAction(a lease.Action) {
 		}
 		unproven := n.disk.fault != diskSound
 		w.send(n, to, func() {
-			to.stepArbiter(lease.ConfirmersAsked{From: n.name, Machine: n.machine(), Term: a.Term, Base: a.Base, Set: a.Set, Unproven: unproven})
+			to.stepArbiter(lease.ConfirmersAsked{
+				From:     n.name,
+				Machine:  n.machine(),
+				Term:     a.Term,
+				Base:     a.Base,
+				Set:      a.Set,
+				Unproven: unproven,
+			})
 			to.afterLocal(w.between(0, 30*time.Millisecond), func() {
 				f := to.raft.applied
 				w.send(to, n, func() {
