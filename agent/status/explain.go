@@ -39,7 +39,13 @@ func (r *Reporter) Explain(ctx context.Context, term uint64) (api.Explanation, e
 	if err != nil {
 		r.cluster.WarnOnce("the voters are not known", err)
 	}
-	in := observations{view: v, answers: answers, failed: failed, members: r.cluster.KnownMembers(), maxLag: r.cluster.Live.Load().MaxLag}
+	in := observations{
+		view:    v,
+		answers: answers,
+		failed:  failed,
+		members: r.cluster.KnownMembers(),
+		maxLag:  r.cluster.Live.Load().MaxLag,
+	}
 	in.addViews(&e)
 	informed := func(node string) bool { return len(v.Servers) == 0 || v.Includes(node) }
 	e.Timeline, e.Knew = excerpt(r.timelines(ctx), e.Term, term != 0, informed)

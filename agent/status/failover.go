@@ -112,7 +112,14 @@ func (in observations) failoverProblem(s api.Status, told func(node string) bool
 		}
 	}
 	code, node, do := in.failoverAdvice(s, blockers, told)
-	p := api.Problem{Severity: api.Critical, Code: code, Values: about{Node: node}, What: "a failover would not work now", Why: why, Do: do}
+	p := api.Problem{
+		Severity: api.Critical,
+		Code:     code,
+		Values:   about{Node: node},
+		What:     "a failover would not work now",
+		Why:      why,
+		Do:       do,
+	}
 	if code == api.CodeNoFailoverDisk && blockers.Has(lease.ReasonLastVoters) {
 		p.Do, p.Case = in.voteAdvice(in.disklessVoters())
 	}

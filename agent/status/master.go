@@ -20,7 +20,13 @@ func (in observations) master() *api.Master {
 		return nil
 	}
 	a := in.answers[v.Holder]
-	m := &api.Master{Node: v.Holder, Term: v.Term, Since: v.Since, State: masterState(a.Phase), APIURL: in.apiURL()}
+	m := &api.Master{
+		Node:   v.Holder,
+		Term:   v.Term,
+		Since:  v.Since,
+		State:  masterState(a.Phase),
+		APIURL: in.apiURL(),
+	}
 	switch m.State {
 	case api.MasterUnknown:
 		return m

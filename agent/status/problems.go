@@ -30,7 +30,14 @@ type about = api.Values
 func boards(names []string) about { return about{Node: strings.Join(names, ", ")} }
 
 func criticalProblem(code api.Code, v about, what, why, do string) *api.Problem {
-	return &api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: why, Do: do}
+	return &api.Problem{
+		Severity: api.Critical,
+		Code:     code,
+		Values:   v,
+		What:     what,
+		Why:      why,
+		Do:       do,
+	}
 }
 
 func (l *problemList) critical(code api.Code, v about, what, why, do string) {
@@ -38,7 +45,14 @@ func (l *problemList) critical(code api.Code, v about, what, why, do string) {
 }
 
 func (l *problemList) warn(code api.Code, v about, what, why, do string) {
-	*l = append(*l, api.Problem{Severity: api.Warning, Code: code, Values: v, What: what, Why: why, Do: do})
+	*l = append(*l, api.Problem{
+		Severity: api.Warning,
+		Code:     code,
+		Values:   v,
+		What:     what,
+		Why:      why,
+		Do:       do,
+	})
 }
 
 // problems returns everything that needs a person's attention, the worst first.

@@ -166,7 +166,14 @@ func (r *Reporter) addMastership(s *Summary, x mastership.Snapshot) {
 // standby describes this host's copy of the datastore.
 func (r *Reporter) standby(c lease.CandidateReport) *api.Standby {
 	pos := r.host.Follower.Position()
-	out := &api.Standby{Node: r.node, Ready: c.Ready, Why: c.Why, Reason: c.Reason, Priority: c.Priority, Never: c.NeverPromote}
+	out := &api.Standby{
+		Node:     r.node,
+		Ready:    c.Ready,
+		Why:      c.Why,
+		Reason:   c.Reason,
+		Priority: c.Priority,
+		Never:    c.NeverPromote,
+	}
 	out.Version, _ = r.parts.Readiness.Obstacles()
 	setReplicaLag(out, c, pos.HeadRevision)
 	r.parts.Readiness.AddChecks(out)

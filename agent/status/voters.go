@@ -59,7 +59,13 @@ func (in observations) fewVotersProblem(q api.Quorum) api.Problem {
 		code = api.CodeFewVotersWait
 		do = "wait some seconds: enough hosts have joined, and get their votes now; if this stays, `sudo relevo doctor` on each shows which port is closed"
 	}
-	return api.Problem{Severity: api.Critical, Code: code, What: "no automatic failover: fewer than 3 voters", Why: why, Do: do}
+	return api.Problem{
+		Severity: api.Critical,
+		Code:     code,
+		What:     "no automatic failover: fewer than 3 voters",
+		Why:      why,
+		Do:       do,
+	}
 }
 
 // absentVotersAreLost reports whether each voter that is away is listed as a lost member.

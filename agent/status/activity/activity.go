@@ -136,7 +136,13 @@ func (t *Recorder) own() observations {
 	now := t.cluster.Now().UTC()
 	n := observations{Since: now.Add(-time.Since(t.started))}
 	for _, e := range t.events {
-		n.Events = append(n.Events, api.Happening{At: now.Add(-time.Since(e.at)), Up: e.up, Node: e.node, Service: e.service, Planned: e.planned})
+		n.Events = append(n.Events, api.Happening{
+			At:      now.Add(-time.Since(e.at)),
+			Up:      e.up,
+			Node:    e.node,
+			Service: e.service,
+			Planned: e.planned,
+		})
 	}
 	if len(n.Events) == maxEvents {
 		n.Since = n.Events[0].At

@@ -211,7 +211,12 @@ func newAppCheckCommand(a *cli.App) *cobra.Command {
 
 // NewAppPipeCommand returns the remote shell of the rsync that fetches data. It ignores the command that rsync adds.
 func NewAppPipeCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{Use: "app-pipe HOST TICKET PASS REST...", Hidden: true, DisableFlagParsing: true, Args: cobra.MinimumNArgs(3), Short: "Connect rsync to another host; a step starts it",
+	return &cobra.Command{
+		Use:                "app-pipe HOST TICKET PASS REST...",
+		Hidden:             true,
+		DisableFlagParsing: true,
+		Args:               cobra.MinimumNArgs(3),
+		Short:              "Connect rsync to another host; a step starts it",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.Client()
 			if err != nil {
@@ -227,5 +232,6 @@ func NewAppPipeCommand(a *cli.App) *cobra.Command {
 			defer answer.Close()
 			_, err = io.Copy(a.Stdout, answer)
 			return err
-		}}
+		},
+	}
 }

@@ -448,7 +448,8 @@ func (j *appCommand) followApp(ctx context.Context, c *api.Client, name string) 
 			return &v.Apps[i], nil
 		default:
 			w := *v.Apps[i].Work
-			if heard = j.Now(); !j.OnTerminal() { // a line for each step is enough for a log
+			heard = j.Now()
+			if !j.OnTerminal() { // a line for each step is enough for a log
 				w.Note = ""
 			}
 			if text := describeWork(&w); text != step {

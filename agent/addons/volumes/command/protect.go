@@ -40,7 +40,13 @@ func newProtectCommand(a *cli.App) *cobra.Command {
 		return nil
 	}
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
-		order := api.Order{Verb: api.VerbWorkloadsProtect, To: strings.Join(names, ","), By: j.Env("SUDO_USER"), Force: *force, DryRun: true}
+		order := api.Order{
+			Verb:   api.VerbWorkloadsProtect,
+			To:     strings.Join(names, ","),
+			By:     j.Env("SUDO_USER"),
+			Force:  *force,
+			DryRun: true,
+		}
 		if cmd.Flags().Changed("fence") {
 			order.Fence = fence
 		}

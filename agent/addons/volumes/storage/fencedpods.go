@@ -128,7 +128,13 @@ func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, r
 	if err != nil {
 		return err
 	}
-	fenced := FencedPods{Name: record.Name, Revision: revision, Voters: c.Hosts.VoterNames(), Pods: pods, NodeBoot: node.Boot}
+	fenced := FencedPods{
+		Name:     record.Name,
+		Revision: revision,
+		Voters:   c.Hosts.VoterNames(),
+		Pods:     pods,
+		NodeBoot: node.Boot,
+	}
 	if record.Copy != nil {
 		fenced.CopyFreshFor = record.AutoFailover.MaxLoss - c.Hosts.Now().Sub(copyCurrentAt(record, c.stateOf(record.Name)))
 	}

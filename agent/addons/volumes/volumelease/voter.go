@@ -64,7 +64,14 @@ type voterVolume struct {
 
 // NewVoter returns a Voter that reads the records saved below root.
 func NewVoter(root string, clock leasefile.Clock) *Voter {
-	return &Voter{ReadTerms: storage.ReadLeaseTerms, root: root, clock: clock, startedAt: clock(), saving: make(chan struct{}, 1), volumes: map[string]*voterVolume{}}
+	return &Voter{
+		ReadTerms: storage.ReadLeaseTerms,
+		root:      root,
+		clock:     clock,
+		startedAt: clock(),
+		saving:    make(chan struct{}, 1),
+		volumes:   map[string]*voterVolume{},
+	}
 }
 
 // reloadRecord reads the lease terms of a volume from this host's disk, if their file has changed.

@@ -213,7 +213,13 @@ func (p *protector) begin(ctx context.Context, u *unit) {
 
 // request submits a unit, and waits while its record, or the one that it leaves, is busy. A refusal is an error.
 func (p *protector) request(ctx context.Context, u *unit, dryRun bool) (api.AppPlan, error) {
-	order := api.Order{Verb: api.VerbVolumeProtect, To: u.plan.App, DryRun: dryRun, By: p.order.By, App: &api.AppSpec{}}
+	order := api.Order{
+		Verb:   api.VerbVolumeProtect,
+		To:     u.plan.App,
+		DryRun: dryRun,
+		By:     p.order.By,
+		App:    &api.AppSpec{},
+	}
 	if api.AppNamespace(order.To) == "" {
 		order.Verb = api.VerbAppCopy
 	}

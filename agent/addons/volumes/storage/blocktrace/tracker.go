@@ -55,7 +55,13 @@ type Tracker struct {
 
 // Track returns the tracker of a volume whose data is in dir. The caller has to call End.
 func (h *Host) Track(volume, dir string) *Tracker {
-	return &Tracker{host: h, volume: volume, dir: dir, files: map[string]file{}, named: map[string]bool{}}
+	return &Tracker{
+		host:   h,
+		volume: volume,
+		dir:    dir,
+		files:  map[string]file{},
+		named:  map[string]bool{},
+	}
 }
 
 // Begin loads the baseline with a token.

@@ -67,7 +67,13 @@ func Receive(ctx context.Context, conn io.ReadWriter, t Target) (Received, error
 		return Received{}, err
 	}
 	defer b.close()
-	r := &receiver{target: t, batch: b, ctx: ctx, conn: conn, claimed: map[uint64]bool{}}
+	r := &receiver{
+		target:  t,
+		batch:   b,
+		ctx:     ctx,
+		conn:    conn,
+		claimed: map[uint64]bool{},
+	}
 	defer r.closeFile()
 	// Stamps are hashes of metadata. They tell the sender which entries the mirror has, so that it can skip those.
 	if err := r.respond(record{kind: kindStamps, number: flagSet, data: t.Stamps}); err != nil {
@@ -271,7 +277,13 @@ func (r *receiver) beginFile(rec record, existing fs.FileInfo) error {
 	}
 	advise(old, Span{}, unix.FADV_RANDOM)
 	st := existing.Sys().(*syscall.Stat_t)
-	r.file = openFile{path: path, size: size, old: old, oldSize: st.Size, shared: st.Nlink > 1}
+	r.file = openFile{
+		path:    path,
+		size:    size,
+		old:     old,
+		oldSize: st.Size,
+		shared:  st.Nlink > 1,
+	}
 	// In each walk, the sender sends only one name of an inode as a file, and the other names as links. r.claimed has
 	// the mirror's hard-linked inodes for which a file has arrived. A second file for such an inode must get its own
 	// inode.

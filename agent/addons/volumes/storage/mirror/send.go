@@ -102,7 +102,14 @@ type pass struct {
 
 // newSender reads the first record of the receiver, which has the receipt of the transfer before.
 func newSender(ctx context.Context, conn io.ReadWriter, source Source) (*sender, error) {
-	s := &sender{ctx: ctx, dir: source.Dir, mountID: source.MountID, tracker: source.Tracker, conn: conn, in: bufio.NewReader(conn)}
+	s := &sender{
+		ctx:     ctx,
+		dir:     source.Dir,
+		mountID: source.MountID,
+		tracker: source.Tracker,
+		conn:    conn,
+		in:      bufio.NewReader(conn),
+	}
 	if s.tracker == nil {
 		s.tracker = untracked{}
 	}

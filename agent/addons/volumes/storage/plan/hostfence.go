@@ -9,7 +9,13 @@ import (
 // DecideHostFence reports whether the lease of a whole host is worth revoking, by the rules for a volume. With revoked
 // it reports whether the host is silent for good. seen needs Votes and KubeletHeard.
 func DecideHostFence(host string, seen Observation, revoked bool) Decision {
-	question := lease.VolumeQuestion{Host: host, Voters: seen.Votes.Voters, Witnesses: seen.Votes.Witnesses, LongWait: longWait, Revoked: revoked}
+	question := lease.VolumeQuestion{
+		Host:      host,
+		Voters:    seen.Votes.Voters,
+		Witnesses: seen.Votes.Witnesses,
+		LongWait:  longWait,
+		Revoked:   revoked,
+	}
 	expiry := checkLapsed(question)
 	lapse := expiry.lapse
 	expiry.LastHeard = seen.Votes.At.Add(-lapse.Silent)

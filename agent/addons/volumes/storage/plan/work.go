@@ -25,7 +25,13 @@ const (
 
 // Begin gives the record new work for a verb. target and next may be zero; ticket is a fresh ID for the work.
 func (r *Record) Begin(rules Rules, verb api.Verb, target Place, next *Release, ticket string) {
-	r.setWork(&Work{Verb: verb, Steps: OperationOf(rules, verb).Steps, Target: target, NextRelease: next, Ticket: ticket})
+	r.setWork(&Work{
+		Verb:        verb,
+		Steps:       OperationOf(rules, verb).Steps,
+		Target:      target,
+		NextRelease: next,
+		Ticket:      ticket,
+	})
 	switch verb {
 	case api.VerbAppStart, api.VerbAppRestore:
 		r.Stopped = false
@@ -109,7 +115,13 @@ func (r *Record) switchPrimary(now time.Time) {
 			stale.HasLostWrites = true
 			stale.Replacement = &Copy{Place: work.Target, Copy: copied}
 		}
-		r.LastRecovery = &api.AppReturn{At: now, From: from.Host, Copied: copied.At, Lost: work.LastHeard, Aside: RestorePoint{Aside: work.Aside}.WasSetAside()}
+		r.LastRecovery = &api.AppReturn{
+			At:     now,
+			From:   from.Host,
+			Copied: copied.At,
+			Lost:   work.LastHeard,
+			Aside:  RestorePoint{Aside: work.Aside}.WasSetAside(),
+		}
 	}
 	if r.CopyTarget.Host == work.Target.Host { // The two hosts swap their roles.
 		r.CopyTarget = from

@@ -133,7 +133,13 @@ func (p *Pod) UnmarshalJSON(text []byte) error {
 		return err
 	}
 	meta := common.Metadata
-	p.NodePod = kube.NodePod{Namespace: meta.Namespace, Name: meta.Name, Ready: common.Ready(), Terminating: meta.DeletionTimestamp != "", Spec: rest.Spec.Placement}
+	p.NodePod = kube.NodePod{
+		Namespace:   meta.Namespace,
+		Name:        meta.Name,
+		Ready:       common.Ready(),
+		Terminating: meta.DeletionTimestamp != "",
+		Spec:        rest.Spec.Placement,
+	}
 	p.Created = rest.Metadata.CreationTimestamp
 	p.Started = cmp.Or(rest.Status.StartTime, p.Created)
 	p.Changed = p.Started

@@ -137,7 +137,13 @@ func (w workload) home(pod Pod) Host {
 
 func (w workload) describe() Service {
 	s := Service{Key: w.key(), Home: w.dataHome(), labels: w.Spec.Template.Metadata.Labels, entrances: w.findEntrances()}
-	s.WorkloadStatus = api.WorkloadStatus{Namespace: w.Metadata.Namespace, Name: w.Metadata.Name, Title: w.title, Kind: w.Kind, Desired: w.Spec.Replicas}
+	s.WorkloadStatus = api.WorkloadStatus{
+		Namespace: w.Metadata.Namespace,
+		Name:      w.Metadata.Name,
+		Title:     w.title,
+		Kind:      w.Kind,
+		Desired:   w.Spec.Replicas,
+	}
 	wanted := s.Desired > 0
 	if view := w.record; view != nil {
 		s.App = view.Record.Name
