@@ -301,7 +301,7 @@ func (t *task) await(ctx context.Context) error {
 		return err
 	}
 	address := net.JoinHostPort(t.VIP, strconv.Itoa(t.targetRelease().Address.Port))
-	connect := func(ctx context.Context) error { return t.Hosts.Reach(ctx, address, time.Second) }
+	connect := func(ctx context.Context) error { return t.Hosts.ProbeTCP(ctx, address, time.Second) }
 	if err := t.Retry(ctx, nodePortTimeout, connect); err != nil {
 		t.Warn("its pod is ready, but nothing answers at " + address +
 			": check the targetPort of its Service, and that the master has kube-proxy and a pod network")

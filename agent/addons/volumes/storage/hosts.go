@@ -27,7 +27,7 @@ type Hosts interface {
 	IsVoter(name string) bool
 	IsGuest(name string) bool
 	WasRemoved(name string) bool
-	Reach(ctx context.Context, addr string, limit time.Duration) error
+	ProbeTCP(ctx context.Context, addr string, limit time.Duration) error
 	WarnOnce(what string, err error)
 
 	// Do and Ask run a step on a host. Ask gives up within seconds on one that does not respond.

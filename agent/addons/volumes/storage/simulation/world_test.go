@@ -318,16 +318,16 @@ func (w *world) checkDisks() {
 
 // The world is the reconciler's [hosts].
 
-func (w *world) Self() string                                     { return w.master.name }
-func (*world) Now() time.Time                                     { return time.Now() }
-func (*world) IsVoter(name string) bool                           { return name != "n4" }
-func (*world) IsGuest(string) bool                                { return false }
-func (w *world) WasRemoved(name string) bool                      { return w.machine(name).state == left }
-func (*world) Reach(context.Context, string, time.Duration) error { return nil }
-func (*world) WarnOnce(string, error)                             {}
-func (*world) CanFence(context.Context) bool                      { return false }
-func (*world) SwitchOff(context.Context, string) error            { return errors.ErrUnsupported }
-func (*world) Marked() <-chan struct{}                            { return nil }
+func (w *world) Self() string                                        { return w.master.name }
+func (*world) Now() time.Time                                        { return time.Now() }
+func (*world) IsVoter(name string) bool                              { return name != "n4" }
+func (*world) IsGuest(string) bool                                   { return false }
+func (w *world) WasRemoved(name string) bool                         { return w.machine(name).state == left }
+func (*world) ProbeTCP(context.Context, string, time.Duration) error { return nil }
+func (*world) WarnOnce(string, error)                                {}
+func (*world) CanFence(context.Context) bool                         { return false }
+func (*world) SwitchOff(context.Context, string) error               { return errors.ErrUnsupported }
+func (*world) Marked() <-chan struct{}                               { return nil }
 
 func (w *world) Member(name string) (gossip.Member, bool) {
 	h := w.machine(name)
