@@ -145,8 +145,8 @@ func (m *Monitor) parseDiskstats(columns []byte, now time.Duration, d *Drive) {
 	m.driveTimes[d.Name] = current
 }
 
-// meanSeconds returns the mean duration of count commands that took ms milliseconds in all. It is unknown unless the
-// inputs are known, and if ms is negative: the kernel's counters of milliseconds wrap at 32 bits.
+// meanSeconds returns the mean duration of count commands that took ms milliseconds in all. The result is unknown
+// if known is false, if there were no commands, or if ms is negative because the kernel's 32-bit counter has wrapped.
 func meanSeconds(known bool, count, ms float64) Value {
 	if !known || count <= 0 || ms < 0 {
 		return Value{}

@@ -99,9 +99,9 @@ func (l *Ledger) Run(ctx context.Context) error {
 	return nil
 }
 
-// awaitPromotion waits until the history shows whether a forced failover has restored a backup. That record may never
+// awaitRestoreRecord waits until the history shows whether a forced failover has restored a backup. That record may never
 // come, so it waits no longer than the API may take to start.
-func (l *Ledger) awaitPromotion(ctx context.Context) {
+func (l *Ledger) awaitRestoreRecord(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, l.cluster.Config.Candidate.ControlPlane.API.StartTimeout)
 	defer cancel()
 	for {
@@ -114,7 +114,7 @@ func (l *Ledger) awaitPromotion(ctx context.Context) {
 
 // scanUntilDone repeats scan, ever more slowly, until it succeeds. It returns false if ctx ends first.
 func (l *Ledger) scanUntilDone(ctx context.Context, history readiness.History) bool {
-	l.awaitPromotion(ctx)
+	l.awaitRestoreRecord(ctx)
 	if ctx.Err() != nil {
 		return false
 	}

@@ -233,13 +233,13 @@ func DescribeObstacle(f controlplane.Obstacle) string {
 	return f.What + ": " + f.Do
 }
 
-// Obstacles returns the version of the control plane here, and all findings.
+// Obstacles returns the version of this host's control plane, and all that would prevent or impair its promotion.
 func (c *Checker) Obstacles() (version string, obstacles []controlplane.Obstacle) {
 	inspection := &c.inspection
 	inspection.mu.Lock()
 	defer inspection.mu.Unlock()
 	return inspection.facts.Version(), slices.Concat(inspection.findings, inspection.compared,
-		c.announceObstacles(), c.inspectAddress(), c.failedStartObstacles(), c.BlockedAPIPort())
+		c.announcementObstacles(), c.inspectAddress(), c.failedStartObstacles(), c.BlockedAPIPort())
 }
 
 // BlockedAPIPort returns an obstacle if a firewall blocks this host's API port. The host stays ready, and is chosen last: the
@@ -278,9 +278,9 @@ func (c *Checker) inspectAddress() (obstacles []controlplane.Obstacle) {
 	return obstacles
 }
 
-// announceObstacles returns an obstacle if this host could not announce the virtual IP. It blocks nothing: the host
+// announcementObstacles returns an obstacle if this host could not announce the virtual IP. It blocks nothing: the host
 // would take the address all the same.
-func (c *Checker) announceObstacles() []controlplane.Obstacle {
+func (c *Checker) announcementObstacles() []controlplane.Obstacle {
 	if c.host == nil || c.host.Address == nil {
 		return nil
 	}

@@ -16,9 +16,9 @@ import (
 // ParkLimit is how long a parked master waits for its shutdown or restart. Then it starts the control plane again.
 const ParkLimit = 3 * time.Minute
 
-// revisionReadLimit is how long the read of the newest revision is retried. The SD card may still be writing what the
+// revisionReadTimeout is how long the read of the newest revision is retried. The SD card may still be writing what the
 // control plane has left.
-const revisionReadLimit = 8 * time.Second
+const revisionReadTimeout = 8 * time.Second
 
 // ErrNotHolder means that this host has no term to park.
 var ErrNotHolder = errors.New("the host is not the master")
@@ -50,7 +50,7 @@ func (s *Switcher) Park(ctx context.Context, why string) error {
 // long, the proof covers the newest revisions.
 func (s *Switcher) ProveEqual(ctx context.Context, node string) (proof replica.Proof, err error) {
 	var head uint64
-	err = wait.Retry(ctx, revisionReadLimit, func() (err error) {
+	err = wait.Retry(ctx, revisionReadTimeout, func() (err error) {
 		head, err = s.readiness.OwnRevision(ctx)
 		return err
 	})
@@ -64,14 +64,14 @@ func (s *Switcher) ProveEqual(ctx context.Context, node string) (proof replica.P
 		req := drain.ProveRequest{Term: term, After: after, UpTo: int64(head)}
 		return wait.Retry(ctx, 0, func() error { return s.cluster.Port.PostJSON(ctx, node, drain.PathProve, req, &proof) })
 	}
-	err = prove(0, compareLimit-tailLimit)
+	err = prove(0, compareTimeout-tailCompareTimeout)
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = prove(max(0, int64(head)-drain.TailRows), tailLimit)
+		err = prove(max(0, int64(head)-drain.TailRows), tailCompareTimeout)
 	}
 	if err != nil {
 		return proof, err
 	}
-	return proof, wait.Retry(ctx, targetLimit, func() error { return s.checkIdentity(ctx, node, term) })
+	return proof, wait.Retry(ctx, targetChecksTimeout, func() error { return s.checkIdentity(ctx, node, term) })
 }
 
 // checkIdentity returns an error if the standby node does not answer, or its identity differs from this master's.

@@ -19,10 +19,10 @@ import (
 
 // Limits of the checks. The whole request has to be answered within 30 s.
 const (
-	compareLimit = 15 * time.Second // of the comparison of the whole replica
-	tailLimit    = 4 * time.Second  // of each of the two comparisons of its newest part
-	targetLimit  = 5 * time.Second  // of the standby's own checks
-	prepareLimit = 15 * time.Second // from the first check until the standby has read ahead
+	compareTimeout      = 15 * time.Second // of the comparison of the whole replica
+	tailCompareTimeout  = 4 * time.Second  // of each of the two comparisons of its newest part
+	targetChecksTimeout = 5 * time.Second  // of the standby's own checks
+	prepareLimit        = 15 * time.Second // from the first check until the standby has read ahead
 )
 
 // minComparedRows is how many revisions are compared at least. One may have more than a megabyte.
@@ -101,7 +101,7 @@ func pauseCheck(p quorum.Pause) api.Finding {
 	return api.Checked("pause", err, "automatic promotion is on", "relevo resume")
 }
 
-// masterCheck warns if this master's API does not work. That is no reason to stay.
+// masterCheck warns if this master's API does not work. It only warns, because a broken API must not block a switchover.
 func (s *Switcher) masterCheck() api.Finding {
 	if state := s.mastership.APIState(); state != nil && state.Why != "" {
 		return api.Finding{Check: "master", Result: api.FindingWarning, What: "the API of " + s.node + " " + state.Fault.Describe(state.Why)}
@@ -118,7 +118,7 @@ func (s *Switcher) dataCheck(ctx context.Context, plan *api.Plan) api.Finding {
 		return proof, s.cluster.Port.PostJSON(ctx, plan.To, drain.PathProve, drain.ProveRequest{Term: plan.Term, After: after}, &proof)
 	}
 	begin := time.Now()
-	proof, err := prove(0, compareLimit)
+	proof, err := prove(0, compareTimeout)
 	took := time.Since(begin).Round(time.Millisecond)
 	finding := api.Finding{Check: "data", Result: api.FindingOK}
 	finding.What = fmt.Sprintf("the replica on %s is equal: %v, compared in %v", plan.To, proof, took)
@@ -131,13 +131,13 @@ func (s *Switcher) dataCheck(ctx context.Context, plan *api.Plan) api.Finding {
 		if revision, err := s.readiness.OwnRevision(ctx); err == nil {
 			head = int64(revision)
 		}
-		proof, err = prove(max(0, head-rows), tailLimit)
+		proof, err = prove(max(0, head-rows), tailCompareTimeout)
 		finding.Result = api.FindingWarning
 		finding.Do = adviseVerify
-		finding.What = fmt.Sprintf("the whole replica was not compared within %v; the newest part is equal: %v", compareLimit, proof)
+		finding.What = fmt.Sprintf("the whole replica was not compared within %v; the newest part is equal: %v", compareTimeout, proof)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		what := fmt.Sprintf("%s has not compared even the newest %d revisions within %v", plan.To, minComparedRows, tailLimit)
+		what := fmt.Sprintf("%s has not compared even the newest %d revisions within %v", plan.To, minComparedRows, tailCompareTimeout)
 		return api.Finding{Check: "data", Result: api.FindingWrong, What: what, Do: "try again when both hosts are less busy"}
 	}
 	if err != nil {
@@ -150,7 +150,7 @@ func (s *Switcher) dataCheck(ctx context.Context, plan *api.Plan) api.Finding {
 // runTargetChecks asks the standby to check whether a promotion would work there, and returns its findings. It sends
 // what the standby has to match: this master's version, identity and hardware addresses.
 func (s *Switcher) runTargetChecks(ctx context.Context, to string, term uint64) []api.Finding {
-	ctx, cancel := context.WithTimeout(ctx, targetLimit)
+	ctx, cancel := context.WithTimeout(ctx, targetChecksTimeout)
 	defer cancel()
 	request := targetRequest{Term: term, Version: s.cluster.Version}
 	var findings []api.Finding

@@ -99,7 +99,7 @@ type prepareRequest struct {
 	Term uint64 `json:"term"`
 }
 
-// handlePrepare reads ahead while the master, which asks, still serves.
+// handlePrepare has this standby prepare its promotion while the calling master still serves, which shortens the outage.
 func (t *Target) handlePrepare(ctx context.Context, from string, in prepareRequest) (cluster.Empty, error) {
 	err := t.checkMayFollow(ctx, from, in.Term)
 	if err == nil {

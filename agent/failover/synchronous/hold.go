@@ -127,7 +127,8 @@ func (g *Guard) readQueue(ctx context.Context, queue gate.Queue, shutID uint64) 
 	}
 }
 
-// reportBroken reports to the gate's machine that the API's answers cannot be held, and logs why if that is new.
+// reportBroken reports to [lease.Gate] that the firewall cannot hold the API's responses for the standbys, and logs
+// each new reason. shutID is the number of the [lease.Shut] action that it answers.
 func (g *Guard) reportBroken(shutID uint64, why error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -184,7 +184,7 @@ func (d *diffLost) diffTerm(ctx context.Context, a *App, p *Printer, found lost.
 	if len(reports) == 0 {
 		return nil, errors.Join(append([]error{d.noDatastoreError(found)}, errs...)...)
 	}
-	// Beside a loss, another database of the same term must not say that nothing was lost.
+	// If any datastore shows a loss, the reports that show none would mislead.
 	if lossy := slices.DeleteFunc(slices.Clone(reports), func(r lost.Report) bool { return !r.Lost() }); len(lossy) > 0 {
 		reports = lossy
 	}
