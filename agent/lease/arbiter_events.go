@@ -153,6 +153,8 @@ type (
 	Ack struct {
 		ID             uint64
 		StepDown, Stay string
+		// Listed tells that the voters have confirmers for the term. The holder's own state may be older than that.
+		Listed bool
 	}
 	// Fence asks the fence device to switch Node off, after a quorum has confirmed once more
 	// that this host leads. The answer comes back as [FenceConfirmed] or [FenceFailed].

@@ -44,6 +44,12 @@ func (ConfirmersAsked) event() {}
 // Recording reports whether a new set of confirmers is on its way to the voters.
 func (a *Arbiter) Recording() bool { return a.recording != nil }
 
+// listsConfirmers reports whether the present term has confirmers, or is about to get some.
+func (a *Arbiter) listsConfirmers() bool {
+	committed := a.fact.ServedTerm == a.fact.Term && len(a.fact.Confirming()) > 0
+	return committed || (a.recording != nil && len(a.recording.Members) > 0)
+}
+
 // onConfirmersAsked proposes a new set, unless the term is ending (S8).
 func (a *Arbiter) onConfirmersAsked(now Time, e ConfirmersAsked) {
 	f := a.fact

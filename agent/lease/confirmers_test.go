@@ -111,3 +111,21 @@ func TestCloneDoesNotHideAConfirmer(t *testing.T) {
 		t.Errorf("machine %d gets the term, although the confirmer is ready: %q", p.Machine, p.Notes)
 	}
 }
+
+// TestAckTellsOfConfirmers: a master that has booted with an older state must not answer past the set that the voters have.
+func TestAckTellsOfConfirmers(t *testing.T) {
+	committed := firstTerm()
+	committed.Confirmers = Confirmers{ID: 1, Members: []Confirmer{{"n2", 7}}}
+	a := arbiterOf(committed)
+	a.Step(2*time.Second, Renewal{ID: 2, From: "n1", Machine: masterMachine, Term: 1})
+	ack := a.Step(2*time.Second, Confirmed{ID: 2, OK: true})[0].(Ack)
+
+	h := NewHolder("n1", a.tm, Lease{}, false)
+	h.Step(time.Second, firstTerm())
+	h.Step(2*time.Second, Acked{Term: 1, SentAt: time.Second, Listed: ack.Listed})
+	g := NewGate(false, 0)
+	g.Step(2*time.Second, h.Duty())
+	if h.Phase() != Promoting || g.IsOpen() {
+		t.Errorf("the host is %v, and its gate is open: %v", h.Phase(), g.IsOpen())
+	}
+}

@@ -33,6 +33,7 @@ type Holder struct {
 	term       uint64 // the term that phase belongs to
 	deadline   Time   // S1: t_send + TTL of the newest acknowledged renewal; 0 = no lease; Forever in a pause
 	ackedUntil Time   // t_send + TTL also during a pause; 0 = this process has no ack yet
+	listedTerm uint64 // the term for which the last ack has told of confirmers; 0 = it told of none
 	active     bool   // units may be running
 	nextSend   Time
 	killAt     Time // in Stopping: when units that still run are killed
@@ -215,6 +216,10 @@ func (h *Holder) onAcked(now Time, e Acked) []Action {
 		end = Forever
 	}
 	h.inherited = false
+	h.listedTerm = 0
+	if e.Listed {
+		h.listedTerm = e.Term
+	}
 	return h.extend(now, end)
 }
 
@@ -391,6 +396,8 @@ func (h *Holder) Watchdog(now Time) Time {
 // Duty returns where this host stands, for its [Gate].
 func (h *Holder) Duty() Duty {
 	served := h.fact.names(h.node, h.term) && h.fact.ServedTerm == h.term
+	// After a boot the voters may renew the lease of a host whose own state does not have the confirmers yet.
+	toldOfConfirmers := h.listedTerm == h.term && h.fact.names(h.node, h.term)
 	return Duty{
 		Term:       h.term,
 		Epoch:      h.fact.Epoch,
@@ -400,6 +407,6 @@ func (h *Holder) Duty() Duty {
 		Leased:     h.MayStart(),
 		Lapsed:     h.lapsed,
 		Serves:     served && h.phase == Master,
-		Listed:     served && len(h.fact.Confirming()) > 0,
+		Listed:     toldOfConfirmers || (served && len(h.fact.Confirming()) > 0),
 	}
 }

@@ -8,6 +8,7 @@ type (
 		Term   uint64
 		SentAt Time
 		Epoch  uint64
+		Listed bool // see [Ack]
 	}
 	// Pledged reports that a majority of the voters has granted the [AskPledges] that was sent at SentAt.
 	Pledged struct {

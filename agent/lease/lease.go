@@ -39,6 +39,7 @@
 //	S7  An answer of the API leaves H only when every standby that is in the set, or may get into
 //	    it, has confirmed the revision that the datastore had then. H asks to have a standby added
 //	    when that has all that H has answered. It stops waiting for one when its removal is committed.
+//	    Each ack tells whether there is a set, since H may have booted with a state that lacks it.
 //	S8  A gives the next term to a member of the set, unless none can take it. It proposes no term
 //	    while a change of the set is under way, and no change after a term. What a host is known
 //	    to have, as a member or after a release, does not hold for a board with a copy of its SD card.

@@ -95,7 +95,7 @@ func (a *Arbiter) noteAck(now Time, r Renewal, e Confirmed) {
 
 // ackFor returns the answer to a granted renewal. It asks a holder in trouble to step down.
 func (a *Arbiter) ackFor(now Time, r Renewal) Ack {
-	ack := Ack{ID: r.ID}
+	ack := Ack{ID: r.ID, Listed: a.listsConfirmers()}
 	if why := a.stepDownReason(now); why != "" && (r.Serving || r.DiskFailed) {
 		switch j := a.Judge(now); {
 		case !j.Possible:

@@ -48,7 +48,7 @@ func (c *controller) execute(ctx context.Context, action lease.Action) {
 	case lease.Confirm:
 		c.confirmLeadership(ctx, action)
 	case lease.Ack:
-		c.answerRenewal(action.ID, renewalDecision{ok: true, stepDown: action.StepDown, stay: action.Stay})
+		c.answerRenewal(action.ID, renewalDecision{ok: true, stepDown: action.StepDown, stay: action.Stay, listed: action.Listed})
 	case lease.Refuse:
 		c.answerRenewal(action.ID, renewalDecision{why: action.Why})
 	case lease.Fence:

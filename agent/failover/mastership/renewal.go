@@ -43,6 +43,7 @@ type RenewReply struct {
 	StepDown string `json:"step_down,omitempty"` // why the holder must step down; the lease is renewed
 	Stay     string `json:"stay,omitempty"`      // why the holder should step down and cannot: nobody can follow
 	Receipt  uint64 `json:"receipt,omitempty"`   // identifies this acknowledgement
+	Listed   bool   `json:"listed,omitempty"`    // see [lease.Ack]; an older release does not tell
 }
 
 // renewalDecision is what the arbiter's machine decided about a renewal.
@@ -50,6 +51,7 @@ type renewalDecision struct {
 	ok             bool
 	why            string
 	stepDown, stay string
+	listed         bool
 }
 
 // maxWaitingRenewals limits the renewals that wait for the quorum. A holder sends one in TTL/6 and waits TTL/3
@@ -92,7 +94,13 @@ func (c *controller) handleRenewal(ctx context.Context, from string, in RenewReq
 	}
 	select {
 	case decision := <-decided:
-		reply := RenewReply{OK: decision.ok, Why: decision.why, StepDown: decision.stepDown, Stay: decision.stay}
+		reply := RenewReply{
+			OK:       decision.ok,
+			Why:      decision.why,
+			StepDown: decision.stepDown,
+			Stay:     decision.stay,
+			Listed:   decision.listed,
+		}
 		if decision.ok {
 			reply.Receipt = id
 		}
@@ -190,7 +198,7 @@ func (c *controller) newRenewRequest(action lease.SendRenewal) RenewRequest {
 // postAcked reports to the holder's machine that the arbiter has accepted req, which left at sent, and follows the
 // advice in the reply.
 func (c *controller) postAcked(req RenewRequest, sent lease.Time, reply RenewReply) {
-	c.post(c.runCtx, lease.Acked{Term: req.Term, SentAt: sent, Epoch: req.Epoch})
+	c.post(c.runCtx, lease.Acked{Term: req.Term, SentAt: sent, Epoch: req.Epoch, Listed: reply.Listed})
 	c.followAdvice(req.Term, reply)
 }
 

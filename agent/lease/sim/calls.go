@@ -5,19 +5,19 @@ import "relevo.dev/relevo/agent/lease"
 func (n *node) renew(to *node, a lease.SendRenewal) {
 	sent := n.clock()
 	real := n.w.now
-	n.askArbiter(to, a, func(_ *node, receipt uint64) {
-		if receipt == 0 {
+	n.askArbiter(to, a, func(_ *node, ack lease.Ack) {
+		if ack.ID == 0 {
 			n.stepHolder(lease.NotRenewed{Term: a.Term})
 			return
 		}
 		n.w.recordRead(OpRenewed, n, a.Term, real)
-		n.stepHolder(lease.Acked{Term: a.Term, SentAt: sent, Epoch: a.Epoch})
+		n.stepHolder(lease.Acked{Term: a.Term, SentAt: sent, Epoch: a.Epoch, Listed: ack.Listed})
 	})
 }
 
-// askArbiter asks the arbiter to acknowledge that n holds the term. A refused renewal has
-// receipt 0.
-func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, receipt uint64)) {
+// askArbiter asks the arbiter to acknowledge that n holds the term. For a refused renewal told
+// gets the zero Ack.
+func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, ack lease.Ack)) {
 	life := n.life
 	restarts := n.restarts
 	if to == nil || !n.calls(to, overHTTP) {
@@ -44,12 +44,12 @@ func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, rec
 				switch {
 				case n.life != life:
 				case ack != nil:
-					told(to, id)
+					told(to, *ack)
 					if ack.StepDown != "" && n.life == life {
 						n.stepHolder(lease.StepDown{Term: a.Term, Why: ack.StepDown, Automatic: true})
 					}
 				default:
-					told(to, 0)
+					told(to, lease.Ack{})
 				}
 			})
 		}

@@ -25,6 +25,7 @@ func TestFoundSeeds(t *testing.T) {
 		{"a person starts the units before the takeover has installed the copy", wordOfTheArbiter, 7010805, 0},
 		{"the fence switches off a voter without which the next arbiter has no majority", handicapped("firewall"), 7012269, 0},
 		{"two arbiters propose one term, and neither learns the outcome", histories, 1798977887704, 0},
+		{"an unreachable master boots with a state from before its confirmers", handicapsAmongOthers, 1798979105327, 0},
 	} {
 		cfg := c.family.config(c.seed)
 		cfg.TTL = c.ttl

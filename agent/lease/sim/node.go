@@ -325,14 +325,14 @@ func (n *node) doHolderAction(a lease.Action) {
 		w.trace("%s kills its units, term %d: %s", n.name, a.Term, a.Why)
 		n.killUnits()
 	case lease.Release:
-		n.askArbiter(w.leaderOf(n), lease.SendRenewal{Term: a.Term, Epoch: n.holder.Fact().Epoch}, func(to *node, receipt uint64) {
+		n.askArbiter(w.leaderOf(n), lease.SendRenewal{Term: a.Term, Epoch: n.holder.Fact().Epoch}, func(to *node, ack lease.Ack) {
 			send := func() {
 				w.send(n, to, func() {
 					to.stepArbiter(lease.ReleaseAsked{
 						From:      n.name,
 						Machine:   n.machine(),
 						Term:      a.Term,
-						Receipt:   receipt,
+						Receipt:   ack.ID,
 						Why:       a.Why,
 						To:        a.To,
 						Automatic: a.Automatic,
@@ -340,7 +340,7 @@ func (n *node) doHolderAction(a lease.Action) {
 				})
 			}
 			switch late := n.releaseLate; {
-			case receipt == 0:
+			case ack.ID == 0:
 			case late > 0:
 				n.releaseLate = 0
 				n.endAgent(true)
