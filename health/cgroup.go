@@ -17,7 +17,7 @@ func readMemoryCgroup(f *fileReader) Truth {
 	if err != nil {
 		return Maybe
 	}
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		name, rest := cutField(line)
 		var columns [3]float64 // hierarchy, groups, enabled
 		if string(name) == "memory" && parseNumbers(rest, columns[:]) == len(columns) {

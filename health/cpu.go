@@ -55,7 +55,7 @@ func parseCPUTimes(text []byte) (times cpuTimes, cores int) {
 		softirq
 		steal
 	)
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		if !bytes.HasPrefix(line, []byte("cpu")) {
 			break
 		}

@@ -100,7 +100,7 @@ func (m *Monitor) inspectMount(fs *mount) {
 func (m *Monitor) deviceOf(numbersAndSource string) string {
 	numbers, source, _ := strings.Cut(numbersAndSource, " ")
 	if uevent, err := m.files.read("/sys/dev/block/" + numbers + "/uevent"); err == nil && numbers != "" {
-		for line := range lines(uevent) {
+		for line, remaining := cutLine(uevent); line != nil; line, remaining = cutLine(remaining) {
 			if name, ok := bytes.CutPrefix(line, []byte("DEVNAME=")); ok {
 				return path.Base(printable(string(name), 32))
 			}
@@ -156,7 +156,7 @@ func (m *Monitor) ext4StoppedWriting(optionsPath string) bool {
 	if err != nil {
 		return false
 	}
-	for option := range lines(options) {
+	for option, remaining := cutLine(options); option != nil; option, remaining = cutLine(remaining) {
 		if string(option) == "emergency_ro" || string(option) == "shutdown" {
 			return true
 		}

@@ -80,7 +80,7 @@ func (m *Monitor) collectDrives(_ context.Context, r *Report) error {
 		return replaceNotExist(err, errNoDiskstats)
 	}
 	now := m.cfg.Clock()
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		_, line = cutField(line) // major number
 		_, line = cutField(line) // minor number
 		name, rest := cutField(line)

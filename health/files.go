@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"io/fs"
-	"iter"
 	"os"
 	"path/filepath"
 	"slices"
@@ -210,21 +209,14 @@ func (f *fileReader) list(path string) []string {
 	return names
 }
 
-// cutLine splits off the first line.
-func cutLine(b []byte) (first, rest []byte) {
-	first, rest, _ = bytes.Cut(b, []byte{'\n'})
-	return first, rest
-}
-
-// lines yields the lines of text without their newlines.
-func lines(text []byte) iter.Seq[[]byte] {
-	return func(yield func([]byte) bool) {
-		for line := range bytes.Lines(text) {
-			if !yield(bytes.TrimSuffix(line, []byte{'\n'})) {
-				return
-			}
-		}
+// cutLine splits off the first line, without its newline. The line is nil only if text is empty. An iterator would
+// allocate wherever it is not inlined, as in the program for ARMv6.
+func cutLine(text []byte) (line, rest []byte) {
+	if len(text) == 0 {
+		return nil, nil
 	}
+	line, rest, _ = bytes.Cut(text, []byte{'\n'})
+	return line, rest
 }
 
 // cutField splits off the first word.

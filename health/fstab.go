@@ -20,7 +20,7 @@ func readFstab(f *fileReader) []fstabEntry {
 		return nil
 	}
 	var entries []fstabEntry
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		if len(entries) == maxFstabEntries {
 			break
 		}

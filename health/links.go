@@ -68,7 +68,7 @@ func (m *Monitor) linkNames() []string {
 		return nil
 	}
 	var names []string
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		if len(names) == maxEntries {
 			break
 		}
@@ -104,7 +104,7 @@ func (m *Monitor) collectLinks(_ context.Context, r *Report) error {
 		m.markStale()
 		return replaceNotExist(err, errNoNet)
 	}
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		name, columns, ok := cutLinkName(line)
 		for i := range r.Links {
 			if ok && string(name) == m.inventory.links[i].name {

@@ -50,7 +50,7 @@ func readMeminfo(root string) (*Report, error) {
 // parseMeminfo sets the memory and swap values of r from /proc/meminfo. Values that contradict each other stay unknown.
 func parseMeminfo(text []byte, r *Report) error {
 	var total, available, swap, swapFree Value
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		key, rest := cutField(line)
 		var to *Value
 		switch string(key) {

@@ -80,7 +80,7 @@ func parseErrorCount(text []byte) Value {
 		return Of(float64(count))
 	}
 	var sum Value
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		name, rest, ok := bytes.Cut(line, []byte(":"))
 		if !ok || bytes.Contains(name, []byte("Command Timeout")) || bytes.Contains(name, []byte("Tuning")) {
 			continue

@@ -35,7 +35,7 @@ func (m *Monitor) collectPressure(_ context.Context, r *Report) error {
 // parsePressure reads "some avg10=0.00 avg60=0.04 avg300=0.15 total=208", and the same for full.
 // Averages are in percent, totals in microseconds.
 func parsePressure(text []byte, to *Pressure) {
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		kind, rest := cutField(line)
 		for word, rest := cutField(rest); len(word) > 0; word, rest = cutField(rest) {
 			key, value, _ := bytes.Cut(word, []byte{'='})

@@ -28,7 +28,7 @@ func (m *Monitor) collectSwap(_ context.Context, r *Report) error {
 		return replaceNotExist(err, errNoVmstat)
 	}
 	var stalls Value
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		key, rest := cutField(line)
 		switch string(key) {
 		case "pswpin":

@@ -20,7 +20,7 @@ func (m *Monitor) collectWiFi(_ context.Context, r *Report) error {
 		}
 		return nil // a host without Wi-Fi
 	}
-	for line := range lines(text) {
+	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		name, columns, ok := cutLinkName(line)
 		for i := range r.Links {
 			if ok && string(name) == r.Links[i].Name {
