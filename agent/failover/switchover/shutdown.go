@@ -19,16 +19,14 @@ func (s *Switcher) Run(ctx context.Context) error {
 		return nil
 	}
 	lastErr := ""
-	onInhibited := func(limit time.Duration) {
-		s.log.Info("logind waits for a hand-over before a shutdown", "at_most", limit)
-		lastErr = ""
-	}
-	onShutdown := func(ctx context.Context) {
-		s.timeline.Note("is told that its host is about to be switched off")
-		s.handOverForShutdown(ctx)
-	}
 	for {
-		err := s.host.Shutdowns(ctx, onInhibited, onShutdown)
+		err := s.host.Shutdowns(ctx, func(limit time.Duration) {
+			s.log.Info("logind waits for a hand-over before a shutdown", "at_most", limit)
+			lastErr = ""
+		}, func(ctx context.Context) {
+			s.timeline.Note("is told that its host is about to be switched off")
+			s.handOverForShutdown(ctx)
+		})
 		if err != nil && err.Error() != lastErr && ctx.Err() == nil {
 			lastErr = err.Error()
 			s.log.Info("logind does not wait for a hand-over before a shutdown; systemd waits when it stops the agent", "err", err)
