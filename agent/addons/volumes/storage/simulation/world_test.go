@@ -284,8 +284,17 @@ func (w *world) start(c *container) {
 	case len(schema) > c.Version:
 		w.violate("OLD IMAGE: version %d gets the data of %d", c.Version, len(schema))
 	}
-	clear(w.activated)
+	if !w.isLeavingFailedDisk(c.Node) {
+		clear(w.activated)
+	}
 	c.data.WriteFile("schema", bytes.Repeat([]byte("v"), c.Version), 0o600)
+}
+
+// isLeavingFailedDisk reports whether a failover from the failed disk of a Node is under way. That goes on if the host
+// boots and starts the pod again: the host surrenders once more, and its writes are set aside.
+func (w *world) isLeavingFailedDisk(node string) bool {
+	r := w.record()
+	return r.Work != nil && r.Work.DiskFailed && r.Work.RollbackReason == "" && r.Primary.Node == node
 }
 
 func (w *world) write() {
