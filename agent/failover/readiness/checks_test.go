@@ -16,7 +16,7 @@ func TestCheckIsOver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: first.ID}); err != nil || r.Over {
+	if r, err := c.checkProgress(CheckRequest{ID: first.ID}); err != nil || r.Over {
 		t.Errorf("under way: %+v, %v", r, err)
 	}
 	s.last.Rehearsed = &api.Rehearsal{OK: true}
@@ -25,15 +25,15 @@ func TestCheckIsOver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: first.ID}); err != nil || !r.Over || r.ID != first.ID {
+	if r, err := c.checkProgress(CheckRequest{ID: first.ID}); err != nil || !r.Over || r.ID != first.ID {
 		t.Errorf("over, and the next one under way: %+v, %v", r, err)
 	}
 	s.finish(second.ID, s.last)
-	if r, err := c.HandleCheck(t.Context(), "n2", CheckRequest{ID: second.ID}); err == nil {
+	if r, err := c.checkProgress(CheckRequest{ID: second.ID}); err == nil {
 		t.Errorf("a check that was cut off has the result of the one before: %+v", r)
 	}
 	for _, id := range []uint64{7, 100, 103} {
-		if _, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: id}); err == nil {
+		if _, err := c.checkProgress(CheckRequest{ID: id}); err == nil {
 			t.Errorf("check %d was never begun by this agent", id)
 		}
 	}
@@ -54,7 +54,7 @@ func TestPersonComesFirst(t *testing.T) {
 	}
 	<-scheduled.preempted
 	s.finish(scheduled.id, s.last)
-	if r, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: mine.ID}); err != nil || r.Over {
+	if r, err := c.checkProgress(CheckRequest{ID: mine.ID}); err != nil || r.Over {
 		t.Errorf("the end of the other check ended this one: %+v, %v", r, err)
 	}
 	if _, err := c.HandleCheck(t.Context(), "n2", CheckRequest{Kind: checkVerify}); err == nil {
