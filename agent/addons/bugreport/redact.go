@@ -50,12 +50,12 @@ var causes = []string{
 }
 
 var (
-	// harmlessQuote matches the URL in an error of net/http, and the result of a job of systemd.
-	harmlessQuote = lazyRegexp(`\b(Get|Post|Put|Patch|Delete|systemd says) "([^"\s]*)"`)
-	// quotationStart matches a quotation mark, a printed object, a key, the position of a mistake in a file, and the
-	// errors of YAML, programs, etcd and the API server that go on with their input or output.
+	// harmlessQuote matches the URL in an error of net/http, the result of a job of systemd, and a term's holder.
+	harmlessQuote = lazyRegexp(`\b(Get|Post|Put|Patch|Delete|systemd says|held by) "([^"\s]*)"`)
+	// quotationStart matches a quotation mark, a printed object, a key, the position of a mistake in a file or in a
+	// Service, and the errors of YAML, programs, etcd and the API server that go on with their input or output.
 	quotationStart = lazyRegexp(`["{]|map\[|-----BEGIN|[a-z]:\d+:\d+: |yaml: |exit status \d+: |answered \d{3}|` +
-		`Internal error occurred|probe failed|` + strings.Join(introductions, "|"))
+		`Service \S+/\S+: |Internal error occurred|probe failed|` + strings.Join(introductions, "|"))
 	anyURL = lazyRegexp(`[\w+.-]+://\S+`)
 	// addressURL matches the part of a URL that is kept. A host name may be a secret, and in pover://KEY@TOKEN it is one.
 	addressURL = lazyRegexp(`^(https?://\d+\.\d+\.\d+\.\d+(?::\d+)?)(?:[/:][^@]*)?$`)

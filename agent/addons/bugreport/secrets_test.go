@@ -103,6 +103,7 @@ func (p *plot) plantMessages() []string {
 		`admission webhook "policy" denied the request: ` + p.word() + ` is not allowed`,
 		`failed to create typed patch object: expected string, got &value.valueUnstructured{Value:` + p.word() + `}`,
 		`Internal error occurred: ` + p.word(),
+		"Service default/web: annotation type " + p.word() + ": something like _http._tcp is allowed",
 		`the API server responded with 502 Bad Gateway: ` + p.word(),
 		`its container db ends with code 1 (Error): ` + p.word(),
 		`http://127.0.0.1:2379/v3/kv/put answered 400 Bad Request: ` + p.word(),
@@ -223,6 +224,7 @@ func TestOrdinaryMessagesAreKept(t *testing.T) {
 		"open /var/lib/rancher/k3s/server/tls/server-ca.crt: denied": "",
 		"since 2027-01-03T11:19:18Z, at 11:19:18: 192.168.1.7:7947":  "",
 		`start k3s.service: systemd says "timeout"; see its log`:     "start k3s.service: systemd says timeout; see its log",
+		`term 1 held by "pi1"`:                                       "term 1 held by pi1",
 		`Get "https://127.0.0.1:6443": EOF`:                          "Get https://127.0.0.1:6443/[removed] EOF",
 		`lease "pi1": dial tcp: connection refused`:                  "lease [removed]: connection refused",
 	} {
