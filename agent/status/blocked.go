@@ -229,7 +229,7 @@ func (k knocks) adviseAccepting(problems problemList) {
 		case api.CodeBoardLost, api.CodeMasterSilent, api.CodeVotersAway, api.CodeNoFailoverVoters, api.CodeNoFailoverSwitchOn,
 			api.CodeNoQuorum, api.CodeNoQuorumAlone, api.CodeWritesUnprotected:
 			// The kernel of a frozen host accepts connections, too.
-			p.Do = advice + ". If you cannot log in there either, treat it as off: " + p.Do
+			p.Do = advice + ". Only if it does not, suspect a frozen host, which counts as off: " + p.Do
 		}
 	}
 }

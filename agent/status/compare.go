@@ -153,7 +153,9 @@ func (r *Reporter) compareWithMembers(answers []reached, open string, k knocks) 
 	silent = slices.DeleteFunc(silent, func(node string) bool { return k.silence[node] == filtered })
 	off := slices.DeleteFunc(slices.Clone(silent), func(node string) bool { return k.silence[node] == accepting })
 	switch {
-	case len(ports) > 0 || len(silent) == 0:
+	case len(ports) > 0:
+	case len(silent) == 0: // any host that did not answer is behind a firewall
+		open = "see `firewall`"
 	case len(off) > 0:
 		open = "check the power and the network of " + strings.Join(off, " and ")
 	case len(narrow) > 0:

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/testcluster"
@@ -25,7 +26,7 @@ func TestLargePacketsLost(t *testing.T) {
 		if p, _ := n1.ProblemWith(api.CodeBoardSilent); p.Case != api.CaseAccepting || !strings.Contains(p.Do, "large packets") || strings.Contains(p.Do, "power") {
 			t.Errorf("the status on the master: %+v", p)
 		}
-		if p, _ := n2.ProblemWith(api.CodeMasterSilent); !strings.HasPrefix(p.Do, "n1 is on") || !strings.Contains(p.Do, "treat it as off: switch n1 on") {
+		if p, _ := n2.ProblemWith(api.CodeMasterSilent); !strings.HasPrefix(p.Do, "n1 is on") || !strings.Contains(p.Do, "counts as off: switch n1 on") {
 			t.Errorf("the status on the standby: %+v", p)
 		}
 		for h, others := range map[*testcluster.Host]string{n1: "n2:", n2: "n1 and v3:"} {
@@ -43,6 +44,27 @@ func TestLargePacketsLost(t *testing.T) {
 		setFirewall(n1, true)
 		if f := mtuOn(n1); f.Result != api.FindingOK {
 			t.Errorf("with a slow answer: %+v", f)
+		}
+	})
+}
+
+// TestDoctorBlamesTheRightFirewall: the ports of the host that asks are open, so its firewall is not the one to change.
+func TestDoctorBlamesTheRightFirewall(t *testing.T) {
+	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		n1, n2 := w.Host("n1"), w.Host("n2")
+		w.Net.SetFirewall(n2.IP+":7947", true)
+		restartAnnounced(n2) // which ends its old connections
+		var ports api.Finding
+		w.Until(5*time.Minute, "n2 does not answer the doctor", func() bool {
+			d, _ := n1.Ask().Doctor(t.Context())
+			i := slices.IndexFunc(d.Findings, func(f api.Finding) bool { return f.Check == "ports" })
+			if i >= 0 {
+				ports = d.Findings[i]
+			}
+			return strings.Contains(ports.What, "n2 does not answer")
+		})
+		if ports.Do != "see `firewall`" {
+			t.Errorf("the doctor on n1: %+v", ports)
 		}
 	})
 }
