@@ -106,8 +106,11 @@ func TestHazards(t *testing.T) {
 }
 
 func TestRandomSchedules(t *testing.T) {
+	const usualSchedules = 150
 	moves := 0
-	for seed := range scratch.Seeds(150) {
+	schedules := 0
+	for seed := range scratch.Seeds(usualSchedules) {
+		schedules++
 		r := rand.New(rand.NewPCG(seed, 0))
 		voters := [][]string{three, {"n2", "n3", "n4"}, {"n1", "n2", "n3", "n4", "n5"}}[seed%3]
 		violation := simulate(t, voters, func(w *world) {
@@ -139,7 +142,8 @@ func TestRandomSchedules(t *testing.T) {
 			t.Errorf("seed %d: %s", seed, violation)
 		}
 	}
-	if moves == 0 {
+	// A shorter run, such as a batch of `make soak`, may have no move by chance.
+	if moves == 0 && schedules >= usualSchedules {
 		t.Error("no schedule has moved the volume")
 	}
 }
