@@ -41,6 +41,9 @@ func openWalkLab(t *testing.T) *walkLab {
 func (w *walkLab) attach(t *testing.T) {
 	w.t = t
 	w.lab.Use(t)
+	if w.hasWebhook { // A late message of the last walk needs its receiver, or commands end with a warning.
+		w.serveWebhook(t)
+	}
 	if w.nodes == nil {
 		w.bootBare(t, debFile(t, version))
 		w.master = w.nodes[0]
@@ -103,10 +106,13 @@ func (w *walkLab) needWebhook(t *testing.T) {
 	}
 }
 
-// serveWebhook answers at hookAddress on the loopback of each member, until t ends.
+// serveWebhook answers at hookAddress on the loopback of each member that is on, until t ends.
 func (c *cluster) serveWebhook(t *testing.T) *inbox.Inbox {
 	in := new(inbox.Inbox)
 	for _, n := range c.nodes {
+		if !n.On() {
+			continue
+		}
 		var listener net.Listener
 		ok(t, n.Do(func() (err error) {
 			listener, err = net.Listen("tcp4", hookAddress)
