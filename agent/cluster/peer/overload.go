@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // A handshake costs as much as forty calls. If callers hung up at their deadlines and dialled again, a host that is
@@ -21,6 +23,8 @@ const (
 	maxLate = maxToNode / 3
 	// turnRecheck is the time between two looks whether the handshake ahead has stalled.
 	turnRecheck = 250 * time.Millisecond
+	// poolDelay is the time that net/http gets to pass a new connection to a caller that waits for one.
+	poolDelay = 20 * time.Millisecond
 	// waitHeader tells for how many milliseconds the caller waits. An older release ignores it.
 	waitHeader = "Relevo-Wait"
 	// waitMargin lets the caller time out before the handler does, so that it always gets the same error.
@@ -36,8 +40,9 @@ type route struct {
 
 // handshake is one that this host has begun.
 type handshake struct {
-	conn net.Conn
-	done chan struct{}
+	conn  net.Conn
+	began time.Time
+	done  chan struct{}
 }
 
 type callerKey struct{}
@@ -57,7 +62,7 @@ func callerOf(ctx context.Context) context.Context {
 
 // awaitTurn waits until no other handshake on a route makes progress. The caller calls done after its own, on c.
 func (p *Port) awaitTurn(ctx context.Context, r route, c net.Conn) (done func(), err error) {
-	own := &handshake{c, make(chan struct{})}
+	own := &handshake{conn: c, done: make(chan struct{})}
 	for ctx.Err() == nil {
 		ahead := p.takeTurn(r, own)
 		if ahead == nil {
@@ -65,6 +70,10 @@ func (p *Port) awaitTurn(ctx context.Context, r route, c net.Conn) (done func(),
 		}
 		select {
 		case <-ahead.done:
+			// Its connection may yet serve this caller. On a slow host, one more handshake would make that call late.
+			if time.Since(ahead.began) > turnRecheck {
+				wait.For(ctx, poolDelay)
+			}
 		case <-time.After(turnRecheck):
 		case <-ctx.Done():
 		}
@@ -79,6 +88,7 @@ func (p *Port) takeTurn(r route, own *handshake) *handshake {
 	if ahead := p.handshakes[r]; ahead != nil && !stalled(ahead.conn) {
 		return ahead
 	}
+	own.began = time.Now()
 	p.handshakes[r] = own
 	return nil
 }
