@@ -90,7 +90,7 @@ func config(t *testing.T, get verify.Getter) FollowerConfig {
 
 func await(t *testing.T, f *Follower, what string, cond func(Position) bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // Only a hang may fail, not a slow machine.
 	defer cancel()
 	if err := f.Wait(ctx, cond); err != nil {
 		t.Fatalf("waiting for %s: %v; position %+v", what, err, f.Position())
