@@ -95,18 +95,10 @@ func Write(path string, l Lease) error {
 const waitSuffix = ".waits"
 
 // AllowWait notes whether the units may outlast the lease in path while the kernel silences them.
-func AllowWait(path string, allowed bool) error {
-	if allowed {
-		return os.WriteFile(path+waitSuffix, nil, 0o600)
-	}
-	return remove(path + waitSuffix)
-}
+func AllowWait(path string, allowed bool) error { return setMarker(path+waitSuffix, allowed) }
 
 // MayWait returns what [AllowWait] has noted.
-func MayWait(path string) bool {
-	_, err := os.Stat(path + waitSuffix)
-	return err == nil
-}
+func MayWait(path string) bool { return hasMarker(path + waitSuffix) }
 
 // barSuffix names another empty file beside the lease.
 const barSuffix = ".barred"
@@ -114,16 +106,21 @@ const barSuffix = ".barred"
 // BarUnits notes whether the units must stay down in spite of the lease in path. That is so while a promotion puts
 // the datastore in place: they would serve outdated data, and acknowledge writes that are put aside with it.
 // [Lease.Start] cannot say so, because the virtual IP depends on it too.
-func BarUnits(path string, barred bool) error {
-	if barred {
-		return os.WriteFile(path+barSuffix, nil, 0o600)
-	}
-	return remove(path + barSuffix)
-}
+func BarUnits(path string, barred bool) error { return setMarker(path+barSuffix, barred) }
 
 // UnitsBarred returns what [BarUnits] has noted.
-func UnitsBarred(path string) bool {
-	_, err := os.Stat(path + barSuffix)
+func UnitsBarred(path string) bool { return hasMarker(path + barSuffix) }
+
+// setMarker creates or removes an empty file, whose existence is the information.
+func setMarker(path string, present bool) error {
+	if present {
+		return os.WriteFile(path, nil, 0o600)
+	}
+	return remove(path)
+}
+
+func hasMarker(path string) bool {
+	_, err := os.Stat(path)
 	return err == nil
 }
 
