@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -164,13 +165,19 @@ func (l *autoLab) returnOldHost(t *testing.T) {
 	console.waitPrints(t, "relevo status | grep '"+movedText+"' || echo ended", "ended")
 }
 
+// cutOffAll ends the outage before gossip has noticed it. The wiki's host is the master, and returns late.
 func (l *autoLab) cutOffAll(t *testing.T) {
 	host := l.waitArmed(t).host
+	l.makeMaster(t, host)
+	l.waitArmed(t)
 	before := host.wikiProcess(t)
 	setCables(t, (*hosts.Host).LinkDown, l.nodes...)
 	l.outlastLease(t)
 	host.waitFrozen(t, true)
-	setCables(t, (*hosts.Host).LinkUp, l.nodes...)
+	others := l.allBut(host)
+	setCables(t, (*hosts.Host).LinkUp, others...)
+	others[0].waitPrints(t, readStatus, plan.ErrStraggler.Error())
+	setCables(t, (*hosts.Host).LinkUp, host)
 	l.checkStays(t, host, before)
 }
 

@@ -41,12 +41,17 @@ type fenceLab struct {
 
 // newFenceLab creates the diary in a collection such as "statefulsets".
 func newFenceLab(t *testing.T, o hosts.Options, ttl time.Duration, collection string) *fenceLab {
+	return newFenceLabOf(t, debFile(t, version), o, ttl, collection)
+}
+
+// newFenceLabOf is newFenceLab with any package.
+func newFenceLabOf(t *testing.T, deb string, o hosts.Options, ttl time.Duration, collection string) *fenceLab {
 	if hosts.RealK3s() != "" {
 		t.Skip("SKIPPED: the file server needs the stand-in of k3s")
 	}
 	o.Apps = true
 	o.NAS = true
-	l := &fenceLab{autoLab: &autoLab{bareCluster: newBareCluster(t, o), lease: volumeLease(ttl)}}
+	l := &fenceLab{autoLab: &autoLab{bareCluster: newBareClusterOf(t, deb, o), lease: volumeLease(ttl)}}
 	nas, err := l.lab.AddNAS(within(t, 2*time.Minute))
 	ok(t, err)
 	l.nas = &node{nas}

@@ -26,11 +26,9 @@ const (
 	podFence = `case $(nft list table inet relevo_volumes 2>&1) in *drop*) echo armed;; *) echo lifted;; esac`
 )
 
-// TestHostFenceReturns has hosts and voters that are away, and return. The diary is a Deployment that Kubernetes evicts
-// after 30 s. The wiki on n3 has only the pod fence.
-func TestHostFenceReturns(t *testing.T) {
-	t.Parallel()
-	l := newFenceLab(t, hosts.Options{}, shortTTL, "deployments")
+// newImpatientLab has the diary as a Deployment that Kubernetes evicts after 30 s. The wiki on n3 has only the pod fence.
+func newImpatientLab(t *testing.T, deb string) *fenceLab {
+	l := newFenceLabOf(t, deb, hosts.Options{}, shortTTL, "deployments")
 	l.createWiki(t, l.nodes[2], false)
 	l.waitWriter(t, nil)
 	l.kubeDo(t, http.MethodPatch, "/apis/apps/v1/namespaces/default/deployments/diary", impatient)
@@ -41,6 +39,54 @@ func TestHostFenceReturns(t *testing.T) {
 	l.waitForecast(t, "diary", api.OutcomeEvicted)
 	l.voter().repeat(t, "workloads protect wiki --yes", whileVolumeIsBusy, whileHostIsAway)
 	l.voter().repeat(t, "workloads protect diary --fence --yes", whileVolumeIsBusy, whileHostIsAway)
+	return l
+}
+
+// TestHostFenceMixed upgrades a cluster that release 7 has protected, with an outage at each stage.
+func TestHostFenceMixed(t *testing.T) {
+	t.Parallel()
+	l := newImpatientLab(t, releasedDeb(t, "0.0.7"))
+	var first, last *node // to be upgraded
+	l.runParts([]fencePart{
+		{"a new host resumes under an old master", func(t *testing.T) {
+			first = l.waitDiaryArmed(t).host
+			l.upgradeHost(t, first)
+			l.rebootSwitch(t)
+		}},
+		{"an old master replaces the pod of a new host", func(t *testing.T) {
+			l.makeMaster(t, l.candidateBeside(first, nil))
+			l.waitDiaryArmed(t)
+			boot := first.must(t, readBootID)
+			setCables(t, (*hosts.Host).LinkDown, first)
+			last = l.waitWriter(t, first)
+			setCables(t, (*hosts.Host).LinkUp, first)
+			l.waitRebooted(t, first, boot)
+			l.waitDiaryArmed(t)
+			l.checkWriters(t)
+		}},
+		{"a new master stops an old host whose pod was evicted", func(t *testing.T) {
+			for _, n := range l.allBut(last) {
+				if n != first {
+					l.upgradeHost(t, n)
+					l.waitDiaryArmed(t)
+				}
+			}
+			l.returnLate(t, func(host *node) { l.waitWriter(t, host) })
+		}},
+		{"a backup job that the old protection has emptied is named", func(t *testing.T) {
+			l.upgradeHost(t, last)
+			l.waitWiki(t, "first")
+			l.kubeDo(t, http.MethodPost, "/api/v1/namespaces", `{"metadata": {"name": "ops"}}`)
+			l.kubeDo(t, http.MethodPost, "/apis/batch/v1/namespaces/ops/cronjobs", backupJob(l.waitArmed(t).host.Name, false))
+			l.voter().waitPrints(t, readStatus, string(api.CodeVolumeBackup))
+		}},
+	})
+}
+
+// TestHostFenceReturns has hosts and voters that are away, and return.
+func TestHostFenceReturns(t *testing.T) {
+	t.Parallel()
+	l := newImpatientLab(t, debFile(t, version))
 	l.run("the other agents stop", l.stopVotersOfWiki)
 	l.run("the switch silences a standby", l.rebootSwitch)
 	l.run("the switch silences the master", func(t *testing.T) { // It has to check its own pods.
@@ -56,7 +102,7 @@ func TestHostFenceReturns(t *testing.T) {
 	})
 }
 
-func (l *fenceLab) allBut(n *node) []*node {
+func (l *autoLab) allBut(n *node) []*node {
 	return slices.DeleteFunc(slices.Clone(l.nodes), func(other *node) bool { return other == n })
 }
 

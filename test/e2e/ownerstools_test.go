@@ -52,9 +52,13 @@ func (o *homeOwner) apply(name, manifest string) {
 	o.console().must(o.t, applyAsReconciler+"--force-conflicts -f "+file)
 }
 
-// applyBackup creates the CronJob that saves the volumes of a host, with or without the edit that relevo advises.
 func (o *homeOwner) applyBackup(host string, edited bool) {
 	o.t.Helper()
+	o.apply("backup-"+host, backupJob(host, edited))
+}
+
+// backupJob returns the CronJob that saves the volumes of a host, with or without the edit that relevo advises.
+func backupJob(host string, edited bool) string {
 	volumes := `{"name": "storage", "hostPath": {"path": "` + storagePath + `", "type": "DirectoryOrCreate"}}, {"name": "out", "hostPath": {"path": "/var/tmp"}}`
 	mounts := `{"name": "storage", "mountPath": "/storage", "readOnly": true}, {"name": "out", "mountPath": "/out"}`
 	command := "tar cf /out/backup.tar /storage"
@@ -63,10 +67,10 @@ func (o *homeOwner) applyBackup(host string, edited bool) {
 		mounts += `, {"name": "relevo", "mountPath": "/var/lib/relevo-apps", "readOnly": true}`
 		command += " $(ls -d /var/lib/relevo-apps/*/data)"
 	}
-	o.apply("backup-"+host, fmt.Sprintf(`{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"namespace": "ops", "name": "backup-%s"},
+	return fmt.Sprintf(`{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"namespace": "ops", "name": "backup-%s"},
 		"spec": {"schedule": "0 0 29 2 *", "jobTemplate": {"spec": {"template": {"spec": {"restartPolicy": "Never", "nodeSelector": {"kubernetes.io/hostname": %[1]q},
 		"volumes": [%s], "containers": [{"name": "tar", "image": %q, "command": ["sh", "-c", %q], "volumeMounts": [%s]}]}}}}}}`,
-		host, volumes, hosts.Busybox, command, mounts))
+		host, volumes, hosts.Busybox, command, mounts)
 }
 
 // checkBackup runs the backup of a host. It has to have the data of these services once, and none of the others.

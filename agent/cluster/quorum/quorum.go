@@ -88,6 +88,8 @@ type Quorum struct {
 	mu              sync.Mutex
 	closed          bool
 	failedTransfers map[string]time.Time // last failed transfer to each node
+	lostAt          time.Time            // since when no arbiter is known; zero if one is, or none ever was
+	regainedAt      time.Time            // see Regained
 	running         sync.WaitGroup
 	once            sync.Once
 	closing         chan struct{}

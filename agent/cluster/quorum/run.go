@@ -82,6 +82,7 @@ func (q *Quorum) watch(ctx context.Context) error {
 		if now := q.Leader(); now != leader {
 			q.log.Info("arbiter changed", "arbiter", orNobody(now), "before", orNobody(leader), "raft_term", q.raft.CurrentTerm())
 			leader = now
+			q.noteArbiter(leader)
 			q.notify()
 		}
 		q.endSuspension()

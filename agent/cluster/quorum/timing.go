@@ -18,6 +18,7 @@ type timings struct {
 	hold         time.Duration // another node's question before an election counts as pending for this time
 	retry        time.Duration // a node that was refused asks again after this time
 	rpc          time.Duration // limit of a dial, and of a call whose connection has stalled
+	outage       time.Duration // no election takes this long, even on slow hosts
 	transferRest time.Duration // see transferRest; 0 = every voter may be asked at any time, even an absent one
 }
 
@@ -43,6 +44,7 @@ func timingsFor(ttl time.Duration) (timings, error) {
 		hold:         ttl / 10,
 		retry:        ttl / 40,
 		rpc:          max(ttl/4, time.Second),
+		outage:       2 * ttl,
 		transferRest: transferRest,
 	}, nil
 }

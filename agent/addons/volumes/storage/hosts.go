@@ -109,15 +109,19 @@ func (h clusterHosts) VolumeLease() lease.Timings {
 	return lease.Timings{TTL: h.Config.LeaseTTL}.Volume()
 }
 
-// LastReturn returns when another member most recently became reachable, by the cluster's clock.
-func (h clusterHosts) LastReturn() (last time.Time) {
+// LastReturn returns when other members most recently became reachable, by the cluster's clock. The quorum also shows
+// an outage that was too short for gossip: a host that hears nobody takes long to give anybody up.
+func (h clusterHosts) LastReturn() time.Time {
+	last := h.Quorum.Regained()
 	for _, host := range Reachable(h) {
-		if since := h.StatusTimes.Since(host); host != h.Self() && !since.IsZero() {
-			// Convert the local time to the cluster's clock.
-			last = later(last, h.Now().Add(-time.Since(since)))
+		if host != h.Self() {
+			last = later(last, h.StatusTimes.Since(host))
 		}
 	}
-	return last
+	if last.IsZero() {
+		return last
+	}
+	return h.Now().Add(-time.Since(last))
 }
 
 // Alive reports whether gossip hears a host.
