@@ -11,9 +11,14 @@ LDFLAGS = -s -w -X main.release=$(VERSION)
 GOBUILD = CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags '$(LDFLAGS)'
 # For 32-bit ARM code is not inlined, but for what runs all the time: docs/dev/architecture.md, Size.
 NOT_INLINED = relevo.dev k8s.io sigs.k8s.io github.com gopkg.in go.yaml.in google.golang.org filippo.io golang.org/x/net golang.org/x/text \
-	archive crypto/hpke crypto/x509 encoding/asn1 encoding/gob encoding/xml html mime regexp text
-SMALL = $(foreach p,$(NOT_INLINED),'-gcflags=$(p)/...=-l -dwarf=false') \
-	$(foreach p,relevo.dev/relevo/agent/replica github.com/hashicorp,'-gcflags=$(p)/...=-dwarf=false')
+	go.etcd.io vendor/golang.org/x/net/idna vendor/golang.org/x/text archive crypto/ecdsa crypto/hpke crypto/rsa crypto/tls crypto/x509 \
+	crypto/internal/fips140/mldsa crypto/internal/fips140/rsa crypto/internal/fips140/ecdsa database encoding/asn1 encoding/gob encoding/xml \
+	html log math/big mime os regexp text
+INLINED = relevo.dev/relevo/agent/replica github.com/hashicorp/raft github.com/hashicorp/memberlist github.com/hashicorp/go-msgpack
+# In the name of a generic function, a hash replaces a type that is longer than the hash.
+SMALL_FLAGS = -dwarf=false -d=maxshapelen=64
+SMALL = '-gcflags=all=$(SMALL_FLAGS)' $(foreach p,$(NOT_INLINED),'-gcflags=$(p)/...=-l $(SMALL_FLAGS)') \
+	$(foreach p,$(INLINED),'-gcflags=$(p)/...=$(SMALL_FLAGS)')
 BIN ?= bin/relevo
 TOOL = go tool -modfile=packaging/tools/go.mod
 RUN ?= .

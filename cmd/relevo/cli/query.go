@@ -26,6 +26,28 @@ type QueryCommand[T any] struct {
 
 // Command builds the cobra command, with the flags --output and --watch.
 func (q QueryCommand[T]) Command(a *App) *cobra.Command {
+	untyped := query{
+		Use:   q.Use,
+		Short: q.Short,
+		Long:  q.Long,
+		Args:  q.Args,
+		Ask:   func(ctx context.Context, c *api.Client, args []string) (any, error) { return q.Ask(ctx, c, args) },
+		Show:  func(p *Printer, answer any, args []string) { q.Show(p, answer.(T), args) },
+		Flags: q.Flags,
+	}
+	if q.Code != nil {
+		untyped.Code = func(answer any) int { return q.Code(answer.(T)) }
+	}
+	if q.HAProxy != nil {
+		untyped.HAProxy = func(answer any) string { return q.HAProxy(answer.(T)) }
+	}
+	return untyped.command(a)
+}
+
+// query is not generic, so that the binary has its code once and not for each type of answer.
+type query QueryCommand[any]
+
+func (q *query) command(a *App) *cobra.Command {
 	cmd := &cobra.Command{Use: q.Use, Short: q.Short, Long: q.Long, Args: q.Args}
 	if cmd.Args == nil {
 		cmd.Args = cobra.NoArgs
@@ -63,14 +85,14 @@ func (q QueryCommand[T]) Command(a *App) *cobra.Command {
 	return cmd
 }
 
-func (q QueryCommand[T]) render(a *App, f Format, v T, args []string) (string, error) {
+func (q *query) render(a *App, f Format, v any, args []string) (string, error) {
 	if f == formatHAProxy {
 		return q.HAProxy(v), nil
 	}
 	return a.render(f, v, func(p *Printer) { q.Show(p, v, args) })
 }
 
-func (q QueryCommand[T]) setCode(a *App, v T) {
+func (q *query) setCode(a *App, v any) {
 	if q.Code != nil {
 		a.Code = q.Code(v)
 	}
@@ -78,7 +100,7 @@ func (q QueryCommand[T]) setCode(a *App, v T) {
 
 // watch repeats the query every second until ctx ends. On a terminal it redraws the output in place, and survives
 // errors. Otherwise it prints each new answer below the last. The last answer decides the exit code.
-func (q QueryCommand[T]) watch(ctx context.Context, a *App, c *api.Client, format Format, args []string) (lastErr error) {
+func (q *query) watch(ctx context.Context, a *App, c *api.Client, format Format, args []string) (lastErr error) {
 	inPlace := a.screen != nil && format == FormatTable
 	lastText := ""
 	if inPlace {
