@@ -365,7 +365,7 @@ func kubeletRanError(host string) error {
 
 // CheckKubelet fails if a host's kubelet reached the API more than kubeletSlack after the host was last heard.
 // The host may then have rebooted without its agent, and started pods that are not fenced. A kubelet starts no pod
-// before it has reached the API.
+// before it has reached the API, but it renews its Node lease in a loop of its own: a contact of seconds can leave no trace.
 func CheckKubelet(host string, kubeletHeard, lastHeard time.Time) error {
 	if kubeletHeard.After(lastHeard.Add(kubeletSlack)) {
 		return kubeletRanError(host)
