@@ -49,6 +49,7 @@ type Client struct {
 	base    *url.URL
 	limiter flowcontrol.RateLimiter
 	cfg     Config
+	view    *view // nil = it has none
 }
 
 const (

@@ -17,9 +17,13 @@ func (c *Client) send(ctx context.Context, method, path, contentType string, bod
 	return c.Do(ctx, Request{Method: method, Path: path, ContentType: contentType, Body: body, Timeout: timeout}, into)
 }
 
-// Get reads an object or a list. One that is not there leaves the value as it is.
+// Get reads an object or a list. One that is not there leaves the value as it is. See also [WithView].
 func (c *Client) Get(ctx context.Context, path string, into any) error {
-	if err := c.send(ctx, http.MethodGet, path, "", nil, into); err != nil && !IsNotFound(err) {
+	answered, err := c.view.read(ctx, path, into)
+	if !answered {
+		err = c.send(ctx, http.MethodGet, path, "", nil, into)
+	}
+	if err != nil && !IsNotFound(err) {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
 	return nil

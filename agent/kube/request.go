@@ -56,6 +56,7 @@ func (c *Client) Do(ctx context.Context, r Request, into any) error {
 	if err != nil {
 		return fmt.Errorf("read the API server's response: %w", err)
 	}
+	c.view.observe(r, text)
 	if into == nil {
 		return nil
 	}

@@ -44,6 +44,10 @@ type Mirror[O Object] struct {
 	Store    Store[O]
 	// Report is called with the result of each list and of each attempt to start a watch.
 	Report func(error)
+	// Listed gets the version of each list, before the store gets its objects. It may be nil, like Lost.
+	Listed func(version string)
+	// Lost is called whenever a list or a watch has failed, so that the store may miss changes.
+	Lost func()
 }
 
 // Run works until ctx ends.
@@ -53,6 +57,9 @@ func (m Mirror[O]) Run(ctx context.Context) {
 	for {
 		started := time.Now()
 		m.listAndWatch(ctx)
+		if m.Lost != nil {
+			m.Lost()
+		}
 		if time.Since(started) > stableAfter {
 			backoff.Reset()
 		}
@@ -94,6 +101,9 @@ func (m Mirror[O]) list(ctx context.Context) (string, error) {
 		}
 		all = append(all, page.Items...)
 		if page.Metadata.Continue == "" {
+			if m.Listed != nil {
+				m.Listed(page.Metadata.ResourceVersion)
+			}
 			m.Store.Replace(all)
 			return page.Metadata.ResourceVersion, nil
 		}
@@ -139,8 +149,12 @@ func (m Mirror[O]) watch(ctx context.Context, version string) (string, error) {
 }
 
 // WakeOnChange leaves a wake-up whenever a collection has been listed or has changed, until ctx ends. It also does so
-// while access is denied, so that the caller meets that error and can report it.
+// while access is denied, so that the caller meets that error and can report it. After [WithView] it shares
+// the view's watch.
 func (c *Client) WakeOnChange(ctx context.Context, collection string, wake chan<- struct{}) {
+	if c.view.subscribe(ctx, collection, wake) {
+		return
+	}
 	report := func(err error) {
 		if IsForbidden(err) || IsUnauthorized(err) {
 			wait.Wake(wake)
