@@ -205,6 +205,8 @@ type Apps struct {
 
 	Namespaces  []App    `json:"namespaces,omitempty"`          // whose volumes are protected
 	Unprotected []string `json:"unprotected_volumes,omitempty"` // as NAMESPACE/CLAIM
+
+	AsOf time.Time `json:"as_of,omitzero"` // see [Workloads.AsOf]
 }
 
 // Apps returns the applications.

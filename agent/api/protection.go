@@ -45,6 +45,8 @@ type ServicePlan struct {
 	Outcome Outcome `json:"outcome,omitempty"`
 	// BackupGap is [AppPlan.BackupGap].
 	BackupGap bool `json:"backup_gap,omitempty"`
+	// Postponed means that it is refused only because the order has run out of time. The same order continues.
+	Postponed bool `json:"postponed,omitempty"`
 
 	// The rest is set if the action changes something.
 	App      string   `json:"app,omitempty"` // the [App.Name] of the work; services that share a claim have the same

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 )
 
 // The verbs for the local volumes of a namespace or a service. To is a [NamespaceApp] or a [ServiceApp]. Both also take
@@ -96,9 +97,10 @@ type Volume struct {
 
 // Volumes lists the local volumes.
 type Volumes struct {
-	Volumes    []Volume `json:"volumes"`
-	Omitted    int      `json:"omitted,omitempty"` // so many more exist
-	Namespaces []App    `json:"namespaces"`        // the protected ones, and the protected services
+	Volumes    []Volume  `json:"volumes"`
+	Omitted    int       `json:"omitted,omitempty"` // so many more exist
+	Namespaces []App     `json:"namespaces"`        // the protected ones, and the protected services
+	AsOf       time.Time `json:"as_of,omitzero"`    // see [Workloads.AsOf]
 }
 
 // Volumes returns the local volumes.

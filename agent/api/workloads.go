@@ -21,6 +21,7 @@ type Workloads struct {
 	Workloads []WorkloadStatus `json:"workloads"`         // those that need attention first
 	Omitted   int              `json:"omitted,omitempty"` // so many more exist
 	Unknown   string           `json:"unknown,omitempty"` // why there is no list
+	AsOf      time.Time        `json:"as_of,omitzero"`    // set while the Kubernetes API is slow: the list is of this time
 }
 
 // Workloads returns the state of each service.
@@ -188,6 +189,7 @@ type WorkloadSummary struct {
 	// BackupGaps lists the owner's jobs that lack protected claims.
 	BackupGaps []BackupGap `json:"backup_gaps,omitempty"`
 	Unknown    string      `json:"unknown,omitempty"` // why the rest is empty
+	AsOf       time.Time   `json:"as_of,omitzero"`    // see [Workloads.AsOf]
 }
 
 // Of returns the workloads of one incident. s may be nil.

@@ -150,6 +150,14 @@ func (p *Printer) writeRow(row []Span, widths []int) {
 
 func displayWidth(s string) int { return utf8.RuneCountInString(sanitize.Printable(s)) }
 
+// WarnOfAge tells that a list is an old one, unless asOf is zero.
+func (p *Printer) WarnOfAge(asOf time.Time) {
+	if !asOf.IsZero() {
+		p.Line(Span{Yellow, "Warning: "}, Span{Text: "the Kubernetes API is slow or does not answer, so this list is " + p.Since(asOf) + " old."})
+		p.Line()
+	}
+}
+
 // Since returns the time that has passed since t, "" if t is not set.
 func (p *Printer) Since(t time.Time) string {
 	if t.IsZero() {

@@ -111,7 +111,11 @@ func (d *detailTable) add(name string, parts ...string) {
 func statusDetails(p *Printer, s api.Status) detailTable {
 	var rows detailTable
 	if text := workloadsDetail(s.Workloads); text != "" {
-		rows.add("Services", text)
+		age := ""
+		if !s.Workloads.AsOf.IsZero() {
+			age = "as of " + p.Since(s.Workloads.AsOf) + " ago, since the Kubernetes API is slow"
+		}
+		rows.add("Services", text, age)
 	}
 	switch {
 	case s.ServicesOnly && s.NoDeploy:
