@@ -206,6 +206,9 @@ func (m *Manager) startOnce(ctx context.Context, unit string) error {
 	if err != nil {
 		return err
 	}
+	if down, err := m.Down(ctx, unit); err == nil && !down {
+		return nil
+	}
 	// If the condition of a unit fails, its job is "done" and the unit is not active.
 	s, err := m.State(ctx, unit)
 	if err == nil && s.Down() {
@@ -361,16 +364,27 @@ func (m *Manager) State(ctx context.Context, unit string) (State, error) {
 // Down reports whether surely no process of a unit runs. It suits a caller that polls: it reads one property, whereas
 // [Manager.State] makes systemd compute hundreds.
 func (m *Manager) Down(ctx context.Context, unit string) (bool, error) {
+	active, err := m.textProperty(ctx, unit, "ActiveState")
+	return State{Active: active}.Down(), err
+}
+
+// Masked reports whether a unit is known to be masked. It is as cheap as [Manager.Down].
+func (m *Manager) Masked(ctx context.Context, unit string) bool {
+	load, _ := m.textProperty(ctx, unit, "LoadState")
+	return load == "masked"
+}
+
+func (m *Manager) textProperty(ctx context.Context, unit, name string) (string, error) {
 	conn, err := m.connect(ctx)
 	if err != nil {
-		return false, fmt.Errorf("look at %s: %w", unit, err)
+		return "", fmt.Errorf("look at %s: %w", unit, err)
 	}
-	p, err := conn.GetUnitPropertyContext(ctx, unit, "ActiveState")
+	p, err := conn.GetUnitPropertyContext(ctx, unit, name)
 	if err != nil {
-		return false, fmt.Errorf("look at %s: %w", unit, connectionError(conn, err))
+		return "", fmt.Errorf("look at %s: %w", unit, connectionError(conn, err))
 	}
-	active, _ := p.Value.Value().(string)
-	return State{Active: active}.Down(), nil
+	text, _ := p.Value.Value().(string)
+	return text, nil
 }
 
 // elapsed returns the time since a monotonic timestamp of systemd; 0 if that is not set.

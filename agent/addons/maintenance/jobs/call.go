@@ -33,6 +33,10 @@ const (
 
 const callLimit = 10 * time.Second
 
+// maxCalls run to one host at once. A call waits for its step, and those of many volumes would take all connections,
+// so that the renewal of the master's lease had none.
+const maxCalls = 10
+
 // ErrSilent means that a board has given no outcome.
 var ErrSilent = errors.New("it does not answer")
 
@@ -126,6 +130,16 @@ func (r *Runner) carryOut(ctx context.Context, node string, o step.Order, patien
 }
 
 func (r *Runner) call(ctx context.Context, node string, o step.Order) (out step.Outcome, err error) {
+	if !o.Stop {
+		found, _ := r.calls.LoadOrStore(node, make(chan struct{}, maxCalls))
+		slots := found.(chan struct{})
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+		case <-ctx.Done():
+			return out, ctx.Err()
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
 	if node == "" {
@@ -151,6 +165,8 @@ func (r *Runner) handleStep(ctx context.Context, from string, o step.Order) (ste
 // pass passes a step to this board's unit. An error may pass; what will not is a failed outcome.
 func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outcome, error) {
 	units := r.units
+	m := systemd.NewManager() // connects when it is used
+	defer m.Close()
 	switch {
 	case !step.ValidID(o.ID):
 		return step.Failed(errors.New("the step is not understood")), nil
@@ -159,8 +175,6 @@ func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outc
 	case units == nil && r.cluster.Simulated:
 		return step.Failed(errors.New("its agent starts no services")), nil
 	case units == nil:
-		m := systemd.NewManager()
-		defer m.Close()
 		units = step.Units{Dir: step.Dir, Manager: m}
 	}
 	if o.Stop {
@@ -169,6 +183,7 @@ func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outc
 	}
 	r.beginning.Lock()
 	began, err := units.Begin(ctx, o)
+	m.Close() // systemd tells each open connection of every change of every unit
 	r.beginning.Unlock()
 	if began && !o.Question { // here, since a leader in wrong hands would not record it
 		r.audit.Note(audit.Record{By: sanitize.Line(o.By, 128), From: audit.FromMember + from, Action: "step " + sanitize.Line(o.Name, 40), Target: r.node, Outcome: api.Carried, Why: "begun"})

@@ -52,6 +52,7 @@ type Runner struct {
 	wake     chan struct{}
 	watchers []chan struct{} // see WatchSteps
 
+	calls     sync.Map     // for each host a semaphore; see maxCalls
 	beginning sync.Mutex   // held while a step is started here
 	rebooting atomic.Value // the ID of the step for which this host has announced a reboot
 

@@ -19,7 +19,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/wait"
-	"relevo.dev/relevo/systemd"
 )
 
 // Dir holds the orders and outcomes of this boot.
@@ -29,6 +28,9 @@ const (
 	maxFile = 48 << 10 // an outcome has to fit into a call
 	// forgetAfter is far longer than a leader waits for a board.
 	forgetAfter = 2 * time.Hour
+	// forgetQuestionsAfter is longer than anybody waits for the answer to a question. A hundred volumes ask 200 a
+	// minute, whose files would fill /run.
+	forgetQuestionsAfter = 2 * time.Minute
 	// AwaitLimit is how long [Units.Await] waits for the end of a step.
 	AwaitLimit = time.Second
 )
@@ -74,7 +76,7 @@ func ValidID(id string) bool {
 type Manager interface {
 	Start(ctx context.Context, unit string) error
 	Stop(ctx context.Context, unit string) error
-	State(ctx context.Context, unit string) (systemd.State, error)
+	Masked(ctx context.Context, unit string) bool
 	Down(ctx context.Context, unit string) (bool, error)
 }
 
@@ -106,7 +108,7 @@ func (u Units) Begin(ctx context.Context, o Order) (began bool, err error) {
 	if _, absent := os.Lstat(orderFile(u.Dir, o.ID)); err != nil || absent == nil {
 		return false, err
 	}
-	if s, err := u.Manager.State(ctx, unit(o.ID)); err == nil && s.Load == "masked" {
+	if u.Manager.Masked(ctx, unit(o.ID)) {
 		return false, errors.New("it takes no steps, since relevo-step@.service is masked there")
 	}
 	u.forgetOld()
@@ -127,14 +129,33 @@ func (u Units) start(ctx context.Context, id string) error {
 	return err
 }
 
+// forgetOld deletes the files of steps that nobody asks for any more. It looks twice a minute at most.
 func (u Units) forgetOld() {
-	entries, _ := os.ReadDir(u.Dir) // what stays goes with the next boot
+	marker := filepath.Join(u.Dir, "swept")
+	if info, err := os.Stat(marker); err == nil && time.Since(info.ModTime()).Abs() < forgetQuestionsAfter/4 {
+		return
+	}
+	_ = os.WriteFile(marker, []byte{'\n'}, 0o600) // without it each step looks
+	entries, _ := os.ReadDir(u.Dir)               // what stays goes with the next boot
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > forgetAfter && filepath.Ext(e.Name()) == ".outcome" {
-			id := strings.TrimSuffix(e.Name(), ".outcome")
+		id, isOutcome := strings.CutSuffix(e.Name(), ".outcome")
+		if !isOutcome {
+			continue
+		}
+		if info, err := e.Info(); err == nil && u.isForgotten(id, time.Since(info.ModTime())) {
 			_, _ = os.Remove(orderFile(u.Dir, id)), os.Remove(outcomeFile(u.Dir, id))
 		}
 	}
+}
+
+// isForgotten reports whether a step whose outcome has some age is of no more interest.
+func (u Units) isForgotten(id string, age time.Duration) bool {
+	if age < forgetQuestionsAfter || age > forgetAfter {
+		return age > forgetAfter
+	}
+	var order Order
+	var outcome Outcome
+	return read(orderFile(u.Dir, id), &order) == nil && order.Question && read(outcomeFile(u.Dir, id), &outcome) == nil && outcome.Ended()
 }
 
 // Await returns the outcome of a step when it has ended, or else after [AwaitLimit].

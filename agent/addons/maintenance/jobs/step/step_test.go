@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -60,6 +61,8 @@ func (m *manager) State(_ context.Context, unit string) (systemd.State, error) {
 	return systemd.State{Active: map[bool]string{true: "active", false: "inactive"}[m.runs[unit] != nil]}, nil
 }
 
+func (*manager) Masked(context.Context, string) bool { return false }
+
 func (m *manager) Down(ctx context.Context, unit string) (bool, error) {
 	state, err := m.State(ctx, unit)
 	return state.Down(), err
@@ -113,4 +116,34 @@ func TestUnits(t *testing.T) {
 		_ = u.Stop(t.Context(), "g") // as the shutdown does
 		want(boot, api.JobRunning, "")
 	})
+}
+
+func TestAnswersAreForgottenSoon(t *testing.T) {
+	u := Units{Dir: t.TempDir()}
+	steps := map[string]struct {
+		question bool
+		state    api.JobState
+		age      time.Duration
+		stays    bool
+	}{
+		"answered": {true, api.JobDone, 3 * time.Minute, false},
+		"recent":   {true, api.JobDone, 0, true},
+		"running":  {true, api.JobRunning, time.Hour, true},
+		"change":   {false, api.JobDone, time.Hour, true},
+		"old":      {false, api.JobDone, 3 * time.Hour, false},
+	}
+	for id, s := range steps {
+		order, _ := json.Marshal(Order{Question: s.question})
+		outcome, _ := json.Marshal(Outcome{StepProgress: api.StepProgress{State: s.state}})
+		if err := errors.Join(os.WriteFile(orderFile(u.Dir, id), order, 0o600), os.WriteFile(outcomeFile(u.Dir, id), outcome, 0o600),
+			os.Chtimes(outcomeFile(u.Dir, id), time.Time{}, time.Now().Add(-s.age))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	u.forgetOld()
+	for id, s := range steps {
+		if Exists(orderFile(u.Dir, id)) != s.stays || Exists(outcomeFile(u.Dir, id)) != s.stays {
+			t.Errorf("%s: want its files to stay: %v", id, s.stays)
+		}
+	}
 }

@@ -218,6 +218,8 @@ func (m manager) State(_ context.Context, unit string) (systemd.State, error) {
 	return state, nil
 }
 
+func (manager) Masked(context.Context, string) bool { return false }
+
 func (m manager) Down(ctx context.Context, unit string) (bool, error) {
 	state, err := m.State(ctx, unit)
 	return state.Down(), err
