@@ -8,6 +8,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
@@ -89,11 +90,20 @@ func (r *Reporter) handleNodes(ctx context.Context, _ string, _ cluster.Empty) (
 	return r.nodes.Get(ctx, nodesPatience, r.listNodes), nil
 }
 
+func (r *Reporter) readNodes(ctx context.Context) ([]kube.Node, error) {
+	if view := r.parts.Features.View; view != nil {
+		if all, ok := view.Nodes(ctx); ok {
+			return all, nil
+		}
+	}
+	return r.host.Kubernetes.Nodes(ctx)
+}
+
 func (r *Reporter) listNodes(ctx context.Context) (nodes []kubeNode) {
 	if r.host == nil || r.host.Kubernetes == nil || r.cluster.Phase() != lease.Master {
 		return nil
 	}
-	all, err := r.host.Kubernetes.Nodes(ctx)
+	all, err := r.readNodes(ctx)
 	if err != nil {
 		r.cluster.WarnOnce("cannot list the Nodes, so the status omits those that are NotReady", err)
 		return nil

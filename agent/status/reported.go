@@ -9,8 +9,13 @@ import (
 
 // setProblems fills in Problems, and the keys that older releases read instead.
 func (s *Summary) setProblems(all []api.Problem) {
-	s.Problems = append([]api.Problem{}, all...)
+	s.Problems = []api.Problem{}
 	for _, p := range all {
+		// A member shows only maxProblems, and those of a hundred services must leave room for the host's own.
+		if p.FromReconciler() && len(all) > maxProblems && len(s.Apps) >= maxProblems*3/4 {
+			continue
+		}
+		s.Problems = append(s.Problems, p)
 		switch {
 		case p.FromReconciler():
 			s.Apps = append(s.Apps, p)

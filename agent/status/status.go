@@ -23,6 +23,7 @@ import (
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health"
@@ -85,6 +86,10 @@ type Features struct {
 	Workloads interface {
 		Summary(ctx context.Context, routine bool) *api.WorkloadSummary
 		Moves(context.Context) []api.Move
+	}
+	// View has the Nodes without a request, unless ok is false.
+	View interface {
+		Nodes(context.Context) (all []kube.Node, ok bool)
 	}
 }
 

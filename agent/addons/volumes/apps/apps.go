@@ -68,10 +68,14 @@ func (c *Catalogue) forward(ctx context.Context, order api.Order, reply api.Done
 	return c.storage.Forward(ctx, order, reply, source)
 }
 
+// maxApplications fit into one call, with their questions and icons.
+const maxApplications = 24
+
 // installed is an application as the master tells of it.
 type installed struct {
 	api.App
-	Sum string `json:"sum"` // of its directory
+	Sum  string    `json:"sum"`            // of its directory
+	AsOf time.Time `json:"as_of,omitzero"` // see [api.Apps.AsOf]
 }
 
 // handleList returns the installed applications. It fails unless this host is the master.
@@ -80,7 +84,12 @@ func (c *Catalogue) handleList(ctx context.Context, _ string, _ cluster.Empty) (
 	if err != nil {
 		return nil, err
 	}
-	return w.list(ctx)
+	ctx, asOf := storage.WithLastView(ctx, w.env.Hosts)
+	all, err := w.list(ctx)
+	for i := range all {
+		all[i].AsOf = asOf()
+	}
+	return all, err
 }
 
 // list returns the installed applications, from the master, and those that this host's catalogue offers. It marks the
@@ -111,6 +120,7 @@ func (c *Catalogue) list(ctx context.Context) (api.Apps, error) {
 	}
 	for _, app := range all {
 		out.Apps = append(out.Apps, app.App)
+		out.AsOf = cmp.Or(out.AsOf, app.AsOf)
 	}
 	sorting.By(out.Apps, func(a, b api.App) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
@@ -148,6 +158,7 @@ func (c *Catalogue) addVolumes(ctx context.Context, to *api.Apps) error {
 		return nil
 	}
 	to.Namespaces = all.Namespaces
+	to.AsOf = all.AsOf
 	for _, v := range all.Volumes {
 		if !v.Managed {
 			to.Unprotected = append(to.Unprotected, v.Namespace+"/"+v.Claim)

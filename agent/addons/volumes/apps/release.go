@@ -91,8 +91,10 @@ func (d *draft) checkNamespace(ctx context.Context) (exists bool, err error) {
 	case exists && namespace.Metadata.Labels[folder.Label] != d.Record.Name:
 		d.Refuse("the namespace %s exists, and relevo has not made it: delete it, or copy the folder to %s under another name",
 			folder.Namespace(d.Record.Name), folder.Own)
-	case d.IsNew() && len(records) >= storage.MaxRecords:
-		d.Refuse("a cluster can have %d applications: purge one", storage.MaxRecords)
+	case d.IsNew() && len(records) >= maxApplications:
+		d.Refuse("a cluster can have %d applications: purge one", maxApplications)
+	case d.IsNew():
+		d.RequireRoom(ctx, 0)
 	}
 	return exists, nil
 }

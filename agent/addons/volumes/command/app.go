@@ -58,6 +58,7 @@ func askApps(ctx context.Context, c *api.Client, args []string) (api.Apps, error
 var appColours = map[api.AppState]string{api.AppRunning: cli.Green, api.AppDown: cli.Red, api.AppWaiting: cli.Red, api.AppWorking: cli.Yellow}
 
 func showApps(p *cli.Printer, v api.Apps, args []string) {
+	p.WarnOfAge(v.AsOf)
 	if len(args) == 1 && args[0] != "list" {
 		x := v.Apps[0]
 		if v.Unknown != "" && x.State == api.AppAvailable {

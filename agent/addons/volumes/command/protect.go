@@ -12,7 +12,7 @@ import (
 
 	maintenancecmd "relevo.dev/relevo/agent/addons/maintenance/command"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/cmd/relevo/cli"
 )
 
@@ -91,10 +91,7 @@ func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) error {
 	}
 	order.DryRun = false
 	order.Digest = plan.Digest
-	if plan, err = orderProtection(ctx, c, order); err != nil {
-		return err
-	}
-	if err := j.followProtection(ctx, c, plan); err != nil {
+	if plan, err = j.carryOutProtection(ctx, c, order, plan); err != nil {
 		return err
 	}
 	err = j.Print(j.Out, plan, func(p *cli.Printer) { showProtectionEnd(p, plan) })
@@ -108,40 +105,12 @@ func orderProtection(ctx context.Context, c *api.Client, order api.Order) (*api.
 	done, err := c.Do(ctx, order)
 	// An older agent does not know that the verb has a dry run.
 	if api.FailureOf(err) == api.FailureUnsupported || (err == nil && done.Protection == nil) {
-		return nil, errors.New("the relevo of this host or of the master is too old for this: upgrade it, or use `sudo relevo volume protect`")
+		return nil, wait.Permanent(errors.New("the relevo of this host or of the master is too old for this: upgrade it, or use `sudo relevo volume protect`"))
 	}
 	if err == nil && order.Fence != nil && !done.Protection.Fences {
-		return nil, errors.New("the relevo of this host or of the master is too old for --fence: upgrade it")
+		return nil, wait.Permanent(errors.New("the relevo of this host or of the master is too old for --fence: upgrade it"))
 	}
 	return done.Protection, err
-}
-
-// followProtection waits for all work, and marks what has failed as refused.
-func (j *appCommand) followProtection(ctx context.Context, c *api.Client, plan *api.ProtectionPlan) error {
-	for i, s := range plan.Services {
-		if !s.Action.Changes() || s.App == "" {
-			continue
-		}
-		if j.Out == cli.FormatTable {
-			fmt.Fprintln(j.Stdout, "Protecting", sanitize.Printable(s.Title))
-		}
-		x, err := j.followApp(ctx, c, s.App)
-		why := ""
-		switch {
-		case err != nil:
-			return err
-		case x == nil:
-			why = "its protection was rolled back: `relevo status` may show why"
-		case x.Failed != nil:
-			why = x.Failed.Why
-		case x.CopyBoard == "":
-			why = "it has no copy yet: " + api.AppCommand("", s.App) + " shows why"
-		default:
-			continue
-		}
-		plan.Services[i] = api.ServicePlan{Title: s.Title, Action: api.ProtectRefused, Why: why, Edit: s.Edit}
-	}
-	return nil
 }
 
 func titlesWith(plan *api.ProtectionPlan, action api.ProtectAction) (titles []string) {

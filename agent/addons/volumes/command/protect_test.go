@@ -2,8 +2,11 @@ package command
 
 import (
 	"context"
+	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/apitest"
@@ -29,7 +32,7 @@ func (a protectingAgent) Do(ctx context.Context, o api.Order) (api.Done, error) 
 
 func TestWorkloadsOrders(t *testing.T) {
 	list := server.Answer(api.PathApps, func(context.Context) (api.Apps, error) {
-		return api.Apps{Apps: []api.App{{Name: "good", CopyBoard: "n3"}, {Name: "bad", Failed: &api.AppFailure{Why: "no room"}}}}, nil
+		return api.Apps{Apps: []api.App{{Name: "good", CopyBoard: "n3", AutoFailover: new(api.AutoFailover)}, {Name: "bad", Failed: &api.AppFailure{Why: "no room"}}}}, nil
 	})
 	env := map[string]string{"RELEVO_SOCKET": apitest.Serve(t, server.Config{Source: protectingAgent{}, Questions: []server.Question{list}})}
 	for _, c := range []struct {
@@ -50,6 +53,67 @@ func TestWorkloadsOrders(t *testing.T) {
 		code, out, errs := clitest.Run(t, clitest.With(NewWorkloadsCommand), env, strings.Fields("workloads "+c.args)...)
 		if code != c.code || !strings.Contains(out+errs, c.want) {
 			t.Errorf("%s: %d, %q, %q", c.args, code, out, errs)
+		}
+	}
+}
+
+// interruptedAgent loses the answer to the first order, which begins a, and runs out of time before c in the second.
+type interruptedAgent struct {
+	clitest.Echo
+	orders *atomic.Int32
+}
+
+func (a interruptedAgent) Do(_ context.Context, o api.Order) (api.Done, error) {
+	var lines []api.ServicePlan
+	for _, name := range []string{"a", "b", "c"} {
+		lines = append(lines, api.ServicePlan{Title: name, App: name, Action: api.ProtectCopy})
+	}
+	if !o.DryRun {
+		switch a.orders.Add(1) {
+		case 1:
+			return api.Done{}, errors.New("the master does not answer")
+		case 2:
+			lines[2] = api.ServicePlan{Title: "c", Action: api.ProtectRefused, Postponed: true}
+		default:
+			lines[1] = api.ServicePlan{Title: "b", Action: api.ProtectNothing}
+		}
+		lines[0] = api.ServicePlan{Title: "a", Action: api.ProtectNothing}
+	}
+	return api.Done{Protection: &api.ProtectionPlan{Services: lines}}, nil
+}
+
+func TestProtectionContinues(t *testing.T) {
+	agent := interruptedAgent{orders: new(atomic.Int32)}
+	var looks atomic.Int32
+	list := server.Answer(api.PathApps, func(context.Context) (api.Apps, error) {
+		all := []api.App{{Name: "a", CopyBoard: "n3"}, {Name: "b", CopyBoard: "n3"}, {Name: "c", CopyBoard: "n3"}}
+		if looks.Add(1) == 1 {
+			all[2].Work = &api.AppWork{Verb: api.VerbVolumeProtect, Step: "copy"}
+		}
+		return api.Apps{Apps: all}, nil
+	})
+	env := map[string]string{"RELEVO_SOCKET": apitest.Serve(t, server.Config{Source: agent, Questions: []server.Question{list}})}
+	code, out, errs := clitest.Run(t, clitest.With(NewWorkloadsCommand), env, "workloads", "protect", "--all", "-y")
+	if code != cli.ExitOK || agent.orders.Load() != 3 || !strings.Contains(out, api.SomeOf([]string{"a", "b", "c"})+": copied to n3") ||
+		!strings.Contains(errs, "2 of 3 are protected; c: protect") {
+		t.Errorf("%d, after %d orders: %q, %q", code, agent.orders.Load(), out, errs)
+	}
+}
+
+func TestListsOfASlowAPI(t *testing.T) {
+	asOf := time.Now().Add(-time.Hour)
+	env := map[string]string{"RELEVO_SOCKET": apitest.Serve(t, server.Config{Source: clitest.Echo{}, Questions: []server.Question{
+		server.Answer(api.PathWorkloads, func(context.Context) (api.Workloads, error) { return api.Workloads{AsOf: asOf}, nil }),
+		server.Answer(api.PathApps, func(context.Context) (api.Apps, error) { return api.Apps{AsOf: asOf}, nil }),
+		server.Answer(api.PathVolumes, func(context.Context) (api.Volumes, error) { return api.Volumes{}, errors.New("too slow") }),
+	}})}
+	if _, out, _ := clitest.Run(t, clitest.With(NewWorkloadsCommand), env, "workloads"); strings.Count(out, "Warning: ") != 1 {
+		t.Errorf("an old list is %q", out)
+	}
+	for _, verb := range []string{"protect", "restore"} {
+		code, _, errs := clitest.Run(t, clitest.With(NewVolumeCommand), env, "volume", verb, "wiki", "-y")
+		if code != cli.ExitError || !strings.Contains(errs, "too slow") {
+			t.Errorf("%s without a list: %d, %q", verb, code, errs)
 		}
 	}
 }

@@ -43,9 +43,8 @@ func NewVolumeCommand(a *cli.App) *cobra.Command {
 		var keepServices bool
 		sub := o.command(a, func(ctx context.Context, c *api.Client, order api.Order) ([]api.Order, error) {
 			list, err := c.Volumes(ctx)
-			if err != nil { // Measuring can take too long, which must not prevent a restore. The records will do.
-				all, _ := c.Apps(ctx) // If that fails too, the order tells why.
-				list = api.Volumes{Namespaces: all.Namespaces, Omitted: len(all.Unprotected)}
+			if err != nil {
+				return ordersWithoutList(ctx, c, order, keepServices, err)
 			}
 			return volumeOrdersFor(list, order, keepServices)
 		})
@@ -61,6 +60,23 @@ func NewVolumeCommand(a *cli.App) *cobra.Command {
 	}
 	cmd.AddCommand(newAdoptCommand(a))
 	return cmd
+}
+
+// ordersWithoutList makes do with the records, since a list that takes too long must not prevent a restore. Where they
+// cannot tell what a name stands for, it returns the error of the list.
+func ordersWithoutList(ctx context.Context, c *api.Client, order api.Order, keepServices bool, listErr error) ([]api.Order, error) {
+	failure := fmt.Errorf("nothing was begun, since the volumes could not be listed: %w", listErr)
+	all, err := c.Apps(ctx)
+	changesClaims := order.Verb == api.VerbVolumeProtect || order.Verb == api.VerbVolumeUnprotect
+	if err != nil || all.Unknown != "" || changesClaims {
+		return nil, failure
+	}
+	list := api.Volumes{Namespaces: all.Namespaces, Omitted: len(all.Unprotected)}
+	orders, err := volumeOrdersFor(list, order, keepServices)
+	if slices.ContainsFunc(orders, func(o api.Order) bool { return recordNamed(list, o.To) == nil }) {
+		return nil, failure
+	}
+	return orders, err
 }
 
 func askVolumes(ctx context.Context, c *api.Client, args []string) (api.Volumes, error) {
@@ -80,13 +96,14 @@ func askVolumes(ctx context.Context, c *api.Client, args []string) (api.Volumes,
 		hasClaim := slices.ContainsFunc(v.Volumes, func(row api.Volume) bool { return row.App == x.Name })
 		return !hasClaim && !selected(api.AppNamespace(x.Name), x.Name)
 	})
-	if len(v.Volumes)+len(v.Namespaces)+v.Omitted == 0 {
+	if len(v.Volumes)+len(v.Namespaces)+v.Omitted == 0 && v.AsOf.IsZero() {
 		return v, fmt.Errorf("%.70q is neither a namespace with local volumes nor a command: see `relevo volume` and `relevo volume --help`", args[0])
 	}
 	return v, nil
 }
 
 func showVolumes(p *cli.Printer, v api.Volumes, _ []string) {
+	p.WarnOfAge(v.AsOf)
 	var rows [][]cli.Span
 	advise := false
 	for _, x := range v.Volumes {

@@ -98,6 +98,7 @@ func showWorkloads(p *cli.Printer, v api.Workloads) {
 		p.Line(cli.Span{Colour: cli.Red, Text: "Not known which services run: "}, cli.Span{Text: v.Unknown})
 		return
 	}
+	p.WarnOfAge(v.AsOf)
 	if len(v.Workloads) == 0 {
 		p.Text("The cluster has no Deployment and no StatefulSet.")
 		return

@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -206,7 +207,7 @@ func (s *Service) streamStep(ctx context.Context, host, stepName string, args st
 func (s *Service) statesOfKind(ctx context.Context, name string) ([]api.App, error) {
 	answerLocally := func(ctx context.Context, _ string, _ cluster.Empty) ([]api.App, error) {
 		if controller := s.controller.Load(); controller != nil {
-			return controller.workloadOf(name).States(ctx)
+			return controller.workloadOf(name).States(kube.WithView(ctx))
 		}
 		return nil, ErrNotServing
 	}

@@ -43,13 +43,16 @@ type Controller struct {
 	workloads []Workload
 	heldNames []string // names whose data was held for the restore that began this term
 
-	suspended      atomic.Bool   // a restore of the cluster is about to end this term
-	ordering       sync.Mutex    // held while an order is planned and begun
-	copySlots      chan struct{} // see awaitCopySlot
+	suspended      atomic.Bool // a restore of the cluster is about to end this term
+	ordering       sync.Mutex  // held while an order is planned and begun
+	stepTurns      turns
+	copyTurns      turns
+	copySlots      chan struct{} // see awaitCopyTurn
 	largeCopySlots chan struct{}
 	recordLoaded   chan struct{}
 	wakeExaminer   chan struct{} // see runExaminations
 	loads          loadCache
+	evictions      sync.Map // see evictionThresholds
 	hostFences     sync.Map // see SetHostFence
 	wg             sync.WaitGroup
 
@@ -75,6 +78,7 @@ func (s *Service) runWhileMaster(ctx context.Context) {
 			client, err := kube.OpenMaster(candidate.ControlPlane.API)
 			if err == nil {
 				defer client.Close()
+				defer client.KeepView(ctx, s.hasRecords)()
 				s.RunController(ctx, client, vip)
 				return
 			}
@@ -99,8 +103,10 @@ func NewController(ctx context.Context, hosts Hosts, client Kubernetes, vip stri
 		Kube:           client,
 		VIP:            vip,
 		ctx:            ctx,
-		copySlots:      make(chan struct{}, 2),
-		largeCopySlots: make(chan struct{}, 2),
+		stepTurns:      turns{width: stepWidth},
+		copyTurns:      turns{width: copyWidth},
+		copySlots:      make(chan struct{}, maxScheduled),
+		largeCopySlots: make(chan struct{}, maxLarge),
 		recordLoaded:   make(chan struct{}, 1),
 		wakeExaminer:   make(chan struct{}, 1),
 		workers:        map[string]*worker{},

@@ -93,15 +93,18 @@ func (t *Task) untilNextCopy() time.Duration {
 }
 
 // runUpkeep runs a background action, such as a scheduled copy, and saves the record if the action has changed it.
-// awaitCopySlot spreads such actions across all workloads. An ordinary error goes to onFailure and is
+// awaitCopyTurn spreads such actions across all workloads. An ordinary error goes to onFailure and is
 // not returned. If ctx has ended, or a host has a newer record than this master (CodeOutdated), the action's error is
 // returned and nothing is saved.
 func (t *Task) runUpkeep(ctx context.Context, action func(context.Context) error, onFailure func(error)) error {
-	release, ok := t.controller.awaitCopySlot(ctx, t.Record)
+	release, ok := t.controller.awaitCopyTurn(ctx, t.Record)
 	if !ok {
 		return nil
 	}
 	defer release()
+	if ctx.Err() != nil {
+		return nil
+	}
 	before := t.Record.Clone()
 	err := action(ctx)
 	if ctx.Err() != nil || steps.CodeOf(err) == steps.CodeOutdated {
@@ -119,7 +122,7 @@ func (t *Task) runUpkeep(ctx context.Context, action func(context.Context) error
 // makeScheduledCopy copies the data to the copy target. If the target is no longer a Kubernetes Node, and so could not
 // run the pods, it first tries to choose another target.
 func (t *Task) makeScheduledCopy(ctx context.Context) error {
-	if LacksNode(ctx, t.Kube, t.Record.CopyTarget) {
+	if LacksNode(kube.WithView(ctx), t.Kube, t.Record.CopyTarget) {
 		if err := t.replaceCopyTarget(ctx); err != nil { // A copy there is still better than none.
 			t.Warn(t.Record.CopyTarget.Host + ", which gets its copies, cannot run it: " + notANode)
 		}

@@ -30,16 +30,14 @@ const (
 
 // syncGuard makes sure that a worker has a guard exactly while its record has automatic failover. The guard is the
 // goroutine that watches the primary and requests the failover. A running guard is woken when the record's revision or
-// a pod in the namespace changes.
+// one of its pods changes.
 func (c *Controller) syncGuard(w *worker, stored *Stored) {
 	switch {
 	case stored.NeedsLease() && w.stopGuard == nil:
 		ctx, cancel := context.WithCancel(c.ctx)
 		// Automatic failover is on (NeedsLease), and no guard runs yet.
 		w.stopGuard = cancel
-		c.wg.Go(func() {
-			c.Kube.WakeOnChange(ctx, "/api/v1/namespaces/"+c.namesOf(w.name).Namespace+"/pods", w.wakeGuard)
-		})
+		c.wg.Go(func() { c.followPods(ctx, w) })
 		c.wg.Go(func() { c.runGuard(ctx, w) })
 	case !stored.NeedsLease() && w.stopGuard != nil:
 		// Automatic failover was switched off, or the workload has ended.

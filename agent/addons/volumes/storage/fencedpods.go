@@ -12,6 +12,7 @@ import (
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sorting"
 )
@@ -126,6 +127,7 @@ func (c *Controller) podsToFence(ctx context.Context, record *plan.Record) (all 
 // start on the copy target, or one has no address yet. The list is sent before these checks, because an outdated list
 // could silence an unrelated pod that has been given a listed address.
 func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, revision steps.Revision) error {
+	ctx = kube.WithView(ctx) // A failover reads the pods afresh, and waits unless the lease names those.
 	pods, err := c.podsToFence(ctx, record)
 	if err != nil {
 		return err

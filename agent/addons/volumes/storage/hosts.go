@@ -75,6 +75,7 @@ type clusterHosts struct {
 	*jobs.Runner
 	mastership *mastership.Supervisor
 	mover      *pods.Mover
+	calls      *callLimit
 }
 
 // Self returns the name of this host.
@@ -138,7 +139,7 @@ func (h clusterHosts) IsCandidate(name string) bool {
 
 // Call sends a request to the agent of a host, and decodes the response into out.
 func (h clusterHosts) Call(ctx context.Context, host, path string, in, out any) error {
-	return h.Directory.Ask(ctx, host, path, in, out)
+	return h.calls.do(ctx, host, func() error { return h.Directory.Ask(ctx, host, path, in, out) })
 }
 
 // Ask runs a step on a host, and gives up within seconds if the host does not respond.

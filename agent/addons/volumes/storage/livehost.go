@@ -74,7 +74,7 @@ func (c *Controller) clearEndedPressure(records []plan.Record) {
 
 // findShortage returns what the primary is short of, if a pod waits for a Node. Pods that still run are left alone.
 func (c *Controller) findShortage(record *plan.Record) (string, error) {
-	node, err := c.primaryNode(c.ctx, record)
+	node, err := c.primaryNode(kube.WithView(c.ctx), record)
 	if err != nil || node.Pressure == "" {
 		return "", err
 	}

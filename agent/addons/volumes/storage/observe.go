@@ -73,7 +73,9 @@ func (c *Controller) observeAndDecide(ctx context.Context, state workerState, de
 			// Ask the host with the copy when that copy was last found equal to the data.
 			var facts steps.Facts
 			args := steps.Args{Name: record.Name, Disk: record.Copy.Place.Disk, Revision: state.revision}
+			release := c.takeStepTurn(ctx, record)
 			err := c.Hosts.Ask(ctx, record.Copy.Place.Host, steps.Look, args, &facts)
+			release()
 			seen.CopyConfirmed = &plan.Result[time.Time]{Value: facts.Confirmed, Err: err}
 		case plan.ProbeTarget:
 			seen.Target = &plan.Result[struct{}]{Err: c.checkFailoverTarget(ctx, record, record.Copy.Place)}

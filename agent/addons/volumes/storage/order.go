@@ -25,9 +25,10 @@ import (
 const (
 	verifyTimeout  = 10 * time.Second
 	submitAttempts = 4
-	// MaxRecords of one kind fit into one call.
-	MaxRecords = 24
 )
+
+// ErrPlanChanged means that a plan is not the one that the operator has agreed to.
+var ErrPlanChanged = errors.New("nothing was begun, since something has changed after the plan was made: ask for it again")
 
 // Draft is a request while it is planned.
 type Draft struct {
@@ -127,6 +128,7 @@ func (c *Controller) awaitsVerification(name string) bool {
 
 // newDraft begins to plan a request. Planning changes the record in memory only.
 func (c *Controller) newDraft(request Request, stored *Stored) *Draft {
+	request.Batch = cmp.Or(request.Batch, new(Batch))
 	return &Draft{
 		Request:    request,
 		Plan:       api.AppPlan{Name: request.To, Steps: []string{}},
@@ -145,7 +147,7 @@ func (d *Draft) IsNew() bool { return d.stored.IsNew() }
 
 // Survey asks all members for their room, memory and copies of a record. look has the options of [steps.Look].
 func (d *Draft) Survey(ctx context.Context, record *plan.Record, look steps.Args) ([]plan.HostInfo, error) {
-	return d.controller.survey(ctx, record, look)
+	return d.controller.surveyWith(ctx, d.Request.Batch, d.hostsWithout(ctx, record.Name), record, look)
 }
 
 // planAndBegin loads a record, plans the request, and saves the new work. It saves nothing for a dry run, a refused
@@ -178,8 +180,8 @@ func (c *Controller) planAndBegin(ctx context.Context, request Request) (api.App
 	case request.DryRun:
 	case d.Refused():
 		err = errors.New("nothing was begun: " + d.Plan.Obstacles[0])
-	case request.Digest != "" && request.Digest != d.Plan.Digest:
-		err = errors.New("nothing was begun, since something has changed after the plan was made: ask for it again")
+	case request.Digest != "" && request.Digest != d.Plan.Digest, request.Agrees != nil && !request.Agrees(d.Plan):
+		err = ErrPlanChanged
 	case !d.NothingToDo:
 		err = d.begin(ctx)
 	}

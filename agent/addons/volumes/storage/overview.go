@@ -9,6 +9,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/failover/pods"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/sorting"
 )
 
@@ -34,6 +35,7 @@ func (c *Controller) Outlook() pods.Outlook {
 	return c.outlook.Get(c.ctx, 2*outlookLimit, func(ctx context.Context) pods.Outlook {
 		ctx, cancel := context.WithTimeout(ctx, outlookLimit)
 		defer cancel()
+		ctx, _ = kube.WithLastView(ctx) // The list that shows it tells the age.
 		voters := c.Hosts.VoterNames()
 		outlook := pods.Outlook{
 			At:       time.Now(),

@@ -12,8 +12,12 @@ import (
 )
 
 const (
-	// slotLimit is how long one copy holds up the start of others.
-	slotLimit = 2 * time.Second
+	// copyWidth copies begin at a time, and stepWidth root steps; see [turns].
+	copyWidth = 2
+	stepWidth = 4
+	// maxScheduled copies run at once, however slow the disks are. maxLarge of them may be large, and in no hurry.
+	maxScheduled = 6
+	maxLarge     = 2
 	// largeData is the size from which copies without automatic failover wait for each other.
 	largeData = 64 << 20
 )
@@ -25,26 +29,39 @@ type copyReport struct {
 	verifyErr error
 }
 
-// awaitCopySlot waits until a record's upkeep may begin, and returns false if ctx ends first. The slots spread the
-// copies of many records, and none waits for the end of a long one unless it is large and in no hurry itself.
-func (c *Controller) awaitCopySlot(ctx context.Context, record *plan.Record) (release func(), ok bool) {
-	releaseLarge := func() {}
-	if !record.NeedsLease() && record.Need().Size > largeData {
-		if releaseLarge, ok = acquire(ctx, c.largeCopySlots); !ok {
-			return nil, false
+// awaitCopyTurn waits until a record's copy or upkeep may begin, and returns false if ctx ends first. What a person or
+// a service waits for does not wait for the end of a long copy.
+func (c *Controller) awaitCopyTurn(ctx context.Context, record *plan.Record) (release func(), ok bool) {
+	var queues []chan struct{}
+	scheduled := !record.CopiesForWork()
+	sizeUnknown := !scheduled && record.Work.Verb == api.VerbVolumeProtect && record.Copy == nil
+	if sizeUnknown || (scheduled && !record.NeedsLease() && record.Need().Size > largeData) {
+		queues = append(queues, c.largeCopySlots)
+	}
+	if scheduled {
+		queues = append(queues, c.copySlots)
+	}
+	var held []func()
+	release = func() {
+		for _, free := range held {
+			free()
 		}
 	}
-	releaseStart, ok := acquire(ctx, c.copySlots)
-	if !ok {
-		releaseLarge()
-		return nil, false
+	for _, slots := range queues {
+		free, ok := acquire(ctx, slots)
+		if !ok {
+			release()
+			return nil, false
+		}
+		held = append(held, free)
 	}
-	timer := time.AfterFunc(slotLimit, releaseStart)
-	return func() {
-		timer.Stop()
-		releaseStart()
-		releaseLarge()
-	}, true
+	urgent := !scheduled && c.isUrgent(record)
+	limit := shortTurn
+	if urgent { // Nothing else bounds them.
+		limit = longTurn
+	}
+	held = append(held, c.copyTurns.take(ctx, urgent, limit))
+	return release, true
 }
 
 // acquire takes a slot of a semaphore, unless ctx ends first. Only the first call of release has an effect.

@@ -192,7 +192,8 @@ func (d *Draft) warnOfCopyOn(named string) {
 func (d *Draft) SupersedeOldRecord(ctx context.Context) *plan.Record {
 	record := d.Record
 	states := map[string]hostRecord{}
-	d.controller.loadHostRecords(ctx, d.Record.Name, Reachable(d.Hosts), states)
+	without := d.hostsWithout(ctx, record.Name)
+	d.controller.loadHostRecords(ctx, record, slices.DeleteFunc(Reachable(d.Hosts), func(host string) bool { return without[host] }), states)
 	latest := newestState(states, d.stored.stamp.Revision)
 	// The stamp holds the record's revision, whose major number is Epoch. Starting from the clock also beats old
 	// records on hosts that are away now. Outrank raises it further if a host that has answered is ahead.
@@ -212,12 +213,18 @@ func (d *Draft) SupersedeOldRecord(ctx context.Context) *plan.Record {
 
 // survey asks all members in parallel for their room, memory and copies of a record, and marks those that could not
 // run its pods. look has the options of [steps.Look].
-func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps.Args) (hosts []plan.HostInfo, err error) {
+func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps.Args) ([]plan.HostInfo, error) {
+	defer c.takeStepTurn(ctx, record)()
+	return c.surveyWith(ctx, new(Batch), nil, record, look)
+}
+
+// surveyWith is survey with the answers of a batch. The hosts in without have nothing of the record.
+func (c *Controller) surveyWith(ctx context.Context, batch *Batch, without map[string]bool, record *plan.Record, look steps.Args) (hosts []plan.HostInfo, err error) {
 	nodes, err := c.Kube.NodeList(ctx)
 	if err != nil {
 		return nil, err
 	}
-	c.loads.forget()
+	batch.readsLoads.Do(c.loads.forget)
 	loads, err := c.loads.get(ctx, c.Kube)
 	if err != nil {
 		return nil, err
@@ -248,6 +255,9 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 			wg.Go(func() {
 				args := look
 				args.Name = record.Name
+				if without[member.Node] {
+					args.Name = anyNewRecord
+				}
 				args.Disk = host.Disk
 				args.Eviction = c.evictionThresholds(ctx, guessNodeName(member, nodes))
 				// Ask the host which of its disks contains the parent directory of the first claim. The answer,
@@ -255,7 +265,8 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 				if len(record.Claims) > 0 {
 					args.SameDiskAs = filepath.Dir(record.Claims[0].Path)
 				}
-				if err := c.Hosts.Ask(ctx, member.Node, steps.Look, args, &host.Facts); err != nil {
+				var err error
+				if host.Facts, err = batch.look(ctx, c.Hosts, member.Node, args); err != nil {
 					host.Unavailable = err.Error()
 				} else {
 					host.Disk = cmp.Or(host.Disk, host.SameDisk)

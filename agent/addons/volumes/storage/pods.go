@@ -144,9 +144,18 @@ func uidsOf(pods []kube.Pod) (uids []string) {
 // kubeletTimeout keeps a kubelet that hangs from delaying a plan.
 const kubeletTimeout = 2 * time.Second
 
+// eviction is what a kubelet has told of its thresholds.
+type eviction struct {
+	at         time.Time
+	thresholds []string
+}
+
 // evictionThresholds returns the amounts of free disk space below which the kubelet of a Node evicts pods, or nil if
-// it does not tell.
+// it does not tell. Each copy needs them twice, so an answer serves for some seconds.
 func (c *Controller) evictionThresholds(ctx context.Context, node string) []string {
+	if last, found := c.evictions.Load(node); found && time.Since(last.(eviction).at) < answerLife {
+		return last.(eviction).thresholds
+	}
 	ctx, cancel := context.WithTimeout(ctx, kubeletTimeout)
 	defer cancel()
 	var answer struct {
@@ -159,5 +168,6 @@ func (c *Controller) evictionThresholds(ctx context.Context, node string) []stri
 	for _, signal := range []string{"nodefs.available", "imagefs.available"} {
 		all = append(all, cmp.Or(answer.KubeletConfig.EvictionHard[signal], "0"), cmp.Or(answer.KubeletConfig.EvictionSoft[signal], "0"))
 	}
+	c.evictions.Store(node, eviction{time.Now(), all})
 	return all
 }

@@ -100,15 +100,19 @@ func newestState(states map[string]hostRecord, baseline steps.Revision) steps.St
 
 // loadHostRecords reads the saved record from each of the hosts that is not in known yet, and adds it there. A host
 // that fails blocks nothing: if it has a newer record, it refuses the steps that would touch its data.
-func (c *Controller) loadHostRecords(ctx context.Context, name string, hosts []string, known map[string]hostRecord) {
+func (c *Controller) loadHostRecords(ctx context.Context, record *plan.Record, hosts []string, known map[string]hostRecord) {
 	hosts = slices.DeleteFunc(hosts, func(host string) bool {
 		_, asked := known[host]
 		return asked
 	})
-	results := askAll(ctx, c.Hosts, hosts, steps.Load, steps.Args{Name: name})
+	if len(hosts) == 0 {
+		return
+	}
+	defer c.takeStepTurn(ctx, record)()
+	results := askAll(ctx, c.Hosts, hosts, steps.Load, steps.Args{Name: record.Name})
 	for _, host := range hosts {
 		if states, ok := results[host]; ok {
-			known[host] = hostRecord{State: states[name]}
+			known[host] = hostRecord{State: states[record.Name]}
 		} else if ctx.Err() == nil {
 			known[host] = hostRecord{failedAt: time.Now()}
 		}
@@ -125,7 +129,7 @@ func (t *Task) SavedNeighbours(ctx context.Context) (records []*plan.Record) {
 	delete(names, t.Record.Name)
 	for name := range names {
 		known := map[string]hostRecord{}
-		t.controller.loadHostRecords(ctx, name, slices.Collect(maps.Keys(answers)), known)
+		t.controller.loadHostRecords(ctx, &plan.Record{Name: name}, slices.Collect(maps.Keys(answers)), known)
 		if saved := decodeSavedRecord(name, newestState(known, steps.Revision{Cluster: t.stored.stamp.Cluster})); saved != nil {
 			records = append(records, &saved.Record)
 		}
@@ -170,7 +174,7 @@ func (t *Task) findNewestRecord(ctx context.Context) (steps.Revision, *SavedReco
 	record := t.Record
 	var newer *SavedRecord
 	for {
-		t.controller.loadHostRecords(ctx, t.Record.Name, t.controller.recordKeepers(record), known)
+		t.controller.loadHostRecords(ctx, record, t.controller.recordKeepers(record), known)
 		state := newestState(known, revision)
 		if state.Revision == revision {
 			return revision, newer
@@ -292,6 +296,7 @@ func (t *Task) Tombstone(ctx context.Context) {
 
 // storeState writes a state to the disks of some hosts, and notes for each whether that has succeeded.
 func (t *Task) storeState(ctx context.Context, hosts []string, state steps.State) {
+	defer t.controller.takeStepTurn(ctx, t.Record)()
 	stored := askAll(ctx, t.Hosts, hosts, steps.Store, steps.Args{
 		Name:     t.Record.Name,
 		Revision: state.Revision,
@@ -320,13 +325,13 @@ func (s *Service) HoldData(ctx context.Context, inBackup []string) (done func(re
 		}
 		controller.setSuspended(true)
 	}
-	held = slices.DeleteFunc(append(held, inBackup...), invalidName)
+	held = validNames(append(held, inBackup...))
 	hosts := Reachable(s.Hosts)
 	// The hosts' answers may name further workloads, which have to be released later too.
 	for _, states := range askAll(ctx, s.Hosts, hosts, steps.Hold, steps.Args{Names: held}) {
 		held = slices.AppendSeq(held, maps.Keys(states))
 	}
-	held = slices.DeleteFunc(held, invalidName)
+	held = validNames(held)
 	// The controller that starts after the restore takes these names, and releases their data.
 	s.heldNames.Store(&held)
 	return func(restored bool) {
@@ -341,5 +346,8 @@ func (s *Service) HoldData(ctx context.Context, inBackup []string) (done func(re
 	}
 }
 
-// invalidName reports whether no workload can have this name.
-func invalidName(name string) bool { return !steps.ValidName(name) }
+// validNames returns those that a workload can have. Each comes once, so that all fit into one step.
+func validNames(names []string) []string {
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !steps.ValidName(name) })
+}

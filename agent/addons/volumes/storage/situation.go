@@ -225,7 +225,7 @@ func (c *Controller) runExaminations() {
 
 // examine runs the checks of `relevo lost`, so that the command is advised only if it would help.
 func (c *Controller) examine(record *plan.Record) examination {
-	ctx, cancel := context.WithTimeout(c.ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(kube.WithView(c.ctx), askTimeout)
 	defer cancel()
 	place := record.Copy.Place
 	found := examination{at: time.Now(), from: record.Primary.Host, to: place.Host}

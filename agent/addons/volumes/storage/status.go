@@ -30,7 +30,7 @@ func AddUncopied(app *api.App, templates podspec.Templates) {
 func (c *Controller) updateDownCounts() {
 	var all []api.App
 	for _, workload := range c.workloads {
-		states, _ := workload.States(c.ctx) // An API that fails is a problem of its own.
+		states, _ := workload.States(kube.WithView(c.ctx)) // An API that fails is a problem of its own.
 		all = append(all, states...)
 	}
 	for _, app := range all {

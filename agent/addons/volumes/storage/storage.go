@@ -62,7 +62,7 @@ type Service struct {
 // New returns the Service of an agent, for some kinds of workloads.
 func New(directory *cluster.Directory, auditor *audit.Auditor, runner *jobs.Runner, supervisor *mastership.Supervisor, mover *pods.Mover, kinds ...Kind) *Service {
 	return &Service{
-		Hosts:      clusterHosts{Directory: directory, Runner: runner, mastership: supervisor, mover: mover},
+		Hosts:      clusterHosts{Directory: directory, Runner: runner, mastership: supervisor, mover: mover, calls: new(callLimit)},
 		Log:        directory.Log,
 		Kinds:      kinds,
 		cluster:    directory,
@@ -123,9 +123,12 @@ type Request struct {
 	Admin  bool            `json:"admin,omitempty"`
 	Source json.RawMessage `json:"source,omitempty"` // what the workload has added on the host that was asked
 
-	Automatic bool  `json:"-"` // the master itself has made it
-	WholeHost *bool `json:"-"` // sets [plan.AutoFailover.WholeHost]
-	Known     any   `json:"-"` // what the caller has read for several requests, in a type of the workload
+	Automatic bool   `json:"-"` // the master itself has made it
+	WholeHost *bool  `json:"-"` // sets [plan.AutoFailover.WholeHost]
+	Known     any    `json:"-"` // what the caller has read for several requests, in a type of the workload
+	Batch     *Batch `json:"-"` // shares the hosts' answers with other requests; nil = it has its own
+	// Agrees tells whether the operator has agreed to a plan, in the place of the order's digest. It may be nil.
+	Agrees func(api.AppPlan) bool `json:"-"`
 }
 
 // Forward sends an order to the master, with the caller's role, and adds the master's plan to the reply. source is

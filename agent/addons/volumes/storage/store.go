@@ -9,6 +9,7 @@ import (
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 )
 
 const (
@@ -61,7 +62,7 @@ func (c *Controller) List(ctx context.Context, query string) (all []*Stored, err
 // load reads a record from its ConfigMap. If there is none, it returns a new record with the defaults.
 func (c *Controller) load(ctx context.Context, name string) (stored *Stored, err error) {
 	var configMap ConfigMap
-	if err := c.Kube.Get(ctx, c.namesOf(name).Record, &configMap); err != nil {
+	if err := c.Kube.Get(kube.Afresh(ctx), c.namesOf(name).Record, &configMap); err != nil {
 		return nil, err
 	}
 	stored = &Stored{Record: plan.Record{Name: name, CopyInterval: plan.DefaultInterval}}

@@ -36,7 +36,7 @@ type unsuitableError struct{ error }
 // checkFailoverTarget returns why a workload could not fail over to place, or nil if it could. It leaves the details
 // in the worker's state.
 func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Record, place plan.Place) error {
-	report, err := c.examineTarget(ctx, record, place)
+	report, err := c.examineTarget(kube.WithView(ctx), record, place) // checkRecoverable reads afresh.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if w := c.workers[record.Name]; w != nil {
@@ -102,7 +102,10 @@ func (c *Controller) askAndJudge(ctx context.Context, record *plan.Record, needs
 	host := plan.HostInfo{Place: place}
 	if len(needs.Paths) > 0 || pullsAlways(needs) { // Otherwise Kubernetes knows all, and no root step is needed.
 		args := steps.Args{Name: record.Name, Disk: place.Disk, HostPaths: pathsOf(needs)}
-		if err := c.Hosts.Ask(ctx, place.Host, steps.Look, args, &host.Facts); err != nil {
+		release := c.takeStepTurn(ctx, record)
+		err := c.Hosts.Ask(ctx, place.Host, steps.Look, args, &host.Facts)
+		release()
+		if err != nil {
 			return plan.Prospect{}, fmt.Errorf("ask %s what it has for the pods: %w", place.Host, err)
 		}
 	}

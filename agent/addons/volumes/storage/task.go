@@ -99,6 +99,11 @@ func (t *Task) runStep(ctx context.Context, step string) error {
 	case plan.Await:
 		return t.workload.Await(ctx, t)
 	case plan.CopyData:
+		release, ok := t.controller.awaitCopyTurn(ctx, t.Record)
+		if !ok {
+			return ctx.Err()
+		}
+		defer release()
 		return t.copyTo(ctx, t.Record.Work.Target)
 	case plan.Back:
 		return t.rollBackData(ctx)
@@ -169,9 +174,16 @@ func (t *Task) RunOnHost(ctx context.Context, place plan.Place, name string, arg
 		By:       api.AppSubject(t.Record.Name) + "@" + t.Hosts.Self(),
 		Question: slices.Contains([]string{steps.Look, steps.Give, steps.Take, steps.Keep, steps.Attest, steps.Verify}, name),
 	}
+	// The two ends of a transfer have to begin together, and have had the turn of their copy.
+	paired := slices.Contains([]string{steps.Give, steps.Take, steps.Back, steps.Attest, steps.Verify}, name)
 	begin := time.Now()
 	for {
+		release := func() {}
+		if !paired {
+			release = t.controller.takeStepTurn(ctx, t.Record)
+		}
 		warnings, err := runWhileDiskWorks(ctx, t.Hosts, place.Host, order, args, result)
+		release()
 		for _, text := range warnings {
 			t.Warn(place.Host + " " + text)
 		}

@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 )
 
 // copyTo makes sure that the newest copy at a place equals the data on the primary, and transfers nothing if the two
@@ -117,7 +118,7 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	if err != nil {
 		return nil, err
 	}
-	templates, err := t.workload.Templates(ctx, record)
+	templates, err := t.workload.Templates(kube.WithView(ctx), record) // They only limit the pause.
 	if err != nil {
 		return nil, err
 	}

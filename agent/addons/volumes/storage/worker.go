@@ -215,13 +215,13 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	// No host that answers has a newer record, so other goroutines may rely on this one.
 	c.updateState(w, func(state *workerState) {
 		state.record = stored.Clone()
-		if state.revision != stored.stamp.Revision {
+		if state.revision != stored.stamp.Revision || !state.verified {
 			state.revisedAt = time.Now()
+			wait.Wake(c.recordLoaded) // watchHosts looks at all records then
 		}
 		state.revision = stored.stamp.Revision
 		state.verified = true
 	})
-	wait.Wake(c.recordLoaded)
 	task.noteReplacedHosts()
 	// Data that was hidden from pods during a restore of the cluster is now safe to use.
 	if err := task.ReleaseData(ctx); err != nil {

@@ -84,12 +84,7 @@ func (h *Holder) askVoters(ctx context.Context, calls *sync.WaitGroup, round lea
 	arrived := make(chan RenewReply, len(round.Voters))
 	for _, voter := range round.Voters {
 		calls.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, h.config.Timings.Renew())
-			defer cancel()
-			var reply RenewReply
-			if h.config.Peers.PostJSON(ctx, voter, PathRenew, round, &reply) != nil {
-				reply = RenewReply{} // A failed call counts as a reply that grants nothing.
-			}
+			reply := h.askVoter(ctx, voter, round)
 			h.noteGrants(voter, round, reply)
 			arrived <- reply
 		})
@@ -104,6 +99,31 @@ func (h *Holder) askVoters(ctx context.Context, calls *sync.WaitGroup, round lea
 		replies = append(replies, <-arrived)
 	}
 	return replies
+}
+
+// askVoter sends a round to one voter, in as many calls as it takes. A failed call grants nothing, and ends the round.
+func (h *Holder) askVoter(ctx context.Context, voter string, round lease.VolumeRound) (all RenewReply) {
+	ctx, cancel := context.WithTimeout(ctx, h.config.Timings.Renew())
+	defer cancel()
+	for part := range slices.Chunk(round.Renewals, maxRenewals) {
+		round.Renewals = part
+		var reply RenewReply
+		if h.config.Peers.PostJSON(ctx, voter, PathRenew, round, &reply) != nil {
+			break
+		}
+		if all.Answers == nil {
+			all = RenewReply{Uptime: reply.Uptime, Answers: map[string]answer{}}
+		}
+		all.Voters = reply.Voters
+		all.Paused = all.Paused || reply.Paused
+		all.Uptime = min(all.Uptime, reply.Uptime) // It may have restarted in between.
+		for _, renewal := range part {
+			if a, answered := reply.Answers[renewal.Name]; answered {
+				all.Answers[renewal.Name] = a
+			}
+		}
+	}
+	return all
 }
 
 // countGrants returns how many of the replies to a round count as grants of the lease (rules V5 and V6 in package lease).

@@ -17,8 +17,12 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// maxLeases allows one lease for each application and each protected namespace.
-const maxLeases = 2 * storage.MaxRecords
+const (
+	// maxLeases allows one lease for each record, and as many that have yet to be dropped.
+	maxLeases = 2 * steps.MaxRecords
+	// maxRenewals fit into one call. An older voter grants nothing to a call with more.
+	maxRenewals = 48
+)
 
 // diskPatience is how long a renewal waits for the disk. Afterwards the record that was last read counts.
 const diskPatience = 200 * time.Millisecond
@@ -113,7 +117,7 @@ func (v *Voter) reloadRecord(name string) {
 // sender learns of a failover.
 func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound, voters []string) RenewReply {
 	reply := RenewReply{Voters: voters, Uptime: max(1, v.clock()-v.startedAt), Answers: map[string]answer{}}
-	if len(round.Renewals) > maxLeases || round.TTL <= 0 {
+	if len(round.Renewals) > maxRenewals || round.TTL <= 0 {
 		return reply
 	}
 	// Reload the known records, but wait at most diskPatience. If the disk hangs, the versions in memory are used.
@@ -123,8 +127,9 @@ func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound,
 		}
 		return none
 	})
+	known := v.names()
 	for _, renewal := range round.Renewals {
-		if !slices.Contains(v.names(), renewal.Name) { // The first renewal since this agent's start has to wait for the disk.
+		if !slices.Contains(known, renewal.Name) { // The first renewal since this agent's start has to wait for the disk.
 			v.reloadRecord(renewal.Name)
 		}
 	}

@@ -3,13 +3,13 @@ package volumes
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"slices"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/backups"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 )
 
 // A protected claim leaves a link at its old path, which a backup of that path saves in place of the files.
@@ -20,7 +20,7 @@ func ReadReaders(ctx context.Context, client storage.Kubernetes, except ...strin
 		if slices.Contains(except, kind.Name) {
 			continue
 		}
-		var list struct{ Items []json.RawMessage }
+		var list kube.RawList
 		if err := client.Get(ctx, kind.Group+"/"+kind.Name+"s?resourceVersion=0", &list); err != nil {
 			return nil, err
 		}

@@ -40,11 +40,11 @@ func (w *Workload) Do(ctx context.Context, base *storage.Task, step string) erro
 	case StepEnclose:
 		return t.enclose(ctx)
 	case StepBind:
-		return t.Retry(ctx, storage.APILimit, t.bind)
+		return t.Retry(ctx, storage.APILimit, t.onceBound(t.bind))
 	case StepHandBack:
 		return t.handBack(ctx)
 	case StepUnbind:
-		return t.Retry(ctx, storage.APILimit, t.unbind)
+		return t.Retry(ctx, storage.APILimit, t.onceBound(t.unbind))
 	case plan.RecallData:
 		return t.recall(ctx)
 	case plan.Rebind:
@@ -122,7 +122,7 @@ func (t *task) bind(ctx context.Context) error {
 // protectVolumes replaces the PersistentVolumes of the selected claims by ones that point into the data directory, on
 // whichever Node has the data label.
 func (t *task) protectVolumes(ctx context.Context, selected func(plan.Claim) bool) error {
-	inv, err := t.workload.readInventory(ctx)
+	inv, err := t.workload.readOwnInventory(ctx, t.Record)
 	if err != nil {
 		return err
 	}
@@ -235,9 +235,30 @@ func (t *task) setReclaimPolicy(ctx context.Context, volume claims.Volume, polic
 	return nil
 }
 
+// unboundError names a claim that Kubernetes has yet to bind.
+type unboundError string
+
+func (e unboundError) Error() string {
+	return "waiting for Kubernetes to bind the claim " + string(e) + " again"
+}
+
+// onceBound returns an attempt that, after it has waited for a claim, is repeated only when the view has that bound.
+func (t *task) onceBound(attempt func(context.Context) error) func(context.Context) error {
+	var last error
+	return func(ctx context.Context) error {
+		if _, waits := errors.AsType[unboundError](last); waits {
+			if err := t.checkClaimsBound(kube.WithView(ctx)); err != nil {
+				return err
+			}
+		}
+		last = attempt(ctx)
+		return last
+	}
+}
+
 // checkClaimsBound fails while a claim of the record and its PersistentVolume both exist, and are not bound.
 func (t *task) checkClaimsBound(ctx context.Context) error {
-	inv, err := t.workload.readInventory(ctx)
+	inv, err := t.workload.readOwnInventory(ctx, t.Record)
 	if err != nil {
 		return err
 	}
@@ -245,7 +266,7 @@ func (t *task) checkClaimsBound(ctx context.Context) error {
 		claim, exists := originalVolume(entry).ClaimAmong(inv.claims)
 		volumeExists := inv.currentVolume(entry).Metadata.UID != ""
 		if exists && volumeExists && claim.Status.Phase != "Bound" {
-			return fmt.Errorf("waiting for Kubernetes to bind the claim %s again", entry.Name)
+			return unboundError(entry.Name)
 		}
 	}
 	return nil
@@ -253,8 +274,8 @@ func (t *task) checkClaimsBound(ctx context.Context) error {
 
 // protectedConsumers returns the pods and workloads that mount a protected PersistentVolume, and so run only on the
 // Node with the data label.
-func (t *task) protectedConsumers(ctx context.Context) (claims.Consumers, error) {
-	inv, err := t.workload.readInventory(ctx)
+func (t *task) protectedConsumers(ctx context.Context, kinds ...claims.Kind) (claims.Consumers, error) {
+	inv, err := t.workload.readOwnInventory(ctx, t.Record)
 	if err != nil {
 		return nil, err
 	}
@@ -264,7 +285,7 @@ func (t *task) protectedConsumers(ctx context.Context) (claims.Consumers, error)
 			names = append(names, claim.Name)
 		}
 	}
-	all, err := t.workload.consumers(ctx, t.Record.Namespace())
+	all, err := t.workload.listConsumers(ctx, t.Record.Namespace(), kinds...)
 	return all.Mounting(names...), err
 }
 
@@ -274,7 +295,7 @@ func (t *task) stopConsumers(ctx context.Context, force bool) error {
 	if err := t.SetDataLabel(ctx, onNoNode); err != nil {
 		return err
 	}
-	consumers, err := t.protectedConsumers(ctx)
+	consumers, err := t.protectedConsumers(ctx, claims.PodKind)
 	if err != nil {
 		return err
 	}
@@ -282,10 +303,22 @@ func (t *task) stopConsumers(ctx context.Context, force bool) error {
 }
 
 // checkConsumersReady fails until the pods that use the protected claims are ready. It deletes those that are not on
-// the primary.
+// the primary. While they only start, the view tells that.
 func (t *task) checkConsumersReady(ctx context.Context) error {
-	consumers, err := t.protectedConsumers(ctx)
+	checkReady := func(consumers claims.Consumers) error {
+		pods, minPods := consumers.Servers()
+		const mayCrash = true // Many pods crash until their database is up.
+		return t.CheckPodsReady(ctx, pods, minPods, mayCrash)
+	}
+	consumers, err := t.protectedConsumers(kube.WithView(ctx), claims.Kinds...)
+	misplaced := func(pod kube.Pod) bool { return pod.Spec.NodeName != "" && pod.Spec.NodeName != t.Record.Primary.Node }
+	if err == nil && !slices.ContainsFunc(consumers.Pods(), misplaced) {
+		err = checkReady(consumers)
+	}
 	if err != nil {
+		return err
+	}
+	if consumers, err = t.protectedConsumers(ctx, claims.Kinds...); err != nil {
 		return err
 	}
 	// The volumes' node affinity requires a label that only the primary's Node has. With an outdated view of the
@@ -293,9 +326,7 @@ func (t *task) checkConsumersReady(ctx context.Context) error {
 	if err := t.DeletePods(ctx, consumers.Pods(), t.Record.Primary.Node, gracefully); err != nil {
 		return err
 	}
-	pods, minPods := consumers.Servers()
-	const mayCrash = true // Many pods crash until their database is up.
-	return t.CheckPodsReady(ctx, pods, minPods, mayCrash)
+	return checkReady(consumers)
 }
 
 // pull fetches the pods' images in advance on the target host of the current operation. A failure is only a warning if
@@ -303,7 +334,7 @@ func (t *task) checkConsumersReady(ctx context.Context) error {
 func (t *task) pull(ctx context.Context) error {
 	var consumers claims.Consumers
 	err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) (err error) {
-		consumers, err = t.workload.consumersOf(ctx, t.Record)
+		consumers, err = t.workload.consumersOf(kube.WithView(ctx), t.Record)
 		return err
 	})
 	if err != nil {

@@ -3,3 +3,5 @@
 package volumes
 
 func ignoresBackups() bool { return false }
+
+func trustsView() bool { return false }

@@ -2,10 +2,15 @@
 
 package volumes
 
-var offBackupCheck bool
+var offBackupCheck, offFreshRead bool
 
-// SwitchOff disables the search for the owner's backups, so that a test can prove that the simulation notices its
-// absence. "" enables it again.
-func SwitchOff(step string) { offBackupCheck = step == "backup check" }
+// SwitchOff disables the search for the owner's backups, or the fresh read before a plan begins, so that a test can
+// prove that its absence is noticed. "" enables them again.
+func SwitchOff(step string) {
+	offBackupCheck = step == "backup check"
+	offFreshRead = step == "fresh read"
+}
 
 func ignoresBackups() bool { return offBackupCheck }
+
+func trustsView() bool { return offFreshRead }

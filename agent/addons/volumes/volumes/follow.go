@@ -9,6 +9,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -38,7 +39,11 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 	if err != nil {
 		return false
 	}
-	divisions, err := w.divideProtected(ctx, inv, records)
+	seen := ctx
+	if len(records) > 0 { // The pods take four requests for each namespace.
+		seen = kube.WithView(ctx)
+	}
+	divisions, err := w.divideProtected(seen, inv, records)
 	if err != nil {
 		return false
 	}
@@ -59,12 +64,10 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 			uncopied[ref.Namespace] = append(uncopied[ref.Namespace], volume)
 		}
 	}
-	unprotected := w.claimsAtRisk(ctx, inv, uncopied)
+	unprotected := w.claimsAtRisk(seen, inv, uncopied)
 	refusals := map[string]string{}
 	for _, stored := range records {
-		// Orphans are protected volumes that the record lacks, after a restore of the cluster. The record's worker repairs
-		// them, and notes the fates of former claims.
-		if len(inv.orphans(&stored.Record)) > 0 || inv.hasOutdatedFates(&stored.Record) {
+		if inv.needsRepair(&stored.Record) {
 			done = false
 			w.env.Records.Wake(stored.Name)
 		}
@@ -80,6 +83,12 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 	w.unprotected = unprotected
 	w.refusals = refusals
 	return done
+}
+
+// needsRepair reports whether a record's worker has to mend protected volumes that the record lacks, as after a restore
+// of the cluster, or to note the fates of former claims.
+func (inv inventory) needsRepair(record *plan.Record) bool {
+	return len(inv.orphans(record)) > 0 || inv.hasOutdatedFates(record)
 }
 
 // claimsAtRisk returns the sorted claims of some volumes, without those that an operator replicates.

@@ -1,9 +1,11 @@
 package volumes
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"time"
 
@@ -11,11 +13,13 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/sorting"
 )
 
 const (
 	volumesPath = "/api/v1/persistentvolumes"
+	claimsPath  = "/api/v1/persistentvolumeclaims"
 	// acceptedName is a ConfigMap whose keys are what the operator leaves unprotected: namespaces, and the
 	// volumes of services; see acceptedKey.
 	acceptedName = "relevo-unprotected"
@@ -35,18 +39,74 @@ type inventory struct {
 // readInventory reads the local PersistentVolumes that belong to no application, all claims, and the namespaces that
 // are left unprotected on purpose.
 func (w *Workload) readInventory(ctx context.Context) (inventory, error) {
-	var volumes struct{ Items []claims.Volume }
-	if err := w.env.Kube.Get(ctx, volumesPath, &volumes); err != nil {
+	var inv inventory
+	err := w.readAll(ctx, volumesPath, "persistentvolume", decodeVolume, func(item any) {
+		if volume := item.(*claims.Volume); volume.Foreign() {
+			inv.volumes = append(inv.volumes, *volume)
+		}
+	})
+	if err != nil {
 		return inventory{}, err
 	}
-	var all struct{ Items []claims.Claim }
-	if err := w.env.Kube.Get(ctx, "/api/v1/persistentvolumeclaims", &all); err != nil {
+	if inv.claims, err = w.readClaims(ctx, claimsPath); err != nil {
 		return inventory{}, err
 	}
 	var accepted storage.ConfigMap
-	err := w.env.Kube.Get(ctx, systemConfigMaps+"/"+acceptedName, &accepted)
-	foreign := slices.DeleteFunc(volumes.Items, func(v claims.Volume) bool { return !v.Foreign() })
-	return inventory{volumes: foreign, claims: all.Items, accepted: accepted.Data}, err
+	err = w.env.Kube.Get(ctx, systemConfigMaps+"/"+acceptedName, &accepted)
+	inv.accepted = accepted.Data
+	return inv, err
+}
+
+// readOwnInventory returns an inventory that may lack all but the claims of a record, and their volumes.
+func (w *Workload) readOwnInventory(ctx context.Context, record *plan.Record) (inv inventory, err error) {
+	const fewClaims = 3 // For more, one list takes fewer requests.
+	if len(record.Claims) > fewClaims {
+		return w.readInventory(ctx)
+	}
+	for _, claim := range record.Claims {
+		var volume claims.Volume
+		if name := originalVolume(claim).Metadata.Name; name != "" {
+			if err := w.env.Kube.Get(ctx, volumesPath+"/"+name, &volume); err != nil {
+				return inventory{}, err
+			}
+		}
+		if volume.Foreign() {
+			inv.volumes = append(inv.volumes, volume)
+		}
+	}
+	inv.claims, err = w.readClaims(ctx, claimsPath+"?fieldSelector=metadata.namespace="+record.Namespace())
+	return inv, err
+}
+
+func (w *Workload) readClaims(ctx context.Context, path string) (all []claims.Claim, err error) {
+	err = w.readAll(ctx, path, "persistentvolumeclaim", decodeClaim, func(item any) { all = append(all, *item.(*claims.Claim)) })
+	return all, err
+}
+
+// readAll passes each item of a list to add, as decode has made it.
+func (w *Workload) readAll(ctx context.Context, path, kind string, decode func(json.RawMessage) (any, error), add func(any)) error {
+	var list kube.RawList
+	if err := w.env.Kube.Get(ctx, path, &list); err != nil {
+		return err
+	}
+	for _, text := range list.Items {
+		item, err := w.decoded.get(kind, text, decode)
+		if err != nil {
+			return fmt.Errorf("read %s: %w", path, err)
+		}
+		add(item)
+	}
+	return nil
+}
+
+func decodeVolume(text json.RawMessage) (any, error) {
+	volume := new(claims.Volume)
+	return volume, json.Unmarshal(text, volume)
+}
+
+func decodeClaim(text json.RawMessage) (any, error) {
+	claim := new(claims.Claim)
+	return claim, json.Unmarshal(text, claim)
 }
 
 // isBound reports whether the claim of a volume exists, and refers to it.
@@ -67,7 +127,13 @@ func claimRef(v claims.Volume) string { return v.Spec.ClaimRef.Namespace + "/" +
 
 // boundIn returns the volumes that have a claim in a namespace.
 func (inv inventory) boundIn(namespace string) []claims.Volume {
-	return slices.DeleteFunc(inv.bound(), func(v claims.Volume) bool { return v.Spec.ClaimRef.Namespace != namespace })
+	local := inventory{claims: inv.claims}
+	for _, volume := range inv.volumes {
+		if ref := volume.Spec.ClaimRef; ref != nil && ref.Namespace == namespace {
+			local.volumes = append(local.volumes, volume)
+		}
+	}
+	return local.bound()
 }
 
 // claimNames returns the names of a namespace's claims that are bound to local volumes.
@@ -114,16 +180,13 @@ func (w *Workload) consumers(ctx context.Context, namespace string) (claims.Cons
 // listConsumers returns the consumers of some kinds, with one request for each.
 func (w *Workload) listConsumers(ctx context.Context, namespace string, kinds ...claims.Kind) (all claims.Consumers, err error) {
 	for _, kind := range kinds {
-		var list struct{ Items []json.RawMessage }
-		if err := w.env.Kube.Get(ctx, kind.Group+"/namespaces/"+namespace+"/"+kind.Name+"s", &list); err != nil {
-			return nil, err
+		decode := func(text json.RawMessage) (any, error) {
+			consumer, err := claims.NewConsumer(kind.Name, text)
+			return &consumer, err
 		}
-		for _, item := range list.Items {
-			consumer, err := claims.NewConsumer(kind.Name, item)
-			if err != nil {
-				return nil, err
-			}
-			all = append(all, consumer)
+		path := kind.Group + "/namespaces/" + namespace + "/" + kind.Name + "s"
+		if err := w.readAll(ctx, path, kind.Name, decode, func(item any) { all = append(all, *item.(*claims.Consumer)) }); err != nil {
+			return nil, err
 		}
 	}
 	return all, nil
@@ -150,7 +213,8 @@ func encodeVolume(volume claims.Volume) json.RawMessage {
 // claimOf returns the record's entry for a PersistentVolume, or nil.
 func claimOf(record *plan.Record, volume claims.Volume) *plan.Claim {
 	for i, claim := range record.Claims {
-		if originalVolume(claim).Metadata.Name == volume.Metadata.Name {
+		// The search spares the decoding, for each volume and each of its neighbours.
+		if bytes.Contains(claim.Volume, []byte(volume.Metadata.Name)) && originalVolume(claim).Metadata.Name == volume.Metadata.Name {
 			return &record.Claims[i]
 		}
 	}
@@ -160,10 +224,11 @@ func claimOf(record *plan.Record, volume claims.Volume) *plan.Claim {
 // currentVolume returns a claim's PersistentVolume as it is now. If the volume is missing, as after an interrupted
 // replacement, it returns the original saved in the record, which has no UID.
 func (inv inventory) currentVolume(claim plan.Claim) claims.Volume {
+	original := originalVolume(claim)
 	for _, volume := range inv.volumes {
-		if volume.Metadata.Name == originalVolume(claim).Metadata.Name {
+		if volume.Metadata.Name == original.Metadata.Name {
 			return volume
 		}
 	}
-	return originalVolume(claim)
+	return original
 }

@@ -6,11 +6,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
-	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
@@ -18,50 +16,8 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// usage is what the pods and workloads of a protected namespace were at the last look.
-type usage struct {
-	version     string // of the record
-	servers     []kube.Pod
-	minPods     int
-	claims      []string // that they mount, also those of other records
-	templates   podspec.Templates
-	readAt      time.Time
-	targetUnfit string // why the pods could not start on the second host
-}
-
-// healthy reports whether a namespace has at least the expected number of long-running pods (servers), and all of them
-// are ready.
-func (u usage) healthy() bool {
-	return len(u.servers) >= u.minPods &&
-		!slices.ContainsFunc(u.servers, func(p kube.Pod) bool { return !p.Ready() })
-}
-
-// refreshUsage reads the pods and workloads that use a namespace's claims, checks them against the copy target, and
-// caches the result.
-func (w *Workload) refreshUsage(ctx context.Context, stored *storage.Stored, nodes []kube.Node) (usage, error) {
-	consumers, err := w.consumersOf(ctx, &stored.Record)
-	if err != nil {
-		return usage{}, err
-	}
-	u := usage{version: stored.ResourceVersion, readAt: time.Now(), templates: consumers.Templates(), claims: consumers.Claims()}
-	u.servers, u.minPods = consumers.Servers()
-	if second, found := storage.NodeNamed(nodes, stored.CopyTarget.Node); found && consumers.WhyUnfit(second) != "" {
-		u.targetUnfit = "its pods could not start on " + stored.CopyTarget.Host + ": " + consumers.WhyUnfit(second)
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	// A pod can come to mount a claim that exists already, which changes no PersistentVolume.
-	if stored.IsService() && !slices.Equal(u.claims, w.usages[stored.Name].claims) {
-		wait.Wake(w.changed)
-	}
-	w.usages[stored.Name] = u
-	return u, nil
-}
-
-// describeNamespaces returns the status of the protected namespaces. Reading a namespace's pods and workloads takes
-// four API requests, and commands poll twice a second. So the cached result is used, unless refresh is set, the record
-// has changed, or the namespace was unhealthy some seconds ago.
-func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.Stored, refresh bool) ([]api.App, error) {
+// describeNamespaces returns the status of the protected namespaces and services.
+func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.Stored) ([]api.App, error) {
 	all := []api.App{}
 	if len(records) == 0 {
 		return all, nil
@@ -70,26 +26,39 @@ func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.St
 	if err != nil {
 		return nil, err
 	}
+	byNamespace := map[string]claims.Consumers{}
 	for _, stored := range records {
-		w.mu.Lock()
-		u := w.usages[stored.Name]
-		w.mu.Unlock()
-		mayHaveRecovered := !u.healthy() && time.Since(u.readAt) > 2*time.Second
-		if refresh || u.version != stored.ResourceVersion || mayHaveRecovered {
-			if u, err = w.refreshUsage(ctx, stored, nodes); err != nil {
+		consumers, known := byNamespace[stored.Namespace()]
+		if !known {
+			if consumers, err = w.consumers(ctx, stored.Namespace()); err != nil {
 				return nil, err
 			}
+			byNamespace[stored.Namespace()] = consumers
 		}
-		all = append(all, w.describeNamespace(&stored.Record, u))
+		consumers = consumers.Mounting(stored.ClaimNames()...)
+		w.noteMounts(&stored.Record, consumers.Claims())
+		all = append(all, w.describeNamespace(&stored.Record, consumers, nodes))
 	}
 	return all, nil
+}
+
+// noteMounts has the claims checked when a service's pod comes to mount one that exists already, since that changes no
+// PersistentVolume.
+func (w *Workload) noteMounts(record *plan.Record, mounted []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if record.IsService() && !slices.Equal(mounted, w.mounted[record.Name]) {
+		w.mounted[record.Name] = mounted
+		wait.Wake(w.changed)
+	}
 }
 
 // describeNamespace returns the status of a protected namespace. It adjusts the generic status of a workload: the
 // namespace is "working" while its claims are being brought to one host, "stopped" rather than "down" if no pod is
 // expected, and gets a warning if it is only partly protected.
-func (w *Workload) describeNamespace(record *plan.Record, u usage) api.App {
-	app := w.env.Records.Describe(record, u.servers)
+func (w *Workload) describeNamespace(record *plan.Record, consumers claims.Consumers, nodes []kube.Node) api.App {
+	servers, minPods := consumers.Servers()
+	app := w.env.Records.Describe(record, servers)
 	moreFollows := len(record.GatherRoute) > 0 || (hasInherited(record) && storage.Usable(w.env.Hosts, record.Primary.Host))
 	if record.Work == nil && moreFollows && w.env.Hosts.Alive(record.Primary.Host) {
 		// No operation runs at this instant, but the next is about to begin. Show a stand-in, so that the protect does not
@@ -104,36 +73,36 @@ func (w *Workload) describeNamespace(record *plan.Record, u usage) api.App {
 			Note:  w.env.Records.Progress(record.Name),
 		}
 	}
-	if app.State == api.AppDown && len(u.servers) == 0 && w.env.Hosts.Alive(record.Primary.Host) {
+	if app.State == api.AppDown && len(servers) == 0 && w.env.Hosts.Alive(record.Primary.Host) {
 		app.Why = "no pod uses its claims: `kubectl -n " + record.Namespace() + " get events` shows why"
-		if u.minPods == 0 {
+		if minPods == 0 {
 			app.State = api.AppStopped
 			app.Why = ""
 		}
 	}
-	storage.AddUncopied(&app, u.templates)
+	storage.AddUncopied(&app, consumers.Templates())
 	if problem := w.earlierProblem(record); problem != nil {
 		app.Warnings = append(slices.Clip(app.Warnings), "it runs without its earlier data: "+problem.Why, problem.Do)
 	}
+	if second, found := storage.NodeNamed(nodes, record.CopyTarget.Node); found && consumers.WhyUnfit(second) != "" {
+		app.Warnings = append(slices.Clip(app.Warnings),
+			"it gets copies and backups, but its pods could not start on "+record.CopyTarget.Host+": "+consumers.WhyUnfit(second))
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if u.targetUnfit != "" {
-		app.Warnings = append(slices.Clip(app.Warnings), "it gets copies and backups, but "+u.targetUnfit)
-	}
 	if exposed := w.refusals[record.Name]; exposed != "" {
 		app.Warnings = append(slices.Clip(app.Warnings), "not fully protected: "+exposed)
 	}
 	return app
 }
 
-// States returns the freshly read status of each protected namespace.
+// States returns the status of each protected namespace.
 func (w *Workload) States(ctx context.Context) ([]api.App, error) {
 	records, err := w.env.Records.List(ctx, w.RecordQuery())
 	if err != nil {
 		return nil, err
 	}
-	const refresh = true
-	return w.describeNamespaces(ctx, records, refresh)
+	return w.describeNamespaces(ctx, records)
 }
 
 // List returns the status of the protected namespaces, and one page of the bound local volumes, starting at index
@@ -144,8 +113,7 @@ func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 	if err != nil {
 		return out, err
 	}
-	const refresh = false // Commands poll this list, so cached pods will do.
-	if out.Namespaces, err = w.describeNamespaces(ctx, records, refresh); err != nil {
+	if out.Namespaces, err = w.describeNamespaces(ctx, records); err != nil {
 		return out, err
 	}
 	inv, err := w.readInventory(ctx)
@@ -270,7 +238,7 @@ func (w *Workload) fillSizes(ctx context.Context, volumes []claims.Volume, rows 
 			}
 		}
 		for batch := range slices.Chunk(rowsOfHost, maxClaims) { // So many fit into one request to a host.
-			args := steps.Args{Name: api.NamespaceApp(rows[batch[0]].Namespace)}
+			args := steps.Args{Name: api.NamespaceApp(rows[batch[0]].Namespace), SizesOnly: true}
 			for _, i := range batch {
 				args.Claims = append(args.Claims, steps.Claim{Name: rows[i].Claim, Path: volumes[i].Path()})
 			}

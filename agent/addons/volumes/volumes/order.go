@@ -9,6 +9,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -39,10 +40,14 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	if d.records, err = w.env.Records.List(ctx, w.RecordQuery()); err != nil {
 		return err
 	}
-	if d.inventory, err = w.readInventory(ctx); err != nil {
+	deciding := ctx
+	if !d.Request.DryRun && !trustsView() { // These tell which directories are moved.
+		deciding = kube.Afresh(ctx)
+	}
+	if d.inventory, err = w.readInventory(deciding); err != nil {
 		return err
 	}
-	if d.consumers, err = w.consumers(ctx, d.Record.Namespace()); err != nil {
+	if d.consumers, err = w.consumers(deciding, d.Record.Namespace()); err != nil {
 		return err
 	}
 	d.divide()

@@ -126,9 +126,7 @@ func (d *draft) planRemainingGroups(ctx context.Context, groups []claimGroup, jo
 // are kept too, since they tell a restore of an old backup where the claims' directories went.
 func (d *draft) planNewRecord(ctx context.Context) error {
 	record := d.Record
-	if len(d.records) >= storage.MaxRecords {
-		d.Refuse("a cluster can have %d protected namespaces and services: unprotect one, or protect several services as one namespace", storage.MaxRecords)
-	}
+	d.RequireRoom(ctx, len(d.records)+1)
 	if record.IsService() {
 		if err := d.checkReleases(ctx, d.records); err != nil || d.Refused() {
 			return err

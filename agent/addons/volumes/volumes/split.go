@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -163,9 +164,8 @@ func (w *Workload) finishSplit(ctx context.Context, record *plan.Record) error {
 		return err
 	}
 	work := &plan.Work{Verb: api.VerbAppStart, Steps: []string{plan.Stop, plan.Start}, Ticket: jobs.NewID()}
-	var before usage
-	before.servers, before.minPods = consumers.Servers()
-	if before.healthy() {
+	servers, minPods := consumers.Servers()
+	if len(servers) >= minPods && !slices.ContainsFunc(servers, func(p kube.Pod) bool { return !p.Ready() }) {
 		work.Steps = append(work.Steps, plan.Await)
 	}
 	record.Work = work

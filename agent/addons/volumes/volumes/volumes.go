@@ -14,7 +14,9 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Service takes the orders that only namespaces have, and lists the volumes.
@@ -93,5 +95,29 @@ func (s *Service) handleList(ctx context.Context, _ string, r listRequest) (api.
 	if err != nil {
 		return api.Volumes{Volumes: []api.Volume{}}, err
 	}
-	return w.List(ctx, r.Locate, r.Skip)
+	ctx, asOf := storage.WithLastView(ctx, w.env.Hosts)
+	list, err := w.List(ctx, r.Locate, r.Skip)
+	list.AsOf = asOf()
+	fitIntoCall(list.Namespaces)
+	return list, err
+}
+
+// fitIntoCall drops the last warnings of the records that have most, until there is room for a page of volumes.
+func fitIntoCall(all []api.App) {
+	const room = peer.MaxBody * 3 / 4
+	size := func() int {
+		text, _ := sanitize.JSON(all) // Plain data cannot fail.
+		return len(text)
+	}
+	most := 0
+	for _, app := range all {
+		most = max(most, len(app.Warnings))
+	}
+	for ; most > 0 && size() > room; most-- {
+		for i := range all {
+			if len(all[i].Warnings) == most {
+				all[i].Warnings = all[i].Warnings[:most-1]
+			}
+		}
+	}
 }

@@ -27,16 +27,17 @@ type Workload struct {
 	Rules
 	env     storage.Env
 	changed chan struct{} // a PersistentVolume or a record has changed
+	decoded decoded
 
 	mu          sync.Mutex
-	unprotected []string          // claims, as NAMESPACE/NAME, whose risk nobody has accepted
-	refusals    map[string]string // why a protected namespace cannot follow its claims
-	usages      map[string]usage
+	unprotected []string            // claims, as NAMESPACE/NAME, whose risk nobody has accepted
+	refusals    map[string]string   // why a protected namespace cannot follow its claims
+	mounted     map[string][]string // the claims that the pods of each service mounted at the last look
 }
 
 // NewWorkload is the [storage.Kind] of protected namespaces.
 func NewWorkload(env storage.Env) storage.Workload {
-	return &Workload{env: env, changed: make(chan struct{}, 1), usages: map[string]usage{}}
+	return &Workload{env: env, changed: make(chan struct{}, 1), mounted: map[string][]string{}}
 }
 
 // recordPath returns the API path of the ConfigMap with a namespace's record.
@@ -163,7 +164,8 @@ func (w *Workload) Maintain(ctx context.Context, current *storage.Task) (bool, e
 		// An operation has just ended, so have followClaims compare the claims again.
 		wait.Wake(w.changed)
 	}
-	if current.Record.ShouldRun() && current.Hosts.Alive(current.Record.Primary.Host) { // A Node that registers anew has lost its labels.
+	// A Node that registers anew has lost its labels.
+	if current.Record.ShouldRun() && current.Hosts.Alive(current.Record.Primary.Host) && !current.IsPrimaryLabelled(ctx) {
 		if err := current.LabelPrimary(ctx); err != nil {
 			current.Hosts.WarnOnce("the Node of "+api.AppSubject(current.Record.Name)+" is not labelled", err)
 		}
@@ -175,7 +177,11 @@ func (w *Workload) Maintain(ctx context.Context, current *storage.Task) (bool, e
 	if hasInherited(current.Record) && storage.Usable(current.Hosts, current.Record.Primary.Host) {
 		return true, w.finishSplit(ctx, current.Record)
 	}
-	inv, err := w.readInventory(ctx)
+	inv, err := w.readInventory(kube.WithView(ctx))
+	if err == nil && !inv.needsRepair(current.Record) {
+		return false, nil
+	}
+	inv, err = w.readInventory(ctx)
 	if err == nil && inv.updateFates(current.Record) {
 		return true, nil
 	}

@@ -12,9 +12,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/backups"
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -28,17 +30,30 @@ const (
 	refusalMemory = time.Hour
 )
 
-// The refusals that the next attempt is likely to overcome.
-const (
-	whyOutdated = "something has changed after the plan was made: ask for it again"
-	whyLate     = "the other services have taken too long: type the command again"
-)
+// The next attempt is likely to overcome this refusal, and errLate.
+const whyOutdated = "something has changed after the plan was made: ask for it again"
+
+var errLate = errors.New("the other services have taken too long: type the command again")
 
 // protect plans the protection of some services, and begins it unless the order is a dry run.
 func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) (api.Done, error) {
 	controller := s.storage.Controller()
 	if controller == nil {
 		return reply, storage.ErrNotServing
+	}
+	ctx, cancel := context.WithTimeout(ctx, protectPatience)
+	defer cancel()
+	if !order.DryRun {
+		select { // An earlier order may go on without its command.
+		case s.protecting <- struct{}{}:
+			defer func() { <-s.protecting }()
+		case <-ctx.Done():
+			return reply, errors.New("an earlier protection is still being begun: type the command again")
+		}
+		// What the operator has agreed to is begun in full, even if the command is interrupted.
+		deadline, _ := ctx.Deadline()
+		ctx, cancel = context.WithDeadline(controller.Context(), deadline)
+		defer cancel()
 	}
 	seen, err := s.read(ctx, controller)
 	if err != nil {
@@ -53,12 +68,14 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 	if err != nil {
 		return reply, err
 	}
-	p := protector{order: order, volumes: listed.Volumes, submit: controller.Submit, refusals: &s.refusals}
+	p := protector{order: order, volumes: listed.Volumes, records: seen.Records, submit: controller.Submit, refusals: &s.refusals}
 	if p.readers, err = readReaders(ctx, controller.Kube, seen); err != nil {
 		return reply, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, protectPatience)
-	defer cancel()
+	adding, protected := p.countRecords(services)
+	if err := controller.CheckRoom(ctx, &p.batch, adding, protected); err != nil {
+		return reply, fmt.Errorf("nothing was begun: %w", err)
+	}
 	if order.Fence != nil {
 		p.fences = planFencesOn(ctx, controller.Hosts, order, seen, services)
 		p.fences.ttl = controller.Hosts.VolumeLease().TTL
@@ -67,7 +84,7 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 			return reply, err
 		}
 	}
-	reply.Protection = p.run(ctx, services)
+	reply.Protection = p.run(kube.WithView(ctx), services)
 	if !order.DryRun {
 		reply.Text = "`relevo workloads` shows which services would survive their host"
 	}
@@ -111,42 +128,50 @@ func findService(all []judge.Service, name string) ([]judge.Service, error) {
 type protector struct {
 	order    api.Order
 	volumes  []api.Volume
+	records  []storage.Overview
 	readers  []backups.Reader
+	batch    storage.Batch
 	submit   func(context.Context, storage.Request) (api.AppPlan, error)
 	refusals *refusals
 	fences   fencePlan
-
-	busyUntil time.Time // when it stops waiting for other work
 }
 
 // unit is the request for one record. Services that share a claim share it, and a StatefulSet has one for each replica.
 type unit struct {
+	record string
 	plan   api.ServicePlan // without what differs between its services
 	digest string
 	wanted judge.Protection
 }
 
+// run makes one request for each record, which plans it and, unless the order is a dry run, begins it.
 func (p *protector) run(ctx context.Context, services []judge.Service) *api.ProtectionPlan {
-	// All are planned first, as in the dry run, since the work on one record can keep another busy.
-	p.busyUntil = time.Now().Add(planPatience)
 	units := map[string]*unit{}
 	var ordered []*unit
 	for _, service := range services {
 		for _, record := range p.recordsOf(service) {
 			if units[record] == nil {
-				units[record] = p.planUnit(ctx, record, p.wantedFor(record, services))
+				units[record] = &unit{record: record, wanted: p.wantedFor(record, services)}
 				ordered = append(ordered, units[record])
 			}
 		}
 	}
+	// The work on one record can keep another busy. Those are tried again after the others.
+	busy := slices.Clone(ordered)
+	_ = wait.Retry(ctx, p.patience(), func() error {
+		busy = slices.DeleteFunc(busy, func(u *unit) bool {
+			p.carryOut(ctx, u)
+			return !storage.IsBusyMessage(u.plan.Why)
+		})
+		if len(busy) > 0 {
+			return errors.New(busy[0].plan.Why) // The plan has it.
+		}
+		return nil
+	})
 	result := &api.ProtectionPlan{Services: []api.ServicePlan{}, Digest: "-" + p.fences.digest} // An empty one would agree to anything.
 	result.Fences = p.order.Fence != nil
-	p.busyUntil = time.Now().Add(protectPatience)
 	for _, u := range ordered {
 		result.Digest += u.digest
-		if !p.order.DryRun && u.plan.Action.Changes() {
-			p.begin(ctx, u)
-		}
 	}
 	for _, service := range services {
 		result.Services = append(result.Services, p.fences.describe(service, p.describe(service, units))...)
@@ -154,86 +179,137 @@ func (p *protector) run(ctx context.Context, services []judge.Service) *api.Prot
 	return result
 }
 
-// recordsOf returns the names of the records that have to change for a service.
-func (p *protector) recordsOf(service judge.Service) (names []string) {
-	if !service.Protection.Action.Changes() {
-		return nil
+// patience returns how long the order waits for other work on a record.
+func (p *protector) patience() time.Duration {
+	if p.order.DryRun {
+		return planPatience
 	}
-	if service.App != "" && api.AppNamespace(service.App) == "" {
+	return protectPatience
+}
+
+// recordsOf returns the names of the records that have to change for a service, or are being protected for it.
+func (p *protector) recordsOf(service judge.Service) (names []string) {
+	changes := service.Protection.Action.Changes()
+	if changes && service.App != "" && api.AppNamespace(service.App) == "" {
 		return []string{service.App}
 	}
 	for _, volume := range p.volumes {
+		if volume.Namespace != service.Namespace || !slices.Contains(service.Protection.Claims, volume.Claim) {
+			continue
+		}
 		name := cmp.Or(volume.App, volume.Service)
 		if !service.Protection.Upgrade {
 			name = volume.Service
 		}
-		if volume.Namespace == service.Namespace && slices.Contains(service.Protection.Claims, volume.Claim) && name != "" && !slices.Contains(names, name) {
+		if name != "" && (changes || p.underWay(name) != nil) && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
+// recordNamed returns a record as it was before the order, or nil.
+func (p *protector) recordNamed(name string) *plan.Record {
+	if i := slices.IndexFunc(p.records, func(o storage.Overview) bool { return o.Record.Name == name }); i >= 0 {
+		return p.records[i].Record
+	}
+	return nil
+}
+
+// underWay returns a record whose first protection an earlier order has begun, and that has no result yet; or nil.
+func (p *protector) underWay(name string) *plan.Record {
+	record := p.recordNamed(name)
+	if record == nil || record.Work == nil || record.Work.Verb != api.VerbVolumeProtect || record.Copy != nil {
+		return nil
+	}
+	return record
+}
+
+// countRecords returns how many records the services would add, and how many namespaces and services then have one.
+func (p *protector) countRecords(services []judge.Service) (adding, protected int) {
+	added := map[string]bool{}
+	for _, service := range services {
+		for _, name := range p.recordsOf(service) {
+			if p.recordNamed(name) == nil {
+				added[name] = true
+			}
+		}
+	}
+	for _, view := range p.records {
+		if view.Record.Namespace() != "" {
+			protected++
+		}
+	}
+	return len(added), protected + len(added)
+}
+
 // wantedFor returns the protection of a record that several services may share. If one of them has a fence, all rely on it.
 func (p *protector) wantedFor(record string, services []judge.Service) (wanted judge.Protection) {
 	for _, service := range services {
-		if (wanted.Action == "" || service.Protection.Fence) && slices.Contains(p.recordsOf(service), record) {
+		if (!wanted.Action.Changes() || service.Protection.Fence) && slices.Contains(p.recordsOf(service), record) {
 			wanted = service.Protection
 		}
 	}
 	return wanted
 }
 
-// planUnit falls back to copies if only the automatic failover is refused.
-func (p *protector) planUnit(ctx context.Context, record string, wanted judge.Protection) *unit {
-	const dryRun = true
-	u := &unit{plan: api.ServicePlan{App: record, Action: wanted.Action, Why: wanted.Why}, wanted: wanted}
-	found, err := p.request(ctx, u, dryRun)
-	if err != nil && wanted.Action == api.ProtectFailover && !wanted.Upgrade {
+// carryOut submits a unit, and notes the result in its plan. It falls back to copies if only the automatic failover is
+// refused.
+func (p *protector) carryOut(ctx context.Context, u *unit) {
+	u.plan = api.ServicePlan{App: u.record, Action: u.wanted.Action, Why: u.wanted.Why}
+	if record := p.underWay(u.record); record != nil && !u.wanted.Fence {
+		u.continueWith(record)
+		return
+	}
+	found, err := p.request(ctx, u)
+	refused := err != nil && len(found.Obstacles) > 0 && !storage.IsBusyMessage(err.Error())
+	if refused && u.wanted.Action == api.ProtectFailover && !u.wanted.Upgrade {
 		u.plan.Action = api.ProtectCopy
 		u.plan.Why = err.Error()
-		found, err = p.request(ctx, u, dryRun)
+		found, err = p.request(ctx, u)
+	}
+	if err != nil {
+		u.plan = api.ServicePlan{Action: api.ProtectRefused, Why: err.Error(), BackupGap: found.BackupGap, Postponed: err == errLate}
+		return
 	}
 	u.plan.BackupGap = found.BackupGap
-	if err != nil {
-		u.refuse(err.Error())
-		return u
-	}
 	u.plan.Host = found.Board
 	u.plan.CopyHost = found.CopyBoard
 	u.plan.Price = slices.Concat(found.Moves, found.Warnings)
 	for _, volume := range p.volumes {
-		if (volume.Service == record || volume.App == record) && volume.Bytes != nil {
+		if (volume.Service == u.record || volume.App == u.record) && volume.Bytes != nil {
 			u.plan.Bytes += *volume.Bytes
 		}
 	}
-	// The second host is left out: it is chosen by its free room, which the other services are about to use.
-	sum := sha256.Sum256(fmt.Appendln(nil, record, u.plan.Action, found.Board, found.Moves, found.Makes))
-	u.digest = fmt.Sprintf("%x-", sum[:4])
-	return u
+	u.digest = u.digestOf(found)
 }
 
-func (u *unit) refuse(why string) {
-	u.plan = api.ServicePlan{Action: api.ProtectRefused, Why: why, BackupGap: u.plan.BackupGap}
-}
-
-func (p *protector) begin(ctx context.Context, u *unit) {
-	const dryRun = false
-	if p.order.Digest != "" && !strings.Contains(p.order.Digest, u.digest) {
-		u.refuse(whyOutdated)
-	} else if begun, err := p.request(ctx, u, dryRun); err != nil {
-		u.refuse(err.Error())
-	} else {
-		u.plan.CopyHost = begun.CopyBoard
+// continueWith makes a unit stand for work that is under way, so that the command waits for it.
+func (u *unit) continueWith(record *plan.Record) {
+	u.plan = api.ServicePlan{
+		App:      u.record,
+		Action:   api.ProtectCopy,
+		Host:     record.Primary.Host,
+		CopyHost: record.CopyTarget.Host,
+		Price:    []string{"its protection has begun already"},
+	}
+	if record.AutoFailover != nil {
+		u.plan.Action = api.ProtectFailover
 	}
 }
 
-// request submits a unit, and waits while its record, or the one that it leaves, is busy. A refusal is an error.
-func (p *protector) request(ctx context.Context, u *unit, dryRun bool) (api.AppPlan, error) {
+// digestOf leaves the second host out: it is chosen by its free room, which the other services are about to use.
+func (u *unit) digestOf(found api.AppPlan) string {
+	sum := sha256.Sum256(fmt.Appendln(nil, u.record, u.plan.Action, found.Board, found.Moves, found.Makes))
+	return fmt.Sprintf("%x-", sum[:4])
+}
+
+// request submits a unit once. A refusal is an error.
+func (p *protector) request(ctx context.Context, u *unit) (api.AppPlan, error) {
 	order := api.Order{
 		Verb:   api.VerbVolumeProtect,
-		To:     u.plan.App,
-		DryRun: dryRun,
+		To:     u.record,
+		DryRun: p.order.DryRun,
 		By:     p.order.By,
 		App:    &api.AppSpec{AcceptBackupGap: p.order.App != nil && p.order.App.AcceptBackupGap},
 	}
@@ -243,24 +319,26 @@ func (p *protector) request(ctx context.Context, u *unit, dryRun bool) (api.AppP
 	if failsOver := u.plan.Action == api.ProtectFailover; failsOver || u.wanted.Unfence {
 		order.App.AutoFailover = &failsOver
 	}
-	request := storage.Request{Order: order, Admin: true, Known: p.readers} // The verb needs that role.
+	request := storage.Request{Order: order, Admin: true, Known: p.readers, Batch: &p.batch} // The verb needs that role.
 	if u.wanted.Fence || u.wanted.Unfence {
 		request.WholeHost = &u.wanted.Fence
 	}
-	for ctx.Err() == nil {
-		found, err := p.submit(ctx, request)
-		// Hosts that had no time to answer have refused nothing.
-		if ctx.Err() != nil && (err != nil || dryRun) {
-			break
-		}
-		if len(found.Obstacles) == 0 {
-			return found, err
-		}
-		if !storage.IsBusyMessage(found.Obstacles[0]) || time.Now().After(p.busyUntil) || !wait.For(ctx, time.Second) {
-			return found, errors.New(found.Obstacles[0])
-		}
+	request.Agrees = func(found api.AppPlan) bool {
+		return p.order.Digest == "" || strings.Contains(p.order.Digest, u.digestOf(found))
 	}
-	return api.AppPlan{}, errors.New(whyLate)
+	if ctx.Err() != nil {
+		return api.AppPlan{}, errLate
+	}
+	found, err := p.submit(ctx, request)
+	switch {
+	case ctx.Err() != nil && (err != nil || order.DryRun): // Hosts that had no time to answer have refused nothing.
+		return api.AppPlan{}, errLate
+	case len(found.Obstacles) > 0:
+		return found, errors.New(found.Obstacles[0])
+	case errors.Is(err, storage.ErrPlanChanged):
+		return found, errors.New(whyOutdated)
+	}
+	return found, err
 }
 
 // describe returns the lines of a service in the plan.
@@ -289,7 +367,7 @@ func (p *protector) describe(service judge.Service, units map[string]*unit) (lin
 		if line.Action == api.ProtectNothing && line.Edit == nil && !service.Forecast.Survives() {
 			line.Why = cmp.Or(line.Why, service.Forecast.Why)
 		}
-		passes := storage.IsBusyMessage(line.Why) || line.Why == whyOutdated || line.Why == whyLate || (line.BackupGap && line.Action == api.ProtectRefused)
+		passes := storage.IsBusyMessage(line.Why) || line.Why == whyOutdated || line.Postponed || (line.BackupGap && line.Action == api.ProtectRefused)
 		if line.Action != wanted.Action && !passes && (!p.order.DryRun || !line.Action.Changes()) {
 			refusal = line.Why
 		}

@@ -2,11 +2,15 @@ package workloads
 
 import (
 	"context"
+	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/api"
 )
@@ -25,10 +29,14 @@ func (e *engine) submit(_ context.Context, r storage.Request) (found api.AppPlan
 		found.Obstacles = []string{"no"}
 	case name == "stuck", name == "busy" && !r.DryRun && e.requests[name] < 9:
 		found.Obstacles = []string{storage.BusyMessage("ns.home")}
-	case !r.DryRun:
-		e.begun = append(e.begun, name)
-	case name == "changed" && e.requests[name] > 1:
+	case name == "changed" && !r.DryRun:
 		found.Moves = []string{"its pods restart"}
+	}
+	if !r.DryRun && len(found.Obstacles) == 0 {
+		if !r.Agrees(found) {
+			return found, storage.ErrPlanChanged
+		}
+		e.begun = append(e.begun, name)
 	}
 	return found, nil
 }
@@ -48,13 +56,41 @@ func TestOneRefusalStopsNoOther(t *testing.T) {
 		for _, line := range p.run(t.Context(), services).Services {
 			got += string(line.Action) + ":" + string(line.Outcome) + " "
 		}
-		if got != "refused: copy:waits refused: failover:moves refused: failover:moves failover:moves " || strings.Join(e.begun, " ") != "manual busy shared" {
+		if got != "refused: copy:waits refused: failover:moves refused: failover:moves failover:moves " || strings.Join(e.begun, " ") != "manual shared busy" {
 			t.Errorf("the plan is %s, and it has begun %q", got, e.begun)
 		}
 		if known := p.refusals.recent(); known["full"] == "" || known["stuck"]+known["changed"] != "" {
 			t.Errorf("it remembers %q", known)
 		}
 	})
+}
+
+// hundred returns a protector for a hundred services with one claim each.
+func hundred(e *engine) (p *protector, services []judge.Service) {
+	p = &protector{submit: e.submit, refusals: new(refusals)}
+	for i := range 100 {
+		name := fmt.Sprint("web", i)
+		services = append(services, judge.Service{Key: name, Protection: judge.Protection{Action: api.ProtectFailover, Claims: []string{name}}})
+		p.volumes = append(p.volumes, api.Volume{Claim: name, Service: api.ServiceApp("home", name)})
+	}
+	return p, services
+}
+
+func TestEachServiceIsPlannedOnce(t *testing.T) {
+	e := &engine{requests: map[string]int{}}
+	p, services := hundred(e)
+	first := &plan.Record{Name: api.ServiceApp("home", "web0"), AutoFailover: new(plan.AutoFailover), Work: &plan.Work{Verb: api.VerbVolumeProtect}}
+	p.records = []storage.Overview{{Record: first}} // An interrupted order has begun it.
+	if adding, protected := p.countRecords(services); adding != 99 || protected != 100 {
+		t.Errorf("it would add %d records, and have %d", adding, protected)
+	}
+	lines := p.run(t.Context(), services).Services
+	if lines[0].Action != api.ProtectFailover || lines[0].App != first.Name || e.requests["web0"] != 0 {
+		t.Errorf("the work that is under way has %+v, after %d requests", lines[0], e.requests["web0"])
+	}
+	if len(e.begun) != 99 || slices.Max(slices.Collect(maps.Values(e.requests))) != 1 {
+		t.Errorf("it has begun %d, with the requests %v", len(e.begun), e.requests)
+	}
 }
 
 func TestSelectServices(t *testing.T) {
@@ -77,8 +113,8 @@ func TestInterruptionIsNoRefusal(t *testing.T) {
 		cancel()
 		return api.AppPlan{}, ctx.Err()
 	}
-	p.run(ctx, []judge.Service{{Key: "hass", Protection: judge.Protection{Action: api.ProtectCopy, Claims: []string{"data"}}}})
-	if why := p.refusals.recent()["hass"]; why != "" {
-		t.Errorf("it remembers %q", why)
+	result := p.run(ctx, []judge.Service{{Key: "hass", Protection: judge.Protection{Action: api.ProtectCopy, Claims: []string{"data"}}}})
+	if why := p.refusals.recent()["hass"]; why != "" || !result.Services[0].Postponed {
+		t.Errorf("it remembers %q, and answers %+v", why, result.Services)
 	}
 }

@@ -3,7 +3,6 @@ package workloads
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"slices"
 	"strings"
 	"sync"
@@ -63,7 +62,7 @@ func (s *Service) read(ctx context.Context, controller *storage.Controller) (*ju
 
 func readControllers(ctx context.Context, client storage.Kubernetes) (all []judge.Controller, err error) {
 	for _, kind := range []string{judge.Deployment, judge.StatefulSet} {
-		var list struct{ Items []json.RawMessage }
+		var list kube.RawList
 		if err := client.Get(ctx, "/apis/apps/v1/"+strings.ToLower(kind)+"s"+fromCache, &list); err != nil {
 			return nil, err
 		}

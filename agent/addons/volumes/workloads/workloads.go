@@ -1,13 +1,15 @@
 // Package workloads tells which services run, and which would survive the loss of their host. It is the one source for
 // `relevo workloads`, the status, the web UI and notifications.
 //
-// Any member takes the question. The master reads Kubernetes (read.go), only when it is asked, and package judge draws
+// Any member takes the question. The master reads its view of Kubernetes (read.go), only when it is asked, and package judge draws
 // the conclusions. protect.go acts on them, and fence.go has the hosts of some services fenced.
 package workloads
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -39,8 +41,12 @@ const (
 	travelTime      = 500 * time.Millisecond
 	// quietAge is how long a routine poll makes do with the last result, while nothing is wrong.
 	quietAge = time.Minute
-	pageSize = 200
-	maxPages = 10
+	// sharedAge is the age up to which a report counts as current. [wait.Query] shares one for 2 s.
+	sharedAge = 3 * time.Second
+	// summaryAge is the age up to which a status may say that all is well.
+	summaryAge = 30 * time.Second
+	pageSize   = 200
+	maxPages   = 10
 )
 
 var errSlow = errors.New("the Kubernetes API is slow to list them: try again")
@@ -56,14 +62,16 @@ type Service struct {
 	phases                 <-chan struct{}
 	consented, podsChanged chan struct{} // wake keepFences
 
-	held     atomic.Pointer[map[string]judge.Consent] // see [Service.HoldFences]
-	refusals refusals
-	query    wait.Query[*report]
-	last     atomic.Pointer[report]
+	held       atomic.Pointer[map[string]judge.Consent] // see [Service.HoldFences]
+	refusals   refusals
+	query      wait.Query[*report]
+	last       atomic.Pointer[report] // without an error
+	protecting chan struct{}          // held while an order begins its work
 }
 
 // report is the result of one look at the cluster. It is never changed.
 type report struct {
+	term      context.Context // of the controller that has made it
 	at        time.Time
 	workloads []api.WorkloadStatus
 	summary   api.WorkloadSummary
@@ -80,6 +88,7 @@ func New(directory *cluster.Directory, store *storage.Service, claims *volumes.S
 		mover:       mover,
 		fences:      fences,
 		phases:      directory.WatchPhase(),
+		protecting:  make(chan struct{}, 1),
 		consented:   make(chan struct{}, 1),
 		podsChanged: make(chan struct{}, 1),
 	}
@@ -132,6 +141,7 @@ func (s *Service) list(ctx context.Context) (api.Workloads, error) {
 		}
 		all.Workloads = append(all.Workloads, page.Workloads...)
 		all.Omitted = page.Omitted
+		all.AsOf = cmp.Or(all.AsOf, page.AsOf)
 		if page.Omitted <= 0 {
 			break
 		}
@@ -146,7 +156,7 @@ func (s *Service) handleList(ctx context.Context, _ string, r request) (api.Work
 	}
 	rest := found.workloads[min(max(0, r.Skip), len(found.workloads)):]
 	n := min(len(rest), pageSize)
-	return api.Workloads{Workloads: rest[:n], Omitted: len(rest) - n}, found.err
+	return api.Workloads{Workloads: rest[:n], Omitted: len(rest) - n, AsOf: found.summary.AsOf}, found.err
 }
 
 // Summary asks the master for the part of the list that a status has. It returns nil if this host may not ask, or the
@@ -172,13 +182,17 @@ func (s *Service) handleSummary(ctx context.Context, _ string, r request) (api.W
 	if !r.Routine || !s.isQuiet(found) {
 		found = s.look(ctx, summaryPatience)
 	}
+	if old := found.summary; !old.AsOf.IsZero() && s.cluster.Now().Sub(old.AsOf) > summaryAge {
+		return api.WorkloadSummary{}, fmt.Errorf("the Kubernetes API is slow or does not answer; %s ago %d of %d ran, as `relevo workloads` shows",
+			api.Age(s.cluster.Now().Sub(old.AsOf)), old.Running, old.Total)
+	}
 	return found.summary, found.err
 }
 
 // isQuiet reports whether a report is recent, found nothing down, and no member has failed or returned around its time.
 // A problem of a volume that has begun or ended outdates it too, or its notification would wait for the next report.
 func (s *Service) isQuiet(r *report) bool {
-	return r != nil && r.err == nil && time.Since(r.at) < quietAge && slices.Equal(r.problems, s.storageProblems()) &&
+	return r != nil && r.summary.AsOf.IsZero() && time.Since(r.at) < quietAge && slices.Equal(r.problems, s.storageProblems()) &&
 		!slices.ContainsFunc(r.workloads, func(w api.WorkloadStatus) bool { return w.State == api.WorkloadDown || w.Alarming() }) &&
 		!slices.ContainsFunc(s.cluster.KnownMembers(), func(m gossip.Member) bool {
 			return cluster.DiskFailed(m) || time.Since(s.cluster.StatusTimes.Since(m.Node)) < 2*quietAge
@@ -193,37 +207,55 @@ func (s *Service) storageProblems() (keys []string) {
 	return keys
 }
 
-// look reads the cluster. Callers share one reading, and a slow one goes on for the next caller.
+// look reads the cluster. Callers share one reading, and a slow one goes on for the next caller. Meanwhile, and after a
+// failure, they get the last report of this term with its age.
 func (s *Service) look(ctx context.Context, patience time.Duration) *report {
 	controller := s.storage.Controller()
 	if controller == nil {
 		return &report{err: storage.ErrNotServing}
 	}
-	found := s.query.Get(ctx, patience, func(ctx context.Context) *report {
-		problems := s.storageProblems()
-		seen, err := s.read(ctx, controller)
-		r := &report{at: time.Now(), problems: problems, err: err}
-		if err == nil {
-			services := judge.Services(seen)
-			if err := updateHomes(ctx, controller.Kube, seen.Homes, services); err != nil {
-				s.cluster.Log.Debug("cannot store which hosts have the data of hostPath volumes", "err", err)
-			}
-			r.workloads = judge.Statuses(services)
-			r.summary = judge.Summary(seen, r.workloads)
-			if r.summary.BackupGaps, err = findBackupGaps(ctx, controller.Kube, seen); err != nil { // The list matters more.
-				controller.Hosts.WarnOnce("cannot check whether your backup jobs get the protected volumes", err)
-				if last := s.last.Load(); last != nil {
-					r.summary.BackupGaps = last.summary.BackupGaps
-				}
-			}
+	began := time.Now()
+	found := s.query.Get(ctx, patience, func(ctx context.Context) *report { return s.makeReport(ctx, controller) })
+	if found != nil && found.err == nil && began.Sub(found.at) <= sharedAge {
+		return found
+	}
+	last := s.last.Load()
+	if last == nil || last.term.Err() != nil {
+		if found != nil && found.err != nil {
+			return found
 		}
-		s.last.Store(r)
-		return r
-	})
-	if found == nil {
 		return &report{err: errSlow}
 	}
-	return found
+	old := *last
+	old.summary.AsOf = cmp.Or(old.summary.AsOf, s.cluster.Now().Add(-time.Since(old.at)).UTC())
+	return &old
+}
+
+func (s *Service) makeReport(ctx context.Context, controller *storage.Controller) *report {
+	ctx, asOf := storage.WithLastView(ctx, controller.Hosts)
+	r := &report{term: controller.Context(), problems: s.storageProblems()}
+	seen, err := s.read(ctx, controller)
+	if err != nil {
+		return &report{err: err}
+	}
+	services := judge.Services(seen)
+	if asOf().IsZero() {
+		if err := updateHomes(ctx, controller.Kube, seen.Homes, services); err != nil {
+			s.cluster.Log.Debug("cannot store which hosts have the data of hostPath volumes", "err", err)
+		}
+	}
+	r.workloads = judge.Statuses(services)
+	r.summary = judge.Summary(seen, r.workloads)
+	if r.summary.BackupGaps, err = findBackupGaps(ctx, controller.Kube, seen); err != nil { // The list matters more.
+		controller.Hosts.WarnOnce("cannot check whether your backup jobs get the protected volumes", err)
+		if last := s.last.Load(); last != nil {
+			r.summary.BackupGaps = last.summary.BackupGaps
+		}
+	}
+	r.summary.AsOf = asOf()
+	r.at = time.Now()
+	s.last.Store(r)
+	return r
 }
 
 // Moves asks the master for the last moves of applications and protected namespaces. It returns none without a master.

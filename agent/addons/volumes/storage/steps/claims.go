@@ -162,7 +162,7 @@ func (t *task) locate(ctx context.Context) (any, error) {
 		share, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(claimsLeft))
 		location := t.locateClaim(share, claim)
 		cancel()
-		if from := t.claimDir(claim.Name); isDir(from) && !t.canReturn(claim) {
+		if from := t.claimDir(claim.Name); !t.args.SizesOnly && isDir(from) && !t.canReturn(claim) {
 			location.ReturnsTo = strings.TrimPrefix(returnedDirOf(from), t.host.pathPrefix())
 		}
 		all = append(all, location)
@@ -184,6 +184,9 @@ func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 		Disk:    t.args.Disk,
 		Size:    summary.Size,
 		AtLeast: measureErr != nil,
+	}
+	if t.args.SizesOnly { // The rest reads the mounts of all pods, for each claim.
+		return location
 	}
 	if err := t.checkMovable(dir, claim.Name); err != nil {
 		location.WhyUnprotectable = err.Error()

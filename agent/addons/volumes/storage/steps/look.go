@@ -40,7 +40,11 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 		SupportsServices: true,
 		Verifies:         true,
 		Recalls:          true,
+		MaxRecords:       MaxRecords,
 		Staged:           exists(t.stagedStampsPath()),
+	}
+	if t.args.ListRecords {
+		facts.Records = t.host.knownRecords()
 	}
 	if t.args.ProbeFence {
 		if err := t.host.ProbeFence(); err != nil {

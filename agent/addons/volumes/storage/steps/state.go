@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -48,7 +49,7 @@ func (r Revision) After(o Revision) bool {
 
 // State is what a host keeps for the master.
 type State struct {
-	Revision Revision `json:"revision"`
+	Revision Revision `json:"revision,omitzero"`
 	Content  []byte   `json:"content,omitempty"` // none = the application was purged
 	Held     bool     `json:"held,omitempty"`
 }
@@ -91,6 +92,30 @@ func (t *task) loadRecord(context.Context) (any, error) {
 	}
 	states[t.args.Name] = t.host.state(t.args.Name)
 	return states, nil
+}
+
+// knownRecords returns the names under which this host has a directory or a saved record. It returns nil if it cannot
+// tell, or they would not fit into an answer.
+func (h Host) knownRecords() map[string]bool {
+	const maxBytes = 32 << 10
+	names := map[string]bool{}
+	size := 0
+	for dir, suffix := range map[string]string{h.Root: "", filepath.Join(h.Root, stateDir): ".json"} {
+		entries, err := os.ReadDir(dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		for _, entry := range entries {
+			if name, found := strings.CutSuffix(entry.Name(), suffix); found && !names[name] {
+				names[name] = true
+				size += len(name) + len(`"":true,`)
+			}
+		}
+	}
+	if size > maxBytes {
+		return nil
+	}
+	return names
 }
 
 // storeRecord saves the master's record on this host's disk, unless that has a newer one.

@@ -45,6 +45,10 @@ const Root = "/var/lib/relevo-apps"
 // Format is the version of the transfer and of the directory. Hosts that report none copy with rsync.
 const Format = 2
 
+// MaxRecords is how many applications, protected namespaces and services a cluster can have together. A list of them
+// must stay below sanitize.MaxItems.
+const MaxRecords = 250
+
 // The names of the steps.
 const (
 	Look      = "app-look"      // returns [Facts]
@@ -103,6 +107,8 @@ type Args struct {
 	MeasureData       bool          `json:"deep,omitempty"`        // Look: measure the data
 	VerifyNewestCopy  bool          `json:"verify,omitempty"`      // Look: measure the newest generation
 	ListRestorePoints bool          `json:"list,omitempty"`        // Look: check all generations, and list what was put aside
+	ListRecords       bool          `json:"records,omitempty"`     // Look: name all records that the host knows
+	SizesOnly         bool          `json:"sizes_only,omitempty"`  // Locate: tell only the path and the size
 	SplitAt           time.Time     `json:"split_at,omitzero"`     // Look: also list the namespace's generations until then
 	ProbeFence        bool          `json:"fence,omitempty"`       // Look: try whether the kernel can silence pods
 	CheckUse          bool          `json:"check_use,omitempty"`   // Look: tell whether the data was used since Activate
@@ -164,6 +170,9 @@ type Facts struct {
 	Verifies bool `json:"verifies,omitempty"` // its release knows [Attest] and [Verify]
 	Recalls  bool `json:"recalls,omitempty"`  // its release knows [Recall]
 	Unused   bool `json:"unused,omitempty"`   // proven for [Args.CheckUse]; an older release proves nothing
+
+	MaxRecords int             `json:"max_records,omitempty"` // of its release; 0 = 24 of each kind
+	Records    map[string]bool `json:"records,omitzero"`      // for [Args.ListRecords]; nil = not known
 
 	DeadMount bool `json:"dead_mount,omitempty"` // with [Args.MeasureData]; see [Host.HasDeadMount]
 

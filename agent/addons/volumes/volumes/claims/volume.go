@@ -114,9 +114,9 @@ func (v Volume) Foreign() bool { return v.Path() != "" && v.Metadata.Labels[plan
 // ClaimAmong returns the claim that is bound to a volume. That of an ephemeral volume ends with its pod, and does not count.
 func (v Volume) ClaimAmong(all []Claim) (Claim, bool) {
 	for _, c := range all {
-		ephemeral := slices.ContainsFunc(c.Metadata.OwnerReferences, func(owner kube.Owner) bool { return owner.Kind == "Pod" })
 		ref := v.Spec.ClaimRef
-		if ref != nil && ref.UID == c.Metadata.UID && c.Spec.VolumeName == v.Metadata.Name && !ephemeral {
+		bound := ref != nil && ref.UID == c.Metadata.UID && c.Spec.VolumeName == v.Metadata.Name
+		if bound && !slices.ContainsFunc(c.Metadata.OwnerReferences, func(owner kube.Owner) bool { return owner.Kind == "Pod" }) {
 			return c, true
 		}
 	}

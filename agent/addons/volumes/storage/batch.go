@@ -1,0 +1,125 @@
+package storage
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/api"
+)
+
+const (
+	// answerLife is how long a host's answer serves further plans. Its free room changes as the copies arrive.
+	answerLife = 10 * time.Second
+	// olderLimit is how many protected namespaces and services a release without [steps.Facts.MaxRecords] is made for.
+	olderLimit = 24
+)
+
+// anyNewRecord stands in for every record of which a host has nothing, since its answer is the same for all of them.
+var anyNewRecord = api.NamespaceApp("relevo-survey")
+
+// Batch lets the plans of one command share what the hosts have answered. The zero value is ready to use.
+type Batch struct {
+	readsLoads sync.Once
+
+	mu      sync.Mutex
+	answers map[string]hostAnswer // by host and question
+}
+
+type hostAnswer struct {
+	at    time.Time
+	facts steps.Facts
+	err   error
+}
+
+// look runs [steps.Look] on a host, unless that has just answered the same question.
+func (b *Batch) look(ctx context.Context, hosts Hosts, host string, args steps.Args) (steps.Facts, error) {
+	question, _ := json.Marshal(args) // Plain data cannot fail.
+	key := host + string(question)
+	b.mu.Lock()
+	answer, found := b.answers[key]
+	b.mu.Unlock()
+	if found && time.Since(answer.at) < answerLife {
+		return answer.facts, answer.err
+	}
+	answer = hostAnswer{}
+	answer.err = hosts.Ask(ctx, host, steps.Look, args, &answer.facts)
+	answer.at = time.Now()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.answers == nil {
+		b.answers = map[string]hostAnswer{}
+	}
+	if ctx.Err() == nil {
+		b.answers[key] = answer
+	}
+	return answer.facts, answer.err
+}
+
+// askForRecords asks the reachable hosts which records they have. Those that fail are left out.
+func (b *Batch) askForRecords(ctx context.Context, hosts Hosts) map[string]steps.Facts {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	all := map[string]steps.Facts{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, host := range Reachable(hosts) {
+		wg.Go(func() {
+			if facts, err := b.look(ctx, hosts, host, steps.Args{Name: anyNewRecord, ListRecords: true}); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				all[host] = facts
+			}
+		})
+	}
+	wg.Wait()
+	return all
+}
+
+// hostsWithout returns the hosts that are known to have nothing under a name. It asks only for a new record.
+func (d *Draft) hostsWithout(ctx context.Context, name string) map[string]bool {
+	without := map[string]bool{}
+	if !d.IsNew() {
+		return without
+	}
+	for host, facts := range d.Request.Batch.askForRecords(ctx, d.Hosts) {
+		without[host] = facts.Records != nil && !facts.Records[name]
+	}
+	return without
+}
+
+// CheckRoom fails unless the cluster can have so many further records. protected is the number of protected namespaces
+// and services with them, and 0 for applications.
+func (c *Controller) CheckRoom(ctx context.Context, batch *Batch, adding, protected int) error {
+	c.mu.Lock()
+	total := max(protected, len(c.workers)+adding)
+	c.mu.Unlock()
+	if adding == 0 {
+		return nil
+	}
+	if total > steps.MaxRecords {
+		return fmt.Errorf("a cluster can have %d protected services, namespaces and applications, and these would make %d: "+
+			"name fewer, unprotect some, or protect several services as one namespace", steps.MaxRecords, total)
+	}
+	if protected <= olderLimit {
+		return nil
+	}
+	answers := batch.askForRecords(ctx, c.Hosts)
+	for _, host := range Reachable(c.Hosts) {
+		if facts, answered := answers[host]; answered && facts.MaxRecords == 0 {
+			return fmt.Errorf("relevo on %s is too old for more than %d protected services and namespaces, and these would make %d: upgrade it",
+				host, olderLimit, protected)
+		}
+	}
+	return nil
+}
+
+// RequireRoom refuses the draft's new record if [Controller.CheckRoom] does.
+func (d *Draft) RequireRoom(ctx context.Context, protected int) {
+	if err := d.controller.CheckRoom(ctx, d.Request.Batch, 1, protected); err != nil {
+		d.Refuse("%v", err)
+	}
+}
