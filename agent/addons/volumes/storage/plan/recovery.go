@@ -111,10 +111,11 @@ type Awaited int
 
 // Only a service that awaits a person has remedies.
 const (
-	AwaitsPerson Awaited = iota
-	AwaitsStart          // of its host, or of a new pod
-	AwaitsMove           // see [Recovery.Moving]
-	AwaitsNewPod         // which should be ready by now, so the host is no longer the cause
+	AwaitsPerson    Awaited = iota
+	AwaitsStart             // of its host, or of a new pod
+	AwaitsMove              // see [Recovery.Moving]
+	AwaitsStraggler         // its host may follow others that have just returned; otherwise it moves
+	AwaitsNewPod            // which should be ready by now, so the host is no longer the cause
 )
 
 // Recovery says what becomes of a service without its host, and what a person can do.
@@ -163,6 +164,8 @@ func (s Situation) awaited(r Recovery) Awaited {
 	switch {
 	case s.Booting && s.Fault != FaultDataGone: // A replacement may have no kubelet to wait for.
 		return AwaitsStart
+	case r.Moving && s.Failover != nil && !s.Failover.Begun && s.Failover.Last.Reason == ReasonStraggler:
+		return AwaitsStraggler
 	case r.Moving:
 		return AwaitsMove
 	case returnsByItself && s.JustFailed:

@@ -131,6 +131,8 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 	switch recovery.Awaits {
 	case plan.AwaitsMove:
 		s.Why += "; it is about to move"
+	case plan.AwaitsStraggler:
+		s.Why += "; " + plan.ErrStraggler.Error() + "; it moves unless that happens within two minutes"
 	case plan.AwaitsNewPod:
 		s.Why += "; on " + w.hostOf(newest).Name + ": " + cmp.Or(newest.trouble, "its new pod is not ready")
 		s.Do = w.adviseOnPod(newest)
