@@ -356,8 +356,13 @@ func useSoFar(t *testing.T, dir string) idleUse {
 		ok(t, err)
 		return string(text)
 	}
-	_, stat, _ := strings.Cut(read("stat"), ")")
-	u := parseUsage(read("status") + stat)
+	threads, err := os.ReadDir(filepath.Join(dir, "task"))
+	ok(t, err)
+	text := read("status")
+	for _, thread := range threads {
+		text += "running: " + read("task/"+thread.Name()+"/schedstat")
+	}
+	u := parseUsage(text)
 	_, counters, _ := strings.Cut(read("net/dev"), "eth0:")
 	received, err := strconv.ParseFloat(strings.Fields(counters)[0], 64)
 	ok(t, err)

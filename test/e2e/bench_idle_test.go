@@ -55,7 +55,11 @@ func (b *bench) idle(p func(string, ...any)) {
 	after := b.usages()
 	p("Over a minute without a change, with a synchronous copy; `serf agent` on the same hosts is the baseline. Own memory is the unreclaimable part of RSS; the rest is mapped from the")
 	p("binary, generously while memory is plentiful.\n")
-	p("| process | RSS MB | own memory MB | CPU s/min | voluntary switches/s | written to disk kB/min |\n|---|---|---|---|---|---|")
+	p("| process | RSS MB | own memory MB | CPU s/min | times serf's | voluntary switches/s | written to disk kB/min |\n|---|---|---|---|---|---|---|")
+	var serfCPU float64 // the mean of all hosts
+	for _, n := range c.nodes {
+		serfCPU += (after[n.Name+"serf"].cpu - before[n.Name+"serf"].cpu) / float64(len(c.nodes))
+	}
 	for _, n := range c.nodes {
 		role := "voter or member only"
 		switch {
@@ -73,8 +77,8 @@ func (b *bench) idle(p func(string, ...any)) {
 			if unit == "relevo" {
 				name = "relevo on " + n.Name + " (" + role + ")"
 			}
-			p("| %s | %.1f | %.1f | %.2f | %.0f | %.0f |", name, y.rss, y.own,
-				(y.cpu-x.cpu)/minutes, (y.switches-x.switches)/minutes/60, (y.written-x.written)/minutes)
+			p("| %s | %.1f | %.1f | %.2f | %.1f | %.0f | %.0f |", name, y.rss, y.own,
+				(y.cpu-x.cpu)/minutes, (y.cpu-x.cpu)/serfCPU, (y.switches-x.switches)/minutes/60, (y.written-x.written)/minutes)
 		}
 	}
 	for _, n := range c.nodes {
@@ -89,7 +93,7 @@ func (b *bench) usages() map[string]usage {
 		for _, unit := range []string{"relevo", "serf"} {
 			pid, err := n.Run(stepContext(b.t), "systemctl", "show", "--property=MainPID", "--value", unit+".service")
 			ok(b.t, err)
-			text, err := n.Script(stepContext(b.t), fmt.Sprintf("cd /proc/%s; cat status io; cat task/*/status | grep ^voluntary; cut -d')' -f2 stat", strings.TrimSpace(pid)))
+			text, err := n.Script(stepContext(b.t), fmt.Sprintf("cd /proc/%s; cat status io; cat task/*/status | grep ^voluntary; sed 's/^/running: /' task/*/schedstat", strings.TrimSpace(pid)))
 			ok(b.t, err)
 			out[n.Name+unit] = parseUsage(text)
 		}
@@ -113,10 +117,8 @@ func parseUsage(text string) (u usage) {
 			u.written = v / 1000
 		case "voluntary_ctxt_switches:":
 			u.switches += v // a sum over threads; the process's own line counts only the first one
-		case "S", "R", "D":
-			ut, _ := strconv.ParseFloat(f[11], 64) // the line begins with the state, field 3 of proc(5)
-			st, _ := strconv.ParseFloat(f[12], 64)
-			u.cpu = (ut + st) / 100
+		case "running:":
+			u.cpu += v / 1e9 // The ticks in /proc/PID/stat are too coarse for an idle process.
 		}
 	}
 	return u
