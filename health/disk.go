@@ -131,7 +131,7 @@ func (m *Monitor) collectDisks(ctx context.Context, r *Report) error {
 		case err != nil:
 			errs = errors.Join(errs, fmt.Errorf("measure the file system of %s: %w", fs.path, err))
 		case usage.Total == 0 || usage.Free > usage.Total:
-			errs = errMeasure
+			errs = errors.Join(errs, fmt.Errorf("measure the file system of %s: %w", fs.path, errMeasure))
 		default:
 			measured.Total = Of(float64(usage.Total))
 			measured.Free = Of(float64(usage.Free))
