@@ -5,19 +5,30 @@ import (
 	"strings"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// setProblems fills in Problems, and the keys that older releases read instead.
+// maxReported limits the problems in one summary. It allows two for each protected service.
+const maxReported = 2 * sanitize.MaxItems
+
+// setProblems fills in Problems, and the keys that older releases read instead. Those of services come last, so that
+// their number displaces no other.
 func (s *Summary) setProblems(all []api.Problem) {
-	s.Problems = append([]api.Problem{}, all...)
+	s.Problems = []api.Problem{}
+	var ofServices []api.Problem
 	for _, p := range all {
-		switch {
-		case p.FromReconciler():
-			s.Apps = append(s.Apps, p)
-		case p.Code == api.CodeUpdateHalf:
+		if p.FromReconciler() {
+			ofServices = append(ofServices, p)
+			continue
+		}
+		s.Problems = append(s.Problems, p)
+		if p.Code == api.CodeUpdateHalf {
 			s.Update = &p
 		}
 	}
+	s.Apps = limited(ofServices)
+	s.Problems = append(s.Problems, ofServices...)
+	s.Problems = s.Problems[:min(len(s.Problems), maxReported)]
 }
 
 // problems returns what a member of any release reports.
@@ -54,7 +65,8 @@ func (in observations) reportedProblems() []api.Problem {
 		}
 		limit := len(out) + maxProblems
 		for _, p := range in.answers[node].problems() {
-			if len(out) < limit && in.shows(node, p, out) {
+			// Only the master is heard on services, and each of them may have a problem.
+			if (len(out) < limit || p.FromReconciler()) && in.shows(node, p, out) {
 				out = append(out, attributed(node, p))
 			}
 		}

@@ -2,6 +2,7 @@ package status
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
 	"testing"
 
@@ -50,5 +51,21 @@ func TestReportedProblems(t *testing.T) {
 		if !slices.Equal(got, tt.want) {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
+	}
+}
+
+func TestProblemsOfManyServicesAreAllReported(t *testing.T) {
+	var all []api.Problem
+	for i := range 250 {
+		name := about{Name: fmt.Sprint("ns.", i)}
+		all = append(all, api.Problem{Code: api.CodeAppMoved, Values: name}, api.Problem{Code: api.CodeAppCopy, Values: name})
+	}
+	all = append(all, api.Problem{Code: api.CodeHook})
+	var s Summary
+	s.setProblems(all)
+	in := healthy()
+	in.answers = map[string]Summary{"n2": sanitizeSummary("n2", s), "m4": sanitizeSummary("m4", s)}
+	if got := in.reportedProblems(); len(got) != len(all)+1 { // m4 is not the master, and adds only its hook
+		t.Errorf("%d problems of %d", len(got), len(all)+1)
 	}
 }

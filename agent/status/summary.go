@@ -277,7 +277,11 @@ func (s Summary) ofGuest() Summary {
 // sanitizeSummary returns the summary that node has sent, with its size limited, and without claims about
 // other members.
 func sanitizeSummary(node string, s Summary) Summary {
+	problems := s.Problems
+	s.Problems = nil
 	sanitize.All(&s, sanitize.MaxItems)
+	sanitize.All(&problems, maxReported)
+	s.Problems = problems
 	s.addCodes()
 	if st := s.Standby; st != nil {
 		st.Node = node

@@ -38,7 +38,7 @@ func foldProblems(problems []api.Problem) []api.Problem {
 		if same := subjects[kind]; len(same) >= minFolded {
 			shown[kind] = true
 			noun := "hosts"
-			if p.Code == api.CodeUnannounced {
+			if p.Code == api.CodeUnannounced || p.FromReconciler() {
 				noun = "services"
 			}
 			p.What += fmt.Sprintf("; likewise %d other %s: %s (`relevo status -o json` has each)", len(same)-1, noun, api.SomeOf(same[1:]))
@@ -53,6 +53,9 @@ func foldProblems(problems []api.Problem) []api.Problem {
 func splitProblem(p api.Problem) (kind problemKind, subject string) {
 	if p.Code == api.CodeUnannounced {
 		return problemKind{severity: p.Severity, code: p.Code, text: p.Why}, strings.TrimPrefix(p.Host+": "+p.Values.Name, ": ")
+	}
+	if p.FromReconciler() {
+		return problemKind{severity: p.Severity, code: p.Code, variant: p.Case, text: p.Values.Node}, api.AppTitle(p.Values.Name)
 	}
 	host := cmp.Or(p.Values.Node, p.Host)
 	if host == "" {

@@ -6,6 +6,9 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
+// maxServiceLines limits the services that an incident lists. The most urgent come first.
+const maxServiceLines = 12
+
 // WorkloadColour returns the colour of a service's state.
 func WorkloadColour(w api.WorkloadStatus) string {
 	switch {
@@ -43,8 +46,11 @@ func showIncidents(p *Printer, s api.Status) {
 	for _, lead := range foldProblems(leads) {
 		ShowProblems(p, []api.Problem{lead})
 		incident := incidents[lead.Incident]
-		for _, w := range incident.Workloads {
+		for _, w := range incident.Workloads[:min(len(incident.Workloads), maxServiceLines)] {
 			showDetail(p, "- ", Span{WorkloadColour(w), w.Line(p.Now)})
+		}
+		if more := len(incident.Workloads) - maxServiceLines; more > 0 {
+			showDetail(p, "- ", Span{Text: fmt.Sprintf("and %d more: see `relevo workloads`", more)})
 		}
 		for _, related := range incident.Related {
 			showDetail(p, "also: ", Span{Text: describeRelatedProblem(related)})

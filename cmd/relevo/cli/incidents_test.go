@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -25,5 +26,22 @@ func TestUnknownServicesAreNotOK(t *testing.T) {
 	ShowStatus(&p, api.Status{Cluster: "home", Workloads: &api.WorkloadSummary{Unknown: "the API is slow"}})
 	if line, _, _ := strings.Cut(p.String(), "\n"); !strings.HasPrefix(line, "home: UNKNOWN") || !strings.HasSuffix(line, "services not known") {
 		t.Error(line)
+	}
+}
+
+func TestStatusOfAHundredServicesIsShort(t *testing.T) {
+	s := api.Status{Workloads: &api.WorkloadSummary{}, Problems: []api.Problem{{Code: api.CodeWorkloadsMoved, Incident: "n2", What: "writes are missing"}}}
+	for i := range 100 {
+		name := fmt.Sprint("service", i)
+		s.Workloads.Affected = append(s.Workloads.Affected, api.WorkloadStatus{Title: name, State: api.WorkloadRunning, Incident: "n2"})
+		s.Problems = append(s.Problems,
+			api.Problem{Code: api.CodeAppMoved, Incident: "n2", Values: api.Values{Node: "n2", Name: name}, What: name + " has moved"},
+			api.Problem{Code: api.CodeAppCopy, Values: api.Values{Name: name}, What: name + " has no copy", Why: "no room", Do: "copy " + name})
+	}
+	var p Printer
+	showIncidents(&p, s)
+	got := p.buf.String()
+	if strings.Count(got, "\n") > 24 || !strings.Contains(got, "- and 88 more") || !strings.Contains(got, "likewise 99 other services") {
+		t.Error(got)
 	}
 }

@@ -195,7 +195,7 @@ func urgency(w api.WorkloadStatus) int {
 }
 
 // maxAffected bounds the size of a status.
-const maxAffected = 100
+const maxAffected = 250
 
 // Summary condenses the result of [Statuses].
 func Summary(c *Cluster, all []api.WorkloadStatus) (s api.WorkloadSummary) {
