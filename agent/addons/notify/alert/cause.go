@@ -52,9 +52,10 @@ type cause struct {
 // analysis has the causes in one observation.
 type analysis struct {
 	Observation
-	ledger Ledger
-	causes map[string]*cause
-	listed map[string]bool // the keys of all problems, including effects
+	ledger    Ledger
+	causes    map[string]*cause
+	listed    map[string]bool   // the keys of all problems, including effects
+	movedFrom map[string]string // the former host of each service that lacks its last writes
 }
 
 // family returns a problem's code without its case.
@@ -137,10 +138,13 @@ func keyOf(p api.Problem) string {
 func targetKey(id string) string { return fmt.Sprintf("target/%.40s", id) }
 
 func analyze(o Observation, l Ledger) analysis {
-	a := analysis{o, l, map[string]*cause{}, map[string]bool{}}
+	a := analysis{o, l, map[string]*cause{}, map[string]bool{}, map[string]string{}}
 	var outages, others, effects []api.Problem
 	for _, p := range o.Status.Problems {
 		a.listed[keyOf(p)] = true
+		if p.Code == api.CodeAppMoved {
+			a.movedFrom[p.Values.Name] = p.Values.Node
+		}
 		if namesAbsentHosts(p) {
 			for _, node := range hostsOf(p) {
 				a.addAbsent(node, p)
@@ -217,7 +221,7 @@ func (a analysis) addAbsent(node string, p api.Problem) {
 
 // causeOf returns the cause that p follows from; nil = p is a cause itself.
 func (a analysis) causeOf(p api.Problem) *cause {
-	if c := a.incidentOf(p); c != nil {
+	if c := cmp.Or(a.incidentOf(p), a.absentOrigin(p)); c != nil {
 		return c
 	}
 	for _, node := range hostsOf(p) {

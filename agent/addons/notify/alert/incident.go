@@ -10,8 +10,8 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// The failure of a host is one message. It waits while the cluster is still helping itself, and then tells what needs a
-// person, and how each service is.
+// The failure of a host begins with one message. It waits while the cluster is still helping itself, and then tells what needs a
+// person, and how the services are.
 
 const (
 	downPrefix  = "down/"  // the services of a host that do not run
@@ -21,7 +21,8 @@ const (
 	settleTime = 90 * time.Second
 	// settleObservations is how many it takes to believe a change.
 	settleObservations = 2
-	maxServiceText     = 1600 // bytes, which leaves room for the hosts and the failover
+	// maxNamed is how many services get a line of their own.
+	maxNamed = 4
 )
 
 // knowsWorkloads reports whether the status tells how the services are.
@@ -39,7 +40,7 @@ func (a analysis) recovering() bool {
 		return false
 	}
 	return summary.Unknown != "" && len(a.History.Changes) > 0 || // A new master has not looked yet.
-		slices.ContainsFunc(summary.Affected, func(w api.WorkloadStatus) bool { return w.Alarming() && w.Do == "" })
+		slices.ContainsFunc(summary.Affected, isReturning)
 }
 
 // awaitsRecovery reports whether news is held back. pending means that there is some.
@@ -109,8 +110,8 @@ func runningText(s *api.WorkloadSummary) string {
 	return fmt.Sprintf("%d of %d services run", s.Running, s.Total)
 }
 
-// incidentLines returns the beginning of a message: what a person has to do, and a line for each service of the hosts
-// that the message is about.
+// incidentLines returns the beginning of a message: what a person has to do, and the services of the hosts that the
+// message is about.
 func incidentLines(o Observation, changes []change, failovers []api.Change) (lines []string) {
 	var hosts []string
 	for _, c := range failovers {
@@ -132,16 +133,22 @@ func incidentLines(o Observation, changes []change, failovers []api.Change) (lin
 		return lines
 	}
 	workloads := slices.DeleteFunc(slices.Clone(o.Status.Workloads.Affected), func(w api.WorkloadStatus) bool { return !slices.Contains(hosts, w.Incident) })
-	size := 0
-	for i, w := range workloads {
-		line := "- " + sanitize.Line(sanitize.Text(w.Line(o.At), 160), 160)
-		if size += len(line); size > maxServiceText {
-			return append(lines, fmt.Sprintf("- and %d more: see `relevo workloads`", len(workloads)-i))
-		}
-		lines = append(lines, line)
-	}
+	lines = append(lines, serviceLines(workloads, o.At)...)
 	if running := runningText(o.Status.Workloads); running != "" && len(hosts) > 0 {
 		lines = append(lines, "In the whole cluster, "+running+".")
+	}
+	return lines
+}
+
+// serviceLines describes the first services, which are the most urgent, and counts the rest.
+func serviceLines(workloads []api.WorkloadStatus, at time.Time) (lines []string) {
+	named := min(len(workloads), maxNamed)
+	for _, w := range workloads[:named] {
+		lines = append(lines, "- "+sanitize.Line(sanitize.Text(w.Line(at), 160), 160))
+	}
+	if rest := workloads[named:]; len(rest) > 0 {
+		running := slices.DeleteFunc(slices.Clone(rest), func(w api.WorkloadStatus) bool { return w.State != api.WorkloadRunning })
+		lines = append(lines, fmt.Sprintf("- and %d more, %d of them running: see `relevo workloads`", len(rest), len(running)))
 	}
 	return lines
 }

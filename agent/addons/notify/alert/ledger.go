@@ -48,6 +48,7 @@ type Entry struct {
 	Key      string      `json:"key"`
 	Problem  api.Problem `json:"problem"`
 	Flapping bool        `json:"flapping,omitempty"`
+	Messages int         `json:"messages,omitempty"` // about its incident, if that concerns services
 	// Sender and Number identify the change that reported it.
 	Sender string `json:"sender"`
 	Number uint64 `json:"number"`
@@ -69,12 +70,19 @@ func (l Ledger) find(key string) (Entry, bool) {
 	return l.Open[i], true
 }
 
+// without returns a ledger in which some causes are not open.
+func (l Ledger) without(keys ...string) Ledger {
+	l.Open = slices.DeleteFunc(slices.Clone(l.Open), func(e Entry) bool { return slices.Contains(keys, e.Key) })
+	return l
+}
+
 // record applies changes, and queues their notification.
 func (l Ledger) record(o Observation, changes []change, failovers []api.Change, targets []string) (Ledger, *api.Notification) {
 	sender := o.Status.Node
 	l.Version = l.Version.next(sender)
 	l.Open = slices.Clone(l.Open)
 	number := l.Version[sender]
+	messages := l.countMessage(changes, failovers)
 	for _, c := range changes {
 		l.Open = slices.DeleteFunc(l.Open, func(e Entry) bool { return e.Key == c.key })
 		if c.state == api.AlertEnded {
@@ -83,6 +91,11 @@ func (l Ledger) record(o Observation, changes []change, failovers []api.Change, 
 		p := clean(c.problems[0])
 		p.Why, p.Do = "", ""
 		l.Open = append(l.Open, Entry{Key: c.key, Problem: p, Flapping: c.state == api.AlertFlapping, Sender: sender, Number: number})
+	}
+	for i, e := range l.Open {
+		if count := messages[incidentHost(e.Key)]; count > 0 {
+			l.Open[i].Messages = count
+		}
 	}
 	n := compose(o, changes, failovers, len(l.Open))
 	n.ID = fmt.Sprintf("%s-%d-%d", sender, number, o.At.Unix())

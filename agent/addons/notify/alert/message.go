@@ -16,6 +16,7 @@ const (
 	maxText     = 3000 // bytes before the footer: ntfy and Telegram take 4096
 	maxDetailed = 4    // problems with reason and advice in the text
 	maxAlerts   = 64
+	maxEffects  = 12       // among the alerts, for each cause: those of a hundred services must leave room for the next one
 	maxJSON     = 24 << 10 // of the problems in one notification
 )
 
@@ -105,7 +106,7 @@ func compose(o Observation, changes []change, failovers []api.Change, open int) 
 
 	size := 0
 	for _, c := range changes {
-		for _, p := range c.problems {
+		for _, p := range c.problems[:min(len(c.problems), maxEffects+1)] {
 			p = clean(p)
 			encoded, _ := sanitize.JSON(p) // strings always encode
 			size += len(encoded)
@@ -114,8 +115,26 @@ func compose(o Observation, changes []change, failovers []api.Change, open int) 
 			}
 		}
 	}
-	n.Message = body(append(lines, causeLines(changes, o.Status, maxText-len(strings.Join(lines, "\n")))...), o.Status, o.At)
+	n.Message = body(append(lines, causeLines(folded(changes), o.Status, maxText-len(strings.Join(lines, "\n")))...), o.Status, o.At)
 	return n
+}
+
+// folded keeps only the first of a change that many services have.
+func folded(changes []change) (out []change) {
+	for _, c := range changes {
+		p := c.problems[0]
+		same := func(other change) bool {
+			return p.FromReconciler() && other.state == c.state && other.problems[0].Code == p.Code && other.problems[0].Case == p.Case
+		}
+		first := slices.IndexFunc(out, same)
+		all := slices.DeleteFunc(slices.Clone(changes), func(other change) bool { return !same(other) })
+		if first < 0 || len(all) < maxNamed {
+			out = append(out, c)
+		} else {
+			out[first].likewise = append(out[first].likewise, api.AppTitle(clean(p).Values.Name))
+		}
+	}
+	return out
 }
 
 // causeLines describes the changes. Reasons, advice and effects get only the room that the causes leave, so that no
@@ -123,6 +142,9 @@ func compose(o Observation, changes []change, failovers []api.Change, open int) 
 func causeLines(changes []change, s api.Status, room int) (lines []string) {
 	for _, c := range changes {
 		line := cmp.Or(prefixes[c.state], "Problem: ") + c.summary(s) + c.remark()
+		if len(c.likewise) > 0 {
+			line += "; similarly " + api.SomeOf(c.likewise)
+		}
 		lines = append(lines, line)
 		room -= len(line) + 1
 	}
@@ -135,13 +157,18 @@ func causeLines(changes []change, s api.Status, room int) (lines []string) {
 		return fits
 	}
 	detailed := 0
+	ofServices := slices.ContainsFunc(changes, func(c change) bool { return c.state != api.AlertEnded && c.problems[0].LeadsIncident() })
 	for i, c := range changes {
 		if c.problems[0].LeadsIncident() { // the lines of its services tell the rest
 			continue
 		}
 		for j, p := range api.FoldApps(c.problems) {
 			told := clean(forOwner(clean(p), s))
-			if (j == 0 || add(i, "\nAlso: "+told.What)) && detailed < maxDetailed {
+			brief := ofServices && strings.HasPrefix(c.key, hostPrefix) // The services matter more than their host.
+			if brief {
+				told.Why = ""
+			}
+			if (j == 0 || add(i, "\nAlso: "+told.What) && !brief) && detailed < maxDetailed {
 				add(i, details(told))
 			}
 			detailed++
@@ -170,13 +197,21 @@ func Test(o Observation, l Ledger) api.Notification {
 	n.Severity = api.Info
 	n.Open = len(l.Open)
 	lines := []string{"relevo reports here each failover, and when a problem begins and ends."}
-	for _, incident := range s.Incidents() {
-		if p := incident.Problem; !o.Job || !isHalfDone(p) {
+	for _, p := range leadingProblems(s) {
+		if !o.Job || !isHalfDone(p) {
 			lines = append(lines, "At present: "+clean(forOwner(p, s)).What)
 		}
 	}
 	n.Message = body(lines, s, at)
 	return n
+}
+
+// leadingProblems returns one problem for each incident, and one for all services that have the same.
+func leadingProblems(s api.Status) (leads []api.Problem) {
+	for _, incident := range s.Incidents() {
+		leads = append(leads, incident.Problem)
+	}
+	return api.FoldApps(leads)
 }
 
 func newNotification(s api.Status, at time.Time, title string) api.Notification {
@@ -192,6 +227,6 @@ func body(lines []string, s api.Status, at time.Time) string {
 		}
 		b.WriteString(line + "\n")
 	}
-	fmt.Fprintf(&b, "\nNow: %s. Problems: %d.\nSeen from %s, %s.", sanitize.Line(s.Headline(), 300), len(s.Incidents()), s.Node, at.Format("2006-01-02 15:04 MST"))
+	fmt.Fprintf(&b, "\nNow: %s. Problems: %d.\nSeen from %s, %s.", sanitize.Line(s.Headline(), 300), len(leadingProblems(s)), s.Node, at.Format("2006-01-02 15:04 MST"))
 	return b.String()
 }

@@ -28,6 +28,7 @@ type Watcher struct {
 	servesSince   time.Duration // the master of term, as far as observed
 	failoverSince time.Duration // when an unreported failover was first seen complete; 0 = there is none
 	pendingSince  time.Duration // when there first was news that is not sent yet; 0 = there is none
+	recopyUntil   time.Duration // services may lack a copy until then, since a host has gone or returned
 	unsettled     int           // observations until a recovery counts as over
 	busy          bool
 }
@@ -52,6 +53,7 @@ type change struct {
 	due      bool // false = it only joins a message that is sent anyway
 	episodes int  // of a cause that flapped
 	members  []Member
+	likewise []string // the other services that it stands for in a text
 }
 
 // Interval returns the time until the next observation.
@@ -75,6 +77,8 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 	w.advance(a)
 	w.busy = false
 	var changes []change
+	var surplus []string
+	pending := false
 	room := maxOpen - len(l.Open)
 	for _, key := range slices.Sorted(maps.Keys(w.tracks)) {
 		t := w.tracks[key]
@@ -84,10 +88,16 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 		if !open && c.state != "" {
 			room--
 		}
+		postponed := c.state != "" && w.postpones(a, c)
+		if c.due && !postponed && l.isSurplus(c) {
+			surplus = append(surplus, key)
+		}
+		c.due = c.due && !postponed && !l.isSurplus(c)
 		if c.state != "" && (open || room >= 0) {
 			changes = append(changes, c)
+			pending = pending || !postponed
 		}
-		w.busy = w.busy || !entry.Flapping && t.present != open && (open || t.hold == hold)
+		w.busy = w.busy || !postponed && !entry.Flapping && t.present != open && (open || t.hold == hold)
 	}
 	failovers, term := a.unreported()
 	if len(failovers) == 0 {
@@ -101,7 +111,11 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 	w.busy = w.busy || len(failovers) > 0
 	// A failover has a hold, too, so that it shares its message with the loss of the host.
 	due := len(failovers) > 0 && o.Now-w.failoverSince >= hold || slices.ContainsFunc(changes, func(c change) bool { return c.due })
-	if w.awaitsRecovery(a, len(changes)+len(failovers) > 0) || o.Now < w.quietUntil || !due {
+	if w.awaitsRecovery(a, pending || len(failovers) > 0) || o.Now < w.quietUntil || !due {
+		if len(surplus) > 0 {
+			l = l.without(surplus...)
+			l.Version = l.Version.next(o.Status.Node)
+		}
 		return l, nil
 	}
 	w.quietUntil, w.failoverSince, w.pendingSince = o.Now+minGap, 0, 0
@@ -146,6 +160,9 @@ func (w *Watcher) advance(a analysis) {
 		}
 		if present != t.present {
 			*t = track{present: present, since: a.Now, episodes: t.episodes}
+			if incidentHost(key) != "" {
+				w.recopyUntil = a.Now + plannedHold
+			}
 			// A service changes its state several times on its way back. Until its end is reported, that is one outage.
 			t.counted = open && !entry.Flapping && entry.Problem.Code == api.CodeWorkloadsDown
 		}
@@ -154,7 +171,7 @@ func (w *Watcher) advance(a analysis) {
 		}
 		t.open = open
 		if c != nil {
-			t.age(c.hold, elapsed, !w.Connected())
+			t.age(w.holdAfterIncident(c, a.Now), elapsed, !w.Connected())
 		}
 		if !present && !open && t.episodes == 0 {
 			delete(w.tracks, key)

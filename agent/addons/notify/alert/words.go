@@ -2,6 +2,7 @@ package alert
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -84,6 +85,8 @@ func (c change) summary(s api.Status) string {
 	p := c.problems[0]
 	node, ofHost := strings.CutPrefix(c.key, hostPrefix)
 	switch {
+	case c.state != api.AlertEnded && p.Code == api.CodeWorkloadsMoved && len(c.problems)-1 > maxNamed: // Each has an effect.
+		return fmt.Sprintf("the last writes on %s are missing in %d services", clean(p).Values.Node, len(c.problems)-1)
 	case c.state != api.AlertEnded:
 	case p.Code == api.CodeWorkloadsDown && s.Workloads != nil && s.Workloads.Running == s.Workloads.Total:
 		return "all services run again"
