@@ -127,7 +127,7 @@ func TestWorkloads(t *testing.T) {
 	})
 	c.auditWorkloads(t, console, urls)
 	b.Press("Overview")
-	b.See("It moves by itself.")
+	b.See("Would move automatically")
 	b.Inspect("workloads")
 	before := len(notificationsIn(t, in))
 
@@ -145,7 +145,7 @@ func TestWorkloads(t *testing.T) {
 	b.Inspect("workloads-incident")
 	message := waitFailoverMessage(t, in)
 	t.Logf("the message came %.0f s after the cut", message.At.Sub(cut).Seconds())
-	if !strings.HasPrefix(message.Message, "Do: switch n1 on") || strings.Count(message.Message, "\n- ") != 9 {
+	if !strings.HasPrefix(message.Message, "Do: switch n1 on") || !strings.Contains(message.Message, "\n- and 5 more,") {
 		t.Error("the message lacks the advice, or a service")
 	}
 

@@ -317,6 +317,7 @@ func TestPageOfApplications(t *testing.T) {
 	s.change(func() {
 		s.apps = api.Apps{Apps: []api.App{bad, installed("Newer", "constructor")}, Unknown: markup, Warnings: []string{markup}}
 	})
+	s.Open(s.url + "/#apps") // A page that has a list would keep it.
 	s.See("It failed while updating.")
 	s.See(bad.URL)
 	s.Inspect("apps-hostile")

@@ -74,22 +74,15 @@ func protectionOf(o api.Order) *api.ProtectionPlan {
 
 // openHousehold logs an admin in, and records the orders.
 func openHousehold(t *testing.T, answers map[string]any) *shop {
-	s := &shop{t: t, role: api.Admin, orders: make(chan api.Order, 16)}
+	s := &shop{t: t, role: api.Admin}
 	answers["login"] = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		s.change(func() { answer(w, http.StatusOK, api.Access{Name: "tablet", Role: s.role}) })
 	})
-	answers["do"] = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var o api.Order
-		if !decode(w, r, &o) {
-			return
+	s.orders = takeOrders(answers, func(o api.Order) api.Done {
+		if !o.DryRun && o.Digest != "d" && o.Verb != api.VerbLost && o.Verb != api.VerbRemove {
+			t.Errorf("%s lacks the digest of its plan", o.Verb)
 		}
-		if !o.DryRun {
-			if o.Digest != "d" && o.Verb != api.VerbLost && o.Verb != api.VerbRemove {
-				t.Errorf("%s lacks the digest of its plan", o.Verb)
-			}
-			s.orders <- o
-		}
-		answer(w, http.StatusOK, api.Done{App: &api.AppPlan{Steps: []string{"copy"}, Digest: "d"}, Protection: protectionOf(o)})
+		return api.Done{App: &api.AppPlan{Steps: []string{"copy"}, Digest: "d"}, Protection: protectionOf(o)}
 	})
 	s.Browser, s.url, _ = open(t, answers)
 	return s
@@ -103,20 +96,32 @@ func (s *shop) confirm(button, order string) {
 	s.Wait("!document.querySelector('dialog[open]')")
 }
 
-func cardOf(name string) string { return "#service-Deployment-default_" + name }
+func lineOf(name string) string { return "#service-Deployment-default_" + name }
+
+// unfold opens the lines of some services.
+func (s *shop) unfold(titles ...string) {
+	s.t.Helper()
+	s.Wait("document.querySelector('.head button')")
+	for _, title := range titles {
+		s.Press(title)
+	}
+}
 
 func TestPageOfServices(t *testing.T) {
 	answers, _ := household()
 	s := openHousehold(t, answers)
-	s.See("Its data would be lost.")
+	s.See("Would lose data")
+	s.has(".services > :not(.ok)", "")
+	s.has(".outlook .outcome small", "1,1,1,1,2,1,1")
 	s.Inspect("household-overview")
 	s.Press("Services")
+	s.unfold("grafana", "zigbee2mqtt", "jellyfin", "gitea")
 	s.See("Restore")
 	s.Wait("/grafana.*vaultwarden.*Parts of Kubernetes.*relevo on pi1/s.test(document.body.innerText)")
-	s.Miss("coredns")
-	s.has(cardOf("grafana")+" .outcome.critical", "✕Its data would be lost.")
-	s.has(cardOf("jellyfin")+" .outcome.warning", "!Kubernetes replaces it after 6 min.")
-	s.has(cardOf("gitea")+" .outcome.ok", "✓It moves by itself.")
+	s.Wait("!document.querySelector('.sides').firstChild.innerText.includes('coredns')")
+	s.has(lineOf("grafana")+" .outcome.critical", "✕Would lose data")
+	s.has(lineOf("jellyfin")+" .outcome.warning", "!Would be replaced after 6 min")
+	s.has(lineOf("gitea")+" .outcome.ok", "✓Would move automatically")
 	s.has(`a[href="http://gitea.home.arpa/"][rel~=noopener]`, "Open")
 	s.Inspect("household-services")
 
@@ -139,15 +144,15 @@ func TestPageOfServices(t *testing.T) {
 	s.Press("Restore: gitea")
 	s.confirm("Restore", "app-restore ns.default.gitea {}")
 	s.Type("Search", "VAULT")
-	s.has(".owned h2", "vaultwarden")
+	s.has(".head strong", "vaultwarden")
 
 	for _, c := range []struct {
 		role           api.AccessRole
 		language, want string
 	}{
-		{api.Viewer, "en", "Open,Open"},
-		{api.Operator, "ca", "Obre,Obre,Trasllada"},
-		{api.Admin, "es", "Abrir,Proteger,Abrir,Trasladar,Restaurar"},
+		{api.Viewer, "en", "grafana,Open,gitea,Open"},
+		{api.Operator, "ca", "grafana,Obre,gitea,Obre,Trasllada"},
+		{api.Admin, "es", "grafana,Abrir,Proteger,gitea,Abrir,Trasladar,Restaurar"},
 	} {
 		s.change(func() { s.role = c.role })
 		s.Call("Emulation.setUserAgentOverride", map[string]any{"userAgent": "test", "acceptLanguage": c.language}, nil)
@@ -155,8 +160,8 @@ func TestPageOfServices(t *testing.T) {
 		s.See("grafana")
 		s.Eval("location.hash = 'services'; import('/cluster.js').then(m => { window.cluster = m })")
 		s.Wait("cluster.known.apps && cluster.link.session.role == '" + string(c.role) + "'")
-		s.Eval("cluster.changed()") // The absence of a button cannot be awaited.
-		s.has(fmt.Sprintf(":is(%s, %s) :is(a, button)", cardOf("grafana"), cardOf("gitea")), c.want)
+		s.unfold("grafana", "gitea")
+		s.has(fmt.Sprintf(":is(%s, %s) :is(a, button)", lineOf("grafana"), lineOf("gitea")), c.want)
 		if c.language != "en" {
 			s.Inspect("household-" + c.language)
 		}
@@ -211,9 +216,12 @@ func TestPageOfServicesInTrouble(t *testing.T) {
 		s.See(markup)
 		s.Wait("!document.querySelector('main img, a[href^=javascript]')")
 	}
-	s.See("Restore")
-	s.has(cardOf("home-assistant")+" :is(a, button)", "The host is off")
-	s.has("#service-StatefulSet-default_vaultwarden :is(a, button)", "Open,Data of each replica")
+	s.has(".services > .critical .head strong", "grafana,home-assistant,homepage")
+	s.Eval("import('/cluster.js').then(m => { window.cluster = m })")
+	s.Wait("cluster.known.apps")
+	s.unfold("home-assistant", "gitea", "vaultwarden")
+	s.has(lineOf("home-assistant")+" :is(a, button)", "home-assistant,The host is off")
+	s.has("#service-StatefulSet-default_vaultwarden :is(a, button)", "vaultwarden,Open,Data of each replica")
 	s.Inspect("household-trouble")
 	s.Press("Restore: gitea")
 	s.See("This also affects \u2068" + markup)

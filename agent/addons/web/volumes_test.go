@@ -10,6 +10,22 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
+// takeOrders answers each order with a function, and returns those that are no dry run.
+func takeOrders(answers map[string]any, reply func(api.Order) api.Done) chan api.Order {
+	orders := make(chan api.Order, 16)
+	answers["do"] = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var o api.Order
+		if !decode(w, r, &o) {
+			return
+		}
+		if !o.DryRun {
+			orders <- o
+		}
+		answer(w, http.StatusOK, reply(o))
+	})
+	return orders
+}
+
 // TestPageOfVolumes has the states that TestShortWalks does not reach.
 func TestPageOfVolumes(t *testing.T) {
 	bytes, copied := int64(1_250_000_000), time.Now().Add(-12*time.Minute)
@@ -25,16 +41,8 @@ func TestPageOfVolumes(t *testing.T) {
 	answers["volumes"] = api.Volumes{Namespaces: namespaces, Volumes: []api.Volume{
 		{Namespace: "photos", Claim: markup, Host: "pi3", Bytes: &bytes, AtLeast: true}, {Namespace: "scratch", Claim: "cache", Accepted: true},
 		{Namespace: "wiki", Claim: "pages-wiki-0", Host: "pi1", Bytes: &bytes, Managed: true, Protected: true}, {Namespace: "wiki", Claim: "new", Host: "pi1"}}}
-	orders := make(chan api.Order, 4)
-	answers["do"] = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var o api.Order
-		if !decode(w, r, &o) {
-			return
-		}
-		if !o.DryRun {
-			orders <- o
-		}
-		answer(w, http.StatusOK, api.Done{App: &api.AppPlan{Name: o.To, Steps: []string{"copy"}, Digest: "d", Copies: []api.AppCopy{{Name: "pi2/7", At: copied}}}})
+	orders := takeOrders(answers, func(o api.Order) api.Done {
+		return api.Done{App: &api.AppPlan{Name: o.To, Steps: []string{"copy"}, Digest: "d", Copies: []api.AppCopy{{Name: "pi2/7", At: copied}}}}
 	})
 	b, _, _ := open(t, answers)
 	b.Press("Volumes")
@@ -88,26 +96,21 @@ func TestBackupGapNeedsConsent(t *testing.T) {
 	answers, _ := household()
 	answers["login"] = api.Access{Name: "tablet", Role: api.Admin}
 	answers["volumes"] = api.Volumes{Volumes: []api.Volume{{Namespace: "photos", Claim: "data", Host: "pi3"}}}
-	orders := make(chan api.Order, 2)
-	answers["do"] = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var o api.Order
-		if !decode(w, r, &o) {
-			return
-		}
-		if !o.DryRun {
-			orders <- o
-		}
+	orders := takeOrders(answers, func(o api.Order) api.Done {
 		plan := &api.AppPlan{Steps: []string{"copy"}, BackupGap: true, Warnings: []string{"it is accepted"}}
 		service := api.ServicePlan{Title: "album", Action: api.ProtectCopy, BackupGap: true, Price: plan.Warnings}
 		if o.App == nil || !o.App.AcceptBackupGap {
 			plan = &api.AppPlan{BackupGap: true, Obstacles: []string{"the job lacks it"}}
 			service = api.ServicePlan{Title: "album", Action: api.ProtectRefused, BackupGap: true, Why: plan.Obstacles[0]}
 		}
-		answer(w, http.StatusOK, api.Done{App: plan, Protection: &api.ProtectionPlan{Services: []api.ServicePlan{service}}})
+		return api.Done{App: plan, Protection: &api.ProtectionPlan{Services: []api.ServicePlan{service}}}
 	})
 	b, _, _ := open(t, answers)
 	for _, c := range []struct{ view, button, accept string }{{"Volumes", "Protect: photos", "Plan again"}, {"Services", "Protect: grafana", "Accept an incomplete backup"}} {
 		b.Press(c.view)
+		if c.view == "Services" {
+			b.Press("grafana")
+		}
 		b.Press(c.button)
 		b.See("the job lacks it")
 		b.Eval("document.querySelector('dialog input[name=accept_backup_gap]')?.click()")

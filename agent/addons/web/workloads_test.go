@@ -3,7 +3,6 @@
 package web
 
 import (
-	"net/http"
 	"testing"
 	"time"
 
@@ -33,15 +32,10 @@ func TestPageOfAnIncident(t *testing.T) {
 	}
 	answers["status"] = status
 	answers["history"] = api.History{Changes: []api.Change{}, Moves: []api.Move{{Name: "ns.vaultwarden", At: before, From: "pi3", To: "pi2", LastHeard: before}}}
-	answers["do"] = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var o api.Order
-		if decode(w, r, &o) {
-			answer(w, http.StatusOK, api.Done{Text: "got " + string(o.Verb)})
-		}
-	})
+	takeOrders(answers, func(o api.Order) api.Done { return api.Done{Text: "got " + string(o.Verb)} })
 	b, _, _ := open(t, answers)
 	b.See("Only 2 of 4 services run.")
-	b.See("needs /dev/ttyUSB0")
+	b.See("Running again: \u2068vaultwarden")
 	b.See(markup)
 	b.Wait("document.querySelectorAll('li.edge').length == 1")
 	b.Inspect("incident")

@@ -87,7 +87,7 @@ async function dependants(title, node, then) {
   const [list, records] = await Promise.all([known.status.workloads && ask('workloads').catch(() => null), ask('apps').catch(() => null)]);
   const workloads = list?.workloads?.filter(w => (w.hosts?.includes(node) || w.incident === node && w.state === 'down') && w.forecast.outcome !== 'continues') ?? [];
   const others = [...records?.apps ?? [], ...records?.namespaces ?? []].filter(a => [a.board, a.copy_board].includes(node) && !workloads.some(w => w.app === a.name));
-  const unknown = known.status.term > 0 && (!list || Boolean(list.unknown));
+  const unknown = known.status.term > 0 && (!list || Boolean(list.unknown || list.as_of));
   const plan = [unknown && h('p.note.warning', t('lost.unknown')), fates(workloads),
     others.map(a => h('p.quiet', t(a.board === node ? 'remove.app' : 'remove.copy', {node, name: recordTitle(a.name)})))];
   if (mine === step && dialog.open) then(plan, unknown || workloads.length > 0 || others.some(a => a.board === node));

@@ -1,15 +1,17 @@
 // What the page knows of the cluster, and how it asks.
 
-import {setClock} from './words.js';
+import {age, now, setClock} from './words.js';
 
 // known has the last answer to each question. It stays when nobody answers.
 export const known = {};
-// link has the session, why there is none, and when the status was last heard.
-export const link = {session: stored('session') ?? history.state, ended: '', detail: '', heard: 0, failures: {}};
+// link has the session, or why there is none. For each question it has when it was last answered, and why not since.
+export const link = {session: stored('session') ?? history.state, ended: '', detail: '', heard: {}, failures: {}};
 
 // Seconds after which a question is asked again. Most of them make the agent ask every board.
 const every = {status: 3, members: 3, job: 3, apps: 3, services: 3, 'services?browse': 6, health: 10, history: 6, 'history/events': 6, audit: 15, notifications: 6, 'health/day': 30,
   workloads: 3, pods: 15, volumes: 60};
+const patience = 5000; // milliseconds, after which an answer is late
+const pending = new Map(); // since when, by question
 let asked = {};
 
 export function stored(key) {
@@ -79,7 +81,7 @@ export async function login(code, until = performance.now() + 30000) {
 
 // forget takes everything off the screen. why is the key of a text.
 export function forget(why, detail = '') {
-  Object.assign(link, {session: null, ended: why, detail, heard: 0, failures: {}});
+  Object.assign(link, {session: null, ended: why, detail, heard: {}, failures: {}});
   for (const question in known) delete known[question];
   store('services', null);
   document.querySelector('dialog').close();
@@ -91,43 +93,65 @@ export function hurry() {
   asked = {};
 }
 
-// refresh asks those questions that are due, one after the other, so that one connection is enough.
-export async function refresh(questions) {
-  const session = link.session;
-  const slower = Math.max(1, (known.members?.members.length ?? 0) / 20);
-  for (const question of questions) {
-    if (performance.now() - (asked[question] ?? -Infinity) < (link.failures[question] ? Math.min(6, every[question]) : every[question]) * slower * 1000) continue;
-    if (question !== 'status' && link.failures.status) return;
-    if (question === 'volumes' && !serves()) { // only a master knows them
-      delete link.failures[question];
-      continue;
+// fetchAnswer returns the answer to a question, or an error. It asks nothing that would wait for a master that is gone.
+async function fetchAnswer(question) {
+  if (question === 'volumes' && !serves()) return {unknown: 'no master serves'};
+  if (question === 'workloads' && !known.status.workloads) return serves() ? {} : {unknown: 'no master serves'};
+  return ask(question).catch(error => error);
+}
+
+const hasList = answer => answer && !answer.unknown && Object.values(answer).some(value => Array.isArray(value) && value.length > 0);
+
+// update asks one question. An answer that only says why the list is unknown replaces no list.
+async function update(question) {
+  const {session} = link;
+  asked[question] = performance.now();
+  pending.set(question, asked[question]);
+  const answer = await fetchAnswer(question);
+  pending.delete(question);
+  if (link.session !== session) return;
+  if (answer instanceof Error) {
+    link.failures[question] = answer;
+    if (answer.status === 401 || answer.status === 403) {
+      forget('login.ended');
+      changed();
     }
-    if (question === 'workloads' && !known.status.workloads) { // the question would wait for a master that is gone
-      asked[question] = performance.now();
-      known.workloads = {unknown: !serves() && 'no master serves'};
-      delete link.failures[question];
-      continue;
-    }
-    asked[question] = performance.now();
-    const answer = await ask(question).catch(error => error);
-    if (link.session !== session) return;
-    if (!(answer instanceof Error)) {
-      known[question] = answer;
-      delete link.failures[question];
-      if (question === 'status') link.heard = Date.now();
-    } else if (answer.status === 401 || answer.status === 403) {
-      return forget('login.ended');
-    } else {
-      link.failures[question] = answer;
-    }
+  } else if (answer?.unknown && hasList(known[question]) && !known.status.services_only) {
+    link.failures[question] = {status: 200, message: answer.unknown};
+  } else {
+    known[question] = answer;
+    link.heard[question] = now();
+    delete link.failures[question];
   }
+}
+
+// refresh asks those questions that are due, one after the other. A slow list holds the next up for a second at most.
+export async function refresh(questions) {
+  const slower = Math.max(1, (known.members?.members.length ?? 0) / 20);
+  for (const question of new Set(questions)) {
+    const seconds = link.failures[question] || known[question]?.unknown || known[question]?.as_of ? Math.min(6, every[question]) : every[question];
+    if (pending.has(question) || performance.now() - (asked[question] ?? -Infinity) < seconds * slower * 1000) continue;
+    if (!link.session || question !== 'status' && link.failures.status) return;
+    await (question === 'status' ? update(question) : Promise.race([update(question), new Promise(resolve => setTimeout(resolve, 1000))]));
+  }
+}
+
+// failure returns why a question has no current answer. 404 comes from an older agent, and is no failure.
+export const failure = question => link.failures[question]?.status !== 404 && link.failures[question];
+
+// oldSince returns when the answer on the screen was true, or nothing if it is current. With as_of the agent itself
+// has only an old one.
+export function oldSince(question) {
+  const answer = known[question];
+  if (answer?.as_of) return Date.parse(answer.as_of);
+  return answer && (stale() || failure(question) || performance.now() - pending.get(question) > patience) && link.heard[question];
 }
 
 // serves reports whether a master runs a working API.
 export const serves = () => known.status?.master?.api === 'ok' && !known.status.master.state;
 
 // stale reports whether the screen may show what is no longer true.
-export const stale = () => Boolean(link.failures.status) || link.heard > 0 && Date.now() - link.heard > 25000;
+export const stale = () => Boolean(link.failures.status) || age(link.heard.status) > 25;
 
 // restarts returns the problem that tells of a board's planned restart, if there is one.
 export const restarts = node => known.status?.problems?.find(p => p.code === 'board-restarts' && p.values.node === node);

@@ -1,24 +1,46 @@
 // What the failure of its host does to a service, and the plans that follow from it.
 
 import {h} from './dom.js';
-import {t, text, ago, apart, list, size} from './words.js';
-import {copyable, said, withCode} from './parts.js';
+import {t, text, ago, apart, list, size, some} from './words.js';
+import {copyable, groups, said, withCode} from './parts.js';
 
 const tones = new Map(Object.entries({continues: 'ok', replaced: 'ok', moves: 'ok', evicted: 'warning', waits: 'warning', 'stays-down': 'critical', 'data-lost': 'critical'}));
 const signs = {ok: '✓', warning: '!', critical: '✕', off: '?'};
+const mostReasons = 4;
 
 export const toneOf = ({outcome}) => tones.get(outcome) ?? 'off';
 
 // headline has a sign and words, for those who cannot tell the colours apart.
-function headline(f) {
+function headline(f, count) {
   const key = f.outcome === 'evicted' && !f.minutes ? 'forecast.evicted.later' : `forecast.${f.outcome}`;
-  return f.outcome && h(`p.outcome.${toneOf(f)}`, h('span', {'aria-hidden': true}, signs[toneOf(f)]), h('strong', text(key) ? withCode(t(key, f)) : f.outcome));
+  return f.outcome && h(`p.outcome.${toneOf(f)}`, h('span', {'aria-hidden': true}, signs[toneOf(f)]),
+    h('strong', text(key) ? withCode(t(key, f)) : f.outcome), count && h('small', count));
 }
 
 const lastCopy = ({to, copied}) => to && copied && t('app.copied', {board: to, ago: ago(copied)});
 
 export const forecast = f => [headline(f), h('p.quiet', lastCopy(f)), h('p.quiet', said(f.why)),
   f.risks && h('details.quiet', h('summary', t('forecast.risks')), f.risks.map(risk => h('p', said(risk))))];
+
+// reason leaves out the names of a service and of its host, so that equal reasons have equal words.
+function reason({title, hosts = [], forecast: {why = ''}}) {
+  if (why === `\`sudo relevo workloads protect ${title}\``) return '`sudo relevo workloads protect --all`';
+  return why.includes('`') || hosts.length !== 1 ? why : why.split(' ').map(word => word === hosts[0] ? 'its host' : word).join(' ');
+}
+
+// outlook tells each outcome once, the worst first, and below it each reason once.
+export function outlook(workloads) {
+  const rank = ([w]) => [...tones.keys()].indexOf(w.forecast.outcome);
+  const names = same => some(same.map(w => w.title));
+  function outcome(same) {
+    const reasons = groups(same, reason).sort((a, b) => b.length - a.length);
+    const rest = reasons.slice(mostReasons).flat();
+    return h('li', headline(same[0].forecast, same.length),
+      reasons.slice(0, mostReasons).map(group => h('p.quiet', names(group), reason(group[0]) && [': ', said(reason(group[0]))])),
+      rest.length > 0 && h('p.quiet', t('outlook.rest', {names: names(rest)})));
+  }
+  return h('ul.card.lines.outlook', groups(workloads, ({forecast: f}) => f.outcome === 'evicted' ? f.minutes : f.outcome).sort((a, b) => rank(b) - rank(a)).map(outcome));
+}
 
 // edit shows the change that only the owner of a service can make.
 export const edit = (e, open) => e && h('details', {open}, h('summary', text(`edit.${e.code}`) ?? t('details')),

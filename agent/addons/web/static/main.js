@@ -2,7 +2,7 @@
 
 import {h, show, speak} from './dom.js';
 import {t, word, ago, language} from './words.js';
-import {ask, known, link, login, forget, refresh, hurry, keepSession, stale, store, stored} from './cluster.js';
+import {ask, known, link, login, failure, forget, refresh, hurry, keepSession, oldSince, stale, store, stored} from './cluster.js';
 import {button, copyable, said, waiting} from './parts.js';
 import {present} from './actions.js';
 import * as overview from './overview.js';
@@ -33,12 +33,13 @@ function logout() {
   });
 }
 
-// trouble says that the screen is old, or that a part of it is.
+// trouble is the one warning that the screen is old, or a part of it. It has the age of the oldest part.
 function trouble() {
-  const error = questions().map(q => link.failures[q]).find(e => e && e.status !== 404); // 404: an older agent
-  if (!stale() && !error) return null;
-  return h('div.note.warning', h('p', h('strong', !stale() ? t('stale.part') : link.heard ? t('stale', {ago: ago(link.heard)}) : t('stale.never'))),
-    error && h('p', error.status ? said(error.message) : t('stale.page')));
+  const error = questions().map(failure).find(Boolean);
+  const times = questions().map(oldSince).filter(Boolean);
+  const key = times.length ? stale() ? 'stale' : 'stale.since' : stale() ? 'stale.never' : error && 'stale.part';
+  return key && h('div.note.warning', h('p', h('strong', t(key, {ago: times.length && ago(Math.min(...times))}))),
+    error && h('p', error.status ? said(error.message) : stale() && t('stale.page')));
 }
 
 let spoken;
@@ -60,16 +61,22 @@ function draw() {
 }
 
 let busy = false;
+let drawn = [];
+
+// drawNews draws if an answer has come, or the age of an old one goes on.
+function drawNews() {
+  const state = [link.session, ...questions().flatMap(q => [known[q], link.failures[q], oldSince(q) && Date.now()])];
+  if (state.some((x, i) => x !== drawn[i])) draw();
+  drawn = state;
+}
 
 async function tick() {
   if (document.hidden || !link.session) return;
-  if (stale()) draw(); // its age goes on
+  drawNews();
   if (busy) return;
   busy = true;
-  const state = () => [link.session, ...questions().flatMap(q => [known[q], link.failures[q]])];
-  const before = state();
   await refresh(questions()).finally(() => busy = false);
-  if (state().some((x, i) => x !== before[i])) draw();
+  drawNews();
 }
 
 // centre scrolls the menu, which is wider than a phone, so that a link and its neighbours show.

@@ -1,7 +1,7 @@
 // The first view answers two questions: is all well, and where are my services?
 
 import {h} from './dom.js';
-import {t, number, ago, age, apart, list} from './words.js';
+import {t, number, ago, age, apart, list, moment, some} from './words.js';
 import {known, stale} from './cluster.js';
 import {badge, copyable, details} from './parts.js';
 import {action} from './actions.js';
@@ -9,13 +9,27 @@ import {byCause, problemCard} from './problems.js';
 import {progress} from './deploy.js';
 import {story, unplanned} from './story.js';
 import {allServices, tiles} from './services.js';
-import {alarming, workloadsTable} from './workloads.js';
+import {alarming, firstWorkloads} from './workloads.js';
 
 export const questions = ['members', 'job', 'history', 'workloads'];
 const mostTiles = 12;
 const mostFailovers = 3;
 
 const deploying = () => known.job?.job?.state === 'running' && known.job.job.verb === 'deploy';
+
+// fate tells when a host failed, if that is known, and whether it is back.
+function fate(node) {
+  const member = known.members?.members.find(m => m.node === node);
+  const loss = known.history?.losses?.find(l => l.node === node && age(l.at) < 86400);
+  const at = loss?.last_heard ?? loss?.at ?? (member?.status === 'failed' && member.since);
+  return at && t(loss?.disk_failed ? 'incident.disk' : member?.status === 'alive' ? 'incident.over' : 'story.failed', {previous: node, when: moment(at)});
+}
+
+// incident tells what has happened to the hosts of some services, and which of those run again.
+function incident(affected = []) {
+  const back = affected.filter(w => w.state === 'running').map(w => w.title);
+  return [...[...new Set(affected.map(w => w.incident))].map(fate), back.length > 0 && t('incident.back', {names: some(back)})].filter(Boolean).join(' ');
+}
 
 // verdict puts the status into plain words.
 export function verdict({term, master, failover, problems, pause, quorum, workloads, services_only: servicesOnly}) {
@@ -41,6 +55,7 @@ export function verdict({term, master, failover, problems, pause, quorum, worklo
     return {tone: 'warning', title, sentence};
   }
   if (workloads?.running < workloads?.total) return {tone: tone === 'ok' ? 'warning' : tone, title: t('verdict.workloads', workloads), sentence};
+  if (workloads?.affected && tone !== 'ok') return {tone: 'warning', title: t('verdict.running'), sentence};
   if (tone === 'ok' && workloads?.unknown) return {tone: 'warning', title: t('verdict.unknown'), sentence};
   return {tone, title: t(`verdict.${tone}`), sentence};
 }
@@ -99,15 +114,16 @@ export function view() {
   const status = known.status;
   const job = known.job?.job;
   const {tone, title, sentence} = verdict(status);
+  const news = !stale() && incident(status.workloads?.affected);
   const pages = allServices().filter(s => s.url && s.origin !== 'browsed');
   const ofMaster = status.services_only ? [] : ['switchover', status.pause ? 'resume' : 'pause', 'rehearse', 'acknowledge'];
   const buttons = [...ofMaster, 'invite', 'update', 'deploy'].map(name => action(name)).filter(Boolean);
   return [
     h(`section.verdict.${stale() ? 'off' : tone}`, h('span', {'aria-hidden': true}, stale() ? '?' : tone === 'ok' ? '✓' : '!'),
-      h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
+      h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', news), h(news ? 'p.quiet' : 'p', stale() && `${t('verdict.last')} `, sentence))),
     h('div', job?.state !== 'done' && jobCard(job)),
     h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(passes) ? 'problems.passing' : 'problems')), h('ul.stack', byCause(status.problems).map(problemCard))]),
-    h('section', workloadsTable()),
+    h('section', firstWorkloads()),
     h('section', happened()),
     h('div', job?.state === 'done' && jobCard(job)),
     h('section', pages.length > 0 && [h('h2', t('services.announced')), tiles(pages.slice(0, mostTiles)),

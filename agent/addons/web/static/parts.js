@@ -23,6 +23,17 @@ export function initial(name, picture) {
   return h(`span.initial.hue${hue}`, {'aria-hidden': true}, picture || [...name][0]?.toUpperCase());
 }
 
+// groups returns the items that have the same key together, in the order of their first.
+export function groups(items, keyOf) {
+  const found = new Map();
+  for (const item of items) {
+    const key = keyOf(item);
+    if (!found.has(key)) found.set(key, []);
+    found.get(key).push(item);
+  }
+  return [...found.values()];
+}
+
 // opens reports whether an address from the cluster may become a link.
 export const opens = url => /^https?:\/\//i.test(url);
 

@@ -2,9 +2,9 @@
 // does not know its code: during an upgrade the two are of different releases.
 
 import {h} from './dom.js';
-import {t, list, text, word} from './words.js';
+import {t, list, some, text, word} from './words.js';
 import {known} from './cluster.js';
-import {details, recordTitle, said, withCode} from './parts.js';
+import {details, groups, recordTitle, said, withCode} from './parts.js';
 import {action, commands} from './actions.js';
 
 // advice shows what to do, with its commands. render is for a text that is not the page's own.
@@ -39,13 +39,22 @@ function alternatives(remedies, values) {
 // advisesLost is for a problem or an application that waits. An older master names no remedies.
 export const advisesLost = ({remedies}) => !remedies || remedies.split(' ').some(remedy => ['declare-lost', 'equip-and-lost', 'abandon-uncopied', 'restore-backup'].includes(remedy));
 
-export function problem({code = '', case: narrower, values = {}, remedies, host, what, why, do: todo}) {
+// namesIn returns the services that the leading problem of an incident stands for, as far as the status lists them.
+function namesIn({code, incident}) {
+  const counts = {'workloads-down': w => ['down', 'impaired'].includes(w.state), 'workloads-moved': w => w.lacks_writes}[code];
+  return counts ? known.status.workloads?.affected?.filter(w => w.incident === incident && counts(w)).map(w => w.title) ?? [] : [];
+}
+
+function describe(p) {
+  const {code = '', case: narrower, values = {}, remedies, host, what, why, do: todo} = p;
   if (code === 'condition' && text(`remedy.${values.name}`)) {
     return condition({type: values.name, message: what, advice: todo}, `${values.node}: ${word('condition', values.name)}`);
   }
   // A name from the network must not be able to begin a command, or a line.
   const plain = value => value?.replace(/[`\n]/g, ' ');
   const all = {here: plain(host) ?? known.status.node, node: values.node && list(plain(values.node).split(', ')), other: plain(values.other), name: plain(values.name)};
+  const names = namesIn(p);
+  if (names.length) all.name = some(names.map(plain));
   const ofNamespace = /^(app|pods)-/.test(code) && all.name?.startsWith('ns.');
   if (ofNamespace) all.name = recordTitle(all.name);
   const key = narrower && text(`advice.${code}.${narrower}`) ? `${code}.${narrower}` : code;
@@ -54,6 +63,18 @@ export function problem({code = '', case: narrower, values = {}, remedies, host,
     : filled(`advice.case.${narrower}`, all) ?? filled(`advice.${key}`, all); // some cases share their advice between codes
   if (code === 'workloads-down' && title && !narrower) return untranslated(title, why, todo); // its advice depends on each service
   return title && next ? explained(title, ofNamespace ? next.replaceAll('relevo app ', 'relevo volume ') : next, [what, why, todo]) : untranslated(said(what), why, todo);
+}
+
+// problem shows a problem, and names the services that have the same.
+export function problem(p) {
+  const [title, ...rest] = describe(p);
+  return [title, p.likewise && h('p', t('problems.likewise', {names: some(p.likewise)})), rest];
+}
+
+// folded keeps the first of a problem that many services have.
+function folded(problems) {
+  const kindOf = p => /^(app-|volume-|pods-suspended)/.test(p.code) && p.values?.name ? [p.code, p.case, p.values.node, p.incident].join() : p;
+  return groups(problems, kindOf).flatMap(same => same.length < 4 ? same : {...same[0], likewise: same.slice(1).map(p => recordTitle(p.values.name))});
 }
 
 // The codes that say that a host is down, the most telling first.
@@ -70,7 +91,8 @@ function hostsOf({code, values}) {
 const leads = p => p.code?.startsWith('workloads-');
 
 // byCause puts the problems about a host that is down into one group. It begins with the services, or else with that host.
-export function byCause(problems) {
+export function byCause(all) {
+  const problems = folded(all);
   const down = causes.flatMap(code => problems.filter(p => p.code?.split('.')[0] === code));
   function causeOf(p) {
     const hosts = hostsOf(p);
@@ -78,13 +100,7 @@ export function byCause(problems) {
     const incident = problems.filter(other => cause.incident && other.incident === cause.incident);
     return incident.find(leads) ?? incident[0] ?? cause;
   }
-  const groups = new Map();
-  for (const p of problems) {
-    const cause = causeOf(p);
-    if (!groups.has(cause)) groups.set(cause, new Set([cause]));
-    groups.get(cause).add(p);
-  }
-  return [...groups.values()].map(group => [...group]);
+  return groups(problems, causeOf).map(group => [...new Set([causeOf(group[0]), ...group])]);
 }
 
 // effect folds a problem away, unless it is critical and needs a step of its own.
@@ -98,8 +114,10 @@ export function problemCard(group) {
   const [cause, ...effects] = group;
   const tone = group.some(p => p.severity === 'critical') ? 'critical' : 'warning';
   if (leads(cause)) {
-    const others = effects.filter(p => !leads(p));
-    return h(`li.card.edge.${tone}`, h('div.stack', group.filter(leads).map(p => h('div', problem(p)))),
+    // Once its services are back, the host itself is what needs a person first.
+    const host = cause.code === 'workloads-moved' && effects.find(p => causes.includes(p.code));
+    const others = effects.filter(p => !leads(p) && p !== host);
+    return h(`li.card.edge.${cause.code === 'workloads-moved' ? 'warning' : tone}`, h('div.stack', [host, ...group.filter(leads)].map(p => p && h('div', problem(p)))),
       others.length > 0 && h('details.effects', h('summary', t('problems.related'), ` ${others.length}`), h('ul', others.map(effect))));
   }
   const waits = effects.find(p => p.code === 'app-waits.lost' && advisesLost(p));

@@ -4,7 +4,7 @@ import {h} from './dom.js';
 import {t, word, ago} from './words.js';
 import {known, changed, store, stored} from './cluster.js';
 import {button, initial, opening, said, waiting} from './parts.js';
-import {protectAllAction, workloadCards} from './workloads.js';
+import {allWorkloads, protectAllAction} from './workloads.js';
 
 export const questions = ['services', 'members', 'workloads', 'apps', 'services?browse'];
 const portion = 60;
@@ -94,7 +94,7 @@ export function view() {
   return [
     h('div.row.title', h('h1', t('view.services')), protectAllAction(),
       h('input.grow', {type: 'search', value: chosen.search, placeholder: t('search'), 'aria-label': t('search'), oninput: e => choose({search: e.target.value})})),
-    h('section.stack.owned', workloadCards(text => words.every(w => fold(text).includes(w)))),
+    h('section.stack', allWorkloads(text => words.every(w => fold(text).includes(w)))),
     h('div.row.title', h('h2', t('services.announced')),
       button(t('services.tiles'), () => choose({table: false}), {'aria-pressed': `${!chosen.table}`}),
       button(t('services.table'), () => choose({table: true}), {'aria-pressed': `${chosen.table}`})),

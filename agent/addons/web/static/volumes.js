@@ -2,7 +2,7 @@
 
 import {h} from './dom.js';
 import {t, word, size} from './words.js';
-import {known, link, may, hurry, serves} from './cluster.js';
+import {known, link, may, hurry} from './cluster.js';
 import {badge, recordTitle, waiting} from './parts.js';
 import {action} from './actions.js';
 import {advisesLost} from './problems.js';
@@ -69,7 +69,7 @@ function list({volumes, omitted}, namespaces) {
 
 function content() {
   if (link.failures.volumes?.status === 404) return h('p.note.warning', t('volumes.older', known.status));
-  if (!serves()) return h('p.note.warning', t('volumes.unknown'));
+  if (known.volumes?.unknown) return h('p.note.warning', t('volumes.unknown'));
   if (!known.volumes) return link.failures.volumes ? null : waiting();
   const namespaces = known.apps && !known.apps.unknown ? known.apps.namespaces ?? [] : known.volumes.namespaces ?? [];
   follow(namespaces);

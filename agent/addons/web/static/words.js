@@ -18,6 +18,9 @@ export const apart = name => `\u2068${name}\u2069`;
 // list joins names with the language's "and".
 export const list = names => new Intl.ListFormat(locale).format(names);
 
+// some names a few, and counts the rest.
+export const some = names => list(names.length > 4 ? [...names.slice(0, 3).map(apart), t('others', {n: names.length - 3})] : names.map(apart));
+
 // word translates a word of the agent. A newer agent may use one that the page does not know.
 export const word = (group, name) => texts.get(`${group}.${name}`) ?? name;
 
@@ -41,7 +44,7 @@ export function date(time) {
 export function moment(time) {
   const at = new Date(time);
   const values = {time: at.toLocaleTimeString(locale, {hour: '2-digit', minute: '2-digit'}), day: at.toLocaleDateString(locale, {day: 'numeric', month: 'long'})};
-  return t(age(time) < 86400 && at.getDate() === new Date(Date.now() - ahead).getDate() ? 'moment.today' : 'moment.day', values);
+  return t(age(time) < 86400 && at.getDate() === new Date(now()).getDate() ? 'moment.today' : 'moment.day', values);
 }
 
 // ahead is how far the browser's clock is ahead of the cluster's, if that is more than a minute.
@@ -52,8 +55,11 @@ export function setClock(date) {
   ahead = Math.abs(off) > 60000 ? off : 0;
 }
 
+// now returns the time of the cluster.
+export const now = () => Date.now() - ahead;
+
 // age returns the seconds since a time of the cluster.
-export const age = time => Math.max(0, (Date.now() - ahead - new Date(time)) / 1000);
+export const age = time => Math.max(0, (now() - new Date(time)) / 1000);
 
 // rounded returns a number of seconds in the largest unit that fits.
 function rounded(seconds) {
