@@ -26,7 +26,7 @@ func incidentHost(key string) string {
 
 // isAlarm reports whether a change of an incident says that a host or services have failed, or ends their flapping.
 func (c change) isAlarm() bool {
-	return c.episodes > 0 || c.state != api.AlertEnded && !strings.HasPrefix(c.key, movedPrefix)
+	return c.episodes > 0 || (c.state != api.AlertEnded && !strings.HasPrefix(c.key, movedPrefix))
 }
 
 // messagesAbout returns how many messages the open incident of a host has had.
@@ -91,7 +91,7 @@ func (w *Watcher) postpones(a analysis, c change) bool {
 	if told == 0 || c.isAlarm() {
 		return false
 	}
-	return w.areReturning(a, host) || told == maxMessages-1 && w.hasDown(host)
+	return w.areReturning(a, host) || (told == maxMessages-1 && w.hasDown(host))
 }
 
 // awaitsOtherServices reports whether the problem of one service waits for those of others. They begin and end one by
@@ -107,7 +107,7 @@ func (w *Watcher) awaitsOtherServices(a analysis, c change) bool {
 			return true
 		}
 		if strings.HasPrefix(key, kind) {
-			hasOthers = hasOthers || key != c.key && t.open && (t.present || a.Now-t.since < hold)
+			hasOthers = hasOthers || (key != c.key && t.open && (t.present || a.Now-t.since < hold))
 			isChanging = isChanging || a.Now-t.since < settleTime
 		}
 	}

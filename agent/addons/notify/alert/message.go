@@ -168,7 +168,7 @@ func causeLines(changes []change, s api.Status, room int) (lines []string) {
 			if brief {
 				told.Why = ""
 			}
-			if (j == 0 || add(i, "\nAlso: "+told.What) && !brief) && detailed < maxDetailed {
+			if (j == 0 || (add(i, "\nAlso: "+told.What) && !brief)) && detailed < maxDetailed {
 				add(i, details(told))
 			}
 			detailed++
