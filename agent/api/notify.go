@@ -69,6 +69,8 @@ type Notification struct {
 	Open     int        `json:"open"` // causes that were reported and have not ended
 	// Failovers lists those since the last notification, oldest first.
 	Failovers []FailoverReport `json:"failovers,omitempty"`
+	// Quiet means that only webhooks and hooks get it: it rounds off an incident that has had its messages.
+	Quiet bool `json:"quiet,omitempty"`
 }
 
 // FailoverReport is a failover in a notification.

@@ -89,11 +89,13 @@ func (n *node) waitSamples(t *testing.T, what string, is func(sampleService, api
 	}
 }
 
+// notificationsIn returns the notifications that a person would get too.
 func notificationsIn(t *testing.T, in *inbox.Inbox) (all []api.Notification) {
 	for _, m := range in.At("/hook") {
 		var n api.Notification
 		ok(t, json.Unmarshal([]byte(m.Body), &n))
-		if len(n.Problems) != 1 || len(n.Failovers) > 0 || !strings.Contains(m.Body, "the clock was set") { // see overlookClockJump
+		ofClock := len(n.Problems) == 1 && len(n.Failovers) == 0 && strings.Contains(m.Body, "the clock was set") // see overlookClockJump
+		if !ofClock && !n.Quiet {
 			all = append(all, n)
 		}
 	}

@@ -94,6 +94,9 @@ func (m *Manager) observe(ctx context.Context) (n *api.Notification, interval ti
 			if r.Kind != target.Heartbeat {
 				ids = append(ids, r.id)
 			}
+			if r.Kind == target.Webhook {
+				o.Webhooks = append(o.Webhooks, r.id)
+			}
 		}
 		s.ledger, n = m.watcher.Observe(s.ledger, o, ids)
 		s.connected = m.watcher.Connected()

@@ -21,7 +21,8 @@ type sender struct {
 	Watcher
 	Observation
 	ledger Ledger
-	sent   []api.Notification
+	sent   []api.Notification // to people
+	posted []api.Notification // to a webhook
 }
 
 func newSender(node string) *sender {
@@ -32,7 +33,11 @@ func (s *sender) step(problems []api.Problem) (n *api.Notification) {
 	s.Now += s.Interval()
 	s.Status.Problems = problems
 	s.ledger, n = s.Observe(s.ledger, s.Observation, []string{"t"})
-	if n != nil {
+	if n == nil {
+		return nil
+	}
+	s.posted = append(s.posted, *n)
+	if !n.Quiet {
 		s.sent = append(s.sent, *n)
 	}
 	return n

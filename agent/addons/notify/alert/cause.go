@@ -34,13 +34,14 @@ const (
 
 // Observation is the cluster as the sender sees it at one moment.
 type Observation struct {
-	Now     time.Duration // monotonic
-	At      time.Time     // only for the text
-	Status  api.Status
-	History api.History // if [Ledger.NeedsHistory]
-	Members []Member
-	Untried []string // targets with which this sender has no result yet
-	Job     bool     // a deployment, an update or the like is running
+	Now      time.Duration // monotonic
+	At       time.Time     // only for the text
+	Status   api.Status
+	History  api.History // if [Ledger.NeedsHistory]
+	Members  []Member
+	Untried  []string // targets with which this sender has no result yet
+	Webhooks []string // targets that also get quiet notifications
+	Job      bool     // a deployment, an update or the like is running
 }
 
 // cause is a problem, followed by its effects.

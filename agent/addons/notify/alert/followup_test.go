@@ -180,6 +180,14 @@ func TestIncidentIsThreeShortMessages(t *testing.T) {
 			if moves := o.waiting < o.services || o.declared > 0; moves != (lastNews(s.sent, movedPrefix+"b") != "") {
 				t.Error("the owner has not heard the truth about the last writes")
 			}
+			for _, key := range []string{hostPrefix + "b", downPrefix + "b", movedPrefix + "b"} {
+				if lastNews(s.posted, key) == api.AlertBegan {
+					t.Errorf("a webhook waits for the end of %s", key)
+				}
+			}
+			if slices.ContainsFunc(s.ledger.Pending("t"), func(n api.Notification) bool { return n.Quiet }) {
+				t.Error("a person gets a quiet notification")
+			}
 			if t.Failed() {
 				t.Log(transcript(s.sent))
 			}

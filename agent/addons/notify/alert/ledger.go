@@ -70,9 +70,9 @@ func (l Ledger) find(key string) (Entry, bool) {
 	return l.Open[i], true
 }
 
-// without returns a ledger in which some causes are not open.
-func (l Ledger) without(keys ...string) Ledger {
-	l.Open = slices.DeleteFunc(slices.Clone(l.Open), func(e Entry) bool { return slices.Contains(keys, e.Key) })
+// without returns a ledger in which a cause is not open.
+func (l Ledger) without(key string) Ledger {
+	l.Open = slices.DeleteFunc(slices.Clone(l.Open), func(e Entry) bool { return e.Key == key })
 	return l
 }
 
@@ -83,6 +83,7 @@ func (l Ledger) record(o Observation, changes []change, failovers []api.Change, 
 	l.Open = slices.Clone(l.Open)
 	number := l.Version[sender]
 	messages := l.countMessage(changes, failovers)
+	quiet := len(failovers) == 0 && !slices.ContainsFunc(changes, func(c change) bool { return !l.isSurplus(c) })
 	for _, c := range changes {
 		l.Open = slices.DeleteFunc(l.Open, func(e Entry) bool { return e.Key == c.key })
 		if c.state == api.AlertEnded {
@@ -98,6 +99,7 @@ func (l Ledger) record(o Observation, changes []change, failovers []api.Change, 
 		}
 	}
 	n := compose(o, changes, failovers, len(l.Open))
+	n.Quiet = quiet
 	n.ID = fmt.Sprintf("%s-%d-%d", sender, number, o.At.Unix())
 	// A target would read of its own failure only when that is over.
 	targets = slices.DeleteFunc(slices.Clone(targets), func(id string) bool {

@@ -76,8 +76,7 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 	a := analyze(o, l)
 	w.advance(a)
 	w.busy = false
-	var changes []change
-	var surplus []string
+	var changes, surplus []change
 	pending := false
 	room := maxOpen - len(l.Open)
 	for _, key := range slices.Sorted(maps.Keys(w.tracks)) {
@@ -90,7 +89,7 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 		}
 		postponed := c.state != "" && w.postpones(a, c)
 		if c.due && !postponed && l.isSurplus(c) {
-			surplus = append(surplus, key)
+			surplus = append(surplus, c)
 		}
 		c.due = c.due && !postponed && !l.isSurplus(c)
 		if c.state != "" && (open || room >= 0) {
@@ -113,8 +112,7 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 	due := len(failovers) > 0 && o.Now-w.failoverSince >= hold || slices.ContainsFunc(changes, func(c change) bool { return c.due })
 	if w.awaitsRecovery(a, pending || len(failovers) > 0) || o.Now < w.quietUntil || !due {
 		if len(surplus) > 0 {
-			l = l.without(surplus...)
-			l.Version = l.Version.next(o.Status.Node)
+			return l.record(o, surplus, nil, o.Webhooks) // A program waits for the end of each cause that has begun.
 		}
 		return l, nil
 	}
