@@ -89,11 +89,13 @@ func (n *node) waitSamples(t *testing.T, what string, is func(sampleService, api
 	}
 }
 
+// notificationsIn returns the notifications that a person would get too.
 func notificationsIn(t *testing.T, in *inbox.Inbox) (all []api.Notification) {
 	for _, m := range in.At("/hook") {
 		var n api.Notification
 		ok(t, json.Unmarshal([]byte(m.Body), &n))
-		if len(n.Problems) != 1 || len(n.Failovers) > 0 || !strings.Contains(m.Body, "the clock was set") { // see overlookClockJump
+		ofClock := len(n.Problems) == 1 && len(n.Failovers) == 0 && strings.Contains(m.Body, "the clock was set") // see overlookClockJump
+		if !ofClock && !n.Quiet {
 			all = append(all, n)
 		}
 	}
@@ -127,7 +129,7 @@ func TestWorkloads(t *testing.T) {
 	})
 	c.auditWorkloads(t, console, urls)
 	b.Press("Overview")
-	b.See("It moves by itself.")
+	b.See("Would move automatically")
 	b.Inspect("workloads")
 	before := len(notificationsIn(t, in))
 
@@ -145,7 +147,7 @@ func TestWorkloads(t *testing.T) {
 	b.Inspect("workloads-incident")
 	message := waitFailoverMessage(t, in)
 	t.Logf("the message came %.0f s after the cut", message.At.Sub(cut).Seconds())
-	if !strings.HasPrefix(message.Message, "Do: switch n1 on") || strings.Count(message.Message, "\n- ") != 9 {
+	if !strings.HasPrefix(message.Message, "Do: switch n1 on") || !strings.Contains(message.Message, "\n- and 5 more,") {
 		t.Error("the message lacks the advice, or a service")
 	}
 

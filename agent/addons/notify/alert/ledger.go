@@ -48,6 +48,7 @@ type Entry struct {
 	Key      string      `json:"key"`
 	Problem  api.Problem `json:"problem"`
 	Flapping bool        `json:"flapping,omitempty"`
+	Messages int         `json:"messages,omitempty"` // about its incident, if that concerns services
 	// Sender and Number identify the change that reported it.
 	Sender string `json:"sender"`
 	Number uint64 `json:"number"`
@@ -69,12 +70,20 @@ func (l Ledger) find(key string) (Entry, bool) {
 	return l.Open[i], true
 }
 
+// without returns a ledger in which a cause is not open.
+func (l Ledger) without(key string) Ledger {
+	l.Open = slices.DeleteFunc(slices.Clone(l.Open), func(e Entry) bool { return e.Key == key })
+	return l
+}
+
 // record applies changes, and queues their notification.
 func (l Ledger) record(o Observation, changes []change, failovers []api.Change, targets []string) (Ledger, *api.Notification) {
 	sender := o.Status.Node
 	l.Version = l.Version.next(sender)
 	l.Open = slices.Clone(l.Open)
 	number := l.Version[sender]
+	messages := l.countMessage(changes, failovers)
+	quiet := len(failovers) == 0 && !slices.ContainsFunc(changes, func(c change) bool { return !l.isSurplus(c) })
 	for _, c := range changes {
 		l.Open = slices.DeleteFunc(l.Open, func(e Entry) bool { return e.Key == c.key })
 		if c.state == api.AlertEnded {
@@ -84,7 +93,13 @@ func (l Ledger) record(o Observation, changes []change, failovers []api.Change, 
 		p.Why, p.Do = "", ""
 		l.Open = append(l.Open, Entry{Key: c.key, Problem: p, Flapping: c.state == api.AlertFlapping, Sender: sender, Number: number})
 	}
+	for i, e := range l.Open {
+		if count := messages[incidentHost(e.Key)]; count > 0 {
+			l.Open[i].Messages = count
+		}
+	}
 	n := compose(o, changes, failovers, len(l.Open))
+	n.Quiet = quiet
 	n.ID = fmt.Sprintf("%s-%d-%d", sender, number, o.At.Unix())
 	// A target would read of its own failure only when that is over.
 	targets = slices.DeleteFunc(slices.Clone(targets), func(id string) bool {
