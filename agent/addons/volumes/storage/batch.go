@@ -2,8 +2,10 @@ package storage
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -33,6 +35,19 @@ type hostAnswer struct {
 	at    time.Time
 	facts steps.Facts
 	err   error
+}
+
+// PartOf returns what stands for a request's plan in the digest of a batch. It leaves the second host out: that is
+// chosen by its free room, which the other services are about to use.
+func (r Request) PartOf(plan api.AppPlan) string {
+	failsOver := r.App.AutoFailover != nil && *r.App.AutoFailover
+	sum := sha256.Sum256(fmt.Appendln(nil, r.To, failsOver, plan.Board, plan.Moves, plan.Makes))
+	return fmt.Sprintf("%x-", sum[:4])
+}
+
+// Agrees reports whether [Request.AgreedParts] allows a plan.
+func (r Request) Agrees(plan api.AppPlan) bool {
+	return r.AgreedParts == "" || strings.Contains(r.AgreedParts, r.PartOf(plan))
 }
 
 // look runs [steps.Look] on a host, unless that has just answered the same question.

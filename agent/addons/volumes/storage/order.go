@@ -180,7 +180,7 @@ func (c *Controller) planAndBegin(ctx context.Context, request Request) (api.App
 	case request.DryRun:
 	case d.Refused():
 		err = errors.New("nothing was begun: " + d.Plan.Obstacles[0])
-	case request.Digest != "" && request.Digest != d.Plan.Digest, request.Agrees != nil && !request.Agrees(d.Plan):
+	case request.Digest != "" && request.Digest != d.Plan.Digest, !request.Agrees(d.Plan):
 		err = ErrPlanChanged
 	case !d.NothingToDo:
 		err = d.begin(ctx)

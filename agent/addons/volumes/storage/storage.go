@@ -127,8 +127,8 @@ type Request struct {
 	WholeHost *bool  `json:"-"` // sets [plan.AutoFailover.WholeHost]
 	Known     any    `json:"-"` // what the caller has read for several requests, in a type of the workload
 	Batch     *Batch `json:"-"` // shares the hosts' answers with other requests; nil = it has its own
-	// Agrees tells whether the operator has agreed to a plan, in the place of the order's digest. It may be nil.
-	Agrees func(api.AppPlan) bool `json:"-"`
+	// AgreedParts has the [Request.PartOf] of each plan of a batch that the operator has agreed to; "" = any.
+	AgreedParts string `json:"-"`
 }
 
 // Forward sends an order to the master, with the caller's role, and adds the master's plan to the reply. source is

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -284,11 +285,8 @@ func beginsOnDeletedClaim(t *testing.T) (begins bool) {
 		synctest.Wait()
 		delete(q.objects, "/api/v1/namespaces/new/persistentvolumeclaims/new0")
 		order := api.Order{Verb: api.VerbVolumeProtect, To: api.ServiceApp("new", "new0"), App: &api.AppSpec{}}
-		agrees := func(api.AppPlan) bool {
-			begins = true
-			return false
-		}
-		_, _ = service.Controller().Submit(kube.WithView(t.Context()), storage.Request{Order: order, Agrees: agrees})
+		_, err := service.Controller().Submit(kube.WithView(t.Context()), storage.Request{Order: order, AgreedParts: "-"})
+		begins = errors.Is(err, storage.ErrPlanChanged) // Only the lack of consent has stopped it.
 	})
 	return begins
 }

@@ -3,7 +3,6 @@ package workloads
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -281,7 +280,6 @@ func (p *protector) carryOut(ctx context.Context, u *unit) {
 			u.plan.Bytes += *volume.Bytes
 		}
 	}
-	u.digest = u.digestOf(found)
 }
 
 // continueWith makes a unit stand for work that is under way, so that the command waits for it.
@@ -296,12 +294,6 @@ func (u *unit) continueWith(record *plan.Record) {
 	if record.AutoFailover != nil {
 		u.plan.Action = api.ProtectFailover
 	}
-}
-
-// digestOf leaves the second host out: it is chosen by its free room, which the other services are about to use.
-func (u *unit) digestOf(found api.AppPlan) string {
-	sum := sha256.Sum256(fmt.Appendln(nil, u.record, u.plan.Action, found.Board, found.Moves, found.Makes))
-	return fmt.Sprintf("%x-", sum[:4])
 }
 
 // request submits a unit once. A refusal is an error.
@@ -323,9 +315,7 @@ func (p *protector) request(ctx context.Context, u *unit) (api.AppPlan, error) {
 	if u.wanted.Fence || u.wanted.Unfence {
 		request.WholeHost = &u.wanted.Fence
 	}
-	request.Agrees = func(found api.AppPlan) bool {
-		return p.order.Digest == "" || strings.Contains(p.order.Digest, u.digestOf(found))
-	}
+	request.AgreedParts = p.order.Digest
 	if ctx.Err() != nil {
 		return api.AppPlan{}, errLate
 	}
@@ -337,6 +327,8 @@ func (p *protector) request(ctx context.Context, u *unit) (api.AppPlan, error) {
 		return found, errors.New(found.Obstacles[0])
 	case errors.Is(err, storage.ErrPlanChanged):
 		return found, errors.New(whyOutdated)
+	case err == nil:
+		u.digest = request.PartOf(found)
 	}
 	return found, err
 }
