@@ -62,7 +62,13 @@ type Service struct {
 // New returns the Service of an agent, for some kinds of workloads.
 func New(directory *cluster.Directory, auditor *audit.Auditor, runner *jobs.Runner, supervisor *mastership.Supervisor, mover *pods.Mover, kinds ...Kind) *Service {
 	return &Service{
-		Hosts:      clusterHosts{Directory: directory, Runner: runner, mastership: supervisor, mover: mover, calls: new(callLimit)},
+		Hosts: clusterHosts{
+			Directory:  directory,
+			Runner:     runner,
+			mastership: supervisor,
+			mover:      mover,
+			calls:      new(callLimit),
+		},
 		Log:        directory.Log,
 		Kinds:      kinds,
 		cluster:    directory,

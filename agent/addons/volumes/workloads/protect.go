@@ -67,7 +67,13 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 	if err != nil {
 		return reply, err
 	}
-	p := protector{order: order, volumes: listed.Volumes, records: seen.Records, submit: controller.Submit, refusals: &s.refusals}
+	p := protector{
+		order:    order,
+		volumes:  listed.Volumes,
+		records:  seen.Records,
+		submit:   controller.Submit,
+		refusals: &s.refusals,
+	}
 	if p.readers, err = readReaders(ctx, controller.Kube, seen); err != nil {
 		return reply, err
 	}
