@@ -61,6 +61,9 @@ contents:
   - src: systemd/relevo-step@.service
     dst: /usr/lib/systemd/system/relevo-step@.service
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: systemd/relevo-late-step@.service
+    dst: /usr/lib/systemd/system/relevo-late-step@.service
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: packaging/generator
     dst: /usr/lib/systemd/system-generators/relevo-generator
     file_info: {mode: 0755, mtime: "${MTIME}"}

@@ -62,6 +62,11 @@ func (n *Notifier) Ready() { n.send("READY=1") }
 // Stopping reports that the service is about to end.
 func (n *Notifier) Stopping() { n.send("STOPPING=1") }
 
+// ExtendTimeout gives the service at least d more to finish its start or its stop.
+func (n *Notifier) ExtendTimeout(d time.Duration) {
+	n.send(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", d.Microseconds()))
+}
+
 // Reloading reports that the service reads its configuration. Ready ends that state.
 func (n *Notifier) Reloading() {
 	var ts unix.Timespec

@@ -89,14 +89,14 @@ func (m *Manager) RunSandbox(ctx context.Context, s Sandbox) error {
 		return fmt.Errorf("%w: %w", err, ErrCanceled)
 	case isError(err, "UnitExists"): // an earlier agent's sandbox is slow to end, and may have touched the same files
 		return errors.Join(fmt.Errorf("%w: %w", err, ErrCanceled), m.EndSandbox(ctx, s.Name))
-	case err != nil && !errors.Is(err, ErrCanceled) && m.shuttingDown(ctx):
+	case err != nil && !errors.Is(err, ErrCanceled) && m.ShuttingDown(ctx):
 		return fmt.Errorf("%w; the host is shutting down: %w", err, ErrCanceled)
 	}
 	return err
 }
 
-// shuttingDown reports whether the host goes down. systemd then refuses new units, and ends those that run.
-func (m *Manager) shuttingDown(ctx context.Context) bool {
+// ShuttingDown reports whether the host goes down. systemd then refuses new units, and ends those that run.
+func (m *Manager) ShuttingDown(ctx context.Context) bool {
 	conn, err := m.connect(ctx)
 	if err != nil {
 		return false

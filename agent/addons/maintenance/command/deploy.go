@@ -182,13 +182,20 @@ func newJobStopCommand(a *cli.App, what string) *cobra.Command {
 
 // NewStepCommand returns the command of relevo-step@.service.
 func NewStepCommand(a *cli.App, steps func() map[string]step.Step) *cobra.Command {
-	return &cobra.Command{Use: "step ID", Hidden: true, Args: cobra.ExactArgs(1), Short: "Carry out a step of a job; systemd starts it",
+	var late bool
+	cmd := &cobra.Command{Use: "step ID", Hidden: true, Args: cobra.ExactArgs(1), Short: "Carry out a step of a job; systemd starts it",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := step.Run(cmd.Context(), step.Dir, args[0], steps(), a.Stdout); err != nil {
+			list := steps()
+			if late {
+				step.OnlyLate(list)
+			}
+			if err := step.Run(cmd.Context(), step.Dir, args[0], list, a.Stdout); err != nil {
 				return fmt.Errorf("the agent has systemd start this command for `relevo deploy` and `relevo app`, it is not for use by hand: %w", err)
 			}
 			return nil
 		}}
+	cmd.Flags().BoolVar(&late, "late", false, "the host is shutting down")
+	return cmd
 }
 
 // giveKubeconfig writes an administrator's kubeconfig for the person behind sudo. A file that is there stays.

@@ -27,8 +27,22 @@ type Step struct {
 	Question bool
 	// Urgent means that it does not wait for another step.
 	Urgent bool
-	Limit  time.Duration
-	Do     func(ctx context.Context, args json.RawMessage, r *Report) (answer any, err error)
+	// Late means that it may also begin while the host shuts down.
+	Late  bool
+	Limit time.Duration
+	Do    func(ctx context.Context, args json.RawMessage, r *Report) (answer any, err error)
+}
+
+// OnlyLate makes the steps of a list fail that may not begin while the host shuts down.
+func OnlyLate(list map[string]Step) {
+	for name, s := range list {
+		if !s.Late {
+			s.Do = func(context.Context, json.RawMessage, *Report) (any, error) {
+				return nil, errors.New("it is shutting down")
+			}
+			list[name] = s
+		}
+	}
 }
 
 // Report takes the progress of a step. One goroutine uses it.
@@ -38,6 +52,7 @@ type Report struct {
 
 	path    string
 	log     io.Writer
+	lock    *os.File // nil = the step runs beside others
 	outcome Outcome
 	counted time.Time
 }
@@ -132,10 +147,9 @@ func run(ctx context.Context, dir string, o Order, list map[string]Step, r *Repo
 			return nil, err
 		}
 		defer lock.Close()
-		for unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
-			if r.Note("an earlier step is still running"); !wait.For(ctx, AwaitLimit/4) {
-				return nil, errStopped
-			}
+		r.lock = lock
+		if err := r.awaitLock(ctx); err != nil {
+			return nil, err
 		}
 	}
 	limited, cancel := context.WithTimeout(ctx, s.Limit)
@@ -148,6 +162,28 @@ func run(ctx context.Context, dir string, o Order, list map[string]Step, r *Repo
 		err = fmt.Errorf("it gave up after %v: %w", s.Limit, err)
 	}
 	return answer, err
+}
+
+func (r *Report) awaitLock(ctx context.Context) error {
+	for unix.Flock(int(r.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+		r.Note("an earlier step is still running")
+		if !wait.For(ctx, AwaitLimit/4) {
+			return errStopped
+		}
+	}
+	return nil
+}
+
+// Yield lets other steps run on this host while this one waits for their work, such as the move of a volume.
+func (r *Report) Yield(ctx context.Context, await func() error) error {
+	if r.lock == nil {
+		return await()
+	}
+	if err := unix.Flock(int(r.lock.Fd()), unix.LOCK_UN); err != nil {
+		return fmt.Errorf("unlock %s: %w", r.lock.Name(), err)
+	}
+	err := await()
+	return cmp.Or(r.awaitLock(ctx), err)
 }
 
 var errStopped = errors.New("it was stopped")

@@ -76,6 +76,7 @@ type Manager interface {
 	Stop(ctx context.Context, unit string) error
 	State(ctx context.Context, unit string) (systemd.State, error)
 	Down(ctx context.Context, unit string) (bool, error)
+	ShuttingDown(ctx context.Context) bool
 }
 
 // Units is the agent's side.
@@ -85,6 +86,9 @@ type Units struct {
 }
 
 func unit(id string) string { return "relevo-step@" + id + ".service" }
+
+// lateUnit takes the place of unit while the host shuts down; see [Step.Late].
+func lateUnit(id string) string { return "relevo-late-step@" + id + ".service" }
 
 func orderFile(dir, id string) string   { return filepath.Join(dir, id+".order") }
 func outcomeFile(dir, id string) string { return filepath.Join(dir, id+".outcome") }
@@ -121,7 +125,10 @@ func (u Units) start(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
 	err := u.Manager.Start(ctx, unit(id))
-	if _, absent := os.Lstat(outcomeFile(u.Dir, id)); absent == nil { // a quick step has ended before its unit is seen active
+	if err != nil && !Exists(outcomeFile(u.Dir, id)) && u.Manager.ShuttingDown(ctx) {
+		err = u.Manager.Start(ctx, lateUnit(id))
+	}
+	if Exists(outcomeFile(u.Dir, id)) { // a quick step has ended before its unit is seen active
 		return nil
 	}
 	return err
@@ -152,6 +159,9 @@ func (u Units) Await(ctx context.Context, id string) (Outcome, error) {
 		}
 	}
 	down, err := u.Manager.Down(ctx, unit(id)) // before the outcome, which the unit writes before it ends
+	if err == nil && down && u.Manager.ShuttingDown(ctx) {
+		down, err = u.Manager.Down(ctx, lateUnit(id))
+	}
 	if err != nil {
 		return Outcome{}, err
 	}
@@ -163,4 +173,9 @@ func (u Units) Await(ctx context.Context, id string) (Outcome, error) {
 }
 
 // Stop ends a step.
-func (u Units) Stop(ctx context.Context, id string) error { return u.Manager.Stop(ctx, unit(id)) }
+func (u Units) Stop(ctx context.Context, id string) error {
+	if u.Manager.ShuttingDown(ctx) {
+		return u.Manager.Stop(ctx, lateUnit(id)) // The shutdown stops the other.
+	}
+	return u.Manager.Stop(ctx, unit(id))
+}

@@ -21,12 +21,17 @@ type manager struct {
 	dir  string
 	list map[string]Step
 
-	mu     sync.Mutex
-	starts int
-	runs   map[string]context.CancelFunc
+	mu       sync.Mutex
+	starts   int
+	stopping bool // the host is shutting down
+	runs     map[string]context.CancelFunc
 }
 
 func (m *manager) Start(_ context.Context, unit string) error {
+	name, id, _ := strings.Cut(strings.TrimSuffix(unit, ".service"), "@")
+	if m.stopping && name != "relevo-late-step" {
+		return errors.New("the transaction is destructive")
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	if unit == "relevo-step@quick.service" {
 		defer cancel()
@@ -36,7 +41,6 @@ func (m *manager) Start(_ context.Context, unit string) error {
 	defer m.mu.Unlock()
 	m.starts, m.runs[unit] = m.starts+1, cancel
 	go func() {
-		id := strings.TrimSuffix(strings.TrimPrefix(unit, "relevo-step@"), ".service")
 		if id != "killed" {
 			_ = Run(ctx, m.dir, id, m.list, io.Discard)
 		}
@@ -63,6 +67,52 @@ func (m *manager) State(_ context.Context, unit string) (systemd.State, error) {
 func (m *manager) Down(ctx context.Context, unit string) (bool, error) {
 	state, err := m.State(ctx, unit)
 	return state.Down(), err
+}
+
+func (m *manager) ShuttingDown(context.Context) bool { return m.stopping }
+
+func TestStepsDuringAShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := func(context.Context, json.RawMessage, *Report) (any, error) {
+			time.Sleep(3 * AwaitLimit)
+			return nil, nil
+		}
+		m := &manager{dir: t.TempDir(), stopping: true, runs: map[string]context.CancelFunc{}}
+		m.list = map[string]Step{"copy": {Limit: time.Hour, Late: true, Do: slow}, "install": {Limit: time.Hour, Do: slow}}
+		OnlyLate(m.list)
+		units := Units{Dir: m.dir, Manager: m}
+		for name, want := range map[string]string{"copy": "", "install": "it is shutting down"} {
+			var out Outcome
+			_, err := units.Begin(t.Context(), Order{ID: name, Name: name})
+			for err == nil && !out.Ended() {
+				out, err = units.Await(t.Context(), name)
+			}
+			if err != nil || out.Note != want {
+				t.Errorf("%s: %+v, %v", name, out, err)
+			}
+		}
+	})
+}
+
+func TestYieldLetsAnotherStepRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		list := map[string]Step{"move": {Limit: time.Hour, Do: func(context.Context, json.RawMessage, *Report) (any, error) { return nil, nil }}}
+		start := func(ctx context.Context, name string) error {
+			_, err := run(ctx, dir, Order{Name: name}, list, &Report{path: outcomeFile(dir, name), log: io.Discard})
+			return err
+		}
+		list["check"] = Step{Limit: time.Hour, Do: func(ctx context.Context, _ json.RawMessage, r *Report) (any, error) {
+			err := r.Yield(ctx, func() error { return start(ctx, "move") })
+			if !Running(dir) {
+				t.Error("it has not taken the lock again")
+			}
+			return nil, err
+		}}
+		if err := start(t.Context(), "check"); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestUnits(t *testing.T) {

@@ -42,6 +42,7 @@ type Host struct {
 	// The hooks may be nil.
 	OnCommand func(line string) (string, error)
 	OnOrder   func(api.Order) (api.Done, error)
+	OnApps    func() // before Applications is read
 	OnNode    func(api.NodeRequest, *api.NodeState) error
 
 	Log    []string // commands, orders, "drain" and "uncordon"
@@ -156,6 +157,9 @@ func (agent) Members(context.Context) (api.Members, error)         { return api.
 func (agent) K3sKeys(context.Context, string) (api.K3sKeys, error) { return api.K3sKeys{}, nil }
 
 func (a agent) Apps(context.Context) (api.Apps, error) {
+	if a.h.OnApps != nil {
+		a.h.OnApps()
+	}
 	return api.Apps{Apps: slices.Clone(a.h.Applications), Unknown: a.h.AppsUnknown}, nil
 }
 
@@ -184,6 +188,9 @@ func (a agent) Stream(_ context.Context, _ string, _ url.Values, body io.Reader)
 	if req.Replace == api.ReplaceFinish {
 		h.Log = append(h.Log, "replace")
 	}
+	if req.Evacuate != "" && !h.Did("evacuate") {
+		h.Log = append(h.Log, "evacuate")
+	}
 	if req.Drain && len(req.Only) == 0 {
 		h.Log = append(h.Log, "drain")
 	}
@@ -199,6 +206,7 @@ type manager struct{ h *Host }
 
 func (manager) Start(context.Context, string) error       { return nil }
 func (manager) ResetFailed(context.Context, string) error { return nil }
+func (manager) ShuttingDown(context.Context) bool         { return false }
 func (manager) Reload(context.Context) error              { return nil }
 
 func (m manager) Stop(ctx context.Context, unit string) error {
