@@ -142,6 +142,7 @@ type App struct {
 	URL       string   `json:"url,omitempty"`            // by name; only http and https open in a browser
 	ByAddress string   `json:"url_by_address,omitempty"` // for clients without mDNS
 	Board     string   `json:"board,omitempty"`
+	Home      string   `json:"home,omitempty"`       // the host that it has left for a planned stop, and will return to
 	Folder    string   `json:"folder,omitempty"`     // of its data there; "" = it keeps none
 	CopyBoard string   `json:"copy_board,omitempty"` // has the newest copy; "" = there is none
 	Uncopied  []string `json:"uncopied,omitempty"`   // hostPath volumes, which no copy has

@@ -93,6 +93,8 @@ type JobBoard struct {
 	Goes     []string `json:"goes,omitempty"`  // the data that is deleted
 	Files    []string `json:"files,omitempty"` // that a change of the virtual IP edits
 	Waits    *Waiting `json:"waits,omitempty"` // in the plan of an update
+	// Services is in the plan of an update or a reboot.
+	Services []Departure `json:"services,omitempty"`
 }
 
 // JobStep is one step of the fixed list that the root unit of a board knows. A stage begins when the one before is

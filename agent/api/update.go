@@ -21,6 +21,7 @@ type UpdateSpec struct {
 	Evict       float64 `json:"evict_seconds,omitempty"` // how long pods may take to leave a board; 0 = five minutes
 	NoBackup    bool    `json:"no_backup,omitempty"`
 	NoRehearsal bool    `json:"no_rehearsal,omitempty"`
+	NoMove      bool    `json:"no_move,omitempty"` // protected services stay on a host that reboots
 }
 
 // Waiting tells what waits on a board.
@@ -40,7 +41,8 @@ type Waiting struct {
 // PathUpdateNode is the stream by which a host sends a [NodeRequest] to the master, which responds with a [NodeState].
 const PathUpdateNode = "/v1/update/node"
 
-// NodeRequest asks for the state of a Node, and optionally changes it. Older masters ignore Only, Workloads, Address and Replace.
+// NodeRequest asks for the state of a Node, and optionally changes it. Older masters ignore Only, Workloads, Address, Replace
+// and Evacuate.
 type NodeRequest struct {
 	Name      string   `json:"name"`
 	Drain     bool     `json:"drain,omitempty"`     // cordon it, and evict its pods
@@ -51,6 +53,8 @@ type NodeRequest struct {
 	Address netip.Addr `json:"address,omitzero"`
 	// Replace moves the stateless pods ahead of a drain.
 	Replace ReplacePhase `json:"replace,omitempty"`
+	// Evacuate cordons the Node, and moves the protected services of the asking host. It is an ID for this one stop.
+	Evacuate string `json:"evacuate,omitempty"`
 }
 
 // ReplacePhase is a phase in the replacement of a Node's stateless pods.
@@ -65,7 +69,7 @@ const (
 )
 
 // Cordons reports whether the request cordons the Node.
-func (r NodeRequest) Cordons() bool { return r.Drain || r.Replace == ReplaceStart }
+func (r NodeRequest) Cordons() bool { return r.Drain || r.Replace == ReplaceStart || r.Evacuate != "" }
 
 // NodeState is the state of a Node. It is empty if the Node does not exist.
 type NodeState struct {
@@ -75,6 +79,24 @@ type NodeState struct {
 	Remaining     []string            `json:"left,omitempty"`   // pods that a drain still waits for, each with the reason
 	RemainingUIDs []string            `json:"left_uids,omitempty"`
 	Workloads     map[string]Workload `json:"workloads,omitempty"` // by kind, namespace and name
+	Held          bool                `json:"held,omitempty"`      // it has a cordon that is not relevo's
+	Evacuation    Evacuation          `json:"evacuation,omitzero"`
+}
+
+// Evacuation tells how far the applications and protected volumes of a host that stops have left it.
+type Evacuation struct {
+	Pending []string `json:"pending,omitempty"` // those that the host should wait for
+	Moved   []string `json:"moved,omitempty"`   // those that will return to it
+	Failed  []string `json:"failed,omitempty"`  // a sentence for each move that has failed
+}
+
+// Departure tells what becomes of an application or a protected volume before its host reboots. Without To and Why
+// that could not be checked.
+type Departure struct {
+	Name string `json:"name"`
+	From string `json:"from"`
+	To   string `json:"to,omitempty"`  // it moves there, and returns afterwards
+	Why  string `json:"why,omitempty"` // it stays
 }
 
 // Workload counts the pods of one controller in the whole cluster; for a DaemonSet, on one Node.

@@ -28,6 +28,7 @@ func (c *Client) MaintainNode(ctx context.Context, req api.NodeRequest) (state a
 	state.Boot = node.Status.NodeInfo.BootID
 	state.Ready = node.Ready()
 	state.Address = node.internalIPv4()
+	state.Held = node.CordonedByOperator()
 	switch {
 	case req.Address.Is4():
 		err = c.readdress(ctx, &node, req.Address)

@@ -122,9 +122,11 @@ func (c *Client) Warning(ctx context.Context, p Pod) string {
 type Node struct {
 	Name, Architecture, Address string
 	Labels                      map[string]string
-	Boot                        string    // as its kubelet last reported it
-	Memory                      string    // that pods may request
-	Closed                      string    // why it takes no new pod; "" = it does
+	Boot                        string // as its kubelet last reported it
+	Memory                      string // that pods may request
+	Closed                      string // why it takes no new pod; "" = it does
+	Cordoned                    bool
+	InMaintenance               bool      // that cordon is relevo's
 	NotReady                    string    // why; "" = it is Ready, or has no such condition yet
 	Unheard                     bool      // its kubelet has been silent for a while
 	SilentSince                 time.Time // when Kubernetes gave its kubelet up; zero = it has not
@@ -170,6 +172,8 @@ func (n *APINode) summary() Node {
 	s := Node{Name: n.Name, Labels: n.Labels, Architecture: n.Status.NodeInfo.Architecture, Memory: n.Status.Allocatable.Memory}
 	s.Boot = n.Status.NodeInfo.BootID
 	s.FencedBoot = n.Annotations[fencedBoot]
+	s.Cordoned = n.Spec.Unschedulable
+	s.InMaintenance = s.Cordoned && !n.CordonedByOperator()
 	for _, a := range n.Status.Addresses {
 		if a.Type == "InternalIP" && s.Address == "" {
 			s.Address = a.Address

@@ -122,6 +122,9 @@ func showAppNotes(p *cli.Printer, x api.App) {
 	if x.Work != nil {
 		note(cli.Yellow, describeWork(x.Work))
 	}
+	if x.Home != "" && x.Work == nil {
+		note(cli.Bold, "it returns to "+x.Home+" when that host takes pods again")
+	}
 	if x.Why != "" {
 		note(cli.Red, x.Why)
 	}

@@ -60,6 +60,7 @@ var appStepTitles = map[string]string{
 	plan.Switch:          "changing its host",
 	plan.Purge:           "deleting its data",
 	plan.Forget:          "deleting its namespace",
+	plan.Overdue:         "waiting for its host",
 	plan.Revoke:          "ending the lease of its host",
 	plan.Settle:          "waiting for its former pods to end",
 	apps.StepDirectory:   "creating its folder",

@@ -159,10 +159,8 @@ func (t *Task) confirmUnused(ctx context.Context) error {
 // hasRun reports whether a container of a pod has started. Init containers and Jobs serve nobody, so they count only
 // by what they do with the data.
 func hasRun(pod kube.Pod) bool {
-	for _, owner := range pod.Metadata.OwnerReferences {
-		if owner.Kind == "Job" {
-			return false
-		}
+	if isJobPod(pod) {
+		return false
 	}
 	return pod.Ready() || slices.ContainsFunc(pod.Status.ContainerStatuses, func(status kube.ContainerStatus) bool {
 		return status.ContainerID != "" || status.RestartCount > 0

@@ -129,19 +129,21 @@ func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBacku
 	if err != nil {
 		return result, err
 	}
-	return result, awaitCopy(ctx, name, s.statesOfKind, func() bool {
+	return result, AwaitCopy(ctx, name, s.statesOfKind, func() bool {
 		now, err := s.cluster.AgreedView(ctx)
 		return err == nil && now.Term == before.Term
 	})
 }
 
-var errMasterChanged = errors.New("the master may have changed during the copy, so its result is not known: try again")
+// ErrMasterChanged means that a copy has to be requested again.
+var ErrMasterChanged = errors.New("the master may have changed during the copy, so its result is not known: try again")
 
 // pollPatience is how long the master may fail to report on a copy. The copy continues meanwhile.
 const pollPatience = 30 * time.Second
 
-// awaitCopy polls the status of a workload until its requested copy has succeeded or failed.
-func awaitCopy(ctx context.Context, name string, statesOfKind func(context.Context, string) ([]api.App, error), sameTerm func() bool) error {
+// AwaitCopy polls the status of a workload until its requested copy has succeeded or failed. sameTerm reports
+// whether the master that took the request is still in office.
+func AwaitCopy(ctx context.Context, name string, statesOfKind func(context.Context, string) ([]api.App, error), sameTerm func() bool) error {
 	for wait.For(ctx, time.Second/2) {
 		var states []api.App
 		err := wait.Retry(ctx, pollPatience, func() (err error) {
@@ -157,7 +159,7 @@ func awaitCopy(ctx context.Context, name string, statesOfKind func(context.Conte
 		case states[i].Failed != nil:
 			return errors.New(states[i].Failed.Why)
 		case states[i].Work == nil && !sameTerm(): // A new master's replica may have lacked the request.
-			return errMasterChanged
+			return ErrMasterChanged
 		case states[i].Work == nil: // The master saved the work before it answered, so no work means that it is done.
 			return nil
 		}

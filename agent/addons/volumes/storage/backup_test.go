@@ -16,7 +16,7 @@ func TestAwaitCopyOutlastsSilence(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			begin := time.Now()
 			done := false
-			err := awaitCopy(t.Context(), "notes", func(context.Context, string) ([]api.App, error) {
+			err := AwaitCopy(t.Context(), "notes", func(context.Context, string) ([]api.App, error) {
 				switch {
 				case time.Since(begin) < silence:
 					return nil, ErrNotServing
@@ -36,8 +36,8 @@ func TestAwaitCopyOutlastsSilence(t *testing.T) {
 func TestAwaitCopyDistrustsNewMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		idle := func(context.Context, string) ([]api.App, error) { return []api.App{{Name: "notes"}}, nil }
-		if err := awaitCopy(t.Context(), "notes", idle, func() bool { return false }); !errors.Is(err, errMasterChanged) {
-			t.Errorf("got %v, want %v", err, errMasterChanged)
+		if err := AwaitCopy(t.Context(), "notes", idle, func() bool { return false }); !errors.Is(err, ErrMasterChanged) {
+			t.Errorf("got %v, want %v", err, ErrMasterChanged)
 		}
 	})
 }

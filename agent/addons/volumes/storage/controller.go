@@ -170,7 +170,7 @@ func (c *Controller) watchHosts() {
 		}
 	}
 	var previousStates plan.HostStates
-	var podsCheckedAt time.Time
+	var podsCheckedAt, homesCheckedAt time.Time
 	var paused bool
 	lostSince := map[string]time.Time{}
 	for {
@@ -184,6 +184,10 @@ func (c *Controller) watchHosts() {
 				c.updateDownCounts()
 			}
 			c.clearEndedPressure(records)
+			if time.Since(homesCheckedAt) >= watchEvery { // A worker that is woken wakes this loop in turn.
+				homesCheckedAt = time.Now()
+				c.wakeReturners(records)
+			}
 			currentStates := c.hostStates(records...)
 			c.notifyWorkers(previousStates, currentStates)
 			// `relevo pause` blocks automatic failovers, so the goroutines that decide on them (guards) look again.
@@ -313,8 +317,8 @@ func (c *Controller) switchOffOverdue(lost map[string]bool, lostSince map[string
 }
 
 // notifyWorkers wakes all workers, and the guards that decide on automatic failovers, if the state of a host has
-// changed. It interrupts the workers that use a host which has just been declared off, since their current step may be
-// waiting for that host.
+// changed. It interrupts the workers that use a host which has just been declared off, and the departures that have lost
+// a host, since their current step may be waiting for that host.
 func (c *Controller) notifyWorkers(before, now plan.HostStates) {
 	if maps.Equal(before.Alive, now.Alive) && maps.Equal(before.Off, now.Off) && maps.Equal(before.DiskFailed, now.DiskFailed) {
 		return
@@ -324,8 +328,10 @@ func (c *Controller) notifyWorkers(before, now plan.HostStates) {
 	defer c.mu.Unlock()
 	for _, w := range c.workers {
 		wait.Wake(w.wake)
+		work := w.state.record.Work
+		departs := work.IsDeparture() && work.NeedsPrimary()
 		if slices.ContainsFunc(w.state.record.PlacesInUse(), func(p plan.Place) bool {
-			return now.Off[p.Host] && !before.Off[p.Host]
+			return (now.Off[p.Host] && !before.Off[p.Host]) || (departs && before.Alive[p.Host] && !now.Alive[p.Host])
 		}) {
 			w.state.interrupt()
 		}

@@ -8,6 +8,8 @@ import (
 
 var offUsedCopy, offLateStart, offHostEvidence, offReturn, offTargetCheck, offYield, offRevoke, offSettle, offMoveLimit, offVouching, offEarlierCopy bool
 
+var offLastCopy, offDrainCheck, offBudget bool
+
 // SwitchOff disables one safety step of automatic failover, so that a test can prove that the simulation notices its
 // absence. protections.go describes them, and "" enables all again.
 func SwitchOff(step string) {
@@ -20,6 +22,9 @@ func SwitchOff(step string) {
 	offMoveLimit = step == "move limit"
 	offVouching = step == "vouching"
 	offEarlierCopy = step == "earlier copy"
+	offLastCopy = step == "last copy"
+	offDrainCheck = step == "drain check"
+	offBudget = step == "budget"
 	offRevoke = step == plan.Revoke
 	offSettle = step == plan.Settle
 }

@@ -26,6 +26,8 @@ const (
 	unsuitablePoll = 20 * time.Second
 	// revokeLimit is how long a failover waits for the voters to save the revocation.
 	revokeLimit = time.Minute
+	// guardLimit is how long the end of an operation waits for the guard's next check.
+	guardLimit = 10 * time.Second
 )
 
 // syncGuard makes sure that a worker has a guard exactly while its record has automatic failover. The guard is the
@@ -64,8 +66,9 @@ func (c *Controller) wakeGuards() {
 
 // guardReport is the last finding of a guard.
 type guardReport struct {
-	host     string // the primary that was checked; empty before the first check
-	alive    bool   // whether that host answered
+	at       time.Time // when the check began
+	host     string    // the primary that was checked; empty before the first check
+	alive    bool      // whether that host answered
 	decision plan.Decision
 	since    time.Time // since when the decision has been to wait
 
@@ -81,6 +84,7 @@ func (c *Controller) runGuard(ctx context.Context, w *worker) {
 			wait.On(ctx, w.wakeGuard)
 			continue
 		}
+		c.noticeDrain(ctx, &state.record)
 		report := c.checkPrimary(ctx, state)
 		if ctx.Err() != nil {
 			return
@@ -112,7 +116,7 @@ func (c *Controller) runGuard(ctx context.Context, w *worker) {
 // failover, if anything, and since when.
 func (c *Controller) checkPrimary(ctx context.Context, state workerState) guardReport {
 	primary := state.record.Primary.Host
-	report := guardReport{host: primary, alive: c.Hosts.Alive(primary)}
+	report := guardReport{at: time.Now(), host: primary, alive: c.Hosts.Alive(primary)}
 	if !report.alive {
 		report.decision = c.observeAndDecide(ctx, state, plan.DecideFailover)
 		// The decision examines the target last. Until then a new master could not tell whether the volume will move.
@@ -133,6 +137,18 @@ func (c *Controller) checkPrimary(ctx context.Context, state workerState) guardR
 		}
 	}
 	return report
+}
+
+// awaitGuard lets the guard check the pods that have just become ready. Otherwise the operation would end with a
+// warning that is out of date. Nobody waits for the end of a failover.
+func (t *Task) awaitGuard(ctx context.Context) {
+	if !t.Record.NeedsLease() || !t.Record.ShouldRun() || t.Record.Work.Verb == api.VerbLost {
+		return
+	}
+	since := time.Now()
+	wait.Wake(t.worker.wakeGuard)
+	for t.controller.stateOf(t.Record.Name).guard.at.Before(since) && time.Since(since) < guardLimit && wait.For(ctx, 100*time.Millisecond) {
+	}
 }
 
 // needsEarlyCheck reports whether the target is unchecked, and was not tried a moment ago.

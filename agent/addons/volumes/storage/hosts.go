@@ -62,6 +62,7 @@ type Kubernetes interface {
 	ListPath(ctx context.Context, namespace, apiVersion, kind string) (string, error)
 	Pods(ctx context.Context, namespace, label string) ([]kube.Pod, error)
 	Warning(ctx context.Context, p kube.Pod) string
+	CheckEviction(ctx context.Context, namespace, name string) error
 	NodeList(ctx context.Context) ([]kube.Node, error)
 	NodeLease(ctx context.Context, node string) (kube.NodeLease, error)
 	MarkFenced(ctx context.Context, node, host, boot string) error

@@ -103,18 +103,23 @@ func (t *Task) podPath(pod string) string {
 }
 
 // stopPods makes one attempt to end the workload's pods, and returns nil when none is left. If the primary's kubelet
-// is dead but its agent answers, the agent kills their processes.
+// is dead but its agent answers, as during a shutdown, the agent kills their processes.
 func (t *Task) stopPods(ctx context.Context) error {
 	stopErr := t.workload.Stop(ctx, t)
 	if stopErr == nil {
 		return nil
 	}
 	// Pods may be left. Wherever the agent cannot help, return stopErr so that the caller tries again.
-	if !t.Hosts.Alive(t.Record.Primary.Host) {
+	primary := t.Record.Primary.Host
+	if !t.Hosts.Alive(primary) && t.Record.Work.IsDeparture() { // It must not hold up the failover.
+		return wait.Permanent(fmt.Errorf("%s %w", primary, errNoAnswer))
+	}
+	if !t.Hosts.Alive(primary) {
 		return stopErr
 	}
 	nodes, err := t.Kube.NodeList(ctx)
-	if node, _ := NodeNamed(nodes, t.Record.Primary.Node); err != nil || !node.Unheard {
+	node, _ := NodeNamed(nodes, t.Record.Primary.Node)
+	if err != nil || (!node.Unheard && !isStopping(t.Hosts, primary)) {
 		return stopErr
 	}
 	pods, err := t.workload.Pods(ctx, t.Record)
@@ -125,12 +130,37 @@ func (t *Task) stopPods(ctx context.Context) error {
 	if err != nil || len(pods) == 0 {
 		return stopErr
 	}
-	if err := t.RunOnHost(ctx, t.Record.Primary, steps.Terminate, steps.Args{Pods: uidsOf(pods)}, nil); err != nil {
+	args := steps.Args{Pods: uidsOf(pods)}
+	if !node.Unheard { // The shutdown will not wait for longer than the pods have asked for.
+		args.Grace = graceLeft(pods, time.Now())
+	}
+	if err := t.RunOnHost(ctx, t.Record.Primary, steps.Terminate, args, nil); err != nil {
 		return err
 	}
 	const exceptNoNode = ""
 	const force = true // The processes are gone, and the kubelet will not report that.
 	return t.DeletePods(ctx, pods, exceptNoNode, force)
+}
+
+// graceLeft returns the time until the grace periods of some terminating pods have ended, and at least two seconds.
+func graceLeft(pods []kube.Pod, now time.Time) time.Duration {
+	left := 2 * time.Second
+	for _, pod := range pods {
+		if end, err := time.Parse(time.RFC3339, pod.Metadata.DeletionTimestamp); err == nil {
+			left = max(left, end.Sub(now))
+		}
+	}
+	return left
+}
+
+// isJobPod reports whether a Job has created a pod.
+func isJobPod(pod kube.Pod) bool {
+	for _, owner := range pod.Metadata.OwnerReferences {
+		if owner.Kind == "Job" {
+			return true
+		}
+	}
+	return false
 }
 
 // uidsOf returns the UID of each pod.

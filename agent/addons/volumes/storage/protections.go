@@ -14,5 +14,8 @@ const (
 	offYield        = false // no copy is made while a pod is awaited
 	offMoveLimit    = false // a volume leaves one full host after the other
 	offVouching     = false // a volume is restored after a replacement although the old host may run
+	offLastCopy     = false // a departure goes on without its last copy if the primary has gone
+	offDrainCheck   = false // a cordon alone moves a volume
+	offBudget       = false // a departure ends pods that a disruption budget holds
 	offEarlierCopy  = false // the last copy of a deleted claim is replaced or expires, although its successor runs empty
 )

@@ -55,6 +55,10 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 		Refills:    record.DeclaredOff == record.Primary.Host && !c.Hosts.Paused(),
 		Leaving:    record.Work.Leaves(),
 		Stuck:      state.whyStuck(),
+		Parked:     record.Work.IsParked(),
+	}
+	if state.departure.host == record.Primary.Host && (record.NeedsLease() || s.Parked) { // No drain renews the request of another.
+		s.Stays = state.departure.refusal
 	}
 	if work := record.Work; work != nil && work.Step() == plan.Back && !c.Hosts.Alive(work.Target.Host) {
 		s.StuckOn = work.Target.Host
@@ -140,7 +144,7 @@ func (s workerState) dataIsGone() bool {
 // whyStuck returns the error of a step that should have ended long ago, or "".
 func (s workerState) whyStuck() string {
 	work := s.record.Work
-	if work == nil || time.Since(s.revisedAt) < stuckAfter || slices.Contains([]string{plan.Pull, plan.CopyData, plan.Await}, work.Step()) {
+	if work == nil || time.Since(s.revisedAt) < stuckAfter || slices.Contains([]string{plan.Pull, plan.CopyData, plan.Overdue, plan.Await}, work.Step()) {
 		return ""
 	}
 	return s.progress

@@ -72,6 +72,7 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 		AppInfo:  release.Info,
 		Own:      release.Own,
 		Board:    record.Primary.Host,
+		Home:     record.Home.Host,
 		Folder:   plan.DataFolder(record.Name, record.Primary),
 		CameBack: record.LastRecovery,
 		Failed:   record.Failed,
@@ -118,16 +119,10 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 	// it is left to the cases that report that host.
 	work := record.Work
 	switch {
-	case work != nil && (!work.OnlyAwaitsPods() || c.Hosts.Alive(record.Primary.Host)):
+	case work != nil && ((!work.OnlyAwaitsPods() && !work.IsParked()) || c.Hosts.Alive(record.Primary.Host)):
 		app.State = api.AppWorking
-		app.Work = &api.AppWork{
-			Verb:    work.Verb,
-			Step:    work.Step(),
-			Done:    work.Done,
-			Steps:   len(work.Steps),
-			Note:    state.progress,
-			Undoing: work.RollbackReason != "",
-		}
+		app.Work = new(work.Progress())
+		app.Work.Note = state.progress
 	case c.awaitsVerification(record.Name) && record.ShouldRun():
 		// A new master does not trust the record before it has compared it with the hosts' disks. Show that as a start.
 		app.State = api.AppWorking

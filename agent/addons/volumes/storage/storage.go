@@ -94,6 +94,8 @@ func (s *Service) Controller() *Controller { return s.controller.Load() }
 // Register adds the handler for requests, and the streams for copies and backups, to the agent's routes.
 func (s *Service) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathOrder, s.handleOrder)
+	rpc.Handle(mux, PathShutdown, s.handleShutdown)
+	rpc.Handle(mux, PathDepartures, s.handleDepartures)
 	// Steps on other hosts fetch this host's data through PathAppData. Listing the path in Uploads exempts it from the
 	// default limit on request bodies.
 	s.jobs.Offer(mux, api.PathAppData, proxyTransfer)

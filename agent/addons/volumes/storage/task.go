@@ -97,8 +97,17 @@ func (t *Task) runStep(ctx context.Context, step string) error {
 	case plan.Start:
 		return t.Retry(ctx, APILimit, func(ctx context.Context) error { return t.workload.Start(ctx, t) })
 	case plan.Await:
-		return t.workload.Await(ctx, t)
+		if err := t.workload.Await(ctx, t); err != nil {
+			return err
+		}
+		t.awaitGuard(ctx)
+		return nil
+	case plan.Overdue: // Task.act has waited.
+		return nil
 	case plan.CopyData:
+		if t.Record.Work.IsDeparture() {
+			return t.copyBeforeStop(ctx)
+		}
 		return t.copyTo(ctx, t.Record.Work.Target)
 	case plan.Back:
 		return t.rollBackData(ctx)

@@ -37,6 +37,8 @@ type worker struct {
 	targetSoughtAt time.Time // see [Task.seekBetterTarget]
 	returnBeganAt  time.Time // see [Task.followUnusedCopy]
 	useCheckedAt   time.Time // see [Task.useCheckDue]
+	parkedSince    time.Time // see [Task.untilOverdue]
+	homeOpenSince  time.Time // see [Task.returnHome]
 	podWait        podWait
 	refillFailures int
 	primaryIsEmpty bool // see [Task.refillReplacement]
@@ -63,6 +65,7 @@ type workerState struct {
 	override      api.Remedy // the restore that succeeds after a recovery has failed
 	examined      examination
 	pressure      pressure
+	departure     departure
 	revisedAt     time.Time // when revision last changed, as it does with each step
 	downReason    string    // why it does not run
 	downChecks    int       // how many checks in a row have found it down
@@ -254,10 +257,17 @@ func (t *Task) act(ctx context.Context) (time.Duration, error) {
 	if t.beginFailover() || t.leaveFullHost(ctx) || t.refillReplacement(ctx) {
 		return 0, t.save(ctx)
 	}
-	if changed, err := t.followUnusedCopy(ctx); err != nil {
-		return 0, err
-	} else if changed {
-		return 0, t.save(ctx)
+	for _, follow := range []func(context.Context) (bool, error){t.followPlannedStop, t.followUnusedCopy} {
+		if changed, err := follow(ctx); err != nil {
+			return 0, err
+		} else if changed {
+			return 0, t.save(ctx)
+		}
+	}
+	if !record.Work.IsParked() {
+		t.worker.parkedSince = time.Time{}
+	} else if pause := t.untilOverdue(ctx); pause > 0 {
+		return min(pause, waitingPoll), nil
 	}
 	// With automatic failover, pull the container images on the copy target, so that a failover need not wait for them.
 	bothUsable := hosts.Usable(record.Primary.Host) && hosts.Usable(record.CopyTarget.Host)

@@ -209,6 +209,10 @@ func (s Situation) Problem(r Recovery) api.Problem {
 	case copyIsReady && r.NeedsHost() && !r.Checking:
 		p.Case = api.CaseTied
 		p.Why += "; it cannot start from its copy: " + r.Why
+	case s.MovesWhenOverdue():
+		p.Why += "; its copy has all writes, and it starts on " + s.CopyHost + " by itself once " + host + " is overdue"
+	case s.Parked && s.Stays != "":
+		p.Why += "; it has not moved by itself: " + s.Stays
 	case p.Code == api.CodeAppWaitsLost && s.Failover != nil && s.Failover.Last.Waits():
 		p.Why += "; it has not moved by itself: " + s.Failover.Last.Err.Error()
 	}

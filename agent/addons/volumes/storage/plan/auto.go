@@ -64,20 +64,9 @@ func (t LeaseTerms) Allows(host string) bool { return !t.Deleted() && t.Host == 
 // Deleted reports whether the terms are those of a record that has ended.
 func (t LeaseTerms) Deleted() bool { return t.Host == "" }
 
-// CanFailOver reports whether the record allows an automatic failover now. The workload must have it enabled, be
-// installed, be meant to run and have a copy. No update, change of claims or planned move may be unfinished, and any
-// operation in progress must be safe to drop.
-func (r *Record) CanFailOver() bool {
-	work := r.Work
-	installed := r.Release.Number > 0
-	changing := r.PendingRelease != nil || r.ClaimsChanging() || len(r.GatherRoute) > 0
-	return r.NeedsLease() &&
-		r.ShouldRun() &&
-		installed &&
-		!changing &&
-		r.Copy != nil &&
-		(work == nil || work.Verb == api.VerbAppCopy || work.OnlyAwaitsPods())
-}
+// CanFailOver reports whether the record allows an automatic failover now: it has that enabled, a copy, and
+// [Record.CanMove].
+func (r *Record) CanFailOver() bool { return r.NeedsLease() && r.Copy != nil && r.CanMove() }
 
 // BeginFailover begins the move to the host with the copy, for a record that [Record.CanFailOver]. The old pods are
 // deleted (Stop) only after the lease has ended (Revoke) and the copy has become live data (Activate), so they survive

@@ -38,6 +38,8 @@ type Record struct {
 	// ReturnTo is the lost host, for as long as the copy that has replaced its data is not known to be used.
 	ReturnTo    Place  `json:"return_to,omitzero"`
 	ReturnAside string `json:"return_aside,omitempty"` // the name under which that host has set its data aside
+	// Home is the host that the workload has left for a planned stop. It returns when that host takes pods again.
+	Home Place `json:"home,omitzero"`
 	// DeclaredOff is the primary from which a recovery has begun, until that host is back with its data.
 	DeclaredOff string `json:"declared_off,omitempty"`
 
@@ -124,6 +126,10 @@ type Work struct {
 	// Onward is where the data moves next, because the pods cannot run on Target.
 	Onward  Place `json:"onward,omitzero"`
 	Returns bool  `json:"returns,omitempty"` // see [Record.BeginReturn]
+	// Continues is how many steps the restore has had of which this move is the rest; see Onward.
+	Continues int      `json:"continues,omitempty"`
+	Cause     Cause    `json:"cause,omitempty"`
+	Shutdown  Shutdown `json:"shutdown,omitzero"` // with [ForShutdown]
 	// RollbackReason is why the operation has failed. If it is set, Steps are those of the rollback.
 	RollbackReason string `json:"undoes,omitempty"`
 }
@@ -149,6 +155,24 @@ func (w *Work) Reached(step string) bool { return slices.Contains(w.Steps[:w.Don
 
 // Completed reports whether a step is among those that are done.
 func (w *Work) Completed(step string) bool { return slices.Contains(w.Steps[:w.Done], step) }
+
+// Progress describes the work as its owner has ordered it: a restore that moves the data on its way is one operation.
+func (w *Work) Progress() api.AppWork {
+	progress := api.AppWork{
+		Verb:    w.Verb,
+		Step:    w.Step(),
+		Done:    w.Continues + w.Done,
+		Steps:   w.Continues + len(w.Steps),
+		Undoing: w.isRollback(),
+	}
+	if w.Onward.Host != "" {
+		progress.Steps += len(idleMoveSteps())
+	}
+	if w.Continues > 0 || len(w.Recalls) > 0 {
+		progress.Verb = api.VerbAppRestore
+	}
+	return progress
+}
 
 // isRollback reports whether the operation has failed or was cancelled, so that its steps now undo it.
 func (w *Work) isRollback() bool { return w.RollbackReason != "" }

@@ -79,6 +79,8 @@ type Situation struct {
 	Recovering bool           // see [Work.Recovers]
 	Declared   bool           // `relevo lost` has begun that recovery, so an Obstacle will end it
 	Leaving    bool           // see [Work.Leaves]
+	Parked     bool           // see [Work.IsParked]
+	Stays      string         // why it has not left its host for a planned stop
 	Refills    bool           // with FaultDataGone, relevo restores it once the host takes pods
 	Shortage   string         // with FaultFull, what the host is short of
 	Stuck      string         // why a step of its work has been failing for a while
@@ -184,6 +186,9 @@ func (s Situation) isInDoubt() bool {
 	return s.Fault.Silences() && s.Failover.Unchecked
 }
 
+// MovesWhenOverdue reports whether it has stopped for a shutdown, and nothing is known to keep it from its second host.
+func (s Situation) MovesWhenOverdue() bool { return s.Parked && s.Stays == "" && s.Copy == CopyUsable }
+
 // IsStuck reports whether its work is held up by something other than the fault of its host.
 func (s Situation) IsStuck() bool {
 	needsHost := s.Fault == FaultSilent || s.Fault == FaultAgent || s.Fault == FaultDisk
@@ -255,7 +260,7 @@ func (s Situation) outcome(r Recovery) (api.Outcome, string) {
 		return s.Replacement.Outcome, s.Replacement.Why
 	case auto != nil && auto.Lacks != "":
 		return api.OutcomeStaysDown, auto.Lacks
-	case r.Moving || (auto != nil && r.WhyManual == ""):
+	case r.Moving || (auto != nil && r.WhyManual == "") || s.MovesWhenOverdue():
 		return api.OutcomeMoves, ""
 	case s.Copy == CopyHostSilent:
 		return api.OutcomeStaysDown, WhyCopyHostIdle(s.CopyHost)

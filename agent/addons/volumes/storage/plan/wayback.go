@@ -54,5 +54,7 @@ func (w *Work) ContinueTo(place Place) {
 
 // beginMoveOfIdleData begins a move of data that no pod uses. It pulls no image first, since no pod is stopped.
 func (r *Record) beginMoveOfIdleData(to Place, ticket string) {
-	r.setWork(&Work{Verb: api.VerbAppMove, Steps: []string{Stop, CopyData, Activate, Switch, Start, Await}, Target: to, Ticket: ticket})
+	r.setWork(&Work{Verb: api.VerbAppMove, Steps: idleMoveSteps(), Target: to, Ticket: ticket})
 }
+
+func idleMoveSteps() []string { return []string{Stop, CopyData, Activate, Switch, Start, Await} }

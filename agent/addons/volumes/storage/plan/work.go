@@ -69,6 +69,7 @@ func (r *Record) Advance(rules Rules, now time.Time) {
 	case Switch:
 		r.switchPrimary(now)
 		r.noteWayBack()
+		r.noteHome()
 	case Await:
 		r.ReturnTo = Place{}
 	}
@@ -83,6 +84,7 @@ func (r *Record) Advance(rules Rules, now time.Time) {
 	}
 	if work.Onward.Host != "" {
 		r.beginMoveOfIdleData(work.Onward, work.Ticket)
+		r.Work.Continues = len(work.Steps)
 	}
 }
 
@@ -172,6 +174,9 @@ func (r *Record) Fail(rules Rules, why string) {
 	}
 	// Drop the further moves that were to follow.
 	r.GatherRoute = nil
+	if work.Cause == ForReturn { // Each further attempt could stop the pods again.
+		r.Home = Place{}
+	}
 	// Activate turns the target's copy into live data, and Switch then makes the target the primary. A failure between
 	// the two may leave data there that will never be used.
 	if work.Reached(Activate) && !work.Completed(Switch) {
@@ -224,6 +229,8 @@ func (r *Record) rollbackSteps(rules Rules) []string {
 	case r.PendingRelease != nil: // The new release may have changed the data, so the old release must not start on it.
 		return nil
 	case work.Verb == api.VerbLost: // The pods start if the primary returns.
+		return []string{Start}
+	case work.IsDeparture() && work.Cause != ForReturn: // The primary takes no pods now, so there is nothing to await.
 		return []string{Start}
 	case slices.Contains(work.Steps, Start): // The pods were to be stopped only for a while.
 		return []string{Start, Await}

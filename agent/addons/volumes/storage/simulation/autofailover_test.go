@@ -23,7 +23,7 @@ func (*world) IsCandidate(string) bool { return true }
 func (w *world) VolumeLease() lease.Timings {
 	return lease.Timings{TTL: cmp.Or(w.leaseTTL, 6*time.Second)}.Volume()
 }
-func (*world) Paused() bool             { return false }
+func (w *world) Paused() bool           { return w.paused }
 func (*world) PodFailoverEnabled() bool { return true }
 
 func (*world) WhyNoStandby(context.Context) string { return "" }

@@ -70,7 +70,7 @@ func (w *world) control() {
 		w.Pod = &pod{UID: fmt.Sprintf("%032d", w.next()), Version: version}
 	}
 	for _, h := range w.machines {
-		if w.Pod != nil && w.Pod.Node == "" && w.admits(h.name) && !w.Off[h.name] && !h.tainted && !h.full {
+		if w.Pod != nil && w.Pod.Node == "" && w.admits(h.name) && !w.Off[h.name] && !h.tainted && !h.full && !h.cordoned {
 			w.Pod.Node = h.name
 		}
 	}
@@ -248,7 +248,7 @@ func (k fakeKube) Pods(ctx context.Context, _, _ string) (pods []kube.Pod, err e
 				status = `{"podIPs": [{"ip": "` + p.address().String() + `"}], "conditions": [{"type": "Ready", "status": "True"}]}`
 			}
 		}
-		return json.Unmarshal(fmt.Appendf(nil, `[{"metadata": {"name": %q, "uid": %[1]q, "namespace": %q, "deletionTimestamp": %q, "creationTimestamp": %q}, "spec": {"nodeName": %q, "hostNetwork": %v}, "status": %s}]`,
+		return json.Unmarshal(fmt.Appendf(nil, `[{"metadata": {"name": %q, "uid": %[1]q, "namespace": %q, "deletionTimestamp": %q, "creationTimestamp": %q, "ownerReferences": [{"kind": "ReplicaSet"}]}, "spec": {"nodeName": %q, "hostNetwork": %v}, "status": %s}]`,
 			p.UID, folder.Namespace(appName), deleted, p.Unreported, p.Node, k.hostNetwork, status), &pods)
 	})
 	return pods, err
@@ -284,6 +284,11 @@ func (w *world) node(name string) kube.Node {
 	n.FenceTaint = w.machine(name).tainted
 	n.Unheard = n.Unheard || w.machine(name).unseen || !w.machine(name).taintedAt.IsZero()
 	n.SilentSince = w.machine(name).taintedAt
+	n.Cordoned = w.machine(name).cordoned
+	n.InMaintenance = n.Cordoned && w.machine(name).inMaintenance
+	if n.Cordoned {
+		n.Closed = "it is cordoned"
+	}
 	if w.machine(name).full {
 		n.Pressure = "disk space"
 		n.Closed = "its disk is too full"

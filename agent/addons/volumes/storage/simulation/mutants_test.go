@@ -52,3 +52,21 @@ func TestNegativeControlOfBackupCheck(t *testing.T) {
 		t.Errorf("want an empty backup, got %q", got)
 	}
 }
+
+func TestNegativeControlsOfPlannedStops(t *testing.T) {
+	defer storage.SwitchOff("")
+	for _, control := range []struct {
+		step   string
+		script func(*operator)
+		want   string
+	}{
+		{"last copy", goneBeforeLastCopy, "WRONG DATA"},
+		{"drain check", cordonAlone, "MISPLACED"},
+		{"budget", maintenanceAgainstBudget, "MISPLACED"},
+	} {
+		storage.SwitchOff(control.step)
+		if got := simulateFailover(t, 1, control.script); !strings.HasPrefix(got, control.want) {
+			t.Errorf("without the %s, want %s, got %q", control.step, control.want, got)
+		}
+	}
+}

@@ -69,6 +69,8 @@ type machine struct {
 	noServices      bool // its release is too old for the records of services
 	noImage         bool // it cannot pull the image
 	full            bool // its kubelet evicts pods
+	cordoned        bool
+	inMaintenance   bool // that cordon is relevo's
 	boots           int
 	mounts          int  // of its data disk
 	tight           bool // its disk has no room for the data beside a copy
@@ -140,6 +142,8 @@ type world struct {
 	alsoMounts     string // a further claim of its pod
 	denies         int    // the status with which the API answers all requests; 0 = it works
 	refusesVolumes bool
+	holdsPod       bool // a disruption budget does
+	paused         bool
 	webhookDown    bool // no Node can be changed
 	cutAt          int  // the power is cut before this write or root step; 0 = it is not
 	isCut          bool

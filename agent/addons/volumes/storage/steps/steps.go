@@ -112,6 +112,7 @@ type Args struct {
 	Data              Layout        `json:"data,omitzero"`         // Make
 	Ticket            string        `json:"ticket,omitempty"`      // names one transfer, or one activation
 	Pods              []string      `json:"pods,omitempty"`        // Give: the UIDs of those to pause; Terminate: to end; Release: of those that may stay
+	Grace             time.Duration `json:"grace,omitempty"`       // Terminate: until SIGKILL; 0 = Kubernetes' default
 	PauseLimit        time.Duration `json:"pause_limit,omitempty"` // Give
 	Trace             bool          `json:"trace,omitempty"`       // Give, Attest and Store: more copies will follow, so the writes are traced
 	Share             mirror.Share  `json:"share,omitzero"`        // Attest
@@ -325,6 +326,7 @@ func (h Host) Steps() map[string]step.Step {
 			// The unit runs one step at a time. Question exempts routine steps, such as those of a copy, from that
 			// rule.
 			Question: s.traits&routine != 0,
+			Late:     true, // for the last copy before a shutdown
 			Limit:    limit,
 			Do: func(ctx context.Context, args json.RawMessage, r *step.Report) (any, error) {
 				t := &task{host: h, report: r}

@@ -1,6 +1,7 @@
 package steps
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -39,7 +40,7 @@ func (t *task) terminate(ctx context.Context) error {
 		}
 	}
 	for begin := time.Now(); len(pids) > 0; pids = running() {
-		if time.Since(begin) > terminationGrace {
+		if time.Since(begin) > min(cmp.Or(t.args.Grace, terminationGrace), terminationGrace) {
 			for _, pid := range pids {
 				_ = unix.Kill(pid, unix.SIGKILL)
 			}

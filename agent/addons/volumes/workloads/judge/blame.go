@@ -17,7 +17,8 @@ func (w workload) describeOutage(s *api.WorkloadStatus) {
 	s.State = api.WorkloadDown
 	s.Since = cmp.Or(w.lastServed(), newest.Changed)
 	s.Why = cmp.Or(newest.trouble, "its pod is not ready")
-	if !w.blameDataDisk(s, newest) && !w.blameHost(s, newest) && !w.blameShortage(s, newest) && !w.blameMove(s, newest) && !w.blameEarlierLoss(s, newest) {
+	causes := []func(*api.WorkloadStatus, Pod) bool{w.blameDataDisk, w.blameHost, w.blameShortage, w.blameCordon, w.blameMove, w.blameEarlierLoss}
+	if !slices.ContainsFunc(causes, func(blame func(*api.WorkloadStatus, Pod) bool) bool { return blame(s, newest) }) {
 		s.State = api.WorkloadUnready
 	} else if w.record != nil && w.record.Situation.IsStuck() {
 		s.Do = adviseOn(w.record.Situation)
@@ -83,6 +84,34 @@ func (w workload) blameShortage(s *api.WorkloadStatus, newest Pod) bool {
 	return true
 }
 
+// blameCordon reports whether the only host that could run the workload is cordoned, and describes that. A drain
+// raises the alarm when it has lasted for longer than a reboot needs.
+func (w workload) blameCordon(s *api.WorkloadStatus, newest Pod) bool {
+	h := w.home(newest)
+	evicted := newest.Spec.NodeName == "" || (newest.Terminating && w.record != nil)
+	if !h.Node.Cordoned || !evicted || (w.record != nil && w.record.Situation.Leaving) {
+		return false
+	}
+	patience := startTime
+	s.Why = "it waits for " + h.Name + ", which is cordoned"
+	s.Do = "`kubectl uncordon " + h.Node.Name + "` starts it there"
+	switch {
+	case h.Node.InMaintenance:
+		patience = plan.ShutdownPatience
+		s.Why = "it waits for " + h.Name + ", which relevo has drained for a reboot"
+		s.Do = "`relevo update status` shows how far that is, and `sudo relevo update stop` ends it"
+	case w.record == nil:
+	case w.record.Situation.Stays != "":
+		s.Why += "; it has not moved: " + w.record.Situation.Stays
+	case w.record.Situation.Copy == plan.CopyUsable && w.record.App.Uncopied == nil:
+		s.Do += "; or " + api.AppCommand("move", w.record.Record.Name) + " takes it to another host without loss"
+	}
+	if now := w.cluster.Now; now.Sub(s.Since) > patience && now.Sub(h.Changed) > startTime {
+		s.Incident = h.Name
+	}
+	return true
+}
+
 // blameHost reports whether the workload ran on a host that has a fault now, and describes that.
 func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 	x := w.cluster
@@ -137,7 +166,7 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 		s.Why += "; on " + w.hostOf(newest).Name + ": " + cmp.Or(newest.trouble, "its new pod is not ready")
 		s.Do = w.adviseOnPod(newest)
 	case plan.AwaitsPerson:
-		if recovery.Outcome == api.OutcomeMoves && w.record == nil {
+		if recovery.Outcome == api.OutcomeMoves && (w.record == nil || situation.Parked) {
 			s.Why += "; it moves by itself unless " + h.Name + " is back soon"
 		}
 		s.Do = situation.SharedAdvice(recovery.Remedies)
@@ -171,6 +200,9 @@ func (w workload) blameMove(s *api.WorkloadStatus, newest Pod) bool {
 	case working && !work.Completed(plan.Switch):
 		move = api.Move{From: record.Primary.Host, Verb: work.Verb, LastHeard: work.LastHeard}
 		s.Why = "it is moving to " + work.Target.Host
+		if work.YieldsToPrimary() {
+			s.Why = "it has stopped for the shutdown of " + move.From
+		}
 		s.Since = cmp.Or(move.LastHeard, s.Since, w.record.App.Copied)
 	case working && work.From.Host == move.From, deadSince:
 		s.Why = "it has moved to " + move.To + ", and " + cmp.Or(newest.trouble, "its pod is not ready")

@@ -31,6 +31,12 @@ func (s *scene) restart() {
 	s.decode(&s.Controllers[0], `{"status": {"conditions": [{"type": "Available", "status": "False", "lastTransitionTime": %q}]}}`, stamp(5*time.Second))
 }
 
+// drain cordons n2, and has the first pod wait for a Node.
+func (s *scene) drain(ago time.Duration) {
+	s.Hosts[1].Node.Cordoned = true
+	s.replace("", ago)
+}
+
 // addDatabase adds the pods of an operator, each with a local claim.
 func (s *scene) addDatabase(nodes ...string) {
 	for i, node := range nodes {
@@ -133,6 +139,23 @@ func TestBlame(t *testing.T) {
 			s.Hosts[0].LastHeard = now.Add(-long)
 			s.replace("n2", time.Second)
 		}, "down 19m: it has moved", "", true},
+		"its host has just been drained": {claimed, func(s *scene) {
+			s.protect(nil)
+			s.drain(5 * time.Second)
+		}, "down 5s: it waits for n2, which is cordoned", "takes it to another host without loss", false},
+		"it could not leave its drained host": {claimed, func(s *scene) {
+			s.protect(nil).Situation.Stays = "n3 has no room"
+			s.drain(2 * time.Minute)
+		}, "down 2m: it waits for n2, which is cordoned; it has not moved: n3 has no room", "starts it there", true},
+		"its unprotected volume is on a drained host": {claimed, func(s *scene) {
+			s.bind(local)
+			s.drain(2 * time.Minute)
+		}, "down 2m: it waits for n2, which is cordoned", "`kubectl uncordon n2` starts it there", true},
+		"relevo has drained its host": {claimed, func(s *scene) {
+			s.bind(local)
+			s.drain(5 * time.Minute)
+			s.Hosts[1].Node.InMaintenance = true
+		}, "down 5m: it waits for n2, which relevo has drained", "ends it", false},
 		"its former host is on": {claimed, func(s *scene) {
 			s.protect(nil).Record.Moves = []api.Move{{At: now.Add(-long), From: "n1", To: "n2", Verb: api.VerbAppMove}}
 			s.replace("n2", long)
