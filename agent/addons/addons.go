@@ -97,9 +97,8 @@ func wire(core *agent.Core, o Overrides) {
 	runner := agent.Add(core, jobs.New(c, core.Audit, o.Steps))
 	core.Reports.Jobs = runner
 	core.Reports.Deploy = agent.Add(core, deploy.New(c, core.Audit, runner))
-	agent.Add(core, spread.New(c))
+	core.Switcher.CheckTargetWith(agent.Add(core, spread.New(c)).CheckRoutes)
 	agent.Add(core, localtraffic.New(c))
-	agent.Add(core, update.New(c, runner))
 	agent.Add(core, apps.NewLogs(c, core.Audit))
 	agent.Add(core, renumber.New(c, core.Host, runner, core.Switcher))
 	store := agent.Add(core, storage.New(c, core.Audit, runner, core.Mastership, core.Pods, apps.NewWorkload, volumes.NewWorkload))
@@ -107,6 +106,7 @@ func wire(core *agent.Core, o Overrides) {
 	fences := agent.Add(core, hostfence.New(c, store, leases, core.Memory))
 	claims := agent.Add(core, volumes.New(c, store))
 	applications := agent.Add(core, apps.New(c, store, claims))
+	agent.Add(core, update.New(c, runner, store))
 	agent.Add(core, poweroff.New(c, core.Audit, runner, core.Mastership, core.Switcher, applications))
 
 	services := workloads.New(c, store, claims, core.Pods, fences)
@@ -130,6 +130,7 @@ func wire(core *agent.Core, o Overrides) {
 	core.BeforeStop(notifications.Resign)
 	core.BeforeStop(leases.Leave)
 	core.BeforeStop(fences.Leave)
+	core.BeforeStop(poweroff.NewHold(c, core.Switcher, store).AwaitLastCopies)
 }
 
 // RootSteps is the table of all that relevo-step@.service runs as root. Whole agents can begin no other step, so

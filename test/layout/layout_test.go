@@ -39,15 +39,17 @@ var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/l
 // upward lists the places where a lower layer gets a function of a higher one, and why.
 var upward = map[string]string{
 	"agent/addons/volumes/hostfence: volumelease.HolderConfig": "the same holder keeps the lease of a host, with another kernel and other voters",
-	"agent: server.Config":                         "requests of people come in at the bottom, and status and ops answer them",
-	"agent/membership: server.Config":              "the agent of a removed host answers them itself",
-	"agent/addons/web: api.NewRemoteClient":        "the page brings the connection of a session",
-	"agent/failover/switchover: host.Shutdowns":    "logind waits until the hand-over returns",
-	"agent/failover/mastership: takeover.Takeover": "a promotion that takes too long asks whether another host could take over",
-	"agent/addons: backup.Config":                  "a restore has the data of applications held first",
-	"agent/membership: rpc.Mux":                    "the port tells a removed host why it is refused",
-	"agent/membership/trust: rpc.Mux":              "the port lets hosts join",
-	"agent/addons/domains: rpc.Mux":                "the port takes calls of other domains",
+	"agent: server.Config":                                     "requests of people come in at the bottom, and status and ops answer them",
+	"agent/membership: server.Config":                          "the agent of a removed host answers them itself",
+	"agent/addons/web: api.NewRemoteClient":                    "the page brings the connection of a session",
+	"agent/failover/switchover: host.Shutdowns":                "logind waits until the hand-over returns",
+	"agent/failover/mastership: takeover.Takeover":             "a promotion that takes too long asks whether another host could take over",
+	"agent/addons: backup.Config":                              "a restore has the data of applications held first",
+	"agent/addons: switchover.CheckTargetWith":                 "a switchover waits for the routes of the standby's ingress",
+	"agent/addons/maintenance/update/steps: storage.AwaitCopy": "a root step reads the state of its copy through its agent",
+	"agent/membership: rpc.Mux":                                "the port tells a removed host why it is refused",
+	"agent/membership/trust: rpc.Mux":                          "the port lets hosts join",
+	"agent/addons/domains: rpc.Mux":                            "the port takes calls of other domains",
 }
 
 // components lists the packages with state that others share. A library that one of them owns may call its owner back.

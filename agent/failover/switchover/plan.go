@@ -57,12 +57,16 @@ func (s *Switcher) plan(ctx context.Context, to string) api.Plan {
 		return plan
 	}
 	var wg sync.WaitGroup
-	var targetFindings []api.Finding
+	var targetFindings, addonFindings []api.Finding
+	if s.addonCheck != nil {
+		wg.Go(func() { addonFindings = s.addonCheck(ctx, plan.To) })
+	}
 	wg.Go(func() { targetFindings = s.runTargetChecks(ctx, plan.To, state.Term) })
 	data := s.dataCheck(ctx, &plan)
 	wg.Wait()
 	plan.Add(data)
 	plan.Add(warnOfRival(targetFindings, s.rivalAddress())...)
+	plan.Add(addonFindings...)
 	plan.Possible = len(plan.Wrong()) == 0
 	return plan
 }

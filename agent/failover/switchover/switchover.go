@@ -41,6 +41,7 @@ type Switcher struct {
 	readiness  *readiness.Checker
 	drain      *drain.Drainer
 	timeline   *timeline.Log
+	addonCheck func(ctx context.Context, to string) []api.Finding // may be nil
 }
 
 // New makes a Switcher.
@@ -55,6 +56,12 @@ func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readin
 		drain:      d,
 		timeline:   t,
 	}
+}
+
+// CheckTargetWith adds a check of the standby to the plan of each switchover. It has to limit its own time, and for how
+// long it reports an obstacle. Call it before the agent runs.
+func (s *Switcher) CheckTargetWith(check func(ctx context.Context, to string) []api.Finding) {
+	s.addonCheck = check
 }
 
 // Orders lists the operator's requests that this package carries out on the master.

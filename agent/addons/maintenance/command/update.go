@@ -19,6 +19,10 @@ func addEvictFlag(cmd *cobra.Command) *time.Duration {
 	return cmd.Flags().Duration("evict-limit", 5*time.Minute, "maximum `time` to wait for a drain, or for a shutdown inhibitor")
 }
 
+func addNoMoveFlag(cmd *cobra.Command) *bool {
+	return cmd.Flags().Bool("no-move", false, "leave protected services on a host that reboots; they are down until it is back")
+}
+
 // NewUpdateCommand returns `relevo update`.
 func NewUpdateCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{Use: "update", Short: "Show pending OS updates; --apply installs them, one host at a time", Args: cobra.NoArgs,
@@ -30,9 +34,10 @@ func NewUpdateCommand(a *cli.App) *cobra.Command {
 			"goes last, after a switchover. The update stops at a host that does not recover; run it again to\n" +
 			"continue. A fault that existed before, such as a dead apt source, is reported and skipped."}
 	apply, evict, j := cmd.Flags().Bool("apply", false, "install the updates"), addEvictFlag(cmd), addJobFlags(a, cmd)
+	noMove := addNoMoveFlag(cmd)
 	cmd.AddCommand(newJobStatusCommand(a, "update"), newJobStopCommand(a, "update"))
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		o := api.Order{Verb: api.VerbUpdate, Update: &api.UpdateSpec{Evict: evict.Seconds()}}
+		o := api.Order{Verb: api.VerbUpdate, Update: &api.UpdateSpec{Evict: evict.Seconds(), NoMove: *noMove}}
 		if !*apply {
 			o.Verb, j.DryRun = api.VerbUpdates, true
 		}
@@ -49,14 +54,15 @@ func NewUpdateCommand(a *cli.App) *cobra.Command {
 // NewRebootCommand returns `relevo reboot`.
 func NewRebootCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{Use: "reboot [NODE]", Short: "Drain and reboot a host, or all hosts one at a time", Args: cobra.MaximumNArgs(1),
-		Long: "Reboot a host once the quorum can spare it. A master switches over first. relevo copies application\n" +
-			"data, drains the Node, reboots, uncordons, and waits until the pods are ready again.\n" +
+		Long: "Reboot a host once the quorum can spare it. A master switches over first. relevo moves protected\n" +
+			"services away, drains the Node, reboots, uncordons, and waits until all is back and ready.\n" +
 			"A disruption budget or a shutdown inhibitor can block the reboot; the Node is then uncordoned."}
 	all, evict, j := cmd.Flags().Bool("all", false, "reboot all hosts, one at a time"), addEvictFlag(cmd), addJobFlags(a, cmd)
+	noMove := addNoMoveFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if node := strings.Join(args, ""); *all == (node == "") {
 			j.show = showTurns
-			return j.run(cmd, api.Order{Verb: api.VerbReboot, To: node, Update: &api.UpdateSpec{Evict: evict.Seconds()}})
+			return j.run(cmd, api.Order{Verb: api.VerbReboot, To: node, Update: &api.UpdateSpec{Evict: evict.Seconds(), NoMove: *noMove}})
 		}
 		return errors.New("either one host or all can restart: type `sudo relevo reboot NODE`, or `sudo relevo reboot --all`")
 	}
@@ -132,7 +138,31 @@ func showWaiting(p *cli.Printer, job *api.Job) {
 			p.Line(cli.Span{Colour: cli.Yellow, Text: b.Node + ": "}, cli.Span{Text: "its turn has not ended"})
 		}
 	}
+	showServices(p, job, ", if it reboots")
 	showRemarks(p, job)
+}
+
+// showServices tells what becomes of the protected services of each host. when follows the host's name.
+func showServices(p *cli.Printer, job *api.Job, when string) {
+	for _, b := range job.Boards {
+		var fates []string
+		titles := map[string][]string{} // by fate
+		for _, service := range b.Services {
+			fate := "may move, which could not be checked"
+			if service.To != "" {
+				fate = "moves to " + service.To + " and back, without loss"
+			} else if service.Why != "" {
+				fate = "is down meanwhile (" + service.Why + ")"
+			}
+			if titles[fate] == nil {
+				fates = append(fates, fate)
+			}
+			titles[fate] = append(titles[fate], api.AppTitle(service.Name))
+		}
+		for _, fate := range fates {
+			p.Line(cli.Span{Colour: cli.Bold, Text: b.Node + when + ": "}, cli.Span{Text: fate + ": " + strings.Join(titles[fate], ", ")})
+		}
+	}
 }
 
 // showTurns lists the steps in their order.
@@ -156,7 +186,8 @@ func showTurns(p *cli.Printer, job *api.Job) {
 		p.Line()
 	}
 	if len(rows) > 0 && job.Verb == api.VerbReboot {
-		p.Text("A master hands over first. Stateless pods are replaced beforehand; those with local data are away until their host is back.")
+		p.Text("A master hands over first. Stateless pods are replaced beforehand; those with local data that do not move are away until their host is back.")
 	}
+	showServices(p, job, "")
 	showRemarks(p, job)
 }

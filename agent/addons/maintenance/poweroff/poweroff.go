@@ -1,5 +1,5 @@
 // Package poweroff shuts the whole cluster down with equal replicas. It may park the master, and has the root unit of each
-// host power off.
+// host power off. shutdown.go is for a single host that somebody else shuts down.
 //
 // It uses the plans and steps of package jobs, but runs no job. A job ends at its first failure, waits for other jobs and
 // for silent hosts, and would continue after the next boot.

@@ -29,6 +29,7 @@ type Keeper struct {
 	cluster  *cluster.Directory
 	loop     masterloop.Loop
 	findings atomic.Pointer[[]api.Finding]
+	routes   routesWait
 }
 
 // New returns the Keeper of an agent.

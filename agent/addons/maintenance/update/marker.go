@@ -27,6 +27,7 @@ type Marker struct {
 	// Baseline is set from the first change of a turn until the host has been verified.
 	Baseline *Baseline `json:"before,omitempty"`
 	Packages []string  `json:"packages,omitempty"` // installed in this turn
+	Moved    []string  `json:"moved,omitempty"`    // the services that have left this host in this turn
 
 	RebootStep    string   `json:"step,omitempty"`       // the ID of the step that has rebooted the host
 	OldBoot       string   `json:"boot,omitempty"`       // the boot ID before that
@@ -45,6 +46,7 @@ type Baseline struct {
 	Candidate      bool           `json:"candidate,omitempty"` // it was the master, or a ready standby
 	NodeReady      bool           `json:"node,omitempty"`
 	Apps           []string       `json:"apps,omitempty"`
+	Protected      []string       `json:"protected,omitempty"` // those of Apps that would fail over
 	Workloads      map[string]int `json:"workloads,omitempty"` // ready pods of each workload that had one on this host
 }
 

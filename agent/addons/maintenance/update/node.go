@@ -15,6 +15,8 @@ import (
 
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	storageplan "relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/kube"
@@ -45,6 +47,13 @@ func (p *Planner) serveNode(ctx context.Context, out io.Writer, in jobs.Request)
 	}
 	defer client.Close()
 	state, err := maintainNode(ctx, client, req)
+	if err == nil && req.Evacuate != "" && state.Boot != "" {
+		controller := p.storage.Controller()
+		if controller == nil {
+			return storage.ErrNotServing
+		}
+		state.Evacuation, err = controller.Evacuate(ctx, in.From, storageplan.ForMaintenance, req.Evacuate)
+	}
 	// Own units may give relevo no rights on Nodes, which must not fail an update.
 	if err != nil && (!kube.IsForbidden(err) || in.Query.Has(paramRetried)) {
 		return err

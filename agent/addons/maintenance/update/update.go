@@ -8,12 +8,14 @@ import (
 	"errors"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	deployplan "relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/addons/maintenance/update/plan"
+	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
@@ -24,13 +26,14 @@ import (
 type Planner struct {
 	cluster  *cluster.Directory
 	jobs     *jobs.Runner
+	storage  *storage.Service
 	stepSeen <-chan struct{}
 	looking  sync.Mutex // so that no board runs apt many times at once
 }
 
 // New makes a Planner.
-func New(c *cluster.Directory, j *jobs.Runner) *Planner {
-	return &Planner{cluster: c, jobs: j, stepSeen: j.WatchSteps()}
+func New(c *cluster.Directory, j *jobs.Runner, s *storage.Service) *Planner {
+	return &Planner{cluster: c, jobs: j, storage: s, stepSeen: j.WatchSteps()}
 }
 
 // Orders lists the orders. The board that is asked leads.
@@ -52,6 +55,9 @@ func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time
 	c, err := p.look(ctx, o.Verb == api.VerbUpdates || o.Verb == api.VerbUpdate)
 	if err != nil {
 		return d, err
+	}
+	if o.DryRun && (o.Verb == api.VerbReboot || o.Verb == api.VerbUpdate) {
+		c.Services, _ = p.storage.Departures(ctx, strings.ToLower(o.To)) // Without an answer the plan promises no move.
 	}
 	switch spec := *cmp.Or(o.Update, &api.UpdateSpec{}); o.Verb {
 	case api.VerbReboot:

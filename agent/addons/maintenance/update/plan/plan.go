@@ -37,6 +37,7 @@ type Args struct {
 	Packages  bool          `json:"packages,omitempty"` // AskFacts: query apt
 	Force     bool          `json:"reboot,omitempty"`   // reboot even if no package requires it
 	Urgent    bool          `json:"urgent,omitempty"`   // the host stays on, so it waits for no missing voter or standby
+	NoMove    bool          `json:"no_move,omitempty"`  // protected services stay on the host
 	Evict     time.Duration `json:"evict,omitempty"`
 	WindowEnd time.Time     `json:"until,omitzero"` // no host begins its turn later
 }
@@ -53,6 +54,7 @@ type Facts struct {
 	Upgrading bool   `json:"upgrading,omitempty"` // its k3s was replaced, and that turn has not ended
 	NoApt     string `json:"no_apt,omitempty"`    // why it gets no packages
 	BacksUp   bool   `json:"backs_up,omitempty"`  // it has a directory for backups
+	Moves     bool   `json:"moves,omitempty"`     // its release moves protected services before a reboot
 }
 
 // Board is a member.
@@ -72,6 +74,8 @@ type Cluster struct {
 	Boards []Board
 	Now    time.Time
 	Paused bool
+	// Services has what the master would do with the protected services. It is only shown, so only a dry run has it.
+	Services []api.Departure
 }
 
 // RenewBefore is how long before their end certificates are renewed. Releases of k3s do that at a start in the last 90
@@ -147,6 +151,23 @@ func (c Cluster) begin(verb api.Verb, only string) (j *jobs.Builder, boards []Bo
 	return j, boards
 }
 
+// addServices adds to each host of a plan what becomes of its protected services if it reboots.
+func (c Cluster) addServices(j *jobs.Builder, boards []Board, spec api.UpdateSpec) {
+	for _, service := range c.Services {
+		i := slices.IndexFunc(boards, func(b Board) bool { return b.Node == service.From })
+		switch {
+		case i < 0:
+			continue
+		case spec.NoMove:
+			service = api.Departure{Name: service.Name, From: service.From, Why: "--no-move was given"}
+		case !boards[i].Moves:
+			service = api.Departure{Name: service.Name, From: service.From, Why: "relevo on " + service.From + " is too old to move it"}
+		}
+		shown := &j.Boards[slices.IndexFunc(j.Boards, func(b api.JobBoard) bool { return b.Node == service.From })]
+		shown.Services = append(shown.Services, service)
+	}
+}
+
 func evict(spec api.UpdateSpec) time.Duration {
 	return cmp.Or(time.Duration(min(max(0, spec.Evict), 3600)*float64(time.Second)), defaultEvict)
 }
@@ -154,6 +175,7 @@ func evict(spec api.UpdateSpec) time.Duration {
 // Update plans an update of all boards. All download first, so a network failure aborts it before anything is installed.
 func Update(c Cluster, spec api.UpdateSpec, until time.Time) api.Job {
 	j, boards := c.begin(api.VerbUpdate, "")
+	c.addServices(j, boards, spec)
 	for _, b := range boards {
 		if b.NoApt == "" {
 			j.Add(b.Node, Args{WindowEnd: until}, Fetch)
@@ -162,7 +184,7 @@ func Update(c Cluster, spec api.UpdateSpec, until time.Time) api.Job {
 		}
 	}
 	for _, b := range boards {
-		args := Args{Name: b.Name, Evict: evict(spec), WindowEnd: until}
+		args := Args{Name: b.Name, NoMove: spec.NoMove, Evict: evict(spec), WindowEnd: until}
 		j.Next()
 		if b.NoApt == "" {
 			j.Add(b.Node, args, Install)
@@ -201,6 +223,7 @@ func Renewal(c Cluster) api.Job {
 // Reboots plans the restart of a board, or with "" of all.
 func Reboots(c Cluster, spec api.UpdateSpec, only string) api.Job {
 	j, boards := c.begin(api.VerbReboot, only)
+	c.addServices(j, boards, spec)
 	for _, b := range c.Boards {
 		if b.Unreachable && b.Voter && len(boards) == 1 && boards[0].Voter {
 			j.Warnings = append(j.Warnings, "the voter "+b.Node+" does not answer, and no host restarts while the master needs its vote")
@@ -208,7 +231,7 @@ func Reboots(c Cluster, spec api.UpdateSpec, only string) api.Job {
 	}
 	for _, b := range boards {
 		j.Next()
-		j.Add(b.Node, Args{Name: b.Name, Force: true, Evict: evict(spec)}, Reboot, Check)
+		j.Add(b.Node, Args{Name: b.Name, Force: true, NoMove: spec.NoMove, Evict: evict(spec)}, Reboot, Check)
 	}
 	return j.Seal()
 }

@@ -36,6 +36,9 @@ func (t *task) captureBaseline(ctx context.Context, s api.Status) (*update.Basel
 		if app.State == api.AppRunning {
 			b.Apps = append(b.Apps, app.Name)
 		}
+		if app.AutoFailover != nil && app.AutoFailover.Ready {
+			b.Protected = append(b.Protected, app.Name)
+		}
 	}
 	for _, p := range t.brokenPackages(ctx) {
 		b.BrokenPackages = append(b.BrokenPackages, p.name)

@@ -4,14 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/addons/maintenance/update"
-	storagesteps "relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/wait"
 )
 
 // blockedError is an obstacle to the reboot of this host that says nothing about the update or the cluster.
@@ -59,8 +55,11 @@ func (t *task) drainAndReboot(ctx context.Context) error {
 	if _, err := t.openTurn(ctx); err != nil {
 		return err
 	}
-	// This comes before a master's switchover, after which proxies take a while to follow the endpoints again.
+	// These come before a master's switchover, after which the scheduler and the proxies take a while to work again.
 	t.ReplacePods(ctx, t.Name, t.Evict)
+	if err := t.Yield(ctx, func() error { return t.moveServices(ctx) }); err != nil {
+		return err
+	}
 	if err := t.beginTurn(ctx); err != nil {
 		return err
 	}
@@ -86,7 +85,8 @@ func (t *task) drainAndReboot(ctx context.Context) error {
 	return t.Reboot(ctx)
 }
 
-// drain evicts the pods. Application data is copied before, so that little is left to copy while the application is down.
+// drain evicts the pods. The data of the services that stay is copied before, so that little is left to copy while they
+// are down.
 func (t *task) drain(ctx context.Context) error {
 	var copied []string
 	for _, app := range t.localApps(ctx) {
@@ -109,44 +109,4 @@ func (t *task) drain(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// localApps returns the applications on this host.
-func (t *task) localApps(ctx context.Context) []api.App {
-	if len(storagesteps.Kept(t.Root+storagesteps.Root)) == 0 {
-		return nil
-	}
-	var all api.Apps
-	err := t.Within(ctx, time.Minute, func() (err error) {
-		all, err = t.Agent.Apps(ctx)
-		if all.Unknown != "" {
-			return errors.New(all.Unknown)
-		}
-		return err
-	})
-	if err != nil && ctx.Err() == nil { // As a failure, it would block the update that mends the master.
-		t.Warn(fmt.Sprintf("the applications and volumes on %s were perhaps neither copied nor checked, since the master has not listed them: %v", t.Config.Node, err))
-	}
-	return slices.DeleteFunc(all.WithNamespaces(), func(a api.App) bool { return a.Board != t.Config.Node })
-}
-
-func (t *task) copyApp(ctx context.Context, name string) error {
-	err := t.Within(ctx, step.ClusterTimeout, func() error {
-		_, err := t.Agent.Do(ctx, api.Order{Verb: api.VerbAppCopy, To: name, By: t.By})
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	return t.Until(ctx, func() error {
-		apps := t.localApps(ctx)
-		i := slices.IndexFunc(apps, func(a api.App) bool { return a.Name == name && a.Work == nil })
-		if i < 0 {
-			return errors.New("copying the data of " + name)
-		}
-		if failed := apps[i].Failed; failed != nil {
-			return wait.Permanent(errors.New(failed.Why))
-		}
-		return nil
-	})
 }

@@ -121,7 +121,7 @@ func TestRebootOfTheMaster(t *testing.T) {
 		}
 		h.reboots()
 		h.Step(plan.Check, forced, done)
-		want := []string{"replace", string(api.VerbSwitchover), string(api.VerbAppCopy), "drain", string(api.VerbAppCopy), "systemctl reboot", "uncordon"}
+		want := []string{"replace", "evacuate", string(api.VerbSwitchover), string(api.VerbAppCopy), "drain", string(api.VerbAppCopy), "systemctl reboot", "uncordon"}
 		if got := slices.DeleteFunc(h.Log, func(entry string) bool { return !slices.Contains(want, entry) }); !slices.Equal(got, want) {
 			h.Errorf("got %q, want %q", got, want)
 		}

@@ -94,6 +94,7 @@ func (t *task) facts(ctx context.Context) plan.Facts {
 		Machine:   health.Machine(),
 		Kubeadm:   t.Config.Candidate != nil && t.Config.Candidate.ControlPlane.Kind == config.KindKubeadm,
 		Upgrading: marker.OldK3s != "",
+		Moves:     true,
 		BacksUp:   t.Config.Backup.Folder != "",
 	}
 	var k3s deployplan.Facts

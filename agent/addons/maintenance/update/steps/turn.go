@@ -75,13 +75,14 @@ func (t *task) finishTurn(ctx context.Context) error {
 	if t.marker.Baseline == nil {
 		return nil
 	}
-	if _, err := t.Node(ctx, api.NodeRequest{Name: t.Name, Uncordon: true}); err != nil {
+	node, err := t.Node(ctx, api.NodeRequest{Name: t.Name, Uncordon: true})
+	if err != nil {
 		return err
 	}
 	if broken := t.newlyBroken(ctx); len(broken) > 0 && len(t.marker.Packages) > 0 {
 		return broken[0]
 	}
-	if err := t.Within(ctx, step.ClusterTimeout, func() error { return t.verifyBaseline(ctx) }); err != nil {
+	if err := t.Yield(ctx, func() error { return t.awaitBaseline(ctx, node) }); err != nil {
 		if len(t.marker.Packages) > 0 {
 			err = fmt.Errorf("%w; packages installed: %.400s", err, strings.Join(t.marker.Packages, ", "))
 		}
@@ -89,6 +90,21 @@ func (t *task) finishTurn(ctx context.Context) error {
 	}
 	t.cleanUpAfterUpgrade(ctx)
 	t.closeTurn()
+	return nil
+}
+
+// awaitBaseline waits until all works as it did before the turn, and the services that have moved are back.
+func (t *task) awaitBaseline(ctx context.Context, node api.NodeState) error {
+	verify := func() error { return t.verifyBaseline(ctx) }
+	err := t.Within(ctx, step.ClusterTimeout, verify)
+	if err != nil || len(t.marker.Moved) == 0 || node.Held { // Behind the owner's cordon they stay where they are.
+		return err
+	}
+	t.awaitReturns(ctx)
+	if err := t.Within(ctx, step.ClusterTimeout, verify); err != nil { // They have new pods.
+		return err
+	}
+	t.awaitProtection(ctx)
 	return nil
 }
 
