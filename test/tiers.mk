@@ -143,7 +143,7 @@ labs_partial = $(if $(findstring /,$(RUN))$(FAULT)$(EVENTS)$(KINDS),.,$(if $(lab
 SLOW_PARTS = ^TestOutages$$/^(OldImage|ByHand|Foreign|Faults)$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestFence$$/^(the_cable_is_pulled._and|the_agent_has_no_file|the_agent_is_stopped) \
-	^TestAutoFailover$$/^(the_switch_is_off|relevo_is_removed)$$ ^TestLAN$$/^a_partition$$ \
+	^TestAutoFailover$$/^(its_host_is_shut_down|relevo_reboots_its_host|the_switch_is_off|relevo_is_removed)$$ ^TestLAN$$/^a_partition$$ \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
 labs: FORMAT = testname
 labs:

@@ -27,7 +27,7 @@ const directManifest = `{"metadata": {"name": "direct"}, "spec": {"selector": {"
 const neighbourManifest = `{"metadata": {"name": "neighbour"}, "spec": {"nodeName": "n2", "terminationGracePeriodSeconds": 0,
 	"containers": [{"name": "web", "image": %q, "command": ["httpd", "-f", "-p", "8081", "-h", "/etc"]}]}}`
 
-// TestAutoFailover takes a namespace with --auto-failover through events that must not move it, and one that must.
+// TestAutoFailover takes a namespace with --auto-failover through events that must not move it, and some that must.
 func TestAutoFailover(t *testing.T) {
 	t.Parallel()
 	l := newAutoWiki(t, hosts.Options{}, shortTTL)
@@ -40,6 +40,9 @@ func TestAutoFailover(t *testing.T) {
 		{"the agent of its host is stopped", l.stopAgent},
 		{"its host is cut off with a hung agent", l.cutOffHung},
 		{"the old host returns", l.returnOldHost},
+		{"a drain, and a reboot at once", l.drainAndReboot},
+		{"its host is shut down", l.shutDownMaster},
+		{"relevo reboots its host", l.rebootByRelevo},
 		{"the switch is off", l.cutOffAll},
 		{"relevo is removed", l.removePackage},
 	} {

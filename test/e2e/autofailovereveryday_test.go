@@ -84,7 +84,7 @@ func (l *autoLab) harmlessEvents() []harmlessEvent {
 			unplug(t, beyondLease, r.host)
 			r.master.resume(t)
 		}},
-		{"relevo reboot of the host", func(t *testing.T, r autoRoles) { r.master.runsJob(t, "reboot -y "+r.host.Name, func() {}) }},
+		{"relevo reboot of the host", func(t *testing.T, r autoRoles) { r.master.runsJob(t, "reboot -y --no-move "+r.host.Name, func() {}) }},
 		{"switchover to the host and back", func(t *testing.T, r autoRoles) {
 			l.makeMaster(t, r.host)
 			l.makeMaster(t, r.master)

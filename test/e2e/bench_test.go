@@ -70,7 +70,7 @@ func TestBench(t *testing.T) {
 		{failoverTitle, b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
 		{"Backups", b.backups}, {"Copies of changed blocks", b.changedBlocks}, {"Return of a protected namespace", b.volumes},
 		{"Automatic failover of volumes", b.autoFailover}, {"Automatic failover under faults", nil},
-		{"Fence of a whole host", b.hostFence},
+		{"Planned stops", b.plannedStops}, {"Fence of a whole host", b.hostFence},
 		{"Idle cost", b.idle}, {"Size", b.size},
 		// Other tests measure those without a function. A section that is not listed is dropped from the page.
 		{"Two faults at a time on slow hosts", nil},

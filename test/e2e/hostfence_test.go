@@ -140,7 +140,7 @@ func (l *fenceLab) waitDiaryArmed(t *testing.T) (r autoRoles) {
 }
 
 // waitRebooted waits until a host has another boot than before.
-func (l *fenceLab) waitRebooted(t *testing.T, n *node, before string) {
+func (*cluster) waitRebooted(t *testing.T, n *node, before string) {
 	t.Helper()
 	ok(t, hosts.Until(within(t, 2*time.Minute), n.Name+" to reboot", func(ctx context.Context) error {
 		boot, err := n.Script(ctx, readBootID)

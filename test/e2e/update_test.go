@@ -222,7 +222,7 @@ func TestUpdate(t *testing.T) {
 		b.Press("Hosts")
 		b.Press("n4")
 		b.Press("Restart: n4")
-		b.See("Its applications stop until it is back.")
+		b.See("Its protected services move away first, if they can.")
 		b.Press("Restart")
 		b.See("n4 is restarting, as planned.")
 		if j := n1.waitJob(t); j.State != api.JobDone || n4.must(t, bootID) == boot {

@@ -29,7 +29,7 @@ const wikiManifest = `{"metadata": {"name": "wiki"}, "spec": {"selector": {"matc
 "template": {"metadata": {"labels": {"app": "wiki"}}, "spec": {"terminationGracePeriodSeconds": 1,
 	"affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100,
 		"preference": {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [%q]}]}}]}},
-	"containers": [{"name": "wiki", "image": %q, "command": ["sh", "-c", "httpd -p 8080 -h /www; while sleep %[4]g; do echo >>/www/pages/beat; done"],
+	"containers": [{"name": "wiki", "image": %q, "command": ["sh", "-c", "ln -s pages /www/cgi-bin; httpd -p 8080 -h /www; while sleep %[4]g; do echo >>/www/pages/beat; done"],
 		"volumeMounts": [{"name": "pages", "mountPath": "/www/pages"}, {"name": "media", "mountPath": "/www/media"}]}]}},
 "volumeClaimTemplates": [{"metadata": {"name": "pages"}, "spec": %[3]s}, {"metadata": {"name": "media", "annotations": {"volumeType": "hostPath"}}, "spec": %[3]s}]}}`
 
