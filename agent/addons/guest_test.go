@@ -166,6 +166,7 @@ var guestCallsTold = map[string]bool{
 	storage.PathOrder: false, storage.PathApps: false, apps.PathLog: false, storage.PathVolumes: false, api.PathAppData: false, api.PathUpdateNode: false,
 	volumelease.PathRenew: false, storage.PathLeasePods: false, storage.PathLeaseWitness: false, storage.PathLeaseSurrender: false, volumelease.PathPause: false,
 	hostfence.PathRenew: false, hostfence.PathRecord: false, hostfence.PathStatus: false, hostfence.PathHold: false, volumelease.PathRelax: false,
+	storage.PathShutdown: false, storage.PathDepartures: false,
 	trust.PathRoster:  true,
 	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,
 }

@@ -50,7 +50,11 @@ func fillsEachHost(o *operator) {
 	o.protectWithFailover()
 	o.write()
 	o.fillHost("n2")
-	o.runs(1, "n3")
+	o.pass(3 * time.Minute)
+	if len(o.containers) != 1 || o.containers[0].Node != "n3" {
+		o.violate("it does not run on n3")
+	}
+	o.reports(api.CodeAppFailover, "--copy-on") // Its second host is the full one now.
 	o.failOver()
 	o.fillHost("n3")
 	if o.record().Primary.Host != "n3" {
