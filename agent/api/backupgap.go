@@ -15,7 +15,7 @@ type BackupGap struct {
 	Object    string   `json:"object"`           // as kubectl names it, such as cronjob/backup
 	Claims    []string `json:"claims"`           // that it lacks, as NAMESPACE/NAME
 	Mount     []string `json:"mount,omitempty"`  // relevo's directories that it has to mount and save
-	RunOn     []string `json:"run_on,omitempty"` // the hosts with that data on which it does not run
+	RunOn     []string `json:"run_on,omitempty"` // the hosts with that data on which it may not run
 }
 
 // Title names the workload in a message.
@@ -25,14 +25,14 @@ func (g BackupGap) Title() string { return g.Object + " in " + g.Namespace }
 func (g BackupGap) Advice() string {
 	annotate := "`kubectl -n " + g.Namespace + " annotate --overwrite " + g.Object + " " + SavesVolumes + "=false`"
 	if len(g.Mount) == 0 {
-		return "run the same job on " + SomeOf(g.RunOn) + " too. If it is no backup, type " + annotate
+		return "run the same job on " + SomeOf(g.RunOn) + ", one for each host and pinned by a nodeSelector. If it is no backup, type " + annotate
 	}
 	hosts := "each host"
 	if len(g.RunOn) > 0 {
 		hosts = SomeOf(g.RunOn) + " and each other host"
 	}
 	return "mount the hostPath " + strings.Join(g.Mount, " and ") + " at the same path, add " + LiveData(g.Mount...) +
-		" to what it saves as root (the rest there is copies), and run such a job on " + hosts + ", since the data can move. " +
+		" to what it saves as root (the rest there is copies), and pin such a job to " + hosts + ", since the data can move. " +
 		"If it is no backup, type " + annotate + "; if it saves that path without naming it in its command, the same with =true"
 }
 

@@ -10,7 +10,7 @@ func backupProblems(out *problemList, summary *api.WorkloadSummary) {
 	for _, gap := range summary.BackupGaps {
 		why := "protected data has moved, and its old path has only a link, so a backup succeeds without it"
 		if len(gap.Mount) == 0 {
-			why = "that data is on " + api.SomeOf(gap.RunOn) + " now, where no such job runs"
+			why = "that data is on " + api.SomeOf(gap.RunOn) + ", and no such job is sure to run there"
 		}
 		what := gap.Title() + " does not get the data of " + api.SomeOf(gap.Claims)
 		out.warn(api.CodeVolumeBackup, about{Name: gap.Namespace + "/" + gap.Object}, what, why, gap.Advice())

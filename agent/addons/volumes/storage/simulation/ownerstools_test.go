@@ -12,7 +12,7 @@ import (
 
 const cronJobsPath = "/apis/batch/v1/cronjobs"
 
-// runBackupJob gives the owner a CronJob that saves some directories of each host.
+// runBackupJob gives the owner a CronJob that saves some directories of n2.
 func (o *operator) runBackupJob(dirs ...string) {
 	var volumes, mounts []string
 	for _, dir := range dirs {
@@ -20,7 +20,7 @@ func (o *operator) runBackupJob(dirs ...string) {
 		mounts = append(mounts, fmt.Sprintf(`{"name": %q, "mountPath": %[1]q}`, dir))
 	}
 	o.Objects[cronJobsPath] = listOf(object(`{"metadata": {"namespace": "ops", "name": "nightly"}, "spec": {"jobTemplate": {"spec": {"template": {"spec":
-		{"volumes": [%s], "containers": [{"args": [%q], "volumeMounts": [%s]}]}}}}}}`, strings.Join(volumes, ","), strings.Join(dirs, " "), strings.Join(mounts, ",")))
+		{"nodeName": "n2", "volumes": [%s], "containers": [{"args": [%q], "volumeMounts": [%s]}]}}}}}}`, strings.Join(volumes, ","), strings.Join(dirs, " "), strings.Join(mounts, ",")))
 }
 
 // inBackup checks that a claim is still a directory below k3s's storage.

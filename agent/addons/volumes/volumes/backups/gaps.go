@@ -104,11 +104,12 @@ func (c Cluster) addIfLacking(gap *api.BackupGap, r Reader, dir located) {
 		return
 	}
 	saves := r.saves(mounts, dir)
-	if saves && runsThere {
+	surelyThere := c.surelyRunsThere(r, dir)
+	if saves && surelyThere {
 		return
 	}
-	coveredThere := runsThere || slices.ContainsFunc(c.Readers, func(other Reader) bool {
-		return other.lasting && other.saves(c.mountsOf(other, dir), dir) && c.runsOn(other, dir.Place.Node, dir)
+	coveredThere := surelyThere || slices.ContainsFunc(c.Readers, func(other Reader) bool {
+		return other.lasting && other.saves(c.mountsOf(other, dir), dir) && c.surelyRunsThere(other, dir)
 	})
 	if saves && coveredThere {
 		return
@@ -162,6 +163,13 @@ func (c Cluster) runsOn(r Reader, name string, dir located) bool {
 		}
 	}
 	return claims.Consumers{r.consumer}.WhyUnfit(node) == ""
+}
+
+// surelyRunsThere reports whether a reader runs on the Node of a directory each time. One that has the choice may well
+// save another.
+func (c Cluster) surelyRunsThere(r Reader, dir located) bool {
+	mayRunInstead := func(node kube.Node) bool { return node.Name != dir.Place.Node && c.runsOn(r, node.Name, dir) }
+	return c.runsOn(r, dir.Place.Node, dir) && (r.follows || !slices.ContainsFunc(c.Nodes, mayRunInstead))
 }
 
 // contains reports whether inner is dir, or lies in it.

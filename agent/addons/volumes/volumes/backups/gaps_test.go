@@ -19,10 +19,12 @@ const (
 	edited     = "tar c /m0 /m1/*/data"
 	onN1       = `"nodeSelector": {"kubernetes.io/hostname": "n1"},`
 	onN2       = `"nodeName": "n2",`
+	anywhere   = " "
 	lacksMount = "[/var/lib/relevo-apps] []"
 )
 
 // job describes an object. It mounts its sources at /m0, /m1 and so on. A source is a claim, PATH or PATH#SUBPATH.
+// Without a spec it is pinned to n1.
 type job struct{ kind, name, sources, command, metadata, spec, status string }
 
 func (j job) appendTo(all []Reader) []Reader {
@@ -36,7 +38,7 @@ func (j job) appendTo(all []Reader) []Reader {
 		volumes = append(volumes, fmt.Sprintf(format, i, source))
 		mounts = append(mounts, fmt.Sprintf(`{"name": "v%d", "mountPath": "/m%[1]d", "subPath": %q}`, i, subPath))
 	}
-	spec := fmt.Sprintf(`{%s "volumes": [%s], "containers": [{"args": [%q], "volumeMounts": [%s]}]}`, j.spec, strings.Join(volumes, ","), j.command, strings.Join(mounts, ","))
+	spec := fmt.Sprintf(`{%s "volumes": [%s], "containers": [{"args": [%q], "volumeMounts": [%s]}]}`, cmp.Or(j.spec, onN1), strings.Join(volumes, ","), j.command, strings.Join(mounts, ","))
 	kind := cmp.Or(j.kind, "cronjob")
 	if kind != "pod" {
 		spec = `{"template": {"spec": ` + spec + `}}`
@@ -99,12 +101,18 @@ func TestGaps(t *testing.T) {
 		"on another disk":      {job: job{sources: both, command: edited}, place: onDisk, want: "[/mnt/usb/relevo-apps] []"},
 		"edited for that disk": {job: job{sources: storageDir + " /mnt/usb/relevo-apps", command: edited}, place: onDisk},
 
+		"on any host":          {job: job{sources: storageDir, spec: anywhere}, want: "[/var/lib/relevo-apps] [n1]"},
+		"edited, on any host":  {job: job{sources: both, command: edited, spec: anywhere}, want: "[] [n1]"},
+		"edited, on each host": {job: job{kind: "daemonset", sources: both, command: edited, spec: anywhere}},
+		"edited, beside a pod": {job: job{sources: both, command: edited, spec: `"affinity": {"podAffinity": {}},`}},
+		"any host is no cover": {job: job{sources: both, command: edited}, other: job{name: "y", sources: both, command: edited, spec: anywhere}, place: moved, want: "[] [n2][] [n2]"},
+
 		"moved":                  {job: job{sources: both, command: edited, spec: onN1}, place: moved, want: "[] [n2]"},
 		"moved, only new path":   {job: job{sources: relevoDir, command: "tar c /m0/*/data", spec: onN1}, place: moved, want: "[] [n2]"},
-		"moved from the link":    {job: job{sources: storageDir + "/pvc-1"}, place: moved, want: lacksMount},
+		"moved from the link":    {job: job{sources: storageDir + "/pvc-1", spec: onN2}, place: moved, want: lacksMount},
 		"moved from the volume":  {job: job{sources: "all"}, place: moved, want: "[/var/lib/relevo-apps] [n2]"},
 		"moved to a second job":  {job: job{sources: both, command: edited, spec: onN1}, other: job{name: "y", sources: both, command: edited, spec: onN2}, place: moved},
-		"moved to a single run":  {job: job{sources: both, command: edited, spec: onN1}, other: job{kind: "job", sources: both, command: edited}, place: moved, want: "[] [n2]"},
+		"moved to a single run":  {job: job{sources: both, command: edited, spec: onN1}, other: job{kind: "job", sources: both, command: edited, spec: onN2}, place: moved, want: "[] [n2]"},
 		"another job is no edit": {job: job{sources: storageDir}, other: job{name: "y", sources: both, command: edited}, want: lacksMount},
 	} {
 		own, original := volumeOnN1(t, "data", storageDir+"/pvc-1")

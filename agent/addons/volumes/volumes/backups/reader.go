@@ -32,6 +32,7 @@ type Reader struct {
 	declared  string   // the value of [api.SavesVolumes]
 	likely    bool     // it looks like a backup
 	lasting   bool     // it will run again, or keeps running
+	follows   bool     // it runs on each Node that it may, or beside other pods
 }
 
 // mount is a directory of the host in a container.
@@ -109,6 +110,7 @@ func AppendReader(all []Reader, kind string, text json.RawMessage) []Reader {
 		node:      o.Spec.NodeName,
 		declared:  cmp.Or(o.Metadata.Annotations[api.SavesVolumes], pod.Metadata.Annotations[api.SavesVolumes]),
 		likely:    kind == "cronjob" || namesTool(o.Metadata.Name),
+		follows:   kind == "daemonset" || bytes.Contains(text, []byte(`"podAffinity"`)),
 		lasting:   kind != "job" && !o.Spec.Suspend && (o.Spec.Replicas == nil || *o.Spec.Replicas > 0),
 	}
 	if r.declared == "false" {
