@@ -107,10 +107,10 @@ func wire(core *agent.Core, o Overrides) {
 	fences := agent.Add(core, hostfence.New(c, store, leases, core.Memory))
 	claims := agent.Add(core, volumes.New(c, store))
 	applications := agent.Add(core, apps.New(c, store, claims))
-	agent.Add(core, update.New(c, runner, store))
+	services := workloads.New(c, store, claims, core.Pods, fences)
+	agent.Add(core, update.New(c, runner, store, services))
 	agent.Add(core, poweroff.New(c, core.Audit, runner, core.Mastership, core.Switcher, applications))
 
-	services := workloads.New(c, store, claims, core.Pods, fences)
 	core.Reports.Backups = agent.Add(core, backup.New(backup.Config{
 		Cluster:    c,
 		Host:       core.Host,

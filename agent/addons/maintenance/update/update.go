@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/addons/maintenance/update/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/workloads"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
@@ -24,16 +25,23 @@ import (
 
 // Planner plans updates, and begins them.
 type Planner struct {
-	cluster  *cluster.Directory
-	jobs     *jobs.Runner
-	storage  *storage.Service
-	stepSeen <-chan struct{}
-	looking  sync.Mutex // so that no board runs apt many times at once
+	cluster   *cluster.Directory
+	jobs      *jobs.Runner
+	storage   *storage.Service
+	workloads *workloads.Service
+	stepSeen  <-chan struct{}
+	looking   sync.Mutex // so that no board runs apt many times at once
 }
 
 // New makes a Planner.
-func New(c *cluster.Directory, j *jobs.Runner, s *storage.Service) *Planner {
-	return &Planner{cluster: c, jobs: j, storage: s, stepSeen: j.WatchSteps()}
+func New(c *cluster.Directory, j *jobs.Runner, s *storage.Service, w *workloads.Service) *Planner {
+	return &Planner{
+		cluster:   c,
+		jobs:      j,
+		storage:   s,
+		workloads: w,
+		stepSeen:  j.WatchSteps(),
+	}
 }
 
 // Orders lists the orders. The board that is asked leads.
@@ -58,6 +66,8 @@ func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time
 	}
 	if o.DryRun && (o.Verb == api.VerbReboot || o.Verb == api.VerbUpdate) {
 		c.Services, _ = p.storage.Departures(ctx, strings.ToLower(o.To)) // Without an answer the plan promises no move.
+		listed, _ := p.workloads.List(ctx)                               // Without a master the list is empty.
+		c.Workloads = listed.Workloads
 	}
 	switch spec := *cmp.Or(o.Update, &api.UpdateSpec{}); o.Verb {
 	case api.VerbReboot:

@@ -99,7 +99,7 @@ func (s *Service) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathList, s.handleList)
 	rpc.Handle(mux, PathSummary, s.handleSummary)
 	rpc.Handle(mux, PathMoves, s.handleMoves)
-	mux.Questions = append(mux.Questions, server.Answer(api.PathWorkloads, s.list))
+	mux.Questions = append(mux.Questions, server.Answer(api.PathWorkloads, s.List))
 }
 
 // Orders returns the actions that protect services, and accept their losses.
@@ -129,8 +129,8 @@ type request struct {
 	Routine bool `json:"routine,omitempty"` // no person asks
 }
 
-// list asks the master for all workloads. A cluster without one is a normal state, and no error.
-func (s *Service) list(ctx context.Context) (api.Workloads, error) {
+// List asks the master for all workloads. A cluster without one is a normal state, and no error.
+func (s *Service) List(ctx context.Context) (api.Workloads, error) {
 	ctx, cancel := context.WithTimeout(ctx, listPatience+travelTime)
 	defer cancel()
 	all := api.Workloads{Workloads: []api.WorkloadStatus{}}

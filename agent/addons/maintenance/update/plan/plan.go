@@ -76,6 +76,8 @@ type Cluster struct {
 	Paused bool
 	// Services has what the master would do with the protected services. It is only shown, so only a dry run has it.
 	Services []api.Departure
+	// Workloads has all services, also only in a dry run.
+	Workloads []api.WorkloadStatus
 }
 
 // RenewBefore is how long before their end certificates are renewed. Releases of k3s do that at a start in the last 90
@@ -151,8 +153,17 @@ func (c Cluster) begin(verb api.Verb, only string) (j *jobs.Builder, boards []Bo
 	return j, boards
 }
 
-// addServices adds to each host of a plan what becomes of its protected services if it reboots.
+// addServices adds to each host of a plan what becomes of its protected services if it reboots. It warns of the others
+// that its drain would part from their data.
 func (c Cluster) addServices(j *jobs.Builder, boards []Board, spec api.UpdateSpec) {
+	for _, w := range c.Workloads {
+		for _, b := range boards {
+			if w.Forecast.StartsEmpty && slices.Contains(w.Hosts, b.Node) {
+				j.Warnings = append(j.Warnings, "if "+b.Node+" reboots, "+w.Title+" starts on another host without the data of its hostPath: "+
+					"pin it to "+b.Node+" with a nodeSelector, or see "+api.ProtectCommand(w.Title))
+			}
+		}
+	}
 	for _, service := range c.Services {
 		i := slices.IndexFunc(boards, func(b Board) bool { return b.Node == service.From })
 		switch {

@@ -94,3 +94,17 @@ func TestVersionToTake(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestRebootWarnsOfServiceThatStartsEmpty(t *testing.T) {
+	c := shelf(func(_, _, _, _ *Board) {})
+	c.Workloads = []api.WorkloadStatus{
+		{Title: "nodered", Hosts: []string{"a"}, Forecast: api.Forecast{StartsEmpty: true}},
+		{Title: "wiki", Hosts: []string{"a"}},
+	}
+	for host, want := range map[string]int{"": 1, "a": 1, "b": 0} {
+		warnings := strings.Join(Reboots(c, api.UpdateSpec{}, host).Warnings, "\n")
+		if strings.Count(warnings, "nodered starts on another host") != want || strings.Contains(warnings, "wiki") {
+			t.Errorf("the reboot of %q has the warnings %q", host, warnings)
+		}
+	}
+}
