@@ -276,7 +276,7 @@ func (c *Controller) serviceProblem(record *plan.Record, state workerState) *api
 	staysDown := state.downChecks > 1 // A single check may only have met a restart.
 	if record.ShouldRun() && staysDown {
 		what := " does not run"
-		if record.Namespace() != "" { // Its other services may.
+		if record.Namespace() != "" && api.AppService(record.Name) == "" { // Its other services may.
 			what = " has a service that does not run"
 		}
 		return &api.Problem{

@@ -361,6 +361,8 @@ func (p *protector) describe(service judge.Service, units map[string]*unit) (lin
 		}
 		if !line.Action.Changes() {
 			line.Outcome = service.Forecast.Outcome
+		} else if p.underWay(line.App) != nil && !wanted.Action.Changes() { // The forecast is that of the unfinished protection.
+			line.Outcome = ""
 		}
 		if line.Action == api.ProtectNothing && line.Edit == nil && !service.Forecast.Survives() {
 			line.Why = cmp.Or(line.Why, service.Forecast.Why)
