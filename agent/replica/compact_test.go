@@ -3,10 +3,7 @@ package replica
 import (
 	"context"
 	"math/rand/v2"
-	"net/http"
-	"net/http/httptest"
 	"path/filepath"
-	"strconv"
 	"testing"
 	"time"
 
@@ -15,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/replica/kept"
 	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
-	"relevo.dev/relevo/agent/replica/revlog"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -95,7 +91,7 @@ func TestRepairOnFullDisk(t *testing.T) {
 	poll(t, "the refusal", func() bool { return source.RepairErr() != nil })
 	noError(t, unix.Mount("small", dir, "tmpfs", unix.MS_REMOUNT, "size=100m"))
 	poll(t, "the repair", func() bool { return source.RepairErr() == nil })
-	if n := kinetest.Leftovers(t, w.Path); n > 0 {
+	if n := kinetest.OldVersions(t, w.Path); n > 0 {
 		t.Errorf("%d rows are left", n)
 	}
 }
@@ -111,68 +107,14 @@ func TestRepairReachesReplica(t *testing.T) {
 	f := NewFollower(config(t, getter(address(newHost(t, w, "home")))))
 	run(t, f.Run)
 	await(t, f, "the head", fresh(w))
-	if kinetest.Leftovers(t, f.CopyPath()) == 0 {
+	if kinetest.OldVersions(t, f.CopyPath()) == 0 {
 		t.Fatal("the replica has no leftovers")
 	}
 	w.Exec("COMMIT")
 	for _, path := range []string{w.Path, f.CopyPath()} {
-		poll(t, "the repair of "+path, func() bool { return kinetest.Leftovers(t, path) == 0 })
+		poll(t, "the repair of "+path, func() bool { return kinetest.OldVersions(t, path) == 0 })
 		if got := kinetest.Objects(t, path); got != objects {
 			t.Errorf("%s has\n%s\nwant\n%s", path, got, objects)
-		}
-	}
-}
-
-// repairedMidway is a Reader that is repaired before it lists the second part of its survivors.
-type repairedMidway struct {
-	*kine.Reader
-	source *Source
-}
-
-func (r repairedMidway) Survivors(ctx context.Context, after, upTo, compact int64, limit int) ([]revlog.Survivor, bool, error) {
-	if after > 0 {
-		r.source.repair(ctx, r.Reader)
-	}
-	return r.Reader.Survivors(ctx, after, upTo, compact, limit)
-}
-
-// TestRepairDuringList: a standby must not be told to keep an old version, and to delete its tombstone.
-func TestRepairDuringList(t *testing.T) {
-	t.Parallel()
-	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
-	version := w.Put("/registry/secret", "old")
-	w.Churn(rand.New(rand.NewPCG(1, 2)), 1100)
-	w.Delete("/registry/secret")
-	tombstone := w.Head()
-	w.JumpAsRelease7(1)
-	r, err := kine.OpenReader(t.Context(), w.Path)
-	noError(t, err)
-	defer r.Close()
-	source := NewSource(SourceConfig{Path: w.Path, Cluster: "home", Term: func() (uint64, bool) { return 1, true }})
-	source.setReader(repairedMidway{r, source}, nil)
-	server := httptest.NewServer(source)
-	defer server.Close()
-	resp, err := http.Get(server.URL + pathRows + "?cluster=home&term=1&after=" + strconv.FormatInt(w.Head(), 10))
-	noError(t, err)
-	defer resp.Body.Close()
-
-	has := map[int64]bool{version: true, tombstone: true}
-	for has[tombstone] {
-		fr, err := readFrame(resp.Body)
-		noError(t, err)
-		if fr.kind == kindBeat {
-			t.Fatal("the tombstone has survived")
-		}
-		for id := range has {
-			if fr.kind == kindSurvivors && id > fr.after && id <= fr.upTo {
-				delete(has, id)
-			}
-		}
-		for _, s := range fr.survivors {
-			has[s.ID] = true
-		}
-		if has[version] && !has[tombstone] {
-			t.Fatal("the deleted object is back on the standby")
 		}
 	}
 }

@@ -357,7 +357,7 @@ func (m *model) upgradeRunning() {
 	m.start()
 	m.write(60)
 	if !withoutRepair {
-		poll(m.t, "the repair", func() bool { return kinetest.Leftovers(m.t, m.kinePath()) == 0 })
+		poll(m.t, "the repair", func() bool { return kinetest.OldVersions(m.t, m.kinePath()) == 0 })
 	}
 }
 

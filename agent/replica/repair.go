@@ -31,8 +31,9 @@ func (s *Source) repair(ctx context.Context, r *kine.Reader) {
 				return
 			}
 		}
-		deleted, err := r.Repair(ctx, func() { s.repairs.Add(1) })
+		deleted, err := r.Repair(ctx)
 		if deleted > 0 {
+			s.repairs.Add(1)
 			s.cfg.Log.Warn("removed obsolete rows that an earlier release left in the datastore; deleted objects may have returned: "+
 				"see /usr/share/doc/relevo/CHANGELOG.md", "rows", deleted)
 		}

@@ -196,7 +196,7 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 		} else if err := st.sendRowsDuring(ctx, read); err != nil {
 			return false, err
 		}
-		if errors.Is(err, revlog.ErrCompacted) || st.src.repairs.Load() != repairs {
+		if errors.Is(err, revlog.ErrCompacted) {
 			return true, nil
 		}
 		if st.src.noteDamage(err) && optional {

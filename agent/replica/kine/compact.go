@@ -72,11 +72,10 @@ func compactRange(ctx context.Context, tx *sql.Tx, mark, upTo int64) error {
 func compactStopped(ctx context.Context, db *sql.DB, marks revlog.Marks) error {
 	deadline, limited := ctx.Deadline()
 	halfTime := time.Now().Add(time.Until(deadline) / 2)
-	found, err := findLeftovers(ctx, db, marks)
+	leftovers, err := findLeftovers(ctx, db, marks)
 	if err != nil {
 		return err
 	}
-	leftovers := append(found.superseded, found.tombstones...)
 	mark := marks.Compact
 	target := marks.Head - 1
 	maxRows := stepRows

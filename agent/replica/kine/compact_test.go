@@ -108,17 +108,15 @@ func TestRepair(t *testing.T) {
 	objects := kinetest.Objects(t, w.Path)
 
 	r := mustReader(t, w.Path)
-	_, err := r.Repair(t.Context(), func() {
-		if kinetest.Objects(t, w.Path) != objects {
-			t.Error("the objects have changed")
-		}
-	})
+	_, err := r.Repair(t.Context())
 	noError(t, err)
-	checkClean(t, w.Path, objects)
+	if kinetest.OldVersions(t, w.Path) > 0 || kinetest.Objects(t, w.Path) != objects {
+		t.Error("the repair has left old versions, or changed the objects")
+	}
 	if _, found, err := r.Newest(t.Context(), "/registry/updated", update-1); !found {
 		t.Errorf("the history above the mark lacks a version: %v", err)
 	}
-	n, err := r.Repair(t.Context(), func() { t.Error("the second repair has written") })
+	n, err := r.Repair(t.Context())
 	if n != 0 || err != nil {
 		t.Errorf("the second repair deleted %d rows: %v", n, err)
 	}
@@ -129,7 +127,33 @@ func TestRepair(t *testing.T) {
 	w.Put("/registry/last", "1")
 	objects = kinetest.Objects(t, w.Path)
 	w.Compact(w.Head())
+	if kinetest.OldVersions(t, w.Path) > 0 || kinetest.Objects(t, w.Path) != objects {
+		t.Error("kine's compaction has left old versions, or brought an object back")
+	}
+
+	noError(t, errors.Join(w.DB.Close(), r.Close()))
+	b, err := Bump(t.Context(), w.Path, 3, Gap)
+	noError(t, errors.Join(err, b.Uncompacted))
 	checkClean(t, w.Path, objects)
+}
+
+// TestRepairKeepsNewestRows: kine creates a deleted key again in several transactions. The write fails if the key's
+// tombstone vanishes between them.
+func TestRepairKeepsNewestRows(t *testing.T) {
+	w := withBacklog(t, t.TempDir(), 100)
+	w.Put("/registry/deleted", "old")
+	w.Delete("/registry/deleted")
+	w.JumpAsRelease7(2)
+	const newestRows = `SELECT sum(id) FROM (SELECT max(id) AS id FROM kine GROUP BY name)`
+	before := w.Int(newestRows)
+	_, err := mustReader(t, w.Path).Repair(t.Context())
+	noError(t, err)
+	if w.Int(newestRows) != before {
+		t.Error("the repair has deleted the newest row of a key")
+	}
+	if n := kinetest.OldVersions(t, w.Path); n > 0 {
+		t.Errorf("%d old versions are left", n)
+	}
 }
 
 // TestSearchReadsOnlyIndexes: each promotion and each start of a master's agent search for leftovers, on a slow card.

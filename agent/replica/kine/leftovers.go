@@ -13,13 +13,9 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// leftovers are rows at or below the compaction mark that kine will never delete. Releases up to 7 left them at a
-// jump. When kine compacts the last version of a deleted object and its tombstone, a leftover becomes the newest row
-// of its key, and the object is back.
-type leftovers struct {
-	superseded []int64 // old versions; first those of deleted objects, which are about to return
-	tombstones []int64 // they hide old versions, so they have to go last
-}
+// Leftovers are rows at or below the compaction mark that kine will never delete. Releases up to 7 left them at a
+// jump. When kine compacts the last version of a deleted object and its tombstone, an old version becomes the newest
+// row of its key, and the object is back.
 
 // leftoverQuery classifies the next rows up to the revision ?3, in the order of an index. A row is no leftover while
 // its successor is above the mark: kine deletes it when it gets there.
@@ -33,27 +29,38 @@ const leftoverQuery = `SELECT name, id, CASE
 // tombstoneQuery has a "+" so that SQLite reads a small index, and not the table.
 const tombstoneQuery = `SELECT id FROM kine WHERE deleted != 0 AND +id <= ?`
 
-// findLeftovers reads in short transactions, so kine may run meanwhile.
-func findLeftovers(ctx context.Context, q querier, marks revlog.Marks) (found leftovers, err error) {
+// leftoversUpTo is the last revision that can be a leftover. Release 1 put the mark on the newest row.
+func leftoversUpTo(marks revlog.Marks) int64 { return min(marks.Compact, marks.Head-1) }
+
+// findOldVersions returns the leftovers that have a successor. Those of deleted objects come first, since they are
+// about to return. It reads in short transactions, so kine may run meanwhile.
+func findOldVersions(ctx context.Context, q querier, marks revlog.Marks) (ids []int64, err error) {
 	if offRepair {
-		return found, nil
+		return nil, nil
 	}
-	upTo := min(marks.Compact, marks.Head-1) // release 1 put the mark on the newest row
-	scan := leftoverScan{upTo: upTo}
+	scan := leftoverScan{upTo: leftoversUpTo(marks)}
 	for more := true; more; {
 		if more, err = scan.next(ctx, q); err != nil {
-			return found, fmt.Errorf("look for rows below the compaction mark: %w", err)
+			return nil, fmt.Errorf("look for rows below the compaction mark: %w", err)
 		}
 	}
 	// In the order of the ids, each page of the table is written once.
 	slices.Sort(scan.ofDeleted)
 	slices.Sort(scan.ofUpdated)
-	found.superseded = append(scan.ofDeleted, scan.ofUpdated...)
-	found.tombstones, err = queryIDs(ctx, q, tombstoneQuery, upTo)
-	return found, err
+	return append(scan.ofDeleted, scan.ofUpdated...), nil
 }
 
-// leftoverScan holds the state of findLeftovers.
+// findLeftovers returns all leftovers. The tombstones hide old versions, so they come last.
+func findLeftovers(ctx context.Context, q querier, marks revlog.Marks) ([]int64, error) {
+	oldVersions, err := findOldVersions(ctx, q, marks)
+	if err != nil || offRepair {
+		return nil, err
+	}
+	tombstones, err := queryIDs(ctx, q, tombstoneQuery, leftoversUpTo(marks))
+	return append(oldVersions, tombstones...), err
+}
+
+// leftoverScan holds the state of findOldVersions.
 type leftoverScan struct {
 	upTo                 int64
 	lastName             string
@@ -126,21 +133,21 @@ func deleteSome(ctx context.Context, tx *sql.Tx, ids []int64) (int, error) {
 // ErrLeftovers means that Repair has found leftovers, and could not delete them.
 var ErrLeftovers = errors.New("old versions that an earlier release left in the datastore cannot be removed")
 
-// Repair deletes the leftovers of a datastore, while kine may run, and returns their number. It writes only if there
+// Repair deletes the old versions below the mark, while kine may run, and returns their number. It writes only if there
 // are any, and never to a datastore whose revisions have not jumped.
 //
-// It calls changed before it deletes the first tombstone, and at its end. A list of survivors that began before such
-// a call is void, since it could have an old version without its tombstone.
-func (r *Reader) Repair(ctx context.Context, changed func()) (int, error) {
+// The newest row of a key stays, also if it is a tombstone. kine creates a deleted key again in several transactions,
+// and fails if the tombstone vanishes between them. A tombstone alone does no harm, and the next jump deletes it.
+func (r *Reader) Repair(ctx context.Context) (int, error) {
 	forks, err := r.Forks(ctx)
 	if err != nil || len(forks) == 0 {
 		return 0, err
 	}
-	found, err := readLeftovers(ctx, r.path)
+	found, err := readOldVersions(ctx, r.path)
 	if err != nil {
 		return 0, fmt.Errorf("read the datastore %s: %w", r.path, err)
 	}
-	if len(found.superseded)+len(found.tombstones) == 0 {
+	if len(found) == 0 {
 		return 0, nil
 	}
 	// Checkpoints are left to kine. Before SQLite 3.51.3, two processes that checkpoint can lose commits.
@@ -149,29 +156,24 @@ func (r *Reader) Repair(ctx context.Context, changed func()) (int, error) {
 		return 0, fmt.Errorf("%w: open %s: %w", ErrLeftovers, r.path, err)
 	}
 	defer db.Close()
-	for _, ids := range [][]int64{found.superseded, found.tombstones} {
-		if err := r.deleteInTurns(ctx, db, ids); err != nil {
-			return 0, fmt.Errorf("%w: %w", ErrLeftovers, err)
-		}
-		changed()
+	if err := r.deleteInTurns(ctx, db, found); err != nil {
+		return 0, fmt.Errorf("%w: %w", ErrLeftovers, err)
 	}
-	all := append(found.superseded, found.tombstones...)
-	slices.Sort(all)
-	return len(slices.Compact(all)), nil
+	return len(found), nil
 }
 
-// readLeftovers has a connection of its own, because the API's answers wait for that of the Reader.
-func readLeftovers(ctx context.Context, path string) (leftovers, error) {
+// readOldVersions has a connection of its own, because the API's answers wait for that of the Reader.
+func readOldVersions(ctx context.Context, path string) ([]int64, error) {
 	db, err := openReadOnly(ctx, path)
 	if err != nil {
-		return leftovers{}, err
+		return nil, err
 	}
 	defer db.Close()
 	marks, err := readMarks(ctx, db)
 	if err != nil {
-		return leftovers{}, err
+		return nil, err
 	}
-	return findLeftovers(ctx, db, marks)
+	return findOldVersions(ctx, db, marks)
 }
 
 // repairMargin is the free space without which a repair does not write. It exceeds what one turn adds to the WAL.

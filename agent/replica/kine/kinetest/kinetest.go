@@ -188,12 +188,23 @@ func (w *Writer) JumpAsRelease7(term uint64) {
 }
 
 // Leftovers counts the rows that kine's own compaction up to the mark would have deleted.
-func Leftovers(t testing.TB, path string) (n int) {
+func Leftovers(t testing.TB, path string) int {
+	t.Helper()
+	return OldVersions(t, path) + countBelowMark(t, path, `deleted != 0 AND id IN (SELECT max(id) FROM below GROUP BY name)`)
+}
+
+// OldVersions counts those leftovers that can bring a deleted object back.
+func OldVersions(t testing.TB, path string) int {
+	t.Helper()
+	return countBelowMark(t, path, `id NOT IN (SELECT max(id) FROM below GROUP BY name)`)
+}
+
+func countBelowMark(t testing.TB, path, condition string) (n int) {
 	t.Helper()
 	db := openReadOnly(t, path)
 	defer db.Close()
 	err := db.QueryRow(`WITH below AS (SELECT id, name, deleted FROM kine WHERE id <= (SELECT max(prev_revision) FROM kine WHERE name = 'compact_rev_key'))
-		SELECT count(*) FROM below WHERE deleted != 0 OR id NOT IN (SELECT max(id) FROM below GROUP BY name)`).Scan(&n)
+		SELECT count(*) FROM below WHERE ` + condition).Scan(&n)
 	if err != nil {
 		t.Fatal(err)
 	}
