@@ -68,6 +68,7 @@ func (n *node) failDisk(fault diskFault) string {
 		case fault == diskHung:
 			n.disk = disk{}
 			n.thawed = w.now
+			n.finishWrites()
 		default:
 			n.powerCut()
 			n.powerOn()

@@ -26,6 +26,7 @@ func TestFoundSeeds(t *testing.T) {
 		{"the fence switches off a voter without which the next arbiter has no majority", handicapped("firewall"), 7012269, 0},
 		{"two arbiters propose one term, and neither learns the outcome", histories, 1798977887704, 0},
 		{"an unreachable master boots with a state from before its confirmers", handicapsAmongOthers, 1798979105327, 0},
+		{"the founder's disk hangs for a moment as it grants the first term", disksAmongOthers, 1799033975538, 0},
 	} {
 		cfg := c.family.config(c.seed)
 		cfg.TTL = c.ttl

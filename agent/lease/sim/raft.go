@@ -16,18 +16,19 @@ type raft struct {
 	voted int
 	log   []entry
 	// Lost in a crash.
-	role     int // follower, candidate, leader
-	leader   int
-	commit   int
-	applied  lease.Fact
-	match    []int
-	heard    []time.Duration // when each follower last answered, on the local clock
-	deadline time.Duration   // when an election is due, on the local clock
-	ledTerm  uint64          // the raft term for which the Arbiter got Led; 0 = none
-	barrier  int
-	changed  int                   // log index of the newest change of the voters; one at a time
-	waiting  map[int]func(ok bool) // by log index
-	tick     func()                // n.tickRaft, allocated once
+	role      int // follower, candidate, leader
+	leader    int
+	commit    int
+	applied   lease.Fact
+	match     []int
+	heard     []time.Duration // when each follower last answered, on the local clock
+	deadline  time.Duration   // when an election is due, on the local clock
+	ledTerm   uint64          // the raft term for which the Arbiter got Led; 0 = none
+	barrier   int
+	changed   int                   // log index of the newest change of the voters; one at a time
+	waiting   map[int]func(ok bool) // by log index
+	unwritten []func()              // proposals that wait for a disk that hangs
+	tick      func()                // n.tickRaft, allocated once
 }
 
 type entry struct {
@@ -179,6 +180,7 @@ func (n *node) becomeFollower(term uint64, leaderID int) {
 	if r.role == leader {
 		n.w.trace("%s leads no more", n.name)
 		r.waiting = nil
+		r.unwritten = nil
 	}
 	another := leaderID >= 0 && leaderID != r.leader
 	r.role = follower
@@ -307,6 +309,9 @@ func (n *node) apply() {
 // propose appends an entry. done is called if the entry is committed while this host leads.
 func (n *node) propose(op func(*lease.Fact) bool, done func(ok bool)) {
 	r := &n.raft
+	if r.role == leader && n.disk.fault == diskHung {
+		r.unwritten = append(r.unwritten, func() { n.propose(op, done) })
+	}
 	if r.role != leader || n.disk.fault != diskSound {
 		return
 	}
@@ -316,4 +321,13 @@ func (n *node) propose(op func(*lease.Fact) bool, done func(ok bool)) {
 	}
 	n.advance()
 	n.replicate()
+}
+
+// finishWrites ends the proposals that have waited for the disk. The real Raft never drops one and goes on leading.
+func (n *node) finishWrites() {
+	unwritten := n.raft.unwritten
+	n.raft.unwritten = nil
+	for _, write := range unwritten {
+		write()
+	}
 }
