@@ -64,3 +64,12 @@ func AppTitle(name string) string {
 	}
 	return cmp.Or(AppNamespace(name), name)
 }
+
+// SomeAppTitles is [SomeOf] for the titles of records.
+func SomeAppTitles(names []string) string {
+	var titles []string
+	for _, name := range names {
+		titles = append(titles, AppTitle(name))
+	}
+	return SomeOf(titles)
+}

@@ -59,12 +59,8 @@ func copyData(ctx context.Context, data Data, members []member, steps []api.JobS
 		if i < 0 {
 			continue
 		}
-		var titles []string
-		for _, name := range m.data {
-			titles = append(titles, api.AppTitle(name))
-		}
 		wg.Go(func() {
-			steps[i].StepProgress = result("copied "+api.SomeOf(titles), copyEach(ctx, data, m.data))
+			steps[i].StepProgress = result("copied "+api.SomeAppTitles(m.data), copyEach(ctx, data, m.data))
 		})
 	}
 }

@@ -115,13 +115,6 @@ func withEarlier(lines, earlier []api.ServicePlan) (all []api.ServicePlan) {
 	return all
 }
 
-func appNamed(all []api.App, name string) *api.App {
-	if i := slices.IndexFunc(all, func(x api.App) bool { return x.Name == name }); i >= 0 {
-		return &all[i]
-	}
-	return nil
-}
-
 // describeProtection returns a line of progress, with the step of the first service that has work.
 func describeProtection(plan *api.ProtectionPlan, all []api.App) (text string, working bool) {
 	var total, protected int
@@ -130,7 +123,7 @@ func describeProtection(plan *api.ProtectionPlan, all []api.App) (text string, w
 			continue
 		}
 		total++
-		switch x := appNamed(all, s.App); {
+		switch x := recordNamed(all, s.App); {
 		case x != nil && x.Work != nil && !working:
 			working = true
 			text = "; " + s.Title + ": " + describeWork(x.Work)
@@ -161,7 +154,7 @@ func markFailures(plan *api.ProtectionPlan, all []api.App) {
 		if !s.Action.Changes() || s.App == "" {
 			continue
 		}
-		x := appNamed(all, s.App)
+		x := recordNamed(all, s.App)
 		if why := whyUnprotected(s, x); why != "" {
 			plan.Services[i] = api.ServicePlan{Title: s.Title, Action: api.ProtectRefused, Why: why, Edit: s.Edit}
 		} else {

@@ -73,7 +73,7 @@ func ordersWithoutList(ctx context.Context, c *api.Client, order api.Order, keep
 	}
 	list := api.Volumes{Namespaces: all.Namespaces, Omitted: len(all.Unprotected)}
 	orders, err := volumeOrdersFor(list, order, keepServices)
-	if slices.ContainsFunc(orders, func(o api.Order) bool { return recordNamed(list, o.To) == nil }) {
+	if slices.ContainsFunc(orders, func(o api.Order) bool { return recordNamed(list.Namespaces, o.To) == nil }) {
 		return nil, failure
 	}
 	return orders, err

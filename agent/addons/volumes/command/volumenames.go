@@ -61,7 +61,7 @@ func selectVolumes(v api.Volumes, text string) (selection, error) {
 // servicesNamed returns the record with a name, or else the services of the workload with that name.
 func servicesNamed(v api.Volumes, namespace, name string) (services []string) {
 	exact := api.ServiceApp(namespace, name)
-	if recordNamed(v, exact) != nil {
+	if recordNamed(v.Namespaces, exact) != nil {
 		return []string{exact}
 	}
 	for _, row := range v.Volumes {
@@ -73,17 +73,17 @@ func servicesNamed(v api.Volumes, namespace, name string) (services []string) {
 	return services
 }
 
-// recordNamed returns a protected namespace or service, or nil.
-func recordNamed(v api.Volumes, name string) *api.App {
-	if i := slices.IndexFunc(v.Namespaces, func(app api.App) bool { return app.Name == name }); i >= 0 {
-		return &v.Namespaces[i]
+// recordNamed returns the application, protected namespace or service with a name, or nil.
+func recordNamed(all []api.App, name string) *api.App {
+	if i := slices.IndexFunc(all, func(app api.App) bool { return app.Name == name }); i >= 0 {
+		return &all[i]
 	}
 	return nil
 }
 
 // recordFor returns the name of the record that has a claim, or that would get it if its namespace were protected.
 func recordFor(v api.Volumes, row api.Volume) string {
-	if row.App == "" && recordNamed(v, row.Service) != nil {
+	if row.App == "" && recordNamed(v.Namespaces, row.Service) != nil {
 		return row.Service
 	}
 	return cmp.Or(row.App, api.NamespaceApp(row.Namespace))
@@ -97,7 +97,7 @@ func (s selection) records(v api.Volumes, order api.Order) (names []string) {
 	whole := api.NamespaceApp(s.namespace)
 	// Advice for the namespace's own record names the namespace. Following it must not cost a service its data.
 	givesDataUp := order.Verb == api.VerbAppRestore || order.App.AcceptLoss || order.App.AcceptEmpty
-	if own := recordNamed(v, whole); givesDataUp && own != nil && own.State != api.AppRemoved {
+	if own := recordNamed(v.Namespaces, whole); givesDataUp && own != nil && own.State != api.AppRemoved {
 		return []string{whole}
 	}
 	for _, app := range v.Namespaces {

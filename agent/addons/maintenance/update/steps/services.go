@@ -35,7 +35,7 @@ func (t *task) moveServices(ctx context.Context) error {
 		}
 		last = state.Evacuation
 		if len(last.Pending) > 0 {
-			return errors.New("moving " + titlesOf(last.Pending))
+			return errors.New("moving " + api.SomeAppTitles(last.Pending))
 		}
 		return nil
 	})
@@ -50,14 +50,6 @@ func (t *task) moveServices(ctx context.Context) error {
 	}
 	t.marker.Moved = slices.Concat(last.Moved, last.Pending)
 	return nil
-}
-
-func titlesOf(names []string) string {
-	var titles []string
-	for _, name := range names {
-		titles = append(titles, api.AppTitle(name))
-	}
-	return api.SomeOf(titles)
 }
 
 // awaitReturns waits until the services that have left this host are back, or have given that up. They serve elsewhere
