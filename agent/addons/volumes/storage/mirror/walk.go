@@ -227,9 +227,15 @@ func (s *Summary) add(e *Entry, extraLink bool) {
 }
 
 // Measure summarises a tree. It reads no file.
-func Measure(ctx context.Context, top string) (summary Summary, err error) {
+func Measure(ctx context.Context, top string) (Summary, error) {
+	return MeasureEach(ctx, top, func(*Entry) {})
+}
+
+// MeasureEach is [Measure], and also shows each entry to visit.
+func MeasureEach(ctx context.Context, top string, visit func(*Entry)) (summary Summary, err error) {
 	seen := map[Inode]bool{}
 	err = Walk(ctx, top+"/", func(e *Entry) error {
+		visit(e)
 		extraLink := seen[e.Inode()]
 		summary.add(e, extraLink)
 		if e.IsFile() && e.Stat.Nlink > 1 {

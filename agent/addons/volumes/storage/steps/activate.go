@@ -94,6 +94,7 @@ type activation struct {
 	Ticket      string `json:"ticket"`
 	Copy        Copy   `json:"copy"`
 	Fingerprint string `json:"fingerprint,omitempty"` // of the data before any pod had it
+	Sum         string `json:"sum,omitempty"`         // likewise; that of Copy is about the inodes of another host
 }
 
 // activate makes a stored copy, or the set-aside directory args.Aside, the live data of this host, and returns its
@@ -127,7 +128,9 @@ func (t *task) activate(ctx context.Context) (any, error) {
 	if _, err := t.putAside(); err != nil {
 		return nil, err
 	}
-	if err := writeJSON(markerPath, activation{Ticket: t.args.Ticket, Copy: copied, Fingerprint: t.fingerprint(ctx, dir)}); err != nil {
+	marker := activation{Ticket: t.args.Ticket, Copy: copied}
+	marker.Fingerprint, marker.Sum = t.fingerprint(ctx, dir)
+	if err := writeJSON(markerPath, marker); err != nil {
 		return nil, err
 	}
 	if err := renameDurably(dir, t.dataDir()); err != nil {

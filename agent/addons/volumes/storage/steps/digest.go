@@ -31,6 +31,11 @@ func (t *task) digestSource(ctx context.Context) (dir, sum string, err error) {
 	if t.args.Aside != "" {
 		dir = filepath.Join(t.dir, t.args.Aside)
 		summary, err := mirror.Measure(ctx, dir)
+		// Until the first copy after a move, the only copy is the data that this host's was made from.
+		var last activation
+		if readJSON(t.activationPath(), &last) == nil && last.Sum == sumOf(summary) && t.args.Copy != nil && last.Copy.Sum == t.args.Copy.Sum {
+			return dir, last.Copy.Sum, err
+		}
 		return dir, sumOf(summary), err
 	}
 	gen, err := t.pinNewest(ctx)

@@ -22,25 +22,25 @@ func (t *task) isUnused(ctx context.Context) bool {
 	if t.host.ContainerHasData(t.args.Name) || readJSON(t.activationPath(), &last) != nil {
 		return false
 	}
-	return last.Fingerprint != "" && last.Fingerprint == t.fingerprint(ctx, t.dataDir())
+	fingerprint, _ := t.fingerprint(ctx, t.dataDir())
+	return last.Fingerprint != "" && last.Fingerprint == fingerprint
 }
 
 // fingerprint returns a hash that changes when a file of a tree is written, or may have been under an earlier mount; ""
 // if the tree cannot be read. It leaves out owners, modes, change times and directories: the kubelet changes those for
-// fsGroup and subPath, also if no container starts.
-func (t *task) fingerprint(ctx context.Context, dir string) string {
+// fsGroup and subPath, also if no container starts. sum is the tree's [Copy.Sum], which has them.
+func (t *task) fingerprint(ctx context.Context, dir string) (fingerprint, sum string) {
 	hash := xxhash.New()
-	err := mirror.Walk(ctx, dir+"/", func(e *mirror.Entry) error {
+	summary, err := mirror.MeasureEach(ctx, dir, func(e *mirror.Entry) {
 		if !e.IsDir() {
 			fmt.Fprintln(hash, e.Path, e.Stat.Ino, e.Stat.Size, e.Stat.Mtim.Nano())
 		}
-		return nil
-	}, nil)
+	})
 	if err != nil {
-		return ""
+		return "", ""
 	}
 	fmt.Fprint(hash, t.host.mountID(dir))
-	return strconv.FormatUint(hash.Sum64(), 16)
+	return strconv.FormatUint(hash.Sum64(), 16), sumOf(summary)
 }
 
 // containerHasData is [Host.ContainerHasData] for the real system. Unlike podsUsing, it does not count a pod that has

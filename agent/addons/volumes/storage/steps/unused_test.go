@@ -35,3 +35,20 @@ func TestDiskTellsOfUse(t *testing.T) {
 		t.Error("the times are trusted after a boot")
 	}
 }
+
+// After a move the only copy is the data on the former host, whose checksum is about other inodes.
+func TestDigestOfDataThatHasJustMoved(t *testing.T) {
+	p := newPair(t, scratch.InMemory)
+	copied := p.change("echo 1 >count")
+	for script, unchanged := range map[string]bool{"cat count": true, "chmod 600 count": false, "mkdir new": false} {
+		p.activate(0, script)
+		var aside string
+		ok(t, p.do(p.second, Retire, Args{}, &aside))
+		if err := p.do(p.second, Digest, Args{Copy: &copied, Aside: aside}, nil); (err == nil) != unchanged {
+			t.Errorf("after %q: %v", script, err)
+		}
+		if p.do(p.second, Digest, Args{Copy: &Copy{Sum: "later"}, Aside: aside}, nil) == nil {
+			t.Errorf("after %q it passes for another copy", script)
+		}
+	}
+}
