@@ -28,9 +28,11 @@ type Step struct {
 	// Urgent means that it does not wait for another step.
 	Urgent bool
 	// Late means that it may also begin while the host shuts down.
-	Late  bool
-	Limit time.Duration
-	Do    func(ctx context.Context, args json.RawMessage, r *Report) (answer any, err error)
+	Late bool
+	// Shared means that a question may run in one process with others. It must be light, and need no clean-up by its unit.
+	Shared bool
+	Limit  time.Duration
+	Do     func(ctx context.Context, args json.RawMessage, r *Report) (answer any, err error)
 }
 
 // OnlyLate makes the steps of a list fail that may not begin while the host shuts down.
@@ -114,6 +116,15 @@ func Run(ctx context.Context, dir, id string, list map[string]Step, log io.Write
 	if err := read(orderFile(dir, id), &o); err != nil {
 		return err
 	}
+	if list[o.Name].Shared {
+		(&sharer{dir: dir, list: list, log: log}).serve(ctx, id)
+		return nil
+	}
+	return carryOut(ctx, dir, id, o, list, log)
+}
+
+// carryOut runs a step, and leaves its outcome.
+func carryOut(ctx context.Context, dir, id string, o Order, list map[string]Step, log io.Writer) error {
 	by, _, _ := strings.Cut(o.By, "@")
 	r := &Report{ID: id, By: by, path: outcomeFile(dir, id), log: log, outcome: Outcome{StepProgress: api.StepProgress{State: api.JobRunning}}}
 	answer, err := run(ctx, dir, o, list, r)
@@ -191,10 +202,13 @@ var errStopped = errors.New("it was stopped")
 func lockFile(dir string) string { return filepath.Join(dir, "lock") }
 
 // Running reports whether a step that changes the host is running.
-func Running(dir string) bool {
-	lock, err := os.Open(lockFile(dir))
+func Running(dir string) bool { return isLocked(lockFile(dir)) }
+
+// isLocked reports whether a file exists, and has an exclusive lock.
+func isLocked(path string) bool {
+	lock, err := os.Open(path)
 	if err != nil {
-		return false // none has run since the boot
+		return false
 	}
 	defer lock.Close()
 	return unix.Flock(int(lock.Fd()), unix.LOCK_SH|unix.LOCK_NB) != nil

@@ -9,7 +9,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -26,6 +25,7 @@ const Dir = "/run/relevo/steps"
 
 const (
 	maxFile = 48 << 10 // an outcome has to fit into a call
+	maxID   = 40
 	// forgetAfter is far longer than a leader waits for a board.
 	forgetAfter = 2 * time.Hour
 	// forgetQuestionsAfter is longer than anybody waits for the answer to a question. A hundred volumes ask 200 a
@@ -69,7 +69,7 @@ func Failed(err error) Outcome {
 
 // ValidID reports whether a text can be part of the names of a file and a unit.
 func ValidID(id string) bool {
-	return id != "" && len(id) <= 40 && id[0] != '-' && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
+	return id != "" && len(id) <= maxID && id[0] != '-' && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
 }
 
 // Manager is the part of systemd that [Units] uses.
@@ -112,12 +112,15 @@ func (u Units) Begin(ctx context.Context, o Order) (began bool, err error) {
 	if _, absent := os.Lstat(orderFile(u.Dir, o.ID)); err != nil || absent == nil {
 		return false, err
 	}
-	if u.Manager.Masked(ctx, unit(o.ID)) {
-		return false, errors.New("it takes no steps, since relevo-step@.service is masked there")
-	}
 	u.forgetOld()
 	if err := durable.New(orderFile(u.Dir, o.ID), text, 0o600); err != nil {
 		return false, err
+	}
+	if o.Question && handOver(u.Dir, o.ID) {
+		return true, nil
+	}
+	if u.Manager.Masked(ctx, unit(o.ID)) {
+		return false, errors.Join(errors.New("it takes no steps, since relevo-step@.service is masked there"), os.Remove(orderFile(u.Dir, o.ID)))
 	}
 	return true, u.start(ctx, o.ID)
 }
@@ -150,7 +153,9 @@ func (u Units) forgetOld() {
 			continue
 		}
 		if info, err := e.Info(); err == nil && u.isForgotten(id, time.Since(info.ModTime())) {
-			_, _ = os.Remove(orderFile(u.Dir, id)), os.Remove(outcomeFile(u.Dir, id))
+			for _, path := range []string{orderFile(u.Dir, id), stopFile(u.Dir, id), outcomeFile(u.Dir, id)} {
+				_ = os.Remove(path)
+			}
 		}
 	}
 }
@@ -161,8 +166,13 @@ func (u Units) isForgotten(id string, age time.Duration) bool {
 		return age > forgetAfter
 	}
 	var order Order
+	return read(orderFile(u.Dir, id), &order) == nil && order.Question && hasEnded(u.Dir, id)
+}
+
+// hasEnded reports whether a step is known to be done, or to have failed.
+func hasEnded(dir, id string) bool {
 	var outcome Outcome
-	return read(orderFile(u.Dir, id), &order) == nil && order.Question && read(outcomeFile(u.Dir, id), &outcome) == nil && outcome.Ended()
+	return read(outcomeFile(dir, id), &outcome) == nil && outcome.Ended()
 }
 
 // Await returns the outcome of a step when it has ended, or else after [AwaitLimit].
@@ -174,10 +184,14 @@ func (u Units) Await(ctx context.Context, id string) (Outcome, error) {
 		}
 		return out, err
 	}
-	for begin := time.Now(); time.Since(begin) < AwaitLimit && wait.For(ctx, AwaitLimit/20); {
+	pauses := wait.Backoff{First: AwaitLimit / 200, Longest: AwaitLimit / 20}
+	for begin := time.Now(); time.Since(begin) < AwaitLimit && wait.For(ctx, pauses.Next()); {
 		if out, err := outcome(); err != nil || out.Ended() {
 			return out, err
 		}
+	}
+	if runsShared(u.Dir, id) {
+		return outcome()
 	}
 	down, err := u.Manager.Down(ctx, unit(id)) // before the outcome, which the unit writes before it ends
 	if err == nil && down && u.Manager.ShuttingDown(ctx) {
@@ -188,13 +202,20 @@ func (u Units) Await(ctx context.Context, id string) (Outcome, error) {
 	}
 	out, err := outcome()
 	if err == nil && down && !out.Ended() && !out.Away {
-		out = Failed(fmt.Errorf("its process was killed, which `journalctl -u %s` there explains", unit(id)))
+		out = Failed(errors.New("its process was killed, which `journalctl -u 'relevo-step@*'` there explains"))
 	}
 	return out, err
 }
 
 // Stop ends a step.
 func (u Units) Stop(ctx context.Context, id string) error {
+	if !Exists(orderFile(u.Dir, id)) {
+		return nil
+	}
+	// The unit of a shared step may run others, also after its own has ended. So that step looks for this file.
+	if err := os.WriteFile(stopFile(u.Dir, id), nil, 0o600); err != nil || runsShared(u.Dir, id) || hasEnded(u.Dir, id) {
+		return err
+	}
 	if u.Manager.ShuttingDown(ctx) {
 		return u.Manager.Stop(ctx, lateUnit(id)) // The shutdown stops the other.
 	}

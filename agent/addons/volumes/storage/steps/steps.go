@@ -287,13 +287,14 @@ const (
 	slow                         // it may take hours
 	anytime                      // it runs with an outdated record, and while the data is held
 	hostWide                     // it is not about one application
+	light                        // it needs no process of its own
 )
 
 var table = map[string]struct {
 	traits
 	do func(*task, context.Context) (any, error)
 }{
-	Look:      {routine, (*task).gatherFacts},
+	Look:      {routine | light, (*task).gatherFacts},
 	Give:      {routine | slow, onSoundDisk((*task).sendCopy)},
 	Take:      {routine | slow | exclusive, withoutResult((*task).receiveCopy)},
 	Keep:      {routine | slow | exclusive, withoutResult((*task).commitCopy)},
@@ -311,12 +312,12 @@ var table = map[string]struct {
 	Pack:      {routine | slow, withoutResult((*task).pack)},
 	Unpack:    {routine | slow | exclusive, withoutResult((*task).unpack)},
 	PutBack:   {exclusive, withClaimDirs((*task).putBack)},
-	Locate:    {routine | anytime, (*task).locate},
+	Locate:    {routine | light | anytime, (*task).locate},
 	Enclose:   {exclusive, withoutResult((*task).enclose)},
 	HandBack:  {exclusive, (*task).handBack},
 	Recall:    {slow | exclusive, withoutResult((*task).recall)},
-	Load:      {routine | anytime, (*task).loadRecord},
-	Store:     {routine | anytime, withoutResult((*task).storeRecord)},
+	Load:      {routine | light | anytime, (*task).loadRecord},
+	Store:     {routine | light | anytime, withoutResult((*task).storeRecord)},
 	Hold:      {routine | anytime | hostWide, (*task).hideData},
 	Unhold:    {routine | anytime | hostWide, withoutResult((*task).unhideAll)},
 	Release:   {routine | anytime, withoutResult((*task).unhideWhenUnused)},
@@ -336,6 +337,7 @@ func (h Host) Steps() map[string]step.Step {
 			// rule.
 			Question: s.traits&routine != 0,
 			Late:     true, // for the last copy before a shutdown
+			Shared:   s.traits&light != 0,
 			Limit:    limit,
 			Do: func(ctx context.Context, args json.RawMessage, r *step.Report) (any, error) {
 				t := &task{host: h, report: r}
