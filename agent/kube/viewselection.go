@@ -13,7 +13,7 @@ const configMaps = CoreV1 + "/configmaps"
 var viewResources = []string{
 	nodesPath, CoreV1 + "/pods", CoreV1 + "/services", CoreV1 + "/persistentvolumes", CoreV1 + "/persistentvolumeclaims",
 	"/apis/apps/v1/deployments", "/apis/apps/v1/statefulsets", "/apis/apps/v1/daemonsets",
-	"/apis/batch/v1/jobs", "/apis/batch/v1/cronjobs",
+	"/apis/batch/v1/jobs", "/apis/batch/v1/cronjobs", "/apis/autoscaling/v1/horizontalpodautoscalers",
 	"/apis/networking.k8s.io/v1/ingresses", "/apis/networking.k8s.io/v1/ingressclasses",
 	"/apis/storage.k8s.io/v1/volumeattachments", "/apis/longhorn.io/v1beta2/replicas",
 }

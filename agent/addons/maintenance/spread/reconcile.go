@@ -73,7 +73,7 @@ func readWorkload(ctx context.Context, client *kube.Client, c component) (*workl
 			Spec struct{ ScaleTargetRef struct{ Name string } }
 		}
 	}
-	if err := client.Get(ctx, autoscalersPath, &autoscalers); err != nil {
+	if err := client.Get(kube.WithView(ctx), autoscalersPath, &autoscalers); err != nil {
 		return nil, err
 	}
 	for _, item := range autoscalers.Items {
@@ -118,7 +118,7 @@ func (s State) Pending() (titles []string) {
 
 // reconcile makes the cluster as chosen. The labels are kept up even if that is "off": the owner's services may use them.
 func (s State) reconcile(ctx context.Context, client *kube.Client, members []gossip.Member) error {
-	nodes, err := readNodes(ctx, client, members)
+	nodes, err := readNodes(kube.WithView(ctx), client, members)
 	if err != nil {
 		return err
 	}

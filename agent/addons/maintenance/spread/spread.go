@@ -57,13 +57,16 @@ func (k *Keeper) follow(ctx context.Context, client *kube.Client) {
 		return
 	}
 	defer k.findings.Store(nil)
+	// Each kubelet's report wakes the loop, which must not list anything for that.
+	defer client.KeepView(ctx, func() bool { return true })()
 	changed := make(chan struct{}, 1)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { client.WakeOnChange(ctx, namespacesPath, changed) })
 	watchRest := sync.OnceFunc(func() {
 		// Kubelets report every five minutes, so goneAfter needs no timer.
-		for _, path := range []string{nodesPath, deploymentsPath, servicesPath} {
+		wg.Go(func() { client.WakeOnChange(kube.WithView(ctx), nodesPath, changed) })
+		for _, path := range []string{deploymentsPath, servicesPath} {
 			wg.Go(func() { client.WakeOnChange(ctx, path, changed) })
 		}
 		wg.Go(func() { k.wakeOnCandidates(ctx, changed) })
