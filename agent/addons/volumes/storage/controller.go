@@ -35,6 +35,7 @@ const (
 type Controller struct {
 	Hosts Hosts
 	Kube  Kubernetes
+	Memo  kube.Memo
 	VIP   string
 
 	ctx       context.Context

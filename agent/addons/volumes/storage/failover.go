@@ -39,7 +39,6 @@ func (c *Controller) syncGuard(w *worker, stored *Stored) {
 		ctx, cancel := context.WithCancel(c.ctx)
 		// Automatic failover is on (NeedsLease), and no guard runs yet.
 		w.stopGuard = cancel
-		c.wg.Go(func() { c.followPods(ctx, w) })
 		c.wg.Go(func() { c.runGuard(ctx, w) })
 	case !stored.NeedsLease() && w.stopGuard != nil:
 		// Automatic failover was switched off, or the workload has ended.
@@ -75,6 +74,7 @@ type guardReport struct {
 
 // runGuard checks a volume with automatic failover until ctx ends. When the volume is to move, it tells the worker.
 func (c *Controller) runGuard(ctx context.Context, w *worker) {
+	pods := c.watchPods(ctx, w.name)
 	for ctx.Err() == nil {
 		state := c.stateOf(w.name)
 		// Idle during a failover, without automatic failover, and during a restore of the cluster.
@@ -102,10 +102,7 @@ func (c *Controller) runGuard(ctx context.Context, w *worker) {
 			continue
 		}
 		// Each check tells the primary that the copy is recent. If that lapsed in between, all voters would write.
-		pause := min(report.nextCheck(), state.record.AutoFailover.MaxLoss/4)
-		if wait.For(ctx, time.Second/4) { // Pods change in bursts.
-			wait.ForOr(ctx, pause, w.wakeGuard)
-		}
+		pods.sleep(ctx, time.Second/4+min(report.nextCheck(), state.record.AutoFailover.MaxLoss/4), w.wakeGuard)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
@@ -47,16 +48,16 @@ func (c *Controller) decodeRecord(configMap ConfigMap) (*Stored, error) {
 }
 
 // List returns the records that a [Workload.RecordQuery] finds. Invalid records are skipped; their error is reported
-// when an operator makes a request for that workload.
-func (c *Controller) List(ctx context.Context, query string) (all []*Stored, err error) {
-	var list struct{ Items []ConfigMap }
-	err = c.Kube.Get(ctx, query, &list)
-	for _, configMap := range list.Items {
-		if stored, err := c.decodeRecord(configMap); err == nil {
-			all = append(all, stored)
+// when an operator makes a request for that workload. The records are shared, and must not be changed.
+func (c *Controller) List(ctx context.Context, query string) ([]*Stored, error) {
+	all, err := kube.List(ctx, c.Kube, &c.Memo, query, func(text json.RawMessage) (*Stored, error) {
+		configMap, err := kube.Unmarshal[ConfigMap](text)
+		if stored, invalid := c.decodeRecord(configMap); invalid == nil {
+			return stored, err
 		}
-	}
-	return all, err
+		return nil, err
+	})
+	return slices.DeleteFunc(all, func(stored *Stored) bool { return stored == nil }), err
 }
 
 // load reads a record from its ConfigMap. If there is none, it returns a new record with the defaults.

@@ -46,21 +46,47 @@ func (s *Service) Nodes(ctx context.Context) (all []kube.Node, ok bool) {
 	return all, err == nil
 }
 
-// followPods wakes a worker's guard whenever the pods of its record change, until ctx ends. A namespace may have the
-// pods of a hundred records.
-func (c *Controller) followPods(ctx context.Context, w *worker) {
-	ctx = kube.WithView(ctx)
-	changed := make(chan struct{}, 1)
-	c.wg.Go(func() { c.Kube.WakeOnChange(ctx, "/api/v1/namespaces/"+c.namesOf(w.name).Namespace+"/pods", changed) })
-	var last []kube.Pod
-	for wait.On(ctx, changed) {
-		pods, err := c.workloadOf(w.name).Pods(ctx, new(c.stateOf(w.name).record))
-		if err != nil || !reflect.DeepEqual(pods, last) {
-			wait.Wake(w.wakeGuard)
+// podWatch tells a guard when the pods of its record change. A namespace may have the pods of a hundred records.
+type podWatch struct {
+	controller *Controller
+	name       string
+	changed    chan struct{} // a pod of the namespace
+	last       []kube.Pod
+}
+
+// watchPods returns a podWatch that works until ctx ends.
+func (c *Controller) watchPods(ctx context.Context, name string) *podWatch {
+	p := &podWatch{controller: c, name: name, changed: make(chan struct{}, 1)}
+	path := "/api/v1/namespaces/" + c.namesOf(name).Namespace + "/pods"
+	c.wg.Go(func() { c.Kube.WakeOnChange(kube.WithView(ctx), path, p.changed) })
+	return p
+}
+
+// sleep returns when a pause has passed, wake delivers, the pods have changed, or ctx has ended.
+func (p *podWatch) sleep(ctx context.Context, pause time.Duration, wake <-chan struct{}) {
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	for wait.For(ctx, time.Second/4) { // Pods change in bursts.
+		select {
+		case <-p.changed:
+			if !p.hasNews(ctx) {
+				continue
+			}
+		case <-timer.C:
+		case <-wake:
+		case <-ctx.Done():
 		}
-		last = pods
-		wait.For(ctx, time.Second/4) // Pods change in bursts.
+		return
 	}
+}
+
+// hasNews reports whether the pods may differ from those at its last call.
+func (p *podWatch) hasNews(ctx context.Context) bool {
+	record := p.controller.stateOf(p.name).record
+	pods, err := p.controller.workloadOf(p.name).Pods(kube.WithView(ctx), &record)
+	same := reflect.DeepEqual(pods, p.last)
+	p.last = pods
+	return err != nil || !same
 }
 
 // IsPrimaryLabelled reports whether the primary's Node is known to have the data label, and no other.

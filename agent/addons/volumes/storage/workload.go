@@ -81,12 +81,13 @@ type Kind func(Env) Workload
 // Env is what a [Workload] gets when it is made. Each call then brings the record that it is about.
 type Env struct {
 	Kube    Kubernetes
+	Memo    *kube.Memo
 	Hosts   Hosts
 	VIP     string // the virtual IP, or ""
 	Records Records
 }
 
-// Records lets a [Workload] list its records, and ask for work on them. It cannot write one.
+// Records lets a [Workload] list its records, and ask for work on them. It must not change one.
 type Records interface {
 	List(ctx context.Context, query string) ([]*Stored, error)
 	Describe(record *plan.Record, pods []kube.Pod) api.App
@@ -102,7 +103,9 @@ type Records interface {
 }
 
 // Env returns what the controller shares with its workloads.
-func (c *Controller) Env() Env { return Env{Kube: c.Kube, Hosts: c.Hosts, VIP: c.VIP, Records: c} }
+func (c *Controller) Env() Env {
+	return Env{Kube: c.Kube, Memo: &c.Memo, Hosts: c.Hosts, VIP: c.VIP, Records: c}
+}
 
 // workloadOf returns the workload that a record's name belongs to, or nil if the name is invalid.
 func (c *Controller) workloadOf(name string) Workload {

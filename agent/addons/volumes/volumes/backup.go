@@ -3,6 +3,7 @@ package volumes
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"slices"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
@@ -14,19 +15,17 @@ import (
 
 // A protected claim leaves a link at its old path, which a backup of that path saves in place of the files.
 
-// ReadReaders lists the workloads of all namespaces that may be backups, except those of some kinds.
-func ReadReaders(ctx context.Context, client storage.Kubernetes, except ...string) (all []backups.Reader, err error) {
+// ReadReaders lists the workloads of all namespaces that may be backups.
+func ReadReaders(ctx context.Context, env storage.Env) (all []backups.Reader, err error) {
 	for _, kind := range backups.Kinds {
-		if slices.Contains(except, kind.Name) {
-			continue
+		decode := func(text json.RawMessage) ([]backups.Reader, error) {
+			return backups.AppendReader(nil, kind.Name, text), nil
 		}
-		var list kube.RawList
-		if err := client.Get(ctx, kind.Group+"/"+kind.Name+"s?resourceVersion=0", &list); err != nil {
+		found, err := kube.List(ctx, env.Kube, env.Memo, kind.Group+"/"+kind.Name+"s?resourceVersion=0", decode)
+		if err != nil {
 			return nil, err
 		}
-		for _, item := range list.Items {
-			all = backups.AppendReader(all, kind.Name, item)
-		}
+		all = append(all, slices.Concat(found...)...)
 	}
 	return all, nil
 }
@@ -57,7 +56,7 @@ func (d *draft) findBackupGaps(ctx context.Context, groups []claimGroup, place p
 	var err error
 	var known bool
 	if cluster.Readers, known = d.Request.Known.([]backups.Reader); !known {
-		if cluster.Readers, err = ReadReaders(ctx, d.Kube); err != nil {
+		if cluster.Readers, err = ReadReaders(ctx, d.workload.env); err != nil {
 			return nil, err
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"time"
 
@@ -39,15 +38,11 @@ type inventory struct {
 // readInventory reads the local PersistentVolumes that belong to no application, all claims, and the namespaces that
 // are left unprotected on purpose.
 func (w *Workload) readInventory(ctx context.Context) (inventory, error) {
-	var inv inventory
-	err := w.readAll(ctx, volumesPath, "persistentvolume", decodeVolume, func(item any) {
-		if volume := item.(*claims.Volume); volume.Foreign() {
-			inv.volumes = append(inv.volumes, *volume)
-		}
-	})
+	volumes, err := kube.List(ctx, w.env.Kube, w.env.Memo, volumesPath, kube.Unmarshal[claims.Volume])
 	if err != nil {
 		return inventory{}, err
 	}
+	inv := inventory{volumes: slices.DeleteFunc(volumes, func(v claims.Volume) bool { return !v.Foreign() })}
 	if inv.claims, err = w.readClaims(ctx, claimsPath); err != nil {
 		return inventory{}, err
 	}
@@ -78,35 +73,8 @@ func (w *Workload) readOwnInventory(ctx context.Context, record *plan.Record) (i
 	return inv, err
 }
 
-func (w *Workload) readClaims(ctx context.Context, path string) (all []claims.Claim, err error) {
-	err = w.readAll(ctx, path, "persistentvolumeclaim", decodeClaim, func(item any) { all = append(all, *item.(*claims.Claim)) })
-	return all, err
-}
-
-// readAll passes each item of a list to add, as decode has made it.
-func (w *Workload) readAll(ctx context.Context, path, kind string, decode func(json.RawMessage) (any, error), add func(any)) error {
-	var list kube.RawList
-	if err := w.env.Kube.Get(ctx, path, &list); err != nil {
-		return err
-	}
-	for _, text := range list.Items {
-		item, err := w.decoded.get(kind, text, decode)
-		if err != nil {
-			return fmt.Errorf("read %s: %w", path, err)
-		}
-		add(item)
-	}
-	return nil
-}
-
-func decodeVolume(text json.RawMessage) (any, error) {
-	volume := new(claims.Volume)
-	return volume, json.Unmarshal(text, volume)
-}
-
-func decodeClaim(text json.RawMessage) (any, error) {
-	claim := new(claims.Claim)
-	return claim, json.Unmarshal(text, claim)
+func (w *Workload) readClaims(ctx context.Context, path string) ([]claims.Claim, error) {
+	return kube.List(ctx, w.env.Kube, w.env.Memo, path, kube.Unmarshal[claims.Claim])
 }
 
 // isBound reports whether the claim of a volume exists, and refers to it.
@@ -180,13 +148,15 @@ func (w *Workload) consumers(ctx context.Context, namespace string) (claims.Cons
 // listConsumers returns the consumers of some kinds, with one request for each.
 func (w *Workload) listConsumers(ctx context.Context, namespace string, kinds ...claims.Kind) (all claims.Consumers, err error) {
 	for _, kind := range kinds {
-		decode := func(text json.RawMessage) (any, error) {
-			consumer, err := claims.NewConsumer(kind.Name, text)
-			return &consumer, err
-		}
-		path := kind.Group + "/namespaces/" + namespace + "/" + kind.Name + "s"
-		if err := w.readAll(ctx, path, kind.Name, decode, func(item any) { all = append(all, *item.(*claims.Consumer)) }); err != nil {
+		decode := func(text json.RawMessage) (claims.Consumer, error) { return claims.NewConsumer(kind.Name, text) }
+		some, err := kube.List(ctx, w.env.Kube, w.env.Memo, kind.Group+"/namespaces/"+namespace+"/"+kind.Name+"s", decode)
+		if err != nil {
 			return nil, err
+		}
+		if len(all) == 0 {
+			all = some
+		} else {
+			all = append(all, some...)
 		}
 	}
 	return all, nil

@@ -27,7 +27,6 @@ type Workload struct {
 	Rules
 	env     storage.Env
 	changed chan struct{} // a PersistentVolume or a record has changed
-	decoded decoded
 
 	mu          sync.Mutex
 	unprotected []string            // claims, as NAMESPACE/NAME, whose risk nobody has accepted

@@ -2,7 +2,6 @@ package workloads
 
 import (
 	"context"
-	"strings"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/volumes"
@@ -14,20 +13,8 @@ import (
 // maxGaps bounds the size of a status.
 const maxGaps = 8
 
-// readReaders returns the workloads that may be backups. It lists only the kinds that a look at the cluster lacks.
-func readReaders(ctx context.Context, client storage.Kubernetes, seen *judge.Cluster) ([]backups.Reader, error) {
-	all, err := volumes.ReadReaders(ctx, client, "deployment", "statefulset", "pod")
-	for _, controller := range seen.Controllers {
-		all = backups.AppendReader(all, strings.ToLower(controller.Kind), controller.Object)
-	}
-	for _, pod := range seen.Pods {
-		all = backups.AppendReader(all, "pod", pod.Object)
-	}
-	return all, err
-}
-
 // findBackupGaps returns the owner's jobs that lack protected claims. Without such claims it reads nothing.
-func findBackupGaps(ctx context.Context, client storage.Kubernetes, seen *judge.Cluster) ([]api.BackupGap, error) {
+func findBackupGaps(ctx context.Context, env storage.Env, seen *judge.Cluster) ([]api.BackupGap, error) {
 	var dirs []backups.Directory
 	for _, view := range seen.Records {
 		for _, claim := range view.Record.Claims {
@@ -44,7 +31,7 @@ func findBackupGaps(ctx context.Context, client storage.Kubernetes, seen *judge.
 	if len(dirs) == 0 {
 		return nil, nil
 	}
-	readers, err := readReaders(ctx, client, seen)
+	readers, err := volumes.ReadReaders(ctx, env)
 	if err != nil {
 		return nil, err
 	}

@@ -78,7 +78,7 @@ func (s *Service) keepFences(ctx context.Context, controller *storage.Controller
 		consents, err := readConsents(ctx, controller.Kube)
 		used = used || len(consents) > 0
 		if err == nil && used {
-			err = s.demandFences(ctx, controller.Kube, keeper, consents)
+			err = s.demandFences(ctx, controller, keeper, consents)
 		}
 		switch {
 		case err != nil:
@@ -96,15 +96,16 @@ func (s *Service) keepFences(ctx context.Context, controller *storage.Controller
 	}
 }
 
-func (s *Service) demandFences(ctx context.Context, client storage.Kubernetes, keeper *hostfence.Keeper, consents map[string]judge.Consent) (err error) {
+func (s *Service) demandFences(ctx context.Context, controller *storage.Controller, keeper *hostfence.Keeper, consents map[string]judge.Consent) (err error) {
+	client := controller.Kube
 	c := &judge.Cluster{Consents: consents}
 	if c.Hosts, err = s.readHosts(ctx, client); err != nil {
 		return err
 	}
-	if c.Pods, err = readPods(ctx, client); err != nil {
+	if c.Pods, err = readPods(ctx, client, &controller.Memo); err != nil {
 		return err
 	}
-	if c.Volumes, _, err = readVolumes(ctx, client); err != nil {
+	if c.Volumes, _, err = readVolumes(ctx, client, &controller.Memo); err != nil {
 		return err
 	}
 	s.readReplicas(ctx, client, c)

@@ -12,6 +12,7 @@ import (
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/volumes"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/backups"
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/api"
@@ -74,7 +75,7 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 		submit:   controller.Submit,
 		refusals: &s.refusals,
 	}
-	if p.readers, err = readReaders(ctx, controller.Kube, seen); err != nil {
+	if p.readers, err = volumes.ReadReaders(ctx, controller.Env()); err != nil {
 		return reply, err
 	}
 	adding, protected := p.countRecords(services)

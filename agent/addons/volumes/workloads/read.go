@@ -3,6 +3,7 @@ package workloads
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"slices"
 	"strings"
 	"sync"
@@ -22,15 +23,20 @@ const fromCache = "?resourceVersion=0"
 func (s *Service) read(ctx context.Context, controller *storage.Controller) (*judge.Cluster, error) {
 	c := &judge.Cluster{Refusals: s.refusals.recent()}
 	client := controller.Kube
+	memo := &controller.Memo
+	ahead := s.cluster.ClockAhead(s.cluster.Config.Node) // The API server has this host's clock.
+	if ahead != 0 {
+		memo = nil // The times in the objects are changed below.
+	}
 	var err error
-	if c.Controllers, err = readControllers(ctx, client); err != nil || len(c.Controllers) == 0 { // An operator is one itself.
+	if c.Controllers, err = readControllers(ctx, client, memo); err != nil || len(c.Controllers) == 0 { // An operator is one itself.
 		return c, err
 	}
 	var podsErr, volumesErr, hostsErr, recordsErr, homesErr, consentsErr error
 	var wg sync.WaitGroup
-	wg.Go(func() { c.Pods, podsErr = readPods(ctx, client) })
+	wg.Go(func() { c.Pods, podsErr = readPods(ctx, client, memo) })
 	wg.Go(func() {
-		c.Volumes, c.Attached, volumesErr = readVolumes(ctx, client)
+		c.Volumes, c.Attached, volumesErr = readVolumes(ctx, client, memo)
 		s.readReplicas(ctx, client, c)
 	})
 	wg.Go(func() { c.Consents, consentsErr = readConsents(ctx, client) })
@@ -51,7 +57,7 @@ func (s *Service) read(ctx context.Context, controller *storage.Controller) (*ju
 			c.Hosts[i].NoFence = err.Error()
 		}
 	}
-	if ahead := s.cluster.ClockAhead(s.cluster.Config.Node); ahead != 0 { // The API server has this host's clock.
+	if ahead != 0 {
 		for _, objects := range []any{&c.Controllers, &c.Pods, &c.Hosts} {
 			sanitize.Shift(objects, -ahead)
 		}
@@ -60,27 +66,21 @@ func (s *Service) read(ctx context.Context, controller *storage.Controller) (*ju
 	return c, cmp.Or(podsErr, volumesErr, hostsErr, recordsErr, homesErr, consentsErr)
 }
 
-func readControllers(ctx context.Context, client storage.Kubernetes) (all []judge.Controller, err error) {
+func readControllers(ctx context.Context, client storage.Kubernetes, memo *kube.Memo) (all []judge.Controller, err error) {
 	for _, kind := range []string{judge.Deployment, judge.StatefulSet} {
-		var list kube.RawList
-		if err := client.Get(ctx, "/apis/apps/v1/"+strings.ToLower(kind)+"s"+fromCache, &list); err != nil {
+		decode := func(text json.RawMessage) (judge.Controller, error) { return judge.NewController(kind, text) }
+		some, err := kube.List(ctx, client, memo, "/apis/apps/v1/"+strings.ToLower(kind)+"s"+fromCache, decode)
+		if err != nil {
 			return nil, err
 		}
-		for _, item := range list.Items {
-			controller, err := judge.NewController(kind, item)
-			if err != nil {
-				return nil, err
-			}
-			all = append(all, controller)
-		}
+		all = append(all, some...)
 	}
 	return all, nil
 }
 
-func readPods(ctx context.Context, client storage.Kubernetes) ([]judge.Pod, error) {
-	var list struct{ Items []judge.Pod }
-	err := client.Get(ctx, "/api/v1/pods"+fromCache+"&fieldSelector=status.phase!=Failed,status.phase!=Succeeded", &list)
-	return list.Items, err
+func readPods(ctx context.Context, client storage.Kubernetes, memo *kube.Memo) ([]judge.Pod, error) {
+	const path = "/api/v1/pods" + fromCache + "&fieldSelector=status.phase!=Failed,status.phase!=Succeeded"
+	return kube.List(ctx, client, memo, path, kube.Unmarshal[judge.Pod])
 }
 
 func readNetwork(ctx context.Context, client storage.Kubernetes, vip string) (judge.Network, error) {
@@ -94,8 +94,8 @@ func readNetwork(ctx context.Context, client storage.Kubernetes, vip string) (ju
 	return n, nil
 }
 
-func readVolumes(ctx context.Context, client storage.Kubernetes) (volumes []judge.Volume, attached []string, err error) {
-	if err := client.Get(ctx, "/api/v1/persistentvolumes"+fromCache, &struct{ Items *[]judge.Volume }{&volumes}); err != nil {
+func readVolumes(ctx context.Context, client storage.Kubernetes, memo *kube.Memo) (volumes []judge.Volume, attached []string, err error) {
+	if volumes, err = kube.List(ctx, client, memo, "/api/v1/persistentvolumes"+fromCache, kube.Unmarshal[judge.Volume]); err != nil {
 		return nil, nil, err
 	}
 	var attachments struct {

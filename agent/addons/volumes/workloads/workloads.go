@@ -246,7 +246,7 @@ func (s *Service) makeReport(ctx context.Context, controller *storage.Controller
 	}
 	r.workloads = judge.Statuses(services)
 	r.summary = judge.Summary(seen, r.workloads)
-	if r.summary.BackupGaps, err = findBackupGaps(ctx, controller.Kube, seen); err != nil { // The list matters more.
+	if r.summary.BackupGaps, err = findBackupGaps(ctx, controller.Env(), seen); err != nil { // The list matters more.
 		controller.Hosts.WarnOnce("cannot check whether your backup jobs get the protected volumes", err)
 		if last := s.last.Load(); last != nil {
 			r.summary.BackupGaps = last.summary.BackupGaps

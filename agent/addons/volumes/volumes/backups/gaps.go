@@ -74,6 +74,10 @@ func (c Cluster) locate(dir Directory) located {
 
 // Gaps returns the readers that lack some of the directories, sorted by name.
 func (c Cluster) Gaps(dirs []Directory) (gaps []api.BackupGap) {
+	c.Readers = slices.DeleteFunc(slices.Clone(c.Readers), c.mountsOnlyOwnData)
+	if len(c.Readers) == 0 {
+		return nil
+	}
 	var all []located
 	for _, dir := range dirs {
 		all = append(all, c.locate(dir))
@@ -89,6 +93,22 @@ func (c Cluster) Gaps(dirs []Directory) (gaps []api.BackupGap) {
 	}
 	sorting.By(gaps, func(a, b api.BackupGap) int { return cmp.Compare(a.Title(), b.Title()) })
 	return gaps
+}
+
+// mountsOnlyOwnData reports whether a reader has no mount that could lead to a directory of another claim.
+func (c Cluster) mountsOnlyOwnData(r Reader) bool {
+	for _, m := range r.mounts {
+		if m.source != "" || slices.ContainsFunc(c.Volumes, func(v claims.Volume) bool { return r.binds(m, &v) && !v.IsProtected() }) {
+			return false
+		}
+	}
+	return true
+}
+
+// binds reports whether a local volume belongs to the claim of a mount.
+func (r *Reader) binds(m mount, volume *claims.Volume) bool {
+	ref := volume.Spec.ClaimRef
+	return ref != nil && ref.Namespace == r.namespace && ref.Name == m.claim && volume.Foreign()
 }
 
 // addIfLacking adds a directory to the gap of a reader that is meant to have it, and does not.
@@ -126,8 +146,7 @@ func (c Cluster) addIfLacking(gap *api.BackupGap, r Reader, dir located) {
 // volumeOf returns the local volume behind a mount. That of the directory itself does not count: it follows the data.
 func (c Cluster) volumeOf(r Reader, m mount, dir located) (claims.Volume, bool) {
 	for _, volume := range c.Volumes {
-		ref := volume.Spec.ClaimRef
-		if ref != nil && ref.Namespace == r.namespace && ref.Name == m.claim && volume.Foreign() && volume.Metadata.Name != dir.volume {
+		if r.binds(m, &volume) && volume.Metadata.Name != dir.volume {
 			return volume, true
 		}
 	}

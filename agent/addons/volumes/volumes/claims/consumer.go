@@ -159,8 +159,9 @@ type Consumers []Consumer
 
 // Mounting returns the consumers that mount at least one of the claims.
 func (all Consumers) Mounting(claims ...string) (mounting Consumers) {
-	for _, consumer := range all {
-		if slices.ContainsFunc(claims, consumer.uses) {
+	for i := range all {
+		if slices.ContainsFunc(claims, func(claim string) bool { return all[i].uses(claim) }) {
+			consumer := all[i]
 			// The claims of a replica outlive it when its StatefulSet is scaled down.
 			consumer.wanted = consumer.wanted && slices.ContainsFunc(consumer.ordinals(claims), consumer.hasReplica)
 			mounting = append(mounting, consumer)

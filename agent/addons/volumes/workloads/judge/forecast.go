@@ -174,13 +174,7 @@ func (w workload) unitName() string {
 
 // claimUsers returns the workloads that mount the claims of the record. They move only together.
 func (w workload) claimUsers() claims.Consumers {
-	var users claims.Consumers
-	for _, other := range w.cluster.controllers {
-		if other.Metadata.Namespace == w.record.Record.Namespace() && other.Spec.Replicas > 0 {
-			users = append(users, other.consumer)
-		}
-	}
-	return users.Mounting(w.record.Record.ClaimNames()...)
+	return w.cluster.running[w.record.Record.Namespace()].Mounting(w.record.Record.ClaimNames()...)
 }
 
 // forecastReplacement is for a pod that could start on another host, and has no data on its own.

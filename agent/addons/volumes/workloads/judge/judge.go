@@ -99,11 +99,12 @@ type workload struct {
 // index keeps the work for one workload independent of the number of the others.
 type index struct {
 	*Cluster
-	controllers []Controller          // with those of operators
-	hosts       map[string]Host       // by Node
-	volumes     map[string]Volume     // by NAMESPACE/CLAIM
-	offers      map[string]plan.Offer // by Node
-	fenced      map[string]bool       // see [FencedHosts]
+	controllers []Controller                // with those of operators
+	hosts       map[string]Host             // by Node
+	volumes     map[string]Volume           // by NAMESPACE/CLAIM
+	offers      map[string]plan.Offer       // by Node
+	running     map[string]claims.Consumers // the controllers with replicas, by namespace
+	fenced      map[string]bool             // see [FencedHosts]
 }
 
 func newIndex(c *Cluster) *index {
@@ -133,6 +134,12 @@ func newIndex(c *Cluster) *index {
 		}
 	}
 	x.controllers = slices.Concat(c.Controllers, operatorsOf(c.Pods))
+	x.running = map[string]claims.Consumers{}
+	for _, c := range x.controllers {
+		if c.Spec.Replicas > 0 {
+			x.running[c.Metadata.Namespace] = append(x.running[c.Metadata.Namespace], c.consumer)
+		}
+	}
 	x.fenced = x.findFencedHosts()
 	return x
 }
@@ -226,14 +233,16 @@ func Summary(c *Cluster, all []api.WorkloadStatus) (s api.WorkloadSummary) {
 
 // findRecord returns the record that has the workload's data, or nil.
 func (w workload) findRecord() *storage.Overview {
-	for i, view := range w.cluster.Records {
+	mountsOwn := slices.ContainsFunc(w.volumesOf(w.Spec.Template.Spec), func(v Volume) bool { return v.Path() != "" && !v.Foreign() })
+	self := claims.Consumers{w.consumer}
+	for i := range w.cluster.Records {
+		view := &w.cluster.Records[i]
 		if view.Namespace != w.Metadata.Namespace {
 			continue
 		}
-		mountsProtected := len(claims.Consumers{w.consumer}.Mounting(view.Record.ClaimNames()...)) > 0
-		mountsOwn := slices.ContainsFunc(w.volumesOf(w.Spec.Template.Spec), func(v Volume) bool { return v.Path() != "" && !v.Foreign() })
+		mountsProtected := len(self.Mounting(view.Record.ClaimNames()...)) > 0
 		if mountsProtected || (mountsOwn && view.Record.Namespace() == "") {
-			return &w.cluster.Records[i]
+			return view
 		}
 	}
 	return nil

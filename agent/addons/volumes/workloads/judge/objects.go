@@ -36,7 +36,6 @@ type Controller struct {
 		}
 	}
 	Status struct{ Conditions []condition }
-	Object json.RawMessage `json:"-"` // as it was read; nil for an operator's
 
 	consumer     claims.Consumer
 	nodeSelector map[string]string
@@ -50,7 +49,6 @@ type condition struct {
 // NewController decodes an item of a list, which does not name its kind.
 func NewController(kind string, object json.RawMessage) (c Controller, err error) {
 	c.Kind = kind
-	c.Object = object
 	c.consumer, err = claims.NewConsumer(strings.ToLower(kind), object)
 	var rest struct {
 		Spec struct {
@@ -98,9 +96,8 @@ func keyOf(kind, namespace, name string) string { return kind + "_" + namespace 
 type Pod struct {
 	kube.NodePod
 	Created time.Time
-	Started time.Time       // on its Node; before that, when it was created
-	Changed time.Time       // when it last became ready or unready
-	Object  json.RawMessage // as it was read
+	Started time.Time // on its Node; before that, when it was created
+	Changed time.Time // when it last became ready or unready
 
 	controller string           // see [Controller.key]
 	consumer   *claims.Consumer // nil unless an operator runs it
@@ -135,7 +132,6 @@ func (p *Pod) UnmarshalJSON(text []byte) error {
 	if err := errors.Join(json.Unmarshal(text, &common), json.Unmarshal(text, &template), json.Unmarshal(text, &rest)); err != nil {
 		return err
 	}
-	p.Object = slices.Clone(text)
 	meta := common.Metadata
 	p.NodePod = kube.NodePod{
 		Namespace:   meta.Namespace,
