@@ -187,7 +187,7 @@ func (k knocks) advise(problems problemList) {
 				continue
 			}
 			if !blocked { // the others still form a cluster, so a firewall is unlikely
-				advice = areOn(on) + ", but relevo does not run: `sudo systemctl start relevo` there"
+				advice = areOn(on) + ", but relevo does not run: `sudo systemctl start relevo` there, unless it is shutting down or booting"
 			}
 		default:
 			continue
