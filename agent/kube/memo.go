@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 )
@@ -77,8 +78,8 @@ func List[T any](ctx context.Context, client Getter, memo *Memo, path string, de
 	if err := client.Get(ctx, path, &list); err != nil {
 		return nil, err
 	}
-	all := make([]T, len(list.Items))
-	for i, text := range list.Items {
+	all := slices.Grow([]T(nil), len(list.Items))
+	for _, text := range list.Items {
 		key := memoKey{reflect.TypeFor[T](), maphash.Bytes(memoSeed, text)}
 		value, known := memo.load(key).(*T)
 		if !known {
@@ -89,7 +90,7 @@ func List[T any](ctx context.Context, client Getter, memo *Memo, path string, de
 			value = &decoded
 			memo.store(key, value)
 		}
-		all[i] = *value
+		all = append(all, *value)
 	}
 	return all, nil
 }

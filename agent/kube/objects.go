@@ -2,6 +2,7 @@ package kube
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -14,7 +15,25 @@ const manager = "relevo"
 // send makes a request for an object of any kind. The path may have a query. An error has the API's own words.
 func (c *Client) send(ctx context.Context, method, path, contentType string, body, into any) error {
 	const timeout = 3 * Timeout // admission and a slow card take their time
-	return c.Do(ctx, Request{Method: method, Path: path, ContentType: contentType, Body: body, Timeout: timeout}, into)
+	do := func(into any) error {
+		return c.Do(ctx, Request{Method: method, Path: path, ContentType: contentType, Body: body, Timeout: timeout}, into)
+	}
+	if c.view == nil { // Only a client with a view has many callers.
+		return do(into)
+	}
+	if method == http.MethodGet && into != nil {
+		text, err := c.view.pacer.read(ctx, path, do)
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(text, into)
+	}
+	release, err := c.view.pacer.take(ctx)
+	defer release()
+	if err != nil {
+		return err
+	}
+	return do(into)
 }
 
 // Get reads an object or a list. One that is not there leaves the value as it is. See also [WithView].

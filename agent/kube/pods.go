@@ -155,17 +155,16 @@ var shortages = map[string]string{
 	"node.kubernetes.io/pid-pressure":    "process IDs",
 }
 
-// NodeList returns all Nodes.
+// NodeList returns all Nodes. Their labels may be shared, and must not be changed.
 func (c *Client) NodeList(ctx context.Context) ([]Node, error) {
-	var list struct{ Items []APINode }
-	if err := c.Get(ctx, nodesPath, &list); err != nil {
-		return nil, err
+	var memo *Memo
+	if c.view != nil { // Such a client reads them often.
+		memo = &c.view.nodes
 	}
-	var nodes []Node
-	for _, item := range list.Items {
-		nodes = append(nodes, item.summary())
-	}
-	return nodes, nil
+	return List(ctx, c, memo, nodesPath, func(text json.RawMessage) (Node, error) {
+		node, err := Unmarshal[APINode](text)
+		return node.summary(), err
+	})
 }
 
 func (n *APINode) summary() Node {

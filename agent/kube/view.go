@@ -82,6 +82,8 @@ type view struct {
 	ctx     context.Context
 	inUse   func() bool
 	probing wait.Query[struct{}]
+	nodes   Memo
+	pacer   *pacer
 	wg      sync.WaitGroup
 
 	mu          sync.Mutex // also guards the collections
@@ -93,7 +95,7 @@ type view struct {
 // from its first read on, and dropped when nobody reads it, unless inUse reports true.
 func (c *Client) KeepView(ctx context.Context, inUse func() bool) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	v := &view{client: c, ctx: ctx, inUse: inUse, collections: map[scope]*collection{}}
+	v := &view{client: c, ctx: ctx, inUse: inUse, pacer: newPacer(), collections: map[scope]*collection{}}
 	c.view = v
 	return func() {
 		v.mu.Lock() // No collection is opened during the wait.
