@@ -180,8 +180,11 @@ func (c *Controller) watchHosts() {
 	var podsCheckedAt, homesCheckedAt time.Time
 	var paused bool
 	lostSince := map[string]time.Time{}
+	var heap tightHeap
+	defer heap.set(false)
 	for {
 		records := c.knownRecords()
+		heap.set(len(records) >= manyRecords)
 		var tick <-chan time.Time // never fires while nil
 		if len(records) > 0 {
 			c.updateOffNodes(records, lostSince)
