@@ -161,6 +161,8 @@ type VIP struct {
 	Outside string `json:"outside,omitempty"`
 	// Retained means that the last master has the address without the lease, for other services than the API.
 	Retained bool `json:"retained,omitempty"`
+	// Borrower names the standby that has it for these services, while no master answers for it.
+	Borrower string `json:"borrower,omitempty"`
 }
 
 // Pause describes a pause of automatic promotion.

@@ -30,6 +30,7 @@ const (
 	TagReplicaAge    = "l"  // api.CopyAge of a standby
 	TagTrust         = "k"  // Roster.Version
 	TagConfirms      = "q"  // ConfirmsOn or ConfirmsOff; an older release has none
+	TagBorrows       = "u"  // it knows that a standby may borrow the virtual IP; an older release has none
 	TagRestarts      = "b"  // the deadline of HostReboots, for older releases
 	TagAbsence       = "g"  // its planned Absence
 	TagProcess       = "i"  // differs with each start of the agent

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"time"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
@@ -79,6 +80,13 @@ func (f apiFence) Covers(ctx context.Context) error {
 func (apiFence) Intact() bool { return gate.HasFence() && !downgrading() }
 
 func (apiFence) Lift(stopped bool) error { return gate.Lift(stopped) }
+
+func (f apiFence) GuardAddress(period, holdResets time.Duration) error {
+	guard := gate.AddressGuard{VIP: f.candidate.VIP.Address.Addr(), Ports: apiPorts(f.candidate, f.inspector.LastAPIPorts())}
+	return guard.Set(period, holdResets)
+}
+
+func (apiFence) LiftAddressGuard() error { return gate.LiftAddressGuard() }
 
 // downgrading reports whether postrm has found the package replaced by a release that would neither renew nor
 // lift the kernel fence.

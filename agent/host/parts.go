@@ -65,6 +65,7 @@ type API interface {
 // Address is the virtual IP.
 type Address interface {
 	takeover.Address
+	IP() netip.Addr
 	// Defend corrects the neighbours as long as another host answers for the address as well, and
 	// returns the hardware address of that host.
 	Defend(ctx context.Context) (net.HardwareAddr, error)
@@ -76,9 +77,11 @@ type Address interface {
 	State() (vip.State, error)                           // whether this host has it at this moment
 	Troubles() []vip.Trouble                             // what is wrong with it on this host
 
-	// These keep it on the last master without the lease. See [vip.Address.Retain].
+	// These serve it without the lease. See [vip.Address.Retain].
 	Retain(lifetime time.Duration) error
-	Listen(ctx context.Context, limit time.Duration) (owner net.HardwareAddr, err error)
+	Listen(ctx context.Context, limit time.Duration, borrowed bool) (vip.Heard, error)
+	HearsRouter(ctx context.Context) bool
+	AnnounceBorrowed(ctx context.Context) error
 	Yield(ctx context.Context, owner net.HardwareAddr) error
 	Reinstate(ctx context.Context) bool
 }
@@ -182,6 +185,10 @@ type KernelFence interface {
 	Intact() bool
 	// Lift removes the fence. After the control plane has stopped, what it has not sent yet never leaves.
 	Lift(stopped bool) error
+
+	// These are for a standby that borrows the virtual IP. See [gate.AddressGuard].
+	GuardAddress(period, holdResets time.Duration) error
+	LiftAddressGuard() error
 }
 
 // NodeGrace lets a control plane resume after a silence; see package grace.

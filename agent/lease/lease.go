@@ -48,7 +48,7 @@
 //
 //	S9  The kernel of H silences the API's ports and the virtual IP at t_send + TTL, without a
 //	    process. The ports are also silent from the end of an agent until the next one has renewed.
-//	    Only a running agent may retain the address for other ports.
+//	    Only a running agent may retain or borrow the address, for other ports.
 //
 // To elect an arbiter takes writes to the disks of a majority. To keep a lease takes none. These rules apply
 // once all voters have recorded a [Level] with them.

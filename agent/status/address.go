@@ -79,6 +79,11 @@ func (in observations) describeVIP(s api.Status) *api.VIP {
 	if last := in.answers[in.view.Holder].Address; last != nil {
 		out.Retained = last.Retained
 	}
+	for _, node := range in.answered() {
+		if its := in.answers[node].Address; its != nil && its.Retained && node != in.view.Holder {
+			out.Borrower = node
+		}
+	}
 	if s.Master == nil {
 		return out
 	}
@@ -148,6 +153,8 @@ func (v SeenVIP) Finding(s *api.Status) api.Finding {
 	switch m := s.Master; {
 	case s.VIP != nil && s.VIP.Retained:
 		return finding(api.FindingWarning, "`relevo status` tells what the cluster waits for", "the last master retains %s for other services than the API", v.IP)
+	case s.VIP != nil && s.VIP.Borrower != "":
+		return finding(api.FindingWarning, "`relevo status` tells what the cluster waits for", "no master answers for %s, so %s has borrowed it for other services than the API", v.IP, s.VIP.Borrower)
 	case m == nil && v.Here:
 		return finding(api.FindingWrong, giveBack, "there is no master, but this host has %s", v.IP)
 	case m == nil && v.Other != "":

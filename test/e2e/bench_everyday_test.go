@@ -26,10 +26,12 @@ type slowRival struct {
 	setUp     func(*race)
 	steady    func(*race) // without relevo; n1 serves afterwards
 	single    bool        // it cannot survive a power cut
+	fixed     bool        // its standby may not borrow the virtual IP
 }
 
 var slowRivals = []slowRival{
 	{key: "relevo", name: "relevo", relevo: &options{}},
+	{key: "fixed", name: "relevo without borrowing", relevo: &options{}, fixed: true},
 	{key: "short", name: "relevo, lease of 3 s", relevo: &options{ttl: 3 * time.Second}},
 	{key: "k3s", name: "relevo with k3s", relevo: &options{k3s: k3sVersion}},
 	{key: "etcd", name: "3 × etcd, keepalived", setUp: raceEtcd, steady: steadyEtcd},
@@ -50,6 +52,7 @@ type everydayRun struct {
 	c *cluster
 
 	silence          map[string]sample // seconds without a write, by kind of event
+	fresh, kept      map[string]sample // seconds without an answer of another service, for new and open connections
 	stops            map[string]int    // of a master that kept its power
 	acked, lost      int
 	voter, candidate float64 // the most MB that an agent had locked
@@ -62,9 +65,10 @@ func (b *bench) everyday(p func(string, ...any)) {
 	for key := range strings.SplitSeq(plan.rivals, ",") {
 		i := slices.IndexFunc(slowRivals, func(v slowRival) bool { return v.key == key })
 		if i < 0 {
-			b.t.Fatalf("RIVALS has %q; choose among relevo,short,k3s,etcd,single", key)
+			b.t.Fatalf("RIVALS has %q; choose among relevo,fixed,short,k3s,etcd,single", key)
 		}
-		runs = append(runs, &everydayRun{slowRival: slowRivals[i], silence: map[string]sample{}, stops: map[string]int{}})
+		runs = append(runs, &everydayRun{slowRival: slowRivals[i], stops: map[string]int{},
+			silence: map[string]sample{}, fresh: map[string]sample{}, kept: map[string]sample{}})
 	}
 	complete := 0
 	for _, r := range runs {
@@ -128,6 +132,11 @@ func (r *everydayRun) play(number int, e everydayEvent) {
 	if r.relevo == nil {
 		e.faults = slices.DeleteFunc(slices.Clone(e.faults), func(f plannedFault) bool { return f.hits == hitsAgent })
 	}
+	if r.fixed {
+		roles[onStandby].must(t, forbidBorrowing)
+	}
+	defer serveEcho(t, c.nodes...)()
+	service := c.startEchoClients(hosts.VIP)
 	process := r.apiProcess(roles[onMaster])
 	ws := writers{
 		c.startWriterWith(fmt.Sprint("patient", number), everydayPace, creator(c.client(c.outsider(), 30*time.Second))),
@@ -143,7 +152,14 @@ func (r *everydayRun) play(number int, e everydayEvent) {
 	r.settle()
 	ws[1].waitFor(t, 20, 5*time.Minute)
 	ws.end()
+	service.waitAnswers(t)
+	service.stop()
 
+	_, fresh := gaps(service.fresh)
+	_, kept := gaps(service.kept)
+	r.fresh[e.name] = append(r.fresh[e.name], fresh)
+	r.kept[e.name] = append(r.kept[e.name], kept)
+	notes += fmt.Sprintf("; another port: %.1f s for new connections, %.1f s for open ones, %d resets", fresh, kept, service.reset)
 	silence := ws.silenceAfter(begin).Seconds()
 	r.silence[e.name] = append(r.silence[e.name], silence)
 	if !e.cutsPower() && r.apiProcess(roles[onMaster]) != process {
@@ -268,4 +284,15 @@ func writeEveryday(p func(string, ...any), plan everydayPlan, runs []*everydayRu
 		}
 		return fmt.Sprintf("%.0f, %.0f", r.voter, r.candidate)
 	})
+	p("\nThe same for a TCP server at another port of the virtual IP, which the hosts' limits do not slow. Medians for new connections, and for open ones.\n")
+	row("", func(r *everydayRun) string { return r.name })
+	p("|%s", strings.Repeat("---|", len(runs)+1))
+	for _, e := range plan.kinds {
+		row(e.name, func(r *everydayRun) string {
+			if len(r.fresh[e.name]) == 0 {
+				return "–"
+			}
+			return fmt.Sprintf("%.1f, %.1f", r.fresh[e.name].at(0.5), r.kept[e.name].at(0.5))
+		})
+	}
 }

@@ -63,7 +63,7 @@ func TestBench(t *testing.T) {
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
 		{"Headline figures", b.headlines}, {"Where the time of a failover goes", nil},
-		{"Method of the headline figures", nil}, {"Pods under packet loss", b.packetLoss},
+		{"Method of the headline figures", nil}, {"The address without a lease", b.address}, {"Pods under packet loss", b.packetLoss},
 		{"Everyday events on slow hosts", b.everyday}, {"A lease of 3 s", nil}, {"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Failover with a backlog", b.backlog},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay

@@ -65,6 +65,8 @@ func TestFence(t *testing.T) {
 		c.checkUndisturbed(t, n1, before)
 	})
 
+	c.run("the master's link is away for a moment", c.borrowAndReturn)
+
 	c.run("the switch reboots", func(t *testing.T) {
 		before := c.controlPlaneState(n1)
 		w := c.startPatientWriter()

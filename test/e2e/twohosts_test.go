@@ -90,6 +90,9 @@ func TestTwoHosts(t *testing.T) {
 	ok(t, n2.Boot(within(t, 2*time.Minute)))
 	healthy(n1, 3)
 
+	c.run("the master is lost", c.borrowForGood)
+	healthy(n1, 3)
+
 	setFirewall := func(rules string) {
 		for _, n := range c.nodes {
 			ok(t, n.WriteFile(stepContext(t), "/etc/nftables.conf", []byte("table inet filter\ndelete table inet filter\n"+rules), 0o644))

@@ -21,8 +21,8 @@ import (
 // the virtual IP. Unlike [Audit] it accepts processes and addresses that are silent, since a host whose disk stalls
 // cannot remove them. It runs nothing on the hosts, and reads nothing from their disks.
 //
-// Two APIs are never allowed. A master without a lease keeps the virtual IP for other ports until it hears of its
-// successor, so two hosts may have that while they are cut from each other, and for less than maxShared otherwise.
+// Two APIs are never allowed. A candidate without a lease serves the virtual IP for other ports until it hears a
+// master, so two hosts may have that while they are cut from each other, and for less than maxShared otherwise.
 type Observer struct {
 	stop   context.CancelFunc
 	probes errgroup.Group

@@ -57,12 +57,13 @@ func TestAddressWithoutQuorum(t *testing.T) {
 	})
 }
 
-// TestAddressAfterBoot: the last master takes the address although it is alone, and a standby does not.
+// TestAddressAfterBoot: the last master takes the address although it is alone, and comes before a standby.
 func TestAddressAfterBoot(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		n1, n2 := w.Host("n1"), w.Host("n2")
 		w.CutAllPower()
-		w.Isolate(n2, true)
+		w.Net.SetFirewall(n1.IP, true) // so there is no quorum, and ARP passes
+		w.Net.SetFirewall(n2.IP, true)
 		n1.Boot()
 		n2.Boot()
 		w.Until(10*time.Second, "n1 has the virtual IP", n1.AnswersAtAddress)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
+	"syscall"
 	"time"
 
 	"relevo.dev/relevo/agent/host/vip"
@@ -18,6 +20,10 @@ type kernelAddress struct {
 	Spared        bool // by the kernel fence
 	Announcements int
 	HearsARP      bool // it is cut off by a firewall, and not by its cable
+	Probes        int
+	GuardedUntil  lease.Time // see [gate.AddressGuard]
+	HoldsUntil    lease.Time // resets
+	borrowed      bool       // its last probe said that it has borrowed the address
 }
 
 func (k *kernelAddress) removePermanent() {
@@ -36,10 +42,15 @@ func (h *Host) AnswersAtAddress() bool {
 
 // testAddress is the virtual IP. A host that claims it tells all within reach, and they keep the last that
 // they heard.
-type testAddress Host
+type testAddress struct{ *Host }
 
-func (d *testAddress) Claim(ctx context.Context, _ uint64) error {
-	(*Host)(d).Set(func() {
+// virtualIP is that of every world.
+var virtualIP = netip.MustParseAddr("10.0.0.100")
+
+func (testAddress) IP() netip.Addr { return virtualIP }
+
+func (d testAddress) Claim(ctx context.Context, _ uint64) error {
+	d.Set(func() {
 		if !d.off {
 			d.Address.Until = lease.Forever
 			d.Address.taken = true
@@ -48,7 +59,7 @@ func (d *testAddress) Claim(ctx context.Context, _ uint64) error {
 	return d.Announce(ctx)
 }
 
-func (d *testAddress) Release(context.Context) error {
+func (d testAddress) Release(context.Context) error {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	d.Address.taken = false
@@ -56,22 +67,22 @@ func (d *testAddress) Release(context.Context) error {
 	return nil
 }
 
-func (d *testAddress) Defend(context.Context) (net.HardwareAddr, error) {
+func (d testAddress) Defend(context.Context) (net.HardwareAddr, error) {
 	return nil, nil
 }
 
-func (d *testAddress) Run(ctx context.Context) error {
+func (d testAddress) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
 
-func (d *testAddress) SocketError() error {
+func (d testAddress) SocketError() error {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	return d.Mute
 }
 
-func (d *testAddress) Troubles() []vip.Trouble {
+func (d testAddress) Troubles() []vip.Trouble {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	if d.Unreached == "" {
@@ -80,35 +91,67 @@ func (d *testAddress) Troubles() []vip.Trouble {
 	return []vip.Trouble{{What: d.Unreached, Cut: true}}
 }
 
-func (d *testAddress) Announce(context.Context) error {
-	(*Host)(d).Set(func() { d.Address.Announcements++ })
-	for _, o := range d.World.Hosts {
-		if o.IP != d.IP && d.World.Net.IsCut(d.IP, o.IP) {
-			continue
-		}
-		o.Set(func() { o.Neighbour = d.Name })
-	}
+func (d testAddress) Announce(context.Context) error {
+	d.Set(func() { d.Address.Announcements++ })
+	d.tellNeighbours(d.Name)
 	return nil
 }
 
-func (d *testAddress) Hardware() (net.HardwareAddr, error) {
-	return append(net.HardwareAddr{2, 0}, netip.MustParseAddr(d.IP).AsSlice()...), nil
+func (d testAddress) tellNeighbours(owner string) {
+	for _, o := range d.World.Hosts {
+		if o.IP != d.Host.IP && d.World.Net.IsCut(d.Host.IP, o.IP) {
+			continue
+		}
+		o.Set(func() { o.Neighbour = owner })
+	}
 }
 
-func (d *testAddress) Cards() []string { return nil }
+func (d testAddress) Hardware() (net.HardwareAddr, error) {
+	return append(net.HardwareAddr{2, 0}, netip.MustParseAddr(d.Host.IP).AsSlice()...), nil
+}
 
-// Owner returns the host within reach that answers for the address.
-func (d *testAddress) Owner(context.Context) (net.HardwareAddr, error) {
-	hearsAll := (*Host)(d).KernelAddress().HearsARP
+func (d testAddress) Cards() []string { return nil }
+
+// Owner returns the host within reach that answers a probe for the address.
+func (d testAddress) Owner(context.Context) (net.HardwareAddr, error) { return d.hear().Owner, nil }
+
+// hear returns the other hosts within reach that have the address.
+func (d testAddress) hear() (heard vip.Heard) {
+	hearsAll := d.KernelAddress().HearsARP
 	for _, o := range d.World.Hosts {
-		if o.IP != d.IP && (hearsAll || !d.World.Net.IsCut(d.IP, o.IP)) && o.AnswersAtAddress() {
-			return (*testAddress)(o).Hardware()
+		if o.IP == d.Host.IP || !hearsAll && d.World.Net.IsCut(d.Host.IP, o.IP) || !o.AnswersAtAddress() {
+			continue
+		}
+		hardware, _ := testAddress{o}.Hardware()
+		switch its := o.KernelAddress(); {
+		case d.World.Now() >= its.GuardedUntil:
+			heard.Owner = hardware
+		case its.borrowed:
+			heard.Borrower = hardware
 		}
 	}
-	return nil, nil
+	return heard
 }
 
-func (d *testAddress) State() (vip.State, error) {
+// dialVirtualIP returns how a connection from h to a closed port at the virtual IP fails.
+func (h *Host) dialVirtualIP(ctx context.Context) error {
+	for _, o := range h.World.Hosts {
+		if !h.World.Net.IsCut(h.IP, o.IP) && !h.World.Net.IsCut(o.IP, h.IP) && o.AnswersAtAddress() {
+			return syscall.ECONNREFUSED
+		}
+	}
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// HearsRouter is false for a host that is cut off from all others.
+func (d testAddress) HearsRouter(context.Context) bool {
+	return slices.ContainsFunc(d.World.Hosts, func(o *Host) bool { return o.IP != d.Host.IP && !d.World.Net.IsCut(o.IP, d.Host.IP) })
+}
+
+func (d testAddress) AnnounceBorrowed(ctx context.Context) error { return d.Announce(ctx) }
+
+func (d testAddress) State() (vip.State, error) {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	if d.World.Now() < d.Address.Until {
@@ -117,7 +160,7 @@ func (d *testAddress) State() (vip.State, error) {
 	return vip.State{}, errors.ErrUnsupported
 }
 
-func (d *testAddress) Retain(lifetime time.Duration) error {
+func (d testAddress) Retain(lifetime time.Duration) error {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	if d.Mute == nil && !d.off {
@@ -126,23 +169,33 @@ func (d *testAddress) Retain(lifetime time.Duration) error {
 	return d.Mute
 }
 
-func (d *testAddress) Listen(ctx context.Context, limit time.Duration) (net.HardwareAddr, error) {
-	if owner, err := d.Owner(ctx); owner != nil {
-		return owner, err
+func (d testAddress) Listen(ctx context.Context, limit time.Duration, borrowed bool) (vip.Heard, error) {
+	d.Set(func() {
+		d.Address.Probes++
+		d.Address.borrowed = borrowed
+	})
+	heard := d.hear()
+	if heard.Owner != nil {
+		return heard, nil
 	}
-	return nil, Spend(ctx, limit)
+	return heard, Spend(ctx, limit)
 }
 
-func (d *testAddress) Yield(context.Context, net.HardwareAddr) error {
-	d.Mu.Lock()
-	defer d.Mu.Unlock()
-	if d.Address.Until != lease.Forever {
-		d.Address.Until = 0
+func (d testAddress) Yield(_ context.Context, owner net.HardwareAddr) error {
+	d.Set(func() {
+		if d.Address.Until != lease.Forever {
+			d.Address.Until = 0
+		}
+	})
+	for _, o := range d.World.Hosts {
+		if hardware, _ := (testAddress{o}).Hardware(); slices.Equal(hardware, owner) {
+			d.tellNeighbours(o.Name)
+		}
 	}
 	return nil
 }
 
-func (d *testAddress) Reinstate(context.Context) bool {
+func (d testAddress) Reinstate(context.Context) bool {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	if !d.Address.taken || d.World.Now() >= d.note.Deadline {

@@ -73,6 +73,24 @@ func (f *Fence) Lift(stopped bool) error {
 	return nil
 }
 
+func (f *Fence) GuardAddress(period, holdResets time.Duration) error {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	if f.NoFence == nil && !f.off {
+		f.Address.GuardedUntil = f.World.Now() + period
+		f.Address.HoldsUntil = f.World.Now() + min(period, holdResets)
+	}
+	return f.NoFence
+}
+
+func (f *Fence) LiftAddressGuard() error {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	f.Address.GuardedUntil = 0
+	f.Address.HoldsUntil = 0
+	return nil
+}
+
 // sendLocked takes responses that have passed the gate. They reach their clients unless the fence drops them, and
 // then TCP sends them again later.
 func (h *Host) sendLocked(revisions ...uint64) {

@@ -315,6 +315,9 @@ func (w *World) NetOf(h *Host) *agent.Net {
 				return nil, errors.New("no route to host")
 			}
 			c, err := w.Net.Dialer(h.IP)(ctx, network, addr)
+			if err != nil && addr == fmt.Sprintf("%v:%d", virtualIP, h.Config.Peer.Port) {
+				return nil, h.dialVirtualIP(ctx)
+			}
 			if err == nil && peer.WantsSmallPackets(ctx) {
 				memnet.UseSmallPackets(c)
 			}

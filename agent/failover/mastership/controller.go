@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
@@ -25,7 +26,7 @@ type controller struct {
 	peers  cluster.Peers
 
 	kernelFence   *kernelFence
-	addressAtRisk chan struct{} // wakes retainAddress
+	addressAtRisk chan struct{} // wakes serveWithoutLease
 	holderMissed  chan struct{} // see [Supervisor.HolderMissed]
 
 	holder          *lease.Holder // nil on a host that is no candidate
@@ -101,6 +102,7 @@ type controllerConfig struct {
 
 	// These come from the packages cluster, readiness and drain; see [New].
 	mayRequestLease func() bool
+	members         func() []gossip.Member
 	comparer        dataComparer
 	awaitSuccessor  func(ctx context.Context, deadline lease.Time) lease.Verdict
 	candidateReport func(now lease.Time, phase lease.Phase, active bool) lease.CandidateReport
@@ -319,7 +321,7 @@ func (c *controller) stepHolder(ctx context.Context, now lease.Time, ev lease.Ev
 }
 
 // publishPhase passes the holder's phase and duty to the rest of the agent, and logs a change of the phase. It also
-// wakes retainAddress when the lease no longer keeps the virtual IP on this host.
+// wakes serveWithoutLease when the virtual IP may have no host.
 func (c *controller) publishPhase() {
 	if c.host == nil {
 		return

@@ -2,7 +2,11 @@
 
 package mastership
 
-var offYield bool
+var offYield, offWitness, offGuard bool
 
-// SwitchOff switches the protection "yield" off; "" switches it on.
-func SwitchOff(name string) { offYield = name == "yield" }
+// SwitchOff switches the protection "yield", "witness" or "guard" off; "" switches all on.
+func SwitchOff(name string) {
+	offYield = name == "yield"
+	offWitness = name == "witness"
+	offGuard = name == "guard"
+}

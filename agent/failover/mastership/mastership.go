@@ -45,6 +45,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/events/audit"
@@ -141,6 +142,7 @@ func New(c Config) *Supervisor {
 		pendingWrites: pendingWrites{due: make(chan struct{}, 1)},
 		marked:        make(chan struct{}, 1),
 	}
+	c.Cluster.SetTag(cluster.TagBorrows, "1")
 	if s.overrides.Exit == nil {
 		s.overrides.Exit = os.Exit
 	}
@@ -169,6 +171,7 @@ func New(c Config) *Supervisor {
 		writesStalledFor: s.writesStalledFor,
 		disks:            c.Cluster,
 		mayRequestLease:  c.Cluster.BootChecked.Load,
+		members:          func() []gossip.Member { return c.Cluster.Pool.Members() },
 		candidateReport:  s.candidateReport,
 		lastOwnRevision:  c.Readiness.LastOwnRevision,
 		comparer:         c.Readiness,
@@ -207,6 +210,7 @@ func (s *Supervisor) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathNote, s.handleHistoryNote)
 	rpc.Handle(mux, PathConfirmers, s.handleConfirmers)
 	rpc.Handle(mux, PathProbe, s.handleProbe)
+	rpc.Handle(mux, PathAddress, s.handleAddressQuestion)
 	if s.host != nil {
 		mux.Serve(PathReplica, s.restrictToServers(s.host.Source))
 	}
@@ -272,7 +276,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	if s.host != nil {
 		loops = append(loops, func(ctx context.Context) error { return s.executor.run(ctx, !s.adopted) }, s.watchMaster)
 		if s.host.Address != nil {
-			loops = append(loops, s.retainAddress)
+			loops = append(loops, s.serveWithoutLease)
 		}
 	}
 	g, ctx := errgroup.WithContext(ctx)

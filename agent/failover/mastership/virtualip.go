@@ -57,11 +57,11 @@ type announceSchedule struct {
 const announceInterval = 30 * time.Second
 
 // takeDue reports whether to announce now, and if so schedules the next announcement. One is due at each interval, and
-// when the number of live members has grown.
+// when the number of live members has changed. One that is cut off from this host may have borrowed the address.
 func (r *announceSchedule) takeDue(now lease.Time, alive int) bool {
-	more := alive > r.alive
+	changed := alive != r.alive
 	r.alive = alive
-	if !more && now < r.next {
+	if !changed && now < r.next {
 		return false
 	}
 	r.next = now + announceInterval

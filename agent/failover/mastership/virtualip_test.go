@@ -16,8 +16,8 @@ func TestReminder(t *testing.T) {
 	}{
 		{time.Hour, 3, true}, // the first time
 		{time.Hour + 5*time.Second, 3, false},
-		{time.Hour + 10*time.Second, 2, false}, // a member is gone
-		{time.Hour + 15*time.Second, 3, true},  // it is back
+		{time.Hour + 10*time.Second, 2, true}, // a member is gone
+		{time.Hour + 15*time.Second, 3, true}, // it is back
 		{time.Hour + 20*time.Second, 3, false},
 		{time.Hour + 45*time.Second, 3, true}, // for neighbours that are no members
 	} {

@@ -7,19 +7,20 @@ import (
 
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // A lost master keeps its lease for some seconds more, in which nobody may take over. The standbys use this
 // time to read what a takeover needs from the disk: on an SD card that takes as long as the lease. It needs no
 // right to act, and harms nobody if the master comes back.
 
-// silentAfter is one and a half heartbeats of an idle master.
-const silentAfter = 1500 * time.Millisecond
+// SilentAfter is one and a half heartbeats of an idle master.
+const SilentAfter = 1500 * time.Millisecond
 
 // timeUntilSilent returns in what time the master counts as silent if nothing more is heard of it. matters is false if
 // its silence would not make this host take over.
 func timeUntilSilent(r lease.CandidateReport) (remaining time.Duration, matters bool) {
-	return max(0, silentAfter-r.FreshAge), r.Ready && r.FreshAge > 0
+	return max(0, SilentAfter-r.FreshAge), r.Ready && r.FreshAge > 0
 }
 
 // scheduleReadAhead sets the time at which readAhead checks whether the master is silent. Waiting for the next
@@ -31,6 +32,9 @@ func (c *Checker) scheduleReadAhead(r lease.CandidateReport) {
 		c.silenceTimer.Stop()
 	}
 }
+
+// MasterSilent returns a channel, for one reader, that delivers when a ready standby begins to miss the heartbeats.
+func (c *Checker) MasterSilent() <-chan struct{} { return c.masterSilent }
 
 // readAhead calls Prepare each time the master becomes silent, until ctx ends. It also times a test write then, for diskBusy.
 func (c *Checker) readAhead(ctx context.Context) error {
@@ -44,14 +48,15 @@ func (c *Checker) readAhead(ctx context.Context) error {
 		case <-c.silenceTimer.C:
 		}
 		heardAt := c.host.Follower.Position().FreshAt
-		if age := c.cluster.Clock() - heardAt; age < silentAfter {
-			c.silenceTimer.Reset(silentAfter - age)
+		if age := c.cluster.Clock() - heardAt; age < SilentAfter {
+			c.silenceTimer.Reset(SilentAfter - age)
 			continue
 		}
 		if heardAt == readFor {
 			continue
 		}
 		readFor = heardAt
+		wait.Wake(c.masterSilent)
 		if c.testWriteBegan.CompareAndSwap(0, int64(c.cluster.Clock())) {
 			writes.Go(func() {
 				_ = c.host.Data.TryWrite(ctx) // only its duration matters here

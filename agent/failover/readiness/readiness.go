@@ -46,6 +46,7 @@ type Checker struct {
 
 	ownRevision     atomic.Uint64      // see LastOwnRevision
 	silenceTimer    *time.Timer        // see scheduleReadAhead
+	masterSilent    chan struct{}      // see MasterSilent
 	testWriteBegan  atomic.Int64       // see diskBusy; 0 = no write is under way
 	readSlot        chan struct{}      // has room for the one reader of this host's own datastore
 	inspectRequests chan chan struct{} // see InspectNow
@@ -83,6 +84,7 @@ func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.J
 		monitor:           m,
 		readSlot:          make(chan struct{}, 1),
 		silenceTimer:      time.NewTimer(lease.Forever),
+		masterSilent:      make(chan struct{}, 1),
 		inspectRequests:   make(chan chan struct{}),
 		promotableChanged: make(chan struct{}, 1),
 		historyChanged:    make(chan struct{}, 1),

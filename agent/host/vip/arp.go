@@ -20,7 +20,12 @@ type frame struct {
 	op                 uint16
 	senderHW, targetHW net.HardwareAddr
 	senderIP, targetIP netip.Addr
+	noLease            bool // it has noLeaseMark
 }
+
+// noLeaseMark follows the ARP packet, where Ethernet pads a frame. It says that the frame is about a host that has the
+// address without the lease, and is no evidence of a master. Other systems ignore it.
+const noLeaseMark = "relevo"
 
 const (
 	opRequest = 1
@@ -32,7 +37,7 @@ const (
 var broadcast = net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
 func (f frame) encode() []byte {
-	b := make([]byte, 0, frameSize)
+	b := make([]byte, 0, frameSize+len(noLeaseMark))
 	b = append(b, f.dst...)
 	b = append(b, f.src...)
 	b = binary.BigEndian.AppendUint16(b, etherARP)
@@ -43,7 +48,11 @@ func (f frame) encode() []byte {
 	b = append(b, f.senderHW...)
 	b = append(b, f.senderIP.AsSlice()...)
 	b = append(b, f.targetHW...)
-	return append(b, f.targetIP.AsSlice()...)
+	b = append(b, f.targetIP.AsSlice()...)
+	if f.noLease {
+		b = append(b, noLeaseMark...)
+	}
+	return b
 }
 
 var errNotARP = errors.New("not an ARP packet for IPv4 over Ethernet")
@@ -60,19 +69,27 @@ func decode(b []byte) (frame, error) {
 		dst: net.HardwareAddr(b[0:6]), src: net.HardwareAddr(b[6:12]), op: binary.BigEndian.Uint16(p[6:]),
 		senderHW: net.HardwareAddr(p[8:14]), senderIP: netip.AddrFrom4([4]byte(p[14:18])),
 		targetHW: net.HardwareAddr(p[18:24]), targetIP: netip.AddrFrom4([4]byte(p[24:28])),
+		noLease: bytes.HasPrefix(b[frameSize:], []byte(noLeaseMark)),
 	}, nil
+}
+
+// showsOwner reports whether the frame answers a probe for ip, or announces it. What a host says to a single neighbour
+// does not count, since the kernel of a standby that has borrowed the address says the same.
+func (f frame) showsOwner(ip netip.Addr) bool {
+	toNeighbour := f.targetIP != ip && (f.targetIP.IsGlobalUnicast() || f.targetIP.IsLinkLocalUnicast())
+	return f.senderIP == ip && !f.noLease && !toNeighbour
 }
 
 // probeFrame asks which host has ip without claiming it: the sender's address is zero, so that
 // no table changes (RFC 5227, 1.1).
 func probeFrame(hw net.HardwareAddr, ip netip.Addr) frame {
-	return frame{broadcast, hw, opRequest, hw, make(net.HardwareAddr, 6), netip.IPv4Unspecified(), ip}
+	return frame{broadcast, hw, opRequest, hw, make(net.HardwareAddr, 6), netip.IPv4Unspecified(), ip, false}
 }
 
 // announcementFrame tells the neighbours that ip is at hw (RFC 5227, 2.3). reply selects the
 // other of the two forms, because some stacks learn only from one of them.
 func announcementFrame(hw net.HardwareAddr, ip netip.Addr, reply bool) frame {
-	f := frame{broadcast, hw, opRequest, hw, make(net.HardwareAddr, 6), ip, ip}
+	f := frame{broadcast, hw, opRequest, hw, make(net.HardwareAddr, 6), ip, ip, false}
 	if reply {
 		f.op, f.targetHW = opReply, hw
 	}

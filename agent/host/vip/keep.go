@@ -25,6 +25,7 @@ const (
 	wasAlone            // its interface had no other address: it waits
 	wasWaiting          // for that address
 	wasBeside           // on another interface
+	wasCut              // its interface was not connected, so a standby may have borrowed it
 )
 
 // keepInPlace puts the address where it belongs: on the interface that reaches the LAN, behind the host's
@@ -64,6 +65,8 @@ func (a *Address) keepInPlace(context.Context) {
 		log.Warn("another program on this host removed the virtual IP: added it again")
 	case wasWaiting:
 		log.Info("the interface of the virtual IP has an address again")
+	case wasCut:
+		log.Info("the interface of the virtual IP is connected again")
 	case wasBeside:
 		log.Warn("virtual IP moved to another interface of this host", "from", from)
 	}
@@ -94,6 +97,11 @@ func (a *Address) repair() (was repaired, from, to string, err error) {
 		return wasGood, name, name, fmt.Errorf("%v is the first address of %s, and relevo did not add it: k3s and flannel take it for the address of this node; remove it from the network settings of this host, and see `ip address show dev %s`", a.IP(), name, name)
 	}
 	steps := v.arrange(a.IP(), l.Attrs().Index)
+	reconnected := a.down && lan.Connected(l)
+	a.down = !lan.Connected(l)
+	if len(steps) == 0 && reconnected {
+		return wasCut, l.Attrs().Name, l.Attrs().Name, nil
+	}
 	if len(steps) == 0 || !a.leased() {
 		return wasGood, "", "", nil
 	}

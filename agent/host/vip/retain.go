@@ -4,17 +4,19 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi/lan"
 )
 
-// Without the lease the last master retains the address for other services than the API. A retained address has a
-// lifetime, as one from DHCP does. So the kernel removes it when the agent hangs, even if the firewall is flushed.
+// Without the lease the last master retains the address for other services than the API, or a standby borrows it. Either
+// way it has a lifetime, as one from DHCP does. So the kernel removes it when the agent hangs, even if the firewall is flushed.
 
 // isRetained reports whether ad is the address, and has such a lifetime.
 func (a *Address) isRetained(ad netlink.Addr) bool {
@@ -71,17 +73,57 @@ func (a *Address) Reinstate(ctx context.Context) bool {
 	return err == nil
 }
 
-// Listen asks once which host has the address, and returns the first that answers or announces it within limit;
-// nil = none has.
-func (a *Address) Listen(ctx context.Context, limit time.Duration) (net.HardwareAddr, error) {
+// Listen asks once which host has the address. It returns when one answers or announces it, or after limit. borrowed
+// means that this host has borrowed it.
+func (a *Address) Listen(ctx context.Context, limit time.Duration, borrowed bool) (Heard, error) {
 	l, err := a.link()
 	if err != nil {
-		return nil, err
+		return Heard{}, err
 	}
 	if !lan.Connected(l) {
-		return nil, a.notConnected(l)
+		return Heard{}, a.notConnected(l)
 	}
-	return a.probe(ctx, l, 1, limit)
+	return a.probe(ctx, l, 1, limit, borrowed)
+}
+
+// HearsRouter reports whether a router on the interface for the address answers ARP.
+func (a *Address) HearsRouter(ctx context.Context) bool {
+	l, err := a.link()
+	if err != nil {
+		return false
+	}
+	routes, _ := netlink.RouteList(l, netlink.FAMILY_V4) // an interrupted list may still have the router
+	i := slices.IndexFunc(routes, func(r netlink.Route) bool { return r.Gw.To4() != nil })
+	if i < 0 {
+		return false
+	}
+	router := netip.AddrFrom4([4]byte(routes[i].Gw.To4()))
+	s, err := a.openARP(ctx, l)
+	if err != nil {
+		return false
+	}
+	defer s.close()
+	for range probes {
+		if s.send(probeFrame(s.hw, router)) != nil {
+			return false
+		}
+		if hw, _ := s.listen(ctx, probeWait, func(f frame) bool { return f.senderIP == router }); hw != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// AnnounceBorrowed tells the neighbours once that this host has the address, although it has no lease.
+func (a *Address) AnnounceBorrowed(ctx context.Context) error {
+	own, err := a.Hardware()
+	if err == nil {
+		err = a.redirect(ctx, own, 1)
+	}
+	if err != nil {
+		return fmt.Errorf("announce the borrowed virtual IP %v: %w", a.IP(), err)
+	}
+	return nil
 }
 
 // Yield removes a retained address. If owner has it too, neighbours may just have learnt of this host from its kernel,
@@ -93,13 +135,14 @@ func (a *Address) Yield(ctx context.Context, owner net.HardwareAddr) error {
 	if err != nil || !removed || owner == nil {
 		return err
 	}
-	if err := a.redirect(ctx, owner); err != nil {
+	if err := a.redirect(ctx, owner, announcements); err != nil {
 		return fmt.Errorf("tell the neighbours that %v has the virtual IP %v: %w", owner, a.IP(), err)
 	}
 	return nil
 }
 
-func (a *Address) redirect(ctx context.Context, owner net.HardwareAddr) error {
+// redirect tells the neighbours several times that owner has the address.
+func (a *Address) redirect(ctx context.Context, owner net.HardwareAddr, times int) error {
 	l, err := a.link()
 	if err != nil {
 		return err
@@ -109,11 +152,17 @@ func (a *Address) redirect(ctx context.Context, owner net.HardwareAddr) error {
 		return err
 	}
 	defer s.close()
-	for _, reply := range []bool{false, true} {
-		f := announcementFrame(owner, a.IP(), reply)
-		f.src = s.hw // switches must go on finding owner at its own port
-		if err := s.send(f); err != nil {
-			return err
+	for i := range times {
+		if i > 0 && !wait.For(ctx, announceWait) {
+			break
+		}
+		for _, reply := range []bool{false, true} {
+			f := announcementFrame(owner, a.IP(), reply)
+			f.src = s.hw // switches must go on finding owner at its own port
+			f.noLease = true
+			if err := s.send(f); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

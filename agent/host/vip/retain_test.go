@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,7 +24,7 @@ func retainLab(t *testing.T) (run [2]func(func()), addresses [2]*Address) {
 		addresses[i] = a
 		run[i](func() {
 			poll(t, "the cable is connected", func() bool {
-				_, err := a.Listen(t.Context(), 0)
+				_, err := a.Listen(t.Context(), 0, false)
 				return err == nil
 			})
 		})
@@ -138,4 +139,74 @@ func TestYieldRedirects(t *testing.T) {
 		t.Fatal(err)
 	}
 	believes(master)
+}
+
+// TestShowsOwner: nothing that a standby sends for a borrowed address passes for a master.
+func TestShowsOwner(t *testing.T) {
+	hw := net.HardwareAddr{2, 0, 0, 0, 0, 1}
+	ip := netip.MustParseAddr("10.77.0.100")
+	neighbour := netip.MustParseAddr("10.77.0.7")
+	for name, c := range map[string]struct {
+		op      uint16
+		target  netip.Addr
+		noLease bool
+		want    bool
+	}{
+		"the answer to a probe":           {opReply, netip.IPv4Unspecified(), false, true},
+		"an announcement":                 {opRequest, ip, false, true},
+		"an announcement without a lease": {opRequest, ip, true, false},
+		"a question for a neighbour":      {opRequest, neighbour, false, false},
+		"the answer to a neighbour":       {opReply, neighbour, false, false},
+	} {
+		sent := frame{broadcast, hw, c.op, hw, hw, ip, c.target, c.noLease}
+		padded := append(sent.encode(), make([]byte, 12)...)
+		if f, err := decode(padded); err != nil || f.showsOwner(ip) != c.want {
+			t.Errorf("%s shows an owner: %v, %v", name, !c.want, err)
+		}
+	}
+}
+
+// TestBorrowerIsHeard: another candidate learns of a borrower from its probes.
+func TestBorrowerIsHeard(t *testing.T) {
+	run, addresses := retainLab(t)
+	var done atomic.Bool
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer done.Store(true)
+	wg.Go(func() {
+		run[0](func() {
+			for !done.Load() {
+				if _, err := addresses[0].Listen(t.Context(), 10*time.Millisecond, true); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	})
+	run[1](func() {
+		poll(t, "the borrower is heard", func() bool {
+			heard, err := addresses[1].Listen(t.Context(), probeWait, false)
+			return err == nil && heard.Borrower != nil && heard.Owner == nil
+		})
+	})
+}
+
+func TestHearsRouter(t *testing.T) {
+	run, addresses := retainLab(t)
+	run[0](func() {
+		routeVia := func(host byte) {
+			if err := netlink.RouteReplace(&netlink.Route{Gw: net.IPv4(10, 77, 0, host)}); err != nil {
+				t.Error(err)
+			}
+		}
+		hears := func() bool { return addresses[0].HearsRouter(t.Context()) }
+		if hears() {
+			t.Error("it hears a router, and has none")
+		}
+		if routeVia(9); hears() {
+			t.Error("it hears a router that is off")
+		}
+		routeVia(2)
+		poll(t, "the router is heard", hears)
+	})
 }

@@ -59,34 +59,50 @@ func (a *Address) noteRival(owner net.HardwareAddr) {
 	}
 }
 
-// Probe asks on a link which other host has the address; nil = no answer.
+// Probe asks on a link which other host has the address; nil = no answer. It finds no standby that has borrowed it.
 func (a *Address) Probe(ctx context.Context, l netlink.Link) (net.HardwareAddr, error) {
-	return a.probe(ctx, l, probes, probeWait)
+	heard, err := a.probe(ctx, l, probes, probeWait, false)
+	return heard.Owner, err
 }
 
-// probe asks several times, and waits up to limit for each answer.
-func (a *Address) probe(ctx context.Context, l netlink.Link, times int, limit time.Duration) (net.HardwareAddr, error) {
+// Heard names the other hosts that have the address; nil = there is none.
+type Heard struct {
+	Owner    net.HardwareAddr // it answers for the address
+	Borrower net.HardwareAddr // it does so only to clients, and has sent a probe of its own
+}
+
+// probe asks several times, and waits up to limit for each answer. borrowed tells other candidates that this host has
+// borrowed the address.
+func (a *Address) probe(ctx context.Context, l netlink.Link, times int, limit time.Duration, borrowed bool) (heard Heard, err error) {
 	s, err := a.openARP(ctx, l)
 	if err != nil {
-		return nil, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
+		return heard, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
 	}
 	defer s.close()
 	own, err := ownHardware()
 	if err != nil {
-		return nil, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
+		return heard, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
 	}
+	question := probeFrame(s.hw, a.IP())
+	question.noLease = borrowed
 	for range times {
-		if err := s.send(probeFrame(s.hw, a.IP())); err != nil {
-			return nil, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
+		if err := s.send(question); err != nil {
+			return heard, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
 		}
-		owner, err := s.listen(ctx, limit, func(f frame) bool {
-			return f.senderIP == a.IP() && !own[f.senderHW.String()]
+		heard.Owner, err = s.listen(ctx, limit, func(f frame) bool {
+			if own[f.senderHW.String()] {
+				return false
+			}
+			if f.noLease && f.targetIP == a.IP() {
+				heard.Borrower = slices.Clone(f.senderHW)
+			}
+			return f.showsOwner(a.IP())
 		})
-		if owner != nil || err != nil {
-			return owner, err
+		if heard.Owner != nil || err != nil {
+			break
 		}
 	}
-	return nil, nil
+	return heard, err
 }
 
 // Cards returns the Ethernet addresses at which this host may answer for the address.

@@ -4,7 +4,7 @@
 // [Address] adds the address to a network interface or removes it (netlink), asks the network
 // which host has it, and tells the neighbours when it has moved (ARP). The lease decides which
 // host may have the address; package takeover carries that out with
-// Claim and Release. Until the next master claims it, the last one retains it (retain.go).
+// Claim and Release. Until the next master claims it, a candidate has it without the lease (retain.go).
 // [Address.Run] keeps the address in place, whatever becomes of the interfaces and of the host's other
 // addresses.
 //
@@ -77,6 +77,7 @@ type Address struct {
 	taken bool      // Claim has taken it, and Release was not called since
 	last  place     // that it had last
 	waits bool      // until that interface has another address
+	down  bool      // that interface was not connected
 	asked time.Time // when Defend last asked for a rival
 	free  time.Time // when Owner found that nobody has it; zero = somebody may
 

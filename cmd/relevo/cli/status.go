@@ -202,6 +202,10 @@ func localHostDetails(s api.Status) []string {
 func describeVIPHolder(s api.Status) (where string) {
 	vip := s.VIP
 	switch master := s.Master; {
+	case vip.Borrower != "":
+		where = vip.Borrower + " serves it meanwhile, for all ports but the API's"
+	case vip.Retained && (master == nil || master.State != api.MasterStarting):
+		where = "the last master serves it meanwhile, for all ports but the API's"
 	case vip.Missing:
 		where = "not on " + vip.Holder + ", which should have it"
 	case master == nil && !vip.Held:

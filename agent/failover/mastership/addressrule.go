@@ -1,0 +1,216 @@
+package mastership
+
+import (
+	"strconv"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/lease"
+)
+
+// The lease is about the API. A household also finds its DNS server and its ingress at the virtual IP. So while no host
+// answers for the address, one candidate serves it without the lease, for all ports but the API's. The last master
+// comes first, and retains it. The standbys follow in the order of their names, and borrow it.
+//
+// This file decides, without a clock or I/O. address.go carries that out.
+
+const (
+	// slowProbe is the time from one ARP probe to the next. A host that returns to the LAN sends two within a second.
+	slowProbe = 400 * time.Millisecond
+	// quickProbe is that time while clients wait for a standby to borrow the address, or to give it back.
+	quickProbe = 100 * time.Millisecond
+
+	// For how long probes must go unanswered before a host takes the address.
+	silenceIfAbsent   = 3 * slowProbe   // the last master, if it does not have the address
+	silenceAfterOwner = 4 * time.Second // and up to as much more, or two former masters would take it and yield in step
+	silenceOfLoss     = 3 * quickProbe  // a standby, when the master's heartbeats have just stopped
+	silenceInDoubt    = 2 * time.Second // otherwise
+	silencePerRank    = 5 * quickProbe  // more for each standby that comes first
+
+	// witnessLead is how long before the end of that silence a standby asks the witnesses.
+	witnessLead = 2 * quickProbe
+)
+
+// retainedLifetime returns how long the address outlasts an agent that hangs. It does not grow with a long lease: the
+// host may return to a LAN in which another has long been the master.
+func retainedLifetime(ttl time.Duration) time.Duration {
+	return min(max(ttl/2, 2*time.Second), 5*time.Second)
+}
+
+// returnPeriod returns for how long a silent master is expected back with its connections, which covers a port of a
+// switch that learns its spanning tree.
+func returnPeriod(t lease.Timings) time.Duration { return 5 * t.Patience() }
+
+// addressClaim is what the state of this host means for the virtual IP.
+type addressClaim struct {
+	lastMaster  bool // no other host has had a newer term, as far as this one knows
+	stopping    bool
+	mayRun      bool       // the control plane may be running
+	until       lease.Time // the end of the lease; 0 = there is none
+	leaseEnding bool       // the lease has ended, or is about to
+	standbyClaim
+}
+
+// standbyClaim is the part of an addressClaim that only a standby has.
+type standbyClaim struct {
+	mayKeep      bool // no heartbeat arrives, and nothing forbids a borrowed address
+	missesMaster bool // besides, the master may be gone, which is worth probes
+	justLost     bool // the heartbeats of the present term have stopped a moment ago
+	rank         int  // the number of standbys that come first
+}
+
+// atRisk reports whether this host has to find out if any other answers for the address.
+func (a addressClaim) atRisk() bool {
+	return a.missesMaster || a.lastMaster && (a.leaseEnding || a.stopping)
+}
+
+// standbyView is what a standby knows of the master.
+type standbyView struct {
+	node      string
+	fact      lease.Fact
+	timings   lease.Timings
+	heardTerm uint64                 // of the last heartbeat; 0 = this agent has had none
+	silentFor time.Duration          // since then
+	members   func() []gossip.Member // not called while heartbeats arrive
+}
+
+// claim decides whether the standby misses the master. Its replica may get no heartbeats for reasons of its own, so
+// after a while gossip decides. That takes no address from a borrower: a host that is alone may suspect another for long.
+func (v standbyView) claim() standbyClaim {
+	heard := v.heardTerm != 0
+	if heard && v.silentFor < readiness.SilentAfter || v.fact.Term == 0 || v.fact.Pause != lease.Running {
+		return standbyClaim{}
+	}
+	recent := heard && v.heardTerm == v.fact.Term && v.silentFor < returnPeriod(v.timings)
+	claim := standbyClaim{mayKeep: true, missesMaster: true, justLost: recent && !v.fact.Released}
+	for _, m := range v.members() {
+		candidate := m.Tags[cluster.TagCandidate] != ""
+		alive := m.Status == gossip.Alive
+		holder := m.Node == v.fact.Holder
+		serves := m.Tags[cluster.TagRole] == string(api.RoleMaster) && m.Tags[cluster.TagTerm] == strconv.FormatUint(v.fact.Term, 10)
+		switch {
+		case (holder && candidate || isWitness(m)) && m.Tags[cluster.TagBorrows] == "": // an older release
+			return standbyClaim{}
+		case holder && alive && serves && !recent:
+			claim.missesMaster = false
+		case !holder && alive && candidate && m.Node < v.node:
+			claim.rank++
+		}
+	}
+	return claim
+}
+
+// isWitness reports whether a standby asks a member before it borrows the address.
+func isWitness(m gossip.Member) bool {
+	return m.Status == gossip.Alive && (m.Tags[cluster.TagCandidate] != "" || m.Tags[cluster.TagHasVote] != "")
+}
+
+// firstSilence returns for how long probes must go unanswered at first, if this host does not have the address.
+func (a addressClaim) firstSilence() time.Duration {
+	switch {
+	case a.lastMaster:
+		return silenceIfAbsent
+	case a.justLost:
+		return silenceOfLoss + a.delay()
+	}
+	return silenceInDoubt + a.delay()
+}
+
+func (a addressClaim) delay() time.Duration { return time.Duration(a.rank) * silencePerRank }
+
+// sighting is the result of one probe.
+type sighting int
+
+const (
+	sawNobody        sighting = iota
+	sawOwner                  // a host answers for the address
+	sawFirstBorrower          // a standby has borrowed it, and has a lower hardware address than this host
+	sawLaterBorrower          // the same with a higher one
+	probeFailed               // this host cannot ask, or cannot have the address
+)
+
+// testimony is what the witnesses say of the address.
+type testimony int
+
+const (
+	notAsked  testimony = iota
+	awaited             // they have been asked
+	answered            // a host answers for it there, so this one only fails to hear the master
+	vacant              // none answers there either
+	noWitness           // this host may be the one that is cut off, so it must not call the clients to itself
+)
+
+// addressState is all that decides whether this host serves the address without the lease.
+type addressState struct {
+	claim       addressClaim
+	has         bool          // it does so now
+	apiExposed  bool          // only the loss of the address keeps clients from an API without a lease
+	silenceLeft time.Duration // for which probes still have to go unanswered
+	stale       bool          // this process has stalled since the last probe
+	testimony   testimony     // since the silence began
+}
+
+// matters reports whether the rule still applies to this host.
+func (s addressState) matters() bool {
+	return s.claim.lastMaster || s.claim.missesMaster || s.has && s.claim.mayKeep
+}
+
+// after returns the state after a probe that has listened for some time. chance is a random number in [0, 1).
+func (s addressState) after(seen sighting, listened time.Duration, chance float64) addressState {
+	last := s.claim.lastMaster
+	// The last master leaves the address to a borrower only if its own services may be down, as after a boot.
+	outranks := last && (s.has || s.claim.mayRun)
+	switch {
+	case seen == sawNobody,
+		seen == sawOwner && offYield,
+		seen == sawFirstBorrower && outranks,
+		seen == sawLaterBorrower && (outranks || s.has):
+		s.silenceLeft = max(0, s.silenceLeft-listened)
+		return s
+	case last && seen == probeFailed:
+		s.silenceLeft = max(s.silenceLeft, slowProbe)
+	case last && seen == sawOwner:
+		s.silenceLeft = silenceAfterOwner + time.Duration(chance*float64(silenceAfterOwner))
+	default:
+		s.silenceLeft = silenceInDoubt + s.claim.delay()
+	}
+	s.testimony = notAsked
+	return s
+}
+
+// addressStep is what to do about the address until the next probe.
+type addressStep int
+
+const (
+	leaveAddress addressStep = iota // give it up, if this host has it
+	awaitProbe                      // neither take it nor renew it
+	askWitnesses
+	serveAddress
+)
+
+func (s addressState) decide() addressStep {
+	needsWitness := !s.claim.lastMaster && !s.has && !offWitness
+	switch {
+	case s.apiExposed, needsWitness && s.testimony == answered:
+		return leaveAddress
+	case needsWitness && s.testimony == notAsked && s.silenceLeft <= witnessLead:
+		return askWitnesses
+	case s.silenceLeft > 0:
+		return leaveAddress
+	case s.stale, needsWitness && s.testimony == awaited:
+		return awaitProbe
+	}
+	return serveAddress
+}
+
+// probeInterval returns how long the next probe listens. masterExpected means that it may return to its connections.
+func (s addressState) probeInterval(masterExpected bool) time.Duration {
+	switch {
+	case s.claim.lastMaster, s.has && !masterExpected, s.silenceLeft > silenceOfLoss+s.claim.delay():
+		return slowProbe
+	}
+	return quickProbe
+}
