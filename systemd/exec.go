@@ -20,20 +20,26 @@ type Exec struct {
 
 // Exec returns the last ExecStart= of a service.
 func (m *Manager) Exec(ctx context.Context, unit string) (Exec, error) {
-	list, err := m.execStart(ctx, unit)
+	props, err := m.serviceProperties(ctx, unit)
 	if err != nil {
 		return Exec{}, err
 	}
-	return list[len(list)-1], nil
+	return lastCommand(props), nil
+}
+
+func lastCommand(props map[string]any) Exec {
+	list := execStart(props)
+	return list[len(list)-1]
 }
 
 // CommandLine returns the command of a service that has only one, and its Environment=.
 func (m *Manager) CommandLine(ctx context.Context, unit string) (argv, env []string, err error) {
-	list, err := m.execStart(ctx, unit)
-	switch {
-	case err != nil:
+	props, err := m.serviceProperties(ctx, unit)
+	if err != nil {
 		return nil, nil, err
-	case len(list) != 1 || list[0].Path == "":
+	}
+	list := execStart(props)
+	if len(list) != 1 || list[0].Path == "" {
 		return nil, nil, fmt.Errorf("look at %s: it needs exactly one command in ExecStart=", unit)
 	}
 	return append([]string{list[0].Path}, list[0].Args...), list[0].Environment, nil
@@ -74,17 +80,13 @@ func (m *Manager) serviceProperties(ctx context.Context, unit string) (map[strin
 
 // execStart returns the commands of a service, at least one. Without an ExecStart= the only one
 // has no path.
-func (m *Manager) execStart(ctx context.Context, unit string) ([]Exec, error) {
-	props, err := m.serviceProperties(ctx, unit)
-	if err != nil {
-		return nil, err
-	}
+func execStart(props map[string]any) []Exec {
 	shared := sharedExecSettings(props)
 	// An entry has the path, the arguments, and fields that do not matter here. The first
 	// argument is the program's name, which may differ from the path.
 	entries, _ := props["ExecStart"].([][]any)
 	if len(entries) == 0 {
-		return []Exec{shared}, nil
+		return []Exec{shared}
 	}
 	var commands []Exec
 	for _, entry := range entries {
@@ -97,7 +99,7 @@ func (m *Manager) execStart(ctx context.Context, unit string) ([]Exec, error) {
 		}
 		commands = append(commands, command)
 	}
-	return commands, nil
+	return commands
 }
 
 // sharedExecSettings reads from a service's properties what all its commands share: everything but Path and Args.

@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -41,6 +42,7 @@ type State struct {
 	Started  time.Duration // since its last start began; 0 = there was none
 	Queued   bool          // a job for it waits or runs
 	File     string        // from which it was loaded
+	Exec     Exec          // what [Manager.Exec] returns; zero for other units than services
 }
 
 // Outlived reports whether processes of the unit may continue after it is stopped.
@@ -326,13 +328,14 @@ func (m *Manager) Enable(ctx context.Context, unit string) error {
 	return nil
 }
 
-// State returns the state of a unit.
+// State returns the state of a unit. It makes one call: systemd loads an unused unit anew for each, and sends every
+// client signals with its properties, which cost more to decode than the answer.
 func (m *Manager) State(ctx context.Context, unit string) (State, error) {
 	conn, err := m.connect(ctx)
 	if err != nil {
 		return State{}, fmt.Errorf("look at %s: %w", unit, err)
 	}
-	props, err := conn.GetUnitPropertiesContext(ctx, unit)
+	props, err := conn.GetAllPropertiesContext(ctx, unit)
 	if err != nil {
 		return State{}, fmt.Errorf("look at %s: %w", unit, connectionError(conn, err))
 	}
@@ -342,16 +345,17 @@ func (m *Manager) State(ctx context.Context, unit string) (State, error) {
 	s.Sub, _ = props["SubState"].(string)
 	s.Requires, _ = props["Requires"].([]string)
 	s.File, _ = props["FragmentPath"].(string)
-	if service, err := conn.GetUnitTypePropertiesContext(ctx, unit, "Service"); err == nil { // other kinds of units fail
-		s.Result, _ = service["Result"].(string)
-		s.KillMode, _ = service["KillMode"].(string)
-		s.Text, _ = service["StatusText"].(string)
-		s.Delegate, _ = service["Delegate"].(bool)
-		pid, _ := service["MainPID"].(uint32)
+	if strings.HasSuffix(unit, ".service") { // other kinds of units have some of these names, too
+		s.Result, _ = props["Result"].(string)
+		s.KillMode, _ = props["KillMode"].(string)
+		s.Text, _ = props["StatusText"].(string)
+		s.Delegate, _ = props["Delegate"].(bool)
+		pid, _ := props["MainPID"].(uint32)
 		s.PID = int(pid)
-		s.Restart, _ = service["Restart"].(string)
-		restarts, _ := service["NRestarts"].(uint32)
+		s.Restart, _ = props["Restart"].(string)
+		restarts, _ := props["NRestarts"].(uint32)
 		s.Restarts = int(restarts)
+		s.Exec = lastCommand(props)
 	}
 	s.Age = elapsed(props["ActiveEnterTimestampMonotonic"])
 	s.Started = elapsed(props["InactiveExitTimestampMonotonic"])

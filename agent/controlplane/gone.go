@@ -20,7 +20,7 @@ func (i *Inspector) Gone(ctx context.Context) *Obstacle {
 		if err != nil {
 			continue
 		}
-		if gone := UnitGone(ctx, i.cfg.Systemd, unit, state, i.adviseInstall()); gone != nil {
+		if gone := UnitGone(unit, state, i.adviseInstall()); gone != nil {
 			return gone
 		}
 	}
@@ -36,7 +36,7 @@ func (i *Inspector) adviseInstall() string {
 
 // UnitGone returns why a unit cannot be started; nil = it can, or it still runs: k3s's installer deletes and rewrites
 // the unit of a running k3s. install is the advice if something was deleted.
-func UnitGone(ctx context.Context, m UnitReader, unit string, state systemd.State, install string) *Obstacle {
+func UnitGone(unit string, state systemd.State, install string) *Obstacle {
 	if !state.Down() && state.Sub != "auto-restart" {
 		return nil
 	}
@@ -50,12 +50,10 @@ func UnitGone(ctx context.Context, m UnitReader, unit string, state systemd.Stat
 	case deleted(state.File): // k3s's uninstaller reloads systemd before it deletes the file
 		gone.What = "the file of the unit " + unit + " was deleted"
 		gone.Do = "`sudo systemctl daemon-reload`, then " + install
+	case deleted(state.Exec.Path):
+		gone.What = unit + " cannot start: there is no program " + state.Exec.Path
 	default:
-		command, err := m.Exec(ctx, unit)
-		if err != nil || !deleted(command.Path) {
-			return nil
-		}
-		gone.What = unit + " cannot start: there is no program " + command.Path
+		return nil
 	}
 	return gone
 }

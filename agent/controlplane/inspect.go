@@ -84,7 +84,6 @@ func (f Facts) K3s() map[string][]string {
 // UnitReader is the part of systemd that an [Inspector] reads.
 type UnitReader interface {
 	State(ctx context.Context, unit string) (systemd.State, error)
-	Exec(ctx context.Context, unit string) (systemd.Exec, error)
 }
 
 // InspectorConfig describes what the control plane should look like.
@@ -158,7 +157,7 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 			found = append(found, Obstacle{Gone: true, What: "there is no unit " + u + ": while another host is the master, this host is no node of the cluster", Do: "install k3s's agent beside its server with `sudo relevo deploy k3s`, or write `standby_units: []` under candidate.control_plane if you want that"})
 			continue
 		}
-		if gone := UnitGone(ctx, i.cfg.Systemd, u, s, i.adviseInstall()); gone != nil {
+		if gone := UnitGone(u, s, i.adviseInstall()); gone != nil {
 			gone.Blocks = !standby
 			found = append(found, *gone)
 			continue
@@ -167,8 +166,8 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 			found = append(found, Obstacle{Blocks: !standby, What: fmt.Sprintf("the unit %s is %s", u, s.Load), Do: i.adviseInstall()})
 			continue
 		}
-		e, err := i.cfg.Systemd.Exec(ctx, u)
-		if err != nil || e.Path == "" {
+		e := s.Exec
+		if e.Path == "" {
 			continue
 		}
 		execs[u] = e
@@ -206,8 +205,8 @@ func (i *Inspector) commands(ctx context.Context) map[string]systemd.Exec {
 	}
 	execs := map[string]systemd.Exec{}
 	for _, u := range i.cfg.Units {
-		if e, err := i.cfg.Systemd.Exec(ctx, u); err == nil && e.Path != "" {
-			execs[u] = e
+		if s, err := i.cfg.Systemd.State(ctx, u); err == nil && s.Exec.Path != "" {
+			execs[u] = s.Exec
 		}
 	}
 	return execs

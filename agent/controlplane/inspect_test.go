@@ -33,15 +33,14 @@ type k3sHost struct {
 
 func (h *k3sHost) State(_ context.Context, u string) (systemd.State, error) {
 	if s, ok := h.state[u]; ok {
+		s.Exec = h.units[u]
 		return s, nil
 	}
 	if _, ok := h.units[u]; !ok {
 		return systemd.State{Unit: u, Load: "not-found"}, nil
 	}
-	return systemd.State{Unit: u, Load: "loaded"}, nil
+	return systemd.State{Unit: u, Load: "loaded", Exec: h.units[u]}, nil
 }
-
-func (h *k3sHost) Exec(_ context.Context, u string) (systemd.Exec, error) { return h.units[u], nil }
 
 func (h *k3sHost) write(name, text string) string {
 	h.t.Helper()

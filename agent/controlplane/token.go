@@ -54,11 +54,11 @@ func unreadToken(unit string, err error) Obstacle {
 
 // readSettings returns the settings of a k3s unit; nil = they cannot be read.
 func (i *Inspector) readSettings(ctx context.Context, unit string) *k3s.Settings {
-	e, err := i.cfg.Systemd.Exec(ctx, unit)
-	if err != nil || e.Path == "" {
+	state, err := i.cfg.Systemd.State(ctx, unit)
+	if err != nil || state.Exec.Path == "" {
 		return nil
 	}
-	s, err := k3s.Read("/", e)
+	s, err := k3s.Read("/", state.Exec)
 	if err != nil {
 		return nil
 	}

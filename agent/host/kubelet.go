@@ -77,7 +77,7 @@ func describeKubelet(ctx context.Context, m controlplane.UnitReader, unit string
 	if unit == kubeadm.KubeletUnit {
 		install = "install the kubelet again"
 	}
-	k := Kubelet{Unit: unit, Gone: controlplane.UnitGone(ctx, m, unit, state, install)}
+	k := Kubelet{Unit: unit, Gone: controlplane.UnitGone(unit, state, install)}
 	switch {
 	case k.Gone != nil && state.Load == "not-found":
 		k.State = KubeletAbsent

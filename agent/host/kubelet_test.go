@@ -14,8 +14,6 @@ func (m kubeletSystemd) State(_ context.Context, unit string) (systemd.State, er
 	return m[unit], nil
 }
 
-func (kubeletSystemd) Exec(context.Context, string) (systemd.Exec, error) { return systemd.Exec{}, nil }
-
 func TestDescribeKubelet(t *testing.T) {
 	for name, tt := range map[string]struct {
 		state    systemd.State

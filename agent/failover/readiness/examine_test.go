@@ -16,11 +16,7 @@ import (
 type oneUnit struct{ program string }
 
 func (u oneUnit) State(context.Context, string) (systemd.State, error) {
-	return systemd.State{Load: "loaded"}, nil
-}
-
-func (u oneUnit) Exec(context.Context, string) (systemd.Exec, error) {
-	return systemd.Exec{Path: u.program}, nil
+	return systemd.State{Load: "loaded", Exec: systemd.Exec{Path: u.program}}, nil
 }
 
 func TestExamine(t *testing.T) {
