@@ -30,6 +30,10 @@ const (
 	listening   = 1 << 10
 )
 
+// tcpDiagGetSock is the kernel's older request, which returns IPv4 and IPv6 together. SOCK_DIAG_BY_FAMILY would walk
+// the table of all connections twice, and a master asks at each renewal.
+const tcpDiagGetSock = 18
+
 // Of lists the sockets of a port that are in one of the states. The kernel does the choosing: a node has
 // thousands of others.
 func Of(port uint16, states uint32) (list []Socket, err error) {
@@ -38,26 +42,23 @@ func Of(port uint16, states uint32) (list []Socket, err error) {
 		return nil, fmt.Errorf("list the connections of port %d: %w", port, err)
 	}
 	defer conn.Close()
-	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
-		request := make([]byte, 56) // inet_diag_req_v2
-		request[0], request[1] = family, unix.IPPROTO_TCP
-		binary.NativeEndian.PutUint32(request[4:], states)
-		binary.BigEndian.PutUint16(request[8:], port)
-		replies, err := conn.Execute(netlink.Message{Header: netlink.Header{Type: unix.SOCK_DIAG_BY_FAMILY, Flags: netlink.Request | netlink.Dump}, Data: request})
-		if err != nil {
-			return nil, fmt.Errorf("list the connections of port %d: %w", port, err)
-		}
-		for _, r := range replies {
-			if b := r.Data; len(b) >= 72 { // inet_diag_msg
-				inode := binary.NativeEndian.Uint32(b[68:])
-				list = append(list, Socket{
-					Local:  end(family, b[8:], b[4:]),
-					Remote: end(family, b[24:], b[6:]),
-					Unsent: binary.NativeEndian.Uint32(b[60:]),
-					Orphan: inode == 0,
-					Inode:  inode,
-				})
-			}
+	request := make([]byte, 60) // inet_diag_req
+	binary.BigEndian.PutUint16(request[4:], port)
+	binary.NativeEndian.PutUint32(request[52:], states)
+	replies, err := conn.Execute(netlink.Message{Header: netlink.Header{Type: tcpDiagGetSock, Flags: netlink.Request | netlink.Dump}, Data: request})
+	if err != nil {
+		return nil, fmt.Errorf("list the connections of port %d: %w", port, err)
+	}
+	for _, r := range replies {
+		if b := r.Data; len(b) >= 72 { // inet_diag_msg
+			family, inode := b[0], binary.NativeEndian.Uint32(b[68:])
+			list = append(list, Socket{
+				Local:  end(family, b[8:], b[4:]),
+				Remote: end(family, b[24:], b[6:]),
+				Unsent: binary.NativeEndian.Uint32(b[60:]),
+				Orphan: inode == 0,
+				Inode:  inode,
+			})
 		}
 	}
 	return list, nil
