@@ -4,17 +4,23 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
 
+// termQuery makes a call over the network that returns the RaftTerm of node. It must not send the request before it
+// is called.
+type termQuery = func(ctx context.Context, node string) (raftTerm uint64, err error)
+
 // Confirm proves that no other node became the arbiter before Confirm was called. Only after that
 // may the arbiter acknowledge a renewal of the lease (S2).
 //
-// It asks every other voter, in parallel, for its raft term. ask makes a call over the network that
-// returns the other's RaftTerm; it must not send the request before Confirm calls it. Confirm
+// It asks the other voters, in parallel, for their raft terms. While all of them answer promptly it asks only
+// as many as a majority needs, in turns, and the rest as soon as one fails or is late. Confirm
 // returns nil as soon as a majority of the voters, this node included if it votes, has answered
 // with exactly the raft term in which this node leads, and it still leads in that term.
 //
@@ -32,7 +38,7 @@ import (
 // to one that was sent before the call: the answer may have lain in a socket
 // buffer while this process, or this network, stood still. And it counts the
 // answers of non-voters towards a majority of voters.
-func (q *Quorum) Confirm(ctx context.Context, ask func(ctx context.Context, node string) (raftTerm uint64, err error)) error {
+func (q *Quorum) Confirm(ctx context.Context, ask termQuery) error {
 	term := q.raft.CurrentTerm()
 	if !q.leads(term) {
 		return q.notLeader()
@@ -53,57 +59,81 @@ func (q *Quorum) Confirm(ctx context.Context, ask func(ctx context.Context, node
 			others = append(others, s.Node)
 		}
 	}
-	need := voters/2 + 1
+	if need := voters/2 + 1; have < need {
+		if got, err := q.poll(ctx, term, others, need-have, ask); errors.Is(err, ErrClosed) {
+			return ErrClosed
+		} else if have+got < need {
+			return fmt.Errorf("%d of %d voters confirmed that %s leads in raft term %d, %d are needed: %w",
+				have+got, voters, q.cfg.Node, term, need, err)
+		}
+	}
+	if !q.leads(term) {
+		return q.notLeader()
+	}
+	return nil
+}
+
+// poll asks voters for their raft terms until want of them have answered with term. It returns how many have, and why
+// the others have not if these are too few.
+func (q *Quorum) poll(ctx context.Context, term uint64, voters []string, want int, ask termQuery) (got int, err error) {
 	type answer struct {
 		node string
 		term uint64
 		err  error
 	}
-	answers := make(chan answer, len(others)) // buffered: nobody reads the late ones
-	if have < need {
-		// With a deadline, a call that is called off keeps its connection to a slow voter.
-		limited, release := context.WithTimeout(context.WithoutCancel(ctx), q.times.rpc+q.times.detect)
-		asking, cancel := context.WithCancelCause(limited)
-		callOff := func(cause error) {
-			cancel(cause)
-			release()
+	answers := make(chan answer, len(voters)) // buffered: nobody reads the late ones
+	// With a deadline, a call that is called off keeps its connection to a slow voter.
+	limited, release := context.WithTimeout(context.WithoutCancel(ctx), q.times.rpc+q.times.detect)
+	asking, cancel := context.WithCancelCause(limited)
+	callOff := func(cause error) {
+		cancel(cause)
+		release()
+	}
+	var calls sync.WaitGroup
+	asked, answered := 0, 0
+	defer func() {
+		if got < want || answered == asked {
+			callOff(context.Cause(ctx))
+			return
 		}
-		var calls sync.WaitGroup
-		defer func() {
-			if have < need {
-				callOff(context.Cause(ctx))
-				return
-			}
-			// The slower voters get a moment to answer, though nobody waits for them: ask may learn from them.
-			late := time.AfterFunc(q.times.heartbeat, func() { callOff(nil) })
-			q.spawn(func() { calls.Wait(); late.Stop(); callOff(nil) })
-		}()
-		for _, node := range others {
+		// The slower voters get a moment to answer, though nobody waits for them: ask may learn from them.
+		late := time.AfterFunc(q.times.heartbeat, func() { callOff(nil) })
+		q.spawn(func() { calls.Wait(); late.Stop(); callOff(nil) })
+	}()
+	due := q.promptness.order(voters, want, q.times)
+	impatient := time.NewTimer(q.times.prompt)
+	defer impatient.Stop()
+	var problems []error
+	for got < want {
+		if got+len(voters)-answered < want {
+			return got, errors.Join(problems...)
+		}
+		for ; asked < due; asked++ {
+			node := voters[asked]
 			calls.Add(1)
 			started := q.spawn(func() {
 				defer calls.Done()
+				sent := time.Now()
 				t, err := ask(asking, node)
+				if err == nil && t == term && time.Since(sent) < q.times.prompt {
+					q.promptness.note(node)
+				}
 				answers <- answer{node, t, err}
 			})
 			if !started {
-				return ErrClosed
+				calls.Done()
+				return got, ErrClosed
 			}
-		}
-	}
-	var problems []error
-	for waiting := len(others); have < need; {
-		if have+waiting < need {
-			return fmt.Errorf("%d of %d voters confirmed that %s leads in raft term %d, %d are needed: %w",
-				have, voters, q.cfg.Node, term, need, errors.Join(problems...))
 		}
 		select {
 		case a := <-answers:
-			waiting--
+			answered++
 			switch {
 			case a.err != nil:
 				problems = append(problems, fmt.Errorf("asking %s: %w", a.node, a.err))
 			case a.term == term:
-				have++
+				got++
+				continue
 			default:
 				problems = append(problems, fmt.Errorf("%s is in raft term %d", a.node, a.term))
 				if a.term > term {
@@ -112,15 +142,41 @@ func (q *Quorum) Confirm(ctx context.Context, ask func(ctx context.Context, node
 					q.announceCommit()
 				}
 			}
+		case <-impatient.C:
 		case <-ctx.Done():
-			return fmt.Errorf("%d of %d voters confirmed that %s leads in raft term %d, %d are needed: %w",
-				have, voters, q.cfg.Node, term, need, errors.Join(append(problems, context.Cause(ctx))...))
+			return got, errors.Join(append(problems, context.Cause(ctx))...)
 		}
+		due = len(voters)
 	}
-	if !q.leads(term) {
-		return q.notLeader()
+	return got, nil
+}
+
+// promptness remembers when each voter last confirmed this node without delay. It decides only who is asked first.
+type promptness struct {
+	mu sync.Mutex
+	at map[string]time.Time
+}
+
+func (p *promptness) note(node string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.at == nil {
+		p.at = map[string]time.Time{}
 	}
-	return nil
+	p.at[node] = time.Now()
+}
+
+// order sorts voters by their turn, and returns how many to ask at once: want if all were prompt of late, else all.
+// So a renewal after a silence, as that of a new holder, waits for no voter that is gone.
+func (p *promptness) order(voters []string, want int, times timings) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.at, func(_ string, at time.Time) bool { return time.Since(at) >= times.promptFor })
+	if slices.ContainsFunc(voters, func(node string) bool { return p.at[node].IsZero() }) {
+		return len(voters)
+	}
+	slices.SortStableFunc(voters, func(a, b string) int { return p.at[a].Compare(p.at[b]) })
+	return min(want, len(voters))
 }
 
 // leads reports whether this node leads in a raft term and knows all that was agreed on before.

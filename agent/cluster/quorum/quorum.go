@@ -82,6 +82,8 @@ type Quorum struct {
 	events  chan raft.Observation
 	fatal   chan error // receives the error when the disk does not keep promises any more
 
+	promptness promptness
+
 	owed  uint64        // the index of the last command that the log had at the start, beyond the snapshot
 	ready atomic.Uint64 // the raft term in which this node leads and has applied its barrier
 

@@ -17,6 +17,8 @@ type timings struct {
 	commit       time.Duration // an idle leader compares logs every commit to 2×commit
 	hold         time.Duration // another node's question before an election counts as pending for this time
 	retry        time.Duration // a node that was refused asks again after this time
+	prompt       time.Duration // Confirm waits this long for the voters that it asks first
+	promptFor    time.Duration // a prompt answer counts for this time: two renewals, and a margin
 	rpc          time.Duration // limit of a dial, and of a call whose connection has stalled
 	outage       time.Duration // no election takes this long, even on slow hosts
 	transferRest time.Duration // see transferRest; 0 = every voter may be asked at any time, even an absent one
@@ -43,6 +45,8 @@ func timingsFor(ttl time.Duration) (timings, error) {
 		commit:       ttl / 4,
 		hold:         ttl / 10,
 		retry:        ttl / 40,
+		prompt:       ttl / 60,
+		promptFor:    ttl * 5 / 12,
 		rpc:          max(ttl/4, time.Second),
 		outage:       2 * ttl,
 		transferRest: transferRest,
