@@ -48,6 +48,7 @@ type controller struct {
 	pendingTerm     uint64      // term to promote this host for, see promotePending; 0 = none
 	writtenDeadline lease.Time  // the deadline in the lease file; 0 = there is none
 	nextReport      lease.Time  // when to send the next report
+	reportFollows   bool        // that report follows an ack, see reportAfterAck
 	loggedPhase     lease.Phase // the phase that publishPhase logged last
 	lateness        lateness
 	dataCheck       dataCheck
@@ -240,7 +241,6 @@ func (c *controller) run(ctx context.Context) error {
 			wait.Wake(c.holderMissed)
 		}
 		if c.host != nil && now >= c.nextReport {
-			c.nextReport = now + c.timings.Renew()
 			c.sendReport(ctx, now)
 			if duty := c.holder.Duty(); duty.Runs || !c.keepsFence() {
 				c.kernelFence.sweep(ctx, now, duty)
@@ -289,6 +289,7 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 		if c.host != nil {
 			if a, ok := ev.(lease.Acked); ok {
 				c.lateness.record(now, a, c.quorum.RaftTerm(), c.timings.Renew())
+				c.reportAfterAck(now)
 			}
 			c.stepHolder(ctx, now, ev)
 		}

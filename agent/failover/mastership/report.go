@@ -21,8 +21,19 @@ func (s *Supervisor) candidateReport(now lease.Time, phase lease.Phase, active b
 	return report
 }
 
+// reportAfterAck makes the holder's report due now, while both hosts are awake for its renewal.
+func (c *controller) reportAfterAck(now lease.Time) {
+	c.nextReport = now
+	c.reportFollows = true
+}
+
 // sendReport reports to the arbiter whether this candidate could take over, and how new its replica is.
 func (c *controller) sendReport(ctx context.Context, now lease.Time) {
+	c.nextReport = now + c.timings.Renew()
+	if c.reportFollows { // the next ack may be a little later than this one
+		c.nextReport += c.timings.Renew() / 4
+		c.reportFollows = false
+	}
 	report := c.candidateReport(now, c.holder.Phase(), c.holder.Active())
 	if why := c.holder.Leaving(); why != "" && c.holder.Term() == c.fact.Term {
 		report.Leaving = why
