@@ -307,7 +307,8 @@ func (p *Port) post(ctx context.Context, node, path string, header http.Header, 
 		return nil, err
 	}
 	req.Header = header
-	req.Header.Set("Content-Type", "application/json")
+	// No agent reads Content-Type or User-Agent, and each header costs an ARMv6 board thousands of instructions.
+	req.Header["User-Agent"] = nil
 	req.Header.Set("Date", p.cfg.Identity.Clock.Local().UTC().Format(http.TimeFormat))
 	res, err := p.Do(node, req)
 	if err != nil {

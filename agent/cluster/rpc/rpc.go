@@ -93,7 +93,7 @@ func (m *Mux) mount(path string, newMessage func() any, f Func[any, any]) {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
-		w.Header().Set("Content-Type", "application/json")
+		w.Header()["Content-Type"] = nil // no agent reads it, and net/http would guess one
 		enc := json.NewEncoder(w)
 		enc.SetEscapeHTML(false) // what was signed stays as it is, and "<" is one byte
 		enc.Encode(out)
