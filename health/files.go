@@ -219,11 +219,16 @@ func cutLine(text []byte) (line, rest []byte) {
 	return line, rest
 }
 
-// cutField splits off the first word.
+// cutField splits off the first word. bytes.TrimLeft and bytes.IndexAny would build a table at each call, which on
+// ARMv6 was most of a round.
 func cutField(b []byte) (word, rest []byte) {
-	b = bytes.TrimLeft(b, " \t")
-	if i := bytes.IndexAny(b, " \t"); i >= 0 {
-		return b[:i], b[i:]
+	for len(b) > 0 && (b[0] == ' ' || b[0] == '\t') {
+		b = b[1:]
+	}
+	for i, c := range b {
+		if c == ' ' || c == '\t' {
+			return b[:i], b[i:]
+		}
 	}
 	return b, nil
 }
