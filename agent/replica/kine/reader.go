@@ -106,10 +106,14 @@ func (r *Reader) Current() error {
 
 // Batch reads rows with id > after, at most MaxBatchRows and about MaxBatchBytes (the last row
 // may exceed it). It uses one statement instead of a transaction of three, because on a master
-// that writes 500 times a second it is called a hundred times a second.
+// that writes 500 times a second it is called a hundred times a second. The end of ctx does not
+// interrupt that statement, which would take two goroutines each time.
 func (r *Reader) Batch(ctx context.Context, after int64) (b revlog.Batch, err error) {
 	err = r.whileOpen(func() error {
-		rows, err := r.stmts.QueryContext(ctx, batchQuery, revlog.CompactKey, after, revlog.MaxBatchRows)
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		rows, err := r.stmts.QueryContext(context.WithoutCancel(ctx), batchQuery, revlog.CompactKey, after, revlog.MaxBatchRows)
 		if err != nil {
 			return err
 		}
