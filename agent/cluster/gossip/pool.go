@@ -168,7 +168,7 @@ func (p *Pool) settings(advertise string, events chan<- serf.Event) (*serf.Confi
 	ml.PushPullInterval = time.Minute
 	ml.DeadNodeReclaimTime = time.Second // a host may come back with a new address
 	ml.TCPTimeout = 3 * time.Second      // enough on a LAN; it also limits the time that an end takes
-	ml.Logger = newLogger(p.log)         // the transport uses it, too
+	ml.Logger = newLogger(p.log)
 
 	c := serf.DefaultConfig()
 	c.Init()

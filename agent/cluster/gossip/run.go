@@ -86,7 +86,7 @@ func (p *Pool) open(conf *serf.Config, events chan<- serf.Event) error {
 	open := p.cfg.Transport
 	if open == nil {
 		open = func(bind string, port int) (memberlist.NodeAwareTransport, error) {
-			return memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{bind}, BindPort: port, Logger: c.Logger})
+			return listen(bind, port, p.log)
 		}
 	}
 	t, err := open(c.BindAddr, c.BindPort)

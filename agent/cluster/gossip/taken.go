@@ -1,18 +1,17 @@
 package gossip
 
 import (
+	"errors"
 	"fmt"
-	"strings"
 	"syscall"
 )
 
 // usualPort is the default of memberlist, and so the port of other programs that gossip with it.
 const usualPort = 7946
 
-// portAdvice tells what to do if err says that another program has the port; else it returns "". memberlist
-// hands on only the text of the cause.
+// portAdvice tells what to do if err says that another program has the port; else it returns "".
 func portAdvice(err error, port int) string {
-	if !strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) {
+	if !errors.Is(err, syscall.EADDRINUSE) {
 		return ""
 	}
 	who, other := "another program has the port, perhaps a second agent", port-1
