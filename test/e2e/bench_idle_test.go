@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"strconv"
@@ -24,77 +25,113 @@ type usage struct {
 	written  float64 // kB, given to the block layer
 }
 
-// idle measures every agent for a minute, and a serf agent on each host for comparison.
+// settle is the time after which the work of a start is over. Voters write down what the others have promised a minute
+// after the arbiter has changed.
+const settle = 90 * time.Second
+
+// idleWindow covers two of the collections that Go forces every two minutes.
+const idleWindow = 4 * time.Minute
+
+// idle measures the agents of two candidates and a voter, with a serf agent on each host for comparison.
 func (b *bench) idle(p func(string, ...any)) {
-	t, c := b.t, b.cluster()
-	for _, n := range c.nodes[:3] {
-		n.setSynchronous(t, true)
+	t := b.t
+	program := armv6Program(t)
+	c := newCluster(t, options{small: true})
+	c.startSerf()
+	c.waitProtected(1)
+	zero := c.nodes[2]
+	c.makeArbiter(zero)
+	time.Sleep(settle) // not a synchronisation, like the next
+	before := c.usages()
+	time.Sleep(idleWindow)
+	after := c.usages()
+	minutes := idleWindow.Minutes()
+	c.wantRolesKept(zero)
+	p("`make bench RUN=idle`. Two candidates with own units, and a voter, for %.0f minutes without a change. The lease and the synchronous copy are the defaults.", minutes)
+	p("A `serf agent` with its defaults runs on each host; its row is their mean. Own memory is the part of RSS that is not mapped from a file.\n")
+	p("| process | own memory, MB | processor, s/min | times serf's | aim | voluntary switches/s | written, kB/min |\n|---|---|---|---|---|---|---|")
+	var serf usage
+	for _, n := range c.nodes {
+		used, share := after[n.Name+"serf"].since(before[n.Name+"serf"]), 1/float64(len(c.nodes))
+		serf.own += used.own * share
+		serf.cpu += used.cpu * share
+		serf.switches += used.switches * share
+		serf.written += used.written * share
 	}
-	c.waitSteady(time.Minute)
-	c.waitProtected(2)
+	row := func(name, aim string, u usage) {
+		p("| %s | %.1f | %.2f | %.1f | %s | %.0f | %.0f |", name, u.own, u.cpu/minutes, u.cpu/serf.cpu, aim, u.switches/minutes/60, u.written/minutes)
+	}
+	for i, role := range []struct{ name, aim string }{{"master", "4"}, {"standby", "2.5"}, {"arbiter", "2.5"}} {
+		key := c.nodes[i].Name + "relevo"
+		row(role.name, role.aim, after[key].since(before[key]))
+	}
+	row("`serf agent`", "", serf)
+
+	c.emulate(zero, program)
+	c.makeArbiter(zero)
+	time.Sleep(settle)
+	counted := zero.instructions(t)
+	time.Sleep(idleWindow)
+	counted = zero.instructions(t) - counted
+	c.wantRolesKept(zero)
+	p("\nThe arbiter then runs the ARMv6 program of the package in `qemu-arm -cpu arm1176`, where a plugin counts **%.1f million instructions a second** (aim: 3).", float64(counted)/1e6/idleWindow.Seconds())
+	p("That is the busiest role of a Pi Zero: any other voter does a part of this work. The kernel's instructions are not counted.")
+}
+
+// startSerf starts a pool of bare serf agents, one on each host.
+func (c *cluster) startSerf() {
+	t := c.t
 	serf, err := hosts.Serf(t.Context(), os.Stderr, serfVersion)
 	ok(t, err)
 	for i, n := range c.nodes {
 		ok(t, n.CopyIn(stepContext(t), serf, "/usr/local/bin/serf", 0o755))
 		args := []string{"systemd-run", "--unit=serf", "/usr/local/bin/serf", "agent", "-bind=" + n.IP.String() + ":7960", "-rpc-addr=127.0.0.1:7373"}
 		if i > 0 {
-			args = append(args, "-join="+c.nodes[0].IP.String()+":7960")
+			args = append(args, "-retry-join="+c.nodes[0].IP.String()+":7960", "-retry-interval=1s")
 		}
 		_, err := n.Run(stepContext(t), args...)
 		ok(t, err)
 	}
-	s, err := c.nodes[0].status(stepContext(t))
-	ok(t, err)
-	// Not a synchronisation: the measurement begins after the work of the start. Voters write down what the
-	// others have promised a minute after the arbiter has changed.
-	time.Sleep(90 * time.Second)
-	before := b.usages()
-	begin := time.Now()
-	time.Sleep(time.Minute)
-	minutes := time.Since(begin).Minutes()
-	after := b.usages()
-	p("Over a minute without a change, with a synchronous copy; `serf agent` on the same hosts is the baseline. Own memory is the unreclaimable part of RSS; the rest is mapped from the")
-	p("binary, generously while memory is plentiful.\n")
-	p("| process | RSS MB | own memory MB | CPU s/min | times serf's | voluntary switches/s | written to disk kB/min |\n|---|---|---|---|---|---|---|")
-	var serfCPU float64 // the mean of all hosts
-	for _, n := range c.nodes {
-		serfCPU += (after[n.Name+"serf"].cpu - before[n.Name+"serf"].cpu) / float64(len(c.nodes))
-	}
-	for _, n := range c.nodes {
-		role := "voter or member only"
-		switch {
-		case s.Master.Node == n.Name:
-			role = "master"
-		case n.Name != "n4":
-			role = "standby"
+}
+
+// makeArbiter restarts the standby's agent while that is the arbiter. The master passes the role on by itself.
+func (c *cluster) makeArbiter(want *node) {
+	t, standby := c.t, c.nodes[1]
+	ok(t, hosts.Until(within(t, 5*time.Minute), want.Name+" is the arbiter", func(ctx context.Context) error {
+		s, err := standby.status(ctx)
+		if err != nil || s.Quorum.Leader == want.Name {
+			return err
 		}
-		if s.Quorum.Leader == n.Name {
-			role += ", arbiter"
+		if s.Quorum.Leader == standby.Name {
+			standby.must(t, "systemctl restart relevo")
 		}
-		for _, unit := range []string{"relevo", "serf"} {
-			x, y := before[n.Name+unit], after[n.Name+unit]
-			name := "serf agent on " + n.Name
-			if unit == "relevo" {
-				name = "relevo on " + n.Name + " (" + role + ")"
-			}
-			p("| %s | %.1f | %.1f | %.2f | %.1f | %.0f | %.0f |", name, y.rss, y.own,
-				(y.cpu-x.cpu)/minutes, (y.cpu-x.cpu)/serfCPU, (y.switches-x.switches)/minutes/60, (y.written-x.written)/minutes)
-		}
-	}
-	for _, n := range c.nodes {
-		_, err := n.Run(stepContext(t), "systemctl", "stop", "serf.service")
-		ok(t, err)
+		return fmt.Errorf("the arbiter is %q", s.Quorum.Leader)
+	}))
+	c.waitProtected(1)
+}
+
+// wantRolesKept fails if the figures are not those of the roles that they name.
+func (c *cluster) wantRolesKept(arbiter *node) {
+	s, err := c.nodes[0].status(stepContext(c.t))
+	ok(c.t, err)
+	if s.Master.Node != c.nodes[0].Name || s.Quorum.Leader != arbiter.Name {
+		c.t.Fatalf("the roles have changed: %s is the master, and %s the arbiter", s.Master.Node, s.Quorum.Leader)
 	}
 }
 
-func (b *bench) usages() map[string]usage {
+// since returns what was used after an earlier reading, and the present memory.
+func (u usage) since(earlier usage) usage {
+	return usage{own: u.own, cpu: u.cpu - earlier.cpu, switches: u.switches - earlier.switches, written: u.written - earlier.written}
+}
+
+func (c *cluster) usages() map[string]usage {
 	out := map[string]usage{}
-	for _, n := range b.c.nodes {
+	for _, n := range c.nodes {
 		for _, unit := range []string{"relevo", "serf"} {
-			pid, err := n.Run(stepContext(b.t), "systemctl", "show", "--property=MainPID", "--value", unit+".service")
-			ok(b.t, err)
-			text, err := n.Script(stepContext(b.t), fmt.Sprintf("cd /proc/%s; cat status io; cat task/*/status | grep ^voluntary; sed 's/^/running: /' task/*/schedstat", strings.TrimSpace(pid)))
-			ok(b.t, err)
+			pid, err := n.Run(stepContext(c.t), "systemctl", "show", "--property=MainPID", "--value", unit+".service")
+			ok(c.t, err)
+			text, err := n.Script(stepContext(c.t), fmt.Sprintf("cd /proc/%s; cat status io; cat task/*/status | grep ^voluntary; sed 's/^/running: /' task/*/schedstat", strings.TrimSpace(pid)))
+			ok(c.t, err)
 			out[n.Name+unit] = parseUsage(text)
 		}
 	}
