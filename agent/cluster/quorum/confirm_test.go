@@ -136,6 +136,7 @@ func TestConfirm(t *testing.T) {
 				t.Errorf("%s: waited %v though the majority was there", name, took)
 			}
 			cancel()
+			time.Sleep(c.times.promptFor) // so that all are asked at once again
 		}
 		if err := c.nodes["n2"].Confirm(t.Context(), c.ask("n2")); !errors.Is(err, ErrNotLeader) {
 			t.Errorf("Confirm on a follower: %v", err)
@@ -153,6 +154,59 @@ func TestConfirm(t *testing.T) {
 		})
 		if !errors.Is(err, ErrNotLeader) {
 			t.Errorf("lost the duty meanwhile: %v", err)
+		}
+	})
+}
+
+func TestConfirmAsksInTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		n1 := c.form(3, 0)
+		defer c.stopAll()
+		term := n1.RaftTerm()
+		// renew confirms a second later. If first is not nil, it answers for the voter that is asked first.
+		renew := func(first func(context.Context) (uint64, error)) (asked []string, took time.Duration) {
+			time.Sleep(time.Second)
+			calls := make(chan string, 2)
+			start := time.Now()
+			err := n1.Confirm(t.Context(), func(ctx context.Context, to string) (uint64, error) {
+				if calls <- to; first != nil && len(calls) == 1 {
+					return first(ctx)
+				}
+				return term, nil
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			took = time.Since(start)
+			synctest.Wait()
+			for len(calls) > 0 {
+				asked = append(asked, <-calls)
+			}
+			return asked, took
+		}
+		if asked, _ := renew(nil); len(asked) != 2 {
+			t.Errorf("the first renewal asks %v, want both", asked)
+		}
+		for name, tc := range map[string]struct {
+			first func(context.Context) (uint64, error)
+			waits time.Duration
+		}{
+			"silent":          {func(ctx context.Context) (uint64, error) { <-ctx.Done(); return 0, ctx.Err() }, c.times.prompt},
+			"off":             {fails(errors.New("switched off")), 0},
+			"in another term": {says(term - 1), 0},
+		} {
+			one, _ := renew(nil)
+			other, _ := renew(nil)
+			if len(one) != 1 || len(other) != 1 || one[0] == other[0] {
+				t.Errorf("the next renewals ask %v and %v, want one each, in turns", one, other)
+			}
+			if asked, took := renew(tc.first); len(asked) != 2 || took != tc.waits {
+				t.Errorf("the first voter is %s: %v were asked in %v, want both in %v", name, asked, took, tc.waits)
+			}
+			if asked, _ := renew(nil); len(asked) != 2 {
+				t.Errorf("after a voter was %s, the next renewal asks %v, want both", name, asked)
+			}
 		}
 	})
 }
