@@ -23,6 +23,9 @@ const (
 	manyNamespaces = 5
 	manyLimit      = 20 * time.Minute
 
+	// listOfServices is a part of the labels of a metric. The API server sends that request itself, to repair the NodePorts.
+	listOfServices = `resource="services",scope="cluster",subresource="",verb="LIST"`
+
 	manyVolume = `{"metadata": {"name": "pvc-%[2]s", "annotations": {"pv.kubernetes.io/provisioned-by": "rancher.io/local-path"}},
 "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "local-path", "persistentVolumeReclaimPolicy": "Delete",
 	"claimRef": {"namespace": %[1]q, "name": %[2]q}, "local": {"path": %[3]q},
@@ -38,7 +41,7 @@ const (
 type manyFigures struct {
 	protect, workloads, volumes, failover float64
 	requests                              float64 // to the API during the protection, by all its clients
-	lists                                 float64 // in two minutes at rest
+	lists, serviceLists                   float64 // in two minutes at rest: all, and those of all Services
 	before, after                         float64 // the master agent's own memory in MB, around the protection
 }
 
@@ -70,7 +73,7 @@ func (b *bench) hundred(p func(string, ...any)) {
 		return
 	}
 	p("Services with one small volume each, in %d namespaces, on the stand-in of k3s with real kubelets. Each cluster is measured once.", manyNamespaces)
-	p("The lists are medians of five. The failover runs from the power cut until all pods are ready again.\n")
+	p("The lists are medians of five, so they leave out the first, which fills the master's caches. The failover runs from the power cut until all pods are ready again.\n")
 	p("| | 10 services | 100 services | times | aim |\n|---|---|---|---|---|")
 	row := func(what string, few, many float64, aim string) {
 		p("| %s | %.2f | %.2f | %.1f | %s |", what, few, many, many/few, aim)
@@ -81,7 +84,9 @@ func (b *bench) hundred(p func(string, ...any)) {
 	row("failover of the host with half of them, s", ten.failover, hundred.failover, "4")
 	p("\nRelease 7 protects 10 in %.1f s. This one takes %.2f of that; the aim is a third.", old.protect, ten.protect/old.protect)
 	p("At rest with 100, and a `relevo status` every 20 s, the API gets %.0f LISTs in two minutes; the aim is none.", hundred.lists)
+	p("Of those, %.0f ask for all Services, which the API server does itself every three minutes.", hundred.serviceLists)
 	p("The master's agent then has %.1f MB of its own memory, and had %.1f MB before the protection; the aim is at most 10 MB more.", hundred.after, hundred.before)
+	p("That is without the process for root steps, which ends 3 s after its last one.")
 }
 
 func newManyLab(t *testing.T, deb string, count int) *manyLab {
@@ -208,10 +213,12 @@ func (l *manyLab) measure(t *testing.T, f *manyFigures) {
 	f.volumes = l.list(t, "volume")
 	if l.count == 100 {
 		f.lists = l.countRequests(t, `verb="LIST"`, func() {
-			for range 6 {
-				time.Sleep(20 * time.Second)
-				l.console.must(t, "relevo status || true")
-			}
+			f.serviceLists = l.countRequests(t, listOfServices, func() {
+				for range 6 {
+					time.Sleep(20 * time.Second)
+					l.console.must(t, "relevo status || true")
+				}
+			})
 		})
 		f.after = l.memory(t)
 	}
