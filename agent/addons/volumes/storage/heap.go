@@ -5,8 +5,8 @@ import "runtime/debug"
 // manyRecords make the master's heap so large that Go's usual room for garbage takes several megabytes.
 const manyRecords = 32
 
-// tightGCPercent trades some processor time for half of that room.
-const tightGCPercent = 50
+// tightGCPercent trades some processor time for two thirds of that room.
+const tightGCPercent = 33
 
 // tightHeap makes the process collect its garbage sooner. The zero value does not.
 type tightHeap struct{ restore func() }
