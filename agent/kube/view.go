@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/util/wait"
@@ -33,8 +34,8 @@ type viewKey struct{}
 // viewUse is the value of a context that may read the view.
 type viewUse struct {
 	acceptsOld bool
-	probe      sync.Once
-	silent     bool // the API server has not answered the probe
+	probed     atomic.Bool // so that only the first reads wait for a probe
+	silent     atomic.Bool // the API server has not answered the probe
 
 	mu   sync.Mutex
 	asOf time.Time // of the oldest answer; zero = all were current
@@ -143,8 +144,9 @@ func (v *view) read(ctx context.Context, path string, into any) (answered bool, 
 	if !wait.On(ctx, c.tried) {
 		return true, fmt.Errorf("the Kubernetes API is slow to list them: %w", ctx.Err())
 	}
-	if use.acceptsOld {
-		use.probe.Do(func() { use.silent = v.isSilent(ctx) })
+	if use.acceptsOld && !use.probed.Load() {
+		use.silent.Store(v.isSilent(ctx))
+		use.probed.Store(true)
 	}
 	items, ok := c.find(wanted, use)
 	if !ok {

@@ -204,7 +204,7 @@ func (c *collection) find(wanted selection, use *viewUse) (items []json.RawMessa
 		return nil, false
 	case lost:
 		use.noteOld(c.lostAt)
-	case use.acceptsOld && use.silent:
+	case use.acceptsOld && use.silent.Load():
 		use.noteOld(c.view.heard)
 	}
 	for _, o := range c.objects {

@@ -40,7 +40,7 @@ func (c *controller) askPledges(ctx context.Context, action lease.AskPledges) {
 	c.runInBackground(ctx, c.timings.TTL/3, func(ctx context.Context) {
 		sent := c.clock()
 		var pledges atomic.Int32
-		var redirect sync.Once
+		var redirected atomic.Bool
 		var calls sync.WaitGroup
 		for _, node := range req.Voters {
 			calls.Go(func() {
@@ -53,8 +53,9 @@ func (c *controller) askPledges(ctx context.Context, action lease.AskPledges) {
 					c.post(c.runCtx, lease.Pledged{Term: action.Term, SentAt: sent})
 				}
 				// This host's raft does not learn of a new arbiter while it waits for the disk.
-				if reply.Arbiter != knownLeader && reply.Arbiter != c.node && slices.Contains(req.Voters, reply.Arbiter) {
-					redirect.Do(func() { c.renewAt(ctx, reply.Arbiter, renewal) })
+				unknown := reply.Arbiter != knownLeader && reply.Arbiter != c.node && slices.Contains(req.Voters, reply.Arbiter)
+				if unknown && redirected.CompareAndSwap(false, true) {
+					c.renewAt(ctx, reply.Arbiter, renewal)
 				}
 			})
 		}
