@@ -90,9 +90,9 @@ func (r realAPI) list(ctx context.Context) ([]api.WorkloadStatus, error) {
 		c.Hosts = append(c.Hosts, judge.Host{Name: name, Member: true, Node: kube.Node{Name: name}})
 	}
 	var controllersErr, podsErr, volumesErr error
-	c.Controllers, controllersErr = readControllers(ctx, r.Client)
-	c.Pods, podsErr = readPods(ctx, r.Client)
-	c.Volumes, c.Attached, volumesErr = readVolumes(ctx, r.Client)
+	c.Controllers, controllersErr = readControllers(ctx, r.Client, nil)
+	c.Pods, podsErr = readPods(ctx, r.Client, nil)
+	c.Volumes, c.Attached, volumesErr = readVolumes(ctx, r.Client, nil)
 	return judge.Statuses(judge.Services(c)), errors.Join(controllersErr, podsErr, volumesErr)
 }
 
