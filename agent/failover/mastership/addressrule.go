@@ -64,7 +64,7 @@ type standbyClaim struct {
 
 // atRisk reports whether this host has to find out if any other answers for the address.
 func (a addressClaim) atRisk() bool {
-	return a.missesMaster || a.lastMaster && (a.leaseEnding || a.stopping)
+	return a.missesMaster || (a.lastMaster && (a.leaseEnding || a.stopping))
 }
 
 // standbyView is what a standby knows of the master.
@@ -81,7 +81,8 @@ type standbyView struct {
 // after a while gossip decides. That takes no address from a borrower: a host that is alone may suspect another for long.
 func (v standbyView) claim() standbyClaim {
 	heard := v.heardTerm != 0
-	if heard && v.silentFor < readiness.SilentAfter || v.fact.Term == 0 || v.fact.Pause != lease.Running {
+	heartbeatsArrive := heard && v.silentFor < readiness.SilentAfter
+	if heartbeatsArrive || v.fact.Term == 0 || v.fact.Pause != lease.Running {
 		return standbyClaim{}
 	}
 	recent := heard && v.heardTerm == v.fact.Term && v.silentFor < returnPeriod(v.timings)
@@ -91,8 +92,9 @@ func (v standbyView) claim() standbyClaim {
 		alive := m.Status == gossip.Alive
 		holder := m.Node == v.fact.Holder
 		serves := m.Tags[cluster.TagRole] == string(api.RoleMaster) && m.Tags[cluster.TagTerm] == strconv.FormatUint(v.fact.Term, 10)
+		involved := (holder && candidate) || isWitness(m)
 		switch {
-		case (holder && candidate || isWitness(m)) && m.Tags[cluster.TagBorrows] == "": // an older release
+		case involved && m.Tags[cluster.TagBorrows] == "": // an older release
 			return standbyClaim{}
 		case holder && alive && serves && !recent:
 			claim.missesMaster = false
@@ -155,7 +157,7 @@ type addressState struct {
 
 // matters reports whether the rule still applies to this host.
 func (s addressState) matters() bool {
-	return s.claim.lastMaster || s.claim.missesMaster || s.has && s.claim.mayKeep
+	return s.claim.lastMaster || s.claim.missesMaster || (s.has && s.claim.mayKeep)
 }
 
 // after returns the state after a probe that has listened for some time. chance is a random number in [0, 1).

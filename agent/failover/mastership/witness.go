@@ -72,7 +72,7 @@ func (s *Supervisor) handleAddressQuestion(ctx context.Context, from string, in 
 	if !s.cluster.IsServer(from) {
 		return addressAnswer{}, fmt.Errorf("%s neither votes nor is a candidate, as far as %s knows", from, s.node)
 	}
-	if a := in.Address; !a.Is4() || !a.IsGlobalUnicast() && !a.IsLinkLocalUnicast() {
+	if a := in.Address; !a.Is4() || (!a.IsGlobalUnicast() && !a.IsLinkLocalUnicast()) {
 		return addressAnswer{}, fmt.Errorf("%.60q is no virtual IP", a)
 	}
 	target := netip.AddrPortFrom(in.Address, uint16(s.cluster.Config.Peer.Port)).String()

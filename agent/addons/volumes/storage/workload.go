@@ -104,7 +104,13 @@ type Records interface {
 
 // Env returns what the controller shares with its workloads.
 func (c *Controller) Env() Env {
-	return Env{Kube: c.Kube, Memo: &c.Memo, Hosts: c.Hosts, VIP: c.VIP, Records: c}
+	return Env{
+		Kube:    c.Kube,
+		Memo:    &c.Memo,
+		Hosts:   c.Hosts,
+		VIP:     c.VIP,
+		Records: c,
+	}
 }
 
 // workloadOf returns the workload that a record's name belongs to, or nil if the name is invalid.
