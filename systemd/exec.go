@@ -8,6 +8,10 @@ import (
 	"strconv"
 )
 
+// StartEnvironment is the file with the variables that relevo gives a unit for one start. They are no setting of the
+// host, so [Exec] leaves the file out.
+const StartEnvironment = "/run/relevo/start.env"
+
 // Exec holds what a service runs, as systemd has read it from the unit and its drop-ins.
 type Exec struct {
 	Path             string   // the program; "" = there is none
@@ -114,7 +118,7 @@ func sharedExecSettings(props map[string]any) (shared Exec) {
 		if len(file) == 0 {
 			continue
 		}
-		if path, ok := file[0].(string); ok {
+		if path, ok := file[0].(string); ok && path != StartEnvironment {
 			shared.EnvironmentFiles = append(shared.EnvironmentFiles, path)
 		}
 	}

@@ -60,6 +60,28 @@ func (k3sKind) makeOwn(ctx context.Context, i *Inspector, own netip.Prefix, has 
 	return durable.Replace(path, text, fi.Mode().Perm())
 }
 
+// firstK3sWithParameters is the oldest minor version whose kine is known to have the defaults in [k3s.WithoutVacuum].
+const firstK3sWithParameters = 33
+
+// K3sWithoutVacuum returns the line of an environment file with which the k3s server of this host starts without
+// kine's VACUUM; "" = it might change more than that.
+func (i *Inspector) K3sWithoutVacuum(ctx context.Context) string {
+	// Not from the last inspection: the owner may have named a datastore since.
+	unit, err := i.cfg.Systemd.State(ctx, i.cfg.Units[0])
+	if err != nil {
+		return ""
+	}
+	s, err := k3s.Read("/", unit.Exec)
+	if err != nil || !s.HasDefaultDatastore() {
+		return ""
+	}
+	version, known := parseVersion(i.program(ctx, unit.Exec).Version)
+	if !known || version.Minor() < firstK3sWithParameters {
+		return ""
+	}
+	return k3s.WithoutVacuum + "\n"
+}
+
 // checkK3s checks whether the configurations of the k3s server and agent allow the server to
 // move to this host.
 func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec, facts *Facts) []Obstacle {

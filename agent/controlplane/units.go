@@ -42,7 +42,10 @@ type Config struct {
 	Hot            Hot      // nil = nothing of the control plane runs on a standby
 	// Exec tells what a unit runs; nil = not known.
 	Exec func(ctx context.Context, unit string) (systemd.Exec, error)
-	Log  *slog.Logger
+	// Variables returns the lines of EnvironmentFile for the start that is about to begin; nil = there never are any.
+	Variables       func(ctx context.Context) string
+	EnvironmentFile string // exists only during a start with variables
+	Log             *slog.Logger
 }
 
 // Hot keeps a unit running on a standby; see package hotstandby.
@@ -82,6 +85,10 @@ const startRetryPause = 300 * time.Millisecond
 // because the lease is either renewed in a moment or lost. Giving up instead would cost more: a
 // host whose promotion failed must wait half a minute.
 func (u *Units) Start(ctx context.Context) error {
+	if u.cfg.Variables != nil {
+		u.setVariables(u.cfg.Variables(ctx))
+		defer u.setVariables("") // they are not for a restart by systemd or by hand
+	}
 	for _, n := range u.cfg.Units {
 		if u.cfg.Hot != nil {
 			u.cfg.Hot.Resume(ctx, n)
@@ -101,6 +108,19 @@ func (u *Units) Start(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// setVariables replaces the environment file, or removes it if there are no lines. The units start without it, too.
+func (u *Units) setVariables(lines string) {
+	var err error
+	if lines == "" {
+		err = os.Remove(u.cfg.EnvironmentFile)
+	} else {
+		err = durable.Replace(u.cfg.EnvironmentFile, []byte(lines), 0o600)
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		u.cfg.Log.Warn("cannot change the variables for the start of the control plane", "err", err)
+	}
 }
 
 // Stop stops every unit in reverse order. If one fails to stop, the others stop all the same.
@@ -250,7 +270,7 @@ const dropInName = "50-relevo.conf"
 func (u *Units) dropIn(killAll bool) string {
 	text := "# Written by relevo: without the master lease this unit does not start.\n" +
 		"# `relevo status` tells who holds it; removing the package removes this file.\n" +
-		"[Unit]\n" + u.assertions() + "[Service]\nExecCondition=" + u.cfg.LeaseCommand + "\n"
+		"[Unit]\n" + u.assertions() + "[Service]\nExecCondition=" + u.cfg.LeaseCommand + "\n" + u.environment()
 	if killAll {
 		text += killWholeUnit
 	}
@@ -268,6 +288,21 @@ func (u *Units) assertions() (lines string) {
 		lines += "AssertPathExists=" + either + path + "\n"
 	}
 	return lines
+}
+
+// environment returns the line with which a unit gets the variables for one start.
+func (u *Units) environment() string {
+	if u.cfg.Variables == nil {
+		return ""
+	}
+	return "EnvironmentFile=-" + u.cfg.EnvironmentFile + "\n"
+}
+
+// suffices reports whether the drop-in of an earlier release lacks only what a running unit does not need. The
+// assertions matter on a standby, and the variables in a takeover.
+func (u *Units) suffices(was string, killAll bool) bool {
+	withoutVariables := strings.Replace(u.dropIn(killAll), u.environment(), "", 1)
+	return was == withoutVariables || was == strings.Replace(withoutVariables, "[Unit]\n"+u.assertions(), "", 1)
 }
 
 // killWholeUnit is for units that would leave processes behind when they stop. InstallDropIns
@@ -300,8 +335,8 @@ func (u *Units) InstallDropIns(ctx context.Context) error {
 			continue
 		}
 		// An upgrade restarts the agent while its lease runs out, and systemd takes seconds to reload on a small
-		// board. The assertions matter on a standby only, so they can wait.
-		if !s.Down() && string(was) == strings.Replace(u.dropIn(killAll), "[Unit]\n"+u.assertions(), "", 1) {
+		// board.
+		if !s.Down() && u.suffices(string(was), killAll) {
 			continue
 		}
 		if err := os.MkdirAll(dir, 0o755); err != nil {

@@ -114,6 +114,21 @@ func (d *Dataset) RebuildTime() time.Duration {
 	return time.Duration(info.Size()/rebuildSpeed) * time.Second
 }
 
+// rebuildCanWait reports whether kine should start without rebuilding its database. Clients wait for a takeover, so it
+// does that only to get most of the file back. Without this exception a cluster whose every start is a takeover would
+// never get it back.
+func (d *Dataset) rebuildCanWait(ctx context.Context) bool {
+	if !d.jumped.Load() {
+		return false
+	}
+	mostlyFree, err := kine.MostlyFree(ctx, d.Path)
+	if err != nil {
+		d.log.Warn("cannot tell how much of the datastore is free, so kine rebuilds it", "err", err)
+		return false
+	}
+	return !mostlyFree
+}
+
 // File returns the path of the control plane's own database.
 func (d *Dataset) File() string { return d.store().ownFile() }
 

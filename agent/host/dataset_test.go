@@ -227,3 +227,29 @@ func TestDescribeAside(t *testing.T) {
 		}
 	}
 }
+
+// TestRebuildCanWait: only a takeover goes without kine's VACUUM, and only while at least half of the file is in use.
+func TestRebuildCanWait(t *testing.T) {
+	d := newDataset(t)
+	d.Path = filepath.Join(t.TempDir(), "state.db")
+	w := kinetest.New(t, d.Path, false)
+	for i := range 10 {
+		w.Put(fmt.Sprint("/registry/", i), strings.Repeat("x", 100_000))
+	}
+	if d.rebuildCanWait(t.Context()) {
+		t.Error("an ordinary start goes without it")
+	}
+	d.jumped.Store(true)
+	w.Exec(`DELETE FROM kine WHERE name BETWEEN '/registry/0' AND '/registry/3'`)
+	if !d.rebuildCanWait(t.Context()) {
+		t.Error("a takeover waits for it with 40% free")
+	}
+	w.Exec(`DELETE FROM kine WHERE name BETWEEN '/registry/4' AND '/registry/5'`)
+	if d.rebuildCanWait(t.Context()) {
+		t.Error("a takeover goes without it with 60% free")
+	}
+	d.Path += ".missing"
+	if d.rebuildCanWait(t.Context()) {
+		t.Error("a takeover goes without it for a file that cannot be read")
+	}
+}

@@ -122,6 +122,15 @@ func New(h Config) (*Host, error) {
 		Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, StandbyIfThere: kind.OneProgram, Manager: m, Exec: m.Exec,
 		LeaseCommand: "/usr/bin/relevo lease held", LeaseFiles: []string{leasefile.DefaultPath}, DropInDir: "/etc/systemd/system", Log: h.Log,
 	}
+	if kind.OneProgram {
+		unitConfig.EnvironmentFile = systemd.StartEnvironment
+		unitConfig.Variables = func(ctx context.Context) string {
+			if !data.rebuildCanWait(ctx) {
+				return ""
+			}
+			return inspector.K3sWithoutVacuum(ctx)
+		}
+	}
 	standby, notHot := newHotStandby(h, m, follower)
 	if standby != nil {
 		unitConfig.Hot, unitConfig.LeaseFiles = standby, append(unitConfig.LeaseFiles, hotstandby.MarkPath)

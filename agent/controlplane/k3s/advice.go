@@ -93,6 +93,20 @@ func (s *Settings) Datastore() (file, elsewhere string) {
 	return filepath.Join(home, "db", "state.db"), ""
 }
 
+// WithoutVacuum is the variable that gives a server its default datastore, without kine's VACUUM at the start. An
+// endpoint replaces all of kine's default parameters, so it repeats them. The option came with the VACUUM, in kine
+// 0.14.15, and SQLite's driver ignores parameters that it does not know.
+const WithoutVacuum = "K3S_DATASTORE_ENDPOINT=sqlite://./db/state.db" +
+	"?_journal_mode=WAL&_busy_timeout=30000&_synchronous=NORMAL&_txlock=immediate&_stmt_cache_size=20&cache=shared" +
+	"&_kine_disable_startup_vacuum"
+
+// HasDefaultDatastore reports whether the process is a server for which nothing chooses a datastore. With
+// cluster-init or server, an endpoint would keep it from starting etcd.
+func (s *Settings) HasDefaultDatastore() bool {
+	etcd, _ := s.On("cluster-init") // Read reports it
+	return s.command == Server && s.From("datastore-endpoint") == "" && !etcd && s.Get("server") == ""
+}
+
 // HasEtcd reports whether a server would start etcd because its files are there. A directory
 // that contains only `config` is left by servers on SQLite.
 func (s *Settings) HasEtcd(root string) bool {

@@ -1,6 +1,7 @@
 package kine
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -39,6 +40,18 @@ func CheckRebuild(copyPath, dst, tmp string) error {
 		return err
 	}
 	return Space(filepath.Dir(dst), need)
+}
+
+// MostlyFree reports whether more than half of a database's pages are unused. SQLite uses them again, but only a
+// rebuild returns them to the file system.
+func MostlyFree(ctx context.Context, path string) (mostly bool, err error) {
+	db, err := openReadOnly(ctx, path)
+	if err != nil {
+		return false, err
+	}
+	defer db.Close()
+	err = db.QueryRowContext(ctx, `SELECT 2 * freelist_count > page_count FROM pragma_freelist_count(), pragma_page_count()`).Scan(&mostly)
+	return mostly, err
 }
 
 // spaceNeeded returns the room that the copy needs at dst beyond what it takes already, and its
