@@ -50,4 +50,5 @@ func TestK3s(t *testing.T) {
 	s := share(t, options{k3s: k3sVersion, extra: "max_failovers: 100\n"})
 	s.run("Rehearsal", k3sRehearsalTest)
 	s.run("Failover", k3sFailoverTest)
+	s.run("Vacuum", k3sVacuumTest)
 }

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -59,7 +60,8 @@ func contract(t *testing.T, b *box) {
 	}{
 		{"command line", commandLine}, {"file name", fileName}, {"unpacking", unpacking}, {"failures", failures},
 		{"keys", keys}, {"files of configuration", configFiles},
-		{"first start", firstStart}, {"agents", agents}, {"ports and images", portsAndImages}, {"tokens", wrongToken}, {"changed files", changedFiles},
+		{"first start", firstStart}, {"agents", agents}, {"ports and images", portsAndImages}, {"tokens", wrongToken},
+		{"vacuum", vacuum}, {"changed files", changedFiles},
 	} {
 		if !t.Run(step.name, func(t *testing.T) {
 			at := *b
@@ -304,6 +306,34 @@ func wrongToken(b *box) {
 	b.wantExit(1, says, nil, append([]string{"server", "--disable-agent", "--token=another"}, sameServer...)...)
 	b.wantExit(1, says, []string{"K3S_TOKEN=another"}, append([]string{"server", "--disable-agent"}, sameServer...)...)
 	b.server(nil, sameServer...).end()
+}
+
+// vacuum checks that a server with [k3s.WithoutVacuum] leaves out kine's VACUUM, and is otherwise the same: it has
+// the usual datastore, and no leader election. A flag wins over that variable.
+func vacuum(b *box) {
+	if b.old {
+		return // its kine has no VACUUM, and relevo does not give it the variable
+	}
+	variable := []string{k3s.WithoutVacuum}
+	for _, c := range []struct {
+		env, args []string
+		vacuums   bool
+	}{
+		{nil, nil, true},
+		{variable, nil, false},
+		{variable, []string{"--datastore-endpoint=sqlite://"}, true},
+	} {
+		p := b.server(c.env, slices.Concat(sameServer, c.args)...)
+		p.end()
+		// The stand-in has no controllers here.
+		if strings.Contains(p.output(), "Running kube-controller-manager") && !strings.Contains(p.output(), "--leader-elect=false") {
+			b.t.Errorf("with %v and %v the controllers elect a leader", c.env, c.args)
+		}
+		if strings.Contains(p.output(), "Startup VACUUM completed") != c.vacuums {
+			b.t.Errorf("with %v and %v a VACUUM should be %v:\n%s", c.env, c.args, c.vacuums, tail(p.output()))
+		}
+	}
+	b.wantExit(1, "encrypted with different token", variable, append([]string{"server", "--disable-agent", "--token=another"}, sameServer...)...)
 }
 
 // changedFiles checks that a file which differs from the datastore is replaced from there.

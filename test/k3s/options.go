@@ -20,7 +20,7 @@ const defaultDataDir = "/var/lib/rancher/k3s"
 type options struct {
 	dataDir, token, agentToken, url string
 	advertise, nodeIP, nodeName     string
-	port, adminFile                 string
+	port, adminFile, datastore      string
 	serviceCIDR, clusterCIDR        string
 	tlsSAN, kubeletArgs             []string
 	disableAgent                    bool
@@ -38,7 +38,7 @@ const (
 	serverKeys = "advertise-port tls-san-security! service-node-port-range cluster-dns cluster-domain flannel-backend flannel-ipv6-masq! " +
 		"flannel-external-ip! egress-selector-mode servicelb-namespace write-kubeconfig-mode write-kubeconfig-group helm-job-image " +
 		"agent-token-file cluster-init! cluster-reset! cluster-reset-restore-path kube-apiserver-arg etcd-arg kube-controller-manager-arg kube-scheduler-arg " +
-		"kube-cloud-controller-manager-arg kine-tls! datastore-endpoint datastore-cafile datastore-certfile datastore-keyfile etcd-expose-metrics! " +
+		"kube-cloud-controller-manager-arg kine-tls! datastore-cafile datastore-certfile datastore-keyfile etcd-expose-metrics! " +
 		"etcd-disable-snapshots! etcd-snapshot-name etcd-snapshot-schedule-cron etcd-snapshot-retention etcd-snapshot-dir etcd-snapshot-compress! etcd-s3! " +
 		"etcd-s3-endpoint etcd-s3-endpoint-ca etcd-s3-skip-ssl-verify! etcd-s3-access-key etcd-s3-secret-key etcd-s3-bucket etcd-s3-region etcd-s3-folder " +
 		"etcd-s3-proxy etcd-s3-config-secret etcd-s3-insecure! etcd-s3-timeout default-local-storage-path disable disable-scheduler! disable-cloud-controller! " +
@@ -90,6 +90,7 @@ func parse(cmd string, args []string) (*options, error) {
 	known := nodeKeys + " " + agentKeys
 	if cmd == "server" {
 		str(&o.agentToken, "K3S_AGENT_TOKEN", "", "agent-token")
+		str(&o.datastore, "K3S_DATASTORE_ENDPOINT", "", "datastore-endpoint")
 		str(&o.advertise, "", "", "advertise-address")
 		str(&o.port, "", "6443", "https-listen-port")
 		str(&o.adminFile, "K3S_KUBECONFIG_OUTPUT", "/etc/rancher/k3s/k3s.yaml", "write-kubeconfig", "o")

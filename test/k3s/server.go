@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"syscall"
 	"time"
 
@@ -35,8 +36,7 @@ func (o *options) server(ctx context.Context) error {
 		return err
 	}
 	died := make(chan error, 6)
-	kine, err := o.child(died, "kine", "--endpoint", "sqlite://"+filepath.Join(dir, "db", "state.db")+"?_journal=WAL&cache=shared&_busy_timeout=30000",
-		"--listen-address", "unix://"+sock, "--metrics-bind-address", "0")
+	kine, err := o.child(died, "kine", "--endpoint", o.kineEndpoint(), "--listen-address", "unix://"+sock, "--metrics-bind-address", "0")
 	if err != nil {
 		return err
 	}
@@ -162,6 +162,15 @@ func (o *options) child(died chan<- error, name string, args ...string) (*exec.C
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	return cmd, nil
+}
+
+// kineEndpoint returns the endpoint of the datastore. k3s opens a relative path in the server's directory.
+func (o *options) kineEndpoint() string {
+	endpoint := o.datastore
+	if endpoint == "" || endpoint == "sqlite://" {
+		endpoint = "sqlite://./db/state.db?_journal=WAL&cache=shared&_busy_timeout=30000"
+	}
+	return strings.Replace(endpoint, "sqlite://./", "sqlite://"+o.serverDir()+"/", 1)
 }
 
 // kill ends a program like a part of a process that ends: without a chance to clean up.
