@@ -63,6 +63,13 @@ func (k3sKind) makeOwn(ctx context.Context, i *Inspector, own netip.Prefix, has 
 // firstK3sWithParameters is the oldest minor version whose kine is known to have the defaults in [k3s.WithoutVacuum].
 const firstK3sWithParameters = 33
 
+// cachesStatements reports whether a k3s is known to have [k3s.StatementCache] by default. The driver in some earlier
+// releases has an early form of that cache, which relevo must not switch on.
+func cachesStatements(r release) bool {
+	firstPatch, listed := map[uint]uint{34: 10, 35: 7, 36: 3}[r.Minor()]
+	return r.Minor() > 36 || listed && r.Patch() >= firstPatch
+}
+
 // K3sWithoutVacuum returns the line of an environment file with which the k3s server of this host starts without
 // kine's VACUUM; "" = it might change more than that.
 func (i *Inspector) K3sWithoutVacuum(ctx context.Context) string {
@@ -78,6 +85,9 @@ func (i *Inspector) K3sWithoutVacuum(ctx context.Context) string {
 	version, known := parseVersion(i.program(ctx, unit.Exec).Version)
 	if !known || version.Minor() < firstK3sWithParameters {
 		return ""
+	}
+	if cachesStatements(version) {
+		return k3s.WithoutVacuum + k3s.StatementCache + "\n"
 	}
 	return k3s.WithoutVacuum + "\n"
 }

@@ -51,6 +51,20 @@ func TestK3sWithoutVacuum(t *testing.T) {
 	}
 }
 
+// TestStatementCache checks that the endpoint switches the cache on only where k3s itself does.
+func TestStatementCache(t *testing.T) {
+	for version, want := range map[string]bool{
+		"1.33.12": false, "1.34.9": false, "1.34.10": true, "1.35.6": false, "1.35.7": true, "1.36.2": false, "1.36.3": true, "1.37.0": true,
+	} {
+		h := newK3sHost(t)
+		h.says = "k3s version v" + version + "+k3s1\n"
+		got := NewInspector(h.cfg).K3sWithoutVacuum(t.Context())
+		if !strings.HasPrefix(got, k3s.WithoutVacuum) || strings.Contains(got, k3s.StatementCache) != want {
+			t.Errorf("k3s %s gets %q", version, got)
+		}
+	}
+}
+
 // reading is a systemd that reads an environment file when it starts a unit.
 type reading struct {
 	*fake

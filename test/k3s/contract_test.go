@@ -314,7 +314,7 @@ func vacuum(b *box) {
 	if b.old {
 		return // its kine has no VACUUM, and relevo does not give it the variable
 	}
-	variable := []string{k3s.WithoutVacuum}
+	variable := []string{k3s.WithoutVacuum + k3s.StatementCache}
 	for _, c := range []struct {
 		env, args []string
 		vacuums   bool

@@ -97,8 +97,10 @@ func (s *Settings) Datastore() (file, elsewhere string) {
 // endpoint replaces all of kine's default parameters, so it repeats them. The option came with the VACUUM, in kine
 // 0.14.15, and SQLite's driver ignores parameters that it does not know.
 const WithoutVacuum = "K3S_DATASTORE_ENDPOINT=sqlite://./db/state.db" +
-	"?_journal_mode=WAL&_busy_timeout=30000&_synchronous=NORMAL&_txlock=immediate&_stmt_cache_size=20&cache=shared" +
-	"&_kine_disable_startup_vacuum"
+	"?_journal_mode=WAL&_busy_timeout=30000&_synchronous=NORMAL&_txlock=immediate&cache=shared&_kine_disable_startup_vacuum"
+
+// StatementCache follows [WithoutVacuum] for kine 0.16.3 and later, which have it among their defaults.
+const StatementCache = "&_stmt_cache_size=20"
 
 // HasDefaultDatastore reports whether the process is a server for which nothing chooses a datastore. With
 // cluster-init or server, an endpoint would keep it from starting etcd.
