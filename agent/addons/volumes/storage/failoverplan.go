@@ -10,6 +10,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/plaintext"
 )
@@ -201,11 +202,13 @@ func (c *Controller) describeAutoFailover(app *api.App, record *plan.Record, sta
 }
 
 // noFailoverProblem returns a problem if a volume with automatic failover could not fail over now, and otherwise nil.
-// It ignores brief obstacles, the time before the first check and copy, and a paused cluster, which is reported
-// elsewhere.
+// It ignores brief obstacles, the time before the first check and copy, and what is reported elsewhere.
 func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) *api.Problem {
 	// A pause and a lack of voters are problems of the cluster, and no command for this workload would help.
 	if !record.NeedsLease() || !record.ShouldRun() || c.Hosts.Paused() || len(c.Hosts.VoterNames()) < lease.VolumeVoters {
+		return nil
+	}
+	if c.awaitsReboot(record) {
 		return nil
 	}
 	forecast := c.forecastFailover(record, state)
@@ -232,6 +235,16 @@ func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) *
 		Do: "fix that; or choose another host with " + api.AppCommand("copy", record.Name, "--copy-on HOST") +
 			"; or type " + api.AppCommand("copy", record.Name, "--auto-failover=false"),
 	}
+}
+
+// awaitsReboot reports whether relevo reboots a voter or the record's second host, which is not yet overdue. The status
+// names that host, and the only remedy is to wait.
+func (c *Controller) awaitsReboot(record *plan.Record) bool {
+	return slices.ContainsFunc(append(slices.Clone(c.Hosts.VoterNames()), record.CopyTarget.Host), func(host string) bool {
+		member, _ := c.Hosts.Member(host)
+		absence := cluster.GossipedAbsence(member.Tags)
+		return absence.Reason == cluster.HostReboots && c.Hosts.Now().Before(absence.Until)
+	})
 }
 
 // movedProblem returns the warning that a volume has failed over, which writes it lacks, and how to get them back.

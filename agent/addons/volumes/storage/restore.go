@@ -112,13 +112,24 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 		} else {
 			d.Warn(chosen.Location.Lacks)
 		}
-		if name == "" && len(points) > 1 && Usable(d.Hosts, d.Record.Primary.Host) { // Damage is then the likely reason.
+		if name == "" && len(points) > 1 && Usable(d.Hosts, d.Record.Primary.Host) { // Damage or a loss is then the likely reason.
+			d.warnOfLostWrites(points)
 			d.Warn("if the data was damaged before this copy was made, choose an older one: " + advice)
 		}
 		d.planRestorePoint(chosen)
 		d.warnOfClaimAges(chosen.At, points)
 	}
 	return nil
+}
+
+// warnOfLostWrites names the set-aside data on which the owner has yet to decide. No copy has its last writes.
+func (d *Draft) warnOfLostWrites(points []plan.RestorePoint) {
+	for _, point := range points {
+		isPoint := func(a plan.Aside) bool { return a.Host == point.Location.Host && a.Name == point.Aside }
+		if slices.ContainsFunc(d.Record.Asides, isPoint) {
+			d.Warn("no copy has the last writes on " + point.Location.Host + ": to go back to them, add --copy " + point.Name())
+		}
+	}
 }
 
 // listRestorePoints adds the copies and set-aside data that the operator can choose from to the plan, newest first.

@@ -57,6 +57,9 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 		Stuck:      state.whyStuck(),
 		Parked:     record.Work.IsParked(),
 	}
+	if s.Parked {
+		s.OverdueAt = record.OverdueAt()
+	}
 	if state.departure.host == record.Primary.Host && (record.NeedsLease() || s.Parked) { // No drain renews the request of another.
 		s.Stays = state.departure.refusal
 	}

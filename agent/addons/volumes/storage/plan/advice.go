@@ -210,7 +210,8 @@ func (s Situation) Problem(r Recovery) api.Problem {
 		p.Case = api.CaseTied
 		p.Why += "; it cannot start from its copy: " + r.Why
 	case s.MovesWhenOverdue():
-		p.Why += "; its copy has all writes, and it starts on " + s.CopyHost + " by itself once " + host + " is overdue"
+		p.Why += "; its copy has all writes, and it starts on " + s.CopyHost + " by itself once " + host + " is overdue, at about " +
+			s.OverdueAt.Round(time.Minute).UTC().Format("15:04 UTC")
 	case s.Parked && s.Stays != "":
 		p.Why += "; it has not moved by itself: " + s.Stays
 	case p.Code == api.CodeAppWaitsLost && s.Failover != nil && s.Failover.Last.Waits():

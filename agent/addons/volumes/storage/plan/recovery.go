@@ -80,6 +80,7 @@ type Situation struct {
 	Declared   bool           // `relevo lost` has begun that recovery, so an Obstacle will end it
 	Leaving    bool           // see [Work.Leaves]
 	Parked     bool           // see [Work.IsParked]
+	OverdueAt  time.Time      // of a record that is parked
 	Stays      string         // why it has not left its host for a planned stop
 	Refills    bool           // with FaultDataGone, relevo restores it once the host takes pods
 	Shortage   string         // with FaultFull, what the host is short of

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
 )
@@ -229,6 +231,25 @@ func TestAutoFailoverIsRefused(t *testing.T) {
 		o.hostPath = "/srv/notes"
 		o.must("app update notes")
 		o.refused("app copy notes --auto-failover", "/srv/notes is in no copy")
+	})
+}
+
+// A reboot by relevo is no reason to advise another host, or none of the protection.
+func TestRebootOfSecondHostWarnsOnlyWhenOverdue(t *testing.T) {
+	autoScenario(t, func(o *operator) {
+		o.must("app copy notes --every 5m") // An overdue copy would hide the warning.
+		o.pass(10 * time.Second)
+		second := o.machine("n3")
+		second.tags = map[string]string{cluster.TagAbsence: fmt.Sprint(cluster.HostReboots, o.Now().Add(3*time.Minute).Unix(), "!")}
+		o.set(second, poweredOff)
+		for range 5 {
+			o.pass(30 * time.Second)
+			if problems := o.service.Problems(); len(problems) > 0 {
+				o.violate("the status has %+v", problems)
+			}
+		}
+		o.pass(time.Minute)
+		o.problem(api.CodeAppFailover)
 	})
 }
 

@@ -199,7 +199,8 @@ var plannedStops = map[string]func(o *operator){
 	"a plain reboot": func(o *operator) {
 		o.shutDown(o.machine("n2"))
 		o.pass(5 * time.Minute)
-		if p := o.problem(api.CodeAppWaitsLost); !strings.Contains(p.Why, "once n2 is overdue") {
+		due := o.Now().Add(5 * time.Minute).Round(time.Minute).UTC()
+		if p := o.problem(api.CodeAppWaitsLost); !strings.Contains(p.Why, "once n2 is overdue, at about "+due.Format("15:04 UTC")) {
 			o.violate("the status has %+v", p)
 		}
 		o.boot(o.machine("n2"))

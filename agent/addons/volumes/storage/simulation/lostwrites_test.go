@@ -37,6 +37,16 @@ func TestNoProblemHidesDataThatWasPutAside(t *testing.T) {
 	})
 }
 
+func TestRestoreNamesDataWithLostWrites(t *testing.T) {
+	scenario(t, func(o *operator) {
+		aside := o.putAside()
+		said, err := o.types("app restore notes --dry-run")
+		if err != nil || !strings.Contains(strings.Join(said.Warnings, " "), "add --copy n2/"+aside) {
+			o.violate("the plan warns of %q: %v", said.Warnings, err)
+		}
+	})
+}
+
 // No restore is advised that would be refused, and the loss can still be accepted.
 func TestHostWithDataPutAsideIsLostAgain(t *testing.T) {
 	for advice, lose := range map[string]func(*operator){
