@@ -46,6 +46,8 @@ func k3sRehearsalTest(t *testing.T, c *cluster) {
 		for _, rule := range []string{"-A FLANNEL-FWD", "-A KUBE-ROUTER-INPUT", "--to-destination " + hosts.VIP} {
 			sb.waitPrints(t, "iptables-save", rule)
 		}
+		// The kernel adds the route of an IPv6 address a second or two after the address.
+		sb.waitPrints(t, "ip -6 route show table local type local", "dev flannel.1")
 	}
 	before := traces()
 	if r := rehearse(); !r.OK || r.Depth != "control plane" {
