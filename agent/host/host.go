@@ -199,7 +199,8 @@ func New(h Config) (*Host, error) {
 		if err != nil {
 			return nil, err
 		}
-		host.Address, host.Clients = a, vip.Clients{API: netip.AddrPortFrom(a.IP(), uint16(c.VIP.Port)), Service: vip.SocketPath}
+		host.Address = a
+		host.Clients = vip.NewClients(netip.AddrPortFrom(a.IP(), uint16(c.VIP.Port)), vip.SocketPath)
 		if standby != nil { // after a standby that is not hot a client has to wait longer in any case
 			host.Leaving = func(ctx context.Context) error { return hotstandby.Refuse(ctx, a.IP(), a.Cards()) }
 		}

@@ -31,7 +31,7 @@ const (
 )
 
 // tcpDiagGetSock is the kernel's older request, which returns IPv4 and IPv6 together. SOCK_DIAG_BY_FAMILY would walk
-// the table of all connections twice, and a master asks at each renewal.
+// the table of all connections twice.
 const tcpDiagGetSock = 18
 
 // Of lists the sockets of a port that are in one of the states. The kernel does the choosing: a node has

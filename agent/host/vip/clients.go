@@ -25,15 +25,22 @@ import (
 
 // Clients handles the connections to the API at the virtual IP.
 type Clients struct {
-	API     netip.AddrPort
-	Service string // see Config.Service
+	api         netip.AddrPort
+	service     string
+	connections sockets.Cache
+}
+
+// NewClients makes a Clients for the API at an address. For service, see Config.Service.
+func NewClients(api netip.AddrPort, service string) *Clients {
+	return &Clients{api: api, service: service, connections: sockets.Cache{Port: api.Port()}}
 }
 
 // Connected lists the other ends of these connections, sorted. This host's own clients are left out: they end with it.
-func (c Clients) Connected() (clients []netip.AddrPort, err error) {
-	list, err := sockets.Of(c.API.Port(), sockets.Established)
+// Only one goroutine may call it.
+func (c *Clients) Connected() (clients []netip.AddrPort, err error) {
+	list, err := c.connections.Established()
 	for _, s := range list {
-		if s.Local == c.API && s.Remote.Addr() != c.API.Addr() {
+		if s.Local == c.api && s.Remote.Addr() != c.api.Addr() {
 			clients = append(clients, s.Remote)
 		}
 	}
@@ -48,15 +55,15 @@ type Prodder interface {
 }
 
 // Prodder opens the socket, or has the service do so.
-func (c Clients) Prodder(ctx context.Context) (Prodder, error) {
+func (c *Clients) Prodder(ctx context.Context) (Prodder, error) {
 	fd, err := openRaw()
-	if err != nil && c.Service != "" {
-		fd, err = requestSocket(ctx, c.Service, rawSocket)
+	if err != nil && c.service != "" {
+		fd, err = requestSocket(ctx, c.service, rawSocket)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open a raw socket: %w", err)
 	}
-	return prodder{fd, c.API}, nil
+	return prodder{fd, c.api}, nil
 }
 
 // openRaw opens a socket that sends packets of IPv4 as they are, and receives none.
