@@ -62,6 +62,24 @@ func planeStops(w *testcluster.World) (n int) {
 	return n
 }
 
+// TestReportInRenewal: the arbiter takes the report that comes with a renewal, but only from the master.
+func TestReportInRenewal(t *testing.T) {
+	testcluster.Founded(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) {
+		w.Steady("n1", 1)
+		arbiter := w.Host("n1").Arbiter()
+		for name, taken := range map[string]bool{"n1": true, "n2": false} {
+			h := w.Host(name)
+			machine := h.Agent.Cluster.Machine
+			request := mastership.RenewRequest{Term: 1, Machine: machine, Report: &lease.CandidateReport{Machine: machine}}
+			var reply mastership.RenewReply
+			err := h.Port().PostJSON(t.Context(), arbiter, mastership.PathRenew, request, &reply)
+			if err != nil || reply.Reported != taken {
+				t.Errorf("the renewal of %s: %+v, %v", name, reply, err)
+			}
+		}
+	})
+}
+
 // TestLateRelease: the master's agent is killed while its message that gives the term back is still on
 // its way. The next agent of that host renews and serves. When the message arrives, no other host may be
 // promoted.

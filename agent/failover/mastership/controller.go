@@ -36,20 +36,21 @@ type controller struct {
 	runCtx          context.Context // the context of run, for work that must outlive a request
 	backgroundCalls sync.WaitGroup  // run waits for them before it returns
 
-	fact            lease.Fact  // the agreed state that the machines know
-	newestTerm      lease.Fact  // as an earlier process stored it; given to the holder's machine first
-	seenTerm        uint64      // the newest term that reportFailovers has processed
-	missedTerm      uint64      // the newest term that began before this agent watched
-	datingOrigin    time.Time   // the time of day at which the monotonic clock was 0; see dateMissedFailovers
-	arbiterSeenAt   lease.Time  // when this agent first knew an arbiter; 0 = not yet
-	ledRaftTerm     uint64      // raft term in which this host is the arbiter, as its machine knows; 0 = it is not
-	leader          string      // the arbiter as raft names it; "" = raft knows none
-	lastLeader      string      // the last arbiter that was another host
-	pendingTerm     uint64      // term to promote this host for, see promotePending; 0 = none
-	writtenDeadline lease.Time  // the deadline in the lease file; 0 = there is none
-	nextReport      lease.Time  // when to send the next report
-	reportFollows   bool        // that report follows an ack, see reportAfterAck
-	loggedPhase     lease.Phase // the phase that publishPhase logged last
+	fact            lease.Fact             // the agreed state that the machines know
+	newestTerm      lease.Fact             // as an earlier process stored it; given to the holder's machine first
+	seenTerm        uint64                 // the newest term that reportFailovers has processed
+	missedTerm      uint64                 // the newest term that began before this agent watched
+	datingOrigin    time.Time              // the time of day at which the monotonic clock was 0; see dateMissedFailovers
+	arbiterSeenAt   lease.Time             // when this agent first knew an arbiter; 0 = not yet
+	ledRaftTerm     uint64                 // raft term in which this host is the arbiter, as its machine knows; 0 = it is not
+	leader          string                 // the arbiter as raft names it; "" = raft knows none
+	lastLeader      string                 // the last arbiter that was another host
+	pendingTerm     uint64                 // term to promote this host for, see promotePending; 0 = none
+	writtenDeadline lease.Time             // the deadline in the lease file; 0 = there is none
+	nextReport      lease.Time             // when to send the next report
+	reportFollows   bool                   // that report follows an ack, see reportAfterAck
+	loggedPhase     lease.Phase            // the phase that publishPhase logged last
+	carriedReport   *lease.CandidateReport // what the last renewal has delivered since the last report; nil = nothing
 	lateness        lateness
 	dataCheck       dataCheck
 	diskFailed      bool          // as the holder's machine knows

@@ -202,7 +202,7 @@ func (s *Supervisor) newExecutor(t *takeover.Takeover) *executor {
 
 // Register mounts the calls about the lease, and the datastore and the identity of the control plane for standbys.
 func (s *Supervisor) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathRenew, s.controller.handleRenewal)
+	rpc.Handle(mux, PathRenew, s.handleRenewal)
 	rpc.Handle(mux, PathReport, s.handleReport)
 	rpc.Handle(mux, PathRelease, s.controller.handleRelease)
 	rpc.Handle(mux, PathRaftTerm, s.handleRaftTerm)

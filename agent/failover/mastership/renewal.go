@@ -34,6 +34,8 @@ type RenewRequest struct {
 	DiskFailed bool          `json:"disk_failed,omitempty"`
 	StalledFor time.Duration `json:"stalled_for,omitempty"`
 	Diskless   bool          `json:"diskless,omitempty"` // the sender can store no vote, either
+	// Report spares a master the separate call for its report, if the reply has Reported.
+	Report *lease.CandidateReport `json:"report,omitempty"`
 }
 
 // RenewReply answers a RenewRequest.
@@ -44,6 +46,7 @@ type RenewReply struct {
 	Stay     string `json:"stay,omitempty"`      // why the holder should step down and cannot: nobody can follow
 	Receipt  uint64 `json:"receipt,omitempty"`   // identifies this acknowledgement
 	Listed   bool   `json:"listed,omitempty"`    // see [lease.Ack]; an older release does not tell
+	Reported bool   `json:"reported,omitempty"`  // the arbiter has taken the request's report; an older release ignores that
 }
 
 // renewalDecision is what the arbiter's machine decided about a renewal.
@@ -147,6 +150,7 @@ func (c *controller) sendRenewal(ctx context.Context, action lease.SendRenewal) 
 	}
 	c.unansweredRenewals++
 	req := c.newRenewRequest(action)
+	req.Report = c.reportForRenewal()
 	lastLeader := c.lastLeader
 	c.runInBackground(ctx, c.timings.TTL/3, func(ctx context.Context) {
 		sent := c.clock() // the lease counts from before the request leaves (S1)
@@ -160,7 +164,12 @@ func (c *controller) sendRenewal(ctx context.Context, action lease.SendRenewal) 
 				err = nil
 			}
 		}
-		c.runInLoop(c.runCtx, func() { c.unansweredRenewals-- })
+		c.runInLoop(c.runCtx, func() {
+			c.unansweredRenewals--
+			if reply.Reported {
+				c.carriedReport = req.Report
+			}
+		})
 		switch {
 		case err != nil:
 			c.postNotRenewed(action.Term, err.Error())

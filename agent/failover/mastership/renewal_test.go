@@ -56,16 +56,7 @@ func TestRenewalWithoutLeader(t *testing.T) {
 			c.restoreHolder(lease.Lease{}, false, lease.Fact{})
 			c.runCtx, c.lastLeader = t.Context(), test.last
 			c.sendRenewal(t.Context(), lease.SendRenewal{Term: 3})
-			ended := make(chan struct{})
-			go func() { c.backgroundCalls.Wait(); close(ended) }()
-			for going := true; going; {
-				select {
-				case f := <-c.loopCalls:
-					f()
-				case <-ended:
-					going = false
-				}
-			}
+			c.finishCalls()
 			acked := false
 			select {
 			case e := <-c.events:

@@ -27,23 +27,54 @@ func (c *controller) reportAfterAck(now lease.Time) {
 	c.reportFollows = true
 }
 
-// sendReport reports to the arbiter whether this candidate could take over, and how new its replica is.
+// ownReport returns whether this candidate could take over, and how new its replica is.
+func (c *controller) ownReport(now lease.Time) lease.CandidateReport {
+	report := c.candidateReport(now, c.holder.Phase(), c.holder.Active())
+	if why := c.holder.Leaving(); why != "" && c.holder.Term() == c.fact.Term {
+		report.Leaving = why
+		report.LeavingTerm = c.fact.Term
+	}
+	return report
+}
+
+// reportForRenewal returns the report that a master's renewal carries, or nil. A renewal must fit into a small packet,
+// so a report with a long text travels alone.
+func (c *controller) reportForRenewal() *lease.CandidateReport {
+	if c.holder.Phase() != lease.Master {
+		return nil
+	}
+	report := c.ownReport(c.clock())
+	if len(report.Why)+len(report.Leaving) > maxReasonBytes {
+		return nil
+	}
+	return &report
+}
+
+// sendReport sends this candidate's report to the arbiter, unless the renewal that was just acknowledged has told
+// the same.
 func (c *controller) sendReport(ctx context.Context, now lease.Time) {
+	report := c.ownReport(now)
+	delivered := c.reportFollows && c.carriedReport != nil && sameReport(*c.carriedReport, report)
+	c.carriedReport = nil
 	c.nextReport = now + c.timings.Renew()
 	if c.reportFollows { // the next ack may be a little later than this one
 		c.nextReport += c.timings.Renew() / 4
 		c.reportFollows = false
 	}
-	report := c.candidateReport(now, c.holder.Phase(), c.holder.Active())
-	if why := c.holder.Leaving(); why != "" && c.holder.Term() == c.fact.Term {
-		report.Leaving = why
-		report.LeavingTerm = c.fact.Term
+	if delivered {
+		return
 	}
 	c.runInBackground(ctx, c.timings.TTL/3, func(ctx context.Context) {
 		if _, err := cluster.CallArbiter(ctx, c.remoteArbiter, PathReport, report, c.postReport); err != nil {
 			c.log.Debug("report not delivered", "err", err)
 		}
 	})
+}
+
+// sameReport reports whether two reports differ at most in the age of the replica, which grows by itself.
+func sameReport(a, b lease.CandidateReport) bool {
+	a.FreshAge = b.FreshAge
+	return a == b
 }
 
 // postReport hands a report to the arbiter's machine.
@@ -64,4 +95,14 @@ func (s *Supervisor) handleReport(ctx context.Context, from string, in lease.Can
 		return cluster.Empty{}, fmt.Errorf("%s neither votes nor is a candidate, as far as the voters know", from)
 	}
 	return s.controller.postReport(ctx, from, in)
+}
+
+// handleRenewal renews the lease of another host, and then takes the report that came with the request.
+func (s *Supervisor) handleRenewal(ctx context.Context, from string, in RenewRequest) (RenewReply, error) {
+	reply, err := s.controller.handleRenewal(ctx, from, in)
+	if reply.OK && in.Report != nil {
+		_, refused := s.handleReport(ctx, from, *in.Report)
+		reply.Reported = refused == nil
+	}
+	return reply, err
 }
