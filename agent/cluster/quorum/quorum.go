@@ -5,7 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sort"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -261,11 +262,13 @@ func (q *Quorum) Servers() ([]Server, error) {
 	if err := f.Error(); err != nil {
 		return nil, fmt.Errorf("reading the list of voters: %w", err)
 	}
-	var out []Server
-	for _, s := range f.Configuration().Servers {
+	servers := f.Configuration().Servers
+	out := slices.Grow([]Server(nil), len(servers))
+	for _, s := range servers {
 		out = append(out, Server{Node: string(s.ID), Voter: s.Suffrage == raft.Voter})
 	}
-	sort.Slice(out, func(i, j int) bool { return out[i].Node < out[j].Node })
+	// An idle arbiter calls this many times a second, so it is worth the size of slices.SortFunc.
+	slices.SortFunc(out, func(a, b Server) int { return strings.Compare(a.Node, b.Node) })
 	return out, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 
 	"relevo.dev/relevo/agent/api/server"
@@ -83,8 +84,11 @@ func (m *Mux) mount(path string, newMessage func() any, f Func[any, any]) {
 			return
 		}
 		in := newMessage()
-		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, MaxMessage))
-		if err := dec.Decode(in); err != nil {
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxMessage))
+		if err == nil {
+			err = json.Unmarshal(body, in) // a Decoder would scan the message once more
+		}
+		if err != nil {
 			http.Error(w, fmt.Sprintf("bad message for %s: %v", path, err), http.StatusBadRequest)
 			return
 		}

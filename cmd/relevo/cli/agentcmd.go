@@ -30,7 +30,11 @@ func newAgentCommand(a *App) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return a.runAgent(cmd.Context(), *path) }
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		// The other commands would be a fifth of what each garbage collection of an idle agent scans.
+		cmd.Root().ResetCommands()
+		return a.runAgent(cmd.Context(), *path)
+	}
 	return cmd
 }
 
