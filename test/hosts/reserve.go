@@ -40,7 +40,7 @@ func claimPlace(ctx context.Context, pattern string, n int) (p place, err error)
 	return p, err
 }
 
-// Reserve waits until no other lab runs on this machine, and leaves two places free until release is called.
+// Reserve waits until no other lab runs on this machine, and leaves three places free until release is called.
 // Measurements need that.
 func Reserve(ctx context.Context) (release func(), err error) {
 	var held []func()
@@ -55,7 +55,7 @@ func Reserve(ctx context.Context) (release func(), err error) {
 			release()
 			return nil, err
 		}
-		if i < 2 {
+		if i < 3 {
 			unlock()
 		} else {
 			held = append(held, unlock)
