@@ -18,7 +18,6 @@ import (
 // figures are those of one setup. An empty sample was not measured.
 type figures struct {
 	write, survivor, single, reboot sample
-	lease                           sample
 	memory, flushes                 sample // MB, and for 100 writes
 	lost, acked                     int
 }
@@ -30,14 +29,10 @@ type setup struct {
 }
 
 var k3sSetups = []setup{
-	{"k3s", "relevo", func(t *testing.T, cuts int, f *figures) {
-		r := newRelevoRace(t, debFile(t, version))
-		r.awaitSpread()
-		f.lease = sample{r.lease().Seconds()}
-		r.measure(cuts, f)
-	}},
+	{"k3s", "relevo", relevoOnK3s(leaseTTL)},
+	{"k3s-short", "the same, lease of 3 s", relevoOnK3s(shortestLease)},
 	{"k3s-release", "release 6 (b757c05c)", func(t *testing.T, cuts int, f *figures) {
-		newRelevoRace(t, releasedDeb(t, "0.0.6")).measure(cuts, f)
+		newRelevoRace(t, releasedDeb(t, "0.0.6"), leaseTTL).measure(cuts, f)
 	}},
 	{"k3s-etcd", "3 servers with etcd, keepalived", func(t *testing.T, cuts int, f *figures) { newEtcdRace(t).measure(cuts, f) }},
 	{"k3s-etcd-spread", "the same, Traefik on each", func(t *testing.T, cuts int, f *figures) {
@@ -49,9 +44,19 @@ var k3sSetups = []setup{
 
 const shortestLease = 3 * time.Second
 
+func relevoOnK3s(lease time.Duration) func(*testing.T, int, *figures) {
+	return func(t *testing.T, cuts int, f *figures) {
+		r := newRelevoRace(t, debFile(t, version), lease)
+		r.awaitSpread()
+		r.measure(cuts, f)
+	}
+}
+
 var unitSetups = []setup{
-	{"relevo", "relevo, lease of 3 s", rival{raceRelevo(options{ttl: shortestLease}), steadyRelevo}.measure},
-	{"hot", "the same, hot standby", rival{raceRelevo(options{ttl: shortestLease, hot: true}), steadyHot}.measure},
+	{"relevo", "relevo", rival{raceRelevo(options{ttl: leaseTTL}), steadyRelevo}.measure},
+	{"short", "the same, lease of 3 s", rival{raceRelevo(options{ttl: shortestLease}), steadyRelevo}.measure},
+	{"hot", "relevo, hot standby", rival{raceRelevo(options{ttl: leaseTTL, hot: true}), steadyHot}.measure},
+	{"hot-short", "the same, lease of 3 s", rival{raceRelevo(options{ttl: shortestLease, hot: true}), steadyHot}.measure},
 	{"etcd", "3 × etcd, keepalived", rival{raceEtcd, steadyEtcd}.measure},
 }
 
@@ -118,13 +123,13 @@ func writeHeadlineAims(p func(string, ...any), of map[string]figures) {
 		}
 		p("| %s | %.1f | %.1f | %s |", what, limit, measured.at(0.5), verdict)
 	}
-	relevo := of["k3s"]
-	aim("a service whose pod survived: the lease + 1 s", relevo.survivor, relevo.lease, 1, 1)
+	relevo, short := of["k3s"], of["k3s-short"]
+	aim("a service whose pod survived: the lease + 1 s", relevo.survivor, sample{leaseTTL.Seconds()}, 1, 1)
 	aim("the same: a tenth of the three servers' time with their defaults", relevo.survivor, of["k3s-etcd"].survivor, 0.1, 0)
-	aim("a single stateless pod: 0.6 of release 6's time", relevo.single, of["k3s-release"].single, 0.6, 0)
-	aim("first API write: 0.7 of release 6's time", relevo.write, of["k3s-release"].write, 0.7, 0)
-	aim("the same with own units and a hot standby: 1.2 times etcd's", of["hot"].write, of["etcd"].write, 1.2, 0)
 	aim("a rolling reboot: no gap over 2 s", relevo.reboot, sample{2}, 1, 0)
+	aim("with a lease of 3 s, a single stateless pod: 0.6 of release 6's time", short.single, of["k3s-release"].single, 0.6, 0)
+	aim("with that lease, the first API write: 0.7 of release 6's time", short.write, of["k3s-release"].write, 0.7, 0)
+	aim("the same with own units and a hot standby: 1.2 times etcd's", of["hot-short"].write, of["etcd"].write, 1.2, 0)
 }
 
 // cell has the median and the range.

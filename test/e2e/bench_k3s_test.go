@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -23,10 +22,11 @@ type k3sRace struct {
 	reboot   func()       // restarts all hosts in turn
 }
 
-// newRelevoRace deploys k3s with a package of relevo.
-func newRelevoRace(t *testing.T, deb string) *k3sRace {
-	r := &k3sRace{lanLab: deployLANLab(t, deb, hosts.Options{})}
-	r.each(t, "echo max_failovers: 100 >>/etc/relevo/relevo.yaml; systemctl reload relevo") // or later failovers would back off
+// newRelevoRace deploys k3s with a package of relevo, and a lease of that length.
+func newRelevoRace(t *testing.T, deb string, lease time.Duration) *k3sRace {
+	c := bareLANLab(t, deb, hosts.Options{})
+	c.settings = fmt.Sprintf("lease_ttl: %v\nmax_failovers: 100", lease) // or later failovers would back off
+	r := &k3sRace{lanLab: c.deployLAN()}
 	r.master = func() *node {
 		master := r.waitHealed()
 		r.waitSteady(2 * time.Minute)
@@ -212,11 +212,4 @@ func (r *k3sRace) logTimeline(lost *node, cut time.Time) {
 				cut.Unix(), milestones, cut.UnixMilli())))
 		}
 	}
-}
-
-// lease returns the length of relevo's lease.
-func (r *k3sRace) lease() time.Duration {
-	ttl, err := time.ParseDuration(cmp.Or(r.nodes[0].must(r.t, `awk '/^lease_ttl:/ { print $2 }' /etc/relevo/relevo.yaml`), leaseTTL.String()))
-	ok(r.t, err)
-	return ttl
 }

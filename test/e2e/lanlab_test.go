@@ -27,10 +27,21 @@ func newLANLab(t *testing.T, o hosts.Options) *lanLab {
 
 // deployLANLab takes any package of relevo. It also enables the named components of a real k3s.
 func deployLANLab(t *testing.T, deb string, o hosts.Options, components ...string) *lanLab {
+	return bareLANLab(t, deb, o).deployLAN(components...)
+}
+
+// bareLANLab has three boards with relevo's package, and the images that the services need.
+func bareLANLab(t *testing.T, deb string, o hosts.Options) *bareCluster {
 	o.Apps = true
 	o.Ingress = true
 	c := newBareClusterOf(t, deb, o)
 	c.nodes = c.nodes[:3]
+	return c
+}
+
+// deployLAN deploys k3s, and the services on it.
+func (c *bareCluster) deployLAN(components ...string) *lanLab {
+	t := c.t
 	n1 := c.nodes[0]
 	for _, n := range c.nodes {
 		if hosts.RealK3s() == "" { // a real one allows it unasked, for ServiceLB
