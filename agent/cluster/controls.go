@@ -3,4 +3,4 @@
 package cluster
 
 // This protection can be switched off in a test build (-tags mutants), as in agent/lease/controls.go.
-const offSilence = false // a host that forgets its votes goes on voting
+const offIsolation = false // a host that forgets its votes goes on voting

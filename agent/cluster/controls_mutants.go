@@ -2,7 +2,7 @@
 
 package cluster
 
-var offSilence bool
+var offIsolation bool
 
 // SwitchOff switches one protection off: "silence"; "" switches it on.
-func SwitchOff(name string) { offSilence = name == "silence" }
+func SwitchOff(name string) { offIsolation = name == "silence" }

@@ -26,18 +26,19 @@ func (d *Directory) OpenQuorum() (err error) {
 	return nil
 }
 
-// QuorumConfig returns this host's configuration of raft.
+// QuorumConfig returns this host's configuration of raft. A host that loses its files at each boot is cut off from the
+// other servers, so that it cannot vote twice.
 func (d *Directory) QuorumConfig() quorum.Config {
 	stream := RaftStream{d.Port.RaftLayer()}
 	cfg := quorum.Config{Node: d.Config.Node, Cluster: d.Identity.ClusterID(), TTL: d.Config.LeaseTTL, Log: d.Log}
-	if d.VolatileState && !offSilence {
-		cfg.Stream = silentStream{stream}
+	if d.VolatileState && !offIsolation { // only a test switches that off
+		cfg.Stream = isolatedStream{stream}
 		return cfg
 	}
 	cfg.Stream = stream
 	cfg.Dir = filepath.Join(d.Config.DataDir, QuorumDir)
 	cfg.Bootstrap = d.Founder && !d.Roster().hasOthers(d.Config.Node)
-	cfg.Unproven = true
+	cfg.Unproven = true // the store may be an old copy, so raft waits until another voter has vouched for it
 	cfg.Voter = d.Config.Voter
 	cfg.Now = d.Now
 	return cfg
@@ -57,13 +58,13 @@ func (s RaftStream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn
 	return s.RaftLayer.Dial(string(to), timeout)
 }
 
-// silentStream cuts raft off from all other servers. A host that loses its votes at each boot uses it until it has
+// isolatedStream cuts raft off from all other servers. A host that loses its votes at each boot uses it until it has
 // been removed from raft's servers: if it voted twice, there could be a second arbiter. With no server in its own
 // list, its raft does not stand for election either.
-type silentStream struct{ RaftStream }
+type isolatedStream struct{ RaftStream }
 
 // Accept refuses every caller. It returns when the stream is closed.
-func (s silentStream) Accept() (net.Conn, error) {
+func (s isolatedStream) Accept() (net.Conn, error) {
 	for {
 		conn, err := s.RaftStream.Accept()
 		if err != nil {
@@ -74,7 +75,7 @@ func (s silentStream) Accept() (net.Conn, error) {
 }
 
 // Dial refuses to connect.
-func (silentStream) Dial(to raft.ServerAddress, _ time.Duration) (net.Conn, error) {
+func (isolatedStream) Dial(to raft.ServerAddress, _ time.Duration) (net.Conn, error) {
 	return nil, fmt.Errorf("connect to %s: this host forgets its votes, so it takes no part in raft", to)
 }
 

@@ -9,9 +9,9 @@ import (
 	"relevo.dev/relevo/agent/replica/lost"
 )
 
-// isLoss reports whether an old database has writes that a client may have seen acknowledged, and that no operator
+// needsReport reports whether an old database has writes that a client may have seen acknowledged, and that no operator
 // chose to roll back. ungatedTerm is a term in which this host may have bypassed its confirmers.
-func isLoss(database lost.Kept, history []quorum.Change, ungatedTerm uint64) bool {
+func needsReport(database lost.Kept, history []quorum.Change, ungatedTerm uint64) bool {
 	if !database.Lost() || offReport {
 		return false
 	}

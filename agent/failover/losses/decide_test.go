@@ -10,7 +10,7 @@ import (
 
 func TestIsLoss(t *testing.T) {
 	lossless := []string{lease.LosslessNote("n2")}
-	if !isLoss(lost.Kept{Term: 2, Common: 5, Head: 9}, []quorum.Change{{Term: 2, Holder: "n2", Notes: lossless}}, 1) {
+	if !needsReport(lost.Kept{Term: 2, Common: 5, Head: 9}, []quorum.Change{{Term: 2, Holder: "n2", Notes: lossless}}, 1) {
 		t.Error("writes that left without the gate are no loss")
 	}
 	for _, c := range []struct {
@@ -36,7 +36,7 @@ func TestIsLoss(t *testing.T) {
 			{Term: 2, Common: 5, Head: 9, Rewound: true}: true,
 			{Term: 1, Common: 5, Head: 9}:                true,
 		} {
-			if isLoss(k, history, 0) != want {
+			if needsReport(k, history, 0) != want {
 				t.Errorf("%s, %+v: want %v", c.name, k, want)
 			}
 		}

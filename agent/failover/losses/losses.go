@@ -47,7 +47,7 @@ type Ledger struct {
 	kept      host.KeptDatabases // nil = this host has none
 	path      string
 
-	ungatedTerm func() uint64 // see [host.Host]
+	ungatedTerm func() uint64 // a term in which this host may have acknowledged writes that no standby had; 0 = none
 
 	entries atomic.Pointer[[]entry] // never changed in place, so that status waits for no disk
 	mu      sync.Mutex              // held during an update
@@ -154,7 +154,8 @@ func (l *Ledger) scan(ctx context.Context, history readiness.History) error {
 	return errors.Join(errs...)
 }
 
-// recordDatabase adds a database that has a loss, or updates the path of a known one.
+// recordDatabase adds an entry for an old database with writes that the master lacks, if a client may miss them. For a
+// known database it updates the path.
 func (l *Ledger) recordDatabase(ctx context.Context, found lost.Found, database lost.Kept) error {
 	// Only this goroutine adds and removes entries, so the index stays valid.
 	if i := slices.IndexFunc(*l.entries.Load(), func(e entry) bool { return e.Head == database.Head }); i >= 0 {
@@ -163,7 +164,7 @@ func (l *Ledger) recordDatabase(ctx context.Context, found lost.Found, database 
 			return all
 		})
 	}
-	if !isLoss(database, l.cluster.Quorum.State().History, l.ungatedTerm()) {
+	if !needsReport(database, l.cluster.Quorum.State().History, l.ungatedTerm()) {
 		return nil
 	}
 	objects, err := l.kept.Count(ctx, found, database)
@@ -175,12 +176,17 @@ func (l *Ledger) recordDatabase(ctx context.Context, found lost.Found, database 
 			"term", database.Term, "objects", objects, "path", database.Path)
 	}
 	return l.update(func(all []entry) []entry {
-		oldestClosed := slices.IndexFunc(all, func(e entry) bool { return !e.isOpen() })
-		if oldestClosed >= 0 && len(all)-oldestClosed > maxClosed {
-			all = slices.Delete(all, oldestClosed, oldestClosed+1)
-		}
-		return append(all, entry{Kept: database, Objects: objects})
+		return append(dropOldestClosed(all), entry{Kept: database, Objects: objects})
 	})
+}
+
+// dropOldestClosed keeps the list short. It removes the oldest closed entry once maxClosed newer entries follow it.
+func dropOldestClosed(all []entry) []entry {
+	oldest := slices.IndexFunc(all, func(e entry) bool { return !e.isOpen() })
+	if oldest >= 0 && len(all)-oldest > maxClosed {
+		return slices.Delete(all, oldest, oldest+1)
+	}
+	return all
 }
 
 // update applies change to the entries, pins the databases of the open ones against pruning, and writes losses.json.

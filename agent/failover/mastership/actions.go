@@ -76,9 +76,10 @@ func (c *controller) execute(ctx context.Context, action lease.Action) {
 	}
 }
 
-// propose hands a command to raft in the background, and reports to the arbiter's machine if it is certainly not
+// propose hands a command to raft in the background, and tells the arbiter's state machine if it is certainly not
 // committed. Only two errors prove that: the agreed state refused the command, or raft did not take it into its log.
 // After any other error the command may still appear in the agreed state.
+// term names the pending grant or release that such a failure cancels; 0 = the command is neither.
 func (c *controller) propose(ctx context.Context, term uint64, cmd quorum.Command) {
 	c.runInBackground(ctx, c.timings.TTL, func(ctx context.Context) {
 		err := c.quorum.Apply(ctx, cmd)
@@ -88,7 +89,7 @@ func (c *controller) propose(ctx context.Context, term uint64, cmd quorum.Comman
 		c.log.Warn("proposal not committed", "op", cmd.Op, "term", term, "err", err)
 		var refused *quorum.Refused
 		notTaken := errors.Is(err, quorum.ErrNotTaken)
-		if notTaken { // the cause lasts a moment
+		if notTaken { // raft is busy or changes its leader, and the arbiter would retry at once
 			wait.For(c.runCtx, c.timings.Renew()/4)
 		}
 		if notTaken || errors.As(err, &refused) {
@@ -128,8 +129,8 @@ func (c *controller) demote(ctx context.Context, action lease.Demote) {
 	c.pendingTerm = 0
 	c.setMayOutlastLease(false)
 	if deadline := c.holder.Deadline(); deadline > 0 {
-		c.writeLeaseFile(action.Term, deadline) // from here on the file forbids starting units
-		c.kernelFence.reapply(ctx)
+		c.writeLeaseFile(action.Term, deadline) // the holder may no longer start units, and the file now says so
+		c.kernelFence.reapply(ctx)              // in case the firewall was flushed
 	}
 	c.executor.demote(action.Term)
 }

@@ -1,6 +1,7 @@
 package mastership
 
 import (
+	"slices"
 	"strconv"
 	"time"
 
@@ -77,32 +78,51 @@ type standbyView struct {
 	members   func() []gossip.Member // not called while heartbeats arrive
 }
 
-// claim decides whether the standby misses the master. Its replica may get no heartbeats for reasons of its own, so
-// after a while gossip decides. That takes no address from a borrower: a host that is alone may suspect another for long.
+// claim decides whether this standby may borrow the virtual IP, and how many standbys come before it.
+//
+// Missing heartbeats may be a fault of replication alone. So after returnPeriod the standby stops probing if gossip shows
+// that the master serves. If it has the address by then, it keeps it, since gossip can be stale on an isolated host.
 func (v standbyView) claim() standbyClaim {
 	heard := v.heardTerm != 0
 	heartbeatsArrive := heard && v.silentFor < readiness.SilentAfter
 	if heartbeatsArrive || v.fact.Term == 0 || v.fact.Pause != lease.Running {
 		return standbyClaim{}
 	}
-	recent := heard && v.heardTerm == v.fact.Term && v.silentFor < returnPeriod(v.timings)
-	claim := standbyClaim{mayKeep: true, missesMaster: true, justLost: recent && !v.fact.Released}
-	for _, m := range v.members() {
-		candidate := m.Tags[cluster.TagCandidate] != ""
-		alive := m.Status == gossip.Alive
-		holder := m.Node == v.fact.Holder
-		serves := m.Tags[cluster.TagRole] == string(api.RoleMaster) && m.Tags[cluster.TagTerm] == strconv.FormatUint(v.fact.Term, 10)
-		involved := (holder && candidate) || isWitness(m)
-		switch {
-		case involved && m.Tags[cluster.TagBorrows] == "": // an older release
-			return standbyClaim{}
-		case holder && alive && serves && !recent:
-			claim.missesMaster = false
-		case !holder && alive && candidate && m.Node < v.node:
-			claim.rank++
+	members := v.members()
+	if slices.ContainsFunc(members, v.predatesBorrowing) {
+		return standbyClaim{}
+	}
+	heardRecently := heard && v.heardTerm == v.fact.Term && v.silentFor < returnPeriod(v.timings)
+	return standbyClaim{
+		mayKeep:      true,
+		missesMaster: heardRecently || !slices.ContainsFunc(members, v.isServingMaster),
+		justLost:     heardRecently && !v.fact.Released,
+		rank:         v.rank(members),
+	}
+}
+
+// predatesBorrowing reports whether a member would have a part in a borrowing, as the master or as a witness, and runs
+// a release that does not know of it.
+func (v standbyView) predatesBorrowing(m gossip.Member) bool {
+	isMaster := m.Node == v.fact.Holder && m.Tags[cluster.TagCandidate] != ""
+	return (isMaster || isWitness(m)) && m.Tags[cluster.TagBorrows] == ""
+}
+
+// isServingMaster reports whether gossip shows a member as the live master of the present term.
+func (v standbyView) isServingMaster(m gossip.Member) bool {
+	serves := m.Tags[cluster.TagRole] == string(api.RoleMaster) && m.Tags[cluster.TagTerm] == strconv.FormatUint(v.fact.Term, 10)
+	return m.Node == v.fact.Holder && m.Status == gossip.Alive && serves
+}
+
+// rank counts the live standbys whose names come before this one's.
+func (v standbyView) rank(members []gossip.Member) (rank int) {
+	for _, m := range members {
+		isStandby := m.Node != v.fact.Holder && m.Tags[cluster.TagCandidate] != ""
+		if isStandby && m.Status == gossip.Alive && m.Node < v.node {
+			rank++
 		}
 	}
-	return claim
+	return rank
 }
 
 // isWitness reports whether a standby asks a member before it borrows the address.

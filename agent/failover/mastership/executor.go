@@ -234,7 +234,8 @@ func (e *executor) runKills(ctx context.Context) {
 	}
 }
 
-// startWatch starts the lease watch. A failure does not keep the cluster without a master: the other layers apply.
+// startWatch starts the lease watch, which stops the control plane at the end of the lease even if the agent has died.
+// After a failure the promotion continues, since the other means of fencing still apply.
 func (e *executor) startWatch(ctx context.Context) {
 	if e.watch == nil {
 		return

@@ -5,11 +5,12 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// History identifies the master's data that this host has. It changes whenever data may have been set aside.
+// History identifies the line of the master's data that this host has, much like a branch. It changes whenever data may
+// have been set aside.
 type History struct {
-	Term   uint64 // 0 = this host neither serves nor has caught up with a master
-	Master bool
-	run    uint64 // of the replica
+	Term       uint64 // 0 = this host neither serves nor has caught up with a master
+	Master     bool
+	replicaRun uint64 // changes when the replica may have lost rows that it has confirmed
 }
 
 // History returns the history that this host had at its last report. The channel delivers after a change, to one reader.
@@ -20,13 +21,15 @@ func (c *Checker) History() (History, <-chan struct{}) {
 
 // updateHistory derives this host's History from its situation, and wakes the reader if that has changed.
 func (c *Checker) updateHistory(s *situation) {
+	servedTerm := s.served
+	caughtUp := s.replica.Confirmed > 0 && s.replica.Term == servedTerm
 	var h History
 	switch {
-	case s.served != c.cluster.Term.Load(): // the newest term is not served yet, so there is no history
+	case servedTerm != c.cluster.Term.Load(): // the newest term has no serving master yet, so its data is unknown
 	case s.phase == lease.Master:
-		h = History{Term: s.served, Master: true}
-	case s.phase == lease.Standby && s.replica.Confirmed > 0 && s.replica.Term == s.served:
-		h = History{Term: s.served, run: s.replica.Run}
+		h = History{Term: servedTerm, Master: true}
+	case s.phase == lease.Standby && caughtUp:
+		h = History{Term: servedTerm, replicaRun: s.replica.Run}
 	}
 	if was, _ := c.History(); was != h {
 		c.history.Store(h)
