@@ -51,7 +51,7 @@ func GossipedAbsence(tags map[string]string) Absence {
 	}
 	var absence Absence
 	if flags, _, _ := strings.Cut(tags[TagNotify], "."); strings.Contains(flags, NotifyFlagStopping) {
-		absence.Reason = AgentRestarts // the flag gives no reason, and this one excuses the least
+		absence.Reason = AgentRestarts // the flag gives no reason, so assume the shortest absence
 		absence.Begun = true
 	}
 	if deadline := tags[TagRestarts]; deadline != "" {
@@ -141,10 +141,10 @@ func (d *Directory) AbsenceOf(m gossip.Member) Absence {
 	d.absences.mu.Unlock()
 	gossiped := GossipedAbsence(m.Tags)
 	process := m.Tags[TagProcess]
-	if !ok || reported.process != process { // the member's current agent has not called
+	if !ok || reported.process != process { // no call from the member's current agent
 		return gossiped
 	}
-	if gossiped.Reason == HostReboots { // the call of an older release has no reason
+	if gossiped.Reason == HostReboots { // an older release gives no reason in its call, so keep the gossiped one
 		gossiped.Begun = true
 		return gossiped
 	}

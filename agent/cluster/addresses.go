@@ -13,8 +13,8 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
-// maxListedMembers limits the members in a list that this host asks or hands out: whoever has the gossip key
-// can invent any number of them.
+// maxListedMembers limits the lists of members that this host calls or hands out: whoever has the gossip key
+// can invent any number of members.
 const maxListedMembers = 16
 
 // maxCredentialAddrs leaves room for this host and the virtual IP in a credential file, which holds 64 addresses.
@@ -28,7 +28,7 @@ func (d *Directory) VIP() netip.Addr {
 	return netip.Addr{}
 }
 
-// Resolve returns the address of a member's peer port. Gossip brings a new DHCP address at once.
+// Resolve returns the address of a member's peer port. It prefers gossip, which learns of a new DHCP address at once.
 func (d *Directory) Resolve(node string) (string, error) {
 	if node == d.Config.Node {
 		return d.withPeerPort(d.Addr.Load().String()), nil
@@ -78,7 +78,7 @@ func (d *Directory) PeerAddrs() []string {
 	}
 	for _, m := range d.Pool.Members() {
 		addr, err := d.Resolve(m.Node)
-		// A guest does not know what a credential permits, and cannot answer its owner.
+		// A guest does not know what a credential permits, so it cannot serve the credential's user.
 		if err == nil && len(addrs) < maxCredentialAddrs && !d.Port.Guest(m.Node) {
 			add(addr)
 		}

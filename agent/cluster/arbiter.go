@@ -93,10 +93,12 @@ func (c *ArbiterClient) hasArbiter(ctx context.Context) bool {
 	return true
 }
 
-// FindArbiter asks the voters which host is the arbiter. Only a host that receives nothing from raft needs to ask;
-// on other hosts it returns "". It believes the majority, since a member may falsely gossip that it votes.
+// FindArbiter asks the voters which host is the arbiter. It returns the host that most of them name, since a member
+// may falsely gossip that it votes. It returns "" if none names another host. On a host whose own raft is kept up
+// to date, it asks nobody and returns "".
 func (d *Directory) FindArbiter(ctx context.Context) (best string) {
-	// A holder whose raft has never caught up could not serve, and would only keep the lease from a standby.
+	// A host whose raft is left behind asks too, unless its disk works and its raft has never caught up. As the holder,
+	// that host could not serve: finding the arbiter would only let it renew the lease, and so block a standby.
 	mustAsk := d.StateDiskFailed() || (d.RaftLeftBehind() && d.Quorum.CaughtUp())
 	if d.ReceivesRaftLog() && !mustAsk {
 		return ""
@@ -135,8 +137,8 @@ func (d *Directory) askForArbiter(ctx context.Context, voter string) string {
 }
 
 // Voters lists the other members that can be asked for the agreed state: the arbiter first, then the members that
-// gossip that they vote. A host whose gossip reaches nobody sets isolated. The list then also has the members that
-// this host has ever met, that mDNS shows, or that have called it.
+// gossip that they vote. The caller sets isolated if this host's gossip reaches nobody. The list then also has the
+// members that this host has ever met, that mDNS shows, or that have called it. It is cut at maxListedMembers.
 func (d *Directory) Voters(isolated bool) []string {
 	var nodes []string
 	add := func(node string) {
@@ -150,7 +152,7 @@ func (d *Directory) Voters(isolated bool) []string {
 	}
 	if isolated {
 		known := d.Pool.Known()
-		if len(known) > maxListedMembers { // the voters are among them, so each attempt tries others
+		if len(known) > maxListedMembers { // the list is cut below, so vary it to reach a voter eventually
 			rand.Shuffle(len(known), func(i, j int) { known[i], known[j] = known[j], known[i] })
 		}
 		for _, node := range known {
@@ -166,9 +168,9 @@ func (d *Directory) Voters(isolated bool) []string {
 	return nodes[:min(len(nodes), maxListedMembers)]
 }
 
-// gossipedVoters lists the other live members that may vote. Callers keep only the first few, and in a large cluster
-// most are in reserve and know nothing, so those with a vote come first. Members that are not enrolled come last:
-// whoever has the gossip key can invent them.
+// gossipedVoters lists the other live members that are allowed to vote. Those that have a vote come first: callers
+// keep only the first few, and in a large cluster most have no vote and may not know the agreed state. Members that
+// are not in the roster come last: whoever has the gossip key can invent them.
 func (d *Directory) gossipedVoters() []string {
 	const (
 		penaltyNoVote      = 1

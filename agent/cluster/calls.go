@@ -39,8 +39,8 @@ func (d *Directory) Ask(ctx context.Context, node, path string, in, out any) err
 	return d.Port.PostJSON(ctx, node, path, in, out)
 }
 
-// AskVoter calls a member that gossips that it votes. It fails if the connection shows that the member
-// is a guest, whose word counts for nothing: this host may not have heard so before the call.
+// AskVoter is Ask for a member that gossips that it votes. It fails if the member is a guest, whose answer is not
+// trusted. That is checked after the call, since this host may learn it only from the connection.
 func (d *Directory) AskVoter(ctx context.Context, node, path string, in, out any) error {
 	err := d.Ask(ctx, node, path, in, out)
 	if err == nil && d.Port.Guest(node) {
@@ -61,7 +61,8 @@ func (d *Directory) ProbeTCP(ctx context.Context, addr string, limit time.Durati
 	return nil
 }
 
-// Stream starts a streaming call to a member, which may be this host. The caller closes the returned body.
+// Stream starts a streaming call to a member, which may be this host. It fails if the member is a guest. The caller
+// closes the returned body.
 func (d *Directory) Stream(ctx context.Context, node, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, path+"?"+query.Encode(), body)
 	if err != nil {
@@ -79,7 +80,7 @@ func (d *Directory) Stream(ctx context.Context, node, path string, query url.Val
 }
 
 // RequireEnrolled returns an error unless the key of the caller's certificate is the one that the roster lists for from.
-// A certificate that the CA has signed is not enough.
+// A certificate that the CA has signed is not enough. It waits up to a second for a newer roster.
 func (d *Directory) RequireEnrolled(ctx context.Context, from string) error {
 	check := func() error {
 		if cert := peer.CertOf(ctx); cert == nil || !d.Roster().Has(from, peer.KeySum(cert)) {

@@ -37,15 +37,15 @@ type Directory struct {
 	Started time.Time
 	// Dial opens connections to other hosts.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	// Simulated is set in the demo and in tests: the hardware and Kubernetes are simulated, not this machine's.
+	// Simulated is set in the demo and in tests: the hardware and Kubernetes are simulated, not this host's.
 	Simulated bool
 
 	Identity      *peer.Identity             // this host's certificate, and the CAs that it trusts
-	Machine       uint64                     // identifies this machine, and differs even on a clone of its SD card
-	Founder       bool                       // the cluster was founded on this host
+	Machine       uint64                     // identifies the hardware, so it differs on a clone of the SD card
+	Founder       bool                       // at the agent's start, this host was marked to found the cluster
 	VolatileState bool                       // the agent's files are lost at each boot, so this host stays out of raft
-	InMemory      *api.Finding               // the configured roles that this host gives up because of Forgets; nil = none
-	Addr          atomic.Pointer[netip.Addr] // at which the other members reach this host now
+	InMemory      *api.Finding               // explains the roles dropped since their files are in RAM; nil = none
+	Addr          atomic.Pointer[netip.Addr] // this host's current address for the other members
 
 	Pool          *gossip.Pool   // gossip
 	Port          *peer.Port     // calls between members
@@ -56,7 +56,7 @@ type Directory struct {
 
 	Term        atomic.Uint64 // the newest term that this host has heard of; mastership writes it
 	StatusTimes statusTimes   // since when each member has its gossip status; membership writes it
-	// TermAtStart is the newest term that an earlier process knew. It does not change.
+	// TermAtStart is the newest term that the previous agent on this host saved. It does not change.
 	TermAtStart lease.Fact
 
 	// DroppedByRaft is true on a host that lost its vote while it was off: its own log still lists it
@@ -64,17 +64,17 @@ type Directory struct {
 	DroppedByRaft atomic.Bool
 
 	// Awaited names the members whose answer this host, the only voter, needs before it becomes the master
-	// after a boot. nil = none. Membership finds that out.
+	// after a boot; nil = none. Package membership writes it.
 	Awaited atomic.Pointer[[]string]
 
 	// BootChecked is set when this host has asked the members after its start, and may ask for a lease.
 	// Membership sets it.
 	BootChecked atomic.Bool
-	// Recovering is set while this host is about to go on as the only voter. Ops writes it.
+	// Recovering is set while this host is about to become the only voter, in `relevo recover`. Ops writes it.
 	Recovering atomic.Bool
 	// APIPortBlocked is set while a firewall keeps the other hosts from this candidate's API port. Package reach writes it.
 	APIPortBlocked atomic.Bool
-	// UnknownCaller wakes package trust when a host calls that the roster lacks.
+	// UnknownCaller wakes package trust when a call comes from a host that is not in the roster.
 	UnknownCaller chan struct{}
 
 	phase       phase

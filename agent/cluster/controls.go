@@ -2,5 +2,6 @@
 
 package cluster
 
-// This protection can be switched off in a test build (-tags mutants), as in agent/lease/controls.go.
-const offIsolation = false // a host that forgets its votes goes on voting
+// This switch exists only for mutation tests (-tags mutants), which set it to show that a test notices the missing
+// protection. See agent/lease/controls.go.
+const offIsolation = false // if true, a host that forgets its votes at a boot still takes part in raft

@@ -11,8 +11,8 @@ import (
 // DiskFailure describes a disk that a host needs, and that takes no writes any more.
 type DiskFailure struct {
 	Why string `json:"why"`
-	// State is set if the disk has data_dir, so the host can store no vote and run no step. Otherwise it has only the
-	// datastore.
+	// State is set if the failed disk holds data_dir, so the host can store no vote and run no step of a job.
+	// Otherwise the failed disk is the one with the datastore.
 	State bool `json:"state,omitempty"`
 	// Pods is set if the disk also has the kubelet's directory.
 	Pods  bool       `json:"pods,omitempty"`

@@ -37,7 +37,7 @@ func (ws watchers) wake() {
 	}
 }
 
-// Phase returns the phase of this host's lease. A host that is no candidate is always a standby.
+// Phase returns the phase of this host's lease. On a host that is no candidate it is always [lease.Standby].
 func (d *Directory) Phase() lease.Phase { return lease.Phase(d.phase.current.Load()) }
 
 // ServedTerm returns the term whose datastore this host serves to standbys, or 0 if it serves none.

@@ -44,8 +44,8 @@ func (d *Directory) QuorumConfig() quorum.Config {
 	return cfg
 }
 
-// WantsVote reports whether this host wants a vote: its configuration allows it, and no former vote of it has
-// to be taken away first.
+// WantsVote reports whether this host wants a vote: its configuration allows one, and its former vote is not
+// suspended. The other voters must remove a suspended vote first; see [quorum.Suspend].
 func (d *Directory) WantsVote() bool {
 	return d.Config.Voter && (d.Quorum == nil || !d.Quorum.Suspended())
 }
@@ -79,5 +79,5 @@ func (isolatedStream) Dial(to raft.ServerAddress, _ time.Duration) (net.Conn, er
 	return nil, fmt.Errorf("connect to %s: this host forgets its votes, so it takes no part in raft", to)
 }
 
-// Patience returns [lease.Timings.Patience] for this host's lease.
+// Patience returns [lease.Timings.Patience]: the unit of the waits that a short lease must not shorten.
 func (d *Directory) Patience() time.Duration { return lease.Timings{TTL: d.Config.LeaseTTL}.Patience() }

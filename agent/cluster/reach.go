@@ -10,7 +10,7 @@ import (
 // unreachable holds the hosts that can call, and cannot be called. Package membership/reach writes it.
 type unreachable struct {
 	mu    sync.Mutex
-	until map[string]lease.Time // when the finding is too old
+	until map[string]lease.Time // by host, when its entry expires
 }
 
 // SetUnreachable records until when a host, which may be this one, counts as unreachable. 0 marks it as reachable.
@@ -30,7 +30,7 @@ func (d *Directory) SetUnreachable(node string, until lease.Time) {
 	}
 }
 
-// Unreachable lists the hosts that have found that the others cannot connect to them, by name.
+// Unreachable lists the hosts that have found that the others cannot connect to them, sorted by name.
 func (d *Directory) Unreachable() (nodes []string) {
 	d.unreachable.mu.Lock()
 	defer d.unreachable.mu.Unlock()

@@ -11,8 +11,8 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
-// Roster lists the members with their keys, and the removed hosts. The voters agree on it; the others
-// get it signed. The newest one is in force on every host.
+// Roster lists the members with their keys, and the removed hosts. The voters agree on it; hosts outside raft
+// get a [SignedRoster]. Each host uses the newest version that it has.
 type Roster struct {
 	Version uint64             `json:"version"`
 	Members []quorum.Enrolled  `json:"members"`
@@ -21,9 +21,8 @@ type Roster struct {
 	CA      quorum.Authorities `json:"ca,omitzero"`
 }
 
-// SignedRoster holds a roster as JSON with the signatures of the cluster's CAs. There are two while the
-// CA is changed, since a member that was away trusts the old one alone. There is none on a roster that
-// came by raft.
+// SignedRoster holds a roster as JSON with the signatures of the cluster's CAs. It has two signatures while the
+// CA is being replaced, since a member that was away trusts only the old CA. A roster that came by raft has none.
 type SignedRoster struct {
 	Roster  json.RawMessage `json:"roll,omitempty"`
 	Sigs    [][]byte        `json:"sigs,omitempty"`
@@ -145,7 +144,7 @@ func (r Roster) addCAs(rules *peer.Rules) error {
 	}
 	rules.Cross = cross
 	rules.Waiting = map[string]bool{}
-	rules.Former = cas[r.CA.Stage-1] // the first at stage 1, the second at stage 2
+	rules.Former = cas[r.CA.Stage-1] // the old CA is the first of cas at stage 1, and the second at stage 2
 	for _, n := range r.Trust().Waiting() {
 		rules.Waiting[n] = true
 	}

@@ -38,7 +38,7 @@ func (d *Directory) OwnView() (View, error) {
 		Pause:    state.Pause,
 		Arbiter:  d.Quorum.Leader(),
 	}
-	// Raft replays its log only with a quorum. Until then the previous agent's term may be the newer one.
+	// Raft replays its log only with a quorum. Until then, the term that the previous agent saved may be newer.
 	if saved := d.TermAtStart; saved.Term > view.Term && view.Arbiter == "" {
 		view.Term = saved.Term
 		view.Holder = saved.Holder
@@ -96,8 +96,8 @@ func (d *Directory) findServer(node string) (quorum.Server, bool) {
 	return servers[i], true
 }
 
-// ReceivesRaftLog reports whether raft replicates the agreed state to this host. It does not to hosts that
-// neither vote nor are candidates.
+// ReceivesRaftLog reports whether raft replicates the agreed state to this host, as it does to voters and
+// candidates. It also returns true if raft's configuration cannot be read.
 func (d *Directory) ReceivesRaftLog() bool {
 	servers, err := d.Servers()
 	return err != nil || View{Servers: servers}.Includes(d.Config.Node)

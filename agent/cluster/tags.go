@@ -10,36 +10,36 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// Tags that a member gossips of itself; all together have 512 bytes.
+// Keys of the tags that a member gossips about itself. All its tags must fit into 512 bytes.
 const (
 	TagVersion       = "v" // of relevo
 	TagPeerPort      = "p"
 	TagCandidate     = "c"
-	TagVoter         = "w" // it may vote
-	TagHasVote       = "o" // it is one of the few that do; an older release has none
-	TagRenews        = "n" // its vote is being taken away, and it will then want a new one
-	TagVolatileState = "f" // its state lies in memory: it must not be a server of raft
+	TagVoter         = "w" // it is allowed to vote, see WantsVote
+	TagHasVote       = "o" // it has a vote now; an older release does not set it
+	TagRenews        = "n" // its vote is suspended, and it wants a new one after the removal
+	TagVolatileState = "f" // Directory.VolatileState: it must not be a server of raft
 	TagRole          = "r"
 	TagTerm          = "t"
 	TagMachine       = "m"  // Directory.Machine
 	TagAPI           = "a"  // address:port of the API, while this host serves it
 	TagHealth        = "h"  // health.Digest of the conditions that hold
-	TagCatalog       = "s"  // names the list of this host's services
-	TagNotify        = "no" // its part in notifications, and whether it starts
+	TagCatalog       = "s"  // identifies the version of its list of services
+	TagNotify        = "no" // flags and digests of package notify
 	TagCloudy        = "y"  // address:port of this host in Cloudy's ring
 	TagReplicaAge    = "l"  // api.CopyAge of a standby
 	TagTrust         = "k"  // Roster.Version
 	TagConfirms      = "q"  // ConfirmsOn or ConfirmsOff; an older release has none
-	TagBorrows       = "u"  // it knows that a standby may borrow the virtual IP; an older release has none
+	TagBorrows       = "u"  // its release supports that a standby borrows the virtual IP
 	TagRestarts      = "b"  // the deadline of HostReboots, for older releases
 	TagAbsence       = "g"  // its planned Absence
 	TagProcess       = "i"  // differs with each start of the agent
-	TagDomains       = "d"  // names its peerings, and the lists that it has from other domains
+	TagDomains       = "d"  // digests of its peerings, and of its lists from other domains
 
 	TagDiskFailed = "e" // see DiskFailed
 )
 
-// NotifyFlagStopping stands in TagNotify for Absence.Begun, for older releases.
+// NotifyFlagStopping is the flag in TagNotify that means Absence.Begun. Older releases know only this flag.
 const NotifyFlagStopping = "x"
 
 // Values of TagConfirms: whether candidate.replica.synchronous is set.
@@ -50,7 +50,7 @@ const (
 
 // tags holds the tags that components have set.
 type tags struct {
-	mu     sync.Mutex // also held while they are gossiped, or the older ones could come last
+	mu     sync.Mutex // also held while gossiping, so that older tags cannot overwrite newer ones
 	values map[string]string
 }
 
@@ -132,7 +132,7 @@ func (d *Directory) buildTags() map[string]string {
 	return tags
 }
 
-// MachineTag returns the gossip tag that identifies this machine, whatever its name is.
+// MachineTag returns the gossip tag that identifies this host's hardware, whatever the host's name is.
 func (d *Directory) MachineTag() string { return strconv.FormatUint(d.Machine, 16) }
 
 // guestTags lists what a guest may say of itself.

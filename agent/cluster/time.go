@@ -37,7 +37,7 @@ func InClusterTime[T any](d *Directory, node string, value T) T {
 	return clone
 }
 
-// clockInterval is how often the servers of raft read each other's clocks, unless other calls bring the time.
+// clockInterval is how old a sample of another raft server's clock may get. The answer to any call renews the sample.
 const clockInterval = time.Minute
 
 // ReadClocks calls each live server of raft from which this host has no recent clock sample.

@@ -78,9 +78,9 @@ func (d *Directory) ForEachLivePeer(ask func(node string)) {
 	wg.Wait()
 }
 
-// BestView returns the view of the member that most answers list as one of raft's servers. So a
-// member that only lists itself does not win. Among equals the newest term counts, and then a view
-// that has an arbiter. A view without its own member does not count: raft does not replicate to that member.
+// BestView picks the most credible view among the members' answers: that of the member which most answers list as
+// one of raft's servers. So a member that only lists itself does not win. In a tie the newest term wins, and then a
+// view with an arbiter. An answer that does not list its own sender is ignored: raft does not replicate to that member.
 func BestView(answers map[string]SummaryView) (best View) {
 	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(answers)), func(node string) bool {
 		view := answers[node].View

@@ -11,7 +11,7 @@ import (
 	"relevo.dev/relevo/health/storage"
 )
 
-// directory is a directory on a disk of this machine.
+// directory is a directory on a disk of this host.
 type directory struct {
 	path    string
 	mount   storage.Mount
@@ -45,7 +45,8 @@ func (d stateDisk) Check() error {
 
 func (d stateDisk) Write(context.Context) error { return storage.TryWrite(d.path) }
 
-// datastoreDisk is the disk with the datastore. That directory is another program's, so no file stays in it to be read back.
+// datastoreDisk is the disk with the datastore. Its Check reads no block back, unlike that of stateDisk: the directory
+// belongs to another program, so relevo leaves no test file in it.
 type datastoreDisk struct {
 	directory
 	host *host.Host

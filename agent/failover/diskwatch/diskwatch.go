@@ -33,7 +33,8 @@ type Watcher struct {
 	reported chan struct{} // closed at the next result
 }
 
-// New makes a Watcher. simulated replaces the disk with data_dir and the pods in tests, and is nil otherwise.
+// New makes a Watcher. h is nil on a host that is no candidate. In tests, simulated replaces the disk with data_dir,
+// which then also counts as the kubelet's disk; otherwise it is nil.
 func New(c *cluster.Directory, h *host.Host, monitor *health.Monitor, log *timeline.Log, simulated Disk) *Watcher {
 	w := &Watcher{cluster: c, timeline: log, reported: make(chan struct{})}
 	state := directory{path: c.Config.DataDir, mount: storage.Under(c.Config.DataDir), monitor: monitor}
@@ -76,8 +77,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 	return nil
 }
 
-// keepVoteSpaceReserved renews the disk space that is reserved for this host's vote, after each probe. It is no part
-// of a probe, since allocating on a full disk can be slow, which is no stall.
+// keepVoteSpaceReserved renews the disk space that is reserved for this host's vote, after each probe. It runs apart
+// from the probes, since allocating on a full disk can be slow, and must not be mistaken for a disk that hangs.
 func (w *Watcher) keepVoteSpaceReserved(ctx context.Context) {
 	for {
 		reported := w.nextResult()
@@ -139,8 +140,8 @@ func (w *Watcher) StalledSince() (since lease.Time, stalled bool) {
 	return 0, false
 }
 
-// SoundSince reports whether each disk has passed a probe that began at since or later. It starts such a probe, and
-// waits for patience at most.
+// SoundSince reports whether each disk has passed a probe that began at since or later. It starts such a probe if
+// needed, and waits for no longer than patience. It returns false at once if a disk is known to have failed.
 func (w *Watcher) SoundSince(ctx context.Context, since lease.Time, patience time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

@@ -25,7 +25,7 @@ const (
 	busyLimit  = 3 * time.Minute
 	// hangPoll is the time between two checks on a probe that has not returned.
 	hangPoll = time.Second
-	// retryPause lies between the two writes that have to fail.
+	// retryPause is the pause before a failed write is repeated. The disk counts as failed only if both writes fail.
 	retryPause = 250 * time.Millisecond
 )
 
@@ -33,7 +33,7 @@ const (
 type Disk interface {
 	// Check looks for a failure without writing.
 	Check() error
-	// Write stores a block, which wears a card.
+	// Write stores a test block. That wears an SD card, so probes call it only for a reason.
 	Write(ctx context.Context) error
 	// CompletedWrites returns a value that changes whenever the device completes a write of any process.
 	CompletedWrites() string
@@ -49,19 +49,19 @@ type result struct {
 	soundAt lease.Time // when the last good probe began
 	overdue bool       // a probe has not returned
 	failure string     // "" = the disk has not failed
-	full    error      // why the last write found no room
+	full    error      // the error of the last write if the disk was full; else nil
 }
 
 // prober probes one directory.
 type prober struct {
 	dir     string
 	disk    Disk
-	hasPods bool
+	hasPods bool // the kubelet's directory is on the same disk
 	clock   leasefile.Clock
 
-	due       chan struct{}
-	suspected atomic.Bool // the next probe writes
-	// checkFailed is set if the last Check has failed. One that keeps failing on a sound disk causes no more writes.
+	due       chan struct{} // wakes run for a probe before probeInterval is over
+	suspected atomic.Bool   // the next probe writes
+	// checkFailed is set if the last Check has failed. Only the first failure in a row triggers a test write.
 	checkFailed bool
 
 	mu     sync.Mutex
@@ -74,7 +74,7 @@ func (p *prober) latest() result {
 	return p.result
 }
 
-// run probes until ctx ends, and calls publish after each result. It does not wait for a probe that hangs then.
+// run probes until ctx ends, and calls publish after each result. When ctx ends, it abandons a probe that hangs.
 func (p *prober) run(ctx context.Context, publish func()) {
 	report := func(r result) {
 		p.mu.Lock()

@@ -1,6 +1,6 @@
-// Package fence stops the control plane when the lease ends without an agent. It runs in processes of its own:
-// beside each control plane as the lease watch, and whenever the agent has ended. A third keeps the host a Node
-// afterwards (worker.go).
+// Package fence stops the control plane when the lease ends and no agent does so. It runs outside the agent, in three
+// processes: [Fence.Watch] is the lease watch, which runs beside the control plane; [Fence.Run] runs whenever the
+// agent has ended; [KeepNodeRunning] then keeps the host a Kubernetes Node.
 package fence
 
 import (
@@ -28,17 +28,17 @@ import (
 // Fence stops the control plane of a host whose agent does not renew the lease.
 type Fence struct {
 	leasePath string
-	watched   bool // the lease watch reads the same file
+	watched   bool // leasePath is the default one, which the lease watch reads
 	clock     func() time.Duration
 	systemd   controlplane.Manager
 	out       io.Writer
 
 	// Tests replace these calls to the kernel.
 	releaseVIP        func(vip netip.Addr) error
-	recordIfUngated   func(term uint64) error
+	recordIfUngated   func(term uint64) error // records that the API may have answered without the standbys
 	hasKernelFence    func() bool
 	muteAPI           func() error
-	removeKernelRules func(stopped bool) error // of the gate and the kernel fence; stopped = the control plane has stopped
+	removeKernelRules func(stopped bool) error // gate and kernel fence; stopped = the control plane has stopped
 }
 
 // New returns the fence of this host for the lease file at leasePath. It prints what it does to out.
@@ -55,7 +55,7 @@ func New(leasePath string, m *systemd.Manager, out io.Writer) *Fence {
 		muteAPI:           gate.Mute,
 		removeKernelRules: func(stopped bool) error { return errors.Join(gate.Open(stopped), gate.Lift(stopped)) },
 	}
-	if !f.watched { // the kernel's rules belong to another lease
+	if !f.watched { // the kernel's rules belong to the default lease file, so leave them alone
 		f.muteAPI = func() error { return nil }
 		f.removeKernelRules = func(bool) error { return nil }
 	}
@@ -70,7 +70,8 @@ func (f *Fence) mayOutlastLease(lease leasefile.Lease, now time.Duration) bool {
 
 // Run is called when an agent has ended. It stops the control plane if the lease has ended and the control plane may not
 // outlast it. Otherwise it silences the API, whose writes nobody replicates now, and makes sure that the lease is watched.
-// With immediately set, it stops a control plane whose lease has ended without any wait, and leaves any other alone.
+// In a paused cluster it only removes the kernel's rules. With immediately set, it stops the control plane if the
+// lease has ended, even one that may outlast it, and does nothing if the lease is still valid.
 func (f *Fence) Run(ctx context.Context, immediately bool) error {
 	lease, leased, err := f.readLease()
 	if !leased {
@@ -99,7 +100,7 @@ func (f *Fence) Run(ctx context.Context, immediately bool) error {
 		}
 		f.printError(err)
 	}
-	// No other process would stop the control plane.
+	// The lease watch does not run for this lease, so wait here, even if ctx ends, and stop the control plane in time.
 	ctx = context.WithoutCancel(ctx)
 	wait.For(ctx, lease.StopAt()-f.clock())
 	return f.Run(ctx, true)
@@ -115,13 +116,14 @@ func (f *Fence) RunByHand(ctx context.Context, immediately bool) error {
 	return f.Run(ctx, immediately)
 }
 
-// flushPoll is how long a control plane without a lease may be heard after another program has flushed the firewall.
+// flushPoll is how often Watch checks the kernel fence while the control plane outlasts its lease. If another program
+// flushes the firewall, the API is no longer silenced, and this is how long that can go unnoticed.
 const flushPoll = 100 * time.Millisecond
 
 // Watch stops the control plane when the lease is not renewed in time. It returns when there is no lease.
 func (f *Fence) Watch(ctx context.Context) error {
 	for {
-		now := f.clock() // before the file, or a stall in between would outdate a lease that is being renewed
+		now := f.clock() // read before the file: otherwise a stall in between makes a renewed lease look expired
 		lease, leased, err := f.readLease()
 		if !leased {
 			return err
@@ -129,7 +131,7 @@ func (f *Fence) Watch(ctx context.Context) error {
 		pause := lease.StopAt() - now
 		switch {
 		case lease.Deadline == leasefile.Forever:
-			pause = lease.TTL / 2 // sooner than the first stop after a resume
+			pause = lease.TTL / 2 // paused: wake before the first lease after a resume can need a stop
 		case pause <= 0 && f.mayOutlastLease(lease, now):
 			pause = flushPoll
 		case pause <= 0:
@@ -146,7 +148,7 @@ func (f *Fence) Watch(ctx context.Context) error {
 	}
 }
 
-// Preload keeps the code for a stop in memory, so that a stalled disk is not asked for it. It locks each memory page
+// Preload keeps the code for a stop in memory, so that a stalled disk cannot delay it. It locks each memory page
 // that the process touches, and then runs that code on a unit that does not exist. To lock the whole binary would read
 // it from the card during a failover.
 func (f *Fence) Preload(ctx context.Context) {
@@ -190,7 +192,7 @@ func releaseVIP(ip netip.Addr) error {
 // it removes the virtual IP, the kernel's rules and the lease file, unless an agent has renewed the lease meanwhile.
 func (f *Fence) Stop(ctx context.Context, lease leasefile.Lease) error {
 	fmt.Fprintf(f.out, "fence: the lease of term %d ends: stopping %s\n", lease.Term, strings.Join(lease.Units, ", "))
-	var recording sync.WaitGroup // beside the stop, which must not wait for nftables
+	var recording sync.WaitGroup // runs concurrently, since the stop must not wait for nftables
 	recording.Go(func() { f.printError(f.recordIfUngated(lease.Term)) })
 	defer recording.Wait()
 	units := controlplane.New(controlplane.Config{Units: lease.Units, Manager: f.systemd})
@@ -203,7 +205,7 @@ func (f *Fence) Stop(ctx context.Context, lease leasefile.Lease) error {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		err = units.Kill(ctx)
-		f.releaseAddress(lease) // a killed process may wait for its disk for long
+		f.releaseAddress(lease) // now, since a killed process may hang on its disk for a long time
 		if err != nil {
 			return fmt.Errorf("fence: %w", err)
 		}

@@ -16,8 +16,9 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// A k3s server contains its host's kubelet, and the agent starts the one of a standby. So a candidate whose agent is down
-// would stop being a Node, and Kubernetes would take its sound pods out of their Services.
+// A k3s server includes its host's kubelet. On a standby, relevo's agent starts the standby units to run a kubelet.
+// Without this file, a former master whose agent is down would have no kubelet, and Kubernetes would take its
+// healthy pods out of their Services.
 
 const (
 	// agentPatience is how long an agent that systemd is starting has to become ready. The node controller waits
@@ -29,24 +30,25 @@ const (
 	slowPoll     = 10 * time.Second
 )
 
-// StartWorker has [KeepNodeRunning] run in its unit. systemd refuses that during a shutdown, and if there is nothing to do.
+// StartWorker starts the unit that runs [KeepNodeRunning]. It ignores errors: systemd refuses the start during a
+// shutdown, and if there is nothing to do.
 func (f *Fence) StartWorker(ctx context.Context) {
 	if !f.watched {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second) // systemd goes on with the job
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second) // the start continues after that
 	defer cancel()
 	_ = f.systemd.Start(ctx, host.WorkerUnit)
 }
 
 // worker does for a candidate what its agent would: it starts the standby units once another host is the master.
 type worker struct {
-	leasePath string // of the lease
+	leasePath string
 	clock     func() time.Duration
 	systemd   controlplane.Manager
 	units     takeover.ControlPlane
 	log       *slog.Logger
-	// vipIsElsewhere reports whether another host has the virtual IP; nil = there is no such address.
+	// vipIsElsewhere reports whether another host has the virtual IP; nil = the cluster has no virtual IP.
 	vipIsElsewhere func(context.Context) bool
 }
 
@@ -102,8 +104,9 @@ func (w worker) run(ctx context.Context) {
 	}
 }
 
-// isStandby reports whether the control plane has stopped here and runs elsewhere. If a silenced control plane still
-// waits here although another host has the virtual IP, it has the lease watch stop it: this host's kubelet uses that API.
+// isStandby reports whether the control plane has stopped here and, if there is a virtual IP, another host has that.
+// It has a side effect. If a silenced control plane outlasts its lease here although another host has the virtual IP,
+// isStandby has the lease watch stop it: this host's kubelet would keep using the silent API.
 func (w worker) isStandby(ctx context.Context) bool {
 	lease, err := leasefile.Read(w.leasePath)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -12,8 +12,8 @@ import (
 	"relevo.dev/relevo/agent/cluster/rpc"
 )
 
-// PathAcknowledge is the call that acknowledges the losses which a member reports at that moment. The term in the
-// replicated state would also cover a loss that is found later, and that nobody has seen.
+// PathAcknowledge is the call that acknowledges the losses which a member reports at that moment. The acknowledged term
+// in the replicated state is not used for this: it would also cover a loss that is found later, which nobody has seen.
 const PathAcknowledge = "/v1/losses/acknowledge"
 
 type acknowledgeReply struct {
@@ -40,6 +40,7 @@ func (l *Ledger) handleAcknowledge(_ context.Context, from string, _ cluster.Emp
 
 // AcknowledgeAll acknowledges the losses of all live candidates. It returns clauses to append to the command's answer.
 func (l *Ledger) AcknowledgeAll(ctx context.Context) string {
+	// An empty View has no master, so Standbys lists all live candidates.
 	nodes := slices.DeleteFunc(l.cluster.Standbys(cluster.View{}), l.cluster.Roster().WasRemoved)
 	results := make([]string, len(nodes))
 	var wg sync.WaitGroup

@@ -10,17 +10,18 @@ import (
 )
 
 // needsReport reports whether an old database has writes that a client may have seen acknowledged, and that no operator
-// chose to roll back. ungatedTerm is a term in which this host may have bypassed its confirmers.
+// chose to roll back. ungatedTerm is a term in which this host may have answered without waiting for its standbys.
 func needsReport(database lost.Kept, history []quorum.Change, ungatedTerm uint64) bool {
 	if !database.Lost() || offReport {
 		return false
 	}
 	i := slices.IndexFunc(history, func(change quorum.Change) bool { return change.Term == database.Term })
-	if i < 0 || database.Rewound { // the history shows only how a term began
+	if i < 0 || database.Rewound { // the history cannot clear a term that it lacks, or a loss within a term
 		return true
 	}
 	change := history[i]
-	// The arbiter assumes that a holder which follows itself still has what it wrote.
+	// The arbiter's note that a change lost no write does not count after ungatedTerm. Nor does it count if the holder
+	// succeeded itself: the arbiter only assumes that such a holder still has what it wrote.
 	followsUngatedTerm := database.Term == ungatedTerm+1
 	lossless := !followsUngatedTerm && change.Holder != change.Previous && slices.Contains(change.Notes, lease.LosslessNote(change.Holder))
 	return !lossless && !legacy.IsRestore(change.Reason, change.Notes, change.Holder)

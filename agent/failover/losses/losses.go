@@ -1,6 +1,6 @@
-// Package losses reports the writes that this host has set aside and the master lacks, until an operator acknowledges
-// them. It reads the old databases when this host has caught up with a master or become one. It writes losses.json,
-// and pins those databases.
+// Package losses reports lost writes until an operator acknowledges them. Those are writes that the master lacks, in an
+// old database that this host has set aside. The package scans the old databases when this host has caught up with a
+// master or become one. It lists the losses in losses.json, and pins their databases so that they are not pruned.
 package losses
 
 import (
@@ -27,13 +27,13 @@ import (
 
 const (
 	maxFile   = 1 << 20
-	maxClosed = 32 // entries that only keep a database from being reported again
+	maxClosed = 32 // see dropOldestClosed; a closed entry only keeps its database from being reported again
 )
 
 // entry describes an old database with lost writes. Its newest revision identifies it, since a promotion renames it.
 type entry struct {
 	lost.Kept
-	Objects      int  `json:"objects"` // without those that Kubernetes rewrites by itself
+	Objects      int  `json:"objects"` // changed objects, except those that Kubernetes rewrites by itself
 	Acknowledged bool `json:"acknowledged,omitempty"`
 }
 
@@ -51,7 +51,7 @@ type Ledger struct {
 
 	entries atomic.Pointer[[]entry] // never changed in place, so that status waits for no disk
 	mu      sync.Mutex              // held during an update
-	saved   []entry
+	saved   []entry                 // the content of losses.json
 }
 
 // New makes a Ledger. h is nil on a host that is no candidate.
@@ -82,7 +82,7 @@ func (l *Ledger) Run(ctx context.Context) error {
 	var scanned readiness.History
 	for l.kept != nil && ctx.Err() == nil {
 		history, changed := l.readiness.History()
-		// A change ends the scan: a promotion needs the databases for itself.
+		// A change of the history cancels the scan: a promotion needs the databases for itself.
 		scanCtx, cancel := context.WithCancel(ctx)
 		var wg sync.WaitGroup
 		if history.Term != 0 && history != scanned {
@@ -125,7 +125,7 @@ func (l *Ledger) scanUntilDone(ctx context.Context, history readiness.History) b
 			return true
 		}
 		pause := retry.Next()
-		if pause > time.Minute { // until then the replica may just not be on disk yet
+		if pause > time.Minute { // early failures may only mean that the replica is not on disk yet
 			l.cluster.Log.Warn("cannot find out whether writes were lost", "retry", pause, "err", err)
 		}
 		if !wait.For(ctx, pause) {

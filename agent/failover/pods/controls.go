@@ -2,5 +2,6 @@
 
 package pods
 
-// isSwitchedOff reports whether a protection is switched off, which only a test build (-tags mutants) can do.
+// isSwitchedOff is always false in a normal build. Mutation tests (-tags mutants) switch off the named protection, to
+// show that a test notices.
 func isSwitchedOff(string) bool { return false }

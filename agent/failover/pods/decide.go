@@ -13,10 +13,10 @@ import (
 
 // evidence is what the master knows about a suspected host.
 type evidence struct {
-	paused  bool
+	paused  bool // the cluster is paused
 	planned bool // the host announced a reboot, or that its agent stops
 	deposed bool // it was the master until its lease ran out
-	spared  bool // it had a final verdict, and its kubelet has not renewed since
+	spared  bool // its pods were left to Kubernetes, and its kubelet has not renewed since
 
 	leaseAge      time.Duration // since its kubelet renewed the Node lease
 	leaseDuration time.Duration // 0 = not known
@@ -25,7 +25,7 @@ type evidence struct {
 	voters    int
 	witnesses int // voters that reach neither its agent nor its kubelet
 
-	nodes      int
+	nodes      int // Nodes in service, see countOutage
 	othersDown int // other Nodes that a voter or Kubernetes finds unreachable
 }
 
@@ -43,8 +43,8 @@ const (
 	noNode      verdict = "the host has no Node with a kubelet"
 )
 
-// isFinal reports whether a verdict holds until the host is back. If those verdicts were revised, the slowest host
-// would count as lost when many return, or when a pause ends.
+// isFinal reports whether a verdict leaves the host's pods to Kubernetes until the host is back. If such a verdict
+// were revised, the slowest host would count as lost when many hosts return, or when a pause ends.
 func (v verdict) isFinal() bool {
 	return slices.Contains([]verdict{paused, planned, manyDown, spared, noNode}, v)
 }
@@ -80,7 +80,8 @@ func decideVerdict(e evidence) verdict {
 const outageWindow = 5 * time.Minute
 
 // countOutage returns how many Nodes were in service until a suspect fell silent at since, and how many of the others
-// are down. A Node that is long dead says nothing about a failed switch, and its pods have been replaced already.
+// are down. unreachable has the Nodes that a voter cannot reach. A Node that is long dead is not counted: it is no
+// sign of a common cause such as a failed switch, and its pods have been replaced already.
 func countOutage(nodes []kube.Node, suspect string, unreachable map[string]bool, since time.Time) (inService, othersDown int) {
 	for _, node := range nodes {
 		if node.Name == suspect && !node.SilentSince.IsZero() && node.SilentSince.Before(since) {
@@ -101,8 +102,9 @@ func countOutage(nodes []kube.Node, suspect string, unreachable map[string]bool,
 	return inService, othersDown
 }
 
-// isLeaseOverdue reports whether the kubelet has missed a renewal, which is due after a quarter of the lease. The time without
-// an API does not count. A deposed master has missed a whole lease of relevo already, so it gets no more time.
+// isLeaseOverdue reports whether the kubelet has missed a renewal of its Node lease, which is due after a quarter of
+// that lease. The time without an API does not count. A deposed master has already missed a whole master lease, so it
+// is overdue at once, unless its kubelet has renewed with this master.
 func (e evidence) isLeaseOverdue() bool {
 	if e.deposed && e.leaseAge >= e.serving {
 		return true
@@ -117,8 +119,8 @@ var statelessVolumes = []string{"name", "configMap", "secret", "projected", "dow
 // defaultToleration is how long Kubernetes leaves a pod on an unreachable Node.
 const defaultToleration = 5 * time.Minute
 
-// ReasonToKeep returns why a pod of a lost host is left to Kubernetes; "" = it may be replaced now. The host may only be cut
-// off, so the pod must bear running beside its replacement. set is nil if the pod has no ReplicaSet.
+// ReasonToKeep returns why a pod of a lost host is left to Kubernetes; "" = it may be replaced now. The host may only
+// be cut off, so it must be safe for the pod to run beside its replacement. set is nil if the pod has no ReplicaSet.
 func ReasonToKeep(pod kube.NodePod, set *kube.ReplicaSet) string {
 	switch {
 	case isSwitchedOff("data"):
@@ -146,7 +148,7 @@ func ReasonToKeep(pod kube.NodePod, set *kube.ReplicaSet) string {
 	return ""
 }
 
-// readsTimeZone reports whether a volume is the host's time zone, which no container can write to.
+// readsTimeZone reports whether a volume is a hostPath with the host's time zone, and all containers mount it read-only.
 func readsTimeZone(spec kube.Placement, volume map[string]json.RawMessage) bool {
 	var name string
 	var hostPath struct{ Path string }

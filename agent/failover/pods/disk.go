@@ -16,8 +16,8 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// The kubelet of a host whose disk has failed may go on from memory. It would undo a condition within seconds, so its
-// Node gets a taint. The master removes that when the host reports a sound disk.
+// The kubelet of a host whose disk has failed may keep running from memory. It would reset a changed Node condition
+// within seconds, so its Node gets a taint instead. The master removes the taint when the host reports a sound disk.
 
 // schedulerDelay lets the scheduler see the taint before it places a replacement.
 const schedulerDelay = time.Second
@@ -31,7 +31,7 @@ func (m *Mover) watchDisks(ctx context.Context) {
 	changes := m.cluster.Pool.Watch()
 	defer m.cluster.Pool.Unwatch(changes)
 	retry := wait.Backoff{First: time.Second, Longest: 30 * time.Second}
-	var settled map[string]bool // the disks for which all is done
+	var settled map[string]bool // disks as of the last successful reconcileDisks; nil = none
 	tainted := true             // an earlier master may have left a taint
 	for ctx.Err() == nil {
 		disks := m.diskFailuresInGossip()

@@ -15,14 +15,15 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// The losses are stored in a ConfigMap. Raft's state can get no new field, and a term has room for few notes.
+// The history of lost hosts is stored in a ConfigMap, because raft's state cannot get a new field, and the record of
+// a term has room for only a few notes.
 const (
 	recordName  = "relevo-lost-hosts"
 	recordPath  = kube.CoreV1 + "/namespaces/kube-system/configmaps/" + recordName
 	recordKey   = "losses"
-	maxLosses   = 20
-	maxKeptPods = 20
-	maxServing  = 100
+	maxLosses   = 20  // entries in the history
+	maxKeptPods = 20  // in one entry's Kept
+	maxServing  = 100 // in one entry's Serving
 )
 
 // Losses asks the master for the lost hosts, newest first. It returns none if no master answers.
@@ -82,7 +83,7 @@ func (m *Mover) storeLoss(ctx context.Context, client Kubernetes, loss api.HostL
 	return m.updateLosses(ctx, client, func(losses []api.HostLoss) []api.HostLoss { return withLoss(losses, loss) })
 }
 
-// RecordFence records in the history that a host is silent for good, and all its pods are deleted.
+// RecordFence records in the history that the host fence has silenced a host, and that all its pods are deleted.
 func (m *Mover) RecordFence(ctx context.Context, host string, lastHeard time.Time) error {
 	client, err := m.connect()
 	if err != nil {
@@ -94,8 +95,8 @@ func (m *Mover) RecordFence(ctx context.Context, host string, lastHeard time.Tim
 	})
 }
 
-// withLoss returns losses with loss added at the front, or in place of the entry for the same absence. That entry may
-// have been made for the host's fence, whose time is kept. At most maxLosses remain.
+// withLoss returns losses with loss added at the front, or in place of the entry for the same absence. If withFence
+// made or marked that entry, its FencedAt is kept. At most maxLosses remain.
 func withLoss(losses []api.HostLoss, loss api.HostLoss) []api.HostLoss {
 	i := slices.IndexFunc(losses, func(l api.HostLoss) bool { return l.Node == loss.Node && l.At.Equal(loss.At) })
 	if i < 0 {
@@ -109,8 +110,8 @@ func withLoss(losses []api.HostLoss, loss api.HostLoss) []api.HostLoss {
 	return losses
 }
 
-// withFence returns losses with the host's loss since lastHeard marked as fenced at now. It adds that loss if there is
-// none, as when a host does not boot after a blackout.
+// withFence returns losses with FencedAt set to now in the host's entry that is newer than lastHeard. It adds an entry
+// if there is none, as when a host does not boot after a blackout.
 func withFence(losses []api.HostLoss, host string, lastHeard, now time.Time) []api.HostLoss {
 	i := slices.IndexFunc(losses, func(l api.HostLoss) bool { return l.Node == host && l.At.After(lastHeard) })
 	if i < 0 {

@@ -12,7 +12,7 @@ import (
 type Outlook struct {
 	At        time.Time
 	Master    string
-	NoStandby string // why none would take over; "" = one would
+	NoStandby string // why no standby would take over; "" = one would
 	Voters    int
 	Voting    []string // the voters that could vote now
 	Paused    bool
@@ -33,13 +33,13 @@ func (o Outlook) WhyNoMaster(host string) string {
 	return ""
 }
 
-// WhyNotLost returns why the master would not declare the host of a Node lost, and leave its pods to Kubernetes. It
-// returns "" if it would.
+// WhyNotLost returns why the master would leave a Node's pods to Kubernetes if its host failed now. It returns "" if
+// the master would declare the host lost.
 func (o Outlook) WhyNotLost(node string) string {
 	if o.Disabled {
 		return "candidate.pod_failover is off on the master"
 	}
-	// The evidence of a host that has really failed.
+	// Made-up evidence of a host that has really failed: a long overdue lease, and all voters as witnesses.
 	e := evidence{
 		paused:    o.Paused,
 		leaseAge:  time.Hour,

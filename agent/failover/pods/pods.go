@@ -2,8 +2,10 @@
 //
 // Gossip or a failover raises a suspicion. The master then reads the Node lease and asks the voters (witness.go),
 // decides (decide.go, pure), does early what Kubernetes would do minutes later (suspect.go, replace.go), and records it
-// (history.go). That leaves nothing behind that it would have to undo, and never claims that a host is off. disk.go
+// (history.go). The master has nothing to undo when the host returns, and never claims that a host is off. disk.go
 // handles the pods of a host that still answers, but whose disk has failed.
+//
+// A witness is a voter that cannot reach a host. A deposed master is the previous one, if its lease ran out.
 package pods
 
 import (
@@ -61,15 +63,16 @@ type Mover struct {
 	simulated Kubernetes
 	phases    <-chan struct{}
 
-	// spared has, by host, the renewal of its Node lease at a final verdict. Gossip cannot tell when that absence ends:
-	// a member that returns from a partition spreads old news, which revives dead hosts for a while.
+	// spared maps a host whose pods were left to Kubernetes to the RenewTime of its Node lease at that moment. A new
+	// RenewTime ends the absence. Gossip cannot tell that: a member that returns from a partition spreads old news,
+	// which makes dead hosts look alive for a while.
 	spared sync.Map
-	// judged has, by host, the suspect that this master has last given a verdict.
+	// judged maps a host to the *suspect with this master's latest verdict on it.
 	judged sync.Map
 	// blocked has, by host, the [api.Problem] of a webhook that blocks the failover of its pods.
 	blocked sync.Map
 
-	surveying chan struct{} // held during a survey, so that suspects share one
+	surveying chan struct{} // a lock, held during a survey so that suspects share its result
 	survey    atomic.Pointer[survey]
 
 	evacuations sync.WaitGroup // watchDisks waits for them
@@ -96,7 +99,8 @@ func (m *Mover) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathLosses, m.handleLosses)
 }
 
-// connect returns a client for this master's API, which the caller closes. In a simulation without one it fails for good.
+// connect returns a client for this master's API, which the caller closes. In a simulation without a simulated API it
+// returns a permanent error.
 func (m *Mover) connect() (Kubernetes, error) {
 	if m.simulated != nil {
 		return m.simulated, nil
@@ -107,7 +111,8 @@ func (m *Mover) connect() (Kubernetes, error) {
 	return kube.OpenMaster(m.cluster.Config.Candidate.ControlPlane.API)
 }
 
-// CheckLost returns nil if this master has found a host lost, and it has not been back since; else why not.
+// CheckLost returns nil if this master has found a host lost, the host has not been back since, and the cluster is not
+// paused. Otherwise the error says why the host does not count as lost.
 func (m *Mover) CheckLost(host string) error {
 	outcome := unconfirmed
 	if stored, found := m.judged.Load(host); found {
@@ -171,7 +176,8 @@ func (m *Mover) runPhase(ctx context.Context) {
 	}
 }
 
-// awaitAPI returns when the promotion ends or the API serves. k3s serves for seconds before it reports that to systemd.
+// awaitAPI returns when the promotion ends or the API serves, which with k3s is seconds earlier. Meanwhile it keeps
+// asking the voters about a deposed master.
 func (m *Mover) awaitAPI(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -205,7 +211,7 @@ func (m *Mover) watchMembers(ctx context.Context) {
 	changes := m.cluster.Pool.Watch()
 	defer m.cluster.Pool.Unwatch(changes)
 	servingSince := time.Now()
-	// After a failover the API may be back before gossip has given the old master up.
+	// After a failover the API may be back before gossip marks the old master as failed, so ask the voters.
 	deposed := m.deposedMaster()
 	if deposed != "" && m.surveyVoters(ctx, surveyMaxAge).witnesses[deposed] == 0 {
 		deposed = ""

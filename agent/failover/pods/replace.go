@@ -12,20 +12,21 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// concurrentPods are replaced at once, so that their writes share the wait for the disk and the standbys.
+// concurrentPods is how many pods are replaced at once, so that their writes share the wait for the disk and the standbys.
 const concurrentPods = 8
 
 // isControlPlaneStarting reports whether this master's promotion has not ended. Its API may serve already, but the
 // controllers are seconds away.
 func (m *Mover) isControlPlaneStarting() bool { return m.cluster.Phase() == lease.Promoting }
 
-// replaceBeforeControllers taints the Node of a deposed master without waiting for the new master's controllers. If the
-// control plane was still starting, no scheduler can miss that taint, so it also replaces the pods, and done is true.
-// The scheduler and the kubelets then work seconds before the ReplicaSet controller, so relevo creates the pods itself.
+// replaceBeforeControllers taints the Node of a deposed master without waiting for the new master's controllers.
+// starting means that the control plane was still starting, so that its scheduler cannot miss the taint. In that case,
+// if the Node is tainted, it also replaces the pods and returns done. It creates the new pods itself, since the
+// scheduler and the kubelets work seconds before the ReplicaSet controller does.
 func (s *suspect) replaceBeforeControllers(ctx context.Context, starting bool) (done bool, err error) {
 	limited, cancel := context.WithTimeout(ctx, taintTimeout)
 	defer cancel()
-	tainted, _ := s.client.Taint(limited, s.node.Name) // a webhook may not be reachable yet; awaitTaint reports what lasts
+	tainted, _ := s.client.Taint(limited, s.node.Name) // a webhook may not be up yet; awaitTaint reports a lasting error
 	if !tainted || !starting {
 		return false, nil
 	}
@@ -103,7 +104,7 @@ func (s *suspect) recordReplaced(pod kube.NodePod) {
 		return // a replacement that was scheduled to the lost host
 	}
 	s.loss.Replaced++
-	// A pod that was broken before is not waited for. If all were marked already, each may have been ready.
+	// Wait only for pods that were ready. If none was seen ready, all may have been marked unready earlier: wait for each.
 	if s.wasReady[pod.UID] || len(s.wasReady) == 0 {
 		s.awaited[pod.Namespace] = append(s.awaited[pod.Namespace], pod.Owner.Name)
 	}

@@ -26,11 +26,11 @@ const (
 type suspect struct {
 	*Mover
 	member       gossip.Member
-	deposed      bool
-	since        time.Time
-	servingSince time.Time
-	failed       atomic.Bool // in gossip
-	returned     atomic.Bool
+	deposed      bool                    // it was the master until its lease ran out
+	since        time.Time               // when the suspicion began
+	servingSince time.Time               // when this master's API began to serve
+	failed       atomic.Bool             // gossip shows the host as failed
+	returned     atomic.Bool             // this absence is over
 	outcome      atomic.Pointer[verdict] // for [Mover.CheckLost]
 
 	client    Kubernetes
@@ -38,20 +38,21 @@ type suspect struct {
 	renewTime string    // of the Node lease
 	renewSeen time.Time // when that value was first read
 	verdict   verdict
-	loss      api.HostLoss
+	loss      api.HostLoss        // the entry for the history; At is zero until the pods are withdrawn
 	awaited   map[string][]string // by namespace, the controllers that need a ready pod
-	wasReady  map[string]bool     // by UID
+	wasReady  map[string]bool     // by UID, the pods that were ready when they were withdrawn
 
-	creating     bool // relevo creates the replacements
-	lostSince    time.Time
-	original     []kube.NodePod // before the first deletion
+	creating     bool           // relevo creates the replacements, see replaceBeforeControllers
+	lostSince    time.Time      // when the pods were withdrawn from the endpoints
+	original     []kube.NodePod // the Node's pods before the first deletion
 	nextReplace  time.Time      // see replaceIfBlocked
 	replacePause time.Duration
 }
 
 // run judges the suspect until there is a final verdict. If the host is lost, it fails its pods over and records that.
 func (s *suspect) run(ctx context.Context) {
-	// Gossip may never give a deposed master up. Its next absence is a new one then.
+	// Gossip may never mark a deposed master as failed, and then reports no return either. End its absence here in
+	// that case, so that a later failure starts a new suspect.
 	defer func() { s.returned.CompareAndSwap(false, s.deposed && !s.failed.Load()) }()
 	connect := func() (err error) {
 		if s.client, err = s.connect(); err != nil {
@@ -79,9 +80,9 @@ func (s *suspect) run(ctx context.Context) {
 	s.poll(ctx, s.gossipCaughtUp)
 }
 
-// gossipCaughtUp reports whether this suspect can end. The verdict on a deposed master has to be kept until gossip has
-// given the host up, or it is back. Gossip's report would otherwise count as a new absence, and the host's volumes would
-// wait for a second verdict.
+// gossipCaughtUp reports whether this suspect can end. The verdict on a deposed master has to be kept until gossip marks
+// the host as failed, or the host is back. Gossip's late report would otherwise count as a new absence, and the host's
+// volumes would wait for a second verdict.
 func (s *suspect) gossipCaughtUp(ctx context.Context) (bool, error) {
 	if !s.deposed || s.failed.Load() || s.returned.Load() {
 		return true, nil
@@ -101,9 +102,9 @@ func (s *suspect) recordLoss(ctx context.Context) {
 	s.poll(ctx, s.saveLoss)
 }
 
-// poll repeats step, ever more slowly, and reports whether it got done without an error. It gives up after
-// defaultToleration, when Kubernetes acts by itself. That time starts again whenever a webhook blocks the step, since
-// the webhook blocks Kubernetes too.
+// poll repeats step, ever more slowly, and reports whether it got done without an error. It gives up defaultToleration
+// after the suspicion began, when Kubernetes acts by itself. That time starts again whenever a webhook blocks the
+// step, since the webhook blocks Kubernetes too.
 func (s *suspect) poll(ctx context.Context, step func(context.Context) (done bool, err error)) bool {
 	lastBlocked := s.since
 	for {
@@ -149,7 +150,7 @@ func (s *suspect) advanceFailover(ctx context.Context) (done bool, err error) {
 		}
 		return s.replaceBeforeControllers(ctx, starting)
 	}
-	// The scheduler goes by the taint, and could choose the lost host again until that is there.
+	// Unheard means that the Node has the unreachable taint. Until then the scheduler could choose the lost host again.
 	if !s.node.Unheard {
 		return false, s.awaitTaint(ctx)
 	}
@@ -177,7 +178,7 @@ func (s *suspect) judgeWith(ctx context.Context, votes survey) (verdict, error) 
 		return "", err
 	}
 	s.node = NodeOf(s.member, names, nodes)
-	if s.node.Architecture == "" { // no kubelet has ever reported, so none would undo a mark
+	if s.node.Architecture == "" { // no kubelet has ever reported, so none would mark the Node as ready again
 		return noNode, nil
 	}
 	serving := time.Since(s.servingSince)
@@ -217,7 +218,7 @@ func (s *suspect) judgeWith(ctx context.Context, votes survey) (verdict, error) 
 
 // observeLeaseAge returns the time since the kubelet renewed its Node lease, and remembers when it first saw that
 // renewal. It does not depend on the kubelet's clock: the API server, which stamps the write, shares this host's clock.
-// If that is set back, the time for which the lease was seen unchanged still grows.
+// In case that clock is set back, the result is at least the time for which the lease was seen unchanged.
 func (s *suspect) observeLeaseAge(lease kube.NodeLease) time.Duration {
 	if s.renewSeen.IsZero() || lease.RenewTime != s.renewTime {
 		s.renewTime = lease.RenewTime
@@ -289,7 +290,7 @@ func (s *suspect) refuseConnections(pods []kube.NodePod) {
 	}
 }
 
-// recordServing records the controller of a ready pod, so that the loss can be blamed if the next pod does not start.
+// recordServing records the controller of a ready pod, so that a failed replacement can be attributed to this loss.
 func (s *suspect) recordServing(pod kube.NodePod) {
 	owner := pod.Namespace + "/" + pod.Owner.Name
 	if pod.Ready && pod.Owner.Name != "" && len(s.loss.Serving) < maxServing && !slices.Contains(s.loss.Serving, owner) {

@@ -27,9 +27,9 @@ func (s *suspect) awaitTaint(ctx context.Context) error {
 	return s.replaceIfBlocked(ctx, err)
 }
 
-// replaceIfBlocked deletes the suspect's pods if a webhook has caused err. It returns the error of that, or else err.
-// The scheduler may put replacements on the untainted Node, so the deletion is repeated. Each deleted pod stays until
-// the host is back, so the pauses between deletions double.
+// replaceIfBlocked deletes the suspect's pods if a webhook has caused err. It returns the deletion's error, or else err.
+// The scheduler may put replacements on the untainted Node, so later calls delete again. Each deleted pod remains as
+// Terminating until the host is back, so the pauses between deletions double.
 func (s *suspect) replaceIfBlocked(ctx context.Context, err error) error {
 	if kube.WebhookOf(err) == nil || time.Now().Before(s.nextReplace) {
 		return err

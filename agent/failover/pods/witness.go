@@ -63,8 +63,9 @@ func (m *Mover) probeMembers(ctx context.Context) (report witnessReport) {
 	return report
 }
 
-// isUnreachable reports whether nothing answers at any of the ports. A refusal is an answer: the kernel sends it, however
-// busy the host is, and pods outlive their kubelet. A fault of this host, such as a missing route, proves nothing.
+// isUnreachable reports whether nothing answers at any of the ports. A refused connection counts as an answer: the
+// host's kernel still runs, and so may its pods, even without a kubelet. After a local error, such as a missing route,
+// it also returns false, since that proves nothing about the other host.
 func (m *Mover) isUnreachable(ctx context.Context, addr string, ports ...string) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -33,7 +33,7 @@ const (
 // CheckRequest asks a standby to begin a check, or, with an ID, for the result of that check.
 type CheckRequest struct {
 	Kind CheckKind `json:"kind"`
-	Keep bool      `json:"keep,omitempty"` // keep a replica that is wrong
+	Keep bool      `json:"keep,omitempty"` // do not copy a wrong replica again
 	By   string    `json:"by,omitempty"`   // the person or program that asks
 	ID   uint64    `json:"id,omitempty"`
 }
@@ -42,7 +42,7 @@ type CheckRequest struct {
 type CheckReply struct {
 	ID   uint64 `json:"id"`
 	Over bool   `json:"over,omitempty"`
-	// Blocker says what keeps the host from taking over whatever the results are; "" = nothing is known.
+	// Blocker says what keeps the host from taking over, even if the check has passed; "" = nothing is known.
 	Blocker string `json:"blocker,omitempty"`
 	Results
 }
@@ -64,15 +64,16 @@ func (r *Results) SetNode(node string) {
 	}
 }
 
-// checkState tracks the checks of this host. The IDs of an agent are greater than those of the agent before it.
+// checkState tracks the checks of this host. IDs count up from the agent's start time, so they reveal a request for
+// a check that an earlier agent began.
 type checkState struct {
 	mu        sync.Mutex
 	last      Results
-	firstID   uint64 // the agent's first check has the next one
+	firstID   uint64 // this agent's first check has firstID+1
 	lastID    uint64 // of the newest check
 	running   bool   // the newest check is not over
 	abortedID uint64 // the ID of the last check that ended without a result
-	// preempt is closed to end the newest check, if the schedule began it; nil = an operator did.
+	// preempt is closed to cancel the newest check. It is nil if an operator began that check, which cannot be preempted.
 	preempt chan struct{}
 	jobs    chan checkJob // nil = this host keeps no replica
 }
@@ -119,8 +120,8 @@ func (c *Checker) checkProgress(in CheckRequest) (CheckReply, error) {
 	return reply, nil
 }
 
-// beginCheck queues a check and returns its ID. An operator's check preempts one of the schedule, which comes again
-// later. Any other check that is under way is an error.
+// beginCheck queues a check and returns its ID. An operator's check cancels a scheduled check that is under way. In all
+// other cases it is an error if a check is under way.
 func (c *Checker) beginCheck(in CheckRequest, byOperator bool) (CheckReply, error) {
 	state := &c.checks
 	state.mu.Lock()
@@ -135,7 +136,7 @@ func (c *Checker) beginCheck(in CheckRequest, byOperator bool) (CheckReply, erro
 	case state.running:
 		close(state.preempt)
 		select {
-		case <-state.jobs: // it had not begun
+		case <-state.jobs: // the preempted check was still queued
 		default:
 		}
 	}

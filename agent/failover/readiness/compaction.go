@@ -22,7 +22,7 @@ const compactionLimit = 15 * time.Minute
 const neverCompactedRevisions = 1000
 
 // isUncompacted reports whether kine's compaction mark is still where the last promotion put it when it raised the
-// revisions, although there are enough newer revisions to compact.
+// revisions (the Gap of the last fork), although there are enough newer revisions to compact.
 func isUncompacted(p revlog.Position) bool {
 	if len(p.Notes.Forks) == 0 {
 		return false

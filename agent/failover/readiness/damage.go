@@ -12,15 +12,16 @@ import (
 
 const (
 	startCheckLimit = 30 * time.Second
-	// A check of a running datastore may hold up kine's writers. So it is short, and needs a sign of damage.
+	// A check of a running datastore may hold up kine's writers. So it is short, and runs only after a sign of damage.
 	liveCheckLimit = 10 * time.Second
 	recheckAfter   = time.Minute
-	// idleRevisionLimit is twice the interval at which an API server renews its own lease.
+	// idleRevisionLimit is how long the revision may stay the same before that is a sign of damage. It is twice the
+	// interval at which an API server renews its own lease, which is a write.
 	idleRevisionLimit = 20 * time.Second
 )
 
-// Damage describes what is damaged in the data that this host served last; "" = nothing is known. SQLite also calls a
-// file on a failed disk malformed, which is another problem.
+// Damage describes what is damaged in this host's data, if it served last; "" = nothing is known. It also returns ""
+// while a disk has failed: SQLite calls a file on such a disk malformed, and the disk is reported separately.
 func (c *Checker) Damage() string {
 	if found := c.damage.Load(); found != nil && c.servedLast() && c.cluster.DiskFailure() == nil {
 		return *found
@@ -39,7 +40,8 @@ func (c *Checker) CheckBeforeStart(ctx context.Context) string {
 // standAsidePeriod is the time that an operator gets to force a failover.
 const standAsidePeriod = 5 * time.Minute
 
-// StandAside keeps a host with damaged data from getting back the term that an operator has taken from it.
+// StandAside makes this host not ready for standAsidePeriod, if its data is damaged. Otherwise the arbiter could give it
+// back the term that an operator has just taken from it.
 func (c *Checker) StandAside() { c.standAsideUntil.Store(int64(c.cluster.Clock() + standAsidePeriod)) }
 
 // standAsideReason returns the damage as a reason not to be ready, while the period of StandAside lasts; "" otherwise.
@@ -56,8 +58,9 @@ func (c *Checker) ForgetDamage() {
 	c.unchecked.Store(nil)
 }
 
-// checkForDamage checks this host's datastore and records what it finds. It reports whether the check came to a result
-// within limit. A check that a disk holds up goes on in the background, and no other begins until it ends.
+// checkForDamage checks this host's datastore and records what it finds. beforeStart selects a deeper check, which
+// includes the identity. It reports whether the check came to a result within limit. A check that hangs on the disk
+// goes on in the background, and no other begins until it ends.
 func (c *Checker) checkForDamage(ctx context.Context, beforeStart bool, limit time.Duration) bool {
 	if offDamage || !c.checkingDamage.CompareAndSwap(false, true) {
 		return false
@@ -175,9 +178,9 @@ func (c *Checker) scrubWhileMaster(ctx context.Context) {
 			continue
 		case <-time.After(idleRevisionLimit / 2):
 		}
-		revision, _ := c.OwnRevision(ctx) // one that cannot be read stands still
+		revision, _ := c.OwnRevision(ctx) // an unreadable revision is 0, and so counts as standing still
 		readFailure := c.host.Source.MetDamage()
-		if readFailure != nil && readFailure.Last.Before(began) { // the file may have been another one, or half made
+		if readFailure != nil && readFailure.Last.Before(began) { // too old: it may concern another or a half-made file
 			readFailure = nil
 		}
 		now := c.cluster.Clock()

@@ -23,13 +23,13 @@ import (
 // lookupTimeout keeps a DNS server that is down from delaying the other checks.
 const lookupTimeout = 2 * time.Second
 
-// inspectEndpoint checks where the nodes and operators of a kubeadm cluster look for the API. Each master advertises
-// its own address there, and the next one takes it out; so only the endpoint matters.
+// inspectEndpoint checks the endpoint at which the nodes and operators of a kubeadm cluster look for the API. The
+// advertised address needs no check: with kubeadm each master advertises its own, and the next master removes it.
 func (c *Checker) inspectEndpoint(ctx context.Context) []controlplane.Obstacle {
 	if found := c.inspectServer(ctx, kubeadm.Endpoint(kubeadm.Dir)); found != nil {
 		return found
 	}
-	// People point admin.conf past a proxy that the nodes still use.
+	// admin.conf may have been edited to bypass a proxy that the nodes still use, so check the cluster's setting too.
 	server := c.clusterEndpoint(ctx)
 	if port := server.Port(); port != "" && port != strconv.Itoa(c.cluster.Config.Candidate.VIP.Port) {
 		return c.inspectServer(ctx, server)
@@ -65,7 +65,7 @@ func (c *Checker) EndpointObstacles(ctx context.Context) []controlplane.Obstacle
 	return c.inspectEndpoint(ctx)
 }
 
-// inspectServer resolves the name of an API endpoint, and returns an obstacle if a failover would leave it behind.
+// inspectServer resolves the name of an API endpoint, and returns an obstacle if it would not work after a failover.
 func (c *Checker) inspectServer(ctx context.Context, server *url.URL) []controlplane.Obstacle {
 	if server.Host == "" {
 		return nil
@@ -81,8 +81,8 @@ func (c *Checker) inspectServer(ctx context.Context, server *url.URL) []controlp
 	return judgeEndpoint(server, resolved, vip, members)
 }
 
-// judgeEndpoint warns of an endpoint that a failover leaves behind. A name that leads neither to the virtual IP nor
-// to a member may be a load balancer, and is its owner's business.
+// judgeEndpoint warns of an endpoint that would not lead to the next master: the virtual IP with a wrong port, any other
+// IP address, or a member's name. Any other name may be a load balancer, and gets no warning.
 func judgeEndpoint(server *url.URL, resolved []netip.Addr, vip netip.AddrPort, members []gossip.Member) []controlplane.Obstacle {
 	const move = "on the master: sudo relevo kubernetes endpoint move"
 	host := server.Hostname()

@@ -15,7 +15,8 @@ import (
 
 // Examine inspects a candidate's control plane for `relevo doctor`, without the agent. It finds what the
 // agent finds, except what needs the API or the network. active says whether the control plane runs here.
-// Only root can read the facts of the last master and the copied identity; for others they are left out.
+// Only root can read the facts of the last master and the copied identity; for other users they are left out.
+// It returns the version of the control plane, and the obstacles.
 func Examine(ctx context.Context, cfg *config.Config, units controlplane.UnitReader, active bool) (string, []controlplane.Obstacle) {
 	candidate := cfg.Candidate
 	cp := candidate.ControlPlane

@@ -54,7 +54,7 @@ func (f *Failures) Clear() {
 }
 
 // StartFailure returns why the control plane did not come up in this host's last promotion; "" = it did, or was not
-// started. A rehearsal may not see that fault.
+// started. It is kept after the backoff has ended, since a rehearsal may not reproduce that fault.
 func (f *Failures) StartFailure() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -5,11 +5,11 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// History identifies the line of the master's data that this host has, much like a branch. It changes whenever data may
-// have been set aside.
+// History identifies which master's data this host has, much like the name of a branch. It changes whenever data may
+// have been set aside, so package losses scans for lost writes then.
 type History struct {
 	Term       uint64 // 0 = this host neither serves nor has caught up with a master
-	Master     bool
+	Master     bool   // this host serves Term itself
 	replicaRun uint64 // changes when the replica may have lost rows that it has confirmed
 }
 

@@ -120,9 +120,9 @@ func describeFirstExpiry(certs []files.Cert, noun string, now time.Time) string 
 	return "the " + noun + " " + andMore(first.Path, len(certs), noun) + " " + describeExpiry(first.NotAfter, now)
 }
 
-// judgeMirroredCerts judges the certificates that a standby would use. It finds only those with which a
-// control plane would not work. k3s renews a leaf when it starts, and adds the names from its own
-// configuration, so its leaves need no judgement.
+// judgeMirroredCerts returns blocking obstacles for a standby's copy of the certificates: an expired CA, or an API
+// certificate (with the digest served) that has expired or lacks one of names. The latter is not checked for k3s, which
+// renews its leaf certificates when it starts, and adds the names from its own configuration.
 func judgeMirroredCerts(certs []files.Cert, served string, names apiNames, kind config.Kind, now time.Time) []controlplane.Obstacle {
 	var obstacles []controlplane.Obstacle
 	block := func(what, do string) {

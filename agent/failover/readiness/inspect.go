@@ -12,12 +12,11 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// A candidate inspects its own control plane while all is well, so that a fault shows before the night in
-// which the host has to take over. The master inspects what it serves. A standby also compares itself with
-// the master.
+// A candidate inspects its own control plane while all is well, so that a fault shows before the host has to take
+// over. The master inspects what it serves. A standby also compares itself with the master.
 const (
 	inspectInterval       = 15 * time.Second
-	remoteInspectInterval = time.Minute // over the network
+	remoteInspectInterval = time.Minute // for the checks that use the network
 )
 
 // inspection holds what the inspections found. Only the goroutine of runInspections writes to it, under mu, so that
@@ -26,7 +25,7 @@ type inspection struct {
 	mu       sync.Mutex
 	facts    controlplane.Facts
 	findings []controlplane.Obstacle // about this host alone
-	compared []controlplane.Obstacle // on a standby: about this host beside the master
+	compared []controlplane.Obstacle // on a standby: from the comparison with the master
 	served   []controlplane.Obstacle // on the master: about its API and datastore, as of the last check of them
 	master   masterFacts
 
@@ -59,7 +58,7 @@ func (c *Checker) runInspections(ctx context.Context) error {
 		now := c.cluster.Clock()
 		due := askedAt == 0 || now-askedAt >= remoteInspectInterval
 		changed := phase != lastPhase || term != lastTerm
-		apiHasFindings := phase == lease.Master && len(inspection.served) > 0 // whoever mends that waits for the result
+		apiHasFindings := phase == lease.Master && len(inspection.served) > 0 // show a repair quickly
 		useNetwork := due || changed || apiHasFindings || waiter != nil
 		if useNetwork {
 			askedAt = now
@@ -67,7 +66,7 @@ func (c *Checker) runInspections(ctx context.Context) error {
 			lastTerm = term
 		}
 		if !c.inspectOnce(ctx, phase, useNetwork) {
-			askedAt = 0 // just after the start nobody answers yet
+			askedAt = 0 // the master did not answer, as just after a start: ask again in the next round
 		}
 		if phase == lease.Standby && c.ownRevision.Load() == 0 && c.servedLast() {
 			c.RefreshOwnRevision(ctx) // the disk may have been mounted after the agent started
@@ -192,8 +191,9 @@ func (c *Checker) compareWithMaster(ctx context.Context, facts controlplane.Fact
 
 // takeoverBlocker returns the first finding that keeps this host from taking over, as a sentence; "" = none.
 //
-// A host with the newest data of the cluster (newest) goes on with its own, as it would without relevo. So it is
-// not compared with the last master, and what is found about its control plane is only a doubt.
+// newest means that this host has the cluster's newest data, and would restart on its own datastore as it would without
+// relevo. It is then not compared with the last master, and only a problem with the virtual IP blocks it. A blocking
+// finding about its control plane is returned as doubt instead, for which the arbiter chooses it last.
 func (c *Checker) takeoverBlocker(newest bool) (blocks, doubt string) {
 	inspection := &c.inspection
 	address := c.inspectAddress()
@@ -215,8 +215,8 @@ func firstBlocking(obstacles []controlplane.Obstacle) string {
 	return ""
 }
 
-// settingsDigest returns the digest of what a rehearsal here would try. known is false until this host has been
-// inspected and has the facts of a master.
+// settingsDigest returns a digest of the settings and versions that a rehearsal depends on. known is false until this
+// host has been inspected and has the facts of a master; it is always true on a host without an inspector.
 func (c *Checker) settingsDigest() (digest string, known bool) {
 	inspection := &c.inspection
 	inspection.mu.Lock()
@@ -242,13 +242,13 @@ func (c *Checker) Obstacles() (version string, obstacles []controlplane.Obstacle
 		c.announcementObstacles(), c.inspectAddress(), c.failedStartObstacles(), c.BlockedAPIPort())
 }
 
-// BlockedAPIPort returns an obstacle if a firewall blocks this host's API port. The host stays ready, and is chosen last: the
-// firewall may allow that port at the virtual IP alone, which a standby cannot try.
+// BlockedAPIPort returns an obstacle if a firewall blocks this host's API port. The host stays ready, and is chosen
+// last: the firewall may allow that port at the virtual IP alone, which a standby cannot try.
 func (c *Checker) BlockedAPIPort() []controlplane.Obstacle {
 	if !c.cluster.APIPortBlocked.Load() {
 		return nil
 	}
-	_, port, _ := net.SplitHostPort(c.cluster.Endpoint()) // the check has used it
+	_, port, _ := net.SplitHostPort(c.cluster.Endpoint()) // valid, since the probe that found the block used it
 	return []controlplane.Obstacle{{
 		What: "a firewall blocks its port " + port + ", so clients cannot reach the API while it is the master",
 		Do:   "allow tcp " + port + " in the firewall of " + c.node + "; with ufw: `sudo ufw allow " + port + "/tcp`",

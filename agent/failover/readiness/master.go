@@ -18,8 +18,8 @@ import (
 // PathFacts is the call with which a standby asks the master what it runs.
 const PathFacts = "/v1/facts"
 
-// masterFacts holds what the last master that was another host said of its control plane. It is kept on
-// disk: it counts most when that master is gone.
+// masterFacts holds what the last master other than this host reported about its control plane. It is kept on
+// disk, since it is needed most when that master is gone.
 type masterFacts struct {
 	Node  string             `json:"node"`
 	Term  uint64             `json:"term"`
@@ -53,13 +53,13 @@ func (c *Checker) fetchMasterFacts(ctx context.Context) (masterFacts, error) {
 func (c *Checker) handleFacts(context.Context, string, cluster.Empty) (controlplane.Facts, error) {
 	own, _, _ := c.Programs()
 	if own.Idle() {
-		return controlplane.Facts{}, nil // this host has only just become the master
+		return controlplane.Facts{}, nil // still the facts of a standby: this host has only just become the master
 	}
 	return own, nil
 }
 
-// Programs returns what this host would run as the master, and what the last master that was another host
-// runs.
+// Programs returns the facts of this host's control plane, and the name and facts of the last master other than
+// this host.
 func (c *Checker) Programs() (own controlplane.Facts, master string, theirs controlplane.Facts) {
 	inspection := &c.inspection
 	inspection.mu.Lock()

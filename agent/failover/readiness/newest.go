@@ -7,14 +7,15 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
-// The voters know who served last, but not whether that host's disk has gone back in time since. Only the other
-// disks can tell. This file has the decisions, and survey.go asks the candidates.
+// The voters know who served last, but not whether that host's disk has since lost writes or been replaced by an old
+// copy. Only the other candidates' data can show that. This file has the decisions, and survey.go asks the candidates.
 
 // dataPosition says how new a datastore or a replica is. The zero value means no data.
 type dataPosition struct {
 	Term     uint64 `json:"term"`
 	Revision uint64 `json:"revision"`
-	// Inherited is the revision with which a promotion began that has not served; 0 = there is none.
+	// Inherited is set if promotions on that host have raised Revision without ever serving. It is the revision before
+	// the first of them; 0 = there were none, or it is not known.
 	Inherited uint64 `json:"inherited,omitempty"`
 }
 
@@ -39,14 +40,15 @@ func newComparison(s quorum.State, term uint64, own dataPosition) comparison {
 	return c
 }
 
-// losesTo reports whether the data at the position other has writes that this host must not serve without.
+// losesTo reports whether the data at the position other has writes that this host lacks, so that it must not serve.
+// An operator's choice of this host overrides that, unless those writes are of this term or a later one.
 func (c comparison) losesTo(other dataPosition) bool {
 	switch {
 	case other.Term < c.own.Term || other.Revision <= c.own.Revision:
 		return false
 	case other.Term >= c.term: // written after any choice that an operator made
 		return true
-	case other.Term > c.served: // a promotion that failed has raised the revision
+	case other.Term > c.served: // a failed promotion has raised other.Revision, so compare the revision before it
 		return !c.chosen && other.Inherited > c.own.Revision
 	}
 	return !c.chosen
@@ -62,8 +64,9 @@ func (c comparison) newerHost(others map[string]dataPosition) (node string) {
 	return node
 }
 
-// waitsFor reports whether a silent candidate is worth the wait. Before a new term, the arbiter has already waited for
-// the previous holder.
+// waitsFor reports whether to wait for a candidate that does not answer. If this term has been served already, any
+// candidate may have newer data. In a new term this host waits for nobody if it is chosen, and never for the previous
+// holder, for which the arbiter has already waited.
 func (c comparison) waitsFor(node string) bool {
 	termWasServed := c.served >= c.term
 	mayBeNewer := !c.chosen && node != c.previous

@@ -8,9 +8,9 @@ import (
 	"relevo.dev/relevo/agent/controlplane/k3s"
 )
 
-// findOtherServer finds the data of a k3s server that is not of this cluster. k3s's installer starts every
-// server that it installs, and that one founds a cluster of its own. own is the term whose data lies there;
-// 0 = relevo did not put it there.
+// findOtherServer returns an obstacle if this host has the datastore of a k3s server from another cluster. k3s's
+// installer starts every server that it installs, and that server founds a cluster of its own. own is the term of this
+// host's datastore; 0 = relevo did not put it there.
 func findOtherServer(cp config.ControlPlane, own uint64, master masterFacts) []controlplane.Obstacle {
 	if !traits(cp.Kind).OneProgram || own > 0 || master.Node == "" {
 		return nil

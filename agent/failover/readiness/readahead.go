@@ -11,10 +11,11 @@ import (
 )
 
 // A lost master keeps its lease for some seconds more, in which nobody may take over. The standbys use this
-// time to read what a takeover needs from the disk: on an SD card that takes as long as the lease. It needs no
-// right to act, and harms nobody if the master comes back.
+// time to read what a takeover needs from the disk: on an SD card that takes as long as the lease. Reading needs no
+// lease, and does no harm if the master comes back.
 
-// SilentAfter is one and a half heartbeats of an idle master.
+// SilentAfter is how long a standby must hear nothing before it counts the master as silent: one and a half
+// heartbeat intervals of an idle master.
 const SilentAfter = 1500 * time.Millisecond
 
 // timeUntilSilent returns in what time the master counts as silent if nothing more is heard of it. matters is false if
@@ -36,7 +37,7 @@ func (c *Checker) scheduleReadAhead(r lease.CandidateReport) {
 // MasterSilent returns a channel, for one reader, that delivers when a ready standby begins to miss the heartbeats.
 func (c *Checker) MasterSilent() <-chan struct{} { return c.masterSilent }
 
-// readAhead calls Prepare each time the master becomes silent, until ctx ends. It also times a test write then, for diskBusy.
+// readAhead calls Prepare each time the master becomes silent, until ctx ends. It also times a test write, for diskBusy.
 func (c *Checker) readAhead(ctx context.Context) error {
 	var readFor lease.Time // when the silence began for which this host has read
 	var writes sync.WaitGroup
@@ -73,12 +74,12 @@ func (c *Checker) diskBusy(now lease.Time) bool {
 	return began != 0 && now-began >= time.Second
 }
 
-// maxDataAhead is about what an SD card reads in the rest of a lease. The check of a larger replica reads it by itself,
-// and would have to share the card.
+// maxDataAhead limits how much of the replica is read ahead: about what an SD card reads in the rest of a lease. The
+// check in Prepare reads a larger replica by itself, and more reading ahead would compete with it for the card.
 const maxDataAhead = 64 << 20
 
 // Prepare reads what a takeover needs from the disk into memory and checks it, or as much as it can before ctx
-// ends. It also asks who has the virtual IP. The checks use the processor while the disk reads the programs.
+// ends. It also asks who has the virtual IP. The checks run while the disk reads the programs. why is logged.
 func (c *Checker) Prepare(ctx context.Context, why string) {
 	begin := time.Now()
 	budget := c.spareMemory()
@@ -101,7 +102,7 @@ func (c *Checker) Prepare(ctx context.Context, why string) {
 func (c *Checker) coldPrograms() (paths []string) {
 	if c.host.Hot != nil {
 		if hot, _, _ := c.host.Hot.Hot(); hot {
-			return nil // reading the rest of them would only keep the card busy
+			return nil // a hot standby runs them already; reading their unused parts would only keep the card busy
 		}
 	}
 	c.inspection.mu.Lock()

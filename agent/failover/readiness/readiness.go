@@ -12,7 +12,7 @@
 //
 // The package reads this host (package host), asks the master for its versions, and writes only its own
 // state files, and the replica anew if it is wrong. It never starts, stops or promotes the control plane. Its
-// answers go to the arbiter (Report) and to operators (Found, AddChecks, Metrics).
+// answers go to the arbiter (Report) and to operators (Obstacles, Problems, AddChecks, Metrics).
 package readiness
 
 import (
@@ -48,7 +48,7 @@ type Checker struct {
 	silenceTimer    *time.Timer        // see scheduleReadAhead
 	masterSilent    chan struct{}      // see MasterSilent
 	testWriteBegan  atomic.Int64       // see diskBusy; 0 = no write is under way
-	readSlot        chan struct{}      // has room for the one reader of this host's own datastore
+	readSlot        chan struct{}      // a lock: OwnRevision has only one read under way
 	inspectRequests chan chan struct{} // see InspectNow
 	inspection      inspection
 	checks          checkState

@@ -9,7 +9,7 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// rehearseLimit limits a rehearsal, beside the time that the control plane may take to start.
+// rehearseLimit limits a rehearsal, in addition to the time that the control plane may take to start.
 const rehearseLimit = 15 * time.Minute
 
 // rehearse tries a promotion in a sandbox and keeps the result.
@@ -20,7 +20,7 @@ func (c *Checker) rehearse(ctx context.Context, in CheckRequest) {
 	begin := time.Now()
 	settings, _ := c.settingsDigest()
 	report := c.host.Rehearser.Rehearse(limited, c.cluster.Term.Load())
-	if ctx.Err() != nil || errors.Is(report.Err, systemd.ErrCanceled) { // systemd stops it before it stops the agent
+	if ctx.Err() != nil || errors.Is(report.Err, systemd.ErrCanceled) { // a shutdown stops the sandbox before the agent
 		return // a promotion, a person or the end of the agent cut it off, so the result says nothing
 	}
 	result := report.Result(c.node, begin)

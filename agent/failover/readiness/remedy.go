@@ -6,7 +6,8 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// remedies lists what helps against each reason. "It" is the standby, since operators read this on any host.
+// remedies lists the advice for each reason not to be ready. The texts call the standby "it", not "this host", since
+// operators read them on any host.
 var remedies = []struct {
 	reason lease.Reason
 	passes bool // the reason goes away by itself

@@ -10,7 +10,7 @@ import (
 
 // replicaAge returns how old the data of this standby is. A host with the newest data of the cluster needs no replica.
 func (c *Checker) replicaAge() api.CopyAge {
-	if c.HasNewest() { // the first tags are older than raft
+	if c.HasNewest() { // such as a restarted master, which gossips as a standby until it has its lease
 		return api.CopyFresh
 	}
 	return replicaAge(c.host.Follower.Position(), c.cluster.Clock(), c.cluster.Live.Load().MaxLag)

@@ -41,8 +41,8 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 		Run:         s.replica.Run,
 		FreshAge:    -1, // unless the replica has ever been fresh
 		OwnRevision: c.ownRevision.Load(),
-		// The founder's mark goes when the first term is given. A founder that failed to serve in that
-		// term still has it in its journal.
+		// cluster.Founder comes from a marker file that is removed with the first term. A founder that failed to serve
+		// in that term and restarted is recognised by its journal.
 		Founder: c.cluster.Founder || c.journal.LoadOwnTerm() > 0,
 	}
 	if s.replica.FreshAt > 0 {
@@ -77,7 +77,8 @@ func (c *Checker) takeoverMayFail(ownData bool) bool {
 	return c.Failures.StartFailure() != "" || (!ownData && c.rehearsalFailed()) || c.cluster.APIPortBlocked.Load()
 }
 
-// couldResume reports whether this host was the master before the last one, and could go on with its own datastore.
+// couldResume reports whether this host was the master before the last one, and could go on with its own datastore
+// because it got no replica from the last one (R5).
 func (c *Checker) couldResume(now lease.Time, s situation) bool {
 	if c.journal.LoadOwnTerm()+1 != s.served || !c.LacksReplica() {
 		return false

@@ -11,8 +11,8 @@ const readLimit = 5 * time.Second
 
 var errDiskHangs = errors.New("this host's own datastore cannot be read: its disk does not answer")
 
-// OwnRevision reads the newest revision of this host's own datastore. A disk that hangs holds the reader in
-// the kernel for as long as it likes. The caller does not wait for that: it may have a term to give back.
+// OwnRevision reads the newest revision of this host's own datastore. A disk that hangs can block the read in the
+// kernel indefinitely. OwnRevision then returns errDiskHangs after readLimit, since the caller may have to release a term.
 func (c *Checker) OwnRevision(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()

@@ -10,7 +10,8 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// startupDelay is how long after its start an agent begins no check of its schedule.
+// startupDelay is how long the periodic checks wait after the agent's start. A rehearsal that rehearsalStatus finds
+// due does not wait.
 const startupDelay = 10 * time.Minute
 
 // dueCheck returns the check that is due; "" = none. It measures intervals in either direction: so a wall
@@ -55,7 +56,8 @@ func (c *Checker) beginDueCheck() {
 	}
 }
 
-// rehearsalRetryInterval is when a rehearsal is repeated that failed or lacked room. Each writes the whole replica to the SD card.
+// rehearsalRetryInterval is the pause after a rehearsal that failed or lacked room. It is long, since each rehearsal
+// writes the whole replica to the SD card.
 const rehearsalRetryInterval = 24 * time.Hour
 
 // rehearsalStatus returns why no rehearsal has proven that this standby starts the control plane with the present
@@ -97,8 +99,8 @@ func (c *Checker) rehearsalFailed() bool {
 	return c.checks.last.Rehearsed.Failed()
 }
 
-// rehearsalDue reports whether a rehearsal is due. One that comes once a day or less often begins in the
-// hour after the configured time, in which every host has a minute of its own.
+// rehearsalDue reports whether the periodic rehearsal is due. With an interval of a day or more, each host starts at a
+// fixed offset within the hour after the configured time of day, and may be up to an hour late.
 func (c *Checker) rehearsalDue(now time.Time, last *api.Rehearsal) bool {
 	conf := c.cluster.Live.Load().Candidate.Rehearsal
 	if c.host.Rehearser == nil || conf.Every == 0 {

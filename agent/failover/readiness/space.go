@@ -31,7 +31,7 @@ func inspectSpace(ctx context.Context, d host.Data) []controlplane.Obstacle {
 	return nil
 }
 
-// adviseSpace says how much room is needed, rounded up to steps of 64 MiB: a finding that changes is logged again.
+// adviseSpace says how much room is needed. It rounds up to 64 MiB, since every change of the text is logged as new.
 func adviseSpace(full *kine.NoSpace) string {
 	const stepMiB = 64
 	const step = stepMiB << 20
@@ -39,8 +39,8 @@ func adviseSpace(full *kine.NoSpace) string {
 	return fmt.Sprintf("make room there: %d MiB free are enough", steps*stepMiB)
 }
 
-// judgeRunSpace returns an obstacle if /run is full. systemd starts units without free bytes. A container runtime
-// does not, and nothing can be reserved for it.
+// judgeRunSpace returns an obstacle if /run is full. A lack of bytes blocks a takeover only if the lease file has no
+// space reserved, or the control plane runs in containers: systemd can still start units, but a container runtime cannot.
 func judgeRunSpace(space host.RunSpace, kind config.Kind) []controlplane.Obstacle {
 	found := controlplane.Obstacle{Blocks: true, Do: "delete what fills it, which `sudo du -xah /run | sort -h | tail` shows, or reboot the host"}
 	switch {

@@ -36,7 +36,7 @@ var errUnopened = errors.New("its replica has not been read yet")
 type Outdated struct {
 	Newer       string // the name of that host
 	own, theirs uint64 // revisions
-	served      uint64 // it applies until a later term is served
+	served      uint64 // the record expires once a term after this one is served
 }
 
 func (o *Outdated) String() string {
@@ -62,8 +62,9 @@ func (c *Checker) NeedsComparison(term uint64, own bool) bool {
 	return !followed && !c.takeover.RestorePlanned(term) && !offComparison
 }
 
-// ReplicaIsNewer reports whether this host's replica is of a later term than its own datastore, and one that the voters
-// have forgotten. That happens when the disk of a lone voter goes back in time.
+// ReplicaIsNewer reports whether this host's replica is newer than its own datastore, and of a term that is missing from
+// the voters' history. That happens when the disk of a lone voter is reset to an older state. It waits up to patience
+// for the replica to be opened.
 func (c *Checker) ReplicaIsNewer(ctx context.Context, patience time.Duration) bool {
 	deadline := c.cluster.Clock() + patience
 	pos, err := c.localPosition(ctx, false)
@@ -76,7 +77,7 @@ func (c *Checker) ReplicaIsNewer(ctx context.Context, patience time.Duration) bo
 
 // CompareData asks the other candidates whether one has newer data than this host: than its own datastore if own is
 // true, else than its replica. It waits up to patience for silent ones. It returns nil if none has, and also if that
-// cannot be found out, so that a doubt keeps no master down.
+// cannot be found out, so that uncertainty does not leave the cluster without a master.
 func (c *Checker) CompareData(ctx context.Context, term uint64, own bool, patience time.Duration) *Outdated {
 	defer c.awaitedCandidates.Store(nil)
 	deadline := c.cluster.Clock() + patience
@@ -85,7 +86,7 @@ func (c *Checker) CompareData(ctx context.Context, term uint64, own bool, patien
 	readErr := errUnopened // nil once mine has been read
 	for {
 		state := c.cluster.Quorum.State()
-		// The others come first, since a running datastore goes on writing.
+		// Ask the others first: a running datastore goes on writing, so a replica read later could look newer than it.
 		silent := c.collectPositions(ctx, state, others)
 		if readErr != nil {
 			mine, readErr = c.localPosition(ctx, own)
@@ -150,11 +151,12 @@ func (c *Checker) handlePosition(ctx context.Context, _ string, in positionReque
 	return pos, err
 }
 
-// inheritedRevision returns where this host's own datastore ended before its first promotion after a term; 0 = not known.
+// inheritedRevision returns the newest revision that this host's own datastore had before its first promotion after
+// term. It returns 0 if that is not known.
 func (c *Checker) inheritedRevision(ctx context.Context, term uint64) (revision uint64) {
-	p, _ := c.host.Data.OwnPosition(ctx) // a datastore that cannot be read cannot win
+	p, _ := c.host.Data.OwnPosition(ctx) // after an error the result is 0, which never counts as newer
 	for _, fork := range slices.Backward(p.Notes.Forks) {
-		if fork.Term <= term || fork.Term > c.journal.LoadOwnTerm() { // the latter is of an earlier cluster
+		if fork.Term <= term || fork.Term > c.journal.LoadOwnTerm() { // a fork after the own term is of an earlier cluster
 			break
 		}
 		revision = uint64(fork.From)

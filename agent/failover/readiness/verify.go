@@ -23,9 +23,9 @@ var differenceLabels = map[revlog.Where]string{
 	revlog.Both:      "not the same",
 }
 
-// verify compares the replica with the master's datastore, and has all of it copied again if they differ. A replica
-// with one wrong row is not trusted with the others. The old replica is kept aside, so that operators can look for
-// the reason.
+// verify compares the replica with the master's datastore, and stores the result. If the replica differs or is damaged,
+// all of it is copied again, unless in.Keep is set: a replica with one wrong row is not trusted with the others. The
+// old replica is kept aside, so that operators can look for the reason.
 func (c *Checker) verify(ctx context.Context, in CheckRequest) {
 	ctx, cancel := context.WithTimeoutCause(ctx, verifyLimit, fmt.Errorf("it took longer than %v", verifyLimit))
 	defer cancel()

@@ -1,6 +1,7 @@
-// Package reconnect ends the wait of clients whose master is gone. The master sends its standbys the clients of
-// the virtual IP, and the one that takes over has these clients connect again. Without that an open watch stays
-// silent until its client asks by itself, which client-go does after 30 s.
+// Package reconnect makes the API's clients reconnect promptly after a failover. The master sends its standbys the list
+// of clients of the virtual IP. The standby that takes over "prods" each one: it sends a TCP segment through which the
+// client learns that its connection is dead. Without that an open watch stays silent until its client probes it, which
+// client-go does after 30 s.
 package reconnect
 
 import (
@@ -30,7 +31,7 @@ type clientList struct {
 }
 
 const (
-	// maxClients fit into one message. A node has some five connections.
+	// maxClients is how many clients fit into one message. A Node has about five connections.
 	maxClients = 2500
 	// resendInterval is how long a standby whose agent has restarted may lack the list.
 	resendInterval = 30 * time.Second
@@ -101,7 +102,7 @@ func (n *Notifier) awaitPhase(ctx context.Context, wanted func(lease.Phase) bool
 }
 
 // prodClients makes the clients of the previous master connect again. It waits until this host's API serves, because a
-// client that is refused waits longer each time. The socket is opened before that, while the API starts.
+// client that is refused waits longer each time. It opens the socket for the prods meanwhile, which may take time.
 func (n *Notifier) prodClients(ctx context.Context) {
 	n.mu.Lock()
 	clients := n.received.Clients

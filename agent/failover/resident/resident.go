@@ -43,7 +43,7 @@ func (kernel) Lock(level Level) error {
 // Keeper locks and unlocks the agent's memory as this host gets or loses its vote.
 type Keeper struct {
 	cluster        *cluster.Directory
-	locker         Locker                      // nil = none in a simulation
+	locker         Locker                      // nil = lock nothing, in a simulation
 	wholeRequested chan struct{}               // see KeepWhole
 	finding        atomic.Pointer[api.Finding] // nil = nothing is to be locked
 }
@@ -77,7 +77,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 // followVote keeps the level at Touched while this host is a voter, and at Unlocked otherwise. After KeepWhole it locks
 // the whole agent and returns.
 func (k *Keeper) followVote(ctx context.Context) {
-	members := k.cluster.Pool.Watch() // the vote is one of this host's tags
+	members := k.cluster.Pool.Watch() // a change of the vote changes this host's gossip tags, which signals here
 	defer k.cluster.Pool.Unwatch(members)
 	level := Unlocked
 	for {

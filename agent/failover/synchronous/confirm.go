@@ -17,23 +17,23 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// PathConfirm is the path of the call in whose body a standby confirms, as long as it follows the master. A call for
-// each write would cost a host more than the write.
+// PathConfirm is the path of a long-lived call from a standby to the master. The standby streams its confirmations in
+// the request body, since a call for each write would cost more than the write.
 //
-// A message is the standby's run and a revision, of eight bytes each. The revision "withdrawn" is the last: the
-// master answers when it waits for this standby no more.
+// A message is the standby's run (replica.Position.Run) and the revision that it confirms, of eight bytes each. The
+// revision withdrawn ends the stream: the master answers when it no longer waits for this standby, or after leaveLimit.
 const PathConfirm = "/v1/synchronous/confirm"
 
 const (
 	messageSize = 16
 	withdrawn   = -1
-	maxMessages = peer.MaxBody/messageSize - 1 // then the next call goes on
+	maxMessages = peer.MaxBody/messageSize - 1 // per call; the standby then opens a new one
 )
 
 // Register mounts the call at PathConfirm.
 func (g *Guard) Register(mux *rpc.Mux) { mux.Serve(PathConfirm, http.HandlerFunc(g.serveConfirm)) }
 
-// serveConfirm reads the stream of one standby's confirmations, on the master, and gives each to the gate's machine.
+// serveConfirm reads the stream of one standby's confirmations, on the master, and gives each to [lease.Gate].
 // Only the newest call of a standby counts, and only while this host runs the term that the call names.
 func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
 	from := peer.NodeOf(r)
@@ -51,7 +51,7 @@ func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
 	call := g.callCounts[from]
 	g.mu.Unlock()
 	confirmer := lease.Confirmer{Node: from}
-	// deliver gives an event to the machine if this call still counts, and reports whether it does.
+	// deliver gives an event to lease.Gate if this call still counts, and reports whether it does.
 	deliver := func(ev lease.Event) bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -162,7 +162,7 @@ func (g *Guard) confirmTo(ctx context.Context, master string, term uint64) error
 		cancel()
 		answered <- err
 	}()
-	// A master that is lost takes no more bytes, and only the next term shows that in time.
+	// A write to a lost master blocks, and TCP reports that too late. So abort the call when the term changes.
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)

@@ -12,8 +12,8 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// readLimit is how long answers wait for the revision of the datastore. An SD card that is busy stops etcd for
-// many seconds. All writes wait then in any case, and it is the worst moment to serve unprotected.
+// readLimit is how long held answers wait for the datastore's revision before the gate counts as broken. It is long: a
+// busy SD card stops etcd for many seconds. All writes wait then anyway, and it is the worst moment to serve unprotected.
 const readLimit = 25 * time.Second
 
 // runRuleActions carries out the queued [lease.Shut] and [lease.Open] actions in their order, until ctx ends.
@@ -48,7 +48,7 @@ func (g *Guard) runRuleActions(ctx context.Context) {
 }
 
 // openGate removes the kernel rule that holds the API's answers. It retries until that has worked, since the API is
-// silent while nobody reads the rule's queue.
+// silent while nobody reads the rule's queue. stopped means that the control plane has stopped.
 func (g *Guard) openGate(ctx context.Context, stopped bool) {
 	for {
 		err := g.host.Gate.Open(stopped)
@@ -80,7 +80,7 @@ func (g *Guard) shutGate(ctx context.Context, readers *sync.WaitGroup, shutID ui
 	})
 	return func(open *lease.Open) {
 		g.mu.Lock()
-		cancel() // with the lock, so that no packet of this queue is taken for one of the next
+		cancel() // with the lock, so that a packet of this queue is never mistaken for one of the next
 		g.mu.Unlock()
 		if open != nil {
 			if err := queue.Drain(open.Stopped); err != nil {
@@ -91,8 +91,8 @@ func (g *Guard) shutGate(ctx context.Context, readers *sync.WaitGroup, shutID ui
 	}
 }
 
-// readQueue reports to the gate's machine which revision the datastore had after each batch of held packets. It returns
-// why it cannot go on. A disk that hangs may block it, so only the end of the agent waits for it.
+// readQueue reports to [lease.Gate] which revision the datastore had after each batch of held packets. It returns why it
+// cannot go on. A disk that hangs may block it, so closing the queue does not wait for it; only the agent's end does.
 func (g *Guard) readQueue(ctx context.Context, queue gate.Queue, shutID uint64) error {
 	slow := time.AfterFunc(readLimit, func() {
 		g.reportBroken(shutID, fmt.Errorf("the datastore did not tell its revision within %v", readLimit))

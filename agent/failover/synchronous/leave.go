@@ -19,8 +19,8 @@ const (
 // Leave prepares the end of this agent. A standby leaves the set of confirmers, so that no response waits for it.
 //
 // A master whose control plane keeps running cannot know when the next agent will come, and nothing is replicated
-// until then. So it silences its API, keeps the set and the rule, and ends when a standby has all that was
-// acknowledged. Only before a downgrade does it remove the rule, which the next agent may not know.
+// until then. So it silences its API, keeps the set and the kernel rule, and returns when a standby has all that was
+// acknowledged. Before a downgrade it removes the rule instead, since the next agent may not know the rule.
 func (g *Guard) Leave(ctx context.Context) {
 	if g.host == nil {
 		return
@@ -41,13 +41,14 @@ func (g *Guard) Leave(ctx context.Context) {
 	})
 }
 
-// awaitSuccessor returns nil when the standby that would take over has every acknowledged write, or when none would.
-// The lease is renewed meanwhile.
+// awaitSuccessor waits until the standby that would take over has every acknowledged write. It returns nil at once if
+// writes are confirmed, or if no standby would take over. It gives up after [lease.DrainLimit], or when this host loses
+// the lease, which the agent goes on renewing meanwhile.
 func (g *Guard) awaitSuccessor(ctx context.Context) error {
 	g.mu.Lock()
 	confirmed := len(g.observed.confirmers) > 0
 	g.mu.Unlock()
-	if inSync, _ := g.cluster.Quorum.State().Synced(); confirmed || len(inSync) < 2 {
+	if inSync, _ := g.cluster.Quorum.State().Synced(); confirmed || len(inSync) < 2 { // inSync includes the master
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, lease.DrainLimit)

@@ -18,13 +18,13 @@ type observed struct {
 	confirmers []string
 	late       map[string]lease.Time // when each standby was late last
 	broken     error                 // why answers cannot be held
-	olderVoter string
-	flushes    int
+	olderVoter string                // see Guard.olderVoter
+	flushes    int                   // how often another program has flushed the firewall
 	flushedAt  lease.Time
 }
 
 const (
-	// lateReportPeriod is how long the status says that a standby was late. That is longer than it is then excluded.
+	// lateReportPeriod is how long the status says that a standby was late. It outlasts its exclusion from the set.
 	lateReportPeriod = 2 * time.Minute
 	// flushReportPeriod is how long the status reports a flush of the firewall.
 	flushReportPeriod = 10 * time.Minute

@@ -4,7 +4,9 @@
 //	API ──▶ kernel holds the packet ──▶ hold.go reads the revision ──▶ Gate ──▶ the packet passes
 //	datastore ──▶ stream ──▶ standby's memory ──▶ confirm.go ─────────▶ Gate
 //
-// It touches the rule in the kernel through package host, and asks the arbiter to change the set of confirmers.
+// The gate is "shut" while a firewall rule in the kernel holds the API's packets in a queue, and "open" without the
+// rule. The confirmers are the standbys that the packets wait for. This package changes the rule through package
+// host, and asks the arbiter to change the set of confirmers.
 package synchronous
 
 import (
@@ -35,8 +37,8 @@ type Guard struct {
 	timeline   *timeline.Log
 
 	dutyChanged       <-chan struct{}
-	reconsider        chan struct{} // for Run
-	reoffer           chan struct{} // for runConfirmer
+	reconsider        chan struct{} // wakes Run after a change of the configuration
+	reoffer           chan struct{} // wakes runConfirmer likewise
 	ruleActionAdded   chan struct{} // ruleActions has grown
 	confirmerRequests chan lease.AskConfirmers
 	timer             *time.Timer
@@ -45,12 +47,12 @@ type Guard struct {
 	mu          sync.Mutex
 	changed     sync.Cond   // see waitUntil
 	confirming  bool        // as a standby it has a call to the master open
-	machine     *lease.Gate // nil = the duty is not known yet
+	machine     *lease.Gate // the state machine that decides; nil = the duty is not known yet
 	duty        lease.Duty
-	wakeAt      lease.Time     // of timer
-	sweepAt     lease.Time     // see applyDuty
+	wakeAt      lease.Time     // when timer fires
+	sweepAt     lease.Time     // when applyDuty next removes a stray rule
 	ruleActions []lease.Action // Shut and Open; the first may be under way
-	queue       gate.Queue     // nil = none is read
+	queue       gate.Queue     // of the newest rule; nil = there has been none
 	callCounts  map[string]int // how often each standby has called, see serveConfirm
 	observed    observed
 }
@@ -95,8 +97,8 @@ func (g *Guard) ApplyConfig() {
 	wait.Wake(g.reoffer)
 }
 
-// Run holds the API's answers on a master, and confirms writes on a standby, until ctx ends. The kernel rule stays as
-// it is then: see [Guard.Leave].
+// Run holds the API's answers on a master, and confirms writes on a standby, until ctx ends. It does not remove the
+// kernel rule when it returns: see [Guard.Leave].
 func (g *Guard) Run(ctx context.Context) error {
 	if g.host == nil || g.host.Gate == nil {
 		return nil
@@ -125,8 +127,8 @@ func (g *Guard) Run(ctx context.Context) error {
 	}
 }
 
-// applyDuty gives the gate's machine this host's current duty, and whether its writes are to be confirmed. The first call
-// makes the machine; shutAtStart says whether the kernel rule was there when the agent started.
+// applyDuty gives [lease.Gate] the state of this host's lease, and whether its writes are to be confirmed. The first
+// call creates that state machine; shutAtStart says whether the kernel rule was there when the agent started.
 func (g *Guard) applyDuty(shutAtStart bool) {
 	known := g.cluster.Duty()
 	if known == nil {
@@ -148,7 +150,7 @@ func (g *Guard) applyDuty(shutAtStart bool) {
 	g.duty = duty
 	g.observed.olderVoter = olderVoter
 	g.stepLocked(duty)
-	// A firewall that was saved while the rule was there brings it back, and nobody would read what it holds.
+	// Restoring a saved firewall can bring the rule back. Nobody would read its queue, so remove such a stray rule.
 	now := g.cluster.Clock()
 	sweepDue := duty.Runs && g.isEnabled() && now >= g.sweepAt
 	if g.machine.IsOpen() && len(g.ruleActions) == 0 && (starts || sweepDue) {
@@ -177,8 +179,8 @@ func (g *Guard) step(ev lease.Event) {
 	g.stepLocked(ev)
 }
 
-// stepLocked gives an event to the gate's machine and executes its actions. The caller holds the lock. Packets are let
-// pass in the caller's goroutine, since a client waits for each; all that may take time is handed to other goroutines.
+// stepLocked gives an event to [lease.Gate] and executes its actions. The caller holds the lock. It releases packets in
+// the caller's goroutine, since a client waits for each; all that may take time is handed to other goroutines.
 func (g *Guard) stepLocked(ev lease.Event) {
 	if g.machine == nil {
 		return
@@ -196,7 +198,7 @@ func (g *Guard) stepLocked(ev lease.Event) {
 		case lease.AskConfirmers:
 			select {
 			case g.confirmerRequests <- a:
-			default: // the machine asks again
+			default: // a request is queued already; lease.Gate will ask again
 			}
 		case lease.Late:
 			g.observed.late[a.Node] = now
@@ -212,7 +214,7 @@ func (g *Guard) stepLocked(ev lease.Event) {
 	}
 }
 
-// requestConfirmers asks the arbiter for a new set of confirmers, and gives the answer to the gate's machine.
+// requestConfirmers asks the arbiter for a new set of confirmers, and gives the answer to [lease.Gate].
 func (g *Guard) requestConfirmers(ctx context.Context, a lease.AskConfirmers) {
 	ev, err := g.mastership.AskConfirmers(ctx, a)
 	if err != nil {

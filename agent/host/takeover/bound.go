@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A process that waits for a disk does so in the kernel: it heeds no context, and nothing can end
-// it. A promotion must not wait with it, because the term is renewed meanwhile for a host that
+// A goroutine that waits for a disk blocks in the kernel: it heeds no context, and nothing can end
+// it. A promotion must not wait for it, because the lease would be renewed meanwhile for a host that
 // runs nothing. So everything that may touch the disk runs in a goroutine of its own and is
 // abandoned when its time is over. Until an abandoned step has ended, no other promotion may use
 // the datastore.

@@ -2,5 +2,6 @@
 
 package takeover
 
-// This protection can be switched off in a test build (-tags mutants), as in agent/lease/controls.go.
-const offInsist = false // a control plane is stopped when a check fails, whatever the reason and whoever could follow
+// This switch exists only for mutation tests (-tags mutants), which set it to show that a test notices the missing
+// protection. See agent/lease/controls.go.
+const offInsist = false // if true, any failed step ends the promotion, even if no other host could take over

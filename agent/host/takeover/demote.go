@@ -10,9 +10,9 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// addressTries limits how often a demotion tries to release the virtual IP. After that the
-// demotion ends without it: the next master takes the address from a host that keeps it, but can
-// only be promoted once this demotion is over.
+// addressTries is the attempt at which a demotion whose units have stopped gives up releasing the
+// virtual IP. The next master can take the address from a host that keeps it, but can only be
+// promoted once this demotion is over.
 const addressTries = 5
 
 // Demote stops the control plane and releases the virtual IP. It tries again, whatever fails,
@@ -52,8 +52,8 @@ func (t *Takeover) Demote(ctx context.Context) error {
 	}
 }
 
-// stopUnits stops the units, and kills them after StopGrace. After twice that time it returns
-// without an answer; the caller checks what still runs in any case.
+// stopUnits stops the units, and kills them after StopGrace. After twice that time it stops waiting
+// for systemd; the caller checks what still runs in any case.
 func (t *Takeover) stopUnits(ctx context.Context) error {
 	if t.StopGrace <= 0 {
 		return t.ControlPlane.Stop(ctx)

@@ -36,12 +36,12 @@ type Journal struct {
 	Term     uint64       `json:"term"`
 	Steps    []StepRecord `json:"steps,omitempty"`
 	Finished bool         `json:"finished,omitempty"`
-	// ReadOwnTerm is the term of the datastore at the control plane's own path on this host. 0
-	// means that this datastore, if there is one, is older than relevo.
+	// OwnTerm is the term of this host's own datastore: the one at the control plane's path, as opposed
+	// to the replica. 0 means that this datastore, if there is one, is older than relevo.
 	OwnTerm uint64 `json:"own_term,omitempty"`
 
 	path          string
-	sharedOwnTerm atomic.Uint64 // copy of ReadOwnTerm for other goroutines
+	sharedOwnTerm atomic.Uint64 // copy of OwnTerm for other goroutines
 	lost          bool
 }
 
@@ -49,7 +49,7 @@ type Journal struct {
 // on a new host, which never had one.
 func (j *Journal) Lost() bool { return j.lost }
 
-// LoadOwnTerm returns the term of this host's own datastore. Unlike the field ReadOwnTerm, it may be used while a takeover runs.
+// LoadOwnTerm returns the term of this host's own datastore. Unlike the field OwnTerm, it is safe during a takeover.
 func (j *Journal) LoadOwnTerm() uint64 { return j.sharedOwnTerm.Load() }
 
 func (j *Journal) setOwnTerm(term uint64) {
@@ -74,7 +74,7 @@ func OpenJournal(path string, log *slog.Logger) (*Journal, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	// The damaged journal may also be from an agent that ended before it wrote a new one.
+	// Check the files, not err: an earlier agent may have renamed the journal, and ended before it wrote a new one.
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		_, err := os.Stat(damagedPath)
 		j.lost = err == nil
@@ -174,9 +174,9 @@ func (j *Journal) write(b []byte) error {
 	return nil
 }
 
-// SeedJournal creates a journal which says that this host's datastore belongs to term. It is for a host whose new datastore
-// takes the place of that term's, because the user has ended the Kubernetes cluster of that term. An existing journal
-// is kept: its host took part in that cluster.
+// SeedJournal creates a journal which says that this host's datastore belongs to term. It is used after the user has
+// ended the Kubernetes cluster of that term, so that this host's new datastore counts as that term's. An existing
+// journal is kept: its host took part in that cluster.
 func SeedJournal(path string, term uint64) error {
 	text, err := json.Marshal(&Journal{Term: term, OwnTerm: term, Finished: true})
 	if err == nil {

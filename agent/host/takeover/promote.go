@@ -17,7 +17,7 @@ const claimLimit = 10 * time.Second
 type step struct {
 	name             string
 	durable          bool // done once in a term, and recorded in the journal
-	parallel         bool // runs beside the next steps, up to the first in which the control plane runs; never durable
+	parallel         bool // runs in the background, see runSteps; never durable
 	controlPlaneRuns bool // the control plane may run during it; see runStepWithRetries
 	rebuilds         bool // the datastore may open or be compacted during it; see Config.RebuildTime
 	limit            time.Duration
@@ -51,8 +51,8 @@ func (t *Takeover) Promote(ctx context.Context, term uint64, serveOwn bool) ([]S
 }
 
 // Resume is Promote for a control plane that has passed the canary in term, and that relevo has not stopped since. It
-// writes nothing. The other steps remain: without a link the address may have gone, and without a lease a unit
-// that crashed could not restart.
+// skips the canary's write. The other steps remain: the virtual IP may have gone while the link was down, and a unit
+// that crashed while there was no lease could not restart.
 func (t *Takeover) Resume(ctx context.Context, term uint64) ([]StepRecord, error) {
 	return t.bringUp(ctx, term, true)
 }
@@ -128,7 +128,8 @@ func (t *Takeover) planDatastoreSteps(ctx context.Context, term uint64, serveOwn
 	t.reconcileJournal(own)
 	halfPromoted := journal.isHalfPromoted(own)
 	firstMaster := journal.isFirstMaster()
-	// A restore was cut off when the datastore was aside. No other replica is as new as the own datastore.
+	// The own datastore is missing, and the replica is at least as new. Only a restore that was cut off after the
+	// step "aside" leaves that state, so install the replica.
 	if !own.Exists && !firstMaster && replicaTerm >= journal.OwnTerm {
 		serveOwn = false
 	}
@@ -137,10 +138,10 @@ func (t *Takeover) planDatastoreSteps(ctx context.Context, term uint64, serveOwn
 	case journal.OwnTerm == term && !own.Exists && !firstMaster:
 		// The control plane would create an empty datastore, and the standbys would replicate that.
 		return nil, errors.New("the datastore that this host served is gone; check that its disk is mounted and its file system undamaged")
-	case journal.OwnTerm == term:
+	case journal.OwnTerm == term: // the datastore is in place already, as after a restart of the agent
 		return nil, nil
 	case serveOwn && firstMaster:
-		// Nobody has seen revisions of another master, and there may be no datastore yet in which they could jump.
+		// No bump: no client has seen revisions of another master, and there may be no datastore yet.
 		journal.setOwnTerm(term)
 		return nil, t.saveJournal(ctx)
 	case serveOwn, halfPromoted && own.InstalledBy == term:
@@ -173,6 +174,7 @@ func (t *Takeover) installSteps(term, replicaTerm uint64) []step {
 }
 
 // bumpStep returns the step that makes the revisions jump ahead for term, in a datastore with the data of contentTerm.
+// The jump avoids reusing revisions that clients may have seen from the old master.
 func (t *Takeover) bumpStep(term, contentTerm uint64) step {
 	return step{
 		name:     "bump",

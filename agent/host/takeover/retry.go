@@ -16,9 +16,10 @@ type StartError struct{ error }
 
 func (e StartError) Unwrap() error { return e.error }
 
-// runStepWithRetries runs a step of a promotion, and retries it if the control plane may be running. Such a step fails only
-// if the API serves foreign data or another host could take over. Otherwise the control plane gets all the time
-// that it needs: to stop it would help nobody.
+// runStepWithRetries runs a step of a promotion. A step that returns ErrContinue runs again at once. A step during which
+// the control plane may run is retried while mayRetry allows, since stopping the only possible master would help nobody.
+// It fails with a StartError if the API serves foreign data or another host could take over. It succeeds as [Unproven]
+// after ErrUnchecked, or if the canary fails and no other host could take over.
 func (t *Takeover) runStepWithRetries(ctx context.Context, s step) (StepRecord, error) {
 	begin := time.Now()
 	if s.rebuilds && t.RebuildTime != nil {
@@ -40,7 +41,7 @@ func (t *Takeover) runStepWithRetries(ctx context.Context, s step) (StepRecord, 
 			return markUnproven(rec, err), nil
 		case errors.Is(err, ErrForeign) || t.HasSuccessor == nil || t.HasSuccessor(ctx, err):
 			return rec, StartError{err}
-		case s.name == "canary": // the API is ready, and standbys must be able to replicate
+		case s.name == "canary": // the API is ready: finish the promotion, so that standbys can replicate
 			return markUnproven(rec, err), nil
 		}
 		s.limit = overdueRetryInterval

@@ -12,7 +12,7 @@ type Succession struct {
 	Term     uint64
 	Previous string   // holder of the term before; "" = nobody, or this host itself
 	Holders  []string // every other host that held an earlier term; none of them runs a control plane
-	Planned  bool     // Previous released its term, so it is alive
+	Planned  bool     // Previous released its term, so Previous is alive
 	Fenced   bool     // a fence device confirmed that Previous is off
 	Reason   string   // why the term changed
 }
@@ -23,8 +23,8 @@ type Cluster interface {
 	// ClearLeases frees the leases of controllers that are certainly gone. Their successors on
 	// this host would otherwise wait for them for 15 s and more.
 	ClearLeases(ctx context.Context, s Succession) (string, error)
-	// MarkLost marks the Node object of the old master, and removes this host's own mark. No
-	// earlier master is shown as a server any more.
+	// MarkLost marks the Node object of the old master, and removes such a mark from this host's Node.
+	// Afterwards no earlier master is shown as a server.
 	MarkLost(ctx context.Context, s Succession) (string, error)
 }
 

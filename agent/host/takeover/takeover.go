@@ -19,13 +19,13 @@
 //	canary   write an object, read it back, and see it in a watch; the API must serve the data
 //	         that was installed
 //
-// From units on a control plane may run, and the failure of a promotion would stop it. So these steps
-// fail only if another host could take over, or if the API serves other data; see [Takeover.runStepWithRetries].
+// From the step "units" onwards a control plane may run, and a failed promotion would stop it. So these steps
+// are retried unless another host could take over or the API serves other data; see [Takeover.runStepWithRetries].
 //
 // Durable steps are recorded in the journal. After a crash or a power cut the promotion continues
-// behind the last of them. [Takeover.Settle] describes what follows once the master serves.
+// after the last of them. [Takeover.Settle] describes what follows once the master serves.
 //
-// A host whose own datastore is the newest restores nothing. The first master, and an agent that
+// A host whose own datastore is the newest installs no replica. The first master, and an agent that
 // restarts within its term, begin with units; a host that gets the mastership back begins with
 // bump. So does a host whose promotion was cut off after install: the replica has become its own
 // datastore, and there is no other.
@@ -46,16 +46,17 @@ type ControlPlane interface {
 	Stop(ctx context.Context) error
 	Kill(ctx context.Context) error
 	AnyActive(ctx context.Context) (bool, error)
-	EnterStandby(ctx context.Context) error
-	LeaveStandby(ctx context.Context) error
+	EnterStandby(ctx context.Context) error // starts the units that run on a standby
+	LeaveStandby(ctx context.Context) error // stops those units
 }
 
 // Data works on the datastore and on the standby's replica of it. Every method may be called again
 // after a crash.
 type Data interface {
-	Verify(ctx context.Context) error
-	Aside(ctx context.Context, term uint64) error
-	// Install returns a description of the files of this host that it moved away, "" if none.
+	Verify(ctx context.Context) error             // checks that a takeover could use the replica
+	Aside(ctx context.Context, term uint64) error // moves this host's own datastore out of the way, and keeps it
+	// Install moves the replica and the identity into place. It returns a description of the files of this
+	// host that it moved away, "" if none.
 	Install(ctx context.Context, term uint64) (string, error)
 	// Bump jumps the revisions ahead for term. from is the term of the datastore's content, 0
 	// if unknown.
@@ -89,11 +90,11 @@ type Address interface {
 
 // Errors of an [API].
 var (
-	// ErrUnchecked means that relevo could not find out whether the API works. It stops nothing.
+	// ErrUnchecked means that relevo could not find out whether the API works. The promotion goes on; see [Unproven].
 	ErrUnchecked = errors.New("not checked")
 	// ErrForeign means that the API does not serve the datastore that was installed.
 	ErrForeign = errors.New("the API serves an empty or foreign datastore")
-	// ErrContinue means that a step has done a part of finite work within its time, and is to be called again.
+	// ErrContinue means that a step ran out of time but made progress, and is to be called again.
 	ErrContinue = errors.New("the step has more to do")
 )
 
@@ -113,17 +114,18 @@ type Config struct {
 	// StartTimeout limits each step of a promotion. An API server on an SD card may take a
 	// minute to start.
 	StartTimeout time.Duration
-	// RebuildTime returns how long the datastore may take to open, which no other host would do faster; nil = no time.
+	// RebuildTime returns how long the datastore may take to open or compact. Steps that do so get at least that
+	// long, since no other host would be faster. nil = StartTimeout is enough.
 	RebuildTime func() time.Duration
-	// StopGrace is the time that units get to stop before they are killed; 0 = for ever. An API
+	// StopGrace is the time that units get to stop before they are killed; 0 = no limit. An API
 	// server refuses writes from the moment it is asked to stop, and then waits up to a minute
 	// for watches that nobody ends.
 	StopGrace time.Duration
 	// HasSuccessor is called with the reason why the control plane does not come up, and reports whether another
 	// host could take over now; nil = one always could.
 	HasSuccessor func(ctx context.Context, why error) bool
-	// AllowStart is called when the datastore is in place, before the control plane is started; nil = nothing
-	// keeps that down.
+	// AllowStart lifts the bar that keeps the control plane's units from starting. It is called once the datastore is
+	// in place; nil = there is no bar.
 	AllowStart func() error
 	Journal    *Journal
 	Log        *slog.Logger
