@@ -10,7 +10,7 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// addressTries is the attempt at which a demotion whose units have stopped gives up releasing the
+// addressTries is the attempt from which a demotion whose units have stopped gives up releasing the
 // virtual IP. The next master can take the address from a host that keeps it, but can only be
 // promoted once this demotion is over.
 const addressTries = 5
@@ -37,7 +37,7 @@ func (t *Takeover) Demote(ctx context.Context) error {
 		// or the answer was lost.
 		active, err := t.ControlPlane.AnyActive(ctx)
 		stopped := err == nil && !active
-		if stopped && (releaseErr == nil || attempt == addressTries) {
+		if stopped && (releaseErr == nil || attempt >= addressTries) {
 			if len(errs) > 0 {
 				t.Log.Warn("the control plane has stopped, with errors", "err", errors.Join(errs...))
 			}

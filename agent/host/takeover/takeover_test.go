@@ -268,6 +268,7 @@ func TestStopGrace(t *testing.T) {
 func TestDemoteEnds(t *testing.T) {
 	for name, h := range map[string]*host{
 		"no answer": {active: true, lost: true}, "no unit": {fail: "stop"}, "the address stays": {active: true, fail: "release"},
+		"the address stays, and the units stop late": {active: true, fail: "release", stuck: 2 * addressTries},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
