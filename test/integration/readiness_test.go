@@ -1,9 +1,11 @@
 package integration
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -172,6 +174,29 @@ func TestVerifyAndRehearse(t *testing.T) {
 			if st.Node == "n2" && (st.Verified == nil || !st.Verified.Equal || st.Rehearsed == nil || !st.Rehearsed.OK) {
 				t.Errorf("status: %+v", st)
 			}
+		}
+	})
+}
+
+// TestInterruptedVerification: a comparison that a promotion cuts off says nothing of the replica, so it is not recorded.
+func TestInterruptedVerification(t *testing.T) {
+	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		w.WriteReplicated()
+		n2 := w.Host("n2")
+		n2.Set(func() { n2.PerRow = time.Minute })
+		ended := make(chan error, 1)
+		go func() {
+			_, err := n2.Order(api.Order{Verb: api.VerbVerify, To: "n2"})
+			ended <- err
+		}()
+		synctest.Wait()
+		w.Host("n1").Crash()
+		w.Follows("n1", 2)
+		if err := <-ended; err == nil || !strings.Contains(err.Error(), "cut off") {
+			t.Errorf("the command ends with %v", err)
+		}
+		if results, _ := os.ReadFile(n2.Config.ChecksPath()); strings.Contains(string(results), "verified") {
+			t.Errorf("recorded: %s", results)
 		}
 	})
 }

@@ -26,11 +26,14 @@ var differenceLabels = map[revlog.Where]string{
 // verify compares the replica with the master's datastore, and stores the result. If the replica differs or is damaged,
 // all of it is copied again, unless in.Keep is set: a replica with one wrong row is not trusted with the others. The
 // old replica is kept aside, so that operators can look for the reason.
-func (c *Checker) verify(ctx context.Context, in CheckRequest) {
-	ctx, cancel := context.WithTimeoutCause(ctx, verifyLimit, fmt.Errorf("it took longer than %v", verifyLimit))
+func (c *Checker) verify(parent context.Context, in CheckRequest) {
+	ctx, cancel := context.WithTimeoutCause(parent, verifyLimit, fmt.Errorf("it took longer than %v", verifyLimit))
 	defer cancel()
 	begin := time.Now()
 	comparison, err := c.host.Copy.Compare(ctx, maxDifferences)
+	if err != nil && parent.Err() != nil {
+		return // a promotion, a person or the end of the agent cut it off, so the result says nothing
+	}
 	result := &api.Verification{
 		Node:     c.node,
 		At:       begin.UTC(),
