@@ -83,7 +83,8 @@ func (r Roster) Rules() (peer.Rules, error) {
 			rules.RemovedKeys[removed.Node] = removed.Key
 		}
 	}
-	return rules, r.addCAs(&rules)
+	err := r.addCAs(&rules)
+	return rules, err
 }
 
 // Has reports whether node is enrolled with key.

@@ -61,7 +61,8 @@ func New(c *cluster.Directory, h *host.Host, o Overrides) *Announcer {
 	a.Catalog = catalog.New(catalog.Config{
 		Node: a.node, Log: a.log, Members: a.catalogMembers,
 		Fetch: func(ctx context.Context, node string, have catalog.Have) (out catalog.Answer, err error) {
-			return out, a.cluster.Port.PostJSON(ctx, node, PathCatalog, have, &out)
+			err = a.cluster.Port.PostJSON(ctx, node, PathCatalog, have, &out)
+			return out, err
 		},
 	})
 	c.SetTag(cluster.TagCatalog, a.Catalog.Tag())

@@ -78,7 +78,8 @@ func readMasterFacts(path string) (m masterFacts, err error) {
 	case len(text) > maxFactsBytes:
 		return m, fmt.Errorf("%s is larger than %d KiB", path, maxFactsBytes>>10)
 	}
-	return m, json.Unmarshal(text, &m)
+	err = json.Unmarshal(text, &m)
+	return m, err
 }
 
 func writeMasterFacts(path string, m masterFacts) error {

@@ -185,7 +185,8 @@ func (s *Server) post(ctx context.Context, path string, request any) (map[string
 		return nil, fmt.Errorf("%s: %s", path, text)
 	}
 	var reply map[string]any
-	return reply, json.Unmarshal(text, &reply)
+	err = json.Unmarshal(text, &reply)
+	return reply, err
 }
 
 // Call sends a request to etcd's JSON gateway, and fails the test if etcd refuses it.
