@@ -1,5 +1,6 @@
-// Package drain holds a planned release back until a standby has proven that it has everything. Mastership asks it
-// before each release, and switchover announces which stop must lose nothing.
+// Package drain delays the release of a term until a standby has proven that it "has everything": its replica has every
+// write of the stopped master. Package mastership calls it before each release, and package switchover tells it which
+// stop must lose nothing.
 package drain
 
 import (
@@ -39,7 +40,7 @@ const (
 	// preferLimit is how long a drain waits for the standby that was asked for, before it takes another
 	// that has everything.
 	preferLimit = 5 * time.Second
-	// TailRows is how many of the newest revisions are compared if the whole was not.
+	// TailRows is how many of the newest revisions are compared in place of the whole datastore.
 	TailRows = 2000
 	// proveTimeout limits one query to a standby.
 	proveTimeout = 3 * time.Second
@@ -51,7 +52,7 @@ const PathProve = "/v1/switchover/prove"
 // ProveRequest asks a standby to compare the revisions of its replica with those of the master that asks.
 type ProveRequest struct {
 	Term  uint64 `json:"term"`
-	After int64  `json:"after"` // the first revision that counts is above it
+	After int64  `json:"after"` // only revisions above this one are compared
 	UpTo  int64  `json:"up_to"` // 0 = the newest that both have
 }
 
@@ -95,15 +96,15 @@ func (d *Drainer) Parked(term uint64) bool {
 	return d.term == term && time.Now().Before(d.parkedUntil)
 }
 
-// Overdue reports whether the term is ready to be given back, and the time that standbys get has passed.
+// Overdue reports whether the drain of term has finished, and the control plane stopped more than lease.DrainLimit ago.
 func (d *Drainer) Overdue(term uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.term == term && d.result != nil && time.Since(d.stoppedAt) > lease.DrainLimit
 }
 
-// HoldsTerm reports whether the master is parked, or a switchover still looks for a complete standby. Until it ends, the
-// term must not run out: the arbiter would give the next one to the standby that has the most.
+// HoldsTerm reports whether the master is parked, or a switchover still looks for a complete standby. Meanwhile the caller
+// must go on renewing, or the arbiter would promote the most advanced standby, which may lack writes.
 func (d *Drainer) HoldsTerm(term uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -114,8 +115,8 @@ func (d *Drainer) HoldsTerm(term uint64) bool {
 // out, with the proof in its reason, or false if that is not known yet.
 //
 // If no standby has everything after lease.DrainLimit, a switchover releases the term in favour of this host
-// itself, so that nothing is lost. Any other planned stop releases it as it is, and one for a restore, which wants the
-// next term for this host, does so at once.
+// itself, so that nothing is lost. Any other stop then releases it without a proof. It does so at once if there is
+// nothing to compare, or if the release names this host as the successor, as for a restore.
 func (d *Drainer) Drain(ctx context.Context, release lease.Release) (lease.Release, bool) {
 	d.mu.Lock()
 	if d.term != release.Term {
@@ -179,7 +180,7 @@ func (d *Drainer) tryDrain(ctx context.Context, release lease.Release, age time.
 		request := ProveRequest{Term: release.Term, After: max(0, int64(newest)-TailRows), UpTo: int64(newest)}
 		if lossless {
 			request.After = checked
-		} else if d.readiness.Damage() != "" { // its rows cannot be compared
+		} else if d.readiness.Damage() != "" { // damaged rows cannot be compared, so only the newest revision must match
 			request.After = request.UpTo
 		}
 		only := ""
@@ -215,8 +216,8 @@ func (d *Drainer) releaseTo(release lease.Release, standby string, proof replica
 
 var errNoOther = errors.New("no other standby is there")
 
-// findCompleteStandby returns the first standby that proves to have all revisions of the request. It asks the standby
-// named only, or all at once if that is "".
+// findCompleteStandby returns the first standby that proves to have all revisions of the request. If only is set, it
+// asks just that standby; otherwise it asks all at once.
 func (d *Drainer) findCompleteStandby(ctx context.Context, request ProveRequest, only string) (string, replica.Proof, error) {
 	state := d.cluster.Quorum.State()
 	nodes := d.cluster.Standbys(cluster.View{Holder: state.Holder, Released: state.Released})

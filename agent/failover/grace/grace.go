@@ -1,8 +1,8 @@
 // Package grace keeps a control plane that resumes after a silence from blaming its Nodes for that silence.
 //
 // While the lease has lapsed, no kubelet can renew its Node lease, but the controller manager goes on counting. As soon
-// as it is heard again, it would mark every Node and its pods as not ready. So the API is reserved for the agent, among
-// the processes of this host, until the agent has renewed the grace period of each Node.
+// as it reaches the API again, it would mark every Node and its pods as not ready. So a firewall rule, the "reservation",
+// keeps this host's other processes from the API until the agent has renewed the grace period of each Node.
 package grace
 
 import (
@@ -20,7 +20,8 @@ import (
 const (
 	// reservation is how long the kernel keeps the other processes out if the agent hangs or ends.
 	reservation = 15 * time.Second
-	// extendInterval is long, because each change of nftables restarts an iptables-restore that is under way.
+	// extendInterval is how often the reservation is extended. It is long, because each change of nftables restarts
+	// an iptables-restore that is under way.
 	extendInterval = 5 * time.Second
 	// renewLimit is how long the other processes wait at most after the API has resumed.
 	renewLimit = reservation - extendInterval
@@ -57,7 +58,7 @@ func New(c *cluster.Directory, h *host.Host) *Keeper {
 	}
 }
 
-// Run bridges each lapse of this host's lease, until ctx ends.
+// Run calls bridgeSilence for each lapse of this host's lease, until ctx ends. A lapsed holder is in the phase Named.
 func (k *Keeper) Run(ctx context.Context) error {
 	for k.nodes != nil && ctx.Err() == nil {
 		switch {
@@ -65,7 +66,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			wait.On(ctx, k.phases)
 		case k.hasLapsed():
 			k.bridgeSilence(ctx)
-		default: // a restarted agent, whose lease may yet lapse without a change of the phase
+		default: // poll: after a restart of the agent the lease can lapse without a change of the phase
 			wait.ForOr(ctx, pollInterval, k.phases)
 		}
 	}

@@ -18,7 +18,7 @@ func (c *controller) executeAll(ctx context.Context, actions []lease.Action) {
 // execute carries out an action of the holder's or the arbiter's state machine, or hands it to the executor.
 func (c *controller) execute(ctx context.Context, action lease.Action) {
 	switch action := action.(type) {
-	// The holder's machine.
+	// The holder's state machine.
 	case lease.SendRenewal:
 		c.sendRenewal(ctx, action)
 	case lease.AskPledges:
@@ -44,7 +44,7 @@ func (c *controller) execute(ctx context.Context, action lease.Action) {
 	case lease.Release:
 		c.releaseTerm(ctx, action)
 
-	// The arbiter's machine.
+	// The arbiter's state machine.
 	case lease.Confirm:
 		c.confirmLeadership(ctx, action)
 	case lease.Ack:
@@ -89,7 +89,7 @@ func (c *controller) propose(ctx context.Context, term uint64, cmd quorum.Comman
 		c.log.Warn("proposal not committed", "op", cmd.Op, "term", term, "err", err)
 		var refused *quorum.Refused
 		notTaken := errors.Is(err, quorum.ErrNotTaken)
-		if notTaken { // raft is busy or changes its leader, and the arbiter would retry at once
+		if notTaken { // raft is busy or changing its leader; without a pause the arbiter would retry at once
 			wait.For(c.runCtx, c.timings.Renew()/4)
 		}
 		if notTaken || errors.As(err, &refused) {
@@ -108,7 +108,7 @@ func (c *controller) writeLeaseFile(term uint64, deadline lease.Time) {
 	c.writtenDeadline = deadline
 }
 
-// clearLease removes the lease from the kernel fence and from the lease file.
+// clearLease removes the lease file and lifts the kernel fence. If keepsFence is true, it closes the fence instead.
 func (c *controller) clearLease(ctx context.Context) {
 	if c.keepsFence() {
 		c.kernelFence.setDeadline(ctx, c.clock())
@@ -135,9 +135,9 @@ func (c *controller) demote(ctx context.Context, action lease.Demote) {
 	c.executor.demote(action.Term)
 }
 
-// promotePending has the executor promote this host as soon as its own raft knows the term. The
-// arbiter may renew the lease of a holder that has just booted and knows its term from disk alone:
-// ownDatastoreIsNewest cannot judge before raft has caught up.
+// promotePending starts the promotion for pendingTerm if this host's raft has reached that term; otherwise step calls
+// it again with the next agreed state. A holder that has just booted can get a lease while it knows its term only from
+// disk, but ownDatastoreIsNewest needs the whole agreed state.
 func (c *controller) promotePending() {
 	if c.pendingTerm == 0 || c.fact.Term < c.pendingTerm {
 		return
@@ -161,10 +161,10 @@ func (c *controller) ownDatastoreIsNewest(term uint64) bool {
 		return true
 	case servedTerm == 0: // no master ever served
 		return c.lastOwnRevision() > 0 || !c.host.Follower.Position().Complete
-	case c.journal.Lost() && servedTerm == term: // the voters know what the journal does not: this host served
+	case c.journal.Lost() && servedTerm == term: // the journal is damaged, but the voters recorded that this host served
 		return c.lastOwnRevision() > 0
 	}
-	// A new host under the name of the master has no journal either, but has lost none: its own
-	// datastore was never that of the term.
+	// This includes a new host with the master's name. Its journal is absent, not lost, and its own datastore
+	// never belonged to the term.
 	return false
 }

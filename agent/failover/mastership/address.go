@@ -15,12 +15,13 @@ import (
 )
 
 const (
-	// borrowAnnouncements is how often a standby tells the neighbours. Each time follows a probe that was not answered.
+	// borrowAnnouncements is how many times a standby announces a borrowed address, each after an unanswered probe.
 	borrowAnnouncements = 3
 	// expiryLag is how long after its lifetime the kernel may still have an address.
 	expiryLag = 2 * time.Second
 )
 
+// addressClaim derives this candidate's claim to the virtual IP from the holder's state. It runs in the controller's loop.
 func (c *controller) addressClaim(now lease.Time) addressClaim {
 	fact := c.holder.Fact()
 	claim := addressClaim{
@@ -42,8 +43,8 @@ func (c *controller) addressClaim(now lease.Time) addressClaim {
 	return claim
 }
 
-// serveWithoutLease carries the rule of addressrule.go out, until ctx ends. It sleeps while this host has the lease, or
-// hears the master.
+// serveWithoutLease applies the rule of addressrule.go until ctx ends. It sleeps while this host has the lease, or
+// receives the master's heartbeats.
 func (s *Supervisor) serveWithoutLease(ctx context.Context) error {
 	for inherits := true; ctx.Err() == nil; inherits = false {
 		v := vigil{supervisor: s, lifetime: retainedLifetime(s.cluster.Config.LeaseTTL)}
@@ -56,33 +57,34 @@ func (s *Supervisor) serveWithoutLease(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-s.controller.addressAtRisk:
-		case <-s.readiness.MasterSilent(): // up to a renewal sooner than the controller's loop
+		case <-s.readiness.MasterSilent(): // fires up to one renewal interval before addressAtRisk
 		}
 	}
 	return nil
 }
 
-// vigil is one period in which the lease keeps the address on no host, as far as this one knows.
+// vigil holds the state of one period in which this host knows of no master that keeps the virtual IP with a lease.
+// Meanwhile it probes for the address, and retains or borrows it if no other host answers.
 type vigil struct {
 	supervisor *Supervisor
 	lifetime   time.Duration // that the kernel gives the address after each renewal
 
 	addressState
 	fenceCoversAPI bool       // the kernel fence applies to the whole API
-	freeAt         lease.Time // the last time at which no other host had the address
-	touched        bool       // the address may not be as the promotion has left it
+	freeAt         lease.Time // when the last probe began, or begin found the address safely here
+	touched        bool       // the address was retained, so a master has to reinstate it
 	renewAt        lease.Time
 	lastErr        string // the error that was logged last
 
-	// These matter only to a standby.
-	testimonies   chan testimony // for the one that is awaited
+	// These matter only to a standby. The guard is a [gate.AddressGuard], which keeps it from passing for the master.
+	testimonies   chan testimony // delivers the result of askWitnesses; nil = none is awaited
 	asking        sync.WaitGroup
 	guardUntil    lease.Time // when the kernel ends the guard; 0 = there is none
-	expectedUntil lease.Time // until then the master may return to its connections
+	expectedUntil lease.Time // the end of returnPeriod; until then the guard drops resets
 	announcements int        // that are still due
 }
 
-// dropInherited removes what an agent has left that crashed while it had borrowed the address.
+// dropInherited removes the borrowed address and the guard that a crashed agent may have left.
 func (v *vigil) dropInherited(ctx context.Context) {
 	h := v.supervisor.host
 	if state, _ := h.Address.State(); state.Retained && !v.claim.lastMaster {
@@ -96,8 +98,8 @@ func (v *vigil) dropInherited(ctx context.Context) {
 	}
 }
 
-// run serves the address whenever the rule says so, until the lease keeps it here or the master is heard again. It
-// gives the address up when another host gets a newer term than this one's.
+// run probes, and serves the address whenever the rule says so. If this host gets a lease, run returns and the address
+// stays. It gives the address up when the rule no longer applies, or when the last master learns of a newer holder.
 func (v *vigil) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer v.asking.Wait()
@@ -106,7 +108,7 @@ func (v *vigil) run(ctx context.Context) {
 	v.begin()
 	for v.matters() {
 		last := v.claim.lastMaster
-		if last && v.guardUntil != 0 { // the term has come to this standby, whose API is about to start
+		if last && v.guardUntil != 0 { // this borrower has got the term, and the guard would silence its API
 			v.liftGuard()
 		}
 		if last && !v.claim.atRisk() && (!v.touched || h.Address.Reinstate(ctx)) {
@@ -118,7 +120,7 @@ func (v *vigil) run(ctx context.Context) {
 		}
 		if !v.refreshClaim(ctx) {
 			if phase := v.supervisor.cluster.Phase(); v.guardUntil == 0 && phase != lease.Releasing && phase != lease.Standby {
-				return // the next agent may come within the lifetime
+				return // the agent ends: keep the address, since the next agent may start within its lifetime
 			}
 			break
 		}
@@ -127,8 +129,8 @@ func (v *vigil) run(ctx context.Context) {
 		}
 	}
 	var owner net.HardwareAddr
-	if v.has && v.guardUntil != 0 && ctx.Err() == nil { // the clients that this standby has called need to know where to go
-		heard, _ := h.Address.Listen(ctx, slowProbe, true) // after an error they find out by themselves
+	if v.has && v.guardUntil != 0 && ctx.Err() == nil { // find the owner, so that yield can redirect the clients to it
+		heard, _ := h.Address.Listen(ctx, slowProbe, true) // after an error the clients find it by themselves
 		owner = heard.Owner
 	}
 	v.yield(ctx, owner)
@@ -149,15 +151,15 @@ func (v *vigil) begin() {
 	switch now := v.supervisor.cluster.Clock(); {
 	case !state.Held || !v.claim.lastMaster:
 		v.silenceLeft = v.claim.firstSilence()
-	case now < v.claim.until, state.Retained: // the lease vouches for it, or the previous agent
+	case now < v.claim.until, state.Retained: // no wait: the lease is valid, or the address is retained already
 		v.freeAt = now
 	default:
 		v.silenceLeft = slowProbe
 	}
 }
 
-// actAndProbe carries the next step out, and then sends one ARP probe for another host that has the address. After an
-// answer or an error it gives the address up. It takes one interval between probes.
+// actAndProbe carries out the next step, and then sends one ARP probe for another host that has the address. It gives the
+// address up after an error, or if it finds a host with a better claim. Each call lasts at least one probe interval.
 func (v *vigil) actAndProbe(ctx context.Context) {
 	s := v.supervisor
 	began := s.cluster.Clock()
@@ -254,7 +256,7 @@ func (v *vigil) renew(now lease.Time) error {
 	return nil
 }
 
-// retain renews the address on the last master, and then has the kernel fence spare it.
+// retain renews the address on the last master. If the lease is ending, it also exempts the address from the kernel fence.
 func (v *vigil) retain(ctx context.Context, now lease.Time) error {
 	if err := v.renew(now); err != nil || !v.claim.leaseEnding {
 		return err
@@ -267,7 +269,8 @@ func (v *vigil) retain(ctx context.Context, now lease.Time) error {
 	})
 }
 
-// borrow renews the address on a standby, behind a guard that outlasts it, and calls the clients if the witnesses agree.
+// borrow takes or renews the address on a standby. It first sets a guard that outlasts the address. It announces a
+// newly taken address to the LAN, unless this host may be the one that is cut off (noWitness).
 func (v *vigil) borrow(ctx context.Context, now lease.Time) error {
 	s := v.supervisor
 	taking := !v.has
@@ -279,7 +282,7 @@ func (v *vigil) borrow(ctx context.Context, now lease.Time) error {
 		}
 	}
 	if v.guardUntil < now+v.lifetime+expiryLag {
-		period := 3*v.lifetime + expiryLag // seldom, as for the kernel fence
+		period := 3*v.lifetime + expiryLag // long, so that nftables seldom changes; see allowedDelay
 		v.guardUntil = now + period
 		if err := v.setGuard(period, v.expectedUntil-now); err != nil {
 			return err
@@ -298,6 +301,7 @@ func (v *vigil) borrow(ctx context.Context, now lease.Time) error {
 	return s.host.Address.AnnounceBorrowed(ctx)
 }
 
+// setGuard sets the guard for period. For the first holdResets of it, this host resets no connection to the address.
 func (v *vigil) setGuard(period, holdResets time.Duration) error {
 	if offGuard {
 		return nil
@@ -312,7 +316,8 @@ func (v *vigil) liftGuard() {
 	}
 }
 
-// apiMayBeReachable reports whether the loss of the address is all that keeps clients from an API without a lease.
+// apiMayBeReachable reports whether keeping the address could expose an API that has no lease: the lease is ending,
+// the units may still run, and the kernel fence is not known to silence them.
 func (v *vigil) apiMayBeReachable(ctx context.Context) bool {
 	h := v.supervisor.host
 	v.fenceCoversAPI = v.fenceCoversAPI || h.LeaseFile.MayWait() // remembered, because a stop clears MayWait
@@ -329,15 +334,15 @@ func (v *vigil) apiMayBeReachable(ctx context.Context) bool {
 	return active || err != nil
 }
 
-// yield gives the address up if this host has it without the lease, and then lifts the guard. other is the host that
-// has it, or nil. It reports whether that has worked.
+// yield gives the address up if this host has it without the lease, and then lifts the guard. Neighbours are redirected
+// to other, unless that is nil. yield returns false if giving the address up has failed.
 func (v *vigil) yield(ctx context.Context, other net.HardwareAddr) bool {
 	s := v.supervisor
 	if v.has {
 		v.has = false
 		if err := s.host.Address.Yield(ctx, other); err != nil {
 			s.log.Warn("the virtual IP was not handed over; the kernel removes it", "within", v.lifetime, "err", err)
-			v.guardUntil = 0 // the guard has to outlast it
+			v.guardUntil = 0 // never lift the guard: it must outlast the address, and expires by itself
 			return false
 		}
 		if other != nil {

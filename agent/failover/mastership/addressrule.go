@@ -12,9 +12,12 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// The lease is about the API. A household also finds its DNS server and its ingress at the virtual IP. So while no host
+// The lease protects only the API, but clients also reach DNS and the ingress at the virtual IP. So while no host
 // answers for the address, one candidate serves it without the lease, for all ports but the API's. The last master
 // comes first, and retains it. The standbys follow in the order of their names, and borrow it.
+//
+// A host takes the address only after a "silence": a time in which no host answers its ARP probes. A standby also asks
+// witnesses (witness.go). "Heartbeats" are those of the master's replication stream.
 //
 // This file decides, without a clock or I/O. address.go carries that out.
 
@@ -26,10 +29,10 @@ const (
 
 	// For how long probes must go unanswered before a host takes the address.
 	silenceIfAbsent   = 3 * slowProbe   // the last master, if it does not have the address
-	silenceAfterOwner = 4 * time.Second // and up to as much more, or two former masters would take it and yield in step
+	silenceAfterOwner = 4 * time.Second // the last master, after a host answered; random, up to twice this, to break ties
 	silenceOfLoss     = 3 * quickProbe  // a standby, when the master's heartbeats have just stopped
-	silenceInDoubt    = 2 * time.Second // otherwise
-	silencePerRank    = 5 * quickProbe  // more for each standby that comes first
+	silenceInDoubt    = 2 * time.Second // a standby, otherwise
+	silencePerRank    = 5 * quickProbe  // added for each standby that ranks before this one
 
 	// witnessLead is how long before the end of that silence a standby asks the witnesses.
 	witnessLead = 2 * quickProbe
@@ -41,25 +44,25 @@ func retainedLifetime(ttl time.Duration) time.Duration {
 	return min(max(ttl/2, 2*time.Second), 5*time.Second)
 }
 
-// returnPeriod returns for how long a silent master is expected back with its connections, which covers a port of a
-// switch that learns its spanning tree.
+// returnPeriod returns for how long a silent master may still return with its TCP connections intact. It covers the
+// time for which spanning tree blocks a switch port.
 func returnPeriod(t lease.Timings) time.Duration { return 5 * t.Patience() }
 
 // addressClaim is what the state of this host means for the virtual IP.
 type addressClaim struct {
-	lastMaster  bool // no other host has had a newer term, as far as this one knows
+	lastMaster  bool // this host is the holder of the newest term that it knows
 	stopping    bool
 	mayRun      bool       // the control plane may be running
 	until       lease.Time // the end of the lease; 0 = there is none
-	leaseEnding bool       // the lease has ended, or is about to
+	leaseEnding bool       // there is no lease, or at most a quarter of the TTL is left
 	standbyClaim
 }
 
 // standbyClaim is the part of an addressClaim that only a standby has.
 type standbyClaim struct {
-	mayKeep      bool // no heartbeat arrives, and nothing forbids a borrowed address
-	missesMaster bool // besides, the master may be gone, which is worth probes
-	justLost     bool // the heartbeats of the present term have stopped a moment ago
+	mayKeep      bool // a borrowed address may stay: no heartbeat arrives, and borrowing is allowed
+	missesMaster bool // in addition, the master may be gone, so this standby probes
+	justLost     bool // the heartbeats of the present, unreleased term stopped within returnPeriod
 	rank         int  // the number of standbys that come first
 }
 
@@ -101,8 +104,8 @@ func (v standbyView) claim() standbyClaim {
 	}
 }
 
-// predatesBorrowing reports whether a member would have a part in a borrowing, as the master or as a witness, and runs
-// a release that does not know of it.
+// predatesBorrowing reports whether a member is the master or a witness, and runs an older release that does not
+// support a borrowed address.
 func (v standbyView) predatesBorrowing(m gossip.Member) bool {
 	isMaster := m.Node == v.fact.Holder && m.Tags[cluster.TagCandidate] != ""
 	return (isMaster || isWitness(m)) && m.Tags[cluster.TagBorrows] == ""
@@ -154,24 +157,24 @@ const (
 	probeFailed               // this host cannot ask, or cannot have the address
 )
 
-// testimony is what the witnesses say of the address.
+// testimony is what the witnesses report about the address.
 type testimony int
 
 const (
 	notAsked  testimony = iota
 	awaited             // they have been asked
-	answered            // a host answers for it there, so this one only fails to hear the master
-	vacant              // none answers there either
-	noWitness           // this host may be the one that is cut off, so it must not call the clients to itself
+	answered            // a witness reaches the address, so a host has it that this one cannot hear
+	vacant              // a witness gets no answer either, or none replied but the router is reachable
+	noWitness           // no witness or router replied: this host may be cut off, and must not announce the address
 )
 
 // addressState is all that decides whether this host serves the address without the lease.
 type addressState struct {
 	claim       addressClaim
-	has         bool          // it does so now
-	apiExposed  bool          // only the loss of the address keeps clients from an API without a lease
+	has         bool          // this host serves the address now
+	apiExposed  bool          // see apiMayBeReachable
 	silenceLeft time.Duration // for which probes still have to go unanswered
-	stale       bool          // this process has stalled since the last probe
+	stale       bool          // the last probe is too old to act on, as after a stall
 	testimony   testimony     // since the silence began
 }
 
@@ -180,7 +183,8 @@ func (s addressState) matters() bool {
 	return s.claim.lastMaster || s.claim.missesMaster || (s.has && s.claim.mayKeep)
 }
 
-// after returns the state after a probe that has listened for some time. chance is a random number in [0, 1).
+// after returns the state after a probe. If the probe saw nobody, or a borrower that has to yield to this host, the time
+// listened counts towards the silence. Anything else restarts the silence. chance is a random number in [0, 1).
 func (s addressState) after(seen sighting, listened time.Duration, chance float64) addressState {
 	last := s.claim.lastMaster
 	// The last master leaves the address to a borrower only if its own services may be down, as after a boot.
@@ -213,6 +217,7 @@ const (
 	serveAddress
 )
 
+// decide returns the next step. A standby needs a testimony before it takes the address, but not to keep it.
 func (s addressState) decide() addressStep {
 	needsWitness := !s.claim.lastMaster && !s.has && !offWitness
 	switch {
@@ -228,7 +233,8 @@ func (s addressState) decide() addressStep {
 	return serveAddress
 }
 
-// probeInterval returns how long the next probe listens. masterExpected means that it may return to its connections.
+// probeInterval returns how long the next probe listens. A standby probes quickly shortly before it borrows the address,
+// and afterwards while masterExpected is true, which is during returnPeriod.
 func (s addressState) probeInterval(masterExpected bool) time.Duration {
 	switch {
 	case s.claim.lastMaster, s.has && !masterExpected, s.silenceLeft > silenceOfLoss+s.claim.delay():

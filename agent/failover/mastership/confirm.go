@@ -8,11 +8,11 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// PathRaftTerm is the path of the call with which the arbiter has another voter confirm it.
+// PathRaftTerm is the path of the call with which the arbiter asks a voter's raft term, to confirm that it still leads (S2).
 const PathRaftTerm = "/v1/raft/term"
 
 type raftTermRequest struct {
-	Clear lease.Claim `json:"clear,omitzero"` // an older release ignores it, and has given no pledge
+	Clear lease.Claim `json:"clear,omitzero"` // the new holder (S11); an older release ignores it, but never pledges
 }
 
 type raftTermReply struct {
@@ -35,7 +35,8 @@ func (l *voterLevels) set(node string, level int) {
 	l.byNode[node] = max(0, level)
 }
 
-// lowest returns the lowest feature level among voters. A voter that has not reported one counts as having recorded.
+// lowest returns the lowest feature level among voters. For a voter that has not reported one, it assumes recorded,
+// the level in the agreed state.
 func (l *voterLevels) lowest(voters []string, recorded int) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,7 +52,7 @@ func (l *voterLevels) lowest(voters []string, recorded int) int {
 }
 
 // confirmLeadership asks a majority of the voters, in the background, whether this host is still the arbiter. The
-// arbiter's machine gets the result as a [lease.Confirmed].
+// arbiter's state machine gets the result as a [lease.Confirmed].
 func (c *controller) confirmLeadership(ctx context.Context, action lease.Confirm) {
 	recorded := c.fact.Tenure.Level
 	diskless := c.disklessSender
@@ -65,7 +66,7 @@ func (c *controller) confirmLeadership(ctx context.Context, action lease.Confirm
 		confirmed.Level = c.voterLevels.lowest(c.voters(), recorded)
 		confirmed.VotersDiskless = c.disks.DiskFailuresBreakQuorum(diskless)
 		_ = c.runInLoop(c.runCtx, func() {
-			if action.Clear != (lease.Claim{}) { // the machine has to know the voters that were asked
+			if action.Clear != (lease.Claim{}) { // c.arbiter must first learn of any change of the voters (S11)
 				c.observeQuorum(c.runCtx)
 			}
 			c.step(c.runCtx, confirmed)
@@ -87,7 +88,7 @@ func (c *controller) raftTermQuery(claim lease.Claim) func(ctx context.Context, 
 }
 
 // handleRaftTerm returns this voter's raft term and feature level to the arbiter. A host that has forgotten its vote
-// refuses, since it may have elected another arbiter.
+// refuses, since it may have elected another arbiter. So does one that cannot clear the new holder in the request.
 func (s *Supervisor) handleRaftTerm(ctx context.Context, _ string, in raftTermRequest) (raftTermReply, error) {
 	if s.cluster.Quorum.Suspended() {
 		return raftTermReply{}, errors.New("its vote is not renewed yet")

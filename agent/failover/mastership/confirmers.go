@@ -25,7 +25,8 @@ type confirmersRequest struct {
 // confirmersTimeout limits the wait for the voters to commit a set of confirmers. The gate asks again meanwhile.
 const confirmersTimeout = time.Second
 
-// AskConfirmers carries a request of the gate to the arbiter, and returns the answer as an event for the gate.
+// AskConfirmers sends the gate's request for a new set of confirmers to the arbiter. It returns the answer as an event
+// for [lease.Gate]: [lease.Recorded], or [lease.NotKept] if the arbiter's release does not know the call.
 func (s *Supervisor) AskConfirmers(ctx context.Context, action lease.AskConfirmers) (lease.Event, error) {
 	request := confirmersRequest{action.Term, s.cluster.Machine, action.Base, action.Set, s.isUnproven(ctx, action.Set)}
 	ctx, cancel := context.WithTimeout(ctx, confirmersTimeout)
@@ -37,7 +38,7 @@ func (s *Supervisor) AskConfirmers(ctx context.Context, action lease.AskConfirme
 	return recorded, err
 }
 
-// handleConfirmers passes the master's request for a new set of confirmers to the arbiter's machine. It waits until no
+// handleConfirmers passes the master's request for a new set of confirmers to the arbiter's state machine. It waits until no
 // change of the set is in flight, and returns the ID of the committed set.
 func (s *Supervisor) handleConfirmers(ctx context.Context, from string, in confirmersRequest) (recorded lease.Recorded, err error) {
 	c := s.controller
@@ -84,7 +85,7 @@ func (c *controller) proposeInOrder(ctx context.Context, cmd quorum.Command) {
 	c.runInBackground(ctx, c.timings.TTL, func(ctx context.Context) {
 		defer close(done)
 		if previous != nil {
-			<-previous // it has the same time limit, and began earlier
+			<-previous // bounded: the previous call has the same time limit, and began earlier
 		}
 		if ctx.Err() != nil {
 			return

@@ -36,34 +36,34 @@ type controller struct {
 	runCtx          context.Context // the context of run, for work that must outlive a request
 	backgroundCalls sync.WaitGroup  // run waits for them before it returns
 
-	fact            lease.Fact             // the agreed state that the machines know
-	newestTerm      lease.Fact             // as an earlier process stored it; given to the holder's machine first
+	fact            lease.Fact             // the agreed state that the state machines know
+	newestTerm      lease.Fact             // as an earlier process stored it; the first event for c.holder
 	seenTerm        uint64                 // the newest term that reportFailovers has processed
-	missedTerm      uint64                 // the newest term that began before this agent watched
+	missedTerm      uint64                 // the newest term whose start this agent did not see
 	datingOrigin    time.Time              // the time of day at which the monotonic clock was 0; see dateMissedFailovers
 	arbiterSeenAt   lease.Time             // when this agent first knew an arbiter; 0 = not yet
-	ledRaftTerm     uint64                 // raft term in which this host is the arbiter, as its machine knows; 0 = it is not
+	ledRaftTerm     uint64                 // raft term in which this host leads, as told to c.arbiter; 0 = it does not
 	leader          string                 // the arbiter as raft names it; "" = raft knows none
 	lastLeader      string                 // the last arbiter that was another host
 	pendingTerm     uint64                 // term to promote this host for, see promotePending; 0 = none
 	writtenDeadline lease.Time             // the deadline in the lease file; 0 = there is none
 	nextReport      lease.Time             // when to send the next report
-	reportFollows   bool                   // that report follows an ack, see reportAfterAck
+	reportFollows   bool                   // an ack has made the next report due, see reportAfterAck
 	loggedPhase     lease.Phase            // the phase that publishPhase logged last
-	carriedReport   *lease.CandidateReport // what the last renewal has delivered since the last report; nil = nothing
+	carriedReport   *lease.CandidateReport // delivered by a renewal since the last sendReport; nil = none
 	lateness        lateness
 	dataCheck       dataCheck
-	diskFailed      bool          // as the holder's machine knows
-	wentDown        bool          // this host went down under its datastore, and has not been promoted since
+	diskFailed      bool          // as last told to c.holder
+	wentDown        bool          // this host crashed or lost power while its datastore ran; cleared by a promotion
 	lastProposal    chan struct{} // see proposeInOrder
 
-	waitingRenewals    map[uint64]chan renewalDecision // calls of handleRenewal that wait for the arbiter's machine
+	waitingRenewals    map[uint64]chan renewalDecision // calls of handleRenewal that wait for the arbiter's state machine
 	lastRenewalID      uint64                          // the newest key of waitingRenewals
 	unansweredRenewals int                             // renewals that this host has sent and got no answer to
 	pledgeRounds       int                             // rounds of askPledges that are under way
 	restartAnnounced   bool                            // see [Supervisor.AnnounceRestart]
 	voterLevels        voterLevels
-	disklessSender     string // the sender of the newest renewal, if it can store no vote
+	disklessSender     string // the sender of the newest renewal, if the disk with its data_dir has failed
 
 	lastWarning string // the newest text of warnThrottled
 	warnedAt    lease.Time
@@ -88,17 +88,17 @@ type controllerConfig struct {
 	host     *host.Host
 	executor *executor
 
-	// onTurn is called after each turn of the loop. If the next one does not come within limit, the loop
-	// hangs.
+	// onTurn is called after each turn (iteration) of the loop. The loop counts as hung if the next call does not
+	// come within limit.
 	onTurn func(limit time.Duration)
-	// onStateCommitted is called with each new agreed state, before the machines know it.
+	// onStateCommitted is called with each new agreed state, before the state machines know it.
 	onStateCommitted func(lease.Fact)
 	// onPhase is called on a candidate after each turn of the loop.
 	onPhase func(p lease.Phase, d lease.Duty)
 	// switchOffHolder switches the holder off, and returns nil if it is off. It may take fenceLimit.
 	switchOffHolder func(ctx context.Context, f lease.Fence) error
 	fenceLimit      func() time.Duration
-	// masterTrouble returns what is wrong with this master, for how long, and how long it may be.
+	// masterTrouble returns what is wrong with this master, how long that has lasted, and how long it is tolerated.
 	masterTrouble    func() (why string, lasts, grace time.Duration)
 	writesStalledFor func() time.Duration
 
@@ -153,7 +153,7 @@ func (c *controller) connect(q quorumAPI, peers cluster.Peers) {
 	c.peers = peers
 }
 
-// restoreHolder makes the holder's machine of a candidate from what an earlier process left behind: the
+// restoreHolder creates a candidate's holder state machine from what an earlier process left behind: the
 // lease that it stored, whether the control plane is active, and the newest term that it knew.
 func (c *controller) restoreHolder(stored lease.Lease, active bool, newest lease.Fact) {
 	c.holder = lease.NewHolder(c.node, c.timings, stored, active)
@@ -162,7 +162,7 @@ func (c *controller) restoreHolder(stored lease.Lease, active bool, newest lease
 }
 
 // post hands an event to the loop. Calls started by runInBackground post their result with c.runCtx: their
-// own ctx may be over, and a machine would wait for the result for ever.
+// own ctx may be over, and a state machine would wait for the result for ever.
 func (c *controller) post(ctx context.Context, ev lease.Event) {
 	select {
 	case c.events <- ev:
@@ -171,7 +171,7 @@ func (c *controller) post(ctx context.Context, ev lease.Event) {
 }
 
 // runInLoop runs f in the goroutine of run and waits for it. If it returns an error, f has not run and
-// never will, so the caller may use again what f writes to.
+// never will, so the caller may safely use the variables that f would write.
 func (c *controller) runInLoop(ctx context.Context, f func()) error {
 	done := make(chan struct{})
 	var taken atomic.Bool // by the loop, which runs f, or by the caller, which gives up
@@ -215,8 +215,8 @@ func (c *controller) run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	if c.newestTerm.Term > 0 {
-		// It does not become c.fact: the rest of the agreed state is not known yet, and ownDatastoreIsNewest
-		// needs it.
+		// The stored term does not become c.fact. It lacks the rest of the agreed state, which ownDatastoreIsNewest
+		// needs, so promotePending has to go on waiting for raft.
 		c.onStateCommitted(c.newestTerm)
 		c.stepHolder(ctx, c.clock(), c.newestTerm)
 	}
@@ -269,7 +269,7 @@ func (c *controller) nextWake(now lease.Time) lease.Time {
 	return at
 }
 
-// step gives an event to the machines that it concerns.
+// step gives an event to the state machines that it concerns.
 func (c *controller) step(ctx context.Context, ev lease.Event) {
 	now := c.clock()
 	switch e := ev.(type) {
@@ -305,9 +305,9 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 	}
 }
 
-// stepHolder gives an event to the holder's machine and executes its actions. The lease watch reads only the lease
-// file, so it may already be stopping the units if that file was extended too late. stepHolder then also gives the
-// machine a [lease.NotedLate], whatever renewals it has had since.
+// stepHolder gives an event to the holder's state machine and executes its actions. The lease watch reads only the
+// lease file. If an extension of the lease has not reached that file by its time to stop (S5), the watch may already
+// be stopping the units. stepHolder then also delivers a [lease.NotedLate].
 func (c *controller) stepHolder(ctx context.Context, now lease.Time, ev lease.Event) {
 	written := c.writtenDeadline
 	if c.holder.Overdue(now) {
@@ -343,7 +343,7 @@ func (c *controller) publishPhase() {
 	}
 }
 
-// setPolicy gives the arbiter's machine other limits.
+// setPolicy replaces the policy of the arbiter's state machine.
 func (c *controller) setPolicy(ctx context.Context, p lease.Policy) error {
 	return c.runInLoop(ctx, func() { c.arbiter.SetPolicy(p) })
 }

@@ -8,9 +8,9 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// The API server renews a lease of its own every 10 s. A datastore without a new revision for longer is
-// not in order, or its control plane is an unusual one: then this host tests whether the disk accepts a
-// write. Test writes are rare, since each wears the SD card.
+// The API server renews a Kubernetes Lease every 10 s, so a healthy datastore normally gets new revisions all the time.
+// After idleDatastoreLimit without one, this host tests whether the disk accepts a write. Test writes are rare, since
+// each wears the SD card.
 const (
 	idleDatastoreLimit = 20 * time.Second
 	testWriteInterval  = 10 * time.Minute
@@ -34,7 +34,7 @@ func (s *Supervisor) checkDatastoreActivity(ctx context.Context, activity *datas
 		return
 	}
 	revision := activity.query.Get(ctx, time.Second, func(ctx context.Context) uint64 {
-		revision, _ := s.host.Data.OwnRevision(ctx) // a datastore that cannot be read counts as silent
+		revision, _ := s.host.Data.OwnRevision(ctx) // an error yields 0, which counts as no new revision
 		return revision
 	})
 	switch {
@@ -49,8 +49,8 @@ func (s *Supervisor) checkDatastoreActivity(ctx context.Context, activity *datas
 	activity.readAt = now
 }
 
-// writesStalledFor returns for how long the disk has kept this master from writing, or 0. The datastore may lie on another
-// disk than the one that fails, and then goes on.
+// writesStalledFor returns for how long a stalled disk or a damaged datastore has kept this master from writing, or 0.
+// It counts from the last known write at the earliest, because the datastore may be on another disk that still works.
 func (s *Supervisor) writesStalledFor() time.Duration {
 	since, stalled := s.disks.StalledSince()
 	damage := s.host.Source.MetDamage()
@@ -58,7 +58,7 @@ func (s *Supervisor) writesStalledFor() time.Duration {
 		if damage == nil {
 			return 0
 		}
-		since = s.cluster.Clock() - time.Since(damage.Since) // what cannot be read back is as good as unwritten
+		since = s.cluster.Clock() - time.Since(damage.Since) // writes that standbys cannot read count as stalled
 	}
 	return s.cluster.Clock() - max(since, lease.Time(s.wroteAfter.Load()))
 }
@@ -66,11 +66,11 @@ func (s *Supervisor) writesStalledFor() time.Duration {
 // emptySetRequest is a request of the gate for an empty set of confirmers.
 type emptySetRequest struct {
 	setID   uint64
-	askedAt lease.Time // for the first time
+	askedAt lease.Time // when the gate first asked for this set
 }
 
 // isUnproven reports whether the requested set of confirmers is empty while this host's own disk or a damaged
-// datastore may be the reason (D4). The disk is cleared once it has worked after the first request for that set.
+// datastore may be the reason (D4). The disk is ruled out once it passes a probe after the first request for that set.
 func (s *Supervisor) isUnproven(ctx context.Context, set lease.Confirmers) bool {
 	if len(set.Members) > 0 {
 		return false
@@ -86,7 +86,7 @@ func (s *Supervisor) isUnproven(ctx context.Context, set lease.Confirmers) bool 
 	return !s.disks.SoundSince(ctx, request.askedAt, diskProbeTimeout)
 }
 
-// observeDisk reports to the holder's machine when the disk fails or recovers.
+// observeDisk reports to the holder's state machine when the disk fails or recovers.
 func (c *controller) observeDisk(ctx context.Context, now lease.Time) {
 	failed := c.disks.DiskFailure() != nil
 	if failed != c.diskFailed {
@@ -95,8 +95,8 @@ func (c *controller) observeDisk(ctx context.Context, now lease.Time) {
 	}
 }
 
-// keepsFence reports whether the API's ports stay silent although its units have stopped. No program starts from a
-// dead disk, so a unit may have ended without its ExecStopPost=, and left containers behind.
+// keepsFence reports whether the kernel fence must stay after the units have stopped, because the kubelet's disk has
+// failed. No program starts from a dead disk, so a unit may have skipped its ExecStopPost=, and left containers behind.
 func (c *controller) keepsFence() bool {
 	failure := c.disks.DiskFailure()
 	return failure != nil && failure.Pods

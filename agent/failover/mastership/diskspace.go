@@ -8,15 +8,14 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// A master leaves while its datastore still has room: kine on a full disk was seen to acknowledge what
-// it did not store. The condition DiskFull comes much earlier (5 % or 256 MiB) and gives a person time
-// to clean up. This limit is for when nobody did, or when something fills a card at the tens of
-// megabytes a second that it takes. Whether the master steps down is decided by the arbiter: see
-// stepDownReason in package lease.
+// A master asks to step down before its disk is full, because kine on a full disk can acknowledge writes that
+// it did not store. The health condition DiskFull comes much earlier (5 % or 256 MiB) and gives a person time
+// to clean up. This limit applies if nobody did, or if a program fills the card at full speed, which is tens of
+// megabytes a second. The arbiter decides whether the master steps down: see stepDownReason in package lease.
 const (
 	spaceInterval = time.Second
 	minFreeBytes  = 64 << 20
-	minFreeShare  = 40 // of a small file system, a fortieth
+	minFreeShare  = 40 // the limit is 1/40 of the file system, if that is less than minFreeBytes
 )
 
 // diskSpace is what a master knows of the free space on the file system of its datastore.

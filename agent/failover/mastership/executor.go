@@ -15,7 +15,7 @@ import (
 )
 
 // executor carries out promotions and demotions, strictly one after the other. On a standby it runs
-// the follower in between. A demotion cuts off a promotion; a kill waits for nothing.
+// the follower, which updates the replica, in between. A demotion cancels a promotion; a kill bypasses the queue.
 type executor struct {
 	executorConfig
 
@@ -26,7 +26,7 @@ type executor struct {
 	enteredStandby  atomic.Bool // the start of the standby units has ended, with or without success
 	watchDistrusted atomic.Bool // see distrustWatch
 
-	provenTerm uint64 // the term in which the running control plane has passed the canary; it belongs to run
+	provenTerm uint64 // the term in which the running control plane has passed the canary write; only run uses it
 
 	wake  chan struct{} // a job may be pending; buffered by one
 	kills chan struct{} // buffered by one
@@ -80,8 +80,8 @@ func (e *executor) kill() {
 	wait.Wake(e.kills)
 }
 
-// distrustWatch has the next promotion replace the lease watch, if that may have begun to stop the units. The
-// renewed lease must be in the lease file already.
+// distrustWatch has the next promotion restart the lease watch unless the watch is asleep, since it may have begun to
+// stop the units. The renewed lease must be in the lease file already.
 func (e *executor) distrustWatch() { e.watchDistrusted.Store(true) }
 
 // submit makes j the next job. It replaces a job that has not begun, and cancels the one under way.
@@ -96,7 +96,7 @@ func (e *executor) submit(j *job) {
 }
 
 // awaitJob waits for the next job, and returns it with a context that a later job cancels; nil = ctx has ended.
-// After a wake-up there may be no job: one that replaced another woke the executor twice.
+// A wake-up may find no job, if the job that caused it was taken after an earlier wake-up.
 func (e *executor) awaitJob(ctx context.Context) (*job, context.Context, context.CancelFunc) {
 	for {
 		select {
@@ -179,8 +179,8 @@ func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, follow
 	}
 	e.startWatch(jobCtx)
 	var steps []takeover.StepRecord
-	// The follower must have ended in any case: the replica is about to be moved, or the master that it
-	// follows is this host.
+	// The follower must end first: either the replica is about to be moved, or it would follow this host itself.
+	// Its error fails the promotion only if that uses the replica.
 	err := errStillFollows
 	select {
 	case <-follower.ended:
@@ -245,7 +245,7 @@ func (e *executor) startWatch(ctx context.Context) {
 	}
 }
 
-// stopWatch ends the lease watch. One that a disk has held up would otherwise stop the units of the next promotion.
+// stopWatch ends the lease watch. A watch that was blocked on a disk could otherwise stop the units of the next promotion.
 func (e *executor) stopWatch(ctx context.Context) {
 	if e.watch == nil {
 		return

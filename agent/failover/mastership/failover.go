@@ -22,7 +22,7 @@ func (s *Supervisor) Failover(ctx context.Context, request api.Order, done api.D
 	return done, errors.Join(loopErr, err)
 }
 
-// startFailover gives an operator's request to the arbiter's machine, and describes the outcome in done.Text. It
+// startFailover gives an operator's request to the arbiter's state machine, and describes the outcome in done.Text. It
 // withdraws a request that cannot be carried out. It runs in the controller's loop.
 func (c *controller) startFailover(request api.Order, done *api.Done) error {
 	now := c.clock()
@@ -33,7 +33,7 @@ func (c *controller) startFailover(request api.Order, done *api.Done) error {
 	judgement := c.arbiter.Judge(now)
 	remaining := judgement.WaitUntil - now
 	switch {
-	case request.Force && judgement.Blockers.Has(lease.ReasonJustReady):
+	case request.Force && judgement.Blockers.Has(lease.ReasonJustReady): // not recorded as in sync, and the term is not over
 		c.arbiter.Withdraw()
 		return fmt.Errorf("the lease of %s has not run out yet: try again in %v", c.fact.Holder, max(time.Second, remaining).Round(time.Second))
 	case !judgement.Possible && !judgement.Due:

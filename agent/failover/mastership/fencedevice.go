@@ -19,7 +19,7 @@ import (
 // FenceRequest names the host that a fence device is to switch off.
 type FenceRequest struct {
 	Node, Address string
-	Term          uint64 // which Node holds
+	Term          uint64 // the newest term; Node holds it if Node is the master
 	Cluster       string
 	Arbiter       string // the host that asks
 }
@@ -58,8 +58,8 @@ func (s *Supervisor) fenceLimit() time.Duration {
 }
 
 // switchOffHolder asks the fence device, and returns nil if the host is off. Before that a quorum must confirm
-// once more that this host is the arbiter: one that was replaced must not switch the new arbiter's master
-// off.
+// once more that this host is the arbiter: a deposed arbiter must not switch off a master whose lease the new
+// arbiter renews.
 func (s *Supervisor) switchOffHolder(ctx context.Context, action lease.Fence) error {
 	confirmCtx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL/3)
 	err := s.cluster.Quorum.Confirm(confirmCtx, s.controller.raftTermQuery(lease.Claim{}))

@@ -9,7 +9,7 @@ import (
 type followerRun struct {
 	stop  context.CancelFunc // ends the follower; units that run already go on
 	ended chan struct{}      // closed when all of it has ended
-	err   error              // the follower's result, valid once ended is closed: why the replica lacks what it had a moment before
+	err   error              // the follower's result, valid once ended is closed; an error = the replica has lost changes
 }
 
 // startFollowing starts the follower and the standby units in the background. The follower waits until nothing else
@@ -23,7 +23,7 @@ func (e *executor) startFollowing(ctx context.Context, previous *followerRun) *f
 		if e.takeover.AwaitIdle(ctx) != nil {
 			return
 		}
-		// A step that was given up may have moved the replica into place after all.
+		// A promotion step that was abandoned may have finished since, and made the replica the datastore.
 		if err := e.takeover.Recover(ctx); err != nil {
 			e.log.Warn("what the last promotion did is not known", "err", err)
 		}
@@ -32,8 +32,8 @@ func (e *executor) startFollowing(ctx context.Context, previous *followerRun) *f
 			e.log.Error("following the master ended", "err", run.err)
 		}
 	})
-	// The units of a standby wait until another host is the master: this one may be about to become it,
-	// and such a unit may itself wait for a master.
+	// Start the standby units only once another host is the master. This host may be about to be promoted,
+	// and the start of such a unit may block until there is a master.
 	wg.Go(func() {
 		if e.awaitOtherMaster(ctx) != nil {
 			return

@@ -13,7 +13,8 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Forecast describes what the arbiter would do if the master were lost now.
+// Forecast describes what the arbiter would do if the master were lost now. It is the wire form of [lease.Judgement],
+// which explains the fields. Wait is the time left until the holder's lease has certainly ended (S3).
 type Forecast struct {
 	Possible bool     `json:"possible"`
 	To       string   `json:"to"` // the next master
@@ -111,11 +112,11 @@ func (s *Supervisor) Forecast(ctx context.Context) (Forecast, error) {
 
 // ForecastNow asks the arbiter what would happen if the master were lost. It fails at once if there is no arbiter.
 func (s *Supervisor) ForecastNow(ctx context.Context) (Forecast, error) {
-	type summary struct { // the part of what status answers
+	type summary struct { // the one field that is needed of the reply at PathSummary
 		Forecast *Forecast `json:"judge"`
 	}
 	answerLocally := func(ctx context.Context, _ string, _ cluster.Empty) (summary, error) {
-		snapshot, _ := s.Snapshot(ctx) // a controller that hangs is no arbiter
+		snapshot, _ := s.Snapshot(ctx) // an error leaves the snapshot empty, which gives ErrNoArbiter below
 		return summary{snapshot.WireForecast()}, nil
 	}
 	got, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, cluster.PathSummary, cluster.Empty{}, answerLocally)
@@ -132,8 +133,8 @@ func (s *Supervisor) ForecastNow(ctx context.Context) (Forecast, error) {
 
 // ForecastSettled returns the forecast that decides on a request to hand over to the host to; "" = to the
 // best standby. A new arbiter may not have heard every candidate, and a standby that has just caught
-// up counts as late until its next report. So before a request is refused, ForecastSettled waits for a
-// report and asks again.
+// up counts as lagging until its next report. So if the arbiter is new or the standby is not ready,
+// ForecastSettled waits long enough for a report and asks once more.
 func (s *Supervisor) ForecastSettled(ctx context.Context, to string) (Forecast, error) {
 	forecast, err := s.Forecast(ctx)
 	ready := forecast.Possible

@@ -35,7 +35,8 @@ func (s *Supervisor) checkDatastoreGone(ctx context.Context, check *goneCheck) *
 	}
 }
 
-// checkUnitGone returns an obstacle if the API is down, with apiErr, because of a unit that cannot be started again.
+// checkUnitGone returns an obstacle if the API is down because a unit cannot be started again. apiErr is the result of
+// the API's health check.
 func (s *Supervisor) checkUnitGone(ctx context.Context, check *goneCheck, apiErr error) *controlplane.Obstacle {
 	if apiErr == nil || failoverWouldNotHelp(apiErr) || s.host.Inspector == nil {
 		return nil

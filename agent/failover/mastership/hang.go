@@ -31,7 +31,7 @@ func (s *Supervisor) loopStalledFor() time.Duration {
 
 // exitIfHung ends the agent when the controller's loop stands still; systemd starts it again. systemd's
 // watchdog is quicker, but it does not watch a unit that has not reported yet that it is ready, as
-// after a restart during a blackout. The fence stops the control plane in time.
+// after a restart during a blackout. The lease watch stops the control plane in time in either case.
 func (s *Supervisor) exitIfHung(ctx context.Context) error {
 	t := time.NewTicker(s.cluster.Patience())
 	defer t.Stop()

@@ -26,8 +26,8 @@ type noteRequest struct {
 // noteRetryPause is the pause before a note is sent again. By then this host has learnt whether the last try was committed.
 const noteRetryPause = 250 * time.Millisecond
 
-// addHistoryNote has the arbiter attach text to a term in the agreed history. It retries through an election: a new
-// master that is the arbiter passes that duty on just when it records its promotion.
+// addHistoryNote has the arbiter attach text to a term in the agreed history. It retries during an election, because a
+// new master that is also the arbiter hands that role over at about the time it records its promotion.
 func (s *Supervisor) addHistoryNote(ctx context.Context, term uint64, text string) error {
 	hasNote := func(c quorum.Change) bool {
 		return c.Term == term && slices.Contains(c.Notes, quorum.Note(term, text).Text)
@@ -71,9 +71,9 @@ func (s *Supervisor) auditTerm(fact lease.Fact, before uint64) {
 // Changes returns how often the master has changed since the agent started: automatically, and on request.
 func (s *Supervisor) Changes() (automatic, requested int) { return s.changes.counts() }
 
-// changeCount counts the changes of the master that are news to this agent. Changes that it knew before
-// its start do not count; nor, on a new host, those before it came. The history forgets old changes, and
-// a counter must not shrink.
+// changeCount counts the changes of the master that this agent learns of after its start. On a new host, those
+// from before it joined do not count. It keeps running totals, because the history drops old changes and a
+// counter must never decrease.
 type changeCount struct {
 	mu                   sync.Mutex
 	newestTerm           uint64 // term that was counted last; 0 = no term is known yet
@@ -91,7 +91,7 @@ func (c *changeCount) count(state quorum.State) {
 		}
 		c.newestTerm = change.Term
 		switch {
-		case first || change.Previous == "" || change.Previous == change.Holder: // old news, or no change of host
+		case first || change.Previous == "" || change.Previous == change.Holder: // before joining, or the same host
 		case change.Automatic:
 			c.automatic++
 		default:

@@ -21,21 +21,21 @@ const (
 )
 
 // kernelFence passes each deadline of the lease to the kernel (S9). That happens in a goroutine of its own, since
-// other programs may keep nftables locked for a while. All methods above run belong to the controller's loop.
+// other programs may keep nftables locked for a while. Only the controller's loop calls the methods declared before run.
 type kernelFence struct {
 	kernel host.KernelFence // nil = this host has none
 	clock  leasefile.Clock
-	margin time.Duration // how long before its deadline the kernel gets the next one
+	margin time.Duration // an extension is applied this long before the kernel's present deadline
 	log    *slog.Logger
 
 	updates chan fenceState // buffered by one: the newest state that run has not taken
 	last    fenceState      // the state that was sent last
-	muted   bool            // for the rest of this process
+	muted   bool            // see mute
 	sweepAt lease.Time      // when the next sweep is due
 
 	// These belong to run.
 	applied fenceState // what the kernel has
-	retryAt lease.Time // 0 = the kernel has not refused
+	retryAt lease.Time // no new attempt before then, after a refusal; 0 = there was none
 }
 
 // fenceState is the state that the fence should have.
@@ -60,7 +60,7 @@ func newKernelFence(h *host.Host, t lease.Timings, clock leasefile.Clock, log *s
 // extension is safe at any delay.
 func (f *kernelFence) setDeadline(ctx context.Context, deadline lease.Time) {
 	state := fenceState{deadline: deadline, scope: host.FenceScope{Muted: f.muted}}
-	if deadline == f.last.deadline || deadline <= f.clock() { // only a renewal makes the address permanent again
+	if deadline == f.last.deadline || deadline <= f.clock() { // no renewal, so a retained address stays exempt
 		state.scope.SparesAddress = f.last.scope.SparesAddress
 	}
 	f.send(ctx, state, state.expires() && !f.last.expires())
@@ -69,7 +69,7 @@ func (f *kernelFence) setDeadline(ctx context.Context, deadline lease.Time) {
 // spareAddress takes a retained virtual IP out of the fence, until the lease that ends at deadline is renewed.
 func (f *kernelFence) spareAddress(ctx context.Context, deadline lease.Time) {
 	state := f.last
-	if !state.expires() { // a fence would be that of the previous agent
+	if !state.expires() { // the lease is the previous agent's, so the API's ports stay silent until a renewal
 		state = fenceState{deadline: deadline, scope: host.FenceScope{Muted: true}}
 	}
 	if state.expires() && !state.scope.SparesAddress {
@@ -95,7 +95,7 @@ func (f *kernelFence) reapply(ctx context.Context) {
 	}
 }
 
-// sweep lifts a fence that this host does not need, at most once per fenceSweepInterval.
+// sweep lifts a leftover fence if the control plane has stopped or the cluster is paused, once per fenceSweepInterval.
 func (f *kernelFence) sweep(ctx context.Context, now lease.Time, duty lease.Duty) {
 	stopped := duty.Until == 0 && !duty.Runs
 	needsNoFence := duty.Until == lease.Forever || stopped
@@ -125,7 +125,7 @@ func (f *kernelFence) send(ctx context.Context, state fenceState, await bool) {
 	}
 }
 
-// run applies each new state to the kernel until ctx ends. The fence stays as it is then.
+// run applies each new state to the kernel until ctx ends. It leaves the kernel's rules in place when it returns.
 func (f *kernelFence) run(ctx context.Context) {
 	var newest fenceState
 	var due <-chan time.Time
@@ -160,7 +160,8 @@ func (f *kernelFence) allowedDelay(state fenceState) time.Duration {
 }
 
 // apply gives the kernel the deadline of state, or lifts the fence if the lease has no end. If the kernel refuses a
-// deadline, apply lifts the fence where that is safe, and makes no new attempt for fenceRetryPause.
+// deadline, apply lifts the fence and makes no new attempt for fenceRetryPause. It keeps the old rules instead if this
+// process only stalled, the API is muted, or the lease has ended.
 func (f *kernelFence) apply(state fenceState) {
 	f.applied = fenceState{}
 	if !state.expires() {
@@ -177,7 +178,7 @@ func (f *kernelFence) apply(state fenceState) {
 		f.retryAt = 0
 	case errors.Is(err, gate.ErrStalled) || state.scope.Muted || f.clock() >= state.deadline:
 		f.log.Warn("the kernel keeps the previous end of the lease", "err", err)
-	case f.lift(false): // an older timeout would silence a master that has its lease
+	case f.lift(false): // the previous deadline would silence a master whose lease is valid
 		if f.retryAt == 0 {
 			f.log.Warn("the kernel cannot end the lease, so fencing depends on stopping the units", "err", err, "do", "sudo relevo doctor")
 		}
@@ -185,7 +186,8 @@ func (f *kernelFence) apply(state fenceState) {
 	}
 }
 
-// lift removes the fence, and reports whether that has worked.
+// lift removes the fence, and reports whether that has worked. stopped means that the control plane has stopped, so
+// the responses left in its sockets must not be sent.
 func (f *kernelFence) lift(stopped bool) bool {
 	err := gate.Retry(func() error { return f.kernel.Lift(stopped) })
 	if err != nil {
@@ -198,7 +200,7 @@ func (f *kernelFence) lift(stopped bool) bool {
 // whether a standby could take over meanwhile: false means that this host has no lease, or that the cluster is paused.
 func (s *Supervisor) Mute(ctx context.Context) (expires bool) {
 	c := s.controller
-	_ = c.runInLoop(ctx, func() { expires = c.kernelFence.mute(ctx) }) // without the loop `relevo fence` mutes it
+	_ = c.runInLoop(ctx, func() { expires = c.kernelFence.mute(ctx) }) // if this fails, `relevo fence` mutes the API
 	return expires
 }
 

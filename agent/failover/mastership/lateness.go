@@ -8,8 +8,8 @@ import (
 )
 
 // lateness remembers how late this master's renewals were acknowledged: the worst of each hour, for
-// a day. That shows how short a lease the network can sustain. The wait for another arbiter does not count:
-// it is a part of the lease, however long that is.
+// a day. That shows how short a lease the network can sustain. A delay across a change of the arbiter does not
+// count: raft's timeouts scale with the lease, so that delay says nothing about the network.
 type lateness struct {
 	mu         sync.Mutex
 	term       uint64

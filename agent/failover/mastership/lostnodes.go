@@ -16,8 +16,8 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// readLostNodes reads which hosts' Node objects are marked as lost. A promotion marks that of the old
-// master.
+// readLostNodes loads into s.lostNodes the hosts whose Node objects are marked as lost. A promotion marks the
+// Node of the old master.
 func (s *Supervisor) readLostNodes(ctx context.Context) {
 	if s.host.Kubernetes == nil || ctx.Err() != nil {
 		return

@@ -7,6 +7,10 @@
 // datastore, the virtual IP and the lease file through package host, and it proposes terms to
 // the quorum.
 //
+// The "agreed state" is the state that the voters replicate with raft. A host's "own datastore" is the one at the
+// control plane's path, as opposed to its replica. The "lease watch" is a separate process that reads the lease file
+// and stops the control plane when the lease ends. A field or variable named machine identifies hardware.
+//
 // Data goes one way:
 //
 //	observe  Calls of other agents, changes in the quorum, and what the [Supervisor] and the executor
@@ -17,14 +21,14 @@
 //
 // A renewal, from the holder to the arbiter and back:
 //
-//  1. The holder's machine asks for [lease.SendRenewal]. sendRenewal calls the arbiter.
-//  2. There, handleRenewal turns the call into a [lease.Renewal]. The arbiter's machine asks for
+//  1. [lease.Holder] asks for [lease.SendRenewal]. sendRenewal calls the arbiter.
+//  2. There, handleRenewal turns the call into a [lease.Renewal]. [lease.Arbiter] asks for
 //     [lease.Confirm]: a majority of the voters must say that this host is still the arbiter.
-//  3. The arbiter's machine decides: [lease.Ack] or [lease.Refuse]. answerRenewal hands that to
+//  3. [lease.Arbiter] decides: [lease.Ack] or [lease.Refuse]. answerRenewal hands that to
 //     handleRenewal, which answers the call.
-//  4. On the holder the answer becomes [lease.Acked] or [lease.NotRenewed]. After an Acked the
-//     holder's machine extends the lease with [lease.SetLease], which goes to the kernel and into the
-//     lease file that the fence reads. The first one of a term also brings [lease.Promote], for the executor.
+//  4. On the holder the answer becomes [lease.Acked] or [lease.NotRenewed]. After an Acked,
+//     [lease.Holder] extends the lease with [lease.SetLease], which goes to the kernel and into the
+//     lease file that the fence reads. The first Acked of a term also yields [lease.Promote], for the executor.
 //
 // When renewals fail, askPledges asks the voters themselves.
 //
@@ -79,7 +83,7 @@ type Supervisor struct {
 	controller *controller
 	executor   *executor // nil on a host that is no candidate
 
-	lastTurn      atomic.Int64 // when the controller's loop turned last
+	lastTurn      atomic.Int64 // when the controller's loop last completed an iteration
 	pendingWrites pendingWrites
 	handOverTimer handOverTimer
 	changes       changeCount
@@ -94,7 +98,7 @@ type Supervisor struct {
 	apiState    atomic.Pointer[APIState]
 	apiWorkedAt atomic.Int64 // when the API last worked, by the lease's clock
 
-	wroteAfter      atomic.Int64                    // the datastore has got a revision after this moment
+	wroteAfter      atomic.Int64                    // the datastore's last known write came after this time
 	emptySetRequest atomic.Pointer[emptySetRequest] // the newest; see isUnproven
 
 	gone       atomic.Pointer[controlplane.Obstacle] // see Gone
@@ -226,7 +230,7 @@ func (s *Supervisor) Orders() []api.Action {
 func (s *Supervisor) Connect() { s.controller.connect(s.cluster.Quorum, s.cluster.Port) }
 
 // Prepare finds out what runs on this host and what an earlier process of this boot left behind,
-// and makes the holder's machine from it.
+// and creates the holder's state machine from that. It does nothing on a host that is no candidate.
 func (s *Supervisor) Prepare(ctx context.Context) error {
 	if s.host == nil {
 		return nil
@@ -266,8 +270,8 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 	return nil
 }
 
-// recoveryLimit limits how long the other parts of the agent may take to end before this host
-// becomes the only voter, as when systemd stops them.
+// recoveryLimit is how long the other components may take to end before a recovery from quorum loss, which makes
+// this host the only voter.
 const recoveryLimit = 45 * time.Second
 
 // Run runs the controller, the executor and the watches until ctx ends.
@@ -285,8 +289,8 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	}
 	err := g.Wait()
 	s.writePendingState()
-	// With the control plane stopped the watchdog has nothing left to guard, and must not take the end of the
-	// other components for a hang.
+	// Once the control plane has stopped, extend the limit of systemd's watchdog. It has nothing left to guard, and
+	// would mistake a slow shutdown of the other components for a hang.
 	phase := s.cluster.Phase()
 	if stopped := phase == lease.Releasing || phase == lease.Standby; stopped && !s.cluster.Recovering.Load() {
 		s.notify.Pulse(windDownLimit)

@@ -22,10 +22,11 @@ type dataComparer interface {
 	ForgetDamage()
 }
 
-// dataCheck is the state of the comparison of this host's data with that of the other candidates. The holder makes the
-// comparison, with its lease, so that it also works in a pause, with a lone voter and under an arbiter of an older release.
+// dataCheck is the state of the comparison of this host's data with that of the other candidates, before a promotion.
+// The holder compares, not the arbiter, so that it also works in a pause, with a lone voter and under an older arbiter.
 type dataCheck struct {
-	// due keeps units from starting, and standbys from following: they would set their newer replicas aside.
+	// due is true until the data has been checked. Meanwhile no unit may start, and no standby may replicate from
+	// this host: it would set a newer replica aside.
 	due    atomic.Bool
 	passed bool               // the control plane has been allowed to start, or was running, under this agent
 	cancel context.CancelFunc // of the comparison under way
@@ -48,7 +49,7 @@ func (c *controller) promoteIfNewest(term uint64, useOwnDatastore bool) {
 		return
 	}
 	patience := c.timings.Blackout()
-	if useOwnDatastore && c.dataCheck.passed { // no SD card was swapped under this agent
+	if useOwnDatastore && c.dataCheck.passed { // the SD card cannot have been swapped since, so wait for nobody
 		patience = 0
 	}
 	ctx, cancel := context.WithCancel(c.runCtx)
@@ -81,7 +82,8 @@ func (c *controller) compareAndPromote(ctx context.Context, term uint64, useOwnD
 		case outdated != nil:
 			c.step(c.runCtx, stepDownFor(term, outdated))
 		case successor.Node != "":
-			// After a blackout the successor lacks the last writes. It may fetch those that can still be read.
+			// After a blackout the successor may lack the last writes. Unless it is ahead, clear due, so that it can
+			// replicate those that are still readable.
 			c.dataCheck.due.Store(successor.Revision > c.lastOwnRevision())
 			c.step(c.runCtx, lease.StepDown{Term: term, To: successor.Node, Why: damage, Automatic: true})
 		default:
@@ -93,7 +95,7 @@ func (c *controller) compareAndPromote(ctx context.Context, term uint64, useOwnD
 // startPromotion marks the data check as passed, which allows the units to start, and has the executor promote this host.
 func (c *controller) startPromotion(term uint64, useOwnDatastore bool) {
 	c.dataCheck.passed = true
-	if c.journal.LoadOwnTerm() != term { // The takeover lifts the bar when the datastore is in place.
+	if c.journal.LoadOwnTerm() != term { // units must wait until the takeover has put the datastore in place
 		if err := c.host.LeaseFile.BarUnits(true); err != nil {
 			c.log.Warn("the control plane is not kept from starting before its datastore is in place", "err", err)
 		}
@@ -111,10 +113,10 @@ func stepDownFor(term uint64, outdated *readiness.Outdated) lease.StepDown {
 }
 
 // awaitSuccessor returns the standby that would get the next term if this host gave its own back; the zero value = none.
-// While another host is recorded as in sync, it waits for a successor until deadline.
+// It waits for one until deadline, but gives up at once in a pause, or if no other host is recorded as in sync.
 func (s *Supervisor) awaitSuccessor(ctx context.Context, deadline lease.Time) lease.Verdict {
 	renew := s.controller.timings.Renew()
-	deadline = max(deadline, s.cluster.Clock()+2*renew) // for the next reports
+	deadline = max(deadline, s.cluster.Clock()+2*renew) // leave the standbys time to report
 	for {
 		state := s.cluster.Quorum.State()
 		inSync, _ := state.Synced()
@@ -130,7 +132,8 @@ func (s *Supervisor) awaitSuccessor(ctx context.Context, deadline lease.Time) le
 	}
 }
 
-// bestSuccessor returns the standby with the newest replica among those that are ready, or only wait for the holder.
+// bestSuccessor returns the standby with the newest replica among those that are ready, or are held back only because
+// the holder may have newer data.
 func bestSuccessor(verdicts []lease.Verdict) (successor lease.Verdict) {
 	for _, v := range verdicts {
 		if (v.Reason == "" || v.Reason == lease.ReasonAwaitsNewer) && v.Revision > successor.Revision {
@@ -140,8 +143,8 @@ func bestSuccessor(verdicts []lease.Verdict) (successor lease.Verdict) {
 	return successor
 }
 
-// checkRewind hands over if the datastore was replaced by an older one under this master. In a pause nothing may stop
-// it, so the standbys follow it and report the loss.
+// checkRewind steps down if this master's datastore was replaced by an older one while it ran. In a pause, or if no
+// other host has newer data, the master stays: the standbys then replicate the older datastore and report the loss.
 func (s *Supervisor) checkRewind(ctx context.Context) {
 	if s.cluster.Phase() != lease.Master || !s.host.Source.Rewound() {
 		return

@@ -53,13 +53,13 @@ func (c *controller) observeLeader(ctx context.Context) {
 	}
 }
 
-// reportFailovers gives the arbiter's machine the time of each new automatic failover in the history. One that this
-// agent sees happen is dated by its monotonic clock, so no time of day decides. Earlier ones have only their time of day.
+// reportFailovers gives the arbiter's state machine the time of each new automatic failover, for its backoff. A failover
+// that this agent sees happen is dated by the monotonic clock. Earlier ones are left to dateMissedFailovers.
 func (c *controller) reportFailovers(ctx context.Context) {
 	now := c.clock()
 	history := c.quorum.State().History
 	if c.arbiterSeenAt == 0 && c.quorum.Leader() != "" {
-		c.arbiterSeenAt = now + 1
+		c.arbiterSeenAt = now + 1 // never 0, which means "not yet"
 	}
 	caughtUp := c.arbiterSeenAt != 0 && now > c.arbiterSeenAt+c.timings.Renew() // raft has replayed what was missed
 	for _, change := range history {
@@ -82,7 +82,7 @@ func (c *controller) reportFailovers(ctx context.Context) {
 const maxFailoverAge = 2 * time.Hour
 
 // dateMissedFailovers converts the times of automatic failovers from before the start of this agent to the monotonic
-// clock, and gives them to the arbiter's machine. It repeats that when the cluster's time jumps: a host that boots
+// clock, and gives them to the arbiter's state machine. It repeats that when the cluster's time jumps: a host that boots
 // knows only its own clock at first.
 func (c *controller) dateMissedFailovers(ctx context.Context) {
 	if c.missedTerm == 0 {
@@ -97,7 +97,7 @@ func (c *controller) dateMissedFailovers(ctx context.Context) {
 	c.datingOrigin = origin
 	history := c.quorum.State().History
 	for _, change := range history {
-		if change.Term == c.missedTerm && today.Before(change.At) { // the clock is behind: at least so much time has passed
+		if change.Term == c.missedTerm && today.Before(change.At) { // this host's clock is behind the history
 			today = change.At
 		}
 	}
@@ -109,7 +109,7 @@ func (c *controller) dateMissedFailovers(ctx context.Context) {
 	}
 }
 
-// agreedState returns what the voters agreed on, for the machines.
+// agreedState returns what the voters agreed on, for the state machines.
 func (c *controller) agreedState() lease.Fact {
 	state := c.quorum.State()
 	fact := lease.Fact{

@@ -11,7 +11,7 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// PathPledge is the path of the call with which a master that misses the arbiter asks a voter itself (S10).
+// PathPledge is the path of the call with which a master whose renewals fail asks a voter for a pledge (S10).
 const PathPledge = "/v1/lease/pledge"
 
 type pledgeRequest struct {
@@ -26,8 +26,8 @@ type pledgeReply struct {
 }
 
 // askPledges asks all voters for a pledge at once, in the background, and posts a [lease.Pledged] when a majority has
-// given one. If a voter names an arbiter that this host does not know, a renewal goes there. A call that is cancelled
-// loses its connection, so each runs to its end.
+// given one. If a voter names an arbiter that this host does not know, it sends a renewal there. It does not cancel the
+// remaining calls once it has a majority, because a cancelled call loses its connection.
 func (c *controller) askPledges(ctx context.Context, action lease.AskPledges) {
 	if c.pledgeRounds >= maxUnanswered {
 		return
@@ -82,8 +82,8 @@ func (c *controller) renewAt(ctx context.Context, arbiter string, req RenewReque
 	}
 }
 
-// handlePledge gives the master from a pledge, unless this voter hears an arbiter. An arbiter would replace a master
-// that it cannot hear, and the pledge would only delay the next master.
+// handlePledge answers a master's request for a pledge (S10). A voter that hears an arbiter gives none to another host,
+// and names the arbiter instead: that arbiter replaces a master that it cannot hear, and a pledge would only delay this.
 func (c *controller) handlePledge(ctx context.Context, from string, in pledgeRequest) (reply pledgeReply, refusal error) {
 	if reply.Arbiter = c.quorum.HeardArbiter(); reply.Arbiter != "" && from != c.node {
 		return reply, nil

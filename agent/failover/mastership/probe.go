@@ -24,12 +24,12 @@ type probeResult struct {
 	lease.Sightings
 }
 
-// sightings holds when this host has reached the API.
+// sightings records this host's successful probes of the master's API (R5).
 type sightings struct {
-	lastAt        lease.Time // the last time; 0 = never
-	term          uint64     // of that API
-	count         int        // in that term
-	inEarlierTerm bool       // also in a term before
+	lastAt        lease.Time // when the last probe succeeded; 0 = never
+	term          uint64     // the master's term at that time
+	count         int        // successful probes in that term
+	inEarlierTerm bool       // a probe succeeded in an earlier term, too
 }
 
 // record counts a successful probe of the API of term.
@@ -41,7 +41,7 @@ func (s *sightings) record(now lease.Time, term uint64) {
 	s.count++
 }
 
-// summary returns for how long this host has reached the API of term, and for how long it has missed any API. Each
+// summary returns for how long this host has reached the API of term, and the time since it last reached any API. Each
 // successful probe counts as one period.
 func (s *sightings) summary(now lease.Time, term uint64, period time.Duration) lease.Sightings {
 	switch {
@@ -85,7 +85,7 @@ type probeState struct {
 	last            probeResult
 	lastTarget      string
 	seen            sightings
-	loggedReachable bool // what the timeline says of the API
+	loggedReachable bool // whether the timeline last showed the API as reachable
 }
 
 // probeAndReport probes the master's API once, if there is one to probe, and sends the result to the arbiter.
@@ -155,7 +155,7 @@ func (s *Supervisor) probeTarget() (term uint64, master, target string) {
 	return state.Term, state.Holder, target
 }
 
-// handleProbe passes the result of a host's probe to the arbiter's machine.
+// handleProbe passes the result of a host's probe to the arbiter's state machine.
 func (s *Supervisor) handleProbe(ctx context.Context, from string, in probeResult) (cluster.Empty, error) {
 	if len(in.Why) > maxReasonBytes {
 		return cluster.Empty{}, fmt.Errorf("the reason has %d bytes, at most %d are allowed", len(in.Why), maxReasonBytes)

@@ -23,9 +23,9 @@ type prober struct {
 	transport *http.Transport
 }
 
-// newProber makes a prober. With a CA file, the server must have a certificate of that CA, for any name:
-// the question is whether this is the cluster's API, and not its name. Without one, as on a host that only
-// votes, any server counts: the request contains nothing secret, and the answer is not used.
+// newProber makes a prober. With a CA file, the server needs a certificate from that CA, for any name: that
+// proves that it is this cluster's API. Without one, as on a host that only votes, any server is accepted:
+// the request contains nothing secret, and only the status of the response is used.
 func newProber(caFile string) *prober {
 	transport := &http.Transport{
 		DialContext: (&net.Dialer{Timeout: 3 * time.Second}).DialContext,
@@ -61,14 +61,14 @@ func verifyIssuer(chain []*x509.Certificate, caFile string) error {
 	if errors.As(err, new(x509.UnknownAuthorityError)) {
 		return fmt.Errorf("another server has its address: %w", err)
 	}
-	return nil // the master itself finds out better what else is wrong with its certificate
+	return nil // other faults of the certificate are left to the master's own checks
 }
 
 func (p *prober) close() { p.transport.CloseIdleConnections() }
 
-// probe asks the API at target once, and once more over a new connection if the kept one is dead. The API
-// server answers /readyz without credentials, or with 401 or 403 if that is switched off; it works then,
-// too. One that takes a new connection and is slow to answer is reached: the master judges that itself.
+// probe asks the API at target, and after a failure once more over a new connection, since the kept one may be dead.
+// It sends no credentials, so 401 and 403 count as success. So does a timeout after the new connection was accepted:
+// that API is reachable, and the master itself judges whether it is too slow.
 func (p *prober) probe(ctx context.Context, target string) error {
 	deadline, _ := ctx.Deadline() // every caller sets one
 	first, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)

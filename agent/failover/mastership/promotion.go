@@ -15,7 +15,7 @@ import (
 // health, checks the kernel fence, and writes the promotion's steps into the agreed history.
 func (s *Supervisor) onPromoted(ctx context.Context, term uint64, steps []takeover.StepRecord) {
 	s.readiness.Failures.Clear()
-	s.trouble.Store(nil) // from before a lease that lapsed, such as a missing link
+	s.trouble.Store(nil) // drop trouble from before a lapse of the lease, such as a network link that was down
 	s.steps.Store(&steps)
 	s.promotedAt.Store(int64(s.cluster.Clock()))
 	text := s.node + " " + takeover.Summary(steps)
@@ -46,8 +46,8 @@ func (s *Supervisor) wasPromoted(term uint64) bool {
 	})
 }
 
-// hasSuccessor reports whether another host could take over from this one, whose control plane does not come up
-// because of why. If none could, it records why as the state of the API.
+// hasSuccessor reports whether another host could take over. The takeover calls it when the control plane does not
+// come up, with the cause in why. If no host could, hasSuccessor records that error as the state of the API.
 func (s *Supervisor) hasSuccessor(ctx context.Context, why error) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cluster.Patience())
 	defer cancel()
@@ -64,7 +64,7 @@ func (s *Supervisor) hasSuccessor(ctx context.Context, why error) bool {
 }
 
 // onPromotionFailed records a failed promotion in the readiness, the timeline and the agreed history. The executor
-// calls it; the holder's machine gives the term back.
+// calls it; the holder's state machine gives the term back.
 func (s *Supervisor) onPromotionFailed(ctx context.Context, term uint64, err error) {
 	s.readiness.Failures.Add(s.cluster.Clock(), term, err)
 	s.timeline.Note("fails in its promotion for term %d: %v", term, err)

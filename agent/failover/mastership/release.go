@@ -15,38 +15,39 @@ const PathRelease = "/v1/lease/release"
 type ReleaseRequest struct {
 	Term      uint64 `json:"term"`
 	Machine   uint64 `json:"machine"`
-	Receipt   uint64 `json:"receipt"` // of the newest acknowledgement
+	Receipt   uint64 `json:"receipt"` // the [RenewReply.Receipt] of the newest acknowledgement
 	Why       string `json:"why"`
 	To        string `json:"to,omitempty"`
 	Automatic bool   `json:"automatic,omitempty"`
-	Proven    bool   `json:"proven,omitempty"` // To has everything
+	Proven    bool   `json:"proven,omitempty"` // To has proven that it has every write
 }
 
-// releaseTerm releases a term as soon as a standby has everything that this host wrote.
+// releaseTerm gives a term back, in the background, once package drain allows it: normally when a standby has every
+// write. The holder's state machine repeats the action until the release is committed.
 func (c *controller) releaseTerm(ctx context.Context, release lease.Release) {
 	if c.holdsTerm(release.Term) {
-		// The renewal keeps the arbiter from giving the term away meanwhile. It extends no lease here,
-		// and nothing runs.
+		// This renewal only keeps the arbiter from giving the term away during the drain. The control plane has
+		// stopped, and the holder ignores the ack.
 		c.sendRenewal(ctx, lease.SendRenewal{Term: release.Term, Epoch: c.fact.Epoch})
 	}
 	epoch := c.fact.Epoch
 	c.runInBackground(ctx, lease.DrainLimit+c.timings.TTL, func(ctx context.Context) {
 		release, done := c.drain(ctx, release)
 		if !done {
-			return // another call of drain is under way
+			return // the term is parked, another drain is under way, or ctx has ended
 		}
 		ctx, cancel := context.WithTimeout(ctx, 2*c.timings.Renew())
 		defer cancel()
 		if err := c.sendRelease(ctx, release, epoch); err != nil {
-			c.warnThrottled("release not delivered yet", release.Term, err.Error()) // an unreachable host never hears of the commit
+			// Throttled, because an unreachable host never hears of the commit and keeps trying.
+			c.warnThrottled("release not delivered yet", release.Term, err.Error())
 		}
 	})
 }
 
-// sendRelease gives a term back to the arbiter. The message may arrive so late that the next process of
-// this host serves in the term already, and then the arbiter must not believe it. So this host first
-// asks for an acknowledgement, as for a renewal; it extends no lease here. Its receipt in the release
-// shows that nothing was acknowledged since.
+// sendRelease gives a term back to the arbiter. The message may arrive so late that the next agent on this
+// host already serves in the term, and then the arbiter must ignore it. So sendRelease first sends a renewal,
+// only to get a receipt. The arbiter accepts the release only if that is still its newest receipt (S3).
 func (c *controller) sendRelease(ctx context.Context, release lease.Release, epoch uint64) error {
 	renewal := RenewRequest{Machine: c.machine, Term: release.Term, Epoch: epoch}
 	reply, err := cluster.CallArbiter(ctx, c.remoteArbiter, PathRenew, renewal, c.handleRenewal)
@@ -69,7 +70,7 @@ func (c *controller) sendRelease(ctx context.Context, release lease.Release, epo
 	return err
 }
 
-// handleRelease passes a holder's release of its term to the arbiter's machine.
+// handleRelease passes a holder's release of its term to the arbiter's state machine.
 func (c *controller) handleRelease(ctx context.Context, from string, in ReleaseRequest) (cluster.Empty, error) {
 	c.post(ctx, lease.ReleaseAsked{
 		From:      from,

@@ -23,8 +23,8 @@ type RenewRequest struct {
 	Serving bool          `json:"serving"`
 	Machine uint64        `json:"machine"` // identifies the sender's hardware
 	TTL     time.Duration `json:"ttl"`     // for how long the sender counts its lease
-	// Trouble says what is wrong with the master, TroubleFor for how long it has been, and Grace for
-	// how long it may be.
+	// Trouble says what is wrong with the master, TroubleFor how long that has lasted, and Grace how long it is
+	// tolerated; 0 = for ever.
 	Trouble    string        `json:"trouble,omitempty"`
 	TroubleFor time.Duration `json:"trouble_for,omitempty"`
 	Grace      time.Duration `json:"grace,omitempty"`
@@ -33,15 +33,15 @@ type RenewRequest struct {
 	Restarts   bool          `json:"restarts,omitempty"`  // see [lease.Renewal]
 	DiskFailed bool          `json:"disk_failed,omitempty"`
 	StalledFor time.Duration `json:"stalled_for,omitempty"`
-	Diskless   bool          `json:"diskless,omitempty"` // the sender can store no vote, either
-	// Report spares a master the separate call for its report, if the reply has Reported.
+	Diskless   bool          `json:"diskless,omitempty"` // the failed disk has data_dir, so the sender can store no vote
+	// Report carries a master's report. If the reply has Reported, the master skips the separate call at PathReport.
 	Report *lease.CandidateReport `json:"report,omitempty"`
 }
 
 // RenewReply answers a RenewRequest.
 type RenewReply struct {
 	OK       bool   `json:"ok"`
-	Why      string `json:"why,omitempty"`       // the lease is not renewed
+	Why      string `json:"why,omitempty"`       // why the lease is not renewed
 	StepDown string `json:"step_down,omitempty"` // why the holder must step down; the lease is renewed
 	Stay     string `json:"stay,omitempty"`      // why the holder should step down and cannot: nobody can follow
 	Receipt  uint64 `json:"receipt,omitempty"`   // identifies this acknowledgement
@@ -49,7 +49,7 @@ type RenewReply struct {
 	Reported bool   `json:"reported,omitempty"`  // the arbiter has taken the request's report; an older release ignores that
 }
 
-// renewalDecision is what the arbiter's machine decided about a renewal.
+// renewalDecision is what the arbiter's state machine decided about a renewal.
 type renewalDecision struct {
 	ok             bool
 	why            string
@@ -57,18 +57,18 @@ type renewalDecision struct {
 	listed         bool
 }
 
-// maxWaitingRenewals limits the renewals that wait for the quorum. A holder sends one in TTL/6 and waits TTL/3
-// for it.
+// maxWaitingRenewals limits the renewals that wait for the quorum on the arbiter. That is ample: a holder sends one
+// every TTL/6, and waits TTL/3 for the answer.
 const maxWaitingRenewals = 64
 
-// maxUnanswered limits the renewals that a holder has on their way. One is not enough: a slow answer
+// maxUnanswered limits a holder's renewals in flight, and its rounds of pledges. One is not enough: a slow answer
 // must not hold up the next try.
 const maxUnanswered = 4
 
 // errBusy means that maxWaitingRenewals is reached.
 var errBusy = errors.New("the agent is busy; try again")
 
-// handleRenewal passes the renewal of the host from to the arbiter's machine of this host, and waits for its decision.
+// handleRenewal passes a renewal to this host's arbiter state machine, and waits for its decision. from is the sender.
 func (c *controller) handleRenewal(ctx context.Context, from string, in RenewRequest) (RenewReply, error) {
 	if in.Machine == 0 {
 		return RenewReply{Why: "the renewal names no machine: the agent of " + from + " is of another version"}, nil
@@ -109,12 +109,12 @@ func (c *controller) handleRenewal(ctx context.Context, from string, in RenewReq
 		}
 		return reply, nil
 	case <-ctx.Done():
-		// The machine answers all the same, and answerRenewal removes the entry.
+		// The state machine answers all the same, and answerRenewal removes the entry.
 		return RenewReply{}, ctx.Err()
 	}
 }
 
-// event returns the request of the host from as an event for the arbiter's machine, which answers it under id.
+// event converts the request into an event for the arbiter's state machine, whose answer carries id. from is the sender.
 func (r RenewRequest) event(id uint64, from string) lease.Renewal {
 	return lease.Renewal{
 		ID:         id,
@@ -135,7 +135,7 @@ func (r RenewRequest) event(id uint64, from string) lease.Renewal {
 	}
 }
 
-// answerRenewal hands the decision of the arbiter's machine to the call of handleRenewal that waits for it.
+// answerRenewal hands the decision of the arbiter's state machine to the call of handleRenewal that waits for it.
 func (c *controller) answerRenewal(id uint64, decision renewalDecision) {
 	if ch, ok := c.waitingRenewals[id]; ok {
 		delete(c.waitingRenewals, id)
@@ -143,7 +143,8 @@ func (c *controller) answerRenewal(id uint64, decision renewalDecision) {
 	}
 }
 
-// sendRenewal asks the arbiter to renew this host's lease, and posts what came of it.
+// sendRenewal asks the arbiter in the background to renew this host's lease, and posts the result. It sends nothing
+// while maxUnanswered is reached, or before a host that has booted has checked that it is still a member.
 func (c *controller) sendRenewal(ctx context.Context, action lease.SendRenewal) {
 	if c.unansweredRenewals >= maxUnanswered || !c.mayRequestLease() {
 		return
@@ -156,8 +157,8 @@ func (c *controller) sendRenewal(ctx context.Context, action lease.SendRenewal) 
 		sent := c.clock() // the lease counts from before the request leaves (S1)
 		reply, err := cluster.CallArbiter(ctx, c.remoteArbiter, PathRenew, req, c.handleRenewal)
 		if errors.Is(err, cluster.ErrNoArbiter) && lastLeader != "" {
-			// After a moment without a network raft hears of the arbiter seconds later. A host that is
-			// no longer the arbiter refuses (S2).
+			// After a short network outage raft needs seconds to find the arbiter again, so try the last one.
+			// That is safe: a host that is no longer the arbiter refuses (S2).
 			var lastLeaderReply RenewReply
 			if c.peers.PostJSON(ctx, lastLeader, PathRenew, req, &lastLeaderReply) == nil && lastLeaderReply.OK {
 				reply = lastLeaderReply
@@ -204,15 +205,15 @@ func (c *controller) newRenewRequest(action lease.SendRenewal) RenewRequest {
 	return req
 }
 
-// postAcked reports to the holder's machine that the arbiter has accepted req, which left at sent, and follows the
+// postAcked reports to the holder's state machine that the arbiter has accepted req, which left at sent, and follows the
 // advice in the reply.
 func (c *controller) postAcked(req RenewRequest, sent lease.Time, reply RenewReply) {
 	c.post(c.runCtx, lease.Acked{Term: req.Term, SentAt: sent, Epoch: req.Epoch, Listed: reply.Listed})
 	c.followAdvice(req.Term, reply)
 }
 
-// AnnounceRestart has each further renewal ask the arbiter to wait for this host's next agent. It returns after one
-// of them, which also leaves that agent the most time.
+// AnnounceRestart has each further renewal ask the arbiter to wait for this host's next agent. It renews at once, so
+// that agent inherits a full lease, and waits up to TTL/3 for the ack.
 func (s *Supervisor) AnnounceRestart(ctx context.Context) {
 	c := s.controller
 	ctx, cancel := context.WithTimeout(ctx, c.timings.TTL/3)
@@ -250,7 +251,7 @@ func (c *controller) followAdvice(term uint64, reply RenewReply) {
 	}
 }
 
-// postNotRenewed reports a failed renewal to the holder's machine, and logs why.
+// postNotRenewed reports a failed renewal to the holder's state machine, and logs why.
 func (c *controller) postNotRenewed(term uint64, why string) {
 	c.post(c.runCtx, lease.NotRenewed{Term: term})
 	c.warnThrottled("lease not renewed", term, why)

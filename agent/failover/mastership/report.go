@@ -21,7 +21,7 @@ func (s *Supervisor) candidateReport(now lease.Time, phase lease.Phase, active b
 	return report
 }
 
-// reportAfterAck makes the holder's report due now, while both hosts are awake for its renewal.
+// reportAfterAck makes the holder's report due right after an ack, which saves both hosts a separate wake-up.
 func (c *controller) reportAfterAck(now lease.Time) {
 	c.nextReport = now
 	c.reportFollows = true
@@ -77,7 +77,7 @@ func sameReport(a, b lease.CandidateReport) bool {
 	return a == b
 }
 
-// postReport hands a report to the arbiter's machine.
+// postReport hands a report to the arbiter's state machine.
 func (c *controller) postReport(ctx context.Context, from string, in lease.CandidateReport) (cluster.Empty, error) {
 	in.Node = from
 	if in.Reason == "" {
@@ -87,10 +87,10 @@ func (c *controller) postReport(ctx context.Context, from string, in lease.Candi
 	return cluster.Empty{}, nil
 }
 
-// handleReport checks the sender of a candidate's report, and passes the report to the arbiter's machine.
+// handleReport checks the sender of a candidate's report, and passes the report to the arbiter's state machine.
 func (s *Supervisor) handleReport(ctx context.Context, from string, in lease.CandidateReport) (cluster.Empty, error) {
-	// A host that is no member of raft is no standby, whatever it reports. Before the first master a host
-	// that has its data may report sooner than raft knows of it.
+	// Only a member of raft can be a standby. Until the first master has served, any host may report: the one
+	// with the data may do so before raft has added it.
 	if s.cluster.Quorum.State().Served != 0 && !s.cluster.IsServer(from) {
 		return cluster.Empty{}, fmt.Errorf("%s neither votes nor is a candidate, as far as the voters know", from)
 	}

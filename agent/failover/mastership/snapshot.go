@@ -7,11 +7,11 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// Snapshot is the state of the holder's and the arbiter's machine at one moment.
+// Snapshot is the state of the holder's and the arbiter's state machine at one moment.
 type Snapshot struct {
 	Now lease.Time
 	// Candidate is false on a host that runs no control plane. Phase, LeaseLeft and Report are
-	// empty then.
+	// empty then. Report is set only on a standby.
 	Candidate bool
 	Phase     lease.Phase
 	LeaseLeft time.Duration // of a lease with an end; 0 = none
@@ -28,7 +28,7 @@ func (s Snapshot) Standby() bool {
 	return s.Candidate && (s.Phase == lease.Standby || s.Phase == lease.Named)
 }
 
-// Snapshot returns the current state of the lease's machines. It fails if ctx ends before the controller's loop answers.
+// Snapshot returns the current state of both state machines. It fails if ctx ends before the controller's loop answers.
 func (s *Supervisor) Snapshot(ctx context.Context) (Snapshot, error) {
 	return s.controller.snapshot(ctx)
 }

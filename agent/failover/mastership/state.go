@@ -29,8 +29,8 @@ func (s *Supervisor) StandbyUnitsPending() bool {
 // Post hands an event to the controller.
 func (s *Supervisor) Post(ctx context.Context, ev lease.Event) { s.controller.post(ctx, ev) }
 
-// HolderMissed returns a channel, for one reader, that delivers while this host is the arbiter and misses the
-// renewals of another host (R4).
+// HolderMissed returns a channel, for one reader, that delivers repeatedly while this host is the arbiter and the
+// renewals of a holder on another host are overdue (R4).
 func (s *Supervisor) HolderMissed() <-chan struct{} { return s.controller.holderMissed }
 
 // Policy returns the limits that the configuration sets to the arbiter.
@@ -38,7 +38,7 @@ func Policy(c *config.Config) lease.Policy {
 	return lease.Policy{MaxLag: c.MaxLag, MaxFailovers: c.MaxFailovers, Fence: len(c.Fence.Command) > 0}
 }
 
-// SetPolicy gives the arbiter other limits. It fails if ctx ends before the controller turns.
+// SetPolicy gives the arbiter other limits. It fails if ctx ends before the controller's loop takes the call.
 func (s *Supervisor) SetPolicy(ctx context.Context, p lease.Policy) error {
 	return s.controller.setPolicy(ctx, p)
 }
@@ -52,7 +52,7 @@ func (s *Supervisor) onPhase(phase lease.Phase, duty lease.Duty) {
 		if s.journal.LoadOwnTerm() == duty.Term && !s.controller.dataCheck.due.Load() {
 			served = duty.Term
 		}
-	case !duty.Runs: // a stopped datastore may be replaced
+	case !duty.Runs: // somebody may replace the datastore while it is stopped
 		s.controller.dataCheck.due.Store(true)
 	}
 	s.cluster.SetPhase(phase, served)

@@ -25,7 +25,7 @@ type storedTerm struct {
 // ReadTerm reads the newest term that an earlier process knew.
 func (s *Supervisor) ReadTerm() error {
 	fact, err := ReadStoredTerm(s.cluster.Config.DataDir)
-	if errors.Is(err, errDamagedTerm) { // an agent that refused to start would stop no control plane either
+	if errors.Is(err, errDamagedTerm) { // start anyway: only a running agent can stop a stray control plane
 		s.log.Error("the newest term is not known until the voters tell it", "err", err)
 	} else if err != nil {
 		return err
@@ -78,7 +78,8 @@ func (s *Supervisor) onStateCommitted(fact lease.Fact) {
 	}
 }
 
-// saveTerm writes the term to the disk, if it is new. On the founder it also removes the mark that lets it found a cluster.
+// saveTerm writes the term to the disk, if it is new. On the founder, the host that ran `relevo init`, it also removes
+// the file that lets this host bootstrap a cluster.
 func (s *Supervisor) saveTerm(fact lease.Fact) {
 	stored, err := ReadStoredTerm(s.cluster.Config.DataDir)
 	if err == nil && stored.Term == fact.Term && stored.Holder == fact.Holder && stored.Released == fact.Released {

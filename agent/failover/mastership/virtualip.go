@@ -8,8 +8,8 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// maintainAddress keeps the virtual IP on this master: it corrects neighbours to which another host answers
-// for it, and announces it again when that is due.
+// maintainAddress keeps the neighbours' ARP tables pointing at this master. It corrects them if another device
+// answers for the virtual IP, and announces the address again when that is due.
 func (s *Supervisor) maintainAddress(ctx context.Context, schedule *announceSchedule) {
 	if s.host.Address == nil {
 		return
@@ -44,20 +44,19 @@ func (s *Supervisor) addressUnreachableReason() string {
 }
 
 // announceSchedule decides when a master announces the virtual IP again. A neighbour that was cut off while the
-// address moved has not heard of it, and Linux goes on believing its table for up to 45 s before it asks
-// (base_reachable_time is 30 s, half of that more or less; seen on test hosts: 23 s and over 30 s
-// without the API, after the network was whole again).
+// address moved has missed the announcement. Linux trusts its stale ARP entry for up to 45 s (base_reachable_time
+// is 30 s, ± 50 %), and that neighbour has no API meanwhile.
 type announceSchedule struct {
 	alive int        // the number of live members at the last call of takeDue
 	next  lease.Time // 0 = at once
 }
 
-// announceInterval limits how long a neighbour may believe the old place if it is no member, or if gossip
-// did not miss it. An announcement is a broadcast of 42 bytes, six times.
+// announceInterval limits how long a stale ARP entry lasts on a neighbour that is no member, or whose absence gossip
+// did not notice. An announcement costs six broadcasts of 42 bytes.
 const announceInterval = 30 * time.Second
 
 // takeDue reports whether to announce now, and if so schedules the next announcement. One is due at each interval, and
-// when the number of live members has changed. One that is cut off from this host may have borrowed the address.
+// when the number of live members has changed: a member that is cut off from this host may have borrowed the address.
 func (r *announceSchedule) takeDue(now lease.Time, alive int) bool {
 	changed := alive != r.alive
 	r.alive = alive

@@ -32,8 +32,8 @@ func (s *Supervisor) currentTrouble() *trouble {
 	return s.trouble.Load()
 }
 
-// masterTrouble returns what is wrong with this master, for how long it has been, and for how long it
-// may be.
+// masterTrouble returns what is wrong with this master ("" = nothing), how long that has lasted, and how long the
+// arbiter should tolerate it.
 func (s *Supervisor) masterTrouble() (why string, lasts, grace time.Duration) {
 	grace = s.cluster.Config.Candidate.ControlPlane.API.Grace
 	if t := s.currentTrouble(); t != nil {
@@ -41,7 +41,7 @@ func (s *Supervisor) masterTrouble() (why string, lasts, grace time.Duration) {
 		lasts = s.cluster.Clock() - t.since
 		switch {
 		case t.urgent:
-			grace = min(grace, time.Nanosecond) // 0 stays 0: it means for ever
+			grace = min(grace, time.Nanosecond) // at once; but a configured 0 means "never step down", and is kept
 		case t.manual && grace > 0:
 			grace = s.manualStopGrace()
 		}
@@ -92,7 +92,7 @@ type masterWatch struct {
 	activity      datastoreActivity
 	space         diskSpace
 	announcements announceSchedule
-	tookOver      lease.Time // when this host followed another master; 0 = this agent has not seen it
+	tookOver      lease.Time // when this host took over from another master; 0 = not seen by this agent
 }
 
 // watchMaster checks the API, the disk and the virtual IP while this host is the master. systemd
@@ -138,7 +138,7 @@ func (s *Supervisor) resetWatch(watch *masterWatch, phase lease.Phase) {
 // checkMaster runs one round of the checks of this master, and records the result for the next renewal.
 func (s *Supervisor) checkMaster(ctx context.Context, watch *masterWatch) {
 	gone := s.checkDatastoreGone(ctx, &watch.gone)
-	if gone != nil { // before anything that may wait: the standbys stay ready only for max_lag
+	if gone != nil { // ask before any slow check: without replication the standbys stay ready only for max_lag
 		s.requestStepDown(gone.What, s.cluster.Clock())
 	}
 	s.maintainAddress(ctx, &watch.announcements)
@@ -159,7 +159,7 @@ func (s *Supervisor) checkMaster(ctx context.Context, watch *masterWatch) {
 	s.recordHealth(ctx, apiErr, s.reasonToLeave(watch.tookOver, watch.space.stepDownReason), checkedAt)
 }
 
-// failoverWouldNotHelp reports whether the API may well work, or would fail on a standby in the same way.
+// failoverWouldNotHelp reports whether the API could not be checked, or would fail on a standby in the same way.
 func failoverWouldNotHelp(apiErr error) bool {
 	return errors.Is(apiErr, takeover.ErrUnchecked) || errors.Is(apiErr, host.ErrAlike)
 }
@@ -222,7 +222,7 @@ func (s *Supervisor) detectManualStop(ctx context.Context, current *trouble, sta
 }
 
 // requestStepDown records why this host should step down at once; the next renewal carries that to the arbiter. at is
-// when it was found, unless an urgent trouble is older.
+// when the cause was found. If an urgent trouble is recorded already, its earlier time is kept.
 func (s *Supervisor) requestStepDown(why string, at lease.Time) {
 	if before := s.trouble.Load(); before != nil && before.urgent {
 		at = before.since
@@ -233,14 +233,14 @@ func (s *Supervisor) requestStepDown(why string, at lease.Time) {
 	s.trouble.Store(&trouble{why: why, since: at, urgent: true})
 }
 
-// slowDiskGrace is the time for which a new master stays although its disk is slow. The load has come with
-// the term, and two hosts with slow disks would hand it to and fro. That would use up the automatic changes
-// that are allowed in an hour, and no host could follow a master that is lost.
+// slowDiskGrace is the time for which a new master stays although its disk is slow. The load comes with the
+// control plane, so two hosts with slow disks would pass the term back and forth. That would trigger the backoff
+// or use up max_failovers, and so delay or block the failover of a master that is really lost.
 const slowDiskGrace = time.Hour
 
 // reasonToLeave returns why this host should step down at once, or "": a removed control plane, damaged data, hardly
-// any room for its datastore (noSpace), a virtual IP that the LAN does not reach here, or a serious health condition.
-// tookOver is when this host followed another master, or 0.
+// any room for its datastore (noSpace), a virtual IP that the LAN does not reach here, a serious health condition, or
+// a disk that refuses writes. tookOver is when this host took over from another master, or 0.
 func (s *Supervisor) reasonToLeave(tookOver lease.Time, noSpace string) string {
 	if gone := s.Gone(); gone != nil {
 		return gone.What

@@ -13,8 +13,8 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// A standby that is cut off hears no answer for the virtual IP either. If it called the clients to itself, it would take
-// them from a sound master. So it first asks the other voters and candidates whether they get an answer.
+// A standby that is cut off also hears no answer for the virtual IP. If it announced the address, it could take clients
+// from a healthy master. So it first asks witnesses, the other voters and candidates, whether they get an answer.
 
 // PathAddress is the path of the call that asks a member whether any host answers at the virtual IP.
 const PathAddress = "/v1/address"
@@ -37,8 +37,8 @@ const (
 	witnessLimit = time.Second
 )
 
-// askWitnesses returns the first testimony; one that has got an answer comes sooner than one that has waited in vain.
-// If no member answers, as in a cluster of two hosts, the router shows that this host is not cut off.
+// askWitnesses asks all witnesses at once, and takes the first reply: a witness that reaches the address replies sooner
+// than one that times out. If none replies, as with two hosts, the router's answer shows that this host is not cut off.
 func (s *Supervisor) askWitnesses(ctx context.Context) testimony {
 	callCtx, cancel := context.WithTimeout(ctx, witnessLimit)
 	defer cancel()
@@ -67,7 +67,8 @@ func (s *Supervisor) askWitnesses(ctx context.Context) testimony {
 	return noWitness
 }
 
-// handleAddressQuestion connects to the peer port at the virtual IP. A refusal is an answer, too.
+// handleAddressQuestion reports whether a host has the virtual IP, by connecting to the peer port there. A refused
+// connection also proves that.
 func (s *Supervisor) handleAddressQuestion(ctx context.Context, from string, in addressQuestion) (addressAnswer, error) {
 	if !s.cluster.IsServer(from) {
 		return addressAnswer{}, fmt.Errorf("%s neither votes nor is a candidate, as far as %s knows", from, s.node)
@@ -89,7 +90,7 @@ func (s *Supervisor) handleAddressQuestion(ctx context.Context, from string, in 
 		})
 		wait.For(ctx, witnessPause)
 	}
-	<-ctx.Done() // also if there is no route, or this answer would overtake a better one
+	<-ctx.Done() // wait even if all tries failed at once, so that a "no" cannot overtake another witness's "yes"
 	tries.Wait()
 	return addressAnswer{answers.Load()}, nil
 }

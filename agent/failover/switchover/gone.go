@@ -20,13 +20,13 @@ const PathPresence = "/v1/switchover/presence"
 
 // Presence is the request of the call at PathPresence.
 type Presence struct {
-	Ends bool `json:"ends"` // the caller's agent stops; older releases announce their absence so
+	Ends bool `json:"ends"` // the caller's agent stops; this is how older releases announce an absence
 }
 
 const (
 	// presenceLimit limits one call at PathPresence.
 	presenceLimit = time.Second
-	// absenceDuration is how long [Presence.Ends] counts. By then gossip knows, or the member is back.
+	// absenceDuration is how long [Presence.Ends] counts. By then gossip has noticed the absence, or the member is back.
 	absenceDuration = time.Minute
 )
 
@@ -41,7 +41,7 @@ func (s *Switcher) Register(mux *rpc.Mux) {
 	})
 }
 
-// isStaying reports whether a member has not begun an announced absence that is longer than a restart of its agent.
+// isStaying returns false if a member has begun an announced stop or reboot. A mere restart of its agent counts as staying.
 func (s *Switcher) isStaying(node string) bool {
 	m, _ := s.cluster.Member(node)
 	absence := s.cluster.ExcusedAbsence(m)
@@ -75,14 +75,14 @@ func (s *Switcher) anyAnswers(ctx context.Context, nodes []string) bool {
 	return answered.Load()
 }
 
-// reasonNotToWait returns why nobody gains if this host, whose control plane has stopped, waits until the term is given
-// back; "" = it is worth the wait. waited is how long the hand-over has taken so far.
+// reasonNotToWait returns why this host, whose control plane has stopped, need not wait until its term is released;
+// "" = it should wait. waited is how long the hand-over has taken so far.
 func (s *Switcher) reasonNotToWait(ctx context.Context, term uint64, waited time.Duration) string {
 	if s.drain.Parked(term) {
 		return "the master is parked"
 	}
-	// A switchover ends by itself, and keeps the next term from a standby that lacks data. An agent that has
-	// just started needs a moment to find the others.
+	// Wait for the drain of a switchover: it has a time limit, and keeps a standby that lacks data from being promoted.
+	// Also wait, up to one lease, while an agent that has just started looks for the other members.
 	if s.drain.HoldsTerm(term) || (!s.cluster.Pool.Ready() && waited < s.cluster.Config.LeaseTTL) {
 		return ""
 	}
@@ -90,7 +90,7 @@ func (s *Switcher) reasonNotToWait(ctx context.Context, term uint64, waited time
 	if !slices.ContainsFunc(standbys, s.isStaying) && !s.anyAnswers(ctx, standbys) {
 		return "no standby is left"
 	}
-	// A host that has lost most of the others doubts its own network, so its gossip takes long to give them up.
+	// Gossip is slow to declare members dead when most of them are gone, so the check above can miss that case.
 	if s.drain.Overdue(term) && s.cluster.Quorum.Leader() == "" {
 		return "there is no arbiter to take it"
 	}

@@ -16,8 +16,8 @@ import (
 // ParkLimit is how long a parked master waits for its shutdown or restart. Then it starts the control plane again.
 const ParkLimit = 3 * time.Minute
 
-// revisionReadTimeout is how long the read of the newest revision is retried. The SD card may still be writing what the
-// control plane has left.
+// revisionReadTimeout is how long the read of the newest revision is retried. The SD card may still be busy with the
+// last writes of the stopped control plane.
 const revisionReadTimeout = 8 * time.Second
 
 // ErrNotHolder means that this host has no term to park.

@@ -22,10 +22,10 @@ const (
 	compareTimeout      = 15 * time.Second // of the comparison of the whole replica
 	tailCompareTimeout  = 4 * time.Second  // of each of the two comparisons of its newest part
 	targetChecksTimeout = 5 * time.Second  // of the standby's own checks
-	prepareLimit        = 15 * time.Second // from the first check until the standby has read ahead
+	prepareLimit        = 15 * time.Second // the standby's read-ahead must end this long after the checks began
 )
 
-// minComparedRows is how many revisions are compared at least. One may have more than a megabyte.
+// minComparedRows is how many revisions the last attempt compares. It is small because one revision can exceed a megabyte.
 const minComparedRows = 20
 
 // plan checks whether a switchover from this master would work. to names the standby; "" = the best one.

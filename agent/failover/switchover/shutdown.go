@@ -50,8 +50,8 @@ func (s *Switcher) handOverForShutdown(ctx context.Context) {
 // at once and has everything, and does not wait for the lease to run out. The control plane is left alone if
 // the agent only restarts, and while the cluster is paused.
 //
-// If the others are gone, it waits only until the control plane has stopped. The term stays this host's then,
-// as after a power cut: the arbiter waits for it, which has the newest data, before it takes a standby.
+// If the other members are gone, it waits only until the control plane has stopped. This host then keeps the term,
+// as after a power cut. It has the newest data, so the arbiter waits for it a while before it promotes a standby.
 func (s *Switcher) HandOver(ctx context.Context, why string) {
 	if s.host == nil || s.cluster.Phase() == lease.Standby {
 		return
@@ -71,8 +71,8 @@ func (s *Switcher) HandOver(ctx context.Context, why string) {
 	s.stepDownAndWait(ctx, why)
 }
 
-// stepDownAndWait asks the holder's machine to step down, and polls until this host is a standby, waiting is of no use,
-// or ctx ends. It logs which of these happened.
+// stepDownAndWait asks the holder's state machine to step down, and polls until this host is a standby, waiting is of
+// no use, or ctx ends. It logs which of these happened.
 func (s *Switcher) stepDownAndWait(ctx context.Context, why string) {
 	begin := time.Now()
 	ticker := time.NewTicker(20 * time.Millisecond)
@@ -87,7 +87,7 @@ func (s *Switcher) stepDownAndWait(ctx context.Context, why string) {
 					"why", reason, "took", time.Since(begin).Round(time.Millisecond))
 				return
 			}
-		case phase != previous: // a holder that stops because its lease has run out accepts the request only afterwards
+		case phase != previous: // ask again in each new phase: a holder ignores the request while it is stopping
 			s.mastership.Post(ctx, lease.StepDown{Term: term, Why: why})
 		}
 		previous = phase

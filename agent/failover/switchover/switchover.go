@@ -58,8 +58,8 @@ func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readin
 	}
 }
 
-// CheckTargetWith adds a check of the standby to the plan of each switchover. It has to limit its own time, and for how
-// long it reports an obstacle. Call it before the agent runs.
+// CheckTargetWith sets an add-on's check of the standby, for the plan of each switchover. check must limit its own run
+// time, and must not report an obstacle for ever. Call CheckTargetWith before the agent runs.
 func (s *Switcher) CheckTargetWith(check func(ctx context.Context, to string) []api.Finding) {
 	s.addonCheck = check
 }
@@ -103,7 +103,7 @@ func (s *Switcher) Switchover(ctx context.Context, request api.Order, done api.D
 	if !plan.Possible {
 		return done, fmt.Errorf("not switched over: %s; `relevo switchover --dry-run` lists every check", strings.Join(plan.Wrong(), "; "))
 	}
-	// A standby that is too slow, or has an older relevo, takes over all the same.
+	// The preparation is optional: a standby that is too slow for it, or has an older relevo, still takes over.
 	if err := s.cluster.Port.PostJSON(prepareCtx, plan.To, PathPrepare, prepareRequest{plan.Term}, &cluster.Empty{}); err != nil {
 		s.log.Info("the standby has not read ahead, so its takeover may take longer", "node", plan.To, "err", err)
 	}
@@ -120,7 +120,8 @@ func (s *Switcher) Switchover(ctx context.Context, request api.Order, done api.D
 // refuseClientsLimit limits refuseLateClients, which only saves clients a second.
 const refuseClientsLimit = time.Second
 
-// refuseLateClients has this host refuse the clients that will still come to it after the stop.
+// refuseLateClients has this host refuse connections that still reach it after it gives the virtual IP up. Unanswered,
+// they would wait a second for TCP's retransmission. It does nothing without a hot standby.
 func (s *Switcher) refuseLateClients(ctx context.Context) {
 	if s.host.Leaving == nil {
 		return

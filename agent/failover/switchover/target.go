@@ -20,7 +20,7 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// Calls with which the master asks the standby that shall follow.
+// The master's calls to the standby that is to take over.
 const (
 	PathTarget  = "/v1/switchover/target"  // would a promotion work?
 	PathPrepare = "/v1/switchover/prepare" // read ahead what it needs
@@ -115,7 +115,7 @@ type targetRequest struct {
 	Identity string `json:"identity,omitempty"` // digest of its identity, as the configuration names it
 	Whole    string `json:"whole,omitempty"`    // digest of its identity, with all files that the control plane reads
 	Hardware string `json:"hardware,omitempty"` // address of the interface with the virtual IP
-	// Cards has all of its hardware addresses in the LAN: with cable and Wi-Fi in one network both answer.
+	// Cards has all of the master's hardware addresses in the LAN: with cable and Wi-Fi in one network both answer.
 	Cards []string `json:"cards,omitempty"`
 }
 
@@ -199,8 +199,8 @@ const checkVIP = "virtual IP"
 
 const adviseDuplicateAddress = "find that device; is the address inside the DHCP range?"
 
-// addressCheck asks the network which host has the virtual IP. cards are the hardware addresses of the master;
-// an empty one is not known.
+// addressCheck warns unless the master answers for the virtual IP. from is its name, and cards are its hardware
+// addresses. An empty string among them means that they are unknown, and then any answer is accepted.
 func addressCheck(ctx context.Context, address host.Address, from string, cards []string) api.Finding {
 	owner, err := address.Owner(ctx)
 	switch {
@@ -215,8 +215,8 @@ func addressCheck(ctx context.Context, address host.Address, from string, cards 
 	return api.Finding{Check: checkVIP, Result: api.FindingOK, What: "only " + from + " answers for it"}
 }
 
-// inhibitorsCheck warns if a program asks that this host is not restarted now, as an upgrade of packages does.
-// The mastership had better come later.
+// inhibitorsCheck warns if a program holds a systemd inhibitor lock on this host, as an upgrade of packages does.
+// The switchover should wait until that work is done.
 func inhibitorsCheck(ctx context.Context, listInhibitors func(ctx context.Context) ([]string, error)) api.Finding {
 	inhibitors, err := listInhibitors(ctx)
 	switch {
