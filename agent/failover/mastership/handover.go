@@ -27,7 +27,11 @@ func (w *handOverTimer) enter(p lease.Phase) (took time.Duration, ended bool) {
 	case p == lease.Stopping && was != p:
 		w.began = time.Now()
 	case p == lease.Standby && was == lease.Releasing && !w.began.IsZero():
-		return time.Since(w.began), true
+		took = time.Since(w.began)
+		w.began = time.Time{}
+		return took, true
+	case p != lease.Stopping && p != lease.Releasing:
+		w.began = time.Time{} // a later release may have no stop before it
 	}
 	return 0, false
 }

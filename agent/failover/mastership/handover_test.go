@@ -18,6 +18,7 @@ func TestStopwatch(t *testing.T) {
 		}{
 			{lease.Master, false}, {lease.Stopping, false}, {lease.Stopping, false}, {lease.Releasing, false}, {lease.Standby, true},
 			{lease.Standby, false}, {lease.Master, false}, {lease.Stopping, false}, {lease.Standby, false}, // the lease ran out
+			{lease.Named, false}, {lease.Releasing, false}, {lease.Standby, false}, // it had nothing to stop
 		} {
 			took, ended := w.enter(tt.phase)
 			if ended != tt.ended || ended && took != 3*time.Second {
