@@ -119,7 +119,8 @@ func (s *Switcher) dataCheck(ctx context.Context, plan *api.Plan) api.Finding {
 	prove := func(after int64, limit time.Duration) (proof replica.Proof, err error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		return proof, s.cluster.Port.PostJSON(ctx, plan.To, drain.PathProve, drain.ProveRequest{Term: plan.Term, After: after}, &proof)
+		err = s.cluster.Port.PostJSON(ctx, plan.To, drain.PathProve, drain.ProveRequest{Term: plan.Term, After: after}, &proof)
+		return proof, err
 	}
 	begin := time.Now()
 	proof, err := prove(0, compareTimeout)
