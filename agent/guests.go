@@ -20,15 +20,15 @@ import (
 
 // authorizeGuest returns an error unless a guest may make this call to the peer port. It audits a refused request.
 func (a *agent) authorizeGuest(c peer.Call) error {
-	route := c.Proto
-	if c.Request != nil {
-		route = c.Request.URL.Path
-	}
-	if route == peer.ProtoHTTP || a.registry.mux.ForGuests(route) {
-		return nil
-	}
-	if c.Request == nil {
+	if c.Request == nil { // a new connection
+		// HTTP is allowed here, because each of its requests is checked below.
+		if c.Proto == peer.ProtoHTTP || a.registry.mux.ForGuests(c.Proto) {
+			return nil
+		}
 		return fmt.Errorf("%s is a guest in this cluster, and %s is nothing for guests", c.Node, c.Proto)
+	}
+	if a.registry.mux.ForGuests(c.Request.URL.Path) {
+		return nil
 	}
 	err := fmt.Errorf("%s is a guest in this cluster: it sees everything and decides nothing. "+
 		"Type that on %s, or on another member that is no guest", c.Node, a.cluster.Config.Node)

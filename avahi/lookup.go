@@ -320,6 +320,7 @@ func (l *lookup) onService(ctx context.Context, s *dbus.Signal) error {
 
 // startResolver starts a resolver for a service. A resolver sends queries to all hosts, so none is started while there are
 // many services and avahi-daemon is overloaded: the daemons of the other hosts are probably overloaded as well.
+// A slow answer counts as overload. If the daemon is overloaded or refuses, it returns nil, and a timer tries again.
 func (l *lookup) startResolver(ctx context.Context, service *browsedService) error {
 	if l.overloaded {
 		return nil
@@ -329,9 +330,9 @@ func (l *lookup) startResolver(ctx context.Context, service *browsedService) err
 		service.iface, service.proto, service.name, service.typ, service.domain, protoIPv4, noFlags)
 	if l.isCrowded() && time.Since(asked) > slowCall {
 		l.overloaded = true
-		l.retry.Reset(backoff(resolveRetry, 0))
+		l.retry.Reset(backoff(resolveRetry, 0)) // at a random time, since the other hosts retry too
 	}
-	if avahiErrorName(err) != "" {
+	if avahiErrorName(err) != "" { // the daemon has refused, but the connection to it works
 		l.retry.Reset(resolveRetry)
 		return nil
 	}

@@ -7,8 +7,8 @@ import (
 
 // A resolver makes avahi-daemon ask for three records after 1, 2, 4, … seconds, also when it has them. If every host
 // watches every other, each receives a number of queries that grows with the square of the hosts. So among many
-// services a new one is parked: its result is kept, and its resolver is freed. It stays parked as long as
-// [Config.Tracked] holds for it, which the caller has until the next review to find out.
+// services a new one is parked: its result is kept, and its resolver is freed. It stays parked if, at each
+// review, [Config.Tracked] says that the program learns of its changes by other means.
 const (
 	parkingThreshold = 12
 	reviewInterval   = time.Minute
@@ -23,7 +23,8 @@ func (l *lookup) park(ctx context.Context, service *browsedService) error {
 	return l.stopResolver(ctx, service)
 }
 
-// reviewParked parks the services that the caller tracks, and watches the others again.
+// reviewParked frees the resolvers of the services whose changes the program learns by other means, and restarts those
+// of the other parked services. While there are many services, it schedules the next review.
 func (l *lookup) reviewParked(ctx context.Context) error {
 	l.review = nil
 	if l.isCrowded() {
@@ -31,12 +32,12 @@ func (l *lookup) reviewParked(ctx context.Context) error {
 	}
 	for _, service := range l.services {
 		var err error
-		tracked := l.isCrowded() && l.cfg.Tracked(service.entry)
+		shouldPark := l.isCrowded() && l.cfg.Tracked(service.entry)
 		resolved := service.host != ""
 		switch {
-		case tracked && resolved:
+		case shouldPark && resolved:
 			err = l.park(ctx, service)
-		case !tracked && service.parked:
+		case !shouldPark && service.parked:
 			service.parked = false
 			err = l.startResolver(ctx, service)
 		}

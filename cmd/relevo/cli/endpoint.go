@@ -135,23 +135,25 @@ func offerEndpoint(ctx context.Context, a *App, initializer *setup.Init, agentRu
 	if c, err := config.Load(path); err != nil || !kubeadmVIP(c).IsValid() {
 		return
 	}
-	m, err := openEndpoint(ctx, path)
+	migration, err := openEndpoint(ctx, path)
 	if errors.Is(err, endpoint.ErrNoMaster) {
 		return
 	}
+	var states []endpoint.State
 	if err == nil {
-		defer m.Close()
-		var states []endpoint.State
-		if states, err = m.Look(ctx); err == nil && countPendingSteps(states) == 0 {
-			return
-		}
+		defer migration.Close()
+		states, err = migration.Look(ctx)
 	}
-	if !agentRuns {
+	switch {
+	case err != nil && agentRuns: // printed below
+	case err == nil && countPendingSteps(states) == 0:
+		return // the cluster uses the virtual IP already
+	case !agentRuns:
 		initializer.Say("  - sudo relevo kubernetes endpoint move, so that Kubernetes uses the virtual IP")
 		return
-	}
-	if err == nil {
-		err = endpointMover{setup.Dialogue{In: initializer.In, Yes: initializer.Yes, Out: initializer.Out}}.move(ctx, a, m)
+	default:
+		dialogue := setup.Dialogue{In: initializer.In, Yes: initializer.Yes, Out: initializer.Out}
+		err = endpointMover{dialogue}.move(ctx, a, migration)
 	}
 	if err != nil {
 		initializer.Say("Kubernetes does not use the virtual IP yet: %s.\n"+
