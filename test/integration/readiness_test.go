@@ -68,6 +68,7 @@ func TestVersionSkew(t *testing.T) {
 			}
 		}
 		// The master is lost, and only the older standby is left: it is not promoted.
+		n1.Unplug() // first, or it might notice the loss of n3, which then is rightly no longer in sync
 		n3.Crash()
 		n1.Crash()
 		n2.Kill()
