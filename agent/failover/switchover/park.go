@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica"
@@ -58,20 +59,40 @@ func (s *Switcher) ProveEqual(ctx context.Context, node string) (proof replica.P
 		return proof, err
 	}
 	term := s.cluster.Term.Load()
-	prove := func(after int64, timeout time.Duration) error {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
+	err = compareWholeOrTail(ctx, int64(head), func(ctx context.Context, after int64) error {
 		req := drain.ProveRequest{Term: term, After: after, UpTo: int64(head)}
-		return wait.Retry(ctx, 0, func() error { return s.cluster.Port.PostJSON(ctx, node, drain.PathProve, req, &proof) })
-	}
-	err = prove(0, compareTimeout-tailCompareTimeout)
-	if errors.Is(err, context.DeadlineExceeded) {
-		err = prove(max(0, int64(head)-drain.TailRows), tailCompareTimeout)
-	}
+		return s.cluster.Port.PostJSON(ctx, node, drain.PathProve, req, &proof)
+	})
 	if err != nil {
 		return proof, err
 	}
 	return proof, wait.Retry(ctx, targetChecksTimeout, func() error { return s.checkIdentity(ctx, node, term) })
+}
+
+// compareWholeOrTail has a standby compare all revisions up to head, and repeats a call that fails. If the standby gives
+// no answer in time, it compares only the newest revisions.
+func compareWholeOrTail(ctx context.Context, head int64, compare func(ctx context.Context, after int64) error) error {
+	// Any error that the standby has sent may be a difference in old revisions, which the newest would not show.
+	var standbyErr error
+	compareWithin := func(timeout time.Duration, after int64) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return wait.Retry(ctx, 0, func() error {
+			err := compare(ctx, after)
+			if _, answered := errors.AsType[*peer.StatusError](err); answered {
+				standbyErr = err
+			}
+			return err
+		})
+	}
+	err := compareWithin(compareTimeout-tailCompareTimeout, 0)
+	if err == nil {
+		return nil
+	}
+	if standbyErr != nil {
+		return standbyErr
+	}
+	return compareWithin(tailCompareTimeout, max(0, head-drain.TailRows))
 }
 
 // checkIdentity returns an error if the standby node does not answer, or its identity differs from this master's.
