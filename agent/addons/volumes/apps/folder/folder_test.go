@@ -116,7 +116,7 @@ func TestMistakes(t *testing.T) {
 		{"runAsNonRoot: true", "runAsNonRoot: no", "Pod Security restricted"},
 		{"persistentVolumeClaim: {claimName: data}", "hostPath: {path: /}", "level: privileged"},
 		{", nodePort: 30090", "", "give each port a nodePort"},
-		{"nodePort: 30090", `nodePort: "30090"`, "spec.ports.0.nodeport cannot be a string"},
+		{"nodePort: 30090", `nodePort: "30090"`, ".nodeport cannot be a string"}, // Only Go 1.27 names the port's index.
 		{"type: NodePort", "type: NodePort\n  note: " + strings.Repeat("x", MaxSize), "kB are the limit"},
 		{"kind: Service", "kind: Service\n#" + strings.Repeat("x", maxFile), "256 kB are the limit"},
 	} {
