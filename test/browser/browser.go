@@ -83,7 +83,9 @@ func Start(t *testing.T, o Options) *Browser {
 	in, to, errIn := os.Pipe()
 	from, out, errOut := os.Pipe()
 	b.must(errors.Join(errIn, errOut))
-	b.to, cmd.ExtraFiles, cmd.Env = to, []*os.File{in, out}, append(os.Environ(), "HOME="+home)
+	b.to = to
+	cmd.ExtraFiles = []*os.File{in, out}
+	cmd.Env = append(os.Environ(), "HOME="+home, "TMPDIR="+home) // A killed browser leaves its temporary files.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if o.In == nil {
 		o.In = func(f func() error) error { return f() }
