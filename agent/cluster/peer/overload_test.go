@@ -225,17 +225,16 @@ func TestStalledOverTCP(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dropAll := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
-	raw.Control(func(fd uintptr) {
-		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &dropAll)
-	})
-	if err != nil {
-		t.Fatal(err)
+	// A minimum TTL above the sender's drops every packet. A socket filter would need root on some kernels.
+	setMinTTL := func(ttl int) {
+		t.Helper()
+		raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MINTTL, ttl) })
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
+	setMinTTL(255)
 	await(true)
-	raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) })
-	if err != nil {
-		t.Fatal(err)
-	}
+	setMinTTL(0)
 	await(false)
 }
