@@ -30,9 +30,29 @@ func checkBoard(cfg *config.Config) []api.Finding {
 	return append(out, checkCard(cfg.DataDir, cfg.LeaseTTL))
 }
 
-// checkCard measures how long small writes take until they are on the card. The vote and the
-// datastore write in the same way.
+// cardTimeout ends the wait for [measureCard], which begins no write after five seconds.
+const cardTimeout = 15 * time.Second
+
+// checkCard returns what measureCard finds. A write to a disk that hangs cannot be interrupted, so it is abandoned.
 func checkCard(dir string, ttl time.Duration) api.Finding {
+	measured := make(chan api.Finding, 1)
+	go func() { measured <- measureCard(dir, ttl) }()
+	select {
+	case finding := <-measured:
+		return finding
+	case <-time.After(cardTimeout):
+		return api.Finding{
+			Check:  "card",
+			Result: api.FindingWrong,
+			What:   fmt.Sprintf("a write to %s has not ended within %v; `relevo doctor` cannot exit before it does", dir, cardTimeout),
+			Do:     "look for errors of the disk with `journalctl -k`, and see docs/disks.md",
+		}
+	}
+}
+
+// measureCard measures how long small writes take until they are on the card. The vote and the
+// datastore write in the same way.
+func measureCard(dir string, ttl time.Duration) api.Finding {
 	f := api.Finding{Check: "card", Result: api.FindingOK}
 	w, err := os.CreateTemp(dir, ".doctor-*")
 	if errors.Is(err, unix.EROFS) {
