@@ -18,6 +18,7 @@ func TestHostWithNothing(t *testing.T) {
 	wantIn(t, report, "versions.txt", "relevo 1.2.3")
 	wantIn(t, report, "README.txt",
 		"config.txt: not collected: read the configuration",
+		"relevo.yaml: [removed]: no such file or directory",
 		"status.json: not collected: the agent is not running",
 		"stacks.txt: not collected: the agent is not running",
 		"journal.txt: not collected: journalctl cannot be started",
@@ -75,6 +76,21 @@ func TestJournal(t *testing.T) {
 		wantIn(t, report, "journal.txt", `msg="unit is bound" a quoted key=1 term=2`)
 		wantIn(t, report, "kernel.txt", "Undervoltage detected!")
 		wantIn(t, report, "journal.txt", "may hold secrets: 2\n", "(limit 2s)!\n1970-01-01T00:00:00.000Z boot- <> relevo[42]: SIGABRT: abort\n")
+	})
+	t.Run("the results of steps", func(t *testing.T) {
+		h := newFakeHost(t)
+		h.installJournal(logged("relevo-step", "fetch: done "), logged("relevo-step", "join: failed the kubelet has not registered"))
+		wantIn(t, h.report(t.Context()), "journal.txt", "fetch: done\n", "join: failed the kubelet has not registered\n")
+	})
+	t.Run("the limit is named", func(t *testing.T) {
+		h := newFakeHost(t)
+		h.installJournal(logged("relevo", "msg=one"), logged("relevo", "msg=two"))
+		for limit, want := range map[int]bool{2: true, 3: false} {
+			text, err := readJournal(t.Context(), limit, nil, func(e entry) string { return e.Message })
+			if err != nil || strings.HasPrefix(text, "Only the last") != want {
+				t.Errorf("with the limit %d: %q, %v", limit, text, err)
+			}
+		}
 	})
 	t.Run("empty", func(t *testing.T) {
 		h := newFakeHost(t)

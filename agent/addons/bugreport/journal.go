@@ -70,8 +70,21 @@ func (c *collector) relevoMessage(e entry) string {
 		return c.redactRecord(e.Message)
 	case hasAnyPrefix(e.Message, "relevo: ", "panic: ", "fatal error: ", "[signal ", "SIGABRT: "):
 		return c.redactor.text(e.Message)
+	case e.Identifier == "relevo-step" && stepResult().MatchString(e.Message):
+		return c.redactStepResult(e.Message)
 	}
 	return stackLine(e.Message)
+}
+
+// stepResult matches the last line of a root step, up to the reason of a failure.
+var stepResult = lazyRegexp(`^[a-z0-9-]+: (?:done|failed)\b`)
+
+// redactStepResult leaves out why a step on a service's data has failed, since that may name the service's files.
+func (c *collector) redactStepResult(line string) string {
+	if hasAnyPrefix(line, "app-", "volume-") {
+		return stepResult().FindString(line)
+	}
+	return c.redactor.text(strings.TrimSpace(line))
 }
 
 // aboutPods matches a log record whose reason may be nothing but the message of a pod or an Event.
@@ -159,8 +172,12 @@ func readJournal(ctx context.Context, entries int, matches []string, publish fun
 		stop()
 	}
 	err = journalctl.Wait()
+	reachedLimit := len(lines)+omitted >= entries
 	if omitted > 0 {
 		lines = append(lines, fmt.Sprintf("Entries left out, because their kind may hold secrets: %d\n", omitted))
+	}
+	if reachedLimit && !interrupted {
+		lines = append(lines, fmt.Sprintf("Only the last %d entries were read.\n", entries))
 	}
 	slices.Reverse(lines)
 	switch {

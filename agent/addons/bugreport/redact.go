@@ -34,7 +34,7 @@ var introductions = []string{
 	"of the token, ",
 }
 
-// causes lists the ends of error messages that are kept after a quotation.
+// causes lists the errors that are named even if they come after the start of a quotation.
 var causes = []string{
 	"connection refused",
 	"connection reset by peer",
@@ -117,7 +117,7 @@ func cutQuotation(message string) string {
 	}
 	kept := strings.TrimRight(message[:start[1]], `"{ `) + " " + removed
 	for _, cause := range causes {
-		if strings.HasSuffix(message, cause) {
+		if strings.Contains(message[start[1]:], cause) {
 			return kept + ": " + cause
 		}
 	}

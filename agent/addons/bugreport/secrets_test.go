@@ -146,6 +146,9 @@ func (p *plot) plantEntries() []entry {
 		logged("relevo", `msg=cut err="an open quotation `+p.word()),
 		logged("relevo", `msg="the work on an application has failed" application=db err=`+p.word()),
 		logged("relevo", `msg=audit action=app-install outcome=refused why=`+p.word()),
+		logged("relevo-step", "app-give: failed "+p.word()),
+		logged("relevo-step", "volume-enclose: failed "+p.word()),
+		logged("relevo-step", "a step prints "+p.word()),
 		logged("relevo", "relevo.dev/relevo/agent/cluster/peer.sign({"+p.plant("0x5ec2e7")+", 0x1?}, ...)"),
 		logged("relevo", "r0      "+p.plant("0x5ec2e8")),
 	}
@@ -162,7 +165,7 @@ func TestReportHasNoSecret(t *testing.T) {
 	change := api.Change{Holder: "pi2"}
 	for _, message := range append(p.plantMessages(), p.plantStored(h)) {
 		entries = append(entries, logged("relevo", fmt.Sprintf("msg=failed err=%q term=3", message)))
-		entries = append(entries, logged("relevo", "relevo: "+message))
+		entries = append(entries, logged("relevo", "relevo: "+message), logged("relevo-step", "start: failed "+message))
 		status.Problems = append(status.Problems, api.Problem{Why: message})
 		change.Notes = append(change.Notes, message)
 		h.findings = append(h.findings, api.Finding{Check: "control plane", What: message})
