@@ -73,6 +73,18 @@ func bugreportTests(t *testing.T, c *cluster) {
 			t.Errorf("the full disk has the files %s", files)
 		}
 	})
+
+	t.Run("with a disk that hangs", func(t *testing.T) {
+		device, err := n.AddDisk(t.Context(), 16)
+		ok(t, err)
+		n.must(t, "mkfs.ext4 -q "+device+"; mkdir -p /mnt/hung; mount "+device+" /mnt/hung")
+		n.must(t, "printf 'cluster: home\\ndata_dir: /mnt/hung\\n' >/run/hung.yaml")
+		n.must(t, "mountpoint /mnt/hung && fsfreeze --freeze /mnt/hung") // Otherwise it would freeze the machine's own disk.
+		defer n.must(t, "fsfreeze --unfreeze /mnt/hung; umount --lazy /mnt/hung")
+		// The command has to end, and to close its output, while doctor's write to data_dir is still in the kernel.
+		makeBugreport(t, n, secrets, "--config", "/run/hung.yaml")
+		wantInBugreport(t, n, map[string]string{"doctor.json": "a write to /mnt/hung has not ended"})
+	})
 }
 
 // plantSecrets returns real secrets of the cluster, after writing them to a host's journal as sudo and a hook would.
@@ -90,10 +102,10 @@ func plantSecrets(t *testing.T, n *node) []string {
 }
 
 // makeBugreport unpacks a new report in bugreportDir, and searches it for the secrets.
-func makeBugreport(t *testing.T, n *node, secrets []string) {
+func makeBugreport(t *testing.T, n *node, secrets []string, flags ...string) {
 	t.Helper()
 	inDir := "cd " + bugreportDir + "; "
-	said := n.must(t, "rm -rf "+bugreportDir+"; mkdir "+bugreportDir+"; "+inDir+"SUDO_UID=4711 SUDO_GID=4712 relevo bugreport")
+	said := n.must(t, "rm -rf "+bugreportDir+"; mkdir "+bugreportDir+"; "+inDir+"SUDO_UID=4711 SUDO_GID=4712 relevo bugreport "+strings.Join(flags, " "))
 	t.Log(said)
 	if owner := n.must(t, inDir+"stat -c '%u:%g %a' *.tar.gz"); owner != "4711:4712 600" {
 		t.Errorf("the archive has the owner and mode %s", owner)

@@ -22,8 +22,9 @@ import (
 	"relevo.dev/relevo/agent/config"
 )
 
-// The time limits. With stopGrace after each of the three, they add up to less than a minute.
+// The time limits. With stopGrace after each of the last three, they add up to less than Limit.
 const (
+	Limit         = 57 * time.Second // of a whole report
 	settingsLimit = 5 * time.Second
 	collectLimit  = 33 * time.Second
 	saveLimit     = 10 * time.Second

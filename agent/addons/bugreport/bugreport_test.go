@@ -57,7 +57,7 @@ func TestHangingSourcesCostOnlyTheirFiles(t *testing.T) {
 		if files[0].Missing != errTimeLimit.Error() || files[2].Text != "a part" {
 			t.Errorf("the files are %+v", files)
 		}
-		if worst := time.Since(begin) + settingsLimit + saveLimit + 2*stopGrace; worst >= time.Minute {
+		if worst := time.Since(begin) + settingsLimit + saveLimit + 2*stopGrace; worst >= Limit {
 			t.Errorf("a report may take %v of simulated time", worst)
 		}
 	})

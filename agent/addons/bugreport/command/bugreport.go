@@ -2,6 +2,7 @@
 package command
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -22,7 +23,7 @@ func Examples() map[string]string {
 	return map[string]string{
 		"relevo bugreport": `
   sudo relevo bugreport
-  sudo relevo bugreport /run   # if the disk is full or read-only`,
+  sudo relevo bugreport /run   # if the disk is full, read-only or hangs`,
 	}
 }
 
@@ -44,30 +45,42 @@ func NewBugreportCommand(a *cli.App) *cobra.Command {
 		if os.Geteuid() != 0 {
 			return errors.New("only root can read all that a bug report needs: run `sudo relevo bugreport`")
 		}
+		if path := a.Env(workerVariable); path != "" {
+			return work(cmd.Context(), a, *configPath, path)
+		}
 		directory := "."
 		if len(args) > 0 {
 			directory = args[0]
 		}
-		return writeReport(a, cmd, *configPath, directory)
+		return report(cmd.Context(), a, directory)
 	}
 	return cmd
 }
 
-func writeReport(a *cli.App, cmd *cobra.Command, configPath, directory string) error {
+// report has a worker write an archive into directory, and tells the user what to do with it.
+func report(ctx context.Context, a *cli.App, directory string) error {
 	hostname, _ := os.Hostname() // The name of the archive can do without it.
 	name := "relevo-bugreport-" + hostname + a.Now().Format("-20060102-150405") + bugreport.Extension
 	path, err := filepath.Abs(filepath.Join(directory, name))
 	if err != nil {
 		return fmt.Errorf("find the current directory: %w; name another one, as in `sudo relevo bugreport /run`", err)
 	}
-	client, err := a.Client()
+	fmt.Fprintln(a.Stderr, "Collecting, for at most a minute ...")
+	incomplete, err := runWorker(ctx, path, a.Stderr)
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	printSummary(a, path, incomplete)
+	return nil
+}
 
-	fmt.Fprintln(a.Stderr, "Collecting, for at most a minute ...")
-	ctx := cmd.Context()
+// writeArchive writes a report to path, and returns the names of its files that are missing or incomplete.
+func writeArchive(ctx context.Context, a *cli.App, configPath, path string) (incomplete []string, err error) {
+	client, err := a.Client()
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
 	files := bugreport.Collect(ctx, bugreport.Sources{
 		Version:    a.Version(),
 		ConfigPath: configPath,
@@ -76,14 +89,15 @@ func writeReport(a *cli.App, cmd *cobra.Command, configPath, directory string) e
 		Doctor:     doctor.Examine,
 	})
 	if ctx.Err() != nil {
-		return errors.New("interrupted, and no report was written: run `sudo relevo bugreport` again")
+		return nil, errInterrupted
+	}
+	for _, file := range files {
+		if file.Missing != "" {
+			incomplete = append(incomplete, file.Name)
+		}
 	}
 	owner := bugreport.Owner{UID: parseID(a.Env("SUDO_UID")), GID: parseID(a.Env("SUDO_GID"))}
-	if err := bugreport.Save(ctx, path, owner, files); err != nil {
-		return err
-	}
-	printSummary(a, path, files)
-	return nil
+	return incomplete, bugreport.Save(ctx, path, owner, files)
 }
 
 // parseID returns a user or group ID that sudo has set, or -1 without sudo.
@@ -95,14 +109,8 @@ func parseID(text string) int {
 	return id
 }
 
-func printSummary(a *cli.App, path string, files []bugreport.File) {
+func printSummary(a *cli.App, path string, incomplete []string) {
 	fmt.Fprintf(a.Stdout, "Wrote %s\n\n%s\n", path, bugreport.Contents)
-	var incomplete []string
-	for _, file := range files {
-		if file.Missing != "" {
-			incomplete = append(incomplete, file.Name)
-		}
-	}
 	if len(incomplete) > 0 {
 		fmt.Fprintf(a.Stdout, "Missing or incomplete: %s. Its README.txt says why.\n\n", strings.Join(incomplete, ", "))
 	}
