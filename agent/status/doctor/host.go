@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"sort"
 	"strings"
 	"time"
@@ -54,7 +55,8 @@ func checkCard(dir string, ttl time.Duration) api.Finding {
 // datastore write in the same way.
 func measureCard(dir string, ttl time.Duration) api.Finding {
 	f := api.Finding{Check: "card", Result: api.FindingOK}
-	w, err := os.CreateTemp(dir, ".doctor-*")
+	// The name is fixed, so that the next run removes the file of one that was killed.
+	w, err := os.OpenFile(filepath.Join(dir, ".doctor"), os.O_WRONLY|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
 	if errors.Is(err, unix.EROFS) {
 		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: dir + " is read-only, so this host cannot vote or keep a replica",
 			Do: "if `journalctl -k` shows errors of the disk, it has failed: see docs/disks.md. If you made it read-only: `" + detect.Remount(dir) +
