@@ -32,6 +32,8 @@ func Save(ctx context.Context, path string, owner Owner, files []File) error {
 	switch {
 	case errors.Is(err, fs.ErrExist):
 		return fmt.Errorf("save the report: %w; run the command again, which chooses another name", err)
+	case errors.Is(err, errTimeLimit):
+		return fmt.Errorf("save the report: %w, so the disk may hang, and %s may appear later without content; `sudo relevo bugreport /run` needs no disk", err, path)
 	case err != nil:
 		return fmt.Errorf("save the report: %w; name another directory: `sudo relevo bugreport /run` needs no disk, and keeps the report until the next boot", err)
 	}

@@ -34,19 +34,24 @@ var introductions = []string{
 	"of the token, ",
 }
 
-// causes lists the errors that are named even if they come after the start of a quotation.
+// causes lists the errors that are named even if they come after the start of a quotation. Some are apt's.
 var causes = []string{
 	"connection refused",
 	"connection reset by peer",
 	"context canceled",
 	"context deadline exceeded",
+	"could not resolve",
+	"don't have enough free space",
 	"i/o timeout",
 	"input/output error",
+	"is not signed",
+	"is not valid yet",
 	"no route to host",
 	"no space left on device",
 	"no such file or directory",
 	"permission denied",
 	"read-only file system",
+	"temporary failure resolving",
 }
 
 var (
@@ -116,8 +121,9 @@ func cutQuotation(message string) string {
 		return message
 	}
 	kept := strings.TrimRight(message[:start[1]], `"{ `) + " " + removed
+	rest := strings.ToLower(message[start[1]:])
 	for _, cause := range causes {
-		if strings.Contains(message[start[1]:], cause) {
+		if strings.Contains(rest, cause) {
 			return kept + ": " + cause
 		}
 	}

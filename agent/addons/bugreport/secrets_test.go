@@ -230,6 +230,7 @@ func TestOrdinaryMessagesAreKept(t *testing.T) {
 		`term 1 held by "pi1"`:                                       "term 1 held by pi1",
 		`Get "https://127.0.0.1:6443": EOF`:                          "Get https://127.0.0.1:6443/[removed] EOF",
 		`lease "pi1": dial tcp: connection refused`:                  "lease [removed]: connection refused",
+		"apt-get says: E: connect (111: Connection refused)":         "apt-get says: [removed]: connection refused",
 	} {
 		if want == "" {
 			want = message
