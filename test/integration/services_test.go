@@ -29,7 +29,7 @@ func listsService(h *testcluster.Host, name, node string) bool {
 // TestServices: all members list what one offers within moments, until it leaves or is lost. The master
 // offers the Kubernetes API, always under the same name.
 func TestServices(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 n3 m4", func(t *testing.T, w *testcluster.World) {
 		all := func(name, node string, want bool) func() bool {
 			return func() bool {
 				return !slices.ContainsFunc(w.Hosts, func(h *testcluster.Host) bool { return h.Agent != nil && listsService(h, name, node) != want })
@@ -46,22 +46,22 @@ func TestServices(t *testing.T) {
 		w.Host("n2").Catalog().Set(catalog.File, nil, nil)
 		w.Until(4*time.Second, "nobody sees it any more", all("Shop", "n2", false))
 
-		v4 := w.Host("v4")
-		v4.Catalog().Set(catalog.File, []catalog.Entry{{ID: "x", Name: "Door", Type: "_http._tcp", Port: 80}}, nil)
-		w.Until(4*time.Second, "everybody sees the door of v4", all("Door", "v4", true))
+		m4 := w.Host("m4")
+		m4.Catalog().Set(catalog.File, []catalog.Entry{{ID: "x", Name: "Door", Type: "_http._tcp", Port: 80}}, nil)
+		w.Until(4*time.Second, "everybody sees the door of m4", all("Door", "m4", true))
 		left := time.Now()
-		if err := v4.Agent.Cluster.Pool.Leave(t.Context()); err != nil {
+		if err := m4.Agent.Cluster.Pool.Leave(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		w.Until(4*time.Second, "what leaves takes its services along", func() bool {
-			return !listsService(w.Host("n1"), "Door", "v4") && !listsService(w.Host("n3"), "Door", "v4")
+			return !listsService(w.Host("n1"), "Door", "m4") && !listsService(w.Host("n3"), "Door", "m4")
 		})
 		w.Tell("gone %v after it left", time.Since(left))
-		v4.Shutdown()
+		m4.Shutdown()
 
 		w.Host("n3").Catalog().Set(catalog.File, []catalog.Entry{{ID: "x", Name: "Files", Type: "_smb._tcp", Port: 445}}, nil)
 		w.Until(4*time.Second, "everybody sees the files of n3", all("Files", "n3", true))
-		w.Steady("n1", 1) // if v4 voted, somebody else does now
+		w.Steady("n1", 1)
 		w.Host("n1").Crash()
 		m := w.Follows("n1", 2)
 		w.Until(30*time.Second, "the API is offered by the new master, and n1 by nobody", func() bool {
