@@ -139,12 +139,17 @@ func (l lab) node(name string, n int, tags map[string]string) *node {
 // bridge starts a bridge on host n; stop ends it and waits.
 func (l lab) bridge(n int, join ...string) (b *Bridge, stop func()) {
 	l.t.Helper()
+	return l.run(l.config(n, join...))
+}
+
+// config returns the settings of a bridge on host n.
+func (l lab) config(n int, join ...string) BridgeConfig {
 	at := netip.MustParseAddr(ip(n))
-	return l.run(BridgeConfig{Node: NodeName("pi", netip.AddrPortFrom(at, DefaultPort)), BindAddr: ip(n), Join: join,
+	return BridgeConfig{Node: NodeName("pi", netip.AddrPortFrom(at, DefaultPort)), BindAddr: ip(n), Join: join,
 		Here:      Here{Node: "pi", MicroCloud: "home", Addr: at},
 		Ours:      func(node string) bool { return node == "relevo-pi-10.139.40.99-5000" },
 		Transport: func(bind string, port int) (memberlist.NodeAwareTransport, error) { return l.nw.NewGossip(bind, port) },
-		Log:       slog.New(written{slog.DiscardHandler, l.written})})
+		Log:       slog.New(written{slog.DiscardHandler, l.written})}
 }
 
 func (l lab) run(cfg BridgeConfig) (b *Bridge, stop func()) {
@@ -379,10 +384,12 @@ func TestBridgeHolds(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		b, stop := l.bridge(1, ip(11))
-		b.mu.Lock()
+		b, err := NewBridge(l.config(1, ip(11)))
+		if err != nil {
+			t.Fatal(err)
+		}
 		b.maxHeld = 5
-		b.mu.Unlock()
+		stop := l.enter(b)
 		l.eventually("five are met", time.Minute, func() bool { return b.Status().Members == 5 })
 		time.Sleep(10 * time.Minute)
 		if n := b.Status().Members; n != 5 {
