@@ -55,7 +55,7 @@ func TestMetrics(t *testing.T) {
 			for _, f := range h.Ask().Metrics() {
 				i := slices.IndexFunc(api.Families(), func(k api.Family) bool { return k.Name == f.Name })
 				if i < 0 {
-					t.Errorf("%s shows %s, which docs/metrics.md does not have: add it to agent/api/families.go and run go test ./agent/api -update", h.Name, f.Name)
+					t.Errorf("%s shows %s, which docs/metrics.md does not have: add it to agent/api/metricfamilies.go and run make docs", h.Name, f.Name)
 					continue
 				}
 				want := api.Families()[i]

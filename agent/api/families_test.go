@@ -32,13 +32,13 @@ func TestMetricsPage(t *testing.T) {
 		t.Fatalf("%s has no line %q", path, mark)
 	}
 	var b strings.Builder
-	b.WriteString(head + mark + "\n| name | type | labels | what it is |\n|---|---|---|---|\n")
+	b.WriteString(head + mark + "\n| metric | meaning |\n|---|---|\n")
 	for _, f := range Families() {
-		labels := "-"
+		selector := f.Name
 		if len(f.Labels) > 0 {
-			labels = "`" + strings.Join(f.Labels, "`, `") + "`"
+			selector += "{" + strings.Join(f.Labels, ", ") + "}"
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", f.Name, f.Type, labels, f.Help)
+		fmt.Fprintf(&b, "| `%s` | %s |\n", selector, f.Help)
 	}
 	if *update {
 		if err := os.WriteFile(path, []byte(b.String()), 0o644); err != nil {
