@@ -2,6 +2,7 @@ package docs
 
 import (
 	"cmp"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -64,25 +65,35 @@ func routeReference(t *testing.T, m *markdown) {
 	}
 	verbReference(t, m)
 
-	m.line("\n## Streams\n\nThese carry bulk data for relevo's own commands, and are not meant for other clients. They need root on the socket.")
+	m.line("\n## Streams\n\nThese POST routes carry bulk data for relevo's own commands, and are not meant for other clients. They need root on the socket.")
 	m.line("An error after the response has begun is in the trailer `%s`.\n", api.ErrorTrailer)
 	for _, path := range mountedStreams(t) {
-		m.line("- `POST %s`", path)
+		m.line("- `%s`", path)
 	}
 }
 
 func verbReference(t *testing.T, m *markdown) {
-	m.line("\n## Verbs\n\n`--force` stands for `\"force\": true`, which always needs an admin. A credential that is limited to some hosts must cover the scope.")
-	m.table("verb", "lowest role", "dry run", "scope", "purpose")
+	m.line("\n## Verbs\n\n`--force` stands for `\"force\": true`, which always needs an admin.")
 	verbs := map[string]bool{}
 	for _, match := range verbConstant.FindAllStringSubmatch(sourceOf(t, "agent/api/*.go"), -1) {
 		verbs[match[1]] = true
 	}
-	scopes := map[api.Scope]string{api.ScopeTarget: "the host in `to`", api.ScopeCluster: "all hosts", api.ScopeNewHost: "the joining host"}
-	yesNo := map[bool]string{true: "yes", false: "no"}
+	byScope := map[api.Scope][]api.Rule{}
 	for _, r := range api.Rules {
 		if verbs[strings.TrimSuffix(r.Action, " --force")] {
-			m.row(code(r.Action), string(r.Role), yesNo[r.DryRun], scopes[r.Scope], r.What)
+			byScope[r.Scope] = append(byScope[r.Scope], r)
+		}
+	}
+	scopes := map[api.Scope]string{api.ScopeTarget: "the host in `to`", api.ScopeCluster: "all hosts", api.ScopeNewHost: "the joining host"}
+	for _, scope := range slices.Sorted(maps.Keys(byScope)) {
+		m.line("\nFor these, a credential must cover %s:", scopes[scope])
+		m.table("verb", "lowest role", "dry run", "purpose")
+		for _, r := range byScope[scope] {
+			dryRun := ""
+			if r.DryRun {
+				dryRun = "yes"
+			}
+			m.row(code(r.Action), string(r.Role), dryRun, r.What)
 		}
 	}
 }
