@@ -73,85 +73,6 @@ func (m *markdown) row(cells ...string) {
 
 func code(text string) string { return "`" + text + "`" }
 
-// commonFlags are described once in the reference, unless a command gives one another meaning.
-var commonFlags = []string{"--config", "--data-dir", "--dry-run", "--gossip-key-file", "--key", "--output", "--pki-dir", "--wait", "--watch", "--why", "--yes"}
-
-var (
-	flagName = regexp.MustCompile(`--[\w-]+`)
-	padding  = regexp.MustCompile(`  +`)
-)
-
-// flagHelp is a line of a command's list of flags, without its alignment.
-type flagHelp struct{ name, syntax, meaning string }
-
-func parseFlagHelp(line string) flagHelp {
-	syntax, meaning, _ := strings.Cut(padding.ReplaceAllString(strings.TrimSpace(line), "\t"), "\t")
-	return flagHelp{flagName.FindString(syntax), syntax, meaning}
-}
-
-// usualMeanings returns the most frequent help of each common flag, by its name.
-func usualMeanings(all []commandHelp) map[string]flagHelp {
-	uses := map[flagHelp]int{}
-	usual := map[string]flagHelp{}
-	for _, c := range all {
-		for line := range strings.Lines(c.Flags) {
-			f := parseFlagHelp(line)
-			uses[f]++
-			if slices.Contains(commonFlags, f.name) && uses[f] > uses[usual[f.name]] {
-				usual[f.name] = f
-			}
-		}
-	}
-	return usual
-}
-
-func commandReference(t *testing.T, m *markdown) {
-	all := ask(t, nil).Help
-	m.line("# Commands\n\nThe same text is in `--help` and in `man relevo`. The flags of [relevo](#relevo) itself apply to every command.\n")
-	for _, c := range all {
-		if words := strings.Fields(c.Path); len(words) == 2 {
-			m.line("[%s](#relevo-%s)", code(words[1]), words[1])
-		}
-	}
-	m.line("\n## Common flags\n\nA command takes those that its first line shows in brackets.")
-	m.table("flag", "meaning")
-	usual := usualMeanings(all)
-	for _, name := range slices.Sorted(maps.Keys(usual)) {
-		m.row(code(usual[name].syntax), usual[name].meaning)
-	}
-	for _, c := range all {
-		commandSection(m, c, usual)
-	}
-}
-
-func commandSection(m *markdown, c commandHelp, usual map[string]flagHelp) {
-	usage := strings.TrimSuffix(c.Usage, " [flags]")
-	var flags, examples string
-	for line := range strings.Lines(c.Flags) {
-		if f := parseFlagHelp(line); usual[f.name] == f {
-			usage += " [" + f.name + "]"
-		} else {
-			flags += line
-		}
-	}
-	for line := range strings.Lines(c.Example) {
-		if strings.TrimSpace(line) != c.Path { // which would only repeat the heading
-			examples += line
-		}
-	}
-	if flags != "" {
-		usage += " [flags]"
-	}
-	m.line("\n## %s\n\n```text\n%s\n\n%s", c.Path, usage, strings.TrimSpace(cmp.Or(c.Long, c.Short)))
-	if flags != "" {
-		m.line("\nFlags:\n%s", strings.TrimRight(flags, "\n"))
-	}
-	if examples != "" {
-		m.line("\nExamples:\n%s", strings.TrimRight(examples, "\n"))
-	}
-	m.line("```")
-}
-
 // configurationReference reads reference.yaml, whose keys and defaults the tests of package config compare with the schema.
 func configurationReference(t *testing.T, m *markdown) {
 	var document yaml.Node
@@ -164,12 +85,32 @@ func configurationReference(t *testing.T, m *markdown) {
 }
 
 func configurationSection(t *testing.T, m *markdown, prefix string, section *yaml.Node) {
-	var subsections [][]*yaml.Node
 	m.table("key", "value", "description")
+	for _, sub := range configurationRows(t, m, prefix, section) {
+		m.line("\n## %s", sub.name)
+		if sub.description != "" {
+			m.line("\n%s", sub.description)
+		}
+		configurationSection(t, m, sub.name+".", sub.keys)
+	}
+}
+
+type subsection struct {
+	name, description string
+	keys              *yaml.Node
+}
+
+// configurationRows writes the keys of a section, and returns the subsections that need a table of their own.
+func configurationRows(t *testing.T, m *markdown, prefix string, section *yaml.Node) (subsections []subsection) {
 	for pair := range slices.Chunk(section.Content, 2) {
 		key, value := pair[0], pair[1]
 		if value.Kind == yaml.MappingNode {
-			subsections = append(subsections, pair)
+			sub := subsection{prefix + key.Value, comment(key), value}
+			if sub.description == "" && len(value.Content)/2 <= 2 {
+				subsections = append(subsections, configurationRows(t, m, sub.name+".", value)...)
+			} else {
+				subsections = append(subsections, sub)
+			}
 			continue
 		}
 		value.Style |= yaml.FlowStyle
@@ -182,14 +123,7 @@ func configurationSection(t *testing.T, m *markdown, prefix string, section *yam
 		}
 		m.row(code(prefix+key.Value), code(strings.TrimSpace(string(text))), comment(key))
 	}
-	for _, pair := range subsections {
-		name := prefix + pair[0].Value
-		m.line("\n## %s", name)
-		if text := comment(pair[0]); text != "" {
-			m.line("\n%s", text)
-		}
-		configurationSection(t, m, name+".", pair[1])
-	}
+	return subsections
 }
 
 var pageName = regexp.MustCompile(`docs/([\w-]+\.md)`)
@@ -220,7 +154,7 @@ func problemReference(t *testing.T, m *markdown) {
 	}
 	m.line("# Problem codes\n\nEach entry of `problems` in `relevo status -o json` has a stable `code`. Match on that, not on the message.")
 	m.line("NODE, OTHER and NAME are its `values`. HOST is its `host`, or else the member that you asked. \"The details\" are its `why` and `do`.")
-	m.line("A variant, after a dot, shows a meaning only if it differs from that of its code.")
+	m.line("A variant, after a dot or with a `case`, shows a meaning only if it differs from that of its code.")
 	source := readFile(t, "agent/api/codes.go")
 	missing := len(problemCode.FindAllString(source, -1))
 	for _, group := range constantGroup.FindAllStringSubmatch(source, -1) {
@@ -244,7 +178,7 @@ func problemReference(t *testing.T, m *markdown) {
 			for _, key := range slices.Sorted(maps.Keys(texts)) {
 				narrower, ok := strings.CutPrefix(key, "advice."+name+".")
 				if full := name + "." + narrower; ok && !strings.Contains(source, strconv.Quote(full)) {
-					m.row(code(name)+" with the `case` "+code(narrower), cmp.Or(text("problem."+full), meaning), text(key))
+					m.row(code(name)+", case "+code(narrower), text("problem."+full), text(key))
 				}
 			}
 		}

@@ -45,8 +45,8 @@ var (
 				"It also acknowledges the lost writes that `relevo status` reports. Their data may be pruned\n" +
 				"afterwards, so run `relevo diff-lost` first."},
 		{Verb: api.VerbStepDown, Use: "step-down", Short: "Demote the master; see switchover",
-			Long: "Demote the master. Without --force this does the same as `relevo switchover`. With\n" +
-				"--force the master stops even if no standby is ready, and writes that no standby has\nmay be lost.",
+			Long: "Demote the master. This is `relevo switchover`, except that with --force the master stops\n" +
+				"even if no standby is ready, which may lose writes.",
 			To:     "`node` that takes over (default: the one with the newest replica)",
 			Force:  "stop the master even if checks fail",
 			Follow: true},

@@ -29,7 +29,7 @@ const checkTimeout = 8 * time.Second
 
 // addCheckFlag adds --check to `relevo status`: it prints one line for monitoring in place of the usual output.
 func addCheckFlag(a *App, cmd *cobra.Command) {
-	check := cmd.Flags().Bool("check", false, "act as a Nagios plug-in: one line, and exit code 0, 1, 2 or 3")
+	check := cmd.Flags().Bool("check", false, "act as a Nagios plug-in")
 	cmd.MarkFlagsMutuallyExclusive("check", "watch")
 	cmd.MarkFlagsMutuallyExclusive("check", "output")
 	showStatus := cmd.RunE

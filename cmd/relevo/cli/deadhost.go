@@ -99,7 +99,7 @@ func (a *App) confirmLost(ctx context.Context, c *api.Client, node string, d set
 type departureFlags struct{ off, yes bool }
 
 func (f *departureFlags) addOff(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.off, "off", false, "you have pulled the dead host's plug: start its services elsewhere, as relevo lost does")
+	cmd.Flags().BoolVar(&f.off, "off", false, "the dead host is unplugged: start its services elsewhere, as relevo lost does")
 }
 
 func (f *departureFlags) addYes(cmd *cobra.Command) {

@@ -21,12 +21,11 @@ func newDiffLostCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "diff-lost [TERM]",
 		Short: "List the changes that a failover lost",
-		Long: "List what a failover lost: the changes that the old master had accepted, and that the new one\n" +
-			"never got. For each object it shows what is in the cluster now, and what to do. TERM is the\n" +
-			"term of the new master, as in `relevo history`; without it, list the failovers that lost\n" +
-			"something. Run it as root on the host that was the master before, once it is a standby: it\n" +
-			"keeps its old datastore, for the last two terms. If `relevo status` reports lost writes,\n" +
-			"it names the host and the term.\n\n" +
+		Long: "List what a failover lost: the changes that the old master had accepted, and that the new\n" +
+			"one never got. For each object it shows the present state, and what to do. TERM is the new\n" +
+			"master's term; without it, list the failovers that lost something. Run it as root on the\n" +
+			"former master, once that is a standby: it keeps its datastores of the last two terms.\n" +
+			"`relevo status` names the host and the term.\n\n" +
 			"Nothing is changed. Exit code 3 if something was lost.",
 		Args: func(cmd *cobra.Command, args []string) (err error) {
 			if err := cobra.MaximumNArgs(1)(cmd, args); err != nil || len(args) == 0 {

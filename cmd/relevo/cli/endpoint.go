@@ -20,14 +20,12 @@ import (
 // endpointMover moves a kubeadm cluster's API endpoint to the virtual IP and back, after asking the operator.
 type endpointMover struct{ setup.Dialogue }
 
-const endpointLong = "A cluster that `kubeadm init` made without controlPlaneEndpoint has the master's own address\n" +
-	"everywhere, so no standby can take over from it. "
-
 func newKubernetesEndpointCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "endpoint",
 		Short: "Show whether a kubeadm cluster uses the virtual IP, and move it there",
-		Long: endpointLong + "This command shows what uses the\n" +
+		Long: "A cluster that `kubeadm init` made without controlPlaneEndpoint has the master's own address\n" +
+			"everywhere, so no standby can take over from it. This command shows what uses the\n" +
 			"virtual IP already; `move` changes the rest, and `restore` rolls that back. Run it as root on\n" +
 			"the master.",
 		Args: cobra.NoArgs,
@@ -58,9 +56,8 @@ func newEndpointMoveCommand(a *App, path *string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "move",
 		Short: "Make the cluster use the virtual IP",
-		Long: endpointLong + "This command makes the cluster use\n" +
-			"the virtual IP. It shows the steps and asks, and can be repeated after an interruption. The\n" +
-			"kubelets of the other nodes need one command each, which is printed at the end.",
+		Long: "Make a kubeadm cluster use the virtual IP. The command shows the steps and asks, and can be\n" +
+			"repeated after an interruption. At the end it prints a command for each other node's kubelet.",
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVarP(&mover.Yes, "yes", "y", false, "do not ask")

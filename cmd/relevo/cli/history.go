@@ -28,7 +28,7 @@ func newHistoryCommand(a *App) *cobra.Command {
 		Show: func(p *Printer, v api.Audit, _ []string) { showAudit(p, v) },
 	}.Command(a)
 	var withAudit bool
-	cmd.Flags().BoolVar(&withAudit, "audit", false, "show the audit log: who did what, and from where")
+	cmd.Flags().BoolVar(&withAudit, "audit", false, "show who did what, and from where")
 	runHistory := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !withAudit {

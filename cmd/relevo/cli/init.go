@@ -19,18 +19,17 @@ func initCommand(a *App, initializer setup.Init) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init",
 		Short: "Create a cluster on this host",
-		Long: "Create a cluster on this host. The command looks at the host (k3s, kubeadm, other units,\n" +
-			"or no Kubernetes) and its network, tells whether the host can be the master, and proposes\n" +
-			"a free virtual IP. It creates the cluster's certificate authority, this host's certificate\n" +
-			"and the gossip key, writes a configuration if there is none, and starts the agent. A\n" +
-			"running control plane is adopted and keeps running. If k3s needs other settings for the\n" +
-			"virtual IP, they are shown, and written if you agree.\n\n" +
+		Long: "Create a cluster on this host. The command detects k3s, kubeadm or other units, checks\n" +
+			"whether the host can be the master, and proposes a free virtual IP. It creates the CA, this\n" +
+			"host's certificate, the gossip key and a configuration, and starts the agent. A running\n" +
+			"control plane is adopted and keeps running. If k3s needs other settings for the virtual IP,\n" +
+			"they are shown, and written if you agree.\n\n" +
 			"Run it on the current master. On a worker, and on a host whose control plane relevo cannot\n" +
 			"manage, it needs --vote-only.\n\n" +
 			"On a terminal it asks for what it cannot detect. Nothing that exists is overwritten.\n" +
 			"On a member it changes nothing, and succeeds unless a flag contradicts the host.\n\n" +
-			"If another cluster is announced on this network, you probably want to join that one. A\n" +
-			"second cluster is created only if you confirm it, or with --another; --yes is not enough.",
+			"If this network has a cluster already, you probably want to join it. A second one needs your\n" +
+			"confirmation or --another; --yes is not enough.",
 		Args: cobra.NoArgs,
 	}
 	cmd.PreRun = func(cmd *cobra.Command, _ []string) {

@@ -18,12 +18,11 @@ func newInviteCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "invite NAME",
 		Short: "Create an invitation for another host",
-		Long: "Create an invitation: one text with everything that the host NAME needs to join, even if\n" +
-			"it cannot reach a member, for instance to put into an image. It holds that host's key, so\n" +
-			"protect it like a password. Only voters can invite. If the host can reach a member, use\n" +
-			"`relevo token create` instead: then no key leaves a host.\n\n" +
-			"A member's name is bound to its key. To replace a dead host with a new one of the same\n" +
-			"name, use --replace: the members then accept the new host and refuse the old one.",
+		Long: "Create an invitation, with which the host NAME can join without reaching a member, as from\n" +
+			"an image. It holds that host's key, so keep it secret, and prefer `relevo token create`.\n" +
+			"Only voters can invite.\n\n" +
+			"A member's name is bound to its key. After --replace the members accept the new host under\n" +
+			"that name, and refuse the old one.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var agent setup.Agent

@@ -12,15 +12,14 @@ func newJoinCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join TOKEN|FILE|-",
 		Short: "Add this host to a cluster",
-		Long: "Add this host to a cluster, with a token from `relevo token create` on a member. Members\n" +
-			"are found by mDNS, or named with --address. This host creates its own key, which never\n" +
-			"leaves it, and joins only the cluster that the token belongs to. You can type TOKEN in\n" +
-			"upper or lower case, with or without hyphens.\n\n" +
+		Long: "Add this host to a cluster, with a token from `relevo token create` on a member. The host\n" +
+			"finds the members by mDNS, and joins only that token's cluster. Its private key never leaves\n" +
+			"it. Case and hyphens in TOKEN do not matter.\n\n" +
 			"FILE holds a token, the whole line `sudo relevo join …`, or an invitation from\n" +
 			"`relevo invite`; - reads the same from the standard input.\n\n" +
-			"A host that has the binaries and units of the control plane becomes a candidate, which can\n" +
-			"take over. With --candidate it becomes one before they are installed: the command writes\n" +
-			"the settings of the master, and tells what is missing here and how to copy it.\n\n" +
+			"A host that has the binaries and units of the control plane becomes a candidate for master.\n" +
+			"With --candidate the command writes the master's settings even without them, and says how to\n" +
+			"copy what is missing.\n\n" +
 			"The host gets the cluster's lease_ttl, unless its configuration sets one. On a member, the\n" +
 			"command succeeds and changes nothing, except that it starts a stopped agent.\n\n" +
 			"A membership in another cluster is never overwritten. With --leave-old this host leaves\n" +

@@ -34,8 +34,7 @@ func newKubernetesRBACCommand(a *App) *cobra.Command {
 		Use:   "rbac",
 		Short: "Print the manifests of a read-only ServiceAccount",
 		Long: "Print manifests for `kubectl apply -f -`: a ServiceAccount relevo that can only read\n" +
-			"Services, EndpointSlices and Nodes, and the Secret with its token. With --conditions it\n" +
-			"can also write events and the status of Nodes; --nodes limits that to some Nodes.",
+			"Services, EndpointSlices and Nodes, and the Secret with its token.",
 		Args: cobra.NoArgs,
 	}
 	rbac := kube.RBAC{}
@@ -77,16 +76,14 @@ func newKubernetesTokenCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
 		Short: "Print that ServiceAccount's token, on the master",
-		Long: "Print the token of the account that `relevo kubernetes rbac` describes. The command gets\n" +
-			"it from the API server, with the credentials of candidate.control_plane.api, so run it as\n" +
-			"root on the master. The token does not expire unless you set --duration. After you\n" +
-			"replace a token file, the agent reads it again by itself.",
+		Long: "Print the token of the account that `relevo kubernetes rbac` describes. The command gets it\n" +
+			"from the API server, with the credentials of candidate.control_plane.api, so run it as root\n" +
+			"on the master. The agent notices a replaced token file.",
 		Args: cobra.NoArgs,
 	}
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
 	namespace := cmd.Flags().StringP("namespace", "n", kubeNamespace, "`namespace` of the ServiceAccount")
-	lifetime := cmd.Flags().Duration("duration", 0, "create a token that expires after this time, at least 10m; "+
-		"0 = use the one that does not expire")
+	lifetime := cmd.Flags().Duration("duration", 0, "create a token that expires after this time, at least 10m (default: it never expires)")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := checkNamespace(*namespace); err != nil {
 			return err

@@ -15,10 +15,9 @@ func newRenameCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rename NAME",
 		Short: "Give this host another name in the cluster",
-		Long: "Give this host another name in the cluster. The host joins under the new name, leaves\n" +
-			"under the old one, which is refused from then on, and writes the new name into the\n" +
-			"configuration. It keeps its replica and, usually, its vote: the cluster\n" +
-			"chooses the voters again. Its names in Linux and Kubernetes do not change.\n\n" +
+		Long: "Rename this host in the cluster and in its configuration. The old name is refused from then\n" +
+			"on. The host keeps its replica and, usually, its vote: the cluster chooses the voters again.\n" +
+			"Its names in Linux and Kubernetes do not change.\n\n" +
 			"The master cannot be renamed, and neither can a host whose vote cannot be replaced now.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -40,19 +40,18 @@ func newRotateCACommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ca",
 		Short: "Replace the cluster's CA and all certificates",
-		Long: "Replace the cluster's CA and all certificates, for instance after a voter was stolen:\n" +
-			"every voter has the CA's key (`relevo remove` the stolen one first). First all members\n" +
-			"trust the new CA beside the old one, then each gets a new certificate for its key, then\n" +
-			"the old CA is dropped. There is no downtime. For a member that is switched off, and\n" +
-			"for no other, the old CA stays trusted until the member is back or removed.\n\n" +
+		Long: "Replace the cluster's CA and all certificates, for instance after a voter was stolen: every\n" +
+			"voter has the CA's key (`relevo remove` the stolen one first). First all members trust the\n" +
+			"new CA beside the old one, then each gets a new certificate for its key, then the old CA is\n" +
+			"dropped. There is no downtime. The old CA stays trusted only for offline members, until they\n" +
+			"return or are removed.\n\n" +
 			"Unused tokens are revoked. Files from `relevo access create` stop working with the old\n" +
 			"CA: create them again.\n\n" +
-			"--cancel rolls back, but only before the new CA issues certificates. If all members that\n" +
-			"are online answer, that takes only seconds.",
+			"--cancel works only until the new CA issues certificates: normally for some seconds.",
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVar(&request.Finish, "finish", false, "finish a rotation that waits for members; they have to join again with a token")
-	cancel := cmd.Flags().Bool("cancel", false, "roll back a rotation that has just begun, before the new CA issues certificates")
+	cancel := cmd.Flags().Bool("cancel", false, "roll back a rotation that has just begun")
 	cmd.Flags().BoolVar(&request.Force, "force", false, "with --finish: also leave out members that are online")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if request.Force && !request.Finish {

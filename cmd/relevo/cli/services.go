@@ -34,11 +34,9 @@ func newServicesCommand(a *App) *cobra.Command {
 			"/etc/relevo/services.d, of Kubernetes, and of Cloudy's ring. HEALTH is ok (its check\n" +
 			"passes), unchecked, checking, failing (it is not announced meanwhile) or refused (it\n" +
 			"cannot be announced; WHY gives the reason). What other domains publish is listed, too.\n" +
-			"-o haproxy prints an HAProxy configuration for all HTTP services.\n\n" +
-			"With --browse: list what other hosts announce on the LAN, also those without relevo.\n" +
-			"This takes some seconds.",
+			"-o haproxy prints an HAProxy configuration for all HTTP services.",
 		Flags: func(cmd *cobra.Command) {
-			cmd.Flags().BoolVar(&browse, "browse", false, "list what other hosts announce on the LAN")
+			cmd.Flags().BoolVar(&browse, "browse", false, "list what any device announces on the LAN")
 			cmd.Flags().StringVar(&kind, "type", "", "list only this `type`, such as http or _http._tcp")
 			cmd.Flags().StringVar(&node, "node", "", "list only the services of this `host`")
 			addArgumentForFlag(cmd, "node", "NODE")

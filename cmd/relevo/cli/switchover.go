@@ -23,8 +23,7 @@ func newSwitchoverCommand(a *App) *cobra.Command {
 			"disk space, health and more. It then stops the control plane, replicates the last writes,\n" +
 			"compares checksums, and promotes the standby. If that fails, another up-to-date standby\n" +
 			"takes over, or else the old master resumes.\n\n" +
-			"--dry-run lists every check and changes nothing. Exit code 3 then means that the\n" +
-			"switchover would be refused.",
+			"With --dry-run, exit code 3 means that the switchover would be refused.",
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&req.To, "to", "", "`node` that takes over (default: the one with the newest replica)")

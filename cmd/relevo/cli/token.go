@@ -17,9 +17,8 @@ func newTokenCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
 		Short: "Create, list and revoke the tokens that let hosts join",
-		Long: "Create, list and revoke the tokens that let hosts join. A token identifies the cluster\n" +
-			"and holds a secret: anyone who has it can add a host, until the token is used up,\n" +
-			"expired or revoked. The secret is shown once and stored nowhere.",
+		Long: "Create, list and revoke the tokens that let hosts join. Anyone who has a token can add a\n" +
+			"host, until it is used up, expired or revoked. It is shown once and stored nowhere.",
 	}
 	cmd.AddCommand(newTokenCreateCommand(a), newTokenRevokeCommand(a), QueryCommand[api.Tokens]{
 		Use:   "list",
@@ -37,8 +36,7 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create",
 		Short: "Create a token, and print the command for the new host",
-		Long: "Create a token, and print the command for the new host. Without a NAME any host may use\n" +
-			"it, under any name that is free.",
+		Long:  "Create a token, and print the command for the new host. NAME is the same as --node.",
 	}
 	quiet := cmd.Flags().BoolP("quiet", "q", false, "print only the token")
 	cmd.Flags().Var(&ttl, "ttl", "how long it is valid: 30m, 12h, 7d")

@@ -30,9 +30,8 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 			"member. It is one file with the datastore, the keys and the settings, taken from a standby\n" +
 			"if there is one. The file is verified, and a restore is tested in a sandbox.\n" +
 			"Then the command offers to schedule a nightly backup.\n\n" +
-			"The file has every secret of the cluster: --recipient encrypts it.\n" +
-			"With --applications the data of each application is written beside it, in a file each.\n" +
-			"Exit code 3 if the backup was written, but the restore was not tested or requested data is missing.",
+			"The file has every secret of the cluster: --recipient encrypts it. Exit code 3 if the backup\n" +
+			"was written, but the restore was not tested or requested data is missing.",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return fmt.Errorf("`relevo backup` takes only FOLDER: leave %q out", args[1])
@@ -50,7 +49,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 	out := cli.FormatTable
 	f := cmd.Flags()
 	f.StringArrayVarP(&recipients, "recipient", "r", nil, "encrypt it to this public `key`, age1… (default: backup.recipients)")
-	f.BoolVar(&applications, "applications", false, "also write the data of the applications (default: backup.applications)")
+	f.BoolVar(&applications, "applications", false, "also write a file with each application's data (default: backup.applications)")
 	f.BoolVar(&nightly, "nightly", false, "do not ask: write one into this folder every night")
 	f.BoolVar(&w.NoStart, "no-start", false, "do not start the control plane on it")
 	f.BoolVar(&w.Scheduled, "scheduled", false, "do as at night: start it only if that is due, and prune older ones")
@@ -156,9 +155,10 @@ func newBackupListCommand(a *cli.App) *cobra.Command {
 	return cli.QueryCommand[api.Backups]{
 		Use:   "list [FOLDER]",
 		Short: "List the backups that the members have written, or those in a folder",
-		Long: "List the backups that the members have written and not pruned, without a look at their\n" +
-			"disks. STARTED tells whether a control plane has served one. With FOLDER, list the files\n" +
-			"that are there, which needs no agent. RETENTION is the plan as of the last backup.\n\nExit code 3 if `relevo status` warns of backups.",
+		Long: "List the members' backups from their records, without reading their disks. STARTED tells\n" +
+			"whether a control plane has served one. With FOLDER, list the files that are there, which\n" +
+			"needs no agent. RETENTION is the plan as of the last backup.\n\n" +
+			"Exit code 3 if `relevo status` warns of backups.",
 		Args: cobra.MaximumNArgs(1),
 		Ask: func(ctx context.Context, c *api.Client, args []string) (api.Backups, error) {
 			if len(args) == 0 {

@@ -23,7 +23,7 @@ func newBackupPruneCommand(a *cli.App) *cobra.Command {
 	}
 	out := cli.FormatTable
 	f := cmd.Flags()
-	dryRun := f.Bool("dry-run", false, "only show the plan")
+	dryRun := f.Bool("dry-run", false, "show the plan, and change nothing")
 	yes := f.BoolP("yes", "y", false, "do not ask")
 	path := f.String("config", config.DefaultPath, "configuration `file`")
 	f.VarP(&out, "output", "o", "table, json or yaml")

@@ -16,7 +16,7 @@ import (
 
 // addFromFlags adds the flags with which `relevo app restore` takes the data from a backup.
 func (j *appCommand) addFromFlags(cmd *cobra.Command, spec *api.AppSpec) {
-	from := cmd.Flags().String("from", "", "take the data from this backup `file`, in the place of its copy")
+	from := cmd.Flags().String("from", "", "restore from this backup `file` instead of a copy")
 	open := backupcmd.AddKeyFlag(j.App, cmd)
 	cmd.Flags().StringVar(&spec.On, "to", "", "with --from: `host` that runs it then, or HOST:DIRECTORY (default: its own, or else the best)")
 	var opened *job.File

@@ -41,10 +41,12 @@ var appOrders = []appOrder{
 	{api.VerbAppStart, "Start an application", "Start an application, and wait until it answers."},
 	{api.VerbAppMove, "Move an application to another host, with its data",
 		"Move an application to another host. Its data is copied while it runs, and the rest after it\nhas stopped, so nothing is lost. Its address stays."},
-	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second host now. --copy-on, --every and --in-place also\napply to later copies. --auto-failover lets it come back without a person."},
+	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second host now. --copy-on, --every and --in-place\n" +
+		"also apply to later copies."},
 	{api.VerbAppRestore, "Restore an application from a copy or a backup",
-		"Start an application from its newest copy, on the host that has that copy. Use it when data is\nlost or damaged. Later writes are missing, and the present data is put aside. --copy takes an\nolder copy, and --from a backup."},
-	{api.VerbAppRemove, "Remove an application, and keep its data", "Remove an application. Its data and settings are kept, and the command says where. --purge deletes\nthem on all hosts."},
+		"Start an application from its newest copy, on the host that has that copy. Use it when data\n" +
+			"is lost or damaged. Later writes are missing, and the present data is set aside."},
+	{api.VerbAppRemove, "Remove an application, and keep its data", "Remove an application. Without --purge it keeps data and settings, and says where."},
 }
 
 // appStepTitles says what each step does.
@@ -122,7 +124,7 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 		f.StringVar(&spec.On, "to", "", "`host` that runs it then, or HOST:DIRECTORY (default: the one with its copy)")
 	case api.VerbAppCopy:
 		f.BoolVar(&spec.AcceptEmpty, "accept-empty", false, "confirm that its data was deleted on purpose")
-		f.BoolVar(&spec.AcceptLoss, "accept-loss", false, "keep the present data, and end the warning about what a lost host has put aside")
+		f.BoolVar(&spec.AcceptLoss, "accept-loss", false, "keep the present data, and end the warning about set-aside data")
 		f.BoolVar(&inPlace, "in-place", false, "after a host is lost, delete the older copies if it has no room to start otherwise")
 	case api.VerbVolumeProtect:
 		f.StringSliceVar(&spec.Exclude, "exclude", nil, "`claims` to leave where they are, without a copy; * matches any text")
@@ -132,20 +134,20 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 	case api.VerbVolumeUnprotect:
 		f.BoolVar(&spec.Purge, "purge", false, "delete its copies and the data that was put aside; the claims keep their data")
 	case api.VerbAppRemove:
-		f.BoolVar(&purge, "purge", false, "delete its data and all copies, too")
+		f.BoolVar(&purge, "purge", false, "also delete its data, settings and copies on all hosts")
 	}
 	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppMove, api.VerbAppCopy, api.VerbVolumeProtect}, o.verb) {
 		f.StringVar(&spec.CopyOn, "copy-on", "", "`host` that gets its copies, or HOST:DIRECTORY")
 		f.StringVar(&spec.Every, "every", "", "`time` between two copies (default 1h)")
 	}
 	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppCopy, api.VerbVolumeProtect}, o.verb) {
-		f.BoolVar(&auto, "auto-failover", false, "copy every minute, and start from the copy without a person when its host is lost; =false ends that")
-		f.StringVar(&spec.FailoverWait, "failover-wait", "", "`time` for which its host has to be lost first (default: that of the lease, 25s)")
-		f.StringVar(&spec.MaxLoss, "max-loss", "", "`time` whose changes the copy may lack; an older one waits for you (default 10m)")
+		f.BoolVar(&auto, "auto-failover", false, "copy every minute, and start from the copy when its host is lost; =false ends that")
+		f.StringVar(&spec.FailoverWait, "failover-wait", "", "`time` from the loss of its host to a failover (default: the lease, 25s)")
+		f.StringVar(&spec.MaxLoss, "max-loss", "", "longest `time` of writes that an automatic failover may lose (default 10m)")
 	}
 	if o.verb == api.VerbAppMove || o.verb == api.VerbAppRestore {
 		f.BoolVar(&inPlace, "in-place", false, "delete the older copies on the new host if it has no room to start otherwise")
-		f.BoolVar(&spec.WithoutHostPaths, "without-host-paths", false, "start it although the data in its hostPath volumes or excluded claims stays behind")
+		f.BoolVar(&spec.WithoutHostPaths, "without-host-paths", false, "start it without the data in its hostPath volumes and excluded claims")
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if spec.Answers, err = readAnswers(set, files); err != nil {
@@ -170,7 +172,7 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 		return j.runApp(cmd, order)
 	}
 	if o.verb == api.VerbAppRestore {
-		f.StringVar(&spec.Copy, "copy", "", "an older copy or data that was put aside, by the `name` that --dry-run lists (default: the newest)")
+		f.StringVar(&spec.Copy, "copy", "", "`name` of a copy or of set-aside data, as --dry-run lists them (default: the newest)")
 		j.addFromFlags(cmd, &spec)
 	}
 	return cmd

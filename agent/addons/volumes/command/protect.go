@@ -59,7 +59,7 @@ func newProtectCommand(a *cli.App) *cobra.Command {
 }
 
 func addBackupGapFlag(cmd *cobra.Command, spec *api.AppSpec) {
-	cmd.Flags().BoolVar(&spec.AcceptBackupGap, "accept-backup-gap", false, "go on although a backup job of yours then lacks the data until you edit it")
+	cmd.Flags().BoolVar(&spec.AcceptBackupGap, "accept-backup-gap", false, "continue although your own backup job would miss the data")
 }
 
 func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) error {

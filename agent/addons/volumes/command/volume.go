@@ -24,8 +24,9 @@ var volumeOrders = []appOrder{
 		"Move the volumes of a protected namespace to another host. The data is copied while the pods run,\nand the rest after they have stopped, so nothing is lost."},
 	{api.VerbAppCopy, "Copy the volumes of a namespace now", "Copy the volumes of a protected namespace to its second host now. --copy-on, --every and\n--in-place also apply to later copies."},
 	{api.VerbAppRestore, "Restore the volumes of a namespace from a copy or a backup",
-		"Restart the pods of a protected namespace on its newest copy, on the host that has that. What was\nwritten since is missing, and the present data is put aside. --from takes a backup instead.\n" +
-			"--copy earlier gives claims that were deleted and created again the data that they had before."},
+		"Restart the pods of a protected namespace on its newest copy, on the host that has that.\n" +
+			"Later writes are missing, and the present data is set aside. --copy earlier gives recreated\n" +
+			"claims their former data."},
 	{api.VerbAppStop, "Cancel a move, copy or restore", "Cancel the move, copy or restore of a namespace. A move is rolled back, also while its pods wait to\nstart on the new host."},
 }
 
@@ -49,7 +50,7 @@ func NewVolumeCommand(a *cli.App) *cobra.Command {
 			return volumeOrdersFor(list, order, keepServices)
 		})
 		sub.Use = o.verb.Noun() + " NAMESPACE[/SERVICE]"
-		sub.Long += "\nNAMESPACE/SERVICE, or a service's name alone, limits this to the claims of that service."
+		sub.Long += "\nSERVICE selects only its claims; an unambiguous one needs no NAMESPACE/."
 		switch o.verb {
 		case api.VerbAppStop:
 			sub.Use = "cancel NAMESPACE[/SERVICE]"
