@@ -28,15 +28,15 @@ lease_ttl: 6s
 # A standby whose replica is older than this is not promoted automatically.
 max_lag: 10s
 
-# Automatic failovers allowed per hour; further ones need a person. 0 = none. unlimited = from
-# the third on, each waits a little longer.
+# Automatic failovers allowed per hour; further ones need a person. 0 = only manual ones.
+# unlimited = from the third on, each waits a little longer.
 max_failovers: unlimited
 
-# true: two hosts with a ready standby do not report their lack of automatic failover. Set it on
-# either host. It has no effect with three voters.
+# Two hosts cannot fail over automatically. true, on either: do not report that while the
+# standby is ready. No effect with three voters.
 accept_manual_failover: false
 
-# Whether this host may vote. Three voters survive the loss of one, and five of two.
+# Whether this host may vote. Three voters tolerate one loss, five tolerate two.
 voter: true
 
 gossip:
@@ -65,10 +65,10 @@ http:
   listen: 127.0.0.1:7948
 
 fence:
-  # Program that powers off a lost master, as through a smart plug or a PoE switch. The arbiter
-  # runs it, without a shell, after two thirds of lease_ttl without a renewal, if a standby is
-  # ready. Exit code 0 means that the master is off, and the standby takes over at once. See
-  # docs/operate.md.
+  # Program that powers off a lost master, for instance through a smart plug or a PoE switch.
+  # The arbiter runs it, without a shell, after two thirds of lease_ttl without a renewal, if a
+  # standby is ready. Exit code 0 means that the master is off, and the standby takes over at
+  # once. See docs/operate.md.
   command: []
   # After this time the program is killed, and the standby waits for the lease to expire.
   timeout: 10s
@@ -76,8 +76,8 @@ fence:
 # Thresholds for the conditions of `relevo health`; see docs/monitoring.md. To avoid flapping, a
 # condition ends only at a clearly better value.
 health:
-  # A file system is full below this or disk_free_mb, unless half of it is free. ext4 also
-  # reserves 5 %, and the kubelet should evict pods first, at 10 %.
+  # A file system is full with less free than this or disk_free_mb, unless half is free. ext4
+  # also reserves 5 %, and the kubelet should evict pods first, at 10 %.
   disk_free_percent: 5
   # Least free space, in MiB.
   disk_free_mb: 256
@@ -99,7 +99,7 @@ health:
   memory_stall_percent: 10
   # Time without a time server. A Pi's clock drifts by seconds a day.
   unsynced_for: 15m
-  # Step of the clock. timesyncd slews up to 0.4s instead.
+  # Step of the clock. timesyncd corrects up to 0.4s without a step.
   clock_jump: 5s
   # Link changes, up or down, within 10 minutes. A restarting switch causes two to four.
   carrier_changes: 6
@@ -114,7 +114,7 @@ health:
 # What the agent announces from Kubernetes, and reports to it. See docs/services.md.
 kubernetes:
   # Services that the master announces on the LAN, with their external ports: off, all, or
-  # annotated (as with relevo.dev/publish: "true").
+  # annotated (only those with an annotation such as relevo.dev/publish: "true").
   services: annotated
   # Only Services in these namespaces. Empty = all.
   namespaces: []
@@ -128,7 +128,7 @@ kubernetes:
   # Name of this host's Node, which the next master marks if this one is lost. "" = the same as
   # node.
   node: ""
-  # The API server for Services and conditions. Hosts besides the master need it for
+  # The API server for Services and conditions. Hosts other than the master need it for
   # conditions.
   api:
     # Its URL at the virtual IP. "" = candidate.control_plane.api, while this host is the master.
@@ -199,7 +199,7 @@ backup:
   # Also write each application's data, in a file beside the backup.
   applications: false
 
-# Updates of all hosts that this host schedules. See docs/update.md.
+# This host's schedule for updating all hosts. See docs/update.md.
 updates:
   # Days and local times, such as "Sun 03:00-05:00". No host begins after its end. "" = never.
   window: ""
@@ -218,7 +218,7 @@ dns:
 socket: /run/relevo/relevo.sock
 
 access:
-  # Rights of local users besides root (an admin) and the group relevo (operators): none, or
+  # Rights of local users other than root (an admin) and the group relevo (operators): none, or
   # status (only `relevo status`).
   others: none
 
@@ -237,9 +237,9 @@ candidate:
   pod_failover: false
 
   control_plane:
-    # units: the systemd services below. k3s: a k3s server with SQLite, for which all keys of
-    # this section have defaults (docs/k3s.md). kubeadm: made by `kubeadm init`, which allows
-    # only datastore.path, identity and api (docs/kubeadm.md).
+    # units: the systemd services below. k3s: a k3s server with SQLite; then all keys of this
+    # section have defaults (docs/k3s.md). kubeadm: made by `kubeadm init`; then only
+    # datastore.path, identity and api can be set (docs/kubeadm.md).
     kind: units
     # Only for kind k3s: its --data-dir. "" = /var/lib/rancher/k3s.
     data_dir: ""
@@ -264,9 +264,9 @@ candidate:
       client_cert_file: ""
       # Key of the client certificate.
       client_key_file: ""
-    # Files and directories that relevo copies to all candidates: the cluster's CA, keys and
-    # tokens. Do not list this host's own keys. Default: none. k3s and kubeadm always include
-    # their own files.
+    # Files and directories that relevo copies to all candidates, so that a new master is the
+    # same cluster: CA, keys, tokens. Do not list this host's own keys. Default: none. With k3s
+    # and kubeadm it adds to their files.
     identity:
       - /etc/kubernetes/pki
       - /etc/kubernetes/tokens.csv
@@ -293,13 +293,13 @@ candidate:
 
   # A standby's replica of the master's datastore.
   replica:
-    # true: the master answers only when the standbys have the write, so the loss of one host
-    # loses no acknowledged write. `relevo init` and `join` write true. Each answer waits for
-    # the slowest standby that has it set, so false suits one on Wi-Fi.
+    # true, on master and standbys: the master answers only when the standbys have the write, so
+    # the loss of one host loses no acknowledged write. `relevo init` and `join` write true.
+    # Each answer waits for the slowest standby that has it set, so false suits one on Wi-Fi.
     synchronous: false
-    # How long new data may stay in memory; a longer time spares the card. That data survives a
-    # kill of the agent. It is lost only if this host loses power within that time of the
-    # master's permanent loss.
+    # How long new data waits in memory before it is written; longer spares the card. The data
+    # survives a kill of the agent. It is lost only if the master dies for good, and this host
+    # loses power within that time.
     sync_interval: 30s
     # Interval of `relevo replica verify`, which replaces a replica that differs from the
     # datastore. off = only on request.
@@ -311,7 +311,7 @@ candidate:
     # Interval. The first replica, and a change of settings or versions, also cause a rehearsal.
     # off = only on request.
     every: 168h
-    # Local time at which its hour begins. Each host has its own minute.
+    # It starts within an hour of this local time. Each host has its own minute.
     at: "03:00"
     # Memory for the control plane. If less is available, only the database is tested.
     memory: 600MiB

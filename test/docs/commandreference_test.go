@@ -52,7 +52,7 @@ func withoutBareGroups(all []commandHelp) (described []commandHelp) {
 func commandReference(t *testing.T, m *markdown) {
 	all := withoutBareGroups(ask(t, nil).Help)
 	m.line("# Commands\n\n`--help` and `man relevo` have the same text, and more examples. The flags of [relevo](#relevo) itself apply to every command.")
-	m.line("A flag in brackets is a [shared one](#shared-flags). Changes need `sudo` or a [role](../security.md).\n")
+	m.line("Most commands need `sudo` or a [role](../security.md).\n")
 	indexed := map[string]bool{}
 	for _, c := range all[1:] {
 		name := strings.Fields(c.Path)[1]
@@ -61,7 +61,7 @@ func commandReference(t *testing.T, m *markdown) {
 		}
 		indexed[name] = true
 	}
-	m.line("\n## Shared flags")
+	m.line("\n## Shared flags\n\nThese meanings apply where a command shows the flag in brackets.")
 	m.table("flag", "meaning")
 	shared := sharedFlags(all)
 	for _, name := range slices.Sorted(maps.Keys(shared)) {
@@ -80,17 +80,12 @@ func commandReference(t *testing.T, m *markdown) {
 
 func commandSection(m *markdown, c commandHelp, shared map[string]flagHelp) {
 	usage := strings.TrimSuffix(c.Usage, " [flags]")
-	var flags, examples string
+	var flags string
 	for line := range strings.Lines(c.Flags) {
 		if f := parseFlagHelp(line); shared[f.name] == f {
 			usage += " [" + f.name + "]"
 		} else {
 			flags += line
-		}
-	}
-	for line := range strings.Lines(c.Example) {
-		if !repeatsUsage(line) {
-			examples += line
 		}
 	}
 	if flags != "" {
@@ -100,14 +95,12 @@ func commandSection(m *markdown, c commandHelp, shared map[string]flagHelp) {
 	if flags != "" {
 		m.line("\nFlags:\n%s", strings.TrimRight(flags, "\n"))
 	}
-	if examples != "" {
-		m.line("\nExamples:\n%s", strings.TrimRight(examples, "\n"))
+	// All examples or none: alone, the elaborate one is often the dangerous one.
+	if elaborateExample.MatchString(c.Example) {
+		m.line("\nExamples:\n%s", strings.TrimRight(c.Example, "\n"))
 	}
 	m.line("```")
 }
 
-// plainExample matches a command with plain names as its arguments, and perhaps a flag that only changes the output.
-var plainExample = regexp.MustCompile(`^( +\w[\w-]*)+( -o json| --watch| --dry-run)?\n?$`)
-
-// repeatsUsage reports whether an example shows no more than the command's first line.
-func repeatsUsage(example string) bool { return plainExample.MatchString(example) }
+// elaborateExample matches what a command's flags do not show: a pipe, a comment, a URL, or a host with a directory or port.
+var elaborateExample = regexp.MustCompile(`[|#:]`)

@@ -73,7 +73,7 @@ func routeReference(t *testing.T, m *markdown) {
 }
 
 func verbReference(t *testing.T, m *markdown) {
-	m.line("\n## Verbs\n\n`--force` stands for `\"force\": true`, which always needs an admin.")
+	m.line("\n## Verbs\n\n`--force` stands for `\"force\": true`, which always needs an admin. A credential that is limited by `--node` must cover a verb's scope.")
 	verbs := map[string]bool{}
 	for _, match := range verbConstant.FindAllStringSubmatch(sourceOf(t, "agent/api/*.go"), -1) {
 		verbs[match[1]] = true
@@ -86,7 +86,7 @@ func verbReference(t *testing.T, m *markdown) {
 	}
 	scopes := map[api.Scope]string{api.ScopeTarget: "the host in `to`", api.ScopeCluster: "all hosts", api.ScopeNewHost: "the joining host"}
 	for _, scope := range slices.Sorted(maps.Keys(byScope)) {
-		m.line("\nFor these, a credential must cover %s:", scopes[scope])
+		m.line("\n### Scope: %s", scopes[scope])
 		m.table("verb", "lowest role", "dry run", "purpose")
 		for _, r := range byScope[scope] {
 			dryRun := ""

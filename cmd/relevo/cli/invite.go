@@ -18,9 +18,9 @@ func newInviteCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "invite NAME",
 		Short: "Create an invitation for another host",
-		Long: "Create an invitation, with which the host NAME can join without reaching a member, as from\n" +
-			"an image. It holds that host's key, so keep it secret, and prefer `relevo token create`.\n" +
-			"Only voters can invite.\n\n" +
+		Long: "Create an invitation, with which the host NAME can join without reaching a member, for\n" +
+			"instance from an SD card image. It holds that host's key: keep it secret, and use `relevo\n" +
+			"token create` if the host can reach a member. Only voters can invite.\n\n" +
 			"A member's name is bound to its key. After --replace the members accept the new host under\n" +
 			"that name, and refuse the old one.",
 		Args: cobra.ExactArgs(1),

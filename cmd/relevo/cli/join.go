@@ -13,13 +13,13 @@ func newJoinCommand() *cobra.Command {
 		Use:   "join TOKEN|FILE|-",
 		Short: "Add this host to a cluster",
 		Long: "Add this host to a cluster, with a token from `relevo token create` on a member. The host\n" +
-			"finds the members by mDNS, and joins only that token's cluster. Its private key never leaves\n" +
-			"it. Case and hyphens in TOKEN do not matter.\n\n" +
+			"finds the members by mDNS, and joins only that token's cluster. The host's private key never\n" +
+			"leaves it. Case and hyphens in TOKEN do not matter.\n\n" +
 			"FILE holds a token, the whole line `sudo relevo join …`, or an invitation from\n" +
 			"`relevo invite`; - reads the same from the standard input.\n\n" +
 			"A host that has the binaries and units of the control plane becomes a candidate for master.\n" +
-			"With --candidate the command writes the master's settings even without them, and says how to\n" +
-			"copy what is missing.\n\n" +
+			"--candidate makes it one without them: the command writes the master's settings, and says\n" +
+			"how to copy what is missing.\n\n" +
 			"The host gets the cluster's lease_ttl, unless its configuration sets one. On a member, the\n" +
 			"command succeeds and changes nothing, except that it starts a stopped agent.\n\n" +
 			"A membership in another cluster is never overwritten. With --leave-old this host leaves\n" +

@@ -26,8 +26,8 @@ func newKubernetesConfigCommand(a *App) *cobra.Command {
 		Long: "Print an admin kubeconfig for the virtual IP, with embedded certificates. It survives\n" +
 			"failovers and works on any machine: keep it secret. Run it as root on the master or a\n" +
 			"standby. With your own units it has the credentials of candidate.control_plane.api.\n\n" +
-			"--mend updates your and root's ~/.kube/config if it names a single host of this cluster, and\n" +
-			"keeps the old file.",
+			"--mend instead updates your and root's ~/.kube/config where it points at one host of this\n" +
+			"cluster, and keeps a copy.",
 		Args: cobra.NoArgs,
 	}
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")

@@ -45,7 +45,8 @@ var appOrders = []appOrder{
 		"also apply to later copies."},
 	{api.VerbAppRestore, "Restore an application from a copy or a backup",
 		"Start an application from its newest copy, on the host that has that copy. Use it when data\n" +
-			"is lost or damaged. Later writes are missing, and the present data is set aside."},
+			"is lost or damaged. Later writes are missing, and the present data is set aside. --copy\n" +
+			"takes an older copy, --from a backup."},
 	{api.VerbAppRemove, "Remove an application, and keep its data", "Remove an application. Without --purge it keeps data and settings, and says where."},
 }
 
@@ -110,12 +111,12 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 	f := cmd.Flags()
 	j := &appCommand{Proposal: maintenancecmd.NewProposal(a, cmd), expand: expand}
 	if o.verb == api.VerbAppInstall || o.verb == api.VerbAppUpdate {
-		f.StringArrayVar(&set, "set", nil, "`KEY=answer` to one of its questions")
+		f.StringArrayVar(&set, "set", nil, "`KEY=answer` for a setting of the application")
 		f.StringArrayVar(&files, "set-file", nil, "`KEY=file` that has the answer, such as a password")
-		f.StringVar(&spec.Host, "host", "", "its `name` before .local (default: its own)")
-		f.IntVar(&spec.Port, "port", 0, "`port` that people open, from 30000 to 32767 (default: its own)")
-		f.BoolVar(&cloudy, "cloudy", true, "show it in Cloudy's ring, if the cluster takes part in one")
-		f.BoolVar(&domains, "domains", false, "show it to other domains")
+		f.StringVar(&spec.Host, "host", "", "the application's `name` before .local (default: its own)")
+		f.IntVar(&spec.Port, "port", 0, "the application's `port`, from 30000 to 32767 (default: its own)")
+		f.BoolVar(&cloudy, "cloudy", true, "show the application in Cloudy's ring, if the cluster takes part in one")
+		f.BoolVar(&domains, "domains", false, "show the application to other domains")
 	}
 	switch o.verb {
 	case api.VerbAppInstall:
@@ -143,7 +144,7 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppCopy, api.VerbVolumeProtect}, o.verb) {
 		f.BoolVar(&auto, "auto-failover", false, "copy every minute, and start from the copy when its host is lost; =false ends that")
 		f.StringVar(&spec.FailoverWait, "failover-wait", "", "`time` from the loss of its host to a failover (default: the lease, 25s)")
-		f.StringVar(&spec.MaxLoss, "max-loss", "", "longest `time` of writes that an automatic failover may lose (default 10m)")
+		f.StringVar(&spec.MaxLoss, "max-loss", "", "no automatic failover if the copy lags by more than this `time` (default 10m)")
 	}
 	if o.verb == api.VerbAppMove || o.verb == api.VerbAppRestore {
 		f.BoolVar(&inPlace, "in-place", false, "delete the older copies on the new host if it has no room to start otherwise")

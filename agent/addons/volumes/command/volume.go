@@ -25,8 +25,8 @@ var volumeOrders = []appOrder{
 	{api.VerbAppCopy, "Copy the volumes of a namespace now", "Copy the volumes of a protected namespace to its second host now. --copy-on, --every and\n--in-place also apply to later copies."},
 	{api.VerbAppRestore, "Restore the volumes of a namespace from a copy or a backup",
 		"Restart the pods of a protected namespace on its newest copy, on the host that has that.\n" +
-			"Later writes are missing, and the present data is set aside. --copy earlier gives recreated\n" +
-			"claims their former data."},
+			"Later writes are missing, and the present data is set aside. --copy takes an older copy,\n" +
+			"--from a backup. `--copy earlier` gives recreated claims their former data."},
 	{api.VerbAppStop, "Cancel a move, copy or restore", "Cancel the move, copy or restore of a namespace. A move is rolled back, also while its pods wait to\nstart on the new host."},
 }
 
@@ -50,7 +50,7 @@ func NewVolumeCommand(a *cli.App) *cobra.Command {
 			return volumeOrdersFor(list, order, keepServices)
 		})
 		sub.Use = o.verb.Noun() + " NAMESPACE[/SERVICE]"
-		sub.Long += "\nSERVICE selects only its claims; an unambiguous one needs no NAMESPACE/."
+		sub.Long += "\nSERVICE limits this to that service's claims. Its name alone works if it is unique."
 		switch o.verb {
 		case api.VerbAppStop:
 			sub.Use = "cancel NAMESPACE[/SERVICE]"
