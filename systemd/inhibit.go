@@ -21,8 +21,9 @@ const (
 
 // connectSystemBus connects to the system's D-Bus. The caller closes the connection.
 func connectSystemBus(ctx context.Context) (*godbus.Conn, error) {
-	// The connection outlives this call, and so must not end with ctx.
-	conn, err := godbus.ConnectSystemBus(godbus.WithContext(context.WithoutCancel(ctx)))
+	conn, err := dialWithin(ctx, func(lifetime context.Context) (*godbus.Conn, error) {
+		return godbus.ConnectSystemBus(godbus.WithContext(lifetime))
+	})
 	if err != nil {
 		return nil, fmt.Errorf("reach D-Bus: %w", err)
 	}

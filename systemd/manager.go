@@ -105,13 +105,24 @@ func (m *Manager) connect(ctx context.Context) (*dbus.Conn, error) {
 		m.conn.Close()
 		m.conn = nil
 	}
-	// The connection outlives this call, and so must not end with ctx.
-	conn, err := m.dial(context.WithoutCancel(ctx))
+	conn, err := dialWithin(ctx, m.dial)
 	if err != nil {
 		return nil, fmt.Errorf("reach systemd: %w", err)
 	}
 	m.conn = conn
 	return conn, nil
+}
+
+// dialWithin returns a connection that outlives ctx, and gives up if ctx ends before the peer has answered.
+// godbus has a single context for both: it closes a connection when that ends.
+func dialWithin[Conn any](ctx context.Context, dial func(context.Context) (*Conn, error)) (*Conn, error) {
+	lifetime, abort := context.WithCancel(context.WithoutCancel(ctx))
+	keep := context.AfterFunc(ctx, abort)
+	conn, err := dial(lifetime)
+	if !keep() {
+		return nil, fmt.Errorf("no answer: %w", ctx.Err())
+	}
+	return conn, err
 }
 
 // errConnectionLost means that a connection ended before systemd had answered. systemd closes

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"net"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -117,6 +118,41 @@ func TestStopEnds(t *testing.T) {
 				t.Error("Stop did not notice the end")
 			}
 		})
+	}
+}
+
+// TestHungSystemd: the kernel accepts a connection for a systemd that waits for its disk, and nobody answers it.
+func TestHungSystemd(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "bus")
+	listener, err := net.Listen("unix", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	t.Setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path="+path)
+	m := &Manager{dial: dbus.NewSystemConnectionContext}
+	for name, ask := range map[string]func(context.Context) error{
+		"systemd": func(ctx context.Context) error {
+			_, err := m.State(ctx, "kine.service")
+			return err
+		},
+		"logind": func(ctx context.Context) error {
+			_, err := Patience(ctx)
+			return err
+		},
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		result := make(chan error)
+		go func() { result <- ask(ctx) }()
+		unanswered, err := listener.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer unanswered.Close()
+		cancel()
+		if err := <-result; !errors.Is(err, context.Canceled) {
+			t.Errorf("%s: got the error %v, want that of the context", name, err)
+		}
 	}
 }
 
