@@ -54,12 +54,16 @@ func runWorker(ctx context.Context, path string, stderr io.Writer) (incomplete [
 		return nil, fmt.Errorf("start a process for the report: %w; if memory is short, stop a program and try again", err)
 	}
 	defer worker.Process.Kill()
+	return awaitResult(ctx, output, worker.Wait)
+}
 
+// awaitResult reads a worker's result from its output. wait returns how a worker without a result has ended.
+func awaitResult(ctx context.Context, output io.Reader, wait func() error) (incomplete []string, err error) {
 	results := make(chan workerResult, 1)
 	go func() {
 		var result workerResult
 		if err := json.NewDecoder(output).Decode(&result); err != nil {
-			result.Error = fmt.Sprintf("the process that makes the report has ended early: %v; run the command again", cmp.Or(worker.Wait(), err))
+			result.Error = fmt.Sprintf("the process that makes the report has ended early: %v; run the command again", cmp.Or(wait(), err))
 		}
 		results <- result
 	}()
