@@ -87,6 +87,17 @@ func bugreportTests(t *testing.T, c *cluster) {
 	})
 }
 
+// TestBugreportOnHungMaster: systemd hangs with the master's disk, and doctor's findings until then must be kept.
+func TestBugreportOnHungMaster(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, onCards(options{small: true}))
+	master := c.waitHealed()
+	ok(t, master.HangCard())
+	defer func() { ok(t, master.ThawCard()) }()
+	makeBugreport(t, master, nil)
+	wantInBugreport(t, master, map[string]string{"doctor.json": "a write to /var/lib/relevo has not ended"})
+}
+
 // plantSecrets returns real secrets of the cluster, after writing them to a host's journal as sudo and a hook would.
 func plantSecrets(t *testing.T, n *node) []string {
 	token := regexp.MustCompile(`\w{8}(-\w{8}){5}`).FindString(n.must(t, "relevo token create --ttl 10m"))

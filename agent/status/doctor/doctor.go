@@ -20,54 +20,108 @@ import (
 const askSystemd = "see with `systemctl status` whether systemd answers"
 
 // Examine runs every check. c is the client of an agent, which adds what the other members find; nil = none.
+// When ctx ends it returns the findings so far.
 func Examine(ctx context.Context, cfg *config.Config, c *api.Client) []api.Finding {
+	return collect(ctx, func(report func(...api.Finding)) { runChecks(ctx, cfg, c, report) })
+}
+
+// collect returns what checks reports until ctx ends, and then abandons checks: a system call on a disk that hangs
+// ignores ctx. Later findings would be false, since a check cannot tell its lack of time from a missing program.
+func collect(ctx context.Context, checks func(report func(...api.Finding))) (findings []api.Finding) {
+	reports := make(chan []api.Finding)
+	go func() {
+		defer close(reports)
+		checks(func(more ...api.Finding) {
+			select {
+			case reports <- more:
+			case <-ctx.Done():
+			}
+		})
+	}()
+	for {
+		var more []api.Finding
+		var running bool
+		select {
+		case more, running = <-reports:
+		case <-ctx.Done():
+		}
+		if ctx.Err() != nil {
+			return append(findings, unfinished(findings))
+		}
+		if !running {
+			return findings
+		}
+		findings = append(findings, more...)
+	}
+}
+
+// unfinished returns the finding that stands for the checks after those that have ended.
+func unfinished(ended []api.Finding) api.Finding {
+	which := "the first check"
+	if len(ended) > 0 {
+		which = "the check after `" + ended[len(ended)-1].Check + "`"
+	}
+	return api.Finding{
+		Check:  "other checks",
+		Result: api.FindingUnknown,
+		What:   which + " has not ended in time, so the rest were not run",
+		Do:     askSystemd + ", and with `journalctl -k` whether a disk hangs",
+	}
+}
+
+// runChecks runs the checks that apply to this host, one after the other.
+func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report func(...api.Finding)) {
 	m := systemd.NewManager()
 	defer m.Close()
 	others, st := askOthers(ctx, c)
-	out := append(others, checkBoard(cfg)...)
-	out = append(out, checkFirmware()...)
-	out = append(out, checkNetwork(ctx, cfg, host.WhoHas, st)...)
+	report(others...)
+	report(checkBoard(cfg)...)
+	report(checkCard(cfg.DataDir, cfg.LeaseTTL))
+	report(checkFirmware()...)
+	report(checkNetwork(ctx, cfg, host.WhoHas, st)...)
 	if cfg.Candidate != nil && cfg.Candidate.VIP != nil {
-		out = append(out, judgePacketSocket(vip.TryService(ctx), st != nil))
+		report(judgePacketSocket(vip.TryService(ctx), st != nil))
 	}
-	out = append(out, checkWatchdog(ctx, m), checkAgentUnit(ctx, m), checkUnitFiles(ctx, m), checkClock(ctx, m))
+	report(checkWatchdog(ctx, m))
+	report(checkAgentUnit(ctx, m))
+	report(checkUnitFiles(ctx, m))
+	report(checkClock(ctx, m))
 	if cfg.Voter {
-		out = append(out, checkFence(cfg.Fence.Command))
+		report(checkFence(cfg.Fence.Command))
 	}
-	out = append(out, checkHooks(hooks.DefaultDir)...)
+	report(checkHooks(hooks.DefaultDir)...)
 	found := host.Look(ctx)
-	out = append(out, checkFirewalls(ctx, m, found)...)
+	report(checkFirewalls(ctx, m, found)...)
 	if cfg.Candidate == nil {
-		out = append(out, checkWorker(found)...)
+		report(checkWorker(found)...)
 	}
-	out = append(out, checkKubelet(ctx, kubeadm.Dir, st)...)
+	report(checkKubelet(ctx, kubeadm.Dir, st)...)
 	removed := st != nil && st.Removed != nil
 	if cfg.Candidate == nil || removed { // the host never takes over
-		return out
+		return
 	}
-	out = append(out, checkHandOver(ctx, cfg.DataDir))
-	out = append(out, checkOwners(ctx, m, cfg)...)
-	out = append(out, checkSavedRules("/etc/nftables.conf")...)
-	out = append(out, judgeKernelFence(gate.ProbeFence()))
+	report(checkHandOver(ctx, cfg.DataDir))
+	report(checkOwners(ctx, m, cfg)...)
+	report(checkSavedRules("/etc/nftables.conf")...)
+	report(judgeKernelFence(gate.ProbeFence()))
 	if cfg.Candidate.Replica.Synchronous {
-		out = append(out, judgeGate(gate.Probe()))
+		report(judgeGate(gate.Probe()))
 	}
 	cp := cfg.Candidate.ControlPlane
-	out = append(out, checkLinks(cp)...)
+	report(checkLinks(cp)...)
 	for _, u := range cp.Units {
-		out = append(out, checkUnit(ctx, m, u))
+		report(checkUnit(ctx, m, u))
 	}
 	if !slices.ContainsFunc(others, func(f api.Finding) bool { return f.Check == status.ControlPlaneCheck }) { // the agent has not told it
-		out = append(out, checkControlPlane(ctx, m, cfg)...)
+		report(checkControlPlane(ctx, m, cfg)...)
 	}
 	if cp.Kind == config.KindK3s {
-		out = append(out, checkK3sStart(ctx, m, cfg))
-		out = append(out, checkK3sImages(cp.DataDir)...)
+		report(checkK3sStart(ctx, m, cfg))
+		report(checkK3sImages(cp.DataDir)...)
 	}
-	out = append(out, checkDNS(ctx, cfg, st)...)
-	out = append(out, checkSpace(datastorePath(cp)))
+	report(checkDNS(ctx, cfg, st)...)
+	report(checkSpace(datastorePath(cp)))
 	if v := cfg.Candidate.VIP; v != nil {
-		out = append(out, checkCertificate(ctx, cp.API, v.Address.Addr().String()))
+		report(checkCertificate(ctx, cp.API, v.Address.Addr().String()))
 	}
-	return out
 }

@@ -23,12 +23,10 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// checkBoard checks the board and its SD card.
+// checkBoard checks the hardware, and whether the agent's state survives a boot.
 func checkBoard(cfg *config.Config) []api.Finding {
 	_, _, state := host.DutyOf(cfg).Remembered("/")
-	out := []api.Finding{state}
-	out = append(out, detect.Board("/", cfg.Candidate != nil)...)
-	return append(out, checkCard(cfg.DataDir, cfg.LeaseTTL))
+	return append([]api.Finding{state}, detect.Board("/", cfg.Candidate != nil)...)
 }
 
 // cardTimeout ends the wait for [measureCard], which begins no write after five seconds.

@@ -1,0 +1,44 @@
+package doctor
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+func TestCheckThatHangs(t *testing.T) {
+	for name, endsWithContext := range map[string]bool{"on a disk": false, "on a socket": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				release := t.Context().Done()
+				if endsWithContext {
+					release = ctx.Done()
+				}
+				got := collect(ctx, func(report func(...api.Finding)) {
+					report(api.Finding{Check: "card"})
+					<-release
+					report(api.Finding{Check: "clock"})
+				})
+				if len(got) != 2 || got[0].Check != "card" || got[1].Result != api.FindingUnknown || !strings.Contains(got[1].What, "after `card`") {
+					t.Errorf("got %+v, want the card's finding and one for the rest", got)
+				}
+			})
+		})
+	}
+}
+
+func TestChecksThatEnd(t *testing.T) {
+	got := collect(t.Context(), func(report func(...api.Finding)) {
+		report()
+		report(api.Finding{Check: "card"}, api.Finding{Check: "clock"})
+	})
+	if len(got) != 2 || got[0].Check != "card" || got[1].Check != "clock" {
+		t.Errorf("got %+v, want the two findings", got)
+	}
+}
