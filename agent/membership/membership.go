@@ -35,6 +35,7 @@ import (
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -60,7 +61,7 @@ type Manager struct {
 
 	tend       chan struct{} // wakes the autopilot
 	stopping   atomic.Bool   // the agent stops
-	movingVote sync.Mutex
+	movingVote wait.Mutex
 
 	mu           sync.Mutex
 	declarations map[string]Declaration // by member; only the arbiter asks for them

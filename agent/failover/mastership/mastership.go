@@ -41,7 +41,6 @@ import (
 	"context"
 	"log/slog"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -60,6 +59,7 @@ import (
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
@@ -91,7 +91,7 @@ type Supervisor struct {
 
 	steps       atomic.Pointer[[]takeover.StepRecord]
 	lostNodes   atomic.Pointer[[]string] // hosts whose Node objects are marked as lost
-	lostNodesMu sync.Mutex               // held while the marks change
+	lostNodesMu wait.Mutex               // held while the marks change
 	marked      chan struct{}
 
 	trouble     atomic.Pointer[trouble] // of this master; nil = none

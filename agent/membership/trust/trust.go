@@ -29,6 +29,7 @@ import (
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Registrar enrols members, and keeps this host's roster, certificate and keys up to date.
@@ -42,7 +43,7 @@ type Registrar struct {
 
 	wrongProofs wrongProofs
 	caKeys      caKeyCache
-	enforcing   sync.Mutex // held while a roster is put in force
+	enforcing   wait.Mutex // held while a roster is put in force
 
 	// Only maintain uses these.
 	enrolTries    int       // how often this host asked to be enrolled

@@ -21,6 +21,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Planner plans updates, and begins them.
@@ -30,7 +31,7 @@ type Planner struct {
 	storage   *storage.Service
 	workloads *workloads.Service
 	stepSeen  <-chan struct{}
-	looking   sync.Mutex // so that no board runs apt many times at once
+	looking   wait.Mutex // so that no board runs apt many times at once
 }
 
 // New makes a Planner.

@@ -45,7 +45,7 @@ type Controller struct {
 	heldNames []string // names whose data was held for the restore that began this term
 
 	suspended      atomic.Bool // a restore of the cluster is about to end this term
-	ordering       sync.Mutex  // held while an order is planned and begun
+	ordering       wait.Mutex  // held while an order is planned and begun
 	stepTurns      turns
 	copyTurns      turns
 	copySlots      chan struct{} // see awaitCopyTurn
