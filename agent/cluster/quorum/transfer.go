@@ -78,7 +78,8 @@ type transfer struct {
 
 func (t *transfer) Error() error {
 	err := t.Future.Error()
-	if err != nil {
+	// While another transfer is in progress, raft does not ask the node at all.
+	if err != nil && !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		t.q.mu.Lock()
 		defer t.q.mu.Unlock()
 		if t.q.failedTransfers == nil {

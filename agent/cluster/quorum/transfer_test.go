@@ -70,6 +70,9 @@ func TestApplyWhileMoving(t *testing.T) {
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) || !errors.Is(err, ErrNotTaken) || !strings.Contains(err.Error(), "try again in some seconds") {
 			t.Errorf("applied while the arbiter changes: %v", err)
 		}
+		if err := n1.TransferTo(t.Context(), "n3"); !errors.Is(err, ErrNotTaken) || !n1.MayTransferTo("n3") {
+			t.Errorf("a second transfer returned %v, want a refusal that does not count against n3", err)
+		}
 		if err := <-moved; err == nil {
 			t.Error("n2 cannot be reached, and took over")
 		}
