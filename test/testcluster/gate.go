@@ -76,7 +76,7 @@ func (g *Gate) Shut() (gate.Queue, error) {
 	}
 	g.GateShut, g.News = !g.off, make(chan struct{}, 1)
 	wait.Wake(g.News) // TCP sends again what was dropped
-	return testQueue{g, g.News}, nil
+	return &testQueue{Gate: g, news: g.News}, nil
 }
 
 func (g *Gate) Open(stopped bool) error {
@@ -91,10 +91,11 @@ func (g *Gate) Open(stopped bool) error {
 
 type testQueue struct {
 	*Gate
-	news chan struct{}
+	news  chan struct{}
+	ended bool // it no longer puts the rule back
 }
 
-func (q testQueue) Next(ctx context.Context) (packet uint32, err error) {
+func (q *testQueue) Next(ctx context.Context) (packet uint32, err error) {
 	for packet == 0 && err == nil {
 		select {
 		case <-ctx.Done():
@@ -102,7 +103,7 @@ func (q testQueue) Next(ctx context.Context) (packet uint32, err error) {
 		case <-q.news:
 		}
 		q.Mu.Lock()
-		if n := len(q.Unsent); !q.GateShut && !q.off {
+		if n := len(q.Unsent); !q.GateShut && !q.off && !q.ended {
 			q.GateShut, err = true, gate.ErrFlushed
 		} else if n > 0 {
 			packet = uint32(q.Unsent[n-1])
@@ -112,7 +113,7 @@ func (q testQueue) Next(ctx context.Context) (packet uint32, err error) {
 	return packet, err
 }
 
-func (q testQueue) Pass(packet uint32) error {
+func (q *testQueue) Pass(packet uint32) error {
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
 	for len(q.Unsent) > 0 && q.Unsent[0] <= uint64(packet) {
@@ -122,8 +123,16 @@ func (q testQueue) Pass(packet uint32) error {
 	return nil
 }
 
-func (q testQueue) Drain(stopped bool) error { return q.Open(stopped) }
-func (q testQueue) Close()                   {}
+func (q *testQueue) Drain(stopped bool) error {
+	q.Close()
+	return q.Open(stopped)
+}
+
+func (q *testQueue) Close() {
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	q.ended = true
+}
 
 type testClients Host
 

@@ -124,6 +124,9 @@ func TestGate(t *testing.T) {
 	_, err = q.Next(t.Context())
 	must(t, err)
 	must(t, q.Drain(false))
+	if err := q.(*queue).mend(); err != nil {
+		t.Errorf("a reader that wakes after Drain has put the rule back: %v", err)
+	}
 	q.Close()
 	if must(t, Open(false)); g.IsShut() || !arrives(client, time.Minute) {
 		t.Error("the gate is not open")
