@@ -163,6 +163,8 @@ func (p *Pool) settings(advertise string, events chan<- serf.Event) (*serf.Confi
 	ml.Keyring = p.ring
 	ml.EnableCompression = false // it allocates 64 KiB for each packet; members read both forms
 	ml.GossipInterval = 500 * time.Millisecond
+	// Each member passes a change on four times. In one round those packets go to four different members.
+	ml.GossipNodes = 4
 	ml.ProbeInterval, ml.ProbeTimeout = 2*time.Second, time.Second
 	ml.SuspicionMult = 3 // with slower probes that gives 6 s to object; the LAN profile has 4 s
 	ml.PushPullInterval = time.Minute
