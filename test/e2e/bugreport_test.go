@@ -60,6 +60,13 @@ func bugreportTests(t *testing.T, c *cluster) {
 		wantInBugreport(t, n, map[string]string{"journal.txt": "Watchdog timeout"})
 	})
 
+	t.Run("while journald hangs", func(t *testing.T) {
+		n.must(t, "systemctl kill --kill-who main --signal STOP systemd-journald")
+		defer n.must(t, "systemctl kill --kill-who main --signal CONT systemd-journald")
+		makeBugreport(t, n, secrets)
+		wantInBugreport(t, n, map[string]string{"README.txt": "journal.txt: incomplete: journald does not answer", "journal.txt": "agent starts"})
+	})
+
 	t.Run("on a full and on a read-only disk", func(t *testing.T) {
 		n.must(t, "mkdir -p /mnt/full; mount -t tmpfs -o size=4k full /mnt/full; head -c 4096 /dev/zero >/mnt/full/filler")
 		defer n.must(t, "umount /mnt/full")

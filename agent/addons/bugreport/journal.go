@@ -49,7 +49,25 @@ func (c *collector) relevoJournal(ctx context.Context) (string, error) {
 	for _, unit := range c.unitNames() {
 		matches = append(matches, "UNIT="+unit)
 	}
-	return readJournal(ctx, relevoEntries, matches, c.relevoMessage)
+	stalled := journaldStalls(ctx)
+	text, err := readJournal(ctx, relevoEntries, matches, c.relevoMessage)
+	if stalled {
+		err = errors.Join(errJournaldStalls, err)
+	}
+	return text, err
+}
+
+// syncLimit is how long journald gets to store the messages that it has been sent.
+const syncLimit = 10 * time.Second
+
+var errJournaldStalls = errors.New("journald does not answer, so the newest entries may be missing: make a second report when the disk works again")
+
+// journaldStalls reports whether journald hangs, as it does with its disk. Its files then look complete.
+func journaldStalls(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, syncLimit)
+	defer cancel()
+	err := exec.CommandContext(ctx, "journalctl", "--sync").Run()
+	return err != nil && ctx.Err() != nil
 }
 
 // relevoMessage returns what may be published of an entry, or "".
