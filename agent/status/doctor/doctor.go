@@ -3,7 +3,9 @@ package doctor
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
@@ -18,6 +20,23 @@ import (
 
 // askSystemd helps if systemd has not answered a question.
 const askSystemd = "see with `systemctl status` whether systemd answers"
+
+// answerLimit is how long systemd and logind get for an answer. It outlasts [slowReload].
+const answerLimit = 20 * time.Second
+
+var hungSystemd = api.Finding{
+	Check:  "systemd",
+	Result: api.FindingWrong,
+	What:   "it does not answer, so the other checks were not run",
+	Do:     "see with `journalctl -k` whether a disk hangs, and read docs/disks.md; without root, D-Bus may be the cause",
+}
+
+func systemdHangs(ctx context.Context, m *systemd.Manager) bool {
+	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+	defer cancel()
+	_, err := m.State(ctx, host.Unit)
+	return errors.Is(err, context.DeadlineExceeded)
+}
 
 // Examine runs every check. c is the client of an agent, which adds what the other members find; nil = none.
 // When ctx ends it returns the findings so far.
@@ -63,7 +82,7 @@ func unfinished(ended []api.Finding) api.Finding {
 	}
 	return api.Finding{
 		Check:  "other checks",
-		Result: api.FindingUnknown,
+		Result: api.FindingWrong,
 		What:   which + " has not ended in time, so the rest were not run",
 		Do:     askSystemd + ", and with `journalctl -k` whether a disk hangs",
 	}
@@ -79,9 +98,16 @@ func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report fu
 	report(checkCard(cfg.DataDir, cfg.LeaseTTL))
 	report(checkFirmware()...)
 	report(checkNetwork(ctx, cfg, host.WhoHas, st)...)
+	var packetSocket []api.Finding
 	if cfg.Candidate != nil && cfg.Candidate.VIP != nil {
-		report(judgePacketSocket(vip.TryService(ctx), st != nil))
+		packetSocket = append(packetSocket, judgePacketSocket(vip.TryService(ctx), st != nil))
 	}
+	// systemd serves that socket, so the finding would blame the wrong part. Most later checks need systemd too.
+	if systemdHangs(ctx, m) {
+		report(hungSystemd)
+		return
+	}
+	report(packetSocket...)
 	report(checkWatchdog(ctx, m))
 	report(checkAgentUnit(ctx, m))
 	report(checkUnitFiles(ctx, m))

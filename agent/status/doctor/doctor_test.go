@@ -25,7 +25,7 @@ func TestCheckThatHangs(t *testing.T) {
 					<-release
 					report(api.Finding{Check: "clock"})
 				})
-				if len(got) != 2 || got[0].Check != "card" || got[1].Result != api.FindingUnknown || !strings.Contains(got[1].What, "after `card`") {
+				if len(got) != 2 || got[0].Check != "card" || got[1].Result != api.FindingWrong || !strings.Contains(got[1].What, "after `card`") {
 					t.Errorf("got %+v, want the card's finding and one for the rest", got)
 				}
 			})

@@ -12,6 +12,8 @@ import (
 
 // checkHandOver checks whether logind delays a shutdown long enough for the master to hand over.
 func checkHandOver(ctx context.Context, dataDir string) api.Finding {
+	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+	defer cancel()
 	patience, err := systemd.Patience(ctx)
 	took, known := mastership.LastHandOver(dataDir)
 	return judgeHandOver(patience, err, took, known)
@@ -23,7 +25,7 @@ func judgeHandOver(patience time.Duration, err error, took time.Duration, known 
 	case err != nil:
 		f.Result = api.FindingUnknown
 		f.What = "cannot check whether logind delays a shutdown: " + err.Error()
-		f.Do = "see `systemctl status systemd-logind`; without it, systemd still waits up to 45 s for the hand-over when it stops relevo.service"
+		f.Do = "see `systemctl status systemd-logind dbus`; without it, systemd still waits up to 45 s for the hand-over when it stops relevo.service"
 	case !known:
 		f.What = fmt.Sprintf("logind waits %v for a hand-over; none was measured yet", patience)
 	case took > patience:

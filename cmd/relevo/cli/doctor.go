@@ -2,7 +2,9 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,13 +29,16 @@ func newDoctorCommand(a *App) *cobra.Command {
 			"clock, SD card and board. The other members check that they reach its ports, see it by\n" +
 			"mDNS, and have the same time, version and MTU. As root it also looks for address conflicts\n" +
 			"and, on the master, whether CoreDNS would survive a failover.\n\n" +
-			"Nothing is changed. Exit code 3 if something is wrong.",
+			"Nothing is changed. Exit code 3 if something is wrong, or if the checks take over 90 s.",
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&path, "config", path, "configuration `file`")
 	cmd.Flags().VarP(&format, "output", "o", "table, json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, err := config.LoadForPeople(path)
+		if a.Context != "" && errors.Is(err, fs.ErrNotExist) {
+			return errors.New("doctor checks the host on which it runs, and this one is no member: run `sudo relevo doctor` on a member")
+		}
 		if err != nil {
 			return err
 		}

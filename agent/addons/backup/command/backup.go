@@ -51,7 +51,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 	f.StringArrayVarP(&recipients, "recipient", "r", nil, "encrypt it to this public `key`, age1… (default: backup.recipients)")
 	f.BoolVar(&applications, "applications", false, "also write a file with each application's data (default: backup.applications)")
 	f.BoolVar(&nightly, "nightly", false, "do not ask: write one into this folder every night")
-	f.BoolVar(&w.NoStart, "no-start", false, "do not start the control plane on it")
+	f.BoolVar(&w.NoStart, "no-start", false, "skip the restore test")
 	f.BoolVar(&w.Scheduled, "scheduled", false, "do as at night: start it only if that is due, and prune older ones")
 	f.StringVar(&path, "config", config.DefaultPath, "configuration `file`")
 	f.VarP(&out, "output", "o", "table, json or yaml")
