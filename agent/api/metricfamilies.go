@@ -33,7 +33,7 @@ var families = []Family{
 	{"relevo_failover_possible", Gauge, nil, "1 if the cluster would survive the loss of the master now. Only on the arbiter."},
 	{"relevo_manual_failover_accepted", Gauge, nil, "1 if this host has accept_manual_failover, and the cluster has too few hosts for an automatic one."},
 	{"relevo_master_changes_total", Counter, []string{"kind"}, "Changes of the master that this agent has seen: automatic, or asked (by a person)."},
-	{"relevo_members", Gauge, []string{"status"}, "Hosts in the pool, by status."},
+	{"relevo_members", Gauge, []string{"status"}, "Members that are alive, failed or left."},
 	{"relevo_member_condition", Gauge, []string{"node", "type"}, "1 for each active condition that a member last gossiped, even a lost member."},
 	{"relevo_standby_ready", Gauge, nil, "1 if this standby could be promoted, by its own checks and those of the arbiter."},
 	{"relevo_replica_lag_seconds", Gauge, nil, "Time since this standby's replica was last up to date."},
@@ -69,7 +69,7 @@ var families = []Family{
 
 	{"relevo_host_under_voltage", Gauge, nil, "1 if the supply was below 4.63 V in the last round. Absent without a sensor."},
 	{"relevo_host_under_voltages_total", Counter, nil, "Under-voltage events since the agent started."},
-	{"relevo_host_throttled", Gauge, []string{"by"}, "1 if the CPU is thermally throttled. It misses the throttling by a Raspberry Pi's firmware."},
+	{"relevo_host_throttled", Gauge, []string{"by"}, "1 if the kernel or the processor throttles to stay cool. It misses the throttling by a Raspberry Pi's firmware."},
 	{"relevo_host_supply_amperes", Gauge, nil, "Current that the power supply offers to a Pi 5."},
 	{"relevo_host_temperature_celsius", Gauge, nil, "Temperature of the processor."},
 	{"relevo_host_cooling_state", Gauge, []string{"device", "type"}, "Level of a cooling device: a fan, or the kernel's frequency limit."},
@@ -84,7 +84,7 @@ var families = []Family{
 	{"relevo_host_load5", Gauge, nil, "Load average over 5 minutes."},
 	{"relevo_host_load15", Gauge, nil, "Load average over 15 minutes."},
 	{"relevo_host_pressure_waiting_seconds_total", Counter, []string{"resource"}, "Time in which some tasks waited for cpu, memory or io. Needs the kernel parameter psi=1."},
-	{"relevo_host_pressure_stalled_seconds_total", Counter, []string{"resource"}, "Time in which all tasks waited for memory or io. Needs psi=1."},
+	{"relevo_host_pressure_stalled_seconds_total", Counter, []string{"resource"}, "Time in which all tasks waited for that resource. Needs psi=1."},
 
 	{"relevo_host_memory_bytes", Gauge, nil, "Total memory of the host."},
 	{"relevo_host_memory_available_bytes", Gauge, nil, "Memory available without swapping."},

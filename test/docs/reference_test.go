@@ -80,7 +80,7 @@ func configurationReference(t *testing.T, m *markdown) {
 		t.Fatal(err)
 	}
 	m.line("# Configuration\n\nEvery key of `/etc/relevo/relevo.yaml`. The value is the default, unless the description calls the key required or names")
-	m.line("another default. A duration has a unit: 500ms, 6s, 30m, 12h, 7d. `sudo relevo config check` validates the file.")
+	m.line("another default. A duration has a unit: 500ms, 6s, 30m, 12h, 7d. A change needs [a reload or a restart](../operate.md#maintenance).")
 	configurationSection(t, m, "", document.Content[0])
 }
 

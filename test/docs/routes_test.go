@@ -51,13 +51,13 @@ func routeReference(t *testing.T, m *markdown) {
 	m.line("# HTTP API\n\nThe command line and the web UI are clients of this API. JSON fields are added, and never renamed.")
 	m.table("listener", "authentication", "routes")
 	m.row("the Unix socket", "the local user's [role](../security.md)", "`/v1/…`, `/metrics`")
-	m.row("the peer port, with TLS", "a client certificate from `relevo access create`", "the same, without streams")
+	m.row("the peer port, with TLS", "a credential from `relevo access create`, which only the command line reads", "the same, without streams")
 	m.row("TCP, `http.listen`", "none", "`/metrics`, `/healthz`, `/readyz`")
 	m.line("\n```sh\nsudo curl --unix-socket /run/relevo/relevo.sock http://relevo/v1/status")
 	m.line(`sudo curl --unix-socket /run/relevo/relevo.sock http://relevo/v1/do -d '{"verb": "switchover", "to": "pi2", "dry_run": true}'`)
 	m.line("```\n\nAn error is `{\"error\": \"…\"}` with the status 400 (malformed), 403 (not permitted), 409 (refused in this state) or 503 (unavailable).")
 
-	m.line("\n## Routes\n\nFor the `--action` of a credential, the name of a route is the first word of its path after `/v1`, and that of a verb is the verb.")
+	m.line("\n## Routes\n\nFor the `--action` of a credential, the name of a route is the first word of its path after `/v1`, and that of a verb is the verb. `status` is always allowed.")
 	m.table("route", "lowest role", "purpose")
 	only := map[api.Listener]string{api.SocketOnly: ". Socket only", api.TCPOnly: ". TCP listener only"}
 	for _, r := range api.Routes {
@@ -73,7 +73,7 @@ func routeReference(t *testing.T, m *markdown) {
 }
 
 func verbReference(t *testing.T, m *markdown) {
-	m.line("\n## Verbs\n\n`--force` stands for `\"force\": true`, which always needs an admin. A credential that is limited by `--node` must cover a verb's scope.")
+	m.line("\n## Verbs\n\n`--force` stands for `\"force\": true`, which always needs an admin. A credential that is limited by `--node` must cover the host that answers, and a verb's scope.")
 	verbs := map[string]bool{}
 	for _, match := range verbConstant.FindAllStringSubmatch(sourceOf(t, "agent/api/*.go"), -1) {
 		verbs[match[1]] = true
