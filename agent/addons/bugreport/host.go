@@ -90,6 +90,9 @@ func (c *collector) units(ctx context.Context) (string, error) {
 	const properties = "Id,LoadState,UnitFileState,ActiveState,SubState,Result,NRestarts,MainPID,ExecMainStatus,StateChangeTimestamp,DropInPaths"
 	args := append([]string{"show", "--property=" + properties, "--"}, c.unitNames()...)
 	output, err := program.Run(ctx, "systemctl", args...)
+	if err != nil && ctx.Err() != nil {
+		return "", errors.New("systemd did not answer within the time limit")
+	}
 	if err != nil {
 		return "", err
 	}

@@ -60,7 +60,8 @@ func (c *collector) relevoJournal(ctx context.Context) (string, error) {
 // syncLimit is how long journald gets to store the messages that it has been sent.
 const syncLimit = 10 * time.Second
 
-var errJournaldStalls = errors.New("journald does not answer, so the newest entries may be missing: make a second report when the disk works again")
+var errJournaldStalls = errors.New("journald does not answer, so the newest entries may be missing: " +
+	"make a second report when the disk works again, and expect those entries to have the time of its return")
 
 // journaldStalls reports whether journald hangs, as it does with its disk. Its files then look complete.
 func journaldStalls(ctx context.Context) bool {
