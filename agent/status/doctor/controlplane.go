@@ -104,6 +104,9 @@ func checkSpace(datastore string) api.Finding {
 	f := api.Finding{Check: "space", Result: api.FindingOK}
 	dir := filepath.Dir(datastore)
 	free, _, err := storage.Space(dir)
+	if errors.Is(err, fs.ErrPermission) {
+		return needsRoot(f.Check, err)
+	}
 	if err != nil {
 		return api.Finding{
 			Check:  f.Check,
@@ -166,6 +169,9 @@ func checkCertificate(ctx context.Context, c config.API, vip string) api.Finding
 	defer conn.Close()
 	chain := conn.(*tls.Conn).ConnectionState().PeerCertificates
 	ca, err := os.ReadFile(c.CAFile)
+	if errors.Is(err, fs.ErrPermission) {
+		return needsRoot(f.Check, err)
+	}
 	if err != nil {
 		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: err.Error(), Do: "correct candidate.control_plane.api.ca_file"}
 	}

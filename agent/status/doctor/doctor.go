@@ -38,6 +38,11 @@ func systemdHangs(ctx context.Context, m *systemd.Manager) bool {
 	return errors.Is(err, context.DeadlineExceeded)
 }
 
+// needsRoot returns the finding of a check that was denied access to a file.
+func needsRoot(check string, denied error) api.Finding {
+	return api.Finding{Check: check, Result: api.FindingUnknown, What: denied.Error(), Do: "run `relevo doctor` as root"}
+}
+
 // Examine runs every check. c is the client of an agent, which adds what the other members find; nil = none.
 // When ctx ends it returns the findings so far.
 func Examine(ctx context.Context, cfg *config.Config, c *api.Client) []api.Finding {

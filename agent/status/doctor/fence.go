@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -29,6 +30,8 @@ func checkFence(command []string) api.Finding {
 	path := command[0]
 	st, err := os.Stat(path)
 	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return needsRoot(f.Check, err)
 	case err != nil:
 		return wrong("fence.command: %v", err)
 	case !st.Mode().IsRegular() || st.Mode()&0o111 == 0:

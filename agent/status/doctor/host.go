@@ -216,7 +216,7 @@ func judgePacketSocket(err error, running bool) api.Finding {
 	f := api.Finding{Check: "packet socket", Result: api.FindingOK, What: "relevo-packet.socket provides them, so the virtual IP can be announced"}
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` as root"}
+		return needsRoot(f.Check, err)
 	case err != nil && !running:
 		return api.Finding{
 			Check:  f.Check,

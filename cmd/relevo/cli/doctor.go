@@ -40,7 +40,7 @@ func newDoctorCommand(a *App) *cobra.Command {
 			return errors.New("doctor checks the host on which it runs, and this one is no member: run `sudo relevo doctor` on a member")
 		}
 		if err != nil {
-			return err
+			return AsRoot(err)
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), doctorTimeout)
 		defer cancel()
