@@ -69,6 +69,10 @@ func (m *Manager) moveArbiter(ctx context.Context, servers []quorum.Server, sinc
 	if m.cluster.IsUnreachable(m.node) { // the next arbiter could not call it; package reach decides
 		return
 	}
+	// A removal is under way. raft would refuse it during a transfer, and its host must not get the role back.
+	if slices.ContainsFunc(servers, func(s quorum.Server) bool { return m.cluster.Port.Shunned(s.Node) }) {
+		return
+	}
 	best := ""
 	for _, sv := range servers {
 		other, ok := m.cluster.Member(sv.Node)

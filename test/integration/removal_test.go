@@ -108,6 +108,22 @@ func TestRemovedArbiter(t *testing.T) {
 	})
 }
 
+// TestArbiterStaysForRemoval: raft refuses a removal while the arbiter changes, so a master that was elected in the place
+// of a stolen host keeps that role for the time being.
+func TestArbiterStaysForRemoval(t *testing.T) {
+	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		n1 := w.Host("n1")
+		w.Host("n2").BecomeArbiter()
+		n1.Port().Shun("v3", 30*time.Second)
+		n1.BecomeArbiter()
+		time.Sleep(15 * time.Second)
+		if !n1.IsArbiter() {
+			t.Errorf("the master has made %s the arbiter while v3 is to be removed", n1.Arbiter())
+		}
+		w.Until(2*time.Minute, "the master hands the role on afterwards", func() bool { return !n1.IsArbiter() })
+	})
+}
+
 // TestRemoval: every member refuses a removed one at once, and a member that was away does as soon as it
 // is back. The gossip key that the removed host knows is changed. Another board can take its name.
 func TestRemoval(t *testing.T) {
