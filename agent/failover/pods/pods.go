@@ -72,7 +72,7 @@ type Mover struct {
 	// blocked has, by host, the [api.Problem] of a webhook that blocks the failover of its pods.
 	blocked sync.Map
 
-	surveying chan struct{} // a lock, held during a survey so that suspects share its result
+	surveying wait.Mutex // held during a survey so that suspects share its result
 	survey    atomic.Pointer[survey]
 
 	evacuations sync.WaitGroup // watchDisks waits for them
@@ -89,7 +89,6 @@ func New(c *cluster.Directory, h *host.Host, log *timeline.Log, simulated Kubern
 		timeline:  log,
 		simulated: simulated,
 		phases:    c.WatchPhase(),
-		surveying: make(chan struct{}, 1),
 	}
 }
 

@@ -100,8 +100,8 @@ func (m *Mover) lastSurvey() survey {
 // surveyVoters asks all voters which hosts they cannot reach, unless the last survey is younger than maxAge. It returns
 // an empty survey if the voters are not known or ctx ends.
 func (m *Mover) surveyVoters(ctx context.Context, maxAge time.Duration) survey {
-	m.surveying <- struct{}{}
-	defer func() { <-m.surveying }()
+	m.surveying.Lock()
+	defer m.surveying.Unlock()
 	if last := m.lastSurvey(); time.Since(last.at) < maxAge {
 		return last
 	}
