@@ -38,7 +38,7 @@ func systemdHangs(ctx context.Context, m *systemd.Manager) bool {
 	return errors.Is(err, context.DeadlineExceeded)
 }
 
-// needsRoot returns the finding of a check that was denied access to a file.
+// needsRoot returns the finding of a check that only root may run.
 func needsRoot(check string, denied error) api.Finding {
 	return api.Finding{Check: check, Result: api.FindingUnknown, What: denied.Error(), Do: "run `relevo doctor` as root"}
 }

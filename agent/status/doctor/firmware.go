@@ -26,7 +26,7 @@ func checkFirmware() []api.Finding {
 		return nil
 	}
 	if err != nil {
-		return []api.Finding{{Check: "power and heat", Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` as root"}}
+		return []api.Finding{needsRoot("power and heat", err)}
 	}
 	defer f.Close()
 	const getThrottled = 0x00030046

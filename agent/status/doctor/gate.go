@@ -17,7 +17,7 @@ func judgeGate(err error) api.Finding {
 	case err == nil:
 		return api.Finding{Check: check, Result: api.FindingOK, What: "the kernel can hold the API's responses until standbys confirm"}
 	case errors.Is(err, gate.ErrNotProbed):
-		return api.Finding{Check: check, Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` as root"}
+		return needsRoot(check, err)
 	}
 	return api.Finding{
 		Check:  check,
@@ -34,7 +34,7 @@ func judgeKernelFence(err error) api.Finding {
 	case err == nil:
 		return api.Finding{Check: check, Result: api.FindingOK, What: "the kernel can silence the API and the virtual IP when the lease ends"}
 	case errors.Is(err, gate.ErrNotProbed):
-		return api.Finding{Check: check, Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` as root"}
+		return needsRoot(check, err)
 	}
 	return api.Finding{
 		Check:  check,
