@@ -79,6 +79,7 @@ const (
 const (
 	CodeDataDamaged      Code = "data-damaged"
 	CodeDataOutdated     Code = "data-outdated"
+	CodeDataElsewhere    Code = "data-outdated.elsewhere"
 	CodeDataOutdatedWait Code = "data-outdated.wait"
 	CodeWritesLost       Code = "writes-lost"
 )
@@ -107,6 +108,7 @@ const (
 	CodePaused                Code = "paused"
 	CodeResuming              Code = "resuming"
 	CodeNoFailover            Code = "no-failover"
+	CodeNoFailoverWrites      Code = "no-failover.writes"
 	CodeNoFailoverWait        Code = "no-failover.wait"
 	CodeNoFailoverPaused      Code = "no-failover.paused"
 	CodeNoFailoverForce       Code = "no-failover.force"

@@ -102,11 +102,12 @@ type Quorum struct {
 
 // Writes tells whether the writes that the master acknowledges now would outlive it.
 type Writes struct {
-	Synchronous bool     `json:"synchronous"`   // the master has candidate.replica.synchronous
-	Protected   bool     `json:"protected"`     // a standby has each write before its client is answered
-	By          []string `json:"by,omitempty"`  // these standbys
-	Why         string   `json:"why,omitempty"` // why writes are not protected
-	Do          string   `json:"do,omitempty"`  // what helps; "" = it is as it was set up
+	Synchronous bool     `json:"synchronous"`      // the master has candidate.replica.synchronous
+	Protected   bool     `json:"protected"`        // a standby has each write before its client is answered
+	By          []string `json:"by,omitempty"`     // these standbys
+	Stored      []string `json:"stored,omitempty"` // hosts that have each write on their disks by then, but for Leases and Events
+	Why         string   `json:"why,omitempty"`    // why writes are not protected
+	Do          string   `json:"do,omitempty"`     // what helps; "" = it is as it was set up
 	// Flushed is when another program removed the rule that holds the answers, if that was in the last minutes.
 	Flushed time.Time `json:"flushed,omitzero"`
 }

@@ -57,6 +57,8 @@ type Config struct {
 	MaxLag time.Duration
 	// MaxFailovers limits the automatic failovers within an hour; 0 = none, [lease.Unlimited] = a backoff damps them.
 	MaxFailovers int
+	// AcceptLostWrites lets a standby take over by itself although it may lack acknowledged writes.
+	AcceptLostWrites bool
 	// AcceptManualFailover means that fewer than three voters are not reported as a problem.
 	AcceptManualFailover bool
 	// Voter allows this host to vote.
@@ -301,3 +303,6 @@ func candidateDefaults() *Candidate {
 		Rehearsal:  Rehearsal{Every: 7 * 24 * time.Hour, At: 3 * time.Hour, Memory: 600 << 20},
 		HotStandby: HotAuto}
 }
+
+// IsSynchronous reports whether this host is a candidate with synchronous replication.
+func (c *Config) IsSynchronous() bool { return c.Candidate != nil && c.Candidate.Replica.Synchronous }

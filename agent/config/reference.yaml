@@ -32,6 +32,10 @@ max_lag: 10s
 # unlimited = from the third on, each waits a little longer.
 max_failovers: unlimited
 
+# true, on all voters: promote a standby within max_lag even if it may lack acknowledged writes.
+# false: wait for the master, or for `relevo failover --force`.
+accept_lost_writes: false
+
 # Two hosts cannot fail over automatically. true, on either: do not report that while the
 # standby is ready. No effect with three voters.
 accept_manual_failover: false
@@ -293,13 +297,13 @@ candidate:
 
   # A standby's replica of the master's datastore.
   replica:
-    # true, on master and standbys: the master answers only when the standbys have the write, so
-    # the loss of one host loses no acknowledged write. `relevo init` and `join` write true.
-    # Each answer waits for the slowest standby that has it set, so false suits one on Wi-Fi.
+    # true, on master and standbys: the master answers only when the standbys have the write, and
+    # it is on disk. `relevo init` and `join` write true. Each answer waits for the slowest standby
+    # that has it set. false suits one on Wi-Fi, and accepts that its takeover loses the last writes.
     synchronous: false
     # How long new data waits in memory before it is written; longer spares the card. The data
     # survives a kill of the agent. It is lost only if the master dies for good, and this host
-    # loses power within that time.
+    # loses power within that time. With `synchronous`, only Leases and Events wait, for 5m or more.
     sync_interval: 30s
     # Interval of `relevo replica verify`, which replaces a replica that differs from the
     # datastore. off = only on request.

@@ -2,14 +2,14 @@ package config
 
 import "reflect"
 
-// Reload takes over from next what the agent can change while it runs: log.level, max_lag, accept_manual_failover,
+// Reload takes over from next what the agent can change while it runs: log.level, max_lag, the accept_ keys,
 // max_failovers, fence, health except its probe, kubernetes, domains, backup, updates, join, candidate.priority,
 // candidate.never, candidate.pod_failover, candidate.replica except its sync_interval, and candidate.rehearsal except its
 // memory. It returns the settings from now on, and the changed keys that wait for a restart.
 func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 	n := *c
 	n.Log, n.MaxLag, n.MaxFailovers, n.Fence, n.Join = next.Log, next.MaxLag, next.MaxFailovers, next.Fence, next.Join
-	n.AcceptManualFailover = next.AcceptManualFailover
+	n.AcceptManualFailover, n.AcceptLostWrites = next.AcceptManualFailover, next.AcceptLostWrites
 	probe := c.Health.Probe
 	n.Health = next.Health
 	n.Health.Probe = probe

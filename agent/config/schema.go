@@ -37,6 +37,7 @@ func schema(c *Config) []field {
 		value("lease_ttl", duration(&c.LeaseTTL, 3*time.Second, time.Minute)),
 		value("max_lag", duration(&c.MaxLag, time.Second, time.Hour)),
 		value("max_failovers", integerOr("unlimited", lease.Unlimited, &c.MaxFailovers, 0, 100)),
+		value("accept_lost_writes", boolean(&c.AcceptLostWrites)),
 		value("accept_manual_failover", boolean(&c.AcceptManualFailover)),
 		value("voter", boolean(&c.Voter)),
 		section("gossip", func() []field {

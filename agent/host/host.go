@@ -223,6 +223,7 @@ func NewData(h Config, more func() []string) (*replica.Source, *replica.Follower
 		Dir: filepath.Join(h.Config.DataDir, "replica"), Cluster: h.ClusterID, Copies: store.copies, Term: h.Cluster.Term.Load, Changed: h.Cluster.Changed, Get: h.Cluster.Follow,
 		Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), Accept: cp.CanCopy, Clock: h.Clock, Log: h.Log, SyncEvery: h.Config.Candidate.Replica.SyncInterval,
 		Applied: cp.Applied(), JournalDir: h.ReplicaJournal, Heritage: heritage(h, store.own, source),
+		Stores: func() bool { return h.Cluster.Live.Load().IsSynchronous() },
 	})
 	data := DatasetOf(h.Config)
 	data.cluster, data.mirror, data.identity, data.ca, data.source = h.ClusterID, follower.MirrorDir(), IdentityOf(&cp), cp.API.CAFile, source

@@ -91,8 +91,9 @@ type Source interface {
 	http.Handler
 	Run(ctx context.Context) error
 	IdentityDigest() (whole, configured string, err error)
-	Revision(ctx context.Context) (int64, error) // covers every write that the datastore has acknowledged
-	Rewound() bool                               // see [replica.Source.Rewound]
+	Revision(ctx context.Context) (head, lasting int64, err error) // see [replica.Source.Revision]
+	Flush() error                                                  // see [replica.Source.Flush]
+	Rewound() bool                                                 // see [replica.Source.Rewound]
 	AcceptRewind()
 	MetDamage() *replica.Damage
 	RepairErr() error // see [replica.Source.RepairErr]

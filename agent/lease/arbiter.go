@@ -13,6 +13,8 @@ type Policy struct {
 	// Fence tells that there is a fence device, which can switch a silent holder off and
 	// confirm it.
 	Fence bool
+	// AcceptLostWrites lets a host take over that may lack lasting writes (L4, L5).
+	AcceptLostWrites bool
 }
 
 // report is a report with the time at which it arrived.
@@ -79,6 +81,7 @@ type Arbiter struct {
 	// acknowledged; 0 = not since this host leads.
 	lastServingAck Time
 	stalledFor     time.Duration // as that renewal told
+	synchronous    bool          // likewise
 	votersDiskless bool          // see [Confirmed]
 
 	// What is under way. Until the outcome is known no renewal is acknowledged (S2). 0 = nothing.
@@ -150,6 +153,9 @@ func (a *Arbiter) Withdraw() { a.requested = nil }
 
 // SetPolicy replaces the policy.
 func (a *Arbiter) SetPolicy(p Policy) { a.policy = p }
+
+// Policy returns the policy.
+func (a *Arbiter) Policy() Policy { return a.policy }
 
 // Fencing reports whether the fence device was asked to switch a host off, and has not answered. The term may
 // have changed since.

@@ -16,6 +16,10 @@ type CandidateReport struct {
 	Run          uint64        `json:",omitempty"` // see [Confirmer]
 	Priority     int
 	NeverPromote bool // it takes part, but is never promoted automatically
+	// Asynchronous means that a person has set it not to confirm writes, and so accepts that it lacks the last ones.
+	Asynchronous bool `json:",omitempty"`
+	// WentDown is as in a [Renewal].
+	WentDown bool `json:",omitempty"`
 	// Doubt means that its promotion may fail, as a rehearsal did. It is chosen after those without one.
 	Doubt bool `json:",omitempty"`
 	// DiskBusy means that its disk does not finish a write now, so a promotion would take long.
@@ -46,7 +50,9 @@ type (
 		Term    uint64
 		Epoch   uint64
 		TTL     time.Duration // the length that it counts for its lease
-		Serving bool          // its promotion is finished, so the lag of standbys is measured against it
+		Serving bool          // see [Holder.Serving]; the lag of standbys is measured against it
+		// Synchronous tells that it is set to have its writes confirmed.
+		Synchronous bool
 		// Trouble tells what the holder finds wrong with its own API, disk or board, for
 		// TroubleFor; "" = nothing. The holder may stay master in that state for Grace; 0 = for ever.
 		Trouble           string

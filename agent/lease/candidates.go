@@ -77,13 +77,13 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 		v.Reason = ReasonNever
 		v.Why = "it is configured never to be promoted"
 	case a.isCurrent(r), a.hasNewestRemainingData(now, r), standsIn:
-	case known:
+	case known && !a.hasLasting(r):
 		v.Reason = ReasonLag
 		v.Why = fmt.Sprintf("it is %v behind, more than max_lag allows", lag.Round(time.Millisecond))
-	case !slices.Contains(a.fact.InSync, r.Node):
+	case !slices.Contains(a.fact.InSync, r.Node) && !a.hasLasting(r):
 		v.Reason = ReasonOutOfSync
 		v.Why = "it was not in sync when the master was last seen"
-	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.tm.Blackout():
+	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.tm.Blackout() && !a.holderAwaitsStorer(now):
 		v.Reason = ReasonAwaitsNewer
 		v.Why = fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s",
 			max(time.Second, (a.termSince+a.tm.Blackout()-now).Round(time.Second)), a.fact.Holder)
@@ -116,16 +116,29 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 	if a.requested != nil && a.requested.To != "" {
 		wanted = a.requested.To
 	}
-	rank := func(r report) int { return a.rank(now, r, wanted, forced) }
+	rank := func(r report) int {
+		if a.mayLoseWrites(now, r) && (!forced || r.Node != wanted) {
+			return a.rank(now, r, wanted, forced)
+		}
+		return a.rank(now, r, wanted, forced) + lastingBonus
+	}
 	var best *report
 	for _, r := range a.freshReports(now) {
 		isForced := forced && r.Node == wanted
 		holdsTerm := r.Node == a.fact.Holder && !a.fact.Released
 		replacesMachine := isForced && r.Machine != a.fact.Machine
-		if holdsTerm && !replacesMachine {
+		awaits := a.awaitedStorers(now, r)
+		if holdsTerm && !replacesMachine && awaits == "" {
 			continue
 		}
 		v := a.verdict(now, r)
+		switch {
+		case awaits != "" && (holdsTerm || v.Reason == ""):
+			v = Verdict{Node: r.Node, Revision: r.Revision, Reason: ReasonAwaitsStorer, Why: lacksStored(awaits), Awaits: awaits}
+		case v.Reason == "" && j.Over && a.mayLoseWrites(now, r): // until then a switchover could bring it the rest
+			v.Reason = ReasonMayLack
+			v.Why = lacksWrites
+		}
 		j.Verdicts = append(j.Verdicts, v)
 		if v.Reason != "" && !isForced {
 			j.block(v.Reason, r.Node, v.Text())
@@ -159,6 +172,7 @@ const (
 	rankOrdinary
 	rankWanted
 	confirmerBonus // outweighs the others
+	lastingBonus   = 2 * confirmerBonus
 )
 
 func (a *Arbiter) rank(now Time, r report, wanted string, forced bool) int {

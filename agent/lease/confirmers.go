@@ -6,29 +6,48 @@ import (
 )
 
 // Confirmer is a standby that confirms writes. Run names the memory in which it keeps them: a standby that has
-// lost that, as in a reboot, has another run and does not count.
+// lost that, as in a reboot, has another run and does not count. For a storer it names the machine.
 type Confirmer struct {
 	Node string
 	Run  uint64
 }
 
-// Confirmers is the set of standbys that have every write which the holder of [Fact.ServedTerm] has acknowledged.
+// Confirmers is the set of hosts that have the writes which the holder of [Fact.ServedTerm] has acknowledged. Its lists
+// are sorted by name.
 type Confirmers struct {
 	ID      uint64      // the holder gives each set another one; 0 = it has asked for none in its term
 	Epoch   uint64      // the set counts only while this is [Fact.Epoch], so a pause empties it
-	Members []Confirmer // by name
+	Members []Confirmer // have every write
+	Keepers []Confirmer `json:",omitempty"` // have every lasting write
+	Storers []Confirmer `json:",omitempty"` // have every lasting write on their disks
 }
 
-// MaxConfirmers limits the set. Each answer of the API waits for the slowest of them.
+// All returns the entries of all lists.
+func (c Confirmers) All() []Confirmer { return slices.Concat(c.Members, c.Keepers, c.Storers) }
+
+// listsOther reports whether the set has another host than node.
+func (c Confirmers) listsOther(node string) bool {
+	isOther := func(m Confirmer) bool { return m.Node != node }
+	return len(c.Members) > 0 || len(c.Keepers) > 0 || slices.ContainsFunc(c.Storers, isOther)
+}
+
+func (c Confirmers) hasSameHosts(d Confirmers) bool {
+	return slices.Equal(c.Members, d.Members) && slices.Equal(c.Keepers, d.Keepers) && slices.Equal(c.Storers, d.Storers)
+}
+
+// MaxConfirmers limits each list. Each answer of the API waits for the slowest of them.
 const MaxConfirmers = 8
 
-// Confirming returns the members of the set, if it counts.
-func (f Fact) Confirming() []Confirmer {
+// set returns the set, if it counts.
+func (f Fact) set() Confirmers {
 	if f.Confirmers.Epoch != f.Epoch {
-		return nil
+		return Confirmers{}
 	}
-	return f.Confirmers.Members
+	return f.Confirmers
 }
+
+// Confirming returns the members of the set, if it counts.
+func (f Fact) Confirming() []Confirmer { return f.set().Members }
 
 // ConfirmersAsked reports to an Arbiter that From wants Set in the place of the set with the ID Base.
 type ConfirmersAsked struct {
@@ -44,10 +63,10 @@ func (ConfirmersAsked) event() {}
 // Recording reports whether a new set of confirmers is on its way to the voters.
 func (a *Arbiter) Recording() bool { return a.recording != nil }
 
-// listsConfirmers reports whether the present term has confirmers, or is about to get some.
+// listsConfirmers reports whether the present term has a standby in its set, or is about to get one.
 func (a *Arbiter) listsConfirmers() bool {
-	committed := a.fact.ServedTerm == a.fact.Term && len(a.fact.Confirming()) > 0
-	return committed || (a.recording != nil && len(a.recording.Members) > 0)
+	committed := a.fact.ServedTerm == a.fact.Term && a.fact.set().listsOther(a.fact.Holder)
+	return committed || (a.recording != nil && a.recording.listsOther(a.fact.Holder))
 }
 
 // onConfirmersAsked proposes a new set, unless the term is ending (S8).
@@ -55,7 +74,7 @@ func (a *Arbiter) onConfirmersAsked(now Time, e ConfirmersAsked) {
 	f := a.fact
 	fromMaster := a.holdsOpenTerm(e.From, e.Term) && e.Machine == f.Machine && f.ServedTerm == e.Term
 	replacesNewest := a.recording == nil && e.Base == f.Confirmers.ID && e.Set.Epoch == f.Epoch
-	wellFormed := e.Set.ID != 0 && len(e.Set.Members) <= MaxConfirmers
+	wellFormed := e.Set.ID != 0 && max(len(e.Set.Members), len(e.Set.Keepers), len(e.Set.Storers)) <= MaxConfirmers
 	if fromMaster && replacesNewest && wellFormed && !a.keepsConfirmers(now, e) {
 		a.recording = &e.Set
 		a.recordAt = now
@@ -124,6 +143,10 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 		j.block(ReasonOther, "", "waiting for "+other+", which has writes that "+j.To+" may lack")
 		return
 	}
+	if a.mayLoseWrites(now, r) && !forced { // the term is not over, or choose would have passed r over
+		j.Possible = false
+		j.block(ReasonMayLack, j.To, lacksWrites)
+	}
 	var names []string
 	for _, m := range a.fact.Confirming() {
 		names = append(names, m.Node)
@@ -131,11 +154,15 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	// A confirmer leaves the set only when a response waits for it, so a forced one may be behind all the same.
 	v := a.verdict(now, r)
 	behind := v.Reason == ReasonLag || v.Reason == ReasonOutOfSync || v.Reported
-	j.Lossless = a.hasAll(r) && a.fact.ServedTerm == a.fact.Term && !behind
+	known := a.fact.ServedTerm == a.fact.Term && !behind
+	j.Lossless = a.hasAll(r) && known
+	j.Lasting = a.hasLasting(r) && known
 	switch {
 	case j.Lossless:
 		j.Notes = append(j.Notes, LosslessNote(j.To))
-	case behind && a.hasAll(r):
+	case j.Lasting:
+		j.Notes = append(j.Notes, LastingNote(j.To))
+	case behind && a.hasLasting(r):
 		j.Notes = append(j.Notes, "the last writes may be lost, since "+j.To+" is promoted by force")
 	case len(names) > 0 && !a.hasAll(r):
 		j.Notes = append(j.Notes, "the last writes may be lost, since "+strings.Join(names, " and ")+" confirmed them and cannot bring them")

@@ -19,6 +19,12 @@ const (
 	offBlind    = false // a voter that has just started assumes that it has given no pledge
 	offFirstAck = false // H starts units before its first renewal is acknowledged
 
+	offStore    = false // H answers a lasting write before a disk has it
+	offAnnounce = false // H answers a lasting write before the voters know that it serves
+	offLasting  = false // A promotes a host that may lack lasting writes
+	offForfeit  = false // a new holder serves its replica although it has restarted since it was chosen
+	offStorer   = false // H serves after a power cut although only an absent standby has stored its last writes
+
 	offLagEnds  = false // A counts the time in which H could not write as lag
 	offAbandon  = false // H renews until its units have stopped
 	offUnproven = false // A empties the set of confirmers for a holder whose disk may have failed

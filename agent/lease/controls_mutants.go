@@ -4,6 +4,8 @@ package lease
 
 var offLagEnds, offAbandon, offUnproven, offUnreachableStandby, offUnreachableArbiter bool
 
+var offStore, offAnnounce, offLasting, offForfeit, offStorer bool
+
 var offSuspicion, offWayBack, offClientWrites bool
 
 var offS3Wait, offDeadline, offTerm, offFirstAck, offMachine, offReceipt, offRemoval, offOutside, offRejoin, offFenced, offPledge, offBlind bool
@@ -19,6 +21,11 @@ func SwitchOff(what string) {
 	offVolumePods = what == "volume pods"
 	offVolumeEndless = what == "volume endless"
 	offVolumeOrder = what == "volume order"
+	offStore = what == "store"
+	offAnnounce = what == "announce"
+	offLasting = what == "lasting"
+	offForfeit = what == "forfeit"
+	offStorer = what == "storer"
 	offRejoin = what == "rejoin"
 	offFenced = what == "fenced"
 	offPledge = what == "pledge"

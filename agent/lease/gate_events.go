@@ -4,18 +4,28 @@ package lease
 type (
 	// Duty reports where this host stands.
 	Duty struct {
+		Node        string
 		Term, Epoch uint64
+		Level       int  // of the cluster, see [Tenure]
 		Until       Time // the end of its lease; 0 = it has none
 		FreshUntil  Time // from then on renewals are overdue, and a failover may be near
 		Runs        bool // its control plane may be running
 		Leased      bool // this process has had the lease renewed, and is not stopping the control plane
 		Lapsed      bool // its lease has ended under this process, and the silent control plane waits for the next one
 		Serves      bool // it is the master, and the voters have recorded that
-		Listed      bool // the voters have confirmers for Term, as far as this host knows
+		Recorded    bool // they have recorded that it serves, which may be before its promotion has ended
+		Listed      bool // the voters have a standby in the set of Term, as far as this host knows
 		Wanted      bool // writes are to be confirmed
+		Installed   bool // the datastore of Term is in place, and an earlier master has served
+		Expects     bool // a standby is there that should confirm soon
 	}
 	// Offered reports that a standby would confirm, and has all up to Revision; 0 = it does not follow now.
 	Offered struct {
+		Confirmer
+		Revision int64
+	}
+	// Stored reports that the disk of a host has the lasting writes up to Revision. The host may be the master.
+	Stored struct {
 		Confirmer
 		Revision int64
 	}
@@ -27,10 +37,11 @@ type (
 		N        uint64
 		Revision int64
 	}
-	// Held reports that the datastore had Revision when the kernel held all packets up to Packet.
+	// Held reports that the datastore had Revision when the kernel held all packets up to Packet. It has no
+	// lasting write above Lasting.
 	Held struct {
-		Packet   uint32
-		Revision int64
+		Packet            uint32
+		Revision, Lasting int64
 	}
 	// Broken reports that after [Shut] number N packets cannot be held, or the datastore cannot be read.
 	Broken struct{ N uint64 }
@@ -42,6 +53,7 @@ type (
 
 func (Duty) event()      {}
 func (Offered) event()   {}
+func (Stored) event()    {}
 func (Withdrawn) event() {}
 func (IsShut) event()    {}
 func (Held) event()      {}
@@ -64,6 +76,8 @@ type (
 		Term, Base uint64
 		Set        Confirmers
 	}
+	// Announce has the [Holder] get the event [Answering].
+	Announce struct{ Term uint64 }
 	// Late tells that Node has not confirmed in time, and is being taken out of the set.
 	Late struct{ Node string }
 )
@@ -72,4 +86,5 @@ func (Shut) action()          {}
 func (Open) action()          {}
 func (Pass) action()          {}
 func (AskConfirmers) action() {}
+func (Announce) action()      {}
 func (Late) action()          {}

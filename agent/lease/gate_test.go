@@ -11,14 +11,14 @@ var n2 = Confirmer{Node: "n2", Run: 1}
 // holdingGate returns a gate that holds revision 11 for its confirmer n2 since the time 0, when its lease was renewed.
 func holdingGate() *Gate {
 	g := NewGate(false, 0)
-	for _, ev := range []Event{renewedAt(0), Offered{n2, 10}, IsShut{1, 10}, Recorded{1, 1}, Held{1, 11}} {
+	for _, ev := range []Event{renewedAt(0), Offered{n2, 10}, IsShut{1, 10}, Recorded{1, 1}, Held{1, 11, 0}} {
 		g.Step(0, ev)
 	}
 	return g
 }
 
 func renewedAt(now Time) Duty {
-	return Duty{Term: 1, Until: now + 6*time.Second, FreshUntil: now + 3*time.Second, Runs: true, Leased: true, Serves: true, Wanted: true}
+	return Duty{Term: 1, Until: now + 6*time.Second, FreshUntil: now + 3*time.Second, Runs: true, Leased: true, Serves: true, Recorded: true, Wanted: true}
 }
 
 func has[A Action](actions []Action) bool {
@@ -39,7 +39,7 @@ func TestGateAfterPartition(t *testing.T) {
 		if standbyReturns && !has[Pass](g.Step(now, Offered{n2, 11})) {
 			t.Error("a confirmed write does not pass")
 		}
-		if out := g.Step(now, renewedAt(now)); has[Open](out) == standbyReturns {
+		if out := g.Step(now, renewedAt(now)); has[Pass](out) == standbyReturns {
 			t.Errorf("the standby returns: %v; after a renewal it does %#v", standbyReturns, out)
 		}
 	}

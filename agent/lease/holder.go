@@ -34,6 +34,7 @@ type Holder struct {
 	deadline   Time   // S1: t_send + TTL of the newest acknowledged renewal; 0 = no lease; Forever in a pause
 	ackedUntil Time   // t_send + TTL also during a pause; 0 = this process has no ack yet
 	listedTerm uint64 // the term for which the last ack has told of confirmers; 0 = it told of none
+	answering  uint64 // the term of the last [Answering]
 	active     bool   // units may be running
 	nextSend   Time
 	killAt     Time // in Stopping: when units that still run are killed
@@ -76,6 +77,12 @@ func (h *Holder) Fact() Fact { return h.fact }
 // MayStart reports whether the phase lets something other than a takeover, such as Restart= or
 // a person, start the units now.
 func (h *Holder) MayStart() bool { return h.phase == Promoting || h.phase == Master }
+
+// Serving reports whether the voters are to record that this host serves: its promotion has ended, or its API has a
+// lasting write to answer already (L3).
+func (h *Holder) Serving() bool {
+	return h.phase == Master || (h.phase == Promoting && h.answering == h.term)
+}
 
 // Leaving returns why this host gives its term back at a person's order; "" = it does not.
 func (h *Holder) Leaving() string {
@@ -142,6 +149,9 @@ func (h *Holder) Step(now Time, ev Event) []Action {
 		if h.killing {
 			h.killAt = now
 		}
+	case Answering:
+		h.answering = e.Term
+		h.nextSend = now
 	case ArbiterKnown:
 		h.nextSend = now
 	case StepDown:
@@ -399,6 +409,8 @@ func (h *Holder) Duty() Duty {
 	// After a boot the voters may renew the lease of a host whose own state does not have the confirmers yet.
 	toldOfConfirmers := h.listedTerm == h.term && h.fact.names(h.node, h.term)
 	return Duty{
+		Node:       h.node,
+		Level:      h.fact.Tenure.Level,
 		Term:       h.term,
 		Epoch:      h.fact.Epoch,
 		Until:      h.deadline,
@@ -407,6 +419,7 @@ func (h *Holder) Duty() Duty {
 		Leased:     h.MayStart(),
 		Lapsed:     h.lapsed,
 		Serves:     served && h.phase == Master,
-		Listed:     toldOfConfirmers || (served && len(h.fact.Confirming()) > 0),
+		Recorded:   served,
+		Listed:     toldOfConfirmers || (served && h.fact.set().listsOther(h.node)),
 	}
 }

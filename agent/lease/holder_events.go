@@ -31,6 +31,8 @@ type (
 	// ArbiterKnown reports that there is an arbiter again, or a new one. The holder renews at
 	// once, because its lease goes on running out.
 	ArbiterKnown struct{}
+	// Answering reports that the API of Term has a lasting write to answer, see [Announce].
+	Answering struct{ Term uint64 }
 	// StepDown asks the holder to give the term back: for a switchover, a shutdown, or a dying
 	// host. To is the wanted successor, "" for the freshest standby. Automatic means that the
 	// arbiter asked, and no person.
@@ -48,6 +50,7 @@ func (Units) event()        {}
 func (NotRenewed) event()   {}
 func (NotedLate) event()    {}
 func (ArbiterKnown) event() {}
+func (Answering) event()    {}
 func (StepDown) event()     {}
 
 // The actions of a Holder.

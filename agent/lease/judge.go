@@ -15,6 +15,7 @@ type Judgement struct {
 	Possible  bool      // a host would follow if the holder were lost now
 	To        string    // that host
 	Lossless  bool      // it has every acknowledged write
+	Lasting   bool      // it has at least every lasting write
 	Automatic bool      // it counts against MaxFailovers
 	Fenced    bool      // the term is over because a fence device confirmed that the holder is off
 	Reason    string    // why the term changes
@@ -44,7 +45,8 @@ func (a *Arbiter) Judge(now Time) Judgement {
 	j.Evidence = a.holderEvidence(now)
 	j.To = a.choose(now, forced, &j)
 	j.Possible = j.To != ""
-	if j.Possible && !j.Over && !slices.Contains(a.fact.InSync, j.To) && !a.hasWhatClientsSaw(now, a.reports[j.To]) {
+	recorded := slices.Contains(a.fact.InSync, j.To) || a.hasLasting(a.reports[j.To])
+	if j.Possible && !j.Over && !recorded && !a.hasWhatClientsSaw(now, a.reports[j.To]) {
 		// If the arbiter goes down together with the master, the next one knows only what is
 		// committed.
 		j.Possible = false

@@ -6,17 +6,23 @@ import (
 )
 
 // Level is the feature level of this release. The cluster has the lowest level of its voters, see [Tenure].
-const Level = levelPledges
+const Level = levelLasting
 
-// levelPledges means that a voter gives pledges (S10), and as the arbiter has new holders cleared (S11).
-const levelPledges = 1
+const (
+	// levelPledges means that a voter gives pledges (S10), and as the arbiter has new holders cleared (S11).
+	levelPledges = 1
+	// levelLasting means that as the arbiter it records keepers and storers, and follows L4 and L5.
+	levelLasting = 2
+)
 
-// Tenure is what the voters record with the in-sync set, about the holder that served last. It is zero until
-// all voters have had a level.
+// Tenure is what the voters record with the in-sync set, about the holder that served last. Without a
+// synchronous copy it is zero until all voters have had a level.
 type Tenure struct {
 	Level   int // the cluster's feature level
 	Machine uint64
 	TTL     time.Duration // no pledge is for a longer lease, so a voter that has forgotten one knows how long to wait
+
+	Synchronous bool // that holder follows L1 to L3, so the set tells who has its lasting writes
 }
 
 // HasPledges reports whether the holder may be given pledges. In a term that follows a release they begin when it
@@ -104,8 +110,8 @@ func (a *Arbiter) uncleared() Claim {
 
 // tenure returns what to record about a holder that serves.
 func (a *Arbiter) tenure() Tenure {
-	if a.pledges.level == 0 && a.fact.Tenure == (Tenure{}) {
+	if a.pledges.level == 0 && a.fact.Tenure == (Tenure{}) && !a.synchronous {
 		return Tenure{}
 	}
-	return Tenure{a.pledges.level, a.fact.Machine, a.fact.TTL}
+	return Tenure{a.pledges.level, a.fact.Machine, a.fact.TTL, a.synchronous}
 }

@@ -12,7 +12,7 @@ func TestUnclearedHolderIsNotSilent(t *testing.T) {
 	tm := Timings{3 * time.Second}
 	a := NewArbiter("n1", tm, Policy{})
 	a.Step(start, Fact{Term: 2, Holder: "n2", Machine: 2, TTL: tm.TTL, ServedTerm: 1, Voters: 3, Electorate: "n1 n2 n3",
-		Tenure: Tenure{Level, 1, tm.TTL}})
+		Tenure: Tenure{Level, 1, tm.TTL, false}})
 	a.Step(start, Led{})
 
 	asked := start + tm.TTL
@@ -33,7 +33,7 @@ func TestNoPledgeWhileTheFenceIsAtWork(t *testing.T) {
 	tm := Timings{6 * time.Second}
 	a := NewArbiter("n3", tm, Policy{Fence: true, MaxFailovers: Unlimited})
 	a.Step(start, Fact{Term: 1, Holder: "n1", Machine: 1, TTL: tm.TTL, ServedTerm: 1, InSync: []string{"n1", "n2"}, Voters: 3,
-		Tenure: Tenure{Level, 1, tm.TTL}})
+		Tenure: Tenure{Level, 1, tm.TTL, false}})
 	a.Step(start, Led{})
 
 	now := start + tm.TTL - tm.StopBefore()

@@ -33,6 +33,8 @@ const (
 	ReasonLag          Reason = "lag"
 	ReasonOutOfSync    Reason = "out-of-sync"
 	ReasonJustReady    Reason = "just-ready"
+	ReasonMayLack      Reason = "may-lack-writes"
+	ReasonAwaitsStorer Reason = "awaits-storer" // the holder lost power, and only hosts that are off have its last writes
 )
 
 // The reasons against any failover.
@@ -56,6 +58,7 @@ type Verdict struct {
 	Reason   Reason `json:"reason,omitempty"` // "" = it may be promoted
 	Why      string `json:"why,omitempty"`
 	Reported bool   `json:"reported,omitempty"` // the reason is the candidate's own
+	Awaits   string `json:"awaits,omitempty"`   // the hosts of [ReasonAwaitsStorer]
 }
 
 // Text describes the verdict, without the name of the candidate.

@@ -18,6 +18,11 @@ func (a *Arbiter) onRenewal(now Time, r Renewal) []Action {
 		a.fence.needless = true
 		return []Action{Refuse{r.ID, r.From + " went down and may have lost its last writes, which a standby has: that takes over"}}
 	}
+	own := CandidateReport{Node: r.From, Machine: r.Machine, WentDown: r.WentDown, OwnRevision: a.reports[r.From].OwnRevision}
+	if storers := a.awaitedStorers(now, report{CandidateReport: own}); storers != "" && a.fact.ServedTerm == r.Term {
+		a.fence.needless = true
+		return []Action{Refuse{r.ID, r.From + ": " + lacksStored(storers)}}
+	}
 	claim := a.uncleared()
 	if claim != (Claim{}) {
 		a.pledges.askedAt = now
@@ -75,6 +80,7 @@ func (a *Arbiter) noteAck(now Time, r Renewal, e Confirmed) {
 	if r.Serving {
 		a.lastServingAck = now
 		a.stalledFor = max(0, r.StalledFor)
+		a.synchronous = r.Synchronous
 	}
 	a.votersDiskless = e.VotersDiskless
 	switch {

@@ -141,9 +141,9 @@ func durationAfter(notes []string, prefix string) (time.Duration, bool) {
 	return 0, false
 }
 
-// Lossless reports whether the holder of a term had every acknowledged write.
+// Lossless reports whether the holder of a term had every acknowledged write, apart from Leases and Events.
 func Lossless(notes []string, holder string) bool {
-	return slices.Contains(notes, lease.LosslessNote(holder))
+	return slices.Contains(notes, lease.LosslessNote(holder)) || slices.Contains(notes, lease.LastingNote(holder))
 }
 
 // NoStandbyComplete returns why a switchover gave the term back to the old master, from the reason of that term.

@@ -48,7 +48,7 @@ func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan err
 		case <-silence.C:
 			return fmt.Errorf("the stream stalled: nothing came for %s", f.cfg.stallAfter), nil
 		case <-commit.C:
-			if f.holdsCommits() {
+			if f.holdsCommits() || (f.cfg.Stores() && f.cfg.Clock() < f.storedAt+storeEvery) {
 				continue
 			}
 			f.busy.Store(true)
@@ -75,6 +75,9 @@ func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan err
 		case fr := <-in.frames:
 			f.busy.Store(true)
 			err := f.applyFrame(f.whileStopping(ctx), fr)
+			if err == nil && f.mustStore(in) {
+				err = f.commit(ctx)
+			}
 			f.busy.Store(false)
 			in.room.Release(fr.weight())
 			if err != nil {
@@ -86,6 +89,11 @@ func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan err
 			silence.Reset(f.cfg.stallAfter)
 		}
 	}
+}
+
+// mustStore reports whether a lasting write waits for a commit. All that has arrived meanwhile shares it.
+func (f *Follower) mustStore(in *inbox) bool {
+	return len(in.frames) == 0 && f.cfg.Stores() && f.tracker.lacksOnDisk() && !f.holdsCommits()
 }
 
 func (f *Follower) applyFrame(ctx context.Context, fr *frame) error {
@@ -288,6 +296,7 @@ func (f *Follower) commit(ctx context.Context) error {
 		return err
 	}
 	f.unjournaled = false
+	f.storedAt = f.cfg.Clock()
 	f.journal.trim(f.copy.Revision())
 	f.publish(func(t *tracker) { t.pos.Committed, t.committedAt = f.copy.Revision(), t.pos.FreshAt })
 	return nil

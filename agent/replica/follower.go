@@ -53,6 +53,9 @@ type FollowerConfig struct {
 	// asks for them again. They are lost only if the master is lost for good within that time,
 	// too.
 	SyncEvery time.Duration
+	// Stores reports whether lasting writes are committed as they arrive. The others then wait for storeEvery if that is
+	// longer than SyncEvery. nil = never.
+	Stores func() bool
 	// JournalDir is a directory on a tmpfs in which these rows outlive the agent. "" = they do not.
 	JournalDir string
 	// Heritage is this host's own datastore, which may become the copy. nil = it never does.
@@ -66,6 +69,8 @@ type FollowerConfig struct {
 }
 
 const (
+	// storeEvery is how long Leases and Events wait for a commit if no lasting write brings one.
+	storeEvery = 5 * time.Minute
 	// commitBytes of rows in the open transaction are committed before SyncEvery is over.
 	commitBytes = 4 << 20
 	// tornBytes limits the transaction over a compacted stretch, which cannot be committed. Beyond
@@ -97,6 +102,7 @@ type Follower struct {
 	survivorsUpTo int64         // survivors were compared up to here, since the last mark
 	compactedAt   int64         // the replica's revision at the last step of its compaction
 	compactFrom   time.Duration // no step before this time of the Clock
+	storedAt      time.Duration // when the last commit ended
 	writeErr      error         // why rows of the last stream could not be written
 }
 
@@ -127,6 +133,9 @@ func NewFollower(cfg FollowerConfig) *Follower {
 	}
 	if cfg.Changed == nil {
 		cfg.Changed = func() <-chan struct{} { return nil }
+	}
+	if cfg.Stores == nil {
+		cfg.Stores = func() bool { return false }
 	}
 	if cfg.Copies == nil {
 		cfg.Copies = KineCopies{}

@@ -12,7 +12,7 @@ import (
 // An inbox holds this much at most. A card that takes longer than that lasts makes the stream wait.
 const (
 	inboxBytes  = 4 << 20
-	inboxFrames = 4096
+	inboxFrames = 16 << 10
 )
 
 // inbox holds the frames of a stream that have arrived and are not applied yet. A standby confirms rows when they
@@ -38,6 +38,7 @@ func (fr *frame) weight() int64 {
 // receive fills the inbox until the stream ends. The copy has everything up to the revision at.
 func (f *Follower) receive(ctx context.Context, stream io.Reader, in *inbox, at int64) error {
 	torn := false
+	var lasting int64
 	for first := true; ; first = false {
 		fr, err := readFrame(stream)
 		switch {
@@ -57,12 +58,16 @@ func (f *Follower) receive(ctx context.Context, stream io.Reader, in *inbox, at 
 			if torn = torn || fr.compact > at; len(fr.rows) > 0 {
 				at = fr.rows[len(fr.rows)-1].ID
 			}
+			lasting = max(lasting, newestLasting(fr.rows))
 			if !torn && at > was {
 				f.journal.add(was, fr)
 			}
 		case kindMark:
 			for _, c := range fr.compacts {
 				at = max(at, c.Revision) // the newest changes of etcd may be compacted away
+			}
+			if torn || at > was { // rows were compacted away unseen
+				lasting = at
 			}
 			torn, was = false, 0
 		}
@@ -75,7 +80,7 @@ func (f *Follower) receive(ctx context.Context, stream io.Reader, in *inbox, at 
 			return ctx.Err()
 		}
 		if !torn && (first || at != was) {
-			f.tracker.update(func(t *tracker) { t.received = at })
+			f.tracker.update(func(t *tracker) { t.received, t.lasting = at, lasting })
 		}
 	}
 }

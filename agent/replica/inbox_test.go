@@ -85,7 +85,7 @@ func TestConfirmedDuringCompaction(t *testing.T) {
 	stop := run(t, f.Run)
 	put := func() {
 		w.Put("/registry/a", "1")
-		_, _ = src.Revision(t.Context()) // as the gate does; at first the datastore may not be open
+		_, _, _ = src.Revision(t.Context()) // as the gate does; at first the datastore may not be open
 		await(t, f, "the confirmation", func(p Position) bool { return p.Confirmed == w.Head() })
 	}
 	for range 5 {

@@ -22,6 +22,8 @@ type Position struct {
 	// the copy does not follow one, or has not caught up with it. That holds for as long as Run stays the same.
 	Confirmed int64
 	Run       uint64
+	// Stored is the revision up to which the lasting writes are on disk; 0 while Confirmed is.
+	Stored int64
 	// HeadRevision is the master's newest revision, as last received.
 	HeadRevision int64
 	// FreshAt is the last moment, on the follower's clock, at which the copy had everything
@@ -73,9 +75,10 @@ type tracker struct {
 
 	journal  *journal
 	received int64         // the stream has brought everything up to here
+	lasting  int64         // the newest lasting write among that
 	caughtUp bool          // the copy has had everything in this stream
 	promised int64         // the highest Confirmed of this run
-	confirms chan struct{} // delivers when Confirmed or Run has changed
+	confirms chan struct{} // delivers when Confirmed, Stored or Run has changed
 }
 
 func newTracker(j *journal) *tracker {
@@ -94,13 +97,18 @@ func (t *tracker) update(f func(t *tracker)) {
 	was := t.pos
 	promised := t.promised
 	f(t)
-	if t.pos.Confirmed = 0; t.caughtUp {
+	t.pos.Confirmed, t.pos.Stored = 0, 0
+	if t.caughtUp {
 		t.pos.Confirmed, t.promised = t.received, max(t.promised, t.received)
+		t.pos.Stored = t.received
+		if t.lasting > t.pos.Committed {
+			t.pos.Stored = t.pos.Committed
+		}
 	}
 	if t.promised != promised {
 		t.journal.setPromise(t.pos.Run, t.promised)
 	}
-	if t.pos.Confirmed != was.Confirmed || t.pos.Run != was.Run {
+	if t.pos.Confirmed != was.Confirmed || t.pos.Stored != was.Stored || t.pos.Run != was.Run {
 		wait.Wake(t.confirms)
 	}
 	t.pos.Complete = t.copyComplete && t.identityComplete
@@ -131,13 +139,20 @@ func (t *tracker) get() (Position, <-chan struct{}) {
 	return t.pos, t.changed
 }
 
+// lacksOnDisk reports whether a copy that has caught up has got a lasting write since its last commit.
+func (t *tracker) lacksOnDisk() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.caughtUp && t.lasting > t.pos.Committed
+}
+
 // Position returns the copy's position. It takes a lock and does no I/O.
 func (f *Follower) Position() Position {
 	p, _ := f.tracker.get()
 	return p
 }
 
-// Confirms returns a channel that delivers, to one reader, when Confirmed or Run of the position has changed.
+// Confirms returns a channel that delivers, to one reader, when Confirmed, Stored or Run of the position has changed.
 func (f *Follower) Confirms() <-chan struct{} { return f.tracker.confirms }
 
 // Wait returns when cond is true for the position, or ctx ends.

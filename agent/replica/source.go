@@ -57,6 +57,7 @@ type Source struct {
 	scanner *files.Scanner
 	sums    *verify.Handler
 
+	scan      lastingScan
 	lastHead  atomic.Int64 // see Revision
 	sent      atomic.Int64 // the highest revision sent since this host began to serve
 	repairs   atomic.Int64 // counts the times that a repair has changed the survivors
@@ -257,9 +258,6 @@ func (s *Source) setReader(r Reader, why error) {
 func (s *Source) wakeStreams() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.streams == 0 {
-		return
-	}
 	close(s.wake)
 	s.wake = make(chan struct{})
 }
@@ -305,25 +303,6 @@ func (s *Source) answer(ctx context.Context, q revlog.Query) (revlog.Reply, erro
 	reply, err := r.Answer(ctx, q)
 	s.noteDamage(err)
 	return reply, err
-}
-
-// Revision returns a revision that is at least that of every write which the datastore has acknowledged. The
-// streams send up to it without their usual delay.
-func (s *Source) Revision(ctx context.Context) (int64, error) {
-	r, _, why := s.current()
-	if r == nil { // an agent that has just resumed its term cannot wait for the next heartbeat
-		s.reopenNow(ctx)
-		r, _, why = s.current()
-	}
-	if r == nil {
-		return 0, why
-	}
-	rev, err := r.Head(ctx)
-	s.noteDamage(err)
-	if _, tells := r.(notifier); !tells && err == nil && s.lastHead.Swap(rev) != rev {
-		s.wakeStreams()
-	}
-	return rev, err
 }
 
 // Identity returns the scanner of the files that standbys mirror.

@@ -150,6 +150,8 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 		return in.lastVotersAdvice()
 	case blockers.Has(lease.ReasonMaxFailovers):
 		return api.CodeNoFailoverAcknowledge, "", "`relevo history` tells why the master changed so often; when that is mended: `sudo relevo acknowledge`"
+	case blockers.Has(lease.ReasonMayLack) && s.Writes != nil && s.Writes.Do != "":
+		return api.CodeNoFailoverWrites, "", s.Writes.Do
 	case slices.ContainsFunc(s.Standbys, promotable):
 		return api.CodeNoFailoverWait, "", "wait some seconds: `relevo status --watch` shows when that is over"
 	case unready >= 0 && told(s.Standbys[unready].Node):

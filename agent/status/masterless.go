@@ -7,6 +7,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/lease"
 )
 
 // adviseWithoutMaster replaces the advice that only helps, or is only accepted, with a quorum and a master: a standby
@@ -61,6 +62,19 @@ func (in observations) lastResort(s api.Status) string {
 		return ""
 	}
 	return f.LastResort()
+}
+
+// awaitsStorer returns the verdict on a last master that is back and has to wait for another host's disk; nil = there is
+// none, or that host takes over.
+func (in observations) awaitsStorer() *lease.Verdict {
+	f := in.answers[in.view.Arbiter].Forecast
+	if f == nil || f.To != "" || f.Young {
+		return nil
+	}
+	if i := slices.IndexFunc(f.Verdicts, func(v lease.Verdict) bool { return v.Reason == lease.ReasonAwaitsStorer }); i >= 0 {
+		return &f.Verdicts[i]
+	}
+	return nil
 }
 
 // needsData reports whether the next master may need the data on a lost member. `relevo remove` is refused then.

@@ -9,6 +9,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/failover/mastership"
 )
 
 // mastershipProblems adds what is wrong with the voters, the master and a future failover.
@@ -47,9 +48,15 @@ func isChanging(m *api.Master) bool {
 
 // masterProblem tells what is wrong with the master of a cluster with a quorum; nil = it serves, or none is needed.
 func (in observations) masterProblem(s api.Status) *api.Problem {
+	awaiting := in.awaitsStorer()
 	switch m := s.Master; {
 	case s.ServicesOnly:
 		return nil
+	case awaiting != nil:
+		return criticalProblem(api.CodeDataElsewhere, about{Node: awaiting.Node, Other: awaiting.Awaits},
+			awaiting.Node+" does not serve, since it may lack acknowledged writes",
+			awaiting.Why,
+			"switch "+awaiting.Awaits+" on, or get it ready. Only if it is gone for good: "+mastership.ForceAdvice(awaiting.Node))
 	case m == nil && s.Term == 0:
 		return criticalProblem(api.CodeNoMasterYet, about{},
 			"there is no master yet",

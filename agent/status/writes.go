@@ -13,7 +13,7 @@ func writeProblems(out *problemList, s api.Status) {
 		return
 	}
 	if !w.Protected && w.Do != "" {
-		out.warn(api.CodeWritesUnprotected, about{}, "writes are not protected: a failover may lose the last ones", w.Why, w.Do)
+		out.warn(api.CodeWritesUnprotected, about{}, "writes are not protected: only the master has the last ones", w.Why, w.Do)
 	}
 	if !w.Flushed.IsZero() {
 		out.warn(api.CodeFirewallFlushed, about{Node: s.Master.Node},
@@ -38,7 +38,7 @@ func writeFindings(s api.Status) []api.Finding {
 	case s.Writes.Protected:
 		f.What = "each write is confirmed by " + strings.Join(s.Writes.By, " and ") + " before it is acknowledged"
 	case s.Writes.Synchronous:
-		f.What = "a failover may lose the last writes: " + s.Writes.Why
+		f.What = "only the master has the last writes: " + s.Writes.Why
 	default:
 		f.What = "a failover may lose the last writes; so that it loses none, on each candidate " + api.SetSynchronous
 	}

@@ -95,7 +95,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No standby confirms the writes of {{ $labels.instance }}
-          description: "A failover may lose the last writes. `relevo status` says why, and what to do."
+          description: "Only the master has the last writes. `relevo status` says why, and what to do."
 
       - alert: RelevoStandbyNotReady
         expr: relevo_standby_ready == 0

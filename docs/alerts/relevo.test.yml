@@ -203,7 +203,7 @@ tests:
           - exp_labels: {severity: warning, job: relevo, instance: n1}
             exp_annotations:
               summary: "No standby confirms the writes of n1"
-              description: "A failover may lose the last writes. `relevo status` says why, and what to do."
+              description: "Only the master has the last writes. `relevo status` says why, and what to do."
   - interval: 1m
     input_series:
       - {series: 'relevo_standby_ready{job="relevo",instance="n2"}', values: '1 0x15'}

@@ -10,7 +10,7 @@ import (
 )
 
 // LatestRelease is the version that most clusters run.
-const LatestRelease = "0.0.7"
+const LatestRelease = "0.0.8"
 
 // Releases maps released versions to their commits. This version has to work beside each of them, and to read what they
 // stored.
@@ -22,6 +22,7 @@ var Releases = map[string]string{
 	"0.0.5": "92fd7414",
 	"0.0.6": "b757c05c",
 	"0.0.7": "2097766c",
+	"0.0.8": "4cb968b5",
 }
 
 // releaseScript builds the commit $2 in the directory $1, as the version $3 for the architecture $4.

@@ -212,12 +212,13 @@ func TestDamagedKey(t *testing.T) {
 }
 
 // TestConfirmerKilled: the master loses power, and then the agent of its standby is killed. Without the rows in
-// the journal, as with a full /run, the write is lost, and the history says so.
+// the journal, as with a full /run, only the last Lease is lost, and the history says so.
 func TestConfirmerKilled(t *testing.T) {
 	for name, journaled := range map[string]bool{"journaled": true, "not journaled": false} {
 		t.Run(name, func(t *testing.T) {
 			onFiles(t, func(t *testing.T, w *testcluster.World) {
-				last := w.Create()
+				lasting := w.Create()
+				last := w.CreateLease()
 				n2 := w.Host("n2")
 				w.Abruptly(func() {
 					w.Host("n1").Unplug()
@@ -231,8 +232,10 @@ func TestConfirmerKilled(t *testing.T) {
 					w.Until(4*n2.Config.LeaseTTL, "n2 takes over without the wait for a lost master", func() bool { return w.Master() == "n2" })
 				}
 				err := w.Follows("n1", 2).Stores(last)
+				w.Check(n2.Stores(lasting))
 				notes := n2.LastChange().Notes
-				if (err == nil) != journaled || slices.Contains(notes, lease.LosslessNote("n2")) != journaled {
+				note := map[bool]string{true: lease.LosslessNote("n2"), false: lease.LastingNote("n2")}[journaled]
+				if (err == nil) != journaled || !slices.Contains(notes, note) {
 					t.Errorf("%v; the history says %q", err, notes)
 				}
 			})

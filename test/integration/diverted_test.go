@@ -144,9 +144,29 @@ func comesBack(w *testcluster.World, term uint64) {
 	w.Ready("n1", term)
 }
 
+// TestDivertedMasterKeepsItsWrites: by default it stays once a client on it has written more than Leases.
+func TestDivertedMasterKeepsItsWrites(t *testing.T) {
+	for name, lasting := range map[string]bool{"lasting": true, "only Leases": false} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Run(t, "n1 n2 v3", func(_ *testing.T, w *testcluster.World) {
+				foundWithLease(w, 6*time.Second, "v3")
+				n1 := w.Host("n1")
+				divert(n1)
+				if lasting {
+					staysMaster(n1)
+					return
+				}
+				n1.RenewLease()
+				w.Follows("n1", 2)
+			})
+		})
+	}
+}
+
 // TestDivertedMaster: its standby falls behind only by writes that no other host has seen.
 func TestDivertedMaster(t *testing.T) {
 	sweep(t, 1, func(w *testcluster.World, ttl, _ time.Duration) {
+		w.AcceptLostWrites()
 		foundWithLease(w, ttl, "v3")
 		switchTo(w, "n2")
 		n2 := w.Host("n2")
@@ -165,6 +185,7 @@ func TestDivertedMaster(t *testing.T) {
 // divertSuccessor has n2 follow n1 after a power cut, and diverts it some time into its promotion. n1 boots after that, so
 // it has no replica.
 func divertSuccessor(w *testcluster.World, ttl, delay time.Duration) {
+	w.AcceptLostWrites()
 	foundWithLease(w, ttl, "n2")
 	n1, n2 := w.Host("n1"), w.Host("n2")
 	n1.RequestFor(time.Second)
@@ -203,6 +224,7 @@ func staysMaster(h *testcluster.Host) {
 
 // blockPeerPort has clients use the API of n1 for a minute while its standby gets no replica.
 func blockPeerPort(w *testcluster.World) {
+	w.AcceptLostWrites()
 	foundWithLease(w, 6*time.Second, "v3")
 	n1 := w.Host("n1")
 	setFirewall(n1, true)

@@ -49,6 +49,7 @@ func TestRejoinNegativeControls(t *testing.T) {
 	lease.SwitchOff("rejoin")
 	defer lease.SwitchOff("")
 	testcluster.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		w.AcceptLostWrites() // or the standby would wait
 		w.Hosts[0].Adopt(100)
 		w.Start()
 		w.Steady("n1", 1)

@@ -269,7 +269,9 @@ func removalSaved(h *testcluster.Host) string {
 // TestRemovedMaster: a master that was cut off from a paused cluster runs without a deadline. It was
 // removed meanwhile, and ends when it hears of that.
 func TestRemovedMaster(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Run(t, "n1 n2 v3 v4", func(t *testing.T, w *testcluster.World) {
+		w.AcceptLostWrites() // those of the pause
+		w.Found()
 		n1, n2 := w.Host("n1"), w.Host("n2")
 		w.Steady("n1", 1)
 		w.Enrolled(4)

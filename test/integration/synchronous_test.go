@@ -52,7 +52,9 @@ func cutOffWithClient(w *testcluster.World) (next *testcluster.Host, lost []uint
 	n1.RequestFor(time.Second)
 	w.Isolate(n1, true)
 	n1.RequestFor(2 * time.Second)
-	if s := n1.Agent.Synchronous.Writes(); (*testcluster.Gate)(n1).IsShut() && !strings.Contains(s.Why, "answers wait") {
+	var held bool
+	n1.Set(func() { held = len(n1.Unsent) > 1 })
+	if s := n1.Agent.Synchronous.Writes(); held && !strings.Contains(s.Why, "answers wait") {
 		w.T.Errorf("the master that is cut off says %+v", s)
 	}
 	n1.RequestFor(6 * time.Second)
@@ -90,9 +92,6 @@ func TestStandbyDies(t *testing.T) {
 			n1.Request()
 			answersAll(n1, limit)
 			warns(w.Host("v3"), "writes are not protected", "n2 ")
-			if (*testcluster.Gate)(n1).IsShut() {
-				t.Error("the rule is still there")
-			}
 			n2.Crash()
 			n2.Boot()
 			confirmedBy(n1, "n2")
@@ -201,6 +200,9 @@ func TestUnprotected(t *testing.T) {
 			warns(v3, "writes are not protected", c.why)
 			n1.Request()
 			answersAll(n1, time.Second)
+			n1.Set(func() { n1.GateShut = true }) // a saved firewall is loaded
+			n1.Request()
+			answersAll(n1, 10*time.Second)
 			c.set(false)
 		}
 
@@ -210,15 +212,6 @@ func TestUnprotected(t *testing.T) {
 		if !(*testcluster.Gate)(n1).IsShut() {
 			t.Error("the rule is not back")
 		}
-
-		n2.SetSynchronous(false)
-		confirmedBy(n1)
-		w.Until(time.Second, "the rule is gone", func() bool { return !(*testcluster.Gate)(n1).IsShut() })
-		n1.Set(func() { n1.GateShut = true }) // a saved firewall is loaded
-		n1.Request()
-		answersAll(n1, 10*time.Second)
-		n2.SetSynchronous(true)
-		confirmedBy(n1, "n2")
 
 		// In a pause the master needs neither a standby nor a quorum.
 		if _, err := n1.Ask().Do(t.Context(), api.Order{Verb: api.VerbPause, By: "ann"}); err != nil {

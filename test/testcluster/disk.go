@@ -116,6 +116,10 @@ type Disk struct {
 	Refuses error         // a write
 	Hangs   chan struct{} // no write comes back until it is closed; nil = they do
 
+	// Flushed is what the last flush has stored, of the master's datastore or of a standby's replica.
+	Flushed DataState
+	lasting uint64 // the last write that is no Lease
+
 	stateErr   error // of data_dir
 	Unreadable bool  // the datastore
 }

@@ -160,14 +160,19 @@ func (p *filePlane) insert(name string) (revision uint64, err error) {
 }
 
 // Create retries as a client does until a write is acknowledged, and returns the name of its object.
-func (w *World) Create() (name string) {
+func (w *World) Create() (name string) { return w.create("/registry/new/") }
+
+// CreateLease is a [World.Create] that need not last.
+func (w *World) CreateLease() (name string) { return w.create("/registry/leases/kube-system/") }
+
+func (w *World) create(prefix string) (name string) {
 	w.T.Helper()
 	w.Until(5*time.Minute, "a write is acknowledged", func() bool {
 		if w.Master() == "" {
 			return false
 		}
 		m := w.Host(w.Master())
-		name = fmt.Sprint("/registry/new/", w.Now())
+		name = fmt.Sprint(prefix, w.Now())
 		revision, err := m.Files.insert(name)
 		for end := w.Now() + 3*time.Second; w.Now() < end; {
 			if time.Sleep(50 * time.Millisecond); err == nil && HasRow(m.Acknowledged(), revision) {

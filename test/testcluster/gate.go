@@ -40,8 +40,13 @@ type testKernel struct {
 }
 
 // Request writes as a client on this host does, without waiting for the answer.
-func (h *Host) Request() {
-	rev, err := h.Write()
+func (h *Host) Request() { h.request(true) }
+
+// RenewLease is a [Host.Request] that need not last.
+func (h *Host) RenewLease() { h.request(false) }
+
+func (h *Host) request(lasting bool) {
+	rev, err := h.write(lasting)
 	h.Set(func() {
 		switch {
 		case err != nil:
@@ -180,4 +185,11 @@ func (h *Host) SetSynchronous(on bool) {
 	h.Config = &cfg
 	h.Agent.Cluster.Live.Store(&cfg)
 	h.Agent.Synchronous.ApplyConfig()
+}
+
+// AcceptLostWrites sets accept_lost_writes on all hosts. Their agents must not run yet.
+func (w *World) AcceptLostWrites() {
+	for _, h := range w.Hosts {
+		h.Config.AcceptLostWrites = true
+	}
 }

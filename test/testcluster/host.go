@@ -307,7 +307,9 @@ func (h *Host) Adopt(revision uint64) {
 }
 
 // Write stores a row as a client does. It fails unless the control plane runs.
-func (h *Host) Write() (uint64, error) {
+func (h *Host) Write() (uint64, error) { return h.write(true) }
+
+func (h *Host) write(lasting bool) (uint64, error) {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
 	if h.off || !h.running {
@@ -315,6 +317,9 @@ func (h *Host) Write() (uint64, error) {
 	}
 	rev := h.OwnData.Last() + 1
 	h.OwnData.Rows = append(slices.Clip(h.OwnData.Rows), rev)
+	if lasting {
+		h.lasting = rev
+	}
 	return rev, nil
 }
 
@@ -350,7 +355,7 @@ func (h *Host) IgnoreStops() {
 func (h *Host) fakes(hc host.Config) (*host.Host, error) {
 	host := &host.Host{
 		ControlPlane: (*testPlane)(h), Data: (*testData)(h), API: (*testAPI)(h), LeaseFile: (*testLeaseFile)(h), LeaseWatch: (*testWatch)(h),
-		Address: testAddress{h}, Follower: &testFollower{h, hc, make(chan struct{}, 1)}, Source: &testSource{h, hc}, Copy: &testCopy{h, hc}, Kubernetes: h.World.Kubernetes, Rehearser: testRehearsal{h},
+		Address: testAddress{h}, Follower: &testFollower{h, hc, make(chan struct{}, 1)}, Source: &testSource{h: h, hc: hc}, Copy: &testCopy{h, hc}, Kubernetes: h.World.Kubernetes, Rehearser: testRehearsal{h},
 		Kept: (*testKept)(h), Gate: (*Gate)(h), KernelFence: (*Fence)(h), Clients: (*testClients)(h), Refuse: h.World.refuse,
 		Prepare: func(context.Context) error { return nil },
 		UnitFiles: func(context.Context) []peer.UnitFiles {

@@ -29,6 +29,20 @@ const (
 type testSource struct {
 	h  *Host
 	hc host.Config
+
+	awaited chan struct{} // closed when an answer waits for the stream; guarded by h.Mu
+}
+
+// awaitBeat returns after a beat, or sooner if an answer waits.
+func (s *testSource) awaitBeat(ctx context.Context) error {
+	s.h.Mu.Lock()
+	if s.awaited == nil {
+		s.awaited = make(chan struct{})
+	}
+	awaited := s.awaited
+	s.h.Mu.Unlock()
+	wait.ForOr(ctx, replicaBeat, awaited)
+	return ctx.Err()
 }
 
 func (s *testSource) read(ctx context.Context) (_ DataState, status int) {
@@ -55,7 +69,7 @@ func (s *testSource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			json.NewEncoder(w).Encode(d)
 		}
 		sent = d
-		if r.URL.Path != pathStream || http.NewResponseController(w).Flush() != nil || Spend(r.Context(), replicaBeat) != nil {
+		if r.URL.Path != pathStream || http.NewResponseController(w).Flush() != nil || s.awaitBeat(r.Context()) != nil {
 			return
 		}
 	}
@@ -88,6 +102,9 @@ func (f *testFollower) store(d DataState) {
 		f.h.run++
 	}
 	f.h.CopyData = d
+	if f.h.Hangs == nil && f.h.Refuses == nil {
+		f.h.Flushed = d
+	}
 	f.h.Fresh = f.h.World.Now()
 	wait.Wake(f.confirms)
 }
@@ -129,20 +146,36 @@ func (f *testFollower) Position() replica.Position {
 	p := replica.Position{Revision: rev, HeadRevision: rev, FreshAt: f.h.Fresh, Complete: len(f.h.CopyData.Rows) > 0, Term: f.h.CopyData.Term, Run: f.h.run}
 	if f.h.Fresh > 0 {
 		p.Confirmed = rev
+		p.Stored = int64(f.h.Flushed.Last())
 	}
 	return p
 }
 
 func (f *testFollower) Confirms() <-chan struct{} { return f.confirms }
 
-func (s *testSource) Revision(context.Context) (int64, error) {
+func (s *testSource) Flush() error {
+	d := (*testData)(s.h)
+	d.awaitDisk()
+	data := s.h.Data()
+	if err := d.TryWrite(context.Background()); err != nil {
+		return err
+	}
+	s.h.Set(func() { s.h.Flushed = data })
+	return nil
+}
+
+func (s *testSource) Revision(context.Context) (head, lasting int64, err error) {
 	s.h.Mu.Lock()
 	defer s.h.Mu.Unlock()
 	if s.h.off {
-		return 0, ErrOff
+		return 0, 0, ErrOff
 	}
 	if s.h.Unreadable {
-		return 0, errors.New("disk I/O error")
+		return 0, 0, errors.New("disk I/O error")
 	}
-	return int64(s.h.OwnData.Last()), nil
+	if s.awaited != nil {
+		close(s.awaited)
+		s.awaited = nil
+	}
+	return int64(s.h.OwnData.Last()), int64(min(s.h.lasting, s.h.OwnData.Last())), nil
 }

@@ -42,7 +42,7 @@ func (s *Supervisor) AskConfirmers(ctx context.Context, action lease.AskConfirme
 // change of the set is in flight, and returns the ID of the committed set.
 func (s *Supervisor) handleConfirmers(ctx context.Context, from string, in confirmersRequest) (recorded lease.Recorded, err error) {
 	c := s.controller
-	for _, m := range in.Set.Members {
+	for _, m := range in.Set.All() {
 		if err := peer.ValidNode(m.Node); err != nil {
 			return recorded, err
 		}

@@ -101,6 +101,7 @@ type controllerConfig struct {
 	// masterTrouble returns what is wrong with this master, how long that has lasted, and how long it is tolerated.
 	masterTrouble    func() (why string, lasts, grace time.Duration)
 	writesStalledFor func() time.Duration
+	isSynchronous    func() bool
 
 	// These come from the packages cluster, readiness and drain; see [New].
 	mayRequestLease func() bool
@@ -286,7 +287,7 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 			c.stepHolder(ctx, now, ev)
 			c.promotePending()
 		}
-	case lease.Acked, lease.Pledged, lease.Promoted, lease.Units, lease.StepDown, lease.ArbiterKnown, lease.NotRenewed:
+	case lease.Acked, lease.Pledged, lease.Promoted, lease.Units, lease.StepDown, lease.ArbiterKnown, lease.NotRenewed, lease.Answering:
 		if c.host != nil {
 			if a, ok := ev.(lease.Acked); ok {
 				c.lateness.record(now, a, c.quorum.RaftTerm(), c.timings.Renew())

@@ -59,6 +59,7 @@ func testConfig(t *testing.T, node string) controllerConfig {
 		timeOfDay:        time.Now,
 		node:             node,
 		timings:          lease.Timings{TTL: 6 * time.Second},
+		isSynchronous:    func() bool { return false },
 		policy:           lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: 2},
 		clock:            func() lease.Time { return time.Minute },
 		log:              log,

@@ -45,7 +45,7 @@ func (c *controller) startFailover(request api.Order, done *api.Done) error {
 	default:
 		done.Text = fmt.Sprintf("%s is being promoted; %s", judgement.To, lease.NoteOf(judgement.Notes, judgement.To))
 	}
-	if !judgement.Lossless {
+	if !judgement.Lasting {
 		done.Text += "; writes that its replica lacks are lost"
 	}
 	return nil
@@ -74,7 +74,13 @@ func (c *controller) checkFailoverAllowed(now lease.Time) error {
 func failoverRefusal(judgement lease.Judgement) error {
 	f := Forecast{Verdicts: judgement.Verdicts}
 	advice := "`relevo status` shows what each standby needs; --force with --to skips readiness, lag, the flap limit and the number of voters"
-	if node := cmp.Or(f.LastResort(), judgement.To); node != "" {
+	node := cmp.Or(f.LastResort(), judgement.To)
+	for _, v := range judgement.Verdicts {
+		if v.Reason == lease.ReasonAwaitsStorer {
+			node = cmp.Or(node, v.Node)
+		}
+	}
+	if node != "" {
 		advice = ForceAdvice(node)
 	}
 	return fmt.Errorf("nobody can be promoted: %s; %s", strings.Join(judgement.Why, "; "), advice)

@@ -58,7 +58,7 @@ func (f *Forecast) LastResort() string {
 		}
 	}
 	switch newest.Reason {
-	case lease.ReasonLag, lease.ReasonOutOfSync, lease.ReasonOldTerm, lease.ReasonStalled, lease.ReasonNever:
+	case lease.ReasonLag, lease.ReasonOutOfSync, lease.ReasonOldTerm, lease.ReasonStalled, lease.ReasonNever, lease.ReasonMayLack:
 		return newest.Node
 	}
 	return ""

@@ -173,6 +173,7 @@ func New(c Config) *Supervisor {
 		fenceLimit:       s.fenceLimit,
 		masterTrouble:    s.masterTrouble,
 		writesStalledFor: s.writesStalledFor,
+		isSynchronous:    func() bool { return c.Cluster.Live.Load().IsSynchronous() },
 		disks:            c.Cluster,
 		mayRequestLease:  c.Cluster.BootChecked.Load,
 		members:          func() []gossip.Member { return c.Cluster.Pool.Members() },
@@ -188,6 +189,7 @@ func New(c Config) *Supervisor {
 
 func (s *Supervisor) newExecutor(t *takeover.Takeover) *executor {
 	t.HasSuccessor = s.hasSuccessor
+	t.OnInstalled = func(ctx context.Context) { s.Post(ctx, lease.Tick{}) } // for onPhase, so that the gate shuts before the API starts
 	return newExecutor(executorConfig{
 		takeover:          t,
 		follower:          s.host.Follower,

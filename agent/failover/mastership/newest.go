@@ -41,6 +41,11 @@ func (d *dataCheck) abort() {
 
 // promoteIfNewest has the executor promote this host, or gives the term to a host with newer or undamaged data.
 func (c *controller) promoteIfNewest(term uint64, useOwnDatastore bool) {
+	if !useOwnDatastore && c.forfeits(term) {
+		const why = "it has restarted since it was chosen, and its disk may lack the last writes"
+		c.backgroundCalls.Go(func() { c.post(c.runCtx, lease.StepDown{Term: term, Why: why, Automatic: true}) })
+		return
+	}
 	if c.dataCheck.due.Load() {
 		c.comparer.ForgetDamage()
 	}
@@ -58,6 +63,14 @@ func (c *controller) promoteIfNewest(term uint64, useOwnDatastore bool) {
 		defer cancel()
 		c.compareAndPromote(ctx, term, useOwnDatastore, patience)
 	})
+}
+
+// forfeits reports whether term was given to an earlier agent of this host, for a replica that may not have outlasted
+// it. A person's choice stands.
+func (c *controller) forfeits(term uint64) bool {
+	history := c.quorum.State().History
+	chosen := len(history) > 0 && history[len(history)-1].By != ""
+	return c.missedTerm == term && !chosen && c.isSynchronous() && c.fact.ForfeitsTerm(c.arbiter.Policy())
 }
 
 // compareAndPromote checks this host's data for damage and compares it with that of the other candidates, waiting up to

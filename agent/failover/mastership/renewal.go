@@ -18,11 +18,12 @@ const PathRenew = "/v1/lease/renew"
 // RenewRequest asks the arbiter to renew a lease. The sender's name is not in it: that comes from the certificate of
 // the connection.
 type RenewRequest struct {
-	Term    uint64        `json:"term"`
-	Epoch   uint64        `json:"epoch"`
-	Serving bool          `json:"serving"`
-	Machine uint64        `json:"machine"` // identifies the sender's hardware
-	TTL     time.Duration `json:"ttl"`     // for how long the sender counts its lease
+	Term        uint64        `json:"term"`
+	Epoch       uint64        `json:"epoch"`
+	Serving     bool          `json:"serving"`
+	Synchronous bool          `json:"synchronous,omitempty"` // see [lease.Renewal]
+	Machine     uint64        `json:"machine"`               // identifies the sender's hardware
+	TTL         time.Duration `json:"ttl"`                   // for how long the sender counts its lease
 	// Trouble says what is wrong with the master, TroubleFor how long that has lasted, and Grace how long it is
 	// tolerated; 0 = for ever.
 	Trouble    string        `json:"trouble,omitempty"`
@@ -117,21 +118,22 @@ func (c *controller) handleRenewal(ctx context.Context, from string, in RenewReq
 // event converts the request into an event for the arbiter's state machine, whose answer carries id. from is the sender.
 func (r RenewRequest) event(id uint64, from string) lease.Renewal {
 	return lease.Renewal{
-		ID:         id,
-		From:       from,
-		Term:       r.Term,
-		Epoch:      r.Epoch,
-		Serving:    r.Serving,
-		Machine:    r.Machine,
-		TTL:        r.TTL,
-		Trouble:    r.Trouble,
-		TroubleFor: r.TroubleFor,
-		Grace:      r.Grace,
-		Leaving:    r.Leaving,
-		WentDown:   r.WentDown,
-		Restarts:   r.Restarts,
-		DiskFailed: r.DiskFailed,
-		StalledFor: r.StalledFor,
+		ID:          id,
+		From:        from,
+		Term:        r.Term,
+		Epoch:       r.Epoch,
+		Serving:     r.Serving,
+		Synchronous: r.Synchronous,
+		Machine:     r.Machine,
+		TTL:         r.TTL,
+		Trouble:     r.Trouble,
+		TroubleFor:  r.TroubleFor,
+		Grace:       r.Grace,
+		Leaving:     r.Leaving,
+		WentDown:    r.WentDown,
+		Restarts:    r.Restarts,
+		DiskFailed:  r.DiskFailed,
+		StalledFor:  r.StalledFor,
 	}
 }
 
@@ -185,20 +187,21 @@ func (c *controller) sendRenewal(ctx context.Context, action lease.SendRenewal) 
 // newRenewRequest builds a renewal, with what the arbiter has to know of this host's health.
 func (c *controller) newRenewRequest(action lease.SendRenewal) RenewRequest {
 	req := RenewRequest{
-		Machine:  c.machine,
-		Term:     action.Term,
-		Epoch:    action.Epoch,
-		TTL:      c.timings.TTL,
-		Serving:  c.holder.Phase() == lease.Master,
-		Leaving:  c.holder.Leaving(),
-		WentDown: c.wentDown,
-		Restarts: c.restartAnnounced && c.holder.MayStart() && c.isFenced(),
+		Machine:     c.machine,
+		Term:        action.Term,
+		Epoch:       action.Epoch,
+		TTL:         c.timings.TTL,
+		Serving:     c.holder.Serving(),
+		Synchronous: c.isSynchronous(),
+		Leaving:     c.holder.Leaving(),
+		WentDown:    c.wentDown,
+		Restarts:    c.restartAnnounced && c.holder.MayStart() && c.isFenced(),
 	}
 	if failure := c.disks.DiskFailure(); failure != nil {
 		req.DiskFailed = true
 		req.Diskless = failure.State
 	}
-	if req.Serving || req.DiskFailed {
+	if c.holder.Phase() == lease.Master || req.DiskFailed {
 		req.StalledFor = c.writesStalledFor()
 		req.Trouble, req.TroubleFor, req.Grace = c.masterTrouble()
 	}

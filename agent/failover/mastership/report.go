@@ -30,6 +30,7 @@ func (c *controller) reportAfterAck(now lease.Time) {
 // ownReport returns whether this candidate could take over, and how new its replica is.
 func (c *controller) ownReport(now lease.Time) lease.CandidateReport {
 	report := c.candidateReport(now, c.holder.Phase(), c.holder.Active())
+	report.WentDown = c.wentDown
 	if why := c.holder.Leaving(); why != "" && c.holder.Term() == c.fact.Term {
 		report.Leaving = why
 		report.LeavingTerm = c.fact.Term

@@ -35,7 +35,7 @@ func (s *Supervisor) HolderMissed() <-chan struct{} { return s.controller.holder
 
 // Policy returns the limits that the configuration sets to the arbiter.
 func Policy(c *config.Config) lease.Policy {
-	return lease.Policy{MaxLag: c.MaxLag, MaxFailovers: c.MaxFailovers, Fence: len(c.Fence.Command) > 0}
+	return lease.Policy{MaxLag: c.MaxLag, MaxFailovers: c.MaxFailovers, Fence: len(c.Fence.Command) > 0, AcceptLostWrites: c.AcceptLostWrites}
 }
 
 // SetPolicy gives the arbiter other limits. It fails if ctx ends before the controller's loop takes the call.
@@ -55,6 +55,8 @@ func (s *Supervisor) onPhase(phase lease.Phase, duty lease.Duty) {
 	case !duty.Runs: // somebody may replace the datastore while it is stopped
 		s.controller.dataCheck.due.Store(true)
 	}
+	// Nobody could follow the first master, and its control plane may have run before it had a term.
+	duty.Installed = served != 0 && s.controller.fact.ServedTerm != 0
 	s.cluster.SetPhase(phase, served)
 	s.cluster.SetDuty(duty)
 	s.timeHandOver(phase)

@@ -29,6 +29,8 @@ var remedies = []struct {
 	{lease.ReasonStale, false, "switch the last master on, or repair the network between the two: the replica then catches up by itself"},
 	{lease.ReasonOutOfSync, false, "the last master has data that this replica lacks: switch it on if it is off; " +
 		"if it runs, `journalctl -u relevo` shows why the replica does not catch up"},
+	{lease.ReasonMayLack, false, "switch the last master on, which has these writes"},
+	{lease.ReasonAwaitsStorer, false, "switch that host on, or get it ready: it then takes over"},
 	{lease.ReasonOutdated, true, "wait: it becomes a standby when the host with the newer data serves"},
 	{lease.ReasonNoCandidate, true, "wait a minute after it has joined; if it stays so, `sudo systemctl restart relevo`"},
 	{lease.ReasonUnheard, false, "check its network: the arbiter must reach it, and it the arbiter"},

@@ -56,6 +56,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	live := c.cluster.Live.Load().Candidate
 	report.Priority = live.Priority
 	report.NeverPromote = live.Never
+	report.Asynchronous = !live.Replica.Synchronous
 	report.Reason, report.Why = s.notReady()
 	report.Ready = report.Why == ""
 	if !s.ownData && c.couldResume(now, s) {

@@ -17,25 +17,42 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// PathConfirm is the path of a long-lived call from a standby to the master. The standby streams its confirmations in
+// PathStore is the path of a long-lived call from a standby to the master. The standby streams its confirmations in
 // the request body, since a call for each write would cost more than the write.
 //
-// A message is the standby's run (replica.Position.Run) and the revision that it confirms, of eight bytes each. The
-// revision withdrawn ends the stream: the master answers when it no longer waits for this standby, or after leaveLimit.
+// A message has Run, Confirmed and Stored of the standby's replica.Position, of eight bytes each. Confirmed is withdrawn
+// at the end of the stream: the master answers when it no longer waits for this standby, or after leaveLimit.
+const PathStore = "/v1/synchronous/store"
+
+// PathConfirm is the same call as release 8 has it. Its messages lack Stored.
 const PathConfirm = "/v1/synchronous/confirm"
 
 const (
-	messageSize = 16
+	messageSize = 24
 	withdrawn   = -1
 	maxMessages = peer.MaxBody/messageSize - 1 // per call; the standby then opens a new one
 )
 
-// Register mounts the call at PathConfirm.
-func (g *Guard) Register(mux *rpc.Mux) { mux.Serve(PathConfirm, http.HandlerFunc(g.serveConfirm)) }
+// sizeAt returns the size of the messages at a path.
+func sizeAt(path string) int {
+	if path == PathConfirm {
+		return 16
+	}
+	return messageSize
+}
+
+// Register mounts the call.
+func (g *Guard) Register(mux *rpc.Mux) {
+	mux.Serve(PathStore, http.HandlerFunc(g.serveConfirm))
+	mux.Serve(PathConfirm, http.HandlerFunc(g.serveConfirm))
+}
 
 // serveConfirm reads the stream of one standby's confirmations, on the master, and gives each to [lease.Gate].
 // Only the newest call of a standby counts, and only while this host runs the term that the call names.
 func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
+	if r.ContentLength == 0 { // see choosePath
+		return
+	}
 	from := peer.NodeOf(r)
 	term, err := strconv.ParseUint(r.URL.Query().Get("term"), 10, 64)
 	refuse := func(why string) {
@@ -46,6 +63,7 @@ func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
 		refuse("only a candidate confirms, for a term")
 		return
 	}
+	machine, _ := strconv.ParseUint(r.URL.Query().Get("machine"), 10, 64) // without one the standby is no storer
 	g.mu.Lock()
 	g.callCounts[from]++
 	call := g.callCounts[from]
@@ -63,7 +81,7 @@ func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
 	}
 	message := make([]byte, messageSize)
 	for {
-		_, err := io.ReadFull(r.Body, message)
+		_, err := io.ReadFull(r.Body, message[:sizeAt(r.URL.Path)])
 		if err == io.EOF {
 			return
 		}
@@ -75,6 +93,9 @@ func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
 		revision := int64(binary.BigEndian.Uint64(message[8:]))
 		if revision < 0 { // withdrawn
 			break
+		}
+		if machine != 0 { // first, so that one change of the set records all roles
+			deliver(lease.Stored{Confirmer: lease.Confirmer{Node: from, Run: machine}, Revision: int64(binary.BigEndian.Uint64(message[16:]))})
 		}
 		if !deliver(lease.Offered{Confirmer: confirmer, Revision: revision}) {
 			refuse(fmt.Sprintf("%s does not serve term %d", g.cluster.Config.Node, term))
@@ -144,8 +165,12 @@ func (g *Guard) confirmTo(ctx context.Context, master string, term uint64) error
 	defer g.update(func() { g.confirming = false })
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	path, err := g.choosePath(ctx, master)
+	if err != nil {
+		return err
+	}
 	body, bodyWriter := io.Pipe()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, PathConfirm+"?term="+strconv.FormatUint(term, 10), body)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("%s?term=%d&machine=%d", path, term, g.cluster.Machine), body)
 	if err != nil {
 		return err
 	}
@@ -170,10 +195,30 @@ func (g *Guard) confirmTo(ctx context.Context, master string, term uint64) error
 		cancel()
 		bodyWriter.CloseWithError(ctx.Err())
 	}()
-	g.sendConfirmations(ctx, bodyWriter, term)
+	g.sendConfirmations(ctx, bodyWriter, term, sizeAt(path))
 	bodyWriter.CloseWithError(ctx.Err())
 	<-watched
 	return <-answered
+}
+
+// choosePath finds out whether master knows PathStore. It asks without a body: a server that does not know a path reads
+// the body before it says so, and that of a stream would not end.
+func (g *Guard) choosePath(ctx context.Context, master string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, g.cluster.Patience())
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, PathStore, nil)
+	if err != nil {
+		return "", err
+	}
+	resp, err := g.cluster.Port.Do(master, req)
+	if err != nil {
+		return "", err
+	}
+	resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return PathConfirm, nil
+	}
+	return PathStore, nil
 }
 
 // awaitOtherTerm returns when the agreed term is not term, or ctx ends.
@@ -192,7 +237,7 @@ func (g *Guard) awaitOtherTerm(ctx context.Context, term uint64) {
 
 // sendConfirmations writes a message to w whenever the replica has advanced in term. It returns after maxMessages, after
 // a failed write, or after the message that withdraws this standby.
-func (g *Guard) sendConfirmations(ctx context.Context, w io.Writer, term uint64) {
+func (g *Guard) sendConfirmations(ctx context.Context, w io.Writer, term uint64, size int) {
 	var last [messageSize]byte
 	for sent := 0; sent < maxMessages && ctx.Err() == nil; {
 		pos := g.host.Follower.Position()
@@ -202,12 +247,14 @@ func (g *Guard) sendConfirmations(ctx context.Context, w io.Writer, term uint64)
 			pos.Confirmed = withdrawn
 		case pos.Term != term: // the replica follows another term
 			pos.Confirmed = 0
+			pos.Stored = 0
 		}
 		var message [messageSize]byte
 		binary.BigEndian.PutUint64(message[:], pos.Run)
 		binary.BigEndian.PutUint64(message[8:], uint64(pos.Confirmed))
+		binary.BigEndian.PutUint64(message[16:], uint64(pos.Stored))
 		if message != last {
-			if _, err := w.Write(message[:]); err != nil || !canConfirm {
+			if _, err := w.Write(message[:size]); err != nil || !canConfirm {
 				return
 			}
 			last = message

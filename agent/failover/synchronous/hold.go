@@ -14,7 +14,10 @@ import (
 
 // readLimit is how long held answers wait for the datastore's revision before the gate counts as broken. It is long: a
 // busy SD card stops etcd for many seconds. All writes wait then anyway, and it is the worst moment to serve unprotected.
-const readLimit = 25 * time.Second
+const readLimit = lease.StoreLimit
+
+// startPatience is how long the first answer of a starting API waits for a datastore that has never been read.
+const startPatience = 3 * time.Second
 
 // runRuleActions carries out the queued [lease.Shut] and [lease.Open] actions in their order, until ctx ends.
 func (g *Guard) runRuleActions(ctx context.Context) {
@@ -73,8 +76,10 @@ func (g *Guard) shutGate(ctx context.Context, readers *sync.WaitGroup, shutID ui
 	g.queue = queue
 	g.mu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
+	flusher := newFlusher(g)
+	readers.Go(func() { flusher.run(ctx) })
 	readers.Go(func() {
-		if err := g.readQueue(ctx, queue, shutID); ctx.Err() == nil {
+		if err := g.readQueue(ctx, queue, flusher, shutID); ctx.Err() == nil {
 			g.reportBroken(shutID, err)
 		}
 	})
@@ -93,37 +98,63 @@ func (g *Guard) shutGate(ctx context.Context, readers *sync.WaitGroup, shutID ui
 
 // readQueue reports to [lease.Gate] which revision the datastore had after each batch of held packets. It returns why it
 // cannot go on. A disk that hangs may block it, so closing the queue does not wait for it; only the agent's end does.
-func (g *Guard) readQueue(ctx context.Context, queue gate.Queue, shutID uint64) error {
+func (g *Guard) readQueue(ctx context.Context, queue gate.Queue, flusher *flusher, shutID uint64) error {
 	slow := time.AfterFunc(readLimit, func() {
 		g.reportBroken(shutID, fmt.Errorf("the datastore did not tell its revision within %v", readLimit))
 	})
 	defer slow.Stop()
-	var packet uint32 // the newest that is held
-	newlyShut := true // the rule has just been installed, or put back after a flush
+	var packet uint32          // the newest that is held; 0 = none
+	var patience time.Duration // with a datastore that cannot be read
+	newlyShut := true          // the rule has just been installed, or put back after a flush
 	for {
 		slow.Reset(readLimit)
-		rev, err := g.host.Source.Revision(ctx)
+		held, err := g.readRevision(ctx, packet, patience)
 		slow.Stop()
-		if err != nil {
+		switch {
+		case err == nil:
+			g.reportHeld(ctx, held, newlyShut, shutID)
+			flusher.want(held, newlyShut)
+			newlyShut = false
+			patience = readLimit
+		case patience == 0 && !g.cluster.Duty().Serves: // the datastore may not have started yet
+			patience = startPatience
+		default:
 			return fmt.Errorf("the datastore does not tell its revision: %w", err)
 		}
-		g.mu.Lock()
-		switch {
-		case ctx.Err() != nil:
-		case newlyShut:
-			g.observed.broken = nil
-			g.stepLocked(lease.IsShut{N: shutID, Revision: rev})
-		default:
-			g.stepLocked(lease.Held{Packet: packet, Revision: rev})
-		}
-		g.mu.Unlock()
 		packet, err = queue.Next(ctx)
-		newlyShut = errors.Is(err, gate.ErrFlushed)
-		if newlyShut {
+		if errors.Is(err, gate.ErrFlushed) {
+			newlyShut = true
 			g.recordFlush()
 		} else if err != nil {
 			return fmt.Errorf("the packet queue broke: %w", err)
 		}
+	}
+}
+
+// readRevision returns the revisions that the packets up to packet have to wait for. It repeats a failed read for patience.
+func (g *Guard) readRevision(ctx context.Context, packet uint32, patience time.Duration) (lease.Held, error) {
+	retry := wait.Backoff{First: 10 * time.Millisecond, Longest: 500 * time.Millisecond}
+	for deadline := g.cluster.Clock() + patience; ; {
+		head, lasting, err := g.host.Source.Revision(ctx)
+		if err == nil || g.cluster.Clock() >= deadline || !wait.For(ctx, retry.Next()) {
+			return lease.Held{Packet: packet, Revision: head, Lasting: lasting}, err
+		}
+	}
+}
+
+// reportHeld gives the result of readRevision to [lease.Gate], unless its queue has been closed.
+func (g *Guard) reportHeld(ctx context.Context, held lease.Held, newlyShut bool, shutID uint64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if ctx.Err() != nil {
+		return
+	}
+	if newlyShut {
+		g.observed.broken = nil
+		g.stepLocked(lease.IsShut{N: shutID, Revision: held.Revision})
+	}
+	if held.Packet != 0 {
+		g.stepLocked(held)
 	}
 }
 

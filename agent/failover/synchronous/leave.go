@@ -53,7 +53,7 @@ func (g *Guard) awaitSuccessor(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lease.DrainLimit)
 	defer cancel()
-	head, err := g.host.Source.Revision(ctx)
+	head, _, err := g.host.Source.Revision(ctx)
 	if err != nil {
 		return fmt.Errorf("read the revision of the datastore: %w", err)
 	}

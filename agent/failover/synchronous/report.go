@@ -18,6 +18,7 @@ type observed struct {
 	confirmers []string
 	late       map[string]lease.Time // when each standby was late last
 	broken     error                 // why answers cannot be held
+	unstored   bool                  // see [lease.Gate.Unstored]
 	olderVoter string                // see Guard.olderVoter
 	flushes    int                   // how often another program has flushed the firewall
 	flushedAt  lease.Time
@@ -47,6 +48,24 @@ func (g *Guard) recordConfirmers() {
 	}
 }
 
+// recordLate records and logs that a standby leaves the set. The caller holds the lock.
+func (g *Guard) recordLate(node string, now lease.Time) {
+	if g.observed.late[node] != now { // it may lose two roles at once
+		g.cluster.Log.Warn("a standby has not confirmed a write in time, and is taken out of the set", "node", node, "within", lease.ConfirmWithin)
+	}
+	g.observed.late[node] = now
+}
+
+// recordUnstored logs when writes begin to pass without a disk. The caller holds the lock.
+func (g *Guard) recordUnstored() {
+	if g.machine.Unstored() && !g.observed.unstored {
+		g.cluster.Log.Error(unstoredWhy + ": the API answers without waiting for that")
+	}
+	g.observed.unstored = g.machine.Unstored()
+}
+
+var unstoredWhy = fmt.Sprintf("the datastore's or the voters' disks have not stored a write within %v", lease.StoreLimit)
+
 // Writes reports whether the writes of this master would outlive it, and if not, why; nil = this host is not the master.
 func (g *Guard) Writes() *api.Writes {
 	if g.host == nil || g.cluster.Phase() != lease.Master {
@@ -60,7 +79,14 @@ func (g *Guard) Writes() *api.Writes {
 	if ago := g.cluster.Clock() - o.flushedAt; o.flushes > 0 && ago < flushReportPeriod {
 		writes.Flushed = g.cluster.Now().Add(-ago)
 	}
+	if g.machine != nil {
+		writes.Stored = slices.Sorted(slices.Values(g.machine.Storers()))
+	}
 	switch {
+	case o.unstored:
+		writes.Protected = false
+		writes.Why = unstoredWhy + ", so a power cut may lose the last ones"
+		writes.Do = "`relevo health` and `journalctl -k` show which disk is busy or fails; this ends when it answers"
 	case writes.Protected:
 	case !writes.Synchronous:
 		writes.Why = "replication is not synchronous"

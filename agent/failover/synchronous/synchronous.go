@@ -1,8 +1,9 @@
 // Package synchronous makes replication synchronous: an answer of the API leaves the master only when the standbys have
-// the revision that the datastore had then. It carries out what [lease.Gate] decides.
+// the revision that the datastore had then, and lasting writes are on disk. It carries out what [lease.Gate] decides.
 //
 //	API ──▶ kernel holds the packet ──▶ hold.go reads the revision ──▶ Gate ──▶ the packet passes
-//	datastore ──▶ stream ──▶ standby's memory ──▶ confirm.go ─────────▶ Gate
+//	datastore ──▶ stream ──▶ standby's memory and disk ──▶ confirm.go ─▶ Gate
+//	datastore ──▶ flush.go ──▶ the master's disk ──────────────────────▶ Gate
 //
 // The gate is "shut" while a firewall rule in the kernel holds the API's packets in a queue, and "open" without the
 // rule. The confirmers are the standbys that the packets wait for. This package changes the rule through package
@@ -12,10 +13,12 @@ package synchronous
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/events/timeline"
@@ -41,6 +44,7 @@ type Guard struct {
 	reoffer           chan struct{} // wakes runConfirmer likewise
 	ruleActionAdded   chan struct{} // ruleActions has grown
 	confirmerRequests chan lease.AskConfirmers
+	announcements     chan lease.Announce
 	timer             *time.Timer
 	leaving           atomic.Bool // the agent is about to end
 
@@ -70,6 +74,7 @@ func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readin
 		reoffer:           make(chan struct{}, 1),
 		ruleActionAdded:   make(chan struct{}, 1),
 		confirmerRequests: make(chan lease.AskConfirmers, 1),
+		announcements:     make(chan lease.Announce, 1),
 		timer:             time.NewTimer(lease.Forever),
 		wakeAt:            lease.Forever,
 		callCounts:        map[string]int{},
@@ -81,10 +86,7 @@ func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readin
 }
 
 // isEnabled reports whether this host is configured for synchronous replication.
-func (g *Guard) isEnabled() bool {
-	c := g.cluster.Live.Load().Candidate
-	return c != nil && c.Replica.Synchronous
-}
+func (g *Guard) isEnabled() bool { return g.cluster.Live.Load().IsSynchronous() }
 
 // ApplyConfig applies the current configuration: it gossips whether this host confirms writes, and wakes the Guard's loops.
 func (g *Guard) ApplyConfig() {
@@ -118,6 +120,8 @@ func (g *Guard) Run(ctx context.Context) error {
 			g.applyDuty(shutAtStart)
 		case a := <-g.confirmerRequests:
 			wg.Go(func() { g.requestConfirmers(ctx, a) })
+		case a := <-g.announcements:
+			g.mastership.Post(ctx, lease.Answering(a))
 		case <-g.timer.C:
 			g.mu.Lock()
 			g.wakeAt = lease.Forever
@@ -138,8 +142,10 @@ func (g *Guard) applyDuty(shutAtStart bool) {
 	duty.Wanted = duty.Runs && g.isEnabled() && !g.leaving.Load()
 	var olderVoter string
 	if duty.Wanted {
-		olderVoter = g.olderVoter()
+		members := g.cluster.Pool.Members()
+		olderVoter = g.olderVoter(members)
 		duty.Wanted = olderVoter == ""
+		duty.Expects = slices.ContainsFunc(members, g.isExpected)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -164,13 +170,25 @@ func (g *Guard) applyDuty(shutAtStart bool) {
 const sweepInterval = 5 * time.Second
 
 // olderVoter returns a voter that would promote any standby, since its release knows no confirmers; "" = there is none.
-func (g *Guard) olderVoter() string {
-	for _, m := range g.cluster.Pool.Members() {
+func (g *Guard) olderVoter(members []gossip.Member) string {
+	for _, m := range members {
 		if m.Status == gossip.Alive && m.Tags[cluster.TagConfirms] == "" && g.cluster.IsVoter(m.Node) {
 			return m.Node
 		}
 	}
 	return ""
+}
+
+// isExpected reports whether a member is a standby that should confirm the writes of a new term within seconds.
+func (g *Guard) isExpected(m gossip.Member) bool {
+	confirms := m.Status == gossip.Alive && m.Tags[cluster.TagCandidate] != "" && m.Tags[cluster.TagConfirms] == cluster.ConfirmsOn
+	if !confirms || m.Node == g.cluster.Config.Node || cluster.DiskFailed(m) || g.cluster.ExcusedAbsence(m).OutlastsRestart() {
+		return false
+	}
+	if history := g.cluster.Quorum.State().History; len(history) > 0 && history[len(history)-1].Previous == m.Node {
+		return history[len(history)-1].Released // gossip takes a lost master for alive for some seconds more
+	}
+	return api.CopyAge(m.Tags[cluster.TagReplicaAge]) != api.CopyStale || slices.Contains(g.cluster.Quorum.State().InSync, m.Node)
 }
 
 func (g *Guard) step(ev lease.Event) {
@@ -200,13 +218,17 @@ func (g *Guard) stepLocked(ev lease.Event) {
 			case g.confirmerRequests <- a:
 			default: // a request is queued already; lease.Gate will ask again
 			}
+		case lease.Announce:
+			select {
+			case g.announcements <- a:
+			default: // only a Run that has ended leaves one there
+			}
 		case lease.Late:
-			g.observed.late[a.Node] = now
-			g.cluster.Log.Warn("a standby has not confirmed a write in time, and is taken out of the set",
-				"node", a.Node, "within", lease.ConfirmWithin)
+			g.recordLate(a.Node, now)
 		}
 	}
 	g.recordConfirmers()
+	g.recordUnstored()
 	g.changed.Broadcast()
 	if at := g.machine.Wake(); at < g.wakeAt {
 		g.wakeAt = at

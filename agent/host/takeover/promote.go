@@ -198,6 +198,9 @@ func (t *Takeover) startUnits(ctx context.Context, term uint64) error {
 	if err := errors.Join(t.Data.Begin(ctx, term, running), ctx.Err()); err != nil {
 		return err
 	}
+	if t.OnInstalled != nil {
+		t.OnInstalled(ctx)
+	}
 	if t.AllowStart != nil {
 		if err := t.AllowStart(); err != nil {
 			return err

@@ -127,8 +127,10 @@ type Config struct {
 	// AllowStart lifts the bar that keeps the control plane's units from starting. It is called once the datastore is
 	// in place; nil = there is no bar.
 	AllowStart func() error
-	Journal    *Journal
-	Log        *slog.Logger
+	// OnInstalled is called at the same moment; nil = nobody has to know.
+	OnInstalled func(ctx context.Context)
+	Journal     *Journal
+	Log         *slog.Logger
 }
 
 // Takeover carries out promotions and demotions. The caller must not run two at once.

@@ -27,6 +27,8 @@ func (n *node) doArbiterAction(a lease.Action) {
 		}
 		if w.cfg.Writes {
 			w.promises[a.Holder] = (promise{})
+			w.checkStorers()
+			w.chosenRuns[a.Term] = n.heardRuns[a.Machine]
 			if n.arbiter.Judge(n.clock()).Lossless {
 				w.promises[a.Holder] = promise{a.Term, n.heardRuns[a.Machine]}
 			}

@@ -23,17 +23,18 @@ func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, ack
 	if to == nil || !n.calls(to, overHTTP) {
 		return
 	}
-	serving := n.phase() == lease.Master
+	serving := n.holder.Serving()
 	wentDown := n.wentDown && n.phase() == lease.Named
 	renewal := lease.Renewal{
-		From:     n.name,
-		Term:     a.Term,
-		Machine:  n.machine(),
-		Epoch:    a.Epoch,
-		TTL:      n.w.tm.TTL,
-		Serving:  serving,
-		WentDown: wentDown,
-		Restarts: restarts,
+		From:        n.name,
+		Term:        a.Term,
+		Machine:     n.machine(),
+		Epoch:       a.Epoch,
+		TTL:         n.w.tm.TTL,
+		Serving:     serving,
+		Synchronous: n.w.cfg.Writes && !n.w.cfg.Asynchronous,
+		WentDown:    wentDown,
+		Restarts:    restarts,
 	}
 	n.describeDisk(&renewal)
 	n.w.send(n, to, func() {
@@ -85,8 +86,13 @@ func (n *node) sendReport() {
 	}
 	if n.gate != nil {
 		c.Run = n.store.run
-		c.Revision = uint64(n.copy.head())
+		c.Revision = uint64(n.copy.head()) + n.copyTerm<<20
 		c.Doubt = n.doubt
+		c.WentDown = n.wentDown
+		if n.ownTerm > 0 {
+			c.OwnRevision = uint64(n.own.head()) + n.ownTerm<<20 // each promotion raises the revisions
+		}
+		c.Asynchronous = n.asynchronous
 	}
 	if n.freshAt >= 0 {
 		c.FreshAge = now - n.freshAt
@@ -94,9 +100,16 @@ func (n *node) sendReport() {
 	own := n.ownTerm > 0 && n.ownTerm >= f.ServedTerm
 	if own {
 		c.FreshAge = 0
+		if n.gate != nil {
+			c.Revision = c.OwnRevision
+		}
 	}
 	copied := n.copyTerm > 0 && n.copyTerm >= f.ServedTerm
 	c.Ready = (own || copied) && n.units == down && n.phase() == lease.Standby && !n.full
+	if n.outdatedIn != 0 && n.outdatedIn == f.ServedTerm {
+		c.Ready = false
+		c.Reason = lease.ReasonOutdated
+	}
 	if n.diskFailed() {
 		c.Ready = false
 		c.Reason = lease.ReasonDiskFailed

@@ -24,7 +24,7 @@ type family struct {
 // families lists all that the soak plays and that a replay can name.
 var families = slices.Concat(
 	[]family{anyFaults, rareFaults, messageLoss, histories, singleFault, besideLaggingStandby, wordOfTheArbiter},
-	[]family{disksAmongOthers, handicapsAmongOthers},
+	[]family{powerCuts, disksAmongOthers, handicapsAmongOthers},
 	healthyMaster, lastingDiskFaults, lastingHandicaps)
 
 func familyNamed(name string) (family, error) {

@@ -46,3 +46,10 @@ func TestNegativeControlsNoLoss(t *testing.T) {
 		t.Run(name, func(t *testing.T) { besideLaggingStandby.mustBreak(t, off, func(c *Config) { c.Blind = true }) })
 	}
 }
+
+// TestNegativeControlsLasting switches off each rule for lasting writes.
+func TestNegativeControlsLasting(t *testing.T) {
+	for _, off := range []string{"store", "announce", "lasting", "forfeit", "storer"} {
+		t.Run(off, func(t *testing.T) { powerCuts.mustBreak(t, off, nil) })
+	}
+}

@@ -370,8 +370,12 @@ func (n *node) promote(job int, term uint64, step int) {
 		case n.disk.fault != diskSound:
 			n.promote(job, term, step)
 			return
-		case step == 0 && n.newerStandby(term) != nil:
-			n.stepHolder(lease.StepDown{Term: term, To: n.newerStandby(term).name, Why: "its data is outdated", Automatic: true})
+		case step == 0 && n.forfeits(term):
+			n.stepHolder(lease.StepDown{Term: term, Why: "it has restarted", Automatic: true})
+			return
+		case step == 0 && n.newerStandby() != nil:
+			n.outdatedIn = n.raft.applied.ServedTerm
+			n.stepHolder(lease.StepDown{Term: term, To: n.newerStandby().name, Why: "its data is outdated", Automatic: true})
 			return
 		case step == 3:
 			if n.gate != nil {
@@ -380,6 +384,9 @@ func (n *node) promote(job int, term uint64, step int) {
 			n.ownTerm = term
 			n.copyTerm = 0
 		case step == 4:
+			if n.gate != nil {
+				n.tellDuty()
+			}
 			n.startUnits()
 			if n.units == down { // refused, because the lease is nearly over: try again until it is renewed or lost
 				n.promote(job, term, 4)

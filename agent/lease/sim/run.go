@@ -36,6 +36,10 @@ func (w *world) node(name string) *node {
 
 // onCommitted checks each change of the replicated state, on each node.
 func (w *world) onCommitted(n *node, f lease.Fact) {
+	if n.raft.commit >= w.committed {
+		w.committed = n.raft.commit
+		w.fact = f
+	}
 	if f.Term <= w.lastTerm {
 		return
 	}
@@ -120,9 +124,10 @@ func Run(cfg Config) Result {
 	if cfg.Writes {
 		w.answered = map[uint64]*row{}
 		w.promises = map[string]promise{}
+		w.chosenRuns = map[uint64]uint64{}
 		w.begun = map[uint64]*row{}
 		w.nodes[1].doubt = w.chance(0.5)
-		w.nodes[2].asynchronous = w.chance(0.5)
+		w.nodes[2].asynchronous = w.chance(0.5) && !cfg.Cards
 		w.after(0, w.write)
 	}
 	end := faultsEnd(cfg) + 3*time.Minute + 20*w.tm.Patience()
@@ -142,6 +147,7 @@ func Run(cfg Config) Result {
 	w.res.Ops = w.history()
 	w.res.Protected = w.protected()
 	w.res.Silent = w.silent()
+	w.res.Lost = w.lostLasting()
 	return w.res
 }
 
@@ -157,6 +163,9 @@ func (w *world) plan() {
 	}
 	if w.cfg.Handicaps {
 		faults = slices.Concat(faults, handicapFaults)
+	}
+	if w.cfg.Cards {
+		faults = slices.Concat(faults, cardFaults)
 	}
 	for i := range k {
 		at := 5*time.Second + time.Duration(w.rng.Int64N(int64(w.cfg.Length)))
@@ -262,7 +271,7 @@ func (w *world) dataLeft() bool {
 		inSync := fresh && slices.Contains(f.InSync, n.name)
 		intactFounder := n.id == 0 && !n.wiped
 		mayBeFirst := f.ServedTerm == 0 && (fresh || intactFounder)
-		if n != w.spare && n.candidate && (inSync || mayBeFirst) {
+		if n != w.spare && n.candidate && ((inSync && w.isKnownComplete(n, f)) || mayBeFirst) {
 			return true
 		}
 	}

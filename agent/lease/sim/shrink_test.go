@@ -51,7 +51,7 @@ func TestReplayFailsAsTheRunDid(t *testing.T) {
 		breaks func(*Config)
 	}{
 		{anyFaults, 1, func(c *Config) { c.LyingFence = true }},
-		{singleFault, 400227, func(c *Config) { c.NoComparison = true }},
+		{singleFault, 1, func(c *Config) { c.Asynchronous = true }},
 		{handicapped("disk full"), 1, func(c *Config) { c.NoReserve = true }},
 	} {
 		broken := func(seed uint64) Config {

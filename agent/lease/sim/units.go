@@ -107,6 +107,7 @@ func (n *node) killUnits() {
 // powerCut takes everything from a host but its disk.
 func (n *node) powerCut() {
 	n.w.trace("%s loses power", n.name)
+	n.w.checkStorers()
 	n.powered = false
 	n.up = false
 	n.frozen = false

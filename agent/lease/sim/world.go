@@ -34,7 +34,6 @@ type Config struct {
 	NoMemory        bool          // a host votes with an older copy of its vote
 	NoCatchUp       bool          // a voter pledges before it has applied its log
 	NoReserve       bool          // a voter with a full disk can store nothing
-	NoComparison    bool          // a master that went down serves its data without asking the standbys
 	Only            []string      // the faults to choose from, by name; none = all
 	Clients         bool          // clients observe the cluster, see Result.Ops and Result.Views
 	Writes          bool          // clients write, and the copy is synchronous, see Result.Writes
@@ -43,6 +42,7 @@ type Config struct {
 	Punctual        bool          // no message is stuck for seconds, unless a fault says so
 	RealVoters      bool          // they hold a pre-vote, are never eager, and always pledge to their own host
 	Disks           bool          // disks fail while their hosts live on
+	Cards           bool          // with Writes: cards are busy, and all standbys confirm
 	Handicaps       bool          // hosts get firewalls and full disks
 	Lasting         bool          // neither is ever repaired
 	Calm            time.Duration // no fault happens for so long at the beginning
@@ -68,9 +68,11 @@ type Result struct {
 	Ops       []Op   // what clients saw of (term, holder)
 	Views     []View // what each host showed locally
 	Writes    []Write
-	Lossless  int  // terms that began with the word that no write is lost
-	Silent    bool // the master held answers back for long in the end
-	Protected bool // a standby confirmed writes in the end
+	Lossless  int   // terms that began with the word that no write is lost
+	Lost      []int // acknowledged lasting writes that the master lacks in the end
+	Misled    bool  // a host was lost before the voters could record that a slow one was no storer any more
+	Silent    bool  // the master held answers back for long in the end
+	Protected bool  // a standby confirmed writes in the end
 
 	FailedAt time.Duration // when the last disk failed, or the fault after a lasting handicap came
 	Role     string        // of the host with that handicap
@@ -123,14 +125,18 @@ type world struct {
 	fenceDice  dice  // separate, like clientDice
 	shorter    uint  // the fault that begins now lasts 1/2^shorter of its time
 
-	runs     uint64             // see [lease.Confirmer]
-	answered map[uint64]*row    // the last write that was acknowledged, by term
-	promises map[string]promise // by the host that is to get the term
-	begun    map[uint64]*row    // the datastore with which such a term began
+	runs       uint64             // see [lease.Confirmer]
+	answered   map[uint64]*row    // the last write that was acknowledged, by term
+	promises   map[string]promise // by the host that is to get the term
+	chosenRuns map[uint64]uint64  // by term
+	waited     *row               // the last lasting write whose answer has waited for a storer
+	begun      map[uint64]*row    // the datastore with which such a term began
 
-	lastTerm uint64
-	quiet    bool
-	settled  int
+	lastTerm  uint64
+	committed int        // the length of the longest log that a host has applied
+	fact      lease.Fact // the state after it
+	quiet     bool
+	settled   int
 }
 
 type link struct {

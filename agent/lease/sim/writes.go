@@ -12,6 +12,14 @@ type row struct {
 	id       int
 	revision int64
 	before   *row
+	lasting  int64 // the revision of the newest lasting write up to this one
+}
+
+func (r *row) lastingHead() int64 {
+	if r == nil {
+		return 0
+	}
+	return r.lasting
 }
 
 func (r *row) head() int64 {
@@ -33,22 +41,27 @@ func (r *row) has(o *row) bool {
 type Write struct {
 	ID, Before int
 	Call, Done int64 // Done is [Never] if no answer came
+	Lasting    bool  // false before relevo has taken the first control plane over
 }
 
 // store holds the data of a host, with [Config.Writes].
 type store struct {
-	own, ownSaved   *row // its datastore, and the part that is on the disk
+	own, ownSaved   *row  // its datastore, and the part that is on the disk
+	ownFlushed      int64 // as the gate was told last
 	copy, copySaved *row
 	run             uint64 // see [lease.Confirmer]
 	wentDown        bool
 	asynchronous    bool // it is set not to confirm
 	doubt           bool // its rehearsal has failed
 
-	heardRuns map[uint64]uint64 // by machine, as they reported to this host
-	gate      *lease.Gate
-	ticking   bool   // a timer of the gate runs
-	shut      bool   // the kernel's rule, which outlives the agent
-	unsent    []*row // the answers that wait in the kernel, or in the API's sockets
+	heardRuns  map[uint64]uint64 // by machine, as they reported to this host
+	gate       *lease.Gate
+	ticksAt    lease.Time // when the next timer of the gate fires; 0 = none runs
+	flushing   bool
+	outdatedIn uint64        // the served term in which it found a standby with newer data
+	slowUntil  time.Duration // until then no flush ends
+	shut       bool          // the kernel's rule, which outlives the agent
+	unsent     []*row        // the answers that wait in the kernel, or in the API's sockets
 }
 
 // promise is the word of an arbiter that a term begins with all writes of the one before.
@@ -68,12 +81,16 @@ func (w *world) write() {
 
 func (n *node) takeWrite() {
 	w := n.w
-	r := &row{len(w.res.Writes) + 1, n.own.head() + 1, n.own}
+	r := &row{len(w.res.Writes) + 1, n.own.head() + 1, n.own, n.own.lastingHead()}
+	lasting := w.chance(0.5)
+	if lasting {
+		r.lasting = r.revision
+	}
 	before := 0
 	if n.own != nil {
 		before = n.own.id
 	}
-	w.res.Writes = append(w.res.Writes, Write{r.id, before, int64(w.now), Never})
+	w.res.Writes = append(w.res.Writes, Write{r.id, before, int64(w.now), Never, lasting && w.fact.ServedTerm != 0})
 	n.own = r
 	if w.chance(0.05) {
 		n.ownSaved = r
@@ -81,9 +98,17 @@ func (n *node) takeWrite() {
 	n.stream()
 	n.unsent = append(n.unsent, r)
 	if n.shut {
-		n.run(n.life, &event{to: n, do: func() { n.stepGate(lease.Held{Packet: uint32(r.id), Revision: n.own.head()}) }})
+		n.run(n.life, &event{to: n, do: func() { n.hold(r) }})
 	} else {
 		n.answer(r.id)
+	}
+}
+
+// hold tells the gate of the answers up to that of r.
+func (n *node) hold(r *row) {
+	n.stepGate(lease.Held{Packet: uint32(r.id), Revision: n.own.head(), Lasting: n.own.lastingHead()})
+	if n.own.lastingHead() > n.ownFlushed {
+		n.flushOwn()
 	}
 }
 
@@ -98,6 +123,9 @@ func (n *node) answer(id int) {
 		n.dropped = n.dropped[1:]
 		n.w.res.Writes[r.id-1].Done = int64(n.w.now)
 		n.w.answered[n.ownTerm] = r
+		if write := n.w.res.Writes[r.id-1]; write.Lasting && time.Duration(write.Done-write.Call) >= lease.StoreWithin {
+			n.w.waited = r
+		}
 		n.w.checkPromise(n.ownTerm)
 	}
 }
@@ -110,17 +138,16 @@ func (w *world) checkPromise(term uint64) {
 	}
 }
 
-// newerStandby plays readiness.CompareData for a master that went down and resumes its term. It returns the standby
-// with the most writes that n lacks; nil = none answers with any. The real one also waits for silent standbys, and
-// compares before other promotions.
-func (n *node) newerStandby(term uint64) (newest *node) {
-	if !n.wentDown || n.ownTerm != term || n.w.cfg.NoComparison {
+// newerStandby plays readiness.CompareData for a master that went down and would serve its own data. It returns the standby
+// with the most writes that n lacks; nil = none answers with any. The real one also waits for silent standbys.
+func (n *node) newerStandby() (newest *node) {
+	if served := n.raft.applied.ServedTerm; !n.wentDown || served == 0 || n.ownTerm < served {
 		return nil
 	}
 	data := n.own
 	for _, m := range n.w.nodes {
 		// Hosts are asked by name, so a board with a copy of this one's card is not.
-		if m.name != n.name && n.reaches(m) && m.copyTerm == term && m.copy != data && m.copy.has(data) {
+		if m.name != n.name && n.reaches(m) && m.copyTerm == n.ownTerm && m.copy != data && m.copy.has(data) {
 			newest = m
 			data = m.copy
 		}
@@ -176,14 +203,31 @@ func (n *node) follow(master *node, data *row) {
 	if n.w.chance(0.05) || n.copyTerm != master.ownTerm {
 		n.copySaved = data
 	}
-	if e := (lease.Offered{Confirmer: lease.Confirmer{Node: n.name, Run: n.store.run}, Revision: data.head()}); !n.asynchronous && !n.w.cfg.Asynchronous {
-		term := master.ownTerm
-		n.w.send(n, master, func() {
-			if master.ownTerm == term {
-				master.stepGate(e)
+	n.copyTerm = master.ownTerm
+	if !n.asynchronous && !n.w.cfg.Asynchronous {
+		n.confirmTo(master, master.ownTerm)
+	}
+}
+
+// confirmTo tells the master of term what the copy has, and again when more of it is on the disk.
+func (n *node) confirmTo(master *node, term uint64) {
+	offered := lease.Offered{Confirmer: lease.Confirmer{Node: n.name, Run: n.store.run}, Revision: n.copy.head()}
+	stored := lease.Stored{Confirmer: n.asStorer(), Revision: n.copy.head()}
+	if data := n.copy; data.lastingHead() > n.copySaved.lastingHead() {
+		stored.Revision = n.copySaved.head()
+		n.flush(func() {
+			if n.copy.has(data) && n.copyTerm == term && n.phase() == lease.Standby {
+				n.copySaved = newer(n.copySaved, data)
+				n.confirmTo(master, term)
 			}
 		})
 	}
+	n.w.send(n, master, func() {
+		if master.ownTerm == term {
+			master.stepGate(stored)
+			master.stepGate(offered)
+		}
+	})
 }
 
 func (n *node) newRun() {
@@ -195,14 +239,18 @@ func (n *node) newRun() {
 func (n *node) startGate() {
 	n.newRun()
 	n.copy = n.copySaved
-	n.ticking = false
+	n.ticksAt = 0
+	n.flushing = false
+	n.outdatedIn = 0
 	n.gate = lease.NewGate(n.shut, n.store.run<<32)
 	n.tellDuty()
 }
 
 func (n *node) tellDuty() {
 	d := n.holder.Duty()
-	d.Wanted = true
+	d.Wanted = !n.w.cfg.Asynchronous
+	d.Installed = n.ownTerm == d.Term && n.raft.applied.ServedTerm != 0
+	d.Expects = slices.ContainsFunc(n.w.nodes, func(m *node) bool { return m != n && m.candidate && m.up && !m.asynchronous })
 	n.stepGate(d)
 }
 
@@ -213,11 +261,13 @@ func (n *node) stepGate(ev lease.Event) {
 	for _, a := range n.gate.Step(n.clock(), ev) {
 		n.doGateAction(a)
 	}
-	if !n.ticking && n.gate.Wake() != lease.Forever {
-		n.ticking = true
-		n.afterLocal(50*time.Millisecond, func() {
-			n.ticking = false
-			n.stepGate(lease.Tick{})
+	if at := n.gate.Wake(); at != lease.Forever && (n.ticksAt == 0 || at < n.ticksAt) {
+		n.ticksAt = max(at, 1)
+		n.afterLocal(max(at-n.clock(), 20*time.Millisecond), func() {
+			if n.ticksAt == max(at, 1) {
+				n.ticksAt = 0
+				n.stepGate(lease.Tick{})
+			}
 		})
 	}
 }
@@ -228,12 +278,7 @@ func (n *node) doGateAction(a lease.Action) {
 	case lease.Shut:
 		w.trace("%s shuts its gate", n.name)
 		n.shut = true
-		n.afterLocal(w.between(0, 20*time.Millisecond), func() {
-			n.stepGate(lease.IsShut{N: a.N, Revision: n.own.head()})
-			if k := len(n.unsent); k > 0 {
-				n.stepGate(lease.Held{Packet: uint32(n.unsent[k-1].id), Revision: n.own.head()})
-			}
-		})
+		n.readQueue(a.N)
 	case lease.Open:
 		w.trace("%s opens its gate", n.name)
 		n.shut = false
@@ -241,6 +286,8 @@ func (n *node) doGateAction(a lease.Action) {
 			n.unsent = nil
 		}
 		n.answer(len(w.res.Writes))
+	case lease.Announce:
+		n.afterLocal(0, func() { n.stepHolder(lease.Answering(a)) })
 	case lease.Pass:
 		n.answer(int(a.Packet))
 	case lease.AskConfirmers:
@@ -269,6 +316,23 @@ func (n *node) doGateAction(a lease.Action) {
 			})
 		})
 	}
+}
+
+// readQueue begins to report what the gate holds. The datastore is read only once its units have been started.
+func (n *node) readQueue(shut uint64) {
+	n.afterLocal(n.w.between(0, 20*time.Millisecond), func() {
+		switch {
+		case !n.shut:
+		case n.units == down:
+			n.afterLocal(100*time.Millisecond, func() { n.readQueue(shut) })
+		default:
+			n.stepGate(lease.IsShut{N: shut, Revision: n.own.head()})
+			if k := len(n.unsent); k > 0 {
+				n.hold(n.unsent[k-1])
+			}
+			n.flushOwn()
+		}
+	})
 }
 
 // protected reports whether a master has a confirmer. After all faults it must have one again.

@@ -95,3 +95,36 @@ func TestWordOfTheArbiter(t *testing.T) {
 		t.Error("too few: nothing was tested")
 	}
 }
+
+// powerCuts holds the promise for lasting writes: hosts lose power or the network in any number, beside busy cards.
+// It allows the one exception of the rules: the API does not wait long for voters that cannot record a slow storer.
+var powerCuts = family{
+	name:  "power cuts",
+	exact: true,
+	config: func(seed uint64) Config {
+		return Config{Seed: seed, Length: 3 * time.Minute, Calm: 30 * time.Second, Faults: 2 + int(seed%14), Writes: true, Cards: true,
+			Smaller: Smaller{Hosts: 3 + int(seed%2)}, Only: []string{"power cut", "blackout", "late boot", "card busy", "isolated", "agent killed", "switchover"}}
+	},
+	promise: func(_ Config, r Result) error {
+		if len(r.Lost) > 0 && !r.Misled {
+			return fmt.Errorf("the lasting writes %v were acknowledged and are lost", r.Lost)
+		}
+		return nil
+	},
+}
+
+func TestNoLastingWriteIsLost(t *testing.T) {
+	var failovers, misled, lost int
+	n := *schedules / 20
+	powerCuts.play(t, n, func(_ Config, r Result) {
+		failovers += r.Failovers
+		if r.Misled {
+			misled++
+			lost += min(1, len(r.Lost))
+		}
+	})
+	t.Logf("%d failovers in %d schedules; in %d the voters had an outdated storer, and %d of these lost writes", failovers, n, misled, lost)
+	if failovers < n/2 || misled > n/20 {
+		t.Error("nothing was tested")
+	}
+}

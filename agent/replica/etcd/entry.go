@@ -182,3 +182,6 @@ func leaseTTL(v []byte) int64 {
 	}
 	return 0
 }
+
+// IsLease reports whether a row only tells the time of one of etcd's own leases.
+func IsLease(r revlog.Row) bool { return r.Name == leaseName }

@@ -236,3 +236,20 @@ func Sync(path string) error {
 	}
 	return durable.Sync(path)
 }
+
+// Flush waits until all that a running kine has committed is on disk. That is in the WAL: SQLite syncs the database
+// before it reuses the WAL, and the directory with a new WAL's header. Without the file's times it takes one flush, not two.
+func Flush(path string) error {
+	wal, err := os.Open(path + "-wal")
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer wal.Close()
+	if err := syscall.Fdatasync(int(wal.Fd())); err != nil {
+		return fmt.Errorf("flush %s: %w", wal.Name(), err)
+	}
+	return nil
+}

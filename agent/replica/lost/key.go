@@ -79,3 +79,6 @@ func (k Key) Noise() bool {
 	}
 	return k.Resource == "" && k.Name == "/registry/health"
 }
+
+// IsNoise is [Key.Noise] for a key of the datastore.
+func IsNoise(key string) bool { return parseKey(key).Noise() }

@@ -236,7 +236,8 @@ func (d *diffLost) noDatastoreError(found lost.Found) error {
 // showLost writes a report for an operator who has just lost data. saved means that --write has stored the values.
 func showLost(p *Printer, r *lost.Report, saved bool) {
 	if !r.Lost() || (r.Changes() == 0 && len(r.Objects)+len(r.Noise) == 0) {
-		p.Text("Nothing was lost: the master of term %d had everything when it took over.", r.Term)
+		p.Text("The master of term %d began with all that this host has on its disk. "+
+			"A write that reached no disk cannot show here: `relevo history` tells whether there may be one.", r.Term)
 		return
 	}
 	if r.Rewound {

@@ -131,7 +131,11 @@ func statusDetails(p *Printer, s api.Status) detailTable {
 		addFailoverDetails(&rows, s)
 	}
 	if writes := s.Writes; writes != nil && writes.Protected {
-		rows.add("Writes", "protected: confirmed by "+strings.Join(writes.By, " and "))
+		text := "protected: confirmed by " + strings.Join(writes.By, " and ")
+		if len(writes.Stored) > 0 {
+			text += "; on disk at " + strings.Join(writes.Stored, " and ")
+		}
+		rows.add("Writes", text)
 	} else if writes != nil && writes.Synchronous {
 		rows.add("Writes", "not protected: "+writes.Why)
 	}

@@ -1,0 +1,217 @@
+package integration
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/test/testcluster"
+)
+
+// storedBy waits until exactly these hosts store the lasting writes of h.
+func storedBy(h *testcluster.Host, nodes ...string) {
+	h.World.T.Helper()
+	h.World.Until(2*time.Minute, h.Name+" has its writes stored by "+strings.Join(nodes, ", "), func() bool {
+		w := h.Agent.Synchronous.Writes()
+		return w != nil && slices.Equal(w.Stored, nodes)
+	})
+}
+
+// foundStoring returns the master and the standby of a cluster in which both store, and the voter is the arbiter.
+func foundStoring(w *testcluster.World) (n1, n2 *testcluster.Host) {
+	foundWithLease(w, 6*time.Second, "v3")
+	storedBy(w.Host("n1"), "n1", "n2")
+	return w.Host("n1"), w.Host("n2")
+}
+
+// busyCard keeps the flushes of a host from ending, until done is called.
+func busyCard(h *testcluster.Host) (done func()) {
+	hangs := make(chan struct{})
+	h.Set(func() { h.Hangs = hangs })
+	return func() {
+		h.Set(func() { h.Hangs = nil })
+		close(hangs)
+	}
+}
+
+// loseUnflushed cuts all power. The master n1 and its standby keep only what they have flushed.
+func loseUnflushed(w *testcluster.World, thenEnd func()) {
+	n1, n2 := w.Host("n1"), w.Host("n2")
+	var own, replica testcluster.DataState
+	n1.Set(func() { own = n1.Flushed })
+	n2.Set(func() { replica = n2.Flushed })
+	w.Abruptly(func() {
+		for _, h := range w.Hosts {
+			h.Unplug()
+		}
+	})
+	thenEnd()
+	w.CutAllPower()
+	n1.Set(func() { n1.OwnData, n1.LostTail = own, true })
+	n2.Set(func() { n2.CopyData = replica })
+}
+
+// staysWithoutMaster fails the test if a host serves within three times the longest wait for a master.
+func staysWithoutMaster(w *testcluster.World) {
+	w.T.Helper()
+	for range 180 {
+		if time.Sleep(time.Second); w.Master() != "" {
+			w.T.Fatalf("%s serves", w.Master())
+		}
+	}
+}
+
+// followsAdvice types the forced failover to node that a problem of the status on h names.
+func followsAdvice(h *testcluster.Host, code api.Code, node string) {
+	w := h.World
+	w.T.Helper()
+	if p := awaitProblem(h, code); !strings.Contains(p.Do, "sudo relevo failover "+node+" --force") {
+		w.T.Fatalf("the status has %+v", p)
+	}
+	_, err := h.Order(api.Order{Verb: api.VerbFailover, To: node, Force: true})
+	w.Check(err)
+	w.Until(2*time.Minute, node+" serves", func() bool { return w.Master() == node })
+}
+
+// TestBlackoutUnderWrites: all lose power, also beside a busy card, and then one candidate stays off. The other serves
+// with every acknowledged write, or waits for it or a person.
+func TestBlackoutUnderWrites(t *testing.T) {
+	for _, c := range []struct {
+		name, busy, late string
+		waits            api.Code
+	}{
+		{"the master stays off", "", "n1", ""},
+		{"the standby stays off", "", "n2", ""},
+		{"the busy master stays off", "n1", "n1", ""},
+		{"the busy standby stays off", "n2", "n2", ""},
+		{"only the master had stored", "n2", "n1", api.CodeMasterSilent},
+		{"only the standby had stored", "n1", "n2", api.CodeDataElsewhere},
+	} {
+		for _, returns := range []bool{true, false}[:1+min(1, len(c.waits))] {
+			t.Run(c.name+map[bool]string{false: ", for good"}[returns], func(t *testing.T) {
+				testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+					n1, _ := foundStoring(w)
+					endBusy := func() {}
+					if c.busy != "" {
+						endBusy = busyCard(w.Host(c.busy))
+					}
+					n1.RequestFor(2 * time.Second)
+					if n := len(n1.Acknowledged()); n < 30 {
+						t.Errorf("only %d of 40 writes are answered", n)
+					}
+					loseUnflushed(w, endBusy)
+					early := map[string]string{"n1": "n2", "n2": "n1"}[c.late]
+					bootHosts(w, early, "v3")
+					if c.waits != "" {
+						staysWithoutMaster(w)
+						if !returns {
+							followsAdvice(w.Host("v3"), c.waits, early)
+							return
+						}
+						bootHosts(w, c.late)
+					}
+					w.Until(90*time.Second, "a master serves", func() bool { return w.Master() != "" })
+					if lost := w.Host(w.Master()).LostFrom(n1); len(lost) > 0 {
+						t.Errorf("%s lacks %v", w.Master(), lost)
+					}
+				})
+			})
+		}
+	}
+}
+
+// loseStandbyThenMaster cuts the standby off, and 2 s later the master's power. Then the standby returns.
+func loseStandbyThenMaster(w *testcluster.World, write func(*testcluster.Host)) (n1, n2 *testcluster.Host) {
+	n1, n2 = foundStoring(w)
+	w.Isolate(n2, true)
+	for range 20 {
+		write(n1)
+		time.Sleep(100 * time.Millisecond)
+	}
+	if len(n1.Acknowledged()) < 15 {
+		w.T.Errorf("only %d of 20 writes are answered", len(n1.Acknowledged()))
+	}
+	n1.Unplug()
+	w.Isolate(n2, false)
+	w.Cut(n1, n2, true)
+	n1.Ends()
+	w.Isolate(n1, false)
+	return n1, n2
+}
+
+func TestStandbyCutOffFirst(t *testing.T) {
+	for name, play := range map[string]func(*testing.T, *testcluster.World){
+		"it waits for the master": func(t *testing.T, w *testcluster.World) {
+			n1, _ := loseStandbyThenMaster(w, (*testcluster.Host).Request)
+			staysWithoutMaster(w)
+			n1.Boot()
+			w.Ready("n1", 1)
+		},
+		"or for a person": func(t *testing.T, w *testcluster.World) {
+			_, n2 := loseStandbyThenMaster(w, (*testcluster.Host).Request)
+			time.Sleep(30 * time.Second)
+			if _, err := n2.Order(api.Order{Verb: api.VerbFailover}); err == nil || !strings.Contains(err.Error(), "may lack writes") {
+				t.Errorf("a failover without force: %v", err)
+			}
+			followsAdvice(n2, api.CodeMasterSilent, "n2")
+		},
+		"who may agree in advance": func(t *testing.T, w *testcluster.World) {
+			w.AcceptLostWrites()
+			n1, _ := loseStandbyThenMaster(w, (*testcluster.Host).Request)
+			if n2 := w.Follows("n1", 2); len(n2.LostFrom(n1)) == 0 || !notedOfLastChange(n2, "may be lost") {
+				t.Errorf("%v are lost, and the history has %q", n2.LostFrom(n1), n2.LastChange().Notes)
+			}
+		},
+		"Leases are not waited for": func(t *testing.T, w *testcluster.World) {
+			loseStandbyThenMaster(w, (*testcluster.Host).RenewLease)
+			if n2 := w.Follows("n1", 2); !notedOfLastChange(n2, lease.LastingNote("n2")) {
+				t.Errorf("the history has %q", n2.LastChange().Notes)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) { testcluster.Run(t, "n1 n2 v3", play) })
+	}
+}
+
+// TestFirstWriteOfTerm: a client writes as soon as the new master's API runs, which then loses power.
+func TestFirstWriteOfTerm(t *testing.T) {
+	testcluster.Founded(t, "n1 n2 n3 v4 v5", func(t *testing.T, w *testcluster.World) {
+		confirmedBy(w.Host("n1"), "n2", "n3")
+		w.Until(time.Minute, "five vote", func() bool { return len(w.Host("n1").Voters()) == 5 })
+		w.Host("n1").Unplug()
+		var first *testcluster.Host
+		for first == nil || len(first.Acknowledged()) == 0 {
+			if m := w.Master(); m != "" {
+				first = w.Host(m)
+				first.Request()
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		first.Unplug()
+		if lost := w.Follows(first.Name, 3).LostFrom(first); len(lost) > 0 {
+			t.Errorf("lost: %v", lost)
+		}
+	})
+}
+
+// TestLoneMasterStores: without a standby a lasting write waits for the master's disk, but not for ever.
+func TestLoneMasterStores(t *testing.T) {
+	testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		n1, n2 := foundStoring(w)
+		n2.Shutdown()
+		done := busyCard(n1)
+		n1.RenewLease()
+		answersAll(n1, 100*time.Millisecond)
+		n1.Request()
+		if time.Sleep(lease.StoreLimit - time.Second); len(n1.Acknowledged()) > 1 {
+			t.Error("a write that is on no disk is answered")
+		}
+		answersAll(n1, 2*time.Second)
+		warns(n1, "writes are not protected", "have not stored a write")
+		done()
+		storedBy(n1, "n1")
+	})
+}
