@@ -2,14 +2,18 @@ package setup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/replica/files"
+	"relevo.dev/relevo/agent/replica/kept"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -97,16 +101,47 @@ func TestPurgeK3sFiles(t *testing.T) {
 	}
 }
 
-func TestPurgeKeepsBackups(t *testing.T) {
+// TestPurgeKeepsOnlyCopies checks what a purge leaves in relevo's own directories, and that it names that.
+func TestPurgeKeepsOnlyCopies(t *testing.T) {
 	text, err := os.ReadFile("../../packaging/postrm")
 	if err != nil {
 		t.Fatal(err)
 	}
 	functions, _, _ := strings.Cut(string(text), "case \"$1\" in")
-	const backup = "lib/b/relevo-home-20261226T020000Z.tar.gz.age"
-	cmd := exec.Command("sh", "-ec", functions+"mkdir -p etc/pki lib/b; touch etc/pki/ca.key lib/term.json "+backup+"; own_files etc lib run; find *")
-	cmd.Dir = t.TempDir()
-	if left, err := cmd.Output(); err != nil || string(left) != "lib\nlib/b\n"+backup+"\n" {
-		t.Errorf("left are %q: %v", left, err)
+	aside := kept.Name("lib/replica/state.db", 3, 1)
+	ofEtcd := kept.Name("lib/left home/replica/etcd", 4, 1)
+	outside := kept.Name("k3s/state.db", 5, 1)
+	identity := files.AsideDir("lib/replica/identity")
+	for name, c := range map[string]struct{ stay, says []string }{
+		"nothing":           {},
+		"a backup":          {[]string{"lib/b/relevo-home-20261226T020000Z.tar.gz.age"}, []string{"lib was not removed"}},
+		"lost writes":       {[]string{aside, aside + "-wal", aside + "-pin"}, []string{aside + " stays: it has writes that a failover lost"}},
+		"not yet compared":  {[]string{ofEtcd + "/member/snap/db"}, []string{ofEtcd + " stays: it is an old datastore"}},
+		"beside k3s's own":  {[]string{outside, outside + "-pin"}, []string{outside + " stays: it has writes that a failover lost"}},
+		"replaced manifest": {[]string{identity + "/etc/a.yaml"}, []string{identity + " stays"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			for _, path := range append([]string{"etc/pki/ca.key", "lib/replica/state.db", "lib/replica/identity/ca.key", "lib/losses.json"}, c.stay...) {
+				path = filepath.Join(dir, path)
+				ledger := fmt.Appendf(nil, `[{"kept":%q,"term":3},{"kept":%q,"term":5}]`, aside, outside)
+				if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, ledger, 0o600)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			var said strings.Builder
+			cmd := exec.Command("sh", "-ec", functions+"own_files etc lib run; find . -mindepth 1 '(' -type f -o -empty ')' -printf '%P\\n'")
+			cmd.Dir, cmd.Stderr = dir, &said
+			out, err := cmd.Output()
+			left := strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' })
+			if err != nil || !slices.Equal(slices.Sorted(slices.Values(left)), slices.Sorted(slices.Values(c.stay))) {
+				t.Errorf("left are %q: %v", left, err)
+			}
+			for _, want := range c.says {
+				if strings.Count(said.String(), want) != 1 {
+					t.Errorf("it says %q, want %q once", &said, want)
+				}
+			}
+		})
 	}
 }

@@ -78,7 +78,7 @@ func (r *removal) run(ctx context.Context) (err error) {
 	status, _ := r.agent.Status(ctx) // likewise
 	for _, p := range status.Problems {
 		if p.Code == api.CodeWritesLost && p.Values.Node == r.cfg.Node {
-			r.say("warning: %s; no other host will report that, and a purge deletes what is kept in %s", p.What, r.cfg.DataDir)
+			r.say("warning: %s; no other host will report that, and the old datastore stays here, also after a purge", p.What)
 		}
 	}
 	var switched uint64 // the term that this host has offered to a standby
