@@ -52,6 +52,7 @@ type Init struct {
 	runs       func(ctx context.Context, units []string) ([]string, error) // returns the units that run
 	survey     func(ifname string) (detect.Network, error)
 	whoHas     func(ctx context.Context, ifname string, ip netip.Addr) (string, error)
+	memberAt   func(ctx context.Context, addr string) (peer.Membership, error)
 	systemd    func() bool
 	Try        func(ctx context.Context, c *config.Config) error // nil = the control plane is not tried
 	InMemory   func(folder string) (string, error)               // where a directory lies; nil = it is not asked
@@ -59,7 +60,7 @@ type Init struct {
 
 // NewInit returns one with the parts of this host.
 func NewInit() Init {
-	return Init{Neighbours: services.Neighbours, again: lookAgain, begin: beginFounding, Look: host.Look, runs: UnitsThatRun, survey: host.Survey, whoHas: host.WhoHas, systemd: SystemdRuns, Try: host.Try, k3s: newK3sFiles()}
+	return Init{Neighbours: services.Neighbours, again: lookAgain, begin: beginFounding, Look: host.Look, runs: UnitsThatRun, survey: host.Survey, whoHas: host.WhoHas, memberAt: peer.MemberAt, systemd: SystemdRuns, Try: host.Try, k3s: newK3sFiles()}
 }
 
 // End withdraws the announcement that a cluster is being created here.
@@ -139,6 +140,8 @@ func (f *Init) prepare(ctx context.Context, p *target) (err error) {
 	neighboursNow := f.looking(ctx)
 	if p.existing == nil {
 		err = f.propose(ctx, p, found)
+	} else {
+		err = f.checkConfiguredVIP(ctx, p.existing)
 	}
 	if err == nil {
 		err = f.tryControlPlane(ctx, p)

@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -100,12 +103,7 @@ func joinInstead(node string) string {
 // lookAround searches for clusters on this network, and asks before a second one is created: most
 // often that would be a mistake.
 func (f *Init) lookAround(ctx context.Context, p *target) error {
-	if f.backend == "" {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, LookFor)
-	defer cancel()
-	f.near = f.Neighbours(ctx, f.backend)
+	f.near = f.findClusters(ctx, p.existing)
 	name := f.Cluster
 	if name == "" && p.existing != nil {
 		name = p.existing.Cluster
@@ -135,6 +133,37 @@ func (f *Init) lookAround(ctx context.Context, p *target) error {
 		return f.checkName(name)
 	}
 	return nil
+}
+
+// findClusters returns the clusters that mDNS shows, and those of the hosts under `join:` of c, which may be nil.
+// Their peer port is taken to be this host's.
+func (f *Init) findClusters(ctx context.Context, c *config.Config) (near []api.Neighbour) {
+	ctx, cancel := context.WithTimeout(ctx, LookFor)
+	defer cancel()
+	var members []peer.Membership
+	var wg sync.WaitGroup
+	if c != nil {
+		members = make([]peer.Membership, len(c.Join))
+		for i, gossipAddr := range c.Join {
+			name, _, _ := net.SplitHostPort(gossipAddr) // the configuration was checked
+			// Before the first init no agent runs there, so an error is no obstacle.
+			wg.Go(func() { members[i], _ = f.memberAt(ctx, net.JoinHostPort(name, strconv.Itoa(c.Peer.Port))) })
+		}
+	}
+	if f.backend != "" {
+		near = f.Neighbours(ctx, f.backend)
+	}
+	wg.Wait()
+	for _, m := range members {
+		switch i := slices.IndexFunc(near, func(n api.Neighbour) bool { return n.ClusterID == m.ClusterID }); {
+		case m.Node == "":
+		case i < 0:
+			near = append(near, api.Neighbour{Cluster: m.Cluster, ClusterID: m.ClusterID, Nodes: []string{m.Node}})
+		case !slices.Contains(near[i].Nodes, m.Node):
+			near[i].Nodes = append(near[i].Nodes, m.Node)
+		}
+	}
+	return near
 }
 
 // looking searches for clusters in the background. found ends the search and returns them.

@@ -59,6 +59,10 @@ func (f *Init) chooseVIP(ctx context.Context, found detect.Found) (netip.Prefix,
 		return nil
 	}
 	if vip, has := n.Adopted(found.VIP()); has && (f.Vip == "" || f.Vip == vip.Addr().String()) {
+		at, _ := n.Of(vip.Addr())
+		if err := f.checkNoOtherMaster(ctx, at.Interface, vip.Addr()); err != nil {
+			return none, err
+		}
 		f.Say("Kubernetes is already configured with %s, which this host has: it becomes the virtual IP.\n  Take it out of the network settings of this host, since it moves with the master.", vip.Addr())
 		return vip, nil
 	}
@@ -101,6 +105,44 @@ func (f *Init) chooseVIP(ctx context.Context, found detect.Found) (netip.Prefix,
 		f.Say("  The DHCP server may give %s to another device: reserve it in the router.", addr)
 	}
 	return netip.PrefixFrom(addr, n.Own.Bits()), nil
+}
+
+// checkConfiguredVIP tests the virtual IP of a configuration that `relevo init` has not written itself. A script puts
+// the same file on a host's new card, while the cluster goes on without that host.
+func (f *Init) checkConfiguredVIP(ctx context.Context, c *config.Config) error {
+	if c.Candidate == nil || c.Candidate.VIP == nil {
+		return nil
+	}
+	a, ifname := c.Candidate.VIP.Address.Addr(), c.Candidate.VIP.Interface
+	if ifname == "" {
+		n, err := f.survey(c.Interface)
+		if err != nil {
+			return errUntested(a, err)
+		}
+		at, _ := n.Of(a)
+		ifname = at.Interface
+	}
+	return f.checkNoOtherMaster(ctx, ifname, a)
+}
+
+// checkNoOtherMaster refuses a virtual IP that another device or cluster has. This host may have it.
+func (f *Init) checkNoOtherMaster(ctx context.Context, ifname string, a netip.Addr) error {
+	const advice = "to join that cluster, run `sudo relevo token create` on one of its hosts, and `sudo relevo join TOKEN` here; a new cluster needs another address"
+	if user := f.neighbourVIP(a); user != "" {
+		return fmt.Errorf("%s is in use: %s; %s", a, user, advice)
+	}
+	owner, err := f.whoHas(ctx, ifname, a)
+	if err != nil {
+		return errUntested(a, err)
+	}
+	if owner != "" {
+		return fmt.Errorf("%s answers for the virtual IP, %s, and may be a master: %s", owner, a, advice)
+	}
+	return nil
+}
+
+func errUntested(vip netip.Addr, cause error) error {
+	return fmt.Errorf("cannot check whether another master has the virtual IP, %s: %w; connect this host to its network, and run the command again", vip, cause)
 }
 
 // parseVIP reads an address, which may have the length of its network behind it.

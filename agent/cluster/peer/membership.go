@@ -1,6 +1,9 @@
 package peer
 
 import (
+	"context"
+	"crypto/tls"
+	"fmt"
 	"path/filepath"
 	"slices"
 )
@@ -22,6 +25,24 @@ func Earlier(dir, gossipKeyFile string) (m Membership, there bool) {
 		m.Node, m.Key = cert.Subject.CommonName, KeySum(cert)
 	}
 	return m, there
+}
+
+// MemberAt returns who answers at a peer port (host:port), by the certificates that it shows to a host that wants
+// to join. They are not verified, so the result proves nothing and may hold any text.
+func MemberAt(ctx context.Context, addr string) (Membership, error) {
+	dialer := tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{ProtoJoin}, InsecureSkipVerify: true}}
+	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return Membership{}, err
+	}
+	defer conn.Close()
+	state := conn.(*tls.Conn).ConnectionState()
+	if state.NegotiatedProtocol != ProtoJoin {
+		return Membership{}, fmt.Errorf("%s does not speak %s", addr, ProtoJoin)
+	}
+	chain := state.PeerCertificates
+	cert, ca := chain[0], chain[len(chain)-1]
+	return Membership{Cluster: cert.Issuer.CommonName, ClusterID: ClusterID(ca), Node: cert.Subject.CommonName, Key: KeySum(cert)}, nil
 }
 
 // Present returns the trust files that exist in dir, the node's key first: without it no agent
