@@ -160,7 +160,7 @@ func (s *Stage) BecomeCopy(ctx context.Context, term uint64) (string, error) {
 		_, err = datastoreOf(*s.plane()).copies.Aside(ctx, to, term)
 	}
 	if err == nil {
-		err = errors.Join(durable.Sync(s.database()), os.Rename(s.database(), to), durable.Sync(filepath.Dir(to)))
+		err = errors.Join(durable.Sync(s.database()), durable.Rename(s.database(), to))
 	}
 	if err != nil {
 		return "", fmt.Errorf("make the backup this host's replica: %w", err)

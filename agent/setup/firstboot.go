@@ -207,6 +207,7 @@ func (f *FirstBoot) log(dir, format string, args ...any) {
 	fmt.Fprintf(w, "%s %s\r\n", f.now().UTC().Format(time.RFC3339), line) // \r\n for Notepad
 	w.Sync()
 	w.Close()
+	durable.SyncDir(filepath.Dir(path))
 }
 
 // logStrangers names the files that nothing reads. They stay, so each is written once and not at
@@ -294,11 +295,5 @@ func erase(path string) error {
 	if err := os.Remove(path); err != nil {
 		return err
 	}
-	d, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	d.Sync() // some file systems do not support it; the file is deleted in any case
-	return nil
+	return durable.SyncDir(filepath.Dir(path))
 }

@@ -102,3 +102,16 @@ func (b *Board) cardReader(ctx context.Context, stdin io.Reader, tool string, ar
 	}
 	return out, err
 }
+
+// RepairBootPartition runs fsck on the FAT partition of a board that is off, as each boot of a Pi does.
+func (b *Board) RepairBootPartition(ctx context.Context) (report string, err error) {
+	if b.On() {
+		return "", fmt.Errorf("take the card out of %s: it is on", b.Name)
+	}
+	const script = `cd "$1"
+dd if=card.img of=boot.img bs=1M skip="$2"B count=64 status=none
+fsck.vfat -y boot.img || [ $? = 1 ] # 1 means that it has repaired something
+dd if=boot.img of=card.img bs=1M seek="$2"B conv=notrunc status=none
+rm boot.img`
+	return output(exec.CommandContext(ctx, "sh", "-ec", script, "sh", b.dir, fmt.Sprint(bootOffset)))
+}

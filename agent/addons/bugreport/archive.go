@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Extension ends the name of an archive.
@@ -72,7 +74,7 @@ func create(path string, owner Owner, content []byte) error {
 	_ = file.Chown(owner.UID, owner.GID) // FAT, as on a USB stick, has no owners.
 	_, err = file.Write(content)
 	if err == nil {
-		err = file.Sync()
+		err = errors.Join(file.Sync(), durable.SyncDir(filepath.Dir(path)))
 	}
 	if err != nil {
 		_ = os.Remove(path) // A disk that refuses the write may refuse this too.

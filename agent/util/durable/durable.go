@@ -17,7 +17,7 @@ import (
 )
 
 // Replace writes data to path with mode. It writes a new file beside path, syncs it, renames it
-// over the old one, and syncs the directory, which must exist.
+// over the old one, and syncs that. The directory must exist.
 func Replace(path string, data []byte, mode fs.FileMode) error {
 	return put(path, data, mode, os.Rename)
 }
@@ -63,7 +63,7 @@ func put(path string, data []byte, mode fs.FileMode, rename func(from, to string
 	if err != nil {
 		return err
 	}
-	return Sync(dir)
+	return SyncRenamed(path)
 }
 
 // Sync waits until a file, or the list of a directory's files, is on the disk.

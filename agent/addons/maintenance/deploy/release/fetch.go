@@ -194,7 +194,7 @@ func fetch(ctx context.Context, src Source, path, sum string, p Progress) error 
 			return errors.New("its checksum is not the one of the release, so it is not used: it is damaged there, or of another version or architecture; replace it")
 		}
 	}
-	if err := errors.Join(durable.Sync(part), os.Rename(part, path), durable.Sync(filepath.Dir(path))); err != nil {
+	if err := errors.Join(durable.Sync(part), durable.Rename(part, path)); err != nil {
 		return unwritable(filepath.Dir(path), err)
 	}
 	return nil

@@ -206,10 +206,7 @@ func (k K3s) InstallRelease(ctx context.Context, version, path, dataDir string, 
 		}
 		break
 	}
-	if err := os.Rename(trial, path); err != nil {
-		return err
-	}
-	return durable.Sync(filepath.Dir(path))
+	return durable.Rename(trial, path)
 }
 
 // place installs a file from the store.
@@ -237,8 +234,5 @@ func linkOrCopy(ctx context.Context, from, to string, mode os.FileMode) error {
 	if err := os.Chmod(part, mode); err != nil {
 		return err
 	}
-	if err := os.Rename(part, to); err != nil {
-		return err
-	}
-	return durable.Sync(dir)
+	return durable.Rename(part, to)
 }

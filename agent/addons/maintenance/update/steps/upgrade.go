@@ -218,7 +218,7 @@ func (t *task) rollBack(ctx context.Context) error {
 		return err
 	}
 	t.closeTurn()
-	if err := durable.Sync(filepath.Dir(binary)); err != nil {
+	if err := durable.SyncRenamed(binary); err != nil {
 		return err
 	}
 	return restoreArchives(dataDir)

@@ -217,11 +217,12 @@ func (b *batch) sealLog() error {
 	if err := b.log.Sync(); err != nil {
 		return err
 	}
-	if err := os.Rename(b.log.Name(), filepath.Join(b.undoDir, strconv.Itoa(b.number))); err != nil {
+	path := filepath.Join(b.undoDir, strconv.Itoa(b.number))
+	if err := os.Rename(b.log.Name(), path); err != nil {
 		return err
 	}
 	b.log.Close()
 	b.log = nil
 	b.number++
-	return durable.Sync(b.undoDir)
+	return durable.SyncRenamed(path)
 }

@@ -185,8 +185,5 @@ func writeJSON(path string, v any) error {
 
 // renameDurably renames a file or directory, and syncs both parent directories.
 func renameDurably(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	return errors.Join(durable.Sync(filepath.Dir(to)), durable.Sync(filepath.Dir(from)))
+	return durable.Rename(from, to)
 }
