@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/replica/kept"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -157,6 +158,26 @@ func packageTests(t *testing.T, c *cluster) {
 			t.Error("purge left the group relevo")
 		}
 		c.waitMasterSeenBy(time.Minute, other, c.term)
+	})
+
+	c.run("a script repeats init on a new card", func(t *testing.T) {
+		ok(t, c.installDeb(stepContext(t), n4, debFile(t, version)))
+		refused := func(configuration, why string) {
+			t.Helper()
+			ok(t, n4.WriteFile(stepContext(t), "/etc/relevo/relevo.yaml", []byte(configuration+"\nmdns: {backend: \"off\"}\n"), 0o644))
+			n4.fails(t, "relevo init --yes", why)
+			n4.must(t, "test ! -e /etc/relevo/gossip.key")
+		}
+		refused(m.must(t, "grep -v ^node: /etc/relevo/relevo.yaml"), "answers for the virtual IP")
+		refused(fmt.Sprintf("cluster: home\njoin: [%s, %s]", n4.IP, other.IP), "run `sudo relevo token create` on "+other.Name)
+	})
+
+	c.run("purge keeps lost writes", func(t *testing.T) {
+		aside := kept.Name("/var/lib/relevo/replica/state.db", 3, 1)
+		n4.must(t, "mkdir -p /var/lib/relevo/replica; touch "+aside+" "+aside+"-pin")
+		if said := n4.must(t, "apt-get purge -y -q relevo 2>&1; rm "+aside); !strings.Contains(said, aside+" stays: it has writes") {
+			t.Errorf("it says %s", said)
+		}
 	})
 
 	c.run("the vote of who left is replaced", func(t *testing.T) {
