@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"relevo.dev/relevo/agent/util/hangup"
 )
 
 // Limits that client and server share.
@@ -50,7 +52,11 @@ func NewClient(socket string) *Client {
 	c.http.Transport = &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			var d net.Dialer
-			return d.DialContext(ctx, "unix", socket)
+			conn, err := d.DialContext(ctx, "unix", socket)
+			if err != nil {
+				return nil, err
+			}
+			return hangup.Watch(conn), nil
 		},
 		MaxIdleConns:           1,
 		IdleConnTimeout:        30 * time.Second,

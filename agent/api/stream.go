@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"relevo.dev/relevo/agent/util/hangup"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -70,7 +71,7 @@ func (c *Client) Stream(ctx context.Context, path string, q url.Values, body io.
 	if err != nil {
 		return nil, err
 	}
-	resp, err := c.http.Do(req)
+	resp, err := c.http.Do(hangup.Guard(req))
 	if err != nil {
 		return nil, c.explain(strings.ReplaceAll(strings.TrimPrefix(path, "/v1/"), "/", " "), err)
 	}

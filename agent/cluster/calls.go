@@ -68,7 +68,7 @@ func (d *Directory) Stream(ctx context.Context, node, path string, query url.Val
 	if err != nil {
 		return nil, err
 	}
-	resp, err := d.Port.Do(node, req)
+	resp, err := d.Port.Stream(node, req)
 	if err != nil {
 		return nil, err
 	}

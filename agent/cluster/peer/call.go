@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"relevo.dev/relevo/agent/util/hangup"
 )
 
 const (
@@ -107,7 +109,11 @@ func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, 
 		c.Close()
 		return nil, fmt.Errorf("connect to %s at %s: %w", node, addr, explain(err))
 	}
-	return &peerConn{Conn: tc, plain: c, node: node, closed: sync.OnceFunc(func() { p.untrack(c) })}, nil
+	life, end := context.WithCancel(context.Background())
+	return &peerConn{Conn: tc, plain: c, life: life, node: node, closed: sync.OnceFunc(func() {
+		p.untrack(c)
+		end()
+	})}, nil
 }
 
 // connect opens a plain connection, and waits until its handshake may begin. The caller calls done after that.
@@ -242,6 +248,11 @@ func (p *Port) Do(node string, req *http.Request) (*http.Response, error) {
 		p.cfg.Identity.Clock.note(node, res.Header, !p.Guest(node))
 	}
 	return res, nil
+}
+
+// Stream works like [Port.Do], for a request whose body may wait for the answer, or for a slow disk.
+func (p *Port) Stream(node string, req *http.Request) (*http.Response, error) {
+	return p.Do(node, hangup.Guard(req))
 }
 
 // dropIfSilent closes the idle connections to a node that did not answer in time: if it lost its

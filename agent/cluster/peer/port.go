@@ -333,12 +333,16 @@ func (p *Port) authenticate(ctx context.Context, tc *tls.Conn, pc *peerConn, at 
 // peerConn is an authenticated connection.
 type peerConn struct {
 	net.Conn
-	plain  net.Conn // below TLS, if this host has dialled
+	plain  net.Conn        // below TLS, if this host has dialled
+	life   context.Context // likewise
 	node   string
 	access Access            // of a client, which has no node
 	cert   *x509.Certificate // that the node showed
 	closed func()
 }
+
+// Life implements [hangup.Conn].
+func (c *peerConn) Life() context.Context { return c.life }
 
 // Peer returns the node at the other end, as its certificate names it.
 func (c *peerConn) Peer() string { return c.node }
