@@ -58,6 +58,10 @@ type Backup struct {
 	Bytes     int64     `json:"bytes"`
 	Revision  int64     `json:"revision,omitempty"`
 	Encrypted bool      `json:"encrypted"`
+	// Key is the public half of the key that its host has generated, if the backup is encrypted to that.
+	Key string `json:"generated_key,omitempty"`
+	// Readable means that it is not encrypted, and its disk does not keep other users out.
+	Readable bool `json:"readable_by_others,omitempty"`
 	// Checked tells what became of the last start of a control plane on it; null = there was none.
 	Checked *Rehearsal `json:"checked"`
 	// WithData lists the applications whose data lies beside File, in a file each, and WithoutData the others.
@@ -98,6 +102,10 @@ type BackupWriter struct {
 	Newest   *Backup   `json:"newest"`  // good one; null = there is none
 	Started  *Backup   `json:"started"` // the newest that a control plane has served
 	Problems []Problem `json:"problems,omitempty"`
+	// StoredKey is the [Backup.Key] of which the owner has shown a copy.
+	StoredKey string `json:"stored_key,omitempty"`
+	// Unencrypted lists the directories into which it has written backups that are not encrypted.
+	Unencrypted []string `json:"unencrypted_folders,omitempty"`
 }
 
 // BackupNote tells the agent what became of a backup on its host.
@@ -112,6 +120,8 @@ type BackupNote struct {
 	Gone    []string `json:"gone,omitempty"` // files that somebody else has taken out of the directory
 	// Plan has the File and the Retention of the backups that are left in the directory.
 	Plan []Backup `json:"plan,omitempty"`
+	// StoredKey comes alone; see BackupWriter.
+	StoredKey string `json:"stored_key,omitempty"`
 }
 
 // Progress is one line of a long answer.

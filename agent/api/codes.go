@@ -193,6 +193,7 @@ const (
 	CodeBackupDamaged     Code = "backup-damaged"
 	CodeBackupUnstartable Code = "backup-unstartable"
 	CodeBackupUnproven    Code = "backup-unproven"
+	CodeBackupKey         Code = "backup-key"
 )
 
 // Incidents.

@@ -31,13 +31,13 @@ candidate:
 		another       bool
 		want          string
 	}{
-		"the first time":           {},
-		"a master":                 {owner: "b8:27:eb:1:2:3", want: "b8:27:eb:1:2:3 answers for the virtual IP, 192.168.1.250"},
-		"a master and --another": {owner: "b8:27:eb:1:2:3", another: true, want: "answers for the virtual IP"},
-		"no master at the moment":  {member: "home", want: "run `sudo relevo token create` on n2"},
-		"a member and --another": {member: "home", another: true, want: "a cluster called home is on this network already"},
-		"another cluster":          {member: "shed", another: true},
-		"the cable is out":         {noNetwork: true, want: "cannot check whether"},
+		"the first time":          {},
+		"a master":                {owner: "b8:27:eb:1:2:3", want: "b8:27:eb:1:2:3 answers for the virtual IP, 192.168.1.250"},
+		"a master and --another":  {owner: "b8:27:eb:1:2:3", another: true, want: "answers for the virtual IP"},
+		"no master at the moment": {member: "home", want: "run `sudo relevo token create` on n2"},
+		"a member and --another":  {member: "home", another: true, want: "a cluster called home is on this network already"},
+		"another cluster":         {member: "shed", another: true},
+		"the cable is out":        {noNetwork: true, want: "cannot check whether"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBox(t)

@@ -66,6 +66,7 @@ func backupTests(t *testing.T, c *cluster, o options) {
 		}
 	}
 	step("write", func(t *testing.T) { plain = c.writeBackups(t, n4) })
+	step("on exFAT", func(t *testing.T) { backUpToExFAT(t, c.nodes[2], c.nodes[1]) })
 	step("encrypted, from the master", func(t *testing.T) { sealed = c.backUpFromMaster(t, n4, key) })
 
 	ok(t, cms.Delete(stepContext(t), "deleted", metav1.DeleteOptions{}))
@@ -173,7 +174,7 @@ func (c *cluster) openBackup(t *testing.T, on, from *node, file string) {
 	_, err = client.Resource(schema.GroupVersionResource{Version: "v1", Resource: "configmaps"}).Namespace("default").Get(stepContext(t), "deleted", metav1.GetOptions{})
 	ok(t, err)
 	on.must(t, "systemctl kill --signal=INT person")
-	on.waitPrints(t, "set +e; systemctl is-active person; ls -d /var/lib/relevo/backup*; systemctl list-units --no-legend 'relevo-backup*'; pgrep -f [b]ackup-open/; echo end", "inactive\nend")
+	on.waitPrints(t, "set +e; systemctl is-active person; ls -d /var/lib/relevo/backup-*; systemctl list-units --no-legend 'relevo-backup*'; pgrep -f [b]ackup-open/; echo end", "inactive\nend")
 }
 
 // checkAsThen checks that the cluster has the ConfigMaps of a backup, and gives out no revision again.

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -25,6 +26,14 @@ func (r record) newest(now time.Time, wanted func(api.Backup) bool) *api.Backup 
 // judge describes the backups of a host, with what a person has to mend.
 func (r record) judge(node string, conf config.Backup, now time.Time) api.BackupWriter {
 	w := api.BackupWriter{Node: node, Folder: conf.Folder, Newest: r.newest(now, api.Backup.Good), Started: r.newest(now, api.Backup.Started)}
+	w.StoredKey, w.Unencrypted = r.StoredKey, r.unencrypted()
+	warn := func(code api.Code, what, why, do string) {
+		w.Problems = append(w.Problems, api.Problem{Severity: api.Warning, Code: code, Values: api.Values{Node: node}, What: what, Why: why, Do: do})
+	}
+	if why := r.whyKeyIsNeeded(); why != "" {
+		warn(api.CodeBackupKey, "the key for the backups of "+node+" is not stored elsewhere yet", why,
+			"type `sudo relevo backup key` on "+node+", and keep the key away from the cluster")
+	}
 	if conf.Folder == "" {
 		return w
 	}
@@ -32,9 +41,6 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 		r.Since, r.Apart, r.Failure = now, false, ""
 	}
 	w.Every, w.Apart = conf.Every.Seconds(), r.Apart
-	warn := func(code api.Code, what, why, do string) {
-		w.Problems = append(w.Problems, api.Problem{Severity: api.Warning, Code: code, Values: api.Values{Node: node}, What: what, Why: why, Do: do})
-	}
 	olderThan := func(b *api.Backup, limit time.Duration) bool {
 		return limit > 0 && (b == nil && now.Sub(r.Since) > limit || b != nil && now.Sub(b.At) > limit)
 	}
@@ -61,6 +67,17 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 		warn(api.CodeBackupUnproven, "no recent backup of "+node+" is proven by a start of the control plane", why, again+", and mend what it says")
 	}
 	return w
+}
+
+// whyKeyIsNeeded tells why the owner has to store the key that this host generates; "" = there is no need.
+func (r record) whyKeyIsNeeded() string {
+	if len(r.Backups) > 0 && r.Backups[0].Readable && r.StoredKey == "" {
+		return "until then they are not encrypted, and every user can read the cluster's keys in " + filepath.Dir(r.Backups[0].File)
+	}
+	if i := slices.IndexFunc(r.Backups, func(b api.Backup) bool { return b.Key != "" }); i >= 0 && r.Backups[i].Key != r.StoredKey {
+		return "they are encrypted, and cannot be opened if that host is lost"
+	}
+	return ""
 }
 
 func lastGood(b *api.Backup, node string, now time.Time) string {

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -123,5 +124,32 @@ func TestNotePlan(t *testing.T) {
 	r = r.with(api.BackupNote{Pruned: []string{"old"}, Plan: []api.Backup{{File: "new", Retention: "keep"}}}, "/mnt", time.Now())
 	if len(r.Backups) != 1 || r.Backups[0].Retention != "keep" || r.Failure != "full" {
 		t.Errorf("%+v", r)
+	}
+}
+
+// TestJudgeKey follows a schedule on FAT from an older release until its owner has the key.
+func TestJudgeKey(t *testing.T) {
+	written := func(b api.Backup) api.BackupNote {
+		b.File, b.At = "/media/usb/b", noon
+		return api.BackupNote{Folder: "/media/usb", Written: &b}
+	}
+	r := record{Folder: "/media/usb", Since: noon, Backups: []api.Backup{{File: "/media/usb/a", At: noon}}}
+	for i, step := range []struct {
+		note api.BackupNote
+		why  string
+	}{
+		{api.BackupNote{Gone: []string{"/media/usb/a"}}, ""}, // the stick was swapped
+		{written(api.Backup{Readable: true}), "every user can read"},
+		{written(api.Backup{Encrypted: true, Key: "age1a"}), "cannot be opened"},
+		{api.BackupNote{StoredKey: "age1a"}, ""},
+		{written(api.Backup{Encrypted: true, Key: "age1a"}), ""},
+		{written(api.Backup{Encrypted: true, Key: "age1b"}), "cannot be opened"},
+	} {
+		r = r.with(step.note, "/media/usb", noon)
+		w := r.judge("pi1", nightly(), noon)
+		asks := len(w.Problems) == 1 && w.Problems[0].Code == api.CodeBackupKey && strings.Contains(w.Problems[0].Why, step.why)
+		if asks != (step.why != "") || !slices.Equal(w.Unencrypted, []string{"/media/usb"}) {
+			t.Errorf("after note %d: %+v, want %q", i, w, step.why)
+		}
 	}
 }

@@ -35,6 +35,9 @@ type ledger struct {
 // record is the content of backups.json.
 type record struct {
 	Backups []api.Backup `json:"backups"` // the last that was written first
+	// See api.BackupWriter.
+	StoredKey   string   `json:"stored_key,omitempty"`
+	Unencrypted []string `json:"unencrypted,omitempty"`
 	// The rest is about backup.folder.
 	Folder  string    `json:"folder,omitempty"`
 	Since   time.Time `json:"since,omitzero"` // the first try to write there
@@ -43,7 +46,10 @@ type record struct {
 	Failure string    `json:"failure,omitempty"` // of the last try
 }
 
-const maxLedger = 1 << 20
+const (
+	maxLedger      = 1 << 20
+	maxUnencrypted = 16 // directories; a script may use a new one each day
+)
 
 func (k *Keeper) ledgerPath() string { return filepath.Join(k.Cluster.Config.DataDir, "backups.json") }
 
@@ -58,8 +64,20 @@ func (k *Keeper) readLedger() {
 	}
 }
 
+// unencrypted returns the directories with backups that are not encrypted, or that had some before a disk was swapped.
+func (r record) unencrypted() []string {
+	dirs := slices.Clone(r.Unencrypted)
+	for _, b := range r.Backups {
+		if dir := filepath.Dir(b.File); !b.Encrypted && !slices.Contains(dirs, dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs[max(0, len(dirs)-maxUnencrypted):]
+}
+
 // with returns the record after a note. directory is that of the configuration.
 func (r record) with(n api.BackupNote, folder string, now time.Time) record {
+	r.StoredKey, r.Unencrypted = cmp.Or(n.StoredKey, r.StoredKey), r.unencrypted()
 	r.Backups = slices.DeleteFunc(slices.Clone(r.Backups), func(b api.Backup) bool { return slices.Contains(n.Pruned, b.File) || slices.Contains(n.Gone, b.File) })
 	for i, b := range r.Backups {
 		if n.Checked != nil && b.File == n.Checked.File {
@@ -118,6 +136,8 @@ func (k *Keeper) keep(who api.Who, n api.BackupNote) error {
 	case b != nil:
 		e.File, e.Subject, e.Message = b.File, "the control plane does not start on the backup "+b.File, b.Checked.Error
 		k.note(who, "backup write", b.File, errors.New(e.Message))
+	case n.StoredKey != "":
+		k.note(who, "backup key confirm", n.StoredKey, nil)
 	case n.Failure != "":
 		e.Subject, e.Message = k.node+" could not write a backup", n.Failure
 		k.note(who, "backup write", n.Folder, errors.New(n.Failure))
@@ -154,7 +174,7 @@ func (k *Keeper) Writer() *api.BackupWriter {
 	r, running := l.record, l.running
 	l.mu.Unlock()
 	conf := k.Cluster.Live.Load().Backup
-	if conf.Folder == "" && len(r.Backups) == 0 {
+	if conf.Folder == "" && len(r.Backups) == 0 && r.StoredKey == "" {
 		return nil
 	}
 	w := r.judge(k.node, conf, k.Cluster.Now())

@@ -49,6 +49,9 @@ func prepare(ctx context.Context) (path []string, err error) {
 		if _, err := hosts.EnsureBrowser(ctx, out); err != nil {
 			return err
 		}
+		if _, err := hosts.ExFAT(ctx, out); err != nil {
+			return err
+		}
 		for _, pkg := range []string{"prometheus", "etcd-server", "qemu-user-static"} {
 			dir, err := hosts.Unpacked(ctx, out, pkg)
 			if err != nil {

@@ -10,8 +10,8 @@ import (
 )
 
 // OfferNightly offers to write a backup every night, with the directory, the recipients and the applications of conf.
-// present is what the configuration at path has.
-func OfferNightly(ctx context.Context, d setup.Dialogue, path string, conf, present config.Backup) error {
+// present is what the configuration at path has. encrypted tells whether they will be, which the disk may decide.
+func OfferNightly(ctx context.Context, d setup.Dialogue, path string, conf, present config.Backup, encrypted bool) error {
 	folder := conf.Folder
 	question := "Write one into " + folder + " every night"
 	differs := "are not encrypted to these keys"
@@ -47,7 +47,7 @@ func OfferNightly(ctx context.Context, d setup.Dialogue, path string, conf, pres
 		}
 	}
 	how := "not encrypted"
-	if len(conf.Recipients) > 0 {
+	if encrypted {
 		how = "encrypted"
 	}
 	if conf.Applications {

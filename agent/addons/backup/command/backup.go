@@ -30,7 +30,8 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 			"member. It is one file with the datastore, the keys and the settings, taken from a standby\n" +
 			"if there is one. The file is verified, and a restore is tested in a sandbox.\n" +
 			"Then the command offers to schedule a nightly backup.\n\n" +
-			"The file has every secret of the cluster: --recipient encrypts it. Exit code 3 if the backup\n" +
+			"The file has every secret of the cluster: --recipient encrypts it. On a disk that others can\n" +
+			"read, such as FAT, the default is the key of `relevo backup key`. Exit code 3 if the backup\n" +
 			"was written, but the restore was not tested or requested data is missing.",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
@@ -42,7 +43,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
-	var w job.Write
+	w := job.Write{MakeKey: job.MakeKey}
 	var path string
 	var recipients []string
 	var nightly, applications bool
@@ -85,6 +86,11 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		if w.By = a.Env("SUDO_USER"); w.Scheduled && w.By == "" {
 			w.By = backup.Scheduler
 		}
+		d := setup.Dialogue{Yes: nightly, Out: a.Stderr}
+		if !*yes && !w.Scheduled && out == cli.FormatTable {
+			d.In = cli.Interactive(cmd.InOrStdin())
+		}
+		w.Attended = d.In != nil
 		progress := a.NewProgress()
 		w.Progress = progress
 		written, err := w.Run(cmd.Context())
@@ -94,16 +100,25 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		if !written.Good() || !written.Started() && !w.NoStart && !w.Scheduled || conf.Applications && written.Lacks != "" {
 			a.Code = cli.ExitDegraded
 		}
-		if err := a.Print(out, written, func(p *cli.Printer) { showWritten(p, written) }); err != nil || w.Scheduled || same {
+		if err := a.Print(out, written, func(p *cli.Printer) { showWritten(p, written) }); err != nil {
 			return err
 		}
-		d := setup.Dialogue{Yes: nightly, Out: a.Stderr}
-		if !*yes && out == cli.FormatTable && (configured.Folder == "" || configured.Folder == w.Folder) {
-			d.In = cli.Interactive(cmd.InOrStdin())
+		stored := false
+		if w.Attended && written.KeyUnstored { // a script's output ends up in logs
+			if stored, err = handOverKey(cmd.Context(), a, d); err != nil {
+				return err
+			}
 		}
-		return bootstrap.OfferNightly(cmd.Context(), d, path, *conf, configured)
+		if w.Scheduled || same {
+			return nil
+		}
+		if configured.Folder != "" && configured.Folder != w.Folder {
+			d.In = nil
+		}
+		encrypted := written.Encrypted && (stored || !written.KeyAwaited)
+		return bootstrap.OfferNightly(cmd.Context(), d, path, *conf, configured, encrypted)
 	}
-	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a))
+	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a), newBackupKeyCommand(a))
 	return cmd
 }
 

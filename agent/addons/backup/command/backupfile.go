@@ -25,35 +25,46 @@ import (
 
 // AddKeyFlag adds the flag for the private key, and returns what opens a backup with it.
 func AddKeyFlag(a *cli.App, cmd *cobra.Command) (open func(path string) (*job.File, *cli.Progress, error)) {
-	keyFile := cmd.Flags().String("key", "", "`file` with the private key of an encrypted backup; - = the standard input")
+	keyFile := cmd.Flags().String("key", "", "`file` with the private key of an encrypted backup; - = the standard input (default: the key that this host has generated)")
 	return func(path string) (*job.File, *cli.Progress, error) {
 		path, err := filepath.Abs(path)
 		p := a.NewProgress()
 		f := &job.File{Path: path, Progress: p}
-		if err != nil || *keyFile == "" {
-			return f, p, err
-		}
-		if strings.HasPrefix(strings.ToUpper(*keyFile), "AGE-SECRET-KEY-") {
-			return nil, nil, errors.New("other users of this host can read a command line: give --key the name of a file, or - for the standard input")
-		}
-		in := cmd.InOrStdin()
-		if *keyFile != "-" {
-			file, err := os.Open(*keyFile)
-			if err != nil {
-				return nil, nil, cli.AsRoot(fmt.Errorf("read the key: %w", err))
+		switch {
+		case err != nil:
+		case *keyFile != "":
+			f.Keys, err = readKeys(cmd, "--key", *keyFile)
+		default:
+			if key, err := job.ReadKey(); err == nil { // most backups need none, and the others tell so
+				f.Keys = []archive.Key{key}
 			}
-			defer file.Close()
-			in = file
 		}
-		text, err := io.ReadAll(io.LimitReader(in, 64<<10))
-		if err == nil {
-			f.Keys, err = archive.ParseKeys(text)
-		}
-		if err != nil {
-			return nil, nil, fmt.Errorf("read the key in %s: %w", *keyFile, err)
-		}
-		return f, p, nil
+		return f, p, err
 	}
+}
+
+// readKeys reads the private keys in the file that a flag names; - is the standard input.
+func readKeys(cmd *cobra.Command, flag, path string) (keys []archive.Key, err error) {
+	if strings.HasPrefix(strings.ToUpper(path), "AGE-SECRET-KEY-") {
+		return nil, fmt.Errorf("other users of this host can read a command line: give %s the name of a file, or - for the standard input", flag)
+	}
+	in := cmd.InOrStdin()
+	if path != "-" {
+		file, err := os.Open(path)
+		if err != nil {
+			return nil, cli.AsRoot(fmt.Errorf("read the key: %w", err))
+		}
+		defer file.Close()
+		in = file
+	}
+	text, err := io.ReadAll(io.LimitReader(in, 64<<10))
+	if err == nil {
+		keys, err = archive.ParseKeys(text)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the key in %s: %w", path, err)
+	}
+	return keys, nil
 }
 
 // describeBackup returns one sentence about a backup.

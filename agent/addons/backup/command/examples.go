@@ -8,6 +8,9 @@ func Examples() map[string]string {
   sudo relevo backup /media/usb
   sudo relevo backup /media/usb --applications
   sudo relevo backup /media/usb --recipient age1ql3z7hjy… --nightly`,
+		"relevo backup key": `
+  sudo relevo backup key
+  sudo relevo backup key --confirm - <key.txt`,
 		"relevo backup list": `
   relevo backup list
   sudo relevo backup list /media/usb`,

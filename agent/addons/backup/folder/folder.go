@@ -72,18 +72,18 @@ func (p Place) unmounted() string {
 }
 
 // Warnings returns what a person should know of backups in this place.
-func (p Place) Warnings(encrypted, keepsModes bool) (out []string) {
+func (p Place) Warnings() (out []string) {
 	switch {
 	case p.Mount.Kind == "tmpfs" || p.Mount.Kind == "ramfs":
 		out = append(out, p.Path+" lies in memory, so the backup is gone after a boot")
 	case p.Shared:
 		out = append(out, p.Path+" lies on this host's own disk, and is lost with it: copy the backup elsewhere")
 	}
-	if !encrypted && !keepsModes {
-		out = append(out, fmt.Sprintf("the backup has every secret of the cluster, and %s (%s) keeps no mode 0600, so others can read it: encrypt it to an age1… key, see docs/backup.md", p.Path, p.Mount.Kind))
-	}
 	return out
 }
+
+// OnSameDisk reports whether a path lies below the same mount point.
+func (p Place) OnSameDisk(path string) bool { return below(path, p.Mount.Point) }
 
 // Folder is one that this process alone writes to.
 type Folder struct {
@@ -104,7 +104,10 @@ func Open(path, dataDir, owner string, wasApart bool) (*Folder, error) {
 	if point := p.unmounted(); point != "" {
 		return nil, fmt.Errorf("no disk is mounted at %s, so a backup would fill this host's own: plug it in and mount it; `lsblk -f` shows the disks", point)
 	}
-	if err := os.Mkdir(p.Path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err = os.Mkdir(p.Path, 0o700); err == nil {
+		err = durable.SyncDir(filepath.Dir(p.Path))
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, explain(fmt.Errorf("make the folder for backups: %w", err))
 	}
 	lock, err := os.OpenFile(p.Path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
@@ -230,6 +233,16 @@ func (p *Part) Flush() error {
 	return nil
 }
 
+// IsPrivate reports whether only this user can read the file. FAT and exFAT give all files the mode and the owner of
+// their mount options, and so do some network shares.
+func (p *Part) IsPrivate() (bool, error) {
+	info, err := p.Stat()
+	if err != nil {
+		return false, explain(err)
+	}
+	return info.Mode().Perm()&0o077 == 0 && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid(), nil
+}
+
 // Discard removes the file, unless it was published.
 func (p *Part) Discard() {
 	p.Close()
@@ -241,10 +254,11 @@ func (p *Part) Publish(name string) (retention.File, error) {
 	if err := p.Close(); err != nil && !errors.Is(err, os.ErrClosed) { // closed by a try with another name
 		return retention.File{}, explain(err)
 	}
-	if err := renameNoReplace(p.Name(), filepath.Join(p.folder.Path, name)); err != nil {
+	path := filepath.Join(p.folder.Path, name)
+	if err := renameNoReplace(p.Name(), path); err != nil {
 		return retention.File{}, explain(fmt.Errorf("create %s: %w", name, err))
 	}
-	return retention.File{Name: name, Bytes: p.written, SHA256: hex.EncodeToString(p.hash.Sum(nil))}, p.folder.sync()
+	return retention.File{Name: name, Bytes: p.written, SHA256: hex.EncodeToString(p.hash.Sum(nil))}, explain(durable.SyncRenamed(path))
 }
 
 // renameNoReplace fails if to exists. A lock does not keep other hosts out of a network share.
@@ -260,11 +274,4 @@ func renameNoReplace(from, to string) error {
 	}
 	reserved.Close()
 	return os.Rename(from, to)
-}
-
-func (f *Folder) sync() error {
-	if err := f.lock.Sync(); err != nil && !errors.Is(err, unix.EINVAL) { // some shares cannot sync a directory
-		return explain(err)
-	}
-	return nil
 }

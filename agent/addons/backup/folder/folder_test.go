@@ -41,11 +41,28 @@ func TestUnmounted(t *testing.T) {
 	}
 }
 
-func TestWarnings(t *testing.T) {
-	fat := Place{Path: "/media/usb", Mount: storage.Mount{Kind: "vfat"}}
-	if got := fat.Warnings(false, false); len(got) != 1 || !strings.Contains(got[0], "(vfat) keeps no mode 0600") || fat.Warnings(true, false) != nil {
-		t.Errorf("on FAT: %q; encrypted: %q", got, fat.Warnings(true, false))
+func TestIsPrivate(t *testing.T) {
+	f, err := Open(t.TempDir(), t.TempDir(), "pi1-a", false)
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer f.Close()
+	part, err := f.Create()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer part.Discard()
+	for _, mode := range []os.FileMode{0o600, 0o700, 0o750, 0o755} {
+		if err := part.Chmod(mode); err != nil {
+			t.Fatal(err)
+		}
+		if private, err := part.IsPrivate(); err != nil || private != (mode <= 0o700) {
+			t.Errorf("with mode %v: %t, %v", mode, private, err)
+		}
+	}
+}
+
+func TestExplain(t *testing.T) {
 	if err := explain(&os.PathError{Op: "write", Path: "x", Err: syscall.EFBIG}); !strings.Contains(err.Error(), "FAT ends at 4 GB") {
 		t.Error(err)
 	}

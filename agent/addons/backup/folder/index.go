@@ -116,10 +116,7 @@ func (f *Folder) Save(own []retention.Backup) error {
 	if err := part.Close(); err != nil {
 		return explain(err)
 	}
-	if err := os.Rename(part.Name(), filepath.Join(f.Path, f.indexName())); err != nil {
-		return explain(err)
-	}
-	return f.sync()
+	return explain(durable.Rename(part.Name(), filepath.Join(f.Path, f.indexName())))
 }
 
 // Remove deletes a backup. Its data goes first, or after a power cut nothing would lead to it.

@@ -52,7 +52,7 @@ func (f *File) Read(ctx context.Context, step string, use func(bare io.Reader) e
 	}
 	switch {
 	case errors.Is(err, archive.ErrEncrypted), errors.Is(err, archive.ErrWrongKey):
-		return fmt.Errorf("%s cannot be opened: %w; --key names the file with the private key, as age-keygen wrote it", f.Path, err)
+		return fmt.Errorf("%s cannot be opened: %w; --key names the file with the private key, as `relevo backup key` or age-keygen wrote it", f.Path, err)
 	case errors.Is(err, archive.ErrDamaged):
 		return fmt.Errorf("%s cannot be used: %w; take an older backup", f.Path, err)
 	case errors.Is(err, archive.ErrForeign), errors.Is(err, archive.ErrNewer):

@@ -16,6 +16,8 @@ import (
 	"slices"
 	"time"
 
+	"filippo.io/age"
+
 	"relevo.dev/relevo/agent/addons/backup/archive"
 	"relevo.dev/relevo/agent/addons/backup/folder"
 	"relevo.dev/relevo/agent/addons/backup/retention"
@@ -33,6 +35,9 @@ type Write struct {
 	// Scheduled means that it is started only if that is due, and that older ones are pruned.
 	Scheduled bool
 	NoStart   bool
+	// Attended means that a person is at the terminal, and will be shown the key.
+	Attended bool
+	MakeKey  func() (*age.X25519Identity, error) // see [MakeKey]
 }
 
 // Written is the outcome of a [Write].
@@ -40,6 +45,9 @@ type Written struct {
 	api.Backup
 	Pruned   []string `json:"pruned,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
+
+	KeyUnstored bool `json:"-"` // the owner has yet to store the generated key
+	KeyAwaited  bool `json:"-"` // until then the nightly backups on this disk are not encrypted
 
 	entry retention.Backup // for the index
 }
@@ -73,8 +81,20 @@ func (w Write) Run(ctx context.Context) (out Written, err error) {
 }
 
 func (w Write) open(all api.Backups) (*folder.Folder, error) {
-	wasApart := slices.ContainsFunc(all.Writers, func(x api.BackupWriter) bool { return x.Node == w.Config.Node && x.Folder == w.Folder && x.Apart })
-	return folder.Open(w.Folder, w.Config.DataDir, cmp.Or(all.Owner, w.Config.Node), wasApart)
+	own := w.ownWriter(all)
+	return folder.Open(w.Folder, w.Config.DataDir, cmp.Or(all.Owner, w.Config.Node), own.Folder == w.Folder && own.Apart)
+}
+
+// ownWriter returns what the agent says of this host.
+func (w Write) ownWriter(all api.Backups) (own api.BackupWriter) {
+	if i := slices.IndexFunc(all.Writers, func(x api.BackupWriter) bool { return x.Node == w.Config.Node }); i >= 0 {
+		own = all.Writers[i]
+	}
+	// The agent of an older release, which runs until an upgrade has ended, lists no directories.
+	if b := own.Newest; b != nil && !b.Encrypted && own.Unencrypted == nil {
+		own.Unencrypted = []string{filepath.Dir(b.File)}
+	}
+	return own
 }
 
 // known returns what this host has written, according to its agent.
@@ -96,7 +116,7 @@ func (w Write) writeAndPrune(ctx context.Context, dir *folder.Folder, all api.Ba
 		return true
 	})
 	p, pruneErr := w.newPruner(dir, all) // first: the new backup may get the name of one that is gone
-	out, err := w.write(ctx, dir, all.Backups)
+	out, err := w.write(ctx, dir, all.Backups, w.ownWriter(all))
 	if err != nil {
 		return out, note, err
 	}
@@ -113,12 +133,26 @@ func (w Write) writeAndPrune(ctx context.Context, dir *folder.Folder, all api.Ba
 	return out, note, nil
 }
 
-func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup) (out Written, err error) {
+func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup, own api.BackupWriter) (out Written, err error) {
 	part, err := dir.Create()
 	if err != nil {
 		return out, fmt.Errorf("write a backup: %w", err)
 	}
 	defer part.Discard()
+	private, err := part.IsPrivate()
+	exposed := !private && len(w.Config.Backup.Recipients) == 0
+	var seal sealing
+	if err == nil && exposed {
+		seal, err = w.chooseSealing(dir.Place, own)
+	}
+	if err != nil {
+		return out, fmt.Errorf("write a backup: %w", err)
+	}
+	if seal.key != "" {
+		conf := *w.Config // the caller's may be saved
+		conf.Backup.Recipients = []string{seal.key}
+		w.Config = &conf
+	}
 	applications, unprotected, unknown := w.installed(ctx, known)
 	w.Progress.Step("asking for the data")
 	keys, err := w.fetch(ctx, part, api.PathBackupRead, url.Values{api.ParamApp: applications}, func(bare io.Reader, counted *counter) error {
@@ -143,7 +177,14 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 	}
 	out.Backup = api.Backup{Node: w.Config.Node, At: c.At, Bytes: fi.Size(), Revision: c.Revision, Encrypted: file.Encrypted, Manual: !w.Scheduled}
 	out.entry = retention.Backup{At: c.At, Objects: c.Objects, Manual: out.Manual}
-	out.Warnings = dir.Warnings(file.Encrypted, fi.Mode().Perm()&0o077 == 0)
+	out.Warnings = dir.Warnings()
+	if exposed {
+		out.Key, out.Readable = seal.key, seal.key == ""
+		out.KeyUnstored, out.KeyAwaited = !seal.stored, seal.waits
+		if !seal.stored {
+			out.Warnings = append(out.Warnings, seal.warning(dir.Place))
+		}
+	}
 	out.entry.File, err = publish(dir, part, c.Manifest, file.Encrypted)
 	if err != nil {
 		return out, fmt.Errorf("write a backup: %w", err)

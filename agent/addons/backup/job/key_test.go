@@ -1,0 +1,41 @@
+package job
+
+import (
+	"testing"
+
+	"filippo.io/age"
+
+	"relevo.dev/relevo/agent/addons/backup/folder"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/health/storage"
+)
+
+func TestChooseSealing(t *testing.T) {
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	public := key.Recipient().String()
+	stick := folder.Place{Path: "/media/usb/tuesday", Mount: storage.Mount{Point: "/media/usb", Kind: "exfat"}}
+	monday := []string{"/media/usb/monday"}
+	for name, c := range map[string]struct {
+		own      api.BackupWriter
+		attended bool
+		want     sealing
+	}{
+		"the first":                    {want: sealing{key: public}},
+		"others were on another disk":  {own: api.BackupWriter{Unencrypted: []string{"/media/usb2"}}, want: sealing{key: public}},
+		"an existing schedule":         {own: api.BackupWriter{Unencrypted: monday}, want: sealing{waits: true}},
+		"an older agent tells of one":  {own: api.BackupWriter{Newest: &api.Backup{File: "/media/usb/a.tar.gz"}}, want: sealing{waits: true}},
+		"a person beside it":           {own: api.BackupWriter{Unencrypted: monday}, attended: true, want: sealing{key: public, waits: true}},
+		"its owner has the key":        {own: api.BackupWriter{Unencrypted: monday, StoredKey: public}, want: sealing{key: public, stored: true}},
+		"the key was replaced by hand": {own: api.BackupWriter{Unencrypted: monday, StoredKey: "age1other"}, want: sealing{key: public}},
+	} {
+		w := Write{Config: &config.Config{}, Attended: c.attended, MakeKey: func() (*age.X25519Identity, error) { return key, nil }}
+		got, err := w.chooseSealing(stick, w.ownWriter(api.Backups{Writers: []api.BackupWriter{c.own}}))
+		if err != nil || got != c.want {
+			t.Errorf("%s: %+v, %v; want %+v", name, got, err, c.want)
+		}
+	}
+}
