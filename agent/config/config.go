@@ -34,6 +34,9 @@ const DefaultLeaseTTL = 6 * time.Second
 // DefaultSocket is the agent's socket for the command line.
 const DefaultSocket = "/run/relevo/relevo.sock"
 
+// DefaultPeerPort is peer.port of a configuration without that key.
+const DefaultPeerPort = 7947
+
 // Config holds the settings of relevo.yaml, checked and with all defaults filled in.
 type Config struct {
 	// Cluster is the name of the cluster: 1 to 63 of a-z, 0-9 and -. It has no default, so that
@@ -278,7 +281,7 @@ func defaults() *Config {
 		MaxFailovers: lease.Unlimited,
 		Voter:        true,
 		Gossip:       Gossip{Port: DefaultGossipPort, KeyFile: "/etc/relevo/gossip.key"},
-		Peer:         Peer{Port: 7947, PKIDir: "/etc/relevo/pki"},
+		Peer:         Peer{Port: DefaultPeerPort, PKIDir: "/etc/relevo/pki"},
 		MDNS:         MDNS{Backend: BackendAuto},
 		HTTP:         HTTP{Listen: "127.0.0.1:7948"},
 		Fence:        Fence{Timeout: 10 * time.Second},

@@ -52,7 +52,7 @@ type Init struct {
 	runs       func(ctx context.Context, units []string) ([]string, error) // returns the units that run
 	survey     func(ifname string) (detect.Network, error)
 	whoHas     func(ctx context.Context, ifname string, ip netip.Addr) (string, error)
-	memberAt   func(ctx context.Context, addr string) (peer.Membership, error)
+	memberAt   func(ctx context.Context, addr string) (peer.Membership, error) // nil = no host is asked
 	systemd    func() bool
 	Try        func(ctx context.Context, c *config.Config) error // nil = the control plane is not tried
 	InMemory   func(folder string) (string, error)               // where a directory lies; nil = it is not asked

@@ -142,7 +142,7 @@ func (f *Init) findClusters(ctx context.Context, c *config.Config) (near []api.N
 	defer cancel()
 	var members []peer.Membership
 	var wg sync.WaitGroup
-	if c != nil {
+	if c != nil && f.memberAt != nil {
 		members = make([]peer.Membership, len(c.Join))
 		for i, gossipAddr := range c.Join {
 			name, _, _ := net.SplitHostPort(gossipAddr) // the configuration was checked

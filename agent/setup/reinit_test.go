@@ -27,17 +27,19 @@ candidate:
 `
 	for name, c := range map[string]struct {
 		owner, member string // what answers at the virtual IP, and under `join:`
+		borrowed      bool   // that member has the virtual IP, and so ignores probes
 		noNetwork     bool
 		another       bool
 		want          string
 	}{
-		"the first time":          {},
-		"a master":                {owner: "b8:27:eb:1:2:3", want: "b8:27:eb:1:2:3 answers for the virtual IP, 192.168.1.250"},
-		"a master and --another":  {owner: "b8:27:eb:1:2:3", another: true, want: "answers for the virtual IP"},
-		"no master at the moment": {member: "home", want: "run `sudo relevo token create` on n2"},
-		"a member and --another":  {member: "home", another: true, want: "a cluster called home is on this network already"},
-		"another cluster":         {member: "shed", another: true},
-		"the cable is out":        {noNetwork: true, want: "cannot check whether"},
+		"the first time":            {},
+		"a master":                  {owner: "b8:27:eb:1:2:3", want: "b8:27:eb:1:2:3 answers for the virtual IP, 192.168.1.250"},
+		"a master and --another":    {owner: "b8:27:eb:1:2:3", another: true, want: "answers for the virtual IP"},
+		"no master at the moment":   {member: "home", want: "run `sudo relevo token create` on n2"},
+		"a member and --another":    {member: "home", another: true, want: "a cluster called home is on this network already"},
+		"a standby has borrowed it": {member: "home", borrowed: true, want: "192.168.1.250 is in use: n2 of the cluster home has it"},
+		"another cluster":           {member: "shed", another: true},
+		"the cable is out":          {noNetwork: true, want: "cannot check whether"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBox(t)
@@ -58,7 +60,7 @@ candidate:
 				return c.owner, nil
 			}
 			f.memberAt = func(_ context.Context, addr string) (peer.Membership, error) {
-				if addr != "192.168.1.21:8000" || c.member == "" {
+				if addr != map[bool]string{false: "192.168.1.21:8000", true: "192.168.1.250:8000"}[c.borrowed] || c.member == "" {
 					return peer.Membership{}, errors.New("connection refused")
 				}
 				return peer.Membership{Cluster: c.member, ClusterID: "0123456789", Node: "n2"}, nil

@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // chooseVIP returns the virtual IP that the flag or the user chose; the zero Prefix = none.
@@ -56,11 +57,14 @@ func (f *Init) chooseVIP(ctx context.Context, found detect.Found) (netip.Prefix,
 		if owner != "" {
 			return fmt.Errorf("%s is in use: %s answers for it", a, owner)
 		}
+		if user := f.borrower(ctx, a, config.DefaultPeerPort); user != "" {
+			return fmt.Errorf("%s is in use: %s", a, user)
+		}
 		return nil
 	}
 	if vip, has := n.Adopted(found.VIP()); has && (f.Vip == "" || f.Vip == vip.Addr().String()) {
 		at, _ := n.Of(vip.Addr())
-		if err := f.checkNoOtherMaster(ctx, at.Interface, vip.Addr()); err != nil {
+		if err := f.checkNoOtherMaster(ctx, at.Interface, vip.Addr(), config.DefaultPeerPort); err != nil {
 			return none, err
 		}
 		f.Say("Kubernetes is already configured with %s, which this host has: it becomes the virtual IP.\n  Take it out of the network settings of this host, since it moves with the master.", vip.Addr())
@@ -122,11 +126,11 @@ func (f *Init) checkConfiguredVIP(ctx context.Context, c *config.Config) error {
 		at, _ := n.Of(a)
 		ifname = at.Interface
 	}
-	return f.checkNoOtherMaster(ctx, ifname, a)
+	return f.checkNoOtherMaster(ctx, ifname, a, c.Peer.Port)
 }
 
 // checkNoOtherMaster refuses a virtual IP that another device or cluster has. This host may have it.
-func (f *Init) checkNoOtherMaster(ctx context.Context, ifname string, a netip.Addr) error {
+func (f *Init) checkNoOtherMaster(ctx context.Context, ifname string, a netip.Addr, peerPort int) error {
 	const advice = "to join that cluster, run `sudo relevo token create` on one of its hosts, and `sudo relevo join TOKEN` here; a new cluster needs another address"
 	if user := f.neighbourVIP(a); user != "" {
 		return fmt.Errorf("%s is in use: %s; %s", a, user, advice)
@@ -138,8 +142,29 @@ func (f *Init) checkNoOtherMaster(ctx context.Context, ifname string, a netip.Ad
 	if owner != "" {
 		return fmt.Errorf("%s answers for the virtual IP, %s, and may be a master: %s", owner, a, advice)
 	}
+	if user := f.borrower(ctx, a, peerPort); user != "" {
+		return fmt.Errorf("%s is in use: %s; %s", a, user, advice)
+	}
 	return nil
 }
+
+// borrower describes the member of a cluster that answers at an address, "" if there is none. A standby that has
+// borrowed the virtual IP of its lost master ignores ARP probes, so this asks as a client.
+func (f *Init) borrower(ctx context.Context, a netip.Addr, peerPort int) string {
+	if f.memberAt == nil {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, borrowerLimit)
+	defer cancel()
+	m, err := f.memberAt(ctx, netip.AddrPortFrom(a, uint16(peerPort)).String())
+	if err != nil {
+		return ""
+	}
+	return sanitize.Printable(fmt.Sprintf("%s of the cluster %s has it", m.Node, m.Cluster))
+}
+
+// borrowerLimit is what each init waits at a free address. A handshake takes the slowest board a tenth of it.
+const borrowerLimit = 1500 * time.Millisecond
 
 func errUntested(vip netip.Addr, cause error) error {
 	return fmt.Errorf("cannot check whether another master has the virtual IP, %s: %w; connect this host to its network, and run the command again", vip, cause)
