@@ -181,7 +181,7 @@ func (s *Service) receiveBackup(w http.ResponseWriter, r *http.Request) {
 // output is written to fromStep. toStep is nil for a step without input. args.Ticket pairs the stream with the step.
 func (s *Service) streamStep(ctx context.Context, host, stepName string, args steps.Args, toStep io.Reader, fromStep io.Writer) error {
 	runStep := func(ctx context.Context) error {
-		_, err := runWhileDiskWorks(ctx, s.Hosts, host, step.Order{Name: stepName, By: s.requester(ctx)}, args, nil)
+		_, err := runWhileUsable(ctx, s.Hosts, host, step.Order{Name: stepName, By: s.requester(ctx)}, args, nil)
 		return err
 	}
 	exchangeData := func(ctx context.Context) error {

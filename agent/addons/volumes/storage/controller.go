@@ -328,15 +328,18 @@ func (c *Controller) switchOffOverdue(lost map[string]bool, lostSince map[string
 
 // notifyWorkers wakes all workers, and the guards that decide on automatic failovers, if the state of a host has
 // changed. It interrupts the workers that use a host which has just been declared off, and the departures that have lost
-// a host, since their current step may be waiting for that host.
+// a host, since their current step may be waiting for that host. A host that returns ends the pauses after failures.
 func (c *Controller) notifyWorkers(before, now plan.HostStates) {
 	if maps.Equal(before.Alive, now.Alive) && maps.Equal(before.Off, now.Off) && maps.Equal(before.DiskFailed, now.DiskFailed) {
 		return
 	}
-	c.wakeGuards()
+	defer c.wakeGuards()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.workers {
+		if slices.ContainsFunc(w.state.record.PlacesInUse(), func(p plan.Place) bool { return now.Usable(p.Host) && !before.Usable(p.Host) }) {
+			w.state.forgetFailures()
+		}
 		wait.Wake(w.wake)
 		work := w.state.record.Work
 		departs := work.IsDeparture() && work.NeedsPrimary()

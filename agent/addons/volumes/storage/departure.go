@@ -54,7 +54,7 @@ func (c *Controller) requestDeparture(name string, request departure) departure 
 		last := w.state.departure
 		repeated := last.host == request.host && last.cause == request.cause && last.id == request.id
 		if request.cause == plan.ForDrain { // It lasts for as long as the cordon, so it is tried again.
-			repeated = last.host == request.host && (last.isOpen() || time.Now().Before(last.retryAt))
+			repeated = last.host == request.host && (last.isOpen() || (last.cause == plan.ForDrain && time.Now().Before(last.retryAt)))
 		}
 		if repeated {
 			c.mu.Unlock()

@@ -1,15 +1,11 @@
 package storage
 
 import (
-	"context"
 	"errors"
-	"sync"
 
-	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/util/wait"
 )
 
 // A host whose disk has failed can run no step, save no record and keep no copy. It still counts as alive: its pods may
@@ -36,30 +32,6 @@ func diskFailed(hosts Hosts, name string) bool {
 
 // Usable reports whether a host answers, and has a disk that works.
 func Usable(hosts Hosts, name string) bool { return hosts.Alive(name) && !diskFailed(hosts, name) }
-
-// runWhileDiskWorks runs a step on a host, and returns the step's warnings. It gives up with errDiskFailed when the
-// host reports a failed disk, because on a hanging disk the step would not end for hours.
-func runWhileDiskWorks(ctx context.Context, hosts Hosts, host string, order step.Order, args, result any) ([]string, error) {
-	if diskFailed(hosts, host) {
-		return nil, errDiskFailed
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for wait.For(ctx, watchEvery) {
-			if diskFailed(hosts, host) {
-				cancel(errDiskFailed)
-			}
-		}
-	})
-	warnings, err := hosts.Do(ctx, host, order, args, result)
-	cancel(nil)
-	wg.Wait()
-	if err != nil && errors.Is(context.Cause(ctx), errDiskFailed) {
-		return warnings, errDiskFailed
-	}
-	return warnings, err
-}
 
 // requirePrimaryDisk refuses the request if the primary's disk has failed. It reports whether that disk works.
 func (d *Draft) requirePrimaryDisk() bool {

@@ -97,6 +97,16 @@ func (t *Task) DeletePods(ctx context.Context, pods []kube.Pod, exceptNode strin
 	return fmt.Errorf("waiting for the end of the pod %s on %s", pods[0].Metadata.Name, pods[0].Spec.NodeName)
 }
 
+// ForgetPods deletes finished pods without their kubelet.
+func (t *Task) ForgetPods(ctx context.Context, pods []kube.Pod) error {
+	for _, pod := range pods {
+		if err := t.Kube.Delete(ctx, t.podPath(pod.Metadata.Name)+"?gracePeriodSeconds=0"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // podPath returns the API path of a pod in the workload's namespace.
 func (t *Task) podPath(pod string) string {
 	return "/api/v1/namespaces/" + t.controller.namesOf(t.Record.Name).Namespace + "/pods/" + pod

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -119,7 +120,7 @@ func (t *Task) runStep(ctx context.Context, step string) error {
 	case plan.Activate:
 		return t.activate(ctx)
 	case plan.Switch: // Only a last check: Record.Advance changes the primary after this step.
-		return t.confirmLoss(ctx)
+		return cmp.Or(t.confirmTarget(ctx), t.confirmLoss(ctx))
 	case plan.Revoke:
 		return t.revoke(ctx)
 	case plan.Settle:
@@ -149,6 +150,9 @@ func (t *Task) Retry(ctx context.Context, limit time.Duration, attempt func(cont
 		// Another attempt is useless if Kubernetes rejects the request as invalid, or a host has a newer record.
 		if err == nil || kube.Refused(err) || steps.CodeOf(err) == steps.CodeOutdated {
 			return wait.Permanent(err) // Ends the retries; nil stays nil.
+		}
+		if lost := t.checkMoveHasPrimary(); lost != nil {
+			return wait.Permanent(lost)
 		}
 		t.updateState(func(state *workerState) { state.progress = sanitize.Line(err.Error(), 500) })
 		return err
@@ -191,7 +195,7 @@ func (t *Task) RunOnHost(ctx context.Context, place plan.Place, name string, arg
 		if !paired {
 			release = t.controller.takeStepTurn(ctx, t.Record)
 		}
-		warnings, err := runWhileDiskWorks(ctx, t.Hosts, place.Host, order, args, result)
+		warnings, err := runWhileUsable(ctx, t.Hosts, place.Host, order, args, result)
 		release()
 		for _, text := range warnings {
 			t.Warn(place.Host + " " + text)

@@ -216,8 +216,11 @@ func (t *Task) activate(ctx context.Context) error {
 	}
 
 	var activated steps.Copy
-	stepName, args := t.activationStep(ctx)
-	err := t.RunOnHost(ctx, work.Target, stepName, args, &activated)
+	stepName, args, err := t.activationStep(ctx)
+	if err != nil {
+		return err
+	}
+	err = t.RunOnHost(ctx, work.Target, stepName, args, &activated)
 	if steps.CodeOf(err) == steps.CodeNoRoom { // The status then advises --in-place, which needs no extra room.
 		t.updateState(func(state *workerState) { state.override = api.RemedyRestoreInPlace })
 	}
@@ -241,8 +244,8 @@ func (t *Task) activate(ctx context.Context) error {
 
 // activationStep returns the name and the arguments of the privileged step that creates the data directory on the
 // operation's target: PutBack for a backup, and Activate for a copy or set-aside data. For Activate it asks the target
-// for its storage format.
-func (t *Task) activationStep(ctx context.Context) (string, steps.Args) {
+// for its storage format, and fails if that is silent: the step would wait as long again.
+func (t *Task) activationStep(ctx context.Context) (string, steps.Args, error) {
 	work := t.Record.Work
 	args := steps.Args{Ticket: work.Ticket, Number: work.Number, Aside: work.Aside, InPlace: work.InPlace}
 	args.Claims = t.ClaimDirectories(func(plan.Claim) bool { return true })
@@ -253,13 +256,16 @@ func (t *Task) activationStep(ctx context.Context) (string, steps.Args) {
 	}
 	if work.Backup != nil {
 		args.Ticket = work.Backup.Ticket // The backup was unpacked under this ID.
-		return steps.PutBack, args
+		return steps.PutBack, args, nil
 	}
 	// Number 0 means the newest copy, but an older relevo (lower Format) may then delete the other copies for room.
 	// Unless InPlace allows that, pass the actual number. If the host cannot be inspected, Number stays as it is.
 	facts, err := t.inspect(ctx, work.Target, steps.Args{})
+	if errors.Is(err, jobs.ErrSilent) {
+		return "", args, err
+	}
 	if err == nil && facts.Format < steps.Format && !args.InPlace {
 		args.Number = cmp.Or(args.Number, newestCopyNumber(facts))
 	}
-	return steps.Activate, args
+	return steps.Activate, args, nil
 }

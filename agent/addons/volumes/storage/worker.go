@@ -10,6 +10,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -25,7 +26,6 @@ type worker struct {
 	nextCopyAt        time.Time             // of the next copy
 	retryAt           time.Time             // of the next attempt after a failure
 	copyFailures      int                   // of copies, in a row
-	recoveryFailedAt  time.Time             // when a recovery from the copy last failed
 	retireFailedAt    time.Time
 	finished          bool      // work has ended since the workload was last maintained
 	needsFinalCopy    bool      // it was stopped or removed, and what it wrote last is not copied yet
@@ -40,6 +40,7 @@ type worker struct {
 	parkedSince    time.Time // see [Task.untilOverdue]
 	homeOpenSince  time.Time // see [Task.returnHome]
 	podWait        podWait
+	heldAtBeat     *kube.NodeLease // see [Task.holdsRestart]
 	refillFailures int
 	primaryIsEmpty bool // see [Task.refillReplacement]
 
@@ -70,12 +71,22 @@ type workerState struct {
 	downReason    string    // why it does not run
 	downChecks    int       // how many checks in a row have found it down
 
+	recoveryFailedAt time.Time // when a recovery from the copy last failed
+
 	revision        steps.Revision // of record
 	guard           guardReport
 	target          targetReport
 	failoverBeganAt time.Time // when an automatic failover last began
 	copies          copyReport
 	noRoomToStage   bool // the second host has no room to prepare a failover
+}
+
+// forgetFailures lets a departure and a recovery be tried again at once, since the reason of their failure may be over.
+func (s *workerState) forgetFailures() {
+	s.recoveryFailedAt = time.Time{}
+	if s.departure.cause == plan.ForDrain && !s.departure.isOpen() {
+		s.departure = departure{}
+	}
 }
 
 // Enqueue interrupts the worker of a record, so that it reads the record again. It starts a worker if there is none.
@@ -245,7 +256,7 @@ func (t *Task) act(ctx context.Context) (time.Duration, error) {
 	hosts := t.controller.hostStates(*record)
 	// If the primary is off, HandleHostsOff begins a recovery, which starts the workload from its copy on another host.
 	// After a failed recovery it would begin the next at once, so wait until RetryAfter has passed.
-	untilNextRecovery := RetryAfter - time.Since(t.worker.recoveryFailedAt)
+	untilNextRecovery := RetryAfter - time.Since(t.controller.stateOf(record.Name).recoveryFailedAt)
 	if record.Work == nil && hosts.Off[record.Primary.Host] && untilNextRecovery > 0 {
 		return untilNextRecovery, nil
 	}
@@ -268,6 +279,9 @@ func (t *Task) act(ctx context.Context) (time.Duration, error) {
 		t.worker.parkedSince = time.Time{}
 	} else if pause := t.untilOverdue(ctx); pause > 0 {
 		return min(pause, waitingPoll), nil
+	}
+	if t.holdsRestart(ctx) {
+		return watchEvery, nil
 	}
 	// With automatic failover, pull the container images on the copy target, so that a failover need not wait for them.
 	bothUsable := hosts.Usable(record.Primary.Host) && hosts.Usable(record.CopyTarget.Host)
@@ -336,7 +350,7 @@ func (t *Task) advanceWork(ctx context.Context) error {
 		}
 		// Delay the next recovery from a host that is off. Automatic failovers have their own, shorter pause.
 		if work.Verb == api.VerbLost && !work.IsAutoFailover() {
-			w.recoveryFailedAt = time.Now()
+			t.updateState(func(state *workerState) { state.recoveryFailedAt = time.Now() })
 		}
 	case work.Step() == plan.Forget: // The step has deleted the record.
 		return ErrGone

@@ -275,18 +275,23 @@ func (t *task) checkClaimsBound(ctx context.Context) error {
 // protectedConsumers returns the pods and workloads that mount a protected PersistentVolume, and so run only on the
 // Node with the data label.
 func (t *task) protectedConsumers(ctx context.Context, kinds ...claims.Kind) (claims.Consumers, error) {
+	all, names, err := t.consumersAndClaims(ctx, kinds...)
+	return all.Mounting(names...), err
+}
+
+// consumersAndClaims returns all consumers of the namespace, and the names of the claims that have a protected volume.
+func (t *task) consumersAndClaims(ctx context.Context, kinds ...claims.Kind) (all claims.Consumers, names []string, err error) {
 	inv, err := t.workload.readOwnInventory(ctx, t.Record)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	var names []string
 	for _, claim := range t.Record.Claims {
 		if inv.isBound(originalVolume(claim)) && inv.currentVolume(claim).IsProtected() {
 			names = append(names, claim.Name)
 		}
 	}
-	all, err := t.workload.listConsumers(ctx, t.Record.Namespace(), kinds...)
-	return all.Mounting(names...), err
+	all, err = t.workload.listConsumers(ctx, t.Record.Namespace(), kinds...)
+	return all, names, err
 }
 
 // stopConsumers removes the data label and deletes the pods that use the protected claims. It returns nil when none is
@@ -295,11 +300,15 @@ func (t *task) stopConsumers(ctx context.Context, force bool) error {
 	if err := t.SetDataLabel(ctx, onNoNode); err != nil {
 		return err
 	}
-	consumers, err := t.protectedConsumers(ctx, claims.PodKind)
+	all, names, err := t.consumersAndClaims(ctx, claims.PodKind)
 	if err != nil {
 		return err
 	}
-	return t.DeletePods(ctx, consumers.Pods(), onAllNodes, force)
+	// Their kubelet may never get to it, and they have no process that could write.
+	if err := t.ForgetPods(ctx, all.Remains(names...)); err != nil {
+		return err
+	}
+	return t.DeletePods(ctx, all.Mounting(names...).Pods(), onAllNodes, force)
 }
 
 // checkConsumersReady fails until the pods that use the protected claims are ready. It deletes those that are not on

@@ -39,7 +39,12 @@ type Shutdown struct {
 func (r *Record) CanMove() bool {
 	work := r.Work
 	changing := r.PendingRelease != nil || r.ClaimsChanging() || len(r.GatherRoute) > 0
-	return r.ShouldRun() && r.hasRelease() && !changing && (work == nil || work.Verb == api.VerbAppCopy || work.OnlyAwaitsPods())
+	return r.ShouldRun() && r.hasRelease() && !changing && (work == nil || work.Verb == api.VerbAppCopy || work.OnlyAwaitsPods() || work.RestartsAfterMove())
+}
+
+// RestartsAfterMove reports whether the work, which may be nil, is about to start the pods that a failed move has stopped.
+func (w *Work) RestartsAfterMove() bool {
+	return w != nil && w.Verb == api.VerbAppMove && w.isRollback() && w.Done == 0 && w.Step() == Start
 }
 
 // IsBusy reports whether a departure has to wait for other work. Unlike a failover, it lets a requested copy finish.

@@ -33,6 +33,7 @@ type pod struct {
 	UID, Node  string
 	Version    int
 	Deleting   bool
+	Finished   bool   // its kubelet has reported the end of its containers
 	Unreported string // when it was created, if no kubelet has seen it
 }
 
@@ -94,6 +95,7 @@ func (k fakeKube) request(ctx context.Context, handle func() error) error {
 }
 
 func (k fakeKube) write(ctx context.Context, handle func() error) error {
+	k.inCall(ctx, k.Self(), "a write to the API")
 	return k.request(ctx, func() error {
 		if err := k.effect(); err != nil {
 			return err
@@ -247,6 +249,9 @@ func (k fakeKube) Pods(ctx context.Context, _, _ string) (pods []kube.Pod, err e
 			} else if c.UID == p.UID {
 				status = `{"podIPs": [{"ip": "` + p.address().String() + `"}], "conditions": [{"type": "Ready", "status": "True"}]}`
 			}
+		}
+		if p.Finished {
+			status = `{"phase": "Succeeded"}`
 		}
 		return json.Unmarshal(fmt.Appendf(nil, `[{"metadata": {"name": %q, "uid": %[1]q, "namespace": %q, "deletionTimestamp": %q, "creationTimestamp": %q, "ownerReferences": [{"kind": "ReplicaSet"}]}, "spec": {"nodeName": %q, "hostNetwork": %v}, "status": %s}]`,
 			p.UID, folder.Namespace(appName), deleted, p.Unreported, p.Node, k.hostNetwork, status), &pods)

@@ -72,7 +72,8 @@ func (w *world) crashLeases(h *machine) {
 // Call delivers the controller's calls to a holder or a voter.
 func (w *world) Call(ctx context.Context, host, path string, in, out any) error {
 	h := w.machine(host)
-	if h.state != up || h.leases == nil {
+	w.inCall(ctx, host, path)
+	if !w.answers(ctx, h, api.AskTimeout) || h.leases == nil {
 		return jobs.ErrSilent
 	}
 	ctx, cancel := context.WithTimeout(ctx, api.AskTimeout)

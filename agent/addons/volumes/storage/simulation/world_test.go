@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -19,16 +18,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/addons/volumes/apps"
-	"relevo.dev/relevo/agent/addons/volumes/hostfence"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/addons/volumes/volumes"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/test/scratch"
@@ -77,6 +73,7 @@ type machine struct {
 
 	planned             bool // it has announced its absence
 	heard, kubeletHeard time.Time
+	noticedAt           time.Time // until then gossip takes it for alive, although it is off
 
 	leases        *leaseAgent               // nil while its agent does not run
 	fence         map[netip.Addr]lease.Time // when its kernel silences each pod
@@ -147,6 +144,7 @@ type world struct {
 	webhookDown    bool // no Node can be changed
 	cutAt          int  // the power is cut before this write or root step; 0 = it is not
 	isCut          bool
+	cut            *callCut // nil = calls are not cut, and hosts that are off are noticed at once
 
 	written   string            // the log that the application must find
 	copied    string            // what a return must have at least
@@ -236,6 +234,7 @@ func (w *world) pass(d time.Duration) {
 func (w *world) passBriefly(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
+	w.cutIfDue()
 	w.checkOneInstance()
 	w.checkSharedStorage()
 }
@@ -260,7 +259,12 @@ func (w *world) runKubelets() {
 	if p == nil || !connected(p.Node) || slices.ContainsFunc(w.containers, func(c *container) bool { return c.UID == p.UID && c.Node == p.Node }) {
 		return
 	}
-	if p.Deleting {
+	if p.Deleting && !p.Finished && w.cut != nil && w.isNamespace() { // The kubelet reports the end before it deletes.
+		p.Finished = true
+		wait.Wake(w.podsChanged)
+		w.beginCall(p.Node, "the deletion of the pod")
+		w.cutIfDue()
+	} else if p.Deleting {
 		w.Pod = nil
 		w.control()
 	} else if root, err := os.OpenRoot(w.mountSource(w.machine(p.Node))); err == nil && !w.machine(p.Node).noDevice {
@@ -328,67 +332,6 @@ func (w *world) checkDisks() {
 			w.violate("DATA DESTROYED: no disk has %q", want)
 		}
 	}
-}
-
-// The world is the reconciler's [hosts].
-
-func (w *world) Self() string                                        { return w.master.name }
-func (*world) Now() time.Time                                        { return time.Now() }
-func (*world) IsVoter(name string) bool                              { return name != "n4" }
-func (*world) IsGuest(string) bool                                   { return false }
-func (w *world) WasRemoved(name string) bool                         { return w.machine(name).state == left }
-func (*world) ProbeTCP(context.Context, string, time.Duration) error { return nil }
-func (*world) WarnOnce(string, error)                                {}
-func (*world) CanFence(context.Context) bool                         { return false }
-func (*world) SwitchOff(context.Context, string) error               { return errors.ErrUnsupported }
-func (*world) Marked() <-chan struct{}                               { return nil }
-
-func (w *world) Member(name string) (gossip.Member, bool) {
-	h := w.machine(name)
-	if h.state == up {
-		return gossip.Member{Node: name, Status: gossip.Alive, Tags: h.tags}, true
-	}
-	return gossip.Member{Node: name, Status: gossip.Failed, Tags: h.tags}, h.name != ""
-}
-
-func (w *world) Alive(name string) bool { return w.machine(name).state == up }
-
-func (w *world) KnownMembers() (all []gossip.Member) {
-	for _, h := range w.machines {
-		m, _ := w.Member(h.name)
-		all = append(all, m)
-	}
-	return all
-}
-
-func (w *world) Ask(ctx context.Context, host, name string, args, result any) error {
-	if w.machine(host).state != up || ctx.Err() != nil {
-		return jobs.ErrSilent
-	}
-	for w.machine(host).diskHangs {
-		if !wait.For(ctx, 1001*time.Millisecond) {
-			return ctx.Err()
-		}
-	}
-	if h := w.machine(host); name == steps.Store && (h.storeFails || h.storeDelay > 0 && !wait.For(ctx, h.storeDelay)) {
-		return errors.New("input/output error")
-	}
-	if name == hostfence.Prepare {
-		w.machine(host).whole.prepared = true
-		return nil
-	}
-	return w.runStep(ctx, w.machine(host), name, args.(steps.Args), result)
-}
-
-// Do takes time before and after the step, in which its host or the master can be lost.
-func (w *world) Do(ctx context.Context, host string, o step.Order, args, result any) ([]string, error) {
-	const latency = 333 * time.Millisecond
-	wait.For(ctx, latency)
-	err := w.Ask(ctx, host, o.Name, args, result)
-	if !wait.For(ctx, latency) || w.machine(host).state != up {
-		err = jobs.ErrSilent
-	}
-	return nil, err
 }
 
 func (w *world) runStep(ctx context.Context, h *machine, name string, args steps.Args, result any) error {

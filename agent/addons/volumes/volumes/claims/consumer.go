@@ -128,6 +128,21 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 	return consumer, nil
 }
 
+// isFinished reports whether the consumer is a pod whose containers have ended for good.
+func (c Consumer) isFinished() bool {
+	return c.pod != nil && (c.pod.Status.Phase == "Succeeded" || c.pod.Status.Phase == "Failed")
+}
+
+// names reports whether a claim is among the consumer's volumes.
+func (c Consumer) names(claim string) bool {
+	for _, v := range c.spec.Volumes {
+		if v.PersistentVolumeClaim.ClaimName == claim {
+			return true
+		}
+	}
+	return false
+}
+
 // uses reports whether the consumer mounts a claim.
 func (c Consumer) uses(claim string) bool {
 	_, uses := c.ordinal(claim)
@@ -137,13 +152,11 @@ func (c Consumer) uses(claim string) bool {
 // ordinal reports whether the consumer mounts a claim. If the claim comes from a StatefulSet's template, it also
 // returns the number of the one pod that does. A finished pod mounts nothing.
 func (c Consumer) ordinal(claim string) (ordinal string, uses bool) {
-	if c.pod != nil && (c.pod.Status.Phase == "Succeeded" || c.pod.Status.Phase == "Failed") {
+	if c.isFinished() {
 		return "", false
 	}
-	for _, v := range c.spec.Volumes {
-		if v.PersistentVolumeClaim.ClaimName == claim {
-			return "", true
-		}
+	if c.names(claim) {
+		return "", true
 	}
 	for _, prefix := range c.prefixes {
 		ordinal, found := strings.CutPrefix(claim, prefix)
@@ -180,6 +193,17 @@ func (c Consumer) hasReplica(ordinal string) bool {
 func (all Consumers) Pods() (pods []kube.Pod) {
 	for _, consumer := range all {
 		if consumer.pod != nil {
+			pods = append(pods, *consumer.pod)
+		}
+	}
+	return pods
+}
+
+// Remains returns the pods that have had one of the claims, have finished, and wait for their kubelet to delete them.
+// A StatefulSet creates no successor until then.
+func (all Consumers) Remains(claims ...string) (pods []kube.Pod) {
+	for _, consumer := range all {
+		if consumer.isFinished() && consumer.pod.Metadata.DeletionTimestamp != "" && slices.ContainsFunc(claims, consumer.names) {
 			pods = append(pods, *consumer.pod)
 		}
 	}
