@@ -63,7 +63,7 @@ type AppSpec struct {
 	Purge            bool  `json:"purge,omitempty"`              // with VerbVolumeUnprotect: delete the copies
 	AcceptLoss       bool  `json:"accept_loss,omitempty"`        // with VerbAppCopy: go on without what a lost host has put aside
 
-	// With VerbVolumeProtect, VerbAppInstall and VerbAppCopy: whether it starts from its copy by itself when its host is lost,
+	// With both verbs that protect, VerbAppInstall and VerbAppCopy: whether it starts from its copy by itself when its host is lost,
 	// after how long at the earliest, and how much that copy may lack.
 	AutoFailover *bool  `json:"auto_failover,omitempty"`
 	FailoverWait string `json:"failover_wait,omitempty"`

@@ -1,6 +1,6 @@
 package api
 
-// VerbWorkloadsProtect makes services survive their host, as far as copies and an automatic failover can. To lists them
+// VerbWorkloadsProtect gives services copies, and with [AppSpec.AutoFailover] an automatic failover. To lists them
 // with commas between, each as NAME or NAMESPACE/NAME; "" = all. It answers with [Done.Protection], and does not wait:
 // [Apps] tells how far the work is.
 const VerbWorkloadsProtect Verb = "workloads-protect"
@@ -15,6 +15,9 @@ type ProtectionPlan struct {
 	Digest string `json:"digest"`
 	// Fences means that [Order.Fence] was heeded. An older release ignores it.
 	Fences bool `json:"fences,omitempty"`
+	// LeastWait is how long a host is lost before a service can start from a copy by itself. A release that tells none
+	// plans an automatic failover unasked.
+	LeastWait float64 `json:"least_wait_seconds,omitempty"`
 }
 
 // ProtectAction is what relevo does for one service.
@@ -43,6 +46,8 @@ type ServicePlan struct {
 	Edit   *Edit         `json:"edit,omitempty"` // what is left to its owner
 	// Outcome is what the failure of its host will do to it afterwards.
 	Outcome Outcome `json:"outcome,omitempty"`
+	// MayFailOver means that it would get an automatic failover with [AppSpec.AutoFailover].
+	MayFailOver bool `json:"may_fail_over,omitempty"`
 	// BackupGap is [AppPlan.BackupGap].
 	BackupGap bool `json:"backup_gap,omitempty"`
 	// Postponed means that it is refused only because the order has run out of time. The same order continues.

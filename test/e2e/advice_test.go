@@ -69,11 +69,12 @@ func (o *homeOwner) loseMaster() {
 	o.write(o.t, "second", ownedExcept(ownZigbee, ownJellyfin)...)
 }
 
-// protectAll returns the plan.
+// protectAll returns the plan. The owner accepts that services start from a copy.
 func (o *homeOwner) protectAll() string {
 	o.waitHealed()
 	o.waitListed("all to run", isRunning, ownedServices...)
-	return o.choose("workloads protect --all")
+	const words = "workloads protect --all"
+	return o.enter(o.console(), commandWith(o.read(words), words)+" --auto-failover")
 }
 
 func isRunning(w api.WorkloadStatus) bool { return w.State == api.WorkloadRunning }

@@ -171,7 +171,7 @@ func (l *manyLab) timed(t *testing.T, args string) (seconds float64, out string)
 func (l *manyLab) protect(t *testing.T, f *manyFigures) {
 	f.requests = l.countRequests(t, "", func() {
 		var out string
-		f.protect, out = l.timed(t, "workloads protect --all --yes")
+		f.protect, out = l.timed(t, "workloads protect --all --auto-failover --yes")
 		t.Log(out)
 	})
 	t.Logf("result: %+v, load %s", *f, load())

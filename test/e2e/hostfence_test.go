@@ -191,7 +191,8 @@ func (l *fenceLab) optIn(t *testing.T) {
 	n2.writeWiki(t, storagePath, "first")
 	l.waitForecast(t, "diary", api.OutcomeWaits)
 	l.waitForecast(t, "wiki", api.OutcomeDataLost)
-	l.voter().types(t, "workloads protect diary wiki --fence --yes", 0, "silent")
+	l.voter().types(t, "workloads protect wiki --fence --dry-run", exitProblems, "--auto-failover")
+	l.voter().types(t, "workloads protect diary wiki --fence --auto-failover --yes", 0, "silent")
 	l.waitForecast(t, "wiki", api.OutcomeMoves)
 	if r := l.waitDiaryArmed(t); r.host != n2 {
 		t.Fatalf("the diary runs on %s", r.host.Name)

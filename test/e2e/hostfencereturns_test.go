@@ -37,7 +37,7 @@ func newImpatientLab(t *testing.T, deb string) *fenceLab {
 	l.waitWiki(t, "")
 	l.nodes[2].writeWiki(t, storagePath, "first")
 	l.waitForecast(t, "diary", api.OutcomeEvicted)
-	l.voter().repeat(t, "workloads protect wiki --yes", whileVolumeIsBusy, whileHostIsAway)
+	l.voter().repeat(t, "workloads protect wiki --auto-failover --yes", whileVolumeIsBusy, whileHostIsAway)
 	l.voter().repeat(t, "workloads protect diary --fence --yes", whileVolumeIsBusy, whileHostIsAway)
 	return l
 }

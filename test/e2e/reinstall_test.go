@@ -37,7 +37,7 @@ func TestReinstall(t *testing.T) {
 
 	c.run("a release stays together, or the plan warns", func(t *testing.T) {
 		c.console.types(t, "volume protect whole -y --copy-on n1 --every 7m", 0)
-		c.console.types(t, "workloads protect --all -y", 0, "db, web of the Helm release shop stay together as shop/shop", "its --every 7m ends",
+		c.console.types(t, "workloads protect --all --auto-failover -y", 0, "db, web of the Helm release shop stay together as shop/shop", "its --every 7m ends",
 			"not copied at the same instant as db of its Helm release apart, since they are on different hosts")
 		shop.waitIn(t, "n2")
 		whole.waitIn(t, "n3")

@@ -61,7 +61,10 @@ func household() (map[string]any, map[string]*api.WorkloadStatus) {
 // protectionOf answers an order to protect services. The plan for the wiki changes before it is confirmed.
 func protectionOf(o api.Order) *api.ProtectionPlan {
 	const pause = "its pods pause for a moment at each copy"
-	grafana := api.ServicePlan{Title: "grafana", Action: api.ProtectFailover, Outcome: api.OutcomeMoves, CopyHost: "pi1", Bytes: 42e6, Price: []string{pause}}
+	grafana := api.ServicePlan{Title: "grafana", Action: api.ProtectCopy, Outcome: api.OutcomeWaits, MayFailOver: true, CopyHost: "pi1", Bytes: 42e6, Price: []string{pause}}
+	if o.App != nil && o.App.AutoFailover != nil {
+		grafana.Action, grafana.Outcome, grafana.MayFailOver = api.ProtectFailover, api.OutcomeMoves, false
+	}
 	wiki := api.ServicePlan{Title: "wiki", Action: api.ProtectCopy, Outcome: api.OutcomeWaits, CopyHost: "pi2", Price: []string{pause, "its pods restart once"}}
 	zigbee := api.ServicePlan{Title: "zigbee2mqtt", Action: api.ProtectNothing, Outcome: api.OutcomeStaysDown,
 		Edit: &api.Edit{Code: api.EditDevice, Text: markup, Commands: []string{"kubectl edit deployment zigbee2mqtt"}}}
@@ -69,7 +72,7 @@ func protectionOf(o api.Order) *api.ProtectionPlan {
 		wiki = api.ServicePlan{Title: "wiki", Action: api.ProtectRefused, Why: "its plan has changed"}
 	}
 	plans := map[string][]api.ServicePlan{"": {grafana, wiki, zigbee}, "default/grafana": {grafana}, "default/zigbee2mqtt": {zigbee}}
-	return &api.ProtectionPlan{Digest: "d", Services: plans[o.To]}
+	return &api.ProtectionPlan{Digest: "d", LeastWait: 25, Services: plans[o.To]}
 }
 
 // openHousehold logs an admin in, and records the orders.
@@ -134,7 +137,10 @@ func TestPageOfServices(t *testing.T) {
 	s.See("its plan has changed")
 	s.Press("Close")
 	s.Press("Protect: grafana")
-	s.confirm("Protect", "workloads-protect default/grafana null")
+	s.See("After 25 s.")
+	s.Eval("document.querySelectorAll('dialog [type=radio]')[1].click()")
+	s.See("With automatic failover the data is copied")
+	s.confirm("Protect", `workloads-protect default/grafana {"auto_failover":true,"failover_wait":"5m"}`)
 	s.Press("How to protect: zigbee2mqtt")
 	s.See(markup)
 	s.has("dialog :is(code, button)", "kubectl edit deployment zigbee2mqtt,Copy,Close")

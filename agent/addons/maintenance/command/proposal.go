@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -40,12 +41,17 @@ func (p *Proposal) NotBegun(obstacles []string) error {
 	return nil
 }
 
+// Terminal returns where a person answers further questions, or nil if the command is to ask none.
+func (p *Proposal) Terminal(cmd *cobra.Command) *bufio.Reader {
+	if p.yes || p.DryRun || p.Out != cli.FormatTable {
+		return nil
+	}
+	return cli.Interactive(cmd.InOrStdin())
+}
+
 // Agreed asks, and returns an error unless the answer is yes. If something is lost, the proposal is no.
 func (p *Proposal) Agreed(cmd *cobra.Command, loses bool) error {
-	d := setup.Dialogue{Yes: p.yes, Out: p.Stdout}
-	if p.Out == cli.FormatTable {
-		d.In = cli.Interactive(cmd.InOrStdin())
-	}
+	d := setup.Dialogue{Yes: p.yes, Out: p.Stdout, In: p.Terminal(cmd)}
 	ask, question := d.Agreed, "Go ahead"
 	if loses {
 		ask, question = d.Insisted, "Go ahead, and lose that"

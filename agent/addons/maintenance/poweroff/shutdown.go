@@ -24,7 +24,7 @@ const (
 	holdCallLimit = 5 * time.Second
 )
 
-// Hold delays a shutdown of this host that relevo has not ordered, until its volumes with automatic failover have their
+// Hold delays a shutdown of this host that relevo has not ordered, until the volumes that are copied each minute have their
 // last copies. kured, for one, reboots as soon as its drain has ended.
 type Hold struct {
 	cluster  *cluster.Directory

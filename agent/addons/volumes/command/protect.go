@@ -20,8 +20,10 @@ func newProtectCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "protect [NAME]...",
 		Short: "Make services survive their host",
-		Long: "Give services a copy of their data on a second host, and an automatic failover where that is\n" +
-			"possible. The command shows one plan, asks, and waits for the first copies. For each service that\n" +
+		Long: "Give services a copy of their data on a second host, each minute. A drain or a reboot then moves them\n" +
+			"without loss. When their host is lost they wait for it, or for `relevo lost`. With --auto-failover they\n" +
+			"start from the copy by themselves, and lack the last writes. At a terminal the command asks which you want.\n\n" +
+			"The command shows one plan, asks, and waits for the first copies. For each service that\n" +
 			"still would not survive, it names the edit that would do it. It changes no manifest, and can be repeated.\n\n" +
 			"With --fence, services on NFS, Longhorn or the host's network come back too. Their host then falls\n" +
 			"silent as a whole while it cannot reach most voters, and reboots if they have moved meanwhile.",
@@ -31,6 +33,8 @@ func newProtectCommand(a *cli.App) *cobra.Command {
 	fence := cmd.Flags().Bool("fence", false, "fence the whole host where a service needs that; --fence=false ends it")
 	force := cmd.Flags().Bool("force", false, "with --fence: also a host that has the storage of other hosts' pods")
 	var spec api.AppSpec
+	auto := cmd.Flags().Bool("auto-failover", false, "start from the copy without a person when the host is lost; --auto-failover=false ends that")
+	cmd.Flags().StringVar(&spec.FailoverWait, "failover-wait", "", "with --auto-failover: wait for the host first, such as 5m")
 	addBackupGapFlag(cmd, &spec)
 	cmd.Args = func(_ *cobra.Command, names []string) error {
 		if *all == (len(names) > 0) || slices.Contains(names, "") {
@@ -53,6 +57,9 @@ func newProtectCommand(a *cli.App) *cobra.Command {
 		if cmd.Flags().Changed("fence") {
 			order.Fence = fence
 		}
+		if cmd.Flags().Changed("auto-failover") {
+			spec.AutoFailover = auto
+		}
 		return j.runProtect(cmd, order)
 	}
 	return cmd
@@ -72,6 +79,14 @@ func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) error {
 	plan, err := orderProtection(ctx, c, order)
 	if err != nil {
 		return err
+	}
+	if in := j.Terminal(cmd); in != nil && order.App.AutoFailover == nil && mayFailOver(plan) != nil {
+		if err := askAutoFailover(in, j.Stdout, plan, order.App); err != nil {
+			return err
+		}
+		if plan, err = orderProtection(ctx, c, order); err != nil {
+			return err
+		}
 	}
 	if j.DryRun || !slices.ContainsFunc(plan.Services, func(s api.ServicePlan) bool { return s.Action.Changes() }) {
 		err := j.Print(j.Out, plan, func(p *cli.Printer) {
@@ -109,6 +124,10 @@ func orderProtection(ctx context.Context, c *api.Client, order api.Order) (*api.
 	}
 	if err == nil && order.Fence != nil && !done.Protection.Fences {
 		return nil, wait.Permanent(errors.New("the relevo of this host or of the master is too old for --fence: upgrade it"))
+	}
+	if err == nil && ignoresChoice(done.Protection, order.App) {
+		return nil, wait.Permanent(errors.New("the relevo of this host or of the master is too old to let a service wait for its host: " +
+			"upgrade it, use `sudo relevo volume protect`, or give only --auto-failover"))
 	}
 	return done.Protection, err
 }
@@ -157,6 +176,9 @@ func showProtection(p *cli.Printer, plan *api.ProtectionPlan) {
 			price.add(s.Title, text)
 		}
 		price.add(s.Title, s.Why)
+		if s.MayFailOver && s.Action != api.ProtectRefused {
+			price.add(s.Title, "--auto-failover would start it from the copy by itself, without the last writes")
+		}
 	}
 	p.Table([]string{"NAME", "PLAN", "COPY", "THEN, IF ITS HOST FAILS"}, rows)
 	price.show(p)

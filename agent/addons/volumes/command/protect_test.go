@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"strings"
@@ -24,6 +25,9 @@ func (a protectingAgent) Do(ctx context.Context, o api.Order) (api.Done, error) 
 	}
 	edit := &api.Edit{Text: "unpin it", Commands: []string{"kubectl patch"}}
 	plan := &api.ProtectionPlan{Services: []api.ServicePlan{{Title: "pinned", Action: api.ProtectNothing, Edit: edit}}}
+	if o.To != "unasked" {
+		plan.LeastWait = 25
+	}
 	for name := range strings.FieldsFuncSeq(o.To, func(r rune) bool { return r == ',' }) {
 		plan.Services = append(plan.Services, api.ServicePlan{Title: name, App: name, Action: api.ProtectFailover, CopyHost: "n3", Price: []string{"it costs"}})
 	}
@@ -47,12 +51,32 @@ func TestWorkloadsOrders(t *testing.T) {
 		{"protect good -y", cli.ExitOK, "good: copied to n3"},
 		{"protect bad good -y", cli.ExitError, "bad: not possible: no room\ngood: copied to n3"},
 		{"protect old", cli.ExitError, "too old"},
+		{"protect unasked -y", cli.ExitError, "too old to let a service wait"},
+		{"protect unasked -y --auto-failover --failover-wait 5m", cli.ExitError, "too old to let a service wait"},
+		{"protect unasked --dry-run --auto-failover", cli.ExitOK, "copies, failover"},
 		{"accept-loss", cli.ExitOK, "to= "},
 		{"accept-loss web", cli.ExitOK, "to=web "},
 	} {
 		code, out, errs := clitest.Run(t, clitest.With(NewWorkloadsCommand), env, strings.Fields("workloads "+c.args)...)
 		if code != c.code || !strings.Contains(out+errs, c.want) {
 			t.Errorf("%s: %d, %q, %q", c.args, code, out, errs)
+		}
+	}
+}
+
+func TestQuestionOfAutoFailover(t *testing.T) {
+	plan := &api.ProtectionPlan{LeastWait: 25, Services: []api.ServicePlan{{Title: "wiki", MayFailOver: true}, {Title: "pinned"}}}
+	for typed, want := range map[string]string{"\n": "waits", "1\n": "waits", "yes\n2\n": "after 5m", "3\n": "after ", "": "fails"} {
+		var spec api.AppSpec
+		var out strings.Builder
+		got := "waits"
+		if askAutoFailover(bufio.NewReader(strings.NewReader(typed)), &out, plan, &spec) != nil {
+			got = "fails"
+		} else if spec.AutoFailover != nil {
+			got = "after " + spec.FailoverWait
+		}
+		if got != want || !strings.Contains(out.String(), "host of wiki is lost") || !strings.Contains(out.String(), "after 25 s") {
+			t.Errorf("%q: it %s, after the question %q", typed, got, &out)
 		}
 	}
 }

@@ -84,8 +84,8 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 // untilNextCopy returns how long the next scheduled copy has to wait. It is not positive if the copy is due.
 func (t *Task) untilNextCopy() time.Duration {
 	targetHasCopy := t.Record.Copy != nil && t.Record.Copy.Place.Host == t.Record.CopyTarget.Host
-	// With automatic failover a new master copies at once, since the copy has been ageing since the last one's end.
-	firstOfTerm := t.Record.NeedsLease() && t.controller.stateOf(t.Record.Name).copies.Began.IsZero()
+	// For a host that stands by a new master copies at once, since the copy has been ageing since the last one's end.
+	firstOfTerm := t.Record.StandsBy() && t.controller.stateOf(t.Record.Name).copies.Began.IsZero()
 	if !targetHasCopy || firstOfTerm {
 		return 0
 	}
@@ -128,8 +128,8 @@ func (t *Task) makeScheduledCopy(ctx context.Context) error {
 		}
 	}
 	err := t.copyTo(ctx, t.Record.CopyTarget)
-	// Neither an automatic failover nor data without any copy can wait for a data disk to be repaired.
-	mayReplace := (t.Record.NeedsLease() || t.Record.Copy == nil) && !t.Record.CopyTargetPinned
+	// Neither a host that stands by nor data without any copy can wait for a data disk to be repaired.
+	mayReplace := (t.Record.StandsBy() || t.Record.Copy == nil) && !t.Record.CopyTargetPinned
 	if mayReplace && isDataDiskError(err, t.Record.CopyTarget.Host) && t.replaceCopyTarget(ctx) == nil {
 		return t.copyTo(ctx, t.Record.CopyTarget)
 	}
@@ -151,7 +151,7 @@ func (t *Task) noteCopyFailure(err error) {
 	}
 	t.worker.copyFailures++
 	backoff := wait.Backoff{First: min(RetryAfter, t.Record.CopyInterval), Longest: longestRetry}
-	if t.Record.NeedsLease() { // An automatic failover needs a recent copy.
+	if t.Record.StandsBy() { // It needs a recent copy.
 		backoff = wait.Backoff{First: plan.MinInterval, Longest: RetryAfter}
 	}
 	t.worker.retryAt = time.Now().Add(backoff.After(t.worker.copyFailures))
@@ -172,9 +172,9 @@ func (t *Task) needsNewCopyTarget(hosts plan.HostStates) bool {
 }
 
 // trackCopyTargetSilence records in the worker since when the copy target has been unreachable, and reports whether the
-// silence has lasted for RetryAfter. It always reports false for a volume without automatic failover.
+// silence has lasted for RetryAfter. It always reports false unless that host stands by.
 func (t *Task) trackCopyTargetSilence(hosts plan.HostStates) bool {
-	if hosts.Alive[t.Record.CopyTarget.Host] || !t.Record.NeedsLease() {
+	if hosts.Alive[t.Record.CopyTarget.Host] || !t.Record.StandsBy() {
 		t.worker.targetSilentSince = time.Time{}
 		return false
 	}

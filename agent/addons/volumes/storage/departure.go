@@ -67,15 +67,18 @@ func (c *Controller) requestDeparture(name string, request departure) departure 
 	return request
 }
 
-// noticeDrain asks for the departure of a workload with automatic failover that somebody has drained from its host.
-func (c *Controller) noticeDrain(ctx context.Context, record *plan.Record) {
+// noticeDrain asks for the departure of a workload that somebody has drained from its host, and reports
+// whether it has.
+func (c *Controller) noticeDrain(ctx context.Context, record *plan.Record) bool {
 	if record.IsBusy() || !Usable(c.Hosts, record.Primary.Host) {
-		return
+		return false
 	}
 	// The worker confirms this without the view. After an error the guard's next check asks again.
-	if drained, _ := c.isDrained(kube.WithView(ctx), record); drained {
+	drained, _ := c.isDrained(kube.WithView(ctx), record)
+	if drained {
 		c.requestDeparture(record.Name, departure{host: record.Primary.Host, cause: plan.ForDrain})
 	}
+	return drained
 }
 
 // isDrained reports whether the primary has a cordon that is not relevo's, and all the workload's pods are ending or

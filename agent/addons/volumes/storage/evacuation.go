@@ -47,7 +47,7 @@ func (c *Controller) records(ctx context.Context) (all []*plan.Record, err error
 }
 
 // Evacuate has the workloads of a host leave it as far as they can, and tells how far they are. id stays the same for
-// one stop. With [plan.ForShutdown] only those with automatic failover leave, and only their last copies are awaited.
+// one stop. With [plan.ForShutdown] only those for which a host stands by leave, and only their last copies are awaited.
 func (c *Controller) Evacuate(ctx context.Context, host string, cause plan.Cause, id string) (out api.Evacuation, err error) {
 	records, err := c.records(ctx)
 	maintenance := cause == plan.ForMaintenance
@@ -65,7 +65,7 @@ func (c *Controller) Evacuate(ctx context.Context, host string, cause plan.Cause
 		case record.Primary.Host != host:
 		case work.Leaves():
 			pending = maintenance || work.NeedsPrimary()
-		case record.ShouldRun() && (maintenance || record.NeedsLease()):
+		case record.ShouldRun() && (maintenance || record.StandsBy()):
 			request := c.requestDeparture(record.Name, departure{host: host, cause: cause, id: id})
 			pending = request.isOpen()
 			if request.failed {
@@ -79,11 +79,11 @@ func (c *Controller) Evacuate(ctx context.Context, host string, cause plan.Cause
 	return out, err
 }
 
-// NeedsLastCopies reports whether this host is the primary of a workload with automatic failover, by its own disk.
+// NeedsLastCopies reports whether this host is the primary of a workload for which another stands by, by its own disk.
 func (s *Service) NeedsLastCopies() bool {
 	return !s.cluster.Simulated && slices.ContainsFunc(steps.Kept(steps.Root), func(name string) bool {
-		_, terms, _ := ReadLeaseTerms(steps.Root, name)
-		return terms.Leased && terms.Host == s.cluster.Config.Node
+		saved := decodeSavedRecord(name, steps.ReadState(steps.Root, name))
+		return saved != nil && saved.Record.StandsBy() && saved.Record.Primary.Host == s.cluster.Config.Node
 	})
 }
 

@@ -15,13 +15,15 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// A record with [plan.AutoFailover] has a second goroutine beside its worker: the guard. While the primary answers, the
-// guard tells it which pods its lease covers. While the primary is unreachable, the guard asks the voters whether the
-// lease has expired, and then asks the worker to begin the failover.
+// A record that [plan.Record.StandsBy] has a second goroutine beside its worker: the guard, which notices a drain. With
+// [plan.AutoFailover] it also tells the primary which pods its lease covers. While the primary is unreachable, the guard
+// asks the voters whether the lease has expired, and then asks the worker to begin the failover.
 
 const (
 	// resendPodsEvery repeats the list for a host whose agent has forgotten it.
 	resendPodsEvery = time.Minute
+	// drainPoll repeats the look for a drain, which may have met other work.
+	drainPoll = time.Minute
 	// unsuitablePoll is the shortest pause between two checks of a host that lacks what the pods need.
 	unsuitablePoll = 20 * time.Second
 	// revokeLimit is how long a failover waits for the voters to save the revocation.
@@ -30,23 +32,21 @@ const (
 	guardLimit = 10 * time.Second
 )
 
-// syncGuard makes sure that a worker has a guard exactly while its record has automatic failover. The guard is the
+// syncGuard makes sure that a worker has a guard exactly while a host stands by for its record. The guard is the
 // goroutine that watches the primary and requests the failover. A running guard is woken when the record's revision or
 // one of its pods changes.
 func (c *Controller) syncGuard(w *worker, stored *Stored) {
 	switch {
-	case stored.NeedsLease() && w.stopGuard == nil:
+	case stored.StandsBy() && w.stopGuard == nil:
 		ctx, cancel := context.WithCancel(c.ctx)
-		// Automatic failover is on (NeedsLease), and no guard runs yet.
 		w.stopGuard = cancel
 		c.wg.Go(func() { c.runGuard(ctx, w) })
-	case !stored.NeedsLease() && w.stopGuard != nil:
-		// Automatic failover was switched off, or the workload has ended.
+	case !stored.StandsBy() && w.stopGuard != nil:
 		w.stopGuard()
 		w.stopGuard = nil
 		w.discardFailoverRequest()
 		c.updateState(w, func(state *workerState) { state.guard = guardReport{} })
-	case stored.NeedsLease() && w.guardedRevision != stored.stamp.Revision:
+	case stored.StandsBy() && w.guardedRevision != stored.stamp.Revision:
 		wait.Wake(w.wakeGuard)
 	}
 	w.guardedRevision = stored.stamp.Revision
@@ -72,17 +72,26 @@ type guardReport struct {
 	diskFailedAt time.Time // since when that host answers with a failed disk; else zero
 }
 
-// runGuard checks a volume with automatic failover until ctx ends. When the volume is to move, it tells the worker.
+// runGuard checks a volume until ctx ends. When the volume is to move, it tells the worker.
 func (c *Controller) runGuard(ctx context.Context, w *worker) {
 	pods := c.watchPods(ctx, w.name)
 	for ctx.Err() == nil {
 		state := c.stateOf(w.name)
-		// Idle during a failover, without automatic failover, and during a restore of the cluster.
-		if state.record.RevokesLease() || !state.record.NeedsLease() || c.suspended.Load() {
+		// Idle during a failover, and during a restore of the cluster.
+		if state.record.RevokesLease() || !state.record.StandsBy() || c.suspended.Load() {
 			wait.On(ctx, w.wakeGuard)
 			continue
 		}
-		c.noticeDrain(ctx, &state.record)
+		nextLook := drainPoll
+		if c.noticeDrain(ctx, &state.record) { // The move may be refused, and possible a moment later.
+			nextLook = refusalPause
+		}
+		if !state.record.NeedsLease() {
+			w.discardFailoverRequest()
+			c.updateState(w, func(state *workerState) { state.guard = guardReport{} })
+			pods.sleep(ctx, nextLook, w.wakeGuard)
+			continue
+		}
 		report := c.checkPrimary(ctx, state)
 		if ctx.Err() != nil {
 			return

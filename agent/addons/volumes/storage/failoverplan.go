@@ -103,12 +103,26 @@ func (d *Draft) explainAutoFailover() {
 	d.Warn("a copy that lacks over " + plan.FormatDuration(settings.MaxLoss) + " waits for you")
 	d.Warn(fmt.Sprintf("a host that cannot reach most voters for %.0f s suspends these pods until it can",
 		d.Hosts.VolumeLease().TTL.Seconds()))
-	d.Warn("the second host keeps the data twice, so that it can start at once")
+	d.Warn(warnStaged)
 	// Say why the wait is longer than requested. A second's difference may come from rounding.
 	if d.Request.App.FailoverWait != "" && settings.Wait < delay-time.Second {
 		d.Warn("the wait cannot be shorter than the lease, which follows from lease_ttl")
 	}
 }
+
+// explainStandby tells what an order begins or ends by its interval. stoodBy is [plan.Record.StandsBy] before it.
+func (d *Draft) explainStandby(stoodBy bool) {
+	switch record := d.Record; {
+	case d.Request.App.Every == "" || record.AutoFailover != nil:
+	case record.CopyInterval == plan.FailoverInterval:
+		d.Warn("it is copied every minute while it changes, and a drain or a reboot moves it without loss; when its host is lost, "+
+			"it waits for that host, or for `sudo relevo lost HOST`", warnStaged)
+	case stoodBy:
+		d.Warn("`kubectl drain` no longer moves it, and a shutdown makes no last copy: those need --every 1m")
+	}
+}
+
+const warnStaged = "the second host keeps the data twice, so that it can start at once"
 
 // failoverWait returns how long a primary has to be silent before its volume moves: the owner's setting, but at least
 // until the lease has expired.

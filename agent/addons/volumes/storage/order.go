@@ -162,6 +162,7 @@ func (c *Controller) planAndBegin(ctx context.Context, request Request) (api.App
 	if record.CopyTargetPinned {
 		named = record.CopyTarget.Host
 	}
+	stoodBy := record.StandsBy()
 	if err := c.workloadOf(request.To).Plan(ctx, d); err != nil {
 		return api.AppPlan{}, err
 	}
@@ -174,6 +175,7 @@ func (c *Controller) planAndBegin(ctx context.Context, request Request) (api.App
 			return api.AppPlan{}, err
 		}
 		d.warnOfCopyOn(named)
+		d.explainStandby(stoodBy)
 	}
 	d.summarise()
 	switch {

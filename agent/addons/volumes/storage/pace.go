@@ -35,7 +35,7 @@ func (c *Controller) awaitCopyTurn(ctx context.Context, record *plan.Record) (re
 	var queues []chan struct{}
 	scheduled := !record.CopiesForWork()
 	sizeUnknown := !scheduled && record.Work.Verb == api.VerbVolumeProtect && record.Copy == nil
-	if sizeUnknown || (scheduled && !record.NeedsLease() && record.Need().Size > largeData) {
+	if sizeUnknown || (scheduled && !record.StandsBy() && record.Need().Size > largeData) {
 		queues = append(queues, c.largeCopySlots)
 	}
 	if scheduled {
@@ -74,14 +74,14 @@ func acquire(ctx context.Context, slots chan struct{}) (release func(), ok bool)
 	}
 }
 
-// notePace measures a copy that has just succeeded. With automatic failover it schedules the next one from its start.
+// notePace measures a copy that has just succeeded. For a host that stands by it schedules the next one from its start.
 func (t *Task) notePace(began time.Time, fullRead bool) {
 	t.updateState(func(state *workerState) {
 		if t.Record.CopiesForWork() { // It was out of turn, and the interval may be another now.
 			state.copies.Pace = plan.Pace{}
 		}
 		state.copies.Pace = state.copies.Pace.After(began, time.Since(began), fullRead)
-		if t.Record.NeedsLease() {
+		if t.Record.StandsBy() {
 			t.worker.nextCopyAt = began.Add(max(t.Record.Interval(), state.copies.Shortest))
 		}
 	})

@@ -60,7 +60,7 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 	if s.Parked {
 		s.OverdueAt = record.OverdueAt()
 	}
-	if state.departure.host == record.Primary.Host && (record.NeedsLease() || s.Parked) { // No drain renews the request of another.
+	if state.departure.host == record.Primary.Host && (record.StandsBy() || s.Parked) { // No drain renews the request of another.
 		s.Stays = state.departure.refusal
 	}
 	if work := record.Work; work != nil && work.Step() == plan.Back && !c.Hosts.Alive(work.Target.Host) {

@@ -341,7 +341,7 @@ func (c *Controller) copyProblem(record *plan.Record, state workerState) *api.Pr
 		problem.Do = "replace the disk of " + target + "; or choose another host with " +
 			api.AppCommand("copy", record.Name, "--copy-on HOST")
 	}
-	if record.NeedsLease() && !Usable(c.Hosts, target) {
+	if record.StandsBy() && !Usable(c.Hosts, target) {
 		// Notifications group problems by host, so this one is sent together with the loss of the copy target.
 		problem.Values.Node = target
 	}

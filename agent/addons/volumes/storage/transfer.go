@@ -85,8 +85,8 @@ func (t *Task) prepareCopy(ctx context.Context, to plan.Place, now time.Time) (s
 		}
 	})
 	verify := steps.Args{VerifyNewestCopy: true}
-	if t.Record.NeedsLease() {
-		// With automatic failover (NeedsLease), describe the live data to the target. If the target's copy still equals
+	if t.Record.StandsBy() {
+		// Describe the live data to the target. If the target's copy still equals
 		// that data, the target caches the time, from which a new master learns how recent the copy is.
 		verify.Copy = &steps.Copy{At: now, Sum: source.Sum, MountID: source.MountID}
 	}
@@ -148,14 +148,14 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	copied.Epoch = t.stored.stamp.Epoch
 	copied.Serial = t.stored.stamp.Serial
 	copied.Version = record.Release.Info.Version
-	// Automatic failover (NeedsLease) schedules copies so often that each may replace the one before.
-	copied.Transient = record.NeedsLease() && !record.CopiesForWork()
+	// A host that stands by gets copies so often that each may replace the one before.
+	copied.Transient = record.StandsBy() && !record.CopiesForWork()
 	// Staging prepares a duplicate of the copy, which can become the live data at once.
 	commitArgs := steps.Args{
 		Ticket:           ticket,
 		Copy:             copied,
 		StageForMove:     record.CopiesForWork() && record.Work.Verb == api.VerbAppMove,
-		StageForFailover: record.NeedsLease() && to.Host != record.Primary.Host,
+		StageForFailover: record.StandsBy() && to.Host != record.Primary.Host,
 		KeepPrevious:     record.Copy != nil && record.DeletedSince(record.Copy.At) && !offEarlierCopy,
 	}
 	if !offEarlierCopy {

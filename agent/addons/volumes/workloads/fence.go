@@ -282,6 +282,7 @@ func (p fencePlan) describe(service judge.Service, lines []api.ServicePlan) []ap
 	case p.refused[service.Key] != "":
 		line.Action = api.ProtectRefused
 		line.Why = p.refused[service.Key]
+		line.MayFailOver = line.Why == judge.WhyFenceNeedsFailover
 	case !changes:
 		return lines
 	case consent == "":

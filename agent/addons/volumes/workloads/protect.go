@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -59,6 +60,11 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 	if err != nil {
 		return reply, err
 	}
+	spec := cmp.Or(order.App, &api.AppSpec{})
+	seen.AutoFailover = spec.AutoFailover
+	if err := checkFailoverWait(spec); err != nil {
+		return reply, err
+	}
 	services, err := selectServices(judge.Services(seen), order.To)
 	if err != nil {
 		return reply, err
@@ -70,6 +76,7 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 	}
 	p := protector{
 		order:    order,
+		spec:     *spec,
 		volumes:  listed.Volumes,
 		records:  seen.Records,
 		submit:   controller.Submit,
@@ -91,10 +98,25 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 		}
 	}
 	reply.Protection = p.run(kube.WithView(ctx), services)
+	reply.Protection.LeastWait = controller.Hosts.VolumeLease().Wait().Round(time.Second).Seconds()
 	if !order.DryRun {
 		reply.Text = "`relevo workloads` shows which services would survive their host"
 	}
 	return reply, nil
+}
+
+// checkFailoverWait refuses a wait that no service could get. Each would otherwise fall back to copies.
+func checkFailoverWait(spec *api.AppSpec) error {
+	if spec.FailoverWait == "" {
+		return nil
+	}
+	if spec.AutoFailover == nil || !*spec.AutoFailover {
+		return errors.New("--failover-wait applies to an automatic failover: add --auto-failover")
+	}
+	if wait, err := plaintext.Duration(spec.FailoverWait); err != nil || wait < 0 {
+		return fmt.Errorf("%.30q is not a valid duration for --failover-wait: write it like 90s, 5m or 2h", spec.FailoverWait)
+	}
+	return nil
 }
 
 // selectServices returns those that a list with commas names; for "" all that are not stopped.
@@ -133,6 +155,7 @@ func findService(all []judge.Service, name string) ([]judge.Service, error) {
 // protector carries out one order, as one request to the volume engine for each record.
 type protector struct {
 	order    api.Order
+	spec     api.AppSpec // of the order
 	volumes  []api.Volume
 	records  []storage.Overview
 	readers  []backups.Reader
@@ -303,6 +326,22 @@ func (u *unit) continueWith(record *plan.Record) {
 	}
 }
 
+// specOf returns the options of a unit's request. A service that has automatic failover keeps its wait.
+func (p *protector) specOf(u *unit) *api.AppSpec {
+	spec := &api.AppSpec{AcceptBackupGap: p.spec.AcceptBackupGap}
+	failsOver := u.plan.Action == api.ProtectFailover
+	if failsOver || u.wanted.Unfence || u.wanted.EndsFailover {
+		spec.AutoFailover = &failsOver
+	}
+	if failsOver && !u.wanted.HasFailover {
+		spec.FailoverWait = p.spec.FailoverWait
+	}
+	if !failsOver && u.wanted.Every != 0 {
+		spec.Every = u.wanted.Every.String()
+	}
+	return spec
+}
+
 // request submits a unit once. A refusal is an error.
 func (p *protector) request(ctx context.Context, u *unit) (api.AppPlan, error) {
 	order := api.Order{
@@ -310,13 +349,10 @@ func (p *protector) request(ctx context.Context, u *unit) (api.AppPlan, error) {
 		To:     u.record,
 		DryRun: p.order.DryRun,
 		By:     p.order.By,
-		App:    &api.AppSpec{AcceptBackupGap: p.order.App != nil && p.order.App.AcceptBackupGap},
+		App:    p.specOf(u),
 	}
 	if api.AppNamespace(order.To) == "" {
 		order.Verb = api.VerbAppCopy
-	}
-	if failsOver := u.plan.Action == api.ProtectFailover; failsOver || u.wanted.Unfence {
-		order.App.AutoFailover = &failsOver
 	}
 	request := storage.Request{Order: order, Admin: true, Known: p.readers, Batch: &p.batch} // The verb needs that role.
 	if u.wanted.Fence || u.wanted.Unfence {
@@ -357,6 +393,7 @@ func (p *protector) describe(service judge.Service, units map[string]*unit) (lin
 		line.Title = service.Title
 		line.Edit = wanted.Edit
 		line.Outcome = wanted.Outcome
+		line.MayFailOver = wanted.MayFailOver && line.Action != api.ProtectRefused
 		if line.Action == api.ProtectCopy && line.Outcome == api.OutcomeMoves {
 			line.Outcome = api.OutcomeWaits
 		}
@@ -367,6 +404,9 @@ func (p *protector) describe(service judge.Service, units map[string]*unit) (lin
 		}
 		if line.Action == api.ProtectNothing && line.Edit == nil && !service.Forecast.Survives() {
 			line.Why = cmp.Or(line.Why, service.Forecast.Why)
+		}
+		if line.Action == api.ProtectNothing && wanted.HasFailover && p.spec.FailoverWait != "" {
+			line.Why = cmp.Or(line.Why, "it keeps the wait that it has: "+api.AppCommand("copy", service.App, "--failover-wait TIME")+" sets another")
 		}
 		passes := storage.IsBusyMessage(line.Why) || line.Why == whyOutdated || line.Postponed || (line.BackupGap && line.Action == api.ProtectRefused)
 		if line.Action != wanted.Action && !passes && (!p.order.DryRun || !line.Action.Changes()) {

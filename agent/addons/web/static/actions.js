@@ -110,16 +110,24 @@ function lost(title, to) {
     () => order(title, {verb: 'lost', to}), t('lost.confirm', {node: to})));
 }
 
+// failovers has the answers to whether a service starts from a copy by itself. The first leaves each as it is.
+const failovers = {never: undefined, late: {auto_failover: true, failover_wait: '5m'}, soon: {auto_failover: true}};
+
 // protect is for one service, or without `to` for all. The agent leaves out those whose plan has changed meanwhile.
-function protect(title, to, app) {
-  const request = {verb: 'workloads-protect', to, app};
+function protect(title, to, gap, choice = 'never') {
+  const request = {verb: 'workloads-protect', to, app: gap || failovers[choice] ? {...gap, ...failovers[choice]} : undefined};
   order(title, {...request, dry_run: true}, ({protection: plan}) => {
+    if (!plan.least_wait_seconds && plan.services.some(s => s.action === 'failover')) return present(title, h('p', {role: 'alert'}, t('protect.old')));
     const agreed = plan.services.filter(changes).map(s => s.title);
+    const option = name => h('label.row', h('input', {type: 'radio', name: 'failover', checked: name === choice, oninput: () => protect(title, to, gap, name)}),
+      t(`protect.${name}`, {seconds: plan.least_wait_seconds}));
+    const question = (failovers[choice] || plan.services.some(s => s.may_fail_over)) &&
+      h('div.stack', {role: 'radiogroup', 'aria-labelledby': 'protect-question'}, h('p', {id: 'protect-question'}, t('protect.question')), Object.keys(failovers).map(option));
     function begun({protection: {services}}) {
       const missed = services.filter(s => agreed.includes(s.title) && !changes(s));
       return missed.length ? present(title, h('div.stack', {role: 'alert'}, protection({services: missed}))) : close();
     }
-    present(title, [protection(plan), !app && plan.services.some(s => s.backup_gap) && button(t('app.choose.accept_backup_gap'), () => protect(title, to, {accept_backup_gap: true}))],
+    present(title, [question, protection(plan), !gap && plan.services.some(s => s.backup_gap) && button(t('app.choose.accept_backup_gap'), () => protect(title, to, {accept_backup_gap: true}, choice))],
       agreed.length > 0 && (() => order(title, {...request, digest: plan.digest}, begun)), t('action.protect'));
   });
 }

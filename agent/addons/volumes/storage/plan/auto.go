@@ -38,6 +38,12 @@ func (r *Record) NeedsLease() bool {
 	return r.AutoFailover != nil && !r.Removed && !r.HasNoClaimsLeft()
 }
 
+// StandsBy reports whether the second host is kept ready to run the workload: it has a staged copy of the last minute,
+// and gets the workload at a drain or a shutdown. This follows from the interval, which a master of any release keeps.
+func (r *Record) StandsBy() bool {
+	return (r.AutoFailover != nil || r.CopyInterval == FailoverInterval) && !r.Removed && !r.HasNoClaimsLeft()
+}
+
 // IsAutoFailover reports whether the work, which may be nil, is an automatic failover; no other work sets LastHeard. In
 // an automatic failover, unlike after `relevo lost`, the old primary may still be running.
 func (w *Work) IsAutoFailover() bool { return w != nil && !w.LastHeard.IsZero() }

@@ -31,12 +31,12 @@ func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 			newest.Altered || // Somebody has changed the files of the copy.
 			record.HasDisruptiveWork()) // A move or an update has to keep the times of directories too.
 
-	// With automatic failover (NeedsLease) the target keeps a staged duplicate of the copy, which a failover only has to
+	// A target that stands by keeps a staged duplicate of the copy, which a move or a failover only has to
 	// rename. It is created or deleted at the end of a transfer, so either change needs one.
-	lacksStaged := record.NeedsLease() && target.SupportsLeases && !target.Staged
+	lacksStaged := record.StandsBy() && target.SupportsLeases && !target.Staged
 	mustStage := lacksStaged && target.Room > newest.Size
 	scheduled := !record.CopiesForWork() // Otherwise the copy is part of an operation, such as switching the failover off.
-	mustUnstage := target.Staged && !record.NeedsLease() && !scheduled
+	mustUnstage := target.Staged && !record.StandsBy() && !scheduled
 
 	return CopyDecision{
 		Transfer:      changed || remounted || sumUnreliable || mustStage || mustUnstage,

@@ -8,7 +8,7 @@ import (
 // The settings of a record for which the owner has given no flag.
 const (
 	DefaultInterval  = time.Hour
-	FailoverInterval = time.Minute // with automatic failover
+	FailoverInterval = time.Minute // with automatic failover, and after `workloads protect`
 	DefaultMaxLoss   = 10 * time.Minute
 )
 

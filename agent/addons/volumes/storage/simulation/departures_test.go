@@ -110,7 +110,7 @@ func (o *operator) hasAllWrites(host string, after time.Duration) {
 func (o *operator) isProtectedOn(host string, moves int) {
 	o.hasAllWrites(host, 2*time.Minute)
 	all, _ := o.states()
-	if r := o.record(); !all[0].AutoFailover.Ready || r.Home.Host != "" || len(r.Moves) != moves || len(o.service.Problems()) > 0 {
+	if r := o.record(); (r.NeedsLease() && !all[0].AutoFailover.Ready) || r.Home.Host != "" || len(r.Moves) != moves || len(o.service.Problems()) > 0 {
 		o.violate("it has not settled after %d moves: %+v, %+v, %+v", moves, all[0].AutoFailover, r.Moves, o.service.Problems())
 	}
 }
@@ -293,6 +293,37 @@ func TestPlannedStops(t *testing.T) {
 			}
 		})
 	}
+}
+
+// withoutFailover runs a script on a workload as `workloads protect` leaves it by default.
+func withoutFailover(t *testing.T, script func(*operator)) {
+	t.Parallel()
+	violation := simulateFailover(t, 0, func(o *operator) {
+		o.must("app copy notes --auto-failover=false --every 1m")
+		script(o)
+	})
+	if violation != "" {
+		t.Error(violation)
+	}
+}
+
+func TestPlannedStopsWithoutFailover(t *testing.T) {
+	for _, name := range []string{"a cordon alone", "a drain, and a reboot at once", "a drain during a pause", "a plain reboot", "a plain reboot without an end"} {
+		t.Run(name, func(t *testing.T) { withoutFailover(t, plannedStops[name]) })
+	}
+}
+
+func TestLostHostIsAwaited(t *testing.T) {
+	withoutFailover(t, func(o *operator) {
+		o.write()
+		o.set(o.machine("n2"), poweredOff)
+		o.pass(30 * time.Second)
+		o.reports(api.CodeAppWaitsLost, "relevo lost n2")
+		o.pass(time.Hour)
+		o.boot(o.machine("n2"))
+		o.isProtectedOn("n2", 0)
+		o.warns("app copy notes --every 15m", "`kubectl drain` no longer moves it")
+	})
 }
 
 // cutDuringStop cuts the power of some hosts before the n-th write or root step of a drain or shutdown and its

@@ -90,11 +90,16 @@ func TestFenceOfHostNetwork(t *testing.T) {
 	}
 	expect(api.ProtectCopy, false, false)
 	s.Consents = map[string]Consent{"Deployment_home_web": Agreed}
+	if p := Services(&s.Cluster)[0].Protection; p.Action != api.ProtectCopy || p.NoFence != WhyFenceNeedsFailover {
+		t.Errorf("a fence alone gives %+v", p)
+	}
+	s.AutoFailover = new(true)
 	expect(api.ProtectFailover, true, false)
 	s.protect(nil)
 	expect(api.ProtectFailover, true, false)
 	s.protect(&api.AutoFailover{Ready: true}).Record.AutoFailover.WholeHost = true
 	expect(api.ProtectNothing, true, false)
 	s.Consents = nil
+	s.AutoFailover = nil
 	expect(api.ProtectCopy, false, true)
 }

@@ -45,6 +45,8 @@ type Cluster struct {
 	Refusals    map[string]string  // likewise: why its protection was refused lately
 	Consents    map[string]Consent // likewise
 	Replicas    []Replica
+	// AutoFailover is the owner's answer in an order to protect. With nil each service stays as it is.
+	AutoFailover *bool
 }
 
 // hostNamed prefers a member to the Node of its predecessor. It returns the zero value for a host without a Node.

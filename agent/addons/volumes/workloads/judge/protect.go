@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
@@ -19,9 +20,14 @@ type Protection struct {
 	Outcome api.Outcome // afterwards
 	Claims  []string    // the local ones
 	Split   bool        // it leaves the record of its namespace
-	// Upgrade means that it has its copies, and only the automatic failover is new.
+	// Upgrade means that it has its copies, and only their interval or the automatic failover changes.
 	Upgrade bool
 	Edit    *api.Edit
+
+	Every        time.Duration // between its copies, unless it gets automatic failover; 0 = that stays as it is
+	HasFailover  bool          // its record has automatic failover already
+	MayFailOver  bool          // it would get automatic failover if its owner asked for that
+	EndsFailover bool
 
 	Fence     bool   // its owner has agreed to a fence, and that helps
 	NoFence   string // why its host would get none
@@ -47,7 +53,8 @@ func (w workload) addProtection(s *Service, pod Pod) {
 		return
 	}
 	s.Protectable = true
-	if p.Outcome == api.OutcomeMoves && !s.Forecast.Survives() && !p.Split {
+	helps := p.Outcome == api.OutcomeMoves || (p.MayFailOver && p.Outcome == api.OutcomeWaits && !p.Upgrade)
+	if helps && !s.Forecast.Survives() && !p.Split {
 		s.Forecast.Why = api.ProtectCommand(s.Title)
 	}
 }
@@ -90,12 +97,39 @@ func (w workload) decideProtection(s api.WorkloadStatus, pod Pod) Protection {
 	p.Upgrade = !p.Split && w.record != nil && !slices.ContainsFunc(volumes, func(v Volume) bool { return !v.IsProtected() })
 	p.Fence = w.consent() != "" && (users.Templates().WhyUnfenceable() != "" || w.usesNetworkStorage(pod))
 	p.Unfence = w.record != nil && w.record.Record.NeedsHostFence() && !w.recordHasConsent()
+	p.HasFailover = w.record != nil && w.record.Record.AutoFailover != nil
 	if p.Fence {
 		w.checkFence(&p, h)
+	}
+	if p.Fence && !w.wantsFailover(p) {
+		p.NoFence = cmp.Or(p.NoFence, WhyFenceNeedsFailover)
 	}
 	w.chooseAction(&p, h, edits)
 	p.Fence = p.Fence && !hasEdit(edits, api.EditHostPath, api.EditPin, api.EditNFS)
 	return p
+}
+
+// WhyFenceNeedsFailover refuses a fence for a service with local claims, which would wait for its host all the same.
+const WhyFenceNeedsFailover = "a fence helps it only if its local claims start from a copy, without their last writes: add --auto-failover"
+
+// wantsFailover reports whether the owner has agreed, now or earlier, that the workload starts from a copy by itself.
+func (w workload) wantsFailover(p Protection) bool {
+	if answer := w.cluster.AutoFailover; answer != nil {
+		return *answer
+	}
+	return p.HasFailover
+}
+
+// chooseInterval returns [Protection.Every]. An interval that the owner has chosen stays, and a workload that cannot
+// leave its host needs no other to stand by.
+func (w workload) chooseInterval(p Protection, tied bool) time.Duration {
+	switch {
+	case p.HasFailover && p.EndsFailover:
+		return w.record.Record.CopyInterval
+	case tied || p.HasFailover || (w.record != nil && w.record.Record.Interval() != plan.DefaultInterval):
+		return 0
+	}
+	return plan.FailoverInterval
 }
 
 func hasEdit(edits []api.Edit, codes ...api.EditCode) bool {
@@ -105,22 +139,32 @@ func hasEdit(edits []api.Edit, codes ...api.EditCode) bool {
 // chooseAction completes the protection of a workload whose data relevo can copy.
 func (w workload) chooseAction(p *Protection, h Host, edits []api.Edit) {
 	needs := func(codes ...api.EditCode) bool { return hasEdit(edits, codes...) }
-	whyManual := w.cluster.whyNoFailover()
 	// A device may be plugged into the second host at any time, so it does not count here.
-	failsOver := whyManual == "" && !needs(api.EditHostPath, api.EditPin, api.EditHostNetwork, api.EditNFS)
+	tied := needs(api.EditHostPath, api.EditPin, api.EditNFS)
+	possible := w.cluster.whyNoFailover() == "" && !tied && !needs(api.EditHostNetwork)
+	wanted := w.wantsFailover(*p)
+	failsOver := possible && wanted
+	whyManual := ""
+	if wanted {
+		whyManual = w.cluster.whyNoFailover()
+	}
+	p.EndsFailover = (p.HasFailover && !wanted) || (p.Unfence && !failsOver)
+	p.Every = w.chooseInterval(*p, tied)
+	blocked := p.Upgrade && p.Outcome != api.OutcomeWaits && !needs(api.EditDevice) // The same would block a move.
+	p.MayFailOver = possible && !wanted && !p.HasFailover && !blocked
 	switch whyNoCopy := w.cluster.whyNoCopy(h); {
-	case p.Unfence && !failsOver:
+	case p.Unfence && !failsOver, p.Upgrade && p.EndsFailover:
 		p.Action = api.ProtectCopy
 		p.Outcome = api.OutcomeWaits
 	case p.Unfence, p.Upgrade && p.Fence && failsOver && !w.record.Record.NeedsHostFence():
 		p.Action = api.ProtectFailover
 		p.Outcome = api.OutcomeMoves
-	case p.Upgrade && w.record.Record.AutoFailover != nil:
+	case p.Upgrade && p.HasFailover:
 		return
-	case p.Upgrade && !failsOver:
+	case p.Upgrade && !failsOver && p.Every == 0:
 		p.Why = whyManual
 		return
-	case p.Upgrade && p.Outcome != api.OutcomeWaits && !needs(api.EditDevice): // The same would block a failover.
+	case blocked:
 		return
 	case p.Split && (w.record.Record.LostWritesHost() != "" || w.record.Situation.Copy != plan.CopyUsable):
 		p.Why = "it can become independent of its namespace once that has a usable copy, and no loss to accept"

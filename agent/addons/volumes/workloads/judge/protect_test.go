@@ -1,8 +1,10 @@
 package judge
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
@@ -53,6 +55,7 @@ func TestProtection(t *testing.T) {
 		s := newScene(t)
 		s.add(Deployment, "web", c.spec)
 		s.bind(local)
+		s.AutoFailover = new(true)
 		if c.change != nil {
 			c.change(s)
 		}
@@ -69,6 +72,47 @@ func TestProtection(t *testing.T) {
 		s.Refusals = map[string]string{w.Key: "no room"}
 		if s.list()[0].Protectable {
 			t.Errorf("%s: a refused protection is advised", name)
+		}
+	}
+}
+
+// Only the owner's word lets a service start from a copy by itself, and only that ends it.
+func TestAutoFailoverNeedsConsent(t *testing.T) {
+	every := func(interval time.Duration, auto *api.AutoFailover) func(*scene) {
+		return func(s *scene) { s.protect(auto).Record.SetInterval(interval) }
+	}
+	automatic := every(time.Minute, &api.AutoFailover{Ready: true})
+	for name, c := range map[string]struct {
+		spec   string
+		change func(*scene)
+		answer *bool
+		want   string // action, outcome, interval, and whether the owner has the choice
+	}{
+		"a claim":          {claimed, nil, nil, "copy waits 1m0s true"},
+		"declined":         {claimed, nil, new(false), "copy waits 1m0s true"},
+		"hourly copies":    {claimed, every(time.Hour, nil), nil, "copy waits 1m0s true"},
+		"its own interval": {claimed, every(7*time.Minute, nil), nil, "none waits 0s true"},
+		"repeated":         {claimed, every(time.Minute, nil), nil, "none waits 0s true"},
+		"agreed later":     {claimed, every(time.Minute, nil), new(true), "failover moves 0s false"},
+		"it has it":        {claimed, automatic, nil, "none moves 0s false"},
+		"it is ended":      {claimed, automatic, new(false), "copy waits 1m0s false"},
+		"hostNetwork":      {claimed + `"hostNetwork": true,`, nil, nil, "copy waits 1m0s false"},
+		"pinned":           {claimed + `"nodeName": "n2",`, nil, nil, "copy stays-down 0s false"},
+		"its namespace has it": {claimed, func(s *scene) {
+			record := s.protect(&api.AutoFailover{Ready: true}).Record
+			record.Claims = append(record.Claims, plan.Claim{})
+		}, nil, "failover moves 0s false"},
+	} {
+		s := newScene(t)
+		s.add(Deployment, "web", c.spec)
+		s.bind(local)
+		s.AutoFailover = c.answer
+		if c.change != nil {
+			c.change(s)
+		}
+		p := Services(&s.Cluster)[0].Protection
+		if got := fmt.Sprintf("%s %s %v %v", p.Action, p.Outcome, p.Every, p.MayFailOver); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 	}
 }
