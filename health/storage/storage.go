@@ -19,6 +19,7 @@ import (
 // - ext4 /dev/root rw".
 type Mount struct {
 	Point        string // where it is mounted; "" = unknown
+	Root         string // the directory of the file system that is mounted there
 	Kind         string // ext4
 	Where        string // 179:2 /dev/root
 	Source       string // /dev/root
@@ -76,6 +77,7 @@ func Find(mountinfo []byte, target string) Mount {
 	where := string(current.device) + " " + string(current.source)
 	return Mount{
 		Point:        string(current.point),
+		Root:         Unescape(string(current.root)),
 		Kind:         string(current.kind),
 		Where:        where,
 		Source:       where[len(current.device)+1:],

@@ -95,10 +95,46 @@ func (w *Workload) checkAdoption(ctx context.Context, volume claims.Volume, host
 	}
 	args := steps.Args{Name: api.NamespaceApp(ref.Namespace), Claims: []steps.Claim{{Name: ref.Name, Path: volume.Path(), Joining: true}}}
 	found, err := w.locate(ctx, host, args)
+	if err == nil {
+		err = w.checkUnshared(ctx, host, found[0], inv.volumesOn(node))
+	}
 	if err == nil && found[0].WhyUnprotectable != "" {
 		err = fmt.Errorf("it could not be protected, so copy its files to a claim that a StorageClass provides: %s", found[0].WhyUnprotectable)
 	}
 	return false, err
+}
+
+// checkUnshared fails if a directory shares files with one of the volumes of its host. Only the host can tell, since a link
+// or a mount may lead to them.
+func (w *Workload) checkUnshared(ctx context.Context, host string, dir steps.Location, volumes []claims.Volume) error {
+	for some := range slices.Chunk(volumes, maxClaims) {
+		args := steps.Args{Name: api.NamespaceApp("default"), SizesOnly: true} // The name does not matter.
+		for _, volume := range some {
+			args.Claims = append(args.Claims, steps.Claim{Name: volume.Metadata.Name, Path: volume.Path()})
+		}
+		found, err := w.locate(ctx, host, args)
+		if err != nil {
+			return err
+		}
+		for i, other := range some {
+			// A parent that was made by hand is how a backup job reaches all volumes.
+			holdsData := other.IsAdopted() || other.IsProtected() || other.Provisioned()
+			switch {
+			case dir.Contains(found[i]):
+				return fmt.Errorf("it has the directory of the PersistentVolume %s: choose one of its own", other.Metadata.Name)
+			case holdsData && found[i].Contains(dir):
+				return fmt.Errorf("it lies in the directory of the PersistentVolume %s: choose one of its own", other.Metadata.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// volumesOn returns the PersistentVolumes that may have a directory on a Node.
+func (inv inventory) volumesOn(node kube.Node) []claims.Volume {
+	return slices.DeleteFunc(slices.Clone(inv.volumes), func(v claims.Volume) bool {
+		return !path.IsAbs(v.Path()) || (v.Spec.NodeAffinity != nil && len(v.Nodes([]kube.Node{node}, nil)) == 0)
+	})
 }
 
 // volumeInside names another PersistentVolume that would break if a volume's directory left a Node, or returns "".

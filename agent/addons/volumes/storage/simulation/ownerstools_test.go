@@ -100,6 +100,11 @@ func TestAdopt(t *testing.T) {
 	volumeScenario(t, func(o *operator) {
 		os.MkdirAll(o.machine("n2").run+"/srv/flows", 0o700)
 		os.MkdirAll(o.machine("n2").run+"/etc/flows", 0o700)
+		os.MkdirAll(o.machine("n2").run+"/srv/flows/sub", 0o700)
+		os.Symlink("flows", o.machine("n2").run+"/srv/link")
+		os.Symlink(".", o.machine("n2").run+"/srv/here")
+		os.MkdirAll(o.machine("n2").run+"/srv/top/real", 0o700)
+		os.Symlink("top/real", o.machine("n2").run+"/srv/short")
 		for _, c := range []struct{ claim, where, refusal string }{
 			{"notes", "n2:/srv/flows", "NAMESPACE/NAME"},
 			{"notes/flows", "n2:srv", "pi2:/srv/data"},
@@ -112,6 +117,13 @@ func TestAdopt(t *testing.T) {
 			{"notes/flows", "N2:/srv/flows/", ""},
 			{"notes/flows", "n2:/srv/other", "notes-flows exists"},
 			{"notes/other", "n2:/srv/flows", "directory of the PersistentVolume"},
+			{"notes/other", "n2:/srv/link", "has the directory of the PersistentVolume notes-flows"},
+			{"notes/other", "n2:/srv/here/flows", "has the directory of the PersistentVolume notes-flows"},
+			{"notes/other", "n2:/srv/flows/sub", "lies in the directory of the PersistentVolume notes-flows"},
+			{"notes/other", "n2:/srv/link/sub", "lies in the directory of the PersistentVolume notes-flows"},
+			{"notes/short", "n2:/srv/short", ""},
+			{"notes/other", "n2:/srv/top/real", "has the directory of the PersistentVolume notes-short"},
+			{"notes/other", "n2:/srv/top", "has the directory of the PersistentVolume notes-short"},
 		} {
 			if _, err := o.volumes().Adopt(o.t.Context(), c.claim, c.where); (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
 				o.violate("%+v: %v", c, err)

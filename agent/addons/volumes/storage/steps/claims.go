@@ -49,13 +49,19 @@ func (c Claim) invalid() bool {
 
 // Location describes the directory of a claim.
 type Location struct {
-	Path             string `json:"path,omitempty"` // without symbolic links; "" = it does not exist
-	Disk             string `json:"disk,omitempty"` // the [Args.Disk] that puts the data on the same file system
+	Path             string `json:"path,omitempty"`     // without symbolic links; "" = it does not exist
+	Identity         string `json:"identity,omitempty"` // see [identityOf]; an older release tells none
+	Disk             string `json:"disk,omitempty"`     // the [Args.Disk] that puts the data on the same file system
 	Size             int64  `json:"size"`
 	AtLeast          bool   `json:"at_least,omitempty"` // Size is incomplete
 	WhyUnprotectable string `json:"unfit,omitempty"`    // why it cannot be protected
 	// ReturnsTo is the directory that would take a protected claim, if that could not go back to [Claim.Path].
 	ReturnsTo string `json:"returns_to,omitempty"`
+}
+
+// Contains reports whether the directory of inner is that of l, or lies in it, by whichever links and mounts.
+func (l Location) Contains(inner Location) bool {
+	return l.Path != "" && (isBelow(inner.Path, l.Path) || (l.Identity != "" && isBelow(inner.Identity, l.Identity)))
 }
 
 // ValidName reports whether an application, or a protected namespace or service, can have a name.
@@ -127,7 +133,7 @@ func (t *task) checkMovable(dir, claim string) error {
 		return fmt.Errorf("%s is not a directory", path)
 	case dir == t.claimDir(claim): // It has been moved already.
 		return nil
-	case IsSystemPath(path) || IsManagedPath(path):
+	case IsSystemPath(path) || IsManagedPath(path) || IsManagedPath(identityOf(dir)):
 		return fmt.Errorf("%s belongs to the host: give the volume a directory of its own", path)
 	case !slices.Contains(localKinds, mount.Kind):
 		return fmt.Errorf("%s is on %s, and not on a local Linux file system", path, mount.Kind)
@@ -180,10 +186,11 @@ func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 	// Measuring a large directory runs out of time. The size counted until then is still a lower bound.
 	summary, measureErr := mirror.Measure(ctx, dir)
 	location := Location{
-		Path:    strings.TrimPrefix(dir, t.host.pathPrefix()),
-		Disk:    t.args.Disk,
-		Size:    summary.Size,
-		AtLeast: measureErr != nil,
+		Path:     strings.TrimPrefix(dir, t.host.pathPrefix()),
+		Identity: identityOf(dir),
+		Disk:     t.args.Disk,
+		Size:     summary.Size,
+		AtLeast:  measureErr != nil,
 	}
 	if t.args.SizesOnly { // The rest reads the mounts of all pods, for each claim.
 		return location

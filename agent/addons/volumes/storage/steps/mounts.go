@@ -45,6 +45,14 @@ func mountsBelow(dir string) (points []string) {
 	return points
 }
 
+// identityOf returns the device of a directory, followed by its path within that file system. Unlike its other paths, that
+// is the same through each bind mount.
+func identityOf(dir string) string {
+	dir = storage.Resolve("/", dir)
+	disk := storage.Under(dir)
+	return disk.Device() + filepath.Join("/", disk.Root, strings.TrimPrefix(dir, disk.Point))
+}
+
 // hasDeadMount is [Host.HasDeadMount] for the real system. A disk that drops off returns under another device number,
 // since the pods' mounts keep the former one in use.
 func hasDeadMount(dir string) bool {
@@ -54,16 +62,8 @@ func hasDeadMount(dir string) bool {
 	if disk.Point == "" || disk.Point == "/" || len(disk.Point) >= len(filepath.Dir(dir)) {
 		return false
 	}
-	device, _, _ := strings.Cut(disk.Where, " ")
 	// A mount names its source by the path within the file system, which may itself be mounted from a subdirectory.
-	source := strings.TrimPrefix(dir, disk.Point)
-	for _, m := range storage.Binds(os.Getpid()) {
-		if m.Point == disk.Point && m.Device == device {
-			source = filepath.Join(m.Root, source)
-			break
-		}
-	}
-	data := storage.Bind{Device: device, Root: source}
+	data := storage.Bind{Device: disk.Device(), Root: filepath.Join(disk.Root, strings.TrimPrefix(dir, disk.Point))}
 	return len(podsMounting(func(m storage.Bind) bool { return isDeadMount(m, data) })) > 0
 }
 
