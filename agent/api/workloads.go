@@ -134,7 +134,7 @@ type Forecast struct {
 	Minutes int       `json:"minutes,omitempty"`
 	Why     string    `json:"why,omitempty"`   // the reason, or the remedy
 	Risks   []string  `json:"risks,omitempty"` // what cannot be checked in advance
-	// StartsEmpty means that `relevo lost` or an eviction starts it on another host, without the data of its hostPath.
+	// StartsEmpty means that `relevo lost` or `kubectl drain` starts it on another host, without the data of its hostPath.
 	StartsEmpty bool `json:"starts_empty,omitempty"`
 }
 

@@ -16,8 +16,9 @@ const cordonAnnotation = "relevo.dev/cordoned"
 // stuckAfter is how long after its grace period a terminating pod still holds up a drain.
 const stuckAfter = time.Minute
 
-// MaintainNode applies a request to a Node, and returns its state. It does not wait for pods.
-func (c *Client) MaintainNode(ctx context.Context, req api.NodeRequest) (state api.NodeState, err error) {
+// MaintainNode applies a request to a Node, and returns its state. It does not wait for pods. A drain spares the
+// pods with the UIDs in staying.
+func (c *Client) MaintainNode(ctx context.Context, req api.NodeRequest, staying ...string) (state api.NodeState, err error) {
 	var node APINode
 	if err := c.Get(ctx, "/api/v1/nodes/"+req.Name, &node); err != nil {
 		return state, err
@@ -41,7 +42,7 @@ func (c *Client) MaintainNode(ctx context.Context, req api.NodeRequest) (state a
 		return state, err
 	}
 	if req.Drain {
-		err = c.evictPods(ctx, req, &state)
+		err = c.evictPods(ctx, req, staying, &state)
 	} else if req.Workloads {
 		state.Workloads, err = c.workloads(ctx, req.Name)
 	}
@@ -66,14 +67,14 @@ func (c *Client) setCordon(ctx context.Context, node string, annotation any, uns
 }
 
 // evictPods evicts the pods that a controller would recreate elsewhere, and adds those worth waiting for to state.
-func (c *Client) evictPods(ctx context.Context, req api.NodeRequest, state *api.NodeState) error {
+func (c *Client) evictPods(ctx context.Context, req api.NodeRequest, staying []string, state *api.NodeState) error {
 	var pods struct{ Items []Pod }
 	if err := c.Get(ctx, "/api/v1/pods?fieldSelector=status.phase!=Failed,status.phase!=Succeeded,spec.nodeName="+req.Name, &pods); err != nil {
 		return err
 	}
 	for _, pod := range pods.Items {
 		meta := pod.Metadata
-		if pod.boundToNode() || len(req.Only) > 0 && !slices.Contains(req.Only, meta.UID) {
+		if pod.boundToNode() || slices.Contains(staying, meta.UID) || len(req.Only) > 0 && !slices.Contains(req.Only, meta.UID) {
 			continue
 		}
 		reason := "terminating"

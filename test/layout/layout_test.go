@@ -31,7 +31,7 @@ var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/l
 	agent/failover/fence agent/failover/resident agent/failover/diskwatch agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/grace agent/failover/losses agent/failover/pods
 	agent/membership agent/services agent/status agent/setup agent/ops agent cmd/relevo/cli
 	agent/addons/masterloop agent/addons/cloudy agent/addons/localtraffic agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs
-	agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/hostfence agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads
+	agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/hostfence agent/addons/volumes/volumes agent/addons/volumes/hostpaths agent/addons/volumes/apps agent/addons/volumes/workloads
 	agent/addons/maintenance/spread agent/addons/maintenance/deploy agent/addons/maintenance/update agent/addons/maintenance/poweroff agent/addons/maintenance/renumber
 	agent/addons/notify agent/addons/bugreport agent/addons/backup/bootstrap agent/addons/maintenance/deploy/steps agent/addons/maintenance/update/steps agent/addons/maintenance/renumber/steps agent/addons/web
 	agent/addons/maintenance/command agent/addons/backup/command agent/addons/volumes/command agent/addons cmd`)

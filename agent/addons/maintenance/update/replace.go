@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/hostpaths"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/kube"
@@ -155,7 +156,17 @@ type replacer struct {
 
 // maintainNode is [kube.Client.MaintainNode] with the replacement of pods. Whoever removes a cordon also ends that.
 func maintainNode(ctx context.Context, client *kube.Client, req api.NodeRequest) (api.NodeState, error) {
-	state, err := client.MaintainNode(ctx, req)
+	var staying []string
+	if req.Drain { // These restart with their host, where their data is.
+		loose, err := hostpaths.Loose(ctx, client, nil)
+		if err != nil {
+			return api.NodeState{}, err
+		}
+		for _, pod := range loose {
+			staying = append(staying, pod.Metadata.UID)
+		}
+	}
+	state, err := client.MaintainNode(ctx, req, staying...)
 	r := replacer{client: client, node: req.Name}
 	switch {
 	case err != nil:

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/hostfence"
+	"relevo.dev/relevo/agent/addons/volumes/hostpaths"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/api"
@@ -48,7 +49,7 @@ func (s *Service) readReplicas(ctx context.Context, client storage.Kubernetes, c
 	}
 }
 
-// Run has the fences follow their services whenever this host is the master, until ctx ends.
+// Run has the fences follow their services, and keeps pods with their hostPaths, whenever this host is the master.
 func (s *Service) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		switch controller := s.storage.Controller(); {
@@ -57,7 +58,10 @@ func (s *Service) Run(ctx context.Context) error {
 		case controller == nil || controller.Context().Err() != nil:
 			wait.For(ctx, time.Second/2)
 		default:
+			var wg sync.WaitGroup
+			wg.Go(func() { hostpaths.Keep(controller.Context(), controller.Kube, &controller.Memo, s.cluster.WarnOnce) })
 			s.keepFences(controller.Context(), controller)
+			wg.Wait()
 		}
 	}
 	return nil

@@ -55,6 +55,7 @@ type Facts struct {
 	NoApt     string `json:"no_apt,omitempty"`    // why it gets no packages
 	BacksUp   bool   `json:"backs_up,omitempty"`  // it has a directory for backups
 	Moves     bool   `json:"moves,omitempty"`     // its release moves protected services before a reboot
+	Spares    bool   `json:"spares,omitempty"`    // as the master, its release drains no pod from its hostPath
 }
 
 // Board is a member.
@@ -153,15 +154,21 @@ func (c Cluster) begin(verb api.Verb, only string) (j *jobs.Builder, boards []Bo
 	return j, boards
 }
 
-// addServices adds to each host of a plan what becomes of its protected services if it reboots. It warns of the others
-// that its drain would part from their data.
+// addServices adds to each host of a plan what becomes of its protected services if it reboots. It warns of those
+// with a hostPath.
 func (c Cluster) addServices(j *jobs.Builder, boards []Board, spec api.UpdateSpec) {
+	// Any candidate may be the master by the time of the drain.
+	old := slices.IndexFunc(c.Boards, func(b Board) bool { return !b.Spares && (b.Role == api.RoleMaster || b.Role == api.RoleStandby) })
 	for _, w := range c.Workloads {
 		for _, b := range boards {
-			if w.Forecast.StartsEmpty && slices.Contains(w.Hosts, b.Node) {
-				j.Warnings = append(j.Warnings, "if "+b.Node+" reboots, "+w.Title+" starts on another host without the data of its hostPath: "+
-					"pin it to "+b.Node+" with a nodeSelector, or see "+api.ProtectCommand(w.Title))
+			if !w.Forecast.StartsEmpty || !slices.Contains(w.Hosts, b.Node) {
+				continue
 			}
+			fate := "stays with the data of its hostPath, and is down meanwhile: see " + api.ProtectCommand(w.Title)
+			if old >= 0 {
+				fate = "starts on another host without the data of its hostPath: upgrade relevo on " + c.Boards[old].Node + " first"
+			}
+			j.Warnings = append(j.Warnings, "if "+b.Node+" reboots, "+w.Title+" "+fate)
 		}
 	}
 	for _, service := range c.Services {

@@ -107,4 +107,10 @@ func TestRebootWarnsOfServiceThatStartsEmpty(t *testing.T) {
 			t.Errorf("the reboot of %q has the warnings %q", host, warnings)
 		}
 	}
+	for i := range c.Boards {
+		c.Boards[i].Spares = true
+	}
+	if warnings := strings.Join(Reboots(c, api.UpdateSpec{}, "a").Warnings, "\n"); !strings.Contains(warnings, "nodered stays with the data") {
+		t.Errorf("with upgraded candidates the warnings are %q", warnings)
+	}
 }

@@ -95,6 +95,7 @@ func (t *task) facts(ctx context.Context) plan.Facts {
 		Kubeadm:   t.Config.Candidate != nil && t.Config.Candidate.ControlPlane.Kind == config.KindKubeadm,
 		Upgrading: marker.OldK3s != "",
 		Moves:     true,
+		Spares:    true,
 		BacksUp:   t.Config.Backup.Folder != "",
 	}
 	var k3s deployplan.Facts

@@ -62,7 +62,7 @@ type Situation struct {
 	NotLost  string // why the master would not declare the host lost
 
 	// Only a single service has these.
-	Strays      bool // nothing keeps its pod from starting on another host, without the uncopied data
+	Strays      bool // `relevo lost` would start its pod on another host, without the uncopied data
 	Booting     bool // the host's agent has just started, and its kubelet may follow
 	JustFailed  bool // a new pod has not had time to start
 	Rescheduled bool // its newest pod is on a sound host
@@ -148,7 +148,7 @@ func DecideRecovery(s Situation) Recovery {
 	r.Outcome, r.Why = s.outcome(r)
 	if s.Strays {
 		r.StartsEmpty = true
-		r.Why += ", and it starts empty on another host"
+		r.Why += ", so it waits for its host"
 	}
 	r.Awaits = s.awaited(r)
 	switch {

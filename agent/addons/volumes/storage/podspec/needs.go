@@ -125,7 +125,7 @@ func (t Template) neededPaths() (paths []Path) {
 		kind := volume.HostPath.Type
 		needed := Path{Path: path.Clean(volume.HostPath.Path)}
 		needed.Device = strings.HasPrefix(needed.Path, "/dev/") && !slices.Contains(commonDevices, needed.Path)
-		needed.Data = holdsData(needed.Path, kind) && !t.writesTo(volume.Name) && t.Metadata.Annotations[HostPathsShared] != "true"
+		needed.Data = holdsData(needed.Path, kind) && !t.WritesTo(volume.Name) && t.Metadata.Annotations[HostPathsShared] != "true"
 		kubeletChecks := kind != "" && !strings.HasSuffix(kind, "OrCreate")
 		if needed.Device || needed.Data || kubeletChecks {
 			paths = append(paths, needed)

@@ -106,7 +106,7 @@ func (all Templates) HostPaths() (paths []string) {
 				continue
 			}
 			hostPath := path.Clean(v.HostPath.Path)
-			if template.writesTo(v.Name) && holdsData(hostPath, v.HostPath.Type) && !slices.Contains(paths, hostPath) {
+			if template.WritesTo(v.Name) && holdsData(hostPath, v.HostPath.Type) && !slices.Contains(paths, hostPath) {
 				paths = append(paths, hostPath)
 			}
 		}
@@ -127,8 +127,8 @@ func (t Template) containers() []Container {
 	return slices.Concat(t.Spec.InitContainers, t.Spec.Containers)
 }
 
-// writesTo reports whether a container mounts a volume for writing.
-func (t Template) writesTo(volume string) bool {
+// WritesTo reports whether a container mounts a volume for writing.
+func (t Template) WritesTo(volume string) bool {
 	return slices.ContainsFunc(t.containers(), func(c Container) bool {
 		return slices.Contains(c.VolumeMounts, volumeMount{Name: volume, ReadOnly: false})
 	})

@@ -1,0 +1,85 @@
+package hostpaths
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
+	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
+	"relevo.dev/relevo/agent/kube"
+)
+
+const hostnameLabel = "kubernetes.io/hostname"
+
+// lossTaints are those by which Kubernetes evicts the pods of a Node that is away.
+var lossTaints = []string{kube.TaintUnreachable, "node.kubernetes.io/not-ready"}
+
+// Pod has what decides whether a pod could leave its data behind.
+type Pod struct {
+	Metadata struct {
+		Namespace, Name, UID, DeletionTimestamp string
+		OwnerReferences                         []kube.Owner
+	}
+	Spec struct {
+		NodeSelector map[string]string
+		Tolerations  []map[string]any // in full, since a patch replaces the list
+	}
+
+	template podspec.Template
+}
+
+func decodePod(text json.RawMessage) (p Pod, err error) {
+	err = cmp.Or(json.Unmarshal(text, &p), json.Unmarshal(text, &p.template))
+	return p, err
+}
+
+// isLoose reports whether a pod writes data to a directory of its host, and its successor could start on another. volumes
+// has the PersistentVolumes by NAMESPACE/CLAIM.
+func (p Pod) isLoose(volumes map[string]claims.Volume) bool {
+	// A Job that never ends would hold up the later ones of its CronJob. The other two have no successor elsewhere.
+	exempt := func(owner kube.Owner) bool { return slices.Contains([]string{"Job", "DaemonSet", "Node"}, owner.Kind) }
+	switch {
+	case p.template.Spec.NodeName == "", p.Metadata.DeletionTimestamp != "", slices.ContainsFunc(p.Metadata.OwnerReferences, exempt):
+		return false
+	case p.Spec.NodeSelector[hostnameLabel] != "", p.template.Metadata.Annotations[podspec.HostPathsShared] == "true":
+		return false
+	}
+	loose := len(podspec.Templates{p.template}.HostPaths()) > 0
+	for _, source := range p.template.Spec.Volumes {
+		switch volume := volumes[p.Metadata.Namespace+"/"+source.PersistentVolumeClaim.ClaimName]; {
+		case volume.Path() == "":
+		case volume.Spec.NodeAffinity != nil: // The successor waits for this volume's host.
+			return false
+		default:
+			loose = loose || p.template.WritesTo(source.Name)
+		}
+	}
+	return loose
+}
+
+// patientTolerations returns the pod's tolerations so that no absence of its Node evicts it, or nil if they are like
+// that. Kubernetes lets the time of a toleration change, and others be added.
+func (p Pod) patientTolerations() (all []map[string]any) {
+	changed := false
+	untolerated := slices.Clone(lossTaints)
+	for _, toleration := range p.Spec.Tolerations {
+		key, _ := toleration["key"].(string)
+		effect, _ := toleration["effect"].(string)
+		if (key == "" || slices.Contains(lossTaints, key)) && (effect == "" || effect == "NoExecute") {
+			untolerated = slices.DeleteFunc(untolerated, func(taint string) bool { return key == "" || key == taint })
+			changed = changed || toleration["tolerationSeconds"] != nil
+			toleration = maps.Clone(toleration) // The memo shares the original.
+			delete(toleration, "tolerationSeconds")
+		}
+		all = append(all, toleration)
+	}
+	for _, taint := range untolerated {
+		all = append(all, map[string]any{"key": taint, "operator": "Exists", "effect": "NoExecute"})
+	}
+	if !changed && len(untolerated) == 0 {
+		return nil
+	}
+	return all
+}
