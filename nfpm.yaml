@@ -64,6 +64,19 @@ contents:
   - src: systemd/relevo-late-step@.service
     dst: /usr/lib/systemd/system/relevo-late-step@.service
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: systemd/relevo-volumes.service
+    dst: /usr/lib/systemd/system/relevo-volumes.service
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: ../relevo-volumes.service
+    dst: /usr/lib/systemd/system/sysinit.target.wants/relevo-volumes.service
+    type: symlink
+    file_info: {mode: 0777, mtime: "${MTIME}"}
+  - src: systemd/relevo-volumes@.service
+    dst: /usr/lib/systemd/system/relevo-volumes@.service
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: systemd/relevo-disk@.target
+    dst: /usr/lib/systemd/system/relevo-disk@.target
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: packaging/generator
     dst: /usr/lib/systemd/system-generators/relevo-generator
     file_info: {mode: 0755, mtime: "${MTIME}"}

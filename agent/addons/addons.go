@@ -71,7 +71,7 @@ func commands(a *cli.App) []cli.Group {
 			Commands: []*cobra.Command{backupcmd.NewBackupCommand(a), backupcmd.NewRestoreCommand(a)}},
 		{After: "restore", ID: "domains", Title: "Share services with other clusters:",
 			Commands: []*cobra.Command{domainscmd.NewDomainCommand(a)}},
-		{Commands: []*cobra.Command{maintenancecmd.NewStepCommand(a, RootSteps), volumescmd.NewAppPipeCommand(a)}},
+		{Commands: []*cobra.Command{maintenancecmd.NewStepCommand(a, RootSteps), volumescmd.NewAppPipeCommand(a), volumescmd.NewMountsCommand(a)}},
 	}
 }
 
@@ -141,7 +141,7 @@ func RootSteps() map[string]step.Step {
 	for _, feature := range []map[string]step.Step{
 		deploysteps.List(step.Local),
 		updatesteps.List(step.Local),
-		storagesteps.Local().Steps(),
+		storagesteps.Local(volumes.ReadWhereabouts).Steps(),
 		hostfence.Steps(),
 		poweroff.Steps(step.Local),
 		renumbersteps.List(step.Local),

@@ -15,7 +15,9 @@ type BackupGap struct {
 	Object    string   `json:"object"`           // as kubectl names it, such as cronjob/backup
 	Claims    []string `json:"claims"`           // that it lacks, as NAMESPACE/NAME
 	Mount     []string `json:"mount,omitempty"`  // relevo's directories that it has to mount and save
-	RunOn     []string `json:"run_on,omitempty"` // the hosts with that data on which it may not run
+	RunOn     []string `json:"run_on,omitempty"` // the hosts with that data on which it may not run; only release 8 tells them
+	// MissesMounts means that the old paths show the claims, and that its containers do not get those mounts.
+	MissesMounts bool `json:"misses_mounts,omitempty"`
 }
 
 // Title names the workload in a message.
@@ -24,6 +26,10 @@ func (g BackupGap) Title() string { return g.Object + " in " + g.Namespace }
 // Advice returns the edit that closes the gap, and the way to dismiss it.
 func (g BackupGap) Advice() string {
 	annotate := "`kubectl -n " + g.Namespace + " annotate --overwrite " + g.Object + " " + SavesVolumes + "=false`"
+	if g.MissesMounts {
+		return "let it mount the volumes' directory as a hostPath, with `mountPropagation: HostToContainer` and without a subPath. " +
+			"If it is no backup, type " + annotate
+	}
 	if len(g.Mount) == 0 {
 		return "run the same job on " + SomeOf(g.RunOn) + ", one for each host and pinned by a nodeSelector. If it is no backup, type " + annotate
 	}

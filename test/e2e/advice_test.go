@@ -83,6 +83,10 @@ func wouldMove(w api.WorkloadStatus) bool {
 	return isRunning(w) && w.Forecast.Outcome == api.OutcomeMoves
 }
 
+func wouldWait(w api.WorkloadStatus) bool {
+	return isRunning(w) && w.Forecast.Outcome == api.OutcomeWaits
+}
+
 // editHostPath types the steps of a plan that take Node-RED's data to a claim.
 func (o *homeOwner) editHostPath(plan string) {
 	steps := regexp.MustCompile(`(?m)^nodered: .*\n((?:  .*\n)+)`).FindStringSubmatch(plan)
@@ -90,7 +94,7 @@ func (o *homeOwner) editHostPath(plan string) {
 		o.t.Fatal("the plan has no steps for the hostPath")
 	}
 	for line := range strings.Lines(steps[1]) {
-		o.enter(o.console(), strings.TrimSpace(line))
+		o.enter(o.console(), strings.Replace(strings.TrimSpace(line), "workloads protect", "workloads protect --auto-failover", 1))
 	}
 	o.waitListed("the edit to help", wouldMove, ownNodeRED)
 }

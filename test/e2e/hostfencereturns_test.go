@@ -37,7 +37,7 @@ func newImpatientLab(t *testing.T, deb string) *fenceLab {
 	l.waitWiki(t, "")
 	l.nodes[2].writeWiki(t, storagePath, "first")
 	l.waitForecast(t, "diary", api.OutcomeEvicted)
-	l.voter().repeat(t, "workloads protect wiki --auto-failover --yes", whileVolumeIsBusy, whileHostIsAway)
+	l.voter().repeat(t, "volume protect wiki/wiki --auto-failover --yes", whileVolumeIsBusy, whileHostIsAway)
 	l.voter().repeat(t, "workloads protect diary --fence --yes", whileVolumeIsBusy, whileHostIsAway)
 	return l
 }
@@ -73,12 +73,10 @@ func TestHostFenceMixed(t *testing.T) {
 			}
 			l.returnLate(t, func(host *node) { l.waitWriter(t, host) })
 		}},
-		{"a backup job that the old protection has emptied is named", func(t *testing.T) {
+		{"a backup that the old protection has emptied has the data again", func(t *testing.T) {
 			l.upgradeHost(t, last)
 			l.waitWiki(t, "first")
-			l.kubeDo(t, http.MethodPost, "/api/v1/namespaces", `{"metadata": {"name": "ops"}}`)
-			l.kubeDo(t, http.MethodPost, "/apis/batch/v1/namespaces/ops/cronjobs", backupJob(l.waitArmed(t).host.Name, false))
-			l.voter().waitPrints(t, readStatus, string(api.CodeVolumeBackup))
+			l.waitArmed(t).host.checkMirror(t, "first")
 		}},
 	})
 }

@@ -5,7 +5,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -35,8 +34,8 @@ func TestOwnersTools(t *testing.T) {
 		name string
 		play func(*homeOwner)
 	}{
-		{"consent", (*homeOwner).consentToBackupGap},
-		{"edit", (*homeOwner).editBackup},
+		{"protection", (*homeOwner).protectBesideBackup},
+		{"a server", (*homeOwner).editBackupServer},
 		{"move", (*homeOwner).moveAwayFromBackup},
 		{"unprotect", (*homeOwner).unprotectWithBackup},
 		{"Git", (*homeOwner).commitAdvice},
@@ -52,46 +51,61 @@ func (o *homeOwner) apply(name, manifest string) {
 	o.console().must(o.t, applyAsReconciler+"--force-conflicts -f "+file)
 }
 
-func (o *homeOwner) applyBackup(host string, edited bool) {
-	o.t.Helper()
-	o.apply("backup-"+host, backupJob(host, edited))
-}
+// backupVolumes and backupMounts are those of a pod that saves local-path's directory. The latter takes more fields.
+const (
+	backupVolumes = `{"name": "storage", "hostPath": {"path": "` + storagePath + `", "type": "DirectoryOrCreate"}}, {"name": "out", "hostPath": {"path": "/var/tmp"}}`
+	backupMounts  = `{%s "name": "storage", "mountPath": "/storage", "readOnly": true}, {"name": "out", "mountPath": "/out"}`
+)
 
-// backupJob returns the CronJob that saves the volumes of a host, with or without the edit that relevo advises.
-func backupJob(host string, edited bool) string {
-	volumes := `{"name": "storage", "hostPath": {"path": "` + storagePath + `", "type": "DirectoryOrCreate"}}, {"name": "out", "hostPath": {"path": "/var/tmp"}}`
-	mounts := `{"name": "storage", "mountPath": "/storage", "readOnly": true}, {"name": "out", "mountPath": "/out"}`
-	command := "tar cf /out/backup.tar /storage"
-	if edited {
-		volumes += `, {"name": "relevo", "hostPath": {"path": "/var/lib/relevo-apps"}}`
-		mounts += `, {"name": "relevo", "mountPath": "/var/lib/relevo-apps", "readOnly": true}`
-		command += " $(ls -d /var/lib/relevo-apps/*/data)"
-	}
-	return fmt.Sprintf(`{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"namespace": "ops", "name": "backup-%s"},
+// applyBackup creates the CronJob that saves the volumes of a host. It notes the exit code of tar.
+func (o *homeOwner) applyBackup(host string) {
+	o.t.Helper()
+	o.apply("backup-"+host, fmt.Sprintf(`{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"namespace": "ops", "name": "backup-%s"},
 		"spec": {"schedule": "0 0 29 2 *", "jobTemplate": {"spec": {"template": {"spec": {"restartPolicy": "Never", "nodeSelector": {"kubernetes.io/hostname": %[1]q},
 		"volumes": [%s], "containers": [{"name": "tar", "image": %q, "command": ["sh", "-c", %q], "volumeMounts": [%s]}]}}}}}}`,
-		host, volumes, hosts.Busybox, command, mounts)
+		host, backupVolumes, hosts.Busybox, "tar cf /out/backup.tar /storage; echo $? >/out/backup.code", fmt.Sprintf(backupMounts, "")))
 }
+
+// applyBackupServer creates a Deployment on n1 that keeps running with the volumes mounted.
+func (o *homeOwner) applyBackupServer(mountFields string) {
+	o.t.Helper()
+	o.apply("server", fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"namespace": "ops", "name": "server"},
+		"spec": {"strategy": {"type": "Recreate"}, "selector": {"matchLabels": {"app": "server"}}, "template": {"metadata": {"labels": {"app": "server"}},
+		"spec": {"terminationGracePeriodSeconds": 0, "nodeSelector": {"kubernetes.io/hostname": "n1"},
+		"volumes": [%s], "containers": [{"name": "a", "image": %q, "command": ["sleep", "8888"], "volumeMounts": [%s]}]}}}}`,
+		backupVolumes, hosts.Busybox, fmt.Sprintf(backupMounts, mountFields)))
+	o.console().must(o.t, "kubectl -n ops rollout status --timeout=50s deployment/server")
+}
+
+// readByServer prints the texts that the backup server finds.
+const readByServer = "cat /proc/$(pgrep -oxf 'sleep 8888')/root/storage/*/text"
 
 // checkBackup runs the backup of a host. It has to have the data of these services once, and none of the others.
 func (o *homeOwner) checkBackup(host string, want ...ownedService) {
 	o.t.Helper()
-	content := o.runBackup(host)
+	content, succeeded := o.runBackup(host)
 	for _, s := range ownedExcept(ownJellyfin, ownNodeRED) {
-		if count := strings.Count(content, o.texts[s]); count > 1 || (count == 1) != slices.Contains(want, s) {
-			o.t.Errorf("the backup of %s has the data of %s %d times", host, s, count)
+		if count := strings.Count(content, o.texts[s]); !succeeded || count > 1 || (count == 1) != slices.Contains(want, s) {
+			o.t.Errorf("the backup of %s has the data of %s %d times; it has succeeded: %v", host, s, count, succeeded)
 		}
 	}
 }
 
 // runBackup returns the names and the content of the files that the backup of a host saves.
-func (o *homeOwner) runBackup(host string) string {
+func (o *homeOwner) runBackup(host string) (content string, succeeded bool) {
 	o.t.Helper()
 	job := fmt.Sprint("run-", time.Now().UnixNano())
 	o.console().must(o.t, "kubectl -n ops create job "+job+" --from=cronjob/backup-"+host+"; kubectl -n ops wait --for=condition=complete --timeout=60s job/"+job)
-	content := o.node(host).must(o.t, "tar tf /var/tmp/backup.tar; tar xOf /var/tmp/backup.tar")
-	o.t.Logf("the backup of %s:\n%s", host, content)
-	return content
+	content = o.node(host).must(o.t, "tar tf /var/tmp/backup.tar; tar xOf /var/tmp/backup.tar")
+	code := o.node(host).must(o.t, "cat /var/tmp/backup.code")
+	o.t.Logf("the backup of %s ends with %s:\n%s", host, code, content)
+	return content, code == "0"
+}
+
+// checkFailureIsDue checks that the backup of a host has failed because a volume has left it.
+func (o *homeOwner) checkFailureIsDue(host string) {
+	o.t.Helper()
+	o.t.Log(o.node(host).must(o.t, "grep -F '"+storagePath+"/' /proc/mounts | grep data-is-on-another-host"))
 }
 
 // waitProblem waits until the status has one problem with a code for each of some texts, and no other.
@@ -113,61 +127,51 @@ func (o *homeOwner) waitProblem(code api.Code, texts ...string) (found []api.Pro
 	return found
 }
 
-func (o *homeOwner) consentToBackupGap() {
+func (o *homeOwner) protectBesideBackup() {
 	o.waitHealed()
 	o.waitListed("all to run", isRunning, ownedServices...)
 	o.apply("ops", `{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ops"}}`+nodeExporter)
-	o.applyBackup("n1", false)
-	const job = "cronjob/backup-n1 in ops would"
-	o.console().types(o.t, "workloads protect --all --yes", 1, job, "--accept-backup-gap", "/var/lib/relevo-apps/*/data")
-	o.console().types(o.t, "volume protect docs --yes", 1, job)
+	o.applyBackup("n1")
+	o.console().types(o.t, "volume protect default/vaultwarden --yes --copy-on n2", 0)
+	o.write(o.t, "protected", ownVault)
 	o.checkBackup("n1", ownedExcept(ownJellyfin, ownNodeRED)...)
-	o.waitProblem(api.CodeVolumeBackup)
-
-	o.console().types(o.t, "workloads protect vaultwarden --yes --accept-backup-gap", 0, job, "a backup on the host")
-	o.console().types(o.t, "volume protect docs --yes --accept-backup-gap --copy-on n2", 0, job, "a backup on the host")
-	o.checkBackup("n1", ownBroker, ownZigbee, ownDatabase, ownHass)
-	o.waitProblem(api.CodeVolumeBackup, "default/vaultwarden") // and none for node-exporter
-	o.read("cronjob/backup-n1 in ops does not get")
+	o.waitProblem(api.CodeVolumeBackup) // and none for node-exporter
 }
 
-func (o *homeOwner) editBackup() {
-	dir := storagePath + "/pvc-new"
-	o.node("n1").must(o.t, "mkdir "+dir+"; echo new >"+dir+"/text")
-	volume := strings.Replace(fmt.Sprintf(wikiVolume, "new", "local", dir, "n1"), `"namespace": "wiki"`, `"namespace": "docs"`, 1)
-	o.kubeDo(o.t, http.MethodPost, "/api/v1/persistentvolumes", volume)
-	o.kubeDo(o.t, http.MethodPost, "/api/v1/namespaces/docs/persistentvolumeclaims", `{"metadata": {"name": "new-wiki-0"}, "spec": `+wikiClaim+`}`)
-	o.waitProblem(api.CodeVolumeExposed, "cronjob/backup-n1")
-	o.node("n1").must(o.t, "test ! -L "+dir)
-
-	o.applyBackup("n1", true)
+// editBackupServer has a backup whose container would not get relevo's mounts.
+func (o *homeOwner) editBackupServer() {
+	o.applyBackupServer("")
+	o.waitProblem(api.CodeVolumeBackup, "HostToContainer")
+	o.console().types(o.t, "volume protect docs --yes", 1, "deployment/server in ops would", "--accept-backup-gap")
+	o.applyBackupServer(`"mountPropagation": "HostToContainer",`)
 	o.waitProblem(api.CodeVolumeBackup)
-	o.node("n1").waitPrints(o.t, "readlink "+dir, "relevo-apps") // The new claim joins by itself now.
-	o.checkBackup("n1", ownedExcept(ownJellyfin, ownNodeRED)...)
+	o.console().types(o.t, "volume protect docs --yes --copy-on n2", 0)
+	o.write(o.t, "protected", ownWiki)
+	o.node("n1").must(o.t, readByServer+" | grep '"+o.texts[ownWiki]+"'")
 }
 
 func (o *homeOwner) moveAwayFromBackup() {
 	o.console().repeat(o.t, "volume move vaultwarden --to n2 --yes", whileVolumeIsBusy)
-	o.waitProblem(api.CodeVolumeBackup, "run the same job on n2")
-	o.applyBackup("n2", true)
-	o.waitProblem(api.CodeVolumeBackup)
+	o.waitData(o.t, ownVault)
+	o.writeAndCopy(o.t, "moved", ownVault)
+	o.applyBackup("n2")
 	o.checkBackup("n2", ownVault) // n2 also has the copies of docs.
-	o.checkBackup("n1", ownedExcept(ownJellyfin, ownNodeRED, ownVault)...)
+	o.checkBackup("n1", ownedExcept(ownJellyfin, ownNodeRED)...)
+	o.node("n1").must(o.t, readByServer+" | grep '"+o.texts[ownVault]+"'")
+	o.node("n1").must(o.t, "! ls -d /var/lib/relevo-apps/*/aside-*") // Neither the server nor node-exporter has counted as a user.
+
+	o.console().repeat(o.t, "volume copy vaultwarden --copy-on n3", whileVolumeIsBusy)
+	o.node("n1").waitPrints(o.t, "cat /proc/mounts", "data-is-on-another-host")
+	if _, succeeded := o.runBackup("n1"); succeeded {
+		o.t.Error("the backup of n1 succeeds with an outdated copy")
+	}
 }
 
 func (o *homeOwner) unprotectWithBackup() {
-	o.applyBackup("n2", false) // like a job that is created later
-	problems := o.waitProblem(api.CodeVolumeBackup, "cronjob/backup-n1", "cronjob/backup-n2")
-	o.enterFrom(o.console(), problems[1].Do, "annotate")
-	o.waitProblem(api.CodeVolumeBackup, "cronjob/backup-n1")
-	o.applyBackup("n1", false)
-	o.node("n1").must(o.t, "cd "+storagePath+"; rm pvc-new; mkdir pvc-new")
-	for name, want := range map[string]string{"docs": "new-wiki-0 cannot return to " + storagePath, "vaultwarden": "stays on n2"} {
-		if plan := o.console().repeat(o.t, "volume unprotect --yes "+name, whileVolumeIsBusy); !strings.Contains(strings.Join(strings.Fields(plan), " "), want) {
-			o.t.Errorf("the plan does not say %q", want)
-		}
-	}
-	o.waitProblem(api.CodeVolumeBackup)
+	o.console().repeat(o.t, "volume unprotect --yes docs", whileVolumeIsBusy)
+	plan := strings.Join(strings.Fields(o.console().repeat(o.t, "volume unprotect --yes vaultwarden", whileVolumeIsBusy)), " ")
+	o.checkFailureIsDue("n1")
+	o.enterFrom(o.node("n1"), plan, "umount")
 	o.checkBackup("n1", ownedExcept(ownJellyfin, ownNodeRED, ownVault)...)
 	o.checkBackup("n2", ownVault)
 }
@@ -176,7 +180,7 @@ func (o *homeOwner) unprotectWithBackup() {
 // the pod's patch for one service, and follows it for the other.
 func (o *homeOwner) commitAdvice() {
 	console := o.console()
-	console.must(o.t, "kubectl -n ops delete cronjob --all")
+	console.must(o.t, "kubectl -n ops delete cronjob,deployment --all")
 	console.types(o.t, "volume adopt flows/etc n1:/etc", 1, "belongs to the host")
 	twin := strings.NewReplacer("nodered", "twin", "30306", "30309", "8306", "8309", `"strategy": {"type": "Recreate"}, `, "")
 	o.apply("twin", twin.Replace(ownNodeRED.manifest()))
@@ -204,7 +208,7 @@ func (o *homeOwner) commitAdvice() {
 		console.must(o.t, "kubectl diff --server-side --field-manager=reconciler"+files+"; "+applyAsReconciler+files+"; "+applyAsReconciler+"--force-conflicts"+files)
 		o.waitData(o.t, ownNodeRED)
 	}
-	o.waitListed("the edit to help", wouldMove, ownNodeRED)
+	o.waitListed("the edit to help", wouldWait, ownNodeRED)
 	check("protected")
 	console.repeat(o.t, "volume move nodered --yes", whileVolumeIsBusy)
 	check("moved")

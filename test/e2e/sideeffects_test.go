@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -36,11 +35,12 @@ func TestSideEffects(t *testing.T) {
 	l.adopt(t, deb)
 	reconciler := l.startReconciler(t, ownedExcept(ownNodeRED)) // The owner edits that one by hand.
 	l.part("protection", func(o *homeOwner) {
-		o.applyBackup("n1", false)
+		o.applyBackup("n1")
 		o.waitHealed()
-		o.console().types(o.t, "workloads protect --all --yes", 1, "cronjob/backup-n1 in ops would")
-		o.auditBackup("")
-		o.applyBackup("n1", true)
+		o.waitListed("all to run", isRunning, ownedServices...)
+		o.console().types(o.t, "workloads protect vaultwarden --yes", 0, "it waits for that host", "without automatic failover")
+		o.waitListed("a service that waits", wouldWait, ownVault)
+		o.console().waitPrints(o.t, noderedTolerates, "for ever")
 		o.editHostPath(o.protectAll())
 		o.waitForecasts()
 		o.upgradeRelease(ownRelease.port + 1)
@@ -53,7 +53,7 @@ func TestSideEffects(t *testing.T) {
 		o.waitHealed()
 		o.waitData(o.t, ownedServices...)
 		o.upgradeRelease(ownRelease.port)
-		o.auditBackup(fmt.Sprint(o.waitProblem(api.CodeVolumeBackup, "cronjob/backup-n1")))
+		o.auditBackup("")
 		reconciler.check(o.t)
 	})
 	l.part("reboot", func(o *homeOwner) {
@@ -160,10 +160,14 @@ func (l *adviceLab) adopt(t *testing.T, deb string) {
 	l.waitData(t, ownedServices...)
 }
 
-// auditBackup runs the backup job of n1. It may lack the data of a service only if relevo has announced that.
+// auditBackup runs the backup job of n1. If that succeeds, it may lack the data of a service only if relevo has announced that.
 func (o *homeOwner) auditBackup(announced string) {
 	o.t.Helper()
-	content := o.runBackup("n1")
+	content, succeeded := o.runBackup("n1")
+	if !succeeded {
+		o.checkFailureIsDue("n1")
+		return
+	}
 	for _, s := range append(ownedExcept(ownJellyfin, ownNodeRED), ownRelease) {
 		if !strings.Contains(content, o.texts[s]) && !strings.Contains(announced, s.name) {
 			o.t.Errorf("the backup lacks the data of %s, and relevo has only said: %s", s, announced)

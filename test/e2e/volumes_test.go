@@ -87,6 +87,16 @@ func (c *cluster) wikiContainer(t *testing.T) string {
 	return regexp.MustCompile(`"containerID":"[^"]+`).FindString(c.kubeDo(t, http.MethodGet, wikiPath+"/pods/wiki-0", ""))
 }
 
+// mirrorJob is an owner's backup of local-path's directory. It deletes from its mirror what it does not find.
+const mirrorJob = "rsync -a --delete --one-file-system " + storagePath + "/ /root/mirror/"
+
+// checkMirror runs mirrorJob, which has to save a text.
+func (n *node) checkMirror(t *testing.T, text string) {
+	t.Helper()
+	// A file may change within a second and keep its size. With 24 one has vanished meanwhile.
+	n.must(t, fmt.Sprintf("%s --checksum || [ $? = 24 ]; grep -qx '%s' /root/mirror/*/text", mirrorJob, text))
+}
+
 // protectAndMoveWiki leaves the wiki on another host, with the text "moved".
 func (c *cluster) protectAndMoveWiki(t *testing.T, console, from, to *node) {
 	c.waitWiki(t, "")
@@ -97,13 +107,16 @@ func (c *cluster) protectAndMoveWiki(t *testing.T, console, from, to *node) {
 	console.types(t, "volume protect Wiki -y --copy-on "+to.Name, 0, "old, on "+to.Name)
 	console.types(t, "volume", 0, "kB yes")
 	to.must(t, "grep first "+path.Dir(wikiData)+"/copies/*/data/media-wiki-0/text")
-	from.writeWiki(t, storagePath, "moved") // The old path still leads there.
+	from.writeWiki(t, wikiData, "moved")
+	from.checkMirror(t, "moved")
 	c.waitWiki(t, "moved")
 	if now := c.wikiContainer(t); now != before || now == "" {
 		t.Errorf("the pod was restarted: %s, and before %s", now, before)
 	}
 	console.types(t, "volume move wiki -y", 0, "are on "+to.Name)
 	c.waitWiki(t, "moved")
+	from.checkMirror(t, "moved")
+	to.checkMirror(t, "moved")
 	if set := c.kubeDo(t, http.MethodGet, wikiSet+"/wiki", ""); !strings.Contains(set, `"generation":1,`) || strings.Contains(set, "relevo") {
 		t.Errorf("the StatefulSet was changed: %s", set)
 	}

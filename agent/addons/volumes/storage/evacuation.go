@@ -82,8 +82,8 @@ func (c *Controller) Evacuate(ctx context.Context, host string, cause plan.Cause
 // NeedsLastCopies reports whether this host is the primary of a workload for which another stands by, by its own disk.
 func (s *Service) NeedsLastCopies() bool {
 	return !s.cluster.Simulated && slices.ContainsFunc(steps.Kept(steps.Root), func(name string) bool {
-		saved := decodeSavedRecord(name, steps.ReadState(steps.Root, name))
-		return saved != nil && saved.Record.StandsBy() && saved.Record.Primary.Host == s.cluster.Config.Node
+		record, _ := ReadRecord(steps.Root, name)
+		return record != nil && record.StandsBy() && record.Primary.Host == s.cluster.Config.Node
 	})
 }
 

@@ -172,6 +172,5 @@ func ReadLeaseTerms(root, name string) (_ steps.Revision, _ plan.LeaseTerms, fou
 	if saved := decodeSavedRecord(name, state); saved != nil {
 		return state.Revision, saved.Record.LeaseTerms(), true
 	}
-	isTombstone := state.Content == nil && state.Revision != steps.Revision{}
-	return state.Revision, plan.LeaseTerms{}, isTombstone
+	return state.Revision, plan.LeaseTerms{}, isTombstone(state)
 }

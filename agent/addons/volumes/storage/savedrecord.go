@@ -72,6 +72,19 @@ func decodeSavedRecord(name string, state steps.State) *SavedRecord {
 	return &saved
 }
 
+// ReadRecord returns the record that this host has saved below root. It is nil and known for one that was purged.
+func ReadRecord(root, name string) (_ *plan.Record, known bool) {
+	state := steps.ReadState(root, name)
+	if saved := decodeSavedRecord(name, state); saved != nil {
+		return &saved.Record, true
+	}
+	return nil, isTombstone(state)
+}
+
+func isTombstone(state steps.State) bool {
+	return state.Content == nil && state.Revision != steps.Revision{}
+}
+
 // hostRecord is what the controller knows of the record that one host has saved.
 type hostRecord struct {
 	steps.State

@@ -13,7 +13,7 @@ import (
 	"relevo.dev/relevo/agent/kube"
 )
 
-// A protected claim leaves a link at its old path, which a backup of that path saves in place of the files.
+// A protected claim is mounted at its old path. Some containers do not get that mount, and an older host leaves a link.
 
 // ReadReaders lists the workloads of all namespaces that may be backups.
 func ReadReaders(ctx context.Context, env storage.Env) (all []backups.Reader, err error) {
@@ -33,17 +33,30 @@ func ReadReaders(ctx context.Context, env storage.Env) (all []backups.Reader, er
 // finalPlace returns where the data is when the planned protect has ended.
 func (d *draft) finalPlace() plan.Place { return cmp.Or(d.FinalPrimary, d.Record.Primary) }
 
-// noteHostBackups tells of the backups that relevo cannot see.
-func (d *draft) noteHostBackups() {
-	d.Warn("a backup on the host gets only a link at a claim's old path: let it save " + api.LiveData(backups.Root(d.finalPlace())) +
-		" too, on each host, since the data can move")
+// planLinks refuses to take claims out of all backups of their old paths, as a host of release 8 would.
+func (d *draft) planLinks(groups []claimGroup) {
+	for _, group := range groups {
+		if group.host.ShowsOldPaths || d.wasOrdered() {
+			continue
+		}
+		d.Plan.BackupGap = true
+		harm := "relevo on " + group.host.Host + " would leave only a link at a claim's old path, and a backup would not notice: upgrade it"
+		if d.Request.App.AcceptBackupGap {
+			d.Warn(harm)
+		} else {
+			d.Refuse("%s first, or type %s", harm, api.AppCommand("protect", d.Record.Name, "--accept-backup-gap"))
+		}
+	}
+}
+
+// wasOrdered reports whether the request continues a gathering or a split, whose plan the operator has seen.
+func (d *draft) wasOrdered() bool {
+	return d.Request.Automatic && (len(d.Record.GatherRoute) > 0 || len(d.Record.Inherits) > 0)
 }
 
 // findBackupGaps returns the workloads that would lack the claims of some groups at a place.
 func (d *draft) findBackupGaps(ctx context.Context, groups []claimGroup, place plan.Place) ([]api.BackupGap, error) {
-	// The operator who has ordered a gathering or a split has seen its plan.
-	ordered := d.Request.Automatic && (len(d.Record.GatherRoute) > 0 || len(d.Record.Inherits) > 0)
-	if len(groups) == 0 || ordered || ignoresBackups() {
+	if len(groups) == 0 || d.wasOrdered() || ignoresBackups() {
 		return nil, nil
 	}
 	var dirs []backups.Directory
@@ -73,12 +86,10 @@ func (d *draft) planBackupGaps(gaps []api.BackupGap) {
 		return
 	}
 	d.Plan.BackupGap = true
-	sum := api.BackupGap{Namespace: gaps[0].Namespace, Object: gaps[0].Object}
+	sum := api.BackupGap{Namespace: gaps[0].Namespace, Object: gaps[0].Object, MissesMounts: true}
 	var titles []string
 	for _, gap := range gaps {
 		titles = append(titles, gap.Title())
-		sum.Mount = api.AddDistinct(sum.Mount, gap.Mount...)
-		sum.RunOn = api.AddDistinct(sum.RunOn, gap.RunOn...)
 	}
 	harm := api.SomeOf(titles) + " would no longer get the data of a claim that is protected now, and a backup would not notice. "
 	switch {
@@ -99,9 +110,10 @@ func (d *draft) admitUnasked(ctx context.Context, groups []claimGroup) ([]claimG
 		return groups, nil
 	}
 	gaps, err := d.findBackupGaps(ctx, groups[i:i+1], groups[i].host.Place)
-	if len(gaps) > 0 && d.Record.ClaimsChanging() {
+	if (len(gaps) > 0 || !groups[i].host.ShowsOldPaths) && d.Record.ClaimsChanging() {
 		return nil, nil
 	}
+	d.planLinks(groups[i : i+1])
 	d.planBackupGaps(gaps)
 	return groups, err
 }

@@ -64,9 +64,7 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	switch d.Request.Verb {
 	case api.VerbVolumeProtect:
 		d.Prepare = d.prepare
-		err = d.planProtect(ctx)
-		d.noteHostBackups()
-		return err
+		return d.planProtect(ctx)
 	case api.VerbVolumeUnprotect:
 		d.Prepare = d.prepare
 		d.planUnprotect(ctx)

@@ -92,6 +92,7 @@ func (d *draft) planProtect(ctx context.Context) error {
 	if err := d.planRemainingGroups(ctx, groups, joiningBytes); err != nil || d.Request.Automatic || d.Refused() {
 		return err
 	}
+	d.planLinks(allGroups)
 	gaps, err := d.findBackupGaps(ctx, allGroups, d.finalPlace())
 	d.planBackupGaps(gaps)
 	return err
@@ -316,11 +317,9 @@ func (d *draft) planGroup(ctx context.Context, host plan.HostInfo, volumes []cla
 		case location.Disk != group.host.Disk && found[smallest].WhyUnprotectable == "":
 			d.refuseClaim(claim.Name, "the claims %s and %s are on different disks of %s: put them on one",
 				args.Claims[smallest].Name, claim.Name, host.Host)
-		case volumes[i].IsAdopted():
-			d.Warn("on " + host.Host + " only root can follow the link at " + location.Path)
-		case !volumes[i].Provisioned():
+		case !volumes[i].IsAdopted() && !volumes[i].Provisioned():
 			d.Warn("the PersistentVolume " + volumes[i].Metadata.Name +
-				" was made by hand: take it out of your manifests, since applying it fails while it is protected, and on " + host.Host + " only root can follow the link at " + location.Path)
+				" was made by hand: take it out of your manifests, since applying it fails while it is protected")
 		}
 		claim.Path = location.Path
 		// The record keeps the original volume, so that an unprotect can bring it back.
@@ -352,7 +351,7 @@ func (d *draft) join(group claimGroup) {
 	record.Primary.Disk = group.host.Disk
 	record.AddPlace(record.Primary)
 	record.Claims = append(record.Claims, group.claims...)
-	d.Warn("each directory is renamed and leaves a link; its claim shows Lost for some seconds, and the pods keep running")
+	d.Warn("each directory is renamed, and mounted at its old path for your backups; its claim shows Lost for some seconds, and the pods keep running")
 }
 
 // planConsumers stores in the record how much memory the pods of the protected claims request. It warns of host paths,

@@ -82,7 +82,8 @@ func (d *draft) noteReturns(ctx context.Context) {
 			d.Warn("the claim " + claim.Name + " cannot return to " + claim.Path + " on " + primary.Host +
 				", which is taken or on another disk: it goes to " + location.ReturnsTo + ", so let your backups save that")
 		case len(origins) == 1 && origins[0] != primary.Node:
-			d.Warn("the claim " + claim.Name + " stays on " + primary.Host + ", so a backup of its former Node " + origins[0] + " does not get it")
+			d.Warn("the claim " + claim.Name + " stays on " + primary.Host + ", so a backup of its former Node " + origins[0] +
+				" fails at its old path until you type `sudo umount " + claim.Path + " && sudo rm -r " + claim.Path + "` there")
 		}
 	}
 }

@@ -23,7 +23,6 @@ func findBackupGaps(ctx context.Context, env storage.Env, seen *judge.Cluster) (
 					Record: view.Record.Name,
 					Claim:  claim,
 					Place:  view.Record.Primary,
-					Former: view.Record.FormerClaims,
 				})
 			}
 		}

@@ -10,17 +10,17 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-const cronJobsPath = "/apis/batch/v1/cronjobs"
+const daemonSetsPath = "/apis/apps/v1/daemonsets"
 
-// runBackupJob gives the owner a CronJob that saves some directories of n2.
+// runBackupJob gives the owner a server that saves some directories of n2, and gets no later mounts.
 func (o *operator) runBackupJob(dirs ...string) {
 	var volumes, mounts []string
 	for _, dir := range dirs {
 		volumes = append(volumes, fmt.Sprintf(`{"name": %q, "hostPath": {"path": %[1]q}}`, dir))
 		mounts = append(mounts, fmt.Sprintf(`{"name": %q, "mountPath": %[1]q}`, dir))
 	}
-	o.Objects[cronJobsPath] = listOf(object(`{"metadata": {"namespace": "ops", "name": "nightly"}, "spec": {"jobTemplate": {"spec": {"template": {"spec":
-		{"nodeName": "n2", "volumes": [%s], "containers": [{"args": [%q], "volumeMounts": [%s]}]}}}}}}`, strings.Join(volumes, ","), strings.Join(dirs, " "), strings.Join(mounts, ",")))
+	o.Objects[daemonSetsPath] = listOf(object(`{"metadata": {"namespace": "ops", "name": "nightly"}, "spec": {"template": {"spec":
+		{"nodeName": "n2", "volumes": [%s], "containers": [{"args": [%q], "volumeMounts": [%s]}]}}}}`, strings.Join(volumes, ","), strings.Join(dirs, " "), strings.Join(mounts, ",")))
 }
 
 // inBackup checks that a claim is still a directory below k3s's storage.
@@ -40,10 +40,9 @@ func protectBesideBackup(o *operator) {
 func TestBackupJobNeedsConsent(t *testing.T) {
 	volumeScenario(t, func(o *operator) {
 		protectBesideBackup(o)
-		o.refused("volume protect notes", "cronjob/nightly in ops")
-		o.warns("volume protect notes --accept-backup-gap", "add /var/lib/relevo-apps/*/data")
+		o.refused("volume protect notes", "daemonset/nightly in ops")
+		o.warns("volume protect notes --accept-backup-gap", "HostToContainer")
 		o.must("volume protect notes --accept-backup-gap")
-		o.warns("volume protect notes", "a backup on the host")
 
 		o.provision("old", "n2")
 		o.pass(time.Minute)

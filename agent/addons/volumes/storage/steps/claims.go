@@ -214,7 +214,8 @@ func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 }
 
 // enclose moves the directory of each joining claim into the data directory, which is what gets copied. A symbolic
-// link at the old path keeps the claim's PersistentVolume working. It skips claims that were moved already.
+// link at the old path keeps the claim's PersistentVolume working, and becomes a stand-in after the step.
+// It skips claims that were moved already.
 func (t *task) enclose(context.Context) error {
 	if err := t.ensureDir(); err != nil {
 		return err
@@ -229,7 +230,7 @@ func (t *task) enclose(context.Context) error {
 	for _, claim := range t.args.Claims {
 		from := t.host.pathPrefix() + claim.Path
 		to := t.claimDir(claim.Name)
-		alreadyMoved := storage.Resolve("/", from) == to && isDir(to)
+		alreadyMoved := (storage.Resolve("/", from) == to || t.hasStandIn(claim)) && isDir(to)
 		if alreadyMoved {
 			continue
 		}
@@ -281,7 +282,17 @@ func (t *task) handBack(context.Context) (any, error) {
 	if len(t.args.Claims) != 1 {
 		return nil, errors.New("the step needs exactly one claim")
 	}
-	dir, err := t.handBackClaim(t.args.Claims[0])
+	claim := t.args.Claims[0]
+	var dir string
+	err := t.host.withStandIns(func() (err error) {
+		if err := t.vacate(claim); err != nil {
+			return err
+		}
+		if dir, err = t.handBackClaim(claim); err != nil {
+			return err
+		}
+		return t.host.setStandIn(claim.Path, nil)
+	})
 	return strings.TrimPrefix(dir, t.host.pathPrefix()), err
 }
 
@@ -299,7 +310,7 @@ func (t *task) handBackClaim(claim Claim) (string, error) {
 		return from, nil
 	}
 	if t.canReturn(claim) && os.MkdirAll(filepath.Dir(to), 0o755) == nil {
-		// Success and failure are both final, except for EXDEV: canMoveTo cannot tell btrfs subvolumes apart, between
+		// Success and failure are both final, except for EXDEV: onSameDisk cannot tell btrfs subvolumes apart, between
 		// which no rename works.
 		if err := relocate(from, to); !errors.Is(err, unix.EXDEV) {
 			return to, err
@@ -310,7 +321,9 @@ func (t *task) handBackClaim(claim Claim) (string, error) {
 
 // canReturn reports whether the directory of a protected claim can go back to its original path.
 func (t *task) canReturn(claim Claim) bool {
-	return !IsSystemPath(claim.Path) && canMoveTo(t.host.pathPrefix()+claim.Path, t.claimDir(claim.Name))
+	path := t.host.pathPrefix() + claim.Path
+	dir := t.claimDir(claim.Name)
+	return !IsSystemPath(claim.Path) && onSameDisk(path, dir) && (t.hasStandIn(claim) || isFreeFor(path, dir))
 }
 
 // returnedDirOf returns the returnedDir on the disk of a protected claim's directory.
@@ -338,14 +351,14 @@ func (t *task) moveToReturnedDir(from string, claim Claim) (string, error) {
 	return to, relocate(from, to)
 }
 
-// canMoveTo reports whether dir can be renamed to path: both are on one file system, and path is free or only a link
-// that relevo has left.
-func canMoveTo(path, dir string) bool {
+// onSameDisk reports whether the file system of dir would also have path, as a rename needs it.
+func onSameDisk(path, dir string) bool {
 	parent := filepath.Dir(path)
-	diskMissing := backupdir.Unmounted(parent) != ""
-	if diskMissing || storage.Under(parent).Point != storage.Under(dir).Point {
-		return false
-	}
+	return backupdir.Unmounted(parent) == "" && storage.Under(parent).Point == storage.Under(dir).Point
+}
+
+// isFreeFor reports whether path has nothing, or only a link that relevo has left for dir.
+func isFreeFor(path, dir string) bool {
 	if target, err := os.Readlink(path); err == nil {
 		// relocate leaves a link to dir when it moves the directory away from path, and a link that points at itself
 		// when it is interrupted on the way back.
@@ -397,8 +410,9 @@ func onlyLinks(name, data string) bool {
 
 // podsMounting returns the UIDs of the pods that have mounted a directory that isData selects. It reads the mount
 // table of every process, because a hostPath volume is mounted only inside the container, and not by the kubelet.
-func podsMounting(isData func(storage.Bind) bool) (pods []string) {
+func (h Host) podsMounting(isData func(storage.Bind) bool) (pods []string) {
 	podGroup := regexp.MustCompile(`pod([0-9a-f-]{36})`)
+	standIns := h.standInIdentities()
 	for _, pid := range processes() {
 		groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // It may have ended.
 		// match[1] is the UID, which the kubelet's driver for systemd writes with underscores.
@@ -406,11 +420,12 @@ func podsMounting(isData func(storage.Bind) bool) (pods []string) {
 		if match == nil || slices.Contains(pods, match[1]) {
 			continue
 		}
-		for _, m := range storage.Binds(pid) {
+		mounts := storage.Binds(pid)
+		for _, m := range mounts {
 			// m.Root is the mount's source directory, and m.Point is where the process sees it. A pod that mounts the
 			// host's / also sees other pods' volumes, under the kubelet's pods/ directory. Those do not count.
 			belongsToOtherPod := strings.Contains(m.Point, "/pods/")
-			if isData(m) && !belongsToOtherPod {
+			if isData(m) && !belongsToOtherPod && !showsStandIn(m, mounts, standIns) {
 				pods = append(pods, match[1])
 				break
 			}

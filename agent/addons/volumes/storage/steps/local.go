@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"net/url"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -12,10 +13,12 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/blocktrace"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/util/program"
 )
 
-// Local returns this host, which reaches the others through its agent.
-func Local() Host {
+// Local returns this host, which reaches the others through its agent. whereabouts reads the record of a
+// workload that a host has saved below root.
+func Local(whereabouts func(root, host, name string) (Whereabouts, bool)) Host {
 	h := newHost(Root, step.Dir)
 	h.Node = kubernetesNode
 	h.Dial = dialAgent
@@ -25,7 +28,28 @@ func Local() Host {
 		Dir:     filepath.Join(filepath.Dir(step.Dir), "traces"),
 		ID:      strings.TrimSpace(step.ReadText("/etc/machine-id")),
 	}
+	h.OwnMounts = !sharesMountsWithInit()
+	h.StartUnit = startUnit
+	h.Whereabouts = func(name string) (Whereabouts, bool) {
+		cfg, err := config.Load(config.DefaultPath)
+		if err != nil {
+			return Whereabouts{}, false
+		}
+		return whereabouts(Root, cfg.Node, name)
+	}
 	return h
+}
+
+func sharesMountsWithInit() bool {
+	own, _ := os.Readlink("/proc/self/ns/mnt") // Root can read both.
+	ofInit, _ := os.Readlink("/proc/1/ns/mnt")
+	return own == ofInit
+}
+
+// startUnit uses systemctl, which needs no D-Bus early in a boot.
+func startUnit(ctx context.Context, unit string) error {
+	_, err := program.Run(ctx, "systemctl", "start", "--no-block", unit)
+	return err
 }
 
 // kubernetesNode returns the name of this host's Node, from the configuration.

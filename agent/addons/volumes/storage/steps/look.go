@@ -40,6 +40,7 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 		SupportsServices: true,
 		Verifies:         true,
 		Recalls:          true,
+		ShowsOldPaths:    true,
 		MaxRecords:       MaxRecords,
 		Staged:           exists(t.stagedStampsPath()),
 	}

@@ -55,7 +55,7 @@ func identityOf(dir string) string {
 
 // hasDeadMount is [Host.HasDeadMount] for the real system. A disk that drops off returns under another device number,
 // since the pods' mounts keep the former one in use.
-func hasDeadMount(dir string) bool {
+func (h Host) hasDeadMount(dir string) bool {
 	dir = storage.Resolve("/", dir)
 	disk := storage.Under(dir)
 	// The system disk does not return without a boot. On a disk of the workload alone, no path identifies its data.
@@ -64,7 +64,7 @@ func hasDeadMount(dir string) bool {
 	}
 	// A mount names its source by the path within the file system, which may itself be mounted from a subdirectory.
 	data := storage.Bind{Device: disk.Device(), Root: filepath.Join(disk.Root, strings.TrimPrefix(dir, disk.Point))}
-	return len(podsMounting(func(m storage.Bind) bool { return isDeadMount(m, data) })) > 0
+	return len(h.podsMounting(func(m storage.Bind) bool { return isDeadMount(m, data) })) > 0
 }
 
 // isDeadMount reports whether a mount has the directory of data, or one within it, from another device.

@@ -182,9 +182,9 @@ func processesOf(pods []string) []int {
 }
 
 // podsUsing returns the UIDs of the pods on this host that have the data of a workload mounted, and a process.
-func podsUsing(name string) (pods []string) {
+func (h Host) podsUsing(name string) (pods []string) {
 	if isNamespace(name) { // Its volumes are hostPaths, which show only in the pods' own mounts.
-		return podsMounting(func(m storage.Bind) bool { return strings.Contains(m.Root, "/"+name+"/") })
+		return h.podsMounting(func(m storage.Bind) bool { return strings.Contains(m.Root, "/"+name+"/") })
 	}
 	// The kubelet mounts an application's volume below a directory that is named after the pod's UID.
 	for _, m := range storage.Binds(os.Getpid()) {

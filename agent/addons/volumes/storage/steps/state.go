@@ -148,6 +148,9 @@ func (t *task) checkRevision() error {
 // for workloads in args.Names, those used by a pod, and namespaces that are no longer protected. It returns, by name,
 // the workloads that the next master has to check, and whether each is hidden.
 func (t *task) hideData(context.Context) (any, error) {
+	if err := os.WriteFile(t.host.copiesHeldPath(), nil, 0o600); err != nil {
+		return nil, err
+	}
 	toCheck := map[string]State{}
 	// Report each namespace that was ever protected here: the backup may contain outdated PersistentVolumes for it.
 	namespaceRecords, _ := filepath.Glob(StatePath(t.host.Root, api.NamespaceApp("*")))
@@ -213,7 +216,8 @@ func (t *task) unhideData(name string) error {
 }
 
 // unhideAll brings back the hidden data of all named workloads, after a restore that has not happened.
-func (t *task) unhideAll(context.Context) (err error) {
+func (t *task) unhideAll(context.Context) error {
+	err := os.RemoveAll(t.host.copiesHeldPath())
 	for _, name := range t.args.Names {
 		err = errors.Join(err, t.unhideData(name))
 	}

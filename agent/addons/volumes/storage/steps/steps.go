@@ -14,6 +14,7 @@
 //	aside-TIME/         data that was replaced
 //
 // [Root]/.state/NAME.json has the master's record of the application, which a restore of the cluster cannot turn back.
+// [Root]/.state/old-paths lists the mounts that show protected claims where they were before.
 //
 // Each step may be repeated, also after a power cut in its middle. Its arguments come from the master.
 package steps
@@ -168,9 +169,10 @@ type Facts struct {
 
 	SupportsServices bool `json:"services,omitempty"` // its release knows the records of single services
 
-	Verifies bool `json:"verifies,omitempty"` // its release knows [Attest] and [Verify]
-	Recalls  bool `json:"recalls,omitempty"`  // its release knows [Recall]
-	Unused   bool `json:"unused,omitempty"`   // proven for [Args.CheckUse]; an older release proves nothing
+	Verifies      bool `json:"verifies,omitempty"`  // its release knows [Attest] and [Verify]
+	Recalls       bool `json:"recalls,omitempty"`   // its release knows [Recall]
+	ShowsOldPaths bool `json:"old_paths,omitempty"` // it mounts a claim at its old path; otherwise that gets a link
+	Unused        bool `json:"unused,omitempty"`    // proven for [Args.CheckUse]; an older release proves nothing
 
 	MaxRecords int             `json:"max_records,omitempty"` // of its release; 0 = 24 of each kind
 	Records    map[string]bool `json:"records,omitzero"`      // for [Args.ListRecords]; nil = not known
@@ -254,6 +256,10 @@ type Host struct {
 	ContainerHasData func(name string) bool
 	// HasDeadMount reports whether a container has a data directory on a device that is no longer mounted there.
 	HasDeadMount func(dir string) bool
+
+	Whereabouts func(name string) (_ Whereabouts, known bool) // nil = the host mounts nothing
+	OwnMounts   bool                                          // a drop-in has given the step a mount namespace, so nobody else would see its mounts
+	StartUnit   func(ctx context.Context, unit string) error  // does not wait
 }
 
 // Socket returns where a host offers data under a ticket.
@@ -263,19 +269,20 @@ func Socket(run, ticket string) string { return filepath.Join(run, ticket+".sock
 // set Node, Dial and Pipe.
 func newHost(root, run string) Host {
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // Linux has it.
-	return Host{
-		Root:             root,
-		Run:              run,
-		Boot:             strings.TrimSpace(string(boot)),
-		Mounts:           hashMounts,
-		KubeletRuns:      kubeletRuns,
-		ProbeFence:       gate.ProbePodFence,
-		Space:            diskSpace,
-		PodsUsingData:    podsUsing,
-		ContainerHasData: containerHasData,
-		HasDeadMount:     hasDeadMount,
-		Listen:           func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) },
+	h := Host{
+		Root:        root,
+		Run:         run,
+		Boot:        strings.TrimSpace(string(boot)),
+		Mounts:      hashMounts,
+		KubeletRuns: kubeletRuns,
+		ProbeFence:  gate.ProbePodFence,
+		Space:       diskSpace,
+		Listen:      func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) },
 	}
+	h.PodsUsingData = h.podsUsing
+	h.ContainerHasData = h.containerHasData
+	h.HasDeadMount = h.hasDeadMount
+	return h
 }
 
 // traits tells how a step is run.
@@ -288,39 +295,40 @@ const (
 	anytime                      // it runs with an outdated record, and while the data is held
 	hostWide                     // it is not about one application
 	light                        // it needs no process of its own
+	remounts                     // it may change what the old path of a claim should show; see [task.afterStep]
 )
 
 var table = map[string]struct {
 	traits
 	do func(*task, context.Context) (any, error)
 }{
-	Look:      {routine | light, (*task).gatherFacts},
+	Look:      {routine | light | remounts, (*task).gatherFacts},
 	Give:      {routine | slow, onSoundDisk((*task).sendCopy)},
 	Take:      {routine | slow | exclusive, withoutResult((*task).receiveCopy)},
-	Keep:      {routine | slow | exclusive, withoutResult((*task).commitCopy)},
+	Keep:      {routine | slow | exclusive | remounts, withoutResult((*task).commitCopy)},
 	Attest:    {routine | slow, withoutResult((*task).attest)},
 	Verify:    {routine | slow, (*task).verify},
 	Collect:   {routine | anytime | hostWide, withoutResult((*task).collectTraces)},
 	Make:      {exclusive, withoutResult((*task).makeDataDir)},
 	Back:      {slow | exclusive, withoutResult((*task).rollBackData)},
-	Activate:  {slow | exclusive, withClaimDirs((*task).activate)},
-	Retire:    {exclusive, onSoundDisk((*task).retire)},
+	Activate:  {slow | exclusive | remounts, withClaimDirs((*task).activate)},
+	Retire:    {exclusive | remounts, onSoundDisk((*task).retire)},
 	Digest:    {routine | slow, (*task).digest},
 	Terminate: {0, withoutResult((*task).terminate)},
 	Unstage:   {routine | exclusive, func(t *task, _ context.Context) (any, error) { return nil, t.unstage() }},
-	Purge:     {slow | exclusive, withoutResult((*task).purge)},
+	Purge:     {slow | exclusive | remounts, withoutResult((*task).purge)},
 	Pack:      {routine | slow, withoutResult((*task).pack)},
 	Unpack:    {routine | slow | exclusive, withoutResult((*task).unpack)},
-	PutBack:   {exclusive, withClaimDirs((*task).putBack)},
+	PutBack:   {exclusive | remounts, withClaimDirs((*task).putBack)},
 	Locate:    {routine | light | anytime, (*task).locate},
-	Enclose:   {exclusive, withoutResult((*task).enclose)},
+	Enclose:   {exclusive | remounts, withoutResult((*task).enclose)},
 	HandBack:  {exclusive, (*task).handBack},
-	Recall:    {slow | exclusive, withoutResult((*task).recall)},
+	Recall:    {slow | exclusive | remounts, withoutResult((*task).recall)},
 	Load:      {routine | light | anytime, (*task).loadRecord},
-	Store:     {routine | light | anytime, withoutResult((*task).storeRecord)},
-	Hold:      {routine | anytime | hostWide, (*task).hideData},
-	Unhold:    {routine | anytime | hostWide, withoutResult((*task).unhideAll)},
-	Release:   {routine | anytime, withoutResult((*task).unhideWhenUnused)},
+	Store:     {routine | light | anytime | remounts, withoutResult((*task).storeRecord)},
+	Hold:      {routine | anytime | hostWide | remounts, (*task).hideData},
+	Unhold:    {routine | anytime | hostWide | remounts, withoutResult((*task).unhideAll)},
+	Release:   {routine | anytime | remounts, withoutResult((*task).unhideWhenUnused)},
 }
 
 // Steps returns all steps by name, for the systemd unit that runs them as root. Each validates its arguments and takes
@@ -345,6 +353,7 @@ func (h Host) Steps() map[string]step.Step {
 				if err := t.prepare(args, s.traits); err != nil {
 					return nil, err
 				}
+				defer t.afterStep(ctx, s.traits)
 				return s.do(t, ctx)
 			},
 		}

@@ -29,7 +29,7 @@ type Suspender struct {
 func NewSuspender() *Suspender { return &Suspender{run: step.Dir, mountinfo: "/proc/self/mountinfo"} }
 
 // Using returns the pods that have a process, and the data of a volume mounted.
-func (*Suspender) Using(volume string) []string { return podsUsing(volume) }
+func (s *Suspender) Using(volume string) []string { return Host{Run: s.run}.podsUsing(volume) }
 
 // notePath returns the file by which the package's postrm thaws the pods of a volume.
 func (s *Suspender) notePath(volume string) string {

@@ -45,7 +45,7 @@ func (t *task) fingerprint(ctx context.Context, dir string) (fingerprint, sum st
 
 // containerHasData is [Host.ContainerHasData] for the real system. Unlike podsUsing, it does not count a pod that has
 // only its sandbox.
-func containerHasData(name string) bool {
+func (h Host) containerHasData(name string) bool {
 	isData := func(m storage.Bind) bool { return strings.Contains(m.Root+"/", "/"+name+"/data/") }
-	return len(podsMounting(isData)) > 0
+	return len(h.podsMounting(isData)) > 0
 }

@@ -20,8 +20,6 @@ type Directory struct {
 	Record string // its name
 	Claim  plan.Claim
 	Place  plan.Place
-	// Former has the deleted claims of the record. A job that saved one of the same name is meant to save this one.
-	Former []plan.FormerClaim
 }
 
 // Cluster has what decides whether a backup lacks a [Directory].
@@ -39,11 +37,8 @@ type located struct {
 	Directory
 	volume   string   // the name of its PersistentVolume
 	oldPaths []string // as its volume had it, and without links
-	oldNodes []string // empty = unknown
-	// formerNodes had a deleted claim of the same name.
-	formerNodes []string
-	hasLink     bool   // its present Node has the link at the old path, as far as is known
-	path        string // without links
+	nodes    []string // its present Node, and those that had it before its protection
+	path     string   // without links
 }
 
 func (c Cluster) locate(dir Directory) located {
@@ -52,22 +47,12 @@ func (c Cluster) locate(dir Directory) located {
 	found := located{
 		Directory: dir,
 		volume:    original.Metadata.Name,
+		nodes:     []string{dir.Place.Node},
 		oldPaths:  []string{dir.Claim.Path, path.Clean(cmp.Or(original.Path(), dir.Claim.Path))},
 		path:      path.Join(steps.Dir(dir.Record, dir.Place.Disk), "data", dir.Claim.Name),
 	}
 	if original.Spec.ClaimRef != nil {
-		found.oldNodes = original.Nodes(c.Nodes, nil)
-	}
-	found.hasLink = original.Spec.NodeAffinity == nil || slices.Contains(found.oldNodes, dir.Place.Node)
-	for _, former := range dir.Former {
-		if former.Name != dir.Claim.Name {
-			continue
-		}
-		found.formerNodes = append(found.formerNodes, former.Place.Node)
-		var volume claims.Volume
-		if json.Unmarshal(former.Volume, &volume) == nil && volume.Spec.ClaimRef != nil {
-			found.formerNodes = append(found.formerNodes, volume.Nodes(c.Nodes, nil)...)
-		}
+		found.nodes = append(found.nodes, original.Nodes(c.Nodes, nil)...)
 	}
 	return found
 }
@@ -111,36 +96,24 @@ func (r *Reader) binds(m mount, volume *claims.Volume) bool {
 	return ref != nil && ref.Namespace == r.namespace && ref.Name == m.claim && volume.Foreign()
 }
 
-// addIfLacking adds a directory to the gap of a reader that is meant to have it, and does not.
+// addIfLacking adds a directory to the gap of a reader that is meant to have it, and would succeed without it. All others
+// get the data or its newest copy at the old path, or fail there.
 func (c Cluster) addIfLacking(gap *api.BackupGap, r Reader, dir located) {
 	mounts := c.mountsOf(r, dir)
-	if !slices.ContainsFunc(mounts, func(m mount) bool { return r.expects(m, dir) }) {
-		return
-	}
-	runsThere := c.runsOn(r, dir.Place.Node, dir)
-	earlierNodes := slices.Concat(dir.oldNodes, dir.formerNodes)
-	ranThere := len(dir.oldNodes) == 0 || slices.ContainsFunc(earlierNodes, func(node string) bool { return c.runsOn(r, node, dir) })
-	if !runsThere && !ranThere { // It is the backup of another host.
-		return
-	}
-	saves := r.saves(mounts, dir)
-	surelyThere := c.surelyRunsThere(r, dir)
-	if saves && surelyThere {
-		return
-	}
-	coveredThere := surelyThere || slices.ContainsFunc(c.Readers, func(other Reader) bool {
-		return other.lasting && other.saves(c.mountsOf(other, dir), dir) && c.surelyRunsThere(other, dir)
-	})
-	if saves && coveredThere {
+	misses := func(m mount) bool { return r.expects(m, dir) && !r.seesLaterMounts(m) }
+	runsThere := func(node string) bool { return c.runsOn(r, node, dir) }
+	if !slices.ContainsFunc(mounts, misses) || r.savesNewPath(mounts, dir) || !slices.ContainsFunc(dir.nodes, runsThere) {
 		return
 	}
 	gap.Claims = append(gap.Claims, api.AppNamespace(dir.Record)+"/"+dir.Claim.Name)
-	if !saves {
-		gap.Mount = api.AddDistinct(gap.Mount, Root(dir.Place))
-	}
-	if !coveredThere {
-		gap.RunOn = api.AddDistinct(gap.RunOn, dir.Place.Host)
-	}
+	gap.Mount = api.AddDistinct(gap.Mount, Root(dir.Place))
+	gap.MissesMounts = true
+}
+
+// seesLaterMounts reports whether a container has the host's present mounts below one of its own. The kubelet leaves them
+// out of a local volume and of a subPath.
+func (r Reader) seesLaterMounts(m mount) bool {
+	return !m.local && m.subPath == "" && (m.follows || !r.lasting)
 }
 
 // volumeOf returns the local volume behind a mount. That of the directory itself does not count: it follows the data.
@@ -158,6 +131,7 @@ func (c Cluster) mountsOf(r Reader, dir located) (mounts []mount) {
 	for _, m := range r.mounts {
 		if volume, found := c.volumeOf(r, m, dir); found && !volume.IsProtected() {
 			m.source = volume.Path()
+			m.local = volume.Spec.Local != nil
 		}
 		if m.source != "" {
 			m.source = path.Clean(m.source)
@@ -184,53 +158,25 @@ func (c Cluster) runsOn(r Reader, name string, dir located) bool {
 	return claims.Consumers{r.consumer}.WhyUnfit(node) == ""
 }
 
-// surelyRunsThere reports whether a reader runs on the Node of a directory each time. One that has the choice may well
-// save another.
-func (c Cluster) surelyRunsThere(r Reader, dir located) bool {
-	mayRunInstead := func(node kube.Node) bool { return node.Name != dir.Place.Node && c.runsOn(r, node.Name, dir) }
-	return c.runsOn(r, dir.Place.Node, dir) && (r.follows || !slices.ContainsFunc(c.Nodes, mayRunInstead))
-}
-
 // contains reports whether inner is dir, or lies in it.
 func contains(dir, inner string) bool {
 	return strings.HasPrefix(inner+"/", strings.TrimSuffix(dir, "/")+"/")
 }
 
-// expects reports whether a reader has a mount in order to read a directory, at its old path or at its new one.
+// expects reports whether a reader has mounted a parent of a directory's old path in order to read it.
 func (r Reader) expects(m mount, dir located) bool {
-	reachesNew := contains(m.path(), dir.path) || contains(m.path(), steps.ClaimPath(dir.Record, dir.Claim.Name))
-	if reachesNew && r.namesNew(m) {
-		return true
-	}
 	return slices.ContainsFunc(dir.oldPaths, func(old string) bool {
+		isParent := contains(m.path(), old) && m.path() != old
 		// Monitors and the like mount / or /var/lib for other reasons.
-		return steps.Overlap(m.path(), old) && (!reachesNew || r.likely || r.namesOld(m, old, dir.path))
+		return isParent && (!contains(m.path(), dir.path) || r.likely || r.namesOld(m, old, dir.path))
 	})
 }
 
-// saves reports whether a reader gets a directory if it runs on its host.
-func (r Reader) saves(mounts []mount, dir located) bool {
-	// The host follows the link at the old path, or the one to another disk, if that is part of the mount's source.
-	return slices.ContainsFunc(mounts, func(m mount) bool {
-		byOldLink := dir.hasLink && slices.ContainsFunc(dir.oldPaths, func(old string) bool { return contains(old, m.source) })
-		byDiskLink := contains(steps.Dir(dir.Record, ""), m.source) && contains(m.path(), steps.ClaimPath(dir.Record, dir.Claim.Name))
-		return byOldLink || ((contains(m.path(), dir.path) || byDiskLink) && r.namesNew(m))
-	})
-}
-
-// namesNew reports whether a reader's command names relevo's directory in a mount. A mount alone saves nothing.
-func (r Reader) namesNew(m mount) bool {
-	if r.declared == "true" {
-		return true
-	}
+// savesNewPath reports whether a reader has a directory where it is now, and says so. A mount alone saves nothing.
+func (r Reader) savesNewPath(mounts []mount, dir located) bool {
 	root := path.Base(steps.Root)
-	return slices.ContainsFunc(r.words, func(word string) bool {
-		if !strings.Contains(m.path(), root) {
-			return strings.Contains(word, root)
-		}
-		word = strings.TrimRight(word, "/*")
-		return word != "" && (contains(m.target, word) || contains(word, m.target))
-	})
+	named := r.declared == "true" || slices.ContainsFunc(r.words, func(word string) bool { return strings.Contains(word, root) })
+	return named && slices.ContainsFunc(mounts, func(m mount) bool { return contains(m.path(), dir.path) })
 }
 
 // namesOld reports whether a reader's command names a directory in a mount that has the old path, and not the new one.

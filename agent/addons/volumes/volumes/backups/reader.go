@@ -1,5 +1,5 @@
 // Package backups finds the owner's workloads that read volumes through a directory of the host, as a backup job does,
-// and tells which protected claims they lack. It has no I/O.
+// and would not see the mount that shows a protected claim there. It has no I/O.
 package backups
 
 import (
@@ -31,8 +31,7 @@ type Reader struct {
 	words     []string // of its commands, arguments and variables
 	declared  string   // the value of [api.SavesVolumes]
 	likely    bool     // it looks like a backup
-	lasting   bool     // it will run again, or keeps running
-	follows   bool     // it runs on each Node that it may, or beside other pods
+	lasting   bool     // it keeps running, with the mounts that its containers got at their start
 }
 
 // mount is a directory of the host in a container.
@@ -40,7 +39,8 @@ type mount struct {
 	claim   string // if set, source is known only with its volume
 	source  string // the host resolves the links in this
 	subPath string
-	target  string
+	local   bool // its source is a local volume
+	follows bool // it gets the mounts that the host makes later
 }
 
 // path returns the directory of the host that the container gets.
@@ -56,7 +56,7 @@ type container struct {
 	Image, WorkingDir string
 	Command, Args     []string
 	Env               []struct{ Value string }
-	VolumeMounts      []struct{ Name, MountPath, SubPath string }
+	VolumeMounts      []struct{ Name, SubPath, MountPropagation string }
 }
 
 type podSpec struct {
@@ -79,8 +79,6 @@ type object struct {
 	Metadata metadata
 	Spec     struct {
 		podSpec
-		Suspend     bool
-		Replicas    *int
 		Template    template
 		JobTemplate struct{ Spec struct{ Template template } }
 	}
@@ -110,8 +108,7 @@ func AppendReader(all []Reader, kind string, text json.RawMessage) []Reader {
 		node:      o.Spec.NodeName,
 		declared:  cmp.Or(o.Metadata.Annotations[api.SavesVolumes], pod.Metadata.Annotations[api.SavesVolumes]),
 		likely:    kind == "cronjob" || namesTool(o.Metadata.Name),
-		follows:   kind == "daemonset" || bytes.Contains(text, []byte(`"podAffinity"`)),
-		lasting:   kind != "job" && !o.Spec.Suspend && (o.Spec.Replicas == nil || *o.Spec.Replicas > 0),
+		lasting:   kind != "job" && kind != "cronjob",
 	}
 	if r.declared == "false" {
 		return all
@@ -137,7 +134,7 @@ func (r *Reader) addContainer(c container, pod podSpec) {
 				claim:   volume.PersistentVolumeClaim.ClaimName,
 				source:  volume.HostPath.Path,
 				subPath: use.SubPath,
-				target:  path.Clean(use.MountPath),
+				follows: use.MountPropagation != "" && use.MountPropagation != "None",
 			}
 			if volume.Name == use.Name && m.claim+m.source != "" {
 				r.mounts = append(r.mounts, m)

@@ -37,7 +37,7 @@ func (v Volume) Displaces(other Volume, node kube.Node) bool {
 		len(other.Nodes([]kube.Node{node}, nil)) > 0
 }
 
-// Originals returns the PersistentVolumes of a record as they were. Their paths have links now, and take the data back.
+// Originals returns the PersistentVolumes of a record as they were. Their paths show the data now, and take the data back.
 func Originals(record *plan.Record) []Volume {
 	all := make([]Volume, len(record.Claims))
 	for i, claim := range record.Claims {

@@ -1,0 +1,218 @@
+package steps
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/health/storage"
+)
+
+const (
+	// noteFile is all that a stand-in has below its mount.
+	noteFile = "MOVED-BY-RELEVO.txt"
+	// unreadableKind is the type of the mount that fails a backup.
+	unreadableKind = "fuse.relevo"
+)
+
+// mountAt returns the mount whose point is a path, and whether there is one. It does not ask that file system.
+func mountAt(path string) (storage.Mount, bool) {
+	mount := storage.Under(path)
+	return mount, !isSymlink(path) && mount.Point == storage.Resolve("/", path)
+}
+
+// isStandIn reports whether a path that is known to have had a stand-in still has it.
+func isStandIn(path string) bool {
+	_, mounted := mountAt(path)
+	return mounted || (isDir(path) && exists(filepath.Join(path, noteFile)))
+}
+
+// sparePath returns the name under which the next thing at a path is prepared.
+func sparePath(path string) string {
+	return filepath.Join(filepath.Dir(path), fmt.Sprintf(".relevo-%x", xxhash.Sum64String(path)))
+}
+
+// removeBare deletes a link, or a stand-in without its mount. It cannot delete data, since it descends into nothing.
+func removeBare(path string) error {
+	if isDir(path) {
+		_ = os.Remove(filepath.Join(path, noteFile)) // If it stays, so does the directory.
+	}
+	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// placeStandIn puts the directory for a mount in the place of a link, or of nothing.
+func placeStandIn(path, name string) error {
+	if isStandIn(path) {
+		return nil
+	}
+	spare := sparePath(path)
+	note := "relevo mounts a volume of " + api.AppSubject(name) + " here. If you can read this, that mount is missing: " +
+		"type `sudo systemctl start relevo-volumes`. A container needs `mountPropagation: HostToContainer`.\n"
+	if err := errors.Join(removeBare(spare), os.Mkdir(spare, 0o755), os.WriteFile(filepath.Join(spare, noteFile), []byte(note), 0o644)); err != nil {
+		return err
+	}
+	how := uint(unix.RENAME_NOREPLACE)
+	if isSymlink(path) {
+		how = unix.RENAME_EXCHANGE
+	}
+	return errors.Join(unix.Renameat2(unix.AT_FDCWD, spare, unix.AT_FDCWD, path, how), removeBare(spare))
+}
+
+// replaceStandIn puts a link in the place of a stand-in.
+func replaceStandIn(path, target string) error {
+	spare := sparePath(path)
+	if err := errors.Join(removeBare(spare), os.Symlink(target, spare), unmount(path)); err != nil {
+		return err
+	}
+	return errors.Join(unix.Renameat2(unix.AT_FDCWD, spare, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE), removeBare(spare))
+}
+
+// removeStandIn deletes a stand-in, and leaves anything else alone.
+func removeStandIn(path string) error {
+	if !isStandIn(path) {
+		return nil
+	}
+	if err := unmount(path); err != nil {
+		return err
+	}
+	return removeBare(path)
+}
+
+// unmount detaches all mounts at a path. A backup that is reading one finishes with it.
+func unmount(path string) error {
+	for {
+		if _, mounted := mountAt(path); !mounted {
+			return nil
+		}
+		if err := unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
+			return fmt.Errorf("unmount %s: %w", path, err)
+		}
+	}
+}
+
+// mountDir shows a directory at a stand-in, unless that does already.
+func (h Host) mountDir(path, dir string, writable bool) error {
+	wanted, err := os.Stat(dir)
+	if err != nil {
+		return err
+	}
+	var present unix.Statfs_t
+	if shown, err := os.Stat(path); err == nil && os.SameFile(shown, wanted) && unix.Statfs(path, &present) == nil {
+		if writable || present.Flags&unix.ST_RDONLY != 0 {
+			return nil
+		}
+	}
+	return h.replaceMount(path, func(at string) error {
+		if err := unix.Mount(dir, at, "", unix.MS_BIND, ""); err != nil || writable {
+			return err
+		}
+		return unix.Mount("", at, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, "")
+	})
+}
+
+// mountUnreadable makes each access to a stand-in fail. No mode would stop root, but the kernel refuses it a FUSE mount of
+// another user, and needs no server for that. Programs that list mounts, such as df, pass over it as over a desktop's.
+func (h Host) mountUnreadable(path string) error {
+	if mount, mounted := mountAt(path); mounted && mount.Kind == unreadableKind {
+		return nil
+	}
+	const device = "/dev/fuse"
+	_ = unix.Mknod(device, unix.S_IFCHR|0o600, int(unix.Mkdev(10, 229))) // Only a container lacks it.
+	fuse, err := unix.Open(device, unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil { // Old files must not pass for the newest.
+		return errors.Join(fmt.Errorf("open %s: %w", device, err), unmount(path))
+	}
+	defer unix.Close(fuse)
+	options := fmt.Sprintf("fd=%d,rootmode=40000,user_id=65534,group_id=65534", fuse)
+	return h.replaceMount(path, func(at string) error {
+		return unix.Mount("data-is-on-another-host", at, unreadableKind, unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, options)
+	})
+}
+
+// replaceMount has a mount made elsewhere, and then puts it in the place of that at a path. A flag that is set later would
+// not reach the other mount namespaces, and a failure leaves the path as it was.
+func (h Host) replaceMount(path string, mount func(at string) error) error {
+	staging := filepath.Join(h.Run, "old-paths.mount")
+	if err := errors.Join(unmount(staging), os.MkdirAll(staging, 0o700), h.noteIdentity(path)); err != nil {
+		return err
+	}
+	err := mount(staging)
+	if err == nil {
+		err = errors.Join(unmount(path), unix.Mount(staging, path, "", unix.MS_BIND, ""))
+	}
+	if err != nil {
+		err = fmt.Errorf("mount on %s: %w", path, err)
+	}
+	return errors.Join(err, unmount(staging))
+}
+
+// remountedPath returns the file that names the directory which a running pod may still mount through an old path. No such
+// pod outlasts a boot, a move or a restore.
+func (h Host) remountedPath(oldPath string) string {
+	return filepath.Join(h.Run, fmt.Sprintf("old-paths.%x", xxhash.Sum64String(oldPath)))
+}
+
+func inodeOf(path string) string {
+	var stat unix.Stat_t
+	_ = unix.Stat(path, &stat) // 0 is that of no directory.
+	return fmt.Sprint(stat.Ino)
+}
+
+func (h Host) noteRemounted(oldPath, dir string) error {
+	return os.WriteFile(h.remountedPath(oldPath), []byte(inodeOf(dir)), 0o600)
+}
+
+func (h Host) isRemounted(oldPath, dir string) bool {
+	noted, _ := os.ReadFile(h.remountedPath(oldPath)) // Most have none.
+	return string(noted) == inodeOf(dir)
+}
+
+// identitiesDir has a file with the [identityOf] each stand-in's own directory. It is in memory, since the fence of a
+// volume reads it while a disk may hang.
+func (h Host) identitiesDir() string { return filepath.Join(h.Run, "stand-ins") }
+
+func (h Host) noteIdentity(path string) error {
+	file := filepath.Join(h.identitiesDir(), fmt.Sprintf("%x", xxhash.Sum64String(path)))
+	identity := filepath.Join(identityOf(filepath.Dir(path)), filepath.Base(path))
+	if err := os.MkdirAll(h.identitiesDir(), 0o700); err != nil {
+		return err
+	}
+	return os.WriteFile(file, []byte(identity), 0o600)
+}
+
+func (h Host) standInIdentities() (identities []string) {
+	entries, _ := os.ReadDir(h.identitiesDir()) // Most hosts have none.
+	for _, entry := range entries {
+		if identity, err := os.ReadFile(filepath.Join(h.identitiesDir(), entry.Name())); err == nil {
+			identities = append(identities, string(identity))
+		}
+	}
+	return identities
+}
+
+// showsStandIn reports whether a process has a mount only because it sees the parent of a stand-in, as a backup or a
+// monitor does. all has the mounts of that process.
+func showsStandIn(mount storage.Bind, all []storage.Bind, identities []string) bool {
+	found := false
+	stacked := 0
+	for _, other := range all {
+		if other.Point == mount.Point {
+			stacked++
+		} else if isBelow(mount.Point, other.Point) {
+			below := other.Device + filepath.Join("/", other.Root, strings.TrimPrefix(mount.Point, other.Point))
+			found = found || slices.Contains(identities, below)
+		}
+	}
+	return found && stacked == 1 // Otherwise the pod has a volume of its own there.
+}
