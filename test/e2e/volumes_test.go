@@ -88,7 +88,7 @@ func (c *cluster) wikiContainer(t *testing.T) string {
 }
 
 // mirrorJob is an owner's backup of local-path's directory. It deletes from its mirror what it does not find.
-const mirrorJob = "rsync -a --delete --one-file-system " + storagePath + "/ /root/mirror/"
+const mirrorJob = "cd /; rsync -a --delete --one-file-system " + storagePath + "/ /root/mirror/"
 
 // checkMirror runs mirrorJob, which has to save a text.
 func (n *node) checkMirror(t *testing.T, text string) {
