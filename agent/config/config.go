@@ -302,7 +302,7 @@ func candidateDefaults() *Candidate {
 		Kind:      KindUnits,
 		Datastore: Datastore{Kind: DatastoreKine},
 		API:       API{StartTimeout: 60 * time.Second, Grace: 30 * time.Second},
-	}, Replica: Replica{SyncInterval: 30 * time.Second, VerifyInterval: 24 * time.Hour},
+	}, Replica: Replica{Synchronous: true, SyncInterval: 30 * time.Second, VerifyInterval: 24 * time.Hour},
 		Rehearsal:  Rehearsal{Every: 7 * 24 * time.Hour, At: 3 * time.Hour, Memory: 600 << 20},
 		HotStandby: HotAuto}
 }

@@ -297,10 +297,10 @@ candidate:
 
   # A standby's replica of the master's datastore.
   replica:
-    # true, on master and standbys: the master answers only when the standbys have the write, and
-    # it is on disk. `relevo init` and `join` write true. Each answer waits for the slowest standby
-    # that has it set. false suits one on Wi-Fi, and accepts that its takeover loses the last writes.
-    synchronous: false
+    # The master answers only when the standbys have the write, and it is on disk. Each answer waits
+    # for the slowest standby. false suits one on Wi-Fi, and accepts that its takeover, or its loss
+    # as the master, loses the last writes.
+    synchronous: true
     # How long new data waits in memory before it is written; longer spares the card. The data
     # survives a kill of the agent. It is lost only if the master dies for good, and this host
     # loses power within that time. With `synchronous`, only Leases and Events wait, for 5m or more.

@@ -104,7 +104,7 @@ func (p *target) features() detect.Features {
 	if p.told == nil {
 		return detect.Features{}
 	}
-	return detect.Features{Synchronous: p.told.Synchronous, PodFailover: p.told.PodFailover}
+	return detect.Features{PodFailover: p.told.PodFailover}
 }
 
 // section returns the master's settings as the section `candidate:`.

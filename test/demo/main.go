@@ -368,6 +368,7 @@ socket: %s
     units: [standin.service]
     datastore: {kind: kine, path: %s}
     api: {url: "%s", ca_file: %s, token_file: %s, start_timeout: 30s}
+  replica: {synchronous: false} # holding the API's answers needs root
 `, filepath.Join(n.dir, "state.db"), n.url(), filepath.Join(root, "api-ca.crt"), filepath.Join(root, "token"))
 	}
 	return b.String()

@@ -52,7 +52,8 @@ type options struct {
 	card     int           // size of each host's card in MB; 0 = unlimited
 	extra    string        // more lines of configuration for all hosts
 	sync     string        // candidate.replica.sync_interval, with async; "" = default
-	async    bool          // the copy is not synchronous, as in a configuration of an earlier release
+	async    bool          // the copy is not synchronous
+	noKey    bool          // the configuration does not say whether it is, for a release that has no such key
 	kine     bool          // kine listens on the LAN, for startKineWriters
 	hot      bool          // standbys are hot
 	etcd     bool          // the datastore is etcd instead of kine
@@ -354,11 +355,10 @@ func config(name string, candidate bool, o options) string {
 	if candidate && o.pods {
 		b.WriteString("  pod_failover: true\n")
 	}
-	if candidate && !o.async {
-		b.WriteString(synchronousKey)
-	}
 	if candidate && o.sync != "" {
-		fmt.Fprintf(&b, "  replica: {sync_interval: %s}\n", o.sync)
+		fmt.Fprintf(&b, "  replica: {synchronous: false, sync_interval: %s}\n", o.sync)
+	} else if candidate && !o.noKey {
+		b.WriteString(synchronousKey(!o.async))
 	}
 	return b.String()
 }

@@ -11,16 +11,14 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// synchronousKey is the last line of a candidate's configuration.
-const synchronousKey = "  replica: {synchronous: true}\n"
+// synchronousKey returns the last line of a candidate's configuration.
+func synchronousKey(on bool) string { return fmt.Sprintf("  replica: {synchronous: %t}\n", on) }
 
-// setSynchronous adds or removes the key, as `relevo doctor` tells it.
+// setSynchronous sets the key, as `relevo doctor` tells it.
 func (n *node) setSynchronous(t *testing.T, on bool) {
 	t.Helper()
 	script := "sed -i '/^  replica: {synchronous/d' /etc/relevo/relevo.yaml\n"
-	if on {
-		script += "printf '" + synchronousKey + "' >>/etc/relevo/relevo.yaml\n"
-	}
+	script += "printf '" + synchronousKey(on) + "' >>/etc/relevo/relevo.yaml\n"
 	_, err := n.Script(stepContext(t), script+"systemctl reload relevo")
 	ok(t, err)
 }

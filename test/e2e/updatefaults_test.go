@@ -112,7 +112,7 @@ func TestUnattended(t *testing.T) {
 // TestRebootAll restarts clusters that relevo has not deployed. With own units, n4 has the release before.
 func TestRebootAll(t *testing.T) {
 	t.Parallel()
-	for name, o := range map[string]options{"units": {async: true}, "kubeadm": {kubeadm: true}} {
+	for name, o := range map[string]options{"units": {noKey: true}, "kubeadm": {kubeadm: true}} {
 		t.Run(name, func(t *testing.T) {
 			c, deb := &cluster{t: t, lab: hosts.NewLab(t, o.lab())}, debFile(t, version)
 			if o.kubeadm {

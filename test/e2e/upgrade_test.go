@@ -42,7 +42,8 @@ func TestUpgrade(t *testing.T) {
 func upgradeTest(t *testing.T, earlier string) {
 	old, now := releasedDeb(t, earlier), debFile(t, version)
 	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
-	c.setUp(options{ttl: longLease, async: true}, old)
+	confirms := earlier >= "0.0.3"
+	c.setUp(options{ttl: longLease, noKey: !confirms}, old)
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	upgrade := func(n *node) {
 		t.Helper()
@@ -61,19 +62,19 @@ func upgradeTest(t *testing.T, earlier string) {
 	w.waitFor(t, 100, time.Minute)
 
 	upgrade(n3)
+	if !confirms {
+		n3.setSynchronous(t, false)
+	}
 	c.waitStandby(2*time.Minute, n3.Name)
 	c.waitSameStatus(n1.Name, 2, "")
 	switchover(n3, 2) // a new agent takes over an old master's data
 	c.waitStandby(2*time.Minute, n1.Name)
 	c.waitStandby(2*time.Minute, n2.Name)
 	c.waitSameStatus(n3.Name, 2, "")
-	n3.setSynchronous(t, true)
-	confirms := earlier >= "0.0.3"
 	if confirms {
-		n1.setSynchronous(t, true)
-		n2.setSynchronous(t, true)
 		c.waitProtected(2)
 	} else { // beside older agents the setting changes nothing, and status says so
+		n3.setSynchronous(t, true)
 		n3.waitPrints(t, "relevo status", "has an older relevo")
 	}
 	w.waitFor(t, 100, time.Minute)
@@ -120,8 +121,6 @@ func upgradeTest(t *testing.T, earlier string) {
 			c.waitStandby(2*time.Minute, n.Name)
 		}
 	}
-	n1.setSynchronous(t, true)
-	n2.setSynchronous(t, true)
 	c.waitProtected(2)
 	c.waitNoProblems()
 
@@ -130,7 +129,7 @@ func upgradeTest(t *testing.T, earlier string) {
 	if s.Master.Node == n1.Name {
 		back = n2
 	}
-	back.setSynchronous(t, false)
+	back.must(t, "sed -i '/^  replica: {synchronous/d' /etc/relevo/relevo.yaml")
 	ok(t, back.CopyIn(stepContext(t), old, "/root/old.deb", 0o644))
 	_, err := back.Run(within(t, 2*time.Minute), "dpkg", "-i", "/root/old.deb")
 	ok(t, err)

@@ -147,6 +147,7 @@ candidate:
     units: [standin.service]
     datastore: {kind: kine, path: %[2]s/state.db}
     api: {url: "https://127.0.0.1:%[7]d", ca_file: %[8]s/api.crt, token_file: %[8]s/token, start_timeout: 30s}
+  replica: {synchronous: false} # holding the API's answers needs root
 `, h.name, h.dir, h.gossip, h.peer, c.hosts[0].gossip, h.name == "n3", h.api, c.dir)
 	if h.name == "n3" {
 		text += "  vip: {address: 192.0.2.100/24, port: 6443}\n"

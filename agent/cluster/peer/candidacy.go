@@ -17,7 +17,8 @@ type Candidacy struct {
 	Units   []UnitFiles `json:"units,omitempty"`
 	// K3s holds the settings that every k3s server of the cluster should have. The receiver chooses among them.
 	K3s map[string][]string `json:"k3s,omitempty"`
-	// Synchronous and PodFailover are not in Section: an older release would refuse that for their keys.
+	// Synchronous and PodFailover are not in Section: an older release would refuse that for their keys. Only release 8
+	// reads Synchronous, since its default is false.
 	Synchronous bool `json:"synchronous,omitempty"`
 	PodFailover bool `json:"pod_failover,omitempty"`
 }

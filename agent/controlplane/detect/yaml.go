@@ -97,20 +97,17 @@ func quoted(list []string) string {
 }
 
 // Features are the settings of a candidate that are on in a new cluster, and otherwise follow the master.
-type Features struct{ Synchronous, PodFailover bool }
+type Features struct{ PodFailover bool }
 
 // NewCluster has the features of a new cluster.
-var NewCluster = Features{Synchronous: true, PodFailover: true}
+var NewCluster = Features{PodFailover: true}
 
 // YAML returns the last lines of the section `candidate:`.
 func (f Features) YAML() (text string) {
 	if f.PodFailover {
 		text += podFailoverYAML
 	}
-	if f.Synchronous {
-		text += synchronousYAML
-	}
-	return text
+	return text + synchronousYAML
 }
 
 const podFailoverYAML = `  # The pods of a lost host leave the endpoints within seconds, and those without data are replaced.

@@ -181,7 +181,7 @@ func (t *task) writeCandidate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		features = detect.Features{Synchronous: master.Synchronous, PodFailover: master.PodFailover}
+		features = detect.Features{PodFailover: master.PodFailover}
 	}
 	found.Port = t.Port
 	return durable.Edit(config.DefaultPath, func(was []byte) ([]byte, error) {
