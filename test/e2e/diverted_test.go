@@ -18,11 +18,11 @@ import (
 const writesInTwoLeases = 30
 
 // TestDiverted sends the LAN of one host into a tunnel, so that it can call and cannot be called. A client on the LAN
-// has to get an API while that lasts. NEMESIS= repeats the race of the arbiter.
+// has to get an API while that lasts, since the owner accepts lost writes. NEMESIS= repeats the race of the arbiter.
 func TestDiverted(t *testing.T) {
 	t.Parallel()
 	// The grace is that of k3s and kubeadm.
-	c := newCluster(t, options{small: true, ttl: 3 * time.Second, grace: 2 * time.Minute, extra: "max_failovers: 100\n"})
+	c := newCluster(t, options{small: true, ttl: 3 * time.Second, grace: 2 * time.Minute, extra: "max_failovers: 100\naccept_lost_writes: true\n"})
 	c.run("Arbiter", func(t *testing.T) {
 		for range rounds(2) {
 			c.divertArbiter()

@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -117,49 +116,16 @@ func (c *cluster) playRound(round int, pair faultPair, earlier listing, r *round
 		return stored
 	}
 
-	// The losses that docs/how-it-works.md states.
-	why, blackout := "", pair.hits(hitsPower, onMaster) && pair.hits(hitsPower, onStandby)
-	if blackout {
-		why = "master and standby lost power"
-	} else if !older {
-		why = c.whyUnprotected(pair, begin, changes)
-	}
-	if why == "" {
+	// The loss that docs/how-it-works.md states.
+	if older || !pair.hits(hitsFirewall, onMaster) {
 		t.Fatalf("lost %s; the new terms: %+v", describeWrites(missing), changes)
 	}
-	r.notes += "; permitted, since " + why
+	r.notes += "; permitted, since the master's firewall was flushed"
 	if !pair.hits(hitsPower, onMaster) { // else no disk may have them, and nothing is set aside
 		c.voter().waitPrints(t, "relevo status || true", "relevo acknowledge")
 	}
 	c.acknowledge(t)
 	return stored
-}
-
-// whyUnprotected returns why a master was allowed to acknowledge writes alone since a moment; "" = it was not. What
-// happens to the master's own agent is no reason.
-func (c *cluster) whyUnprotected(pair faultPair, since time.Time, changes []api.Change) string {
-	switch {
-	case len(changes) == 0 && !pair.hits(hitsPower, onMaster):
-		return ""
-	case pair.hits(hitsFirewall, onMaster):
-		return "the master's firewall was flushed"
-	case len(changes) > 0 && !slices.ContainsFunc(changes, func(change api.Change) bool {
-		return !strings.Contains(strings.Join(change.Notes, "\n"), "no acknowledged write is lost")
-	}):
-		return ""
-	case len(changes) > 1:
-		return "a new master had no synchronous standby yet"
-	case pair.faults[0].role == onMaster && pair.faults[0].hits == hitsPower && pair.hits(hitsAgent, onStandby):
-		// What the standby has confirmed outlives its agent.
-	case pair.faults[0].role == onStandby || pair.faults[1].role == onStandby:
-		return "the only standby had failed"
-	}
-	for _, n := range c.nodes[:2] {
-		if strings.Contains(n.must(c.t, fmt.Sprintf("journalctl --unit=relevo --since=@%d", since.Add(min(0, jumpSince(since))).Unix())), "has not confirmed a write in time") {
-			return "the only standby did not confirm in time"
-		}
-	}
-	return ""
 }
 
 // termsAfter returns the history after a term, the newest first.
