@@ -101,16 +101,22 @@ func (b *bench) changedBlocks(p func(string, ...any)) {
 	}
 }
 
-// installSQLite puts this machine's sqlite3 into a volume, and starts the pod that runs it.
-func (c *copyBench) installSQLite(t *testing.T) {
+// copySQLite puts this machine's sqlite3 and its libraries into a directory.
+func (n *node) copySQLite(t *testing.T, dir string) {
 	ctx := within(t, 5*time.Minute)
 	ok(t, hosts.Install(ctx, os.Stderr, map[string]string{"/usr/bin/sqlite3": "sqlite3"}))
 	libraries, err := exec.CommandContext(ctx, "ldd", "/usr/bin/sqlite3").Output()
 	ok(t, err)
 	for _, file := range append(regexp.MustCompile(`/\S+`).FindAllString(string(libraries), -1), "/usr/bin/sqlite3") {
-		ok(t, c.host.CopyIn(ctx, file, sqliteDir+"/"+path.Base(file), 0o755))
+		ok(t, n.CopyIn(ctx, file, dir+"/"+path.Base(file), 0o755))
 	}
-	c.kube, err = c.nodes[0].K3sAdmin(ctx)
+}
+
+// installSQLite puts sqlite3 into a volume, and starts the pod that runs it.
+func (c *copyBench) installSQLite(t *testing.T) {
+	c.host.copySQLite(t, sqliteDir)
+	var err error
+	c.kube, err = c.nodes[0].K3sAdmin(stepContext(t))
 	ok(t, err)
 	c.kubeDo(t, http.MethodPost, "/apis/apps/v1/namespaces/shop/deployments", fmt.Sprintf(sqliteManifest, hosts.Busybox, sqliteLoad))
 	c.waitObject(t, "/api/v1/namespaces/shop/pods?labelSelector=app=sqlite", `"phase":"Running"`, true)

@@ -23,6 +23,7 @@ const (
 type slowRival struct {
 	key, name string
 	relevo    *options // nil = it has no agent
+	release   string   // of relevo; "" = this one
 	setUp     func(*race)
 	steady    func(*race) // without relevo; n1 serves afterwards
 	single    bool        // it cannot survive a power cut
@@ -53,9 +54,16 @@ type everydayRun struct {
 
 	silence          map[string]sample // seconds without a write, by kind of event
 	fresh, kept      map[string]sample // seconds without an answer of another service, for new and open connections
+	longest          map[string]sample // seconds between two writes of the patient client
+	probes, unready  int               // questions to the standby, and answers that rule a failover out
 	stops            map[string]int    // of a master that kept its power
 	acked, lost      int
 	voter, candidate float64 // the most MB that an agent had locked
+}
+
+func newEverydayRun(v slowRival) *everydayRun {
+	return &everydayRun{slowRival: v, stops: map[string]int{},
+		silence: map[string]sample{}, fresh: map[string]sample{}, kept: map[string]sample{}, longest: map[string]sample{}}
 }
 
 // everyday plays one sequence of everyday events and power cuts against each rival.
@@ -67,8 +75,7 @@ func (b *bench) everyday(p func(string, ...any)) {
 		if i < 0 {
 			b.t.Fatalf("RIVALS has %q; choose among relevo,fixed,short,k3s,etcd,single", key)
 		}
-		runs = append(runs, &everydayRun{slowRival: slowRivals[i], stops: map[string]int{},
-			silence: map[string]sample{}, fresh: map[string]sample{}, kept: map[string]sample{}})
+		runs = append(runs, newEverydayRun(slowRivals[i]))
 	}
 	complete := 0
 	for _, r := range runs {
@@ -89,6 +96,12 @@ func (b *bench) everyday(p func(string, ...any)) {
 }
 
 func (r *everydayRun) start(t *testing.T) {
+	if r.release != "" {
+		o := onSlowHosts(*r.relevo)
+		r.c = &cluster{t: t, lab: hosts.NewLab(t, o.lab())}
+		r.c.setUp(o, releasedDeb(t, r.release))
+		return
+	}
 	if r.relevo != nil {
 		r.c = newCluster(t, onSlowHosts(*r.relevo))
 		return
@@ -143,6 +156,9 @@ func (r *everydayRun) play(number int, e everydayEvent) {
 		c.startWriterWith(fmt.Sprint("hasty", number), everydayPace, c.reconnectingCreator()),
 	}
 	ws[0].waitFor(t, 8, 2*time.Minute)
+	if r.relevo != nil {
+		defer r.probeFailover(roles[onStandby])()
+	}
 	begin := time.Now()
 	notes := c.causeFaults(e.faultPair, roles)
 	if e.cutsPower() { // the host stays off until another one serves
@@ -162,6 +178,7 @@ func (r *everydayRun) play(number int, e everydayEvent) {
 	notes += fmt.Sprintf("; another port: %.1f s for new connections, %.1f s for open ones, %d resets", fresh, kept, service.reset)
 	silence := ws.silenceAfter(begin).Seconds()
 	r.silence[e.name] = append(r.silence[e.name], silence)
+	r.longest[e.name] = append(r.longest[e.name], ws[0].gap.Seconds())
 	if !e.cutsPower() && r.apiProcess(roles[onMaster]) != process {
 		r.stops[e.name]++
 		notes += "; the master was stopped"
@@ -171,7 +188,7 @@ func (r *everydayRun) play(number int, e everydayEvent) {
 		r.voter = max(r.voter, c.voter().agentMemory(t).locked)
 		r.candidate = max(r.candidate, c.nodes[0].agentMemory(t).locked, c.nodes[1].agentMemory(t).locked)
 	}
-	t.Logf("everyday: %s %02d %s: %.1f s without a write%s", r.key, number+1, e.name, silence, notes)
+	t.Logf("everyday: %s %02d %s: %.1f s without a write, the longest %.1f s%s", r.key, number+1, e.name, silence, ws[0].gap.Seconds(), notes)
 }
 
 // apiProcess returns a text that changes when the API server of a host stops or starts.

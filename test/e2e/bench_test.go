@@ -65,6 +65,7 @@ func TestBench(t *testing.T) {
 		{"Headline figures", b.headlines}, {"Where the time of a failover goes", nil},
 		{"Method of the headline figures", nil}, {"The address without a lease", b.address}, {"Pods under packet loss", b.packetLoss},
 		{"Everyday events on slow hosts", b.everyday}, {"Borrowing in the same events", nil}, {"A lease of 3 s", nil},
+		{"Cost of durable writes", b.durable},
 		{"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Failover with a backlog", b.backlog}, {"Failover with and without kine's VACUUM", b.vacuum},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay

@@ -36,7 +36,7 @@ func (v rival) measure(t *testing.T, cuts int, f *figures) {
 	r := newRace(t, v)
 	time.Sleep(racePeriod) // not a synchronisation: what the start left behind is on the disk by then
 	f.memory = sample{r.memory()}
-	f.flushes = sample{100 * r.flushesPerWrite()}
+	f.flushes = sample{r.writeCost().sum()}
 	for i := range cuts {
 		r.cutPower(i, f)
 	}
@@ -83,24 +83,43 @@ func (r *race) waitVirtualIP(n *node) {
 	}))
 }
 
-// flushes adds up those of all cards.
-func (r *race) flushes() (sum int) {
+// flushes returns those of each card.
+func (r *race) flushes() (each []int) {
 	for _, n := range r.c.nodes {
 		wear, err := n.Wear()
 		ok(r.c.t, err)
-		sum += wear.Flushes
+		each = append(each, wear.Flushes)
 	}
-	return sum
+	return each
 }
 
-// flushesPerWrite has a client that does not hurry.
-func (r *race) flushesPerWrite() float64 {
+// writeCost is what one setup needs for ten writes a second.
+type writeCost struct {
+	flushes []float64 // for 100 writes, by host
+	median  float64   // ms
+}
+
+func (c writeCost) sum() float64 { return c.flushes[0] + c.flushes[1] + c.flushes[2] }
+
+// writeCost has a client that does not hurry.
+func (r *race) writeCost() (cost writeCost) {
 	r.c.each(r.c.t, "sync --file-system /")
 	before := r.flushes()
-	w := r.c.startWriterWith("paced", racePace, r.c.configMapCreator(hosts.VIP, r.client))
+	create := r.c.configMapCreator(hosts.VIP, r.client)
+	var took sample
+	w := r.c.startWriterWith("paced", racePace, func(ctx context.Context, name string) (uint64, error) {
+		begin := time.Now()
+		version, err := create(ctx, name)
+		took = append(took, 1000*time.Since(begin).Seconds())
+		return version, err
+	})
 	time.Sleep(racePeriod)
 	w.end()
-	return float64(r.flushes()-before) / float64(w.count())
+	for i, after := range r.flushes() {
+		cost.flushes = append(cost.flushes, 100*float64(after-before[i])/float64(w.count()))
+	}
+	cost.median = took.at(0.5)
+	return cost
 }
 
 // memory returns the MB of the rival's processes on all hosts.
