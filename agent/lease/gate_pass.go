@@ -78,12 +78,14 @@ func (g *Gate) mayPass(now Time, h Held) bool {
 // waives reports whether a packet has waited long enough for a storer that the voters still list. Only its disk may
 // lack the write: a standby that is cut off has to be taken out of the set first.
 func (g *Gate) waives(now Time, w wait, h Held) bool {
-	if w.role != storer {
-		return false
-	}
-	o := g.findOffer(w.Node, keeper)
-	inMemory := w.Node == g.duty.Node || (o != nil && o.revision >= h.Lasting)
-	return inMemory && (g.unstored || offStore || (w.waivedAt != 0 && now >= w.waivedAt))
+	waited := g.unstored || offStore || (w.waivedAt != 0 && now >= w.waivedAt)
+	return w.role == storer && waited && g.hasInMemory(w.Node, h.Lasting)
+}
+
+// hasInMemory reports whether a host has a lasting write, be it not on its disk.
+func (g *Gate) hasInMemory(node string, revision int64) bool {
+	o := g.findOffer(node, keeper)
+	return node == g.duty.Node || (o != nil && o.revision >= revision)
 }
 
 // pass lets the packets go that may. It does not without the lease, which silences a host that was frozen.

@@ -42,7 +42,7 @@ type wait struct {
 	leaving   bool
 	missed    int64 // if it leaves only for being late: the revision with which it may stay after all
 	excused   bool  // it has got more time since its last confirmation, because this process stood still
-	gone      bool  // a keeper that has withdrawn or fallen silent: it stays until a lasting write needs it
+	gone      bool  // a keeper or storer that has withdrawn or fallen silent: it stays until a lasting write needs it
 	waivedAt  Time  // from then on nothing waits for a storer that leaves; 0 = never
 }
 
@@ -147,8 +147,13 @@ func (g *Gate) onWithdrawn(c Confirmer) {
 
 // noteGone spares the next lasting write the wait for a standby that is not there.
 func (g *Gate) noteGone(c Confirmer) {
-	if w := g.findWait(entry{c, keeper}); w != nil {
-		w.gone = true
+	if g.findWait(entry{c, keeper}) == nil {
+		return
+	}
+	for i, w := range g.waits {
+		if w.Node == c.Node && w.role != member {
+			g.waits[i].gone = true
+		}
 	}
 }
 
@@ -226,7 +231,8 @@ func (g *Gate) newest() Held {
 	return h
 }
 
-// lateAt returns when a host has been waited for too long. A storer is late only with a write that another disk has.
+// lateAt returns when a host has been waited for too long. A storer is late only with a write that another disk has,
+// or if it is cut off while no disk answers.
 func (g *Gate) lateAt(w *wait) Time {
 	lacks, since := g.firstLacking(w)
 	switch {
@@ -236,7 +242,7 @@ func (g *Gate) lateAt(w *wait) Time {
 		return since
 	case w.role != storer:
 		return since + ConfirmWithin
-	case g.storedRevision() >= lacks:
+	case g.storedRevision() >= lacks, g.unstored && !g.hasInMemory(w.Node, lacks):
 		return since + StoreWithin
 	}
 	return Forever

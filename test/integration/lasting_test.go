@@ -3,6 +3,7 @@ package integration
 import (
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -27,14 +28,14 @@ func foundStoring(w *testcluster.World) (n1, n2 *testcluster.Host) {
 	return w.Host("n1"), w.Host("n2")
 }
 
-// busyCard keeps the flushes of a host from ending, until done is called.
+// busyCard keeps the flushes of a host from ending, until done is called. A world cannot end before that.
 func busyCard(h *testcluster.Host) (done func()) {
 	hangs := make(chan struct{})
 	h.Set(func() { h.Hangs = hangs })
-	return func() {
+	return sync.OnceFunc(func() {
 		h.Set(func() { h.Hangs = nil })
 		close(hangs)
-	}
+	})
 }
 
 // loseUnflushed cuts all power. The master n1 and its standby keep only what they have flushed.
@@ -98,6 +99,7 @@ func TestBlackoutUnderWrites(t *testing.T) {
 					if c.busy != "" {
 						endBusy = busyCard(w.Host(c.busy))
 					}
+					defer endBusy()
 					n1.RequestFor(2 * time.Second)
 					if n := len(n1.Acknowledged()); n < 30 {
 						t.Errorf("only %d of 40 writes are answered", n)
@@ -203,6 +205,7 @@ func TestLoneMasterStores(t *testing.T) {
 		n1, n2 := foundStoring(w)
 		n2.Shutdown()
 		done := busyCard(n1)
+		defer done()
 		n1.RenewLease()
 		answersAll(n1, 100*time.Millisecond)
 		n1.Request()
