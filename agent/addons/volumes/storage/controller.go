@@ -53,6 +53,7 @@ type Controller struct {
 	recordLoaded   chan struct{}
 	wakeExaminer   chan struct{} // see runExaminations
 	loads          loadCache
+	lastCopies     lastCopies
 	evictions      sync.Map // see evictionThresholds
 	hostFences     sync.Map // see SetHostFence
 	wg             sync.WaitGroup
@@ -110,6 +111,7 @@ func NewController(ctx context.Context, hosts Hosts, client Kubernetes, vip stri
 		largeCopySlots: make(chan struct{}, maxLarge),
 		recordLoaded:   make(chan struct{}, 1),
 		wakeExaminer:   make(chan struct{}, 1),
+		lastCopies:     lastCopies{byName: map[string]lastCopy{}},
 		workers:        map[string]*worker{},
 		denials:        map[string]denial{},
 	}

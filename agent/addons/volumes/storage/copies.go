@@ -116,6 +116,9 @@ func (t *Task) runUpkeep(ctx context.Context, action func(context.Context) error
 	if EqualJSON(before, t.Record) {
 		return nil
 	}
+	if t.stored.onlyCopyIsNewer(before) {
+		return t.controller.saveLastCopy(ctx, t.stored)
+	}
 	return t.save(ctx)
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
 )
@@ -23,6 +24,8 @@ type Stored struct {
 	plan.Record
 	stamp           plan.Stamp
 	ResourceVersion string
+	uid             string     // of the ConfigMap
+	lastingCopy     steps.Copy // as the ConfigMap has it; the record may have a newer [lastCopy]
 }
 
 // IsNew reports whether Kubernetes lacks the record.
@@ -30,21 +33,28 @@ func (s *Stored) IsNew() bool { return s.ResourceVersion == "" }
 
 // ConfigMap has the fields of a Kubernetes ConfigMap that relevo reads.
 type ConfigMap struct {
-	Metadata struct{ Name, Namespace, ResourceVersion string }
+	Metadata struct{ Name, Namespace, UID, ResourceVersion string }
 	Data     map[string]string
 }
 
 // decodeRecord parses the record in a ConfigMap. It fails if the record is invalid, or does not belong in that
 // ConfigMap.
 func (c *Controller) decodeRecord(configMap ConfigMap) (*Stored, error) {
-	stored := &Stored{ResourceVersion: configMap.Metadata.ResourceVersion}
+	stored := &Stored{ResourceVersion: configMap.Metadata.ResourceVersion, uid: configMap.Metadata.UID}
 	_ = json.Unmarshal([]byte(configMap.Data[stampKey]), &stored.stamp) // An older release has written none.
 	err := json.Unmarshal([]byte(configMap.Data[recordKey]), &stored.Record)
-	actualPath := "/api/v1/namespaces/" + configMap.Metadata.Namespace + "/configmaps/" + configMap.Metadata.Name
-	if err == nil && (c.workloadOf(stored.Name) == nil || c.namesOf(stored.Name).Record != actualPath || !stored.Valid()) {
+	if err == nil && (!c.isRecordOf(stored.Name, configMap.Metadata.Namespace, configMap.Metadata.Name) || !stored.Valid()) {
 		err = errors.New("the record is invalid, or belongs to another workload")
 	}
+	if stored.Copy != nil {
+		stored.lastingCopy = stored.Copy.Copy
+	}
 	return stored, err
+}
+
+// isRecordOf reports whether an object has the namespace and the name of a workload's ConfigMap.
+func (c *Controller) isRecordOf(workload, namespace, name string) bool {
+	return c.workloadOf(workload) != nil && c.namesOf(workload).Record == "/api/v1/namespaces/"+namespace+"/configmaps/"+name
 }
 
 // List returns the records that a [Workload.RecordQuery] finds. Invalid records are skipped; their error is reported
@@ -57,7 +67,14 @@ func (c *Controller) List(ctx context.Context, query string) ([]*Stored, error) 
 		}
 		return nil, err
 	})
-	return slices.DeleteFunc(all, func(stored *Stored) bool { return stored == nil }), err
+	all = slices.DeleteFunc(all, func(stored *Stored) bool { return stored == nil })
+	if len(all) > 0 {
+		c.readLastCopies(ctx)
+	}
+	for i, stored := range all {
+		all[i] = c.withLastCopy(stored)
+	}
+	return all, err
 }
 
 // load reads a record from its ConfigMap. If there is none, it returns a new record with the defaults.
@@ -72,6 +89,8 @@ func (c *Controller) load(ctx context.Context, name string) (stored *Stored, err
 			return nil, fmt.Errorf("the ConfigMap %s in %s is not as relevo wrote it: %w; %s",
 				configMap.Metadata.Name, configMap.Metadata.Namespace, err, c.namesOf(name).RepairAdvice)
 		}
+		c.readLastCopies(ctx)
+		stored = c.withLastCopy(stored)
 	}
 	// A revision names its cluster, which is identified by the UID of the namespace kube-system.
 	if stored.stamp.Cluster == "" {

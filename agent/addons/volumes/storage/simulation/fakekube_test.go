@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 
 	"relevo.dev/relevo/agent/addons/volumes/apps"
@@ -100,6 +101,7 @@ func (k fakeKube) write(ctx context.Context, handle func() error) error {
 		if err := k.effect(); err != nil {
 			return err
 		}
+		k.writes++
 		return handle()
 	})
 }
@@ -111,6 +113,8 @@ func (k fakeKube) Get(ctx context.Context, path string, into any) error {
 		switch {
 		case path == "/api/v1/configmaps":
 			item = k.Objects[appPath+"/configmaps/relevo-app"]
+		case path == leasesPath:
+			return listOf(slices.Collect(maps.Values(k.leases()))...).decode(into)
 		case path == diaryPods:
 			return k.diary.list(into)
 		case strings.HasSuffix(path, "/deployments"):
@@ -144,6 +148,9 @@ func (k fakeKube) put(path string, object, into any) error {
 	if path == deploymentPath && k.Objects[path] == "" {
 		k.Replicas = 1
 	}
+	if isLease(path) {
+		k.leaseWrites++
+	}
 	k.Objects[path] = encode(o)
 	return k.Objects[path].decode(into)
 }
@@ -159,7 +166,21 @@ func (k fakeKube) Create(ctx context.Context, path string, object, into any) err
 }
 
 func (k fakeKube) Apply(ctx context.Context, path string, object any) error {
-	return k.write(ctx, func() error { return k.put(path, object, nil) })
+	return k.write(ctx, func() error {
+		if k.refusesLeases && isLease(path) {
+			return &kube.StatusError{Code: http.StatusForbidden}
+		}
+		return k.put(path, object, nil)
+	})
+}
+
+func isLease(path string) bool { return strings.Contains(path, "/leases/") }
+
+// leases returns the Leases by their paths.
+func (w *world) leases() map[string]document {
+	all := maps.Clone(w.Objects)
+	maps.DeleteFunc(all, func(path string, _ document) bool { return !isLease(path) })
+	return all
 }
 
 func (k fakeKube) Merge(ctx context.Context, path string, patch, into any) error {
@@ -314,6 +335,7 @@ const (
 	deploymentsPath  = "/apis/apps/v1/namespaces/app-" + appName + "/deployments"
 	volumesPath      = "/api/v1/persistentvolumes"
 	systemConfigMaps = "/api/v1/namespaces/kube-system/configmaps"
+	leasesPath       = "/apis/coordination.k8s.io/v1/leases"
 	acceptedName     = "relevo-unprotected"
 )
 

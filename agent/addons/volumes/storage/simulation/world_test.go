@@ -133,12 +133,15 @@ type world struct {
 	steps      map[string]int
 	requests   int // to the API
 
+	writes, leaseWrites int // to the API: all, and those that need no flush
+
 	volumesChanged chan<- struct{}
 	podsChanged    chan<- struct{}
 	nodeSelector   string // of the StatefulSet, as JSON
 	alsoMounts     string // a further claim of its pod
 	denies         int    // the status with which the API answers all requests; 0 = it works
 	refusesVolumes bool
+	refusesLeases  bool
 	holdsPod       bool // a disruption budget does
 	paused         bool
 	webhookDown    bool // no Node can be changed
