@@ -71,7 +71,7 @@ type sealing struct {
 // chooseSealing encrypts to the generated key, unless that would change backups that nobody watches: those on a disk
 // that has had unencrypted ones, by the schedule or by a script. Their owner may not know of the key.
 func (w Write) chooseSealing(at folder.Place, own api.BackupWriter) (s sealing, err error) {
-	habit := slices.ContainsFunc(own.Unencrypted, at.OnSameDisk)
+	habit := slices.ContainsFunc(own.Unencrypted, at.OnSameDisk) || hasUnencrypted(at.Path)
 	if habit && !w.Attended && own.StoredKey == "" { // it needs no key, so nothing about one can fail it
 		return sealing{waits: true}, nil
 	}
@@ -83,6 +83,13 @@ func (w Write) chooseSealing(at folder.Place, own api.BackupWriter) (s sealing, 
 	s.stored = s.key == own.StoredKey
 	s.waits = habit && own.StoredKey == ""
 	return s, nil
+}
+
+// hasUnencrypted reports whether a directory has an unencrypted backup. A host that has taken a schedule over, as by a
+// restore or with a new card, has no record of those.
+func hasUnencrypted(dir string) bool {
+	found, _ := folder.List(dir) // a disk that cannot be read fails the backup anyway
+	return slices.ContainsFunc(found, func(b api.Backup) bool { return !b.Encrypted })
 }
 
 // warning asks the owner to store the key.

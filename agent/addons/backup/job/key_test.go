@@ -1,7 +1,10 @@
 package job
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
+	"time"
 
 	"filippo.io/age"
 
@@ -36,6 +39,20 @@ func TestChooseSealing(t *testing.T) {
 		got, err := w.chooseSealing(stick, w.ownWriter(api.Backups{Writers: []api.BackupWriter{c.own}}))
 		if err != nil || got != c.want {
 			t.Errorf("%s: %+v, %v; want %+v", name, got, err, c.want)
+		}
+	}
+}
+
+// TestScheduleOnNewCardWaitsForTheKey has a host that knows nothing of the backups on its stick.
+func TestScheduleOnNewCardWaitsForTheKey(t *testing.T) {
+	for _, encrypted := range []bool{false, true} {
+		stick := folder.Place{Path: t.TempDir()}
+		if err := os.WriteFile(filepath.Join(stick.Path, folder.Name("home", time.Now(), encrypted)), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		got, err := Write{MakeKey: age.GenerateX25519Identity}.chooseSealing(stick, api.BackupWriter{})
+		if err != nil || (got.key != "") != encrypted || got.waits == encrypted {
+			t.Errorf("beside a backup that is encrypted: %t, it chooses %+v (%v)", encrypted, got, err)
 		}
 	}
 }
