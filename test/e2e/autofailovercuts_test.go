@@ -3,10 +3,12 @@
 package e2e
 
 import (
+	"encoding/json"
 	"net/http"
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/hosts"
@@ -17,6 +19,7 @@ func TestAutoFailoverCuts(t *testing.T) {
 	t.Parallel()
 	l := newAutoWiki(t, hosts.Options{}, shortTTL)
 	l.part("the namespace is protected", l.protectWiki)
+	l.part("a routine copy is noted in a Lease", l.checkRoutineCopy)
 	l.part("the target of a move, after the last copy", l.cutTargetOfMove)
 	l.part("the host, in a shutdown before a drain", l.cutInShutdown)
 	l.part("the host, in the last copy of a move", l.cutSourceOfMove)
@@ -62,6 +65,31 @@ func (l *autoLab) comesBackOn(t *testing.T, on, lost *node, cut time.Time) {
 	ok(t, lost.Boot(within(t, 3*time.Minute)))
 	l.waitArmed(t)
 	l.waitObject(t, "/api/v1/nodes/"+lost.Name, `"taints"`, false)
+}
+
+// checkRoutineCopy checks that a scheduled copy leaves the record as it is.
+func (l *autoLab) checkRoutineCopy(t *testing.T) {
+	const record = "/api/v1/namespaces/kube-system/configmaps/relevo-volumes-wiki"
+	const lease = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/relevo-volumes-wiki"
+	l.voter().types(t, "volume copy wiki --every 15s", 0)
+	r := l.waitArmed(t)
+	awaitCopy := func() {
+		last := r.master.waitProtected(t, "no work", func(a api.App) bool { return a.Work == nil }).Copied
+		r.host.writeWiki(t, wikiData, "routine")
+		r.master.waitProtected(t, "a scheduled copy", func(a api.App) bool { return a.Copied.After(last) })
+	}
+	awaitCopy() // The images have been fetched by then.
+	before := l.kubeDo(t, http.MethodGet, record, "")
+	awaitCopy()
+	awaitCopy()
+	if now := l.kubeDo(t, http.MethodGet, record, ""); now != before {
+		t.Errorf("the record has changed from %s to %s", before, now)
+	}
+	var stored storage.ConfigMap
+	ok(t, json.Unmarshal([]byte(before), &stored))
+	l.waitObject(t, lease, `"uid":"`+stored.Metadata.UID, true)
+	l.waitObject(t, lease, `\"amends\":\"`+stored.Metadata.ResourceVersion, true)
+	l.voter().types(t, "volume copy wiki --every 1m", 0)
 }
 
 func (l *autoLab) cutTargetOfMove(t *testing.T) {
