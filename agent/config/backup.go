@@ -22,7 +22,7 @@ type Backup struct {
 	At           time.Duration // since midnight in local time
 	CheckEvery   time.Duration // between two backups that are started; 0 = only on request
 	Keep         Keep
-	Recipients   []string // public keys of age; none = backups are not encrypted
+	Recipients   []string // public keys of age; none = a generated one, and only on a disk that others can read
 	Applications bool     // their data is written, too
 }
 

@@ -198,7 +198,8 @@ backup:
     # Monthly backups.
     months: 6
   # Public keys to which backups are encrypted: all from `age-keygen`, or all from
-  # `age-keygen -pq`. SSH and plugin keys are not supported. [] = no encryption.
+  # `age-keygen -pq`. SSH and plugin keys are not supported. [] = only on a disk that others
+  # can read, to the key of `relevo backup key`.
   recipients: []
   # Also write each application's data, in a file beside the backup.
   applications: false
