@@ -4,10 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"sync"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -130,6 +133,52 @@ func TestBackupOfTheOldPath(t *testing.T) {
 	ok(t, errors.Join(unmount(h.old), os.RemoveAll(h.old)))
 	h.boot()
 	h.saves("nothing")
+}
+
+// rsync --delete would empty its mirror in such a moment.
+func TestOldPathIsNeverBare(t *testing.T) {
+	h := newOldPathHost(t)
+	h.protect()
+	var name unix.Utsname
+	var major, minor int
+	ok(t, unix.Uname(&name))
+	if _, err := fmt.Sscanf(string(name.Release[:]), "%d.%d", &major, &minor); err != nil || major*100+minor < 605 {
+		t.Log("this kernel cannot mount beneath a mount")
+		return
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	defer stop()
+	reader.Go(func() {
+		for ctx.Err() == nil {
+			if exists(filepath.Join(h.old, noteFile)) {
+				t.Error("a backup has seen the path without a mount")
+				return
+			}
+		}
+	})
+	for range 10 {
+		h.where.IsPrimary = !h.where.IsPrimary
+		h.store()
+	}
+	h.saves("first")
+}
+
+func TestDfPassesOverAnUnreadablePath(t *testing.T) {
+	h := newOldPathHost(t)
+	h.protect()
+	h.where.IsPrimary = false
+	h.store()
+	h.saves("a failure")
+	ok(t, os.Chmod(filepath.Dir(h.host.pathPrefix()), 0o755))
+	for _, user := range []uint32{0, 65534} {
+		df := exec.Command("df", "--all", "--type", unreadableKind)
+		df.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: user, Gid: user}}
+		if out, err := df.CombinedOutput(); err != nil {
+			t.Errorf("df of user %d: %v: %s", user, err, out)
+		}
+	}
 }
 
 func TestLinkOfRelease8BecomesAMount(t *testing.T) {

@@ -134,7 +134,8 @@ func (h Host) mountUnreadable(path string) error {
 		return errors.Join(fmt.Errorf("open %s: %w", device, err), unmount(path))
 	}
 	defer unix.Close(fuse)
-	options := fmt.Sprintf("fd=%d,rootmode=40000,user_id=65534,group_id=65534", fuse)
+	// No account has this ID. The mount's own user would get an error from df too, and monitors often run as nobody.
+	options := fmt.Sprintf("fd=%d,rootmode=40000,user_id=65535,group_id=65535", fuse)
 	return h.replaceMount(path, func(at string) error {
 		return unix.Mount("data-is-on-another-host", at, unreadableKind, unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, options)
 	})
@@ -149,12 +150,31 @@ func (h Host) replaceMount(path string, mount func(at string) error) error {
 	}
 	err := mount(staging)
 	if err == nil {
-		err = errors.Join(unmount(path), unix.Mount(staging, path, "", unix.MS_BIND, ""))
+		err = swapMount(staging, path)
 	}
 	if err != nil {
 		err = fmt.Errorf("mount on %s: %w", path, err)
 	}
 	return errors.Join(err, unmount(staging))
+}
+
+// swapMount binds a mount in the place of that at a path. From Linux 6.5 it can go beneath the old one first. Before that
+// the path is bare for some milliseconds, in which a backup would take the volume for empty.
+func swapMount(source, path string) error {
+	if _, mounted := mountAt(path); mounted && mountBeneath(source, path) == nil {
+		return unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
+	}
+	return errors.Join(unmount(path), unix.Mount(source, path, "", unix.MS_BIND, ""))
+}
+
+func mountBeneath(source, path string) error {
+	const beneath = 0x200 // MOVE_MOUNT_BENEATH
+	tree, err := unix.OpenTree(unix.AT_FDCWD, source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(tree)
+	return unix.MoveMount(tree, "", unix.AT_FDCWD, path, unix.MOVE_MOUNT_F_EMPTY_PATH|beneath)
 }
 
 // remountedPath returns the file that names the directory which a running pod may still mount through an old path. No such
