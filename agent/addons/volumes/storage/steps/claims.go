@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	backupdir "relevo.dev/relevo/agent/addons/backup/folder"
 	"relevo.dev/relevo/agent/addons/volumes/storage/mirror"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/durable"
@@ -353,8 +352,7 @@ func (t *task) moveToReturnedDir(from string, claim Claim) (string, error) {
 
 // onSameDisk reports whether the file system of dir would also have path, as a rename needs it.
 func onSameDisk(path, dir string) bool {
-	parent := filepath.Dir(path)
-	return backupdir.Unmounted(parent) == "" && storage.Under(parent).Point == storage.Under(dir).Point
+	return !lacksDisk(path) && storage.Under(filepath.Dir(path)).Point == storage.Under(dir).Point
 }
 
 // isFreeFor reports whether path has nothing, or only a link that relevo has left for dir.

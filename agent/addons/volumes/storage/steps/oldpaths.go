@@ -189,7 +189,7 @@ func (t *task) updateStandIns() (failures error) {
 	}
 	for path, s := range all {
 		switch at := t.host.pathPrefix() + path; {
-		case s.Name != t.args.Name || backupdir.Unmounted(filepath.Dir(at)) != "":
+		case s.Name != t.args.Name || lacksDisk(at):
 		case s.Origin && slices.Contains(where.Left, path) && isStandIn(at): // The backup here gets no more copies.
 			note(path, t.host.mountUnreadable(at))
 		default:
@@ -197,6 +197,12 @@ func (t *task) updateStandIns() (failures error) {
 		}
 	}
 	return failures
+}
+
+// lacksDisk reports whether an old path lies on a disk that is not mounted. Any path below /mnt looks like that if it is on
+// the system's disk, but not with relevo's link or stand-in there.
+func lacksDisk(path string) bool {
+	return !isSymlink(path) && !isStandIn(path) && backupdir.Unmounted(filepath.Dir(path)) != ""
 }
 
 // showClaim gives a claim its stand-in, if this host has or had its data. was is the one that is known at that path.
@@ -213,7 +219,7 @@ func (t *task) showClaim(claim OldPath, where Whereabouts, was standIn) error {
 	hasData := where.IsPrimary && isDir(data)
 	switch {
 	case was.Name != "" && isStandIn(at):
-	case claim.Leaving || backupdir.Unmounted(filepath.Dir(at)) != "":
+	case claim.Leaving || lacksDisk(at):
 		return nil
 	case t.isOwnLink(at, claim.Name):
 		next.Origin = was.Origin || !was.Withdrawn

@@ -181,6 +181,18 @@ func TestDfPassesOverAnUnreadablePath(t *testing.T) {
 	}
 }
 
+func TestOldPathBelowMntOnTheSystemDisk(t *testing.T) {
+	t.Setenv("GOTMPDIR", "/mnt")
+	h := newOldPathHost(t)
+	ok(t, os.MkdirAll(h.dir, 0o700)) // Only in this test is that below /mnt too.
+	h.protect()
+	h.saves("first")
+	if lacking, err := h.host.WithdrawMounts(); err != nil || lacking != nil {
+		t.Errorf("the removal of the package names %q: %v", lacking, err)
+	}
+	h.saves("first")
+}
+
 func TestLinkOfRelease8BecomesAMount(t *testing.T) {
 	h := newOldPathHost(t)
 	h.args.Claims = []Claim{pages}
