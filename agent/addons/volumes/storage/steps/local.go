@@ -52,6 +52,13 @@ func startUnit(ctx context.Context, unit string) error {
 	return err
 }
 
+// restoreMountsOutside has systemd run [Host.RestoreMounts], and does not wait. Each call gets a unit of its own: the
+// start of relevo-volumes.service would join a run that has already read the former record.
+func restoreMountsOutside(ctx context.Context) error {
+	_, err := program.Run(ctx, "systemd-run", "--quiet", "--no-block", "--collect", "--property=RuntimeMaxSec=30", "/usr/bin/relevo", "volume-mounts")
+	return err
+}
+
 // kubernetesNode returns the name of this host's Node, from the configuration.
 func kubernetesNode() (string, error) {
 	cfg, err := config.Load(config.DefaultPath)

@@ -139,7 +139,7 @@ func (t *task) afterStep(ctx context.Context, flags traits) {
 	case t.host.OwnMounts && onlyLooks:
 		return
 	case t.host.OwnMounts:
-		update = func(ctx context.Context) error { return t.host.StartUnit(ctx, "relevo-volumes.service") }
+		update = restoreMountsOutside
 	case flags&hostWide != 0:
 		update = t.host.RestoreMounts
 	}
