@@ -16,6 +16,10 @@ import (
 // noderedTolerates prints "for ever" if no toleration of the pod on a hostPath has a time limit.
 const noderedTolerates = `kubectl -n flows get pod -o jsonpath='{.items[*].spec.tolerations}' | grep unreachable | grep -v Seconds && echo for ever`
 
+// controlPod has no data, so Kubernetes evicts it when it would evict the pod on a hostPath.
+const controlPod = `{"metadata": {"name": "control"}, "spec": {"nodeName": "n1", "terminationGracePeriodSeconds": 1,
+	"containers": [{"name": "web", "image": "` + hosts.Busybox + `", "command": ["httpd", "-f"]}]}}`
+
 // TestSafeDefaults has an owner who gives no option, in a cluster that release 8 has begun to protect. No write is lost.
 func TestSafeDefaults(t *testing.T) {
 	t.Parallel()
@@ -58,7 +62,7 @@ func (o *homeOwner) protectByDefault() {
 	o.waitListed("all to run", isRunning, ownedServices...)
 	// script gives the command a terminal.
 	typed := o.console().must(o.t, `printf '2\nyes\n' | script -qec 'relevo workloads protect mosquitto' /dev/null`)
-	if words := strings.Join(strings.Fields(typed), " "); !strings.Contains(words, "start from the copy without asking you?") || !strings.Contains(words, "has been lost for 5m") {
+	if words := strings.Join(strings.Fields(typed), " "); !strings.Contains(words, "start from the copy without asking you?") || !strings.Contains(words, "has been lost for 5 min") {
 		o.t.Errorf("at a terminal it prints %s", typed)
 	}
 	o.console().types(o.t, "workloads protect mosquitto --auto-failover=false --yes", 0, "without automatic failover")
@@ -102,12 +106,18 @@ func (o *homeOwner) awaitMaster() {
 	o.console().waitPrints(o.t, noderedTolerates, "for ever")
 	waiting := []ownedService{ownBroker, ownWiki, ownDatabase, ownHass, ownNodeRED}
 	o.write(o.t, "last", waiting...)
+	o.create(o.t, "v1", "Pod", controlPod)
+	o.console().waitPrints(o.t, "kubectl get pod control", "Running")
 	o.powerOff(n1)
 	o.waitMessage(api.AlertBegan)
 	o.read("sudo relevo lost n1")
 	o.waitData(o.t, ownVault)
-	// Kubernetes evicts this pod when it would evict the others.
-	ok(o.t, hosts.Until(within(o.t, 8*time.Minute), "the eviction of a pod on NFS", func(ctx context.Context) error { return o.fetch(ctx, ownJellyfin) }))
+	ok(o.t, hosts.Until(within(o.t, 8*time.Minute), "the eviction of the control", func(ctx context.Context) error {
+		o.sleep(o.t, 5*time.Second)
+		_, err := o.console().Script(ctx, "HOME=/root kubectl get pod control | grep Terminating")
+		return err
+	}))
+	o.console().must(o.t, "kubectl -n flows get pod | grep Running; ! kubectl -n flows get pod | grep Terminating")
 	if silent := o.silent(o.t, waiting); len(silent) != len(waiting) {
 		o.t.Errorf("only %v wait for their host", silent)
 	}
@@ -127,11 +137,12 @@ ln -s %[1]s /root/disk; echo '/root/disk %[2]s ext4 nofail 0 0' >>/etc/fstab; sy
 	n2.must(o.t, "rm -rf /var/lib/relevo-apps/ns.docs.wiki")
 	o.console().repeat(o.t, "volume move docs/wiki --yes --to n2:"+disk, afterOutage)
 	o.waitData(o.t, ownWiki)
-	second := o.members[o.recordOf(ownWiki).CopyBoard]
+	// At first the former host has the newest copy.
+	o.console().waitPrints(o.t, "relevo volume | grep '^docs/wiki .* old, on'", "on n3")
 	n2.shortenShutdown(o.t)
 	o.write(o.t, "before the shutdown", ownWiki)
 	ok(o.t, n2.Shutdown(within(o.t, 4*time.Minute)))
-	second.must(o.t, "grep '"+o.texts[ownWiki]+"' /var/lib"+data+".new/wiki/text")
+	o.members["n3"].must(o.t, "grep '"+o.texts[ownWiki]+"' /var/lib"+data+".new/wiki/text")
 	ok(o.t, n2.Boot(within(o.t, 3*time.Minute)))
 	o.waitHealed()
 	o.waitData(o.t, ownedServices...)
