@@ -274,7 +274,7 @@ func relocate(from, to string) error {
 }
 
 // handBack moves the directory of one claim out of the data directory, and returns its new path.
-func (t *task) handBack(context.Context) (any, error) {
+func (t *task) handBack(ctx context.Context) (any, error) {
 	if _, err := t.checkDisk(); err != nil {
 		return nil, err
 	}
@@ -284,7 +284,7 @@ func (t *task) handBack(context.Context) (any, error) {
 	claim := t.args.Claims[0]
 	var dir string
 	err := t.host.withStandIns(func() (err error) {
-		if err := t.vacate(claim); err != nil {
+		if err := t.vacate(ctx, claim); err != nil {
 			return err
 		}
 		if dir, err = t.handBackClaim(claim); err != nil {

@@ -59,6 +59,13 @@ func restoreMountsOutside(ctx context.Context) error {
 	return err
 }
 
+// unmountOutside detaches a mount of the host, and so all its copies. systemd hides one of these below the root of a unit
+// with its own mounts, where it would keep the directory busy.
+func unmountOutside(ctx context.Context, path string) error {
+	_, err := program.Run(ctx, "nsenter", "--target=1", "--mount", "umount", "--lazy", "--no-canonicalize", path)
+	return err
+}
+
 // kubernetesNode returns the name of this host's Node, from the configuration.
 func kubernetesNode() (string, error) {
 	cfg, err := config.Load(config.DefaultPath)

@@ -293,11 +293,16 @@ func (t *task) hasStandIn(claim Claim) bool {
 }
 
 // vacate frees the old path of a claim for its directory. Where that came from, the link of enclose takes its place.
-func (t *task) vacate(claim Claim) error {
+func (t *task) vacate(ctx context.Context, claim Claim) error {
 	if !t.hasStandIn(claim) {
 		return nil
 	}
 	at := t.host.pathPrefix() + claim.Path
+	if _, mounted := mountAt(at); mounted && t.host.OwnMounts {
+		if err := unmountOutside(ctx, at); err != nil {
+			return err
+		}
+	}
 	if t.host.readStandIns()[claim.Path].Origin {
 		return replaceStandIn(at, t.claimDir(claim.Name))
 	}
