@@ -228,7 +228,7 @@ func (t *task) showClaim(claim OldPath, where Whereabouts, was standIn) error {
 				return err
 			}
 		}
-	case errors.Is(statErr, fs.ErrNotExist) && (was.Withdrawn || hasData && (was.Origin || claim.Provisioned)):
+	case errors.Is(statErr, fs.ErrNotExist) && (was.Withdrawn || (hasData && (was.Origin || claim.Provisioned))):
 		// The claim's directory may be open to all, and only its parent kept others out.
 		if err := os.MkdirAll(filepath.Dir(at), 0o700); err != nil {
 			return err
