@@ -110,7 +110,8 @@ func TestPurgeKeepsOnlyCopies(t *testing.T) {
 	functions, _, _ := strings.Cut(string(text), "case \"$1\" in")
 	aside := kept.Name("lib/replica/state.db", 3, 1)
 	ofEtcd := kept.Name("lib/left home/replica/etcd", 4, 1)
-	outside := kept.Name("k3s/state.db", 5, 1)
+	const inPlace = "k3s/state.db"
+	outside := kept.Name(inPlace, 5, 1)
 	identity := files.AsideDir("lib/replica/identity")
 	for name, c := range map[string]struct{ stay, says []string }{
 		"nothing":           {},
@@ -119,13 +120,16 @@ func TestPurgeKeepsOnlyCopies(t *testing.T) {
 		"lost writes":       {[]string{aside, aside + "-wal", aside + "-pin"}, []string{aside + " stays: it has writes that a failover lost"}},
 		"not yet compared":  {[]string{ofEtcd + "/member/snap/db"}, []string{ofEtcd + " stays: it is an old datastore"}},
 		"beside k3s's own":  {[]string{outside, outside + "-pin"}, []string{outside + " stays: it has writes that a failover lost"}},
+		"a former master's": {[]string{inPlace, inPlace + "-wal"}, []string{inPlace + " stays: it has writes that a failover lost", "without state.db-wal"}},
+		"acknowledged":      {[]string{"etcd/member"}, nil},
 		"replaced manifest": {[]string{identity + "/etc/a.yaml"}, []string{identity + " stays"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			for _, path := range append([]string{"etc/pki/ca.key", "lib/replica/state.db", "lib/replica/identity/ca.key", "lib/losses.json"}, c.stay...) {
 				path = filepath.Join(dir, path)
-				ledger := fmt.Appendf(nil, `[{"kept":%q,"term":3},{"kept":%q,"term":5}]`, aside, outside)
+				ledger := fmt.Appendf(nil, `[{"kept":%q,"objects":1},{"kept":"etcd","objects":2,"acknowledged":true},{"kept":%q,"term":5,"objects":10},{"kept":%q,"objects":9}]`,
+					aside, outside, inPlace)
 				if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, ledger, 0o600)); err != nil {
 					t.Fatal(err)
 				}
@@ -137,6 +141,9 @@ func TestPurgeKeepsOnlyCopies(t *testing.T) {
 			left := strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' })
 			if err != nil || !slices.Equal(slices.Sorted(slices.Values(left)), slices.Sorted(slices.Values(c.stay))) {
 				t.Errorf("left are %q: %v", left, err)
+			}
+			if c.says == nil && said.Len() > 0 {
+				t.Errorf("it says %q, want nothing", &said)
 			}
 			for _, want := range c.says {
 				if strings.Count(said.String(), want) != 1 {

@@ -31,6 +31,7 @@ const (
 )
 
 // entry describes an old database with lost writes. Its newest revision identifies it, since a promotion renames it.
+// packaging/postrm reads its JSON, and takes an entry that ends with "objects" as open.
 type entry struct {
 	lost.Kept
 	Objects      int  `json:"objects"` // changed objects, except those that Kubernetes rewrites by itself
