@@ -43,6 +43,7 @@ func backUpToExFAT(t *testing.T, on, other *node) {
 	text := on.must(t, "test $(stat -c %a "+job.KeyFile+") = 600; relevo backup key 2>/dev/null")
 	key := regexp.MustCompile(`AGE-SECRET-KEY-\w+`).FindString(text)
 	on.fails(t, "echo "+key[:len(key)-1]+" | relevo backup key --confirm -", "typing error")
+	on.fails(t, "relevo backup key --confirm "+job.KeyFile, "store the key elsewhere")
 	write("--scheduled "+stick, false)
 	if said := on.must(t, "printf 'yes\\n"+key+"\\n' | script -qec 'relevo backup key' /dev/null"); !strings.Contains(said, "That is the key") {
 		t.Fatalf("at a terminal it says %s", said)

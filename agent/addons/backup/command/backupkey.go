@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"slices"
 	"strings"
 
@@ -51,6 +52,9 @@ func newBackupKeyCommand(a *cli.App) *cobra.Command {
 		if err != nil {
 			return cli.AsRoot(err)
 		}
+		if isKeyFile(*copyFile) {
+			return errors.New("that file would be lost with this host: store the key elsewhere, and give --confirm what you have stored")
+		}
 		copies, err := readKeys(cmd, "--confirm", *copyFile)
 		if err != nil {
 			return err
@@ -64,6 +68,13 @@ func newBackupKeyCommand(a *cli.App) *cobra.Command {
 }
 
 var errOtherKey = errors.New("that is not the key of this host: `sudo relevo backup key` prints it")
+
+// isKeyFile reports whether path leads to this host's own key.
+func isKeyFile(path string) bool {
+	given, errGiven := os.Stat(path)
+	own, errOwn := os.Stat(job.KeyFile)
+	return errGiven == nil && errOwn == nil && os.SameFile(given, own)
+}
 
 func hasKey(keys []archive.Key, key *age.X25519Identity) bool {
 	return slices.ContainsFunc(keys, func(other archive.Key) bool {
