@@ -146,10 +146,14 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 			continue
 		}
 		lag, _ := a.lag(r)
-		j.Notes = append(j.Notes, fmt.Sprintf("%s: ready, revision %d, lag %v", r.Node, r.servedRevision(), lag.Round(time.Millisecond)))
-		if r.DiskBusy {
-			j.Notes[len(j.Notes)-1] += "; its disk is busy"
+		note := fmt.Sprintf("%s: ready, revision %d, lag %v", r.Node, r.servedRevision(), lag.Round(time.Millisecond))
+		if v.Reason != "" {
+			note = fmt.Sprintf("%s: revision %d; %s; forced all the same", r.Node, r.servedRevision(), v.Text())
 		}
+		if r.DiskBusy {
+			note += "; its disk is busy"
+		}
+		j.Notes = append(j.Notes, note)
 		if best == nil || cmp.Or(
 			cmp.Compare(rank(r), rank(*best)),
 			a.compareData(r, *best),
