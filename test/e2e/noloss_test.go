@@ -204,7 +204,7 @@ func synchronousTest(t *testing.T, c *cluster) {
 	ok(t, c.lab.Cut(stepContext(t), m.Host, standbys[1].Host))
 	n4.waitPrints(t, "relevo status", "writes are not protected")
 	c.goesOn(w, "the last one is cut off", 0)
-	n4.waitPrints(t, "relevo explain", "may lack writes")
+	n4.waitPrints(t, "relevo explain", "the last writes may be lost") // The other's setting is consent to that.
 	ok(t, c.lab.Heal(stepContext(t)))
 	standbys[0].setSynchronous(t, true)
 	c.goesOn(w, "both are back", 2)
