@@ -19,10 +19,10 @@ func TestSuspender(t *testing.T) {
 	const uid = "0a1b2c3d-0000-4000-8000-00000000abcd"
 	const escaped = "0a1b2c3d_0000_4000_8000_00000000abcd"
 	for group, kind := range map[string]freezer{
-		"v1/kubepods/pod" + uid:                                                                  freezerV1,
-		"v1/root/kubepods/besteffort/pod" + uid:                                                  freezerV1,
-		"v2/kubepods/burstable/pod" + uid:                                                        freezerV2,
-		"v2/kubepods.slice/kubepods-pod" + escaped + ".slice":                                    freezerV2,
+		"v1/kubepods/pod" + uid:                               freezerV1,
+		"v1/root/kubepods/besteffort/pod" + uid:               freezerV1,
+		"v2/kubepods/burstable/pod" + uid:                     freezerV2,
+		"v2/kubepods.slice/kubepods-pod" + escaped + ".slice": freezerV2,
 		"v2/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod" + escaped + ".slice": freezerV2,
 	} {
 		dir := t.TempDir()
