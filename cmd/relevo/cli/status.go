@@ -133,7 +133,7 @@ func statusDetails(p *Printer, s api.Status) detailTable {
 	if writes := s.Writes; writes != nil && writes.Protected {
 		text := "protected: confirmed by " + strings.Join(writes.By, " and ")
 		if len(writes.Stored) > 0 {
-			text += "; on disk at " + strings.Join(writes.Stored, " and ")
+			text += "; on disk at " + api.SomeOf(writes.Stored)
 		}
 		rows.add("Writes", text)
 	} else if writes != nil && writes.Synchronous {

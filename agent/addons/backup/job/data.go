@@ -131,6 +131,9 @@ func (f *File) CheckData(ctx context.Context, m archive.Manifest) (b api.Backup,
 		broken = broken || err != nil
 		return true, err
 	})
+	if b.Lacks != "" && !broken {
+		b.Lacks += "; if this one was written so, put the files that were beside it into the same directory"
+	}
 	return b, broken
 }
 

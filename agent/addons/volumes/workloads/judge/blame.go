@@ -159,7 +159,7 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 	}
 	switch recovery.Awaits {
 	case plan.AwaitsMove:
-		s.Why += "; it is about to move"
+		s.Why += "; it will move by itself"
 	case plan.AwaitsStraggler:
 		s.Why += "; " + plan.ErrStraggler.Error() + "; it moves unless that happens within two minutes"
 	case plan.AwaitsNewPod:
