@@ -19,6 +19,9 @@ import (
 // longestRetry limits the back-off after failed copies, each of which may have paused the application in vain.
 const longestRetry = 6 * time.Hour
 
+// askAgeWithin limits the question for a copy's age, behind which the owner's orders wait.
+const askAgeWithin = 15 * time.Second
+
 // maintainCopies does one maintenance action for a workload with no operation in progress: it compares set-aside data,
 // retires stale data, replaces the copy target, or makes the copy that is due. It saves the record if it has changed,
 // and returns how long the worker may sleep.
@@ -62,7 +65,11 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 	// skipped if an unfinished update (PendingRelease) may have damaged the data, so that the last good copy stays the
 	// newest.
 	wantsCopy := record.WantsCopies() || (w.needsFinalCopy && record.PendingRelease == nil)
-	if !wantsCopy || !hosts.Usable(record.Primary.Host) {
+	if !wantsCopy {
+		return forever, nil
+	}
+	if !hosts.Usable(record.Primary.Host) {
+		t.learnAgeOfCopy(ctx, hosts)
 		return forever, nil
 	}
 	if needsTarget {
@@ -79,6 +86,21 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 		return pause, nil
 	}
 	return 0, t.runUpkeep(ctx, t.makeScheduledCopy, t.noteCopyFailure)
+}
+
+// learnAgeOfCopy serves a new master that cannot compare the copy with the data. The owner decides by its age whether to
+// wait for the primary. An automatic failover asks for itself.
+func (t *Task) learnAgeOfCopy(ctx context.Context, hosts plan.HostStates) {
+	record := t.Record
+	known := t.controller.stateOf(record.Name)
+	if record.Copy == nil || record.AutoFailover != nil || !known.copyCheckedAt.IsZero() || !hosts.Usable(record.Copy.Place.Host) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, askAgeWithin)
+	defer cancel()
+	if at, err := t.controller.askCopyConfirmed(ctx, record, known.revision); err == nil { // Otherwise the copy only looks older.
+		t.updateState(func(state *workerState) { state.copyCheckedAt = at })
+	}
 }
 
 // untilNextCopy returns how long the next scheduled copy has to wait. It is not positive if the copy is due.
@@ -369,7 +391,7 @@ func runBothEnds(ctx context.Context, send, receive func(context.Context) error)
 
 // copyCurrentAt returns when the record's copy was last known to equal the data: the time of the worker's last
 // comparison, or of the copy's creation if that is later. Comparisons are kept only in memory, so a new master starts
-// from the creation time. record.Copy must not be nil.
+// from the creation time, or asks ([Task.learnAgeOfCopy]). record.Copy must not be nil.
 func copyCurrentAt(record *plan.Record, state workerState) time.Time {
 	if state.copyCheckedAt.After(record.Copy.At) {
 		return state.copyCheckedAt

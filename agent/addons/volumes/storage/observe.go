@@ -70,19 +70,24 @@ func (c *Controller) observeAndDecide(ctx context.Context, state workerState, de
 			seen.NodeUnheard = node.Unheard
 			seen.NodeFenced = node.IsFenced()
 		case plan.ProbeCopyConfirmed:
-			// Ask the host with the copy when that copy was last found equal to the data.
-			var facts steps.Facts
-			args := steps.Args{Name: record.Name, Disk: record.Copy.Place.Disk, Revision: state.revision}
-			release := c.takeStepTurn(ctx, record)
-			err := c.Hosts.Ask(ctx, record.Copy.Place.Host, steps.Look, args, &facts)
-			release()
-			seen.CopyConfirmed = &plan.Result[time.Time]{Value: facts.Confirmed, Err: err}
+			at, err := c.askCopyConfirmed(ctx, record, state.revision)
+			seen.CopyConfirmed = &plan.Result[time.Time]{Value: at, Err: err}
 		case plan.ProbeTarget:
 			seen.Target = &plan.Result[struct{}]{Err: c.checkFailoverTarget(ctx, record, record.Copy.Place)}
 		default: // It needs no more facts.
 			return decision
 		}
 	}
+}
+
+// askCopyConfirmed asks the host with the record's copy when that was last found equal to the data.
+func (c *Controller) askCopyConfirmed(ctx context.Context, record *plan.Record, revision steps.Revision) (time.Time, error) {
+	var facts steps.Facts
+	args := steps.Args{Name: record.Name, Disk: record.Copy.Place.Disk, Revision: revision}
+	release := c.takeStepTurn(ctx, record)
+	defer release()
+	err := c.Hosts.Ask(ctx, record.Copy.Place.Host, steps.Look, args, &facts)
+	return facts.Confirmed, err
 }
 
 // AskVoters asks all reachable voters, in parallel, when they last renewed a lease. It also returns one of the failures.

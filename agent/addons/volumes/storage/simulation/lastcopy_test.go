@@ -98,3 +98,18 @@ func TestGrownDataIsNotedInTheRecord(t *testing.T) {
 		}
 	})
 }
+
+// The owner decides by that age whether to wait for the host, and only the last master has compared idle data.
+func TestNewMasterAsksForTheAgeOfAnIdleCopy(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.must("app copy notes --every 1m")
+		o.pass(time.Hour)
+		o.endTerm()
+		o.set(o.machine("n2"), poweredOff)
+		o.beginTerm(o.machine("n1"))
+		o.pass(time.Minute)
+		if age := o.copyAge(); age < time.Minute || age > 3*time.Minute {
+			o.violate("the copy is said to be %v old", age)
+		}
+	})
+}
