@@ -47,7 +47,7 @@ func newDiffLostCommand(a *App) *cobra.Command {
 			return err
 		}
 		if cfg.Candidate == nil {
-			return errors.New("this host cannot be the master, so it keeps no datastore: run this on a candidate")
+			return errors.New("this host is no candidate, so it has no replica to compare a datastore with: run this on a candidate")
 		}
 		return options.run(cmd.Context(), a, host.KeptData(cfg))
 	}
