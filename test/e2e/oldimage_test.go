@@ -149,10 +149,11 @@ func (c *cluster) bootOldImage(t *testing.T, datastore string) {
 }
 
 // imageData copies directories of a running master at one moment, and returns what puts the copy back.
+// If that takes long, the watchdog ends the stopped agent.
 func (n *node) imageData(t *testing.T, dirs ...string) (putBack func()) {
 	list := strings.Join(dirs, " ")
 	n.must(t, fmt.Sprintf(`pids=$(systemctl show --value -p MainPID relevo %s); kill -STOP $pids
-trap 'kill -CONT $pids' EXIT; tar -cPf /root/image.tar %s`, hosts.Units[0], list))
+trap 'kill -CONT $pids || true' EXIT; tar -cPf /root/image.tar %s`, hosts.Units[0], list))
 	n.must(t, "sync /root/image.tar")
 	return func() {
 		_, err := n.ScriptOnDisk(stepContext(t), "find "+list+" -mindepth 1 -delete; tar -xPf /root/image.tar; rm /root/image.tar")

@@ -161,6 +161,7 @@ func (o *homeOwner) removeBesideMirror() {
 
 	ok(o.t, o.installDeb(within(o.t, 2*time.Minute), n1, debFile(o.t, version)))
 	o.write(o.t, "with relevo again", ownDatabase)
-	n1.checkMirror(o.t, o.texts[ownDatabase])
+	// The job fails again for the volumes that are elsewhere, and saves the others.
+	n1.must(o.t, mirrorJob+" --checksum || [ $? = 23 ]; grep -qx '"+o.texts[ownDatabase]+"' /root/mirror/*/text")
 	n1.must(o.t, "test ! -L /var/lib/relevo-apps/ns.db.*/data/*")
 }

@@ -109,7 +109,7 @@ func TestUnattended(t *testing.T) {
 	})
 }
 
-// TestRebootAll restarts clusters that relevo has not deployed. With own units, n4 has the release before.
+// TestRebootAll restarts clusters that relevo has not deployed. With own units, n4 has release 2.
 func TestRebootAll(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]options{"units": {noKey: true}, "kubeadm": {kubeadm: true}} {
@@ -121,8 +121,8 @@ func TestRebootAll(t *testing.T) {
 				c.setUp(o, releasedDeb(t, "0.0.2"))
 				for _, n := range c.nodes[:3] {
 					ok(t, c.installDeb(stepContext(t), n, deb))
-					c.waitReady(time.Minute, "n1", 1)
 				}
+				c.waitReady(time.Minute, "n1", 1) // not sooner, since a standby of that release confirms no write
 				c.nodes[1].types(t, "reboot --all --dry-run", 0, "it is left out")
 			}
 			before := c.each(t, bootID)

@@ -70,6 +70,6 @@ func TestPageOfTwoHosts(t *testing.T) {
 	b.Open(url)
 	b.See("It works, but is at risk.")
 	b.Wait("document.querySelectorAll('li.edge').length == 2") // the clock of pi1 is another matter
-	b.Wait("/^pi2 is off.*No host could take over.*could be lost.*gitea waits.*The host is off/s.test(document.querySelector('li.edge.critical').innerText)")
+	b.Wait("/^pi2 is off.*No host could take over.*would normally wait.*gitea waits.*The host is off/s.test(document.querySelector('li.edge.critical').innerText)")
 	b.Inspect("dead-host")
 }
