@@ -87,7 +87,7 @@ func TestMainJob(t *testing.T) {
 	}
 
 	t.Log("k3s is upgraded")
-	n3.must(t, "cd "+hosts.K3sDir+"/agent/images; rm .cache.json") // as on a host that was installed by hand
+	n1.must(t, "cd "+hosts.K3sDir+"/agent/images; rm .cache.json") // as on a standby that was installed by hand
 	c.publishK3s(t, 1)
 	n4.runsJob(t, "upgrade k3s -y --no-backup", func() {})
 	(&cluster{nodes: servers}).runK3sOf(t, c.version)
