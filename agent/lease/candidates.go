@@ -134,7 +134,13 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 		v := a.verdict(now, r)
 		switch {
 		case awaits != "" && (holdsTerm || v.Reason == ""):
-			v = Verdict{Node: r.Node, Revision: r.Revision, Reason: ReasonAwaitsStorer, Why: lacksStored(awaits), Awaits: awaits}
+			v = Verdict{
+				Node:     r.Node,
+				Revision: r.Revision,
+				Reason:   ReasonAwaitsStorer,
+				Why:      lacksStored(awaits),
+				Awaits:   awaits,
+			}
 		case v.Reason == "" && j.Over && a.mayLoseWrites(now, r): // until then a switchover could bring it the rest
 			v.Reason = ReasonMayLack
 			v.Why = lacksWrites
