@@ -116,15 +116,17 @@ func (b *bench) durableEvents(p func(string, ...any)) {
 		})
 	}
 	labs.Wait()
-	p("[Everyday events](#everyday-events-on-slow-hosts), %d of each kind, beside a cluster of release 8, which waits for no disk. The longest time between two writes of a client that pauses for 0.25 s:\n", plan.repeats)
-	p("| | seconds | release 8 |\n|---|---|---|")
+	p("[Everyday events](#everyday-events-on-slow-hosts), %d of each kind, beside a cluster of release 8, which waits for no disk.", plan.repeats)
+	p("Seconds in which neither client had a write acknowledged, and the longest wait of the patient one:\n")
+	p("| | no write | release 8 | longest wait | release 8 |\n|---|---|---|---|---|")
 	for _, e := range plan.kinds {
 		if !e.cutsPower() {
-			p("| %s | %s | %s |", e.name, runs[0].longest[e.name].cell(1), runs[1].longest[e.name].cell(1))
+			p("| %s | %s | %s | %s | %s |", e.name, runs[0].silence[e.name].cell(1), runs[1].silence[e.name].cell(1),
+				runs[0].longest[e.name].cell(1), runs[1].longest[e.name].cell(1))
 		}
 	}
 	share := func(r *everydayRun) float64 { return 100 * float64(r.unready) / float64(r.probes) }
-	p("| **share of the time in which the standby's `status` rules a failover out, %%** | %.1f | %.1f |", share(runs[0]), share(runs[1]))
+	p("| **share of the time in which the standby's `status` rules a failover out, %%** | %.1f | %.1f | | |", share(runs[0]), share(runs[1]))
 }
 
 // probeFailover counts how often a standby says that it could not take over, until stop is called.

@@ -18,7 +18,7 @@ import (
 // figures are those of one setup. An empty sample was not measured.
 type figures struct {
 	write, survivor, single, reboot sample
-	memory, flushes                 sample // MB, and for 100 writes
+	memory                          sample // MB
 	lost, acked                     int
 }
 
@@ -102,10 +102,10 @@ func (b *bench) headlines(p func(string, ...any)) {
 		f := of[s.key]
 		p("| %s | %s | %s | %s | %s |", s.name, f.survivor.cell(1), f.single.cell(1), f.write.cell(1), f.reboot.cell(1))
 	}
-	p("\n| own units | first API write | control-plane memory of all hosts, MB | disk flushes per 100 writes | acknowledged writes lost |\n|---|---|---|---|---|")
+	p("\n| own units | first API write | control-plane memory of all hosts, MB | acknowledged writes lost |\n|---|---|---|---|")
 	for _, s := range unitSetups {
 		f := of[s.key]
-		p("| %s | %s | %s | %s | %d of %d |", s.name, f.write.cell(1), f.memory.cell(0), f.flushes.cell(0), f.lost, f.acked)
+		p("| %s | %s | %s | %d of %d |", s.name, f.write.cell(1), f.memory.cell(0), f.lost, f.acked)
 	}
 	writeHeadlineAims(p, of)
 }

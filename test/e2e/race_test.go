@@ -36,7 +36,6 @@ func (v rival) measure(t *testing.T, cuts int, f *figures) {
 	r := newRace(t, v)
 	time.Sleep(racePeriod) // not a synchronisation: what the start left behind is on the disk by then
 	f.memory = sample{r.memory()}
-	f.flushes = sample{r.writeCost().sum()}
 	for i := range cuts {
 		r.cutPower(i, f)
 	}
