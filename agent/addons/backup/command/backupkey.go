@@ -53,7 +53,7 @@ func newBackupKeyCommand(a *cli.App) *cobra.Command {
 			return cli.AsRoot(err)
 		}
 		if isKeyFile(*copyFile) {
-			return errors.New("that file would be lost with this host: store the key elsewhere, and give --confirm what you have stored")
+			return errors.New("that file would be lost with this host: store the key elsewhere, and type `sudo relevo backup key --confirm FILE` with that copy")
 		}
 		copies, err := readKeys(cmd, "--confirm", *copyFile)
 		if err != nil {
