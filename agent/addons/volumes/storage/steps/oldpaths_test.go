@@ -143,8 +143,7 @@ func TestOldPathIsNeverBare(t *testing.T) {
 	var major, minor int
 	ok(t, unix.Uname(&name))
 	if _, err := fmt.Sscanf(string(name.Release[:]), "%d.%d", &major, &minor); err != nil || major*100+minor < 605 {
-		t.Log("this kernel cannot mount beneath a mount")
-		return
+		t.Skip("this kernel cannot mount beneath a mount")
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	var reader sync.WaitGroup
