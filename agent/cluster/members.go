@@ -9,7 +9,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // KnownMembers returns all members, sorted by name. It leaves out removed members, which gossip remembers for a day.
@@ -30,7 +29,7 @@ func (d *Directory) KnownMembers() (members []gossip.Member) {
 			members = append(members, d.asFailedMember(enrolled))
 		}
 	}
-	sorting.By(members, func(a, b gossip.Member) int { return strings.Compare(a.Node, b.Node) })
+	slices.SortStableFunc(members, func(a, b gossip.Member) int { return strings.Compare(a.Node, b.Node) })
 	return members
 }
 

@@ -9,13 +9,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/rehearse"
-	"relevo.dev/relevo/agent/util/sorting"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -47,7 +47,7 @@ func (r *sandboxRehearser) podPrograms(ctx context.Context, mirror *files.Mirror
 			return nil, err
 		}
 		p := rehearse.Program{Argv: append([]string{program}, c.Args[1:]...), Env: c.Env}
-		sorting.By(c.Mounts, func(a, b kubeadm.Mount) int { return len(b.At) - len(a.At) }) // the innermost counts
+		slices.SortStableFunc(c.Mounts, func(a, b kubeadm.Mount) int { return len(b.At) - len(a.At) }) // the innermost counts
 		for _, m := range c.Mounts {
 			p.Mounts = append(p.Mounts, m.At, m.Host)
 		}

@@ -14,7 +14,6 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // The limits of a credential's lifetime.
@@ -38,7 +37,7 @@ func (h *Handler) handleListCredentials(context.Context, string, cluster.Empty) 
 	for _, credential := range h.cluster.Quorum.State().Access {
 		list.Access = append(list.Access, toAPICredential(credential))
 	}
-	sorting.By(list.Access, func(a, b api.Access) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(list.Access, func(a, b api.Access) int { return cmp.Compare(a.Name, b.Name) })
 	return list, nil
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/util/sorting"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -50,7 +49,7 @@ func OtherClusters(found []avahi.Entry, own string, ours func(netip.Addr) bool) 
 			n.VIP = ip.String()
 		}
 	}
-	sorting.By(out, func(x, y api.Neighbour) int { return cmp.Compare(x.ClusterID, y.ClusterID) })
+	slices.SortStableFunc(out, func(x, y api.Neighbour) int { return cmp.Compare(x.ClusterID, y.ClusterID) })
 	return out
 }
 

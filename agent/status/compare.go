@@ -14,7 +14,6 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/util/sorting"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -56,7 +55,7 @@ func (r *Reporter) askReach(ctx context.Context) (answers []reached) {
 		})
 	}
 	wg.Wait()
-	sorting.By(answers, func(x, y reached) int { return cmp.Compare(x.node, y.node) })
+	slices.SortStableFunc(answers, func(x, y reached) int { return cmp.Compare(x.node, y.node) })
 	return answers
 }
 

@@ -12,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/events/timeline"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Explain tells why the master of a term became master, and what the arbiter would do if it were
@@ -96,7 +95,7 @@ func (in observations) addViews(e *api.Explanation) {
 		e.Failed = append(e.Failed, node+": "+err.Error())
 	}
 	slices.Sort(e.Failed)
-	sorting.By(e.Views, func(x, y api.View) int { return cmp.Compare(x.Node, y.Node) })
+	slices.SortStableFunc(e.Views, func(x, y api.View) int { return cmp.Compare(x.Node, y.Node) })
 }
 
 // Limits of an excerpt from the timeline.

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"slices"
 	"strconv"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Members lists all members.
@@ -92,7 +92,7 @@ func (r *Reporter) Health(ctx context.Context) (api.Health, error) {
 		answers[r.node].addHealth(&n)
 		out.Nodes = append(out.Nodes, n)
 	}
-	sorting.By(out.Nodes, func(x, y api.NodeHealth) int { return cmp.Compare(x.Node, y.Node) })
+	slices.SortStableFunc(out.Nodes, func(x, y api.NodeHealth) int { return cmp.Compare(x.Node, y.Node) })
 	return out, nil
 }
 

@@ -12,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/util/sanitize"
-	"relevo.dev/relevo/agent/util/sorting"
 	"relevo.dev/relevo/avahi/lan"
 )
 
@@ -140,7 +139,7 @@ func (in observations) addStandbys(s *api.Status) {
 			s.Standbys = append(s.Standbys, in.withoutOwnLag(in.asArbiterSees(*a.Standby)))
 		}
 	}
-	sorting.By(s.Standbys, readyFirst)
+	slices.SortStableFunc(s.Standbys, readyFirst)
 }
 
 func readyFirst(x, y api.Standby) int {

@@ -17,7 +17,6 @@ import (
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/util/sorting"
 	"relevo.dev/relevo/health"
 )
 
@@ -84,7 +83,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 	out = groupIncidents(out, s)
 	out = explainNetwork(out, s.VIP)
 	out = explainPoweroff(out)
-	sorting.By(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })
+	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })
 	return out
 }
 

@@ -21,7 +21,6 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // ledger has what this host has written. The agent answers from it, and never looks at the disk with the backups.
@@ -231,8 +230,8 @@ func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
 			add(node, of, err)
 		}
 	})
-	sorting.By(all.Backups, func(a, b api.Backup) int { return b.At.Compare(a.At) })
-	sorting.By(all.Writers, func(a, b api.BackupWriter) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortStableFunc(all.Backups, func(a, b api.Backup) int { return b.At.Compare(a.At) })
+	slices.SortStableFunc(all.Writers, func(a, b api.BackupWriter) int { return cmp.Compare(a.Node, b.Node) })
 	slices.Sort(all.Failed)
 	return all, nil
 }

@@ -5,12 +5,12 @@ import (
 	"net/netip"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"unicode"
 
 	"relevo.dev/relevo/agent/util/sanitize"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // removed stands for text that was left out.
@@ -88,7 +88,7 @@ func newRedactor(secrets []string) redactor {
 		words = append(words, strings.FieldsFunc(secret+" "+decoded, isSeparator)...)
 	}
 	// A Replacer tries its words in order, and one may begin with another.
-	sorting.By(words, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
+	slices.SortStableFunc(words, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 	var pairs []string
 	for _, word := range words {
 		_, notAnAddress := netip.ParseAddr(word)

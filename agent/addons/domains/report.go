@@ -3,13 +3,13 @@ package domains
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"relevo.dev/relevo/agent/addons/domains/peering"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/agent/util/sanitize"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Domains lists the peerings, the open invitations, and the last peering of each domain that is known no more.
@@ -41,7 +41,7 @@ func (e *Manager) Domains(context.Context) (api.Domains, error) {
 		}
 		out.Peerings = append(out.Peerings, p)
 	}
-	sorting.By(out.Peerings, func(a, b api.Peering) int { return cmp.Compare(a.Domain, b.Domain) })
+	slices.SortStableFunc(out.Peerings, func(a, b api.Peering) int { return cmp.Compare(a.Domain, b.Domain) })
 	return out, nil
 }
 

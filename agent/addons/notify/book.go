@@ -9,7 +9,6 @@ import (
 
 	"relevo.dev/relevo/agent/addons/notify/target"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 const (
@@ -36,11 +35,11 @@ func IsID(text string) bool {
 
 func (b book) merge(other book) book {
 	all := slices.DeleteFunc(slices.Concat(b, other), func(r record) bool { return !IsID(r.ID) || len(r.URL) > target.MaxURL })
-	sorting.By(all, func(x, y record) int {
+	slices.SortStableFunc(all, func(x, y record) int {
 		return cmp.Or(cmp.Compare(x.ID, y.ID), cmp.Compare(x.URL, y.URL), cmp.Compare(y.Number, x.Number))
 	})
 	all = slices.CompactFunc(all, func(x, y record) bool { return x.ID == y.ID })
-	sorting.By(all, func(x, y record) int { return cmp.Or(cmp.Compare(y.Number, x.Number), cmp.Compare(x.ID, y.ID)) })
+	slices.SortStableFunc(all, func(x, y record) int { return cmp.Or(cmp.Compare(y.Number, x.Number), cmp.Compare(x.ID, y.ID)) })
 	var active, removed int
 	return slices.DeleteFunc(all, func(r record) bool {
 		if r.URL == "" {

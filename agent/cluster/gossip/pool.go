@@ -17,7 +17,6 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
 
-	"relevo.dev/relevo/agent/util/sorting"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -249,7 +248,7 @@ func (p *Pool) Members() []Member {
 	for i := range list {
 		out[i] = p.convert(&list[i])
 	}
-	sorting.By(out, func(x, y Member) int { return cmp.Compare(x.Node, y.Node) })
+	slices.SortStableFunc(out, func(x, y Member) int { return cmp.Compare(x.Node, y.Node) })
 	return out
 }
 

@@ -16,7 +16,6 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
 
-	"relevo.dev/relevo/agent/util/sorting"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -279,7 +278,7 @@ const tellReturn = 3
 // restarted does not know that the others hold this host for failed, and they do until this host hears that and objects.
 func (p *Pool) tellOfReturn(s *serf.Serf, told []string) string {
 	members := s.Members()
-	sorting.By(members, func(a, b serf.Member) int {
+	slices.SortStableFunc(members, func(a, b serf.Member) int {
 		return cmp.Compare(slices.Index(told, a.Name), slices.Index(told, b.Name))
 	})
 	for _, m := range members {

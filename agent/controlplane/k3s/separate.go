@@ -11,8 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Plan lists the changes to the files of a host after which the server and the agent each read
@@ -284,7 +282,7 @@ func flagOf(key string) string {
 // Paths returns the files to write, in order. Those that lose settings come last.
 func (p Plan) Paths() []string {
 	out := slices.Sorted(maps.Keys(p.Files))
-	sorting.By(out, func(a, b string) int { return writeOrder(a) - writeOrder(b) })
+	slices.SortStableFunc(out, func(a, b string) int { return writeOrder(a) - writeOrder(b) })
 	return out
 }
 

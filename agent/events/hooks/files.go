@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 
-	"relevo.dev/relevo/agent/util/sorting"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -68,7 +67,7 @@ func (r *Runner) list() (files []string, bad []Problem) {
 	if err != nil && err != io.EOF {
 		return nil, []Problem{{dir, err.Error(), ""}}
 	}
-	sorting.By(entries, func(a, b os.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+	slices.SortStableFunc(entries, func(a, b os.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
 	for _, e := range entries {
 		path := dir + "/" + e.Name()
 		if isBackup(e.Name()) {

@@ -3,12 +3,12 @@ package pods
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/sanitize"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // An admission webhook on Nodes can keep Kubernetes from tainting a lost one, and so from ever evicting its pods. The
@@ -63,6 +63,6 @@ func (m *Mover) Problems() (problems []api.Problem) {
 	for _, problem := range m.blocked.Range {
 		problems = append(problems, problem.(api.Problem))
 	}
-	sorting.By(problems, func(a, b api.Problem) int { return cmp.Compare(a.Values.Node, b.Values.Node) })
+	slices.SortStableFunc(problems, func(a, b api.Problem) int { return cmp.Compare(a.Values.Node, b.Values.Node) })
 	return problems
 }

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/host/sockets"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // A client that watches sends nothing, so it does not notice that the other end of its connection is gone. The next
@@ -44,7 +43,7 @@ func (c *Clients) Connected() (clients []netip.AddrPort, err error) {
 			clients = append(clients, s.Remote)
 		}
 	}
-	sorting.By(clients, netip.AddrPort.Compare)
+	slices.SortStableFunc(clients, netip.AddrPort.Compare)
 	return clients, err
 }
 

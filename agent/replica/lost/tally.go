@@ -10,7 +10,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/replica/revlog"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // maxExamples of names are listed for each kind of object.
@@ -76,5 +75,5 @@ func tallyOf(objects map[string][2]version) []api.KindChange {
 		k.Resource = cmp.Or(key.Resource, "other keys")
 		kinds[key.Resource] = k
 	}
-	return sorting.By(slices.Collect(maps.Values(kinds)), func(a, b api.KindChange) int { return cmp.Compare(a.Resource, b.Resource) })
+	return slices.SortedFunc(maps.Values(kinds), func(a, b api.KindChange) int { return cmp.Compare(a.Resource, b.Resource) })
 }

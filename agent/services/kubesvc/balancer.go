@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // A Service of the type LoadBalancer gets addresses that the boards have anyway. kube-proxy takes what arrives
@@ -26,7 +25,7 @@ type Assignment struct {
 func Balance(v View, p Place, reserved []int) (changes []Assignment, problems []string) {
 	t := newTranslation(v, p)
 	owners := map[string]string{}
-	for _, sv := range sorting.By(slices.Clone(v.Services), func(a, b Service) int {
+	for _, sv := range slices.SortedStableFunc(slices.Values(v.Services), func(a, b Service) int {
 		return cmp.Or(cmp.Compare(min(len(b.LoadBalancer), 1), min(len(a.LoadBalancer), 1)), a.Created.Compare(b.Created), cmp.Compare(a.key(), b.key()))
 	}) {
 		var addrs []netip.Addr

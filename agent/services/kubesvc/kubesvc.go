@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"time"
-
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Services become offers by a pure function, [Translate]. The same input gives the same offers
@@ -130,7 +128,7 @@ func Translate(v View, s Settings, p Place) (offers []Offer, problems []string) 
 	}
 	t := newTranslation(v, p)
 	// The oldest come first: they keep their names and their places.
-	services := sorting.By(slices.Clone(v.Services), func(a, b Service) int {
+	services := slices.SortedStableFunc(slices.Values(v.Services), func(a, b Service) int {
 		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	for i := range services {
@@ -179,7 +177,7 @@ func newTranslation(v View, p Place) *translation {
 	for _, e := range v.Endpoints {
 		t.endpoints[e.Service] = append(t.endpoints[e.Service], e)
 	}
-	sorting.By(t.nodes, func(a, b Node) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(t.nodes, func(a, b Node) int { return cmp.Compare(a.Name, b.Name) })
 	for i, n := range t.nodes {
 		if n.Name == p.Node || p.Addr.IsValid() && slices.Contains(n.Internal, p.Addr) {
 			t.self = &t.nodes[i]
@@ -271,6 +269,6 @@ func (t *translation) finish() []Offer {
 	if t.unsaid > 0 {
 		t.problems = append(t.problems, fmt.Sprintf("%d more things are wrong with annotations of Services", t.unsaid))
 	}
-	sorting.By(out, func(a, b Offer) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortStableFunc(out, func(a, b Offer) int { return cmp.Compare(a.ID, b.ID) })
 	return out
 }

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // locate finds the address at which a port can be reached, and returns false if there is none.
@@ -84,7 +82,7 @@ func (t *translation) order(addrs []netip.Addr) []netip.Addr {
 		}
 		return 1
 	}
-	sorting.By(out, func(a, b netip.Addr) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Compare(b)) })
+	slices.SortStableFunc(out, func(a, b netip.Addr) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Compare(b)) })
 	out = slices.Compact(out)
 	if i := slices.IndexFunc(out, t.down); i > 0 {
 		out = out[:i]

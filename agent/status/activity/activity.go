@@ -19,7 +19,6 @@ import (
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/util/sanitize"
-	"relevo.dev/relevo/agent/util/sorting"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -123,7 +122,7 @@ func (t *Recorder) observe(members []gossip.Member, entries []catalog.Entry) {
 		}
 	}
 	t.up = up
-	sorting.By(news, func(a, b event) int { return cmp.Or(cmp.Compare(a.service, b.service), cmp.Compare(a.node, b.node)) })
+	slices.SortStableFunc(news, func(a, b event) int { return cmp.Or(cmp.Compare(a.service, b.service), cmp.Compare(a.node, b.node)) })
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.events = append(t.events, news[:min(len(news), maxAtOnce)]...)
@@ -172,7 +171,7 @@ func (t *Recorder) Events(ctx context.Context) (api.Happenings, error) {
 		})
 	}
 	wg.Wait()
-	sorting.By(all, func(a, b witness) int { return cmp.Compare(a.node, b.node) })
+	slices.SortStableFunc(all, func(a, b witness) int { return cmp.Compare(a.node, b.node) })
 	return api.Happenings{Events: agreed(all)}, nil
 }
 
@@ -210,6 +209,6 @@ func agreed(all []witness) []api.Happening {
 			}
 		}
 	}
-	sorting.By(out, func(a, b api.Happening) int { return b.At.Compare(a.At) })
+	slices.SortStableFunc(out, func(a, b api.Happening) int { return b.At.Compare(a.At) })
 	return out
 }

@@ -11,7 +11,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/services/dns"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 const formatHAProxy Format = "haproxy"
@@ -55,7 +54,7 @@ func haproxyConfig(services api.Services) string {
 		fmt.Fprintf(&sections, "\nbackend %s\n", name)
 		isLocal := backends[name]
 		anyLocal := slices.Contains(slices.Collect(maps.Values(isLocal)), true)
-		for i, server := range sorting.By(slices.Collect(maps.Keys(isLocal)), netip.AddrPort.Compare) {
+		for i, server := range slices.SortedFunc(maps.Keys(isLocal), netip.AddrPort.Compare) {
 			backup := ""
 			if anyLocal && !isLocal[server] {
 				backup = " backup"

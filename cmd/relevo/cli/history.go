@@ -3,13 +3,13 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 func newHistoryCommand(a *App) *cobra.Command {
@@ -150,7 +150,7 @@ func sideEvents(p *Printer, h api.History, indent string) (events []sideEvent) {
 	for _, move := range h.Moves {
 		events = append(events, sideEvent{move.At, func() { showDataMove(p, move, indent) }})
 	}
-	sorting.By(events, func(a, b sideEvent) int { return b.at.Compare(a.at) })
+	slices.SortStableFunc(events, func(a, b sideEvent) int { return b.at.Compare(a.at) })
 	return events
 }
 

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 const (
@@ -47,7 +46,7 @@ func List(dir string) (out []api.Backup, err error) {
 			out = append(out, api.Backup{File: filepath.Join(dir, e.Name()), At: at, Bytes: fi.Size(), Encrypted: encrypted, WithData: dataAmong(entries, e.Name())})
 		}
 	}
-	sorting.By(out, func(a, b api.Backup) int { return b.At.Compare(a.At) })
+	slices.SortStableFunc(out, func(a, b api.Backup) int { return b.At.Compare(a.At) })
 	return out, nil
 }
 

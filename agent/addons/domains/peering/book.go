@@ -14,7 +14,6 @@ import (
 
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/services/dns"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Limits of a book, and of the addresses of a domain or a service.
@@ -122,7 +121,7 @@ func (b Book) With(records ...Record) Book {
 		}
 		byID[r.ID] = r
 	}
-	all := sorting.By(slices.Collect(maps.Values(byID)), func(x, y Record) int { return cmp.Or(cmp.Compare(y.Number, x.Number), cmp.Compare(x.ID, y.ID)) })
+	all := slices.SortedFunc(maps.Values(byID), func(x, y Record) int { return cmp.Or(cmp.Compare(y.Number, x.Number), cmp.Compare(x.ID, y.ID)) })
 	invitations, ended, active := maxInvitations, maxEnded, 2*MaxDomains // two members may take the last place at once
 	return slices.DeleteFunc(all, func(r Record) bool {
 		room := &active

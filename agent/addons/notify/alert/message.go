@@ -9,7 +9,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/sanitize"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 const (
@@ -67,7 +66,7 @@ func (c change) names(other change) bool {
 }
 
 func compose(o Observation, changes []change, failovers []api.Change, open int) api.Notification {
-	sorting.By(changes, func(a, b change) int {
+	slices.SortStableFunc(changes, func(a, b change) int {
 		return cmp.Or(a.rank()-b.rank(), slices.Index(states, a.state)-slices.Index(states, b.state), cmp.Compare(a.problems[0].Severity, b.problems[0].Severity))
 	})
 	n := newNotification(o.Status, o.At, "")

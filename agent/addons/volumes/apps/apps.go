@@ -19,7 +19,6 @@ import (
 	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/rpc"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Catalogue takes the orders that only applications have, and lists them. The host that is asked has the directories.
@@ -122,7 +121,7 @@ func (c *Catalogue) list(ctx context.Context) (api.Apps, error) {
 		out.Apps = append(out.Apps, app.App)
 		out.AsOf = cmp.Or(out.AsOf, app.AsOf)
 	}
-	sorting.By(out.Apps, func(a, b api.App) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(out.Apps, func(a, b api.App) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
 }
 

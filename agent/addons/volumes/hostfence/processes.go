@@ -2,13 +2,13 @@ package hostfence
 
 import (
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // process is what /proc tells of one. Nothing that is read for it waits for a file system.
@@ -44,7 +44,7 @@ func listProcesses() (all []process) {
 		}
 		all = append(all, p)
 	}
-	sorting.By(all, func(a, b process) int { return a.pid - b.pid })
+	slices.SortStableFunc(all, func(a, b process) int { return a.pid - b.pid })
 	return all
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,7 +15,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Calls of the master about the lease of a volume. Package volumelease answers them.
@@ -115,7 +115,7 @@ func (c *Controller) podsToFence(ctx context.Context, record *plan.Record) (all 
 		}
 		all = append(all, fenced)
 	}
-	sorting.By(all, func(a, b FencedPod) int { return strings.Compare(a.UID, b.UID) })
+	slices.SortStableFunc(all, func(a, b FencedPod) int { return strings.Compare(a.UID, b.UID) })
 	if len(all) > maxFencedPods {
 		return nil, fmt.Errorf("more than %d pods use its data", maxFencedPods)
 	}

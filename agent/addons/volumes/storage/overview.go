@@ -10,7 +10,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // This file has what `relevo workloads` and `relevo history` need to know of the records.
@@ -97,6 +96,6 @@ func (s *Service) Moves() (moves []api.Move) {
 			moves = append(moves, move)
 		}
 	}
-	sorting.By(moves, func(a, b api.Move) int { return b.At.Compare(a.At) })
+	slices.SortStableFunc(moves, func(a, b api.Move) int { return b.At.Compare(a.At) })
 	return moves
 }

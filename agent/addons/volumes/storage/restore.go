@@ -12,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // The flags by which an operator accepts a loss.
@@ -144,7 +143,7 @@ func (d *Draft) listRestorePoints(points []plan.RestorePoint) {
 			Altered: point.Altered,
 		})
 	}
-	sorting.By(d.Plan.Copies, func(a, b api.AppCopy) int { return b.At.Compare(a.At) })
+	slices.SortStableFunc(d.Plan.Copies, func(a, b api.AppCopy) int { return b.At.Compare(a.At) })
 }
 
 // planRestorePoint makes a restore point the source of the restore. It warns of its age and version, and checks that

@@ -12,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/util/sorting"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -233,7 +232,7 @@ func (s *Service) Problems() []api.Problem {
 		problems = append(problems, controller.lossProblems(record, state)...)
 	}
 	records := controller.knownRecords()
-	sorting.By(records, func(a, b plan.Record) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(records, func(a, b plan.Record) int { return cmp.Compare(a.Name, b.Name) })
 	for _, workload := range controller.workloads {
 		problems = append(problems, workload.Problems(records)...)
 	}

@@ -15,7 +15,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // This file finds out whether the pods of a workload could start on another host. [plan.JudgeStart] decides.
@@ -190,7 +189,7 @@ func (c *Controller) addLoads(ctx context.Context, offer *plan.Offer, record *pl
 	}
 	offer.Requested = loads.on(node)
 	records := c.knownRecords()
-	sorting.By(records, func(a, b plan.Record) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(records, func(a, b plan.Record) int { return strings.Compare(a.Name, b.Name) })
 	for _, other := range records {
 		wouldMove := other.NeedsLease() &&
 			other.Name < record.Name &&

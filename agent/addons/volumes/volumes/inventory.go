@@ -13,7 +13,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 const (
@@ -86,7 +85,7 @@ func (inv inventory) isBound(volume claims.Volume) bool {
 // bound returns the volumes that have a claim, sorted by namespace and claim.
 func (inv inventory) bound() []claims.Volume {
 	bound := slices.DeleteFunc(slices.Clone(inv.volumes), func(v claims.Volume) bool { return !inv.isBound(v) })
-	sorting.By(bound, func(a, b claims.Volume) int { return cmp.Compare(claimRef(a), claimRef(b)) })
+	slices.SortStableFunc(bound, func(a, b claims.Volume) int { return cmp.Compare(claimRef(a), claimRef(b)) })
 	return bound
 }
 

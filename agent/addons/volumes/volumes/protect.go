@@ -15,7 +15,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // maxClaims keeps the record of a namespace small enough for the hosts to save.
@@ -253,7 +252,7 @@ func (d *draft) planGroups(ctx context.Context) (groups []claimGroup, err error)
 		}
 		groups = append(groups, d.planGroup(ctx, hosts[i], byNode[node]))
 	}
-	sorting.By(groups, func(a, b claimGroup) int { return cmp.Compare(a.size, b.size) })
+	slices.SortStableFunc(groups, func(a, b claimGroup) int { return cmp.Compare(a.size, b.size) })
 	return groups, nil
 }
 

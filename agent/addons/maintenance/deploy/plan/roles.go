@@ -9,7 +9,6 @@ import (
 
 	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // wantedStandbys lets a cluster be protected while one board is repaired.
@@ -149,7 +148,7 @@ func (d *Draft) firstMaster(asked []*Board) (*Board, string) {
 		return servers[0], "it has the k3s server"
 	}
 	fit := d.where(func(b *Board) bool { return d.roles[b.Node] == nil && !b.pinned() && d.noFirstMaster(b) == "" })
-	sorting.By(fit, better)
+	slices.SortStableFunc(fit, better)
 	if len(fit) == 0 {
 		return nil, ""
 	}
@@ -239,7 +238,7 @@ func (d *Draft) castOthers() {
 			open = append(open, b)
 		}
 	}
-	sorting.By(open, better)
+	slices.SortStableFunc(open, better)
 	for _, b := range open {
 		switch r := d.roles[b.Node]; {
 		case len(d.spec.Standbys) > 0:

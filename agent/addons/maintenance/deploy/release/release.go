@@ -17,7 +17,6 @@ import (
 	semver "k8s.io/apimachinery/pkg/util/version"
 
 	"relevo.dev/relevo/agent/util/plaintext"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Arch is an architecture, as k3s names it in its sums.
@@ -85,7 +84,7 @@ func Versions(folder string) (names []string) {
 			names = append(names, e.Name())
 		}
 	}
-	sorting.By(names, func(a, b string) int {
+	slices.SortStableFunc(names, func(a, b string) int {
 		x, errX := semver.ParseSemantic(Version(a))
 		if errX != nil {
 			return -1

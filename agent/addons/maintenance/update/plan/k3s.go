@@ -8,7 +8,6 @@ import (
 	deployplan "relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
 	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // numbers returns the minor version, the patch and k3s's own count. All releases have the major version 1.
@@ -133,7 +132,7 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to deployplan
 	}
 	if moves {
 		// One that has the new version already goes first.
-		standbys := sorting.By(slices.Clone(c.withRole(api.RoleStandby)), func(a, b Board) int { return compare(b.K3s, a.K3s) })
+		standbys := slices.SortedStableFunc(slices.Values(c.withRole(api.RoleStandby)), func(a, b Board) int { return compare(b.K3s, a.K3s) })
 		for i, b := range standbys {
 			j.Next()
 			j.Add(b.Node, args(b), Replace)

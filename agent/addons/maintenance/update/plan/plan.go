@@ -12,7 +12,6 @@ import (
 	deployplan "relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // The steps. Each looks on its board whether it has something to do, since the plan knows only old lists of packages.
@@ -109,7 +108,7 @@ func (c Cluster) inOrder() []Board {
 		}
 		return 3
 	}
-	return sorting.By(slices.Clone(c.Boards), func(a, b Board) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Node, b.Node)) })
+	return slices.SortedStableFunc(slices.Values(c.Boards), func(a, b Board) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Node, b.Node)) })
 }
 
 // begin lists the boards that are meant, and what speaks against the work. "" means all.

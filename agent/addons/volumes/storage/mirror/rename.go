@@ -7,10 +7,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
-
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // A renamed directory would be stored twice: under its new name, and in the undo log. So the sender remembers the inodes
@@ -79,7 +78,7 @@ func (p *pass) noteLandmark(e *Entry, size int64) {
 
 // trimLandmarks keeps the largest.
 func (p *pass) trimLandmarks() {
-	sorting.By(p.landmarks, func(a, b landmark) int { return cmp.Compare(b.size, a.size) })
+	slices.SortStableFunc(p.landmarks, func(a, b landmark) int { return cmp.Compare(b.size, a.size) })
 	p.landmarks = p.landmarks[:min(len(p.landmarks), maxLandmarks)]
 }
 

@@ -12,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Directory is the data of a claim that is protected, or is about to be.
@@ -76,7 +75,7 @@ func (c Cluster) Gaps(dirs []Directory) (gaps []api.BackupGap) {
 			gaps = append(gaps, gap)
 		}
 	}
-	sorting.By(gaps, func(a, b api.BackupGap) int { return cmp.Compare(a.Title(), b.Title()) })
+	slices.SortStableFunc(gaps, func(a, b api.BackupGap) int { return cmp.Compare(a.Title(), b.Title()) })
 	return gaps
 }
 

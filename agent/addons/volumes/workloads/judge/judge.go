@@ -26,7 +26,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/util/sorting"
 )
 
 // Cluster is what the master has read at one moment. All times are the cluster's.
@@ -170,7 +169,7 @@ func Services(c *Cluster) (all []Service) {
 		all = append(all, w.describe())
 	}
 	x.markUnreachable(all)
-	sorting.By(all, func(a, b Service) int {
+	slices.SortStableFunc(all, func(a, b Service) int {
 		return cmp.Or(urgency(b.WorkloadStatus)-urgency(a.WorkloadStatus), cmp.Compare(a.Title, b.Title), cmp.Compare(a.Kind, b.Kind))
 	})
 	return all
