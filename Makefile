@@ -9,16 +9,6 @@ SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || echo 0)
 MTIME = $(shell date -u -d @$(SOURCE_DATE_EPOCH) +%Y-%m-%dT%H:%M:%SZ)
 LDFLAGS = -s -w -X main.release=$(VERSION)
 GOBUILD = CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags '$(LDFLAGS)'
-# For 32-bit ARM code is not inlined, but for what runs all the time: docs/dev/architecture.md, Size.
-NOT_INLINED = relevo.dev k8s.io sigs.k8s.io github.com gopkg.in go.yaml.in google.golang.org filippo.io golang.org/x/net golang.org/x/text \
-	go.etcd.io vendor/golang.org/x/net/idna vendor/golang.org/x/text archive crypto/ecdsa crypto/hpke crypto/rsa crypto/tls crypto/x509 \
-	crypto/internal/fips140/mldsa crypto/internal/fips140/rsa crypto/internal/fips140/ecdsa database encoding/asn1 encoding/gob encoding/xml \
-	html log math/big mime os regexp text
-INLINED = relevo.dev/relevo/agent/replica github.com/hashicorp/raft github.com/hashicorp/memberlist github.com/hashicorp/go-msgpack
-# In the name of a generic function, a hash replaces a type that is longer than the hash.
-SMALL_FLAGS = -dwarf=false -d=maxshapelen=64
-SMALL = '-gcflags=all=$(SMALL_FLAGS)' $(foreach p,$(NOT_INLINED),'-gcflags=$(p)/...=-l $(SMALL_FLAGS)') \
-	$(foreach p,$(INLINED),'-gcflags=$(p)/...=$(SMALL_FLAGS)')
 BIN ?= bin/relevo
 TOOL = go tool -modfile=packaging/tools/go.mod
 RUN ?= .
@@ -84,8 +74,7 @@ deb: ## dist/relevo_VERSION_{armhf,armel,arm64,amd64}.deb, relevo-web, relevo-ap
 	@for shell in bash zsh fish; do $(DIST)/stage/relevo completion $$shell > $(DIST)/stage/$$shell-completion; done
 	@for a in $(DEB_ARCHES); do \
 		IFS=: read -r deb arch arm <<< "$$a"; bin=$(DIST)/stage/relevo-$$deb; out=$(DIST)/relevo_$(VERSION)_$$deb.deb; \
-		small=(); [ -z "$$arm" ] || small=($(SMALL)); \
-		GOARCH=$$arch GOARM=$$arm $(GOBUILD) "$${small[@]}" -o $$bin ./cmd/relevo; \
+		GOARCH=$$arch GOARM=$$arm $(GOBUILD) -o $$bin ./cmd/relevo; \
 		GOOS=linux GOARCH=$$arch GOARM=$$arm packaging/notices | gzip -9n > $$bin-notices.gz; \
 		sed -e "s|\$${ARCH}|$$deb|; s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${BIN}|$$bin|; s|\$${COMPRESSION}|$(COMPRESSION)|; s|\$${STAGE}|$(DIST)/stage|" nfpm.yaml > $$bin.yaml; \
 		$(call nfpm,$$bin.yaml,$$out); \

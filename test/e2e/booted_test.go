@@ -141,8 +141,8 @@ func checkBoardMemory(t *testing.T, b *board) {
 	m := readAgentMemory(t, b.sh)
 	t.Logf("the agent on the board, in MB: %+v", m)
 	const kernelPage = 0.005 // a 32-bit ARM kernel maps one page of its own, which cannot be locked
-	if m.locked == 0 || m.locked > 32 || m.unlocked > kernelPage {
-		t.Errorf("the voter has locked %.1f MB, and %.3f MB can be paged out; want at most 32, and none", m.locked, m.unlocked)
+	if m.locked == 0 || m.locked > 40 || m.unlocked > kernelPage {
+		t.Errorf("the voter has locked %.1f MB, and %.3f MB can be paged out; want at most 40, and none", m.locked, m.unlocked)
 	}
 }
 
