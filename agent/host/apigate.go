@@ -47,9 +47,6 @@ type apiFence struct {
 }
 
 func (f apiFence) Until(deadline lease.Time, scope FenceScope) error {
-	if downgrading() {
-		return gate.Lift(false)
-	}
 	fence := gate.Fence{Ports: apiPorts(f.candidate, f.inspector.LastAPIPorts()), Muted: scope.Muted, Clock: leasefile.Boottime}
 	if vip := f.candidate.VIP; vip != nil && !scope.SparesAddress {
 		fence.VIP = vip.Address.Addr()
@@ -77,7 +74,7 @@ func (f apiFence) Covers(ctx context.Context) error {
 	return nil
 }
 
-func (apiFence) Intact() bool { return gate.HasFence() && !downgrading() }
+func (apiFence) Intact() bool { return gate.HasFence() }
 
 func (apiFence) Lift(stopped bool) error { return gate.Lift(stopped) }
 
@@ -87,10 +84,3 @@ func (f apiFence) GuardAddress(period, holdResets time.Duration) error {
 }
 
 func (apiFence) LiftAddressGuard() error { return gate.LiftAddressGuard() }
-
-// downgrading reports whether postrm has found the package replaced by a release that would neither renew nor
-// lift the kernel fence.
-func downgrading() bool {
-	_, err := os.Stat("/run/relevo/downgrade")
-	return err == nil
-}

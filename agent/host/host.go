@@ -82,8 +82,6 @@ type Host struct {
 	// Restarting reports whether the agent that is being stopped starts again at once, as in an
 	// upgrade. The control plane is left alone then. nil: it never does.
 	Restarting func(ctx context.Context) bool
-	// Downgrading reports whether the next agent is of a release without the kernel fence. nil: it never is.
-	Downgrading func() bool
 	// UngatedTerm returns the term that [NoteIfUngated] has recorded; 0 = none. nil: there never is one.
 	UngatedTerm func() uint64
 	// Inhibitors lists the programs that ask at the moment that this host is not restarted. nil: not known.
@@ -158,7 +156,6 @@ func New(h Config) (*Host, error) {
 		NodeGrace:    nodeGrace{c, inspector},
 		LeaseWatch:   unitWatch{m},
 		Refuse:       gate.Refuse,
-		Downgrading:  downgrading,
 		Restarting:   func(ctx context.Context) bool { return m.Restarting(ctx, Unit) },
 		UngatedTerm:  ungatedTerm,
 		RebuildTime:  data.RebuildTime,

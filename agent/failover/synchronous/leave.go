@@ -20,13 +20,12 @@ const (
 //
 // A master whose control plane keeps running cannot know when the next agent will come, and nothing is replicated
 // until then. So it silences its API, keeps the set and the kernel rule, and returns when a standby has all that was
-// acknowledged. Before a downgrade it removes the rule instead, since the next agent may not know the rule.
+// acknowledged.
 func (g *Guard) Leave(ctx context.Context) {
 	if g.host == nil {
 		return
 	}
-	downgrading := g.host.Downgrading != nil && g.host.Downgrading()
-	if g.mastership.Mute(ctx) && !downgrading {
+	if g.mastership.Mute(ctx) {
 		if err := g.awaitSuccessor(ctx); err != nil {
 			g.cluster.Log.Warn("the agent ends although a standby may lack the last writes", "err", err)
 		}
