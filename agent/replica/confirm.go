@@ -50,11 +50,10 @@ func (s *Source) readHead(ctx context.Context) (int64, error) {
 
 // confirmation holds the newest revision that the master told outside the stream.
 type confirmation struct {
-	mu          sync.Mutex
-	head        int64
-	at          time.Duration // when, on the follower's clock; 0 = never
-	unsupported bool          // the master's agent is too old to know pathHead
-	lastErr     string        // why the last request failed
+	mu      sync.Mutex
+	head    int64
+	at      time.Duration // when, on the follower's clock; 0 = never
+	lastErr string        // why the last request failed
 }
 
 // allows reports whether a copy that ends at revision may count as fresh. If not, why tells the
@@ -62,10 +61,7 @@ type confirmation struct {
 func (c *confirmation) allows(now time.Duration, revision int64, within time.Duration) (ok bool, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch {
-	case c.unsupported:
-		return true, ""
-	case c.at == 0 || now-c.at > within:
+	if c.at == 0 || now-c.at > within {
 		if c.lastErr == "" {
 			return false, ""
 		}
@@ -78,7 +74,7 @@ func (c *confirmation) allows(now time.Duration, revision int64, within time.Dur
 func (c *confirmation) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.head, c.at, c.unsupported, c.lastErr = 0, 0, false, ""
+	c.head, c.at, c.lastErr = 0, 0, ""
 }
 
 // confirmHead asks the master for its newest revision until ctx ends, which it does with the
@@ -95,12 +91,9 @@ func (f *Follower) confirmHead(ctx context.Context, failed chan<- error) {
 		now := f.cfg.Clock()
 		c := &f.confirmed
 		c.mu.Lock()
-		switch {
-		case err == nil:
-			c.head, c.at, c.unsupported, c.lastErr = head, now, false, ""
-		case errors.Is(err, errNoHead):
-			c.unsupported = true
-		default:
+		if err == nil {
+			c.head, c.at, c.lastErr = head, now, ""
+		} else {
 			c.lastErr = err.Error()
 		}
 		c.mu.Unlock()
@@ -119,9 +112,6 @@ func (f *Follower) confirmHead(ctx context.Context, failed chan<- error) {
 	}
 }
 
-// errNoHead means that the master's agent does not know pathHead.
-var errNoHead = errors.New("the master's agent is too old to tell its newest revision")
-
 func (f *Follower) fetchHead(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.cfg.stallAfter)
 	defer cancel()
@@ -132,8 +122,6 @@ func (f *Follower) fetchHead(ctx context.Context) (int64, error) {
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
 	switch {
-	case resp.StatusCode == http.StatusNotFound:
-		return 0, errNoHead
 	case resp.StatusCode != http.StatusOK:
 		return 0, fmt.Errorf("%s (%s)", body, resp.Status)
 	case err != nil:

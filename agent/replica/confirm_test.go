@@ -23,12 +23,12 @@ type stuck struct {
 	get    verify.Getter
 	stands atomic.Bool
 	head   atomic.Int64 // newest revision that its reader sees
-	heads  atomic.Int64 // requests of pathHead; those below 0 get a 404
+	heads  atomic.Int64 // requests of pathHead
 }
 
 func (s *stuck) Get(ctx context.Context, uri string) (*http.Response, error) {
-	if strings.HasPrefix(uri, pathHead) && s.heads.Add(1) < 0 {
-		return &http.Response{StatusCode: http.StatusNotFound, Status: "404", Body: io.NopCloser(strings.NewReader("no such page"))}, nil
+	if strings.HasPrefix(uri, pathHead) {
+		s.heads.Add(1)
 	}
 	resp, err := s.get(ctx, uri)
 	if err != nil || !strings.HasPrefix(uri, pathRows) {
@@ -107,19 +107,6 @@ func TestStallIsSeen(t *testing.T) {
 	}
 	s.stands.Store(false)
 	await(t, f, "the end of it", func(p Position) bool { return fresh(w)(p) && p.Stalled == "" && p.FreshAt > at.FreshAt })
-}
-
-// TestOldMaster checks that a master whose agent does not know pathHead is followed all the
-// same.
-func TestOldMaster(t *testing.T) {
-	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
-	h := newHost(t, w, "home")
-	s := &stuck{get: getter(address(h))}
-	s.heads.Store(-1 << 40)
-	f := NewFollower(config(t, s.Get))
-	run(t, f.Run)
-	w.Put("/registry/x", "1")
-	await(t, f, "the head", fresh(w))
 }
 
 // TestUnconfirmed checks that a copy is not fresh if the master does not answer on pathHead.

@@ -71,19 +71,16 @@ func (st *stream) continues(rows []revlog.Row) bool {
 	return true
 }
 
-// acceptsIDs is the parameter by which a standby accepts [revlog.NoMeta]. An older release would set its replica aside.
-const acceptsIDs = "accepts_ids"
-
 // survivors lists them. A standby that has missed a compaction cannot do without, so it gets the bare ids of a damaged table.
 func (st *stream) survivors(ctx context.Context, after, upTo, compact int64) ([]revlog.Survivor, bool, error) {
 	list, done, err := st.r.Survivors(ctx, after, upTo, compact, maxSurvivors)
-	if r, ok := st.r.(*kine.Reader); ok && st.src.noteDamage(err) && st.torn && st.req.URL.Query().Has(acceptsIDs) {
+	if r, ok := st.r.(*kine.Reader); ok && st.src.noteDamage(err) && st.torn {
 		return r.SurvivorIDs(ctx, after, upTo, compact, maxSurvivors)
 	}
 	return list, done, err
 }
 
-// checkRows keeps damaged rows out of a stream. Both ends call it, since the other may run an older release.
+// checkRows keeps damaged rows out of a stream.
 func checkRows(rows []revlog.Row) error {
 	for i := range rows {
 		if err := rows[i].CheckValues(); err != nil && !offZeros {
@@ -109,7 +106,7 @@ func (f *Follower) blameMaster(ctx context.Context, r Reader, d revlog.Differenc
 	}
 	for _, theirs := range there {
 		i := slices.IndexFunc(here.Rows, func(r revlog.Row) bool { return r.ID == theirs.ID && r.Name == theirs.Name })
-		if theirs.CheckValues() != nil || i >= 0 && theirs.ZeroSectors() > here.Rows[i].ZeroSectors() {
+		if i >= 0 && theirs.ZeroSectors() > here.Rows[i].ZeroSectors() {
 			return fmt.Errorf("%w: revision %d of %s reads as zeros in part", ErrMasterDamaged, theirs.ID, theirs.Name)
 		}
 	}

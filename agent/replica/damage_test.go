@@ -58,17 +58,6 @@ func TestZeroedValueIsNotReplicated(t *testing.T) {
 	}
 }
 
-// TestOlderMasterSendsZeros: it does not check its rows.
-func TestOlderMasterSendsZeros(t *testing.T) {
-	stream := appendFrame(nil, &frame{kind: kindHeader, term: 1, header: header{version: version}})
-	stream = appendFrame(stream, &frame{kind: kindRows, term: 1, rows: []revlog.Row{{ID: 1, Name: "/registry/a", Value: append([]byte(`{"a`), make([]byte, 600)...)}}})
-	in := newInbox()
-	err := NewFollower(config(t, nil)).receive(t.Context(), bytes.NewReader(stream), in, 0)
-	if !errors.Is(err, ErrMasterDamaged) || IsDamaged(err) || len(in.frames) != 1 {
-		t.Errorf("%v after %d frames", err, len(in.frames))
-	}
-}
-
 // TestCompareBlamesTheMaster: in an unknown format only the replica shows that the zeros are damage.
 func TestCompareBlamesTheMaster(t *testing.T) {
 	_, f := zeroValue(t, "")

@@ -264,7 +264,12 @@ func (f *Follower) untilNextTerm(ctx context.Context) (_ context.Context, stop f
 
 // query returns the parameters that a Source expects with every request.
 func (f *Follower) query() url.Values {
-	return url.Values{"cluster": {f.cfg.Cluster}, "term": {strconv.FormatUint(f.cfg.Term(), 10)}, files.AskMore: {"1"}, acceptsIDs: {"1"}}
+	return url.Values{
+		"cluster":     {f.cfg.Cluster},
+		"term":        {strconv.FormatUint(f.cfg.Term(), 10)},
+		"more":        {"1"}, // Release 8 reads this.
+		"accepts_ids": {"1"}, // Release 8 reads this.
+	}
 }
 
 // request sends a GET to the master. The error of a refusal contains the master's text.

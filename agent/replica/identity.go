@@ -54,7 +54,7 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 			q, path := maps.Clone(query), pathIdentity
 			if e != nil {
 				path = pathFile
-				q.Set(files.ChecksDamage, "1")
+				q.Set("checks_damage", "1") // Release 8 reads this.
 				q.Set("path", e.Path)
 				q.Set("sha256", e.SHA256)
 			}

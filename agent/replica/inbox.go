@@ -52,9 +52,6 @@ func (f *Follower) receive(ctx context.Context, stream io.Reader, in *inbox, at 
 		was := at
 		switch fr.kind {
 		case kindRows:
-			if err := checkRows(fr.rows); err != nil {
-				return fmt.Errorf("%w: %v", ErrMasterDamaged, err)
-			}
 			if torn = torn || fr.compact > at; len(fr.rows) > 0 {
 				at = fr.rows[len(fr.rows)-1].ID
 			}

@@ -95,17 +95,12 @@ func proveOnce(ctx context.Context, here, there revlog.Ask, after, upTo int64) (
 	return p, nil
 }
 
-// IdentityDigest returns the digest of this host's identity, which standbys compare with that
-// of their mirror; "" if the control plane has none. configured is that of the part which an older
-// release mirrors.
+// IdentityDigest returns the digest of this host's identity, which standbys compare with that of their mirror, or "" if
+// the control plane has no identity. Both results are the same digest.
 func (s *Source) IdentityDigest() (whole, configured string, err error) {
 	if len(s.cfg.Identity) == 0 {
 		return "", "", nil
 	}
-	part, err := s.scanner.Configured()
-	if err != nil {
-		return "", "", err
-	}
-	whole, err = s.scanner.Digest()
-	return whole, part.Digest, err
+	digest, err := s.scanner.Digest()
+	return digest, digest, err
 }

@@ -24,7 +24,6 @@ const (
 type stream struct {
 	src          *Source
 	r            Reader
-	req          *http.Request
 	w            http.ResponseWriter
 	rc           *http.ResponseController
 	term         uint64
@@ -49,7 +48,7 @@ func (s *Source) serveRows(w http.ResponseWriter, req *http.Request, after int64
 	}
 	s.addStreams(1)
 	defer s.addStreams(-1)
-	st := &stream{src: s, r: r, req: req, w: w, rc: http.NewResponseController(w), pos: after, sentCompact: -1, lastCompact: -1}
+	st := &stream{src: s, r: r, w: w, rc: http.NewResponseController(w), pos: after, sentCompact: -1, lastCompact: -1}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	err := st.run(req.Context())
 	if err != nil && req.Context().Err() == nil {
@@ -155,10 +154,10 @@ func (st *stream) step(ctx context.Context) (more bool, err error) {
 	}
 	st.src.noteSent(b.Head)
 	f := &frame{kind: kindBeat, head: b.Head}
-	if identity, err := st.src.scanner.For(st.req); err != nil {
+	if digest, err := st.src.scanner.Digest(); err != nil {
 		f.err = truncate(err.Error(), maxText)
 	} else {
-		f.identity = identity.Digest
+		f.identity = digest
 	}
 	if err := st.send(f); err != nil {
 		return false, err

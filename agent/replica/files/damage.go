@@ -20,9 +20,6 @@ import (
 // ErrDamaged means that a file of the identity has lost its content.
 var ErrDamaged = errors.New("is damaged")
 
-// ChecksDamage is the parameter of a request by which a standby says that it judges the files itself.
-const ChecksDamage = "checks_damage"
-
 const (
 	isEmpty   = "it is empty"
 	hasZeros  = "it reads as zeros"

@@ -4,9 +4,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"math/rand/v2"
-	"net/http"
-	"net/http/httptest"
-	"net/url"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,8 +17,7 @@ func noise(n int, seed byte) string {
 	return string(b)
 }
 
-// change mirrors two versions of a file, and returns the one that the mirror has then. The master serves both, as an
-// older release does.
+// change mirrors two versions of a file, and returns the one that the mirror has then.
 func change(t *testing.T, name, was, now string) (string, error) {
 	w := newWorld(t)
 	w.mirror.spec.Applied = []string{filepath.Join(w.root, "manifests")}
@@ -79,17 +75,13 @@ func TestEditsAreMirrored(t *testing.T) {
 	}
 }
 
-// TestMasterFindsDamage: it also keeps the file from a standby of an older release, which would take it.
 func TestMasterFindsDamage(t *testing.T) {
 	w := newWorld(t)
 	w.check(w.scan.spec.FindDamage())
 	for _, data := range []string{"", zeros(200), noise(200, 1)} {
 		w.put("sa.key", data, 0o600)
-		query := url.Values{"path": {filepath.Join(w.root, "sa.key")}, "sha256": {sumOf([]byte(data))}}
-		rec := httptest.NewRecorder()
-		w.scan.ServeFile(rec, httptest.NewRequest(http.MethodGet, "/?"+query.Encode(), nil))
-		if err := w.scan.spec.FindDamage(); !errors.Is(err, ErrDamaged) || rec.Code != http.StatusServiceUnavailable {
-			t.Errorf("%.8q: %v, status %d", data, err, rec.Code)
+		if err := w.scan.spec.FindDamage(); !errors.Is(err, ErrDamaged) {
+			t.Errorf("%.8q: %v", data, err)
 		}
 	}
 }

@@ -54,9 +54,9 @@ func (w *world) get(_ context.Context, e *Entry) (io.ReadCloser, error) {
 	w.calls++
 	rec := httptest.NewRecorder()
 	if e == nil {
-		w.scan.ServeManifest(rec, httptest.NewRequest(http.MethodGet, "/?"+AskMore, nil))
+		w.scan.ServeManifest(rec, httptest.NewRequest(http.MethodGet, "/", nil))
 	} else {
-		w.scan.ServeFile(rec, httptest.NewRequest(http.MethodGet, "/?"+url.Values{"path": {e.Path}, "sha256": {e.SHA256}, ChecksDamage: {"1"}}.Encode(), nil))
+		w.scan.ServeFile(rec, httptest.NewRequest(http.MethodGet, "/?"+url.Values{"path": {e.Path}, "sha256": {e.SHA256}}.Encode(), nil))
 	}
 	if rec.Code != http.StatusOK {
 		return nil, errors.New(rec.Body.String())

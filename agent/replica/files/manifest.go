@@ -82,11 +82,9 @@ type Manifest struct {
 	Version int     `json:"version"`
 	Digest  string  `json:"digest"` // over all entries
 	Entries []Entry `json:"entries"`
-	// More lists the roots beyond those of the configuration; see [Spec]. An older release would refuse their
-	// entries, so a standby has to ask for them.
+	// More lists the roots beyond those of the configuration; see [Spec].
 	More []string `json:"more,omitempty"`
-	// Aliases maps directories above entries of More to the configured root that each is another name of. An older
-	// release ignores them.
+	// Aliases maps directories above entries of More to the configured root that each is another name of.
 	Aliases map[string]string `json:"aliases,omitempty"`
 	// Kept lists the files that a mirror has beyond that. The master sends none.
 	Kept []Kept `json:"kept,omitempty"`

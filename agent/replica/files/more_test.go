@@ -1,9 +1,6 @@
 package files
 
 import (
-	"bytes"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -32,13 +29,6 @@ func TestMore(t *testing.T) {
 	}
 	if text, err := os.ReadFile(keys); err != nil || string(text) != "secret" {
 		t.Errorf("installed %q, %v", text, err)
-	}
-
-	// An older release does not ask, and refuses what its configuration does not name.
-	rec := httptest.NewRecorder()
-	w.scan.ServeManifest(rec, httptest.NewRequest(http.MethodGet, "/", nil))
-	if _, err := parseManifest(bytes.NewReader(rec.Body.Bytes()), spec.Roots); err != nil || strings.Contains(rec.Body.String(), "kube-keys") {
-		t.Errorf("an older release gets %s: %v", rec.Body, err)
 	}
 
 	more = nil

@@ -32,8 +32,7 @@ type Scanner struct {
 	mu         sync.Mutex
 	listedAt   time.Time
 	man        *Manifest
-	configured *Manifest // man without the roots of Spec.More
-	roots      []string  // of the last listing
+	roots      []string // of the last listing
 	err        error
 	hashes     map[string]hashed
 	userNames  map[int]string
@@ -71,27 +70,6 @@ func (s *Scanner) Digest() (string, error) {
 		return "", err
 	}
 	return m.Digest, nil
-}
-
-// Configured lists the identity without the roots of Spec.More, for a standby with an older release.
-func (s *Scanner) Configured() (*Manifest, error) {
-	if _, err := s.Manifest(); err != nil {
-		return nil, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.configured, nil
-}
-
-// AskMore is the parameter of a request by which a standby asks for the roots of Spec.More.
-const AskMore = "more"
-
-// For returns the listing that a standby's request asks for.
-func (s *Scanner) For(r *http.Request) (*Manifest, error) {
-	if r.URL.Query().Has(AskMore) {
-		return s.Manifest()
-	}
-	return s.Configured()
 }
 
 // Manifest lists the identity. See NewScanner for the age of the list.
@@ -152,9 +130,7 @@ func (s *Scanner) scan() {
 		m.Digest, s.err = digest(m.Entries)
 	}
 	if s.err == nil {
-		c := &Manifest{Version: manifestVersion, Entries: slices.DeleteFunc(slices.Clone(m.Entries), func(e Entry) bool { return rootOf(e.Path, s.spec.Roots) == "" })}
-		c.Digest, s.err = digest(c.Entries)
-		s.man, s.configured = m, c
+		s.man = m
 	}
 	s.hashes, s.listedAt = sums, time.Now()
 }
@@ -292,8 +268,8 @@ func readEntry(e *Entry) ([]byte, error) {
 }
 
 // ServeManifest answers with the manifest as JSON.
-func (s *Scanner) ServeManifest(w http.ResponseWriter, r *http.Request) {
-	m, err := s.For(r)
+func (s *Scanner) ServeManifest(w http.ResponseWriter, _ *http.Request) {
+	m, err := s.Manifest()
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -313,10 +289,6 @@ func (s *Scanner) ServeFile(w http.ResponseWriter, r *http.Request) {
 	}
 	for _, e := range m.Entries {
 		if e.Path == path && e.Kind == kindFile && e.SHA256 == sum {
-			if err := s.spec.damageIn(e); err != nil && !r.URL.Query().Has(ChecksDamage) {
-				http.Error(w, err.Error(), http.StatusServiceUnavailable)
-				return
-			}
 			f, err := open(s.spec.where(path))
 			if errors.Is(err, fs.ErrNotExist) {
 				break
