@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
@@ -252,7 +251,7 @@ func (f *Follower) applyBeat(ctx context.Context, fr *frame) error {
 		}
 		if fr.err != "" {
 			t.identityErr = "the master cannot read its identity: " + fr.err
-			t.identityReason = legacy.Reason(fr.err)
+			t.identityReason = masterReason(fr.reason, fr.err)
 		}
 	})
 	if fr.identity != "" {

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/verify"
 	"relevo.dev/relevo/agent/util/wait"
@@ -267,12 +268,13 @@ func (f *Follower) query() url.Values {
 	return url.Values{
 		"cluster":     {f.cfg.Cluster},
 		"term":        {strconv.FormatUint(f.cfg.Term(), 10)},
+		paramReasons:  {"1"},
 		"more":        {"1"}, // Release 8 reads this.
 		"accepts_ids": {"1"}, // Release 8 reads this.
 	}
 }
 
-// request sends a GET to the master. The error of a refusal contains the master's text.
+// request sends a GET to the master. If the master refuses it, the error is a *refusalError.
 func (f *Follower) request(ctx context.Context, path string, q url.Values) (*http.Response, error) {
 	resp, err := f.cfg.Get(ctx, path+"?"+q.Encode())
 	if err != nil {
@@ -281,7 +283,10 @@ func (f *Follower) request(ctx context.Context, path string, q url.Values) (*htt
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
-		return nil, fmt.Errorf("the master refused %s: %s (%s)", path, strings.TrimSpace(string(text)), resp.Status)
+		return nil, &refusalError{
+			text:   fmt.Sprintf("the master refused %s: %s (%s)", path, strings.TrimSpace(string(text)), resp.Status),
+			reason: lease.Reason(resp.Header.Get(files.ReasonHeader)),
+		}
 	}
 	return resp, nil
 }

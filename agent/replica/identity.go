@@ -2,13 +2,10 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"io"
 	"maps"
 	"time"
 
-	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -94,16 +91,4 @@ func (f *Follower) publishIdentity(err error) {
 			t.identityErr = "the identity has not been mirrored yet"
 		}
 	})
-}
-
-func identityReason(err error) lease.Reason {
-	switch {
-	case err == nil:
-		return ""
-	case errors.Is(err, files.ErrOutside):
-		return lease.ReasonIdentityOutside
-	case errors.Is(err, files.ErrIncomplete):
-		return lease.ReasonIdentityMissing
-	}
-	return legacy.Reason(err.Error()) // the replication protocol carries the master's errors as text
 }

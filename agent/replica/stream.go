@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
@@ -27,6 +28,7 @@ type stream struct {
 	w            http.ResponseWriter
 	rc           *http.ResponseController
 	term         uint64
+	sendsReasons bool // the standby has asked for them; see paramReasons
 	buf          []byte
 	forks        []revlog.Fork
 	pos          int64     // the standby has everything up to here
@@ -49,6 +51,7 @@ func (s *Source) serveRows(w http.ResponseWriter, req *http.Request, after int64
 	s.addStreams(1)
 	defer s.addStreams(-1)
 	st := &stream{src: s, r: r, w: w, rc: http.NewResponseController(w), pos: after, sentCompact: -1, lastCompact: -1}
+	st.sendsReasons = req.URL.Query().Has(paramReasons)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	err := st.run(req.Context())
 	if err != nil && req.Context().Err() == nil {
@@ -156,6 +159,9 @@ func (st *stream) step(ctx context.Context) (more bool, err error) {
 	f := &frame{kind: kindBeat, head: b.Head}
 	if digest, err := st.src.scanner.Digest(); err != nil {
 		f.err = truncate(err.Error(), maxText)
+		if st.sendsReasons {
+			f.reason = files.ReasonOf(err)
+		}
 	} else {
 		f.identity = digest
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
@@ -47,6 +48,8 @@ type frame struct {
 	head      int64  // kindBeat: the master's newest revision
 	identity  string // kindBeat: digest of the identity, "" while it cannot be read
 	err       string // kindError: why the stream ends; kindBeat: why there is no identity
+	// reason is the code of err in a heartbeat. It is the last field, and is left out if empty; see paramReasons.
+	reason lease.Reason
 }
 
 // header is the content of the first frame.
@@ -98,6 +101,9 @@ func appendFrame(buf []byte, f *frame) []byte {
 		e.int(f.head)
 		e.str(f.identity)
 		e.str(f.err)
+		if f.reason != "" {
+			e.str(string(f.reason))
+		}
 	case kindError:
 		e.str(f.err)
 	}
@@ -227,6 +233,9 @@ func decodeFrame(buf []byte) (*frame, error) {
 		}
 	case kindBeat:
 		f.head, f.identity, f.err = d.int(), d.str(maxText), d.str(maxText)
+		if len(d.b) > 0 {
+			f.reason = lease.Reason(d.str(maxText))
+		}
 	case kindError:
 		f.err = d.str(maxText)
 	default:

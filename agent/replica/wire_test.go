@@ -28,6 +28,7 @@ func samples() []*frame {
 		{kind: kindSurvivors, term: 7, compact: 90, after: 0, upTo: 90, survivors: []revlog.Survivor{}},
 		{kind: kindMark, term: 8, seq: 100, compacts: []revlog.CompactRow{{ID: 1, Revision: 90}}},
 		{kind: kindBeat, term: 8, head: 100, identity: "abc", err: ""},
+		{kind: kindBeat, term: 8, head: 100, err: "a link leads out", reason: "identity-link"},
 		{kind: kindError, term: 8, err: "the datastore is gone"},
 	}
 }

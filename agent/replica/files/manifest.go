@@ -164,12 +164,6 @@ func parseManifest(r io.Reader, roots []string) (*Manifest, error) {
 	return &m, nil
 }
 
-// The errors that the operator of a standby can correct.
-var (
-	ErrOutside    = errors.New("it is not below the identity in this host's configuration")
-	ErrIncomplete = errors.New("the identity on the master is incomplete")
-)
-
 func (e *Entry) check(roots []string) error {
 	bad := func(why string) error { return fmt.Errorf("identity entry %q: %s", e.Path, why) }
 	if strings.ContainsAny(e.Path+e.Target, "\x00\n") || len(e.Path) > 4096 || len(e.Target) > 4096 {
@@ -179,7 +173,7 @@ func (e *Entry) check(roots []string) error {
 		return bad("the path is not absolute and clean")
 	}
 	if rootOf(e.Path, roots) == "" {
-		return fmt.Errorf("identity entry %q: %w: %s", e.Path, ErrOutside, strings.Join(roots, ", "))
+		return fmt.Errorf("identity entry %q: %w: %s", e.Path, errOutside, strings.Join(roots, ", "))
 	}
 	if e.Mode&^0o777 != 0 {
 		return bad("invalid mode")
@@ -204,7 +198,7 @@ func (e *Entry) check(roots []string) error {
 			return bad("malformed link")
 		}
 		if to := linkTarget(e.Path, e.Target); rootOf(to, roots) == "" {
-			return bad(fmt.Sprintf("it is a link to %q, which is not part of the identity; add that to the configuration", to))
+			return fmt.Errorf("identity entry %q: it is a link to %q, which is %w; add that to the configuration", e.Path, to, errLinkOutside)
 		}
 	default:
 		return bad("unknown kind " + e.Kind)

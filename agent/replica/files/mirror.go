@@ -208,7 +208,7 @@ func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (
 	}
 	for _, root := range man.More {
 		if m.spec.Accept == nil || filepath.Clean(root) != root || !m.spec.Accept(root) {
-			return fmt.Errorf("the master's control plane reads %q, and %w", root, ErrOutside)
+			return fmt.Errorf("the master's control plane reads %q, and %w", root, errOutside)
 		}
 	}
 	if err := os.MkdirAll(filepath.Join(m.dir, "blobs"), 0o700); err != nil {
@@ -228,10 +228,10 @@ func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (
 	was := m.man
 	m.mu.Unlock()
 	if err := m.findDamage(was, man); err != nil && !m.imports && !offDamage {
-		return fmt.Errorf("%w: %w", ErrIncomplete, err)
+		return fmt.Errorf("%w: %w", errIncomplete, err)
 	}
 	if err := m.spec.checkComplete(was, man, m.read); err != nil {
-		return fmt.Errorf("%w: %w", ErrIncomplete, err)
+		return fmt.Errorf("%w: %w", errIncomplete, err)
 	}
 	man.keepVanished(was, m.spec.MayMiss, m.now())
 	return m.replace(man)

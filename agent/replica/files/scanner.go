@@ -271,7 +271,7 @@ func readEntry(e *Entry) ([]byte, error) {
 func (s *Scanner) ServeManifest(w http.ResponseWriter, _ *http.Request) {
 	m, err := s.Manifest()
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		respondListingFailed(w, err)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -284,7 +284,7 @@ func (s *Scanner) ServeFile(w http.ResponseWriter, r *http.Request) {
 	path, sum := r.URL.Query().Get("path"), r.URL.Query().Get("sha256")
 	m, err := s.Manifest()
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		respondListingFailed(w, err)
 		return
 	}
 	for _, e := range m.Entries {
