@@ -14,24 +14,11 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestGuest joins a board with a token for guests, and lets its configuration claim that it votes.
-// The guest sees the cluster. The other members refuse its orders, and note them in the audit.
-func TestGuest(t *testing.T) {
-	t.Parallel()
-	deb := debFile(t, version)
-	lab := hosts.NewLab(t, hosts.Options{})
-	hs, err := lab.AddHosts(t.Context(), "n1", "n2", "g3")
-	ok(t, err)
-	c := &cluster{t: t, lab: lab}
-	for _, h := range hs {
-		c.nodes = append(c.nodes, &node{h})
-	}
-	n1, n2, g3 := c.nodes[0], c.nodes[1], c.nodes[2]
-	ok(t, lab.Boot(within(t, 2*time.Minute)))
+// guestTest joins a host with a token for guests, and lets its configuration claim that it votes.
+// The guest sees the cluster of n1 and n2. These refuse its orders, and note them in the audit.
+func guestTest(t *testing.T, c *cluster) {
+	n1, n2, guest := c.nodes[0], c.nodes[1], c.nodes[2]
 	ctx := within(t, 5*time.Minute)
-	for _, n := range c.nodes {
-		ok(t, c.installDeb(ctx, n, deb))
-	}
 	typed := func(n *node, line string) string {
 		t.Helper()
 		out, err := n.typeLine(ctx, line)
@@ -39,23 +26,21 @@ func TestGuest(t *testing.T) {
 		t.Logf("%s\n%s", n.Name, out)
 		return out
 	}
-	typed(n1, "relevo init --cluster home")
-	typed(n2, "relevo join "+c.newToken(n1))
-	typed(g3, "relevo join "+c.newToken(n1, "--guest"))
-	_, err = g3.Script(ctx, "sed -i '/^voter:/d' /etc/relevo/relevo.yaml; echo 'voter: true' >> /etc/relevo/relevo.yaml; systemctl restart relevo")
+	typed(guest, "relevo join "+c.newToken(n1, "--guest"))
+	_, err := guest.Script(ctx, "sed -i '/^voter:/d' /etc/relevo/relevo.yaml; echo 'voter: true' >> /etc/relevo/relevo.yaml; systemctl restart relevo")
 	ok(t, err)
 	ok(t, hosts.Until(ctx, "n2 to see the guest", func(ctx context.Context) error {
 		var v api.Members
 		err := n2.ask(ctx, &v, "members")
-		if err == nil && !slices.ContainsFunc(v.Members, func(m api.Member) bool { return m.Node == "g3" && m.Role == api.RoleGuest && !m.Voter }) {
+		if err == nil && !slices.ContainsFunc(v.Members, func(m api.Member) bool { return m.Node == guest.Name && m.Role == api.RoleGuest && !m.Voter }) {
 			err = fmt.Errorf("it sees %+v", v.Members)
 		}
 		return err
 	}))
 
-	typed(g3, "relevo status; relevo members; relevo history")
+	typed(guest, "relevo status; relevo members; relevo history")
 	for _, order := range []string{"pause", "token create", "remove n2 --force", "rotate gossip-key", "access create eve --role admin"} {
-		out, err := g3.typeLine(ctx, "relevo "+order)
+		out, err := guest.typeLine(ctx, "relevo "+order)
 		if err == nil || !strings.Contains(strings.Join(strings.Fields(out), " "), "is a guest in this cluster") {
 			t.Errorf("relevo %s on a guest was not refused as a guest's: %v: %s", order, err, out)
 		}
@@ -67,8 +52,8 @@ func TestGuest(t *testing.T) {
 		}
 		return err
 	}))
-	if out, err := g3.Run(ctx, "ls", "/etc/relevo/pki"); err != nil || strings.Contains(out, "ca.key") {
+	if out, err := guest.Run(ctx, "ls", "/etc/relevo/pki"); err != nil || strings.Contains(out, "ca.key") {
 		t.Errorf("the guest has %q (%v), want no ca.key", out, err)
 	}
-	typed(g3, "relevo leave")
+	typed(guest, "relevo leave")
 }

@@ -265,4 +265,6 @@ func TestOnboard(t *testing.T) {
 			t.Errorf("with different machine-ids the status still says %q", got)
 		}
 	})
+
+	c.run("a guest", func(t *testing.T) { guestTest(t, c) })
 }
