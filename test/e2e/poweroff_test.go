@@ -5,7 +5,6 @@ package e2e
 import (
 	"context"
 	"errors"
-	"path"
 	"testing"
 	"time"
 
@@ -59,20 +58,4 @@ func (c *cluster) waitOff(t *testing.T) {
 		}
 		return nil
 	}))
-}
-
-// TestPoweroffStalledAPI begins the shutdown while the API server stands still. The volumes must be copied all the same.
-func TestPoweroffStalledAPI(t *testing.T) {
-	t.Parallel()
-	c := newWikiCluster(t)
-	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
-	c.waitWiki(t, "")
-	n4.types(t, "volume protect wiki -y --copy-on n3", 0)
-	n2.writeWiki(t, wikiData, "last")
-	const server = " --exact 'kube-apiserver|k3s-server'"
-	n1.must(t, "pkill -STOP"+server+"; systemd-run --on-active=6 --timer-property=AccuracySec=1ms pkill -CONT"+server)
-	n4.types(t, "poweroff --all --yes", 0, "copied wiki")
-	c.waitOff(t)
-	ok(t, n3.PowerOn(stepContext(t)))
-	n3.waitPrints(t, "cat "+path.Dir(wikiData)+"/copies/*/data/pages-wiki-0/text", "last")
 }

@@ -121,6 +121,9 @@ func (w *walkLab) recoverAlone(t *testing.T) {
 	for _, n := range w.nodes {
 		n.shortenShutdown(t)
 	}
+	// The shutdown begins while the API server stands still. The volumes must be copied all the same.
+	const server = " --exact 'kube-apiserver|k3s-server'"
+	w.master.must(t, "pkill -STOP"+server+"; systemd-run --on-active=6 --timer-property=AccuracySec=1ms pkill -CONT"+server)
 	w.console.types(t, "poweroff --all --yes", 0, "copied notes, wiki", "compare the replica equal")
 	w.waitOff(t)
 	ok(t, w.standby.PowerOn(stepContext(t)))
