@@ -94,10 +94,9 @@ func bugreportTests(t *testing.T, c *cluster) {
 	})
 }
 
-// TestBugreportOnHungMaster: systemd hangs with the master's disk, and doctor's findings until then must be kept.
-func TestBugreportOnHungMaster(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, onCards(options{small: true}))
+// bugreportOnHungMaster checks that a report keeps doctor's findings when systemd hangs with the master's disk.
+// It needs hosts with cards.
+func bugreportOnHungMaster(t *testing.T, c *cluster) {
 	master := c.waitHealed()
 	ok(t, master.HangCard())
 	defer func() { ok(t, master.ThawCard()) }()

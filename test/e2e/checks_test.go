@@ -14,13 +14,22 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestDiskFullRun: a standby with a full /run takes over, or is not ready and says why. The master has an
-// unused, empty certificate.
-func TestDiskFullRun(t *testing.T) {
+// TestStandbyFaults has the faults with which the only standby stays a member.
+func TestStandbyFaults(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, options{small: true})
+	c.run("MTU", func(t *testing.T) { mtuTest(t, c) })
+	if !t.Failed() {
+		c.run("FullRun", func(t *testing.T) { fullRunTest(t, c) }) // last, because it leaves the master off
+	}
+}
+
+// fullRunTest checks that a standby with a full /run takes over, or is not ready and says why. The master has an
+// unused, empty certificate.
+func fullRunTest(t *testing.T, c *cluster) {
 	master := c.waitHealed()
-	standby := c.node("n2")
+	standby := c.besides(master)
+	term := c.termsAfter(0)[0].Term
 	master.must(t, "touch /etc/kubernetes/pki/old.crt")
 	standby.waitPrints(t, "ls /run/relevo", "lease.spare")
 	waitUnready := func(why string) {
@@ -47,7 +56,7 @@ func TestDiskFullRun(t *testing.T) {
 	c.waitHealed()
 	ws := c.startSlowWriters(standby, "full", 50*time.Millisecond)
 	c.powerOff(master)
-	c.waitMaster(3*time.Minute, standby.Name, 2)
+	c.waitMaster(3*time.Minute, standby.Name, term+1)
 	ws[0].waitFor(t, 10, time.Minute)
 	if missing := ws.check(c, c.outsider()); len(missing) > 0 {
 		t.Errorf("the failover lost %s", describeWrites(missing))

@@ -14,10 +14,8 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestMTU: the path to a standby loses packets of more than 1400 bytes.
-func TestMTU(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, options{small: true})
+// mtuTest has the path to the standby n2 lose packets of more than 1400 bytes. Status and doctor have to name the cause.
+func mtuTest(t *testing.T, c *cluster) {
 	n1, n2, n3 := c.node("n1"), c.node("n2"), c.node("n3")
 	doctorSays := func(n *node, result, what string) {
 		t.Helper()

@@ -12,6 +12,7 @@ import (
 )
 
 // TestDiskOrFirewallOfVoter has the faults with which a voter seems well until it is needed.
+// In the end its cluster serves for a bug report on a hung disk.
 func TestDiskOrFirewallOfVoter(t *testing.T) {
 	o := onCards(options{small: true})
 	s := share(t, o)
@@ -28,6 +29,7 @@ func TestDiskOrFirewallOfVoter(t *testing.T) {
 			t.Log(r.summary())
 		})
 	}
+	s.run("Bugreport", bugreportOnHungMaster)
 }
 
 // dropNewConnections gives a host the default rules of ufw, and waits until all members name it.
