@@ -140,11 +140,11 @@ labs_skip = $(if $(SLOW)$(chosen),,$(call either,^Test($(call either,$(call list
 # labs_partial matches the tests of which only a part runs. That does not count as a pass.
 labs_partial = $(if $(findstring /,$(RUN))$(FAULT)$(EVENTS)$(KINDS),.,$(if $(labs_skip),$(call either,$(foreach p,$(SLOW_PARTS),$(firstword $(subst /, ,$(p)))))))
 # These subtests are slow, in tests that are not.
-SLOW_PARTS = ^TestOutages$$/^(OldImage|ByHand|Foreign|Faults)$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
+SLOW_PARTS = ^TestOutages$$/^(OldImage|ByHand|Foreign)$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestFence$$/^(the_cable_is_pulled._and|the_agent_has_no_file|the_agent_is_stopped) \
 	^TestAutoFailover$$/^(its_host_is_shut_down|relevo_reboots_its_host|the_switch_is_off|relevo_is_removed)$$ ^TestLAN$$/^a_partition$$ \
-	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
+	^TestKubeadm$$/^(switchover|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
 labs: FORMAT = testname
 labs:
 	$(as_root)

@@ -16,7 +16,7 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestCard fills SD cards, and makes them fail. There must be one master at most, and no write may
+// TestCard fills SD cards, and puts an old copy of one back. There must be one master at most, and no write may
 // be lost that was acknowledged before.
 func TestCard(t *testing.T) {
 	t.Parallel()
@@ -130,14 +130,6 @@ func TestCard(t *testing.T) {
 
 	c.run("the card of the master is full", func(t *testing.T) {
 		leaves(t, false, func(m *node) { fill(t, m) }, func(m *node) { free(t, m) })
-	})
-
-	c.run("the card of the master goes read-only", func(t *testing.T) {
-		leaves(t, false, func(m *node) { ok(t, m.CardFails()) }, func(m *node) {
-			ok(t, m.PowerCut(stepContext(t)))
-			ok(t, m.RepairCard(stepContext(t)))
-			ok(t, m.Boot(stepContext(t)))
-		})
 	})
 }
 

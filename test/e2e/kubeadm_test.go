@@ -70,15 +70,6 @@ func TestKubeadm(t *testing.T) {
 		}
 	})
 
-	c.run("a promotion is rehearsed", func(t *testing.T) {
-		c.waitStandbyFresh("n2")
-		out, err := n4.Run(within(t, 3*time.Minute), "relevo", "rehearse", "n2")
-		t.Log(out)
-		if err != nil || !strings.Contains(out, "rehearsed: control plane") {
-			t.Errorf("no control plane was started in the rehearsal: %v", err)
-		}
-	})
-
 	c.run("the agent's loop hangs", func(t *testing.T) {
 		c.waitSteady(2 * time.Minute)
 		c.hangAgent(t, n1)

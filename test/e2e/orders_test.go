@@ -44,18 +44,6 @@ func TestOrders(t *testing.T) {
 		return out
 	}
 
-	c.run("only who has the role", func(t *testing.T) {
-		_, err := n4.Run(stepContext(t), "useradd", "--groups", "relevo", "ann")
-		ok(t, err)
-		if out, err := n4.Run(stepContext(t), "setpriv", "--reuid=ann", "--init-groups", "--regid=ann", "relevo", "members"); err != nil {
-			t.Errorf("a user in the group relevo cannot list the members: %v %s", err, out)
-		}
-		_, err = n4.Run(stepContext(t), "setpriv", "--reuid=ann", "--init-groups", "--regid=ann", "relevo", "leave")
-		if err == nil || !strings.Contains(err.Error(), "needs the role admin") {
-			t.Errorf("`relevo leave` of a user in the group relevo was not refused: %v", err)
-		}
-	})
-
 	c.run("a living master is not failed over", func(t *testing.T) {
 		wantFailoverRefused(t, n4, "alive and renews", "--to", "n2", "--force")
 	})

@@ -20,8 +20,8 @@ func faultSeed() uint64 {
 	return uint64(time.Now().Unix())
 }
 
-// TestSingleFaults causes NEMESIS=N random faults on fast hosts, or each fault once in a random order. SEED=S repeats a run, and FAULT=
-// limits it to the faults with a text in their name.
+// TestSingleFaults causes NEMESIS=N random faults on fast hosts. With SLOW=1 it causes each fault once, in a random order.
+// SEED=S repeats a run, and FAULT= limits it to the faults with a text in their name.
 func TestSingleFaults(t *testing.T) {
 	t.Parallel()
 	seed := faultSeed()

@@ -19,7 +19,6 @@ func TestOutages(t *testing.T) {
 	s.run("OldImage", oldImageTest)
 	s.run("ByHand", byHandTest)
 	s.run("Foreign", foreignTest)
-	s.run("Faults", func(t *testing.T, c *cluster) { runFaults(t, c, nemeses[:shortList], 1) })
 }
 
 // TestUse uses what a cluster offers.

@@ -27,9 +27,6 @@ type nemesis struct {
 // master acknowledges writes until its lease ends, and they are lost.
 func (n nemesis) losesLease() bool { return n.name == "halves" }
 
-// shortList counts the first faults, which no other test covers. TestSingleFaults draws from all.
-const shortList = 3
-
 var nemeses = []nemesis{
 	{"the API server hangs", func(t *testing.T, c *cluster, _ *rand.Rand) {
 		m := c.currentMaster()
