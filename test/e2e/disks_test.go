@@ -19,7 +19,8 @@ import (
 )
 
 // TestDisks plays each of diskRows on the KINDS= of control plane, NEMESIS=N times. SEED=S repeats the order and the
-// moments of a run, and FAULT= is a regular expression for the names of the rows.
+// moments of a run, and FAULT= is a regular expression for the names of the rows. The voter runs no control plane, so
+// only the first kind gets its rows.
 func TestDisks(t *testing.T) {
 	t.Parallel()
 	wanted, err := regexp.Compile(os.Getenv("FAULT"))
@@ -30,14 +31,16 @@ func TestDisks(t *testing.T) {
 	}
 	seed := faultSeed()
 	reportNemesis(t, "SEED=%d", seed)
-	for _, kind := range chosenKinds() {
+	kinds := chosenKinds()
+	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			o := optionsOfKind(t, kind)
 			o.small = true
 			s := share(t, onCards(o))
 			var stored listing // by the rounds so far on this cluster
 			for _, i := range rand.New(rand.NewPCG(seed, 0)).Perm(len(rows)) {
-				if !wanted.MatchString(rows[i].name) {
+				repeated := kind != kinds[0] && strings.HasSuffix(rows[i].name, " on "+onVoter)
+				if repeated || !wanted.MatchString(rows[i].name) {
 					continue
 				}
 				begin := time.Now()

@@ -13,6 +13,7 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -235,7 +236,11 @@ const roundsOfCluster = 50
 // TestNoLoss holds the promise of the synchronous copy for each kind of control plane.
 func TestNoLoss(t *testing.T) {
 	t.Parallel()
-	for name, o := range map[string]options{"units": {}, "etcd": {etcd: true}, "k3s": {k3s: k3sVersion}, "kubeadm": {kubeadm: true}} {
+	kinds := map[string]options{"etcd": {etcd: true}, "k3s": {k3s: k3sVersion}, "kubeadm": {kubeadm: true}}
+	if os.Getenv("NEMESIS") != "" { // Otherwise TestOutages/Synchronous plays the same rounds.
+		kinds["units"] = options{}
+	}
+	for name, o := range kinds {
 		o.extra = "max_failovers: 100\n"
 		for left := rounds(4); left > 0; left -= roundsOfCluster {
 			t.Run(name, func(t *testing.T) {
