@@ -15,6 +15,12 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
+// leftByPurge prints what a purge should have removed. /var/lib/relevo may stay only for what was set aside there.
+const leftByPurge = `find /etc /var/lib /run /usr -name '*relevo*' ! -path '/var/lib/dpkg/*' ! -path '/etc/kubernetes/*' \
+	! -path /var/lib/relevo ! -name '*.relevo-aside-*' 2>/dev/null
+[ ! -e /var/lib/relevo ] || find /var/lib/relevo \( -name '*.relevo-aside-*' -o -name identity-aside \) -prune -o \( ! -type d -o -empty \) -print
+systemctl list-units --all --plain --no-legend 'relevo*'`
+
 // TestManualUnits types the manual's procedures on boards with units of their own, behind the
 // manual's firewall: an upgrade, another virtual IP, other addresses, a dead master, and the end of
 // relevo.
@@ -112,7 +118,7 @@ func TestManualUnits(t *testing.T) {
 		c.checkUndisturbed(t, master, before)
 		c.waitAPI(n4, vips[1])
 		for _, n := range c.nodes {
-			left, err := n.Script(stepContext(t), `find /etc /var/lib /run /usr -name '*relevo*' ! -path '/var/lib/dpkg/*' ! -path '/etc/kubernetes/*' ! -name '*.relevo-aside-*' 2>/dev/null; systemctl list-units --all --plain --no-legend 'relevo*'`)
+			left, err := n.Script(stepContext(t), leftByPurge)
 			if err != nil || left != "" {
 				t.Errorf("%s still has %s (%v)", n.Name, left, err)
 			}
