@@ -210,7 +210,7 @@ func (f *fileReader) list(path string) []string {
 }
 
 // cutLine splits off the first line, without its newline. The line is nil only if text is empty. An iterator would
-// allocate wherever it is not inlined, as in the program for ARMv6.
+// allocate wherever it is not inlined.
 func cutLine(text []byte) (line, rest []byte) {
 	if len(text) == 0 {
 		return nil, nil

@@ -156,7 +156,7 @@ var guestCallsTold = map[string]bool{
 
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, activity.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
-	mastership.PathConfirmers: false, synchronous.PathConfirm: false, synchronous.PathStore: false, reconnect.Path: false, pods.PathWitness: false, absence.Path: false, absence.PathStopping: false, pods.PathLosses: false,
+	mastership.PathConfirmers: false, synchronous.PathConfirm: false, synchronous.PathStore: false, reconnect.Path: false, pods.PathWitness: false, absence.Path: false, pods.PathLosses: false,
 	readiness.PathPosition: false, losses.PathAcknowledge: false,
 	status.PathPods: false, workloads.PathList: false, workloads.PathSummary: false, workloads.PathMoves: false,
 	notify.PathSync: false, notify.PathRelay: false, notify.PathHook: false,
@@ -273,27 +273,6 @@ func TestUnheardGuest(t *testing.T) {
 			t.Error("m4 has heard that a5 is a guest: this proves nothing")
 		}
 	})
-}
-
-// TestFirstGuest: the first guest is let in only when every voter has told that its relevo knows what a
-// guest is.
-func TestFirstGuest(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
-		guests := api.Order{Verb: api.VerbTokenCreate, Token: &api.TokenSpec{Guest: true}}
-		w.Host("n2").Crash()
-		w.Missed("n2")
-		for _, h := range []string{"n1", "m4"} {
-			if _, err := w.Host(h).Order(guests); err == nil || !strings.Contains(err.Error(), "the first guest waits for n2") {
-				t.Errorf("a token for guests while a voter is away, made on %s: %v", h, err)
-			}
-		}
-		w.Host("n2").Boot()
-		w.Token("m4", api.TokenSpec{Guest: true})
-	})
-	old := map[string]cluster.MemberState{"n1": {Guests: true}, "n2": {}}
-	if err := ops.CheckGuestSupport([]quorum.Enrolled{{Node: "n1"}, {Node: "n2"}}, old); err == nil || !strings.Contains(err.Error(), "n2 has a relevo that does not know guests") {
-		t.Errorf("an older voter: %v", err)
-	}
 }
 
 // runFalseMaster runs a program on a guest that claims to be the master and the arbiter.

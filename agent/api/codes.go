@@ -153,6 +153,7 @@ const (
 	CodeRemoved             Code = "removed"
 	CodeLeft                Code = "left"
 	CodeAwaited             Code = "awaited"
+	CodeReleaseTooOld       Code = "release-too-old"
 	CodeVoteSuspended       Code = "vote-suspended"
 	CodeNameTwice           Code = "name-twice"
 	CodeConfig              Code = "config"

@@ -2,8 +2,6 @@ package api
 
 import (
 	"errors"
-
-	"relevo.dev/relevo/agent/legacy"
 )
 
 // APIFault tells why the API of a master is not known to work. It is zero if the API works, or was not asked yet.
@@ -22,20 +20,6 @@ const (
 	APIStopped   APIFaultCode = "stopped"   // an operator has stopped a unit
 )
 
-// OrLegacy returns the fault, or derives it from the sentence why if an older release has sent none.
-func (f APIFault) OrLegacy(why string) APIFault {
-	if f.Code != "" || why == "" || why == "ok" {
-		return f
-	}
-	if unit, stopped := legacy.StoppedUnit(why); stopped {
-		return APIFault{Code: APIStopped, Unit: unit}
-	}
-	if legacy.APIUnchecked(why) {
-		return APIFault{Code: APIUnchecked}
-	}
-	return APIFault{Code: APIFailing}
-}
-
 // Describe returns the end of a sentence about the API.
 func (f APIFault) Describe(why string) string {
 	if f.Code == APIUnchecked {
@@ -53,7 +37,7 @@ type Failure struct {
 // codedError is a [Failure] as an error, on either side of the socket.
 type codedError struct {
 	message string
-	code    FailureCode // "" = from an older release
+	code    FailureCode
 }
 
 func (e codedError) Error() string { return e.message }
@@ -71,15 +55,8 @@ const (
 // FailureOf returns the kind of an error.
 func FailureOf(err error) FailureCode {
 	var e codedError
-	switch {
-	case !errors.As(err, &e):
-		return FailureOther
-	case e.code != "":
+	if errors.As(err, &e) && e.code != "" {
 		return e.code
-	case legacy.Unsupported(e.message):
-		return FailureUnsupported
-	case legacy.LoginOver(e.message):
-		return FailureLoginOver
 	}
 	return FailureOther
 }

@@ -134,14 +134,15 @@ type Explanation struct {
 	Change  *Change `json:"change"`  // of Term
 	Arbiter string  `json:"arbiter"` // its view follows; "" = no arbiter is known
 	// What the arbiter would do if the holder were lost now:
-	Possible bool     `json:"possible"`
-	To       string   `json:"to,omitempty"`
-	Over     bool     `json:"over"`                             // the term may be given to another host
-	Wait     float64  `json:"wait_seconds,omitempty"`           // until then, if no renewal comes
-	Why      []string `json:"why,omitempty"`                    // why nothing would happen
-	Notes    []string `json:"notes,omitempty"`                  // the evidence, one line for each candidate
-	Failed   []string `json:"members_without_answer,omitempty"` // with the reason
-	Views    []View   `json:"views"`                            // by name
+	Possible   bool     `json:"possible"`
+	To         string   `json:"to,omitempty"`
+	Over       bool     `json:"over"`                             // the term may be given to another host
+	Wait       float64  `json:"wait_seconds,omitempty"`           // until then, if no renewal comes
+	Why        []string `json:"why,omitempty"`                    // why nothing would happen
+	ClusterWhy []string `json:"why_cluster,omitempty"`            // those reasons that concern no single candidate
+	Notes      []string `json:"notes,omitempty"`                  // the evidence, one line for each candidate
+	Failed     []string `json:"members_without_answer,omitempty"` // with the reason
+	Views      []View   `json:"views"`                            // by name
 	// Holder tells what is known about the holder: its renewals, its state in gossip, and who
 	// reaches its API through the network.
 	Holder []string `json:"holder,omitempty"`

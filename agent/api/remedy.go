@@ -48,7 +48,8 @@ type Remedies string
 // NoRemedyNeeded is what an [App] has while relevo brings it back, or finds out whether it can.
 const NoRemedyNeeded Remedies = "wait"
 
-// lostSuffices reports whether `relevo lost` is advised, and alone starts an application that waits. An older master names no remedies.
+// lostSuffices reports whether `relevo lost` is advised, and alone starts an application that waits.
+// It is the default while no remedy is named.
 func (r Remedies) lostSuffices() bool {
 	return r == "" || slices.Contains(strings.Fields(string(r)), string(RemedyDeclareLost))
 }

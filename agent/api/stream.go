@@ -29,7 +29,7 @@ const (
 )
 
 // ErrNoStreams means that an agent does not know a stream.
-var ErrNoStreams = errors.New("its relevo is too old for this: upgrade it")
+var ErrNoStreams = errors.New("its relevo does not know this call: upgrade it")
 
 // Streamed returns the body of an answer that server.Stream or server.Refuse gave. An error of the other side is that of its
 // last Read.

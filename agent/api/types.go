@@ -207,7 +207,7 @@ type Problem struct {
 	What     string   `json:"what"`          // one sentence
 	Why      string   `json:"why,omitempty"` // the evidence
 	Do       string   `json:"do,omitempty"`  // advice
-	// Code and Values say the same to a program, such as the page. An older agent gives none.
+	// Code and Values say the same to a program, such as the page.
 	Code   Code   `json:"code,omitempty"`
 	Case   Case   `json:"case,omitempty"`
 	Values Values `json:"values,omitzero"`

@@ -42,26 +42,15 @@ func (a Absence) tag() string {
 	return tag
 }
 
-// GossipedAbsence returns the absence that a member's tags announce. Older releases announce it in TagNotify and
-// TagRestarts instead of TagAbsence.
+// GossipedAbsence returns the absence that a member's tags announce.
 func GossipedAbsence(tags map[string]string) Absence {
-	if tag := tags[TagAbsence]; tag != "" {
-		deadline, begun := strings.CutSuffix(tag[1:], begunMark)
-		return Absence{Reason: AbsenceReason(tag[:1]), Until: parseUnixTime(deadline), Begun: begun}
+	tag := tags[TagAbsence]
+	if tag == "" {
+		return Absence{}
 	}
-	var absence Absence
-	if flags, _, _ := strings.Cut(tags[TagNotify], "."); strings.Contains(flags, NotifyFlagStopping) {
-		absence.Reason = AgentRestarts // the flag gives no reason, so assume the shortest absence
-		absence.Begun = true
-	}
-	if deadline := tags[TagRestarts]; deadline != "" {
-		absence.Reason = HostReboots
-		absence.Until = parseUnixTime(deadline)
-	}
-	return absence
+	deadline, begun := strings.CutSuffix(tag[1:], begunMark)
+	return Absence{Reason: AbsenceReason(tag[:1]), Until: time.Unix(int64(TagNumber(deadline)), 0), Begun: begun}
 }
-
-func parseUnixTime(seconds string) time.Time { return time.Unix(int64(TagNumber(seconds)), 0) }
 
 // absences holds this host's absence, and the absences that other members have reported by a direct call.
 type absences struct {
@@ -107,12 +96,7 @@ func (d *Directory) changeAbsence(change func(*Absence)) {
 	defer d.absences.mu.Unlock()
 	absence := &d.absences.local
 	change(absence)
-	rebootDeadline := "" // for older releases
-	if absence.Reason == HostReboots {
-		rebootDeadline = strconv.FormatInt(absence.Until.Unix(), 10)
-	}
 	d.SetTag(TagAbsence, absence.tag())
-	d.SetTag(TagRestarts, rebootDeadline)
 }
 
 // OwnAbsence returns the absence that this host has announced.
@@ -139,20 +123,12 @@ func (d *Directory) AbsenceOf(m gossip.Member) Absence {
 	d.absences.mu.Lock()
 	reported, ok := d.absences.reported[m.Node]
 	d.absences.mu.Unlock()
-	gossiped := GossipedAbsence(m.Tags)
+	// A guest's TagProcess is not passed on. Its next agent cannot be recognised, so the deadline ends what it has reported.
 	process := m.Tags[TagProcess]
-	if !ok || reported.process != process { // no call from the member's current agent
-		return gossiped
-	}
-	if gossiped.Reason == HostReboots { // an older release gives no reason in its call, so keep the gossiped one
-		gossiped.Begun = true
-		return gossiped
-	}
-	// Without TagProcess a new agent cannot be recognised, so only the deadline ends a reported absence.
-	if process != "" || d.Now().Before(reported.Until) {
+	if ok && reported.process == process && (process != "" || d.Now().Before(reported.Until)) {
 		return reported.Absence
 	}
-	return gossiped
+	return GossipedAbsence(m.Tags)
 }
 
 // ExcusedAbsence returns a member's planned absence. It returns the zero value if there is none, or the member is overdue.

@@ -11,13 +11,10 @@ func TestGossipedAbsence(t *testing.T) {
 		tags map[string]string
 		want Absence
 	}{
-		"none":                    {map[string]string{TagNotify: "uh.x.x"}, Absence{}},
-		"planned":                 {map[string]string{TagAbsence: Absence{HostReboots, due, false}.tag()}, Absence{HostReboots, due, false}},
-		"begun":                   {map[string]string{TagAbsence: Absence{AgentStops, due, true}.tag(), TagNotify: "ux.."}, Absence{AgentStops, due, true}},
-		"damaged":                 {map[string]string{TagAbsence: "s-"}, Absence{AgentStops, time.Unix(0, 0), false}},
-		"an older agent stops":    {map[string]string{TagNotify: "ux.."}, Absence{Reason: AgentRestarts, Begun: true}},
-		"an older host will boot": {map[string]string{TagRestarts: "4102444800"}, Absence{HostReboots, due, false}},
-		"an older host boots":     {map[string]string{TagRestarts: "4102444800", TagNotify: "ux.."}, Absence{HostReboots, due, true}},
+		"none":    {map[string]string{TagNotify: "uh.x.x"}, Absence{}},
+		"planned": {map[string]string{TagAbsence: Absence{HostReboots, due, false}.tag()}, Absence{HostReboots, due, false}},
+		"begun":   {map[string]string{TagAbsence: Absence{AgentStops, due, true}.tag(), TagNotify: "ux.."}, Absence{AgentStops, due, true}},
+		"damaged": {map[string]string{TagAbsence: "s-"}, Absence{AgentStops, time.Unix(0, 0), false}},
 	} {
 		if got := GossipedAbsence(c.tags); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)

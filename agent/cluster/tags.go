@@ -16,7 +16,7 @@ const (
 	TagPeerPort      = "p"
 	TagCandidate     = "c"
 	TagVoter         = "w" // it is allowed to vote, see WantsVote
-	TagHasVote       = "o" // it has a vote now; an older release does not set it
+	TagHasVote       = "o" // it has a vote now
 	TagRenews        = "n" // its vote is suspended, and it wants a new one after the removal
 	TagVolatileState = "f" // Directory.VolatileState: it must not be a server of raft
 	TagRole          = "r"
@@ -29,18 +29,15 @@ const (
 	TagCloudy        = "y"  // address:port of this host in Cloudy's ring
 	TagReplicaAge    = "l"  // api.CopyAge of a standby
 	TagTrust         = "k"  // Roster.Version
-	TagConfirms      = "q"  // ConfirmsOn or ConfirmsOff; an older release has none
-	TagBorrows       = "u"  // its release supports that a standby borrows the virtual IP
-	TagRestarts      = "b"  // the deadline of HostReboots, for older releases
+	TagConfirms      = "q"  // ConfirmsOn or ConfirmsOff
+	TagBorrows       = "u"  // Release 8 reads this, and borrows the virtual IP only beside members that set it.
+	TagRelease       = "z"  // see Release
 	TagAbsence       = "g"  // its planned Absence
 	TagProcess       = "i"  // differs with each start of the agent
 	TagDomains       = "d"  // digests of its peerings, and of its lists from other domains
 
 	TagDiskFailed = "e" // see DiskFailed
 )
-
-// NotifyFlagStopping is the flag in TagNotify that means Absence.Begun. Older releases know only this flag.
-const NotifyFlagStopping = "x"
 
 // Values of TagConfirms: whether candidate.replica.synchronous is set.
 const (
@@ -91,6 +88,8 @@ func (d *Directory) Tags() map[string]string {
 func (d *Directory) buildTags() map[string]string {
 	tags := map[string]string{
 		TagVersion:  d.Version,
+		TagRelease:  strconv.Itoa(Release),
+		TagBorrows:  "1",
 		TagPeerPort: strconv.Itoa(d.Config.Peer.Port),
 		TagRole:     string(d.Role()),
 		TagMachine:  d.MachineTag(),
@@ -136,7 +135,7 @@ func (d *Directory) buildTags() map[string]string {
 func (d *Directory) MachineTag() string { return strconv.FormatUint(d.Machine, 16) }
 
 // guestTags lists what a guest may say of itself.
-var guestTags = []string{TagVersion, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust, TagNotify, TagAbsence}
+var guestTags = []string{TagVersion, TagRelease, TagBorrows, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust, TagNotify, TagAbsence}
 
 // TrimTags reduces a guest's tags to guestTags and the role of a guest. It returns the tags of other members unchanged.
 func (d *Directory) TrimTags(node string, tags map[string]string) map[string]string {

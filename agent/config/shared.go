@@ -46,7 +46,7 @@ func (c *Candidate) Shared() string {
 	w.raw(2, "api", "")
 	for _, k := range []struct{ key, value string }{{"url", cp.API.URL}, {"ca_file", cp.API.CAFile}, {"token_file", cp.API.TokenFile},
 		{"client_cert_file", cp.API.ClientCertFile}, {"client_key_file", cp.API.ClientKeyFile}} {
-		if k.value != "" && (k.value != kubeadmAdmin || cp.Kind != KindKubeadm) { // an older release cannot read that file
+		if k.value != "" && (k.value != kubeadmAdmin || cp.Kind != KindKubeadm) { // kubeadm's admin file is the default
 			w.str(3, k.key, k.value)
 		}
 	}

@@ -85,8 +85,9 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 		v.Why = "it was not in sync when the master was last seen"
 	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.tm.Blackout() && !a.holderAwaitsStorer(now):
 		v.Reason = ReasonAwaitsNewer
-		v.Why = fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s",
-			max(time.Second, (a.termSince+a.tm.Blackout()-now).Round(time.Second)), a.fact.Holder)
+		v.Countdown = max(time.Second, (a.termSince + a.tm.Blackout() - now).Round(time.Second))
+		// Release 8 reads the time in this sentence.
+		v.Why = fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s", v.Countdown, a.fact.Holder)
 	}
 	return v
 }
@@ -152,7 +153,7 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 			continue
 		}
 		lag, _ := a.lag(r)
-		note := fmt.Sprintf("%s: ready, revision %d, lag %v", r.Node, r.servedRevision(), lag.Round(time.Millisecond))
+		note := fmt.Sprintf("%s lag %v", ReadyNotePrefix(r.Node, r.servedRevision()), lag.Round(time.Millisecond))
 		if v.Reason != "" {
 			note = fmt.Sprintf("%s: revision %d; %s; forced all the same", r.Node, r.servedRevision(), v.Text())
 		}

@@ -126,11 +126,6 @@ func (a *Arbiter) awaitedConfirmer(now Time) string {
 	return ""
 }
 
-// LosslessNote is among the notes of a term whose holder is known to have every acknowledged write.
-func LosslessNote(holder string) string {
-	return "no acknowledged write is lost, since " + holder + " has each"
-}
-
 // judgeLoss tells whether the successor has all acknowledged writes, and holds back one that has not while
 // another may come (S8).
 func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
@@ -163,11 +158,11 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	case j.Lasting:
 		j.Notes = append(j.Notes, LastingNote(j.To))
 	case behind && a.hasLasting(r):
-		j.Notes = append(j.Notes, "the last writes may be lost, since "+j.To+" is promoted by force")
+		j.Notes = append(j.Notes, PossibleLossPart+j.To+" is promoted by force")
 	case len(names) > 0 && !a.hasAll(r):
-		j.Notes = append(j.Notes, "the last writes may be lost, since "+strings.Join(names, " and ")+" confirmed them and cannot bring them")
+		j.Notes = append(j.Notes, PossibleLossPart+strings.Join(names, " and ")+" confirmed them and cannot bring them")
 	default:
-		j.Notes = append(j.Notes, "the last writes may be lost, since no standby confirms them")
+		j.Notes = append(j.Notes, PossibleLossPart+"no standby confirms them")
 	}
 }
 

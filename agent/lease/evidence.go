@@ -140,12 +140,12 @@ func (a *Arbiter) holderEvidence(now Time) []string {
 	case a.lastAck == 0:
 		out = append(out, fmt.Sprintf("%s: no renewal since this arbiter began to wait, %v ago", h, (now-a.termSince).Round(10*time.Millisecond)))
 	case a.trouble != "":
-		out = append(out, fmt.Sprintf("%s: renewed %v ago; for %v it has said of itself: %s", h, (now-a.lastAck).Round(10*time.Millisecond), (now-a.troubleSince).Round(time.Second), a.trouble))
+		out = append(out, fmt.Sprintf("%s; for %v it has said of itself: %s", RenewedNote(h, now-a.lastAck), (now-a.troubleSince).Round(time.Second), a.trouble))
 	default:
-		out = append(out, fmt.Sprintf("%s: renewed %v ago", h, (now-a.lastAck).Round(10*time.Millisecond)))
+		out = append(out, RenewedNote(h, now-a.lastAck))
 	}
 	if a.stalledFor > 0 && a.lastServingAck >= a.termSince {
-		out = append(out, fmt.Sprintf("%s: could last write %v ago", h, (now-a.lastServingAck+a.stalledFor).Round(time.Second)))
+		out = append(out, LastWriteNote(h, now-a.lastServingAck+a.stalledFor))
 	}
 	if d := a.extraWait(); a.restartsAt != 0 && d > 0 {
 		out = append(out, fmt.Sprintf("%s: its agent restarts, so it is waited for %v longer", h, d))

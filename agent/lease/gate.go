@@ -124,11 +124,6 @@ func (g *Gate) Step(now Time, ev Event) []Action {
 		}
 	case Recorded:
 		g.onRecorded(now, e)
-	case NotKept:
-		g.forget()
-		g.owned = true
-		g.unsure = false
-		g.rest.begin(now, restLongest)
 	}
 	return g.decide(now)
 }

@@ -47,8 +47,6 @@ type (
 	Broken struct{ N uint64 }
 	// Recorded reports the ID of the set that an arbiter has committed for Term.
 	Recorded struct{ Term, ID uint64 }
-	// NotKept reports that the arbiter has an older release, which knows no confirmers.
-	NotKept struct{}
 )
 
 func (Duty) event()      {}
@@ -59,7 +57,6 @@ func (IsShut) event()    {}
 func (Held) event()      {}
 func (Broken) event()    {}
 func (Recorded) event()  {}
-func (NotKept) event()   {}
 
 // The actions of a Gate.
 type (

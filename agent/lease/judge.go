@@ -3,7 +3,6 @@ package lease
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -24,7 +23,7 @@ type Judgement struct {
 	Blockers  Blockers  // the same with codes
 	Verdicts  []Verdict // of the candidates
 	Evidence  []string  // about the holder, a line each
-	Notes     []string  // about the candidates, a line each
+	Notes     []string  // one line for each verdict, and then one on the loss
 	WaitUntil Time      // when the wait of S3 ends
 	FenceAt   Time      // when the fence device is asked; 0 = it is not
 }
@@ -73,7 +72,7 @@ func (a *Arbiter) judgeTermEnd(now Time, j *Judgement) {
 	switch {
 	case a.fact.Released:
 		j.Over = true
-		j.Reason = a.fact.Holder + " gave the term back"
+		j.Reason = a.fact.Holder + ReleasedPart
 		j.Automatic = a.release.automatic
 		if a.release.why != "" {
 			j.Reason += ": " + a.release.why
@@ -181,16 +180,6 @@ func (a *Arbiter) judgeFirst(now Time, j *Judgement) {
 	if a.fact.Pause != Running {
 		j.Due = false
 	}
-}
-
-// NoteOf returns the note about a node among those of a [Propose], to show it; "" = there is none.
-func NoteOf(notes []string, node string) string {
-	for _, n := range notes {
-		if strings.HasPrefix(n, node+": ") {
-			return n
-		}
-	}
-	return ""
 }
 
 // CountVoters returns a number of voters in words for people: "1 voter", "3 voters".

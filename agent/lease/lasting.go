@@ -35,11 +35,6 @@ const (
 	FirstStandbyWithin = 3 * time.Second
 )
 
-// LastingNote is among the notes of a term whose holder is known to have every lasting write, but not the others.
-func LastingNote(holder string) string {
-	return "no acknowledged write is lost but Leases and Events, since " + holder + " has each"
-}
-
 // hasLasting reports whether a host is known to have the lasting writes of the last master that served.
 func (a *Arbiter) hasLasting(r report) bool {
 	set := a.fact.set()

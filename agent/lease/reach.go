@@ -111,7 +111,7 @@ func (t Timings) lockOut() time.Duration { return 5 * t.Patience() }
 // maxLockOut ends R5. The longer H has run, the more it may have served clients that no witness knows of.
 const maxLockOut = time.Hour
 
-// Sightings tells how a host has seen the API so far, for R5. It is zero from an older release.
+// Sightings tells how a host has seen the API so far, for R5.
 type Sightings struct {
 	MissedFor   time.Duration `json:"missed_for,omitempty"`  // since it last reached the API of any term; 0 = it never did
 	ReachedFor  time.Duration `json:"reached_for,omitempty"` // the API of this term, in all

@@ -81,20 +81,20 @@ func TestWayBack(t *testing.T) {
 		probes  []Probed
 		follows bool
 	}{
-		"a standby":                {standby, []Probed{missed, missed}, true},
-		"it fell behind before":    {CandidateReport{Ready: true, FreshAge: 51 * s}, []Probed{missed, missed}, false},
-		"it has restarted":         {CandidateReport{Ready: true, FreshAge: -1}, []Probed{missed, missed}, false},
-		"it is unhealthy":          {CandidateReport{Reason: ReasonUnhealthy, FreshAge: 45 * s}, []Probed{missed, missed}, false},
-		"one witness":              {standby, []Probed{missed}, false},
-		"one reaches the API":      {predecessor, []Probed{missed, missed, {OK: true, Ever: true}}, false},
-		"nobody ever reached it":   {standby, []Probed{never, never}, false},
-		"an older witness":         {standby, []Probed{missed, {Ever: true}}, false},
-		"the holder can be called": {standby, []Probed{but(func(p *Probed) { p.Unreachable = false }), {}}, false},
-		"the predecessor":          {predecessor, []Probed{missed, never}, true},
-		"it is unreachable, too":   {predecessor.AsUnreachable("n2"), []Probed{missed, never}, false},
-		"clients have used it":     {predecessor, []Probed{but(func(p *Probed) { p.ReachedFor = 12 * s }), never}, false},
-		"nobody saw it begin":      {predecessor, []Probed{but(func(p *Probed) { p.Watched = false }), never}, false},
-		"it was long ago":          {predecessor, []Probed{but(func(p *Probed) { p.MissedFor = 2 * time.Hour }), never}, false},
+		"a standby":                   {standby, []Probed{missed, missed}, true},
+		"it fell behind before":       {CandidateReport{Ready: true, FreshAge: 51 * s}, []Probed{missed, missed}, false},
+		"it has restarted":            {CandidateReport{Ready: true, FreshAge: -1}, []Probed{missed, missed}, false},
+		"it is unhealthy":             {CandidateReport{Reason: ReasonUnhealthy, FreshAge: 45 * s}, []Probed{missed, missed}, false},
+		"one witness":                 {standby, []Probed{missed}, false},
+		"one reaches the API":         {predecessor, []Probed{missed, missed, {OK: true, Ever: true}}, false},
+		"nobody ever reached it":      {standby, []Probed{never, never}, false},
+		"a witness without sightings": {standby, []Probed{missed, {Ever: true}}, false},
+		"the holder can be called":    {standby, []Probed{but(func(p *Probed) { p.Unreachable = false }), {}}, false},
+		"the predecessor":             {predecessor, []Probed{missed, never}, true},
+		"it is unreachable, too":      {predecessor.AsUnreachable("n2"), []Probed{missed, never}, false},
+		"clients have used it":        {predecessor, []Probed{but(func(p *Probed) { p.ReachedFor = 12 * s }), never}, false},
+		"nobody saw it begin":         {predecessor, []Probed{but(func(p *Probed) { p.Watched = false }), never}, false},
+		"it was long ago":             {predecessor, []Probed{but(func(p *Probed) { p.MissedFor = 2 * time.Hour }), never}, false},
 	} {
 		const now = time.Minute
 		a := leadingArbiter()

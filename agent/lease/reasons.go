@@ -1,5 +1,7 @@
 package lease
 
+import "time"
+
 // Reason is a code for why a host is not promoted. It travels between hosts beside the sentence for operators, so its
 // values never change. An unknown value is from a newer release.
 type Reason string
@@ -59,6 +61,8 @@ type Verdict struct {
 	Why      string `json:"why,omitempty"`
 	Reported bool   `json:"reported,omitempty"` // the reason is the candidate's own
 	Awaits   string `json:"awaits,omitempty"`   // the hosts of [ReasonAwaitsStorer]
+	// Countdown is how long the arbiter still waits for the last master before it promotes this candidate; 0 = it does not.
+	Countdown time.Duration `json:"countdown,omitempty"`
 }
 
 // Text describes the verdict, without the name of the candidate.

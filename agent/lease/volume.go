@@ -156,7 +156,7 @@ type VolumeWitness struct {
 	Endless bool          `json:"endless,omitempty"`
 	Pods    []uint32      `json:"pods,omitempty"`
 	Voters  []string      `json:"voters,omitempty"`
-	// NotedTTL replaces TTL if the voter has only its note, so that an older master does not count it.
+	// NotedTTL replaces TTL if the voter has restarted, and knows of the renewal only from its note on disk.
 	NotedTTL  time.Duration `json:"noted_ttl,omitempty"`
 	NodeBoot  string        `json:"node_boot,omitempty"`
 	CopyFresh bool          `json:"copy_fresh,omitempty"`

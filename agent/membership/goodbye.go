@@ -27,7 +27,7 @@ type (
 		By     string `json:"by,omitempty"`
 		Why    string `json:"why,omitempty"`
 	}
-	// GoodbyeReply tells whether the sender was removed. An older relevo only takes note of the goodbye.
+	// GoodbyeReply tells whether the sender was removed.
 	GoodbyeReply struct {
 		Removed bool `json:"removed,omitempty"`
 	}
@@ -89,7 +89,7 @@ func (m *Manager) handleGoodbye(ctx context.Context, from string, in GoodbyeRequ
 	if !strings.HasSuffix(in.By, "@"+from) {
 		return GoodbyeReply{}, fmt.Errorf("the goodbye names %q, but it came from %s", in.By, from)
 	}
-	if err := m.expel(ctx, quorum.Expel(from, in.By, leftWhy(in.Why))); err != nil {
+	if err := m.expel(ctx, quorum.Expel(from, in.By, quorum.LeftReason(in.Why))); err != nil {
 		return GoodbyeReply{}, err
 	}
 	m.timeline.Note("%s has left", from)

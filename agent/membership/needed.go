@@ -35,7 +35,6 @@ func (m *Manager) askMaster(ctx context.Context, s quorum.State) (serves, works 
 	}
 	var summary struct {
 		Phase    string       `json:"phase"`
-		APIError string       `json:"api_error"`
 		APIFault api.APIFault `json:"api_fault"`
 		Gone     *struct{}    `json:"gone"`
 	}
@@ -43,7 +42,7 @@ func (m *Manager) askMaster(ctx context.Context, s quorum.State) (serves, works 
 		return false, false
 	}
 	serves = summary.Phase == lease.Master.String() && summary.Gone == nil
-	fault := summary.APIFault.OrLegacy(summary.APIError).Code
+	fault := summary.APIFault.Code
 	return serves, serves && (fault == "" || fault == api.APIUnchecked)
 }
 

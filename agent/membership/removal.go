@@ -15,7 +15,6 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
@@ -143,20 +142,9 @@ func (x Removal) Log(log *slog.Logger, cluster string) {
 	log.Error(x.Text(cluster)+": it takes no part any more", "do", x.advice())
 }
 
-// hasLeft begins the reason of a removal if the host has left by itself.
-const hasLeft = "it left the cluster"
-
-// leftWhy returns the reason of the removal of a host that leaves. why is that of the person; "" = none.
-func leftWhy(why string) string {
-	if why == "" {
-		return hasLeft
-	}
-	return hasLeft + ": " + why
-}
-
-// removedWhy returns the reason of a removal by a person, whose words must not pass for those of leftWhy.
+// removedWhy returns the reason of a removal by a person, whose words must not pass for a [quorum.LeftReason].
 func removedWhy(why string) string {
-	if _, left := legacy.Left(why); left {
+	if _, left := quorum.HasLeft(why); left {
 		return `"` + why + `"`
 	}
 	return why
@@ -165,7 +153,7 @@ func removedWhy(why string) string {
 // Text returns a sentence that tells when and by whom the host was removed, or that it has left.
 func (x Removal) Text(cluster string) string {
 	s, why := "this host was removed from the cluster "+cluster, x.Why
-	if reason, ok := legacy.Left(why); ok {
+	if reason, ok := quorum.HasLeft(why); ok {
 		s, why = "this host has left the cluster "+cluster, reason
 	} else if x.By != "" {
 		s += " by " + x.By

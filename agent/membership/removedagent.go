@@ -11,10 +11,10 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
@@ -130,7 +130,7 @@ func (a *RemovedAgent) refusal() error {
 
 // Status reports the removal as the only problem.
 func (a *RemovedAgent) Status(context.Context) (api.Status, error) {
-	_, left := legacy.Left(a.Why)
+	_, left := quorum.HasLeft(a.Why)
 	return api.Status{Cluster: a.id.Cluster(), ClusterID: a.id.ClusterID(), Node: a.cfg.Node, Version: a.version, Role: api.RoleMember,
 		Removed:  &api.Removed{By: a.By, Why: a.Why, At: a.At.UTC(), Left: left},
 		Problems: []api.Problem{{Severity: api.Critical, Code: api.CodeRemoved, What: a.Text(a.id.Cluster()), Do: a.advice()}}}, nil

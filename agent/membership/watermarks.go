@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/util/durable"
 )
@@ -275,13 +274,9 @@ func (m *Manager) queryWatermarks(ctx context.Context) (out []WatermarkReply) {
 	return out
 }
 
-// queryWatermark tells a member what this host has promised, and returns what it had heard before. A member with
-// an older relevo has heard nothing.
+// queryWatermark tells a member what this host has promised, and returns what it had heard before.
 func (m *Manager) queryWatermark(ctx context.Context, node string, in WatermarkRequest) (r WatermarkReply, err error) {
 	err = m.cluster.Port.PostJSON(ctx, node, PathWatermark, in, &r)
-	if peer.Unknown(err) {
-		return WatermarkReply{}, nil
-	}
 	if err == nil && m.cluster.Port.Guest(node) {
 		err = fmt.Errorf("%s is a guest, and has no vote", node)
 	}

@@ -26,7 +26,7 @@ func TestForgotten(t *testing.T) {
 		"fewer entries":           {at(4, 10), WatermarkReply{Known: at(4, 20), Voter: true}, true},
 		"it has no vote any more": {at(4, 10), WatermarkReply{Known: at(4, 20)}, false},
 		"it got a vote a moment ago, and no entry yet": {at(0, 0), WatermarkReply{Own: at(2, 9), Voter: true}, false},
-		"an older release": {at(4, 10), WatermarkReply{}, false},
+		"it has heard nothing":                         {at(4, 10), WatermarkReply{}, false},
 	} {
 		if got, _ := forgotten(tt.stored, false, []WatermarkReply{tt.answer}); got != tt.want {
 			t.Errorf("%s: %v", name, got)

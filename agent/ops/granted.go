@@ -10,7 +10,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/legacy"
 )
 
 type (
@@ -68,7 +67,6 @@ func (h *Handler) HandleGranted(ctx context.Context, _ string, request GrantRequ
 	if request.Arbiter && !h.cluster.Quorum.IsLeader() {
 		return GrantReply{}, cluster.ErrNoArbiter
 	}
-	// Older releases compare this text: do not change it.
 	revoked := GrantReply{Why: fmt.Sprintf("the access %.80s was revoked", request.Name), Revoked: true}
 	if !request.Arbiter && h.Lookups.isRevoked(request.Serial) {
 		return revoked, nil
@@ -90,7 +88,6 @@ func (h *Handler) HandleGranted(ctx context.Context, _ string, request GrantRequ
 	if reply, ok := h.lookUpAtArbiter(ctx, request); ok {
 		return reply, nil
 	}
-	// Older releases compare this text, too.
 	return GrantReply{Why: revoked.Why + ", or this member does not know it yet", Unsure: true}, nil
 }
 
@@ -107,8 +104,7 @@ func (h *Handler) lookUpAtArbiter(ctx context.Context, request GrantRequest) (re
 	if err == nil {
 		reply, err = cluster.CallArbiter(ctx, h.cluster.Arbiter, PathGranted, request, h.HandleGranted)
 	}
-	revoked := err == nil && (reply.Revoked || legacy.AccessRevoked(reply.Why))
-	h.Lookups.end(request.Serial, revoked)
+	h.Lookups.end(request.Serial, err == nil && reply.Revoked)
 	return reply, err == nil
 }
 

@@ -43,7 +43,7 @@ func (h *Handler) forwardToArbiter(ctx context.Context, request api.Order) (api.
 		return done, err
 	}
 	switch request.Verb {
-	case api.VerbAcknowledge: // from here, since the arbiter may run an older release
+	case api.VerbAcknowledge: // each candidate keeps its own losses
 		done.Text += h.losses.AcknowledgeAll(ctx)
 	case api.VerbPause:
 		for _, hook := range h.afterPause {

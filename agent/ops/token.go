@@ -34,11 +34,6 @@ func (h *Handler) createToken(ctx context.Context, request api.Order) (api.Done,
 			return api.Done{}, err
 		}
 	}
-	if spec.Guest {
-		if err := h.requireGuestSupport(ctx); err != nil {
-			return api.Done{}, err
-		}
-	}
 	token := peer.NewToken(h.cluster.Identity)
 	request.Token = &api.TokenSpec{
 		TTL:     ttl.Seconds(),

@@ -29,7 +29,7 @@ func ofMaster(dir, more string) *peer.Candidacy {
 }
 
 // TestJoinCandidate joins a host that has no part of the control plane yet. With --candidate it gets the
-// whole section; without it the section waits in comments. A member of an older release tells nothing.
+// whole section; without it the section waits in comments. A member may also tell nothing.
 func TestJoinCandidate(t *testing.T) {
 	a := newBox(t)
 	a.must("", "init", "--cluster", "home", "--node", "pi1")

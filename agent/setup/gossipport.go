@@ -28,8 +28,8 @@ func portOfMembers(addrs []string) int {
 	return int(port)
 }
 
-// withGossipPort adds the port to an invitation. It stands behind the armour, where older releases do not look:
-// they refuse an invitation with a field that they do not know.
+// withGossipPort adds the port to an invitation. It stands behind the armour, as in stored invitations and where
+// release 8 reads it: an invitation with an unknown field is refused.
 func withGossipPort(invitation []byte, port int) []byte {
 	if port == config.DefaultGossipPort {
 		return invitation

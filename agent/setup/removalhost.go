@@ -198,8 +198,8 @@ func (r *removal) giveBack(ctx context.Context) error {
 }
 
 // releasePods ends relevo-kubeadm.service and leaves the pods to the kubelet. The service ends them when it
-// gets SIGTERM and after it has stopped, so it is stopped without either. That works with the process of an
-// earlier release, too, which an upgrade leaves running.
+// gets SIGTERM and after it has stopped, so it is stopped without either. That needs no help from the process, which an
+// upgrade leaves running.
 func (r *removal) releasePods(ctx context.Context) (err error) {
 	dir := "/run/systemd/system/" + kubeadm.Unit + ".d"
 	path := filepath.Join(dir, "90-removal.conf")

@@ -26,7 +26,7 @@ func TestVirtualIP(t *testing.T) {
 		"gone, asked elsewhere":    {"n1", gone, gone, api.VIP{Missing: true}, "the master n2 does not have the virtual IP, 10.77.0.100/24"},
 		"another device":           {"n1", gone, &api.VIP{Held: true, Rival: rival}, api.VIP{Rival: rival}, ""},
 		"left behind on a standby": {"n1", there, there, api.VIP{Interface: "eth0", Held: true, Members: []string{"n1"}}, "n1 has the virtual IP, too"},
-		"an older release":         {"n2", nil, nil, api.VIP{Held: true}, ""},
+		"it does not tell":         {"n2", nil, nil, api.VIP{Held: true}, ""},
 	} {
 		in := healthy()
 		in.own.Node, in.own.Role = tt.own, in.answers[tt.own].Role

@@ -24,7 +24,7 @@ func (r *Reporter) Register(mux *rpc.Mux) {
 	rpc.HandleGuests(mux, cluster.PathSummary, func(ctx context.Context, from string, req summaryRequest) (Summary, error) {
 		s := r.summarize(ctx, req)
 		if r.cluster.Port.Guest(from) {
-			s.Problems = nil // some quote this host's configuration; a guest reads the keys for older releases
+			s.Problems = s.problemsForGuest()
 		}
 		return s, nil
 	})

@@ -18,26 +18,28 @@ func TestOneLookAtACopy(t *testing.T) {
 	for name, c := range map[string]struct {
 		age      float64
 		lacks    uint64
-		verdict  string // of the arbiter
+		verdict  lease.Verdict
 		ready    bool
 		want     string
 		possible bool
 	}{
-		"all is well":                       {0.3, 0, "", true, "", true},
-		"it has caught up since":            {0.3, 0, "it is 14.2s behind, more than max_lag allows", false, "it became ready a moment ago", false},
-		"it follows the new master by now":  {0.3, 0, "not ready: its copy is of term 2, the newest is of term 3", false, "it became ready a moment ago", false},
-		"it is behind":                      {300, 0, "it is 5m14.2s behind, more than max_lag allows", false, "its replica is older than max_lag allows", false},
-		"the master is lost":                {300, 0, "", true, "its replica has what the master had", true},
-		"the master is lost with some rows": {300, 4, "", true, "its replica lacks the last 4 revisions", true},
+		"all is well":                       {0.3, 0, lease.Verdict{}, true, "", true},
+		"it has caught up since":            {0.3, 0, lease.Verdict{Reason: lease.ReasonLag, Why: "it is 14.2s behind, more than max_lag allows"}, false, "it became ready a moment ago", false},
+		"it follows the new master by now":  {0.3, 0, lease.Verdict{Reason: lease.ReasonOldTerm, Why: "its copy is of term 2, the newest is of term 3", Reported: true}, false, "it became ready a moment ago", false},
+		"it is behind":                      {300, 0, lease.Verdict{Reason: lease.ReasonLag, Why: "it is 5m14.2s behind, more than max_lag allows"}, false, "its replica is older than max_lag allows", false},
+		"the master is lost":                {300, 0, lease.Verdict{}, true, "its replica has what the master had", true},
+		"the master is lost with some rows": {300, 4, lease.Verdict{}, true, "its replica lacks the last 4 revisions", true},
 	} {
 		in := healthy()
 		own, arbiter := in.answers["n1"], in.answers["v3"]
 		own.Standby = &api.Standby{Node: "n1", Ready: true, LagSeconds: &c.age, LagRevisions: &c.lacks}
-		f := mastership.Forecast{Possible: true, To: "n1", Notes: []string{"n1: ready, revision 7, lag 0s"}}
-		if c.verdict != "" {
-			f = mastership.Forecast{Why: []string{"n1: " + c.verdict, nobodyReady}, Notes: []string{"n1: revision 7; " + c.verdict}}
+		c.verdict.Node, c.verdict.Revision = "n1", 7
+		f := mastership.Forecast{Possible: true, To: "n1"}
+		if c.verdict.Reason != "" {
+			blockers := lease.Blockers{{Reason: c.verdict.Reason, Node: "n1", Why: c.verdict.Text()}, {Reason: lease.ReasonNobodyReady, Why: nobodyReady}}
+			f = mastership.Forecast{Why: blockers.Lines(), Blockers: blockers}
 		}
-		f.AddCodes()
+		f.Verdicts = []lease.Verdict{c.verdict}
 		arbiter.Forecast = &f
 		in.answers["n1"], in.answers["v3"] = own, arbiter
 		s := merge(in)
@@ -85,7 +87,7 @@ func TestMastersAddress(t *testing.T) {
 			t.Errorf("%s: %+v, %s", what, s.VIP, s.Master.APIURL)
 		}
 	}
-	look("an older master does not tell", "10.0.0.99/24", "https://10.0.0.99:6443")
+	look("the master does not tell", "10.0.0.99/24", "https://10.0.0.99:6443")
 	in.heardVIP = netip.MustParseAddrPort("10.0.0.100:443")
 	look("this host has heard it", "10.0.0.100/24", "https://10.0.0.100:443")
 	master := in.answers["n2"]

@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/lease"
 )
 
 // TestDoctorAgreesWithStatus checks in every state of a cluster that `relevo doctor` says about the quorum, the
@@ -95,18 +96,18 @@ func addressDisagreements(s api.Status, seen SeenVIP, f api.Finding) (out []stri
 func TestDoctorTellsTheBlocker(t *testing.T) {
 	missing := controlplane.Obstacle{Blocks: true, What: "the unit kine.service is not-found", Do: "install it"}
 	for _, c := range []struct {
+		reason  lease.Reason
 		why, do string
 		found   []controlplane.Obstacle
 	}{
-		{readiness.DescribeObstacle(missing), "install it", []controlplane.Obstacle{missing}},
-		{`its copy is not complete: identity entry "/etc/x": it is not below the identity in this host's configuration: /etc/y`, "`identity:` under candidate.control_plane", nil},
+		{lease.ReasonObstacle, readiness.DescribeObstacle(missing), "install it", []controlplane.Obstacle{missing}},
+		{lease.ReasonIdentityOutside, `its copy is not complete: identity entry "/etc/x": it is not below the identity in this host's configuration: /etc/y`, "`identity:` under candidate.control_plane", nil},
 	} {
 		in := healthy()
 		in.candidate = &config.Candidate{}
 		own := in.answers["n1"]
-		own.Standby = &api.Standby{Node: "n1", Why: c.why}
+		own.Standby = &api.Standby{Node: "n1", Reason: c.reason, Why: c.why}
 		own.Findings = c.found
-		own.addCodes()
 		in.answers["n1"] = own
 		s := merge(in)
 		tellers := 0

@@ -81,14 +81,21 @@ func (in observations) addViews(e *api.Explanation) {
 		e.Over = f.Over
 		e.Wait = f.Wait
 		e.Why = f.Why
+		for _, blocker := range f.Blockers {
+			if blocker.Node == "" {
+				e.ClusterWhy = append(e.ClusterWhy, blocker.Why)
+			}
+		}
 		e.Notes = f.Notes
 		e.Holder = f.Evidence
 		if why := in.youngArbiterReasons(f); why != nil {
 			e.Why = why
+			e.ClusterWhy = why
 		}
 		if why := in.whyQuorumNeedsMaster(); why != "" && e.Possible { // the arbiter judges standbys, not the voters
 			e.Possible = false
 			e.Why = append(slices.Clone(e.Why), why)
+			e.ClusterWhy = append(slices.Clone(e.ClusterWhy), why)
 		}
 	}
 	for node, err := range in.failed {

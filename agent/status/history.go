@@ -12,8 +12,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
-	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -64,7 +62,10 @@ func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty)
 		return out, fmt.Errorf("%s %w: switch the other voters on; `relevo status` shows the last master", r.node, errNotReplayed)
 	}
 	for i, h := range slices.Backward(s.History) {
-		c := changeOf(withPoweroffProof(h, s.History[:i]))
+		if i > 0 {
+			h = h.WithPoweroffProof(s.History[i-1])
+		}
+		c := changeOf(h)
 		if steps := r.parts.Mastership.Steps(); steps != nil && h.Term == s.Term && h.Holder == r.node {
 			for _, step := range *steps {
 				c.Steps = append(c.Steps, api.Step{Name: step.Name, Seconds: step.Took.Seconds(), Error: step.Err})
@@ -81,23 +82,7 @@ func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty)
 	return out, nil
 }
 
-// withPoweroffProof corrects the arbiter's note on the loss. It does not know that `relevo poweroff` has compared the replica.
-func withPoweroffProof(h quorum.Change, earlier []quorum.Change) quorum.Change {
-	if len(earlier) == 0 {
-		return h
-	}
-	before := earlier[len(earlier)-1]
-	if before.Term+1 == h.Term && legacy.EqualAtStop(before.Notes, h.Notes, h.Holder) {
-		h.Notes = slices.Clone(h.Notes)
-		if i := slices.IndexFunc(h.Notes, legacy.IsLossNote); i >= 0 {
-			h.Notes[i] = lease.LosslessNote(h.Holder)
-		}
-	}
-	return h
-}
-
-// changeOf describes a change of master. Its times and its loss are read from the notes: the replicated state can get
-// no new field, since an older agent would halt at it.
+// changeOf describes a change of master.
 func changeOf(h quorum.Change) api.Change {
 	c := api.Change{
 		Term:      h.Term,
@@ -110,12 +95,12 @@ func changeOf(h quorum.Change) api.Change {
 		Notes:     h.Notes,
 		Released:  h.Released,
 	}
-	if silent, ok := legacy.SilentFor(h.Notes, h.Previous); ok && !h.Released {
+	if silent, ok := h.SilentFor(); ok && !h.Released {
 		c.FailedAt = sanitize.Time(h.At.Add(-silent))
 	}
-	if took, ok := legacy.PromotedIn(h.Notes, h.Holder); ok {
+	if took, ok := h.PromotedIn(); ok {
 		c.ServedAt = sanitize.Time(h.At.Add(took))
-		c.Lossless = legacy.Lossless(h.Notes, h.Holder)
+		c.Lossless = h.KeptLastingWrites()
 	}
 	return c
 }

@@ -6,7 +6,6 @@ import (
 
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 )
 
 // TestChangeClaimsOnlyWhatIsNoted has the notes that are missing or say less. TestActivity has those of real agents.
@@ -37,7 +36,7 @@ func TestChangeClaimsOnlyWhatIsNoted(t *testing.T) {
 
 // TestPoweroffProof: the comparison counts only for that standby, at that revision, and until the master runs again.
 func TestPoweroffProof(t *testing.T) {
-	equal := legacy.EqualNote(102, []string{"n2", "n3"})
+	equal := quorum.EqualReplicasNote(102, []string{"n2", "n3"})
 	for name, tt := range map[string]struct {
 		before   []string
 		standby  string
@@ -46,10 +45,10 @@ func TestPoweroffProof(t *testing.T) {
 		"equal":              {[]string{"n1 promoted in 1s", equal}, "n2: ready, revision 102, lag 0s", true},
 		"the master resumed": {[]string{equal, "n1 resumed its term in 1s"}, "n2: ready, revision 102, lag 0s", false},
 		"another revision":   {[]string{equal}, "n2: ready, revision 1020, lag 0s", false},
-		"another standby":    {[]string{legacy.EqualNote(102, []string{"n22"})}, "n2: ready, revision 102, lag 0s", false},
+		"another standby":    {[]string{quorum.EqualReplicasNote(102, []string{"n22"})}, "n2: ready, revision 102, lag 0s", false},
 	} {
 		h := quorum.Change{Term: 2, Holder: "n2", Previous: "n1", Notes: []string{tt.standby, "the last writes may be lost, since no standby confirms them", "n2 promoted in 2s"}}
-		if c := changeOf(withPoweroffProof(h, []quorum.Change{{Term: 1, Notes: tt.before}})); c.Lossless != tt.lossless {
+		if c := changeOf(h.WithPoweroffProof(quorum.Change{Term: 1, Notes: tt.before})); c.Lossless != tt.lossless {
 			t.Errorf("%s: %+v", name, c)
 		}
 	}

@@ -89,8 +89,7 @@ func awaitsAcceptance(p api.Problem) bool {
 	return p.Code == api.CodeAppMoved || (p.Code == api.CodeAppData && p.Case == api.CaseAside)
 }
 
-// incidentHosts returns the hosts that have an incident. A master of an older release has no summary, and would not
-// understand the advice.
+// incidentHosts returns the hosts that have an incident. Without a summary of the services there is none.
 func incidentHosts(all problemList, summary *api.WorkloadSummary) (hosts []string) {
 	if summary == nil {
 		return nil

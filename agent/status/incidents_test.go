@@ -17,7 +17,7 @@ func TestOneFailureIsOneIncident(t *testing.T) {
 	}
 	all.warn(api.CodeAppDown, about{Name: "ns.b"}, "down", "", "")
 	if got := groupIncidents(slices.Clone(all), api.Status{}); !slices.Equal(got, all) {
-		t.Errorf("with an older master: %+v", got)
+		t.Errorf("without a summary: %+v", got)
 	}
 	s := api.Status{Workloads: &api.WorkloadSummary{Affected: []api.WorkloadStatus{
 		{Title: "a", Incident: "n2", State: api.WorkloadRunning},

@@ -19,7 +19,7 @@ const (
 	nodesPatience   = time.Second
 )
 
-// summaryRequest is ignored by older releases.
+// summaryRequest asks for the parts of a [Summary] that take time.
 type summaryRequest struct {
 	Kubelet bool `json:"kubelet,omitempty"`
 }
@@ -70,7 +70,7 @@ func (r *Reporter) askMaster(ctx context.Context, in *observations, routine bool
 	wg.Wait()
 }
 
-// askNodes returns the Nodes of Kubernetes; none if the master runs an older release.
+// askNodes returns the Nodes of Kubernetes; none if the master does not answer.
 func (r *Reporter) askNodes(ctx context.Context, master *api.Master) []kubeNode {
 	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
 	defer cancel()

@@ -32,7 +32,8 @@ func healthy() observations {
 		answers: map[string]Summary{
 			"n1": {Role: api.RoleStandby, Phase: lease.Standby.String(), Term: 3, Lease: -1, Arbiter: "v3", Standby: &api.Standby{Node: "n1", Ready: true, LagSeconds: &lag, Revision: &rev}},
 			"n2": {Role: api.RoleMaster, Phase: lease.Master.String(), Term: 3, Lease: 5, APIError: &ok, Arbiter: "v3"},
-			"v3": {Role: api.RoleVoter, Phase: "none", Term: 3, Lease: -1, Arbiter: "v3", Forecast: &mastership.Forecast{Possible: true, To: "n1", Notes: []string{"n1: ready, revision 7, lag 0s"}}},
+			"v3": {Role: api.RoleVoter, Phase: "none", Term: 3, Lease: -1, Arbiter: "v3", Forecast: &mastership.Forecast{Possible: true, To: "n1", Notes: []string{"n1: ready, revision 7, lag 0s"},
+				Verdicts: []lease.Verdict{{Node: "n1", Revision: 7}}}},
 			"m4": {Role: api.RoleMember, Phase: "none", Lease: -1},
 		},
 		failed: map[string]error{},
@@ -40,7 +41,6 @@ func healthy() observations {
 	for _, n := range []string{"n1", "n2", "v3"} {
 		s, v := in.answers[n], in.view
 		s.View = &v
-		s.addCodes()
 		in.answers[n] = s
 	}
 	for _, n := range []string{"n1", "n2", "v3", "m4"} {

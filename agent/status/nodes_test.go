@@ -24,7 +24,7 @@ func TestNodeProblems(t *testing.T) {
 		"a job runs":             {&Summary{Leads: true}, []kubeNode{notReady}, "", ""},
 		"a unit of another name": {&Summary{Kubelet: absent}, []kubeNode{ready}, "", ""},
 		"uninstalled":            {&Summary{Kubelet: absent}, []kubeNode{notReady}, api.CodeKubeletGone, "on m4: install"},
-		"an older release":       {&Summary{}, []kubeNode{notReady}, api.CodeNodeNotReady, "kubectl describe node m4"},
+		"it names no kubelet":    {&Summary{}, []kubeNode{notReady}, api.CodeNodeNotReady, "kubectl describe node m4"},
 		"a Node of another name": {&Summary{Kubelet: running, NodeName: "other"}, []kubeNode{ready, other}, api.CodeNodeNotReady, "on m4:"},
 		"left by a rename":       {&Summary{Kubelet: running}, []kubeNode{ready, other}, api.CodeNodeNotReady, "kubectl delete node other"},
 		"a planned reboot":       {nil, []kubeNode{other}, api.CodeBoardRestarts, "wait"},

@@ -170,6 +170,19 @@ func (in observations) memberProblems(out *problemList, s api.Status) {
 	in.boardProblems(out)
 	in.clockProblems(out)
 	in.machineIDProblems(out)
+	in.releaseProblems(out)
+}
+
+// releaseProblems adds the running members that are more than one release behind this one.
+func (in observations) releaseProblems(out *problemList) {
+	for _, m := range in.members {
+		if m.Status == gossip.Alive && cluster.IsTooOld(m) {
+			out.warn(api.CodeReleaseTooOld, about{Node: m.Node},
+				"the member "+m.Node+" has a release of relevo that is too old to work with this one",
+				fmt.Sprintf("it has version %.40s, and hosts may differ by one release only", m.Tags[cluster.TagVersion]),
+				"on "+m.Node+": `sudo systemctl stop relevo`, and then upgrade relevo")
+		}
+	}
 }
 
 func lostAdvice(node string) string {

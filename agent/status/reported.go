@@ -11,39 +11,27 @@ import (
 // maxReported limits the problems in one summary. It allows two for each protected service.
 const maxReported = 2 * sanitize.MaxItems
 
-// setProblems fills in Problems, and the keys that older releases read instead. Those of services come last, so that
-// their number displaces no other.
-func (s *Summary) setProblems(all []api.Problem) {
-	s.Problems = []api.Problem{}
-	var ofServices []api.Problem
+// reportable returns the problems that a summary has room for. Those of services come last, so that their number
+// displaces no other.
+func reportable(all []api.Problem) []api.Problem {
+	var ofHost, ofServices []api.Problem
 	for _, p := range all {
 		if p.FromReconciler() {
 			ofServices = append(ofServices, p)
-			continue
-		}
-		s.Problems = append(s.Problems, p)
-		if p.Code == api.CodeUpdateHalf {
-			s.Update = &p
+		} else {
+			ofHost = append(ofHost, p)
 		}
 	}
-	s.Apps = limited(ofServices)
-	s.Problems = append(s.Problems, ofServices...)
-	s.Problems = s.Problems[:min(len(s.Problems), maxReported)]
+	return append(ofHost, ofServices...)[:min(len(all), maxReported)]
 }
 
-// problems returns what a member of any release reports.
-func (s Summary) problems() []api.Problem {
-	if s.Problems != nil {
-		return s.Problems
-	}
-	all := slices.Clone(s.Apps)
-	if s.Update != nil {
-		all = append(all, *s.Update)
-	}
+// problemsForGuest returns the problems of services, updates and backups. The others may quote this host's configuration.
+func (s Summary) problemsForGuest() []api.Problem {
+	shown := slices.DeleteFunc(s.Problems, func(p api.Problem) bool { return !p.FromReconciler() && p.Code != api.CodeUpdateHalf })
 	if s.Backup != nil {
-		all = append(all, s.Backup.Problems...)
+		shown = append(shown, s.Backup.Problems...)
 	}
-	return all
+	return shown
 }
 
 // jobRuns reports whether a member leads a deployment or an update.
@@ -64,7 +52,7 @@ func (in observations) reportedProblems() []api.Problem {
 			continue
 		}
 		limit := len(out) + maxProblems
-		for _, p := range in.answers[node].problems() {
+		for _, p := range in.answers[node].Problems {
 			// Only the master is heard on services, and each of them may have a problem.
 			if (len(out) < limit || p.FromReconciler()) && in.shows(node, p, out) {
 				out = append(out, attributed(node, p))

@@ -14,27 +14,19 @@ func TestReportedProblems(t *testing.T) {
 	update := api.Problem{Code: api.CodeUpdateHalf, What: "the update of m4 is not finished"}
 	hook := api.Problem{Severity: api.Critical, Code: api.CodeHook, What: "a hook fails"}
 	neighbour := api.Problem{Code: api.CodeNeighbourName, What: "same name"}
-	current := func(problems ...api.Problem) (s Summary) {
-		s.setProblems(problems)
-		return s
-	}
-	older := func(problems ...api.Problem) Summary {
-		s := current(problems...)
-		s.Problems = nil
-		return s
-	}
+	current := func(problems ...api.Problem) Summary { return Summary{Problems: reportable(problems)} }
+	backup := Summary{Problems: []api.Problem{hook, update}, Backup: &api.BackupWriter{Problems: []api.Problem{{What: "m4 has none"}}}}
 	for name, tt := range map[string]struct {
 		master, member Summary
 		want           []string
 	}{
-		"each host's own":        {current(hook), current(hook), []string{"m4: a hook fails", "n2: a hook fails"}},
-		"a code of tomorrow":     {current(), current(api.Problem{Code: "new", What: "odd"}), []string{"m4: odd"}},
-		"not twice":              {current(app), current(update), []string{update.What, app.What}},
-		"keys of older releases": {older(app), older(update), []string{update.What, app.What}},
-		"an older backup host":   {current(), Summary{Backup: &api.BackupWriter{Problems: []api.Problem{{What: "m4 has none"}}}}, []string{"m4 has none"}},
-		"an old master":          {current(), current(app), nil},
-		"during a job":           {Summary{Leads: true}, current(update, api.Problem{Code: api.CodeDeployHalf}), nil},
-		"one neighbour":          {current(neighbour), current(neighbour), []string{"m4: same name"}},
+		"each host's own":    {current(hook), current(hook), []string{"m4: a hook fails", "n2: a hook fails"}},
+		"a code of tomorrow": {current(), current(api.Problem{Code: "new", What: "odd"}), []string{"m4: odd"}},
+		"not twice":          {current(app), current(update), []string{update.What, app.What}},
+		"what a guest hears": {Summary{Problems: current(hook, app).problemsForGuest()}, Summary{Problems: backup.problemsForGuest()}, []string{update.What, "m4 has none", app.What}},
+		"an old master":      {current(), current(app), nil},
+		"during a job":       {Summary{Leads: true}, current(update, api.Problem{Code: api.CodeDeployHalf}), nil},
+		"one neighbour":      {current(neighbour), current(neighbour), []string{"m4: same name"}},
 	} {
 		in := healthy()
 		text, _ := json.Marshal(map[string]Summary{"n2": tt.master, "m4": tt.member})
@@ -61,8 +53,7 @@ func TestProblemsOfManyServicesAreAllReported(t *testing.T) {
 		all = append(all, api.Problem{Code: api.CodeAppMoved, Values: name}, api.Problem{Code: api.CodeAppCopy, Values: name})
 	}
 	all = append(all, api.Problem{Code: api.CodeHook})
-	var s Summary
-	s.setProblems(all)
+	s := Summary{Problems: reportable(all)}
 	in := healthy()
 	in.answers = map[string]Summary{"n2": sanitizeSummary("n2", s), "m4": sanitizeSummary("m4", s)}
 	if got := in.reportedProblems(); len(got) != len(all)+1 { // m4 is not the master, and adds only its hook

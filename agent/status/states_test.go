@@ -301,18 +301,3 @@ func contradictions(s api.Status) (out []string) {
 	}
 	return out
 }
-
-// TestSentencesMatchCodes: older releases read the arbiter's sentences, and have to find in them what the codes say.
-func TestSentencesMatchCodes(t *testing.T) {
-	eachState(func(st state) {
-		if st.own != "m6" {
-			return
-		}
-		f := st.forecast()
-		parsed := mastership.Forecast{Why: f.Why, Notes: f.Notes}
-		parsed.AddCodes()
-		if !slices.Equal(parsed.Blockers, f.Blockers) || !slices.Equal(parsed.Verdicts, f.Verdicts) {
-			t.Fatalf("%+v\nparsed: %+v\nsent:   %+v", st, parsed, f)
-		}
-	})
-}

@@ -15,7 +15,6 @@ import (
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/health"
 )
@@ -29,7 +28,7 @@ type Summary struct {
 	Lease    float64      `json:"lease_seconds"`      // left of its lease; <0 = it has none, or one without an end
 	APIError *string      `json:"api_error"`          // "" = the API works; null = not checked
 	APIFault api.APIFault `json:"api_fault,omitzero"` // the code of APIError
-	// Kind is that of its control plane; "" = it has none, or an older release.
+	// Kind is that of its control plane; "" = it has none.
 	Kind  string `json:"kind,omitempty"`
 	ARMv6 bool   `json:"armv6,omitempty"` // there is no k3s for its processor
 	// Unfit is why this master should hand over to the next standby that is ready.
@@ -53,15 +52,12 @@ type Summary struct {
 	// "" = none. VIPPort is the port of the API there.
 	VIP     string `json:"vip,omitempty"`
 	VIPPort int    `json:"vip_port,omitempty"`
-	// Address tells how the virtual IP is on this host; null = it has none, or an older release does not look.
+	// Address tells how the virtual IP is on this host; null = it has none.
 	Address *api.VIP `json:"address,omitempty"`
 	// Backup describes the backups that this host writes; null = none.
 	Backup *api.BackupWriter `json:"backup,omitempty"`
-	// Problems has those of this agent and its features; null = an older release.
+	// Problems has those of this agent and its features.
 	Problems []api.Problem `json:"problems"`
-	// Apps and Update repeat some of them for older releases.
-	Apps   []api.Problem `json:"apps,omitempty"`
-	Update *api.Problem  `json:"update,omitempty"`
 	// AcceptsManual is this host's accept_manual_failover.
 	AcceptsManual bool `json:"accepts_manual,omitempty"`
 	// Leads is set while this host leads a job.
@@ -139,7 +135,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 		if jobs := r.parts.Features.Jobs; jobs != nil {
 			s.Leads = jobs.Leads()
 		}
-		s.setProblems(r.ownProblems())
+		s.Problems = reportable(r.ownProblems())
 	}
 	if f := r.cluster.InMemory; f != nil {
 		s.Board = append(slices.Clip(s.Board), *f)
@@ -282,7 +278,6 @@ func sanitizeSummary(node string, s Summary) Summary {
 	sanitize.All(&s, sanitize.MaxItems)
 	sanitize.All(&problems, maxReported)
 	s.Problems = problems
-	s.addCodes()
 	if st := s.Standby; st != nil {
 		st.Node = node
 		(&readiness.Results{Verified: st.Verified, Rehearsed: st.Rehearsed}).SetNode(node)
@@ -298,17 +293,4 @@ func sanitizeSummary(node string, s Summary) Summary {
 		s.View = nil
 	}
 	return s
-}
-
-// addCodes completes the summary of a member that runs an older release.
-func (s *Summary) addCodes() {
-	if s.APIError != nil {
-		s.APIFault = s.APIFault.OrLegacy(*s.APIError)
-	}
-	if s.Standby != nil && s.Standby.Reason == "" {
-		s.Standby.Reason = legacy.Reason(s.Standby.Why)
-	}
-	if s.Forecast != nil {
-		s.Forecast.AddCodes()
-	}
 }

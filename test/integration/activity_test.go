@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/status/activity"
 	"relevo.dev/relevo/test/testcluster"
@@ -20,7 +19,7 @@ func TestActivity(t *testing.T) {
 		w.Ready("n1", 1)
 		w.Until(time.Minute, "an arbiter that outlives n1 has heard it", func() bool {
 			e, _ := w.Host("n1").Ask().Explain(t.Context(), 0)
-			return e.Arbiter != "n1" && strings.HasPrefix(lease.NoteOf(e.Holder, "n1"), "n1: renewed")
+			return e.Arbiter != "n1" && len(e.Holder) > 0 && strings.HasPrefix(e.Holder[0], "n1: renewed")
 		})
 		failed := time.Now() // before crash, which waits for the agent's goroutines, for seconds at times
 		w.Host("n1").Crash()

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/test/testcluster"
 )
@@ -164,10 +163,6 @@ func TestNoBorrowing(t *testing.T) {
 		},
 		"paused": func(w *testcluster.World) bool {
 			w.Host("n2").MustOrder(api.Order{Verb: api.VerbPause})
-			return staysAway(w)
-		},
-		"the master has an older release": func(w *testcluster.World) bool {
-			w.Host("n1").Agent.Cluster.SetTag(cluster.TagBorrows, "")
 			return staysAway(w)
 		},
 		"no nftables": func(w *testcluster.World) bool {

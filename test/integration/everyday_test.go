@@ -10,7 +10,6 @@ import (
 
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/test/testcluster"
 )
 
@@ -105,8 +104,8 @@ func TestCoverageUnknown(t *testing.T) {
 		w.Host("n1").Crash()
 		w.Until(time.Minute, "the history has the promotion of n2", func() bool {
 			history := n2.State().History
-			_, noted := legacy.PromotedIn(history[len(history)-1].Notes, "n2")
-			return noted
+			_, noted := history[len(history)-1].PromotedIn()
+			return noted && history[len(history)-1].Holder == "n2"
 		})
 	})
 }

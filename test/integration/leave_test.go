@@ -179,9 +179,9 @@ func TestLeavePaused(t *testing.T) {
 	})
 }
 
-// leaveAsBefore does what an older relevo does when a person types `relevo leave`. Its host is a member again
+// leaveWithoutRemoval does what `relevo leave` does if the arbiter misses the request for the removal. Its host is a member again
 // when its agent starts.
-func leaveAsBefore(h *testcluster.Host) {
+func leaveWithoutRemoval(h *testcluster.Host) {
 	h.World.T.Helper()
 	for _, other := range h.World.Hosts {
 		if other != h {
@@ -195,7 +195,7 @@ func leaveAsBefore(h *testcluster.Host) {
 	}
 }
 
-// TestBackWithoutVote: a voter with an older relevo leaves, and comes back without a vote. Its raft log is out of date, and
+// TestBackWithoutVote: a voter leaves without being removed, and comes back without a vote. Its raft log is out of date, and
 // it does not rely on it: it refuses an access that was revoked meanwhile, and deletes the CA's key.
 func TestBackWithoutVote(t *testing.T) {
 	testcluster.Run(t, "n1 n2 v3 v4", func(t *testing.T, w *testcluster.World) {
@@ -219,7 +219,7 @@ func TestBackWithoutVote(t *testing.T) {
 			}
 		}
 		time.Sleep(11 * time.Minute)
-		leaveAsBefore(back)
+		leaveWithoutRemoval(back)
 		back.Shutdown() // before its vote is taken away, so that its log still has it
 		w.Until(2*time.Minute, "its vote is replaced", func() bool { return !w.Host("n1").IsServer(back.Name) })
 		if _, err := w.Host("n1").Ask().AccessRevoke(t.Context(), "laptop"); err != nil {

@@ -99,7 +99,7 @@ var podsStay = []stayCase{
 		w.Host("m4").Crash()
 		w.Net.PowerOn(w.Host("m4").IP)
 	}},
-	{"most voters have an older release", "witnesses", "", func(w *testcluster.World, k *testcluster.Pods) {
+	{"most voters give no report", "witnesses", "", func(w *testcluster.World, k *testcluster.Pods) {
 		for _, name := range []string{"n2", "v3"} {
 			// The pattern with a host is more specific than the agent's own.
 			w.Host(name).Agent.Mux.Handle("POST "+name+pods.PathWitness, http.NotFoundHandler())

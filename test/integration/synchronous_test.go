@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/test/testcluster"
 )
@@ -185,9 +184,6 @@ func TestUnprotected(t *testing.T) {
 			set func(on bool)
 		}{
 			{"n2 is not set to confirm", func(on bool) { n2.SetSynchronous(!on) }},
-			{"the voter v3 has an older relevo", func(on bool) {
-				v3.Agent.Cluster.SetTag(cluster.TagConfirms, map[bool]string{false: cluster.ConfirmsOff}[on])
-			}},
 			{"no queue here", func(on bool) {
 				n1.Set(func() { n1.NoQueue = map[bool]error{true: errors.New("no queue here")}[on] })
 				n1.SetSynchronous(false)

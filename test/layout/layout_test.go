@@ -25,7 +25,7 @@ const module = "relevo.dev/relevo/"
 
 // layers orders the directories, the lowest first. One imports and calls only those before it, and those of its own
 // name. A directory that is not listed belongs to the one above it in the tree.
-var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/legacy agent/api
+var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/api
 	agent/kube/kubeconfig agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
 	agent/failover/fence agent/failover/resident agent/failover/diskwatch agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/grace agent/failover/losses agent/failover/pods

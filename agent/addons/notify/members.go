@@ -44,7 +44,6 @@ func (m *Manager) advertise() {
 	flag(flagInUse, !s.standsBack)
 	flag(flagHooks, m.hooks.Installed())
 	flag(flagStarting, time.Since(m.cluster.Started) < alert.StartupTime)
-	flag(cluster.NotifyFlagStopping, m.cluster.OwnAbsence().Begun)
 	flag(flagSends, s.sends)
 	flag(flagConnected, s.sends && s.connected)
 	tag += "." + s.book.digest() + "."

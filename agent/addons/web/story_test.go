@@ -76,7 +76,7 @@ func TestPageTranslatesProblems(t *testing.T) {
 		{Code: api.CodeAPIDown, Case: api.CaseStopped, Values: api.Values{Node: "pi1", Name: "k3s.service"}},
 		{Code: api.CodeAPIDown, Case: api.CaseGone, Values: api.Values{Node: "pi2"}},
 		{Code: api.CodeAPIDown, Case: "newer", Values: api.Values{Node: "pi3"}},
-		{What: "an older agent", Do: "wait"},
+		{What: "without a code", Do: "wait"},
 		{Code: "no-failover.newer", What: "a newer agent", Do: "wait"},
 		{Code: api.CodeBoardLost, What: "no values", Do: "wait"},
 	}
@@ -88,7 +88,7 @@ func TestPageTranslatesProblems(t *testing.T) {
 	} {
 		b.Call("Emulation.setUserAgentOverride", map[string]any{"userAgent": "test", "acceptLanguage": language}, nil)
 		b.Open(url)
-		for _, text := range append(texts, markup, "an older agent", "a newer agent", "no values") {
+		for _, text := range append(texts, markup, "without a code", "a newer agent", "no values") {
 			b.See(text)
 		}
 		b.Miss("gossip")

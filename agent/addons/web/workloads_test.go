@@ -58,7 +58,7 @@ func TestPageOfRemedies(t *testing.T) {
 	answers := crowd(3, 7)
 	status := answers["status"].(api.Status)
 	status.Problems = []api.Problem{
-		waits("pi2", api.CodeAppWaitsRestore, ""), // from an older master
+		waits("pi2", api.CodeAppWaitsRestore, ""),
 		waits("pi3", api.CodeAppWaitsLost, "start-agent"),
 		waits("pi4", api.CodeAppWaitsLost, "switch-on equip-copy-host"),
 		waits("pi5", api.CodeAppWaitsLost, "switch-on of-a-newer-master"),

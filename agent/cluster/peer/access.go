@@ -274,7 +274,7 @@ func (c *Context) dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	if tc.ConnectionState().NegotiatedProtocol != ProtoClient {
 		conn.Close()
-		return nil, fmt.Errorf("it does not speak %s: is its version of relevo older?", ProtoClient)
+		return nil, fmt.Errorf("it does not speak %s: check that this is the port of a relevo agent", ProtoClient)
 	}
 	if isGuestCert(tc.ConnectionState().PeerCertificates[0]) {
 		conn.Close() // a guest could read the requests and forge the answers

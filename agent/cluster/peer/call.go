@@ -35,13 +35,16 @@ type StatusError struct {
 	Message    string // the other side's, one line of at most 1 KiB
 }
 
-// Unknown reports whether the called agent does not know the route, since it has an older release.
+// Unknown reports whether the called agent does not know the route, since it has the previous release.
 func Unknown(err error) bool {
 	var s *StatusError
 	return errors.As(err, &s) && s.Status == http.StatusNotFound
 }
 
 func (e *StatusError) Error() string {
+	if e.Status == http.StatusNotFound {
+		return "relevo on " + e.Node + " does not know this call: upgrade it"
+	}
 	if e.Status == http.StatusServiceUnavailable && e.Message != "" { // a refusal: people need the reason, not the route
 		return e.Node + " says: " + e.Message
 	}

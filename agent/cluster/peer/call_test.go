@@ -25,7 +25,7 @@ func TestStatusError(t *testing.T) {
 	}
 }
 
-// TestUnknown checks that an agent of an older release is told from one that is away.
+// TestUnknown checks that an agent that lacks a call is told from one that is away.
 func TestUnknown(t *testing.T) {
 	if !Unknown(fmt.Errorf("x: %w", &StatusError{Status: 404})) || Unknown(&StatusError{Status: 503}) || Unknown(errors.New("no route to host")) || Unknown(nil) {
 		t.Error("wrong")

@@ -17,8 +17,8 @@ type Candidacy struct {
 	Units   []UnitFiles `json:"units,omitempty"`
 	// K3s holds the settings that every k3s server of the cluster should have. The receiver chooses among them.
 	K3s map[string][]string `json:"k3s,omitempty"`
-	// Synchronous and PodFailover are not in Section: an older release would refuse that for their keys. Only release 8
-	// reads Synchronous, since its default is false.
+	// Synchronous and PodFailover are not in Section, since release 8 reads them here. Only release 8 needs
+	// Synchronous, since its default is false.
 	Synchronous bool `json:"synchronous,omitempty"`
 	PodFailover bool `json:"pod_failover,omitempty"`
 }
@@ -35,7 +35,7 @@ type UnitFiles struct {
 	Files   []string `json:"files,omitempty"` // the unit file, its drop-ins, files of its environment
 }
 
-// Limits of a candidacy. Older hosts refuse a whole answer of more than maxJoinReply.
+// Limits of a candidacy. A joining host refuses a whole answer of more than maxJoinReply.
 const (
 	maxCandidacy = 16 << 10
 	maxUnits     = 32

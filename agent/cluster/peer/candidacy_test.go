@@ -8,7 +8,7 @@ import (
 )
 
 // TestCandidacy checks what a host keeps of a candidacy from the network, and that a large one is not sent:
-// a host with an older release refuses a long answer as a whole.
+// a host refuses a long answer as a whole.
 func TestCandidacy(t *testing.T) {
 	full := Candidacy{Node: "pi1", Address: "192.168.1.10", Section: "candidate:\n", Units: []UnitFiles{
 		{Unit: "kine.service", Program: "/usr/local/bin/kine", Files: []string{"/etc/systemd/system/kine.service", "/etc/x; reboot", "/-C", "../x", "/a/../b"}},

@@ -11,8 +11,8 @@ import (
 const ClocksAgree = time.Minute
 
 // Clock tells the time of day as most members have it. A board without a battery may be months behind, and must
-// not decide when a token ends. The others' times come with the Date header of each call and each answer, which
-// older releases send with their answers, too. The zero value is ready to use.
+// not decide when a token ends. The others' times come with the Date header of each call and each answer.
+// The zero value is ready to use.
 type Clock struct {
 	// Own replaces the wall clock of this host, in tests; nil = it does not.
 	Own func() time.Time

@@ -68,9 +68,9 @@ type JoinReply struct {
 	Peers  []string `json:"peers,omitempty"`  // gossip addresses of members
 	// Former holds old keys of the pool that some members still encrypt with during a rotation.
 	Former [][]byte `json:"former,omitempty"`
-	// Candidacy is there if the control plane consists of own units. Older members do not send it.
+	// Candidacy is there if the control plane consists of own units.
 	Candidacy *Candidacy `json:"candidacy,omitempty"`
-	// LeaseTTL is the cluster's lease_ttl. Older members do not send it.
+	// LeaseTTL is the cluster's lease_ttl.
 	LeaseTTL time.Duration `json:"lease_ttl,omitempty"`
 }
 

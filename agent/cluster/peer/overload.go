@@ -25,7 +25,7 @@ const (
 	turnRecheck = 250 * time.Millisecond
 	// poolDelay is the time that net/http gets to pass a new connection to a caller that waits for one.
 	poolDelay = 20 * time.Millisecond
-	// waitHeader tells for how many milliseconds the caller waits. An older release ignores it.
+	// waitHeader tells for how many milliseconds the caller waits.
 	waitHeader = "Relevo-Wait"
 	// waitMargin lets the caller time out before the handler does, so that it always gets the same error.
 	waitMargin = 100 * time.Millisecond

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/lease"
@@ -197,7 +198,7 @@ func (d *Drainer) tryDrain(ctx context.Context, release lease.Release, age time.
 		d.cluster.Log.Error("no standby has everything: this host goes on as the master", "term", release.Term, "err", err)
 		d.timeline.Note("finds no standby that has everything, and wants the next term itself: %v", err)
 		release.To = self
-		release.Why = fmt.Sprintf("%s; no standby has everything, so %s goes on: %v", release.Why, self, err)
+		release.Why = quorum.NoStandbyCompleteReason(release.Why, self, err)
 		return release, true
 	}
 	return release, false

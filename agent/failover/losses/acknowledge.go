@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 )
 
@@ -48,7 +47,6 @@ func (l *Ledger) AcknowledgeAll(ctx context.Context) string {
 		wg.Go(func() {
 			var reply acknowledgeReply
 			switch err := l.cluster.Ask(ctx, node, PathAcknowledge, cluster.Empty{}, &reply); {
-			case peer.Unknown(err): // an older release reports no loss
 			case err != nil:
 				results[i] = fmt.Sprintf("; %s did not confirm, so repeat this if it reports lost writes (%v)", node, err)
 			case reply.Losses > 0:

@@ -4,8 +4,6 @@ import (
 	"slices"
 
 	"relevo.dev/relevo/agent/cluster/quorum"
-	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/replica/lost"
 )
 
@@ -23,8 +21,8 @@ func needsReport(database lost.Kept, history []quorum.Change, ungatedTerm uint64
 	// The arbiter's note that a change lost no write does not count after ungatedTerm. Nor does it count if the holder
 	// succeeded itself: the arbiter only assumes that such a holder still has what it wrote.
 	followsUngatedTerm := database.Term == ungatedTerm+1
-	lossless := !followsUngatedTerm && change.Holder != change.Previous && slices.Contains(change.Notes, lease.LosslessNote(change.Holder))
-	return !lossless && !legacy.IsRestore(change.Reason, change.Notes, change.Holder)
+	lossless := !followsUngatedTerm && change.Holder != change.Previous && change.KeptAllWrites()
+	return !lossless && !change.IsRestore()
 }
 
 // mayBeRestore reports whether the newest term may turn out to have begun with the restore of a backup: a person has
@@ -34,6 +32,6 @@ func mayBeRestore(history []quorum.Change) bool {
 		return false
 	}
 	change := history[len(history)-1]
-	_, promoted := legacy.PromotedIn(change.Notes, change.Holder)
+	_, promoted := change.PromotedIn()
 	return change.By != "" && !promoted
 }

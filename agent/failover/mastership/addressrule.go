@@ -92,9 +92,6 @@ func (v standbyView) claim() standbyClaim {
 		return standbyClaim{}
 	}
 	members := v.members()
-	if slices.ContainsFunc(members, v.predatesBorrowing) {
-		return standbyClaim{}
-	}
 	heardRecently := heard && v.heardTerm == v.fact.Term && v.silentFor < returnPeriod(v.timings)
 	return standbyClaim{
 		mayKeep:      true,
@@ -102,13 +99,6 @@ func (v standbyView) claim() standbyClaim {
 		justLost:     heardRecently && !v.fact.Released,
 		rank:         v.rank(members),
 	}
-}
-
-// predatesBorrowing reports whether a member is the master or a witness, and runs an older release that does not
-// support a borrowed address.
-func (v standbyView) predatesBorrowing(m gossip.Member) bool {
-	isMaster := m.Node == v.fact.Holder && m.Tags[cluster.TagCandidate] != ""
-	return (isMaster || isWitness(m)) && m.Tags[cluster.TagBorrows] == ""
 }
 
 // isServingMaster reports whether gossip shows a member as the live master of the present term.

@@ -10,7 +10,7 @@ import (
 )
 
 func TestStandbyClaim(t *testing.T) {
-	const master, first, voter = 0, 1, 2
+	const master, first = 0, 1
 	lost := standbyClaim{mayKeep: true, missesMaster: true, justLost: true, rank: 1}
 	gone := standbyClaim{mayKeep: true, missesMaster: true, rank: 1}
 	alive := standbyClaim{mayKeep: true, rank: 1}
@@ -27,10 +27,6 @@ func TestStandbyClaim(t *testing.T) {
 		"the term is released":        {func(v *standbyView, _ []gossip.Member) { v.fact.Released = true }, gone},
 		"no master ever":              {func(v *standbyView, _ []gossip.Member) { v.fact = lease.Fact{} }, standbyClaim{}},
 		"paused":                      {func(v *standbyView, _ []gossip.Member) { v.fact.Pause = lease.Paused }, standbyClaim{}},
-		"an older master":             {func(_ *standbyView, m []gossip.Member) { delete(m[master].Tags, cluster.TagBorrows) }, standbyClaim{}},
-		"an older standby":            {func(_ *standbyView, m []gossip.Member) { delete(m[first].Tags, cluster.TagBorrows) }, standbyClaim{}},
-		"an older voter":              {func(_ *standbyView, m []gossip.Member) { delete(m[voter].Tags, cluster.TagBorrows) }, standbyClaim{}},
-		"an older plain member":       {func(_ *standbyView, m []gossip.Member) { clear(m[voter].Tags) }, lost},
 		"the first standby is lost": {
 			func(_ *standbyView, m []gossip.Member) { m[first].Status = gossip.Failed },
 			standbyClaim{mayKeep: true, missesMaster: true, justLost: true},
@@ -45,7 +41,6 @@ func TestStandbyClaim(t *testing.T) {
 		}
 		for i := range members {
 			members[i].Status = gossip.Alive
-			members[i].Tags[cluster.TagBorrows] = "1"
 		}
 		view := standbyView{node: "c", fact: lease.Fact{Term: 3, Holder: "a"}, timings: lease.Timings{TTL: 6 * time.Second},
 			heardTerm: 3, silentFor: 2 * time.Second, members: func() []gossip.Member { return members }}

@@ -12,7 +12,7 @@ import (
 const PathRaftTerm = "/v1/raft/term"
 
 type raftTermRequest struct {
-	Clear lease.Claim `json:"clear,omitzero"` // the new holder (S11); an older release ignores it, but never pledges
+	Clear lease.Claim `json:"clear,omitzero"` // the new holder (S11)
 }
 
 type raftTermReply struct {

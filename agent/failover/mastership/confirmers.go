@@ -26,16 +26,12 @@ type confirmersRequest struct {
 const confirmersTimeout = time.Second
 
 // AskConfirmers sends the gate's request for a new set of confirmers to the arbiter. It returns the answer as an event
-// for [lease.Gate]: [lease.Recorded], or [lease.NotKept] if the arbiter's release does not know the call.
-func (s *Supervisor) AskConfirmers(ctx context.Context, action lease.AskConfirmers) (lease.Event, error) {
+// for [lease.Gate].
+func (s *Supervisor) AskConfirmers(ctx context.Context, action lease.AskConfirmers) (lease.Recorded, error) {
 	request := confirmersRequest{action.Term, s.cluster.Machine, action.Base, action.Set, s.isUnproven(ctx, action.Set)}
 	ctx, cancel := context.WithTimeout(ctx, confirmersTimeout)
 	defer cancel()
-	recorded, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, PathConfirmers, request, s.handleConfirmers)
-	if peer.Unknown(err) {
-		return lease.NotKept{}, nil
-	}
-	return recorded, err
+	return cluster.CallArbiter(ctx, s.cluster.Arbiter, PathConfirmers, request, s.handleConfirmers)
 }
 
 // handleConfirmers passes the master's request for a new set of confirmers to the arbiter's state machine. It waits until no

@@ -32,6 +32,7 @@ func (c *controller) startFailover(request api.Order, done *api.Done) error {
 	c.step(c.runCtx, lease.Failover{To: request.To, By: request.By, Why: cmp.Or(request.Why, "no reason given"), Force: request.Force})
 	judgement := c.arbiter.Judge(now)
 	remaining := judgement.WaitUntil - now
+	note := lease.NoteOn(judgement.To, judgement.Verdicts, judgement.Notes)
 	switch {
 	case request.Force && judgement.Blockers.Has(lease.ReasonJustReady): // not recorded as in sync, and the term is not over
 		c.arbiter.Withdraw()
@@ -41,9 +42,9 @@ func (c *controller) startFailover(request api.Order, done *api.Done) error {
 		return failoverRefusal(judgement)
 	case now < judgement.WaitUntil && !judgement.Over:
 		done.Text = fmt.Sprintf("%s is promoted in %v, when the old lease has surely run out; %s",
-			judgement.To, remaining.Round(100*time.Millisecond), lease.NoteOf(judgement.Notes, judgement.To))
+			judgement.To, remaining.Round(100*time.Millisecond), note)
 	default:
-		done.Text = fmt.Sprintf("%s is being promoted; %s", judgement.To, lease.NoteOf(judgement.Notes, judgement.To))
+		done.Text = fmt.Sprintf("%s is being promoted; %s", judgement.To, note)
 	}
 	if !judgement.Lasting {
 		done.Text += "; writes that its replica lacks are lost"

@@ -8,7 +8,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -28,14 +27,6 @@ type Forecast struct {
 	// Blockers and Verdicts are Why and Notes with codes.
 	Blockers lease.Blockers  `json:"blockers,omitempty"`
 	Verdicts []lease.Verdict `json:"verdicts,omitempty"`
-}
-
-// AddCodes derives Blockers and Verdicts from the texts, if the forecast comes from an older release that sends no codes.
-func (f *Forecast) AddCodes() {
-	if len(f.Blockers) == 0 && len(f.Verdicts) == 0 {
-		f.Blockers = legacy.Blockers(f.Why)
-		f.Verdicts = legacy.Verdicts(f.Notes)
-	}
 }
 
 // Verdict returns the arbiter's verdict on a candidate. heard is false if the arbiter has no report from it.
@@ -71,7 +62,7 @@ func ForceAdvice(node string) string {
 
 // StandbyCheck returns a finding that says whether the arbiter would accept the standby named to as the next master.
 func StandbyCheck(to string, f Forecast) api.Finding {
-	note := lease.NoteOf(f.Notes, to)
+	note := lease.NoteOn(to, f.Verdicts, f.Notes)
 	if v, heard := f.Verdict(to); heard && v.Reason == "" {
 		return api.Finding{Check: "standby", Result: api.FindingOK, What: note}
 	}
@@ -127,7 +118,6 @@ func (s *Supervisor) ForecastNow(ctx context.Context) (Forecast, error) {
 		return Forecast{}, cluster.ErrNoArbiter
 	}
 	sanitize.All(got.Forecast, sanitize.MaxItems)
-	got.Forecast.AddCodes()
 	return *got.Forecast, nil
 }
 

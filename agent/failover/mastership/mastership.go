@@ -146,7 +146,6 @@ func New(c Config) *Supervisor {
 		pendingWrites: pendingWrites{due: make(chan struct{}, 1)},
 		marked:        make(chan struct{}, 1),
 	}
-	c.Cluster.SetTag(cluster.TagBorrows, "1")
 	if s.overrides.Exit == nil {
 		s.overrides.Exit = os.Exit
 	}

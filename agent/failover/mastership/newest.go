@@ -23,7 +23,7 @@ type dataComparer interface {
 }
 
 // dataCheck is the state of the comparison of this host's data with that of the other candidates, before a promotion.
-// The holder compares, not the arbiter, so that it also works in a pause, with a lone voter and under an older arbiter.
+// The holder compares, not the arbiter, so that it also works in a pause and with a lone voter.
 type dataCheck struct {
 	// due is true until the data has been checked. Meanwhile no unit may start, and no standby may replicate from
 	// this host: it would set a newer replica aside.

@@ -8,7 +8,6 @@ import (
 
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/host/takeover"
-	"relevo.dev/relevo/agent/legacy"
 )
 
 // onPromoted is called by the executor when this host has become the master. It resets what is known of the master's
@@ -41,8 +40,8 @@ func (s *Supervisor) onPromoted(ctx context.Context, term uint64, steps []takeov
 // wasPromoted reports whether the history has this host's promotion for a term. An agent that restarts takes the steps again.
 func (s *Supervisor) wasPromoted(term uint64) bool {
 	return slices.ContainsFunc(s.cluster.Quorum.State().History, func(c quorum.Change) bool {
-		_, promoted := legacy.PromotedIn(c.Notes, s.node)
-		return c.Term == term && promoted
+		_, promoted := c.PromotedIn()
+		return c.Term == term && c.Holder == s.node && promoted
 	})
 }
 

@@ -46,8 +46,8 @@ type RenewReply struct {
 	StepDown string `json:"step_down,omitempty"` // why the holder must step down; the lease is renewed
 	Stay     string `json:"stay,omitempty"`      // why the holder should step down and cannot: nobody can follow
 	Receipt  uint64 `json:"receipt,omitempty"`   // identifies this acknowledgement
-	Listed   bool   `json:"listed,omitempty"`    // see [lease.Ack]; an older release does not tell
-	Reported bool   `json:"reported,omitempty"`  // the arbiter has taken the request's report; an older release ignores that
+	Listed   bool   `json:"listed,omitempty"`    // see [lease.Ack]
+	Reported bool   `json:"reported,omitempty"`  // the arbiter has taken the request's report
 }
 
 // renewalDecision is what the arbiter's state machine decided about a renewal.

@@ -6,7 +6,6 @@ import (
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 )
 
 // PathReport is the path of the call with which a candidate reports its readiness to the arbiter.
@@ -81,9 +80,6 @@ func sameReport(a, b lease.CandidateReport) bool {
 // postReport hands a report to the arbiter's state machine.
 func (c *controller) postReport(ctx context.Context, from string, in lease.CandidateReport) (cluster.Empty, error) {
 	in.Node = from
-	if in.Reason == "" {
-		in.Reason = legacy.Reason(in.Why)
-	}
 	c.post(ctx, lease.Reported{CandidateReport: in})
 	return cluster.Empty{}, nil
 }

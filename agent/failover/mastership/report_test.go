@@ -12,9 +12,9 @@ import (
 
 // countingArbiter acknowledges each renewal, and counts the reports that come in a call of their own.
 type countingArbiter struct {
-	older    bool // it does not know that a renewal can carry a report
-	carried  int
-	separate int
+	ignoresReport bool // it does not take the report that a renewal carries
+	carried       int
+	separate      int
 }
 
 func (a *countingArbiter) PostJSON(_ context.Context, _, path string, in, out any) error {
@@ -26,7 +26,7 @@ func (a *countingArbiter) PostJSON(_ context.Context, _, path string, in, out an
 	if carries {
 		a.carried++
 	}
-	*out.(*RenewReply) = RenewReply{OK: true, Reported: carries && !a.older}
+	*out.(*RenewReply) = RenewReply{OK: true, Reported: carries && !a.ignoresReport}
 	return nil
 }
 
@@ -69,18 +69,18 @@ func (c *controller) finishCalls() {
 // TestRenewalCarriesReport: a master's report gets a call of its own unless the renewal before it has told the same.
 func TestRenewalCarriesReport(t *testing.T) {
 	for name, test := range map[string]struct {
-		older             bool
+		ignoresReport     bool
 		before, after     lease.CandidateReport
 		carried, separate int
 	}{
 		"unchanged":        {carried: 1},
 		"an older replica": {after: lease.CandidateReport{FreshAge: time.Second}, carried: 1},
 		"changed":          {after: lease.CandidateReport{DiskBusy: true}, carried: 1, separate: 1},
-		"an older arbiter": {older: true, carried: 1, separate: 1},
+		"it was not taken": {ignoresReport: true, carried: 1, separate: 1},
 		"a long reason":    {before: lease.CandidateReport{Why: strings.Repeat("x", 2000)}, separate: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			arbiter := &countingArbiter{older: test.older}
+			arbiter := &countingArbiter{ignoresReport: test.ignoresReport}
 			report := test.before
 			c := newMaster(t, arbiter, &report)
 			c.sendRenewal(t.Context(), lease.SendRenewal{Term: 1})

@@ -30,7 +30,7 @@ type witnessReport struct {
 	Unreachable []string `json:"unreachable"`
 }
 
-// survey sums up the reports of the voters. A voter of an older release gives none.
+// survey sums up the reports of the voters.
 type survey struct {
 	at        time.Time
 	voters    int

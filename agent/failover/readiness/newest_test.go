@@ -3,7 +3,6 @@ package readiness
 import (
 	"testing"
 
-	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
@@ -34,15 +33,5 @@ func TestComparison(t *testing.T) {
 	}
 	if got := (comparison{term: 1}).newerHost(map[string]dataPosition{"n2": {1, 5, 0}, "n3": {1, 9, 0}, "n4": {1, 7, 0}}); got != "n3" {
 		t.Errorf("the newest is %q", got)
-	}
-}
-
-func TestLegacyPosition(t *testing.T) {
-	revision := uint64(7)
-	if pos, err := legacyPosition(&api.Standby{Ready: true, Revision: &revision}, 3); err != nil || pos != (dataPosition{3, 7, 0}) {
-		t.Errorf("ready: %v, %v", pos, err)
-	}
-	if _, err := legacyPosition(&api.Standby{Revision: &revision}, 3); err == nil {
-		t.Error("a replica of an unknown term counts")
 	}
 }

@@ -6,7 +6,6 @@ import (
 
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/health"
 )
@@ -31,9 +30,6 @@ func TestRemedy(t *testing.T) {
 		"the replica starts again by itself": {replica: replica.Position{Complete: true, Stalled: "the stream has stalled: the master had revision 7 5s ago, the replica has 6"}},
 	} {
 		reason, why := s.notReady()
-		if parsed := legacy.Reason(why); parsed != reason && reason != lease.ReasonUnhealthy && reason != lease.ReasonObstacle {
-			t.Errorf("older releases take %q for %s, want %s", why, parsed, reason)
-		}
 		if got, _ := Remedy(reason, why, []health.Condition{dying}, []controlplane.Obstacle{unit}); why == "" || !strings.Contains(got, want) {
 			t.Errorf("%q: %q, want %q", why, got, want)
 		}

@@ -12,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/wait"
@@ -199,30 +198,10 @@ func (c *Checker) collectPositions(ctx context.Context, state quorum.State, know
 	return silent
 }
 
-// askPosition asks node how new its data is. A host with an older release lacks that call, and is asked for its status.
+// askPosition asks node how new its data is.
 func (c *Checker) askPosition(ctx context.Context, node string, served uint64) (pos dataPosition, err error) {
-	if err := c.cluster.Port.PostJSON(ctx, node, PathPosition, positionRequest{served}, &pos); !peer.Unknown(err) {
-		return pos, err
-	}
-	var summary struct {
-		Standby *api.Standby `json:"standby"`
-	}
-	if err := c.cluster.Port.PostJSON(ctx, node, cluster.PathSummary, cluster.Empty{}, &summary); err != nil {
-		return pos, err
-	}
-	return legacyPosition(summary.Standby, served)
-}
-
-// legacyPosition derives the position from the status of an older release. That names no term, but a standby is
-// ready only with data of the term that was served last.
-func legacyPosition(s *api.Standby, served uint64) (dataPosition, error) {
-	switch {
-	case s == nil:
-		return dataPosition{}, nil
-	case !s.Ready || s.Revision == nil:
-		return dataPosition{}, errUnopened
-	}
-	return dataPosition{Term: served, Revision: *s.Revision}, nil
+	err = c.cluster.Port.PostJSON(ctx, node, PathPosition, positionRequest{served}, &pos)
+	return pos, err
 }
 
 // Problems returns why this host does not start its control plane, or should not run it.

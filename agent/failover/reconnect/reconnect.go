@@ -14,7 +14,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
@@ -163,7 +162,7 @@ func (n *Notifier) publishClients(ctx context.Context) {
 		standbys := n.cluster.Standbys(cluster.View{Holder: n.cluster.Config.Node})
 		due := slices.DeleteFunc(standbys, func(node string) bool { return time.Since(sentAt[node]) < resendInterval })
 		for i, err := range n.send(ctx, due, last) {
-			if err == nil || peer.Unknown(err) { // an older release does not know the call
+			if err == nil {
 				sentAt[due[i]] = time.Now()
 			}
 		}

@@ -18,27 +18,12 @@ import (
 // PathPresence is the call with which a candidate finds out whether another still answers.
 const PathPresence = "/v1/switchover/presence"
 
-// Presence is the request of the call at PathPresence.
-type Presence struct {
-	Ends bool `json:"ends"` // the caller's agent stops; this is how older releases announce an absence
-}
-
-const (
-	// presenceLimit limits one call at PathPresence.
-	presenceLimit = time.Second
-	// absenceDuration is how long [Presence.Ends] counts. By then gossip has noticed the absence, or the member is back.
-	absenceDuration = time.Minute
-)
+// presenceLimit limits one call at PathPresence.
+const presenceLimit = time.Second
 
 // Register mounts the call at PathPresence.
 func (s *Switcher) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathPresence, func(_ context.Context, from string, in Presence) (cluster.Empty, error) {
-		if in.Ends {
-			member, _ := s.cluster.Member(from)
-			s.cluster.RecordAbsence(from, member.Tags[cluster.TagProcess], cluster.AgentStops, absenceDuration)
-		}
-		return cluster.Empty{}, nil
-	})
+	rpc.Handle(mux, PathPresence, func(context.Context, string, cluster.Empty) (cluster.Empty, error) { return cluster.Empty{}, nil })
 }
 
 // isStaying returns false if a member has begun an announced stop or reboot. A mere restart of its agent counts as staying.
@@ -66,7 +51,7 @@ func (s *Switcher) anyAnswers(ctx context.Context, nodes []string) bool {
 	var wg sync.WaitGroup
 	for _, n := range nodes {
 		wg.Go(func() {
-			if s.cluster.Port.PostJSON(ctx, n, PathPresence, Presence{}, &cluster.Empty{}) == nil {
+			if s.cluster.Port.PostJSON(ctx, n, PathPresence, cluster.Empty{}, &cluster.Empty{}) == nil {
 				answered.Store(true)
 			}
 		})

@@ -103,7 +103,7 @@ func (s *Switcher) Switchover(ctx context.Context, request api.Order, done api.D
 	if !plan.Possible {
 		return done, fmt.Errorf("not switched over: %s; `relevo switchover --dry-run` lists every check", strings.Join(plan.Wrong(), "; "))
 	}
-	// The preparation is optional: a standby that is too slow for it, or has an older relevo, still takes over.
+	// The preparation is optional: a standby that is too slow for it still takes over.
 	if err := s.cluster.Port.PostJSON(prepareCtx, plan.To, PathPrepare, prepareRequest{plan.Term}, &cluster.Empty{}); err != nil {
 		s.log.Info("the standby has not read ahead, so its takeover may take longer", "node", plan.To, "err", err)
 	}

@@ -19,7 +19,6 @@ type observed struct {
 	late       map[string]lease.Time // when each standby was late last
 	broken     error                 // why answers cannot be held
 	unstored   bool                  // see [lease.Gate.Unstored]
-	olderVoter string                // see Guard.olderVoter
 	flushes    int                   // how often another program has flushed the firewall
 	flushedAt  lease.Time
 }
@@ -92,9 +91,6 @@ func (g *Guard) Writes() *api.Writes {
 		writes.Why = "replication is not synchronous"
 	case g.duty.Until == lease.Forever:
 		writes.Why = "the cluster is paused"
-	case o.olderVoter != "":
-		writes.Why = "the voter " + o.olderVoter + " has an older relevo, which would promote any standby"
-		writes.Do = "upgrade relevo on " + o.olderVoter
 	case o.broken != nil:
 		writes.Why = "the master cannot hold the API's answers: " + o.broken.Error()
 		writes.Do = "relevo tries again by itself; on a kernel that lacks a module " +
@@ -132,8 +128,6 @@ func (g *Guard) explainStandby(m gossip.Member) (reason, remedy string) {
 		return "is lost", "switch " + m.Node + " on, or start its agent"
 	case cluster.DiskFailed(m):
 		return "has a failed disk", "repair or replace the disk of " + m.Node
-	case m.Tags[cluster.TagConfirms] == "":
-		return "has an older relevo", "upgrade relevo on " + m.Node
 	case m.Tags[cluster.TagConfirms] == cluster.ConfirmsOff:
 		return "is not set to confirm", "on " + m.Node + ": " + api.SetSynchronous
 	case wasLate && g.cluster.Clock() < lateAt+lateReportPeriod:

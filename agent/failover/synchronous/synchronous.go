@@ -140,12 +140,8 @@ func (g *Guard) applyDuty(shutAtStart bool) {
 	}
 	duty := *known
 	duty.Wanted = duty.Runs && g.isEnabled() && !g.leaving.Load()
-	var olderVoter string
 	if duty.Wanted {
-		members := g.cluster.Pool.Members()
-		olderVoter = g.olderVoter(members)
-		duty.Wanted = olderVoter == ""
-		duty.Expects = slices.ContainsFunc(members, g.isExpected)
+		duty.Expects = slices.ContainsFunc(g.cluster.Pool.Members(), g.isExpected)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -154,7 +150,6 @@ func (g *Guard) applyDuty(shutAtStart bool) {
 	}
 	starts := duty.Runs && !g.duty.Runs
 	g.duty = duty
-	g.observed.olderVoter = olderVoter
 	g.stepLocked(duty)
 	// Restoring a saved firewall can bring the rule back. Nobody would read its queue, so remove such a stray rule.
 	now := g.cluster.Clock()
@@ -168,16 +163,6 @@ func (g *Guard) applyDuty(shutAtStart bool) {
 
 // sweepInterval is how often a master whose gate is open makes sure that the kernel has no rule.
 const sweepInterval = 5 * time.Second
-
-// olderVoter returns a voter that would promote any standby, since its release knows no confirmers; "" = there is none.
-func (g *Guard) olderVoter(members []gossip.Member) string {
-	for _, m := range members {
-		if m.Status == gossip.Alive && m.Tags[cluster.TagConfirms] == "" && g.cluster.IsVoter(m.Node) {
-			return m.Node
-		}
-	}
-	return ""
-}
 
 // isExpected reports whether a member is a standby that should confirm the writes of a new term within seconds.
 func (g *Guard) isExpected(m gossip.Member) bool {

@@ -10,19 +10,13 @@ import (
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
-	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-const (
-	// Path is the call with which an agent says that it ends.
-	Path = "/v1/absence"
-	// PathStopping is that of older releases, which also use [switchover.PathPresence].
-	PathStopping = "/v1/pods/stopping"
-)
+// Path is the call with which an agent says that it ends.
+const Path = "/v1/absence"
 
 const (
 	restartLimit = time.Minute
@@ -30,7 +24,7 @@ const (
 	callLimit    = time.Second
 )
 
-// notice has only the process if it comes from an older release.
+// notice is the request at Path.
 type notice struct {
 	Process string                `json:"process"`
 	Reason  cluster.AbsenceReason `json:"reason,omitempty"`
@@ -51,16 +45,12 @@ func New(c *cluster.Directory, q *rolling.Queue) *Announcer {
 	return a
 }
 
-// Register mounts the calls.
+// Register mounts the call.
 func (a *Announcer) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, Path, a.handle)
-	rpc.Handle(mux, PathStopping, a.handle)
 }
 
 func (a *Announcer) handle(_ context.Context, from string, in notice) (cluster.Empty, error) {
-	if in.Reason == "" {
-		in.Reason, in.Left = cluster.AgentStops, stopLimit
-	}
 	a.cluster.RecordAbsence(from, sanitize.Line(in.Process, 32), cluster.AbsenceReason(sanitize.Line(string(in.Reason), 8)), min(in.Left, stopLimit))
 	return cluster.Empty{}, nil
 }
@@ -93,14 +83,7 @@ func (a *Announcer) TellCandidates(ctx context.Context) {
 }
 
 func (a *Announcer) tell(ctx context.Context, node string, n notice) {
-	err := a.cluster.Port.PostJSON(ctx, node, Path, n, nil)
-	if peer.Unknown(err) {
-		if a.cluster.Config.Candidate != nil {
-			_ = a.cluster.Port.PostJSON(ctx, node, switchover.PathPresence, switchover.Presence{Ends: true}, nil) // the next call fails, too
-		}
-		err = a.cluster.Port.PostJSON(ctx, node, PathStopping, notice{Process: n.Process}, nil)
-	}
-	if err != nil {
+	if err := a.cluster.Port.PostJSON(ctx, node, Path, n, nil); err != nil {
 		a.cluster.Log.Debug("cannot tell a candidate that this agent stops", "node", node, "err", err)
 	}
 }

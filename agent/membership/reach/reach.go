@@ -183,7 +183,7 @@ func (c *Checker) otherServers() []quorum.Server {
 	return slices.DeleteFunc(servers, func(s quorum.Server) bool { return s.Node == c.node })
 }
 
-// askAll returns the servers that answer, in their order. One with an older release does not. reached, unless
+// askAll returns the servers that answer, in their order. reached, unless
 // it is nil, is called at once for each callback that arrives.
 func (c *Checker) askAll(ctx context.Context, servers []quorum.Server, req request, reached func()) []lease.Witness {
 	witnesses := make([]lease.Witness, len(servers))

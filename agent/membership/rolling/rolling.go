@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/failover/mastership"
@@ -103,7 +102,7 @@ func (q *Queue) Run(ctx context.Context) error {
 	defer t.Stop()
 	for {
 		if q.cluster.Quorum.Leader() != "" {
-			if _, err := q.say(ctx, back); err == nil || peer.Unknown(err) {
+			if _, err := q.say(ctx, back); err == nil {
 				return nil
 			}
 		}
@@ -130,7 +129,7 @@ func (q *Queue) Await(ctx context.Context) {
 	defer t.Stop()
 	for why, since := "", time.Now(); ctx.Err() == nil; {
 		r, err := q.say(ctx, may)
-		if r.OK || peer.Unknown(err) {
+		if r.OK {
 			break
 		}
 		limit := stuck
@@ -242,7 +241,7 @@ func (q *Queue) needed(ctx context.Context, node string) string {
 		}
 		asked.Go(func() {
 			var r reply
-			if err := q.cluster.Port.PostJSON(ctx, s.Node, Path, request{there}, &r); !peer.Unknown(err) && (err != nil || !r.OK) {
+			if err := q.cluster.Port.PostJSON(ctx, s.Node, Path, request{there}, &r); err != nil || !r.OK {
 				away <- s.Node
 			}
 		})

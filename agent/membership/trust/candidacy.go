@@ -16,11 +16,11 @@ const PathCandidacy = "/v1/trust/candidacy"
 // masterSettings is the response on [PathCandidacy].
 type masterSettings struct {
 	peer.Candidacy
-	LeaseTTL time.Duration `json:"lease_ttl,omitempty"` // 0 = an older release
+	LeaseTTL time.Duration `json:"lease_ttl,omitempty"`
 }
 
 // candidacy returns what a host that joins needs to become a candidate, and the cluster's lease_ttl. Only the master surely knows. If
-// it does not answer, or has an older release, the settings of this host serve. nil: nobody knows, or each
+// it does not answer, the settings of this host serve. nil: nobody knows, or each
 // host finds them out by itself.
 func (r *Registrar) candidacy(ctx context.Context) (*peer.Candidacy, time.Duration) {
 	var c masterSettings

@@ -90,7 +90,7 @@ const (
 	maxWhy     = 300
 	maxAddrs   = 8 // entries
 	maxTXTs    = 64
-	maxTXTSum  = avahi.MaxTXTs // earlier releases keep as much, of 32 texts
+	maxTXTSum  = avahi.MaxTXTs // release 8 keeps as much
 	maxEntries = 1000
 	maxList    = 384 << 10 // as sent; the peer port accepts 1 MiB
 )

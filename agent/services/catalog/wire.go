@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -123,7 +122,7 @@ func cleanProblems(ps []Problem, node string) []Problem {
 			out = append(out, Problem{Node: node, Text: fmt.Sprintf("and %d more", len(ps)-i)})
 			break
 		}
-		out = append(out, Problem{node, avahi.Printable(p.Text, maxWhy), p.Balancer, p.API || legacy.ServicesUnread(p.Text)})
+		out = append(out, Problem{node, avahi.Printable(p.Text, maxWhy), p.Balancer, p.API})
 	}
 	return out
 }

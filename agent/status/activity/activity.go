@@ -150,7 +150,7 @@ func (t *Recorder) own() observations {
 	return n
 }
 
-// Events returns what this host and the voters have seen. An older release has no notes.
+// Events returns what this host and the voters have seen.
 func (t *Recorder) Events(ctx context.Context) (api.Happenings, error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
 	defer cancel()

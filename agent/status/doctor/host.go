@@ -331,11 +331,5 @@ func askOthers(ctx context.Context, c *api.Client) (found []api.Finding, st *api
 	if err != nil {
 		return []api.Finding{{Check: "ports", Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` again in a minute; `journalctl -u relevo` tells what the agent does"}}, &s
 	}
-	for _, f := range d.Findings {
-		if f.Result != api.FindingOK && f.Do == "" { // an older agent
-			f.Do = "`journalctl -u relevo` may tell more"
-		}
-		found = append(found, f)
-	}
-	return found, &s
+	return append(found, d.Findings...), &s
 }

@@ -9,8 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -62,11 +60,12 @@ func showForecast(p *Printer, e api.Explanation) {
 		p.Text("The arbiter, %s, says: if the master failed now, no standby would be promoted", e.Arbiter)
 	}
 	if !e.Possible {
-		for i, blocker := range legacy.Blockers(e.Why) {
-			repeatedBelow := lease.NoteOf(e.Notes, blocker.Node) != ""
-			if !repeatedBelow || len(e.Why) == 1 {
-				p.Text("  because %s", e.Why[i])
-			}
+		reasons := e.ClusterWhy // the notes below repeat the others
+		if len(reasons) == 0 {
+			reasons = e.Why
+		}
+		for _, why := range reasons {
+			p.Text("  because %s", why)
 		}
 	}
 	for _, n := range append(slices.Clone(e.Holder), e.Notes...) {

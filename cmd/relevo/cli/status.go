@@ -247,7 +247,7 @@ func masterDetails(p *Printer, m api.Master) []string {
 	case "ok":
 		apiState = "API works"
 	default:
-		apiState = "API " + m.APIFault.OrLegacy(m.API).Describe(m.API)
+		apiState = "API " + m.APIFault.Describe(m.API)
 	}
 	switch m.State {
 	case api.MasterUnknown:

@@ -13,8 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/legacy"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -112,9 +111,10 @@ func whyOldMasterReturned(h api.History, plan api.Plan, oldTerm uint64) string {
 			reasons = append(reasons, fmt.Sprintf("%s got term %d, and did not keep it (%s)", change.Previous, change.Term-1, change.Reason))
 		case change.Term == oldTerm+1 && change.Holder == plan.From:
 			firstReason = change.Reason
-			if why, found := legacy.NoStandbyComplete(change.Reason, plan.From); found {
+			stored := quorum.Change{Holder: change.Holder, Reason: change.Reason, Notes: change.Notes}
+			if why, found := stored.NoStandbyComplete(); found {
 				firstReason = "no standby had all the data (" + strings.ReplaceAll(why, "\n", "; ") + ")"
-			} else if note := lease.NoteOf(change.Notes, plan.To); note != "" {
+			} else if note := stored.NoteOn(plan.To); note != "" {
 				firstReason = "the standby was not chosen (" + note + ")"
 			}
 		}

@@ -88,5 +88,5 @@ function list({apps, unknown, warnings}) {
 
 export function view() {
   return [h('h1', t('view.apps')), h('p.quiet', t('apps.about')),
-    link.failures.apps?.status === 404 ? h('p.note.warning', t('apps.older', known.status)) : known.apps ? list(known.apps) : waiting()];
+    known.apps ? list(known.apps) : waiting()];
 }

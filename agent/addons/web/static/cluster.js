@@ -136,8 +136,8 @@ export async function refresh(questions) {
   }
 }
 
-// failure returns why a question has no current answer. 404 comes from an older agent, and is no failure.
-export const failure = question => link.failures[question]?.status !== 404 && link.failures[question];
+// failure returns why a question has no current answer.
+export const failure = question => link.failures[question];
 
 // oldSince returns when the answer on the screen was true, or nothing if it is current. With as_of the agent itself
 // has only an old one.

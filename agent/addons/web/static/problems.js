@@ -36,7 +36,7 @@ function alternatives(remedies, values) {
   return ways?.every(Boolean) ? ways.reduce((all, way) => `${all} ${t('recovery.or')} ${way[0].toLowerCase()}${way.slice(1)}`) : '';
 }
 
-// advisesLost is for a problem or an application that waits. An older master names no remedies.
+// advisesLost is for a problem or an application that waits. It is the default while no remedy is named.
 export const advisesLost = ({remedies}) => !remedies || remedies.split(' ').some(remedy => ['declare-lost', 'equip-and-lost', 'abandon-uncopied', 'restore-backup'].includes(remedy));
 
 // namesIn returns the services that the leading problem of an incident stands for, as far as the status lists them.

@@ -68,7 +68,6 @@ function list({volumes, omitted}, namespaces) {
 }
 
 function content() {
-  if (link.failures.volumes?.status === 404) return h('p.note.warning', t('volumes.older', known.status));
   if (known.volumes?.unknown) return h('p.note.warning', t('volumes.unknown'));
   if (!known.volumes) return link.failures.volumes ? null : waiting();
   const namespaces = known.apps && !known.apps.unknown ? known.apps.namespaces ?? [] : known.volumes.namespaces ?? [];
