@@ -87,10 +87,6 @@ func flatten(path, key string, v any, out map[string]string) {
 				flatten(path+"[]", key+"[]", e, out)
 			case key == "problems" && o["code"] != nil:
 				flatten(fmt.Sprintf("%s[%v]", path, o["code"]), key+"[]", e, out)
-				// Releases without codes know a problem by its severity alone.
-				o = maps.Clone(o)
-				maps.DeleteFunc(o, func(k string, _ any) bool { return k != id && !sentences[k] })
-				flatten(path, key, []any{o}, out)
 			case id != "":
 				flatten(fmt.Sprintf("%s[%v]", path, o[id]), key+"[]", e, out)
 			default:
