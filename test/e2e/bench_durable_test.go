@@ -61,7 +61,7 @@ func (b *bench) durableAtRest(p func(string, ...any)) {
 	for i, count := range counts {
 		labs.Go(func() {
 			b.t.Run(fmt.Sprint("rest with ", count), func(t *testing.T) {
-				l := newManyLab(t, debFile(t, version), count)
+				l := newManyLab(t, count)
 				l.protect(t, &manyFigures{})
 				for _, n := range l.nodes[1:3] {
 					n.must(t, "systemd-run sh -c 'while sleep 5; do for d in /var/lib/relevo-apps/*/data/*/; do date >>$d/log; done; done'")

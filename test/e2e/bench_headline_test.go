@@ -31,9 +31,6 @@ type setup struct {
 var k3sSetups = []setup{
 	{"k3s", "relevo", relevoOnK3s(leaseTTL)},
 	{"k3s-short", "the same, lease of 3 s", relevoOnK3s(shortestLease)},
-	{"k3s-release", "release 6 (b757c05c)", func(t *testing.T, cuts int, f *figures) {
-		newRelevoRace(t, releasedDeb(t, "0.0.6"), leaseTTL).measure(cuts, f)
-	}},
 	{"k3s-etcd", "3 servers with etcd, keepalived", func(t *testing.T, cuts int, f *figures) { newEtcdRace(t).measure(cuts, f) }},
 	{"k3s-etcd-spread", "the same, Traefik on each", func(t *testing.T, cuts int, f *figures) {
 		r := newEtcdRace(t)
@@ -46,7 +43,7 @@ const shortestLease = 3 * time.Second
 
 func relevoOnK3s(lease time.Duration) func(*testing.T, int, *figures) {
 	return func(t *testing.T, cuts int, f *figures) {
-		r := newRelevoRace(t, debFile(t, version), lease)
+		r := newRelevoRace(t, lease)
 		r.awaitSpread()
 		r.measure(cuts, f)
 	}
@@ -123,13 +120,11 @@ func writeHeadlineAims(p func(string, ...any), of map[string]figures) {
 		}
 		p("| %s | %.1f | %.1f | %s |", what, limit, measured.at(0.5), verdict)
 	}
-	relevo, short := of["k3s"], of["k3s-short"]
+	relevo := of["k3s"]
 	aim("a service whose pod survived: the lease + 1 s", relevo.survivor, sample{leaseTTL.Seconds()}, 1, 1)
 	aim("the same: a tenth of the three servers' time with their defaults", relevo.survivor, of["k3s-etcd"].survivor, 0.1, 0)
 	aim("a rolling reboot: no gap over 2 s", relevo.reboot, sample{2}, 1, 0)
-	aim("with a lease of 3 s, a single stateless pod: 0.6 of release 6's time", short.single, of["k3s-release"].single, 0.6, 0)
-	aim("with that lease, the first API write: 0.7 of release 6's time", short.write, of["k3s-release"].write, 0.7, 0)
-	aim("the same with own units and a hot standby: 1.2 times etcd's", of["hot-short"].write, of["etcd"].write, 1.2, 0)
+	aim("the first API write with own units, a hot standby and a lease of 3 s: 1.2 times etcd's", of["hot-short"].write, of["etcd"].write, 1.2, 0)
 }
 
 // cell has the median and the range.

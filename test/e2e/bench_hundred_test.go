@@ -56,19 +56,14 @@ type manyLab struct {
 func (b *bench) hundred(p func(string, ...any)) {
 	wanted, err := regexp.Compile("(?i)" + os.Getenv("EVENTS"))
 	ok(b.t, err)
-	var old, ten, hundred manyFigures
+	var ten, hundred manyFigures
 	run := func(name string, measure func(t *testing.T)) {
 		if wanted.MatchString(name) {
 			b.t.Run(name, measure)
 		}
 	}
-	run("release 7", func(t *testing.T) {
-		deb, err := hosts.ReleasedDeb(t.Context(), os.Stderr, "0.0.7")
-		ok(t, err)
-		newManyLab(t, deb, 10).protect(t, &old)
-	})
-	run("ten", func(t *testing.T) { newManyLab(t, debFile(t, version), 10).measure(t, &ten) })
-	run("hundred", func(t *testing.T) { newManyLab(t, debFile(t, version), 100).measure(t, &hundred) })
+	run("ten", func(t *testing.T) { newManyLab(t, 10).measure(t, &ten) })
+	run("hundred", func(t *testing.T) { newManyLab(t, 100).measure(t, &hundred) })
 	if os.Getenv("EVENTS") != "" || b.t.Failed() {
 		return
 	}
@@ -82,15 +77,14 @@ func (b *bench) hundred(p func(string, ...any)) {
 	row("`relevo workloads`, s", ten.workloads, hundred.workloads, "2")
 	row("`relevo volume`, s", ten.volumes, hundred.volumes, "2")
 	row("failover of the host with half of them, s", ten.failover, hundred.failover, "4")
-	p("\nRelease 7 protects 10 in %.1f s. This one takes %.2f of that; the aim is a third.", old.protect, ten.protect/old.protect)
-	p("At rest with 100, and a `relevo status` every 20 s, the API gets %.0f LISTs in two minutes; the aim is none.", hundred.lists)
+	p("\nAt rest with 100, and a `relevo status` every 20 s, the API gets %.0f LISTs in two minutes; the aim is none.", hundred.lists)
 	p("Of those, %.0f ask for all Services, which the API server does itself every three minutes.", hundred.serviceLists)
 	p("The master's agent then has %.1f MB of its own memory, and had %.1f MB before the protection; the aim is at most 10 MB more.", hundred.after, hundred.before)
 	p("That is without the process for root steps, which ends 3 s after its last one.")
 }
 
-func newManyLab(t *testing.T, deb string, count int) *manyLab {
-	c := newBareClusterOf(t, deb, hosts.Options{Apps: true})
+func newManyLab(t *testing.T, count int) *manyLab {
+	c := newBareCluster(t, hosts.Options{Apps: true})
 	l := &manyLab{autoLab: &autoLab{bareCluster: c}, count: count, console: c.nodes[3]}
 	c.deployWithProvisioner(t)
 	c.endRehearsals(t)

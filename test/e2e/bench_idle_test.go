@@ -33,18 +33,17 @@ const settle = 90 * time.Second
 // idleWindow covers two of the collections that Go forces every two minutes.
 const idleWindow = 4 * time.Minute
 
-// idle measures the agents of two candidates and a voter, with a serf agent on each host for comparison. Two more
-// clusters rest meanwhile: one of release 7, and one whose arbiter runs the ARMv6 program.
+// idle measures the agents of two candidates and a voter, with a serf agent on each host for comparison. A second
+// cluster rests meanwhile, whose arbiter runs the ARMv6 program.
 func (b *bench) idle(p func(string, ...any)) {
 	t := b.t
 	program := armv6Program(t)
-	c := newRestingCluster(t, debFile(t, version))
-	released := newRestingCluster(t, releasedDeb(t, "0.0.7"))
-	emulated := newRestingCluster(t, debFile(t, version))
+	c := newRestingCluster(t)
+	emulated := newRestingCluster(t)
 	zero := emulated.nodes[2]
 	emulated.emulate(zero, program)
 	c.startSerf()
-	clusters := []*cluster{c, released, emulated}
+	clusters := []*cluster{c, emulated}
 	for _, each := range clusters {
 		each.makeArbiter(each.nodes[2])
 	}
@@ -54,15 +53,13 @@ func (b *bench) idle(p func(string, ...any)) {
 	time.Sleep(idleWindow)
 	after := c.usages("relevo", "serf")
 	counted = zero.instructions(t) - counted
-	ofRelease := released.usages("relevo")
 	minutes := idleWindow.Minutes()
 	for _, each := range clusters {
 		each.wantRolesKept(each.nodes[2])
 	}
 	p("`make bench RUN=idle`. Two candidates with own units, and a voter, for %.0f minutes without a change. The lease and the synchronous copy are the defaults.", minutes)
-	p("A `serf agent` with its defaults runs on each host; its row is their mean. Own memory is the part of RSS that is not mapped from a file.")
-	p("Release 7 (2097766c) rests in a second cluster meanwhile.\n")
-	p("| process | own memory, MB | in release 7 | processor, s/min | times serf's | aim | voluntary switches/s | written, kB/min |\n|---|---|---|---|---|---|---|---|")
+	p("A `serf agent` with its defaults runs on each host; its row is their mean. Own memory is the part of RSS that is not mapped from a file.\n")
+	p("| process | own memory, MB | processor, s/min | times serf's | aim | voluntary switches/s | written, kB/min |\n|---|---|---|---|---|---|---|")
 	var serf usage
 	for _, n := range c.nodes {
 		used, share := after[n.Name+"serf"].since(before[n.Name+"serf"]), 1/float64(len(c.nodes))
@@ -71,23 +68,21 @@ func (b *bench) idle(p func(string, ...any)) {
 		serf.switches += used.switches * share
 		serf.written += used.written * share
 	}
-	row := func(name, aim, inRelease string, u usage) {
-		p("| %s | %.1f | %s | %.2f | %.1f | %s | %.0f | %.0f |", name, u.own, inRelease, u.cpu/minutes, u.cpu/serf.cpu, aim, u.switches/minutes/60, u.written/minutes)
+	row := func(name, aim string, u usage) {
+		p("| %s | %.1f | %.2f | %.1f | %s | %.0f | %.0f |", name, u.own, u.cpu/minutes, u.cpu/serf.cpu, aim, u.switches/minutes/60, u.written/minutes)
 	}
 	for i, role := range []struct{ name, aim string }{{"master", "4"}, {"standby", "2.5"}, {"arbiter", "2.5"}} {
 		key := c.nodes[i].Name + "relevo"
-		row(role.name, role.aim, fmt.Sprintf("%.1f", ofRelease[key].own), after[key].since(before[key]))
+		row(role.name, role.aim, after[key].since(before[key]))
 	}
-	row("`serf agent`", "", "", serf)
-	p("\nIn a third cluster the arbiter runs the ARMv6 program of the package in `qemu-arm -cpu arm1176`, where a plugin counts **%.2f million instructions a second** (aim: 3).", float64(counted)/1e6/idleWindow.Seconds())
+	row("`serf agent`", "", serf)
+	p("\nIn a second cluster the arbiter runs the ARMv6 program of the package in `qemu-arm -cpu arm1176`, where a plugin counts **%.2f million instructions a second** (aim: 3).", float64(counted)/1e6/idleWindow.Seconds())
 	p("That is the busiest role of a Pi Zero: any other voter does a part of this work. The kernel's instructions are not counted.")
 }
 
-// newRestingCluster has two candidates and a voter with a package of relevo, and a synchronous copy.
-func newRestingCluster(t *testing.T, deb string) *cluster {
-	o := options{small: true}
-	c := &cluster{t: t, lab: hosts.NewLab(t, o.lab())}
-	c.setUp(o, deb)
+// newRestingCluster has two candidates and a voter, and a synchronous copy.
+func newRestingCluster(t *testing.T) *cluster {
+	c := newCluster(t, options{small: true})
 	c.waitProtected(1)
 	return c
 }

@@ -22,9 +22,9 @@ type k3sRace struct {
 	reboot   func()       // restarts all hosts in turn
 }
 
-// newRelevoRace deploys k3s with a package of relevo, and a lease of that length.
-func newRelevoRace(t *testing.T, deb string, lease time.Duration) *k3sRace {
-	c := bareLANLab(t, deb, hosts.Options{})
+// newRelevoRace deploys k3s with relevo, and a lease of that length.
+func newRelevoRace(t *testing.T, lease time.Duration) *k3sRace {
+	c := bareLANLab(t, debFile(t, version), hosts.Options{})
 	c.settings = fmt.Sprintf("lease_ttl: %v\nmax_failovers: 100", lease) // or later failovers would back off
 	r := &k3sRace{lanLab: c.deployLAN()}
 	r.master = func() *node {

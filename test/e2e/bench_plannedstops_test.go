@@ -45,8 +45,8 @@ func (l *autoLab) measureStop(t *testing.T, event func(autoRoles) (wikiHost *nod
 }
 
 // newStopLab has a wiki that fails over by itself, on hosts whose boots take a minute longer.
-func newStopLab(t *testing.T, deb string) *autoLab {
-	l := newAutoWikiOf(t, deb, hosts.Options{}, leaseTTL)
+func newStopLab(t *testing.T) *autoLab {
+	l := newAutoWiki(t, hosts.Options{}, leaseTTL)
 	l.voter().repeat(t, "volume protect wiki -y --auto-failover --copy-on n3", whileVolumeIsBusy, whileHostIsAway)
 	for _, n := range l.nodes {
 		ok(t, n.WriteFile(stepContext(t), "/etc/systemd/system/slow-boot.service", []byte(slowBootUnit), 0o644))
@@ -63,36 +63,27 @@ func (l *autoLab) measureRebootOfAll(t *testing.T) stopCost {
 	})
 }
 
-// plannedStops measures `relevo reboot --all`. The two clusters run side by side, since both mostly wait for boots.
+// plannedStops measures `relevo reboot --all`, and a power cut for comparison.
 func (b *bench) plannedStops(p func(string, ...any)) {
-	var present, released, cut stopCost
+	var reboot, cut stopCost
 	passed := b.t.Run("planned stops", func(t *testing.T) {
-		t.Run("release 7", func(t *testing.T) {
-			t.Parallel()
-			released = newStopLab(t, releasedDeb(t, "0.0.7")).measureRebootOfAll(t)
-		})
-		t.Run("this release", func(t *testing.T) {
-			t.Parallel()
-			l := newStopLab(t, debFile(t, version))
-			present = l.measureRebootOfAll(t)
-			if host := l.waitArmed(t).host; host == l.currentMaster() { // Its loss would cost more.
-				l.makeMaster(t, l.candidateBeside(host, nil))
-			}
-			cut = l.measureStop(t, func(r autoRoles) *node {
-				l.powerOff(r.host)
-				return l.waitServing(t, r.second)
-			})
+		l := newStopLab(t)
+		reboot = l.measureRebootOfAll(t)
+		if host := l.waitArmed(t).host; host == l.currentMaster() { // Its loss would cost more.
+			l.makeMaster(t, l.candidateBeside(host, nil))
+		}
+		cut = l.measureStop(t, func(r autoRoles) *node {
+			l.powerOff(r.host)
+			return l.waitServing(t, r.second)
 		})
 	})
 	if !passed {
 		return
 	}
 	p("A client writes ten times a second to a small service with automatic failover, through the virtual IP. Four hosts, the stand-in of k3s, the default lease.")
-	p("Each boot takes 60 s longer than the container's. One run of each; the two releases ran side by side.\n")
+	p("Each boot takes 60 s longer than the container's. One run of each.\n")
 	p("| event | longest gap, s | acknowledged writes lost | duration, s |\n|---|---|---|---|")
-	p("| `relevo reboot --all` | %s |", present.row())
-	p("| the same with release 7 | %s |", released.row())
+	p("| `relevo reboot --all` | %s |", reboot.row())
 	p("| power cut of its host, a standby | %s |", cut.row())
-	p("\nThe gap is %.2f of release 7's (aim: 0.25), and %.2f of the power cut's (aim: under 1).",
-		present.gap.Seconds()/released.gap.Seconds(), present.gap.Seconds()/cut.gap.Seconds())
+	p("\nThe gap is %.2f of the power cut's (aim: under 1).", reboot.gap.Seconds()/cut.gap.Seconds())
 }
