@@ -162,6 +162,7 @@ contents:
     type: dir
     file_info: {mode: 0755, mtime: "${MTIME}"}
 scripts:
+  preinstall: packaging/preinst
   postinstall: packaging/postinst
   preremove: packaging/prerm
   postremove: packaging/postrm

@@ -25,5 +25,7 @@ contents:
   - src: ${STAGE}/changelog.gz
     dst: /usr/share/doc/relevo-apps/changelog.gz
     file_info: {mode: 0644, mtime: "${MTIME}"}
+scripts:
+  preinstall: packaging/preinst
 deb:
   compression: xz

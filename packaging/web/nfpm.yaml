@@ -32,6 +32,7 @@ contents:
     dst: /usr/share/doc/relevo-web/changelog.gz
     file_info: {mode: 0644, mtime: "${MTIME}"}
 scripts:
+  preinstall: packaging/preinst
   postinstall: packaging/web/postinst
   preremove: packaging/web/prerm
   postremove: packaging/web/postrm
