@@ -33,12 +33,8 @@ func TestAdviceUpgraded(t *testing.T) {
 		l.console().repeat(t, "volume protect -y "+args, whileVolumeIsBusy, whileHostIsAway)
 	}
 	ok(t, l.installDeb(within(t, 2*time.Minute), l.spare, deb))
-	upgrader := &autoLab{bareCluster: l.bareCluster}
-	for _, n := range slices.Backward(l.nodes) {
-		upgrader.upgradeHost(t, n)
-		l.waitHealed()
-	}
-	upgrader.makeMaster(t, l.nodes[0])
+	l.upgradeStopped(t)
+	l.waitHealed()
 	l.waitData(t, ownedServices...)
 	l.playStory()
 }

@@ -8,24 +8,22 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/test/hosts"
 )
 
-// TestAppRestore begins with the last release that copied with rsync, and upgrades host by host. Then it restores that
-// release's backup of the cluster, after the application has moved and been updated.
+// TestAppRestore begins with release 3, whose copies rsync has made, and upgrades with stopped agents. Then it restores
+// that release's backup of the cluster, after the application has moved and been updated.
 func TestAppRestore(t *testing.T) {
 	t.Parallel()
-	c := newAppsCluster(t, options{small: true, extra: "max_failovers: 100\n"})
+	old := releasedDeb(t, "0.0.3")
+	o := options{small: true, kubeadm: true, apps: true, extra: "max_failovers: 100\n"}
+	c := &cluster{t: t, lab: hosts.NewLab(t, o.lab())}
+	c.setUp(o, old)
 	n1, n2, n3 := c.nodes[0], c.nodes[1], c.nodes[2]
-	install := func(deb string, nodes ...*node) {
-		for _, n := range nodes {
-			ok(t, n.CopyIn(stepContext(t), deb, "/root/relevo.deb", 0o644))
-			n.must(t, "dpkg --force-confold -i /root/relevo.deb")
-			n3.waitPrints(t, "relevo app >&2 && echo serves", "serves")
-			c.waitSteady(2 * time.Minute)
-		}
+	for _, n := range []*node{n1, n2} {
+		n.waitPrints(t, "curl -fsS http://127.0.0.1:10256/healthz && echo kube-proxy works", "kube-proxy works")
 	}
 	c.waitEnrolled()
-	install(releasedDeb(t, "0.0.3"), n3, n2, n1)
 	n3.putNotes(t, "notes")
 	n3.must(t, `sed -i 's|^\( *\)exec httpd|\1echo "$GREETING" >>/data/starts\n&|' /etc/relevo/apps/notes/manifests.yaml`)
 	guest := c.visitor("guest", n3.installs(t, "notes --on n2 --copy-on n1")[0])
@@ -34,15 +32,15 @@ func TestAppRestore(t *testing.T) {
 	backup := n3.must(t, "ls /root/backups/*Z.tar.gz")
 	oldCopy := "n1/" + n1.must(t, "ls /var/lib/relevo-apps/notes/copies | sort -n | tail -1")
 
-	t.Log("from an old host to a new one, and back")
-	install(debFile(t, version), n1)
+	t.Log("a move and a copy on top of the old copies")
+	c.upgradeStopped(t)
+	c.waitSteady(2 * time.Minute)
 	n3.waitApp(t, "notes", api.AppRunning, "n2")
 	n2.writeNote(t, "second")
-	n3.types(t, "app move notes -y", 0, "runs on n1")
+	n3.repeat(t, "app move notes -y", afterOutage)
 	n1.writeNote(t, "third")
 	n3.types(t, "app copy notes", 0, "n2 has a copy")
 	n2.must(t, "grep third /var/lib/relevo-apps/notes/copies/*/data/www/third")
-	install(debFile(t, version), n2, n3)
 
 	t.Log("a restore of the cluster")
 	n3.types(t, "app update notes --set GREETING=updated -y", 0, "runs on n1")

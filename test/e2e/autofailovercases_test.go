@@ -20,12 +20,15 @@ var wikiCgroup = hosts.PodFreezer("httpd -p 808[0]")
 // killWiki kills the sandbox and the container. In cgroup v1 a process has to leave a frozen group to die.
 var killWiki = wikiCgroup + `for p in $(cat $pod/*/cgroup.procs); do kill -9 $p && echo $p >$pod/../cgroup.procs || true; done`
 
+// wikiIsGone prints "gone" on a host that has neither the wiki's pod nor a volume's lease.
+const wikiIsGone = "pgrep -f 'httpd -p 808[0]' || ls /run/relevo/volume-leases || echo gone"
+
 // jobManifest shares a claim of the wiki, as the Job of a CronJob does.
 const jobManifest = `{"metadata": {"name": "dump"}, "spec": {"template": {"spec": {"restartPolicy": "Never", "terminationGracePeriodSeconds": 0,
 	"volumes": [{"name": "pages", "persistentVolumeClaim": {"claimName": "pages-wiki-0"}}],
 	"containers": [{"name": "dump", "image": %q, "command": ["true"], "volumeMounts": [{"name": "pages", "mountPath": "/pages"}]}]}}}}`
 
-// TestAutoFailoverCases has the faults whose outcome depends on the kernel, the kubelet or another release.
+// TestAutoFailoverCases has the faults whose outcome depends on the kernel or the kubelet.
 func TestAutoFailoverCases(t *testing.T) {
 	t.Parallel()
 	t.Run("Pods", func(t *testing.T) {
@@ -53,23 +56,6 @@ func TestAutoFailoverCases(t *testing.T) {
 		l.part("the namespace is protected", l.protectWiki)
 		l.part("its host does not boot", l.blackOut)
 	})
-	t.Run("Mixed", func(t *testing.T) {
-		t.Parallel()
-		l := newAutoWikiOf(t, releasedDeb(t, "0.0.5"), hosts.Options{}, shortTTL)
-		l.part("the namespace is protected", l.protectWiki)
-		l.part("an old master moves it from a new host", func(t *testing.T) {
-			l.upgradeHost(t, l.nodes[1])
-			l.moveByCable(t)
-		})
-		l.part("a new host pauses an old one", func(t *testing.T) {
-			l.makeMaster(t, l.nodes[1])
-			l.pauseAndUnplug(t)
-		})
-		l.part("a new master moves it from an old host", func(t *testing.T) {
-			l.makeMaster(t, l.nodes[1])
-			l.moveByCable(t)
-		})
-	})
 }
 
 // part runs a subtest that builds on the ones before, and checks that only one instance has served.
@@ -87,12 +73,6 @@ func (l *autoLab) part(name string, run func(*testing.T)) {
 	})
 }
 
-func (l *autoLab) upgradeHost(t *testing.T, n *node) {
-	present := debFile(t, version)
-	ok(t, l.installDeb(within(t, 2*time.Minute), n, present))
-	l.voter().waitPrints(t, `relevo members -o json | tr -d ' \n' | grep -o '"node":"`+n.Name+`"[^}]*'`, version)
-}
-
 // waitFenced is waitArmed after an event that the master's forecast may not show yet.
 func (l *autoLab) waitFenced(t *testing.T) autoRoles {
 	r := l.waitArmed(t)
@@ -100,17 +80,10 @@ func (l *autoLab) waitFenced(t *testing.T) autoRoles {
 	return r
 }
 
-func (l *autoLab) moveByCable(t *testing.T) {
-	r := l.waitFenced(t)
-	setCables(t, (*hosts.Host).LinkDown, r.host)
-	l.waitServing(t, r.second)
-	l.plugOldHost(t, r)
-}
-
 // plugOldHost brings the former host back, and waits until its pods and its fence are gone.
 func (l *autoLab) plugOldHost(t *testing.T, r autoRoles) {
 	setCables(t, (*hosts.Host).LinkUp, r.host)
-	r.host.waitPrints(t, "pgrep -f 'httpd -p 808[0]' || ls /run/relevo/volume-leases || echo gone", "gone")
+	r.host.waitPrints(t, wikiIsGone, "gone")
 	l.waitWiki(t, "first")
 }
 

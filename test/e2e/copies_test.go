@@ -17,12 +17,12 @@ const (
 	sumMedia    = "; find . -type f | sort | xargs md5sum | md5sum"
 )
 
-// TestCopies begins with the last release that read changed files in full, and upgrades host by host.
+// TestCopies covers the copies that read only the blocks that the kernel has traced, and their verification.
 func TestCopies(t *testing.T) {
 	t.Parallel()
 	o := slowBoards() // for their ext4; they are not throttled
 	o.Apps = true
-	l := &autoLab{bareCluster: newBareClusterOf(t, releasedDeb(t, "0.0.5"), o)}
+	l := &autoLab{bareCluster: newBareCluster(t, o)}
 	n1, n2, n3, n4 := l.nodes[0], l.nodes[1], l.nodes[2], l.nodes[3]
 	dir := path.Dir(wikiData)
 	l.settings = "lease_ttl: 15s"
@@ -34,16 +34,7 @@ func TestCopies(t *testing.T) {
 	l.waitWiki(t, "")
 	n4.repeat(t, "volume protect wiki -y --auto-failover --copy-on n3", afterOutage)
 	n2.must(t, "cd "+wikiMedia+"; head -c 40M /dev/urandom >db; mkdir photos; head -c 110M /dev/urandom | split -b 200k - photos/")
-	old := n2.must(t, "cd "+wikiMedia+sumMedia)
-	n4.repeat(t, "volume copy wiki", afterOutage)
-	oldCopy := "n3/" + n3.must(t, "cd "+dir+"/copies; grep -L transient */copy.json | sort -n | tail -1 | cut -d/ -f1")
-	n4.repeat(t, "backup --no-start --applications /root/old", afterOutage)
 
-	upgrade := func(n *node) {
-		present := debFile(t, version)
-		ok(t, l.installDeb(within(t, 3*time.Minute), n, present))
-		l.waitArmed(t)
-	}
 	waitEqual := func(from, to *node) {
 		t.Helper()
 		for _, copied := range []string{"/copies/*/data", "/data.new"} {
@@ -59,13 +50,7 @@ func TestCopies(t *testing.T) {
 	}
 	change(n2, n3)
 
-	t.Log("an old host sends to a new one")
-	upgrade(n3)
-	change(n2, n3)
-
-	t.Log("a new host traces its writes for an old one")
-	upgrade(n1)
-	l.makeMaster(t, n1)
+	t.Log("the host traces its writes, also after a move")
 	n4.repeat(t, "volume move wiki -y --to n3", afterOutage)
 	n4.repeat(t, "volume copy wiki --copy-on n2 --every 15s", afterOutage)
 	if a := change(n3, n2); a.CopyFullRead != "" {
@@ -74,7 +59,6 @@ func TestCopies(t *testing.T) {
 	n3.waitPrints(t, countTraces, "1 traces")
 
 	t.Log("a renamed directory takes no room")
-	upgrade(n2)
 	change(n3, n2)
 	free := n2.freeBytes(t)
 	n3.must(t, "cd "+wikiMedia+"; mv photos pictures")
@@ -94,13 +78,6 @@ cp -a --attributes-only `+dir+"/data.new/media-wiki-0/pictures/. .")
 	n1.waitPrints(t, "relevo volume | tr -s ' \n' ' '", "its copy on n2 differed from the data")
 	waitEqual(n3, n2)
 	n1.says(t, "volume")
-
-	t.Log("the old release's copy and backup open")
-	for _, from := range []string{"--copy " + oldCopy, "--to n3 --from /root/old/*app-ns.wiki.*"} {
-		n3.must(t, "rm "+wikiMedia+"/db")
-		n4.repeat(t, "volume restore wiki -y "+from, afterOutage)
-		n3.waitPrints(t, "cd "+wikiMedia+sumMedia, old)
-	}
 
 	t.Log("the trace ends with the protection, and with the package")
 	n3.waitPrints(t, countTraces, "1 traces")

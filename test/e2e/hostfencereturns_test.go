@@ -42,43 +42,62 @@ func newImpatientLab(t *testing.T, deb string) *fenceLab {
 	return l
 }
 
-// TestHostFenceMixed upgrades a cluster that release 7 has protected, with an outage at each stage.
+// TestHostFenceMixed has the fence work between the latest release and this version, in both directions.
 func TestHostFenceMixed(t *testing.T) {
 	t.Parallel()
-	l := newImpatientLab(t, releasedDeb(t, "0.0.7"))
-	var first, last *node // to be upgraded
+	l := newImpatientLab(t, releasedDeb(t, hosts.LatestRelease))
+	var upgraded *node
 	l.runParts([]fencePart{
 		{"a new host resumes under an old master", func(t *testing.T) {
-			first = l.waitDiaryArmed(t).host
-			l.upgradeHost(t, first)
+			upgraded = l.waitDiaryArmed(t).host
+			l.upgradeHost(t, upgraded)
 			l.rebootSwitch(t)
 		}},
 		{"an old master replaces the pod of a new host", func(t *testing.T) {
-			l.makeMaster(t, l.candidateBeside(first, nil))
-			l.waitDiaryArmed(t)
-			boot := first.must(t, readBootID)
-			setCables(t, (*hosts.Host).LinkDown, first)
-			last = l.waitWriter(t, first)
-			setCables(t, (*hosts.Host).LinkUp, first)
-			l.waitRebooted(t, first, boot)
-			l.waitDiaryArmed(t)
-			l.checkWriters(t)
+			l.makeMaster(t, l.candidateBeside(upgraded, nil))
+			l.replaceWriter(t)
 		}},
 		{"a new master stops an old host whose pod was evicted", func(t *testing.T) {
-			for _, n := range l.allBut(last) {
-				if n != first {
+			diaryHost := l.waitDiaryArmed(t).host
+			for _, n := range l.allBut(diaryHost) {
+				if n != upgraded {
 					l.upgradeHost(t, n)
 					l.waitDiaryArmed(t)
 				}
 			}
 			l.returnLate(t, func(host *node) { l.waitWriter(t, host) })
 		}},
-		{"a backup that the old protection has emptied has the data again", func(t *testing.T) {
-			l.upgradeHost(t, last)
-			l.waitWiki(t, "first")
-			l.waitArmed(t).host.checkMirror(t, "first")
-		}},
 	})
+}
+
+// TestHostFenceUpgrade stops all agents to upgrade a cluster that release 7 has protected. No host may fence itself
+// meanwhile, and the fence has to work afterwards.
+func TestHostFenceUpgrade(t *testing.T) {
+	t.Parallel()
+	l := newImpatientLab(t, releasedDeb(t, "0.0.7"))
+	l.waitDiaryArmed(t)
+	boots := l.each(t, readBootID)
+	writers := l.writers(t)
+	l.upgradeStopped(t)
+	l.waitDiaryArmed(t)
+	if now := l.writers(t); !slices.Equal(now, writers) || !slices.Equal(l.each(t, readBootID), boots) {
+		t.Fatalf("a host has rebooted, or the writers have changed from %q to %q", writers, now)
+	}
+	l.waitWiki(t, "first")
+	l.waitArmed(t).host.checkMirror(t, "first")
+	l.replaceWriter(t)
+}
+
+// replaceWriter pulls the cable of the diary's host until another host writes. The first one then has to reboot.
+func (l *fenceLab) replaceWriter(t *testing.T) {
+	host := l.waitDiaryArmed(t).host
+	boot := host.must(t, readBootID)
+	setCables(t, (*hosts.Host).LinkDown, host)
+	l.waitWriter(t, host)
+	setCables(t, (*hosts.Host).LinkUp, host)
+	l.waitRebooted(t, host, boot)
+	l.waitDiaryArmed(t)
+	l.checkWriters(t)
 }
 
 // TestHostFenceReturns has hosts and voters that are away, and return.

@@ -87,11 +87,9 @@ func kernelFenceTest(t *testing.T, c *cluster) {
 	c.acknowledge(t)
 }
 
-// TestFenceDoesNoHarm: the API outlives its lease in a pause without an agent, with a full /run, and after a
-// downgrade to a release that does not renew the kernel fence.
+// TestFenceDoesNoHarm: the API outlives its lease in a pause without an agent, and with a full /run.
 func TestFenceDoesNoHarm(t *testing.T) {
 	t.Parallel()
-	old := releasedDeb(t, "0.0.4")
 	c := newCluster(t, options{ttl: longLease})
 	c.waitSteady(2 * time.Minute)
 	m := c.nodes[0]
@@ -115,12 +113,6 @@ func TestFenceDoesNoHarm(t *testing.T) {
 	outlivesLease()
 	m.must(t, "rm /run/full")
 
-	ok(t, m.CopyIn(stepContext(t), old, "/root/old.deb", 0o644))
-	_, err := m.Run(within(t, 2*time.Minute), "dpkg", "-i", "/root/old.deb")
-	ok(t, err)
-	outlivesLease()
-	present := debFile(t, version)
-	ok(t, c.installDeb(within(t, 2*time.Minute), m, present))
 	m.waitPrints(t, "nft list table inet relevo_lease", "expires")
 	c.goesOn(w, "all of that", 2)
 	w.end()

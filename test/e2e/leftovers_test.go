@@ -16,11 +16,11 @@ import (
 )
 
 // TestLeftovers has release 7 leave old versions below kine's compaction mark, by a switchover on slow hosts. The
-// cluster is upgraded host by host, and loses its master's power. No deleted object may return from the upgrade on.
+// cluster is upgraded with stopped agents, and loses its master's power. No deleted object may return from then on.
 func TestLeftovers(t *testing.T) {
 	t.Parallel()
 	old := releasedDeb(t, "0.0.7")
-	now := debFile(t, version)
+	debFile(t, version) // The compiler must not take the processors from running hosts.
 	o := onSlowHosts(options{kine: true, ttl: longLease})
 	c := &cluster{t: t, lab: hosts.NewLab(t, o.lab())}
 	c.setUp(o, old)
@@ -54,10 +54,8 @@ func TestLeftovers(t *testing.T) {
 	const kineProcess = "systemctl show --property=MainPID kine.service"
 	before := master.must(t, kineProcess)
 	throughout := c.startEditor(client, "throughout")
-	for _, n := range []*node{c.node("n1"), c.voter(), master} {
-		ok(t, c.installDeb(within(t, 2*time.Minute), n, now))
-		c.waitHealed()
-	}
+	c.upgradeStopped(t)
+	c.waitHealed()
 	master.waitPrints(t, "journalctl --unit relevo", "removed obsolete rows")
 	t.Log(master.must(t, "journalctl --unit relevo | grep -E 'removed obsolete rows|Started relevo' | tail -2"))
 	running.deleteAll(c)

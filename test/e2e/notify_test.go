@@ -36,14 +36,11 @@ func (n *node) startNtfy(t *testing.T) string {
 	return n.must(t, "NTFY_PASSWORD=unused ntfy user add --role admin ann >&2; ntfy token add ann 2>&1 | grep -o 'tk_[a-z0-9]*'")
 }
 
-// TestNotify sends to each kind of target from the agent's sandbox. n4 runs a release without notifications.
+// TestNotify sends to each kind of target from the agent's sandbox.
 func TestNotify(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, commonOptions)
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
-	oldDeb := releasedDeb(t, "0.0.3")
-	ok(t, n4.CopyIn(stepContext(t), oldDeb, "/root/old.deb", 0o644))
-	n4.must(t, "dpkg -i /root/old.deb")
 	token := n4.startNtfy(t)
 	var in inbox.Inbox
 	web, mail := c.listenOnSwitch(), c.listenOnSwitch()

@@ -25,22 +25,12 @@ func TestOldImageEtcd(t *testing.T) {
 	oldImageTests(newCluster(t, o), "/var/lib/etcd")
 }
 
-// TestOldImageMixed begins with an older release on all hosts but the master, and replicates asynchronously.
-func TestOldImageMixed(t *testing.T) {
+// TestOldImageAsync has standbys that confirm no writes, so that a cut-off master really loses some.
+func TestOldImageAsync(t *testing.T) {
 	t.Parallel()
-	old, now := releasedDeb(t, "0.0.4"), debFile(t, version)
-	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
-	c.setUp(options{ttl: longLease, async: true, extra: commonOptions.extra}, old)
-	upgrade := func(nodes ...*node) {
-		for _, n := range nodes {
-			ok(t, c.installDeb(stepContext(t), n, now))
-			c.waitReady(2*time.Minute, "", 0)
-		}
-		c.settle()
-	}
-	upgrade(c.nodes[0])
+	c := newCluster(t, options{ttl: longLease, async: true, extra: commonOptions.extra})
+	c.settle()
 	c.bootOldImage(t, path.Dir(hosts.Datastore))
-	upgrade(c.node("n2"), c.node("n3"), c.node("n4"))
 
 	// A restore is no loss. What a master acknowledges while it is cut off is one.
 	m, n4 := c.nodes[0], c.nodes[3]

@@ -22,7 +22,7 @@ func TestRepository(t *testing.T) {
 	dir := clone.Dir
 	clone.GenerateKey("old")
 	clone.GenerateKey("new")
-	shell(t, `mkdir -p "$1/apt/pool"; cp "$2" "$1/apt/pool"`, dir, releasedDeb(t, "0.0.2"))
+	shell(t, `mkdir -p "$1/apt/pool"; cp "$2" "$1/apt/pool"`, dir, releasedDeb(t, hosts.LatestRelease))
 	clone.Must("git tag v1.0.0-rc1" + publish + " APT_KEY=old")
 	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{})}
 	hs, err := c.lab.AddHosts(t.Context(), "n1")
@@ -31,7 +31,7 @@ func TestRepository(t *testing.T) {
 	c.serveFolder(t, dir+"/apt")
 	n := &node{hs[0]}
 	n.must(t, `cd /root; rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*; curl -fLO `+aptServer+`/relevo-archive-keyring.deb
-apt-get install -y ./relevo-archive-keyring.deb; apt-get update --error-on=any; apt-get install -y relevo=0.0.2; relevo init --yes`)
+apt-get install -y ./relevo-archive-keyring.deb; apt-get update --error-on=any; apt-get install -y relevo=`+hosts.LatestRelease+`; relevo init --yes`)
 	id := n.must(t, "md5sum /etc/relevo/gossip.key")
 	n.must(t, "apt-get upgrade -y --with-new-pkgs; apt-get install -y --no-install-recommends relevo-web")
 	n.waitPrints(t, "relevo status -o json", `"version": "`+version+`"`)

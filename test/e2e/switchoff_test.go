@@ -26,7 +26,7 @@ const (
 // TestSwitchOff switches the network off for about a minute. No Node may be blamed for that. Release 7 is the control.
 func TestSwitchOff(t *testing.T) {
 	t.Parallel()
-	now := debFile(t, version)
+	debFile(t, version) // The compiler must not take the processors from running hosts.
 	l := deployLANLab(t, releasedDeb(t, "0.0.7"), hosts.Options{})
 	l.each(t, "sed -i '/^lease_ttl:/d' /etc/relevo/relevo.yaml")
 	for _, n := range l.nodes {
@@ -39,10 +39,8 @@ func TestSwitchOff(t *testing.T) {
 		}
 		l.waitPodsReady()
 	})
-	for _, n := range l.nodes {
-		ok(t, l.installDeb(within(t, 2*time.Minute), n, now))
-		l.waitHealed()
-	}
+	l.upgradeStopped(t)
+	l.waitHealed()
 	l.part("now", func(t *testing.T, master *node) {
 		if blamed := l.switchOff(t, master); len(blamed) > 0 {
 			t.Errorf("these Nodes have turned not ready: %v", blamed)

@@ -109,27 +109,17 @@ func TestUnattended(t *testing.T) {
 	})
 }
 
-// TestRebootAll restarts clusters that relevo has not deployed. With own units, n4 has release 2.
+// TestRebootAll restarts clusters that relevo has not deployed.
 func TestRebootAll(t *testing.T) {
 	t.Parallel()
-	for name, o := range map[string]options{"units": {noKey: true}, "kubeadm": {kubeadm: true}} {
+	for name, o := range map[string]options{"units": {}, "kubeadm": {kubeadm: true}} {
 		t.Run(name, func(t *testing.T) {
-			c, deb := &cluster{t: t, lab: hosts.NewLab(t, o.lab())}, debFile(t, version)
-			if o.kubeadm {
-				c.setUp(o, deb)
-			} else {
-				c.setUp(o, releasedDeb(t, "0.0.2"))
-				for _, n := range c.nodes[:3] {
-					ok(t, c.installDeb(stepContext(t), n, deb))
-				}
-				c.waitReady(time.Minute, "n1", 1) // not sooner, since a standby of that release confirms no write
-				c.nodes[1].types(t, "reboot --all --dry-run", 0, "it is left out")
-			}
+			c := newCluster(t, o)
 			before := c.each(t, bootID)
 			c.nodes[1].runsJob(t, "reboot --all -y", func() {})
 			for i, now := range c.each(t, bootID) {
-				if want := o.kubeadm || i < 3; (now != before[i]) != want {
-					t.Errorf("%s has restarted: %v", c.nodes[i].Name, !want)
+				if now == before[i] {
+					t.Errorf("%s has not restarted", c.nodes[i].Name)
 				}
 			}
 			c.waitReady(time.Minute, "", 2)

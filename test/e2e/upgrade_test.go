@@ -4,9 +4,7 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -16,130 +14,165 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// releasedDeb returns the package of a release.
-func releasedDeb(t *testing.T, version string) string {
-	t.Helper()
-	deb, err := hosts.ReleasedDeb(t.Context(), os.Stderr, version)
-	if skip, isSkip := errors.AsType[*hosts.SkipError](err); isSkip {
-		t.Skip("SKIPPED: " + skip.Reason)
-	}
-	ok(t, err)
-	return deb
-}
-
-// TestUpgrade upgrades a cluster from an earlier release host by host, under writes, and moves the
-// mastership meanwhile. Old standbys have to follow a new master and the other way round, and each
-// version has to take over with data that the other stored.
+// TestUpgrade upgrades a cluster of the latest release host by host. With SLOW=1 it also upgrades one of each older
+// release with stopped agents, which proves that their stored data opens.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	for earlier, commit := range hosts.Releases {
-		if slow || earlier == hosts.LatestRelease {
-			t.Run(commit, func(t *testing.T) { upgradeTest(t, earlier) })
-		}
-	}
+	t.Run(hosts.Releases[hosts.LatestRelease], rollingUpgradeTest)
+	runOldReleases(t, "0.0.1", stoppedUpgradeTest)
 }
 
-func upgradeTest(t *testing.T, earlier string) {
-	old, now := releasedDeb(t, earlier), debFile(t, version)
+// rollingUpgradeTest moves the mastership during the upgrade, under writes. Old standbys have to follow a new master
+// and the other way round, and each version has to take over with data that the other stored.
+func rollingUpgradeTest(t *testing.T) {
+	old := releasedDeb(t, hosts.LatestRelease)
+	debFile(t, version) // The compiler must not take the processors from running hosts.
 	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
-	confirms := earlier >= "0.0.3"
-	c.setUp(options{ttl: longLease, noKey: !confirms}, old)
+	c.setUp(options{ttl: longLease, extra: "max_failovers: 100\n"}, old)
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
-	upgrade := func(n *node) {
-		t.Helper()
-		ok(t, c.installDeb(stepContext(t), n, now))
-		ok(t, n.WaitUnit(stepContext(t), "relevo.service", "active"))
-	}
-	switchover := func(to *node, term uint64) {
-		t.Helper()
-		// The arbiter hears that a standby is ready a moment after the status does.
-		n4.waitSwitchoverPossible(t, to.Name)
-		_, err := n4.Run(within(t, 2*time.Minute), "relevo", "switchover", "--to", to.Name)
-		ok(t, err)
-		c.waitReady(2*time.Minute, to.Name, term)
-	}
 	w := c.startWriter(n4, "up")
 	w.waitFor(t, 100, time.Minute)
 
-	upgrade(n3)
-	if !confirms {
-		n3.setSynchronous(t, false)
-	}
-	c.waitStandby(2*time.Minute, n3.Name)
+	t.Log("a switchover from an old master to a new one")
+	c.upgradeHost(t, n3)
 	c.waitSameStatus(n1.Name, 2, "")
-	switchover(n3, 2) // a new agent takes over an old master's data
-	c.waitStandby(2*time.Minute, n1.Name)
-	c.waitStandby(2*time.Minute, n2.Name)
-	c.waitSameStatus(n3.Name, 2, "")
-	if confirms {
-		c.waitProtected(2)
-	} else { // beside older agents the setting changes nothing, and status says so
-		n3.setSynchronous(t, true)
-		n3.waitPrints(t, "relevo status", "has an older relevo")
-	}
-	w.waitFor(t, 100, time.Minute)
-	w.end()
-	if missing := c.check(w, n4); len(missing) > 0 {
-		t.Errorf("a planned change lost %v", missing)
-	}
-
-	upgrade(n4) // so that both releases see the failover
+	n4.switchOver(t, n3.Name)
 	c.waitReady(2*time.Minute, n3.Name, 2)
-	w = c.startWriter(n4, "cut")
+	c.waitStandbys(n3)
 	w.waitFor(t, 100, time.Minute)
-	cut := c.powerOff(n3)
-	s := c.waitMaster(2*time.Minute, "", 3) // an old agent takes over a new master's data
-	w.waitFor(t, 50, time.Minute)
-	w.end()
-	missing := c.check(w, n4)
-	checkLoss(t, missing, cut)
-	if confirms && len(missing) > 0 {
-		t.Errorf("the failover lost the confirmed writes %v", missing)
-	}
-	c.waitSameStatus(s.Master.Node, 1, n3.Name)
-	ok(t, n3.Boot(stepContext(t)))
-	c.waitStandby(2*time.Minute, n3.Name)
-	c.waitSameStatus(s.Master.Node, 2, "")
+	c.checkNothingLost(w)
 
-	// A peering begins beside old agents, of which one is the master. They get it when they are upgraded.
-	school := c.addNodes("s1")[0]
-	ok(t, c.foundDomain(within(t, 2*time.Minute), now, "school", "", school))
-	school.waitPrints(t, "relevo status", "arbiter s1") // foundDomain does not wait for a lone agent
-	school.offerPage(t, "Timetable", true)
-	n3.offerPage(t, "Photos", true)
-	n4.peerWith(t, school) // it or n3 votes
-	school.waitPrints(t, "relevo services", "photos.home.internal")
-	n1.waitPrints(t, "relevo services", "Photos")
-	n4.waitPrints(t, "relevo services", "timetable.school.internal")
-	for _, n := range []*node{n1, n2} {
-		upgrade(n)
-		c.waitReady(2*time.Minute, s.Master.Node, 3)
-		n.waitPrints(t, "relevo services", "timetable.school.internal")
+	t.Log("a failover from a new master to an old one")
+	c.upgradeHost(t, n4) // so that both releases see the failover
+	c.waitReady(2*time.Minute, n3.Name, 2)
+	oldMaster := c.failOverByPowerCut(n3, 3)
+
+	t.Log("a failover from an old master to a new one")
+	standby := n1
+	if oldMaster == n1 {
+		standby = n2
 	}
+	c.upgradeHost(t, standby)
+	c.waitStandbys(oldMaster)
+	master := c.failOverByPowerCut(oldMaster, 4)
+	c.upgradeHost(t, oldMaster)
+	c.waitStandbys(master)
+	c.waitNoProblems()
+
+	t.Log("a downgrade")
+	oldMaster.copyPackages(t, old, "relevo")
+	oldMaster.must(t, "cd /root; apt install -y --allow-downgrades ./relevo*.deb")
+	n4.waitVersion(t, oldMaster, hosts.LatestRelease)
+	c.waitStandby(2*time.Minute, oldMaster.Name)
+	c.waitReady(2*time.Minute, master.Name, 4)
+	if changes := n4.changesOfMaster(t); len(changes) != 4 {
+		t.Errorf("the history has %q, want the four terms", changes)
+	}
+
+	t.Log("the guard of the package")
+	n4.must(t, "rm /usr/lib/systemd/system/relevo-late-step@.service") // Now the package looks like one of release 7.
+	n4.fails(t, "dpkg -i /root/relevo.deb", tooOldText)
+	n4.must(t, "unshare --mount sh -c 'mount -t tmpfs none /run; dpkg -i /root/relevo.deb'") // A chroot has no systemd either.
+	n4.must(t, "apt-get install -y --reinstall /root/relevo.deb")
+}
+
+// stoppedUpgradeTest has a cluster whose master has changed once, so that there is a history, and a former master
+// among the standbys. No request may fail from the refusal of apt to the end of the upgrade.
+func stoppedUpgradeTest(t *testing.T, release string) {
+	old := releasedDeb(t, release)
+	debFile(t, version) // The compiler must not take the processors from running hosts.
+	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
+	c.setUp(options{ttl: longLease, noKey: release < "0.0.3"}, old)
+	master, voter := c.nodes[1], c.voter()
+	early := c.startPatientWriter()
+	early.waitFor(t, 100, time.Minute)
+	early.end()
+	voter.waitSwitchoverPossible(t, master.Name)
+	voter.must(t, "relevo switchover --to "+master.Name)
+	c.waitReady(2*time.Minute, master.Name, 2)
+	c.waitStandby(2*time.Minute, "n1")
+	c.waitStandby(2*time.Minute, "n3")
+	master.copyPackages(t, old, "relevo", "relevo-web")
+	master.must(t, "cd /root; apt install -y ./relevo*.deb")
+
+	const keys = "md5sum /etc/relevo/gossip.key /etc/kubernetes/pki/ca.crt"
+	keysBefore := master.must(t, keys)
+	historyBefore := voter.changesOfMaster(t)
+	controlPlane := c.controlPlaneState(master)
+	w := c.startPatientWriter()
+	master.checkUpgradeRefused(t, "relevo", "relevo-web", "relevo-apps")
+	c.upgradeStopped(t)
+	c.waitStandbys(master)
+	c.goesOn(w, "the upgrade", 2)
+	c.checkUndisturbed(t, master, controlPlane)
+	c.checkNothingLost(w)
+	c.waitReady(2*time.Minute, master.Name, 2)
+	for _, n := range c.nodes {
+		if history := n.changesOfMaster(t); len(history) != 2 || !slices.Equal(history, historyBefore) {
+			t.Errorf("%s has the history %q, which was %q", n.Name, history, historyBefore)
+		}
+		log := n.must(t, "journalctl _SYSTEMD_INVOCATION_ID=$(systemctl show --value --property=InvocationID relevo)")
+		if strings.Contains(log, "the first replica is complete") {
+			t.Errorf("%s has fetched its replica anew:\n%s", n.Name, log)
+		}
+	}
+	voter.must(t, "relevo replica verify")
+
+	next := c.failOverByPowerCut(master, 3)
+	c.checkNothingLost(early)
+	c.checkNothingLost(w)
+	if keysNow := next.must(t, keys); keysNow != keysBefore {
+		t.Errorf("the new master has the keys\n%s\nand the old one had\n%s", keysNow, keysBefore)
+	}
+}
+
+// failOverByPowerCut cuts the master's power under writes, of which none may be lost. It returns the master of the
+// given term, once the old one is a standby.
+func (c *cluster) failOverByPowerCut(master *node, term uint64) (next *node) {
+	t := c.t
+	t.Helper()
+	w := c.startWriter(c.voter(), fmt.Sprint("cut", term))
+	w.waitFor(t, 100, time.Minute)
+	c.powerOff(master)
+	next = c.node(c.waitMaster(2*time.Minute, "", term).Master.Node)
+	w.waitFor(t, 50, time.Minute)
+	c.checkNothingLost(w)
+	c.waitSameStatus(next.Name, 1, master.Name)
+	ok(t, master.Boot(stepContext(t)))
+	c.waitStandbys(next)
+	return next
+}
+
+// waitStandbys waits until both other candidates are ready and confirm writes, and no host reports a problem.
+func (c *cluster) waitStandbys(master *node) {
+	c.t.Helper()
 	for _, n := range c.nodes[:3] {
-		if n.Name != s.Master.Node {
+		if n != master {
 			c.waitStandby(2*time.Minute, n.Name)
 		}
 	}
+	c.waitSameStatus(master.Name, 2, "")
 	c.waitProtected(2)
-	c.waitNoProblems()
+}
 
-	// A host goes back to the earlier release. Its raft reads a log with confirmers.
-	back := n1
-	if s.Master.Node == n1.Name {
-		back = n2
+// checkNothingLost ends a writer, and checks that the API has all its acknowledged writes.
+func (c *cluster) checkNothingLost(w *writer) {
+	c.t.Helper()
+	w.end()
+	if missing := c.check(w, c.voter()); len(missing) > 0 {
+		c.t.Errorf("these acknowledged writes are lost: %v", missing)
 	}
-	back.must(t, "sed -i '/^  replica: {synchronous/d' /etc/relevo/relevo.yaml")
-	ok(t, back.CopyIn(stepContext(t), old, "/root/old.deb", 0o644))
-	_, err := back.Run(within(t, 2*time.Minute), "dpkg", "-i", "/root/old.deb")
-	ok(t, err)
-	n4.waitPrints(t, "relevo members -o json", earlier)
-	c.waitStandby(2*time.Minute, back.Name)
-	c.waitReady(2*time.Minute, s.Master.Node, 3)
-	var h api.History
-	if err := n4.ask(stepContext(t), &h, "history"); err != nil || len(h.Changes) < 3 {
-		t.Errorf("the history has %d changes, want the 3 from before the upgrade: %+v, %v", len(h.Changes), h, err)
+}
+
+// changesOfMaster returns the entries of `relevo history` as text, with the fields that every release has.
+func (n *node) changesOfMaster(t *testing.T) (changes []string) {
+	t.Helper()
+	var history api.History
+	ok(t, n.ask(stepContext(t), &history, "history"))
+	for _, change := range history.Changes {
+		changes = append(changes, fmt.Sprintln(change.Term, change.Holder, change.At.Unix(), change.Reason))
 	}
+	return changes
 }
 
 // waitSameStatus waits until `relevo status` on each running host, whatever its release, shows a working master and
@@ -154,11 +187,6 @@ func (c *cluster) waitSameStatus(master string, standbys int, lost string) {
 			var s api.Status
 			if err := n.ask(ctx, &s, "status"); err != nil {
 				return err
-			}
-			for _, p := range s.Problems {
-				if p.Code == api.CodeWritesLost { // the failover was asynchronous
-					c.node(p.Values.Node).must(c.t, "relevo acknowledge")
-				}
 			}
 			switch {
 			case s.Master == nil || s.Master.Node != master || s.Master.API != "ok":

@@ -11,93 +11,164 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestVolumesUpgrade has the first release with `relevo volume` protect a namespace and install an application. Then
-// it upgrades host by host, and uses the records, copies and backups of each release with the other.
+// TestVolumesUpgrade upgrades a cluster of the latest release with a protected namespace host by host. With SLOW=1 it
+// also upgrades one of each older release that has `relevo volume`, with stopped agents.
 func TestVolumesUpgrade(t *testing.T) {
 	t.Parallel()
+	t.Run(hosts.Releases[hosts.LatestRelease], rollingVolumesTest)
+	runOldReleases(t, "0.0.4", stoppedVolumesTest)
+}
+
+// rollingVolumesTest copies, moves and fails over from each release to the other, while a client writes to the API.
+// Another client writes to the wiki during each planned step. n2 is upgraded first.
+func rollingVolumesTest(t *testing.T) {
+	old := releasedDeb(t, hosts.LatestRelease)
+	debFile(t, version) // The compiler must not take the processors from running hosts.
+	l := newAutoWikiOf(t, old, hosts.Options{}, longLease)
+	n1, n2, n3, n4 := l.nodes[0], l.nodes[1], l.nodes[2], l.nodes[3]
+	l.part("the namespace is protected", l.protectWiki)
+	apiWriter := l.startWriterWith("upgrade", 100*time.Millisecond, creator(l.client(l.lab, 2*time.Second)))
+
+	l.part("its host is upgraded", func(t *testing.T) { l.upgradeUnderWrites(t, n2) })
+	l.part("an old master moves it to an old host, and back", func(t *testing.T) {
+		w := l.startWikiWriter(t, n2)
+		for _, to := range []*node{n3, n2} {
+			n4.repeat(t, "volume move wiki -y --to "+to.Name, afterOutage)
+			w.waitWrite(t)
+		}
+		l.checkReturn(t, n2, w)
+	})
+	l.part("an old master fails it over to an old host", func(t *testing.T) { l.failOverByCable(t, n2, n3) })
+	l.part("a new master pauses an old host", func(t *testing.T) {
+		l.makeMaster(t, n2)
+		l.pauseAndUnplug(t)
+	})
+	l.part("a new master fails it over to a new host", func(t *testing.T) {
+		l.makeMaster(t, n2)
+		l.failOverByCable(t, n3, n2)
+	})
+	l.part("the other hosts are upgraded", func(t *testing.T) {
+		l.upgradeUnderWrites(t, n1, n3, n4)
+		apiWriter.waitFor(t, 10, time.Minute)
+		l.checkNothingLost(apiWriter)
+	})
+}
+
+// upgradeUnderWrites upgrades hosts in turn. The wiki has to keep its process, and all that a client writes meanwhile.
+func (l *autoLab) upgradeUnderWrites(t *testing.T, nodes ...*node) {
+	host := l.waitArmed(t).host
+	process := host.wikiProcess(t)
+	w := l.startWikiWriter(t, host)
+	for _, n := range nodes {
+		l.upgradeHost(t, n)
+		l.waitHealed()
+		l.checkStays(t, host, process)
+	}
+	l.checkReturn(t, host, w)
+}
+
+// failOverByCable copies a new text to the second host, and pulls the cable of the wiki's host until the second serves it.
+func (l *autoLab) failOverByCable(t *testing.T, host, second *node) {
+	text := "from-" + host.Name
+	host.writeWiki(t, wikiData, text)
+	l.voter().repeat(t, "volume copy wiki --copy-on "+second.Name, afterOutage)
+	l.voter().repeat(t, "volume copy wiki", afterOutage)
+	r := l.waitFenced(t)
+	if r.host != host || r.second != second {
+		t.Fatalf("the roles are: %v", r)
+	}
+	setCables(t, (*hosts.Host).LinkDown, host)
+	l.waitServing(t, second)
+	setCables(t, (*hosts.Host).LinkUp, host)
+	host.waitPrints(t, wikiIsGone, "gone")
+	l.waitWiki(t, text)
+}
+
+// stoppedVolumesTest has an old release protect a namespace and install an application. Both have to run on through the
+// upgrade. Afterwards their records, copies and backups have to work.
+func stoppedVolumesTest(t *testing.T, release string) {
+	const database = wikiData + "/media-wiki-0/db"
+	old := releasedDeb(t, release)
+	debFile(t, version) // The compiler must not take the processors from running hosts.
 	// The hosts have disks of their own: on one that is four fifths full, only five copies are kept.
-	c := newBareClusterOf(t, releasedDeb(t, "0.0.4"), hosts.Options{CardMB: 6000, Apps: true})
+	c := newBareClusterOf(t, old, hosts.Options{CardMB: 6000, Apps: true})
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
+	c.settings = "lease_ttl: " + longLease.String()
 	c.deployWithProvisioner(t)
+	c.endRehearsals(t)
 	c.createWiki(t, n2, hosts.RealK3s() != "")
 	n4.putNotes(t, "notes")
 	guest := c.visitor("guest", n4.installs(t, "notes --on n2 --copy-on n3")[0])
 	c.waitWiki(t, "")
-	n4.types(t, "volume protect wiki -y --copy-on n3", 0, "old, on n3")
+	protect := "volume protect wiki -y --copy-on n3"
+	if release >= "0.0.5" { // The pod then has a lease, which must not end while the agents are stopped.
+		protect += " --auto-failover"
+	}
+	n4.repeat(t, protect, afterOutage)
 
+	// A change within the database makes the older copies depend on an undo log.
+	sums := map[string]string{}
 	write := func(on *node, text string) {
 		on.writeWiki(t, wikiData, text)
 		on.must(t, "echo "+text+" >"+notesData+"/www/text")
+		sums[text] = on.must(t, "dd if=/dev/urandom of="+database+" bs=4k seek=500 count=8 conv=notrunc; md5sum "+database)
 	}
 	serves := func(on *node, text string) {
 		t.Helper()
 		n4.waitApp(t, "notes", api.AppRunning, on.Name)
-		n4.waitPrints(t, "echo $(relevo volume | grep -c 'wiki-0  *"+on.Name+" ') there", "2 there")
-		n4.waitPrints(t, "relevo volume -o json || true", `"running"`)
+		n4.waitProtected(t, "the wiki to run on "+on.Name, func(a api.App) bool { return a.State == api.AppRunning && a.Board == on.Name })
 		c.waitWiki(t, text)
 		guest.reads(t, "text", text)
+		if sum := on.must(t, "md5sum "+database); sum != sums[text] {
+			t.Errorf("the database is %s, want %s", sum, sums[text])
+		}
 	}
 	both := func(verb, flags string) {
 		t.Helper()
-		n4.types(t, "volume "+verb+" wiki -y "+strings.ReplaceAll(flags, "NAME", "ns.wiki"), 0)
-		n4.types(t, "app "+verb+" notes -y "+strings.ReplaceAll(flags, "NAME", "notes"), 0)
+		n4.repeat(t, "volume "+verb+" wiki -y "+strings.ReplaceAll(flags, "NAME", "ns.wiki"), afterOutage)
+		n4.repeat(t, "app "+verb+" notes -y "+strings.ReplaceAll(flags, "NAME", "notes"), afterOutage)
 	}
-	upgrade := func(n *node) {
-		t.Helper()
-		present := debFile(t, version)
-		ok(t, c.installDeb(within(t, 2*time.Minute), n, present))
-		n4.waitPrints(t, "relevo members -o json | tr -d ' \n' | grep -o '\"node\":\""+n.Name+"\"[^}]*'", version)
-		n4.waitPrints(t, "relevo app >&2 && echo serves", "serves")
-		c.waitSteady(3 * time.Minute)
-	}
-	newest := func(on *node, name string) string {
-		return on.Name + "/" + on.must(t, "ls /var/lib/relevo-apps/"+name+"/copies | sort -n | tail -1")
+	newestCopy := func(name string) string {
+		return "n3/" + n3.must(t, "cd /var/lib/relevo-apps/"+name+"/copies; grep -L transient */copy.json | sort -n | tail -1 | cut -d/ -f1")
 	}
 
+	n2.must(t, "head -c 8M /dev/urandom >"+database)
 	write(n2, "old")
-	n4.types(t, "backup --no-start --applications /root/old", 0, "ns.wiki", "notes")
-	oldWiki, oldNotes := newest(n3, "ns.wiki"), newest(n3, "notes")
+	n4.repeat(t, "backup --no-start --applications /root/old", afterOutage)
+	both("copy", "")
+	oldWiki := newestCopy("ns.wiki")
+	oldNotes := newestCopy("notes")
 	write(n2, "later")
 	both("copy", "")
 
-	t.Log("an old master moves the data to a new host")
-	upgrade(n3)
-	write(n2, "to-new")
-	both("move", "")
-	serves(n3, "to-new")
-
-	t.Log("a new master reads its records, and moves the data to an old host")
-	upgrade(n1)
-	if master := c.currentMaster(); master == n2 {
-		t.Fatal("the old host has become the master")
+	t.Log("the upgrade")
+	process := n2.wikiProcess(t)
+	n2.checkUpgradeRefused(t, "relevo")
+	c.upgradeStopped(t)
+	c.waitReady(3*time.Minute, n1.Name, 0)
+	serves(n2, "later")
+	if now := n2.wikiProcess(t); now != process {
+		t.Errorf("the wiki is process %s, and was %s", now, process)
 	}
-	serves(n3, "to-new")
-	write(n3, "to-old")
-	const sparse = "/media-wiki-0/sparse"
-	n3.must(t, "truncate -s 1G "+wikiData+sparse+"; echo end >>"+wikiData+sparse)
-	both("move", "")
-	serves(n2, "to-old")
+	n2.checkMirror(t, "later") // The old release has left only a link at the claim's old path.
 
-	t.Log("the old host takes data that a new one has packed")
-	n4.types(t, "backup --no-start --applications /root/mixed", 0, "ns.wiki", "notes")
-	write(n2, "dropped")
-	both("restore", "--to n2 --from /root/mixed/*app-NAME.*")
-	serves(n2, "to-old")
-	if got := n2.must(t, "cd "+wikiData+"; stat -c %s ."+sparse+"; tail -c 4 ."+sparse); got != "1073741828\nend" {
-		t.Errorf("the sparse file has %q", got)
-	}
+	t.Log("a failover to the old release's newest copy")
+	c.powerOff(n2)
+	n4.waitApp(t, "notes", api.AppWaiting, "n2")
+	n4.repeat(t, "lost n2", afterOutage)
+	serves(n3, "later")
+	ok(t, n2.Boot(within(t, 2*time.Minute)))
+	c.waitHealed()
 
-	t.Log("the new release takes the copies and backups of the old one")
-	upgrade(n2)
-	upgrade(n4)
-	n4.types(t, "volume restore wiki -y --copy "+oldWiki, 0)
-	n4.types(t, "app restore notes -y --copy "+oldNotes, 0)
+	t.Log("its older copies, and its backups")
+	n4.repeat(t, "volume restore wiki -y --copy "+oldWiki, afterOutage)
+	n4.repeat(t, "app restore notes -y --copy "+oldNotes, afterOutage)
 	serves(n3, "old")
 	write(n3, "present")
 	n4.types(t, "restore -y /root/old/*Z.tar.gz", 0, "keep their present data")
 	serves(n3, "present")
 	both("restore", "--to n2 --from /root/old/*app-NAME.*")
 	serves(n2, "old")
-	n4.types(t, "volume unprotect wiki -y --purge", 0, "are not protected")
+	n4.repeat(t, "volume unprotect wiki -y --purge", afterOutage)
 	c.waitWiki(t, "old")
 }

@@ -9,11 +9,10 @@ import (
 	"runtime"
 )
 
-// LatestRelease is the version that most clusters run.
+// LatestRelease is the only release that this version has to work beside.
 const LatestRelease = "0.0.8"
 
-// Releases maps released versions to their commits. This version has to work beside each of them, and to read what they
-// stored.
+// Releases maps released versions to their commits. This version has to read what each of them stored.
 var Releases = map[string]string{
 	"0.0.1": "87a51ce",
 	"0.0.2": "5873bf5",
