@@ -11,9 +11,8 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// Access is a permission for somebody outside the cluster: the certificate with Serial may do what
-// Role permits until Expires. An access that is not in the state permits nothing, so revoking one
-// means deleting it.
+// Access is a credential for somebody outside the cluster: the certificate with Serial may do what Role permits until
+// Expires. An access that is not in the state permits nothing, so revoking an access means deleting it.
 type Access struct {
 	Name    string    `json:"name"`
 	Serial  string    `json:"serial"` // of the certificate, hex
@@ -30,139 +29,152 @@ type Access struct {
 
 // Bounds of the replicated accesses.
 const (
-	maxAccess  = 32 // accesses at one time
-	maxLimits  = 16 // nodes, or actions, in one access
-	maxLimited = 64 // bytes in the name of one of these
+	maxAccesses    = 32 // accesses at one time
+	maxLimits      = 16 // entries in Access.Nodes, and in Access.Actions
+	maxLimitLength = 64 // bytes in one such entry, in the serial and in the role
 )
 
-// GiveAccess creates an access.
-func GiveAccess(x Access) Command {
-	x.By = sanitize.Line(x.By, maxText)
-	return Command{Op: OpAccess, Access: &x, By: x.By}
+// GiveAccess returns the command that creates an access.
+func GiveAccess(access Access) Command {
+	access.By = sanitize.Line(access.By, maxText)
+	return Command{Op: OpAccess, Access: &access, By: access.By}
 }
 
-// RevokeAccess deletes an access.
+// RevokeAccess returns the command that deletes an access.
 func RevokeAccess(name, by string) Command {
 	return Command{Op: OpAccessRevoke, Access: &Access{Name: name}, By: sanitize.Line(by, maxText)}
 }
 
+// checkAccess validates the shape of a command that creates or revokes an access.
 func (c Command) checkAccess() error {
-	switch x := c.Access; {
-	case x == nil:
+	switch access := c.Access; {
+	case access == nil:
 		return errors.New("no access is named")
 	case c.Op == OpAccessRevoke:
-		return checkName("access", x.Name)
+		return checkName("access", access.Name)
 	default:
-		return x.check()
+		return access.check()
 	}
 }
 
-func (x Access) check() error {
-	errs := []error{checkName("access", x.Name), checkText("serial", x.Serial, maxLimited), checkText("role", x.Role, maxLimited), checkText("by", x.By, maxText)}
-	if len(x.CA) > keySize {
-		errs = append(errs, fmt.Errorf("the sum of its CA has %d bytes", len(x.CA)))
+// check validates the required fields of an access, and the sizes of all fields.
+func (a Access) check() error {
+	errs := []error{
+		checkName("access", a.Name),
+		checkText("serial", a.Serial, maxLimitLength),
+		checkText("role", a.Role, maxLimitLength),
+		checkText("by", a.By, maxText),
 	}
-	if x.Serial == "" || x.Role == "" || x.Expires.IsZero() {
+	if len(a.CA) > keySize {
+		errs = append(errs, fmt.Errorf("the sum of its CA has %d bytes", len(a.CA)))
+	}
+	if a.Serial == "" || a.Role == "" || a.Expires.IsZero() {
 		errs = append(errs, errors.New("an access needs a serial, a role and an end"))
 	}
-	errs = append(errs, checkCreatedVia(x.CreatedVia))
-	for _, l := range [][]string{x.Nodes, x.Actions} {
-		if len(l) > maxLimits {
-			errs = append(errs, fmt.Errorf("%d limits, at most %d are allowed", len(l), maxLimits))
+	errs = append(errs, checkCreatedVia(a.CreatedVia))
+	for _, limits := range [][]string{a.Nodes, a.Actions} {
+		if len(limits) > maxLimits {
+			errs = append(errs, fmt.Errorf("%d limits, at most %d are allowed", len(limits), maxLimits))
 		}
-		for _, s := range l {
-			errs = append(errs, checkText("limit", s, maxLimited))
+		for _, limit := range limits {
+			errs = append(errs, checkText("limit", limit, maxLimitLength))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func checkCreatedVia(through []string) error {
-	if len(through) > maxNodes {
-		return fmt.Errorf("it names %d members through which it was created, %d are possible", len(through), maxNodes)
+// checkCreatedVia validates the CreatedVia field of an access or a token.
+func checkCreatedVia(members []string) error {
+	if len(members) > maxNodes {
+		return fmt.Errorf("it names %d members through which it was created, %d are possible", len(members), maxNodes)
 	}
-	for _, n := range through {
-		if err := checkText("made", n, maxText); err != nil {
+	for _, member := range members {
+		if err := checkText("made", member, maxText); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// changeAccess returns the accesses after c.
+// changeAccess returns the list of accesses after c, which creates or revokes an access. A new access replaces an
+// expired one of the same name. If the list is full, all expired accesses are dropped.
 func (s State) changeAccess(c Command) ([]Access, error) {
-	named := func(x Access) bool { return x.Name == c.Access.Name }
-	i := slices.IndexFunc(s.Access, named)
+	hasName := func(access Access) bool { return access.Name == c.Access.Name }
+	i := slices.IndexFunc(s.Access, hasName)
 	if c.Op == OpAccessRevoke {
 		if i < 0 {
 			return nil, fmt.Errorf("there is no access called %s", c.Access.Name)
 		}
-		return slices.DeleteFunc(slices.Clone(s.Access), named), nil
+		return slices.DeleteFunc(slices.Clone(s.Access), hasName), nil
 	}
-	// While the CA is changed, a new access may replace one by the former CA: its owner needs a new
-	// file.
-	former := i >= 0 && s.Trust.CA.Stage == 2 && !bytes.Equal(s.Access[i].CA, c.Access.CA)
-	if i >= 0 && s.Access[i].Expires.After(c.At) && !former {
+	// While the CA is being changed, a new access may replace one that the old CA has signed, because its owner needs a
+	// new file.
+	signedByOldCA := i >= 0 && s.Trust.CA.Stage == stageNewInUse && !bytes.Equal(s.Access[i].CA, c.Access.CA)
+	if i >= 0 && s.Access[i].Expires.After(c.At) && !signedByOldCA {
 		return nil, fmt.Errorf("there is an access called %s already, a %s until %s: revoke it, or choose another name", s.Access[i].Name, s.Access[i].Role, s.Access[i].Expires.UTC().Format(time.DateOnly))
 	}
-	if yes, known := s.Trust.CA.issues(c.Access.CA); s.Trust.CA.Stage == 1 || known && !yes {
-		return nil, errChanging
+	if s.Trust.CA.Stage == stageNewAccepted || s.Trust.CA.hasOtherIssuer(c.Access.CA) {
+		return nil, errCAChanging
 	}
-	out := slices.DeleteFunc(slices.Clone(s.Access), named)
-	if len(out) >= maxAccess {
-		out = slices.DeleteFunc(out, func(x Access) bool { return x.Expires.Before(c.At) })
+	accesses := slices.DeleteFunc(slices.Clone(s.Access), hasName)
+	if len(accesses) >= maxAccesses {
+		accesses = slices.DeleteFunc(accesses, func(access Access) bool { return access.Expires.Before(c.At) })
 	}
-	if len(out) >= maxAccess {
-		return nil, fmt.Errorf("%d accesses are given already: revoke those that nobody needs", maxAccess)
+	if len(accesses) >= maxAccesses {
+		return nil, fmt.Errorf("%d accesses are given already: revoke those that nobody needs", maxAccesses)
 	}
-	x := *c.Access
-	x.At, x.CreatedVia = c.At, s.createdVia(x.By)
-	return append(out, x), nil
+	access := *c.Access
+	access.At = c.At
+	access.CreatedVia = s.createdVia(access.By)
+	return append(accesses, access), nil
 }
 
-// createdVia returns the members through which somebody created an access or a token: the member
-// that got the order and, if the order used another access, the members through which that one was
-// created. by is "ann@n1", or "laptop from 10.0.0.9:5000@n1" for an order with the access laptop.
+// createdVia returns the members through which somebody created an access or a token: the member that received the
+// request and, if the request used another access, the members through which that access was created. by is "ann@n1",
+// or "laptop from 10.0.0.9:5000@n1" for a request that used the access called laptop.
 func (s State) createdVia(by string) []string {
-	who, node := by, ""
+	caller := by
+	node := ""
 	if i := strings.LastIndexByte(by, '@'); i >= 0 {
-		who, node = by[:i], by[i+1:]
+		caller = by[:i]
+		node = by[i+1:]
 	}
-	on := []string{node}
-	if with, _, remote := strings.Cut(who, " from "); remote {
-		if i := slices.IndexFunc(s.Access, func(x Access) bool { return x.Name == with }); i >= 0 {
-			on = append(on, s.Access[i].CreatedVia...)
+	members := []string{node}
+	if usedAccess, _, isRemote := strings.Cut(caller, " from "); isRemote {
+		if i := slices.IndexFunc(s.Access, func(x Access) bool { return x.Name == usedAccess }); i >= 0 {
+			members = append(members, s.Access[i].CreatedVia...)
 		}
 	}
-	slices.Sort(on)
-	return slices.Compact(on)
+	slices.Sort(members)
+	return slices.Compact(members)
 }
 
-// IssuedOn returns what may let a thief of a member's board back in: the names of the accesses and the
-// IDs of the tokens that were created through that member, and the token with which it joined. If
-// the member is removed by force, they are withdrawn as well.
+// IssuedOn returns what could let somebody who has stolen a member's host back in: the names of the accesses and the
+// IDs of the tokens that were created through that member, and the token with which it joined. They are revoked if the
+// member is removed by force.
 func (s State) IssuedOn(node string) (accesses, tokens []string) {
-	made := func(on []string) bool { return slices.Contains(on, node) }
-	for _, x := range s.Access {
-		if made(x.CreatedVia) {
-			accesses = append(accesses, x.Name)
+	viaNode := func(members []string) bool { return slices.Contains(members, node) }
+	for _, access := range s.Access {
+		if viaNode(access.CreatedVia) {
+			accesses = append(accesses, access.Name)
 		}
 	}
-	m, _ := s.Trust.Member(node)
-	for _, k := range s.Trust.Tokens {
-		if made(k.CreatedVia) || k.ID == m.Token {
-			tokens = append(tokens, k.ID)
+	member, _ := s.Trust.Member(node)
+	for _, token := range s.Trust.Tokens {
+		if viaNode(token.CreatedVia) || token.ID == member.Token {
+			tokens = append(tokens, token.ID)
 		}
 	}
 	return accesses, tokens
 }
 
-func checkAccesses(all []Access) error {
-	if len(all) > maxAccess {
-		return fmt.Errorf("%d accesses, at most %d are kept", len(all), maxAccess)
+// checkAccesses validates the accesses of a stored state.
+func checkAccesses(accesses []Access) error {
+	if len(accesses) > maxAccesses {
+		return fmt.Errorf("%d accesses, at most %d are kept", len(accesses), maxAccesses)
 	}
-	for i, x := range all {
-		if err := x.check(); err != nil {
+	for i, access := range accesses {
+		if err := access.check(); err != nil {
 			return fmt.Errorf("access %d: %w", i, err)
 		}
 	}

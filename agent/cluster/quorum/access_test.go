@@ -47,7 +47,7 @@ func TestAccess(t *testing.T) {
 		t.Errorf("%+v", s.Access)
 	}
 	must(give("ended", now.Add(-time.Minute)), "")
-	for i := len(s.Access); i < maxAccess; i++ {
+	for i := len(s.Access); i < maxAccesses; i++ {
 		must(give(fmt.Sprint("x", i), now.Add(time.Hour)), "")
 	}
 	must(give("one-more", now.Add(time.Hour)), "") // replaces the expired one

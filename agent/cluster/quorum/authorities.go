@@ -11,10 +11,10 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// Authorities holds the CAs that the members trust. It is empty until the CA is changed for the
-// first time: then the one that `relevo init` made counts. It never holds a private key.
+// Authorities holds the CAs that the members trust. It is empty until the CA is changed for the first time; until then
+// the members trust the CA that `relevo init` created. It never holds a private key.
 type Authorities struct {
-	Certs [][]byte `json:"certs,omitempty"` // DER, the one that issues first
+	Certs [][]byte `json:"certs,omitempty"` // DER; the first is the CA that issues certificates
 	Cross []byte   `json:"cross,omitempty"` // DER: the new CA's key, signed by the old CA
 	// Stage is the step of a change. 0: there is none. 1: the new CA, the second of Certs, is
 	// trusted as well, and the change can still be cancelled. 2: the new CA is the first of Certs
@@ -28,22 +28,30 @@ type Authorities struct {
 	Past [][]byte `json:"past,omitempty"`
 }
 
-// maxPast limits the finished changes of the CA that are remembered.
-const maxPast = 16
+// The values of [Authorities.Stage] and [GossipKeys.Stage]. A CA and a gossip key are replaced in the same steps.
+const (
+	stageIdle        = 0 // no change is in progress
+	stageNewAccepted = 1 // the members accept the new one, and still use the old one
+	stageNewInUse    = 2 // the members use the new one, and still accept the old one
+)
+
+// maxPastChanges limits the finished changes of the CA that are remembered.
+const maxPastChanges = 16
 
 const maxCert = 2 << 10 // bytes of one certificate; they have about 500
 
-// Waiting returns the members that have no certificate by the new CA yet, while the CA is changed.
-func (t Trust) Waiting() (out []string) {
-	if t.CA.Stage == 0 {
+// Waiting returns the members that have no certificate from the new CA yet. It returns nil unless the CA is being
+// changed.
+func (t Trust) Waiting() (nodes []string) {
+	if t.CA.Stage == stageIdle {
 		return nil
 	}
 	for _, m := range t.Members {
-		if _, ok := slices.BinarySearch(t.CA.Renewed, m.Node); !ok || t.CA.Stage == 1 {
-			out = append(out, m.Node)
+		if _, renewed := slices.BinarySearch(t.CA.Renewed, m.Node); !renewed || t.CA.Stage == stageNewAccepted {
+			nodes = append(nodes, m.Node)
 		}
 	}
-	return out
+	return nodes
 }
 
 // CASum returns the beginning of the SHA-256 of a CA's certificate (DER). It identifies the CA in
@@ -55,80 +63,88 @@ func CASum(der []byte) []byte {
 
 const caSumSize = 16
 
-// issues reports whether a CA, given by its CASum, is the one that issues. known is false while a
-// holds no CA.
-func (a Authorities) issues(sum []byte) (yes, known bool) {
-	if len(a.Certs) == 0 {
-		return false, false
-	}
-	return bytes.Equal(sum, CASum(a.Certs[0])), true
+// isIssuer reports whether the CA with the given [CASum] is recorded as the one that issues certificates.
+func (a Authorities) isIssuer(sum []byte) bool {
+	return len(a.Certs) > 0 && bytes.Equal(sum, CASum(a.Certs[0]))
 }
 
+// hasOtherIssuer reports whether certificates are issued by another CA than the one with the given [CASum]. It is false
+// while no CA is recorded, that is, before the first change of the CA.
+func (a Authorities) hasOtherIssuer(sum []byte) bool { return len(a.Certs) > 0 && !a.isIssuer(sum) }
+
+// issuer returns the certificate of the CA that issues, or nil while no CA is recorded.
+func (a Authorities) issuer() []byte {
+	if len(a.Certs) == 0 {
+		return nil
+	}
+	return a.Certs[0]
+}
+
+// check validates the sizes of the fields, and that their content fits the stage.
 func (a Authorities) check() error {
-	want := map[int]int{0: 1, 1: 2, 2: 2}[a.Stage]
+	wantCerts := map[int]int{stageIdle: 1, stageNewAccepted: 2, stageNewInUse: 2}[a.Stage]
+	neverChanged := a.Stage == stageIdle && len(a.Certs) == 0
 	switch {
-	case a.Stage < 0 || a.Stage > 2 || len(a.Certs) != want && !(a.Stage == 0 && len(a.Certs) == 0):
+	case a.Stage < stageIdle || a.Stage > stageNewInUse || (len(a.Certs) != wantCerts && !neverChanged):
 		return fmt.Errorf("CAs: %d at stage %d", len(a.Certs), a.Stage)
-	case (a.Stage > 0) != (len(a.Cross) > 0) || len(a.Cross) > maxCert:
+	case (a.Stage > stageIdle) != (len(a.Cross) > 0) || len(a.Cross) > maxCert:
 		return fmt.Errorf("CAs: a signature of %d bytes of the old one at stage %d", len(a.Cross), a.Stage)
-	case len(a.Past) > maxPast || slices.ContainsFunc(a.Past, func(c []byte) bool { return len(c) == 0 || len(c) > maxCert }):
+	case len(a.Past) > maxPastChanges || slices.ContainsFunc(a.Past, func(cert []byte) bool { return len(cert) == 0 || len(cert) > maxCert }):
 		return fmt.Errorf("CAs: %d changes that have ended, or one of them is proved by nothing", len(a.Past))
-	case len(a.Renewed) > maxNodes || a.Stage < 2 && len(a.Renewed) > 0:
+	case len(a.Renewed) > maxNodes || (a.Stage < stageNewInUse && len(a.Renewed) > 0):
 		return fmt.Errorf("CAs: %d certificates by the new one at stage %d", len(a.Renewed), a.Stage)
 	}
-	for _, c := range a.Certs {
-		if len(c) == 0 || len(c) > maxCert {
-			return fmt.Errorf("CAs: a certificate of %d bytes", len(c))
+	for _, cert := range a.Certs {
+		if len(cert) == 0 || len(cert) > maxCert {
+			return fmt.Errorf("CAs: a certificate of %d bytes", len(cert))
 		}
 	}
-	before := ""
-	for _, n := range a.Renewed {
-		if n <= before {
-			return fmt.Errorf("CAs: %q after %q", n, before)
+	previous := ""
+	for _, node := range a.Renewed {
+		if node <= previous {
+			return fmt.Errorf("CAs: %q after %q", node, previous)
 		}
-		before = n
-		if err := checkName("node", n); err != nil {
+		previous = node
+		if err := checkName("node", node); err != nil {
 			return fmt.Errorf("CAs: %w", err)
 		}
 	}
 	return checkText("by", a.By, maxName)
 }
 
-// changeCA carries out a command about the CA. t becomes the next state.
-func (t *Trust) changeCA(c Command) error {
-	was := t.CA
-	if c.Op == OpRenewed {
-		if yes, _ := was.issues(c.Key); was.Stage != 2 || !yes {
-			return errors.New("these certificates are not of the CA that is being changed to")
-		}
-		next := slices.Clone(was.Renewed)
-		for _, n := range c.Nodes {
-			if _, ok := t.Member(n); !ok {
-				return fmt.Errorf("%s is no member", n)
-			}
-			if i, ok := slices.BinarySearch(next, n); !ok {
-				next = slices.Insert(next, i, n)
-			}
-		}
-		if len(next) > maxNodes {
-			return fmt.Errorf("%d members have certificates by the new CA, and %d are possible", len(next), maxNodes)
-		}
-		t.CA.Renewed = next
-		return nil
+// noteRenewed applies an [OpRenewed] to t: it records the members that now have a certificate from the new CA.
+func (t *Trust) noteRenewed(c Command) error {
+	if t.CA.Stage != stageNewInUse || !t.CA.isIssuer(c.Key) {
+		return errors.New("these certificates are not of the CA that is being changed to")
 	}
-	if c.Epoch != uint64(was.Stage) {
-		return fmt.Errorf("the change of the CA is at stage %d, not %d", was.Stage, c.Epoch)
+	renewed := slices.Clone(t.CA.Renewed)
+	for _, node := range c.Nodes {
+		if _, ok := t.Member(node); !ok {
+			return fmt.Errorf("%s is no member", node)
+		}
+		if i, ok := slices.BinarySearch(renewed, node); !ok {
+			renewed = slices.Insert(renewed, i, node)
+		}
+	}
+	if len(renewed) > maxNodes {
+		return fmt.Errorf("%d members have certificates by the new CA, and %d are possible", len(renewed), maxNodes)
+	}
+	t.CA.Renewed = renewed
+	return nil
+}
+
+// changeCA applies an [OpCA] to t: it moves the change of the CA to the stage in c.CA. c.Epoch is the stage that the
+// proposer saw, so a command that another one has overtaken is refused.
+func (t *Trust) changeCA(c Command) error {
+	current := t.CA
+	if c.Epoch != uint64(current.Stage) {
+		return fmt.Errorf("the change of the CA is at stage %d, not %d", current.Stage, c.Epoch)
 	}
 	next := *c.CA
-	issuing := func(a Authorities) []byte {
-		if len(a.Certs) == 0 {
-			return nil
-		}
-		return a.Certs[0]
-	}
 	switch {
-	case was.Stage <= 1 && next.Stage == 1: // begin; or begin again with another CA, because the first one's key was lost
-		if old := issuing(was); old != nil && !bytes.Equal(old, issuing(next)) {
+	case current.Stage <= stageNewAccepted && next.Stage == stageNewAccepted:
+		// The change begins, or begins again with another CA because the key of the first new CA was lost.
+		if old := current.issuer(); old != nil && !bytes.Equal(old, next.issuer()) {
 			return errors.New("the CA that is to be changed is not the one that issues")
 		}
 		// A token names the CA, so the present tokens would let nobody in.
@@ -137,39 +153,40 @@ func (t *Trust) changeCA(c Command) error {
 			t.Tokens[i].Revoked = true
 		}
 		next.At = c.At
-	case was.Stage == 1 && next.Stage == 2:
-		if !bytes.Equal(was.Certs[0], next.Certs[1]) || !bytes.Equal(was.Certs[1], next.Certs[0]) {
+	case current.Stage == stageNewAccepted && next.Stage == stageNewInUse:
+		if !bytes.Equal(current.Certs[0], next.Certs[1]) || !bytes.Equal(current.Certs[1], next.Certs[0]) {
 			return errors.New("they are not the CAs that were agreed on")
 		}
-		next.At, next.By = was.At, was.By
-	case was.Stage == 1 && next.Stage == 0: // cancel: the new CA has issued nothing yet
-		if !bytes.Equal(was.Certs[0], issuing(next)) {
+		next.At = current.At
+		next.By = current.By
+	case current.Stage == stageNewAccepted && next.Stage == stageIdle: // cancel: the new CA has issued nothing yet
+		if !bytes.Equal(current.Certs[0], next.issuer()) {
 			return errors.New("it is not the CA that issues")
 		}
 		next.At = c.At
-	case was.Stage == 2 && next.Stage == 0:
-		if !bytes.Equal(was.Certs[0], issuing(next)) {
+	case current.Stage == stageNewInUse && next.Stage == stageIdle:
+		if !bytes.Equal(current.Certs[0], next.issuer()) {
 			return errors.New("it is not the CA that was agreed on")
 		}
-		next.At, next.By = was.At, was.By
-		was.Past = append(slices.Clip(was.Past), was.Cross)
-		was.Past = was.Past[max(0, len(was.Past)-maxPast):]
+		next.At = current.At
+		next.By = current.By
+		current.Past = append(slices.Clip(current.Past), current.Cross)
+		current.Past = current.Past[max(0, len(current.Past)-maxPastChanges):]
 	default:
-		return fmt.Errorf("the change of the CA cannot go from stage %d to %d", was.Stage, next.Stage)
+		return fmt.Errorf("the change of the CA cannot go from stage %d to %d", current.Stage, next.Stage)
 	}
-	next.Past = was.Past
+	next.Past = current.Past
 	t.CA = next
 	return nil
 }
 
-// accessesOfTrustedCAs returns the accesses without those by CAs that are not trusted any more.
+// accessesOfTrustedCAs returns the accesses of s, without those that were signed by a CA that t no longer trusts.
 func (s State) accessesOfTrustedCAs(t Trust) []Access {
-	if t.CA.Stage != 0 {
+	if t.CA.Stage != stageIdle {
 		return s.Access
 	}
 	return slices.DeleteFunc(slices.Clone(s.Access), func(x Access) bool {
-		yes, known := t.CA.issues(x.CA)
-		return known && !yes
+		return t.CA.hasOtherIssuer(x.CA)
 	})
 }
 
@@ -191,28 +208,28 @@ func (c Command) checkCA() error {
 	return c.CA.check()
 }
 
-// BeginCA makes the members trust a new CA beside the old one (both DER). cross is the new CA's key
-// signed by the old CA. stage is the present one: 0, or 1 to take another new CA instead.
+// BeginCA returns the command that makes the members trust the CA next beside the CA old (both DER). cross is the new
+// CA's key, signed by the old CA. stage is the current stage: 0, or 1 to replace a new CA that has issued nothing yet.
 func BeginCA(stage int, old, next, cross []byte, by string) Command {
-	return Command{Op: OpCA, Epoch: uint64(stage), CA: &Authorities{Certs: [][]byte{old, next}, Cross: cross, Stage: 1, By: sanitize.Line(by, maxText)}}
+	return Command{Op: OpCA, Epoch: uint64(stage), CA: &Authorities{Certs: [][]byte{old, next}, Cross: cross, Stage: stageNewAccepted, By: sanitize.Line(by, maxText)}}
 }
 
-// TurnCA makes the new CA issue from now on.
+// TurnCA returns the command that makes the new CA issue certificates from now on.
 func TurnCA(a Authorities) Command {
-	return Command{Op: OpCA, Epoch: 1, CA: &Authorities{Certs: [][]byte{a.Certs[1], a.Certs[0]}, Cross: a.Cross, Stage: 2}}
+	return Command{Op: OpCA, Epoch: stageNewAccepted, CA: &Authorities{Certs: [][]byte{a.Certs[1], a.Certs[0]}, Cross: a.Cross, Stage: stageNewInUse}}
 }
 
-// EndCA ends the trust in the old CA.
+// EndCA returns the command that ends the trust in the old CA.
 func EndCA(a Authorities) Command {
-	return Command{Op: OpCA, Epoch: 2, CA: &Authorities{Certs: a.Certs[:1]}}
+	return Command{Op: OpCA, Epoch: stageNewInUse, CA: &Authorities{Certs: a.Certs[:1]}}
 }
 
-// CancelCA cancels a change after its first step: the new CA is not trusted any more.
+// CancelCA returns the command that cancels a change after its first step: the new CA is no longer trusted.
 func CancelCA(a Authorities, by string) Command {
-	return Command{Op: OpCA, Epoch: 1, CA: &Authorities{Certs: a.Certs[:1], By: sanitize.Line(by, maxText)}}
+	return Command{Op: OpCA, Epoch: stageNewAccepted, CA: &Authorities{Certs: a.Certs[:1], By: sanitize.Line(by, maxText)}}
 }
 
-// RenewedBy notes members that have a certificate by the new CA (DER).
+// RenewedBy returns the command that records that nodes have a certificate from the new CA (DER).
 func RenewedBy(ca []byte, nodes []string) Command {
 	nodes = slices.Clone(nodes)
 	slices.Sort(nodes)

@@ -120,17 +120,17 @@ func TestChangeOfCA(t *testing.T) {
 		t.Errorf("accesses by former CAs: %+v", x.s.Access)
 	}
 	many := x.s
-	for i := range maxPast + 2 {
+	for i := range maxPastChanges + 2 {
 		now := x.s.Trust.CA.Certs[0]
 		x.do(BeginCA(0, now, []byte{byte(i)}, []byte{byte(i)}, "ann"), "")
 		x.do(TurnCA(x.s.Trust.CA), "")
 		x.do(EndCA(x.s.Trust.CA), "")
 	}
-	if got := x.s.Trust.CA.Past; len(got) != maxPast || got[maxPast-1][0] != maxPast+1 || len(many.Trust.CA.Past) != 2 {
+	if got := x.s.Trust.CA.Past; len(got) != maxPastChanges || got[maxPastChanges-1][0] != maxPastChanges+1 || len(many.Trust.CA.Past) != 2 {
 		t.Errorf("%d changes are kept, the newest %v", len(got), got[len(got)-1])
 	}
 	for _, bad := range []Authorities{
-		{Past: make([][]byte, maxPast+1)}, {Past: [][]byte{nil}},
+		{Past: make([][]byte, maxPastChanges+1)}, {Past: [][]byte{nil}},
 		{Stage: 3}, {Stage: -1}, {Stage: 1, Certs: [][]byte{old}}, {Stage: 1, Certs: [][]byte{old, next}}, {Certs: [][]byte{nil}}, {Certs: [][]byte{make([]byte, maxCert+1)}},
 		{Stage: 1, Certs: [][]byte{old, next}, Cross: cross, Renewed: []string{"n1"}}, {Stage: 2, Certs: [][]byte{old, next}, Cross: cross, Renewed: []string{"n2", "n1"}},
 		{Certs: [][]byte{old}, Cross: cross}, {Stage: 2, Certs: [][]byte{old, next}, Cross: cross, Renewed: []string{"\n"}},

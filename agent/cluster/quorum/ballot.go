@@ -15,24 +15,24 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// ballot keeps raft's promises on disk: the raft term, the vote, and the end of the log. It is one
-// small file that is always replaced as a whole.
+// ballot is raft's StableStore. It keeps on disk what this node has promised to others: the raft term, its vote, and
+// how far its log reaches. It is one small file that is always replaced as a whole.
 //
 // Format: one line "relevo ballot 1 <crc32c of the rest, hex>", then JSON.
 type ballot struct {
 	path string
-	// fatal is called when a promise cannot be stored; raft itself would panic.
+	// fatal is called when the raft term cannot be stored; raft itself would panic.
 	fatal func(error)
-	// await, if set, is called instead. It returns when the write may be tried again.
-	await func(error)
+	// awaitDisk, if set, is called instead of fatal. It returns when the write may be tried again.
+	awaitDisk func(error)
 
-	mu      sync.Mutex
-	data    ballotData
-	staged  []byte // value of LastVoteTerm, until the candidate's name follows
-	mark    uint64 // next value of data.Last
-	wake    chan struct{}
-	closing chan struct{}
-	done    chan struct{}
+	mu             sync.Mutex
+	data           ballotData
+	stagedVoteTerm []byte // the value of LastVoteTerm, held back until the candidate's name follows
+	pendingLast    uint64 // the value of data.Last that saveInBackground is to write
+	wake           chan struct{}
+	closing        chan struct{}
+	done           chan struct{}
 }
 
 type ballotData struct {
@@ -44,31 +44,31 @@ type ballotData struct {
 }
 
 const (
-	ballotFile  = "ballot"
-	ballotSpare = "ballot.new"
-	ballotHead  = "relevo ballot 1 "
-	maxBallot   = 64 << 10
+	ballotFile   = "ballot"
+	ballotSpare  = "ballot.new"
+	ballotHeader = "relevo ballot 1 "
+	maxBallot    = 64 << 10
 
 	// The names of raft's own keys (raft.go: keyCurrentTerm and so on).
-	keyTerm      = "CurrentTerm"
-	keyVoteTerm  = "LastVoteTerm"
-	keyVotedFor  = "LastVoteCand"
-	stableValues = 16 // limit of keys
+	keyTerm         = "CurrentTerm"
+	keyVoteTerm     = "LastVoteTerm"
+	keyVotedFor     = "LastVoteCand"
+	maxStableValues = 16 // entries in ballotData.Stable
 )
 
-// openBallot reads the file in dir. It makes a new one only if there is neither a log nor a
-// snapshot: those would need the promises that belong to them.
+// openBallot reads the ballot file in dir. It creates a new file only if dir has neither a log nor a snapshot: if it
+// has, this node has lost the record of its votes, and the store counts as damaged.
 func openBallot(dir, node, cluster string, fatal func(error)) (*ballot, error) {
 	b := &ballot{
 		path: filepath.Join(dir, ballotFile), fatal: fatal,
 		wake: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}),
 	}
-	f, err := os.Open(b.path)
+	file, err := os.Open(b.path)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		for _, other := range []string{journalFile, "snapshots"} {
-			if _, err := os.Stat(filepath.Join(dir, other)); err == nil {
-				return nil, fmt.Errorf("%s is missing beside %s: %w", b.path, other, ErrDamaged)
+		for _, name := range []string{journalFile, "snapshots"} {
+			if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+				return nil, fmt.Errorf("%s is missing beside %s: %w", b.path, name, ErrDamaged)
 			}
 		}
 		b.data = ballotData{Node: node, Cluster: cluster, Stable: map[string][]byte{}}
@@ -78,8 +78,8 @@ func openBallot(dir, node, cluster string, fatal func(error)) (*ballot, error) {
 	case err != nil:
 		return nil, err
 	default:
-		raw, err := io.ReadAll(io.LimitReader(f, maxBallot+1))
-		if err = errors.Join(err, f.Close()); err != nil {
+		raw, err := io.ReadAll(io.LimitReader(file, maxBallot+1))
+		if err = errors.Join(err, file.Close()); err != nil {
 			return nil, err
 		}
 		if b.data, err = parseBallot(raw); err != nil {
@@ -90,35 +90,36 @@ func openBallot(dir, node, cluster string, fatal func(error)) (*ballot, error) {
 				b.path, b.data.Node, b.data.Cluster, node, cluster, ErrDamaged)
 		}
 	}
-	b.mark = b.data.Last
-	go b.follow()
+	b.pendingLast = b.data.Last
+	go b.saveInBackground()
 	return b, nil
 }
 
+// parseBallot verifies the header and the checksum of a ballot file, and decodes its content.
 func parseBallot(raw []byte) (ballotData, error) {
-	var d ballotData
+	var data ballotData
 	if len(raw) > maxBallot {
-		return d, fmt.Errorf("it has more than %d bytes", maxBallot)
+		return data, fmt.Errorf("it has more than %d bytes", maxBallot)
 	}
-	head, body, ok := bytes.Cut(raw, []byte("\n"))
-	if !ok || !bytes.HasPrefix(head, []byte(ballotHead)) {
-		return d, errors.New("it does not begin like a ballot of relevo")
+	header, body, ok := bytes.Cut(raw, []byte("\n"))
+	if !ok || !bytes.HasPrefix(header, []byte(ballotHeader)) {
+		return data, errors.New("it does not begin like a ballot of relevo")
 	}
-	if string(head[len(ballotHead):]) != checksum(body) {
-		return d, errors.New("its checksum is wrong")
+	if string(header[len(ballotHeader):]) != checksum(body) {
+		return data, errors.New("its checksum is wrong")
 	}
-	if err := strict(body, &d); err != nil {
-		return d, err
+	if err := decodeStrictly(body, &data); err != nil {
+		return data, err
 	}
-	if d.Stable == nil || len(d.Stable) > stableValues {
-		return d, fmt.Errorf("%d values, at most %d are expected", len(d.Stable), stableValues)
+	if data.Stable == nil || len(data.Stable) > maxStableValues {
+		return data, fmt.Errorf("%d values, at most %d are expected", len(data.Stable), maxStableValues)
 	}
 	for _, key := range []string{keyTerm, keyVoteTerm} {
-		if v := d.Stable[key]; v != nil && len(v) != 8 {
-			return d, fmt.Errorf("%s has %d bytes", key, len(v))
+		if value := data.Stable[key]; value != nil && len(value) != 8 {
+			return data, fmt.Errorf("%s has %d bytes", key, len(value))
 		}
 	}
-	return d, nil
+	return data, nil
 }
 
 func checksum(body []byte) string { return fmt.Sprintf("%08x", crc32.Checksum(body, castagnoli)) }
@@ -129,7 +130,7 @@ func (b *ballot) save() error {
 	if err != nil {
 		return err
 	}
-	raw := append([]byte(ballotHead+checksum(body)+"\n"), body...)
+	raw := append([]byte(ballotHeader+checksum(body)+"\n"), body...)
 	return replaceFile(filepath.Join(filepath.Dir(b.path), ballotSpare), b.path, raw)
 }
 
@@ -138,19 +139,20 @@ func (b *ballot) Set(key, val []byte) error { return b.put(string(key), bytes.Cl
 
 // SetUint64 stores one of raft's numbers.
 func (b *ballot) SetUint64(key []byte, val uint64) error {
-	return b.put(string(key), le64(val))
+	return b.put(string(key), encodeUint64(val))
 }
 
-// put stores a value. raft panics when it cannot store its term, and takes the whole agent with it. So that
-// write is tried until the disk takes it. Meanwhile raft stands still, and this node answers no voter.
+// put stores a value. raft panics when it cannot store its term, which would end the whole agent. So a write of the
+// term is retried until it succeeds, or reported through fatal. Meanwhile raft is blocked, and this node answers no
+// voter.
 func (b *ballot) put(key string, val []byte) error {
 	for {
 		err := b.tryPut(key, val)
 		switch {
 		case err == nil || key != keyTerm:
 			return err
-		case b.await != nil:
-			b.await(err)
+		case b.awaitDisk != nil:
+			b.awaitDisk(err)
 		default:
 			b.fatal(err)
 			runtime.Goexit() // ends raft's goroutine alone; its deferred calls clean up
@@ -158,6 +160,7 @@ func (b *ballot) put(key string, val []byte) error {
 	}
 }
 
+// tryPut stores a value with at most one write. If the write fails, the values in memory stay as they were.
 func (b *ballot) tryPut(key string, val []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -165,27 +168,27 @@ func (b *ballot) tryPut(key string, val []byte) error {
 		// raft stores the term of a vote, then the candidate's name, and votes only then. Both
 		// are written together: that saves a write to the SD card, and there is never half a
 		// vote.
-		b.staged = val
+		b.stagedVoteTerm = val
 		return nil
 	}
-	if old, ok := b.data.Stable[key]; ok && bytes.Equal(old, val) && b.staged == nil {
+	if old, ok := b.data.Stable[key]; ok && bytes.Equal(old, val) && b.stagedVoteTerm == nil {
 		return nil // at each start raft sets the present term again
 	}
-	before := b.data.Stable
-	b.data.Stable = make(map[string][]byte, len(before)+2)
-	for k, v := range before {
+	previous := b.data.Stable
+	b.data.Stable = make(map[string][]byte, len(previous)+2)
+	for k, v := range previous {
 		b.data.Stable[k] = v
 	}
 	b.data.Stable[key] = val
-	if key == keyVotedFor && b.staged != nil {
-		b.data.Stable[keyVoteTerm] = b.staged
-		b.staged = nil
+	if key == keyVotedFor && b.stagedVoteTerm != nil {
+		b.data.Stable[keyVoteTerm] = b.stagedVoteTerm
+		b.stagedVoteTerm = nil
 	}
 	err := b.save()
 	if err == nil {
 		return nil
 	}
-	b.data.Stable = before
+	b.data.Stable = previous
 	return fmt.Errorf("this node cannot promise its vote, %s cannot be written: %w", b.path, err)
 }
 
@@ -205,29 +208,29 @@ func (b *ballot) GetUint64(key []byte) (uint64, error) {
 	if len(raw) != 8 {
 		return 0, fmt.Errorf("%s: %s is not a number", b.path, key)
 	}
-	return from64(raw), nil
+	return decodeUint64(raw), nil
 }
 
-// marks returns the entry that the log must reach, and the entry that a snapshot must reach.
-func (b *ballot) marks() (last, floor uint64) {
+// logBounds returns the index that the log must reach (last), and the index that a snapshot must reach (floor).
+func (b *ballot) logBounds() (last, floor uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.data.Last, b.data.Floor
 }
 
-// reached notes that the log reaches to entry last. It does not wait for the disk: that would make
-// three fsyncs of one for each append. The mark is written a moment later; after a power cut before
-// that, the check at the next start covers one entry less.
-func (b *ballot) reached(last uint64) {
+// noteAppended records that the log now reaches the index last. It does not wait for the disk, which would cost each
+// append three fsyncs instead of one. The index is written a moment later. After a power cut in between, the check of
+// the log at the next start covers one entry less.
+func (b *ballot) noteAppended(last uint64) {
 	b.mu.Lock()
-	b.mark = last
+	b.pendingLast = last
 	b.mu.Unlock()
 	wait.Wake(b.wake)
 }
 
-// lower must be called before entries are removed; it waits for the disk. From then on the log
-// reaches only to last (0 = it is empty), and a snapshot covers the entries up to floor.
-func (b *ballot) lower(last, floor uint64) error {
+// noteRemoval must be called before entries are removed from the log, and waits for the disk. It records that the log
+// reaches only to the index last (0 = it is empty), and that a snapshot covers the entries up to floor.
+func (b *ballot) noteRemoval(last, floor uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	old := b.data
@@ -237,34 +240,34 @@ func (b *ballot) lower(last, floor uint64) error {
 		b.data = old
 		return fmt.Errorf("writing %s: %w", b.path, err)
 	}
-	b.mark = last
+	b.pendingLast = last
 	return nil
 }
 
-// follow writes the mark after appends, once for several.
-func (b *ballot) follow() {
+// saveInBackground writes the last index of the log after appends, until Close. One write may cover several appends.
+func (b *ballot) saveInBackground() {
 	defer close(b.done)
 	for {
 		select {
 		case <-b.wake:
 			// Ignore errors: they only weaken the check at the next start. The next write that
 			// matters fails as well, and reports it.
-			_ = b.catchUp()
+			_ = b.savePendingLast()
 		case <-b.closing:
 			return
 		}
 	}
 }
 
-// catchUp writes the mark if it has changed.
-func (b *ballot) catchUp() error {
+// savePendingLast writes the index that [ballot.noteAppended] has recorded, unless the file has it already.
+func (b *ballot) savePendingLast() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.mark == b.data.Last {
+	if b.pendingLast == b.data.Last {
 		return nil
 	}
 	old := b.data.Last
-	b.data.Last = b.mark
+	b.data.Last = b.pendingLast
 	err := b.save()
 	if err != nil {
 		b.data.Last = old
@@ -272,9 +275,9 @@ func (b *ballot) catchUp() error {
 	return err
 }
 
-// Close writes the last mark and ends the goroutine.
+// Close ends the background goroutine, and writes the last index of the log.
 func (b *ballot) Close() error {
 	close(b.closing)
 	<-b.done
-	return b.catchUp()
+	return b.savePendingLast()
 }

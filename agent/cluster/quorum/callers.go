@@ -8,24 +8,25 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft accepts any caller that has a higher raft term, and takes the log from it. So only voters
-// may call it: another member could depose every arbiter, and make this node accept any entry.
+// Raft accepts any caller that has a higher raft term, and takes the log from it. So only voters may call it: another
+// member could depose every arbiter, and make this node accept any entry.
 //
-// The connection of any other is held unread until it may call. Closing it would cost both hosts a TLS handshake for each
-// attempt, and a voter that has missed the loss of its vote asks for ever.
+// The connection of any other member is held unread until that member may call. Closing it would cost both hosts a TLS
+// handshake for each attempt, and a former voter that does not know that it has lost its vote never stops trying.
 
 const (
 	// anyMemberAfter is the number of detection times without a leader after which a node lets other
 	// members call as well: the voters may have changed while it was away.
 	anyMemberAfter = 10
-	// holdLimit is longer than a caller waits for an answer.
+	// holdLimit is how long a connection is held unread. It is longer than a caller waits for an answer.
 	holdLimit = time.Minute
 )
 
-// mayCall reports whether a node may call raft here.
+// mayCall reports whether node may send raft calls to this node. Nobody may until this node's store is proven. After
+// that the voters may, and so may any member if this node knows no servers or has not heard a leader for a long time.
 func (t *transport) mayCall(node string) bool {
 	r := t.raft.Load()
-	if t.gate.unproven.Load() || r == nil {
+	if t.restrictions.unproven.Load() || r == nil {
 		return false
 	}
 	servers := r.GetConfiguration().Configuration().Servers
@@ -34,33 +35,35 @@ func (t *transport) mayCall(node string) bool {
 			return true
 		}
 	}
-	heard := r.LastContact()
-	if heard.Before(t.began) {
-		heard = t.began
+	lastContact := r.LastContact()
+	if lastContact.Before(t.startedAt) {
+		lastContact = t.startedAt
 	}
-	return len(servers) == 0 || r.State() != raft.Leader && time.Since(heard) > anyMemberAfter*t.times.detect
+	longWithoutLeader := r.State() != raft.Leader && time.Since(lastContact) > anyMemberAfter*t.times.detection
+	return len(servers) == 0 || longWithoutLeader
 }
 
-// admit waits until the node at the other end of c may call. False: c is to be closed.
-func (t *transport) admit(c net.Conn) bool {
-	from, ok := c.(interface{ Peer() string })
+// admit waits until the node at the other end of conn may call raft. It returns false if conn is to be closed instead.
+func (t *transport) admit(conn net.Conn) bool {
+	named, ok := conn.(interface{ Peer() string })
 	if !ok {
-		return !t.gate.unproven.Load()
+		return !t.restrictions.unproven.Load()
 	}
-	node := from.Peer()
+	node := named.Peer()
 	if t.mayCall(node) {
 		return true
 	}
-	// An older release opens one connection after the other, which would use up its places on the port.
+	// Only the newest connection of each node is held. Every held connection costs one of raft's read buffers, and
+	// counts against the node's limit of connections on the port.
 	replaced := make(chan struct{})
-	if older, held := t.held.Swap(node, replaced); held {
-		close(older.(chan struct{}))
+	if previous, held := t.heldConns.Swap(node, replaced); held {
+		close(previous.(chan struct{}))
 	}
-	defer t.held.CompareAndDelete(node, replaced)
+	defer t.heldConns.CompareAndDelete(node, replaced)
 	for begin := time.Now(); time.Since(begin) < holdLimit; {
-		pause := t.times.detect
-		if t.gate.unproven.Load() { // that ends soon, and an election may be waiting for it
-			pause = t.times.retry
+		pause := t.times.detection
+		if t.restrictions.unproven.Load() { // the proof comes soon, and an election may be waiting for this node
+			pause = t.times.preVoteRetry
 		}
 		select {
 		case <-time.After(pause):
@@ -84,7 +87,7 @@ type acceptedConn struct {
 
 func (c acceptedConn) Read(b []byte) (int, error) {
 	if !c.admitted() {
-		return 0, io.EOF // raft closes it without a word
+		return 0, io.EOF // raft closes the connection without logging an error
 	}
 	return c.Conn.Read(b)
 }

@@ -11,9 +11,8 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// commandVersion is the newest version of log entries that this agent writes and understands. It
-// has to grow whenever an older agent would misunderstand an entry: with a new operation or a new
-// field.
+// commandVersion is the newest version of log entries that this agent writes and understands. It has to grow with each
+// new operation or field, which an agent that does not know it would misunderstand.
 const commandVersion = 1
 
 // maxCommand limits one log entry, in bytes: 16 notes of 400 bytes fit, escaped.
@@ -167,15 +166,15 @@ func decode(raw []byte) (Command, error) {
 		return Command{}, fmt.Errorf("log entry %q has no version", head.Op)
 	}
 	var c Command
-	if err := strict(raw, &c); err != nil {
+	if err := decodeStrictly(raw, &c); err != nil {
 		// An unknown field may change the meaning, and a guess could make the states differ.
 		return Command{}, fmt.Errorf("log entry %q: %w: %w", head.Op, err, ErrNewer)
 	}
 	return c, nil
 }
 
-// strict decodes exactly one JSON value without unknown fields.
-func strict(raw []byte, into any) error {
+// decodeStrictly decodes exactly one JSON value, and fails on unknown fields.
+func decodeStrictly(raw []byte, into any) error {
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(into); err != nil {
@@ -187,43 +186,66 @@ func strict(raw []byte, into any) error {
 	return nil
 }
 
-// Grant gives the next term to holder, on one machine of that name, with a lease of ttl. fenced
-// means that a fence device confirmed that the holder before is off.
+// Grant returns the command that gives the next term to holder, on one machine of that name, with a lease of ttl.
+// fenced means that a fence device confirmed that the previous holder is off.
 func Grant(term uint64, holder string, machine uint64, ttl time.Duration, reason string, automatic, fenced bool, by string, notes []string) Command {
 	if len(notes) > maxNotes {
 		notes = notes[:maxNotes]
 	}
-	plain := make([]string, len(notes))
-	for i, n := range notes {
-		plain[i] = sanitize.Line(n, maxText)
+	sanitized := make([]string, len(notes))
+	for i, note := range notes {
+		sanitized[i] = sanitize.Line(note, maxText)
 	}
-	return Command{Op: OpGrant, Term: term, Holder: holder, Machine: machine, TTL: ttl, Reason: sanitize.Line(reason, maxText), Automatic: automatic, Fenced: fenced, By: by, Notes: plain}
+	return Command{
+		Op:        OpGrant,
+		Term:      term,
+		Holder:    holder,
+		Machine:   machine,
+		TTL:       ttl,
+		Reason:    sanitize.Line(reason, maxText),
+		Automatic: automatic,
+		Fenced:    fenced,
+		By:        by,
+		Notes:     sanitized,
+	}
 }
 
-// Machine notes on which machine of its name holder has the term, and that its lease may last as
-// long as ttl.
+// Machine returns the command that records which of the machines called holder has the term, and that its lease may
+// last as long as ttl.
 func Machine(term uint64, holder string, machine uint64, ttl time.Duration) Command {
-	return Command{Op: OpMachine, Term: term, Holder: holder, Machine: machine, TTL: ttl}
+	return Command{
+		Op:      OpMachine,
+		Term:    term,
+		Holder:  holder,
+		Machine: machine,
+		TTL:     ttl,
+	}
 }
 
-// Release ends a term: its holder has stopped.
+// Release returns the command that ends a term whose holder has stopped.
 func Release(term uint64, holder, why string) Command {
 	return Command{Op: OpRelease, Term: term, Holder: holder, Why: sanitize.Line(why, maxText)}
 }
 
-// Resumed ends a pause, after the holder has shown that it knows of the end.
+// Resumed returns the command that completes the end of a pause, after the holder has shown that it knows of the end.
 func Resumed(epoch uint64) Command { return Command{Op: OpResumed, Epoch: epoch} }
 
-// SetPause switches automatic promotion off, or on again. force ends a pause without waiting for
-// the holder's answer.
+// SetPause returns the command that begins a pause (on) or ends it. No host is promoted during a pause. force ends the
+// pause without waiting for the holder's answer.
 func SetPause(on, force bool, by, why string) Command {
-	return Command{Op: OpPause, On: on, Force: force, By: sanitize.Line(by, maxText), Why: sanitize.Line(why, maxText)}
+	return Command{
+		Op:    OpPause,
+		On:    on,
+		Force: force,
+		By:    sanitize.Line(by, maxText),
+		Why:   sanitize.Line(why, maxText),
+	}
 }
 
-// Acknowledge resets the count of automatic failovers up to term.
+// Acknowledge returns the command after which the automatic failovers up to term no longer count against their limit.
 func Acknowledge(term uint64) Command { return Command{Op: OpAcknowledge, Term: term} }
 
-// Note adds a line to the history of term.
+// Note returns the command that adds a line to the history of term.
 func Note(term uint64, text string) Command {
 	return Command{Op: OpNote, Term: term, Text: sanitize.Line(text, maxText)}
 }

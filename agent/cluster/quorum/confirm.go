@@ -12,12 +12,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// termQuery makes a call over the network that returns the RaftTerm of node. It must not send the request before it
-// is called.
+// termQuery asks node over the network for its raft term. The request must be sent after the call has begun: an answer
+// to an earlier request proves nothing.
 type termQuery = func(ctx context.Context, node string) (raftTerm uint64, err error)
 
 // Confirm proves that no other node became the arbiter before Confirm was called. Only after that
-// may the arbiter acknowledge a renewal of the lease (S2).
+// may the arbiter acknowledge a renewal of the lease (rule S2 in package lease).
 //
 // It asks the other voters, in parallel, for their raft terms. While all of them answer promptly it asks only
 // as many as a majority needs, in turns, and the rest as soon as one fails or is late. Confirm
@@ -40,146 +40,153 @@ type termQuery = func(ctx context.Context, node string) (raftTerm uint64, err er
 // answers of non-voters towards a majority of voters.
 func (q *Quorum) Confirm(ctx context.Context, ask termQuery) error {
 	term := q.raft.CurrentTerm()
-	if !q.leads(term) {
+	if !q.leadsIn(term) {
 		return q.notLeader()
 	}
 	servers, err := q.Servers()
 	if err != nil {
 		return err
 	}
-	voters, have := 0, 0
+	voters := 0
+	ownVotes := 0
 	var others []string
 	for _, s := range servers {
 		switch {
 		case !s.Voter:
 		case s.Node == q.cfg.Node:
-			voters, have = voters+1, have+1
+			voters++
+			ownVotes++
 		default:
 			voters++
 			others = append(others, s.Node)
 		}
 	}
-	if need := voters/2 + 1; have < need {
-		if got, err := q.poll(ctx, term, others, need-have, ask); errors.Is(err, ErrClosed) {
+	if majority := voters/2 + 1; ownVotes < majority {
+		if confirmed, err := q.pollVoters(ctx, term, others, majority-ownVotes, ask); errors.Is(err, ErrClosed) {
 			return ErrClosed
-		} else if have+got < need {
+		} else if ownVotes+confirmed < majority {
 			return fmt.Errorf("%d of %d voters confirmed that %s leads in raft term %d, %d are needed: %w",
-				have+got, voters, q.cfg.Node, term, need, err)
+				ownVotes+confirmed, voters, q.cfg.Node, term, majority, err)
 		}
 	}
-	if !q.leads(term) {
+	if !q.leadsIn(term) {
 		return q.notLeader()
 	}
 	return nil
 }
 
-// poll asks voters for their raft terms until want of them have answered with term. It returns how many have, and why
-// the others have not if these are too few.
-func (q *Quorum) poll(ctx context.Context, term uint64, voters []string, want int, ask termQuery) (got int, err error) {
+// pollVoters asks voters for their raft terms until needed of them have answered with term. It returns how many have.
+// If these are too few, the error tells why the others have not.
+func (q *Quorum) pollVoters(ctx context.Context, term uint64, voters []string, needed int, ask termQuery) (confirmed int, err error) {
 	type answer struct {
 		node string
 		term uint64
 		err  error
 	}
 	answers := make(chan answer, len(voters)) // buffered: nobody reads the late ones
-	// With a deadline, a call that is called off keeps its connection to a slow voter.
-	limited, release := context.WithTimeout(context.WithoutCancel(ctx), q.times.rpc+q.times.detect)
-	asking, cancel := context.WithCancelCause(limited)
-	callOff := func(cause error) {
+	// The calls get a deadline, because a cancelled call keeps its connection to a slow voter only if it has one.
+	deadlineCtx, cancelDeadline := context.WithTimeout(context.WithoutCancel(ctx), q.times.rpc+q.times.detection)
+	callCtx, cancel := context.WithCancelCause(deadlineCtx)
+	cancelCalls := func(cause error) {
 		cancel(cause)
-		release()
+		cancelDeadline()
 	}
 	var calls sync.WaitGroup
-	asked, answered := 0, 0
+	asked := 0
+	answered := 0
 	defer func() {
-		if got < want || answered == asked {
-			callOff(context.Cause(ctx))
+		if confirmed < needed || answered == asked {
+			cancelCalls(context.Cause(ctx))
 			return
 		}
-		// The slower voters get a moment to answer, though nobody waits for them: ask may learn from them.
-		late := time.AfterFunc(q.times.heartbeat, func() { callOff(nil) })
-		q.spawn(func() { calls.Wait(); late.Stop(); callOff(nil) })
+		// The slower voters get a moment to answer, although nobody waits for them: ask may use more of their answers
+		// than the term.
+		grace := time.AfterFunc(q.times.heartbeat, func() { cancelCalls(nil) })
+		q.spawn(func() { calls.Wait(); grace.Stop(); cancelCalls(nil) })
 	}()
-	due := q.promptness.order(voters, want, q.times)
-	impatient := time.NewTimer(q.times.prompt)
-	defer impatient.Stop()
+	toAsk := q.promptness.order(voters, needed, q.times)
+	askAllTimer := time.NewTimer(q.times.prompt)
+	defer askAllTimer.Stop()
 	var problems []error
-	for got < want {
-		if got+len(voters)-answered < want {
-			return got, errors.Join(problems...)
+	for confirmed < needed {
+		if confirmed+len(voters)-answered < needed {
+			return confirmed, errors.Join(problems...)
 		}
-		for ; asked < due; asked++ {
+		for ; asked < toAsk; asked++ {
 			node := voters[asked]
 			calls.Add(1)
 			started := q.spawn(func() {
 				defer calls.Done()
 				sent := time.Now()
-				t, err := ask(asking, node)
-				if err == nil && t == term && time.Since(sent) < q.times.prompt {
+				voterTerm, err := ask(callCtx, node)
+				if err == nil && voterTerm == term && time.Since(sent) < q.times.prompt {
 					q.promptness.note(node)
 				}
-				answers <- answer{node, t, err}
+				answers <- answer{node, voterTerm, err}
 			})
 			if !started {
 				calls.Done()
-				return got, ErrClosed
+				return confirmed, ErrClosed
 			}
 		}
 		select {
-		case a := <-answers:
+		case reply := <-answers:
 			answered++
 			switch {
-			case a.err != nil:
-				problems = append(problems, fmt.Errorf("asking %s: %w", a.node, a.err))
-			case a.term == term:
-				got++
+			case reply.err != nil:
+				problems = append(problems, fmt.Errorf("asking %s: %w", reply.node, reply.err))
+			case reply.term == term:
+				confirmed++
 				continue
 			default:
-				problems = append(problems, fmt.Errorf("%s is in raft term %d", a.node, a.term))
-				if a.term > term {
+				problems = append(problems, fmt.Errorf("%s is in raft term %d", reply.node, reply.term))
+				if reply.term > term {
 					// Another node stood for election. raft notices that only when it next
 					// compares logs: make it do so.
 					q.announceCommit()
 				}
 			}
-		case <-impatient.C:
+		case <-askAllTimer.C:
 		case <-ctx.Done():
-			return got, errors.Join(append(problems, context.Cause(ctx))...)
+			return confirmed, errors.Join(append(problems, context.Cause(ctx))...)
 		}
-		due = len(voters)
+		toAsk = len(voters) // a voter has failed or is late, so the rest are asked too
 	}
-	return got, nil
+	return confirmed, nil
 }
 
 // promptness remembers when each voter last confirmed this node without delay. It decides only who is asked first.
 type promptness struct {
-	mu sync.Mutex
-	at map[string]time.Time
+	mu          sync.Mutex
+	confirmedAt map[string]time.Time
 }
 
+// note records that node has just confirmed without delay.
 func (p *promptness) note(node string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.at == nil {
-		p.at = map[string]time.Time{}
+	if p.confirmedAt == nil {
+		p.confirmedAt = map[string]time.Time{}
 	}
-	p.at[node] = time.Now()
+	p.confirmedAt[node] = time.Now()
 }
 
-// order sorts voters by their turn, and returns how many to ask at once: want if all were prompt of late, else all.
-// So a renewal after a silence, as that of a new holder, waits for no voter that is gone.
-func (p *promptness) order(voters []string, want int, times timings) int {
+// order returns how many of the voters to ask at once. If all have recently answered without delay, it returns needed,
+// and sorts voters in place so that the one that has gone unasked longest comes first. Otherwise it returns their full
+// number, so that a renewal after a silence, such as the first of a new holder, does not wait for a voter that is gone.
+func (p *promptness) order(voters []string, needed int, times timings) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	maps.DeleteFunc(p.at, func(_ string, at time.Time) bool { return time.Since(at) >= times.promptFor })
-	if slices.ContainsFunc(voters, func(node string) bool { return p.at[node].IsZero() }) {
+	maps.DeleteFunc(p.confirmedAt, func(_ string, at time.Time) bool { return time.Since(at) >= times.promptFor })
+	if slices.ContainsFunc(voters, func(node string) bool { return p.confirmedAt[node].IsZero() }) {
 		return len(voters)
 	}
-	slices.SortStableFunc(voters, func(a, b string) int { return p.at[a].Compare(p.at[b]) })
-	return min(want, len(voters))
+	slices.SortStableFunc(voters, func(a, b string) int { return p.confirmedAt[a].Compare(p.confirmedAt[b]) })
+	return min(needed, len(voters))
 }
 
-// leads reports whether this node leads in a raft term and knows all that was agreed on before.
-func (q *Quorum) leads(term uint64) bool {
-	return term != 0 && !q.gate.abstains.Load() && q.ready.Load() == term && q.raft.State() == raft.Leader && q.raft.CurrentTerm() == term
+// leadsIn reports whether this node is the leader in the given raft term, has applied all that was committed before its
+// election, and has a working disk.
+func (q *Quorum) leadsIn(term uint64) bool {
+	return term != 0 && !q.restrictions.diskFailed.Load() && q.readyTerm.Load() == term && q.raft.State() == raft.Leader && q.raft.CurrentTerm() == term
 }

@@ -26,8 +26,8 @@ func deposed(t *testing.T, nonvoters int) (c *cluster, old, next *node, n3 *hold
 	// raft's defaults for the limit of a call (10 s), and a leader lease as long
 	// as the election timeout, which raft allows.
 	c.times.rpc = 10 * time.Second
-	c.times.lease = c.times.detect
-	c.times.heartbeat = c.times.detect / 9
+	c.times.leaderLease = c.times.detection
+	c.times.heartbeat = c.times.detection / 9
 	old = c.form(3, nonvoters)
 	time.Sleep(10 * time.Second)
 
@@ -41,7 +41,7 @@ func deposed(t *testing.T, nonvoters int) (c *cluster, old, next *node, n3 *hold
 		c.net.cuts[[2]string{a, "n4"}] = true
 	}
 	c.net.mu.Unlock()
-	time.Sleep(c.times.detect * 6 / 10) // well inside the lease of n1, which began up to two heartbeats ago
+	time.Sleep(c.times.detection * 6 / 10) // well inside the lease of n1, which began up to two heartbeats ago
 	close(two.release)
 	next = c.arbiter("n2", "n3")
 	if old.RaftTerm() >= next.RaftTerm() || !old.IsLeader() {

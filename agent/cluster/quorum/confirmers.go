@@ -8,74 +8,76 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// The set of confirmers and the tenure travel in the list of the nodes that are in sync, under names that no node can have. An
-// agent of an older release halts at a command or a field that it does not know. These names mean nothing to it, and
-// as the arbiter it drops them, which empties the set and lowers the feature level.
+// The set of confirmers and the tenure are stored in State.InSync, encoded as names that no node can have. These names
+// are a stored format. They are no fields of their own because an agent halts at a command or a field that it does not
+// know, whereas it ignores a name that it does not know. As the arbiter it drops such names: release 8 thus empties the
+// lists of keepers and storers, and lowers the feature level.
 const (
-	setName         = "_set.%x.%d"      // ID, epoch
-	memberName      = "_confirms.%x.%s" // run, node
-	keeperName      = "_keeps.%x.%s"    // run, node
-	storerName      = "_stores.%x.%s"   // machine, node
+	setFormat       = "_set.%x.%d"      // ID, epoch
+	memberFormat    = "_confirms.%x.%s" // run, node
+	keeperFormat    = "_keeps.%x.%s"    // run, node
+	storerFormat    = "_stores.%x.%s"   // machine, node
 	synchronousName = "_synchronous"
-	tenureName      = "_tenure.%d.%x.%d" // level, machine, TTL
+	tenureFormat    = "_tenure.%d.%x.%d" // level, machine, TTL
 )
 
-// hostList is one list of a set, with the format of its names.
+// hostList is one of the three lists of [lease.Confirmers], with the format in which its entries are stored.
 type hostList struct {
 	format string
 	hosts  *[]lease.Confirmer
 }
 
-func listsOf(c *lease.Confirmers) []hostList {
-	return []hostList{{memberName, &c.Members}, {keeperName, &c.Keepers}, {storerName, &c.Storers}}
+// listsOf returns the three lists of set, for reading or appending.
+func listsOf(set *lease.Confirmers) []hostList {
+	return []hostList{{memberFormat, &set.Members}, {keeperFormat, &set.Keepers}, {storerFormat, &set.Storers}}
 }
 
-// InSync notes the nodes that have the newest data, now that the holder of term serves, those that confirm
-// its writes, and its tenure.
-func InSync(term uint64, nodes []string, c lease.Confirmers, t lease.Tenure) Command {
+// InSync returns the command that records that the holder of term serves, which nodes have its newest data, which hosts
+// confirm its writes, and its tenure.
+func InSync(term uint64, nodes []string, confirmers lease.Confirmers, tenure lease.Tenure) Command {
 	var names []string
-	if c.ID != 0 {
-		names = append(names, fmt.Sprintf(setName, c.ID, c.Epoch))
+	if confirmers.ID != 0 {
+		names = append(names, fmt.Sprintf(setFormat, confirmers.ID, confirmers.Epoch))
 	}
-	for _, list := range listsOf(&c) {
-		for _, m := range *list.hosts {
-			names = append(names, fmt.Sprintf(list.format, m.Run, m.Node))
+	for _, list := range listsOf(&confirmers) {
+		for _, host := range *list.hosts {
+			names = append(names, fmt.Sprintf(list.format, host.Run, host.Node))
 		}
 	}
-	if t.Synchronous {
+	if tenure.Synchronous {
 		names = append(names, synchronousName)
 	}
-	if t != (lease.Tenure{}) {
-		names = append(names, fmt.Sprintf(tenureName, t.Level, t.Machine, int64(t.TTL)))
+	if tenure != (lease.Tenure{}) {
+		names = append(names, fmt.Sprintf(tenureFormat, tenure.Level, tenure.Machine, int64(tenure.TTL)))
 	}
 	return Command{Op: OpInSync, Term: term, Nodes: slices.Concat(nodes, names)}
 }
 
-// Tenure returns the tenure that [InSync] has noted.
-func (s State) Tenure() (t lease.Tenure) {
+// Tenure decodes the tenure that the last [InSync] command has recorded. It is zero if there is none.
+func (s State) Tenure() (tenure lease.Tenure) {
 	for _, name := range s.InSync {
-		if _, err := fmt.Sscanf(name, tenureName, &t.Level, &t.Machine, &t.TTL); err == nil {
-			t.Synchronous = slices.Contains(s.InSync, synchronousName)
-			return t
+		if _, err := fmt.Sscanf(name, tenureFormat, &tenure.Level, &tenure.Machine, &tenure.TTL); err == nil {
+			tenure.Synchronous = slices.Contains(s.InSync, synchronousName)
+			return tenure
 		}
 	}
 	return lease.Tenure{}
 }
 
-// Synced returns the rest of what [InSync] has noted.
-func (s State) Synced() (nodes []string, c lease.Confirmers) {
+// Synced decodes the nodes with the newest data, and the confirmers, that the last [InSync] command has recorded.
+func (s State) Synced() (nodes []string, confirmers lease.Confirmers) {
 	for _, name := range s.InSync {
 		if !strings.HasPrefix(name, "_") {
 			nodes = append(nodes, name)
 			continue
 		}
-		for _, list := range listsOf(&c) {
-			var m lease.Confirmer
-			if _, err := fmt.Sscanf(name, list.format, &m.Run, &m.Node); err == nil {
-				*list.hosts = append(*list.hosts, m)
+		for _, list := range listsOf(&confirmers) {
+			var host lease.Confirmer
+			if _, err := fmt.Sscanf(name, list.format, &host.Run, &host.Node); err == nil {
+				*list.hosts = append(*list.hosts, host)
 			}
 		}
-		_, _ = fmt.Sscanf(name, setName, &c.ID, &c.Epoch) // a later release may have other names
+		_, _ = fmt.Sscanf(name, setFormat, &confirmers.ID, &confirmers.Epoch) // a later release may have other names
 	}
-	return nodes, c
+	return nodes, confirmers
 }

@@ -12,22 +12,24 @@
 //	trust.go, trustcommand.go,
 //	authorities.go, access.go        the part of it that is about members, CAs and accesses
 //	store.go, ballot.go, journal.go  the files of a voter on its SD card
-//	watermark.go                       what happens to a voter whose files are too old
+//	watermark.go                     what happens to a voter whose files are too old
 //	disk.go                          what a voter does whose disk takes no write
 //	room.go                          what it reserves for a full disk
 //	transport.go, timing.go, election.go,
 //	heartbeats.go, transfer.go       raft's calls and clocks
 //	callers.go                       who may call raft
 //	quorum.go, run.go                Open, Run, and the methods
-//	confirm.go                       the proof for S2 and S3
-//	pledge.go                        what a voter has to know for S10
+//	confirm.go                       the proof that this node still is the arbiter (S2, S3)
+//	pledge.go                        what a voter has to know before it gives a pledge (S10)
 //	plan.go                          which members should vote
 //	recover.go                       the way out after the loss of a majority
+//	restore.go                       a new cluster state from a backup
+//	confirmers.go                    how the standbys that confirm writes are stored
 //
 // # The disk
 //
 // An idle cluster writes nothing. A command costs one fsync on each voter before it is committed,
-// and a moment later the write of a small file (the mark of how far the log must reach). A voter
+// and a moment later the write of a small file (which says how far the log must reach). A voter
 // that cannot vouch for its former promises (a damaged or shortened file, an SD card of another
 // board) does not open its store. It cannot notice alone that its directory was emptied, or replaced by an older
 // copy: the other voters tell it. In both cases they renew its vote, see watermark.go. If none of them answers,

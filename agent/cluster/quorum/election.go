@@ -7,61 +7,63 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// election keeps two followers that lose the leader within the same moment from splitting the vote.
-// In raft that costs another election timeout or two: with messages and disks of 5 to 80 ms every
-// tenth election took twice as long.
+// election keeps two followers that lose the leader at the same moment from splitting the vote. In raft a split costs
+// another election timeout or two: with delays of 5 to 80 ms for messages and disks, every tenth election took twice as
+// long.
 //
-// It only handles pre-votes: questions before an election that bind nobody. Turning one down, or
-// asking again, changes which node stands for election and when, never which one may win. The
-// rules:
+// It handles only pre-votes, the non-binding requests that precede an election. Refusing or repeating a pre-vote
+// changes which node stands for election and when, never which node may win. The rules:
 //
-//   - If two nodes ask each other, the one whose name sorts first goes on: it turns the other's
-//     question down while its own is pending.
-//   - A node that lets another's question pass holds its own back for a moment.
-//   - A node that was refused asks again soon. Most refusals mean that the other has not missed the
-//     leader yet, and a moment later it has.
+//   - If two nodes ask each other, the node whose name sorts first goes on: it refuses the other's request while its
+//     own is pending.
+//   - A node that lets another node's request through holds its own request back for a moment.
+//   - A node that was refused asks again soon. Most refusals mean that the other node has not missed the leader yet,
+//     and a moment later it has.
 type election struct {
-	node string
-	hold time.Duration // how long a question counts as pending
+	node       string
+	pendingFor time.Duration // how long a request counts as pending
 
 	mu        sync.Mutex
-	asked     map[raft.ServerID]time.Time // time of this node's question, unless it was refused since
+	askedAt   map[raft.ServerID]time.Time // when this node asked each voter, unless it was refused since
 	holdUntil time.Time                   // until then it is another node's turn
 }
 
-func newElection(node string, hold time.Duration) *election {
-	return &election{node: node, hold: hold, asked: map[raft.ServerID]time.Time{}}
+func newElection(node string, pendingFor time.Duration) *election {
+	return &election{node: node, pendingFor: pendingFor, askedAt: map[raft.ServerID]time.Time{}}
 }
 
-// turn returns how long this node has to hold its question back. 0: it may ask now, and does.
-func (e *election) turn(to raft.ServerID) time.Duration {
+// takeTurn returns how long this node has to hold back its pre-vote request to a voter. If it returns 0, the request
+// counts as sent, and the caller must send it now.
+func (e *election) takeTurn(to raft.ServerID) time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if wait := time.Until(e.holdUntil); wait > 0 {
 		return wait
 	}
-	e.asked[to] = time.Now()
+	e.askedAt[to] = time.Now()
 	return 0
 }
 
-// answered notes an answer, and reports whether a granted pre-vote may be used.
-func (e *election) answered(from raft.ServerID, granted bool) bool {
+// noteAnswer records a voter's answer to a pre-vote request, and reports whether it counts as granted. A grant does not
+// count while it is another node's turn.
+func (e *election) noteAnswer(from raft.ServerID, granted bool) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if granted && time.Until(e.holdUntil) <= 0 {
 		return true
 	}
-	delete(e.asked, from)
+	delete(e.askedAt, from)
 	return false
 }
 
-// mayPass reports whether another node's question may reach raft.
+// mayPass reports whether another node's pre-vote request may reach raft. If so, that node has its turn, and this node
+// holds its own requests back.
 func (e *election) mayPass(from raft.ServerID) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if at, ok := e.asked[from]; ok && e.node < string(from) && time.Since(at) < e.hold {
+	if at, ok := e.askedAt[from]; ok && e.node < string(from) && time.Since(at) < e.pendingFor {
 		return false
 	}
-	e.holdUntil = time.Now().Add(e.hold)
+	e.holdUntil = time.Now().Add(e.pendingFor)
 	return true
 }

@@ -13,7 +13,7 @@ func TestElectionTurns(t *testing.T) {
 		const hold = time.Second
 		a, b := newElection("a", hold), newElection("b", hold)
 		// Both ask each other at the same moment: a goes on, b is turned down.
-		if a.turn("b") != 0 || b.turn("a") != 0 {
+		if a.takeTurn("b") != 0 || b.takeTurn("a") != 0 {
 			t.Error("somebody has to wait although nobody asked")
 		}
 		if a.mayPass("b") {
@@ -22,18 +22,18 @@ func TestElectionTurns(t *testing.T) {
 		if !b.mayPass("a") {
 			t.Error("a's question was turned down")
 		}
-		if b.answered("a", true) {
+		if b.noteAnswer("a", true) {
 			t.Error("b may go on although it let a pass")
 		}
-		if !a.answered("b", true) {
+		if !a.noteAnswer("b", true) {
 			t.Error("a may not go on")
 		}
 		// b holds back until a has had its turn.
-		if wait := b.turn("a"); wait != hold {
+		if wait := b.takeTurn("a"); wait != hold {
 			t.Errorf("b waits %v, want %v", wait, hold)
 		}
 		time.Sleep(hold)
-		if wait := b.turn("a"); wait != 0 {
+		if wait := b.takeTurn("a"); wait != 0 {
 			t.Errorf("b waits another %v", wait)
 		}
 		// a's question is not pending any more.
@@ -42,8 +42,8 @@ func TestElectionTurns(t *testing.T) {
 		}
 		time.Sleep(hold)
 		// A node that was refused lets the other's question pass at once.
-		a.turn("b")
-		a.answered("b", false)
+		a.takeTurn("b")
+		a.noteAnswer("b", false)
 		if !a.mayPass("b") {
 			t.Error("a was refused, and turns b down")
 		}

@@ -22,9 +22,9 @@ type fsm struct {
 	applied atomic.Uint64 // the index of the newest command in state
 	changed func()
 
-	once   sync.Once
-	halted chan struct{} // closed by halt
-	why    error         // set before halted is closed
+	haltOnce sync.Once
+	halted   chan struct{} // closed by halt
+	haltErr  error         // set before halted is closed
 }
 
 func newFSM(cluster string, changed func()) *fsm {
@@ -33,18 +33,18 @@ func newFSM(cluster string, changed func()) *fsm {
 	return f
 }
 
-// halt stops the state machine for good, because the state of this node would differ from that of
-// the others. Run returns why.
-func (f *fsm) halt(why error) error {
-	f.once.Do(func() { f.why = why; close(f.halted) })
-	return f.why
+// halt stops the state machine for good, because the state of this node would differ from that of the others. It
+// returns the reason of the first halt, which Run returns too.
+func (f *fsm) halt(reason error) error {
+	f.haltOnce.Do(func() { f.haltErr = reason; close(f.halted) })
+	return f.haltErr
 }
 
-// stopped returns the reason of a halt; nil = it runs.
-func (f *fsm) stopped() error {
+// haltReason returns why the state machine has halted, or nil if it has not.
+func (f *fsm) haltReason() error {
 	select {
 	case <-f.halted:
-		return f.why
+		return f.haltErr
 	default:
 		return nil
 	}
@@ -53,7 +53,7 @@ func (f *fsm) stopped() error {
 // Apply applies one committed log entry. The proposer receives what it returns: nil, a *Refused, or
 // the reason of a halt.
 func (f *fsm) Apply(entry *raft.Log) any {
-	if err := f.stopped(); err != nil {
+	if err := f.haltReason(); err != nil {
 		return err
 	}
 	c, err := decode(entry.Data)
@@ -64,7 +64,8 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	if err == nil {
 		f.state.Store(&next)
 	}
-	if f.applied.Store(entry.Index); err != nil {
+	f.applied.Store(entry.Index)
+	if err != nil {
 		return err
 	}
 	f.changed()
@@ -83,7 +84,7 @@ type snapshot struct {
 // Snapshot returns the present state to raft. After a halt there is none: it would claim entries
 // that were never applied.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
-	if err := f.stopped(); err != nil {
+	if err := f.haltReason(); err != nil {
 		return nil, err
 	}
 	return &snapshot{V: commandVersion, State: *f.state.Load()}, nil
@@ -103,16 +104,16 @@ func (s *snapshot) Release() {}
 // Restore replaces the state with a snapshot.
 func (f *fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
-	s, err := readSnapshot(r)
+	state, err := readSnapshot(r)
 	if err == nil {
-		if have := f.state.Load().Cluster; s.Cluster != have {
-			err = fmt.Errorf("snapshot is of the cluster %q, this node belongs to %q", s.Cluster, have)
+		if ownCluster := f.state.Load().Cluster; state.Cluster != ownCluster {
+			err = fmt.Errorf("snapshot is of the cluster %q, this node belongs to %q", state.Cluster, ownCluster)
 		}
 	}
 	if err != nil {
 		return f.halt(fmt.Errorf("restoring a snapshot: %w", err))
 	}
-	f.state.Store(&s)
+	f.state.Store(&state)
 	f.changed()
 	return nil
 }
@@ -136,7 +137,7 @@ func readSnapshot(r io.Reader) (State, error) {
 		return State{}, fmt.Errorf("it has version %d, this agent knows version %d: %w", head.V, commandVersion, ErrNewer)
 	}
 	var s snapshot
-	if err := strict(raw, &s); err != nil {
+	if err := decodeStrictly(raw, &s); err != nil {
 		return State{}, err
 	}
 	if s.V != commandVersion {

@@ -18,7 +18,7 @@ import (
 // another board is switched off. raft repeats them with every heartbeat, so the same one is shown
 // only once in repeatAfter.
 type logger struct {
-	to     *slog.Logger
+	out    *slog.Logger
 	name   string
 	args   []any
 	filter *repeats.Filter
@@ -27,21 +27,22 @@ type logger struct {
 const repeatAfter = 5 * time.Minute
 
 func newLogger(to *slog.Logger) hclog.Logger {
-	return &logger{to: to, filter: &repeats.Filter{}}
+	return &logger{out: to, filter: &repeats.Filter{}}
 }
 
+// Log writes a message at the level that the comment of [logger] describes.
 func (l *logger) Log(level hclog.Level, msg string, args ...any) {
-	at := slog.LevelDebug
+	slogLevel := slog.LevelDebug
 	if level >= hclog.Error && level != hclog.Off {
-		at = slog.LevelWarn
+		slogLevel = slog.LevelWarn
 		if !l.filter.Allow(msg+peerOf(args), repeatAfter) {
-			at = slog.LevelDebug
+			slogLevel = slog.LevelDebug
 		}
 	}
-	if !l.to.Enabled(context.Background(), at) {
+	if !l.out.Enabled(context.Background(), slogLevel) {
 		return
 	}
-	l.to.Log(context.Background(), at, msg, append(plainValues(l.args), plainValues(args)...)...)
+	l.out.Log(context.Background(), slogLevel, msg, append(plainValues(l.args), plainValues(args)...)...)
 }
 
 // peerOf returns the peer that a message is about, so that errors about two absent boards are both
@@ -76,13 +77,13 @@ func (l *logger) Info(msg string, args ...any)  { l.Log(hclog.Info, msg, args...
 func (l *logger) Warn(msg string, args ...any)  { l.Log(hclog.Warn, msg, args...) }
 func (l *logger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
 
-func (l *logger) debug() bool { return l.to.Enabled(context.Background(), slog.LevelDebug) }
+func (l *logger) debug() bool { return l.out.Enabled(context.Background(), slog.LevelDebug) }
 
 func (l *logger) IsTrace() bool      { return l.debug() }
 func (l *logger) IsDebug() bool      { return l.debug() }
 func (l *logger) IsInfo() bool       { return l.debug() }
 func (l *logger) IsWarn() bool       { return l.debug() }
-func (l *logger) IsError() bool      { return l.to.Enabled(context.Background(), slog.LevelWarn) }
+func (l *logger) IsError() bool      { return l.out.Enabled(context.Background(), slog.LevelWarn) }
 func (l *logger) ImpliedArgs() []any { return l.args }
 func (l *logger) Name() string       { return l.name }
 
@@ -119,11 +120,12 @@ func (l *logger) StandardLogger(o *hclog.StandardLoggerOptions) *log.Logger {
 	return log.New(l.StandardWriter(o), "", 0)
 }
 
-func (l *logger) StandardWriter(*hclog.StandardLoggerOptions) io.Writer { return lines{l} }
+func (l *logger) StandardWriter(*hclog.StandardLoggerOptions) io.Writer { return debugWriter{l} }
 
-type lines struct{ l *logger }
+// debugWriter logs everything that is written to it as debug messages.
+type debugWriter struct{ l *logger }
 
-func (w lines) Write(p []byte) (int, error) {
+func (w debugWriter) Write(p []byte) (int, error) {
 	w.l.Debug(string(p))
 	return len(p), nil
 }

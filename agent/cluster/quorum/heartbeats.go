@@ -14,50 +14,51 @@ import (
 // carries the log to an absent voter does not fail again and again: it waits for the next heartbeat
 // that arrives, and is sent then.
 
-// heartbeats tells when a heartbeat has arrived at a voter.
+// heartbeats tracks, on the leader, whether its heartbeats arrive at each server.
 type heartbeats struct {
 	mu   sync.Mutex
 	next map[raft.ServerID]chan struct{} // closed by the next heartbeat that arrives
-	away map[raft.ServerID]bool          // the last one did not arrive
+	away map[raft.ServerID]bool          // the last heartbeat did not arrive
 }
 
-// nextArrival returns a channel that the next heartbeat to arrive at a voter closes.
-func (r *heartbeats) nextArrival(id raft.ServerID) <-chan struct{} {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	c := r.next[id]
-	if c == nil {
-		c = make(chan struct{})
-		if r.next == nil {
-			r.next = map[raft.ServerID]chan struct{}{}
+// nextArrival returns a channel that is closed when the next heartbeat arrives at a server.
+func (h *heartbeats) nextArrival(id raft.ServerID) <-chan struct{} {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	arrival := h.next[id]
+	if arrival == nil {
+		arrival = make(chan struct{})
+		if h.next == nil {
+			h.next = map[raft.ServerID]chan struct{}{}
 		}
-		r.next[id] = c
+		h.next[id] = arrival
 	}
-	return c
+	return arrival
 }
 
 // note records whether a heartbeat arrived.
-func (r *heartbeats) note(id raft.ServerID, arrived bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (h *heartbeats) note(id raft.ServerID, arrived bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	if !arrived {
-		if r.away == nil {
-			r.away = map[raft.ServerID]bool{}
+		if h.away == nil {
+			h.away = map[raft.ServerID]bool{}
 		}
-		r.away[id] = true
+		h.away[id] = true
 		return
 	}
-	delete(r.away, id)
-	if c := r.next[id]; c != nil {
-		close(c)
-		delete(r.next, id)
+	delete(h.away, id)
+	if arrival := h.next[id]; arrival != nil {
+		close(arrival)
+		delete(h.next, id)
 	}
 }
 
-func (r *heartbeats) isAway(id raft.ServerID) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.away[id]
+// isAway reports whether the last heartbeat to a server failed or is overdue.
+func (h *heartbeats) isAway(id raft.ServerID) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.away[id]
 }
 
 // isHeartbeat reports whether a request is a heartbeat: those say nothing about the log. (raft's
@@ -69,20 +70,20 @@ func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 // AppendEntries sends a heartbeat, or a part of the log. If a part of the log was lost, it sends it
 // once more after the next heartbeat that arrives. A follower may take the same entries twice.
 func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if t.gate.abstains.Load() {
-		return errAbstains
+	if t.restrictions.diskFailed.Load() {
+		return errDiskFailed
 	}
 	if isHeartbeat(args) {
-		late := time.AfterFunc(t.times.rpc, func() { t.heartbeats.note(id, false) }) // the call goes on for a slow voter
+		overdue := time.AfterFunc(t.times.rpc, func() { t.heartbeats.note(id, false) }) // the call itself keeps waiting
 		err := t.NetworkTransport.AppendEntries(id, target, args, resp)
-		late.Stop()
+		overdue.Stop()
 		t.heartbeats.note(id, err == nil)
 		return err
 	}
-	back := t.heartbeats.nextArrival(id)
+	arrival := t.heartbeats.nextArrival(id)
 	var answer raft.AppendEntriesResponse
 	err := t.NetworkTransport.AppendEntries(id, target, args, &answer)
-	if err != nil && t.waitForHeartbeat(back, id, args.Term) {
+	if err != nil && t.waitForHeartbeat(arrival, id, args.Term) {
 		answer = raft.AppendEntriesResponse{}
 		err = t.NetworkTransport.AppendEntries(id, target, args, &answer)
 	}
@@ -90,17 +91,18 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	return err
 }
 
-// waitForHeartbeat waits until back is closed. False: there is no reason to wait any more.
-func (t *transport) waitForHeartbeat(back <-chan struct{}, id raft.ServerID, term uint64) bool {
-	look := time.NewTicker(t.times.detect)
-	defer look.Stop()
+// waitForHeartbeat waits until arrival is closed. It gives up and returns false if the transport closes, or if this
+// node no longer sends the log to that server in the given raft term.
+func (t *transport) waitForHeartbeat(arrival <-chan struct{}, id raft.ServerID, term uint64) bool {
+	ticker := time.NewTicker(t.times.detection)
+	defer ticker.Stop()
 	for {
 		select {
-		case <-back:
+		case <-arrival:
 			return true
 		case <-t.closed:
 			return false
-		case <-look.C:
+		case <-ticker.C:
 			if !t.stillSendsTo(id, term) {
 				return false
 			}

@@ -27,30 +27,30 @@ import (
 //
 // all little-endian. An append is one write and one fsync, and is acknowledged after the fsync. So
 // only the end of the file can be torn, and only if nothing in it was acknowledged. The ballot
-// file, which is written after the journal, tells whether it was (see ballot.go): an end before its
-// mark is a loss. Zeros may follow the last record, see room.go.
+// file, which is written after the journal, tells whether it was (see ballot.go): a log that ends
+// before the index in the ballot has lost entries. Zeros may follow the last record, see room.go.
 type journal struct {
-	path    string
-	ballot  *ballot
-	covered func() uint64 // returns the last entry that the newest snapshot covers
+	path          string
+	ballot        *ballot
+	snapshotIndex func() uint64 // returns the last entry that the newest snapshot covers
 
 	mu      sync.Mutex
 	file    *os.File
 	size    atomic.Int64 // valid bytes of the file
 	entries []*raft.Log  // with consecutive indexes
 	closed  bool
-	broken  error // set when a failed write left the file in an unknown state, until mend
+	broken  error // set when a failed write left the file in an unknown state, until repair
 }
 
 const (
-	journalMagic  = "relevo raft log 1\n"
-	recordHead    = 8
-	payloadHead   = 8 + 8 + 1 + 8 + 4
-	maxRecord     = 1 << 20  // bytes of one payload: a command has at most 64 KiB, a list of servers less
-	maxJournal    = 64 << 20 // bytes of the file when it is read: far more than compaction leaves
-	journalFile   = "log"
-	journalSpare  = "log.new"
-	journalAccess = 0o600
+	journalMagic      = "relevo raft log 1\n"
+	recordHeaderSize  = 8
+	payloadHeaderSize = 8 + 8 + 1 + 8 + 4
+	maxRecord         = 1 << 20  // bytes of one payload: a command has at most 64 KiB, a list of servers less
+	maxJournal        = 64 << 20 // bytes of the file when it is read: far more than compaction leaves
+	journalFile       = "log"
+	journalSpare      = "log.new"
+	fileMode          = 0o600
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -61,11 +61,11 @@ var ErrDamaged = errors.New("damaged")
 // openJournal reads the whole log in dir. A missing file counts as an empty log only if the ballot
 // says that the log is empty.
 func openJournal(dir string, b *ballot) (*journal, error) {
-	j := &journal{path: filepath.Join(dir, journalFile), ballot: b, covered: func() uint64 { return 0 }}
+	j := &journal{path: filepath.Join(dir, journalFile), ballot: b, snapshotIndex: func() uint64 { return 0 }}
 	info, err := os.Stat(j.path)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		if last, _ := b.marks(); last > 0 {
+		if last, _ := b.logBounds(); last > 0 {
 			return nil, fmt.Errorf("%s is missing, it should reach to entry %d: %w", j.path, last, ErrDamaged)
 		}
 		if err := j.rewrite(nil); err != nil {
@@ -77,7 +77,7 @@ func openJournal(dir string, b *ballot) (*journal, error) {
 	case info.Size() > maxJournal:
 		return nil, fmt.Errorf("%s has %d bytes, at most %d are expected: %w", j.path, info.Size(), maxJournal, ErrDamaged)
 	}
-	j.file, err = os.OpenFile(j.path, os.O_RDWR, journalAccess)
+	j.file, err = os.OpenFile(j.path, os.O_RDWR, fileMode)
 	if err != nil {
 		return nil, err
 	}
@@ -87,122 +87,124 @@ func openJournal(dir string, b *ballot) (*journal, error) {
 	return j, nil
 }
 
-// load fills entries and cuts off a torn end.
+// load reads the entries into memory, and overwrites a torn end of the file with zeros. It fails if the log ends before
+// the index that the ballot records.
 func (j *journal) load(size int64) error {
-	entries, good, torn, err := readJournal(bufio.NewReader(j.file))
+	entries, validSize, torn, err := readJournal(bufio.NewReader(j.file))
 	if err != nil {
 		return fmt.Errorf("%s: %w: %w", j.path, err, ErrDamaged)
 	}
 	j.entries = entries
-	j.size.Store(good)
-	if last, _ := j.ballot.marks(); j.last() < last {
+	j.size.Store(validSize)
+	if last, _ := j.ballot.logBounds(); j.lastIndex() < last {
 		if torn == nil {
 			torn = errors.New("the file ends there")
 		}
-		return fmt.Errorf("%s can be read up to entry %d, but this node told others that it has entry %d: %w: %w", j.path, j.last(), last, torn, ErrDamaged)
+		return fmt.Errorf("%s can be read up to entry %d, but this node told others that it has entry %d: %w: %w", j.path, j.lastIndex(), last, torn, ErrDamaged)
 	}
-	rest := make([]byte, size-good)
-	if _, err := j.file.ReadAt(rest, good); err == nil && len(bytes.Trim(rest, "\x00")) == 0 {
+	tail := make([]byte, size-validSize)
+	if _, err := j.file.ReadAt(tail, validSize); err == nil && len(bytes.Trim(tail, "\x00")) == 0 {
 		return nil
 	}
-	// The rest was never acknowledged: its write was interrupted. Cutting it off would free the reserved blocks.
-	clear(rest)
-	if _, err := j.file.WriteAt(rest, good); err != nil {
-		if err := j.file.Truncate(good); err != nil {
+	// The tail was never acknowledged: its write was interrupted. Truncating the file would free the reserved blocks,
+	// so that is only the fallback.
+	clear(tail)
+	if _, err := j.file.WriteAt(tail, validSize); err != nil {
+		if err := j.file.Truncate(validSize); err != nil {
 			return err
 		}
 	}
 	return j.file.Sync()
 }
 
-// readJournal reads records up to the end or to the first invalid one. good is the offset after the
-// last valid record; torn describes what is wrong with the next one (nil at a clean end). err is
-// damage that an interrupted write cannot explain.
-func readJournal(r io.Reader) (entries []*raft.Log, good int64, torn, err error) {
+// readJournal reads records up to the end of the file or to the first invalid record. offset is the position after the
+// last valid record. torn describes what is wrong with the next record, and is nil at a clean end. err is damage that
+// an interrupted write cannot explain.
+func readJournal(r io.Reader) (entries []*raft.Log, offset int64, torn, err error) {
 	magic := make([]byte, len(journalMagic))
 	if _, err := io.ReadFull(r, magic); err != nil || string(magic) != journalMagic {
 		return nil, 0, nil, errors.New("it does not begin like a log of relevo")
 	}
-	good = int64(len(journalMagic))
+	offset = int64(len(journalMagic))
 	for {
-		var head [recordHead]byte
-		if n, err := io.ReadFull(r, head[:]); err != nil {
+		var header [recordHeaderSize]byte
+		if n, err := io.ReadFull(r, header[:]); err != nil {
 			if n == 0 && errors.Is(err, io.EOF) {
-				return entries, good, nil, nil
+				return entries, offset, nil, nil
 			}
-			return entries, good, fmt.Errorf("the record at byte %d is cut short", good), nil
+			return entries, offset, fmt.Errorf("the record at byte %d is cut short", offset), nil
 		}
-		length := binary.LittleEndian.Uint32(head[:])
-		if length < payloadHead || length > maxRecord {
-			return entries, good, fmt.Errorf("the record at byte %d claims %d bytes", good, length), nil
+		length := binary.LittleEndian.Uint32(header[:])
+		if length < payloadHeaderSize || length > maxRecord {
+			return entries, offset, fmt.Errorf("the record at byte %d claims %d bytes", offset, length), nil
 		}
 		payload := make([]byte, length)
 		if _, err := io.ReadFull(r, payload); err != nil {
-			return entries, good, fmt.Errorf("the record at byte %d is cut short", good), nil
+			return entries, offset, fmt.Errorf("the record at byte %d is cut short", offset), nil
 		}
-		if crc32.Checksum(payload, castagnoli) != binary.LittleEndian.Uint32(head[4:]) {
-			return entries, good, fmt.Errorf("the record at byte %d has a wrong checksum", good), nil
+		if crc32.Checksum(payload, castagnoli) != binary.LittleEndian.Uint32(header[4:]) {
+			return entries, offset, fmt.Errorf("the record at byte %d has a wrong checksum", offset), nil
 		}
-		l, err := decodeRecord(payload)
+		entry, err := decodeRecord(payload)
 		if err != nil {
-			return nil, 0, nil, fmt.Errorf("the record at byte %d: %w", good, err)
+			return nil, 0, nil, fmt.Errorf("the record at byte %d: %w", offset, err)
 		}
-		if n := len(entries); n > 0 && l.Index != entries[n-1].Index+1 {
-			return nil, 0, nil, fmt.Errorf("the record at byte %d is entry %d, it follows entry %d", good, l.Index, entries[n-1].Index)
+		if n := len(entries); n > 0 && entry.Index != entries[n-1].Index+1 {
+			return nil, 0, nil, fmt.Errorf("the record at byte %d is entry %d, it follows entry %d", offset, entry.Index, entries[n-1].Index)
 		}
-		entries = append(entries, l)
-		good += recordHead + int64(length)
+		entries = append(entries, entry)
+		offset += recordHeaderSize + int64(length)
 	}
 }
 
-// decodeRecord parses the payload of a record.
-func decodeRecord(p []byte) (*raft.Log, error) {
+// decodeRecord parses the payload of a record. The comment of [journal] has the layout.
+func decodeRecord(payload []byte) (*raft.Log, error) {
 	le := binary.LittleEndian
-	n := uint64(le.Uint32(p[25:]))
-	if n > uint64(len(p)-payloadHead) {
-		return nil, fmt.Errorf("%d bytes of data in a record of %d", n, len(p))
+	dataLen := uint64(le.Uint32(payload[25:]))
+	if dataLen > uint64(len(payload)-payloadHeaderSize) {
+		return nil, fmt.Errorf("%d bytes of data in a record of %d", dataLen, len(payload))
 	}
-	l := &raft.Log{Index: le.Uint64(p), Term: le.Uint64(p[8:]), Type: raft.LogType(p[16])}
-	if ns := int64(le.Uint64(p[17:])); ns != 0 {
-		l.AppendedAt = time.Unix(0, ns)
+	entry := &raft.Log{Index: le.Uint64(payload), Term: le.Uint64(payload[8:]), Type: raft.LogType(payload[16])}
+	if ns := int64(le.Uint64(payload[17:])); ns != 0 {
+		entry.AppendedAt = time.Unix(0, ns)
 	}
-	if l.Index == 0 {
+	if entry.Index == 0 {
 		return nil, errors.New("entry 0")
 	}
-	l.Data = p[payloadHead : payloadHead+n : payloadHead+n]
-	if ext := p[payloadHead+n:]; len(ext) > 0 {
-		l.Extensions = ext
+	entry.Data = payload[payloadHeaderSize : payloadHeaderSize+dataLen : payloadHeaderSize+dataLen]
+	if ext := payload[payloadHeaderSize+dataLen:]; len(ext) > 0 {
+		entry.Extensions = ext
 	}
-	return l, nil
+	return entry, nil
 }
 
 // appendRecord appends the record of an entry to buf.
-func appendRecord(buf []byte, l *raft.Log) ([]byte, error) {
-	length := payloadHead + len(l.Data) + len(l.Extensions)
+func appendRecord(buf []byte, entry *raft.Log) ([]byte, error) {
+	length := payloadHeaderSize + len(entry.Data) + len(entry.Extensions)
 	if length > maxRecord {
-		return nil, fmt.Errorf("entry %d has %d bytes, at most %d are allowed", l.Index, length, maxRecord)
+		return nil, fmt.Errorf("entry %d has %d bytes, at most %d are allowed", entry.Index, length, maxRecord)
 	}
 	le := binary.LittleEndian
 	start := len(buf)
 	buf = le.AppendUint32(buf, uint32(length))
 	buf = le.AppendUint32(buf, 0) // checksum, below
-	buf = le.AppendUint64(buf, l.Index)
-	buf = le.AppendUint64(buf, l.Term)
-	buf = append(buf, byte(l.Type))
+	buf = le.AppendUint64(buf, entry.Index)
+	buf = le.AppendUint64(buf, entry.Term)
+	buf = append(buf, byte(entry.Type))
 	var ns int64
-	if !l.AppendedAt.IsZero() {
-		ns = l.AppendedAt.UnixNano()
+	if !entry.AppendedAt.IsZero() {
+		ns = entry.AppendedAt.UnixNano()
 	}
 	buf = le.AppendUint64(buf, uint64(ns))
-	buf = le.AppendUint32(buf, uint32(len(l.Data)))
-	buf = append(buf, l.Data...)
-	buf = append(buf, l.Extensions...)
-	le.PutUint32(buf[start+4:], crc32.Checksum(buf[start+recordHead:], castagnoli))
+	buf = le.AppendUint32(buf, uint32(len(entry.Data)))
+	buf = append(buf, entry.Data...)
+	buf = append(buf, entry.Extensions...)
+	le.PutUint32(buf[start+4:], crc32.Checksum(buf[start+recordHeaderSize:], castagnoli))
 	return buf, nil
 }
 
-// last returns the index of the newest entry, 0 if there is none.
-func (j *journal) last() uint64 {
+// lastIndex returns the index of the newest entry, 0 if there is none.
+func (j *journal) lastIndex() uint64 {
 	if len(j.entries) == 0 {
 		return 0
 	}
@@ -223,14 +225,14 @@ func (j *journal) FirstIndex() (uint64, error) {
 func (j *journal) LastIndex() (uint64, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.last(), nil
+	return j.lastIndex(), nil
 }
 
 // GetLog copies entry index into l, or returns raft.ErrLogNotFound.
 func (j *journal) GetLog(index uint64, l *raft.Log) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if len(j.entries) == 0 || index < j.entries[0].Index || index > j.last() {
+	if len(j.entries) == 0 || index < j.entries[0].Index || index > j.lastIndex() {
 		return raft.ErrLogNotFound
 	}
 	*l = *j.entries[index-j.entries[0].Index]
@@ -243,8 +245,9 @@ func (j *journal) IsMonotonic() bool { return true }
 // StoreLog appends one entry; see [journal.StoreLogs].
 func (j *journal) StoreLog(l *raft.Log) error { return j.StoreLogs([]*raft.Log{l}) }
 
-// mend writes the whole file anew after a failed write. All that was acknowledged is in memory.
-func (j *journal) mend() error {
+// repair rewrites the whole file if a failed write has left it in an unknown state. That loses nothing, because all
+// acknowledged entries are in memory.
+func (j *journal) repair() error {
 	if j.broken == nil || j.closed {
 		return j.broken
 	}
@@ -259,29 +262,29 @@ func (j *journal) mend() error {
 func (j *journal) StoreLogs(logs []*raft.Log) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if err := j.mend(); err != nil {
+	if err := j.repair(); err != nil {
 		return err
 	}
 	var buf []byte
 	var err error
-	last := j.last()
-	kept := make([]*raft.Log, 0, len(logs))
-	for _, l := range logs {
-		if last > 0 && l.Index != last+1 {
-			return fmt.Errorf("%s: entry %d cannot follow entry %d", j.path, l.Index, last)
+	last := j.lastIndex()
+	clones := make([]*raft.Log, 0, len(logs))
+	for _, entry := range logs {
+		if last > 0 && entry.Index != last+1 {
+			return fmt.Errorf("%s: entry %d cannot follow entry %d", j.path, entry.Index, last)
 		}
-		last = l.Index
-		if buf, err = appendRecord(buf, l); err != nil {
+		last = entry.Index
+		if buf, err = appendRecord(buf, entry); err != nil {
 			return err
 		}
-		c := *l
-		kept = append(kept, &c)
+		clone := *entry
+		clones = append(clones, &clone)
 	}
 	if _, err := j.file.WriteAt(buf, j.size.Load()); err != nil {
 		err = fmt.Errorf("appending to %s: %w", j.path, err)
 		// A full disk may have room again later: cut off what was written.
-		if cut := errors.Join(j.file.Truncate(j.size.Load()), j.file.Sync()); cut != nil {
-			j.broken = errors.Join(err, cut)
+		if cutErr := errors.Join(j.file.Truncate(j.size.Load()), j.file.Sync()); cutErr != nil {
+			j.broken = errors.Join(err, cutErr)
 		}
 		return err
 	}
@@ -292,39 +295,40 @@ func (j *journal) StoreLogs(logs []*raft.Log) error {
 		return j.broken
 	}
 	j.size.Add(int64(len(buf)))
-	j.entries = append(j.entries, kept...)
-	j.ballot.reached(last)
+	j.entries = append(j.entries, clones...)
+	j.ballot.noteAppended(last)
 	return nil
 }
 
-// DeleteRange removes the entries min to max, both included: a beginning that a snapshot covers, or
-// an end that another leader overruled.
+// DeleteRange removes the entries min to max, both included. The range must be the beginning of the log, which a
+// snapshot covers, or its end, which another leader has overruled.
 func (j *journal) DeleteRange(min, max uint64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if err := j.mend(); err != nil {
+	if err := j.repair(); err != nil {
 		return err
 	}
-	if len(j.entries) == 0 || min > max || max < j.entries[0].Index || min > j.last() {
+	if len(j.entries) == 0 || min > max || max < j.entries[0].Index || min > j.lastIndex() {
 		return nil
 	}
-	first, last := j.entries[0].Index, j.last()
+	first := j.entries[0].Index
+	last := j.lastIndex()
 	var keep []*raft.Log
 	switch {
 	case min <= first && max >= last:
-		// Not up to last: after a snapshot from the leader raft drops all entries, including those
-		// that the snapshot does not reach.
-		if err := j.ballot.lower(0, j.covered()); err != nil {
+		// The floor is the snapshot's index and not last: after a snapshot from the leader raft drops all entries,
+		// including those that the snapshot does not cover.
+		if err := j.ballot.noteRemoval(0, j.snapshotIndex()); err != nil {
 			return err
 		}
 	case min <= first:
 		keep = j.entries[max-first+1:]
-		if err := j.ballot.lower(last, max); err != nil {
+		if err := j.ballot.noteRemoval(last, max); err != nil {
 			return err
 		}
 	case max >= last:
 		keep = j.entries[:min-first]
-		if err := j.ballot.lower(min-1, 0); err != nil {
+		if err := j.ballot.noteRemoval(min-1, 0); err != nil {
 			return err
 		}
 	default:
@@ -337,8 +341,8 @@ func (j *journal) DeleteRange(min, max uint64) error {
 func (j *journal) rewrite(entries []*raft.Log) error {
 	buf := []byte(journalMagic)
 	var err error
-	for _, l := range entries {
-		if buf, err = appendRecord(buf, l); err != nil {
+	for _, entry := range entries {
+		if buf, err = appendRecord(buf, entry); err != nil {
 			return err
 		}
 	}
@@ -350,7 +354,7 @@ func (j *journal) rewrite(entries []*raft.Log) error {
 	if err := replaceFile(spare, j.path, buf); err != nil {
 		return err
 	}
-	file, err := os.OpenFile(j.path, os.O_RDWR, journalAccess)
+	file, err := os.OpenFile(j.path, os.O_RDWR, fileMode)
 	if err != nil {
 		// The old handle would write to a file without a name.
 		j.broken = err
@@ -369,6 +373,7 @@ func (j *journal) rewrite(entries []*raft.Log) error {
 func (j *journal) Close() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.broken, j.closed = os.ErrClosed, true
+	j.broken = os.ErrClosed
+	j.closed = true
 	return j.file.Close()
 }

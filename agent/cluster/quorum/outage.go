@@ -10,7 +10,7 @@ func (q *Quorum) Regained() time.Time {
 	return q.regainedAt
 }
 
-// noteArbiter records that the arbiter has changed; "" = none is known.
+// noteArbiter records a change of the arbiter for [Quorum.Regained]. arbiter is "" if none is known.
 func (q *Quorum) noteArbiter(arbiter string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

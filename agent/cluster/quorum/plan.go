@@ -13,10 +13,10 @@ import (
 type Peer struct {
 	Node       string
 	Away       bool          // it is a voter, and gossip does not hear it; only Node and StableFor count
-	DiskFailed bool          // it counts as away because of that
+	DiskFailed bool          // it counts as away because its disk has failed
 	WantsVoter bool          // its configuration allows it to vote
 	Candidate  bool          // it can run the control plane
-	Soon       bool          // it will want a vote soon: it forgot its former one (see Suspend), or was not asked yet
+	Soon       bool          // it will want a vote soon: it has lost its stored vote (see Suspend), or was not asked yet
 	StableFor  time.Duration // time that it has been alive, or away, without interruption
 }
 
@@ -42,13 +42,13 @@ const (
 	maxVoters = 5
 	// stableForVote is the time that a member must have been alive to get a vote.
 	stableForVote = 5 * time.Second
-	// ReplaceAfter is the time after which a voter that is away loses its vote to a member in reserve. A
-	// reboot takes less, also with a file system to check and packages to upgrade, and a change of the
-	// voters is written to every card. Much longer would be wrong, too: as long as one of three voters is
-	// away, the loss of another one stops the cluster.
+	// ReplaceAfter is the time after which a voter that is away loses its vote to a member in reserve. A reboot takes
+	// less, even with a file system to check and packages to upgrade, and each change of the voters is written to every
+	// SD card. A much longer time would be wrong too: while one of three voters is away, the loss of another stops the
+	// cluster.
 	ReplaceAfter = 10 * time.Minute
-	// replaceFailedAfter is that time for a voter whose disk has failed. If it was the master, the takeover comes first:
-	// a change of the voters would delay it.
+	// replaceFailedAfter replaces ReplaceAfter for a voter whose disk has failed. It leaves time for a takeover if that
+	// voter was the master, because a change of the voters would delay the takeover.
 	replaceFailedAfter = 30 * time.Second
 )
 
@@ -71,43 +71,45 @@ const (
 //   - Candidates that do not vote are non-voters: they need the state.
 func Plan(servers []Server, members []Peer, left []string, holder string) []Step {
 	var steps []Step
-	alive, away := apart(members)
-	isServer, peers := map[string]bool{}, map[string]Peer{}
-	var gone []string // servers that left
+	alive, away := splitByPresence(members)
+	isServer := map[string]bool{}
+	aliveByName := map[string]Peer{}
+	var departed []string // servers that have left the cluster
 	for _, p := range alive {
-		peers[p.Node] = p
+		aliveByName[p.Node] = p
 	}
-	var keep, quit []string // voters that stay, voters that do not want to vote any more
+	var staying, quitting []string // voters that stay, voters that do not want to vote any more
 	for _, s := range servers {
 		isServer[s.Node] = true
 		if slices.Contains(left, s.Node) {
-			gone = append(gone, s.Node)
+			departed = append(departed, s.Node)
 			continue
 		}
 		if !s.Voter {
 			continue
 		}
-		if p, ok := peers[s.Node]; ok && !p.WantsVoter {
-			quit = append(quit, s.Node)
+		if p, ok := aliveByName[s.Node]; ok && !p.WantsVoter {
+			quitting = append(quitting, s.Node)
 		} else {
-			keep = append(keep, s.Node)
+			staying = append(staying, s.Node)
 		}
 	}
-	var pool []Peer // members that could get a vote
-	growing := false
+	var eligible []Peer // members that could get a vote
+	expectsVoter := false
 	for _, p := range alive {
-		growing = growing || p.Soon
-		if !p.WantsVoter || slices.Contains(keep, p.Node) {
+		expectsVoter = expectsVoter || p.Soon
+		if !p.WantsVoter || slices.Contains(staying, p.Node) {
 			continue
 		}
 		if p.StableFor < stableForVote {
-			growing = true // it can get a vote soon
+			expectsVoter = true // it can get a vote soon
 			continue
 		}
-		pool = append(pool, p)
+		eligible = append(eligible, p)
 	}
-	sort.Slice(pool, func(i, j int) bool {
-		a, b := pool[i], pool[j]
+	sort.Slice(eligible, func(i, j int) bool {
+		a := eligible[i]
+		b := eligible[j]
 		return cmp.Or(
 			boolCmp(a.Node == holder, b.Node == holder),
 			boolCmp(a.Candidate, b.Candidate),
@@ -117,17 +119,17 @@ func Plan(servers []Server, members []Peer, left []string, holder string) []Step
 		) < 0
 	})
 
-	// As many as these can become voters. If the number is even, one stays a non-voter in reserve:
-	// with the next member that comes it makes a pair.
-	lost := longestAway(keep, away)
-	reserve := pool[:min(len(pool), max(0, maxVoters-len(keep)))]
-	if lost != "" && len(keep) == maxVoters {
-		reserve = pool[:min(len(pool), 1)] // it can take the place of the lost one
+	// The reserve is the eligible members for which there is room among the voters. If the number of voters would
+	// become even, one of them stays a non-voter, and is promoted together with the next member that joins.
+	toReplace := voterToReplace(staying, away)
+	reserve := eligible[:min(len(eligible), max(0, maxVoters-len(staying)))]
+	if toReplace != "" && len(staying) == maxVoters {
+		reserve = eligible[:min(len(eligible), 1)] // it can take the place of the absent voter
 	}
-	var ready []Peer // members of the reserve that have the state already
+	var toPromote []Peer // members of the reserve that have the state already
 	for _, p := range reserve {
 		if isServer[p.Node] {
-			ready = append(ready, p)
+			toPromote = append(toPromote, p)
 		} else {
 			steps = append(steps, Step{AddNonvoter, p.Node, "may vote later"})
 			isServer[p.Node] = true
@@ -138,45 +140,45 @@ func Plan(servers []Server, members []Peer, left []string, holder string) []Step
 			steps = append(steps, Step{AddNonvoter, p.Node, "candidate"})
 		}
 	}
-	if (len(keep)+len(ready))%2 == 0 && len(ready) > 0 {
-		ready = ready[:len(ready)-1]
+	if (len(staying)+len(toPromote))%2 == 0 && len(toPromote) > 0 {
+		toPromote = toPromote[:len(toPromote)-1]
 	}
-	voters := len(keep) + len(ready)
-	for _, p := range ready {
-		steps = append(steps, Step{AddVoter, p.Node, fromTo(len(keep), voters)})
+	voters := len(staying) + len(toPromote)
+	for _, p := range toPromote {
+		steps = append(steps, Step{AddVoter, p.Node, describeVoterCount(len(staying), voters)})
 	}
 	if voters == 0 {
 		// The last voter cannot leave before there is another one.
 		return steps
 	}
-	for _, node := range gone {
+	for _, node := range departed {
 		steps = append(steps, Step{Remove, node, "left the cluster, or keeps its state in memory"})
 	}
-	there := len(ready)
-	for _, node := range keep {
-		if _, ok := peers[node]; ok {
-			there++
+	online := len(toPromote)
+	for _, node := range staying {
+		if _, ok := aliveByName[node]; ok {
+			online++
 		}
 	}
-	for _, node := range quit {
-		if 2*there <= voters {
+	for _, node := range quitting {
+		if 2*online <= voters {
 			break // too many of the others are away, so this vote is needed to agree on anything
 		}
 		steps = append(steps, Step{Demote, node, "does not want to vote"})
 	}
-	if voters%2 == 0 && !growing && len(reserve) == len(ready) {
-		if node := cmp.Or(lost, voterToDemote(keep, peers, holder)); node != "" {
-			steps = append(steps, Step{Demote, node, fromTo(voters, voters-1)})
+	if voters%2 == 0 && !expectsVoter && len(reserve) == len(toPromote) {
+		if node := cmp.Or(toReplace, voterToDemote(staying, aliveByName, holder)); node != "" {
+			steps = append(steps, Step{Demote, node, describeVoterCount(voters, voters-1)})
 		}
 	}
-	if len(steps) == 0 && lost != "" && len(reserve) > 0 {
-		// One at a time, and the new one first: so at no moment the loss of fewer hosts stops the cluster
-		// than before.
-		why := fmt.Sprintf("%s has been away for %.0f minutes", lost, ReplaceAfter.Minutes())
-		if slices.ContainsFunc(away, func(p Peer) bool { return p.Node == lost && p.DiskFailed }) {
-			why = "the disk of " + lost + " has failed"
+	if len(steps) == 0 && toReplace != "" && len(reserve) > 0 {
+		// The new voter is added before the absent one is demoted, so that the cluster at no moment tolerates fewer
+		// losses than before.
+		why := fmt.Sprintf("%s has been away for %.0f minutes", toReplace, ReplaceAfter.Minutes())
+		if slices.ContainsFunc(away, func(p Peer) bool { return p.Node == toReplace && p.DiskFailed }) {
+			why = "the disk of " + toReplace + " has failed"
 		}
-		steps = append(steps, Step{AddVoter, reserve[0].Node, why}, Step{Demote, lost, why})
+		steps = append(steps, Step{AddVoter, reserve[0].Node, why}, Step{Demote, toReplace, why})
 	}
 	return steps
 }
@@ -184,7 +186,8 @@ func Plan(servers []Server, members []Peer, left []string, holder string) []Step
 // CanSpareVoter reports whether a majority is left if one of the voters that are online stops.
 func CanSpareVoter(voters, online int) bool { return online-1 > voters/2 }
 
-// VoteBelongsTo reports whether the only voter should give its vote to the holder, which is there and may vote.
+// VoteBelongsTo reports whether the cluster has a single voter that should give its vote to the holder: the holder is a
+// non-voter that is alive and may vote.
 func VoteBelongsTo(holder string, servers []Server, members []Peer) bool {
 	voters := 0
 	for _, s := range servers {
@@ -196,8 +199,8 @@ func VoteBelongsTo(holder string, servers []Server, members []Peer) bool {
 		slices.ContainsFunc(members, func(p Peer) bool { return p.Node == holder && p.WantsVoter && !p.Away })
 }
 
-// apart separates the members that are alive from the voters that are away.
-func apart(members []Peer) (alive, away []Peer) {
+// splitByPresence separates the members that are alive from the voters that are away.
+func splitByPresence(members []Peer) (alive, away []Peer) {
 	for _, p := range members {
 		if p.Away {
 			away = append(away, p)
@@ -208,54 +211,57 @@ func apart(members []Peer) (alive, away []Peer) {
 	return alive, away
 }
 
-// longestAway returns the voter to replace, because it has been away for ReplaceAfter; "" = there is none,
-// or those that are there have no majority and can change nothing.
-func longestAway(keep []string, away []Peer) string {
-	var lost *Peer
-	there := len(keep)
+// voterToReplace returns the voter that has been away longest, among those that are due to be replaced. It returns ""
+// if there is none, or if the remaining voters are no majority and so cannot change anything.
+func voterToReplace(voters []string, away []Peer) string {
+	var longest *Peer
+	online := len(voters)
 	for _, p := range away {
-		if !slices.Contains(keep, p.Node) {
+		if !slices.Contains(voters, p.Node) {
 			continue
 		}
-		there--
-		due := p.StableFor >= ReplaceAfter || p.DiskFailed && p.StableFor >= replaceFailedAfter
-		if due && (lost == nil || p.StableFor > lost.StableFor) {
-			lost = &p
+		online--
+		due := p.StableFor >= ReplaceAfter || (p.DiskFailed && p.StableFor >= replaceFailedAfter)
+		if due && (longest == nil || p.StableFor > longest.StableFor) {
+			longest = &p
 		}
 	}
-	if lost == nil || 2*there <= len(keep) {
+	if longest == nil || 2*online <= len(voters) {
 		return ""
 	}
-	return lost.Node
+	return longest.Node
 }
 
-// voterToDemote returns the voter to demote so that the number becomes odd: a live one (it has to
-// agree), never the holder, candidates first. "" = none can be spared.
-func voterToDemote(keep []string, peers map[string]Peer, holder string) string {
-	var can []Peer
-	for _, node := range keep {
-		p, ok := peers[node]
+// voterToDemote returns the voter to demote so that the number of voters becomes odd. It prefers candidates, then the
+// voter that has been alive for the shortest time, and never chooses the holder. It returns "" if no voter can be
+// spared.
+func voterToDemote(voters []string, alive map[string]Peer, holder string) string {
+	var choices []Peer
+	for _, node := range voters {
+		p, ok := alive[node]
 		if !ok {
 			return "" // a voter is away, so every vote is needed
 		}
 		if node != holder {
-			can = append(can, p)
+			choices = append(choices, p)
 		}
 	}
-	sort.Slice(can, func(i, j int) bool {
-		a, b := can[i], can[j]
+	sort.Slice(choices, func(i, j int) bool {
+		a := choices[i]
+		b := choices[j]
 		return cmp.Or(-boolCmp(a.Candidate, b.Candidate), cmp.Compare(a.StableFor, b.StableFor), -strings.Compare(a.Node, b.Node)) < 0
 	})
-	if len(can) == 0 {
+	if len(choices) == 0 {
 		return ""
 	}
-	return can[0].Node
+	return choices[0].Node
 }
 
-func sortedPeers(ps []Peer) []Peer {
-	ps = slices.Clone(ps)
-	sort.Slice(ps, func(i, j int) bool { return ps[i].Node < ps[j].Node })
-	return ps
+// sortedPeers returns a copy of peers, sorted by name.
+func sortedPeers(peers []Peer) []Peer {
+	peers = slices.Clone(peers)
+	sort.Slice(peers, func(i, j int) bool { return peers[i].Node < peers[j].Node })
+	return peers
 }
 
 // boolCmp sorts false before true.
@@ -269,4 +275,5 @@ func boolCmp(a, b bool) int {
 	return 1
 }
 
-func fromTo(from, to int) string { return fmt.Sprintf("voters: %d to %d", from, to) }
+// describeVoterCount returns the reason of a step that changes the number of voters, for the log.
+func describeVoterCount(from, to int) string { return fmt.Sprintf("voters: %d to %d", from, to) }

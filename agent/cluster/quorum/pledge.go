@@ -6,15 +6,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// These tell a voter whether to give a pledge (S10 in package lease). Neither waits for raft's loop, which may be
-// waiting for the disk.
+// A voter uses the two methods below to decide whether to give a pledge (rule S10 in package lease). Neither waits for
+// raft's main loop, which may be waiting for the disk.
 
-// CaughtUp reports whether this node may vote, and its state has all that an earlier process can have applied.
-func (q *Quorum) CaughtUp() bool { return q.gate.votes() && q.fsm.applied.Load() >= q.owed }
+// CaughtUp reports whether this node may vote, and has applied every command that its log held at the start. Only then
+// does its state include all that an earlier process of this agent may have known.
+func (q *Quorum) CaughtUp() bool {
+	return q.restrictions.mayVote() && q.fsm.applied.Load() >= q.lastCommandAtStart
+}
 
-// HeardArbiter returns another node that is the arbiter, was heard a moment ago, and is ready; "" = there is none.
+// HeardArbiter returns the arbiter if that is another node, this node has heard from it within the detection time, and
+// this node has applied its whole log. Otherwise it returns "".
 func (q *Quorum) HeardArbiter() string {
-	if q.raft.State() != raft.Follower || time.Since(q.raft.LastContact()) >= q.times.detect || q.raft.AppliedIndex() < q.raft.LastIndex() {
+	if q.raft.State() != raft.Follower || time.Since(q.raft.LastContact()) >= q.times.detection || q.raft.AppliedIndex() < q.raft.LastIndex() {
 		return ""
 	}
 	return q.Leader()
@@ -22,15 +26,15 @@ func (q *Quorum) HeardArbiter() string {
 
 // lastCommand returns the index of the last command that no snapshot contains; 0 = there is none.
 func (s *store) lastCommand() (uint64, error) {
-	snapshot, err := s.newestSnapshot()
+	snapshotIndex, err := s.newestSnapshot()
 	if err != nil {
 		return 0, err
 	}
-	i, err := s.logs.LastIndex()
-	for ; err == nil && i > snapshot; i-- {
+	index, err := s.logs.LastIndex()
+	for ; err == nil && index > snapshotIndex; index-- {
 		var entry raft.Log
-		if err = s.logs.GetLog(i, &entry); err == nil && entry.Type == raft.LogCommand {
-			return i, nil
+		if err = s.logs.GetLog(index, &entry); err == nil && entry.Type == raft.LogCommand {
+			return index, nil
 		}
 	}
 	return 0, err

@@ -25,7 +25,7 @@ type Config struct {
 	Voter     bool   // this node may vote; Bootstrap needs it
 	// Now returns the time of day that entries get; nil = that of this host.
 	Now func() time.Time
-	// Unproven makes raft wait for [Quorum.Prove], unless this node is the only server.
+	// Unproven makes raft wait for [Quorum.Prove], which confirms that the store is not outdated; see watermark.go.
 	Unproven bool
 	Stream   raft.StreamLayer // Dial gets a node's name; Open takes it over and closes it in any case
 	TTL      time.Duration    // lease TTL, 3 s to 60 s; 0 = DefaultTTL
@@ -68,25 +68,25 @@ type Server struct {
 	Voter bool   `json:"voter"`
 }
 
-// Quorum is this node's part in the vote. Between Open and the end of Run or Close its methods may
+// Quorum is this node's raft server. Between Open and the end of Run or Close its methods may
 // be called from any goroutine.
 type Quorum struct {
-	cfg     Config
-	times   timings
-	log     *slog.Logger
-	raft    *raft.Raft
-	fsm     *fsm
-	store   *store
-	trans   *transport
-	gate    gate
-	changes chan struct{}
-	events  chan raft.Observation
-	fatal   chan error // receives the error when the disk does not keep promises any more
+	cfg          Config
+	times        timings
+	log          *slog.Logger
+	raft         *raft.Raft
+	fsm          *fsm
+	store        *store
+	transport    *transport
+	restrictions restrictions
+	changes      chan struct{}
+	events       chan raft.Observation
+	fatal        chan error // receives the error with which Run is to end, see fail
 
 	promptness promptness
 
-	owed  uint64        // the index of the last command that the log had at the start, beyond the snapshot
-	ready atomic.Uint64 // the raft term in which this node leads and has applied its barrier
+	lastCommandAtStart uint64        // see store.lastCommand and CaughtUp
+	readyTerm          atomic.Uint64 // the raft term in which this node leads and has applied its barrier
 
 	mu              sync.Mutex
 	closed          bool
@@ -94,14 +94,13 @@ type Quorum struct {
 	lostAt          time.Time            // since when no arbiter is known; zero if one is, or none ever was
 	regainedAt      time.Time            // see Regained
 	running         sync.WaitGroup
-	once            sync.Once
+	closeOnce       sync.Once
 	closing         chan struct{}
 	closeErr        error
 }
 
-// Open starts this node's part in the vote with the state in cfg.Dir. It refuses a directory that
-// is damaged, belongs to another node, or is in use; the error names the remedy. The caller must
-// call Run or Close.
+// Open starts this node's raft server with the state in cfg.Dir. It refuses a directory that is damaged, belongs to
+// another node, or is in use; the error names the remedy. The caller must call Run or Close.
 func Open(cfg Config) (*Quorum, error) {
 	if cfg.Stream == nil {
 		return nil, errors.New("starting the quorum: no stream layer")
@@ -149,49 +148,49 @@ func open(cfg Config) (*Quorum, error) {
 
 // start opens the store and the transport, and starts raft.
 func (q *Quorum) start() (err error) {
-	chatter := newLogger(q.log)
+	raftLog := newLogger(q.log)
 	q.store = memoryStore()
 	if q.cfg.Dir != "" {
-		if q.store, err = openStore(q.cfg.Dir, q.cfg.Node, q.cfg.Cluster, q.fail, chatter); err != nil {
+		if q.store, err = openStore(q.cfg.Dir, q.cfg.Node, q.cfg.Cluster, q.fail, raftLog); err != nil {
 			return err
 		}
 		q.store.awaitDisk(q.log, q.closing)
-		known, err := readSuspension(q.cfg.Dir)
+		suspension, err := readSuspension(q.cfg.Dir)
 		if err != nil {
 			return errors.Join(err, q.store.Close())
 		}
-		q.gate.suspended.Store(known)
+		q.restrictions.suspended.Store(suspension)
 	}
-	q.gate.unproven.Store(q.cfg.Unproven)
-	q.trans = newTransport(q.cfg.Node, q.cfg.Stream, q.times, &q.gate, chatter)
+	q.restrictions.unproven.Store(q.cfg.Unproven)
+	q.transport = newTransport(q.cfg.Node, q.cfg.Stream, q.times, &q.restrictions, raftLog)
 	defer func() {
 		if err != nil {
-			_ = q.trans.Close()
+			_ = q.transport.Close()
 			_ = q.store.Close()
 		}
 	}()
 	conf := q.times.config(q.cfg.Node)
-	conf.Logger = chatter
+	conf.Logger = raftLog
 	s := q.store
 	if q.cfg.Bootstrap && !q.Suspended() {
-		known, err := raft.HasExistingState(s.logs, s.stable, s.snaps)
+		hasState, err := raft.HasExistingState(s.logs, s.stable, s.snaps)
 		if err != nil {
 			return err
 		}
-		if !known {
-			first := raft.Configuration{Servers: []raft.Server{q.server(q.cfg.Node)}}
-			if err := raft.BootstrapCluster(conf, s.logs, s.stable, s.snaps, q.trans, first); err != nil {
+		if !hasState {
+			first := raft.Configuration{Servers: []raft.Server{q.voterEntry(q.cfg.Node)}}
+			if err := raft.BootstrapCluster(conf, s.logs, s.stable, s.snaps, q.transport, first); err != nil {
 				return fmt.Errorf("beginning the cluster %s on %s: %w", q.cfg.Cluster, q.cfg.Node, err)
 			}
 		}
 	}
-	if q.owed, err = s.lastCommand(); err != nil {
+	if q.lastCommandAtStart, err = s.lastCommand(); err != nil {
 		return err
 	}
-	if q.raft, err = raft.NewRaft(conf, q.fsm, s.logs, s.stable, s.snaps, q.trans); err != nil {
-		return errors.Join(err, q.fsm.stopped())
+	if q.raft, err = raft.NewRaft(conf, q.fsm, s.logs, s.stable, s.snaps, q.transport); err != nil {
+		return errors.Join(err, q.fsm.haltReason())
 	}
-	q.trans.raft.Store(q.raft)
+	q.transport.raft.Store(q.raft)
 	q.raft.RegisterObserver(raft.NewObserver(q.events, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.RaftState, raft.LeaderObservation, raft.PeerObservation:
@@ -202,8 +201,8 @@ func (q *Quorum) start() (err error) {
 	return nil
 }
 
-// server returns the entry of a voter in raft's configuration.
-func (q *Quorum) server(node string) raft.Server {
+// voterEntry returns the entry of a voter in raft's configuration.
+func (q *Quorum) voterEntry(node string) raft.Server {
 	return raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(node), Address: raft.ServerAddress(node)}
 }
 
@@ -220,7 +219,7 @@ func (q *Quorum) notify() {
 	wait.Wake(q.changes)
 }
 
-// spawn runs f in a goroutine that Close waits for. False: Close was called already.
+// spawn runs f in a goroutine that Close waits for. If Close was called already, it does nothing and returns false.
 func (q *Quorum) spawn(f func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -242,7 +241,7 @@ func (q *Quorum) Changes() <-chan struct{} { return q.changes }
 // Leader returns the arbiter as far as this node knows it, "" if it knows none.
 func (q *Quorum) Leader() string {
 	_, id := q.raft.LeaderWithID()
-	if q.gate.abstains.Load() && (string(id) == q.cfg.Node || time.Since(q.raft.LastContact()) >= q.times.detect) {
+	if q.restrictions.diskFailed.Load() && (string(id) == q.cfg.Node || time.Since(q.raft.LastContact()) >= q.times.detection) {
 		return "" // raft's loop may be waiting for the disk, and then forgets no leader
 	}
 	return string(id)
@@ -250,7 +249,7 @@ func (q *Quorum) Leader() string {
 
 // IsLeader reports whether this node is the arbiter and knows all that was agreed on before its
 // election. It may have been replaced without knowing it: a caller that must be sure uses Confirm.
-func (q *Quorum) IsLeader() bool { return q.leads(q.raft.CurrentTerm()) }
+func (q *Quorum) IsLeader() bool { return q.leadsIn(q.raft.CurrentTerm()) }
 
 // RaftTerm returns raft's own term on this node, not the mastership term. raft stores it on the
 // disk before it votes in it, and it never goes back.
@@ -267,7 +266,6 @@ func (q *Quorum) Servers() ([]Server, error) {
 	for _, s := range servers {
 		out = append(out, Server{Node: string(s.ID), Voter: s.Suffrage == raft.Voter})
 	}
-	// An idle arbiter calls this many times a second, so it is worth the size of slices.SortFunc.
 	slices.SortFunc(out, func(a, b Server) int { return strings.Compare(a.Node, b.Node) })
 	return out, nil
 }
@@ -281,10 +279,11 @@ func (q *Quorum) notLeader() error {
 	return &NotLeader{Leader: leader}
 }
 
-// wait waits for a future of raft, or until ctx ends: then the outcome is unknown.
+// wait waits for a future of raft, and explains its error; what describes the operation. If ctx ends first, the outcome
+// is unknown.
 func (q *Quorum) wait(ctx context.Context, what string, f raft.Future) error {
 	done := make(chan error, 1)
-	if !q.spawn(func() { done <- q.result(f) }) {
+	if !q.spawn(func() { done <- q.awaitFuture(f) }) {
 		return fmt.Errorf("%s: %w", what, ErrClosed)
 	}
 	select {
@@ -307,9 +306,9 @@ func (q *Quorum) wait(ctx context.Context, what string, f raft.Future) error {
 	}
 }
 
-// acceptTime returns the time that raft gets to take a request in. It ends before ctx does, so that
-// the caller still learns that nothing was taken.
-func (q *Quorum) acceptTime(ctx context.Context) time.Duration {
+// enqueueTimeout returns how long raft may take to accept a request into its queue. That time ends before ctx does, so
+// that the caller still learns that nothing was changed.
+func (q *Quorum) enqueueTimeout(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return max(time.Until(deadline)*3/4, time.Millisecond)
 	}
@@ -324,14 +323,15 @@ func (q *Quorum) Apply(ctx context.Context, c Command) error {
 	if !q.IsLeader() {
 		return fmt.Errorf("%s: %w", what, q.notLeader())
 	}
-	if c.At = time.Now().UTC().Round(0); q.cfg.Now != nil {
+	c.At = time.Now().UTC().Round(0)
+	if q.cfg.Now != nil {
 		c.At = q.cfg.Now().UTC()
 	}
 	raw, err := c.encode()
 	if err != nil {
 		return err
 	}
-	f := q.raft.Apply(raw, q.acceptTime(ctx))
+	f := q.raft.Apply(raw, q.enqueueTimeout(ctx))
 	if err := q.wait(ctx, what, f); err != nil {
 		return err
 	}
@@ -348,28 +348,28 @@ func (q *Quorum) announceCommit() { q.spawn(func() { q.raft.Barrier(q.times.rpc)
 
 // AddNonvoter adds node to the servers that get the state without a vote.
 func (q *Quorum) AddNonvoter(ctx context.Context, node string) error {
-	return q.change(ctx, "adding "+node, node, func(s raft.Server, t time.Duration) raft.Future {
+	return q.changeServers(ctx, "adding "+node, node, func(s raft.Server, t time.Duration) raft.Future {
 		return q.raft.AddNonvoter(s.ID, s.Address, 0, t)
 	})
 }
 
 // AddVoter gives node a vote, whether or not it was a server before.
 func (q *Quorum) AddVoter(ctx context.Context, node string) error {
-	return q.change(ctx, "giving a vote to "+node, node, func(s raft.Server, t time.Duration) raft.Future {
+	return q.changeServers(ctx, "giving a vote to "+node, node, func(s raft.Server, t time.Duration) raft.Future {
 		return q.raft.AddVoter(s.ID, s.Address, 0, t)
 	})
 }
 
 // Demote takes node's vote away; it continues to get the state.
 func (q *Quorum) Demote(ctx context.Context, node string) error {
-	return q.change(ctx, "taking the vote of "+node, node, func(s raft.Server, t time.Duration) raft.Future {
+	return q.changeServers(ctx, "taking the vote of "+node, node, func(s raft.Server, t time.Duration) raft.Future {
 		return q.raft.DemoteVoter(s.ID, 0, t)
 	})
 }
 
 // Remove removes node from the servers.
 func (q *Quorum) Remove(ctx context.Context, node string) error {
-	return q.change(ctx, "removing "+node, node, func(s raft.Server, t time.Duration) raft.Future {
+	return q.changeServers(ctx, "removing "+node, node, func(s raft.Server, t time.Duration) raft.Future {
 		return q.raft.RemoveServer(s.ID, 0, t)
 	})
 }
@@ -389,15 +389,16 @@ func (q *Quorum) Do(ctx context.Context, s Step) error {
 	return fmt.Errorf("unknown step %q for %s", s.Do, s.Node)
 }
 
-// change carries out a change of the servers.
-func (q *Quorum) change(ctx context.Context, what, node string, f func(raft.Server, time.Duration) raft.Future) error {
+// changeServers has raft change its configuration for node, by calling submit, and waits until the change is committed.
+// It works only on the arbiter.
+func (q *Quorum) changeServers(ctx context.Context, what, node string, submit func(raft.Server, time.Duration) raft.Future) error {
 	if err := checkName("node", node); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	if !q.IsLeader() {
 		return fmt.Errorf("%s: %w", what, q.notLeader())
 	}
-	if err := q.wait(ctx, what, f(q.server(node), q.acceptTime(ctx))); err != nil {
+	if err := q.wait(ctx, what, submit(q.voterEntry(node), q.enqueueTimeout(ctx))); err != nil {
 		return err
 	}
 	q.log.Info("servers changed", "what", what, "node", node)

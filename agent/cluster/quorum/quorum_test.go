@@ -182,7 +182,7 @@ func TestTransferAndFarewell(t *testing.T) {
 		c.await("n3 to lead", func() bool { return c.nodes["n3"].IsLeader() })
 		// An orderly stop makes another voter the arbiter without waiting for a timeout.
 		c.stop("n3")
-		if took := c.await("a successor", func() bool { return c.nodes["n1"].IsLeader() || c.nodes["n2"].IsLeader() }); took > c.times.detect/2 {
+		if took := c.await("a successor", func() bool { return c.nodes["n1"].IsLeader() || c.nodes["n2"].IsLeader() }); took > c.times.detection/2 {
 			t.Errorf("the successor took %v", took)
 		}
 	})
@@ -207,7 +207,7 @@ func TestTransferFails(t *testing.T) {
 		if err := first.TransferTo(t.Context(), "n2"); err != nil {
 			t.Errorf("another one: %v", err)
 		}
-		time.Sleep(transferRest)
+		time.Sleep(transferCooldown)
 		if !first.MayTransferTo("n3") {
 			t.Error("after a while it still may not be asked")
 		}
@@ -444,8 +444,8 @@ func TestNoHeartbeatFastPath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork()
 		times, _ := timingsFor(0)
-		a := newTransport("a", net.stream("a"), times, &gate{}, newLogger(quiet()))
-		b := newTransport("b", net.stream("b"), times, &gate{}, newLogger(quiet()))
+		a := newTransport("a", net.stream("a"), times, &restrictions{}, newLogger(quiet()))
+		b := newTransport("b", net.stream("b"), times, &restrictions{}, newLogger(quiet()))
 		defer a.Close()
 		defer b.Close()
 		b.SetHeartbeatHandler(func(r raft.RPC) { t.Error("fast path"); r.Respond(&raft.AppendEntriesResponse{}, nil) })

@@ -50,7 +50,7 @@ func TestRecover(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		const term = 1 + recoveredTerms
+		const term = 1 + recoveryTermJump
 		if s.Term != term || s.Holder != "n1" || s.Machine != 7 || s.Released || s.Pause.Phase != Paused || s.Pause.By != "bob" || len(s.Trust.Members) != 2 || len(s.Trust.Removed) != 2 {
 			t.Errorf("recovered: %+v", s)
 		}
@@ -110,7 +110,7 @@ func TestRecoverPowerCut(t *testing.T) {
 	term := func(in string) uint64 {
 		t.Helper()
 		st := reopen(t, in)
-		s, _, err := st.latest("home")
+		s, _, err := st.latestState("home")
 		if err = errors.Join(err, st.Close()); err != nil {
 			t.Fatal(err)
 		}
@@ -132,7 +132,7 @@ func TestRecoverPowerCut(t *testing.T) {
 	}{
 		{"half of the snapshot", name + ".tmp", func(in string) error { return os.Remove(filepath.Join(in, "state.bin")) }, 1},
 		{"the snapshot, not in its place", name + ".tmp", func(string) error { return nil }, 1},
-		{"the snapshot, and the log before it", name, func(string) error { return nil }, 1 + recoveredTerms},
+		{"the snapshot, and the log before it", name, func(string) error { return nil }, 1 + recoveryTermJump},
 	} {
 		in := clone(n1)
 		to := filepath.Join(in, "snapshots", x.as)
@@ -143,11 +143,11 @@ func TestRecoverPowerCut(t *testing.T) {
 			t.Errorf("%s: term %d, want %d", x.what, got, x.want)
 		}
 		err := redo(in)
-		if got := term(in); got != 1+recoveredTerms || (err == nil) != (x.want == 1) {
+		if got := term(in); got != 1+recoveryTermJump || (err == nil) != (x.want == 1) {
 			t.Errorf("%s, and asked again: term %d, %v", x.what, got, err)
 		}
 	}
-	if got := term(done); got != 1+recoveredTerms {
+	if got := term(done); got != 1+recoveryTermJump {
 		t.Errorf("term %d", got)
 	}
 }
@@ -167,13 +167,13 @@ func TestRecoverRefuses(t *testing.T) {
 		}
 	}
 	for _, lost := range [][]string{nil, {"n1"}, {"n2", "n1"}} {
-		if s, err := (State{Cluster: "home", Term: 1, Holder: "n2"}).recovered("n1", Recovery{Lost: lost}); err == nil {
+		if s, err := (State{Cluster: "home", Term: 1, Holder: "n2"}).afterRecovery("n1", Recovery{Lost: lost}); err == nil {
 			t.Errorf("%v is lost: %+v", lost, s)
 		}
 	}
 	// A node that cannot be the master leaves the holder as it is: a person chooses another.
-	s, err := (State{Cluster: "home", Term: 3, Holder: "n2", InSync: []string{"n2", "n3"}}).recovered("n1", Recovery{Lost: []string{"n2"}})
-	if err != nil || s.Holder != "n2" || s.Term != 3+recoveredTerms || !slices.Equal(s.InSync, []string{"n3"}) {
+	s, err := (State{Cluster: "home", Term: 3, Holder: "n2", InSync: []string{"n2", "n3"}}).afterRecovery("n1", Recovery{Lost: []string{"n2"}})
+	if err != nil || s.Holder != "n2" || s.Term != 3+recoveryTermJump || !slices.Equal(s.InSync, []string{"n3"}) {
 		t.Errorf("%+v, %v", s, err)
 	}
 }

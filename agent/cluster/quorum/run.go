@@ -9,13 +9,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Run looks after this node's part in the vote until ctx ends. Then it passes the arbiter's duty
-// on, if this node has it, and stops everything. It returns nil after ctx, or the reason why this
-// node cannot go on: ErrNewer, or a disk that does not keep promises any more.
+// Run supervises this node's raft server until ctx ends. Then it hands the arbiter's role to another voter, if this
+// node has it, and stops everything. It returns nil after ctx has ended, or the reason why this node cannot go on, such
+// as ErrNewer.
 func (q *Quorum) Run(ctx context.Context) error {
 	err := q.watch(ctx)
 	if err == nil {
-		q.passOn()
+		q.handOverLeadership()
 	}
 	return errors.Join(err, q.Close())
 }
@@ -23,35 +23,37 @@ func (q *Quorum) Run(ctx context.Context) error {
 // Close stops everything and returns when all goroutines have ended. Run calls it, too; further
 // calls return the same error.
 func (q *Quorum) Close() error {
-	q.once.Do(func() {
+	q.closeOnce.Do(func() {
 		q.mu.Lock()
 		q.closed = true
 		q.mu.Unlock()
 		close(q.closing)
 		// The transport goes first: that ends the calls that raft's goroutines wait for.
-		err := q.trans.Close()
-		down := q.raft.Shutdown().Error()
+		err := q.transport.Close()
+		shutdownErr := q.raft.Shutdown().Error()
 		q.running.Wait()
-		q.closeErr = errors.Join(err, down, q.store.Close())
+		q.closeErr = errors.Join(err, shutdownErr, q.store.Close())
 	})
 	return q.closeErr
 }
 
-// result waits for a future, or until Close. raft 1.8.0 never answers an entry that is agreed on and not applied
-// yet when it shuts down, so Close would hang. Its futures have a field for that, which only reflection reaches.
-func (q *Quorum) result(f raft.Future) error {
+// awaitFuture waits for a future, or until Close. When raft 1.8.0 shuts down, it never answers for an entry that is
+// committed but not yet applied, so Close would hang. Its futures have a field that ends the wait, which only
+// reflection can set.
+func (q *Quorum) awaitFuture(f raft.Future) error {
 	if field := reflect.Indirect(reflect.ValueOf(f)).FieldByName("ShutdownCh"); field.CanSet() {
 		field.Set(reflect.ValueOf(q.closing))
 	}
 	return f.Error()
 }
 
-// watch follows raft: it sets what depends on the role, detects a dead leader in time, and makes a
-// new leader ready.
+// watch follows raft's role and leader until ctx ends or this node cannot go on. It applies the timings of each role,
+// makes a new leader ready, signals changes, and detects a dead leader in time.
 func (q *Quorum) watch(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	role, leader := raft.Shutdown, "" // no role yet
+	role := raft.Shutdown // no role yet
+	leader := ""
 	var roleTerm uint64
 	for {
 		select {
@@ -63,25 +65,28 @@ func (q *Quorum) watch(ctx context.Context) error {
 			q.log.Error("quorum stopped", "err", err)
 			return err
 		case <-q.fsm.halted:
-			q.log.Error("quorum stopped", "err", q.fsm.why)
-			return q.fsm.why
+			q.log.Error("quorum stopped", "err", q.fsm.haltErr)
+			return q.fsm.haltErr
 		case <-q.events:
 		case <-timer.C:
 		}
 		// A leadership can end and begin again between two checks. Only the term shows that.
 		term := q.raft.CurrentTerm()
-		if now := q.raft.State(); now != role || now == raft.Leader && term != roleTerm {
-			first := role == raft.Shutdown
-			role, roleTerm = now, term
+		newRole := q.raft.State()
+		reelected := newRole == raft.Leader && term != roleTerm
+		if newRole != role || reelected {
+			isFirstRole := role == raft.Shutdown
+			role = newRole
+			roleTerm = term
 			q.applyRole(role)
-			if first {
+			if isFirstRole {
 				q.electIfAlone()
 			}
 			q.notify()
 		}
-		if now := q.Leader(); now != leader {
-			q.log.Info("arbiter changed", "arbiter", orNobody(now), "before", orNobody(leader), "raft_term", q.raft.CurrentTerm())
-			leader = now
+		if newLeader := q.Leader(); newLeader != leader {
+			q.log.Info("arbiter changed", "arbiter", orNobody(newLeader), "before", orNobody(leader), "raft_term", q.raft.CurrentTerm())
+			leader = newLeader
 			q.noteArbiter(leader)
 			q.notify()
 		}
@@ -90,7 +95,7 @@ func (q *Quorum) watch(ctx context.Context) error {
 	}
 }
 
-// applyRole applies the settings of a role.
+// applyRole sets raft's timings for a new role and, on a leader, starts becomeReady.
 func (q *Quorum) applyRole(role raft.RaftState) {
 	q.reload(q.times.forRole(role))
 	if role == raft.Leader {
@@ -106,19 +111,20 @@ func (q *Quorum) reload(c raft.ReloadableConfig) {
 	}
 }
 
-// becomeReady makes a new leader ready. When its barrier is applied, so is all that was agreed on
-// before the election.
+// becomeReady commits a barrier, and then marks this node as ready to act as the arbiter in the current raft term. Once
+// the barrier is applied, so is everything that was committed before the election.
 func (q *Quorum) becomeReady() {
 	term := q.raft.CurrentTerm()
 	for begin := time.Now(); ; {
-		err := q.result(q.raft.Barrier(0))
+		err := q.awaitFuture(q.raft.Barrier(0))
 		if err == nil {
 			break
 		}
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			return // this node lost the leadership again, or stops
 		}
-		// That transfer belongs to an earlier leadership: it ends with its last call, or never.
+		// The transfer in progress belongs to an earlier leadership. It ends with its last call, or never; see
+		// transferCooldown.
 		if time.Since(begin) > 3*q.times.rpc {
 			q.fail(errStuck)
 			return
@@ -126,40 +132,39 @@ func (q *Quorum) becomeReady() {
 		select {
 		case <-q.closing:
 			return
-		case <-time.After(q.times.detect / 4):
+		case <-time.After(q.times.detection / 4):
 		}
 	}
 	if q.raft.State() == raft.Leader && q.raft.CurrentTerm() == term {
-		q.ready.Store(term)
+		q.readyTerm.Store(term)
 		q.notify()
 	}
 }
 
-// checkLeader checks the leader, and returns the time until the next look. If the leader has been
-// silent for the detection time, it makes this follower stand for election. raft's own timer runs
-// for one to two timeouts and starts anew if the leader was heard since, so that alone would take
-// up to three timeouts.
+// checkLeader makes this follower stand for election if the leader has been silent for the detection time. It returns
+// the time until the next check. raft's own timer runs for one to two timeouts, and starts anew if the leader was heard
+// meanwhile, so raft alone would take up to three timeouts.
 func (q *Quorum) checkLeader(role raft.RaftState, leader string) time.Duration {
-	idle := 10 * q.times.detect
+	idle := 10 * q.times.detection
 	if role != raft.Follower || leader == "" {
 		return idle // an event comes when that changes; the timer is for an event that was lost
 	}
-	if wait := q.times.detect - time.Since(q.raft.LastContact()); wait > 0 {
+	if wait := q.times.detection - time.Since(q.raft.LastContact()); wait > 0 {
 		return wait + time.Millisecond
 	}
-	q.compareNow()
-	return q.times.detect / 4
+	q.checkTimeoutNow()
+	return q.times.detection / 4
 }
 
-// compareNow makes raft compare the leader's last sign of life with the timeout at once. raft does
-// that whenever the timeout is shortened.
-func (q *Quorum) compareNow() {
-	c := q.times.forRole(raft.Follower)
-	longer := c
+// checkTimeoutNow makes raft check at once whether the leader has timed out. raft does so whenever the timeout is
+// shortened, so this lengthens the timeout and sets it back.
+func (q *Quorum) checkTimeoutNow() {
+	normal := q.times.forRole(raft.Follower)
+	longer := normal
 	longer.HeartbeatTimeout += time.Millisecond
 	longer.ElectionTimeout += time.Millisecond
 	q.reload(longer)
-	q.reload(c)
+	q.reload(normal)
 }
 
 // electIfAlone makes a node that is the only voter stand for election at once: there is no leader
@@ -179,6 +184,6 @@ func (q *Quorum) electIfAlone() {
 		}
 	}
 	if voters == 1 {
-		q.compareNow()
+		q.checkTimeoutNow()
 	}
 }

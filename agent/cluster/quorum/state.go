@@ -31,7 +31,7 @@ type State struct {
 	InSync   []string      `json:"in_sync,omitempty"` // nodes with the newest data when a holder last served; see Synced
 	Served   uint64        `json:"served"`            // term of that holder; 0 = none ever served
 	Ack      uint64        `json:"ack"`               // a person acknowledged the failovers up to this term
-	Access   []Access      `json:"access,omitempty"`  // at most maxAccess
+	Access   []Access      `json:"access,omitempty"`  // at most maxAccesses
 	History  []Change      `json:"history,omitempty"` // at most maxHistory, the newest last
 	Trust    Trust         `json:"trust,omitzero"`
 }
@@ -77,10 +77,10 @@ type Change struct {
 // Refused is the error of a command that the replicated state does not permit. Every voter comes to
 // the same result, and the state stays as it is.
 type Refused struct {
-	Op  Op     // the command
-	Why string // the reason, e.g. "term 7 is taken, the next is 8"
-	err error  // the error behind Why, if it has a type of its own
-	end bool   // an OpPause that ends a pause, which people call resume
+	Op       Op     // the command
+	Why      string // the reason, e.g. "term 7 is taken, the next is 8"
+	err      error  // the error behind Why, if it has a type of its own
+	isResume bool   // the command is an OpPause that ends a pause, which people call resume
 }
 
 // Unwrap returns the *TokenError behind the refusal, if there is one.
@@ -89,18 +89,18 @@ func (r *Refused) Unwrap() error { return r.err }
 // Error returns the command, as people type it, and the reason.
 func (r *Refused) Error() string {
 	name := string(r.Op)
-	if r.end {
+	if r.isResume {
 		name = "resume"
 	}
 	return name + " refused: " + r.Why
 }
 
-// apply returns the state after c. It is a pure function: the same state and command give the same
-// result on every voter, whatever its clock says.
+// apply returns the state after c, or a *Refused and the unchanged state. It is a pure function: the same state and
+// command give the same result on every voter, whatever its clock says.
 func (s State) apply(c Command) (State, error) {
 	refuse := func(format string, args ...any) (State, error) {
 		err := fmt.Errorf(format, args...)
-		return s, &Refused{Op: c.Op, Why: err.Error(), err: errors.Unwrap(err), end: c.Op == OpPause && !c.On}
+		return s, &Refused{Op: c.Op, Why: err.Error(), err: errors.Unwrap(err), isResume: c.Op == OpPause && !c.On}
 	}
 	if err := c.check(); err != nil {
 		return refuse("%v", err)
@@ -116,10 +116,22 @@ func (s State) apply(c Command) (State, error) {
 			return refuse("the cluster is %s (by %s), nobody is promoted", s.Pause.Phase, orNobody(s.Pause.By))
 		}
 		s.History = trimHistory(append(slices.Clone(s.History), Change{
-			Term: c.Term, Holder: c.Holder, Previous: s.Holder, Reason: c.Reason,
-			Automatic: c.Automatic, Released: s.Released, Fenced: c.Fenced, At: c.At, By: c.By, Notes: c.Notes,
+			Term:      c.Term,
+			Holder:    c.Holder,
+			Previous:  s.Holder,
+			Reason:    c.Reason,
+			Automatic: c.Automatic,
+			Released:  s.Released,
+			Fenced:    c.Fenced,
+			At:        c.At,
+			By:        c.By,
+			Notes:     c.Notes,
 		}))
-		s.Term, s.Holder, s.Machine, s.TTL, s.Released = c.Term, c.Holder, c.Machine, c.TTL, false
+		s.Term = c.Term
+		s.Holder = c.Holder
+		s.Machine = c.Machine
+		s.TTL = c.TTL
+		s.Released = false
 
 	case OpMachine:
 		if c.Term != s.Term || c.Holder != s.Holder || s.Released {
@@ -128,7 +140,8 @@ func (s State) apply(c Command) (State, error) {
 		if s.Pause.Phase != Running && c.Machine != s.Machine {
 			return refuse("the cluster is %s (by %s): its holder may run without a deadline, so another machine called %s cannot have the term", s.Pause.Phase, orNobody(s.Pause.By), c.Holder)
 		}
-		s.Machine, s.TTL = c.Machine, max(s.TTL, c.TTL)
+		s.Machine = c.Machine
+		s.TTL = max(s.TTL, c.TTL)
 
 	case OpRelease:
 		if c.Term != s.Term || c.Holder != s.Holder {
@@ -153,7 +166,13 @@ func (s State) apply(c Command) (State, error) {
 		case s.Pause.Phase == Resuming:
 			return refuse("the cluster is resuming already: %s has not answered yet", orNobody(s.Holder))
 		}
-		s.Pause = Pause{Phase: phase, Epoch: s.Pause.Epoch + 1, By: c.By, Why: c.Why, At: c.At}
+		s.Pause = Pause{
+			Phase: phase,
+			Epoch: s.Pause.Epoch + 1,
+			By:    c.By,
+			Why:   c.Why,
+			At:    c.At,
+		}
 
 	case OpResumed:
 		if s.Pause.Phase != Resuming || s.Pause.Epoch != c.Epoch {
@@ -165,7 +184,8 @@ func (s State) apply(c Command) (State, error) {
 		if c.Term != s.Term || s.Released {
 			return refuse("term %d does not serve any more", c.Term)
 		}
-		s.InSync, s.Served = slices.Clone(c.Nodes), c.Term
+		s.InSync = slices.Clone(c.Nodes)
+		s.Served = c.Term
 
 	case OpAcknowledge:
 		if c.Term > s.Term {
@@ -188,13 +208,13 @@ func (s State) apply(c Command) (State, error) {
 		s.History[i].Notes = append(slices.Clone(s.History[i].Notes), c.Text)
 
 	case OpAccess, OpAccessRevoke:
-		all, err := s.changeAccess(c)
+		accesses, err := s.changeAccess(c)
 		if err != nil {
 			return refuse("%v", err)
 		}
-		s.Access = all
+		s.Access = accesses
 	case OpToken, OpTokenRevoke, OpAdmit, OpEnrol, OpRemove, OpGossipKeys, OpReplace, OpCA, OpRenewed:
-		t, err := s.changeTrust(c)
+		trust, err := s.changeTrust(c)
 		if err != nil {
 			return refuse("%w", err)
 		}
@@ -202,9 +222,9 @@ func (s State) apply(c Command) (State, error) {
 			issued, _ := s.IssuedOn(c.Node)
 			s.Access = slices.DeleteFunc(slices.Clone(s.Access), func(x Access) bool { return slices.Contains(issued, x.Name) })
 		}
-		s.Trust = t
+		s.Trust = trust
 		if c.Op == OpCA {
-			s.Access = s.accessesOfTrustedCAs(t)
+			s.Access = s.accessesOfTrustedCAs(trust)
 		}
 
 	default:
@@ -245,15 +265,22 @@ func (s State) check() error {
 	if err := checkAccesses(s.Access); err != nil {
 		return err
 	}
-	before := uint64(0)
-	for _, h := range s.History {
-		if h.Term <= before || h.Term > s.Term {
-			return fmt.Errorf("history: term %d after term %d, the newest is %d", h.Term, before, s.Term)
+	previousTerm := uint64(0)
+	for _, change := range s.History {
+		if change.Term <= previousTerm || change.Term > s.Term {
+			return fmt.Errorf("history: term %d after term %d, the newest is %d", change.Term, previousTerm, s.Term)
 		}
-		before = h.Term
-		c := Command{Op: OpGrant, Term: h.Term, Holder: h.Holder, Reason: h.Reason, By: h.By, Notes: h.Notes}
-		if err := errors.Join(c.check(), checkText("previous", h.Previous, maxName)); err != nil {
-			return fmt.Errorf("history: term %d: %w", h.Term, err)
+		previousTerm = change.Term
+		grant := Command{
+			Op:     OpGrant,
+			Term:   change.Term,
+			Holder: change.Holder,
+			Reason: change.Reason,
+			By:     change.By,
+			Notes:  change.Notes,
+		}
+		if err := errors.Join(grant.check(), checkText("previous", change.Previous, maxName)); err != nil {
+			return fmt.Errorf("history: term %d: %w", change.Term, err)
 		}
 	}
 	if err := s.Trust.Check(); err != nil {
@@ -270,7 +297,7 @@ func trimHistory(h []Change) []Change {
 	return h
 }
 
-// orNobody returns a name for people, also for an empty one.
+// orNobody returns name, or "nobody" if it is empty, for messages.
 func orNobody(name string) string {
 	if name == "" {
 		return "nobody"

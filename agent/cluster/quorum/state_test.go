@@ -194,7 +194,7 @@ func TestSnapshotRefused(t *testing.T) {
 		f := newFSM("home", func() {})
 		if err := f.Restore(io.NopCloser(strings.NewReader(raw))); err == nil {
 			t.Errorf("%s: was accepted", name)
-		} else if f.stopped() == nil {
+		} else if f.haltReason() == nil {
 			t.Errorf("%s: the state machine goes on", name)
 		}
 		if _, err := f.Snapshot(); err == nil {

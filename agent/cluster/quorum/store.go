@@ -79,15 +79,17 @@ func openStore(dir, node, cluster string, fatal func(error), log hclog.Logger) (
 	if err != nil {
 		return s, err
 	}
-	s.logs, s.stable, s.snaps = j, b, snaps
-	j.covered = func() uint64 {
+	s.logs = j
+	s.stable = b
+	s.snaps = snaps
+	j.snapshotIndex = func() uint64 {
 		newest, _ := s.newestSnapshot() // the next start reports an error again
 		return newest
 	}
 	return s, s.checkSnapshots(b)
 }
 
-// newestSnapshot returns the last entry that a snapshot reaches.
+// newestSnapshot returns the index of the last entry that the newest snapshot covers, or 0 if there is no snapshot.
 func (s *store) newestSnapshot() (newest uint64, err error) {
 	metas, err := s.snaps.List()
 	for _, m := range metas {
@@ -96,37 +98,38 @@ func (s *store) newestSnapshot() (newest uint64, err error) {
 	return newest, err
 }
 
-// checkSnapshots verifies that nothing is missing between the newest snapshot and the log.
+// checkSnapshots verifies that no entry is missing between the newest valid snapshot and the log. It drops a log that
+// ends before that snapshot.
 func (s *store) checkSnapshots(b *ballot) error {
 	metas, err := s.snaps.List()
 	if err != nil {
 		return err
 	}
 	var newest uint64 // last entry of the newest valid snapshot
-	var bad error
-	for _, m := range metas {
-		_, r, err := s.snaps.Open(m.ID) // verifies the checksum
+	var invalid error
+	for _, meta := range metas {
+		_, r, err := s.snaps.Open(meta.ID) // verifies the checksum
 		if err == nil {
 			_, err = readSnapshot(r)
 			err = errors.Join(err, r.Close())
 		}
 		if err != nil {
-			bad = errors.Join(bad, fmt.Errorf("snapshot %s: %w", m.ID, err))
+			invalid = errors.Join(invalid, fmt.Errorf("snapshot %s: %w", meta.ID, err))
 			continue
 		}
-		newest = max(newest, m.Index)
+		newest = max(newest, meta.Index)
 	}
-	if errors.Is(bad, ErrNewer) {
-		return bad
+	if errors.Is(invalid, ErrNewer) {
+		return invalid
 	}
 	first, err := s.logs.FirstIndex()
 	if err != nil {
 		return err
 	}
-	_, floor := b.marks()
+	_, floor := b.logBounds()
 	if newest < floor || first > newest+1 {
 		err := fmt.Errorf("entries up to %d were dropped from the log, but the newest snapshot reaches to %d: %w", max(floor, first-min(first, 1)), newest, ErrDamaged)
-		return errors.Join(err, bad)
+		return errors.Join(err, invalid)
 	}
 	if last, err := s.logs.LastIndex(); err != nil || last >= newest {
 		return err
@@ -146,10 +149,10 @@ func (s *store) Close() error {
 	return err
 }
 
-// lockDir locks dir for one agent.
+// lockDir takes an exclusive lock on dir, so that no second agent uses it. Closing the result releases the lock.
 func lockDir(dir string) (io.Closer, error) {
 	path := filepath.Join(dir, "lock")
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, journalAccess)
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, fileMode)
 	if err != nil {
 		return nil, err
 	}
@@ -160,5 +163,5 @@ func lockDir(dir string) (io.Closer, error) {
 	return f, nil
 }
 
-func le64(v uint64) []byte     { return binary.LittleEndian.AppendUint64(nil, v) }
-func from64(raw []byte) uint64 { return binary.LittleEndian.Uint64(raw) }
+func encodeUint64(v uint64) []byte   { return binary.LittleEndian.AppendUint64(nil, v) }
+func decodeUint64(raw []byte) uint64 { return binary.LittleEndian.Uint64(raw) }

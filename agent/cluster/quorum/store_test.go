@@ -167,7 +167,7 @@ func TestStoreDamage(t *testing.T) {
 	}
 	for name, damage := range map[string]func(dir string) error{
 		"log: last byte missing":      truncate(log, 1),
-		"log: last record missing":    truncate(log, recordHead+payloadHead+8),
+		"log: last record missing":    truncate(log, recordHeaderSize+payloadHeaderSize+8),
 		"log: empty":                  func(dir string) error { return os.Truncate(filepath.Join(dir, log), 0) },
 		"log: only its first line":    func(dir string) error { return os.Truncate(filepath.Join(dir, log), int64(len(journalMagic))) },
 		"log: missing":                remove(log),
@@ -338,13 +338,13 @@ func FuzzJournal(f *testing.F) {
 
 func FuzzBallot(f *testing.F) {
 	body := []byte(`{"node":"n1","cluster":"home","stable":{"CurrentTerm":"AQAAAAAAAAA="},"last":3,"floor":0}`)
-	f.Add(append([]byte(ballotHead+checksum(body)+"\n"), body...))
-	f.Add([]byte(ballotHead + "00000000\n"))
+	f.Add(append([]byte(ballotHeader+checksum(body)+"\n"), body...))
+	f.Add([]byte(ballotHeader + "00000000\n"))
 	f.Fuzz(func(t *testing.T, raw []byte) {
-		if d, err := parseBallot(raw); err == nil && (d.Stable == nil || len(d.Stable) > stableValues) {
+		if d, err := parseBallot(raw); err == nil && (d.Stable == nil || len(d.Stable) > maxStableValues) {
 			t.Errorf("%+v", d)
 		}
 		// A second attempt with a valid checksum, which a fuzzer cannot guess.
-		_, _ = parseBallot(append([]byte(ballotHead+checksum(raw)+"\n"), raw...))
+		_, _ = parseBallot(append([]byte(ballotHeader+checksum(raw)+"\n"), raw...))
 	})
 }

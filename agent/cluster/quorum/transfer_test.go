@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// noRest switches [transferRest] off in a test binary.
-const noRest = "QUORUM_NO_TRANSFER_REST"
+// noCooldown switches [transferCooldown] off in a test binary.
+const noCooldown = "QUORUM_NO_TRANSFER_REST"
 
 // TestTransferToTheUnreachable: a voter that cannot be reached is not asked, and after its next
 // election this node can still agree on everything.
@@ -24,8 +24,8 @@ func TestTransferToTheUnreachable(t *testing.T) {
 	for tries := range 20 {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t)
-			if os.Getenv(noRest) != "" {
-				c.times.transferRest = 0
+			if os.Getenv(noCooldown) != "" {
+				c.times.transferCooldown = 0
 			}
 			n1 := c.form(3, 0)
 			defer c.stopAll()
@@ -36,7 +36,7 @@ func TestTransferToTheUnreachable(t *testing.T) {
 				if err := n1.TransferTo(t.Context(), "n2"); err == nil {
 					t.Fatal("n2 cannot be reached, and took over")
 				}
-				time.Sleep(c.times.transferRest) // then it could be asked again if it were not away
+				time.Sleep(c.times.transferCooldown) // then it could be asked again if it were not away
 			}
 			c.net.cut(true, []string{"n1"}, []string{"n2", "n3"})
 			next := c.arbiter("n2", "n3")
@@ -99,18 +99,18 @@ func TestNotTaken(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 		defer cancel()
-		if d := n1.acceptTime(ctx); d > 3*time.Second {
+		if d := n1.enqueueTimeout(ctx); d > 3*time.Second {
 			t.Errorf("raft has %v of 4s to take a command in: its answer would come too late", d)
 		}
 	})
 }
 
 // TestTransferRestIsNeeded is the negative control: without the pause raft gets stuck, and the test
-// above must notice it. If this test fails, raft was repaired, and transferRest and errStuck can
+// above must notice it. If this test fails, raft was repaired, and transferCooldown and errStuck can
 // go. It needs a process of its own, because what hangs in raft hangs for ever.
 func TestTransferRestIsNeeded(t *testing.T) {
 	c := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestTransferToTheUnreachable$")
-	c.Env = append(os.Environ(), noRest+"=1")
+	c.Env = append(os.Environ(), noCooldown+"=1")
 	out, err := c.CombinedOutput()
 	if err == nil {
 		t.Errorf("raft was asked twice to make an unreachable voter the leader, and all went well:\n%s", out)
@@ -135,7 +135,7 @@ func TestLeadershipRegainedUnseen(t *testing.T) {
 		n2 := c.nodes["n2"]
 		for _, pair := range [][2]*node{{n1, n2}, {n2, n1}, {n1, n2}} {
 			from, to := pair[0], pair[1]
-			target := from.server(to.cfg.Node)
+			target := from.voterEntry(to.cfg.Node)
 			if err := from.raft.LeadershipTransferToServer(target.ID, target.Address).Error(); err != nil {
 				t.Error(err)
 			}

@@ -18,37 +18,43 @@ const poolSize = 2
 // transport is raft.NetworkTransport with changes that are explained at each method.
 type transport struct {
 	*raft.NetworkTransport
-	node       string
-	stream     *ownedStream
-	began      time.Time
-	times      timings
-	election   *election
-	heartbeats heartbeats
-	gate       *gate
-	raft       atomic.Pointer[raft.Raft] // nil until raft has started
-	offered    atomic.Uint64             // the last entry of the newest snapshot that an arbiter has sent
-	held       sync.Map                  // by node, a channel that ends the wait of its connection in admit
-	asking     sync.Map                  // by server, a channel that is full while it is asked for a vote
-	calls      chan raft.RPC
-	closed     chan struct{}
-	once       sync.Once
-	pumping    sync.WaitGroup
+	node                 string
+	stream               *trackedStream
+	startedAt            time.Time
+	times                timings
+	election             *election
+	heartbeats           heartbeats
+	restrictions         *restrictions
+	raft                 atomic.Pointer[raft.Raft] // nil until raft has started
+	offeredSnapshotIndex atomic.Uint64             // the last index of the newest snapshot that an arbiter has sent
+	heldConns            sync.Map                  // by node, a channel that ends the wait of its connection in admit
+	voteCalls            sync.Map                  // by server, a channel that is full while a request for its vote is under way
+	calls                chan raft.RPC
+	closed               chan struct{}
+	closeOnce            sync.Once
+	forwarding           sync.WaitGroup
 }
 
-func newTransport(node string, stream raft.StreamLayer, times timings, gate *gate, log hclog.Logger) *transport {
-	owned := &ownedStream{StreamLayer: stream, conns: map[*ownedConn]struct{}{}}
+func newTransport(node string, stream raft.StreamLayer, times timings, limits *restrictions, log hclog.Logger) *transport {
+	tracked := &trackedStream{StreamLayer: stream, conns: map[*trackedConn]struct{}{}}
 	t := &transport{
-		node: node, stream: owned, times: times, gate: gate, began: time.Now(), election: newElection(node, times.hold),
-		calls: make(chan raft.RPC), closed: make(chan struct{}),
+		node:         node,
+		stream:       tracked,
+		times:        times,
+		restrictions: limits,
+		startedAt:    time.Now(),
+		election:     newElection(node, times.preVotePending),
+		calls:        make(chan raft.RPC),
+		closed:       make(chan struct{}),
 	}
-	owned.admit = t.admit
+	tracked.admit = t.admit
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: owned, MaxPool: poolSize, Timeout: times.rpc, Logger: log,
+		Stream: tracked, MaxPool: poolSize, Timeout: times.rpc, Logger: log,
 		// Pipelining would cost a connection and two goroutines for each voter, for an entry or two
 		// a day.
 		MaxRPCsInFlight: 1,
 	})
-	t.pumping.Go(t.pump)
+	t.forwarding.Go(t.forwardCalls)
 	return t
 }
 
@@ -63,44 +69,46 @@ func (t *transport) LocalAddr() raft.ServerAddress { return raft.ServerAddress(t
 // a voter whose disk stalls in an append does not answer heartbeats meanwhile.
 func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// RequestPreVote asks when it is this node's turn, and asks again after a refusal; see election. If
-// a pooled connection was stale it tries again at once.
+// RequestPreVote sends a pre-vote request when it is this node's turn, and repeats it after a refusal for up to the
+// detection time; see [election]. A node that may not vote or whose disk has failed does not ask, and an unfit node
+// asks late.
 func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	if !t.gate.votes() {
+	if !t.restrictions.mayVote() {
 		return errNoVote
 	}
-	if t.gate.abstains.Load() {
-		return errAbstains
+	if t.restrictions.diskFailed.Load() {
+		return errDiskFailed
 	}
-	if t.gate.unfit() && !t.sleep(t.times.detect/2) {
+	if t.restrictions.unfit() && !t.sleep(t.times.detection/2) {
 		return raft.ErrTransportShutdown
 	}
 	for start := time.Now(); ; {
-		for wait := t.election.turn(id); wait > 0; wait = t.election.turn(id) {
+		for wait := t.election.takeTurn(id); wait > 0; wait = t.election.takeTurn(id) {
 			if !t.sleep(wait) {
 				return raft.ErrTransportShutdown
 			}
 		}
 		var answer raft.RequestPreVoteResponse
-		err := t.ask(id, func() error { return t.NetworkTransport.RequestPreVote(id, target, args, &answer) })
-		answer.Granted = t.election.answered(id, err == nil && answer.Granted)
+		err := t.requestOneAtATime(id, func() error { return t.NetworkTransport.RequestPreVote(id, target, args, &answer) })
+		answer.Granted = t.election.noteAnswer(id, err == nil && answer.Granted)
 		*resp = answer
-		if err != nil || answer.Granted || answer.Term > args.Term || time.Since(start) > t.times.detect || !t.standing(args.Term) {
+		if err != nil || answer.Granted || answer.Term > args.Term || time.Since(start) > t.times.detection || !t.standsForElection(args.Term) {
 			return err
 		}
-		if !t.sleep(t.times.retry) {
+		if !t.sleep(t.times.preVoteRetry) {
 			return raft.ErrTransportShutdown
 		}
 	}
 }
 
-// standing reports whether this node still stands for election in a raft term.
-func (t *transport) standing(term uint64) bool {
+// standsForElection reports whether this node is still collecting pre-votes for the given raft term, which is one above
+// its current term.
+func (t *transport) standsForElection(term uint64) bool {
 	r := t.raft.Load()
 	return r != nil && r.State() == raft.Candidate && r.CurrentTerm()+1 == term
 }
 
-// sleep waits for d. False: the transport was closed meanwhile.
+// sleep waits for d. It returns false if the transport was closed meanwhile.
 func (t *transport) sleep(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -115,9 +123,10 @@ func (t *transport) sleep(d time.Duration) bool {
 // Consumer returns the channel of incoming calls for raft.
 func (t *transport) Consumer() <-chan raft.RPC { return t.calls }
 
-// pump passes calls on to raft, except for pre-votes that are out of turn, for all that needs a vote
-// which this node does not have, and for the arbiter's role while it is unfit.
-func (t *transport) pump() {
+// forwardCalls passes incoming calls on to raft until the transport closes. It refuses three kinds itself: requests for
+// a vote while this node may not vote, pre-vote requests that are out of turn, and a transfer of the arbiter's role
+// while this node is unfit.
+func (t *transport) forwardCalls() {
 	for {
 		var call raft.RPC
 		select {
@@ -125,22 +134,22 @@ func (t *transport) pump() {
 		case <-t.closed:
 			return
 		}
-		if t.gate.withhold(call) {
+		if t.restrictions.refuseVoteCall(call) {
 			continue
 		}
-		switch c := call.Command.(type) {
+		switch request := call.Command.(type) {
 		case *raft.RequestPreVoteRequest:
-			if !t.isBehind(c) && !t.election.mayPass(raft.ServerID(c.ID)) {
-				call.Respond(&raft.RequestPreVoteResponse{Term: c.Term}, nil)
+			if !t.isBehind(request) && !t.election.mayPass(raft.ServerID(request.ID)) {
+				call.Respond(&raft.RequestPreVoteResponse{Term: request.Term}, nil)
 				continue
 			}
 		case *raft.TimeoutNowRequest:
-			if t.gate.unfit() {
+			if t.restrictions.unfit() {
 				call.Respond(&raft.TimeoutNowResponse{}, errUnfit)
 				continue
 			}
 		case *raft.InstallSnapshotRequest:
-			t.offered.Store(c.LastLogIndex)
+			t.offeredSnapshotIndex.Store(request.LastLogIndex)
 		}
 		select {
 		case t.calls <- call:
@@ -150,33 +159,35 @@ func (t *transport) pump() {
 	}
 }
 
-// isBehind reports whether a node lacks entries that are agreed on, so that raft refuses it. It gets no turn: one that
-// cannot be called asks for ever, and would hold back those that can win.
+// isBehind reports whether the sender of a pre-vote request lacks committed entries, so that raft will refuse it. Such
+// a node gets no turn: if it cannot be called it asks for ever, and its turns would hold back the nodes that can win.
 func (t *transport) isBehind(asker *raft.RequestPreVoteRequest) bool {
 	r := t.raft.Load()
 	return r != nil && asker.LastLogIndex < r.CommitIndex()
 }
 
-// RequestVote retries like RequestPreVote; asking twice for the same vote does no harm.
+// RequestVote asks a voter for its vote, unless this node may not vote or its disk has failed. It retries on a stale
+// connection; asking twice for the same vote does no harm.
 func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	if !t.gate.votes() {
+	if !t.restrictions.mayVote() {
 		return errNoVote
 	}
-	if t.gate.abstains.Load() {
-		return errAbstains
+	if t.restrictions.diskFailed.Load() {
+		return errDiskFailed
 	}
-	return t.ask(id, func() error { return t.NetworkTransport.RequestVote(id, target, args, resp) })
+	return t.requestOneAtATime(id, func() error { return t.NetworkTransport.RequestVote(id, target, args, resp) })
 }
 
-// ask makes one call for a vote at a time. Raft begins an election without waiting for the answers of the last one,
-// and each would take another connection to a slow voter.
-func (t *transport) ask(id raft.ServerID, call func() error) error {
-	entry, _ := t.asking.LoadOrStore(id, make(chan struct{}, 1))
+// requestOneAtATime runs call, which asks a server for a vote or a pre-vote, when no other such call to that server is
+// under way. Raft begins an election without waiting for the answers of the last one, and each request would open
+// another connection to a slow voter.
+func (t *transport) requestOneAtATime(id raft.ServerID, call func() error) error {
+	entry, _ := t.voteCalls.LoadOrStore(id, make(chan struct{}, 1))
 	busy := entry.(chan struct{})
 	select {
 	case busy <- struct{}{}:
 		defer func() { <-busy }()
-		return t.again(call)
+		return t.retryOnStaleConn(call)
 	case <-time.After(t.times.rpc):
 		return fmt.Errorf("%s has not answered the last question yet", id)
 	case <-t.closed:
@@ -184,7 +195,8 @@ func (t *transport) ask(id raft.ServerID, call func() error) error {
 	}
 }
 
-// TimeoutNow does not wait for a late answer, since raft takes no entry until it returns.
+// TimeoutNow tells a voter to stand for election at once. It does not wait for a late answer, because raft accepts no
+// entry until this call returns.
 func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	var answer raft.TimeoutNowResponse
 	done := make(chan error, 1)
@@ -198,12 +210,12 @@ func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args
 	}
 }
 
-// again repeats a call that failed quickly, as often as there may be stale connections.
-func (t *transport) again(call func() error) error {
+// retryOnStaleConn runs call, and repeats it if it fails quickly, once for each pooled connection that may be stale.
+func (t *transport) retryOnStaleConn(call func() error) error {
 	start := time.Now()
 	var err error
 	for range poolSize + 1 {
-		if err = call(); err == nil || time.Since(start) > t.times.retry {
+		if err = call(); err == nil || time.Since(start) > t.times.preVoteRetry {
 			return err
 		}
 	}
@@ -214,36 +226,38 @@ func (t *transport) again(call func() error) error {
 // would leave accepted connections, and the goroutines that read from them, until the other side
 // closes them.
 func (t *transport) Close() error {
-	t.once.Do(func() { close(t.closed) })
+	t.closeOnce.Do(func() { close(t.closed) })
 	err := t.NetworkTransport.Close()
 	t.stream.closeConns()
-	t.pumping.Wait()
+	t.forwarding.Wait()
 	return err
 }
 
-// ownedStream keeps a list of its open connections.
-type ownedStream struct {
+// trackedStream keeps a list of its open connections, so that closeConns can close them all.
+type trackedStream struct {
 	raft.StreamLayer
 	admit  func(net.Conn) bool
 	mu     sync.Mutex
-	conns  map[*ownedConn]struct{}
+	conns  map[*trackedConn]struct{}
 	closed bool
 }
 
-type ownedConn struct {
+// trackedConn removes itself from the list of its stream when it is closed.
+type trackedConn struct {
 	net.Conn
-	owner *ownedStream
+	owner *trackedStream
 }
 
-func (c *ownedConn) Close() error {
+func (c *trackedConn) Close() error {
 	c.owner.mu.Lock()
 	delete(c.owner.conns, c)
 	c.owner.mu.Unlock()
 	return c.Conn.Close()
 }
 
-// own adds a connection to the list.
-func (s *ownedStream) own(conn net.Conn, err error) (net.Conn, error) {
+// track takes the result of a Dial or an Accept, and adds the connection to the list. After closeConns it closes the
+// connection instead.
+func (s *trackedStream) track(conn net.Conn, err error) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -253,28 +267,30 @@ func (s *ownedStream) own(conn net.Conn, err error) (net.Conn, error) {
 		_ = conn.Close()
 		return nil, net.ErrClosed
 	}
-	c := &ownedConn{Conn: conn, owner: s}
+	c := &trackedConn{Conn: conn, owner: s}
 	s.conns[c] = struct{}{}
 	return c, nil
 }
 
-func (s *ownedStream) Accept() (net.Conn, error) {
+// Accept returns the next incoming connection. Its first Read blocks until the caller is admitted; see callers.go.
+func (s *trackedStream) Accept() (net.Conn, error) {
 	conn, err := s.StreamLayer.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return s.own(acceptedConn{conn, sync.OnceValue(func() bool { return s.admit(conn) })}, nil)
+	return s.track(acceptedConn{conn, sync.OnceValue(func() bool { return s.admit(conn) })}, nil)
 }
 
-func (s *ownedStream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	return s.own(s.StreamLayer.Dial(to, timeout))
+func (s *trackedStream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	return s.track(s.StreamLayer.Dial(to, timeout))
 }
 
-func (s *ownedStream) closeConns() {
+// closeConns closes all connections, and makes the stream refuse new ones.
+func (s *trackedStream) closeConns() {
 	s.mu.Lock()
 	s.closed = true
 	conns := s.conns
-	s.conns = map[*ownedConn]struct{}{}
+	s.conns = map[*trackedConn]struct{}{}
 	s.mu.Unlock()
 	for c := range conns {
 		_ = c.Conn.Close()

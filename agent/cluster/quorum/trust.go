@@ -61,15 +61,15 @@ type Enrolled struct {
 // key count.
 type Removed struct {
 	Node string    `json:"node"`
-	Key  []byte    `json:"key,omitempty"` // its key when it was removed; empty: it had none, or an older relevo removed it
+	Key  []byte    `json:"key,omitempty"` // its key when it was removed; empty if it had none, or in a state stored before keys were recorded
 	By   string    `json:"by,omitempty"`
 	Why  string    `json:"why,omitempty"`
 	At   time.Time `json:"at"`
 	CA   []byte    `json:"ca,omitempty"` // the CA that issued then, see CASum; empty: the first one
 }
 
-// GossipKeys holds the keys of the gossip pool, the one that encrypts first. It is empty until the
-// first rotation: then the key that `relevo init` made counts.
+// GossipKeys holds the keys of the gossip pool; the first key encrypts. It is empty until the first rotation; until
+// then the members use the key that `relevo init` created.
 type GossipKeys struct {
 	Keys [][]byte `json:"keys,omitempty"`
 	// Stage is the step of a rotation. 0: there is none. 1: members can read the new key. 2: they
@@ -124,72 +124,78 @@ func (t Trust) Guest(node string) bool {
 	return m.Guest
 }
 
-// Admits returns nil if the token id lets a host join as node at a moment, else a *TokenError. key
-// is the host's: if it lost the answer and asks again, that does not count as another use.
+// Admits returns nil if the token with the given id lets a host join under the name node at the time at, and otherwise
+// a *TokenError. key identifies the host: if it lost the answer and asks again, that does not count as another use.
 func (t Trust) Admits(id, node string, key []byte, at time.Time) error {
-	refuse := func(c TokenCode, format string, args ...any) error {
-		return &TokenError{c, fmt.Sprintf(format, args...)}
+	refuse := func(code TokenCode, format string, args ...any) error {
+		return &TokenError{code, fmt.Sprintf(format, args...)}
 	}
-	k, ok := t.Token(id)
+	token, ok := t.Token(id)
 	if !ok {
 		return refuse(TokenUnknown, "this cluster knows no token %s: it was used up or withdrawn long ago, or is of another cluster; `relevo token create` on a member makes a new one", id)
 	}
-	m, member := t.Member(node)
-	again := member && m.Token == id && bytes.Equal(m.Key, key)
+	existing, isMember := t.Member(node)
+	isRetry := isMember && existing.Token == id && bytes.Equal(existing.Key, key)
 	switch {
-	case k.Revoked:
+	case token.Revoked:
 		return refuse(TokenRevoked, "the token %s was withdrawn: `relevo token create` on a member makes a new one", id)
-	case k.Node != "" && k.Node != node:
-		return refuse(TokenName, "the token %s is for a host called %s, and this one is %s: use --node, or another token", id, k.Node, node)
-	case again:
+	case token.Node != "" && token.Node != node:
+		return refuse(TokenName, "the token %s is for a host called %s, and this one is %s: use --node, or another token", id, token.Node, node)
+	case isRetry:
 		return nil
-	case at.After(k.Until):
+	case at.After(token.Until):
 		return refuse(TokenExpired, "the token %s was good until %s, and the clock of the cluster says %s: `relevo token create` on a member makes a new one",
-			id, k.Until.UTC().Format(time.RFC3339), at.UTC().Format(time.RFC3339))
-	case k.Used >= k.Uses:
-		return refuse(TokenUsedUp, "the token %s was used %d times, as often as it may: `relevo token create` on a member makes a new one", id, k.Used)
-	case member && !k.Replace:
+			id, token.Until.UTC().Format(time.RFC3339), at.UTC().Format(time.RFC3339))
+	case token.Used >= token.Uses:
+		return refuse(TokenUsedUp, "the token %s was used %d times, as often as it may: `relevo token create` on a member makes a new one", id, token.Used)
+	case isMember && !token.Replace:
 		return refuse(NameTaken, "there is a member called %s already: give this host another name with --node; or, if it takes the place of that host, make a token for that on a member: relevo token create --replace %[1]s", node)
 	}
 	return nil
 }
 
-// changeTrust returns the trust after a command about it.
+// changeTrust returns s.Trust after c, which is a command about tokens, members, the CA or the gossip keys. After an
+// error the returned Trust must not be used.
 func (s State) changeTrust(c Command) (Trust, error) {
 	t := s.Trust
 	t.Version++
 	switch c.Op {
 	case OpToken:
-		k := *c.Token
-		k.Used, k.Revoked, k.By, k.At, k.CreatedVia = 0, false, c.By, c.At, s.createdVia(c.By)
-		if _, ok := t.Token(k.ID); ok {
-			return t, fmt.Errorf("there is a token %s already", k.ID)
+		token := *c.Token
+		token.Used = 0
+		token.Revoked = false
+		token.By = c.By
+		token.At = c.At
+		token.CreatedVia = s.createdVia(c.By)
+		if _, ok := t.Token(token.ID); ok {
+			return t, fmt.Errorf("there is a token %s already", token.ID)
 		}
-		if t.CA.Stage == 1 {
-			return t, errChanging
+		if t.CA.Stage == stageNewAccepted {
+			return t, errCAChanging
 		}
-		list := slices.Clone(t.Tokens)
-		for len(list) >= maxTokens {
-			i := slices.IndexFunc(list, func(o Token) bool { return o.unusable(c.At) })
+		tokens := slices.Clone(t.Tokens)
+		for len(tokens) >= maxTokens {
+			i := slices.IndexFunc(tokens, func(o Token) bool { return o.unusable(c.At) })
 			if i < 0 {
-				return t, fmt.Errorf("there are %d valid tokens already: withdraw some with `relevo token revoke`", len(list))
+				return t, fmt.Errorf("there are %d valid tokens already: withdraw some with `relevo token revoke`", len(tokens))
 			}
-			list = slices.Delete(list, i, i+1)
+			tokens = slices.Delete(tokens, i, i+1)
 		}
-		t.Tokens = append(list, k)
+		t.Tokens = append(tokens, token)
 
 	case OpTokenRevoke:
-		list, n := slices.Clone(t.Tokens), 0
-		for i := range list {
-			if (list[i].ID == c.ID || c.ID == "") && !list[i].Revoked {
-				list[i].Revoked = true
-				n++
+		tokens := slices.Clone(t.Tokens)
+		revoked := 0
+		for i := range tokens {
+			if (tokens[i].ID == c.ID || c.ID == "") && !tokens[i].Revoked {
+				tokens[i].Revoked = true
+				revoked++
 			}
 		}
-		if n == 0 && c.ID != "" {
+		if revoked == 0 && c.ID != "" {
 			return t, fmt.Errorf("there is no token %s that could be withdrawn", c.ID)
 		}
-		t.Tokens = list
+		t.Tokens = tokens
 
 	case OpAdmit:
 		if err := t.Admits(c.ID, c.Node, c.Key, c.At); err != nil {
@@ -198,19 +204,19 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		if m, ok := t.Member(c.Node); ok && !bytes.Equal(m.Key, c.Key) {
 			// Another board takes the name: certificates on the old key end.
 			var err error
-			old := c
+			removal := c
 			if k, ok := t.Token(c.ID); ok {
-				old.By = k.By
+				removal.By = k.By
 			}
-			if t.Removed, err = t.withRemoved(old, "replaced by another board"); err != nil {
+			if t.Removed, err = t.withRemoved(removal, "replaced by another board"); err != nil {
 				return t, err
 			}
 		}
-		again := false
+		isRetry := false
 		if m, ok := t.Member(c.Node); ok {
-			again = m.Token == c.ID && bytes.Equal(m.Key, c.Key)
+			isRetry = m.Token == c.ID && bytes.Equal(m.Key, c.Key)
 		}
-		if !again {
+		if !isRetry {
 			t.Tokens = slices.Clone(t.Tokens)
 			i := slices.IndexFunc(t.Tokens, func(k Token) bool { return k.ID == c.ID })
 			t.Tokens[i].Used++
@@ -218,11 +224,11 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		return t, t.enrol(c)
 
 	case OpEnrol:
-		m, member := t.Member(c.Node)
-		if member && bytes.Equal(m.Key, c.Key) {
+		m, isMember := t.Member(c.Node)
+		if isMember && bytes.Equal(m.Key, c.Key) {
 			return t, fmt.Errorf("%s is enrolled already", c.Node)
 		}
-		if member {
+		if isMember {
 			return t, fmt.Errorf("there is a member called %s already, with another key: `relevo token create --replace %[1]s` on a member lets another host take its place, `relevo remove %[1]s` takes it out", c.Node)
 		}
 		if i := slices.IndexFunc(t.Removed, func(r Removed) bool { return r.Node == c.Node }); i >= 0 {
@@ -237,8 +243,11 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		}
 		return t, t.enrol(c)
 
-	case OpCA, OpRenewed:
+	case OpCA:
 		return t, t.changeCA(c)
+
+	case OpRenewed:
+		return t, t.noteRenewed(c)
 
 	case OpRemove:
 		_, issued := s.IssuedOn(c.Node)
@@ -260,58 +269,67 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		if c.Epoch != uint64(t.Gossip.Stage) {
 			return t, fmt.Errorf("the rotation of the gossip key is at stage %d, not %d", t.Gossip.Stage, c.Epoch)
 		}
-		if c.Keys.Stage == 2 && (len(t.Gossip.Keys) < 2 || !bytes.Equal(c.Keys.Keys[0], t.Gossip.Keys[1])) {
+		if c.Keys.Stage == stageNewInUse && (len(t.Gossip.Keys) < 2 || !bytes.Equal(c.Keys.Keys[0], t.Gossip.Keys[1])) {
 			return t, errors.New("another gossip key was agreed on meanwhile")
 		}
-		known := t.Gossip.Known && c.Keys.Stage != 1 // then there is a new one
+		rotationDue := t.Gossip.Known && c.Keys.Stage != stageNewAccepted // a new key is unknown to removed members
 		t.Gossip = *c.Keys
-		t.Gossip.Known = known
+		t.Gossip.Known = rotationDue
 	}
 	return t, nil
 }
 
-var errChanging = errors.New("the CA is being changed, and what is created now would end with the old CA: try again in some seconds; `relevo rotate status` shows the progress")
+var errCAChanging = errors.New("the CA is being changed, and what is created now would end with the old CA: try again in some seconds; `relevo rotate status` shows the progress")
 
+// unusable reports whether the token is revoked, used up or expired at the given time.
 func (k Token) unusable(at time.Time) bool { return k.Revoked || k.Used >= k.Uses || at.After(k.Until) }
 
-// withRemoved returns the list of removed names with one more, or with that one moved to the end.
+// withRemoved returns a copy of t.Removed that ends with a record of c.Node and its current key. An earlier record of
+// that name is dropped.
 func (t Trust) withRemoved(c Command, why string) ([]Removed, error) {
-	list := slices.DeleteFunc(slices.Clone(t.Removed), func(r Removed) bool { return r.Node == c.Node })
-	if len(list) >= maxRemoved && t.CA.Stage == 0 {
+	removed := slices.DeleteFunc(slices.Clone(t.Removed), func(r Removed) bool { return r.Node == c.Node })
+	if len(removed) >= maxRemoved && t.CA.Stage == stageIdle {
 		// The certificates of a member that was removed under a former CA are worthless, so its
 		// name can be forgotten.
-		if i := slices.IndexFunc(list, func(r Removed) bool { yes, known := t.CA.issues(r.CA); return known && !yes }); i >= 0 {
-			list = slices.Delete(list, i, i+1)
+		if i := slices.IndexFunc(removed, func(r Removed) bool { return t.CA.hasOtherIssuer(r.CA) }); i >= 0 {
+			removed = slices.Delete(removed, i, i+1)
 		}
 	}
-	if len(list) >= maxRemoved {
-		return list, fmt.Errorf("%d names were removed already, and their certificates would count again if one were forgotten: `relevo rotate ca` makes all old certificates worthless", len(list))
+	if len(removed) >= maxRemoved {
+		return removed, fmt.Errorf("%d names were removed already, and their certificates would count again if one were forgotten: `relevo rotate ca` makes all old certificates worthless", len(removed))
 	}
-	m, _ := t.Member(c.Node)
-	r := Removed{Node: c.Node, Key: m.Key, By: c.By, Why: why, At: c.At}
+	member, _ := t.Member(c.Node)
+	r := Removed{
+		Node: c.Node,
+		Key:  member.Key,
+		By:   c.By,
+		Why:  why,
+		At:   c.At,
+	}
 	if len(t.CA.Certs) > 0 {
 		r.CA = CASum(t.CA.Certs[0])
 	}
-	return append(list, r), nil
+	return append(removed, r), nil
 }
 
-// enrol enters a member with its key into a new list of members.
+// enrol adds c.Node with its key to t.Members, or replaces the member of that name. It copies the slice, which earlier
+// states share.
 func (t *Trust) enrol(c Command) error {
-	e := Enrolled{Node: c.Node, Key: c.Key, Token: c.ID, At: c.At}
-	if k, ok := t.Token(c.ID); ok && c.Op == OpAdmit {
-		e.Guest = k.Guest
+	member := Enrolled{Node: c.Node, Key: c.Key, Token: c.ID, At: c.At}
+	if token, ok := t.Token(c.ID); ok && c.Op == OpAdmit {
+		member.Guest = token.Guest
 	}
 	i, ok := slices.BinarySearchFunc(t.Members, c.Node, func(m Enrolled, n string) int { return cmp.Compare(m.Node, n) })
-	list := slices.Clone(t.Members)
+	members := slices.Clone(t.Members)
 	switch {
 	case ok:
-		list[i] = e
-	case len(list) >= maxNodes:
-		return fmt.Errorf("there are %d members already, and no more are possible", len(list))
+		members[i] = member
+	case len(members) >= maxNodes:
+		return fmt.Errorf("there are %d members already, and no more are possible", len(members))
 	default:
-		list = slices.Insert(list, i, e)
+		members = slices.Insert(members, i, member)
 	}
-	t.Members = list
+	t.Members = members
 	return nil
 }
 
@@ -323,20 +341,20 @@ func (t Trust) Check() error {
 	case t.Version == 0 && (len(t.Tokens) > 0 || len(t.Members) > 0 || len(t.Removed) > 0 || len(t.Gossip.Keys) > 0 || len(t.CA.Certs) > 0):
 		return errors.New("version 0 is not empty")
 	}
-	for _, k := range t.Tokens {
-		if err := errors.Join(k.check(), checkText("by", k.By, maxName)); err != nil {
+	for _, token := range t.Tokens {
+		if err := errors.Join(token.check(), checkText("by", token.By, maxName)); err != nil {
 			return fmt.Errorf("token: %w", err)
 		}
-		if k.Used < 0 || k.Used > k.Uses {
-			return fmt.Errorf("token %s: used %d times of %d", k.ID, k.Used, k.Uses)
+		if token.Used < 0 || token.Used > token.Uses {
+			return fmt.Errorf("token %s: used %d times of %d", token.ID, token.Used, token.Uses)
 		}
 	}
-	before := ""
+	previous := ""
 	for _, m := range t.Members {
-		if m.Node <= before {
-			return fmt.Errorf("member %q after %q", m.Node, before)
+		if m.Node <= previous {
+			return fmt.Errorf("member %q after %q", m.Node, previous)
 		}
-		before = m.Node
+		previous = m.Node
 		if err := (Command{Op: OpEnrol, Node: m.Node, Key: m.Key, ID: m.Token}).check(); err != nil {
 			return fmt.Errorf("member: %w", err)
 		}
@@ -355,6 +373,7 @@ func (t Trust) Check() error {
 	return errors.Join(t.Gossip.check(), t.CA.check())
 }
 
+// check validates the fields that the creator of a token chooses.
 func (k Token) check() error {
 	errs := []error{checkName("id", k.ID), checkCreatedVia(k.CreatedVia)}
 	if k.Node != "" {
@@ -373,8 +392,10 @@ func (k Token) check() error {
 	return errors.Join(errs...)
 }
 
+// check validates the number and the size of the keys. A rotation needs two.
 func (g GossipKeys) check() error {
-	if len(g.Keys) > maxGossipKeys || g.Stage < 0 || g.Stage > 2 || g.Stage > 0 && len(g.Keys) < 2 {
+	lacksSecondKey := g.Stage > stageIdle && len(g.Keys) < 2
+	if len(g.Keys) > maxGossipKeys || g.Stage < stageIdle || g.Stage > stageNewInUse || lacksSecondKey {
 		return fmt.Errorf("gossip keys: %d at stage %d", len(g.Keys), g.Stage)
 	}
 	for _, k := range g.Keys {

@@ -42,35 +42,36 @@ func (c Command) checkTrust() error {
 	return nil
 }
 
-// NewToken creates a token.
-func NewToken(k Token, by string) Command {
-	return Command{Op: OpToken, Token: &k, By: sanitize.Line(by, maxText)}
+// NewToken returns the command that creates a join token.
+func NewToken(token Token, by string) Command {
+	return Command{Op: OpToken, Token: &token, By: sanitize.Line(by, maxText)}
 }
 
-// RevokeToken revokes a token; "" = all.
+// RevokeToken returns the command that revokes a token, or all tokens if id is "".
 func RevokeToken(id, by string) Command {
 	return Command{Op: OpTokenRevoke, ID: id, By: sanitize.Line(by, maxText)}
 }
 
-// Admit makes a host a member by a token; key is the SHA-256 of its public key.
+// Admit returns the command that makes a host a member by a token. key is the SHA-256 of the host's public key.
 func Admit(token, node string, key []byte) Command {
 	return Command{Op: OpAdmit, ID: token, Node: node, Key: key}
 }
 
-// Enrol records the key of a member that joined with an invitation.
+// Enrol returns the command that records the key of a member that joined with an invitation.
 func Enrol(node string, key []byte) Command { return Command{Op: OpEnrol, Node: node, Key: key} }
 
-// Replace enrols another key for a name: certificates on the former key end.
+// Replace returns the command that gives a name another key. Certificates on the former key are no longer accepted.
 func Replace(node string, key []byte, by string) Command {
 	return Command{Op: OpReplace, Node: node, Key: key, By: sanitize.Line(by, maxText)}
 }
 
-// Expel removes a member: its certificates do not count any more.
+// Expel returns the command that removes a member. Its certificates are no longer accepted.
 func Expel(node, by, why string) Command {
 	return Command{Op: OpRemove, Node: node, By: sanitize.Line(by, maxText), Why: sanitize.Line(why, maxText)}
 }
 
-// SetGossipKeys carries out the next step of a rotation, which is at stage now.
+// SetGossipKeys returns the command for the next step of a rotation. stage is the current stage; the command is refused
+// if the rotation has moved on.
 func SetGossipKeys(stage int, keys GossipKeys) Command {
 	return Command{Op: OpGossipKeys, Epoch: uint64(stage), Keys: &keys}
 }

@@ -31,34 +31,38 @@ type Watermark struct {
 	Index uint64 `json:"index"` // it has the entries up to this one, which are agreed on
 }
 
-// Covers reports whether a store that reaches p has everything up to o.
-func (p Watermark) Covers(o Watermark) bool { return p.Term >= o.Term && p.Index >= o.Index }
-
-// Max returns the watermark that has the newer term and the newer index of both.
-func (p Watermark) Max(o Watermark) Watermark {
-	return Watermark{max(p.Term, o.Term), max(p.Index, o.Index)}
+// Covers reports whether w is at least as far as required, in both term and index.
+func (w Watermark) Covers(required Watermark) bool {
+	return w.Term >= required.Term && w.Index >= required.Index
 }
 
-// gate says what raft may do. A store does not become old while it is in use, so only a failed disk closes it again.
-type gate struct {
-	unproven  atomic.Bool
-	suspended atomic.Pointer[Watermark] // nil = this node may vote
-	abstains  atomic.Bool               // see [Quorum.SetDiskFailed]
+// Max returns the higher term and the higher index of the two watermarks.
+func (w Watermark) Max(x Watermark) Watermark {
+	return Watermark{max(w.Term, x.Term), max(w.Index, x.Index)}
+}
+
+// restrictions holds the conditions that limit what this node's raft may do. unproven and suspended are only ever
+// lifted, because a store does not become outdated while it is in use.
+type restrictions struct {
+	unproven   atomic.Bool               // see [Quorum.Prove]
+	suspended  atomic.Pointer[Watermark] // nil = this node may vote
+	diskFailed atomic.Bool               // see [Quorum.SetDiskFailed]
 
 	noRoom, unreachable atomic.Bool // see [Quorum.Unfit]
 }
 
-// votes reports whether this node may vote, and may stand for election.
-func (g *gate) votes() bool { return !g.unproven.Load() && g.suspended.Load() == nil }
+// mayVote reports whether this node may vote, and may stand for election.
+func (r *restrictions) mayVote() bool { return !r.unproven.Load() && r.suspended.Load() == nil }
 
-// Watermark returns what this node has promised.
+// Watermark returns this node's raft term and the index of the last entry that it has applied. Its store must never
+// fall behind these.
 func (q *Quorum) Watermark() Watermark { return Watermark{q.raft.CurrentTerm(), q.raft.AppliedIndex()} }
 
-// Stored returns how far this node's store reaches.
+// Stored returns this node's raft term and the last index in its store, whether or not that entry is committed.
 func (q *Quorum) Stored() Watermark { return Watermark{q.raft.CurrentTerm(), q.raft.LastIndex()} }
 
-// Stored returns how far the store in cfg.Dir reaches, and whether it has no vote until it is renewed. Its
-// error wraps ErrDamaged if the store cannot be trusted. Nobody else may use the directory meanwhile.
+// Stored returns the raft term and the last index of the store in cfg.Dir, and whether the store is suspended (see
+// [Suspend]). The error wraps ErrDamaged if the store cannot be trusted. Nobody else may use the directory meanwhile.
 func Stored(cfg Config) (reach Watermark, suspended bool, err error) {
 	s, err := openStore(cfg.Dir, cfg.Node, cfg.Cluster, func(error) {}, newLogger(cfg.Log))
 	if err != nil {
@@ -73,57 +77,58 @@ func Stored(cfg Config) (reach Watermark, suspended bool, err error) {
 	}
 	newest, err := s.newestSnapshot()
 	reach.Index = max(reach.Index, newest)
-	known, err2 := readSuspension(cfg.Dir)
-	return reach, known != nil, errors.Join(err, err2)
+	suspension, readErr := readSuspension(cfg.Dir)
+	return reach, suspension != nil, errors.Join(err, readErr)
 }
 
 // Prove lets raft begin, after another voter has confirmed that the store is not too old, or because
 // there is no other voter. Further calls change nothing.
 func (q *Quorum) Prove() {
-	if q.gate.unproven.CompareAndSwap(true, false) {
+	if q.restrictions.unproven.CompareAndSwap(true, false) {
 		q.notify()
 	}
 }
 
 // Unproven reports whether raft waits for Prove.
-func (q *Quorum) Unproven() bool { return q.gate.unproven.Load() }
+func (q *Quorum) Unproven() bool { return q.restrictions.unproven.Load() }
 
 // Suspended reports whether this node has no vote until the others have renewed it.
-func (q *Quorum) Suspended() bool { return q.gate.suspended.Load() != nil }
+func (q *Quorum) Suspended() bool { return q.restrictions.suspended.Load() != nil }
 
 const suspendedFile = "suspended" // in the directory of the store, holds a Watermark as JSON
 
-// Suspend puts the store in cfg.Dir aside, and makes an empty one that has no vote until the other voters
-// have renewed it. known is what they know this node has promised. Nobody else may use the directory
+// Suspend moves the store in cfg.Dir aside, and creates an empty one that may not vote until the other voters have
+// renewed its vote. promised is the watermark that they remember of this node. Nobody else may use the directory
 // meanwhile.
-func Suspend(cfg Config, known Watermark) error {
+func Suspend(cfg Config, promised Watermark) error {
 	fail := func(err error) error { return fmt.Errorf("replacing the vote of this node in %s: %w", cfg.Dir, err) }
-	next, aside := cfg.Dir+".new", cfg.Dir+".before"
-	if err := errors.Join(os.RemoveAll(next), os.MkdirAll(next, 0o700)); err != nil {
+	newDir := cfg.Dir + ".new"
+	asideDir := cfg.Dir + ".before"
+	if err := errors.Join(os.RemoveAll(newDir), os.MkdirAll(newDir, 0o700)); err != nil {
 		return fail(err)
 	}
-	b, err := openBallot(next, cfg.Node, cfg.Cluster, func(error) {})
+	b, err := openBallot(newDir, cfg.Node, cfg.Cluster, func(error) {})
 	if err != nil {
 		return fail(err)
 	}
-	// The vote in that term may have been given, so it counts as given to nobody.
-	err = errors.Join(b.SetUint64([]byte(keyTerm), known.Term), b.SetUint64([]byte(keyVoteTerm), known.Term), b.Set([]byte(keyVotedFor), []byte("-")), b.Close())
+	// This node may have voted in that raft term already, so the ballot records a vote for a name that no node has.
+	err = errors.Join(b.SetUint64([]byte(keyTerm), promised.Term), b.SetUint64([]byte(keyVoteTerm), promised.Term), b.Set([]byte(keyVotedFor), []byte("-")), b.Close())
 	if err != nil {
 		return fail(err)
 	}
-	raw, err := json.Marshal(known)
+	raw, err := json.Marshal(promised)
 	if err == nil {
-		err = durable.Replace(filepath.Join(next, suspendedFile), raw, journalAccess)
+		err = durable.Replace(filepath.Join(newDir, suspendedFile), raw, fileMode)
 	}
 	if err != nil {
 		return fail(err)
 	}
-	// A power cut between the two leaves no store: then the others find out again that this node forgot
-	// its vote.
-	if err := errors.Join(os.RemoveAll(aside), os.Rename(cfg.Dir, aside)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	// A power cut between the two renames leaves no store. The others then find out again that this node has lost its
+	// vote.
+	if err := errors.Join(os.RemoveAll(asideDir), os.Rename(cfg.Dir, asideDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fail(err)
 	}
-	if err := os.Rename(next, cfg.Dir); err != nil {
+	if err := os.Rename(newDir, cfg.Dir); err != nil {
 		return fail(err)
 	}
 	return nil
@@ -136,21 +141,21 @@ func readSuspension(dir string) (*Watermark, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	var p Watermark
+	var promised Watermark
 	if err == nil {
-		err = json.Unmarshal(raw, &p)
+		err = json.Unmarshal(raw, &promised)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w: %w", path, err, ErrDamaged)
 	}
-	return &p, nil
+	return &promised, nil
 }
 
-// endSuspension gives this node the right to vote back, once the others have taken its vote away and it
-// knows all that was agreed on until then. It gets a new vote as any other member does.
+// endSuspension ends a suspension once the others have made this node a non-voter, and it has applied all that was
+// committed until then. It then gets a new vote as any other member does.
 func (q *Quorum) endSuspension() {
-	known := q.gate.suspended.Load()
-	if known == nil || q.raft.AppliedIndex() < q.raft.LastIndex() || !q.Watermark().Covers(*known) {
+	promised := q.restrictions.suspended.Load()
+	if promised == nil || q.raft.AppliedIndex() < q.raft.LastIndex() || !q.Watermark().Covers(*promised) {
 		return // the newest list of voters may not be agreed on yet
 	}
 	servers, err := q.Servers()
@@ -164,7 +169,7 @@ func (q *Quorum) endSuspension() {
 		q.log.Warn("this node could not take its vote again", "err", err)
 		return
 	}
-	q.gate.suspended.Store(nil)
+	q.restrictions.suspended.Store(nil)
 	q.log.Info("this node has all that was agreed on, and may get a vote again")
 	q.notify()
 }
@@ -172,17 +177,17 @@ func (q *Quorum) endSuspension() {
 // errNoVote is returned to raft instead of asking other nodes for their votes.
 var errNoVote = errors.New("this node may not stand for election: its vote is not renewed yet")
 
-// withhold answers a call that asks for this node's vote, or to stand for election, while it may not vote.
-// It reports whether it did.
-func (g *gate) withhold(call raft.RPC) bool {
-	if g.votes() {
+// refuseVoteCall refuses a call that asks this node to vote or to stand for election while it may not vote. It reports
+// whether it has answered the call.
+func (r *restrictions) refuseVoteCall(call raft.RPC) bool {
+	if r.mayVote() {
 		return false
 	}
-	switch c := call.Command.(type) {
+	switch request := call.Command.(type) {
 	case *raft.RequestPreVoteRequest:
-		call.Respond(&raft.RequestPreVoteResponse{Term: c.Term}, nil)
+		call.Respond(&raft.RequestPreVoteResponse{Term: request.Term}, nil)
 	case *raft.RequestVoteRequest:
-		call.Respond(&raft.RequestVoteResponse{Term: c.Term}, nil)
+		call.Respond(&raft.RequestVoteResponse{Term: request.Term}, nil)
 	case *raft.TimeoutNowRequest:
 		call.Respond(&raft.TimeoutNowResponse{}, errNoVote)
 	default:
