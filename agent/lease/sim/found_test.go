@@ -19,7 +19,7 @@ func TestFoundSeeds(t *testing.T) {
 		{"a freeze outlasts the other faults", wordOfTheArbiter, 100012, 0},
 		{"a stall outlasts the other faults", wordOfTheArbiter, 201472, 0},
 		{"a new holder waits to be cleared beside an unreachable voter", handicapped("firewall"), 641, 0},
-		{"a copy of the master's card has its last writes after a blackout", disksAmongOthers, 1798966624231, 0},
+		{"a copy of the master's card has its last writes after a blackout", disksAmongOthers.withoutLeaseExtensions(), 1798966624231, 0},
 		{"a copy of the master's card follows a release", disksAmongOthers, 1798969451591, 0},
 		{"a copy of the master's card follows a master with outdated data", disksAmongOthers, 7005392, 0},
 		{"a person starts the units before the takeover has installed the copy", wordOfTheArbiter, 7010805, 0},

@@ -30,7 +30,7 @@ func (n *node) fenceOpen() bool {
 }
 
 // covered reports whether the agent finds that the kernel fence covers this host's API.
-func (n *node) covered() bool { return !n.w.cfg.older() && (n.w.cfg.Seed+uint64(n.id))%5 != 0 }
+func (n *node) covered() bool { return !n.w.cfg.NoSilentWait && (n.w.cfg.Seed+uint64(n.id))%5 != 0 }
 
 // excused reports whether the units may run beside the next master: they are silent, and their wait has not ended.
 func (n *node) excused() bool {

@@ -8,15 +8,12 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// older reports whether the hosts have a release in which no voter gives pledges, and no control plane waits in silence.
-func (c Config) older() bool { return c.Seed%7 == 0 }
-
 // eager reports whether voters pledge although they hear an arbiter. Real ones do not, but safety must not depend on it.
 func (c Config) eager() bool { return c.Seed%2 == 1 && !c.RealVoters }
 
 // level returns the feature level of the voters.
 func (w *world) level() int {
-	if w.cfg.older() {
+	if w.cfg.NoPledges {
 		return 0
 	}
 	return lease.Level

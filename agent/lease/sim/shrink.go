@@ -116,7 +116,7 @@ func (cfg *Config) switches() map[string]*bool {
 		"nowatch": &cfg.NoWatch, "watchafterexit": &cfg.WatchAfterExit, "nokernelfence": &cfg.NoKernelFence,
 		"noexeccondition": &cfg.NoExecCondition, "nostartmargin": &cfg.NoStartMargin, "noconfirm": &cfg.NoConfirm,
 		"lyingfence": &cfg.LyingFence, "nomemory": &cfg.NoMemory, "nocatchup": &cfg.NoCatchUp, "noreserve": &cfg.NoReserve,
-		"cards":   &cfg.Cards,
+		"nopledges": &cfg.NoPledges, "nosilentwait": &cfg.NoSilentWait, "cards": &cfg.Cards,
 		"clients": &cfg.Clients, "writes": &cfg.Writes, "asynchronous": &cfg.Asynchronous,
 		"disks": &cfg.Disks, "handicaps": &cfg.Handicaps, "lasting": &cfg.Lasting, "blind": &cfg.Blind, "onetime": &cfg.OneTime,
 		"lagging": &cfg.Lagging, "punctual": &cfg.Punctual, "realvoters": &cfg.RealVoters,

@@ -114,7 +114,7 @@ func harmless(fault string) family {
 			return Config{Seed: seed, Length: 50 * time.Second, Calm: 40 * time.Second, Faults: 1, Only: []string{fault}, Punctual: true}
 		},
 		promise: func(cfg Config, r Result) error {
-			if disturbed(cfg, r) && !cfg.older() {
+			if disturbed(cfg, r) {
 				return fmt.Errorf("%d stops and %d failovers", r.Stops, r.Failovers)
 			}
 			return nil
@@ -128,19 +128,32 @@ func disturbed(cfg Config, r Result) bool {
 	return cfg.Seed%5 != 0 && !cfg.eager() && r.Stops+r.Failovers > 0
 }
 
-// TestHealthyMasterStays: such a fault stops nothing. Voters of an older release are the control.
+// TestHealthyMasterStays: such a fault stops nothing. As the control, it does stop a master that has
+// neither pledges nor the wait in silence.
 func TestHealthyMasterStays(t *testing.T) {
 	for _, f := range healthyMaster {
-		stops := 0
-		f.play(t, 400, func(cfg Config, r Result) {
-			if disturbed(cfg, r) {
-				stops++
-			}
-		})
-		if stops == 0 {
-			t.Errorf("control: %s has stopped no master of an older release", f.name)
+		f.play(t, 400, nil)
+		control := f.withoutLeaseExtensions()
+		stopsMaster := func(seed uint64) bool {
+			cfg := control.config(seed)
+			return disturbed(cfg, Run(cfg))
+		}
+		if search(*first, func(seed uint64) bool { return seed < *first+400 }, stopsMaster) == 0 {
+			t.Errorf("control: %s has stopped no master without pledges and the wait in silence", f.name)
 		}
 	}
+}
+
+// withoutLeaseExtensions returns the family with neither pledges nor the wait in silence.
+func (f family) withoutLeaseExtensions() family {
+	config := f.config
+	f.config = func(seed uint64) Config {
+		cfg := config(seed)
+		cfg.NoPledges = true
+		cfg.NoSilentWait = true
+		return cfg
+	}
+	return f
 }
 
 func pledgesAndRestarts(c *Config) {

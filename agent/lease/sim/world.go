@@ -33,6 +33,8 @@ type Config struct {
 	LyingFence      bool          // the fence device confirms that a host is off although it runs
 	NoMemory        bool          // a host votes with an older copy of its vote
 	NoCatchUp       bool          // a voter pledges before it has applied its log
+	NoPledges       bool          // no voter gives pledges, so only an arbiter renews a lease
+	NoSilentWait    bool          // a control plane stops when its lease ends, instead of waiting in silence
 	NoReserve       bool          // a voter with a full disk can store nothing
 	Only            []string      // the faults to choose from, by name; none = all
 	Clients         bool          // clients observe the cluster, see Result.Ops and Result.Views
