@@ -91,24 +91,26 @@ func Write(path string, l Lease) error {
 	return nil
 }
 
-// waitSuffix names an empty file beside the lease. Older releases refuse a new key in the lease itself.
+// waitSuffix names an empty file beside the lease; see [AllowWait]. The lease file itself cannot get a new key, because
+// release 8 refuses unknown keys, as parse does.
 const waitSuffix = ".waits"
 
-// AllowWait notes whether the units may outlast the lease in path while the kernel silences them.
+// AllowWait records whether the units may keep running after the lease in path has ended, while the kernel silences
+// them.
 func AllowWait(path string, allowed bool) error { return setMarker(path+waitSuffix, allowed) }
 
-// MayWait returns what [AllowWait] has noted.
+// MayWait returns what [AllowWait] has recorded.
 func MayWait(path string) bool { return hasMarker(path + waitSuffix) }
 
-// barSuffix names another empty file beside the lease.
+// barSuffix names another empty file beside the lease; see [BarUnits].
 const barSuffix = ".barred"
 
-// BarUnits notes whether the units must stay down in spite of the lease in path. That is so while a promotion puts
-// the datastore in place: they would serve outdated data, and acknowledge writes that are put aside with it.
-// [Lease.Start] cannot say so, because the virtual IP depends on it too.
+// BarUnits records whether the units must stay down although the lease in path is valid. They must while a promotion
+// puts the datastore in place: they would serve outdated data, and acknowledge writes that are then set aside with it.
+// [Lease.Start] cannot express this, because the virtual IP depends on it too.
 func BarUnits(path string, barred bool) error { return setMarker(path+barSuffix, barred) }
 
-// UnitsBarred returns what [BarUnits] has noted.
+// UnitsBarred returns what [BarUnits] has recorded.
 func UnitsBarred(path string) bool { return hasMarker(path + barSuffix) }
 
 // setMarker creates or removes an empty file, whose existence is the information.
@@ -124,19 +126,19 @@ func hasMarker(path string) bool {
 	return err == nil
 }
 
-// MarkAsleep lets [WatchAsleep] report true until wake is called. The mark is a lock, so it ends with its process. It
-// has no effect unless the units may wait.
+// MarkAsleep is called by the lease watch before it sleeps. It makes [WatchAsleep] report true until wake is called.
+// The mark is a file lock, so it ends with the process. It has no effect unless [MayWait] is true.
 func MarkAsleep(path string) (wake func()) {
 	f, err := os.Open(path + waitSuffix)
 	if err != nil {
 		return func() {}
 	}
-	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK}) // without it the watch is replaced
+	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK}) // if this fails, the agent merely replaces the watch
 	return func() { f.Close() }
 }
 
-// WatchAsleep reports whether the lease watch will read the lease in path again before it acts. The watch of an older
-// release never says so.
+// WatchAsleep reports whether the lease watch sleeps, and so will read the lease in path again before it stops any
+// unit.
 func WatchAsleep(path string) bool {
 	f, err := os.Open(path + waitSuffix)
 	if err != nil {
@@ -147,7 +149,8 @@ func WatchAsleep(path string) bool {
 	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
-// Remove deletes the lease, and keeps its room for the next. It is no error if there is none.
+// Remove deletes the lease and the mark of [AllowWait]. The file is renamed to the spare, so that its page stays
+// reserved for the next lease. It is no error if there is no lease.
 func Remove(path string) error {
 	err := AllowWait(path, false)
 	if os.Rename(path, path+spareSuffix) == nil {
@@ -177,48 +180,49 @@ func Read(path string) (Lease, error) {
 	return l, nil
 }
 
-// parse reads the text of the file. A damaged file is an error, and so no lease.
+// parse reads the lines "key=value" of the file. Each key must occur exactly once. A damaged file is an error, and so
+// counts as no lease.
 func parse(r io.Reader) (Lease, error) {
 	var l Lease
 	seen := map[string]bool{}
-	sc := bufio.NewScanner(io.LimitReader(r, maxSize))
-	for n := 1; sc.Scan(); n++ {
-		k, v, ok := strings.Cut(sc.Text(), "=")
-		if !ok || seen[k] {
-			return Lease{}, fmt.Errorf("line %d: %q", n, sc.Text())
+	scanner := bufio.NewScanner(io.LimitReader(r, maxSize))
+	for line := 1; scanner.Scan(); line++ {
+		key, value, ok := strings.Cut(scanner.Text(), "=")
+		if !ok || seen[key] {
+			return Lease{}, fmt.Errorf("line %d: %q", line, scanner.Text())
 		}
-		seen[k] = true
+		seen[key] = true
 		var err error
-		switch k {
+		switch key {
 		case "term":
-			l.Term, err = strconv.ParseUint(v, 10, 64)
+			l.Term, err = strconv.ParseUint(value, 10, 64)
 		case "deadline":
-			err = parseNanos(v, &l.Deadline)
+			err = parseNanos(value, &l.Deadline)
 		case "ttl":
-			err = parseNanos(v, &l.TTL)
+			err = parseNanos(value, &l.TTL)
 		case "node":
-			l.Node = v
+			l.Node = value
 		case "units":
-			l.Units = strings.Fields(v)
+			l.Units = strings.Fields(value)
 		case "vip":
-			if v != "" {
-				l.VIP, err = netip.ParseAddr(v)
+			if value != "" {
+				l.VIP, err = netip.ParseAddr(value)
 			}
 		case "start":
-			l.Start = v == "true"
+			l.Start = value == "true"
 		default:
 			err = errors.New("unknown key")
 		}
 		if err != nil {
-			return Lease{}, fmt.Errorf("line %d: %q: %w", n, sc.Text(), err)
+			return Lease{}, fmt.Errorf("line %d: %q: %w", line, scanner.Text(), err)
 		}
 	}
-	if err := sc.Err(); err != nil {
+	if err := scanner.Err(); err != nil {
 		return Lease{}, err
 	}
-	for _, k := range []string{"term", "deadline", "ttl", "node", "units", "vip", "start"} {
-		if !seen[k] {
-			return Lease{}, fmt.Errorf("%s is missing", k)
+	for _, key := range []string{"term", "deadline", "ttl", "node", "units", "vip", "start"} {
+		if !seen[key] {
+			return Lease{}, fmt.Errorf("%s is missing", key)
 		}
 	}
 	if l.Term == 0 || l.TTL <= 0 || l.Node == "" {
@@ -227,6 +231,7 @@ func parse(r io.Reader) (Lease, error) {
 	return l, nil
 }
 
+// parseNanos parses a number of nanoseconds, which must not be negative, into d.
 func parseNanos(s string, d *time.Duration) error {
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err == nil && n < 0 {

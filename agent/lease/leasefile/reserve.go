@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// A full /run must neither stop a master nor keep a standby from taking over. Other programs take each page that
-// becomes free, so the lease keeps its own: while there is no lease, under another name.
+// spareSuffix names the file that keeps a page of tmpfs reserved while there is no lease. A full /run must neither stop
+// a master nor keep a standby from taking over, and other programs would take any page that the lease frees.
 const spareSuffix = ".spare"
 
 // Reserve makes sure that [Write] will need no free space. It writes nothing if that is so already.
@@ -29,7 +29,8 @@ func Reserve(path string) error {
 	return nil
 }
 
-// writeReserved reuses the page of the lease, or else the spare one.
+// writeReserved writes the lease on a full file system. It overwrites the lease file in place or, if there is none, the
+// spare file, which it then renames.
 func writeReserved(path, text string) error {
 	if overwrite(path, text) == nil {
 		return nil
@@ -40,7 +41,8 @@ func writeReserved(path, text string) error {
 	return os.Rename(path+spareSuffix, path)
 }
 
-// overwrite pads a shorter text. Between a write and a truncation a reader would find the file damaged.
+// overwrite writes text over an existing file with a single write. A shorter text is padded with spaces at the end of
+// the list of units: between a write and a truncation, a reader would find the file damaged.
 func overwrite(path, text string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {

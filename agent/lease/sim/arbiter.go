@@ -33,7 +33,7 @@ func (n *node) doArbiterAction(a lease.Action) {
 				w.promises[a.Holder] = promise{a.Term, n.heardRuns[a.Machine]}
 			}
 		}
-		answer := w.startWrite(OpGrant, n.id, a.Holder, a.Term)
+		finishOp := w.startWrite(OpGrant, n.id, a.Holder, a.Term)
 		n.propose(func(f *lease.Fact) bool {
 			if f.Term+1 != a.Term || f.Pause != lease.Running {
 				return false
@@ -46,7 +46,7 @@ func (n *node) doArbiterAction(a lease.Action) {
 			f.Released = false
 			return true
 		}, func(ok bool) {
-			answer(ok)
+			finishOp(ok)
 			if !ok {
 				n.stepArbiter(lease.Proposed{Term: a.Term, Refused: true})
 			}
@@ -61,14 +61,14 @@ func (n *node) doArbiterAction(a lease.Action) {
 			return true
 		}, nil)
 	case lease.ProposeRelease:
-		answer := w.startWrite(OpRelease, n.id, a.Holder, a.Term)
+		finishOp := w.startWrite(OpRelease, n.id, a.Holder, a.Term)
 		n.propose(func(f *lease.Fact) bool {
 			if f.Term != a.Term || f.Holder != a.Holder {
 				return false
 			}
 			f.Released = true
 			return true
-		}, answer)
+		}, finishOp)
 	case lease.ProposeInSync:
 		n.propose(func(f *lease.Fact) bool {
 			if f.Term != a.Term || f.Released {
@@ -92,10 +92,10 @@ func (n *node) doArbiterAction(a lease.Action) {
 	}
 }
 
-// answerRenewal refuses if ack is nil.
+// answerRenewal sends the arbiter's answer to the holder that asked for renewal id. A nil ack is a refusal.
 func (n *node) answerRenewal(id uint64, ack *lease.Ack) {
-	if f := n.renewalAnswers[id]; f != nil {
+	if answer := n.renewalAnswers[id]; answer != nil {
 		delete(n.renewalAnswers, id)
-		f(ack)
+		answer(ack)
 	}
 }

@@ -2,22 +2,23 @@ package sim
 
 import "relevo.dev/relevo/agent/lease"
 
+// renew sends a renewal to the arbiter, and passes the answer to the Holder.
 func (n *node) renew(to *node, a lease.SendRenewal) {
-	sent := n.clock()
-	real := n.w.now
+	sentAt := n.clock()
+	realSentAt := n.w.now
 	n.askArbiter(to, a, func(_ *node, ack lease.Ack) {
 		if ack.ID == 0 {
 			n.stepHolder(lease.NotRenewed{Term: a.Term})
 			return
 		}
-		n.w.recordRead(OpRenewed, n, a.Term, real)
-		n.stepHolder(lease.Acked{Term: a.Term, SentAt: sent, Epoch: a.Epoch, Listed: ack.Listed})
+		n.w.recordRead(OpRenewed, n, a.Term, realSentAt)
+		n.stepHolder(lease.Acked{Term: a.Term, SentAt: sentAt, Epoch: a.Epoch, Listed: ack.Listed})
 	})
 }
 
-// askArbiter asks the arbiter to acknowledge that n holds the term. For a refused renewal told
-// gets the zero Ack.
-func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, ack lease.Ack)) {
+// askArbiter asks the arbiter to acknowledge that n holds the term, and calls onAnswer if the answer reaches the same
+// process. For a refused renewal onAnswer gets the zero Ack.
+func (n *node) askArbiter(to *node, a lease.SendRenewal, onAnswer func(to *node, ack lease.Ack)) {
 	life := n.life
 	restarts := n.restarts
 	if to == nil || !n.calls(to, overHTTP) {
@@ -45,12 +46,12 @@ func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, ack
 				switch {
 				case n.life != life:
 				case ack != nil:
-					told(to, *ack)
+					onAnswer(to, *ack)
 					if ack.StepDown != "" && n.life == life {
 						n.stepHolder(lease.StepDown{Term: a.Term, Why: ack.StepDown, Automatic: true})
 					}
 				default:
-					told(to, lease.Ack{})
+					onAnswer(to, lease.Ack{})
 				}
 			})
 		}
@@ -59,12 +60,14 @@ func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, ack
 	})
 }
 
+// sendReport brings the replica of a standby up to date, if it reaches the master, and sends the candidate's report to
+// the arbiter.
 func (n *node) sendReport() {
-	to := n.w.leaderOf(n)
-	if to == nil {
+	arbiter := n.w.leaderOf(n)
+	if arbiter == nil {
 		return
 	}
-	c := lease.CandidateReport{
+	report := lease.CandidateReport{
 		Node:     n.name,
 		Machine:  n.machine(),
 		TTL:      n.w.tm.TTL,
@@ -73,63 +76,70 @@ func (n *node) sendReport() {
 		Founder:  n.id == 0,
 	}
 	if (n.id == 0 && !n.wiped) || n.ownTerm > 0 {
-		c.OwnRevision = 1
+		report.OwnRevision = 1
 	}
 	now := n.clock()
-	f := n.raft.applied
-	if m := n.w.node(f.Holder); m != nil && m != n && m.ownTerm == f.Term && m.powered && !m.frozen && m.units == up && m.disk.readable() && n.takesData() && n.calls(m, overHTTP) && !n.w.links[m.id][n.id].down && n.units == down {
+	fact := n.raft.applied
+	if master := n.w.node(fact.Holder); master != nil && n.canCopyFrom(master, fact.Term) {
 		if n.gate != nil {
-			n.follow(m, m.own)
+			n.follow(master, master.own)
 		}
 		n.freshAt = now
-		n.copyTerm = m.ownTerm
+		n.copyTerm = master.ownTerm
 	}
 	if n.gate != nil {
-		c.Run = n.store.run
-		c.Revision = uint64(n.copy.head()) + n.copyTerm<<20
-		c.Doubt = n.doubt
-		c.WentDown = n.wentDown
+		report.Run = n.store.run
+		report.Revision = uint64(n.copy.head()) + n.copyTerm<<20
+		report.Doubt = n.doubt
+		report.WentDown = n.wentDown
 		if n.ownTerm > 0 {
-			c.OwnRevision = uint64(n.own.head()) + n.ownTerm<<20 // each promotion raises the revisions
+			report.OwnRevision = uint64(n.own.head()) + n.ownTerm<<20 // each promotion raises the revisions
 		}
-		c.Asynchronous = n.asynchronous
+		report.Asynchronous = n.asynchronous
 	}
 	if n.freshAt >= 0 {
-		c.FreshAge = now - n.freshAt
+		report.FreshAge = now - n.freshAt
 	}
-	own := n.ownTerm > 0 && n.ownTerm >= f.ServedTerm
-	if own {
-		c.FreshAge = 0
+	hasOwnData := n.ownTerm > 0 && n.ownTerm >= fact.ServedTerm
+	if hasOwnData {
+		report.FreshAge = 0
 		if n.gate != nil {
-			c.Revision = c.OwnRevision
+			report.Revision = report.OwnRevision
 		}
 	}
-	copied := n.copyTerm > 0 && n.copyTerm >= f.ServedTerm
-	c.Ready = (own || copied) && n.units == down && n.phase() == lease.Standby && !n.full
-	if n.outdatedIn != 0 && n.outdatedIn == f.ServedTerm {
-		c.Ready = false
-		c.Reason = lease.ReasonOutdated
+	hasReplica := n.copyTerm > 0 && n.copyTerm >= fact.ServedTerm
+	report.Ready = (hasOwnData || hasReplica) && n.units == down && n.phase() == lease.Standby && !n.full
+	if n.outdatedIn != 0 && n.outdatedIn == fact.ServedTerm {
+		report.Ready = false
+		report.Reason = lease.ReasonOutdated
 	}
 	if n.diskFailed() {
-		c.Ready = false
-		c.Reason = lease.ReasonDiskFailed
+		report.Ready = false
+		report.Reason = lease.ReasonDiskFailed
 	}
 	if n.unreachable {
-		c = c.AsUnreachable(f.Holder)
+		report = report.AsUnreachable(fact.Holder)
 	}
-	if n.lastReportMessage == nil || n.lastReport != c {
-		n.lastReport = c
-		n.lastReportMessage = &message{report: lease.Reported{CandidateReport: c}}
+	if n.lastReportMessage == nil || n.lastReport != report {
+		n.lastReport = report
+		n.lastReportMessage = &message{report: lease.Reported{CandidateReport: report}}
 	}
-	if n.calls(to, overHTTP) {
-		n.w.sendMessage(n, to, (*node).onReport, n.lastReportMessage)
+	if n.calls(arbiter, overHTTP) {
+		n.w.sendMessage(n, arbiter, (*node).onReport, n.lastReportMessage)
 	}
 }
 
-func (n *node) onReport(_ *node, e *message) {
+// canCopyFrom reports whether master serves the datastore of term, and n can fetch and store it now.
+func (n *node) canCopyFrom(master *node, term uint64) bool {
+	serves := master != n && master.ownTerm == term && master.powered && !master.frozen && master.units == up && master.disk.readable()
+	return serves && n.takesData() && n.calls(master, overHTTP) && !n.w.links[master.id][n.id].down && n.units == down
+}
+
+// onReport passes a candidate's report to the Arbiter.
+func (n *node) onReport(_ *node, msg *message) {
 	if n.w.cfg.Writes {
-		r := e.report.(lease.Reported)
+		r := msg.report.(lease.Reported)
 		n.heardRuns[r.Machine] = r.Run
 	}
-	n.stepArbiter(e.report)
+	n.stepArbiter(msg.report)
 }

@@ -31,9 +31,11 @@ var cardFaults = []fault{
 	}},
 }
 
+// asStorer returns the entry of this host in a list of storers, which names its machine.
 func (n *node) asStorer() lease.Confirmer { return lease.Confirmer{Node: n.name, Run: n.machine()} }
 
-// flush calls done when the card has stored what was written before. It does nothing while another flush runs.
+// flush calls done when the SD card has stored what was written before. While another flush runs it does nothing, and
+// never calls done.
 func (n *node) flush(done func()) {
 	if n.flushing {
 		return
@@ -51,7 +53,7 @@ func (n *node) flush(done func()) {
 	n.afterLocal(n.w.between(time.Millisecond, 60*time.Millisecond), try)
 }
 
-// flushOwn stores the master's datastore, and tells the gate.
+// flushOwn writes the master's datastore to its disk and tells the gate, until no lasting write is left in memory.
 func (n *node) flushOwn() {
 	data := n.own
 	n.flush(func() {
@@ -67,7 +69,7 @@ func (n *node) flushOwn() {
 	})
 }
 
-// newer returns data, unless saved has it already.
+// newer returns the newer of two states of a datastore: saved if it includes data, else data.
 func newer(saved, data *row) *row {
 	if saved.has(data) {
 		return saved
@@ -75,14 +77,16 @@ func newer(saved, data *row) *row {
 	return data
 }
 
-// forfeits reports whether a host has lost the memory for which it got term.
+// forfeits reports whether this host has to give term back, because it has restarted since it was chosen and may have
+// had the last writes only in memory (L4).
 func (n *node) forfeits(term uint64) bool {
 	f := n.raft.applied
 	usesReplica := n.ownTerm == 0 || n.ownTerm < f.ServedTerm
 	return n.gate != nil && usesReplica && !n.asynchronous && n.w.chosenRuns[term] != n.store.run && f.ForfeitsTerm(lease.Policy{})
 }
 
-// checkStorers notes if the voters list a storer whose disk lacks a write that was answered after a wait for it.
+// checkStorers sets [Result.Misled] if the voters list a storer whose disk lacks a write that was answered after the
+// gate had given up waiting for a storer.
 func (w *world) checkStorers() {
 	for _, s := range w.fact.Confirmers.Storers {
 		n := w.nodes[s.Run-1]
@@ -91,8 +95,8 @@ func (w *world) checkStorers() {
 	}
 }
 
-// isKnownComplete reports whether the voters know that a host has the lasting writes, or need not know it. Otherwise
-// they wait for a person.
+// isKnownComplete reports whether the voters know that a host has the lasting writes, or may promote it without
+// knowing. Any other host is promoted only at an operator's request.
 func (w *world) isKnownComplete(n *node, f lease.Fact) bool {
 	set := f.Confirmers
 	listed := slices.Contains(set.Storers, n.asStorer()) || slices.Contains(set.Keepers, lease.Confirmer{Node: n.name, Run: n.store.run})

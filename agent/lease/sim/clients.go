@@ -58,14 +58,14 @@ type View struct {
 	At         int64
 }
 
-// startWrite records a write that begins. answer ends it, and removes it if it was surely
-// refused.
-func (w *world) startWrite(k OpKind, by int, holder string, term uint64) (answer func(ok bool)) {
+// startWrite records the call of a grant or a release. The caller calls finish when it knows the outcome; a refused
+// write is removed from the history.
+func (w *world) startWrite(kind OpKind, by int, holder string, term uint64) (finish func(ok bool)) {
 	if !w.cfg.Clients {
 		return func(bool) {}
 	}
 	i := len(w.ops)
-	w.ops = append(w.ops, &Op{k, by, holder, term, int64(w.now), Never})
+	w.ops = append(w.ops, &Op{kind, by, holder, term, int64(w.now), Never})
 	return func(ok bool) {
 		w.ops[i].Done = int64(w.now)
 		if !ok {
@@ -74,13 +74,15 @@ func (w *world) startWrite(k OpKind, by int, holder string, term uint64) (answer
 	}
 }
 
-func (w *world) recordRead(k OpKind, n *node, term uint64, call time.Duration) {
+// recordRead records a read that was called at the real time call, and ends now.
+func (w *world) recordRead(kind OpKind, n *node, term uint64, call time.Duration) {
 	if w.cfg.Clients {
-		w.ops = append(w.ops, &Op{k, n.id, n.name, term, int64(call), int64(w.now)})
+		w.ops = append(w.ops, &Op{kind, n.id, n.name, term, int64(call), int64(w.now)})
 	}
 }
 
-// poll reads from every host, at moments that do not depend on what happens.
+// poll records what clients would see on every host, and repeats at random moments that do not depend on what happens
+// in the cluster.
 func (w *world) poll() {
 	for _, n := range w.nodes {
 		if !n.powered || n.frozen {
@@ -89,10 +91,10 @@ func (w *world) poll() {
 		if n.note.Term != 0 && n.note.Deadline > n.clock() {
 			w.recordRead(OpHeld, n, n.note.Term, w.now)
 		}
-		// What runs before the first term has no lease yet, and a host that has been unable
-		// to stop its units, or may let them wait, counts only if it is heard.
-		able := !n.stalled() && !n.excused() && (n.thawed < 0 || w.now-n.thawed >= thawBound)
-		if n.units != down && n.note.Term != 0 && (able || n.heard()) {
+		// Units that run before the first term have no lease yet. A host that has been unable to stop its units, or may
+		// let them wait in silence, counts as serving only if a client could get an answer from it.
+		mustHaveStopped := !n.stalled() && !n.waitsInSilence() && (n.thawed < 0 || w.now-n.thawed >= thawBound)
+		if n.units != down && n.note.Term != 0 && (mustHaveStopped || n.heard()) {
 			w.recordRead(OpServed, n, n.note.Term, w.now)
 		}
 		if f := n.raft.applied; n.up && !n.stopped && f.Term > 0 {

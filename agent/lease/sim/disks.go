@@ -40,8 +40,8 @@ var diskFaults = []fault{
 	{"disk hangs", func(w *world) string { return w.target().failDisk(diskHung) }},
 }
 
-// failDisk ends the disk of a host. With [Config.Lasting] nobody repairs it. Otherwise a disk that hangs comes back,
-// and a host with another fault is restarted.
+// failDisk makes the disk of a host fail, and describes that for the trace. With [Config.Lasting] nobody repairs it.
+// Otherwise a disk that hangs comes back, and a host with another fault is restarted.
 func (n *node) failDisk(fault diskFault) string {
 	w := n.w
 	if !n.powered || n.disk.fault != diskSound || n.stalled() || n == w.spare {
@@ -59,7 +59,7 @@ func (n *node) failDisk(fault diskFault) string {
 		n.stalledTo = w.now + lasts
 	}
 	if n.gate != nil && n.units == up && !n.frozen {
-		n.takeWrite() // it was committed a moment ago, and may not be readable for the standbys
+		n.takeWrite() // a write that was just committed, and that the standbys may not get
 	}
 	boot := n.bootID()
 	w.after(lasts, func() {
@@ -80,7 +80,7 @@ func (n *node) failDisk(fault diskFault) string {
 // diskFailed reports whether the agent has found the failure.
 func (n *node) diskFailed() bool { return n.disk.fault != diskSound && n.w.now >= n.disk.failedAt }
 
-// observeDisk tells the holder when that changes.
+// observeDisk tells the Holder when the result of diskFailed changes.
 func (n *node) observeDisk() {
 	if failed := n.diskFailed(); failed != n.toldDiskFailed {
 		n.toldDiskFailed = failed

@@ -8,8 +8,8 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// fault is something that goes wrong, or that a person asks for. It draws what it needs from
-// the world, and ends by itself after a while.
+// fault is something that goes wrong, or that an operator asks for. do begins it, schedules its end, and returns a
+// description for the trace.
 type fault struct {
 	name string
 	do   func(w *world) string
@@ -17,11 +17,13 @@ type fault struct {
 
 // anyHost returns a random board of the cluster.
 func (w *world) anyHost() *node { return w.nodes[w.rng.IntN(w.res.Hosts)] }
+
+// faultTime returns a random duration for a fault, which [Shrink] may have shortened.
 func (w *world) faultTime() time.Duration {
 	return w.between(50*time.Millisecond, 40*time.Second) >> w.shorter
 }
 
-// target often returns the interesting host: the master or the arbiter.
+// target chooses the host for a fault. It favours the master and the arbiter.
 func (w *world) target() *node {
 	for _, n := range w.nodes {
 		if (n.units != down && w.chance(0.4)) || (n.raft.role == leader && w.chance(0.3)) {
@@ -31,6 +33,7 @@ func (w *world) target() *node {
 	return w.anyHost()
 }
 
+// cut takes down, or restores, each link from host i to host j that pairs selects.
 func (w *world) cut(down bool, pairs func(i, j int) bool) {
 	for i := range w.nodes {
 		for j := range w.nodes {
@@ -41,10 +44,12 @@ func (w *world) cut(down bool, pairs func(i, j int) bool) {
 	}
 }
 
+// isolate cuts all links of a host for the duration d.
 func (w *world) isolate(n *node, d time.Duration) {
 	w.cutFor(d, func(i, j int) bool { return i == n.id || j == n.id })
 }
 
+// cutFor cuts the selected links for the duration d, unless the time of faults is over.
 func (w *world) cutFor(d time.Duration, pairs func(i, j int) bool) {
 	if !w.quiet {
 		w.cut(true, pairs)
@@ -156,7 +161,7 @@ var faults = []fault{
 		n.ownSaved = nil
 		n.copySaved = nil
 		if w.founders.has(n) {
-			n.forgets(card{voted: -1})
+			n.forgetVote(card{voted: -1})
 		}
 		n.raft.log = nil
 		w.after(w.faultTime(), n.powerOn)
@@ -170,7 +175,7 @@ var faults = []fault{
 		image := n.card()
 		w.after(w.faultTime()+w.faultTime(), func() {
 			n.powerCut()
-			n.older = &image
+			n.oldCard = &image
 			w.after(w.between(0, 3*time.Second), n.powerOn)
 		})
 		return n.name
@@ -284,6 +289,7 @@ var faults = []fault{
 	}},
 }
 
+// switchOver asks the Holder of this host to step down, as `relevo switchover` does, and returns the host's name.
 func (n *node) switchOver() string {
 	if n.holder != nil {
 		n.run(n.life, &event{to: n, do: func() { n.stepHolder(lease.StepDown{Term: n.holder.Term(), Why: "asked"}) }})
@@ -291,7 +297,7 @@ func (n *node) switchOver() string {
 	return n.name
 }
 
-// setPause plays a person who changes the pause on any host that believes it leads.
+// setPause plays an operator who changes the pause on every host that believes that it is the leader.
 func (w *world) setPause(p lease.PausePhase) {
 	for _, n := range w.nodes {
 		if n.raft.role == leader && n.up && !n.stopped && !n.frozen {
@@ -307,9 +313,9 @@ func (w *world) setPause(p lease.PausePhase) {
 	}
 }
 
-// resumeUntil asks to resume until it has worked, as a person would. If the holder is the spare
-// board with the copied card, which was taken away, it never answers. Then the person forces it
-// (`relevo resume --force`, `relevo failover --force`).
+// resumeUntil asks to end the pause, and repeats that tries times, as an operator would. If the holder is the spare
+// host with the copied card, which has been taken away, it never answers. The operator then uses `relevo resume
+// --force` and `relevo failover --force`.
 func (w *world) resumeUntil(tries int) {
 	w.setPause(lease.Resuming)
 	if w.quiet && w.spare != nil {

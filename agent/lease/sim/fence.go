@@ -7,52 +7,58 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// ballot asks every voter whether a raft term is still its own, as quorum.Confirm does.
+// ballot collects the voters' answers to one call of confirm.
 type ballot struct {
 	clear lease.Claim   // zero = nobody has to be cleared
 	yes   uint64        // a bit for each host that confirmed
-	done  func(ok bool) // nil = it was called
+	done  func(ok bool) // nil once it has been called
 }
 
-func (n *node) confirm(c lease.Claim, told func(ok bool)) {
+// confirm plays quorum.Confirm: it asks every voter whether it is still in this leader's raft term and, unless claim is
+// zero, whether it clears that holder. It calls onResult once, with true if a majority says so in time.
+func (n *node) confirm(claim lease.Claim, onResult func(ok bool)) {
 	if n.w.cfg.NoConfirm {
-		told(true)
+		onResult(true)
 		return
 	}
-	e := &message{term: n.raft.term, ballot: &ballot{c, 1 << n.id, told}}
-	n.countBallot(e)
+	msg := &message{term: n.raft.term, ballot: &ballot{claim, 1 << n.id, onResult}}
+	n.countBallot(msg)
 	for _, m := range n.w.nodes {
 		if m != n && n.voters().has(m) && n.calls(m, overHTTP) {
-			n.w.sendMessage(n, m, (*node).onConfirmAsked, e)
+			n.w.sendMessage(n, m, (*node).onConfirmAsked, msg)
 		}
 	}
 	n.afterLocal(n.w.tm.TTL/3, func() {
-		if told := e.done; told != nil {
-			e.done = nil
-			told(false)
+		if onResult := msg.done; onResult != nil {
+			msg.done = nil
+			onResult(false)
 		}
 	})
 }
 
-func (n *node) onConfirmAsked(from *node, e *message) {
+// onConfirmAsked answers a leader's call of confirm.
+func (n *node) onConfirmAsked(from *node, msg *message) {
 	answer := (*node).onConfirmNo
-	if n.raft.term == e.term && !n.suspended && (e.clear == lease.Claim{} || n.arbiter.Clear(n.clock(), e.clear) == nil) {
+	if n.raft.term == msg.term && !n.suspended && (msg.clear == lease.Claim{} || n.arbiter.Clear(n.clock(), msg.clear) == nil) {
 		answer = (*node).onConfirmYes
 	}
-	n.w.sendMessage(n, from, answer, e)
+	n.w.sendMessage(n, from, answer, msg)
 }
 
+// onConfirmNo ignores a refusal: the ballot fails by its timeout.
 func (n *node) onConfirmNo(*node, *message) {}
 
-func (n *node) onConfirmYes(by *node, e *message) {
-	e.yes |= 1 << by.id
-	n.countBallot(e)
+func (n *node) onConfirmYes(by *node, msg *message) {
+	msg.yes |= 1 << by.id
+	n.countBallot(msg)
 }
 
-func (n *node) countBallot(e *message) {
-	if told := e.done; told != nil && bits.OnesCount64(e.yes) > n.voters().size()/2 {
-		e.done = nil
-		told(n.raft.role == leader && n.raft.term == e.term)
+// countBallot ends a ballot once a majority has confirmed. It succeeds only if this host still leads in the same raft
+// term.
+func (n *node) countBallot(msg *message) {
+	if done := msg.done; done != nil && bits.OnesCount64(msg.yes) > n.voters().size()/2 {
+		msg.done = nil
+		done(n.raft.role == leader && n.raft.term == msg.term)
 	}
 }
 
@@ -64,16 +70,16 @@ func (n *node) switchOff(a lease.Fence) {
 	target := w.node(a.Node)
 	works := w.fenceDice.Float64() < 0.8
 	w.trace("%s has the fence switch %s off", n.name, a.Node)
-	quick := func() time.Duration {
+	delay := func() time.Duration {
 		f := w.fenceDice.Float64()
 		return time.Duration(f * f * f * float64(4*time.Second))
 	}
-	w.after(quick(), func() {
+	w.after(delay(), func() {
 		if works && !w.cfg.LyingFence {
 			target.powerCut()
 			w.after(time.Duration(w.fenceDice.Int64N(int64(20*time.Second))), target.powerOn)
 		}
-		w.after(quick(), func() {
+		w.after(delay(), func() {
 			w.trace("the fence answers %s: off: %v", n.name, works)
 			n.run(life, &event{to: n, do: func() {
 				if works {

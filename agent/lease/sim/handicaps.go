@@ -7,15 +7,15 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// A handicap is a fault with which a host seems well until something else happens: a firewall that drops new
-// connections, or a full disk. Both outlast a boot.
+// handicaps are faults with which a host seems well until something else happens: a firewall that drops new
+// connections, or a full disk. Both outlast a reboot.
 type handicaps struct {
 	firewall    bool
 	unreachable bool // as its agent has found
 	full        bool
 	dead        bool // nobody switches it on again
-	// kept has the processes at both ends of each connection that this host has opened.
-	kept map[connection][2]int
+	// openConns holds the connections that this host has opened, each with the life of the process at either end.
+	openConns map[connection][2]int
 }
 
 type connection struct {
@@ -49,7 +49,8 @@ var handicapFaults = []fault{
 	}},
 }
 
-// handicap sets one for a while. With [Config.Lasting] it stays, and a second fault follows.
+// handicap sets flag, a field of [handicaps], for a while, and returns the host's name. With [Config.Lasting] the flag
+// stays set, and a second fault follows.
 func (n *node) handicap(flag *bool) string {
 	w := n.w
 	*flag = true
@@ -60,10 +61,11 @@ func (n *node) handicap(flag *bool) string {
 	const later = 30 * time.Second
 	w.res.Role = n.role()
 	w.res.FailedAt = w.now + later
-	w.after(later, func() { w.strike(n) })
+	w.after(later, func() { w.injectSecondFault(n) })
 	return n.name
 }
 
+// role describes the host's part in the cluster, for [Result.Role].
 func (n *node) role() string {
 	role := "member"
 	switch {
@@ -80,12 +82,13 @@ func (n *node) role() string {
 	return role
 }
 
-// strike kills an agent. Or it ends the master for good, if a standby and a majority can do without the handicapped host.
-func (w *world) strike(handicapped *node) {
+// injectSecondFault kills an agent. Half of the time it switches the master off for good instead, provided that a
+// standby and a majority remain without the handicapped host.
+func (w *world) injectSecondFault(handicapped *node) {
 	master := slices.IndexFunc(w.nodes, func(n *node) bool { return n.units == up })
-	hasHeir := slices.ContainsFunc(w.nodes, func(n *node) bool { return n.candidate && n.units == down && n != handicapped })
+	hasSuccessor := slices.ContainsFunc(w.nodes, func(n *node) bool { return n.candidate && n.units == down && n != handicapped })
 	hasMajority := handicapped.full || w.founders.size() > 3
-	if master >= 0 && hasHeir && hasMajority && w.chance(0.5) {
+	if master >= 0 && hasSuccessor && hasMajority && w.chance(0.5) {
 		w.nodes[master].dead = true
 		w.nodes[master].powerCut()
 		return
@@ -95,19 +98,20 @@ func (w *world) strike(handicapped *node) {
 	n.endAgent(true)
 }
 
-// calls reports whether a request of n passes the firewall of another host. Replies always do.
+// calls reports whether a request of n passes the firewall of another host, and records the connection if it is new. A
+// firewall lets through the connections that were open before it, and all replies.
 func (n *node) calls(to *node, p protocol) bool {
 	if !n.w.cfg.Handicaps || n == to {
 		return true
 	}
-	if n.kept == nil {
-		n.kept = map[connection][2]int{}
+	if n.openConns == nil {
+		n.openConns = map[connection][2]int{}
 	}
 	ends := [2]int{n.life, to.life}
 	if !to.firewall {
-		n.kept[connection{to, p}] = ends
+		n.openConns[connection{to, p}] = ends
 	}
-	return n.kept[connection{to, p}] == ends
+	return n.openConns[connection{to, p}] == ends
 }
 
 // reaches reports whether m answers a request of n.
@@ -127,11 +131,12 @@ func (n *node) witnesses(reaches func(m *node) bool) (all []lease.Witness) {
 	return all
 }
 
-// checkReach plays package reach.
+// checkReach plays package reach: it periodically finds out whether the other hosts can connect to this one, and if
+// they cannot, tries to hand over the arbiter's role.
 func (n *node) checkReach() {
-	found := lease.IsUnreachable(n.witnesses(func(*node) bool { return !n.firewall }))
+	unreachable := lease.IsUnreachable(n.witnesses(func(*node) bool { return !n.firewall }))
 	switch {
-	case !found:
+	case !unreachable:
 		n.unreachable = false
 		n.afterLocal(n.w.tm.Probe(), n.checkReach)
 	case !n.unreachable:
@@ -146,6 +151,7 @@ func (n *node) checkReach() {
 	}
 }
 
+// handOverIfDue has an unreachable arbiter ask another voter to stand for election, if rule R3 says so.
 func (n *node) handOverIfDue() {
 	if n.raft.ledTerm == 0 || n.arbiter.Fencing() {
 		return
@@ -164,7 +170,8 @@ func (n *node) handOverIfDue() {
 	})
 }
 
-// losesPreVote stands in for raft's pre-vote, without which a host that hears no leader would disturb each election.
+// losesPreVote reports whether a majority would refuse this host in raft's pre-vote. Without a pre-vote, a host that
+// hears no leader would disturb each election.
 func (n *node) losesPreVote() bool {
 	votes := 1
 	for _, m := range n.w.nodes {
@@ -178,7 +185,7 @@ func (n *node) losesPreVote() bool {
 
 // seeksArbiter reports whether a host asks the other voters for the arbiter, since its own raft is left behind.
 func (n *node) seeksArbiter() bool {
-	return n.diskFailed() || (n.unreachable && n.raft.leader < 0 && n.appliedTo >= n.owed)
+	return n.diskFailed() || (n.unreachable && n.raft.leader < 0 && n.appliedTo >= n.lastCommandAtStart)
 }
 
 // takesData reports whether the datastore or the replica can grow.

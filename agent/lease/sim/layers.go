@@ -6,16 +6,17 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// layers holds what ends a host's lease without its agent, and the faults of a disk that defeat the agent.
+// layers holds the mechanisms that end a host's lease without its agent (the kernel fence and the lease watch), and the
+// faults that keep the agent from ending it.
 type layers struct {
 	silentAt lease.Time // when the kernel fence closes; 0 = there is none
-	muted    bool
-	mayWait  bool   // it is noted that the units may wait in silence
-	waited   bool   // that has been so since the units started
-	dropped  []*row // the answers that it has dropped, and that TCP sends again
+	muted    bool       // the agent has exited, which closes the kernel fence until the next lease
+	mayWait  bool       // it is noted that the units may wait in silence
+	waited   bool       // mayWait has been true at some time since the lease began
+	dropped  []*row     // the answers that the kernel fence has dropped, and that TCP sends again
 
-	watch   int // the number of the lease watch that runs; 0 = none does
-	watches int
+	watch      int // the number of the lease watch that runs; 0 = none does
+	watchCount int // the number of lease watches that were started
 
 	exitAt    time.Duration // in real time: until then an agent that ends cannot exit
 	stalledTo time.Duration // in real time: until then no call to the disk returns
@@ -29,18 +30,23 @@ func (n *node) fenceOpen() bool {
 	return n.silentAt == 0 || n.silentAt == lease.Forever || (!n.muted && n.clock() < n.silentAt) || n.w.cfg.NoKernelFence
 }
 
-// covered reports whether the agent finds that the kernel fence covers this host's API.
-func (n *node) covered() bool { return !n.w.cfg.NoSilentWait && (n.w.cfg.Seed+uint64(n.id))%5 != 0 }
+// fenceCoversAPI reports whether the agent finds that the kernel fence covers this host's API. On one host in five it
+// does not.
+func (n *node) fenceCoversAPI() bool {
+	return !n.w.cfg.NoSilentWait && (n.w.cfg.Seed+uint64(n.id))%5 != 0
+}
 
-// excused reports whether the units may run beside the next master: they are silent, and their wait has not ended.
-func (n *node) excused() bool {
+// waitsInSilence reports whether the units may run beside the next master: the kernel silences them, and the time for
+// which they may wait for a renewal has not ended.
+func (n *node) waitsInSilence() bool {
 	return n.waited && !n.fenceOpen() && n.clock()-n.w.tm.Silent()-time.Second < n.silentAt
 }
 
 // heard reports whether a client could get an answer from this host.
 func (n *node) heard() bool { return n.powered && !n.frozen && n.units != down && n.fenceOpen() }
 
-// checkHeard makes sure that at most one control plane answers. Neither a thaw nor a stalled disk is an excuse.
+// checkHeard records a violation if two control planes can answer clients. Unlike check, it makes no exception for a
+// host that has just thawed or whose disk stalls.
 func (w *world) checkHeard() {
 	var first *node
 	for _, n := range w.nodes {
@@ -54,7 +60,7 @@ func (w *world) checkHeard() {
 	}
 }
 
-// setLease passes a lease to the kernel, and notes it. The zero lease removes both.
+// setLease passes a lease to the kernel fence and to the lease file. The zero lease removes both.
 func (n *node) setLease(l lease.Lease) {
 	reopens := !n.fenceOpen()
 	n.note = l
@@ -81,19 +87,20 @@ func (n *node) afterExit() {
 	n.startWatch()
 }
 
-// startWatch plays relevo-lease-watch.service: it goes by the noted lease, and does not need the agent.
+// startWatch plays relevo-lease-watch.service, which stops and kills the units according to the lease file, without the
+// agent.
 func (n *node) startWatch() {
 	if n.watch != 0 || n.note.Term == 0 || n.w.cfg.NoWatch {
 		return
 	}
-	n.watches++
-	n.watch = n.watches
-	mine := n.watch
+	n.watchCount++
+	n.watch = n.watchCount
+	thisWatch := n.watch
 	tm := n.w.tm
 	var look func()
 	wake := func() { n.onHost(look) }
 	look = func() {
-		if n.watch != mine {
+		if n.watch != thisWatch {
 			return
 		}
 		pause := min(n.note.Deadline-tm.StopBefore()-n.clock(), tm.TTL/2)
@@ -115,8 +122,8 @@ func (n *node) startWatch() {
 	wake()
 }
 
-// stall keeps each call to the disk from returning. The units serve on from memory, and nothing stops or kills them.
-// The agent works until it needs the disk.
+// stall blocks all calls to the disk for the duration d. The units keep serving from memory, and nothing can stop or
+// kill them. The agent works until it needs the disk.
 func (n *node) stall(d time.Duration) {
 	if !n.powered || n.stalled() {
 		return

@@ -24,32 +24,32 @@ type node struct {
 	name string
 
 	// The host.
-	skew      time.Duration // its clock = skew + real × (1 + ppm/1e6)
-	ppm       int64
-	powered   bool
-	frozen    bool          // nothing on the host runs, but time goes on
-	frozenTo  time.Duration // when it thaws, in real time
-	thawed    time.Duration // when it last thawed, in real time; <0 = never
-	candidate bool
-	wiped     bool
-	older     *card  // the next start finds this copy of the card; nil = the card as it is
-	suspended bool   // it forgot its vote, and the others have not renewed it
-	promised  uint64 // the raft term that it promised before
-	reach     int    // what it has to know before it wants a vote again
+	skew          time.Duration // its clock = skew + real × (1 + ppm/1e6)
+	ppm           int64
+	powered       bool
+	frozen        bool          // nothing on the host runs, but time goes on
+	frozenTo      time.Duration // when it thaws, in real time
+	thawed        time.Duration // when it last thawed, in real time; <0 = never
+	candidate     bool
+	wiped         bool
+	oldCard       *card  // the image of the SD card that the next start finds; nil = the card as it is
+	suspended     bool   // it forgot its vote, and the others have not renewed it
+	promisedTerm  uint64 // while suspended: the raft term that it had reached before
+	promisedIndex int    // while suspended: the commit index that it has to reach before it may vote again
 
 	// The agent's process.
 	life      int // grows when the process ends, which voids the events that were meant for it
 	up        bool
-	loopTimer func() // n.loop, allocated once
-	stopped   bool   // SIGSTOP
-	deferred  []event
+	loopTimer func()  // n.loop, allocated once
+	stopped   bool    // SIGSTOP
+	deferred  []event // the events that arrived while the process was stopped or frozen
 
-	// The noted lease in /run, and the units.
+	// The lease file in /run, and the units.
 	note          lease.Lease
 	persistedFact lease.Fact // the newest fact on this host's disk
 	units         unitState
 	served        bool // its units have run at least once
-	unitsLife     int
+	unitsLife     int  // grows with each change of units, which voids their timers; the high bits are the bootID
 	stubborn      bool // units ignore SIGTERM
 
 	layers
@@ -62,13 +62,13 @@ type node struct {
 	votedBy   map[int]bool
 	votesFor  uint64
 
-	owed           int           // the entries of the log that this process has to apply before it pledges
-	snapshot       int           // the next process begins with the state after so many entries
-	heardLeader    lease.Time    // when the leader's last message came
-	votesStalledTo time.Duration // in real time: until then raft waits for the disk
-	releaseLate    time.Duration // the next release takes so long, and its sender is killed
-	restarts       bool          // the renewals announce a restart
-	toldDiskFailed bool          // to the holder
+	lastCommandAtStart int           // the entries of the log that this process has to apply before it pledges
+	snapshot           int           // the next process begins with the state after so many entries
+	heardLeader        lease.Time    // when the leader's last message came
+	votesStalledTo     time.Duration // in real time: until then raft waits for the disk
+	releaseLate        time.Duration // the next release takes so long, and its sender is killed
+	restarts           bool          // the renewals announce a restart
+	toldDiskFailed     bool          // to the holder
 
 	lastReport        lease.CandidateReport // what it last reported
 	lastReportMessage *message              // the message for it, allocated once
@@ -80,8 +80,10 @@ type node struct {
 	watchdogAt        time.Duration // when the watchdog of PID 1 runs out, in real time
 }
 
+// machine returns the ID of the host's hardware, which is never 0.
 func (n *node) machine() uint64 { return uint64(n.id) + 1 }
 
+// clock returns the host's CLOCK_BOOTTIME, which has its own offset and speed.
 func (n *node) clock() lease.Time { return n.skew + n.w.now + n.w.now*time.Duration(n.ppm)/1_000_000 }
 
 // real converts a duration on the node's clock to real time.
@@ -103,12 +105,13 @@ func (n *node) afterLocal(d time.Duration, f func()) {
 	n.w.schedule(n.real(d)+n.w.between(0, 2*time.Millisecond), &event{do: f, to: n, life: n.life})
 }
 
+// resume delivers the events that were deferred while the process was stopped or frozen.
 func (n *node) resume() {
-	es := n.deferred
+	events := n.deferred
 	n.deferred = nil
 	// The buffers of different connections are read in any order.
-	n.w.rng.Shuffle(len(es), func(i, j int) { es[i], es[j] = es[j], es[i] })
-	for i, e := range es {
+	n.w.rng.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
+	for i, e := range events {
 		e.life = n.life
 		n.w.schedule(time.Duration(i)*50*time.Microsecond, &e)
 	}
@@ -128,12 +131,12 @@ func (n *node) startAgent() {
 	}
 	n.toldDiskFailed = false
 	n.w.trace("%s agent starts", n.name)
-	if n.older != nil {
+	if n.oldCard != nil {
 		if n.w.mayForget(n) {
 			n.w.trace("%s has an older card", n.name)
-			n.forgets(*n.older)
+			n.forgetVote(*n.oldCard)
 		}
-		n.older = nil
+		n.oldCard = nil
 	}
 	n.life++
 	n.up = true
@@ -153,7 +156,7 @@ func (n *node) startAgent() {
 	n.heardRuns = map[uint64]uint64{}
 	n.appliedTo = 0
 	n.votedBy = nil
-	n.owed = lastCommand(n.raft.log)
+	n.lastCommandAtStart = lastCommand(n.raft.log)
 	n.restarts = false
 	n.arbiter = lease.NewArbiter(n.name, n.w.tm, lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: lease.Unlimited, Fence: n.w.hasFence})
 	n.arbiter.Step(n.clock(), lease.Fact{Electorate: n.voters().String()})
@@ -192,27 +195,27 @@ func (n *node) pulse() {
 	n.watchdogAt = n.w.now + n.real(d)
 }
 
-// watchdog plays PID 1: it kills an agent that does not pulse in time. Its timer is up to 250
-// ms late, and the abort before the kill takes up to 300 ms.
+// watchdog plays PID 1: it kills the agent's process with the given life if that does not call pulse in time. Its timer
+// is up to 250 ms late, and the abort before the kill takes up to 300 ms.
 func (n *node) watchdog(life int) {
-	was := time.Duration(0)
-	var again func()
-	look := func() {
+	armedFor := time.Duration(0)
+	var arm func()
+	check := func() {
 		switch {
 		case !n.up || n.life != life:
-		case n.watchdogAt != was:
-			again()
+		case n.watchdogAt != armedFor:
+			arm()
 		default:
 			n.w.trace("%s watchdog kills the agent", n.name)
 			n.endAgent(true)
 		}
 	}
-	rings := func() { n.onHost(look) }
-	again = func() {
-		was = n.watchdogAt
-		n.w.after(n.watchdogAt-n.w.now+n.w.between(0, 550*time.Millisecond), rings)
+	onTimer := func() { n.onHost(check) }
+	arm = func() {
+		armedFor = n.watchdogAt
+		n.w.after(n.watchdogAt-n.w.now+n.w.between(0, 550*time.Millisecond), onTimer)
 	}
-	again()
+	arm()
 }
 
 // endAgent ends the agent's process for any reason. PID 1 runs the fence once it has exited.
@@ -240,7 +243,8 @@ func (n *node) endAgent(restart bool) {
 	}
 }
 
-// loop steps both machines whenever one of them wants it, and at least once per renewal.
+// loop is the agent's main loop. It steps the Arbiter and the Holder whenever one of them asks for it, and at least
+// once per renewal.
 func (n *node) loop() {
 	now := n.clock()
 	n.stepArbiter(lease.Tick{})
@@ -254,11 +258,13 @@ func (n *node) loop() {
 	n.afterLocal(max(at-now, 20*time.Millisecond), n.loopTimer)
 }
 
+// stepHolder passes an event to the Holder and carries out its actions, as package mastership does. It also tells the
+// Holder if the lease file was extended too late, and the gate its new duty.
 func (n *node) stepHolder(ev lease.Event) {
 	if n.holder == nil {
 		return
 	}
-	noted := n.note.Deadline
+	oldDeadline := n.note.Deadline
 	now := n.clock()
 	step := func(ev lease.Event) {
 		for _, a := range n.holder.Step(now, ev) {
@@ -267,7 +273,7 @@ func (n *node) stepHolder(ev lease.Event) {
 	}
 	n.holder.SetFenced(n.mayWait)
 	step(ev)
-	if noted != 0 && now >= noted-n.w.tm.StopBefore() && n.holder.MayStart() && n.holder.Deadline() > noted {
+	if oldDeadline != 0 && now >= oldDeadline-n.w.tm.StopBefore() && n.holder.MayStart() && n.holder.Deadline() > oldDeadline {
 		step(lease.NotedLate{})
 	}
 	if n.gate != nil {
@@ -276,6 +282,7 @@ func (n *node) stepHolder(ev lease.Event) {
 	n.pulse()
 }
 
+// stepArbiter passes an event to the Arbiter and carries out its actions.
 func (n *node) stepArbiter(ev lease.Event) {
 	n.w.res.Steps++
 	n.pulse()
@@ -284,6 +291,7 @@ func (n *node) stepArbiter(ev lease.Event) {
 	}
 }
 
+// onFact passes a committed state to both machines, and stores it on the disk if the term or its holder has changed.
 func (n *node) onFact(f lease.Fact) {
 	if f.Term != n.persistedFact.Term || f.Holder != n.persistedFact.Holder || f.Released != n.persistedFact.Released {
 		n.persistedFact = f
@@ -292,6 +300,7 @@ func (n *node) onFact(f lease.Fact) {
 	n.stepHolder(f)
 }
 
+// doHolderAction carries out what the Holder of a host has decided.
 func (n *node) doHolderAction(a lease.Action) {
 	w := n.w
 	switch a := a.(type) {
@@ -346,7 +355,7 @@ func (n *node) doHolderAction(a lease.Action) {
 				n.endAgent(true)
 				w.after(late, func() {
 					send()
-					w.isolate(n, w.tm.TTL) // else it hears of the release at once
+					w.isolate(n, w.tm.TTL) // otherwise its next process hears of the release at once
 				})
 			default:
 				send()
@@ -358,46 +367,54 @@ func (n *node) doHolderAction(a lease.Action) {
 // promote plays the steps of a takeover. Each takes a random time, and a newer job cuts them
 // off.
 func (n *node) promote(job int, term uint64, step int) {
-	const steps = 6 // verify, aside, install, bump, units, readyz+canary
+	const (
+		stepVerify = iota
+		_          // the old data is set aside
+		_          // the replica is copied
+		stepInstall
+		stepStartUnits
+		stepAwaitReady
+		stepDone
+	)
 	n.afterLocal(n.w.between(time.Millisecond, 400*time.Millisecond), func() {
 		if n.job != job {
 			return
 		}
 		switch {
-		case n.w.chance(0.002) && !n.w.quiet && n.w.cfg.Faults != 0 && n.w.cfg.Faults != 1: // it is a fault of its own
+		case n.w.chance(0.002) && !n.w.quiet && n.w.cfg.Faults != 0 && n.w.cfg.Faults != 1: // a failed promotion counts as a fault
 			n.stepHolder(lease.Promoted{Term: term, Err: errSim})
 			return
 		case n.disk.fault != diskSound:
 			n.promote(job, term, step)
 			return
-		case step == 0 && n.forfeits(term):
+		case step == stepVerify && n.forfeits(term):
 			n.stepHolder(lease.StepDown{Term: term, Why: "it has restarted", Automatic: true})
 			return
-		case step == 0 && n.newerStandby() != nil:
+		case step == stepVerify && n.newerStandby() != nil:
 			n.outdatedIn = n.raft.applied.ServedTerm
 			n.stepHolder(lease.StepDown{Term: term, To: n.newerStandby().name, Why: "its data is outdated", Automatic: true})
 			return
-		case step == 3:
+		case step == stepInstall:
 			if n.gate != nil {
 				n.install(term)
 			}
 			n.ownTerm = term
 			n.copyTerm = 0
-		case step == 4:
+		case step == stepStartUnits:
 			if n.gate != nil {
 				n.tellDuty()
 			}
 			n.startUnits()
 			if n.units == down { // refused, because the lease is nearly over: try again until it is renewed or lost
-				n.promote(job, term, 4)
+				n.promote(job, term, step)
 				return
 			}
-		case step == 5 && n.units != up:
-			n.promote(job, term, 5) // not ready yet
+		case step == stepAwaitReady && n.units != up:
+			n.promote(job, term, step) // not ready yet
 			return
-		case step == steps:
+		case step == stepDone:
 			n.stepHolder(lease.Promoted{Term: term})
-			if n.holder.MayStart() && n.covered() {
+			if n.holder.MayStart() && n.fenceCoversAPI() {
 				n.mayWait = true
 				n.waited = true
 			}
@@ -407,6 +424,7 @@ func (n *node) promote(job int, term uint64, step int) {
 	})
 }
 
+// waitDown tells the Holder when the units have stopped, unless a newer job has begun.
 func (n *node) waitDown(job int) {
 	n.afterLocal(20*time.Millisecond, func() {
 		switch {

@@ -25,7 +25,7 @@ func (n *node) askPledges(a lease.AskPledges) {
 	life := n.life
 	sent := n.clock()
 	voters := n.voters()
-	var yes uint64
+	var pledgers uint64
 	for _, m := range w.nodes {
 		if !voters.has(m) || !n.calls(m, overHTTP) {
 			continue
@@ -37,9 +37,9 @@ func (n *node) askPledges(a lease.AskPledges) {
 				if n.life != life {
 					return
 				}
-				if pledged && yes&(1<<m.id) == 0 {
-					yes |= 1 << m.id
-					if bits.OnesCount64(yes) == voters.size()/2+1 {
+				if pledged && pledgers&(1<<m.id) == 0 {
+					pledgers |= 1 << m.id
+					if bits.OnesCount64(pledgers) == voters.size()/2+1 {
 						w.trace("%s has the pledges of a majority", n.name)
 						w.res.Pledged++
 						n.stepHolder(lease.Pledged{Term: a.Term, SentAt: sent})
@@ -53,7 +53,8 @@ func (n *node) askPledges(a lease.AskPledges) {
 	}
 }
 
-// pledge answers that. A voter that hears an arbiter names it instead.
+// pledge answers a holder's request for a pledge. A voter that hears an arbiter gives none, and returns that arbiter
+// instead.
 func (n *node) pledge(holder *node, term uint64) (arbiter *node, pledged bool) {
 	r := &n.raft
 	hearsArbiter := r.role == follower && r.leader >= 0 && n.clock() < n.heardLeader+n.w.electionMin()
@@ -61,7 +62,7 @@ func (n *node) pledge(holder *node, term uint64) (arbiter *node, pledged bool) {
 	if hearsArbiter && !pledgesAnyway {
 		return n.w.leaderOf(n), false
 	}
-	if n.suspended || (n.appliedTo < n.owed && !n.w.cfg.NoCatchUp) {
+	if n.suspended || (n.appliedTo < n.lastCommandAtStart && !n.w.cfg.NoCatchUp) {
 		return nil, false
 	}
 	if r.ledTerm != 0 {
@@ -87,31 +88,31 @@ func (n *node) votesStalled() bool {
 	return n.w.now < n.votesStalledTo || n.disk.fault != diskSound || (n.full && n.w.cfg.NoReserve)
 }
 
-// restartPledger cuts the master off from the arbiter alone. While it is being replaced, a voter that hears both
-// restarts, with a snapshot from before, and sometimes loses the arbiter too.
+// restartPledger cuts the link between the master and the arbiter. While the master is being replaced, a voter that
+// hears both restarts with an earlier snapshot, and sometimes loses its link to the arbiter too.
 func (w *world) restartPledger() string {
-	m := slices.IndexFunc(w.nodes, func(n *node) bool { return n.units == up })
-	a := slices.IndexFunc(w.nodes, func(n *node) bool { return n.up && n.raft.role == leader })
-	v := w.anyHost()
-	if m < 0 || a < 0 || m == a || v.id == m || v.id == a {
+	master := slices.IndexFunc(w.nodes, func(n *node) bool { return n.units == up })
+	arbiter := slices.IndexFunc(w.nodes, func(n *node) bool { return n.up && n.raft.role == leader })
+	voter := w.anyHost()
+	if master < 0 || arbiter < 0 || master == arbiter || voter.id == master || voter.id == arbiter {
 		return "none"
 	}
 	between := func(x, y int) func(i, j int) bool {
 		return func(i, j int) bool { return (i == x && j == y) || (i == y && j == x) }
 	}
-	w.cutFor(5*w.tm.TTL, between(m, a))
-	snapshot := v.raft.commit
-	life := v.life
-	deaf := w.chance(0.5)
+	w.cutFor(5*w.tm.TTL, between(master, arbiter))
+	snapshot := voter.raft.commit
+	life := voter.life
+	losesArbiter := w.chance(0.5)
 	w.after(w.tm.TTL+w.between(0, 2*w.tm.TTL), func() {
-		if v.life != life || v.suspended {
+		if voter.life != life || voter.suspended {
 			return
 		}
-		v.snapshot = snapshot
-		v.endAgent(true)
-		if deaf {
-			w.cutFor(w.tm.TTL, between(v.id, a))
+		voter.snapshot = snapshot
+		voter.endAgent(true)
+		if losesArbiter {
+			w.cutFor(w.tm.TTL, between(voter.id, arbiter))
 		}
 	})
-	return v.name
+	return voter.name
 }

@@ -21,10 +21,10 @@ type raft struct {
 	commit    int
 	applied   lease.Fact
 	match     []int
-	heard     []time.Duration // when each follower last answered, on the local clock
-	deadline  time.Duration   // when an election is due, on the local clock
-	ledTerm   uint64          // the raft term for which the Arbiter got Led; 0 = none
-	barrier   int
+	heard     []time.Duration       // when each follower last answered, on the local clock
+	deadline  time.Duration         // when an election is due, on the local clock
+	ledTerm   uint64                // the raft term for which the Arbiter got Led; 0 = none
+	barrier   int                   // log index of the leader's first entry; it acts once that is committed
 	changed   int                   // log index of the newest change of the voters; one at a time
 	waiting   map[int]func(ok bool) // by log index
 	unwritten []func()              // proposals that wait for a disk that hangs
@@ -43,10 +43,10 @@ const (
 	leader
 )
 
-// electionMin is the time without contact after which a leader steps down, and a follower may stand.
+// electionMin returns the time without contact after which a leader steps down, and a follower may stand for election.
 func (w *world) electionMin() time.Duration { return w.tm.TTL / 5 }
 
-// heartbeat is the longest pause between two of them.
+// heartbeat returns the longest pause between two heartbeats.
 func (w *world) heartbeat() time.Duration { return max(w.tm.TTL/20, 250*time.Millisecond) }
 
 func (n *node) resetElection() {
@@ -63,13 +63,13 @@ func (n *node) tickRaft() {
 	}
 	switch {
 	case r.role == leader:
-		fresh := 1
+		heard := 1
 		for _, m := range n.w.nodes {
 			if m != n && n.voters().has(m) && n.hears(m) {
-				fresh++
+				heard++
 			}
 		}
-		if fresh <= n.voters().size()/2 {
+		if heard <= n.voters().size()/2 {
 			n.becomeFollower(r.term, -1)
 			return
 		}
@@ -84,7 +84,8 @@ func (n *node) tickRaft() {
 	}
 }
 
-// stand asks for votes. transfer tells that the leader has asked for that.
+// stand begins an election. transfer means that the leader has asked for it, so that the voters vote although they hear
+// that leader.
 func (n *node) stand(transfer bool) {
 	r := &n.raft
 	r.term++
@@ -110,15 +111,18 @@ func (n *node) lastTerm() uint64 {
 	return n.raft.log[len(n.raft.log)-1].term
 }
 
+// hasLeader reports whether this host leads, or has recently heard from a leader.
 func (n *node) hasLeader() bool {
 	r := &n.raft
 	return r.role == leader || (r.leader >= 0 && n.clock() < r.deadline-n.w.electionMin()/2)
 }
 
+// hasNewerLog reports whether this host's log is newer than one of length last that ends in lastTerm.
 func (n *node) hasNewerLog(last int, lastTerm uint64) bool {
 	return n.lastTerm() > lastTerm || (n.lastTerm() == lastTerm && len(n.raft.log) > last)
 }
 
+// askVote handles a candidate's request for a vote. A refusal is not sent.
 func (n *node) askVote(from *node, term uint64, last int, lastTerm uint64, transfer bool) {
 	r := &n.raft
 	// A voter that hears from a leader ignores other candidates.
@@ -182,7 +186,7 @@ func (n *node) becomeFollower(term uint64, leaderID int) {
 		r.waiting = nil
 		r.unwritten = nil
 	}
-	another := leaderID >= 0 && leaderID != r.leader
+	isNewLeader := leaderID >= 0 && leaderID != r.leader
 	r.role = follower
 	r.leader = leaderID
 	n.resetElection()
@@ -190,7 +194,7 @@ func (n *node) becomeFollower(term uint64, leaderID int) {
 		r.ledTerm = 0
 		n.stepArbiter(lease.Lost{})
 	}
-	if another {
+	if isNewLeader {
 		n.stepHolder(lease.ArbiterKnown{})
 	}
 }
@@ -207,53 +211,56 @@ type message struct {
 	report lease.Event
 }
 
+// replicate sends the leader's whole log to every other host. It also serves as the heartbeat.
 func (n *node) replicate() {
 	r := &n.raft
-	e := &message{term: r.term, log: r.log[:len(r.log):len(r.log)], commit: r.commit, sent: n.clock()}
+	msg := &message{term: r.term, log: r.log[:len(r.log):len(r.log)], commit: r.commit, sent: n.clock()}
 	for _, m := range n.w.nodes {
 		if m != n && n.calls(m, overRaft) {
-			n.w.sendMessage(n, m, (*node).onReplicate, e)
+			n.w.sendMessage(n, m, (*node).onReplicate, msg)
 		}
 	}
 }
 
-func (n *node) onReplicate(from *node, e *message) {
+// onReplicate has a follower adopt the leader's log, and apply what is committed. A leader of an older raft term is
+// told the newer term instead.
+func (n *node) onReplicate(from *node, msg *message) {
 	r := &n.raft
 	if n.votesStalled() || (n.firewall && !from.calls(n, overRaft)) { // its connection may have ended on the way
 		return
 	}
-	if e.term < r.term {
-		theirs := r.term
+	if msg.term < r.term {
+		newerTerm := r.term
 		n.w.send(n, from, func() {
-			if theirs > from.raft.term {
-				from.becomeFollower(theirs, -1)
+			if newerTerm > from.raft.term {
+				from.becomeFollower(newerTerm, -1)
 			}
 		})
 		return
 	}
 	n.heardLeader = n.clock()
-	n.becomeFollower(e.term, from.id)
+	n.becomeFollower(msg.term, from.id)
 	// Never shorten what a later message of the same leader has already brought.
-	if len(e.log) >= len(r.log) || r.log[len(e.log)-1].term != e.term || r.log[len(r.log)-1].term != e.term {
-		r.log = e.log
+	if len(msg.log) >= len(r.log) || r.log[len(msg.log)-1].term != msg.term || r.log[len(r.log)-1].term != msg.term {
+		r.log = msg.log
 	}
-	if e.commit > r.commit && e.commit <= len(r.log) {
-		r.commit = e.commit
+	if msg.commit > r.commit && msg.commit <= len(r.log) {
+		r.commit = msg.commit
 		n.apply()
 	}
 	n.endSuspension()
-	n.w.sendMessage(n, from, (*node).onReplicated, e)
+	n.w.sendMessage(n, from, (*node).onReplicated, msg)
 }
 
-// onReplicated records that a follower has the log of e.
-func (n *node) onReplicated(by *node, e *message) {
+// onReplicated records that a follower has the log of msg.
+func (n *node) onReplicated(by *node, msg *message) {
 	r := &n.raft
-	if r.role != leader || r.term != e.term {
+	if r.role != leader || r.term != msg.term {
 		return
 	}
-	r.heard[by.id] = max(r.heard[by.id], e.sent)
-	if len(e.log) > r.match[by.id] {
-		r.match[by.id] = len(e.log)
+	r.heard[by.id] = max(r.heard[by.id], msg.sent)
+	if len(msg.log) > r.match[by.id] {
+		r.match[by.id] = len(msg.log)
 		n.advance()
 	}
 }
@@ -261,16 +268,16 @@ func (n *node) onReplicated(by *node, e *message) {
 // advance commits the entries that a majority of the voters has.
 func (n *node) advance() {
 	r := &n.raft
-	have := []int{len(r.log)}
+	lengths := []int{len(r.log)}
 	for _, m := range n.w.nodes {
 		if m != n && n.voters().has(m) {
-			have = append(have, r.match[m.id])
+			lengths = append(lengths, r.match[m.id])
 		}
 	}
-	slices.Sort(have)
-	c := have[(len(have)-1)/2]
-	if c > r.commit && r.log[c-1].term == r.term {
-		r.commit = c
+	slices.Sort(lengths)
+	majorityHas := lengths[(len(lengths)-1)/2]
+	if majorityHas > r.commit && r.log[majorityHas-1].term == r.term {
+		r.commit = majorityHas
 		n.apply()
 		n.replicate()
 	}
@@ -323,7 +330,8 @@ func (n *node) propose(op func(*lease.Fact) bool, done func(ok bool)) {
 	n.replicate()
 }
 
-// finishWrites ends the proposals that have waited for the disk. The real Raft never drops one and goes on leading.
+// finishWrites appends the proposals that have waited for a disk that hung. They must not be dropped, because the real
+// Raft never drops a proposal and goes on leading.
 func (n *node) finishWrites() {
 	unwritten := n.raft.unwritten
 	n.raft.unwritten = nil

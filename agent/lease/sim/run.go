@@ -151,11 +151,11 @@ func Run(cfg Config) Result {
 	return w.res
 }
 
-// plan chooses the faults and their times.
+// plan chooses the faults and schedules them.
 func (w *world) plan() {
-	k := w.cfg.Faults
-	if k < 0 {
-		k = 1 + w.rng.IntN(12)
+	count := w.cfg.Faults
+	if count < 0 {
+		count = 1 + w.rng.IntN(12)
 	}
 	faults := faults
 	if w.cfg.Disks {
@@ -167,7 +167,7 @@ func (w *world) plan() {
 	if w.cfg.Cards {
 		faults = slices.Concat(faults, cardFaults)
 	}
-	for i := range k {
+	for i := range count {
 		at := 5*time.Second + time.Duration(w.rng.Int64N(int64(w.cfg.Length)))
 		if w.chance(0.3) {
 			at = 5*time.Second + w.between(0, w.cfg.Length/4) // close together
@@ -187,19 +187,19 @@ func (w *world) plan() {
 			}
 			// Each fault has its own dice, so that it does the same when another one is left
 			// out.
-			was := w.rng
+			worldDice := w.rng
 			w.rng = newDice(w.cfg.Seed, 0x6661_756c_7400+uint64(i))
 			w.shorter = w.cfg.Part[i]
-			s := f.do(w)
-			w.rng = was
+			description := f.do(w)
+			w.rng = worldDice
 			w.shorter = 0
-			w.res.Faults = append(w.res.Faults, fmt.Sprintf("%d: %.3fs %s %s", i, w.now.Seconds(), f.name, s))
-			w.trace("FAULT %s %s", f.name, s)
+			w.res.Faults = append(w.res.Faults, fmt.Sprintf("%d: %.3fs %s %s", i, w.now.Seconds(), f.name, description))
+			w.trace("FAULT %s %s", f.name, description)
 		})
 	}
 }
 
-// mend ends the faults, but for those of [node.isHeldUp]. From here on the cluster must find its way by itself.
+// mend ends all faults except those of [node.isHeldUp]. From here on the cluster must recover by itself.
 func (w *world) mend() {
 	w.trace("all faults end")
 	w.quiet = true
@@ -225,13 +225,14 @@ func (w *world) mend() {
 	w.after(time.Second, w.settle)
 }
 
-// settle counts the seconds for which the mended cluster has its one master, and an arbiter.
+// settle runs every second, and counts for how many seconds in a row the mended cluster has had exactly one master and
+// an arbiter.
 func (w *world) settle() {
 	w.settled++
-	awaitsStrike := w.res.Role != "" && w.now < w.res.FailedAt+10*time.Second
+	awaitsSecondFault := w.res.Role != "" && w.now < w.res.FailedAt+10*time.Second
 	// A master may live on pledges, but needs an arbiter to stop waiting for a standby.
-	elects := !w.cfg.Lasting && !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.up && n.raft.ledTerm != 0 })
-	if w.masters() != 1 || elects || awaitsStrike || slices.ContainsFunc(w.nodes, (*node).isHeldUp) {
+	lacksArbiter := !w.cfg.Lasting && !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.up && n.raft.ledTerm != 0 })
+	if w.masters() != 1 || lacksArbiter || awaitsSecondFault || slices.ContainsFunc(w.nodes, (*node).isHeldUp) {
 		w.settled = 0
 	}
 	w.after(time.Second, w.settle)
@@ -242,6 +243,7 @@ func (n *node) isHeldUp() bool {
 	return n.frozen || (n.stalled() && n.disk.fault == diskSound) || n.w.now < n.exitAt
 }
 
+// masters returns the number of hosts that serve as the master on a sound disk.
 func (w *world) masters() int {
 	live := 0
 	for _, n := range w.nodes {
@@ -278,19 +280,19 @@ func (w *world) dataLeft() bool {
 	return false
 }
 
-// checkLiveness makes sure that the mended cluster has exactly one master.
+// checkLiveness records a violation unless the mended cluster has exactly one master, or has lost its data.
 func (w *world) checkLiveness() {
 	if !w.dataLeft() {
 		return
 	}
 	if live := w.masters(); live != 1 {
-		s := ""
+		states := ""
 		for _, n := range w.nodes {
-			s += fmt.Sprintf(" %s(%v, %v, knows %v)", n.name, n.phase(), n.units, n.persistedFact)
+			states += fmt.Sprintf(" %s(%v, %v, knows %v)", n.name, n.phase(), n.units, n.persistedFact)
 			if n.raft.role == leader {
-				s += fmt.Sprintf(" judges %v", n.arbiter.Judge(n.clock()).Why)
+				states += fmt.Sprintf(" judges %v", n.arbiter.Judge(n.clock()).Why)
 			}
 		}
-		w.violate("%d masters long after all faults ended:%s", live, s)
+		w.violate("%d masters long after all faults ended:%s", live, states)
 	}
 }

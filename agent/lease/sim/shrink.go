@@ -21,8 +21,8 @@ type Smaller struct {
 	Luck    uint64        // other random numbers for everything but the faults; 0 = those of the seed
 }
 
-// tries limits how often a smaller schedule is repeated with other random numbers. Without one
-// fault the rest takes another course, and a rare failure needs its accident.
+// tries limits how often a smaller schedule is repeated with other random numbers. Leaving a fault out changes the
+// course of everything else, and a rare failure depends on a coincidence that has to happen again.
 const tries = 12
 
 // Shrink makes a failing schedule small: fewer, shorter and earlier faults, fewer hosts, exact
@@ -30,10 +30,10 @@ const tries = 12
 // random numbers. The result for one schedule is always the same.
 func Shrink(cfg Config, fails func(Config) bool) Config {
 	cfg.Trace = nil
-	r := Run(cfg)
+	original := Run(cfg)
 	if cfg.Keep == nil {
 		cfg.Keep = []int{}
-		for i := range r.Planned {
+		for i := range original.Planned {
 			cfg.Keep = append(cfg.Keep, i)
 		}
 	}
@@ -54,29 +54,29 @@ func Shrink(cfg Config, fails func(Config) bool) Config {
 		}
 		return false
 	}
-	for again := true; again; {
-		again = false
+	for shrunk := true; shrunk; {
+		shrunk = false
 		for size := max(1, len(cfg.Keep)/2); size > 0; size /= 2 {
 			for i := 0; i < len(cfg.Keep); {
 				if try(func(c *Config) { c.Keep = slices.Delete(c.Keep, i, min(i+size, len(c.Keep))) }) {
-					again = true
+					shrunk = true
 				} else {
 					i += size
 				}
 			}
 		}
 		for hosts := 3; hosts < 7; hosts++ {
-			if (cfg.Hosts == 0 || hosts < cfg.Hosts) && hosts < r.Hosts && try(func(c *Config) { c.Hosts = hosts }) {
-				again = true
+			if (cfg.Hosts == 0 || hosts < cfg.Hosts) && hosts < original.Hosts && try(func(c *Config) { c.Hosts = hosts }) {
+				shrunk = true
 				break
 			}
 		}
 		if !cfg.OneTime && try(func(c *Config) { c.OneTime = true }) {
-			again = true
+			shrunk = true
 		}
 		for _, i := range cfg.Keep {
 			for cfg.Part[i] < 8 && try(func(c *Config) { c.Part[i]++ }) {
-				again = true
+				shrunk = true
 			}
 		}
 	}
@@ -94,6 +94,7 @@ func Shrink(cfg Config, fails func(Config) bool) Config {
 	return cfg
 }
 
+// faultsEnd returns the real time at which all faults end.
 func faultsEnd(cfg Config) time.Duration {
 	if cfg.Until > 0 {
 		return min(cfg.Until, cfg.Length)
@@ -101,8 +102,8 @@ func faultsEnd(cfg Config) time.Duration {
 	return cfg.Length
 }
 
-// SameFailure returns a function that reports whether a schedule fails in the same way as that
-// of r. A broken promise must not shrink to a cluster that merely waits.
+// SameFailure returns a function that reports whether a schedule fails in the same way as the one that gave r. A
+// violation of safety must not shrink to a cluster that merely has no master.
 func SameFailure(r Result) func(Config) bool {
 	return func(c Config) bool {
 		s := Run(c)
@@ -125,10 +126,10 @@ func (cfg *Config) switches() map[string]*bool {
 
 // String returns the schedule in one line, which [Parse] reads.
 func (cfg Config) String() string {
-	s := []string{fmt.Sprintf("seed=%d", cfg.Seed), fmt.Sprintf("length=%v", cfg.Length), fmt.Sprintf("faults=%d", cfg.Faults)}
-	add := func(yes bool, format string, args ...any) {
-		if yes {
-			s = append(s, fmt.Sprintf(format, args...))
+	fields := []string{fmt.Sprintf("seed=%d", cfg.Seed), fmt.Sprintf("length=%v", cfg.Length), fmt.Sprintf("faults=%d", cfg.Faults)}
+	add := func(include bool, format string, args ...any) {
+		if include {
+			fields = append(fields, fmt.Sprintf(format, args...))
 		}
 	}
 	add(cfg.Loss != 0, "loss=%v", cfg.Loss)
@@ -139,43 +140,43 @@ func (cfg Config) String() string {
 	}
 	add(len(cfg.Only) > 0, "only=%s", strings.ReplaceAll(strings.Join(cfg.Only, "+"), " ", "_"))
 	if cfg.Keep != nil {
-		var k []string
+		var kept []string
 		for _, i := range cfg.Keep {
-			k = append(k, strconv.Itoa(i))
+			kept = append(kept, strconv.Itoa(i))
 		}
-		add(true, "keep=%s", strings.Join(k, "+"))
+		add(true, "keep=%s", strings.Join(kept, "+"))
 	}
-	var p []string
+	var parts []string
 	for _, i := range cfg.Keep {
 		if cfg.Part[i] > 0 {
-			p = append(p, fmt.Sprintf("%d:%d", i, cfg.Part[i]))
+			parts = append(parts, fmt.Sprintf("%d:%d", i, cfg.Part[i]))
 		}
 	}
-	add(p != nil, "part=%s", strings.Join(p, "+"))
+	add(parts != nil, "part=%s", strings.Join(parts, "+"))
 	add(cfg.Sooner != 0, "sooner=%v", cfg.Sooner)
 	add(cfg.Until != 0, "until=%v", cfg.Until)
 	add(cfg.Hosts != 0, "hosts=%d", cfg.Hosts)
 	add(cfg.Calm != 0, "calm=%v", cfg.Calm)
 	add(cfg.Luck != 0, "luck=%d", cfg.Luck)
-	return strings.Join(s, ",")
+	return strings.Join(fields, ",")
 }
 
 // Parse reads the line that [Config.String] returned.
 func Parse(s string) (cfg Config, err error) {
 	cfg.Faults = -1
-	for _, f := range strings.Split(s, ",") {
-		k, v, _ := strings.Cut(f, "=")
-		list := strings.FieldsFunc(v, func(r rune) bool { return r == '+' })
-		var e error
-		switch k {
+	for _, field := range strings.Split(s, ",") {
+		key, value, _ := strings.Cut(field, "=")
+		list := strings.FieldsFunc(value, func(r rune) bool { return r == '+' })
+		var fieldErr error
+		switch key {
 		case "seed":
-			cfg.Seed, e = strconv.ParseUint(v, 10, 64)
+			cfg.Seed, fieldErr = strconv.ParseUint(value, 10, 64)
 		case "length":
-			cfg.Length, e = time.ParseDuration(v)
+			cfg.Length, fieldErr = time.ParseDuration(value)
 		case "faults":
-			cfg.Faults, e = strconv.Atoi(v)
+			cfg.Faults, fieldErr = strconv.Atoi(value)
 		case "loss":
-			cfg.Loss, e = strconv.ParseFloat(v, 64)
+			cfg.Loss, fieldErr = strconv.ParseFloat(value, 64)
 		case "only":
 			for _, n := range list {
 				cfg.Only = append(cfg.Only, strings.ReplaceAll(n, "_", " "))
@@ -185,7 +186,7 @@ func Parse(s string) (cfg Config, err error) {
 			for _, n := range list {
 				i, bad := strconv.Atoi(n)
 				if bad != nil {
-					e = bad
+					fieldErr = bad
 				}
 				cfg.Keep = append(cfg.Keep, i)
 			}
@@ -194,32 +195,32 @@ func Parse(s string) (cfg Config, err error) {
 			for _, n := range list {
 				var i int
 				var p uint
-				_, e = fmt.Sscanf(n, "%d:%d", &i, &p)
-				if e != nil {
+				_, fieldErr = fmt.Sscanf(n, "%d:%d", &i, &p)
+				if fieldErr != nil {
 					break
 				}
 				cfg.Part[i] = p
 			}
 		case "sooner":
-			cfg.Sooner, e = time.ParseDuration(v)
+			cfg.Sooner, fieldErr = time.ParseDuration(value)
 		case "until":
-			cfg.Until, e = time.ParseDuration(v)
+			cfg.Until, fieldErr = time.ParseDuration(value)
 		case "hosts":
-			cfg.Hosts, e = strconv.Atoi(v)
+			cfg.Hosts, fieldErr = strconv.Atoi(value)
 		case "luck":
-			cfg.Luck, e = strconv.ParseUint(v, 10, 64)
+			cfg.Luck, fieldErr = strconv.ParseUint(value, 10, 64)
 		case "calm":
-			cfg.Calm, e = time.ParseDuration(v)
+			cfg.Calm, fieldErr = time.ParseDuration(value)
 		case "ttl":
-			cfg.TTL, e = time.ParseDuration(v)
+			cfg.TTL, fieldErr = time.ParseDuration(value)
 		default:
-			e = errors.New("unknown key")
-			if on := cfg.switches()[k]; on != nil {
-				*on, e = strconv.ParseBool(v)
+			fieldErr = errors.New("unknown key")
+			if on := cfg.switches()[key]; on != nil {
+				*on, fieldErr = strconv.ParseBool(value)
 			}
 		}
-		if e != nil {
-			return cfg, fmt.Errorf("schedule %q: %q: %w", s, f, e)
+		if fieldErr != nil {
+			return cfg, fmt.Errorf("schedule %q: %q: %w", s, field, fieldErr)
 		}
 	}
 	return cfg, nil

@@ -9,7 +9,7 @@ import (
 
 var errSim = errors.New("simulated failure")
 
-// bootID tells one boot of the host from the next.
+// bootID returns a number that grows with each boot of the host.
 func (n *node) bootID() int { return n.unitsLife >> 20 }
 
 // onHost runs f outside of the agent, as PID 1 or a unit. On a frozen or stalled host it runs
@@ -33,6 +33,8 @@ func (n *node) onHost(f func()) {
 	f()
 }
 
+// setUnits changes the state of the units, and checks that at most one control plane is live. Units that stop in an
+// orderly way leave their datastore on the disk.
 func (n *node) setUnits(u unitState) {
 	if n.units != u {
 		n.w.trace("%s units %v", n.name, u)
@@ -87,6 +89,7 @@ func (n *node) startUnits() {
 	})
 }
 
+// stopUnits sends SIGTERM to the units, which stubborn units ignore.
 func (n *node) stopUnits() {
 	if n.units == down || n.units == stopping {
 		return
@@ -98,13 +101,14 @@ func (n *node) stopUnits() {
 	n.unitsAfter(n.w.between(10*time.Millisecond, 8*time.Second), func() { n.setUnits(down) })
 }
 
+// killUnits sends SIGKILL to the units.
 func (n *node) killUnits() {
 	if n.units != down {
 		n.unitsAfter(n.w.between(time.Millisecond, 150*time.Millisecond), func() { n.setUnits(down) })
 	}
 }
 
-// powerCut takes everything from a host but its disk.
+// powerCut switches a host off: it loses everything that is not on its disk.
 func (n *node) powerCut() {
 	n.w.trace("%s loses power", n.name)
 	n.w.checkStorers()
@@ -121,11 +125,12 @@ func (n *node) powerCut() {
 	n.units = down
 	n.unitsLife = (n.bootID() + 1) << 20
 	n.note = lease.Lease{}
-	n.layers = layers{watches: n.watches}
+	n.layers = layers{watchCount: n.watchCount}
 	n.frozenTo = 0
 	n.w.check()
 }
 
+// powerOn boots a host that is off, unless it is dead for good.
 func (n *node) powerOn() {
 	if n.powered || n.dead {
 		return

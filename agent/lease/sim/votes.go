@@ -35,12 +35,13 @@ type card struct {
 
 func (n *node) card() card { return card{n.raft.term, n.raft.voted, slices.Clone(n.raft.log)} }
 
-// spent stands for a vote that may have been given, nobody knows to whom.
-const spent = 1 << 10
+// unknownVote stands for a vote that may have been given, to an unknown candidate.
+const unknownVote = 1 << 10
 
-// forgets plays a host that starts with an older card than the one that it promised with. It learns that
-// from the others, and does not vote until they have taken its vote and given it another (quorum.Suspend).
-func (n *node) forgets(old card) {
+// forgetVote plays a host that starts with an old image of its SD card. It learns that from the others, and does not
+// vote until they have taken its vote away and given it a new one (quorum.Suspend). With [Config.NoMemory] it uses the
+// old image.
+func (n *node) forgetVote(old card) {
 	r := &n.raft
 	n.snapshot = 0
 	if n.w.cfg.NoMemory {
@@ -50,16 +51,16 @@ func (n *node) forgets(old card) {
 		return
 	}
 	n.suspended = true
-	n.promised = r.term
+	n.promisedTerm = r.term
 	for _, m := range n.w.nodes {
-		n.reach = max(n.reach, m.raft.commit)
+		n.promisedIndex = max(n.promisedIndex, m.raft.commit)
 	}
-	r.voted = spent
+	r.voted = unknownVote
 	r.log = nil
 }
 
-// mayForget reports whether n may forget its vote without a loss that no consensus survives: the others
-// have all votes, and nothing was forgotten that is not renewed yet.
+// mayForget reports whether n may lose its stored vote now. That requires that all founders vote and none is suspended,
+// because no consensus survives the loss of several stores at once.
 func (w *world) mayForget(n *node) bool {
 	if !w.founders.has(n) {
 		return false
@@ -72,29 +73,30 @@ func (w *world) mayForget(n *node) bool {
 	return true
 }
 
-// renewVotes has the leader take the vote of a host that forgot it, and give it another later.
+// renewVotes has the leader take the vote from a suspended host, and give it back once the suspension has ended. It
+// makes at most one change.
 func (n *node) renewVotes() {
 	r := &n.raft
 	if r.commit < r.changed {
 		return
 	}
-	is := n.voters()
-	there := 1
+	voters := n.voters()
+	online := 1
 	for _, m := range n.w.nodes {
-		if m != n && is.has(m) && !m.suspended && n.hears(m) {
-			there++
+		if m != n && voters.has(m) && !m.suspended && n.hears(m) {
+			online++
 		}
 	}
 	for _, m := range n.w.nodes[:n.w.res.Hosts] {
-		next := is
+		next := voters
 		switch {
 		case m == n || !n.hears(m):
-		case is.has(m) && m.suspended && 2*there > is.size()-1:
-			next = is.without(m)
-		case !is.has(m) && n.w.founders.has(m) && !m.suspended:
-			next = is.with(m)
+		case voters.has(m) && m.suspended && 2*online > voters.size()-1:
+			next = voters.without(m)
+		case !voters.has(m) && n.w.founders.has(m) && !m.suspended:
+			next = voters.with(m)
 		}
-		if next != is {
+		if next != voters {
 			n.w.trace("%s changes the vote of %s", n.name, m.name)
 			r.match[m.id] = 0
 			r.log = append(r.log[:len(r.log):len(r.log)], entry{r.term, nil, next})
@@ -105,10 +107,10 @@ func (n *node) renewVotes() {
 	}
 }
 
-// endSuspension lets a host want a vote again that knows all that was agreed on, and that it has none.
+// endSuspension ends the suspension of a host that has caught up with the log, and knows that it is no longer a voter.
 func (n *node) endSuspension() {
 	r := &n.raft
-	if n.suspended && r.commit == len(r.log) && r.commit >= n.reach && r.term >= n.promised && !n.voters().has(n) {
+	if n.suspended && r.commit == len(r.log) && r.commit >= n.promisedIndex && r.term >= n.promisedTerm && !n.voters().has(n) {
 		n.suspended = false
 		n.w.trace("%s may get a vote again", n.name)
 	}

@@ -46,7 +46,7 @@ type Config struct {
 	Disks           bool          // disks fail while their hosts live on
 	Cards           bool          // with Writes: cards are busy, and all standbys confirm
 	Handicaps       bool          // hosts get firewalls and full disks
-	Lasting         bool          // neither is ever repaired
+	Lasting         bool          // failed disks and handicaps are never repaired
 	Calm            time.Duration // no fault happens for so long at the beginning
 	Blind           bool          // the simulator does not check its own invariants
 	Trace           func(string)
@@ -70,7 +70,7 @@ type Result struct {
 	Ops       []Op   // what clients saw of (term, holder)
 	Views     []View // what each host showed locally
 	Writes    []Write
-	Lossless  int   // terms that began with the word that no write is lost
+	Lossless  int   // terms for which the arbiter promised that no write is lost
 	Lost      []int // acknowledged lasting writes that the master lacks in the end
 	Misled    bool  // a host was lost before the voters could record that a slow one was no storer any more
 	Silent    bool  // the master held answers back for long in the end
@@ -132,13 +132,13 @@ type world struct {
 	promises   map[string]promise // by the host that is to get the term
 	chosenRuns map[uint64]uint64  // by term
 	waited     *row               // the last lasting write whose answer has waited for a storer
-	begun      map[uint64]*row    // the datastore with which such a term began
+	begun      map[uint64]*row    // the datastore with which a term with a promise began, by term
 
 	lastTerm  uint64
 	committed int        // the length of the longest log that a host has applied
 	fact      lease.Fact // the state after it
-	quiet     bool
-	settled   int
+	quiet     bool       // the faults have ended
+	settled   int        // see settle
 }
 
 type link struct {
@@ -147,8 +147,10 @@ type link struct {
 	slow time.Duration
 }
 
+// after runs f after d of real time, outside of any host.
 func (w *world) after(d time.Duration, f func()) { w.schedule(d, &event{do: f}) }
 
+// schedule queues an event for d of real time from now.
 func (w *world) schedule(d time.Duration, e *event) {
 	place := len(w.events)
 	if k := len(w.free) - 1; k >= 0 {
@@ -169,7 +171,7 @@ func (w *world) schedule(d time.Duration, e *event) {
 	w.queue[i] = x
 }
 
-// next takes the first event into e, and returns its time.
+// next removes the earliest event from the queue, copies it into e, and returns its time.
 func (w *world) next(e *event) time.Duration {
 	k := len(w.queue) - 1
 	first := w.queue[k]
@@ -229,6 +231,7 @@ func (w *world) trace(format string, args ...any) {
 	}
 }
 
+// violate records that a rule of safety is broken. Only the first violation of a schedule is kept.
 func (w *world) violate(format string, args ...any) {
 	if w.res.Violation == "" && !w.cfg.Blind {
 		w.res.Unsafe = true
@@ -244,16 +247,17 @@ func (w *world) send(from, to *node, f func()) {
 }
 
 // sendMessage is send for the messages that hosts send all the time.
-func (w *world) sendMessage(from, to *node, hear func(to, from *node, e *message), what *message) {
+func (w *world) sendMessage(from, to *node, handle func(to, from *node, e *message), msg *message) {
 	w.deliver(&event{
-		handle:  hear,
-		message: what,
+		handle:  handle,
+		message: msg,
 		from:    from,
 		to:      to,
 		life:    anyLife,
 	})
 }
 
+// deliver plays the network: it schedules an event after a random delay, twice, or not at all.
 func (w *world) deliver(e *event) {
 	from := e.from
 	to := e.to
@@ -267,32 +271,33 @@ func (w *world) deliver(e *event) {
 		copies = 2
 	}
 	for range copies {
-		d := 200*time.Microsecond + w.between(0, 3*time.Millisecond) + w.between(0, l.slow)
+		delay := 200*time.Microsecond + w.between(0, 3*time.Millisecond) + w.between(0, l.slow)
 		// TCP sends a lost packet again after 200, 400 and 800 ms. After that the call has
 		// timed out.
-		again := 200 * time.Millisecond
-		for again < 1600*time.Millisecond && w.chance(w.cfg.Loss+l.loss) {
-			d += again
-			again *= 2
+		resendAfter := 200 * time.Millisecond
+		for resendAfter < 1600*time.Millisecond && w.chance(w.cfg.Loss+l.loss) {
+			delay += resendAfter
+			resendAfter *= 2
 		}
-		if l.down || again >= 1600*time.Millisecond {
+		if l.down || resendAfter >= 1600*time.Millisecond {
 			continue
 		}
 		if w.chance(0.002) && !w.cfg.Punctual {
-			d += w.between(0, 4*time.Second) // a retransmission, or a switch that is stuck
+			delay += w.between(0, 4*time.Second) // a retransmission, or a switch that is stuck
 		}
-		w.schedule(d, e)
+		w.schedule(delay, e)
 	}
 }
 
-// check runs after every change of a unit. It makes sure that at most one control plane is live
-// in real time, on the hosts that are able to stop one and may not let it wait.
+// check records a violation if two control planes are live at the same real time. It runs after every change of a unit.
+// It leaves out hosts that cannot stop their units or may let them wait in silence, and only measures the overlap of a
+// host that has just thawed.
 func (w *world) check() {
 	w.checkHeard()
 	var live []int
 	exposed := time.Duration(-1)
 	for _, n := range w.nodes {
-		if n.powered && !n.frozen && !n.stalled() && n.units != down && !n.excused() {
+		if n.powered && !n.frozen && !n.stalled() && n.units != down && !n.waitsInSilence() {
 			live = append(live, n.id)
 			if n.thawed >= 0 && w.now-n.thawed < thawBound {
 				exposed = max(exposed, w.now-n.thawed)

@@ -15,6 +15,7 @@ type row struct {
 	lasting  int64 // the revision of the newest lasting write up to this one
 }
 
+// lastingHead returns the revision of the datastore's newest lasting write, or 0 if it has none.
 func (r *row) lastingHead() int64 {
 	if r == nil {
 		return 0
@@ -22,6 +23,7 @@ func (r *row) lastingHead() int64 {
 	return r.lasting
 }
 
+// head returns the revision of the datastore's newest write.
 func (r *row) head() int64 {
 	if r == nil {
 		return 1 // a real datastore is never empty
@@ -29,12 +31,12 @@ func (r *row) head() int64 {
 	return r.revision
 }
 
-// has reports whether a write is in the datastore.
-func (r *row) has(o *row) bool {
-	for r != nil && r.revision > o.head() {
+// has reports whether the datastore r includes write.
+func (r *row) has(write *row) bool {
+	for r != nil && r.revision > write.head() {
 		r = r.before
 	}
-	return r == o
+	return r == write
 }
 
 // Write is what a client did, in real time: it stored ID, and was told which write was the last before it.
@@ -47,7 +49,7 @@ type Write struct {
 // store holds the data of a host, with [Config.Writes].
 type store struct {
 	own, ownSaved   *row  // its datastore, and the part that is on the disk
-	ownFlushed      int64 // as the gate was told last
+	ownFlushed      int64 // the revision that the gate was last told is on the disk
 	copy, copySaved *row
 	run             uint64 // see [lease.Confirmer]
 	wentDown        bool
@@ -64,12 +66,14 @@ type store struct {
 	unsent     []*row        // the answers that wait in the kernel, or in the API's sockets
 }
 
-// promise is the word of an arbiter that a term begins with all writes of the one before.
+// promise records that an arbiter has said that a term begins with all writes of the term before. It holds only for the
+// given run of the new holder.
 type promise struct {
 	term, run uint64
 }
 
-// write has a client on the master itself write, as nothing can cut such a client off.
+// write has a client write on each running control plane, and repeats at random moments. The client runs on that host,
+// so that nothing can cut it off.
 func (w *world) write() {
 	for _, n := range w.nodes {
 		if n.powered && !n.frozen && n.units == up && n.takesData() {
@@ -79,6 +83,7 @@ func (w *world) write() {
 	w.after(w.between(time.Millisecond, 600*time.Millisecond), w.write)
 }
 
+// takeWrite adds a write to the datastore and streams it to the standbys. Its answer waits if the gate is shut.
 func (n *node) takeWrite() {
 	w := n.w
 	r := &row{len(w.res.Writes) + 1, n.own.head() + 1, n.own, n.own.lastingHead()}
@@ -104,7 +109,7 @@ func (n *node) takeWrite() {
 	}
 }
 
-// hold tells the gate of the answers up to that of r.
+// hold tells the gate that the kernel holds the answers up to the one for r.
 func (n *node) hold(r *row) {
 	n.stepGate(lease.Held{Packet: uint32(r.id), Revision: n.own.head(), Lasting: n.own.lastingHead()})
 	if n.own.lastingHead() > n.ownFlushed {
@@ -112,7 +117,8 @@ func (n *node) hold(r *row) {
 	}
 }
 
-// answer lets the answers up to that of a write pass the gate. They reach their clients when the kernel fence is open.
+// answer lets the answers for all writes up to id pass the gate. They reach their clients when the kernel fence is
+// open.
 func (n *node) answer(id int) {
 	for len(n.unsent) > 0 && n.unsent[0].id <= id {
 		n.dropped = append(n.dropped, n.unsent[0])
@@ -130,8 +136,8 @@ func (n *node) answer(id int) {
 	}
 }
 
-// checkPromise makes sure that the term after this one has begun with all that was acknowledged, if an arbiter
-// has said so.
+// checkPromise records a violation if the term after the given one began without a write that was acknowledged in it,
+// although an arbiter had promised that none is lost.
 func (w *world) checkPromise(term uint64) {
 	if begun, ok := w.begun[term+1]; ok && !begun.has(w.answered[term]) && (w.spare == nil || !w.spare.served) {
 		w.violate("write %d was acknowledged in term %d and is lost, although the arbiter said that none is", w.answered[term].id, term)
@@ -155,7 +161,8 @@ func (n *node) newerStandby() (newest *node) {
 	return newest
 }
 
-// install makes the copy the datastore, unless that is the newest.
+// install plays the step of a takeover that makes the replica the datastore, unless the host's own datastore is the
+// newest.
 func (n *node) install(term uint64) {
 	if served := n.raft.applied.ServedTerm; n.ownTerm != term && (n.ownTerm < served || (n.ownTerm == 0 && served > 0)) {
 		n.own = n.copy
@@ -167,7 +174,7 @@ func (n *node) install(term uint64) {
 		n.w.res.Lossless++
 		n.w.checkPromise(term - 1)
 	}
-	if !n.own.has(n.w.answered[term]) { // its host went down and nobody could follow: no change of the master lost that
+	if !n.own.has(n.w.answered[term]) { // this host went down and nobody could follow, so no change of master lost these writes
 		n.w.answered[term] = n.own
 	}
 	n.ownSaved = n.own
@@ -230,12 +237,14 @@ func (n *node) confirmTo(master *node, term uint64) {
 	})
 }
 
+// newRun gives the replica a new run, which tells the gate that it may have lost what it had confirmed.
 func (n *node) newRun() {
 	n.w.runs++
 	n.store.run = n.w.runs
 }
 
-// startGate begins with what the last agent has left.
+// startGate creates the Gate of a new agent. The replica falls back to what is on the disk, and the kernel's rule stays
+// as the last agent left it.
 func (n *node) startGate() {
 	n.newRun()
 	n.copy = n.copySaved
@@ -246,6 +255,7 @@ func (n *node) startGate() {
 	n.tellDuty()
 }
 
+// tellDuty passes the Holder's view to the Gate, with the facts that package synchronous adds.
 func (n *node) tellDuty() {
 	d := n.holder.Duty()
 	d.Wanted = !n.w.cfg.Asynchronous
@@ -254,6 +264,7 @@ func (n *node) tellDuty() {
 	n.stepGate(d)
 }
 
+// stepGate passes an event to the Gate, carries out its actions, and sets a timer for its next deadline.
 func (n *node) stepGate(ev lease.Event) {
 	if n.gate == nil {
 		return
@@ -272,6 +283,7 @@ func (n *node) stepGate(ev lease.Event) {
 	}
 }
 
+// doGateAction carries out what the Gate of a host has decided.
 func (n *node) doGateAction(a lease.Action) {
 	w := n.w
 	switch a := a.(type) {
@@ -335,7 +347,7 @@ func (n *node) readQueue(shut uint64) {
 	})
 }
 
-// protected reports whether a master has a confirmer. After all faults it must have one again.
+// protected reports whether a master has a standby that confirms its writes.
 func (w *world) protected() bool {
 	return slices.ContainsFunc(w.nodes, func(n *node) bool { return n.up && n.gate != nil && len(n.gate.Confirmers()) > 0 })
 }
