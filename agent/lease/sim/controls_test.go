@@ -11,7 +11,7 @@ import (
 
 // luckySeeds says where the search for a rare schedule begins. If a change shifts the dice, the search only takes
 // longer, and logs the seed to put here.
-var luckySeeds = map[string]uint64{"the end of ExecCondition": 729, "unreachable arbiter": 683}
+var luckySeeds = map[string]uint64{"the end of ExecCondition": 729, "unreachable arbiter": 683, "announce": 2586, "forfeit": 1186}
 
 func firstSeed(control string) uint64 { return max(*first, luckySeeds[control]) }
 
