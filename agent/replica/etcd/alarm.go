@@ -12,7 +12,7 @@ import (
 
 var alarmBucket = []byte("alarm")
 
-// Kinds of alarms, and the actions of a request.
+// Values of etcd's AlarmType and AlarmRequest.AlarmAction.
 const (
 	alarmNoSpace    = 1
 	alarmCorrupt    = 2
@@ -20,7 +20,8 @@ const (
 	alarmDeactivate = 2
 )
 
-// alarms maps the active ones to their kinds. A key is that of alarmBucket: the member and the kind, in protobuf.
+// alarms maps each active alarm to its kind. The keys are those of alarmBucket: etcd's AlarmMember, which is the
+// member's ID and the kind, encoded in protobuf.
 type alarms map[string]uint64
 
 func readAlarms(tx *bolt.Tx) (alarms, error) {
@@ -30,15 +31,15 @@ func readAlarms(tx *bolt.Tx) (alarms, error) {
 		return active, nil
 	}
 	return active, bucket.ForEach(func(key, _ []byte) error {
-		return fields(key, func(num protowire.Number, kind uint64, _ []byte) {
-			if num == 2 {
+		return forEachField(key, func(num protowire.Number, kind uint64, _ []byte) {
+			if num == alarmMemberKind {
 				active[string(key)] = kind
 			}
 		})
 	})
 }
 
-// write makes these the only alarms in the database.
+// write replaces the alarms in the database with a.
 func (a alarms) write(tx *bolt.Tx) error {
 	stored, err := readAlarms(tx)
 	if err != nil {
@@ -57,18 +58,18 @@ func (a alarms) write(tx *bolt.Tx) error {
 	return err
 }
 
-// apply carries out an AlarmRequest.
+// apply activates or deactivates the alarm that an encoded AlarmRequest names.
 func (a alarms) apply(request []byte) error {
 	values := map[protowire.Number]uint64{}
-	err := fields(request, func(num protowire.Number, n uint64, _ []byte) { values[num] = n })
-	action := values[1]
-	member := values[2]
-	kind := values[3]
+	err := forEachField(request, func(num protowire.Number, n uint64, _ []byte) { values[num] = n })
+	action := values[alarmRequestAction]
+	member := values[alarmRequestMember]
+	kind := values[alarmRequestKind]
 	var key []byte
 	if member != 0 {
-		key = protowire.AppendVarint(protowire.AppendTag(key, 1, protowire.VarintType), member)
+		key = protowire.AppendVarint(protowire.AppendTag(key, alarmMemberID, protowire.VarintType), member)
 	}
-	key = protowire.AppendVarint(protowire.AppendTag(key, 2, protowire.VarintType), kind)
+	key = protowire.AppendVarint(protowire.AppendTag(key, alarmMemberKind, protowire.VarintType), kind)
 	switch {
 	case action == alarmActivate && kind != 0:
 		a[string(key)] = kind
@@ -78,31 +79,32 @@ func (a alarms) apply(request []byte) error {
 	return err
 }
 
-// refuse reports whether etcd refuses a request because of an alarm.
-func (a alarms) refuse(request protowire.Number, body []byte) bool {
+// refuses reports whether etcd refuses a request because of an active alarm.
+func (a alarms) refuses(requestType protowire.Number, body []byte) bool {
 	for _, kind := range a {
-		if kind == alarmCorrupt && request != requestAlarm {
+		if kind == alarmCorrupt && requestType != requestAlarm {
 			return true
 		}
-		if kind == alarmNoSpace && needsSpace(request, body) {
+		if kind == alarmNoSpace && needsSpace(requestType, body) {
 			return true
 		}
 	}
 	return false
 }
 
-// needsSpace counts a transaction with a put in either branch, whichever would be taken.
-func needsSpace(request protowire.Number, body []byte) (needs bool) {
-	if request != requestTxn {
-		return request == requestPut || request == requestLeaseGrant
+// needsSpace reports whether etcd refuses a request during a NOSPACE alarm: a put, the grant of a lease, or a
+// transaction with a put in either branch, whichever branch would be taken.
+func needsSpace(requestType protowire.Number, body []byte) (needs bool) {
+	if requestType != requestTxn {
+		return requestType == requestPut || requestType == requestLeaseGrant
 	}
-	// replay.txn tells if the transaction is malformed.
-	_ = fields(body, func(branch protowire.Number, _ uint64, op []byte) {
-		if branch != 2 && branch != 3 {
+	// Errors are ignored here, because replay.txn reports a malformed transaction.
+	_ = forEachField(body, func(branch protowire.Number, _ uint64, op []byte) {
+		if branch != txnSuccess && branch != txnFailure {
 			return
 		}
-		_ = fields(op, func(kind protowire.Number, _ uint64, nested []byte) {
-			needs = needs || kind == 2 || (kind == 4 && needsSpace(requestTxn, nested))
+		_ = forEachField(op, func(kind protowire.Number, _ uint64, nested []byte) {
+			needs = needs || kind == opPut || (kind == opTxn && needsSpace(requestTxn, nested))
 		})
 	})
 	return needs

@@ -27,12 +27,11 @@ type Endpoint struct {
 	KeyFile  string
 }
 
-// callLimit ends a call that etcd does not answer. On an SD card that is busy, etcd itself gives up after
-// seven seconds.
-const callLimit = 10 * time.Second
+// callTimeout ends a call that etcd does not answer. On a busy SD card, etcd itself gives up after seven seconds.
+const callTimeout = 10 * time.Second
 
-// maxReply limits one answer: a page of values, or the names of all objects.
-const maxReply = 256 << 20
+// maxReplyBytes limits the size of one answer: a page of values, or the names of all objects.
+const maxReplyBytes = 256 << 20
 
 // client calls etcd's JSON gateway, which is part of every etcd since 3.4. A gRPC client would be a
 // third of relevo's binary.
@@ -43,29 +42,29 @@ type client struct {
 	grpc *http.Transport // see rangeRevision
 }
 
-func newClient(e Endpoint) (*client, error) {
-	t := &http.Transport{MaxIdleConnsPerHost: 2, IdleConnTimeout: time.Minute}
-	if e.CAFile != "" {
-		ca, err := os.ReadFile(e.CAFile)
+func newClient(endpoint Endpoint) (*client, error) {
+	transport := &http.Transport{MaxIdleConnsPerHost: 2, IdleConnTimeout: time.Minute}
+	if endpoint.CAFile != "" {
+		ca, err := os.ReadFile(endpoint.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("read the CA of etcd: %w", err)
 		}
 		pool := x509.NewCertPool()
 		if !pool.AppendCertsFromPEM(ca) {
-			return nil, fmt.Errorf("read the CA of etcd: there is no certificate in %s", e.CAFile)
+			return nil, fmt.Errorf("read the CA of etcd: there is no certificate in %s", endpoint.CAFile)
 		}
-		t.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
-		if e.CertFile != "" {
-			t.TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-				c, err := tls.LoadX509KeyPair(e.CertFile, e.KeyFile)
-				return &c, err
+		transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
+		if endpoint.CertFile != "" {
+			transport.TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				cert, err := tls.LoadX509KeyPair(endpoint.CertFile, endpoint.KeyFile)
+				return &cert, err
 			}
 		}
 	}
-	grpc := &http.Transport{TLSClientConfig: t.TLSClientConfig.Clone(), Protocols: new(http.Protocols), DisableCompression: true}
+	grpc := &http.Transport{TLSClientConfig: transport.TLSClientConfig.Clone(), Protocols: new(http.Protocols), DisableCompression: true}
 	grpc.Protocols.SetHTTP2(true)
 	grpc.Protocols.SetUnencryptedHTTP2(true)
-	return &client{strings.TrimSuffix(e.URL, "/"), t.TLSClientConfig.Clone(), &http.Client{Transport: t}, grpc}, nil
+	return &client{strings.TrimSuffix(endpoint.URL, "/"), transport.TLSClientConfig.Clone(), &http.Client{Transport: transport}, grpc}, nil
 }
 
 func (c *client) close() {
@@ -73,61 +72,69 @@ func (c *client) close() {
 	c.grpc.CloseIdleConnections()
 }
 
-// int64s are texts in etcd's JSON.
-type integer int64
+// jsonInt is an int64 in etcd's JSON, which writes such numbers as strings.
+type jsonInt int64
 
-// UnmarshalJSON reads a number or a text with one.
-func (n *integer) UnmarshalJSON(b []byte) error {
+// UnmarshalJSON reads a number, with or without quotes.
+func (n *jsonInt) UnmarshalJSON(b []byte) error {
 	v, err := strconv.ParseInt(strings.Trim(string(b), `"`), 10, 64)
-	*n = integer(v)
+	*n = jsonInt(v)
 	return err
 }
 
-func (n integer) text() string { return strconv.FormatInt(int64(n), 10) }
+func (n jsonInt) decimal() string { return strconv.FormatInt(int64(n), 10) }
 
+// keyValue is etcd's KeyValue as the JSON gateway sends it.
 type keyValue struct {
 	Key     []byte  `json:"key"`
-	Create  integer `json:"create_revision"`
-	Mod     integer `json:"mod_revision"`
-	Version integer `json:"version"`
+	Create  jsonInt `json:"create_revision"`
+	Mod     jsonInt `json:"mod_revision"`
+	Version jsonInt `json:"version"`
 	Value   []byte  `json:"value"`
-	Lease   integer `json:"lease"`
+	Lease   jsonInt `json:"lease"`
 }
 
 func (kv *keyValue) row() revlog.Row {
-	r := revlog.Row{ID: int64(kv.Mod), Name: string(kv.Key), CreateRevision: number(int64(kv.Create)), PrevRevision: number(int64(kv.Version)), Lease: number(int64(kv.Lease))}
-	if len(kv.Value) > 0 {
-		r.Value = kv.Value
+	row := revlog.Row{
+		ID:             int64(kv.Mod),
+		Name:           string(kv.Key),
+		CreateRevision: nullIfZero(int64(kv.Create)),
+		PrevRevision:   nullIfZero(int64(kv.Version)),
+		Lease:          nullIfZero(int64(kv.Lease)),
 	}
-	return r
+	if len(kv.Value) > 0 {
+		row.Value = kv.Value
+	}
+	return row
 }
 
-type header struct {
-	Revision integer `json:"revision"`
+type responseHeader struct {
+	Revision jsonInt `json:"revision"`
 }
 
-// refusal is what etcd says when it refuses a call.
-type refusal struct {
-	Code    int    `json:"code"` // of gRPC
+// errorReply is the body with which etcd refuses a call.
+type errorReply struct {
+	Code    int    `json:"code"` // gRPC status code
 	Message string `json:"message"`
-	Error   string `json:"error"` // in 3.5 and before
+	Error   string `json:"error"` // the message, in etcd 3.5 and before
 }
 
-// outOfRange is gRPC's code for a revision that is compacted, or in the future.
-const outOfRange = 11
+// grpcOutOfRange is the status code of a request for a revision that is compacted, or in the future.
+const grpcOutOfRange = 11
 
-func (r refusal) err() error {
+// err converts the reply to an error, which is revlog.ErrCompacted if the requested revision is compacted.
+func (r errorReply) err() error {
 	text := r.Message
 	if text == "" {
 		text = r.Error
 	}
-	if r.Code == outOfRange && strings.Contains(text, "compacted") {
+	if r.Code == grpcOutOfRange && strings.Contains(text, "compacted") {
 		return revlog.ErrCompacted
 	}
 	return fmt.Errorf("etcd refused: %s (gRPC code %d)", text, r.Code)
 }
 
-// post sends a request and returns the response if etcd took it.
+// post sends a request as JSON. If etcd accepts it, post returns the response, whose body the caller closes.
 func (c *client) post(ctx context.Context, path string, request any) (*http.Response, error) {
 	body, err := json.Marshal(request)
 	if err != nil {
@@ -150,20 +157,20 @@ func (c *client) post(ctx context.Context, path string, request any) (*http.Resp
 	if err != nil {
 		return nil, err
 	}
-	var r refusal
-	if json.Unmarshal(text, &r) != nil || r.Message+r.Error == "" {
+	var reply errorReply
+	if json.Unmarshal(text, &reply) != nil || reply.Message+reply.Error == "" {
 		return nil, fmt.Errorf("%s%s answered %s: %.200s", c.url, path, resp.Status, strings.TrimSpace(string(text)))
 	}
-	return nil, r.err()
+	return nil, reply.err()
 }
 
 // call sends a request and reads the answer into reply.
 func (c *client) call(ctx context.Context, path string, request, reply any) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, callLimit, errors.New("etcd did not answer in time"))
+	ctx, cancel := context.WithTimeoutCause(ctx, callTimeout, errors.New("etcd did not answer in time"))
 	defer cancel()
 	resp, err := c.post(ctx, path, request)
 	if err == nil {
-		body := io.LimitReader(resp.Body, maxReply)
+		body := io.LimitReader(resp.Body, maxReplyBytes)
 		err = json.NewDecoder(body).Decode(reply)
 		if err == nil {
 			_, err = io.Copy(io.Discard, io.LimitReader(body, 4<<10)) // so that the connection is used again
@@ -176,96 +183,99 @@ func (c *client) call(ctx context.Context, path string, request, reply any) erro
 	return err
 }
 
-// object is a map of a request's fields.
-type object map[string]any
+// jsonObject holds the fields of a request to the JSON gateway.
+type jsonObject map[string]any
 
 // rangeReply answers a range request.
 type rangeReply struct {
-	Header header     `json:"header"`
-	Kvs    []keyValue `json:"kvs"`
+	Header responseHeader `json:"header"`
+	Kvs    []keyValue     `json:"kvs"`
 }
 
-// all is the range of every key, in both its fields.
-var all = []byte{0}
+// allKeys, as both key and range_end of a request, selects every key. As range_end alone, it means "no upper limit".
+var allKeys = []byte{0}
 
-// revision returns the newest revision.
+// revision returns the newest revision from etcd's status, or 0 if nothing was ever written.
 func (c *client) revision(ctx context.Context) (int64, error) {
-	var r struct {
-		Header header `json:"header"`
+	var reply struct {
+		Header responseHeader `json:"header"`
 	}
-	if err := c.call(ctx, "/v3/maintenance/status", object{}, &r); err != nil {
+	if err := c.call(ctx, "/v3/maintenance/status", jsonObject{}, &reply); err != nil {
 		return 0, err
 	}
-	if r.Header.Revision <= 1 { // that of an etcd without any key
+	if reply.Header.Revision <= 1 { // an empty etcd is at revision 1
 		return 0, nil
 	}
-	return int64(r.Header.Revision), nil
+	return int64(reply.Header.Revision), nil
 }
 
-// watched is one message of a watch.
-type watched struct {
+// watchMessage is one message in the stream of a watch.
+type watchMessage struct {
 	Result struct {
-		Header   header  `json:"header"`
-		Created  bool    `json:"created"`
-		Canceled bool    `json:"canceled"`
-		Compact  integer `json:"compact_revision"`
-		Reason   string  `json:"cancel_reason"`
-		Fragment bool    `json:"fragment"` // the next message continues this one
+		Header   responseHeader `json:"header"`
+		Created  bool           `json:"created"`
+		Canceled bool           `json:"canceled"`
+		Compact  jsonInt        `json:"compact_revision"`
+		Reason   string         `json:"cancel_reason"`
+		Fragment bool           `json:"fragment"` // the next message continues this one
 		Events   []struct {
 			Type string   `json:"type"`
 			KV   keyValue `json:"kv"`
 		} `json:"events"`
 	} `json:"result"`
-	Error *refusal `json:"error"`
+	Error *errorReply `json:"error"`
 }
 
-// compacted is the error of a watch that begins below the compaction mark.
-type compacted struct{ at int64 }
+// compactedError is the error of a watch that begins below the compaction mark. It carries that mark.
+type compactedError struct{ revision int64 }
 
-func (e compacted) Error() string { return fmt.Sprintf("etcd is compacted up to revision %d", e.at) }
-func (e compacted) Unwrap() error { return revlog.ErrCompacted }
+func (e compactedError) Error() string {
+	return fmt.Sprintf("etcd is compacted up to revision %d", e.revision)
+}
+func (e compactedError) Unwrap() error { return revlog.ErrCompacted }
 
-// watch calls f with the changes from a revision on: all of one or more revisions at once, and none when
-// the watch has begun. It returns when f returns false, when ctx ends, or with an error.
-func (c *client) watch(ctx context.Context, from int64, f func(rows []revlog.Row) bool) error {
+// watch calls handle with the changes from revision from on. Each call has all changes of one or more revisions,
+// except that the first call has none and tells that the watch has begun. watch returns when handle returns false,
+// when ctx ends, or at an error.
+func (c *client) watch(ctx context.Context, from int64, handle func(rows []revlog.Row) bool) error {
 	ctx, cancel := context.WithCancel(ctx) // ends the watch in etcd, too
 	defer cancel()
-	resp, err := c.post(ctx, "/v3/watch", object{"create_request": object{"key": all, "range_end": all, "start_revision": integer(from).text(), "fragment": true}})
+	resp, err := c.post(ctx, "/v3/watch", jsonObject{"create_request": jsonObject{"key": allKeys, "range_end": allKeys, "start_revision": jsonInt(from).decimal(), "fragment": true}})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	dec := json.NewDecoder(resp.Body)
+	decoder := json.NewDecoder(resp.Body)
 	var rows []revlog.Row
 	for {
-		var m watched
-		if err := dec.Decode(&m); err != nil {
+		var message watchMessage
+		if err := decoder.Decode(&message); err != nil {
 			return fmt.Errorf("watch etcd: %w", err)
 		}
-		r := &m.Result
+		result := &message.Result
 		switch {
-		case m.Error != nil:
-			return m.Error.err()
-		case r.Compact > 0:
-			return compacted{int64(r.Compact)}
-		case r.Canceled:
-			return fmt.Errorf("etcd ended the watch: %s", r.Reason)
+		case message.Error != nil:
+			return message.Error.err()
+		case result.Compact > 0:
+			return compactedError{int64(result.Compact)}
+		case result.Canceled:
+			return fmt.Errorf("etcd ended the watch: %s", result.Reason)
 		}
-		for i := range r.Events {
-			e := &r.Events[i]
-			if e.Type == "DELETE" {
-				rows = append(rows, deletion(int64(e.KV.Mod), string(e.KV.Key)))
+		for i := range result.Events {
+			event := &result.Events[i]
+			if event.Type == "DELETE" {
+				rows = append(rows, deletionRow(int64(event.KV.Mod), string(event.KV.Key)))
 			} else {
-				rows = append(rows, e.KV.row())
+				rows = append(rows, event.KV.row())
 			}
 		}
-		if r.Fragment {
+		if result.Fragment {
 			continue
 		}
-		if len(rows) == 0 && !r.Created {
+		if len(rows) == 0 && !result.Created {
 			continue
 		}
-		if !f(rows) {
+		if !handle(rows) {
 			return nil
 		}
 		rows = nil

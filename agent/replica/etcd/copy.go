@@ -15,36 +15,37 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// Copy is a standby's copy of the entries, and its only writer. Only one goroutine may use it.
+// Copy is a standby's replica of etcd's entries, and the only writer of that file. Only one goroutine may use it.
 //
-// What it is told waits in memory until Commit, which opens the database, writes everything in one
-// transaction, waits for the disk, and closes it again. So others can read the copy in between, and an SD
-// card is written to once and not for every change.
+// Changes wait in memory until Commit, which opens the database, writes them in one transaction, syncs it and closes
+// it again. So others can read the replica between commits, and an SD card is not written to for every change.
 type Copy struct {
-	path  string
-	saved state // as on disk
-	state       // with what waits
-	rows  []revlog.Row
-	gone  map[revision]bool // entries on disk that a compaction removed
-	bytes int64             // of rows
+	path           string
+	committed      copyState // as of the last commit
+	copyState                // including the pending changes
+	pendingRows    []revlog.Row
+	pendingDeletes map[entryKey]bool // entries on disk that the master's compaction has removed
+	pendingBytes   int64             // size of pendingRows
 
 	writeErr error // see WriteErr
 }
 
-type state struct {
+// copyState is what a Copy knows of its database without reading it.
+type copyState struct {
 	notes   revlog.Notes
-	pos     int64 // newest revision
-	compact int64
-	txID    int // of the last commit
+	head    int64 // newest revision
+	compact int64 // compaction mark
+	txID    int   // ID of bbolt's transaction of the last commit
 }
 
-// OpenCopy opens the copy at path, or begins an empty one. See Unusable for the error.
+// OpenCopy opens the replica at path, and creates an empty one if there is none. Unusable tells whether an error
+// calls for a new replica.
 func OpenCopy(path string) (*Copy, error) {
 	fail := func(err error) (*Copy, error) { return nil, fmt.Errorf("open the replica: %w", err) }
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return fail(err)
 	}
-	c := &Copy{path: path, gone: map[revision]bool{}}
+	c := &Copy{path: path, pendingDeletes: map[entryKey]bool{}}
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		if err := c.update(func(*bolt.Tx) error { return nil }); err != nil {
 			return fail(err)
@@ -56,25 +57,25 @@ func OpenCopy(path string) (*Copy, error) {
 	return c, nil
 }
 
-// Unusable reports whether an error means that the copy has to be made again.
+// Unusable reports whether err means that the database is damaged or unreadable, so that it has to be copied again.
 func Unusable(err error) bool {
-	for _, e := range []error{revlog.ErrDamaged, errEntry, ErrEmpty, bolterr.ErrInvalid, bolterr.ErrChecksum, bolterr.ErrVersionMismatch} {
-		if errors.Is(err, e) {
+	for _, target := range []error{revlog.ErrDamaged, errUnknownEntry, ErrEmpty, bolterr.ErrInvalid, bolterr.ErrChecksum, bolterr.ErrVersionMismatch} {
+		if errors.Is(err, target) {
 			return true
 		}
 	}
 	return false
 }
 
-// update writes to the database, and creates it with etcd's buckets if it is missing.
-func (c *Copy) update(do func(tx *bolt.Tx) error) error { return update(c.path, do) }
+// update calls updateDatabase for the replica's file.
+func (c *Copy) update(do func(tx *bolt.Tx) error) error { return updateDatabase(c.path, do) }
 
-func update(path string, do func(tx *bolt.Tx) error) error {
-	// The database holds every Secret of the cluster.
-	err := withBolt(path, &bolt.Options{Timeout: lockWait, FreelistType: bolt.FreelistMapType}, func(db *bolt.DB) error {
+// updateDatabase calls do in a write transaction. It first creates the file and the buckets, if they are missing.
+func updateDatabase(path string, do func(tx *bolt.Tx) error) error {
+	err := withBolt(path, &bolt.Options{Timeout: lockTimeout, FreelistType: bolt.FreelistMapType}, func(db *bolt.DB) error {
 		return db.Update(func(tx *bolt.Tx) error {
-			for _, b := range [][]byte{keyBucket, metaBucket, leaseBucket, noteBucket} {
-				if _, err := tx.CreateBucketIfNotExists(b); err != nil {
+			for _, name := range [][]byte{keyBucket, metaBucket, leaseBucket, noteBucket} {
+				if _, err := tx.CreateBucketIfNotExists(name); err != nil {
 					return err
 				}
 			}
@@ -87,48 +88,51 @@ func update(path string, do func(tx *bolt.Tx) error) error {
 	return nil
 }
 
+// load reads the position and the notes from the file.
 func (c *Copy) load() error {
-	var s state
-	err := view(c.path, func(tx *bolt.Tx) (err error) {
-		s.txID = tx.ID()
-		if s.pos, s.compact, err = position(tx); err == nil {
-			s.notes, err = readNotes(tx)
+	var loaded copyState
+	err := viewDatabase(c.path, func(tx *bolt.Tx) (err error) {
+		loaded.txID = tx.ID()
+		if loaded.head, loaded.compact, err = readPosition(tx); err == nil {
+			loaded.notes, err = readNotes(tx)
 		}
 		return err
 	})
-	c.saved, c.state = s, s
+	c.committed = loaded
+	c.copyState = loaded
 	return err
 }
 
-// Revision returns the newest revision in the copy, including what waits for Commit.
-func (c *Copy) Revision() int64 { return c.pos }
+// Revision returns the newest revision in the replica, including the rows that wait for Commit.
+func (c *Copy) Revision() int64 { return c.head }
 
-// Notes returns the notes in the copy.
+// Notes returns the replica's notes, including a change that waits for Commit.
 func (c *Copy) Notes() revlog.Notes { return c.notes }
 
-// SetNotes changes them with the next Commit.
+// SetNotes replaces the notes. The next Commit writes them.
 func (c *Copy) SetNotes(_ context.Context, n revlog.Notes) error {
 	c.notes = n
 	return nil
 }
 
 // Dirty returns the size in bytes of the rows that wait for Commit.
-func (c *Copy) Dirty() int64 { return c.bytes }
+func (c *Copy) Dirty() int64 { return c.pendingBytes }
 
-// WriteErr returns why rows were lost that were given to the copy since it was opened.
+// WriteErr returns the error of the last failed Commit, whose rows were dropped. It is nil if no Commit has failed
+// since OpenCopy.
 func (c *Copy) WriteErr() error { return c.writeErr }
 
 // Pending reports whether anything waits for Commit.
 func (c *Copy) Pending() bool {
-	return len(c.rows)+len(c.gone) > 0 || c.pos != c.saved.pos || c.compact != c.saved.compact || !c.notes.Equal(&c.saved.notes)
+	return len(c.pendingRows)+len(c.pendingDeletes) > 0 || c.head != c.committed.head || c.compact != c.committed.compact || !c.notes.Equal(&c.committed.notes)
 }
 
-// Check checks the whole file.
+// Check reads the whole file, and returns an error if it is damaged.
 func (c *Copy) Check(ctx context.Context) error {
-	return view(c.path, func(tx *bolt.Tx) error { return check(ctx, tx, true) })
+	return viewDatabase(c.path, func(tx *bolt.Tx) error { return checkDatabase(ctx, tx, true) })
 }
 
-// Accepts checks a layout that came from the network.
+// Accepts returns an error if the schema that the master sent is not etcd's.
 func (c *Copy) Accepts(s revlog.Schema) error {
 	if s.NameType != Schema.NameType {
 		return errors.New("it is kine and not etcd: give all candidates the same `datastore`")
@@ -136,58 +140,61 @@ func (c *Copy) Accepts(s revlog.Schema) error {
 	return nil
 }
 
-// Begin begins to follow a datastore with that layout.
+// Begin starts the replication of a datastore with the given schema. For etcd it only has to check the schema.
 func (c *Copy) Begin(_ context.Context, s revlog.Schema) error { return c.Accepts(s) }
 
 // Index has nothing to do: entries are ordered by their revisions.
 func (c *Copy) Index(context.Context) error { return nil }
 
-// Apply adds rows, which come in the order of their revisions. All of one revision come together.
+// Apply adds rows for the next Commit. They must be ordered by revision, and all rows of one revision must come in
+// the same call.
 func (c *Copy) Apply(_ context.Context, rows []revlog.Row) error {
 	for i := range rows {
-		if rows[i].ID <= c.pos {
-			return fmt.Errorf("revision %d came after %d", rows[i].ID, c.pos)
+		if rows[i].ID <= c.head {
+			return fmt.Errorf("revision %d came after %d", rows[i].ID, c.head)
 		}
 		if i > 0 && rows[i].ID < rows[i-1].ID {
 			return fmt.Errorf("revision %d came after %d", rows[i].ID, rows[i-1].ID)
 		}
-		c.bytes += int64(rows[i].Size())
+		c.pendingBytes += int64(rows[i].Size())
 	}
 	if n := len(rows); n > 0 {
-		c.rows = append(c.rows, rows...)
-		c.pos = rows[n-1].ID
+		c.pendingRows = append(c.pendingRows, rows...)
+		c.head = rows[n-1].ID
 	}
 	return nil
 }
 
-// Retain removes the entries with after < revision <= upTo that are not in the list, and compares the
-// others. The error is revlog.ErrMismatch if the master has one that the copy lacks.
-func (c *Copy) Retain(ctx context.Context, after, upTo int64, list []revlog.Survivor) (deleted int, err error) {
-	left := map[revlog.Survivor]int{}
-	for _, s := range list {
-		left[s]++
+// Retain repeats the master's compaction for after < revision <= upTo: it removes the entries in that range that are
+// not among the survivors, both on disk and among the pending rows. The error is revlog.ErrMismatch if the replica
+// lacks a survivor.
+func (c *Copy) Retain(ctx context.Context, after, upTo int64, survivors []revlog.Survivor) (deleted int, err error) {
+	unmatched := map[revlog.Survivor]int{}
+	for _, s := range survivors {
+		unmatched[s]++
 	}
-	stays := func(r *revlog.Row) bool {
-		if r.Name == leaseName {
+	// matchSurvivor reports whether a row stays, and ticks its survivor off. Lease rows always stay.
+	matchSurvivor := func(r *revlog.Row) bool {
+		if r.Name == leaseRowName {
 			return true
 		}
-		s := survivor(*r)
-		if left[s] == 0 {
+		s := survivorOf(*r)
+		if unmatched[s] == 0 {
 			return false
 		}
-		left[s]--
+		unmatched[s]--
 		return true
 	}
-	err = view(c.path, func(tx *bolt.Tx) error {
-		cur := tx.Bucket(keyBucket).Cursor()
-		for k, v := cur.Seek(revision{after + 1, 0}.bytes()); k != nil; k, v = cur.Next() {
+	err = viewDatabase(c.path, func(tx *bolt.Tx) error {
+		cursor := tx.Bucket(keyBucket).Cursor()
+		for k, v := cursor.Seek(entryKey{after + 1, 0}.bytes()); k != nil; k, v = cursor.Next() {
 			row, sub, err := parseEntry(k, v, false)
 			if err != nil || row.ID > upTo {
 				return err
 			}
-			rev := revision{row.ID, sub}
-			if !c.gone[rev] && !stays(&row) {
-				c.gone[rev] = true
+			key := entryKey{row.ID, sub}
+			if !c.pendingDeletes[key] && !matchSurvivor(&row) {
+				c.pendingDeletes[key] = true
 				deleted++
 			}
 			if ctx.Err() != nil {
@@ -199,119 +206,132 @@ func (c *Copy) Retain(ctx context.Context, after, upTo int64, list []revlog.Surv
 	if err != nil {
 		return 0, err
 	}
-	c.rows = slices.DeleteFunc(c.rows, func(r revlog.Row) bool {
-		drop := r.ID > after && r.ID <= upTo && !stays(&r)
+	c.pendingRows = slices.DeleteFunc(c.pendingRows, func(r revlog.Row) bool {
+		drop := r.ID > after && r.ID <= upTo && !matchSurvivor(&r)
 		if drop {
 			deleted++
 		}
 		return drop
 	})
-	for s, n := range left {
-		if n > 0 {
+	for s, count := range unmatched {
+		if count > 0 {
 			return deleted, fmt.Errorf("%w: revision %d is missing here", revlog.ErrMismatch, s.ID)
 		}
 	}
 	return deleted, nil
 }
 
-// Mark notes how far the master's etcd is compacted. Call it when Retain was called for all survivors up to
-// that revision.
+// Mark records how far the master's etcd is compacted. Call it after Retain has covered all revisions up to there.
 func (c *Copy) Mark(_ context.Context, compacts []revlog.CompactRow, _ int64) error {
-	for _, m := range compacts {
-		c.compact = max(c.compact, m.Revision)
+	for _, mark := range compacts {
+		c.compact = max(c.compact, mark.Revision)
 	}
-	c.pos = max(c.pos, c.compact) // the newest changes may have been deletions that are compacted away
+	c.head = max(c.head, c.compact) // the newest changes may have been deletions that are compacted away
 	return nil
 }
 
-// CheckAnchor compares the master's anchor with the same revision here. The error is revlog.ErrMismatch if
-// they differ.
-func (c *Copy) CheckAnchor(_ context.Context, a revlog.Anchor) error {
+// CheckAnchor returns revlog.ErrMismatch unless the file has a row with the revision and the checksum of the master's
+// anchor.
+func (c *Copy) CheckAnchor(_ context.Context, anchor revlog.Anchor) error {
 	found := false
-	err := view(c.path, func(tx *bolt.Tx) error {
-		cur := tx.Bucket(keyBucket).Cursor()
-		for k, v := cur.Seek(revision{a.ID, 0}.bytes()); k != nil && !found; k, v = cur.Next() {
+	err := viewDatabase(c.path, func(tx *bolt.Tx) error {
+		cursor := tx.Bucket(keyBucket).Cursor()
+		for k, v := cursor.Seek(entryKey{anchor.ID, 0}.bytes()); k != nil && !found; k, v = cursor.Next() {
 			row, _, err := parseEntry(k, v, true)
-			if err != nil || row.ID != a.ID {
+			if err != nil || row.ID != anchor.ID {
 				return err
 			}
-			found = row.Sum() == a.Sum
+			found = row.Sum() == anchor.Sum
 		}
 		return nil
 	})
 	if err == nil && !found {
-		err = fmt.Errorf("%w: revision %d", revlog.ErrMismatch, a.ID)
+		err = fmt.Errorf("%w: revision %d", revlog.ErrMismatch, anchor.ID)
 	}
 	return err
 }
 
-// Commit writes what waits, and returns when it is on the disk.
+// Commit writes the pending changes, and returns when they are on disk. If it fails, they are dropped.
 func (c *Copy) Commit(ctx context.Context) error {
 	if !c.Pending() {
 		return nil
 	}
-	if err := c.update(c.write); err != nil {
+	if err := c.update(c.writePending); err != nil {
 		c.writeErr = err
 		return errors.Join(err, c.Rollback(ctx))
 	}
-	c.saved, c.rows, c.gone, c.bytes = c.state, nil, map[revision]bool{}, 0
+	c.committed = c.copyState
+	c.clearPending()
 	return nil
 }
 
-func (c *Copy) write(tx *bolt.Tx) error {
-	// bbolt falls back to the commit before if the page of the last one is damaged. These rows would follow a hole.
-	if tx.ID() <= c.saved.txID {
+// clearPending empties the buffers of rows and deletions that wait for Commit.
+func (c *Copy) clearPending() {
+	c.pendingRows = nil
+	c.pendingDeletes = map[entryKey]bool{}
+	c.pendingBytes = 0
+}
+
+// writePending writes the pending deletions, rows, compaction mark and notes in the transaction of a Commit.
+func (c *Copy) writePending(tx *bolt.Tx) error {
+	// bbolt falls back to the previous commit if the meta page of the last one is damaged. The pending rows would then
+	// follow a hole.
+	if tx.ID() <= c.committed.txID {
 		return fmt.Errorf("%w: it has lost its last commit", revlog.ErrDamaged)
 	}
 	c.txID = tx.ID()
 	keys := tx.Bucket(keyBucket)
-	for r := range c.gone {
-		for _, k := range [][]byte{r.bytes(), append(r.bytes(), tombstone)} {
+	for removed := range c.pendingDeletes {
+		for _, k := range [][]byte{removed.bytes(), append(removed.bytes(), tombstoneMark)} {
 			if err := keys.Delete(k); err != nil {
 				return err
 			}
 		}
 	}
-	if err := putRows(tx, c.rows); err != nil {
+	if err := putRows(tx, c.pendingRows); err != nil {
 		return err
 	}
-	if c.compact != c.saved.compact {
-		if err := markCompact(tx, c.compact); err != nil {
+	if c.compact != c.committed.compact {
+		if err := markCompacted(tx, c.compact); err != nil {
 			return err
 		}
-		if err := dropLeases(tx); err != nil {
+		if err := dropUnusedLeases(tx); err != nil {
 			return err
 		}
 	}
 	return writeNotes(tx, &c.notes)
 }
 
-// putRows writes rows that are newer than all in the database.
+// putRows writes rows that are newer than all entries in the database. Lease rows go into leaseBucket.
 func putRows(tx *bolt.Tx, rows []revlog.Row) error {
-	keys, leases := tx.Bucket(keyBucket), tx.Bucket(leaseBucket)
-	keys.FillPercent = 0.9 // revisions only grow
-	sub, last := int64(0), int64(0)
+	keys := tx.Bucket(keyBucket)
+	leases := tx.Bucket(leaseBucket)
+	keys.FillPercent = 0.9      // revisions only grow
+	var lastRevision, sub int64 // sub numbers the changes within one revision
 	for i := range rows {
-		r := &rows[i]
-		if r.Name == leaseName {
-			if err := leases.Put(leaseEntry(r.Lease.Int64, r.PrevRevision.Int64)); err != nil {
+		row := &rows[i]
+		if row.Name == leaseRowName {
+			if err := leases.Put(encodeLease(row.Lease.Int64, row.PrevRevision.Int64)); err != nil {
 				return err
 			}
 			continue
 		}
-		if sub++; r.ID != last {
-			sub, last = 0, r.ID
+		sub++
+		if row.ID != lastRevision {
+			sub = 0
+			lastRevision = row.ID
 		}
-		if err := keys.Put(entry(r, sub)); err != nil {
+		if err := keys.Put(encodeEntry(row, sub)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func markCompact(tx *bolt.Tx, at int64) error {
+// markCompacted records a compaction up to revision at as both begun and finished.
+func markCompacted(tx *bolt.Tx, at int64) error {
 	meta := tx.Bucket(metaBucket)
-	return errors.Join(meta.Put(scheduledCompact, revision{at, 0}.bytes()), meta.Put(finishedCompact, revision{at, 0}.bytes()))
+	return errors.Join(meta.Put(scheduledCompact, entryKey{at, 0}.bytes()), meta.Put(finishedCompact, entryKey{at, 0}.bytes()))
 }
 
 func writeNotes(tx *bolt.Tx, n *revlog.Notes) error {
@@ -323,35 +343,37 @@ func writeNotes(tx *bolt.Tx, n *revlog.Notes) error {
 	return nil
 }
 
-// dropLeases removes the leases that no entry names any more. API servers make a new one each minute.
-func dropLeases(tx *bolt.Tx) error {
+// dropUnusedLeases removes the leases that no entry refers to. They would pile up, because API servers create a new
+// lease each minute.
+func dropUnusedLeases(tx *bolt.Tx) error {
 	leases := tx.Bucket(leaseBucket)
-	left := map[int64]bool{}
+	unused := map[int64]bool{}
 	err := leases.ForEach(func(k, _ []byte) error {
 		if len(k) == 8 {
-			left[int64(binary.BigEndian.Uint64(k))] = true
+			unused[int64(binary.BigEndian.Uint64(k))] = true
 		}
 		return nil
 	})
-	if err != nil || len(left) == 0 {
+	if err != nil || len(unused) == 0 {
 		return err
 	}
 	err = tx.Bucket(keyBucket).ForEach(func(k, v []byte) error {
 		row, _, err := parseEntry(k, v, false)
-		delete(left, row.Lease.Int64)
+		delete(unused, row.Lease.Int64)
 		return err
 	})
-	for id := range left {
+	for id := range unused {
 		err = errors.Join(err, leases.Delete(binary.BigEndian.AppendUint64(nil, uint64(id))))
 	}
 	return err
 }
 
-// Rollback forgets what waits.
+// Rollback drops the changes that wait for Commit.
 func (c *Copy) Rollback(context.Context) error {
-	c.state, c.rows, c.gone, c.bytes = c.saved, nil, map[revision]bool{}, 0
+	c.copyState = c.committed
+	c.clearPending()
 	return nil
 }
 
-// Close forgets what waits. The database is closed already.
+// Close drops the changes that wait for Commit. The file is open only during a call, so there is nothing to close.
 func (c *Copy) Close(ctx context.Context) error { return c.Rollback(ctx) }

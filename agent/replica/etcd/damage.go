@@ -12,55 +12,57 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// FindDamage reads all of the database in a data directory; see Unusable for the error. It is ErrInUse while etcd
-// runs, which ends itself at a damaged page.
+// FindDamage reads the whole database in a data directory. Unusable tells whether the error means damage. While etcd
+// runs, the error is ErrInUse; a running etcd exits by itself when it meets a damaged page.
 func FindDamage(ctx context.Context, dataDir string) error {
-	return view(Database(dataDir), func(tx *bolt.Tx) error { return check(ctx, tx, true) })
+	return viewDatabase(Database(dataDir), func(tx *bolt.Tx) error { return checkDatabase(ctx, tx, true) })
 }
 
-// readAround has the kernel read the surroundings of each missing page, too. bbolt switches that off, and an SD card
-// then delivers a quarter of its speed.
-func readAround(tx *bolt.Tx) {
+// enableReadahead has the kernel read the neighbours of each page that it loads from the mapped database. bbolt
+// switches that off, and an SD card then delivers a quarter of its speed.
+func enableReadahead(tx *bolt.Tx) {
 	if info, err := os.Stat(tx.DB().Path()); err == nil {
 		_, _, _ = syscall.Syscall(syscall.SYS_MADVISE, tx.DB().Info().Data, uintptr(info.Size()), syscall.MADV_NORMAL) // only a hint
 	}
 }
 
-// touchPages visits the pages of all buckets, and fails or panics at a damaged one. bbolt does the same in goroutines of its
-// own, where that would end the agent: in its check, and when it opens a file of etcd for writing.
+// touchPages visits the pages of all buckets, and fails or panics at a damaged one. Call it before bbolt's Check, and
+// before a file of etcd is opened for writing: bbolt then visits the pages in goroutines of its own, where a panic
+// cannot be recovered and would end the agent.
 func touchPages(tx *bolt.Tx) error {
-	readAround(tx)
-	return tx.ForEach(func(name []byte, b *bolt.Bucket) error {
-		var last []byte
-		search := b.Cursor()
-		return b.ForEach(func(k, _ []byte) error {
-			if found, _ := search.Seek(k); bytes.Compare(k, last) <= 0 || !bytes.Equal(found, k) {
+	enableReadahead(tx)
+	return tx.ForEach(func(name []byte, bucket *bolt.Bucket) error {
+		var previous []byte
+		search := bucket.Cursor()
+		return bucket.ForEach(func(key, _ []byte) error {
+			if found, _ := search.Seek(key); bytes.Compare(key, previous) <= 0 || !bytes.Equal(found, key) {
 				return fmt.Errorf("%w: the keys of bucket %.32q are out of order", revlog.ErrDamaged, name)
 			}
-			last = k
+			previous = key
 			return nil
 		})
 	})
 }
 
-// RepairNotes rewrites the notes beside the database if they cannot be read. etcd must not run.
+// RepairNotes rewrites the notes file from the notes in the database, if that file cannot be read. etcd must not run.
 func RepairNotes(dataDir string) error {
 	if _, err := NotesBeside(dataDir); err == nil {
 		return nil
 	}
-	n, err := ReadCopyNotes(Database(dataDir))
+	notes, err := ReadCopyNotes(Database(dataDir))
 	if err != nil {
 		return err
 	}
-	return writeBeside(dataDir, n)
+	return writeNotesFile(dataDir, notes)
 }
 
-// updateMember writes to the database in a data directory.
+// updateMember calls do in a write transaction on the database in a data directory. If etcd has run on that
+// directory, updateMember first checks the pages, see touchPages.
 func updateMember(dataDir string, do func(tx *bolt.Tx) error) error {
-	if _, err := os.Stat(logDir(memberDir(dataDir))); err == nil { // else it is a replica that was just verified
-		if err := view(Database(dataDir), touchPages); err != nil {
+	if _, err := os.Stat(logDir(memberDir(dataDir))); err == nil { // without a log, it is a replica that was just verified
+		if err := viewDatabase(Database(dataDir), touchPages); err != nil {
 			return err
 		}
 	}
-	return update(Database(dataDir), do)
+	return updateDatabase(Database(dataDir), do)
 }

@@ -21,7 +21,7 @@ func TestCopyIsDamaged(t *testing.T) {
 	}
 	var rows []revlog.Row
 	for i := range int64(2000) {
-		rows = append(rows, revlog.Row{ID: i + 2, Name: fmt.Sprintf("/registry/k%d", i), CreateRevision: number(i + 2), PrevRevision: number(1), Value: []byte(strings.Repeat("x", 100))})
+		rows = append(rows, revlog.Row{ID: i + 2, Name: fmt.Sprintf("/registry/k%d", i), CreateRevision: nullIfZero(i + 2), PrevRevision: nullIfZero(1), Value: []byte(strings.Repeat("x", 100))})
 	}
 	if err := errors.Join(c.Apply(t.Context(), rows), c.Commit(t.Context())); err != nil {
 		t.Fatal(err)
@@ -75,10 +75,10 @@ func TestRepairNotes(t *testing.T) {
 // FuzzEntry reads any bytes as an entry. What it takes for one, it must write the same way.
 func FuzzEntry(f *testing.F) {
 	for _, r := range []revlog.Row{
-		{ID: 7, Name: "/registry/a", CreateRevision: number(3), PrevRevision: number(2), Lease: number(-9), Value: []byte("x")},
-		deletion(8, "/registry/a"), {},
+		{ID: 7, Name: "/registry/a", CreateRevision: nullIfZero(3), PrevRevision: nullIfZero(2), Lease: nullIfZero(-9), Value: []byte("x")},
+		deletionRow(8, "/registry/a"), {},
 	} {
-		k, v := entry(&r, 1)
+		k, v := encodeEntry(&r, 1)
 		f.Add(k, v)
 	}
 	f.Fuzz(func(t *testing.T, k, v []byte) {
@@ -86,7 +86,7 @@ func FuzzEntry(f *testing.F) {
 		if err != nil {
 			return
 		}
-		k, v = entry(&row, sub)
+		k, v = encodeEntry(&row, sub)
 		again, subAgain, err := parseEntry(k, v, true)
 		if err != nil || subAgain != sub || again.Sum() != row.Sum() {
 			t.Fatalf("%+v became %+v, %v", row, again, err)

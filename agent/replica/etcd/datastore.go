@@ -14,62 +14,63 @@ type Datastore struct {
 	Dir string // etcd's data directory
 	Endpoint
 
-	mu    sync.Mutex
-	asker *client // of Alarms, which is called often
+	mu           sync.Mutex
+	statusClient *client // kept for Alarms, which is called often
 }
 
 func (d *Datastore) String() string { return d.Dir }
 
-// Open returns a Reader for the running etcd, or for the data of one that has ended, however that was.
+// Open returns a Reader for the running etcd. If etcd does not answer, it returns a Reader for etcd's files, which
+// also works after etcd was killed.
 func (d *Datastore) Open(ctx context.Context) (*Reader, error) {
-	r, err := Connect(ctx, d.Endpoint, func() (revlog.Notes, error) { return NotesBeside(d.Dir) })
-	if err == nil {
-		return r, nil
+	reader, connectErr := Connect(ctx, d.Endpoint, func() (revlog.Notes, error) { return NotesBeside(d.Dir) })
+	if connectErr == nil {
+		return reader, nil
 	}
-	r, ferr := OpenMember(ctx, memberDir(d.Dir))
-	if errors.Is(ferr, ErrInUse) || errors.Is(ferr, fs.ErrNotExist) {
-		return nil, err
+	reader, fileErr := OpenMember(ctx, memberDir(d.Dir))
+	if errors.Is(fileErr, ErrInUse) || errors.Is(fileErr, fs.ErrNotExist) {
+		return nil, connectErr
 	}
-	if ferr != nil {
-		return nil, errors.Join(err, ferr)
+	if fileErr != nil {
+		return nil, errors.Join(connectErr, fileErr)
 	}
-	return r, nil
+	return reader, nil
 }
 
-// Head returns the newest revision, asked for anew.
+// Head returns the newest revision. Each call asks etcd, or reads its files if it does not answer.
 func (d *Datastore) Head(ctx context.Context) (int64, error) {
 	head, err := Head(ctx, d.Endpoint)
 	if err == nil || ctx.Err() != nil {
 		return head, err
 	}
-	r, oerr := d.Open(ctx)
-	if oerr != nil {
+	reader, openErr := d.Open(ctx)
+	if openErr != nil {
 		return 0, err
 	}
-	defer r.Close()
-	head, _, err = r.db.position(ctx)
+	defer reader.Close()
+	head, _, err = reader.db.position(ctx)
 	return head, err
 }
 
-// Alarms returns the alarms of the running etcd, such as NOSPACE. It asks for the status: the call that lists
-// alarms goes through etcd's log, and would write to the card each time.
+// Alarms returns the alarms of the running etcd, such as NOSPACE. It reads them from the status, because the call
+// that lists alarms goes through etcd's log, and would write to the disk each time.
 func (d *Datastore) Alarms(ctx context.Context) ([]string, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.asker == nil {
+	if d.statusClient == nil {
 		c, err := newClient(d.Endpoint)
 		if err != nil {
 			return nil, err
 		}
-		d.asker = c
+		d.statusClient = c
 	}
 	var reply struct {
 		Errors []string `json:"errors"`
 	}
-	err := d.asker.call(ctx, "/v3/maintenance/status", struct{}{}, &reply)
+	err := d.statusClient.call(ctx, "/v3/maintenance/status", struct{}{}, &reply)
 	if err != nil {
-		d.asker.close()
-		d.asker = nil
+		d.statusClient.close()
+		d.statusClient = nil
 	}
 	return reply.Errors, err
 }

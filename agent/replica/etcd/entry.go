@@ -12,7 +12,7 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// A row of the log stands for an entry of etcd's database:
+// A revlog.Row represents an entry of etcd's database like this:
 //
 //	ID               revision; a transaction gives all its changes the same one
 //	PrevRevision     version: the number of changes since the object was created
@@ -20,45 +20,47 @@ import (
 //	Lease            lease after whose end etcd deletes the object
 //	Deleted          1 for a deletion, which has no other column
 //
-// The other columns are NULL. A lease is no entry, and clients are not told of it. So it travels as a row
-// of its own, named leaseName, before the first row that needs it, with its time in PrevRevision.
+// The other columns are NULL. An etcd lease is not an entry, and a watch does not report it. So a lease is sent as a
+// row of its own before the first row that needs it. That row is named leaseRowName, and has the TTL in PrevRevision.
 
-// leaseName begins with a byte that no key of Kubernetes has.
-const leaseName = "\x00relevo/lease"
+// leaseRowName is the name of the rows that carry leases. It begins with a byte that no key of Kubernetes has.
+const leaseRowName = "\x00relevo/lease"
 
 func leaseRow(revision, lease, ttl int64) revlog.Row {
-	return revlog.Row{ID: revision, Name: leaseName, Lease: number(lease), PrevRevision: number(ttl)}
+	return revlog.Row{ID: revision, Name: leaseRowName, Lease: nullIfZero(lease), PrevRevision: nullIfZero(ttl)}
 }
 
-// number returns NULL for 0, so that a row is the same wherever it was read.
-func number(v int64) sql.NullInt64 { return sql.NullInt64{Int64: v, Valid: v != 0} }
+// nullIfZero converts a number to a column in which 0 is NULL, so that a row is the same whether it was read from a
+// file or from the JSON gateway.
+func nullIfZero(v int64) sql.NullInt64 { return sql.NullInt64{Int64: v, Valid: v != 0} }
 
-// revision is the key of an entry: a revision, and the place of the change within it.
-type revision struct{ main, sub int64 }
+// entryKey is the key of an entry in keyBucket: a revision, and the index of the change within that revision.
+type entryKey struct{ main, sub int64 }
 
-// revisionLen is the length of an entry's key. A tombstone's is longer by one byte.
+// An encoded entryKey has entryKeyLen bytes: main, '_' and sub. The key of a deletion has tombstoneMark appended.
 const (
-	revisionLen = 17
-	tombstone   = 't'
+	entryKeyLen   = 17
+	tombstoneMark = 't'
 )
 
-func (r revision) bytes() []byte {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, revisionLen+1), uint64(r.main))
+func (r entryKey) bytes() []byte {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, entryKeyLen+1), uint64(r.main))
 	return binary.BigEndian.AppendUint64(append(b, '_'), uint64(r.sub))
 }
 
-var errEntry = errors.New("the database has an entry that this version of relevo does not know")
+var errUnknownEntry = errors.New("the database has an entry that this version of relevo does not know")
 
-func parseRevision(b []byte) (r revision, deleted bool, err error) {
-	deleted = len(b) == revisionLen+1 && b[revisionLen] == tombstone
-	if len(b) != revisionLen && !deleted || b[8] != '_' {
-		return r, false, fmt.Errorf("%w: key %x", errEntry, b)
+// parseEntryKey decodes a key of keyBucket, and reports whether the entry is a deletion.
+func parseEntryKey(encoded []byte) (key entryKey, deleted bool, err error) {
+	deleted = len(encoded) == entryKeyLen+1 && encoded[entryKeyLen] == tombstoneMark
+	if (len(encoded) != entryKeyLen && !deleted) || encoded[8] != '_' {
+		return key, false, fmt.Errorf("%w: key %x", errUnknownEntry, encoded)
 	}
-	r = revision{int64(binary.BigEndian.Uint64(b)), int64(binary.BigEndian.Uint64(b[9:]))}
-	if r.main < 0 || r.sub < 0 {
-		return r, false, fmt.Errorf("%w: key %x", errEntry, b)
+	key = entryKey{int64(binary.BigEndian.Uint64(encoded)), int64(binary.BigEndian.Uint64(encoded[9:]))}
+	if key.main < 0 || key.sub < 0 {
+		return key, false, fmt.Errorf("%w: key %x", errUnknownEntry, encoded)
 	}
-	return r, deleted, nil
+	return key, deleted, nil
 }
 
 // Fields of etcd's KeyValue, the value of an entry.
@@ -71,117 +73,117 @@ const (
 	fieldLease
 )
 
-// parseEntry returns the row of an entry. Its value is memory of the database if full, and nil
-// otherwise.
-func parseEntry(k, v []byte, full bool) (row revlog.Row, sub int64, err error) {
-	rev, deleted, err := parseRevision(k)
+// parseEntry decodes an entry into a row, and also returns its index within the revision. The row has a Value only if
+// withValue is set. That Value points into the database's memory, and is valid only during the transaction.
+func parseEntry(key, encoded []byte, withValue bool) (row revlog.Row, sub int64, err error) {
+	parsedKey, deleted, err := parseEntryKey(key)
 	if err != nil {
 		return row, 0, err
 	}
-	row.ID = rev.main
-	bad := func() (revlog.Row, int64, error) {
-		return row, rev.sub, fmt.Errorf("%w: revision %d is malformed", errEntry, rev.main)
+	row.ID = parsedKey.main
+	malformed := func() (revlog.Row, int64, error) {
+		return row, parsedKey.sub, fmt.Errorf("%w: revision %d is malformed", errUnknownEntry, parsedKey.main)
 	}
-	for len(v) > 0 {
-		num, typ, n := protowire.ConsumeTag(v)
+	for len(encoded) > 0 {
+		num, typ, n := protowire.ConsumeTag(encoded)
 		if n < 0 {
-			return bad()
+			return malformed()
 		}
-		v = v[n:]
+		encoded = encoded[n:]
 		switch {
 		case typ == protowire.BytesType && (num == fieldKey || num == fieldValue):
-			b, n := protowire.ConsumeBytes(v)
+			data, n := protowire.ConsumeBytes(encoded)
 			if n < 0 {
-				return bad()
+				return malformed()
 			}
 			if num == fieldKey {
-				row.Name = string(b)
-			} else if full && len(b) > 0 {
-				row.Value = b
+				row.Name = string(data)
+			} else if withValue && len(data) > 0 {
+				row.Value = data
 			}
-			v = v[n:]
+			encoded = encoded[n:]
 		case typ == protowire.VarintType:
-			u, n := protowire.ConsumeVarint(v)
-			if n < 0 || u > math.MaxInt64 && num != fieldLease {
-				return bad()
+			value, n := protowire.ConsumeVarint(encoded)
+			if n < 0 || (value > math.MaxInt64 && num != fieldLease) {
+				return malformed()
 			}
 			switch num {
 			case fieldCreate:
-				row.CreateRevision = number(int64(u))
+				row.CreateRevision = nullIfZero(int64(value))
 			case fieldVersion:
-				row.PrevRevision = number(int64(u))
+				row.PrevRevision = nullIfZero(int64(value))
 			case fieldLease:
-				row.Lease = number(int64(u))
+				row.Lease = nullIfZero(int64(value))
 			}
-			v = v[n:]
+			encoded = encoded[n:]
 		default:
-			n := protowire.ConsumeFieldValue(num, typ, v)
+			n := protowire.ConsumeFieldValue(num, typ, encoded)
 			if n < 0 {
-				return bad()
+				return malformed()
 			}
-			v = v[n:]
+			encoded = encoded[n:]
 		}
 	}
 	if deleted {
-		row = deletion(row.ID, row.Name)
+		row = deletionRow(row.ID, row.Name)
 	}
-	return row, rev.sub, nil
+	return row, parsedKey.sub, nil
 }
 
-func deletion(revision int64, name string) revlog.Row {
-	return revlog.Row{ID: revision, Name: name, Deleted: number(1)}
+func deletionRow(revision int64, name string) revlog.Row {
+	return revlog.Row{ID: revision, Name: name, Deleted: nullIfZero(1)}
 }
 
 func isDeleted(r *revlog.Row) bool { return r.Deleted.Int64 != 0 }
 
-// entry returns what etcd stores for a row.
-func entry(r *revlog.Row, sub int64) (k, v []byte) {
-	k = revision{r.ID, sub}.bytes()
-	v = protowire.AppendTag(v, fieldKey, protowire.BytesType)
-	v = protowire.AppendString(v, r.Name)
-	if isDeleted(r) {
-		return append(k, tombstone), v
+// encodeEntry returns the key and the value that etcd stores for a row. sub is the row's index within its revision.
+func encodeEntry(row *revlog.Row, sub int64) (key, value []byte) {
+	key = entryKey{row.ID, sub}.bytes()
+	value = protowire.AppendTag(value, fieldKey, protowire.BytesType)
+	value = protowire.AppendString(value, row.Name)
+	if isDeleted(row) {
+		return append(key, tombstoneMark), value
 	}
-	varint := func(num protowire.Number, n int64) {
+	appendNonZero := func(num protowire.Number, n int64) {
 		if n != 0 {
-			v = protowire.AppendVarint(protowire.AppendTag(v, num, protowire.VarintType), uint64(n))
+			value = protowire.AppendVarint(protowire.AppendTag(value, num, protowire.VarintType), uint64(n))
 		}
 	}
-	varint(fieldCreate, r.CreateRevision.Int64)
-	varint(fieldMod, r.ID)
-	varint(fieldVersion, r.PrevRevision.Int64)
-	if len(r.Value) > 0 {
-		v = protowire.AppendBytes(protowire.AppendTag(v, fieldValue, protowire.BytesType), r.Value)
+	appendNonZero(fieldCreate, row.CreateRevision.Int64)
+	appendNonZero(fieldMod, row.ID)
+	appendNonZero(fieldVersion, row.PrevRevision.Int64)
+	if len(row.Value) > 0 {
+		value = protowire.AppendBytes(protowire.AppendTag(value, fieldValue, protowire.BytesType), row.Value)
 	}
-	varint(fieldLease, r.Lease.Int64)
-	return k, v
+	appendNonZero(fieldLease, row.Lease.Int64)
+	return key, value
 }
 
-// leaseEntry returns what etcd stores for a lease.
-func leaseEntry(lease, ttl int64) (k, v []byte) {
-	v = protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), uint64(lease))
-	v = protowire.AppendVarint(protowire.AppendTag(v, 2, protowire.VarintType), uint64(ttl))
-	return binary.BigEndian.AppendUint64(nil, uint64(lease)), v
+// encodeLease returns the key and the value that etcd stores for a lease.
+func encodeLease(lease, ttl int64) (key, value []byte) {
+	value = protowire.AppendVarint(protowire.AppendTag(nil, storedLeaseID, protowire.VarintType), uint64(lease))
+	value = protowire.AppendVarint(protowire.AppendTag(value, storedLeaseTTL, protowire.VarintType), uint64(ttl))
+	return binary.BigEndian.AppendUint64(nil, uint64(lease)), value
 }
 
-// leaseTTL returns the time in the value of a lease, in seconds; 0 if it has none.
-func leaseTTL(v []byte) int64 {
-	for len(v) > 0 {
-		num, typ, n := protowire.ConsumeTag(v)
-		if n < 0 || typ != protowire.VarintType {
+// parseLeaseTTL returns the TTL in seconds from a value of leaseBucket, or 0 if the value has none or is malformed.
+func parseLeaseTTL(encoded []byte) int64 {
+	for len(encoded) > 0 {
+		num, typ, tagLen := protowire.ConsumeTag(encoded)
+		if tagLen < 0 || typ != protowire.VarintType {
 			return 0
 		}
-		u, m := protowire.ConsumeVarint(v[n:])
-		if m < 0 {
+		value, valueLen := protowire.ConsumeVarint(encoded[tagLen:])
+		if valueLen < 0 {
 			return 0
 		}
-		if num == 2 {
-			return int64(min(u, math.MaxInt32))
+		if num == storedLeaseTTL {
+			return int64(min(value, math.MaxInt32))
 		}
-		v = v[n+m:]
+		encoded = encoded[tagLen+valueLen:]
 	}
 	return 0
 }
 
-// IsLease reports whether a row only tells the time of one of etcd's own leases.
-func IsLease(r revlog.Row) bool { return r.Name == leaseName }
+// IsLease reports whether a row only carries the TTL of an etcd lease, and is not a change of a key.
+func IsLease(r revlog.Row) bool { return r.Name == leaseRowName }

@@ -145,7 +145,7 @@ func TestFollowAndRestore(t *testing.T) {
 			write(s, rnd, 40)
 			if i%2 == 1 {
 				s.Compact(s.Revision() - int64(rnd.IntN(10)))
-				if err := r.db.(*live).probe(t.Context()); err != nil {
+				if err := r.db.(*live).probeCompaction(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -237,7 +237,7 @@ func TestBumpAfterKill(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			inLog += len(r.db.(*killed).tail)
+			inLog += len(r.db.(*killedMember).tail)
 			jump, err := Bump(t.Context(), dir, term, 1000)
 			if err != nil {
 				t.Fatal(err)
@@ -336,7 +336,7 @@ func TestKilled(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			inLog += len(r.db.(*killed).tail)
+			inLog += len(r.db.(*killedMember).tail)
 			if m, err := r.Marks(t.Context()); err != nil || m.Head != head {
 				t.Fatalf("round %d: %+v, %v; want revision %d", round, m, err, head)
 			}
@@ -367,7 +367,7 @@ func dump(t testing.TB, r *Reader) string {
 		t.Fatal(err)
 	}
 	list = slices.Clone(list)
-	if err := r.db.fill(t.Context(), list, m.Head); err != nil {
+	if err := r.db.fillValues(t.Context(), list, m.Head); err != nil {
 		t.Fatal(err)
 	}
 	slices.SortFunc(list, func(a, b revlog.Row) int { return strings.Compare(a.Name, b.Name) })
@@ -376,7 +376,7 @@ func dump(t testing.TB, r *Reader) string {
 		kv := map[string]any{"key": []byte(r.Name)}
 		for name, v := range map[string]int64{"create_revision": r.CreateRevision.Int64, "mod_revision": r.ID, "version": r.PrevRevision.Int64, "lease": r.Lease.Int64} {
 			if v != 0 {
-				kv[name] = integer(v).text()
+				kv[name] = jsonInt(v).decimal()
 			}
 		}
 		if len(r.Value) > 0 {

@@ -30,23 +30,23 @@ var (
 
 // Keys in metaBucket.
 var (
-	scheduledCompact = []byte("scheduledCompactRev") // a compaction up to here has begun
-	finishedCompact  = []byte("finishedCompactRev")  // and has ended
-	appliedIndex     = []byte("consistent_index")    // of the newest entry of the log that the database has
-	appliedTerm      = []byte("term")                // of that entry; since etcd 3.5
+	scheduledCompact = []byte("scheduledCompactRev") // revision up to which a compaction has begun
+	finishedCompact  = []byte("finishedCompactRev")  // revision up to which a compaction has finished
+	appliedIndex     = []byte("consistent_index")    // index of the newest log entry that is applied to the database
+	appliedTerm      = []byte("term")                // raft term of that log entry; since etcd 3.5
 )
 
-// lockWait is how long a read waits for a program that has the database open.
-const lockWait = time.Second
+// lockTimeout is how long opening the database waits for another program that has it open.
+const lockTimeout = time.Second
 
 // ErrInUse means that etcd, or a writer of the copy, has the database open.
 var ErrInUse = errors.New("another program has the database open")
 
-// file is a database that no etcd has open. Each method opens it for a moment, so that an etcd that starts
-// does not wait.
+// file implements database for a file that no etcd has open. Each method opens the file only for a moment, so that an
+// etcd that starts does not have to wait.
 type file struct {
 	path string
-	id   os.FileInfo
+	id   os.FileInfo // of the file that OpenFile found, to notice when it is replaced
 }
 
 // OpenFile returns a Reader for a database file that nothing writes, or that a Copy writes now and then.
@@ -62,52 +62,52 @@ func OpenFile(path string) (*Reader, error) {
 	return &Reader{db: f}, nil
 }
 
-func (f *file) view(do func(tx *bolt.Tx) error) error { return view(f.path, do) }
+func (f *file) view(do func(tx *bolt.Tx) error) error { return viewDatabase(f.path, do) }
 
-// view calls do with the database as it is now. The error is ErrInUse if a program has it open.
-func view(path string, do func(tx *bolt.Tx) error) error {
+// viewDatabase calls do in a read transaction. The error is ErrInUse if a program has the database open for writing.
+func viewDatabase(path string, do func(tx *bolt.Tx) error) error {
 	// bbolt would create a missing file, even for reading.
-	fi, err := os.Stat(path)
+	info, err := os.Stat(path)
 	if err != nil {
 		return fmt.Errorf("read the datastore: %w", err)
 	}
-	if fi.Size() < leastBytes {
-		return fmt.Errorf("read the datastore %s: %w: it has %d bytes", path, revlog.ErrDamaged, fi.Size())
+	if info.Size() < minDatabaseBytes {
+		return fmt.Errorf("read the datastore %s: %w: it has %d bytes", path, revlog.ErrDamaged, info.Size())
 	}
-	err = withBolt(path, &bolt.Options{ReadOnly: true, Timeout: lockWait}, func(db *bolt.DB) error { return db.View(do) })
+	err = withBolt(path, &bolt.Options{ReadOnly: true, Timeout: lockTimeout}, func(db *bolt.DB) error { return db.View(do) })
 	if err != nil {
 		return fmt.Errorf("read the datastore %s: %w", path, err)
 	}
 	return nil
 }
 
-// leastBytes is the size of an empty database: four pages, of 4 KiB at least.
-const leastBytes = 4 * 4096
+// minDatabaseBytes is the size of an empty database: four pages of at least 4 KiB.
+const minDatabaseBytes = 4 * 4096
 
-// withBolt opens a database while do runs.
+// withBolt opens a database, calls do, and closes the database again. It turns a panic into revlog.ErrDamaged.
 //
-// bbolt maps the file into memory, and panics at a page that is damaged. Where the file is too short, or the
-// card cannot read it, the kernel sends a signal, which Go turns into a panic if it is asked to. None of this
-// may end the agent.
-func withBolt(path string, o *bolt.Options, do func(db *bolt.DB) error) (err error) {
+// bbolt maps the file into memory, and panics at a damaged page. If the file is too short, or the disk cannot read
+// it, the kernel sends a signal, which SetPanicOnFault turns into a panic as well. Neither may end the agent.
+func withBolt(path string, options *bolt.Options, do func(db *bolt.DB) error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("%w: %v", revlog.ErrDamaged, p)
 		}
 	}()
-	var opening *os.File
-	o.OpenFile = func(name string, flag int, mode os.FileMode) (f *os.File, err error) {
+	var opening *os.File // set only while bolt.Open runs
+	options.OpenFile = func(name string, flag int, mode os.FileMode) (f *os.File, err error) {
 		opening, err = os.OpenFile(name, flag, mode)
 		return opening, err
 	}
 	defer func() {
-		if opening != nil { // Open has panicked, and its mapping would keep the lock for ever
+		if opening != nil { // bolt.Open has panicked, and its mapping would keep the file locked for ever
 			_ = syscall.Flock(int(opening.Fd()), syscall.LOCK_UN)
 			opening.Close()
 		}
 	}()
-	db, err := bolt.Open(path, 0o600, o)
+	// Only the owner may read the file: it holds every Secret of the cluster.
+	db, err := bolt.Open(path, 0o600, options)
 	opening = nil
 	if errors.Is(err, bolterr.ErrTimeout) {
 		err = ErrInUse
@@ -116,13 +116,13 @@ func withBolt(path string, o *bolt.Options, do func(db *bolt.DB) error) (err err
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	if fi, err := os.Stat(path); err == nil {
-		memlock.Exempt(db.Info().Data, fi.Size())
+	if info, err := os.Stat(path); err == nil {
+		memlock.Exempt(db.Info().Data, info.Size())
 	}
 	return do(db)
 }
 
-func (f *file) current() error {
+func (f *file) checkCurrent() error {
 	now, err := os.Stat(f.path)
 	if err != nil {
 		return fmt.Errorf("look at the datastore: %w", err)
@@ -135,23 +135,25 @@ func (f *file) current() error {
 
 func (f *file) close() error { return nil }
 
-// check reads every page of the database, and with full also compares the list of free ones.
+// check calls checkDatabase in a read transaction.
 func (f *file) check(ctx context.Context, full bool) error {
-	return f.view(func(tx *bolt.Tx) error { return check(ctx, tx, full) })
+	return f.view(func(tx *bolt.Tx) error { return checkDatabase(ctx, tx, full) })
 }
 
-func check(ctx context.Context, tx *bolt.Tx, full bool) error {
-	b := tx.Bucket(keyBucket)
-	if b == nil {
+// checkDatabase verifies that all entries can be decoded and are in order. With full it also checks their values and
+// the other buckets, and runs bbolt's own check, which covers the list of free pages.
+func checkDatabase(ctx context.Context, tx *bolt.Tx, full bool) error {
+	keys := tx.Bucket(keyBucket)
+	if keys == nil {
 		return ErrEmpty
 	}
-	readAround(tx)
-	last := make([]byte, 0, revisionLen+1)
-	err := b.ForEach(func(k, v []byte) error {
-		if bytes.Compare(k, last) <= 0 {
+	enableReadahead(tx)
+	previous := make([]byte, 0, entryKeyLen+1)
+	err := keys.ForEach(func(k, v []byte) error {
+		if bytes.Compare(k, previous) <= 0 {
 			return fmt.Errorf("%w: revisions are out of order", revlog.ErrDamaged)
 		}
-		last = append(last[:0], k...)
+		previous = append(previous[:0], k...)
 		row, _, err := parseEntry(k, v, full)
 		if err != nil {
 			return fmt.Errorf("%w: %w", revlog.ErrDamaged, err)
@@ -164,8 +166,8 @@ func check(ctx context.Context, tx *bolt.Tx, full bool) error {
 	if err := touchPages(tx); err != nil {
 		return err
 	}
-	for bad := range tx.Check() {
-		err = errors.Join(err, fmt.Errorf("%w: %w", revlog.ErrDamaged, bad))
+	for problem := range tx.Check() {
+		err = errors.Join(err, fmt.Errorf("%w: %w", revlog.ErrDamaged, problem))
 	}
 	return err
 }
@@ -175,13 +177,15 @@ var ErrEmpty = errors.New("it has no data of etcd yet")
 
 func (f *file) position(context.Context) (head, compact int64, err error) {
 	err = f.view(func(tx *bolt.Tx) (err error) {
-		head, compact, err = position(tx)
+		head, compact, err = readPosition(tx)
 		return err
 	})
 	return head, compact, err
 }
 
-func position(tx *bolt.Tx) (head, compact int64, err error) {
+// readPosition returns the newest revision and the compaction mark. A compaction counts as soon as it has begun. head
+// is at least the mark, because a compaction may have removed the newest entries.
+func readPosition(tx *bolt.Tx) (head, compact int64, err error) {
 	if meta := tx.Bucket(metaBucket); meta != nil {
 		for _, k := range [][]byte{scheduledCompact, finishedCompact} {
 			if v := meta.Get(k); len(v) >= 8 {
@@ -189,66 +193,68 @@ func position(tx *bolt.Tx) (head, compact int64, err error) {
 			}
 		}
 	}
-	b := tx.Bucket(keyBucket)
-	if b == nil {
+	keys := tx.Bucket(keyBucket)
+	if keys == nil {
 		return 0, 0, ErrEmpty
 	}
-	if k, _ := b.Cursor().Last(); k != nil {
-		r, _, err := parseRevision(k)
+	if k, _ := keys.Cursor().Last(); k != nil {
+		newest, _, err := parseEntryKey(k)
 		if err != nil {
 			return 0, 0, err
 		}
-		head = r.main
+		head = newest.main
 	}
 	return max(head, compact), compact, nil
 }
 
-func (f *file) notes(context.Context) (n revlog.Notes, err error) {
+func (f *file) notes(context.Context) (notes revlog.Notes, err error) {
 	err = f.view(func(tx *bolt.Tx) error {
-		n, err = readNotes(tx)
+		notes, err = readNotes(tx)
 		return err
 	})
-	return n, err
+	return notes, err
 }
 
-func readNotes(tx *bolt.Tx) (n revlog.Notes, err error) {
-	b := tx.Bucket(noteBucket)
-	if b == nil {
-		return n, nil
+// readNotes returns relevo's notes in the database. They are empty if relevo never wrote any.
+func readNotes(tx *bolt.Tx) (notes revlog.Notes, err error) {
+	bucket := tx.Bucket(noteBucket)
+	if bucket == nil {
+		return notes, nil
 	}
-	err = b.ForEach(func(k, v []byte) error {
-		if err := n.Set(string(k), string(v)); err != nil {
+	err = bucket.ForEach(func(k, v []byte) error {
+		if err := notes.Set(string(k), string(v)); err != nil {
 			return fmt.Errorf("%w: relevo's note %s=%q: %w", revlog.ErrDamaged, k, v, err)
 		}
 		return nil
 	})
-	return n, err
+	return notes, err
 }
 
 func (f *file) objects(ctx context.Context, at int64) (list []revlog.Row, err error) {
 	err = f.view(func(tx *bolt.Tx) error {
-		list, err = objects(ctx, tx, at)
+		list, err = readObjects(ctx, tx, at)
 		return err
 	})
 	return list, err
 }
 
-// objects goes back from a revision, and keeps the first entry of each key.
-func objects(ctx context.Context, tx *bolt.Tx, at int64) ([]revlog.Row, error) {
-	b := tx.Bucket(keyBucket)
-	if b == nil {
+// readObjects lists the objects that exist at revision at, without values and leases. It walks back from that
+// revision, so the first entry that it meets for a key is the one that counts.
+func readObjects(ctx context.Context, tx *bolt.Tx, at int64) ([]revlog.Row, error) {
+	keys := tx.Bucket(keyBucket)
+	if keys == nil {
 		return nil, ErrEmpty
 	}
 	seen := map[string]struct{}{}
 	var list []revlog.Row
-	err := backwards(ctx, b, at, func(k, v []byte) (bool, error) {
+	err := forEachEntryBackwards(ctx, keys, at, func(k, v []byte) (bool, error) {
 		row, _, err := parseEntry(k, v, false)
 		if _, ok := seen[row.Name]; ok || err != nil {
 			return true, err
 		}
 		seen[row.Name] = struct{}{}
 		if !isDeleted(&row) {
-			row.Lease = number(0)
+			row.Lease = nullIfZero(0)
 			list = append(list, row)
 		}
 		return true, nil
@@ -256,15 +262,16 @@ func objects(ctx context.Context, tx *bolt.Tx, at int64) ([]revlog.Row, error) {
 	return list, err
 }
 
-// backwards calls f with the entries from a revision down, until f returns false.
-func backwards(ctx context.Context, b *bolt.Bucket, from int64, f func(k, v []byte) (more bool, err error)) error {
-	c := b.Cursor()
-	before := c.Prev
-	if k, _ := c.Seek(revision{min(from, math.MaxInt64-1) + 1, 0}.bytes()); k == nil {
-		before = c.Last // nothing is newer
+// forEachEntryBackwards calls visit with each entry at or below revision from, newest first, until visit returns
+// false.
+func forEachEntryBackwards(ctx context.Context, keys *bolt.Bucket, from int64, visit func(k, v []byte) (more bool, err error)) error {
+	cursor := keys.Cursor()
+	first := cursor.Prev
+	if k, _ := cursor.Seek(entryKey{min(from, math.MaxInt64-1) + 1, 0}.bytes()); k == nil {
+		first = cursor.Last // nothing is newer
 	}
-	for k, v := before(); k != nil; k, v = c.Prev() {
-		if more, err := f(k, v); err != nil || !more {
+	for k, v := first(); k != nil; k, v = cursor.Prev() {
+		if more, err := visit(k, v); err != nil || !more {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -274,12 +281,12 @@ func backwards(ctx context.Context, b *bolt.Bucket, from int64, f func(k, v []by
 	return nil
 }
 
-func (f *file) fill(_ context.Context, rows []revlog.Row, _ int64) error {
+func (f *file) fillValues(_ context.Context, rows []revlog.Row, _ int64) error {
 	return f.view(func(tx *bolt.Tx) error {
-		c := tx.Bucket(keyBucket).Cursor()
+		cursor := tx.Bucket(keyBucket).Cursor()
 		for i := range rows {
 			found := false
-			for k, v := c.Seek(revision{rows[i].ID, 0}.bytes()); k != nil && !found; k, v = c.Next() {
+			for k, v := cursor.Seek(entryKey{rows[i].ID, 0}.bytes()); k != nil && !found; k, v = cursor.Next() {
 				row, _, err := parseEntry(k, v, true)
 				if err != nil {
 					return err
@@ -300,23 +307,23 @@ func (f *file) fill(_ context.Context, rows []revlog.Row, _ int64) error {
 	})
 }
 
-func (f *file) changes(ctx context.Context, after int64, do func(revlog.Row) bool) error {
+func (f *file) forEachChange(ctx context.Context, after int64, visit func(revlog.Row) bool) error {
 	return f.view(func(tx *bolt.Tx) error {
-		_, compact, err := position(tx)
+		_, compact, err := readPosition(tx)
 		if err != nil {
 			return err
 		}
 		if after < compact {
 			return revlog.ErrCompacted
 		}
-		c := tx.Bucket(keyBucket).Cursor()
-		for k, v := c.Seek(revision{after + 1, 0}.bytes()); k != nil; k, v = c.Next() {
+		cursor := tx.Bucket(keyBucket).Cursor()
+		for k, v := cursor.Seek(entryKey{after + 1, 0}.bytes()); k != nil; k, v = cursor.Next() {
 			row, _, err := parseEntry(k, v, true)
 			if err != nil {
 				return err
 			}
 			row.Value = bytes.Clone(row.Value)
-			if !do(row) {
+			if !visit(row) {
 				return nil
 			}
 			if ctx.Err() != nil {
@@ -329,8 +336,8 @@ func (f *file) changes(ctx context.Context, after int64, do func(revlog.Row) boo
 
 func (f *file) ttl(_ context.Context, lease int64) (ttl int64, err error) {
 	err = f.view(func(tx *bolt.Tx) error {
-		if b := tx.Bucket(leaseBucket); b != nil {
-			ttl = leaseTTL(b.Get(binary.BigEndian.AppendUint64(nil, uint64(lease))))
+		if leases := tx.Bucket(leaseBucket); leases != nil {
+			ttl = parseLeaseTTL(leases.Get(binary.BigEndian.AppendUint64(nil, uint64(lease))))
 		}
 		return nil
 	})

@@ -9,41 +9,50 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// prefixBytes of a value are in a Change. Kubernetes writes the type of the object there.
+// prefixBytes is how much of a value a Change holds. Kubernetes writes the type of the object at the beginning.
 const prefixBytes = 512
 
-func change(r *revlog.Row) revlog.Change {
-	return revlog.Change{Revision: r.ID, Name: r.Name, Created: r.PrevRevision.Int64 == 1, Deleted: isDeleted(r),
-		CreateRevision: r.CreateRevision.Int64, Size: int64(len(r.Value)), Prefix: r.Value[:min(len(r.Value), prefixBytes)]}
+// changeOf summarizes a row. An entry of version 1 is the creation of its object.
+func changeOf(row *revlog.Row) revlog.Change {
+	return revlog.Change{
+		Revision:       row.ID,
+		Name:           row.Name,
+		Created:        row.PrevRevision.Int64 == 1,
+		Deleted:        isDeleted(row),
+		CreateRevision: row.CreateRevision.Int64,
+		Size:           int64(len(row.Value)),
+		Prefix:         row.Value[:min(len(row.Value), prefixBytes)],
+	}
 }
 
 // Changes returns the next changes after a revision, oldest first. next is the revision to continue after,
 // and done means that there are no more.
 func (r *Reader) Changes(ctx context.Context, after int64) (list []revlog.Change, next int64, done bool, err error) {
-	b, err := r.Batch(ctx, after)
+	batch, err := r.Batch(ctx, after)
 	if err != nil {
 		return nil, after, false, err
 	}
 	next = after
-	for i := range b.Rows {
-		if next = b.Rows[i].ID; b.Rows[i].Name != leaseName {
-			list = append(list, change(&b.Rows[i]))
+	for i := range batch.Rows {
+		next = batch.Rows[i].ID
+		if batch.Rows[i].Name != leaseRowName {
+			list = append(list, changeOf(&batch.Rows[i]))
 		}
 	}
-	return list, next, !b.More, nil
+	return list, next, !batch.More, nil
 }
 
-// Newest returns the newest change of a key at or below a revision. ok is false if the key did not exist
-// then, or if nobody knows any more.
+// Newest returns the newest change of a key at or below a revision. ok is false if the key did not exist then, or if
+// a compaction has removed that change.
 func (r *Reader) Newest(ctx context.Context, name string, atMost int64) (c revlog.Change, ok bool, err error) {
 	row, ok, err := r.find(ctx, name, atMost)
 	if err != nil {
 		return c, false, fmt.Errorf("read etcd: %w", err)
 	}
-	return change(&row), ok, nil
+	return changeOf(&row), ok, nil
 }
 
-// Value returns what a key had at a revision. The error is sql.ErrNoRows if it did not exist.
+// Value returns the value of a key at a revision. The error is sql.ErrNoRows if the key did not exist then.
 func (r *Reader) Value(ctx context.Context, name string, revision int64) ([]byte, error) {
 	row, ok, err := r.find(ctx, name, revision)
 	if err == nil && !ok {
@@ -55,33 +64,34 @@ func (r *Reader) Value(ctx context.Context, name string, revision int64) ([]byte
 	return row.Value, nil
 }
 
-// find returns an object as it was at a revision.
+// find returns the row of an object as it was at revision atMost. ok is false if the object did not exist then, or if
+// a compaction has removed that row.
 func (r *Reader) find(ctx context.Context, name string, atMost int64) (row revlog.Row, ok bool, err error) {
-	if l, ok := r.db.(*live); ok {
-		return l.find(ctx, name, atMost)
+	if server, ok := r.db.(*live); ok {
+		return server.find(ctx, name, atMost)
 	}
 	head, compact, err := r.db.position(ctx)
 	if err != nil {
 		return row, false, err
 	}
 	at := max(min(atMost, head), compact)
-	names, err := r.byName(ctx, at)
+	names, err := r.objectsByName(ctx, at)
 	if err != nil {
 		return row, false, err
 	}
 	if row, ok = names[name]; !ok || row.ID > atMost {
 		return row, false, nil
 	}
-	one := []revlog.Row{row}
-	err = r.db.fill(ctx, one, at)
-	return one[0], true, err
+	single := []revlog.Row{row}
+	err = r.db.fillValues(ctx, single, at)
+	return single[0], true, err
 }
 
-// byName returns the objects at a revision by their names. A file has no other order than that of the
-// revisions, and whoever asks for one object soon asks for more, at one or two revisions.
-func (r *Reader) byName(ctx context.Context, at int64) (map[string]revlog.Row, error) {
+// objectsByName returns the objects at a revision by name, and caches the result for two revisions. A file is indexed
+// only by revision, so finding a name reads all of it, and callers ask for many objects at one or two revisions.
+func (r *Reader) objectsByName(ctx context.Context, at int64) (map[string]revlog.Row, error) {
 	r.mu.Lock()
-	names := r.names[at]
+	names := r.nameIndexes[at]
 	r.mu.Unlock()
 	if names != nil {
 		return names, nil
@@ -96,14 +106,14 @@ func (r *Reader) byName(ctx context.Context, at int64) (map[string]revlog.Row, e
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.names == nil || len(r.names) == 2 {
-		r.names = map[int64]map[string]revlog.Row{}
+	if r.nameIndexes == nil || len(r.nameIndexes) == 2 {
+		r.nameIndexes = map[int64]map[string]revlog.Row{}
 	}
-	r.names[at] = names
+	r.nameIndexes[at] = names
 	return names, nil
 }
 
-// Position returns the position of the database.
+// Position returns the newest revision, the compaction mark and the notes.
 func (r *Reader) Position(ctx context.Context) (p revlog.Position, err error) {
 	if p.Head, p.Compact, err = r.db.position(ctx); err == nil {
 		p.Notes, err = r.db.notes(ctx)
@@ -111,24 +121,25 @@ func (r *Reader) Position(ctx context.Context) (p revlog.Position, err error) {
 	return p, err
 }
 
+// find implements Reader.find by asking etcd for the one key.
 func (l *live) find(ctx context.Context, name string, atMost int64) (row revlog.Row, ok bool, err error) {
 	head, _, err := l.position(ctx)
 	if err != nil {
 		return row, false, err
 	}
-	request := object{"key": []byte(name)}
+	request := jsonObject{"key": []byte(name)}
 	if atMost < head {
-		request["revision"] = integer(atMost).text()
+		request["revision"] = jsonInt(atMost).decimal()
 	}
-	var r rangeReply
-	if err := l.c.call(ctx, "/v3/kv/range", request, &r); err != nil {
+	var reply rangeReply
+	if err := l.client.call(ctx, "/v3/kv/range", request, &reply); err != nil {
 		if errors.Is(err, revlog.ErrCompacted) {
-			return row, false, nil // nobody knows any more
+			return row, false, nil // etcd no longer has that revision
 		}
 		return row, false, err
 	}
-	if len(r.Kvs) == 0 {
+	if len(reply.Kvs) == 0 {
 		return row, false, nil
 	}
-	return r.Kvs[0].row(), true, nil
+	return reply.Kvs[0].row(), true, nil
 }

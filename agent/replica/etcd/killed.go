@@ -15,26 +15,26 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// killed is a database without an etcd, together with the changes that only its log has. It changes neither:
-// an etcd that starts on them finds them as they were.
-type killed struct {
+// killedMember implements database for an etcd that has stopped or was killed: its file, together with the changes
+// that are only in its log. It writes to neither, so an etcd that starts later finds them unchanged.
+type killedMember struct {
 	*file
-	tail    []revlog.Row
-	leases  map[int64]int64 // the time of each lease after the tail; nil = the log has nothing new
-	alarms  alarms          // after the tail
-	compact int64           // asked for in the tail
-	last    logEntry        // with which the tail ends
+	tail    []revlog.Row    // the changes that are only in the log
+	leases  map[int64]int64 // the TTL of each lease after the tail; nil = the log has no unapplied entries
+	alarms  alarms          // the active alarms after the tail
+	compact int64           // the highest compaction that an unapplied entry requests
+	last    logEntry        // the last entry of the log
 }
 
-// OpenMember returns a Reader for the data of an etcd that does not run, however it has ended. dir is the
-// folder "member" of its data directory, wherever that is now.
+// OpenMember returns a Reader for the data of an etcd that does not run, whether it stopped in order or was killed.
+// dir is the directory "member" of its data directory, which may have been moved or renamed.
 func OpenMember(ctx context.Context, dir string) (*Reader, error) {
 	r, err := OpenFile(filepath.Join(dir, "snap", "db"))
 	if err != nil {
 		return nil, err
 	}
-	k := &killed{file: r.db.(*file)}
-	if err := k.view(func(tx *bolt.Tx) error { return k.replay(ctx, tx, logDir(dir)) }); err != nil {
+	k := &killedMember{file: r.db.(*file)}
+	if err := k.view(func(tx *bolt.Tx) error { return k.replayLog(ctx, tx, logDir(dir)) }); err != nil {
 		return nil, err
 	}
 	return &Reader{db: k}, nil
@@ -42,67 +42,74 @@ func OpenMember(ctx context.Context, dir string) (*Reader, error) {
 
 func logDir(member string) string { return filepath.Join(member, "wal") }
 
-func (k *killed) replay(ctx context.Context, tx *bolt.Tx, log string) error {
-	head, _, err := position(tx)
+// replayLog fills k from the entries in the log directory that etcd has not applied to the database yet. It leaves k
+// as it is if there are none.
+func (k *killedMember) replayLog(ctx context.Context, tx *bolt.Tx, walDir string) error {
+	head, _, err := readPosition(tx)
 	if err != nil {
 		return err
 	}
-	var applied uint64 // index of the newest request in the database
+	var applied uint64 // index of the newest log entry that is applied to the database
 	if v := tx.Bucket(metaBucket).Get(appliedIndex); len(v) == 8 {
 		applied = binary.BigEndian.Uint64(v)
 	}
-	entries, err := readLog(log, applied)
+	entries, err := readLog(walDir, applied)
 	if err != nil || len(entries) == 0 {
 		return err
 	}
-	p := replay{now: map[string]revlog.Row{}, leases: map[int64]int64{}, head: max(head, 1)} // an empty etcd is at revision 1
-	if p.alarms, err = readAlarms(tx); err != nil {
+	replayed := replay{objects: map[string]revlog.Row{}, leases: map[int64]int64{}, head: max(head, 1)} // an empty etcd is at revision 1
+	if replayed.alarms, err = readAlarms(tx); err != nil {
 		return err
 	}
-	if b := tx.Bucket(leaseBucket); b != nil {
-		c := b.Cursor()
-		for id, v := c.First(); len(id) == 8; id, v = c.Next() {
-			p.leases[int64(binary.BigEndian.Uint64(id))] = leaseTTL(v)
+	if leases := tx.Bucket(leaseBucket); leases != nil {
+		cursor := leases.Cursor()
+		for id, v := cursor.First(); len(id) == 8; id, v = cursor.Next() {
+			replayed.leases[int64(binary.BigEndian.Uint64(id))] = parseLeaseTTL(v)
 		}
 	}
-	gone := map[string]bool{}
-	err = backwards(ctx, tx.Bucket(keyBucket), head, func(k, v []byte) (bool, error) {
+	// Load the current objects. Walking backwards, the first entry of each key is its newest.
+	deleted := map[string]bool{}
+	err = forEachEntryBackwards(ctx, tx.Bucket(keyBucket), head, func(k, v []byte) (bool, error) {
 		row, _, err := parseEntry(k, v, true)
-		if _, ok := p.now[row.Name]; ok || gone[row.Name] || err != nil {
+		if _, ok := replayed.objects[row.Name]; ok || deleted[row.Name] || err != nil {
 			return true, err
 		}
 		if isDeleted(&row) {
-			gone[row.Name] = true
+			deleted[row.Name] = true
 		} else {
-			p.now[row.Name] = row
+			replayed.objects[row.Name] = row
 		}
 		return true, nil
 	})
 	if err != nil {
 		return err
 	}
-	for _, e := range entries {
-		if err := p.apply(e.request); err != nil {
+	for _, logged := range entries {
+		if err := replayed.apply(logged.request); err != nil {
 			return fmt.Errorf("%w: a request in its log is malformed: %w", revlog.ErrDamaged, err)
 		}
 	}
-	for i := range p.rows {
-		p.rows[i].Value = bytes.Clone(p.rows[i].Value) // that of an old row is memory of the database
+	for i := range replayed.rows {
+		replayed.rows[i].Value = bytes.Clone(replayed.rows[i].Value) // a value kept from an earlier row points into the database's memory
 	}
-	k.tail, k.leases, k.compact, k.last = p.rows, p.leases, p.compact, entries[len(entries)-1]
-	k.alarms = p.alarms
+	k.tail = replayed.rows
+	k.leases = replayed.leases
+	k.compact = replayed.compact
+	k.last = entries[len(entries)-1]
+	k.alarms = replayed.alarms
 	return nil
 }
 
-// applyLog writes into the database what only the log of the member has, and notes that it has these entries, so
-// that etcd does not apply them again. Both are in one transaction: a crash leaves a member that etcd can start.
+// applyLog writes the changes that are only in the member's log into the database, and advances the applied index so
+// that etcd does not apply them again. Both happen in one transaction, so a crash leaves a member that etcd can
+// start.
 func applyLog(ctx context.Context, tx *bolt.Tx, member string) error {
-	var k killed
-	if err := k.replay(ctx, tx, logDir(member)); err != nil || k.leases == nil {
+	var unapplied killedMember
+	if err := unapplied.replayLog(ctx, tx, logDir(member)); err != nil || unapplied.leases == nil {
 		return err
 	}
-	// etcd may have been killed before it synced the last entries. If a power cut took them from the log, etcd
-	// would give their indexes to new writes, and skip these as applied.
+	// etcd may have been killed before it synced the last entries. If a power cut then took them from the log, etcd would
+	// give their indexes to new writes, and skip those writes as already applied.
 	files, err := logFiles(logDir(member))
 	for _, path := range files {
 		err = errors.Join(err, durable.Sync(path))
@@ -110,36 +117,36 @@ func applyLog(ctx context.Context, tx *bolt.Tx, member string) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(putRows(tx, k.tail), replaceLeases(tx, k.leases), k.alarms.write(tx)); err != nil {
+	if err := errors.Join(putRows(tx, unapplied.tail), replaceLeases(tx, unapplied.leases), unapplied.alarms.write(tx)); err != nil {
 		return err
 	}
-	_, compact, err := position(tx)
+	_, compact, err := readPosition(tx)
 	meta := tx.Bucket(metaBucket)
-	if k.compact > compact { // etcd carries it out when it starts
-		err = errors.Join(err, meta.Put(scheduledCompact, revision{k.compact, 0}.bytes()))
+	if unapplied.compact > compact { // etcd carries it out when it starts
+		err = errors.Join(err, meta.Put(scheduledCompact, entryKey{unapplied.compact, 0}.bytes()))
 	}
 	if meta.Get(appliedTerm) != nil {
-		err = errors.Join(err, meta.Put(appliedTerm, binary.BigEndian.AppendUint64(nil, k.last.term)))
+		err = errors.Join(err, meta.Put(appliedTerm, binary.BigEndian.AppendUint64(nil, unapplied.last.term)))
 	}
-	return errors.Join(err, meta.Put(appliedIndex, binary.BigEndian.AppendUint64(nil, k.last.index)))
+	return errors.Join(err, meta.Put(appliedIndex, binary.BigEndian.AppendUint64(nil, unapplied.last.index)))
 }
 
-// replaceLeases makes these the only leases in the database, each with its time.
+// replaceLeases replaces the leases in the database. leases maps the ID of each lease to its TTL.
 func replaceLeases(tx *bolt.Tx, leases map[int64]int64) error {
 	if err := tx.DeleteBucket(leaseBucket); err != nil {
 		return err
 	}
-	b, err := tx.CreateBucket(leaseBucket)
+	bucket, err := tx.CreateBucket(leaseBucket)
 	if err != nil {
 		return err
 	}
 	for id, ttl := range leases {
-		err = errors.Join(err, b.Put(leaseEntry(id, ttl)))
+		err = errors.Join(err, bucket.Put(encodeLease(id, ttl)))
 	}
 	return err
 }
 
-func (k *killed) position(ctx context.Context) (head, compact int64, err error) {
+func (k *killedMember) position(ctx context.Context) (head, compact int64, err error) {
 	head, compact, err = k.file.position(ctx)
 	if n := len(k.tail); n > 0 {
 		head = k.tail[n-1].ID
@@ -147,55 +154,57 @@ func (k *killed) position(ctx context.Context) (head, compact int64, err error) 
 	return head, max(compact, k.compact), err
 }
 
-// upTo returns the part of the tail up to a revision.
-func (k *killed) upTo(revision int64) []revlog.Row {
-	return k.tail[:len(k.tail)-len(above(k.tail, revision))]
+// tailUpTo returns the rows of the tail at or below a revision.
+func (k *killedMember) tailUpTo(revision int64) []revlog.Row {
+	return k.tail[:len(k.tail)-len(rowsAbove(k.tail, revision))]
 }
 
-func (k *killed) objects(ctx context.Context, at int64) ([]revlog.Row, error) {
+// objects lists the objects in the file, updated with the changes in the tail.
+func (k *killedMember) objects(ctx context.Context, at int64) ([]revlog.Row, error) {
 	list, err := k.file.objects(ctx, at)
 	changed := map[string]revlog.Row{}
-	for _, r := range k.upTo(at) {
-		changed[r.Name] = r
+	for _, row := range k.tailUpTo(at) {
+		changed[row.Name] = row
 	}
-	list = slices.DeleteFunc(list, func(r revlog.Row) bool { _, ok := changed[r.Name]; return ok })
-	for _, r := range changed {
-		if !isDeleted(&r) {
-			r.Value, r.Lease = nil, number(0)
-			list = append(list, r)
+	list = slices.DeleteFunc(list, func(row revlog.Row) bool { _, ok := changed[row.Name]; return ok })
+	for _, row := range changed {
+		if !isDeleted(&row) {
+			row.Value = nil
+			row.Lease = nullIfZero(0)
+			list = append(list, row)
 		}
 	}
 	return list, err
 }
 
-func (k *killed) fill(ctx context.Context, rows []revlog.Row, at int64) error {
+func (k *killedMember) fillValues(ctx context.Context, rows []revlog.Row, at int64) error {
 	for i := range rows {
-		j := slices.IndexFunc(k.tail, func(r revlog.Row) bool { return r.ID == rows[i].ID && r.Name == rows[i].Name })
-		if j >= 0 {
-			rows[i] = k.tail[j]
-		} else if err := k.file.fill(ctx, rows[i:i+1], at); err != nil {
+		inTail := slices.IndexFunc(k.tail, func(r revlog.Row) bool { return r.ID == rows[i].ID && r.Name == rows[i].Name })
+		if inTail >= 0 {
+			rows[i] = k.tail[inTail]
+		} else if err := k.file.fillValues(ctx, rows[i:i+1], at); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (k *killed) changes(ctx context.Context, after int64, f func(revlog.Row) bool) error {
+func (k *killedMember) forEachChange(ctx context.Context, after int64, visit func(revlog.Row) bool) error {
 	if after < k.compact {
 		return revlog.ErrCompacted
 	}
 	more := true
-	err := k.file.changes(ctx, after, func(r revlog.Row) bool { more = f(r); return more })
-	for _, r := range above(k.tail, after) {
+	err := k.file.forEachChange(ctx, after, func(row revlog.Row) bool { more = visit(row); return more })
+	for _, row := range rowsAbove(k.tail, after) {
 		if err != nil || !more {
 			break
 		}
-		more = f(r)
+		more = visit(row)
 	}
 	return err
 }
 
-func (k *killed) ttl(ctx context.Context, lease int64) (int64, error) {
+func (k *killedMember) ttl(ctx context.Context, lease int64) (int64, error) {
 	if ttl := k.leases[lease]; ttl > 0 {
 		return ttl, nil
 	}

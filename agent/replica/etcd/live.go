@@ -14,45 +14,51 @@ import (
 )
 
 const (
-	// ringBytes of the newest changes are kept in memory, so that standbys that follow closely cost etcd
-	// one watch.
+	// ringBytes is how much of the newest changes is kept in memory, so that all standbys that follow closely share one
+	// watch on etcd.
 	ringBytes = 4 << 20
-	// probeEvery is the interval at which a busy etcd is asked whether it was compacted. API servers do that
-	// every five minutes.
-	probeEvery = 15 * time.Second
-	// maxLeases limits the leases whose time is remembered.
-	maxLeases = 4096
+	// probeInterval is how often a busy etcd is asked whether it was compacted. API servers compact every five minutes.
+	probeInterval = 15 * time.Second
+	// maxCachedLeases limits the number of leases whose TTL is cached.
+	maxCachedLeases = 4096
 )
 
-// live is a running etcd.
+// live implements database for a running etcd, which it follows with one watch.
 type live struct {
-	c       *client
-	saved   func() (revlog.Notes, error) // the notes beside the database, which etcd has open
-	changed chan struct{}                // receives after new changes; capacity 1
-	cancel  context.CancelFunc
-	ended   chan struct{}
-	noGRPC  atomic.Bool // see Reader.Head
+	client    *client
+	readNotes func() (revlog.Notes, error) // reads the notes file, because etcd has the database locked
+	changed   chan struct{}                // receives after new changes; capacity 1
+	cancel    context.CancelFunc
+	ended     chan struct{} // closed when run has returned
+	noGRPC    atomic.Bool   // etcd answers Reader.Head only through the JSON gateway
 
-	mu      sync.Mutex
-	ring    []revlog.Row // the newest changes
-	size    int          // of the ring, in bytes
-	from    int64        // the ring has every change above this revision
-	head    int64        // up to this one
-	compact int64
-	err     error // why the watch has ended
-	ttls    map[int64]int64
+	mu        sync.Mutex
+	ring      []revlog.Row    // the newest changes
+	ringSize  int             // of the ring, in bytes
+	ringStart int64           // the ring has every change above this revision
+	head      int64           // newest revision that the watch has reported
+	compact   int64           // compaction mark, as of the last probe
+	err       error           // why the watch has ended
+	ttls      map[int64]int64 // cached TTL of each lease, in seconds
 }
 
-// Connect returns a Reader for a running etcd. notes returns those that relevo left beside the database.
+// Connect returns a Reader for a running etcd. notes has to return relevo's notes, which cannot be read from the
+// database while etcd has it open.
 func Connect(ctx context.Context, e Endpoint, notes func() (revlog.Notes, error)) (*Reader, error) {
 	c, err := newClient(e)
 	if err != nil {
 		return nil, err
 	}
-	l := &live{c: c, saved: notes, changed: make(chan struct{}, 1), ended: make(chan struct{}), ttls: map[int64]int64{}}
+	l := &live{
+		client:    c,
+		readNotes: notes,
+		changed:   make(chan struct{}, 1),
+		ended:     make(chan struct{}),
+		ttls:      map[int64]int64{},
+	}
 	if l.head, err = c.revision(ctx); err == nil {
-		l.from = l.head
-		err = l.probe(ctx)
+		l.ringStart = l.head
+		err = l.probeCompaction(ctx)
 	}
 	if err != nil {
 		c.close()
@@ -80,26 +86,27 @@ func Head(ctx context.Context, e Endpoint) (int64, error) {
 func (l *live) close() error {
 	l.cancel()
 	<-l.ended
-	l.c.close()
+	l.client.close()
 	return nil
 }
 
-// run follows etcd until ctx ends or the watch breaks. Then the reader has to be opened again.
+// run adds etcd's changes to the ring until ctx ends, the watch breaks or etcd begins to stop. After that, the Reader
+// reports an error and has to be opened again.
 func (l *live) run(ctx context.Context) {
 	defer close(l.ended)
-	var beside sync.WaitGroup
-	beside.Go(func() { l.probeNowAndThen(ctx) })
-	beside.Go(func() {
-		l.c.waitForStop(ctx)
+	var helpers sync.WaitGroup
+	helpers.Go(func() { l.probePeriodically(ctx) })
+	helpers.Go(func() {
+		l.client.waitForStop(ctx)
 		l.cancel()
 	})
-	err := l.c.watch(ctx, l.head+1, func(rows []revlog.Row) bool {
-		l.add(rows)
+	err := l.client.watch(ctx, l.head+1, func(rows []revlog.Row) bool {
+		l.addToRing(rows)
 		return true
 	})
 	l.cancel()
-	beside.Wait()
-	l.c.close() // an etcd that stops waits for its connections
+	helpers.Wait()
+	l.client.close() // an etcd that stops waits for its connections
 	l.mu.Lock()
 	l.err = err
 	l.mu.Unlock()
@@ -109,98 +116,101 @@ func (l *live) run(ctx context.Context) {
 func (l *live) notify() {
 	select {
 	case l.changed <- struct{}{}:
-	default: // the last one was not received yet
+	default: // a notification is already pending
 	}
 }
 
-// add puts changes into the ring, and drops the oldest.
-func (l *live) add(rows []revlog.Row) {
+// addToRing appends changes to the ring, trims the ring if it has grown too large, and notifies the reader.
+func (l *live) addToRing(rows []revlog.Row) {
 	if len(rows) == 0 {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range rows {
-		l.size += rows[i].Size()
+		l.ringSize += rows[i].Size()
 	}
-	l.ring, l.head = append(l.ring, rows...), rows[len(rows)-1].ID
-	if l.size > ringBytes {
-		l.trim()
+	l.ring = append(l.ring, rows...)
+	l.head = rows[len(rows)-1].ID
+	if l.ringSize > ringBytes {
+		l.trimRing()
 	}
 	l.notify()
 }
 
-// trim drops the oldest changes. It has to copy the rest, since streams read the ring without the lock, so it makes
-// room for many writes at once. l.mu is held.
-func (l *live) trim() {
+// trimRing drops the oldest revisions until the ring is at most three quarters full. It has to copy the remaining
+// rows, because streams read the ring without the lock, so it makes room for many writes at once. The caller holds
+// l.mu.
+func (l *live) trimRing() {
 	drop := 0
-	for ; l.size > ringBytes*3/4 && drop < len(l.ring); drop++ {
-		l.size -= l.ring[drop].Size()
-		l.from = l.ring[drop].ID
+	for ; l.ringSize > ringBytes*3/4 && drop < len(l.ring); drop++ {
+		l.ringSize -= l.ring[drop].Size()
+		l.ringStart = l.ring[drop].ID
 	}
-	for ; drop < len(l.ring) && l.ring[drop].ID == l.from; drop++ { // the rest of that revision
-		l.size -= l.ring[drop].Size()
+	for ; drop < len(l.ring) && l.ring[drop].ID == l.ringStart; drop++ { // the rest of that revision
+		l.ringSize -= l.ring[drop].Size()
 	}
 	l.ring = append(make([]revlog.Row, 0, len(l.ring)), l.ring[drop:]...)
 }
 
-// probeNowAndThen looks for compactions as long as etcd is written to.
-func (l *live) probeNowAndThen(ctx context.Context) {
-	t := time.NewTicker(probeEvery)
-	defer t.Stop()
-	last := int64(-1)
+// probePeriodically calls probeCompaction at each probeInterval in which etcd was written to, until ctx ends.
+func (l *live) probePeriodically(ctx context.Context) {
+	ticker := time.NewTicker(probeInterval)
+	defer ticker.Stop()
+	probedHead := int64(-1)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.C:
+		case <-ticker.C:
 		}
 		l.mu.Lock()
 		head := l.head
 		l.mu.Unlock()
-		if head != last && l.probe(ctx) == nil {
-			last = head
+		if head != probedHead && l.probeCompaction(ctx) == nil {
+			probedHead = head
 		}
 	}
 }
 
-// probe finds out how far etcd is compacted. Only a watch that begins too early is told.
-func (l *live) probe(ctx context.Context) error {
+// probeCompaction updates l.compact. A read at the known mark tells whether etcd was compacted further. If so, a
+// watch from there tells how far: etcd reveals its mark only to a watch that begins below it.
+func (l *live) probeCompaction(ctx context.Context) error {
 	l.mu.Lock()
 	known := max(l.compact, 1)
 	l.mu.Unlock()
-	var r rangeReply
-	err := l.c.call(ctx, "/v3/kv/range", object{"key": all, "revision": integer(known).text(), "count_only": true}, &r)
+	var reply rangeReply
+	err := l.client.call(ctx, "/v3/kv/range", jsonObject{"key": allKeys, "revision": jsonInt(known).decimal(), "count_only": true}, &reply)
 	if !errors.Is(err, revlog.ErrCompacted) {
-		if l.isEmpty(err) {
+		if l.failedWhileEmpty(err) {
 			return nil
 		}
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	err = l.c.watch(ctx, known, func([]revlog.Row) bool { return true })
-	var c compacted
-	if !errors.As(err, &c) {
+	err = l.client.watch(ctx, known, func([]revlog.Row) bool { return true })
+	var mark compactedError
+	if !errors.As(err, &mark) {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c.at > l.compact {
-		l.compact = c.at
+	if mark.revision > l.compact {
+		l.compact = mark.revision
 		l.notify()
 	}
 	return nil
 }
 
-// isEmpty reports whether an error only says that etcd has no revision yet.
-func (l *live) isEmpty(err error) bool {
+// failedWhileEmpty reports whether a call failed while etcd had no revision yet, which explains the error.
+func (l *live) failedWhileEmpty(err error) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return err != nil && l.head == 0
 }
 
-func (l *live) current() error {
+func (l *live) checkCurrent() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.err
@@ -212,42 +222,43 @@ func (l *live) position(context.Context) (head, compact int64, err error) {
 	return max(l.head, l.compact), l.compact, l.err
 }
 
-func (l *live) notes(context.Context) (revlog.Notes, error) { return l.saved() }
+func (l *live) notes(context.Context) (revlog.Notes, error) { return l.readNotes() }
 
-// check has nothing to do: a running etcd looks after its own file.
+// check has nothing to do: a running etcd has its file locked, and notices damage itself.
 func (l *live) check(context.Context, bool) error { return nil }
 
 func (l *live) objects(ctx context.Context, at int64) ([]revlog.Row, error) {
-	var r rangeReply
-	err := l.c.call(ctx, "/v3/kv/range", object{"key": all, "range_end": all, "revision": integer(at).text(), "keys_only": true}, &r)
+	var reply rangeReply
+	err := l.client.call(ctx, "/v3/kv/range", jsonObject{"key": allKeys, "range_end": allKeys, "revision": jsonInt(at).decimal(), "keys_only": true}, &reply)
 	if err != nil {
-		return nil, l.learn(ctx, err)
+		return nil, l.probeIfCompacted(ctx, err)
 	}
-	list := make([]revlog.Row, len(r.Kvs))
-	for i := range r.Kvs {
-		list[i] = r.Kvs[i].row()
+	list := make([]revlog.Row, len(reply.Kvs))
+	for i := range reply.Kvs {
+		list[i] = reply.Kvs[i].row()
 	}
 	return list, nil
 }
 
-func (l *live) fill(ctx context.Context, rows []revlog.Row, at int64) error {
-	var ops []object
+// fillValues reads all the rows from etcd in one transaction.
+func (l *live) fillValues(ctx context.Context, rows []revlog.Row, at int64) error {
+	var ops []jsonObject
 	for i := range rows {
-		ops = append(ops, object{"request_range": object{"key": []byte(rows[i].Name), "revision": integer(at).text()}})
+		ops = append(ops, jsonObject{"request_range": jsonObject{"key": []byte(rows[i].Name), "revision": jsonInt(at).decimal()}})
 	}
-	var r struct {
+	var reply struct {
 		Responses []struct {
 			Range rangeReply `json:"response_range"`
 		} `json:"responses"`
 	}
-	if err := l.c.call(ctx, "/v3/kv/txn", object{"success": ops}, &r); err != nil {
-		return l.learn(ctx, err)
+	if err := l.client.call(ctx, "/v3/kv/txn", jsonObject{"success": ops}, &reply); err != nil {
+		return l.probeIfCompacted(ctx, err)
 	}
-	if len(r.Responses) != len(rows) {
-		return fmt.Errorf("etcd gave %d answers to %d questions", len(r.Responses), len(rows))
+	if len(reply.Responses) != len(rows) {
+		return fmt.Errorf("etcd gave %d answers to %d questions", len(reply.Responses), len(rows))
 	}
 	for i := range rows {
-		kvs := r.Responses[i].Range.Kvs
+		kvs := reply.Responses[i].Range.Kvs
 		if len(kvs) != 1 || int64(kvs[0].Mod) != rows[i].ID {
 			return fmt.Errorf("etcd has another %q at revision %d than a moment ago", rows[i].Name, at)
 		}
@@ -256,43 +267,48 @@ func (l *live) fill(ctx context.Context, rows []revlog.Row, at int64) error {
 	return nil
 }
 
-// learn notes a compaction that a call has met with.
-func (l *live) learn(ctx context.Context, err error) error {
+// probeIfCompacted returns err. If err reports a compaction, it first updates the mark, so that a retry begins above
+// it.
+func (l *live) probeIfCompacted(ctx context.Context, err error) error {
 	if errors.Is(err, revlog.ErrCompacted) {
-		return errors.Join(err, l.probe(ctx))
+		return errors.Join(err, l.probeCompaction(ctx))
 	}
 	return err
 }
 
-func (l *live) changes(ctx context.Context, after int64, f func(revlog.Row) bool) error {
+// forEachChange serves the changes from the ring. It fetches those that are older than the ring with a temporary
+// watch.
+func (l *live) forEachChange(ctx context.Context, after int64, visit func(revlog.Row) bool) error {
 	l.mu.Lock()
-	from, head, err := l.from, l.head, l.err
+	ringStart := l.ringStart
+	head := l.head
+	err := l.err
 	ring := l.ring
 	l.mu.Unlock()
 	if err != nil || after >= head {
 		return err
 	}
-	if after < from { // the ring does not go back that far
+	if after < ringStart { // the ring does not go back that far
 		more := true
 		last := after
-		err := l.c.watch(ctx, after+1, func(rows []revlog.Row) bool {
+		err := l.client.watch(ctx, after+1, func(rows []revlog.Row) bool {
 			for i := range rows {
-				if last = rows[i].ID; last > from {
+				if last = rows[i].ID; last > ringStart {
 					return false
 				}
-				if more = f(rows[i]); !more {
+				if more = visit(rows[i]); !more {
 					return false
 				}
 			}
-			return last < from
+			return last < ringStart
 		})
 		if err != nil || !more {
-			return l.learn(ctx, err)
+			return l.probeIfCompacted(ctx, err)
 		}
-		after = from
+		after = ringStart
 	}
 	for _, row := range ring[sort.Search(len(ring), func(i int) bool { return ring[i].ID > after }):] {
-		if !f(row) {
+		if !visit(row) {
 			return nil
 		}
 	}
@@ -306,17 +322,17 @@ func (l *live) ttl(ctx context.Context, lease int64) (int64, error) {
 	if ok {
 		return ttl, nil
 	}
-	var r struct {
-		TTL     integer `json:"TTL"`
-		Granted integer `json:"grantedTTL"`
+	var reply struct {
+		TTL     jsonInt `json:"TTL"`
+		Granted jsonInt `json:"grantedTTL"`
 	}
-	if err := l.c.call(ctx, "/v3/lease/timetolive", object{"ID": integer(lease).text()}, &r); err != nil {
+	if err := l.client.call(ctx, "/v3/lease/timetolive", jsonObject{"ID": jsonInt(lease).decimal()}, &reply); err != nil {
 		return 0, err
 	}
-	ttl = int64(min(max(r.Granted, 0), math.MaxInt32))
+	ttl = int64(min(max(reply.Granted, 0), math.MaxInt32))
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.ttls) >= maxLeases {
+	if len(l.ttls) >= maxCachedLeases {
 		clear(l.ttls)
 	}
 	l.ttls[lease] = ttl

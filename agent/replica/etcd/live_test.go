@@ -13,12 +13,12 @@ func TestFullRingIsSeldomCopied(t *testing.T) {
 	write := func() {
 		rows[0].ID++
 		rows[1].ID++
-		l.add(rows)
-		if l.size > ringBytes || l.ring[0].ID != l.from+1 || int64(len(l.ring)) != 2*(l.head-l.from) {
-			t.Fatalf("%d rows of %d bytes for the revisions above %d up to %d", len(l.ring), l.size, l.from, l.head)
+		l.addToRing(rows)
+		if l.ringSize > ringBytes || l.ring[0].ID != l.ringStart+1 || int64(len(l.ring)) != 2*(l.head-l.ringStart) {
+			t.Fatalf("%d rows of %d bytes for the revisions above %d up to %d", len(l.ring), l.ringSize, l.ringStart, l.head)
 		}
 	}
-	for l.from == 0 {
+	for l.ringStart == 0 {
 		write()
 	}
 	if n := testing.AllocsPerRun(1000, write); n > 0 {

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Members returns the names of an etcd's members. Its command line does not tell who joined later.
+// Members asks etcd for the names of its members, because its command line does not show members that joined later. A
+// member that has not started yet is listed by its peer URLs.
 func Members(ctx context.Context, e Endpoint) ([]string, error) {
 	c, err := newClient(e)
 	if err != nil {
@@ -23,9 +24,9 @@ func Members(ctx context.Context, e Endpoint) ([]string, error) {
 	if err := c.call(ctx, "/v3/cluster/member/list", struct{}{}, &reply); err != nil {
 		return nil, fmt.Errorf("ask %s for its members: %w", e.URL, err)
 	}
-	var out []string
-	for _, m := range reply.Members {
-		out = append(out, cmp.Or(m.Name, strings.Join(m.PeerURLs, " ")))
+	var names []string
+	for _, member := range reply.Members {
+		names = append(names, cmp.Or(member.Name, strings.Join(member.PeerURLs, " ")))
 	}
-	return out, nil
+	return names, nil
 }

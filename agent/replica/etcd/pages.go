@@ -11,18 +11,19 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// ReadPages calls use with the file of a copy. It holds no lock, which would make a commit fail. So the caller keeps
-// commits away, and ends ctx before one comes after all: what is read from then on is an error.
+// ReadPages calls use with an image of the replica's file. It holds no lock on the file meanwhile, because a lock
+// would make a commit fail. So the caller has to hold commits back, and to cancel ctx before it lets one happen. From
+// then on, reading the image fails.
 func ReadPages(ctx context.Context, path string, use func(revlog.Image) error) error {
 	var image revlog.Image
-	err := view(path, func(tx *bolt.Tx) (err error) {
+	err := viewDatabase(path, func(tx *bolt.Tx) (err error) {
 		image.Size = tx.Size()
-		if image.Head, image.Compact, err = position(tx); err == nil {
+		if image.Head, image.Compact, err = readPosition(tx); err == nil {
 			image.Notes, err = readNotes(tx)
 		}
-		if live, err := objects(ctx, tx, image.Head); err == nil { // the image is useful without them
-			for i := range live {
-				image.Keys = append(image.Keys, live[i].Name)
+		if existing, err := readObjects(ctx, tx, image.Head); err == nil { // the image is useful even without the keys
+			for i := range existing {
+				image.Keys = append(image.Keys, existing[i].Name)
 			}
 		}
 		return err
@@ -35,19 +36,20 @@ func ReadPages(ctx context.Context, path string, use func(revlog.Image) error) e
 		return fmt.Errorf("read the datastore: %w", err)
 	}
 	defer f.Close()
-	image.File = untilDone{ctx, io.LimitReader(f, image.Size)}
+	image.File = contextReader{ctx, io.LimitReader(f, image.Size)}
 	return use(image)
 }
 
-type untilDone struct {
+// contextReader is a reader that fails once its context has ended.
+type contextReader struct {
 	ctx context.Context
 	r   io.Reader
 }
 
-func (u untilDone) Read(p []byte) (int, error) {
-	n, err := u.r.Read(p)
-	if why := context.Cause(u.ctx); why != nil { // after the read, so that it covers these bytes
-		return 0, why
+func (c contextReader) Read(p []byte) (int, error) {
+	n, err := c.r.Read(p)
+	if cause := context.Cause(c.ctx); cause != nil { // checked after the read, because a commit may have changed these bytes
+		return 0, cause
 	}
 	return n, err
 }

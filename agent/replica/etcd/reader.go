@@ -15,52 +15,54 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// database is what a Reader needs of a database of etcd. Live and File have it.
+// database is a Reader's source of entries. live, file and killedMember implement it.
 //
-// A compaction at a revision removes every entry that was superseded or deleted by then. It takes a while,
-// so a database may still have such entries; nobody returns them.
+// A compaction at a revision removes every entry that was superseded or deleted by then. That takes a while, so a
+// file may still hold such entries. No method returns them.
 type database interface {
-	// position returns the newest revision, and that up to which the database is compacted.
+	// position returns the newest revision, and the revision up to which the database is compacted.
 	position(ctx context.Context) (head, compact int64, err error)
-	// objects lists the objects as they were at a revision that is not compacted beyond, without their
-	// values and leases: since 3.7 etcd does not tell these for many objects at once.
+	// objects lists the objects as they were at a revision, which must not be below the compaction mark. The rows lack
+	// values and leases: since 3.7, etcd does not return these for many objects at once.
 	objects(ctx context.Context, at int64) ([]revlog.Row, error)
-	// fill completes some of these rows.
-	fill(ctx context.Context, rows []revlog.Row, at int64) error
-	// changes calls f with each row above a revision that is not compacted beyond, in their order, until
-	// f returns false.
-	changes(ctx context.Context, after int64, f func(r revlog.Row) bool) error
-	// ttl returns the time of a lease in seconds; 0 if it has ended.
+	// fillValues adds the values and leases to rows that objects returned for the same revision.
+	fillValues(ctx context.Context, rows []revlog.Row, at int64) error
+	// forEachChange calls visit with each row above revision after, oldest first, until visit returns false. after must
+	// not be below the compaction mark.
+	forEachChange(ctx context.Context, after int64, visit func(row revlog.Row) bool) error
+	// ttl returns the TTL of a lease in seconds, or 0 if the lease has ended.
 	ttl(ctx context.Context, lease int64) (int64, error)
 	notes(ctx context.Context) (revlog.Notes, error)
-	// current returns an error if this is not the control plane's present database any more.
-	current() error
+	// checkCurrent returns an error if the file was replaced, or if the watch on etcd has ended.
+	checkCurrent() error
 	check(ctx context.Context, full bool) error
 	close() error
 }
 
-// Schema is that of every etcd 3. The entries have been the same since 3.0.
+// Schema is the schema of every etcd 3: the format of the entries has not changed since 3.0.
 var Schema = revlog.Schema{NameType: "etcd"}
 
 // Reader reads a database of etcd, by the revisions of its entries.
 type Reader struct {
 	db database
 
-	mu   sync.Mutex
-	at   int64 // revision of list
-	list []revlog.Row
-	used time.Time // when list was asked for last
-	// names has the objects of one or two revisions, see byName.
-	names map[int64]map[string]revlog.Row
+	mu            sync.Mutex
+	cachedAt      int64 // revision of cachedObjects
+	cachedObjects []revlog.Row
+	cacheUsed     time.Time // when cachedObjects was last requested
+	// nameIndexes has the objects of one or two revisions, see objectsByName.
+	nameIndexes map[int64]map[string]revlog.Row
 }
 
-// Current returns an error if there is another database now.
-func (r *Reader) Current() error { return r.db.current() }
+// Current returns an error if the Reader has to be opened again: its file was replaced, or its watch on etcd has
+// ended.
+func (r *Reader) Current() error { return r.db.checkCurrent() }
 
 // Close ends the use of the database.
 func (r *Reader) Close() error { return r.db.close() }
 
-// Changed receives when there may be new rows. It is nil if the reader cannot tell.
+// Changed returns a channel that receives when there may be new rows. It returns nil unless the Reader follows a
+// running etcd.
 func (r *Reader) Changed() <-chan struct{} {
 	if l, ok := r.db.(*live); ok {
 		return l.changed
@@ -68,17 +70,18 @@ func (r *Reader) Changed() <-chan struct{} {
 	return nil
 }
 
-// Schema returns the layout.
+// Schema returns the schema of etcd, which is a constant.
 func (r *Reader) Schema(context.Context) (revlog.Schema, error) { return Schema, nil }
 
-// Check checks the whole file, if etcd does not have it open.
+// Check looks for damage in the file; see checkDatabase for full. It does nothing for a running etcd.
 func (r *Reader) Check(ctx context.Context, full bool) error { return r.db.check(ctx, full) }
 
 // Marks returns the newest revision and the compaction mark.
-func (r *Reader) Marks(ctx context.Context) (m revlog.Marks, err error) {
-	m.Head, m.Compact, err = r.db.position(ctx)
-	m.Compacts, m.Seq = []revlog.CompactRow{{Revision: m.Compact}}, m.Head
-	return m, err
+func (r *Reader) Marks(ctx context.Context) (marks revlog.Marks, err error) {
+	marks.Head, marks.Compact, err = r.db.position(ctx)
+	marks.Compacts = []revlog.CompactRow{{Revision: marks.Compact}}
+	marks.Seq = marks.Head
+	return marks, err
 }
 
 // Forks returns the jumps of the revisions in this history, oldest first.
@@ -87,122 +90,132 @@ func (r *Reader) Forks(ctx context.Context) ([]revlog.Fork, error) {
 	return n.Forks, err
 }
 
-// objects returns the objects at a revision, ordered by revision and name. A copy from the beginning asks
-// for the same list again and again.
+// objects returns the objects at a revision, ordered by revision and name. It caches the list, because a standby that
+// copies from the beginning needs it for each batch.
 func (r *Reader) objects(ctx context.Context, at int64) ([]revlog.Row, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	defer func() { r.used = time.Now() }()
-	if r.at == at && r.list != nil {
-		return r.list, nil
+	defer func() { r.cacheUsed = time.Now() }()
+	if r.cachedAt == at && r.cachedObjects != nil {
+		return r.cachedObjects, nil
 	}
-	r.list = nil // before the next one takes memory
+	r.cachedObjects = nil // free the old list before the new one takes memory
 	list, err := r.db.objects(ctx, at)
 	if err != nil {
 		return nil, err
 	}
 	slices.SortFunc(list, func(a, b revlog.Row) int { return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Name, b.Name)) })
-	r.at, r.list = at, append(make([]revlog.Row, 0, len(list)), list...)
-	return r.list, nil
+	r.cachedAt = at
+	r.cachedObjects = append(make([]revlog.Row, 0, len(list)), list...)
+	return r.cachedObjects, nil
 }
 
-// keepList is how long the list of objects stays without being used. Another standby may be copying it.
-const keepList = 10 * time.Second
+// objectCacheTTL is how long the cached list of objects is kept after its last use. Another standby may still be
+// copying it.
+const objectCacheTTL = 10 * time.Second
 
-// forget drops the list of objects, which nobody needs once the copies have caught up. It does not wait for one
-// that is being made.
-func (r *Reader) forget() {
+// dropIdleCache frees the cached list of objects if it was not used lately: it is not needed once the standbys have
+// caught up. It does nothing while a list is being read, so as not to wait for that.
+func (r *Reader) dropIdleCache() {
 	if !r.mu.TryLock() {
 		return
 	}
 	defer r.mu.Unlock()
-	if time.Since(r.used) > keepList {
-		r.at, r.list = 0, nil
+	if time.Since(r.cacheUsed) > objectCacheTTL {
+		r.cachedAt = 0
+		r.cachedObjects = nil
 	}
 }
 
-// above returns the rows above a revision.
-func above(list []revlog.Row, revision int64) []revlog.Row {
+// rowsAbove returns the rows above a revision, from a list that is ordered by revision.
+func rowsAbove(list []revlog.Row, revision int64) []revlog.Row {
 	return list[sort.Search(len(list), func(i int) bool { return list[i].ID > revision }):]
 }
 
-// fillAtOnce is the number of values that are read with one request.
-const fillAtOnce = 16
+// valuesPerRequest is the number of values that are read with one request.
+const valuesPerRequest = 16
 
 // Batch returns the rows above a revision, about MaxBatchRows or MaxBatchBytes of them. All rows of one
 // revision come together.
-func (r *Reader) Batch(ctx context.Context, after int64) (b revlog.Batch, err error) {
+func (r *Reader) Batch(ctx context.Context, after int64) (batch revlog.Batch, err error) {
 	for range maxTries {
-		if b, err = r.batch(ctx, after); !errors.Is(err, revlog.ErrCompacted) {
+		if batch, err = r.readBatch(ctx, after); !errors.Is(err, revlog.ErrCompacted) {
 			break
 		}
 	}
 	if err != nil {
 		return revlog.Batch{}, fmt.Errorf("read etcd: %w", err)
 	}
-	return b, nil
+	return batch, nil
 }
 
 // maxTries limits how often a read begins again after a compaction.
 const maxTries = 5
 
-func (r *Reader) batch(ctx context.Context, after int64) (b revlog.Batch, err error) {
-	if b.Head, b.Compact, err = r.db.position(ctx); err != nil {
-		return b, err
+// readBatch is one attempt of Batch. Below the compaction mark there is no history, so it returns the objects that
+// exist at the mark. Once those are exhausted, it returns the changes after the mark.
+func (r *Reader) readBatch(ctx context.Context, after int64) (batch revlog.Batch, err error) {
+	if batch.Head, batch.Compact, err = r.db.position(ctx); err != nil {
+		return batch, err
 	}
-	if after < b.Compact {
-		list, err := r.objects(ctx, b.Compact)
+	if after < batch.Compact {
+		list, err := r.objects(ctx, batch.Compact)
 		if err != nil {
-			return b, err
+			return batch, err
 		}
-		if b.Rows, err = r.page(ctx, above(list, after), b.Compact); err != nil {
-			return b, err
+		if batch.Rows, err = r.fillPage(ctx, rowsAbove(list, after), batch.Compact); err != nil {
+			return batch, err
 		}
 	} else {
-		r.forget()
+		r.dropIdleCache()
 	}
-	if len(b.Rows) == 0 {
+	if len(batch.Rows) == 0 {
 		size := 0
-		err := r.db.changes(ctx, max(after, b.Compact), func(row revlog.Row) bool {
-			if n := len(b.Rows); n > 0 && b.Rows[n-1].ID != row.ID && (n >= revlog.MaxBatchRows || size >= revlog.MaxBatchBytes) {
+		err := r.db.forEachChange(ctx, max(after, batch.Compact), func(row revlog.Row) bool {
+			n := len(batch.Rows)
+			startsRevision := n > 0 && batch.Rows[n-1].ID != row.ID
+			full := n >= revlog.MaxBatchRows || size >= revlog.MaxBatchBytes
+			if startsRevision && full {
 				return false
 			}
-			b.Rows = append(b.Rows, row)
+			batch.Rows = append(batch.Rows, row)
 			size += row.Size()
 			return true
 		})
 		if err != nil {
-			return b, err
+			return batch, err
 		}
 	}
-	if n := len(b.Rows); n > 0 {
-		b.Head = max(b.Head, b.Rows[n-1].ID)
-		b.More = b.Rows[n-1].ID < b.Head
+	if n := len(batch.Rows); n > 0 {
+		batch.Head = max(batch.Head, batch.Rows[n-1].ID)
+		batch.More = batch.Rows[n-1].ID < batch.Head
 	}
-	b.Rows, err = r.withLeases(ctx, b.Rows)
-	return b, err
+	batch.Rows, err = r.withLeases(ctx, batch.Rows)
+	return batch, err
 }
 
-// page completes the first rows of a list.
-func (r *Reader) page(ctx context.Context, list []revlog.Row, at int64) (page []revlog.Row, err error) {
+// fillPage returns the first rows of list with their values: about as many as fit into a batch, and always all rows
+// of a revision. list is a part of what objects returned for revision at.
+func (r *Reader) fillPage(ctx context.Context, list []revlog.Row, at int64) (page []revlog.Row, err error) {
 	for size := 0; len(list) > 0 && len(page) < revlog.MaxBatchRows && size < revlog.MaxBatchBytes; {
-		n := min(fillAtOnce, len(list))
+		n := min(valuesPerRequest, len(list))
 		for n < len(list) && list[n].ID == list[n-1].ID {
 			n++
 		}
 		part := slices.Clone(list[:n])
-		if err := r.db.fill(ctx, part, at); err != nil {
+		if err := r.db.fillValues(ctx, part, at); err != nil {
 			return nil, err
 		}
 		for i := range part {
 			size += part[i].Size()
 		}
-		page, list = append(page, part...), list[n:]
+		page = append(page, part...)
+		list = list[n:]
 	}
 	return page, nil
 }
 
-// withLeases adds the leases that rows name.
+// withLeases returns rows, preceded by a lease row for each unexpired lease that they refer to.
 func (r *Reader) withLeases(ctx context.Context, rows []revlog.Row) ([]revlog.Row, error) {
 	var leases []revlog.Row
 	for i := range rows {
@@ -221,28 +234,29 @@ func (r *Reader) withLeases(ctx context.Context, rows []revlog.Row) ([]revlog.Ro
 	return append(leases, rows...), nil
 }
 
-// Survivors lists the objects with after < revision <= upTo that were left by the compaction. All of one
-// revision come together.
+// Survivors lists the objects with after < revision <= upTo that the compaction at revision compact has left. It
+// returns at most limit of them, and never a part of a revision; done is false if more remain. The error is
+// revlog.ErrCompacted if the compaction mark is no longer compact.
 func (r *Reader) Survivors(ctx context.Context, after, upTo, compact int64, limit int) (list []revlog.Survivor, done bool, err error) {
-	_, now, err := r.db.position(ctx)
+	_, currentCompact, err := r.db.position(ctx)
 	if err != nil {
 		return nil, false, fmt.Errorf("read etcd: %w", err)
 	}
-	if now != compact {
+	if currentCompact != compact {
 		return nil, false, revlog.ErrCompacted
 	}
 	objects, err := r.objects(ctx, compact)
 	if err != nil {
 		return nil, false, fmt.Errorf("read etcd: %w", err)
 	}
-	for _, row := range above(objects, after) {
+	for _, row := range rowsAbove(objects, after) {
 		if row.ID > upTo {
 			break
 		}
-		list = append(list, survivor(row))
+		list = append(list, survivorOf(row))
 		if len(list) > limit {
-			last := list[len(list)-1].ID
-			for len(list) > 0 && list[len(list)-1].ID == last {
+			splitRevision := list[len(list)-1].ID
+			for len(list) > 0 && list[len(list)-1].ID == splitRevision {
 				list = list[:len(list)-1]
 			}
 			return list, false, nil
@@ -251,105 +265,116 @@ func (r *Reader) Survivors(ctx context.Context, after, upTo, compact int64, limi
 	return list, true, nil
 }
 
-// survivor describes a row as objects lists it.
-func survivor(r revlog.Row) revlog.Survivor {
-	r.Lease = number(0)
+// survivorOf returns the Survivor for a row. The checksum leaves out the lease, which database.objects does not
+// return.
+func survivorOf(r revlog.Row) revlog.Survivor {
+	r.Lease = nullIfZero(0)
 	return revlog.Survivor{ID: r.ID, Meta: r.Meta()}
 }
 
-// Anchor returns one of the newest rows at or below a revision; ok is false if there is none.
-func (r *Reader) Anchor(ctx context.Context, atMost int64) (a revlog.Anchor, ok bool, err error) {
+// Anchor returns the revision and checksum of one of the newest rows at or below a revision; ok is false if there is
+// none.
+func (r *Reader) Anchor(ctx context.Context, atMost int64) (anchor revlog.Anchor, ok bool, err error) {
 	for range maxTries {
 		var row revlog.Row
-		if row, ok, err = r.newest(ctx, atMost); !errors.Is(err, revlog.ErrCompacted) {
+		if row, ok, err = r.newestRow(ctx, atMost); !errors.Is(err, revlog.ErrCompacted) {
 			if err == nil && ok {
-				a = revlog.Anchor{ID: row.ID, Sum: row.Sum()}
-				err = row.CheckValues() // a standby would take damage for another history
+				anchor = revlog.Anchor{ID: row.ID, Sum: row.Sum()}
+				err = row.CheckValues() // a standby would mistake a damaged row for a different history
 			}
 			break
 		}
 	}
 	if err != nil {
-		return a, false, fmt.Errorf("read etcd: %w", err)
+		return anchor, false, fmt.Errorf("read etcd: %w", err)
 	}
-	return a, ok, nil
+	return anchor, ok, nil
 }
 
-func (r *Reader) newest(ctx context.Context, atMost int64) (row revlog.Row, ok bool, err error) {
+// newestRow returns a row of the newest revision at or below atMost, with its value. At or below the compaction mark,
+// only the objects that exist at the mark count.
+func (r *Reader) newestRow(ctx context.Context, atMost int64) (row revlog.Row, ok bool, err error) {
 	head, compact, err := r.db.position(ctx)
 	if err != nil || atMost == 0 {
 		return row, false, err
 	}
 	if atMost = min(atMost, head); atMost > compact {
-		err := r.db.changes(ctx, atMost-1, func(c revlog.Row) bool { row, ok = c, true; return false })
+		err := r.db.forEachChange(ctx, atMost-1, func(first revlog.Row) bool {
+			row = first
+			ok = true
+			return false
+		})
 		return row, ok, err
 	}
 	list, err := r.objects(ctx, compact)
 	if err != nil {
 		return row, false, err
 	}
-	list = list[:len(list)-len(above(list, atMost))]
+	list = list[:len(list)-len(rowsAbove(list, atMost))]
 	if len(list) == 0 {
 		return row, false, nil
 	}
-	one := []revlog.Row{list[len(list)-1]}
-	err = r.db.fill(ctx, one, compact)
-	return one[0], true, err
+	single := []revlog.Row{list[len(list)-1]}
+	err = r.db.fillValues(ctx, single, compact)
+	return single[0], true, err
 }
 
-// Answer answers a query of a comparison. What must be equal on both sides are the objects at the
-// revision At, and each change after it.
-func (r *Reader) Answer(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
-	if err := q.Valid(); err != nil {
+// Answer returns this database's checksums for one query of revlog.Compare. They cover the objects at revision
+// query.At, and each change after it. If the database is compacted beyond query.At, the reply has only the position.
+func (r *Reader) Answer(ctx context.Context, query revlog.Query) (revlog.Reply, error) {
+	if err := query.Valid(); err != nil {
 		return revlog.Reply{}, err
 	}
-	s := revlog.NewSummer(q)
-	n, err := r.db.notes(ctx)
-	s.Reply.Partial = n.Cluster != "" && !n.Complete
+	summer := revlog.NewSummer(query)
+	notes, err := r.db.notes(ctx)
+	summer.Reply.Partial = notes.Cluster != "" && !notes.Complete
 	if err == nil {
-		err = r.position(ctx, s)
+		err = r.setReplyPosition(ctx, summer)
 	}
-	if err == nil && s.Reply.Compact <= q.At && q.UpTo > q.After {
-		if err = r.sum(ctx, q, s); err == nil {
-			err = r.position(ctx, s)
+	if err == nil && summer.Reply.Compact <= query.At && query.UpTo > query.After {
+		if err = r.sumRows(ctx, query, summer); err == nil {
+			err = r.setReplyPosition(ctx, summer)
 		}
 	}
 	if errors.Is(err, revlog.ErrCompacted) {
-		err = r.position(ctx, s)
+		err = r.setReplyPosition(ctx, summer)
 	}
 	if err != nil {
 		return revlog.Reply{}, fmt.Errorf("read etcd: %w", err)
 	}
-	if q.UpTo == q.After {
-		s.Reply.Sums = nil
-		return s.Reply, nil
+	if query.UpTo == query.After {
+		summer.Reply.Sums = nil
+		return summer.Reply, nil
 	}
-	return s.Finish(), nil
+	return summer.Finish(), nil
 }
 
-func (r *Reader) position(ctx context.Context, s *revlog.Summer) (err error) {
-	s.Reply.Head, s.Reply.Compact, err = r.db.position(ctx)
+// setReplyPosition puts the current head and compaction mark into the summer's reply.
+func (r *Reader) setReplyPosition(ctx context.Context, summer *revlog.Summer) (err error) {
+	summer.Reply.Head, summer.Reply.Compact, err = r.db.position(ctx)
 	return err
 }
 
-func (r *Reader) sum(ctx context.Context, q revlog.Query, s *revlog.Summer) error {
+// sumRows adds the rows in the query's range to the summer: first the objects that exist at query.At, then the
+// changes after it. It stops when the reply is full.
+func (r *Reader) sumRows(ctx context.Context, query revlog.Query, summer *revlog.Summer) error {
 	add := func(row *revlog.Row) {
-		s.Add(row.ID, []byte(row.Name), func(h hash.Hash, buf []byte) []byte {
+		summer.Add(row.ID, []byte(row.Name), func(h hash.Hash, buf []byte) []byte {
 			sum := row.Sum()
 			buf = append(binary.BigEndian.AppendUint64(buf[:0], uint64(row.ID)), sum[:]...)
 			h.Write(buf)
 			return buf
 		})
 	}
-	if q.After < q.At {
-		list, err := r.objects(ctx, q.At)
+	if query.After < query.At {
+		list, err := r.objects(ctx, query.At)
 		if err != nil {
 			return err
 		}
-		list = above(list, q.After)
-		list = list[:len(list)-len(above(list, min(q.At, q.UpTo)))]
-		for len(list) > 0 && !s.Reply.More {
-			part, err := r.page(ctx, list, q.At)
+		list = rowsAbove(list, query.After)
+		list = list[:len(list)-len(rowsAbove(list, min(query.At, query.UpTo)))]
+		for len(list) > 0 && !summer.Reply.More {
+			part, err := r.fillPage(ctx, list, query.At)
 			if err != nil {
 				return err
 			}
@@ -359,14 +384,14 @@ func (r *Reader) sum(ctx context.Context, q revlog.Query, s *revlog.Summer) erro
 			list = list[len(part):]
 		}
 	}
-	if q.UpTo <= q.At || s.Reply.More {
+	if query.UpTo <= query.At || summer.Reply.More {
 		return nil
 	}
-	return r.db.changes(ctx, max(q.After, q.At), func(row revlog.Row) bool {
-		if row.ID > q.UpTo {
+	return r.db.forEachChange(ctx, max(query.After, query.At), func(row revlog.Row) bool {
+		if row.ID > query.UpTo {
 			return false
 		}
 		add(&row)
-		return !s.Reply.More
+		return !summer.Reply.More
 	})
 }

@@ -14,17 +14,18 @@ import (
 // replay applies requests from etcd's log to the objects of its database, as etcd does when it starts. It
 // knows every request that changes objects.
 type replay struct {
-	now     map[string]revlog.Row // the objects
-	leases  map[int64]int64       // the time of each lease, in seconds
+	objects map[string]revlog.Row // the objects that exist, by key
+	leases  map[int64]int64       // the TTL of each lease, in seconds
 	alarms  alarms
 	head    int64
 	compact int64
 	rows    []revlog.Row // what the requests have changed
-	changed int          // rows of the present request
+	changed int          // number of rows that the current request has added
 }
 
-// Fields of a request in the log.
+// Fields of etcd's InternalRaftRequest, the request in a log entry. The field that is set tells the type of request.
 const (
+	requestV2          protowire.Number = 2
 	requestPut         protowire.Number = 4
 	requestDelete      protowire.Number = 5
 	requestTxn         protowire.Number = 6
@@ -34,56 +35,22 @@ const (
 	requestAlarm       protowire.Number = 10
 )
 
+// apply replays the request of one log entry. A request that changes any object takes one revision.
 func (p *replay) apply(request []byte) error {
-	// Up to 3.5 the log also has requests of the old API, which has data of its own.
-	old := false
-	err := fields(request, func(num protowire.Number, _ uint64, _ []byte) { old = old || num == 2 })
-	if old || err != nil {
+	// Up to etcd 3.5 the log also has requests of the v2 API, whose data is not in this database.
+	isV2 := false
+	err := forEachField(request, func(num protowire.Number, _ uint64, _ []byte) { isV2 = isV2 || num == requestV2 })
+	if isV2 || err != nil {
 		return err
 	}
 	p.changed = 0
-	if ferr := fields(request, func(num protowire.Number, _ uint64, b []byte) {
-		if err != nil || p.alarms.refuse(num, b) {
-			return
+	parseErr := forEachField(request, func(requestType protowire.Number, _ uint64, body []byte) {
+		if err == nil && !p.alarms.refuses(requestType, body) {
+			err = p.dispatch(requestType, body)
 		}
-		switch num {
-		case requestAlarm:
-			err = p.alarms.apply(b)
-		case requestPut:
-			if !p.lacksLease(b) {
-				err = p.put(b)
-			}
-		case requestDelete:
-			err = p.deleteRange(b)
-		case requestTxn:
-			err = p.txn(b)
-		case requestCompaction:
-			err = fields(b, func(num protowire.Number, n uint64, _ []byte) {
-				if num == 1 && int64(n) <= p.head { // etcd refuses a revision of the future
-					p.compact = max(p.compact, int64(n))
-				}
-			})
-		case requestLeaseGrant:
-			var ttl, id int64
-			err = fields(b, func(num protowire.Number, n uint64, _ []byte) {
-				switch num {
-				case 1:
-					ttl = int64(n)
-				case 2:
-					id = int64(n)
-				}
-			})
-			p.leases[id] = ttl
-		case requestLeaseRevoke:
-			err = fields(b, func(num protowire.Number, n uint64, _ []byte) {
-				if num == 1 {
-					p.deleteIf(func(r *revlog.Row) bool { return r.Lease.Int64 == int64(n) })
-					delete(p.leases, int64(n))
-				}
-			})
-		}
-	}); ferr != nil {
-		return ferr
+	})
+	if parseErr != nil {
+		return parseErr
 	}
 	if p.changed > 0 {
 		p.head++
@@ -91,63 +58,110 @@ func (p *replay) apply(request []byte) error {
 	return err
 }
 
+// dispatch replays a request by its type. It ignores the types that affect neither objects, leases nor alarms.
+func (p *replay) dispatch(requestType protowire.Number, body []byte) error {
+	switch requestType {
+	case requestAlarm:
+		return p.alarms.apply(body)
+	case requestPut:
+		if !p.namesUnknownLease(body) {
+			return p.put(body)
+		}
+	case requestDelete:
+		return p.deleteRange(body)
+	case requestTxn:
+		return p.txn(body)
+	case requestCompaction:
+		return forEachField(body, func(num protowire.Number, upTo uint64, _ []byte) {
+			if num == compactionRevision && int64(upTo) <= p.head { // etcd refuses a revision of the future
+				p.compact = max(p.compact, int64(upTo))
+			}
+		})
+	case requestLeaseGrant:
+		var ttl, id int64
+		err := forEachField(body, func(num protowire.Number, n uint64, _ []byte) {
+			switch num {
+			case grantTTL:
+				ttl = int64(n)
+			case grantID:
+				id = int64(n)
+			}
+		})
+		p.leases[id] = ttl
+		return err
+	case requestLeaseRevoke:
+		return forEachField(body, func(num protowire.Number, id uint64, _ []byte) {
+			if num == revokeID {
+				p.deleteIf(func(r *revlog.Row) bool { return r.Lease.Int64 == int64(id) })
+				delete(p.leases, int64(id))
+			}
+		})
+	}
+	return nil
+}
+
 func (p *replay) add(r revlog.Row) {
 	p.rows = append(p.rows, r)
 	p.changed++
 }
 
-// lacksLease reports whether a put names a lease that has ended. etcd has such a request in its log, and refuses it.
-func (p *replay) lacksLease(put []byte) (lacks bool) {
-	_ = fields(put, func(num protowire.Number, n uint64, _ []byte) { // put tells if it is malformed
-		if _, ok := p.leases[int64(n)]; num == 3 && n != 0 && !ok {
-			lacks = true
+// namesUnknownLease reports whether a PutRequest names a lease that has ended. etcd logs such a request, and then
+// refuses it.
+func (p *replay) namesUnknownLease(put []byte) (unknown bool) {
+	_ = forEachField(put, func(num protowire.Number, id uint64, _ []byte) { // replay.put reports a malformed request
+		if _, ok := p.leases[int64(id)]; num == putLease && id != 0 && !ok {
+			unknown = true
 		}
 	})
-	return lacks
+	return unknown
 }
 
-func (p *replay) put(b []byte) error {
-	r := revlog.Row{ID: p.head + 1}
+// put replays a PutRequest.
+func (p *replay) put(request []byte) error {
+	row := revlog.Row{ID: p.head + 1}
 	var ignoreValue, ignoreLease bool
-	err := fields(b, func(num protowire.Number, n uint64, b []byte) {
+	err := forEachField(request, func(num protowire.Number, n uint64, b []byte) {
 		switch num {
-		case 1:
-			r.Name = string(b)
-		case 2:
+		case putKey:
+			row.Name = string(b)
+		case putValue:
 			if len(b) > 0 {
-				r.Value = b
+				row.Value = b
 			}
-		case 3:
-			r.Lease = number(int64(n))
-		case 5:
+		case putLease:
+			row.Lease = nullIfZero(int64(n))
+		case putIgnoreValue:
 			ignoreValue = n != 0
-		case 6:
+		case putIgnoreLease:
 			ignoreLease = n != 0
 		}
 	})
-	was, ok := p.now[r.Name]
-	r.CreateRevision, r.PrevRevision = number(r.ID), number(1)
-	if ok {
-		r.CreateRevision, r.PrevRevision = was.CreateRevision, number(was.PrevRevision.Int64+1)
+	previous, exists := p.objects[row.Name]
+	row.CreateRevision = nullIfZero(row.ID)
+	row.PrevRevision = nullIfZero(1) // this column holds etcd's version
+	if exists {
+		row.CreateRevision = previous.CreateRevision
+		row.PrevRevision = nullIfZero(previous.PrevRevision.Int64 + 1)
 	}
 	if ignoreValue {
-		r.Value = was.Value
+		row.Value = previous.Value
 	}
 	if ignoreLease {
-		r.Lease = was.Lease
+		row.Lease = previous.Lease
 	}
-	p.now[r.Name] = r
-	p.add(r)
+	p.objects[row.Name] = row
+	p.add(row)
 	return err
 }
 
-func (p *replay) deleteRange(b []byte) error {
+// deleteRange replays a DeleteRangeRequest.
+func (p *replay) deleteRange(request []byte) error {
 	var key, end []byte
-	err := fields(b, func(num protowire.Number, _ uint64, b []byte) {
+	err := forEachField(request, func(num protowire.Number, _ uint64, b []byte) {
 		switch num {
-		case 1:
+		case deleteKey:
 			key = b
-		case 2:
+		case deleteRangeEnd:
 			end = b
 		}
 	})
@@ -155,125 +169,135 @@ func (p *replay) deleteRange(b []byte) error {
 	return err
 }
 
+// inRange reports whether name lies in a range of etcd. An empty end selects key alone, and allKeys everything from
+// key on.
 func inRange(name string, key, end []byte) bool {
 	switch {
 	case len(end) == 0:
 		return name == string(key)
-	case bytes.Equal(end, all):
+	case bytes.Equal(end, allKeys):
 		return name >= string(key)
 	}
 	return name >= string(key) && name < string(end)
 }
 
+// deleteIf deletes the objects that match, in the order of their keys, as etcd does.
 func (p *replay) deleteIf(match func(r *revlog.Row) bool) {
-	var gone []string
-	for name, r := range p.now {
+	var names []string
+	for name, r := range p.objects {
 		if match(&r) {
-			gone = append(gone, name)
+			names = append(names, name)
 		}
 	}
-	slices.Sort(gone)
-	for _, name := range gone {
-		delete(p.now, name)
-		p.add(deletion(p.head+1, name))
+	slices.Sort(names)
+	for _, name := range names {
+		delete(p.objects, name)
+		p.add(deletionRow(p.head+1, name))
 	}
 }
 
-// txn applies one of the two lists of a transaction.
-func (p *replay) txn(b []byte) error {
-	ok := true
-	var then, otherwise [][]byte
-	var bad error
-	err := fields(b, func(num protowire.Number, _ uint64, b []byte) {
+// txn replays a TxnRequest: its success operations if all its conditions hold, and otherwise its failure operations.
+// Like etcd, it applies none of them if a put among them names an unknown lease.
+func (p *replay) txn(request []byte) error {
+	allHold := true
+	var onSuccess, onFailure [][]byte
+	var nestedErr error
+	err := forEachField(request, func(num protowire.Number, _ uint64, b []byte) {
 		switch num {
-		case 1:
-			holds, err := p.compare(b)
-			ok, bad = ok && holds, cmp.Or(bad, err)
-		case 2:
-			then = append(then, b)
-		case 3:
-			otherwise = append(otherwise, b)
+		case txnCompare:
+			holds, err := p.conditionHolds(b)
+			allHold = allHold && holds
+			nestedErr = cmp.Or(nestedErr, err)
+		case txnSuccess:
+			onSuccess = append(onSuccess, b)
+		case txnFailure:
+			onFailure = append(onFailure, b)
 		}
 	})
-	if err = cmp.Or(err, bad); err != nil {
+	if err = cmp.Or(err, nestedErr); err != nil {
 		return err
 	}
-	if !ok {
-		then = otherwise
+	ops := onSuccess
+	if !allHold {
+		ops = onFailure
 	}
 	refused := false
-	for _, op := range then { // the next loop tells if one is malformed
-		_ = fields(op, func(num protowire.Number, _ uint64, b []byte) { refused = refused || num == 2 && p.lacksLease(b) })
+	for _, op := range ops { // the next loop reports a malformed operation
+		_ = forEachField(op, func(num protowire.Number, _ uint64, b []byte) {
+			refused = refused || (num == opPut && p.namesUnknownLease(b))
+		})
 	}
 	if refused {
 		return nil
 	}
-	for _, op := range then {
-		err := fields(op, func(num protowire.Number, _ uint64, b []byte) {
+	for _, op := range ops {
+		err := forEachField(op, func(num protowire.Number, _ uint64, b []byte) {
 			switch num {
-			case 2:
-				bad = cmp.Or(bad, p.put(b))
-			case 3:
-				bad = cmp.Or(bad, p.deleteRange(b))
-			case 4:
-				bad = cmp.Or(bad, p.txn(b))
+			case opPut:
+				nestedErr = cmp.Or(nestedErr, p.put(b))
+			case opDeleteRange:
+				nestedErr = cmp.Or(nestedErr, p.deleteRange(b))
+			case opTxn:
+				nestedErr = cmp.Or(nestedErr, p.txn(b))
 			}
 		})
-		if err = cmp.Or(err, bad); err != nil {
+		if err = cmp.Or(err, nestedErr); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// compare reports whether a condition of a transaction holds for every key that it names.
-func (p *replay) compare(b []byte) (bool, error) {
-	var result, target, n uint64
+// conditionHolds reports whether a condition of a transaction, an encoded Compare, holds for every key that it names.
+func (p *replay) conditionHolds(condition []byte) (bool, error) {
+	var operator, target, operand uint64
 	var key, end, value []byte
-	err := fields(b, func(num protowire.Number, v uint64, b []byte) {
+	err := forEachField(condition, func(num protowire.Number, v uint64, b []byte) {
 		switch num {
-		case 1:
-			result = v
-		case 2:
+		case compareResult:
+			operator = v
+		case compareTarget:
 			target = v
-		case 3:
+		case compareKey:
 			key = b
-		case 4, 5, 6, 8: // the number that belongs to the target
-			n = v
-		case 7:
+		case compareVersion, compareCreateRevision, compareModRevision, compareLease: // only the one for the target is set
+			operand = v
+		case compareValue:
 			value = b
-		case 64:
+		case compareRangeEnd:
 			end = b
 		}
 	})
 	if err != nil {
 		return false, err
 	}
-	rows := []revlog.Row{p.now[string(key)]} // a key that is not there counts as one of zeros
+	rows := []revlog.Row{p.objects[string(key)]} // a missing key compares as a row of zeros
 	if len(end) > 0 {
-		rows = slices.Collect(maps.Values(p.now))
+		rows = slices.Collect(maps.Values(p.objects))
 		if rows = slices.DeleteFunc(rows, func(r revlog.Row) bool { return !inRange(r.Name, key, end) }); len(rows) == 0 {
 			rows = []revlog.Row{{}}
 		}
 	}
-	for _, r := range rows {
-		var c int
+	for _, row := range rows {
+		var order int
 		switch target {
-		case 0:
-			c = cmp.Compare(r.PrevRevision.Int64, int64(n))
-		case 1:
-			c = cmp.Compare(r.CreateRevision.Int64, int64(n))
-		case 2:
-			c = cmp.Compare(r.ID, int64(n))
-		case 3:
-			if r.ID == 0 {
+		case targetVersion:
+			order = cmp.Compare(row.PrevRevision.Int64, int64(operand))
+		case targetCreateRevision:
+			order = cmp.Compare(row.CreateRevision.Int64, int64(operand))
+		case targetModRevision:
+			order = cmp.Compare(row.ID, int64(operand))
+		case targetValue:
+			if row.ID == 0 { // a missing key fails every comparison of values
 				return false, nil
 			}
-			c = bytes.Compare(r.Value, value)
-		case 4:
-			c = cmp.Compare(r.Lease.Int64, int64(n))
+			order = bytes.Compare(row.Value, value)
+		case targetLease:
+			order = cmp.Compare(row.Lease.Int64, int64(operand))
 		}
-		if holds := []bool{c == 0, c > 0, c < 0, c != 0}; result >= 4 || !holds[result] {
+		// The index is etcd's CompareResult: EQUAL, GREATER, LESS, NOT_EQUAL.
+		holds := []bool{order == 0, order > 0, order < 0, order != 0}
+		if operator >= uint64(len(holds)) || !holds[operator] {
 			return false, nil
 		}
 	}

@@ -28,52 +28,54 @@ func memberDir(dataDir string) string { return filepath.Join(dataDir, "member") 
 // Database returns the path of the database in a data directory.
 func Database(dataDir string) string { return filepath.Join(memberDir(dataDir), "snap", "db") }
 
-// notesFile has the notes of the database, for as long as etcd has it open.
+// notesFile returns the path of a file that repeats the database's notes, for readers that come while etcd has the
+// database locked.
 func notesFile(dataDir string) string { return filepath.Join(memberDir(dataDir), "relevo.json") }
 
-// maxNotes limits the size of notesFile.
-const maxNotes = 64 << 10
+// maxNotesBytes limits the size of the notes file.
+const maxNotesBytes = 64 << 10
 
-// ReadNotes returns the notes of the database in a data directory, whether etcd runs or not. It returns
-// empty notes for one that relevo never wrote.
-func ReadNotes(dataDir string) (n revlog.Notes, err error) {
-	n, err = ReadCopyNotes(Database(dataDir))
+// ReadNotes returns the notes of the database in a data directory, whether etcd runs or not. They are empty if relevo
+// never wrote any.
+func ReadNotes(dataDir string) (notes revlog.Notes, err error) {
+	notes, err = ReadCopyNotes(Database(dataDir))
 	if !errors.Is(err, ErrInUse) {
-		return n, err
+		return notes, err
 	}
 	return NotesBeside(dataDir)
 }
 
 // WriteNotes replaces the notes of the database in a data directory. etcd must not run.
-func WriteNotes(dataDir string, n revlog.Notes) error {
-	if err := updateMember(dataDir, func(tx *bolt.Tx) error { return writeNotes(tx, &n) }); err != nil {
+func WriteNotes(dataDir string, notes revlog.Notes) error {
+	if err := updateMember(dataDir, func(tx *bolt.Tx) error { return writeNotes(tx, &notes) }); err != nil {
 		return err
 	}
-	return writeBeside(dataDir, n)
+	return writeNotesFile(dataDir, notes)
 }
 
 // ReadCopyNotes returns the notes of a database that no etcd has open, such as a copy.
-func ReadCopyNotes(path string) (n revlog.Notes, err error) {
-	err = view(path, func(tx *bolt.Tx) error {
-		n, err = readNotes(tx)
+func ReadCopyNotes(path string) (notes revlog.Notes, err error) {
+	err = viewDatabase(path, func(tx *bolt.Tx) error {
+		notes, err = readNotes(tx)
 		return err
 	})
-	return n, err
+	return notes, err
 }
 
-// NotesBeside returns the notes of a database that etcd has open.
-func NotesBeside(dataDir string) (n revlog.Notes, err error) {
-	b, err := durable.ReadBounded(notesFile(dataDir), maxNotes)
+// NotesBeside reads the notes from the file beside the database, which also works while etcd runs. They are empty if
+// there is no such file.
+func NotesBeside(dataDir string) (notes revlog.Notes, err error) {
+	data, err := durable.ReadBounded(notesFile(dataDir), maxNotesBytes)
 	if errors.Is(err, os.ErrNotExist) {
-		return n, nil
+		return notes, nil
 	}
 	if err == nil {
-		err = json.Unmarshal(b, &n)
+		err = json.Unmarshal(data, &notes)
 	}
 	if err != nil {
-		return n, fmt.Errorf("read the notes beside etcd's database: %w", err)
+		return notes, fmt.Errorf("read the notes beside etcd's database: %w", err)
 	}
-	return n, nil
+	return notes, nil
 }
 
 // Info describes a copy that Verify has checked.
@@ -83,40 +85,41 @@ type Info struct {
 	Notes   revlog.Notes
 }
 
-// Verify checks a copy that nothing writes. full also checks the pages that are free.
-func Verify(ctx context.Context, path string, full bool) (in Info, err error) {
-	err = view(path, func(tx *bolt.Tx) (err error) {
-		if in.MaxID, in.Compact, err = position(tx); err == nil {
-			in.Notes, err = readNotes(tx)
+// Verify checks a replica for damage, and returns its position and notes. Nothing may write to the file meanwhile.
+// full also checks the values and the list of free pages.
+func Verify(ctx context.Context, path string, full bool) (info Info, err error) {
+	err = viewDatabase(path, func(tx *bolt.Tx) (err error) {
+		if info.MaxID, info.Compact, err = readPosition(tx); err == nil {
+			info.Notes, err = readNotes(tx)
 		}
 		if err == nil {
-			err = check(ctx, tx, full)
+			err = checkDatabase(ctx, tx, full)
 		}
 		return err
 	})
 	if err != nil {
-		return in, fmt.Errorf("verify %s: %w", path, err)
+		return info, fmt.Errorf("verify %s: %w", path, err)
 	}
-	return in, nil
+	return info, nil
 }
 
-// Aside moves the database, log and membership in a data directory out of the way, and returns where they
-// are now; "" if there were none. Called again for the same term, it leaves alone what Install has put
-// there. etcd must not run.
+// Aside moves the database, log and membership in a data directory out of the way, and returns their new path, or ""
+// if there were none. It leaves alone what Install has put there for the same term, so it may be called again after a
+// crash. etcd must not run.
 func Aside(dataDir string, term uint64) (string, error) {
 	member := memberDir(dataDir)
 	removeEmptyMember(dataDir)
 	if _, err := os.Stat(member); errors.Is(err, os.ErrNotExist) {
 		return "", nil
 	}
-	n, err := ReadNotes(dataDir)
-	if err == nil && term != 0 && n.Installed == term {
+	notes, err := ReadNotes(dataDir)
+	if err == nil && term != 0 && notes.Installed == term {
 		return "", nil
 	}
 	return setAside(member, term)
 }
 
-// AsideCopy moves a standby's copy out of the way, and returns where it is now; "" if there was none.
+// AsideCopy moves a standby's replica out of the way, and returns its new path, or "" if there was none.
 func AsideCopy(path string, term uint64) (string, error) {
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return "", nil
@@ -124,65 +127,69 @@ func AsideCopy(path string, term uint64) (string, error) {
 	return setAside(path, term)
 }
 
+// setAside renames path to the next free name for data set aside in this term, prunes older such data, and returns
+// the new path.
 func setAside(path string, term uint64) (string, error) {
-	list, err := kept.List(path)
+	existing, err := kept.List(path)
 	if err != nil {
 		return "", fmt.Errorf("set %s aside: %w", path, err)
 	}
-	n := 1
-	for _, a := range list {
-		if a.Term == term {
-			n = a.N + 1
+	sequence := 1
+	for _, aside := range existing {
+		if aside.Term == term {
+			sequence = aside.N + 1
 		}
 	}
-	to := kept.Name(path, term, n)
-	if err := os.Rename(path, to); err != nil {
+	asidePath := kept.Name(path, term, sequence)
+	if err := os.Rename(path, asidePath); err != nil {
 		return "", fmt.Errorf("set the data of etcd aside: %w", err)
 	}
-	return to, errors.Join(durable.Sync(filepath.Dir(path)), kept.Prune(path, term))
+	return asidePath, errors.Join(durable.Sync(filepath.Dir(path)), kept.Prune(path, term))
 }
 
-// Install makes the copy the database of a data directory from which Aside has moved the old one. It may be
-// called again after a crash.
+// Install makes the replica at copyPath the database of a data directory, from which Aside must have moved the old
+// data. It may be called again after a crash.
 func Install(ctx context.Context, copyPath, dataDir string, term uint64) error {
 	fail := func(err error) error { return fmt.Errorf("install %s in %s: %w", copyPath, dataDir, err) }
 	member := memberDir(dataDir)
 	removeEmptyMember(dataDir)
 	if _, err := os.Stat(member); err == nil {
-		if n, err := ReadNotes(dataDir); err == nil && term != 0 && n.Installed == term {
+		if notes, err := ReadNotes(dataDir); err == nil && term != 0 && notes.Installed == term {
 			return nil
 		}
 		return fail(errors.New("there is data of etcd already, which must be set aside first"))
 	}
-	fi, err := os.Stat(dataDir)
+	info, err := os.Stat(dataDir)
 	if err != nil {
 		return fail(err)
 	}
-	owner, ok := fi.Sys().(*syscall.Stat_t)
+	owner, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return fail(errors.New("its owner is not known"))
 	}
-	if _, err := os.Stat(copyPath); err != nil { // update would create it
+	if _, err := os.Stat(copyPath); err != nil { // updateDatabase would create a missing file
 		return fail(err)
 	}
-	if err := update(copyPath, func(tx *bolt.Tx) error {
-		n, err := readNotes(tx)
+	if err := updateDatabase(copyPath, func(tx *bolt.Tx) error {
+		notes, err := readNotes(tx)
 		if err != nil {
 			return err
 		}
-		n.Installed = term
-		return writeNotes(tx, &n)
+		notes.Installed = term
+		return writeNotes(tx, &notes)
 	}); err != nil {
 		return fail(err)
 	}
-	if err := moveIn(ctx, copyPath, dataDir, int(owner.Uid), int(owner.Gid)); err != nil {
+	if err := moveIntoDataDir(ctx, copyPath, dataDir, int(owner.Uid), int(owner.Gid)); err != nil {
 		return fail(err)
 	}
 	return nil
 }
 
-// moveIn prepares all else before its one rename. After a power cut the data is thus the replica or the datastore.
-func moveIn(ctx context.Context, copyPath, dataDir string, uid, gid int) error {
+// moveIntoDataDir moves the replica into the data directory, and gives it to etcd's user. It prepares everything else
+// before the one rename, so after a power cut the file is either still the replica or already the datastore. Across
+// file systems it copies the file, and the replica remains.
+func moveIntoDataDir(ctx context.Context, copyPath, dataDir string, uid, gid int) error {
 	member := memberDir(dataDir)
 	db := Database(dataDir)
 	if err := os.MkdirAll(filepath.Dir(db), 0o700); err != nil {
@@ -199,7 +206,7 @@ func moveIn(ctx context.Context, copyPath, dataDir string, uid, gid int) error {
 	err := os.Rename(copyPath, db)
 	if errors.Is(err, syscall.EXDEV) {
 		partial := member + ".relevo-new"
-		defer os.Remove(partial) // it may be what fills the disk
+		defer os.Remove(partial) // a failed copy may be what fills the disk
 		err = errors.Join(os.RemoveAll(partial), durable.Copy(ctx, copyPath, partial, 0o600), durable.GiveTo(partial, uid, gid))
 		if err == nil {
 			err = os.Rename(partial, db)
@@ -211,13 +218,14 @@ func moveIn(ctx context.Context, copyPath, dataDir string, uid, gid int) error {
 	return durable.Sync(filepath.Dir(db))
 }
 
-// removeEmptyMember removes the directories of an Install that was cut off. It fails on any that has content.
+// removeEmptyMember removes the empty directories that an interrupted Install has left. Directories with content
+// stay.
 func removeEmptyMember(dataDir string) {
 	_ = syscall.Rmdir(filepath.Dir(Database(dataDir)))
 	_ = syscall.Rmdir(memberDir(dataDir))
 }
 
-// Restore makes a data directory with a copy of the standby's copy, which stays.
+// Restore creates a data directory whose database is a copy of the replica at copyPath. The replica stays.
 func Restore(ctx context.Context, copyPath, dataDir string) error {
 	db := Database(dataDir)
 	err := os.MkdirAll(filepath.Dir(db), 0o700)
@@ -236,86 +244,88 @@ type Bumped struct {
 	To   int64 // newest revision after it; everything before is compacted
 }
 
-// Bump jumps the revisions of a stopped etcd ahead by gap, and marks all before as compacted. So no revision
-// that a client has seen is given out again, and clients of the old master list anew. Called again for the
-// same term, it does not jump again.
+// Bump makes the revisions of a stopped etcd jump ahead by gap, and marks all earlier ones as compacted. So no
+// revision that a client has seen is given out again, and clients of the old master list again. A second call for the
+// same term does not jump again.
 //
-// etcd's newest revision is that of its newest entry. So the jump is an entry: the deletion of a key that
-// never existed. etcd removes it when it starts, because it then carries out the compaction that is noted as
-// begun.
-func Bump(ctx context.Context, dataDir string, term uint64, gap int64) (b Bumped, err error) {
-	var n revlog.Notes
+// etcd takes its newest revision from its newest entry. So Bump writes an entry at the new revision: the deletion of
+// a key that never existed. It also schedules a compaction, which etcd carries out when it starts, and which removes
+// that entry.
+func Bump(ctx context.Context, dataDir string, term uint64, gap int64) (jump Bumped, err error) {
+	var notes revlog.Notes
 	err = updateMember(dataDir, func(tx *bolt.Tx) error {
-		if n, err = readNotes(tx); err != nil {
+		if notes, err = readNotes(tx); err != nil {
 			return err
 		}
-		if last := len(n.Forks) - 1; n.Bumped == term && last >= 0 {
-			b = Bumped{n.Forks[last].From, n.Forks[last].Gap}
+		if last := len(notes.Forks) - 1; notes.Bumped == term && last >= 0 {
+			jump = Bumped{notes.Forks[last].From, notes.Forks[last].Gap}
 			return nil
 		}
-		if n.Bumped > term || term == 0 || gap <= 0 {
-			return fmt.Errorf("it has already jumped for term %d", n.Bumped)
+		if notes.Bumped > term || term == 0 || gap <= 0 {
+			return fmt.Errorf("it has already jumped for term %d", notes.Bumped)
 		}
-		// etcd would apply the rest of its log after the jump, at other revisions than its clients were told. An
-		// update that names the revision of the one before it would then fail.
+		// Apply the rest of the log now. etcd would apply it after the jump, at other revisions than its clients were told,
+		// and a logged update that names the revision of the previous update would then fail.
 		if err := applyLog(ctx, tx, memberDir(dataDir)); err != nil {
 			return err
 		}
-		if b.From, _, err = position(tx); err != nil {
+		if jump.From, _, err = readPosition(tx); err != nil {
 			return err
 		}
-		b.To = max(b.From, n.Floor) + gap
-		gone, err := formerServers(tx)
+		jump.To = max(jump.From, notes.Floor) + gap
+		staleKeys, err := findAPIServerKeys(tx)
 		if err != nil {
 			return err
 		}
-		for i, name := range append([]string{leaseName}, gone...) {
-			row := deletion(b.To, name)
-			if err := tx.Bucket(keyBucket).Put(entry(&row, int64(i))); err != nil {
+		for i, name := range append([]string{leaseRowName}, staleKeys...) {
+			row := deletionRow(jump.To, name)
+			if err := tx.Bucket(keyBucket).Put(encodeEntry(&row, int64(i))); err != nil {
 				return err
 			}
 		}
-		n.Bumped, n.Boot = term, ""
-		n.Forks = revlog.AddFork(n.Forks, revlog.Fork{Term: term, From: b.From, Gap: b.To})
-		return errors.Join(writeNotes(tx, &n), tx.Bucket(metaBucket).Put(scheduledCompact, revision{b.To, 0}.bytes()))
+		notes.Bumped = term
+		notes.Boot = ""
+		notes.Forks = revlog.AddFork(notes.Forks, revlog.Fork{Term: term, From: jump.From, Gap: jump.To})
+		return errors.Join(writeNotes(tx, &notes), tx.Bucket(metaBucket).Put(scheduledCompact, entryKey{jump.To, 0}.bytes()))
 	})
 	if err == nil {
-		err = writeBeside(dataDir, n)
+		err = writeNotesFile(dataDir, notes)
 	}
 	if err != nil {
-		return b, fmt.Errorf("jump the revision of etcd in %s: %w", dataDir, err)
+		return jump, fmt.Errorf("jump the revision of etcd in %s: %w", dataDir, err)
 	}
-	return b, nil
+	return jump, nil
 }
 
-// Each API server keeps its address under a key of its own, which it renews every ten seconds.
+// Each API server publishes its address in a key below serverKeyPrefix, which it renews every ten seconds. So a
+// search of the newest maxSearchedEntries finds these keys.
 const (
-	serverKeys  = "/registry/masterleases/"
-	maxLastRows = 10_000
+	serverKeyPrefix    = "/registry/masterleases/"
+	maxSearchedEntries = 10_000
 )
 
-// formerServers lists the keys with which API servers of the old master tell their address. It looks at the
-// last changes only. Left alone, a key would lead what runs in the cluster to a lost host for 15 to 25 s.
-func formerServers(tx *bolt.Tx) (keys []string, err error) {
-	c := tx.Bucket(keyBucket).Cursor()
-	n := 0
-	for k, v := c.Last(); k != nil && n < maxLastRows; k, v = c.Prev() {
+// findAPIServerKeys lists the keys in which the old master's API servers published their address, so that Bump can
+// delete them. Until it expired, such a key would direct clients in the cluster to a lost host for 15 to 25 s.
+func findAPIServerKeys(tx *bolt.Tx) (keys []string, err error) {
+	cursor := tx.Bucket(keyBucket).Cursor()
+	searched := 0
+	for k, v := cursor.Last(); k != nil && searched < maxSearchedEntries; k, v = cursor.Prev() {
 		row, _, err := parseEntry(k, v, false)
 		if err != nil {
 			return nil, err
 		}
-		if strings.HasPrefix(row.Name, serverKeys) && !slices.Contains(keys, row.Name) {
+		if strings.HasPrefix(row.Name, serverKeyPrefix) && !slices.Contains(keys, row.Name) {
 			keys = append(keys, row.Name)
 		}
-		n++
+		searched++
 	}
 	return keys, nil
 }
 
-func writeBeside(dataDir string, n revlog.Notes) error {
-	b, err := json.Marshal(n)
+func writeNotesFile(dataDir string, notes revlog.Notes) error {
+	data, err := json.Marshal(notes)
 	if err != nil {
 		return err
 	}
-	return durable.Replace(notesFile(dataDir), b, 0o600)
+	return durable.Replace(notesFile(dataDir), data, 0o600)
 }

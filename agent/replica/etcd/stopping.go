@@ -13,19 +13,20 @@ import (
 
 // waitForStop returns when etcd begins to stop, or when ctx ends.
 //
-// An etcd that is told to stop waits up to seven seconds for its clients, and a watch never ends by itself.
-// That would be longer than the lease. What it closes at once are idle connections. So one is kept for
-// nothing else.
+// An etcd that is told to stop waits up to seven seconds for its clients, which is longer than the lease, and a watch
+// never ends by itself. But etcd closes idle connections at once. So waitForStop keeps an idle connection open, and
+// takes it as the signal when that is closed and no new one can be made.
 func (c *client) waitForStop(ctx context.Context) {
 	for ctx.Err() == nil {
-		if err := c.idle(ctx); err != nil {
+		if err := c.holdIdleConnection(ctx); err != nil {
 			return
 		}
 	}
 }
 
-// idle makes a connection, and returns nil when the other side closes it.
-func (c *client) idle(ctx context.Context) error {
+// holdIdleConnection opens a connection and leaves it idle. It returns nil when the connection is closed, and an
+// error if etcd does not accept or answer it.
+func (c *client) holdIdleConnection(ctx context.Context) error {
 	conn, err := c.dial(ctx)
 	if err != nil {
 		return err
@@ -46,7 +47,7 @@ func (c *client) idle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, _ = in.ReadByte() // an error is what it waits for
+	_, _ = in.ReadByte() // blocks until the connection is closed, so an error is expected
 	return nil
 }
 
@@ -55,7 +56,7 @@ func (c *client) dial(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if c.tls != nil {
 		return (&tls.Dialer{Config: c.tls}).DialContext(ctx, "tcp", u.Host)

@@ -15,56 +15,22 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// etcd writes each change to its log before it acknowledges it, and to its database up to a tenth of a second
-// later. So the newest changes of an etcd that was killed are in its log alone.
+// etcd writes each change to its write-ahead log before it acknowledges the change, and to its database up to a tenth
+// of a second later. So the newest changes of an etcd that was killed are only in its log.
 //
-// The log consists of files with records: the length, and a message with a type, a checksum of all data so
-// far, and the data. A length has the number of bytes of padding in its highest byte.
+// The log is a series of files with records. Each record is a length, followed by a protobuf message with a type, a
+// checksum of all data so far, and the data. The highest byte of the length tells the number of padding bytes.
 
 // Types of records.
 const (
 	recordEntry = 2
-	recordCRC   = 4 // the checksum with which this file continues that of the one before
+	recordCRC   = 4 // carries the checksum over from the previous file
 )
 
-// maxRecord limits one record. etcd's own limit of a request is 1.5 MiB, unless it is told otherwise.
-const maxRecord = 64 << 20
+// maxRecordBytes limits the size of one record. By default, etcd limits a request to 1.5 MiB.
+const maxRecordBytes = 64 << 20
 
-// fields calls f with each field of a protobuf message. A number is in n, anything else in b.
-func fields(msg []byte, f func(num protowire.Number, n uint64, b []byte)) error {
-	for len(msg) > 0 {
-		num, typ, n := protowire.ConsumeTag(msg)
-		if n < 0 {
-			return protowire.ParseError(n)
-		}
-		msg = msg[n:]
-		switch typ {
-		case protowire.VarintType:
-			v, n := protowire.ConsumeVarint(msg)
-			if n < 0 {
-				return protowire.ParseError(n)
-			}
-			f(num, v, nil)
-			msg = msg[n:]
-		case protowire.BytesType:
-			b, n := protowire.ConsumeBytes(msg)
-			if n < 0 {
-				return protowire.ParseError(n)
-			}
-			f(num, 0, b)
-			msg = msg[n:]
-		default:
-			n := protowire.ConsumeFieldValue(num, typ, msg)
-			if n < 0 {
-				return protowire.ParseError(n)
-			}
-			msg = msg[n:]
-		}
-	}
-	return nil
-}
-
-// logEntry is an entry of the log.
+// logEntry is a raft entry in etcd's write-ahead log.
 type logEntry struct {
 	term, index uint64 // of etcd's raft
 	request     []byte // nil if the entry changes the membership
@@ -72,18 +38,18 @@ type logEntry struct {
 
 func logFiles(dir string) ([]string, error) { return filepath.Glob(filepath.Join(dir, "*.wal")) }
 
-// readLog returns the entries in the log after an index, in their order. It ends at a record that was not
-// written whole: nobody was told that it succeeded.
+// readLog returns the log's entries with an index above after, in order. It stops reading a file at a record that was
+// not written completely: etcd cannot have acknowledged that one.
 func readLog(dir string, after uint64) (entries []logEntry, err error) {
 	files, err := logFiles(dir)
 	if err != nil {
 		return nil, err
 	}
-	slices.Sort(files) // each is named after its number and its first index
-	first := 0
+	slices.Sort(files) // the names are SEQUENCE-FIRSTINDEX.wal, in hexadecimal
+	first := 0         // the last file that begins at or before the first wanted entry
 	for i, path := range files {
-		var number, index uint64
-		if _, err := fmt.Sscanf(strings.TrimSuffix(filepath.Base(path), ".wal"), "%x-%x", &number, &index); err != nil {
+		var sequence, index uint64
+		if _, err := fmt.Sscanf(strings.TrimSuffix(filepath.Base(path), ".wal"), "%x-%x", &sequence, &index); err != nil {
 			return nil, fmt.Errorf("the log of etcd has a file %s: %w", path, err)
 		}
 		if index <= after+1 {
@@ -93,7 +59,7 @@ func readLog(dir string, after uint64) (entries []logEntry, err error) {
 	next := after + 1
 	for _, path := range files[first:] {
 		err := readLogFile(path, func(e logEntry) {
-			if e.index < next && e.index > after { // a new leader overwrote what was not agreed on
+			if e.index < next && e.index > after { // a new leader has overwritten entries that were not committed
 				entries = entries[:e.index-after-1]
 				next = e.index
 			}
@@ -109,8 +75,9 @@ func readLog(dir string, after uint64) (entries []logEntry, err error) {
 	return entries, nil
 }
 
-// readLogFile calls f with each entry of a file.
-func readLogFile(path string, f func(logEntry)) error {
+// readLogFile calls visit with each entry of a log file. A torn record, or one with a wrong checksum, ends the file
+// without an error.
+func readLogFile(path string, visit func(logEntry)) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return err
@@ -119,31 +86,32 @@ func readLogFile(path string, f func(logEntry)) error {
 	in := bufio.NewReaderSize(file, 64<<10)
 	var sum uint32
 	for {
-		var head [8]byte
-		if _, err := io.ReadFull(in, head[:]); err != nil {
-			return ended(err)
+		var lengthField [8]byte
+		if _, err := io.ReadFull(in, lengthField[:]); err != nil {
+			return ignoreEOF(err)
 		}
-		length := binary.LittleEndian.Uint64(head[:])
-		size, pad := length&(1<<56-1), 0
-		if length>>63 != 0 {
+		length := binary.LittleEndian.Uint64(lengthField[:])
+		size := length & (1<<56 - 1) // the lower seven bytes
+		pad := 0
+		if length>>63 != 0 { // the highest bit says that the record is padded
 			pad = int(length >> 56 & 7)
 		}
-		if size == 0 || size > maxRecord { // the rest of the file is prepared for later records, or torn
+		if size == 0 || size > maxRecordBytes { // the rest of the file is preallocated, or the record is torn
 			return nil
 		}
 		record := make([]byte, int(size)+pad)
 		if _, err := io.ReadFull(in, record); err != nil {
-			return ended(err)
+			return ignoreEOF(err)
 		}
 		var typ, crc uint64
 		var data []byte
-		if fields(record[:size], func(num protowire.Number, n uint64, b []byte) {
+		if forEachField(record[:size], func(num protowire.Number, n uint64, b []byte) {
 			switch num {
-			case 1:
+			case recordType:
 				typ = n
-			case 2:
+			case recordChecksum:
 				crc = n
-			case 3:
+			case recordData:
 				data = b
 			}
 		}) != nil {
@@ -160,31 +128,31 @@ func readLogFile(path string, f func(logEntry)) error {
 			continue
 		}
 		var kind uint64
-		var e logEntry
-		err := fields(data, func(num protowire.Number, n uint64, b []byte) {
+		var logged logEntry
+		err := forEachField(data, func(num protowire.Number, n uint64, b []byte) {
 			switch num {
-			case 1:
+			case raftEntryType:
 				kind = n
-			case 2:
-				e.term = n
-			case 3:
-				e.index = n
-			case 4:
-				e.request = b
+			case raftEntryTerm:
+				logged.term = n
+			case raftEntryIndex:
+				logged.index = n
+			case raftEntryData:
+				logged.request = b
 			}
 		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
-		if kind != 0 {
-			e.request = nil
+		if kind != raftEntryNormal {
+			logged.request = nil
 		}
-		f(e)
+		visit(logged)
 	}
 }
 
-// ended returns nil if a read met the end of a file.
-func ended(err error) error {
+// ignoreEOF returns nil if err only says that a read met the end of the file, and err otherwise.
+func ignoreEOF(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil
 	}

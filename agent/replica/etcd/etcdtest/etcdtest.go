@@ -50,7 +50,7 @@ func Programs(t testing.TB) []string {
 	return []string{debian + "/etcd", newest}
 }
 
-// TLS has the paths of certificates, with which an etcd and its clients know each other.
+// TLS has the paths of the certificates with which an etcd and its clients authenticate each other.
 type TLS struct{ CA, Cert, Key string }
 
 // NewTLS makes certificates like those of kubeadm, for servers and clients on this machine.
@@ -62,24 +62,32 @@ func NewTLS(t testing.TB) *TLS {
 		t.Fatal(err)
 	}
 	now := time.Now()
-	c := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "etcd"}, IsCA: true, BasicConstraintsValid: true, NotBefore: now.Add(-24 * time.Hour), NotAfter: now.Add(24 * time.Hour),
-		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
-	der, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
+	template := &x509.Certificate{
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: "etcd"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		NotBefore:             now.Add(-24 * time.Hour),
+		NotAfter:              now.Add(24 * time.Hour),
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1)},
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	secret, err := x509.MarshalECPrivateKey(key)
+	keyDER, err := x509.MarshalECPrivateKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	out := &TLS{filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")}
-	for path, block := range map[string]*pem.Block{out.Cert: {Type: "CERTIFICATE", Bytes: der}, out.Key: {Type: "EC PRIVATE KEY", Bytes: secret}} {
+	paths := &TLS{filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")}
+	for path, block := range map[string]*pem.Block{paths.Cert: {Type: "CERTIFICATE", Bytes: der}, paths.Key: {Type: "EC PRIVATE KEY", Bytes: keyDER}} {
 		if err := os.WriteFile(path, pem.EncodeToMemory(block), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	return out
+	return paths
 }
 
 func (c *TLS) client(t testing.TB) *http.Client {
@@ -103,23 +111,27 @@ type Server struct {
 
 // Start runs etcd on a data directory until the test ends, or until Stop or Kill. Without certificates it
 // serves plain HTTP.
-func Start(t testing.TB, program, dir, name string, c *TLS, flags ...string) *Server {
+func Start(t testing.TB, program, dir, name string, certs *TLS, flags ...string) *Server {
 	t.Helper()
-	client, peer := freeURL(t), freeURL(t)
-	h, args := http.DefaultClient, flags
-	if c != nil {
-		h, client = c.client(t), strings.Replace(client, "http:", "https:", 1)
-		args = append(args, "--cert-file", c.Cert, "--key-file", c.Key, "--trusted-ca-file", c.CA, "--client-cert-auth")
+	clientURL := freeURL(t)
+	peerURL := freeURL(t)
+	httpClient := http.DefaultClient
+	args := flags
+	if certs != nil {
+		httpClient = certs.client(t)
+		clientURL = strings.Replace(clientURL, "http:", "https:", 1)
+		args = append(args, "--cert-file", certs.Cert, "--key-file", certs.Key, "--trusted-ca-file", certs.CA, "--client-cert-auth")
 	}
 	log, err := os.OpenFile(dir+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	s := &Server{URL: client, http: h, t: t, done: make(chan struct{})}
-	s.cmd = exec.Command(program, append([]string{"--data-dir", dir, "--name", name, "--listen-client-urls", client, "--advertise-client-urls", client,
-		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", name + "=" + peer}, args...)...)
-	s.cmd.Stdout, s.cmd.Stderr = log, log
+	s := &Server{URL: clientURL, http: httpClient, t: t, done: make(chan struct{})}
+	s.cmd = exec.Command(program, append([]string{"--data-dir", dir, "--name", name, "--listen-client-urls", clientURL, "--advertise-client-urls", clientURL,
+		"--listen-peer-urls", peerURL, "--initial-advertise-peer-urls", peerURL, "--initial-cluster", name + "=" + peerURL}, args...)...)
+	s.cmd.Stdout = log
+	s.cmd.Stderr = log
 	if err := s.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +164,7 @@ func freeURL(t testing.TB) string {
 	return "http://" + ports.Loopback(t)
 }
 
-// Stop ends etcd in order.
+// Stop shuts etcd down with SIGTERM, and waits for its end.
 func (s *Server) Stop() { s.end(syscall.SIGTERM) }
 
 // Kill ends etcd at once.
@@ -273,7 +285,7 @@ func (s *Server) Compact(revision int64) {
 	s.Call("/v3/kv/compaction", map[string]any{"revision": strconv.FormatInt(revision, 10), "physical": true})
 }
 
-// Objects returns every key with all that etcd knows of it, in order.
+// Objects returns every key with its value, revisions and lease, as one line of JSON each, in the order of the keys.
 func (s *Server) Objects() string {
 	s.t.Helper()
 	r := s.Call("/v3/kv/range", map[string]any{"key": []byte{0}, "range_end": []byte{0}})
