@@ -15,29 +15,28 @@ import (
 func Asides(path string) ([]string, error) {
 	list, err := kept.List(path)
 	paths := make([]string, len(list))
-	for i, a := range list {
-		paths[i] = a.Path
+	for i, aside := range list {
+		paths[i] = aside.Path
 	}
 	return paths, err
 }
 
-// Aside renames the datastore at path (database, WAL, shared memory) to
-// `<path>.relevo-aside-<term>-<n>`, and removes older ones (see package kept). It returns the new
-// path of the database, "" if there was none.
+// Aside renames the datastore at path (database, WAL, shared memory) to `<path>.relevo-aside-<term>-<n>`, and removes
+// older ones (see package kept). It returns the new path of the database, or "" if there was none.
 //
-// It may be called again after a crash at any point. It finishes a move that was begun, and
-// leaves a datastore alone that Install has put there for the same term. Nothing may have the
-// database open.
+// It may be called again after a crash at any point: it finishes a move that was begun, and leaves alone a datastore
+// that Install has put there for the same term. Nothing may have the database open.
 func Aside(ctx context.Context, path string, term uint64) (string, error) {
 	list, err := kept.List(path)
 	if err != nil {
 		return "", fmt.Errorf("set %s aside: %w", path, err)
 	}
-	var newest string
-	next := 1
-	for _, a := range list {
-		if a.Term == term {
-			newest, next = a.Path, a.N+1
+	var asidePath string
+	sequence := 1
+	for _, aside := range list {
+		if aside.Term == term {
+			asidePath = aside.Path
+			sequence = aside.N + 1
 		}
 	}
 	_, err = os.Stat(path)
@@ -47,29 +46,29 @@ func Aside(ctx context.Context, path string, term uint64) (string, error) {
 		if err := moveStrayWAL(path, term); err != nil {
 			return "", fmt.Errorf("set %s aside: %w", path, err)
 		}
-		return newest, nil
+		return asidePath, nil
 	case err != nil:
 		return "", fmt.Errorf("set %s aside: %w", path, err)
 	case installedFor(ctx, path, term):
-		return newest, nil
+		return asidePath, nil
 	default:
-		newest = kept.Name(path, term, next)
+		asidePath = kept.Name(path, term, sequence)
 		// The database goes first. After a crash between the two moves, a WAL without a database is
 		// harmless; a database without its WAL would be an older state that looks complete.
-		if err := os.Rename(path, newest); err != nil {
+		if err := os.Rename(path, asidePath); err != nil {
 			return "", fmt.Errorf("set %s aside: %w", path, err)
 		}
 	}
-	if err := moveWAL(path, newest); err != nil {
+	if err := moveWAL(path, asidePath); err != nil {
 		return "", fmt.Errorf("set %s aside: %w", path, err)
 	}
-	return newest, kept.Prune(path, term)
+	return asidePath, kept.Prune(path, term)
 }
 
-// moveStrayWAL moves a WAL without a database to the datastore that it belongs to: the power
-// went between the two renames of Aside, whatever the term was then. Install would refuse to
-// work beside such a WAL, and SQLite would delete it with the first write to a new database. If
-// it belongs to no datastore, it gets a name of its own.
+// moveStrayWAL moves a WAL that lies at path without a database. Such a WAL remains if the power failed between the
+// two renames of Aside, possibly in an earlier term. It goes to the newest datastore that was set aside, or gets a
+// name of its own if there is none or that datastore has a WAL. It cannot stay: Install refuses to work beside it,
+// and SQLite would delete it with the first write to a new database.
 func moveStrayWAL(path string, term uint64) error {
 	if _, err := os.Lstat(path + "-wal"); errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -82,7 +81,7 @@ func moveStrayWAL(path string, term uint64) error {
 	if len(list) > 0 {
 		newest := list[len(list)-1].Path
 		// A program that opened the database since may have left an empty WAL.
-		if fi, err := os.Lstat(newest + "-wal"); errors.Is(err, os.ErrNotExist) || err == nil && fi.Size() == 0 {
+		if info, err := os.Lstat(newest + "-wal"); errors.Is(err, os.ErrNotExist) || (err == nil && info.Size() == 0) {
 			to = newest
 		}
 	}

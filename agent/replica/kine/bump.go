@@ -16,17 +16,16 @@ import (
 // writes/s it lasts a quarter of an hour.
 const Gap = 1_000_000
 
-// cutGap is the number of revisions that a power cut within a term jumps ahead. The kernel
-// brings writes to the disk within half a minute, and cutGap exceeds the writes acknowledged in
-// that time. It is so much less than Gap that a standby that has missed the jump, or several of
-// them, is still promoted to revisions beyond all that the old master used.
-const cutGap = Gap / 10
+// powerCutGap is the number of revisions that BumpAfterCut jumps ahead. The kernel writes data to disk within half a
+// minute, and powerCutGap exceeds the writes acknowledged in that time. It is much less than Gap, so that a standby
+// that has missed one or several such jumps is still promoted to revisions beyond all that the old master used.
+const powerCutGap = Gap / 10
 
 // Bumped describes a jump of the revisions.
 type Bumped struct {
 	From int64 // newest revision before the jump
 	To   int64 // newest revision after it; everything before is compacted
-	// Uncompacted tells why the revisions jumped without a compaction; nil = they did not. kine then accepts a
+	// Uncompacted is the error that prevented the compaction, or nil. After a jump without a compaction, kine accepts a
 	// watch from a lost revision, and only the API server's cache refuses it.
 	Uncompacted error
 }
@@ -57,10 +56,10 @@ type Bumped struct {
 // The id of the gap row is also above the old compaction mark, which may be above MAX(id) if
 // the newest rows were tombstones.
 //
-// The mark may pass only rows that are compacted, so Bump compacts the whole log first; see ErrUnfinished.
-// If the rows cannot be deleted, as in a damaged file, the mark stays behind.
+// The mark may only move past rows that are compacted, so Bump compacts the whole log first; see ErrUnfinished.
+// If the rows cannot be deleted, as in a damaged file, the revisions jump and the mark stays; see Bumped.Uncompacted.
 func Bump(ctx context.Context, path string, term uint64, gap int64) (Bumped, error) {
-	return jump(ctx, path, cause{term: term}, gap)
+	return jumpRevisions(ctx, path, jumpCause{term: term}, gap)
 }
 
 // BumpAfterCut jumps the revisions within a term, after the host went down without stopping
@@ -75,29 +74,31 @@ func BumpAfterCut(ctx context.Context, path string, term uint64, boot string) (B
 	if offCutJump {
 		return Bumped{}, nil
 	}
-	b, err := jump(ctx, path, cause{term, boot}, cutGap)
+	bumped, err := jumpRevisions(ctx, path, jumpCause{term, boot}, powerCutGap)
 	if errors.Is(err, ErrEmpty) || errors.Is(err, errNoMark) {
 		return Bumped{}, nil
 	}
-	return b, err
+	return bumped, err
 }
 
-// cause tells why revisions jump: a promotion, or the first start after a boot.
-type cause struct {
+// jumpCause tells why revisions jump: a promotion, or the first start after a boot.
+type jumpCause struct {
 	term uint64
-	boot string // "" = a promotion
+	boot string // the kernel's boot ID; "" = a promotion
 }
 
 // errNoMark means that kine's first start, or the first copy, was interrupted.
 var errNoMark = errors.New("it has no row " + revlog.CompactKey + ": the replica is incomplete")
 
-func jump(ctx context.Context, path string, why cause, gap int64) (Bumped, error) {
-	var b Bumped
-	fail := func(err error) (Bumped, error) { return b, fmt.Errorf("jump the revision in %s: %w", path, err) }
+// jumpRevisions implements Bump and BumpAfterCut: it opens the database, calls compactAndJump, and returns when the
+// result is on disk.
+func jumpRevisions(ctx context.Context, path string, why jumpCause, gap int64) (Bumped, error) {
+	var bumped Bumped
+	fail := func(err error) (Bumped, error) { return bumped, fmt.Errorf("jump the revision in %s: %w", path, err) }
 	if why.term == 0 || gap <= 0 {
 		return fail(fmt.Errorf("term %d and gap %d must be positive", why.term, gap))
 	}
-	db, wal, err := openToCheckpoint(ctx, path)
+	db, walMode, err := openToCheckpoint(ctx, path)
 	if err != nil {
 		return fail(err)
 	}
@@ -105,22 +106,26 @@ func jump(ctx context.Context, path string, why cause, gap int64) (Bumped, error
 	if _, err := readSchema(ctx, db); err != nil {
 		return fail(err)
 	}
-	if b, err = compactAndJump(ctx, db, why, gap); err != nil {
+	if bumped, err = compactAndJump(ctx, db, why, gap); err != nil {
 		return fail(err)
 	}
 	if err := closeWithoutWAL(ctx, path, db); err != nil {
 		return fail(err)
 	}
-	if wal { // if the deleted WAL comes back, it has what the database has
-		return b, nil
+	// Closing has deleted the WAL or the rollback journal, and a power cut could bring that file back. A WAL is harmless,
+	// because the database has all its content. A journal would undo the jump, so its deletion has to be synced.
+	if walMode {
+		return bumped, nil
 	}
-	if err := durable.Sync(filepath.Dir(path)); err != nil { // a journal that came back would undo the jump
+	if err := durable.Sync(filepath.Dir(path)); err != nil {
 		return fail(err)
 	}
-	return b, nil
+	return bumped, nil
 }
 
-func compactAndJump(ctx context.Context, db *sql.DB, why cause, gap int64) (Bumped, error) {
+// compactAndJump compacts the log and writes the jump. If the notes show a jump for the same cause, it only returns
+// the last jump. If the compaction fails, it jumps without one, unless a later call can continue the compaction.
+func compactAndJump(ctx context.Context, db *sql.DB, why jumpCause, gap int64) (Bumped, error) {
 	notes, err := readNotes(ctx, db)
 	if err != nil {
 		return Bumped{}, err
@@ -128,47 +133,49 @@ func compactAndJump(ctx context.Context, db *sql.DB, why cause, gap int64) (Bump
 	if notes.Bumped > why.term {
 		return Bumped{}, fmt.Errorf("it has already jumped for the newer term %d", notes.Bumped)
 	}
-	done := notes.Bumped == why.term
+	alreadyJumped := notes.Bumped == why.term
 	if why.boot != "" {
-		done = notes.Boot == why.boot
+		alreadyJumped = notes.Boot == why.boot
 	}
-	if n := len(notes.Forks); done && n > 0 {
+	if n := len(notes.Forks); alreadyJumped && n > 0 {
 		return Bumped{From: notes.Forks[n-1].From, To: notes.Forks[n-1].Gap}, nil
 	}
-	m, err := readMarks(ctx, db)
+	marks, err := readMarks(ctx, db)
 	if err != nil {
 		return Bumped{}, err
 	}
-	if len(m.Compacts) == 0 {
+	if len(marks.Compacts) == 0 {
 		return Bumped{}, errNoMark
 	}
 	// Clients may have seen any revision up to here. The newest rows may have been tombstones that
 	// were compacted away.
-	from := max(m.Head, m.Seq, m.Compact)
+	from := max(marks.Head, marks.Seq, marks.Compact)
 	to := max(from, notes.Floor) + gap
 	if offFloor {
 		to = from + gap
 	}
-	notes.Bumped, notes.Boot = why.term, why.boot
+	notes.Bumped = why.term
+	notes.Boot = why.boot
 	notes.Forks = revlog.AddFork(notes.Forks, revlog.Fork{Term: why.term, From: from, Gap: to})
-	b := Bumped{From: from, To: to}
+	bumped := Bumped{From: from, To: to}
 	if !offCompactMark {
-		err = compactStopped(ctx, db, m)
+		err = compactStopped(ctx, db, marks)
 		if err == nil {
 			err = writeJump(ctx, db, to, notes, true)
 		}
 		if err == nil || ctx.Err() != nil || errors.Is(err, ErrUnfinished) {
-			return b, err
+			return bumped, err
 		}
-		b.Uncompacted = err // this may be the only copy, and kine may still be able to serve it
+		bumped.Uncompacted = err // jump anyway: this may be the only copy of the data, and kine may still be able to serve it
 	}
-	return b, writeJump(ctx, db, to, notes, false)
+	return bumped, writeJump(ctx, db, to, notes, false)
 }
 
-// writeJump adds the row with the high id and the notes. With compact it also moves the mark to just below that row.
-func writeJump(ctx context.Context, db *sql.DB, to int64, notes revlog.Notes, compact bool) error {
+// writeJump adds a gap row with the id to, and writes the notes, in one transaction. With moveMark it also compacts
+// up to just below that row. On a full disk it empties the WAL and tries once more.
+func writeJump(ctx context.Context, db *sql.DB, to int64, notes revlog.Notes, moveMark bool) error {
 	write := func(tx *sql.Tx) error {
-		if compact {
+		if moveMark {
 			marks, err := readMarks(ctx, tx)
 			if err != nil {
 				return err
@@ -188,7 +195,7 @@ func writeJump(ctx context.Context, db *sql.DB, to int64, notes revlog.Notes, co
 		return writeNotes(ctx, tx, notes)
 	}
 	err := transact(ctx, db, write)
-	if isFull(err) && checkpoint(ctx, db) == nil { // the compaction's WAL took the room
+	if isDiskFull(err) && checkpoint(ctx, db) == nil { // the compaction's WAL took the room
 		err = transact(ctx, db, write)
 	}
 	return err

@@ -10,11 +10,11 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// kine relies on one invariant: at or below the compaction mark, a key has at most one row, and that is no tombstone.
-// Since 0.17.1 its compaction never looks below the mark. So the mark moves only in the transaction that deletes the
-// rows which it passes.
+// kine relies on one invariant: at or below the compaction mark, a key has at most one row, and that row is not a
+// tombstone. Since 0.17.1 its compaction never looks below the mark. So the mark may only move in the transaction
+// that deletes the obsolete rows that it passes.
 
-// A step of a compaction passes this much of the log at most, which bounds its time and the size of the WAL.
+// One step of a compaction covers at most this much of the log, which bounds its duration and the size of the WAL.
 const (
 	stepRows  = 500
 	stepBytes = 4 << 20
@@ -24,14 +24,15 @@ const (
 // continues it. So a caller can tell a large backlog from a disk that hangs.
 var ErrUnfinished = errors.New("the compaction is not finished")
 
-// obsoleteQuery selects the rows that a compaction from ?1 to ?2 deletes. Unlike kine's, it finds old versions by
-// their name, so a tombstone never goes without a leftover of its key.
+// obsoleteQuery selects the rows that a compaction from ?1 to ?2 deletes. Unlike kine's query, it finds old versions
+// by the name of the key. So it never deletes a tombstone and keeps a leftover of the same key (see leftovers.go).
 const obsoleteQuery = `SELECT old.id FROM
 		(SELECT name, max(id) AS id FROM kine NOT INDEXED WHERE id > ?1 AND id <= ?2 AND name != '` + revlog.CompactKey + `' GROUP BY name) AS newest
 		CROSS JOIN kine AS old ON old.name = newest.name AND old.id < newest.id
 	UNION SELECT id FROM kine WHERE deleted != 0 AND id > ?1 AND id <= ?2`
 
-// stepEnd returns the revision at which a step of at most maxRows ends, on the way from mark to target.
+// stepEnd returns the revision at which the next step of a compaction from mark to target ends: after maxRows rows or
+// stepBytes of values, or else at target.
 func stepEnd(ctx context.Context, q querier, mark, target int64, maxRows int) (int64, error) {
 	rows, err := q.QueryContext(ctx, `SELECT id, coalesce(length(value),0) + coalesce(length(old_value),0) FROM kine
 		WHERE id > ? AND id <= ? ORDER BY id`, mark, target)
@@ -56,7 +57,7 @@ func stepEnd(ctx context.Context, q querier, mark, target int64, maxRows int) (i
 	return target, rows.Err()
 }
 
-// compactRange compacts the log from its mark up to a revision.
+// compactRange deletes the rows that are obsolete between mark and upTo, and moves the compaction mark to upTo.
 func compactRange(ctx context.Context, tx *sql.Tx, mark, upTo int64) error {
 	if !offCompaction {
 		if _, err := tx.ExecContext(ctx, `DELETE FROM kine WHERE id IN (`+obsoleteQuery+`)`, mark, upTo); err != nil {
@@ -67,10 +68,11 @@ func compactRange(ctx context.Context, tx *sql.Tx, mark, upTo int64) error {
 	return err
 }
 
-// compactStopped removes the leftovers of a datastore whose kine is stopped, and compacts all but its newest row.
-// That row stays because it is the datastore's revision. Each step is a transaction that kine could have made.
+// compactStopped removes the leftovers of a datastore whose kine is stopped, and then compacts all but the newest
+// row, which stays because its id is the datastore's revision. Each step is a transaction that kine could have made,
+// so the work can end anywhere. On a full disk the steps get smaller. See also ErrUnfinished.
 func compactStopped(ctx context.Context, db *sql.DB, marks revlog.Marks) error {
-	deadline, limited := ctx.Deadline()
+	deadline, hasDeadline := ctx.Deadline()
 	halfTime := time.Now().Add(time.Until(deadline) / 2)
 	leftovers, err := findLeftovers(ctx, db, marks)
 	if err != nil {
@@ -81,14 +83,14 @@ func compactStopped(ctx context.Context, db *sql.DB, marks revlog.Marks) error {
 	maxRows := stepRows
 	progressed := false
 	for len(leftovers) > 0 || mark < target {
-		if progressed && limited && time.Now().After(halfTime) {
+		if progressed && hasDeadline && time.Now().After(halfTime) {
 			return ErrUnfinished
 		}
 		deleted := 0
 		end := mark
 		err := transact(ctx, db, func(tx *sql.Tx) (err error) {
 			if len(leftovers) > 0 {
-				deleted, err = deleteSome(ctx, tx, leftovers[:min(len(leftovers), maxRows)])
+				deleted, err = deleteForOneTurn(ctx, tx, leftovers[:min(len(leftovers), maxRows)])
 				return err
 			}
 			if end, err = stepEnd(ctx, tx, mark, target, maxRows); err != nil {
@@ -101,8 +103,8 @@ func compactStopped(ctx context.Context, db *sql.DB, marks revlog.Marks) error {
 			leftovers = leftovers[deleted:]
 			mark = end
 			progressed = true
-		case isFull(err):
-			// An empty WAL makes room. If it was empty already, the step is too large for this disk.
+		case isDiskFull(err):
+			// Emptying the WAL makes room. If the WAL was empty already, the step is too large for this disk.
 			hadPages, checkpointErr := emptyWAL(ctx, db)
 			if !hadPages {
 				maxRows /= 2
@@ -117,7 +119,7 @@ func compactStopped(ctx context.Context, db *sql.DB, marks revlog.Marks) error {
 	return nil
 }
 
-// emptyWAL is checkpoint, and reports whether the WAL had committed pages.
+// emptyWAL calls checkpoint, and also reports whether the WAL had committed pages.
 func emptyWAL(ctx context.Context, q querier) (hadPages bool, err error) {
 	var busy, pages, moved int64
 	if err := q.QueryRowContext(ctx, "PRAGMA wal_checkpoint(PASSIVE)").Scan(&busy, &pages, &moved); err != nil {
@@ -126,15 +128,15 @@ func emptyWAL(ctx context.Context, q querier) (hadPages bool, err error) {
 	return pages > 0, checkpoint(ctx, q)
 }
 
-// transact commits what f has done, or rolls it back if f fails.
-func transact(ctx context.Context, db *sql.DB, f func(*sql.Tx) error) error {
+// transact calls do in a transaction, which it commits, or rolls back if do fails.
+func transact(ctx context.Context, db *sql.DB, do func(*sql.Tx) error) error {
 	// database/sql would roll a cancelled transaction back in a goroutine, and keep the file open meanwhile.
 	tx, err := db.BeginTx(context.WithoutCancel(ctx), nil)
 	if err != nil {
 		return err
 	}
-	if err := f(tx); err != nil {
-		_ = tx.Rollback() // on a full disk SQLite has done it
+	if err := do(tx); err != nil {
+		_ = tx.Rollback() // on a full disk, SQLite has already rolled back
 		return err
 	}
 	return tx.Commit()

@@ -95,7 +95,7 @@ func TestJumpDespiteDamage(t *testing.T) {
 
 // TestRepair has each kind of leftover, and lets kine compact afterwards.
 func TestRepair(t *testing.T) {
-	w := withBacklog(t, t.TempDir(), survivorsAtOnce+100)
+	w := withBacklog(t, t.TempDir(), maxRowsPerScan+100)
 	keys := []string{"/registry/deleted", "/registry/again", "/registry/updated", "/registry/untouched"}
 	for _, key := range append(keys, keys...) {
 		w.Put(key, "old")

@@ -8,7 +8,7 @@ const (
 	offCompactMark = false // a jump does not mark earlier revisions as compacted
 	offCutJump     = false // revisions do not jump after a power cut within a term
 	offCompaction  = false // the mark moves without deleting rows, as up to release 7 on a slow host or a full disk
-	offRepair      = false // what such a release has left below the mark stays
-	offFloor       = false // the revisions of a restored backup jump from its own
+	offRepair      = false // the rows that such a release has left below the mark are not deleted
+	offFloor       = false // the jump of a restored backup ignores Notes.Floor
 	offRange       = false // a scan of the table is not compared with an index
 )

@@ -12,35 +12,33 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// Copy is a standby's copy of the log, and its only writer. Only one goroutine may use it.
+// Copy is a standby's replica of kine's table, and the only writer of that file. Only one goroutine may use it.
 //
-// Writing is cheap for SD cards. Apply, Retain and Mark work in one open transaction, which
-// Commit ends. The longer it is open, the fewer pages are written: a single row touches a dozen
-// pages, and so do a hundred rows of the same objects. Commit appends the pages to the WAL and
-// waits for the disk. After walPages of them SQLite moves each page into the database once. A
-// kill or a power cut loses what was not committed, never consistency, and the standby asks its
-// master for it again.
+// It writes as little as possible, to spare SD cards. Apply, Retain and Mark work in one open transaction, which
+// Commit ends. The longer the transaction is open, the fewer pages are written: a single row touches a dozen pages,
+// and so do a hundred rows of the same objects. Commit appends the pages to the WAL and syncs it. When the WAL has
+// walPages pages, SQLite writes each of them into the database once. A kill or a power cut leaves the file
+// consistent, and loses only what was not committed, which the standby requests from its master again.
 type Copy struct {
 	path         string
 	db           *sql.DB
-	tx           *sql.Tx
-	insert       *sql.Stmt
+	tx           *sql.Tx   // the open transaction; nil = none
+	insert       *sql.Stmt // prepared within tx
 	notes        revlog.Notes
-	schema       revlog.Schema // of the copy
+	schema       revlog.Schema // of the replica; NameType is "" until the table exists
 	masterSchema revlog.Schema // of the master's datastore
-	pos          int64         // highest id, including the open transaction
-	mark         int64         // compacted up to here, likewise
+	head         int64         // highest id, including the open transaction
+	mark         int64         // compaction mark, including the open transaction
 
-	dirty    int64 // bytes of rows since the last commit
-	writeErr error // see WriteErr
+	pendingBytes int64 // bytes of rows since the last commit
+	writeErr     error // see WriteErr
 }
 
 // walPages limits the size of the WAL, in pages of 4 KiB.
 const walPages = "1000"
 
-// OpenCopy opens the copy at path, or begins an empty one. If the file is damaged or not a kine
-// database, IsCorrupt(err) or errors.Is(err, ErrSchema) is true: set the file aside with Aside
-// and open again.
+// OpenCopy opens the replica at path, and creates an empty one if there is none. If the file is damaged or not a kine
+// database, IsCorrupt(err) or errors.Is(err, ErrSchema) is true: set the file aside with Aside and open again.
 func OpenCopy(ctx context.Context, path string) (*Copy, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, fmt.Errorf("create the folder of the replica: %w", err)
@@ -50,7 +48,7 @@ func OpenCopy(ctx context.Context, path string) (*Copy, error) {
 			return nil, fmt.Errorf("begin a new replica: %w", err)
 		}
 	}
-	// The copy holds every Secret of the cluster, and SQLite would create it with the umask's mode.
+	// The replica holds every Secret of the cluster, and SQLite would create it with the umask's mode.
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open the replica: %w", err)
@@ -63,93 +61,94 @@ func OpenCopy(ctx context.Context, path string) (*Copy, error) {
 		return nil, fmt.Errorf("open the replica %s: %w", path, err)
 	}
 	c := &Copy{path: path, db: db}
-	if err := c.load(ctx); err != nil {
+	if err := c.loadAndCheck(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the replica %s: %w", path, err), db.Close())
 	}
 	return c, nil
 }
 
-func (c *Copy) load(ctx context.Context) error {
+// loadAndCheck reads the replica's state and, unless the replica is empty, runs SQLite's quick check.
+func (c *Copy) loadAndCheck(ctx context.Context) error {
 	if err := c.reload(ctx); err != nil || c.schema.NameType == "" {
 		return err
 	}
-	return check(ctx, c.db, c.path, false)
+	return checkIntegrity(ctx, c.db, c.path, false)
 }
 
-// Check runs SQLite's complete check, which compares the indexes with the table. Opening runs
-// only the quick one. See IsCorrupt for the error.
-func (c *Copy) Check(ctx context.Context) error { return check(ctx, c.db, c.path, true) }
+// Check runs SQLite's complete check, which compares the indexes with the table. OpenCopy runs only the quick check.
+// IsCorrupt tells whether the error means damage.
+func (c *Copy) Check(ctx context.Context) error { return checkIntegrity(ctx, c.db, c.path, true) }
 
-// Revision returns the highest id in the copy, including rows that are not committed yet.
-func (c *Copy) Revision() int64 { return c.pos }
+// Revision returns the highest id in the replica, including rows that are not committed yet.
+func (c *Copy) Revision() int64 { return c.head }
 
-// Notes returns the notes in the copy; see SetNotes.
+// Notes returns the replica's notes, including a change that waits for Commit.
 func (c *Copy) Notes() revlog.Notes { return c.notes }
 
 // Dirty returns the size in bytes of the rows that wait for Commit.
-func (c *Copy) Dirty() int64 { return c.dirty }
+func (c *Copy) Dirty() int64 { return c.pendingBytes }
 
-// WriteErr returns why rows were lost that were written to the copy since it was opened, for
-// example because the disk was full. It returns nil if all of them are there, or wait for
-// Commit.
+// WriteErr returns the last error that made the replica drop uncommitted rows, such as a full disk. It is nil if
+// every row since OpenCopy is committed, or waits for Commit.
 func (c *Copy) WriteErr() error { return c.writeErr }
 
 // Pending reports whether anything waits for Commit.
 func (c *Copy) Pending() bool { return c.tx != nil }
 
-// Accepts checks a layout that came from the network.
-func (c *Copy) Accepts(s revlog.Schema) error {
-	if s.NameType != "TEXT" && s.NameType != "INTEGER" {
-		return fmt.Errorf("%w: column name has type %q", ErrSchema, s.NameType)
+// Accepts returns ErrSchema if the schema that the master sent has an unknown column type or index.
+func (c *Copy) Accepts(schema revlog.Schema) error {
+	if schema.NameType != "TEXT" && schema.NameType != "INTEGER" {
+		return fmt.Errorf("%w: column name has type %q", ErrSchema, schema.NameType)
 	}
-	for _, n := range s.Indexes {
-		if indexes[n] == "" {
-			return fmt.Errorf("%w: index %q", ErrSchema, n)
+	for _, name := range schema.Indexes {
+		if knownIndexes[name] == "" {
+			return fmt.Errorf("%w: index %q", ErrSchema, name)
 		}
 	}
 	return nil
 }
 
-// Begin creates the table with the layout s if it does not exist yet. Index creates the indexes
-// of a first copy at its end: that takes a fraction of the time and of the writes, because rows
-// come in the order of their ids and not of their names.
-func (c *Copy) Begin(ctx context.Context, s revlog.Schema) error {
-	if err := c.Accepts(s); err != nil {
+// Begin starts the replication of a datastore with the given schema, and creates the table if it is missing. A new
+// replica gets its indexes only from Index, at the end of the first copy. That takes a fraction of the time and of
+// the writes, because rows arrive in the order of their ids and not of their names.
+func (c *Copy) Begin(ctx context.Context, schema revlog.Schema) error {
+	if err := c.Accepts(schema); err != nil {
 		return err
 	}
-	c.masterSchema = s
+	c.masterSchema = schema
 	if c.schema.NameType != "" {
 		if c.notes.Complete { // the master's kine may have added indexes
 			return c.Index(ctx)
 		}
 		return nil
 	}
-	return c.create(ctx, table(s))
+	return c.changeSchema(ctx, createTableStatement(schema))
 }
 
-// Index creates the indexes that are missing. The error is revlog.ErrMismatch if the rows do not allow
-// them.
+// Index creates those of the master's indexes that the replica lacks. The error is revlog.ErrMismatch if the rows
+// violate a unique index.
 func (c *Copy) Index(ctx context.Context) error {
-	var st []string
-	for _, n := range c.masterSchema.Indexes {
-		if !slices.Contains(c.schema.Indexes, n) {
-			st = append(st, indexes[n])
+	var statements []string
+	for _, name := range c.masterSchema.Indexes {
+		if !slices.Contains(c.schema.Indexes, name) {
+			statements = append(statements, knownIndexes[name])
 		}
 	}
-	if len(st) == 0 {
+	if len(statements) == 0 {
 		return nil
 	}
-	err := c.create(ctx, st...)
+	err := c.changeSchema(ctx, statements...)
 	if isConstraint(err) {
 		return fmt.Errorf("%w: %w", revlog.ErrMismatch, err)
 	}
 	return err
 }
 
-func (c *Copy) create(ctx context.Context, statements ...string) error {
+// changeSchema runs CREATE statements in the open transaction, and reads the schema again.
+func (c *Copy) changeSchema(ctx context.Context, statements ...string) error {
 	return c.inTx(ctx, func(tx *sql.Tx) (err error) {
-		for _, st := range statements {
-			if _, err := tx.ExecContext(ctx, st); err != nil {
+		for _, statement := range statements {
+			if _, err := tx.ExecContext(ctx, statement); err != nil {
 				return fmt.Errorf("create the tables of the replica: %w", err)
 			}
 		}
@@ -159,50 +158,50 @@ func (c *Copy) create(ctx context.Context, statements ...string) error {
 }
 
 // SetNotes writes the notes into the open transaction, if they changed.
-func (c *Copy) SetNotes(ctx context.Context, n revlog.Notes) error {
+func (c *Copy) SetNotes(ctx context.Context, notes revlog.Notes) error {
 	ctx = context.WithoutCancel(ctx)
-	if n.Equal(&c.notes) {
+	if notes.Equal(&c.notes) {
 		return nil
 	}
 	return c.inTx(ctx, func(tx *sql.Tx) error {
-		if err := writeNotes(ctx, tx, n); err != nil {
+		if err := writeNotes(ctx, tx, notes); err != nil {
 			return err
 		}
-		c.notes = n
+		c.notes = notes
 		return nil
 	})
 }
 
 // Apply adds rows, which must come in the order of their ids.
 //
-// It uses REPLACE, which matters once there are indexes. If a new row has the (name,
-// prev_revision) of an old one, the master has compacted the old one away (its index is unique,
-// too), and only the list of survivors that would say so is still to come.
+// It uses REPLACE, which matters once there are indexes. If a new row has the (name, prev_revision) of an old one,
+// the master has compacted the old one away, since its index is unique too. The list of survivors that says so has
+// just not arrived yet.
 //
-// The end of ctx does not interrupt Apply, Retain, Mark and SetNotes: where a statement is
-// interrupted, SQLite rolls back the whole transaction, with everything that waits in it.
+// The end of ctx does not interrupt Apply, Retain, Mark and SetNotes: after an interrupted statement, SQLite rolls
+// back the whole transaction, with all uncommitted rows.
 func (c *Copy) Apply(ctx context.Context, rows []revlog.Row) error {
 	ctx = context.WithoutCancel(ctx)
 	return c.inTx(ctx, func(*sql.Tx) error {
 		for i := range rows {
-			r := &rows[i]
-			if r.ID <= c.pos {
-				return fmt.Errorf("revision %d came after %d", r.ID, c.pos)
+			row := &rows[i]
+			if row.ID <= c.head {
+				return fmt.Errorf("revision %d came after %d", row.ID, c.head)
 			}
-			if _, err := c.insert.ExecContext(ctx, r.ID, r.Name, r.Created, r.Deleted, r.CreateRevision, r.PrevRevision, r.Lease, r.Value, r.OldValue); err != nil {
-				return fmt.Errorf("write revision %d of %q: %w", r.ID, r.Name, err)
+			if _, err := c.insert.ExecContext(ctx, row.ID, row.Name, row.Created, row.Deleted, row.CreateRevision, row.PrevRevision, row.Lease, row.Value, row.OldValue); err != nil {
+				return fmt.Errorf("write revision %d of %q: %w", row.ID, row.Name, err)
 			}
-			c.pos = r.ID
-			c.dirty += int64(r.Size())
+			c.head = row.ID
+			c.pendingBytes += int64(row.Size())
 		}
 		return nil
 	})
 }
 
-// Retain deletes the rows with after < id <= upTo that are not in the list, and compares the
-// others. It returns the number of deleted rows. The error is revlog.ErrMismatch if the master has a
-// row there that the copy lacks or has differently. Retain itself adds the rows with which kine
-// filled a gap later, because nothing but their id is in them.
+// Retain repeats the master's compaction for after < id <= upTo: it deletes the rows in that range that are not in
+// the list of survivors, and returns their number. The error is revlog.ErrMismatch if a survivor is missing from the
+// replica or differs. Missing gap rows are the exception: kine may write one after the replica has passed its id, and
+// Retain creates it from the id alone.
 func (c *Copy) Retain(ctx context.Context, after, upTo int64, list []revlog.Survivor) (deleted int, err error) {
 	ctx = context.WithoutCancel(ctx)
 	err = c.inTx(ctx, func(tx *sql.Tx) error {
@@ -210,50 +209,52 @@ func (c *Copy) Retain(ctx context.Context, after, upTo int64, list []revlog.Surv
 		if err != nil {
 			return fmt.Errorf("compare the replica: %w", err)
 		}
-		gone, fill, err := c.compareSurvivors(ctx, tx, after, upTo, list)
+		obsolete, gaps, err := c.compareSurvivors(ctx, tx, after, upTo, list)
 		if err != nil {
 			return err
 		}
-		if len(gone) > 0 {
-			del, err := tx.PrepareContext(ctx, `DELETE FROM kine WHERE id = ?`)
+		if len(obsolete) > 0 {
+			remove, err := tx.PrepareContext(ctx, `DELETE FROM kine WHERE id = ?`)
 			if err != nil {
 				return fmt.Errorf("follow the compaction: %w", err)
 			}
-			defer del.Close()
-			for _, id := range gone {
-				if _, err := del.ExecContext(ctx, id); err != nil {
+			defer remove.Close()
+			for _, id := range obsolete {
+				if _, err := remove.ExecContext(ctx, id); err != nil {
 					return fmt.Errorf("follow the compaction at revision %d: %w", id, err)
 				}
 			}
 		}
-		for _, id := range fill {
-			r := gapRow(id)
-			if _, err := c.insert.ExecContext(ctx, r.ID, r.Name, r.Created, r.Deleted, r.CreateRevision, r.PrevRevision, r.Lease, nil, nil); err != nil {
+		for _, id := range gaps {
+			gap := gapRow(id)
+			if _, err := c.insert.ExecContext(ctx, gap.ID, gap.Name, gap.Created, gap.Deleted, gap.CreateRevision, gap.PrevRevision, gap.Lease, nil, nil); err != nil {
 				return fmt.Errorf("fill the gap at revision %d: %w", id, err)
 			}
 		}
-		deleted = len(gone)
+		deleted = len(obsolete)
 		return nil
 	})
 	return deleted, err
 }
 
-// compareSurvivors walks through the rows and the list in parallel. It returns the ids to
-// delete and the gaps to fill.
-func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int64, list []revlog.Survivor) (gone, fill []int64, err error) {
+// compareSurvivors compares the replica's rows in a range with the master's list of survivors; both are ordered by
+// id. It returns the ids of the rows to delete, and of the gap rows to create.
+func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int64, list []revlog.Survivor) (obsolete, gaps []int64, err error) {
 	rows, err := tx.QueryContext(ctx, `SELECT `+metaColumns+` FROM kine WHERE id > ? AND id <= ? ORDER BY id`, after, upTo)
 	if err != nil {
 		return nil, nil, fmt.Errorf("compare the replica: %w", err)
 	}
 	defer rows.Close()
-	missing := func(s revlog.Survivor, here string) error {
-		if s.Meta == revlog.NoMeta { // a new replica could not be made
-			return fmt.Errorf("the replica lacks revision %d, and the master's datastore is damaged", s.ID)
+	// handleMissing deals with a survivor that the replica lacks, which is acceptable only for a gap row. here describes
+	// what the replica has at that id.
+	handleMissing := func(survivor revlog.Survivor, here string) error {
+		if survivor.Meta == revlog.NoMeta { // not ErrMismatch: a damaged master could not supply a new replica
+			return fmt.Errorf("the replica lacks revision %d, and the master's datastore is damaged", survivor.ID)
 		}
-		if g := gapRow(s.ID); g.Meta() != s.Meta {
-			return fmt.Errorf("%w: revision %d, here: %s", revlog.ErrMismatch, s.ID, here)
+		if gap := gapRow(survivor.ID); gap.Meta() != survivor.Meta {
+			return fmt.Errorf("%w: revision %d, here: %s", revlog.ErrMismatch, survivor.ID, here)
 		}
-		fill = append(fill, s.ID)
+		gaps = append(gaps, survivor.ID)
 		return nil
 	}
 	i := 0
@@ -263,16 +264,16 @@ func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int
 			return nil, nil, fmt.Errorf("compare the replica: %w", err)
 		}
 		for ; i < len(list) && list[i].ID < row.ID; i++ {
-			if err := missing(list[i], "nothing"); err != nil {
+			if err := handleMissing(list[i], "nothing"); err != nil {
 				return nil, nil, err
 			}
 		}
 		if i == len(list) || list[i].ID != row.ID {
-			gone = append(gone, row.ID)
+			obsolete = append(obsolete, row.ID)
 			continue
 		}
 		if list[i].Meta != row.Meta() && list[i].Meta != revlog.NoMeta {
-			if err := missing(list[i], row.Name); err != nil {
+			if err := handleMissing(list[i], row.Name); err != nil {
 				return nil, nil, err
 			}
 		}
@@ -282,47 +283,45 @@ func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int
 		return nil, nil, fmt.Errorf("compare the replica: %w", err)
 	}
 	for ; i < len(list); i++ {
-		if err := missing(list[i], "nothing"); err != nil {
+		if err := handleMissing(list[i], "nothing"); err != nil {
 			return nil, nil, err
 		}
 	}
-	return gone, fill, nil
+	return obsolete, gaps, nil
 }
 
-// Mark writes how far the master's log is compacted, and the newest id that it has used. Call
-// it when Retain was called for all survivors up to that revision.
+// Mark records how far the master's log is compacted, and seq, the highest id that the master has used. Call it after
+// Retain has covered all revisions up to the mark. The replica's mark never moves back.
 func (c *Copy) Mark(ctx context.Context, compacts []revlog.CompactRow, seq int64) error {
 	ctx = context.WithoutCancel(ctx)
 	q := querier(c.db)
 	if c.tx != nil {
 		q = c.tx
 	}
-	had, err := readMarks(ctx, q)
+	stored, err := readMarks(ctx, q)
 	if err != nil {
 		return fmt.Errorf("read the compaction mark: %w", err)
 	}
 	c.mark = 0
-	for _, m := range compacts {
-		c.mark = max(c.mark, m.Revision)
+	for _, row := range compacts {
+		c.mark = max(c.mark, row.Revision)
 	}
-	if had.Compact > c.mark { // see Compact
-		compacts = had.Compacts
-		c.mark = had.Compact
+	if stored.Compact > c.mark { // the replica has compacted itself ahead of the master, see Compact
+		compacts = stored.Compacts
+		c.mark = stored.Compact
 	}
-	if slices.Equal(had.Compacts, compacts) && had.Seq >= seq {
+	if slices.Equal(stored.Compacts, compacts) && stored.Seq >= seq {
 		return nil // an unchanged mark costs no write
 	}
 	return c.inTx(ctx, func(tx *sql.Tx) error {
-
-		for _, m := range compacts {
-			if _, err := tx.ExecContext(ctx, `UPDATE kine SET prev_revision = ? WHERE id = ? AND name = ?`, m.Revision, m.ID, revlog.CompactKey); err != nil {
+		for _, row := range compacts {
+			if _, err := tx.ExecContext(ctx, `UPDATE kine SET prev_revision = ? WHERE id = ? AND name = ?`, row.Revision, row.ID, revlog.CompactKey); err != nil {
 				return fmt.Errorf("write the compaction mark: %w", err)
 			}
-
 		}
-		for _, m := range had.Compacts { // a second row, left by a bug of old kines, that kine has removed
-			if !slices.ContainsFunc(compacts, func(x revlog.CompactRow) bool { return x.ID == m.ID }) {
-				if _, err := tx.ExecContext(ctx, `DELETE FROM kine WHERE id = ? AND name = ?`, m.ID, revlog.CompactKey); err != nil {
+		for _, row := range stored.Compacts { // a bug of old kines left a second row, which the master's kine has now removed
+			if !slices.ContainsFunc(compacts, func(x revlog.CompactRow) bool { return x.ID == row.ID }) {
+				if _, err := tx.ExecContext(ctx, `DELETE FROM kine WHERE id = ? AND name = ?`, row.ID, revlog.CompactKey); err != nil {
 					return fmt.Errorf("write the compaction mark: %w", err)
 				}
 			}
@@ -332,8 +331,8 @@ func (c *Copy) Mark(ctx context.Context, compacts []revlog.CompactRow, seq int64
 	})
 }
 
-// CheckAnchor compares the master's anchor with the same row here. The error is revlog.ErrMismatch if
-// they differ.
+// CheckAnchor returns revlog.ErrMismatch unless the replica has a row with the id and the checksum of the master's
+// anchor.
 func (c *Copy) CheckAnchor(ctx context.Context, a revlog.Anchor) error {
 	q := querier(c.db)
 	if c.tx != nil {
@@ -341,7 +340,9 @@ func (c *Copy) CheckAnchor(ctx context.Context, a revlog.Anchor) error {
 	}
 	row, err := scanRow(q.QueryRowContext(ctx, `SELECT `+selectColumns+` FROM kine WHERE id = ?`, a.ID))
 	if errors.Is(err, sql.ErrNoRows) {
-		row, err = gapRow(a.ID), nil // a gap that kine filled after the copy had passed it
+		// kine may have filled a gap at this id after the replica had passed it.
+		row = gapRow(a.ID)
+		err = nil
 	}
 	if err != nil {
 		return fmt.Errorf("compare the replica with the master: %w", err)
@@ -352,9 +353,9 @@ func (c *Copy) CheckAnchor(ctx context.Context, a revlog.Anchor) error {
 	return nil
 }
 
-// inTx calls f with the open transaction, and opens one if there is none. After an error the
-// transaction is rolled back, with everything that waits in it.
-func (c *Copy) inTx(ctx context.Context, f func(*sql.Tx) error) error {
+// inTx calls do with the open transaction, and opens one if there is none. After an error it rolls the transaction
+// back, with all uncommitted rows.
+func (c *Copy) inTx(ctx context.Context, do func(*sql.Tx) error) error {
 	if c.tx == nil {
 		// The transaction outlives ctx: a follower that is stopped still commits what it has.
 		tx, err := c.db.BeginTx(context.WithoutCancel(ctx), nil)
@@ -364,14 +365,14 @@ func (c *Copy) inTx(ctx context.Context, f func(*sql.Tx) error) error {
 		c.tx = tx
 	}
 	if c.insert == nil && c.schema.NameType != "" {
-		ins, err := c.tx.PrepareContext(context.WithoutCancel(ctx), `INSERT OR REPLACE INTO kine(`+rowColumns+`) VALUES(?,?,?,?,?,?,?,?,?)`)
+		insert, err := c.tx.PrepareContext(context.WithoutCancel(ctx), `INSERT OR REPLACE INTO kine(`+rowColumns+`) VALUES(?,?,?,?,?,?,?,?,?)`)
 		if err != nil {
 			return errors.Join(fmt.Errorf("begin to write the replica: %w", err), c.Rollback(ctx))
 		}
-		c.insert = ins
+		c.insert = insert
 	}
-	if err := f(c.tx); err != nil {
-		if c.dirty > 0 && ctx.Err() == nil { // otherwise no rows were lost: a stop interrupted the creation of indexes
+	if err := do(c.tx); err != nil {
+		if c.pendingBytes > 0 && ctx.Err() == nil { // a stop that interrupts the creation of indexes is not a failure to write
 			c.writeErr = err
 		}
 		return errors.Join(err, c.Rollback(ctx))
@@ -406,9 +407,10 @@ func (c *Copy) Rollback(ctx context.Context) error {
 	return errors.Join(err, c.reload(context.WithoutCancel(ctx)))
 }
 
-// reload reads schema, notes and position from the file.
+// reload reads the schema, the notes and the position from the file. They are empty if the table does not exist yet.
 func (c *Copy) reload(ctx context.Context) (err error) {
-	c.pos, c.notes = 0, revlog.Notes{}
+	c.head = 0
+	c.notes = revlog.Notes{}
 	if c.schema, err = readSchema(ctx, c.db); errors.Is(err, ErrEmpty) {
 		return nil
 	} else if err != nil {
@@ -417,22 +419,25 @@ func (c *Copy) reload(ctx context.Context) (err error) {
 	if c.notes, err = readNotes(ctx, c.db); err != nil {
 		return err
 	}
-	m, err := readMarks(ctx, c.db)
+	marks, err := readMarks(ctx, c.db)
 	if err != nil {
 		return err
 	}
-	c.pos = m.Head
-	c.mark = m.Compact
+	c.head = marks.Head
+	c.mark = marks.Compact
 	return nil
 }
 
+// takeTx returns the open transaction for the caller to end, and clears the state that belongs to it.
 func (c *Copy) takeTx() *sql.Tx {
 	tx := c.tx
-	c.tx, c.insert, c.dirty = nil, nil, 0
+	c.tx = nil
+	c.insert = nil
+	c.pendingBytes = 0
 	return tx
 }
 
-// Close discards what is not committed, and closes the copy, which empties the WAL.
+// Close discards what is not committed, and closes the replica, which empties the WAL.
 func (c *Copy) Close(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	return errors.Join(c.Rollback(ctx), c.db.Close())

@@ -9,17 +9,21 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
+// compactedTable holds the ids of the rows that the replica's own compaction has deleted.
+//
 // A replica compacts itself ahead of its master. Otherwise a promotion would have to delete the master's whole
-// backlog while the API is down. The ids of the deleted rows stay in compactedTable for as long as the master may
-// list them as survivors, so that any other missing row still counts as damage.
+// backlog while the API is down. The ids stay in the table for as long as the master may list them as survivors, so
+// that any other missing row still counts as damage.
 const compactedTable = "relevo_compacted"
 
-// keptRevisions is the history that a replica keeps, as kine does by default. `relevo diff-lost` reads it.
+// keptRevisions is the number of revisions of history that a replica keeps, as kine does by default. `relevo
+// diff-lost` reads that history.
 const keptRevisions = 1000
 
-// CompactionDue reports whether Compact has a step to do.
+// CompactionDue reports whether the replica is complete, and has at least a full step to compact beyond
+// keptRevisions.
 func (c *Copy) CompactionDue() bool {
-	return c.notes.Complete && c.pos-c.mark >= keptRevisions+stepRows && !offCompaction
+	return c.notes.Complete && c.head-c.mark >= keptRevisions+stepRows && !offCompaction
 }
 
 // Compact does one step of a compaction. It has its own transaction, so a failure loses no row. Call it after Commit.
@@ -27,7 +31,7 @@ func (c *Copy) Compact(ctx context.Context) error {
 	var end int64
 	ctx = context.WithoutCancel(ctx) // database/sql would drop an interrupted connection
 	err := transact(ctx, c.db, func(tx *sql.Tx) (err error) {
-		if end, err = stepEnd(ctx, tx, c.mark, c.pos-keptRevisions, stepRows); err != nil {
+		if end, err = stepEnd(ctx, tx, c.mark, c.head-keptRevisions, stepRows); err != nil {
 			return err
 		}
 		if _, err := tx.ExecContext(ctx, `CREATE TABLE IF NOT EXISTS `+compactedTable+` (id INTEGER PRIMARY KEY)`); err != nil {
@@ -45,8 +49,8 @@ func (c *Copy) Compact(ctx context.Context) error {
 	return nil
 }
 
-// withoutCompacted returns the master's survivors of a range without those that the replica has compacted. It forgets
-// the ids that the master does not list any more.
+// withoutCompacted returns the master's list of survivors of a range, minus the rows that the replica has compacted
+// itself. It also removes the ids from compactedTable that the master no longer lists.
 func withoutCompacted(ctx context.Context, tx *sql.Tx, after, upTo int64, list []revlog.Survivor) ([]revlog.Survivor, error) {
 	if exists, err := inSchema(ctx, tx, compactedTable); !exists {
 		return list, err

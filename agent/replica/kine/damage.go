@@ -11,8 +11,9 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// FindDamage reads all of a datastore that has been served; see IsCorrupt for the error. full also compares the
-// indexes with the table. kine may run, but a checkpoint of it waits for the check, and so do its writers then.
+// FindDamage reads the whole of a datastore that kine has used. IsCorrupt tells whether the error means damage. full
+// also compares the indexes with the table. kine may run meanwhile, but if it begins a checkpoint, the checkpoint and
+// all of kine's writers wait for the check.
 func FindDamage(ctx context.Context, path string, full bool) error {
 	db, err := openReadOnly(ctx, path)
 	if err != nil {
@@ -24,14 +25,15 @@ func FindDamage(ctx context.Context, path string, full bool) error {
 	} else if err != nil {
 		return err
 	}
-	if err := check(ctx, db, path, full); err != nil || full {
+	if err := checkIntegrity(ctx, db, path, full); err != nil || full {
 		return err
 	}
-	defer prefetch(path)()
+	defer startPrefetching(path)()
 	return checkValues(ctx, db)
 }
 
-// checkValues reads the rows that are large enough for a page of their own.
+// checkValues looks for values that read as zeros, which SQLite's checks do not notice. It reads only the rows that
+// are large enough to have a page of their own.
 func checkValues(ctx context.Context, q querier) error {
 	if _, err := readSchema(ctx, q); errors.Is(err, ErrEmpty) {
 		return nil
@@ -42,24 +44,26 @@ func checkValues(ctx context.Context, q querier) error {
 	}
 	defer rows.Close()
 	for rows.Next() {
-		var r revlog.Row
-		if err := rows.Scan(&r.ID, &r.Name, (*sql.RawBytes)(&r.Value), (*sql.RawBytes)(&r.OldValue)); err != nil {
+		var row revlog.Row
+		if err := rows.Scan(&row.ID, &row.Name, (*sql.RawBytes)(&row.Value), (*sql.RawBytes)(&row.OldValue)); err != nil {
 			return err
 		}
-		if err := r.CheckValues(); err != nil {
+		if err := row.CheckValues(); err != nil {
 			return err
 		}
 	}
 	return rows.Err()
 }
 
+// inSchema reports whether the database has a table or an index of that name.
 func inSchema(ctx context.Context, q querier, name string) (has bool, err error) {
 	err = q.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_master WHERE name = ?`, name).Scan(&has)
 	return has, err
 }
 
-// checkRange compares the ids of a range with an index. At a garbled id SQLite ends a scan or skips rows without an
-// error, and a standby would take the missing ones for compacted.
+// checkRange returns revlog.ErrDamaged if the table and an index disagree on the number or the sum of the ids in a
+// range. At a garbled id, SQLite ends a scan or skips rows without an error, and a standby would take the missing
+// rows for compacted.
 func checkRange(ctx context.Context, q querier, after, upTo int64) error {
 	if has, err := inSchema(ctx, q, "kine_id_deleted_index"); !has || offRange {
 		return err
@@ -73,7 +77,8 @@ func checkRange(ctx context.Context, q querier, after, upTo int64) error {
 	return err
 }
 
-// checkName looks an unusual name up in an index. A standby would take a garbled one for another history.
+// checkName returns revlog.ErrDamaged if a row's name has unprintable or non-ASCII characters, and the index of names
+// does not confirm it. A standby would mistake a garbled name for a different history.
 func checkName(ctx context.Context, q querier, r *revlog.Row) error {
 	if !strings.ContainsFunc(r.Name, func(c rune) bool { return c < ' ' || c > '~' }) {
 		return nil
@@ -89,7 +94,8 @@ func checkName(ctx context.Context, q querier, r *revlog.Row) error {
 	return err
 }
 
-// checkBatch checks the ids of a batch. That takes no query while a standby follows the newest rows.
+// checkBatch verifies that the ids of a batch ascend, and that checkRange confirms any holes between them.
+// Consecutive ids need no query, which is the normal case while a standby follows the newest rows.
 func (r *Reader) checkBatch(ctx context.Context, after int64, rows []revlog.Row) error {
 	last := after
 	for i := range rows {
@@ -104,29 +110,31 @@ func (r *Reader) checkBatch(ctx context.Context, after int64, rows []revlog.Row)
 	return r.whileOpen(func() error { return checkRange(ctx, r.db, after, last) })
 }
 
-// mistyped marks the error of a scan. kine never writes a column that does not convert.
-func mistyped(ctx context.Context, err error) error {
+// scanErrorAsDamage wraps the error of a row's Scan in revlog.ErrDamaged, unless ctx has ended. kine never writes a
+// column of the wrong type, so only damage explains such an error.
+func scanErrorAsDamage(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return err
 	}
 	return fmt.Errorf("%w: %w", revlog.ErrDamaged, err)
 }
 
-// SurvivorIDs works like Survivors for a damaged table. It reads two indexes, which have to agree, and knows no checksums.
+// SurvivorIDs replaces Survivors if the table is damaged. It reads the ids from two indexes, which have to agree, and
+// returns revlog.NoMeta as each checksum.
 func (r *Reader) SurvivorIDs(ctx context.Context, after, upTo, compact int64, limit int) (list []revlog.Survivor, done bool, err error) {
-	err = r.read(ctx, func(tx *sql.Tx) error {
-		m, err := readMarks(ctx, tx)
+	err = r.inReadTx(ctx, func(tx *sql.Tx) error {
+		marks, err := readMarks(ctx, tx)
 		if err != nil {
 			return err
 		}
-		if m.Compact != compact {
+		if marks.Compact != compact {
 			return revlog.ErrCompacted
 		}
 		if list, err = indexedIDs(ctx, tx, "kine_id_deleted_index", after, upTo, limit); err != nil {
 			return err
 		}
-		again, err := indexedIDs(ctx, tx, "kine_name_id_index", after, upTo, limit)
-		if err == nil && !slices.Equal(list, again) {
+		fromNameIndex, err := indexedIDs(ctx, tx, "kine_name_id_index", after, upTo, limit)
+		if err == nil && !slices.Equal(list, fromNameIndex) {
 			err = fmt.Errorf("%w: its indexes differ after revision %d", revlog.ErrDamaged, after)
 		}
 		return err
@@ -134,6 +142,7 @@ func (r *Reader) SurvivorIDs(ctx context.Context, after, upTo, compact int64, li
 	return list, len(list) < limit, err
 }
 
+// indexedIDs lists at most limit ids of a range from the named index, without reading the table.
 func indexedIDs(ctx context.Context, q querier, index string, after, upTo int64, limit int) (list []revlog.Survivor, err error) {
 	ids, err := queryIDs(ctx, q, `SELECT id FROM kine INDEXED BY `+index+` WHERE id > ? AND id <= ? ORDER BY id LIMIT ?`, after, upTo, limit)
 	for _, id := range ids {

@@ -11,15 +11,15 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// BecomeCopy is the reverse of Install: it renames the datastore at path to copyPath, in the place of a copy that
-// is closed, and gives it these notes. kine must not run. Until the rename the datastore stays one that kine can
-// serve, and after it the copy is whole.
-func BecomeCopy(ctx context.Context, path, copyPath string, n revlog.Notes) error {
+// BecomeCopy is the reverse of Install: it turns the datastore at path into the replica at copyPath, which it
+// replaces, and writes the given notes into it. kine must not run, and the old replica must be closed. A crash is
+// harmless: before the rename kine can still serve the datastore, and after it the replica is complete.
+func BecomeCopy(ctx context.Context, path, copyPath string, notes revlog.Notes) error {
 	fail := func(err error) error { return fmt.Errorf("make %s the replica %s: %w", path, copyPath, err) }
-	if err := WriteNotes(ctx, path, n); err != nil {
+	if err := WriteNotes(ctx, path, notes); err != nil {
 		return fail(err)
 	}
-	// SQLite would apply a WAL that the old copy has left to the new one. The database goes first, as in Aside.
+	// Remove the old replica, whose WAL SQLite would apply to the new one. The database goes first, as in Aside.
 	for _, suffix := range []string{"", "-wal", "-shm"} {
 		if err := os.Remove(copyPath + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fail(err)

@@ -28,7 +28,7 @@ func TestBumpAfterCut(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if boot == "one" && (b.From != first.To || b.To != first.To+cutGap) || boot == "two" && (b.From != first.To+cutGap || b.To != first.To+2*cutGap) {
+		if boot == "one" && (b.From != first.To || b.To != first.To+powerCutGap) || boot == "two" && (b.From != first.To+powerCutGap || b.To != first.To+2*powerCutGap) {
 			t.Errorf("in boot %s: %+v after %+v", boot, b, first)
 		}
 		last = b.To

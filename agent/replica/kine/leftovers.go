@@ -17,8 +17,10 @@ import (
 // jump. When kine compacts the last version of a deleted object and its tombstone, an old version becomes the newest
 // row of its key, and the object is back.
 
-// leftoverQuery classifies the next rows up to the revision ?3, in the order of an index. A row is no leftover while
-// its successor is above the mark: kine deletes it when it gets there.
+// leftoverQuery reads the next ?4 rows up to revision ?3, in the order of the index on (name, id), after position
+// (?1, ?2). It labels each leftover with the state of its object, 'deleted' or 'updated', and other rows with an
+// empty string. The newest row of a key is not labelled. Nor is a row whose successor is above the mark: kine deletes
+// that row when its compaction reaches the successor.
 const leftoverQuery = `SELECT name, id, CASE
 		WHEN NOT EXISTS (SELECT 1 FROM kine AS n WHERE n.name = k.name AND n.id > k.id) THEN ''
 		WHEN EXISTS (SELECT 1 FROM kine AS n WHERE n.name = k.name AND n.prev_revision = k.id AND +n.id > ?3) THEN ''
@@ -26,14 +28,15 @@ const leftoverQuery = `SELECT name, id, CASE
 		ELSE 'updated' END
 	FROM kine AS k WHERE (name, id) > (?1, ?2) AND +id <= ?3 AND name != '` + revlog.CompactKey + `' ORDER BY name, id LIMIT ?4`
 
-// tombstoneQuery has a "+" so that SQLite reads a small index, and not the table.
+// tombstoneQuery selects the tombstones up to a revision. The "+" makes SQLite read a small index, and not the table.
 const tombstoneQuery = `SELECT id FROM kine WHERE deleted != 0 AND +id <= ?`
 
-// leftoversUpTo is the last revision that can be a leftover. Release 1 put the mark on the newest row.
+// leftoversUpTo returns the highest revision that can be a leftover. That is never the newest row, although a
+// datastore that release 1 promoted can have its mark there.
 func leftoversUpTo(marks revlog.Marks) int64 { return min(marks.Compact, marks.Head-1) }
 
-// findOldVersions returns the leftovers that have a successor. Those of deleted objects come first, since they are
-// about to return. It reads in short transactions, so kine may run meanwhile.
+// findOldVersions returns the ids of the leftovers whose key has a newer row. Those of deleted objects come first,
+// because these objects are about to come back. It reads in short transactions, so kine may run meanwhile.
 func findOldVersions(ctx context.Context, q querier, marks revlog.Marks) (ids []int64, err error) {
 	if offRepair {
 		return nil, nil
@@ -44,13 +47,14 @@ func findOldVersions(ctx context.Context, q querier, marks revlog.Marks) (ids []
 			return nil, fmt.Errorf("look for rows below the compaction mark: %w", err)
 		}
 	}
-	// In the order of the ids, each page of the table is written once.
+	// Deleting in the order of the ids writes each page of the table only once.
 	slices.Sort(scan.ofDeleted)
 	slices.Sort(scan.ofUpdated)
 	return append(scan.ofDeleted, scan.ofUpdated...), nil
 }
 
-// findLeftovers returns all leftovers. The tombstones hide old versions, so they come last.
+// findLeftovers returns the ids of all leftovers, in the order in which to delete them. The tombstones come last,
+// because they hide the old versions.
 func findLeftovers(ctx context.Context, q querier, marks revlog.Marks) ([]int64, error) {
 	oldVersions, err := findOldVersions(ctx, q, marks)
 	if err != nil || offRepair {
@@ -68,26 +72,28 @@ type leftoverScan struct {
 	ofDeleted, ofUpdated []int64
 }
 
+// next runs leftoverQuery for the next rows and collects the leftovers among them. more is false at the end of the
+// table.
 func (s *leftoverScan) next(ctx context.Context, q querier) (more bool, err error) {
-	rows, err := q.QueryContext(ctx, leftoverQuery, s.lastName, s.lastID, s.upTo, survivorsAtOnce)
+	rows, err := q.QueryContext(ctx, leftoverQuery, s.lastName, s.lastID, s.upTo, maxRowsPerScan)
 	if err != nil {
 		return false, err
 	}
 	defer rows.Close()
 	count := 0
 	for ; rows.Next(); count++ {
-		var object string
-		if err := rows.Scan(&s.lastName, &s.lastID, &object); err != nil {
+		var objectState string
+		if err := rows.Scan(&s.lastName, &s.lastID, &objectState); err != nil {
 			return false, err
 		}
-		switch object {
+		switch objectState {
 		case "deleted":
 			s.ofDeleted = append(s.ofDeleted, s.lastID)
 		case "updated":
 			s.ofUpdated = append(s.ofUpdated, s.lastID)
 		}
 	}
-	return count == survivorsAtOnce, rows.Err()
+	return count == maxRowsPerScan, rows.Err()
 }
 
 func queryIDs(ctx context.Context, q querier, query string, args ...any) ([]int64, error) {
@@ -107,12 +113,13 @@ func queryIDs(ctx context.Context, q querier, query string, args ...any) ([]int6
 	return ids, rows.Err()
 }
 
-// writeTurn is how long a repair holds the write lock, and how long it then leaves it to kine. SQLite's longest
-// pause between two tries for a lock is as long.
+// writeTurn is how long a repair holds the write lock, and how long it then leaves the lock to kine. It equals
+// SQLite's longest pause between two attempts to get a lock.
 const writeTurn = 100 * time.Millisecond
 
-// deleteSome deletes rows from the beginning of ids for one writeTurn, and returns their number.
-func deleteSome(ctx context.Context, tx *sql.Tx, ids []int64) (int, error) {
+// deleteForOneTurn deletes the rows with these ids in order until writeTurn has passed, and returns how many it
+// deleted.
+func deleteForOneTurn(ctx context.Context, tx *sql.Tx, ids []int64) (int, error) {
 	remove, err := tx.PrepareContext(ctx, `DELETE FROM kine WHERE id = ?`)
 	if err != nil {
 		return 0, err
@@ -162,7 +169,8 @@ func (r *Reader) Repair(ctx context.Context) (int, error) {
 	return len(found), nil
 }
 
-// readOldVersions has a connection of its own, because the API's answers wait for that of the Reader.
+// readOldVersions calls findOldVersions on a connection of its own. The Reader's connection must stay free, because
+// held API responses wait for its queries.
 func readOldVersions(ctx context.Context, path string) ([]int64, error) {
 	db, err := openReadOnly(ctx, path)
 	if err != nil {
@@ -179,6 +187,8 @@ func readOldVersions(ctx context.Context, path string) ([]int64, error) {
 // repairMargin is the free space without which a repair does not write. It exceeds what one turn adds to the WAL.
 const repairMargin = 8 << 20
 
+// deleteInTurns deletes the rows with these ids in short transactions, and pauses after each so that kine can write.
+// It fails if the file was replaced or the disk is nearly full.
 func (r *Reader) deleteInTurns(ctx context.Context, db *sql.DB, ids []int64) error {
 	for len(ids) > 0 {
 		if err := r.Current(); err != nil {
@@ -189,7 +199,7 @@ func (r *Reader) deleteInTurns(ctx context.Context, db *sql.DB, ids []int64) err
 		}
 		deleted := 0
 		err := transact(ctx, db, func(tx *sql.Tx) (err error) {
-			deleted, err = deleteSome(ctx, tx, ids[:min(len(ids), stepRows)])
+			deleted, err = deleteForOneTurn(ctx, tx, ids[:min(len(ids), stepRows)])
 			return err
 		})
 		if err != nil {

@@ -7,7 +7,7 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-const notesTable = `CREATE TABLE IF NOT EXISTS relevo (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID`
+const createNotesTable = `CREATE TABLE IF NOT EXISTS relevo (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID`
 
 // ReadNotes reads the notes of the database at path, and checks nothing else in it.
 func ReadNotes(ctx context.Context, path string) (revlog.Notes, error) {
@@ -20,43 +20,43 @@ func ReadNotes(ctx context.Context, path string) (revlog.Notes, error) {
 }
 
 // WriteNotes replaces the notes of the database at path. kine must not run.
-func WriteNotes(ctx context.Context, path string, n revlog.Notes) error {
-	return seal(ctx, path, func(notes *revlog.Notes) { *notes = n })
+func WriteNotes(ctx context.Context, path string, notes revlog.Notes) error {
+	return editNotesAndCheckpoint(ctx, path, func(stored *revlog.Notes) { *stored = notes })
 }
 
-// readNotes returns empty notes for a database that relevo never wrote.
+// readNotes returns the notes in the table "relevo". They are empty if relevo never wrote any.
 func readNotes(ctx context.Context, q querier) (revlog.Notes, error) {
-	var n revlog.Notes
+	var notes revlog.Notes
 	var exists int
 	if err := q.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_master WHERE type='table' AND name='relevo'`).Scan(&exists); err != nil {
-		return n, fmt.Errorf("read relevo's notes: %w", err)
+		return notes, fmt.Errorf("read relevo's notes: %w", err)
 	}
 	if exists == 0 {
-		return n, nil
+		return notes, nil
 	}
 	rows, err := q.QueryContext(ctx, `SELECT key, value FROM relevo LIMIT 64`)
 	if err != nil {
-		return n, fmt.Errorf("read relevo's notes: %w", err)
+		return notes, fmt.Errorf("read relevo's notes: %w", err)
 	}
 	defer rows.Close()
 	for rows.Next() {
 		var k, v string
 		if err := rows.Scan(&k, &v); err != nil {
-			return n, fmt.Errorf("read relevo's notes: %w", err)
+			return notes, fmt.Errorf("read relevo's notes: %w", err)
 		}
-		if err := n.Set(k, v); err != nil {
-			return n, fmt.Errorf("%w: relevo's note %s=%q: %w", revlog.ErrDamaged, k, v, err)
+		if err := notes.Set(k, v); err != nil {
+			return notes, fmt.Errorf("%w: relevo's note %s=%q: %w", revlog.ErrDamaged, k, v, err)
 		}
 	}
-	return n, rows.Err()
+	return notes, rows.Err()
 }
 
-// writeNotes replaces the notes with n.
-func writeNotes(ctx context.Context, q querier, n revlog.Notes) error {
-	if _, err := q.ExecContext(ctx, notesTable); err != nil {
+// writeNotes stores the notes, and creates their table if it is missing.
+func writeNotes(ctx context.Context, q querier, notes revlog.Notes) error {
+	if _, err := q.ExecContext(ctx, createNotesTable); err != nil {
 		return fmt.Errorf("write relevo's notes: %w", err)
 	}
-	for _, kv := range n.Pairs() {
+	for _, kv := range notes.Pairs() {
 		if _, err := q.ExecContext(ctx, `INSERT INTO relevo(key, value) VALUES(?, ?) ON CONFLICT(key) DO UPDATE SET value=excluded.value`, kv[0], kv[1]); err != nil {
 			return fmt.Errorf("write relevo's notes: %w", err)
 		}

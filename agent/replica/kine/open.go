@@ -17,8 +17,9 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// POSIX locks end when the process closes any descriptor of the file, as reading ahead does. Another program
-// that opened the copy would then take itself for the only one, and delete the WAL under the follower.
+// init makes SQLite use open file description locks. A process loses its POSIX locks on a file when it closes any
+// descriptor of that file. Another program that then opened the replica would take itself for the only user, and
+// delete the WAL under the follower.
 func init() {
 	_, _ = sqlite.OFDLocking(true) // it fails only on other systems than Linux
 }
@@ -29,15 +30,15 @@ func dsn(path, mode string, pragmas ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	q := url.Values{}
-	q.Set("mode", mode)
-	for _, p := range pragmas {
-		q.Add("_pragma", p)
+	params := url.Values{}
+	params.Set("mode", mode)
+	for _, pragma := range pragmas {
+		params.Add("_pragma", pragma)
 	}
 	if mode != "ro" {
-		q.Set("_txlock", "immediate")
+		params.Set("_txlock", "immediate")
 	}
-	return "file://" + (&url.URL{Path: abs}).EscapedPath() + "?" + q.Encode(), nil
+	return "file://" + (&url.URL{Path: abs}).EscapedPath() + "?" + params.Encode(), nil
 }
 
 // openReadOnly opens a database for reading. It takes SQLite's read locks in the -shm file,
@@ -52,7 +53,7 @@ func openReadOnly(ctx context.Context, path string) (*sql.DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	return open(ctx, name)
+	return openDSN(ctx, name)
 }
 
 // openReadWrite opens a database for writing, and with create makes it if it does not exist.
@@ -65,10 +66,11 @@ func openReadWrite(ctx context.Context, path string, create bool, pragmas ...str
 	if err != nil {
 		return nil, err
 	}
-	return open(ctx, name)
+	return openDSN(ctx, name)
 }
 
-func open(ctx context.Context, name string) (*sql.DB, error) {
+// openDSN opens the database with that URI, and verifies the connection.
+func openDSN(ctx context.Context, name string) (*sql.DB, error) {
 	db, err := sql.Open("sqlite", name)
 	if err != nil {
 		return nil, err
@@ -80,53 +82,66 @@ func open(ctx context.Context, name string) (*sql.DB, error) {
 	return db, nil
 }
 
+// Result codes of SQLite. The lowest byte of an extended code is its primary code.
+const (
+	primaryCodeMask = 0xff
+
+	sqliteCorrupt      = 11
+	sqliteFull         = 13
+	sqliteConstraint   = 19
+	sqliteNotADatabase = 26
+	sqliteIOErrWrite   = 778
+	sqliteIOErrShmSize = 4874
+)
+
 // IsCorrupt reports whether the error means that the file is damaged, and not merely busy or
 // out of reach.
 func IsCorrupt(err error) bool {
-	var e *sqlite.Error
-	if !errors.As(err, &e) {
+	var sqliteErr *sqlite.Error
+	if !errors.As(err, &sqliteErr) {
 		return errors.Is(err, revlog.ErrDamaged)
 	}
-	switch e.Code() & 0xff {
-	case 11, 26: // SQLITE_CORRUPT, SQLITE_NOTADB
+	switch sqliteErr.Code() & primaryCodeMask {
+	case sqliteCorrupt, sqliteNotADatabase:
 		return true
 	}
 	return false
 }
 
-// isConstraint reports whether rows did not satisfy an index.
+// isConstraint reports whether err is the violation of a constraint, such as a unique index.
 func isConstraint(err error) bool {
-	var e *sqlite.Error
-	return errors.As(err, &e) && e.Code()&0xff == 19 // SQLITE_CONSTRAINT
+	var sqliteErr *sqlite.Error
+	return errors.As(err, &sqliteErr) && sqliteErr.Code()&primaryCodeMask == sqliteConstraint
 }
 
-// isFull reports whether a write found no room. SQLite reports a quota, or a full disk under its -shm file, as an I/O error.
-func isFull(err error) bool {
-	var e *sqlite.Error
-	if !errors.As(err, &e) {
+// isDiskFull reports whether a write failed for lack of space. SQLite reports an exceeded quota, or a full disk under its
+// -shm file, as an I/O error.
+func isDiskFull(err error) bool {
+	var sqliteErr *sqlite.Error
+	if !errors.As(err, &sqliteErr) {
 		return false
 	}
-	switch e.Code() {
-	case 13, 778, 4874: // SQLITE_FULL, SQLITE_IOERR_WRITE, SQLITE_IOERR_SHMSIZE
+	switch sqliteErr.Code() {
+	case sqliteFull, sqliteIOErrWrite, sqliteIOErrShmSize:
 		return true
 	}
 	return false
 }
 
-// check runs SQLite's quick check, or with full the one that also compares the indexes with the
-// table, and that of the values.
-func check(ctx context.Context, q querier, path string, full bool) error {
-	defer prefetch(path)()
+// checkIntegrity runs SQLite's quick check. With full it runs the complete check instead, which also compares the
+// indexes with the table, and then checkValues.
+func checkIntegrity(ctx context.Context, q querier, path string, full bool) error {
+	defer startPrefetching(path)()
 	pragma := "PRAGMA quick_check(1)"
 	if full {
 		pragma = "PRAGMA integrity_check(1)"
 	}
-	var res string
-	if err := q.QueryRowContext(ctx, pragma).Scan(&res); err != nil {
+	var result string
+	if err := q.QueryRowContext(ctx, pragma).Scan(&result); err != nil {
 		return fmt.Errorf("check the database: %w", err)
 	}
-	if res != "ok" {
-		return fmt.Errorf("%w: %s", revlog.ErrDamaged, strings.TrimSpace(res))
+	if result != "ok" {
+		return fmt.Errorf("%w: %s", revlog.ErrDamaged, strings.TrimSpace(result))
 	}
 	if full {
 		return checkValues(ctx, q)
@@ -137,9 +152,9 @@ func check(ctx context.Context, q querier, path string, full bool) error {
 // fileID distinguishes a file from another that was put in its place.
 type fileID struct{ dev, ino uint64 }
 
-// identify uses only stat. Opening and closing the file would drop the POSIX locks that SQLite
-// holds on it in this process.
-func identify(path string) (fileID, error) {
+// fileIDOf returns the device and inode of a file. It uses only stat: opening and closing the file would drop any
+// POSIX locks that this process holds on it.
+func fileIDOf(path string) (fileID, error) {
 	fi, err := os.Stat(path)
 	if err != nil {
 		return fileID{}, err

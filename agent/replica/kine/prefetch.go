@@ -10,27 +10,29 @@ import (
 	sqlite3 "modernc.org/sqlite/lib"
 )
 
-// SQLite checks a tree from its last page to its first, one read for each. The kernel does not read ahead backwards, and
-// an SD card then delivers a quarter of its speed. Reading the whole file first would need as much free memory, and with
-// mmap a failing card would end the agent. So the reads of a check are observed, and their surroundings prefetched.
+// SQLite checks a tree from its last page to its first, with one read for each. The kernel does not read ahead
+// backwards, and an SD card then delivers a quarter of its speed. Reading the whole file first would need as much
+// free memory as the file is large, and with mmap a failing card would end the agent. So this file observes the reads
+// of a check, and has the kernel prefetch the chunk around each.
 
 const (
 	// prefetchRequest is the kernel's default of read_ahead_kb, to which it may cut a request down.
 	prefetchRequest = 128 << 10
 	chunkBytes      = 4 * prefetchRequest
-	// recentReads is the number of reads after which those of each chunk are counted anew.
+	// recentReads is the number of reads after which the counts per chunk are reset.
 	recentReads = 1024
-	// denseReads in one chunk cost a card as much as the whole chunk. The pages of an index lie further apart.
+	// denseReads is the number of reads in one chunk that cost a card as much as reading the whole chunk. The pages of an
+	// index lie further apart.
 	denseReads = 32
-	// sequentialReads cover half of a chunk.
+	// sequentialReads is the number of reads that cover half of a chunk, which indicates a sequential scan.
 	sequentialReads = 64
 )
 
 // prefetchPlan decides which chunks of a file to prefetch.
 type prefetchPlan struct {
 	mu     sync.Mutex
-	seen   map[int64]bool
-	recent map[int64]int
+	seen   map[int64]bool // the chunks that were prefetched
+	recent map[int64]int  // the number of recent reads in each chunk
 	reads  int
 }
 
@@ -38,8 +40,9 @@ func newPrefetchPlan() *prefetchPlan {
 	return &prefetchPlan{seen: map[int64]bool{}, recent: map[int64]int{}}
 }
 
-// next returns the chunks to prefetch before a read. Each is prefetched at its first use. It may have left the cache by
-// a later use, but only dense reads fetch it again: scattered ones would read a large file many times.
+// next counts a read at offset, and returns the chunks to prefetch before it. A chunk is prefetched at its first use.
+// It may have left the cache by a later use, but only dense reads fetch it again: otherwise scattered reads would
+// read a large file many times.
 func (p *prefetchPlan) next(offset int64) []int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -53,7 +56,7 @@ func (p *prefetchPlan) next(offset int64) []int64 {
 	case !p.seen[chunk], p.recent[chunk] == denseReads:
 		p.seen[chunk] = true
 		return []int64{chunk}
-	case p.recent[chunk] == sequentialReads: // the card reads on while SQLite computes
+	case p.recent[chunk] == sequentialReads: // fetch the neighbours, so that the card reads on while SQLite computes
 		return []int64{max(0, chunk-1), chunk + 1}
 	}
 	return nil
@@ -64,9 +67,9 @@ var (
 	prefetching   atomic.Int32 // the number of checks under way
 )
 
-// prefetch speeds up the reads of a database until stop is called.
-func prefetch(path string) (stop func()) {
-	id, err := identify(path)
+// startPrefetching speeds up SQLite's reads of the database at path until stop is called.
+func startPrefetching(path string) (stop func()) {
+	id, err := fileIDOf(path)
 	if err != nil {
 		return func() {}
 	}
@@ -79,7 +82,9 @@ func prefetch(path string) (stop func()) {
 	}
 }
 
-func beforeRead(fd int, offset int64) {
+// prefetchAround asks the kernel for the chunks that the file's plan wants before a read at offset. It does nothing
+// for a file that is not being checked.
+func prefetchAround(fd int, offset int64) {
 	var stat unix.Stat_t
 	if prefetching.Load() == 0 || unix.Fstat(fd, &stat) != nil {
 		return
@@ -95,13 +100,14 @@ func beforeRead(fd int, offset int64) {
 	}
 }
 
+// observedPread is the pread that SQLite calls, see init.
 func observedPread(tls *libc.TLS, fd int32, buf uintptr, size libc.Tsize_t, offset libc.Toff_t) libc.Tssize_t {
-	beforeRead(int(fd), offset)
+	prefetchAround(int(fd), offset)
 	return libc.Xpread(tls, fd, buf, size, offset)
 }
 
-// init replaces pread by xSetSystemCall of SQLite's VFS. The translated C has each pointer as a uintptr, and that of
-// a function is Go's function value.
+// init makes SQLite call observedPread instead of pread, through xSetSystemCall of its VFS. In the C that was
+// translated to Go, each pointer is a uintptr, and a function pointer holds a Go function value.
 func init() {
 	tls := libc.NewTLS()
 	defer tls.Close()

@@ -11,9 +11,9 @@ import (
 // TestReadsAreObserved fails if a new version of the driver reads in another way.
 func TestReadsAreObserved(t *testing.T) {
 	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
-	defer prefetch(w.Path)()
+	defer startPrefetching(w.Path)()
 	mustReader(t, w.Path)
-	id, _ := identify(w.Path)
+	id, _ := fileIDOf(w.Path)
 	if plan, _ := prefetchPlans.Load(id); plan.(*prefetchPlan).reads == 0 {
 		t.Error("no read was observed")
 	}

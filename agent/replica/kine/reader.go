@@ -13,7 +13,7 @@ import (
 // Reader reads a live kine database. Each method is one short read transaction. It works while
 // kine runs, after kine was killed, and while kine is stopped.
 type Reader struct {
-	mu    sync.RWMutex // read-locked during a transaction
+	mu    sync.RWMutex // read-locked during each read, so that Close waits for it
 	db    *sql.DB
 	path  string
 	id    fileID
@@ -24,7 +24,7 @@ type Reader struct {
 // not created its table yet, ErrSchema if the table is unknown, and os.ErrNotExist if there is
 // no file.
 func OpenReader(ctx context.Context, path string) (*Reader, error) {
-	id, err := identify(path)
+	id, err := fileIDOf(path)
 	if err != nil {
 		return nil, fmt.Errorf("open the datastore: %w", err)
 	}
@@ -52,8 +52,8 @@ func OpenReader(ctx context.Context, path string) (*Reader, error) {
 	return r, nil
 }
 
-// preparedStmts holds queries that are parsed once. On a busy master, parsing them each time
-// would be half the cost of a stream. Each runs as a transaction of its own.
+// preparedStmts holds prepared statements by their query text. On a busy master, parsing the queries each time would
+// be half the cost of a stream. Each statement runs as a transaction of its own.
 type preparedStmts map[string]*sql.Stmt
 
 func (p preparedStmts) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
@@ -76,7 +76,7 @@ func Head(ctx context.Context, path string) (head int64, err error) {
 // Schema returns the present layout. It may change: kine adds its indexes one after the other
 // when it starts.
 func (r *Reader) Schema(ctx context.Context) (s revlog.Schema, err error) {
-	err = r.read(ctx, func(tx *sql.Tx) error {
+	err = r.inReadTx(ctx, func(tx *sql.Tx) error {
 		s, err = readSchema(ctx, tx)
 		return err
 	})
@@ -94,7 +94,7 @@ func (r *Reader) Close() error {
 // Current returns ErrReplaced if there is another file at the path now (restored, moved aside),
 // and os.ErrNotExist if there is none.
 func (r *Reader) Current() error {
-	id, err := identify(r.path)
+	id, err := fileIDOf(r.path)
 	if err != nil {
 		return fmt.Errorf("look at the datastore: %w", err)
 	}
@@ -104,11 +104,11 @@ func (r *Reader) Current() error {
 	return nil
 }
 
-// Batch reads rows with id > after, at most MaxBatchRows and about MaxBatchBytes (the last row
-// may exceed it). It uses one statement instead of a transaction of three, because on a master
-// that writes 500 times a second it is called a hundred times a second. The end of ctx does not
-// interrupt that statement, which would take two goroutines each time.
-func (r *Reader) Batch(ctx context.Context, after int64) (b revlog.Batch, err error) {
+// Batch reads rows with id > after, at most MaxBatchRows and about MaxBatchBytes (the last row may exceed it). It
+// uses one statement instead of a transaction of three, because on a master that writes 500 times a second it is
+// called a hundred times a second. The end of ctx does not interrupt that statement, because watching ctx would cost
+// two goroutines for each call.
+func (r *Reader) Batch(ctx context.Context, after int64) (batch revlog.Batch, err error) {
 	err = r.whileOpen(func() error {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -122,36 +122,38 @@ func (r *Reader) Batch(ctx context.Context, after int64) (b revlog.Batch, err er
 		for first := true; rows.Next(); first = false {
 			row, err := scanRow(rows)
 			if err != nil {
-				return mistyped(ctx, err)
+				return scanErrorAsDamage(ctx, err)
 			}
-			if first { // see batchQuery
-				b.Head, b.Compact = row.ID, row.PrevRevision.Int64
+			if first { // the first row carries the position, see batchQuery
+				batch.Head = row.ID
+				batch.Compact = row.PrevRevision.Int64
 				continue
 			}
 			if row.Size() > revlog.MaxRow {
 				return fmt.Errorf("revision %d of %q has %d bytes; rows above %d cannot be copied", row.ID, row.Name, row.Size(), revlog.MaxRow)
 			}
-			b.Rows = append(b.Rows, row)
+			batch.Rows = append(batch.Rows, row)
 			if bytes += row.Size(); bytes >= revlog.MaxBatchBytes {
 				break
 			}
 		}
-		b.More = len(b.Rows) > 0 && b.Rows[len(b.Rows)-1].ID < b.Head
+		batch.More = len(batch.Rows) > 0 && batch.Rows[len(batch.Rows)-1].ID < batch.Head
 		return rows.Err()
 	})
 	if err != nil {
-		return b, err
+		return batch, err
 	}
-	return b, r.checkBatch(ctx, after, b.Rows)
+	return batch, r.checkBatch(ctx, after, batch.Rows)
 }
 
-// Head returns the newest revision. The end of ctx does not interrupt it, which would take a goroutine each time.
+// Head returns the newest revision. The end of ctx does not interrupt it, because watching ctx would cost a goroutine
+// for each call.
 func (r *Reader) Head(ctx context.Context) (head int64, err error) {
 	err = r.whileOpen(func() error { return r.stmts[headQuery].QueryRowContext(context.WithoutCancel(ctx)).Scan(&head) })
 	return head, err
 }
 
-// Marks returns the marks of the database.
+// Marks returns the newest revision, the compaction mark and the highest id ever used.
 func (r *Reader) Marks(ctx context.Context) (m revlog.Marks, err error) {
 	err = r.whileOpen(func() error {
 		m, err = readMarks(ctx, r.stmts)
@@ -160,32 +162,32 @@ func (r *Reader) Marks(ctx context.Context) (m revlog.Marks, err error) {
 	return m, err
 }
 
-// survivorsAtOnce keeps a transaction short: all who read wait for it.
-const survivorsAtOnce = 1024
+// maxRowsPerScan keeps a transaction that lists rows short, because all other reads wait for the Reader's one
+// connection.
+const maxRowsPerScan = 1024
 
-// Survivors lists the rows with after < id <= upTo that still exist, at most limit; done means
-// that the list reaches upTo. The error is ErrCompacted if the compaction mark is not compact
-// any more.
+// Survivors lists the rows with after < id <= upTo that still exist, at most limit; done means that the list reaches
+// upTo. The error is revlog.ErrCompacted if the compaction mark no longer equals compact.
 func (r *Reader) Survivors(ctx context.Context, after, upTo, compact int64, limit int) (list []revlog.Survivor, done bool, err error) {
-	limit = min(limit, survivorsAtOnce)
-	err = r.read(ctx, func(tx *sql.Tx) error {
-		m, err := readMarks(ctx, tx)
+	limit = min(limit, maxRowsPerScan)
+	err = r.inReadTx(ctx, func(tx *sql.Tx) error {
+		marks, err := readMarks(ctx, tx)
 		if err != nil {
 			return err
 		}
-		if m.Compact != compact {
+		if marks.Compact != compact {
 			return revlog.ErrCompacted
 		}
-		list, err = survivors(ctx, tx, after, upTo, limit)
+		list, err = readSurvivors(ctx, tx, after, upTo, limit)
 		return err
 	})
 	return list, len(list) < limit, err
 }
 
-// Anchor returns the newest row at or below the revision; ok is false if there is none.
+// Anchor returns the id and checksum of the newest row at or below the revision; ok is false if there is none.
 func (r *Reader) Anchor(ctx context.Context, atMost int64) (a revlog.Anchor, ok bool, err error) {
-	err = r.read(ctx, func(tx *sql.Tx) error {
-		a, ok, err = anchor(ctx, tx, atMost)
+	err = r.inReadTx(ctx, func(tx *sql.Tx) error {
+		a, ok, err = readAnchor(ctx, tx, atMost)
 		return err
 	})
 	return a, ok, err
@@ -193,7 +195,7 @@ func (r *Reader) Anchor(ctx context.Context, atMost int64) (a revlog.Anchor, ok 
 
 // Forks returns the jumps that this database went through, oldest first.
 func (r *Reader) Forks(ctx context.Context) (forks []revlog.Fork, err error) {
-	err = r.read(ctx, func(tx *sql.Tx) error {
+	err = r.inReadTx(ctx, func(tx *sql.Tx) error {
 		n, err := readNotes(ctx, tx)
 		forks = n.Forks
 		return err
@@ -201,26 +203,26 @@ func (r *Reader) Forks(ctx context.Context) (forks []revlog.Fork, err error) {
 	return forks, err
 }
 
-// read calls f with one read transaction, so that everything f sees is of one moment.
-func (r *Reader) read(ctx context.Context, f func(*sql.Tx) error) error {
+// inReadTx calls do in one read transaction, so that do sees a consistent state.
+func (r *Reader) inReadTx(ctx context.Context, do func(*sql.Tx) error) error {
 	return r.whileOpen(func() error {
 		tx, err := r.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 		if err != nil {
 			return err
 		}
-		err = f(tx)
-		if rerr := tx.Rollback(); err == nil && rerr != nil && !errors.Is(rerr, sql.ErrTxDone) {
-			err = rerr
+		err = do(tx)
+		if rollbackErr := tx.Rollback(); err == nil && rollbackErr != nil && !errors.Is(rollbackErr, sql.ErrTxDone) {
+			err = rollbackErr
 		}
 		return err
 	})
 }
 
-// whileOpen calls f and keeps Close waiting until it returns.
-func (r *Reader) whileOpen(f func() error) error {
+// whileOpen calls do, keeps Close waiting meanwhile, and adds the path to an error.
+func (r *Reader) whileOpen(do func() error) error {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if err := f(); err != nil {
+	if err := do(); err != nil {
 		return fmt.Errorf("read the datastore %s: %w", r.path, err)
 	}
 	return nil
@@ -244,18 +246,20 @@ const (
 		FROM (SELECT 1) LEFT JOIN kine c ON c.name = ? ORDER BY c.id LIMIT ?`
 )
 
+// scanMeta reads a row of metaColumns, which lacks the values.
 func scanMeta(rows *sql.Rows) (r revlog.Row, err error) {
 	err = rows.Scan(&r.ID, &r.Name, &r.Created, &r.Deleted, &r.CreateRevision, &r.PrevRevision, &r.Lease)
 	return r, err
 }
 
+// scanRow reads a row of selectColumns. A value is nil only if it is NULL.
 func scanRow(rows interface{ Scan(...any) error }) (r revlog.Row, err error) {
-	var null, oldNull bool
-	err = rows.Scan(&r.ID, &r.Name, &r.Created, &r.Deleted, &r.CreateRevision, &r.PrevRevision, &r.Lease, &r.Value, &r.OldValue, &null, &oldNull)
-	if !null && r.Value == nil {
+	var valueIsNull, oldValueIsNull bool
+	err = rows.Scan(&r.ID, &r.Name, &r.Created, &r.Deleted, &r.CreateRevision, &r.PrevRevision, &r.Lease, &r.Value, &r.OldValue, &valueIsNull, &oldValueIsNull)
+	if !valueIsNull && r.Value == nil {
 		r.Value = []byte{}
 	}
-	if !oldNull && r.OldValue == nil {
+	if !oldValueIsNull && r.OldValue == nil {
 		r.OldValue = []byte{}
 	}
 	return r, err
@@ -264,31 +268,34 @@ func scanRow(rows interface{ Scan(...any) error }) (r revlog.Row, err error) {
 // maxCompactRows limits the list of compact_rev_key rows. There should be one.
 const maxCompactRows = 16
 
+// readMarks returns the newest revision, the highest id ever used, and the rows that hold the compaction mark.
 func readMarks(ctx context.Context, q interface {
 	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
-}) (m revlog.Marks, err error) {
+}) (marks revlog.Marks, err error) {
 	rows, err := q.QueryContext(ctx, marksQuery, revlog.CompactKey, maxCompactRows)
 	if err != nil {
-		return m, err
+		return marks, err
 	}
 	defer rows.Close()
 	for rows.Next() {
 		var id sql.NullInt64
-		var c revlog.CompactRow
-		if err := rows.Scan(&m.Head, &m.Seq, &id, &c.Revision); err != nil {
-			return m, err
+		var row revlog.CompactRow
+		if err := rows.Scan(&marks.Head, &marks.Seq, &id, &row.Revision); err != nil {
+			return marks, err
 		}
 		if !id.Valid {
 			continue
 		}
-		c.ID = id.Int64
-		m.Compacts = append(m.Compacts, c)
-		m.Compact = max(m.Compact, c.Revision) // kine also takes the highest
+		row.ID = id.Int64
+		marks.Compacts = append(marks.Compacts, row)
+		marks.Compact = max(marks.Compact, row.Revision) // kine also takes the highest
 	}
-	return m, rows.Err()
+	return marks, rows.Err()
 }
 
-func survivors(ctx context.Context, q querier, after, upTo int64, limit int) ([]revlog.Survivor, error) {
+// readSurvivors lists the id and checksum of at most limit rows of a range. It checks the names and ids for damage,
+// which a standby would mistake for a compaction or for a different history.
+func readSurvivors(ctx context.Context, q querier, after, upTo int64, limit int) ([]revlog.Survivor, error) {
 	rows, err := q.QueryContext(ctx, `SELECT `+metaColumns+` FROM kine WHERE id > ? AND id <= ? ORDER BY id LIMIT ?`, after, upTo, limit)
 	if err != nil {
 		return nil, err
@@ -298,7 +305,7 @@ func survivors(ctx context.Context, q querier, after, upTo int64, limit int) ([]
 	for rows.Next() {
 		row, err := scanMeta(rows)
 		if err != nil {
-			return nil, mistyped(ctx, err)
+			return nil, scanErrorAsDamage(ctx, err)
 		}
 		if err := checkName(ctx, q, &row); err != nil {
 			return nil, err
@@ -314,7 +321,8 @@ func survivors(ctx context.Context, q querier, after, upTo int64, limit int) ([]
 	return list, checkRange(ctx, q, after, upTo)
 }
 
-func anchor(ctx context.Context, q querier, atMost int64) (revlog.Anchor, bool, error) {
+// readAnchor implements Reader.Anchor. It skips compact_rev_key, the one row that changes.
+func readAnchor(ctx context.Context, q querier, atMost int64) (revlog.Anchor, bool, error) {
 	row, err := scanRow(q.QueryRowContext(ctx, `SELECT `+selectColumns+` FROM kine WHERE id <= ? AND name != ? ORDER BY id DESC LIMIT 1`, atMost, revlog.CompactKey))
 	if errors.Is(err, sql.ErrNoRows) {
 		return revlog.Anchor{}, false, nil
@@ -322,5 +330,5 @@ func anchor(ctx context.Context, q querier, atMost int64) (revlog.Anchor, bool, 
 	if err != nil {
 		return revlog.Anchor{}, false, err
 	}
-	return revlog.Anchor{ID: row.ID, Sum: row.Sum()}, true, row.CheckValues() // a standby would take damage for another history
+	return revlog.Anchor{ID: row.ID, Sum: row.Sum()}, true, row.CheckValues() // a standby would mistake a damaged row for a different history
 }

@@ -24,38 +24,38 @@ type Info struct {
 	Notes   revlog.Notes
 }
 
-// Verify checks a database that nothing writes: SQLite's quick_check, or with full its
-// integrity_check, which takes several times as long; kine's layout; and that it has at least
-// kine's own compact_rev_key.
+// Verify checks a database that nothing writes to, and returns its position and notes. It checks kine's schema, runs
+// SQLite's quick_check (with full, its integrity_check, which takes several times as long), and requires the row
+// compact_rev_key.
 func Verify(ctx context.Context, path string, full bool) (Info, error) {
-	var in Info
+	var info Info
 	db, err := openReadOnly(ctx, path)
 	if err != nil {
-		return in, fmt.Errorf("verify %s: %w", path, err)
+		return info, fmt.Errorf("verify %s: %w", path, err)
 	}
 	defer db.Close()
-	if in.Schema, err = readSchema(ctx, db); err != nil {
-		return in, fmt.Errorf("verify %s: %w", path, err)
+	if info.Schema, err = readSchema(ctx, db); err != nil {
+		return info, fmt.Errorf("verify %s: %w", path, err)
 	}
-	if err := check(ctx, db, path, full); err != nil {
-		return in, fmt.Errorf("verify %s: %w", path, err)
+	if err := checkIntegrity(ctx, db, path, full); err != nil {
+		return info, fmt.Errorf("verify %s: %w", path, err)
 	}
-	if in.Notes, err = readNotes(ctx, db); err != nil {
-		return in, fmt.Errorf("verify %s: %w", path, err)
+	if info.Notes, err = readNotes(ctx, db); err != nil {
+		return info, fmt.Errorf("verify %s: %w", path, err)
 	}
-	m, err := readMarks(ctx, db)
+	marks, err := readMarks(ctx, db)
 	if err != nil {
-		return in, fmt.Errorf("verify %s: %w", path, err)
+		return info, fmt.Errorf("verify %s: %w", path, err)
 	}
-	if len(m.Compacts) == 0 {
-		return in, fmt.Errorf("verify %s: it has no row %s: kine never ran on it, or the replica is incomplete", path, revlog.CompactKey)
+	if len(marks.Compacts) == 0 {
+		return info, fmt.Errorf("verify %s: it has no row %s: kine never ran on it, or the replica is incomplete", path, revlog.CompactKey)
 	}
-	in.MaxID, in.Compact = m.Head, m.Compact
-
-	return in, nil
+	info.MaxID = marks.Head
+	info.Compact = marks.Compact
+	return info, nil
 }
 
-// tmpSuffix ends the name of a copy from another file system until it is complete.
+// tmpSuffix marks a database that is being copied from another file system, until it is complete.
 const tmpSuffix = ".relevo-new"
 
 // installedFor reports whether Install put the database there for term. It is false for a
@@ -65,10 +65,10 @@ func installedFor(ctx context.Context, path string, term uint64) bool {
 	return err == nil && term != 0 && n.Installed == term
 }
 
-// Install puts the copy at dst, after Aside has set the old datastore aside, and gives it the
-// old one's owner and mode (or the directory's owner and 0600). On one file system it renames the
-// copy; across file systems it copies, syncs and renames. It may be called again after a crash:
-// once the database at dst is the one for this term, it does nothing.
+// Install moves the replica at copyPath to dst, after Aside has set the old datastore aside, and gives it the old
+// one's owner and mode (or the directory's owner and 0600). On one file system it renames the replica; across file
+// systems it copies, syncs and renames. It may be called again after a crash: once the database at dst is the one for
+// this term, it does nothing.
 func Install(ctx context.Context, copyPath, dst string, term uint64) error {
 	fail := func(err error) error { return fmt.Errorf("install %s as %s: %w", copyPath, dst, err) }
 	if _, err := os.Stat(dst); err == nil {
@@ -83,7 +83,7 @@ func Install(ctx context.Context, copyPath, dst string, term uint64) error {
 	if err := os.MkdirAll(filepath.Dir(dst), 0o700); err != nil {
 		return fail(err)
 	}
-	if err := seal(ctx, copyPath, func(n *revlog.Notes) { n.Installed = term }); err != nil {
+	if err := editNotesAndCheckpoint(ctx, copyPath, func(n *revlog.Notes) { n.Installed = term }); err != nil {
 		return fail(err)
 	}
 	uid, gid, mode, err := ownerAndMode(dst)
@@ -115,9 +115,9 @@ func Install(ctx context.Context, copyPath, dst string, term uint64) error {
 	return nil
 }
 
-// seal changes the notes of a database that is about to be moved, and brings all of it into its
-// one file.
-func seal(ctx context.Context, path string, change func(*revlog.Notes)) error {
+// editNotesAndCheckpoint lets change edit the notes of a database, and then moves the WAL into the database file, so
+// that this one file can be moved.
+func editNotesAndCheckpoint(ctx context.Context, path string, change func(*revlog.Notes)) error {
 	db, _, err := openToCheckpoint(ctx, path)
 	if err != nil {
 		return err
@@ -126,22 +126,24 @@ func seal(ctx context.Context, path string, change func(*revlog.Notes)) error {
 	if _, err := readSchema(ctx, db); err != nil {
 		return err
 	}
-	n, err := readNotes(ctx, db)
+	notes, err := readNotes(ctx, db)
 	if err != nil {
 		return err
 	}
-	was := n
-	if change(&n); !n.Equal(&was) {
-		if err := transact(ctx, db, func(tx *sql.Tx) error { return writeNotes(ctx, tx, n) }); err != nil {
+	before := notes
+	change(&notes)
+	if !notes.Equal(&before) {
+		if err := transact(ctx, db, func(tx *sql.Tx) error { return writeNotes(ctx, tx, notes) }); err != nil {
 			return err
 		}
 	}
 	return closeWithoutWAL(ctx, path, db)
 }
 
-// openToCheckpoint opens a database for changes that count only after closeWithoutWAL. With a WAL their commits need not
-// wait for the disk: the checkpoint syncs the WAL before it touches the database, and a power cut loses whole transactions.
-func openToCheckpoint(ctx context.Context, path string) (db *sql.DB, wal bool, err error) {
+// openToCheckpoint opens a database for changes that have to be durable only after closeWithoutWAL, and reports
+// whether it is in WAL mode. In that mode the commits do not wait for the disk. That is safe, because the checkpoint
+// syncs the WAL before it touches the database, and a power cut loses only whole transactions.
+func openToCheckpoint(ctx context.Context, path string) (db *sql.DB, walMode bool, err error) {
 	if db, err = openReadWrite(ctx, path, false, "synchronous(FULL)"); err != nil {
 		return nil, false, err
 	}
@@ -159,8 +161,8 @@ func openToCheckpoint(ctx context.Context, path string) (db *sql.DB, wal bool, e
 // `relevo diff-lost`, which has the database open for moments.
 const readerGrace = time.Second
 
-// closeWithoutWAL checkpoints, closes, and makes sure that no WAL is left: from here on the
-// database is its one file, on disk.
+// closeWithoutWAL checkpoints and closes a database, so that all its content is in the one file and on disk. The WAL
+// stays while another program has the database open, so it tries again for up to readerGrace.
 func closeWithoutWAL(ctx context.Context, path string, db *sql.DB) error {
 	for begin := time.Now(); ; {
 		if err := checkpoint(ctx, db); err != nil {
@@ -188,8 +190,8 @@ func closeWithoutWAL(ctx context.Context, path string, db *sql.DB) error {
 
 // checkpoint moves the WAL into the database file, with fsync, and empties it.
 func checkpoint(ctx context.Context, q querier) error {
-	var busy, log, moved int64
-	if err := q.QueryRowContext(ctx, "PRAGMA wal_checkpoint(TRUNCATE)").Scan(&busy, &log, &moved); err != nil {
+	var busy, pages, moved int64
+	if err := q.QueryRowContext(ctx, "PRAGMA wal_checkpoint(TRUNCATE)").Scan(&busy, &pages, &moved); err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
 	if busy != 0 {
@@ -198,27 +200,31 @@ func checkpoint(ctx context.Context, q querier) error {
 	return nil
 }
 
-// ownerAndMode returns those of the datastore that was last set aside from dst.
+// ownerAndMode returns the owner and mode for a new datastore at dst: those of the datastore that was last set aside
+// from there, or else the directory's owner and 0600.
 func ownerAndMode(dst string) (uid, gid int, mode os.FileMode, err error) {
 	list, err := kept.List(dst)
 	if err != nil {
 		return 0, 0, 0, err
 	}
-	like, mode := filepath.Dir(dst), os.FileMode(0o600)
-	fi, err := os.Stat(like)
+	dir := filepath.Dir(dst)
+	mode = 0o600
+	info, err := os.Stat(dir)
 	if len(list) > 0 {
-		if old, oerr := os.Stat(list[len(list)-1].Path); oerr == nil {
-			fi, err, mode = old, nil, old.Mode().Perm()
+		if old, oldErr := os.Stat(list[len(list)-1].Path); oldErr == nil {
+			info = old
+			err = nil
+			mode = old.Mode().Perm()
 		}
 	}
 	if err != nil {
 		return 0, 0, 0, err
 	}
-	st, ok := fi.Sys().(*syscall.Stat_t)
+	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
-		return 0, 0, 0, fmt.Errorf("cannot find the owner of %s", like)
+		return 0, 0, 0, fmt.Errorf("cannot find the owner of %s", dir)
 	}
-	return int(st.Uid), int(st.Gid), mode, nil
+	return int(stat.Uid), int(stat.Gid), mode, nil
 }
 
 func setOwnerAndMode(path string, uid, gid int, mode os.FileMode) error {
@@ -237,8 +243,9 @@ func Sync(path string) error {
 	return durable.Sync(path)
 }
 
-// Flush waits until all that a running kine has committed is on disk. That is in the WAL: SQLite syncs the database
-// before it reuses the WAL, and the directory with a new WAL's header. Without the file's times it takes one flush, not two.
+// Flush waits until everything that a running kine has committed is on disk. It only has to sync the WAL: SQLite
+// itself syncs the database before it reuses the WAL, and the directory when it writes a new WAL's header. fdatasync
+// leaves out the file's times, and so takes one flush of the disk instead of two.
 func Flush(path string) error {
 	wal, err := os.Open(path + "-wal")
 	if errors.Is(err, os.ErrNotExist) {

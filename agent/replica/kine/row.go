@@ -7,12 +7,20 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// gapRow returns the row that kine itself writes for a missing id, so that the copy can create
-// it wherever it is missing.
+// gapRow returns the row with which kine fills a missing id. Such a row depends only on its id, so a replica can
+// create it without the master.
 func gapRow(id int64) revlog.Row {
-	n := func(v int64) sql.NullInt64 { return sql.NullInt64{Int64: v, Valid: true} }
-	return revlog.Row{ID: id, Name: "gap-" + strconv.FormatInt(id, 10), Created: n(0), Deleted: n(1), CreateRevision: n(0), PrevRevision: n(0), Lease: n(0)}
+	notNull := func(v int64) sql.NullInt64 { return sql.NullInt64{Int64: v, Valid: true} }
+	return revlog.Row{
+		ID:             id,
+		Name:           "gap-" + strconv.FormatInt(id, 10),
+		Created:        notNull(0),
+		Deleted:        notNull(1),
+		CreateRevision: notNull(0),
+		PrevRevision:   notNull(0),
+		Lease:          notNull(0),
+	}
 }
 
-// IsGap reports whether a row only fills a revision.
+// IsGap reports whether a row only fills a missing id, and is not a change of a key.
 func IsGap(r revlog.Row) bool { return r.Name == gapRow(r.ID).Name }

@@ -10,11 +10,11 @@ import (
 	"modernc.org/sqlite"
 )
 
-// snapshotPages are copied at a time. Between two steps the copy's writer can go on.
+// snapshotPages is the number of pages that Snapshot copies in one step, before it looks at its context again.
 const snapshotPages = 256
 
-// Snapshot copies a database page by page to dst, which must not exist, as it is at one moment,
-// even while another program writes it. The result is a single file.
+// Snapshot makes a consistent copy of a database at dst, page by page, even while another program writes to it. dst
+// must not exist. The result is a single file.
 func Snapshot(ctx context.Context, path, dst string) error {
 	fail := func(err error) error { return fmt.Errorf("copy %s to %s: %w", path, dst, err) }
 	if _, err := os.Stat(dst); err == nil {
@@ -25,7 +25,7 @@ func Snapshot(ctx context.Context, path, dst string) error {
 		return fail(err)
 	}
 	defer db.Close()
-	to, err := dsn(dst, "rwc", "synchronous(OFF)")
+	dstDSN, err := dsn(dst, "rwc", "synchronous(OFF)")
 	if err != nil {
 		return fail(err)
 	}
@@ -40,31 +40,33 @@ func Snapshot(ctx context.Context, path, dst string) error {
 		return fail(err)
 	}
 	defer tx.Rollback()
-	var n int
-	if err := tx.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_master`).Scan(&n); err != nil {
+	// SQLite begins the read transaction only with the first query.
+	var tables int
+	if err := tx.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_master`).Scan(&tables); err != nil {
 		return fail(err)
 	}
-	if err := conn.Raw(func(c any) error { return backup(ctx, c, to) }); err != nil {
+	if err := conn.Raw(func(c any) error { return runBackup(ctx, c, dstDSN) }); err != nil {
 		return fail(err)
 	}
 	return nil
 }
 
-func backup(ctx context.Context, conn any, to string) error {
+// runBackup copies the database of a driver connection to dstDSN with SQLite's backup API.
+func runBackup(ctx context.Context, conn any, dstDSN string) error {
 	c, ok := conn.(interface {
 		NewBackup(dst string) (*sqlite.Backup, error)
 	})
 	if !ok {
 		return errors.New("the SQLite driver cannot copy a database")
 	}
-	b, err := c.NewBackup(to)
+	copying, err := c.NewBackup(dstDSN)
 	if err != nil {
 		return err
 	}
 	for more := true; more && err == nil; {
 		if err = ctx.Err(); err == nil {
-			more, err = b.Step(snapshotPages)
+			more, err = copying.Step(snapshotPages)
 		}
 	}
-	return errors.Join(err, b.Finish())
+	return errors.Join(err, copying.Finish())
 }

@@ -12,8 +12,8 @@ import (
 // spaceMargin is left free for kine's WAL beside a restored datastore.
 const spaceMargin = 32 << 20
 
-// CheckSpace checks that the directory of dst has room for the copy. On the copy's own file system
-// that is only a margin, because Install renames it.
+// CheckSpace checks that the directory of dst has room for the replica at copyPath. On the replica's own file system
+// it needs only a margin, because Install renames the file.
 func CheckSpace(copyPath, dst string) error {
 	need, _, err := spaceNeeded(copyPath, dst)
 	if err != nil {
@@ -22,10 +22,10 @@ func CheckSpace(copyPath, dst string) error {
 	return Space(filepath.Dir(dst), need)
 }
 
-// CheckRebuild checks that kine has room to rebuild the database once the copy lies at dst.
-// Since 0.14.15 kine does that at each start, by SQLite's VACUUM, which writes the whole
-// database twice: to a temporary file in tmp, and to the WAL, which stays. If the rebuild fails
-// kine goes on without it, but until then the file system was full for every program on it.
+// CheckRebuild checks that kine has room to rebuild the database once the replica is installed at dst. Since 0.14.15
+// kine does that at each start, by SQLite's VACUUM, which writes the whole database twice: to a temporary file in
+// tmp, and to the WAL, which stays. If the rebuild fails, kine goes on without it, but until then the file system is
+// full for every program on it.
 func CheckRebuild(copyPath, dst, tmp string) error {
 	need, size, err := spaceNeeded(copyPath, dst)
 	if err != nil {
@@ -54,10 +54,9 @@ func MostlyFree(ctx context.Context, path string) (mostly bool, err error) {
 	return mostly, err
 }
 
-// spaceNeeded returns the room that the copy needs at dst beyond what it takes already, and its
-// size.
+// spaceNeeded returns the free space that Install needs at dst, and the size of the replica.
 func spaceNeeded(copyPath, dst string) (need, size int64, err error) {
-	from, err := os.Stat(copyPath)
+	replica, err := os.Stat(copyPath)
 	if err != nil {
 		return 0, 0, fmt.Errorf("check the space for %s: %w", dst, err)
 	}
@@ -67,21 +66,21 @@ func spaceNeeded(copyPath, dst string) (need, size int64, err error) {
 	}
 	need = spaceMargin
 	if !same {
-		need += from.Size()
-		if left, err := os.Stat(dst + tmpSuffix); err == nil { // Install overwrites it
-			need -= left.Size()
+		need += replica.Size()
+		if partial, err := os.Stat(dst + tmpSuffix); err == nil { // Install overwrites what an interrupted attempt has left
+			need -= partial.Size()
 		}
 	}
-	return need, from.Size(), nil
+	return need, replica.Size(), nil
 }
 
 // sameFileSystem reports whether two paths are on one file system.
 func sameFileSystem(a, b string) (bool, error) {
-	x, err := identify(a)
+	x, err := fileIDOf(a)
 	if err != nil {
 		return false, err
 	}
-	y, err := identify(b)
+	y, err := fileIDOf(b)
 	return x.dev == y.dev, err
 }
 
@@ -95,7 +94,7 @@ func (e *NoSpace) Error() string {
 	return fmt.Sprintf("not enough space in %s: %d MiB are free, %d MiB are needed; make room on that file system", e.Dir, e.Free>>20, e.Need>>20)
 }
 
-// Space checks that the file system of dir has need bytes free. If not, the error is a *NoSpace.
+// Space returns a *NoSpace unless the file system of dir has at least need bytes free.
 func Space(dir string, need int64) error {
 	free, _, err := storage.Space(dir)
 	if err != nil {

@@ -23,24 +23,25 @@ import (
 // rows in the order of their revisions. A side that was compacted beyond C meanwhile says so instead
 // of sending a sum.
 
-// Answer answers a query in many short transactions, so that neither a writer nor a compaction
-// waits for it. Memory does not grow with the range.
+// Answer returns this database's checksums for one query of revlog.Compare. It reads in many short transactions, so
+// that neither a writer nor a compaction waits for it. Its memory does not grow with the range.
 func (r *Reader) Answer(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
 	if err := q.Valid(); err != nil {
 		return revlog.Reply{}, err
 	}
-	a := answer{q: q, Summer: revlog.NewSummer(q)}
-	if err := r.read(ctx, func(tx *sql.Tx) error { return a.position(ctx, tx) }); err != nil {
+	builder := replyBuilder{query: q, Summer: revlog.NewSummer(q)}
+	if err := r.inReadTx(ctx, func(tx *sql.Tx) error { return builder.updatePosition(ctx, tx) }); err != nil {
 		return revlog.Reply{}, err
 	}
-	if a.Reply.Compact > q.At || q.UpTo == q.After {
-		a.Reply.Sums = nil
-		return a.Reply, nil
+	if builder.Reply.Compact > q.At || q.UpTo == q.After {
+		builder.Reply.Sums = nil
+		return builder.Reply, nil
 	}
-	for after, done := q.After, false; !done && a.Reply.Compact <= q.At && !a.Reply.More; {
-		err := r.read(ctx, func(tx *sql.Tx) (err error) {
-			if err = a.position(ctx, tx); err == nil && a.Reply.Compact <= q.At {
-				after, done, err = a.batch(ctx, tx, after)
+	after := q.After
+	for done := false; !done && builder.Reply.Compact <= q.At && !builder.Reply.More; {
+		err := r.inReadTx(ctx, func(tx *sql.Tx) (err error) {
+			if err = builder.updatePosition(ctx, tx); err == nil && builder.Reply.Compact <= q.At {
+				after, done, err = builder.sumBatch(ctx, tx, after)
 			}
 			return err
 		})
@@ -48,99 +49,110 @@ func (r *Reader) Answer(ctx context.Context, q revlog.Query) (revlog.Reply, erro
 			return revlog.Reply{}, err
 		}
 	}
-	return a.Finish(), nil
+	return builder.Finish(), nil
 }
 
-// answer holds the state of one call of Answer.
-type answer struct {
-	q revlog.Query
+// replyBuilder holds the state of one call of Answer.
+type replyBuilder struct {
+	query revlog.Query
 	*revlog.Summer
-	checked int64 // up to this revision; see checkRange
+	checkedUpTo int64 // checkRange has covered the ids up to here
 }
 
-func (a *answer) position(ctx context.Context, tx *sql.Tx) error {
+// updatePosition reads the database's position into the reply, which reveals a compaction between two transactions.
+func (b *replyBuilder) updatePosition(ctx context.Context, tx *sql.Tx) error {
 	p, err := readPosition(ctx, tx)
 	if err != nil {
 		return err
 	}
-	a.Reply.Head, a.Reply.Compact = p.Head, p.Compact
-	a.Reply.Partial = p.Notes.Cluster != "" && !p.Notes.Complete
+	b.Reply.Head = p.Head
+	b.Reply.Compact = p.Compact
+	b.Reply.Partial = p.Notes.Cluster != "" && !p.Notes.Complete
 	return nil
 }
 
-// comparable selects, from a range of rows, those that both sides must have.
-const comparable = `SELECT ` + selectColumns + ` FROM kine AS k WHERE id > ?1 AND id <= ?2 AND name != '` + revlog.CompactKey + `'
+// comparableQuery selects the rows with ?1 < id <= ?2 that both sides must have, for a comparison at revision ?3.
+const comparableQuery = `SELECT ` + selectColumns + ` FROM kine AS k WHERE id > ?1 AND id <= ?2 AND name != '` + revlog.CompactKey + `'
 	AND (id > ?3 OR coalesce(deleted,0) = 0 AND NOT EXISTS (SELECT 1 FROM kine AS n WHERE n.name = k.name AND n.id > k.id AND n.id <= ?3))
 	ORDER BY id`
 
-// batch reads the next rows after a revision, and returns how far it came.
-func (a *answer) batch(ctx context.Context, tx *sql.Tx, after int64) (to int64, done bool, err error) {
+// sumBatch adds the next batch of comparable rows after a revision to the reply. It returns the revision to continue
+// after; done means that the range is exhausted or the reply is full.
+func (b *replyBuilder) sumBatch(ctx context.Context, tx *sql.Tx, after int64) (next int64, done bool, err error) {
 	// The limit applies to all rows, not only to comparable ones, so that the transaction is
 	// also short in a range that has none.
 	var last sql.NullInt64
-	var n int
+	var count int
 	if err := tx.QueryRowContext(ctx, `SELECT max(id), count(*) FROM (SELECT id FROM kine WHERE id > ? AND id <= ? ORDER BY id LIMIT ?)`,
-		after, a.q.UpTo, revlog.MaxBatchRows).Scan(&last, &n); err != nil {
+		after, b.query.UpTo, revlog.MaxBatchRows).Scan(&last, &count); err != nil {
 		return 0, false, err
 	}
-	end := a.q.UpTo
-	if n == revlog.MaxBatchRows {
+	end := b.query.UpTo
+	if count == revlog.MaxBatchRows {
 		end = last.Int64
 	}
-	if end > a.checked {
-		if err := checkRange(ctx, tx, max(after, a.checked), end); err != nil {
+	if end > b.checkedUpTo {
+		if err := checkRange(ctx, tx, max(after, b.checkedUpTo), end); err != nil {
 			return 0, false, err
 		}
-		a.checked = end
+		b.checkedUpTo = end
 	}
-	if n == 0 {
-		return a.q.UpTo, true, nil
+	if count == 0 {
+		return b.query.UpTo, true, nil
 	}
-	rows, err := tx.QueryContext(ctx, comparable, after, last.Int64, a.q.At)
+	rows, err := tx.QueryContext(ctx, comparableQuery, after, last.Int64, b.query.At)
 	if err != nil {
 		return 0, false, err
 	}
 	defer rows.Close()
 	bytes := 0
-	var r rawRow
-	write := r.write
+	var row rawRow
+	write := row.write
 	for rows.Next() {
-		if err := r.scan(rows); err != nil {
+		if err := row.scan(rows); err != nil {
 			return 0, false, err
 		}
-		if !r.isGap() {
-			a.Add(r.id, r.name, write)
+		if !row.isGap() {
+			b.Add(row.id, row.name, write)
 		}
-		if a.Reply.More {
+		if b.Reply.More {
 			return 0, true, nil
 		}
-		if bytes += len(r.value) + len(r.old); bytes >= revlog.MaxBatchBytes {
-			return r.id, r.id == a.q.UpTo, nil
+		if bytes += len(row.value) + len(row.oldValue); bytes >= revlog.MaxBatchBytes {
+			return row.id, row.id == b.query.UpTo, nil
 		}
 	}
-	return last.Int64, n < revlog.MaxBatchRows, rows.Err()
+	return last.Int64, count < revlog.MaxBatchRows, rows.Err()
 }
 
-// rawRow is a row whose texts and blobs are valid only until the next one is read.
+// rawRow is a row of selectColumns whose texts and blobs are valid only until the next row is read.
 type rawRow struct {
-	id               int64
-	numbers          [5]sql.NullInt64
-	name, value, old sql.RawBytes
-	null, oldNull    bool
+	id                          int64
+	numbers                     [5]sql.NullInt64 // created, deleted, create_revision, prev_revision, lease
+	name, value, oldValue       sql.RawBytes
+	valueIsNull, oldValueIsNull bool
 }
 
 func (r *rawRow) scan(rows *sql.Rows) error {
 	n := &r.numbers
-	return rows.Scan(&r.id, &r.name, &n[0], &n[1], &n[2], &n[3], &n[4], &r.value, &r.old, &r.null, &r.oldNull)
+	return rows.Scan(&r.id, &r.name, &n[0], &n[1], &n[2], &n[3], &n[4], &r.value, &r.oldValue, &r.valueIsNull, &r.oldValueIsNull)
 }
 
 // isGap reports whether kine wrote this row to fill a missing id.
 func (r *rawRow) isGap() bool {
 	const prefix = "gap-"
-	if len(r.name) <= len(prefix) || string(r.name[:len(prefix)]) != prefix || len(r.value)+len(r.old) > 0 {
+	if len(r.name) <= len(prefix) || string(r.name[:len(prefix)]) != prefix || len(r.value)+len(r.oldValue) > 0 {
 		return false
 	}
-	row := revlog.Row{ID: r.id, Name: string(r.name), Created: r.numbers[0], Deleted: r.numbers[1], CreateRevision: r.numbers[2], PrevRevision: r.numbers[3], Lease: r.numbers[4]}
+	row := revlog.Row{
+		ID:             r.id,
+		Name:           string(r.name),
+		Created:        r.numbers[0],
+		Deleted:        r.numbers[1],
+		CreateRevision: r.numbers[2],
+		PrevRevision:   r.numbers[3],
+		Lease:          r.numbers[4],
+	}
 	gap := gapRow(r.id)
 	return row.Meta() == gap.Meta()
 }
@@ -150,20 +162,20 @@ func (r *rawRow) isGap() bool {
 func (r *rawRow) write(h hash.Hash, buf []byte) []byte {
 	buf = binary.BigEndian.AppendUint64(buf[:0], uint64(r.id))
 	for _, v := range r.numbers {
-		buf = appendNull(buf, v.Valid, uint64(v.Int64))
+		buf = appendNullable(buf, v.Valid, uint64(v.Int64))
 	}
 	buf = binary.BigEndian.AppendUint32(buf, uint32(len(r.name)))
 	buf = append(buf, r.name...)
-	buf = appendNull(buf, !r.null, uint64(len(r.value)))
-	buf = appendNull(buf, !r.oldNull, uint64(len(r.old)))
+	buf = appendNullable(buf, !r.valueIsNull, uint64(len(r.value)))
+	buf = appendNullable(buf, !r.oldValueIsNull, uint64(len(r.oldValue)))
 	h.Write(buf)
 	h.Write(r.value)
-	h.Write(r.old)
+	h.Write(r.oldValue)
 	return buf
 }
 
-// appendNull appends a number, or that it is NULL.
-func appendNull(buf []byte, valid bool, v uint64) []byte {
+// appendNullable appends a 0 for NULL, or a 1 and the number.
+func appendNullable(buf []byte, valid bool, v uint64) []byte {
 	if !valid {
 		return append(buf, 0)
 	}

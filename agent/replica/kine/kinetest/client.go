@@ -28,7 +28,8 @@ func NewClient(address string, dial func(ctx context.Context, network, address s
 	return &Client{http: &http.Client{Transport: tr, Timeout: 30 * time.Second}, url: "http://" + address}
 }
 
-// BePatient keeps silent connections, for a server on this machine. Call it before the first request.
+// BePatient stops the client from giving up a silent connection, for a server on this machine that may be slow. Call
+// it before the first request.
 func (c *Client) BePatient() { c.http.Transport.(*http.Transport).HTTP2 = nil }
 
 // Close closes the client's connections.
@@ -40,7 +41,7 @@ func (c *Client) Put(ctx context.Context, key, value string, rev int64) (int64, 
 	put := field(2, append(field(1, []byte(key)), field(2, []byte(value))...)) // RequestOp.request_put
 	txn := append(compare(key, rev), field(2, put)...)
 	if rev != 0 {
-		txn = append(txn, field(3, field(1, field(1, []byte(key))))...)
+		txn = append(txn, field(3, field(1, field(1, []byte(key))))...) // TxnRequest.failure: a range request for the key
 	}
 	return c.txn(ctx, txn)
 }
@@ -67,13 +68,13 @@ func (c *Client) List(ctx context.Context, prefix string) (revs map[string]int64
 		return nil, 0, err
 	}
 	revs = map[string]int64{}
-	err = fields(answer, func(n int, v uint64, data []byte) error { // RangeResponse
+	err = forEachField(answer, func(n int, v uint64, data []byte) error { // RangeResponse
 		switch n {
 		case 1:
 			at, err = revision(data)
 		case 2:
 			var key string
-			err = fields(data, func(n int, v uint64, data []byte) error { // KeyValue
+			err = forEachField(data, func(n int, v uint64, data []byte) error { // KeyValue
 				switch n {
 				case 1:
 					key = string(data)
@@ -95,12 +96,12 @@ func (c *Client) Values(ctx context.Context, key, end string) (map[string]string
 		return nil, err
 	}
 	values := map[string]string{}
-	err = fields(answer, func(n int, _ uint64, keyValue []byte) error { // RangeResponse
+	err = forEachField(answer, func(n int, _ uint64, keyValue []byte) error { // RangeResponse
 		if n != 2 {
 			return nil
 		}
 		texts := map[int]string{}
-		err := fields(keyValue, func(n int, _ uint64, data []byte) error {
+		err := forEachField(keyValue, func(n int, _ uint64, data []byte) error {
 			texts[n] = string(data)
 			return nil
 		})
@@ -128,17 +129,17 @@ func (c *Client) txn(ctx context.Context, msg []byte) (rev int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	done := false
-	err = fields(answer, func(n int, v uint64, data []byte) error { // TxnResponse
+	succeeded := false
+	err = forEachField(answer, func(n int, v uint64, data []byte) error { // TxnResponse
 		switch n {
 		case 1:
 			rev, err = revision(data)
 		case 2:
-			done = v == 1
+			succeeded = v == 1
 		}
 		return err
 	})
-	if err == nil && !done {
+	if err == nil && !succeeded {
 		err = fmt.Errorf("kine did not carry out the transaction: %q", answer)
 	}
 	return rev, err
@@ -170,7 +171,7 @@ func (c *Client) call(ctx context.Context, method string, msg []byte) ([]byte, e
 
 // revision reads ResponseHeader.revision.
 func revision(header []byte) (rev int64, err error) {
-	return rev, fields(header, func(n int, v uint64, _ []byte) error {
+	return rev, forEachField(header, func(n int, v uint64, _ []byte) error {
 		if n == 3 {
 			rev = int64(v)
 		}
@@ -178,31 +179,33 @@ func revision(header []byte) (rev int64, err error) {
 	})
 }
 
-// fields calls f for each field of a protobuf message, with v for numbers and data for fields
-// with a length.
-func fields(b []byte, f func(n int, v uint64, data []byte) error) error {
+// forEachField calls visit for each field of a protobuf message. It passes a varint in v, and a length-delimited
+// field in data. Other wire types are an error.
+func forEachField(b []byte, visit func(n int, v uint64, data []byte) error) error {
 	for len(b) > 0 {
 		tag, n := binary.Uvarint(b)
 		if n <= 0 {
-			return errCut
+			return errUndecodable
 		}
 		v, m := binary.Uvarint(b[n:])
-		if m <= 0 || tag&7 != 0 && tag&7 != 2 {
-			return errCut
+		wireType := tag & 7 // 0 = varint, 2 = length-delimited
+		if m <= 0 || (wireType != 0 && wireType != 2) {
+			return errUndecodable
 		}
 		b = b[n+m:]
 		var data []byte
-		if tag&7 == 2 {
+		if wireType == 2 {
 			if v > uint64(len(b)) {
-				return errCut
+				return errUndecodable
 			}
-			data, b = b[:v], b[v:]
+			data = b[:v]
+			b = b[v:]
 		}
-		if err := f(int(tag>>3), v, data); err != nil {
+		if err := visit(int(tag>>3), v, data); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-var errCut = errors.New("this client cannot decode kine's answer")
+var errUndecodable = errors.New("this client cannot decode kine's answer")

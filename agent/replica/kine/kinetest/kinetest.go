@@ -23,6 +23,7 @@ CREATE INDEX IF NOT EXISTS kine_id_deleted_index ON kine (id,deleted);
 CREATE INDEX IF NOT EXISTS kine_prev_revision_index ON kine (prev_revision);
 CREATE UNIQUE INDEX IF NOT EXISTS kine_name_prev_revision_uindex ON kine (name, prev_revision);`
 
+// ddlNew creates the index that kine has had since 0.14.13.
 const ddlNew = `CREATE INDEX IF NOT EXISTS kine_id_compact_rev_key_with_prev_revision_index ON kine(id, name, prev_revision) WHERE name != 'compact_rev_key' AND prev_revision != 0`
 
 // Writer imitates the writes of kine. Only one goroutine may use it.
@@ -31,15 +32,14 @@ type Writer struct {
 	DB   *sql.DB
 	Path string
 
-	old  bool
-	last map[string]int64
-	dead map[string]bool
+	oldKine        bool             // write like kine 0.11
+	newestRevision map[string]int64 // newest revision of each key
+	deleted        map[string]bool  // keys whose newest row is a tombstone
 }
 
-// New opens or creates the database, and continues with what is in it. With old it writes like
-// kine 0.11 (compaction from the beginning, 0 for the create_revision of a create), otherwise
-// like 0.17.
-func New(t testing.TB, path string, old bool) *Writer {
+// New opens or creates the database, and continues with what is in it. With oldKine it writes like kine 0.11
+// (compaction from the beginning, 0 for the create_revision of a create), otherwise like 0.17.
+func New(t testing.TB, path string, oldKine bool) *Writer {
 	t.Helper()
 	db, err := sql.Open("sqlite", "file://"+(&url.URL{Path: path}).EscapedPath()+"?_txlock=immediate&_pragma=busy_timeout(30000)&_pragma=journal_mode(WAL)&_pragma=synchronous(OFF)")
 	if err != nil {
@@ -47,15 +47,22 @@ func New(t testing.TB, path string, old bool) *Writer {
 	}
 	db.SetMaxOpenConns(1)
 	t.Cleanup(func() { db.Close() })
-	w := &Writer{T: t, DB: db, Path: path, old: old, last: map[string]int64{}, dead: map[string]bool{}}
-	if old {
+	w := &Writer{
+		T:              t,
+		DB:             db,
+		Path:           path,
+		oldKine:        oldKine,
+		newestRevision: map[string]int64{},
+		deleted:        map[string]bool{},
+	}
+	if oldKine {
 		w.Exec(fmt.Sprintf(ddl, "INTEGER"))
 	} else {
 		w.Exec(fmt.Sprintf(ddl, "TEXT"))
 		w.Exec(ddlNew)
 	}
 	if w.Head() == 0 {
-		w.append("compact_rev_key", 1, 0, 0, []byte{})
+		w.insertRow("compact_rev_key", 1, 0, 0, []byte{})
 		w.Put("/registry/health", `{"health":"true"}`)
 		return w
 	}
@@ -71,7 +78,8 @@ func New(t testing.TB, path string, old bool) *Writer {
 		if err := rows.Scan(&name, &id, &dead); err != nil {
 			t.Fatal(err)
 		}
-		w.last[name], w.dead[name] = id, dead
+		w.newestRevision[name] = id
+		w.deleted[name] = dead
 	}
 	if err := rows.Err(); err != nil {
 		t.Fatal(err)
@@ -104,10 +112,12 @@ func (w *Writer) Head() int64 {
 	return w.Int(`SELECT coalesce(max(id),0) FROM kine`)
 }
 
-func (w *Writer) append(key string, created, deleted int, prev int64, value []byte) int64 {
+// insertRow appends a row as kine does, and returns its revision. create_revision and old_value come from the row
+// prev.
+func (w *Writer) insertRow(key string, created, deleted int, prev int64, value []byte) int64 {
 	w.T.Helper()
 	createRevision := `(SELECT coalesce(nullif(create_revision,0),id) FROM ikv)`
-	if w.old {
+	if w.oldKine {
 		createRevision = `coalesce(` + createRevision + `,0)`
 	}
 	id, err := w.Exec(`INSERT INTO kine(name, created, deleted, create_revision, prev_revision, lease, value, old_value)
@@ -122,9 +132,9 @@ func (w *Writer) append(key string, created, deleted int, prev int64, value []by
 // Put creates or updates a key and returns the revision.
 func (w *Writer) Put(key, value string) int64 {
 	w.T.Helper()
-	prev, known := w.last[key]
+	prev, known := w.newestRevision[key]
 	created := 0
-	if !known || w.dead[key] {
+	if !known || w.deleted[key] {
 		created = 1
 		// kine first tries prev_revision 0, which works again once the tombstone was compacted
 		// away.
@@ -132,16 +142,18 @@ func (w *Writer) Put(key, value string) int64 {
 			prev = 0
 		}
 	}
-	id := w.append(key, created, 0, prev, []byte(value))
-	w.last[key], w.dead[key] = id, false
+	id := w.insertRow(key, created, 0, prev, []byte(value))
+	w.newestRevision[key] = id
+	w.deleted[key] = false
 	return id
 }
 
 // Delete writes a tombstone, if the key exists.
 func (w *Writer) Delete(key string) {
 	w.T.Helper()
-	if w.last[key] != 0 && !w.dead[key] {
-		w.last[key], w.dead[key] = w.append(key, 0, 1, w.last[key], nil), true
+	if w.newestRevision[key] != 0 && !w.deleted[key] {
+		w.newestRevision[key] = w.insertRow(key, 0, 1, w.newestRevision[key], nil)
+		w.deleted[key] = true
 	}
 }
 
@@ -160,7 +172,7 @@ func (w *Writer) Compact(to int64) {
 	if to <= from {
 		return
 	}
-	if w.old {
+	if w.oldKine {
 		from = 0
 	}
 	if _, err := tx.Exec(`UPDATE kine SET prev_revision=? WHERE name='compact_rev_key'`, to); err != nil {
@@ -175,8 +187,8 @@ func (w *Writer) Compact(to int64) {
 	}
 }
 
-// JumpAsRelease7 raises the revisions as that release did on a nearly full disk: it moves the compaction mark, and
-// deletes nothing.
+// JumpAsRelease7 writes the stored data that release 7 left after a jump on a nearly full disk: the compaction mark
+// is moved, and no row is deleted.
 func (w *Writer) JumpAsRelease7(term uint64) {
 	w.T.Helper()
 	from := w.Head()
@@ -193,12 +205,15 @@ func Leftovers(t testing.TB, path string) int {
 	return OldVersions(t, path) + countBelowMark(t, path, `deleted != 0 AND id IN (SELECT max(id) FROM below GROUP BY name)`)
 }
 
-// OldVersions counts those leftovers that can bring a deleted object back.
+// OldVersions counts the leftovers that are not the newest row of their key below the mark. They can bring a deleted
+// object back.
 func OldVersions(t testing.TB, path string) int {
 	t.Helper()
 	return countBelowMark(t, path, `id NOT IN (SELECT max(id) FROM below GROUP BY name)`)
 }
 
+// countBelowMark counts the rows at or below the compaction mark that meet an SQL condition, which may refer to these
+// rows as "below".
 func countBelowMark(t testing.TB, path, condition string) (n int) {
 	t.Helper()
 	db := openReadOnly(t, path)
@@ -211,7 +226,7 @@ func countBelowMark(t testing.TB, path, condition string) (n int) {
 	return n
 }
 
-// Objects returns what a list of all keys would.
+// Objects returns the revision and the key of each object that exists, one on each line, in the order of the keys.
 func Objects(t testing.TB, path string) (objects string) {
 	t.Helper()
 	db := openReadOnly(t, path)
@@ -239,7 +254,7 @@ func (w *Writer) Churn(r *rand.Rand, n int) {
 	w.Exec("BEGIN")
 	for range n {
 		key := fmt.Sprintf("/registry/configmaps/default/k%d", r.IntN(12))
-		if r.IntN(5) == 0 && w.last[key] != 0 && !w.dead[key] {
+		if r.IntN(5) == 0 && w.newestRevision[key] != 0 && !w.deleted[key] {
 			w.Delete(key)
 		} else {
 			w.Put(key, strings.Repeat("x", r.IntN(300)))
@@ -264,6 +279,7 @@ func (w *Writer) Random(r *rand.Rand, n int) {
 		case x < 97:
 			w.Exec(`UPDATE sqlite_sequence SET seq=seq+1 WHERE name='kine'`)
 		default:
+			// Fill the newest missing id with a gap row, as kine does.
 			id := w.Head()
 			for id > 0 && w.Int(`SELECT count(*) FROM kine WHERE id=?`, id) > 0 {
 				id--
@@ -304,18 +320,19 @@ func Dump(t testing.TB, path string) string {
 // the rows that fill gaps: a copy that has passed the gap gets them only with the next
 // compaction.
 func Diff(got, want string) string {
-	a, b := map[string]bool{}, map[string]bool{}
+	gotLines := map[string]bool{}
+	wantLines := map[string]bool{}
 	for line := range strings.Lines(got) {
-		a[line] = true
+		gotLines[line] = true
 	}
 	for line := range strings.Lines(want) {
-		b[line] = true
+		wantLines[line] = true
 	}
 	var out []string
-	for sign, of := range map[string][2]map[string]bool{"too much: ": {a, b}, "missing: ": {b, a}} {
-		for line := range of[0] {
-			if !of[1][line] && !strings.Contains(line, "|gap-") && len(out) < 12 {
-				out = append(out, sign+line[:min(len(line)-1, 160)])
+	for label, sets := range map[string][2]map[string]bool{"too much: ": {gotLines, wantLines}, "missing: ": {wantLines, gotLines}} {
+		for line := range sets[0] {
+			if !sets[1][line] && !strings.Contains(line, "|gap-") && len(out) < 12 {
+				out = append(out, label+line[:min(len(line)-1, 160)])
 			}
 		}
 	}

@@ -72,7 +72,8 @@ func Start(t testing.TB, program, path string, args ...string) *Server {
 	s := &Server{t: t, Client: NewClient(addr, nil), Address: addr, revs: map[string]int64{}}
 	s.cmd = exec.Command(program, append([]string{"--endpoint", "sqlite://" + path + "?_journal=WAL&cache=shared&_busy_timeout=30000", "--listen-address", addr,
 		"--metrics-bind-address", "0", "--compact-interval", "300ms", "--compact-min-retain", "50", "--compact-batch-size", "100"}, args...)...)
-	s.cmd.Stdout, s.cmd.Stderr = log, log
+	s.cmd.Stdout = log
+	s.cmd.Stderr = log
 	if err := s.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -154,16 +155,16 @@ func CPU(pid int) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:])) // state is field 3 of proc(5)
-	user, err1 := strconv.Atoi(f[11])
-	system, err2 := strconv.Atoi(f[12])
+	fields := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:])) // state is field 3 of proc(5)
+	user, err1 := strconv.Atoi(fields[11])                              // utime, field 14
+	system, err2 := strconv.Atoi(fields[12])                            // stime, field 15
 	return time.Duration(user+system) * 10 * time.Millisecond, errors.Join(err1, err2)
 }
 
 // Known returns the newest revision of each key that exists.
 func (s *Server) Known() map[string]int64 { return maps.Clone(s.revs) }
 
-// Adopt tells the client which keys exist in a database that another server has written.
+// Adopt replaces the server's record of the existing keys, for a database that another server has written. See Known.
 func (s *Server) Adopt(known map[string]int64) { s.revs = maps.Clone(known) }
 
 // PID returns the process ID of kine.

@@ -6,15 +6,15 @@ import (
 	"net/http"
 )
 
-// Told is the first answer of a watch after it was created.
-type Told struct {
+// WatchAnswer is the first answer of a watch after it was created.
+type WatchAnswer struct {
 	Compacted int64 // the watch was refused: everything up to this revision is compacted
 	Events    bool  // the watch reported changes
 }
 
 // Watch asks for all changes of all keys from a revision on, calls created when kine has
 // accepted the watch, and returns its first answer. The watch ends with the test.
-func (s *Server) Watch(from int64, created func()) Told {
+func (s *Server) Watch(from int64, created func()) WatchAnswer {
 	s.t.Helper()
 	// WatchRequest.create_request: key "\0", range_end "\0" (all keys), start_revision.
 	create := append(field(1, []byte{0}), field(2, []byte{0})...)
@@ -37,19 +37,19 @@ func (s *Server) Watch(from int64, created func()) Told {
 	}
 	defer res.Body.Close()
 	for {
-		var head [5]byte
-		if _, err := io.ReadFull(res.Body, head[:]); err != nil {
+		var frameHeader [5]byte
+		if _, err := io.ReadFull(res.Body, frameHeader[:]); err != nil {
 			s.t.Fatalf("the watch ended without an answer: %v %v", err, res.Trailer)
 		}
-		answer := make([]byte, min(binary.BigEndian.Uint32(head[1:]), 4<<20))
+		answer := make([]byte, min(binary.BigEndian.Uint32(frameHeader[1:]), 4<<20))
 		if _, err := io.ReadFull(res.Body, answer); err != nil {
 			s.t.Fatal(err)
 		}
-		told, begun := watchResponse(answer)
-		if told != (Told{}) {
-			return told
+		first, wasCreated := watchResponse(answer)
+		if first != (WatchAnswer{}) {
+			return first
 		}
-		if begun && created != nil {
+		if wasCreated && created != nil {
 			created()
 			created = nil
 		}
@@ -57,7 +57,7 @@ func (s *Server) Watch(from int64, created func()) Told {
 }
 
 // watchResponse decodes a WatchResponse: created, canceled with compact_revision, events.
-func watchResponse(b []byte) (told Told, created bool) {
+func watchResponse(b []byte) (first WatchAnswer, created bool) {
 	for len(b) > 0 {
 		tag, n := binary.Uvarint(b)
 		v, m := binary.Uvarint(b[n:])
@@ -66,13 +66,13 @@ func watchResponse(b []byte) (told Told, created bool) {
 		case 3 << 3:
 			created = v == 1
 		case 5 << 3:
-			told.Compacted = int64(v)
+			first.Compacted = int64(v)
 		case 11<<3 | 2:
-			told.Events = true
+			first.Events = true
 		}
 		if tag&7 == 2 {
 			b = b[v:]
 		}
 	}
-	return told, created
+	return first, created
 }
