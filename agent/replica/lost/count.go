@@ -7,33 +7,39 @@ import (
 	"os"
 )
 
-// FindIn works like [Find] on a host that is known to be the master of term, or to follow it. It fails while the
-// replica on disk is still of an earlier term. It opens no database if there is no old one.
-func (p Places) FindIn(ctx context.Context, term uint64, master bool) (Found, error) {
-	present, other := p.Copy, p.Datastore
-	if master {
-		present, other = other, present
+// FindIn lists the old databases like [Find], on a host that is known to be the master of term, or to follow that
+// master. It returns ErrNoReference while the replica on disk is still of an earlier term. If there is no old database,
+// it returns an empty Found without opening any database.
+func (p Places) FindIn(ctx context.Context, term uint64, isMaster bool) (Found, error) {
+	current := p.Copy
+	previous := p.Datastore
+	if isMaster {
+		current = p.Datastore
+		previous = p.Copy
 	}
-	if _, err := os.Stat(other); errors.Is(err, os.ErrNotExist) && !hasAsides(present) && !hasAsides(other) {
+	if _, err := os.Stat(previous); errors.Is(err, os.ErrNotExist) && !mayHaveAsides(current) && !mayHaveAsides(previous) {
 		return Found{}, nil
 	}
-	f, err := Find(ctx, p)
-	if err == nil && (f.Against != present || !master && f.term != term) {
-		err = fmt.Errorf("%w: %s is not of term %d yet", ErrNoReference, present, term)
+	found, err := Find(ctx, p)
+	replicaOfOtherTerm := !isMaster && found.term != term
+	if err == nil && (found.Against != current || replicaOfOtherTerm) {
+		err = fmt.Errorf("%w: %s is not of term %d yet", ErrNoReference, current, term)
 	}
-	return f, err
+	return found, err
 }
 
-func hasAsides(path string) bool {
+// mayHaveAsides reports whether databases were set aside from path, or whether that cannot be found out.
+func mayHaveAsides(path string) bool {
 	list, err := asides(path)
 	return err != nil || len(list) > 0
 }
 
-// Count returns how many objects [Diff] lists. A damaged database counts as one at least.
-func (Places) Count(ctx context.Context, f Found, k Kept) (int, error) {
-	r, err := Diff(ctx, f, k, Options{})
+// Count returns how many objects [Diff] lists. For a damaged database it returns at least 1, because the loss is
+// unknown.
+func (Places) Count(ctx context.Context, found Found, old Kept) (int, error) {
+	report, err := Diff(ctx, found, old, Options{})
 	if errors.Is(err, ErrDamaged) {
-		return max(1, len(r.Objects)), nil
+		return max(1, len(report.Objects)), nil
 	}
-	return len(r.Objects), err
+	return len(report.Objects), err
 }

@@ -32,7 +32,7 @@ const (
 	Absent Now = "absent"
 )
 
-// Object describes an object that lost writes.
+// Object describes a Kubernetes object whose writes were lost.
 type Object struct {
 	Key
 	Path       string   `json:"key"`                   // the whole key
@@ -49,13 +49,13 @@ type Object struct {
 	File     string `json:"file,omitempty"` // relative to the directory; set by Write
 }
 
-// Count is the number of writes to objects that are not listed.
+// Count is the number of lost writes to one resource whose objects are not listed.
 type Count struct {
 	Resource string `json:"resource"`
 	Writes   int64  `json:"writes"`
 }
 
-// Report lists what one old database has and the present one never had.
+// Report lists the writes that one old database has and the present one never had.
 type Report struct {
 	Kept
 	Against string   `json:"compared_with"`
@@ -75,178 +75,197 @@ type Options struct {
 // memory.
 const DefaultLimit = 10_000
 
-// nameBytes limits the memory for keys. Those of Kubernetes are below 700 bytes each.
-const nameBytes = 8 << 20
+// maxKeyBytes limits the total length of the keys in a Report. Those of Kubernetes are below 700 bytes each.
+const maxKeyBytes = 8 << 20
 
-// maxNoise limits the number of resources whose noise is counted separately.
-const maxNoise = 64
+// maxNoiseResources limits the number of resources whose noise is counted separately.
+const maxNoiseResources = 64
 
-// lookUpBatch is the number of objects that are looked up while the present database is open,
-// which takes some ten milliseconds.
+// lookUpBatch is the number of objects that are looked up each time the present database is opened. That takes some
+// ten milliseconds, so a promotion does not have to wait for it.
 const lookUpBatch = 64
 
 // Diff lists what was lost with an old database. The list includes writes that were under way
 // when the old master died, because the datastore does not tell whether they were acknowledged.
 // With ErrDamaged, the report has what could be read.
-func Diff(ctx context.Context, f Found, k Kept, opt Options) (Report, error) {
-	d := diffRun{Report: Report{Kept: k, Against: f.Against, store: f.store}, opt: opt, index: map[string]int{}, noise: map[string]int64{}}
+func Diff(ctx context.Context, found Found, old Kept, opt Options) (Report, error) {
+	d := diffRun{
+		Report: Report{Kept: old, Against: found.Against, store: found.store},
+		opt:    opt,
+		index:  map[string]int{},
+		noise:  map[string]int64{},
+	}
 	if opt.limit <= 0 {
 		d.opt.limit = DefaultLimit
 	}
-	if k.Err != nil || !k.Lost() {
-		return d.Report, k.Err
+	if old.Err != nil || !old.Lost() {
+		return d.Report, old.Err
 	}
-	err := withReader(ctx, d.store, k.Path, func(r Reader) error {
-		pos, perr := r.Position(ctx)
-		d.compact = pos.Compact
+	err := withReader(ctx, d.store, old.Path, func(r Reader) error {
+		pos, readErr := r.Position(ctx)
+		d.oldCompact = pos.Compact
 		// Read what can be read, but do not let a damaged database look complete.
-		return errors.Join(perr, d.scan(ctx, r), r.Check(ctx, false))
+		return errors.Join(readErr, d.scanLostWrites(ctx, r), r.Check(ctx, false))
 	})
 	if err = markDamaged(d.store, err); err != nil {
-		d.compact = math.MaxInt64 // unknown
+		d.oldCompact = math.MaxInt64 // unknown, so assume that anything may have been compacted
 	}
 	if err != nil && !errors.Is(err, ErrDamaged) {
 		return d.Report, err
 	}
-	if perr := d.lookUp(ctx); perr != nil {
-		return d.Report, errors.Join(err, perr)
+	if readErr := d.compareWithPresent(ctx); readErr != nil {
+		return d.Report, errors.Join(err, readErr)
 	}
-	if err == nil { // what is missing in a damaged database need not have been deleted
+	if err == nil { // an object that is missing from a damaged database need not have been deleted
 		err = markDamaged(d.store, d.findVanished(ctx))
 	}
-	d.sortAll()
+	d.sortReport()
 	return d.Report, err
 }
 
 // diffRun holds the state of one Diff.
 type diffRun struct {
 	Report
-	opt     Options
-	compact int64          // the old database is compacted up to here
-	index   map[string]int // key to its place in Objects
-	bytes   int            // total length of the keys
-	noise   map[string]int64
+	opt        Options
+	oldCompact int64            // the old database is compacted up to here
+	index      map[string]int   // key to its place in Objects
+	keyBytes   int              // total length of the keys
+	noise      map[string]int64 // number of unlisted writes, by resource
 }
 
-// scan collects the lost writes from the old database, by object. If the database is damaged,
-// it continues behind the damage and returns the first error.
-func (d *diffRun) scan(ctx context.Context, r Reader) (first error) {
-	failed := 0
-	for after, done := d.Common, false; !done && after < d.Head; {
-		list, next, end, err := r.Changes(ctx, after)
+// scanLostWrites records the changes of the old database after the last common revision. If the database is damaged,
+// it continues after the damage and returns the first error.
+func (d *diffRun) scanLostWrites(ctx context.Context, old Reader) (firstErr error) {
+	const (
+		rowsPerPage = 100 // a page has fewer rows than this
+		maxSkipLog2 = 40
+	)
+	failures := 0 // in a row, without progress
+	after := d.Common
+	for done := false; !done && after < d.Head; {
+		list, next, atEnd, err := old.Changes(ctx, after)
 		for i := range list {
-			d.add(&list[i])
+			d.recordChange(&list[i])
 		}
 		if err != nil && (!d.store.IsCorrupt(err) || ctx.Err() != nil) {
-			return errors.Join(first, err)
+			return errors.Join(firstErr, err)
 		}
 		if err == nil {
-			after, done, failed = next, end, 0
+			after = next
+			done = atEnd
+			failures = 0
 			continue
 		}
-		first = cmp.Or(first, err)
+		firstErr = cmp.Or(firstErr, err)
 		if next > after {
-			failed = 0
+			failures = 0
 		}
-		// A page has less than a hundred rows. After as many failures more than one page is damaged,
-		// and the steps grow.
-		after = max(after, next) + 1<<max(0, min(failed-100, 40))
-		failed++
+		// Skip one revision at a time. After rowsPerPage failures more than one page is damaged, and each step doubles.
+		after = max(after, next) + 1<<max(0, min(failures-rowsPerPage, maxSkipLog2))
+		failures++
 	}
-	return first
+	return firstErr
 }
 
-func (d *diffRun) add(c *revlog.Change) {
-	i, ok := d.index[c.Name]
+// recordChange adds a lost change to its object in the report, and updates what the changes amount to. It only counts
+// noise, and changes of objects for which the report has no room.
+func (d *diffRun) recordChange(change *revlog.Change) {
+	i, ok := d.index[change.Name]
 	if !ok {
-		key := parseKey(c.Name)
+		key := parseKey(change.Name)
 		if key.Noise() && !d.opt.All {
-			d.count(key.Resource)
+			d.countNoise(key.Resource)
 			return
 		}
-		if !d.fits(c.Name) {
+		if !d.hasRoomFor(change.Name) {
 			d.More++
 			return
 		}
-		i = d.put(Object{Key: key, Path: c.Name})
+		i = d.appendObject(Object{Key: key, Path: change.Name})
 	}
-	o := &d.Objects[i]
-	o.Revision = c.Revision
-	o.Writes++
-	existed := o.Op != Create && o.Op != Passing
-	if o.Writes == 1 {
-		// If rows before this one were compacted away, it may update an object that was created
-		// after the last common revision.
-		existed = !c.Created && c.CreateRevision <= d.Common
+	object := &d.Objects[i]
+	object.Revision = change.Revision
+	object.Writes++
+	existed := object.Op != Create && object.Op != Passing
+	if object.Writes == 1 {
+		// An update does not prove that the object existed at the last common revision: it may have been created later, in a
+		// row that was compacted away.
+		existed = !change.Created && change.CreateRevision <= d.Common
 	}
 	switch {
-	case c.Deleted && existed:
-		o.Op = Delete
-	case c.Deleted:
-		o.Op = Passing
+	case change.Deleted && existed:
+		object.Op = Delete
+	case change.Deleted:
+		object.Op = Passing
 	case existed:
-		o.Op = Update
+		object.Op = Update
 	default:
-		o.Op = Create
+		object.Op = Create
 	}
-	o.Size = 0
-	if !c.Deleted {
-		o.Size = c.Size
+	object.Size = 0
+	if !change.Deleted {
+		object.Size = change.Size
 	}
-	o.setType(c.Prefix)
+	object.setType(change.Prefix)
 }
 
 // setType sets the object's type from the beginning of a value. A tombstone may have none.
-func (o *Object) setType(begin []byte) {
-	if len(begin) == 0 && o.Encoding != "" {
+func (o *Object) setType(prefix []byte) {
+	if len(prefix) == 0 && o.Encoding != "" {
 		return
 	}
-	e := readEnvelope(begin)
-	o.APIVersion, o.Kind, o.Encoding = e.APIVersion, e.Kind, e.Encoding
+	header := readEnvelope(prefix)
+	o.APIVersion = header.APIVersion
+	o.Kind = header.Kind
+	o.Encoding = header.Encoding
 }
 
-func (d *diffRun) count(resource string) {
-	if _, ok := d.noise[resource]; !ok && len(d.noise) == maxNoise {
+// countNoise counts an unlisted write. Resources beyond maxNoiseResources are counted together, under "".
+func (d *diffRun) countNoise(resource string) {
+	if _, ok := d.noise[resource]; !ok && len(d.noise) == maxNoiseResources {
 		resource = ""
 	}
 	d.noise[resource]++
 }
 
-func (d *diffRun) fits(name string) bool {
-	return len(d.Objects) < d.opt.limit && d.bytes+len(name) <= nameBytes
+func (d *diffRun) hasRoomFor(name string) bool {
+	return len(d.Objects) < d.opt.limit && d.keyBytes+len(name) <= maxKeyBytes
 }
 
-func (d *diffRun) put(o Object) int {
+// appendObject adds an object to the report, and returns its index in Objects.
+func (d *diffRun) appendObject(o Object) int {
 	d.index[o.Path] = len(d.Objects)
-	d.bytes += len(o.Path)
+	d.keyBytes += len(o.Path)
 	d.Objects = append(d.Objects, o)
 	return len(d.Objects) - 1
 }
 
-// lookUp looks each object up in the present database. If the old one is compacted beyond the
-// last common revision, its rows do not tell whether an object existed there. The present
-// database may still know.
-func (d *diffRun) lookUp(ctx context.Context) error {
+// compareWithPresent looks each object up in the present database, and sets Object.Now.
+//
+// It also corrects Object.Op. If the old database is compacted beyond the last common revision, an object that looks
+// newly created may have existed at that revision. The present database may still know.
+func (d *diffRun) compareWithPresent(ctx context.Context) error {
 	for part := range slices.Chunk(d.Objects, lookUpBatch) {
-		err := withReader(ctx, d.store, d.Against, func(r Reader) error {
+		err := withReader(ctx, d.store, d.Against, func(present Reader) error {
 			for i := range part {
-				o := &part[i]
-				c, ok, err := r.Newest(ctx, o.Path, math.MaxInt64)
+				object := &part[i]
+				newest, ok, err := present.Newest(ctx, object.Path, math.MaxInt64)
 				if err != nil {
 					return err
 				}
-				o.Now = d.now(c, ok)
-				if !ok || d.compact <= d.Common || o.Op != Create && o.Op != Passing {
+				object.Now = d.presentState(newest, ok)
+				looksCreated := object.Op == Create || object.Op == Passing
+				if !ok || d.oldCompact <= d.Common || !looksCreated {
 					continue
 				}
-				existed, err := d.existed(ctx, r, &c)
+				existed, err := d.existedAtCommon(ctx, present, &newest)
 				switch {
 				case err != nil:
 					return err
-				case existed && o.Op == Create:
-					o.Op = Update
+				case existed && object.Op == Create:
+					object.Op = Update
 				case existed:
-					o.Op = Delete
+					object.Op = Delete
 				}
 			}
 			return nil
@@ -258,38 +277,40 @@ func (d *diffRun) lookUp(ctx context.Context) error {
 	return nil
 }
 
-func (d *diffRun) now(c revlog.Change, ok bool) Now {
+// presentState classifies an object by its newest change in the present database. found is false if there is no such
+// change.
+func (d *diffRun) presentState(newest revlog.Change, found bool) Now {
 	switch {
-	case !ok || c.Deleted:
+	case !found || newest.Deleted:
 		return Absent
-	case c.Revision <= d.Common:
+	case newest.Revision <= d.Common:
 		return Older
 	}
 	return Newer
 }
 
-// existed reports whether the object of a change existed at the last common revision, as far as
-// the present database still knows.
-func (d *diffRun) existed(ctx context.Context, present Reader, c *revlog.Change) (bool, error) {
-	if c.Revision > d.Common && c.CreateRevision > 0 && c.CreateRevision <= d.Common {
+// existedAtCommon reports whether the object of a change existed at the last common revision, as far as the present
+// database still knows.
+func (d *diffRun) existedAtCommon(ctx context.Context, present Reader, change *revlog.Change) (bool, error) {
+	if change.Revision > d.Common && change.CreateRevision > 0 && change.CreateRevision <= d.Common {
 		return true, nil
 	}
-	was, ok, err := present.Newest(ctx, c.Name, d.Common)
-	return ok && !was.Deleted, err
+	atCommon, ok, err := present.Newest(ctx, change.Name, d.Common)
+	return ok && !atCommon.Deleted, err
 }
 
-// findVanished finds objects of which the old master has compacted even the tombstone away.
-// They are in the present database from before the last common revision, and not in the old
-// one.
+// findVanished adds the lost deletions whose tombstone the old master has compacted away. Such an object existed at
+// the last common revision according to the present database, and is missing from the old one.
 func (d *diffRun) findVanished(ctx context.Context) error {
-	if d.compact <= d.Common {
+	if d.oldCompact <= d.Common {
 		return nil
 	}
-	for after, done := int64(0), false; !done; {
+	var after int64
+	for done := false; !done; {
 		var list []revlog.Change
-		err := withReader(ctx, d.store, d.Against, func(r Reader) (err error) {
-			if list, after, done, err = r.Changes(ctx, after); err == nil {
-				list, err = d.existedBefore(ctx, r, list)
+		err := withReader(ctx, d.store, d.Against, func(present Reader) (err error) {
+			if list, after, done, err = present.Changes(ctx, after); err == nil {
+				list, err = d.deletionCandidates(ctx, present, list)
 			}
 			return err
 		})
@@ -306,59 +327,67 @@ func (d *diffRun) findVanished(ctx context.Context) error {
 	return nil
 }
 
-// existedBefore returns, for those objects of a list that existed at the last common revision
-// and are not known to be lost yet, the newest change.
-func (d *diffRun) existedBefore(ctx context.Context, present Reader, list []revlog.Change) ([]revlog.Change, error) {
-	kept := list[:0]
+// deletionCandidates returns the newest change of each object in list that existed at the last common revision and is
+// not in the report yet. It reuses the memory of list.
+func (d *diffRun) deletionCandidates(ctx context.Context, present Reader, list []revlog.Change) ([]revlog.Change, error) {
+	candidates := list[:0]
 	for i := range list {
 		if _, known := d.index[list[i].Name]; known {
 			continue
 		}
-		was, err := d.existed(ctx, present, &list[i])
+		existed, err := d.existedAtCommon(ctx, present, &list[i])
 		if err != nil {
 			return nil, err
 		}
-		if !was {
+		if !existed {
 			continue
 		}
 		newest, _, err := present.Newest(ctx, list[i].Name, math.MaxInt64)
 		if err != nil {
 			return nil, err
 		}
-		kept = append(kept, newest)
+		candidates = append(candidates, newest)
 	}
-	return kept, nil
+	return candidates, nil
 }
 
-// addMissing adds those objects of a list that the old database does not have at all.
+// addMissing reports those objects of a list as deleted of which the old database has no row at all.
 func (d *diffRun) addMissing(ctx context.Context, old Reader, list []revlog.Change) error {
 	for i := range list {
-		c := &list[i]
-		_, there, err := old.Newest(ctx, c.Name, math.MaxInt64)
+		change := &list[i]
+		_, inOld, err := old.Newest(ctx, change.Name, math.MaxInt64)
 		if err != nil {
 			return err
 		}
-		_, known := d.index[c.Name]
-		key := parseKey(c.Name)
+		_, known := d.index[change.Name]
+		key := parseKey(change.Name)
+		hiddenNoise := key.Noise() && !d.opt.All
 		switch {
-		case there || known || key.Noise() && !d.opt.All:
-		case !d.fits(c.Name):
+		case inOld || known || hiddenNoise:
+		case !d.hasRoomFor(change.Name):
 			d.More++
 		default:
-			o := Object{Key: key, Path: c.Name, Op: Delete, Writes: 1, Now: d.now(*c, true)}
-			o.setType(c.Prefix)
-			d.put(o)
+			object := Object{
+				Key:    key,
+				Path:   change.Name,
+				Op:     Delete,
+				Writes: 1,
+				Now:    d.presentState(*change, true),
+			}
+			object.setType(change.Prefix)
+			d.appendObject(object)
 		}
 	}
 	return nil
 }
 
-// sortAll sorts the report, so that it is the same each time.
-func (d *diffRun) sortAll() {
+// sortReport sorts the objects, with noise last, and fills in Report.Noise, so that the report is the same each time.
+func (d *diffRun) sortReport() {
 	sort.Slice(d.Objects, func(i, j int) bool {
-		a, b := &d.Objects[i], &d.Objects[j]
-		if an, bn := a.Noise(), b.Noise(); an != bn {
-			return bn
+		a := &d.Objects[i]
+		b := &d.Objects[j]
+		if a.Noise() != b.Noise() {
+			return b.Noise()
 		}
 		return cmp.Or(cmp.Compare(a.Resource, b.Resource), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Path, b.Path)) < 0
 	})

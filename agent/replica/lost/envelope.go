@@ -25,50 +25,50 @@ type envelope struct {
 	Kind       string
 }
 
-// magic comes before Kubernetes' protobuf; a runtime.Unknown message follows.
-var magic = []byte("k8s\x00")
+// protobufMagic begins each value that Kubernetes stores as protobuf. A runtime.Unknown message follows.
+var protobufMagic = []byte("k8s\x00")
 
-// maxType limits apiVersion and kind: a group has at most 253 bytes, a version or kind 63.
-const maxType = 320
+// maxTypeNameBytes limits apiVersion and kind: a group has at most 253 bytes, a version or kind 63.
+const maxTypeNameBytes = 320
 
 // readEnvelope reads the type of an object from its value. The end of the value may be missing,
 // because the API server puts apiVersion and kind first. From a malformed value it reads what
 // it can.
 func readEnvelope(value []byte) envelope {
 	switch {
-	case bytes.HasPrefix(value, magic):
-		return readProtobuf(value[len(magic):])
+	case bytes.HasPrefix(value, protobufMagic):
+		return readProtobuf(value[len(protobufMagic):])
 	case bytes.HasPrefix(bytes.TrimLeft(value, " \t\r\n"), []byte("{")):
 		return readJSON(value)
 	}
 	return envelope{Encoding: Other}
 }
 
-// readProtobuf reads the first field of runtime.Unknown, its TypeMeta. In that, field 1 is
-// apiVersion and 2 is kind. All have wire type 2 (a length, and so many bytes). A generated
-// decoder would not accept the beginning of a message.
-func readProtobuf(b []byte) envelope {
-	e := envelope{Encoding: Protobuf}
-	field, meta, _ := nextField(b)
+// readProtobuf reads apiVersion and kind from the beginning of a runtime.Unknown message. They are fields 1 and 2 of
+// its TypeMeta, which is its field 1. A generated decoder would not accept a truncated message.
+func readProtobuf(message []byte) envelope {
+	result := envelope{Encoding: Protobuf}
+	field, typeMeta, _ := nextField(message)
 	if field != 1 {
-		return e
+		return result
 	}
-	for len(meta) > 0 {
-		field, text, rest := nextField(meta)
+	for len(typeMeta) > 0 {
+		field, text, rest := nextField(typeMeta)
 		switch field {
 		case 1:
-			e.APIVersion = typeName(text)
+			result.APIVersion = typeName(text)
 		case 2:
-			e.Kind = typeName(text)
-		case 0:
-			return e
+			result.Kind = typeName(text)
+		case 0: // malformed or truncated
+			return result
 		}
-		meta = rest
+		typeMeta = rest
 	}
-	return e
+	return result
 }
 
-// nextField cuts off one length-delimited field; field is 0 if there is none.
+// nextField splits off the first field of a protobuf message. field is its number, or 0 if it is not a complete
+// length-delimited field (wire type 2).
 func nextField(b []byte) (field uint64, data, rest []byte) {
 	tag, n := binary.Uvarint(b)
 	if n <= 0 || tag&7 != 2 {
@@ -83,9 +83,9 @@ func nextField(b []byte) (field uint64, data, rest []byte) {
 	return tag >> 3, b[:size], b[size:]
 }
 
-// typeName returns "" for bytes that cannot be the name of a type.
+// typeName converts an apiVersion or a kind to a string. It returns "" if the bytes are too long or not UTF-8.
 func typeName(b []byte) string {
-	if len(b) > maxType || !utf8.Valid(b) {
+	if len(b) > maxTypeNameBytes || !utf8.Valid(b) {
 		return ""
 	}
 	return string(b)
@@ -93,40 +93,41 @@ func typeName(b []byte) string {
 
 // readJSON reads apiVersion and kind of the outermost object.
 func readJSON(b []byte) envelope {
-	e := envelope{Encoding: JSON}
-	d := json.NewDecoder(bytes.NewReader(b))
-	if _, err := d.Token(); err != nil {
-		return e
+	result := envelope{Encoding: JSON}
+	decoder := json.NewDecoder(bytes.NewReader(b))
+	if _, err := decoder.Token(); err != nil {
+		return result
 	}
-	for d.More() && (e.APIVersion == "" || e.Kind == "") {
-		key, err := d.Token()
+	for decoder.More() && (result.APIVersion == "" || result.Kind == "") {
+		key, err := decoder.Token()
 		if err != nil {
-			return e
+			return result
 		}
 		if key != "apiVersion" && key != "kind" {
-			if !skip(d) {
-				return e
+			if !skipJSONValue(decoder) {
+				return result
 			}
 			continue
 		}
-		v, err := d.Token()
+		v, err := decoder.Token()
 		text, ok := v.(string)
 		switch {
 		case err != nil || !ok:
-			return e
+			return result
 		case key == "kind":
-			e.Kind = typeName([]byte(text))
+			result.Kind = typeName([]byte(text))
 		default:
-			e.APIVersion = typeName([]byte(text))
+			result.APIVersion = typeName([]byte(text))
 		}
 	}
-	return e
+	return result
 }
 
-// skip skips one value.
-func skip(d *json.Decoder) bool {
+// skipJSONValue consumes the next value, including all that is nested in it. It returns false if the JSON is
+// malformed or ends first.
+func skipJSONValue(decoder *json.Decoder) bool {
 	for depth := 0; ; {
-		t, err := d.Token()
+		t, err := decoder.Token()
 		if err != nil {
 			return false
 		}

@@ -54,7 +54,7 @@ func FuzzReadEnvelope(f *testing.F) {
 	f.Add([]byte("k8s:enc:"))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		e := readEnvelope(value)
-		if len(e.APIVersion) > maxType || len(e.Kind) > maxType || !utf8.ValidString(e.APIVersion) || !utf8.ValidString(e.Kind) {
+		if len(e.APIVersion) > maxTypeNameBytes || len(e.Kind) > maxTypeNameBytes || !utf8.ValidString(e.APIVersion) || !utf8.ValidString(e.Kind) {
 			t.Fatalf("%+v", e)
 		}
 		switch e.Encoding {
@@ -66,7 +66,7 @@ func FuzzReadEnvelope(f *testing.F) {
 				t.Fatalf("%+v, but %+v", e, u.TypeMeta)
 			}
 			again := stored(t, u.APIVersion, u.Kind, u.Raw)
-			if got := readEnvelope(again); len(u.APIVersion) <= maxType && len(u.Kind) <= maxType &&
+			if got := readEnvelope(again); len(u.APIVersion) <= maxTypeNameBytes && len(u.Kind) <= maxTypeNameBytes &&
 				utf8.ValidString(u.APIVersion) && utf8.ValidString(u.Kind) && (got.APIVersion != u.APIVersion || got.Kind != u.Kind) {
 				t.Fatalf("%+v, written again, is %+v", u.TypeMeta, got)
 			}

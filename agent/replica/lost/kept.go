@@ -29,7 +29,7 @@ type Places struct {
 	Store     Store  // nil: Kine
 }
 
-// Kept describes an old database.
+// Kept describes an old database: one that was set aside, or the datastore of a former master.
 type Kept struct {
 	Path string `json:"kept"`
 	// Term is the first term that began without the newest writes in this database; 0 if the
@@ -38,20 +38,22 @@ type Kept struct {
 	Common int64  `json:"last_common_revision"`
 	Head   int64  `json:"newest_revision"`
 	Err    error  `json:"-"` // why it cannot be compared
-	// Rewound means that a master went back in time during a term, and not by its promotion.
+	// Rewound means that the writes were lost because a master continued on an older state of its datastore during a
+	// term, and not because of a promotion.
 	Rewound bool `json:"rewound,omitempty"`
 }
 
 // Lost reports whether the database has writes that the present master never saw.
 func (k *Kept) Lost() bool { return k.Err == nil && k.Term != 0 && k.Head > k.Common }
 
-// Changes counts the writes that were lost. Revisions that a master skipped are no writes: a tenth of a gap
-// after a power cut, else whole gaps.
+// Changes returns the number of lost writes. The revisions between Common and Head may include jumps, which are not
+// writes. Each jump is a multiple of a tenth of kine.Gap, the jump after a power cut, so the remainder leaves them
+// out.
 func (k *Kept) Changes() int64 { return (k.Head - k.Common) % (kine.Gap / 10) }
 
 // Found lists the databases on this host.
 type Found struct {
-	Against string   // the database of the present history
+	Against string   // path of the database of the present history
 	Terms   []uint64 // terms of the promotions that it went through, oldest first
 	Kept    []Kept   // oldest first
 	store   Store
@@ -65,148 +67,160 @@ func Find(ctx context.Context, p Places) (Found, error) {
 	if p.Store == nil {
 		p.Store = Kine{}
 	}
-	f := Found{store: p.Store}
+	found := Found{store: p.Store}
 	var old []string
 	for _, path := range []string{p.Datastore, p.Copy} {
 		if path == "" {
 			continue
 		}
-		list, err := asides(path)
+		setAside, err := asides(path)
 		if err != nil {
-			return f, fmt.Errorf("look for datastores that were kept beside %s: %w", path, err)
+			return found, fmt.Errorf("look for datastores that were kept beside %s: %w", path, err)
 		}
-		old = append(old, list...)
+		old = append(old, setAside...)
 	}
-	ref, rest, err := reference(ctx, p)
+	present, unused, err := findPresent(ctx, p)
 	if err != nil {
-		return f, err
+		return found, err
 	}
-	f.Against, f.term = ref.path, ref.pos.Notes.Term
-	for _, fork := range ref.pos.Notes.Forks {
-		if !slices.Contains(f.Terms, fork.Term) { // revisions also jump after power cuts, within a term
-			f.Terms = append(f.Terms, fork.Term)
+	found.Against = present.path
+	found.term = present.pos.Notes.Term
+	for _, fork := range present.pos.Notes.Forks {
+		if !slices.Contains(found.Terms, fork.Term) { // revisions also jump after power cuts, within a term
+			found.Terms = append(found.Terms, fork.Term)
 		}
 	}
-	for _, path := range append(old, rest...) {
-		f.Kept = append(f.Kept, compare(ctx, p.Store, path, ref))
+	for _, path := range append(old, unused...) {
+		found.Kept = append(found.Kept, describeOld(ctx, p.Store, path, present))
 	}
-	sort.SliceStable(f.Kept, func(i, j int) bool { return f.Kept[i].Term < f.Kept[j].Term })
-	return f, nil
+	sort.SliceStable(found.Kept, func(i, j int) bool { return found.Kept[i].Term < found.Kept[j].Term })
+	return found, nil
 }
 
-// database is a database with what it says of its history.
+// database is the path of a database together with its position and notes.
 type database struct {
 	path string
 	pos  revlog.Position
 }
 
-// newest returns the revision to which the database jumped last. Unlike terms, revisions also grow from one cluster
-// to the next one that adopts the database.
-func (d database) newest() int64 {
+// lastJump returns the revision to which the database jumped last, or 0. It orders histories better than the term
+// does: revisions keep growing when a new cluster adopts the database, and terms start again.
+func (d database) lastJump() int64 {
 	if n := len(d.pos.Notes.Forks); n > 0 {
 		return d.pos.Notes.Forks[n-1].Gap
 	}
 	return 0
 }
 
-// reference returns the database of the present history, and the paths of the others.
-func reference(ctx context.Context, p Places) (ref database, rest []string, err error) {
-	var here []database
-	var bad error // of the control plane's own datastore
+// findPresent decides which of the datastore and the replica has the present history. If the other one exists, its
+// path is returned in old. The error is ErrNoReference if neither can serve for a comparison.
+func findPresent(ctx context.Context, p Places) (present database, old []string, err error) {
+	var readable []database
+	var datastoreDamage error // of the control plane's own datastore
 	for _, path := range []string{p.Datastore, p.Copy} {
 		if path == "" {
 			continue
 		}
-		pos, perr := position(ctx, p.Store, path)
+		pos, readErr := readPosition(ctx, p.Store, path)
 		switch {
-		case errors.Is(perr, os.ErrNotExist), p.Store.IsEmpty(perr):
-		case path == p.Datastore && p.Store.IsDamaged(perr):
-			bad = perr
-		case perr != nil:
-			// This may be the newest one. Without it nothing can be compared.
-			return ref, nil, fmt.Errorf("%w: %w", ErrNoReference, perr)
+		case errors.Is(readErr, os.ErrNotExist), p.Store.IsEmpty(readErr):
+		case path == p.Datastore && p.Store.IsDamaged(readErr):
+			datastoreDamage = readErr
+		case readErr != nil:
+			// This may be the database of the present history, without which nothing can be compared.
+			return present, nil, fmt.Errorf("%w: %w", ErrNoReference, readErr)
 		default:
-			here = append(here, database{path, pos})
+			readable = append(readable, database{path, pos})
 		}
 	}
-	if bad != nil {
-		// On a standby, the control plane's own datastore is an old one, and the copy the present one.
-		if len(here) == 0 || here[0].pos.Notes.Cluster == "" || !here[0].pos.Notes.Complete {
-			return ref, nil, fmt.Errorf("%w: %w", ErrNoReference, bad)
+	if datastoreDamage != nil {
+		// A damaged datastore is acceptable only on a standby with a complete replica. There the datastore is an old one, and
+		// the replica has the present history.
+		if len(readable) == 0 || readable[0].pos.Notes.Cluster == "" || !readable[0].pos.Notes.Complete {
+			return present, nil, fmt.Errorf("%w: %w", ErrNoReference, datastoreDamage)
 		}
-		rest = append(rest, p.Datastore)
+		old = append(old, p.Datastore)
 	}
-	if len(here) == 0 {
-		return ref, nil, fmt.Errorf("%w: neither %s nor %s is there", ErrNoReference, p.Datastore, p.Copy)
+	if len(readable) == 0 {
+		return present, nil, fmt.Errorf("%w: neither %s nor %s is there", ErrNoReference, p.Datastore, p.Copy)
 	}
-	ref = slices.MaxFunc(here, func(a, b database) int {
-		return cmp.Or(cmp.Compare(a.newest(), b.newest()), cmp.Compare(a.pos.Head, b.pos.Head))
+	present = slices.MaxFunc(readable, func(a, b database) int {
+		return cmp.Or(cmp.Compare(a.lastJump(), b.lastJump()), cmp.Compare(a.pos.Head, b.pos.Head))
 	})
-	if replica := here[len(here)-1]; otherCluster(ref.pos.Notes, replica.pos.Notes) {
-		ref = replica // it is always of the present cluster
+	if replica := readable[len(readable)-1]; ofDifferentClusters(present.pos.Notes, replica.pos.Notes) {
+		present = replica // the replica always belongs to the present cluster
 	}
-	if n := ref.pos.Notes; n.Cluster != "" && !n.Complete {
-		return ref, nil, fmt.Errorf("%w: the first replica, %s, is not complete yet; wait until `relevo status` calls this host a ready standby", ErrNoReference, ref.path)
+	if notes := present.pos.Notes; notes.Cluster != "" && !notes.Complete {
+		return present, nil, fmt.Errorf("%w: the first replica, %s, is not complete yet; wait until `relevo status` calls this host a ready standby", ErrNoReference, present.path)
 	}
-	for _, d := range here {
-		if d.path != ref.path {
-			rest = append(rest, d.path)
+	for _, d := range readable {
+		if d.path != present.path {
+			old = append(old, d.path)
 		}
 	}
-	return ref, rest, nil
+	return present, old, nil
 }
 
-// compare finds out where an old database left the common history.
-func compare(ctx context.Context, s Store, path string, ref database) Kept {
-	k := Kept{Path: path}
-	pos, err := position(ctx, s, path)
+// describeOld finds out where the old database at path left the present history. It uses what Pin has stored, or else
+// the notes of both databases, corrected by their rows. An error is returned in Kept.Err.
+func describeOld(ctx context.Context, store Store, path string, present database) Kept {
+	old := Kept{Path: path}
+	pos, err := readPosition(ctx, store, path)
 	if err != nil {
-		k.Err = markDamaged(s, err)
-		return k
+		old.Err = markDamaged(store, err)
+		return old
 	}
-	if known, ok := pinned(path, pos.Head); ok {
+	if known, ok := readPin(path, pos.Head); ok {
 		return known
 	}
-	k.Head = pos.Head
-	if k.Term, k.Common, k.Err = diverged(pos.Notes, ref.pos.Notes); k.Err != nil {
-		return k
+	old.Head = pos.Head
+	if old.Term, old.Common, old.Err = findDivergence(pos.Notes, present.pos.Notes); old.Err != nil {
+		return old
 	}
-	k.Err = findRewind(ctx, s, &k, database{path, pos}, ref)
-	return k
+	old.Err = correctForRewind(ctx, store, &old, database{path, pos}, present)
+	return old
 }
 
-// diverged returns the first term of the present history that lacks writes of the old database,
-// and the last revision that both have. The term is 0 if the present history has everything.
-func diverged(old, present revlog.Notes) (term uint64, common int64, err error) {
-	next, own := 0, 0 // index of the first promotion that is not common, in either list
-	for i, f := range present.Forks {
-		if j := slices.Index(old.Forks, f); j >= 0 {
-			next, own = i+1, j+1
+// findDivergence compares the jumps in the notes of two databases. It returns the first term of the present history
+// that lacks writes of the old database, and the last revision that both have. The term is 0 if the present history
+// has everything.
+func findDivergence(old, present revlog.Notes) (term uint64, common int64, err error) {
+	// Each index is that of the first jump after the last one that both databases share; 0 = they share none.
+	var presentNext, oldNext int
+	for i, fork := range present.Forks {
+		if j := slices.Index(old.Forks, fork); j >= 0 {
+			presentNext = i + 1
+			oldNext = j + 1
 		}
 	}
+	shareNoJump := presentNext == 0
+	oldHasOwnJump := oldNext < len(old.Forks) // one that the present history lacks
 	switch {
-	case next == 0 && otherCluster(old, present): // with a common jump, the present cluster has adopted it
+	case shareNoJump && ofDifferentClusters(old, present): // a shared jump would show that the present cluster adopted the database
 		return 0, 0, fmt.Errorf("%w: it is of cluster %q", ErrUnrelated, old.Cluster)
-	case next == 0 && max(len(present.Forks), len(old.Forks)) == revlog.MaxForks:
+	case shareNoJump && max(len(present.Forks), len(old.Forks)) == revlog.MaxForks:
 		return 0, 0, fmt.Errorf("%w: there were more promotions since than the %d that are remembered", ErrUnrelated, revlog.MaxForks)
-	case next < len(present.Forks):
-		term, common = present.Forks[next].Term, present.Forks[next].From
-		if own < len(old.Forks) { // the old database went through a promotion that the present history lacks
-			common = min(common, old.Forks[own].From)
+	case presentNext < len(present.Forks):
+		term = present.Forks[presentNext].Term
+		common = present.Forks[presentNext].From
+		if oldHasOwnJump {
+			common = min(common, old.Forks[oldNext].From)
 		}
-	case own < len(old.Forks) && present.Term >= old.Forks[own].Term: // that master went back to before its jump
-		term, common = old.Forks[own].Term, old.Forks[own].From
-	case own < len(old.Forks):
-		return 0, 0, fmt.Errorf("%w: it went through the promotion of term %d, the newest datastore here did not; wait until this host follows the present master", ErrNoReference, old.Forks[own].Term)
+	case oldHasOwnJump && present.Term >= old.Forks[oldNext].Term: // the master of that term went back to before its jump
+		term = old.Forks[oldNext].Term
+		common = old.Forks[oldNext].From
+	case oldHasOwnJump:
+		return 0, 0, fmt.Errorf("%w: it went through the promotion of term %d, the newest datastore here did not; wait until this host follows the present master", ErrNoReference, old.Forks[oldNext].Term)
 	}
 	return term, common, nil
 }
 
-func otherCluster(a, b revlog.Notes) bool {
+// ofDifferentClusters reports whether both notes name a cluster, and not the same one.
+func ofDifferentClusters(a, b revlog.Notes) bool {
 	return a.Cluster != "" && b.Cluster != "" && a.Cluster != b.Cluster
 }
 
-func position(ctx context.Context, s Store, path string) (pos revlog.Position, err error) {
+func readPosition(ctx context.Context, s Store, path string) (pos revlog.Position, err error) {
 	err = withReader(ctx, s, path, func(r Reader) error {
 		pos, err = r.Position(ctx)
 		return err

@@ -307,7 +307,7 @@ func TestDiverged(t *testing.T) {
 		{"the end of a long list", strings.Join(many[:9], " "), strings.Join(many, " "), 29, 9100, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			term, common, err := diverged(revlog.Notes{Forks: forks(tt.old)}, revlog.Notes{Forks: forks(tt.present)})
+			term, common, err := findDivergence(revlog.Notes{Forks: forks(tt.old)}, revlog.Notes{Forks: forks(tt.present)})
 			if term != tt.term || common != tt.common || !errors.Is(err, tt.err) {
 				t.Fatalf("term %d, common %d, %v", term, common, err)
 			}

@@ -11,8 +11,8 @@ type Key struct {
 	Name      string `json:"name"` // the whole key if it is not one of Kubernetes
 }
 
-// registry begins the keys of the API server, in k3s and kubeadm alike.
-const registry = "/registry/"
+// registryPrefix begins the keys of the API server, in k3s and kubeadm alike.
+const registryPrefix = "/registry/"
 
 // apiNames are the API's names of resources that have another name in the datastore.
 var apiNames = map[string]string{
@@ -30,7 +30,7 @@ var apiNames = map[string]string{
 //	/registry/RESOURCE/NAMESPACE/NAME            and with one
 //	/registry/GROUP/RESOURCE/[NAMESPACE/]NAME    custom resources, CRDs, API services; a group has a dot
 func parseKey(key string) Key {
-	rest, ok := strings.CutPrefix(key, registry)
+	rest, ok := strings.CutPrefix(key, registryPrefix)
 	if !ok {
 		return Key{Name: key}
 	}
@@ -43,9 +43,11 @@ func parseKey(key string) Key {
 		if !ok {
 			return Key{Name: key}
 		}
-		resource, rest = plural+"."+resource, after
+		resource = plural + "." + resource
+		rest = after
 	} else if kind, after, ok := strings.Cut(rest, "/"); ok && resource == "services" {
-		resource, rest = resource+"/"+kind, after
+		resource += "/" + kind
+		rest = after
 	}
 	if name, ok := apiNames[resource]; ok {
 		resource = name
@@ -53,7 +55,8 @@ func parseKey(key string) Key {
 	k := Key{Resource: resource, Name: rest}
 	// The name of an object has no slash. If there are more parts, all of them stay in the name.
 	if ns, name, ok := strings.Cut(rest, "/"); ok && ns != "" && name != "" {
-		k.Namespace, k.Name = ns, name
+		k.Namespace = ns
+		k.Name = name
 	}
 	if resource == "" || k.Name == "" {
 		return Key{Name: key}
@@ -61,16 +64,15 @@ func parseKey(key string) Key {
 	return k
 }
 
-// noise lists resources that Kubernetes writes all the time for itself, and would write again:
-// heartbeats, locks, and events. Endpoints are not among them, because people write some of
-// them.
-var noise = map[string]bool{"leases": true, "events": true, "masterleases": true, "peerserverleases": true}
+// noisyResources are those that Kubernetes writes all the time for itself, and would write again: heartbeats, locks,
+// and events. Endpoints are not among them, because people write some Endpoints.
+var noisyResources = map[string]bool{"leases": true, "events": true, "masterleases": true, "peerserverleases": true}
 
 // Noise reports whether the object can be lost without harm: Kubernetes' own traffic, and that
 // of kine and relevo.
 func (k Key) Noise() bool {
 	switch {
-	case noise[k.Resource]:
+	case noisyResources[k.Resource]:
 		return true
 	case k.Resource == "configmaps":
 		return k.Namespace == "kube-system" && k.Name == "relevo-canary"

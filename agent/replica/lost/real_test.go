@@ -128,7 +128,7 @@ func compacted(t *testing.T, path string, revision int64) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		pos, err := position(ctx, Kine{}, path)
+		pos, err := readPosition(ctx, Kine{}, path)
 		if err != nil {
 			t.Fatal(err)
 		}

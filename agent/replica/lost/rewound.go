@@ -10,96 +10,107 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// A master that continues on an older datastore may leave no note of a jump, and then gives out the same revisions
-// again. Only the rows show where such histories part.
+// A master that continues on an older state of its datastore may leave no note of a jump, and then gives out the same
+// revisions again. Only the rows show where such histories diverge.
 
-// initialRevisions are the same in every datastore of kine, so they prove no common history.
+// initialRevisions is the number of rows that every datastore of kine begins with. They prove no common history.
 const initialRevisions = 2
 
-// findRewind corrects k, which has what the notes say, by the rows.
-func findRewind(ctx context.Context, s Store, k *Kept, old, present database) error {
-	atMost, noJump := k.Head, k.Term == 0
-	if !noJump {
-		atMost = min(k.Head, k.Common)
+// correctForRewind compares the rows of two databases, and corrects result, which so far rests on their notes alone.
+// If the rows diverge earlier than the notes say, it lowers Common and sets Rewound. The error is ErrUnrelated if the
+// notes show lost writes, but the rows show no common history.
+func correctForRewind(ctx context.Context, store Store, result *Kept, old, present database) error {
+	notesShowNoLoss := result.Term == 0
+	atMost := result.Head
+	if !notesShowNoLoss {
+		atMost = min(result.Head, result.Common)
 	}
-	var p parting
-	err := withReader(ctx, s, old.path, func(o Reader) error {
-		return withReader(ctx, s, present.path, func(r Reader) (err error) {
-			p, err = findParting(ctx, o, r, atMost)
+	var rows rowComparison
+	err := withReader(ctx, store, old.path, func(oldReader Reader) error {
+		return withReader(ctx, store, present.path, func(presentReader Reader) (err error) {
+			rows, err = findCommonRow(ctx, oldReader, presentReader, atMost)
 			return err
 		})
 	})
 	if err != nil {
-		return markDamaged(s, err)
+		return markDamaged(store, err)
 	}
-	for _, f := range old.pos.Notes.Forks { // a replica notes a jump before it has reached it
-		if f.Gap <= atMost && slices.Contains(present.pos.Notes.Forks, f) {
-			p.common = max(p.common, f.Gap)
+	// A shared jump proves a common history up to its target, but only if the old database has got that far: a replica
+	// notes a jump before it has reached it.
+	for _, fork := range old.pos.Notes.Forks {
+		if fork.Gap <= atMost && slices.Contains(present.pos.Notes.Forks, fork) {
+			rows.common = max(rows.common, fork.Gap)
 		}
 	}
-	// Within one history, the present database is the longer one and is compacted at least as far, unless it
+	// Within one history, the present database is the longer one. It is also compacted at least as far, unless it
 	// still has the old one's newest row.
-	differs := p.conflict || noJump && (k.Head > present.pos.Head || p.onlyPresent > 0 && p.onlyPresent <= old.pos.Compact)
+	oldIsLonger := result.Head > present.pos.Head
+	oldIsMoreCompacted := rows.onlyPresent > 0 && rows.onlyPresent <= old.pos.Compact
+	rowsDiverge := rows.conflict || (notesShowNoLoss && (oldIsLonger || oldIsMoreCompacted))
 	switch {
-	case !differs:
-		k.Rewound = slices.ContainsFunc(old.pos.Notes.Forks, func(f revlog.Fork) bool { return f.Term == k.Term })
-	case p.common > initialRevisions:
-		k.Common, k.Rewound = p.common, true
-		// The rows part before any later promotion, which must not get the blame.
-		if own := max(1, old.pos.Notes.Term, old.pos.Notes.Bumped); noJump || own < k.Term {
-			k.Term = own
+	case !rowsDiverge:
+		// If the old database itself has a jump of the term that lacks its writes, they were lost within that term.
+		result.Rewound = slices.ContainsFunc(old.pos.Notes.Forks, func(f revlog.Fork) bool { return f.Term == result.Term })
+	case rows.common > initialRevisions:
+		result.Common = rows.common
+		result.Rewound = true
+		// The rows diverge before any later promotion, so the loss belongs to the old database's own term.
+		if oldTerm := max(1, old.pos.Notes.Term, old.pos.Notes.Bumped); notesShowNoLoss || oldTerm < result.Term {
+			result.Term = oldTerm
 		}
-	case k.Lost():
+	case result.Lost():
 		return fmt.Errorf("%w: %w", ErrUnrelated, revlog.ErrMismatch)
 	}
 	return nil
 }
 
-// parting describes the newest row that two databases share, and the rows above it.
-type parting struct {
-	common      int64 // its revision; 0 = there is none
-	conflict    bool  // they have different rows at one revision
+// rowComparison describes the newest row that two databases share, and the rows above it.
+type rowComparison struct {
+	common      int64 // revision of the shared row; 0 = there is none
+	conflict    bool  // the databases have different rows at the same revision
 	onlyPresent int64 // the lowest revision seen that only the present one has; 0 = none
 }
 
-func findParting(ctx context.Context, old, present revlog.Anchored, atMost int64) (p parting, err error) {
+// findCommonRow walks both databases back from revision atMost until it finds a row that is equal in both.
+func findCommonRow(ctx context.Context, old, present revlog.Anchored, atMost int64) (result rowComparison, err error) {
 	for atMost > 0 {
-		theirs, ok, err := present.Anchor(ctx, atMost)
+		presentRow, ok, err := present.Anchor(ctx, atMost)
 		if err != nil || !ok {
-			return p, err
+			return result, err
 		}
-		ours, ok, err := old.Anchor(ctx, theirs.ID)
+		oldRow, ok, err := old.Anchor(ctx, presentRow.ID)
 		switch {
 		case err != nil || !ok:
-			return p, err
-		case ours == theirs:
-			p.common = ours.ID
-			return p, nil
-		case ours.ID == theirs.ID:
-			p.conflict = true
+			return result, err
+		case oldRow == presentRow:
+			result.common = oldRow.ID
+			return result, nil
+		case oldRow.ID == presentRow.ID:
+			result.conflict = true
 		default:
-			p.onlyPresent = theirs.ID
+			result.onlyPresent = presentRow.ID
 		}
-		atMost = min(ours.ID, theirs.ID-1, atMost-1)
+		atMost = min(oldRow.ID, presentRow.ID-1, atMost-1)
 	}
-	return p, nil
+	return result, nil
 }
 
-// Pin keeps a database that was set aside from being pruned, or ends that. The pin also stores where the histories
-// part, since a compaction may remove the rows that show it.
-func (Places) Pin(k Kept, on bool) error {
-	if !on {
-		return kept.Unpin(k.Path)
+// Pin protects a database that was set aside from being pruned, or with pin false ends that protection. The pin also
+// stores where the histories diverge, because a compaction may remove the rows that show it.
+func (Places) Pin(old Kept, pin bool) error {
+	if !pin {
+		return kept.Unpin(old.Path)
 	}
-	note, err := json.Marshal(k)
+	note, err := json.Marshal(old)
 	if err != nil {
 		return err
 	}
-	return kept.Pin(k.Path, note)
+	return kept.Pin(old.Path, note)
 }
 
-// pinned returns what Pin has stored about a database.
-func pinned(path string, head int64) (k Kept, ok bool) {
+// readPin returns what Pin has stored about a database. ok is false if there is no pin, or if the database's newest
+// revision is no longer the pinned one.
+func readPin(path string, head int64) (k Kept, ok bool) {
 	ok = json.Unmarshal(kept.PinNote(path), &k) == nil && k.Head == head
 	k.Path = path
 	return k, ok

@@ -16,11 +16,12 @@ import (
 // Store opens the databases of one kind of datastore.
 type Store interface {
 	Open(ctx context.Context, path string) (Reader, error)
-	// IsCorrupt reports whether a part of a database cannot be read, so that others may be.
+	// IsCorrupt reports whether an error means that one part of a database cannot be read. Other parts may be readable.
 	IsCorrupt(err error) bool
-	// IsDamaged reports whether an error means that there is no whole database of this kind.
+	// IsDamaged reports whether an error means that the file is not an intact database of this kind: it is corrupt,
+	// empty, or has an unknown schema.
 	IsDamaged(err error) bool
-	// IsEmpty reports whether nothing was ever written to a database.
+	// IsEmpty reports whether an error means that nothing was ever written to the database.
 	IsEmpty(err error) bool
 }
 
@@ -58,7 +59,7 @@ func (k Kine) IsDamaged(err error) bool {
 // IsEmpty implements [Store].
 func (Kine) IsEmpty(err error) bool { return errors.Is(err, kine.ErrEmpty) }
 
-// Etcd opens the directory "member" of an etcd, which may run, and copies.
+// Etcd opens replicas, and the directory "member" of an etcd. Own is this host's etcd, which may be running.
 type Etcd struct{ Own *etcd.Datastore }
 
 // Open implements [Store].
@@ -101,19 +102,19 @@ func asides(path string) ([]string, error) {
 	return paths, err
 }
 
-// withReader opens a database for a moment. A promotion needs the database for itself, and
-// waits only a second for readers.
-func withReader(ctx context.Context, s Store, path string, f func(Reader) error) error {
-	r, err := s.Open(ctx, path)
+// withReader opens a database, calls use, and closes the database again. use should be brief: a promotion needs
+// exclusive access to the database, and waits only a second for readers.
+func withReader(ctx context.Context, store Store, path string, use func(Reader) error) error {
+	r, err := store.Open(ctx, path)
 	if err != nil {
 		return err
 	}
-	return errors.Join(f(r), r.Close())
+	return errors.Join(use(r), r.Close())
 }
 
-// markDamaged adds ErrDamaged to errors that mean it.
-func markDamaged(s Store, err error) error {
-	if s.IsDamaged(err) {
+// markDamaged wraps err in ErrDamaged if the store regards it as damage.
+func markDamaged(store Store, err error) error {
+	if store.IsDamaged(err) {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return err

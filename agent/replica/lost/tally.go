@@ -12,37 +12,39 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// maxExamples of names are listed for each kind of object.
+// maxExamples is the number of names that are listed for each kind of object.
 const maxExamples = 3
 
-// version tells two states of an object apart; the zero value = it does not exist. Revisions alone would not do
-// where the histories have parted.
-type version struct {
+// objectVersion identifies one state of an object; the zero value means that the object does not exist. The revision
+// alone is not enough, because diverged histories use the same revisions for different writes.
+type objectVersion struct {
 	revision int64
-	sum      uint32
+	sum      uint32 // checksum of the beginning of the value
 }
 
-// Tally counts, by kind, what would change if the database at then were served in the place of the one at now; "" =
-// there is none. It leaves out what Kubernetes writes for itself all the time.
-func Tally(ctx context.Context, s Store, now, then string) ([]api.KindChange, error) {
-	objects := map[string][2]version{}
-	for side, file := range []string{now, then} {
+// Tally counts, by kind, the objects that would change if the database at replacement were served instead of the one
+// at current. An empty path stands for a database without objects. Tally leaves out noise, see [Key.Noise].
+func Tally(ctx context.Context, store Store, current, replacement string) ([]api.KindChange, error) {
+	objects := map[string][2]objectVersion{} // by key: the version in current, and in replacement
+	for side, file := range []string{current, replacement} {
 		if file == "" {
 			continue
 		}
-		err := withReader(ctx, s, file, func(r Reader) (err error) {
+		err := withReader(ctx, store, file, func(r Reader) (err error) {
 			var list []revlog.Change
-			for after, done := int64(0), false; !done && err == nil; {
+			var after int64
+			for done := false; !done && err == nil; {
 				list, after, done, err = r.Changes(ctx, after)
-				for _, c := range list {
-					if parseKey(c.Name).Noise() {
+				for _, change := range list {
+					if parseKey(change.Name).Noise() {
 						continue
 					}
-					both := objects[c.Name]
-					if both[side] = (version{}); !c.Deleted {
-						both[side] = version{c.Revision, crc32.ChecksumIEEE(c.Prefix)}
+					versions := objects[change.Name]
+					versions[side] = objectVersion{}
+					if !change.Deleted {
+						versions[side] = objectVersion{change.Revision, crc32.ChecksumIEEE(change.Prefix)}
 					}
-					objects[c.Name] = both
+					objects[change.Name] = versions
 				}
 			}
 			return err
@@ -51,29 +53,36 @@ func Tally(ctx context.Context, s Store, now, then string) ([]api.KindChange, er
 			return nil, err
 		}
 	}
-	return tallyOf(objects), nil
+	return countByKind(objects), nil
 }
 
-func tallyOf(objects map[string][2]version) []api.KindChange {
+// countByKind compares the current and the replacing version of each object, and sums the differences up by resource.
+func countByKind(objects map[string][2]objectVersion) []api.KindChange {
 	kinds := map[string]api.KindChange{}
 	for _, name := range slices.Sorted(maps.Keys(objects)) {
-		key, now, then := parseKey(name), objects[name][0], objects[name][1]
-		k, sign := kinds[key.Resource], ""
+		key := parseKey(name)
+		current := objects[name][0]
+		replacement := objects[name][1]
+		kind := kinds[key.Resource]
+		var sign string
 		switch {
-		case now == then:
+		case current == replacement:
 			continue
-		case now == version{}:
-			k.Returns, sign = k.Returns+1, "+"
-		case then == version{}:
-			k.Goes, sign = k.Goes+1, "-"
+		case current == objectVersion{}:
+			kind.Returns++
+			sign = "+"
+		case replacement == objectVersion{}:
+			kind.Goes++
+			sign = "-"
 		default:
-			k.Reverts, sign = k.Reverts+1, "~"
+			kind.Reverts++
+			sign = "~"
 		}
-		if len(k.Examples) < maxExamples {
-			k.Examples = append(k.Examples, sign+path.Join(key.Namespace, key.Name))
+		if len(kind.Examples) < maxExamples {
+			kind.Examples = append(kind.Examples, sign+path.Join(key.Namespace, key.Name))
 		}
-		k.Resource = cmp.Or(key.Resource, "other keys")
-		kinds[key.Resource] = k
+		kind.Resource = cmp.Or(key.Resource, "other keys")
+		kinds[key.Resource] = kind
 	}
 	return slices.SortedFunc(maps.Values(kinds), func(a, b api.KindChange) int { return cmp.Compare(a.Resource, b.Resource) })
 }

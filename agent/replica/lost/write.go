@@ -15,8 +15,8 @@ import (
 	"strings"
 )
 
-// IndexFile lists the objects in a directory that Write has written, and the deleted ones, which
-// have no file.
+// IndexFile is the name of the file in which Write stores the report. It also lists the deleted objects, which have
+// no file of their own.
 const IndexFile = "index.json"
 
 // Write writes the newest lost value of every object of a report that was not deleted into a
@@ -26,24 +26,24 @@ const IndexFile = "index.json"
 //
 // Write creates the directory, or uses an empty one. There may be Secrets among the objects, so
 // only the directory's owner may have access. After an error the files that were written stay.
-func Write(ctx context.Context, r *Report, dir string) error {
+func Write(ctx context.Context, report *Report, dir string) error {
 	root, err := openFolder(dir)
 	if err != nil {
 		return fmt.Errorf("write what was lost to %s: %w", dir, err)
 	}
-	err = withReader(ctx, r.store, r.Path, func(kept Reader) error {
-		for i := range r.Objects {
-			if err := writeObject(ctx, root, kept, &r.Objects[i]); err != nil {
+	err = withReader(ctx, report.store, report.Path, func(old Reader) error {
+		for i := range report.Objects {
+			if err := writeObject(ctx, root, old, &report.Objects[i]); err != nil {
 				return err
 			}
 		}
-		index, err := json.MarshalIndent(r, "", "  ")
+		index, err := json.MarshalIndent(report, "", "  ")
 		if err != nil {
 			return err
 		}
 		return writeFile(root, IndexFile, append(index, '\n'))
 	})
-	if err := errors.Join(markDamaged(r.store, err), root.Close()); err != nil {
+	if err := errors.Join(markDamaged(report.store, err), root.Close()); err != nil {
 		return fmt.Errorf("write what was lost to %s: %w", dir, err)
 	}
 	return nil
@@ -68,19 +68,19 @@ func openFolder(dir string) (*os.Root, error) {
 
 // checkPrivate checks that the directory is empty and that only its owner has access.
 func checkPrivate(root *os.Root) error {
-	f, err := root.Open(".")
+	dir, err := root.Open(".")
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	st, err := f.Stat()
+	defer dir.Close()
+	info, err := dir.Stat()
 	if err != nil {
 		return err
 	}
-	if st.Mode().Perm()&0o077 != 0 {
-		return fmt.Errorf("other users have access (mode %04o), and there may be Secrets among the objects; name a folder that does not exist yet", st.Mode().Perm())
+	if info.Mode().Perm()&0o077 != 0 {
+		return fmt.Errorf("other users have access (mode %04o), and there may be Secrets among the objects; name a folder that does not exist yet", info.Mode().Perm())
 	}
-	switch _, err := f.Readdirnames(1); {
+	switch _, err := dir.Readdirnames(1); {
 	case err == nil:
 		return errors.New("it is not empty; name a folder that does not exist yet")
 	case errors.Is(err, io.EOF):
@@ -90,53 +90,56 @@ func checkPrivate(root *os.Root) error {
 	}
 }
 
-func writeObject(ctx context.Context, root *os.Root, kept Reader, o *Object) error {
-	if o.Op != Create && o.Op != Update {
+// writeObject writes the files of one object, see Write, and sets its File. It skips an object that was deleted.
+func writeObject(ctx context.Context, root *os.Root, old Reader, object *Object) error {
+	if object.Op != Create && object.Op != Update {
 		return nil
 	}
-	value, err := kept.Value(ctx, o.Path, o.Revision)
+	value, err := old.Value(ctx, object.Path, object.Revision)
 	if err != nil {
 		return err
 	}
-	folder := path.Join(fileName(o.Resource), fileName(o.Namespace))
+	folder := path.Join(safeFileName(object.Resource), safeFileName(object.Namespace))
 	if err := root.MkdirAll(folder, 0o700); err != nil {
 		return err
 	}
-	name := path.Join(folder, fmt.Sprintf("%s.%d", fileName(o.Name), o.Revision))
-	o.File = name + ".raw"
-	if err := writeFile(root, o.File, value); err != nil {
+	name := path.Join(folder, fmt.Sprintf("%s.%d", safeFileName(object.Name), object.Revision))
+	object.File = name + ".raw"
+	if err := writeFile(root, object.File, value); err != nil {
 		return err
 	}
 	var text bytes.Buffer
-	if o.Encoding != JSON || !mayIndent(value) || json.Indent(&text, value, "", "  ") != nil {
+	if object.Encoding != JSON || !isSafeToIndent(value) || json.Indent(&text, value, "", "  ") != nil {
 		return nil
 	}
 	text.WriteByte('\n')
 	return writeFile(root, name+".json", text.Bytes())
 }
 
-// mayIndent reports whether a value in JSON stays small when it is indented. Each line begins
-// with its depth in spaces, so a megabyte of brackets and zeros could become gigabytes.
-func mayIndent(value []byte) bool {
-	quoted, depth, size := false, int64(0), int64(0)
+// isSafeToIndent reports whether a JSON value stays small when it is indented: the added spaces may take 1 MiB plus
+// 16 times the value's size. Each line begins with its depth in spaces, so a megabyte of brackets and zeros could
+// become gigabytes.
+func isSafeToIndent(value []byte) bool {
+	inString := false
+	var depth, addedSpaces int64
 	for i := 0; i < len(value); i++ {
 		switch c := value[i]; {
-		case quoted && c == '\\':
+		case inString && c == '\\':
 			i++
 		case c == '"':
-			quoted = !quoted
-		case quoted:
+			inString = !inString
+		case inString:
 		case c == '{', c == '[':
 			depth++
-			size += 2 * depth
+			addedSpaces += 2 * depth
 		case c == '}', c == ']':
 			depth--
-			size += 2 * depth
+			addedSpaces += 2 * depth
 		case c == ',':
-			size += 2 * depth
+			addedSpaces += 2 * depth
 		}
 	}
-	return size <= 1<<20+16*int64(len(value))
+	return addedSpaces <= 1<<20+16*int64(len(value))
 }
 
 func writeFile(root *os.Root, name string, data []byte) error {
@@ -151,10 +154,10 @@ func writeFile(root *os.Root, name string, data []byte) error {
 // maxFileName leaves room for the revision and the suffix in the 255 bytes of a file name.
 const maxFileName = 200
 
-// fileName turns any text into one file name. Bytes that are not plain, and a dot in front,
-// become %XX. The end of a long text becomes its checksum, and an empty one becomes "_". If two
-// names still look alike, the revision behind them differs.
-func fileName(s string) string {
+// safeFileName turns any text into a single file name. A leading dot, and all bytes but letters, digits, '-', '_' and
+// '.', become %XX. The end of a long text is replaced by a checksum, and an empty text becomes "_". If two texts
+// still give the same name, the revision that Write appends tells the files apart.
+func safeFileName(s string) string {
 	var b strings.Builder
 	for i := range len(s) {
 		c := s[i]
@@ -171,7 +174,8 @@ func fileName(s string) string {
 	}
 	if len(name) > maxFileName {
 		sum := sha256.Sum256([]byte(s))
-		name = name[:maxFileName-17] + "%" + hex.EncodeToString(sum[:8])
+		suffix := "%" + hex.EncodeToString(sum[:8])
+		name = name[:maxFileName-len(suffix)] + suffix
 	}
 	return name
 }

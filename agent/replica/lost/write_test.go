@@ -225,7 +225,7 @@ func FuzzFileName(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		name := fileName(s)
+		name := safeFileName(s)
 		if name == "" || name[0] == '.' || len(name) > maxFileName || strings.ContainsFunc(name, func(r rune) bool {
 			return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_%", r)
 		}) {
