@@ -1,9 +1,9 @@
 // Package rehearse tries a promotion on a standby, in a scratch directory, and measures how long it takes.
 //
-// It reads the standby's copy and mirrored identity, and writes only to the scratch directory, which it
+// It reads the standby's replica and mirrored identity, and writes only to the scratch directory, which it
 // removes at the end. The result goes to the caller as a Report. There are two depths:
 //
-//   - Database: restore the copy, check it completely, jump its revisions as for the next term, and read
+//   - Database: restore the replica, check it completely, jump its revisions as for the next term, and read
 //     the canary that the last promotion wrote.
 //   - Control plane: also start the programs of the host's own units, with their command lines. The paths
 //     of the datastore and the identity in these are replaced by those in the scratch directory (see K3sServer

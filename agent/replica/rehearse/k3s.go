@@ -22,11 +22,11 @@ import (
 // A k3s server finds everything below its data directory. It also reads its own configuration, so a
 // rehearsal finds the settings that k3s would refuse in a failover.
 func K3sServer(path string, args []string, dataDir string, settings *k3s.Settings) (Program, error) {
-	at := slices.Index(args, k3s.Server)
-	if at < 0 {
+	serverIndex := slices.Index(args, k3s.Server)
+	if serverIndex < 0 {
 		return Program{}, errors.New("the unit does not start `k3s server` itself, but another program that may do so")
 	}
-	argv := append([]string{path}, args[:at+1]...)
+	argv := append([]string{path}, args[:serverIndex+1]...)
 	argv = append(argv, "--data-dir="+dataDir, "--write-kubeconfig="+filepath.Join(dataDir, "rehearsal.kubeconfig"), "--log=",
 		// Disable what changes this host or needs another one. Kubelet, containerd, flannel and iptables
 		// all belong to the agent within a server.
@@ -43,34 +43,36 @@ func K3sServer(path string, args []string, dataDir string, settings *k3s.Setting
 		}
 	}
 	replaced := []string{"data-dir", "d", "write-kubeconfig", "o", "log", "l"}
-	// With these flags k3s would have the host's tailscale join a network, or look for an interface that
-	// the sandbox lacks. Older releases do not know all of them.
+	// With these flags k3s would have the host's tailscale join a network, or look for an interface that the sandbox
+	// lacks. Clear only those that are set, because not every version of k3s knows all of them.
 	for _, flag := range []string{"vpn-auth", "vpn-auth-file", "flannel-iface"} {
 		if settings.Get(flag) != "" {
-			argv, replaced = append(argv, "--"+flag+"="), append(replaced, flag)
+			argv = append(argv, "--"+flag+"=")
+			replaced = append(replaced, flag)
 		}
 	}
 	// The unit's arguments come last, because k3s ignores everything behind an argument that is not a flag.
 	// Their own versions of the flags above are left out, because k3s fails if a flag is there in its long
 	// and in its short form.
-	return Program{Argv: append(argv, without(args[at+1:], replaced...)...)}, nil
+	return Program{Argv: append(argv, withoutFlags(args[serverIndex+1:], replaced...)...)}, nil
 }
 
-// without removes flags that take a value, in any form.
-func without(args []string, flags ...string) (out []string) {
+// withoutFlags returns args without the named flags and their values. The flags must take a value, and may be written
+// with one or two dashes, as "flag=value" or as "flag value".
+func withoutFlags(args []string, flags ...string) (out []string) {
 	for i := 0; i < len(args); i++ {
-		name, _, joined := strings.Cut(strings.TrimLeft(args[i], "-"), "=")
+		name, _, hasValue := strings.Cut(strings.TrimLeft(args[i], "-"), "=")
 		if !strings.HasPrefix(args[i], "-") || !slices.Contains(flags, name) {
 			out = append(out, args[i])
-		} else if !joined {
-			i++
+		} else if !hasValue {
+			i++ // skip the value, too
 		}
 	}
 	return out
 }
 
-// isUnpacked reports whether k3s finds the programs that it brings along. If it does not, its
-// next start writes 200 MB and more to the SD card.
+// isUnpacked reports whether k3s has already unpacked the programs that are embedded in it, or has none. Otherwise
+// its next start writes 200 MB and more to the SD card.
 func isUnpacked(program, dataDir string) (bool, error) {
 	f, err := os.Open(program)
 	if err != nil {
@@ -91,22 +93,28 @@ func isUnpacked(program, dataDir string) (bool, error) {
 
 // archiveName returns the name of the archive in a k3s program, its SHA-256, which is also the
 // name of the directory that it is unpacked to. It returns "" for a program without an archive.
-func archiveName(r io.Reader) (string, error) {
-	const digits, end = 64, ".tar."
-	buf, n := make([]byte, 1<<20), 0
+func archiveName(program io.Reader) (string, error) {
+	// The program contains the archive's file name: 64 hexadecimal digits and ".tar.".
+	const (
+		digits = 64
+		suffix = ".tar."
+	)
+	notHex := func(c byte) bool { return !strings.ContainsRune("0123456789abcdef", rune(c)) }
+	buf := make([]byte, 1<<20)
+	filled := 0
 	for {
-		m, err := io.ReadFull(r, buf[n:])
-		n += m
+		n, err := io.ReadFull(program, buf[filled:])
+		filled += n
 		for at := 0; ; {
-			i := bytes.Index(buf[at:n], []byte(end))
+			i := bytes.Index(buf[at:filled], []byte(suffix))
 			if i < 0 {
 				break
 			}
 			at += i
-			if at >= digits && !slices.ContainsFunc(buf[at-digits:at], func(c byte) bool { return !strings.ContainsRune("0123456789abcdef", rune(c)) }) {
+			if at >= digits && !slices.ContainsFunc(buf[at-digits:at], notHex) {
 				return string(buf[at-digits : at]), nil
 			}
-			at += len(end)
+			at += len(suffix)
 		}
 		switch {
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
@@ -114,32 +122,32 @@ func archiveName(r io.Reader) (string, error) {
 		case err != nil:
 			return "", err
 		}
-		n = copy(buf, buf[n-digits-len(end):n]) // a name may be split between two reads
+		filled = copy(buf, buf[filled-digits-len(suffix):filled]) // keep the end: a name may be split between two reads
 	}
 }
 
-// prepareK3s makes the identity in the scratch directory usable for a k3s server there.
+// prepareK3s makes the identity in the scratch directory usable for a k3s server there. It redirects the paths in the
+// kubeconfigs, backdates all files, and links to the programs that k3s has unpacked on the host.
 func (r *run) prepareK3s() error {
 	dir := r.identity + r.DataDir
-	// If a file differs from the datastore and is newer, k3s does not start. If it is older, k3s writes it
-	// anew from the datastore, which is right here.
-	old := time.Unix(0, 0)
+	// k3s refuses to start if a file differs from its copy in the datastore and is newer. It rewrites an older file from
+	// the datastore, which is what a rehearsal wants.
+	epoch := time.Unix(0, 0)
 	err := filepath.WalkDir(filepath.Join(dir, "server"), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() || strings.HasPrefix(path, r.database) {
 			return err
 		}
-		// Kubeconfigs contain the path of the data directory. k3s writes them anew only together with their
-		// certificates.
+		// Kubeconfigs contain the path of the data directory, and k3s rewrites them only together with their certificates.
 		if filepath.Ext(path) == ".kubeconfig" {
 			text, err := os.ReadFile(path)
 			if err != nil {
 				return err
 			}
-			if err := os.WriteFile(path, []byte(replacePaths(string(text), r.pathPairs())), 0o600); err != nil {
+			if err := os.WriteFile(path, []byte(replacePaths(string(text), r.scratchPaths())), 0o600); err != nil {
 				return err
 			}
 		}
-		return os.Chtimes(path, old, old)
+		return os.Chtimes(path, epoch, epoch)
 	})
 	if err != nil {
 		return fmt.Errorf("prepare the files of k3s: %w", err)

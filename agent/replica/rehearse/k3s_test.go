@@ -187,9 +187,9 @@ func TestTail(t *testing.T) {
 		{k3s[:len(k3s)-3], k3s[strings.Index(k3s, "\n")+1 : len(k3s)-3]}, // cut off
 		{"Error: no such policy\n" + strings.Repeat("shutting down\n", 100), "Error: no such policy"},
 		{"panic: the moon\n\n  main.go:7\n", "panic: the moon main.go:7"},
-		{strings.Repeat("x", 2*maxTail), strings.Repeat("x", maxTail)},
+		{strings.Repeat("x", 2*maxTailBytes), strings.Repeat("x", maxTailBytes)},
 	} {
-		var w tail
+		var w outputTail
 		for _, part := range strings.SplitAfter(tt.said, "\n") {
 			if _, err := w.Write([]byte(part)); err != nil {
 				t.Fatal(err)

@@ -31,16 +31,16 @@ const CanaryKey = "/registry/configmaps/kube-system/relevo-canary"
 // Config configures one rehearsal.
 type Config struct {
 	Dir       string   // scratch directory; emptied before and removed after
-	Copy      string   // the standby's copy
+	Copy      string   // path of the standby's replica
 	Store     Store    // nil: Kine
 	Datastore string   // path of the control plane's database, or data directory of its etcd
 	Mirror    string   // folder of the mirrored identity
 	Identity  []string // roots of the identity
-	More      []string // those that the master has added: settings, which may name further files
+	More      []string // paths that the master has added to the identity: files of settings, which may name further files
 	// DataDir is the data directory of a k3s server, which contains the datastore; "" for other
 	// control planes. See K3sServer.
 	DataDir string
-	Term    uint64 // the present one; the rehearsal is for the next
+	Term    uint64 // the present term; the rehearsal is for the next
 	// Programs of the control plane, in the order in which they start. Without any, only the
 	// database is rehearsed.
 	Programs []Program
@@ -48,12 +48,12 @@ type Config struct {
 	// Memory is the number of bytes that the programs may need. If less is available, only the
 	// database is rehearsed.
 	Memory    int64
-	Available func() (int64, error)
+	Available func() (int64, error) // returns the bytes of memory that are available
 	// Sandbox runs RunInSandbox with the spec file in a sandbox, and waits for its end.
 	Sandbox func(ctx context.Context, spec string) error
 	// Start limits the time until the API is ready.
 	Start time.Duration
-	// Serve is called when it is, and the programs go on until it returns; nil = they end at once.
+	// Serve is called when the API is ready, and the programs keep running until it returns; nil = they end at once.
 	Serve func(context.Context, Served) error
 }
 
@@ -61,7 +61,8 @@ type Config struct {
 type Program struct {
 	Argv []string `json:"argv"`
 	Env  []string `json:"env,omitempty"`
-	// Mounts has, for a program from a container, its paths and those of the host: its own, the host's, its own …
+	// Mounts is set for a program that normally runs in a container. It holds pairs of paths: one in the container,
+	// followed by the same on the host.
 	Mounts []string `json:"-"`
 }
 
@@ -81,11 +82,11 @@ type API struct {
 type Report struct {
 	Depth Depth
 	Steps []Step
-	// Ready is the time that a promotion would have taken from the copy to the canary, without
-	// the complete check, which a promotion skips.
+	// Ready is the time that a promotion would have taken from restoring the replica to reading the canary, without the
+	// complete check, which a promotion skips.
 	Ready time.Duration
-	// Shallow says why the programs were not started, "" if they were. Together with Err it means
-	// that there was no room to begin, which says nothing about a promotion.
+	// Shallow says why the programs were not started, or is "" if they were. If Err is set too, the disk had no room to
+	// begin, and the report says nothing about whether a promotion would work.
 	Shallow string
 	Err     error
 }
@@ -96,34 +97,40 @@ type Step struct {
 	Took time.Duration
 }
 
-const integrity = "integrity" // the step that a promotion skips
+// integrityStep is the name of the complete check of the database, which a promotion skips.
+const integrityStep = "integrity"
 
 // Rehearse rehearses a promotion. It removes the scratch directory in any case. When ctx ends, the
 // sandbox ends, too.
-func Rehearse(ctx context.Context, c Config) Report {
-	r := Report{Depth: Database}
-	if err := Clean(c.Dir); err != nil {
-		r.Err = err
-		return r
+func Rehearse(ctx context.Context, config Config) Report {
+	report := Report{Depth: Database}
+	if err := Clean(config.Dir); err != nil {
+		report.Err = err
+		return report
 	}
-	if c.Store == nil {
-		c.Store = Kine{}
+	if config.Store == nil {
+		config.Store = Kine{}
 	}
-	run := run{Config: c, report: &r, database: filepath.Join(c.Dir, "data", filepath.Base(c.Datastore)), identity: filepath.Join(c.Dir, "identity")}
-	if c.DataDir != "" {
-		run.database = filepath.Join(run.identity+c.DataDir, "server", "db", "state.db")
+	run := run{
+		Config:   config,
+		report:   &report,
+		database: filepath.Join(config.Dir, "data", filepath.Base(config.Datastore)),
+		identity: filepath.Join(config.Dir, "identity"),
 	}
-	err := run.steps(ctx)
+	if config.DataDir != "" {
+		run.database = filepath.Join(run.identity+config.DataDir, "server", "db", "state.db")
+	}
+	err := run.runSteps(ctx)
 	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(err, cause) {
 		err = fmt.Errorf("%w: %w", cause, err)
 	}
-	r.Err = errors.Join(err, Clean(c.Dir))
-	for _, s := range r.Steps {
-		if s.Name != integrity {
-			r.Ready += s.Took
+	report.Err = errors.Join(err, Clean(config.Dir))
+	for _, step := range report.Steps {
+		if step.Name != integrityStep {
+			report.Ready += step.Took
 		}
 	}
-	return r
+	return report
 }
 
 // Clean removes what is left of a rehearsal that was cut off.
@@ -138,13 +145,14 @@ func Clean(dir string) error {
 type run struct {
 	Config
 	report             *Report
-	database, identity string // in the scratch directory
-	marked             bool   // the copy has a canary
+	database, identity string // paths in the scratch directory
+	hasCanary          bool   // the replica has a canary
 }
 
-func (r *run) step(name string, f func() error) error {
+// timeStep calls do, and records its duration in the report under name.
+func (r *run) timeStep(name string, do func() error) error {
 	begin := time.Now()
-	err := f()
+	err := do()
 	r.report.Steps = append(r.report.Steps, Step{name, time.Since(begin)})
 	if err != nil {
 		return fmt.Errorf("rehearsal: %s: %w", name, err)
@@ -152,14 +160,16 @@ func (r *run) step(name string, f func() error) error {
 	return nil
 }
 
-func (r *run) steps(ctx context.Context) error {
+// runSteps rehearses the database, and then the control plane if its programs can be started. It stops at the first
+// step that fails.
+func (r *run) runSteps(ctx context.Context) error {
 	var head int64
-	for _, s := range []struct {
+	for _, step := range []struct {
 		name string
-		f    func() error
+		do   func() error
 	}{
 		{"restore", func() error { return r.restore(ctx) }},
-		{integrity, func() error {
+		{integrityStep, func() error {
 			newest, complete, err := r.Store.Verify(ctx, r.database)
 			if err == nil && !complete {
 				err = errors.New("the first replica from a master was never completed")
@@ -173,7 +183,7 @@ func (r *run) steps(ctx context.Context) error {
 			}
 			err := files.LayOut(r.Mirror, r.Identity, r.identity)
 			if err == nil {
-				err = r.aimSettings()
+				err = r.redirectSettings()
 			}
 			if err == nil && r.DataDir != "" {
 				err = r.prepareK3s()
@@ -187,61 +197,63 @@ func (r *run) steps(ctx context.Context) error {
 			}
 			return err
 		}},
-		{"canary row", func() error { return r.canaryRow(ctx) }},
+		{"canary row", func() error { return r.checkCanaryRow(ctx) }},
 	} {
-		if err := r.step(s.name, s.f); err != nil {
+		if err := r.timeStep(step.name, step.do); err != nil {
 			return err
 		}
 	}
-	programs, why := r.programs()
-	if why != "" {
-		r.report.Shallow = why
+	programs, obstacle := r.preparePrograms()
+	if obstacle != "" {
+		r.report.Shallow = obstacle
 		return nil
 	}
-	return r.step("control plane", func() error {
+	return r.timeStep("control plane", func() error {
 		r.report.Depth = ControlPlane
 		return r.runPrograms(ctx, programs)
 	})
 }
 
-// restore copies the standby's copy. It demands room for two, because a datastore needs some
-// for its own work.
+// restore copies the replica into the scratch directory. It demands room for twice the replica's size and a margin,
+// because the datastore needs space for its own work.
 func (r *run) restore(ctx context.Context) error {
 	if err := os.MkdirAll(filepath.Dir(r.database), 0o700); err != nil {
 		return err
 	}
-	st, err := os.Stat(r.Copy)
+	info, err := os.Stat(r.Copy)
 	if err != nil {
 		return err
 	}
-	if err := kine.Space(r.Dir, 2*st.Size()+16<<20); err != nil {
+	if err := kine.Space(r.Dir, 2*info.Size()+16<<20); err != nil {
 		r.report.Shallow = "the disk has no room for it: " + err.Error()
 		return err
 	}
 	return r.Store.Restore(ctx, r.Copy, r.database)
 }
 
-// canaryRow checks the canary that the last promotion wrote. Without one, the database must
-// have at least one object.
-func (r *run) canaryRow(ctx context.Context) error {
+// checkCanaryRow verifies that the canary in the database, if there is one, was written by a promotion. Without a
+// canary, the database must have at least one object.
+func (r *run) checkCanaryRow(ctx context.Context) error {
 	db, err := r.Store.Open(ctx, r.database)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
-	c, ok, err := db.Newest(ctx, CanaryKey, 1<<62)
+	canary, ok, err := db.Newest(ctx, CanaryKey, 1<<62) // above any revision
 	if err != nil {
 		return err
 	}
-	if ok && !c.Deleted {
-		value, err := db.Value(ctx, CanaryKey, c.Revision)
-		r.marked = true
-		if err == nil && !strings.Contains(string(value), "term ") && !strings.HasPrefix(string(value), "k8s:enc:") {
-			err = fmt.Errorf("the canary at revision %d was not written by a promotion (%d bytes)", c.Revision, len(value))
+	if ok && !canary.Deleted {
+		value, err := db.Value(ctx, CanaryKey, canary.Revision)
+		r.hasCanary = true
+		encrypted := strings.HasPrefix(string(value), "k8s:enc:")
+		if err == nil && !strings.Contains(string(value), "term ") && !encrypted {
+			err = fmt.Errorf("the canary at revision %d was not written by a promotion (%d bytes)", canary.Revision, len(value))
 		}
 		return err
 	}
-	for after, done := int64(0), false; !done; {
+	var after int64
+	for done := false; !done; {
 		var list []revlog.Change
 		if list, after, done, err = db.Changes(ctx, after); err != nil {
 			return err
@@ -255,21 +267,22 @@ func (r *run) canaryRow(ctx context.Context) error {
 	return errors.New("the database has no objects")
 }
 
-// pathPairs returns the control plane's paths and those in the scratch directory that replace
-// them: old, new, old, new …
-func (r *run) pathPairs() []string {
-	aim := []string{r.Datastore, r.database}
+// scratchPaths returns the pairs for replacePaths that map the control plane's paths to those in the scratch
+// directory.
+func (r *run) scratchPaths() []string {
+	pairs := []string{r.Datastore, r.database}
 	for _, root := range slices.Concat(r.Identity, r.More) {
-		aim = append(aim, root, r.identity+root)
+		pairs = append(pairs, root, r.identity+root)
 	}
 	if r.DataDir != "" {
-		aim = append(aim, r.DataDir, r.identity+r.DataDir)
+		pairs = append(pairs, r.DataDir, r.identity+r.DataDir)
 	}
-	return aim
+	return pairs
 }
 
-// aimSettings lets the files of settings name the files in the scratch directory.
-func (r *run) aimSettings() error {
+// redirectSettings rewrites the paths in the scratch copies of the files in Config.More, so that they point into the
+// scratch directory.
+func (r *run) redirectSettings() error {
 	for _, path := range r.More {
 		if fi, err := os.Lstat(r.identity + path); err != nil || !fi.Mode().IsRegular() {
 			continue
@@ -282,51 +295,55 @@ func (r *run) aimSettings() error {
 		for _, p := range r.Programs {
 			mounts = append(mounts, p.Mounts...)
 		}
-		if err := os.WriteFile(r.identity+path, []byte(replacePaths(replacePaths(string(text), mounts), r.pathPairs())), 0o600); err != nil {
+		withHostPaths := replacePaths(string(text), mounts)
+		if err := os.WriteFile(r.identity+path, []byte(replacePaths(withHostPaths, r.scratchPaths())), 0o600); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// programs returns the programs with their paths replaced, or why they cannot be started.
-func (r *run) programs() ([]Program, string) {
+// preparePrograms returns the programs with their paths redirected to the scratch directory. If they cannot be
+// started, it returns the reason as its second result instead.
+func (r *run) preparePrograms() ([]Program, string) {
 	if len(r.Programs) == 0 || r.Sandbox == nil {
 		return nil, "the programs of the control plane are not known"
 	}
-	aim, datastore := r.pathPairs(), r.Datastore
+	toScratch := r.scratchPaths()
+	datastore := r.Datastore
 	if r.DataDir != "" {
 		datastore = r.DataDir
 	}
-	var out []Program
-	found := false
-	for _, p := range r.Programs {
-		q := Program{Argv: []string{p.Argv[0]}}
-		for i, a := range p.Argv[1:] {
-			const audit = "audit-log-path" // its directory may not exist, and the sandbox may not write there
-			if before, _, is := strings.Cut(a, audit+"="); is {
-				a = before + audit + "=" + filepath.Join(r.Dir, "audit.log")
-			} else if strings.HasSuffix(p.Argv[i], "--"+audit) {
-				a = filepath.Join(r.Dir, "audit.log")
+	var programs []Program
+	namesDatastore := false
+	for _, program := range r.Programs {
+		redirected := Program{Argv: []string{program.Argv[0]}}
+		for i, arg := range program.Argv[1:] {
+			// The audit log goes to the scratch directory: its own may not exist, and the sandbox may not write there.
+			const audit = "audit-log-path"
+			if before, _, found := strings.Cut(arg, audit+"="); found {
+				arg = before + audit + "=" + filepath.Join(r.Dir, "audit.log")
+			} else if strings.HasSuffix(program.Argv[i], "--"+audit) { // Argv[i] is the argument before arg
+				arg = filepath.Join(r.Dir, "audit.log")
 			} else {
-				a = replacePaths(a, p.Mounts)
+				arg = replacePaths(arg, program.Mounts)
 			}
-			found = found || containsPath(a, datastore)
-			q.Argv = append(q.Argv, replacePaths(a, aim))
+			namesDatastore = namesDatastore || containsPath(arg, datastore)
+			redirected.Argv = append(redirected.Argv, replacePaths(arg, toScratch))
 		}
-		for _, e := range p.Env {
-			q.Env = append(q.Env, replacePaths(replacePaths(e, p.Mounts), aim))
+		for _, variable := range program.Env {
+			redirected.Env = append(redirected.Env, replacePaths(replacePaths(variable, program.Mounts), toScratch))
 		}
-		out = append(out, q)
+		programs = append(programs, redirected)
 	}
-	if !found {
+	if !namesDatastore {
 		return nil, "no command line of the control plane names the datastore " + datastore + ", so it cannot be started on a copy"
 	}
 	if r.DataDir != "" {
-		switch ready, err := isUnpacked(r.Programs[0].Argv[0], r.DataDir); {
+		switch unpacked, err := isUnpacked(r.Programs[0].Argv[0], r.DataDir); {
 		case err != nil:
 			return nil, "cannot find out whether k3s has unpacked its programs: " + err.Error()
-		case !ready:
+		case !unpacked:
 			return nil, "k3s has not unpacked its programs yet, which writes 200 MB and more; run `k3s kubectl version --client` to unpack them"
 		}
 	}
@@ -337,65 +354,77 @@ func (r *run) programs() ([]Program, string) {
 	case free < r.Memory:
 		return nil, fmt.Sprintf("%d MiB of memory are available, but the control plane may need %d", free>>20, r.Memory>>20)
 	}
-	return out, ""
+	return programs, ""
 }
 
 // containsPath reports whether s contains the path itself, and not only as the beginning of a
 // longer name.
 func containsPath(s, path string) bool { return replacePaths(s, []string{path, "\x00"}) != s }
 
-// replacePaths replaces paths (old, new, old, new …) wherever they are complete: followed by a
-// slash, by a character that ends a path in a command line, or by nothing.
-func replacePaths(s string, pairs []string) string {
-	var b strings.Builder
-	for i := 0; i < len(s); {
-		hit := false
-		for j := 0; j+1 < len(pairs) && !hit; j += 2 {
-			rest, ok := strings.CutPrefix(s[i:], pairs[j])
-			startsPath := i == 0 || !strings.ContainsRune(pathRunes, rune(s[i-1])) || strings.HasSuffix(s[:i], "//")
-			if hit = ok && startsPath && (rest == "" || rest[0] == '/' || !strings.ContainsRune(pathRunes, rune(rest[0]))); hit {
-				b.WriteString(pairs[j+1])
+// replacePaths replaces paths in text. pairs alternates between a path and its replacement, and the first match wins.
+// A path matches only as a whole or as a parent directory, never as a part of a longer name. It may follow the "//" of
+// a URL.
+func replacePaths(text string, pairs []string) string {
+	var result strings.Builder
+	for i := 0; i < len(text); {
+		replaced := false
+		for j := 0; j+1 < len(pairs) && !replaced; j += 2 {
+			rest, hasPrefix := strings.CutPrefix(text[i:], pairs[j])
+			startsPath := i == 0 || !strings.ContainsRune(pathRunes, rune(text[i-1])) || strings.HasSuffix(text[:i], "//")
+			endsName := rest == "" || rest[0] == '/' || !strings.ContainsRune(pathRunes, rune(rest[0]))
+			replaced = hasPrefix && startsPath && endsName
+			if replaced {
+				result.WriteString(pairs[j+1])
 				i += len(pairs[j])
 			}
 		}
-		if !hit {
-			b.WriteByte(s[i])
+		if !replaced {
+			result.WriteByte(text[i])
 			i++
 		}
 	}
-	return b.String()
+	return result.String()
 }
 
+// pathRunes are the characters that replacePaths regards as part of a path.
 const pathRunes = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-/"
 
-// runPrograms runs the programs in the sandbox.
+// runPrograms writes a Spec, runs the sandbox with it, and turns the sandbox's outcome into an error. If the replica
+// has a canary, the API must have served it.
 func (r *run) runPrograms(ctx context.Context, programs []Program) error {
-	aim, api := r.pathPairs(), r.API
-	for _, f := range []*string{&api.CAFile, &api.TokenFile, &api.ClientCertFile, &api.ClientKeyFile} {
-		*f = replacePaths(*f, aim)
+	toScratch := r.scratchPaths()
+	api := r.API
+	for _, file := range []*string{&api.CAFile, &api.TokenFile, &api.ClientCertFile, &api.ClientKeyFile} {
+		*file = replacePaths(*file, toScratch)
 	}
-	spec := Spec{Programs: programs, API: api, Limit: r.Start, Serve: r.Serve != nil, Result: filepath.Join(r.Dir, "result.json")}
-	b, err := json.Marshal(spec)
+	spec := Spec{
+		Programs: programs,
+		API:      api,
+		Limit:    r.Start,
+		Serve:    r.Serve != nil,
+		Result:   filepath.Join(r.Dir, "result.json"),
+	}
+	encoded, err := json.Marshal(spec)
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(r.Dir, "spec.json")
-	if err := os.WriteFile(path, b, 0o600); err != nil {
+	specPath := filepath.Join(r.Dir, "spec.json")
+	if err := os.WriteFile(specPath, encoded, 0o600); err != nil {
 		return err
 	}
 	var runErr error
 	if spec.Serve {
-		runErr = r.serveOutside(ctx, path, api)
+		runErr = r.serveOutside(ctx, specPath, api)
 	} else {
-		runErr = r.Sandbox(ctx, path)
+		runErr = r.Sandbox(ctx, specPath)
 	}
-	out, err := readOutcome(spec.Result)
+	result, err := readOutcome(spec.Result)
 	switch {
-	case err == nil && out.Error != "":
-		return errors.New(out.Error)
+	case err == nil && result.Error != "":
+		return errors.New(result.Error)
 	case runErr != nil:
 		return runErr
-	case err == nil && r.marked && out.Canary == "":
+	case err == nil && r.hasCanary && result.Canary == "":
 		return errors.New("the API does not serve the replica: it lacks the mark of the master")
 	}
 	return err

@@ -36,11 +36,11 @@ type outcome struct {
 	Error  string `json:"error,omitempty"`
 }
 
-// maxFile limits the size of both files.
-const maxFile = 1 << 20
+// maxFileBytes limits the size of the files with the Spec and with the outcome.
+const maxFileBytes = 1 << 20
 
-func read(path string, v any) error {
-	b, err := durable.ReadBounded(path, maxFile)
+func readJSONFile(path string, v any) error {
+	b, err := durable.ReadBounded(path, maxFileBytes)
 	if err == nil {
 		err = json.Unmarshal(b, v)
 	}
@@ -49,7 +49,7 @@ func read(path string, v any) error {
 
 // ReadSpec reads a Spec from a file.
 func ReadSpec(path string) (s Spec, err error) {
-	if err = read(path, &s); err != nil {
+	if err = readJSONFile(path, &s); err != nil {
 		return s, fmt.Errorf("read the specification of the rehearsal: %w", err)
 	}
 	return s, nil
@@ -57,7 +57,7 @@ func ReadSpec(path string) (s Spec, err error) {
 
 // readOutcome reads an outcome from a file.
 func readOutcome(path string) (o outcome, err error) {
-	if err = read(path, &o); err != nil {
+	if err = readJSONFile(path, &o); err != nil {
 		return o, fmt.Errorf("the rehearsal ended without a result: %w", err)
 	}
 	return o, nil
@@ -73,105 +73,112 @@ type Asker interface {
 
 // RunInSandbox starts the programs, waits until the API is ready, reads the canary, kills the
 // programs, and writes the outcome. It is called in the sandbox, by a process of its own.
-func RunInSandbox(ctx context.Context, s Spec, ask Asker) error {
-	var o outcome
-	err := runInside(ctx, s, ask, &o)
-	return writeOutcome(s, o, err)
+func RunInSandbox(ctx context.Context, spec Spec, asker Asker) error {
+	var result outcome
+	err := runUntilReady(ctx, spec, asker, &result)
+	return writeOutcome(spec, result, err)
 }
 
 // Abort reports an error that keeps the sandbox from calling RunInSandbox, and returns it.
-func Abort(s Spec, err error) error { return writeOutcome(s, outcome{}, err) }
+func Abort(spec Spec, err error) error { return writeOutcome(spec, outcome{}, err) }
 
-func writeOutcome(s Spec, o outcome, err error) error {
+// writeOutcome writes the outcome, including err, to the file that spec names. It returns err, joined with any error
+// of the write.
+func writeOutcome(spec Spec, result outcome, err error) error {
 	if err != nil {
-		o.Error = err.Error()
+		result.Error = err.Error()
 	}
-	b, jerr := json.Marshal(o)
-	if jerr == nil {
-		jerr = os.WriteFile(s.Result, b, 0o600)
+	encoded, writeErr := json.Marshal(result)
+	if writeErr == nil {
+		writeErr = os.WriteFile(spec.Result, encoded, 0o600)
 	}
-	return errors.Join(err, jerr)
+	return errors.Join(err, writeErr)
 }
 
-func runInside(ctx context.Context, s Spec, ask Asker, o *outcome) error {
+// runUntilReady starts the programs, and stores the canary in result once the API is ready. It then kills them, with
+// spec.Serve only after serving has ended. It fails if a program ends by itself, or if the API is not ready within
+// spec.Limit.
+func runUntilReady(ctx context.Context, spec Spec, asker Asker, result *outcome) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	g, ctx := errgroup.WithContext(ctx)
-	limited, cancel := context.WithTimeoutCause(ctx, s.Limit, fmt.Errorf("the API was not ready within %v (api.start_timeout)", s.Limit))
+	group, ctx := errgroup.WithContext(ctx)
+	startCtx, cancel := context.WithTimeoutCause(ctx, spec.Limit, fmt.Errorf("the API was not ready within %v (api.start_timeout)", spec.Limit))
 	defer cancel()
-	var tails []*tail
-	for _, p := range s.Programs {
-		t := &tail{name: filepath.Base(p.Argv[0])}
-		tails = append(tails, t)
-		cmd := exec.CommandContext(ctx, p.Argv[0], p.Argv[1:]...)
-		cmd.Env = append(os.Environ(), p.Env...)
-		cmd.Dir = filepath.Dir(s.Result)
-		cmd.Stdout, cmd.Stderr = t, t
+	var tails []*outputTail
+	for _, program := range spec.Programs {
+		output := &outputTail{name: filepath.Base(program.Argv[0])}
+		tails = append(tails, output)
+		cmd := exec.CommandContext(ctx, program.Argv[0], program.Argv[1:]...)
+		cmd.Env = append(os.Environ(), program.Env...)
+		cmd.Dir = filepath.Dir(spec.Result)
+		cmd.Stdout = output
+		cmd.Stderr = output
 		// A process group of its own, so that the program's children are killed, too.
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 		cmd.WaitDelay = time.Second
 		if err := cmd.Start(); err != nil {
 			stop()
-			return errors.Join(fmt.Errorf("start %s: %w", t.name, err), g.Wait())
+			return errors.Join(fmt.Errorf("start %s: %w", output.name, err), group.Wait())
 		}
-		g.Go(func() error {
+		group.Go(func() error {
 			err := cmd.Wait()
 			if ctx.Err() != nil {
 				return nil // it was killed on purpose
 			}
-			return fmt.Errorf("%s ended by itself (%v); its last output: %s", t.name, cmp.Or(err, errors.New("exit status 0")), t)
+			return fmt.Errorf("%s ended by itself (%v); its last output: %s", output.name, cmp.Or(err, errors.New("exit status 0")), output)
 		})
 	}
-	g.Go(func() error {
+	group.Go(func() error {
 		defer stop()
-		err := ask.WaitReady(limited)
+		err := asker.WaitReady(startCtx)
 		if err == nil {
-			o.Canary, err = ask.ReadCanary(limited)
+			result.Canary, err = asker.ReadCanary(startCtx)
 		}
-		if err == nil && s.Serve {
-			return serveInside(ctx, s)
+		if err == nil && spec.Serve {
+			return serveInside(ctx, spec)
 		}
-		if err != nil && errors.Is(limited.Err(), context.DeadlineExceeded) {
-			err = fmt.Errorf("%w: %w", context.Cause(limited), err)
-			for _, t := range tails {
-				err = fmt.Errorf("%w; the last output of %s: %s", err, t.name, t)
+		if err != nil && errors.Is(startCtx.Err(), context.DeadlineExceeded) {
+			err = fmt.Errorf("%w: %w", context.Cause(startCtx), err)
+			for _, output := range tails {
+				err = fmt.Errorf("%w; the last output of %s: %s", err, output.name, output)
 			}
 		}
 		return err
 	})
-	return g.Wait()
+	return group.Wait()
 }
 
-// tail keeps the end of a program's output.
-type tail struct {
-	name string
-	mu   sync.Mutex
-	b    []byte
-	why  []byte // the last line that tells why the program ends; what it logs while it ends may hide that
+// outputTail is an io.Writer that keeps the end of a program's output.
+type outputTail struct {
+	name       string
+	mu         sync.Mutex
+	end        []byte // the last maxTailBytes of the output
+	exitReason []byte // the last line that tells why the program ends; what it logs while it ends may push that line out of end
 }
 
-const maxTail = 600
+const maxTailBytes = 600
 
-func (t *tail) Write(p []byte) (int, error) {
+func (t *outputTail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for line := range bytes.Lines(p) {
-		if bytes.HasPrefix(line, []byte("Error: ")) || bytes.Contains(line, []byte("level=fatal")) || bytes.Contains(line, []byte(`"command failed"`)) ||
-			bytes.Contains(line, []byte("Shutdown request received")) && t.why == nil {
-			t.why = bytes.Clone(line[:min(len(line), maxTail)])
+		fatal := bytes.HasPrefix(line, []byte("Error: ")) || bytes.Contains(line, []byte("level=fatal")) || bytes.Contains(line, []byte(`"command failed"`))
+		shutdown := bytes.Contains(line, []byte("Shutdown request received"))
+		if fatal || (shutdown && t.exitReason == nil) {
+			t.exitReason = bytes.Clone(line[:min(len(line), maxTailBytes)])
 		}
 	}
-	t.b = append(t.b, p[max(0, len(p)-maxTail):]...)
-	t.b = t.b[max(0, len(t.b)-maxTail):]
+	t.end = append(t.end, p[max(0, len(p)-maxTailBytes):]...)
+	t.end = t.end[max(0, len(t.end)-maxTailBytes):]
 	return len(p), nil
 }
 
-// String returns the end of the output in one line. k3s logs why it ended as its last fatal
-// message; then that message is all.
-func (t *tail) String() string {
+// String returns, as one line, the reason why the program ended if it logged one, and otherwise the end of its
+// output. Of a fatal log line of k3s it returns only the message.
+func (t *outputTail) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := strings.ToValidUTF8(cmp.Or(string(t.why), string(t.b)), "?")
+	s := strings.ToValidUTF8(cmp.Or(string(t.exitReason), string(t.end)), "?")
 	return cmp.Or(k3s.FatalMessage(s), strings.Join(strings.Fields(s), " "))
 }

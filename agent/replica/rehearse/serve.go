@@ -13,30 +13,32 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// The sandbox has no network to the outside. So a person reaches its API through a socket in the scratch directory. The
-// first connection to it carries nothing: the sandbox ends with it, also if the process outside is killed.
+// The sandbox has no network to the outside, so a user reaches its API through a Unix socket in the scratch
+// directory. The first connection to that socket is the lifeline, which carries no data. The sandbox ends when the
+// lifeline is closed, and so also if the process outside is killed.
 
-// Served describes a control plane that goes on in its sandbox.
+// Served describes a control plane that keeps running in its sandbox, see Config.Serve.
 type Served struct {
 	API API    // with the files in the scratch directory
 	Dir string // that directory
 }
 
-func socketIn(dir string) string { return filepath.Join(dir, "api.sock") }
+func socketPath(dir string) string { return filepath.Join(dir, "api.sock") }
 
 // Relay passes the connections of l to the API, until ctx ends. It closes l.
-func (s Served) Relay(ctx context.Context, l net.Listener) { relay(ctx, l, "unix", socketIn(s.Dir)) }
+func (s Served) Relay(ctx context.Context, l net.Listener) { relay(ctx, l, "unix", socketPath(s.Dir)) }
 
-// serveOutside runs the sandbox, and calls Serve as soon as its API is ready.
+// serveOutside runs the sandbox, opens the lifeline as soon as the socket appears, and calls Config.Serve. It returns
+// when the sandbox has ended.
 func (r *run) serveOutside(ctx context.Context, spec string, api API) error {
-	running, ended := context.WithCancel(ctx)
+	sandboxCtx, cancel := context.WithCancel(ctx)
 	var sandboxErr error
 	var wg sync.WaitGroup
-	wg.Go(func() { defer ended(); sandboxErr = r.Sandbox(ctx, spec) })
+	wg.Go(func() { defer cancel(); sandboxErr = r.Sandbox(ctx, spec) })
 	var err error
-	for wait.For(running, 100*time.Millisecond) {
-		if lifeline, notYet := net.Dial("unix", socketIn(r.Dir)); notYet == nil {
-			err = errors.Join(r.Serve(running, Served{api, r.Dir}), lifeline.Close())
+	for wait.For(sandboxCtx, 100*time.Millisecond) {
+		if lifeline, dialErr := net.Dial("unix", socketPath(r.Dir)); dialErr == nil {
+			err = errors.Join(r.Serve(sandboxCtx, Served{api, r.Dir}), lifeline.Close())
 			break
 		}
 	}
@@ -44,54 +46,56 @@ func (r *run) serveOutside(ctx context.Context, spec string, api API) error {
 	return errors.Join(err, sandboxErr)
 }
 
-// serveInside passes connections to the API until the first one ends.
-func serveInside(ctx context.Context, s Spec) error {
-	u, err := url.Parse(s.API.URL)
+// serveInside runs in the sandbox. It relays the connections of the socket to the API until the lifeline is closed.
+func serveInside(ctx context.Context, spec Spec) error {
+	apiURL, err := url.Parse(spec.API.URL)
 	if err != nil {
 		return err
 	}
-	l, err := net.Listen("unix", socketIn(filepath.Dir(s.Result)))
+	listener, err := net.Listen("unix", socketPath(filepath.Dir(spec.Result)))
 	if err != nil {
 		return err
 	}
-	ctx, end := context.WithCancel(ctx)
-	defer end()
-	context.AfterFunc(ctx, func() { l.Close() })
-	lifeline, err := l.Accept()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	context.AfterFunc(ctx, func() { listener.Close() })
+	lifeline, err := listener.Accept()
 	if err != nil {
 		return err
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { defer end(); _, _ = io.Copy(io.Discard, lifeline) })
-	port := u.Port()
+	wg.Go(func() { defer cancel(); _, _ = io.Copy(io.Discard, lifeline) })
+	port := apiURL.Port()
 	if port == "" {
-		port = u.Scheme
+		port = apiURL.Scheme // net.Dial takes "https" as a port's name
 	}
-	relay(ctx, l, "tcp", net.JoinHostPort(u.Hostname(), port))
+	relay(ctx, listener, "tcp", net.JoinHostPort(apiURL.Hostname(), port))
 	lifeline.Close()
 	wg.Wait()
 	return nil
 }
 
-func relay(ctx context.Context, l net.Listener, network, address string) {
+// relay accepts connections and copies data between each of them and a new connection to address. When ctx ends, it
+// closes the listener and all connections.
+func relay(ctx context.Context, listener net.Listener, network, address string) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	ctx, end := context.WithCancel(ctx)
-	defer end()
-	context.AfterFunc(ctx, func() { l.Close() })
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	context.AfterFunc(ctx, func() { listener.Close() })
 	for {
-		from, err := l.Accept()
+		client, err := listener.Accept()
 		if err != nil {
 			return
 		}
-		to, err := net.Dial(network, address)
+		server, err := net.Dial(network, address)
 		if err != nil {
-			from.Close()
+			client.Close()
 			continue
 		}
-		open, closed := context.WithCancel(ctx)
-		context.AfterFunc(open, func() { from.Close(); to.Close() })
-		wg.Go(func() { defer closed(); _, _ = io.Copy(to, from) })
-		wg.Go(func() { defer closed(); _, _ = io.Copy(from, to) })
+		connCtx, closeBoth := context.WithCancel(ctx)
+		context.AfterFunc(connCtx, func() { client.Close(); server.Close() })
+		wg.Go(func() { defer closeBoth(); _, _ = io.Copy(server, client) })
+		wg.Go(func() { defer closeBoth(); _, _ = io.Copy(client, server) })
 	}
 }

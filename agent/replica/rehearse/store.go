@@ -11,16 +11,17 @@ import (
 
 // Store does with a datastore in the scratch directory what a promotion does with the real one.
 type Store interface {
-	// Restore copies the standby's copy to where the control plane will look for its datastore.
+	// Restore copies the standby's replica to where the control plane will look for its datastore.
 	Restore(ctx context.Context, copy, to string) error
-	// Verify checks all of it, and returns its newest revision.
+	// Verify checks the whole datastore. It returns the newest revision, and whether the first copy from a master was
+	// completed.
 	Verify(ctx context.Context, path string) (head int64, complete bool, err error)
 	// Bump jumps the revisions, and returns the newest one.
 	Bump(ctx context.Context, path string, term uint64) (int64, error)
 	Open(ctx context.Context, path string) (Reader, error)
 }
 
-// Reader looks for the canary.
+// Reader has the methods of a datastore's reader that the check of the canary needs.
 type Reader interface {
 	Newest(ctx context.Context, name string, atMost int64) (revlog.Change, bool, error)
 	Value(ctx context.Context, name string, revision int64) ([]byte, error)
@@ -40,7 +41,7 @@ func (Kine) Verify(ctx context.Context, path string) (head int64, complete bool,
 	return info.MaxID, info.Notes.Complete, err
 }
 
-// Bump implements [Store].
+// Bump implements [Store]. It calls kine.Bump until the compaction is finished.
 func (Kine) Bump(ctx context.Context, path string, term uint64) (int64, error) {
 	for {
 		b, err := kine.Bump(ctx, path, term, kine.Gap)
