@@ -15,9 +15,10 @@ type streamTask struct {
 	done chan error // capacity 1
 }
 
-// onStream calls do in Run's goroutine while that follows the master. An error of do ends the
-// stream. Without a stream, onStream waits for one until ctx ends.
-func (f *Follower) onStream(ctx context.Context, do func(ctx context.Context) error) error {
+// runBetweenFrames has Run's goroutine, which owns the replica, call do between two frames of the stream, and returns
+// the result. An error of do also ends the stream. If there is no stream, runBetweenFrames waits for one until ctx
+// ends.
+func (f *Follower) runBetweenFrames(ctx context.Context, do func(ctx context.Context) error) error {
 	task := streamTask{do, make(chan error, 1)}
 	select {
 	case f.tasks <- task:
@@ -31,34 +32,37 @@ func (f *Follower) onStream(ctx context.Context, do func(ctx context.Context) er
 	return <-task.done // Run's goroutine has taken the task and always answers
 }
 
-// applyFrames handles one stream until it ends: its frames, the commits, the tasks of onStream,
-// and silence. ended tells why. After err the frames that are left cannot be applied.
-func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan error) (ended, err error) {
-	commit := time.NewTicker(f.cfg.SyncEvery)
-	defer commit.Stop()
+// applyFrames is the main loop of one stream: it applies the frames in the inbox, commits periodically, compacts the
+// replica, and runs the tasks of runBetweenFrames. streamErr is set if the stream broke, fell silent or was cancelled;
+// the caller can then still apply the remaining frames. applyErr is set if work on the replica failed; the caller then
+// must not.
+func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan error) (streamErr, applyErr error) {
+	commitTicker := time.NewTicker(f.cfg.SyncEvery)
+	defer commitTicker.Stop()
 	silence := time.NewTimer(f.cfg.stallAfter)
 	defer silence.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err(), nil
-		case why := <-failed:
-			return why, nil
+		case cause := <-failed:
+			return cause, nil
 		case <-silence.C:
 			return fmt.Errorf("the stream stalled: nothing came for %s", f.cfg.stallAfter), nil
-		case <-commit.C:
-			if f.holdsCommits() || (f.cfg.Stores() && f.cfg.Clock() < f.storedAt+storeEvery) {
+		case <-commitTicker.C:
+			// If lasting writes are committed on arrival, the rest can wait longer, which spares the disk.
+			if f.delaysCommits() || (f.cfg.Stores() && f.cfg.Clock() < f.lastCommitAt+transientCommitEvery) {
 				continue
 			}
-			f.busy.Store(true)
+			f.writing.Store(true)
 			err := f.commit(ctx)
-			f.busy.Store(false)
+			f.writing.Store(false)
 			if err != nil {
 				return nil, err
 			}
-			silence.Reset(f.cfg.stallAfter) // an SD card may take seconds, which is not the master's silence
-		case c := <-f.compactionDue(in):
-			if err := f.compact(ctx, c); err != nil {
+			silence.Reset(f.cfg.stallAfter) // a commit may take seconds on an SD card; that is not the master's silence
+		case kineCopy := <-f.compactionDue(in):
+			if err := f.compactStep(ctx, kineCopy); err != nil {
 				return nil, err
 			}
 			silence.Reset(f.cfg.stallAfter)
@@ -72,181 +76,211 @@ func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan err
 				return nil, err
 			}
 		case fr := <-in.frames:
-			f.busy.Store(true)
-			err := f.applyFrame(f.whileStopping(ctx), fr)
-			if err == nil && f.mustStore(in) {
+			f.writing.Store(true)
+			err := f.applyFrame(f.applyContext(ctx), fr)
+			if err == nil && f.mustCommitNow(in) {
 				err = f.commit(ctx)
 			}
-			f.busy.Store(false)
+			f.writing.Store(false)
 			in.room.Release(fr.weight())
 			if err != nil {
 				return nil, err
 			}
 			if fr.kind == kindRows || fr.kind == kindSurvivors || fr.kind == kindMark {
-				f.applied.Add(1)
+				f.framesApplied.Add(1)
 			}
 			silence.Reset(f.cfg.stallAfter)
 		}
 	}
 }
 
-// mustStore reports whether a lasting write waits for a commit. All that has arrived meanwhile shares it.
-func (f *Follower) mustStore(in *inbox) bool {
-	return len(in.frames) == 0 && f.cfg.Stores() && f.tracker.lacksOnDisk() && !f.holdsCommits()
+// mustCommitNow reports whether a lasting write (see isLasting) has to be committed now, so that the standby can
+// confirm it. The commit waits until the inbox is empty, so that all rows that have arrived meanwhile share one fsync.
+func (f *Follower) mustCommitNow(in *inbox) bool {
+	return len(in.frames) == 0 && f.cfg.Stores() && f.tracker.hasUncommittedLasting() && !f.delaysCommits()
 }
 
+// applyFrame applies one frame of the master's stream to the replica. An error ends the stream.
 func (f *Follower) applyFrame(ctx context.Context, fr *frame) error {
 	switch fr.kind {
 	case kindHeader:
 		return f.applyHeader(ctx, fr)
 	case kindRows:
-		// The master had compacted beyond the copy when it read these rows. What they
-		// superseded, or the last rows of their keys, may be gone already.
-		if fr.compact > f.copy.Revision() && !f.torn {
-			if f.copy.Dirty() > 0 {
-				// The rows before are a state that the master had. They must not be lost with
-				// these if the stream breaks.
-				if err := f.commit(ctx); err != nil {
-					return err
-				}
-			}
-			f.torn = true
-		}
-		if err := f.copy.Apply(ctx, fr.rows); err != nil {
-			return err
-		}
-		if f.torn && f.copy.Notes().Complete && f.copy.Dirty() > tornBytes {
-			n := f.copy.Notes()
-			n.Complete = false
-			if err := f.copy.SetNotes(ctx, n); err != nil {
-				return err
-			}
-			f.cfg.Log.Warn("the replica is too far behind for one transaction; it is incomplete until it has caught up", "revision", f.copy.Revision())
-		}
-		if f.copy.Dirty() > commitBytes && !f.holdsCommits() {
-			return f.commit(ctx)
-		}
-		f.publish(nil)
+		return f.applyRows(ctx, fr)
 	case kindSurvivors:
-		if fr.after != 0 && fr.after != f.survivorsUpTo {
-			return fmt.Errorf("%w: survivors after %d, expected after %d", errFrame, fr.after, f.survivorsUpTo)
-		}
-		f.survivorsUpTo = fr.upTo
-		n, err := f.copy.Retain(ctx, fr.after, fr.upTo, fr.survivors)
-		if errors.Is(err, revlog.ErrMismatch) {
-			return f.copyAgain(ctx, err)
-		}
-		if n > 0 {
-			f.cfg.Log.Info("followed a compaction", "compacted", fr.compact, "deleted", n)
-		}
-		return err
+		return f.applySurvivors(ctx, fr)
 	case kindMark:
-		var compact int64
-		for _, c := range fr.compacts {
-			compact = max(compact, c.Revision)
-		}
-		if want := min(compact, f.copy.Revision()); f.survivorsUpTo < want {
-			return fmt.Errorf("%w: survivors up to %d, mark at %d", errFrame, f.survivorsUpTo, want)
-		}
-		f.survivorsUpTo = 0
-		f.unjournaled = f.unjournaled || f.torn || compact > f.copy.Revision()
-		if err := f.copy.Mark(ctx, fr.compacts, fr.seq); err != nil {
-			return err
-		}
-		f.torn = false
-	case kindBeat:
-		return f.applyBeat(ctx, fr)
+		return f.applyMark(ctx, fr)
+	case kindHeartbeat:
+		return f.applyHeartbeat(ctx, fr)
 	case kindError:
 		return fmt.Errorf("the master ended the stream: %s", fr.err)
 	}
 	return nil
 }
 
-// applyHeader checks that the master's history continues that of the copy, and copies anew if
-// it does not.
-func (f *Follower) applyHeader(ctx context.Context, fr *frame) error {
-	h := &fr.header
-	if h.version != version {
-		return fmt.Errorf("the master sends version %d of the replication stream, this agent reads %d: install the same version of relevo on both", h.version, version)
-	}
-	if h.cluster != f.cfg.Cluster {
-		return fmt.Errorf("refused a stream of cluster %q: this host belongs to %q", h.cluster, f.cfg.Cluster)
-	}
-	if err := f.copy.Accepts(h.schema); err != nil {
-		return fmt.Errorf("the master's datastore: %w: install the master's version of relevo on this host", err)
-	}
-	n, pos := f.copy.Notes(), f.copy.Revision()
-	var why error
-	switch {
-	case n.Cluster != "" && n.Cluster != f.cfg.Cluster:
-		why = fmt.Errorf("it is a replica of cluster %q", n.Cluster)
-	case h.head < pos:
-		why = fmt.Errorf("it has revision %d, the master only %d", pos, h.head)
-	case pos > 0 && h.hasAnchor:
-		why = f.copy.CheckAnchor(ctx, h.anchor)
-	}
-	for _, fork := range h.forks {
-		if fork.Contains(pos) {
-			why = fmt.Errorf("it has revisions %d to %d, which the master of term %d began without", fork.From+1, pos, fork.Term)
+// applyRows adds a frame's rows to the open transaction, and commits it if it has grown large.
+func (f *Follower) applyRows(ctx context.Context, fr *frame) error {
+	// If the master had compacted beyond the replica when it read these rows, then the rows that they superseded, or
+	// the last rows of their keys, may be gone. The replica is inconsistent until the compaction mark arrives.
+	if fr.compact > f.copy.Revision() && !f.inconsistent {
+		if f.copy.Dirty() > 0 {
+			// The earlier rows form a state that the master had. Commit them, so that they are not rolled back with
+			// the new rows if the stream breaks.
+			if err := f.commit(ctx); err != nil {
+				return err
+			}
 		}
+		f.inconsistent = true
 	}
-	if why != nil {
-		return f.copyAgain(ctx, why)
-	}
-	if err := f.copy.Begin(ctx, h.schema); err != nil {
+	if err := f.copy.Apply(ctx, fr.rows); err != nil {
 		return err
 	}
-	// The term in the notes is that of the rows, so applyBeat sets it when the copy has all of
-	// them.
-	n.Cluster, n.Forks = f.cfg.Cluster, h.forks
-	if err := f.copy.SetNotes(ctx, n); err != nil {
-		return err
+	if f.inconsistent && f.copy.Notes().Complete && f.copy.Dirty() > maxInconsistentBytes {
+		notes := f.copy.Notes()
+		notes.Complete = false
+		if err := f.copy.SetNotes(ctx, notes); err != nil {
+			return err
+		}
+		f.cfg.Log.Warn("the replica is too far behind for one transaction; it is incomplete until it has caught up", "revision", f.copy.Revision())
 	}
-	f.cfg.Log.Info("following the master", "term", fr.term, "revision", pos, "head", h.head, "schema", h.schema.NameType)
-	f.publish(func(t *tracker) { t.pos.HeadRevision = h.head; t.pos.Term = fr.term })
+	if f.copy.Dirty() > commitBytes && !f.delaysCommits() {
+		return f.commit(ctx)
+	}
+	f.publishPosition(nil)
 	return nil
 }
 
-// applyBeat handles a heartbeat. If the copy has everything that the master had, it is fresh;
-// the first time, it is also complete.
-func (f *Follower) applyBeat(ctx context.Context, fr *frame) error {
-	whole := !f.torn && f.copy.Revision() >= fr.head
-	if n := f.copy.Notes(); whole && (!n.Complete || n.Term != fr.term) {
-		first := !n.Complete
+// applySurvivors repeats a compaction of the master for one range of revisions: it deletes the replica's rows that the
+// frame does not list. If the replica lacks a listed row or has a different one, it is copied again.
+func (f *Follower) applySurvivors(ctx context.Context, fr *frame) error {
+	if fr.after != 0 && fr.after != f.survivorsUpTo {
+		return fmt.Errorf("%w: survivors after %d, expected after %d", errFrame, fr.after, f.survivorsUpTo)
+	}
+	f.survivorsUpTo = fr.upTo
+	deleted, err := f.copy.Retain(ctx, fr.after, fr.upTo, fr.survivors)
+	if errors.Is(err, revlog.ErrMismatch) {
+		return f.copyAgain(ctx, err)
+	}
+	if deleted > 0 {
+		f.cfg.Log.Info("followed a compaction", "compacted", fr.compact, "deleted", deleted)
+	}
+	return err
+}
+
+// applyMark stores the master's compaction mark, which makes the replica consistent again. The survivors of all
+// compacted revisions that the replica has must have arrived before.
+func (f *Follower) applyMark(ctx context.Context, fr *frame) error {
+	var compact int64
+	for _, c := range fr.compacts {
+		compact = max(compact, c.Revision)
+	}
+	if needed := min(compact, f.copy.Revision()); f.survivorsUpTo < needed {
+		return fmt.Errorf("%w: survivors up to %d, mark at %d", errFrame, f.survivorsUpTo, needed)
+	}
+	f.survivorsUpTo = 0
+	f.unjournaled = f.unjournaled || f.inconsistent || compact > f.copy.Revision()
+	if err := f.copy.Mark(ctx, fr.compacts, fr.seq); err != nil {
+		return err
+	}
+	f.inconsistent = false
+	return nil
+}
+
+// applyHeader handles the first frame of a stream. It refuses another version, cluster or schema. If the master's
+// history does not continue the replica's, it sets the replica aside to copy again.
+func (f *Follower) applyHeader(ctx context.Context, fr *frame) error {
+	header := &fr.header
+	if header.version != streamVersion {
+		return fmt.Errorf("the master sends version %d of the replication stream, this agent reads %d: install the same version of relevo on both", header.version, streamVersion)
+	}
+	if header.cluster != f.cfg.Cluster {
+		return fmt.Errorf("refused a stream of cluster %q: this host belongs to %q", header.cluster, f.cfg.Cluster)
+	}
+	if err := f.copy.Accepts(header.schema); err != nil {
+		return fmt.Errorf("the master's datastore: %w: install the master's version of relevo on this host", err)
+	}
+	notes := f.copy.Notes()
+	revision := f.copy.Revision()
+	var mismatch error
+	switch {
+	case notes.Cluster != "" && notes.Cluster != f.cfg.Cluster:
+		mismatch = fmt.Errorf("it is a replica of cluster %q", notes.Cluster)
+	case header.head < revision:
+		mismatch = fmt.Errorf("it has revision %d, the master only %d", revision, header.head)
+	case revision > 0 && header.hasAnchor:
+		mismatch = f.copy.CheckAnchor(ctx, header.anchor)
+	}
+	for _, fork := range header.forks {
+		if fork.Contains(revision) {
+			mismatch = fmt.Errorf("it has revisions %d to %d, which the master of term %d began without", fork.From+1, revision, fork.Term)
+		}
+	}
+	if mismatch != nil {
+		return f.copyAgain(ctx, mismatch)
+	}
+	if err := f.copy.Begin(ctx, header.schema); err != nil {
+		return err
+	}
+	// The term in the notes describes the rows, so applyHeartbeat sets it only when the replica has all rows of the
+	// master.
+	notes.Cluster = f.cfg.Cluster
+	notes.Forks = header.forks
+	if err := f.copy.SetNotes(ctx, notes); err != nil {
+		return err
+	}
+	f.cfg.Log.Info("following the master", "term", fr.term, "revision", revision, "head", header.head, "schema", header.schema.NameType)
+	f.publishPosition(func(t *tracker) { t.pos.HeadRevision = header.head; t.pos.Term = fr.term })
+	return nil
+}
+
+// applyHeartbeat handles a heartbeat, which tells the master's newest revision and the digest of its identity. If the
+// replica has that revision, it is marked as complete and as belonging to this term. It also counts as fresh if the
+// master has confirmed its newest revision outside the stream. The digest is passed on to runIdentity.
+func (f *Follower) applyHeartbeat(ctx context.Context, fr *frame) error {
+	hasAllRows := !f.inconsistent && f.copy.Revision() >= fr.head
+	if notes := f.copy.Notes(); hasAllRows && (!notes.Complete || notes.Term != fr.term) {
+		firstTime := !notes.Complete
 		if err := f.copy.Index(ctx); errors.Is(err, revlog.ErrMismatch) {
 			return f.copyAgain(ctx, err)
 		} else if err != nil {
 			return err
 		}
-		n.Complete, n.Term = true, fr.term
+		notes.Complete = true
+		notes.Term = fr.term
 		f.unjournaled = true
-		if err := f.copy.SetNotes(ctx, n); err != nil {
+		if err := f.copy.SetNotes(ctx, notes); err != nil {
 			return err
 		}
-		if first {
+		if firstTime {
 			if err := f.commit(ctx); err != nil {
 				return err
 			}
 			f.cfg.Log.Info("the first replica is complete", "revision", f.copy.Revision())
 		}
 	}
-	if whole && (f.Position().Unwritten != "" || f.unjournaled && f.journal.enabled()) {
-		// Rows that were received before and then lost count only once they are on disk. So does a new term.
+	if hasAllRows && (f.Position().Unwritten != "" || (f.unjournaled && f.journal.enabled())) {
+		// After a failed write, the rows count only once they are on disk. The same holds for changes that the journal
+		// does not record, such as a new term.
 		if err := f.commit(ctx); err != nil {
 			return err
 		}
 	}
 	now := f.cfg.Clock()
-	confirmed, doubt := f.confirmed.allows(now, f.copy.Revision(), 2*f.cfg.stallAfter)
-	f.publish(func(t *tracker) {
-		t.pos.HeadRevision, t.pos.Term, t.streamErr = fr.head, fr.term, doubt
-		if whole {
-			t.pos.Unwritten, t.caughtUp = "", true
+	confirmed, whyUnconfirmed := f.masterHead.confirmsFresh(now, f.copy.Revision(), 2*f.cfg.stallAfter)
+	f.publishPosition(func(t *tracker) {
+		t.pos.HeadRevision = fr.head
+		t.pos.Term = fr.term
+		t.streamErr = whyUnconfirmed
+		if hasAllRows {
+			t.pos.Unwritten = ""
+			t.caughtUp = true
 		}
-		if whole && confirmed {
-			t.pos.FreshAt, t.stallErr = now, ""
+		if hasAllRows && confirmed {
+			t.pos.FreshAt = now
+			t.stallErr = ""
 			if !f.copy.Pending() {
-				t.committedAt = now
+				t.committedFreshAt = now
 			}
 		}
 		if fr.err != "" {
@@ -264,39 +298,45 @@ func (f *Follower) applyBeat(ctx context.Context, fr *frame) error {
 	return nil
 }
 
-// publish updates the Position from the copy; more sets what the copy does not know.
-func (f *Follower) publish(more func(*tracker)) {
+// publishPosition copies the state of the replica into the Position. alsoSet, if not nil, changes further fields in the
+// same update. If the replica lacks rows that were confirmed to the master, a new run begins; see [Position.Run].
+func (f *Follower) publishPosition(alsoSet func(*tracker)) {
 	f.tracker.update(func(t *tracker) {
 		t.pos.Revision = f.copy.Revision()
-		if f.torn {
-			t.pos.Revision = t.pos.Committed // a promotion would get no more
+		if f.inconsistent {
+			t.pos.Revision = t.pos.Committed // a promotion would roll the inconsistent rows back
 		}
 		t.copyComplete = f.copy.Notes().Complete
-		t.pos.Unopened, t.pos.Unusable = false, !t.copyComplete || f.copy.Notes().Cluster != f.cfg.Cluster
-		if more != nil {
-			more(t)
+		t.pos.Unopened = false
+		t.pos.Unusable = !t.copyComplete || f.copy.Notes().Cluster != f.cfg.Cluster
+		if alsoSet != nil {
+			alsoSet(t)
 		}
-		if !t.caughtUp && (t.pos.Revision < t.promised || !t.copyComplete && t.promised > 0) {
-			t.newRun()
+		lacksConfirmedRows := t.pos.Revision < t.highestConfirmed || (!t.copyComplete && t.highestConfirmed > 0)
+		if !t.caughtUp && lacksConfirmedRows {
+			t.startNewRun()
 		}
 	})
 }
 
-// commit ends the open transaction, with an fsync. A torn one stays open, unless the copy is
-// marked as incomplete anyway.
+// commit commits the replica's open transaction with an fsync, and drops the committed rows from the journal. An
+// inconsistent transaction stays open, unless the replica is marked as incomplete anyway.
 func (f *Follower) commit(ctx context.Context) error {
-	if f.torn && f.copy.Notes().Complete || !f.copy.Pending() {
+	if (f.inconsistent && f.copy.Notes().Complete) || !f.copy.Pending() {
 		return nil
 	}
 	if f.cfg.Copies.InPlace() {
-		f.reading.stop(errors.New("the standby had to write to its replica while that was read"))
+		f.imageRead.abort(errors.New("the standby had to write to its replica while that was read"))
 	}
 	if err := f.copy.Commit(ctx); err != nil {
 		return err
 	}
 	f.unjournaled = false
-	f.storedAt = f.cfg.Clock()
+	f.lastCommitAt = f.cfg.Clock()
 	f.journal.trim(f.copy.Revision())
-	f.publish(func(t *tracker) { t.pos.Committed, t.committedAt = f.copy.Revision(), t.pos.FreshAt })
+	f.publishPosition(func(t *tracker) {
+		t.pos.Committed = f.copy.Revision()
+		t.committedFreshAt = t.pos.FreshAt
+	})
 	return nil
 }

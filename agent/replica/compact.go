@@ -7,46 +7,50 @@ import (
 	"relevo.dev/relevo/agent/replica/kine"
 )
 
-// compactAfter is the number of revisions after which a step of the compaction no longer waits for an empty inbox.
+// compactAfter is the number of new revisions after which a step of the replica's compaction no longer waits for an
+// empty inbox.
 const compactAfter = 250
 
 // compactRetry is the pause after a step has failed.
 const compactRetry = 5 * time.Minute
 
-// compactionDue returns a channel that delivers the replica if it should compact itself now, and otherwise nil.
-// etcd's replica never does, because etcd compacts after a promotion while it serves.
+// compactionDue returns a channel for a select: it delivers the replica at once if a step of its compaction should run
+// now, and is nil otherwise. Incoming frames have priority, up to compactAfter revisions. A replica of etcd is never
+// compacted here, because etcd compacts after a promotion while it already serves.
 func (f *Follower) compactionDue(in *inbox) <-chan *kine.Copy {
-	c, isKine := f.copy.(*kine.Copy)
-	if !isKine || !c.CompactionDue() || f.torn || f.comparisons.Load() > 0 || f.cfg.Clock() < f.compactFrom {
+	replica, isKine := f.copy.(*kine.Copy)
+	if !isKine || !replica.CompactionDue() || f.inconsistent || f.comparisons.Load() > 0 || f.cfg.Clock() < f.nextCompactionAt {
 		return nil
 	}
-	if len(in.frames) > 0 && c.Revision() < f.compactedAt+compactAfter {
+	if len(in.frames) > 0 && replica.Revision() < f.lastCompactionRevision+compactAfter {
 		return nil
 	}
 	due := make(chan *kine.Copy, 1)
-	due <- c
+	due <- replica
 	return due
 }
 
-// compact does one step. Only damage ends the stream: a replica with a backlog is still a replica.
-func (f *Follower) compact(ctx context.Context, c *kine.Copy) error {
-	f.busy.Store(true)
-	defer f.busy.Store(false)
+// compactStep commits, and runs one step of the replica's compaction. If the step fails, it returns the error only for
+// damage. Other failures are retried later, because a replica that is not compacted is still usable.
+func (f *Follower) compactStep(ctx context.Context, replica *kine.Copy) error {
+	f.writing.Store(true)
+	defer f.writing.Store(false)
 	if err := f.commit(ctx); err != nil {
 		return err
 	}
-	f.compactedAt = c.Revision()
-	err := c.Compact(ctx)
+	f.lastCompactionRevision = replica.Revision()
+	err := replica.Compact(ctx)
 	if err == nil || IsDamaged(err) {
 		return err
 	}
-	f.compactFrom = f.cfg.Clock() + compactRetry
+	f.nextCompactionAt = f.cfg.Clock() + compactRetry
 	f.cfg.Log.Warn("the replica keeps its backlog, which a takeover would have to compact", "retry", compactRetry, "err", err)
 	return nil
 }
 
-// holdCompaction keeps the replica's mark in place. A comparison begins anew whenever the mark moves.
-func (f *Follower) holdCompaction() (release func()) {
+// pauseCompaction keeps the replica from compacting itself until resume is called. A comparison needs that, because it
+// starts over whenever the compaction mark moves.
+func (f *Follower) pauseCompaction() (resume func()) {
 	f.comparisons.Add(1)
 	return func() { f.comparisons.Add(-1) }
 }

@@ -10,45 +10,44 @@ import (
 	"relevo.dev/relevo/agent/replica/verify"
 )
 
-// Compare finds where the copy differs from the master's datastore, by checksums of ranges. It
-// commits the rows in memory first, so that they are compared too, and checks the copy's own
-// indexes. An error means only that the two could not be compared, unless the error says
-// that the copy is damaged, or is ErrMasterDamaged.
+// Compare finds up to limit revisions at which the replica differs from the master's datastore, by checksums of ranges.
+// It first commits the rows in memory, so that they are compared too, and checks the replica's indexes. An error means
+// only that the two could not be compared, unless it satisfies [IsDamaged] or is ErrMasterDamaged.
 func (f *Follower) Compare(ctx context.Context, limit int) (revlog.Comparison, error) {
-	defer f.holdCompaction()()
-	r, err := f.openCommitted(ctx)
+	defer f.pauseCompaction()()
+	reader, err := f.openCommitted(ctx)
 	if err != nil {
 		return revlog.Comparison{}, err
 	}
-	if err := r.Check(ctx, true); err != nil {
-		return revlog.Comparison{}, errors.Join(err, r.Close())
+	if err := reader.Check(ctx, true); err != nil {
+		return revlog.Comparison{}, errors.Join(err, reader.Close())
 	}
-	c, err := revlog.Compare(ctx, r.Answer, f.askMaster(), limit)
-	for i := 0; err == nil && i < len(c.Differences); i++ {
-		err = f.blameMaster(ctx, r, c.Differences[i])
+	comparison, err := revlog.Compare(ctx, reader.Answer, f.askMaster(), limit)
+	for i := 0; err == nil && i < len(comparison.Differences); i++ {
+		err = f.checkMasterRow(ctx, reader, comparison.Differences[i])
 	}
-	return c, errors.Join(err, r.Close())
+	return comparison, errors.Join(err, reader.Close())
 }
 
-// openCommitted commits the rows in memory and opens the copy for reading.
+// openCommitted commits the rows in memory and opens the replica for reading.
 func (f *Follower) openCommitted(ctx context.Context) (Reader, error) {
-	if err := f.onStream(ctx, f.commit); err != nil {
+	if err := f.runBetweenFrames(ctx, f.commit); err != nil {
 		return nil, err
 	}
 	return f.cfg.Copies.Read(ctx, f.CopyPath())
 }
 
-// askMaster returns the master's side of a comparison.
+// askMaster returns the function that sends the checksum queries of a comparison to the master.
 func (f *Follower) askMaster() revlog.Ask {
 	return verify.Ask(func(ctx context.Context, uri string) (*http.Response, error) {
 		return f.cfg.Get(ctx, uri+"&"+f.query().Encode())
 	})
 }
 
-// Anew sets the copy aside and copies again from the beginning. Until that is done, a promotion
-// could not use this host's copy.
+// Anew sets the replica aside, and has the follower copy the datastore again from the beginning. Until the new replica
+// is complete, this host cannot be promoted with it. why goes into the log.
 func (f *Follower) Anew(ctx context.Context, why string) error {
-	return f.onStream(ctx, func(ctx context.Context) error {
+	return f.runBetweenFrames(ctx, func(ctx context.Context) error {
 		err := f.copyAgain(ctx, errors.New(why))
 		if errors.Is(err, errCopyAgain) {
 			return errCopyAgainAsked
@@ -58,8 +57,9 @@ func (f *Follower) Anew(ctx context.Context, why string) error {
 }
 
 var (
-	// errCopyAgain ends a stream after the copy was set aside.
+	// errCopyAgain ends a stream after the replica was set aside.
 	errCopyAgain = errors.New("the replica was set aside; copying again from the beginning")
-	// errCopyAgainAsked is errCopyAgain where Anew asked for it, so that it is no failure of Anew.
+	// errCopyAgainAsked replaces errCopyAgain if the new copy was requested. It ends the stream, but the request
+	// succeeds.
 	errCopyAgainAsked = fmt.Errorf("%w, as requested", errCopyAgain)
 )

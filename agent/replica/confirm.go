@@ -11,12 +11,11 @@ import (
 	"time"
 )
 
-// A stream can stall and look healthy: the master's reader may be stuck in an old state of the
-// database, and keep sending heartbeats that say that this is everything. So a standby also asks
-// the master for its newest revision on a second connection, and the master reads it with a new
-// database handle. The API server renews its own leases at least every ten seconds, so there is
-// always something to compare. A copy counts as fresh only if it has this revision. If the copy
-// does not reach it, and nothing else arrives either, the stream has stalled.
+// A stream can stall and still look healthy: the master's reader may be stuck in an old state of the database, and keep
+// sending heartbeats that claim that there are no newer rows. So a standby also asks for the master's newest revision
+// on a second connection, and the master reads that revision with a new database handle. The API server renews its own
+// Leases at least every ten seconds, so the revision always advances. A replica counts as fresh only if it has reached
+// this revision. If it does not reach the revision, and no other frames are applied either, the stream has stalled.
 
 // headReply answers pathHead.
 type headReply struct {
@@ -34,6 +33,8 @@ func (s *Source) serveHead(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(headReply{head}) // fails only if the client hung up
 }
 
+// readHead reads the newest revision with a new database handle, independently of the streams' reader. It falls back on
+// that reader if the new handle runs into damage.
 func (s *Source) readHead(ctx context.Context) (int64, error) {
 	// While the datastore is moved or restored, nothing may have it open.
 	s.openMu.Lock()
@@ -43,25 +44,26 @@ func (s *Source) readHead(ctx context.Context) (int64, error) {
 	}
 	head, err := s.cfg.Datastore.Head(ctx)
 	if r, _, _ := s.current(); s.noteDamage(err) && r != nil {
-		return r.Head(ctx) // like kine, it may go on with the pages that it has in memory
+		return r.Head(ctx) // like kine, the open reader may still work from the pages in its cache
 	}
 	return head, err
 }
 
-// confirmation holds the newest revision that the master told outside the stream.
-type confirmation struct {
-	mu      sync.Mutex
-	head    int64
-	at      time.Duration // when, on the follower's clock; 0 = never
-	lastErr string        // why the last request failed
+// headConfirmation holds the newest revision that the master has reported outside the stream.
+type headConfirmation struct {
+	mu         sync.Mutex
+	head       int64
+	receivedAt time.Duration // when head arrived, on the follower's clock; 0 = never
+	lastErr    string        // why the last request failed
 }
 
-// allows reports whether a copy that ends at revision may count as fresh. If not, why tells the
-// reason; it is empty if the copy is merely a moment behind.
-func (c *confirmation) allows(now time.Duration, revision int64, within time.Duration) (ok bool, why string) {
+// confirmsFresh reports whether a replica that ends at revision may count as fresh: the master's last answer must be at
+// most maxAge old, and the replica must have reached the revision in it. why is set only if the answer is too old
+// because requests fail.
+func (c *headConfirmation) confirmsFresh(now time.Duration, revision int64, maxAge time.Duration) (ok bool, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.at == 0 || now-c.at > within {
+	if c.receivedAt == 0 || now-c.receivedAt > maxAge {
 		if c.lastErr == "" {
 			return false, ""
 		}
@@ -70,18 +72,33 @@ func (c *confirmation) allows(now time.Duration, revision int64, within time.Dur
 	return revision >= c.head, ""
 }
 
-// reset forgets the answers of an earlier master.
-func (c *confirmation) reset() {
+// record stores the result of a request for the master's newest revision. After a failure the previous answer stays.
+func (c *headConfirmation) record(now time.Duration, head int64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.head, c.at, c.lastErr = 0, 0, ""
+	if err != nil {
+		c.lastErr = err.Error()
+		return
+	}
+	c.head = head
+	c.receivedAt = now
+	c.lastErr = ""
 }
 
-// confirmHead asks the master for its newest revision until ctx ends, which it does with the
-// stream. If the stream has stalled, it sends the reason to failed.
+// reset forgets the answers of an earlier master.
+func (c *headConfirmation) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.head = 0
+	c.receivedAt = 0
+	c.lastErr = ""
+}
+
+// confirmHead periodically asks the master for its newest revision, until ctx ends with the stream. If the answers show
+// that the stream has stalled, it sends the reason to failed and returns.
 func (f *Follower) confirmHead(ctx context.Context, failed chan<- error) {
-	t := time.NewTicker(f.cfg.confirmEvery)
-	defer t.Stop()
+	ticker := time.NewTicker(f.cfg.confirmEvery)
+	defer ticker.Stop()
 	var stall stallWatch
 	for {
 		head, err := f.fetchHead(ctx)
@@ -89,16 +106,9 @@ func (f *Follower) confirmHead(ctx context.Context, failed chan<- error) {
 			return
 		}
 		now := f.cfg.Clock()
-		c := &f.confirmed
-		c.mu.Lock()
+		f.masterHead.record(now, head, err)
 		if err == nil {
-			c.head, c.at, c.lastErr = head, now, ""
-		} else {
-			c.lastErr = err.Error()
-		}
-		c.mu.Unlock()
-		if err == nil {
-			if why := stall.check(now, head, f.Position().Revision, f.applied.Load(), f.cfg.stallAfter); why != "" && !f.busy.Load() {
+			if why := stall.check(now, head, f.Position().Revision, f.framesApplied.Load(), f.cfg.stallAfter); why != "" && !f.writing.Load() {
 				f.tracker.update(func(t *tracker) { t.stallErr = why })
 				failed <- errors.New("the stream broke: " + why)
 				return
@@ -107,11 +117,12 @@ func (f *Follower) confirmHead(ctx context.Context, failed chan<- error) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.C:
+		case <-ticker.C:
 		}
 	}
 }
 
+// fetchHead asks the master for its newest revision, in a request of its own.
 func (f *Follower) fetchHead(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.cfg.stallAfter)
 	defer cancel()
@@ -127,30 +138,31 @@ func (f *Follower) fetchHead(ctx context.Context) (int64, error) {
 	case err != nil:
 		return 0, err
 	}
-	var r headReply
-	if err := json.Unmarshal(body, &r); err != nil || r.Head < 0 {
+	var reply headReply
+	if err := json.Unmarshal(body, &reply); err != nil || reply.Head < 0 {
 		return 0, fmt.Errorf("malformed answer %.40q", body)
 	}
-	return r.Head, nil
+	return reply.Head, nil
 }
 
-// stallWatch remembers a revision that the copy has not reached yet.
+// stallWatch remembers a revision of the master that the replica has not reached yet, and since when.
 type stallWatch struct {
 	head    int64 // 0 = none
 	since   time.Duration
 	applied uint64
 }
 
-// check returns why the stream has stalled, "" if it has not. A stream has stalled if, for the
-// time after, the copy did not reach a revision that the master had, and nothing was applied.
-func (w *stallWatch) check(now time.Duration, head, revision int64, applied uint64, after time.Duration) string {
+// check compares the master's head with the replica's revision, and returns why the stream has stalled, or "". The
+// stream has stalled if, for the duration of limit, the replica has not reached a revision that the master had, and the
+// count of applied frames has not changed.
+func (w *stallWatch) check(now time.Duration, head, revision int64, applied uint64, limit time.Duration) string {
 	switch {
 	case w.head != 0 && revision < w.head && applied == w.applied:
-		if now-w.since >= after {
+		if now-w.since >= limit {
 			return fmt.Sprintf("the stream has stalled: the master had revision %d %v ago, the replica has %d", w.head, (now - w.since).Round(time.Second), revision)
 		}
 	case revision < head:
-		*w = stallWatch{head, now, applied}
+		*w = stallWatch{head: head, since: now, applied: applied}
 	default:
 		*w = stallWatch{}
 	}

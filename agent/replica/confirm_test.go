@@ -49,7 +49,7 @@ func (s *stuck) Get(ctx context.Context, uri string) (*http.Response, error) {
 				said = &fr.header.head
 			}
 			switch stands := s.stands.Load(); {
-			case fr.kind != kindHeader && fr.kind != kindBeat:
+			case fr.kind != kindHeader && fr.kind != kindHeartbeat:
 				if stands {
 					continue // rows that this reader does not see
 				}

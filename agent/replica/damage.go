@@ -14,56 +14,58 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// IsDamaged reports whether an error means that a database on this host is damaged, and not merely busy or out of reach.
+// IsDamaged reports whether an error means that a database on this host is damaged, and not merely busy or unreachable.
 func IsDamaged(err error) bool { return kine.IsCorrupt(err) || etcd.Unusable(err) }
 
-// ErrMasterDamaged means that the replica is right where it differs from the master's datastore.
+// ErrMasterDamaged means that the replica differs from the master's datastore because the latter is damaged.
 var ErrMasterDamaged = errors.New("the master's datastore is damaged")
 
-// damageLasts is how long a Source remembers damage. It gives the master the time to check its datastore.
-const damageLasts = 30 * time.Second
+// damageRememberedFor is how long a Source remembers that a read has failed because of damage. It gives the master time
+// to check its datastore.
+const damageRememberedFor = 30 * time.Second
 
-// Damage describes a series of reads that have met damage.
+// Damage describes a series of reads that have failed because the datastore is damaged.
 type Damage struct {
 	Since, Last time.Time
 	Err         error
 }
 
-// MetDamage returns what the reads for standbys have met a moment ago; nil = no damage.
+// MetDamage returns the damage that reads for standbys have run into within the last damageRememberedFor, or nil.
 func (s *Source) MetDamage() *Damage {
-	if d := s.metDamage.Load(); d != nil && time.Since(d.Last) < damageLasts {
-		return d
+	if damage := s.recentDamage.Load(); damage != nil && time.Since(damage.Last) < damageRememberedFor {
+		return damage
 	}
 	return nil
 }
 
-// SetDamaged tells whether a check has found the datastore damaged.
+// SetDamaged records whether a check of the datastore has found damage.
 func (s *Source) SetDamaged(damaged bool) { s.damaged.Store(damaged) }
 
-// onlyAppends reports whether standbys get just the new rows. They are about to take over, and nothing that is read
-// from a damaged datastore may have them drop what they have.
-func (s *Source) onlyAppends() bool { return s.damaged.Load() || s.MetDamage() != nil }
+// sendsOnlyNewRows reports whether the datastore is known or suspected to be damaged, in which case standbys get only
+// the new rows. A standby is about to take over, and nothing read from a damaged datastore may make it delete rows.
+func (s *Source) sendsOnlyNewRows() bool { return s.damaged.Load() || s.MetDamage() != nil }
 
-// noteDamage reports whether the error of a read means damage, and keeps that for MetDamage.
+// noteDamage reports whether the error of a read means damage. If so, it stores the damage in s.recentDamage.
 func (s *Source) noteDamage(err error) bool {
 	if !IsDamaged(err) {
 		return false
 	}
-	d := &Damage{Since: time.Now(), Last: time.Now(), Err: err}
-	if before := s.MetDamage(); before != nil {
-		d.Since = before.Since
+	damage := &Damage{Since: time.Now(), Last: time.Now(), Err: err}
+	if earlier := s.MetDamage(); earlier != nil {
+		damage.Since = earlier.Since
 	}
-	s.metDamage.Store(d)
+	s.recentDamage.Store(damage)
 	return true
 }
 
-// continues reports whether rows follow the standby's last one with no revision missing, so that no compaction can
-// have removed any.
-func (st *stream) continues(rows []revlog.Row) bool {
-	last := st.pos
+// continuesWithoutGap reports whether rows follow the standby's last row with no revision missing, apart from the known
+// jumps of the revisions. If so, no compaction can have removed a row between them.
+func (st *stream) continuesWithoutGap(rows []revlog.Row) bool {
+	last := st.sentUpTo
 	for i := range rows {
 		id := rows[i].ID
-		if id != last+1 && !slices.ContainsFunc(st.forks, func(k revlog.Fork) bool { return k.From == last && k.Gap == id }) {
+		jumpsHere := func(fork revlog.Fork) bool { return fork.From == last && fork.Gap == id }
+		if id != last+1 && !slices.ContainsFunc(st.forks, jumpsHere) {
 			return false
 		}
 		last = id
@@ -71,16 +73,18 @@ func (st *stream) continues(rows []revlog.Row) bool {
 	return true
 }
 
-// survivors lists them. A standby that has missed a compaction cannot do without, so it gets the bare ids of a damaged table.
-func (st *stream) survivors(ctx context.Context, after, upTo, compact int64) ([]revlog.Survivor, bool, error) {
-	list, done, err := st.r.Survivors(ctx, after, upTo, compact, maxSurvivors)
-	if r, ok := st.r.(*kine.Reader); ok && st.src.noteDamage(err) && st.torn {
-		return r.SurvivorIDs(ctx, after, upTo, compact, maxSurvivors)
+// listSurvivors lists the rows in (after, upTo] that the compaction up to compact has left, and reports whether the
+// list reaches upTo. If kine's table is damaged, it falls back to ids without checksums for a standby that has missed
+// the compaction, because that standby cannot become consistent without the list.
+func (st *stream) listSurvivors(ctx context.Context, after, upTo, compact int64) ([]revlog.Survivor, bool, error) {
+	list, done, err := st.reader.Survivors(ctx, after, upTo, compact, maxSurvivors)
+	if reader, isKine := st.reader.(*kine.Reader); isKine && st.src.noteDamage(err) && st.needsSurvivors {
+		return reader.SurvivorIDs(ctx, after, upTo, compact, maxSurvivors)
 	}
 	return list, done, err
 }
 
-// checkRows keeps damaged rows out of a stream.
+// checkRows returns an error if a row's value is damaged, so that the master does not send that row to a standby.
 func checkRows(rows []revlog.Row) error {
 	for i := range rows {
 		if err := rows[i].CheckValues(); err != nil && !offZeros {
@@ -90,24 +94,25 @@ func checkRows(rows []revlog.Row) error {
 	return nil
 }
 
-// blameMaster returns ErrMasterDamaged if the master's version of a row has zeros that the replica's has not. Rows
-// never change, so copying again would replace the last sound version.
-func (f *Follower) blameMaster(ctx context.Context, r Reader, d revlog.Difference) error {
-	if d.Where != revlog.Both || offZeros {
+// checkMasterRow examines a revision at which the replica and the master differ. It returns ErrMasterDamaged if the
+// master's row has zeroed sectors that the replica's row lacks. Rows never change, so the replica then has the last
+// intact version, which copying again would destroy.
+func (f *Follower) checkMasterRow(ctx context.Context, r Reader, diff revlog.Difference) error {
+	if diff.Where != revlog.Both || offZeros {
 		return nil
 	}
-	here, err := r.Batch(ctx, d.Revision-1)
+	replicaBatch, err := r.Batch(ctx, diff.Revision-1)
 	if err != nil {
 		return err
 	}
-	there, err := f.fetchRows(ctx, d.Revision-1)
+	masterRows, err := f.fetchRows(ctx, diff.Revision-1)
 	if err != nil {
-		return fmt.Errorf("fetch revision %d, which differs: %w", d.Revision, err)
+		return fmt.Errorf("fetch revision %d, which differs: %w", diff.Revision, err)
 	}
-	for _, theirs := range there {
-		i := slices.IndexFunc(here.Rows, func(r revlog.Row) bool { return r.ID == theirs.ID && r.Name == theirs.Name })
-		if i >= 0 && theirs.ZeroSectors() > here.Rows[i].ZeroSectors() {
-			return fmt.Errorf("%w: revision %d of %s reads as zeros in part", ErrMasterDamaged, theirs.ID, theirs.Name)
+	for _, masterRow := range masterRows {
+		i := slices.IndexFunc(replicaBatch.Rows, func(r revlog.Row) bool { return r.ID == masterRow.ID && r.Name == masterRow.Name })
+		if i >= 0 && masterRow.ZeroSectors() > replicaBatch.Rows[i].ZeroSectors() {
+			return fmt.Errorf("%w: revision %d of %s reads as zeros in part", ErrMasterDamaged, masterRow.ID, masterRow.Name)
 		}
 	}
 	return nil
@@ -115,9 +120,9 @@ func (f *Follower) blameMaster(ctx context.Context, r Reader, d revlog.Differenc
 
 // fetchRows returns the master's first batch of rows after a revision.
 func (f *Follower) fetchRows(ctx context.Context, after int64) ([]revlog.Row, error) {
-	q := f.query()
-	q.Set("after", strconv.FormatInt(after, 10))
-	resp, err := f.request(ctx, pathRows, q)
+	query := f.query()
+	query.Set("after", strconv.FormatInt(after, 10))
+	resp, err := f.request(ctx, pathRows, query)
 	if err != nil {
 		return nil, err
 	}
@@ -135,38 +140,40 @@ func (f *Follower) fetchRows(ctx context.Context, after int64) ([]revlog.Row, er
 	return fr.rows, nil
 }
 
-// heritageCheckLimit bounds the check of an old master's datastore, which runs while its successor starts.
-const heritageCheckLimit = 15 * time.Second
+// formerCheckLimit bounds the check of a former master's datastore, which runs while the successor starts.
+const formerCheckLimit = 15 * time.Second
 
-// damage returns what is wrong with the own datastore; nil = nothing was found. It reads it once for each term.
-func (h *Heritage) damage(ctx context.Context, log *slog.Logger) error {
+// findDamage returns the damage in the datastore with which this host was the master, or nil if none was found. It
+// reads the datastore only once for each term, and remembers the result.
+func (h *Heritage) findDamage(ctx context.Context, log *slog.Logger) error {
 	if term := h.Handover().Term; term != h.checkedTerm {
-		limited, cancel := context.WithTimeout(ctx, heritageCheckLimit)
+		limited, cancel := context.WithTimeout(ctx, formerCheckLimit)
 		defer cancel()
-		h.checked = h.Own.FindDamage(limited, true)
+		h.checkErr = h.Own.FindDamage(limited, true)
 		if ctx.Err() == nil {
 			h.checkedTerm = term
-			if h.checked != nil && limited.Err() != nil {
-				log.Warn("the check of this host's former datastore did not finish; it is checked again if it becomes the replica", "limit", heritageCheckLimit)
+			if h.checkErr != nil && limited.Err() != nil {
+				log.Warn("the check of this host's former datastore did not finish; it is checked again if it becomes the replica", "limit", formerCheckLimit)
 			}
 		}
 	}
-	if IsDamaged(h.checked) {
-		return h.checked
+	if IsDamaged(h.checkErr) {
+		return h.checkErr
 	}
 	return nil
 }
 
-// discardHeritage sets the damaged datastore aside, once it is no longer the fallback.
-func (f *Follower) discardHeritage(ctx context.Context, h *Heritage, damage error) error {
-	if _, err := f.awaitSuccessor(ctx, h); err != nil {
+// setDamagedAside moves this host's damaged former datastore out of the way. It first waits until a successor has
+// served, because until then the cluster may have to fall back on that datastore.
+func (f *Follower) setDamagedAside(ctx context.Context, former *Heritage, damage error) error {
+	if _, err := f.awaitSuccessor(ctx, former); err != nil {
 		return err
 	}
-	h.Source.Pause()
-	defer h.Source.Resume()
-	path, err := h.Own.Aside(ctx, f.cfg.Term())
+	former.Source.Pause()
+	defer former.Source.Resume()
+	path, err := former.Own.Aside(ctx, f.cfg.Term())
 	if err != nil {
-		return stays(errors.Join(damage, err))
+		return notReused(errors.Join(damage, err))
 	}
 	f.cfg.Log.Error("this host's own datastore is damaged, and was set aside", "kept", path, "err", damage)
 	return nil

@@ -125,9 +125,9 @@ func TestZerosThatAreData(t *testing.T) {
 }
 
 func TestContinues(t *testing.T) {
-	st := stream{pos: 5, forks: []revlog.Fork{{From: 6, Gap: 100}}}
+	st := stream{sentUpTo: 5, forks: []revlog.Fork{{From: 6, Gap: 100}}}
 	for ids, want := range map[[3]int64]bool{{6, 7, 8}: true, {6, 100, 101}: true, {7, 8, 9}: false, {6, 101, 102}: false, {100, 101, 102}: false} {
-		if got := st.continues([]revlog.Row{{ID: ids[0]}, {ID: ids[1]}, {ID: ids[2]}}); got != want {
+		if got := st.continuesWithoutGap([]revlog.Row{{ID: ids[0]}, {ID: ids[1]}, {ID: ids[2]}}); got != want {
 			t.Errorf("%v: %v", ids, got)
 		}
 	}

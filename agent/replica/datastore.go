@@ -13,32 +13,33 @@ import (
 type Datastore interface {
 	// Open returns a Reader, whether the datastore's program runs or not.
 	Open(ctx context.Context) (Reader, error)
-	// Head returns the newest revision, asked for anew.
+	// Head returns the newest revision, read independently of any open Reader.
 	Head(ctx context.Context) (int64, error)
 	// String names the datastore for people.
 	String() string
 }
 
-// Copies knows how a standby keeps the copy of one kind of datastore.
+// Copies creates, reads and sets aside a standby's replica of one kind of datastore.
 type Copies interface {
-	// File is the name of the copy in its directory.
+	// File returns the name of the replica's file in its directory.
 	File() string
-	// Open opens the copy, or begins an empty one.
+	// Open opens the replica for writing, or creates an empty one.
 	Open(ctx context.Context, path string) (Copy, error)
-	// Read opens the copy for reading, between two commits.
+	// Read opens the replica for reading. The Reader sees only committed rows.
 	Read(ctx context.Context, path string) (Reader, error)
-	// ReadPages calls use with the file of the copy. InPlace reports whether a commit would spoil that.
+	// ReadPages calls use with an image of the replica's file.
 	ReadPages(ctx context.Context, path string, use func(revlog.Image) error) error
+	// InPlace reports whether a commit changes the file in place, which would spoil a running ReadPages.
 	InPlace() bool
-	// Aside moves the copy out of the way, and returns where it is now.
+	// Aside moves the replica out of the way, and returns its new path.
 	Aside(ctx context.Context, path string, term uint64) (string, error)
-	// Unusable reports whether an error means that the copy has to be made again.
+	// Unusable reports whether an error means that the replica has to be copied again.
 	Unusable(err error) bool
 }
 
-// Reader reads a datastore or a copy. Each method sees it as it is at one moment.
+// Reader reads a datastore or a replica. Each call sees one consistent state. See [kine.Reader] for the methods.
 type Reader interface {
-	Current() error // tells whether it is still the datastore that was opened
+	Current() error // fails if the datastore was replaced since it was opened
 	Close() error
 	Schema(ctx context.Context) (revlog.Schema, error)
 	Marks(ctx context.Context) (revlog.Marks, error)
@@ -51,12 +52,12 @@ type Reader interface {
 	Check(ctx context.Context, full bool) error
 }
 
-// notifier is a Reader that tells by itself when there may be new rows.
+// notifier is a Reader that itself announces when there may be new rows, so that no waker is needed.
 type notifier interface {
 	Changed() <-chan struct{}
 }
 
-// Copy is a standby's copy. Only one goroutine uses it. See [kine.Copy] for the methods.
+// Copy is a standby's replica, open for writing. Only one goroutine uses it. See [kine.Copy] for the methods.
 type Copy interface {
 	Revision() int64
 	Notes() revlog.Notes
@@ -88,7 +89,7 @@ func (p Kine) Head(ctx context.Context) (int64, error) { return kine.Head(ctx, s
 
 func (p Kine) String() string { return string(p) }
 
-// KineCopies keeps copies of kine's datastore.
+// KineCopies implements [Copies] for kine's datastore.
 type KineCopies struct{}
 
 // File implements [Copies].
@@ -142,7 +143,7 @@ func (d Etcd) Open(ctx context.Context) (Reader, error) {
 	return r, nil
 }
 
-// EtcdCopies keeps copies of etcd's datastore.
+// EtcdCopies implements [Copies] for etcd's datastore.
 type EtcdCopies struct{}
 
 // File implements [Copies].

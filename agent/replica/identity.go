@@ -4,36 +4,39 @@ import (
 	"context"
 	"io"
 	"maps"
+	"net/url"
 	"time"
 
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// runIdentity mirrors the identity whenever a heartbeat brings another digest than the
-// mirror's. A complete mirror stays until the new one is complete.
+// runIdentity keeps the mirror of the master's identity up to date until ctx ends. It fetches the identity whenever a
+// heartbeat brings a digest that differs from the mirror's, and retries with a backoff after a failure. A complete
+// mirror stays in place until the new one is complete.
 func (f *Follower) runIdentity(ctx context.Context) error {
 	f.publishIdentity(f.mirror.Load())
 	backoff := wait.Backoff{First: f.cfg.retryMin, Longest: f.cfg.retryMax}
 	loggedAt := time.Duration(0)
 	var retry <-chan time.Time
-	var changed <-chan struct{} // ends the pause after a failure; nil = there is none
-	var want string
+	var changed <-chan struct{} // a new master ends the pause after a failure; nil = no pause
+	var masterDigest string
 	checkedAt := f.cfg.Clock()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case d := <-f.identityDigests:
-			if d == want && retry != nil {
+		case digest := <-f.identityDigests:
+			if digest == masterDigest && retry != nil {
 				continue // the pause after a failure is not over
 			}
-			want = d
+			masterDigest = digest
 		case <-retry:
 		case <-changed:
 			backoff.Reset()
 		}
-		retry, changed = nil, nil
+		retry = nil
+		changed = nil
 		if now := f.cfg.Clock(); now-checkedAt >= f.cfg.recheckEvery {
 			checkedAt = now
 			if err := f.mirror.Recheck(); err != nil {
@@ -41,25 +44,15 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 				f.publishIdentity(err)
 			}
 		}
-		if want == f.mirror.Digest() {
+		if masterDigest == f.mirror.Digest() {
 			f.publishIdentity(f.mirror.Expire())
 			continue
 		}
-		next, query := f.cfg.Changed(), f.query()
-		inTerm, endTerm := f.untilNextTerm(ctx)
-		err := f.mirror.Update(inTerm, func(ctx context.Context, e *files.Entry) (io.ReadCloser, error) {
-			q, path := maps.Clone(query), pathIdentity
-			if e != nil {
-				path = pathFile
-				q.Set("checks_damage", "1") // Release 8 reads this.
-				q.Set("path", e.Path)
-				q.Set("sha256", e.SHA256)
-			}
-			resp, err := f.request(ctx, path, q)
-			if err != nil {
-				return nil, err
-			}
-			return resp.Body, nil
+		nextChange := f.cfg.Changed()
+		query := f.query()
+		termCtx, endTerm := f.untilNextTerm(ctx)
+		err := f.mirror.Update(termCtx, func(ctx context.Context, e *files.Entry) (io.ReadCloser, error) {
+			return f.fetchIdentity(ctx, maps.Clone(query), e)
 		})
 		endTerm()
 		if ctx.Err() != nil {
@@ -72,7 +65,8 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 				loggedAt = now
 				f.cfg.Log.Warn("cannot mirror the identity", "retry", pause, "err", err)
 			}
-			retry, changed = time.After(pause), next
+			retry = time.After(pause)
+			changed = nextChange
 			continue
 		}
 		backoff.Reset()
@@ -81,12 +75,31 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 	}
 }
 
-// publishIdentity updates the Position from the mirror. err is that of the last attempt.
+// fetchIdentity requests one file of the identity from the master, or the manifest if entry is nil. It adds the file's
+// parameters to query.
+func (f *Follower) fetchIdentity(ctx context.Context, query url.Values, entry *files.Entry) (io.ReadCloser, error) {
+	path := pathIdentity
+	if entry != nil {
+		path = pathFile
+		query.Set("checks_damage", "1") // Release 8 reads this.
+		query.Set("path", entry.Path)
+		query.Set("sha256", entry.SHA256)
+	}
+	resp, err := f.request(ctx, path, query)
+	if err != nil {
+		return nil, err
+	}
+	return resp.Body, nil
+}
+
+// publishIdentity copies the state of the mirror into the Position. err is the result of the last attempt to load or
+// update the mirror.
 func (f *Follower) publishIdentity(err error) {
 	f.tracker.update(func(t *tracker) {
 		t.identityComplete = f.mirror.Digest() != ""
 		t.pos.IdentityDigest = f.mirror.Digest()
-		t.identityErr, t.identityReason = errText(err, ""), identityReason(err)
+		t.identityErr = errText(err, "")
+		t.identityReason = identityReason(err)
 		if err == nil && !t.identityComplete {
 			t.identityErr = "the identity has not been mirrored yet"
 		}

@@ -8,54 +8,58 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// heldBytes of rows may wait in memory while the file of the copy is read.
-const heldBytes = 8 << 20
+// maxDelayedBytes is the size of the rows that may wait in memory while the replica's file is being read.
+const maxDelayedBytes = 8 << 20
 
-// reading is a call of ReadImage. The follower always comes first: it ends a reading, and never waits for one.
-type reading struct {
-	mu  sync.Mutex
-	end context.CancelCauseFunc // nil = there is none
+// imageRead tracks the running call of ReadImage, of which there is at most one. Replication has priority: the follower
+// cancels the read if necessary, and never waits for it.
+type imageRead struct {
+	mu     sync.Mutex
+	cancel context.CancelCauseFunc // nil = no read is running
 }
 
-// stop ends a reading, if there is one.
-func (r *reading) stop(why error) {
+// abort cancels the running read, if there is one, with the cause why.
+func (r *imageRead) abort(why error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.end != nil {
-		r.end(why)
+	if r.cancel != nil {
+		r.cancel(why)
 	}
 }
 
-// set begins a reading, or with nil notes its end.
-func (r *reading) set(end context.CancelCauseFunc) (ok bool) {
+// set registers the cancel function of a read that begins, and reports false if another read is running. Called with
+// nil, it notes that the read has ended.
+func (r *imageRead) set(cancel context.CancelCauseFunc) (ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if ok = r.end == nil || end == nil; ok {
-		r.end = end
+	ok = r.cancel == nil || cancel == nil
+	if ok {
+		r.cancel = cancel
 	}
 	return ok
 }
 
-func (r *reading) active() bool {
+func (r *imageRead) active() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.end != nil
+	return r.cancel != nil
 }
 
-// ReadImage calls use with the file of the copy as it is at one moment, with all rows that have arrived. It fails
-// when the stream ends, as before a promotion.
+// ReadImage commits all rows that have been applied, and calls use with a consistent image of the replica's file. It
+// fails if the replica is incomplete or already being read, or if the stream ends meanwhile, as it does before a
+// promotion.
 func (f *Follower) ReadImage(ctx context.Context, use func(revlog.Image) error) error {
-	ctx, end := context.WithCancelCause(ctx)
-	defer end(nil)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	var refused error
-	err := f.onStream(ctx, func(ctx context.Context) error {
+	err := f.runBetweenFrames(ctx, func(ctx context.Context) error {
 		if err := f.commit(ctx); err != nil {
 			return err
 		}
 		switch {
 		case !f.copy.Notes().Complete:
 			refused = errors.New("the replica is not complete")
-		case !f.reading.set(end):
+		case !f.imageRead.set(cancel):
 			refused = errors.New("the replica is being read already")
 		}
 		return nil
@@ -63,14 +67,15 @@ func (f *Follower) ReadImage(ctx context.Context, use func(revlog.Image) error) 
 	if err = errors.Join(err, refused); err != nil {
 		return err
 	}
-	defer f.reading.set(nil)
+	defer f.imageRead.set(nil)
 	if err = f.cfg.Copies.ReadPages(ctx, f.CopyPath(), use); err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	return err
 }
 
-// holdsCommits reports whether a commit that can wait has to, since it would change the file under a reading.
-func (f *Follower) holdsCommits() bool {
-	return f.cfg.Copies.InPlace() && f.copy.Dirty() <= heldBytes && f.reading.active()
+// delaysCommits reports whether commits that are not urgent must wait, because they would change the replica's file
+// while ReadImage reads it. They wait only until maxDelayedBytes have accumulated.
+func (f *Follower) delaysCommits() bool {
+	return f.cfg.Copies.InPlace() && f.copy.Dirty() <= maxDelayedBytes && f.imageRead.active()
 }

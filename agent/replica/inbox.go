@@ -9,14 +9,15 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// An inbox holds this much at most. A card that takes longer than that lasts makes the stream wait.
+// The limits of an inbox. If the disk is so slow that the inbox fills up, the stream has to wait.
 const (
 	inboxBytes  = 4 << 20
 	inboxFrames = 16 << 10
 )
 
-// inbox holds the frames of a stream that have arrived and are not applied yet. A standby confirms rows when they
-// are here, so that no answer of the API waits for its card. So they are applied also if the stream ends.
+// inbox holds the frames of a stream that have arrived but are not applied yet. A standby confirms rows as soon as they
+// are in the inbox, so that API responses never wait for its disk. The frames must therefore be applied even if the
+// stream ends.
 type inbox struct {
 	frames chan *frame
 	room   *semaphore.Weighted
@@ -26,18 +27,23 @@ func newInbox() *inbox {
 	return &inbox{make(chan *frame, inboxFrames), semaphore.NewWeighted(inboxBytes)}
 }
 
-// weight returns the room that a frame takes. The largest has the inbox to itself.
+// weight returns how many of the inbox's bytes a frame occupies. It is capped, so that even the largest frame fits into
+// an empty inbox.
 func (fr *frame) weight() int64 {
-	n := len(fr.survivors) * 16
+	const survivorBytes = 16
+	n := len(fr.survivors) * survivorBytes
 	for i := range fr.rows {
 		n += fr.rows[i].Size()
 	}
 	return int64(min(n, inboxBytes))
 }
 
-// receive fills the inbox until the stream ends. The copy has everything up to the revision at.
-func (f *Follower) receive(ctx context.Context, stream io.Reader, in *inbox, at int64) error {
-	torn := false
+// receive reads frames from the stream into the inbox until the stream ends, and returns why it ended. revision is
+// where the replica ends when the stream begins. receive journals new rows, and reports them to the tracker as
+// received, which lets the standby confirm them before they are applied. It does neither while the rows are
+// inconsistent, that is, from rows that the master had already compacted until the compaction mark.
+func (f *Follower) receive(ctx context.Context, stream io.Reader, in *inbox, revision int64) error {
+	inconsistent := false
 	var lasting int64
 	for first := true; ; first = false {
 		fr, err := readFrame(stream)
@@ -49,24 +55,26 @@ func (f *Follower) receive(ctx context.Context, stream io.Reader, in *inbox, at 
 		case first != (fr.kind == kindHeader) && fr.kind != kindError:
 			return fmt.Errorf("%w: kind %d out of order", errFrame, fr.kind)
 		}
-		was := at
+		previous := revision
 		switch fr.kind {
 		case kindRows:
-			if torn = torn || fr.compact > at; len(fr.rows) > 0 {
-				at = fr.rows[len(fr.rows)-1].ID
+			inconsistent = inconsistent || fr.compact > revision
+			if len(fr.rows) > 0 {
+				revision = fr.rows[len(fr.rows)-1].ID
 			}
 			lasting = max(lasting, newestLasting(fr.rows))
-			if !torn && at > was {
-				f.journal.add(was, fr)
+			if !inconsistent && revision > previous {
+				f.journal.add(previous, fr)
 			}
 		case kindMark:
 			for _, c := range fr.compacts {
-				at = max(at, c.Revision) // the newest changes of etcd may be compacted away
+				revision = max(revision, c.Revision) // the newest changes of etcd may be compacted away
 			}
-			if torn || at > was { // rows were compacted away unseen
-				lasting = at
+			if inconsistent || revision > previous { // rows were compacted away before they were sent, and may have been lasting
+				lasting = revision
 			}
-			torn, was = false, 0
+			inconsistent = false
+			previous = 0 // forces the update of the tracker below
 		}
 		if err := in.room.Acquire(ctx, fr.weight()); err != nil {
 			return err
@@ -76,30 +84,38 @@ func (f *Follower) receive(ctx context.Context, stream io.Reader, in *inbox, at 
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if !torn && (first || at != was) {
-			f.tracker.update(func(t *tracker) { t.received, t.lasting = at, lasting })
+		if !inconsistent && (first || revision != previous) {
+			f.tracker.update(func(t *tracker) {
+				t.receivedUpTo = revision
+				t.lastingRevision = lasting
+			})
 		}
 	}
 }
 
-// applyRest applies what is left in the inbox of a stream that has ended.
-func (f *Follower) applyRest(ctx context.Context, in *inbox) error {
+// drainInbox applies the frames that are left in the inbox after the stream has ended.
+func (f *Follower) drainInbox(ctx context.Context, in *inbox) error {
 	for len(in.frames) > 0 {
-		if err := f.applyFrame(f.whileStopping(ctx), <-in.frames); err != nil {
+		if err := f.applyFrame(f.applyContext(ctx), <-in.frames); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// whileStopping returns the context for applying a frame. A promotion ends ctx, and needs what was confirmed. A first
-// copy has confirmed nothing, and may take long to index.
-func (f *Follower) whileStopping(ctx context.Context) context.Context {
+// applyContext returns the context in which to apply a frame. For a complete replica it ignores the cancellation of
+// ctx: a promotion cancels ctx, but needs all confirmed rows. An incomplete replica has confirmed nothing and may take
+// long to index, so that work can be cancelled.
+func (f *Follower) applyContext(ctx context.Context) context.Context {
 	if f.copy.Notes().Complete {
 		return context.WithoutCancel(ctx)
 	}
 	return ctx
 }
 
-// newRun notes that the copy may lack rows that were confirmed.
-func (t *tracker) newRun() { t.pos.Run, t.promised, t.caughtUp = rand.Uint64()|1, 0, false }
+// startNewRun withdraws all earlier confirmations, because the replica may lack confirmed rows; see [Position.Run].
+func (t *tracker) startNewRun() {
+	t.pos.Run = rand.Uint64() | 1 // never 0
+	t.highestConfirmed = 0
+	t.caughtUp = false
+}

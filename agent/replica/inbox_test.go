@@ -24,7 +24,7 @@ func TestConfirmedFromMemory(t *testing.T) {
 	before := f.Position()
 
 	busy := make(chan struct{})
-	go f.onStream(t.Context(), func(ctx context.Context) error { close(busy); <-ctx.Done(); return nil })
+	go f.runBetweenFrames(t.Context(), func(ctx context.Context) error { close(busy); <-ctx.Done(); return nil })
 	<-busy
 	for range 30 { // a frame each
 		w.Put("/registry/a", "1")
@@ -77,7 +77,7 @@ func (r slowReader) Survivors(ctx context.Context, after, upTo, compact int64, l
 func TestConfirmedDuringCompaction(t *testing.T) {
 	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
 	d := slowSurvivors{Kine(w.Path), make(chan struct{}, 1), make(chan struct{})}
-	src := NewSource(SourceConfig{Datastore: d, Cluster: "home", beat: 20 * time.Millisecond, Term: func() (uint64, bool) { return 1, true }})
+	src := NewSource(SourceConfig{Datastore: d, Cluster: "home", heartbeatEvery: 20 * time.Millisecond, Term: func() (uint64, bool) { return 1, true }})
 	srv := httptest.NewServer(src)
 	t.Cleanup(srv.Close)
 	run(t, src.Run)

@@ -18,44 +18,45 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// After a planned change the old master has all that the new one began with. So its datastore becomes its copy,
-// and it fetches only what was written since. In any other case the datastore stays where it is, for
-// `relevo diff-lost`, and the copy is made as on any standby.
+// After a switchover, the old master's datastore has exactly the rows with which the new master began. So that
+// datastore becomes the old master's replica, and the host fetches only what was written since. In any other case the
+// datastore stays where it is, for `relevo diff-lost`, and the replica is copied as on any standby.
 
 // Heritage describes the datastore with which this host was the master.
 type Heritage struct {
 	Own    Movable
-	Source *Source // has Own open for a moment after the term
-	// Handover is asked again whenever FollowerConfig.Changed tells of a change.
+	Source *Source // may still have Own open for a moment after the term has ended
+	// Handover is called again whenever FollowerConfig.Changed announces a change.
 	Handover func() Handover
-	// Patience limits the wait for a successor to serve. After it the follower fetches everything.
+	// Patience limits the wait for a successor to serve. After that time the follower fetches all rows instead.
 	Patience time.Duration
 
-	logged      string // why it stays: the follower may try every few seconds, for days
-	checkedTerm uint64
-	checked     error // see damage
+	loggedReason string // the last logged reason against reuse: the follower may retry every few seconds, for days
+	checkedTerm  uint64
+	checkErr     error // the result of findDamage for checkedTerm
 }
 
 // Handover tells what the voters know about the end of this host's mastership.
 type Handover struct {
-	// Term is that of the own datastore; 0 = there is none, or the term has ended without being given back.
+	// Term is the term in which this host served its own datastore. It is 0 if there was none, or if that term ended
+	// without being given back.
 	Term uint64
-	// Succeeded means that a master has served a later term. Until then the datastore has to stay: if the
-	// successor's promotion fails, this host goes on with it.
+	// Succeeded means that a master has served a later term. Until then the datastore must stay in place: if the
+	// successor's promotion fails, this host continues with it.
 	Succeeded bool
 }
 
-// Movable is a datastore that can become a copy.
+// Movable is a datastore that can be turned into a replica.
 type Movable interface {
 	Datastore
 	// File returns the path of its database.
 	File() string
-	// BecomeCopy moves it to path, in the place of a copy that is closed, and gives it these notes. Its program
-	// must not run. Wherever this fails or is cut off, all of the data is at one of the two places.
+	// BecomeCopy moves the datastore to path, where it replaces a closed replica, and stores the notes in it. kine or
+	// etcd must not be running. Wherever the move fails or is interrupted, all data is at one of the two places.
 	BecomeCopy(ctx context.Context, path string, n revlog.Notes) error
-	// FindDamage reads all of it; see [IsDamaged] for the error. full takes longer, and finds more.
+	// FindDamage reads the whole datastore; see [IsDamaged] for the error. A full check takes longer, and finds more.
 	FindDamage(ctx context.Context, full bool) error
-	// Aside moves it out of the way, and returns where it is now.
+	// Aside moves the datastore out of the way, and returns its new path.
 	Aside(ctx context.Context, term uint64) (string, error)
 }
 
@@ -91,97 +92,104 @@ func (d Etcd) FindDamage(ctx context.Context, _ bool) error { return etcd.FindDa
 // Aside implements [Movable].
 func (d Etcd) Aside(_ context.Context, term uint64) (string, error) { return etcd.Aside(d.Dir, term) }
 
-// errStays means that the own datastore does not become the copy.
-var errStays = errors.New("it stays where it is")
+// errNotReused means that this host's former datastore stays in place, and does not become the replica.
+var errNotReused = errors.New("it stays where it is")
 
-func stays(why error) error { return fmt.Errorf("%w: %w", errStays, why) }
+// notReused wraps the reason why the former datastore does not become the replica in errNotReused.
+func notReused(why error) error { return fmt.Errorf("%w: %w", errNotReused, why) }
 
-// inherit makes the own datastore the copy, if it can be. The copy is open before and after. An error ends this
-// attempt to follow.
-func (f *Follower) inherit(ctx context.Context) error {
-	h := f.cfg.Heritage
-	if h == nil {
+// reuseFormerDatastore turns the datastore with which this host was the master into its replica, if that is possible,
+// so that it need not fetch all rows. If it is not possible, the reason is logged once and the result is nil. The
+// replica is open before and after the call. An error ends this attempt to follow the master.
+func (f *Follower) reuseFormerDatastore(ctx context.Context) error {
+	former := f.cfg.Heritage
+	if former == nil {
 		return nil
 	}
-	if term := h.Handover().Term; term == 0 || f.copy.Notes().Term > term {
+	if term := former.Handover().Term; term == 0 || f.copy.Notes().Term > term {
 		return nil
 	}
-	if _, err := os.Stat(h.Own.File()); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(former.Own.File()); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	err := f.tryInherit(ctx, h)
-	if errors.Is(err, errStays) && ctx.Err() == nil {
-		if h.logged != err.Error() {
-			h.logged = err.Error()
-			f.cfg.Log.Info("this host's own datastore does not become its replica", "datastore", h.Own.String(), "why", err)
+	err := f.tryReuse(ctx, former)
+	if errors.Is(err, errNotReused) && ctx.Err() == nil {
+		if former.loggedReason != err.Error() {
+			former.loggedReason = err.Error()
+			f.cfg.Log.Info("this host's own datastore does not become its replica", "datastore", former.Own.String(), "why", err)
 		}
 		return nil
 	}
 	return err
 }
 
-func (f *Follower) tryInherit(ctx context.Context, h *Heritage) error {
-	if damage := h.damage(ctx, f.cfg.Log); damage != nil {
-		return f.discardHeritage(ctx, h, damage)
+// tryReuse waits until a successor has served, checks that the new master's history continues this host's former
+// datastore, and moves that datastore into the replica's place. The error is errNotReused if the follower should go on
+// with its present replica.
+func (f *Follower) tryReuse(ctx context.Context, former *Heritage) error {
+	if damage := former.findDamage(ctx, f.cfg.Log); damage != nil {
+		return f.setDamagedAside(ctx, former, damage)
 	}
-	if !oneMount(filepath.Dir(h.Own.File()), f.cfg.Dir) {
-		return stays(fmt.Errorf("%s is on another file system", f.cfg.Dir))
+	if !onSameMount(filepath.Dir(former.Own.File()), f.cfg.Dir) {
+		return notReused(fmt.Errorf("%s is on another file system", f.cfg.Dir))
 	}
-	term, err := f.awaitSuccessor(ctx, h)
+	term, err := f.awaitSuccessor(ctx, former)
 	if err != nil {
 		return err
 	}
-	forks, err := f.checkHeritage(ctx, h.Own, term)
+	forks, err := f.checkMasterContinues(ctx, former.Own, term)
 	if err != nil {
 		return err
 	}
-	// From here on the end of the term interrupts nothing: the follower needs an open copy.
+	// From here on a new term must not interrupt the work, because the follower needs an open replica afterwards.
 	ctx = context.WithoutCancel(ctx)
-	hasLost := slices.ContainsFunc(forks, func(k revlog.Fork) bool { return k.Contains(f.copy.Revision()) })
+	hasLostWrites := slices.ContainsFunc(forks, func(fork revlog.Fork) bool { return fork.Contains(f.copy.Revision()) })
 	if err := f.copy.Close(ctx); err != nil {
 		return err
 	}
-	if hasLost { // it may be the only trace of these writes
+	if hasLostWrites { // the old replica may be the only trace of these writes
 		_, err = f.cfg.Copies.Aside(ctx, f.CopyPath(), f.cfg.Term())
 	}
 	if err == nil {
-		h.Source.Pause()
-		// The later jumps are noted when the stream begins.
-		forks = slices.DeleteFunc(forks, func(k revlog.Fork) bool { return k.Term > term })
-		err = h.Own.BecomeCopy(ctx, f.CopyPath(), revlog.Notes{Cluster: f.cfg.Cluster, Term: term, Complete: true, Forks: forks})
-		h.Source.Resume()
+		former.Source.Pause()
+		// The jumps of later terms are stored when the stream begins.
+		forks = slices.DeleteFunc(forks, func(fork revlog.Fork) bool { return fork.Term > term })
+		err = former.Own.BecomeCopy(ctx, f.CopyPath(), revlog.Notes{Cluster: f.cfg.Cluster, Term: term, Complete: true, Forks: forks})
+		former.Source.Resume()
 	}
-	if err == nil { // the datastore may have been another user's
+	if err == nil { // the datastore may have belonged to another user
 		err = durable.GiveTo(f.CopyPath(), os.Geteuid(), os.Getegid())
 	}
 	if openErr := f.openCopy(ctx); openErr != nil {
 		return errors.Join(err, openErr)
 	}
 	if err != nil {
-		return stays(err)
+		return notReused(err)
 	}
 	f.cfg.Log.Info("this host's own datastore has become its replica", "term", term, "revision", f.copy.Revision())
 	return nil
 }
 
-// oneMount reports whether a file can be renamed from one directory to the other. Their devices do not tell: two
-// mounts may have the same. Linux compares the mounts before it looks for the file, so nothing is written.
-func oneMount(from, to string) bool {
-	const none = "relevo.no-such-file"
-	return !errors.Is(syscall.Rename(filepath.Join(from, none), filepath.Join(to, none)), syscall.EXDEV)
+// onSameMount reports whether a file can be renamed from one directory to the other. Comparing devices is not enough,
+// because two mounts may share one. So it renames a file that does not exist: Linux compares the mounts before it looks
+// for the file, and nothing is written.
+func onSameMount(from, to string) bool {
+	const missing = "relevo.no-such-file"
+	return !errors.Is(syscall.Rename(filepath.Join(from, missing), filepath.Join(to, missing)), syscall.EXDEV)
 }
 
-// awaitSuccessor waits until a later master has served, and returns the term of the own datastore.
-func (f *Follower) awaitSuccessor(ctx context.Context, h *Heritage) (term uint64, err error) {
-	patience := time.NewTimer(h.Patience)
-	defer patience.Stop()
+// awaitSuccessor waits until a master has served a later term, and returns the term of this host's former datastore.
+// The error is errNotReused if that term was not given back, or if the wait times out.
+func (f *Follower) awaitSuccessor(ctx context.Context, former *Heritage) (term uint64, err error) {
+	timeout := time.NewTimer(former.Patience)
+	defer timeout.Stop()
 	for {
 		changed := f.cfg.Changed()
-		switch o := h.Handover(); {
-		case o.Term == 0:
-			return 0, stays(errors.New("its term was not given back"))
-		case o.Succeeded:
-			return o.Term, nil
+		switch handover := former.Handover(); {
+		case handover.Term == 0:
+			return 0, notReused(errors.New("its term was not given back"))
+		case handover.Succeeded:
+			return handover.Term, nil
 		}
 		f.tracker.update(func(t *tracker) {
 			t.streamErr = "its own datastore becomes the replica as soon as the next master serves"
@@ -189,31 +197,32 @@ func (f *Follower) awaitSuccessor(ctx context.Context, h *Heritage) (term uint64
 		select {
 		case <-ctx.Done():
 			return 0, context.Cause(ctx)
-		case <-patience.C:
-			return 0, stays(fmt.Errorf("no other master has served within %v", h.Patience))
+		case <-timeout.C:
+			return 0, notReused(fmt.Errorf("no other master has served within %v", former.Patience))
 		case <-changed:
 		}
 	}
 }
 
-// checkHeritage checks that the master's history goes on exactly where the own datastore of a term ends, and returns
-// the jumps in that history. The stream then compares all that is left of the rows, as with any copy.
-func (f *Follower) checkHeritage(ctx context.Context, own Datastore, term uint64) ([]revlog.Fork, error) {
-	r, err := own.Open(ctx)
+// checkMasterContinues checks that the master's history continues exactly where own ends, and returns the jumps of the
+// revisions in that history. own is the datastore that this host served in term. The error is errNotReused unless the
+// request to the master has failed. The stream later compares the remaining rows, as for any replica.
+func (f *Follower) checkMasterContinues(ctx context.Context, own Datastore, term uint64) ([]revlog.Fork, error) {
+	reader, err := own.Open(ctx)
 	if err != nil {
-		return nil, stays(err)
+		return nil, notReused(err)
 	}
-	defer r.Close()
-	m, err := r.Marks(ctx)
+	defer reader.Close()
+	marks, err := reader.Marks(ctx)
 	if err != nil {
-		return nil, stays(err)
+		return nil, notReused(err)
 	}
-	// A master that does not answer is asked again, since it would not send a stream either.
-	ask, cancel := context.WithCancel(ctx)
+	// If the master does not answer, the whole attempt is repeated, because it would not send a stream either.
+	requestCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	q := f.query()
-	q.Set("after", strconv.FormatInt(m.Head, 10))
-	resp, err := f.request(ask, pathRows, q)
+	query := f.query()
+	query.Set("after", strconv.FormatInt(marks.Head, 10))
+	resp, err := f.request(requestCtx, pathRows, query)
 	if err != nil {
 		return nil, err
 	}
@@ -221,21 +230,21 @@ func (f *Follower) checkHeritage(ctx context.Context, own Datastore, term uint64
 	defer time.AfterFunc(f.cfg.stallAfter, cancel).Stop()
 	fr, err := readFrame(resp.Body)
 	if err != nil {
-		return nil, stays(fmt.Errorf("read the master's header: %w", err))
+		return nil, notReused(fmt.Errorf("read the master's header: %w", err))
 	}
-	h := &fr.header
+	header := &fr.header
 	switch {
-	case fr.kind != kindHeader || h.version != version || h.cluster != f.cfg.Cluster || fr.term < f.cfg.Term():
-		return nil, stays(errors.New("the master's stream does not begin with a header of this version, cluster and term"))
-	case !slices.ContainsFunc(h.forks, func(k revlog.Fork) bool { return k.Term > term && k.From == m.Head }):
-		return nil, stays(fmt.Errorf("it ends at revision %d, and no later master began with that", m.Head))
+	case fr.kind != kindHeader || header.version != streamVersion || header.cluster != f.cfg.Cluster || fr.term < f.cfg.Term():
+		return nil, notReused(errors.New("the master's stream does not begin with a header of this version, cluster and term"))
+	case !slices.ContainsFunc(header.forks, func(fork revlog.Fork) bool { return fork.Term > term && fork.From == marks.Head }):
+		return nil, notReused(fmt.Errorf("it ends at revision %d, and no later master began with that", marks.Head))
 	}
-	a, ok, err := r.Anchor(ctx, h.anchor.ID)
+	anchor, found, err := reader.Anchor(ctx, header.anchor.ID)
 	if err != nil {
-		return nil, stays(err)
+		return nil, notReused(err)
 	}
-	if !h.hasAnchor || !ok || a != h.anchor {
-		return nil, stays(fmt.Errorf("the master's newest row up to revision %d is not in it", m.Head))
+	if !header.hasAnchor || !found || anchor != header.anchor {
+		return nil, notReused(fmt.Errorf("the master's newest row up to revision %d is not in it", marks.Head))
 	}
-	return h.forks, nil
+	return header.forks, nil
 }

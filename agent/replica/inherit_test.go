@@ -20,7 +20,7 @@ import (
 
 // serve serves a datastore as the master of a term, until stop is called.
 func serve(t *testing.T, d Datastore, term uint64) (url *atomic.Value, stop func()) {
-	src := NewSource(SourceConfig{Datastore: d, Cluster: "home", beat: 20 * time.Millisecond, Term: func() (uint64, bool) { return term, true }})
+	src := NewSource(SourceConfig{Datastore: d, Cluster: "home", heartbeatEvery: 20 * time.Millisecond, Term: func() (uint64, bool) { return term, true }})
 	stop = run(t, src.Run)
 	srv := httptest.NewServer(src)
 	t.Cleanup(srv.Close)

@@ -17,39 +17,44 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// A standby confirms rows long before it commits them. Meanwhile a journal on a tmpfs keeps them for the next agent:
+// A standby confirms rows to the master long before it commits them. Meanwhile a journal on a tmpfs keeps them, so that
+// they survive a restart of the agent. It has these files:
 //
-//	promise  the run, and the highest revision confirmed in it
+//	promise  the run (see Position.Run), and the highest revision confirmed in it
 //	N.rows   records: the revision that a frame follows, the frame, a checksum
 //
-// The promise is overwritten in place, so it stays true when there is no room for rows. An agent that cannot reach
-// it begins a new run, and the arbiter then knows that writes may be lost.
+// The promise is overwritten in place, so it stays correct when there is no room for rows. An agent that cannot restore
+// the promised revision begins a new run, and the arbiter then knows that writes may be lost.
 const (
 	segmentBytes = 1 << 20
-	// journalBytes exceeds what can wait in the inbox and in the open transaction.
+	// journalBytes limits the journal. It exceeds what can wait in the inbox and in the open transaction together.
 	journalBytes = 32 << 20
-	// journalReserve stays free for others: systemd refuses to reload with less than 16 MiB in /run.
+	// journalReserve stays free for other programs: systemd refuses to reload with less than 16 MiB free in /run.
 	journalReserve = 20 << 20
+	// numberBytes is the size of a run or a revision in the journal's files.
+	numberBytes = 8
 )
 
 var errJournalFull = errors.New("there is not enough free space")
 
-// journal is safe for concurrent use. Without a directory it keeps nothing.
+// journal keeps the rows that a standby has confirmed but not committed. It is safe for concurrent use. Without a
+// directory it keeps nothing.
 type journal struct {
 	dir  string
-	seed uint32 // of the checksums, so that another cluster's files do not count
+	seed uint32 // initial value of the checksums, so that another cluster's files are invalid
 	log  *slog.Logger
 
 	mu       sync.Mutex
 	promise  *os.File
 	segments []segment
-	tail     *os.File // the last segment, while it takes more
+	tail     *os.File // the last segment, while records can be appended to it
 	warned   bool
 }
 
+// segment describes one N.rows file.
 type segment struct {
 	path string
-	last int64 // revision
+	last int64 // the revision of its last row
 	size int
 }
 
@@ -61,29 +66,33 @@ func (j *journal) enabled() bool { return j.dir != "" }
 
 func (j *journal) promisePath() string { return filepath.Join(j.dir, "promise") }
 
-func (j *journal) seal(b []byte) []byte {
+// appendChecksum appends the checksum of b to b.
+func (j *journal) appendChecksum(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Update(j.seed, crc32.IEEETable, b))
 }
 
-func (j *journal) isSealed(b []byte) bool {
+// hasValidChecksum reports whether b ends with the checksum of the bytes before it.
+func (j *journal) hasValidChecksum(b []byte) bool {
 	n := len(b) - crc32.Size
 	return binary.BigEndian.Uint32(b[n:]) == crc32.Update(j.seed, crc32.IEEETable, b[:n])
 }
 
-// lastPromise returns what the previous agent has confirmed; revision 0 = nothing.
+// lastPromise returns the run of the previous agent, and the highest revision that it confirmed to the master. Both are
+// 0 if the file is missing or invalid.
 func (j *journal) lastPromise() (run uint64, revision int64) {
-	const size = 16 + crc32.Size
+	const size = 2*numberBytes + crc32.Size
 	if !j.enabled() {
 		return 0, 0
 	}
 	b, err := durable.ReadBounded(j.promisePath(), size)
-	if err != nil || len(b) != size || !j.isSealed(b) {
+	if err != nil || len(b) != size || !j.hasValidChecksum(b) {
 		return 0, 0
 	}
-	return binary.BigEndian.Uint64(b), int64(binary.BigEndian.Uint64(b[8:]))
+	return binary.BigEndian.Uint64(b), int64(binary.BigEndian.Uint64(b[numberBytes:]))
 }
 
-// setPromise must precede the confirmation.
+// setPromise records the highest revision that is confirmed in a run. It must be called before the master gets the
+// confirmation. If the write fails, it removes the file, so that the next agent does not trust an outdated promise.
 func (j *journal) setPromise(run uint64, revision int64) {
 	if !j.enabled() {
 		return
@@ -96,11 +105,11 @@ func (j *journal) setPromise(run uint64, revision int64) {
 	}
 	if err == nil {
 		b := binary.BigEndian.AppendUint64(nil, run)
-		_, err = j.promise.WriteAt(j.seal(binary.BigEndian.AppendUint64(b, uint64(revision))), 0)
+		_, err = j.promise.WriteAt(j.appendChecksum(binary.BigEndian.AppendUint64(b, uint64(revision))), 0)
 	}
 	if err != nil {
 		closeFile(&j.promise)
-		j.warn(errors.Join(err, os.RemoveAll(j.promisePath())))
+		j.warnOnce(errors.Join(err, os.RemoveAll(j.promisePath())))
 	}
 }
 
@@ -111,56 +120,59 @@ func (j *journal) create(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
 }
 
+// closeFile closes *f if it is open, and sets it to nil.
 func closeFile(f **os.File) {
 	if *f != nil {
-		_ = (*f).Close() // a tmpfs reports its errors with the write
+		_ = (*f).Close() // on a tmpfs the write has already reported any error
 		*f = nil
 	}
 }
 
-func (j *journal) warn(err error) {
+// warnOnce logs a failure of the journal, but only the first one since the last reset.
+func (j *journal) warnOnce(err error) {
 	if !j.warned {
 		j.log.Warn("cannot journal confirmed writes, so they would not survive this agent; `df -h /run` shows the free space", "dir", j.dir, "err", err)
 	}
 	j.warned = true
 }
 
-// add keeps a frame of rows that follows a revision. After a failure the standby confirms from memory alone, which
-// still covers the loss of the master.
+// add appends a frame of rows, which follows the revision after, to the journal. A failure is only logged: the standby
+// then confirms rows that are only in memory, which still protects against the loss of the master.
 func (j *journal) add(after int64, fr *frame) {
 	if !j.enabled() || offJournal {
 		return
 	}
-	record := j.seal(appendFrame(binary.BigEndian.AppendUint64(nil, uint64(after)), fr))
+	record := j.appendChecksum(appendFrame(binary.BigEndian.AppendUint64(nil, uint64(after)), fr))
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.tail == nil || j.segments[len(j.segments)-1].size+len(record) > segmentBytes {
 		if err := j.rotate(after, max(len(record), segmentBytes)); err != nil {
-			j.warn(err)
+			j.warnOnce(err)
 			return
 		}
 	}
-	s := &j.segments[len(j.segments)-1]
-	s.last = fr.rows[len(fr.rows)-1].ID
-	s.size += len(record)
+	lastSegment := &j.segments[len(j.segments)-1]
+	lastSegment.last = fr.rows[len(fr.rows)-1].ID
+	lastSegment.size += len(record)
 	if _, err := j.tail.Write(record); err != nil {
 		closeFile(&j.tail)
-		j.warn(err)
+		j.warnOnce(err)
 	}
 }
 
-// rotate begins a segment that may grow to size.
+// rotate closes the last segment and creates a new one for the rows above the revision after. It returns errJournalFull
+// unless the journal's limit and the tmpfs both have room for size more bytes.
 func (j *journal) rotate(after int64, size int) (err error) {
 	closeFile(&j.tail)
 	total := size
 	for _, s := range j.segments {
 		total += s.size
 	}
-	var fs unix.Statfs_t
-	if err := unix.Statfs(filepath.Dir(j.dir), &fs); err != nil {
+	var stat unix.Statfs_t
+	if err := unix.Statfs(filepath.Dir(j.dir), &stat); err != nil {
 		return err
 	}
-	if total > journalBytes || fs.Bavail*uint64(fs.Bsize) < uint64(size+journalReserve) {
+	if total > journalBytes || stat.Bavail*uint64(stat.Bsize) < uint64(size+journalReserve) {
 		return errJournalFull
 	}
 	path := filepath.Join(j.dir, fmt.Sprintf("%019d.rows", after))
@@ -171,7 +183,7 @@ func (j *journal) rotate(after int64, size int) (err error) {
 	return nil
 }
 
-// trim drops the segments that are committed.
+// trim removes the segments whose rows are all committed.
 func (j *journal) trim(committed int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -184,7 +196,7 @@ func (j *journal) trim(committed int64) {
 	}
 }
 
-// reset drops all rows, also those of an earlier agent, and closes the files. The promise stays.
+// reset removes all rows, including those of an earlier agent, and closes the files. The promise stays on the tmpfs.
 func (j *journal) reset() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -192,16 +204,16 @@ func (j *journal) reset() {
 	closeFile(&j.promise)
 	j.segments = nil
 	j.warned = false
-	for _, path := range j.files() {
+	for _, path := range j.segmentPaths() {
 		if err := os.Remove(path); err != nil {
-			j.warn(err)
+			j.warnOnce(err)
 		}
 	}
 }
 
-// files lists the segments in the directory, oldest first.
-func (j *journal) files() (paths []string) {
-	entries, _ := os.ReadDir(j.dir) // the promise tells if rows are missing
+// segmentPaths lists the segment files in the journal's directory, oldest first.
+func (j *journal) segmentPaths() (paths []string) {
+	entries, _ := os.ReadDir(j.dir) // missing rows are noticed by comparing the replica with the promise
 	for _, e := range entries {
 		if filepath.Ext(e.Name()) == ".rows" {
 			paths = append(paths, filepath.Join(j.dir, e.Name()))
@@ -216,41 +228,43 @@ type record struct {
 	*frame
 }
 
-// parse returns the records of a segment, up to the first that is not whole.
-func (j *journal) parse(b []byte) (records []record) {
-	for len(b) > 8 {
-		rest := bytes.NewReader(b[8:])
+// parseSegment returns the records in a segment's data. It stops at the first record that is cut off or invalid.
+func (j *journal) parseSegment(data []byte) (records []record) {
+	for len(data) > numberBytes {
+		rest := bytes.NewReader(data[numberBytes:])
 		fr, err := readFrame(rest)
-		end := len(b) - rest.Len() + crc32.Size
-		if err != nil || end > len(b) || !j.isSealed(b[:end]) || len(fr.rows) == 0 {
+		end := len(data) - rest.Len() + crc32.Size
+		if err != nil || end > len(data) || !j.hasValidChecksum(data[:end]) || len(fr.rows) == 0 {
 			break
 		}
-		records = append(records, record{int64(binary.BigEndian.Uint64(b)), fr})
-		b = b[end:]
+		records = append(records, record{int64(binary.BigEndian.Uint64(data)), fr})
+		data = data[end:]
 	}
 	return records
 }
 
-// replay commits the rows up to promised that continue the copy. Later ones may be from a stream whose header was
-// never accepted.
-func (j *journal) replay(ctx context.Context, c Copy, promised int64) error {
-	from := c.Revision()
-	for _, path := range j.files() {
-		b, _ := durable.ReadBounded(path, journalBytes) // the promise tells if rows are missing
-		for _, r := range j.parse(b) {
-			if n := c.Notes(); !n.Complete || n.Term != r.term || r.after != c.Revision() || r.after >= promised {
+// replay applies and commits the journal's records that continue the replica in the same term, up to the revision
+// promised. It ignores later records, which may come from a stream whose header was never accepted.
+func (j *journal) replay(ctx context.Context, replica Copy, promised int64) error {
+	from := replica.Revision()
+	for _, path := range j.segmentPaths() {
+		data, _ := durable.ReadBounded(path, journalBytes) // missing rows are noticed by comparing the replica with the promise
+		for _, rec := range j.parseSegment(data) {
+			notes := replica.Notes()
+			continuesReplica := notes.Complete && notes.Term == rec.term && rec.after == replica.Revision()
+			if !continuesReplica || rec.after >= promised {
 				continue
 			}
-			if err := c.Apply(ctx, r.rows); err != nil {
+			if err := replica.Apply(ctx, rec.rows); err != nil {
 				return err
 			}
 		}
 	}
-	if err := c.Commit(ctx); err != nil {
+	if err := replica.Commit(ctx); err != nil {
 		return err
 	}
-	if c.Revision() > from {
-		j.log.Info("recovered the writes that the previous agent had confirmed", "from", from, "to", c.Revision())
+	if replica.Revision() > from {
+		j.log.Info("recovered the writes that the previous agent had confirmed", "from", from, "to", replica.Revision())
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func killed(t *testing.T, f *Follower) FollowerConfig {
 	cfg.Dir = t.TempDir()
 	cfg.JournalDir = t.TempDir()
 	cfg.Get = func(context.Context, string) (*http.Response, error) { return nil, errors.New("no route to host") }
-	noError(t, f.onStream(t.Context(), func(context.Context) error {
+	noError(t, f.runBetweenFrames(t.Context(), func(context.Context) error {
 		return errors.Join(os.CopyFS(cfg.Dir, os.DirFS(f.cfg.Dir)), os.CopyFS(cfg.JournalDir, os.DirFS(f.cfg.JournalDir)))
 	}))
 	return cfg
@@ -100,7 +100,7 @@ func TestJournal(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := killed(t, f)
-			noError(t, c.change(&cfg, NewFollower(cfg).journal.files()))
+			noError(t, c.change(&cfg, NewFollower(cfg).journal.segmentPaths()))
 			for range 2 {
 				if p := restart(t, cfg); (p.Run == was.Run) != c.keeps || (p.Committed == was.Confirmed) != c.keeps {
 					t.Errorf("%+v, before %+v", p, was)
@@ -116,14 +116,14 @@ func TestJournal(t *testing.T) {
 			t.Errorf("%+v, %v", next.Position(), err)
 		}
 	})
-	for _, path := range append(f.journal.files(), f.journal.dir, f.journal.promisePath()) {
+	for _, path := range append(f.journal.segmentPaths(), f.journal.dir, f.journal.promisePath()) {
 		if info, err := os.Stat(path); err != nil || info.Mode().Perm()&0o077 != 0 {
 			t.Errorf("%s is not private: %v", path, err)
 		}
 	}
 	await(t, f, "the rows", func(p Position) bool { return p.Revision == was.Confirmed })
-	noError(t, f.onStream(t.Context(), f.commit))
-	if left := f.journal.files(); len(left) > 0 {
+	noError(t, f.runBetweenFrames(t.Context(), f.commit))
+	if left := f.journal.segmentPaths(); len(left) > 0 {
 		t.Errorf("a commit leaves %v", left)
 	}
 }
@@ -166,8 +166,8 @@ func TestJournalWithoutRoom(t *testing.T) {
 			t.Cleanup(func() { noError(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 			noError(t, os.WriteFile(filepath.Join(dir, "other"), []byte{1}, 0o600))
 			f := confirmUncommitted(t, dir)
-			if p := restart(t, killed(t, f)); p.Run == f.Position().Run || !p.Complete || len(f.journal.files()) != segments {
-				t.Errorf("%+v with %v", p, f.journal.files())
+			if p := restart(t, killed(t, f)); p.Run == f.Position().Run || !p.Complete || len(f.journal.segmentPaths()) != segments {
+				t.Errorf("%+v with %v", p, f.journal.segmentPaths())
 			}
 		})
 	}
@@ -177,7 +177,7 @@ func FuzzJournal(f *testing.F) {
 	j := newJournal("", "home", slog.New(slog.DiscardHandler))
 	f.Add(appendFrame(binary.BigEndian.AppendUint64(nil, 6), &frame{kind: kindRows, rows: []revlog.Row{{ID: 7, Name: "a"}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		for _, r := range j.parse(j.seal(b[:len(b):len(b)])) {
+		for _, r := range j.parseSegment(j.appendChecksum(b[:len(b):len(b)])) {
 			if r.kind != kindRows || len(r.rows) == 0 {
 				t.Fatalf("%+v", r)
 			}

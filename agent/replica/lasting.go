@@ -13,16 +13,17 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// A lasting write has to be on a disk before it is acknowledged. The others are nearly all that an idle cluster writes,
-// and flushing each would wear an SD card out.
+// A lasting write has to be on a disk before it is acknowledged. The other writes, mainly Leases and Events, are nearly
+// all that an idle cluster writes, and flushing each of them would wear out an SD card.
 
-// isLasting reports whether a row is a write that nobody repeats by itself.
+// isLasting reports whether a row is a lasting write: one that no program would repeat by itself if it were lost.
+// Leases, Events and the datastore's own housekeeping are not lasting.
 func isLasting(row revlog.Row) bool {
 	housekeeping := strings.HasPrefix(row.Name, revlog.CompactKey) || kine.IsGap(row) || etcd.IsLease(row)
 	return !housekeeping && !lost.IsNoise(row.Name)
 }
 
-// newestLasting returns the revision of the last lasting write among rows; 0 = there is none.
+// newestLasting returns the revision of the last lasting write among rows, or 0 if there is none.
 func newestLasting(rows []revlog.Row) int64 {
 	for _, row := range slices.Backward(rows) {
 		if isLasting(row) {
@@ -33,7 +34,7 @@ func newestLasting(rows []revlog.Row) int64 {
 }
 
 const (
-	// scanRows and scanWait limit the search for lasting writes. What is not searched counts as one.
+	// scanRows and scanWait limit the search for lasting writes. A row that is not examined counts as lasting.
 	scanRows = 1000
 	scanWait = 50 * time.Millisecond
 )
@@ -46,43 +47,47 @@ type lastingScan struct {
 	lasting int64
 }
 
-// Revision returns a head that covers every write which the datastore has acknowledged. The streams send up to it
-// without their usual delay. No lasting write is newer than lasting, which is 0 if there was none since the last jump
-// of the revisions.
+// Revision returns the datastore's newest revision, which covers every acknowledged write, and wakes the streams so
+// that they send it without their usual delay. No lasting write (see isLasting) is newer than the result lasting, which
+// is 0 if there was none since the last jump of the revisions.
 func (s *Source) Revision(ctx context.Context) (head, lasting int64, err error) {
-	r, _, why := s.current()
-	if r == nil || r.Current() != nil { // the answers of the API cannot wait for the next heartbeat
+	reader, _, why := s.current()
+	if reader == nil || reader.Current() != nil { // API responses cannot wait until Run reopens at the next heartbeat
 		s.reopenNow(ctx)
-		r, _, why = s.current()
+		reader, _, why = s.current()
 	}
-	if r == nil {
+	if reader == nil {
 		return 0, 0, why
 	}
-	if head, err = r.Head(ctx); err != nil {
+	if head, err = reader.Head(ctx); err != nil {
 		s.noteDamage(err)
 		return 0, 0, err
 	}
-	if _, tells := r.(notifier); !tells && s.lastHead.Swap(head) != head {
+	if _, notifies := reader.(notifier); !notifies && s.lastHead.Swap(head) != head {
 		s.wakeStreams()
 	}
-	return head, s.lastingUpTo(ctx, r, head), nil
+	return head, s.lastingUpTo(ctx, reader, head), nil
 }
 
-// lastingUpTo returns the newest lasting write up to head, or head if that cannot be found out at once.
+// lastingUpTo returns the revision of the newest lasting write up to head. It examines only the rows that are new since
+// its last call. If they cannot be read at once, it returns head, which is the safe answer.
 func (s *Source) lastingUpTo(ctx context.Context, r Reader, head int64) int64 {
 	scan := &s.scan
 	scan.mu.Lock()
 	defer scan.mu.Unlock()
 	if scan.reader != r {
-		scan.reader, scan.upTo, scan.lasting = r, 0, 0
-		if forks, _ := r.Forks(ctx); len(forks) > 0 { // without them it only searches more
+		scan.reader = r
+		scan.upTo = 0
+		scan.lasting = 0
+		if forks, _ := r.Forks(ctx); len(forks) > 0 { // after an error the search merely starts earlier
 			scan.upTo = forks[len(forks)-1].Gap
 		}
 	}
 	for scan.upTo < head {
 		rows := s.nextRows(ctx, r, scan.upTo, head)
 		if len(rows) == 0 {
-			scan.upTo, scan.lasting = head, head
+			scan.upTo = head
+			scan.lasting = head
 			break
 		}
 		scan.upTo = rows[len(rows)-1].ID
@@ -91,36 +96,37 @@ func (s *Source) lastingUpTo(ctx context.Context, r Reader, head int64) int64 {
 	return min(scan.lasting, head)
 }
 
-// nextRows returns some of the rows after a revision, or none if they are too many, compacted or unreadable.
+// nextRows returns the next batch of rows above the revision after, for the search for lasting writes. It returns nil
+// if more than scanRows revisions lie before head, or if the rows are compacted, unreadable or late.
 func (s *Source) nextRows(ctx context.Context, r Reader, after, head int64) []revlog.Row {
 	if head-after > scanRows {
 		return nil
 	}
-	var late <-chan time.Time
+	var timeout <-chan time.Time
 	for {
 		_, wake, _ := s.current()
-		b, err := r.Batch(ctx, after)
-		if err != nil || b.Compact > after {
+		batch, err := r.Batch(ctx, after)
+		if err != nil || batch.Compact > after {
 			return nil
 		}
-		if _, watches := r.(notifier); len(b.Rows) > 0 || !watches {
-			return b.Rows
+		if _, notifies := r.(notifier); len(batch.Rows) > 0 || !notifies {
+			return batch.Rows
 		}
-		if late == nil { // etcd's watch brings the rows a moment after their revision is known
-			late = time.After(scanWait)
+		if timeout == nil { // etcd's watch brings the rows a moment after their revision is known
+			timeout = time.After(scanWait)
 		}
 		select {
 		case <-wake:
-		case <-late:
+		case <-timeout:
 			return nil
 		}
 	}
 }
 
-// Flush returns when all that the datastore has acknowledged is on the disk, which may take for ever. etcd has seen to
-// that itself.
+// Flush waits until all writes that the datastore has acknowledged are on the disk. It has no time limit. For etcd it
+// does nothing, because etcd flushes before it acknowledges.
 func (s *Source) Flush() error {
-	if path := s.path(); path != "" {
+	if path := s.kinePath(); path != "" {
 		return kine.Flush(path)
 	}
 	return nil

@@ -10,116 +10,123 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Position tells how far a standby's copy is.
+// Position tells how far a standby's replica has come, and why it does not follow the master if it does not.
 type Position struct {
-	// Revision is the highest id in the copy. The rows above Committed are in memory only. They
-	// are committed when the follower stops, as it does before a promotion, or by the next agent
-	// from the journal.
+	// Revision is the highest revision in the replica. The rows above Committed are only in memory. They are committed
+	// when the follower stops, as it does before a promotion, or from the journal by the next agent.
 	Revision int64
-	// Committed is the revision up to which the copy is on disk and survives a power cut.
+	// Committed is the revision up to which the replica is on disk and survives a power cut.
 	Committed int64
-	// Confirmed is the revision up to which a promotion would have the rows of the master that is followed; 0 while
-	// the copy does not follow one, or has not caught up with it. That holds for as long as Run stays the same.
+	// Confirmed is the revision up to which a promotion of this standby would have the rows of the master that it
+	// follows. It is 0 while the replica follows no master, or has not caught up.
 	Confirmed int64
-	Run       uint64
-	// Stored is the revision up to which the lasting writes are on disk; 0 while Confirmed is.
+	// Run is a random number that changes whenever the replica may have lost confirmed rows. A confirmation holds only
+	// as long as Run stays the same.
+	Run uint64
+	// Stored is the revision up to which the lasting writes (all but Leases and Events) are on disk. It is 0 while
+	// Confirmed is 0.
 	Stored int64
 	// HeadRevision is the master's newest revision, as last received.
 	HeadRevision int64
-	// FreshAt is the last moment, on the follower's clock, at which the copy had everything
-	// that the master had; 0 if there was none since the agent started. Now minus FreshAt is
-	// the lag in seconds, which also grows while the stream stalls. The moment is that of the
-	// heartbeat's arrival, so it is too late by the heartbeat's time on the way: milliseconds,
-	// more on a very busy host.
+	// FreshAt is the last moment, on the follower's clock, at which the replica had everything that the master had, or
+	// 0 if there was no such moment since the agent started. The time since FreshAt is the lag, which also grows while
+	// the stream stalls. FreshAt is taken when the heartbeat arrives, so it is too late by the heartbeat's time in
+	// transit: milliseconds, or more on a very busy host.
 	FreshAt time.Duration
-	// Complete means that a promotion could use the copy and the identity: each was finished
+	// Complete means that a promotion could use the replica and the identity: each was transferred in full at least
 	// once.
 	Complete bool
-	// Unopened means that the follower has yet to read the replica, so Revision and Term are not known. Unusable means
-	// that they do not count: the replica is unreadable, incomplete or of another cluster.
+	// Unopened means that the follower has not read the replica yet, so Revision and Term are unknown. Unusable means
+	// that Revision and Term do not count, because the replica is unreadable, incomplete or belongs to another cluster.
 	Unopened, Unusable bool
-	// IdentityErr says, for people, why the identity is not as on the master; "" if it is.
+	// IdentityErr tells people why the mirrored identity differs from the master's, or is "".
 	IdentityErr string
 	// IdentityDigest is the digest of the mirrored identity, "" if there is none.
 	IdentityDigest string
-	// Term of the master that was followed last.
+	// Term is the term of the master that was followed last.
 	Term uint64
-	// Stalled says why the stream is known to have stalled while the master went on. It is ""
-	// again when the copy is fresh.
+	// Stalled tells why the stream is known to have stalled while the master went on writing. It becomes "" when the
+	// replica is fresh again.
 	Stalled string
-	// Unwritten says why rows that were received could not be written to the copy. It is ""
-	// again when the copy has everything, on disk.
+	// Unwritten tells why received rows could not be written to the replica. It becomes "" when the replica has all
+	// rows on disk again.
 	Unwritten string
-	// Err says, for people, why the copy does not follow or is incomplete at the moment; "" if
-	// all is well.
+	// Err tells people why the replica does not follow the master or is incomplete, or is "".
 	Err string
 	// Reason is the code of Err.
 	Reason lease.Reason
 }
 
-// Lag returns the number of revisions that the copy is behind, as last received.
+// Lag returns the number of revisions by which the replica is behind the master's last known revision.
 func (p Position) Lag() int64 { return max(0, p.HeadRevision-p.Revision) }
 
 // tracker holds the Position and wakes the callers of Wait when it changes.
 type tracker struct {
 	mu               sync.Mutex
 	pos              Position
-	copyComplete     bool // the first copy was finished
+	copyComplete     bool // the first transfer of the datastore has finished
 	identityComplete bool
 	streamErr        string        // why no rows arrive
 	stallErr         string        // see Position.Stalled
 	identityErr      string        // see Position.IdentityErr
-	identityReason   lease.Reason  // its code
-	committedAt      time.Duration // FreshAt of the rows that are on disk
+	identityReason   lease.Reason  // the code of identityErr
+	committedFreshAt time.Duration // FreshAt of the rows that are on disk
 	changed          chan struct{} // closed at each update
 
-	journal  *journal
-	received int64         // the stream has brought everything up to here
-	lasting  int64         // the newest lasting write among that
-	caughtUp bool          // the copy has had everything in this stream
-	promised int64         // the highest Confirmed of this run
-	confirms chan struct{} // delivers when Confirmed, Stored or Run has changed
+	journal          *journal
+	receivedUpTo     int64         // the revision up to which the stream has delivered all rows
+	lastingRevision  int64         // the revision of the newest lasting write up to received
+	caughtUp         bool          // the replica has reached the master's newest revision in this stream
+	highestConfirmed int64         // the highest Confirmed of this run
+	confirms         chan struct{} // receives when Confirmed, Stored or Run has changed
 }
 
+// newTracker returns a tracker. If the journal has confirmations of the previous agent, the tracker continues that
+// agent's run.
 func newTracker(j *journal) *tracker {
 	t := &tracker{journal: j, changed: make(chan struct{}), confirms: make(chan struct{}, 1)}
-	t.newRun()
-	if run, promised := j.lastPromise(); promised > 0 { // publish ends that run if the copy falls short
+	t.startNewRun()
+	if run, promised := j.lastPromise(); promised > 0 { // publishPosition ends that run if the replica lacks those rows
 		t.pos.Run = run
-		t.promised = promised
+		t.highestConfirmed = promised
 	}
 	return t
 }
 
-func (t *tracker) update(f func(t *tracker)) {
+// update calls change under the lock, recomputes the derived fields of the Position, and wakes those who wait for it. A
+// new confirmed revision is written to the journal before any reader can see it.
+func (t *tracker) update(change func(t *tracker)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	was := t.pos
-	promised := t.promised
-	f(t)
-	t.pos.Confirmed, t.pos.Stored = 0, 0
+	before := t.pos
+	promisedBefore := t.highestConfirmed
+	change(t)
+	t.pos.Confirmed = 0
+	t.pos.Stored = 0
 	if t.caughtUp {
-		t.pos.Confirmed, t.promised = t.received, max(t.promised, t.received)
-		t.pos.Stored = t.received
-		if t.lasting > t.pos.Committed {
+		t.pos.Confirmed = t.receivedUpTo
+		t.highestConfirmed = max(t.highestConfirmed, t.receivedUpTo)
+		t.pos.Stored = t.receivedUpTo
+		if t.lastingRevision > t.pos.Committed {
 			t.pos.Stored = t.pos.Committed
 		}
 	}
-	if t.promised != promised {
-		t.journal.setPromise(t.pos.Run, t.promised)
+	if t.highestConfirmed != promisedBefore {
+		t.journal.setPromise(t.pos.Run, t.highestConfirmed)
 	}
-	if t.pos.Confirmed != was.Confirmed || t.pos.Stored != was.Stored || t.pos.Run != was.Run {
+	if t.pos.Confirmed != before.Confirmed || t.pos.Stored != before.Stored || t.pos.Run != before.Run {
 		wait.Wake(t.confirms)
 	}
 	t.pos.Complete = t.copyComplete && t.identityComplete
-	t.pos.Stalled, t.pos.IdentityErr = t.stallErr, t.identityErr
-	t.pos.Reason, t.pos.Err = t.fault()
+	t.pos.Stalled = t.stallErr
+	t.pos.IdentityErr = t.identityErr
+	t.pos.Reason, t.pos.Err = t.gravestFault()
 	close(t.changed)
 	t.changed = make(chan struct{})
 }
 
-// fault returns the gravest reason why the replica does not follow the master.
-func (t *tracker) fault() (lease.Reason, string) {
+// gravestFault returns the code and text of the gravest reason why the replica does not follow the master.
+func (t *tracker) gravestFault() (lease.Reason, string) {
 	switch {
 	case t.pos.Unwritten != "":
 		return lease.ReasonUnwritten, t.pos.Unwritten
@@ -133,26 +140,29 @@ func (t *tracker) fault() (lease.Reason, string) {
 	return "", ""
 }
 
+// get returns the Position, and a channel that is closed at its next update.
 func (t *tracker) get() (Position, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.pos, t.changed
 }
 
-// lacksOnDisk reports whether a copy that has caught up has got a lasting write since its last commit.
-func (t *tracker) lacksOnDisk() bool {
+// hasUncommittedLasting reports whether the replica has caught up with the master and has received a lasting write (see
+// isLasting) since its last commit.
+func (t *tracker) hasUncommittedLasting() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.caughtUp && t.lasting > t.pos.Committed
+	return t.caughtUp && t.lastingRevision > t.pos.Committed
 }
 
-// Position returns the copy's position. It takes a lock and does no I/O.
+// Position returns the replica's position. It takes a lock and does no I/O.
 func (f *Follower) Position() Position {
 	p, _ := f.tracker.get()
 	return p
 }
 
-// Confirms returns a channel that delivers, to one reader, when Confirmed, Stored or Run of the position has changed.
+// Confirms returns a channel that receives when Confirmed, Stored or Run of the Position has changed. Only one
+// goroutine may read from it.
 func (f *Follower) Confirms() <-chan struct{} { return f.tracker.confirms }
 
 // Wait returns when cond is true for the position, or ctx ends.

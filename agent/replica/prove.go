@@ -9,13 +9,12 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// Proof describes a range of revisions in which the copy and the master's datastore have the
-// same rows.
+// Proof describes a range of revisions in which the replica and the master's datastore have the same rows.
 type Proof struct {
-	After  int64  `json:"after"`  // the range begins above this revision
-	UpTo   int64  `json:"up_to"`  // and ends with this one
-	Rows   int64  `json:"rows"`   // in the range
-	Digest string `json:"digest"` // of these rows, on both sides
+	After  int64  `json:"after"`  // the range begins after this revision
+	UpTo   int64  `json:"up_to"`  // the last revision of the range
+	Rows   int64  `json:"rows"`   // number of rows in the range
+	Digest string `json:"digest"` // checksum of these rows, equal on both sides
 }
 
 func (p Proof) String() string {
@@ -25,74 +24,78 @@ func (p Proof) String() string {
 	return fmt.Sprintf("revision %d, %d rows since revision %d with equal checksum %.12s", p.UpTo, p.Rows, p.After, p.Digest)
 }
 
-// ErrDiffers means that the copy and the master's datastore have different rows.
+// ErrDiffers means that the replica and the master's datastore have different rows.
 var ErrDiffers = errors.New("the replica differs from the master's datastore")
 
-// Prove compares the checksums of all rows above the revision after, on both sides. It commits the
-// rows in memory first.
+// Prove checks that the replica and the master's datastore have the same rows above the revision after, by comparing
+// checksums. It first commits the rows that are only in memory.
 //
-// upTo is the newest revision of a master that has stopped. Prove waits until the copy has reached
-// it, and then it must be the newest on both sides. With upTo 0 Prove compares what both have.
+// upTo is the newest revision of a master that has stopped. Prove waits until the replica has reached upTo, and
+// requires that neither side has a newer revision. If upTo is 0, Prove compares the revisions that both sides have.
 //
 // The error is ErrDiffers if the sides differ. Any other error means that they could not be
 // compared.
 func (f *Follower) Prove(ctx context.Context, after, upTo int64) (Proof, error) {
-	p := Proof{After: after}
+	proof := Proof{After: after}
 	if err := f.Wait(ctx, func(pos Position) bool { return pos.Revision >= upTo }); err != nil {
-		return p, fmt.Errorf("the replica is at revision %d, the master at %d: %w", f.Position().Revision, upTo, err)
+		return proof, fmt.Errorf("the replica is at revision %d, the master at %d: %w", f.Position().Revision, upTo, err)
 	}
-	defer f.holdCompaction()()
-	r, err := f.openCommitted(ctx)
+	defer f.pauseCompaction()()
+	reader, err := f.openCommitted(ctx)
 	if err != nil {
-		return p, err
+		return proof, err
 	}
-	p, err = prove(ctx, r.Answer, f.askMaster(), after, upTo)
-	return p, errors.Join(err, r.Close())
+	proof, err = prove(ctx, reader.Answer, f.askMaster(), after, upTo)
+	return proof, errors.Join(err, reader.Close())
 }
 
 // proveTries limits how often a comparison begins again after a compaction.
 const proveTries = 5
 
-func prove(ctx context.Context, here, there revlog.Ask, after, upTo int64) (p Proof, err error) {
+// prove calls proveOnce, and repeats the call if a compaction has interrupted it.
+func prove(ctx context.Context, askReplica, askMaster revlog.Ask, after, upTo int64) (proof Proof, err error) {
 	for range proveTries {
-		if p, err = proveOnce(ctx, here, there, after, upTo); !errors.Is(err, revlog.ErrCompacted) {
-			return p, err
+		if proof, err = proveOnce(ctx, askReplica, askMaster, after, upTo); !errors.Is(err, revlog.ErrCompacted) {
+			return proof, err
 		}
 	}
-	return p, err
+	return proof, err
 }
 
-func proveOnce(ctx context.Context, here, there revlog.Ask, after, upTo int64) (Proof, error) {
-	p := Proof{After: after, UpTo: upTo}
-	h, t, err := revlog.AskBoth(ctx, here, there, revlog.Query{})
+// proveOnce asks both sides for their positions, and then compares one checksum over the revisions in (after, upTo].
+// See [Follower.Prove] for the meaning of upTo.
+func proveOnce(ctx context.Context, askReplica, askMaster revlog.Ask, after, upTo int64) (Proof, error) {
+	proof := Proof{After: after, UpTo: upTo}
+	replica, master, err := revlog.AskBoth(ctx, askReplica, askMaster, revlog.Query{})
 	switch {
 	case err != nil:
-		return p, err
-	case h.Partial:
-		return p, revlog.ErrPartial
-	case upTo > 0 && t.Head != upTo:
-		return p, fmt.Errorf("%w: its newest revision is %d, not %d", ErrDiffers, t.Head, upTo)
-	case upTo > 0 && h.Head != upTo:
-		return p, fmt.Errorf("%w: the replica's newest revision is %d, the master's %d", ErrDiffers, h.Head, upTo)
+		return proof, err
+	case replica.Partial:
+		return proof, revlog.ErrPartial
+	case upTo > 0 && master.Head != upTo:
+		return proof, fmt.Errorf("%w: its newest revision is %d, not %d", ErrDiffers, master.Head, upTo)
+	case upTo > 0 && replica.Head != upTo:
+		return proof, fmt.Errorf("%w: the replica's newest revision is %d, the master's %d", ErrDiffers, replica.Head, upTo)
 	case upTo == 0:
-		p.UpTo = min(h.Head, t.Head)
+		proof.UpTo = min(replica.Head, master.Head)
 	}
-	p.After = max(0, min(after, p.UpTo))
-	q := revlog.Query{At: max(h.Compact, t.Compact), After: p.After, UpTo: p.UpTo, Parts: 1}
-	if q.At > q.UpTo {
-		return p, revlog.ErrBehind
+	proof.After = max(0, min(after, proof.UpTo))
+	query := revlog.Query{At: max(replica.Compact, master.Compact), After: proof.After, UpTo: proof.UpTo, Parts: 1}
+	if query.At > query.UpTo {
+		return proof, revlog.ErrBehind
 	}
-	if q.After == q.UpTo {
-		return p, nil
+	if query.After == query.UpTo {
+		return proof, nil
 	}
-	if h, t, err = revlog.AskBoth(ctx, here, there, q); err != nil {
-		return p, err
+	if replica, master, err = revlog.AskBoth(ctx, askReplica, askMaster, query); err != nil {
+		return proof, err
 	}
-	if h.Sums[0] != t.Sums[0] {
-		return p, fmt.Errorf("%w: %d rows here, %d there between the revisions %d and %d", ErrDiffers, h.Sums[0].Rows, t.Sums[0].Rows, p.After, p.UpTo)
+	if replica.Sums[0] != master.Sums[0] {
+		return proof, fmt.Errorf("%w: %d rows here, %d there between the revisions %d and %d", ErrDiffers, replica.Sums[0].Rows, master.Sums[0].Rows, proof.After, proof.UpTo)
 	}
-	p.Rows, p.Digest = h.Sums[0].Rows, hex.EncodeToString(h.Sums[0].Digest[:])
-	return p, nil
+	proof.Rows = replica.Sums[0].Rows
+	proof.Digest = hex.EncodeToString(replica.Sums[0].Digest[:])
+	return proof, nil
 }
 
 // IdentityDigest returns the digest of this host's identity, which standbys compare with that of their mirror, or "" if

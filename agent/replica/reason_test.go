@@ -63,7 +63,7 @@ func firstHeartbeat(t *testing.T, f *Follower) *frame {
 	for {
 		fr, err := readFrame(resp.Body)
 		noError(t, err)
-		if fr.kind == kindBeat {
+		if fr.kind == kindHeartbeat {
 			return fr
 		}
 	}

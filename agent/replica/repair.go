@@ -10,8 +10,9 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// startRepair removes what an earlier release has left below kine's compaction mark; see [kine.Reader.Repair]. A jump
-// does that too, but a master may run for months without one.
+// startRepair removes, in the background, the obsolete rows that releases up to 7 have left below kine's compaction
+// mark; see [kine.Reader.Repair]. The jump of the revisions at a promotion removes them too, but a master may run for
+// months without one. stop cancels the repair and waits for it.
 func (s *Source) startRepair(ctx context.Context, r *kine.Reader) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -22,11 +23,13 @@ func (s *Source) startRepair(ctx context.Context, r *kine.Reader) (stop func()) 
 	}
 }
 
+// repair removes the obsolete rows below kine's compaction mark, and retries until that succeeds or ctx ends. It waits
+// while the datastore is known to be damaged.
 func (s *Source) repair(ctx context.Context, r *kine.Reader) {
 	defer s.repairErr.Store(nil)
-	retry := wait.Backoff{First: 5 * s.cfg.beat, Longest: 5 * time.Minute}
+	retry := wait.Backoff{First: 5 * s.cfg.heartbeatEvery, Longest: 5 * time.Minute}
 	for {
-		for s.damaged.Load() { // its indexes may lie about what is obsolete
+		for s.damaged.Load() { // damaged indexes could make live rows look obsolete
 			if !wait.For(ctx, retry.Next()) {
 				return
 			}
@@ -51,7 +54,7 @@ func (s *Source) repair(ctx context.Context, r *kine.Reader) {
 	}
 }
 
-// RepairErr returns why obsolete rows that were found in the datastore are still there; nil = nothing has failed.
+// RepairErr returns why obsolete rows that were found in the datastore could not be removed, or nil.
 func (s *Source) RepairErr() error {
 	if err := s.repairErr.Load(); err != nil {
 		return *err

@@ -33,7 +33,7 @@ func newHost(t testing.TB, w *kinetest.Writer, cluster string, identity ...strin
 	t.Helper()
 	h := &host{w: w}
 	h.term.Store(1)
-	h.src = NewSource(SourceConfig{Path: w.Path, Cluster: cluster, Identity: identity, beat: 20 * time.Millisecond,
+	h.src = NewSource(SourceConfig{Path: w.Path, Cluster: cluster, Identity: identity, heartbeatEvery: 20 * time.Millisecond,
 		Term: func() (uint64, bool) { t := h.term.Load(); return t, t != 0 }})
 	run(t, h.src.Run)
 	for _, opened, why := h.src.current(); why == errNotRunning; _, opened, why = h.src.current() {

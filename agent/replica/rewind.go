@@ -7,8 +7,9 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// A standby sets its replica aside when the master lacks its newest rows. So a Source whose datastore has lost rows
-// that it once sent serves no stream until the agent has decided which of the two counts.
+// A standby sets its replica aside if the master lacks the replica's newest rows. So if a datastore has lost rows that
+// were already sent (it was "rewound"), the Source serves no stream until the agent has decided whether the datastore
+// or the replicas count.
 
 var errRewound = errors.New("the master's datastore was replaced by an older one")
 
@@ -17,23 +18,24 @@ func (s *Source) Rewound() bool { return s.rewound.Load() }
 
 // AcceptRewind lets standbys follow the datastore as it is now.
 func (s *Source) AcceptRewind() {
-	s.sent.Store(0)
+	s.highestSent.Store(0)
 	s.rewound.Store(false)
 }
 
-// noteSent notes that a standby has all rows up to a revision.
+// noteSent raises the highest revision that was sent to any standby. Several streams may call it at once.
 func (s *Source) noteSent(revision int64) {
-	for was := s.sent.Load(); revision > was && !s.sent.CompareAndSwap(was, revision); {
-		was = s.sent.Load()
+	for highest := s.highestSent.Load(); revision > highest && !s.highestSent.CompareAndSwap(highest, revision); {
+		highest = s.highestSent.Load()
 	}
 }
 
-// checkedMarks reads the marks, and notes whether the datastore has gone back in time.
-func (s *Source) checkedMarks(ctx context.Context, r Reader) (revlog.Marks, error) {
-	sent := s.sent.Load() // first, since other streams go on
-	m, err := r.Marks(ctx)
-	if err == nil && max(m.Head, m.Compact) < sent {
+// readMarksAndDetectRewind returns the datastore's head and compaction mark. If both lie below a revision that was
+// already sent to a standby, it marks the datastore as rewound.
+func (s *Source) readMarksAndDetectRewind(ctx context.Context, r Reader) (revlog.Marks, error) {
+	sent := s.highestSent.Load() // read before the marks, because other streams may raise it meanwhile
+	marks, err := r.Marks(ctx)
+	if err == nil && max(marks.Head, marks.Compact) < sent {
 		s.rewound.Store(true)
 	}
-	return m, err
+	return marks, err
 }

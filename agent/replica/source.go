@@ -26,29 +26,27 @@ const (
 
 // SourceConfig configures a Source.
 type SourceConfig struct {
-	// Path of kine's SQLite file; "" for another Datastore.
+	// Path is the path of kine's SQLite file, or "" if Datastore is set.
 	Path      string
 	Datastore Datastore // nil: Kine(Path)
 	// Cluster is the name of the cluster. Standbys of another one are refused.
 	Cluster string
-	// Term returns the term that this host holds, and whether it serves standbys. After its
-	// control plane died the master still serves, so that they can drain its log, until it
-	// releases the term. While it does not serve, the datastore is closed. For promotions see
-	// Pause.
+	// Term returns the term that this host holds, and whether it serves standbys. A master whose control plane has died
+	// still serves until it releases the term, so that the standbys can fetch its last rows. While the host does not
+	// serve, the datastore is closed. For promotions, see [Source.Pause].
 	Term func() (term uint64, serving bool)
 	// Identity lists the files and directories that make up the identity.
 	Identity []string
-	// MayMiss lists those of Identity that may be absent. Needed lists files below it that must
-	// be there.
+	// MayMiss lists the paths of Identity that may be absent. Needed lists files below Identity that must exist.
 	MayMiss, Needed []string
 	More            func() []string // see [files.Spec]
 	Log             *slog.Logger
-	// Poll does without inotify, for which a simulated clock cannot wait.
+	// Poll makes the Source poll instead of using inotify, for which a simulated clock cannot wait.
 	Poll bool
 
-	// beat is the interval of the heartbeats on an idle stream, and of the looks at the datastore
-	// without an event of inotify; 0 means 1 s. Tests set it lower.
-	beat time.Duration
+	// heartbeatEvery is the interval of the heartbeats on an idle stream, and of the checks of the datastore when
+	// inotify reports nothing. 0 means 1 s. Tests set it lower.
+	heartbeatEvery time.Duration
 }
 
 // Source serves the master's state to standbys.
@@ -57,24 +55,24 @@ type Source struct {
 	scanner *files.Scanner
 	sums    *verify.Handler
 
-	scan      lastingScan
-	lastHead  atomic.Int64 // see Revision
-	sent      atomic.Int64 // the highest revision sent since this host began to serve
-	repairs   atomic.Int64 // counts the times that a repair has changed the survivors
-	repairErr atomic.Pointer[error]
-	rewound   atomic.Bool
-	damaged   atomic.Bool // see SetDamaged
-	metDamage atomic.Pointer[Damage]
+	scan         lastingScan
+	lastHead     atomic.Int64 // the head that Revision last returned
+	highestSent  atomic.Int64 // the highest revision sent since this host began to serve
+	repairs      atomic.Int64 // counts the repairs that have deleted rows, and so changed the survivors
+	repairErr    atomic.Pointer[error]
+	rewound      atomic.Bool
+	damaged      atomic.Bool // see SetDamaged
+	recentDamage atomic.Pointer[Damage]
 
 	openMu     sync.Mutex // held while the reader is opened or closed
 	paused     bool       // guarded by openMu
-	stopRepair func()     // likewise; nil = none was started on this reader
+	stopRepair func()     // guarded by openMu; nil = no repair was started on this reader
 
 	mu             sync.Mutex
 	reader         Reader
 	badReader      Reader        // a reader that returned an error and must be reopened
 	readerErr      error         // why there is no reader
-	wake           chan struct{} // closed when there may be something new
+	wake           chan struct{} // closed when there may be new rows or another reader
 	done           chan struct{} // closed when Run ends
 	streams        int
 	reopens        chan chan struct{} // see reopenNow
@@ -83,8 +81,8 @@ type Source struct {
 
 // NewSource returns a source; [Source.Run] starts it.
 func NewSource(cfg SourceConfig) *Source {
-	if cfg.beat <= 0 {
-		cfg.beat = time.Second
+	if cfg.heartbeatEvery <= 0 {
+		cfg.heartbeatEvery = time.Second
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -92,11 +90,17 @@ func NewSource(cfg SourceConfig) *Source {
 	if cfg.Datastore == nil {
 		cfg.Datastore = Kine(cfg.Path)
 	}
+	identity := files.Spec{Roots: cfg.Identity, MayMiss: cfg.MayMiss, Needed: cfg.Needed, More: cfg.More}
 	s := &Source{
-		cfg: cfg, scanner: files.NewScanner(files.Spec{Roots: cfg.Identity, MayMiss: cfg.MayMiss, Needed: cfg.Needed, More: cfg.More}, 2*cfg.beat),
-		readerErr: errNotRunning, wake: make(chan struct{}), done: make(chan struct{}), reopens: make(chan chan struct{}), streamsChanged: make(chan struct{}, 1),
+		cfg:            cfg,
+		scanner:        files.NewScanner(identity, 2*cfg.heartbeatEvery),
+		readerErr:      errNotRunning,
+		wake:           make(chan struct{}),
+		done:           make(chan struct{}),
+		reopens:        make(chan chan struct{}),
+		streamsChanged: make(chan struct{}, 1),
 	}
-	s.sums = verify.NewHandler(s.answer)
+	s.sums = verify.NewHandler(s.answerQuery)
 	return s
 }
 
@@ -107,85 +111,87 @@ var errNotRunning = errors.New("the agent's replication source is not running")
 func (s *Source) Run(ctx context.Context) error {
 	defer s.stop()
 	scanCtx, stopScan := context.WithCancel(ctx)
-	var scan sync.WaitGroup
+	var scanning sync.WaitGroup
 	if !s.cfg.Poll {
-		scan.Go(func() { _ = s.scanner.Run(scanCtx) })
+		scanning.Go(func() { _ = s.scanner.Run(scanCtx) })
 	}
-	defer scan.Wait()
+	defer scanning.Wait()
 	defer stopScan()
-	w, err := newWaker(s.path(), s.cfg.Poll)
+	waker, err := newWaker(s.kinePath(), s.cfg.Poll)
 	if err != nil { // out of inotify instances
 		s.cfg.Log.Warn("inotify is not available; the datastore's log is checked 100 times a second instead", "err", err)
 	}
-	defer w.close()
-	tick := time.NewTicker(s.cfg.beat)
+	defer waker.close()
+	tick := time.NewTicker(s.cfg.heartbeatEvery)
 	defer tick.Stop()
 	for {
 		s.reopen(ctx)
-		w.setFollowed(s.Streams() > 0)
-		for check := false; !check; {
+		waker.setFollowed(s.Streams() > 0)
+		for mustReopen := false; !mustReopen; {
 			select {
-			case <-s.changed():
+			case <-s.readerChanged():
 				s.wakeStreams()
 			case <-ctx.Done():
 				return nil
 			case <-tick.C:
-				check = true
+				mustReopen = true
 			case done := <-s.reopens:
 				s.reopen(ctx)
 				close(done)
 			case <-s.streamsChanged:
-				w.setFollowed(s.Streams() > 0)
-			case <-w.errors(): // events were lost; the next look finds the change
-			case now := <-w.timer.C:
-				if w.onTimer(now) {
+				waker.setFollowed(s.Streams() > 0)
+			case <-waker.errors(): // events were lost; the next periodic read finds the change
+			case now := <-waker.timer.C:
+				if waker.onTimer(now) {
 					s.wakeStreams()
 				}
-			case ev, ok := <-w.events():
+			case ev, ok := <-waker.events():
 				if !ok {
 					return errors.New("the inotify watch of the datastore ended")
 				}
-				check = w.onEvent(ev)
+				mustReopen = waker.onEvent(ev)
 			}
 		}
 	}
 }
 
-// reopen opens, reopens or closes the reader, as the datastore's file and this host's role
-// demand.
+// reopen brings the reader in line with this host's role and the datastore's file. It closes the reader if this host is
+// paused or does not serve. Otherwise it opens a new reader if there is none, if a read has failed, or if the datastore
+// was replaced.
 func (s *Source) reopen(ctx context.Context) {
 	s.openMu.Lock()
 	defer s.openMu.Unlock()
 	_, serving := s.cfg.Term()
-	r, _, _ := s.current()
+	reader, _, _ := s.current()
 	s.mu.Lock()
-	bad := s.badReader != nil && s.badReader == s.reader
+	readFailed := s.badReader != nil && s.badReader == s.reader
 	s.mu.Unlock()
 	switch {
 	case s.paused || !serving:
 		s.AcceptRewind()
 		s.closeReader(errNotServing)
 		return
-	case r != nil:
-		err := r.Current()
-		if err == nil && !bad {
+	case reader != nil:
+		err := reader.Current()
+		if err == nil && !readFailed {
 			return
 		}
 		s.cfg.Log.Info("reopening the datastore", "datastore", s.cfg.Datastore.String(), "why", errText(err, "reading failed"))
 		s.closeReader(errors.Join(err, errors.New("the datastore is being reopened")))
 	}
-	r, err := s.cfg.Datastore.Open(ctx)
+	reader, err := s.cfg.Datastore.Open(ctx)
 	if err == nil {
-		_, _ = s.checkedMarks(ctx, r) // before new writes hide it; a stream reports the error
+		// Detect a rewind now, before new writes hide it. A stream reports any error of this read.
+		_, _ = s.readMarksAndDetectRewind(ctx, reader)
 	}
 	s.noteDamage(err)
-	s.setReader(r, err)
-	if k, isKine := r.(*kine.Reader); isKine {
-		s.stopRepair = s.startRepair(ctx, k)
+	s.setReader(reader, err)
+	if kineReader, isKine := reader.(*kine.Reader); isKine {
+		s.stopRepair = s.startRepair(ctx, kineReader)
 	}
 }
 
-// reopenNow has Run call reopen, and waits for that.
+// reopenNow makes Run's goroutine call reopen, and waits until that call has returned or ctx ends.
 func (s *Source) reopenNow(ctx context.Context) {
 	done := make(chan struct{})
 	select {
@@ -200,18 +206,19 @@ func (s *Source) reopenNow(ctx context.Context) {
 
 var errNotServing = errors.New("this agent is not the master")
 
-// closeReader closes the reader, if there is one. The caller holds openMu.
+// closeReader stops the repair and closes the reader, if there is one. Standbys are refused with why from then on. The
+// caller holds openMu.
 func (s *Source) closeReader(why error) {
-	r, _, _ := s.current()
+	reader, _, _ := s.current()
 	s.setReader(nil, why)
 	if s.stopRepair != nil {
 		s.stopRepair()
 		s.stopRepair = nil
 	}
-	if r == nil {
+	if reader == nil {
 		return
 	}
-	if err := r.Close(); err != nil {
+	if err := reader.Close(); err != nil {
 		s.cfg.Log.Warn("cannot close the datastore", "datastore", s.cfg.Datastore.String(), "err", err)
 	}
 }
@@ -232,15 +239,16 @@ func (s *Source) Resume() {
 	s.paused = false
 }
 
-// errText returns the text of err, or otherwise if err is nil.
-func errText(err error, otherwise string) string {
+// errText returns the text of err, or fallback if err is nil.
+func errText(err error, fallback string) string {
 	if err == nil {
-		return otherwise
+		return fallback
 	}
 	return err.Error()
 }
 
-// setReader replaces the reader, or says why there is none, and wakes the streams.
+// setReader replaces the reader and wakes the streams. If r is nil, why tells why there is no reader. A repeated error
+// is ignored, so that it is logged only once.
 func (s *Source) setReader(r Reader, why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -250,11 +258,14 @@ func (s *Source) setReader(r Reader, why error) {
 	if why != nil && why != errNotServing && why != errNotRunning {
 		s.cfg.Log.Warn("standbys cannot follow the datastore", "datastore", s.cfg.Datastore.String(), "err", why)
 	}
-	s.reader, s.badReader, s.readerErr = r, nil, why
+	s.reader = r
+	s.badReader = nil
+	s.readerErr = why
 	close(s.wake)
 	s.wake = make(chan struct{})
 }
 
+// wakeStreams makes all streams look for new rows.
 func (s *Source) wakeStreams() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -270,16 +281,17 @@ func (s *Source) stop() {
 	s.closeReader(errNotRunning)
 }
 
-// current returns the reader, or why there is none, and a channel that is closed when there may
-// be something new.
+// current returns the reader, a channel that is closed when there may be new rows or another reader, and the reason why
+// the reader is nil, if it is.
 func (s *Source) current() (Reader, <-chan struct{}, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reader, s.wake, s.readerErr
 }
 
-// changed returns the channel on which a Reader tells of new rows; nil if the waker finds them.
-func (s *Source) changed() <-chan struct{} {
+// readerChanged returns the channel on which the reader announces new rows. It returns nil for a reader that cannot do
+// so; the waker then detects the new rows.
+func (s *Source) readerChanged() <-chan struct{} {
 	r, _, _ := s.current()
 	if n, ok := r.(notifier); ok {
 		return n.Changed()
@@ -287,15 +299,15 @@ func (s *Source) changed() <-chan struct{} {
 	return nil
 }
 
-// path returns that of kine's database, whose log the waker watches; "" = the Reader tells of changes.
-func (s *Source) path() string {
-	k, _ := s.cfg.Datastore.(Kine)
-	return string(k)
+// kinePath returns the path of kine's database, or "" if the datastore is not kine's.
+func (s *Source) kinePath() string {
+	database, _ := s.cfg.Datastore.(Kine)
+	return string(database)
 }
 
-// answer answers a query of a comparison. It shares the reader with the streams, which go on
-// between its short transactions.
-func (s *Source) answer(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
+// answerQuery answers a standby's query for checksums of the datastore. It shares the reader with the streams, which
+// continue between its short transactions.
+func (s *Source) answerQuery(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
 	r, _, why := s.current()
 	if r == nil {
 		return revlog.Reply{}, why
@@ -315,37 +327,38 @@ func (s *Source) Streams() int {
 	return s.streams
 }
 
+// addStreams adds n to the number of open streams, and tells Run, which watches the datastore only while there are any.
 func (s *Source) addStreams(n int) {
 	s.mu.Lock()
 	s.streams += n
 	s.mu.Unlock()
 	select {
 	case s.streamsChanged <- struct{}{}:
-	default: // Run has yet to receive the last one
+	default: // Run has not received the previous signal yet
 	}
 }
 
-// markBad has a reader reopened that returned an error.
+// markBad notes that a read from r has failed, so that Run reopens the datastore.
 func (s *Source) markBad(r Reader) {
 	s.mu.Lock()
 	s.badReader = r
 	s.mu.Unlock()
 }
 
-// ServeHTTP answers GET on the paths above. Every request carries cluster= and term=. The
-// status is 409 if they do not match this host's, and 503 with a line of text if there is
-// nothing to serve at the moment.
+// ServeHTTP answers a standby's GET for the stream of rows, the newest revision, checksums or the identity. Every
+// request has the parameters cluster and term. The status is 409 if the cluster is another one or the standby knows a
+// newer term, and 503 with a line of text if there is nothing to serve at the moment.
 func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet {
 		http.Error(w, "only GET", http.StatusMethodNotAllowed)
 		return
 	}
-	q := r.URL.Query()
-	if c := q.Get("cluster"); c != s.cfg.Cluster {
-		http.Error(w, "this is cluster "+strconv.Quote(s.cfg.Cluster)+", not "+strconv.Quote(c), http.StatusConflict)
+	query := r.URL.Query()
+	if cluster := query.Get("cluster"); cluster != s.cfg.Cluster {
+		http.Error(w, "this is cluster "+strconv.Quote(s.cfg.Cluster)+", not "+strconv.Quote(cluster), http.StatusConflict)
 		return
 	}
-	theirs, err := strconv.ParseUint(q.Get("term"), 10, 64)
+	standbyTerm, err := strconv.ParseUint(query.Get("term"), 10, 64)
 	if err != nil {
 		http.Error(w, "term is missing or not a number", http.StatusBadRequest)
 		return
@@ -355,13 +368,13 @@ func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !serving:
 		http.Error(w, "this agent is not the master", http.StatusServiceUnavailable)
 		return
-	case theirs > term:
-		http.Error(w, "this agent is in term "+strconv.FormatUint(term, 10)+", older than "+strconv.FormatUint(theirs, 10), http.StatusConflict)
+	case standbyTerm > term:
+		http.Error(w, "this agent is in term "+strconv.FormatUint(term, 10)+", older than "+strconv.FormatUint(standbyTerm, 10), http.StatusConflict)
 		return
 	}
 	switch r.URL.Path {
 	case pathRows:
-		after, err := strconv.ParseInt(q.Get("after"), 10, 64)
+		after, err := strconv.ParseInt(query.Get("after"), 10, 64)
 		if err != nil || after < 0 {
 			http.Error(w, "after is missing or not a revision", http.StatusBadRequest)
 			return

@@ -23,180 +23,198 @@ const (
 
 // stream sends the datastore to one standby.
 type stream struct {
-	src          *Source
-	r            Reader
-	w            http.ResponseWriter
-	rc           *http.ResponseController
-	term         uint64
-	sendsReasons bool // the standby has asked for them; see paramReasons
-	buf          []byte
-	forks        []revlog.Fork
-	pos          int64     // the standby has everything up to here
-	sentCompact  int64     // compact revision whose survivors were sent; -1 = none yet
-	sentRepairs  int64     // Source.repairs when they were sent
-	lastCompact  int64     // compact revision last read; -1 = none yet
-	torn         bool      // rows were sent that the standby can use only with the survivors
-	quietSince   time.Time // when lastCompact last changed
-	pendingSince time.Time // when lastCompact first differed from sentCompact
+	src            *Source
+	reader         Reader
+	w              http.ResponseWriter
+	control        *http.ResponseController
+	term           uint64
+	sendsReasons   bool // the standby has asked for them; see paramReasons
+	buf            []byte
+	forks          []revlog.Fork
+	sentUpTo       int64     // the revision up to which all rows were sent
+	sentCompact    int64     // the compaction mark whose survivors were sent; -1 = none yet
+	sentRepairs    int64     // the value of Source.repairs when the survivors were sent
+	lastCompact    int64     // the compaction mark that was read last; -1 = none yet
+	needsSurvivors bool      // rows were sent that leave the replica inconsistent until the survivors follow
+	quietSince     time.Time // when lastCompact last changed
+	pendingSince   time.Time // when lastCompact first differed from sentCompact
 }
 
 var errStreamEnd = errors.New("the master's agent is stopping its replication")
 
+// serveRows streams the rows above the revision after to one standby, until the standby hangs up or an error occurs.
+// The error is sent as the last frame.
 func (s *Source) serveRows(w http.ResponseWriter, req *http.Request, after int64) {
-	r, _, why := s.current()
-	if r == nil {
+	reader, _, why := s.current()
+	if reader == nil {
 		http.Error(w, "no datastore to follow: "+why.Error(), http.StatusServiceUnavailable)
 		return
 	}
 	s.addStreams(1)
 	defer s.addStreams(-1)
-	st := &stream{src: s, r: r, w: w, rc: http.NewResponseController(w), pos: after, sentCompact: -1, lastCompact: -1}
+	st := &stream{
+		src:         s,
+		reader:      reader,
+		w:           w,
+		control:     http.NewResponseController(w),
+		sentUpTo:    after,
+		sentCompact: -1,
+		lastCompact: -1,
+	}
 	st.sendsReasons = req.URL.Query().Has(paramReasons)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	err := st.run(req.Context())
 	if err != nil && req.Context().Err() == nil {
-		s.cfg.Log.Info("a standby's stream ended", "remote", req.RemoteAddr, "revision", st.pos, "err", err)
-		// The standby may be gone, and then this fails as well.
+		s.cfg.Log.Info("a standby's stream ended", "remote", req.RemoteAddr, "revision", st.sentUpTo, "err", err)
+		// This fails as well if the standby is gone.
 		if st.send(&frame{kind: kindError, err: truncate(err.Error(), maxText)}) == nil {
-			_ = st.rc.Flush()
+			_ = st.control.Flush()
 		}
 	}
 }
 
 func truncate(s string, n int) string { return s[:min(len(s), n)] }
 
+// run sends the header, and then new rows and a heartbeat whenever the datastore may have changed or the heartbeat
+// interval has passed. It returns why the stream ended.
 func (st *stream) run(ctx context.Context) error {
 	if err := st.sendHeader(ctx); err != nil {
 		return err
 	}
-	beat := time.NewTimer(0)
-	defer beat.Stop()
-	var look int // next of recheckAfter
+	heartbeat := time.NewTimer(0)
+	defer heartbeat.Stop()
+	var recheck int // index of the next delay in recheckAfter
 	for {
 		_, wake, _ := st.src.current()
-		more, err := st.step(ctx)
+		more, err := st.sendBatch(ctx)
 		if err != nil {
 			return err
 		}
 		if more {
 			continue
 		}
-		next := st.src.cfg.beat
-		if look < len(recheckAfter) {
-			next = min(next, recheckAfter[look])
-			look++
+		delay := st.src.cfg.heartbeatEvery
+		if recheck < len(recheckAfter) {
+			delay = min(delay, recheckAfter[recheck])
+			recheck++
 		}
-		beat.Reset(next)
+		heartbeat.Reset(delay)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-st.src.done:
 			return errStreamEnd
 		case <-wake:
-			look = 1
-		case <-beat.C:
+			recheck = 1
+		case <-heartbeat.C:
 		}
 	}
 }
 
+// sendHeader sends the first frame, by which the standby checks that this datastore continues its replica. The anchor
+// is left out if the datastore is damaged, because a wrong anchor would make the standby set its replica aside.
 func (st *stream) sendHeader(ctx context.Context) error {
-	m, err := st.src.checkedMarks(ctx, st.r)
+	marks, err := st.src.readMarksAndDetectRewind(ctx, st.reader)
 	if err != nil {
 		return st.readFailed(err)
 	}
-	h := header{version: version, cluster: st.src.cfg.Cluster, head: m.Head}
-	if h.schema, err = st.r.Schema(ctx); err != nil {
+	h := header{version: streamVersion, cluster: st.src.cfg.Cluster, head: marks.Head}
+	if h.schema, err = st.reader.Schema(ctx); err != nil {
 		return st.readFailed(err)
 	}
-	if h.forks, err = st.r.Forks(ctx); err != nil {
+	if h.forks, err = st.reader.Forks(ctx); err != nil {
 		return st.readFailed(err)
 	}
 	st.forks = h.forks
-	if !st.src.onlyAppends() {
-		if h.anchor, h.hasAnchor, err = st.r.Anchor(ctx, st.pos); err != nil {
+	if !st.src.sendsOnlyNewRows() {
+		if h.anchor, h.hasAnchor, err = st.reader.Anchor(ctx, st.sentUpTo); err != nil {
 			return st.readFailed(err)
 		}
 	}
 	if err := st.send(&frame{kind: kindHeader, header: h}); err != nil {
 		return err
 	}
-	return st.rc.Flush()
+	return st.control.Flush()
 }
 
-// step sends what one read of the datastore finds. more means that there is more to read at
-// once.
-func (st *stream) step(ctx context.Context) (more bool, err error) {
-	if err := st.r.Current(); err != nil {
+// sendBatch reads one batch of new rows and sends it. If that was the last batch, it also sends a pending compaction
+// and a heartbeat. more means that the caller should call it again at once.
+func (st *stream) sendBatch(ctx context.Context) (more bool, err error) {
+	if err := st.reader.Current(); err != nil {
 		return false, st.readFailed(err)
 	}
-	b, err := st.r.Batch(ctx, st.pos)
+	batch, err := st.reader.Batch(ctx, st.sentUpTo)
 	if err != nil {
 		return false, st.readFailed(err)
 	}
-	if max(b.Head, b.Compact) < st.pos { // the file may have been overwritten in place
-		if _, err := st.src.checkedMarks(ctx, st.r); err != nil {
+	if max(batch.Head, batch.Compact) < st.sentUpTo { // the file may have been overwritten in place
+		if _, err := st.src.readMarksAndDetectRewind(ctx, st.reader); err != nil {
 			return false, st.readFailed(err)
 		}
 	}
-	if len(b.Rows) > 0 {
-		compact := b.Compact
-		if st.src.onlyAppends() && st.continues(b.Rows) {
-			compact = min(compact, st.pos) // or the standby would wait for survivors that cannot be listed
+	if len(batch.Rows) > 0 {
+		compact := batch.Compact
+		if st.src.sendsOnlyNewRows() && st.continuesWithoutGap(batch.Rows) {
+			compact = min(compact, st.sentUpTo) // otherwise the standby would wait for survivors that cannot be listed
 		}
-		st.torn = st.torn || compact > st.pos
-		if err := st.send(&frame{kind: kindRows, rows: b.Rows, compact: compact}); err != nil {
+		st.needsSurvivors = st.needsSurvivors || compact > st.sentUpTo
+		if err := st.send(&frame{kind: kindRows, rows: batch.Rows, compact: compact}); err != nil {
 			return false, err
 		}
-		st.pos = b.Rows[len(b.Rows)-1].ID
+		st.sentUpTo = batch.Rows[len(batch.Rows)-1].ID
 	}
-	if b.More {
-		return true, st.rc.Flush()
+	if batch.More {
+		return true, st.control.Flush()
 	}
-	if moved, err := st.sendCompaction(ctx, &b); err != nil || moved {
+	if moved, err := st.sendCompaction(ctx, &batch); err != nil || moved {
 		return moved, err
 	}
-	st.src.noteSent(b.Head)
-	f := &frame{kind: kindBeat, head: b.Head}
+	st.src.noteSent(batch.Head)
+	heartbeat := &frame{kind: kindHeartbeat, head: batch.Head}
 	if digest, err := st.src.scanner.Digest(); err != nil {
-		f.err = truncate(err.Error(), maxText)
+		heartbeat.err = truncate(err.Error(), maxText)
 		if st.sendsReasons {
-			f.reason = files.ReasonOf(err)
+			heartbeat.reason = files.ReasonOf(err)
 		}
 	} else {
-		f.identity = digest
+		heartbeat.identity = digest
 	}
-	if err := st.send(f); err != nil {
+	if err := st.send(heartbeat); err != nil {
 		return false, err
 	}
-	return false, st.rc.Flush() // sends rows and heartbeat with one system call
+	return false, st.control.Flush() // sends rows and heartbeat with one system call
 }
 
-// sendCompaction lists the rows that survived a compaction, once the compaction is over. On a
-// new stream it lists them at once, so that the standby compares all that it has. The standby
-// has everything up to the compaction mark by now, because the batch before reached the head of
-// the log. moved means that the log was compacted further meanwhile.
-func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bool, err error) {
+// sendCompaction tells the standby of a compaction: it sends the survivors (the rows that are left), and then the
+// compaction mark. It normally waits until the compaction is over. On a new stream it sends them at once, so that the
+// standby checks all of its rows. batch must have reached the head of the log, so that the standby has all rows up to
+// the mark. markMoved means that the log was compacted further meanwhile, and that the caller must read again.
+func (st *stream) sendCompaction(ctx context.Context, batch *revlog.Batch) (markMoved bool, err error) {
 	now := time.Now()
-	if b.Compact != st.lastCompact {
+	if batch.Compact != st.lastCompact {
 		if st.lastCompact == st.sentCompact {
 			st.pendingSince = now
 		}
-		st.lastCompact, st.quietSince = b.Compact, now
+		st.lastCompact = batch.Compact
+		st.quietSince = now
 	}
-	optional := !st.torn && b.Compact <= st.pos
+	// A standby that got all rows before they were compacted is consistent without the survivors.
+	optional := !st.needsSurvivors && batch.Compact <= st.sentUpTo
 	repairs := st.src.repairs.Load()
 	unchanged := st.lastCompact == st.sentCompact && repairs == st.sentRepairs
-	if unchanged || optional && st.src.onlyAppends() {
+	if unchanged || (optional && st.src.sendsOnlyNewRows()) {
 		return false, nil
 	}
-	if st.sentCompact >= 0 && !st.torn && now.Sub(st.quietSince) < compactQuiet && now.Sub(st.pendingSince) < compactMaxWait {
+	stillCompacting := now.Sub(st.quietSince) < compactQuiet && now.Sub(st.pendingSince) < compactMaxWait
+	if st.sentCompact >= 0 && !st.needsSurvivors && stillCompacting {
 		return false, nil
 	}
-	for after, upTo := int64(0), min(b.Compact, st.pos); after < upTo; {
+	upTo := min(batch.Compact, st.sentUpTo)
+	for after := int64(0); after < upTo; {
 		var list []revlog.Survivor
 		var done bool
-		read := func() { list, done, err = st.survivors(ctx, after, upTo, b.Compact) }
-		if st.sentCompact < 0 || st.torn || upTo < b.Compact {
+		read := func() { list, done, err = st.listSurvivors(ctx, after, upTo, batch.Compact) }
+		if st.sentCompact < 0 || st.needsSurvivors || upTo < batch.Compact {
 			read()
 		} else if err := st.sendRowsDuring(ctx, read); err != nil {
 			return false, err
@@ -210,47 +228,56 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 		if err != nil {
 			return false, st.readFailed(err)
 		}
-		to := upTo
+		listEnd := upTo
 		if !done {
-			to = list[len(list)-1].ID
+			listEnd = list[len(list)-1].ID
 		}
-		if err := st.send(&frame{kind: kindSurvivors, compact: b.Compact, after: after, upTo: to, survivors: list}); err != nil {
+		if err := st.send(&frame{
+			kind:      kindSurvivors,
+			compact:   batch.Compact,
+			after:     after,
+			upTo:      listEnd,
+			survivors: list,
+		}); err != nil {
 			return false, err
 		}
-		after = to
+		after = listEnd
 	}
-	m, err := st.r.Marks(ctx)
+	marks, err := st.reader.Marks(ctx)
 	if err != nil {
 		return false, st.readFailed(err)
 	}
-	if m.Compact != b.Compact {
+	if marks.Compact != batch.Compact {
 		return true, nil
 	}
-	if err := st.send(&frame{kind: kindMark, compacts: m.Compacts, seq: m.Seq}); err != nil {
+	if err := st.send(&frame{kind: kindMark, compacts: marks.Compacts, seq: marks.Seq}); err != nil {
 		return false, err
 	}
-	st.sentCompact, st.torn = b.Compact, false
+	st.sentCompact = batch.Compact
+	st.needsSurvivors = false
 	st.sentRepairs = repairs
 	return false, nil
 }
 
-// sendRowsDuring goes on sending new rows while read runs. A board takes seconds to list the survivors of a large
-// datastore, and answers of the API may wait for these rows.
+// sendRowsDuring runs read in another goroutine, and keeps sending new rows until read returns. A small board takes
+// seconds to list the survivors of a large datastore, and API responses may be waiting for the standby to confirm those
+// rows.
 func (st *stream) sendRowsDuring(ctx context.Context, read func()) error {
 	done := make(chan struct{})
 	go func() { defer close(done); read() }()
 	defer func() { <-done }()
 	for {
 		_, wake, _ := st.src.current()
-		b, err := st.r.Batch(ctx, st.pos)
+		batch, err := st.reader.Batch(ctx, st.sentUpTo)
 		if err != nil {
 			return st.readFailed(err)
 		}
-		if len(b.Rows) > 0 && b.Compact <= st.pos { // else the caller finds another compaction
-			if err := errors.Join(st.send(&frame{kind: kindRows, rows: b.Rows, compact: b.Compact}), st.rc.Flush()); err != nil {
+		if len(batch.Rows) > 0 && batch.Compact <= st.sentUpTo { // otherwise the caller will find the newer compaction
+			if err := errors.Join(st.send(&frame{kind: kindRows, rows: batch.Rows, compact: batch.Compact}), st.control.Flush()); err != nil {
 				return err
 			}
-			if st.pos = b.Rows[len(b.Rows)-1].ID; b.More {
+			st.sentUpTo = batch.Rows[len(batch.Rows)-1].ID
+			if batch.More {
 				continue
 			}
 		}
@@ -262,17 +289,19 @@ func (st *stream) sendRowsDuring(ctx context.Context, read func()) error {
 	}
 }
 
-// readFailed has the datastore reopened, unless the read failed because the standby hung up.
+// readFailed handles an error from reading the datastore, and returns it. It records any damage, and has the datastore
+// reopened unless the read failed because the standby hung up.
 func (st *stream) readFailed(err error) error {
 	st.src.noteDamage(err)
 	if !errors.Is(err, context.Canceled) {
-		st.src.markBad(st.r)
+		st.src.markBad(st.reader)
 	}
 	return err
 }
 
-// send writes one frame with the present term. The frame may stay in a buffer until the next
-// Flush.
+// send writes one frame, stamped with the current term. The frame may stay in a buffer until the next Flush. send
+// refuses damaged rows. Once the Source has stopped, the datastore was rewound or this host is no longer the master, it
+// sends only error frames.
 func (st *stream) send(f *frame) error {
 	select {
 	case <-st.src.done:
@@ -294,15 +323,16 @@ func (st *stream) send(f *frame) error {
 	if term < st.term {
 		return fmt.Errorf("the term went back from %d to %d", st.term, term)
 	}
-	st.term, f.term = term, term
+	st.term = term
+	f.term = term
 	// Not every ResponseWriter has deadlines. Without them TCP notices a dead standby.
-	_ = st.rc.SetWriteDeadline(time.Now().Add(writeTimeout))
+	_ = st.control.SetWriteDeadline(time.Now().Add(writeTimeout))
 	st.buf = appendFrame(st.buf[:0], f)
 	if _, err := st.w.Write(st.buf); err != nil {
 		return err
 	}
 	if cap(st.buf) > 4*revlog.MaxBatchBytes {
-		st.buf = nil // a huge row must not hold its memory for ever
+		st.buf = nil // do not keep the memory of a huge row for the life of the stream
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func TestUnwrittenIsNotFresh(t *testing.T) {
 	if before.Committed >= before.Revision {
 		t.Fatalf("nothing waits in memory: %+v", before)
 	}
-	if err := f.onStream(t.Context(), f.commit); err == nil {
+	if err := f.runBetweenFrames(t.Context(), f.commit); err == nil {
 		t.Fatal("a full disk took it")
 	}
 	await(t, f, "the loss to be told", func(p Position) bool { return strings.Contains(p.Unwritten, "full") })
@@ -125,11 +125,11 @@ func script(streams ...[]frame) verify.Getter {
 // so that no two masters use the same ones. The master of term 2 has jumped already; if its
 // term counted as the copy's, the next promotion would jump one gap too few.
 func TestTermOfACopyIsThatOfItsRows(t *testing.T) {
-	h := header{version: version, cluster: "home", schema: revlog.Schema{NameType: "TEXT"}, head: 1}
+	h := header{version: streamVersion, cluster: "home", schema: revlog.Schema{NameType: "TEXT"}, head: 1}
 	cfg := config(t, script([]frame{
 		{kind: kindHeader, header: h},
 		{kind: kindRows, rows: []revlog.Row{{ID: 1, Name: revlog.CompactKey, PrevRevision: n(0)}}},
-		{kind: kindBeat, head: 1},
+		{kind: kindHeartbeat, head: 1},
 		{kind: kindError, err: "the end"},
 	}, []frame{
 		{kind: kindHeader, term: 2, header: h},
@@ -152,11 +152,11 @@ func TestBreakInACompactedStretch(t *testing.T) {
 		return revlog.Row{ID: id, Name: fmt.Sprint("/registry/", id), Created: n(1)}
 	}
 	cfg := config(t, script([]frame{
-		{kind: kindHeader, header: header{version: version, cluster: "home", schema: revlog.Schema{NameType: "TEXT"}, head: 1}},
+		{kind: kindHeader, header: header{version: streamVersion, cluster: "home", schema: revlog.Schema{NameType: "TEXT"}, head: 1}},
 		{kind: kindRows, rows: []revlog.Row{row(1)}},
-		{kind: kindBeat, head: 1}, // the first copy is complete
+		{kind: kindHeartbeat, head: 1}, // the first copy is complete
 		{kind: kindRows, rows: []revlog.Row{row(2)}},
-		{kind: kindBeat, head: 2},
+		{kind: kindHeartbeat, head: 2},
 		{kind: kindRows, compact: 8, rows: []revlog.Row{row(9)}},
 		{kind: kindError, err: "the end"},
 	}))

@@ -9,30 +9,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// minWakeInterval is the least time between two wake-ups.
+// minWakeInterval is the shortest time between two wake-ups of the streams.
 const minWakeInterval = 10 * time.Millisecond
 
-// recheckAfter are the delays of further looks after a wake-up. SQLite writes the WAL first, which
-// makes an event of inotify, and only then its index in shared memory, which makes none and lets
-// readers see the commit.
+// recheckAfter lists the delays after which a woken stream reads the datastore again. SQLite first writes the WAL,
+// which causes an inotify event. Only then does it update its index in shared memory, which makes the commit visible to
+// readers but causes no event.
 var recheckAfter = []time.Duration{minWakeInterval, 20 * time.Millisecond, 50 * time.Millisecond}
 
-// switchAfter is the number of wake-ups in quick succession after which a waker changes from
-// inotify to polling, and of polls in vain after which it changes back.
+// switchAfter is the number of wake-ups in quick succession after which a waker switches from inotify to polling, and
+// the number of polls without a change after which it switches back.
 const switchAfter = 8
 
 // waker finds out when the datastore may have changed. It has no goroutine: its owner receives
 // from events, errors and timer.C, and calls onEvent and onTimer.
 type waker struct {
-	path    string            // of the datastore; "" = its Reader tells of changes, and nothing is watched
-	inotify *fsnotify.Watcher // nil = not available
-	mode    wakerMode
-	watched bool        // inotify watches the datastore's directory
-	timer   *time.Timer // runs while due
-	due     bool        // a wake-up or a poll is scheduled
-	last    time.Time   // of the last wake-up
-	streak  int         // wake-ups in quick succession, or polls in vain
-	lastLog logState    // as last polled
+	path     string            // of kine's database; "" = the Reader announces changes, and nothing is watched
+	inotify  *fsnotify.Watcher // nil = not available
+	mode     wakerMode
+	watched  bool        // inotify watches the datastore's directory
+	timer    *time.Timer // runs while due
+	due      bool        // a wake-up or a poll is scheduled
+	lastWake time.Time   // time of the last wake-up
+	streak   int         // counts wake-ups in quick succession, or polls without a change
+	lastWAL  walState    // the state of the WAL at the last poll
 }
 
 type wakerMode int
@@ -40,22 +40,22 @@ type wakerMode int
 const (
 	idle     wakerMode = iota // no standby follows, so nothing is watched
 	notified                  // inotify tells of writes
-	// polling is for a busy master. The kernel makes an event of each page that is written, so with
-	// inotify kine spends a tenth more on a write (BenchmarkTailing). Polling the log's size and
-	// time every minWakeInterval costs kine nothing.
+	// polling is for a busy master. The kernel creates an event for each written page, so inotify makes kine's writes a
+	// tenth more expensive (BenchmarkTailing). Polling the WAL's size and modification time every minWakeInterval costs
+	// kine nothing.
 	polling
 )
 
-// logState describes the WAL. It changes when the WAL is written, except that a file's time may
+// walState describes the WAL's file. It changes whenever the WAL is written, except that a file's modification time may
 // stand still for 10 ms. The streams make up for that with recheckAfter.
-type logState struct {
+type walState struct {
 	inode uint64
 	size  int64
 	mtime unix.Timespec
 }
 
-// newWaker returns an idle waker. An error means that inotify is not available; the waker then
-// works by polling alone, as it does with poll.
+// newWaker returns an idle waker for the database at path. If poll is set, the waker does not use inotify. An error
+// means that inotify is not available; the returned waker is still usable, and polls.
 func newWaker(path string, poll bool) (*waker, error) {
 	w := &waker{path: path, timer: time.NewTimer(time.Hour)}
 	w.timer.Stop()
@@ -76,8 +76,8 @@ func (w *waker) close() {
 	}
 }
 
-// setFollowed tells the waker whether any standby follows. Repeated calls also find a directory
-// that did not exist before.
+// setFollowed tells the waker whether any standby follows; it watches the datastore only then. A repeated call retries
+// to watch a directory that did not exist before.
 func (w *waker) setFollowed(followed bool) {
 	switch {
 	case w.path == "":
@@ -86,23 +86,26 @@ func (w *waker) setFollowed(followed bool) {
 	case w.mode == idle:
 		w.switchTo(notified)
 	case w.mode == notified:
-		w.watchFolder()
+		w.watchDir()
 	}
 }
 
-func (w *waker) switchTo(m wakerMode) {
-	if m == notified && w.inotify == nil {
-		m = polling
+// switchTo changes the mode, and starts or stops the inotify watch and the polling to match. Without inotify, it polls
+// instead of being notified.
+func (w *waker) switchTo(mode wakerMode) {
+	if mode == notified && w.inotify == nil {
+		mode = polling
 	}
-	w.mode, w.streak = m, 0
+	w.mode = mode
+	w.streak = 0
 	w.timer.Stop()
 	w.due = false
-	switch m {
+	switch mode {
 	case notified:
-		w.watchFolder()
+		w.watchDir()
 		return
 	case polling:
-		w.lastLog = w.readLog()
+		w.lastWAL = w.statWAL()
 		w.schedule()
 	}
 	if w.watched {
@@ -111,19 +114,21 @@ func (w *waker) switchTo(m wakerMode) {
 	}
 }
 
-func (w *waker) watchFolder() {
+// watchDir makes inotify watch the datastore's directory, unless it already does. A failure leaves watched false.
+func (w *waker) watchDir() {
 	if !w.watched {
 		w.watched = w.inotify.Add(filepath.Dir(w.path)) == nil
 	}
 }
 
+// schedule makes the timer fire after minWakeInterval.
 func (w *waker) schedule() {
 	w.timer.Reset(minWakeInterval)
 	w.due = true
 }
 
-// events returns inotify's events. While a wake-up is due it returns nil: the kernel merges
-// equal events meanwhile.
+// events returns the channel of inotify's events. While a wake-up is scheduled it returns nil, so that the events stay
+// unread and the kernel merges equal ones.
 func (w *waker) events() <-chan fsnotify.Event {
 	if w.inotify == nil || w.due {
 		return nil
@@ -131,8 +136,8 @@ func (w *waker) events() <-chan fsnotify.Event {
 	return w.inotify.Events
 }
 
-// errors reports that events were lost. The owner may ignore it if it checks the datastore now
-// and then anyway.
+// errors returns the channel on which inotify reports lost events. The owner may discard the errors if it checks the
+// datastore periodically anyway.
 func (w *waker) errors() <-chan error {
 	if w.inotify == nil {
 		return nil
@@ -140,8 +145,9 @@ func (w *waker) errors() <-chan error {
 	return w.inotify.Errors
 }
 
-// onEvent handles an event. check means that the datastore may be another file now.
-func (w *waker) onEvent(ev fsnotify.Event) (check bool) {
+// onEvent handles an inotify event. A write to the WAL schedules a wake-up. The result reports whether the datastore's
+// file or directory may have been replaced.
+func (w *waker) onEvent(ev fsnotify.Event) (maybeReplaced bool) {
 	switch {
 	case ev.Has(fsnotify.Write) && strings.HasSuffix(ev.Name, "-wal"):
 		if w.mode == notified {
@@ -156,21 +162,24 @@ func (w *waker) onEvent(ev fsnotify.Event) (check bool) {
 	return false
 }
 
-// onTimer handles the timer. wake means that the streams must look for new rows.
+// onTimer handles the expiry of the timer, and reports whether the streams must look for new rows. With inotify they
+// always must; when polling, only if the WAL has changed. onTimer also switches between the two modes; see switchAfter.
 func (w *waker) onTimer(now time.Time) (wake bool) {
 	w.due = false
 	if w.mode == notified {
-		if now.Sub(w.last) > 3*minWakeInterval {
+		if now.Sub(w.lastWake) > 3*minWakeInterval {
 			w.streak = 0
 		}
-		w.last = now
+		w.lastWake = now
 		if w.streak++; w.streak >= switchAfter {
 			w.switchTo(polling)
 		}
 		return true
 	}
-	is := w.readLog()
-	wake, w.lastLog, w.streak = is != w.lastLog, is, w.streak+1
+	wal := w.statWAL()
+	wake = wal != w.lastWAL
+	w.lastWAL = wal
+	w.streak++
 	switch {
 	case wake:
 		w.streak = 0
@@ -182,10 +191,10 @@ func (w *waker) onTimer(now time.Time) (wake bool) {
 	return wake
 }
 
-func (w *waker) readLog() logState {
+func (w *waker) statWAL() walState {
 	var st unix.Stat_t
 	if unix.Stat(w.path+"-wal", &st) != nil {
-		return logState{} // no WAL, so nothing was written
+		return walState{} // no WAL, so nothing was written
 	}
-	return logState{inode: st.Ino, size: st.Size, mtime: st.Mtim}
+	return walState{inode: st.Ino, size: st.Size, mtime: st.Mtim}
 }

@@ -12,8 +12,9 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// version of the stream. A standby refuses any other version and names both.
-const version = 1
+// streamVersion is the version of the stream's format. A standby refuses any other version, and names both in its
+// error.
+const streamVersion = 1
 
 // maxFrame limits the size of a frame on the wire, in bytes.
 const maxFrame = revlog.MaxRow + revlog.MaxBatchBytes + 64<<10
@@ -26,7 +27,7 @@ const (
 	kindRows
 	kindSurvivors
 	kindMark
-	kindBeat
+	kindHeartbeat
 	kindError
 )
 
@@ -37,17 +38,17 @@ type frame struct {
 	term   uint64
 	header header
 	rows   []revlog.Row // kindRows
-	// compact is the master's compact revision when it read the rows (kindRows), or the one
-	// that the survivors survived (kindSurvivors).
+	// compact is the revision up to which the master's log was compacted when it read the rows (kindRows) or listed the
+	// survivors (kindSurvivors).
 	compact   int64
 	survivors []revlog.Survivor // kindSurvivors: the rows that exist with after < id <= upTo
 	after     int64
 	upTo      int64
 	compacts  []revlog.CompactRow // kindMark
 	seq       int64
-	head      int64  // kindBeat: the master's newest revision
-	identity  string // kindBeat: digest of the identity, "" while it cannot be read
-	err       string // kindError: why the stream ends; kindBeat: why there is no identity
+	head      int64  // kindHeartbeat: the master's newest revision
+	identity  string // kindHeartbeat: digest of the identity, "" while it cannot be read
+	err       string // kindError: why the stream ends; kindHeartbeat: why the identity cannot be read
 	// reason is the code of err in a heartbeat. It is the last field, and is left out if empty; see paramReasons.
 	reason lease.Reason
 }
@@ -84,11 +85,12 @@ func appendFrame(buf []byte, f *frame) []byte {
 		e.int(f.after)
 		e.int(f.upTo)
 		e.uint(uint64(len(f.survivors)))
-		last := f.after
+		lastID := f.after
 		for _, s := range f.survivors {
-			e.uint(uint64(s.ID - last))
-			e.b = binary.BigEndian.AppendUint32(e.b, s.Meta)
-			last = s.ID
+			// Each id is sent as its distance from the previous id.
+			e.uint(uint64(s.ID - lastID))
+			e.buf = binary.BigEndian.AppendUint32(e.buf, s.Meta)
+			lastID = s.ID
 		}
 	case kindMark:
 		e.int(f.seq)
@@ -97,7 +99,7 @@ func appendFrame(buf []byte, f *frame) []byte {
 			e.int(c.ID)
 			e.int(c.Revision)
 		}
-	case kindBeat:
+	case kindHeartbeat:
 		e.int(f.head)
 		e.str(f.identity)
 		e.str(f.err)
@@ -107,41 +109,44 @@ func appendFrame(buf []byte, f *frame) []byte {
 	case kindError:
 		e.str(f.err)
 	}
-	binary.BigEndian.PutUint32(e.b[start:], uint32(len(e.b)-start-4))
-	return e.b
+	binary.BigEndian.PutUint32(e.buf[start:], uint32(len(e.buf)-start-4))
+	return e.buf
 }
 
-type encoder struct{ b []byte }
+// encoder appends the fields of a frame to buf.
+type encoder struct{ buf []byte }
 
-func (e *encoder) uint(v uint64) { e.b = binary.AppendUvarint(e.b, v) }
-func (e *encoder) int(v int64)   { e.b = binary.AppendVarint(e.b, v) }
-func (e *encoder) str(s string)  { e.uint(uint64(len(s))); e.b = append(e.b, s...) }
+func (e *encoder) uint(v uint64) { e.buf = binary.AppendUvarint(e.buf, v) }
+func (e *encoder) int(v int64)   { e.buf = binary.AppendVarint(e.buf, v) }
+func (e *encoder) str(s string)  { e.uint(uint64(len(s))); e.buf = append(e.buf, s...) }
 
-// blob writes the length plus one, so that 0 means NULL.
+// blob appends a value that may be NULL. It writes the length plus one, so that 0 can mean NULL.
 func (e *encoder) blob(v []byte) {
 	if v == nil {
 		e.uint(0)
 		return
 	}
 	e.uint(uint64(len(v)) + 1)
-	e.b = append(e.b, v...)
+	e.buf = append(e.buf, v...)
 }
 
+// row appends a row. Each nullable number is preceded by one byte: 0 for NULL, 1 if the number follows.
 func (e *encoder) row(r *revlog.Row) {
 	e.int(r.ID)
 	e.str(r.Name)
 	for _, v := range []sql.NullInt64{r.Created, r.Deleted, r.CreateRevision, r.PrevRevision, r.Lease} {
 		if !v.Valid {
-			e.b = append(e.b, 0)
+			e.buf = append(e.buf, 0)
 			continue
 		}
-		e.b = append(e.b, 1)
+		e.buf = append(e.buf, 1)
 		e.int(v.Int64)
 	}
 	e.blob(r.Value)
 	e.blob(r.OldValue)
 }
 
+// header appends the content of a stream's first frame. One byte tells whether an anchor is included.
 func (e *encoder) header(h *header) {
 	e.uint(h.version)
 	e.str(h.cluster)
@@ -152,11 +157,11 @@ func (e *encoder) header(h *header) {
 	}
 	e.int(h.head)
 	if h.hasAnchor {
-		e.b = append(e.b, 1)
+		e.buf = append(e.buf, 1)
 		e.int(h.anchor.ID)
-		e.b = append(e.b, h.anchor.Sum[:]...)
+		e.buf = append(e.buf, h.anchor.Sum[:]...)
 	} else {
-		e.b = append(e.b, 0)
+		e.buf = append(e.buf, 0)
 	}
 	e.uint(uint64(len(h.forks)))
 	for _, f := range h.forks {
@@ -170,22 +175,22 @@ func (e *encoder) header(h *header) {
 // io.ErrUnexpectedEOF within one. Memory grows with the bytes that arrived, not with the
 // announced length.
 func readFrame(r io.Reader) (*frame, error) {
-	var head [4]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
+	var prefix [4]byte
+	if _, err := io.ReadFull(r, prefix[:]); err != nil {
 		return nil, err
 	}
-	n := binary.BigEndian.Uint32(head[:])
-	if n < 2 || n > maxFrame {
-		return nil, fmt.Errorf("%w: length %d", errFrame, n)
+	length := binary.BigEndian.Uint32(prefix[:])
+	if length < 2 || length > maxFrame {
+		return nil, fmt.Errorf("%w: length %d", errFrame, length)
 	}
-	buf := make([]byte, 0, min(n, revlog.MaxBatchBytes))
-	for uint32(len(buf)) < n {
+	buf := make([]byte, 0, min(length, revlog.MaxBatchBytes))
+	for uint32(len(buf)) < length {
 		if len(buf) == cap(buf) {
 			buf = append(buf, 0)[:len(buf)]
 		}
-		chunk := buf[len(buf):min(cap(buf), int(n))]
-		m, err := io.ReadFull(r, chunk)
-		buf = buf[:len(buf)+m]
+		chunk := buf[len(buf):min(cap(buf), int(length))]
+		got, err := io.ReadFull(r, chunk)
+		buf = buf[:len(buf)+got]
 		if err != nil {
 			if errors.Is(err, io.EOF) {
 				err = io.ErrUnexpectedEOF
@@ -196,8 +201,10 @@ func readFrame(r io.Reader) (*frame, error) {
 	return decodeFrame(buf)
 }
 
+// decodeFrame decodes a frame without its length prefix. The error is errFrame if a field is cut off or exceeds its
+// limit, or if bytes are left over.
 func decodeFrame(buf []byte) (*frame, error) {
-	d := decoder{b: buf}
+	d := decoder{rest: buf}
 	f := &frame{kind: kind(d.byte())}
 	f.term = d.uint()
 	switch f.kind {
@@ -205,35 +212,39 @@ func decodeFrame(buf []byte) (*frame, error) {
 		d.header(&f.header)
 	case kindRows:
 		f.compact = d.int()
-		n := d.count(maxRows, 9)
+		n := d.count(maxRows, minRowBytes)
 		for i := 0; i < n && d.err == nil; i++ {
 			f.rows = append(f.rows, d.row())
 		}
 	case kindSurvivors:
-		f.compact, f.after, f.upTo = d.int(), d.int(), d.int()
-		n := d.count(maxSurvivors, 5)
+		f.compact = d.int()
+		f.after = d.int()
+		f.upTo = d.int()
+		n := d.count(maxSurvivors, minSurvivorBytes)
 		f.survivors = make([]revlog.Survivor, 0, n)
-		last := f.after
+		lastID := f.after
 		for i := 0; i < n && d.err == nil; i++ {
-			step := d.uint()
-			if step > math.MaxInt64-uint64(max(last, 0)) {
+			distance := d.uint()
+			if distance > math.MaxInt64-uint64(max(lastID, 0)) {
 				d.fail()
 			}
-			last += int64(step)
-			f.survivors = append(f.survivors, revlog.Survivor{ID: last, Meta: d.uint32()})
+			lastID += int64(distance)
+			f.survivors = append(f.survivors, revlog.Survivor{ID: lastID, Meta: d.uint32()})
 		}
-		if last > f.upTo || f.after < 0 {
+		if lastID > f.upTo || f.after < 0 {
 			d.fail()
 		}
 	case kindMark:
 		f.seq = d.int()
-		n := d.count(16, 2)
+		n := d.count(maxCompactRows, minCompactRowBytes)
 		for i := 0; i < n && d.err == nil; i++ {
 			f.compacts = append(f.compacts, revlog.CompactRow{ID: d.int(), Revision: d.int()})
 		}
-	case kindBeat:
-		f.head, f.identity, f.err = d.int(), d.str(maxText), d.str(maxText)
-		if len(d.b) > 0 {
+	case kindHeartbeat:
+		f.head = d.int()
+		f.identity = d.str(maxText)
+		f.err = d.str(maxText)
+		if len(d.rest) > 0 {
 			f.reason = lease.Reason(d.str(maxText))
 		}
 	case kindError:
@@ -241,7 +252,7 @@ func decodeFrame(buf []byte) (*frame, error) {
 	default:
 		d.fail()
 	}
-	if d.err == nil && len(d.b) != 0 {
+	if d.err == nil && len(d.rest) != 0 {
 		d.fail()
 	}
 	return f, d.err
@@ -249,32 +260,45 @@ func decodeFrame(buf []byte) (*frame, error) {
 
 // Limits of the fields of a frame.
 const (
-	maxText      = 4 << 10  // bytes of a message or of a name in the header
-	maxName      = 64 << 10 // bytes of a key
-	maxSurvivors = 16 << 10
-	maxRows      = 64 << 10 // a lease that ends may delete that many objects of etcd in one revision
+	maxText        = 4 << 10  // bytes of a message or of a name in the header
+	maxName        = 64 << 10 // bytes of a key
+	maxSurvivors   = 16 << 10
+	maxRows        = 64 << 10 // in etcd, an expiring lease may delete this many objects in one revision
+	maxCompactRows = 16
+	maxHeaderItems = 64 // indexes, and likewise forks
 )
 
-// decoder takes fields off the front of b. After the first error every field is zero.
+// The smallest encoded sizes of the items of a list, in bytes.
+const (
+	minRowBytes        = 9
+	minSurvivorBytes   = 5
+	minCompactRowBytes = 2
+	minIndexBytes      = 1
+	minForkBytes       = 3
+)
+
+// decoder reads fields from the front of rest. After the first error, every field reads as zero.
 type decoder struct {
-	b   []byte
-	err error
+	rest []byte
+	err  error
 }
 
+// fail marks the frame as malformed, and discards its remaining bytes.
 func (d *decoder) fail() {
 	if d.err == nil {
 		d.err = errFrame
 	}
-	d.b = nil
+	d.rest = nil
 }
 
+// take consumes and returns the next n bytes, or fails and returns nil if there are fewer.
 func (d *decoder) take(n uint64) []byte {
-	if n > uint64(len(d.b)) {
+	if n > uint64(len(d.rest)) {
 		d.fail()
 		return nil
 	}
-	v := d.b[:n:n]
-	d.b = d.b[n:]
+	v := d.rest[:n:n]
+	d.rest = d.rest[n:]
 	return v
 }
 
@@ -293,45 +317,47 @@ func (d *decoder) uint32() uint32 {
 }
 
 func (d *decoder) uint() uint64 {
-	v, n := binary.Uvarint(d.b)
+	v, n := binary.Uvarint(d.rest)
 	if n <= 0 {
 		d.fail()
 		return 0
 	}
-	d.b = d.b[n:]
+	d.rest = d.rest[n:]
 	return v
 }
 
 func (d *decoder) int() int64 {
-	v, n := binary.Varint(d.b)
+	v, n := binary.Varint(d.rest)
 	if n <= 0 {
 		d.fail()
 		return 0
 	}
-	d.b = d.b[n:]
+	d.rest = d.rest[n:]
 	return v
 }
 
-// count reads the number of items that follow. Each is at least size bytes long.
-func (d *decoder) count(most, size uint64) int {
+// count reads the number of items in the list that follows. It fails if there are more than maxItems, or if the rest of
+// the frame is too short for them, so that a false count cannot cause a large allocation.
+func (d *decoder) count(maxItems, minItemBytes uint64) int {
 	n := d.uint()
-	if n > most || n*size > uint64(len(d.b)) {
+	if n > maxItems || n*minItemBytes > uint64(len(d.rest)) {
 		d.fail()
 		return 0
 	}
 	return int(n)
 }
 
-func (d *decoder) str(most uint64) string {
+// str reads a string, and fails if it is longer than maxBytes.
+func (d *decoder) str(maxBytes uint64) string {
 	n := d.uint()
-	if n > most {
+	if n > maxBytes {
 		d.fail()
 		return ""
 	}
 	return string(d.take(n))
 }
 
-// blob returns memory of the frame, which lives as long as its rows.
+// blob reads a value that may be NULL (nil). The result is not copied: it points into the frame's buffer.
 func (d *decoder) blob() []byte {
 	n := d.uint()
 	if n == 0 {
@@ -340,8 +366,10 @@ func (d *decoder) blob() []byte {
 	return d.take(n - 1)
 }
 
+// row reads what [encoder.row] wrote.
 func (d *decoder) row() (r revlog.Row) {
-	r.ID, r.Name = d.int(), d.str(maxName)
+	r.ID = d.int()
+	r.Name = d.str(maxName)
 	for _, v := range []*sql.NullInt64{&r.Created, &r.Deleted, &r.CreateRevision, &r.PrevRevision, &r.Lease} {
 		switch d.byte() {
 		case 0:
@@ -351,18 +379,21 @@ func (d *decoder) row() (r revlog.Row) {
 			d.fail()
 		}
 	}
-	r.Value, r.OldValue = d.blob(), d.blob()
+	r.Value = d.blob()
+	r.OldValue = d.blob()
 	return r
 }
 
+// header reads what [encoder.header] wrote. In a header of another version it reads only the version and the cluster.
 func (d *decoder) header(h *header) {
-	h.version, h.cluster = d.uint(), d.str(maxText)
-	if h.version != version {
-		d.b = nil // another version may have another layout from here on
+	h.version = d.uint()
+	h.cluster = d.str(maxText)
+	if h.version != streamVersion {
+		d.rest = nil // another version may lay out the remaining fields differently
 		return
 	}
 	h.schema.NameType = d.str(maxText)
-	for n := d.count(64, 1); n > 0 && d.err == nil; n-- {
+	for n := d.count(maxHeaderItems, minIndexBytes); n > 0 && d.err == nil; n-- {
 		h.schema.Indexes = append(h.schema.Indexes, d.str(maxText))
 	}
 	h.head = d.int()
@@ -375,7 +406,7 @@ func (d *decoder) header(h *header) {
 	default:
 		d.fail()
 	}
-	for n := d.count(64, 3); n > 0 && d.err == nil; n-- {
+	for n := d.count(maxHeaderItems, minForkBytes); n > 0 && d.err == nil; n-- {
 		h.forks = append(h.forks, revlog.Fork{Term: d.uint(), From: d.int(), Gap: d.int()})
 	}
 }

@@ -17,9 +17,9 @@ func n(v int64) sql.NullInt64 { return sql.NullInt64{Int64: v, Valid: true} }
 // samples returns frames of each kind, with unusual values.
 func samples() []*frame {
 	return []*frame{
-		{kind: kindHeader, term: 7, header: header{version: version, cluster: "home", schema: revlog.Schema{NameType: "TEXT", Indexes: []string{"kine_name_index"}},
+		{kind: kindHeader, term: 7, header: header{version: streamVersion, cluster: "home", schema: revlog.Schema{NameType: "TEXT", Indexes: []string{"kine_name_index"}},
 			head: 1 << 40, hasAnchor: true, anchor: revlog.Anchor{ID: 9, Sum: [32]byte{1, 2, 3}}, forks: []revlog.Fork{{Term: 6, From: 10, Gap: 1_000_010}}}},
-		{kind: kindHeader, term: 1, header: header{version: version, cluster: "", schema: revlog.Schema{NameType: "INTEGER"}}},
+		{kind: kindHeader, term: 1, header: header{version: streamVersion, cluster: "", schema: revlog.Schema{NameType: "INTEGER"}}},
 		{kind: kindRows, term: 7, compact: 3, rows: []revlog.Row{
 			{ID: 4, Name: "compact_rev_key", Created: n(1), Deleted: n(0), PrevRevision: n(3), Lease: n(0), Value: []byte{}},
 			{ID: 5, Name: "/ünïcode", Created: n(0), Deleted: n(1), CreateRevision: n(-1), PrevRevision: n(1 << 62), Lease: n(3600), OldValue: bytes.Repeat([]byte("v"), 3000)},
@@ -27,8 +27,8 @@ func samples() []*frame {
 		{kind: kindSurvivors, term: 7, compact: 90, after: 5, upTo: 90, survivors: []revlog.Survivor{{ID: 6, Meta: 1}, {ID: 89, Meta: 0xffffffff}}},
 		{kind: kindSurvivors, term: 7, compact: 90, after: 0, upTo: 90, survivors: []revlog.Survivor{}},
 		{kind: kindMark, term: 8, seq: 100, compacts: []revlog.CompactRow{{ID: 1, Revision: 90}}},
-		{kind: kindBeat, term: 8, head: 100, identity: "abc", err: ""},
-		{kind: kindBeat, term: 8, head: 100, err: "a link leads out", reason: "identity-link"},
+		{kind: kindHeartbeat, term: 8, head: 100, identity: "abc", err: ""},
+		{kind: kindHeartbeat, term: 8, head: 100, err: "a link leads out", reason: "identity-link"},
 		{kind: kindError, term: 8, err: "the datastore is gone"},
 	}
 }
@@ -100,7 +100,7 @@ func FuzzFrame(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		fr, err := readFrame(bytes.NewReader(b))
-		if err != nil || fr.kind == kindHeader && fr.header.version != version {
+		if err != nil || fr.kind == kindHeader && fr.header.version != streamVersion {
 			return
 		}
 		again, err := readFrame(bytes.NewReader(appendFrame(nil, fr)))

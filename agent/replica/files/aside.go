@@ -11,110 +11,112 @@ import (
 	"strings"
 )
 
-// AsideDir returns the directory in which Install keeps the files that it replaces or moves away,
-// by their paths. dir is the mirror's directory.
+// AsideDir returns the directory in which Install saves the files that it replaces or moves away, under their original
+// paths. dir is the mirror's directory.
 func AsideDir(dir string) string { return dir + "-aside" }
 
 // maxAside limits the number of versions that are kept of one file, after the first.
 const maxAside = 99
 
-// existing is a file or link of this host at a place of the identity.
-type existing struct {
-	link bool
-	text []byte // the content of the file, or the target of the link
+// localFile is a file or link that this host has at a path of the identity.
+type localFile struct {
+	isLink  bool
+	content []byte // the content of the file, or the target of the link
 }
 
-func readExisting(r *os.Root, rel, path string) (existing, error) {
-	fi, err := r.Lstat(rel)
+// readLocalFile reads the file or link at rel. It refuses other kinds of files, and files larger than maxFile. path is
+// used in the error message.
+func readLocalFile(root *os.Root, rel, path string) (localFile, error) {
+	fi, err := root.Lstat(rel)
 	if err != nil {
-		return existing{}, err
+		return localFile{}, err
 	}
 	if fi.Mode().Type() == fs.ModeSymlink {
-		target, err := r.Readlink(rel)
-		return existing{true, []byte(target)}, err
+		target, err := root.Readlink(rel)
+		return localFile{isLink: true, content: []byte(target)}, err
 	}
 	if !fi.Mode().IsRegular() || fi.Size() > maxFile {
-		return existing{}, fmt.Errorf("%s is in the way and cannot be part of an identity; move it away", path)
+		return localFile{}, fmt.Errorf("%s is in the way and cannot be part of an identity; move it away", path)
 	}
-	text, err := r.ReadFile(rel)
-	return existing{false, text}, err
+	text, err := root.ReadFile(rel)
+	return localFile{content: text}, err
 }
 
-// save writes it to a path at which nothing exists.
-func (o existing) save(to string) error {
-	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
+// save writes a copy of the file or link to dest, which must not exist, and waits for the disk.
+func (f localFile) save(dest string) error {
+	if err := os.MkdirAll(filepath.Dir(dest), 0o700); err != nil {
 		return err
 	}
-	if o.link {
-		return errors.Join(os.Symlink(string(o.text), to), syncPath(filepath.Dir(to)))
+	if f.isLink {
+		return errors.Join(os.Symlink(string(f.content), dest), syncPath(filepath.Dir(dest)))
 	}
-	return writeFile(to, o.text)
+	return writeSecret(dest, f.content)
 }
 
-// savedAt reports whether it was saved at this path before.
-func (o existing) savedAt(to string) bool {
-	if o.link {
-		target, err := os.Readlink(to)
-		return err == nil && target == string(o.text)
+// isSavedAt reports whether dest is already an identical copy of the file or link.
+func (f localFile) isSavedAt(dest string) bool {
+	if f.isLink {
+		target, err := os.Readlink(dest)
+		return err == nil && target == string(f.content)
 	}
-	if fi, err := os.Lstat(to); err != nil || !fi.Mode().IsRegular() {
+	if fi, err := os.Lstat(dest); err != nil || !fi.Mode().IsRegular() {
 		return false
 	}
-	text, err := os.ReadFile(to)
-	return err == nil && bytes.Equal(text, o.text)
+	text, err := os.ReadFile(dest)
+	return err == nil && bytes.Equal(text, f.content)
 }
 
-// backUp copies a file that is about to be replaced to AsideDir, unless an earlier version of
-// it is there.
-func backUp(dir, path string, r *os.Root, rel string) error {
-	to := filepath.Join(AsideDir(dir), strings.TrimPrefix(path, "/"))
-	if _, err := os.Lstat(to); err == nil {
+// backUp copies a file that is about to be replaced to AsideDir, unless an earlier version of that file is already
+// there.
+func backUp(mirrorDir, path string, root *os.Root, rel string) error {
+	dest := filepath.Join(AsideDir(mirrorDir), strings.TrimPrefix(path, "/"))
+	if _, err := os.Lstat(dest); err == nil {
 		return nil
 	}
-	o, err := readExisting(r, rel, path)
+	file, err := readLocalFile(root, rel, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return o.save(to)
+	return file.save(dest)
 }
 
-// moveExtras moves to AsideDir the files in the applied directories that are not among the
-// installed entries. If this host was the master before, such a file was deleted on the master
-// since, and the control plane would create its objects again. A directory that the master does
-// not have is left alone: then this host's identity differs from the master's there.
+// moveExtras moves those files from the directories of Spec.Applied to AsideDir that are not among the installed
+// entries. If this host was the master before, such a file has since been deleted on the master, and the control plane
+// would create its objects again. A directory that the master does not have is left alone, because this host's identity
+// then differs from the master's there.
 //
 // The error lists the files that could not be moved. It is no reason to stop the promotion.
-func moveExtras(dir string, spec Spec, installed []Entry) (moved []string, err error) {
-	has := map[string]string{}
+func moveExtras(mirrorDir string, spec Spec, installed []Entry) (moved []string, err error) {
+	kinds := map[string]string{}
 	for _, e := range installed {
-		has[e.Path] = e.Kind
+		kinds[e.Path] = e.Kind
 	}
 	var errs []error
-	for _, folder := range spec.Applied {
-		if has[folder] != kindDir {
+	for _, appliedDir := range spec.Applied {
+		if kinds[appliedDir] != kindDir {
 			continue
 		}
-		r, err := os.OpenRoot(folder)
+		root, err := os.OpenRoot(appliedDir)
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		err = fs.WalkDir(r.FS(), ".", func(rel string, d fs.DirEntry, err error) error {
-			path := filepath.Join(folder, rel)
-			if err != nil || d.IsDir() || has[path] != "" {
+		err = fs.WalkDir(root.FS(), ".", func(rel string, d fs.DirEntry, err error) error {
+			path := filepath.Join(appliedDir, rel)
+			if err != nil || d.IsDir() || kinds[path] != "" {
 				return err
 			}
-			if err := moveExtra(dir, path, r, rel); err != nil {
-				errs = append(errs, fmt.Errorf("move %s away: %w; %s", path, err, switchOff(r, rel, path)))
+			if err := moveExtra(mirrorDir, path, root, rel); err != nil {
+				errs = append(errs, fmt.Errorf("move %s away: %w; %s", path, err, disableManifest(root, rel, path)))
 				return nil
 			}
 			moved = append(moved, path)
 			return nil
 		})
-		errs = append(errs, err, r.Close())
+		errs = append(errs, err, root.Close())
 	}
 	return moved, errors.Join(errs...)
 }
@@ -122,38 +124,40 @@ func moveExtras(dir string, spec Spec, installed []Entry) (moved []string, err e
 // offSuffix makes k3s ignore a manifest: it reads only .yaml, .yml and .json.
 const offSuffix = ".relevo-off"
 
-// switchOff renames a file in its directory, which needs no room for a copy. It describes the outcome.
-func switchOff(r *os.Root, rel, path string) string {
+// disableManifest appends offSuffix to a manifest's name, so that k3s ignores it. This is the fallback if the file
+// cannot be moved away: a rename needs no free space. The result describes the outcome, for an error message.
+func disableManifest(root *os.Root, rel, path string) string {
 	if strings.HasSuffix(rel, offSuffix) {
 		return "it stays without effect"
 	}
-	if err := errors.Join(r.Rename(rel, rel+offSuffix), syncPath(filepath.Dir(path))); err != nil {
+	if err := errors.Join(root.Rename(rel, rel+offSuffix), syncPath(filepath.Dir(path))); err != nil {
 		return "its objects may come back: " + err.Error()
 	}
 	return "it has the ending " + offSuffix + " instead"
 }
 
-// moveExtra saves a file beside the versions of it that were kept before, and removes it.
-func moveExtra(dir, path string, r *os.Root, rel string) error {
-	o, err := readExisting(r, rel, path)
+// moveExtra copies a file to AsideDir, and removes the original. If AsideDir has other versions of the file, the copy
+// gets a numbered suffix; if it has an identical version, no copy is made.
+func moveExtra(mirrorDir, path string, root *os.Root, rel string) error {
+	file, err := readLocalFile(root, rel, path)
 	if err != nil {
 		return err
 	}
-	first := filepath.Join(AsideDir(dir), strings.TrimPrefix(path, "/"))
-	to := first
-	for n := 1; !o.savedAt(to); n++ {
-		if _, err := os.Lstat(to); errors.Is(err, fs.ErrNotExist) {
-			if err := o.save(to); err != nil {
+	firstDest := filepath.Join(AsideDir(mirrorDir), strings.TrimPrefix(path, "/"))
+	dest := firstDest
+	for n := 1; !file.isSavedAt(dest); n++ {
+		if _, err := os.Lstat(dest); errors.Is(err, fs.ErrNotExist) {
+			if err := file.save(dest); err != nil {
 				return err
 			}
 			break
 		}
 		if n > maxAside {
-			return fmt.Errorf("%s already has %d versions of it; remove some", filepath.Dir(first), n)
+			return fmt.Errorf("%s already has %d versions of it; remove some", filepath.Dir(firstDest), n)
 		}
-		to = first + "." + strconv.Itoa(n)
+		dest = firstDest + "." + strconv.Itoa(n)
 	}
-	if err := r.Remove(rel); err != nil {
+	if err := root.Remove(rel); err != nil {
 		return err
 	}
 	return syncPath(filepath.Dir(path))

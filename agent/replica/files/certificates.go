@@ -27,40 +27,41 @@ type Cert struct {
 // readFunc returns the content of a file of the identity.
 type readFunc func(*Entry) ([]byte, error)
 
-// hasExtension reports whether the entry is a file that may contain certificates or keys, by
-// its size and name.
+// hasExtension reports whether the entry is a file with one of the extensions, and is small enough to hold certificates
+// or keys.
 func hasExtension(e *Entry, extensions ...string) bool {
 	return e.Kind == kindFile && e.Size <= maxPEM && slices.Contains(extensions, filepath.Ext(e.Path))
 }
 
 // certificates returns the first certificate of each file that has one.
 func (s *Spec) certificates(man *Manifest, read readFunc) []Cert {
-	var out []Cert
+	var certs []Cert
 	for i := range man.Entries {
 		e := &man.Entries[i]
-		if !hasExtension(e, ".crt", ".pem", ".cert") || len(out) == maxCerts {
+		if !hasExtension(e, ".crt", ".pem", ".cert") || len(certs) == maxCerts {
 			continue
 		}
 		text, err := read(e)
 		if err != nil {
 			continue
 		}
-		if c := firstCert(text); c != nil {
-			sum := sha256.Sum256(c.Raw)
-			out = append(out, Cert{Path: e.Path, SHA256: hex.EncodeToString(sum[:]), Extra: !s.uses(e.Path), Certificate: c})
+		if cert := firstCert(text); cert != nil {
+			sum := sha256.Sum256(cert.Raw)
+			certs = append(certs, Cert{Path: e.Path, SHA256: hex.EncodeToString(sum[:]), Extra: !s.isUsed(e.Path), Certificate: cert})
 		}
 	}
-	return out
+	return certs
 }
 
+// firstCert returns the first certificate in PEM text, or nil if there is none or it does not parse.
 func firstCert(text []byte) *x509.Certificate {
 	for {
-		var b *pem.Block
-		if b, text = pem.Decode(text); b == nil {
+		var block *pem.Block
+		if block, text = pem.Decode(text); block == nil {
 			return nil
 		}
-		if b.Type == "CERTIFICATE" {
-			c, err := x509.ParseCertificate(b.Bytes)
+		if block.Type == "CERTIFICATE" {
+			c, err := x509.ParseCertificate(block.Bytes)
 			if err != nil {
 				return nil
 			}
@@ -75,27 +76,27 @@ type publicKey interface{ Equal(crypto.PublicKey) bool }
 // a known kind.
 func publicKeyOf(text []byte) publicKey {
 	for {
-		var b *pem.Block
-		if b, text = pem.Decode(text); b == nil {
+		var block *pem.Block
+		if block, text = pem.Decode(text); block == nil {
 			return nil
 		}
 		var key any
 		var err error
-		switch b.Type {
+		switch block.Type {
 		case "EC PRIVATE KEY":
-			key, err = x509.ParseECPrivateKey(b.Bytes)
+			key, err = x509.ParseECPrivateKey(block.Bytes)
 		case "RSA PRIVATE KEY":
-			key, err = x509.ParsePKCS1PrivateKey(b.Bytes)
+			key, err = x509.ParsePKCS1PrivateKey(block.Bytes)
 		case "PRIVATE KEY":
-			key, err = x509.ParsePKCS8PrivateKey(b.Bytes)
+			key, err = x509.ParsePKCS8PrivateKey(block.Bytes)
 		default:
 			continue // EC PARAMETERS come before a key
 		}
-		s, ok := key.(crypto.Signer)
+		signer, ok := key.(crypto.Signer)
 		if err != nil || !ok {
 			return nil
 		}
-		pub, _ := s.Public().(publicKey)
+		pub, _ := signer.Public().(publicKey)
 		return pub
 	}
 }

@@ -11,32 +11,33 @@ import (
 // maxFlaws limits how many flaws an error names.
 const maxFlaws = 9
 
-// checkComplete returns what an identity lacks: a needed file, the content of a certificate or
-// key that is empty or cut off, or the right key for a certificate. A control plane that is
-// still creating its files, or a full disk, leaves such files behind.
+// checkComplete returns an error that lists the flaws of the identity in man: a needed file is missing or empty, a
+// certificate or key is empty or cut off, or a key does not belong to its certificate. A control plane that is still
+// creating its files, or a full disk, leaves such files behind.
 //
-// A file that is not known to be used counts only if it was sound in was, which may be nil.
-func (s *Spec) checkComplete(was, man *Manifest, read readFunc) error {
-	now := man.byPath()
-	before := was.byPath()
+// A flaw in a file that the control plane is not known to use counts only if the file was sound in previous, which may
+// be nil.
+func (s *Spec) checkComplete(previous, man *Manifest, read readFunc) error {
+	entries := man.byPath()
+	previousEntries := previous.byPath()
 	var flaws []string
-	for _, n := range s.Needed {
-		if e := now[n]; e == nil || e.Kind == kindDir {
-			flaws = append(flaws, n+" is missing")
+	for _, path := range s.Needed {
+		if e := entries[path]; e == nil || e.Kind == kindDir {
+			flaws = append(flaws, path+" is missing")
 		} else if e.Kind == kindFile && e.Size == 0 {
-			flaws = append(flaws, n+" is empty")
+			flaws = append(flaws, path+" is empty")
 		}
 	}
 	for _, e := range man.Entries {
 		for _, check := range []pemCheck{checkPEM, checkPair} {
-			_, flaw, err := check(now, e.Path, read)
+			_, flaw, err := check(entries, e.Path, read)
 			if err != nil {
 				return fmt.Errorf("%s: %w", e.Path, err)
 			}
 			if flaw == "" || len(flaws) >= maxFlaws || slices.Contains(flaws, flaw) {
 				continue
 			}
-			if wasSound, _, _ := check(before, e.Path, read); wasSound || s.uses(e.Path) {
+			if wasSound, _, _ := check(previousEntries, e.Path, read); wasSound || s.isUsed(e.Path) {
 				flaws = append(flaws, flaw)
 			}
 		}
@@ -47,6 +48,7 @@ func (s *Spec) checkComplete(was, man *Manifest, read readFunc) error {
 	return nil
 }
 
+// byPath returns the manifest's entries by their paths. man may be nil.
 func (man *Manifest) byPath() map[string]*Entry {
 	entries := map[string]*Entry{}
 	if man != nil {
@@ -57,9 +59,12 @@ func (man *Manifest) byPath() map[string]*Entry {
 	return entries
 }
 
-// pemCheck judges one file. One to which it does not apply is neither sound nor flawed.
+// pemCheck checks the file at path among entries. If the check does not apply to the file, sound is false and flaw is
+// "".
 type pemCheck func(entries map[string]*Entry, path string, read readFunc) (sound bool, flaw string, err error)
 
+// checkPEM is a pemCheck that finds a certificate or key file that is empty, or that is cut off within its first PEM
+// block.
 func checkPEM(entries map[string]*Entry, path string, read readFunc) (sound bool, flaw string, err error) {
 	e := entries[path]
 	if e == nil || !hasExtension(e, keyExtensions...) {
@@ -79,7 +84,8 @@ func checkPEM(entries map[string]*Entry, path string, read readFunc) (sound bool
 	return block != nil, "", nil
 }
 
-// checkPair compares a certificate with the key of the same name.
+// checkPair is a pemCheck that finds a certificate NAME.crt whose public key does not match the private key in
+// NAME.key.
 func checkPair(entries map[string]*Entry, path string, read readFunc) (sound bool, flaw string, err error) {
 	certFile := entries[path]
 	keyFile := entries[strings.TrimSuffix(path, ".crt")+".key"]

@@ -13,9 +13,10 @@ import (
 	"unicode/utf8"
 )
 
-// A failing disk leaves a file empty, or puts zeros or other bytes in its place. The checksums of a manifest do not
-// show that, since they are computed from the damaged file. So the content is judged: by its name if the file is used,
-// and on a standby by its previous version. A format that is not known here passes.
+// A failing disk leaves a file empty, or replaces its content with zeros or other bytes. The checksums of a manifest do
+// not reveal that, because they are computed from the damaged file. So the content itself is checked: against what the
+// file's name implies, if the control plane uses the file, and on a standby also against the previous version. A format
+// that is unknown here passes.
 
 // ErrDamaged means that a file of the identity has lost its content.
 var ErrDamaged = errors.New("is damaged")
@@ -31,60 +32,72 @@ var (
 	textExtensions = []string{".pub", ".conf", ".kubeconfig", ".yaml", ".yml", ".json", ".csv"}
 )
 
-// damageByName tells what is wrong with a file for which no sound version is known; "" = nothing.
+// damageByName returns how a file is damaged, judging only by its name and content, or "" if it looks intact. Files
+// that the control plane is not known to use always pass.
 func (s *Spec) damageByName(path string, data []byte) string {
-	if why := damageByFormat(path, data, slices.Contains(s.Needed, path)); why != "" && s.uses(path) {
+	if why := damageByFormat(path, data, slices.Contains(s.Needed, path)); why != "" && s.isUsed(path) {
 		return why
 	}
 	return ""
 }
 
+// damageByFormat returns why data cannot be the content of a file with this name, or "" if it can. needed means that
+// the identity is incomplete without the file, which makes the check stricter.
 func damageByFormat(path string, data []byte, needed bool) string {
 	isKey := slices.Contains(keyExtensions, filepath.Ext(path))
+	mustBeTextOrDER := needed || filepath.Ext(path) == ".crt" || filepath.Base(path) == "sa.key" // other keys may be raw bytes
 	switch {
 	case len(data) == 0 && (needed || isKey):
 		return isEmpty
 	case allZeros(data) && (needed || isKey || slices.Contains(textExtensions, filepath.Ext(path))):
 		return hasZeros
-	case isNoise(data) && soundBlocks(data) == 0 && (needed || filepath.Ext(path) == ".crt" || filepath.Base(path) == "sa.key"): // other keys may be raw bytes
+	case isNoise(data) && countValidPEM(data) == 0 && mustBeTextOrDER:
 		return isGarbled
 	}
 	return ""
 }
 
-// damageByChange tells why data cannot be an edit of was; "" = it can.
-func (s *Spec) damageByChange(path string, was, data []byte) string {
-	sameSize := len(was) == len(data) // a disk keeps the length, and a change of the format hardly does
+// suspiciousZeros is the length of a run of zero bytes that counts as damage in a former text file.
+const suspiciousZeros = 64
+
+// damageByChange compares a file's new content with its previous content. It returns the kind of damage if the change
+// looks like the work of a failing disk, and "" if it can be an edit.
+func (s *Spec) damageByChange(path string, previous, data []byte) string {
+	sameSize := len(previous) == len(data) // a failing disk keeps the length, and a change of format rarely does
 	switch {
-	case len(bytes.TrimSpace(was)) == 0 || allZeros(was):
-	case filepath.Ext(path) == ".crt" && soundBlocks(was) == 0 && (isText(was) || isNoise(was)): // it never was a certificate
+	case len(bytes.TrimSpace(previous)) == 0 || allZeros(previous): // there was no content to lose
+	case filepath.Ext(path) == ".crt" && countValidPEM(previous) == 0 && (isText(previous) || isNoise(previous)): // it never was a certificate
 	case len(data) == 0:
-		if rootOf(path, s.Applied) == "" { // there it removes objects, which the master has done by now
+		if rootOf(path, s.Applied) == "" { // an emptied manifest is an edit: it removes the manifest's objects
 			return isEmpty
 		}
-	case allZeros(data), isText(was) && isNoise(data) && bytes.Contains(data, make([]byte, 64)):
+	case allZeros(data), isText(previous) && isNoise(data) && bytes.Contains(data, make([]byte, suspiciousZeros)):
 		return hasZeros
-	case sameSize && isNoise(data) && isText(was) && utf8.Valid(was):
+	case sameSize && isNoise(data) && isText(previous) && utf8.Valid(previous):
 		return isGarbled
-	case (sameSize || isNoise(data)) && soundBlocks(data) < soundBlocks(was):
+	case (sameSize || isNoise(data)) && countValidPEM(data) < countValidPEM(previous):
 		return isGarbled
 	}
 	return ""
 }
 
+// allZeros reports whether data is not empty and consists only of zero bytes.
 func allZeros(data []byte) bool { return len(data) > 0 && len(bytes.TrimLeft(data, "\x00")) == 0 }
 
-// isText accepts UTF-8, the odd letter of Latin-1, and UTF-16 with its mark.
+// isText reports whether data looks like text: UTF-16 with a byte order mark, or UTF-8 without unusual control
+// characters. Up to two invalid bytes in a row are allowed, so that letters of Latin-1 pass.
 func isText(data []byte) bool {
 	if bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff")) {
 		return true
 	}
-	invalid := 0 // in a row
+	invalidInARow := 0
 	for _, r := range string(data) {
-		if invalid++; r != utf8.RuneError {
-			invalid = 0
+		invalidInARow++
+		if r != utf8.RuneError {
+			invalidInARow = 0
 		}
-		if invalid > 2 || r < ' ' && !strings.ContainsRune("\t\n\v\f\r\x1b", r) {
+		isUnusualControl := r < ' ' && !strings.ContainsRune("\t\n\v\f\r\x1b", r)
+		if invalidInARow > 2 || isUnusualControl {
 			return false
 		}
 	}
@@ -101,17 +114,17 @@ func isNoise(data []byte) bool {
 	return err != nil || len(rest) > 0 || v.Tag != asn1.TagSequence
 }
 
-// soundBlocks counts the PEM blocks, without keys and certificates that do not parse.
-func soundBlocks(data []byte) (n int) {
-	for b, rest := pem.Decode(data); b != nil; b, rest = pem.Decode(rest) {
+// countValidPEM counts the PEM blocks in data, leaving out keys and certificates that do not parse.
+func countValidPEM(data []byte) (n int) {
+	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
 		var err error
-		switch b.Type {
+		switch block.Type {
 		case "CERTIFICATE":
-			_, err = x509.ParseCertificate(b.Bytes)
+			_, err = x509.ParseCertificate(block.Bytes)
 		case "PUBLIC KEY":
-			_, err = x509.ParsePKIXPublicKey(b.Bytes)
+			_, err = x509.ParsePKIXPublicKey(block.Bytes)
 		case "PRIVATE KEY", "EC PRIVATE KEY", "RSA PRIVATE KEY":
-			if publicKeyOf(pem.EncodeToMemory(b)) == nil {
+			if publicKeyOf(pem.EncodeToMemory(block)) == nil {
 				continue
 			}
 		}
@@ -122,64 +135,70 @@ func soundBlocks(data []byte) (n int) {
 	return n
 }
 
-// findDamage judges the files of man that differ from those of was, which may be nil.
-func (m *Mirror) findDamage(was, man *Manifest) error {
-	previous := map[string]*Entry{}
-	if was != nil {
-		for i := range was.Kept {
-			previous[was.Kept[i].Path] = &was.Kept[i].Entry
+// findDamage returns an error for the first damaged file among those of man that are new or have changed since
+// previous, which may be nil.
+func (m *Mirror) findDamage(previous, man *Manifest) error {
+	previousByPath := map[string]*Entry{}
+	if previous != nil {
+		for i := range previous.Kept {
+			previousByPath[previous.Kept[i].Path] = &previous.Kept[i].Entry
 		}
-		for i := range was.Entries {
-			previous[was.Entries[i].Path] = &was.Entries[i]
+		for i := range previous.Entries {
+			previousByPath[previous.Entries[i].Path] = &previous.Entries[i]
 		}
 	}
 	for i := range man.Entries {
 		e := &man.Entries[i]
-		old := previous[e.Path]
-		if e.Kind != kindFile || old != nil && old.SHA256 == e.SHA256 {
+		old := previousByPath[e.Path]
+		if e.Kind != kindFile || (old != nil && old.SHA256 == e.SHA256) {
 			continue
 		}
-		if err := m.judge(old, e); err != nil {
+		if err := m.checkForDamage(old, e); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *Mirror) judge(old, e *Entry) error {
+// checkForDamage returns ErrDamaged if the mirrored file e looks damaged, by itself or compared with its previous
+// version old, which may be nil. The error tells where the previous version is kept.
+func (m *Mirror) checkForDamage(old, e *Entry) error {
 	data, err := m.read(e)
 	if err != nil {
 		return err
 	}
 	why := m.spec.damageByName(e.Path, data)
-	kept := ""
+	hint := ""
 	if old != nil && old.Kind == kindFile {
-		kept = "; this standby keeps the previous version in " + blob(m.dir, old.SHA256)
-		if before, err := m.read(old); err == nil && why == "" {
-			why = m.spec.damageByChange(e.Path, before, data)
+		hint = "; this standby keeps the previous version in " + blobPath(m.dir, old.SHA256)
+		if oldData, err := m.read(old); err == nil && why == "" {
+			why = m.spec.damageByChange(e.Path, oldData, data)
 		}
 	}
 	if why == "" {
 		return nil
 	}
-	return fmt.Errorf("%s %w: %s%s", e.Path, ErrDamaged, why, kept)
+	return fmt.Errorf("%s %w: %s%s", e.Path, ErrDamaged, why, hint)
 }
 
-// FindDamage reads the identity that is in place on this host. The error is ErrDamaged, or tells why it was not read.
+// FindDamage checks the identity that is in place on this host for damaged files. The error is ErrDamaged, or tells why
+// the identity could not be listed.
 func (s Spec) FindDamage() error {
 	man, err := NewScanner(s, 0).Manifest()
 	if err != nil {
 		return err
 	}
-	return s.damageIn(man.Entries...)
+	return s.findDamageOnDisk(man.Entries...)
 }
 
-func (s *Spec) damageIn(entries ...Entry) error {
+// findDamageOnDisk reads the files of the entries from their places on this host, and returns ErrDamaged for the first
+// that looks damaged. It skips files that are large or cannot be read.
+func (s *Spec) findDamageOnDisk(entries ...Entry) error {
 	for _, e := range entries {
 		if e.Kind != kindFile || e.Size > maxPEM {
 			continue
 		}
-		data, err := readEntry(&Entry{Path: s.where(e.Path)})
+		data, err := readEntry(&Entry{Path: s.currentPath(e.Path)})
 		if why := s.damageByName(e.Path, data); err == nil && why != "" {
 			return fmt.Errorf("%s %w: %s", e.Path, ErrDamaged, why)
 		}
@@ -187,12 +206,12 @@ func (s *Spec) damageIn(entries ...Entry) error {
 	return nil
 }
 
-// Recheck compares the mirror's files with their checksums again. After an error it counts as empty.
+// Recheck compares the mirror's files with their checksums again. After an error the mirror counts as empty.
 func (m *Mirror) Recheck() error {
 	if m.Digest() == "" {
 		return nil
 	}
-	_, err := load(m.dir, m.spec.Roots)
+	_, err := loadVerified(m.dir, m.spec.Roots)
 	if err != nil {
 		m.setManifest(nil)
 	}

@@ -19,26 +19,34 @@ type Export struct {
 	Files    map[string][]byte // by path
 }
 
-func export(man *Manifest, read func(*Entry) ([]byte, error)) (x Export, err error) {
-	x.Files = map[string][]byte{}
+// export returns the identity that man lists, with the content of each file from read. It leaves out the vanished files
+// that a mirror keeps.
+func export(man *Manifest, read func(*Entry) ([]byte, error)) (result Export, err error) {
+	result.Files = map[string][]byte{}
 	for i := range man.Entries {
 		if e := &man.Entries[i]; e.Kind == kindFile {
-			if x.Files[e.Path], err = read(e); err != nil {
+			if result.Files[e.Path], err = read(e); err != nil {
 				return Export{}, fmt.Errorf("read %s of the identity: %w", e.Path, err)
 			}
 		}
 	}
-	x.Manifest, err = json.MarshalIndent(Manifest{Version: man.Version, Digest: man.Digest, Entries: man.Entries, More: man.More, Aliases: man.Aliases}, "", " ")
-	return x, err
+	result.Manifest, err = json.MarshalIndent(Manifest{
+		Version: man.Version,
+		Digest:  man.Digest,
+		Entries: man.Entries,
+		More:    man.More,
+		Aliases: man.Aliases,
+	}, "", " ")
+	return result, err
 }
 
 // ExportMirror returns the identity that is mirrored in dir.
 func ExportMirror(dir string, roots []string) (Export, error) {
-	man, err := load(dir, roots)
+	man, err := loadVerified(dir, roots)
 	if err != nil {
 		return Export{}, err
 	}
-	return export(man, func(e *Entry) ([]byte, error) { return os.ReadFile(blob(dir, e.SHA256)) })
+	return export(man, func(e *Entry) ([]byte, error) { return os.ReadFile(blobPath(dir, e.SHA256)) })
 }
 
 // Export returns the identity that is in place on this host.
@@ -48,7 +56,7 @@ func (s *Scanner) Export() (Export, error) {
 		return Export{}, err
 	}
 	return export(man, func(e *Entry) ([]byte, error) {
-		data, err := durable.ReadBounded(s.spec.where(e.Path), maxFile)
+		data, err := durable.ReadBounded(s.spec.currentPath(e.Path), maxFile)
 		if err == nil && sumOf(data) != e.SHA256 {
 			err = errChanged
 		}
@@ -56,14 +64,16 @@ func (s *Scanner) Export() (Export, error) {
 	})
 }
 
-// Import makes x the identity that is mirrored in dir. It checks x as one that a master sends.
-func Import(ctx context.Context, dir string, spec Spec, x Export) error {
-	m := NewMirror(dir, spec)
-	m.imports = true
-	return m.Update(ctx, func(_ context.Context, e *Entry) (io.ReadCloser, error) {
-		data, ok := x.Manifest, true
+// Import stores an exported identity as the mirror in dir. It validates the identity like one that a master sends,
+// except that it accepts damaged files.
+func Import(ctx context.Context, dir string, spec Spec, identity Export) error {
+	mirror := NewMirror(dir, spec)
+	mirror.fromBackup = true
+	return mirror.Update(ctx, func(_ context.Context, e *Entry) (io.ReadCloser, error) {
+		data := identity.Manifest
+		ok := true
 		if e != nil {
-			data, ok = x.Files[e.Path]
+			data, ok = identity.Files[e.Path]
 		}
 		if !ok {
 			return nil, fs.ErrNotExist
@@ -72,7 +82,8 @@ func Import(ctx context.Context, dir string, spec Spec, x Export) error {
 	})
 }
 
-// With returns the identity with other contents for some of its files.
+// With returns a copy of the identity in which the files that contents names have new content. The manifest's sizes,
+// checksums and digest are updated to match.
 func (x Export) With(contents map[string][]byte) (Export, error) {
 	if len(contents) == 0 {
 		return x, nil
@@ -82,16 +93,18 @@ func (x Export) With(contents map[string][]byte) (Export, error) {
 	if err != nil {
 		return Export{}, fmt.Errorf("read the identity's manifest: %w", err)
 	}
-	all := maps.Clone(x.Files)
+	files := maps.Clone(x.Files)
 	for i := range man.Entries {
 		e := &man.Entries[i]
 		if data, changed := contents[e.Path]; changed {
-			all[e.Path], e.Size, e.SHA256 = data, int64(len(data)), sumOf(data)
+			files[e.Path] = data
+			e.Size = int64(len(data))
+			e.SHA256 = sumOf(data)
 		}
 	}
 	man.Digest, err = digest(man.Entries)
 	if err != nil {
 		return Export{}, err
 	}
-	return export(&man, func(e *Entry) ([]byte, error) { return all[e.Path], nil })
+	return export(&man, func(e *Entry) ([]byte, error) { return files[e.Path], nil })
 }

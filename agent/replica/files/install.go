@@ -23,36 +23,35 @@ import (
 type Installed struct {
 	Written int      // files and links that were missing or different
 	Aside   []string // files that the master does not have, moved to AsideDir
-	Left    error    // why other files that the master does not have were not moved
+	Left    error    // why further files that the master does not have could not be moved
 }
 
-// epoch is the modification time of installed files that the control plane also keeps in its
-// datastore. The control plane takes the newer of the two, and the datastore must win: the copy
-// of the datastore belongs to these files, and may have a newer version that the master would
-// write to them at its next start. No time in the datastore is older than epoch, even if it
-// comes from a board whose clock began at 1970.
+// epoch is the modification time of installed files that the control plane also keeps in its datastore. The control
+// plane takes the newer of the two versions, and the datastore's must win: the replica belongs to these files, and may
+// hold a newer version that the master would have written to them at its next start. No time in the datastore is older
+// than epoch, even if it comes from a board whose clock started at 1970.
 var epoch = time.Unix(0, 0)
 
-// Install puts the identity that is mirrored in dir in its places on this host, with owner,
-// mode and atomic renames. It changes nothing unless the mirror is complete. The first version
-// of each file that it replaces stays in AsideDir, because it may be the only copy of this
-// host's own. Files that the master does not have are left alone, except for those that the
-// control plane would apply: they go to AsideDir. Install may be called again at any time.
+// Install writes the identity that is mirrored in dir to its real paths on this host, with owners and modes, by atomic
+// renames. It changes nothing unless the mirror is complete. The first version of each file that it replaces is saved
+// in AsideDir, because that may be the only copy of this host's own file. Files that the master does not have are left
+// alone, except for those that the control plane would apply, which are moved to AsideDir. Install may be called again
+// at any time.
 func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
-	man, err := load(dir, spec.Roots)
+	man, err := loadVerified(dir, spec.Roots)
 	if err != nil {
 		return Installed{}, fmt.Errorf("install the identity: %w", err)
 	}
-	var done Installed
+	var result Installed
 	if err := man.installAliases(); err != nil {
-		return done, fmt.Errorf("install the identity: %w", err)
+		return result, fmt.Errorf("install the identity: %w", err)
 	}
-	all := man.Entries
+	entries := man.Entries
 	for _, k := range man.Kept { // the master may have lost these by accident
-		all = append(all, k.Entry)
+		entries = append(entries, k.Entry)
 	}
-	for i := range all {
-		all[i].Path = cmp.Or(spec.Hidden[all[i].Path], all[i].Path)
+	for i := range entries {
+		entries[i].Path = cmp.Or(spec.Hidden[entries[i].Path], entries[i].Path)
 	}
 	var written atomic.Int64
 	install := func(e *Entry) error {
@@ -62,7 +61,7 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 		base := spec.installBase(e, cmp.Or(rootOf(e.Path, spec.Roots), rootOf(e.Path, man.More), e.Path))
 		wrote, err := installEntry(dir, e, base)
 		if err == nil && e.Kind == kindFile && rootOf(e.Path, spec.Stored) != "" {
-			err = resetTime(e.Path, base)
+			err = resetModTime(e.Path, base)
 		}
 		if err != nil {
 			return fmt.Errorf("install %s: %w", e.Path, err)
@@ -72,33 +71,38 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 		}
 		return nil
 	}
-	err = installAll(all, install)
-	if done.Written = int(written.Load()); err != nil {
-		return done, err
+	err = installAll(entries, install)
+	result.Written = int(written.Load())
+	if err != nil {
+		return result, err
 	}
-	done.Aside, done.Left = moveExtras(dir, spec, all)
-	return done, nil
+	result.Aside, result.Left = moveExtras(dir, spec, entries)
+	return result, nil
 }
 
-// parallelFiles is how many files are installed at once. Each waits for the disk up to five times, and the file system
-// serves all that wait with one flush.
+// parallelFiles is how many files are installed at once. Each file waits for the disk up to five times, and the file
+// system serves all waiting writers with one flush.
 const parallelFiles = 16
 
-// installAll installs the directories and links in order, and then the files in them.
-func installAll(all []Entry, install func(*Entry) error) error {
-	byName := map[string][]*Entry{} // files of one name take turns: through a linked directory they may be the same
-	for i := range all {
-		if e, name := &all[i], filepath.Base(all[i].Path); e.Kind == kindFile {
+// installAll calls install for the directories and links in their order, and then for the files in parallel.
+func installAll(entries []Entry, install func(*Entry) error) error {
+	// Files with the same name are installed one after the other, because a linked directory may make them the same
+	// file.
+	byName := map[string][]*Entry{}
+	for i := range entries {
+		e := &entries[i]
+		if e.Kind == kindFile {
+			name := filepath.Base(e.Path)
 			byName[name] = append(byName[name], e)
 		} else if err := install(e); err != nil {
 			return err
 		}
 	}
-	var files errgroup.Group
-	files.SetLimit(parallelFiles)
-	for _, entries := range byName {
-		files.Go(func() error {
-			for _, e := range entries {
+	var group errgroup.Group
+	group.SetLimit(parallelFiles)
+	for _, sameName := range byName {
+		group.Go(func() error {
+			for _, e := range sameName {
 				if err := install(e); err != nil {
 					return err
 				}
@@ -106,25 +110,25 @@ func installAll(all []Entry, install func(*Entry) error) error {
 			return nil
 		})
 	}
-	return files.Wait()
+	return group.Wait()
 }
 
-// resetTime sets a file's modification time to epoch, on the disk.
-func resetTime(path, base string) error {
-	r, err := os.OpenRoot(base)
+// resetModTime sets a file's modification time to epoch, and waits for the disk. It follows no link out of base.
+func resetModTime(path, base string) error {
+	root, err := os.OpenRoot(base)
 	if err != nil {
 		return err
 	}
-	defer r.Close()
-	rel, err := filepath.Rel(r.Name(), path)
+	defer root.Close()
+	rel, err := filepath.Rel(root.Name(), path)
 	if err != nil {
 		return err
 	}
-	fi, err := r.Lstat(rel)
-	if err != nil || fi.ModTime().Equal(epoch) {
+	info, err := root.Lstat(rel)
+	if err != nil || info.ModTime().Equal(epoch) {
 		return err
 	}
-	err = r.Chtimes(rel, time.Time{}, epoch)
+	err = root.Chtimes(rel, time.Time{}, epoch)
 	if errors.Is(err, fs.ErrPermission) { // the file belongs to another user; its content is right, so go on
 		return nil
 	}
@@ -134,17 +138,17 @@ func resetTime(path, base string) error {
 	return syncPath(path)
 }
 
-// installEntry puts one entry in place. It works inside an os.Root of base, so that no link
-// on the way leads out.
-func installEntry(dir string, e *Entry, base string) (wrote bool, err error) {
+// installEntry creates or corrects one directory, link or file from the mirror in mirrorDir, and reports whether it
+// wrote a link or file. It works inside an os.Root of base, so that no link on the path leads out of base.
+func installEntry(mirrorDir string, e *Entry, base string) (wrote bool, err error) {
 	if err := os.MkdirAll(base, 0o755); err != nil {
 		return false, err
 	}
-	r, err := os.OpenRoot(base)
+	root, err := os.OpenRoot(base)
 	if err != nil {
 		return false, err
 	}
-	defer r.Close()
+	defer root.Close()
 	rel, err := filepath.Rel(base, e.Path)
 	if err != nil {
 		return false, err
@@ -152,62 +156,62 @@ func installEntry(dir string, e *Entry, base string) (wrote bool, err error) {
 	uid, gid := localOwner(e)
 	mode := fs.FileMode(e.Mode)
 	if e.Kind == kindDir {
-		if err := r.MkdirAll(rel, 0o700); err != nil {
+		if err := root.MkdirAll(rel, 0o700); err != nil {
 			return false, err
 		}
-		return false, setOwnerAndMode(r, rel, uid, gid, mode)
+		return false, setOwnerAndMode(root, rel, uid, gid, mode)
 	}
-	if err := r.MkdirAll(filepath.Dir(rel), 0o755); err != nil {
+	if err := root.MkdirAll(filepath.Dir(rel), 0o755); err != nil {
 		return false, err
 	}
-	same, err := upToDate(r, rel, e, uid, gid)
-	if err != nil || same {
+	upToDateAlready, err := reuseExisting(root, rel, e, uid, gid)
+	if err != nil || upToDateAlready {
 		return false, err
 	}
-	if err := backUp(dir, e.Path, r, rel); err != nil {
+	if err := backUp(mirrorDir, e.Path, root, rel); err != nil {
 		return false, err
 	}
 	// kubelet and others read whole directories, but skip names that begin with a dot.
 	tmp := filepath.Join(filepath.Dir(rel), "."+filepath.Base(rel)+".relevo-new")
-	if err := r.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := root.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
 	if e.Kind == kindLink {
-		if err := r.Symlink(e.Target, tmp); err != nil {
+		if err := root.Symlink(e.Target, tmp); err != nil {
 			return false, err
 		}
-		if err := setOwner(r, tmp, e.Path, uid, gid); err != nil {
+		if err := setOwner(root, tmp, e.Path, uid, gid); err != nil {
 			return false, err
 		}
-	} else if err := writeTemp(dir, e, r, tmp, uid, gid, mode); err != nil {
+	} else if err := writeTemp(mirrorDir, e, root, tmp, uid, gid, mode); err != nil {
 		return false, err
 	}
-	if err := r.Rename(tmp, rel); err != nil {
+	if err := root.Rename(tmp, rel); err != nil {
 		return false, err
 	}
 	return true, syncPath(filepath.Dir(e.Path))
 }
 
-// writeTemp writes the file beside its place. Only root can read it until it has its owner and
-// mode.
-func writeTemp(dir string, e *Entry, r *os.Root, tmp string, uid, gid int, mode fs.FileMode) error {
-	data, err := os.ReadFile(blob(dir, e.SHA256))
+// writeTemp copies an entry's content from the mirror to the new file tmp, and waits for the disk. Only root can read
+// that file until it has its final owner and mode.
+func writeTemp(mirrorDir string, e *Entry, root *os.Root, tmp string, uid, gid int, mode fs.FileMode) error {
+	data, err := os.ReadFile(blobPath(mirrorDir, e.SHA256))
 	if err != nil {
 		return err
 	}
-	f, err := r.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := root.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(data)
-	err = errors.Join(err, setOwner(r, tmp, e.Path, uid, gid))
+	err = errors.Join(err, setOwner(root, tmp, e.Path, uid, gid))
 	return errors.Join(err, f.Chmod(mode), f.Sync(), f.Close())
 }
 
-// upToDate reports whether the right file or link is there already. It corrects a wrong owner
-// or mode.
-func upToDate(r *os.Root, rel string, e *Entry, uid, gid int) (bool, error) {
-	fi, err := r.Lstat(rel)
+// reuseExisting reports whether the file or link at rel already has the entry's content. If a file does, reuseExisting
+// also corrects its owner and mode.
+func reuseExisting(root *os.Root, rel string, e *Entry, uid, gid int) (bool, error) {
+	info, err := root.Lstat(rel)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -215,48 +219,47 @@ func upToDate(r *os.Root, rel string, e *Entry, uid, gid int) (bool, error) {
 		return false, err
 	}
 	switch {
-	case fi.IsDir():
+	case info.IsDir():
 		return false, errors.New("there is a folder in its place; move it away")
 	case e.Kind == kindLink:
-		if fi.Mode().Type() != fs.ModeSymlink {
+		if info.Mode().Type() != fs.ModeSymlink {
 			return false, nil
 		}
-		target, err := r.Readlink(rel)
+		target, err := root.Readlink(rel)
 		return err == nil && target == e.Target, err
-	case !fi.Mode().IsRegular() || fi.Size() != e.Size:
+	case !info.Mode().IsRegular() || info.Size() != e.Size:
 		return false, nil
 	}
 	if sum, _, err := hashFile(e.Path); err != nil || sum != e.SHA256 {
 		return false, err
 	}
-	return true, setOwnerAndMode(r, rel, uid, gid, fs.FileMode(e.Mode))
+	return true, setOwnerAndMode(root, rel, uid, gid, fs.FileMode(e.Mode))
 }
 
-// setOwner changes the owner if it differs. Where every file is root's, the agent's unit need
-// not be allowed to do that. path is for the error message.
-func setOwner(r *os.Root, rel, path string, uid, gid int) error {
-	fi, err := r.Lstat(rel)
+// setOwner changes the owner of rel only if it differs, so that the agent's unit needs no permission for chown where
+// all files belong to root. path is used in the error message.
+func setOwner(root *os.Root, rel, path string, uid, gid int) error {
+	fi, err := root.Lstat(rel)
 	if err != nil {
 		return err
 	}
 	if st, ok := fi.Sys().(*syscall.Stat_t); ok && int(st.Uid) == uid && int(st.Gid) == gid {
 		return nil
 	}
-	return durable.NotOwner(path, uid, gid, r.Lchown(rel, uid, gid))
+	return durable.NotOwner(path, uid, gid, root.Lchown(rel, uid, gid))
 }
 
-// setOwnerAndMode changes owner and mode where they differ, so that nothing is written
-// otherwise.
-func setOwnerAndMode(r *os.Root, rel string, uid, gid int, mode fs.FileMode) error {
-	fi, err := r.Stat(rel)
+// setOwnerAndMode changes the owner and the mode of rel. It writes nothing if they are already right.
+func setOwnerAndMode(root *os.Root, rel string, uid, gid int, mode fs.FileMode) error {
+	fi, err := root.Stat(rel)
 	if err != nil {
 		return err
 	}
-	if err := setOwner(r, rel, rel, uid, gid); err != nil {
+	if err := setOwner(root, rel, rel, uid, gid); err != nil {
 		return err
 	}
 	if fi.Mode().Perm() != mode {
-		return r.Chmod(rel, mode)
+		return root.Chmod(rel, mode)
 	}
 	return nil
 }
@@ -264,7 +267,8 @@ func setOwnerAndMode(r *os.Root, rel string, uid, gid int, mode fs.FileMode) err
 // localOwner returns this host's IDs for the names of the entry's owner and group, or the
 // entry's own IDs if this host does not know the names.
 func localOwner(e *Entry) (uid, gid int) {
-	uid, gid = e.UID, e.GID
+	uid = e.UID
+	gid = e.GID
 	if e.User != "" {
 		if u, err := user.Lookup(e.User); err == nil {
 			if n, err := strconv.Atoi(u.Uid); err == nil {

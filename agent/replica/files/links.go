@@ -10,17 +10,19 @@ import (
 	"strings"
 )
 
-// A link in the place of one of the identity's directories belongs to the layout of its host: Kubespray's pki leads to
-// ssl, and operators move directories to another disk. The manifest lists a directory there, and each host reads and
-// writes through its own link. All other links are copied as links, and never followed.
+// A symbolic link in the place of one of the identity's directories is part of its host's layout: Kubespray's pki leads
+// to ssl, and operators move directories to another disk. The manifest lists a directory at that path, and each host
+// reads and writes through its own link. All other links are copied as links, and are never followed.
 
 // holdsNeeded reports whether a needed file lies below dir.
 func (s *Spec) holdsNeeded(dir string) bool {
 	return slices.ContainsFunc(s.Needed, func(path string) bool { return strings.HasPrefix(path, dir+"/") })
 }
 
-// follows reports whether the link at path is listed as a directory. roots includes those of More.
-func (s *Spec) follows(path string, roots []string) bool {
+// followsLink reports whether the symbolic link at path is followed and listed as a directory. That is so if it leads
+// to a directory, and either a needed file lies below it, or it is itself a root and points outside all roots. roots
+// includes those of Spec.More.
+func (s *Spec) followsLink(path string, roots []string) bool {
 	if fi, err := os.Stat(path); err != nil || !fi.IsDir() {
 		return false
 	}
@@ -31,19 +33,19 @@ func (s *Spec) follows(path string, roots []string) bool {
 	return err == nil && rootOf(path, roots) == path && rootOf(linkTarget(path, target), roots) == ""
 }
 
-// walk visits all that is at or below start. The path of a link that it follows ends in a slash, so that Lstat
-// describes the directory.
+// walk is like filepath.WalkDir, but descends into the links that followsLink selects. The path of such a link is
+// passed to visit with a trailing slash, so that Lstat describes the directory.
 func (s *Spec) walk(start string, roots []string, visit fs.WalkDirFunc) error {
 	return filepath.WalkDir(start, func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.Type() == fs.ModeSymlink && s.follows(path, roots) {
+		if err == nil && d.Type() == fs.ModeSymlink && s.followsLink(path, roots) {
 			return s.walk(path+"/", roots, visit)
 		}
 		return visit(path, d, err)
 	})
 }
 
-// installBase returns the directory that the installation of an entry must not leave: the innermost link of this
-// host's layout, or else the directory above the entry's root.
+// installBase returns the directory to which the installation of an entry is confined. That is the innermost link on
+// the entry's path that belongs to this host's layout, or else the directory above the entry's root.
 func (s *Spec) installBase(e *Entry, root string) string {
 	dir := e.Path
 	if e.Kind != kindDir {
@@ -57,7 +59,8 @@ func (s *Spec) installBase(e *Entry, root string) string {
 	return filepath.Dir(root)
 }
 
-// findAliases returns the value of Manifest.Aliases on this host.
+// findAliases returns the value of Manifest.Aliases on this host: it maps each directory above a path in more that is
+// the same directory as one of roots to that root.
 func findAliases(roots, more []string) map[string]string {
 	aliases := map[string]string{}
 	for _, root := range roots {
@@ -76,19 +79,20 @@ func findAliases(roots, more []string) map[string]string {
 	return aliases
 }
 
-// checkAliases allows a link only to a configured root, and only where Install would otherwise create a directory.
+// checkAliases validates the aliases, which Install creates as links. Each must point into the configured roots, and
+// must lie above one of the additional roots, where Install would otherwise create a directory.
 func (m *Manifest) checkAliases(roots []string) error {
 	for alias, root := range m.Aliases {
-		below := func(path string) bool { return strings.HasPrefix(path, alias+"/") }
-		if !filepath.IsAbs(alias) || rootOf(root, roots) == "" || filepath.Clean(root) != root || !slices.ContainsFunc(m.More, below) {
+		isBelowAlias := func(path string) bool { return strings.HasPrefix(path, alias+"/") }
+		if !filepath.IsAbs(alias) || rootOf(root, roots) == "" || filepath.Clean(root) != root || !slices.ContainsFunc(m.More, isBelowAlias) {
 			return fmt.Errorf("the identity's alias %q of %q is not below the identity in this host's configuration", alias, root)
 		}
 	}
 	return nil
 }
 
-// installAliases creates the aliases that this host lacks. With two directories in their place, a renewed certificate
-// would be in only one of them.
+// installAliases creates each alias that this host lacks, as a symbolic link to its root. If the two were separate
+// directories, a renewed certificate would be in only one of them.
 func (m *Manifest) installAliases() error {
 	for alias, root := range m.Aliases {
 		if _, err := os.Lstat(alias); !errors.Is(err, fs.ErrNotExist) {

@@ -16,44 +16,48 @@ import (
 
 // Spec defines an identity. All paths are absolute.
 type Spec struct {
-	Roots   []string // files and directories that belong to it
-	MayMiss []string // those of Roots that may be absent, or vanish
+	Roots   []string // the files and directories that make up the identity
+	MayMiss []string // the Roots that may be absent, or vanish
 	Needed  []string // files without which the identity is incomplete
-	// Named returns the files that the settings of the control plane name; nil = they are not known.
+	// Named returns the files that the control plane's settings name. nil means that they are not known.
 	Named func() []string
-	// Stored lists those of Roots whose files the control plane also keeps in its datastore. If
-	// the two differ, it takes the newer one, by the time of the file.
+	// Stored lists the Roots whose files the control plane also keeps in its datastore. If the two versions differ, the
+	// control plane takes the newer one, judging by the file's modification time.
 	Stored []string
-	// Hidden has those files of Roots that the control plane would use as soon as they are there, each with
-	// the path at which it waits. Install puts it there.
+	// Hidden maps files of Roots that the control plane would act on as soon as they exist to the paths at which they
+	// wait until then. Install writes such a file to its waiting path.
 	Hidden map[string]string
 	// Applied lists directories among Roots from which the control plane applies every file.
 	Applied []string
-	// More returns, on the master, further files and directories that the control plane reads by its present
-	// settings; nil = there are none. They may be absent. A standby takes those that Accept allows.
-	More   func() []string
+	// More returns, on the master, additional roots: files and directories that the control plane reads according to
+	// its current settings. They may be absent. nil means that there are none.
+	More func() []string
+	// Accept reports, on a standby, whether it may mirror such an additional root.
 	Accept func(path string) bool
 }
 
-// where returns the path at which a file of the identity is now.
-func (s *Spec) where(path string) string {
-	waits := s.Hidden[path]
-	if waits == "" {
+// currentPath returns the path at which a file of the identity is now: its waiting path (see Spec.Hidden) if it has one
+// and is missing from its usual path, and otherwise the usual path.
+func (s *Spec) currentPath(path string) string {
+	waitingPath := s.Hidden[path]
+	if waitingPath == "" {
 		return path
 	}
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-		return waits
+		return waitingPath
 	}
 	return path
 }
 
-// Limits of an identity. That of a control plane has some thirty files of a few KiB.
+// Limits of an identity. A typical control plane has some thirty files of a few KiB.
 const (
-	maxEntries  = 4096
-	maxMore     = 256
-	maxFile     = 8 << 20  // bytes of one file
-	maxTotal    = 64 << 20 // bytes of all
-	maxManifest = 4 << 20
+	maxEntries    = 4096
+	maxExtraRoots = 256
+	maxFile       = 8 << 20  // bytes of one file
+	maxTotal      = 64 << 20 // bytes of all files
+	maxManifest   = 4 << 20
+	maxPath       = 4096
+	maxOwnerName  = 64
 )
 
 // Values of Entry.Kind.
@@ -84,9 +88,10 @@ type Manifest struct {
 	Entries []Entry `json:"entries"`
 	// More lists the roots beyond those of the configuration; see [Spec].
 	More []string `json:"more,omitempty"`
-	// Aliases maps directories above entries of More to the configured root that each is another name of.
+	// Aliases maps a directory above one of the roots in More to a configured root, if both are the same directory on
+	// the master.
 	Aliases map[string]string `json:"aliases,omitempty"`
-	// Kept lists the files that a mirror has beyond that. The master sends none.
+	// Kept lists the files that have vanished on the master, and that a mirror still keeps. The master sends none.
 	Kept []Kept `json:"kept,omitempty"`
 }
 
@@ -101,9 +106,9 @@ func digest(entries []Entry) (string, error) {
 	return hex.EncodeToString(h.Sum(nil)), nil
 }
 
-// parseManifest reads a manifest and checks everything in it, because it comes from the network
-// and root writes it to disk. Every path must lie at or below one of the roots, or of those
-// that it adds; the caller judges these.
+// parseManifest reads a manifest and validates all of it, because it comes from the network and root will write its
+// files to disk. Every path must lie at or below one of roots, or one of the additional roots in Manifest.More. The
+// caller must decide whether those additional roots are acceptable.
 func parseManifest(r io.Reader, roots []string) (*Manifest, error) {
 	data, err := io.ReadAll(io.LimitReader(r, maxManifest+1))
 	if err != nil {
@@ -112,34 +117,35 @@ func parseManifest(r io.Reader, roots []string) (*Manifest, error) {
 	if len(data) > maxManifest {
 		return nil, fmt.Errorf("the identity's manifest is larger than %d bytes", maxManifest)
 	}
-	var m Manifest
-	if err := json.Unmarshal(data, &m); err != nil {
+	var man Manifest
+	if err := json.Unmarshal(data, &man); err != nil {
 		return nil, fmt.Errorf("read the identity's manifest: %w", err)
 	}
-	if m.Version != manifestVersion {
-		return nil, fmt.Errorf("the identity's manifest has version %d, this agent reads %d: install the same version of relevo on both", m.Version, manifestVersion)
+	if man.Version != manifestVersion {
+		return nil, fmt.Errorf("the identity's manifest has version %d, this agent reads %d: install the same version of relevo on both", man.Version, manifestVersion)
 	}
-	if len(m.Entries) > maxEntries {
-		return nil, fmt.Errorf("the identity has %d files, more than %d", len(m.Entries), maxEntries)
+	if len(man.Entries) > maxEntries {
+		return nil, fmt.Errorf("the identity has %d files, more than %d", len(man.Entries), maxEntries)
 	}
-	for i := range m.Kept {
-		if err := m.Kept[i].check(roots); err != nil {
+	for i := range man.Kept {
+		if err := man.Kept[i].check(roots); err != nil {
 			return nil, err
 		}
 	}
-	if len(m.More) > maxMore {
-		return nil, fmt.Errorf("the identity has %d further roots, more than %d", len(m.More), maxMore)
+	if len(man.More) > maxExtraRoots {
+		return nil, fmt.Errorf("the identity has %d further roots, more than %d", len(man.More), maxExtraRoots)
 	}
-	if err := m.checkAliases(roots); err != nil {
+	if err := man.checkAliases(roots); err != nil {
 		return nil, err
 	}
-	roots = slices.Concat(roots, m.More)
-	if len(m.Kept) > maxEntries {
-		return nil, fmt.Errorf("the identity kept %d files, more than %d", len(m.Kept), maxEntries)
+	roots = slices.Concat(roots, man.More)
+	if len(man.Kept) > maxEntries {
+		return nil, fmt.Errorf("the identity kept %d files, more than %d", len(man.Kept), maxEntries)
 	}
-	kinds, total := map[string]string{}, int64(0)
-	for i := range m.Entries {
-		e := &m.Entries[i]
+	kinds := map[string]string{}
+	totalBytes := int64(0)
+	for i := range man.Entries {
+		e := &man.Entries[i]
 		if err := e.check(roots); err != nil {
 			return nil, err
 		}
@@ -147,61 +153,66 @@ func parseManifest(r io.Reader, roots []string) (*Manifest, error) {
 			return nil, fmt.Errorf("the identity names %q twice", e.Path)
 		}
 		kinds[e.Path] = e.Kind
-		if total += e.Size; total > maxTotal {
+		if totalBytes += e.Size; totalBytes > maxTotal {
 			return nil, fmt.Errorf("the identity is larger than %d bytes", int64(maxTotal))
 		}
 	}
-	for _, e := range m.Entries { // or Install would write through a link
+	// No entry may lie below a link or a file, or Install would write through the link.
+	for _, e := range man.Entries {
 		for dir := filepath.Dir(e.Path); dir != "/"; dir = filepath.Dir(dir) {
-			if k := kinds[dir]; k != "" && k != kindDir {
+			if kind := kinds[dir]; kind != "" && kind != kindDir {
 				return nil, fmt.Errorf("the identity names %q below %q, which is no folder", e.Path, dir)
 			}
 		}
 	}
-	if d, err := digest(m.Entries); err != nil || d != m.Digest {
+	if sum, err := digest(man.Entries); err != nil || sum != man.Digest {
 		return nil, errors.Join(errors.New("the identity's manifest does not match its digest"), err)
 	}
-	return &m, nil
+	return &man, nil
 }
 
+// check validates an entry: its fields must fit its kind and the limits, and its path and a link's target must lie at
+// or below one of roots.
 func (e *Entry) check(roots []string) error {
-	bad := func(why string) error { return fmt.Errorf("identity entry %q: %s", e.Path, why) }
-	if strings.ContainsAny(e.Path+e.Target, "\x00\n") || len(e.Path) > 4096 || len(e.Target) > 4096 {
-		return bad("malformed path")
+	invalid := func(why string) error { return fmt.Errorf("identity entry %q: %s", e.Path, why) }
+	if strings.ContainsAny(e.Path+e.Target, "\x00\n") || len(e.Path) > maxPath || len(e.Target) > maxPath {
+		return invalid("malformed path")
 	}
 	if !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path {
-		return bad("the path is not absolute and clean")
+		return invalid("the path is not absolute and clean")
 	}
 	if rootOf(e.Path, roots) == "" {
 		return fmt.Errorf("identity entry %q: %w: %s", e.Path, errOutside, strings.Join(roots, ", "))
 	}
 	if e.Mode&^0o777 != 0 {
-		return bad("invalid mode")
+		return invalid("invalid mode")
 	}
-	if e.UID < 0 || e.GID < 0 || len(e.User) > 64 || len(e.Group) > 64 {
-		return bad("invalid owner")
+	if e.UID < 0 || e.GID < 0 || len(e.User) > maxOwnerName || len(e.Group) > maxOwnerName {
+		return invalid("invalid owner")
 	}
 	switch e.Kind {
 	case kindDir:
 		if e.Size != 0 || e.SHA256 != "" || e.Target != "" {
-			return bad("a folder with content")
+			return invalid("a folder with content")
 		}
 	case kindFile:
 		if e.Size < 0 || e.Size > maxFile {
-			return bad("invalid size")
+			return invalid("invalid size")
 		}
-		if sum, err := hex.DecodeString(e.SHA256); err != nil || len(sum) != sha256.Size || strings.ToLower(e.SHA256) != e.SHA256 || e.Target != "" {
-			return bad("malformed checksum")
+		sum, err := hex.DecodeString(e.SHA256)
+		isChecksum := err == nil && len(sum) == sha256.Size && strings.ToLower(e.SHA256) == e.SHA256
+		if !isChecksum || e.Target != "" {
+			return invalid("malformed checksum")
 		}
 	case kindLink:
 		if e.Size != 0 || e.SHA256 != "" || e.Target == "" {
-			return bad("malformed link")
+			return invalid("malformed link")
 		}
-		if to := linkTarget(e.Path, e.Target); rootOf(to, roots) == "" {
-			return fmt.Errorf("identity entry %q: it is a link to %q, which is %w; add that to the configuration", e.Path, to, errLinkOutside)
+		if target := linkTarget(e.Path, e.Target); rootOf(target, roots) == "" {
+			return fmt.Errorf("identity entry %q: it is a link to %q, which is %w; add that to the configuration", e.Path, target, errLinkOutside)
 		}
 	default:
-		return bad("unknown kind " + e.Kind)
+		return invalid("unknown kind " + e.Kind)
 	}
 	return nil
 }
@@ -214,12 +225,13 @@ func linkTarget(path, target string) string {
 	return filepath.Join(filepath.Dir(path), target)
 }
 
-// rootOf returns the root at or below which the path lies, "" if there is none.
+// rootOf returns the first of roots at or below which path lies, or "" if there is none. "/" and relative paths never
+// count as roots.
 func rootOf(path string, roots []string) string {
-	for _, r := range roots {
-		r = filepath.Clean(r)
-		if filepath.IsAbs(r) && r != "/" && (path == r || strings.HasPrefix(path, r+"/")) {
-			return r
+	for _, root := range roots {
+		root = filepath.Clean(root)
+		if filepath.IsAbs(root) && root != "/" && (path == root || strings.HasPrefix(path, root+"/")) {
+			return root
 		}
 	}
 	return ""

@@ -19,27 +19,28 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// Mirror keeps an identity by content:
+// Mirror is a standby's copy of the master's identity. It stores the files under their checksums:
 //
 //	<dir>/manifest.json   lists the identity; written last
 //	<dir>/blobs/<sha256>  the files
 //
-// The master's paths never become paths here. A manifest that exists is complete: a new one
-// replaces it only when all its files are there.
+// The master's paths are never used as paths in the mirror. A manifest that exists is complete: a new manifest replaces
+// it only when all files of the new one are there.
 type Mirror struct {
 	dir  string
 	spec Spec
 	now  func() time.Time // wall clock
-	// imports means that the files are those of a backup, which may be all that is left.
-	imports bool
+	// fromBackup means that the files come from a backup. Damaged files are then accepted, because the backup may be
+	// all that is left.
+	fromBackup bool
 
-	mu    sync.Mutex
-	man   *Manifest
-	certs []Cert
+	mu       sync.Mutex
+	manifest *Manifest
+	certs    []Cert
 }
 
-// NewMirror returns a mirror in dir; spec defines what this host accepts as identity. Load
-// reads what is there.
+// NewMirror returns a mirror in dir. spec defines what this host accepts as identity. Call [Mirror.Load] to read what
+// dir already holds.
 func NewMirror(dir string, spec Spec) *Mirror { return &Mirror{dir: dir, spec: spec, now: time.Now} }
 
 // Certificates returns the certificates of the mirrored identity.
@@ -53,13 +54,13 @@ func (m *Mirror) Certificates() []Cert {
 func (m *Mirror) Vanished() []Kept {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.man == nil {
+	if m.manifest == nil {
 		return nil
 	}
-	return m.man.Kept
+	return m.manifest.Kept
 }
 
-// setManifest makes man the manifest of the mirror; nil means that there is none.
+// setManifest makes man the mirror's manifest in memory, and parses its certificates. nil marks the mirror as empty.
 func (m *Mirror) setManifest(man *Manifest) {
 	var certs []Cert
 	if man != nil {
@@ -67,14 +68,15 @@ func (m *Mirror) setManifest(man *Manifest) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.man, m.certs = man, certs
+	m.manifest = man
+	m.certs = certs
 }
 
-// Read returns the content of a mirrored file, by its path on the master. The error is
-// fs.ErrNotExist if the mirror does not have it, or if it is large.
+// Read returns the content of a mirrored file, by its path on the master. The error is fs.ErrNotExist if the mirror
+// does not have the file, or if the file is larger than maxPEM.
 func (m *Mirror) Read(path string) ([]byte, error) {
 	m.mu.Lock()
-	man := m.man
+	man := m.manifest
 	m.mu.Unlock()
 	if man != nil {
 		for i := range man.Entries {
@@ -86,24 +88,24 @@ func (m *Mirror) Read(path string) ([]byte, error) {
 	return nil, fmt.Errorf("read the mirror of %s: %w", path, fs.ErrNotExist)
 }
 
-func (m *Mirror) read(e *Entry) ([]byte, error) { return os.ReadFile(blob(m.dir, e.SHA256)) }
+func (m *Mirror) read(e *Entry) ([]byte, error) { return os.ReadFile(blobPath(m.dir, e.SHA256)) }
 
-// Expire removes the files that the master lost long enough ago. Without any it writes nothing.
+// Expire removes the files that vanished on the master at least KeepVanished ago. If there are none, it writes nothing.
 func (m *Mirror) Expire() error {
 	m.mu.Lock()
-	man := m.man
+	man := m.manifest
 	m.mu.Unlock()
-	if man == nil || !man.expired(m.now()) {
+	if man == nil || !man.hasExpiredKept(m.now()) {
 		return nil
 	}
-	now := *man
-	now.keepVanished(&Manifest{Kept: man.Kept}, nil, m.now())
-	return m.replace(&now)
+	next := *man
+	next.keepVanished(&Manifest{Kept: man.Kept}, nil, m.now())
+	return m.replaceManifest(&next)
 }
 
-// replace writes a manifest whose files are all there, and removes the files that it does not
-// need.
-func (m *Mirror) replace(man *Manifest) error {
+// replaceManifest makes man the mirror's manifest, on disk and in memory, and removes the files that man does not list.
+// All files of man must already be in the mirror.
+func (m *Mirror) replaceManifest(man *Manifest) error {
 	data, err := json.Marshal(man)
 	if err != nil {
 		return fmt.Errorf("mirror the identity: %w", err)
@@ -111,7 +113,7 @@ func (m *Mirror) replace(man *Manifest) error {
 	if err := syncPath(filepath.Join(m.dir, "blobs")); err != nil {
 		return fmt.Errorf("mirror the identity: %w", err)
 	}
-	if err := writeFile(filepath.Join(m.dir, "manifest.json"), data); err != nil {
+	if err := writeSecret(filepath.Join(m.dir, "manifest.json"), data); err != nil {
 		return fmt.Errorf("mirror the identity: %w", err)
 	}
 	m.setManifest(man)
@@ -122,51 +124,54 @@ func (m *Mirror) replace(man *Manifest) error {
 	for _, k := range man.Kept {
 		keep[k.SHA256] = true
 	}
-	return m.sweep(keep)
+	return m.removeUnlisted(keep)
 }
 
 // Digest returns the digest of the mirrored identity, "" if there is none.
 func (m *Mirror) Digest() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.man == nil {
+	if m.manifest == nil {
 		return ""
 	}
-	return m.man.Digest
+	return m.manifest.Digest
 }
 
-// More returns the roots that the master has added.
+// More returns the roots that the master has added to the configured ones; see [Spec].
 func (m *Mirror) More() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.man == nil {
+	if m.manifest == nil {
 		return nil
 	}
-	return m.man.More
+	return m.manifest.More
 }
 
-// Len returns the number of entries.
+// Len returns the number of files, directories and links in the mirrored identity.
 func (m *Mirror) Len() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.man == nil {
+	if m.manifest == nil {
 		return 0
 	}
-	return len(m.man.Entries)
+	return len(m.manifest.Entries)
 }
 
-// Load reads the mirror and compares every file with its checksum. If it is damaged, the mirror
-// counts as empty, and the error says why. An empty mirror is no error.
+// Load reads the mirror from disk, and compares every file with its checksum. A damaged mirror counts as empty, and the
+// error says why. An empty mirror is not an error.
 func (m *Mirror) Load() error {
-	man, err := load(m.dir, m.spec.Roots)
+	man, err := loadVerified(m.dir, m.spec.Roots)
 	if errors.Is(err, os.ErrNotExist) {
-		man, err = nil, nil
+		man = nil
+		err = nil
 	}
 	m.setManifest(man)
 	return err
 }
 
-func load(dir string, roots []string) (*Manifest, error) {
+// loadVerified reads the manifest of the mirror in dir, and checks that every file that it lists or keeps has the right
+// size and checksum.
+func loadVerified(dir string, roots []string) (*Manifest, error) {
 	f, err := os.Open(filepath.Join(dir, "manifest.json"))
 	if err != nil {
 		return nil, fmt.Errorf("read the mirrored identity: %w", err)
@@ -176,27 +181,28 @@ func load(dir string, roots []string) (*Manifest, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the mirrored identity: %w", err)
 	}
-	all := slices.Clone(man.Entries)
+	entries := slices.Clone(man.Entries)
 	for _, k := range man.Kept {
-		all = append(all, k.Entry)
+		entries = append(entries, k.Entry)
 	}
-	for i := range all {
-		e := &all[i]
+	for i := range entries {
+		e := &entries[i]
 		if e.Kind != kindFile {
 			continue
 		}
-		if sum, size, err := hashFile(blob(dir, e.SHA256)); err != nil || sum != e.SHA256 || size != e.Size {
+		if sum, size, err := hashFile(blobPath(dir, e.SHA256)); err != nil || sum != e.SHA256 || size != e.Size {
 			return nil, fmt.Errorf("the mirrored identity is damaged: %s (%v)", e.Path, err)
 		}
 	}
 	return man, nil
 }
 
-func blob(dir, sum string) string { return filepath.Join(dir, "blobs", sum) }
+// blobPath returns the path at which the mirror in dir stores the file with the checksum sum.
+func blobPath(dir, sum string) string { return filepath.Join(dir, "blobs", sum) }
 
-// Update fetches the manifest (it calls get with nil) and the files that the mirror lacks. It
-// replaces the old manifest only if the new identity is complete and undamaged. After an error the mirror is
-// as before. Files that vanished on the master are kept for a while.
+// Update brings the mirror up to date: it fetches the manifest, for which it calls get with nil, and then each file
+// that the mirror lacks. It replaces the old manifest only if the new identity is complete and undamaged, so after an
+// error the mirror is as before. Files that have vanished on the master are kept for KeepVanished.
 func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (io.ReadCloser, error)) error {
 	body, err := get(ctx, nil)
 	if err != nil {
@@ -225,21 +231,21 @@ func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (
 		}
 	}
 	m.mu.Lock()
-	was := m.man
+	previous := m.manifest
 	m.mu.Unlock()
-	if err := m.findDamage(was, man); err != nil && !m.imports && !offDamage {
+	if err := m.findDamage(previous, man); err != nil && !m.fromBackup && !offDamage {
 		return fmt.Errorf("%w: %w", errIncomplete, err)
 	}
-	if err := m.spec.checkComplete(was, man, m.read); err != nil {
+	if err := m.spec.checkComplete(previous, man, m.read); err != nil {
 		return fmt.Errorf("%w: %w", errIncomplete, err)
 	}
-	man.keepVanished(was, m.spec.MayMiss, m.now())
-	return m.replace(man)
+	man.keepVanished(previous, m.spec.MayMiss, m.now())
+	return m.replaceManifest(man)
 }
 
-// fetch gets one file, unless the mirror has it.
+// fetch downloads one file into the mirror and verifies its checksum, unless the mirror already has the file.
 func (m *Mirror) fetch(ctx context.Context, e *Entry, get func(context.Context, *Entry) (io.ReadCloser, error)) error {
-	if sum, _, err := hashFile(blob(m.dir, e.SHA256)); err == nil && sum == e.SHA256 {
+	if sum, _, err := hashFile(blobPath(m.dir, e.SHA256)); err == nil && sum == e.SHA256 {
 		return nil
 	}
 	body, err := get(ctx, e)
@@ -253,7 +259,7 @@ func (m *Mirror) fetch(ctx context.Context, e *Entry, get func(context.Context, 
 	if sumOf(data) != e.SHA256 {
 		return errChanged
 	}
-	return writeFile(blob(m.dir, e.SHA256), data)
+	return writeSecret(blobPath(m.dir, e.SHA256), data)
 }
 
 var errChanged = errors.New("it changed while it was being copied")
@@ -263,15 +269,15 @@ func sumOf(data []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// sweep removes the files that are not in keep.
-func (m *Mirror) sweep(keep map[string]bool) error {
-	list, err := os.ReadDir(filepath.Join(m.dir, "blobs"))
+// removeUnlisted removes the mirror's files whose checksums are not in keep.
+func (m *Mirror) removeUnlisted(keep map[string]bool) error {
+	blobs, err := os.ReadDir(filepath.Join(m.dir, "blobs"))
 	if err != nil {
 		return fmt.Errorf("mirror the identity: %w", err)
 	}
-	for _, d := range list {
-		if !keep[d.Name()] {
-			if err := os.Remove(filepath.Join(m.dir, "blobs", d.Name())); err != nil {
+	for _, entry := range blobs {
+		if !keep[entry.Name()] {
+			if err := os.Remove(filepath.Join(m.dir, "blobs", entry.Name())); err != nil {
 				return fmt.Errorf("mirror the identity: %w", err)
 			}
 		}
@@ -279,9 +285,9 @@ func (m *Mirror) sweep(keep map[string]bool) error {
 	return nil
 }
 
-// writeFile replaces a file with a secret, and waits for the disk. It writes nothing if the
-// file has this content already.
-func writeFile(path string, data []byte) error {
+// writeSecret atomically replaces a file, with mode 0600, and waits for the disk. It writes nothing if the file already
+// has this content.
+func writeSecret(path string, data []byte) error {
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
 		return nil
 	}

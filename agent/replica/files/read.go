@@ -2,14 +2,13 @@ package files
 
 import (
 	"fmt"
-
 	"os"
 )
 
-// Each calls f for every mirrored file of at most limit bytes, with its path on the master,
-// until f returns an error. The error is fs.ErrNotExist if there is no mirror.
-func Each(dir string, roots []string, limit int64, f func(path string, data []byte) error) error {
-	man, err := load(dir, roots)
+// Each calls visit for every mirrored file of at most limit bytes, with the file's path on the master, until visit
+// returns an error. The error is fs.ErrNotExist if there is no mirror.
+func Each(dir string, roots []string, limit int64, visit func(path string, data []byte) error) error {
+	man, err := loadVerified(dir, roots)
 	if err != nil {
 		return err
 	}
@@ -18,11 +17,11 @@ func Each(dir string, roots []string, limit int64, f func(path string, data []by
 		if e.Kind != kindFile || e.Size > limit {
 			continue
 		}
-		data, err := os.ReadFile(blob(dir, e.SHA256))
+		data, err := os.ReadFile(blobPath(dir, e.SHA256))
 		if err != nil {
 			return fmt.Errorf("read the mirror of %s: %w", e.Path, err)
 		}
-		if err := f(e.Path, data); err != nil {
+		if err := visit(e.Path, data); err != nil {
 			return err
 		}
 	}

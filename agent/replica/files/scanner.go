@@ -23,43 +23,49 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Scanner lists the identity on the master. It reads a file again only if its inode, size or
-// change time is different.
+// Scanner lists and serves the identity on the master. It reads a file again only if its inode, size, modification time
+// or change time has changed.
 type Scanner struct {
 	spec   Spec
 	maxAge time.Duration
 
 	mu         sync.Mutex
 	listedAt   time.Time
-	man        *Manifest
-	roots      []string // of the last listing
+	manifest   *Manifest
+	roots      []string // the roots of the last listing
 	err        error
-	hashes     map[string]hashed
+	hashes     map[string]cachedHash
 	userNames  map[int]string
 	groupNames map[int]string
 
 	watched bool // inotify reports every change
 	stale   bool // there was a change since the last listing began
 
-	certs            []Cert // of the identity with the digest certsDigest
+	certs            []Cert // the certificates of the identity with the digest certsDigest
 	certsDigest      string
-	incomplete       error // result of Whole for the digest incompleteDigest
+	incomplete       error // the result of the check for completeness, for the digest incompleteDigest
 	incompleteDigest string
-	judgedAt         time.Time
+	checkedAt        time.Time
 }
 
-// hashed is a file's checksum, with the state of the file that it was computed from.
-type hashed struct {
+// cachedHash is a file's checksum, with the state of the file from which it was computed.
+type cachedHash struct {
 	ino          uint64
 	size         int64
 	mtime, ctime int64
 	sum          string
 }
 
-// NewScanner returns a scanner. A listing is reused for maxAge; a new one costs one lstat per
-// file.
-func NewScanner(spec Spec, every time.Duration) *Scanner {
-	return &Scanner{spec: spec, maxAge: every, hashes: map[string]hashed{}, userNames: map[int]string{}, groupNames: map[int]string{}}
+// NewScanner returns a scanner. Unless [Scanner.Run] watches the files, a listing is reused for maxAge. A new listing
+// costs one lstat per file.
+func NewScanner(spec Spec, maxAge time.Duration) *Scanner {
+	return &Scanner{
+		spec:       spec,
+		maxAge:     maxAge,
+		hashes:     map[string]cachedHash{},
+		userNames:  map[int]string{},
+		groupNames: map[int]string{},
+	}
 }
 
 // Digest returns the digest of the whole identity at this moment. It fails if a root is missing
@@ -72,7 +78,7 @@ func (s *Scanner) Digest() (string, error) {
 	return m.Digest, nil
 }
 
-// Manifest lists the identity. See NewScanner for the age of the list.
+// Manifest returns the listing of the identity. It may come from the cache; see [NewScanner] for its age.
 func (s *Scanner) Manifest() (*Manifest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,45 +86,48 @@ func (s *Scanner) Manifest() (*Manifest, error) {
 		s.stale = false // a change from here on needs another listing
 		s.scan()
 	}
-	return s.man, s.err
+	return s.manifest, s.err
 }
 
+// scan walks all roots of the identity, and stores the new manifest, or the error, in the Scanner. The caller holds
+// s.mu.
 func (s *Scanner) scan() {
-	m := &Manifest{Version: manifestVersion, Entries: []Entry{}}
-	sums := map[string]hashed{}
-	var total int64
-	s.man, s.err = nil, nil
+	man := &Manifest{Version: manifestVersion, Entries: []Entry{}}
+	hashes := map[string]cachedHash{}
+	var totalBytes int64
+	s.manifest = nil
+	s.err = nil
 	if s.spec.More != nil {
-		m.More = slices.DeleteFunc(s.spec.More(), func(root string) bool { return rootOf(root, s.spec.Roots) != "" })
-		m.Aliases = findAliases(s.spec.Roots, m.More)
+		man.More = slices.DeleteFunc(s.spec.More(), func(root string) bool { return rootOf(root, s.spec.Roots) != "" })
+		man.Aliases = findAliases(s.spec.Roots, man.More)
 	}
-	s.roots = slices.Concat(s.spec.Roots, m.More)
+	s.roots = slices.Concat(s.spec.Roots, man.More)
 	for _, root := range s.roots {
-		if slices.Contains(s.spec.MayMiss, root) || slices.Contains(m.More, root) {
+		if slices.Contains(s.spec.MayMiss, root) || slices.Contains(man.More, root) {
 			if _, err := os.Lstat(root); errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
 		}
 		root = filepath.Clean(root)
-		list := func(at string) error {
-			return s.spec.walk(at, s.roots, func(path string, d fs.DirEntry, err error) error {
+		listFrom := func(start string) error {
+			return s.spec.walk(start, s.roots, func(path string, d fs.DirEntry, err error) error {
 				if err != nil {
 					return err
 				}
-				e, ok, err := s.entry(path, filepath.Join(root, strings.TrimPrefix(path, at)), sums)
+				e, ok, err := s.describe(path, filepath.Join(root, strings.TrimPrefix(path, start)), hashes)
 				if err != nil || !ok {
 					return err
 				}
-				if total += e.Size; total > maxTotal || len(m.Entries) == maxEntries {
+				if totalBytes += e.Size; totalBytes > maxTotal || len(man.Entries) == maxEntries {
 					return fmt.Errorf("%s: the identity is larger than %d bytes or %d files; configure less", path, int64(maxTotal), maxEntries)
 				}
-				m.Entries = append(m.Entries, e)
+				man.Entries = append(man.Entries, e)
 				return nil
 			})
 		}
-		err := list(s.spec.where(root))
+		err := listFrom(s.spec.currentPath(root))
 		if errors.Is(err, fs.ErrNotExist) && s.spec.Hidden[root] != "" {
-			err = list(s.spec.where(root)) // it was renamed at that moment
+			err = listFrom(s.spec.currentPath(root)) // the file was moved to or from its hidden path at that moment
 		}
 		if err != nil {
 			s.err = fmt.Errorf("list the identity: %w", err)
@@ -126,61 +135,74 @@ func (s *Scanner) scan() {
 		}
 	}
 	if s.err == nil {
-		m.Entries = unique(m.Entries)
-		m.Digest, s.err = digest(m.Entries)
+		man.Entries = dropDuplicates(man.Entries)
+		man.Digest, s.err = digest(man.Entries)
 	}
 	if s.err == nil {
-		s.man = m
+		s.manifest = man
 	}
-	s.hashes, s.listedAt = sums, time.Now()
+	s.hashes = hashes
+	s.listedAt = time.Now()
 }
 
-// unique drops the second entry of files that are in two overlapping roots.
-func unique(list []Entry) []Entry {
+// dropDuplicates keeps only the first entry for each path. Overlapping roots list a file twice.
+func dropDuplicates(list []Entry) []Entry {
 	seen := map[string]bool{}
-	out := list[:0]
+	result := list[:0]
 	for _, e := range list {
 		if !seen[e.Path] {
 			seen[e.Path] = true
-			out = append(out, e)
+			result = append(result, e)
 		}
 	}
-	return out
+	return result
 }
 
-// entry describes what is at a path as a file of the identity; ok is false for sockets, pipes and devices,
-// which are not copied.
-func (s *Scanner) entry(path, name string, sums map[string]hashed) (e Entry, ok bool, err error) {
-	fi, err := os.Lstat(path)
+// describe returns the manifest's entry for the file at path, which is listed under name, and adds the file's checksum
+// to hashes. ok is false for sockets, pipes and devices, which are not copied.
+func (s *Scanner) describe(path, name string, hashes map[string]cachedHash) (e Entry, ok bool, err error) {
+	info, err := os.Lstat(path)
 	if err != nil {
 		return e, false, err
 	}
-	st, isStat := fi.Sys().(*syscall.Stat_t)
+	stat, isStat := info.Sys().(*syscall.Stat_t)
 	if !isStat {
 		return e, false, fmt.Errorf("%s: cannot find its owner", path)
 	}
-	e = Entry{Path: name, Mode: uint32(fi.Mode().Perm()), UID: int(st.Uid), GID: int(st.Gid), User: s.userName(int(st.Uid)), Group: s.groupName(int(st.Gid))}
-	switch fi.Mode().Type() {
+	e = Entry{
+		Path:  name,
+		Mode:  uint32(info.Mode().Perm()),
+		UID:   int(stat.Uid),
+		GID:   int(stat.Gid),
+		User:  s.userName(int(stat.Uid)),
+		Group: s.groupName(int(stat.Gid)),
+	}
+	switch info.Mode().Type() {
 	case fs.ModeDir:
 		e.Kind = kindDir
 	case fs.ModeSymlink:
-		e.Kind, e.Mode = kindLink, 0o777
+		e.Kind = kindLink
+		e.Mode = 0o777
 		if e.Target, err = os.Readlink(path); err != nil {
 			return e, false, err
 		}
-	case 0:
-		e.Kind, e.Size = kindFile, fi.Size()
+	case 0: // a regular file
+		e.Kind = kindFile
+		e.Size = info.Size()
 		if e.Size > maxFile {
 			return e, false, fmt.Errorf("%s has %d bytes, more than the %d that a file of the identity may have", path, e.Size, int64(maxFile))
 		}
-		now := hashed{ino: st.Ino, size: fi.Size(), mtime: st.Mtim.Nano(), ctime: st.Ctim.Nano()}
-		if old := s.hashes[path]; old.ino == now.ino && old.size == now.size && old.mtime == now.mtime && old.ctime == now.ctime {
-			now.sum = old.sum
-		} else if now.sum, now.size, err = hashFile(path); err != nil {
+		current := cachedHash{ino: stat.Ino, size: info.Size(), mtime: stat.Mtim.Nano(), ctime: stat.Ctim.Nano()}
+		cached := s.hashes[path]
+		unchanged := cached.ino == current.ino && cached.size == current.size && cached.mtime == current.mtime && cached.ctime == current.ctime
+		if unchanged {
+			current.sum = cached.sum
+		} else if current.sum, current.size, err = hashFile(path); err != nil {
 			return e, false, err
 		}
-		e.SHA256, e.Size = now.sum, now.size
-		sums[path] = now
+		e.SHA256 = current.sum
+		e.Size = current.size
+		hashes[path] = current
 	default:
 		return e, false, nil
 	}
@@ -190,7 +212,7 @@ func (s *Scanner) entry(path, name string, sums map[string]hashed) (e Entry, ok 
 // hashFile returns the checksum of a file and the number of bytes read, since the file may be
 // growing.
 func hashFile(path string) (sum string, size int64, err error) {
-	f, err := open(path)
+	f, err := openNoFollow(path)
 	if err != nil {
 		return "", 0, err
 	}
@@ -200,12 +222,13 @@ func hashFile(path string) (sum string, size int64, err error) {
 	return hex.EncodeToString(h.Sum(nil)), size, err
 }
 
-// open opens a file for reading. It does not follow a link that was put in the file's place,
-// and does not block on a pipe.
-func open(path string) (*os.File, error) {
+// openNoFollow opens a file for reading. It does not follow a link that was put in the file's place, and does not block
+// on a pipe.
+func openNoFollow(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 }
 
+// userName returns the name of a user ID, or "" if it has none. The result is cached.
 func (s *Scanner) userName(id int) string {
 	name, ok := s.userNames[id]
 	if !ok {
@@ -217,6 +240,7 @@ func (s *Scanner) userName(id int) string {
 	return name
 }
 
+// groupName returns the name of a group ID, or "" if it has none. The result is cached.
 func (s *Scanner) groupName(id int) string {
 	name, ok := s.groupNames[id]
 	if !ok {
@@ -231,35 +255,39 @@ func (s *Scanner) groupName(id int) string {
 // Certificates returns the certificates of the identity and the manifest that lists their
 // files. It reads them again only if the identity changed.
 func (s *Scanner) Certificates() (*Manifest, []Cert, error) {
-	m, err := s.Manifest()
+	man, err := s.Manifest()
 	if err != nil {
 		return nil, nil, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.certsDigest != m.Digest {
-		s.certs, s.certsDigest = s.spec.certificates(m, readEntry), m.Digest
+	if s.certsDigest != man.Digest {
+		s.certs = s.spec.certificates(man, readEntry)
+		s.certsDigest = man.Digest
 	}
-	return m, s.certs, nil
+	return man, s.certs, nil
 }
 
-// rejudgeAfter is when Whole reads unchanged files again: a disk that damages one leaves its times alone.
-const rejudgeAfter = time.Hour
+// recheckAfter is the time after which unchanged files are checked for damage again: a disk that damages a file does
+// not change its times.
+const recheckAfter = time.Hour
 
-// Whole returns what the identity of a manifest lacks, nil if it is complete.
-func (s *Scanner) Whole(m *Manifest) error {
+// Whole returns an error if the identity that a manifest lists is incomplete or damaged on this host. The result is
+// cached until the digest changes or recheckAfter has passed.
+func (s *Scanner) Whole(man *Manifest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.incompleteDigest != m.Digest || time.Since(s.judgedAt) >= rejudgeAfter {
-		s.incomplete = cmp.Or(s.spec.checkComplete(nil, m, readEntry), s.spec.damageIn(m.Entries...))
-		s.incompleteDigest = m.Digest
-		s.judgedAt = time.Now()
+	if s.incompleteDigest != man.Digest || time.Since(s.checkedAt) >= recheckAfter {
+		s.incomplete = cmp.Or(s.spec.checkComplete(nil, man, readEntry), s.spec.findDamageOnDisk(man.Entries...))
+		s.incompleteDigest = man.Digest
+		s.checkedAt = time.Now()
 	}
 	return s.incomplete
 }
 
+// readEntry returns the first maxPEM bytes of the file at the entry's path on this host.
 func readEntry(e *Entry) ([]byte, error) {
-	f, err := open(e.Path)
+	f, err := openNoFollow(e.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -278,18 +306,19 @@ func (s *Scanner) ServeManifest(w http.ResponseWriter, _ *http.Request) {
 	_ = json.NewEncoder(w).Encode(m) // fails only if the standby hung up, and then it asks again
 }
 
-// ServeFile answers with the file path=, if the manifest has it with the checksum sha256=. It
-// serves no other file of this host.
+// ServeFile answers with the file that the parameter path names, if the manifest lists it with the checksum in the
+// parameter sha256. It serves no other file of this host.
 func (s *Scanner) ServeFile(w http.ResponseWriter, r *http.Request) {
-	path, sum := r.URL.Query().Get("path"), r.URL.Query().Get("sha256")
-	m, err := s.Manifest()
+	path := r.URL.Query().Get("path")
+	sum := r.URL.Query().Get("sha256")
+	man, err := s.Manifest()
 	if err != nil {
 		respondListingFailed(w, err)
 		return
 	}
-	for _, e := range m.Entries {
+	for _, e := range man.Entries {
 		if e.Path == path && e.Kind == kindFile && e.SHA256 == sum {
-			f, err := open(s.spec.where(path))
+			f, err := openNoFollow(s.spec.currentPath(path))
 			if errors.Is(err, fs.ErrNotExist) {
 				break
 			}

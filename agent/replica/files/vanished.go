@@ -11,59 +11,66 @@ import (
 // be the only copy of a CA's key. After that the file is taken as deleted on purpose.
 const KeepVanished = 24 * time.Hour
 
-// Kept is a file that vanished on the master.
+// Kept is a file that has vanished on the master, and that a standby still keeps.
 type Kept struct {
 	Entry
 	Since time.Time `json:"since"` // wall clock
 }
 
-// Temporary reports whether the name is one under which programs and editors prepare a file before they rename it.
+// Temporary reports whether the file's name is of the kind that programs and editors use while they prepare a file that
+// they will rename.
 func (k Kept) Temporary() bool {
 	name := filepath.Base(k.Path)
 	ext := strings.TrimRight(filepath.Ext(name), "0123456789-")
-	return strings.HasPrefix(name, ".") || strings.HasPrefix(name, "#") || strings.HasSuffix(name, "~") || strings.Contains(name, ".tmp") ||
-		slices.Contains([]string{".new", ".part", ".swp", ".lock", ".dpkg-new", ".dpkg-tmp"}, ext) || len(name) == len("sedXXXXXX") && ext == "" && strings.HasPrefix(name, "sed")
+	byEditor := strings.HasPrefix(name, ".") || strings.HasPrefix(name, "#") || strings.HasSuffix(name, "~")
+	bySed := len(name) == len("sedXXXXXX") && ext == "" && strings.HasPrefix(name, "sed")
+	hasTemporaryExt := slices.Contains([]string{".new", ".part", ".swp", ".lock", ".dpkg-new", ".dpkg-tmp"}, ext)
+	return byEditor || bySed || hasTemporaryExt || strings.Contains(name, ".tmp")
 }
 
-// keepVanished adds to the manifest what the previous one had and this one lacks.
-func (man *Manifest) keepVanished(was *Manifest, mayMiss []string, now time.Time) {
+// keepVanished sets man.Kept to the files that the previous manifest listed or kept, and that man lacks. It leaves out
+// files that are allowed to vanish: those below mayMiss or below an additional root.
+func (man *Manifest) keepVanished(previous *Manifest, mayMiss []string, now time.Time) {
 	man.Kept = nil
-	if was == nil {
+	if previous == nil {
 		return
 	}
 	kinds := map[string]string{}
-	above := map[string]bool{} // folders that contain an entry
+	parents := map[string]bool{} // the directories that contain an entry
 	for _, e := range man.Entries {
 		kinds[e.Path] = e.Kind
-		for d := filepath.Dir(e.Path); d != "/" && !above[d]; d = filepath.Dir(d) {
-			above[d] = true
+		for dir := filepath.Dir(e.Path); dir != "/" && !parents[dir]; dir = filepath.Dir(dir) {
+			parents[dir] = true
 		}
 	}
-	for _, k := range was.Kept {
-		man.keepIfVanished(k, kinds, above, now)
+	for _, k := range previous.Kept {
+		man.keepIfVanished(k, kinds, parents, now)
 	}
-	for _, e := range was.Entries {
-		if rootOf(e.Path, mayMiss) == "" && rootOf(e.Path, was.More) == "" {
-			man.keepIfVanished(Kept{e, now}, kinds, above, now)
+	for _, e := range previous.Entries {
+		if rootOf(e.Path, mayMiss) == "" && rootOf(e.Path, previous.More) == "" {
+			man.keepIfVanished(Kept{e, now}, kinds, parents, now)
 		}
 	}
 }
 
-func (man *Manifest) keepIfVanished(k Kept, kinds map[string]string, above map[string]bool, now time.Time) {
-	age := now.Sub(k.Since)
-	if kinds[k.Path] != "" || above[k.Path] || age >= KeepVanished || len(man.Entries)+len(man.Kept) >= maxEntries {
+// keepIfVanished appends a file of the previous manifest to man.Kept, unless man uses its path, the file was kept for
+// long enough, man is full, or one of the file's parents is no longer a directory. kinds has the kinds of man's entries
+// by path, and parents has the directories above those entries.
+func (man *Manifest) keepIfVanished(file Kept, kinds map[string]string, parents map[string]bool, now time.Time) {
+	age := now.Sub(file.Since)
+	if kinds[file.Path] != "" || parents[file.Path] || age >= KeepVanished || len(man.Entries)+len(man.Kept) >= maxEntries {
 		return
 	}
-	for d := filepath.Dir(k.Path); d != "/"; d = filepath.Dir(d) {
-		if kind := kinds[d]; kind != "" && kind != kindDir {
+	for dir := filepath.Dir(file.Path); dir != "/"; dir = filepath.Dir(dir) {
+		if kind := kinds[dir]; kind != "" && kind != kindDir {
 			return
 		}
 	}
-	man.Kept = append(man.Kept, k)
+	man.Kept = append(man.Kept, file)
 }
 
-// expired reports whether a file was kept for long enough.
-func (man *Manifest) expired(now time.Time) bool {
+// hasExpiredKept reports whether any vanished file has been kept for KeepVanished.
+func (man *Manifest) hasExpiredKept(now time.Time) bool {
 	for _, k := range man.Kept {
 		if now.Sub(k.Since) >= KeepVanished {
 			return true

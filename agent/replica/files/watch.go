@@ -17,46 +17,47 @@ const (
 	minScanInterval = 250 * time.Millisecond
 	maxScanInterval = time.Minute
 	retryWatch      = 10 * time.Second // roots that were missing may exist now
-	maxFolders      = 512              // that are watched
+	maxWatchedDirs  = 512              // the most directories that are watched
 )
 
-// Run watches the identity until ctx ends. Without it, or without inotify, listings are as old
-// as [NewScanner] says.
+// Run watches the identity with inotify until ctx ends, so that the Scanner lists it only after a change. Without Run,
+// or without inotify, listings are as old as [NewScanner] says.
 func (s *Scanner) Run(ctx context.Context) error {
-	w, err := fsnotify.NewWatcher()
+	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
-		return nil // no inotify instance is free: polling must do
+		return nil // no inotify instance is free, so the Scanner keeps polling
 	}
-	defer w.Close()
+	defer watcher.Close()
 	defer s.setWatched(false)
-	again := time.NewTicker(retryWatch)
-	defer again.Stop()
+	retry := time.NewTicker(retryWatch)
+	defer retry.Stop()
 	roots := s.listedRoots()
-	all := s.watchFolders(w, roots)
+	allWatched := s.watchDirs(watcher, roots)
 	for {
-		s.setWatched(all)
+		s.setWatched(allWatched)
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-again.C:
-			if now := s.listedRoots(); !all || !slices.Equal(now, roots) {
-				roots, all = now, s.watchFolders(w, now)
+		case <-retry.C:
+			if currentRoots := s.listedRoots(); !allWatched || !slices.Equal(currentRoots, roots) {
+				roots = currentRoots
+				allWatched = s.watchDirs(watcher, currentRoots)
 				s.markStale()
 			}
-		case _, ok := <-w.Errors: // overflow
+		case _, ok := <-watcher.Errors: // events were lost
 			if !ok {
 				return nil
 			}
 			s.markStale()
-		case e, ok := <-w.Events:
+		case event, ok := <-watcher.Events:
 			if !ok {
 				return nil
 			}
-			if rootOf(e.Name, roots) == "" {
+			if rootOf(event.Name, roots) == "" {
 				continue // another file in the directory above a root
 			}
-			if e.Has(fsnotify.Create | fsnotify.Remove | fsnotify.Rename) {
-				all = s.watchFolders(w, roots) // folders come and go
+			if event.Has(fsnotify.Create | fsnotify.Remove | fsnotify.Rename) {
+				allWatched = s.watchDirs(watcher, roots) // the event may have created or removed a directory
 			}
 			s.markStale()
 		}
@@ -73,37 +74,40 @@ func (s *Scanner) listedRoots() []string {
 	return s.roots
 }
 
-// watchFolders watches the directories that are not watched yet, and reports whether all are.
-func (s *Scanner) watchFolders(w *fsnotify.Watcher, roots []string) bool {
-	folders, complete := []string{}, true
+// watchDirs adds the directories of the roots, and the directory above each root, to the watcher. It reports whether
+// all of them are watched.
+func (s *Scanner) watchDirs(watcher *fsnotify.Watcher, roots []string) bool {
+	dirs := []string{}
+	complete := true
 	for _, root := range roots {
-		folders = append(folders, filepath.Dir(root)) // to notice that the root itself is replaced
+		dirs = append(dirs, filepath.Dir(root)) // to notice that the root itself is replaced
 		err := s.spec.walk(root, roots, func(path string, d fs.DirEntry, err error) error {
-			if err == nil && d.IsDir() && len(folders) < maxFolders {
-				folders = append(folders, path)
+			if err == nil && d.IsDir() && len(dirs) < maxWatchedDirs {
+				dirs = append(dirs, path)
 			}
 			return err
 		})
-		if err != nil && !(os.IsNotExist(err) && (slices.Contains(s.spec.MayMiss, root) || !slices.Contains(s.spec.Roots, root))) {
+		mayBeAbsent := slices.Contains(s.spec.MayMiss, root) || !slices.Contains(s.spec.Roots, root)
+		if err != nil && !(os.IsNotExist(err) && mayBeAbsent) {
 			complete = false
 		}
 	}
-	for _, f := range folders {
-		if w.Add(f) != nil {
+	for _, dir := range dirs {
+		if watcher.Add(dir) != nil {
 			complete = false
 		}
 	}
-	return complete && len(folders) < maxFolders
+	return complete && len(dirs) < maxWatchedDirs
 }
 
 // setWatched notes whether inotify reports every change from now on.
-func (s *Scanner) setWatched(on bool) {
+func (s *Scanner) setWatched(watched bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if on && !s.watched {
-		s.stale = true // there may have been a change before
+	if watched && !s.watched {
+		s.stale = true // a change before the watch began was not reported
 	}
-	s.watched = on
+	s.watched = watched
 }
 
 // markStale notes that the listing is out of date.

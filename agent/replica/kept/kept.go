@@ -1,6 +1,6 @@
-// Package kept names, lists and removes the datastores that were set aside. They lie beside the path where
-// they were, and may be the only trace of writes that a failover lost. A datastore is a file, with its log
-// `-wal` beside it, or a directory.
+// Package kept names, lists and removes the datastores that were set aside. Each lies beside its original path, and may
+// be the only trace of writes that a failover lost. A datastore is either a file, with its log `-wal` beside it, or a
+// directory.
 package kept
 
 import (
@@ -16,9 +16,9 @@ import (
 	"strings"
 )
 
-// Datastores are kept for the newest keepTerms terms, as far as they fit into keepBytes. The newest is
-// always kept, because it needs no space that was not in use before. Of each term the first and the last are
-// kept. The first one lay there when the term began.
+// Datastores are kept for the newest keepTerms terms, as far as they fit into keepBytes. The newest datastore is always
+// kept, because it needs no space that was not in use before. Of each term, only the first and the last are kept; the
+// first is the datastore that was in place when the term began.
 const (
 	keepTerms = 2
 	keepBytes = 512 << 20
@@ -50,20 +50,20 @@ func List(path string) ([]Datastore, error) {
 		return nil, err
 	}
 	var list []Datastore
-	for _, e := range entries {
-		rest, ok := strings.CutPrefix(e.Name(), filepath.Base(path)+infix)
+	for _, entry := range entries {
+		rest, ok := strings.CutPrefix(entry.Name(), filepath.Base(path)+infix)
 		if !ok {
 			continue
 		}
-		t, n, _ := strings.Cut(rest, "-")
-		term, err1 := strconv.ParseUint(t, 10, 64)
-		num, err2 := strconv.Atoi(n)
-		if err1 != nil || err2 != nil {
+		termText, numberText, _ := strings.Cut(rest, "-")
+		term, termErr := strconv.ParseUint(termText, 10, 64)
+		number, numberErr := strconv.Atoi(numberText)
+		if termErr != nil || numberErr != nil {
 			continue // a log, or a file of another program
 		}
-		d := Datastore{Path: filepath.Join(filepath.Dir(path), e.Name()), Term: term, N: num}
-		d.Bytes = size(d.Path) + size(d.Path+"-wal")
-		list = append(list, d)
+		store := Datastore{Path: filepath.Join(filepath.Dir(path), entry.Name()), Term: term, N: number}
+		store.Bytes = diskUsage(store.Path) + diskUsage(store.Path+"-wal")
+		list = append(list, store)
 	}
 	sort.Slice(list, func(i, j int) bool {
 		return cmp.Or(cmp.Compare(list[i].Term, list[j].Term), cmp.Compare(list[i].N, list[j].N)) < 0
@@ -71,11 +71,11 @@ func List(path string) ([]Datastore, error) {
 	return list, nil
 }
 
-// size returns that of a file, or of all files in a directory; 0 if it is not there.
-func size(path string) (bytes int64) {
+// diskUsage returns the size of a file, or of all files in a directory, or 0 if path does not exist.
+func diskUsage(path string) (bytes int64) {
 	_ = filepath.WalkDir(path, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
-			return nil // what went away takes no space
+			return nil // a file that has vanished takes no space
 		}
 		if fi, err := e.Info(); err == nil {
 			bytes += fi.Size()
@@ -85,45 +85,49 @@ func size(path string) (bytes int64) {
 	return bytes
 }
 
-// toRemove returns those of a list, in the order of List, that are not kept.
-func toRemove(list []Datastore, limit int64) (out []Datastore) {
+// toRemove returns the datastores that are not kept, newest first: those of older terms than the newest keepTerms,
+// those that are neither the first nor the last of their term, and those that would exceed limit bytes. The newest is
+// always kept. list must be in the order of [List].
+func toRemove(list []Datastore, limit int64) (remove []Datastore) {
 	var terms int
-	var bytes int64
+	var keptBytes int64
 	for i := len(list) - 1; i >= 0; i-- {
-		a := list[i]
-		last := i == len(list)-1 || list[i+1].Term != a.Term
-		first := i == 0 || list[i-1].Term != a.Term
-		if last {
+		store := list[i]
+		lastOfTerm := i == len(list)-1 || list[i+1].Term != store.Term
+		firstOfTerm := i == 0 || list[i-1].Term != store.Term
+		if lastOfTerm {
 			terms++
 		}
-		if terms > keepTerms || !first && !last || i < len(list)-1 && bytes+a.Bytes > limit {
-			out = append(out, a)
+		isNewest := i == len(list)-1
+		if terms > keepTerms || (!firstOfTerm && !lastOfTerm) || (!isNewest && keptBytes+store.Bytes > limit) {
+			remove = append(remove, store)
 			continue
 		}
-		bytes += a.Bytes
+		keptBytes += store.Bytes
 	}
-	return out
+	return remove
 }
 
-// UpTo works like List, without the datastores of a term above the present one. Those are from an earlier cluster.
-// Term 0 means that the present one is not known.
+// UpTo is like [List], but leaves out the datastores of terms above the current term, which belong to an earlier
+// cluster. Term 0 means that the current term is not known, and leaves out nothing.
 func UpTo(path string, term uint64) ([]Datastore, error) {
 	list, err := List(path)
 	return slices.DeleteFunc(list, func(d Datastore) bool { return term > 0 && d.Term > term }), err
 }
 
-// Prune removes the datastores beside path that are neither kept nor pinned. term is the present one.
+// Prune removes the datastores that were set aside from path and are neither kept (see keepTerms) nor pinned. term is
+// the current term.
 func Prune(path string, term uint64) error {
 	list, err := UpTo(path, term)
 	if err != nil {
 		return err
 	}
-	for _, a := range toRemove(list, keepBytes) {
-		if isPinned(a.Path) {
+	for _, store := range toRemove(list, keepBytes) {
+		if isPinned(store.Path) {
 			continue
 		}
 		for _, suffix := range []string{"-shm", "-wal", ""} {
-			if err := os.RemoveAll(a.Path + suffix); err != nil {
+			if err := os.RemoveAll(store.Path + suffix); err != nil {
 				return fmt.Errorf("remove a datastore that was set aside: %w", err)
 			}
 		}

@@ -14,8 +14,8 @@ const (
 	maxPinNote = 8 << 10
 )
 
-// Pin keeps [Prune] from removing a datastore, and stores a note beside it. It does nothing for one that is pinned
-// already or was not set aside.
+// Pin keeps [Prune] from removing a datastore, and stores a note beside it. It does nothing if the datastore is already
+// pinned, or is not one that was set aside.
 func Pin(path string, note []byte) error {
 	if !strings.Contains(filepath.Base(path), infix) || isPinned(path) {
 		return nil
@@ -31,12 +31,14 @@ func Unpin(path string) error {
 	return os.Remove(path + pinSuffix)
 }
 
-// PinNote returns the note of Pin; nil if there is none or it cannot be read.
+// PinNote returns the note that [Pin] stored, or nil if there is none or it cannot be read.
 func PinNote(path string) []byte {
 	note, _ := durable.ReadBounded(path+pinSuffix, maxPinNote)
 	return note
 }
 
+// isPinned reports whether a datastore is pinned. If that cannot be determined, it counts as pinned, so that it is not
+// removed.
 func isPinned(path string) bool {
 	_, err := os.Lstat(path + pinSuffix)
 	return !errors.Is(err, os.ErrNotExist)

@@ -10,14 +10,14 @@ const (
 	MaxRow        = 12 << 20
 )
 
-// ErrCompacted means that the log was compacted between two parts of one answer: begin again.
+// ErrCompacted means that the log was compacted between two parts of one answer. The caller must start over.
 var ErrCompacted = errors.New("the log was compacted meanwhile")
 
 // ErrReplaced means that there is now another file at the path that was opened.
 var ErrReplaced = errors.New("the datastore file was replaced")
 
-// ErrMismatch means that the copy lacks a row that the master has, or has a different one. It
-// must be copied again.
+// ErrMismatch means that the replica lacks a row that the master has, or has a different row. The datastore must then
+// be copied again.
 var ErrMismatch = errors.New("the replica differs from the master")
 
 // Batch is the result of one read transaction.
@@ -28,7 +28,7 @@ type Batch struct {
 	Compact int64 // the log is compacted up to this revision
 }
 
-// Marks tell how far a database goes, and how far it is compacted.
+// Marks tell a database's newest revision, and up to which revision it is compacted.
 type Marks struct {
 	Head     int64 // highest id in the table
 	Compact  int64 // the log is compacted up to here
@@ -36,7 +36,7 @@ type Marks struct {
 	Seq      int64 // highest id ever used (sqlite_sequence)
 }
 
-// Schema tells how a datastore keeps its rows. A copy has the layout of its master's datastore.
+// Schema tells how a datastore keeps its rows. A replica has the schema of its master's datastore.
 type Schema struct {
 	// NameType is "etcd" for etcd. For kine it is the declared type of the column name: "INTEGER"
 	// up to kine 0.16.3, "TEXT" from 0.16.4. A database keeps the type that it was created with.

@@ -18,20 +18,20 @@ var (
 	ErrReply = errors.New("the answer does not match the query")
 )
 
-// Ask sends a query to one side: Reader.Answer on this host, a request to another host
-// otherwise. The reply of another host need not be trusted: one that does not match the query
-// becomes an error, never a wrong result.
+// Ask sends a query to one side of a comparison: by Reader.Answer on this host, or by a request to another host. The
+// reply of another host need not be trusted: a reply that does not match the query causes an error, never a wrong
+// result.
 type Ask func(ctx context.Context, q Query) (Reply, error)
 
 // Comparison is the result of Compare.
 type Comparison struct {
 	At          int64        // the snapshot at this revision was compared, and all rows after it
-	UpTo        int64        // up to this one; rows after it that only one side has are its lead
-	Rows        int64        // rows of this side that were compared
-	Lead        int64        // revisions that the other side is ahead; negative: behind
+	UpTo        int64        // the last revision that was compared: the newest that both sides have
+	Rows        int64        // number of this side's rows that were compared
+	Lead        int64        // number of revisions by which the other side is ahead; negative if it is behind
 	Differences []Difference // in the order of their revisions
 	More        bool         // there may be more differences than were listed
-	Queries     int          // sent to the other side
+	Queries     int          // number of queries sent to the other side
 }
 
 // Equal reports whether no difference was found.
@@ -50,25 +50,25 @@ const (
 // Difference describes one revision at which the two sides differ.
 type Difference struct {
 	Revision int64
-	Name     string // the key; that of this side's row, if there is one
+	Name     string // the key of this side's row if there is one, else of the other side's
 	Where    Where
 }
 
 const (
 	fanOut      = 16 // sub-ranges into which a range is cut
 	leafRows    = 32 // ranges with at most this many rows on each side are listed row by row
-	maxRestarts = 5  // after compactions
+	maxRestarts = 5  // attempts of a comparison that compactions interrupt
 	maxName     = 4096
 	maxLimit    = 10_000
 	largestRev  = 1 << 62
-	// maxDepth is the number of cuts from all revisions down to one: 16^16 = 2^64.
+	// maxDepth is the number of splits that narrow all possible revisions down to one: 16^16 = 2^64.
 	maxDepth = 16
 )
 
-// Compare finds where two databases differ, by their checksums. It cuts the range that both
-// have into sub-ranges, and those whose checksums differ again, until it can list the rows.
-// Equal sides cost two queries. Each difference costs a few hundred bytes per cut, whatever the
-// size of the database. Compare stops at limit differences (10 000 at most).
+// Compare finds the revisions at which two databases differ, by their checksums. It splits the range that both have
+// into sub-ranges, and splits those with different checksums again, until it can list their rows. Equal databases cost
+// two queries. Each difference costs a few hundred bytes per split, whatever the size of the database. Compare stops
+// after limit differences (10,000 at most).
 func Compare(ctx context.Context, here, there Ask, limit int) (Comparison, error) {
 	c := comparer{here: here, there: there, limit: max(1, min(limit, maxLimit))}
 	for range maxRestarts {
@@ -87,120 +87,127 @@ type comparer struct {
 	limit       int
 }
 
+// run makes one attempt at the comparison, and stores the result in c.Comparison. The error is ErrCompacted if a side
+// was compacted meanwhile.
 func (c *comparer) run(ctx context.Context) error {
 	c.Comparison = Comparison{Queries: c.Queries}
-	h, t, err := c.askBoth(ctx, Query{})
+	local, remote, err := c.askBoth(ctx, Query{})
 	if err != nil {
 		return err
 	}
-	if h.Partial || t.Partial {
+	if local.Partial || remote.Partial {
 		return fmt.Errorf("compare the datastores: %w", ErrPartial)
 	}
-	c.At, c.UpTo, c.Lead = max(h.Compact, t.Compact), min(h.Head, t.Head), t.Head-h.Head
+	c.At = max(local.Compact, remote.Compact)
+	c.UpTo = min(local.Head, remote.Head)
+	c.Lead = remote.Head - local.Head
 	if c.At > c.UpTo {
-		return fmt.Errorf("compare the datastores: %w: this side is at revision %d, compacted up to %d; the other at %d, compacted up to %d", ErrBehind, h.Head, h.Compact, t.Head, t.Compact)
+		return fmt.Errorf("compare the datastores: %w: this side is at revision %d, compacted up to %d; the other at %d, compacted up to %d", ErrBehind, local.Head, local.Compact, remote.Head, remote.Compact)
 	}
 	if c.UpTo == 0 {
 		return nil
 	}
 	// Depth first, with the lowest range on top, so that differences are found in order.
 	stack := []Query{{At: c.At, UpTo: c.UpTo, Parts: fanOut}}
-	for most := c.Queries + maxDepth*(c.limit+1); len(stack) > 0 && !c.More; {
-		if c.Queries == most { // the other side's checksums differ, but lead to no row
+	for maxQueries := c.Queries + maxDepth*(c.limit+1); len(stack) > 0 && !c.More; {
+		if c.Queries == maxQueries { // the other side's checksums keep differing without leading to a row
 			c.More = true
 			break
 		}
 		q := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
-		down, err := c.narrow(ctx, q)
+		subQueries, err := c.narrow(ctx, q)
 		if err != nil {
 			return err
 		}
-		for i := len(down) - 1; i >= 0; i-- {
-			stack = append(stack, down[i])
+		for i := len(subQueries) - 1; i >= 0; i-- {
+			stack = append(stack, subQueries[i])
 		}
 	}
 	return nil
 }
 
-// narrow compares one range and returns the queries for the parts that differ.
-func (c *comparer) narrow(ctx context.Context, q Query) (down []Query, err error) {
-	h, t, err := c.askBoth(ctx, q)
+// narrow compares one range. For a query of checksums it returns the queries for the sub-ranges that differ. For a
+// query that lists rows it records the differences, or returns a query that splits the range if the list is too long.
+func (c *comparer) narrow(ctx context.Context, q Query) (subQueries []Query, err error) {
+	local, remote, err := c.askBoth(ctx, q)
 	if err != nil {
 		return nil, err
 	}
 	if q.Parts == 0 {
-		if !h.More && !t.More {
-			c.diffLists(h.List, t.List)
+		if !local.More && !remote.More {
+			c.diffLists(local.List, remote.List)
 			return nil, nil
 		}
 		if q.UpTo-q.After == 1 {
 			return nil, fmt.Errorf("compare the datastores at revision %d: %w", q.UpTo, ErrReply)
 		}
-		q.Parts = fanOut // the sums said few rows, but the list has many: cut again
+		q.Parts = fanOut // the sums reported few rows, but the list has too many: split again
 		return []Query{q}, nil
 	}
-	whole := q.After == 0 && q.UpTo == c.UpTo
-	for i := range h.Sums {
-		if whole {
-			c.Rows += h.Sums[i].Rows
+	isFullRange := q.After == 0 && q.UpTo == c.UpTo
+	for i := range local.Sums {
+		if isFullRange {
+			c.Rows += local.Sums[i].Rows
 		}
-		if h.Sums[i] == t.Sums[i] {
+		if local.Sums[i] == remote.Sums[i] {
 			continue
 		}
-		d := Query{At: q.At, After: q.bound(i), UpTo: q.bound(i + 1), Parts: fanOut}
-		if width := d.UpTo - d.After; width < fanOut || h.Sums[i].Rows <= leafRows && t.Sums[i].Rows <= leafRows {
-			d.Parts = 0
+		sub := Query{At: q.At, After: q.boundary(i), UpTo: q.boundary(i + 1), Parts: fanOut}
+		fewRows := local.Sums[i].Rows <= leafRows && remote.Sums[i].Rows <= leafRows
+		if width := sub.UpTo - sub.After; width < fanOut || fewRows {
+			sub.Parts = 0 // list the rows
 		}
-		down = append(down, d)
+		subQueries = append(subQueries, sub)
 	}
-	return down, nil
+	return subQueries, nil
 }
 
-func (c *comparer) askBoth(ctx context.Context, q Query) (h, t Reply, err error) {
+// askBoth calls AskBoth, and counts the query.
+func (c *comparer) askBoth(ctx context.Context, q Query) (local, remote Reply, err error) {
 	c.Queries++
 	return AskBoth(ctx, c.here, c.there, q)
 }
 
-// AskBoth sends a query to both sides at the same time. Both replies answer the query; the error is
-// ErrCompacted if a side was compacted beyond it.
-func AskBoth(ctx context.Context, here, there Ask, q Query) (h, t Reply, err error) {
+// AskBoth sends a query to both sides at the same time, and checks that each reply answers it. The error is
+// ErrCompacted if a side was compacted beyond the query's revision.
+func AskBoth(ctx context.Context, here, there Ask, q Query) (local, remote Reply, err error) {
 	type answer struct {
 		r   Reply
 		err error
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ch := make(chan answer, 1)
+	answers := make(chan answer, 1)
 	go func() {
 		r, err := there(ctx, q)
-		ch <- answer{r, err}
+		answers <- answer{r, err}
 	}()
-	h, err = here(ctx, q)
+	local, err = here(ctx, q)
 	if err != nil {
 		cancel()
-		<-ch
-		return h, t, fmt.Errorf("compare the datastores: read this side: %w", err)
+		<-answers
+		return local, remote, fmt.Errorf("compare the datastores: read this side: %w", err)
 	}
-	a := <-ch
-	if a.err != nil {
-		return h, t, fmt.Errorf("compare the datastores: ask the other side: %w", a.err)
+	remoteAnswer := <-answers
+	if remoteAnswer.err != nil {
+		return local, remote, fmt.Errorf("compare the datastores: ask the other side: %w", remoteAnswer.err)
 	}
-	t = a.r
-	for _, r := range []*Reply{&h, &t} {
+	remote = remoteAnswer.r
+	for _, r := range []*Reply{&local, &remote} {
 		if err := r.check(q); err != nil {
-			return h, t, err
+			return local, remote, err
 		}
 	}
-	return h, t, nil
+	return local, remote, nil
 }
 
-// check returns an error if the reply does not answer the query: ErrCompacted if that side was
-// compacted beyond it.
+// check returns ErrReply if the reply is malformed or does not answer the query, and ErrCompacted if the replying side
+// was compacted beyond the query's revision.
 func (r *Reply) check(q Query) error {
-	bad := func(what string) error { return fmt.Errorf("compare the datastores: %w: %s", ErrReply, what) }
+	mismatch := func(what string) error { return fmt.Errorf("compare the datastores: %w: %s", ErrReply, what) }
 	if r.Head < 0 || r.Head > largestRev || r.Compact < 0 || r.Compact > r.Head {
-		return bad(fmt.Sprintf("revision %d, compacted up to %d", r.Head, r.Compact))
+		return mismatch(fmt.Sprintf("revision %d, compacted up to %d", r.Head, r.Compact))
 	}
 	if q == (Query{}) {
 		return nil
@@ -208,37 +215,41 @@ func (r *Reply) check(q Query) error {
 	if r.Compact > q.At {
 		return ErrCompacted
 	}
-	if len(r.Sums) != q.Parts || len(r.List) > maxList || q.Parts > 0 && (r.More || len(r.List) > 0) {
-		return bad(fmt.Sprintf("%d sums and %d rows, asked for %d parts", len(r.Sums), len(r.List), q.Parts))
+	if len(r.Sums) != q.Parts || len(r.List) > maxList || (q.Parts > 0 && (r.More || len(r.List) > 0)) {
+		return mismatch(fmt.Sprintf("%d sums and %d rows, asked for %d parts", len(r.Sums), len(r.List), q.Parts))
 	}
-	for _, s := range r.Sums {
-		if s.Rows < 0 || s.Rows > q.UpTo-q.After {
-			return bad(fmt.Sprintf("%d rows between %d and %d", s.Rows, q.After, q.UpTo))
+	for _, sum := range r.Sums {
+		if sum.Rows < 0 || sum.Rows > q.UpTo-q.After {
+			return mismatch(fmt.Sprintf("%d rows between %d and %d", sum.Rows, q.After, q.UpTo))
 		}
 	}
 	last := q.After
-	for _, l := range r.List {
-		if l.Revision <= last || l.Revision > q.UpTo || len(l.Name) > maxName {
-			return bad(fmt.Sprintf("revision %d out of order", l.Revision))
+	for _, row := range r.List {
+		if row.Revision <= last || row.Revision > q.UpTo || len(row.Name) > maxName {
+			return mismatch(fmt.Sprintf("revision %d out of order", row.Revision))
 		}
-		last = l.Revision
+		last = row.Revision
 	}
 	return nil
 }
 
-// diffLists merges two lists of rows and keeps what differs.
-func (c *comparer) diffLists(h, t []RowSum) {
-	for len(h)+len(t) > 0 {
-		var d Difference
+// diffLists walks both sides' lists of rows, which are sorted by revision, and records each row that only one side has
+// or that differs. It sets c.More and stops when the limit is exceeded.
+func (c *comparer) diffLists(local, remote []RowSum) {
+	for len(local)+len(remote) > 0 {
+		var diff Difference
 		switch {
-		case len(t) == 0 || len(h) > 0 && h[0].Revision < t[0].Revision:
-			d, h = Difference{h[0].Revision, h[0].Name, OnlyHere}, h[1:]
-		case len(h) == 0 || t[0].Revision < h[0].Revision:
-			d, t = Difference{t[0].Revision, t[0].Name, OnlyThere}, t[1:]
+		case len(remote) == 0 || (len(local) > 0 && local[0].Revision < remote[0].Revision):
+			diff = Difference{local[0].Revision, local[0].Name, OnlyHere}
+			local = local[1:]
+		case len(local) == 0 || remote[0].Revision < local[0].Revision:
+			diff = Difference{remote[0].Revision, remote[0].Name, OnlyThere}
+			remote = remote[1:]
 		default:
-			same := h[0] == t[0]
-			d = Difference{h[0].Revision, h[0].Name, Both}
-			h, t = h[1:], t[1:]
+			same := local[0] == remote[0]
+			diff = Difference{local[0].Revision, local[0].Name, Both}
+			local = local[1:]
+			remote = remote[1:]
 			if same {
 				continue
 			}
@@ -247,6 +258,6 @@ func (c *comparer) diffLists(h, t []RowSum) {
 			c.More = true
 			return
 		}
-		c.Differences = append(c.Differences, d)
+		c.Differences = append(c.Differences, diff)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// ErrDamaged means that a file is not a whole database.
+// ErrDamaged means that a file is not an intact database.
 var ErrDamaged = errors.New("the database is damaged")
 
 // NoMeta is the checksum of a [Survivor] whose row cannot be read.
@@ -29,13 +29,15 @@ func (r *Row) CheckValues() error {
 	return nil
 }
 
+// isZeroed reports whether a value has zeros where its format (protobuf, encrypted or JSON) allows none. It returns
+// false for an unknown format.
 func isZeroed(value []byte) bool {
-	atEnd := bytes.HasSuffix(value, zeroSector[:8])
+	endsInZeros := bytes.HasSuffix(value, zeroSector[:8])
 	switch {
-	case bytes.HasPrefix(value, []byte("k8s\x00")): // the object may contain zeros, but fields of the envelope follow it
-		return atEnd
+	case bytes.HasPrefix(value, []byte("k8s\x00")): // protobuf: the object may contain zeros, but the envelope's fields follow it
+		return endsInZeros
 	case bytes.HasPrefix(value, []byte("k8s:enc:")), bytes.HasPrefix(value, []byte(`{"`)):
-		return atEnd || bytes.Contains(value, zeroSector[:])
+		return endsInZeros || bytes.Contains(value, zeroSector[:])
 	}
 	return false
 }

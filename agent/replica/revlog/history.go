@@ -11,15 +11,15 @@ type Change struct {
 	Name           string // the key
 	Created        bool
 	Deleted        bool
-	CreateRevision int64 // of the object; 0 if it is a tombstone without it
+	CreateRevision int64 // the revision that created the object; 0 for a tombstone that does not record it
 	Size           int64 // of the value, in bytes
 	// Prefix is the beginning of the value; for a tombstone, of the value that was deleted.
 	Prefix []byte
 }
 
-// Position tells how far a database goes, and what its notes say.
+// Position tells a database's newest revision, its compaction mark and its notes.
 type Position struct {
-	Head    int64 // revision up to which it has everything
+	Head    int64 // revision up to which the database has all rows
 	Compact int64 // revision up to which it is compacted
 	Notes   Notes
 }
@@ -29,7 +29,7 @@ type Image struct {
 	Position
 	Size int64
 	File io.Reader
-	// Keys lists the objects that exist; nil = they could not be read.
+	// Keys lists the keys of the objects that exist, or is nil if they could not be read.
 	Keys []string
 }
 

@@ -12,42 +12,42 @@ import (
 // ignore them.
 type Notes struct {
 	Cluster   string
-	Term      uint64 // of the master from which the copy last had everything
-	Complete  bool   // the first copy has reached the master's newest revision
+	Term      uint64 // term of the master whose newest revision the replica last reached
+	Complete  bool   // the replica's first transfer has reached the master's newest revision
 	Forks     []Fork // jumps in this history, oldest first, at most MaxForks
 	Installed uint64 // term whose promotion installed this file
 	Bumped    uint64 // term in which the revisions last jumped
-	Boot      string // boot of the host's kernel for which they jumped; "" = for a promotion
-	Floor     int64  // of a backup: clients may have seen revisions up to here, so the next jump begins there
+	Boot      string // ID of the boot for which the revisions last jumped; "" = for a promotion
+	Floor     int64  // in a backup: clients may have seen revisions up to here, so the next jump begins here
 }
 
 // MaxForks limits the number of jumps that are remembered.
 const MaxForks = 16
 
-// Set sets one of the notes from its key and its text.
-func (n *Notes) Set(k, v string) (err error) {
-	switch k {
+// Set parses one note from the key and text under which it is stored. It ignores an unknown key.
+func (n *Notes) Set(key, text string) (err error) {
+	switch key {
 	case "cluster":
-		n.Cluster = v
+		n.Cluster = text
 	case "term":
-		n.Term, err = strconv.ParseUint(v, 10, 64)
+		n.Term, err = strconv.ParseUint(text, 10, 64)
 	case "complete":
-		n.Complete = v == "yes"
+		n.Complete = text == "yes"
 	case "installed":
-		n.Installed, err = strconv.ParseUint(v, 10, 64)
+		n.Installed, err = strconv.ParseUint(text, 10, 64)
 	case "bumped":
-		n.Bumped, err = strconv.ParseUint(v, 10, 64)
+		n.Bumped, err = strconv.ParseUint(text, 10, 64)
 	case "boot":
-		n.Boot = v
+		n.Boot = text
 	case "floor":
-		n.Floor, err = strconv.ParseInt(v, 10, 64)
+		n.Floor, err = strconv.ParseInt(text, 10, 64)
 	case "forks":
-		n.Forks, err = parseForks(v)
+		n.Forks, err = parseForks(text)
 	}
 	return err
 }
 
-// Pairs returns the notes as keys and texts, for Set.
+// Pairs returns the notes as the keys and texts under which they are stored; see [Notes.Set].
 func (n *Notes) Pairs() [][2]string {
 	complete := "no"
 	if n.Complete {
@@ -59,13 +59,13 @@ func (n *Notes) Pairs() [][2]string {
 	}
 }
 
-// Equal reports whether both are the same.
-func (n *Notes) Equal(m *Notes) bool {
-	return n.Cluster == m.Cluster && n.Term == m.Term && n.Complete == m.Complete && n.Installed == m.Installed &&
-		n.Bumped == m.Bumped && n.Boot == m.Boot && n.Floor == m.Floor && slices.Equal(n.Forks, m.Forks)
+// Equal reports whether n and other have the same notes.
+func (n *Notes) Equal(other *Notes) bool {
+	return n.Cluster == other.Cluster && n.Term == other.Term && n.Complete == other.Complete && n.Installed == other.Installed &&
+		n.Bumped == other.Bumped && n.Boot == other.Boot && n.Floor == other.Floor && slices.Equal(n.Forks, other.Forks)
 }
 
-// formatForks writes term:from:gap for each fork, separated by spaces.
+// formatForks returns term:from:gap for each of the newest MaxForks forks, separated by spaces.
 func formatForks(forks []Fork) string {
 	var b strings.Builder
 	for _, f := range forks[max(0, len(forks)-MaxForks):] {
@@ -74,17 +74,18 @@ func formatForks(forks []Fork) string {
 	return strings.TrimSpace(b.String())
 }
 
-func parseForks(s string) ([]Fork, error) {
+// parseForks reads what formatForks returned.
+func parseForks(text string) ([]Fork, error) {
 	var forks []Fork
-	for _, w := range strings.Fields(s) {
-		p := strings.Split(w, ":")
-		if len(p) != 3 || len(forks) == MaxForks {
+	for _, word := range strings.Fields(text) {
+		parts := strings.Split(word, ":")
+		if len(parts) != 3 || len(forks) == MaxForks {
 			return nil, fmt.Errorf("malformed list of promotions")
 		}
-		term, err1 := strconv.ParseUint(p[0], 10, 64)
-		from, err2 := strconv.ParseInt(p[1], 10, 64)
-		gap, err3 := strconv.ParseInt(p[2], 10, 64)
-		if err1 != nil || err2 != nil || err3 != nil {
+		term, termErr := strconv.ParseUint(parts[0], 10, 64)
+		from, fromErr := strconv.ParseInt(parts[1], 10, 64)
+		gap, gapErr := strconv.ParseInt(parts[2], 10, 64)
+		if termErr != nil || fromErr != nil || gapErr != nil {
 			return nil, fmt.Errorf("malformed list of promotions")
 		}
 		forks = append(forks, Fork{Term: term, From: from, Gap: gap})
@@ -92,14 +93,14 @@ func parseForks(s string) ([]Fork, error) {
 	return forks, nil
 }
 
-// AddFork adds a jump. If there are too many, the two oldest become one that covers both and
-// what was written between them. A copy that ends in there is copied again without need, but
-// none that lacks rows ever counts as complete.
-func AddFork(forks []Fork, f Fork) []Fork {
-	forks = append(slices.Clone(forks), f)
-	if n := len(forks) - MaxForks; n > 0 {
-		forks[n].From = forks[0].From
-		forks = forks[n:]
+// AddFork returns a copy of forks with one more jump of the revisions. Beyond MaxForks, the oldest jumps are merged
+// into one that also covers the revisions between them. A replica that ends in that range is then copied again
+// needlessly, but a replica with lost rows is never taken for a valid one.
+func AddFork(forks []Fork, fork Fork) []Fork {
+	forks = append(slices.Clone(forks), fork)
+	if excess := len(forks) - MaxForks; excess > 0 {
+		forks[excess].From = forks[0].From
+		forks = forks[excess:]
 	}
 	return forks
 }

@@ -11,8 +11,8 @@ import (
 // kine updates no other row in place.
 const CompactKey = "compact_rev_key"
 
-// Row is one row of kine's table. Columns may be NULL. kine 0.17 writes NULL into
-// create_revision of a create, older versions 0, and the copy preserves that.
+// Row is one row of kine's table. Columns may be NULL. For a create, kine 0.17 writes NULL into create_revision where
+// earlier versions write 0, and the replica preserves the difference.
 type Row struct {
 	ID             int64  // the revision
 	Name           string // the key
@@ -25,12 +25,11 @@ type Row struct {
 	OldValue       []byte
 }
 
-// Size returns the number of bytes that the row counts in a batch.
+// Size returns the approximate size of the row in bytes, by which batches and queues are limited.
 func (r *Row) Size() int { return 64 + len(r.Name) + len(r.Value) + len(r.OldValue) }
 
-// Meta returns the checksum of everything but the values, which are too large to read again for
-// a comparison. Rows never change, except prev_revision of compact_rev_key, which is therefore
-// left out.
+// Meta returns the checksum of all columns but the values, which are too large to read again for a comparison. Rows
+// never change, except for prev_revision of compact_rev_key, so that row's checksum covers only its id and name.
 func (r *Row) Meta() uint32 {
 	buf := make([]byte, 0, 96)
 	buf = binary.BigEndian.AppendUint64(buf, uint64(r.ID))
@@ -54,44 +53,44 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func (r *Row) Sum() [sha256.Size]byte {
 	h := sha256.New()
 	var b [8]byte
-	number := func(v uint64) {
+	writeNumber := func(v uint64) {
 		binary.BigEndian.PutUint64(b[:], v)
 		h.Write(b[:])
 	}
-	number(uint64(r.Meta()))
+	writeNumber(uint64(r.Meta()))
 	for _, v := range [][]byte{[]byte(r.Name), r.Value, r.OldValue} {
-		number(uint64(len(v)))
+		writeNumber(uint64(len(v)))
 		h.Write(v)
 	}
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// Survivor is a row that compaction left: its id, and the checksum of the row without the
-// values.
+// Survivor identifies a row that a compaction has left: by its id, and by the checksum of the row without its values.
 type Survivor struct {
 	ID   int64
 	Meta uint32
 }
 
-// CompactRow is a row named compact_rev_key. There should be one. A bug of old kines left two,
-// and kine removes the lesser at its next start.
+// CompactRow is a row named compact_rev_key. There should be only one. A bug in old versions of kine left two, and kine
+// removes the lesser at its next start.
 type CompactRow struct{ ID, Revision int64 }
 
-// Anchor is the newest row that the master still has at or below a revision, with its checksum.
-// A copy with another history has a different row there, or none.
+// Anchor is the newest row that the master still has at or below a revision, with its checksum. A replica with another
+// history has a different row there, or none.
 type Anchor struct {
 	ID  int64
 	Sum [sha256.Size]byte
 }
 
-// Fork describes a jump of the revisions, by a promotion or after a power cut. Everything after
-// From and before Gap was never part of this history, or was lost. So a copy whose newest
-// revision lies strictly between has rows that were lost.
+// Fork describes a jump of the revisions, at a promotion or after a power cut. The revisions after From and before Gap
+// were never part of this history, or were lost. So a replica whose newest revision lies strictly between them has rows
+// that the master lacks.
 type Fork struct {
 	Term uint64
 	From int64 // revision up to which the datastore had everything
 	Gap  int64 // revision from which it continued
 }
 
-// Contains reports whether a copy that ends at revision has rows that this jump left out.
+// Contains reports whether revision lies among those that the jump skipped. A replica that ends there has rows that the
+// master lacks.
 func (f Fork) Contains(revision int64) bool { return revision > f.From && revision < f.Gap }

@@ -29,8 +29,9 @@ const (
 	maxList  = 256 // rows that are listed one by one
 )
 
-// Query asks one side about the rows with After < revision <= UpTo, as they are comparable at
-// the revision At. The zero Query asks only for the position.
+// Query asks one side of a comparison about the rows with After < revision <= UpTo. Rows that a compaction up to the
+// revision At would remove are left out, so that differently compacted sides can be compared. The zero Query asks only
+// for the head and the compaction mark.
 type Query struct {
 	At    int64 `json:"at"`
 	After int64 `json:"after"`
@@ -42,10 +43,10 @@ type Query struct {
 type Reply struct {
 	// Head is the revision up to which this side has everything.
 	Head int64 `json:"head"`
-	// Compact is its compaction mark. If it is above Query.At, the reply has nothing else: ask
-	// again at a higher revision.
+	// Compact is this side's compaction mark. If it is above Query.At, the reply has no sums or rows, and the caller
+	// must ask again at a higher revision.
 	Compact int64 `json:"compact"`
-	// Partial means that this side is a first copy that is not complete yet.
+	// Partial means that this side is a replica whose first transfer is not complete yet.
 	Partial bool     `json:"partial,omitempty"`
 	Sums    []Sum    `json:"sums,omitempty"`
 	List    []RowSum `json:"list,omitempty"`
@@ -66,7 +67,7 @@ type RowSum struct {
 	Digest   Digest `json:"digest"`
 }
 
-// Valid checks that the query can be answered.
+// Valid returns an error if the query is malformed.
 func (q Query) Valid() error {
 	if q.At < 0 || q.After < 0 || q.UpTo < q.After || q.Parts < 0 || q.Parts > MaxParts {
 		return fmt.Errorf("a query for the revisions from %d to %d in %d parts at %d is malformed", q.After, q.UpTo, q.Parts, q.At)
@@ -74,74 +75,78 @@ func (q Query) Valid() error {
 	return nil
 }
 
-// bound returns the revision after which sub-range i of the query begins, and with which i-1
-// ends.
-func (q Query) bound(i int) int64 {
-	width, parts, n := q.UpTo-q.After, int64(q.Parts), int64(i)
+// boundary returns the last revision of sub-range i-1 of the query; sub-range i begins after it. If the width does not
+// divide evenly, the first sub-ranges are one revision wider.
+func (q Query) boundary(i int) int64 {
+	width := q.UpTo - q.After
+	parts := int64(q.Parts)
+	n := int64(i)
 	return q.After + width/parts*n + min(n, width%parts)
 }
 
-// Summer makes the Reply to a Query. Whoever reads the rows gives it the comparable ones, in the
-// order of their revisions.
+// Summer builds the Reply to a Query. The reader of a database passes it the rows that the query covers, in the order
+// of their revisions.
 type Summer struct {
 	Reply Reply
 	query Query
 	part  int // sub-range that is being summed
 	rows  int64
-	h     hash.Hash
+	hash  hash.Hash
 	buf   []byte
 }
 
 // NewSummer returns a Summer for a valid query.
 func NewSummer(q Query) *Summer {
-	s := &Summer{query: q, h: sha256.New()}
+	s := &Summer{query: q, hash: sha256.New()}
 	if q.Parts > 0 {
 		s.Reply.Sums = make([]Sum, q.Parts)
 	}
 	return s
 }
 
-// Add adds one row to the sum of its sub-range, or to the list. write writes the row to the checksum,
-// so that no two different rows write the same bytes; buf is scratch memory, which it returns for the
-// next call.
+// Add adds one row to the checksum of its sub-range, or to the list if the query asks for a list. write must write the
+// row to the hash in such a way that no two different rows produce the same bytes. It gets scratch memory in buf, and
+// returns that memory for the next call.
 func (s *Summer) Add(revision int64, name []byte, write func(h hash.Hash, buf []byte) []byte) {
 	if s.query.Parts > 0 {
-		for revision > s.query.bound(s.part+1) {
-			s.close(s.part + 1)
+		for revision > s.query.boundary(s.part+1) {
+			s.finishPartsBefore(s.part + 1)
 		}
 		s.rows++
-		s.buf = write(s.h, s.buf)
+		s.buf = write(s.hash, s.buf)
 		return
 	}
 	if len(s.Reply.List) == maxList {
 		s.Reply.More = true
 		return
 	}
-	s.buf = write(s.h, s.buf)
-	s.Reply.List = append(s.Reply.List, RowSum{Revision: revision, Name: string(name), Digest: s.digest()})
+	s.buf = write(s.hash, s.buf)
+	s.Reply.List = append(s.Reply.List, RowSum{Revision: revision, Name: string(name), Digest: s.takeDigest()})
 }
 
-// Finish ends the sums. It returns only the position if there was more than a list may have, or if the
-// rows were compacted beyond the query.
+// Finish completes the checksums and returns the reply. The reply has neither sums nor rows if the list would be too
+// long, or if the database was compacted beyond the query's revision.
 func (s *Summer) Finish() Reply {
 	if s.Reply.More || s.Reply.Compact > s.query.At {
-		s.Reply.Sums, s.Reply.List = nil, nil
+		s.Reply.Sums = nil
+		s.Reply.List = nil
 		return s.Reply
 	}
-	s.close(s.query.Parts)
+	s.finishPartsBefore(s.query.Parts)
 	return s.Reply
 }
 
-// close finishes the sums of the sub-ranges before part.
-func (s *Summer) close(part int) {
+// finishPartsBefore stores the checksums of all unfinished sub-ranges before part in the reply.
+func (s *Summer) finishPartsBefore(part int) {
 	for ; s.part < part; s.part++ {
-		s.Reply.Sums[s.part] = Sum{Rows: s.rows, Digest: s.digest()}
+		s.Reply.Sums[s.part] = Sum{Rows: s.rows, Digest: s.takeDigest()}
 		s.rows = 0
 	}
 }
 
-func (s *Summer) digest() Digest {
-	s.buf = s.h.Sum(s.buf[:0])
-	s.h.Reset()
+// takeDigest returns the checksum of what was written since the last call, and resets the hash.
+func (s *Summer) takeDigest() Digest {
+	s.buf = s.hash.Sum(s.buf[:0])
+	s.hash.Reset()
 	return Digest(s.buf[:len(Digest{})])
 }

@@ -1,8 +1,8 @@
 // Package verify carries the queries of revlog.Compare from one host to another.
 //
-// It knows HTTP and the form of a query, and nothing of databases. The host that compares sends
-// each query with Ask as one GET. On the other host a Handler passes it to the function that
-// reads the database, and answers with JSON of at most maxReply bytes.
+// The package knows HTTP and the form of a query, but nothing of databases. The host that compares uses Ask to send
+// each query as one GET. On the other host a Handler passes the query to the function that reads the database, and
+// answers with JSON of at most maxReply bytes.
 package verify
 
 import (
@@ -18,23 +18,23 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// Path is the path for a Handler.
+// Path is the URL path at which a Handler is served.
 const Path = "/v1/replica/sums"
 
-// maxReply limits an answer. A list of rows with the longest keys of Kubernetes needs a quarter
-// of it.
+// maxReply limits the size of an answer, in bytes. A list of rows with the longest keys of Kubernetes needs a quarter
+// of that.
 const maxReply = 1 << 20
 
 // Handler answers queries about one database. The caller decides who may ask. A query may read
 // the whole database, so the handler answers one at a time.
 type Handler struct {
 	answer revlog.Ask
-	one    chan struct{}
+	slot   chan struct{}
 }
 
 // NewHandler returns a Handler. answer reads the database, like Reader.Answer.
 func NewHandler(answer revlog.Ask) *Handler {
-	return &Handler{answer: answer, one: make(chan struct{}, 1)}
+	return &Handler{answer: answer, slot: make(chan struct{}, 1)}
 }
 
 // ServeHTTP answers GET with the fields of a revlog.Query as parameters; a missing one is 0. The
@@ -45,14 +45,14 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "only GET", http.StatusMethodNotAllowed)
 		return
 	}
-	q, err := parse(r.URL.Query())
+	q, err := parseQuery(r.URL.Query())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 	select {
-	case h.one <- struct{}{}:
-		defer func() { <-h.one }()
+	case h.slot <- struct{}{}:
+		defer func() { <-h.slot }()
 	case <-r.Context().Done():
 		return
 	}
@@ -65,40 +65,41 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(reply) // fails only if the client hung up
 }
 
-func parse(v url.Values) (q revlog.Query, err error) {
+// parseQuery reads a revlog.Query from the parameters of a request, and validates it.
+func parseQuery(params url.Values) (query revlog.Query, err error) {
 	var parts int64
-	for name, to := range map[string]*int64{"at": &q.At, "after": &q.After, "up_to": &q.UpTo, "parts": &parts} {
-		text := v.Get(name)
+	for name, field := range map[string]*int64{"at": &query.At, "after": &query.After, "up_to": &query.UpTo, "parts": &parts} {
+		text := params.Get(name)
 		if text == "" {
 			continue
 		}
-		if *to, err = strconv.ParseInt(text, 10, 64); err != nil {
-			return q, fmt.Errorf("%s=%q is not a number", name, text)
+		if *field, err = strconv.ParseInt(text, 10, 64); err != nil {
+			return query, fmt.Errorf("%s=%q is not a number", name, text)
 		}
 	}
-	q.Parts = int(min(max(parts, -1), revlog.MaxParts+1)) // a value out of range stays out of range
-	return q, q.Valid()
+	query.Parts = int(min(max(parts, -1), revlog.MaxParts+1)) // a value out of range stays out of range
+	return query, query.Valid()
 }
 
 // Getter sends a GET for uri (path and query) to a host. The caller closes the body.
 type Getter func(ctx context.Context, uri string) (*http.Response, error)
 
-// Ask returns the side of a comparison that get reaches.
+// Ask returns a function that sends each query of a comparison to another host's Handler through get.
 func Ask(get Getter) revlog.Ask {
 	return func(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
-		v := url.Values{}
+		params := url.Values{}
 		for name, n := range map[string]int64{"at": q.At, "after": q.After, "up_to": q.UpTo, "parts": int64(q.Parts)} {
-			v.Set(name, strconv.FormatInt(n, 10))
+			params.Set(name, strconv.FormatInt(n, 10))
 		}
-		res, err := get(ctx, Path+"?"+v.Encode())
+		resp, err := get(ctx, Path+"?"+params.Encode())
 		if err != nil {
 			return revlog.Reply{}, fmt.Errorf("request checksums: %w", err)
 		}
-		defer res.Body.Close()
-		body := io.LimitReader(res.Body, maxReply)
-		if res.StatusCode != http.StatusOK {
+		defer resp.Body.Close()
+		body := io.LimitReader(resp.Body, maxReply)
+		if resp.StatusCode != http.StatusOK {
 			text, _ := io.ReadAll(io.LimitReader(body, 1<<10))
-			return revlog.Reply{}, fmt.Errorf("request checksums: %s (%s)", strings.TrimSpace(string(text)), res.Status)
+			return revlog.Reply{}, fmt.Errorf("request checksums: %s (%s)", strings.TrimSpace(string(text)), resp.Status)
 		}
 		var reply revlog.Reply
 		if err := json.NewDecoder(body).Decode(&reply); err != nil {

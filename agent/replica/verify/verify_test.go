@@ -101,7 +101,7 @@ func TestRefusals(t *testing.T) {
 		t.Error(err)
 	}
 	// A client that gives up while it waits for another query gets no answer, and blocks nothing.
-	h.one <- struct{}{}
+	h.slot <- struct{}{}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	rec := httptest.NewRecorder()
@@ -109,7 +109,7 @@ func TestRefusals(t *testing.T) {
 	if rec.Body.Len() != 0 {
 		t.Errorf("%s", rec.Body)
 	}
-	<-h.one
+	<-h.slot
 }
 
 // FuzzAsk checks that an answer becomes a reply or an error, and that no more than maxReply
@@ -158,7 +158,7 @@ func FuzzQuery(f *testing.F) {
 		if err != nil {
 			return
 		}
-		q, err := parse(v)
+		q, err := parseQuery(v)
 		if err != nil {
 			return
 		}
@@ -171,7 +171,7 @@ func FuzzQuery(f *testing.F) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if again, err := parse(u.Query()); err != nil || again != q || u.Path != Path {
+			if again, err := parseQuery(u.Query()); err != nil || again != q || u.Path != Path {
 				t.Fatalf("%+v became %+v, %v", q, again, err)
 			}
 			return nil, asked
