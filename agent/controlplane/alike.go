@@ -18,134 +18,153 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// alikeFlags lists how those flags of the API server begin that every master with own units needs alike. With another value it
-// could not read what is stored, would refuse tokens, or would apply other rules.
-var alikeFlags = []string{"admission-control-config-file", "anonymous-auth", "api-audiences", "audit-policy-file", "authentication-config", "authentication-token-webhook-config-file",
+// mustMatchFlagPrefixes lists the prefixes of the API server's flags that must have the same value on every master of
+// kind units. With another value, a new master could not read the stored objects, would refuse tokens, or would apply
+// other rules.
+var mustMatchFlagPrefixes = []string{"admission-control-config-file", "anonymous-auth", "api-audiences", "audit-policy-file", "authentication-config", "authentication-token-webhook-config-file",
 	"authorization-config", "authorization-mode", "authorization-webhook-config-file", "client-ca-file", "disable-admission-plugins", "enable-admission-plugins",
 	"encryption-provider-config", "etcd-prefix", "oidc-",
 	"service-account-issuer", "service-account-key-file", "service-account-signing-key-file", "service-cluster-ip-range", "service-node-port-range", "token-auth-file"}
 
-func isAlike(f flags.Flag) bool {
-	return slices.ContainsFunc(alikeFlags, func(begin string) bool { return strings.HasPrefix(f.Name, begin) })
+func mustMatch(f flags.Flag) bool {
+	return slices.ContainsFunc(mustMatchFlagPrefixes, func(prefix string) bool { return strings.HasPrefix(f.Name, prefix) })
 }
 
-// ofTheHost lists the flags in which masters may differ.
-var ofTheHost = []string{"advertise-address", "bind-address", "logging-format", "profiling", "v", "vmodule"}
+// hostSpecificFlags lists the flags in which masters may differ.
+var hostSpecificFlags = []string{"advertise-address", "bind-address", "logging-format", "profiling", "v", "vmodule"}
 
-// between stands between a program and its flag in the keys of Facts.Settings.
-const between = " --"
+// programFlagSeparator joins a program and its flag in the keys of Facts.Settings: "kube-apiserver --api-audiences".
+const programFlagSeparator = " --"
 
-// File is a file that the master's control plane reads, and that is not copied.
+// File is a file that the master's control plane reads and that relevo does not copy, so a standby needs its own.
 type File struct {
 	Path string `json:"path"`
 	Sum  string `json:"sum"` // the beginning of its SHA-256
 }
 
-// maxRead limits a file that the control plane reads, as the identity does.
-const maxRead = 8 << 20
+// maxFileSize limits the size of a file that is hashed or copied, in bytes. The files of the identity have the same
+// limit.
+const maxFileSize = 8 << 20
 
-func sumOf(path string) (string, error) {
-	text, err := durable.ReadBounded(path, maxRead)
-	return short(text), err
+func hashFile(path string) (string, error) {
+	text, err := durable.ReadBounded(path, maxFileSize)
+	return shortHash(text), err
 }
 
-func short(text []byte) string {
+// shortHash returns the first 12 bytes of the SHA-256 of text, in hex.
+func shortHash(text []byte) string {
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:12])
 }
 
-// sorted divides what a control plane reads beyond the identity into the paths that standbys copy, and those that
-// they must have themselves.
-func (i *Inspector) sorted(d description) (copied, apart []string) {
-	for _, f := range d.reads {
-		way := []string{f.Path} // a link is copied with all that it leads to
-		for len(way) < 8 {
-			last := way[len(way)-1]
-			to, err := os.Readlink(last)
-			if err != nil {
-				break
-			}
-			if !filepath.IsAbs(to) {
-				to = filepath.Join(filepath.Dir(last), to)
-			}
-			way = append(way, filepath.Clean(to))
-		}
-		way = slices.DeleteFunc(way, i.inIdentity)
-		fi, err := os.Stat(f.Path)
-		if err == nil && fi.Size() > maxRead || slices.ContainsFunc(way, func(path string) bool { return i.cfg.CanCopy == nil || !i.cfg.CanCopy(path) }) {
-			apart = append(apart, way...)
+// splitByCopying divides the files that the control plane reads outside the identity into the paths that standbys copy
+// from the master, and the paths that each standby must provide itself. A symbolic link stays together with its
+// targets: if one of them cannot be copied, none is.
+func (i *Inspector) splitByCopying(d description) (copied, notCopied []string) {
+	cannotCopy := func(path string) bool { return i.cfg.CanCopy == nil || !i.cfg.CanCopy(path) }
+	for _, file := range d.files {
+		chain := slices.DeleteFunc(linkChain(file.Path), i.inIdentity)
+		info, err := os.Stat(file.Path)
+		tooLarge := err == nil && info.Size() > maxFileSize
+		if tooLarge || slices.ContainsFunc(chain, cannotCopy) {
+			notCopied = append(notCopied, chain...)
 		} else {
-			copied = append(copied, way...)
+			copied = append(copied, chain...)
 		}
 	}
-	copied = append(copied, d.folders...)
+	copied = append(copied, d.directories...)
 	slices.Sort(copied)
-	slices.Sort(apart)
-	return slices.Compact(copied), slices.Compact(apart)
+	slices.Sort(notCopied)
+	return slices.Compact(copied), slices.Compact(notCopied)
+}
+
+// maxLinkChain limits the result of linkChain, since links may form a loop.
+const maxLinkChain = 8
+
+// linkChain returns path and, if it is a symbolic link, each path that it leads to in turn.
+func linkChain(path string) []string {
+	chain := []string{path}
+	for len(chain) < maxLinkChain {
+		last := chain[len(chain)-1]
+		target, err := os.Readlink(last)
+		if err != nil {
+			break
+		}
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(filepath.Dir(last), target)
+		}
+		chain = append(chain, filepath.Clean(target))
+	}
+	return chain
 }
 
 func (i *Inspector) inIdentity(path string) bool {
 	return slices.ContainsFunc(i.cfg.Identity, func(root string) bool { return path == root || strings.HasPrefix(path, root+"/") })
 }
 
-// share adds to facts what a standby compares with its own.
-func (i *Inspector) share(d description, facts *Facts) {
+// addSharedSettings adds to facts what a standby compares with its own control plane: the flags that must match, the
+// hashes of the files that are not copied, and a digest. The digest stays empty if the settings cannot be read.
+func (i *Inspector) addSharedSettings(d description, facts *Facts) {
 	if facts.Settings == nil {
 		facts.Settings = map[string]string{}
 	}
-	if d.unknown {
+	if d.unreadable {
 		return
 	}
-	for program, l := range d.alike {
-		for _, f := range l {
-			if !slices.Contains(ofTheHost, f.Name) {
-				facts.Settings[program+between+f.Name] = strings.Join(l.All(f.Name), " ")
+	for program, programFlags := range d.matchingFlags {
+		for _, f := range programFlags {
+			if !slices.Contains(hostSpecificFlags, f.Name) {
+				facts.Settings[program+programFlagSeparator+f.Name] = strings.Join(programFlags.All(f.Name), " ")
 			}
 		}
 	}
-	copied, apart := i.sorted(d)
-	for _, path := range apart {
-		if sum, err := sumOf(path); err == nil {
+	copied, notCopied := i.splitByCopying(d)
+	for _, path := range notCopied {
+		if sum, err := hashFile(path); err == nil {
 			facts.Files = append(facts.Files, File{path, sum})
 		}
 	}
-	all := fmt.Sprint(facts.Settings, facts.Files)
+	digestInput := fmt.Sprint(facts.Settings, facts.Files)
 	for _, path := range copied {
-		sum, _ := sumOf(path) // that of nothing for a directory
-		all += path + sum
+		sum, _ := hashFile(path) // a directory has the hash of an empty file
+		digestInput += path + sum
 	}
-	if d.shared {
-		all += d.all
+	if d.sameOnAllHosts {
+		digestInput += d.fingerprint
 	} else {
-		facts.own = short([]byte(d.all))
+		facts.localDigest = shortHash([]byte(d.fingerprint))
 	}
-	facts.Digest = short([]byte(all))
+	facts.Digest = shortHash([]byte(digestInput))
 }
 
-// Rehearsed returns what a rehearsal on a host with the facts own proves nothing about once it has changed.
+// Rehearsed returns a digest of all that a rehearsal on this host depends on: the host's own settings and programs, and
+// the master's settings and version. When the digest changes, an earlier rehearsal proves nothing any more.
 func Rehearsed(own, master Facts) string {
-	return short(fmt.Appendln(nil, own.own, own.Programs, master.Digest, master.Version()))
+	return shortHash(fmt.Appendln(nil, own.localDigest, own.Programs, master.Digest, master.Version()))
 }
 
-// flagDifferences tells, for each program, which flags differ from the master's.
+// flagDifferences returns an obstacle for each program whose flags differ from the master's.
 func flagDifferences(own, master Facts) (out []Obstacle) {
-	if own.Digest == "" || master.Digest == "" { // an older release does not tell
+	if own.Digest == "" || master.Digest == "" { // the flags of one side are unknown
 		return nil
 	}
-	both, differ := maps.Clone(own.Settings), map[string][]string{}
-	maps.Copy(both, master.Settings)
-	for _, key := range slices.Sorted(maps.Keys(both)) {
-		program, flag, is := strings.Cut(key, between)
-		if here, there := own.Settings[key], master.Settings[key]; is && here != there {
-			differ[program] = append(differ[program], fmt.Sprintf("--%s %s here and %s on the master", k3s.Truncated(flag), quotedOrNone(here), quotedOrNone(there)))
+	union := maps.Clone(own.Settings)
+	maps.Copy(union, master.Settings)
+	byProgram := map[string][]string{}
+	for _, key := range slices.Sorted(maps.Keys(union)) {
+		program, flag, isProgramFlag := strings.Cut(key, programFlagSeparator)
+		ownValue := own.Settings[key]
+		masterValue := master.Settings[key]
+		if isProgramFlag && ownValue != masterValue {
+			byProgram[program] = append(byProgram[program], fmt.Sprintf("--%s %s here and %s on the master", k3s.Truncated(flag), quotedOrNone(ownValue), quotedOrNone(masterValue)))
 		}
 	}
-	for _, program := range slices.Sorted(maps.Keys(differ)) {
-		do := "give it the master's flags in its unit here"
+	for _, program := range slices.Sorted(maps.Keys(byProgram)) {
+		advice := "give it the master's flags in its unit here"
 		if own.server != nil {
-			do = k3s.AdviseServer(own.server, program+"-arg: […]") + ", with the master's list in the place of any that is there"
+			advice = k3s.AdviseServer(own.server, program+"-arg: […]") + ", with the master's list in the place of any that is there"
 		}
-		out = append(out, Obstacle{Blocks: true, What: k3s.Truncated(program) + " has " + strings.Join(differ[program], ", "), Do: do})
+		out = append(out, Obstacle{Blocks: true, What: k3s.Truncated(program) + " has " + strings.Join(byProgram[program], ", "), Do: advice})
 	}
 	return out
 }
@@ -157,17 +176,20 @@ func quotedOrNone(value string) string {
 	return fmt.Sprintf("%q", k3s.Truncated(value))
 }
 
-// maxFiles limits how many files of the master are looked for.
-const maxFiles = 64
+// maxComparedFiles limits how many of the master's files a standby compares with its own.
+const maxComparedFiles = 64
 
-// fileDifferences lists the files that the master reads and that are not the same here.
+// fileDifferences returns an obstacle for each file that the master's control plane reads, that is not copied, and that
+// differs or is missing on this host.
 func fileDifferences(master Facts) (out []Obstacle) {
-	for _, f := range master.Files[:min(len(master.Files), maxFiles)] {
-		if fi, err := os.Stat(f.Path); !filepath.IsAbs(f.Path) || err == nil && !fi.Mode().IsRegular() {
+	for _, f := range master.Files[:min(len(master.Files), maxComparedFiles)] {
+		info, err := os.Stat(f.Path)
+		notRegular := err == nil && !info.Mode().IsRegular()
+		if !filepath.IsAbs(f.Path) || notRegular {
 			continue
 		}
-		sum, err := sumOf(f.Path)
-		if errors.Is(err, fs.ErrPermission) || sum == f.Sum { // relevo is kept out of home directories
+		sum, err := hashFile(f.Path)
+		if errors.Is(err, fs.ErrPermission) || sum == f.Sum { // the agent may not read home directories, so it cannot compare there
 			continue
 		}
 		state := "differs"
@@ -180,8 +202,8 @@ func fileDifferences(master Facts) (out []Obstacle) {
 	return out
 }
 
-// samePlace reports whether two paths lead to one place on this host.
-func samePlace(a, b string) bool {
+// samePath reports whether two paths are equal once their symbolic links are resolved. They need not exist.
+func samePath(a, b string) bool {
 	resolved := func(path string) string {
 		real, _ := filepath.EvalSymlinks(path)
 		return cmp.Or(real, filepath.Clean(path))

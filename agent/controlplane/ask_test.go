@@ -17,8 +17,8 @@ func TestAsk(t *testing.T) {
 		{"k3s", "k3s version of v1.34.1\n", ""},
 		{"k3s", "", ""},
 	} {
-		v := versions{run: func(context.Context, string) ([]byte, error) { return []byte(tt.says), nil }}
-		if got, err := v.ask(t.Context(), "/usr/local/bin/"+tt.name, versionPrefix[tt.name]); err != nil || got != tt.want {
+		v := versionCache{run: func(context.Context, string) ([]byte, error) { return []byte(tt.says), nil }}
+		if got, err := v.askVersion(t.Context(), "/usr/local/bin/"+tt.name, versionPrefix[tt.name]); err != nil || got != tt.want {
 			t.Errorf("%s that says %q has version %q, %v; expected %q", tt.name, tt.says, got, err, tt.want)
 		}
 	}

@@ -21,105 +21,111 @@ import (
 type configTests struct {
 	run func(ctx context.Context, path string, args, env []string) (output string, err error)
 
-	mu           sync.Mutex
-	known        map[string]configTest // by unit
-	innerVersion string                // the path and the version of the inner program that was checked last
+	mu              sync.Mutex
+	results         map[string]configTest // the last result, by unit
+	verifiedProgram string                // the path and the version of the unpacked program that was verified last
 }
 
+// configTest is the cached result of one test.
 type configTest struct {
-	input    string // describes the program and the configuration
+	input    string // identifies the program and the configuration that were tested
 	findings []Obstacle
 }
 
-// configTestLimit allows for a program of more than 60 MB on an SD card.
-const configTestLimit = 30 * time.Second
+// configTestTimeout is long enough to load a program of more than 60 MB from an SD card.
+const configTestTimeout = 30 * time.Second
 
-// of tests the configuration of a unit. It runs only k3s: nobody knows what another program
-// would do.
-func (r *configTests) of(ctx context.Context, unit string, p Program, s *k3s.Settings) []Obstacle {
-	st, err := os.Stat(p.Path)
-	if err != nil || p.Name != "k3s" || s.Command() == "" {
+// check lets k3s test the configuration of a unit, and returns what k3s objects to. The result is cached until the
+// program or its settings change. Other programs are never run, since their reaction to --help is unknown.
+func (c *configTests) check(ctx context.Context, unit string, program Program, settings *k3s.Settings) []Obstacle {
+	info, err := os.Stat(program.Path)
+	if err != nil || program.Name != "k3s" || settings.Command() == "" {
 		return nil
 	}
-	input := fmt.Sprintf("%s %s %d %v %x", p.Path, p.Version, st.Size(), st.ModTime(), s.Digest())
-	r.mu.Lock()
-	was := r.known[unit]
-	r.mu.Unlock()
-	if was.input == input {
-		return was.findings
+	input := fmt.Sprintf("%s %s %d %v %x", program.Path, program.Version, info.Size(), info.ModTime(), settings.Digest())
+	c.mu.Lock()
+	cached := c.results[unit]
+	c.mu.Unlock()
+	if cached.input == input {
+		return cached.findings
 	}
-	ctx, cancel := context.WithTimeout(ctx, configTestLimit)
+	ctx, cancel := context.WithTimeout(ctx, configTestTimeout)
 	defer cancel()
-	args, env := s.CommandLine("--help")
-	text, err := r.try(ctx, r.inner(ctx, p, s), args, env)
+	args, env := settings.CommandLine("--help")
+	output, err := c.runProgram(ctx, c.programToTest(ctx, program, settings), args, env)
 	if ctx.Err() != nil {
 		return nil // the test did not finish
 	}
-	findings := findingsIn(unit, text, err != nil, s.From)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.known == nil {
-		r.known = map[string]configTest{}
+	findings := obstaclesInOutput(unit, output, err != nil, settings.From)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.results == nil {
+		c.results = map[string]configTest{}
 	}
-	r.known[unit] = configTest{input, findings}
+	c.results[unit] = configTest{input, findings}
 	return findings
 }
 
-// inner returns the program that a released k3s unpacks and then becomes. The outer program
-// answers --help by itself, without reading the files. After an upgrade the unpacked program is
-// still the old one until k3s has started once. That one may know fewer settings, so it is not
-// used.
-func (r *configTests) inner(ctx context.Context, p Program, s *k3s.Settings) string {
-	path := filepath.Join(s.Dir(), "data/current/bin/k3s-"+s.Command()) // its name selects the command
+// programToTest returns the path of the program that reads the configuration. A released k3s is a launcher that unpacks
+// the real program and executes it, and the launcher answers --help by itself, without reading the files. So the
+// unpacked program is returned if it has the launcher's version, and else the launcher. The versions differ after an
+// upgrade until k3s has started once, and the old program may know fewer settings.
+func (c *configTests) programToTest(ctx context.Context, program Program, settings *k3s.Settings) string {
+	path := filepath.Join(settings.Dir(), "data/current/bin/k3s-"+settings.Command()) // its name selects the command
 	file, err := filepath.EvalSymlinks(path)
-	if err != nil || p.Version == "" {
-		return p.Path
+	if err != nil || program.Version == "" {
+		return program.Path
 	}
-	r.mu.Lock()
-	known := r.innerVersion == file+" "+p.Version // server and agent are one file, in a new directory for each release
-	r.mu.Unlock()
-	if known {
+	c.mu.Lock()
+	verified := c.verifiedProgram == file+" "+program.Version // server and agent are one file, in a new directory for each release
+	c.mu.Unlock()
+	if verified {
 		return path
 	}
-	if output, err := r.try(ctx, path, []string{"--version"}, nil); err != nil || !strings.Contains(output, " version "+p.Version+" ") {
-		return p.Path
+	if output, err := c.runProgram(ctx, path, []string{"--version"}, nil); err != nil || !strings.Contains(output, " version "+program.Version+" ") {
+		return program.Path
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.innerVersion = file + " " + p.Version
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.verifiedProgram = file + " " + program.Version
 	return path
 }
 
-// try runs the program and returns what it prints.
-func (r *configTests) try(ctx context.Context, path string, args, env []string) (string, error) {
-	if r.run != nil {
-		return r.run(ctx, path, args, env)
+// runProgram runs a program and returns its stdout and stderr. The error is set only if the program ran and failed.
+func (c *configTests) runProgram(ctx context.Context, path string, args, env []string) (string, error) {
+	if c.run != nil {
+		return c.run(ctx, path, args, env)
 	}
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.WaitDelay = time.Second
 	cmd.Env = append([]string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/"}, env...)
 	cmd.Dir = "/"
-	var out, log limitedBuffer
-	cmd.Stdout, cmd.Stderr = &out, &log
+	var stdout, stderr limitedBuffer
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	err := cmd.Run()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
-		return "", nil // it cannot run here, which versions reports
+		return "", nil // the program cannot run here, which the check of its version reports
 	}
-	return string(out.text) + "\n" + string(log.text), err
+	return string(stdout.text) + "\n" + string(stderr.text), err
 }
+
+// maxUnknownFlags limits how many unknown settings of a unit are reported.
+const maxUnknownFlags = 8
 
 var unknownFlagPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`Unknown flag -*([\w-]{1,60}) found in config.yaml, skipping`)
 })
 
-// findingsIn reads the output of k3s. place tells where a setting is.
-func findingsIn(unit, text string, failed bool, place func(flag string) string) (out []Obstacle) {
-	if why := k3s.FatalMessage(text); failed && why != "" {
+// obstaclesInOutput turns the output of `k3s COMMAND --help` into obstacles: a blocking one if k3s failed with a fatal
+// message, and else a warning for each setting that k3s does not know. placeOf returns the file and line of a setting.
+func obstaclesInOutput(unit, output string, failed bool, placeOf func(flag string) string) (out []Obstacle) {
+	if why := k3s.FatalMessage(output); failed && why != "" {
 		return []Obstacle{{Blocks: true, What: fmt.Sprintf("%s would not start. k3s says: %.400s", unit, why), Do: "correct its configuration: `systemctl cat " + unit + "` shows its arguments and files"}}
 	}
-	for _, m := range unknownFlagPattern().FindAllStringSubmatch(text, 8) {
-		out = append(out, Obstacle{What: unit + ": k3s does not know the setting " + m[1] + " (" + place(m[1]) + "), and ignores it", Do: "correct the name in the configuration file, or remove the line"})
+	for _, match := range unknownFlagPattern().FindAllStringSubmatch(output, maxUnknownFlags) {
+		out = append(out, Obstacle{What: unit + ": k3s does not know the setting " + match[1] + " (" + placeOf(match[1]) + "), and ignores it", Do: "correct the name in the configuration file, or remove the line"})
 	}
 	return out
 }

@@ -58,7 +58,7 @@ func TestConfigTest(t *testing.T) {
 // reads the files.
 func TestInnerProgram(t *testing.T) {
 	h := newK3sHost(t)
-	h.cfg.Try = nil
+	h.cfg.RunK3s = nil
 	h.write("k3s/data/current/bin/k3s-server", `#!/bin/sh
 case "$1 $2" in
 "--version ") echo "k3s-server version v1.34.1+k3s1 (24fc436e)" ;;
@@ -79,7 +79,7 @@ esac
 	if err := os.Symlink("k3s-server", filepath.Join(h.dir, "k3s/data/current/bin/k3s-agent")); err != nil {
 		t.Fatal(err)
 	}
-	i.refusals.run = func(_ context.Context, path string, args, _ []string) (string, error) {
+	i.configTests.run = func(_ context.Context, path string, args, _ []string) (string, error) {
 		if args[0] == "--version" {
 			versions++
 			return "k3s-server version v1.34.1+k3s1 (24fc436e)\n", nil

@@ -6,9 +6,9 @@
 // this host had to take over: a missing program, another version than on the master, or a
 // configuration that does not fit.
 //
-// The package speaks to systemd, reads programs and their configuration, and writes nothing but
-// the drop-ins. Orders come in through methods; out go [Facts] for the other hosts and
-// [Obstacle]s for people.
+// The package speaks to systemd, and reads programs and their configuration. It writes the
+// drop-ins and the variables for a start, and updates this host's address in the settings. Its
+// results are [Facts] for the other hosts and [Obstacle]s for people.
 //
 // With kind k3s the control plane is one unit, and another unit runs while the host is a
 // standby. Both have KillMode=process: when one is stopped or killed, the k3s process ends,

@@ -66,7 +66,7 @@ func (m *kubeadmMaster) config() InspectorConfig {
 	return InspectorConfig{Kind: config.KindKubeadm, Root: m.dir, Systemd: m, VIP: m.cfg.VIP, Port: 6443, Datastore: "/var/lib/etcd",
 		CanCopy: func(path string) bool { return strings.HasPrefix(path, m.dir+"/etc/kubernetes/") },
 		Own:     func() netip.Addr { return netip.MustParseAddr("10.0.0.2") },
-		Images: func(context.Context, []string) (string, error) {
+		RunImageList: func(context.Context, []string) (string, error) {
 			return "r/etcd:1 r/kube-apiserver:1 r/kube-controller-manager:1 r/kube-scheduler:1", nil
 		}}
 }

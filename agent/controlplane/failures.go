@@ -7,9 +7,9 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// Failures lists the failed units of a candidate, for its health. A unit that should not run in the
-// present phase of the lease is left out: relevo has stopped it, and systemd calls a unit failed that
-// was killed or, as k3s, exits with an error.
+// Failures lists the failed units of a candidate, for its health report. It leaves out the units that should not run in
+// the present phase of the lease. relevo has stopped those itself, and systemd marks a unit as failed if it was killed
+// or exited with an error, as k3s always does.
 type Failures struct {
 	Systemd interface {
 		FailedUnits(ctx context.Context) ([]string, error)
@@ -23,15 +23,15 @@ type Failures struct {
 func (f Failures) FailedUnits(ctx context.Context) ([]string, error) {
 	before := f.Phase()
 	all, err := f.Systemd.FailedUnits(ctx)
-	after := f.Phase() // it may have changed while systemd answered
-	stayed := func(p lease.Phase) bool { return before == p && after == p }
+	after := f.Phase() // the phase may have changed while systemd answered
+	stayedIn := func(p lease.Phase) bool { return before == p && after == p }
 	var failed []string
-	for _, u := range all {
+	for _, unit := range all {
 		switch {
-		case slices.Contains(f.Units, u) && !stayed(lease.Master):
-		case slices.Contains(f.StandbyUnits, u) && !stayed(lease.Standby):
+		case slices.Contains(f.Units, unit) && !stayedIn(lease.Master):
+		case slices.Contains(f.StandbyUnits, unit) && !stayedIn(lease.Standby):
 		default:
-			failed = append(failed, u)
+			failed = append(failed, unit)
 		}
 	}
 	return failed, err

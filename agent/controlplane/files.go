@@ -15,25 +15,25 @@ type FileReader interface {
 	Show(ctx context.Context, unit string, names ...string) (map[string]string, error)
 }
 
-// Files lists the files that units consist of here, without relevo's own drop-ins. It leaves out units
-// that systemd does not know.
-func Files(ctx context.Context, m FileReader, units []string) (out []peer.UnitFiles) {
-	for _, u := range units {
-		p, err := m.Show(ctx, u, "FragmentPath", "DropInPaths")
-		if err != nil || p["FragmentPath"] == "" {
+// Files lists the program, the unit file, the drop-ins and the environment files of each unit on this host. It leaves
+// out relevo's own drop-in, and units that systemd does not know.
+func Files(ctx context.Context, manager FileReader, units []string) (out []peer.UnitFiles) {
+	for _, unit := range units {
+		properties, err := manager.Show(ctx, unit, "FragmentPath", "DropInPaths")
+		if err != nil || properties["FragmentPath"] == "" {
 			continue
 		}
-		f := peer.UnitFiles{Unit: u, Files: []string{p["FragmentPath"]}}
-		for _, d := range strings.Fields(strings.Trim(p["DropInPaths"], "[]")) {
-			if filepath.Base(d) != dropInName {
-				f.Files = append(f.Files, d)
+		entry := peer.UnitFiles{Unit: unit, Files: []string{properties["FragmentPath"]}}
+		for _, dropIn := range strings.Fields(strings.Trim(properties["DropInPaths"], "[]")) {
+			if filepath.Base(dropIn) != dropInName {
+				entry.Files = append(entry.Files, dropIn)
 			}
 		}
-		if e, err := m.Exec(ctx, u); err == nil {
-			f.Program = e.Path
-			f.Files = append(f.Files, e.EnvironmentFiles...)
+		if command, err := manager.Exec(ctx, unit); err == nil {
+			entry.Program = command.Path
+			entry.Files = append(entry.Files, command.EnvironmentFiles...)
 		}
-		out = append(out, f)
+		out = append(out, entry)
 	}
 	return out
 }

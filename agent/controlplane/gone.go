@@ -13,7 +13,8 @@ import (
 // Redeploy is the advice for a k3s that was uninstalled.
 const Redeploy = "`sudo relevo deploy k3s` installs it again"
 
-// Gone returns why a unit of the control plane neither runs nor can be started; nil = there is no such unit.
+// Gone returns an obstacle for the first unit of the control plane that is down and cannot be started, for example
+// because it was uninstalled or masked. It returns nil if there is no such unit.
 func (i *Inspector) Gone(ctx context.Context) *Obstacle {
 	for _, unit := range i.cfg.Units {
 		state, err := i.cfg.Systemd.State(ctx, unit)
@@ -27,6 +28,7 @@ func (i *Inspector) Gone(ctx context.Context) *Obstacle {
 	return nil
 }
 
+// adviseInstall returns the advice for a unit or a program that is missing.
 func (i *Inspector) adviseInstall() string {
 	if i.kind.Traits().OneProgram {
 		return Redeploy
@@ -34,23 +36,24 @@ func (i *Inspector) adviseInstall() string {
 	return "install it, or correct candidate.control_plane in the configuration"
 }
 
-// UnitGone returns why a unit cannot be started; nil = it can, or it still runs: k3s's installer deletes and rewrites
-// the unit of a running k3s. install is the advice if something was deleted.
-func UnitGone(unit string, state systemd.State, install string) *Obstacle {
+// UnitGone returns why a unit is down and cannot be started, or nil if it can be started or still runs. A running unit
+// is never reported, because k3s's installer deletes and rewrites the unit of a running k3s. installAdvice is the
+// advice if the unit or its program was deleted.
+func UnitGone(unit string, state systemd.State, installAdvice string) *Obstacle {
 	if !state.Down() && state.Sub != "auto-restart" {
 		return nil
 	}
-	gone := &Obstacle{Gone: true, What: "the unit " + unit + " is " + state.Load, Do: install}
+	gone := &Obstacle{Gone: true, What: "the unit " + unit + " is " + state.Load, Do: installAdvice}
 	switch {
 	case state.Load == "masked":
 		gone.Do = "`sudo systemctl unmask " + unit + "`"
 	case state.Load == loadNotFound:
 	case state.Load != "loaded":
 		gone.Do = "correct what `systemctl status " + unit + "` shows, then `sudo systemctl daemon-reload`"
-	case deleted(state.File): // k3s's uninstaller reloads systemd before it deletes the file
+	case isDeleted(state.File): // k3s's uninstaller reloads systemd before it deletes the file
 		gone.What = "the file of the unit " + unit + " was deleted"
-		gone.Do = "`sudo systemctl daemon-reload`, then " + install
-	case deleted(state.Exec.Path):
+		gone.Do = "`sudo systemctl daemon-reload`, then " + installAdvice
+	case isDeleted(state.Exec.Path):
 		gone.What = unit + " cannot start: there is no program " + state.Exec.Path
 	default:
 		return nil
@@ -58,8 +61,9 @@ func UnitGone(unit string, state systemd.State, install string) *Obstacle {
 	return gone
 }
 
-// deleted is false for a path that cannot be checked, or that systemd searches for.
-func deleted(path string) bool {
+// isDeleted reports whether path surely does not exist. It is false for a path that cannot be checked, and for a
+// relative one, which systemd looks up in its search path.
+func isDeleted(path string) bool {
 	_, err := os.Stat(path)
 	return filepath.IsAbs(path) && errors.Is(err, fs.ErrNotExist)
 }

@@ -35,23 +35,25 @@ type Facts struct {
 	Settings map[string]string `json:"settings,omitempty"`
 	// Files lists what the control plane reads and standbys do not copy.
 	Files []File `json:"files,omitempty"`
-	// Digest changes with the settings, and with the files that they name; "" = the host runs a relevo that
-	// does not report it.
+	// Digest changes with the settings, and with the files that they name. It is "" if the settings cannot be read,
+	// and in the master's facts as an older release stored them on a standby.
 	Digest string `json:"digest,omitempty"`
 	// Served is the SHA-256 of the certificate that the API presents, in hex; "" = unknown.
 	Served string `json:"served,omitempty"`
-	// VIP is the virtual IP with the port of the API, or noVIP; "" = the host runs a relevo
-	// that does not report it.
+	// VIP is the virtual IP with the port of the API, or noVIP. It is "" in the master's facts as an older release
+	// stored them on a standby.
 	VIP string `json:"vip,omitempty"`
 
-	server *k3s.Settings // the settings of the k3s server on this host; nil = unknown
-	idle   bool          // the settings are not known before this host is the master
-	own    string        // changes with the settings that this host alone has
+	server      *k3s.Settings // the settings of the k3s server on this host; nil = unknown
+	idle        bool          // a kubeadm standby, which has no settings before it is the master
+	localDigest string        // a digest of the settings that only this host has
 }
 
+// noVIP is the value of Facts.VIP on a host without a virtual IP.
 const noVIP = "none"
 
-func (f Facts) version(program string) string {
+// programVersion returns the version of a program of the control plane; "" = it is absent, or its version is unknown.
+func (f Facts) programVersion(program string) string {
 	for _, p := range f.Programs {
 		if p.Name == program {
 			return p.Version
@@ -63,7 +65,7 @@ func (f Facts) version(program string) string {
 // Version returns the version to show to people: that of k3s, or of the API server.
 func (f Facts) Version() string {
 	for _, name := range []string{"k3s", "kube-apiserver"} {
-		if v := f.version(name); v != "" {
+		if v := f.programVersion(name); v != "" {
 			return v
 		}
 	}
@@ -94,46 +96,53 @@ type InspectorConfig struct {
 	Systemd      UnitReader
 	VIP          netip.Addr // invalid = none
 	Port         int        // of the API
-	DataDir      string     // k3s's
-	Datastore    string     // its file; "" = the file is not checked
-	Identity     []string   // as the configuration has it
-	// CanCopy reports whether a standby takes a file beyond that; nil = none.
+	DataDir      string     // the data directory of k3s
+	Datastore    string     // the path of the datastore; "" = it is not checked
+	Identity     []string   // the files and directories of the identity, as relevo.yaml lists them
+	// CanCopy reports whether a standby may copy a file outside the identity; nil = it copies none.
 	CanCopy func(path string) bool
 	Root    string // "" except in tests
 	// Own returns this host's address in the network of the VIP; nil = unknown.
 	Own func() netip.Addr
 	// Listeners returns the addresses at which programs listen on a port; nil = unknown.
 	Listeners func(port uint16) []netip.Addr
-	// Ask runs a program with --version; nil = the program itself runs.
-	Ask func(ctx context.Context, path string) ([]byte, error)
-	// Images runs a program that lists the images of containers; nil = the program itself runs.
-	Images func(ctx context.Context, args []string) (string, error)
-	// Try runs k3s with a command line that ends by itself; nil = the program itself runs.
-	Try func(ctx context.Context, path string, args, env []string) (says string, err error)
+	// RunVersion runs a program with --version. Only tests set it; nil = the real program is run.
+	RunVersion func(ctx context.Context, path string) ([]byte, error)
+	// RunImageList runs a command that lists container images. Only tests set it; nil = the real program is run.
+	RunImageList func(ctx context.Context, args []string) (string, error)
+	// RunK3s runs k3s with --help or --version. Only tests set it; nil = the real program is run.
+	RunK3s func(ctx context.Context, path string, args, env []string) (output string, err error)
 }
 
 // Inspector checks whether everything that a start would need is there, which versions there
 // are, and whether the configuration fits.
 type Inspector struct {
-	cfg      InspectorConfig
-	kind     Kind
-	execs    atomic.Pointer[map[string]systemd.Exec] // of the last look
-	ports    atomic.Pointer[[]uint16]                // of the last description
-	versions versions
-	refusals configTests
-	images   images
+	cfg         InspectorConfig
+	kind        Kind
+	execs       atomic.Pointer[map[string]systemd.Exec] // what each unit ran at the last inspection
+	ports       atomic.Pointer[[]uint16]                // the ports of the API when the settings were last read
+	versions    versionCache
+	configTests configTests
+	images      imageCache
 }
 
 // NewInspector returns an Inspector.
 func NewInspector(cfg InspectorConfig) *Inspector {
-	if cfg.Images == nil {
-		cfg.Images = runImages
+	if cfg.RunImageList == nil {
+		cfg.RunImageList = runImageList
 	}
-	return &Inspector{cfg: cfg, kind: KindOf(cfg.Kind), versions: versions{run: cfg.Ask}, refusals: configTests{run: cfg.Try}, images: images{run: cfg.Images}}
+	return &Inspector{
+		cfg:         cfg,
+		kind:        KindOf(cfg.Kind),
+		versions:    versionCache{run: cfg.RunVersion},
+		configTests: configTests{run: cfg.RunK3s},
+		images:      imageCache{run: cfg.RunImageList},
+	}
 }
 
-// Look inspects the control plane. It takes some milliseconds, and as long as a program needs
-// to start if its file has changed.
+// Look inspects the units, programs and settings of the control plane on this host. It returns the facts for other
+// hosts, and what would hurt in a takeover. It takes a few milliseconds, unless a program's file has changed: the
+// program is then run to learn its version.
 func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 	facts := Facts{Kind: string(i.cfg.Kind), VIP: noVIP}
 	if i.cfg.VIP.IsValid() {
@@ -141,49 +150,49 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 	}
 	var found []Obstacle
 	execs := map[string]systemd.Exec{}
-	listeners := i.listeners() // before the states, or a unit that has just started would count as another program
-	stopped := true
-	for _, u := range slices.Concat(i.cfg.Units, i.cfg.StandbyUnits) {
-		standby := !slices.Contains(i.cfg.Units, u)
-		s, err := i.cfg.Systemd.State(ctx, u)
-		if !standby && s.Active != "inactive" && s.Active != "failed" {
-			stopped = false
+	listeners := i.listeners() // read first, or a unit that starts meanwhile would count as a foreign listener
+	allStopped := true
+	for _, unit := range slices.Concat(i.cfg.Units, i.cfg.StandbyUnits) {
+		isStandbyUnit := !slices.Contains(i.cfg.Units, unit)
+		state, err := i.cfg.Systemd.State(ctx, unit)
+		if !isStandbyUnit && state.Active != "inactive" && state.Active != "failed" {
+			allStopped = false
 		}
 		switch {
 		case err != nil:
 			found = append(found, Obstacle{What: err.Error(), Do: "see whether systemd works: systemctl status"})
 			continue
-		case s.Load == loadNotFound && standby && i.kind.Traits().OneProgram:
-			found = append(found, Obstacle{Gone: true, What: "there is no unit " + u + ": while another host is the master, this host is no node of the cluster", Do: "install k3s's agent beside its server with `sudo relevo deploy k3s`, or write `standby_units: []` under candidate.control_plane if you want that"})
+		case state.Load == loadNotFound && isStandbyUnit && i.kind.Traits().OneProgram:
+			found = append(found, Obstacle{Gone: true, What: "there is no unit " + unit + ": while another host is the master, this host is no node of the cluster", Do: "install k3s's agent beside its server with `sudo relevo deploy k3s`, or write `standby_units: []` under candidate.control_plane if you want that"})
 			continue
 		}
-		if gone := UnitGone(u, s, i.adviseInstall()); gone != nil {
-			gone.Blocks = !standby
+		if gone := UnitGone(unit, state, i.adviseInstall()); gone != nil {
+			gone.Blocks = !isStandbyUnit
 			found = append(found, *gone)
 			continue
 		}
-		if s.Load != "loaded" {
-			found = append(found, Obstacle{Blocks: !standby, What: fmt.Sprintf("the unit %s is %s", u, s.Load), Do: i.adviseInstall()})
+		if state.Load != "loaded" {
+			found = append(found, Obstacle{Blocks: !isStandbyUnit, What: fmt.Sprintf("the unit %s is %s", unit, state.Load), Do: i.adviseInstall()})
 			continue
 		}
-		e := s.Exec
-		if e.Path == "" {
+		command := state.Exec
+		if command.Path == "" {
 			continue
 		}
-		execs[u] = e
-		if !standby {
-			found = append(found, i.checkUnit(u, e)...)
+		execs[unit] = command
+		if !isStandbyUnit {
+			found = append(found, i.checkUnit(unit, command)...)
 		}
-		p, err := i.versions.of(ctx, e.Path)
+		program, err := i.versions.program(ctx, command.Path)
 		if err != nil && ctx.Err() == nil {
-			found = append(found, Obstacle{Blocks: !standby, What: fmt.Sprintf("%s cannot start: %v", u, err), Do: "install the same version as on the master"})
+			found = append(found, Obstacle{Blocks: !isStandbyUnit, What: fmt.Sprintf("%s cannot start: %v", unit, err), Do: "install the same version as on the master"})
 		}
-		if losesObjects(p) {
-			found = append(found, Obstacle{What: "kine " + p.Version + " acknowledges new objects that a full or failing card does not take: they are lost",
+		if isKineThatLosesWrites(program) {
+			found = append(found, Obstacle{What: "kine " + program.Version + " acknowledges new objects that a full or failing card does not take: they are lost",
 				Do: "install another version of kine, on the standbys first: v0.17.3 to v0.17.5 have this mistake"})
 		}
-		if !standby && !slices.ContainsFunc(facts.Programs, func(q Program) bool { return q.Path == p.Path }) {
-			facts.Programs = append(facts.Programs, p)
+		if !isStandbyUnit && !slices.ContainsFunc(facts.Programs, func(known Program) bool { return known.Path == program.Path }) {
+			facts.Programs = append(facts.Programs, program)
 		}
 	}
 	if len(execs) > 0 {
@@ -191,41 +200,43 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 	}
 	d := i.describe(execs)
 	found = slices.Concat(found, i.kind.inspect(ctx, i, execs, &facts), d.flaws, i.checkKeepalived(ctx))
-	if stopped && (facts.idle || !i.kind.Traits().Pods) { // the kubelet runs manifests without relevo's unit, too
+	// The kubelet runs static pods even while relevo's unit is stopped, and the listener is then the API itself.
+	if allStopped && (facts.idle || !i.kind.Traits().Pods) {
 		found = append(found, i.checkPortFree(listeners, d.bind)...)
 	}
-	i.share(d, &facts)
+	i.addSharedSettings(d, &facts)
 	return facts, found
 }
 
-// commands returns what the units run, as of the last look.
+// commands returns what each unit runs, by unit, as the last inspection found it. Before the first inspection it asks
+// systemd.
 func (i *Inspector) commands(ctx context.Context) map[string]systemd.Exec {
 	if known := i.execs.Load(); known != nil {
 		return *known
 	}
 	execs := map[string]systemd.Exec{}
-	for _, u := range i.cfg.Units {
-		if s, err := i.cfg.Systemd.State(ctx, u); err == nil && s.Exec.Path != "" {
-			execs[u] = s.Exec
+	for _, unit := range i.cfg.Units {
+		if state, err := i.cfg.Systemd.State(ctx, unit); err == nil && state.Exec.Path != "" {
+			execs[unit] = state.Exec
 		}
 	}
 	return execs
 }
 
-// Flaws lists the settings that keep the control plane of this host from moving to another.
+// Flaws lists the settings that would keep the control plane of this host from moving to another host.
 func (i *Inspector) Flaws(ctx context.Context) []Obstacle {
 	return append(i.describe(i.commands(ctx)).flaws, i.checkKeepalived(ctx)...)
 }
 
-// More lists the files and directories that the control plane reads beyond the identity, and that standbys copy.
+// More lists the files and directories outside the identity that the control plane reads and that standbys copy.
 func (i *Inspector) More() []string {
-	copied, _ := i.sorted(i.describeNow())
+	copied, _ := i.splitByCopying(i.describeNow())
 	return copied
 }
 
-// Named lists the files that the settings of the control plane name.
+// Named lists the files that the settings of the control plane refer to, such as the audit policy.
 func (i *Inspector) Named() (paths []string) {
-	for _, file := range i.describeNow().reads {
+	for _, file := range i.describeNow().files {
 		paths = append(paths, file.Path)
 	}
 	return paths
@@ -234,7 +245,8 @@ func (i *Inspector) Named() (paths []string) {
 // APIPorts returns the ports on which the API answers, as far as the settings of the control plane name them.
 func (i *Inspector) APIPorts() []uint16 { return i.describeNow().ports }
 
-// LastAPIPorts returns these ports as they were last read. It never waits for the disk.
+// LastAPIPorts returns the result of [Inspector.APIPorts] as of the last time that the settings were read. It never
+// waits for the disk.
 func (i *Inspector) LastAPIPorts() []uint16 {
 	if ports := i.ports.Load(); ports != nil {
 		return *ports
@@ -242,51 +254,57 @@ func (i *Inspector) LastAPIPorts() []uint16 {
 	return nil
 }
 
+// describeNow reads the present settings of the control plane, for callers without a context.
 func (i *Inspector) describeNow() description {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second) // systemd is asked only before the first look
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second) // systemd is asked only before the first inspection
 	defer cancel()
 	return i.describe(i.commands(ctx))
 }
 
+// describe reads the settings of the control plane, and remembers the ports of its API for LastAPIPorts.
 func (i *Inspector) describe(execs map[string]systemd.Exec) description {
 	d := i.kind.describe(i, execs)
-	if ports := d.ports; len(ports) > 0 { // settings that cannot be read now do not change what runs
+	if ports := d.ports; len(ports) > 0 { // if the settings are unreadable now, the running API still has the old ports
 		i.ports.Store(&ports)
 	}
 	return d
 }
 
-// MakeOwn fits the settings of the control plane to this host as it is now. own is its address in its network, and
-// has reports whether it has an address.
-func (i *Inspector) MakeOwn(ctx context.Context, own netip.Prefix, has func(netip.Addr) bool) error {
-	return i.kind.makeOwn(ctx, i, own, has)
+// MakeOwn updates the settings of the control plane before a start, in case DHCP has given this host another address.
+// own is the host's present address with its network, and hasAddress reports whether the host has a given address.
+func (i *Inspector) MakeOwn(ctx context.Context, own netip.Prefix, hasAddress func(netip.Addr) bool) error {
+	return i.kind.adaptToHost(ctx, i, own, hasAddress)
 }
 
-// Copied tells what keeps this host from working with the master's files, which kept reads by path.
-func (i *Inspector) Copied(ctx context.Context, kept func(path string) ([]byte, error)) []Obstacle {
-	return i.kind.copied(ctx, i, kept)
+// Copied returns what would keep this host from running the control plane with its copy of the master's files. readCopy
+// reads a file of that copy by its path on the master.
+func (i *Inspector) Copied(ctx context.Context, readCopy func(path string) ([]byte, error)) []Obstacle {
+	return i.kind.checkMasterFiles(ctx, i, readCopy)
 }
 
-// losesObjects reports whether a program is a kine that acknowledges what SQLite has refused.
-func losesObjects(p Program) bool {
+// isKineThatLosesWrites reports whether a program is a version of kine that acknowledges a new object although SQLite
+// has refused to store it.
+func isKineThatLosesWrites(p Program) bool {
 	return p.Name == "kine" && slices.Contains([]string{"v0.17.3", "v0.17.4", "v0.17.5"}, p.Version)
 }
 
-// adviseVIP tells how a standby gets the virtual IP of the master.
+// adviseVIP returns the advice for a standby whose virtual IP or port differs from the master's. Both arguments are
+// values of Facts.VIP.
 func adviseVIP(own, master string) string {
-	here, err1 := netip.ParseAddrPort(own)
-	there, err2 := netip.ParseAddrPort(master)
-	const then = ", then `sudo systemctl restart relevo`"
+	ownVIP, ownErr := netip.ParseAddrPort(own)
+	masterVIP, masterErr := netip.ParseAddrPort(master)
+	const thenRestart = ", then `sudo systemctl restart relevo`"
 	switch {
-	case err1 != nil || err2 != nil:
-		return "write the same section `vip:` under candidate into relevo.yaml on all candidates" + then
-	case here.Addr() != there.Addr():
-		return fmt.Sprintf("`sudo relevo vip set %s` gives all hosts that of the master", there.Addr())
+	case ownErr != nil || masterErr != nil:
+		return "write the same section `vip:` under candidate into relevo.yaml on all candidates" + thenRestart
+	case ownVIP.Addr() != masterVIP.Addr():
+		return fmt.Sprintf("`sudo relevo vip set %s` gives all hosts that of the master", masterVIP.Addr())
 	}
-	return fmt.Sprintf("on the standby, change `port:` under candidate.vip in /etc/relevo/relevo.yaml to %d%s", there.Port(), then)
+	return fmt.Sprintf("on the standby, change `port:` under candidate.vip in /etc/relevo/relevo.yaml to %d%s", masterVIP.Port(), thenRestart)
 }
 
-// Compare finds what is different on this host and on the master, and would hurt in a failover.
+// Compare returns the differences between this host and the master that would hurt in a failover: in versions,
+// settings, files and the virtual IP.
 func Compare(own, master Facts) []Obstacle {
 	out := slices.Concat(Skew(own, master), settingDifferences(own, master), flagDifferences(own, master), fileDifferences(master))
 	if own.VIP != "" && master.VIP != "" && own.VIP != master.VIP {

@@ -15,7 +15,7 @@ func TestImages(t *testing.T) {
 	kept := newKubeadmMaster(t).read
 	const all = "r/etcd:1\nr/kube-apiserver:1\nr/kube-controller-manager:1\nr/kube-scheduler:1\n"
 	list, fails := strings.Replace(all, "r/etcd:1\n", "r/etcd:10\n", 1), error(nil)
-	i := NewInspector(InspectorConfig{Kind: config.KindKubeadm, Port: 6443, Datastore: "/var/lib/etcd", Images: func(context.Context, []string) (string, error) { return list, fails }})
+	i := NewInspector(InspectorConfig{Kind: config.KindKubeadm, Port: 6443, Datastore: "/var/lib/etcd", RunImageList: func(context.Context, []string) (string, error) { return list, fails }})
 	if got := i.Copied(t.Context(), kept); len(got) != 1 || !got[0].Blocks || !strings.Contains(got[0].What, "r/etcd:1") || !strings.Contains(got[0].Do, "pull r/etcd:1") {
 		t.Errorf("without an image: %+v", got)
 	}
@@ -23,7 +23,7 @@ func TestImages(t *testing.T) {
 	if got := i.Copied(t.Context(), kept); len(got) != 0 {
 		t.Errorf("with all images: %+v", got)
 	}
-	i = NewInspector(InspectorConfig{Kind: config.KindKubeadm, Port: 6443, Datastore: "/var/lib/etcd", Images: func(context.Context, []string) (string, error) { return "", errors.New("no runtime") }})
+	i = NewInspector(InspectorConfig{Kind: config.KindKubeadm, Port: 6443, Datastore: "/var/lib/etcd", RunImageList: func(context.Context, []string) (string, error) { return "", errors.New("no runtime") }})
 	if got := i.Copied(t.Context(), kept); len(got) != 1 || got[0].Blocks || !strings.Contains(got[0].What, "no runtime") {
 		t.Errorf("without a runtime: %+v", got)
 	}
@@ -34,7 +34,7 @@ func TestImagesOfAnotherRuntime(t *testing.T) {
 	m := newKubeadmMaster(t)
 	m.write("var/lib/kubelet/kubeadm-flags.env", `KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=unix:///run/crio/crio.sock --v 2"`+"\n")
 	cfg := m.config()
-	cfg.Images = func(_ context.Context, args []string) (string, error) {
+	cfg.RunImageList = func(_ context.Context, args []string) (string, error) {
 		if slices.Contains(args, "unix:///run/crio/crio.sock") {
 			return "images: []", nil
 		}

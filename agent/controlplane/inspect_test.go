@@ -64,9 +64,9 @@ func newK3sHost(t *testing.T) *k3sHost {
 	}
 	h.cfg = InspectorConfig{Kind: config.KindK3s, Units: []string{"k3s.service"}, StandbyUnits: []string{"k3s-agent.service"},
 		Systemd: h, VIP: netip.MustParseAddr("10.0.0.100"), Port: 6443, DataDir: data, Datastore: filepath.Join(data, "server/db/state.db"),
-		Own: func() netip.Addr { return netip.MustParseAddr("10.0.0.1") },
-		Ask: func(context.Context, string) ([]byte, error) { h.asked++; return []byte(h.says), h.err },
-		Try: func(_ context.Context, _ string, args, _ []string) (string, error) {
+		Own:        func() netip.Addr { return netip.MustParseAddr("10.0.0.1") },
+		RunVersion: func(context.Context, string) ([]byte, error) { h.asked++; return []byte(h.says), h.err },
+		RunK3s: func(_ context.Context, _ string, args, _ []string) (string, error) {
 			h.tried = append(h.tried, strings.Join(args, " "))
 			return h.refuses[args[0]], h.refused
 		}}

@@ -15,46 +15,49 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// describe reads the command lines of the programs that relevo knows. Each host has units of its own, so only the
-// files of the flags that must be alike are copied: a certificate may be the host's.
+// describe reads the command lines of kube-apiserver, etcd and kine. Each host has its own units, so only the files
+// named by flags that must match on all masters are copied. Another file, such as a serving certificate, may belong to
+// this host alone.
 func (unitsKind) describe(i *Inspector, execs map[string]systemd.Exec) (d description) {
 	for _, unit := range i.cfg.Units {
-		e := execs[unit]
-		args := k3s.Arguments("/", e)
-		l := flags.Parse(args, func(int) string { return unit })
-		d.all += fmt.Sprintln(args)
-		keeps := func(f flags.Flag, path string) {
-			if filepath.IsAbs(path) && i.cfg.Datastore != "" && !samePlace(path, i.cfg.Datastore) {
-				d.flaw(fmt.Sprintf("the data is in %s, by %v, and relevo replicates %s", path, f, i.cfg.Datastore), adviseDatastore(path))
+		command := execs[unit]
+		args := k3s.Arguments("/", command)
+		unitFlags := flags.Parse(args, func(int) string { return unit })
+		d.fingerprint += fmt.Sprintln(args)
+		checkDatastorePath := func(f flags.Flag, path string) {
+			if filepath.IsAbs(path) && i.cfg.Datastore != "" && !samePath(path, i.cfg.Datastore) {
+				d.addFlaw(fmt.Sprintf("the data is in %s, by %v, and relevo replicates %s", path, f, i.cfg.Datastore), adviseDatastore(path))
 			}
 		}
-		switch filepath.Base(e.Path) {
+		switch filepath.Base(command.Path) {
 		case "kube-apiserver":
-			alike := slices.DeleteFunc(slices.Clone(l), func(f flags.Flag) bool { return !isAlike(f) })
-			d.alike, d.reads = map[string]flags.List{"kube-apiserver": alike}, alike.Files(onHost)
-			d.listens(l.Last("bind-address"), i.cfg.VIP)
-			d.flaws = append(d.flaws, i.checkOutput("--audit-log-path", l.Get("audit-log-path"), unit)...)
-			if f := l.Last("secure-port"); f.Value != "" && f.Value != strconv.Itoa(i.cfg.Port) {
-				d.flaw(fmt.Sprintf("the API server has %v, and relevo looks on port %d", f, i.cfg.Port), advisePort)
+			matching := slices.DeleteFunc(slices.Clone(unitFlags), func(f flags.Flag) bool { return !mustMatch(f) })
+			d.matchingFlags = map[string]flags.List{"kube-apiserver": matching}
+			d.files = matching.Files(unchangedPath)
+			d.checkBindAddress(unitFlags.Last("bind-address"), i.cfg.VIP)
+			d.flaws = append(d.flaws, i.checkOutputFile("--audit-log-path", unitFlags.Get("audit-log-path"), unit)...)
+			if f := unitFlags.Last("secure-port"); f.Value != "" && f.Value != strconv.Itoa(i.cfg.Port) {
+				d.addFlaw(fmt.Sprintf("the API server has %v, and relevo looks on port %d", f, i.cfg.Port), advisePort)
 			}
 		case "etcd":
-			variables := k3s.Variables("/", e)
+			// etcd also reads flags from ETCD_* variables. They go in front, so that the arguments win.
+			variables := k3s.Variables("/", command)
 			for _, name := range slices.Sorted(maps.Keys(variables)) {
-				l = append(flags.List{{Name: flags.OfEtcd(name), Value: variables[name], From: name + " of " + unit}}, l...)
+				unitFlags = append(flags.List{{Name: flags.OfEtcd(name), Value: variables[name], From: name + " of " + unit}}, unitFlags...)
 			}
-			d.etcd(l)
-			keeps(l.Last("data-dir"), l.Get("data-dir"))
+			d.checkEtcdFlags(unitFlags)
+			checkDatastorePath(unitFlags.Last("data-dir"), unitFlags.Get("data-dir"))
 		case "kine":
-			if u, err := url.Parse(l.Get("endpoint")); err == nil && u.Scheme == "sqlite" && u.Host == "" {
-				keeps(flags.Flag{Name: "endpoint", Value: "sqlite://" + u.Path, From: unit}, u.Path)
+			if endpoint, err := url.Parse(unitFlags.Get("endpoint")); err == nil && endpoint.Scheme == "sqlite" && endpoint.Host == "" {
+				checkDatastorePath(flags.Flag{Name: "endpoint", Value: "sqlite://" + endpoint.Path, From: unit}, endpoint.Path)
 			}
 		}
 	}
 	return d
 }
 
-// onHost is for programs that see the files of the host as they are.
-func onHost(path string) string { return path }
+// unchangedPath is the path mapping for [flags.List.Files] of a program that runs outside a container.
+func unchangedPath(path string) string { return path }
 
 const advisePort = "write that port into api.url and vip.port under candidate in relevo.yaml on every candidate, and restart relevo there"
 
@@ -66,11 +69,11 @@ func (unitsKind) inspect(context.Context, *Inspector, map[string]systemd.Exec, *
 	return nil
 }
 
-func (unitsKind) copied(context.Context, *Inspector, func(string) ([]byte, error)) []Obstacle {
+func (unitsKind) checkMasterFiles(context.Context, *Inspector, func(string) ([]byte, error)) []Obstacle {
 	return nil
 }
 
-// makeOwn leaves the units as a person wrote them.
-func (unitsKind) makeOwn(context.Context, *Inspector, netip.Prefix, func(netip.Addr) bool) error {
+// adaptToHost leaves the units as the operator wrote them.
+func (unitsKind) adaptToHost(context.Context, *Inspector, netip.Prefix, func(netip.Addr) bool) error {
 	return nil
 }

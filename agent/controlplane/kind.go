@@ -18,24 +18,25 @@ type Kind interface {
 	Traits() Traits
 	// describe reads from units, manifests and settings what would run on this host.
 	describe(i *Inspector, execs map[string]systemd.Exec) description
-	// inspect finds what is wrong beyond the flaws of the description, and adds to facts.
+	// inspect runs the further checks of this kind, beyond the flaws that describe finds, and adds to facts.
 	inspect(ctx context.Context, i *Inspector, execs map[string]systemd.Exec, facts *Facts) []Obstacle
-	// copied finds what keeps this host from working with the master's files, which kept reads by path.
-	copied(ctx context.Context, i *Inspector, kept func(path string) ([]byte, error)) []Obstacle
-	// makeOwn fits the settings to the address that this host has now.
-	makeOwn(ctx context.Context, i *Inspector, own netip.Prefix, has func(netip.Addr) bool) error
+	// checkMasterFiles finds what would keep this host from running with its copy of the master's files. readCopy
+	// reads a file of that copy by its path on the master.
+	checkMasterFiles(ctx context.Context, i *Inspector, readCopy func(path string) ([]byte, error)) []Obstacle
+	// adaptToHost updates the settings to the address that this host has now.
+	adaptToHost(ctx context.Context, i *Inspector, own netip.Prefix, hasAddress func(netip.Addr) bool) error
 }
 
 // Traits tells how a kind of control plane behaves.
 type Traits struct {
-	// OneProgram means that the API server, the datastore and the node's agent are one program. It makes its
-	// folders and its certificates when it starts, and the unit of its agent may be missing.
+	// OneProgram means that the API server, the datastore and the node's agent are one program. That program, k3s,
+	// creates its directories and certificates when it starts, and the unit of its agent may be missing.
 	OneProgram bool
 	// Pods means that the programs are static pods from images. Each master advertises its own address.
 	Pods bool
-	// Renew tells how certificates are renewed.
+	// Renew is the advice on how to renew the certificates.
 	Renew string
-	// Advise tells how to give the API server a flag, by its name in k3s or in kube-apiserver.
+	// Advise returns the advice on how to give the API server a flag, by its name in k3s or in kube-apiserver.
 	Advise func(flag, value string) string
 }
 
@@ -69,42 +70,46 @@ func (unitsKind) Traits() Traits { return Traits{Renew: "renew it on the master"
 
 func adviseFlag(flag, value string) string { return "give the API server --" + flag + "=" + value }
 
-// description tells what a control plane is.
+// description holds what the units, manifests and settings of a control plane say, in one form for all kinds.
 type description struct {
-	// alike has, by program, the flags that must be the same on every master, where each host has settings of its own.
-	alike   map[string]flags.List
-	unknown bool         // the settings cannot be read
-	reads   []flags.File // that must be the same on every master
-	folders []string     // likewise
-	ports   []uint16     // on which the API answers, if relevo.yaml does not name all
-	bind    netip.Addr   // at which the API listens; invalid = unknown
-	// flaws lists the settings that keep it from moving to another host.
+	// matchingFlags has, by program, the flags that must be the same on every master. It is empty for kubeadm, whose
+	// standbys take the master's manifests.
+	matchingFlags map[string]flags.List
+	unreadable    bool         // the settings cannot be read
+	files         []flags.File // the files that the settings name, which must be the same on every master
+	directories   []string     // the directories that must be the same on every master
+	ports         []uint16     // the ports on which the API answers, if relevo.yaml does not name all
+	bind          netip.Addr   // the address at which the API listens; invalid = unknown
+	// flaws lists the settings that keep the control plane from moving to another host.
 	flaws []Obstacle
-	// all has every setting that matters for a start, and is the same on every host if shared.
-	all    string
-	shared bool
+	// fingerprint is a text that changes with every setting that matters for a start.
+	fingerprint string
+	// sameOnAllHosts means that every host runs with the settings of the fingerprint, and not with its own.
+	sameOnAllHosts bool
 }
 
-// flaw notes a setting that cannot be carried over.
-func (d *description) flaw(what, do string) {
+// addFlaw records a setting that keeps the control plane from moving to another host, as a blocking obstacle.
+func (d *description) addFlaw(what, do string) {
 	d.flaws = append(d.flaws, Obstacle{Blocks: true, What: what, Do: do})
 }
 
-// listens checks where the API listens: bind is the flag with its address.
-func (d *description) listens(bind flags.Flag, vip netip.Addr) {
+// checkBindAddress records the address at which the API listens, which the flag bind gives. It adds a flaw if the API
+// would not be reachable at the virtual IP.
+func (d *description) checkBindAddress(bind flags.Flag, vip netip.Addr) {
 	d.bind, _ = netip.ParseAddr(cmp.Or(bind.Value, "0.0.0.0"))
 	if vip.IsValid() && bind.Value != "" && bind.Value != vip.String() && bind.Value != "0.0.0.0" && bind.Value != "::" {
-		d.flaw("the API listens at one address, with "+bind.String()+", so nobody reaches it at the virtual IP "+vip.String(), "remove that setting, and restart the control plane")
+		d.addFlaw("the API listens at one address, with "+bind.String()+", so nobody reaches it at the virtual IP "+vip.String(), "remove that setting, and restart the control plane")
 	}
 }
 
-// etcd checks the settings of an etcd.
-func (d *description) etcd(l flags.List) {
-	if f := l.Last("wal-dir"); f.Value != "" {
-		d.flaw("etcd keeps its log apart, with "+f.String()+": after a takeover an old log would bring deleted objects back",
+// checkEtcdFlags adds a flaw for each flag of etcd that relevo does not support: a separate directory for the
+// write-ahead log, and a configuration file.
+func (d *description) checkEtcdFlags(etcdFlags flags.List) {
+	if f := etcdFlags.Last("wal-dir"); f.Value != "" {
+		d.addFlaw("etcd keeps its log apart, with "+f.String()+": after a takeover an old log would bring deleted objects back",
 			"stop etcd, move that folder to member/wal in its data directory, and remove the setting")
 	}
-	if f := l.Last("config-file"); f.Value != "" {
-		d.flaw("etcd has its settings in a file, "+f.String()+", which relevo does not read", "write them as flags")
+	if f := etcdFlags.Last("config-file"); f.Value != "" {
+		d.addFlaw("etcd has its settings in a file, "+f.String()+", which relevo does not read", "write them as flags")
 	}
 }

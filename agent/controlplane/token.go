@@ -10,42 +10,43 @@ import (
 	"relevo.dev/relevo/agent/controlplane/k3s"
 )
 
-// checkTokens compares the tokens in the configuration of k3s on this host with the secrets in the
-// master's identity, which kept reads by path. With another server token k3s exits at its
-// start, because it cannot read the datastore. With another token for agents it refuses every
-// agent that starts.
-func (i *Inspector) checkTokens(ctx context.Context, kept func(path string) ([]byte, error)) []Obstacle {
+// checkTokens compares the tokens in the configuration of k3s on this host with the secrets in the copy of the master's
+// identity, which readCopy reads by path. With a different server token, k3s exits at its start, because it cannot
+// decrypt the datastore. With a different agent token, it refuses every agent that starts.
+func (i *Inspector) checkTokens(ctx context.Context, readCopy func(path string) ([]byte, error)) []Obstacle {
 	unit := i.cfg.Units[0]
 	server := i.readSettings(ctx, unit)
-	token, err := kept(filepath.Join(i.cfg.DataDir, "server/token"))
+	token, err := readCopy(filepath.Join(i.cfg.DataDir, "server/token"))
 	if server == nil || err != nil {
 		return nil // Look reports a bad unit, and a standby without a complete identity is not ready anyway
 	}
-	passwd, _ := kept(filepath.Join(i.cfg.DataDir, "server/cred/passwd")) // the identity may lack cred
-	has, err := k3s.ReadStoredSecrets(token, passwd)
+	passwd, _ := readCopy(filepath.Join(i.cfg.DataDir, "server/cred/passwd")) // the identity may lack cred
+	stored, err := k3s.ReadStoredSecrets(token, passwd)
 	if err != nil {
 		return []Obstacle{{What: "the master's token files are damaged: " + err.Error(), Do: "look at that file on the master, below " + i.cfg.DataDir}}
 	}
-	told, err := server.Tokens("/")
+	configured, err := server.Tokens("/")
 	if err != nil {
-		return []Obstacle{unreadToken(unit, err)}
+		return []Obstacle{unreadableToken(unit, err)}
 	}
-	agentUnit, agentFrom := "", ""
-	for _, u := range i.cfg.StandbyUnits {
-		if agent := i.readSettings(ctx, u); agent != nil {
-			t, _ := agent.Tokens("/")
-			agentUnit, agentFrom = u, t.ServerFrom
+	var agentUnit, agentFrom string
+	for _, standbyUnit := range i.cfg.StandbyUnits {
+		if agent := i.readSettings(ctx, standbyUnit); agent != nil {
+			agentTokens, _ := agent.Tokens("/")
+			agentUnit = standbyUnit
+			agentFrom = agentTokens.ServerFrom
 		}
 	}
-	if agentFrom != told.ServerFrom || !strings.Contains(agentFrom, "/") { // each unit has its own arguments
+	// Both units can share the token only through a file, whose place has a slash. Each has its own arguments.
+	if agentFrom != configured.ServerFrom || !strings.Contains(agentFrom, "/") {
 		agentUnit = ""
 	}
-	return judgeTokens(unit, agentUnit, server, told, has)
+	return judgeTokens(unit, agentUnit, server, configured, stored)
 }
 
-// unreadToken returns the finding for a token file that cannot be read. The unit of relevo has
-// no access to home directories, but k3s has.
-func unreadToken(unit string, err error) Obstacle {
+// unreadableToken returns the obstacle for a token file that cannot be read. A denied permission does not block,
+// because relevo's unit has no access to home directories, but k3s has.
+func unreadableToken(unit string, err error) Obstacle {
 	if errors.Is(err, fs.ErrPermission) {
 		return Obstacle{What: "cannot tell whether " + unit + " has the master's token, because relevo may not read it: " + oneLine(err), Do: "move the file to /etc/rancher"}
 	}
@@ -65,25 +66,26 @@ func (i *Inspector) readSettings(ctx context.Context, unit string) *k3s.Settings
 	return s
 }
 
-// judgeTokens tells which line must go or change. sharing is the unit of the agent if it reads
-// its token from the same place. No finding contains any part of a token.
-func judgeTokens(unit, sharing string, server *k3s.Settings, told k3s.Tokens, has k3s.StoredSecrets) []Obstacle {
+// judgeTokens compares the configured tokens of a server with the secrets that the master has stored, and returns an
+// obstacle that names the line to remove or change. sharingAgentUnit is the unit of the k3s agent if it reads its token
+// from the same place as the server, and else "". No obstacle contains any part of a token.
+func judgeTokens(unit, sharingAgentUnit string, server *k3s.Settings, configured k3s.Tokens, stored k3s.StoredSecrets) []Obstacle {
 	block := func(what, do string) []Obstacle { return []Obstacle{{Blocks: true, What: what, Do: do}} }
 	const refused = ": it would refuse every agent that starts after a failover"
 	switch {
-	case !told.Opens(has) && told.Server == "":
+	case !configured.Opens(stored) && configured.Server == "":
 		return block("the master's k3s runs with the token of an agent, and "+unit+" has none: it could not open the datastore", k3s.AdviseServer(server, "token: THE-ONE-OF-THE-MASTER'S-K3S"))
-	case !told.Opens(has) && sharing != "":
-		return block(unit+" has another token than the master ("+told.ServerFrom+"): it could not open the datastore",
-			"remove it there, and give it only to the agent, as K3S_TOKEN in /etc/systemd/system/"+sharing+".env; the server takes the master's token from the replica")
-	case !told.Opens(has):
-		return block(unit+" has another token than the master ("+told.ServerFrom+"): it could not open the datastore", "remove it there: then k3s takes the master's token from the replica")
-	case told.Admits(has):
+	case !configured.Opens(stored) && sharingAgentUnit != "":
+		return block(unit+" has another token than the master ("+configured.ServerFrom+"): it could not open the datastore",
+			"remove it there, and give it only to the agent, as K3S_TOKEN in /etc/systemd/system/"+sharingAgentUnit+".env; the server takes the master's token from the replica")
+	case !configured.Opens(stored):
+		return block(unit+" has another token than the master ("+configured.ServerFrom+"): it could not open the datastore", "remove it there: then k3s takes the master's token from the replica")
+	case configured.Admits(stored):
 		return nil
-	case told.Agents == "":
+	case configured.Agents == "":
 		return block(unit+" does not have the agent-token of the master's k3s"+refused, k3s.AdviseServer(server, "agent-token: THE-ONE-OF-THE-MASTER'S-K3S"))
-	case has.HasAgentToken():
-		return block(unit+" has another agent-token than the master ("+told.AgentsFrom+")"+refused, "write the master's agent-token there")
+	case stored.HasAgentToken():
+		return block(unit+" has another agent-token than the master ("+configured.AgentsFrom+")"+refused, "write the master's agent-token there")
 	}
-	return block(unit+" has an agent-token, and the master's k3s has none ("+told.AgentsFrom+")"+refused, "remove it there")
+	return block(unit+" has an agent-token, and the master's k3s has none ("+configured.AgentsFrom+")"+refused, "remove it there")
 }

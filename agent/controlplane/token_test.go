@@ -98,7 +98,7 @@ func TestTokensNotKnown(t *testing.T) {
 
 // TestTokenMayNotBeRead checks that a file which relevo may not read does not block a takeover.
 func TestTokenMayNotBeRead(t *testing.T) {
-	if f := unreadToken("k3s.service", fmt.Errorf("config.yaml line 1: /root/token: %w", fs.ErrPermission)); f.Blocks || !strings.Contains(f.What, "cannot tell whether") {
+	if f := unreadableToken("k3s.service", fmt.Errorf("config.yaml line 1: /root/token: %w", fs.ErrPermission)); f.Blocks || !strings.Contains(f.What, "cannot tell whether") {
 		t.Errorf("%+v", f)
 	}
 }

@@ -40,7 +40,7 @@ type Config struct {
 	LeaseFiles     []string // one of them exists whenever LeaseCommand may succeed
 	DropInDir      string   // /etc/systemd/system
 	Hot            Hot      // nil = nothing of the control plane runs on a standby
-	// Exec tells what a unit runs; nil = not known.
+	// Exec returns the command that a unit runs; nil = not known.
 	Exec func(ctx context.Context, unit string) (systemd.Exec, error)
 	// Variables returns the lines of EnvironmentFile for the start that is about to begin; nil = there never are any.
 	Variables       func(ctx context.Context) string
@@ -50,9 +50,9 @@ type Config struct {
 
 // Hot keeps a unit running on a standby; see package hotstandby.
 type Hot interface {
-	Exempt(unit string) bool                 // the unit runs, but for the standby
-	Resume(ctx context.Context, unit string) // before the unit is started for the master
-	Cool(ctx context.Context) error          // ends it
+	Exempt(unit string) bool                 // the unit runs for the standby, and not as part of a master
+	Resume(ctx context.Context, unit string) // hands the running unit to the master, before its start
+	Cool(ctx context.Context) error          // stops the unit that runs for the standby
 }
 
 // Units is a control plane that consists of systemd units.
@@ -61,16 +61,16 @@ type Units struct{ cfg Config }
 // New returns the control plane of cfg.
 func New(cfg Config) *Units { return &Units{cfg} }
 
-// Check returns an error if systemd does not know every unit.
+// Check returns an error for each unit that systemd has not loaded, except for a standby unit that may be missing.
 func (u *Units) Check(ctx context.Context) error {
 	var errs []error
-	for _, n := range slices.Concat(u.cfg.Units, u.cfg.StandbyUnits) {
-		switch s, err := u.cfg.Manager.State(ctx, n); {
+	for _, unit := range slices.Concat(u.cfg.Units, u.cfg.StandbyUnits) {
+		switch state, err := u.cfg.Manager.State(ctx, unit); {
 		case err != nil:
 			errs = append(errs, err)
-		case s.Load == loadNotFound && u.cfg.StandbyIfThere && slices.Contains(u.cfg.StandbyUnits, n):
-		case s.Load != "loaded":
-			errs = append(errs, fmt.Errorf("unit %s is %s for systemd: install it, or correct candidate.control_plane in the configuration", n, s.Load))
+		case state.Load == loadNotFound && u.cfg.StandbyIfThere && slices.Contains(u.cfg.StandbyUnits, unit):
+		case state.Load != "loaded":
+			errs = append(errs, fmt.Errorf("unit %s is %s for systemd: install it, or correct candidate.control_plane in the configuration", unit, state.Load))
 		}
 	}
 	return errors.Join(errs...)
@@ -87,21 +87,21 @@ const startRetryPause = 300 * time.Millisecond
 func (u *Units) Start(ctx context.Context) error {
 	if u.cfg.Variables != nil {
 		u.setVariables(u.cfg.Variables(ctx))
-		defer u.setVariables("") // they are not for a restart by systemd or by hand
+		defer u.setVariables("") // a later restart, by systemd or by hand, must not get them
 	}
-	for _, n := range u.cfg.Units {
+	for _, unit := range u.cfg.Units {
 		if u.cfg.Hot != nil {
-			u.cfg.Hot.Resume(ctx, n)
+			u.cfg.Hot.Resume(ctx, unit)
 		}
-		err := u.cfg.Manager.Start(ctx, n)
+		err := u.cfg.Manager.Start(ctx, unit)
 		for errors.Is(err, systemd.ErrRefused) {
 			if !wait.For(ctx, startRetryPause) {
 				return err
 			}
-			err = u.cfg.Manager.Start(ctx, n)
+			err = u.cfg.Manager.Start(ctx, unit)
 		}
 		if errors.Is(err, context.DeadlineExceeded) {
-			return fmt.Errorf("%w; `journalctl -u %s` tells why it is late", err, n)
+			return fmt.Errorf("%w; `journalctl -u %s` tells why it is late", err, unit)
 		}
 		if err != nil {
 			return err
@@ -110,7 +110,8 @@ func (u *Units) Start(ctx context.Context) error {
 	return nil
 }
 
-// setVariables replaces the environment file, or removes it if there are no lines. The units start without it, too.
+// setVariables replaces the environment file, or removes it if there are no lines. A failure is only logged, since the
+// units also start without the file.
 func (u *Units) setVariables(lines string) {
 	var err error
 	if lines == "" {
@@ -129,18 +130,19 @@ func (u *Units) Stop(ctx context.Context) error {
 	if u.cfg.Hot != nil {
 		errs = append(errs, u.cfg.Hot.Cool(ctx))
 	}
-	for _, n := range slices.Backward(u.cfg.Units) {
-		errs = append(errs, u.stop(ctx, n))
+	for _, unit := range slices.Backward(u.cfg.Units) {
+		errs = append(errs, u.stopUnit(ctx, unit))
 	}
 	return errors.Join(errs...)
 }
 
-// apiServerGrace is the time that kube-apiserver gets for the requests that it has begun. It takes no new ones
-// while it ends, and would wait for clients that watch. All that it has acknowledged is in the datastore.
+// apiServerGrace is the time that a stopping kube-apiserver gets to finish its requests before it is killed. It accepts
+// no new requests by then, and would only wait for clients that watch. Every write that it has acknowledged is in the
+// datastore.
 const apiServerGrace = 100 * time.Millisecond
 
-// stop stops a unit, and kills an API server that lingers.
-func (u *Units) stop(ctx context.Context, unit string) error {
+// stopUnit stops a unit and waits for it. If the unit runs kube-apiserver, it is killed after apiServerGrace.
+func (u *Units) stopUnit(ctx context.Context, unit string) error {
 	stopped := make(chan error, 1)
 	go func() { stopped <- u.cfg.Manager.Stop(ctx, unit) }()
 	select {
@@ -161,8 +163,8 @@ func (u *Units) stop(ctx context.Context, unit string) error {
 func (u *Units) Kill(ctx context.Context) error {
 	errs := make([]error, len(u.cfg.Units))
 	var wg sync.WaitGroup
-	for i, n := range u.cfg.Units {
-		wg.Go(func() { errs[i] = u.cfg.Manager.Kill(ctx, n) })
+	for i, unit := range u.cfg.Units {
+		wg.Go(func() { errs[i] = u.cfg.Manager.Kill(ctx, unit) })
 	}
 	wg.Wait()
 	return errors.Join(errs...)
@@ -172,15 +174,15 @@ func (u *Units) Kill(ctx context.Context) error {
 // that is starting, stopping, or between two restarts. If systemd does not answer, the result
 // is true with an error.
 func (u *Units) AnyActive(ctx context.Context) (bool, error) {
-	for _, n := range u.cfg.Units {
-		if u.cfg.Hot != nil && u.cfg.Hot.Exempt(n) {
+	for _, unit := range u.cfg.Units {
+		if u.cfg.Hot != nil && u.cfg.Hot.Exempt(unit) {
 			continue
 		}
-		s, err := u.cfg.Manager.State(ctx, n)
+		state, err := u.cfg.Manager.State(ctx, unit)
 		if err != nil {
 			return true, err
 		}
-		if !s.Down() {
+		if !state.Down() {
 			return true, nil
 		}
 	}
@@ -203,24 +205,24 @@ func (i Intervention) String() string {
 	return i.Unit + " was restarted by hand"
 }
 
-// ByHand tells what an operator has done to the units within the time in which the API has not worked.
-// failed means that a unit is down because it has failed.
-func (u *Units) ByHand(ctx context.Context, within time.Duration) (what Intervention, failed bool) {
-	for _, n := range u.cfg.Units {
-		s, err := u.cfg.Manager.State(ctx, n)
+// ByHand finds out why the API does not work. It returns what an operator has done to a unit: stopped it, or restarted
+// it less than apiDownFor ago. failed reports that a unit is down, or restarts, because it has failed.
+func (u *Units) ByHand(ctx context.Context, apiDownFor time.Duration) (intervention Intervention, failed bool) {
+	for _, unit := range u.cfg.Units {
+		state, err := u.cfg.Manager.State(ctx, unit)
 		switch {
 		case err != nil:
-		case s.Sub == "auto-restart", s.Result == "start-limit-hit":
+		case state.Sub == "auto-restart", state.Result == "start-limit-hit":
 			failed = true
-		case s.Down() && s.Restart != "always" && s.Result != "success": // k3s also ends with an error when it is stopped
+		case state.Down() && state.Restart != "always" && state.Result != "success": // k3s also ends with an error when it is stopped
 			failed = true
-		case s.Down(), s.Active == "deactivating" && s.Result == "success":
-			what = Intervention{Unit: n, Stopped: true}
-		case s.Restarts == 0 && (s.Active == "activating" || s.Age < within):
-			what = cmp.Or(what, Intervention{Unit: n})
+		case state.Down(), state.Active == "deactivating" && state.Result == "success":
+			intervention = Intervention{Unit: unit, Stopped: true}
+		case state.Restarts == 0 && (state.Active == "activating" || state.Age < apiDownFor): // started, but not by Restart=
+			intervention = cmp.Or(intervention, Intervention{Unit: unit})
 		}
 	}
-	return what, failed
+	return intervention, failed
 }
 
 // loadNotFound is the load state of a unit that systemd does not have.
@@ -229,36 +231,37 @@ const loadNotFound = "not-found"
 // EnterStandby starts the units that run on a standby.
 func (u *Units) EnterStandby(ctx context.Context) error {
 	u.clearFailures(ctx, u.cfg.Units)
-	return u.eachStandbyUnit(ctx, u.cfg.StandbyUnits, u.cfg.Manager.Start)
+	return u.forEachUnit(ctx, u.cfg.StandbyUnits, u.cfg.Manager.Start)
 }
 
-// LeaveStandby stops them again.
+// LeaveStandby stops the units that run on a standby, in reverse order.
 func (u *Units) LeaveStandby(ctx context.Context) error {
 	reversed := slices.Clone(u.cfg.StandbyUnits)
 	slices.Reverse(reversed)
-	err := u.eachStandbyUnit(ctx, reversed, u.cfg.Manager.Stop)
+	err := u.forEachUnit(ctx, reversed, u.cfg.Manager.Stop)
 	u.clearFailures(ctx, u.cfg.StandbyUnits)
 	return err
 }
 
-// clearFailures resets units that relevo has stopped, so that they do not count as failed. One
-// may have been killed because it did not stop, and k3s always exits with an error.
+// clearFailures resets the failed state of units that relevo has stopped. Such a unit may have been killed because it
+// did not stop in time, and k3s always exits with an error.
 func (u *Units) clearFailures(ctx context.Context, units []string) {
-	if err := u.eachStandbyUnit(ctx, units, u.cfg.Manager.ResetFailed); err != nil {
+	if err := u.forEachUnit(ctx, units, u.cfg.Manager.ResetFailed); err != nil {
 		u.cfg.Log.Warn("units that relevo stopped may be shown as failed", "err", err)
 	}
 }
 
-// eachStandbyUnit calls do for each unit, and leaves out those that may be missing and are.
-func (u *Units) eachStandbyUnit(ctx context.Context, units []string, do func(context.Context, string) error) error {
+// forEachUnit calls do for each unit, and joins the errors. With Config.StandbyIfThere it skips the units that systemd
+// does not have.
+func (u *Units) forEachUnit(ctx context.Context, units []string, do func(context.Context, string) error) error {
 	var errs []error
-	for _, n := range units {
+	for _, unit := range units {
 		if u.cfg.StandbyIfThere {
-			if s, err := u.cfg.Manager.State(ctx, n); err == nil && s.Load == loadNotFound {
+			if state, err := u.cfg.Manager.State(ctx, unit); err == nil && state.Load == loadNotFound {
 				continue
 			}
 		}
-		errs = append(errs, do(ctx, n))
+		errs = append(errs, do(ctx, unit))
 	}
 	return errors.Join(errs...)
 }
@@ -270,43 +273,45 @@ const dropInName = "50-relevo.conf"
 func (u *Units) dropIn(killAll bool) string {
 	text := "# Written by relevo: without the master lease this unit does not start.\n" +
 		"# `relevo status` tells who holds it; removing the package removes this file.\n" +
-		"[Unit]\n" + u.assertions() + "[Service]\nExecCondition=" + u.cfg.LeaseCommand + "\n" + u.environment()
+		"[Unit]\n" + u.assertions() + "[Service]\nExecCondition=" + u.cfg.LeaseCommand + "\n" + u.environmentLine()
 	if killAll {
 		text += killWholeUnit
 	}
 	return text
 }
 
-// assertions returns the lines with which `systemctl start` fails on a standby. If only ExecCondition= refuses a
-// unit, that command succeeds and starts nothing.
+// assertions returns the AssertPathExists= lines that make `systemctl start` fail on a standby. If only ExecCondition=
+// refuses a unit, that command succeeds and starts nothing.
 func (u *Units) assertions() (lines string) {
-	either := ""
+	orPrefix := ""
 	if len(u.cfg.LeaseFiles) > 1 {
-		either = "|" // systemd then names no path when it refuses
+		orPrefix = "|" // one path suffices; only used for several, since systemd then names no path when it refuses
 	}
 	for _, path := range u.cfg.LeaseFiles {
-		lines += "AssertPathExists=" + either + path + "\n"
+		lines += "AssertPathExists=" + orPrefix + path + "\n"
 	}
 	return lines
 }
 
-// environment returns the line with which a unit gets the variables for one start.
-func (u *Units) environment() string {
+// environmentLine returns the EnvironmentFile= line through which a unit gets the variables for one start; "" = there
+// are never any.
+func (u *Units) environmentLine() string {
 	if u.cfg.Variables == nil {
 		return ""
 	}
 	return "EnvironmentFile=-" + u.cfg.EnvironmentFile + "\n"
 }
 
-// suffices reports whether the drop-in of an earlier release lacks only what a running unit does not need. The
-// assertions matter on a standby, and the variables in a takeover.
-func (u *Units) suffices(was string, killAll bool) bool {
-	withoutVariables := strings.Replace(u.dropIn(killAll), u.environment(), "", 1)
-	return was == withoutVariables || was == strings.Replace(withoutVariables, "[Unit]\n"+u.assertions(), "", 1)
+// suffices reports whether installed is a drop-in that an earlier release wrote, and is good enough for a unit that
+// already runs. Such a drop-in lacks only the variables, which matter in a takeover, or also the assertions, which
+// matter on a standby.
+func (u *Units) suffices(installed string, killAll bool) bool {
+	withoutVariables := strings.Replace(u.dropIn(killAll), u.environmentLine(), "", 1)
+	return installed == withoutVariables || installed == strings.Replace(withoutVariables, "[Unit]\n"+u.assertions(), "", 1)
 }
 
-// killWholeUnit is for units that would leave processes behind when they stop. InstallDropIns
-// recognizes its own text by it.
+// killWholeUnit is the part of a drop-in for units that would leave processes behind when they stop. InstallDropIns
+// searches an installed drop-in for this text, so it must not change.
 const killWholeUnit = "# Nothing of it may outlive the lease.\nKillMode=control-group\n"
 
 // InstallDropIns writes a drop-in for every service, which lets it start only with the lease.
@@ -317,35 +322,36 @@ const killWholeUnit = "# Nothing of it may outlive the lease.\nKillMode=control-
 // of others (Delegate=), which are no control plane.
 func (u *Units) InstallDropIns(ctx context.Context) error {
 	changed := false
-	for _, n := range u.cfg.Units {
-		if !strings.HasSuffix(n, ".service") {
+	for _, unit := range u.cfg.Units {
+		if !strings.HasSuffix(unit, ".service") {
 			continue
 		}
-		dir := filepath.Join(u.cfg.DropInDir, n+".d")
+		dir := filepath.Join(u.cfg.DropInDir, unit+".d")
 		path := filepath.Join(dir, dropInName)
-		was, err := os.ReadFile(path)
-		there := err == nil
-		s, err := u.cfg.Manager.State(ctx, n)
-		if err != nil { // the condition on the lease matters more
-			u.cfg.Log.Warn("cannot tell whether a unit leaves processes behind", "unit", n, "err", err)
+		installed, err := os.ReadFile(path)
+		exists := err == nil
+		state, err := u.cfg.Manager.State(ctx, unit)
+		if err != nil { // go on: the condition on the lease matters more than KillMode=
+			u.cfg.Log.Warn("cannot tell whether a unit leaves processes behind", "unit", unit, "err", err)
 		}
-		// Once this file has the line, systemd no longer reports what the unit itself says.
-		killAll := !s.Delegate && (s.Outlived() || there && strings.Contains(string(was), killWholeUnit))
-		if there && string(was) == u.dropIn(killAll) {
+		// Once the drop-in sets KillMode=, systemd no longer reports the unit's own value.
+		killsAllAlready := exists && strings.Contains(string(installed), killWholeUnit)
+		killAll := !state.Delegate && (state.Outlived() || killsAllAlready)
+		if exists && string(installed) == u.dropIn(killAll) {
 			continue
 		}
-		// An upgrade restarts the agent while its lease runs out, and systemd takes seconds to reload on a small
-		// board.
-		if !s.Down() && u.suffices(string(was), killAll) {
+		// Spare a running master the reload, which takes seconds on a small board: an upgrade restarts the agent,
+		// and the lease runs out meanwhile.
+		if !state.Down() && u.suffices(string(installed), killAll) {
 			continue
 		}
 		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return fmt.Errorf("bind %s to the lease: %w", n, err)
+			return fmt.Errorf("bind %s to the lease: %w", unit, err)
 		}
 		if err := durable.Replace(path, []byte(u.dropIn(killAll)), 0o644); err != nil {
-			return fmt.Errorf("bind %s to the lease: %w", n, err)
+			return fmt.Errorf("bind %s to the lease: %w", unit, err)
 		}
-		u.cfg.Log.Info("unit is bound to the lease", "unit", n, "file", path, "with its children", killAll)
+		u.cfg.Log.Info("unit is bound to the lease", "unit", unit, "file", path, "with its children", killAll)
 		changed = true
 	}
 	if !changed {

@@ -25,7 +25,8 @@ import (
 // hiddenDirectories are empty or private in the agent's own sandbox.
 var hiddenDirectories = []string{"/home/", "/root/", "/run/user/", "/tmp/", "/var/tmp/"}
 
-// stat returns [errors.ErrUnsupported] for a path that the agent may see differently than the control plane.
+// stat is [os.Stat] for a path of the control plane. It returns [errors.ErrUnsupported] for a path that the agent may
+// see differently: a relative path, or one in a directory that the agent's sandbox hides.
 func (i *Inspector) stat(path string) (fs.FileInfo, error) {
 	hidden := slices.ContainsFunc(hiddenDirectories, func(dir string) bool { return strings.HasPrefix(path, dir) })
 	if hidden || !filepath.IsAbs(path) {
@@ -34,13 +35,16 @@ func (i *Inspector) stat(path string) (fs.FileInfo, error) {
 	return os.Stat(i.cfg.Root + path)
 }
 
+// isMissing reports whether a path surely does not exist. It is false if the agent cannot tell.
 func (i *Inspector) isMissing(path string) bool {
 	_, err := i.stat(path)
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// checkOutput checks a file that a program creates at its start, together with its directory.
-func (i *Inspector) checkOutput(setting, path, from string) []Obstacle {
+// checkOutputFile checks that a program can create the file that a setting names, such as its audit log. The program
+// also creates missing directories, so the only obstacles are a directory at path, and a file in the place of a parent.
+// from is the place of the setting, for the advice.
+func (i *Inspector) checkOutputFile(setting, path, from string) []Obstacle {
 	info, err := i.stat(path)
 	why := ""
 	switch {
@@ -54,24 +58,26 @@ func (i *Inspector) checkOutput(setting, path, from string) []Obstacle {
 	return []Obstacle{{Blocks: true, What: fmt.Sprintf("%s names %s, and %s", setting, k3s.Truncated(path), why), Do: "name a file in " + from}}
 }
 
-// checkUnit checks what systemd needs before it runs the program of a unit.
-func (i *Inspector) checkUnit(unit string, e systemd.Exec) (out []Obstacle) {
-	for _, path := range e.Needs {
+// checkUnit checks what systemd needs before it runs the program of a unit: the files that the unit requires, and its
+// user.
+func (i *Inspector) checkUnit(unit string, command systemd.Exec) (out []Obstacle) {
+	for _, path := range command.Needs {
 		// Another unit may create a file in /run just before.
 		if !strings.HasPrefix(path, "/run/") && !strings.ContainsAny(path, "*?[") && i.isMissing(path) {
 			out = append(out, Obstacle{Blocks: true, What: unit + " would not start, because " + path + " is missing", Do: "create it as on the master: `systemctl cat " + unit + "` shows its use"})
 		}
 	}
-	if _, notNumber := strconv.Atoi(e.User); e.User == "" || notNumber == nil {
+	if _, err := strconv.Atoi(command.User); command.User == "" || err == nil { // a numeric user needs no entry in /etc/passwd
 		return out
 	}
 	// This does not block, since systemd also knows the users of a directory service.
-	if _, err := user.Lookup(e.User); errors.As(err, new(user.UnknownUserError)) {
-		out = append(out, Obstacle{What: unit + " runs as " + e.User + ", who is not in /etc/passwd", Do: "`sudo adduser --system " + e.User + "`"})
+	if _, err := user.Lookup(command.User); errors.As(err, new(user.UnknownUserError)) {
+		out = append(out, Obstacle{What: unit + " runs as " + command.User + ", who is not in /etc/passwd", Do: "`sudo adduser --system " + command.User + "`"})
 	}
 	return out
 }
 
+// listeners returns the addresses at which any program listens on the port of the API.
 func (i *Inspector) listeners() []netip.Addr {
 	if i.cfg.Listeners == nil {
 		return nil
@@ -79,10 +85,12 @@ func (i *Inspector) listeners() []netip.Addr {
 	return i.cfg.Listeners(uint16(i.cfg.Port))
 }
 
-// checkPortFree is for a host whose control plane is stopped. Its API would listen at bind, if that is known.
+// checkPortFree returns an obstacle if another program listens on the port of the API while the control plane is
+// stopped. The obstacle blocks if a listener conflicts with bind, the address at which the API would listen. If bind is
+// unknown, a listener at a specific address only gives a warning.
 func (i *Inspector) checkPortFree(listeners []netip.Addr, bind netip.Addr) []Obstacle {
-	conflicts := slices.ContainsFunc(listeners, func(at netip.Addr) bool {
-		return at.IsUnspecified() || at == bind || (bind.IsUnspecified() && at.Is4())
+	conflicts := slices.ContainsFunc(listeners, func(listener netip.Addr) bool {
+		return listener.IsUnspecified() || listener == bind || (bind.IsUnspecified() && listener.Is4())
 	})
 	if !conflicts && (bind.IsValid() || len(listeners) == 0) {
 		return nil
@@ -91,33 +99,34 @@ func (i *Inspector) checkPortFree(listeners []netip.Addr, bind netip.Addr) []Obs
 	return []Obstacle{{Blocks: conflicts, What: what, Do: fmt.Sprintf("stop it, or give it another port: `sudo ss -ltnp sport :%d` names it", i.cfg.Port)}}
 }
 
-// checkK3sHost checks the settings of a k3s server that name a part of its host.
-func (i *Inspector) checkK3sHost(s *k3s.Settings) []Obstacle {
-	audit := s.Flags("kube-apiserver-arg").Last("audit-log-path")
+// checkK3sHost checks the settings of a k3s server that refer to files, sockets, programs or interfaces of this host.
+func (i *Inspector) checkK3sHost(server *k3s.Settings) []Obstacle {
+	audit := server.Flags("kube-apiserver-arg").Last("audit-log-path")
 	out := slices.Concat(
-		i.checkOutput("audit-log-path", audit.Value, audit.From),
-		i.checkOutput("write-kubeconfig", s.Get("write-kubeconfig"), s.From("write-kubeconfig")),
-		i.checkOutput("log", s.Get("log"), s.From("log")),
+		i.checkOutputFile("audit-log-path", audit.Value, audit.From),
+		i.checkOutputFile("write-kubeconfig", server.Get("write-kubeconfig"), server.From("write-kubeconfig")),
+		i.checkOutputFile("log", server.Get("log"), server.From("log")),
 	)
-	missing := func(flag string, blocks bool) {
-		if path := strings.TrimPrefix(s.Get(flag), "unix://"); i.isMissing(path) {
+	checkExists := func(flag string, blocks bool) {
+		if path := strings.TrimPrefix(server.Get(flag), "unix://"); i.isMissing(path) {
 			what := fmt.Sprintf("%s names %s, which this host lacks", flag, k3s.Truncated(path))
-			out = append(out, Obstacle{Blocks: blocks, What: what, Do: "provide it, or correct " + s.From(flag)})
+			out = append(out, Obstacle{Blocks: blocks, What: what, Do: "provide it, or correct " + server.From(flag)})
 		}
 	}
-	missing("vpn-auth-file", true)
-	missing("container-runtime-endpoint", false) // the unit may start its runtime
-	missing("resolv-conf", false)                // only new pods fail
-	if s.Get("flannel-backend") != "none" {
-		missing("flannel-conf", true)
+	checkExists("vpn-auth-file", true)
+	checkExists("container-runtime-endpoint", false) // the unit may start its runtime
+	checkExists("resolv-conf", false)                // only new pods fail
+	if server.Get("flannel-backend") != "none" {
+		checkExists("flannel-conf", true)
 	}
-	if s.Get("vpn-auth") != "" || s.Get("vpn-auth-file") != "" { // k3s then takes the interface of the VPN
+	if server.Get("vpn-auth") != "" || server.Get("vpn-auth-file") != "" { // k3s then takes the interface of the VPN
 		return append(out, checkTailscale()...)
 	}
-	return append(out, checkFlannelInterface(s)...)
+	return append(out, checkFlannelInterface(server)...)
 }
 
-// checkTailscale does not block, since k3s may have another PATH than the agent.
+// checkTailscale warns if the program tailscale is missing, which k3s needs for vpn-auth. The obstacle does not block,
+// since k3s may have another PATH than the agent.
 func checkTailscale() []Obstacle {
 	if _, err := exec.LookPath("tailscale"); err == nil {
 		return nil
@@ -125,9 +134,11 @@ func checkTailscale() []Obstacle {
 	return []Obstacle{{What: "k3s has vpn-auth, and does not start without the program tailscale", Do: "install Tailscale"}}
 }
 
-func checkFlannelInterface(s *k3s.Settings) []Obstacle {
-	name := s.Get("flannel-iface")
-	if name == "" || s.Get("flannel-backend") == "none" {
+// checkFlannelInterface checks that the interface named by flannel-iface exists and has an address. k3s does not start
+// otherwise.
+func checkFlannelInterface(server *k3s.Settings) []Obstacle {
+	name := server.Get("flannel-iface")
+	if name == "" || server.Get("flannel-backend") == "none" {
 		return nil
 	}
 	links, err := net.Interfaces()
@@ -135,18 +146,19 @@ func checkFlannelInterface(s *k3s.Settings) []Obstacle {
 		return []Obstacle{{What: "cannot check flannel-iface: " + err.Error(), Do: "see `ip address`"}}
 	}
 	why := "this host has no such interface"
-	if at := slices.IndexFunc(links, func(link net.Interface) bool { return link.Name == name }); at >= 0 {
-		if addresses, err := links[at].Addrs(); err != nil || slices.ContainsFunc(addresses, isUsable) {
+	if index := slices.IndexFunc(links, func(link net.Interface) bool { return link.Name == name }); index >= 0 {
+		if addresses, err := links[index].Addrs(); err != nil || slices.ContainsFunc(addresses, isUsableAddress) {
 			return nil
 		}
 		why = "that interface has no address"
 	}
 	what := fmt.Sprintf("k3s would not start: flannel-iface is %s, and %s", k3s.Truncated(name), why)
-	return []Obstacle{{Blocks: true, What: what, Do: "correct " + s.From("flannel-iface") + ": `ip -brief address` lists the interfaces"}}
+	return []Obstacle{{Blocks: true, What: what, Do: "correct " + server.From("flannel-iface") + ": `ip -brief address` lists the interfaces"}}
 }
 
-// isUsable leaves out the link-local IPv6 address that each interface has.
-func isUsable(address net.Addr) bool {
-	network, is := address.(*net.IPNet)
-	return is && (network.IP.To4() != nil || network.IP.IsGlobalUnicast())
+// isUsableAddress reports whether an interface's address is IPv4 or global IPv6. The link-local IPv6 address that every
+// interface has does not count.
+func isUsableAddress(address net.Addr) bool {
+	network, ok := address.(*net.IPNet)
+	return ok && (network.IP.To4() != nil || network.IP.IsGlobalUnicast())
 }

@@ -24,71 +24,86 @@ type Program struct {
 	Version string `json:"version,omitempty"` // as the program reports it; "" = unknown
 }
 
-// versionPrefix holds the programs that may be run with --version, and how their answer begins.
-// Others are not run: nobody knows what they would do.
+// versionPrefix holds the programs that may be run with --version, and how their output begins. Other programs are
+// never run, since their reaction to that flag is unknown.
 var versionPrefix = map[string]string{"k3s": "k3s version ", "kube-apiserver": "Kubernetes ", "kine": "kine version "}
 
 var versionPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^v\d+\.\d+\.\d+[-+.\w]*`) })
 
-// versionLimit limits how long a program may take to report its version. k3s is large and may
+// versionTimeout limits how long a program may take to report its version. k3s is large and may
 // lie on an SD card; it does not unpack itself for this.
-const versionLimit = time.Minute
+const versionTimeout = time.Minute
 
-// versions asks programs for their version, once for each change of their file.
-type versions struct {
-	run func(ctx context.Context, path string) ([]byte, error) // nil = the program itself runs
+// versionCache asks programs for their version, once for each change of their file.
+type versionCache struct {
+	run func(ctx context.Context, path string) ([]byte, error) // set by tests; nil = the real program is run
 
-	mu    sync.Mutex
-	known map[string]answer
+	mu      sync.Mutex
+	results map[string]versionResult
 }
 
-type answer struct {
+// versionResult is what a program answered to --version.
+type versionResult struct {
+	file    fileStamp // of the program when it was asked
+	version string
+	err     error
+}
+
+// fileStamp changes whenever a file is replaced or modified.
+type fileStamp struct {
 	dev, ino     uint64
 	size         int64
 	mtime, ctime int64
-	version      string
-	err          error
 }
 
-// of returns a program with its version. An error tells why the program cannot run here at all.
-// A program that runs but does not report a version has "".
-func (v *versions) of(ctx context.Context, path string) (Program, error) {
-	p := Program{Name: filepath.Base(path), Path: path}
-	st, err := os.Stat(path)
+// program returns the program at path with its version, which is "" if the program reports none. An error tells why the
+// program cannot run on this host at all.
+func (v *versionCache) program(ctx context.Context, path string) (Program, error) {
+	program := Program{Name: filepath.Base(path), Path: path}
+	info, err := os.Stat(path)
 	if err != nil {
-		return p, errors.New("there is no program " + path)
+		return program, errors.New("there is no program " + path)
 	}
-	sys, ok := st.Sys().(*syscall.Stat_t)
-	if !st.Mode().IsRegular() || st.Mode()&0o111 == 0 || !ok {
-		return p, fmt.Errorf("%s is not an executable file (%v)", path, st.Mode())
+	sys, ok := info.Sys().(*syscall.Stat_t)
+	if !info.Mode().IsRegular() || info.Mode()&0o111 == 0 || !ok {
+		return program, fmt.Errorf("%s is not an executable file (%v)", path, info.Mode())
 	}
-	begins, is := versionPrefix[p.Name]
-	if !is {
-		return p, nil
+	prefix, mayRun := versionPrefix[program.Name]
+	if !mayRun {
+		return program, nil
 	}
-	now := answer{dev: uint64(sys.Dev), ino: sys.Ino, size: st.Size(), mtime: sys.Mtim.Nano(), ctime: sys.Ctim.Nano()}
+	result := versionResult{file: fileStamp{
+		dev:   uint64(sys.Dev),
+		ino:   sys.Ino,
+		size:  info.Size(),
+		mtime: sys.Mtim.Nano(),
+		ctime: sys.Ctim.Nano(),
+	}}
 	v.mu.Lock()
-	was := v.known[path]
+	cached := v.results[path]
 	v.mu.Unlock()
-	p.Version = was.version
-	if now.dev == was.dev && now.ino == was.ino && now.size == was.size && now.mtime == was.mtime && now.ctime == was.ctime {
-		return p, was.err
+	program.Version = cached.version
+	if result.file == cached.file {
+		return program, cached.err
 	}
-	now.version, now.err = v.ask(ctx, path, begins)
-	if p.Version = now.version; ctx.Err() != nil {
-		return p, now.err // the caller gave up, which says nothing about the program
+	result.version, result.err = v.askVersion(ctx, path, prefix)
+	program.Version = result.version
+	if ctx.Err() != nil {
+		return program, result.err // not cached: the caller gave up, which says nothing about the program
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.known == nil {
-		v.known = map[string]answer{}
+	if v.results == nil {
+		v.results = map[string]versionResult{}
 	}
-	v.known[path] = now
-	return p, now.err
+	v.results[path] = result
+	return program, result.err
 }
 
-func (v *versions) ask(ctx context.Context, path, begins string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, versionLimit)
+// askVersion runs a program with --version, and returns the version that follows prefix in its output. It returns ""
+// without an error if the output has no valid version.
+func (v *versionCache) askVersion(ctx context.Context, path, prefix string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
 	run := v.run
 	if run == nil {
@@ -98,26 +113,28 @@ func (v *versions) ask(ctx context.Context, path, begins string) (string, error)
 	if err != nil {
 		return "", fmt.Errorf("`%s --version` fails: %w", path, err)
 	}
-	if says, is := strings.CutPrefix(string(out), begins); is {
-		version := versionPattern().FindString(says)
+	if rest, found := strings.CutPrefix(string(out), prefix); found {
+		version := versionPattern().FindString(rest)
 		if _, ok := parseVersion(version); ok {
 			return version, nil
 		}
 	}
-	return "", nil // somebody's own build
+	return "", nil // a custom build
 }
 
+// runVersion runs a program with --version and returns its stdout. The error includes the first line of its stderr.
 func runVersion(ctx context.Context, path string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, path, "--version")
 	cmd.WaitDelay = time.Second
 	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/"}
-	var out, why limitedBuffer
-	cmd.Stdout, cmd.Stderr = &out, &why
+	var stdout, stderr limitedBuffer
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	err := cmd.Run()
-	if reason, _, _ := strings.Cut(string(why.text), "\n"); err != nil && reason != "" {
+	if reason, _, _ := strings.Cut(string(stderr.text), "\n"); err != nil && reason != "" {
 		err = fmt.Errorf("%w: %q", err, reason) // k3s reports a configuration that it cannot read
 	}
-	return out.text, err
+	return stdout.text, err
 }
 
 // limitedBuffer keeps the first 4 KiB that are written to it.
@@ -134,52 +151,50 @@ type release struct {
 	build int // the 2 in v1.34.1+k3s2; 0 = there is none
 }
 
-// parseVersion reads a version such as v1.34.1+k3s1. It rejects v0.0.0, which an unmarked build
-// reports.
-func parseVersion(s string) (r release, ok bool) {
-	v, err := semver.Parse(s)
-	if err != nil || !strings.HasPrefix(s, "v") || v.Major() == 0 && v.Minor() == 0 {
+// parseVersion reads a version such as v1.34.1+k3s1. It rejects v0.0.0, which a build without a version reports.
+func parseVersion(text string) (r release, ok bool) {
+	version, err := semver.Parse(text)
+	if err != nil || !strings.HasPrefix(text, "v") || (version.Major() == 0 && version.Minor() == 0) {
 		return r, false
 	}
-	r.Version = v
-	if n, is := strings.CutPrefix(v.BuildMetadata(), "k3s"); is {
-		r.build, _ = strconv.Atoi(n) // +k3s-24fc436e is somebody's own build
+	r.Version = version
+	if number, isK3s := strings.CutPrefix(version.BuildMetadata(), "k3s"); isK3s {
+		r.build, _ = strconv.Atoi(number) // a custom build such as +k3s-24fc436e has no number
 	}
 	return r, true
 }
 
-// olderThan compares every part of a version. In semantic versions the part after the plus has
-// no order. k3s numbers its releases of one Kubernetes release there, and each may bring
-// another kine.
-func (r release) olderThan(o release) bool {
-	if !r.EqualTo(o.Version) {
-		return r.LessThan(o.Version)
+// olderThan reports whether r is older than other. Unlike semantic versioning, it also orders the part after the plus:
+// k3s numbers its releases of one Kubernetes version there, and each may bring another kine.
+func (r release) olderThan(other release) bool {
+	if !r.EqualTo(other.Version) {
+		return r.LessThan(other.Version)
 	}
-	return r.build < o.build && r.build > 0
+	return r.build < other.build && r.build > 0
 }
 
 // ProgramsAnd describes the versions of this host's programs, and those of another host where
 // they differ: "kine v0.17.5 on both, kube-apiserver v1.37.1 here and v1.37.2 on n1".
-func (f Facts) ProgramsAnd(node string, theirs Facts) string {
-	name := func(v string) string {
-		if _, known := parseVersion(v); !known {
+func (f Facts) ProgramsAnd(node string, nodeFacts Facts) string {
+	orUnknown := func(version string) string {
+		if _, known := parseVersion(version); !known {
 			return "of an unknown version"
 		}
-		return v
+		return version
 	}
 	var out []string
 	for _, p := range f.Programs {
-		if v := theirs.version(p.Name); v != p.Version {
-			out = append(out, fmt.Sprintf("%s %s here and %s on %s", p.Name, name(p.Version), name(v), node))
+		if version := nodeFacts.programVersion(p.Name); version != p.Version {
+			out = append(out, fmt.Sprintf("%s %s here and %s on %s", p.Name, orUnknown(p.Version), orUnknown(version), node))
 		} else {
-			out = append(out, p.Name+" "+name(p.Version)+" on both")
+			out = append(out, p.Name+" "+orUnknown(p.Version)+" on both")
 		}
 	}
 	return strings.Join(out, ", ")
 }
 
-// Skew compares the programs of this host with those of the master, whose API server runs as
-// master.Running.
+// Skew compares the versions of this host's programs with the master's. It prefers the version
+// that the master's API server runs, master.Running, to that of the file on the master's disk.
 //
 // A host that is older in any part of a version must not take over. kine changes what it writes
 // even between patch releases (0.17 has rows that 0.16.4 cannot read), and each release of k3s
@@ -191,31 +206,31 @@ func (f Facts) ProgramsAnd(node string, theirs Facts) string {
 // old version.
 func Skew(own, master Facts) []Obstacle {
 	var out []Obstacle
-	for _, p := range own.Programs {
-		theirs := master.Running
-		if _, ok := parseVersion(theirs); !ok || p.Name == "kine" {
-			theirs = master.version(p.Name)
+	for _, program := range own.Programs {
+		masterText := master.Running
+		if _, valid := parseVersion(masterText); !valid || program.Name == "kine" { // Running is the API server's version
+			masterText = master.programVersion(program.Name)
 		}
-		a, ok := parseVersion(p.Version)
-		b, known := parseVersion(theirs)
-		if !ok || !known || master.version(p.Name) == "" {
+		ownVersion, ownKnown := parseVersion(program.Version)
+		masterVersion, masterKnown := parseVersion(masterText)
+		if !ownKnown || !masterKnown || master.programVersion(program.Name) == "" {
 			continue
 		}
-		here := fmt.Sprintf("%s %s here, %s on the master", p.Name, p.Version, theirs)
-		see := ""
-		if p.Name == "k3s" {
-			see = " (docs/k3s.md, Upgrade)"
+		versionsText := fmt.Sprintf("%s %s here, %s on the master", program.Name, program.Version, masterText)
+		docsHint := ""
+		if program.Name == "k3s" {
+			docsHint = " (docs/k3s.md, Upgrade)"
 		}
 		switch {
-		case a.olderThan(b):
-			out = append(out, Obstacle{Blocks: true, What: here + ": an older one must not take over a newer one's data",
-				Do: fmt.Sprintf("put %s %s in place here%s", p.Name, theirs, see)})
-		case p.Name != "kine" && (a.Major() != b.Major() || a.Minor() > b.Minor()+1):
-			out = append(out, Obstacle{Blocks: true, What: here + ": an upgrade must not skip a minor version",
-				Do: fmt.Sprintf("put %s v%d.%d in place here first%s", p.Name, b.Major(), b.Minor()+1, see)})
-		case b.olderThan(a):
-			out = append(out, Obstacle{What: here + ": a failover to this host is an upgrade, and no older version can take over after it",
-				Do: fmt.Sprintf("put %s %s in place on the other standbys, without a restart; then run `sudo relevo switchover`, and upgrade the old master last%s", p.Name, p.Version, see)})
+		case ownVersion.olderThan(masterVersion):
+			out = append(out, Obstacle{Blocks: true, What: versionsText + ": an older one must not take over a newer one's data",
+				Do: fmt.Sprintf("put %s %s in place here%s", program.Name, masterText, docsHint)})
+		case program.Name != "kine" && (ownVersion.Major() != masterVersion.Major() || ownVersion.Minor() > masterVersion.Minor()+1):
+			out = append(out, Obstacle{Blocks: true, What: versionsText + ": an upgrade must not skip a minor version",
+				Do: fmt.Sprintf("put %s v%d.%d in place here first%s", program.Name, masterVersion.Major(), masterVersion.Minor()+1, docsHint)})
+		case masterVersion.olderThan(ownVersion):
+			out = append(out, Obstacle{What: versionsText + ": a failover to this host is an upgrade, and no older version can take over after it",
+				Do: fmt.Sprintf("put %s %s in place on the other standbys, without a restart; then run `sudo relevo switchover`, and upgrade the old master last%s", program.Name, program.Version, docsHint)})
 		}
 	}
 	return out

@@ -171,18 +171,18 @@ func TestWhyNoVersion(t *testing.T) {
 	if err := os.WriteFile(path, []byte("#!/bin/sh\necho 'config.yaml: line 3' >&2\necho more >&2\nexit 1\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := new(versions).of(t.Context(), path); err == nil || !strings.HasSuffix(err.Error(), "--version` fails: exit status 1: \"config.yaml: line 3\"") {
+	if _, err := new(versionCache).program(t.Context(), path); err == nil || !strings.HasSuffix(err.Error(), "--version` fails: exit status 1: \"config.yaml: line 3\"") {
 		t.Error(err)
 	}
 }
 
 func TestLosesObjects(t *testing.T) {
 	for version, loses := range map[string]bool{"v0.17.2": false, "v0.17.3": true, "v0.17.5": true, "v0.17.8": false, "": false} {
-		if losesObjects(Program{Name: "kine", Version: version}) != loses {
+		if isKineThatLosesWrites(Program{Name: "kine", Version: version}) != loses {
 			t.Errorf("kine %q: want %v", version, loses)
 		}
 	}
-	if losesObjects(Program{Name: "k3s", Version: "v0.17.5"}) {
+	if isKineThatLosesWrites(Program{Name: "k3s", Version: "v0.17.5"}) {
 		t.Error("k3s is not kine")
 	}
 }
