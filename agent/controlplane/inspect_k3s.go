@@ -229,7 +229,7 @@ func checkSameNode(serverUnit string, server *k3s.Settings, agentUnit string, ag
 	if server == nil {
 		return nil
 	}
-	if missing := server.Unread(agent); len(missing) > 0 {
+	if missing := server.MissingAgentFlags(agent); len(missing) > 0 {
 		out = append(out, Obstacle{Blocks: true, Do: server.AdviseLinks(),
 			What: fmt.Sprintf("%s does not read settings of this node that %s has: %s", serverUnit, agentUnit, strings.Join(missing, ", "))})
 	}
@@ -329,7 +329,8 @@ func adviseSetting(server *k3s.Settings, flag, value string) string {
 // follows from service-cidr, so it is not if the networks differ. Nor is it if the address is the default of another
 // network: in the master's facts that relevo 0.1 stored on a standby, an unset cluster-dns is always 10.43.0.10.
 func canCompareDNS(own, master map[string]string) bool {
-	const defaultNetwork, defaultDNS = "10.43.0.0/16", "10.43.0.10"
+	const defaultNetwork = "10.43.0.0/16"
+	const defaultDNS = "10.43.0.10"
 	network := own["service-cidr"]
 	wrongDefault := network != defaultNetwork && (own["cluster-dns"] == defaultDNS || master["cluster-dns"] == defaultDNS)
 	return network == master["service-cidr"] && !wrongDefault

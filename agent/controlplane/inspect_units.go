@@ -43,7 +43,7 @@ func (unitsKind) describe(i *Inspector, execs map[string]systemd.Exec) (d descri
 			// etcd also reads flags from ETCD_* variables. They go in front, so that the arguments win.
 			variables := k3s.Variables("/", command)
 			for _, name := range slices.Sorted(maps.Keys(variables)) {
-				unitFlags = append(flags.List{{Name: flags.OfEtcd(name), Value: variables[name], From: name + " of " + unit}}, unitFlags...)
+				unitFlags = append(flags.List{{Name: flags.FromEtcdVariable(name), Value: variables[name], From: name + " of " + unit}}, unitFlags...)
 			}
 			d.checkEtcdFlags(unitFlags)
 			checkDatastorePath(unitFlags.Last("data-dir"), unitFlags.Get("data-dir"))

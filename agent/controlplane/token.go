@@ -73,14 +73,14 @@ func judgeTokens(unit, sharingAgentUnit string, server *k3s.Settings, configured
 	block := func(what, do string) []Obstacle { return []Obstacle{{Blocks: true, What: what, Do: do}} }
 	const refused = ": it would refuse every agent that starts after a failover"
 	switch {
-	case !configured.Opens(stored) && configured.Server == "":
+	case !configured.CanDecrypt(stored) && configured.Server == "":
 		return block("the master's k3s runs with the token of an agent, and "+unit+" has none: it could not open the datastore", k3s.AdviseServer(server, "token: THE-ONE-OF-THE-MASTER'S-K3S"))
-	case !configured.Opens(stored) && sharingAgentUnit != "":
+	case !configured.CanDecrypt(stored) && sharingAgentUnit != "":
 		return block(unit+" has another token than the master ("+configured.ServerFrom+"): it could not open the datastore",
 			"remove it there, and give it only to the agent, as K3S_TOKEN in /etc/systemd/system/"+sharingAgentUnit+".env; the server takes the master's token from the replica")
-	case !configured.Opens(stored):
+	case !configured.CanDecrypt(stored):
 		return block(unit+" has another token than the master ("+configured.ServerFrom+"): it could not open the datastore", "remove it there: then k3s takes the master's token from the replica")
-	case configured.Admits(stored):
+	case configured.AcceptsAgents(stored):
 		return nil
 	case configured.Agents == "":
 		return block(unit+" does not have the agent-token of the master's k3s"+refused, k3s.AdviseServer(server, "agent-token: THE-ONE-OF-THE-MASTER'S-K3S"))

@@ -14,27 +14,30 @@ import (
 // File is a file that a program reads.
 type File struct {
 	Path string // on the host
-	Flag Flag   // that names it, or a file that names it
+	Flag Flag   // the flag that names the file, directly or through another file
 }
 
 const (
-	maxFiles    = 64
-	maxSettings = 256 << 10 // bytes of a file that is searched for the names of others
+	maxFiles      = 64
+	maxConfigSize = 256 << 10 // bytes of a file that is searched for paths
 )
 
-// Files returns the files that the flags name, and those that these name in turn, as the settings of admission
-// and of webhooks do. onHost turns a path as the program sees it into the host's; "" = it is none of the host.
+// Files returns the files that the flags name, and the files that those name in turn, as the configurations of admission
+// and of webhooks do. onHost maps a path as the program sees it to the path on the host; "" = it is not on the host.
 //
-// What is a file on this host counts, whatever the flag: so flags of newer releases are found, too.
+// Any value that is the path of a regular file on this host counts, whatever the flag, so that the flags of newer versions
+// of Kubernetes are covered, too.
 func (l List) Files(onHost func(path string) string) (files []File) {
 	var add func(path string, f Flag)
 	add = func(path string, f Flag) {
-		at := onHost(filepath.Clean(path))
-		if fi, err := os.Stat(at); err != nil || !fi.Mode().IsRegular() || len(files) == maxFiles || slices.ContainsFunc(files, func(o File) bool { return o.Path == at }) {
+		hostPath := onHost(filepath.Clean(path))
+		info, err := os.Stat(hostPath)
+		listed := slices.ContainsFunc(files, func(file File) bool { return file.Path == hostPath })
+		if err != nil || !info.Mode().IsRegular() || len(files) == maxFiles || listed {
 			return
 		}
-		files = append(files, File{at, f})
-		for _, named := range pathsIn(at) {
+		files = append(files, File{hostPath, f})
+		for _, named := range pathsIn(hostPath) {
 			if !filepath.IsAbs(named) {
 				named = filepath.Join(filepath.Dir(path), named)
 			}
@@ -42,7 +45,7 @@ func (l List) Files(onHost func(path string) string) (files []File) {
 		}
 	}
 	for _, f := range l {
-		if Written(f.Name) {
+		if NamesOutputFile(f.Name) {
 			continue
 		}
 		for _, part := range strings.FieldsFunc(f.Value, func(r rune) bool { return r == ',' || r == ':' }) {
@@ -54,36 +57,38 @@ func (l List) Files(onHost func(path string) string) (files []File) {
 	return files
 }
 
-// Written reports whether a flag names a file that the program writes.
-func Written(name string) bool {
+// NamesOutputFile reports whether a flag names a file that the program writes.
+func NamesOutputFile(name string) bool {
 	return name == "audit-log-path" || name == "log-file" || name == "log-outputs" || name == "write-config-to"
 }
 
-// pathsIn returns what may name a file in a file of settings, by Kubernetes' words for such keys.
+// pathsIn returns the values in a YAML or JSON file that may be paths, judging by their keys. It returns nil for
+// certificates, keys and any file that cannot be parsed.
 func pathsIn(path string) (out []string) {
 	if slices.Contains([]string{".crt", ".key", ".pub", ".pem", ".csv"}, filepath.Ext(path)) {
 		return nil
 	}
-	text, err := durable.ReadBounded(path, maxSettings)
+	text, err := durable.ReadBounded(path, maxConfigSize)
 	var doc yaml.Node
 	if err != nil || yaml.Unmarshal(text, &doc) != nil {
 		return nil
 	}
-	var walk func(n *yaml.Node)
-	walk = func(n *yaml.Node) {
-		for i, c := range n.Content {
-			if n.Kind == yaml.MappingNode && i%2 == 1 && c.Kind == yaml.ScalarNode && c.Value != "" && namesFile(n.Content[i-1].Value) {
-				out = append(out, c.Value)
+	var walk func(node *yaml.Node)
+	walk = func(node *yaml.Node) {
+		for i, child := range node.Content {
+			if node.Kind == yaml.MappingNode && i%2 == 1 && child.Kind == yaml.ScalarNode && child.Value != "" && keyNamesFile(node.Content[i-1].Value) {
+				out = append(out, child.Value)
 			}
-			walk(c)
+			walk(child)
 		}
 	}
 	walk(&doc)
 	return out
 }
 
-func namesFile(key string) bool {
+// keyNamesFile reports whether a key ends like those with which Kubernetes' configurations name a file.
+func keyNamesFile(key string) bool {
 	key = strings.ToLower(key)
 	return slices.ContainsFunc([]string{"path", "file", "kubeconfig", "certificate-authority", "client-certificate", "client-key", "cabundle", "clientkey", "clientcert"},
-		func(end string) bool { return strings.HasSuffix(key, end) })
+		func(suffix string) bool { return strings.HasSuffix(key, suffix) })
 }

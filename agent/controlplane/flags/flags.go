@@ -12,7 +12,7 @@ import (
 // Flag is one setting of a program.
 type Flag struct {
 	Name, Value string
-	From        string // where it stands, for people
+	From        string // the place that sets it, such as a file and line, for messages
 	At          int    // the index of the argument or variable that has the value
 }
 
@@ -21,17 +21,17 @@ func (f Flag) String() string { return fmt.Sprintf("--%s=%s (%s)", f.Name, f.Val
 // List holds the flags of a program, in their order.
 type List []Flag
 
-// Parse reads arguments. from tells where the one with an index stands. A word after a flag without = is its
-// value: these programs take no other words.
+// Parse reads the flags in a command line. from returns the place of the argument with a given index, for Flag.From. A
+// word after a flag without = is that flag's value, since these programs take no positional arguments.
 func Parse(args []string, from func(i int) string) (l List) {
 	for i := 0; i < len(args); i++ {
 		if !strings.HasPrefix(args[i], "-") {
 			continue
 		}
-		name, value, joined := strings.Cut(strings.TrimLeft(args[i], "-"), "=")
+		name, value, hasValue := strings.Cut(strings.TrimLeft(args[i], "-"), "=")
 		f := Flag{Name: strings.ReplaceAll(name, "_", "-"), Value: value, From: from(i)}
 		switch {
-		case joined:
+		case hasValue:
 		case i+1 < len(args) && !strings.HasPrefix(args[i+1], "-"):
 			i++
 			f.Value = args[i]
@@ -44,15 +44,15 @@ func Parse(args []string, from func(i int) string) (l List) {
 	return l
 }
 
-// OfEtcd returns the flag that a variable of etcd's environment stands for; "" = none.
-func OfEtcd(variable string) string {
-	if name, is := strings.CutPrefix(variable, "ETCD_"); is {
+// FromEtcdVariable returns the flag that a variable of etcd's environment stands for; "" = none.
+func FromEtcdVariable(variable string) string {
+	if name, found := strings.CutPrefix(variable, "ETCD_"); found {
 		return strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 	}
 	return ""
 }
 
-// Last returns the flag that counts; its Value is "" if there is none.
+// Last returns the last occurrence of a flag, which is the one in force. Its Value is "" if there is none.
 func (l List) Last(name string) (last Flag) {
 	for _, f := range l {
 		if f.Name == name {
@@ -62,7 +62,7 @@ func (l List) Last(name string) (last Flag) {
 	return last
 }
 
-// Get returns the value that counts; "" = the flag is not given.
+// Get returns the value in force; "" = the flag is not given.
 func (l List) Get(name string) string { return l.Last(name).Value }
 
 // All returns every value of a flag that may be repeated.
@@ -75,11 +75,11 @@ func (l List) All(name string) (values []string) {
 	return values
 }
 
-// Hosts returns the addresses and names in a value: one address, or URLs with commas between them.
+// Hosts returns the addresses and host names in a flag's value, which is one address or a list of URLs with commas.
 func (f Flag) Hosts() (hosts []string) {
 	for part := range strings.SplitSeq(f.Value, ",") {
-		if _, at, named := strings.Cut(part, "="); named { // a member of etcd
-			part = at
+		if _, memberURL, named := strings.Cut(part, "="); named { // NAME=URL, as in etcd's --initial-cluster
+			part = memberURL
 		}
 		if u, err := url.Parse(part); err == nil && u.Host != "" {
 			part = u.Hostname()
@@ -91,8 +91,9 @@ func (f Flag) Hosts() (hosts []string) {
 	return hosts
 }
 
-// Everywhere reports whether every board can listen at a host: loopback, or all addresses.
-func Everywhere(host string) bool {
+// ValidOnEveryHost reports whether a name or an address is one at which any machine can listen: localhost, a loopback
+// address, or the unspecified address.
+func ValidOnEveryHost(host string) bool {
 	a, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && (a.IsLoopback() || a.IsUnspecified())
+	return host == "localhost" || (err == nil && (a.IsLoopback() || a.IsUnspecified()))
 }

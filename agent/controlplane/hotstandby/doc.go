@@ -14,7 +14,7 @@
 // The history that the API server sees never changes: the copy is a state that the master had. The
 // jump marks all earlier revisions as compacted, so nothing that was cached before it is served.
 //
-// [Refuse] is the old master's part in a switchover.
+// In a switchover the old master calls [Refuse], so that clients retry at once and reach the new one.
 //
 // Whatever goes wrong ends in Cool: the API server is stopped, and a takeover starts it as on any
 // other standby. `relevo fence` does the same when the agent ends.

@@ -16,8 +16,8 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// service names the transient service of the kine that reads the copy, without .service.
-const service = "relevo-standby-datastore"
+// replicaService names the transient service of the kine that reads the copy, without .service.
+const replicaService = "relevo-standby-datastore"
 
 // Manager is the part of systemd that a Standby uses.
 type Manager interface {
@@ -36,13 +36,13 @@ type Manager interface {
 type Config struct {
 	Units     []string
 	Datastore string // path of kine's database
-	Copy      string // path of the copy of the master's
+	Copy      string // path of the replica of the master's database
 	Port      int    // of the API
 	BindsTo   string // the agent's unit, with which the second kine ends
 	Systemd   Manager
 	Clock     func() time.Duration // CLOCK_BOOTTIME
-	// Identity puts the copy of the master's identity in its places. Digest returns the digest of that
-	// copy.
+	// Identity installs the copy of the master's identity where the API server reads it. Digest returns the digest
+	// of that copy.
 	Identity func(ctx context.Context) error
 	Digest   func() string
 	// Memory returns how many bytes the kernel can give without swapping.
@@ -51,47 +51,52 @@ type Config struct {
 	StartTimeout time.Duration
 	Log          *slog.Logger
 
-	markPath   string
-	closePorts func(ctx context.Context, p ports) error
-	openPorts  func(ctx context.Context) error
-	closed     func(ctx context.Context) bool
+	// Tests replace these; New fills them in otherwise.
+	markPath    string
+	closePorts  func(ctx context.Context, p ports) error
+	openPorts   func(ctx context.Context) error
+	portsClosed func(ctx context.Context) bool
 }
 
-// state of a Standby.
+// state tells what the API server of a Standby does.
 type state int
 
 const (
-	cold state = iota
-	warming
-	warm
-	held // stopped, until the datastore is there
+	cold    state = iota // it does not run for the standby
+	warming              // it is starting on the replica
+	warm                 // it runs on the replica
+	held                 // it is paused by SIGSTOP until the real datastore runs
 )
 
 // Standby keeps the API server running. Its methods may be called from any goroutine.
 type Standby struct {
 	cfg Config
 
-	work    sync.Mutex // held by whoever changes the state
-	mu      sync.Mutex // guards the fields below
-	state   state
-	plan    plan
-	of      inputs
-	taken   bool               // a takeover has begun: no Warm before the next Cool
-	stop    context.CancelFunc // of the start under way; nil = none
-	memory  int64              // what it costs, in bytes
-	problem string             // why it is cold
+	work        sync.Mutex // held by whoever changes the state
+	mu          sync.Mutex // guards the fields below
+	state       state
+	plan        plan
+	startedWith inputs
+	takingOver  bool               // a takeover has begun: no Warm before the next Cool
+	cancelStart context.CancelFunc // cancels the start that is under way; nil = none is
+	memory      int64              // the resident memory of the API server and its kine, in bytes
+	problem     string             // why the last Warm failed; "" = it did not
 }
 
-// inputs is what the running processes were started with. If it changes, they are of no use.
+// inputs identifies the files and the identity that the running processes were started with. If one of them changes,
+// the processes must start again.
 type inputs struct {
-	copy, program os.FileInfo
-	identity      string
+	replica, program os.FileInfo
+	identity         string
 }
 
 // New returns a Standby that is cold.
 func New(cfg Config) *Standby {
 	if cfg.markPath == "" {
-		cfg.markPath, cfg.closePorts, cfg.openPorts, cfg.closed = MarkPath, closePorts, openPorts, portsClosed
+		cfg.markPath = MarkPath
+		cfg.closePorts = closePorts
+		cfg.openPorts = openPorts
+		cfg.portsClosed = portsClosed
 	}
 	return &Standby{cfg: cfg}
 }
@@ -103,51 +108,51 @@ func (s *Standby) Exempt(unit string) bool {
 	return s.state != cold && unit == s.plan.unit
 }
 
-// Hot reports whether the API server runs on the copy, how many bytes of memory that takes, and why it
-// does not.
+// Hot reports whether the API server runs on the replica, how many bytes of memory that takes, and, if it does not run,
+// why the last attempt failed.
 func (s *Standby) Hot() (hot bool, memory int64, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.state == warm, s.memory, s.problem
 }
 
-func (s *Standby) set(st state) {
+func (s *Standby) setState(next state) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.state = st
+	s.state = next
 }
 
-func (s *Standby) get() (state, plan, inputs) {
+func (s *Standby) snapshot() (state, plan, inputs) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.state, s.plan, s.of
+	return s.state, s.plan, s.startedWith
 }
 
-// Warm starts the API server on the copy, or checks that it still runs there. After an error everything
-// is stopped.
+// Warm starts the API server on the replica, or, if it runs already, checks that it is still usable. After an error the
+// API server and its kine are stopped. Warm does nothing during a takeover.
 func (s *Standby) Warm(ctx context.Context) error {
 	s.work.Lock()
 	defer s.work.Unlock()
 	s.mu.Lock()
-	if s.taken {
+	if s.takingOver {
 		s.mu.Unlock()
 		return nil
 	}
-	work := s.check
-	if s.state != warm { // a takeover waits for a check, and cuts a start off
-		work = s.start
-		ctx, s.stop = context.WithCancel(ctx)
+	action := s.checkUsable
+	if s.state != warm { // a takeover waits for a check to finish, but cancels a start
+		action = s.start
+		ctx, s.cancelStart = context.WithCancel(ctx)
 	}
 	s.mu.Unlock()
-	err := work(ctx)
+	err := action(ctx)
 	if err != nil {
-		err = errors.Join(err, s.cool(context.WithoutCancel(ctx)))
+		err = errors.Join(err, s.stopProcesses(context.WithoutCancel(ctx)))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stop != nil {
-		s.stop()
-		s.stop = nil
+	if s.cancelStart != nil {
+		s.cancelStart()
+		s.cancelStart = nil
 	}
 	s.problem = ""
 	if err != nil {
@@ -156,25 +161,28 @@ func (s *Standby) Warm(ctx context.Context) error {
 	return err
 }
 
+// start installs the master's identity, closes the ports, and starts the read-only kine and then the API server. The
+// mark lets the API server's unit start without the lease, for this one start.
 func (s *Standby) start(ctx context.Context) error {
 	p, err := s.makePlan(ctx)
 	if err != nil {
 		return err
 	}
-	if st, err := s.cfg.Systemd.State(ctx, p.unit); err != nil || !st.Down() {
-		return errors.Join(fmt.Errorf("%s is %s already", p.unit, st.Active), err)
+	if unit, err := s.cfg.Systemd.State(ctx, p.unit); err != nil || !unit.Down() {
+		return errors.Join(fmt.Errorf("%s is %s already", p.unit, unit.Active), err)
 	}
 	s.mu.Lock()
-	s.state, s.plan = warming, p
+	s.state = warming
+	s.plan = p
 	s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.StartTimeout)
 	defer cancel()
-	in, err := s.inputs(p)
+	startedWith, err := s.currentInputs(p)
 	if err != nil {
 		return err
 	}
-	m := Mark{Unit: p.unit}
-	if err := m.write(s.cfg.markPath); err != nil { // first, because Clean goes by it
+	mark := Mark{Unit: p.unit}
+	if err := mark.write(s.cfg.markPath); err != nil { // first, because Clean undoes nothing without the mark
 		return err
 	}
 	if err := s.cfg.Identity(ctx); err != nil {
@@ -184,23 +192,23 @@ func (s *Standby) start(ctx context.Context) error {
 		return fmt.Errorf("close the port of the API: %w", err)
 	}
 	if err := s.cfg.Systemd.StartService(ctx, systemd.Service{
-		Name: service, Description: "relevo: the replica of the master's datastore, read-only, for the API server of this standby",
+		Name: replicaService, Description: "relevo: the replica of the master's datastore, read-only, for the API server of this standby",
 		Command: p.command, Environment: p.env, Write: []string{filepath.Dir(s.cfg.Copy)}, BindsTo: s.cfg.BindsTo,
 	}); err != nil {
 		return err
 	}
 	if err := awaitPort(ctx, p.datastore); err != nil {
-		return fmt.Errorf("the kine that reads the replica does not answer (`journalctl -u %s` tells why): %w", service, err)
+		return fmt.Errorf("the kine that reads the replica does not answer (`journalctl -u %s` tells why): %w", replicaService, err)
 	}
-	m.StartUntil = s.cfg.Clock() + s.cfg.StartTimeout
-	if err := m.write(s.cfg.markPath); err != nil {
+	mark.StartUntil = s.cfg.Clock() + s.cfg.StartTimeout
+	if err := mark.write(s.cfg.markPath); err != nil {
 		return err
 	}
 	if err := s.cfg.Systemd.Start(ctx, p.unit); err != nil {
 		return err
 	}
-	m.StartUntil = 0 // Restart= must not start it again
-	if err := m.write(s.cfg.markPath); err != nil {
+	mark.StartUntil = 0 // Restart= must not start it again
+	if err := mark.write(s.cfg.markPath); err != nil {
 		return err
 	}
 	if err := s.checkUnits(ctx, p); err != nil {
@@ -208,24 +216,27 @@ func (s *Standby) start(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.state, s.of = warm, in
+	s.state = warm
+	s.startedWith = startedWith
 	return nil
 }
 
+// makePlan derives the plan from the command lines of this host's units. It fails if the installed kine might
+// acknowledge writes to the read-only replica.
 func (s *Standby) makePlan(ctx context.Context) (plan, error) {
 	var units []command
-	for _, u := range s.cfg.Units {
-		argv, env, err := s.cfg.Systemd.CommandLine(ctx, u)
+	for _, unit := range s.cfg.Units {
+		argv, env, err := s.cfg.Systemd.CommandLine(ctx, unit)
 		if err != nil {
 			return plan{}, err
 		}
-		units = append(units, command{u, argv, env})
+		units = append(units, command{unit, argv, env})
 	}
 	p, err := makePlan(units, s.cfg.Datastore, s.cfg.Copy)
 	if err != nil {
 		return plan{}, err
 	}
-	if known, err := fileContains(p.command[0], refuses); err != nil || !known {
+	if rejectsWrites, err := fileContains(p.command[0], writeRefusalMessage); err != nil || !rejectsWrites {
 		return plan{}, errors.Join(fmt.Errorf("%s may acknowledge writes to a replica that it cannot write: install kine 0.17.8 or later, which refuses them", p.command[0]), err)
 	}
 	p.ports.api = s.cfg.Port
@@ -233,8 +244,9 @@ func (s *Standby) makePlan(ctx context.Context) (plan, error) {
 	return p, err
 }
 
-func (s *Standby) inputs(p plan) (in inputs, err error) {
-	if in.copy, err = os.Stat(s.cfg.Copy); err != nil {
+// currentInputs returns the present state of the replica's file, the API server's program and the master's identity.
+func (s *Standby) currentInputs(p plan) (in inputs, err error) {
+	if in.replica, err = os.Stat(s.cfg.Copy); err != nil {
 		return in, err
 	}
 	if in.program, err = os.Stat(p.program); err != nil {
@@ -244,31 +256,32 @@ func (s *Standby) inputs(p plan) (in inputs, err error) {
 	return in, nil
 }
 
-// leastMemory is what the kernel must be able to give while the API server runs for nothing.
-const leastMemory = 150 << 20
+// minAvailableMemory is the memory that must stay available while the API server runs only as a reserve, in bytes.
+const minAvailableMemory = 150 << 20
 
-// check returns why the API server that runs is of no use.
-func (s *Standby) check(ctx context.Context) error {
-	_, p, was := s.get()
-	now, err := s.inputs(p)
+// checkUsable returns an error if the running API server must be stopped: memory is short, one of its inputs has
+// changed, or a unit has ended. It also closes the ports again if another program has removed the rules.
+func (s *Standby) checkUsable(ctx context.Context) error {
+	_, p, startedWith := s.snapshot()
+	current, err := s.currentInputs(p)
 	if err != nil {
 		return err
 	}
-	if free, err := s.cfg.Memory(); err != nil || free < leastMemory {
+	if free, err := s.cfg.Memory(); err != nil || free < minAvailableMemory {
 		return errors.Join(fmt.Errorf("the host needs the memory: %d MB are left", free/1e6), err)
 	}
 	switch {
-	case !os.SameFile(now.copy, was.copy):
+	case !os.SameFile(current.replica, startedWith.replica):
 		return errors.New("the replica was begun anew")
-	case !os.SameFile(now.program, was.program) || !now.program.ModTime().Equal(was.program.ModTime()):
+	case !os.SameFile(current.program, startedWith.program) || !current.program.ModTime().Equal(startedWith.program.ModTime()):
 		return fmt.Errorf("%s was replaced", p.program)
-	case now.identity != was.identity:
+	case current.identity != startedWith.identity:
 		return errors.New("the master's identity has changed")
 	}
 	if err := s.checkUnits(ctx, p); err != nil {
 		return err
 	}
-	if !s.cfg.closed(ctx) {
+	if !s.cfg.portsClosed(ctx) {
 		return s.cfg.closePorts(ctx, p.ports)
 	}
 	return nil
@@ -277,12 +290,12 @@ func (s *Standby) check(ctx context.Context) error {
 // checkUnits returns an error unless the API server and its kine run. It notes how much memory they have now.
 func (s *Standby) checkUnits(ctx context.Context, p plan) error {
 	var memory int64
-	for _, u := range []string{p.unit, service + ".service"} {
-		st, err := s.cfg.Systemd.State(ctx, u)
-		if err != nil || st.Active != "active" {
-			return errors.Join(fmt.Errorf("%s is %s", u, st.Active), err)
+	for _, name := range []string{p.unit, replicaService + ".service"} {
+		unit, err := s.cfg.Systemd.State(ctx, name)
+		if err != nil || unit.Active != "active" {
+			return errors.Join(fmt.Errorf("%s is %s", name, unit.Active), err)
 		}
-		memory += resident(st.PID)
+		memory += residentMemory(unit.PID)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -290,63 +303,64 @@ func (s *Standby) checkUnits(ctx context.Context, p plan) error {
 	return nil
 }
 
-// resident returns the bytes of memory that a process has; 0 = not known. systemd cannot tell: Raspberry Pi OS
-// has no memory cgroup by default.
-func resident(pid int) int64 {
+// residentMemory returns the resident memory of a process, in bytes; 0 = not known. systemd cannot tell, because
+// Raspberry Pi OS has no memory cgroup by default.
+func residentMemory(pid int) int64 {
 	var size, pages int64
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
 	_, _ = fmt.Sscan(string(text), &size, &pages)
 	return pages * int64(os.Getpagesize())
 }
 
-// Hold stops the API server where it is, so that the datastore can be put in place. From here on Warm does
-// nothing, until Cool. If the API server cannot be used, or with use = false, it ends.
-func (s *Standby) Hold(ctx context.Context, use bool) {
+// Hold begins a takeover: it pauses the API server with SIGSTOP and kills the read-only kine, so that the real
+// datastore can be put in place. From here on Warm does nothing, until Cool. If the API server is not usable, or if
+// reuse is false, Hold ends it instead, and the takeover starts it anew.
+func (s *Standby) Hold(ctx context.Context, reuse bool) {
 	s.mu.Lock()
-	s.taken = true
-	if s.stop != nil {
-		s.stop()
+	s.takingOver = true
+	if s.cancelStart != nil {
+		s.cancelStart()
 	}
 	s.mu.Unlock()
 	s.work.Lock()
 	defer s.work.Unlock()
-	st, p, _ := s.get()
-	if st == cold {
+	current, p, _ := s.snapshot()
+	if current == cold {
 		return
 	}
 	err := errors.New("this host takes over with its own data")
-	if st == held && !use {
+	if current == held && !reuse {
 		err = errors.New("its cache would outlast the takeover")
-	} else if st != warm {
+	} else if current != warm {
 		err = errors.New("it has not started yet")
-	} else if use {
-		err = s.check(ctx)
+	} else if reuse {
+		err = s.checkUsable(ctx)
 	}
 	if err == nil {
 		err = s.cfg.Systemd.Signal(ctx, p.unit, syscall.SIGSTOP)
 	}
 	if err == nil {
-		err = s.cfg.Systemd.EndSandbox(ctx, service)
+		err = s.cfg.Systemd.EndSandbox(ctx, replicaService)
 	}
 	if err != nil {
 		s.giveUp(ctx, err)
 		return
 	}
-	s.set(held)
+	s.setState(held)
 }
 
-// Resume has the API server continue if unit is its unit and it was held. The datastore that it shall
-// use must have been started.
+// Resume lets a held API server continue and opens its port, if unit is the API server's unit. The real datastore must
+// have been started. After a failure the API server is ended, and the takeover starts it anew.
 func (s *Standby) Resume(ctx context.Context, unit string) {
 	s.work.Lock()
 	defer s.work.Unlock()
-	st, p, _ := s.get()
-	if unit != p.unit || st != held {
+	current, p, _ := s.snapshot()
+	if unit != p.unit || current != held {
 		return
 	}
 	limited, cancel := context.WithTimeout(ctx, s.cfg.StartTimeout/2) // kine may rebuild its database first
 	defer cancel()
-	// If it found no datastore now, it would wait a second before it tries again.
+	// An API server that finds no datastore waits a second before it tries again, so it continues only when kine listens.
 	err := awaitPort(limited, p.datastore)
 	if err == nil {
 		err = s.cfg.Systemd.Signal(limited, p.unit, syscall.SIGCONT)
@@ -361,44 +375,45 @@ func (s *Standby) Resume(ctx context.Context, unit string) {
 		s.giveUp(ctx, err)
 		return
 	}
-	s.set(cold) // it is an ordinary part of the control plane now
+	s.setState(cold) // it is an ordinary part of the control plane now
 }
 
 // giveUp ends the API server during a takeover, which then starts it anew.
 func (s *Standby) giveUp(ctx context.Context, why error) {
 	s.cfg.Log.Info("the takeover has to start the API server", "why", why)
-	if err := s.cool(context.WithoutCancel(ctx)); err != nil {
+	if err := s.stopProcesses(context.WithoutCancel(ctx)); err != nil {
 		s.cfg.Log.Error("the API server that ran on the replica did not end", "err", err)
 	}
 }
 
-// endLimit is how long the end of the API server may take.
-const endLimit = 10 * time.Second
+// stopTimeout limits how long it may take to end the API server and its kine.
+const stopTimeout = 10 * time.Second
 
 // Cool ends the API server if it runs for the standby, and lets Warm start it again.
 func (s *Standby) Cool(ctx context.Context) error {
 	s.mu.Lock()
-	if s.stop != nil {
-		s.stop()
+	if s.cancelStart != nil {
+		s.cancelStart()
 	}
 	s.mu.Unlock()
 	s.work.Lock()
 	defer s.work.Unlock()
 	s.mu.Lock()
-	s.taken = false
+	s.takingOver = false
 	s.mu.Unlock()
-	return s.cool(ctx)
+	return s.stopProcesses(ctx)
 }
 
-func (s *Standby) cool(ctx context.Context) error {
-	if st, _, _ := s.get(); st == cold {
+// stopProcesses ends the API server and its kine, unless the Standby is cold already. The caller holds s.work.
+func (s *Standby) stopProcesses(ctx context.Context) error {
+	if st, _, _ := s.snapshot(); st == cold {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, endLimit)
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	err := clean(ctx, s.cfg.Systemd, s.cfg.markPath, s.cfg.openPorts)
 	if err == nil {
-		s.set(cold)
+		s.setState(cold)
 	}
 	return err
 }
@@ -410,7 +425,8 @@ type Cleaner interface {
 	EndSandbox(ctx context.Context, name string) error
 }
 
-// Clean ends what an agent that is gone kept hot.
+// Clean ends the API server and the kine that a dead agent has left running for the standby, and opens the ports. It
+// does nothing if there is no mark.
 func Clean(ctx context.Context, m Cleaner) error { return clean(ctx, m, MarkPath, openPorts) }
 
 func clean(ctx context.Context, m Cleaner, markPath string, openPorts func(context.Context) error) error {
@@ -421,8 +437,8 @@ func clean(ctx context.Context, m Cleaner, markPath string, openPorts func(conte
 	if err != nil {
 		return err
 	}
-	// Killed, because a stop would wait for the clients of an API server that has none.
-	err = errors.Join(m.Kill(ctx, mark.Unit), m.Stop(ctx, mark.Unit), m.EndSandbox(ctx, service), openPorts(ctx))
+	// The API server is killed first: it has no clients, so a graceful stop would only take time.
+	err = errors.Join(m.Kill(ctx, mark.Unit), m.Stop(ctx, mark.Unit), m.EndSandbox(ctx, replicaService), openPorts(ctx))
 	if err != nil {
 		return err
 	}

@@ -126,8 +126,8 @@ func newStandby(t *testing.T) (*Standby, *board) {
 			}
 			return b.do("close the port")
 		},
-		openPorts: func(context.Context) error { return b.do("open the port") },
-		closed:    func(context.Context) bool { return true },
+		openPorts:   func(context.Context) error { return b.do("open the port") },
+		portsClosed: func(context.Context) bool { return true },
 	}), b
 }
 
@@ -196,7 +196,7 @@ func TestEnd(t *testing.T) {
 		{"another identity", func(_ *testing.T, s *Standby, _ *board) { s.cfg.Digest = func() string { return "2" } }},
 		{"no memory", func(_ *testing.T, s *Standby, _ *board) { s.cfg.Memory = func() (int64, error) { return 1 << 20, nil } }},
 		{"the API server ended", func(_ *testing.T, _ *Standby, b *board) { b.set("api.service", false) }},
-		{"the copy's kine ended", func(_ *testing.T, _ *Standby, b *board) { b.set(service+".service", false) }},
+		{"the copy's kine ended", func(_ *testing.T, _ *Standby, b *board) { b.set(replicaService+".service", false) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, takeover := range []bool{false, true} {

@@ -12,7 +12,8 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// MarkPath is where the mark lies while a unit is hot. After a boot it is gone, as the unit is.
+// MarkPath is the file that holds the [Mark] while a unit is hot. It is in /run, so a boot removes it, as it ends the
+// unit.
 const MarkPath = "/run/relevo/hot"
 
 // Mark tells other processes which unit runs here although the host is a standby.
@@ -22,6 +23,7 @@ type Mark struct {
 	StartUntil time.Duration
 }
 
+// write replaces the file of the mark atomically.
 func (m Mark) write(path string) error {
 	tmp := path + ".new"
 	err := os.WriteFile(tmp, fmt.Appendf(nil, "unit=%s\nstart_until=%d\n", m.Unit, int64(m.StartUntil)), 0o600)
@@ -36,17 +38,17 @@ func (m Mark) write(path string) error {
 
 // ReadMark reads the mark. The error wraps fs.ErrNotExist if no unit is hot.
 func ReadMark(path string) (m Mark, err error) {
-	b, err := durable.ReadBounded(path, 4<<10)
+	text, err := durable.ReadBounded(path, 4<<10)
 	if err != nil {
 		return m, err
 	}
-	for l := range strings.Lines(string(b)) {
-		k, v, _ := strings.Cut(strings.TrimSuffix(l, "\n"), "=")
-		switch k {
+	for line := range strings.Lines(string(text)) {
+		key, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
+		switch key {
 		case "unit":
-			m.Unit = v
+			m.Unit = value
 		case "start_until":
-			n, err := strconv.ParseInt(v, 10, 64)
+			n, err := strconv.ParseInt(value, 10, 64)
 			if err != nil {
 				return Mark{}, fmt.Errorf("read %s: %w", path, err)
 			}

@@ -13,7 +13,7 @@ const table = "inet relevo_standby"
 // ports are those of an API server and its datastore.
 type ports struct {
 	api, datastore int
-	user           int // that the API server runs as
+	user           int // the uid of the API server
 }
 
 // closePorts makes the host answer as if nothing listened at the API's port, except to root and the API
@@ -35,7 +35,7 @@ table %[1]s {
 `, table, p.api, p.datastore, p.user))
 }
 
-// openPorts ends what closePorts did.
+// openPorts removes the rules of closePorts. It declares the table first, so that it also succeeds if there is none.
 func openPorts(ctx context.Context) error {
 	return nft(ctx, fmt.Sprintf("table %[1]s\ndelete table %[1]s\n", table))
 }
@@ -47,6 +47,7 @@ func portsClosed(ctx context.Context) bool {
 
 const nftPath = "/usr/sbin/nft"
 
+// nft applies rules as one transaction of nftables.
 func nft(ctx context.Context, rules string) error {
 	c := exec.CommandContext(ctx, nftPath, "-f", "-")
 	c.Stdin = strings.NewReader(rules)

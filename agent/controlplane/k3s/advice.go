@@ -13,14 +13,15 @@ import (
 // agent reads config.yaml, and exits at each start if that has a key which it does not know.
 const ServerFile = "/etc/rancher/k3s/server.yaml"
 
-// AdviseServer tells where to write a line for the server alone. s holds the server's settings on
-// this host; nil = unknown.
-func AdviseServer(s *Settings, line string) string {
-	return "write `" + line + "` into " + serverPlace(s)
+// AdviseServer returns the advice to write a line into the file that only the server reads. server holds the server's
+// settings on this host; nil = unknown.
+func AdviseServer(server *Settings, line string) string {
+	return "write `" + line + "` into " + serverFileAdvice(server)
 }
 
-// AdviseMove tells where to move the settings that make `k3s agent` exit.
-func AdviseMove(s *Settings) string { return "move the lines into " + serverPlace(s) }
+// AdviseMove returns the advice to move the settings that make `k3s agent` exit into the file that only the server
+// reads.
+func AdviseMove(server *Settings) string { return "move the lines into " + serverFileAdvice(server) }
 
 // AdviseRemoval returns the commands that remove an unwanted server. k3s's installer starts what it
 // installs, and such a server creates a cluster of its own.
@@ -29,18 +30,20 @@ func AdviseRemoval(unit, dir string) string {
 	return "`sudo systemctl disable --now " + unit + "` and `sudo mv " + folder + " " + folder + ".old`"
 }
 
-func serverPlace(s *Settings) string {
+// serverFileAdvice names the file for the settings of the server alone, as the end of a sentence of advice. If the
+// server still reads config.yaml, it also tells how to give the server a file of its own.
+func serverFileAdvice(server *Settings) string {
 	switch {
-	case s == nil:
+	case server == nil:
 		return ServerFile + ", which only the k3s server reads (docs/k3s.md)"
-	case s.file != ConfigFile:
-		return s.file + ", which only the server reads"
+	case server.file != ConfigFile:
+		return server.file + ", which only the server reads"
 	}
 	return fmt.Sprintf("%s, and set %s=%[1]s in the unit of the k3s server (docs/k3s.md): `k3s agent` also reads config.yaml, and exits if that has a setting of the server", ServerFile, configVariable)
 }
 
-// AdviseNode tells where to write a line that belongs to this host, for the server and for the
-// agent.
+// AdviseNode returns the advice to write a line that describes this node, and that both the server and the agent must
+// therefore read.
 func AdviseNode(server *Settings, line string) string {
 	if server == nil || server.file == ConfigFile || server.readsNodeFiles {
 		return fmt.Sprintf("write `%s` into %s", line, ConfigFile)
@@ -48,9 +51,9 @@ func AdviseNode(server *Settings, line string) string {
 	return fmt.Sprintf("write `%s` into %s and into %s: the server reads only the second", line, ConfigFile, server.file)
 }
 
-// Strays returns the settings that make `k3s agent` exit, because only the server knows them,
-// each with its place. A server has none.
-func (s *Settings) Strays() []string {
+// serverOnlySettings returns the settings of an agent that only the server knows, each with its place. They make `k3s
+// agent` exit. For a server it returns nil.
+func (s *Settings) serverOnlySettings() []string {
 	if s.command != Agent {
 		return nil
 	}
@@ -63,9 +66,10 @@ func (s *Settings) Strays() []string {
 	return out
 }
 
-// Ends tells that the unit of an agent exits because of such settings; "" = it has none.
+// Ends returns a sentence that says that unit, an agent with these settings, exits because it has settings
+// of the server. It returns "" if the agent has none.
 func (s *Settings) Ends(unit string) string {
-	strays := s.Strays()
+	strays := s.serverOnlySettings()
 	if len(strays) == 0 {
 		return ""
 	}
@@ -75,10 +79,10 @@ func (s *Settings) Ends(unit string) string {
 // Dir returns the directory in which the process keeps its state.
 func (s *Settings) Dir() string { return hostPath("/", s.Get("data-dir")) }
 
-// Datastore returns the SQLite file of a server, or the kind of another datastore, such as
-// mysql, as elsewhere.
-func (s *Settings) Datastore() (file, elsewhere string) {
-	home := filepath.Join(s.Dir(), "server") // the working directory of k3s when it opens the file
+// Datastore returns the path of a server's SQLite file. If the server uses another kind of datastore, file is "" and
+// otherScheme is the scheme of its endpoint, such as mysql.
+func (s *Settings) Datastore() (file, otherScheme string) {
+	workDir := filepath.Join(s.Dir(), "server") // the working directory of k3s when it opens the file
 	scheme, rest, ok := strings.Cut(s.Get("datastore-endpoint"), "://")
 	switch {
 	case ok && scheme != "sqlite":
@@ -86,26 +90,26 @@ func (s *Settings) Datastore() (file, elsewhere string) {
 	case ok && rest != "":
 		rest, _, _ = strings.Cut(strings.TrimPrefix(rest, "file:"), "?")
 		if !filepath.IsAbs(rest) {
-			rest = filepath.Join(home, rest)
+			rest = filepath.Join(workDir, rest)
 		}
 		return filepath.Clean(rest), ""
 	}
-	return filepath.Join(home, "db", "state.db"), ""
+	return filepath.Join(workDir, "db", "state.db"), ""
 }
 
-// WithoutVacuum is the variable that gives a server its default datastore, without kine's VACUUM at the start. An
-// endpoint replaces all of kine's default parameters, so it repeats them. The option came with the VACUUM, in kine
-// 0.14.15, and SQLite's driver ignores parameters that it does not know.
+// WithoutVacuum is the environment variable that gives a server its default datastore, but without kine's VACUUM at the
+// start. An endpoint replaces all of kine's default parameters, so this one repeats them. The option came with the
+// VACUUM, in kine 0.14.15, and SQLite's driver ignores parameters that it does not know.
 const WithoutVacuum = "K3S_DATASTORE_ENDPOINT=sqlite://./db/state.db" +
 	"?_journal_mode=WAL&_busy_timeout=30000&_synchronous=NORMAL&_txlock=immediate&cache=shared&_kine_disable_startup_vacuum"
 
-// StatementCache follows [WithoutVacuum] for kine 0.16.3 and later, which have it among their defaults.
+// StatementCache is appended to [WithoutVacuum] for kine 0.16.3 and later, which have it among their defaults.
 const StatementCache = "&_stmt_cache_size=20"
 
-// HasDefaultDatastore reports whether the process is a server for which nothing chooses a datastore. With
-// cluster-init or server, an endpoint would keep it from starting etcd.
+// HasDefaultDatastore reports whether the process is a server without any setting that chooses a datastore.
+// cluster-init and server count as such settings: they choose etcd, which an added endpoint would override.
 func (s *Settings) HasDefaultDatastore() bool {
-	etcd, _ := s.On("cluster-init") // Read reports it
+	etcd, _ := s.On("cluster-init") // Read reports the error
 	return s.command == Server && s.From("datastore-endpoint") == "" && !etcd && s.Get("server") == ""
 }
 

@@ -11,24 +11,24 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// environment returns the variables that systemd gives a unit: those of the unit itself, and
-// over them those of its files. Of several files the last one wins.
-func environment(root string, e systemd.Exec) (map[string]setting, []error) {
+// unitEnvironment returns the variables that systemd gives a unit. Those of an EnvironmentFile= override those of
+// Environment=, and a later file overrides an earlier one. A missing file is skipped.
+func unitEnvironment(root string, command systemd.Exec) (map[string]setting, []error) {
 	env := map[string]setting{}
-	for _, l := range e.Environment {
-		if name, value, ok := strings.Cut(l, "="); ok {
+	for _, assignment := range command.Environment {
+		if name, value, ok := strings.Cut(assignment, "="); ok {
 			env[name] = setting{text: value, from: name + " in the unit's environment"}
 		}
 	}
 	var errs []error
-	for _, pattern := range e.EnvironmentFiles {
+	for _, pattern := range command.EnvironmentFiles {
 		files := []string{hostPath(root, pattern)}
 		if strings.ContainsAny(pattern, "*?[") {
 			files, _ = filepath.Glob(files[0])
 		}
-		for _, f := range files[:min(len(files), maxFiles)] {
-			path := hostPath("/", strings.TrimPrefix(f, filepath.Clean(root)))
-			text, err := readSmallFile(f)
+		for _, file := range files[:min(len(files), maxFiles)] {
+			path := hostPath("/", strings.TrimPrefix(file, filepath.Clean(root)))
+			text, err := readSmallFile(file)
 			if errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
@@ -79,12 +79,12 @@ func lineEnd(text string) int {
 	return len(text)
 }
 
-// parseValue reads one value, and returns the text after it.
+// parseValue reads one value of an environment file, with its quotes and escapes, and returns the text after it.
 func parseValue(text string) (value, rest string) {
-	var b []byte
-	keep := 0 // the length of b without blanks at its end
-	quote := byte(0)
-	begins := true // a quote counts here
+	var unescaped []byte
+	trimmedLen := 0      // the length of unescaped without the unquoted blanks at its end
+	quote := byte(0)     // the quote that is open; 0 = none
+	quoteMayOpen := true // true at the start of the value and after a quoted part
 	for i := 0; i < len(text); i++ {
 		c := text[i]
 		escaped := c == '\\' && quote != '\'' && i+1 < len(text)
@@ -92,57 +92,59 @@ func parseValue(text string) (value, rest string) {
 		case escaped:
 			i++
 			if quote == '"' && !strings.ContainsRune("\"\\`$\n", rune(text[i])) {
-				b = append(b, '\\')
+				unescaped = append(unescaped, '\\')
 			}
 			if text[i] != '\n' && (quote != 0 || text[i] != '\r') {
-				b = append(b, text[i])
+				unescaped = append(unescaped, text[i])
 			}
-			begins = begins && quote != 0
-			keep = len(b)
+			quoteMayOpen = quoteMayOpen && quote != 0
+			trimmedLen = len(unescaped)
 		case quote != 0 && c == quote:
 			quote = 0
 		case quote != 0:
-			b = append(b, c)
-			keep = len(b)
+			unescaped = append(unescaped, c)
+			trimmedLen = len(unescaped)
 		case c == '\n' || c == '\r':
-			return string(b[:keep]), text[i:]
-		case begins && (c == '"' || c == '\''):
+			return string(unescaped[:trimmedLen]), text[i:]
+		case quoteMayOpen && (c == '"' || c == '\''):
 			quote = c
 		case c == ' ' || c == '\t':
-			if !begins {
-				b = append(b, c)
+			if !quoteMayOpen {
+				unescaped = append(unescaped, c)
 			}
 		default:
-			b, begins = append(b, c), false
-			keep = len(b)
+			unescaped = append(unescaped, c)
+			quoteMayOpen = false
+			trimmedLen = len(unescaped)
 		}
 	}
-	return string(b[:keep]), ""
+	return string(unescaped[:trimmedLen]), ""
 }
 
 // expand replaces the variables in a unit's arguments as systemd does: ${NAME} anywhere, and
 // $NAME as a word of its own, which may become several words.
 func (s *Settings) expand(args []string) []string {
 	var out []string
-	for _, a := range args {
-		if name, is := strings.CutPrefix(a, "$"); is && name != "" && !strings.ContainsAny(name, "${") {
+	for _, arg := range args {
+		if name, found := strings.CutPrefix(arg, "$"); found && name != "" && !strings.ContainsAny(name, "${") {
 			out = append(out, strings.Fields(s.env[name].text)...)
 			continue
 		}
 		for from := 0; ; {
-			i := strings.Index(a[from:], "${")
+			i := strings.Index(arg[from:], "${")
 			if i < 0 {
 				break
 			}
 			i += from
-			name, rest, closed := strings.Cut(a[i+2:], "}")
+			name, rest, closed := strings.Cut(arg[i+2:], "}")
 			if !closed {
 				break
 			}
 			value := s.env[name].text
-			a, from = a[:i]+value+rest, i+len(value)
+			arg = arg[:i] + value + rest
+			from = i + len(value)
 		}
-		out = append(out, strings.ReplaceAll(a, "$$", "$"))
+		out = append(out, strings.ReplaceAll(arg, "$$", "$"))
 	}
 	return slices.Clip(out)
 }
@@ -151,13 +153,13 @@ func (s *Settings) expand(args []string) []string {
 // the variables.
 func Arguments(root string, e systemd.Exec) []string {
 	var s Settings
-	s.env, _ = environment(root, e) // Read reports its errors
+	s.env, _ = unitEnvironment(root, e) // Read reports the errors
 	return s.expand(e.Args)
 }
 
 // Variables returns the environment that systemd gives a unit.
 func Variables(root string, e systemd.Exec) map[string]string {
-	env, _ := environment(root, e) // systemd starts no unit with a file that it cannot read
+	env, _ := unitEnvironment(root, e) // systemd starts no unit with a file that it cannot read
 	out := map[string]string{}
 	for name, v := range env {
 		out[name] = v.text

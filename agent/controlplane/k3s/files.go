@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	maxFile  = 64 << 10 // bytes of a configuration or environment file
-	maxFiles = 64       // in a directory config.yaml.d, or for one pattern
+	maxFileSize = 64 << 10 // bytes of a configuration or environment file
+	maxFiles    = 64       // in a directory config.yaml.d, or for one pattern
 )
 
-// readSmallFile reads a regular file up to maxFile. It does not wait for a pipe.
+// readSmallFile reads a regular file of at most maxFileSize bytes. It does not block if the path is a named pipe.
 func readSmallFile(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
@@ -31,9 +31,9 @@ func readSmallFile(path string) ([]byte, error) {
 	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
 		return nil, errors.Join(errors.New("is not a regular file"), err)
 	}
-	text, err := io.ReadAll(io.LimitReader(f, maxFile+1))
-	if err == nil && len(text) > maxFile {
-		err = fmt.Errorf("is larger than %d KiB", maxFile>>10)
+	text, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
+	if err == nil && len(text) > maxFileSize {
+		err = fmt.Errorf("is larger than %d KiB", maxFileSize>>10)
 	}
 	return text, err
 }
@@ -47,11 +47,12 @@ func withoutPath(err error) error {
 	return err
 }
 
-// readFiles reads the configuration file, and those in the directory beside it in the order of
-// their names. A key replaces the values of earlier files, or adds to them if it ends in +.
-func (s *Settings) readFiles(root, named string) error {
-	if named != "" {
-		s.file = named
+// readFiles reads the configuration file, and then the files in its .d directory in the order of their names. A key
+// replaces the values of earlier files, or adds to them if it ends in +. namedFile is the file that the unit names; ""
+// = the default.
+func (s *Settings) readFiles(root, namedFile string) error {
+	if namedFile != "" {
+		s.file = namedFile
 	}
 	if strings.HasPrefix(s.file, "http://") || strings.HasPrefix(s.file, "https://") {
 		return fmt.Errorf("the configuration is at %s, and relevo reads only files of this host", Truncated(s.file))
@@ -61,34 +62,36 @@ func (s *Settings) readFiles(root, named string) error {
 		return err
 	}
 	s.readsNodeFiles = slices.Contains(paths, s.file+".d"+nodeFileLink)
-	var order []string
-	keys := map[string][]setting{}
+	var keyOrder []string
+	valuesByKey := map[string][]setting{}
 	for i, path := range paths {
 		text, err := readSmallFile(hostPath(root, path))
-		if errors.Is(err, fs.ErrNotExist) && i == 0 && (named == "" || len(paths) > 1) {
+		mayBeMissing := i == 0 && (namedFile == "" || len(paths) > 1) // the main file, if it is the default or has drop-ins
+		if errors.Is(err, fs.ErrNotExist) && mayBeMissing {
 			continue
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", path, withoutPath(err))
 		}
-		all, err := parse(path, text)
+		entries, err := parseConfig(path, text)
 		if err != nil {
 			return err
 		}
-		for _, e := range all {
-			key, more := strings.CutSuffix(e.key, "+")
-			if _, seen := keys[key]; !seen {
-				order = append(order, key)
-			} else if more {
-				e.values = append(slices.Clip(keys[key]), e.values...)
+		for _, e := range entries {
+			key, appends := strings.CutSuffix(e.key, "+")
+			if _, seen := valuesByKey[key]; !seen {
+				keyOrder = append(keyOrder, key)
+			} else if appends {
+				e.values = append(slices.Clip(valuesByKey[key]), e.values...)
 			}
-			if keys[key] = e.values; len(e.values) > maxValues {
+			valuesByKey[key] = e.values
+			if len(e.values) > maxValues {
 				return fmt.Errorf("%s: %s: more than %d values", path, Truncated(key), maxValues)
 			}
 		}
 	}
-	for _, key := range order {
-		for _, v := range keys[key] {
+	for _, key := range keyOrder {
+		for _, v := range valuesByKey[key] {
 			if err := s.add(key, v.text, v.from); err != nil {
 				return err
 			}
@@ -97,7 +100,8 @@ func (s *Settings) readFiles(root, named string) error {
 	return nil
 }
 
-// Files returns the configuration files. The first one may be missing.
+// Files returns the paths of the configuration files in the order in which k3s reads them: the main file, which may be
+// missing, and the YAML files in its .d directory.
 func (s *Settings) Files(root string) ([]string, error) {
 	out := []string{s.file}
 	list, err := os.ReadDir(hostPath(root, s.file+".d"))
@@ -122,22 +126,22 @@ type entry struct {
 	node   *yaml.Node // of the key
 }
 
-// parse reads the text of a file. Its errors name the line and the correct form.
-func parse(path string, text []byte) ([]entry, error) {
-	at := func(line int, format string, args ...any) error {
+// parseConfig parses a configuration file of k3s into its entries. An error names the line and the correct form.
+func parseConfig(path string, text []byte) ([]entry, error) {
+	errorAt := func(line int, format string, args ...any) error {
 		return fmt.Errorf("%s line %d: "+format, append([]any{path, line}, args...)...)
 	}
 	var doc yaml.Node
 	if err := yaml.Unmarshal(text, &doc); err != nil {
 		line, what := findMistake(text)
-		if m := yamlErrorLine().FindStringSubmatch(err.Error()); what == "" {
-			line, _ = strconv.Atoi(m[1])
-			what = "is not YAML near this line: " + err.Error()[len(m[0]):]
+		if match := yamlErrorLine().FindStringSubmatch(err.Error()); what == "" {
+			line, _ = strconv.Atoi(match[1])
+			what = "is not YAML near this line: " + err.Error()[len(match[0]):]
 			if strings.Contains(what, "anchor '") { // the parser quotes the value, which may be a secret
 				what = "a value that begins with * or & needs quotes"
 			}
 		}
-		return nil, at(max(line, 1), "%s", what)
+		return nil, errorAt(max(line, 1), "%s", what)
 	}
 	if len(doc.Content) == 0 || doc.Content[0].Tag == "!!null" {
 		return nil, nil
@@ -146,50 +150,54 @@ func parse(path string, text []byte) ([]entry, error) {
 	if top.Kind != yaml.MappingNode {
 		line, what := findMistake(text)
 		if what == "" {
-			line, what = top.Line, "`key: value` is needed here"
+			line = top.Line
+			what = "`key: value` is needed here"
 		}
-		return nil, at(line, "%s", what)
+		return nil, errorAt(line, "%s", what)
 	}
 	var out []entry
 	for i := 0; i+1 < len(top.Content); i += 2 {
-		k, v := top.Content[i], top.Content[i+1]
-		e := entry{key: scalarText(k), node: k}
-		if k.Kind != yaml.ScalarNode || k.Tag == "!!merge" {
-			return nil, at(k.Line, "relevo cannot read this key: write `key: value`")
+		key := top.Content[i]
+		value := top.Content[i+1]
+		e := entry{key: scalarText(key), node: key}
+		if key.Kind != yaml.ScalarNode || key.Tag == "!!merge" {
+			return nil, errorAt(key.Line, "relevo cannot read this key: write `key: value`")
 		}
 		if bare := strings.TrimLeft(e.key, "-"); bare != e.key {
-			return nil, at(k.Line, "%s: write the key without the dashes: %s", Truncated(e.key), Truncated(bare))
+			return nil, errorAt(key.Line, "%s: write the key without the dashes: %s", Truncated(e.key), Truncated(bare))
 		}
-		if v.Kind == yaml.AliasNode {
-			v = v.Alias
+		if value.Kind == yaml.AliasNode {
+			value = value.Alias
 		}
-		items := []*yaml.Node{v}
-		if v.Kind == yaml.SequenceNode {
-			items = v.Content
+		items := []*yaml.Node{value}
+		if value.Kind == yaml.SequenceNode {
+			items = value.Content
 		}
-		for _, n := range items {
-			if n.Kind == yaml.AliasNode {
-				n = n.Alias
+		for _, item := range items {
+			if item.Kind == yaml.AliasNode {
+				item = item.Alias
 			}
-			if n.Kind != yaml.ScalarNode {
-				return nil, at(k.Line, "%s: a text or a list of texts is needed here", Truncated(e.key))
+			if item.Kind != yaml.ScalarNode {
+				return nil, errorAt(key.Line, "%s: a text or a list of texts is needed here", Truncated(e.key))
 			}
-			e.values = append(e.values, setting{text: scalarText(n), from: fmt.Sprintf("%s line %d", path, n.Line)})
+			e.values = append(e.values, setting{text: scalarText(item), from: fmt.Sprintf("%s line %d", path, item.Line)})
 		}
 		out = append(out, e)
 	}
 	return out, nil
 }
 
-var decimal = sync.OnceValue(func() *regexp.Regexp {
+var decimalPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?$`)
 })
 
-// scalarText returns a scalar as k3s passes it on. k3s reads it as YAML 1.1, where no and off
-// are false and 0644 is 420, and then writes the result.
+// scalarText returns a YAML scalar as the text that k3s passes to the flag. k3s reads the scalar as YAML 1.1, where no
+// and off are false and 0644 is 420, and prints the result.
 func scalarText(n *yaml.Node) string {
 	text := strings.TrimSpace(n.Value)
-	if n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0 || n.Style&yaml.TaggedStyle != 0 && n.Tag == "!!str" {
+	quotedOrBlock := n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0
+	taggedAsString := n.Style&yaml.TaggedStyle != 0 && n.Tag == "!!str"
+	if quotedOrBlock || taggedAsString {
 		return text
 	}
 	switch text {
@@ -210,7 +218,7 @@ func scalarText(n *yaml.Node) string {
 	if u, err := strconv.ParseUint(digits, 0, 64); err == nil {
 		return strconv.FormatUint(u, 10)
 	}
-	if decimal().MatchString(digits) {
+	if decimalPattern().MatchString(digits) {
 		if f, err := strconv.ParseFloat(digits, 64); err == nil {
 			return fmt.Sprint(f)
 		}

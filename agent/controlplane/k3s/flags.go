@@ -61,8 +61,7 @@ var defaults = map[string]string{
 	"disable-apiserver": "false", "disable-controller-manager": "false", "disable-scheduler": "false", "service-node-port-range": "30000-32767", "servicelb-namespace": "kube-system",
 }
 
-// environmentFlags maps environment variables to the flags that they replace if those are not
-// given.
+// environmentFlags maps each environment variable to the flag whose value it supplies if the flag is not given.
 var environmentFlags = map[string]string{
 	"K3S_AGENT_TOKEN": "agent-token", "K3S_AGENT_TOKEN_FILE": "agent-token-file", "K3S_CLUSTER_INIT": "cluster-init",
 	"K3S_CLUSTER_RESET": "cluster-reset", "K3S_CLUSTER_SECRET": "cluster-secret", "K3S_DATASTORE_CAFILE": "datastore-cafile",

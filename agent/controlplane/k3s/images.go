@@ -20,7 +20,8 @@ func ImageCache(dataDir string) string { return filepath.Join(ImagesDir(dataDir)
 // archiveSuffixes end the names of the files that k3s imports.
 var archiveSuffixes = []string{".tar", ".tar.lz4", ".tar.bz2", ".tbz", ".tar.gz", ".tgz", ".tar.zst", ".tzst"}
 
-// ImportsAtEachStart reports whether there are image archives and no [ImageCache]. What cannot be read does not count.
+// ImportsAtEachStart reports whether k3s imports image archives at each start: there are archives, but no [ImageCache].
+// Files that cannot be read are ignored.
 func ImportsAtEachStart(dataDir string) bool {
 	if _, err := os.Stat(ImageCache(dataDir)); !errors.Is(err, fs.ErrNotExist) {
 		return false
@@ -33,8 +34,9 @@ func ImportsAtEachStart(dataDir string) bool {
 	return found
 }
 
-// RoundImageTimes makes [ImageCache] effective, if it exists. k3s records the modification time of an archive in whole
-// seconds and compares it in nanoseconds, so a time with a fraction always looks newer.
+// RoundImageTimes truncates the modification times of the image archives to whole seconds, if [ImageCache] exists. k3s
+// records the time of an archive in whole seconds and compares it in nanoseconds, so it would import an archive with a
+// fraction again at each start.
 func RoundImageTimes(dataDir string) error {
 	cache := ImageCache(dataDir)
 	if _, err := os.Stat(cache); err != nil {

@@ -19,7 +19,7 @@ var failurePatterns = sync.OnceValue(func() []*regexp.Regexp {
 		fatalPattern(),
 		regexp.MustCompile(`(?m)^((?:panic|fatal error|Error): .+)$`),
 		regexp.MustCompile(`(?m)^F\d{4} [^\]\n]*\] (.+)$`),
-		// systemd reports what k3s could not.
+		// systemd reports the failures that k3s cannot log itself.
 		regexp.MustCompile(`(?m)\.service: (Failed at step .+|.*OOM killer.*)$`),
 		regexp.MustCompile(`(?m)\.service: (Main process exited, code=(?:killed|dumped).+)$`),
 		regexp.MustCompile(`(?m)level=error msg=(.+)$`),
@@ -42,7 +42,8 @@ func Failure(journal string) string {
 // crashes and errors, which do not prove that k3s refuses its settings.
 func FatalMessage(log string) string { return lastMessage(fatalPattern(), log) }
 
-// lastMessage returns the message of the last match, on one line.
+// lastMessage returns the message in the last match of pattern in log, without quotes and k3s's prefixes, as one line;
+// "" = there is no match.
 func lastMessage(pattern *regexp.Regexp, log string) string {
 	matches := pattern.FindAllStringSubmatch(log, -1)
 	if matches == nil {

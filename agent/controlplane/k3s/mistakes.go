@@ -10,14 +10,14 @@ import (
 	"unicode/utf8"
 )
 
-// pairPattern finds a key, what stands in the place of a colon and a blank, and the value.
+// pairPattern splits a line into a key, its separator, and the value. The separator may be a wrong one, such as =.
 var pairPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^([a-z][a-z0-9-]*\+?)( *= *|: ?)(.+)$`)
 })
 
-// findMistake returns the line with the mistake, and what is wrong with it, if that is obvious.
-// The YAML parser often names a later line, and a cause that a reader does not see in the file.
-// It reads the text as it is, because k3s does not forgive what relevo's own files may have.
+// findMistake looks for a common mistake in a file that is not valid YAML, and returns its line and a description; "" =
+// it finds none. The YAML parser often names a later line, and a cause that a reader does not see in the file. The text
+// is not normalized first, because k3s is stricter about encodings and blanks than relevo is with its own files.
 func findMistake(text []byte) (line int, what string) {
 	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 		return 0, "" // UTF-16
@@ -26,23 +26,24 @@ func findMistake(text []byte) (line int, what string) {
 		return 1, "is UTF-16 without a mark, or no text at all, and k3s cannot read it: save the file as UTF-8"
 	}
 	text = bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
-	for l := range bytes.SplitSeq(text, []byte("\n")) {
+	for lineText := range bytes.SplitSeq(text, []byte("\n")) {
 		line++
-		if !utf8.Valid(l) {
+		if !utf8.Valid(lineText) {
 			return line, "is not UTF-8: save the file as UTF-8"
 		}
-		if what := mistakeIn(string(l)); what != "" {
+		if what := mistakeInLine(string(lineText)); what != "" {
 			return line, what
 		}
 	}
 	return 0, ""
 }
 
-// mistakeIn judges one line. It never quotes a value, which may be a token.
-func mistakeIn(l string) string {
-	l = strings.TrimRightFunc(l, unicode.IsSpace)
-	rest := strings.TrimLeftFunc(l, unicode.IsSpace)
-	indent := l[:len(l)-len(rest)]
+// mistakeInLine describes the common YAML mistake in one line; "" = it has none. It never quotes a value, which may be
+// a token.
+func mistakeInLine(line string) string {
+	line = strings.TrimRightFunc(line, unicode.IsSpace)
+	rest := strings.TrimLeftFunc(line, unicode.IsSpace)
+	indent := line[:len(line)-len(rest)]
 	if rest == "" || rest[0] == '#' {
 		return ""
 	}
@@ -57,18 +58,20 @@ func mistakeIn(l string) string {
 	case first != '-' && unicode.Is(unicode.Pd, first):
 		return fmt.Sprintf("an entry of a list begins with a hyphen, and not with %c", first)
 	}
-	m := pairPattern().FindStringSubmatch(rest)
-	if m == nil {
+	match := pairPattern().FindStringSubmatch(rest)
+	if match == nil {
 		return ""
 	}
-	key, between, value := m[1], m[2], m[3]
+	key := match[1]
+	separator := match[2]
+	value := match[3]
 	first, _ = utf8.DecodeRuneInString(value)
 	switch {
-	case strings.Contains(between, "="):
+	case strings.Contains(separator, "="):
 		return fmt.Sprintf("a colon and a blank are needed after a key: write `%s: …`", key)
-	case between == ":" && first != '\t' && unicode.IsSpace(first):
+	case separator == ":" && first != '\t' && unicode.IsSpace(first):
 		return fmt.Sprintf("a no-break space stands after the colon, although it looks like a blank: write `%s: …`", key)
-	case between == ":" && first != '\t' && first != '/':
+	case separator == ":" && first != '\t' && first != '/':
 		return fmt.Sprintf("a blank is missing after the colon: write `%s: …`", key)
 	case strings.ContainsRune("%@`", first):
 		return fmt.Sprintf("a value that begins with %c needs quotes", first)

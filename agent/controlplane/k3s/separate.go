@@ -29,86 +29,93 @@ func (p Plan) Empty() bool { return len(p.Files) == 0 }
 // FlagValue is a value that a flag should have.
 type FlagValue struct{ Flag, Value string }
 
-// nodeFileLink is a link in the directory beside the server's own file. Through it the server
+// nodeFileLink is the name of a link to config.yaml in the .d directory of the server's own file. Through it the server
 // still reads the settings of the node.
 const nodeFileLink = "/0-config.yaml"
 
-// Separate plans to move the server's settings out of config.yaml, and to set what wishes asks
-// for. All comments and all other lines stay.
+// Separate plans to move the server's settings from config.yaml into a file that only the server reads, and to add the
+// wanted values. All comments and all other lines stay.
 //
-// unit is the unit of the server, and srv holds its present settings. With srv nil this host
-// has no server, and settings of the server are dropped. An error tells why a person has to do
-// it by hand.
-func Separate(root, unit string, srv *Settings, wishes ...FlagValue) (Plan, error) {
+// unit is the unit of the server, and server holds its present settings. If server is nil, this host has no server, and
+// the server's settings are dropped. An error tells why a person has to make the change by hand.
+func Separate(root, unit string, server *Settings, wanted ...FlagValue) (Plan, error) {
 	p := Plan{Files: map[string][]byte{}}
-	theirs, links, err := p.takeSettings(root, func(flag string) bool { return flagKinds[flag]&serverOnly != 0 })
+	serverText, links, err := p.takeSettings(root, func(flag string) bool { return flagKinds[flag]&serverOnly != 0 })
 	if err != nil {
 		return p, err
 	}
-	if srv == nil {
-		for _, w := range wishes {
-			if flagKinds[w.Flag]&serverOnly == 0 {
-				err = errors.Join(err, p.addForNode(root, w))
+	if server == nil {
+		for _, want := range wanted {
+			if flagKinds[want.Flag]&serverOnly == 0 {
+				err = errors.Join(err, p.addForNode(root, want))
 			}
 		}
 		return p, err
 	}
-	file, alone := ServerFile, srv.file != ConfigFile
-	if alone { // this server never read config.yaml
-		file = srv.file
-		if theirs, err = readSmallFile(hostPath(root, file)); err != nil {
+	file := ServerFile
+	hasOwnFile := server.file != ConfigFile
+	if hasOwnFile { // this server never read the settings that were taken from config.yaml, so it does not get them
+		file = server.file
+		if serverText, err = readSmallFile(hostPath(root, file)); err != nil {
 			return p, fmt.Errorf("%s: %w", file, withoutPath(err))
 		}
 	}
-	had := theirs
-	for _, w := range wishes {
-		ofNode := flagKinds[w.Flag]&serverOnly == 0
-		if ofNode {
-			if err := p.addForNode(root, w); err != nil {
+	textBefore := serverText
+	for _, want := range wanted {
+		isNodeFlag := flagKinds[want.Flag]&serverOnly == 0
+		if isNodeFlag {
+			if err := p.addForNode(root, want); err != nil {
 				return p, err
 			}
 		}
-		if ofNode && (!alone || srv.readsNodeFiles) {
+		if isNodeFlag && (!hasOwnFile || server.readsNodeFiles) {
 			continue // the server reads the node's file, too
 		}
-		if theirs, err = p.addForServer(file, theirs, srv, w); err != nil {
+		if serverText, err = p.addForServer(file, serverText, server, want); err != nil {
 			return p, err
 		}
 	}
-	if bytes.Equal(had, theirs) && (alone || len(theirs) == 0) {
+	if bytes.Equal(textBefore, serverText) && (hasOwnFile || len(serverText) == 0) {
 		return p, nil
 	}
-	p.Files[file] = theirs
-	if alone {
+	if hasOwnFile {
+		p.Files[file] = serverText
 		return p, nil
 	}
-	p.Files[file] = append([]byte("# What only k3s's server is told. `k3s agent` would end on it in config.yaml, which the\n# server reads as well: there is a link to it in the folder beside.\n"), theirs...)
-	present, _ := readSmallFile(hostPath(root, file)) // a run that was cut off has left the same text
-	if _, err := os.Lstat(hostPath(root, file)); !errors.Is(err, fs.ErrNotExist) && !bytes.Equal(present, p.Files[file]) {
-		return p, fmt.Errorf("%s is there already, and %s does not read it", file, unit)
+	err = p.createServerFile(root, unit, server, serverText, links)
+	return p, err
+}
+
+// createServerFile plans [ServerFile] with the given settings for a server that has read config.yaml so far. It adds the
+// drop-in that makes the server's unit read the new file, and the links through which the server still reads the old ones.
+func (p *Plan) createServerFile(root, unit string, server *Settings, text []byte, links map[string]string) error {
+	p.Files[ServerFile] = append([]byte("# What only k3s's server is told. `k3s agent` would end on it in config.yaml, which the\n# server reads as well: there is a link to it in the folder beside.\n"), text...)
+	present, _ := readSmallFile(hostPath(root, ServerFile)) // an interrupted run has left the same text
+	if _, err := os.Lstat(hostPath(root, ServerFile)); !errors.Is(err, fs.ErrNotExist) && !bytes.Equal(present, p.Files[ServerFile]) {
+		return fmt.Errorf("%s is there already, and %s does not read it", ServerFile, unit)
 	}
-	if v := srv.env[configVariable]; v.text != "" {
-		return p, fmt.Errorf("%s names %s for the server, which the agent reads, too", v.from, v.text)
+	if v := server.env[configVariable]; v.text != "" {
+		return fmt.Errorf("%s names %s for the server, which the agent reads, too", v.from, v.text)
 	}
 	if _, err := os.Lstat(hostPath(root, ConfigFile)); err != nil && p.Files[ConfigFile] == nil {
 		p.Files[ConfigFile] = []byte("# What k3s is told on this node, as server and as agent.\n") // the server exits if the link leads to nothing
 	}
 	p.Links = links
-	p.Files["/etc/systemd/system/"+unit+".d/40-config.conf"] = []byte("[Service]\nEnvironment=" + configVariable + "=" + file + "\n")
+	p.Files["/etc/systemd/system/"+unit+".d/40-config.conf"] = []byte("[Service]\nEnvironment=" + configVariable + "=" + ServerFile + "\n")
 	p.Reload = true
-	return p, nil
+	return nil
 }
 
-// Without plans to take settings out of the files that the agent reads.
+// Without plans to remove the given flags from config.yaml and its drop-ins, which the agent reads.
 func Without(root string, flags ...string) (Plan, error) {
 	p := Plan{Files: map[string][]byte{}}
 	_, _, err := p.takeSettings(root, func(flag string) bool { return slices.Contains(flags, flag) })
 	return p, err
 }
 
-// takeSettings removes settings from the files that the agent reads. It
-// returns them, and the links through which a server with its own file still reads the rest.
-func (p *Plan) takeSettings(root string, pick func(flag string) bool) (theirs []byte, links map[string]string, err error) {
+// takeSettings plans to remove the flags that pick selects from config.yaml and its drop-ins. It returns the removed
+// lines, and the links through which a server with its own file would still read the rest of those files.
+func (p *Plan) takeSettings(root string, pick func(flag string) bool) (removed []byte, links map[string]string, err error) {
 	paths, err := (&Settings{file: ConfigFile}).Files(root)
 	if err != nil {
 		return nil, nil, err
@@ -130,54 +137,57 @@ func (p *Plan) takeSettings(root string, pick func(flag string) bool) (theirs []
 			return nil, nil, err
 		}
 		if len(moved) > 0 {
-			p.Files[path], p.Moved = kept, append(p.Moved, moved...)
-			theirs = append(theirs, taken...)
+			p.Files[path] = kept
+			p.Moved = append(p.Moved, moved...)
+			removed = append(removed, taken...)
 		}
 	}
-	return theirs, links, nil
+	return removed, links, nil
 }
 
-// addForNode adds a line to config.yaml, unless the key is there.
-func (p *Plan) addForNode(root string, w FlagValue) error {
-	text, changed := p.Files[ConfigFile]
-	if !changed {
+// addForNode plans to append a value to config.yaml, unless that file has the flag already.
+func (p *Plan) addForNode(root string, want FlagValue) error {
+	text, planned := p.Files[ConfigFile]
+	if !planned {
 		var err error
 		if text, err = readSmallFile(hostPath(root, ConfigFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s: %w", ConfigFile, withoutPath(err))
 		}
 	}
-	all, err := parse(ConfigFile, text)
-	if err != nil || slices.ContainsFunc(all, func(e entry) bool { return flagOf(e.key) == w.Flag }) {
+	entries, err := parseConfig(ConfigFile, text)
+	if err != nil || slices.ContainsFunc(entries, func(e entry) bool { return flagOf(e.key) == want.Flag }) {
 		return err
 	}
-	line := w.Flag + ": " + w.Value
+	line := want.Flag + ": " + want.Value
 	p.noteAdded(line, ConfigFile)
 	p.Files[ConfigFile] = append(withNewline(text), line+"\n"...)
 	return nil
 }
 
-// addForServer adds a wish to the text of the server's file, unless it is fulfilled.
-func (p *Plan) addForServer(file string, text []byte, srv *Settings, w FlagValue) ([]byte, error) {
-	line := w.Flag + ": " + w.Value
-	if flagKinds[w.Flag]&list != 0 {
-		if slices.Contains(srv.All(w.Flag), w.Value) {
+// addForServer returns the text of the server's file with the wanted value, or unchanged if the server has that value
+// already. A value of a list is added to the present ones, and any other replaces the present line. It fails if the
+// unit's arguments set another value, since they override every file.
+func (p *Plan) addForServer(file string, text []byte, server *Settings, want FlagValue) ([]byte, error) {
+	line := want.Flag + ": " + want.Value
+	if flagKinds[want.Flag]&list != 0 {
+		if slices.Contains(server.All(want.Flag), want.Value) {
 			return text, nil
 		}
-		line = w.Flag + ": [" + w.Value + "]"
-		if all, err := parse(file, text); err != nil {
+		line = want.Flag + ": [" + want.Value + "]"
+		if entries, err := parseConfig(file, text); err != nil {
 			return nil, err
-		} else if slices.ContainsFunc(all, func(e entry) bool { return flagOf(e.key) == w.Flag }) {
-			line = w.Flag + "+: [" + w.Value + "]"
+		} else if slices.ContainsFunc(entries, func(e entry) bool { return flagOf(e.key) == want.Flag }) {
+			line = want.Flag + "+: [" + want.Value + "]"
 		}
 	} else {
-		if srv.Get(w.Flag) == w.Value {
+		if server.Get(want.Flag) == want.Value {
 			return text, nil
 		}
-		if from := srv.From(w.Flag); from == unitArguments {
-			return nil, fmt.Errorf("%s say --%s=%s, and win over every file", from, w.Flag, Truncated(srv.Get(w.Flag)))
+		if from := server.From(want.Flag); from == unitArguments {
+			return nil, fmt.Errorf("%s say --%s=%s, and win over every file", from, want.Flag, Truncated(server.Get(want.Flag)))
 		}
 		var err error
-		if text, _, _, err = extractKeys(file, text, func(flag string) bool { return flag == w.Flag }); err != nil {
+		if text, _, _, err = extractKeys(file, text, func(flag string) bool { return flag == want.Flag }); err != nil {
 			return nil, err
 		}
 	}
@@ -195,71 +205,75 @@ func withNewline(text []byte) []byte {
 	return slices.Clip(text)
 }
 
-// extractKeys takes keys out of the text of a file, with the comments directly above them.
-// moved has their names and places.
+// extractKeys splits the text of a file into the keys that pick selects, each with the comment directly above it, and
+// the rest. moved has the names and places of the selected keys. It works on lines, to keep the formatting, and fails
+// if the file cannot be split that way, for example with several keys on a line.
 func extractKeys(path string, text []byte, pick func(flag string) bool) (kept, taken []byte, moved []string, err error) {
-	all, err := parse(path, text)
+	entries, err := parseConfig(path, text)
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	byHand := fmt.Errorf("%s is written in a way that relevo cannot take apart", path)
+	errCannotSplit := fmt.Errorf("%s is written in a way that relevo cannot take apart", path)
 	text = bytes.TrimPrefix(text, []byte("\ufeff"))
 	lines := bytes.SplitAfter(withNewline(text), []byte("\n"))
-	comment := func(i int) bool { return bytes.HasPrefix(bytes.TrimSpace(lines[i]), []byte("#")) }
-	empty := func(i int) bool { return len(bytes.TrimSpace(lines[i])) == 0 }
-	out := map[int]bool{}
-	for i, e := range all {
+	isComment := func(i int) bool { return bytes.HasPrefix(bytes.TrimSpace(lines[i]), []byte("#")) }
+	isEmpty := func(i int) bool { return len(bytes.TrimSpace(lines[i])) == 0 }
+	takenLines := map[int]bool{}
+	for i, e := range entries {
 		flag := flagOf(e.key)
 		if !pick(flag) {
 			continue
 		}
-		begin, end := e.node.Line-1, len(lines)
-		if i+1 < len(all) {
-			end = all[i+1].node.Line - 1
+		begin := e.node.Line - 1
+		end := len(lines)
+		if i+1 < len(entries) {
+			end = entries[i+1].node.Line - 1
 		}
-		if begin >= end || end > len(lines) || i > 0 && all[i-1].node.Line == e.node.Line {
-			return nil, nil, nil, byHand
+		sharesLine := i > 0 && entries[i-1].node.Line == e.node.Line
+		if begin >= end || end > len(lines) || sharesLine {
+			return nil, nil, nil, errCannotSplit
 		}
 		for n := begin + 1; n < end; n++ { // k3s reads only the first document
 			if bytes.HasPrefix(lines[n], []byte("---")) || bytes.HasPrefix(lines[n], []byte("...")) {
 				end = n
 			}
 		}
-		for end > begin+1 && (empty(end-1) || comment(end-1)) {
+		for end > begin+1 && (isEmpty(end-1) || isComment(end-1)) {
 			end--
 		}
-		above := begin
-		for above > 0 && comment(above-1) {
-			above--
+		commentStart := begin
+		for commentStart > 0 && isComment(commentStart-1) {
+			commentStart--
 		}
-		if above > 0 { // otherwise the comment is the head of the file
-			begin = above
+		if commentStart > 0 { // otherwise the comment is the head of the file
+			begin = commentStart
 		}
 		for n := begin; n < end; n++ {
-			out[n] = true
+			takenLines[n] = true
 		}
 		moved = append(moved, fmt.Sprintf("%s (%s line %d)", flag, path, e.node.Line))
 	}
 	for i, line := range lines {
-		if out[i] {
+		if takenLines[i] {
 			taken = append(taken, line...)
 		} else {
 			kept = append(kept, line...)
 		}
 	}
-	return kept, taken, moved, checkSplit(path, all, kept, taken, pick, byHand)
+	return kept, taken, moved, checkSplit(path, entries, kept, taken, pick, errCannotSplit)
 }
 
-// checkSplit makes sure that the two parts have the same settings as the whole.
-func checkSplit(path string, all []entry, kept, taken []byte, pick func(string) bool, otherwise error) error {
-	a, err1 := parse(path, kept)
-	b, err2 := parse(path, taken)
-	if err1 != nil || err2 != nil {
-		return otherwise
+// checkSplit returns errCannotSplit unless the two texts that extractKeys made are valid, and have exactly the picked and
+// the other settings of the original entries.
+func checkSplit(path string, original []entry, kept, taken []byte, pick func(string) bool, errCannotSplit error) error {
+	keptEntries, keptErr := parseConfig(path, kept)
+	takenEntries, takenErr := parseConfig(path, taken)
+	if keptErr != nil || takenErr != nil {
+		return errCannotSplit
 	}
-	says := func(all []entry, theirs bool) (out []string) {
-		for _, e := range all {
-			if pick(flagOf(e.key)) == theirs {
+	values := func(entries []entry, picked bool) (out []string) {
+		for _, e := range entries {
+			if pick(flagOf(e.key)) == picked {
 				for _, v := range e.values {
 					out = append(out, e.key+"="+v.text)
 				}
@@ -267,8 +281,10 @@ func checkSplit(path string, all []entry, kept, taken []byte, pick func(string) 
 		}
 		return out
 	}
-	if !slices.Equal(says(all, false), says(a, false)) || !slices.Equal(says(all, true), says(b, true)) || len(a)+len(b) != len(all) {
-		return otherwise
+	sameKept := slices.Equal(values(original, false), values(keptEntries, false))
+	sameTaken := slices.Equal(values(original, true), values(takenEntries, true))
+	if !sameKept || !sameTaken || len(keptEntries)+len(takenEntries) != len(original) {
+		return errCannotSplit
 	}
 	return nil
 }
@@ -279,13 +295,15 @@ func flagOf(key string) string {
 	return cmp.Or(shortNames[flag], flag)
 }
 
-// Paths returns the files to write, in order. Those that lose settings come last.
+// Paths returns the files to write, in order. config.yaml and its drop-ins, which lose settings, come last, so that an
+// interruption loses none.
 func (p Plan) Paths() []string {
 	out := slices.Sorted(maps.Keys(p.Files))
 	slices.SortStableFunc(out, func(a, b string) int { return writeOrder(a) - writeOrder(b) })
 	return out
 }
 
+// writeOrder is the sort key of [Plan.Paths]: 1 for config.yaml and its drop-ins, else 0.
 func writeOrder(path string) int {
 	if strings.HasPrefix(path, ConfigFile) {
 		return 1

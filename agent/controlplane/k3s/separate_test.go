@@ -120,8 +120,8 @@ func TestSeparate(t *testing.T) {
 				}
 			}
 			agent, err := Read(root, run("agent"))
-			if err != nil || len(agent.Strays()) > 0 || agent.Get("node-ip") != now.Get("node-ip") {
-				t.Errorf("%v: the agent is told %v, node-ip %s", err, agent.Strays(), agent.Get("node-ip"))
+			if err != nil || len(agent.serverOnlySettings()) > 0 || agent.Get("node-ip") != now.Get("node-ip") {
+				t.Errorf("%v: the agent is told %v, node-ip %s", err, agent.serverOnlySettings(), agent.Get("node-ip"))
 			}
 			if advice := AdviseNode(now, "node-ip: x"); strings.Contains(advice, "the server reads only the second") != (name == "a file of its own") {
 				t.Error(advice)
@@ -158,8 +158,8 @@ func FuzzSeparate(f *testing.F) {
 				t.Errorf("%s was %q, and is %q", flag, was.Get(flag), now.Get(flag))
 			}
 		}
-		if agent, err := Read(root, run("agent")); err != nil || len(agent.Strays()) > 0 {
-			t.Errorf("%v %v", err, agent.Strays())
+		if agent, err := Read(root, run("agent")); err != nil || len(agent.serverOnlySettings()) > 0 {
+			t.Errorf("%v %v", err, agent.serverOnlySettings())
 		}
 	})
 }

@@ -1,10 +1,9 @@
 // Package k3s reads the configuration of k3s as k3s itself reads it, and tells people how to
 // correct it.
 //
-// In goes what systemd starts ([systemd.Exec]); out go the [Settings] of that process, the line
-// that sets each of them, and a [Plan] of the files to write. The package reads configuration
-// files, and writes none. root is "/" except in tests.
-// [DrainPodLogs] alone touches a running host.
+// [Read] takes what systemd starts ([systemd.Exec]), and returns the [Settings] of that process
+// with the place that sets each of them. A [Plan] lists changes to the configuration files. Only
+// [Plan.Write], [RoundImageTimes] and [DrainPodLogs] change the host. root is "/" except in tests.
 //
 // The rules are those of k3s (pkg/configfilearg and pkg/cli/cmds there, read up to 1.32). The
 // values of a file become flags in front of the unit's own arguments. Lists are joined; of a
@@ -58,17 +57,18 @@ type Settings struct {
 type setting struct{ text, from, name string }
 
 // Read returns the settings of a k3s process. With an error it returns all that it could read.
-func Read(root string, e systemd.Exec) (*Settings, error) {
+func Read(root string, command systemd.Exec) (*Settings, error) {
 	s := &Settings{file: ConfigFile, flags: map[string][]setting{}}
 	var errs []error
-	s.env, errs = environment(root, e)
-	args := s.expand(e.Args)
-	named := s.namedConfigFile(args)
+	s.env, errs = unitEnvironment(root, command)
+	args := s.expand(command.Args)
+	namedFile := s.namedConfigFile(args)
 	if i := slices.IndexFunc(args, func(a string) bool { return a == Server || a == Agent }); i >= 0 {
-		s.command, args = args[i], args[i+1:]
+		s.command = args[i]
+		args = args[i+1:]
 	}
 	s.args = args
-	if err := s.readFiles(root, named); err != nil {
+	if err := s.readFiles(root, namedFile); err != nil {
 		errs = append(errs, err)
 	}
 	if err := s.readArguments(args); err != nil {
@@ -87,16 +87,16 @@ func Read(root string, e systemd.Exec) (*Settings, error) {
 // Command returns Server, Agent, or "" if the unit starts k3s through a script.
 func (s *Settings) Command() string { return s.command }
 
-// CommandLine returns the arguments and the environment with which the process starts. more is
-// put in front of the unit's own arguments.
-func (s *Settings) CommandLine(more ...string) (args, env []string) {
+// CommandLine returns the arguments and the environment with which the process starts. extraArgs are put between the
+// command and the unit's own arguments.
+func (s *Settings) CommandLine(extraArgs ...string) (args, env []string) {
 	for _, name := range slices.Sorted(maps.Keys(s.env)) {
 		env = append(env, name+"="+s.env[name].text)
 	}
-	return slices.Concat([]string{s.command}, more, s.args), env
+	return slices.Concat([]string{s.command}, extraArgs, s.args), env
 }
 
-// Digest changes with every setting, including flags that relevo does not know.
+// Digest returns a hash that changes with every setting, including flags that relevo does not know.
 func (s *Settings) Digest() [sha256.Size]byte {
 	h := sha256.New()
 	args, env := s.CommandLine()
@@ -119,7 +119,7 @@ func (s *Settings) Get(flag string) string {
 	}
 	v, given := s.lastValue(flag)
 	switch {
-	case !given || v.text == "" && flag == "data-dir":
+	case !given || (v.text == "" && flag == "data-dir"):
 		return s.defaultOf(flag)
 	case kind&boolean != 0:
 		if on, err := s.On(flag); err == nil {
@@ -147,12 +147,13 @@ func (s *Settings) All(flag string) []string {
 	return out
 }
 
-// On reports whether a boolean flag is on. With any other value k3s does not start.
+// On reports whether a boolean flag is on. It returns an error if the value is not a boolean, with which k3s does not
+// start.
 func (s *Settings) On(flag string) (bool, error) {
 	v, given := s.lastValue(flag)
 	_, isFlag := s.flags[flag]
 	switch {
-	case !given || v.text == "" && !isFlag: // an empty environment variable counts as false
+	case !given || (v.text == "" && !isFlag): // an empty environment variable counts as false
 		return s.defaultOf(flag) == "true", nil
 	case v.text == "":
 		return false, fmt.Errorf("%s: %s has no value: write true or false, or remove it", v.from, flag)
@@ -171,19 +172,21 @@ func (s *Settings) From(flag string) string {
 	return v.from
 }
 
-// InConfigFile reports whether the value of a flag comes from config.yaml or one of its drop-ins.
+// InConfigFile reports whether the value of a flag comes from the configuration file or one of its drop-ins, and not
+// from the unit's arguments or environment.
 func (s *Settings) InConfigFile(flag string) bool {
 	return len(s.flags[flag]) > 0 && s.From(flag) != unitArguments
 }
 
-// lastValue returns the value in force of a flag that is no list.
+// lastValue returns the value in force of a flag that is not a list: the last one that is given, or else that of the
+// flag's environment variable.
 func (s *Settings) lastValue(flag string) (setting, bool) {
 	if all := s.flags[flag]; len(all) > 0 {
 		return all[len(all)-1], true
 	}
-	for variable, of := range environmentFlags {
-		if of == flag {
-			if v, is := s.env[variable]; is {
+	for variable, variableFlag := range environmentFlags {
+		if variableFlag == flag {
+			if v, isSet := s.env[variable]; isSet {
 				return v, true
 			}
 		}
@@ -191,23 +194,26 @@ func (s *Settings) lastValue(flag string) (setting, bool) {
 	return setting{}, false
 }
 
-// defaultOf returns the default of k3s.
+// defaultOf returns k3s's default for a flag. That of cluster-dns is the tenth address of the first IPv4 network in
+// service-cidr.
 func (s *Settings) defaultOf(flag string) string {
 	if flag != "cluster-dns" {
 		return defaults[flag]
 	}
 	for part := range strings.SplitSeq(s.Get("service-cidr"), ",") {
-		if p, err := netip.ParsePrefix(part); err == nil && p.Addr().Is4() {
-			a := p.Masked().Addr().As4()
+		if network, err := netip.ParsePrefix(part); err == nil && network.Addr().Is4() {
+			address := network.Masked().Addr().As4()
 			for range 10 {
-				a = netip.AddrFrom4(a).Next().As4()
+				address = netip.AddrFrom4(address).Next().As4()
 			}
-			return netip.AddrFrom4(a).String()
+			return netip.AddrFrom4(address).String()
 		}
 	}
 	return ""
 }
 
+// add records a value of a flag, under its long name. It fails if the flag is also given under its other name, which
+// k3s refuses, or if there are too many values.
 func (s *Settings) add(name, value, from string) error {
 	flag := name
 	if long := shortNames[name]; long != "" {
@@ -216,11 +222,11 @@ func (s *Settings) add(name, value, from string) error {
 	if all := s.flags[flag]; len(all) > 0 && all[0].name != name {
 		return fmt.Errorf("%s: %s is already set as %s (%s), and k3s accepts only one of the two names: write %s in both places", from, name, all[0].name, all[0].from, flag)
 	}
-	n := 0
+	count := 0
 	for _, all := range s.flags {
-		n += len(all)
+		count += len(all)
 	}
-	if n >= maxValues {
+	if count >= maxValues {
 		return fmt.Errorf("%s: more than %d values", from, maxValues)
 	}
 	s.flags[flag] = append(s.flags[flag], setting{value, from, name})
@@ -233,12 +239,12 @@ func (s *Settings) namedConfigFile(args []string) string {
 	if v := s.env[configVariable].text; v != "" {
 		return v
 	}
-	for i, a := range args {
+	for i, arg := range args {
 		for _, name := range []string{"--config", "-c"} {
-			if a == name && i+1 < len(args) {
+			if arg == name && i+1 < len(args) {
 				return args[i+1]
 			}
-			if v, is := strings.CutPrefix(a, name+"="); is {
+			if v, found := strings.CutPrefix(arg, name+"="); found {
 				return v
 			}
 		}
@@ -246,22 +252,23 @@ func (s *Settings) namedConfigFile(args []string) string {
 	return ""
 }
 
+// unitArguments is the place of a setting that comes from the unit's command line.
 const unitArguments = "the unit's arguments"
 
 // readArguments reads arguments as Go's package flag does, which k3s uses.
 func (s *Settings) readArguments(args []string) error {
-	previous := "" // flag
+	previous := "" // the last flag; if it takes a secret, a stray word after it may be one, too
 	for i := 0; i < len(args); i++ {
-		a := args[i]
-		name, value, joined := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(a, "-"), "-"), "=")
+		arg := args[i]
+		name, value, hasValue := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(arg, "-"), "-"), "=")
 		switch {
-		case a == "--":
+		case arg == "--":
 			return nil
-		case !strings.HasPrefix(a, "-") || a == "-":
-			return fmt.Errorf("%s: %q belongs to no flag, and k3s ignores everything after it; write a flag that is true or false as --flag=false", unitArguments, redacted(previous+name, firstLetters(a)))
+		case !strings.HasPrefix(arg, "-") || arg == "-":
+			return fmt.Errorf("%s: %q belongs to no flag, and k3s ignores everything after it; write a flag that is true or false as --flag=false", unitArguments, redacted(previous+name, firstLetters(arg)))
 		case name == "" || name[0] == '-':
-			return fmt.Errorf("%s: %q is no flag", unitArguments, Truncated(a))
-		case joined:
+			return fmt.Errorf("%s: %q is no flag", unitArguments, Truncated(arg))
+		case hasValue:
 		case flagKinds[name]&boolean != 0:
 			value = "true"
 		case i+1 == len(args):

@@ -27,7 +27,8 @@ var Critical = []string{"cluster-cidr", "cluster-dns", "cluster-domain", "disabl
 // programArgs lists the settings that hand flags to the programs of the control plane.
 var programArgs = []string{"kube-apiserver-arg", "kube-controller-arg", "kube-controller-manager-arg", "kube-scheduler-arg", "kube-cloud-controller-arg", "kube-cloud-controller-manager-arg"}
 
-// Shared returns the settings that another server of this cluster should have, too.
+// Shared returns the settings of this server that every other server of the cluster should have, too: those of
+// [Critical] and the flags for the programs of the control plane, as far as they are set.
 func (s *Settings) Shared() map[string][]string {
 	out := map[string][]string{}
 	for _, flag := range slices.Concat(Critical, programArgs) {
@@ -42,42 +43,47 @@ func (s *Settings) Shared() map[string][]string {
 	return out
 }
 
-// Lacks returns what this server has to be told to have the settings that [Settings.Shared] returned on the master.
-// What a person has set otherwise here stays, and `relevo status` tells it.
+// Lacks returns the values that must be added to this server's configuration, as YAML, so that it has the settings that
+// [Settings.Shared] returned on the master. A flag that the operator has set to another value here is left as it is, and
+// `relevo status` reports the difference. Only disable and the flags for other programs are extended in that case.
 func (s *Settings) Lacks(master map[string][]string) (out []FlagValue) {
-	sample := &Settings{flags: map[string][]setting{}}
+	// The master's settings come from the network, so Shared filters them again: no other flag is accepted.
+	received := &Settings{flags: map[string][]setting{}}
 	for flag := range master {
-		sample.flags[flag] = []setting{{from: "the master"}}
+		received.flags[flag] = []setting{{from: "the master"}}
 	}
-	for _, flag := range slices.Sorted(maps.Keys(sample.Shared())) { // no other flag is taken from the network
-		adds := flag == "disable" || flagKinds[flag]&unsplit != 0
-		var values []string
-		for _, v := range master[flag] {
-			if !slices.Contains(s.All(flag), v) && v != s.Get(flag) {
-				values = append(values, strconv.QuoteToASCII(v))
+	for _, flag := range slices.Sorted(maps.Keys(received.Shared())) {
+		var missing []string
+		for _, value := range master[flag] {
+			if !slices.Contains(s.All(flag), value) && value != s.Get(flag) {
+				missing = append(missing, strconv.QuoteToASCII(value))
 			}
 		}
-		if len(values) == 1 && flagKinds[flag]&boolean != 0 {
-			values[0] = strconv.FormatBool(values[0] == `"true"`)
+		if len(missing) == 1 && flagKinds[flag]&boolean != 0 {
+			missing[0] = strconv.FormatBool(missing[0] == `"true"`)
 		}
-		if len(values) > 0 && (adds || s.From(flag) == "") && (len(values) == 1 || flagKinds[flag]&list != 0) {
-			out = append(out, FlagValue{flag, strings.Join(values, ", ")})
+		extendable := flag == "disable" || flagKinds[flag]&unsplit != 0
+		mayAdd := extendable || s.From(flag) == ""
+		fitsFlag := len(missing) == 1 || flagKinds[flag]&list != 0
+		if len(missing) > 0 && mayAdd && fitsFlag {
+			out = append(out, FlagValue{flag, strings.Join(missing, ", ")})
 		}
 	}
 	return out
 }
 
-// Flags returns the flags that a setting such as kube-apiserver-arg hands on; without a name those of all programs.
-func (s *Settings) Flags(names ...string) (l flags.List) {
+// Flags returns the flags that the named settings, such as kube-apiserver-arg, pass to their programs. Without names it
+// returns those for all programs of the control plane.
+func (s *Settings) Flags(names ...string) (passed flags.List) {
 	if len(names) == 0 {
 		names = programArgs
 	}
 	for _, name := range names {
 		for _, v := range s.flags[name] {
-			l = append(l, flags.Parse([]string{"--" + strings.TrimLeft(v.text, "-")}, func(int) string { return v.from })...)
+			passed = append(passed, flags.Parse([]string{"--" + strings.TrimLeft(v.text, "-")}, func(int) string { return v.from })...)
 		}
 	}
-	return l
+	return passed
 }
 
 // Programs returns the flags that k3s hands to each program of the control plane, by the program's name.
@@ -89,12 +95,13 @@ func (s *Settings) Programs() map[string]flags.List {
 	}
 }
 
-// nodeFlags lists the settings that make a node what it is, and that server and agent both know.
+// nodeFlags lists the settings that describe the node itself, and that both the server and the agent know.
 var nodeFlags = []string{"container-runtime-endpoint", "data-dir", "default-runtime", "docker", "flannel-conf", "flannel-iface", "kube-proxy-arg", "kubelet-arg",
 	"node-external-ip", "node-ip", "node-label", "node-name", "node-taint", "pause-image", "prefer-bundled-bin", "private-registry", "protect-kernel-defaults",
 	"resolv-conf", "selinux", "snapshotter", "with-node-id"}
 
-// OfNode returns what this unit is told of its node outside of the files, which the unit for the other role needs, too.
+// OfNode returns the arguments and environment variables with which this unit configures its node. The unit for the
+// other role, server or agent, needs them too, and cannot get them from the shared configuration files.
 func (s *Settings) OfNode() (args []string, env map[string]string) {
 	env = map[string]string{}
 	for _, flag := range nodeFlags {
@@ -112,63 +119,72 @@ func (s *Settings) OfNode() (args []string, env map[string]string) {
 	return args, env
 }
 
-// NodeName returns what decides the name of the node, and where that stands; "" = the host name alone.
+// NodeName returns the name that these settings give the node, in lower case, and the place that sets it. The name is ""
+// if it is the host name. It is meant for comparisons and messages: with-node-id adds the words " with an id".
 func (s *Settings) NodeName() (name, from string) {
-	name, from = s.Get("node-name"), s.From("node-name")
+	name = s.Get("node-name")
+	from = s.From("node-name")
 	if host, _ := os.Hostname(); strings.EqualFold(name, host) {
 		name = ""
 	}
 	if on, _ := s.On("with-node-id"); on {
-		name, from = cmp.Or(name, "by the host name")+" with an id", cmp.Or(from, s.From("with-node-id"))
+		name = cmp.Or(name, "by the host name") + " with an id"
+		from = cmp.Or(from, s.From("with-node-id"))
 	}
 	return strings.ToLower(name), from
 }
 
-// Unread lists the settings of the node that the agent has from its files, and that this server, which has a file of
-// its own, lacks.
-func (s *Settings) Unread(agent *Settings) (out []string) {
-	// These are the agent's alone, have a check of their own, or count only when the Node is made.
-	others := []string{"server", "token", "token-file", "lb-server-port", "disable-apiserver-lb", "debug", "v", "vmodule", "log", "alsologtostderr",
+// MissingAgentFlags lists the settings of the node that the agent reads from its configuration files and that this server
+// does not have, each with its place. That happens if the server has a file of its own, and no link to the agent's.
+func (s *Settings) MissingAgentFlags(agent *Settings) (out []string) {
+	// These flags concern only the agent, have a check of their own, or count only when the Node is created.
+	ignored := []string{"server", "token", "token-file", "lb-server-port", "disable-apiserver-lb", "debug", "v", "vmodule", "log", "alsologtostderr",
 		"node-name", "with-node-id", "node-ip", "node-label", "node-taint"}
 	for _, flag := range slices.Sorted(maps.Keys(agent.flags)) {
-		from, own := agent.From(flag), s.From(flag)
-		if from == unitArguments || slices.Contains(others, flag) || flagKinds[flag]&serverOnly != 0 {
+		agentFrom := agent.From(flag)
+		if agentFrom == unitArguments || slices.Contains(ignored, flag) || flagKinds[flag]&serverOnly != 0 {
 			continue
 		}
-		lacks := s.Get(flag) != agent.Get(flag) && own != unitArguments && !strings.HasPrefix(own, s.file+" ") // a person may want another value
+		serverFrom := s.From(flag)
+		setOnPurpose := serverFrom == unitArguments || strings.HasPrefix(serverFrom, s.file+" ")
+		missing := s.Get(flag) != agent.Get(flag) && !setOnPurpose
 		if flagKinds[flag]&list != 0 {
-			lacks = slices.ContainsFunc(agent.All(flag), func(v string) bool { return !slices.Contains(s.All(flag), v) })
+			missing = slices.ContainsFunc(agent.All(flag), func(v string) bool { return !slices.Contains(s.All(flag), v) })
 		}
-		if lacks {
-			out = append(out, flag+" ("+from+")")
+		if missing {
+			out = append(out, flag+" ("+agentFrom+")")
 		}
 	}
 	return out
 }
 
-// AdviseLinks tells how to let this server read the files of the node.
+// AdviseLinks returns the advice to link the node's configuration files into the .d directory of this server's own
+// file.
 func (s *Settings) AdviseLinks() string {
 	return fmt.Sprintf("link the file into the server's folder: `sudo mkdir -p %[1]s.d`, then `sudo ln -s %[2]s %[1]s.d%[3]s`, or the same with the file of config.yaml.d under its own name",
 		s.file, ConfigFile, nodeFileLink)
 }
 
-// Readdress returns the file with node-ip and its new text if DHCP has given this host another address in the same
-// network: k3s does not start with the old one. path is "" if nothing has to change.
-func (s *Settings) Readdress(root string, own netip.Prefix, has func(netip.Addr) bool) (path string, text []byte, err error) {
+// Readdress updates node-ip after DHCP has given this host another address in the same network, since k3s does not
+// start with the old one. It returns the path and the new text of the file that sets node-ip, and writes nothing. path
+// is "" if nothing has to change. own is the host's present address, and hasAddress reports whether the host has a
+// given address.
+func (s *Settings) Readdress(root string, own netip.Prefix, hasAddress func(netip.Addr) bool) (path string, text []byte, err error) {
 	for _, v := range s.flags["node-ip"] {
 		for part := range strings.SplitSeq(v.text, ",") {
-			was, err := netip.ParseAddr(strings.TrimSpace(part))
-			file, at, inFile := strings.Cut(v.from, " line ")
-			if err != nil || !inFile || !own.Contains(was) || has(was) {
+			configured, err := netip.ParseAddr(strings.TrimSpace(part))
+			file, line, inFile := strings.Cut(v.from, " line ")
+			if err != nil || !inFile || !own.Contains(configured) || hasAddress(configured) {
 				continue
 			}
-			return replaceAddress(hostPath(root, file), at, v.text, was, own.Addr())
+			return replaceAddress(hostPath(root, file), line, v.text, configured, own.Addr())
 		}
 	}
 	return "", nil, nil
 }
 
-// replaceAddress returns the real path of a file, and its text with another address in one value of a line.
+// replaceAddress returns the real path of a YAML file, and its text with old replaced by current in the scalar that is
+// on the given line and has the given value. That scalar may list several addresses, with commas.
 func replaceAddress(file, line, value string, old, current netip.Addr) (path string, text []byte, err error) {
 	path, err = filepath.EvalSymlinks(file)
 	if err != nil {

@@ -19,32 +19,34 @@ type Tokens struct {
 	ServerFrom, AgentsFrom string
 }
 
-// Tokens returns the secrets, including those in files, which win. k3s waits at its start until
-// such a file is there.
+// Tokens returns the tokens in the settings. The file of token-file or agent-token-file overrides the flag itself. A
+// missing file is an error, because k3s waits at its start until the file is there.
 func (s *Settings) Tokens(root string) (t Tokens, err error) {
-	for _, f := range []struct {
-		flag        string
-		token, from *string
-	}{{"token", &t.Server, &t.ServerFrom}, {"agent-token", &t.Agents, &t.AgentsFrom}} {
-		*f.token, *f.from = s.Get(f.flag), s.From(f.flag)
-		name := s.Get(f.flag + "-file")
-		if name == "" {
-			continue
-		}
-		*f.from = s.From(f.flag + "-file")
-		text, failed := readSmallFile(hostPath(root, name))
-		switch {
-		case errors.Is(failed, fs.ErrNotExist):
-			err = errors.Join(err, fmt.Errorf("%s: there is no file %s, and k3s waits for it", *f.from, Truncated(name)))
-		case failed != nil:
-			err = errors.Join(err, fmt.Errorf("%s: %s: %w", *f.from, Truncated(name), withoutPath(failed)))
-		}
-		*f.token = string(bytes.TrimSpace(text))
+	var serverErr, agentsErr error
+	t.Server, t.ServerFrom, serverErr = s.readToken(root, "token")
+	t.Agents, t.AgentsFrom, agentsErr = s.readToken(root, "agent-token")
+	if t.Server == "" { // the name of the flag before k3s 1.0
+		t.Server = s.Get("cluster-secret")
+		t.ServerFrom = s.From("cluster-secret")
 	}
-	if t.Server == "" { // the name of the flag before 1.0
-		t.Server, t.ServerFrom = s.Get("cluster-secret"), s.From("cluster-secret")
+	return t, errors.Join(serverErr, agentsErr)
+}
+
+// readToken returns the token that a flag sets, or that is in the file named by FLAG-file, and the place of that setting.
+func (s *Settings) readToken(root, flag string) (token, from string, err error) {
+	file := s.Get(flag + "-file")
+	if file == "" {
+		return s.Get(flag), s.From(flag), nil
 	}
-	return t, err
+	from = s.From(flag + "-file")
+	text, err := readSmallFile(hostPath(root, file))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = fmt.Errorf("%s: there is no file %s, and k3s waits for it", from, Truncated(file))
+	case err != nil:
+		err = fmt.Errorf("%s: %s: %w", from, Truncated(file), withoutPath(err))
+	}
+	return string(bytes.TrimSpace(text)), from, err
 }
 
 // StoredSecrets holds the secrets that a server has stored, which are those of the cluster.
@@ -52,87 +54,89 @@ type StoredSecrets struct {
 	server, agents string
 }
 
-// ReadStoredSecrets reads the files server/token and server/cred/passwd. Without the second one the
-// secret of the agents is unknown.
+// ReadStoredSecrets parses the contents of the files server/token and server/cred/passwd. If passwd is empty, the
+// secret of the agents stays unknown.
 func ReadStoredSecrets(token, passwd []byte) (StoredSecrets, error) {
-	var k StoredSecrets
+	var stored StoredSecrets
 	var ok bool
-	if k.server, ok = secretOf(string(bytes.TrimSpace(token))); !ok {
-		return k, errors.New("server/token contains no token of k3s")
+	if stored.server, ok = secretOf(string(bytes.TrimSpace(token))); !ok {
+		return stored, errors.New("server/token contains no token of k3s")
 	}
-	for r := csv.NewReader(bytes.NewReader(passwd)); ; {
-		r.FieldsPerRecord = -1
-		l, err := r.Read()
+	for reader := csv.NewReader(bytes.NewReader(passwd)); ; {
+		reader.FieldsPerRecord = -1
+		record, err := reader.Read()
 		if errors.Is(err, io.EOF) {
-			return k, nil
+			return stored, nil
 		}
-		if err != nil || len(l) < 2 {
-			return k, errors.New("server/cred/passwd is no list of passwords") // without err, which may quote a password
+		if err != nil || len(record) < 2 {
+			return stored, errors.New("server/cred/passwd is no list of passwords") // without err, which may quote a password
 		}
-		if l[1] == "node" {
-			k.agents = l[0]
+		if record[1] == "node" { // a record begins with the password and the user
+			stored.agents = record[0]
 		}
 	}
 }
 
-// HasAgentToken reports whether the secret of the agents differs from that of the server.
-func (k StoredSecrets) HasAgentToken() bool { return k.agents != "" && k.agents != k.encryptionKey() }
+// HasAgentToken reports whether the cluster has a secret for agents that differs from the server's.
+func (s StoredSecrets) HasAgentToken() bool { return s.agents != "" && s.agents != s.encryptionKey() }
 
 // encryptionKey returns the key of the datastore. A server that was started with the token of
 // an agent has stored the whole token, and encrypts with the secret in it.
-func (k StoredSecrets) encryptionKey() string {
-	key, ok := secretOf(k.server)
+func (s StoredSecrets) encryptionKey() string {
+	key, ok := secretOf(s.server)
 	if !ok {
-		return k.server
+		return s.server
 	}
 	return key
 }
 
-// Opens reports whether a server with these tokens could read the datastore. Without a token it
-// takes the stored one.
-func (t Tokens) Opens(k StoredSecrets) bool {
-	own, ok := k.server, true
+// CanDecrypt reports whether a server with these tokens could decrypt the datastore. A server without a token uses the
+// stored one.
+func (t Tokens) CanDecrypt(stored StoredSecrets) bool {
+	secret := stored.server
+	ok := true
 	if t.Server != "" {
-		own, ok = secretOf(t.Server)
+		secret, ok = secretOf(t.Server)
 	}
-	return ok && own == k.encryptionKey()
+	return ok && secret == stored.encryptionKey()
 }
 
-// Admits reports whether a server with these tokens would accept agents that know the agents'
-// secret.
-func (t Tokens) Admits(k StoredSecrets) bool {
+// AcceptsAgents reports whether a server with these tokens would accept the cluster's agents, which know the stored
+// secret for agents. A server without an agent token expects its own secret from them. The result is true if the stored
+// secret is unknown.
+func (t Tokens) AcceptsAgents(stored StoredSecrets) bool {
 	if t.Agents != "" {
-		own := t.Agents
-		if _, s, whole := strings.Cut(own, "::node:"); whole && strings.HasPrefix(own, longTokenPrefix) {
-			own = s
+		expected := t.Agents
+		if _, secret, hasUser := strings.Cut(expected, "::node:"); hasUser && strings.HasPrefix(expected, longTokenPrefix) {
+			expected = secret
 		}
-		return k.agents == "" || own == k.agents
+		return stored.agents == "" || expected == stored.agents
 	}
-	own := cmp.Or(t.Server, k.server)
-	if s, ok := secretOf(own); ok {
-		own = s
+	expected := cmp.Or(t.Server, stored.server)
+	if secret, ok := secretOf(expected); ok {
+		expected = secret
 	}
-	return k.agents == "" || own == k.agents
+	return stored.agents == "" || expected == stored.agents
 }
 
 // longTokenPrefix begins the long form of a token: K10<hash of the CA>::<user>:<secret>.
 const longTokenPrefix = "K10"
 
-// secretOf returns the secret in a token: all of a short one, the end of a long one. false =
-// k3s does not accept it as a token.
+// secretOf returns the secret in a token: the whole of a short token, or the part after the user in a long one. It
+// returns false if k3s would not accept the token.
 func secretOf(token string) (string, bool) {
-	long, is := strings.CutPrefix(token, longTokenPrefix)
-	if !is {
+	rest, isLong := strings.CutPrefix(token, longTokenPrefix)
+	if !isLong {
 		return token, token != ""
 	}
-	if hash, user, has := strings.Cut(long, "::"); has {
-		if len(hash) != 0 && len(hash) != 64 {
+	if hash, credentials, hasHash := strings.Cut(rest, "::"); hasHash {
+		if len(hash) != 0 && len(hash) != 64 { // a SHA-256 in hex
 			return "", false
 		}
-		long = user
+		rest = credentials
 	}
-	_, s, _ := strings.Cut(long, ":")
-	return s, s != ""
+	_, secret, _ := strings.Cut(rest, ":")
+	return secret, secret != ""
 }
 
 // redacted returns the value of a flag for an error message, or "…" if it is or may contain a

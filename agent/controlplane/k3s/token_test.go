@@ -54,7 +54,7 @@ func TestTokenFits(t *testing.T) {
 		if err != nil {
 			t.Errorf("%s: %v", tt.name, err)
 		}
-		if o, a := tt.told.Opens(k), tt.told.Admits(k); o != tt.opens || a != tt.admits || k.HasAgentToken() != tt.ownForAgents {
+		if o, a := tt.told.CanDecrypt(k), tt.told.AcceptsAgents(k); o != tt.opens || a != tt.admits || k.HasAgentToken() != tt.ownForAgents {
 			t.Errorf("%s: opens %v, admits %v, agents have their own %v", tt.name, o, a, k.HasAgentToken())
 		}
 	}

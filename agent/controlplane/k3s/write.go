@@ -11,48 +11,50 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// Write carries a plan out below root, and keeps a copy of each old file beside it. It returns the names of those
-// copies by the paths.
-func (p Plan) Write(root string) (kept map[string]string, err error) {
-	for path, to := range p.Links {
+// Write creates the links and files of a plan below root, and keeps a copy of each replaced file beside it. It returns
+// the base name of each copy, by the path of the file; "" = the file is new.
+func (p Plan) Write(root string) (copies map[string]string, err error) {
+	for path, wantTarget := range p.Links {
 		full := filepath.Join(root, path)
 		if err := os.MkdirAll(filepath.Dir(full), 0o755); err != nil {
 			return nil, err
 		}
-		if target, err := os.Readlink(full); err == nil && target == to {
+		if target, err := os.Readlink(full); err == nil && target == wantTarget {
 			continue
 		}
-		if err := os.Symlink(to, full); err != nil {
+		if err := os.Symlink(wantTarget, full); err != nil {
 			return nil, err
 		}
 	}
-	kept = map[string]string{}
+	copies = map[string]string{}
 	for _, path := range p.Paths() {
-		if kept[path], err = replace(filepath.Join(root, path), p.Files[path]); err != nil {
-			return kept, err
+		if copies[path], err = replaceKeepingCopy(filepath.Join(root, path), p.Files[path]); err != nil {
+			return copies, err
 		}
 	}
-	return kept, nil
+	return copies, nil
 }
 
-func replace(path string, text []byte) (kept string, err error) {
+// replaceKeepingCopy writes a file atomically. If the file exists, it is first copied to PATH.before-relevo, with a
+// number if that name is taken, and the base name of the copy is returned.
+func replaceKeepingCopy(path string, text []byte) (copyName string, err error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return "", err
 	}
 	old, err := os.ReadFile(path)
 	switch {
 	case err == nil:
-		kept = path + ".before-relevo"
+		copyName = path + ".before-relevo"
 		for i := 2; ; i++ {
-			if err = durable.New(kept, old, 0o600); !errors.Is(err, fs.ErrExist) {
+			if err = durable.New(copyName, old, 0o600); !errors.Is(err, fs.ErrExist) {
 				break
 			}
-			kept = fmt.Sprintf("%s.before-relevo-%d", path, i)
+			copyName = fmt.Sprintf("%s.before-relevo-%d", path, i)
 		}
 		if err != nil {
 			return "", err
 		}
-		kept = filepath.Base(kept)
+		copyName = filepath.Base(copyName)
 	case !errors.Is(err, fs.ErrNotExist):
 		return "", err
 	}
@@ -60,5 +62,5 @@ func replace(path string, text []byte) (kept string, err error) {
 	if strings.Contains(path, "/systemd/") && (strings.HasSuffix(path, ".service") || strings.HasSuffix(path, ".conf")) {
 		mode = 0o644 // a unit or its drop-in, which systemd shows to all
 	}
-	return kept, durable.Replace(path, text, mode)
+	return copyName, durable.Replace(path, text, mode)
 }

@@ -144,7 +144,7 @@ func (m *manifest) pod(c *container, component string) Pod {
 	for i := range c.Env {
 		name, value := c.Env[i].Name, scalar(&c.Env[i].Value)
 		p.env = append(p.env, name+"="+value.Value)
-		if flag := flags.OfEtcd(name); flag != "" && component == etcd {
+		if flag := flags.FromEtcdVariable(name); flag != "" && component == etcd {
 			p.Flags, p.own = append(p.Flags, flags.Flag{Name: flag, Value: value.Value, From: line(value)}), append(p.own, place{value, flag})
 		}
 	}

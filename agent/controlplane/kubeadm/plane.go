@@ -103,7 +103,7 @@ func (c Plane) Files() (out []flags.File) {
 		p := c.pods[component]
 		out = append(out, p.Flags.Files(p.OnHost)...)
 		for _, m := range p.Mounts {
-			if m.Type == "File" && !slices.ContainsFunc(p.Flags, func(f flags.Flag) bool { return flags.Written(f.Name) && f.Value == m.At }) {
+			if m.Type == "File" && !slices.ContainsFunc(p.Flags, func(f flags.Flag) bool { return flags.NamesOutputFile(f.Name) && f.Value == m.At }) {
 				out = append(out, flags.File{Path: m.Host, Flag: flags.Flag{From: m.From}})
 			}
 		}
@@ -130,7 +130,7 @@ func (c Plane) Flaws(vip netip.Addr) (out []Flaw) {
 				continue
 			}
 			for _, host := range f.Hosts() {
-				if !flags.Everywhere(host) && host != c.owner.Address.String() && host != c.owner.Name && host != vip.String() {
+				if !flags.ValidOnEveryHost(host) && host != c.owner.Address.String() && host != c.owner.Name && host != vip.String() {
 					add("on the master, write "+c.owner.Address.String()+" there, which each host replaces by its own address", "%v names %s, which another host does not have", f, host)
 				}
 			}
