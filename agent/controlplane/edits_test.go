@@ -169,7 +169,7 @@ func TestEditedKubeadm(t *testing.T) {
 		}
 		plane, err := kubeadm.ReadPlane(m.read, kubeadm.Components...)
 		if err == nil {
-			plane, err = plane.On(kubeadm.Board{Name: "pi2", Address: netip.MustParseAddr("10.0.0.2")})
+			plane, err = plane.ForHost(kubeadm.Board{Name: "pi2", Address: netip.MustParseAddr("10.0.0.2")})
 		}
 		if err != nil || refusal+blocks != "[][]" {
 			t.Fatalf("seed %d: %v; init says %s, and the standby %s", seed, err, refusal, blocks)

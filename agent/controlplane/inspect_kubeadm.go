@@ -23,13 +23,13 @@ import (
 func (kubeadmKind) describe(i *Inspector, _ map[string]systemd.Exec) (d description) {
 	dir := filepath.Join(i.cfg.Root, kubeadm.Dir)
 	plane, err := kubeadm.ReadPlane(kubeadm.Here(dir), kubeadm.Components...)
-	if _, statErr := os.Lstat(kubeadm.Manifest(dir, "kube-apiserver")); statErr != nil && len(kubeadm.Strays(dir)) == 0 {
+	if _, statErr := os.Lstat(kubeadm.Manifest(dir, "kube-apiserver")); statErr != nil && len(kubeadm.StrayManifests(dir)) == 0 {
 		if err == nil {
 			d.files = plane.Files() // standbys still copy from a master that has stopped
 		}
 		return d
 	}
-	strays := kubeadm.Strays(dir)
+	strays := kubeadm.StrayManifests(dir)
 	if errors.Is(err, fs.ErrNotExist) && len(strays) > 0 { // the missing manifest may have been renamed
 		d.addFlaw("a manifest of the control plane has another name than kubeadm gave it: "+strings.Join(strays, ", "),
 			"rename it: the four are called "+strings.Join(kubeadm.Components, ".yaml, ")+".yaml")
@@ -57,12 +57,12 @@ func (i *Inspector) describePods(plane kubeadm.Plane, readErr error) (d descript
 	d.checkBindAddress(plane.Pod("kube-apiserver").Flags.Last("bind-address"), i.cfg.VIP)
 	d.checkEtcdFlags(plane.Pod("etcd").Flags)
 	if dir := plane.DataDir(); dir != "" && !samePath(dir, i.cfg.Datastore) {
-		d.addFlaw(fmt.Sprintf("etcd keeps its data in %s (%s), and relevo in %s", dir, plane.DataFrom(), i.cfg.Datastore), adviseDatastore(dir))
+		d.addFlaw(fmt.Sprintf("etcd keeps its data in %s (%s), and relevo in %s", dir, plane.DataDirSource(), i.cfg.Datastore), adviseDatastore(dir))
 	}
 	if plane.Port() != i.cfg.Port {
 		d.addFlaw(fmt.Sprintf("the API server listens on port %d, and relevo looks on %d", plane.Port(), i.cfg.Port), advisePort)
 	}
-	if neutral, err := plane.Neutral(); err == nil {
+	if neutral, err := plane.HostIndependent(); err == nil {
 		for _, component := range kubeadm.Components {
 			d.fingerprint += neutral.Pod(component).Image
 			for _, f := range neutral.Pod(component).Flags {
@@ -118,7 +118,7 @@ func (kubeadmKind) checkMasterFiles(ctx context.Context, i *Inspector, readCopy 
 		return out
 	}
 	if i.cfg.Own != nil && i.cfg.Own().IsValid() {
-		if _, err := plane.On(kubeadm.Board{Name: "board", Address: i.cfg.Own()}); err != nil {
+		if _, err := plane.ForHost(kubeadm.Board{Name: "board", Address: i.cfg.Own()}); err != nil {
 			return []Obstacle{{Blocks: true, What: "the control plane would not start here: " + oneLine(err), Do: "relevo needs a cluster whose control plane has IPv4 addresses"}}
 		}
 		if err := kubeadm.CanLocalize(readCopy, i.cfg.Own()); err != nil {

@@ -14,32 +14,33 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// Board checks what can be checked on a board without asking anybody; candidate tells that it may run the
-// control plane. It is cheap enough to be repeated now and then.
+// Board runs the checks of this machine that need neither the network nor other programs: swap, and for a candidate
+// also its memory, its processor and the memory cgroup. It is cheap enough to be repeated now and then.
 func Board(root string, candidate bool) []api.Finding {
 	h := hostRoot(root)
 	var out []api.Finding
 	if candidate {
 		f := api.Finding{Check: "board", Result: api.FindingOK, What: "large enough for a control plane"}
-		if why := h.voteOnly(runtime.GOARCH); why != "" {
+		if why := h.whyOnlyVoter(runtime.GOARCH); why != "" {
 			f = api.Finding{Check: "board", Result: api.FindingWrong, What: why, Do: "remove `candidate:` from its configuration: it can still vote"}
 		} else if _, err := health.MemoryTotal(root); err != nil {
 			f = api.Finding{Check: "board", Result: api.FindingUnknown, What: "its memory cannot be seen: " + err.Error(), Do: "`free -m` shows it: a control plane needs 1 GB"}
 		}
-		out = append(out, f, h.memoryCgroup())
+		out = append(out, f, h.checkMemoryCgroup())
 	}
-	return append(out, h.swap())
+	return append(out, h.checkSwap())
 }
 
-// memoryCgroup checks for the memory cgroup, without which no kubelet starts. The firmware of a
+// checkMemoryCgroup checks for the memory cgroup, in version 2 or 1, without which no kubelet starts. The firmware of a
 // Raspberry Pi disables it.
-func (h hostRoot) memoryCgroup() api.Finding {
+func (h hostRoot) checkMemoryCgroup() api.Finding {
 	f := api.Finding{Check: "memory cgroup", Result: api.FindingOK, What: "there"}
 	if strings.Contains(" "+strings.TrimSpace(string(h.read("sys/fs/cgroup/cgroup.controllers")))+" ", " memory ") {
 		return f
 	}
 	for line := range bytes.Lines(h.read("proc/cgroups")) {
-		if w := strings.Fields(string(line)); len(w) == 4 && w[0] == "memory" && w[3] == "1" {
+		// The columns are the name, the hierarchy, the number of cgroups, and whether it is enabled.
+		if fields := strings.Fields(string(line)); len(fields) == 4 && fields[0] == "memory" && fields[3] == "1" {
 			return f
 		}
 	}
@@ -53,8 +54,8 @@ func (h hostRoot) memoryCgroup() api.Finding {
 	return api.Finding{Check: "memory cgroup", Result: api.FindingWrong, What: "the kernel has none: kubelet and k3s do not start", Do: "add cgroup_enable=memory cgroup_memory=1 to " + where + ", and reboot"}
 }
 
-// PowerSave judges the answer of a wireless interface's driver. on means that the board sleeps
-// between beacons: it answers late and misses multicast.
+// PowerSave returns the finding for the power saving of a wireless interface. on and err are the answer of its driver.
+// With power saving the interface sleeps between beacons, so the host answers late and misses multicast.
 func PowerSave(ifname string, on bool, err error) api.Finding {
 	f := api.Finding{Check: "Wi-Fi", Result: api.FindingOK, What: ifname + " does not sleep"}
 	switch {
@@ -71,16 +72,16 @@ func Wireless(root, ifname string) bool {
 	return hostRoot(root).exists(filepath.Join("sys/class/net", ifname, "wireless"))
 }
 
-// Owners returns the first of the paths that does not belong to root, with its owner, for people;
-// "" = there is none. They are files that the agent reads and puts in place.
+// Owners returns a sentence that names the first of the paths that does not belong to root, and its owner; "" = there
+// is none. It is for the files that the agent reads and installs.
 func Owners(root string, paths ...string) string {
-	for _, p := range paths {
-		st, err := os.Stat(filepath.Join(root, p))
+	for _, path := range paths {
+		info, err := os.Stat(filepath.Join(root, path))
 		if err != nil {
 			continue
 		}
-		if sys, ok := st.Sys().(*syscall.Stat_t); ok && sys.Uid != 0 {
-			return p + " belongs to uid " + strconv.Itoa(int(sys.Uid))
+		if sys, ok := info.Sys().(*syscall.Stat_t); ok && sys.Uid != 0 {
+			return path + " belongs to uid " + strconv.Itoa(int(sys.Uid))
 		}
 	}
 	return ""

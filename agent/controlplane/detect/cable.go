@@ -9,25 +9,26 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// linkDown is the setting that makes Linux skip the routes of an interface whose cable is pulled.
-const linkDown = "ignore_routes_with_linkdown"
+// linkDownSysctl is the setting that makes Linux skip the routes of an interface whose cable is pulled.
+const linkDownSysctl = "ignore_routes_with_linkdown"
 
-// DeadRoutes warns of the first cable with a fixed address that another interface cannot stand in for, although it is
-// in the same network. A DHCP client removes the routes of a pulled cable; with a fixed address they may stay.
-// One setting mends all cables.
+// DeadRoutes warns if a pulled cable could cut this host off although another interface is in the same network. A DHCP
+// client removes the routes of an interface that has lost its link, but with a fixed address they may stay, and Linux keeps
+// using them. Only the first such interface is reported, because one sysctl mends all.
 func (n Network) DeadRoutes(root string) []api.Finding {
-	skips := func(ifname string) bool {
-		return strings.TrimSpace(string(hostRoot(root).read(path.Join("proc/sys/net/ipv4/conf", ifname, linkDown)))) == "1"
+	ignoresDeadRoutes := func(ifname string) bool {
+		return strings.TrimSpace(string(hostRoot(root).read(path.Join("proc/sys/net/ipv4/conf", ifname, linkDownSysctl)))) == "1"
 	}
 	all := append([]Network{n}, n.Beside...)
 	for _, cable := range all {
-		i := slices.IndexFunc(all, func(o Network) bool { return o.Interface != cable.Interface && o.Own.Masked() == cable.Own.Masked() })
-		if i < 0 || cable.Own.Addr().IsLinkLocalUnicast() || cable.InDHCP(cable.Own.Addr()) || Wireless(root, cable.Interface) || skips("all") || skips(cable.Interface) {
+		spare := slices.IndexFunc(all, func(o Network) bool { return o.Interface != cable.Interface && o.Own.Masked() == cable.Own.Masked() })
+		isDynamic := cable.Own.Addr().IsLinkLocalUnicast() || cable.InDHCP(cable.Own.Addr())
+		if spare < 0 || isDynamic || Wireless(root, cable.Interface) || ignoresDeadRoutes("all") || ignoresDeadRoutes(cable.Interface) {
 			continue
 		}
 		return []api.Finding{{Check: "cable", Result: api.FindingWarning,
-			What: fmt.Sprintf("%s has a fixed address: if its cable is pulled, this host may be cut off although %s is in the same network", cable.Interface, all[i].Interface),
-			Do:   "`echo net.ipv4.conf.all." + linkDown + "=1 | sudo tee /etc/sysctl.d/relevo.conf; sudo sysctl --system`"}}
+			What: fmt.Sprintf("%s has a fixed address: if its cable is pulled, this host may be cut off although %s is in the same network", cable.Interface, all[spare].Interface),
+			Do:   "`echo net.ipv4.conf.all." + linkDownSysctl + "=1 | sudo tee /etc/sysctl.d/relevo.conf; sudo sysctl --system`"}}
 	}
 	return nil
 }

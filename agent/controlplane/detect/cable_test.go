@@ -25,7 +25,7 @@ func TestDeadRoutes(t *testing.T) {
 		"two networks":             {cable, at("wlan0", "192.168.2.6/24", false), "wlan0", 0},
 		"two addresses, one cable": {cable, at("eth0", "192.168.1.7/24", false), "wlan0", 0},
 	} {
-		root := board(t, map[string]string{"sys/class/net/wlan0/wireless": "", "proc/sys/net/ipv4/conf/" + tt.set + "/" + linkDown: "1\n"})
+		root := board(t, map[string]string{"sys/class/net/wlan0/wireless": "", "proc/sys/net/ipv4/conf/" + tt.set + "/" + linkDownSysctl: "1\n"})
 		tt.own.Beside = []Network{tt.beside}
 		got := tt.own.DeadRoutes(root)
 		if len(got) != tt.want || tt.want > 0 && !strings.HasPrefix(got[0].What, "eth0 has") {

@@ -27,17 +27,19 @@ func CmdlineFiles(root string) []string {
 	return nil
 }
 
-// bootConfig holds the values that os_prefix and cmdline can have.
+// bootConfig holds the values that os_prefix and cmdline can have according to a Raspberry Pi's config.txt.
 type bootConfig struct {
 	partition       hostRoot
 	prefixes, names []string
-	filter          string // the last one, such as [pi4]
+	filter          string // the conditional section that is being read, such as [pi4]
 	filesRead       int
 }
 
 // maxConfigFiles ends a cycle of includes.
 const maxConfigFiles = 32
 
+// parse reads config.txt, or a file that it includes, from the boot partition, and records the values of os_prefix and
+// cmdline.
 func (c *bootConfig) parse(file string) {
 	c.filesRead++
 	if c.filesRead > maxConfigFiles {
@@ -46,7 +48,9 @@ func (c *bootConfig) parse(file string) {
 	for line := range strings.Lines(string(plaintext.Decode(c.partition.read(filepath.Clean("/" + file))))) {
 		line, _, _ = strings.Cut(line, "#")
 		words := append(strings.Fields(strings.Replace(line, "=", " ", 1)), "", "")
-		switch key, value := strings.ToLower(words[0]), words[1]; {
+		key := strings.ToLower(words[0])
+		value := words[1]
+		switch {
 		case strings.HasPrefix(key, "["):
 			c.filter = key
 		case c.filter == "[none]":
@@ -60,7 +64,8 @@ func (c *bootConfig) parse(file string) {
 	}
 }
 
-// assign replaces the possible values of a setting, or adds one if the line is conditional.
+// assign returns the values that a setting can have after a line sets it to value: only that one, or, if the line is in
+// a conditional section, the earlier ones as well.
 func (c *bootConfig) assign(values []string, value string) []string {
 	if c.filter == "" || c.filter == "[all]" {
 		return []string{value}
@@ -68,6 +73,8 @@ func (c *bootConfig) assign(values []string, value string) []string {
 	return append(values, value)
 }
 
+// cmdlines returns the files that hold a kernel command line, among all combinations of the prefixes and the possible
+// file names.
 func (c *bootConfig) cmdlines(prefixes ...string) (paths []string) {
 	for _, prefix := range prefixes {
 		for _, name := range c.names {

@@ -43,7 +43,7 @@ func TestCmdlineFiles(t *testing.T) {
 		if got := strings.ReplaceAll(strings.Join(paths, " "), root+"/boot/firmware/", ""); got != want {
 			t.Errorf("%q selects %q, want %q", config, got, want)
 		}
-		if advice := hostRoot(root).memoryCgroup().Do; !strings.Contains(advice, strings.Join(paths, " and ")) {
+		if advice := hostRoot(root).checkMemoryCgroup().Do; !strings.Contains(advice, strings.Join(paths, " and ")) {
 			t.Errorf("%q: the advice is %q", config, advice)
 		}
 	}

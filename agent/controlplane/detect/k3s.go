@@ -28,42 +28,58 @@ type k3sUnits struct {
 	err                   error // why the server's settings cannot be read
 }
 
-// k3s finds the units by the command that they run, because INSTALL_K3S_NAME gives them any name.
-func (l examiner) k3s() (k k3sUnits) {
+// findK3sUnits finds the units of the k3s server and agent. It goes by the command that a unit runs, because
+// INSTALL_K3S_NAME can give it any name.
+func (e examiner) findK3sUnits() (units k3sUnits) {
 	names := []string{k3sUnit, k3sAgentUnit}
 	for _, dir := range []string{"etc/systemd/system", "usr/local/lib/systemd/system", "usr/lib/systemd/system", "lib/systemd/system"} {
-		more, _ := filepath.Glob(filepath.Join(string(l.hostRoot), dir, "k3s-*.service"))
-		for _, path := range more[:min(len(more), maxUnits)] {
+		paths, _ := filepath.Glob(filepath.Join(string(e.hostRoot), dir, "k3s-*.service"))
+		for _, path := range paths[:min(len(paths), maxUnits)] {
 			if name := filepath.Base(path); !slices.Contains(names, name) {
 				names = append(names, name)
 			}
 		}
 	}
 	for _, name := range names {
-		e := l.Exec(name)
-		if e.Path == "" {
+		command := e.Exec(name)
+		if command.Path == "" {
 			continue
 		}
-		s, err := k3s.Read(string(l.hostRoot), e)
-		agent := s.Command() == k3s.Agent || s.Command() == "" && name == k3sAgentUnit
+		settings, err := k3s.Read(string(e.hostRoot), command)
+		isAgent := settings.Command() == k3s.Agent || (settings.Command() == "" && name == k3sAgentUnit) // a script hides the command
 		switch {
-		case agent && k.agent == nil:
-			k.agent, k.agentUnit = s, name
-		case !agent && k.server == nil:
-			k.server, k.serverUnit, k.err = s, name, err
+		case isAgent && units.agent == nil:
+			units.agent = settings
+			units.agentUnit = name
+		case !isAgent && units.server == nil:
+			units.server = settings
+			units.serverUnit = name
+			units.err = err
 		}
 	}
-	return k
+	return units
 }
 
-// besideAgent reports whether k3s's installer started the server beside an agent that belongs to
-// another server: the installer starts every unit that it makes.
-func (k k3sUnits) besideAgent(l examiner) bool {
-	return k.agent != nil && l.Runs(k.agentUnit) && k.agent.Get("server") != ""
+// isK3sServer reports whether this host counts as a k3s server rather than as an agent. With units for both, it does if the
+// server runs, unless an agent that has joined another server runs beside it: k3s's installer starts every unit that it
+// creates. It also does if the agent is stopped and the server has a datastore.
+func (e examiner) isK3sServer(units k3sUnits) bool {
+	switch {
+	case units.server == nil:
+		return false
+	case units.agent == nil:
+		return true
+	}
+	agentRuns := e.Runs(units.agentUnit)
+	joinedAnotherServer := agentRuns && units.agent.Get("server") != ""
+	if e.Runs(units.serverUnit) && !joinedAnotherServer {
+		return true
+	}
+	return !agentRuns && e.exists(units.server.Dir()+"/server/db")
 }
 
-// common returns what a server and an agent have in common.
-func (k k3sUnits) common() Found {
+// baseFound returns the fields of a [Found] that are the same whether this host runs the server or the agent.
+func (k k3sUnits) baseFound() Found {
 	f := Found{Standby: k.agentUnit, Server: k.server, Agent: k.agent, Port: 6443}
 	if k.server == nil {
 		return f
@@ -79,41 +95,51 @@ func (k k3sUnits) common() Found {
 	return f
 }
 
-// k3sServer describes a host on which k3s runs as the server.
-func (l examiner) k3sServer(k k3sUnits) Found {
-	f := k.common()
-	f.Kind, f.What, f.Unit = K3sServer, "a k3s server on SQLite", k.serverUnit
-	_, elsewhere := k.server.Datastore()
-	etcd, _ := k.server.On("cluster-init")
+// describeK3sServer describes a host on which k3s runs as the server.
+func (e examiner) describeK3sServer(units k3sUnits) Found {
+	f := units.baseFound()
+	f.Kind = K3sServer
+	f.What = "a k3s server on SQLite"
+	f.Unit = units.serverUnit
+	_, otherScheme := units.server.Datastore()
+	clusterInit, _ := units.server.On("cluster-init")
 	f.Do = "this host can vote meanwhile"
 	switch {
-	case k.err != nil:
-		f.What, f.Problem = "a k3s server", "its settings cannot be read: "+strings.ReplaceAll(k.err.Error(), "\n", "; ")
+	case units.err != nil:
+		f.What = "a k3s server"
+		f.Problem = "its settings cannot be read: " + strings.ReplaceAll(units.err.Error(), "\n", "; ")
 		f.Do = "correct them, and run this again"
-	case elsewhere != "":
-		f.What, f.Problem = "a k3s server on a database elsewhere", "a database that is not on this host is not copied"
-	case etcd || k.server.HasEtcd(string(l.hostRoot)):
-		f.What, f.Problem = "a k3s server on its own etcd", "embedded etcd is not supported: it wants three servers and looks after itself"
-	case !l.exists(f.Datastore) && l.Runs(k.serverUnit):
-		f.What, f.Problem = "a k3s server", "it runs, and "+f.Datastore+" is not there: where its data is cannot be seen"
-	case !l.exists(f.Datastore):
-		f.New, f.Do = true, ""
+	case otherScheme != "":
+		f.What = "a k3s server on a database elsewhere"
+		f.Problem = "a database that is not on this host is not copied"
+	case clusterInit || units.server.HasEtcd(string(e.hostRoot)):
+		f.What = "a k3s server on its own etcd"
+		f.Problem = "embedded etcd is not supported: it wants three servers and looks after itself"
+	case !e.exists(f.Datastore) && e.Runs(units.serverUnit):
+		f.What = "a k3s server"
+		f.Problem = "it runs, and " + f.Datastore + " is not there: where its data is cannot be seen"
+	case !e.exists(f.Datastore):
+		f.New = true
+		f.Do = ""
 	default:
 		f.Do = ""
 	}
-	for _, s := range append([]string{k.server.Get("advertise-address")}, k.server.All("tls-san")...) {
-		if a := usableAddr(s); a.IsValid() && !slices.Contains(k.server.All("node-ip"), s) {
-			f.Told = append(f.Told, a)
+	for _, name := range append([]string{units.server.Get("advertise-address")}, units.server.All("tls-san")...) {
+		if address := usableAddr(name); address.IsValid() && !slices.Contains(units.server.All("node-ip"), name) {
+			f.Told = append(f.Told, address)
 		}
 	}
 	return f
 }
 
-// k3sAgent describes a host on which k3s runs as an agent.
-func (l examiner) k3sAgent(k k3sUnits) Found {
-	f := k.common()
-	f.Kind, f.What, f.Unit = K3sAgent, "a k3s agent", k.agentUnit
-	if u, err := url.Parse(k.agent.Get("server")); err == nil {
+// describeK3sAgent describes a host on which k3s runs as an agent. Such a host can become a candidate only if it also
+// has a unit for the server, which is stopped and has no data.
+func (e examiner) describeK3sAgent(units k3sUnits) Found {
+	f := units.baseFound()
+	f.Kind = K3sAgent
+	f.What = "a k3s agent"
+	f.Unit = units.agentUnit
+	if u, err := url.Parse(units.agent.Get("server")); err == nil {
 		if a := usableAddr(u.Hostname()); a.IsValid() {
 			f.Told = []netip.Addr{a}
 		}
@@ -121,20 +147,20 @@ func (l examiner) k3sAgent(k k3sUnits) Found {
 			f.Port = int(port)
 		}
 	}
-	if k.server == nil {
+	if units.server == nil {
 		f.Problem = "no unit here runs `k3s server`, so this host cannot be the server"
 		f.Do = "`sudo relevo deploy k3s` adds that when all hosts have joined; it can vote meanwhile"
 		return f
 	}
-	folder := filepath.Join(k.server.Dir(), "server")
-	switch away := k3s.AdviseRemoval(k.serverUnit, k.server.Dir()); {
-	case l.Runs(k.serverUnit):
-		f.Problem = k.serverUnit + " runs beside it, a second server with data of its own in " + folder + ": k3s's installer starts what it installs"
-		f.Do = "to make this host a candidate " + away + ", then write `candidate:` as the master has it; it can vote meanwhile"
-	case l.exists(f.Datastore):
-		// If no master has served yet, the cluster would take the newest data for its own.
+	folder := filepath.Join(units.server.Dir(), "server")
+	switch removal := k3s.AdviseRemoval(units.serverUnit, units.server.Dir()); {
+	case e.Runs(units.serverUnit):
+		f.Problem = units.serverUnit + " runs beside it, a second server with data of its own in " + folder + ": k3s's installer starts what it installs"
+		f.Do = "to make this host a candidate " + removal + ", then write `candidate:` as the master has it; it can vote meanwhile"
+	case e.exists(f.Datastore):
+		// If no master has served yet, the newest datastore becomes the cluster's, and that could be this leftover.
 		f.Problem = "it was a server once, if only since k3s's installer started one, and what it had then is in " + folder
-		f.Do = "to make it a candidate move that folder away first: " + away + "; it can vote meanwhile"
+		f.Do = "to make it a candidate move that folder away first: " + removal + "; it can vote meanwhile"
 	}
 	return f
 }

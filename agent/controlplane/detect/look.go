@@ -63,7 +63,7 @@ type Found struct {
 	Identity  []string
 	API       API
 	Port      int // of the API
-	// Told holds addresses that agents or clients use for the API already. One of them can be this
+	// Told holds addresses that agents or clients are configured to use for the API. One of them can be this
 	// host's own.
 	Told []netip.Addr
 	// Server and Agent hold the settings of k3s's units; nil = there is no such unit.
@@ -89,8 +89,8 @@ func (f Found) VIP() netip.Addr {
 // Worker reports whether this host is a node of a control plane that runs elsewhere.
 func (f Found) Worker() bool { return f.Kind == K3sAgent || f.Kind == Kubelet }
 
-// maxFile limits what is read of a file, in bytes.
-const maxFile = 64 << 10
+// maxFileSize limits what is read of a file, in bytes.
+const maxFileSize = 64 << 10
 
 // hostRoot is the root directory to read below. Tests use one of their own.
 type hostRoot string
@@ -102,7 +102,7 @@ func (h hostRoot) read(path string) []byte {
 		return nil
 	}
 	defer f.Close()
-	b, _ := io.ReadAll(io.LimitReader(f, maxFile))
+	b, _ := io.ReadAll(io.LimitReader(f, maxFileSize))
 	return b
 }
 
@@ -130,33 +130,34 @@ type examiner struct {
 }
 
 // hasUnit reports whether there is a unit of that name.
-func (l examiner) hasUnit(name string) bool { return l.Exec(name).Path != "" }
+func (e examiner) hasUnit(name string) bool { return e.Exec(name).Path != "" }
 
-// Look finds the control plane of a host. root is / except in tests.
+// Look finds out which control plane this host has, and whether relevo can manage it. root is / except in tests.
 func Look(root string, s Systemd) Found {
-	l := examiner{hostRoot(root), s}
-	f := l.controlPlane()
-	f.VoteOnly = l.voteOnly(runtime.GOARCH)
-	// Before relevo takes it over, the control plane of kubeadm is the kubelet's.
-	f.Runs = slices.ContainsFunc(f.Units, l.Runs) || f.Kind == Kubeadm && l.exists("etc/kubernetes/manifests/kube-apiserver.yaml") && l.Runs(f.Unit)
+	e := examiner{hostRoot(root), s}
+	f := e.findControlPlane()
+	f.VoteOnly = e.whyOnlyVoter(runtime.GOARCH)
+	// Until relevo takes it over, a control plane of kubeadm has no unit of its own: the kubelet runs it.
+	hasStaticPods := f.Kind == Kubeadm && e.exists("etc/kubernetes/manifests/kube-apiserver.yaml")
+	f.Runs = slices.ContainsFunc(f.Units, e.Runs) || (hasStaticPods && e.Runs(f.Unit))
 	return f
 }
 
-// controlPlane finds the control plane, whatever the board can carry.
-func (l examiner) controlPlane() Found {
-	k := l.k3s()
+// findControlPlane finds the control plane that is installed, whether or not the hardware is large enough for it.
+func (e examiner) findControlPlane() Found {
+	units := e.findK3sUnits()
 	switch {
-	case k.server != nil && (k.agent == nil || l.Runs(k.serverUnit) && !k.besideAgent(l) || !l.Runs(k.agentUnit) && l.exists(k.server.Dir()+"/server/db")):
-		return l.k3sServer(k)
-	case k.agent != nil:
-		return l.k3sAgent(k)
-	case l.hasKubeadm():
-		return l.kubeadm()
-	case l.hasUnit("kube-apiserver.service") && l.hasUnit("kine.service"):
-		return l.units("kine")
-	case l.hasUnit("kube-apiserver.service") && l.hasUnit("etcd.service"):
-		return l.units("etcd")
-	case l.exists("etc/kubernetes/kubelet.conf"):
+	case e.isK3sServer(units):
+		return e.describeK3sServer(units)
+	case units.agent != nil:
+		return e.describeK3sAgent(units)
+	case e.hasKubeadm():
+		return e.describeKubeadm()
+	case e.hasUnit("kube-apiserver.service") && e.hasUnit("kine.service"):
+		return e.describeUnits("kine")
+	case e.hasUnit("kube-apiserver.service") && e.hasUnit("etcd.service"):
+		return e.describeUnits("etcd")
+	case e.exists("etc/kubernetes/kubelet.conf"):
 		return Found{Kind: Kubelet, What: "a node of a Kubernetes cluster, without a control plane", Unit: "kubelet.service"}
 	}
 	return Found{Kind: Nothing, What: "no Kubernetes"}
@@ -165,51 +166,54 @@ func (l examiner) controlPlane() Found {
 var sqlitePath = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`sqlite://(/[^\s?"']+)`) })
 
 // commandLine returns the arguments of a unit's command.
-func (l examiner) commandLine(unit string) string { return strings.Join(l.Exec(unit).Args, " ") }
+func (e examiner) commandLine(unit string) string { return strings.Join(e.Exec(unit).Args, " ") }
 
-// units describes a control plane of a datastore and an API server as separate services.
-func (l examiner) units(datastore string) Found {
+// describeUnits describes a control plane whose datastore and API server are separate services. datastore is "kine" or
+// "etcd".
+func (e examiner) describeUnits(datastore string) Found {
 	f := Found{Kind: Units, What: datastore + " and kube-apiserver as services", Unit: "kube-apiserver.service", Units: []string{datastore + ".service", "kube-apiserver.service"}}
-	for _, u := range []string{"kube-controller-manager.service", "kube-scheduler.service"} {
-		if l.hasUnit(u) {
-			f.Units = append(f.Units, u)
+	for _, unit := range []string{"kube-controller-manager.service", "kube-scheduler.service"} {
+		if e.hasUnit(unit) {
+			f.Units = append(f.Units, unit)
 		}
 	}
 	if datastore == "etcd" {
-		l.etcd(&f)
-	} else if m := sqlitePath().FindStringSubmatch(l.commandLine("kine.service")); m != nil {
-		f.Datastore = m[1]
-		f.New = !l.exists(f.Datastore) && !l.Runs("kine.service")
+		e.describeEtcd(&f)
+	} else if match := sqlitePath().FindStringSubmatch(e.commandLine("kine.service")); match != nil {
+		f.Datastore = match[1]
+		f.New = !e.exists(f.Datastore) && !e.Runs("kine.service")
 	} else {
-		f.Problem, f.Do = "kine.service names no SQLite file (--endpoint sqlite:///…)", "kine is supported on SQLite only"
+		f.Problem = "kine.service names no SQLite file (--endpoint sqlite:///…)"
+		f.Do = "kine is supported on SQLite only"
 	}
 	f.Port = 6443
-	if m := regexp.MustCompile(`--secure-port[ =](\d{1,5})`).FindStringSubmatch(l.commandLine("kube-apiserver.service")); m != nil {
-		f.Port, _ = strconv.Atoi(m[1])
+	if match := regexp.MustCompile(`--secure-port[ =](\d{1,5})`).FindStringSubmatch(e.commandLine("kube-apiserver.service")); match != nil {
+		f.Port, _ = strconv.Atoi(match[1])
 	}
-	if m := regexp.MustCompile(`--advertise-address[ =](\S+)`).FindStringSubmatch(l.commandLine("kube-apiserver.service")); m != nil {
-		if a := usableAddr(m[1]); a.IsValid() {
+	if match := regexp.MustCompile(`--advertise-address[ =](\S+)`).FindStringSubmatch(e.commandLine("kube-apiserver.service")); match != nil {
+		if a := usableAddr(match[1]); a.IsValid() {
 			f.Told = []netip.Addr{a}
 		}
 	}
 	f.API.URL = "https://127.0.0.1:" + strconv.Itoa(f.Port)
 	const pki = "/etc/kubernetes/pki"
-	if l.exists(pki) {
+	if e.exists(pki) {
 		f.Identity = append(f.Identity, pki)
 	}
-	for _, p := range []string{"/etc/kubernetes/tokens.csv", "/etc/kubernetes/relevo.token"} {
-		if l.exists(p) {
-			f.Identity = append(f.Identity, p)
+	for _, path := range []string{"/etc/kubernetes/tokens.csv", "/etc/kubernetes/relevo.token"} {
+		if e.exists(path) {
+			f.Identity = append(f.Identity, path)
 		}
 	}
-	if l.exists(pki + "/ca.crt") {
+	if e.exists(pki + "/ca.crt") {
 		f.API.CA = pki + "/ca.crt"
 	}
 	switch {
-	case l.exists("/etc/kubernetes/relevo.token"):
+	case e.exists("/etc/kubernetes/relevo.token"):
 		f.API.Token = "/etc/kubernetes/relevo.token"
-	case l.exists(pki+"/apiserver-kubelet-client.crt", pki+"/apiserver-kubelet-client.key"):
-		f.API.Cert, f.API.Key = pki+"/apiserver-kubelet-client.crt", pki+"/apiserver-kubelet-client.key"
+	case e.exists(pki+"/apiserver-kubelet-client.crt", pki+"/apiserver-kubelet-client.key"):
+		f.API.Cert = pki + "/apiserver-kubelet-client.crt"
+		f.API.Key = pki + "/apiserver-kubelet-client.key"
 	}
 	return f
 }
@@ -218,8 +222,9 @@ func (l examiner) units(datastore string) Found {
 // it.
 const minMemory = 700 << 20
 
-// voteOnly returns the reason why a board can only vote; "" = it can run a control plane.
-func (h hostRoot) voteOnly(arch string) string {
+// whyOnlyVoter returns why this machine cannot run a control plane, and so can only vote: too little memory, or an
+// ARMv6 processor. It returns "" if the machine can run one.
+func (h hostRoot) whyOnlyVoter(arch string) string {
 	if total, err := health.MemoryTotal(string(h)); err == nil && total < minMemory {
 		return "it has " + strconv.FormatInt((total+5e5)/1e6, 10) + " MB of memory, and a control plane needs 1 GB"
 	}
@@ -229,7 +234,8 @@ func (h hostRoot) voteOnly(arch string) string {
 	return ""
 }
 
-// usableAddr parses an IPv4 address that other hosts can use; else the result is invalid.
+// usableAddr parses an IPv4 address at which other hosts can reach a machine. For any other text, including a loopback
+// or unspecified address, the result is invalid.
 func usableAddr(s string) netip.Addr {
 	a, err := netip.ParseAddr(strings.TrimSpace(s))
 	if err != nil || !a.Is4() || a.IsLoopback() || a.IsUnspecified() {

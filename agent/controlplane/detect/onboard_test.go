@@ -184,7 +184,7 @@ func TestLook(t *testing.T) {
 	if cfg, err := config.Parse(strings.NewReader("cluster: home\nnode: n1\n"+text), ""); complete || err != nil || cfg.Candidate != nil {
 		t.Errorf("%v %v\n%s", complete, err, text)
 	}
-	if why := hostRoot(board(t, map[string]string{"proc/cpuinfo": "model name	: ARMv6-compatible processor rev 7 (v6l)\n"})).voteOnly("arm"); !strings.Contains(why, "ARMv6") {
+	if why := hostRoot(board(t, map[string]string{"proc/cpuinfo": "model name	: ARMv6-compatible processor rev 7 (v6l)\n"})).whyOnlyVoter("arm"); !strings.Contains(why, "ARMv6") {
 		t.Errorf("a Zero: %q", why)
 	}
 }

@@ -9,38 +9,39 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// swap checks for swap that writes to a disk, and wears an SD card out, and for any swap beside a
-// kubelet, which does not start with it by default. k3s has a kubelet of its own, which does.
-func (h hostRoot) swap() api.Finding {
+// checkSwap warns of swap that writes to a disk, which wears out an SD card. It also warns of any swap on a host with a
+// kubelet, which by default refuses to start with swap. The kubelet in k3s does start with it.
+func (h hostRoot) checkSwap() api.Finding {
 	swaps := h.read("proc/swaps")
 	if len(swaps) == 0 { // it has a heading even without any swap
 		return api.Finding{Check: "swap", Result: api.FindingUnknown, What: "/proc/swaps cannot be read", Do: "`free -m` shows whether there is any"}
 	}
-	var on, wears []string
+	var active, onDisk []string
 	for line := range bytes.Lines(swaps) {
-		w := strings.Fields(string(line))
-		if len(w) < 5 || w[0] == "Filename" {
+		fields := strings.Fields(string(line))
+		if len(fields) < 5 || fields[0] == "Filename" {
 			continue
 		}
-		on = append(on, w[0])
-		if file := h.writtenBack(w[0]); file != "" {
-			wears = append(wears, w[0]+", which is written back to "+file+",")
-		} else if !strings.Contains(w[0], "zram") {
-			wears = append(wears, w[0])
+		active = append(active, fields[0])
+		if file := h.zramBackingFile(fields[0]); file != "" {
+			onDisk = append(onDisk, fields[0]+", which is written back to "+file+",")
+		} else if !strings.Contains(fields[0], "zram") {
+			onDisk = append(onDisk, fields[0])
 		}
 	}
 	f := api.Finding{Check: "swap", Result: api.FindingOK, What: "none on a disk"}
-	if len(wears) > 0 {
-		f = api.Finding{Check: f.Check, Result: api.FindingWarning, What: strings.Join(wears, " and ") + " wears the card out, and stalls everything when memory gets short", Do: h.adviseSwap("zram")}
+	if len(onDisk) > 0 {
+		f = api.Finding{Check: f.Check, Result: api.FindingWarning, What: strings.Join(onDisk, " and ") + " wears the card out, and stalls everything when memory gets short", Do: h.adviseSwap("zram")}
 	}
-	if len(on) > 0 && h.refusesSwap() {
-		f = api.Finding{Check: f.Check, Result: api.FindingWarning, What: strings.Join(on, ", ") + " is on, and kubelet does not start with swap by default",
+	if len(active) > 0 && h.refusesSwap() {
+		f = api.Finding{Check: f.Check, Result: api.FindingWarning, What: strings.Join(active, ", ") + " is on, and kubelet does not start with swap by default",
 			Do: h.adviseSwap("none") + "; or write `failSwapOn: false` into /var/lib/kubelet/config.yaml"}
 	}
 	return f
 }
 
-// adviseSwap tells how to get another kind of swap. Raspberry Pi OS 13 makes it with rpi-swap.
+// adviseSwap returns the advice to change the swap to mechanism, "zram" or "none". That choice exists only with
+// rpi-swap, as in Raspberry Pi OS 13; elsewhere the advice is to switch swap off.
 func (h hostRoot) adviseSwap(mechanism string) string {
 	if h.exists("etc/rpi/swap.conf") || h.exists("usr/lib/rpi-swap") {
 		return `printf '[Main]\nMechanism=` + mechanism + `\n' | sudo install -D -m 644 /dev/stdin /etc/rpi/swap.conf.d/90-relevo.conf, then reboot`
@@ -48,21 +49,21 @@ func (h hostRoot) adviseSwap(mechanism string) string {
 	return "swapoff -a; then disable what makes it (dphys-swapfile, /etc/fstab)"
 }
 
-// writtenBack returns the file or disk to which a zram device writes what is seldom used; "" = it
-// keeps everything in memory.
-func (h hostRoot) writtenBack(device string) string {
+// zramBackingFile returns the file or disk to which a zram device writes pages that are seldom used. It returns "" if
+// the device keeps everything in memory, or is no zram device.
+func (h hostRoot) zramBackingFile(device string) string {
 	name := filepath.Base(device)
 	if !strings.HasPrefix(name, "zram") {
 		return ""
 	}
-	to := strings.TrimSpace(string(h.read("sys/block/" + name + "/backing_dev")))
-	if to == "none" {
+	backingDevice := strings.TrimSpace(string(h.read("sys/block/" + name + "/backing_dev")))
+	if backingDevice == "none" {
 		return ""
 	}
-	if file := strings.TrimSpace(string(h.read("sys/block/" + filepath.Base(to) + "/loop/backing_file"))); to != "" && file != "" {
+	if file := strings.TrimSpace(string(h.read("sys/block/" + filepath.Base(backingDevice) + "/loop/backing_file"))); backingDevice != "" && file != "" {
 		return file
 	}
-	return to
+	return backingDevice
 }
 
 var swapAllowed = regexp.MustCompile(`(?m)^failSwapOn:\s*false\b`)

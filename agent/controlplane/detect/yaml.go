@@ -39,10 +39,10 @@ func (f Found) CandidateYAML(vip netip.Prefix, features Features) (text string, 
 		if e := f.Etcd; e == nil {
 			line("    datastore: {kind: kine, path: %q}", f.Datastore)
 		} else {
-			line("    datastore: {%s}", strings.Join(e.keys(f.Datastore), ", "))
+			line("    datastore: {%s}", strings.Join(e.configKeys(f.Datastore), ", "))
 		}
 		line("    # everything that makes two masters the same: CA, keys, tokens")
-		line("    identity: [%s]", quoted(f.Identity))
+		line("    identity: [%s]", quotedList(f.Identity))
 		line("    api:")
 		line("      url: %s", f.API.URL)
 		line("      ca_file: %q", cmp.Or(f.API.CA, "/etc/kubernetes/pki/ca.crt"))
@@ -67,7 +67,7 @@ func (f Found) CandidateYAML(vip netip.Prefix, features Features) (text string, 
 
 // k3sKeys returns the keys of a control plane of kind k3s that differ from a standard installation.
 // The API's port follows from that of the virtual IP, if there is one.
-func (f Found) k3sKeys(vip bool) []string {
+func (f Found) k3sKeys(hasVIP bool) []string {
 	keys := []string{"kind: k3s"}
 	if f.DataDir != "" {
 		keys = append(keys, fmt.Sprintf("data_dir: %q", f.DataDir))
@@ -81,14 +81,14 @@ func (f Found) k3sKeys(vip bool) []string {
 	if f.Datastore != "" && f.Datastore != filepath.Join(cmp.Or(f.DataDir, k3s.DataDir), "server/db/state.db") {
 		keys = append(keys, fmt.Sprintf("datastore: {path: %q}", f.Datastore))
 	}
-	if !vip && f.Port != 0 && f.Port != 6443 {
+	if !hasVIP && f.Port != 0 && f.Port != 6443 {
 		keys = append(keys, fmt.Sprintf("api: {url: %q}", "https://127.0.0.1:"+strconv.Itoa(f.Port)))
 	}
 	return keys
 }
 
-// quoted returns a list of quoted strings.
-func quoted(list []string) string {
+// quotedList returns the strings in quotes, with commas between them, for a YAML list.
+func quotedList(list []string) string {
 	out := make([]string, len(list))
 	for i, s := range list {
 		out[i] = fmt.Sprintf("%q", s)

@@ -17,17 +17,18 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// certificate is one that names the host on which it is used, and the CA that signs it. Both are paths below
-// pki, without .crt.
+// certificate is a serving certificate, which names the host that uses it, and the CA that signs it. Both fields are
+// paths below pki, without .crt.
 type certificate struct{ name, ca string }
 
-var served = []certificate{{"apiserver", "ca"}, {"etcd/server", "etcd/ca"}, {"etcd/peer", "etcd/ca"}}
+// servingCertificates lists the certificates that name the master. The API server's is the first.
+var servingCertificates = []certificate{{"apiserver", "ca"}, {"etcd/server", "etcd/ca"}, {"etcd/peer", "etcd/ca"}}
 
-// reissue makes the certificate name this host in the place of the master that it came from. One that names
-// this host already stays.
+// reissue makes the certificate name the host own instead of the host from, the master that it was copied from. A
+// certificate that has the name and the address of own already is left as it is.
 func (c certificate) reissue(dir string, from, own Board) error {
 	address := net.IP(own.Address.AsSlice())
-	return c.change(dir, fmt.Sprintf("for this host, %s with %s", own.Name, own.Address), "put one on the master that names all candidates", func(next *x509.Certificate) bool {
+	return c.changeNames(dir, fmt.Sprintf("for this host, %s with %s", own.Name, own.Address), "put one on the master that names all candidates", func(next *x509.Certificate) bool {
 		if slices.Contains(next.DNSNames, own.Name) && slices.ContainsFunc(next.IPAddresses, address.Equal) {
 			return false
 		}
@@ -35,21 +36,21 @@ func (c certificate) reissue(dir string, from, own Board) error {
 			next.Subject.CommonName = own.Name
 			next.Subject.Names = nil
 		}
-		next.DNSNames = substitute(next.DNSNames, own.Name, func(s string) bool { return s == from.Name })
-		next.IPAddresses = substitute(next.IPAddresses, address, net.IP(from.Address.AsSlice()).Equal)
+		next.DNSNames = replaceOrAppend(next.DNSNames, own.Name, func(s string) bool { return s == from.Name })
+		next.IPAddresses = replaceOrAppend(next.IPAddresses, address, net.IP(from.Address.AsSlice()).Equal)
 		return true
 	})
 }
 
-// NameServer makes the API server's certificate valid for some addresses and DNS names, and no longer for others.
-// All other names stay.
-func NameServer(dir string, with, without []string) error {
-	purpose := fmt.Sprintf("to name %s", strings.Join(with, ", "))
-	if len(with) == 0 {
-		purpose = fmt.Sprintf("to name %s no longer", strings.Join(without, ", "))
+// NameServer adds the addresses and DNS names in add to the API server's certificate, and removes those in remove. All
+// other names stay. The certificate is signed again only if its names change.
+func NameServer(dir string, add, remove []string) error {
+	purpose := fmt.Sprintf("to name %s", strings.Join(add, ", "))
+	if len(add) == 0 {
+		purpose = fmt.Sprintf("to name %s no longer", strings.Join(remove, ", "))
 	}
-	return served[0].change(dir, purpose, "let the holder of the cluster's CA sign one, put it there, and run this command again", func(next *x509.Certificate) (changed bool) {
-		for _, name := range with {
+	return servingCertificates[0].changeNames(dir, purpose, "let the holder of the cluster's CA sign one, put it there, and run this command again", func(next *x509.Certificate) (changed bool) {
+		for _, name := range add {
 			if next.VerifyHostname(name) == nil {
 				continue
 			}
@@ -60,22 +61,22 @@ func NameServer(dir string, with, without []string) error {
 				next.DNSNames = append(next.DNSNames, name)
 			}
 		}
-		names := len(next.IPAddresses) + len(next.DNSNames)
-		next.IPAddresses = slices.DeleteFunc(next.IPAddresses, func(ip net.IP) bool { return slices.Contains(without, ip.String()) })
-		next.DNSNames = slices.DeleteFunc(next.DNSNames, func(name string) bool { return slices.Contains(without, name) })
-		return changed || len(next.IPAddresses)+len(next.DNSNames) < names
+		countBefore := len(next.IPAddresses) + len(next.DNSNames)
+		next.IPAddresses = slices.DeleteFunc(next.IPAddresses, func(ip net.IP) bool { return slices.Contains(remove, ip.String()) })
+		next.DNSNames = slices.DeleteFunc(next.DNSNames, func(name string) bool { return slices.Contains(remove, name) })
+		return changed || len(next.IPAddresses)+len(next.DNSNames) < countBefore
 	})
 }
 
 // ServerCertificate returns the API server's certificate as it is on the disk.
 func ServerCertificate(dir string) (*x509.Certificate, error) {
-	return readCertificate(filepath.Join(dir, "pki", served[0].name+".crt"))
+	return readCertificate(filepath.Join(dir, "pki", servingCertificates[0].name+".crt"))
 }
 
-// change replaces the certificate by one with other names. alter gets a copy, and returns false if nothing has
-// to change. The key stays, as does the time when the certificate ends. An error tells the purpose, and the
-// advice if the CA's key is not on this host.
-func (c certificate) change(dir, purpose, advice string, alter func(next *x509.Certificate) bool) error {
+// changeNames replaces the certificate by a newly signed one with other names. alter changes a copy, and returns false
+// if nothing has to change. The key and the expiry stay. An error includes purpose, and also advice if the CA's key is
+// not on this host.
+func (c certificate) changeNames(dir, purpose, advice string, alter func(next *x509.Certificate) bool) error {
 	pki := filepath.Join(dir, "pki")
 	path := filepath.Join(pki, c.name+".crt")
 	old, err := readCertificate(path)
@@ -108,10 +109,10 @@ func (c certificate) change(dir, purpose, advice string, alter func(next *x509.C
 	return durable.Replace(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644)
 }
 
-// CanLocalize returns why [Localize] would fail on a host with this address, for want of a CA's key. read
-// reads the master's files by path.
+// CanLocalize returns an error if [Localize] would fail on a host with the address own, because a certificate has to be
+// signed again and the key of its CA is missing. read reads the master's files by path.
 func CanLocalize(read func(path string) ([]byte, error), own netip.Addr) error {
-	for _, c := range served {
+	for _, c := range servingCertificates {
 		path := filepath.Join(Dir, "pki", c.name+".crt")
 		text, err := read(path)
 		if err != nil {
@@ -127,17 +128,17 @@ func CanLocalize(read func(path string) ([]byte, error), own netip.Addr) error {
 	return nil
 }
 
-// substitute replaces the entry that is the old one, or adds the new one to a list that lacks it.
-func substitute[T any](list []T, now T, isOld func(T) bool) []T {
+// replaceOrAppend replaces the first element of list that isOld matches, or appends the replacement if none does.
+func replaceOrAppend[T any](list []T, replacement T, isOld func(T) bool) []T {
 	if i := slices.IndexFunc(list, isOld); i >= 0 {
-		list[i] = now
+		list[i] = replacement
 		return list
 	}
-	return append(list, now)
+	return append(list, replacement)
 }
 
 func readCertificate(path string) (*x509.Certificate, error) {
-	text, err := durable.ReadBounded(path, maxFile)
+	text, err := durable.ReadBounded(path, maxFileSize)
 	if err != nil {
 		return nil, err
 	}
@@ -145,39 +146,40 @@ func readCertificate(path string) (*x509.Certificate, error) {
 }
 
 func parseCertificate(path string, text []byte) (*x509.Certificate, error) {
-	b, _ := pem.Decode(text)
-	if b == nil {
+	block, _ := pem.Decode(text)
+	if block == nil {
 		return nil, fmt.Errorf("%s has no certificate", path)
 	}
-	c, err := x509.ParseCertificate(b.Bytes)
+	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return c, nil
+	return cert, nil
 }
 
 func readKey(path string) (crypto.Signer, error) {
-	text, err := durable.ReadBounded(path, maxFile)
+	text, err := durable.ReadBounded(path, maxFileSize)
 	if err != nil {
 		return nil, err
 	}
 	return parseKey(path, text)
 }
 
+// parseKey parses a PEM private key in the format PKCS #1, SEC 1 or PKCS #8. path is for errors.
 func parseKey(path string, text []byte) (crypto.Signer, error) {
-	b, _ := pem.Decode(text)
-	if b == nil {
+	block, _ := pem.Decode(text)
+	if block == nil {
 		return nil, fmt.Errorf("%s has no key", path)
 	}
 	var errs []error
 	for _, parse := range []func([]byte) (any, error){
-		func(d []byte) (any, error) { return x509.ParsePKCS1PrivateKey(d) },
-		func(d []byte) (any, error) { return x509.ParseECPrivateKey(d) },
+		func(der []byte) (any, error) { return x509.ParsePKCS1PrivateKey(der) },
+		func(der []byte) (any, error) { return x509.ParseECPrivateKey(der) },
 		x509.ParsePKCS8PrivateKey,
 	} {
-		k, err := parse(b.Bytes)
-		if s, ok := k.(crypto.Signer); ok && err == nil {
-			return s, nil
+		key, err := parse(block.Bytes)
+		if signer, ok := key.(crypto.Signer); ok && err == nil {
+			return signer, nil
 		}
 		errs = append(errs, err)
 	}

@@ -38,7 +38,8 @@ func Manifest(dir, component string) string {
 	return filepath.Join(dir, "manifests", component+".yaml")
 }
 
-// Hidden returns the name under which a manifest waits for the lease.
+// Hidden returns the path of a manifest while this host does not hold the lease: its name with a leading dot, which the
+// kubelet skips.
 func Hidden(manifest string) string {
 	return filepath.Join(filepath.Dir(manifest), "."+filepath.Base(manifest))
 }

@@ -20,11 +20,11 @@ func FuzzParse(f *testing.F) {
 		if bytes.Contains(text, []byte(b.Name)) || bytes.Contains(text, []byte(b.Address.String())) {
 			return
 		}
-		there, err := rename(text, etcd, a, b)
+		there, err := localizeManifest(text, etcd, a, b)
 		if err != nil {
 			return
 		}
-		if back, err := rename(there, etcd, b, a); err == nil && !bytes.Equal(back, text) {
+		if back, err := localizeManifest(there, etcd, b, a); err == nil && !bytes.Equal(back, text) {
 			t.Errorf("%q became %q, and then %q", text, there, back)
 		}
 	})

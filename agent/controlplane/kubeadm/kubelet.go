@@ -9,8 +9,8 @@ import (
 	"relevo.dev/relevo/agent/kube/kubeconfig"
 )
 
-// serverIn returns the server of one of kubeadm's kubeconfigs; "" = it names none. If an operator has added clusters
-// and chosen none, it is that of the first.
+// serverIn returns the server of the current cluster in one of kubeadm's kubeconfigs; "" = it names none. If the file
+// selects no cluster, as may happen after an operator has added some, it returns the server of the first.
 func serverIn(text []byte) string {
 	file, err := kubeconfig.Parse(text)
 	if err != nil || len(file.Clusters) == 0 {
@@ -23,8 +23,8 @@ func serverIn(text []byte) string {
 	return cluster.Server
 }
 
-// Endpoint returns the URL at which administrators reach the API, as the master's files have it. It is empty if they do
-// not tell.
+// Endpoint returns the URL at which administrators reach the API, from admin.conf in dir. The URL is empty, but not
+// nil, if that file names none.
 func Endpoint(dir string) *url.URL {
 	text, _ := kubeconfig.ReadFile(filepath.Join(dir, "admin.conf")) // a missing file names no server
 	u, err := url.Parse(serverIn(text))
@@ -34,10 +34,14 @@ func Endpoint(dir string) *url.URL {
 	return u
 }
 
-// followMaster gives the kubelet the server that administrators use, if it has this host's own. A host that
-// was never a master lacks one of the files, and its kubelet has the right server. People copy admin.conf to
-// workers, and kubelet.conf comes with the first start.
-func followMaster(dir string) error {
+// pointKubeletAtEndpoint makes kubelet.conf use the cluster's endpoint, from admin.conf, if it uses this host's own API
+// server, as controller-manager.conf does. kubeadm sets up the kubelet of a master that way, and it would lose the API
+// once another host is the master.
+//
+// It does nothing if one of the three files is missing. A host that was never the master has no
+// controller-manager.conf, even if someone has copied admin.conf to it, and its kubelet has the right server.
+// kubelet.conf appears only with the kubelet's first start.
+func pointKubeletAtEndpoint(dir string) error {
 	path := filepath.Join(dir, "kubelet.conf")
 	var servers [3]string
 	for i, p := range []string{filepath.Join(dir, "admin.conf"), filepath.Join(dir, "controller-manager.conf"), path} {
@@ -50,7 +54,9 @@ func followMaster(dir string) error {
 		}
 		servers[i] = serverIn(text)
 	}
-	admin, local, kubelet := servers[0], servers[1], servers[2]
+	admin := servers[0]
+	local := servers[1]
+	kubelet := servers[2]
 	if admin == "" || local == "" || kubelet != local || admin == local {
 		return nil
 	}

@@ -20,9 +20,9 @@ import (
 // kubeconfigs lists the files with which the control plane and administrators reach the API.
 var kubeconfigs = []string{"admin.conf", "super-admin.conf", "controller-manager.conf", "scheduler.conf"}
 
-// Identity lists the files that make a host this cluster's master: its certificates and keys, and how its
-// programs are called. Those of mayMiss are not on every master.
-func Identity() (roots, mayMiss []string) {
+// Identity lists the files that make a host this cluster's master: its certificates and keys, its kubeconfigs and its
+// manifests. optional lists those of the roots that not every master has.
+func Identity() (roots, optional []string) {
 	roots = []string{filepath.Join(Dir, "pki")}
 	for _, f := range kubeconfigs {
 		roots = append(roots, filepath.Join(Dir, f))
@@ -47,33 +47,33 @@ func Manifests() (out []string) {
 	return out
 }
 
-// Localize turns the files below dir, which came from another master, into those of this host: addresses in
-// manifests and kubeconfigs, etcd's name, and certificates. Other settings stay as they are, with what a
-// person has changed. It may be called again, and changes nothing then.
+// Localize adapts the files below dir, which were copied from another master, to this host: the addresses in manifests
+// and kubeconfigs, etcd's name, and the certificates. All other settings stay, including an operator's changes. A
+// second call changes nothing.
 func Localize(dir string, own Board) error {
 	from, err := Owner(dir)
 	if err != nil {
 		return fmt.Errorf("read the manifests of the master: %w", err)
 	}
-	for _, c := range served {
+	for _, c := range servingCertificates {
 		if err := c.reissue(dir, from, own); err != nil {
 			return err
 		}
 	}
 	for _, f := range kubeconfigs {
-		err := rewrite(filepath.Join(dir, f), func(text []byte) ([]byte, error) {
+		err := rewriteFile(filepath.Join(dir, f), func(text []byte) ([]byte, error) {
 			return []byte(Readdress(string(text), from.Address, own.Address)), nil
 		})
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
-	// etcd's manifest tells whose the files are, so it is the last.
+	// etcd's manifest is changed last, because Owner reads it: an interrupted run can then be repeated.
 	for i := range Components {
 		component := Components[len(Components)-1-i]
 		path, _, err := readManifest(dir, component)
 		if err == nil {
-			err = rewrite(path, func(text []byte) ([]byte, error) { return rename(text, component, from, own) })
+			err = rewriteFile(path, func(text []byte) ([]byte, error) { return localizeManifest(text, component, from, own) })
 		}
 		if err != nil {
 			return err
@@ -82,51 +82,55 @@ func Localize(dir string, own Board) error {
 	return nil
 }
 
-func rewrite(path string, change func([]byte) ([]byte, error)) error {
-	text, err := durable.ReadBounded(path, maxFile)
+// rewriteFile replaces the contents of a file by what change makes of them, atomically and with the same permissions.
+// It writes nothing if they are equal.
+func rewriteFile(path string, change func([]byte) ([]byte, error)) error {
+	text, err := durable.ReadBounded(path, maxFileSize)
 	if err != nil {
 		return err
 	}
-	now, err := change(text)
+	changed, err := change(text)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	if bytes.Equal(now, text) {
+	if bytes.Equal(changed, text) {
 		return nil
 	}
-	fi, err := os.Stat(path)
+	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
-	return durable.Replace(path, now, fi.Mode().Perm())
+	return durable.Replace(path, changed, info.Mode().Perm())
 }
 
-// ownFlags lists the flags that tell where the control plane listens, or reaches itself. The board's address in any
-// other is a name, as in --service-account-issuer, or leads to something else on that board, as to a registry.
-var ownFlags = []string{"advertise-address", "bind-address", "etcd-servers", "etcd-servers-overrides", "master", "name", "initial-cluster",
+// hostFlags lists the flags that tell where the control plane listens, or where it reaches itself. Only in these is the
+// master's address replaced. In any other flag that address is an identifier, as in --service-account-issuer, or leads
+// to another service on that host, such as a registry.
+var hostFlags = []string{"advertise-address", "bind-address", "etcd-servers", "etcd-servers-overrides", "master", "name", "initial-cluster",
 	"advertise-client-urls", "initial-advertise-peer-urls", "listen-client-urls", "listen-client-http-urls", "listen-metrics-urls", "listen-peer-urls"}
 
-// rename turns the manifest of one board into that of another. All else stays as it is written, with comments.
-func rename(text []byte, component string, from, own Board) ([]byte, error) {
-	p, err := Parse(text, component)
+// localizeManifest rewrites a manifest that was made for the host from so that it fits the host own. Everything else
+// stays as it is written, including comments.
+func localizeManifest(text []byte, component string, from, own Board) ([]byte, error) {
+	pod, err := Parse(text, component)
 	if err != nil {
 		return nil, err
 	}
-	changes := func(at place) bool { return localValue(at.flag, at.node.Value, from, own) != at.node.Value }
-	if !slices.ContainsFunc(p.own, changes) {
-		return text, nil // also if its encoding could not be edited
+	needsChange := func(ref hostRef) bool { return localValue(ref.flag, ref.node.Value, from, own) != ref.node.Value }
+	if !slices.ContainsFunc(pod.hostRefs, needsChange) {
+		return text, nil // so a file that yamledit cannot edit, such as one in UTF-16, is no error then
 	}
 	return yamledit.Rewrite(text, func(value *yaml.Node) string {
-		for _, at := range p.own {
-			if at.node.Line == value.Line && at.node.Column == value.Column {
-				return localValue(at.flag, value.Value, from, own)
+		for _, ref := range pod.hostRefs {
+			if ref.node.Line == value.Line && ref.node.Column == value.Column {
+				return localValue(ref.flag, value.Value, from, own)
 			}
 		}
 		return value.Value
 	})
 }
 
-// localValue replaces one host's address and name by another's in the value of a flag.
+// localValue returns the value of a flag with the address and the name of the host from replaced by those of own.
 func localValue(flag, value string, from, own Board) string {
 	value = Readdress(value, from.Address, own.Address)
 	switch flag {
@@ -140,17 +144,19 @@ func localValue(flag, value string, from, own Board) string {
 	return strings.ReplaceAll(value, "//"+from.Name+":", "//"+own.Name+":")
 }
 
-// Readdress replaces one board's address by another's.
+// Readdress replaces the IP address from by own wherever it occurs in s as a whole address: 10.0.0.1 does not match in
+// 10.0.0.10.
 func Readdress(s string, from, own netip.Addr) string {
-	const address = "0123456789abcdefABCDEF."
+	const addressChars = "0123456789abcdefABCDEF."
 	if from.Is6() {
-		return replaceWord(s, from.String(), own.String(), address+":", address+":")
+		return replaceWord(s, from.String(), own.String(), addressChars+":", addressChars+":")
 	}
-	return replaceWord(s, from.String(), own.String(), address, address)
+	return replaceWord(s, from.String(), own.String(), addressChars, addressChars)
 }
 
-// replaceWord replaces a text wherever none of these characters stands before it, or after it.
-func replaceWord(s, old, now, before, after string) string {
+// replaceWord replaces each occurrence of old in s, except where it is part of a longer word: where one of the
+// characters in notAfter precedes it, or one of those in notBefore follows it.
+func replaceWord(s, old, replacement, notAfter, notBefore string) string {
 	var b strings.Builder
 	for {
 		i := strings.Index(s, old)
@@ -158,11 +164,11 @@ func replaceWord(s, old, now, before, after string) string {
 			return b.String() + s
 		}
 		end := i + len(old)
-		begins := i == 0 || strings.IndexByte(before, s[i-1]) < 0
-		ends := end == len(s) || strings.IndexByte(after, s[end]) < 0
+		beginsWord := i == 0 || strings.IndexByte(notAfter, s[i-1]) < 0
+		endsWord := end == len(s) || strings.IndexByte(notBefore, s[end]) < 0
 		b.WriteString(s[:i])
-		if begins && ends {
-			b.WriteString(now)
+		if beginsWord && endsWord {
+			b.WriteString(replacement)
 		} else {
 			b.WriteString(old)
 		}
@@ -170,24 +176,24 @@ func replaceWord(s, old, now, before, after string) string {
 	}
 }
 
-// Prepare makes the files below dir fit this host before the control plane starts. It follows an address that DHCP
-// has changed, and makes the directories without which the kubelet starts no pod. own is the host's address in its
-// network, and has reports whether the host has an address.
-func Prepare(dir string, own netip.Prefix, has func(netip.Addr) bool) error {
+// Prepare makes the files below dir fit this host before the control plane starts. It creates the mounted directories
+// without which the kubelet starts no pod, and localizes the files again if DHCP has given the host another address.
+// own is the host's present address with its network, and hasAddress reports whether the host has a given address.
+func Prepare(dir string, own netip.Prefix, hasAddress func(netip.Addr) bool) error {
 	plane, err := ReadPlane(Here(dir), Components...)
 	if err != nil {
 		return err
 	}
 	var errs []error
-	for _, p := range plane.pods {
-		for _, m := range p.Mounts {
-			if m.Type == "Directory" && m.Host != plane.DataDir() { // that one may be a disk that is not mounted
-				errs = append(errs, os.MkdirAll(m.Host, 0o755))
+	for _, pod := range plane.pods {
+		for _, mount := range pod.Mounts {
+			if mount.Type == "Directory" && mount.Host != plane.DataDir() { // etcd's may be on a disk that is not mounted
+				errs = append(errs, os.MkdirAll(mount.Host, 0o755))
 			}
 		}
 	}
-	if was := plane.owner; own.Contains(was.Address) && !has(was.Address) {
-		errs = append(errs, Localize(dir, Board{was.Name, own.Addr()}))
+	if owner := plane.owner; own.Contains(owner.Address) && !hasAddress(owner.Address) {
+		errs = append(errs, Localize(dir, Board{owner.Name, own.Addr()}))
 	}
 	return errors.Join(errs...)
 }

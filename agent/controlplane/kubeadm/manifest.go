@@ -15,34 +15,35 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// maxFile limits a manifest or kubeconfig, in bytes. kubeadm's have some 4 KiB.
-const maxFile = 1 << 20
+// maxFileSize limits a manifest or kubeconfig, in bytes. kubeadm's have some 4 KiB.
+const maxFileSize = 1 << 20
 
 // Pod is what relevo reads in the manifest of a component.
 type Pod struct {
-	Image  string
-	Flags  flags.List // of etcd also those in its environment
-	Mounts []Mount
-	args   []string // the command with its arguments
-	env    []string // NAME=value
-	own    []place  // where it names the board
+	Image    string
+	Flags    flags.List // for etcd, including those from its ETCD_* variables
+	Mounts   []Mount
+	args     []string  // the command with its arguments
+	env      []string  // NAME=value
+	hostRefs []hostRef // the values that may hold the name or the address of the host
 }
 
 // Mount is a file or directory of the host that a container sees.
 type Mount struct {
-	At, Host string
+	At, Host string // the path in the container, and on the host
 	Type     string // Kubernetes' name for what the kubelet expects there, such as Directory
 	From     string // the file and line of Host
 }
 
-// place is a text in a manifest. flag is "" for one that holds an address alone.
-type place struct {
+// hostRef is a value in a manifest that may name the host. flag is the flag that it belongs to; "" = it is the host of
+// a probe, or one of kubeadm's annotations.
+type hostRef struct {
 	node *yaml.Node
 	flag string
 }
 
-// Read reads the manifest of a component, whether it waits for the lease or not. The error is
-// fs.ErrNotExist if there is none.
+// Read reads the manifest of a component, whether it is hidden from the kubelet or not. The error is fs.ErrNotExist if
+// there is none.
 func Read(dir, component string) (Pod, error) {
 	path, text, err := readManifest(dir, component)
 	if err != nil {
@@ -55,14 +56,14 @@ func Read(dir, component string) (Pod, error) {
 	return p, nil
 }
 
-// readManifest returns a component's manifest and its path. One that the kubelet reads comes first: a person
-// or kubeadm has just put it there.
+// readManifest returns the path and the text of a component's manifest. It prefers the visible one to the hidden one:
+// if both exist, a person or kubeadm has just written the visible one.
 func readManifest(dir, component string) (path string, text []byte, err error) {
 	path = Manifest(dir, component)
-	text, err = durable.ReadBounded(path, maxFile)
+	text, err = durable.ReadBounded(path, maxFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		path = Hidden(path)
-		text, err = durable.ReadBounded(path, maxFile)
+		text, err = durable.ReadBounded(path, maxFileSize)
 	}
 	return path, text, err
 }
@@ -109,10 +110,11 @@ func (c *container) program() string {
 	if len(c.Command) == 0 {
 		return c.Name
 	}
-	return filepath.Base(scalar(&c.Command[0]).Value)
+	return filepath.Base(resolveAlias(&c.Command[0]).Value)
 }
 
-func scalar(n *yaml.Node) *yaml.Node {
+// resolveAlias returns the node that a YAML alias refers to, and any other node as it is.
+func resolveAlias(n *yaml.Node) *yaml.Node {
 	if n.Alias != nil {
 		return n.Alias
 	}
@@ -123,9 +125,9 @@ func scalar(n *yaml.Node) *yaml.Node {
 func Parse(text []byte, component string) (Pod, error) {
 	var file manifest
 	if err := yaml.Unmarshal(text, &file); err != nil {
-		var wrong *yaml.TypeError
-		if errors.As(err, &wrong) { // it also tells the types of this program, on several lines
-			what, _, _ := strings.Cut(wrong.Errors[0], " into ")
+		var typeErr *yaml.TypeError
+		if errors.As(err, &typeErr) { // its full text names relevo's Go types, on several lines
+			what, _, _ := strings.Cut(typeErr.Errors[0], " into ")
 			err = errors.New(what)
 		}
 		return Pod{}, fmt.Errorf("it is no manifest: %w", err)
@@ -138,36 +140,41 @@ func Parse(text []byte, component string) (Pod, error) {
 	return Pod{}, fmt.Errorf("it has no container %s", component)
 }
 
+// pod collects what relevo needs from the container of a component: its command line, flags and mounts, and the values
+// that may name the host.
 func (m *manifest) pod(c *container, component string) Pod {
 	p := Pod{Image: c.Image}
-	line := func(n *yaml.Node) string { return fmt.Sprintf("%s line %d", Manifest(Dir, component), n.Line) }
+	fileAndLine := func(n *yaml.Node) string { return fmt.Sprintf("%s line %d", Manifest(Dir, component), n.Line) }
 	for i := range c.Env {
-		name, value := c.Env[i].Name, scalar(&c.Env[i].Value)
+		name := c.Env[i].Name
+		value := resolveAlias(&c.Env[i].Value)
 		p.env = append(p.env, name+"="+value.Value)
 		if flag := flags.FromEtcdVariable(name); flag != "" && component == etcd {
-			p.Flags, p.own = append(p.Flags, flags.Flag{Name: flag, Value: value.Value, From: line(value)}), append(p.own, place{value, flag})
+			p.Flags = append(p.Flags, flags.Flag{Name: flag, Value: value.Value, From: fileAndLine(value)})
+			p.hostRefs = append(p.hostRefs, hostRef{value, flag})
 		}
 	}
 	args := slices.Concat(c.Command, c.Args)
 	for i := range args {
-		p.args = append(p.args, scalar(&args[i]).Value)
+		p.args = append(p.args, resolveAlias(&args[i]).Value)
 	}
-	for _, f := range flags.Parse(p.args, func(i int) string { return line(&args[i]) }) {
-		p.Flags, p.own = append(p.Flags, f), append(p.own, place{scalar(&args[f.At]), f.Name})
+	for _, f := range flags.Parse(p.args, func(i int) string { return fileAndLine(&args[i]) }) {
+		p.Flags = append(p.Flags, f)
+		p.hostRefs = append(p.hostRefs, hostRef{resolveAlias(&args[f.At]), f.Name})
 	}
-	p.own = slices.DeleteFunc(p.own, func(at place) bool { return !slices.Contains(ownFlags, at.flag) })
+	p.hostRefs = slices.DeleteFunc(p.hostRefs, func(ref hostRef) bool { return !slices.Contains(hostFlags, ref.flag) })
 	for _, probe := range []*probe{&c.Liveness, &c.Readiness, &c.Startup} {
-		p.own = append(p.own, place{node: scalar(&probe.HTTPGet.Host)}, place{node: scalar(&probe.TCPSocket.Host)})
+		p.hostRefs = append(p.hostRefs, hostRef{node: resolveAlias(&probe.HTTPGet.Host)}, hostRef{node: resolveAlias(&probe.TCPSocket.Host)})
 	}
 	for key, value := range m.Metadata.Annotations {
 		if strings.HasPrefix(key, "kubeadm.kubernetes.io/") {
-			p.own = append(p.own, place{node: scalar(&value)})
+			p.hostRefs = append(p.hostRefs, hostRef{node: resolveAlias(&value)})
 		}
 	}
 	for _, mount := range c.VolumeMounts {
-		for _, v := range m.Spec.Volumes {
-			if path := scalar(&v.HostPath.Path); v.Name == mount.Name && path.Value != "" {
-				p.Mounts = append(p.Mounts, Mount{filepath.Clean(mount.MountPath), filepath.Join(path.Value, mount.SubPath), v.HostPath.Type, line(path)})
+		for _, volume := range m.Spec.Volumes {
+			if path := resolveAlias(&volume.HostPath.Path); volume.Name == mount.Name && path.Value != "" {
+				p.Mounts = append(p.Mounts, Mount{filepath.Clean(mount.MountPath), filepath.Join(path.Value, mount.SubPath), volume.HostPath.Type, fileAndLine(path)})
 			}
 		}
 	}
@@ -177,7 +184,7 @@ func (m *manifest) pod(c *container, component string) Pod {
 // Flag returns the value of a flag; "" = it is not given.
 func (p Pod) Flag(name string) string { return p.Flags.Get(name) }
 
-// mountOf returns the mount through which the container sees a path; its Host is "" if there is none.
+// mountOf returns the innermost mount that contains a path of the container; its Host is "" if there is none.
 func (p Pod) mountOf(path string) (best Mount) {
 	for _, m := range p.Mounts {
 		if rel, err := filepath.Rel(m.At, path); err == nil && filepath.IsLocal(rel) && len(m.At) >= len(best.At) {
@@ -187,7 +194,7 @@ func (p Pod) mountOf(path string) (best Mount) {
 	return best
 }
 
-// OnHost returns where a path of the container lies on the host; "" = in the container alone.
+// OnHost returns where a path of the container is on the host; "" = it exists only in the container.
 func (p Pod) OnHost(path string) string {
 	m := p.mountOf(path)
 	if m.Host == "" {
@@ -209,13 +216,13 @@ func (p Pod) Version() string {
 	return ""
 }
 
-// Board is what tells one master from another in kubeadm's files.
+// Board identifies a master in kubeadm's files, by its name and its address.
 type Board struct {
 	Name    string // of its Node
 	Address netip.Addr
 }
 
-// Owner returns the board that the manifests in dir were made for.
+// Owner returns the host for which the manifests in dir were made. It reads that from the manifest of etcd.
 func Owner(dir string) (Board, error) {
 	p, err := Read(dir, etcd)
 	if err != nil {
@@ -228,7 +235,7 @@ func Owner(dir string) (Board, error) {
 	return b, nil
 }
 
-// owner returns the board for which the manifest of etcd was made.
+// owner returns the host for which this manifest, which must be etcd's, was made.
 func (p Pod) owner() (Board, error) {
 	b := Board{Name: p.Flag("name")}
 	if hosts := p.Flags.Last("initial-advertise-peer-urls").Hosts(); len(hosts) > 0 {
@@ -253,7 +260,7 @@ type Command struct {
 func Commands(read func(path string) ([]byte, error), own Board) ([]Command, error) {
 	plane, err := ReadPlane(read, etcd, apiServer)
 	if err == nil {
-		plane, err = plane.On(own)
+		plane, err = plane.ForHost(own)
 	}
 	if err != nil {
 		return nil, err

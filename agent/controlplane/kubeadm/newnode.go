@@ -26,20 +26,22 @@ func KubeletSettings() []string {
 	return []string{kubeletDir + "/config.yaml", kubeletDir + "/instance-config.yaml", kubeletDir + "/kubeadm-flags.env"}
 }
 
-// AdmitKubelet gives the kubelet of a new host what `kubeadm join` would get from the API: the CA, a certificate for
-// the Node called name, and kubelet.conf. master has the master's files by path. root is "/" except in tests.
-func AdmitKubelet(root, name string, master map[string][]byte) error {
+// AdmitKubelet writes the credentials that `kubeadm join` would get from the API for the kubelet of a new host: the CA,
+// a client certificate for the Node called name, and kubelet.conf. masterFiles has the contents of the master's files
+// by path. root is "/" except in tests.
+func AdmitKubelet(root, name string, masterFiles map[string][]byte) error {
 	fail := func(err error) error { return fmt.Errorf("make the credentials of the kubelet: %w", err) }
-	caPath, keyPath := filepath.Join(Dir, "pki/ca.crt"), filepath.Join(Dir, "pki/ca.key")
-	ca, err := parseCertificate(caPath, master[caPath])
+	caPath := filepath.Join(Dir, "pki/ca.crt")
+	keyPath := filepath.Join(Dir, "pki/ca.key")
+	ca, err := parseCertificate(caPath, masterFiles[caPath])
 	if err != nil {
 		return fail(err)
 	}
-	caKey, err := parseKey(keyPath, master[keyPath])
+	caKey, err := parseKey(keyPath, masterFiles[keyPath])
 	if err != nil {
 		return fail(err)
 	}
-	server := serverIn(master[filepath.Join(Dir, "admin.conf")])
+	server := serverIn(masterFiles[filepath.Join(Dir, "admin.conf")])
 	if server == "" {
 		return fail(errors.New("admin.conf names no server"))
 	}
@@ -60,9 +62,10 @@ func AdmitKubelet(root, name string, master map[string][]byte) error {
 		return fail(err)
 	}
 	// The kubelet renews its certificate by moving this link, and refuses to if it is a file.
-	const current, first = kubeletDir + "/pki/kubelet-client-current.pem", kubeletDir + "/pki/kubelet-client-restored.pem"
-	cluster := kubeconfig.Cluster{Server: server, CAData: base64.StdEncoding.EncodeToString(master[caPath])}
-	conf, err := kubeconfig.Marshal("kubernetes", cluster, user, kubeconfig.User{CertFile: current, KeyFile: current})
+	const currentLink = kubeletDir + "/pki/kubelet-client-current.pem"
+	const pairPath = kubeletDir + "/pki/kubelet-client-restored.pem"
+	cluster := kubeconfig.Cluster{Server: server, CAData: base64.StdEncoding.EncodeToString(masterFiles[caPath])}
+	conf, err := kubeconfig.Marshal("kubernetes", cluster, user, kubeconfig.User{CertFile: currentLink, KeyFile: currentLink})
 	if err != nil {
 		return fail(err)
 	}
@@ -72,14 +75,14 @@ func AdmitKubelet(root, name string, master map[string][]byte) error {
 	}
 	pair := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert})
 	pair = append(pair, pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})...)
-	if err := errors.Join(write(caPath, master[caPath]), write(first, pair)); err != nil {
+	if err := errors.Join(write(caPath, masterFiles[caPath]), write(pairPath, pair)); err != nil {
 		return fail(err)
 	}
-	link := filepath.Join(root, current)
+	link := filepath.Join(root, currentLink)
 	if err := os.Remove(link); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fail(err)
 	}
-	if err := errors.Join(os.Symlink(first, link), durable.Sync(filepath.Dir(link))); err != nil {
+	if err := errors.Join(os.Symlink(pairPath, link), durable.Sync(filepath.Dir(link))); err != nil {
 		return fail(err)
 	}
 	// This file comes last, because it counts as the proof that the kubelet has credentials.

@@ -25,7 +25,8 @@ type Plane struct {
 	texts map[string][]byte
 }
 
-// Here returns a function that reads this host's files for [ReadPlane], whether they wait for the lease or not.
+// Here returns a function for [ReadPlane] that reads this host's manifests in dir, whether they are hidden from the
+// kubelet or not.
 func Here(dir string) func(path string) ([]byte, error) {
 	return func(path string) ([]byte, error) {
 		_, text, err := readManifest(dir, strings.TrimSuffix(filepath.Base(path), ".yaml"))
@@ -33,40 +34,43 @@ func Here(dir string) func(path string) ([]byte, error) {
 	}
 }
 
-// ReadPlane reads the manifests of some components, among them etcd. read reads a file by its path on the master.
+// ReadPlane reads the manifests of the given components, which must include etcd. read reads a file by its path on the
+// master.
 func ReadPlane(read func(path string) ([]byte, error), components ...string) (Plane, error) {
-	c := Plane{pods: map[string]Pod{}, texts: map[string][]byte{}}
+	plane := Plane{pods: map[string]Pod{}, texts: map[string][]byte{}}
 	for _, component := range components {
 		path := Manifest(Dir, component)
 		text, err := read(path)
 		if err != nil {
-			return c, err
+			return plane, err
 		}
-		p, err := Parse(text, component)
+		pod, err := Parse(text, component)
 		if err == nil && component == etcd {
-			c.owner, err = p.owner()
+			plane.owner, err = pod.owner()
 		}
 		if err != nil {
-			return c, fmt.Errorf("%s: %w", path, err)
+			return plane, fmt.Errorf("%s: %w", path, err)
 		}
-		c.pods[component], c.texts[path] = p, text
+		plane.pods[component] = pod
+		plane.texts[path] = text
 	}
-	return c, nil
+	return plane, nil
 }
 
-// On returns the control plane as it would run on another board.
-func (c Plane) On(own Board) (Plane, error) {
-	if own.Address.Is4() != c.owner.Address.Is4() {
-		return c, fmt.Errorf("the manifests name the master by %s, and this host would take %s, an address of another family", c.owner.Address, own.Address)
+// ForHost returns the control plane as it would run on the host own. It fails if that host's address is of another IP
+// family than the master's.
+func (p Plane) ForHost(own Board) (Plane, error) {
+	if own.Address.Is4() != p.owner.Address.Is4() {
+		return p, fmt.Errorf("the manifests name the master by %s, and this host would take %s, an address of another family", p.owner.Address, own.Address)
 	}
 	var components []string
 	for _, component := range Components {
-		if _, ok := c.pods[component]; ok {
+		if _, ok := p.pods[component]; ok {
 			components = append(components, component)
 		}
 	}
 	return ReadPlane(func(path string) ([]byte, error) {
-		text, err := rename(c.texts[path], strings.TrimSuffix(filepath.Base(path), ".yaml"), c.owner, own)
+		text, err := localizeManifest(p.texts[path], strings.TrimSuffix(filepath.Base(path), ".yaml"), p.owner, own)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
@@ -74,98 +78,107 @@ func (c Plane) On(own Board) (Plane, error) {
 	}, components...)
 }
 
-// Pod returns a component.
-func (c Plane) Pod(component string) Pod { return c.pods[component] }
+// Pod returns the pod of a component.
+func (p Plane) Pod(component string) Pod { return p.pods[component] }
 
 // DataDir returns where etcd keeps its data on the host; "" = nowhere.
-func (c Plane) DataDir() string { return c.pods[etcd].DataDir() }
+func (p Plane) DataDir() string { return p.pods[etcd].DataDir() }
 
-// Port returns that of the API.
-func (c Plane) Port() int {
-	if port, err := strconv.ParseUint(c.pods[apiServer].Flag("secure-port"), 10, 16); err == nil {
+// Port returns the port of the API.
+func (p Plane) Port() int {
+	if port, err := strconv.ParseUint(p.pods[apiServer].Flag("secure-port"), 10, 16); err == nil {
 		return int(port)
 	}
 	return 6443
 }
 
-// Neutral returns the control plane as it is on every board, for comparisons.
-func (c Plane) Neutral() (Plane, error) {
-	nowhere := netip.IPv4Unspecified()
-	if c.owner.Address.Is6() {
-		nowhere = netip.IPv6Unspecified()
+// HostIndependent returns the control plane with placeholders for the master's name and address. The result is the same
+// on every host, so it can be compared.
+func (p Plane) HostIndependent() (Plane, error) {
+	placeholder := netip.IPv4Unspecified()
+	if p.owner.Address.Is6() {
+		placeholder = netip.IPv6Unspecified()
 	}
-	return c.On(Board{"board", nowhere})
+	return p.ForHost(Board{"board", placeholder})
 }
 
-// Files returns the files of this host that the control plane reads.
-func (c Plane) Files() (out []flags.File) {
+// Files returns the files of this host that the control plane reads: those that its flags name, and those that are
+// mounted as single files, unless a program writes them.
+func (p Plane) Files() (out []flags.File) {
 	for _, component := range Components {
-		p := c.pods[component]
-		out = append(out, p.Flags.Files(p.OnHost)...)
-		for _, m := range p.Mounts {
-			if m.Type == "File" && !slices.ContainsFunc(p.Flags, func(f flags.Flag) bool { return flags.NamesOutputFile(f.Name) && f.Value == m.At }) {
-				out = append(out, flags.File{Path: m.Host, Flag: flags.Flag{From: m.From}})
+		pod := p.pods[component]
+		out = append(out, pod.Flags.Files(pod.OnHost)...)
+		for _, mount := range pod.Mounts {
+			if mount.Type == "File" && !slices.ContainsFunc(pod.Flags, func(f flags.Flag) bool { return flags.NamesOutputFile(f.Name) && f.Value == mount.At }) {
+				out = append(out, flags.File{Path: mount.Host, Flag: flags.Flag{From: mount.From}})
 			}
 		}
 	}
 	return out
 }
 
-// Flaw is a setting that another board could not take over, and what to do about it.
+// Flaw describes a setting with which another host could not take over, and what to do about it.
 type Flaw struct{ What, Do string }
 
-// Flaws lists what keeps the control plane from moving to another board. vip is invalid if there is none.
-func (c Plane) Flaws(vip netip.Addr) (out []Flaw) {
-	add := func(do, format string, args ...any) { out = append(out, Flaw{fmt.Sprintf(format, args...), do}) }
-	if _, err := c.Neutral(); err != nil {
+// Flaws lists the settings that keep the control plane from moving to another host, such as an address that only the
+// master has, or an etcd that relevo cannot replicate. vip is invalid if there is none.
+func (p Plane) Flaws(vip netip.Addr) (out []Flaw) {
+	add := func(advice, format string, args ...any) {
+		out = append(out, Flaw{fmt.Sprintf(format, args...), advice})
+	}
+	if _, err := p.HostIndependent(); err != nil {
 		add("correct the manifest on the master", "%v", err)
 	}
 	for _, component := range Components {
-		p := c.pods[component]
-		if len(p.args) > 0 && filepath.Base(p.args[0]) != component {
-			add("on the master, let the manifest start the program itself", "%s starts %s through %s, so its settings cannot be read", Manifest(Dir, component), component, p.args[0])
+		pod := p.pods[component]
+		if len(pod.args) > 0 && filepath.Base(pod.args[0]) != component {
+			add("on the master, let the manifest start the program itself", "%s starts %s through %s, so its settings cannot be read", Manifest(Dir, component), component, pod.args[0])
 		}
-		for _, f := range p.Flags {
-			if !slices.Contains(ownFlags, f.Name) || f.Name == "name" || f.Name == "etcd-servers-overrides" {
+		for _, f := range pod.Flags {
+			if !slices.Contains(hostFlags, f.Name) || f.Name == "name" || f.Name == "etcd-servers-overrides" {
 				continue
 			}
 			for _, host := range f.Hosts() {
-				if !flags.ValidOnEveryHost(host) && host != c.owner.Address.String() && host != c.owner.Name && host != vip.String() {
-					add("on the master, write "+c.owner.Address.String()+" there, which each host replaces by its own address", "%v names %s, which another host does not have", f, host)
+				if !flags.ValidOnEveryHost(host) && host != p.owner.Address.String() && host != p.owner.Name && host != vip.String() {
+					add("on the master, write "+p.owner.Address.String()+" there, which each host replaces by its own address", "%v names %s, which another host does not have", f, host)
 				}
 			}
 		}
 	}
-	store := c.pods[etcd].Flags
-	if f := store.Last("listen-client-urls"); !slices.ContainsFunc(strings.Split(f.Value, ","), func(u string) bool {
+	etcdFlags := p.pods[etcd].Flags
+	if f := etcdFlags.Last("listen-client-urls"); !slices.ContainsFunc(strings.Split(f.Value, ","), func(u string) bool {
 		return slices.Contains([]string{EtcdURL, "https://localhost:2379", "https://0.0.0.0:2379", "https://[::]:2379"}, u)
 	}) {
 		add("on the master, add "+EtcdURL+" to it", "relevo replicates from etcd at %s, and etcd has %v", EtcdURL, f)
 	}
-	if f := c.pods[apiServer].Flags.Last("etcd-servers"); strings.Contains(f.Value, ",") || !strings.HasSuffix(strings.TrimSuffix(f.Value, "/"), ":2379") {
+	if f := p.pods[apiServer].Flags.Last("etcd-servers"); strings.Contains(f.Value, ",") || !strings.HasSuffix(strings.TrimSuffix(f.Value, "/"), ":2379") {
 		add("relevo works with the one etcd that kubeadm makes", "the API server has %v, and relevo replicates the etcd at %s", f, EtcdURL)
 	}
-	if c.DataDir() == "" {
-		add("on the master, mount a hostPath there", "etcd keeps its data in no folder of the host: %v", store.Last("data-dir"))
+	if p.DataDir() == "" {
+		add("on the master, mount a hostPath there", "etcd keeps its data in no folder of the host: %v", etcdFlags.Last("data-dir"))
 	}
 	return out
 }
 
-// DataFrom tells where the manifest of etcd names the directory of its data.
-func (c Plane) DataFrom() string { return c.pods[etcd].mountOf(c.pods[etcd].Flag("data-dir")).From }
+// DataDirSource returns the file and line at which the manifest of etcd mounts its data directory.
+func (p Plane) DataDirSource() string {
+	return p.pods[etcd].mountOf(p.pods[etcd].Flag("data-dir")).From
+}
 
-// Strays lists the files beside the four manifests from which the kubelet would run a part of a control plane. It
-// reads every file whose name has no dot in front, also etcd.yaml.bak.
-func Strays(dir string) (paths []string) {
+// StrayManifests lists the files, other than the four manifests, from which the kubelet would run a part of a control
+// plane. The kubelet reads every file whose name does not begin with a dot, even etcd.yaml.bak.
+func StrayManifests(dir string) (paths []string) {
 	folder := filepath.Join(dir, "manifests")
-	all, _ := os.ReadDir(folder) // the kubelet cannot read it either
-	for _, e := range all {
-		component, isYAML := strings.CutSuffix(e.Name(), ".yaml")
-		if strings.HasPrefix(e.Name(), ".") || isYAML && slices.Contains(Components, component) || !e.Type().IsRegular() && e.Type() != fs.ModeSymlink {
+	entries, _ := os.ReadDir(folder) // after an error the kubelet cannot read the directory either
+	for _, entry := range entries {
+		component, isYAML := strings.CutSuffix(entry.Name(), ".yaml")
+		isExpected := isYAML && slices.Contains(Components, component)
+		isFileOrLink := entry.Type().IsRegular() || entry.Type() == fs.ModeSymlink
+		if strings.HasPrefix(entry.Name(), ".") || isExpected || !isFileOrLink {
 			continue
 		}
-		path := filepath.Join(folder, e.Name())
-		text, err := durable.ReadBounded(path, maxFile)
+		path := filepath.Join(folder, entry.Name())
+		text, err := durable.ReadBounded(path, maxFileSize)
 		var m manifest
 		if err != nil || yaml.Unmarshal(text, &m) != nil || !m.Spec.HostNetwork {
 			continue
@@ -177,7 +190,7 @@ func Strays(dir string) (paths []string) {
 	return paths
 }
 
-// Node holds what the kubelet of a host is told.
+// Node holds the settings of a host's kubelet that relevo needs.
 type Node struct {
 	Manifests string // the directory of its static pods
 	Runtime   string // the socket of the container runtime
@@ -186,32 +199,34 @@ type Node struct {
 // Containerd reports whether the runtime is containerd.
 func (n Node) Containerd() bool { return strings.Contains(filepath.Base(n.Runtime), "containerd") }
 
-// ReadNode reads the files that kubeadm and Debian's package write for the kubelet. root is / except in tests.
+// ReadNode reads the kubelet's settings from the files that kubeadm and Debian's package write. A later file overrides
+// an earlier one. With an error it returns what it could read, and defaults for the rest. root is / except in tests.
 func ReadNode(root string) (Node, error) {
-	n := Node{Manifests: filepath.Join(Dir, "manifests"), Runtime: "/run/containerd/containerd.sock"}
+	node := Node{Manifests: filepath.Join(Dir, "manifests"), Runtime: "/run/containerd/containerd.sock"}
 	var errs []error
 	for _, name := range []string{"var/lib/kubelet/config.yaml", "var/lib/kubelet/instance-config.yaml", "var/lib/kubelet/kubeadm-flags.env", "etc/default/kubelet"} {
-		text, err := durable.ReadBounded(filepath.Join(root, name), maxFile)
+		text, err := durable.ReadBounded(filepath.Join(root, name), maxFileSize)
 		if err != nil {
 			if !errors.Is(err, fs.ErrNotExist) {
 				errs = append(errs, err)
 			}
 			continue
 		}
-		var told struct {
+		var inFile struct {
 			Manifests string `yaml:"staticPodPath"`
 			Runtime   string `yaml:"containerRuntimeEndpoint"`
 		}
 		if filepath.Ext(name) == ".yaml" {
-			errs = append(errs, yaml.Unmarshal(text, &told))
+			errs = append(errs, yaml.Unmarshal(text, &inFile))
 		}
 		for line := range strings.Lines(string(text)) {
 			if variable, args, _ := strings.Cut(strings.TrimSpace(line), "="); strings.HasPrefix(variable, "KUBELET_") {
-				l := flags.Parse(strings.Fields(strings.Trim(args, `"'`)), func(int) string { return name })
-				told.Manifests, told.Runtime = l.Get("pod-manifest-path"), l.Get("container-runtime-endpoint")
+				kubeletFlags := flags.Parse(strings.Fields(strings.Trim(args, `"'`)), func(int) string { return name })
+				inFile.Manifests = kubeletFlags.Get("pod-manifest-path")
+				inFile.Runtime = kubeletFlags.Get("container-runtime-endpoint")
 			}
 		}
-		n = Node{filepath.Clean(cmp.Or(told.Manifests, n.Manifests)), strings.TrimPrefix(cmp.Or(told.Runtime, n.Runtime), "unix://")}
+		node = Node{filepath.Clean(cmp.Or(inFile.Manifests, node.Manifests)), strings.TrimPrefix(cmp.Or(inFile.Runtime, node.Runtime), "unix://")}
 	}
-	return n, errors.Join(errs...)
+	return node, errors.Join(errs...)
 }

@@ -28,7 +28,8 @@ type Kubelet interface {
 	Kill(ctx context.Context, unit string) error
 }
 
-// Pods runs the control plane's static pods. One process calls Run, others Kill and Guard.
+// Pods starts and ends the control plane's static pods. Its methods run in separate processes: Run in [Unit], and the
+// others in commands that systemd or the agent starts.
 type Pods struct {
 	Dir     string // kubeadm's directory
 	Mark    string // a file in /run, which exists while the pods may run
@@ -37,14 +38,17 @@ type Pods struct {
 	Log     *slog.Logger
 }
 
-// MarkPath lies in /run: after a boot nothing may run before the lease is held.
+// MarkPath is the usual Pods.Mark. It is in /run, because after a boot nothing may run before the lease is held.
 const MarkPath = "/run/relevo/kubeadm"
 
 const (
-	poll = 20 * time.Millisecond // between two looks at the processes
-	// patience is how long the control plane may take to end by itself. An API server would wait for a
-	// minute for clients that watch.
-	patience = 3 * time.Second
+	pollInterval = 20 * time.Millisecond // between two looks at the processes
+	// termGrace is how long the control plane may take to end after SIGTERM, before it is killed. An API server
+	// would wait a minute for clients that watch.
+	termGrace = 3 * time.Second
+	// emptyPollsNeeded is how many polls in a row must find no process. One is not enough, because the runtime may
+	// be about to start a container that the kubelet asked for before it was killed.
+	emptyPollsNeeded = 3
 )
 
 // Run lets the kubelet run the control plane until ctx ends, and ends it then. It calls ready when the
@@ -53,7 +57,7 @@ func (p *Pods) Run(ctx context.Context, ready func()) error {
 	if err := os.WriteFile(p.Mark, nil, 0o600); err != nil {
 		return fmt.Errorf("let the control plane run: %w", err)
 	}
-	if err := p.show(); err != nil {
+	if err := p.showManifests(); err != nil {
 		return err
 	}
 	if err := p.startKubelet(ctx); err != nil {
@@ -67,9 +71,10 @@ func (p *Pods) Run(ctx context.Context, ready func()) error {
 // Kill ends the control plane at once, and returns when nothing of it runs.
 func (p *Pods) Kill(ctx context.Context) error { return p.end(ctx, syscall.SIGKILL) }
 
-// Release leaves the control plane to the kubelet for good, when relevo is removed. Pods that run go on.
+// Release hands the control plane back to the kubelet for good, when relevo is removed. Running pods are not
+// interrupted.
 func (p *Pods) Release(ctx context.Context) error {
-	if err := p.show(); err != nil {
+	if err := p.showManifests(); err != nil {
 		return err
 	}
 	if err := os.Remove(p.Mark); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -78,39 +83,37 @@ func (p *Pods) Release(ctx context.Context) error {
 	return p.startKubelet(ctx)
 }
 
-// Enforce ends a control plane that somebody has started without the lease, by putting manifests where the
-// kubelet reads them. What it wrote would be lost with the next change of the master.
+// Enforce ends a control plane that somebody has started without the lease, by putting manifests where the kubelet
+// reads them. Whatever that control plane wrote would be lost with the next change of the master.
 func (p *Pods) Enforce(ctx context.Context) error {
-	if _, err := os.Lstat(p.Mark); err == nil || !p.shown() {
+	if _, err := os.Lstat(p.Mark); err == nil || !p.anyManifestVisible() {
 		return nil
 	}
 	p.Log.Warn("this host does not hold the master lease, so the manifests of the control plane are hidden from the kubelet again, and its containers are ended", "dir", filepath.Join(p.Dir, "manifests"))
-	return p.stop(ctx, syscall.SIGKILL)
+	return p.hideAndStop(ctx, syscall.SIGKILL)
 }
 
-// end takes the manifests away, and sends a signal to the processes until none is left. etcd goes last, since
-// the API server still writes while it ends.
-//
-// The kubelet is killed, too: it would start a container again until it has noticed that the manifest is
-// gone. It starts again at the end, and finds the pods of other users as it left them.
-func (p *Pods) end(ctx context.Context, s syscall.Signal) error {
+// end removes the mark that lets the pods run, and then calls hideAndStop, unless no process runs and no manifest is
+// visible.
+func (p *Pods) end(ctx context.Context, sig syscall.Signal) error {
 	if err := os.Remove(p.Mark); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("end the control plane: %w", err)
 	}
-	left, err := processes(p.Proc)
-	if err != nil || len(left) == 0 && !p.shown() {
+	running, err := findProcesses(p.Proc)
+	if err != nil || (len(running) == 0 && !p.anyManifestVisible()) {
 		return err
 	}
-	return p.stop(ctx, s)
+	return p.hideAndStop(ctx, sig)
 }
 
-// stop hides the manifests and ends the processes. The end does not wait for the card, which may be slow or
-// read-only: the lease runs out all the same.
-func (p *Pods) stop(ctx context.Context, s syscall.Signal) error {
+// hideAndStop hides the manifests and ends the processes of the control plane, and then starts the kubelet again, which
+// finds all other pods as it left them. Hiding and ending run at the same time: the disk may be slow or read-only, and
+// the lease runs out all the same.
+func (p *Pods) hideAndStop(ctx context.Context, sig syscall.Signal) error {
 	hidden := make(chan error, 1)
-	go func() { hidden <- p.hide() }()
-	if err := errors.Join(p.endProcesses(ctx, s), <-hidden); err != nil {
-		return err // and Guard keeps the kubelet from the manifests
+	go func() { hidden <- p.hideManifests() }()
+	if err := errors.Join(p.endProcesses(ctx, sig), <-hidden); err != nil {
+		return err // Guard keeps the kubelet from starting while a manifest is visible
 	}
 	if err := p.startKubelet(ctx); err != nil {
 		return fmt.Errorf("start the kubelet again, which was ended with the control plane: %w", err)
@@ -118,48 +121,54 @@ func (p *Pods) stop(ctx context.Context, s syscall.Signal) error {
 	return nil
 }
 
-// endProcesses ends them while no kubelet can start any.
-func (p *Pods) endProcesses(ctx context.Context, s syscall.Signal) error {
+// endProcesses kills the kubelet, and sends sig to the processes of the control plane until none is left. After termGrace
+// it sends SIGKILL. The kubelet is killed because it would start the containers again until it notices that their
+// manifests are gone. Except with SIGKILL, etcd gets the signal last, since the API server still writes while it ends.
+func (p *Pods) endProcesses(ctx context.Context, sig syscall.Signal) error {
 	if err := p.Kubelet.Kill(ctx, KubeletUnit); err != nil { // the control plane has to end all the same
 		p.Log.Warn("the kubelet goes on, and may start the control plane again for a moment", "err", err)
 	}
-	left, err := processes(p.Proc)
+	running, err := findProcesses(p.Proc)
 	if err != nil {
 		return err
 	}
-	// The runtime may be about to start a container that the kubelet has asked for, so one look is not enough.
-	sent, begin := map[int]bool{}, time.Now()
-	for empty := 0; empty < 3; {
-		if s != syscall.SIGKILL && time.Since(begin) > patience {
-			s, sent = syscall.SIGKILL, map[int]bool{}
+	signalled := map[int]bool{} // by PID
+	begin := time.Now()
+	for emptyPolls := 0; emptyPolls < emptyPollsNeeded; {
+		if sig != syscall.SIGKILL && time.Since(begin) > termGrace {
+			sig = syscall.SIGKILL
+			signalled = map[int]bool{}
 		}
-		now := left
-		if others := slices.DeleteFunc(slices.Clone(left), func(p process) bool { return p.component == etcd }); len(others) > 0 && s != syscall.SIGKILL {
-			now = others
+		targets := running
+		exceptEtcd := slices.DeleteFunc(slices.Clone(running), func(p process) bool { return p.component == etcd })
+		if len(exceptEtcd) > 0 && sig != syscall.SIGKILL {
+			targets = exceptEtcd
 		}
-		now = slices.DeleteFunc(slices.Clone(now), func(p process) bool { return sent[p.pid] })
-		if err := signal(now, s); err != nil {
+		targets = slices.DeleteFunc(slices.Clone(targets), func(p process) bool { return signalled[p.pid] })
+		if err := signalAll(targets, sig); err != nil {
 			p.Log.Warn("a process of the control plane does not end", "err", err)
 		}
-		for _, n := range now {
-			sent[n.pid] = true
+		for _, target := range targets {
+			signalled[target.pid] = true
 		}
-		if !wait.For(ctx, poll) {
+		if !wait.For(ctx, pollInterval) {
 			return ctx.Err()
 		}
-		if left, err = processes(p.Proc); err != nil {
+		if running, err = findProcesses(p.Proc); err != nil {
 			return err
 		}
-		if empty++; len(left) > 0 {
-			empty = 0
+		if len(running) > 0 {
+			emptyPolls = 0
+		} else {
+			emptyPolls++
 		}
 	}
 	p.Log.Info("the control plane has ended")
 	return nil
 }
 
-// startKubelet starts the kubelet if it does not run. After a failure systemd waits ten seconds before it
-// starts a kubelet again, and a start that somebody asks for waits with it; not so after a stop.
+// startKubelet starts the kubelet if it does not run. After a failure systemd waits ten seconds before it restarts the
+// kubelet, and a requested start waits as long. Stopping the unit first ends that wait.
 func (p *Pods) startKubelet(ctx context.Context) error {
 	if s, err := p.Kubelet.State(ctx, KubeletUnit); err == nil && s.Sub == "auto-restart" {
 		if err := p.Kubelet.Stop(ctx, KubeletUnit); err != nil {
@@ -169,46 +178,47 @@ func (p *Pods) startKubelet(ctx context.Context) error {
 	return p.Kubelet.Start(ctx, KubeletUnit)
 }
 
-// show gives the manifests the names that the kubelet reads. One that is there already is newer than the one
-// that waited: kubeadm or a person has put it there.
-func (p *Pods) show() error {
-	for _, c := range Components {
-		path := Manifest(p.Dir, c)
+// showManifests renames the hidden manifests to the names that the kubelet reads. If a visible one exists already,
+// kubeadm or a person has written it since, so it stays and the hidden one is removed.
+func (p *Pods) showManifests() error {
+	for _, component := range Components {
+		path := Manifest(p.Dir, component)
 		if _, err := os.Lstat(path); err == nil {
 			if err := os.Remove(Hidden(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("show the kubelet the manifest of %s: %w", c, err)
+				return fmt.Errorf("show the kubelet the manifest of %s: %w", component, err)
 			}
 			continue
 		}
 		if err := os.Rename(Hidden(path), path); err != nil {
-			return fmt.Errorf("show the kubelet the manifest of %s: %w", c, err)
+			return fmt.Errorf("show the kubelet the manifest of %s: %w", component, err)
 		}
 	}
 	return durable.Sync(filepath.Join(p.Dir, "manifests"))
 }
 
-// shown reports whether the kubelet may see a manifest of the control plane.
-func (p *Pods) shown() bool {
+// anyManifestVisible reports whether the kubelet may see a manifest of the control plane, including a stray copy.
+func (p *Pods) anyManifestVisible() bool {
 	for _, c := range Components {
 		if _, err := os.Lstat(Manifest(p.Dir, c)); !errors.Is(err, fs.ErrNotExist) {
 			return true
 		}
 	}
-	return len(Strays(p.Dir)) > 0
+	return len(StrayManifests(p.Dir)) > 0
 }
 
-// hide takes the manifests away from the kubelet. Copies of them that lay beside are never shown again.
-func (p *Pods) hide() error {
-	if !p.shown() { // a read-only card also refuses to rename what is not there
+// hideManifests renames the manifests so that the kubelet skips them. It also hides stray copies, which showManifests
+// does not bring back.
+func (p *Pods) hideManifests() error {
+	if !p.anyManifestVisible() { // a read-only file system would refuse the rename even of a missing file
 		return nil
 	}
-	for _, c := range Components {
-		path := Manifest(p.Dir, c)
+	for _, component := range Components {
+		path := Manifest(p.Dir, component)
 		if err := os.Rename(path, Hidden(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("hide the manifest of %s from the kubelet: %w", c, err)
+			return fmt.Errorf("hide the manifest of %s from the kubelet: %w", component, err)
 		}
 	}
-	for _, path := range Strays(p.Dir) {
+	for _, path := range StrayManifests(p.Dir) {
 		if err := os.Rename(path, Hidden(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("hide a second manifest of the control plane from the kubelet: %w", err)
 		}
@@ -216,17 +226,17 @@ func (p *Pods) hide() error {
 	return durable.Sync(filepath.Join(p.Dir, "manifests"))
 }
 
-// Guard runs before each start of the kubelet. Without the lease it hides the manifests, and makes the
-// kubelet use the API at the address of the master: kubeadm tells that of a master to use its own. An error
-// keeps the kubelet from starting, so only manifests that cannot be hidden are one.
+// Guard runs before each start of the kubelet. Unless the pods may run, it hides the manifests, and points the kubelet
+// at the cluster's endpoint: kubeadm makes the kubelet of a master use the API on its own host. An error keeps the
+// kubelet from starting, so Guard returns one only if the manifests cannot be hidden.
 func (p *Pods) Guard() error {
 	if _, err := os.Lstat(p.Mark); err == nil {
 		return nil
 	}
-	if err := p.hide(); err != nil {
+	if err := p.hideManifests(); err != nil {
 		return err
 	}
-	if err := followMaster(p.Dir); err != nil {
+	if err := pointKubeletAtEndpoint(p.Dir); err != nil {
 		p.Log.Warn("the kubelet may look for the API on this host, and not at the master", "err", err)
 	}
 	return nil

@@ -218,7 +218,7 @@ func TestKillGivesUp(t *testing.T) {
 	if err := os.CopyFS(other, os.DirFS(filepath.Join(b.Proc, fmt.Sprint(c.Process.Pid)))); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*poll)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*pollInterval)
 	defer cancel()
 	if err := b.Pods.Kill(ctx); err == nil {
 		t.Errorf("it returned: %s", b.noted())
@@ -229,14 +229,14 @@ func TestKillGivesUp(t *testing.T) {
 func TestNewerManifest(t *testing.T) {
 	b := newBoard(t, append(strings.Fields(hidden), "etcd.yaml")...)
 	b.write("manifests/etcd.yaml", "new")
-	if err := b.show(); err != nil {
+	if err := b.showManifests(); err != nil {
 		t.Fatal(err)
 	}
 	if text, err := os.ReadFile(Manifest(b.Dir, etcd)); err != nil || string(text) != "new" || b.manifests() != all {
 		t.Errorf("%q %v: %s", text, err, b.manifests())
 	}
 	b.write("manifests/etcd.yaml", "newer")
-	if err := b.hide(); err != nil || b.manifests() != hidden {
+	if err := b.hideManifests(); err != nil || b.manifests() != hidden {
 		t.Errorf("%v: %s", err, b.manifests())
 	}
 	if text, _ := os.ReadFile(Hidden(Manifest(b.Dir, etcd))); string(text) != "newer" {

@@ -30,10 +30,10 @@ func TestStraysAreHidden(t *testing.T) {
 		}
 		return fmt.Sprint(names)
 	}
-	if err := p.hide(); err != nil || seen() != "[dns.yaml notes.txt]" {
+	if err := p.hideManifests(); err != nil || seen() != "[dns.yaml notes.txt]" {
 		t.Errorf("hidden, the kubelet sees %s (%v)", seen(), err)
 	}
-	if err := p.show(); err != nil || seen() != "[dns.yaml etcd.yaml kube-apiserver.yaml kube-controller-manager.yaml kube-scheduler.yaml notes.txt]" {
+	if err := p.showManifests(); err != nil || seen() != "[dns.yaml etcd.yaml kube-apiserver.yaml kube-controller-manager.yaml kube-scheduler.yaml notes.txt]" {
 		t.Errorf("shown, the kubelet sees %s (%v)", seen(), err)
 	}
 }

@@ -1,10 +1,10 @@
 // Package endpoint moves a cluster that `kubeadm init` made without controlPlaneEndpoint to the virtual IP, and
-// back. Such a cluster has the master's own address everywhere, where no standby can take over from it.
+// back. Such a cluster names the master's own address everywhere, so no standby could take over.
 //
 // Afterwards everything is as kubeadm would have written it with the virtual IP as controlPlaneEndpoint. That
 // leaves the master's own kubelet.conf as it is: the kubelet of a master uses the API server beside it, and
 // relevo gives it the virtual IP when the host is no longer the master. The kubelets of workers cannot be reached
-// from here; [Kubelet] changes that of the host on which it runs.
+// from here; [Kubelet] changes the kubelet of the host on which it runs.
 //
 // The package reads and writes kubeadm's files, four ConfigMaps, and a record of what was there before.
 package endpoint
@@ -42,7 +42,7 @@ type Config struct {
 	VIP    netip.Addr
 }
 
-// Move knows the places of a cluster that name its endpoint.
+// Move changes the endpoint of one cluster. It has a [Step] for each place that names the endpoint.
 type Move struct {
 	Endpoint string // controlPlaneEndpoint; "" = the cluster has none, and uses the master's own address
 	Target   string // the endpoint with the virtual IP, as host:port
@@ -54,20 +54,21 @@ type Move struct {
 	own    netip.AddrPort // where the API server on this host listens
 	roots  *x509.CertPool // of the cluster's CA
 	api    *kube.Client
-	lookup lookup
-	// certFile is the API server's certificate if a person has given it another one than kubeadm; else "".
-	certFile string
+	lookup lookupFunc
+	// customCertFile is the API server's certificate if that is not the one that kubeadm made; else "".
+	customCertFile string
 }
 
-// lookup resolves a DNS name.
-type lookup func(host string) ([]netip.Addr, error)
+// lookupFunc resolves a DNS name.
+type lookupFunc func(host string) ([]netip.Addr, error)
 
-// resolve asks as the other programs on this host do.
-func resolve(ctx context.Context) lookup {
+// systemLookup returns a lookupFunc that resolves names as the other programs on this host do.
+func systemLookup(ctx context.Context) lookupFunc {
 	return func(host string) ([]netip.Addr, error) { return net.DefaultResolver.LookupNetIP(ctx, "ip", host) }
 }
 
-// Open looks at the cluster whose master is this host. It changes nothing.
+// Open reads the endpoint of the cluster whose master is this host, and prepares the steps. It changes nothing, and
+// returns [ErrNoMaster] on any other host.
 func Open(ctx context.Context, cfg Config) (*Move, error) {
 	const component = "kube-apiserver"
 	manifest := kubeadm.Manifest(cfg.Dir, component)
@@ -78,9 +79,9 @@ func Open(ctx context.Context, cfg Config) (*Move, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Move{cfg: cfg, lookup: resolve(ctx)}
+	m := &Move{cfg: cfg, lookup: systemLookup(ctx)}
 	if file := pod.Flag("tls-cert-file"); !strings.HasSuffix(file, "/pki/apiserver.crt") && !sameFile(pod.OnHost(file), filepath.Join(cfg.Dir, "pki", "apiserver.crt")) {
-		m.certFile = file
+		m.customCertFile = file
 	}
 	if m.own, err = netip.ParseAddrPort(listenAddress(pod)); err != nil {
 		return nil, fmt.Errorf("%s does not tell where the API server listens: %w; give it --advertise-address with this host's address", manifest, err)
@@ -98,12 +99,12 @@ func Open(ctx context.Context, cfg Config) (*Move, error) {
 	if err != nil {
 		return nil, err
 	}
-	if m.Endpoint, _, err = m.readSettings(ctx); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if m.Endpoint, _, err = m.readKubeadmEndpoint(ctx); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.Close()
 		return nil, fmt.Errorf("read the cluster's endpoint: %w", err)
 	}
-	m.Target, m.Obstacle = target(m.Endpoint, m.vip(), m.lookup)
-	m.steps = m.places()
+	m.Target, m.Obstacle = chooseTarget(m.Endpoint, m.vip(), m.lookup)
+	m.steps = m.allSteps()
 	return m, nil
 }
 
@@ -113,7 +114,7 @@ func listenAddress(apiServer kubeadm.Pod) string {
 
 // sameFile reports whether two paths lead to one file. Kubespray's manifests name ssl/, to which pki is a link.
 func sameFile(a, b string) bool {
-	first, _ := os.Stat(a) // a missing file is the same as no other
+	first, _ := os.Stat(a) // os.SameFile is false for a missing file
 	second, _ := os.Stat(b)
 	return os.SameFile(first, second)
 }
@@ -121,7 +122,7 @@ func sameFile(a, b string) bool {
 // ReplaceName lets the move replace a DNS name that does not lead to the virtual IP, such as the master's host name.
 func (m *Move) ReplaceName() { m.Obstacle = nil }
 
-// Own returns the address of the API server on this host, as a kubeconfig has it.
+// Own returns the URL of the API server on this host, as a kubeconfig has it.
 func (m *Move) Own() string { return "https://" + m.own.String() }
 
 func (m *Move) vip() netip.AddrPort { return netip.AddrPortFrom(m.cfg.VIP, m.own.Port()) }
@@ -130,7 +131,7 @@ func (m *Move) vip() netip.AddrPort { return netip.AddrPortFrom(m.cfg.VIP, m.own
 func (m *Move) Close() { m.api.Close() }
 
 func readRoots(path string) (*x509.CertPool, error) {
-	text, err := durable.ReadBounded(path, maxFile)
+	text, err := durable.ReadBounded(path, maxFileSize)
 	if err != nil {
 		return nil, err
 	}
@@ -141,23 +142,24 @@ func readRoots(path string) (*x509.CertPool, error) {
 	return roots, nil
 }
 
-// target returns the endpoint that leads to the virtual IP. That is the one of now if it does already. A DNS name
-// that leads elsewhere is an obstacle: who gives it another address moves all nodes at once. The port is always the
-// API's: a proxy on another one does not move with the master.
-func target(now string, vip netip.AddrPort, lookup lookup) (string, error) {
-	host, _ := split(now)
-	err := leads(host, vip.Addr(), lookup)
-	switch _, noAddress := netip.ParseAddr(host); {
+// chooseTarget returns the endpoint, as host:port, that the cluster should have. It keeps the host of the current
+// endpoint if that leads to the virtual IP already, and else uses the virtual IP. If the current endpoint is a DNS name
+// that leads elsewhere, it also returns an error: giving that name the virtual IP is better, since it moves all nodes
+// at once. The port is always the API's, because a proxy on another port would not move with the master.
+func chooseTarget(current string, vip netip.AddrPort, lookup lookupFunc) (string, error) {
+	host, _ := splitEndpoint(current)
+	err := checkLeadsToVIP(host, vip.Addr(), lookup)
+	switch _, parseErr := netip.ParseAddr(host); {
 	case err == nil:
 		return net.JoinHostPort(host, fmt.Sprint(vip.Port())), nil
-	case host != "" && noAddress != nil:
+	case host != "" && parseErr != nil:
 		return vip.String(), fmt.Errorf("the cluster's endpoint is the name %s, and %w: give that name the address %s, in DNS or in /etc/hosts of every node, and nothing else has to change; or `sudo relevo kubernetes endpoint move --replace-name` uses that address instead of the name", host, err, vip.Addr())
 	}
 	return vip.String(), nil
 }
 
-// split returns the host and port of an endpoint, which may be a URL. The port may be missing.
-func split(endpoint string) (host, port string) {
+// splitEndpoint returns the host and port of an endpoint, which may be a URL. The port may be missing.
+func splitEndpoint(endpoint string) (host, port string) {
 	if u, err := url.Parse(endpoint); err == nil && u.Host != "" {
 		return u.Hostname(), u.Port()
 	}
@@ -167,18 +169,19 @@ func split(endpoint string) (host, port string) {
 	return strings.Trim(endpoint, "[]"), ""
 }
 
-// reaches reports whether an endpoint, which may be a URL, leads to the API's port at the virtual IP.
-func reaches(endpoint string, vip netip.AddrPort, lookup lookup) bool {
-	host, port := split(endpoint)
+// reachesVIP reports whether an endpoint, which may be a URL, leads to the API's port at the virtual IP.
+func reachesVIP(endpoint string, vip netip.AddrPort, lookup lookupFunc) bool {
+	host, port := splitEndpoint(endpoint)
 	if strings.HasPrefix(endpoint, "https://") {
 		port = cmp.Or(port, "443")
 	}
 	// kubeadm adds the API's port to a controlPlaneEndpoint without one.
-	return (port == "" || port == fmt.Sprint(vip.Port())) && leads(host, vip.Addr(), lookup) == nil
+	return (port == "" || port == fmt.Sprint(vip.Port())) && checkLeadsToVIP(host, vip.Addr(), lookup) == nil
 }
 
-// leads returns an error that tells where a host leads, an address or a DNS name, if not to the virtual IP.
-func leads(host string, vip netip.Addr, lookup lookup) error {
+// checkLeadsToVIP returns nil if host, an address or a DNS name, is the virtual IP or resolves to it. Otherwise the
+// error tells where host leads.
+func checkLeadsToVIP(host string, vip netip.Addr, lookup lookupFunc) error {
 	if host == "" {
 		return errors.New("there is none")
 	}
@@ -188,22 +191,23 @@ func leads(host string, vip netip.Addr, lookup lookup) error {
 		}
 		return nil
 	}
-	all, err := lookup(host)
+	resolved, err := lookup(host)
 	if err != nil {
 		return fmt.Errorf("it does not resolve here (%w)", err)
 	}
-	var at []string
-	for _, a := range all {
-		at = append(at, a.Unmap().String())
+	var addresses []string
+	for _, a := range resolved {
+		addresses = append(addresses, a.Unmap().String())
 	}
-	if !slices.Contains(at, vip.String()) {
-		return fmt.Errorf("it leads to %s", strings.Join(at, ", "))
+	if !slices.Contains(addresses, vip.String()) {
+		return fmt.Errorf("it leads to %s", strings.Join(addresses, ", "))
 	}
 	return nil
 }
 
-// serves tries whether a server shows a certificate of the cluster's CA for a name, which may be an address.
-func serves(ctx context.Context, server, name string, roots *x509.CertPool) error {
+// checkCertificate connects to server, and returns an error unless it presents a certificate that one of the roots has
+// signed for name, which may be an address.
+func checkCertificate(ctx context.Context, server, name string, roots *x509.CertPool) error {
 	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: 10 * time.Second}, Config: &tls.Config{RootCAs: roots, ServerName: name}}
 	c, err := d.DialContext(ctx, "tcp", server)
 	if err != nil {
@@ -212,8 +216,9 @@ func serves(ctx context.Context, server, name string, roots *x509.CertPool) erro
 	return c.Close()
 }
 
-// until repeats an attempt until it succeeds, for at most a minute: other programs notice a change later.
-func until(ctx context.Context, try func(ctx context.Context) error) error {
+// retryForAMinute repeats try until it succeeds, for at most a minute. It is for changes that other programs take a
+// while to notice.
+func retryForAMinute(ctx context.Context, try func(ctx context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	return wait.Retry(ctx, 0, func() error { return try(ctx) })

@@ -32,12 +32,12 @@ func TestTarget(t *testing.T) {
 		"n1.example:6443":   {want: "10.77.0.100:6443", obstacle: "the name n1.example, and it leads to 10.77.0.1: give that name the address 10.77.0.100"},
 		"gone.example:6443": {want: "10.77.0.100:6443", obstacle: "it does not resolve here"},
 	} {
-		got, err := target(now, vip, lookup)
+		got, err := chooseTarget(now, vip, lookup)
 		if got != c.want || (err != nil) != (c.obstacle != "") || err != nil && !strings.Contains(err.Error(), c.obstacle) {
 			t.Errorf("%q: %s, %v", now, got, err)
 		}
 	}
-	if got, err := target("", netip.MustParseAddrPort("[fd00::9]:6443"), lookup); got != "[fd00::9]:6443" || err != nil {
+	if got, err := chooseTarget("", netip.MustParseAddrPort("[fd00::9]:6443"), lookup); got != "[fd00::9]:6443" || err != nil {
 		t.Errorf("IPv6: %s, %v", got, err)
 	}
 }

@@ -21,14 +21,15 @@ import (
 // Kubelet is the kubelet of a worker that knows only one master's own address. It would lose the API when another
 // host becomes the master.
 type Kubelet struct {
-	Server  string // that address
-	Want    string // the same with the virtual IP
+	Server  string // the URL that the kubelet uses now
+	Want    string // the URL with the virtual IP
 	path    string
 	cluster kubeconfig.Cluster
 }
 
-// OwnKubelet returns the kubelet of this host if it has to be changed, else nil. vip has the API's port, or 0 if that
-// is not known. The master's kubelet may use the API server beside it.
+// OwnKubelet returns the kubelet of this host if it has to be pointed at the virtual IP, and else nil. That is not
+// needed for the master's kubelet if it uses the API server on its own host. vip has the API's port, or 0 if that is
+// not known; the kubelet's present port is then kept.
 func OwnKubelet(ctx context.Context, dir string, vip netip.AddrPort) (*Kubelet, error) {
 	path := filepath.Join(dir, "kubelet.conf")
 	file, err := kubeconfig.Open(path, kubeconfig.ReadFile)
@@ -47,12 +48,12 @@ func OwnKubelet(ctx context.Context, dir string, vip netip.AddrPort) (*Kubelet, 
 		return nil, nil
 	}
 	if vip.Port() == 0 {
-		_, port := split(server)
+		_, port := splitEndpoint(server)
 		if vip, err = netip.ParseAddrPort(net.JoinHostPort(vip.Addr().String(), cmp.Or(port, "443"))); err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
 	}
-	if reaches(server, vip, resolve(ctx)) {
+	if reachesVIP(server, vip, systemLookup(ctx)) {
 		return nil, nil
 	}
 	return &Kubelet{Server: server, Want: "https://" + vip.String(), path: path, cluster: cluster}, nil
@@ -73,7 +74,8 @@ func (m *Move) KubeletLeftBehind(ctx context.Context) bool {
 	return k != nil
 }
 
-// VIPOf returns the virtual IP in a status, with the API's port if there is a master. It is invalid if there is none.
+// VIPOf returns the virtual IP in a status, with the API's port if there is a master. The result is invalid if the
+// cluster has no virtual IP.
 func VIPOf(s relevoapi.Status) netip.AddrPort {
 	if s.VIP == nil {
 		return netip.AddrPort{}
@@ -86,7 +88,7 @@ func VIPOf(s relevoapi.Status) netip.AddrPort {
 	return netip.AddrPortFrom(vip.Addr(), served.Port())
 }
 
-// Check tries whether the API of the kubelet's cluster answers at the virtual IP.
+// Check returns an error unless the virtual IP presents a certificate from the CA of the kubelet's cluster.
 func (k *Kubelet) Check(ctx context.Context) error {
 	ca, err := k.cluster.CA(k.path, kubeconfig.ReadFile)
 	if err != nil {
@@ -94,8 +96,8 @@ func (k *Kubelet) Check(ctx context.Context) error {
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
-	host, port := split(k.Want)
-	return serves(ctx, net.JoinHostPort(host, port), host, roots)
+	host, port := splitEndpoint(k.Want)
+	return checkCertificate(ctx, net.JoinHostPort(host, port), host, roots)
 }
 
 // Change makes the kubelet use the virtual IP from its next start on.

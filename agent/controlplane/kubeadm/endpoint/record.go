@@ -12,17 +12,19 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// record notes for each step what was there before.
+// record holds, by the name of the step, the changes that a move has made. It is kept in a file, for [Move.Undo].
 type record map[string]change
 
+// change holds the value of a place before and after its step.
 type change struct {
 	Was string `json:"was"` // "" = nothing
 	Now string `json:"now"`
 }
 
-func (m *Move) load() (record, error) {
+// loadRecord reads the record. It is empty if the file does not exist.
+func (m *Move) loadRecord() (record, error) {
 	r := record{}
-	text, err := durable.ReadBounded(m.cfg.Record, maxFile)
+	text, err := durable.ReadBounded(m.cfg.Record, maxFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	}
@@ -35,7 +37,8 @@ func (m *Move) load() (record, error) {
 	return r, nil
 }
 
-func (m *Move) save(r record) error {
+// saveRecord writes the record, or removes its file if it is empty.
+func (m *Move) saveRecord(r record) error {
 	if len(r) == 0 {
 		if err := os.Remove(m.cfg.Record); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -67,89 +70,97 @@ type State struct {
 
 // Look returns the state of all steps.
 func (m *Move) Look(ctx context.Context) (out []State, err error) {
-	for _, s := range m.steps {
-		now, err := m.look(ctx, s)
+	for _, step := range m.steps {
+		state, err := m.stateOf(ctx, step)
 		if err != nil {
-			return nil, fmt.Errorf("look at %s: %w", s.Name, err)
+			return nil, fmt.Errorf("look at %s: %w", step.Name, err)
 		}
-		out = append(out, now)
+		out = append(out, state)
 	}
 	return out, nil
 }
 
-func (m *Move) look(ctx context.Context, s Step) (State, error) {
-	r, err := m.load()
+// stateOf reads the present value of a step's place, and what the record says about it.
+func (m *Move) stateOf(ctx context.Context, step Step) (State, error) {
+	changes, err := m.loadRecord()
 	if err != nil {
 		return State{}, err
 	}
-	value, whole, err := s.read(ctx)
+	value, complete, err := step.read(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
-		return State{Step: s, Done: true, Missing: true}, nil
+		return State{Step: step, Done: true, Missing: true}, nil
 	}
-	done := value == s.want || !s.Stays && reaches(value, m.vip(), m.lookup)
-	was, noted := r[s.Name]
-	return State{Step: s, Now: value, Done: whole && done, Was: was.Was, CanUndo: noted}, err
+	usesVIP := value == step.want || (!step.Stays && reachesVIP(value, m.vip(), m.lookup))
+	recorded, isRecorded := changes[step.Name]
+	return State{
+		Step:    step,
+		Now:     value,
+		Done:    complete && usesVIP,
+		Was:     recorded.Was,
+		CanUndo: isRecorded,
+	}, err
 }
 
-// Answers tries whether the API answers at the virtual IP.
+// Answers returns an error unless the API answers at the new endpoint, with a certificate that is valid for it.
 func (m *Move) Answers(ctx context.Context) error {
-	host, _ := split(m.Target)
-	return serves(ctx, m.Target, host, m.roots)
+	host, _ := splitEndpoint(m.Target)
+	return checkCertificate(ctx, m.Target, host, m.roots)
 }
 
-// Do carries a step out, unless it is done already. Before it sends anybody to the virtual IP, it waits until the
-// API answers there: only relevo's agent puts that address on the master.
-func (m *Move) Do(ctx context.Context, s Step) error {
+// Do carries out a step, unless it is done already. It records the old value first. Before a step that sends clients to
+// the virtual IP, it waits until the API answers there, since only relevo's agent puts that address on the master.
+func (m *Move) Do(ctx context.Context, step Step) error {
 	if m.Obstacle != nil {
 		return m.Obstacle
 	}
-	now, err := m.look(ctx, s)
-	if err != nil || now.Done {
+	state, err := m.stateOf(ctx, step)
+	if err != nil || state.Done {
 		return err
 	}
-	if !s.Stays {
-		if err := until(ctx, m.Answers); err != nil {
+	if !step.Stays {
+		if err := retryForAMinute(ctx, m.Answers); err != nil {
 			return fmt.Errorf("nobody can be sent to the virtual IP yet: %w; relevo's agent puts it on the master: `relevo status` shows whether it does", err)
 		}
 	}
-	r, err := m.load()
+	changes, err := m.loadRecord()
 	if err != nil {
 		return err
 	}
-	was := now.Now
-	if c := r[s.Name]; was != "" && was == c.Now { // that is our own change, which was interrupted
-		was = c.Was
+	original := state.Now
+	if earlier := changes[step.Name]; original != "" && original == earlier.Now { // an interrupted run wrote this value, so keep the original one
+		original = earlier.Was
 	}
-	r[s.Name] = change{Was: was, Now: s.want}
-	if err := m.save(r); err != nil {
+	changes[step.Name] = change{Was: original, Now: step.want}
+	if err := m.saveRecord(changes); err != nil {
 		return err
 	}
-	return s.write(ctx, s.want)
+	return step.write(ctx, step.want)
 }
 
-// Undo brings back what was there before the step. It does nothing if the step was never carried out.
-func (m *Move) Undo(ctx context.Context, s Step) error {
-	r, err := m.load()
+// Undo restores the value that a place had before its step. It does nothing if the step was never carried out, and
+// fails if somebody else has changed the value since.
+func (m *Move) Undo(ctx context.Context, step Step) error {
+	changes, err := m.loadRecord()
 	if err != nil {
 		return err
 	}
-	c, noted := r[s.Name]
-	if !noted {
+	recorded, isRecorded := changes[step.Name]
+	if !isRecorded {
 		return nil
 	}
-	value, whole, err := s.read(ctx)
+	value, complete, err := step.read(ctx)
 	switch {
-	case errors.Is(err, fs.ErrNotExist): // it was removed since
+	case errors.Is(err, fs.ErrNotExist): // the place was removed since
 	case err != nil:
 		return err
-	case value == c.Was && whole:
-	case value != c.Was && value != c.Now:
-		return fmt.Errorf("%s has %q, which relevo did not write: write %q there yourself, and run this command again", s.Name, value, c.Was)
+	case value == recorded.Was && complete: // it is restored already
+	case value != recorded.Was && value != recorded.Now:
+		return fmt.Errorf("%s has %q, which relevo did not write: write %q there yourself, and run this command again", step.Name, value, recorded.Was)
 	default:
-		if err := s.write(ctx, c.Was); err != nil {
+		if err := step.write(ctx, recorded.Was); err != nil {
 			return err
 		}
 	}
-	delete(r, s.Name)
-	return m.save(r)
+	delete(changes, step.Name)
+	return m.saveRecord(changes)
 }

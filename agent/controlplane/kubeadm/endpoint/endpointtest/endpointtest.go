@@ -36,11 +36,11 @@ type Cluster struct {
 	// Refuse makes the API server refuse a request; nil = none.
 	Refuse func(method, path string) bool
 
-	t      *testing.T
-	port   uint16
-	server *http.Server
-	mu     sync.Mutex
-	object map[string]map[string]any // by path
+	t       *testing.T
+	port    uint16
+	server  *http.Server
+	mu      sync.Mutex
+	objects map[string]map[string]any // by path
 }
 
 // The objects that name the endpoint.
@@ -51,7 +51,7 @@ const (
 	ProxyPods   = "/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy"
 )
 
-const own = "127.0.0.2" // the master's address
+const masterAddress = "127.0.0.2" // the master's address
 
 const (
 	kubeconfig = `apiVersion: v1
@@ -77,7 +77,7 @@ spec:
   containers:
   - name: kube-apiserver
     image: registry.k8s.io/kube-apiserver:v1.34.3
-    command: [kube-apiserver, --advertise-address=` + own + `, --secure-port=%d]
+    command: [kube-apiserver, --advertise-address=` + masterAddress + `, --secure-port=%d]
 `
 )
 
@@ -87,30 +87,30 @@ func New(t *testing.T) *Cluster {
 	c := &Cluster{Dir: t.TempDir(), VIP: netip.MustParseAddr("127.0.0.1"), t: t} // also called localhost
 	l := c.listen()
 	for _, d := range []string{"pki", "manifests"} {
-		c.ok(os.Mkdir(filepath.Join(c.Dir, d), 0o755))
+		c.must(os.Mkdir(filepath.Join(c.Dir, d), 0o755))
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	c.ok(err)
+	c.must(err)
 	ca := &x509.Certificate{Subject: pkix.Name{CommonName: "kubernetes"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
-	c.sign("ca", ca, ca, key)
-	c.sign("apiserver", &x509.Certificate{Subject: pkix.Name{CommonName: "kube-apiserver"}, DNSNames: []string{"kubernetes", "n1"}, IPAddresses: []net.IP{net.ParseIP(own)}}, ca, key)
+	c.writeCertificate("ca", ca, ca, key)
+	c.writeCertificate("apiserver", &x509.Certificate{Subject: pkix.Name{CommonName: "kube-apiserver"}, DNSNames: []string{"kubernetes", "n1"}, IPAddresses: []net.IP{net.ParseIP(masterAddress)}}, ca, key)
 	c.Write("manifests/kube-apiserver.yaml", fmt.Sprintf(manifest, c.port))
 	conf := fmt.Sprintf(kubeconfig, base64.StdEncoding.EncodeToString([]byte(c.Read("pki/ca.crt"))), c.Own())
 	c.Write("admin.conf", conf)
 	c.Write("super-admin.conf", conf)
-	c.object = map[string]map[string]any{
+	c.objects = map[string]map[string]any{
 		Settings:    configMap("ClusterConfiguration", "apiServer: {}\nclusterName: kubernetes\ncontrollerManager: {}\nkind: ClusterConfiguration\n"),
 		ProxyConfig: configMap("kubeconfig.conf", conf),
 		ClusterInfo: configMap("kubeconfig", "clusters:\n- cluster:\n    server: "+c.Own()+"\n  name: \"\"\ncontexts: null\n"),
 		ProxyPods:   {"spec": map[string]any{}},
 	}
 	for _, list := range []string{"/api/v1/configmaps", "/apis/apps/v1/daemonsets", "/apis/apps/v1/deployments"} {
-		c.object[list] = map[string]any{"items": []any{}}
+		c.objects[list] = map[string]any{"items": []any{}}
 	}
-	c.signInfo()
-	quiet := log.New(io.Discard, "", 0) // it is tried with certificates that do not fit
-	c.server = &http.Server{ErrorLog: quiet, Handler: http.HandlerFunc(c.answer), TLSConfig: &tls.Config{
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { // the real one watches the files
+	c.signClusterInfo()
+	quiet := log.New(io.Discard, "", 0) // failed handshakes are expected: clients probe for names
+	c.server = &http.Server{ErrorLog: quiet, Handler: http.HandlerFunc(c.serveHTTP), TLSConfig: &tls.Config{
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { // the real API server watches the files
 			pair, err := tls.LoadX509KeyPair(filepath.Join(c.Dir, "pki/apiserver.crt"), filepath.Join(c.Dir, "pki/apiserver.key"))
 			return &pair, err
 		}}}
@@ -119,12 +119,12 @@ func New(t *testing.T) *Cluster {
 	return c
 }
 
-// listen takes a port that is free at the virtual IP as well.
+// listen opens the API server's port at the master's address. It takes a port that is free at the virtual IP as well.
 func (c *Cluster) listen() net.Listener {
 	c.t.Helper()
 	c.port = uint16(ports.Must(c.t))
-	l, err := net.Listen("tcp", fmt.Sprintf("%s:%d", own, c.port))
-	c.ok(err)
+	l, err := net.Listen("tcp", fmt.Sprintf("%s:%d", masterAddress, c.port))
+	c.must(err)
 	return l
 }
 
@@ -132,35 +132,35 @@ func (c *Cluster) listen() net.Listener {
 func (c *Cluster) HoldVIP() {
 	c.t.Helper()
 	l, err := net.Listen("tcp", netip.AddrPortFrom(c.VIP, c.port).String())
-	c.ok(err)
+	c.must(err)
 	go c.server.ServeTLS(l, "", "")
 }
 
-// Own returns the address of the API server, as a kubeconfig has it.
-func (c *Cluster) Own() string { return fmt.Sprintf("https://%s:%d", own, c.port) }
+// Own returns the URL of the API server at the master's own address, as a kubeconfig has it.
+func (c *Cluster) Own() string { return fmt.Sprintf("https://%s:%d", masterAddress, c.port) }
 
-// AtVIP returns the same with the virtual IP.
+// AtVIP returns the URL of the API server at the virtual IP.
 func (c *Cluster) AtVIP() string { return fmt.Sprintf("https://%s:%d", c.VIP, c.port) }
 
 // Read returns a file of kubeadm's directory.
 func (c *Cluster) Read(name string) string {
 	c.t.Helper()
 	text, err := os.ReadFile(filepath.Join(c.Dir, name))
-	c.ok(err)
+	c.must(err)
 	return string(text)
 }
 
 // Write writes a file of kubeadm's directory.
 func (c *Cluster) Write(name, text string) {
 	c.t.Helper()
-	c.ok(os.WriteFile(filepath.Join(c.Dir, name), []byte(text), 0o600))
+	c.must(os.WriteFile(filepath.Join(c.Dir, name), []byte(text), 0o600))
 }
 
 // Object returns an object as JSON, without its version; "" = there is none.
 func (c *Cluster) Object(path string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	o, ok := c.object[path]
+	o, ok := c.objects[path]
 	if !ok {
 		return ""
 	}
@@ -172,7 +172,7 @@ func (c *Cluster) Object(path string) string {
 		delete(shown, "metadata")
 	}
 	text, err := json.Marshal(shown)
-	c.ok(err)
+	c.must(err)
 	return string(text)
 }
 
@@ -180,7 +180,7 @@ func (c *Cluster) Object(path string) string {
 func (c *Cluster) SetEndpoint(host string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.object[Settings] = configMap("ClusterConfiguration", fmt.Sprintf("controlPlaneEndpoint: %s:%d\nkind: ClusterConfiguration\n", host, c.port))
+	c.objects[Settings] = configMap("ClusterConfiguration", fmt.Sprintf("controlPlaneEndpoint: %s:%d\nkind: ClusterConfiguration\n", host, c.port))
 }
 
 // AddToList adds an object with a text in it to a list. The object itself cannot be read.
@@ -188,31 +188,33 @@ func (c *Cluster) AddToList(list, namespace, name, text string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	item := map[string]any{"metadata": map[string]any{"namespace": namespace, "name": name}, "data": map[string]any{"text": text}}
-	c.object[list]["items"] = append(c.object[list]["items"].([]any), item)
+	c.objects[list]["items"] = append(c.objects[list]["items"].([]any), item)
 }
 
 // Delete removes an object.
 func (c *Cluster) Delete(path string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.object, path)
+	delete(c.objects, path)
 }
 
-func (c *Cluster) ok(err error) {
+func (c *Cluster) must(err error) {
 	c.t.Helper()
 	if err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-func (c *Cluster) sign(name string, what, ca *x509.Certificate, key *ecdsa.PrivateKey) {
+// writeCertificate signs template with ca, and writes it to pki/NAME.crt with its key. All certificates share one key.
+func (c *Cluster) writeCertificate(name string, template, ca *x509.Certificate, key *ecdsa.PrivateKey) {
 	c.t.Helper()
-	what.SerialNumber, what.NotAfter = big.NewInt(time.Now().UnixNano()), time.Now().Add(24*time.Hour)
-	der, err := x509.CreateCertificate(rand.Reader, what, ca, key.Public(), key)
-	c.ok(err)
+	template.SerialNumber = big.NewInt(time.Now().UnixNano())
+	template.NotAfter = time.Now().Add(24 * time.Hour)
+	der, err := x509.CreateCertificate(rand.Reader, template, ca, key.Public(), key)
+	c.must(err)
 	c.Write("pki/"+name+".crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
 	der, err = x509.MarshalECPrivateKey(key)
-	c.ok(err)
+	c.must(err)
 	c.Write("pki/"+name+".key", string(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})))
 }
 
@@ -220,17 +222,18 @@ func configMap(key, text string) map[string]any {
 	return map[string]any{"metadata": map[string]any{"resourceVersion": "1"}, "data": map[string]any{key: text}}
 }
 
-// signInfo does the duty of the controller manager.
-func (c *Cluster) signInfo() {
-	if data, ok := c.object[ClusterInfo]["data"].(map[string]any); ok {
+// signClusterInfo updates the signature in the ConfigMap cluster-info, as the controller manager does.
+func (c *Cluster) signClusterInfo() {
+	if data, ok := c.objects[ClusterInfo]["data"].(map[string]any); ok {
 		data["jws-kubeconfig-abcdef"] = fmt.Sprintf("%x", sha256.Sum256([]byte(data["kubeconfig"].(string))))
 	}
 }
 
-func (c *Cluster) answer(w http.ResponseWriter, r *http.Request) {
+// serveHTTP answers a request for one of the objects. PATCH applies a merge patch first; any other method only reads.
+func (c *Cluster) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	o, ok := c.object[r.URL.Path]
+	o, ok := c.objects[r.URL.Path]
 	fail := func(code int, message string) {
 		w.WriteHeader(code)
 		_ = json.NewEncoder(w).Encode(map[string]any{"message": message})
@@ -249,28 +252,29 @@ func (c *Cluster) answer(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		merge(o, patch)
-		c.signInfo()
+		c.signClusterInfo()
 	}
 	_ = json.NewEncoder(w).Encode(o)
 }
 
-// merge applies a JSON merge patch.
-func merge(o, patch map[string]any) {
-	for k, v := range patch {
-		inner, isMap := v.(map[string]any)
+// merge applies a JSON merge patch to object. It also removes a nested object that becomes empty.
+func merge(object, patch map[string]any) {
+	for key, value := range patch {
+		inner, isMap := value.(map[string]any)
 		switch {
-		case v == nil:
-			delete(o, k)
+		case value == nil:
+			delete(object, key)
 		case !isMap:
-			o[k] = v
+			object[key] = value
 		default:
-			into, ok := o[k].(map[string]any)
+			into, ok := object[key].(map[string]any)
 			if !ok {
 				into = map[string]any{}
-				o[k] = into
+				object[key] = into
 			}
-			if merge(into, inner); len(into) == 0 {
-				delete(o, k)
+			merge(into, inner)
+			if len(into) == 0 {
+				delete(object, key)
 			}
 		}
 	}
