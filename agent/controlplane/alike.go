@@ -26,6 +26,7 @@ var mustMatchFlagPrefixes = []string{"admission-control-config-file", "anonymous
 	"encryption-provider-config", "etcd-prefix", "oidc-",
 	"service-account-issuer", "service-account-key-file", "service-account-signing-key-file", "service-cluster-ip-range", "service-node-port-range", "token-auth-file"}
 
+// mustMatch reports whether a flag of the API server must have the same value on every master.
 func mustMatch(f flags.Flag) bool {
 	return slices.ContainsFunc(mustMatchFlagPrefixes, func(prefix string) bool { return strings.HasPrefix(f.Name, prefix) })
 }
@@ -98,6 +99,7 @@ func linkChain(path string) []string {
 	return chain
 }
 
+// inIdentity reports whether path is a part of the identity, which standbys copy in any case.
 func (i *Inspector) inIdentity(path string) bool {
 	return slices.ContainsFunc(i.cfg.Identity, func(root string) bool { return path == root || strings.HasPrefix(path, root+"/") })
 }

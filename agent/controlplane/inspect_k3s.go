@@ -40,6 +40,7 @@ func (k3sKind) inspect(ctx context.Context, i *Inspector, execs map[string]syste
 	return i.checkK3s(ctx, execs, facts)
 }
 
+// checkMasterFiles checks that the tokens in this host's settings fit the master's secrets.
 func (k3sKind) checkMasterFiles(ctx context.Context, i *Inspector, readCopy func(path string) ([]byte, error)) []Obstacle {
 	return i.checkTokens(ctx, readCopy)
 }

@@ -196,7 +196,7 @@ func TestDifferences(t *testing.T) {
 	if same, _ := NewInspector(h.cfg).Look(t.Context()); len(Compare(same, other)) > 0 {
 		t.Errorf("%+v", Compare(same, other))
 	}
-	before := other // as relevo 0.1 reports the same
+	before := other // the same settings, as relevo 0.1 stored them on a standby
 	before.Settings = maps.Clone(other.Settings)
 	before.Settings["cluster-dns"] = "10.43.0.10"
 	if got := Compare(other, before); len(got) > 0 {

@@ -61,14 +61,17 @@ func unchangedPath(path string) string { return path }
 
 const advisePort = "write that port into api.url and vip.port under candidate in relevo.yaml on every candidate, and restart relevo there"
 
+// adviseDatastore returns the advice to make relevo replicate the datastore at path.
 func adviseDatastore(path string) string {
 	return "write `path: " + path + "` under candidate.control_plane.datastore in relevo.yaml, and restart relevo; on a standby that disk must be mounted there, too"
 }
 
+// inspect finds nothing: for own units, describe makes all checks.
 func (unitsKind) inspect(context.Context, *Inspector, map[string]systemd.Exec, *Facts) []Obstacle {
 	return nil
 }
 
+// checkMasterFiles finds nothing: own units use the master's files as they are.
 func (unitsKind) checkMasterFiles(context.Context, *Inspector, func(string) ([]byte, error)) []Obstacle {
 	return nil
 }

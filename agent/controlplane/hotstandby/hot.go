@@ -429,6 +429,7 @@ type Cleaner interface {
 // does nothing if there is no mark.
 func Clean(ctx context.Context, m Cleaner) error { return clean(ctx, m, MarkPath, openPorts) }
 
+// clean is [Clean] with the parts that tests replace. The mark is removed last, so a failed call can be repeated.
 func clean(ctx context.Context, m Cleaner, markPath string, openPorts func(context.Context) error) error {
 	mark, err := ReadMark(markPath)
 	if errors.Is(err, fs.ErrNotExist) {

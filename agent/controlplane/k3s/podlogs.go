@@ -29,6 +29,7 @@ func DrainPodLogs(stateDir string) {
 	}
 }
 
+// isContainerdDown reports whether containerd surely does not run: its socket is missing, or refuses connections.
 func isContainerdDown(stateDir string) bool {
 	conn, err := net.DialTimeout("unix", filepath.Join(stateDir, "containerd.sock"), 100*time.Millisecond)
 	if err == nil {

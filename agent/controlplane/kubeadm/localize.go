@@ -118,7 +118,7 @@ func localizeManifest(text []byte, component string, from, own Board) ([]byte, e
 	}
 	needsChange := func(ref hostRef) bool { return localValue(ref.flag, ref.node.Value, from, own) != ref.node.Value }
 	if !slices.ContainsFunc(pod.hostRefs, needsChange) {
-		return text, nil // so a file that yamledit cannot edit, such as one in UTF-16, is no error then
+		return text, nil // so it does not matter whether yamledit can edit a file in this encoding
 	}
 	return yamledit.Rewrite(text, func(value *yaml.Node) string {
 		for _, ref := range pod.hostRefs {

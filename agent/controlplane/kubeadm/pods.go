@@ -28,8 +28,8 @@ type Kubelet interface {
 	Kill(ctx context.Context, unit string) error
 }
 
-// Pods starts and ends the control plane's static pods. Its methods run in separate processes: Run in [Unit], and the
-// others in commands that systemd or the agent starts.
+// Pods starts and ends the control plane's static pods. Its methods are called by separate processes: Run by that of
+// [Unit], and the others by short commands. So they share their state through the file Mark.
 type Pods struct {
 	Dir     string // kubeadm's directory
 	Mark    string // a file in /run, which exists while the pods may run

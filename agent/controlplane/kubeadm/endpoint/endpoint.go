@@ -125,6 +125,7 @@ func (m *Move) ReplaceName() { m.Obstacle = nil }
 // Own returns the URL of the API server on this host, as a kubeconfig has it.
 func (m *Move) Own() string { return "https://" + m.own.String() }
 
+// vip returns the virtual IP with the port of the API.
 func (m *Move) vip() netip.AddrPort { return netip.AddrPortFrom(m.cfg.VIP, m.own.Port()) }
 
 // Close ends the connections to the API server.

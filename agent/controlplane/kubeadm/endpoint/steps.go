@@ -207,6 +207,8 @@ func withEndpoint(text []byte, endpoint string) ([]byte, error) {
 	return yamledit.Set(text, endpoint, key)
 }
 
+// readKubeadmEndpoint returns controlPlaneEndpoint from the ConfigMap kubeadm-config. One write changes it, so the
+// change is always complete.
 func (m *Move) readKubeadmEndpoint(ctx context.Context) (string, bool, error) {
 	_, endpoint, err := m.readEntry(ctx, kubeadmConfig, endpointOf)
 	return endpoint, true, err
@@ -244,6 +246,8 @@ func (m *Move) writeProxy(ctx context.Context, server string) error {
 	return m.api.Merge(ctx, proxyConfig.path(), map[string]any{"metadata": map[string]any{"annotations": map[string]any{restartPending: nil}}}, nil)
 }
 
+// readClusterInfo returns the server in the ConfigMap cluster-info, which new nodes read when they join. The change
+// always counts as complete.
 func (m *Move) readClusterInfo(ctx context.Context) (string, bool, error) {
 	_, server, err := m.readEntry(ctx, clusterInfo, kubeconfig.Server)
 	return server, true, err
