@@ -54,8 +54,14 @@ func TestMetricsPage(t *testing.T) {
 func TestFamilies(t *testing.T) {
 	seen := map[string]bool{}
 	for _, f := range Families() {
-		if err := checkFamily(Metric{Name: f.Name, Help: f.Help, Type: f.Type}); err != nil {
-			t.Error(err)
+		sample := Sample{}
+		for _, name := range f.Labels {
+			sample.Labels = append(sample.Labels, Label{Name: name})
+		}
+		var b bytes.Buffer
+		errs := AppendMetrics(&b, []Metric{{Name: f.Name, Help: f.Help, Type: f.Type, Samples: []Sample{sample}}})
+		if _, err := parseStrict(b.String()); err != nil || len(errs) > 0 {
+			t.Errorf("%s: %v, %v", f.Name, errs, err)
 		}
 		if seen[f.Name] {
 			t.Errorf("%s is there twice", f.Name)

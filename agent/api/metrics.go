@@ -2,11 +2,13 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
-	"math"
-	"sort"
-	"strconv"
+	"slices"
 	"strings"
+
+	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/common/expfmt"
 )
 
 // MetricType is the type of a metric family.
@@ -36,109 +38,49 @@ type Sample struct {
 // Label distinguishes the samples of one family.
 type Label struct{ Name, Value string }
 
-// AppendMetrics writes families in the Prometheus text format 0.0.4, sorted by name. It leaves
-// out what the format does not allow, and returns an error for each.
-func AppendMetrics(b *bytes.Buffer, families []Metric) []error {
-	var errs []error
-	sorted := append([]Metric(nil), families...)
-	sort.SliceStable(sorted, func(i, j int) bool { return sorted[i].Name < sorted[j].Name })
-	last := ""
-	for _, f := range sorted {
-		if err := checkFamily(f); err != nil {
-			errs = append(errs, err)
-			continue
-		}
-		if f.Name == last {
+// AppendMetrics writes families in the Prometheus text format 0.0.4, sorted by name. It leaves out an undeclared family,
+// and a second family or sample of the same name, for which Prometheus would refuse the scrape. It returns an error for each.
+func AppendMetrics(b *bytes.Buffer, families []Metric) (errs []error) {
+	sorted := slices.SortedStableFunc(slices.Values(families), func(x, y Metric) int { return cmp.Compare(x.Name, y.Name) })
+	for i, f := range sorted {
+		switch {
+		case f.Help == "":
+			errs = append(errs, fmt.Errorf("metric %s: is not declared", f.Name))
+		case i > 0 && f.Name == sorted[i-1].Name:
 			errs = append(errs, fmt.Errorf("metric %s: is defined twice", f.Name))
-			continue
-		}
-		last = f.Name
-		if len(f.Samples) == 0 {
-			continue
-		}
-		fmt.Fprintf(b, "# HELP %s %s\n# TYPE %s %s\n", f.Name, helpEscapes.Replace(f.Help), f.Name, f.Type)
-		seen := map[string]bool{}
-		for _, s := range f.Samples {
-			labels, err := labelText(s.Labels)
-			if err == nil && seen[labels] {
-				err = fmt.Errorf("the sample %s exists twice", labels)
-			}
-			if err != nil {
+		case len(f.Samples) > 0:
+			family, duplicates := f.family()
+			errs = append(errs, duplicates...)
+			if _, err := expfmt.MetricFamilyToText(b, family); err != nil {
 				errs = append(errs, fmt.Errorf("metric %s: %w", f.Name, err))
-				continue
 			}
-			seen[labels] = true
-			b.WriteString(f.Name)
-			b.WriteString(labels)
-			b.WriteByte(' ')
-			b.WriteString(number(s.Value))
-			b.WriteByte('\n')
 		}
 	}
 	return errs
 }
 
-var (
-	helpEscapes  = strings.NewReplacer(`\`, `\\`, "\n", `\n`)
-	valueEscapes = strings.NewReplacer(`\`, `\\`, "\n", `\n`, `"`, `\"`)
-)
-
-func checkFamily(f Metric) error {
-	switch {
-	case !metricName(f.Name, true):
-		return fmt.Errorf("metric %q: is not a valid name", f.Name)
-	case f.Type != Gauge && f.Type != Counter:
-		return fmt.Errorf("metric %s: has the type %q", f.Name, f.Type)
-	case f.Help == "":
-		return fmt.Errorf("metric %s: has no help", f.Name)
+// family converts a family for package expfmt, and returns an error for each sample that it leaves out as a duplicate.
+func (f Metric) family() (family *dto.MetricFamily, duplicates []error) {
+	family = &dto.MetricFamily{Name: &f.Name, Help: &f.Help, Type: dto.MetricType_GAUGE.Enum()}
+	if f.Type == Counter {
+		family.Type = dto.MetricType_COUNTER.Enum()
 	}
-	return nil
-}
-
-func metricName(s string, colons bool) bool {
-	for i, c := range s {
-		ok := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == '_' || colons && c == ':' || i > 0 && c >= '0' && c <= '9'
-		if !ok {
-			return false
+	seen := map[string]bool{}
+	for _, s := range f.Samples {
+		// expfmt takes the value of the family's type.
+		sample := &dto.Metric{Gauge: &dto.Gauge{Value: &s.Value}, Counter: &dto.Counter{Value: &s.Value}}
+		key := ""
+		for _, l := range slices.SortedFunc(slices.Values(s.Labels), func(x, y Label) int { return cmp.Compare(x.Name, y.Name) }) {
+			l.Value = strings.ToValidUTF8(l.Value, "\uFFFD")
+			sample.Label = append(sample.Label, &dto.LabelPair{Name: &l.Name, Value: &l.Value})
+			key += fmt.Sprintf(" %s=%q", l.Name, l.Value)
 		}
-	}
-	return s != ""
-}
-
-func labelText(labels []Label) (string, error) {
-	if len(labels) == 0 {
-		return "", nil
-	}
-	sorted := append([]Label(nil), labels...)
-	sort.Slice(sorted, func(i, j int) bool { return sorted[i].Name < sorted[j].Name })
-	var b strings.Builder
-	for i, l := range sorted {
-		if !metricName(l.Name, false) || strings.HasPrefix(l.Name, "__") {
-			return "", fmt.Errorf("%q is not a valid name for a label", l.Name)
+		if seen[key] {
+			duplicates = append(duplicates, fmt.Errorf("metric %s: the sample%s exists twice", f.Name, key))
+			continue
 		}
-		if i > 0 && sorted[i-1].Name == l.Name {
-			return "", fmt.Errorf("the label %s exists twice", l.Name)
-		}
-		b.WriteByte("{,"[min(i, 1)])
-		b.WriteString(l.Name)
-		b.WriteString(`="`)
-		b.WriteString(valueEscapes.Replace(strings.ToValidUTF8(l.Value, "\uFFFD")))
-		b.WriteByte('"')
+		seen[key] = true
+		family.Metric = append(family.Metric, sample)
 	}
-	b.WriteByte('}')
-	return b.String(), nil
-}
-
-func number(v float64) string {
-	switch {
-	case math.IsNaN(v):
-		return "NaN"
-	case math.IsInf(v, 1):
-		return "+Inf"
-	case math.IsInf(v, -1):
-		return "-Inf"
-	case v == math.Trunc(v) && math.Abs(v) < 1e15:
-		return strconv.FormatInt(int64(v), 10)
-	}
-	return strconv.FormatFloat(v, 'g', -1, 64)
+	return family, duplicates
 }

@@ -107,11 +107,8 @@ func TestMetricsText(t *testing.T) {
 
 func TestMetricsRefused(t *testing.T) {
 	for _, m := range []Metric{
-		single("", "x", Gauge, 1), single("9lives", "x", Gauge, 1), single("a-b", "x", Gauge, 1), single("ok", "", Gauge, 1), single("ok", "x", "summary", 1),
+		single("ok", "", Gauge, 1),
 		{Name: "ok", Help: "x", Type: Gauge, Samples: []Sample{{}, {}}},
-		{Name: "ok", Help: "x", Type: Gauge, Samples: []Sample{{Labels: []Label{{"a:b", ""}}}}},
-		{Name: "ok", Help: "x", Type: Gauge, Samples: []Sample{{Labels: []Label{{"__a", ""}}}}},
-		{Name: "ok", Help: "x", Type: Gauge, Samples: []Sample{{Labels: []Label{{"a", ""}, {"a", "b"}}}}},
 	} {
 		var b bytes.Buffer
 		if errs := AppendMetrics(&b, []Metric{m}); len(errs) != 1 {
@@ -194,17 +191,15 @@ func parseStrict(text string) (map[string]string, error) {
 	return out, nil
 }
 
+// FuzzMetrics varies what may come from outside. The names are declared, and TestFamilies checks them.
 func FuzzMetrics(f *testing.F) {
-	f.Add("relevo_x", "help", "label", "value", 1.5)
-	f.Add("a:b", "h\\\n", "l", "\"\\\n", math.Inf(1))
-	f.Fuzz(func(t *testing.T, name, help, label, value string, v float64) {
+	f.Add("value", 1.5)
+	f.Add("\"\\\n", math.Inf(1))
+	f.Fuzz(func(t *testing.T, value string, v float64) {
 		var b bytes.Buffer
-		errs := AppendMetrics(&b, []Metric{{Name: name, Help: help, Type: Gauge, Samples: []Sample{{Labels: []Label{{label, value}}, Value: v}}}})
-		if len(errs) > 0 || strings.HasSuffix(name, "_total") {
-			return
-		}
-		if _, err := parseStrict(b.String()); err != nil {
-			t.Errorf("%v in\n%q", err, b.String())
+		errs := AppendMetrics(&b, []Metric{{Name: "x", Help: "x", Type: Gauge, Samples: []Sample{{Labels: []Label{{"l", value}}, Value: v}}}})
+		if _, err := parseStrict(b.String()); err != nil || len(errs) > 0 {
+			t.Errorf("%v, %v in\n%q", errs, err, b.String())
 		}
 	})
 }
