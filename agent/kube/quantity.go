@@ -2,37 +2,27 @@ package kube
 
 import (
 	"math"
-	"math/big"
 	"strings"
+
+	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// units has the suffixes of a quantity, as fractions.
-var units = map[string][2]int64{
-	"n": {1, 1e9}, "u": {1, 1e6}, "m": {1, 1e3}, "": {1, 1},
-	"k": {1e3, 1}, "M": {1e6, 1}, "G": {1e9, 1}, "T": {1e12, 1}, "P": {1e15, 1},
-	"Ki": {1 << 10, 1}, "Mi": {1 << 20, 1}, "Gi": {1 << 30, 1}, "Ti": {1 << 40, 1}, "Pi": {1 << 50, 1},
-}
-
-// Quantity returns an amount such as 1.5Gi, rounded up. It returns 0 for one that is invalid, negative, or has an exponent.
-func Quantity(text string) int64 { return scaledQuantity(text, 1) }
+// Quantity returns an amount such as 1.5Gi or 129e6, rounded up. It returns 0 for one that is invalid or negative.
+func Quantity(text string) int64 { return scaledQuantity(text, 0) }
 
 // MilliQuantity is [Quantity] in thousandths, the unit of processor time.
-func MilliQuantity(text string) int64 { return scaledQuantity(text, 1000) }
+func MilliQuantity(text string) int64 { return scaledQuantity(text, resource.Milli) }
 
-func scaledQuantity(text string, scale int64) int64 {
-	suffix := strings.TrimLeft(text, "+.0123456789")
-	unit, known := units[suffix]
-	amount, valid := new(big.Rat).SetString(strings.TrimSuffix(text, suffix))
-	if !known || !valid {
+func scaledQuantity(text string, scale resource.Scale) int64 {
+	if _, exponent, _ := strings.Cut(strings.ToLower(text), "e"); len(exponent) > len("-99") {
+		return 0 // the library would compute all digits of 1e-999999999
+	}
+	amount, err := resource.ParseQuantity(text)
+	switch {
+	case err != nil || amount.Sign() <= 0:
 		return 0
-	}
-	amount.Mul(amount, big.NewRat(scale*unit[0], unit[1]))
-	whole := new(big.Int).Quo(amount.Num(), amount.Denom())
-	if !amount.IsInt() {
-		whole.Add(whole, big.NewInt(1))
-	}
-	if !whole.IsInt64() {
+	case amount.AsApproximateFloat64() >= math.MaxInt64*math.Pow10(int(scale)): // ScaledValue would overflow
 		return math.MaxInt64
 	}
-	return whole.Int64()
+	return amount.ScaledValue(scale)
 }

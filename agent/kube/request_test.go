@@ -15,7 +15,6 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
@@ -127,17 +126,19 @@ func TestErrorsLikeAPIMachinery(t *testing.T) {
 	}
 }
 
-func TestQuantityLikeAPIMachinery(t *testing.T) {
-	for _, number := range []string{"0", "1", "+3", "010", "1.5", ".1", "2.", "3881", "1.2.3", "1+", "0x1", "1/2", ""} {
-		for _, suffix := range strings.Split(",n,u,m,k,M,G,T,P,Ki,Mi,Gi,Ti,Pi,K,MB,mi, Mi", ",") {
-			want, _ := resource.ParseQuantity(number + suffix) // an invalid one is 0
-			if got := Quantity(number + suffix); got != want.Value() {
-				t.Errorf("%s%s is %d, want %d", number, suffix, got, want.Value())
-			}
+func TestQuantity(t *testing.T) {
+	for text, want := range map[string]int64{
+		"129e6": 129_000_000, "129E6": 129_000_000, "129M": 129_000_000, "1.5Gi": 3 << 29, "100m": 1, "1Ei": 1 << 60,
+		"": 0, "-1Gi": 0, "5MB": 0, "1e-999999999": 0, "99999999Pi": math.MaxInt64, "1e30": math.MaxInt64,
+	} {
+		if got := Quantity(text); got != want {
+			t.Errorf("%q is %d, want %d", text, got, want)
 		}
 	}
-	if got := Quantity("99999999Pi"); got != math.MaxInt64 {
-		t.Errorf("an overflow gives %d", got)
+	for text, want := range map[string]int64{"250m": 250, "1.5": 1500, "5e-1": 500, "1Ei": math.MaxInt64} {
+		if got := MilliQuantity(text); got != want {
+			t.Errorf("%q is %d thousandths, want %d", text, got, want)
+		}
 	}
 }
 
