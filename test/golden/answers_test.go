@@ -14,7 +14,7 @@ import (
 
 var record = flag.String("record", "", "write what this release answers into this directory of testdata")
 
-// records returns the files of all releases whose name matches a pattern.
+// records returns the recorded files whose name matches a pattern.
 func records(t *testing.T, pattern string) []string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join("testdata", "*", pattern+".json"))

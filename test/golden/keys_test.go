@@ -3,9 +3,7 @@ package golden
 import (
 	"bytes"
 	"encoding/json"
-	"path/filepath"
 	"reflect"
-	"strings"
 	"testing"
 	"time"
 
@@ -36,11 +34,8 @@ func TestTypes(t *testing.T) {
 			write(t, name, all)
 		}
 	}
-	for _, state := range records(t, "*") {
-		// Since the second release the command line adds aliases of keys, which only TestCluster can compare.
-		if name := filepath.Base(state); name != "keys.json" && name != "zero.json" && !strings.Contains(state, "87a51ce") {
-			continue
-		}
+	// The records of a cluster's states have aliases of keys, which the command line adds. TestCluster compares those.
+	for _, state := range append(records(t, "keys"), records(t, "zero")...) {
 		for name, old := range read(t, state) {
 			for _, line := range changed(name, old, decode(t, name, old)) {
 				t.Errorf("%s: %s", state, line)

@@ -49,7 +49,7 @@ func followsTerm2(b api.Standby) bool { return b.Ready && b.Revision != nil && *
 
 var all = []string{"status", "explain", "history", "services", "doctor"}
 
-// TestCluster brings a cluster into each state, and compares its answers with those of each release.
+// TestCluster brings a cluster into each state, and compares its answers with those of the last release.
 func TestCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for a real failover")
