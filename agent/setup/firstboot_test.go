@@ -143,7 +143,7 @@ func TestFirstbootNames(t *testing.T) {
 	for _, name := range []string{"relevo.yaml.txt", "relevo.yml", "RELEVO.YAML", "relevo (1).yaml"} {
 		f := newCard(t, map[string]string{name: "# K\xfcche\r\ncluster: home\r\nnode: n2\r\n"})
 		ok := f.Run(t.Context())
-		if b, _ := os.ReadFile(f.paths.Config); !ok || f.has(name) || string(b) != "# Küche\ncluster: home\nnode: n2\n" {
+		if b, _ := os.ReadFile(f.paths.Config); !ok || f.has(name) || string(b) != "# K\uFFFDche\ncluster: home\nnode: n2\n" {
 			t.Errorf("%s: without a mistake: %t, the configuration is %q, the log says %q", name, ok, b, f.log())
 		}
 	}

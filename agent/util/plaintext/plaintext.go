@@ -7,20 +7,25 @@ package plaintext
 
 import (
 	"bytes"
-	"encoding/binary"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
 
-	"golang.org/x/text/encoding/charmap"
+	encodings "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// Decode converts text from UTF-8 with or without a byte order mark, UTF-16, or Windows-1252,
-// which old editors write. Other spaces become plain ones. Characters without a width go, except
-// the joiners that emoji and some scripts need.
-func Decode(text []byte) []byte {
-	text = toUTF8(text)
+// SaveAsUTF8 completes a message about a file or a value for which [IsGarbled] is true.
+const SaveAsUTF8 = "has a character that is not UTF-8: save the file as UTF-8"
+
+// IsGarbled reports whether a result of [Decode] shows that the file has another encoding: it has U+FFFD, or the
+// zero bytes of UTF-16 without a byte order mark. In a comment that does no harm, but a value has to be refused.
+func IsGarbled(text string) bool { return strings.ContainsAny(text, "\uFFFD\x00") }
+
+// Decode converts text from UTF-8, or from UTF-16 with a byte order mark. Any other byte becomes U+FFFD. Other spaces
+// become plain ones. Characters without a width go, except the joiners that emoji and some scripts need.
+func Decode(raw []byte) []byte {
+	text, _, _ := transform.Bytes(encodings.BOMOverride(encodings.UTF8.NewDecoder()), raw) // it replaces, and never fails
 	if isPlain(text) {
 		return text
 	}
@@ -41,38 +46,4 @@ func Decode(text []byte) []byte {
 // isPlain reports whether Decode has nothing to change, which is so for most files.
 func isPlain(text []byte) bool {
 	return !bytes.ContainsFunc(text, func(r rune) bool { return r == '\r' || r >= utf8.RuneSelf })
-}
-
-// toUTF8 recognizes the encoding by the byte order mark, or else by the bytes of the text: a letter
-// in UTF-16 has a zero beside it, and Windows-1252 is hardly ever valid UTF-8.
-func toUTF8(text []byte) []byte {
-	switch {
-	case bytes.HasPrefix(text, []byte("\xef\xbb\xbf")):
-		text = text[3:]
-	case bytes.HasPrefix(text, []byte("\xff\xfe")):
-		return fromUTF16(text[2:], binary.LittleEndian)
-	case bytes.HasPrefix(text, []byte("\xfe\xff")):
-		return fromUTF16(text[2:], binary.BigEndian)
-	case len(text) > 1 && text[0] != 0 && text[1] == 0:
-		return fromUTF16(text, binary.LittleEndian)
-	case len(text) > 1 && text[0] == 0 && text[1] != 0:
-		return fromUTF16(text, binary.BigEndian)
-	}
-	if utf8.Valid(text) {
-		return text
-	}
-	decoded, err := charmap.Windows1252.NewDecoder().Bytes(text)
-	if err != nil {
-		return text
-	}
-	return decoded
-}
-
-// fromUTF16 decodes text. An odd last byte, of a file that was cut, is dropped.
-func fromUTF16(text []byte, order binary.ByteOrder) []byte {
-	units := make([]uint16, len(text)/2)
-	for i := range units {
-		units[i] = order.Uint16(text[2*i:])
-	}
-	return []byte(string(utf16.Decode(units)))
 }

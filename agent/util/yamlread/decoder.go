@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"gopkg.in/yaml.v3"
+
+	"relevo.dev/relevo/agent/util/plaintext"
 )
 
 // Error is one mistake in the file.
@@ -59,7 +61,7 @@ func (d *Decoder) Fail(n *yaml.Node, path, format string, args ...any) {
 	d.Errors = append(d.Errors, e)
 }
 
-// Parse returns the content of the first document, which is nil if that is empty or not valid YAML. second is the
+// Parse returns the content of the first document, which is nil if that is empty or not valid. second is the
 // next document, if there is one.
 func (d *Decoder) Parse(text []byte) (root, second *yaml.Node) {
 	d.lines = strings.Split(string(text), "\n")
@@ -76,10 +78,27 @@ func (d *Decoder) Parse(text []byte) (root, second *yaml.Node) {
 		d.Errors = append(d.Errors, d.syntaxError(err))
 		return nil, nil
 	}
+	if n := findGarbled(&first); n != nil {
+		d.Fail(n, "", plaintext.SaveAsUTF8)
+		return nil, nil
+	}
 	if len(first.Content) != 1 || IsNull(first.Content[0]) {
 		return nil, second
 	}
 	return first.Content[0], second
+}
+
+// findGarbled returns the first key or value below n that was saved in another encoding, or nil.
+func findGarbled(n *yaml.Node) *yaml.Node {
+	if plaintext.IsGarbled(n.Value) {
+		return n
+	}
+	for _, child := range n.Content {
+		if found := findGarbled(child); found != nil {
+			return found
+		}
+	}
+	return nil
 }
 
 // line returns a line by its number; "" = there is none. The parser also counts Unicode's line separators.
@@ -93,6 +112,9 @@ func (d *Decoder) line(number int) string {
 // syntaxError names the mistake for which the YAML parser gave up. If it is no common one, it gives
 // the parser's own error a position.
 func (d *Decoder) syntaxError(err error) *Error {
+	if strings.Contains(d.line(1), "\x00") { // UTF-16 without a byte order mark
+		return &Error{File: d.File, Line: 1, Msg: plaintext.SaveAsUTF8}
+	}
 	if line, column, correction := d.findSyntaxMistake(); line > 0 {
 		return &Error{File: d.File, Line: line, Column: column, Msg: correction}
 	}

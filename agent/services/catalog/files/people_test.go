@@ -11,6 +11,8 @@ import (
 	"time"
 	"unicode/utf16"
 
+	"relevo.dev/relevo/agent/util/plaintext"
+
 	"relevo.dev/relevo/avahi"
 )
 
@@ -33,7 +35,7 @@ func TestYAMLAsPeopleSaveIt(t *testing.T) {
 	typed := func(from, to string) []byte { return []byte(strings.Replace(clean, from, to, 1)) }
 	for what, text := range map[string][]byte{
 		"UTF-16":                       utf16File(clean),
-		"Windows-1252":                 []byte(strings.NewReplacer("ü", "\xfc", "Ü", "\xdc").Replace(clean)),
+		"Windows-1252 in a comment":    typed("Ü", "\xdc"),
 		"indented by no-break spaces":  []byte(strings.ReplaceAll(clean, "  ", "\u00a0 ")),
 		"a port in quotes":             typed("8080", `"8080"`),
 		"yes":                          typed("true", "yes"),
@@ -48,6 +50,11 @@ func TestYAMLAsPeopleSaveIt(t *testing.T) {
 	} {
 		if got, errs := ParseYAML("f", text); len(errs) > 0 || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v %v", what, got, errs)
+		}
+	}
+	for line, text := range map[int][]byte{2: typed("ü", "\xfc"), 1: utf16File(clean)[2:]} {
+		if got, errs := ParseYAML("f", text); len(got) > 0 || len(errs) != 1 || errs[0].Line != line || errs[0].Msg != plaintext.SaveAsUTF8 {
+			t.Errorf("another encoding in line %d: %+v %v", line, got, errs)
 		}
 	}
 	for written, want := range map[string]string{"2024": "2024", "1.10": "1.10", "yes": "yes", "'“x”'": "“x”", "“x": "“x", "“a” or “b”": "“a” or “b”", "“Anna’s”": "Anna’s", "« x »": "x"} {
@@ -84,15 +91,20 @@ func TestXMLAsPeopleSaveIt(t *testing.T) {
 	latin1 := func(text string) []byte { return []byte(strings.ReplaceAll(text, "ü", "\xfc")) }
 	for what, text := range map[string][]byte{
 		"UTF-16": utf16File(german), "declared UTF-16": utf16File(declared("UTF-16")), "UTF-16, declared UTF-8": utf16File(declared("UTF-8")),
-		"Latin-1": latin1(declared("ISO-8859-1")), "Windows-1252": latin1(declared("windows-1252")), "not declared": latin1(german),
+		"Latin-1": latin1(declared("ISO-8859-1")), "Windows-1252": latin1(declared("windows-1252")),
 		"UTF-8, declared Latin-1": []byte(declared("iso-8859-1")), "declared utf-8": []byte(declared("utf-8")),
 	} {
 		if got, errs := ParseXML("f", text); len(errs) > 0 || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v %v", what, got, errs)
 		}
 	}
-	if got, errs := ParseXML("f", latin1(declared("KOI8-R"))); len(got) > 0 || len(errs) != 1 || !strings.Contains(errs[0].Error(), "save the file as UTF-8") {
-		t.Errorf("another encoding: %+v %v", got, errs)
+	for what, text := range map[string][]byte{
+		"not declared": latin1(german), "declared wrongly": latin1(declared("UTF-8")), "an unknown encoding": latin1(declared("x")),
+		"UTF-16 without a mark": utf16File(german)[2:],
+	} {
+		if got, errs := ParseXML("f", text); len(got) > 0 || len(errs) != 1 || errs[0].Msg != plaintext.SaveAsUTF8 {
+			t.Errorf("%s: %+v %v", what, got, errs)
+		}
 	}
 }
 

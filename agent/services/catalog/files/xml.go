@@ -12,7 +12,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
+
+	"golang.org/x/net/html/charset"
 
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/yamlread"
@@ -174,26 +175,34 @@ func txtRecord(e *element) (string, error) {
 
 func isXML(text []byte) bool { return bytes.HasPrefix(bytes.TrimSpace(text), []byte("<")) }
 
-// charsets lists the names of the encodings that avahi-daemon takes, and of Windows.
-var charsets = []string{"utf-8", "utf-16", "utf-16le", "utf-16be", "iso-8859-1", "latin1", "us-ascii", "ascii", "windows-1252"}
+// decodeXML returns the text of an XML file. A file that is not Unicode has to declare its encoding. Any other
+// declaration is ignored, since editors keep it when they convert a file.
+func decodeXML(raw []byte) []byte {
+	text := plaintext.Decode(raw)
+	if !plaintext.IsGarbled(string(text)) {
+		return text
+	}
+	declaration := xml.NewDecoder(bytes.NewReader(text))
+	declaration.CharsetReader = func(label string, rest io.Reader) (io.Reader, error) {
+		if r, err := charset.NewReaderLabel(label, bytes.NewReader(raw)); err == nil {
+			converted, _ := io.ReadAll(r) // from memory
+			text = plaintext.Decode(converted)
+		}
+		return rest, nil
+	}
+	_, _ = declaration.RawToken() // tree reports any mistake
+	return text
+}
 
 // tree reads the elements. The decoder only knows the entities of XML itself, so a small file
 // cannot become large.
 func tree(name string, text []byte) (*element, *Error) {
-	isUTF8 := utf8.Valid(text)
-	text = plaintext.Decode(text)
+	text = decodeXML(text)
 	if !isXML(text) {
 		return nil, &Error{File: name, Line: 1, Column: 1, Msg: "<service-group> is needed here: the name of a file in YAML ends in .yaml"}
 	}
 	dec := xml.NewDecoder(bytes.NewReader(text))
-	// The text is UTF-8 now, whatever the header says. Only of bytes that are no UTF-8 it has to be
-	// an encoding that plaintext knows.
-	dec.CharsetReader = func(charset string, r io.Reader) (io.Reader, error) {
-		if isUTF8 || slices.Contains(charsets, strings.ToLower(charset)) {
-			return r, nil
-		}
-		return nil, errors.New("save the file as UTF-8")
-	}
+	dec.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil } // the text is UTF-8 now
 	var open []*element
 	var root *element
 	count := 0
@@ -201,6 +210,8 @@ func tree(name string, text []byte) (*element, *Error) {
 		line, column := dec.InputPos()
 		msg := "is not valid XML here: " + strings.TrimPrefix(err.Error(), fmt.Sprintf("XML syntax error on line %d: ", line))
 		switch lines := bytes.Split(text, []byte("\n")); {
+		case line <= len(lines) && plaintext.IsGarbled(string(lines[line-1])):
+			msg = plaintext.SaveAsUTF8
 		case strings.Contains(msg, "attribute value") && line <= len(lines) && bytes.ContainsAny(lines[line-1], plaintext.Quotes):
 			msg = `has the quotes of a word processor: write " around a value`
 		case strings.Contains(msg, "entity &"):
@@ -238,6 +249,9 @@ func tree(name string, text []byte) (*element, *Error) {
 		case xml.EndElement:
 			e := open[len(open)-1]
 			e.text = strings.TrimSpace(e.text)
+			if plaintext.IsGarbled(e.text) {
+				return nil, &Error{File: name, Line: e.line, Column: e.column, Msg: plaintext.SaveAsUTF8}
+			}
 			open = open[:len(open)-1]
 		case xml.CharData:
 			if len(open) > 0 {
