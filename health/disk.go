@@ -68,12 +68,13 @@ func (m *Monitor) locateDirs() []mount {
 	for _, dir := range m.cfg.ExtraDirs {
 		mounts = append(mounts, stateMount(dir))
 	}
-	mountinfo, err := m.files.read("/proc/self/mountinfo")
+	mountinfo, err := m.files.read(storage.OwnTable)
 	if err != nil {
 		return mounts
 	}
+	table := storage.ParseTable(bytes.NewReader(mountinfo))
 	for i := range mounts {
-		found := storage.Find(mountinfo, mounts[i].path)
+		found := table.Find(mounts[i].path)
 		mounts[i].point = found.Point
 		mounts[i].kind = found.Kind
 		mounts[i].device = found.Where // with the source: a file system that spans devices has its own numbers

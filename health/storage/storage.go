@@ -3,7 +3,6 @@
 package storage
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +12,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // Mount is a mounted file system, as a line of mountinfo has it: "36 35 179:2 / /mnt rw,noatime master:1
@@ -23,8 +24,8 @@ type Mount struct {
 	Kind         string // ext4
 	Where        string // 179:2 /dev/root
 	Source       string // /dev/root
-	mountOptions []byte // of this mount alone; points into the mountinfo text
-	superOptions []byte // of the file system itself; points into the mountinfo text
+	mountOptions string // of this mount alone
+	superOptions string // of the file system itself
 }
 
 // ReadOnlyHere reports whether this mount refuses writes although its file system takes them. A service
@@ -33,91 +34,90 @@ func (m Mount) ReadOnlyHere() bool {
 	return hasReadOnlyOption(m.mountOptions) && !hasReadOnlyOption(m.superOptions)
 }
 
-func hasReadOnlyOption(options []byte) bool {
-	first, _, _ := bytes.Cut(options, []byte(","))
-	return string(first) == "ro"
+func hasReadOnlyOption(options string) bool {
+	first, _, _ := strings.Cut(options, ",")
+	return first == "ro"
 }
 
-// mountinfoLine holds the fields of one line of mountinfo. They point into its text.
-type mountinfoLine struct{ id, parent, device, root, point, mountOptions, kind, source, superOptions []byte }
+// OwnTable is the file with the mounts of this process.
+const OwnTable = "/proc/self/mountinfo"
 
-func parseMountinfoLine(line []byte) (e mountinfoLine, ok bool) {
-	head, tail, ok := bytes.Cut(line, []byte(" - "))
-	if !ok {
-		return e, false
-	}
-	e.id, head, _ = bytes.Cut(head, []byte(" "))
-	e.parent, head, _ = bytes.Cut(head, []byte(" "))
-	e.device, head, _ = bytes.Cut(head, []byte(" "))
-	e.root, head, _ = bytes.Cut(head, []byte(" "))
-	e.point, head, _ = bytes.Cut(head, []byte(" "))
-	e.mountOptions, _, _ = bytes.Cut(head, []byte(" "))
-	e.kind, tail, _ = bytes.Cut(tail, []byte(" "))
-	e.source, e.superOptions, _ = bytes.Cut(tail, []byte(" "))
-	if bytes.IndexByte(e.point, '\\') >= 0 {
-		e.point = []byte(Unescape(string(e.point)))
-	}
-	return e, len(e.point) > 0
+// Table lists the mounts that a process sees.
+type Table []*mountinfo.Info
+
+// ParseTable parses a mountinfo file up to its first invalid line, such as one that a size limit has cut off. The mounts
+// that matter come first, since they were made before the containers.
+func ParseTable(r io.Reader) Table {
+	const usualMounts = 64
+	table := make(Table, 0, usualMounts)
+	// After an error the library returns no mounts at all, so the filter collects them.
+	_, _ = mountinfo.GetMountsFromReader(r, func(m *mountinfo.Info) (skip, stop bool) {
+		table = append(table, m)
+		return true, false
+	})
+	return table
 }
+
+// ReadTable is [ParseTable] for the file at a path.
+func ReadTable(name string) (Table, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return ParseTable(f), nil
+}
+
+// DeviceOf returns the numbers of a mount's device, such as 179:2.
+func DeviceOf(m *mountinfo.Info) string { return strconv.Itoa(m.Major) + ":" + strconv.Itoa(m.Minor) }
 
 // maxMountDepth limits the mounts on the way to one directory. A text that the kernel did not write could have a cycle.
 const maxMountDepth = 64
 
 // Find returns the file system on which the path target lies, or the zero Mount. It goes from mount to mount as
 // the kernel does, since a mount that came later may hide one below it.
-func Find(mountinfo []byte, target string) Mount {
-	var current mountinfoLine
+func (t Table) Find(target string) Mount {
+	root := slices.IndexFunc(t, func(m *mountinfo.Info) bool { return m.Mountpoint == "/" })
+	if root < 0 {
+		return Mount{}
+	}
+	current := t[root]
 	for range maxMountDepth {
-		next := nextMount(mountinfo, current, target)
-		if next.id == nil {
+		next := t.nextMount(current, target)
+		if next == nil {
 			break
 		}
 		current = next
 	}
-	where := string(current.device) + " " + string(current.source)
 	return Mount{
-		Point:        string(current.point),
-		Root:         Unescape(string(current.root)),
-		Kind:         string(current.kind),
-		Where:        where,
-		Source:       where[len(current.device)+1:],
-		mountOptions: current.mountOptions,
-		superOptions: current.superOptions,
+		Point:        current.Mountpoint,
+		Root:         current.Root,
+		Kind:         current.FSType,
+		Where:        DeviceOf(current) + " " + current.Source,
+		Source:       current.Source,
+		mountOptions: current.Options,
+		superOptions: current.VFSOptions,
 	}
 }
 
-// nextMount returns the child of the mount current that the path target enters first, or the zero value if there is
-// none. If current is the zero value, it returns the first mount of /.
-func nextMount(mountinfo []byte, current mountinfoLine, target string) (next mountinfoLine) {
-	for rest := mountinfo; len(rest) > 0; {
-		var line []byte
-		line, rest, _ = bytes.Cut(rest, []byte("\n"))
-		mount, ok := parseMountinfoLine(line)
-		if !ok || !isBelow(target, mount.point) || bytes.Equal(mount.id, current.id) {
-			continue
-		}
-		if current.id == nil {
-			if isRoot := len(mount.point) == 1; isRoot && next.id == nil {
-				next = mount
-			}
-		} else if bytes.Equal(mount.parent, current.id) && (next.id == nil || len(mount.point) <= len(next.point)) {
-			next = mount
+// nextMount returns the child of the mount current that the path target enters first, or nil if there is none.
+func (t Table) nextMount(current *mountinfo.Info, target string) (next *mountinfo.Info) {
+	for _, m := range t {
+		isChild := m.Parent == current.ID && m.ID != current.ID
+		if isChild && isBelow(target, m.Mountpoint) && (next == nil || len(m.Mountpoint) <= len(next.Mountpoint)) {
+			next = m
 		}
 	}
 	return next
 }
 
 // isBelow reports whether the path target is dir or lies below it.
-func isBelow(target string, dir []byte) bool {
-	if string(dir) == "/" {
-		return true
-	}
-	n := len(dir)
-	hasPrefix := len(target) >= n && target[:n] == string(dir)
-	return hasPrefix && (len(target) == n || target[n] == '/')
+func isBelow(target, dir string) bool {
+	rest, hasPrefix := strings.CutPrefix(target, dir)
+	return dir == "/" || (hasPrefix && (rest == "" || rest[0] == '/'))
 }
 
-// Unescape replaces the octal escapes of blanks in mount points.
+// Unescape replaces the octal escapes of blanks in the paths of fstab and of mount options.
 func Unescape(s string) string {
 	if !strings.Contains(s, `\`) {
 		return s
@@ -145,8 +145,8 @@ var hiddenTmpfsUpperDirs = []string{"/upper/data", "/run/systemd/overlay-sysroot
 //
 // An overlay is as durable as its upper directory. In a container that directory usually belongs to the host and
 // cannot be found. It then counts as lying on a disk, where container runtimes put it.
-func Memory(mountinfo []byte, p string, dirExists func(dir string) bool) string {
-	mount := Find(mountinfo, p)
+func (t Table) Memory(p string, dirExists func(dir string) bool) string {
+	mount := t.Find(p)
 	switch {
 	case mount.Kind == "tmpfs" || mount.Kind == "ramfs" || mount.Kind == "rootfs":
 		return "a " + mount.Kind
@@ -155,7 +155,7 @@ func Memory(mountinfo []byte, p string, dirExists func(dir string) bool) string 
 	case mount.Kind != "overlay":
 		return ""
 	}
-	for option := range strings.SplitSeq(string(mount.superOptions), ",") {
+	for option := range strings.SplitSeq(mount.superOptions, ",") {
 		upper, ok := strings.CutPrefix(option, "upperdir=")
 		if !ok {
 			continue
@@ -165,26 +165,14 @@ func Memory(mountinfo []byte, p string, dirExists func(dir string) bool) string 
 			return "an overlay with its changes in a tmpfs"
 		}
 		// An upper directory cannot lie on an overlay. If it seems to, the path names another directory here.
-		if on := Find(mountinfo, upper); !path.IsAbs(upper) || on.Kind == "overlay" || !dirExists(upper) {
+		if on := t.Find(upper); !path.IsAbs(upper) || on.Kind == "overlay" || !dirExists(upper) {
 			return ""
 		}
-		if kind := Memory(mountinfo, upper, dirExists); kind != "" {
+		if kind := t.Memory(upper, dirExists); kind != "" {
 			return "an overlay with its changes in " + kind
 		}
 	}
 	return ""
-}
-
-// maxMountinfo is enough for thousands of mounts. Those that matter were made before the containers.
-const maxMountinfo = 1 << 20
-
-func readMountinfo(root string) ([]byte, error) {
-	f, err := os.Open(filepath.Join(root, "proc/self/mountinfo"))
-	if err != nil {
-		return nil, err
-	}
-	b, err := io.ReadAll(io.LimitReader(f, maxMountinfo))
-	return b, errors.Join(err, f.Close())
 }
 
 // Bind describes which directory of a file system is mounted where.
@@ -195,11 +183,9 @@ type Bind struct {
 
 // Binds returns the mounts that a process sees; none if it has ended.
 func Binds(pid int) (binds []Bind) {
-	mountinfo, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/mountinfo")
-	for line := range bytes.Lines(mountinfo) {
-		if e, ok := parseMountinfoLine(line); ok {
-			binds = append(binds, Bind{Root: Unescape(string(e.root)), Point: string(e.point), Device: string(e.device)})
-		}
+	table, _ := ReadTable("/proc/" + strconv.Itoa(pid) + "/mountinfo")
+	for _, m := range table {
+		binds = append(binds, Bind{Root: m.Root, Point: m.Mountpoint, Device: DeviceOf(m)})
 	}
 	return binds
 }
@@ -207,20 +193,17 @@ func Binds(pid int) (binds []Bind) {
 // Under returns the file system on which a directory of this machine lies, as this process sees it, or the
 // zero Mount. The directory need not exist yet.
 func Under(dir string) Mount {
-	b, err := readMountinfo("/")
-	if err != nil {
-		return Mount{}
-	}
-	return Find(b, Resolve("/", dir))
+	table, _ := ReadTable(OwnTable) // An empty table finds nothing.
+	return table.Find(Resolve("/", dir))
 }
 
-// InMemory is [Memory] for a directory of this machine, which need not exist yet. root is "/" except in tests.
+// InMemory is [Table.Memory] for a directory of this machine, which need not exist yet. root is "/" except in tests.
 func InMemory(root, dir string) (string, error) {
-	b, err := readMountinfo(root)
+	table, err := ReadTable(filepath.Join(root, OwnTable))
 	if err != nil {
 		return "", err
 	}
-	return Memory(b, Resolve(root, dir), func(p string) bool {
+	return table.Memory(Resolve(root, dir), func(p string) bool {
 		st, err := os.Stat(filepath.Join(root, p))
 		return err == nil && st.IsDir()
 	}), nil

@@ -1,7 +1,9 @@
 package storage
 
 import (
+	"bytes"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -78,6 +80,8 @@ var machines = []struct {
 	{name: "a folder with a blank, and a comma", mounts: "24 1 179:2 / / rw - ext4 /dev/mmcblk0p2 rw\n27 24 0:26 / /my\\040disk rw - tmpfs none rw\n60 24 0:50 / /var/lib rw - overlay none rw,lowerdir=/l,upperdir=/my\\040disk/a\\054b,workdir=/w\n",
 		folders: []string{"/my disk/a,b"}, want: "an overlay with its changes in a tmpfs"},
 	{name: "an overlay without an upper folder", mounts: "24 1 0:23 / / ro - overlay overlay ro,lowerdir=/a:/b\n"},
+	{name: "a text that is cut off", mounts: "24 1 0:23 / / rw - tmpfs tmpfs rw\n25 24 0:2", want: "a tmpfs"},
+	{name: "a cycle", mounts: "1 2 0:1 / / rw - x y z\n2 1 0:1 / /var rw - x y z\n"},
 	{name: "nothing"},
 	{name: "no text of the kernel", mounts: "1 1 0:1 / / rw - overlay a rw,upperdir=/\n1 1 0:1\n2 1 0:1 / /var rw - x y z\n1 2 0:1 / /var/lib rw - x y z\n - \n", folders: []string{"/"}},
 }
@@ -85,7 +89,7 @@ var machines = []struct {
 func TestMemory(t *testing.T) {
 	for _, m := range machines {
 		there := func(p string) bool { return slices.Contains(m.folders, p) }
-		if got := Memory([]byte(m.mounts), data, there); got != m.want {
+		if got := ParseTable(strings.NewReader(m.mounts)).Memory(data, there); got != m.want {
 			t.Errorf("%s: %q, want %q", m.name, got, m.want)
 		}
 	}
@@ -104,7 +108,7 @@ func TestReadOnlyHere(t *testing.T) {
 		"an option that begins in the way": {"rootcontext=x", "rw", false},
 	} {
 		mounts := "24 1 179:2 / / rw - ext4 /dev/mmcblk0p2 rw\n60 24 8:1 / " + data + " " + c.here + " master:7 - ext4 /dev/sda1 " + c.system + "\n"
-		if m := Find([]byte(mounts), data+"/raft"); m.Point != data || m.ReadOnlyHere() != c.want {
+		if m := ParseTable(strings.NewReader(mounts)).Find(data + "/raft"); m.Point != data || m.ReadOnlyHere() != c.want {
 			t.Errorf("%s: %+v: %v, want %v", name, m, !c.want, c.want)
 		}
 	}
@@ -118,7 +122,7 @@ func FuzzMemory(f *testing.F) {
 		f.Add([]byte(m.mounts))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		Memory(b, data, func(string) bool { return true })
+		ParseTable(bytes.NewReader(b)).Memory(data, func(string) bool { return true })
 	})
 }
 

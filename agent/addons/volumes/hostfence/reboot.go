@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/volumelease"
 	"relevo.dev/relevo/agent/util/program"
 	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/health/storage"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -59,7 +60,7 @@ func rebootIfRevoked(ctx context.Context, _ json.RawMessage, r *step.Report) (an
 	// systemd would restart what is killed. The second round gets what has begun during the first.
 	signalAll(unix.SIGSTOP)
 	signalAll(unix.SIGSTOP)
-	syncAll(ctx, localSyncs(ctx, step.ReadText("/proc/self/mountinfo")), syncLimit)
+	syncAll(ctx, localSyncs(ctx), syncLimit)
 	err := unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART)
 	signalAll(unix.SIGCONT)
 	return nil, fmt.Errorf("reboot: %w", err)
@@ -157,23 +158,13 @@ func mayBeSaving(p process, elapsed time.Duration) bool {
 	return elapsed < serviceGrace
 }
 
-// localMount is a file system whose data is on this host.
-type localMount struct{ dir, source, kind string }
-
-// localMounts returns one mount of each such file system in /proc/self/mountinfo.
-func localMounts(table string, isRemote func(device string) bool) (mounts []localMount) {
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+// localMounts returns one mount of each file system whose data is on this host.
+func localMounts(table storage.Table, isRemote func(device string) bool) (mounts storage.Table) {
 	seen := map[string]bool{}
-	for line := range strings.Lines(table) {
-		before, after, _ := strings.Cut(line, " - ")
-		mount := strings.Fields(before)
-		system := strings.Fields(after)
-		if len(mount) < 5 || len(system) < 2 {
-			continue
-		}
-		device := mount[2]
-		m := localMount{dir: unescape.Replace(mount[4]), source: system[1], kind: system[0]}
-		if !seen[device] && (strings.HasPrefix(m.source, "/dev/") || m.kind == "zfs" || m.kind == "ubifs") && !isRemote(device) {
+	for _, m := range table {
+		device := storage.DeviceOf(m)
+		isOnDisk := strings.HasPrefix(m.Source, "/dev/") || m.FSType == "zfs" || m.FSType == "ubifs"
+		if !seen[device] && isOnDisk && !isRemote(device) {
 			seen[device] = true
 			mounts = append(mounts, m)
 		}
@@ -182,18 +173,19 @@ func localMounts(table string, isRemote func(device string) bool) (mounts []loca
 }
 
 // localSyncs returns the calls that write local data to its disks. What they fail to write is lost as in a power cut.
-func localSyncs(ctx context.Context, mountinfo string) (syncs []func()) {
+func localSyncs(ctx context.Context) (syncs []func()) {
 	with := func(path string, call func(fd int) error) {
 		if file, err := os.Open(path); err == nil {
 			_ = call(int(file.Fd()))
 			file.Close()
 		}
 	}
-	for _, m := range localMounts(mountinfo, isNetworkDisk) {
+	table, _ := storage.ReadTable(storage.OwnTable) // The host has to reboot even without it.
+	for _, m := range localMounts(table, isNetworkDisk) {
 		syncs = append(syncs, func() {
-			with(m.dir, unix.Syncfs)
-			if m.kind == "fuseblk" { // Its daemon has only written to the cache of the device.
-				with(m.source, unix.Fsync)
+			with(m.Mountpoint, unix.Syncfs)
+			if m.FSType == "fuseblk" { // Its daemon has only written to the cache of the device.
+				with(m.Source, unix.Fsync)
 			}
 		})
 	}

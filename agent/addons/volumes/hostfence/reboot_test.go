@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	"relevo.dev/relevo/health/storage"
 )
 
 // These tests signal only their own children. TestHostFenceAtHome of test/e2e runs the whole step.
@@ -109,8 +111,8 @@ func TestLocalMounts(t *testing.T) {
 6 1 8:16 / /pods/b rw - ext4 /dev/longhorn/b rw
 `
 	var got []string
-	for _, m := range localMounts(table, func(device string) bool { return device == "8:16" }) {
-		got = append(got, m.dir)
+	for _, m := range localMounts(storage.ParseTable(strings.NewReader(table)), func(device string) bool { return device == "8:16" }) {
+		got = append(got, m.Mountpoint)
 	}
 	if !slices.Equal(got, []string{"/", "/my disk", "/tank"}) {
 		t.Errorf("got %q", got)

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"relevo.dev/relevo/health/storage"
 )
 
 // freezer is the control file of a pod's cgroup, with the values that it takes.
@@ -25,10 +27,10 @@ const minUIDLength = 32
 // running process has no freezer.
 func freezersOf(pods []string) (all []freezer, pids []int, complete bool) {
 	complete = true
-	mounts, _ := os.ReadFile("/proc/self/mountinfo") // On failure none has a freezer.
+	mounts, _ := storage.ReadTable(storage.OwnTable) // On failure none has a freezer.
 	for _, pid := range processesOf(pods) {
 		groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // It may have ended.
-		f, found := findFreezer(string(groups), string(mounts), pods)
+		f, found := findFreezer(string(groups), mounts, pods)
 		if !found {
 			complete = complete && !isRunning(pid)
 			continue
@@ -41,9 +43,9 @@ func freezersOf(pods []string) (all []freezer, pids []int, complete bool) {
 	return all, pids, complete
 }
 
-// findFreezer returns the freezer of the pod that a process belongs to. groups is its /proc/PID/cgroup, and mounts is
-// /proc/self/mountinfo. Cgroup v1 is listed first, and wins, since the container runtime uses it then.
-func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
+// findFreezer returns the freezer of the pod that a process belongs to. groups is its /proc/PID/cgroup.
+// Cgroup v1 is listed first, and wins, since the container runtime uses it then.
+func findFreezer(groups string, mounts storage.Table, pods []string) (freezer, bool) {
 	for line := range strings.Lines(groups) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3) // number, controllers, path
 		if len(fields) < 3 {
@@ -67,12 +69,11 @@ func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
 			f = freezerV1
 		}
 		// Find a mount of that cgroup version through which the pod's control file can be reached.
-		for mount := range strings.Lines(mounts) {
-			mountFields := strings.Fields(mount) // [3] is the cgroup at the mount's root, and [4] the mount point.
-			if !strings.Contains(mount, " - "+kind+" ") || !isBelow(group, mountFields[3]) {
+		for _, mount := range mounts {
+			if mount.FSType != kind || !isBelow(group, mount.Root) {
 				continue
 			}
-			if file := filepath.Join(mountFields[4], strings.TrimPrefix(group, mountFields[3]), f.file); exists(file) {
+			if file := filepath.Join(mount.Mountpoint, strings.TrimPrefix(group, mount.Root), f.file); exists(file) {
 				f.file = file
 				return f, true
 			}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	"relevo.dev/relevo/health/storage"
 )
 
 // Suspender freezes, thaws and kills the pods of a volume whose lease has ended. It is no step: it runs in the agent,
@@ -26,7 +27,7 @@ type Suspender struct {
 }
 
 // NewSuspender returns the Suspender of this host.
-func NewSuspender() *Suspender { return &Suspender{run: step.Dir, mountinfo: "/proc/self/mountinfo"} }
+func NewSuspender() *Suspender { return &Suspender{run: step.Dir, mountinfo: storage.OwnTable} }
 
 // Using returns the pods that have a process, and the data of a volume mounted.
 func (s *Suspender) Using(volume string) []string { return Host{Run: s.run}.podsUsing(volume) }
@@ -162,13 +163,12 @@ func (s *Suspender) find(pods []string) (found map[string]freezer, missing []str
 // such names. Cgroup v1 comes last, and wins, as in findFreezer.
 func (s *Suspender) search() {
 	s.known = map[string]freezer{}
-	mounts, _ := os.ReadFile(s.mountinfo) // On failure none has a freezer.
+	mounts, _ := storage.ReadTable(s.mountinfo) // On failure none has a freezer.
 	for _, kind := range []freezer{freezerV2, freezerV1} {
-		for mount := range strings.Lines(string(mounts)) {
-			_, system, _ := strings.Cut(mount, " - ")
-			isV1 := strings.HasPrefix(system, "cgroup ") && strings.Contains(system, "freezer")
-			if (kind == freezerV1 && isV1) || (kind == freezerV2 && strings.HasPrefix(system, "cgroup2 ")) {
-				s.searchBelow(strings.Fields(mount)[4], kind)
+		for _, mount := range mounts {
+			isV1 := mount.FSType == "cgroup" && strings.Contains(mount.VFSOptions, "freezer")
+			if (kind == freezerV1 && isV1) || (kind == freezerV2 && mount.FSType == "cgroup2") {
+				s.searchBelow(mount.Mountpoint, kind)
 			}
 		}
 	}
