@@ -19,7 +19,6 @@ depends:
 recommends:
   - avahi-daemon
   - ca-certificates
-  - rsync
 suggests:
   - relevo-apps
 contents:

@@ -71,7 +71,7 @@ func commands(a *cli.App) []cli.Group {
 			Commands: []*cobra.Command{backupcmd.NewBackupCommand(a), backupcmd.NewRestoreCommand(a)}},
 		{After: "restore", ID: "domains", Title: "Share services with other clusters:",
 			Commands: []*cobra.Command{domainscmd.NewDomainCommand(a)}},
-		{Commands: []*cobra.Command{maintenancecmd.NewStepCommand(a, RootSteps), volumescmd.NewAppPipeCommand(a), volumescmd.NewMountsCommand(a)}},
+		{Commands: []*cobra.Command{maintenancecmd.NewStepCommand(a, RootSteps), volumescmd.NewMountsCommand(a)}},
 	}
 }
 

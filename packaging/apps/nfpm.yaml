@@ -14,7 +14,6 @@ description: |
   `relevo app install` and the web UI install. It has no program and no image.
 depends:
   - relevo (>= ${VERSION})
-  - rsync
 contents:
   - src: packaging/apps/catalogue/*/*.yaml
     dst: /usr/share/relevo/apps

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -208,33 +206,6 @@ func newAppCheckCommand(a *cli.App) *cobra.Command {
 				}
 				err = errors.New("correct that, and check again; docs/apps-own.md has the format")
 			}
-			return err
-		},
-	}
-}
-
-// NewAppPipeCommand returns the remote shell of the rsync that fetches data. It ignores the command that rsync adds.
-func NewAppPipeCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
-		Use:                "app-pipe HOST TICKET PASS REST...",
-		Hidden:             true,
-		DisableFlagParsing: true,
-		Args:               cobra.MinimumNArgs(3),
-		Short:              "Connect rsync to another host; a step starts it",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.Client()
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			ctx, cancel := context.WithTimeout(cmd.Context(), api.StreamLimit+time.Minute)
-			defer cancel()
-			answer, err := c.Stream(ctx, api.PathAppData, url.Values{api.ParamNode: {args[0]}, api.ParamTicket: {args[1]}}, io.MultiReader(strings.NewReader(args[2]), cmd.InOrStdin()))
-			if err != nil {
-				return err
-			}
-			defer answer.Close()
-			_, err = io.Copy(a.Stdout, answer)
 			return err
 		},
 	}

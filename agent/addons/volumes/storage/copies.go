@@ -287,9 +287,9 @@ var errNoClaimYet = errors.New("none of its claims has finished joining the prot
 // would displace a good copy. source describes the primary, and target the host that would receive the copy.
 func (t *Task) checkSource(source, target steps.Facts) error {
 	// Empty data is a loss only if the last copy was not empty (hadData). The record's entry for that copy decides; the
-	// fallback is the newest copy on the target. Older versions of relevo never set Empty, so it is not trusted from a
-	// host with a lower Format, or in an entry without a Serial.
-	hadData := target.Newest != nil && !target.Newest.Empty && target.Format >= steps.Format
+	// fallback is the newest copy on the target. An entry that an older release has stored has no Serial, and does
+	// not tell whether the copy is empty.
+	hadData := target.Newest != nil && !target.Newest.Empty
 	if t.Record.Copy != nil && t.Record.Copy.Serial != 0 {
 		hadData = !t.Record.Copy.Empty
 	}

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,7 +51,7 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 		}
 		equalAt = newest.At
 		// If the data has lost most of its content since the previous copy, name that copy in record.Shrunk, for a
-		// restore. Skip a copy by an older relevo (Serial 0), which did not record whether it was empty.
+		// restore. Skip a copy that an older release has made (Serial 0): it does not tell whether it was empty.
 		if previous := record.Copy; previous != nil && previous.Serial != 0 && previous.Shrunk(*newest) {
 			t.noteShrunk(to, target, equalAt)
 		}
@@ -65,7 +64,7 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	if to.Host != record.Primary.Host {
 		t.noteCopy(plan.Copy{Place: to, Copy: *newest}, equalAt)
 		t.notePace(began, decision.Transfer && newest.FullRead != "")
-		t.worker.mayVerify = record.Work == nil && source.Verifies && target.Verifies
+		t.worker.mayVerify = record.Work == nil
 	}
 	return nil
 }
@@ -183,7 +182,10 @@ func (t *Task) rollBackData(ctx context.Context) error {
 			return t.RunOnHost(ctx, from, steps.Give, steps.Args{Ticket: ticket, SendNewestCopy: true}, nil)
 		}
 		receive := func(ctx context.Context) error {
-			source := steps.Facts{Format: facts.Format, Newest: facts.Newest}
+			source := steps.Facts{
+				Newest: facts.Newest,
+				Format: steps.Format, // Release 8 reads this.
+			}
 			args := steps.Args{Ticket: ticket, From: from.Host, Source: source}
 			return t.RunOnHost(ctx, t.Record.Primary, steps.Back, args, nil)
 		}
@@ -216,11 +218,8 @@ func (t *Task) activate(ctx context.Context) error {
 	}
 
 	var activated steps.Copy
-	stepName, args, err := t.activationStep(ctx)
-	if err != nil {
-		return err
-	}
-	err = t.RunOnHost(ctx, work.Target, stepName, args, &activated)
+	stepName, args := t.activationStep()
+	err := t.RunOnHost(ctx, work.Target, stepName, args, &activated)
 	if steps.CodeOf(err) == steps.CodeNoRoom { // The status then advises --in-place, which needs no extra room.
 		t.updateState(func(state *workerState) { state.override = api.RemedyRestoreInPlace })
 	}
@@ -243,9 +242,8 @@ func (t *Task) activate(ctx context.Context) error {
 }
 
 // activationStep returns the name and the arguments of the privileged step that creates the data directory on the
-// operation's target: PutBack for a backup, and Activate for a copy or set-aside data. For Activate it asks the target
-// for its storage format, and fails if that is silent: the step would wait as long again.
-func (t *Task) activationStep(ctx context.Context) (string, steps.Args, error) {
+// operation's target: PutBack for a backup, and Activate for a copy or set-aside data.
+func (t *Task) activationStep() (string, steps.Args) {
 	work := t.Record.Work
 	args := steps.Args{Ticket: work.Ticket, Number: work.Number, Aside: work.Aside, InPlace: work.InPlace}
 	args.Claims = t.ClaimDirectories(func(plan.Claim) bool { return true })
@@ -256,16 +254,7 @@ func (t *Task) activationStep(ctx context.Context) (string, steps.Args, error) {
 	}
 	if work.Backup != nil {
 		args.Ticket = work.Backup.Ticket // The backup was unpacked under this ID.
-		return steps.PutBack, args, nil
+		return steps.PutBack, args
 	}
-	// Number 0 means the newest copy, but an older relevo (lower Format) may then delete the other copies for room.
-	// Unless InPlace allows that, pass the actual number. If the host cannot be inspected, Number stays as it is.
-	facts, err := t.inspect(ctx, work.Target, steps.Args{})
-	if errors.Is(err, jobs.ErrSilent) {
-		return "", args, err
-	}
-	if err == nil && facts.Format < steps.Format && !args.InPlace {
-		args.Number = cmp.Or(args.Number, newestCopyNumber(facts))
-	}
-	return steps.Activate, args, nil
+	return steps.Activate, args
 }

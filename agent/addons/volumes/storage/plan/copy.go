@@ -21,19 +21,16 @@ func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 	}
 	changed := newest.Sum != source.Sum
 	// Sum hashes only file metadata, and a power cut or a disk that drops off can leave new content with old times. So
-	// Sum proves nothing if the data was mounted anew since the copy. A target without a MountID of its own runs an
-	// older relevo, and is exempt from this check.
-	remounted := target.MountID != "" && newest.MountID != source.MountID
-	// Sum can miss three more differences. A transfer finds them only if both hosts have the current copy format.
-	currentFormat := min(source.Format, target.Format) >= steps.Format
-	sumUnreliable := currentFormat &&
-		(!newest.Settled || // The copy may lack recent writes through mmap.
-			newest.Altered || // Somebody has changed the files of the copy.
-			record.HasDisruptiveWork()) // A move or an update has to keep the times of directories too.
+	// Sum proves nothing if the data was mounted anew since the copy.
+	remounted := newest.MountID != source.MountID
+	// Sum can miss three more differences.
+	sumUnreliable := !newest.Settled || // The copy may lack recent writes through mmap.
+		newest.Altered || // Somebody has changed the files of the copy.
+		record.HasDisruptiveWork() // A move or an update has to keep the times of directories too.
 
 	// A target that stands by keeps a staged duplicate of the copy, which a move or a failover only has to
 	// rename. It is created or deleted at the end of a transfer, so either change needs one.
-	lacksStaged := record.StandsBy() && target.SupportsLeases && !target.Staged
+	lacksStaged := record.StandsBy() && !target.Staged
 	mustStage := lacksStaged && target.Room > newest.Size
 	scheduled := !record.CopiesForWork() // Otherwise the copy is part of an operation, such as switching the failover off.
 	mustUnstage := target.Staged && !record.StandsBy() && !scheduled

@@ -13,12 +13,8 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/mirror"
 )
 
-// The first byte of a connection tells what the other host wants.
-const (
-	mirrorPass = "m"
-	livePass   = "l" // of rsync
-	exactPass  = "x" // of rsync
-)
+// mirrorPass is the first byte of a connection. It names the protocol, that of package mirror.
+const mirrorPass = "m"
 
 // connectLimit is how long the other host may take to connect. It deletes and walks through directories before.
 const connectLimit = 30 * time.Minute
@@ -54,7 +50,8 @@ func (t *task) sendCopy(ctx context.Context) (any, error) {
 	}
 	p := t.newPause()
 	source, end := t.newSource(dir)
-	sent, err := t.serve(ctx, listener, source, p)
+	source.Pauser = p
+	sent, err := serve(ctx, listener, source)
 	if err == nil {
 		err = t.host.checkMount(dir, source.MountID)
 	}
@@ -85,33 +82,20 @@ func (t *task) sendCopy(ctx context.Context) (any, error) {
 // sumOf returns the checksum of a tree's metadata, as [Copy.Sum] has it.
 func sumOf(s mirror.Summary) string { return strconv.FormatUint(s.Version, 16) }
 
-// serve sends a source to the hosts that connect, until one has a consistent state of it. The first byte chooses the
-// protocol: older releases connect twice, with rsync.
-func (t *task) serve(ctx context.Context, listener net.Listener, source mirror.Source, p *pause) (mirror.Sent, error) {
-	dir := source.Dir
-	source.Pauser = p
-	for {
-		conn, err := accept(ctx, listener)
-		if err != nil {
-			return mirror.Sent{}, err
-		}
-		defer conn.Close()
-		defer context.AfterFunc(ctx, func() { conn.Close() })()
-		pass := make([]byte, 1)
-		if _, err := io.ReadFull(conn, pass); err != nil {
-			return mirror.Sent{}, fmt.Errorf("%w: %w", mirror.ErrConnection, err)
-		}
-		switch string(pass) {
-		case mirrorPass: // relevo's own protocol makes all passes on one connection.
-			return mirror.Send(ctx, conn, source)
-		case exactPass: // rsync's last pass, with the pods paused
-			summary, err := t.serveRsyncPaused(ctx, conn, dir, p)
-			return mirror.Sent{Summary: summary}, err
-		case livePass: // rsync's first pass, while the pods run. The loop then waits for the last.
-			_ = mirror.SyncFileSystem(dir)   // so that a later write through mmap updates the file's times
-			_ = t.serveRsync(ctx, conn, dir) // The receiver reports a failure.
-		default:
-			return mirror.Sent{}, fmt.Errorf("unknown kind of transfer %q: upgrade relevo on this host", pass)
-		}
+// serve sends a source to the host that connects.
+func serve(ctx context.Context, listener net.Listener, source mirror.Source) (mirror.Sent, error) {
+	conn, err := accept(ctx, listener)
+	if err != nil {
+		return mirror.Sent{}, err
 	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	pass := make([]byte, 1)
+	if _, err := io.ReadFull(conn, pass); err != nil {
+		return mirror.Sent{}, fmt.Errorf("%w: %w", mirror.ErrConnection, err)
+	}
+	if string(pass) != mirrorPass {
+		return mirror.Sent{}, fmt.Errorf("unknown kind of transfer %q: upgrade relevo on this host", pass)
+	}
+	return mirror.Send(ctx, conn, source)
 }

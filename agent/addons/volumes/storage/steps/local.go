@@ -22,7 +22,6 @@ func Local(whereabouts func(root, host, name string) (Whereabouts, bool)) Host {
 	h := newHost(Root, step.Dir)
 	h.Node = kubernetesNode
 	h.Dial = dialAgent
-	h.Pipe = []string{"/usr/bin/relevo", "app-pipe"}
 	h.Traces = &blocktrace.Host{
 		Tracefs: blocktrace.Tracefs,
 		Dir:     filepath.Join(filepath.Dir(step.Dir), "traces"),

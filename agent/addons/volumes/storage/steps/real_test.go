@@ -8,7 +8,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,12 +20,10 @@ import (
 	"relevo.dev/relevo/test/scratch"
 )
 
-// TestMain is also the pipe of rsync, and an application.
+// TestMain is also an application.
 func TestMain(m *testing.M) {
 	var err error
 	switch os.Args[min(1, len(os.Args)-1)] {
-	case "pipe":
-		err = pipe(Socket(os.Args[2], os.Args[4]), os.Args[5])
 	case "bank":
 		err = bank(os.Args[2])
 	case "logger":
@@ -39,17 +36,6 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-}
-
-func pipe(socket, pass string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	conn, err := dialSocket(ctx, socket, io.MultiReader(strings.NewReader(pass), os.Stdin))
-	if err != nil {
-		return err
-	}
-	io.Copy(os.Stdout, conn)
-	return nil
 }
 
 // bank moves money between 4000 accounts as fast as it can. Their sum stays 0.
@@ -108,7 +94,9 @@ func needRsync(t *testing.T) {
 
 // startPod starts one of the programs in the cgroup of a pod, and returns the pod's UID.
 func (p *pair) startPod(program string) string {
-	return p.startIn("cgroup2", p.on.Pipe[0], program, p.on.Root+"/a/data/bank.db")
+	self, err := os.Executable()
+	ok(p.T, err)
+	return p.startIn("cgroup2", self, program, p.on.Root+"/a/data/bank.db")
 }
 
 // startIn returns when the command has printed something. hierarchy has the arguments of findmnt -t.
@@ -280,21 +268,6 @@ func TestPauseEndsAtItsLimit(t *testing.T) {
 	}))
 	if stuck.Resume(nil) == nil {
 		t.Error("the pause counts as held")
-	}
-}
-
-func TestGenerationsWithAnOlderRelease(t *testing.T) {
-	needRsync(t)
-	testGenerations(t, 0)
-	p := newPair(t, scratch.InMemory)
-	for i := range 6 {
-		p.format = []int{0, Format, Format}[i%3]
-		p.change(fmt.Sprintf("echo %d >>file%d", i, i%2))
-	}
-	for i, want := range []string{"0", "0 1", "0 2 1", "0 2 1 3", "0 2 4 1 3", "0 2 4 1 3 5"} {
-		if got := p.activate(i+1, "cat * | xargs"); got != want {
-			t.Errorf("generation %d has %q, want %q", i+1, got, want)
-		}
 	}
 }
 

@@ -79,7 +79,7 @@ func TestRollbackFindsWritesUnderOldTimes(t *testing.T) {
 	rollBack := func(after string, copied Copy) {
 		given := make(chan error, 1)
 		go func() { given <- p.do(p.second, Give, Args{Ticket: "back", SendNewestCopy: true}, nil) }()
-		args := Args{Ticket: "back", From: "second", Source: Facts{Format: Format, Newest: &copied}}
+		args := Args{Ticket: "back", From: "second", Source: Facts{Newest: &copied}}
 		ok(t, cmp.Or(p.do(p.on, Back, args, nil), <-given))
 		if got := p.differences(); got != "" {
 			t.Errorf("after %s: %s", after, got)

@@ -50,7 +50,7 @@ func (t *task) markStagedIncomplete() error { return durable.Replace(t.stagedSta
 // stagedKey returns the key of the stamps of a staged directory that equals a generation. It changes with any write to
 // the directory, also one that keeps the modification time.
 func stagedKey(gen generation, staged mirror.Summary) uint64 {
-	if gen.Ticket == "" { // as older releases have it
+	if gen.Ticket == "" { // An older release has stored the generation.
 		return staged.Shape
 	}
 	return staged.Version ^ xxhash.Sum64String(gen.Ticket)

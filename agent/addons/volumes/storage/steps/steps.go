@@ -43,7 +43,7 @@ import (
 // Root lies outside the directories of k3s and relevo, which their uninstallers delete.
 const Root = "/var/lib/relevo-apps"
 
-// Format is the version of the transfer and of the directory. Hosts that report none copy with rsync.
+// Format is the value of [Facts.Format].
 const Format = 2
 
 // MaxRecords is how many applications, protected namespaces and services a cluster can have together. A list of them
@@ -78,23 +78,11 @@ const (
 	CodeDisk     = "disk"     // the disk with the directory has failed
 )
 
-// busyText is all that a master before [Format] knows of CodeBusy.
-const busyText = "an earlier step still works on its data"
-
-// CodeOf returns the code of a step's failure, or "" if it has none. Older versions of relevo send no code, so two
-// codes are inferred from the text: CodeBusy (another step has the lock) and CodeEcho (a transfer's other end has
-// failed).
+// CodeOf returns the code of a step's failure, or "" if it has none.
 func CodeOf(err error) string {
 	var coded *step.Error
-	switch {
-	case err == nil:
-		return ""
-	case errors.As(err, &coded) && coded.Code != "":
+	if errors.As(err, &coded) {
 		return coded.Code
-	case strings.HasSuffix(err.Error(), busyText):
-		return CodeBusy
-	case strings.Contains(err.Error(), "rsync:"): // rsync fails whenever its peer does, so look for the cause there.
-		return CodeEcho
 	}
 	return ""
 }
@@ -143,7 +131,6 @@ type Args struct {
 
 // Facts describes a host for an application.
 type Facts struct {
-	Format        int       `json:"format,omitempty"`
 	NodeName      string    `json:"node_name"`        // in Kubernetes
 	DiskProblem   string    `json:"unfit,omitempty"`  // why it cannot keep the data
 	DiskFailed    bool      `json:"failed,omitempty"` // DiskProblem is of the kind [CodeDisk]
@@ -159,29 +146,31 @@ type Facts struct {
 	SameDisk      string    `json:"same_disk,omitempty"` // the disk that [Args.SameDiskAs] has chosen
 	Now           time.Time `json:"now"`                 // by the clock that dates its files
 
-	SupportsLeases bool      `json:"leases,omitempty"`   // its release knows automatic failover
-	FenceProblem   string    `json:"unfenced,omitempty"` // why its kernel cannot silence pods
-	Staged         bool      `json:"staged,omitempty"`   // a copy stands by
-	Confirmed      time.Time `json:"confirmed,omitzero"` // when the newest generation was last seen to equal the data
+	FenceProblem string    `json:"unfenced,omitempty"` // why its kernel cannot silence pods
+	Staged       bool      `json:"staged,omitempty"`   // a copy stands by
+	Confirmed    time.Time `json:"confirmed,omitzero"` // when the newest generation was last seen to equal the data
 
-	HostPaths map[string]PathState `json:"host_paths,omitempty"` // of [Args.HostPaths]; an older release reports none
+	HostPaths map[string]PathState `json:"host_paths,omitempty"` // of [Args.HostPaths]
 	Resolvers []string             `json:"resolvers,omitempty"`  // the addresses of its DNS servers
 
-	SupportsServices bool `json:"services,omitempty"` // its release knows the records of single services
+	ShowsOldPaths bool `json:"old_paths,omitempty"` // it mounts a claim at its old path; release 8 leaves a link there
+	Unused        bool `json:"unused,omitempty"`    // proven for [Args.CheckUse]
 
-	Verifies      bool `json:"verifies,omitempty"`  // its release knows [Attest] and [Verify]
-	Recalls       bool `json:"recalls,omitempty"`   // its release knows [Recall]
-	ShowsOldPaths bool `json:"old_paths,omitempty"` // it mounts a claim at its old path; otherwise that gets a link
-	Unused        bool `json:"unused,omitempty"`    // proven for [Args.CheckUse]; an older release proves nothing
-
-	MaxRecords int             `json:"max_records,omitempty"` // of its release; 0 = 24 of each kind
-	Records    map[string]bool `json:"records,omitzero"`      // for [Args.ListRecords]; nil = not known
+	Records map[string]bool `json:"records,omitzero"` // for [Args.ListRecords]; nil = not known
 
 	DeadMount bool `json:"dead_mount,omitempty"` // with [Args.MeasureData]; see [Host.HasDeadMount]
 
 	Newest *Copy           `json:"newest,omitempty"`
 	Copies map[int]Copy    `json:"copies,omitempty"` // generations by number; of many, a selection
 	Asides map[string]Copy `json:"asides,omitempty"` // by directory, with "data" itself
+
+	// Release 8 refuses a feature for a host that does not send these constants. Without Format it starts rsync.
+	Format           int  `json:"format,omitempty"`      // Release 8 reads this.
+	MaxRecords       int  `json:"max_records,omitempty"` // Release 8 reads this.
+	SupportsLeases   bool `json:"leases,omitempty"`      // Release 8 reads this.
+	SupportsServices bool `json:"services,omitempty"`    // Release 8 reads this.
+	Verifies         bool `json:"verifies,omitempty"`    // Release 8 reads this.
+	Recalls          bool `json:"recalls,omitempty"`     // Release 8 reads this.
 }
 
 // Copy describes a generation.
@@ -243,8 +232,7 @@ type Host struct {
 	Listen    func(ticket string) (net.Listener, error)
 	// Dial sends the request to the ticket on a host, and returns the response, while both continue.
 	Dial func(ctx context.Context, host, ticket string, request io.Reader) (io.ReadCloser, error)
-	// Pipe is the command that does the same for rsync. It gets the host, the ticket and the pass.
-	Pipe          []string
+
 	Space         func(dir string) (Space, error)
 	Boot          string                  // changes with each boot
 	Mounts        func(dir string) string // changes when a file system of that tree is mounted anew
@@ -266,7 +254,7 @@ type Host struct {
 func Socket(run, ticket string) string { return filepath.Join(run, ticket+".sock") }
 
 // newHost returns a Host backed by the real system, with data below root and sockets and locks in run. The caller must
-// set Node, Dial and Pipe.
+// set Node and Dial.
 func newHost(root, run string) Host {
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // Linux has it.
 	h := Host{
@@ -421,7 +409,7 @@ func (t *task) lock(which string) (*os.File, error) {
 	}
 	if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
 		f.Close()
-		return nil, &step.Error{Code: CodeBusy, Text: busyText}
+		return nil, &step.Error{Code: CodeBusy, Text: "an earlier step still works on its data"}
 	}
 	t.locks = append(t.locks, f)
 	return f, nil
@@ -456,8 +444,8 @@ func (a Args) check() error {
 	return a.Data.Check()
 }
 
-// ValidDisk reports whether a path is absolute, clean and short, and has no character that is special in rsync's
-// configuration.
+// ValidDisk reports whether a path is absolute, clean and short, and has no control character, percent sign or
+// backslash. A host of release 8 would refuse any other path.
 func ValidDisk(path string) bool {
 	return filepath.IsAbs(path) &&
 		filepath.Clean(path) == path &&

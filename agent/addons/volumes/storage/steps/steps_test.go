@@ -36,7 +36,6 @@ type pair struct {
 	*testing.T
 	on, second Host
 	tickets    int
-	format     int // that the first host reports
 	pauseLimit time.Duration
 }
 
@@ -54,20 +53,17 @@ func dialSocket(ctx context.Context, socket string, request io.Reader) (io.ReadC
 }
 
 func newPair(t *testing.T, dir func(testing.TB) string) *pair {
-	self, err := os.Executable()
-	ok(t, err)
 	host := func() Host {
 		h := newHost(dir(t)+"/apps", scratch.InMemory(t))
 		h.Node = func() (string, error) { return "n", nil }
 		return h
 	}
 	connect := func(h, to *Host) {
-		h.Pipe = []string{self, "pipe", to.Run}
 		h.Dial = func(ctx context.Context, _, ticket string, request io.Reader) (io.ReadCloser, error) {
 			return dialSocket(ctx, Socket(to.Run, ticket), request)
 		}
 	}
-	p := &pair{T: t, on: host(), second: host(), format: Format}
+	p := &pair{T: t, on: host(), second: host()}
 	connect(&p.on, &p.second)
 	connect(&p.second, &p.on)
 	p.setRoom(1 << 40)
@@ -104,7 +100,6 @@ func (p *pair) fetch(pods ...string) (ticket string, c Copy, err error) {
 	ticket = fmt.Sprint("t", p.tickets)
 	var source Facts
 	ok(p.T, p.do(p.on, Look, Args{MeasureData: true}, &source))
-	source.Format = p.format
 	given := make(chan error, 1)
 	go func() {
 		given <- p.do(p.on, Give, Args{Ticket: ticket, Pods: pods, PauseLimit: p.pauseLimit, Trace: true}, &c)
@@ -153,11 +148,8 @@ func (p *pair) sh(b Host, script string) string {
 
 const listing = `find . -printf '%p %y %m %U:%G %l\n' -type f -exec md5sum {} \; | sort`
 
-func TestGenerations(t *testing.T) { testGenerations(t, Format) }
-
-func testGenerations(t *testing.T, format int) {
+func TestGenerations(t *testing.T) {
 	p := newPair(t, scratch.InMemory)
-	p.format = format
 	p.sh(p.on, `cd data; mkdir -m 700 'a b' empty; echo 1 >'a b/-ñ
 "x"'; ln -s /etc/passwd out; echo secret >key; [ $(id -u) != 0 ] || chown 1883:5 key; chmod 400 key; mkfifo fifo`)
 	for i := range 7 {
@@ -175,7 +167,7 @@ func testGenerations(t *testing.T, format int) {
 	p.sh(p.on, "cd data; echo new >new; rm key; echo 77 >count")
 	given := make(chan error, 1)
 	go func() { given <- p.do(p.second, Give, Args{Ticket: "back", SendNewestCopy: true}, nil) }()
-	ok(t, cmp.Or(p.do(p.on, Back, Args{Ticket: "back", From: "second", Source: Facts{Format: format}}, nil), <-given))
+	ok(t, cmp.Or(p.do(p.on, Back, Args{Ticket: "back", From: "second"}, nil), <-given))
 	if got := p.sh(p.on, "cd data; "+listing); got != want {
 		t.Errorf("the data of before is\n%s\nwant\n%s", got, want)
 	}

@@ -34,7 +34,7 @@ func (t *task) receiveCopy(ctx context.Context) error {
 		return err
 	}
 	copies := t.readHistory()
-	if err := os.RemoveAll(filepath.Join(copies.dir, "new")); err != nil { // the unfinished generation of an earlier release
+	if err := os.RemoveAll(filepath.Join(copies.dir, "new")); err != nil { // an unfinished generation that an older release has left
 		return err
 	}
 	// If the previous copy was interrupted while it replaced its predecessor, complete that before its files change.
@@ -103,14 +103,6 @@ func (t *task) noRoomError() error {
 // snapshot, it writes fetchedFile with the transfer's ID (args.Ticket), as commitCopy requires. present describes
 // the files before the transfer, and validates the saved stamps by which unchanged files are skipped.
 func (t *task) fetch(ctx context.Context, copies history, present mirror.Summary) error {
-	if t.args.Source.Format < Format {
-		// The sender runs an older release, which knows only rsync.
-		gen, err := t.fetchWithRsync(ctx, copies)
-		if err != nil {
-			return err
-		}
-		return writeJSON(gen.path(fetchedFile), fetched{Ticket: t.args.Ticket})
-	}
 	if copies.unfinished == nil {
 		if err := copies.begin(); err != nil {
 			return err
@@ -232,8 +224,7 @@ func (t *task) withSender(ctx context.Context, talk func(io.ReadWriter) error) e
 	request, send := io.Pipe()
 	defer send.Close()
 	defer context.AfterFunc(ctx, func() { request.Close() })()
-	// The request and the response are the two directions of one connection. Its first byte, mirrorPass, tells the
-	// sender to use relevo's own protocol and not rsync.
+	// The request and the response are the two directions of one connection.
 	response, err := t.host.Dial(ctx, t.args.From, t.args.Ticket, struct {
 		io.Reader
 		io.Closer
@@ -359,13 +350,6 @@ func (h *history) finish(ctx context.Context, info generationInfo) error {
 func (t *task) rollBackData(ctx context.Context) error {
 	if _, err := t.checkDisk(); err != nil {
 		return err
-	}
-	if t.args.Source.Format < Format {
-		// The sender runs an older release, which knows only rsync. One pass is enough, since a stored copy does not change.
-		if err := t.pullRsync(ctx, exactPass, t.dataDir(), "--delete-before"); err != nil {
-			return err
-		}
-		return mirror.SyncFileSystem(t.dataDir())
 	}
 	// The copy was made from this host's data, so large files that have not changed since need not be read.
 	target := mirror.Target{Dir: t.dataDir()}
