@@ -85,7 +85,7 @@ func (b Backup) Started() bool { return b.Checked != nil && b.Checked.OK && b.Ch
 type Backups struct {
 	Backups []Backup       `json:"backups"` // newest first
 	Writers []BackupWriter `json:"writers"` // by name
-	// Owner identifies the asked host as a writer: by cluster ID, name and hardware. An older agent gives none.
+	// Owner identifies the asked host as a writer: by cluster ID, name and hardware.
 	Owner     string   `json:"owner,omitempty"`
 	ClusterID string   `json:"cluster_id,omitempty"`
 	Failed    []string `json:"members_without_answer,omitempty"`

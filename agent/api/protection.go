@@ -13,10 +13,10 @@ type ProtectionPlan struct {
 	Services []ServicePlan `json:"services"`
 	// Digest stands for the plan. An order with it leaves out each service whose plan has changed since.
 	Digest string `json:"digest"`
-	// Fences means that [Order.Fence] was heeded. An older release ignores it.
+	// Fences means that [Order.Fence] was heeded. Release 8 reads this.
 	Fences bool `json:"fences,omitempty"`
-	// LeastWait is how long a host is lost before a service can start from a copy by itself. A release that tells none
-	// plans an automatic failover unasked.
+	// LeastWait is how long a host is lost before a service can start from a copy by itself. Release 8 tells none,
+	// and plans an automatic failover unasked.
 	LeastWait float64 `json:"least_wait_seconds,omitempty"`
 }
 

@@ -41,8 +41,7 @@ type Waiting struct {
 // PathUpdateNode is the stream by which a host sends a [NodeRequest] to the master, which responds with a [NodeState].
 const PathUpdateNode = "/v1/update/node"
 
-// NodeRequest asks for the state of a Node, and optionally changes it. Older masters ignore Only, Workloads, Address, Replace
-// and Evacuate.
+// NodeRequest asks for the state of a Node, and optionally changes it.
 type NodeRequest struct {
 	Name      string   `json:"name"`
 	Drain     bool     `json:"drain,omitempty"`     // cordon it, and evict its pods

@@ -86,7 +86,7 @@ type Volume struct {
 
 	App string `json:"app,omitempty"` // the entry of [Volumes.Namespaces] that has it
 	// Service is the [ServiceApp] that protects it, or would, with the claims that share a pod with it. It is "" for an
-	// excluded claim, and from an older master.
+	// excluded claim.
 	Service   string   `json:"service,omitempty"`
 	Workloads []string `json:"workloads,omitempty"` // the names of those that mount it
 	Release   string   `json:"release,omitempty"`   // the Helm release of those

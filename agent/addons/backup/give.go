@@ -173,7 +173,7 @@ func (k *Keeper) keys(ctx context.Context, by string) (keys peer.Keys, err error
 			return keys, nil
 		}
 	}
-	return keys, fmt.Errorf("no voter gives the key of the cluster's CA; upgrade relevo on them if theirs is older: %w", err)
+	return keys, fmt.Errorf("no voter gives the key of the cluster's CA: %w", err)
 }
 
 type keysRequest struct {

@@ -17,7 +17,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -225,10 +224,9 @@ func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
 		if k.Cluster.Port.Guest(node) {
 			return
 		}
-		if err := k.Cluster.AskVoter(ctx, node, PathList, cluster.Empty{}, &of); !peer.Unknown(err) {
-			sanitize.All(&of, sanitize.MaxItems)
-			add(node, of, err)
-		}
+		err := k.Cluster.AskVoter(ctx, node, PathList, cluster.Empty{}, &of)
+		sanitize.All(&of, sanitize.MaxItems)
+		add(node, of, err)
 	})
 	slices.SortStableFunc(all.Backups, func(a, b api.Backup) int { return b.At.Compare(a.At) })
 	slices.SortStableFunc(all.Writers, func(a, b api.BackupWriter) int { return cmp.Compare(a.Node, b.Node) })

@@ -29,8 +29,6 @@ func (c *collector) get(ctx context.Context, route string) ([]byte, error) {
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("read the agent's answer: %w", err)
-	case response.StatusCode == http.StatusNotFound:
-		return nil, errors.New("the running agent is of an older release, which lacks this; `sudo systemctl restart relevo` starts the installed one")
 	case response.StatusCode != http.StatusOK:
 		failure := api.Failure{Error: response.Status}
 		_ = json.Unmarshal(answer, &failure) // Without a body, the status is the reason.

@@ -25,12 +25,12 @@ func TestHostWithNothing(t *testing.T) {
 		"units.txt: not collected: systemctl show")
 }
 
-func TestOlderAgentWithoutQuorum(t *testing.T) {
+func TestPartialAnswersWithoutQuorum(t *testing.T) {
 	h := newFakeHost(t)
 	h.startAgent(map[string]any{"status": api.Status{Term: 1<<53 + 1}})
 	report := h.report(t.Context())
 	wantIn(t, report, "status.json", `"have_quorum": false`, `"term": 9007199254740993`)
-	wantIn(t, report, "README.txt", "status.json: collected", "stacks.txt: not collected: the running agent is of an older release")
+	wantIn(t, report, "README.txt", "status.json: collected", "stacks.txt: not collected: the agent refuses: 404")
 }
 
 func TestAgentThatNeverAnswers(t *testing.T) {

@@ -1,8 +1,8 @@
 // Package notify tells the owner of each failover, and when a problem of the status begins and ends.
 //
 // Every member but a guest stores the book of targets and the ledger of what was sent. One of them, the sender, polls
-// the status and delivers. Nothing goes through raft: that needs a quorum, and an older release halts at an unknown
-// command. Package alert makes the decisions, and package target speaks the protocols.
+// the status and delivers. Nothing goes through raft: that needs a quorum, and a voter halts at a command that
+// it does not know. Package alert makes the decisions, and package target speaks the protocols.
 //
 //	book.go, store.go  the targets, and this host's files
 //	members.go         the gossip tag, and when this host is the sender

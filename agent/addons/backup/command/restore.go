@@ -134,8 +134,6 @@ func restoreRefusal(found api.Examined, force bool) error {
 		return errors.New(failed + "choose another, or fix the cause shown above; `sudo relevo init --restore FILE` on a new host uses the backup's own settings")
 	case !force:
 		return errors.New(failed + "choose another, fix the cause shown above, or add --force to restore it anyway")
-	case found.Ticket == "":
-		return fmt.Errorf(failed+"--force needs a newer relevo on %s; upgrade the package there", found.Node)
 	}
 	return nil
 }

@@ -21,7 +21,6 @@ func TestRestoreRefusal(t *testing.T) {
 		"passed":        {api.Examined{Rehearsal: api.Rehearsal{OK: true}, Ticket: "a"}, false, "<nil>"},
 		"failed":        {api.Examined{Rehearsal: failed}, false, "add --force"},
 		"forced":        {api.Examined{Rehearsal: failed, Ticket: "a"}, true, "<nil>"},
-		"older master":  {api.Examined{Rehearsal: failed, Node: "n1"}, true, "newer relevo on n1"},
 		"unusable keys": {api.Examined{Rehearsal: api.Rehearsal{Error: "expired"}}, true, "or fix the cause"},
 	} {
 		if got := fmt.Sprint(restoreRefusal(tc.found, tc.force)); !strings.Contains(got, tc.want) {

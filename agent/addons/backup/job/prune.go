@@ -70,9 +70,6 @@ type pruner struct {
 }
 
 func (w Write) newPruner(dir *folder.Folder, all api.Backups) (*pruner, error) {
-	if all.Owner == "" {
-		return nil, errors.New("the running agent is of an older release: type `sudo systemctl restart relevo`")
-	}
 	own, err := dir.Own()
 	if err != nil {
 		return nil, fmt.Errorf("read the index of this host's backups: %w", err)

@@ -90,7 +90,7 @@ func (w Write) ownWriter(all api.Backups) (own api.BackupWriter) {
 	if i := slices.IndexFunc(all.Writers, func(x api.BackupWriter) bool { return x.Node == w.Config.Node }); i >= 0 {
 		own = all.Writers[i]
 	}
-	// The agent of an older release, which runs until an upgrade has ended, lists no directories.
+	// An agent of release 8, which runs until an upgrade has ended, lists no directories.
 	if b := own.Newest; b != nil && !b.Encrypted && own.Unencrypted == nil {
 		own.Unencrypted = []string{filepath.Dir(b.File)}
 	}

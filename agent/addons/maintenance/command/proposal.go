@@ -62,11 +62,14 @@ func (p *Proposal) Agreed(cmd *cobra.Command, loses bool) error {
 	return nil
 }
 
+// ErrNoPlan means that the answer to an order lacks the plan that its verb always has.
+var ErrNoPlan = errors.New("the agent has answered without a plan: `sudo systemctl restart relevo` starts the installed one")
+
 // OrderPlanned gives an order that answers with a plan.
 func OrderPlanned(ctx context.Context, c *api.Client, o api.Order) (api.Done, error) {
 	done, err := c.Do(ctx, o)
-	if api.FailureOf(err) == api.FailureUnsupported || err == nil && done.Job == nil && done.App == nil {
-		err = errors.New("the agent of this host is too old for this: upgrade relevo here, or run `sudo systemctl restart relevo`")
+	if err == nil && done.Job == nil && done.App == nil {
+		err = ErrNoPlan
 	}
 	return done, err
 }

@@ -57,7 +57,7 @@ func (p *Planner) keys(ctx context.Context, purpose string) (k api.K3sKeys, err 
 		k.At = netip.AddrPortFrom(c.VIP.Address.Addr(), uint16(c.VIP.Port))
 		k.CA, k.Cert, k.Key = read("tls/server-ca.crt"), read("tls/client-admin.crt"), read("tls/client-admin.key")
 	case api.ForNode:
-		if k.Token = strings.TrimSpace(string(read("agent-token"))); err != nil { // older releases have only the server's
+		if k.Token = strings.TrimSpace(string(read("agent-token"))); err != nil { // old versions of k3s have only the server's
 			err = nil
 			k.Token = strings.TrimSpace(string(read("token")))
 		}

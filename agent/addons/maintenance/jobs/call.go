@@ -40,8 +40,6 @@ const maxCalls = 10
 // ErrSilent means that a board has given no outcome.
 var ErrSilent = errors.New("it does not answer")
 
-var errTooOld = errors.New("its relevo is too old for this: upgrade it")
-
 // Ask has a board carry out a step that changes nothing, and decodes the answer.
 func (r *Runner) Ask(ctx context.Context, node, name string, args, answer any) error {
 	_, err := r.single(ctx, node, step.Order{Name: name, Question: true}, questionPatience, args, answer)
@@ -64,8 +62,6 @@ func (r *Runner) Depart(ctx context.Context, node string, o step.Order) error {
 		switch {
 		case announced && (err != nil || ctx.Err() != nil), out.Away && node == r.node:
 			return nil
-		case peer.Unknown(err):
-			return errTooOld
 		case out.Ended():
 			return errors.New(out.Note)
 		case ctx.Err() != nil, err != nil && time.Since(heard) > questionPatience:
@@ -105,8 +101,6 @@ func (r *Runner) carryOut(ctx context.Context, node string, o step.Order, patien
 		switch {
 		case ctx.Err() != nil:
 			return out, context.Cause(ctx)
-		case peer.Unknown(err):
-			return out, errTooOld
 		case errors.As(err, new(*peer.StatusError)) && time.Since(heard) < refusalPatience:
 			wait.For(ctx, time.Second/2)
 			continue

@@ -25,7 +25,6 @@ import (
 	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/util/durable"
@@ -122,7 +121,7 @@ func (r *Runner) look(ctx context.Context) view {
 	r.cluster.ForEachLivePeer(func(node string) {
 		var l led
 		err := r.cluster.Port.PostJSON(ctx, node, PathOwn, cluster.Empty{}, &l)
-		if peer.Unknown(err) || r.cluster.Port.Guest(node) {
+		if r.cluster.Port.Guest(node) {
 			return // it leads none
 		}
 		sanitize.All(&l, MaxSteps)

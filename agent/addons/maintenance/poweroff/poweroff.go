@@ -19,7 +19,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/failover/mastership"
@@ -275,9 +274,6 @@ func (c *Coordinator) stop(ctx context.Context, by string, stop *api.JobStep, pr
 	}
 	var results []api.StepProgress
 	err := c.cluster.Port.PostJSON(ctx, stop.Node, PathStop, req, &results)
-	if peer.Unknown(err) {
-		err = errors.New("the master's relevo is too old for this: upgrade it")
-	}
 	sanitize.All(&results, sanitize.MaxItems)
 	stop.StepProgress = result("stopped", err)
 	for i := range proofs {

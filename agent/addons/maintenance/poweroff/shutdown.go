@@ -70,10 +70,7 @@ func (h *Hold) checkLastCopies(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, holdCallLimit)
 	defer cancel()
 	pending, err := h.storage.AnnounceShutdown(ctx)
-	switch {
-	case errors.Is(err, storage.ErrTooOld):
-		return wait.Permanent(err)
-	case len(pending) > 0:
+	if len(pending) > 0 {
 		return errors.New("waiting for " + api.SomeOf(pending))
 	}
 	return err

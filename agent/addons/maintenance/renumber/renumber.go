@@ -16,7 +16,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/host"
@@ -125,9 +124,6 @@ func (p *Planner) observe(ctx context.Context, address netip.Addr) (plan.Cluster
 		sanitize.All(&h.State, sanitize.MaxItems)
 		if h.Holder && view.Holder == "" { // just after a boot, raft has not replayed its log
 			h.Role = api.RoleMaster
-		}
-		if peer.Unknown(err) {
-			return errors.New("its relevo is too old for this: upgrade it")
 		}
 		return err
 	})

@@ -313,7 +313,7 @@ func (a analysis) hides(e Entry) bool {
 		return true
 	case p.Code == api.CodeNotifyFailed: // a new sender has to try it first
 		return slices.Contains(a.Untried, p.Values.Name)
-	case a.listed[keyOf(p)]: // an older release may have given it another key
+	case a.listed[keyOf(p)]: // an older release may have stored it under another key
 		return true
 	case a.Job && isHalfDone(p), a.listed[e.Key], a.causeOf(p) != nil, a.masked(p):
 		return true

@@ -71,7 +71,7 @@ func (a analysis) incidentOf(p api.Problem) *cause {
 // hidesIncident reports whether the leading problem of an incident may persist although the observation lacks it.
 func (a analysis) hidesIncident(p api.Problem) bool {
 	if !a.knowsWorkloads() {
-		return a.Status.Workloads != nil || !serves(a.Status) // A master of an older release will never tell.
+		return true
 	}
 	if p.Code == api.CodeWorkloadsDown { // The owner may be moving the very service that was down.
 		return a.Status.Workloads.Returning > 0

@@ -219,7 +219,7 @@ func hasGrown(told, now api.Problem) bool {
 	case api.CodeWorkloadsDown:
 		return told.Case == api.CaseRecovering && now.Case == ""
 	case api.CodeVolumeUnprotected:
-		return now.Values.Count > told.Values.Count && told.Values.Count > 0 // an older release has not counted them
+		return now.Values.Count > told.Values.Count && told.Values.Count > 0 // older releases have stored no count
 	}
 	return false
 }

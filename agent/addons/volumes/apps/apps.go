@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -148,14 +147,10 @@ func mergeOffer(all []installed, source *folder.Folder) []installed {
 	return all
 }
 
-// addVolumes adds the protected namespaces and the unprotected claims to a list. A master that is too old to know them
-// adds none.
+// addVolumes adds the protected namespaces and the unprotected claims to a list.
 func (c *Catalogue) addVolumes(ctx context.Context, to *api.Apps) error {
 	const locate = false // The hosts and sizes of the volumes are not needed.
 	all, err := c.volumes.List(ctx, locate)
-	if errors.Is(err, storage.ErrTooOld) {
-		return nil
-	}
 	to.Namespaces = all.Namespaces
 	to.AsOf = all.AsOf
 	for _, v := range all.Volumes {
@@ -188,9 +183,6 @@ func (c *Catalogue) Copied(ctx context.Context) ([]api.App, error) {
 		return nil, nil
 	}
 	applications, err := storage.AskMaster(ctx, c.cluster, storage.PathApps, cluster.Empty{}, c.handleList)
-	if errors.Is(err, storage.ErrTooOld) {
-		return nil, nil
-	}
 	var all api.Apps
 	for _, app := range applications {
 		all.Apps = append(all.Apps, app.App)

@@ -94,7 +94,7 @@ func (d *draft) checkNamespace(ctx context.Context) (exists bool, err error) {
 	case d.IsNew() && len(records) >= maxApplications:
 		d.Refuse("a cluster can have %d applications: purge one", maxApplications)
 	case d.IsNew():
-		d.RequireRoom(ctx, 0)
+		d.RequireRoom(0)
 	}
 	return exists, nil
 }

@@ -1,8 +1,6 @@
 package command
 
 import (
-	"errors"
-
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
@@ -25,9 +23,6 @@ func newAdoptCommand(a *cli.App) *cobra.Command {
 		}
 		defer c.Close()
 		done, err := c.Do(cmd.Context(), api.Order{Verb: api.VerbVolumeAdopt, To: args[0], By: a.Env("SUDO_USER"), App: &api.AppSpec{On: args[1]}})
-		if api.FailureOf(err) == api.FailureUnsupported {
-			return errors.New("the relevo of this host or of the master is too old for this: upgrade it")
-		}
 		if err != nil {
 			return err
 		}

@@ -263,21 +263,14 @@ func setsAutoFailover(spec *api.AppSpec) bool {
 	return spec.FailoverWait+spec.MaxLoss != ""
 }
 
-// planAppOrder asks for the plan of an order, and fails if an older release has ignored a flag.
+// planAppOrder asks for the plan of an order.
 func planAppOrder(ctx context.Context, c *api.Client, o api.Order) (*api.AppPlan, error) {
 	o.DryRun = true
 	done, err := maintenancecmd.OrderPlanned(ctx, c, o)
 	if err != nil {
 		return nil, err
 	}
-	p := done.App
-	if len(o.App.Exclude) > 0 && len(p.Excluded)+len(p.Obstacles) == 0 {
-		return nil, errors.New("nothing was begun: the relevo of this host or of the master is too old for --exclude: upgrade it")
-	}
-	if setsAutoFailover(o.App) && p.AutoFailover == nil && len(p.Obstacles) == 0 {
-		return nil, errors.New("nothing was begun: the relevo of this host or of the master is too old for --auto-failover: upgrade it")
-	}
-	return p, nil
+	return done.App, nil
 }
 
 // propose shows the plans, and reports whether they are to be carried out.

@@ -118,12 +118,8 @@ func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) error {
 
 func orderProtection(ctx context.Context, c *api.Client, order api.Order) (*api.ProtectionPlan, error) {
 	done, err := c.Do(ctx, order)
-	// An older agent does not know that the verb has a dry run.
-	if api.FailureOf(err) == api.FailureUnsupported || (err == nil && done.Protection == nil) {
-		return nil, wait.Permanent(errors.New("the relevo of this host or of the master is too old for this: upgrade it, or use `sudo relevo volume protect`"))
-	}
-	if err == nil && order.Fence != nil && !done.Protection.Fences {
-		return nil, wait.Permanent(errors.New("the relevo of this host or of the master is too old for --fence: upgrade it"))
+	if err == nil && done.Protection == nil {
+		return nil, wait.Permanent(maintenancecmd.ErrNoPlan)
 	}
 	if err == nil && ignoresChoice(done.Protection, order.App) {
 		return nil, wait.Permanent(errors.New("the relevo of this host or of the master is too old to let a service wait for its host: " +

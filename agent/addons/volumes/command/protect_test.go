@@ -20,12 +20,12 @@ import (
 type protectingAgent struct{ clitest.Echo }
 
 func (a protectingAgent) Do(ctx context.Context, o api.Order) (api.Done, error) {
-	if o.Verb != api.VerbWorkloadsProtect || o.To == "old" {
+	if o.Verb != api.VerbWorkloadsProtect || o.To == "planless" {
 		return a.Echo.Do(ctx, o)
 	}
 	edit := &api.Edit{Text: "unpin it", Commands: []string{"kubectl patch"}}
 	plan := &api.ProtectionPlan{Services: []api.ServicePlan{{Title: "pinned", Action: api.ProtectNothing, Edit: edit}}}
-	if o.To != "unasked" {
+	if o.To != "unasked" { // That plan is from release 8.
 		plan.LeastWait = 25
 	}
 	for name := range strings.FieldsFuncSeq(o.To, func(r rune) bool { return r == ',' }) {
@@ -50,7 +50,7 @@ func TestWorkloadsOrders(t *testing.T) {
 		{"protect bad good --dry-run", cli.ExitOK, "good: it costs"},
 		{"protect good -y", cli.ExitOK, "good: copied to n3"},
 		{"protect bad good -y", cli.ExitError, "bad: not possible: no room\ngood: copied to n3"},
-		{"protect old", cli.ExitError, "too old"},
+		{"protect planless", cli.ExitError, "without a plan"},
 		{"protect unasked -y", cli.ExitError, "too old to let a service wait"},
 		{"protect unasked -y --auto-failover --failover-wait 5m", cli.ExitError, "too old to let a service wait"},
 		{"protect unasked --dry-run --auto-failover", cli.ExitOK, "copies, failover"},

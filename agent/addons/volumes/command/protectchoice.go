@@ -54,7 +54,7 @@ A copy lacks the last writes, normally those of a minute and at most those of te
 	}
 }
 
-// ignoresChoice reports whether a plan comes from a release that gives each service an automatic failover after the
+// ignoresChoice reports whether a plan comes from release 8, which gives each service an automatic failover after the
 // shortest wait, and the owner has not asked for just that.
 func ignoresChoice(plan *api.ProtectionPlan, spec *api.AppSpec) bool {
 	switch {

@@ -137,7 +137,7 @@ func showVolumes(p *cli.Printer, v api.Volumes, _ []string) {
 		p.Table([]string{"NAMESPACE", "CLAIM", "HOST", "SIZE", "PROTECTED", "COPY"}, rows)
 	}
 	if v.Omitted > 0 {
-		p.Text("%d volumes of the cluster could not be listed: the master is slow, or its relevo is older.", v.Omitted)
+		p.Text("%d volumes of the cluster could not be listed: the master is slow.", v.Omitted)
 	}
 	for _, x := range v.Namespaces {
 		hasServices := slices.ContainsFunc(v.Namespaces, func(other api.App) bool {

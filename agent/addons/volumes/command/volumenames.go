@@ -2,7 +2,6 @@ package command
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -127,10 +126,7 @@ func volumeOrdersFor(v api.Volumes, order api.Order, keepServices bool) (orders 
 		return nil, err
 	}
 	names := chosen.records(v, order)
-	olderMaster := slices.ContainsFunc(v.Volumes, func(row api.Volume) bool { return row.Service+row.App == "" && !row.Excluded })
 	switch {
-	case olderMaster && len(chosen.services) > 0:
-		return nil, errors.New("the relevo of this host or of the master is too old for single services: upgrade it, or name the namespace")
 	case keepServices && len(chosen.services) > 0:
 		return nil, fmt.Errorf("--keep-services is for a namespace, and %.70q is a service: leave it out", order.To)
 	case keepServices:

@@ -33,7 +33,7 @@ type Status struct {
 	Obstacle string `json:"obstacle,omitempty"` // why the rules would not cover it
 
 	PodList json.RawMessage `json:"pod_list,omitempty"` // of the last mandate
-	At      lease.Time      `json:"at,omitempty"`       // by its clock; release 7 tells none
+	At      lease.Time      `json:"at,omitempty"`       // by its clock
 }
 
 // Mandate tells a host that its boot is not revoked (H3), and whether it needs the lease.
@@ -42,7 +42,7 @@ type Mandate struct {
 	Voters []string `json:"voters"`
 	Wanted bool     `json:"wanted,omitempty"`
 
-	// These are for H6. A master of release 7 sends none, and the host then resumes as soon as the voters grant.
+	// These are for H6. Without a PodList the host resumes as soon as the voters grant.
 	PodList   json.RawMessage `json:"pod_list,omitempty"`   // a [podList], which the host keeps for any later master
 	CheckedAt lease.Time      `json:"checked_at,omitempty"` // the [Status.At] after which its pods were found in place
 	Replaced  bool            `json:"replaced,omitempty"`   // they were not

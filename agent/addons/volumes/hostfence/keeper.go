@@ -15,7 +15,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -89,18 +88,13 @@ func Check(ctx context.Context, hosts storage.Hosts, host string) error {
 	return hosts.Ask(ctx, host, Probe, nil, nil)
 }
 
-var (
-	errSilent = errors.New("its agent does not answer")
-	errTooOld = errors.New("its relevo is too old: upgrade it")
-)
+var errSilent = errors.New("its agent does not answer")
 
 func askStatus(ctx context.Context, hosts storage.Hosts, host string) (status Status, err error) {
 	if !hosts.Alive(host) {
 		return status, errSilent
 	}
-	if err = hosts.Call(ctx, host, PathStatus, cluster.Empty{}, &status); peer.Unknown(err) {
-		return status, errTooOld
-	}
+	err = hosts.Call(ctx, host, PathStatus, cluster.Empty{}, &status)
 	return status, err
 }
 
@@ -194,7 +188,7 @@ func (g *guard) check(ctx context.Context, demand Demand) finding {
 		return finding{err: errors.New("it was removed"), idle: !demand.Wanted && !node.FenceTaint}
 	}
 	status, err := askStatus(ctx, g.Hosts, g.host)
-	answers := err == nil || errors.Is(err, errTooOld)
+	answers := err == nil
 	g.notePods(demand, answers && !status.Silent)
 	if g.replaced != nil && !node.IsFenced() {
 		g.revokeEarly(ctx, node.Boot)

@@ -27,8 +27,8 @@ func (g *guard) notePods(demand Demand, heard bool) {
 	}
 }
 
-// revokeEarly tells the voters of a replacement as soon as the lease has ended. They keep it for the next master, and
-// stop a host of release 7, which asks no master. The Node is marked no sooner than otherwise.
+// revokeEarly tells the voters of a replacement as soon as the lease has ended. They keep it for the next master.
+// The Node is marked no sooner than otherwise.
 func (g *guard) revokeEarly(ctx context.Context, boot string) {
 	votes, _ := g.move(ctx, Ask, boot) // The answers are counted.
 	question := lease.VolumeQuestion{Host: g.host, Voters: votes.Voters, Witnesses: votes.Witnesses}
@@ -74,12 +74,7 @@ func (g *guard) checkSilent(ctx context.Context, node kube.Node, demand Demand, 
 		return nil
 	}
 	g.log.Warn("a pod of a silent host may have been replaced: it reboots", "node", g.host, "why", g.replaced)
-	// The next check repeats these calls.
-	if status.At == 0 {
-		_, _ = g.move(ctx, Revoke, status.Boot)
-	} else {
-		_ = g.Hosts.Call(ctx, g.host, PathHold, Mandate{Boot: status.Boot, Replaced: true}, nil)
-	}
+	_ = g.Hosts.Call(ctx, g.host, PathHold, Mandate{Boot: status.Boot, Replaced: true}, nil) // The next check repeats this.
 	return fmt.Errorf("it has yet to reboot, since %w", g.replaced)
 }
 

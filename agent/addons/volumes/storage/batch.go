@@ -13,12 +13,8 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-const (
-	// answerLife is how long a host's answer serves further plans. Its free room changes as the copies arrive.
-	answerLife = 10 * time.Second
-	// olderLimit is how many protected namespaces and services a release without [steps.Facts.MaxRecords] is made for.
-	olderLimit = 24
-)
+// answerLife is how long a host's answer serves further plans. Its free room changes as the copies arrive.
+const answerLife = 10 * time.Second
 
 // anyNewRecord stands in for every record of which a host has nothing, since its answer is the same for all of them.
 var anyNewRecord = api.NamespaceApp("relevo-survey")
@@ -108,33 +104,20 @@ func (d *Draft) hostsWithout(ctx context.Context, name string) map[string]bool {
 
 // CheckRoom fails unless the cluster can have so many further records. protected is the number of protected namespaces
 // and services with them, and 0 for applications.
-func (c *Controller) CheckRoom(ctx context.Context, batch *Batch, adding, protected int) error {
+func (c *Controller) CheckRoom(adding, protected int) error {
 	c.mu.Lock()
 	total := max(protected, len(c.workers)+adding)
 	c.mu.Unlock()
-	if adding == 0 {
-		return nil
-	}
-	if total > steps.MaxRecords {
+	if adding > 0 && total > steps.MaxRecords {
 		return fmt.Errorf("a cluster can have %d protected services, namespaces and applications, and these would make %d: "+
 			"name fewer, unprotect some, or protect several services as one namespace", steps.MaxRecords, total)
-	}
-	if protected <= olderLimit {
-		return nil
-	}
-	answers := batch.askForRecords(ctx, c.Hosts)
-	for _, host := range Reachable(c.Hosts) {
-		if facts, answered := answers[host]; answered && facts.MaxRecords == 0 {
-			return fmt.Errorf("relevo on %s is too old for more than %d protected services and namespaces, and these would make %d: upgrade it",
-				host, olderLimit, protected)
-		}
 	}
 	return nil
 }
 
 // RequireRoom refuses the draft's new record if [Controller.CheckRoom] does.
-func (d *Draft) RequireRoom(ctx context.Context, protected int) {
-	if err := d.controller.CheckRoom(ctx, d.Request.Batch, 1, protected); err != nil {
+func (d *Draft) RequireRoom(protected int) {
+	if err := d.controller.CheckRoom(1, protected); err != nil {
 		d.Refuse("%v", err)
 	}
 }

@@ -169,8 +169,6 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 			// It has no part in a failover.
 		case host.Now.IsZero(): // It has not answered the survey.
 			d.Refuse("%s has to take part, and cannot be asked: %s", host.Host, host.Unavailable)
-		case !host.SupportsLeases:
-			d.Refuse("relevo on %s is too old for automatic failover: upgrade it", host.Host)
 		case hasData && host.FenceProblem != "":
 			d.Refuse("%s cannot silence pods: %s", host.Host, host.FenceProblem)
 		}

@@ -169,7 +169,7 @@ func (t *Task) adoptNewestRecord(ctx context.Context) (replaced bool, err error)
 		stamp.Outrank(revision)
 		t.Record.Copy = nil
 		return true, t.save(ctx)
-	case *stamp != stamp.Update(t.Record, t.Hosts.Now()): // An older relevo has changed the record without raising its revision.
+	case *stamp != stamp.Update(t.Record, t.Hosts.Now()): // An older release has stored a change without raising the revision.
 		return true, t.save(ctx)
 	}
 	return false, nil

@@ -87,7 +87,7 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 	situation := c.situationWithOutlook(record, state)
 	recovery := plan.DecideRecovery(situation)
 	app.Remedies = api.JoinRemedies(recovery.Remedies)
-	if situation.Fault != plan.NoFault { // Clients take an empty list for that of an older master.
+	if situation.Fault != plan.NoFault {
 		app.Remedies = cmp.Or(app.Remedies, api.NoRemedyNeeded)
 	}
 	if problem := dataProblem(record, state, situation); problem != nil {

@@ -169,20 +169,14 @@ func AskMaster[In, Out any](ctx context.Context, directory *cluster.Directory, p
 	}
 	err = directory.Port.PostJSON(ctx, master, path, in, &out)
 	sanitize.All(&out, sanitize.MaxItems)
-	switch {
-	case peer.Unknown(err): // The master does not know the path.
-		err = fmt.Errorf("the relevo of the master, %s, is %w", master, ErrTooOld)
-	case err != nil && !errors.As(err, new(*peer.StatusError)): // A StatusError is the master's own answer.
+	if err != nil && !errors.As(err, new(*peer.StatusError)) { // A StatusError is the master's own answer.
 		err = fmt.Errorf("the master, %s, does not answer, or is busy: try again; `relevo status` shows whether a standby takes over", master)
 	}
 	return out, err
 }
 
-// The failures of a call to the master.
-var (
-	ErrTooOld     = errors.New("too old for this command: upgrade it")
-	ErrNotServing = errors.New("the master does not serve at this moment: try again when `relevo status` shows that it does")
-)
+// ErrNotServing means that a request has reached a master whose controller does not run.
+var ErrNotServing = errors.New("the master does not serve at this moment: try again when `relevo status` shows that it does")
 
 // handleOrder submits a request to the controller. A request from another host is accepted only from an enrolled
 // member, and is written to the audit log unless it is a dry run.

@@ -108,7 +108,7 @@ func (c *Controller) save(ctx context.Context, stored *Stored) error {
 	if err != nil {
 		return err
 	}
-	// The stamp holds the revision. It has a key of its own, since older releases drop unknown fields of the record.
+	// The stamp holds the revision, and has a key of its own; see [plan.Stamp].
 	stored.stamp = stored.stamp.Update(&stored.Record, c.Hosts.Now())
 	stamp, err := json.Marshal(stored.stamp)
 	if err != nil {

@@ -12,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -27,14 +26,11 @@ func (c *Controller) suspectsPrimaryDisk(state workerState) bool {
 }
 
 // confirmFailedDisk asks the primary whether its system disk or the disk with the data has failed. It fails if that
-// host could not surrender the lease.
+// host does not answer.
 func (c *Controller) confirmFailedDisk(ctx context.Context, state workerState) (bool, error) {
 	primary := state.record.Primary
 	var reply SurrenderReply
 	err := c.Hosts.Call(ctx, primary.Host, PathLeaseSurrender, Surrender{}, &reply)
-	if peer.Unknown(err) {
-		return false, fmt.Errorf("relevo on %[1]s is too old to stop pods without its disk: cut the power of %[1]s", primary.Host)
-	}
 	var facts steps.Facts
 	if err == nil && !reply.DiskFailed {
 		err = c.Hosts.Ask(ctx, primary.Host, steps.Look, steps.Args{Name: state.record.Name, Disk: primary.Disk, Revision: state.revision}, &facts)

@@ -9,7 +9,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -24,7 +23,7 @@ const pausePatience = 2 * time.Second
 
 type pauseReply struct {
 	Unfenced bool `json:"unfenced"` // this member's pods and control plane run without the voters
-	// Fenced is what it knows as a voter. That covers the hosts that do not answer, or have an older release.
+	// Fenced is what it knows as a voter. That covers the hosts that do not answer.
 	Fenced []string `json:"fenced,omitempty"`
 }
 
@@ -78,16 +77,8 @@ func (s *Service) masterLeaseEnds() bool {
 
 // AwaitPause follows the agreement on a pause. It returns nil when no host would stop anything for lack of a lease.
 func (s *Service) AwaitPause(ctx context.Context) error {
-	config := s.holder.config
-	// An older release learns of the pause in one round, and acts in the next. The voters list it for two more.
-	// They may all be older too, and none knows of the master's lease, so such a host gets three rounds in any case.
-	oldHostsLearn := config.Clock() + 3*config.Timings.Renew()
-	return wait.Retry(ctx, config.Timings.TTL+leaveLimit, func() error {
-		hosts, old := s.announcePause(ctx)
-		if config.Clock() < oldHostsLearn {
-			hosts = union(hosts, old)
-		}
-		if len(hosts) > 0 {
+	return wait.Retry(ctx, s.holder.config.Timings.TTL+leaveLimit, func() error {
+		if hosts := s.announcePause(ctx); len(hosts) > 0 {
 			return fmt.Errorf("the cluster is paused, but %s still needs the voters for its lease: `relevo status` shows why; then type `sudo relevo resume`, and pause again",
 				sanitize.Line(api.SomeOf(hosts), 200))
 		}
@@ -95,9 +86,8 @@ func (s *Service) AwaitPause(ctx context.Context) error {
 	})
 }
 
-// announcePause tells all members of the pause, and returns those that still depend on the voters, and those whose
-// release does not know the call.
-func (s *Service) announcePause(ctx context.Context) (dependent, old []string) {
+// announcePause tells all members of the pause, and returns those that still depend on the voters.
+func (s *Service) announcePause(ctx context.Context) (dependent []string) {
 	var mu sync.Mutex
 	var fenced, unfenced []string
 	note := func(node string, reply pauseReply) {
@@ -112,15 +102,12 @@ func (s *Service) announcePause(ctx context.Context) (dependent, old []string) {
 			return
 		}
 		var reply pauseReply
-		err := s.cluster.Ask(ctx, node, PathPause, cluster.Empty{}, &reply)
+		if s.cluster.Ask(ctx, node, PathPause, cluster.Empty{}, &reply) != nil {
+			return // The voters tell whether it has a lease.
+		}
 		mu.Lock()
 		defer mu.Unlock()
-		switch {
-		case err == nil:
-			note(node, reply)
-		case peer.Unknown(err):
-			old = append(old, node)
-		}
+		note(node, reply)
 	})
-	return without(fenced, unfenced), old
+	return without(fenced, unfenced)
 }

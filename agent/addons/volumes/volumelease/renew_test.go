@@ -15,10 +15,10 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// olderVoter has the limits of release 7, and grants all else.
-type olderVoter struct{}
+// limitedVoter has the limits of a call to a voter of release 8, and grants all else.
+type limitedVoter struct{}
 
-func (olderVoter) PostJSON(_ context.Context, _, _ string, in, out any) error {
+func (limitedVoter) PostJSON(_ context.Context, _, _ string, in, out any) error {
 	round := in.(lease.VolumeRound)
 	if text, _ := json.Marshal(round); len(text) > rpc.MaxMessage || len(round.Renewals) > 48 {
 		return errors.New("too much")
@@ -31,7 +31,7 @@ func (olderVoter) PostJSON(_ context.Context, _, _ string, in, out any) error {
 	return nil
 }
 
-func TestLargestRoundReachesAnOlderVoter(t *testing.T) {
+func TestLargestRoundReachesAVoter(t *testing.T) {
 	var round lease.VolumeRound
 	for i := range steps.MaxRecords {
 		round.Renewals = append(round.Renewals, lease.VolumeRenewal{
@@ -41,7 +41,7 @@ func TestLargestRoundReachesAnOlderVoter(t *testing.T) {
 			CopyFresh: true,
 		})
 	}
-	h := NewHolder(HolderConfig{Peers: olderVoter{}, Timings: lease.Timings{TTL: ttl}})
+	h := NewHolder(HolderConfig{Peers: limitedVoter{}, Timings: lease.Timings{TTL: ttl}})
 	if granted := len(h.askVoter(t.Context(), "n2", round).Answers); granted != steps.MaxRecords {
 		t.Errorf("%d leases are granted", granted)
 	}

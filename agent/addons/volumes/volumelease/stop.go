@@ -11,7 +11,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
-// PathRelax tells a member that a voter is about to stop. Release 7 heeds it only on a host with a host fence.
+// PathRelax tells a member that a voter is about to stop.
 const PathRelax = "/v1/hostfence/relax"
 
 // leaveLimit is how long an agent that stops waits for the others.

@@ -20,7 +20,7 @@ import (
 const (
 	// maxLeases allows one lease for each record, and as many that have yet to be dropped.
 	maxLeases = 2 * steps.MaxRecords
-	// maxRenewals fit into one call. An older voter grants nothing to a call with more.
+	// maxRenewals fit into one call. A voter grants nothing to a call with more.
 	maxRenewals = 48
 )
 
@@ -138,7 +138,7 @@ func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound,
 		if volume := v.volumes[renewal.Name]; volume != nil {
 			// Grant comes last, since it also remembers the renewal. It refuses one that a later renewal has overtaken.
 			granted := slices.Equal(voters, round.Voters) &&
-				volume.allows(v.clock(), from) &&
+				volume.terms.Allows(from) &&
 				volume.Grant(v.clock(), from, round, renewal)
 			if granted && !renewal.Endless {
 				volume.fencedUntil = v.clock() + round.TTL/2
@@ -159,13 +159,6 @@ func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound,
 		}
 	}
 	return reply
-}
-
-// allows reports whether a host may get the lease. A deleted record does not tell who had it last, so it only lets a
-// lease continue: an older release needs one more grant to drop its lease.
-func (v *voterVolume) allows(now lease.Time, host string) bool {
-	holder, _ := v.Holder(now)
-	return v.terms.Allows(host) || (v.terms.Deleted() && holder == host)
 }
 
 // FencedHosts returns the hosts to which this voter has granted a lease that has yet to end. A host stays listed for a

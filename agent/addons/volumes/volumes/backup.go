@@ -13,7 +13,7 @@ import (
 	"relevo.dev/relevo/agent/kube"
 )
 
-// A protected claim is mounted at its old path. Some containers do not get that mount, and an older host leaves a link.
+// A protected claim is mounted at its old path. Some containers do not get that mount, and release 8 leaves a link.
 
 // ReadReaders lists the workloads of all namespaces that may be backups.
 func ReadReaders(ctx context.Context, env storage.Env) (all []backups.Reader, err error) {

@@ -39,7 +39,6 @@ type quietCluster struct {
 	lists               []string
 	watches, open, most int // most is the largest number of root steps at once
 	steps               map[string]int
-	maxRecords          int
 }
 
 var (
@@ -176,8 +175,8 @@ func (q *quietCluster) Ask(ctx context.Context, host, name string, args, result 
 	switch result := result.(type) {
 	case *steps.Facts:
 		*result = steps.Facts{
-			Format: steps.Format, NodeName: host, Now: time.Now(), Room: 1 << 40, Memory: 1 << 40, HasData: true, Sum: quietCopy.Sum, Newest: &quietCopy,
-			Staged: true, ShowsOldPaths: true, SupportsLeases: true, SupportsServices: true, MaxRecords: q.maxRecords, Records: map[string]bool{},
+			NodeName: host, Now: time.Now(), Room: 1 << 40, Memory: 1 << 40, HasData: true, Sum: quietCopy.Sum, Newest: &quietCopy,
+			Staged: true, ShowsOldPaths: true, Records: map[string]bool{},
 		}
 	case *[]steps.Location:
 		*result = []steps.Location{{Path: args.(steps.Args).Claims[0].Path}}
@@ -188,7 +187,7 @@ func (q *quietCluster) Ask(ctx context.Context, host, name string, args, result 
 // withQuietCluster runs a test on the master of so many protected services, three minutes after its start.
 func withQuietCluster(t *testing.T, protected int, test func(*testing.T, *quietCluster, *storage.Service)) {
 	synctest.Test(t, func(t *testing.T) {
-		q := &quietCluster{objects: map[string]object{}, steps: map[string]int{}, maxRecords: steps.MaxRecords}
+		q := &quietCluster{objects: map[string]object{}, steps: map[string]int{}}
 		q.put("/api/v1/namespaces/kube-system", "{}")
 		for _, name := range quietHosts {
 			q.put("/api/v1/nodes/"+name, `{"metadata": {"labels": {}}, "status": {"allocatable": {"memory": "1Gi", "pods": "110"}}}`)
@@ -300,15 +299,11 @@ func TestProtectionReadsAfresh(t *testing.T) {
 func TestLimitOfRecords(t *testing.T) {
 	withQuietCluster(t, 24, func(t *testing.T, q *quietCluster, service *storage.Service) {
 		c := service.Controller()
-		if err := cmp.Or(planProtection(t.Context(), service, nil, "new0"), c.CheckRoom(t.Context(), new(storage.Batch), 226, 250)); err != nil {
+		if err := cmp.Or(planProtection(t.Context(), service, nil, "new0"), c.CheckRoom(226, 250)); err != nil {
 			t.Error(err)
 		}
-		if err := c.CheckRoom(t.Context(), new(storage.Batch), 227, 251); !strings.Contains(fmt.Sprint(err), "would make 251") {
+		if err := c.CheckRoom(227, 251); !strings.Contains(fmt.Sprint(err), "would make 251") {
 			t.Errorf("beyond the limit: %v", err)
-		}
-		q.count(&q.maxRecords, -steps.MaxRecords)
-		if err := planProtection(t.Context(), service, nil, "new0"); !strings.Contains(fmt.Sprint(err), "too old for more than 24") {
-			t.Errorf("beside an older release: %v", err)
 		}
 	})
 }

@@ -27,9 +27,7 @@ const maxClaims = 64
 func (d *draft) planProtect(ctx context.Context) error {
 	record := d.Record
 	if d.IsNew() {
-		if err := d.planNewRecord(ctx); err != nil {
-			return err
-		}
+		d.planNewRecord(ctx)
 	}
 	d.planExclusions()
 	d.divide()
@@ -124,21 +122,15 @@ func (d *draft) planRemainingGroups(ctx context.Context, groups []claimGroup, jo
 // many. If the namespace was protected before, the hosts may still store that record. SupersedeOldRecord then copies
 // its Places, the hosts that may still have directories; those removed from the cluster are dropped. Its former claims
 // are kept too, since they tell a restore of an old backup where the claims' directories went.
-func (d *draft) planNewRecord(ctx context.Context) error {
+func (d *draft) planNewRecord(ctx context.Context) {
 	record := d.Record
-	d.RequireRoom(ctx, len(d.records)+1)
-	if record.IsService() {
-		if err := d.checkReleases(ctx, d.records); err != nil || d.Refused() {
-			return err
-		}
-	}
+	d.RequireRoom(len(d.records) + 1)
 	if earlier := d.SupersedeOldRecord(ctx); earlier != nil {
 		record.FormerClaims = formerClaims(earlier)
 		record.SplitAt = earlier.SplitAt
 		d.warnOfEarlierSettings(earlier)
 	}
 	record.Places = slices.DeleteFunc(record.Places, func(p plan.Place) bool { return d.Hosts.WasRemoved(p.Host) })
-	return nil
 }
 
 // withdrawAcceptance lets the volumes of services that were unprotected on purpose be protected again.

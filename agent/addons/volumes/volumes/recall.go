@@ -129,10 +129,7 @@ func (r *recall) planFromDirectories(ctx context.Context, source plan.HostInfo, 
 		size += record.Need().Size * 2 // as a copy, and as the data
 		r.Plan.Moves = append(r.Plan.Moves, "its data to "+source.Host+", which has the earlier data, and then to "+home.Host+"; its pods are stopped meanwhile")
 	}
-	switch {
-	case !source.Recalls:
-		r.Refuse("relevo on %s is too old to bring earlier data back: upgrade it", source.Host)
-	case size > source.Room:
+	if size > source.Room {
 		r.Refuse("the disk of %s has room for %d MB, and %d are needed: free some", source.Host, max(0, source.Room)>>20, size>>20+1)
 	}
 	r.Target = source.Place

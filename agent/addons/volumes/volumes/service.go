@@ -2,13 +2,11 @@ package volumes
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
-	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
 )
@@ -151,25 +149,4 @@ func (div division) serviceTitles() (titles []string) {
 		}
 	}
 	return titles
-}
-
-// checkReleases refuses the record of a service while a host could not read it. As the master, that host would make no
-// copies and no failover. all has the cluster's records.
-func (d *draft) checkReleases(ctx context.Context, all []*storage.Stored) error {
-	// An older host rejects the name of a service, so ask about the namespace.
-	hosts, err := d.Survey(ctx, &plan.Record{Name: api.NamespaceApp(d.Record.Namespace())}, steps.Args{})
-	checkedBefore := slices.ContainsFunc(all, func(s *storage.Stored) bool { return s.IsService() })
-	for _, host := range hosts {
-		answered := !host.Now.IsZero()
-		mayLead := (d.Hosts.IsVoter(host.Host) || d.Hosts.IsCandidate(host.Host)) && !d.Hosts.WasRemoved(host.Host)
-		switch {
-		case answered && !host.SupportsServices:
-			d.Refuse("relevo on %s is too old to protect a single service: upgrade it; or type %s",
-				host.Host, api.AppCommand("protect", api.NamespaceApp(d.Record.Namespace())))
-		case !answered && mayLead && !checkedBefore:
-			d.Refuse("relevo on %s may be too old to protect a single service, and cannot be asked (%s): bring that host back, or remove it",
-				host.Host, host.Unavailable)
-		}
-	}
-	return err
 }

@@ -91,8 +91,8 @@ func (d *draft) noteReturns(ctx context.Context) {
 // unstageLimit keeps a busy host from holding up an unprotect.
 const unstageLimit = 2 * time.Minute
 
-// unstage deletes the duplicates of the newest copy that stood by for a failover or a move. A host that is away, fails
-// or has an older release keeps its duplicate, which only takes room.
+// unstage deletes the duplicates of the newest copy that stood by for a failover or a move. A host that is away or
+// fails keeps its duplicate, which only takes room.
 func (t *task) unstage(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, unstageLimit)
 	defer cancel()

@@ -5,7 +5,6 @@ package volumes
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -44,17 +43,12 @@ func (s *Service) Orders() []api.Action {
 	return append(storage.Actions(s.forward, api.VerbVolumeProtect, api.VerbVolumeUnprotect), adopt)
 }
 
-// forward sends a user's command to the master. It first checks that order.To names a namespace, and that the master's
-// release supports protected volumes.
+// forward sends a user's command to the master. It first checks that order.To names a namespace.
 func (s *Service) forward(ctx context.Context, order api.Order, reply api.Done) (api.Done, error) {
 	name := strings.ToLower(order.To)
 	if api.AppNamespace(name) == "" || !steps.ValidName(name) {
 		return reply, fmt.Errorf("%.70q is not a namespace or a service: `relevo volume` lists those with local volumes",
 			strings.TrimPrefix(name, api.NamespaceApp("")))
-	}
-	const locate = false                                                  // The list serves only to probe the master.
-	if _, err := s.List(ctx, locate); errors.Is(err, storage.ErrTooOld) { // An older master would only call the name invalid.
-		return reply, err
 	}
 	return s.storage.Forward(ctx, order, reply, nil) // Unlike an application, a namespace has no manifests to send.
 }
@@ -80,7 +74,7 @@ func allPages(page func(skip int) (api.Volumes, error)) (api.Volumes, error) {
 	all, err := page(0)
 	for n := 1; err == nil && all.Omitted > 0 && n < maxPages; n++ {
 		next, err := page(len(all.Volumes))
-		if err != nil || next.Omitted >= all.Omitted { // An older master repeats the first page.
+		if err != nil {
 			break
 		}
 		all.Volumes = append(all.Volumes, next.Volumes...)

@@ -168,7 +168,7 @@ type hostSurvey struct {
 	err  error
 }
 
-// checkServers fails unless a host is known to let its SSH and DHCP pass. An older release does not.
+// checkServers fails unless a host is known to let its SSH and DHCP pass.
 func checkServers(surveys []hostSurvey, host string) error {
 	for _, s := range surveys {
 		switch {

@@ -86,7 +86,7 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 		return reply, err
 	}
 	adding, protected := p.countRecords(services)
-	if err := controller.CheckRoom(ctx, &p.batch, adding, protected); err != nil {
+	if err := controller.CheckRoom(adding, protected); err != nil {
 		return reply, fmt.Errorf("nothing was begun: %w", err)
 	}
 	if order.Fence != nil {

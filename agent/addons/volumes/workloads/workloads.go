@@ -159,8 +159,8 @@ func (s *Service) handleList(ctx context.Context, _ string, r request) (api.Work
 	return api.Workloads{Workloads: rest[:n], Omitted: len(rest) - n, AsOf: found.summary.AsOf}, found.err
 }
 
-// Summary asks the master for the part of the list that a status has. It returns nil if this host may not ask, or the
-// master's release has no list. A routine poll may get a result of the last minute.
+// Summary asks the master for the part of the list that a status has. It returns nil if this host may not ask. A
+// routine poll may get a result of the last minute.
 func (s *Service) Summary(ctx context.Context, routine bool) *api.WorkloadSummary {
 	if s.cluster.Simulated || s.cluster.Identity.Guest() {
 		return nil
@@ -168,10 +168,7 @@ func (s *Service) Summary(ctx context.Context, routine bool) *api.WorkloadSummar
 	ctx, cancel := context.WithTimeout(ctx, summaryPatience+travelTime)
 	defer cancel()
 	summary, err := storage.AskMaster(ctx, s.cluster, PathSummary, request{Routine: routine}, s.handleSummary)
-	switch {
-	case errors.Is(err, storage.ErrTooOld):
-		return nil
-	case err != nil:
+	if err != nil {
 		return &api.WorkloadSummary{Unknown: sanitize.Line(err.Error(), sanitize.MaxText)}
 	}
 	return &summary

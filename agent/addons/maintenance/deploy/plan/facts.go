@@ -33,7 +33,7 @@ const (
 	Node       = "node"
 	Copy       = "copy"
 	Switchover = "switchover"
-	Spread     = "dns" // an older master doubles CoreDNS instead
+	Spread     = "dns"
 	Finish     = "finish"
 	Status     = "status"
 
@@ -62,7 +62,7 @@ type Args struct {
 	DataDir string       `json:"data_dir,omitempty"`
 	// First means that there is no master yet, so this board becomes it.
 	First bool `json:"first,omitempty"`
-	// DrainFirst makes Resign drain the Node. An older host ignores it, whereas it would refuse a new step.
+	// DrainFirst makes Resign drain the Node.
 	DrainFirst bool `json:"drain,omitempty"`
 	// NoSpread makes Spread turn it off.
 	NoSpread bool `json:"no_spread,omitempty"`
@@ -131,7 +131,7 @@ type Facts struct {
 	Volumes    []string     `json:"volumes,omitempty"` // of local-path
 	Apps       []string     `json:"apps,omitempty"`    // that have their data here
 
-	// The networks of a server on this host; nil from an older relevo.
+	// The networks of a server on this host; nil if the host has an Other.
 	Pods     *Network `json:"pods,omitempty"`
 	Services *Network `json:"services,omitempty"`
 
@@ -144,8 +144,8 @@ type Facts struct {
 // APIFacts is what the server of a board tells.
 type APIFacts struct {
 	Nodes      []string     `json:"nodes"`
-	Advertised []netip.Addr `json:"advertised"`       // to agents and pods
-	Spread     *SpreadFacts `json:"spread,omitempty"` // nil from an older relevo
+	Advertised []netip.Addr `json:"advertised"` // to agents and pods
+	Spread     SpreadFacts  `json:"spread"`
 }
 
 // Ports lists those that k3s needs, and two that its Traefik takes from whoever has them.

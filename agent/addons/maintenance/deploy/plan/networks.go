@@ -12,12 +12,6 @@ type Network struct {
 	Set    bool         `json:"set,omitempty"`   // it follows from the operator's settings
 }
 
-// The networks of k3s without settings.
-var (
-	defaultPods     = netip.MustParsePrefix("10.42.0.0/16")
-	defaultServices = netip.MustParsePrefix("10.43.0.0/16")
-)
-
 // clusterNetwork is one of the two networks in a plan.
 type clusterNetwork struct {
 	name, setting string
@@ -47,15 +41,7 @@ func (d *Draft) chooseNetworks() {
 	isNew := !m.Server && !m.Candidate
 	d.pods = clusterNetwork{name: "pod network", setting: "cluster-cidr"}
 	d.services = clusterNetwork{name: "service network", setting: "service-cidr"}
-	if m.Pods == nil || m.Services == nil { // an older relevo neither tells nor takes them
-		for _, n := range []struct {
-			setting string
-			prefix  netip.Prefix
-		}{{d.pods.setting, defaultPods}, {d.services.setting, defaultServices}} {
-			if conflict := d.conflict(n.prefix, lans); isNew && conflict != "" && !slices.Contains(m.Settings, n.setting) {
-				d.refuse("k3s's network %s overlaps %s, and the relevo on %s cannot choose another: upgrade it", n.prefix, conflict, m.Node)
-			}
-		}
+	if m.Pods == nil || m.Services == nil { // The host does not answer, or has another Kubernetes.
 		return
 	}
 	d.pods.prefix, d.services.prefix = m.Pods.Prefix, m.Services.Prefix

@@ -11,7 +11,6 @@ import (
 )
 
 func TestNetworks(t *testing.T) {
-	older := func(b *Board) { b.Pods, b.Services = nil, nil }
 	lan := func(text string) func(*Board) {
 		return func(b *Board) { b.Networks = append(b.Networks, netip.MustParsePrefix(text)) }
 	}
@@ -35,7 +34,6 @@ func TestNetworks(t *testing.T) {
 		"a setting stays":         {pi(1, pods("10.52.0.0/16"), lan("10.43.0.7/24")), pi(2), "10.52.0.0/16 10.53.0.0/16", "10.53.0.0/16", ""},
 		"a setting that overlaps": {pi(1, pods("192.168.0.0/16")), pi(2), "", "", "overlaps the network 192.168.1.0/24"},
 		"a cluster that exists":   {pi(1, server, route("10.42.0.0/16")), pi(2, lan("10.43.0.7/24")), "10.42.0.0/16 10.43.0.0/16", "", "the cluster's service network"},
-		"an older relevo":         {pi(1, older, lan("10.42.0.7/24")), pi(2), "", "", "cannot choose another"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			job := complete(Cast(clusterOf(c.first, c.second), api.DeploySpec{}))

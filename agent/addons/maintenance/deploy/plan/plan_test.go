@@ -17,6 +17,12 @@ const version = "v1.36.3+k3s1"
 
 var vip = netip.MustParsePrefix("192.168.1.250/24")
 
+// The networks of k3s without settings.
+var (
+	defaultPods     = netip.MustParsePrefix("10.42.0.0/16")
+	defaultServices = netip.MustParsePrefix("10.43.0.0/16")
+)
+
 // pi returns a bare Pi 4 with 4 GB, with changes.
 func pi(n int, changes ...func(*Board)) Board {
 	name := fmt.Sprint("pi", n)
@@ -40,7 +46,7 @@ func agent(b *Board) {
 
 func server(b *Board) {
 	b.Version, b.ServerUnit, b.CA, b.Server, b.Ports = version, true, "ours", true, []int{6443, 10250}
-	b.API = &APIFacts{Advertised: []netip.Addr{b.Networks[0].Addr()}, Spread: &SpreadFacts{}}
+	b.API = &APIFacts{Advertised: []netip.Addr{b.Networks[0].Addr()}}
 }
 
 // worker, standby and master are what a deployment leaves.
@@ -56,7 +62,7 @@ func standby(b *Board) {
 
 func master(b *Board) {
 	standby(b)
-	b.Server, b.Marker.Role, b.API = true, api.RoleMaster, &APIFacts{Advertised: []netip.Addr{vip.Addr()}, Spread: &SpreadFacts{Chosen: true, On: true}, Nodes: []string{"pi1", "pi9"}}
+	b.Server, b.Marker.Role, b.API = true, api.RoleMaster, &APIFacts{Advertised: []netip.Addr{vip.Addr()}, Spread: SpreadFacts{Chosen: true, On: true}, Nodes: []string{"pi1", "pi9"}}
 }
 
 func half(b *Board) { b.Marker.Whole = false }
@@ -208,19 +214,17 @@ func TestSpread(t *testing.T) {
 	yes := true
 	no := false
 	for name, c := range map[string]struct {
-		now        *SpreadFacts
+		now        SpreadFacts
 		flag       *bool
 		args, says string // args "" = no step
 	}{
-		"offered":         {&SpreadFacts{}, nil, "{}", "MB of memory"},
-		"an exception":    {&SpreadFacts{Exceptions: []string{"ACME"}}, nil, "{}", "ACME"},
-		"a later one":     {&SpreadFacts{Chosen: true, On: true, Exceptions: []string{"ACME"}}, nil, "", "ACME"},
-		"declined":        {&SpreadFacts{}, &no, `{"no_spread":true}`, ""},
-		"declined before": {&SpreadFacts{Chosen: true}, nil, "", ""},
-		"turned on":       {&SpreadFacts{Chosen: true}, &yes, "{}", "MB of memory"},
-		"undone":          {&SpreadFacts{Chosen: true, On: true}, &no, `{"no_spread":true}`, "goes back"},
-		"older master":    {nil, nil, "", ""},
-		"asked of it":     {nil, &no, "", "this release"},
+		"offered":         {SpreadFacts{}, nil, "{}", "MB of memory"},
+		"an exception":    {SpreadFacts{Exceptions: []string{"ACME"}}, nil, "{}", "ACME"},
+		"a later one":     {SpreadFacts{Chosen: true, On: true, Exceptions: []string{"ACME"}}, nil, "", "ACME"},
+		"declined":        {SpreadFacts{}, &no, `{"no_spread":true}`, ""},
+		"declined before": {SpreadFacts{Chosen: true}, nil, "", ""},
+		"turned on":       {SpreadFacts{Chosen: true}, &yes, "{}", "MB of memory"},
+		"undone":          {SpreadFacts{Chosen: true, On: true}, &no, `{"no_spread":true}`, "goes back"},
 	} {
 		first := pi(1, master)
 		first.API.Spread = c.now

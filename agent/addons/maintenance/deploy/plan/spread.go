@@ -19,11 +19,11 @@ const (
 func (d *Draft) addSpread(j *jobs.Builder) {
 	var now SpreadFacts
 	switch server := d.master.API; {
-	case server != nil && server.Spread != nil:
-		now = *server.Spread
-	case server != nil, !d.lacks(d.master), d.master.Server && !d.master.Marker.Half(): // an earlier choice is unknown
+	case server != nil:
+		now = server.Spread
+	case !d.lacks(d.master), d.master.Server && !d.master.Marker.Half(): // an earlier choice is unknown
 		if d.spec.Spread != nil {
-			j.Obstacles = append(j.Obstacles, "--spread needs a running k3s and this release of relevo on "+d.master.Node+": `relevo status` shows what it has")
+			j.Obstacles = append(j.Obstacles, "--spread needs a running k3s on "+d.master.Node+": `relevo status` shows what it has")
 		}
 		return
 	}

@@ -287,7 +287,7 @@ func queryAPI(ctx context.Context, dataDir string, port int) (*plan.APIFacts, er
 	if err != nil {
 		return nil, err
 	}
-	f.Spread = &plan.SpreadFacts{Chosen: state.Chosen, On: state.On, Exceptions: state.Exceptions()}
+	f.Spread = plan.SpreadFacts{Chosen: state.Chosen, On: state.On, Exceptions: state.Exceptions()}
 	return &f, nil
 }
 

@@ -49,7 +49,7 @@ func TestJob(t *testing.T) {
 		"cancelled":         {"abc", func(h *Host) { moved(h); h.Marker.Next.Address = oldVIP.Addr() }, "finish:a finish:b finish:c", "", true},
 		"master is off":     {"b", off, "write:a write:c restart:a serve:a kubelet:c node:c finish:a finish:c status:a", "", true},
 		"no candidate":      {"ab", off, "", "switch one on", false},
-		"older standby":     {"a", func(h *Host) { h.SkipReason = "too old" }, "", "a: too old", true},
+		"skipped standby":   {"a", func(h *Host) { h.SkipReason = "it fails" }, "", "a: it fails", true},
 		"address in use":    {"b", func(h *Host) { h.Refusal = "in use" }, "", "b: in use", true},
 		"no virtual IP":     {"ab", func(h *Host) { h.VIP = netip.Prefix{} }, "", "add `vip:`", true},
 		"kubeadm":           {"ab", func(h *Host) { h.Kind = config.KindKubeadm }, strings.Replace(all, " node:c", "", 1), "endpoint move", true},

@@ -53,8 +53,8 @@ type Facts struct {
 	Upgrading bool   `json:"upgrading,omitempty"` // its k3s was replaced, and that turn has not ended
 	NoApt     string `json:"no_apt,omitempty"`    // why it gets no packages
 	BacksUp   bool   `json:"backs_up,omitempty"`  // it has a directory for backups
-	Moves     bool   `json:"moves,omitempty"`     // its release moves protected services before a reboot
-	Spares    bool   `json:"spares,omitempty"`    // as the master, its release drains no pod from its hostPath
+	Moves     bool   `json:"moves,omitempty"`     // always true. Release 8 reads this.
+	Spares    bool   `json:"spares,omitempty"`    // as the master, it drains no pod from its hostPath; release 8 does
 }
 
 // Board is a member.
@@ -156,7 +156,7 @@ func (c Cluster) begin(verb api.Verb, only string) (j *jobs.Builder, boards []Bo
 // addServices adds to each host of a plan what becomes of its protected services if it reboots. It warns of those
 // with a hostPath.
 func (c Cluster) addServices(j *jobs.Builder, boards []Board, spec api.UpdateSpec) {
-	// Any candidate may be the master by the time of the drain.
+	// Any candidate may be the master by the time of the drain, also one of release 8.
 	old := slices.IndexFunc(c.Boards, func(b Board) bool { return !b.Spares && (b.Role == api.RoleMaster || b.Role == api.RoleStandby) })
 	for _, w := range c.Workloads {
 		for _, b := range boards {
@@ -171,14 +171,11 @@ func (c Cluster) addServices(j *jobs.Builder, boards []Board, spec api.UpdateSpe
 		}
 	}
 	for _, service := range c.Services {
-		i := slices.IndexFunc(boards, func(b Board) bool { return b.Node == service.From })
-		switch {
-		case i < 0:
+		if !slices.ContainsFunc(boards, func(b Board) bool { return b.Node == service.From }) {
 			continue
-		case spec.NoMove:
+		}
+		if spec.NoMove {
 			service = api.Departure{Name: service.Name, From: service.From, Why: "--no-move was given"}
-		case !boards[i].Moves:
-			service = api.Departure{Name: service.Name, From: service.From, Why: "relevo on " + service.From + " is too old to move it"}
 		}
 		shown := &j.Boards[slices.IndexFunc(j.Boards, func(b api.JobBoard) bool { return b.Node == service.From })]
 		shown.Services = append(shown.Services, service)

@@ -56,7 +56,7 @@ func TestPlans(t *testing.T) {
 		"the master is last":    {update(nil), "d:fetch b:fetch c:fetch a:fetch | d:install,reboot,check | b:install,reboot,check | c:install,reboot,check | a:install,reboot,check [] []"},
 		"it goes on":            {update(func(_, _, c, _ *Board) { c.Unfinished = true }), "a:fetch | c:install"},
 		"a board is silent":     {update(func(_, b, _, _ *Board) { b.SkipReason, b.Unreachable = "x", true }), " [b does not answer"},
-		"the master is too old": {update(func(a, _, _, _ *Board) { a.SkipReason = "upgrade it" }), " [a: upgrade it]"},
+		"the master is skipped": {update(func(a, _, _, _ *Board) { a.SkipReason = "upgrade it" }), " [a: upgrade it]"},
 		"half an upgrade":       {update(func(_, b, _, _ *Board) { b.Upgrading = true }), " [an upgrade of k3s has stopped on b"},
 		"certificates":          {update(func(a, b, _, _ *Board) { a.Expiry, b.Expiry = soon, soon.Add(2) }), "b:install,reboot,check | c:install,reboot,check | a:install,reboot,renew,check"},
 		"and a wrong clock":     {update(func(a, _, _, _ *Board) { a.Expiry, a.ClockSkewed = soon, true }), "a:install,reboot,check [] [the certificates"},

@@ -10,8 +10,7 @@ import (
 // A claim that is deleted leaves its data in a Released volume. A new claim of the same name starts empty, and its
 // service then runs without its earlier data, until the owner brings that back or accepts the new start.
 
-// EarlierCopy is the value of --copy that brings the earlier data back. An older master refuses it, whereas it would
-// ignore a flag of its own and restore the newest copy.
+// EarlierCopy is the value of --copy that brings the earlier data back.
 const EarlierCopy = "earlier"
 
 // The steps that a restore has if it brings earlier data back. No pod runs meanwhile.

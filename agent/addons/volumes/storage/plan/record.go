@@ -25,7 +25,7 @@ type Record struct {
 	CopyTarget       Place         `json:"second,omitzero"`       // gets the copies; the manual calls it the second host
 	CopyTargetPinned bool          `json:"chosen,omitempty"`      // an operator has named CopyTarget
 	CopyInterval     time.Duration `json:"every"`                 // see [Record.Interval]
-	ShortInterval    time.Duration `json:"every_short,omitempty"` // one under a minute, which older releases refuse in CopyInterval
+	ShortInterval    time.Duration `json:"every_short,omitempty"` // one under a minute; stored records have it under a key of its own
 	Copy             *Copy         `json:"copy,omitempty"`        // the newest copy outside the primary
 	Places           []Place       `json:"places"`                // all that may have a directory of it
 	Stale            []StaleData   `json:"stale,omitempty"`

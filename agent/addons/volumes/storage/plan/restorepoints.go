@@ -67,7 +67,7 @@ func (r *Record) NewestCopy(hosts []HostInfo) (best RestorePoint, found bool) {
 		point := RestorePoint{Location: host, Copy: *newest}
 		// Epoch and Serial are the major and minor number of the record's revision when the copy was made.
 		byRevision := 0
-		if point.Serial != 0 && best.Serial != 0 { // An older release stores no revision.
+		if point.Serial != 0 && best.Serial != 0 { // Older releases have stored no revision.
 			byRevision = cmp.Or(cmp.Compare(point.Epoch, best.Epoch), cmp.Compare(point.Serial, best.Serial))
 		}
 		if !found || cmp.Or(byRevision, preference(point)-preference(best), point.At.Compare(best.At)) > 0 {

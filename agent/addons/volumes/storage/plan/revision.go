@@ -12,8 +12,8 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// Stamp numbers the changes of a record. It is stored beside the record, which an older master rewrites without the
-// fields that it does not know.
+// Stamp numbers the changes of a record. It is stored beside the record, since a master of another release rewrites
+// the record without the fields that it does not know.
 type Stamp struct {
 	steps.Revision
 	Digest  string `json:"digest"`  // of what Serial counts
@@ -51,7 +51,7 @@ func (s Stamp) Update(record *Record, now time.Time) Stamp {
 		lineage, record.Stopped, record.Removed, record.CopyTarget, record.CopyTargetPinned,
 		record.CopyInterval, record.InPlace, record.Stale, copyPlace, work,
 	}
-	if record.AutoFailover != nil { // Other records keep the digest that older releases give them.
+	if record.AutoFailover != nil { // Other records keep the digest that older releases have stored.
 		digestFields = append(digestFields, record.AutoFailover.Wait, record.AutoFailover.MaxLoss, record.NeedsLease())
 	}
 	if record.ReturnTo.Host != "" { // A restore of the cluster must not bring it back after the pods have run.

@@ -56,7 +56,7 @@ type ImagePull struct {
 	At      time.Time `json:"at"`
 	Images  []string  `json:"images"`
 	Failed  bool      `json:"failed,omitempty"`  // the host cannot get one of them
-	Culprit string    `json:"culprit,omitempty"` // that image; older releases do not name it
+	Culprit string    `json:"culprit,omitempty"` // that image; older releases have not stored it
 	Fetched bool      `json:"fetched,omitempty"` // with neither, the attempt has shown nothing
 	Refused bool      `json:"refused,omitempty"` // by a quota or policy, so the next attempt is likely to show nothing either
 }

@@ -167,7 +167,7 @@ func TestRestoreBringsDeletedClaimsBack(t *testing.T) {
 	}
 }
 
-// forgetFormerClaims rewrites the record as an older master does.
+// forgetFormerClaims rewrites the record as older releases have stored it.
 func (o *operator) forgetFormerClaims() {
 	r := asObject(o.record())
 	delete(r, "former")

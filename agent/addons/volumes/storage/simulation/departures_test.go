@@ -131,7 +131,7 @@ func maintenanceAgainstBudget(o *operator) {
 	}
 }
 
-// goneBeforeLastCopy is a host of an older release, which does not delay its shutdown.
+// goneBeforeLastCopy is a host whose shutdown is not delayed, as without logind.
 func goneBeforeLastCopy(o *operator) {
 	n2 := o.machine("n2")
 	o.drain(n2)

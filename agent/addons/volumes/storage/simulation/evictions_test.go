@@ -291,21 +291,6 @@ func TestLateHostWithoutCheck(t *testing.T) {
 				o.live(time.Second)
 			})
 		},
-		"a master of release 7": func(o *operator, n2 *machine) {
-			o.oldMaster = true
-			o.set(n2, up)
-			o.expectArmed("n2", 0)
-		},
-		"a host of release 7": func(o *operator, n2 *machine) {
-			n2.oldHolder = true
-			o.set(n2, up)
-			o.expectArmed("n2", 0)
-			o.rebootSwitch(n2)
-			o.diary.pods[0].deleted = true
-			o.live(20 * time.Second)
-			o.set(n2, up)
-			o.expectArmed("n2", 1)
-		},
 	} {
 		violation := simulateFence(t, 0, func(o *operator, n2 *machine) {
 			o.startDiary("ReplicaSet", 3000)

@@ -25,7 +25,6 @@ type worldFences struct {
 	fenced      []string // the hosts that are to have a fence; nil = none ever was
 	wantFences  func(hosts ...string)
 	diary       diary
-	oldMaster   bool // its mandates are those of release 7
 }
 
 type machineFence struct {
@@ -33,7 +32,6 @@ type machineFence struct {
 	bypass      error  // why the fence would not cover it
 	missesVoter string // whom the renewals of its own lease do not reach, or "all"
 	grantsInCut bool   // as a voter, so that the others keep their fences
-	oldHolder   bool   // it has release 7
 	fencedBoot  string // in its Node
 	tainted     bool   // by the fence
 	unreachable
@@ -99,9 +97,6 @@ func (f *fenceAgent) answer(ctx context.Context, in, out any) (err error) {
 	var reply any
 	switch in := in.(type) {
 	case hostfence.Mandate:
-		if f.machine.oldHolder || f.world.oldMaster {
-			in = hostfence.Mandate{Boot: in.Boot, Voters: in.Voters, Wanted: in.Wanted}
-		}
 		err = f.holder.Hold(ctx, in)
 	case hostfence.Motion:
 		if in.Action == hostfence.Revoke && (f.machine.storeFails || !wait.For(ctx, f.machine.storeDelay)) {
@@ -109,11 +104,7 @@ func (f *fenceAgent) answer(ctx context.Context, in, out any) (err error) {
 		}
 		reply, err = f.voter.Record(ctx, in)
 	default:
-		var status hostfence.Status
-		if status, err = f.holder.Status(); f.machine.oldHolder {
-			status.At = 0
-		}
-		reply = status
+		reply, err = f.holder.Status()
 	}
 	return errors.Join(err, convert(reply, out))
 }

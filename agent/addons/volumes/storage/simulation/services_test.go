@@ -90,16 +90,6 @@ func TestServicesAreIndependent(t *testing.T) {
 	})
 }
 
-func TestServiceNeedsAllHostsUpgraded(t *testing.T) {
-	serviceScenario(t, func(o *operator) {
-		o.machine("n3").noServices = true
-		o.refused("volume protect notes/notes", "relevo on n3 is too old")
-		o.set(o.machine("n3"), poweredOff)
-		o.refused("volume protect notes/notes", "relevo on n3 may be too old")
-		o.must("volume protect notes")
-	})
-}
-
 func TestServiceFollowsItsClaims(t *testing.T) {
 	serviceScenario(t, func(o *operator) {
 		o.must("volume protect notes/notes")

@@ -62,7 +62,6 @@ type machine struct {
 	neverReady      bool // the pod runs there, and does not become ready
 	slowHook        bool // the pod runs there, and its kubelet does not report that
 	slowPull        bool // its pulls do not end
-	noServices      bool // its release is too old for the records of services
 	noImage         bool // it cannot pull the image
 	full            bool // its kubelet evicts pods
 	cordoned        bool
@@ -396,10 +395,6 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 		return err
 	}
 	w.checkStep(h, name, args, before)
-	if facts, ok := got.(steps.Facts); ok && h.noServices {
-		facts.SupportsServices = false
-		got = facts
-	}
 	if name == steps.Load && w.fault == noNeighbours {
 		got = map[string]steps.State{args.Name: got.(map[string]steps.State)[args.Name]}
 	}

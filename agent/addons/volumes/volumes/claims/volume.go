@@ -16,8 +16,7 @@ import (
 // Label has the protected namespace, on its PersistentVolumes and its record.
 const Label = "relevo.dev/volumes"
 
-// serviceLabel takes its place on the PersistentVolumes of a service, and has the service's name. An older release would
-// take a volume with Label for one that the namespace has lost, and point it elsewhere.
+// serviceLabel takes its place on the PersistentVolumes of a service, and has the service's name.
 const serviceLabel = "relevo.dev/volumes-of-service"
 
 // Retain is the reclaim policy under which nobody deletes the data.
