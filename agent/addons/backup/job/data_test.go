@@ -31,7 +31,7 @@ func (silent) Count(int64, int64) {}
 
 // writer returns a Write for an agent with some applications. The stream of the one called torn breaks off.
 func writer(t *testing.T, apps api.Apps, known ...api.Backup) Write {
-	return (&fakeAgent{list: api.Backups{Backups: known}, now: time.Now()}).writer(t, apps)
+	return (&fakeAgent{list: api.Backups{Backups: known, Owner: "a"}, now: time.Now()}).writer(t, apps)
 }
 
 // fakeAgent is a member of a cluster called home.
@@ -95,7 +95,7 @@ func TestWriteTellsWhatItLacks(t *testing.T) {
 		w := writer(t, tt.apps, api.Backup{WithData: tt.before})
 		w.Config.Backup.Applications = tt.asked
 		b, err := w.Run(t.Context())
-		files, _ := os.ReadDir(w.Folder)
+		files, _ := filepath.Glob(w.Folder + "/relevo-*") // without the index
 		if err != nil || strings.Join(b.WithData, " ") != tt.with || len(files) != 1+len(b.WithData) || !strings.Contains(b.Lacks, tt.says) || (b.Lacks == "") != (tt.says == "") {
 			t.Errorf("%+v: wrote %+v as %v: %v", tt, b, files, err)
 		}

@@ -99,14 +99,21 @@ func TestSharedDirectory(t *testing.T) {
 }
 
 func TestBackupsWithoutIndex(t *testing.T) {
-	h := newHost(t, t.TempDir(), "before it was founded again", "")
+	h := newHost(t, t.TempDir(), "before it was founded again", "earlier")
+	h.Config.Backup.Keep.Days = 7
 	files := h.nights(1)
 	h.list.ClusterID = "1"
 	files = append(files, h.nights(2)...)
 	h.list.Backups = h.list.Backups[1:] // another host wrote the third
 	h.encrypt()
 	files = append(files, h.nights(1)...)
+	indexes, err := filepath.Glob(h.Folder + "/.*") // Older releases have written none.
+	must(t, err)
+	for _, index := range indexes {
+		must(t, os.Remove(index))
+	}
 	h.list.Owner = "a"
+	h.Config.Backup.Keep.Days = 0
 	left(t, h.nights(3), "-xx")
 	left(t, files, "x-xx")
 }

@@ -3,7 +3,6 @@ package job
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -82,7 +81,7 @@ func (w Write) Run(ctx context.Context) (out Written, err error) {
 
 func (w Write) open(all api.Backups) (*folder.Folder, error) {
 	own := w.ownWriter(all)
-	return folder.Open(w.Folder, w.Config.DataDir, cmp.Or(all.Owner, w.Config.Node), own.Folder == w.Folder && own.Apart)
+	return folder.Open(w.Folder, w.Config.DataDir, all.Owner, own.Folder == w.Folder && own.Apart)
 }
 
 // ownWriter returns what the agent says of this host.
