@@ -95,7 +95,7 @@ func TestWaitingApplicationIsAlwaysReported(t *testing.T) {
 	s = newSender("a")
 	s.see(time.Minute, lost)
 	s.see(time.Hour, lost, waits)
-	s.expect(t, "board-lost b", "app-waits.lost b")
+	s.expect(t, "b is unreachable", "app-waits.lost b")
 }
 
 func TestPoweroffIsQuiet(t *testing.T) {
@@ -132,7 +132,7 @@ func TestFlappingThatStays(t *testing.T) {
 	}
 	s.see(time.Hour, lost)
 	s.see(time.Minute)
-	const began, ended = "board-lost b", "Resolved: b is back"
+	const began, ended = "b is unreachable", "Resolved: b is back"
 	s.expect(t, began, ended, began, ended, "Flapping: "+began, began, ended)
 }
 

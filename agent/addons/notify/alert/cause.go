@@ -200,7 +200,7 @@ func (a analysis) add(p api.Problem) {
 func (a analysis) addAbsent(node string, p api.Problem) {
 	if p.Values.Node != node || !isOneOf(p, api.CodeBoardLost, api.CodeBoardSilent) {
 		p = api.Problem{Severity: api.Warning, Code: api.CodeBoardLost, Values: api.Values{Node: node},
-			What: lostText(node), Do: "check its power and its network"}
+			What: "the member " + node + " is lost", Do: "check its power and its network"}
 	}
 	c := &cause{hold: hold}
 	switch m := a.member(node); {

@@ -72,7 +72,6 @@ func TestEffectComesFirst(t *testing.T) {
 	unplugged := api.Problem{Severity: api.Critical, Code: api.CodeNoNetwork, What: "this host has no network: nothing is connected to eth0"}
 	serving, unknown := &api.Master{Node: "a", API: "ok"}, &api.Master{Node: "a", State: api.MasterUnknown}
 	lost := problem(api.CodeBoardLost, "b")
-	lost.What = lostText("b")
 	for want, status := range map[string]api.Status{
 		"Kubernetes is down, unless only c is cut off: c has no network: nothing is connected to eth0":       {Master: unknown, Problems: []api.Problem{unplugged}},
 		"Kubernetes is down, unless only c is cut off: a and b are unreachable, and too few voters are left": {Problems: []api.Problem{{Severity: api.Critical, Code: api.CodeNoQuorum, Values: api.Values{Node: "a, b"}}}},

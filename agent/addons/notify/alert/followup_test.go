@@ -222,14 +222,14 @@ func TestIncidentPostponesNoAlarm(t *testing.T) {
 	s.see(3*time.Minute, append(s.servicesAre(10, ""), lost)...)
 	s.see(time.Minute, append(s.servicesAre(4, "help"), lost)...)
 	s.see(time.Minute, append(s.servicesAre(4, "help"), lost, problem(api.CodeBoardLost, "c"))...)
-	s.expect(t, "10 are down", "4 are down", "board-lost c")
+	s.expect(t, "10 are down", "4 are down", "c is unreachable")
 }
 
 func TestCopiesAreAwaitedOnlyForAWhile(t *testing.T) {
 	s := newSender("a")
 	lost := problem(api.CodeBoardLost, "b")
 	s.see(9*time.Minute, lost, problem(api.CodeAppCopy, ""))
-	s.expect(t, "board-lost b")
+	s.expect(t, "b is unreachable")
 	s.see(2*time.Minute, lost, problem(api.CodeAppCopy, ""))
 	s.expect(t, "app-copy ")
 }

@@ -158,7 +158,8 @@ func incidentTitle(s api.Status, changes []change) string {
 	for _, c := range changes {
 		// Good news must not cover an alarm.
 		if c.problems[0].Code == api.CodeWorkloadsDown && (c.state != api.AlertEnded || changes[0].state == api.AlertEnded || changes[0].problems[0].LeadsIncident()) {
-			return sanitize.Text(c.headline(s), 160)
+			title, _ := c.headline(s)
+			return sanitize.Text(title, 160)
 		}
 	}
 	return ""

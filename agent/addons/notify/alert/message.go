@@ -72,9 +72,11 @@ func compose(o Observation, changes []change, failovers []api.Change, open int) 
 	n := newNotification(o.Status, o.At, "")
 	n.Open, n.State, n.Severity = open, api.AlertFailover, api.Warning
 	title, more := "", 0
+	titleSaysDown := false
 	if len(changes) > 0 {
 		more = len(slices.DeleteFunc(slices.Clone(changes[1:]), changes[0].names))
-		title = sanitize.Text(changes[0].headline(o.Status), 160)
+		title, titleSaysDown = changes[0].headline(o.Status)
+		title = sanitize.Text(title, 160)
 		n.State, n.Severity = changes[0].state, severities[changes[0].rank()]
 	}
 	lines := incidentLines(o, changes, failovers)
@@ -84,6 +86,7 @@ func compose(o Observation, changes []change, failovers []api.Change, open int) 
 		lines = append(lines, failoverText(r, c, o))
 		if serves(o.Status) || len(changes) == 0 { // an outage matters more
 			title = failoverTitle(r)
+			titleSaysDown = false
 			more = len(slices.DeleteFunc(slices.Clone(changes), func(other change) bool { return other.key == hostPrefix+c.Previous })) + len(failovers) - 1
 		}
 	}
@@ -93,7 +96,7 @@ func compose(o Observation, changes []change, failovers []api.Change, open int) 
 			n.Severity = api.Warning
 		}
 	}
-	if n.Severity == api.Warning && strings.Contains(title, kubernetesDown) { // the outage itself may be too young to be among the changes
+	if n.Severity == api.Warning && titleSaysDown { // the outage itself may be too young to be among the changes
 		n.Severity = api.Critical
 	}
 	if incident := incidentTitle(o.Status, changes); incident != "" {

@@ -11,8 +11,6 @@ import (
 
 // A status is read at a host's terminal, below its headline. A notification is read on a phone, often by its title alone.
 
-const kubernetesDown = "Kubernetes is down"
-
 func serves(s api.Status) bool {
 	return s.Master != nil && s.Master.State == api.MasterServes && s.Master.API == "ok"
 }
@@ -20,25 +18,26 @@ func serves(s api.Status) bool {
 func isDown(s api.Status) bool { return !serves(s) && slices.ContainsFunc(s.Problems, isOutage) }
 
 // effect tells what the owner has of Kubernetes; "" = the cluster has none. It claims no more than the sender can know.
-func effect(s api.Status, members []Member) string {
+// down means that the text calls Kubernetes down.
+func effect(s api.Status, members []Member) (text string, down bool) {
 	m := s.Master
 	switch {
 	case s.ServicesOnly, s.Term == 0 && (s.Quorum.HaveQuorum || !slices.ContainsFunc(members, func(m Member) bool { return m.Candidate })):
-		return ""
+		return "", false
 	case s.VIP != nil && s.VIP.Outside != "":
-		return "Kubernetes is unreachable"
+		return "Kubernetes is unreachable", false
 	case !serves(s) && slices.ContainsFunc(s.Problems, isIsolation): // the other side may have a master
-		return kubernetesDown + ", unless only " + s.Node + " is cut off"
+		return "Kubernetes is down, unless only " + s.Node + " is cut off", true
 	case m != nil && m.State == api.MasterServes && (m.API == "" || m.APIFault.Code == api.APIUnchecked):
-		return "Kubernetes may be down"
+		return "Kubernetes may be down", false
 	case !serves(s):
-		return kubernetesDown
+		return "Kubernetes is down", true
 	case !s.Quorum.HaveQuorum && s.Pause == nil:
-		return "Kubernetes is about to stop"
+		return "Kubernetes is about to stop", false
 	case !s.Failover.Possible && !s.Failover.Manual:
-		return "Kubernetes runs, but cannot fail over"
+		return "Kubernetes runs, but cannot fail over", false
 	}
-	return "Kubernetes runs"
+	return "Kubernetes runs", false
 }
 
 // subject returns the host that a problem calls "this host".
@@ -60,15 +59,13 @@ func forOwner(p api.Problem, s api.Status) api.Problem {
 	switch hosts := hostsOf(p); {
 	case p.Code == api.CodeNoQuorum && len(hosts) > 0:
 		p.What = unreachable(hosts) + ", and too few voters are left"
-	case p.Code == api.CodeBoardLost && p.What == lostText(p.Values.Node):
+	case p.Code == api.CodeBoardLost:
 		p.What = unreachable(hosts)
 	case isOneOf(p, api.CodeNoFailover) && p.Code != api.CodeNoFailoverWait && serves(s):
 		p.What = "if " + s.Master.Node + " fails, Kubernetes stays down"
 	}
 	return p
 }
-
-func lostText(node string) string { return "the member " + node + " is lost" }
 
 func unreachable(hosts []string) string {
 	switch last := len(hosts) - 1; {
@@ -87,6 +84,8 @@ func (c change) summary(s api.Status) string {
 	switch {
 	case c.state != api.AlertEnded && p.Code == api.CodeWorkloadsMoved && len(c.problems)-1 > maxNamed: // Each has an effect.
 		return fmt.Sprintf("the last writes on %s are missing in %d services", clean(p).Values.Node, len(c.problems)-1)
+	case c.state != api.AlertEnded && ofHost && slices.ContainsFunc(c.members, func(m Member) bool { return m.Node == node && (m.Reboots || m.Stopping) }):
+		return clean(p).What // [analysis.addAbsent] has worded it for the owner.
 	case c.state != api.AlertEnded:
 	case p.Code == api.CodeWorkloadsDown && s.Workloads != nil && s.Workloads.Running == s.Workloads.Total:
 		return "all services run again"
@@ -104,13 +103,16 @@ func (c change) summary(s api.Status) string {
 	return clean(forOwner(p, s)).What
 }
 
-// headline puts the effect before a cause that concerns the whole cluster.
-func (c change) headline(s api.Status) string {
+// headline puts the effect before a cause that concerns the whole cluster. down means that it calls Kubernetes down.
+func (c change) headline(s api.Status) (title string, down bool) {
 	ofCluster := c.key == outageKey || strings.HasPrefix(c.key, hostPrefix) || strings.HasPrefix(c.key, standbyPrefix) || strings.HasPrefix(c.key, diskPrefix)
-	if e := effect(s, c.members); e != "" && c.state == api.AlertBegan && ofCluster && c.problems[0].Severity != api.Info {
-		return e + ": " + c.summary(s)
-	} else if e != "" && c.state != api.AlertBegan && ofCluster && isDown(s) { // the title alone must not sound harmless
-		return prefixes[c.state] + c.summary(s) + "; " + e
+	e, down := effect(s, c.members)
+	switch {
+	case e == "" || !ofCluster:
+	case c.state == api.AlertBegan && c.problems[0].Severity != api.Info:
+		return e + ": " + c.summary(s), down
+	case c.state != api.AlertBegan && isDown(s): // the title alone must not sound harmless
+		return prefixes[c.state] + c.summary(s) + "; " + e, down
 	}
-	return prefixes[c.state] + c.summary(s)
+	return prefixes[c.state] + c.summary(s), false
 }
