@@ -235,6 +235,10 @@ type AppPlan struct {
 	Excluded  []string  `json:"excluded,omitempty"`  // see [AppSpec.Exclude]
 	// BackupGap means that a job of the owner would no longer get the data. An obstacle or a warning names it.
 	BackupGap bool `json:"backup_gap,omitempty"`
+	// Busy means that the first obstacle is other work, so that the order may succeed later. It stays on the master.
+	Busy bool `json:"-"`
+	// ClaimToExclude is the claim that the first obstacle advises to exclude. It stays on the master too.
+	ClaimToExclude string `json:"-"`
 	// AutoFailover has the settings, if the order sets any. Nothing is ready before the work has ended.
 	AutoFailover *AutoFailover `json:"auto_failover,omitempty"`
 	// BackupBoard gives or takes the data of a backup; its directory is below BackupDisk.

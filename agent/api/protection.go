@@ -8,6 +8,12 @@ const VerbWorkloadsProtect Verb = "workloads-protect"
 // ProtectCommand returns the command that protects a service, in backquotes.
 func ProtectCommand(title string) string { return "`sudo relevo workloads protect " + title + "`" }
 
+// FailureNotBegun is the kind of a refusal of [VerbWorkloadsProtect] that another attempt would meet too.
+const FailureNotBegun FailureCode = "not-begun"
+
+// NotBegun returns an error of the kind [FailureNotBegun]. Release 8 knows it by the words "nothing was begun".
+func NotBegun(why string) error { return codedError{"nothing was begun: " + why, FailureNotBegun} }
+
 // ProtectionPlan tells what [VerbWorkloadsProtect] does, or has begun.
 type ProtectionPlan struct {
 	Services []ServicePlan `json:"services"`

@@ -141,3 +141,16 @@ func TestListsOfASlowAPI(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyRefusalsEndTheRetries(t *testing.T) {
+	for err, want := range map[error]bool{
+		api.NotBegun("no room"):                           true,
+		errors.New("n1 says: nothing was begun: no room"): true, // release 8
+		errors.New("the master, n1, does not answer"):     false,
+		nil: false,
+	} {
+		if isNotBegun(err) != want {
+			t.Errorf("%v: want %v", err, want)
+		}
+	}
+}

@@ -78,7 +78,7 @@ func (c *Controller) accept(ctx context.Context, name string, change func(*Draft
 		}
 		// Other work may be a restore of that very data. A protect is none, and its first copy can take hours.
 		if stored.HasDisruptiveWork() && !stored.Work.OnlyAwaitsPods() && stored.Work.Verb != api.VerbVolumeProtect {
-			return errors.New(BusyMessage(name))
+			return errors.New(busyMessage(name))
 		}
 		change(c.newDraft(Request{Order: api.Order{To: name}}, stored))
 		if err = c.save(ctx, stored); !kube.IsConflict(err) {

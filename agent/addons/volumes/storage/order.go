@@ -248,7 +248,7 @@ func (d *Draft) Admit(replacesWait bool) bool {
 	case setsInPlace && !d.Request.Admin:
 		d.Refuse("deleting copies needs an admin: use sudo")
 	case busy:
-		d.Refuse("%s", BusyMessage(d.Record.Name))
+		d.RefuseAsBusy(d.Record.Name)
 	case spec.Every != "":
 		d.applyCopyInterval(spec.Every)
 	}
@@ -349,12 +349,15 @@ func (d *Draft) begin(ctx context.Context) error {
 	return nil
 }
 
-const busyPrefix = "relevo works on "
+// RefuseAsBusy refuses the request because of other work on the named record.
+func (d *Draft) RefuseAsBusy(name string) {
+	if !d.Refused() {
+		d.Plan.Busy = true
+	}
+	d.Refuse("%s", busyMessage(name))
+}
 
-// IsBusyMessage reports whether a refusal is a [BusyMessage], so that the request may succeed later.
-func IsBusyMessage(refusal string) bool { return strings.HasPrefix(refusal, busyPrefix) }
-
-// BusyMessage returns the refusal for a request that meets other work.
-func BusyMessage(name string) string {
-	return busyPrefix + api.AppSubject(name) + " at this moment: " + api.AppCommand("", name) + " shows how far it is"
+// busyMessage returns the refusal for a request that meets other work.
+func busyMessage(name string) string {
+	return "relevo works on " + api.AppSubject(name) + " at this moment: " + api.AppCommand("", name) + " shows how far it is"
 }

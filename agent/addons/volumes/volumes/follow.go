@@ -65,14 +65,14 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 		}
 	}
 	unprotected := w.claimsAtRisk(seen, inv, uncopied)
-	refusals := map[string]string{}
+	refusals := map[string]refusal{}
 	for _, stored := range records {
 		if inv.needsRepair(&stored.Record) {
 			done = false
 			w.env.Records.Wake(stored.Name)
 		}
 		if div := divisions[stored.Namespace()]; !stored.ClaimsChanging() && div.matches(&stored.Record) {
-			refusals[stored.Name] = div.whyTied(&stored.Record)
+			refusals[stored.Name] = refusal{why: div.whyTied(&stored.Record)}
 			continue
 		}
 		done = false
@@ -127,9 +127,9 @@ func (w *Workload) divideProtected(ctx context.Context, inv inventory, all []*st
 	return divisions, nil
 }
 
-// requestProtect asks the controller to bring a record in line with its claims, and returns why that is refused, or "".
+// requestProtect asks the controller to bring a record in line with its claims, and returns why that is refused.
 // While the record is busy or its primary is silent, it asks nothing and returns the last refusal.
-func (w *Workload) requestProtect(ctx context.Context, record *plan.Record) string {
+func (w *Workload) requestProtect(ctx context.Context, record *plan.Record) refusal {
 	// The primary is the host with the data. It is silent if it neither answers nor is known to be off.
 	primarySilent := len(record.Claims) > 0 && !w.env.Hosts.Alive(record.Primary.Host) && !w.env.Records.PrimaryIsOff(record)
 	// GatherRoute has pending moves. An operation that only waits for its pods may be replaced, so it does not count.
@@ -141,14 +141,14 @@ func (w *Workload) requestProtect(ctx context.Context, record *plan.Record) stri
 	}
 	result, _ := w.env.Records.Submit(ctx, automaticProtect(record.Name)) // An error without an obstacle is temporary.
 	switch {
-	case slices.Contains(result.Obstacles, storage.BusyMessage(record.Name)): // An operator's request has come first.
-		return ""
+	case result.Busy: // An operator's request has come first.
+		return refusal{}
 	case len(result.Obstacles) > 0:
-		return result.Obstacles[0]
+		return refusal{why: result.Obstacles[0], claimToExclude: result.ClaimToExclude}
 	case record.ClaimsChanging() && record.Failed != nil: // This attempt was not refused, but the last one failed halfway.
-		return record.Failed.Why
+		return refusal{why: record.Failed.Why}
 	}
-	return ""
+	return refusal{}
 }
 
 // forgetRefusal stops reporting why a namespace is not fully protected, until its claims are checked again.

@@ -90,7 +90,7 @@ func (w *Workload) describeNamespace(record *plan.Record, consumers claims.Consu
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if exposed := w.refusals[record.Name]; exposed != "" {
+	if exposed := w.refusals[record.Name].why; exposed != "" {
 		app.Warnings = append(slices.Clip(app.Warnings), "not fully protected: "+exposed)
 	}
 	return app
@@ -279,17 +279,16 @@ func (w *Workload) Problems(records []plan.Record) (out []api.Problem) {
 		if problem := w.earlierProblem(&record); problem != nil {
 			out = append(out, *problem)
 		}
-		why := w.refusals[record.Name]
+		refused := w.refusals[record.Name]
 		// The restore of the earlier data also takes in a new claim on another host.
-		mended := !record.HasNoClaimsLeft() &&
-			slices.ContainsFunc(record.EarlierClaims(), func(claim string) bool { return strings.Contains(why, "--exclude "+claim+"`") })
-		if why != "" && !mended {
+		mended := !record.HasNoClaimsLeft() && slices.Contains(record.EarlierClaims(), refused.claimToExclude)
+		if refused.why != "" && !mended {
 			out = append(out, api.Problem{
 				Severity: api.Warning,
 				Code:     api.CodeVolumeExposed,
 				Values:   api.Values{Name: api.AppTitle(record.Name)},
 				What:     api.AppSubject(record.Name) + " is not fully protected",
-				Why:      why,
+				Why:      refused.why,
 				Do:       "fix that, and relevo continues by itself; or type " + unprotectCommand(record.Name, records),
 			})
 		}

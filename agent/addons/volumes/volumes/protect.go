@@ -188,6 +188,9 @@ func (d *draft) refuseClaim(claim, format string, args ...any) {
 	command := api.AppCommand("protect", d.Record.Name, "--exclude", claim)
 	switch {
 	case staying || slices.ContainsFunc(d.division.joining(d.Record), remains):
+		if !d.Refused() {
+			d.Plan.ClaimToExclude = claim
+		}
 	case d.Record.IsService() || len(d.division.serviceTitles()) == 0:
 		command = api.AppCommand("unprotect", d.Record.Name)
 	default:

@@ -221,7 +221,7 @@ func (r *recall) add(ctx context.Context, former plan.FormerClaim, from string) 
 		return nil
 	}
 	if slices.Contains(record.ClaimNames(), former.Name) { // It was replaced once more, and the record is about to follow.
-		r.Refuse("%s", storage.BusyMessage(record.Name))
+		r.RefuseAsBusy(record.Name)
 		return nil
 	}
 	nodes, err := r.Kube.NodeList(ctx)

@@ -84,7 +84,7 @@ func (d *draft) checkSplit(whole *plan.Record) {
 	case !storage.Usable(d.Hosts, host):
 		d.Refuse("%s, which has the data of %s, is not available: `relevo status` tells what to do first", host, subject)
 	case moves || whole.Unprotecting || len(whole.GatherRoute) > 0:
-		d.Refuse("%s", storage.BusyMessage(whole.Name))
+		d.RefuseAsBusy(whole.Name)
 	case !storage.Usable(d.Hosts, whole.CopyTarget.Host) && d.Request.App.CopyOn == "":
 		d.Refuse("the second host of %s is not available for the first copy: switch it on, or name another with --copy-on", subject)
 	case len(whole.Asides) > 0 || slices.ContainsFunc(whole.Stale, func(s plan.StaleData) bool { return s.HasLostWrites }):
@@ -140,7 +140,7 @@ func (t *task) detach(ctx context.Context) error {
 	if whole.Primary.Host != t.Record.Primary.Host || !storage.Usable(t.Hosts, whole.Primary.Host) {
 		return wait.Permanent(fmt.Errorf("the data of %s is no longer available on %s", api.AppSubject(whole.Name), t.Record.Primary.Host))
 	}
-	if why := w.requestProtect(ctx, &whole.Record); why != "" && whole.Work == nil && !whole.ClaimsChanging() {
+	if why := w.requestProtect(ctx, &whole.Record).why; why != "" && whole.Work == nil && !whole.ClaimsChanging() {
 		return wait.Permanent(errors.New(why))
 	}
 	return fmt.Errorf("waiting for %s to hand the claims over", api.AppSubject(whole.Name))

@@ -30,8 +30,14 @@ type Workload struct {
 
 	mu          sync.Mutex
 	unprotected []string            // claims, as NAMESPACE/NAME, whose risk nobody has accepted
-	refusals    map[string]string   // why a protected namespace cannot follow its claims
+	refusals    map[string]refusal  // by record
 	mounted     map[string][]string // the claims that the pods of each service mounted at the last look
+}
+
+// refusal tells why a protected namespace or service cannot follow its claims. It is zero if it can.
+type refusal struct {
+	why            string
+	claimToExclude string // see [api.AppPlan.ClaimToExclude]
 }
 
 // NewWorkload is the [storage.Kind] of protected namespaces.

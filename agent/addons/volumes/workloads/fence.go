@@ -132,9 +132,11 @@ func (s *Service) demandFences(ctx context.Context, controller *storage.Controll
 type fencePlan struct {
 	changes map[string]judge.Consent // by key; "" withdraws it
 	refused map[string]string        // by key
-	digest  string
-	ttl     time.Duration
-	losses  []string // what the LAN would lose with each host
+	// needsFailover has the keys that are refused only for lack of an automatic failover.
+	needsFailover map[string]bool
+	digest        string
+	ttl           time.Duration
+	losses        []string // what the LAN would lose with each host
 }
 
 // errServesDHCP is an obstacle that --force overrides. The pod cannot be let through: it may be replaced meanwhile,
@@ -195,7 +197,7 @@ func describeLosses(surveys []hostSurvey) (lines []string) {
 
 // planFences decides which of some services get or lose a fence, and leaves their consents in seen. check asks a host.
 func planFences(order api.Order, seen *judge.Cluster, selected []judge.Service, check func(host string) error) fencePlan {
-	p := fencePlan{changes: map[string]judge.Consent{}, refused: map[string]string{}}
+	p := fencePlan{changes: map[string]judge.Consent{}, refused: map[string]string{}, needsFailover: map[string]bool{}}
 	var consent judge.Consent
 	if *order.Fence && order.Force {
 		consent = judge.Insisted
@@ -234,6 +236,7 @@ func planFences(order api.Order, seen *judge.Cluster, selected []judge.Service, 
 		}
 		if why != "" {
 			p.refused[service.Key] = why
+			p.needsFailover[service.Key] = service.Protection.FenceNeedsFailover
 			delete(p.changes, service.Key)
 		}
 	}
@@ -249,7 +252,7 @@ func (s *Service) beginFences(ctx context.Context, controller *storage.Controlle
 		return nil
 	}
 	if order.Digest != "" && !strings.Contains(order.Digest, p.digest) {
-		return fmt.Errorf("nothing was begun, since %s", whyOutdated)
+		return api.NotBegun(errOutdated.Error())
 	}
 	data := map[string]any{}
 	for key, consent := range p.changes {
@@ -286,7 +289,7 @@ func (p fencePlan) describe(service judge.Service, lines []api.ServicePlan) []ap
 	case p.refused[service.Key] != "":
 		line.Action = api.ProtectRefused
 		line.Why = p.refused[service.Key]
-		line.MayFailOver = line.Why == judge.WhyFenceNeedsFailover
+		line.MayFailOver = p.needsFailover[service.Key]
 	case !changes:
 		return lines
 	case consent == "":

@@ -31,10 +31,11 @@ const (
 	refusalMemory = time.Hour
 )
 
-// The next attempt is likely to overcome this refusal, and errLate.
-const whyOutdated = "something has changed after the plan was made: ask for it again"
-
-var errLate = errors.New("the other services have taken too long: type the command again")
+// The next attempt is likely to overcome these refusals.
+var (
+	errOutdated = errors.New("something has changed after the plan was made: ask for it again")
+	errLate     = errors.New("the other services have taken too long: type the command again")
+)
 
 // protect plans the protection of some services, and begins it unless the order is a dry run.
 func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) (api.Done, error) {
@@ -87,7 +88,7 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 	}
 	adding, protected := p.countRecords(services)
 	if err := controller.CheckRoom(adding, protected); err != nil {
-		return reply, fmt.Errorf("nothing was begun: %w", err)
+		return reply, api.NotBegun(err.Error())
 	}
 	if order.Fence != nil {
 		p.fences = planFencesOn(ctx, controller.Hosts, order, seen, services)
@@ -171,6 +172,9 @@ type unit struct {
 	plan   api.ServicePlan // without what differs between its services
 	digest string
 	wanted judge.Protection
+	busy   bool // it is refused because of other work on the record
+	// transient means that its refusal tells nothing of the service, and is not to be remembered.
+	transient bool
 }
 
 // run makes one request for each record, which plans it and, unless the order is a dry run, begins it.
@@ -190,7 +194,7 @@ func (p *protector) run(ctx context.Context, services []judge.Service) *api.Prot
 	_ = wait.Retry(ctx, p.patience(), func() error {
 		busy = slices.DeleteFunc(busy, func(u *unit) bool {
 			p.carryOut(ctx, u)
-			return !storage.IsBusyMessage(u.plan.Why)
+			return !u.busy
 		})
 		if len(busy) > 0 {
 			return errors.New(busy[0].plan.Why) // The plan has it.
@@ -291,12 +295,14 @@ func (p *protector) carryOut(ctx context.Context, u *unit) {
 		return
 	}
 	found, err := p.request(ctx, u)
-	refused := err != nil && len(found.Obstacles) > 0 && !storage.IsBusyMessage(err.Error())
+	refused := err != nil && len(found.Obstacles) > 0 && !found.Busy
 	if refused && u.wanted.Action == api.ProtectFailover && !u.wanted.Upgrade {
 		u.plan.Action = api.ProtectCopy
 		u.plan.Why = err.Error()
 		found, err = p.request(ctx, u)
 	}
+	u.busy = found.Busy
+	u.transient = found.Busy || err == errOutdated || err == errLate || (err != nil && found.BackupGap)
 	if err != nil {
 		u.plan = api.ServicePlan{Action: api.ProtectRefused, Why: err.Error(), BackupGap: found.BackupGap, Postponed: err == errLate}
 		return
@@ -369,7 +375,7 @@ func (p *protector) request(ctx context.Context, u *unit) (api.AppPlan, error) {
 	case len(found.Obstacles) > 0:
 		return found, errors.New(found.Obstacles[0])
 	case errors.Is(err, storage.ErrPlanChanged):
-		return found, errors.New(whyOutdated)
+		return found, errOutdated
 	case err == nil:
 		u.digest = request.PartOf(found)
 	}
@@ -379,7 +385,8 @@ func (p *protector) request(ctx context.Context, u *unit) (api.AppPlan, error) {
 // describe returns the lines of a service in the plan.
 func (p *protector) describe(service judge.Service, units map[string]*unit) (lines []api.ServicePlan) {
 	wanted := service.Protection
-	for _, record := range p.recordsOf(service) {
+	records := p.recordsOf(service) // Each has one line.
+	for _, record := range records {
 		lines = append(lines, units[record].plan)
 	}
 	if lines == nil && wanted.Action.Changes() {
@@ -408,8 +415,8 @@ func (p *protector) describe(service judge.Service, units map[string]*unit) (lin
 		if line.Action == api.ProtectNothing && wanted.HasFailover && p.spec.FailoverWait != "" {
 			line.Why = cmp.Or(line.Why, "it keeps the wait that it has: "+api.AppCommand("copy", service.App, "--failover-wait TIME")+" sets another")
 		}
-		passes := storage.IsBusyMessage(line.Why) || line.Why == whyOutdated || line.Postponed || (line.BackupGap && line.Action == api.ProtectRefused)
-		if line.Action != wanted.Action && !passes && (!p.order.DryRun || !line.Action.Changes()) {
+		transient := len(records) > 0 && units[records[i]].transient
+		if line.Action != wanted.Action && !transient && (!p.order.DryRun || !line.Action.Changes()) {
 			refusal = line.Why
 		}
 	}

@@ -28,7 +28,8 @@ func (e *engine) submit(_ context.Context, r storage.Request) (found api.AppPlan
 	case name == "full", name == "manual" && r.App.AutoFailover != nil:
 		found.Obstacles = []string{"no"}
 	case name == "stuck", name == "busy" && !r.DryRun && e.requests[name] < 9:
-		found.Obstacles = []string{storage.BusyMessage("ns.home")}
+		found.Obstacles = []string{"later"}
+		found.Busy = true
 	case name == "changed" && !r.DryRun:
 		found.Moves = []string{"its pods restart"}
 	}

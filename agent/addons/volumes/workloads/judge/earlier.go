@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
-	"relevo.dev/relevo/agent/api"
 )
 
 // Earlier names the claims of a workload that run without their earlier data. It is zero if there are none.
@@ -31,7 +30,7 @@ func (w workload) describeEarlier(s *Service) {
 		// The restore takes the new claim in, and a namespace would refuse to let it go before that.
 		if s.Protectable && !s.Protection.Upgrade {
 			s.Protectable = false
-			if s.Forecast.Why == api.ProtectCommand(s.Title) {
+			if s.advisesProtection {
 				s.Forecast.Why = "its new claim has no copy yet"
 			}
 		}

@@ -90,7 +90,7 @@ func TestFenceOfHostNetwork(t *testing.T) {
 	}
 	expect(api.ProtectCopy, false, false)
 	s.Consents = map[string]Consent{"Deployment_home_web": Agreed}
-	if p := Services(&s.Cluster)[0].Protection; p.Action != api.ProtectCopy || p.NoFence != WhyFenceNeedsFailover {
+	if p := Services(&s.Cluster)[0].Protection; p.Action != api.ProtectCopy || !p.FenceNeedsFailover {
 		t.Errorf("a fence alone gives %+v", p)
 	}
 	s.AutoFailover = new(true)

@@ -33,6 +33,8 @@ type Protection struct {
 	NoFence   string // why its host would get none
 	AlsoStops string // which service of another host the fence would stop, and why
 	Unfence   bool   // its record relies on a fence that it is not to have
+
+	FenceNeedsFailover bool // the reason in NoFence is that it lacks automatic failover
 }
 
 // addProtection decides how a workload could survive, and advises that.
@@ -56,6 +58,7 @@ func (w workload) addProtection(s *Service, pod Pod) {
 	helps := p.Outcome == api.OutcomeMoves || (p.MayFailOver && p.Outcome == api.OutcomeWaits && !p.Upgrade)
 	if helps && !s.Forecast.Survives() && !p.Split {
 		s.Forecast.Why = api.ProtectCommand(s.Title)
+		s.advisesProtection = true
 	}
 }
 
@@ -101,16 +104,14 @@ func (w workload) decideProtection(s api.WorkloadStatus, pod Pod) Protection {
 	if p.Fence {
 		w.checkFence(&p, h)
 	}
-	if p.Fence && !w.wantsFailover(p) {
-		p.NoFence = cmp.Or(p.NoFence, WhyFenceNeedsFailover)
+	if p.Fence && p.NoFence == "" && !w.wantsFailover(p) { // It would wait for its host all the same.
+		p.NoFence = "a fence helps it only if its local claims start from a copy, without their last writes: add --auto-failover"
+		p.FenceNeedsFailover = true
 	}
 	w.chooseAction(&p, h, edits)
 	p.Fence = p.Fence && !hasEdit(edits, api.EditHostPath, api.EditPin, api.EditNFS)
 	return p
 }
-
-// WhyFenceNeedsFailover refuses a fence for a service with local claims, which would wait for its host all the same.
-const WhyFenceNeedsFailover = "a fence helps it only if its local claims start from a copy, without their last writes: add --auto-failover"
 
 // wantsFailover reports whether the owner has agreed, now or earlier, that the workload starts from a copy by itself.
 func (w workload) wantsFailover(p Protection) bool {
