@@ -106,8 +106,9 @@ type Action struct {
 
 // Done answers an Order.
 type Done struct {
-	Text string `json:"text"` // what was done, and what follows
-	Term uint64 `json:"term"` // the newest term before the order
+	Text string `json:"text"`           // what was done, and what follows
+	Next string `json:"next,omitempty"` // what the owner may type now, after VerbLeave
+	Term uint64 `json:"term"`           // the newest term before the order
 	// Plan is set for VerbSwitchover and VerbRecover.
 	Plan *Plan `json:"plan,omitempty"`
 	// Verified is set for VerbVerify, by node.

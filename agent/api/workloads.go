@@ -58,7 +58,8 @@ type WorkloadStatus struct {
 	Hosts   []string      `json:"hosts,omitempty"`
 	Since   time.Time     `json:"since,omitzero"` // when it was last known to run, unless it does
 	Why     string        `json:"why,omitempty"`
-	Do      string        `json:"do,omitempty"` // "" = it needs nobody yet
+	Do      string        `json:"do,omitempty"`   // "" = it needs nobody yet
+	Ways    []string      `json:"ways,omitempty"` // the alternatives in Do, if it has several; see [WorkloadStatus.Advise]
 	// Incident is the host whose failure, or the move away from which, has taken it down or displaced it. It is empty
 	// while an interruption is planned, and not overdue.
 	Incident    string    `json:"incident,omitempty"`
@@ -97,6 +98,18 @@ func (w WorkloadStatus) StateText(now time.Time) string {
 	return text
 }
 
+// Advise replaces the advice. ways are alternatives, the best first.
+func (w *WorkloadStatus) Advise(ways ...string) {
+	w.Do = JoinWays(ways)
+	w.Ways = nil
+	if len(ways) > 1 {
+		w.Ways = ways
+	}
+}
+
+// JoinWays returns the advice to take one of several ways.
+func JoinWays(ways []string) string { return strings.Join(ways, "; or ") }
+
 // Line describes the workload in the report of an incident.
 func (w WorkloadStatus) Line(now time.Time) string {
 	text := w.Title + ": " + w.StateText(now)
@@ -134,6 +147,8 @@ type Forecast struct {
 	Minutes int       `json:"minutes,omitempty"`
 	Why     string    `json:"why,omitempty"`   // the reason, or the remedy
 	Risks   []string  `json:"risks,omitempty"` // what cannot be checked in advance
+	// Unprotected means that `relevo workloads protect` would improve the outcome. Why is then that command.
+	Unprotected bool `json:"unprotected,omitempty"`
 	// StartsEmpty means that `relevo lost` or `kubectl drain` starts it on another host, without the data of its hostPath.
 	StartsEmpty bool `json:"starts_empty,omitempty"`
 }
@@ -161,8 +176,8 @@ func (f Forecast) Text(now time.Time) string {
 	case OutcomeStaysDown:
 		text = "stays down"
 	case OutcomeDataLost:
-		text = "data would be lost"        // Before a reason, the present tense would read as a fact.
-		if strings.HasPrefix(f.Why, "`") { // the command that prevents it
+		text = "data would be lost" // Before a reason, the present tense would read as a fact.
+		if f.Unprotected {
 			text = "data is lost"
 		}
 	}

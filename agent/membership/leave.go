@@ -14,9 +14,6 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// StopAdvice ends the response to a request to leave.
-const StopAdvice = ". `systemctl disable --now relevo` stops the agent"
-
 // departure holds the result of leaving, so that this host leaves once.
 type departure struct {
 	busy chan struct{} // buffered by one, and full while this host leaves
@@ -108,16 +105,16 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 	if err := m.cluster.Pool.Leave(ctx); err != nil && (away == nil || away.Unconfirmed) {
 		return d, heard, nil, err
 	}
-	stops := warning + StopAdvice
+	d.Next = "`systemctl disable --now relevo` stops the agent"
 	switch {
 	case away == nil:
-		d.Text = m.node + " has left" + stops
+		d.Text = m.node + " has left" + warning
 	case !heard:
-		d.Text = fmt.Sprintf("%s has left, but none of the %d other members heard it: they take it for lost until somebody runs `relevo remove %[1]s` on one of them%[3]s", m.node, others, stops)
+		d.Text = fmt.Sprintf("%s has left, but none of the %d other members heard it: they take it for lost until somebody runs `relevo remove %[1]s` on one of them%[3]s", m.node, others, warning)
 	case away.Unconfirmed:
-		d.Text = fmt.Sprintf("%s has left%s. It stays away. Its name is taken until somebody runs `relevo remove %[1]s` on another member%[3]s", m.node, votes, stops)
+		d.Text = fmt.Sprintf("%s has left%s. It stays away. Its name is taken until somebody runs `relevo remove %[1]s` on another member%[3]s", m.node, votes, warning)
 	default:
-		d.Text = fmt.Sprintf("%s has left%s. It stays away, also after a restart, and another host may take its name; %s%s", m.node, votes, away.advice(), stops)
+		d.Text = fmt.Sprintf("%s has left%s. It stays away, also after a restart, and another host may take its name; %s%s", m.node, votes, away.advice(), warning)
 	}
 	return d, heard, away, nil
 }

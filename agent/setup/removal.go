@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -17,7 +16,6 @@ import (
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease/leasefile"
-	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/setup/uninstall"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -210,7 +208,7 @@ func (r *removal) leave(ctx context.Context, f uninstall.Facts, step uninstall.S
 			return uninstall.Failed(step, "this host could not leave its cluster: "+err.Error())
 		}
 		if left = err == nil; left {
-			r.say("%s", strings.TrimSuffix(done.Text, membership.StopAdvice))
+			r.say("%s", done.Text)
 		}
 	}
 	if !left {

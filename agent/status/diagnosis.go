@@ -75,7 +75,11 @@ func (in observations) takeoverFinding(st api.Standby) api.Finding {
 	case !st.Ready:
 		f.Result = api.FindingWrong
 		f.Do, _ = readiness.Remedy(st.Reason, st.Why, own.Conditions, own.Findings)
-		f.What = "this host is not ready to take over: " + strings.TrimSuffix(cmp.Or(st.Why, "it gives no reason"), ": "+f.Do)
+		why := cmp.Or(st.Why, "it gives no reason")
+		if i := slices.IndexFunc(own.Findings, func(o controlplane.Obstacle) bool { return o.Blocks }); i >= 0 && own.Findings[i].Do == f.Do {
+			why = own.Findings[i].What // st.Why would repeat the advice
+		}
+		f.What = "this host is not ready to take over: " + why
 	case st.Why != "":
 		f.Result = api.FindingWarning
 		f.What = "this host could take over with what it has, but does not follow the master: " + st.Why
@@ -125,7 +129,7 @@ func asFinding(check string, p api.Problem) api.Finding {
 	if p.Severity == api.Critical {
 		f.Result = api.FindingWrong
 	}
-	if p.Why != "" && !strings.Contains(p.What, ": ") {
+	if p.Why != "" {
 		f.What += ": " + p.Why
 	}
 	return f

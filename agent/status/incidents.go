@@ -44,7 +44,7 @@ func groupIncidents(all problemList, s api.Status) problemList {
 		}
 	}
 	groupSuspended(all, s.Node)
-	adviseOnDeadHosts(all, s.Workloads)
+	keepNodesOfRemovedHosts(all, s.Workloads)
 	return append(heads, all...)
 }
 
@@ -61,25 +61,16 @@ func withRecordAdvice(down []api.WorkloadStatus, all problemList) []api.Workload
 	return down
 }
 
-// adviseOnDeadHosts names the commands that also bring back the services of a lost host, if the cluster has any.
-func adviseOnDeadHosts(all problemList, summary *api.WorkloadSummary) {
-	if summary == nil || summary.Total == 0 {
+// keepNodesOfRemovedHosts advises against deleting a Node whose services are down. Without its Node, a service that
+// has no record could no longer be traced to the host.
+func keepNodesOfRemovedHosts(all problemList, summary *api.WorkloadSummary) {
+	if summary == nil {
 		return
 	}
 	for i, p := range all {
-		if p.Code == api.CodeBoardLost && p.Do == lostAdvice(p.Values.Node) {
-			all[i].Do = fmt.Sprintf("check its power and its network; if it is gone for good, pull its plug and type "+
-				"`sudo relevo remove %[1]s --off`, or `sudo relevo token create --replace %[1]s --off` for a new host", p.Values.Node)
-		}
-		// Without its Node, a service that has no record could no longer be traced to the host.
 		if p.Code == api.CodeNodeNotReady && p.Values.Node == "" && slices.ContainsFunc(summary.Of(p.Values.Name), api.WorkloadStatus.Alarming) {
 			all[i].Do = "keep the Node until its services are back"
 			all[i].Incident = p.Values.Name
-		}
-		if p.Code == api.CodeVotersAway || p.Code == api.CodeNoFailoverVoters {
-			for node := range strings.SplitSeq(p.Values.Node, ", ") {
-				all[i].Do = strings.Replace(all[i].Do, "--replace "+node+"`", "--replace "+node+" --off` (pull its plug first)", 1)
-			}
 		}
 	}
 }
@@ -125,7 +116,7 @@ func belongsTo(p api.Problem, host string, workloads []api.WorkloadStatus, s api
 }
 
 func downProblem(host string, down []api.WorkloadStatus) api.Problem {
-	var names, advice []string
+	var names []string
 	state := "down"
 	tie := "ran on"
 	for _, w := range down {
@@ -136,19 +127,8 @@ func downProblem(host string, down []api.WorkloadStatus) api.Problem {
 				tie = "relied on"
 			}
 		}
-		// Advice that offers a second way includes the advice that has only the first.
-		included := slices.ContainsFunc(down, func(o api.WorkloadStatus) bool { return o.Do != w.Do && strings.HasPrefix(o.Do, w.Do) })
-		if w.Do != "" && !included && !slices.Contains(advice, w.Do) {
-			advice = append(advice, w.Do)
-		}
 	}
-	for i := 1; i < len(advice); i++ { // The repair of the host is named once.
-		repair, _, _ := strings.Cut(advice[0], "; or ")
-		advice[i] = strings.TrimPrefix(advice[i], repair+"; or ")
-	}
-	if len(advice) > maxAdvice {
-		advice = append(advice[:maxAdvice], "`relevo workloads` has the rest")
-	}
+	advice := mergeAdvice(down)
 	p := api.Problem{
 		Severity: api.Critical,
 		Code:     api.CodeWorkloadsDown,
@@ -164,6 +144,27 @@ func downProblem(host string, down []api.WorkloadStatus) api.Problem {
 		p.Case = api.CaseRecovering
 	}
 	return p
+}
+
+// mergeAdvice returns the advice for the services of one host. It names each way once, such as the repair of the host,
+// and begins with the service that has the most ways.
+func mergeAdvice(down []api.WorkloadStatus) (advice []string) {
+	var said []string
+	for _, w := range slices.SortedStableFunc(slices.Values(down), func(a, b api.WorkloadStatus) int { return len(b.Ways) - len(a.Ways) }) {
+		ways := slices.Clone(w.Ways)
+		if len(ways) == 0 && w.Do != "" {
+			ways = []string{w.Do}
+		}
+		ways = slices.DeleteFunc(ways, func(way string) bool { return slices.Contains(said, way) })
+		if len(ways) > 0 {
+			said = append(said, ways...)
+			advice = append(advice, api.JoinWays(ways))
+		}
+	}
+	if len(advice) > maxAdvice {
+		advice = append(advice[:maxAdvice], "`relevo workloads` has the rest")
+	}
+	return advice
 }
 
 func lossProblem(host string, losses []api.Problem) api.Problem {

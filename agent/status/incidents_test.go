@@ -22,7 +22,7 @@ func TestOneFailureIsOneIncident(t *testing.T) {
 	s := api.Status{Workloads: &api.WorkloadSummary{Affected: []api.WorkloadStatus{
 		{Title: "a", Incident: "n2", State: api.WorkloadRunning},
 		{Title: "b", Incident: "n2", State: api.WorkloadDown, App: "ns.b", Do: "switch it on"},
-		{Title: "c", Incident: "n2", State: api.WorkloadDown, Do: "switch it on; or not"},
+		{Title: "c", Incident: "n2", State: api.WorkloadDown, Ways: []string{"switch it on", "not"}},
 	}}}
 	s.Problems = groupIncidents(all, s)
 	incidents := s.Incidents()
@@ -75,8 +75,8 @@ func TestNoWaitingForStuckWork(t *testing.T) {
 func TestNodeOfRemovedHostIsKept(t *testing.T) {
 	all := problemList{{Code: api.CodeNodeNotReady, Values: about{Name: "n2"}, Do: "`kubectl delete node n2`"}}
 	down := []api.WorkloadStatus{
-		{Incident: "n2", State: api.WorkloadDown, Do: "repair it; or do this"},
-		{Incident: "n2", State: api.WorkloadDown, Do: "repair it; or do that"},
+		{Incident: "n2", State: api.WorkloadDown, Ways: []string{"repair it", "do this"}},
+		{Incident: "n2", State: api.WorkloadDown, Ways: []string{"repair it", "do that"}},
 	}
 	got := groupIncidents(all, api.Status{Workloads: &api.WorkloadSummary{Total: 2, Affected: down}})
 	if got[0].Do != "repair it; or do this. Also: do that" || got[1].Do != "keep the Node until its services are back" {

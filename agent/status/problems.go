@@ -185,7 +185,16 @@ func (in observations) releaseProblems(out *problemList) {
 	}
 }
 
-func lostAdvice(node string) string {
+// hasServices reports whether the cluster has services, which the advice on a lost host then has to bring back.
+func (in observations) hasServices() bool {
+	return in.own.Workloads != nil && in.own.Workloads.Total > 0
+}
+
+func (in observations) lostAdvice(node string) string {
+	if in.hasServices() {
+		return fmt.Sprintf("check its power and its network; if it is gone for good, pull its plug and type "+
+			"`sudo relevo remove %[1]s --off`, or `sudo relevo token create --replace %[1]s --off` for a new host", node)
+	}
 	return "check its power and its network; if it is gone for good: `sudo relevo remove " + node + "`"
 }
 
@@ -199,7 +208,7 @@ func (in observations) absenceProblems(out *problemList, s api.Status) {
 			out.warn(api.CodeBoardLost, about{Node: m.Node},
 				"the member "+m.Node+" is lost",
 				in.describeLostMember(m),
-				lostAdvice(m.Node))
+				in.lostAdvice(m.Node))
 		}
 		isMaster := s.Master != nil && m.Node == s.Master.Node
 		if err := in.failed[m.Node]; err != nil && m.Status == gossip.Alive && !isMaster {
@@ -239,7 +248,7 @@ func (in observations) conditionProblems(out *problemList) {
 func (in observations) boardProblems(out *problemList) {
 	for _, node := range in.answered() {
 		for _, f := range limited(in.answers[node].Board) {
-			out.warn(api.CodeBoardSetup, about{Node: node}, node+": "+f.What, "", cmp.Or(f.Do, doctorOn(node)))
+			out.warn(api.CodeBoardSetup, about{Node: node, Name: f.Check}, node+": "+f.What, "", cmp.Or(f.Do, doctorOn(node)))
 		}
 	}
 }

@@ -2,7 +2,6 @@ package status
 
 import (
 	"slices"
-	"strings"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -92,7 +91,7 @@ func attributed(node string, p api.Problem) api.Problem {
 		return p
 	}
 	p.Host = node
-	if slices.Contains(strings.Fields(strings.ReplaceAll(p.What, ":", " ")), node) {
+	if p.Values.Node == node { // its sentence names the member
 		return p
 	}
 	p.What = node + ": " + p.What

@@ -11,11 +11,11 @@ import (
 
 func TestReportedProblems(t *testing.T) {
 	app := api.Problem{Code: api.CodeAppDown, What: "git is down"}
-	update := api.Problem{Code: api.CodeUpdateHalf, What: "the update of m4 is not finished"}
+	update := api.Problem{Code: api.CodeUpdateHalf, Values: about{Node: "m4"}, What: "the update of m4 is not finished"}
 	hook := api.Problem{Severity: api.Critical, Code: api.CodeHook, What: "a hook fails"}
 	neighbour := api.Problem{Code: api.CodeNeighbourName, What: "same name"}
 	current := func(problems ...api.Problem) Summary { return Summary{Problems: reportable(problems)} }
-	backup := Summary{Problems: []api.Problem{hook, update}, Backup: &api.BackupWriter{Problems: []api.Problem{{What: "m4 has none"}}}}
+	backup := Summary{Problems: []api.Problem{hook, update}, Backup: &api.BackupWriter{Problems: []api.Problem{{Values: about{Node: "m4"}, What: "m4 has none"}}}}
 	for name, tt := range map[string]struct {
 		master, member Summary
 		want           []string

@@ -125,6 +125,8 @@ func (in observations) votersAwayProblem() api.Problem {
 	}
 	if spare := in.reserveVoters(); len(spare) > 0 {
 		p.Do += fmt.Sprintf("; otherwise %s gets the vote, %.0f minutes after the loss", strings.Join(spare, " or "), quorum.ReplaceAfter.Minutes())
+	} else if in.hasServices() {
+		p.Do += fmt.Sprintf("; or replace it by a new host: `sudo relevo token create --replace %s --off` (pull its plug first)", offline[0])
 	} else {
 		p.Do += fmt.Sprintf("; or replace it by a new host: `sudo relevo token create --replace %s`", offline[0])
 	}

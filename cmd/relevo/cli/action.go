@@ -138,8 +138,10 @@ func (action ActionCommand) Command(a *App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if done.Text != "" {
-			fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
+		for _, line := range []string{done.Text, done.Next} {
+			if line != "" {
+				fmt.Fprintln(a.Stdout, sanitize.Printable(line))
+			}
 		}
 		if !action.Follow || wait.disabled() {
 			return nil

@@ -12,12 +12,15 @@ import (
 // minFolded is how many hosts or services must have the same problem before it is shown only once.
 const minFolded = 4
 
+// neverFolded has the codes that stand for many causes, each with advice of its own.
+var neverFolded = []api.Code{api.CodeObstacle, api.CodeStandbyUnready, api.CodeStandbyUnreadyWait}
+
 // problemKind identifies problems that differ only in their host or service.
 type problemKind struct {
-	severity     api.Severity
-	code         api.Code
-	variant      api.Case
-	text, advice string
+	severity api.Severity
+	code     api.Code
+	variant  api.Case
+	values   api.Values
 }
 
 // foldProblems merges a problem that many hosts or services have into its first occurrence, which then names the others.
@@ -49,27 +52,19 @@ func foldProblems(problems []api.Problem) []api.Problem {
 }
 
 // splitProblem returns a problem's kind and its subject, which is a host or a service. The kind leaves out the
-// evidence and the message of a health condition, since their addresses and measurements differ between hosts.
+// sentences, since their names, addresses and measurements differ between hosts.
 func splitProblem(p api.Problem) (kind problemKind, subject string) {
 	if p.Code == api.CodeUnannounced {
-		return problemKind{severity: p.Severity, code: p.Code, text: p.Why}, strings.TrimPrefix(p.Host+": "+p.Values.Name, ": ")
+		return problemKind{severity: p.Severity, code: p.Code, values: api.Values{Other: p.Why}}, strings.TrimPrefix(p.Host+": "+p.Values.Name, ": ")
 	}
 	if p.FromReconciler() {
-		return problemKind{severity: p.Severity, code: p.Code, variant: p.Case, text: p.Values.Node}, api.AppTitle(p.Values.Name)
+		return problemKind{severity: p.Severity, code: p.Code, variant: p.Case, values: api.Values{Node: p.Values.Node}}, api.AppTitle(p.Values.Name)
 	}
 	host := cmp.Or(p.Values.Node, p.Host)
-	if host == "" {
+	if host == "" || slices.Contains(neverFolded, p.Code) {
 		return problemKind{}, ""
 	}
-	kind = problemKind{
-		severity: p.Severity,
-		code:     p.Code,
-		variant:  p.Case,
-		text:     strings.ReplaceAll(p.What, host, "HOST"),
-		advice:   strings.ReplaceAll(p.Do, host, "HOST"),
-	}
-	if p.Code == api.CodeCondition {
-		kind.text = p.Values.Name
-	}
+	kind = problemKind{severity: p.Severity, code: p.Code, variant: p.Case, values: p.Values}
+	kind.values.Node = ""
 	return kind, host
 }

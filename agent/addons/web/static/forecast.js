@@ -23,8 +23,8 @@ export const forecast = f => [headline(f), h('p.quiet', lastCopy(f)), h('p.quiet
   f.risks && h('details.quiet', h('summary', t('forecast.risks')), f.risks.map(risk => h('p', said(risk))))];
 
 // reason leaves out the names of a service and of its host, so that equal reasons have equal words.
-function reason({title, hosts = [], forecast: {why = ''}}) {
-  if (why === `\`sudo relevo workloads protect ${title}\``) return '`sudo relevo workloads protect --all`';
+function reason({hosts = [], forecast: {why = '', unprotected}}) {
+  if (unprotected) return '`sudo relevo workloads protect --all`';
   return why.includes('`') || hosts.length !== 1 ? why : why.split(' ').map(word => word === hosts[0] ? 'its host' : word).join(' ');
 }
 
