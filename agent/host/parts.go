@@ -90,7 +90,7 @@ type Address interface {
 type Source interface {
 	http.Handler
 	Run(ctx context.Context) error
-	IdentityDigest() (whole, configured string, err error)
+	IdentityDigest() (string, error)
 	Revision(ctx context.Context) (head, lasting int64, err error) // see [replica.Source.Revision]
 	Flush() error                                                  // see [replica.Source.Flush]
 	Rewound() bool                                                 // see [replica.Source.Rewound]

@@ -99,11 +99,10 @@ func proveOnce(ctx context.Context, askReplica, askMaster revlog.Ask, after, upT
 }
 
 // IdentityDigest returns the digest of this host's identity, which standbys compare with that of their mirror, or "" if
-// the control plane has no identity. Both results are the same digest.
-func (s *Source) IdentityDigest() (whole, configured string, err error) {
+// the control plane has no identity.
+func (s *Source) IdentityDigest() (string, error) {
 	if len(s.cfg.Identity) == 0 {
-		return "", "", nil
+		return "", nil
 	}
-	digest, err := s.scanner.Digest()
-	return digest, digest, err
+	return s.scanner.Digest()
 }

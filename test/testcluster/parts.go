@@ -317,8 +317,8 @@ func (*testData) CheckSpace(context.Context) error   { return nil }
 func (*testData) CheckRebuild(context.Context) error { return nil }
 func (*testData) Certificates(time.Time) error       { return nil }
 
-func (*testSource) Run(context.Context) error               { return nil }
-func (*testSource) IdentityDigest() (string, string, error) { return "", "", nil }
+func (*testSource) Run(context.Context) error       { return nil }
+func (*testSource) IdentityDigest() (string, error) { return "", nil }
 
 func (*testInspector) Copied(context.Context, func(string) ([]byte, error)) []controlplane.Obstacle {
 	return nil

@@ -159,12 +159,11 @@ func (s *Switcher) runTargetChecks(ctx context.Context, to string, term uint64) 
 	defer cancel()
 	request := targetRequest{Term: term, Version: s.cluster.Version}
 	var findings []api.Finding
-	whole, configured, err := s.host.Source.IdentityDigest()
+	digest, err := s.host.Source.IdentityDigest()
 	if err != nil {
 		findings = append(findings, api.Finding{Check: "identity", Result: api.FindingWrong, What: "this master cannot read its own: " + err.Error()})
 	}
-	request.Identity = configured
-	request.Whole = whole
+	request.Identity = digest
 	if address := s.host.Address; address != nil {
 		if hardware, err := address.Hardware(); err == nil {
 			request.Hardware = hardware.String()

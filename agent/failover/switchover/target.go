@@ -112,8 +112,8 @@ func (t *Target) handlePrepare(ctx context.Context, from string, in prepareReque
 type targetRequest struct {
 	Term     uint64 `json:"term"`
 	Version  string `json:"version"`            // of the master's relevo
-	Identity string `json:"identity,omitempty"` // digest of its identity, as the configuration names it
-	Whole    string `json:"whole,omitempty"`    // digest of its identity, with all files that the control plane reads
+	Identity string `json:"identity,omitempty"` // digest of its identity
+	Whole    string `json:"whole,omitempty"`    // release 8 sends the digest here, and that of only a part in Identity
 	Hardware string `json:"hardware,omitempty"` // address of the interface with the virtual IP
 	// Cards has all of the master's hardware addresses in the LAN: with cable and Wi-Fi in one network both answer.
 	Cards []string `json:"cards,omitempty"`
