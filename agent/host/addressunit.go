@@ -13,17 +13,19 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// AddressUnit keeps the virtual IP on the last master. It belongs to no package and needs nothing of relevo.
+// AddressUnit keeps the virtual IP on the last master after relevo has been removed. The unit belongs to no package,
+// and needs no file of relevo.
 const AddressUnit = "kubernetes-virtual-ip.service"
 
-// UnitDir is where that unit lies.
+// UnitDir is the directory of that unit's file.
 const UnitDir = "/etc/systemd/system"
 
+// addressLine is the prefix of the unit's line that holds the address.
 const addressLine = "Environment=ADDRESS="
 
-// The loop does in small what package vip does, for the reasons in its place.go: the address is added
-// only behind the interface's own, and again after a DHCP client has removed it or put its own behind it.
-// `ip -brief` prints name, state and addresses.
+// addressUnitText is the template of the unit. Its shell loop is a small version of package vip, for the reasons in
+// vip/place.go: it adds the address only behind the interface's own address, and adds it again after a DHCP client has
+// removed it or has put its own address behind it. `ip -brief` prints the name, the state and the addresses.
 const addressUnitText = `# Written when relevo was removed: nodes and clients look for the Kubernetes API at this address.
 # It stays behind the host's own address, since k3s and the kubelet take the first one for the node's.
 # When the network settings of this host have the address, or nobody uses it any more:
@@ -46,10 +48,11 @@ Restart=always
 WantedBy=multi-user.target
 `
 
-// WriteAddressUnit writes the unit into dir. alone means that the interface may have no other address.
-func WriteAddressUnit(dir string, ip netip.Addr, ifname string, alone bool) error {
-	addWhen := "*/*"
-	if alone {
+// WriteAddressUnit writes [AddressUnit] into dir. mayBeOnlyAddress lets the unit add ip even while the interface has no
+// other address.
+func WriteAddressUnit(dir string, ip netip.Addr, ifname string, mayBeOnlyAddress bool) error {
+	addWhen := "*/*" // a shell pattern: the interface has some address
+	if mayBeOnlyAddress {
 		addWhen = "*"
 	}
 	if err := durable.Replace(filepath.Join(dir, AddressUnit), fmt.Appendf(nil, addressUnitText, AddressUnit, ip, ifname, addWhen), 0o644); err != nil {
@@ -58,11 +61,12 @@ func WriteAddressUnit(dir string, ip netip.Addr, ifname string, alone bool) erro
 	return nil
 }
 
-// KeptAddress returns the address that the unit in dir keeps; invalid = there is none.
+// KeptAddress returns the address that [AddressUnit] in dir keeps on this host, or the zero Addr if there is no such
+// unit.
 func KeptAddress(dir string) netip.Addr {
-	text, _ := durable.ReadBounded(filepath.Join(dir, AddressUnit), 16<<10) // what cannot be read is not relevo's
+	text, _ := durable.ReadBounded(filepath.Join(dir, AddressUnit), 16<<10) // a file that cannot be read was not written by relevo
 	for line := range strings.Lines(string(text)) {
-		if value, is := strings.CutPrefix(line, addressLine); is {
+		if value, found := strings.CutPrefix(line, addressLine); found {
 			ip, _ := netip.ParseAddr(strings.TrimSpace(value))
 			return ip
 		}
@@ -76,13 +80,13 @@ type Systemd interface {
 	Reload(ctx context.Context) error
 }
 
-// TakeAddressBack removes the unit if it keeps ip, which moves with the master again. The address stays
-// where it is. A unit for another address is left alone: clients may still use that.
-func TakeAddressBack(ctx context.Context, m Systemd, dir string, ip netip.Addr) error {
+// TakeAddressBack stops and deletes [AddressUnit] if that keeps ip, because relevo manages ip again. The address stays
+// on its interface. A unit for another address is left alone, since clients may still use that address.
+func TakeAddressBack(ctx context.Context, manager Systemd, dir string, ip netip.Addr) error {
 	if !ip.IsValid() || KeptAddress(dir) != ip {
 		return nil
 	}
-	err := m.Stop(ctx, AddressUnit)
+	err := manager.Stop(ctx, AddressUnit)
 	for _, path := range []string{filepath.Join(dir, "multi-user.target.wants", AddressUnit), filepath.Join(dir, AddressUnit)} {
 		if err == nil {
 			if err = os.Remove(path); errors.Is(err, fs.ErrNotExist) {
@@ -93,5 +97,5 @@ func TakeAddressBack(ctx context.Context, m Systemd, dir string, ip netip.Addr) 
 	if err != nil {
 		return fmt.Errorf("take the virtual IP back from %s, which would keep it on this host: %w; run `sudo systemctl disable --now %[1]s`, and delete its file in %[3]s", AddressUnit, err, dir)
 	}
-	return m.Reload(ctx)
+	return manager.Reload(ctx)
 }

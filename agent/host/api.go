@@ -21,76 +21,79 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// ErrAlike means that the API fails in a way in which that of a standby would fail, too.
+// ErrAlike means that the API has a fault that a standby's API would have too, so a failover would not help.
 var ErrAlike = errors.New("every write fails")
 
-// kubeAPI is the real [API]. It makes its client when one is needed: on a standby the credentials may not
-// exist yet.
+// kubeAPI is the real [API]. It creates its client on first use, because the credentials may not exist yet on a standby.
 type kubeAPI struct {
 	cfg      config.API
 	node     string
-	kubeNode func() string // the name of this host in Kubernetes; nil = not known
-	data     *Dataset      // what the API has to serve; nil = not known
+	kubeNode func() string // returns this host's Node name; nil = not known
+	data     *Dataset      // the datastore that the API must serve; nil = not checked
 
 	mu       sync.Mutex
 	client   *kube.Client
 	unproven unprovenTerm
 }
 
-// unprovenTerm is a term whose canary has not passed yet.
+// unprovenTerm records the outcome of the last canary, so that Healthy can repeat a canary that has not passed.
 type unprovenTerm struct {
 	term uint64
-	why  error // nil = there is no such term
+	err  error // nil = the canary has passed, or none was sent
 	at   time.Time
 }
 
-// provingEvery is how often a canary is tried again that could not be checked.
-const provingEvery = 20 * time.Second
+// canaryRetryInterval is how often Healthy repeats a canary that has not passed.
+const canaryRetryInterval = 20 * time.Second
 
-// NewAPI makes an API that speaks with the one at cfg.
+// NewAPI returns an [API] for the API server that cfg describes. node is relevo's name of this host.
 func NewAPI(cfg config.API, node string) API { return &kubeAPI{cfg: cfg, node: node} }
 
-// judged marks an error that tells nothing about the API.
-func judged(err error) error {
+// markInconclusive wraps err in [takeover.ErrUnchecked] if err does not show whether the API works, as with rejected
+// credentials. It returns any other error unchanged.
+func markInconclusive(err error) error {
 	if kube.Inconclusive(err) {
 		return fmt.Errorf("%w: %w", takeover.ErrUnchecked, err)
 	}
 	return err
 }
 
-// connect returns the client. If fresh, it reads the credentials again.
-func (k *kubeAPI) connect(fresh bool) (*kube.Client, error) {
+// connect returns the cached client, and creates it if there is none. With reload it always creates a new client, which
+// reads the credentials again.
+func (k *kubeAPI) connect(reload bool) (*kube.Client, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.client != nil && !fresh {
+	if k.client != nil && !reload {
 		return k.client, nil
 	}
 	if k.client != nil {
 		k.client.Close()
 	}
-	name := ""
+	nodeName := ""
 	if k.kubeNode != nil {
-		name = k.kubeNode()
+		nodeName = k.kubeNode()
 	}
 	var err error
 	k.client, err = kube.New(kube.Config{URL: k.cfg.URL, ServerName: k.cfg.ServerName, CAFile: k.cfg.CAFile, TokenFile: k.cfg.TokenFile,
-		ClientCertFile: k.cfg.ClientCertFile, ClientKeyFile: k.cfg.ClientKeyFile, Node: name})
+		ClientCertFile: k.cfg.ClientCertFile, ClientKeyFile: k.cfg.ClientKeyFile, Node: nodeName})
 	return k.client, err
 }
 
+// WaitReady waits until the API reports that it is ready. It reloads the credentials, which a promotion may have
+// replaced.
 func (k *kubeAPI) WaitReady(ctx context.Context) error {
-	c, err := k.connect(true)
+	client, err := k.connect(true)
 	if err != nil {
-		return judged(err)
+		return markInconclusive(err)
 	}
-	return judged(c.WaitReady(ctx))
+	return markInconclusive(client.WaitReady(ctx))
 }
 
-// Canary tries until it has an answer that counts, or ctx ends: an API that has just started may refuse a request
-// while it is busy.
+// Canary repeats the canary every second until it passes, is inconclusive, shows a foreign datastore, or ctx ends. Other
+// failures are retried because an API server that has just started may refuse a request while it is busy.
 func (k *kubeAPI) Canary(ctx context.Context, term uint64) error {
 	for {
-		err := k.prove(ctx, term)
+		err := k.sendCanary(ctx, term)
 		if err == nil || errors.Is(err, takeover.ErrUnchecked) || errors.Is(err, takeover.ErrForeign) {
 			return err
 		}
@@ -100,14 +103,15 @@ func (k *kubeAPI) Canary(ctx context.Context, term uint64) error {
 	}
 }
 
-// prove sends one canary.
-func (k *kubeAPI) prove(ctx context.Context, term uint64) error {
+// sendCanary writes the canary object once, checks that the API serves this host's datastore, and records the outcome.
+func (k *kubeAPI) sendCanary(ctx context.Context, term uint64) error {
 	var found kube.Canary
-	c, err := k.connect(false)
+	client, err := k.connect(false)
 	if err == nil {
-		found, err = c.Canary(ctx, k.node, term)
+		found, err = client.Canary(ctx, k.node, term)
 	}
-	if err = judged(err); k.data != nil {
+	err = markInconclusive(err)
+	if k.data != nil {
 		err = cmp.Or(k.data.checkServed(ctx, found), err)
 	}
 	k.mu.Lock()
@@ -116,19 +120,22 @@ func (k *kubeAPI) prove(ctx context.Context, term uint64) error {
 	return err
 }
 
+// Healthy returns nil if the API is ready, its datastore accepts writes, and the last canary has passed. It repeats a
+// canary that has not passed, once per canaryRetryInterval.
 func (k *kubeAPI) Healthy(ctx context.Context) error {
-	c, err := k.connect(false)
+	client, err := k.connect(false)
 	if err != nil {
-		return judged(err)
+		return markInconclusive(err)
 	}
-	switch r, err := c.Ready(ctx); {
+	readiness, err := client.Ready(ctx)
+	switch {
 	case kube.Inconclusive(err):
-		c.Close() // a new connection reads the credentials again
-		return judged(err)
+		client.Close() // a new connection reads the credentials again
+		return markInconclusive(err)
 	case err != nil:
 		return err
-	case !r.OK:
-		return errors.New("not ready: " + r.Failed())
+	case !readiness.OK:
+		return errors.New("not ready: " + readiness.Failed())
 	}
 	if k.data != nil {
 		if err := k.data.checkWritable(ctx); err != nil {
@@ -136,79 +143,83 @@ func (k *kubeAPI) Healthy(ctx context.Context) error {
 		}
 	}
 	k.mu.Lock()
-	u := k.unproven
+	unproven := k.unproven
 	k.mu.Unlock()
-	if u.why != nil && time.Since(u.at) >= provingEvery {
-		c.Close()
-		return k.proveAgain(ctx, u)
+	if unproven.err != nil && time.Since(unproven.at) >= canaryRetryInterval {
+		client.Close()
+		return k.retryCanary(ctx, unproven)
 	}
-	return u.why
+	return unproven.err
 }
 
-// proveAgain does not wait for a webhook that has blocked the last canary. One that hangs would pass for a hung API.
-func (k *kubeAPI) proveAgain(ctx context.Context, u unprovenTerm) error {
-	if kube.WebhookOf(u.why) == nil {
-		return k.prove(ctx, u.term)
+// retryCanary repeats a canary that has not passed. If an admission webhook blocked the last attempt, this attempt gets
+// a short timeout, after which the webhook's error is returned again. Otherwise a webhook that hangs would be mistaken
+// for an API that hangs.
+func (k *kubeAPI) retryCanary(ctx context.Context, unproven unprovenTerm) error {
+	if kube.WebhookOf(unproven.err) == nil {
+		return k.sendCanary(ctx, unproven.term)
 	}
 	ctx, cancel := context.WithTimeout(ctx, kube.Timeout)
 	defer cancel()
-	if err := k.prove(ctx, u.term); err == nil || ctx.Err() == nil {
+	if err := k.sendCanary(ctx, unproven.term); err == nil || ctx.Err() == nil {
 		return err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.unproven.why = u.why
-	return u.why
+	k.unproven.err = unproven.err
+	return unproven.err
 }
 
-// Lists goes by the API server's own informers: when they have listed, so can others.
+// Lists reports whether the API server answers list and watch requests. It goes by the readiness check of the server's
+// own informers: once they have listed their objects, other clients can too.
 func (k *kubeAPI) Lists(ctx context.Context) bool {
-	c, err := k.connect(false)
+	client, err := k.connect(false)
 	if err != nil {
 		return false
 	}
-	r, _ := c.Ready(ctx) // without an answer there are no checks
-	return slices.ContainsFunc(r.Checks, func(c kube.Check) bool { return c.Name == "informer-sync" && c.OK })
+	readiness, _ := client.Ready(ctx) // without an answer there are no checks
+	return slices.ContainsFunc(readiness.Checks, func(check kube.Check) bool { return check.Name == "informer-sync" && check.OK })
 }
 
-// Version returns the version of the API server that runs.
+// Version returns the version of the running API server.
 func (k *kubeAPI) Version(ctx context.Context) (string, error) {
-	c, err := k.connect(false)
+	client, err := k.connect(false)
 	if err != nil {
 		return "", err
 	}
-	return c.Version(ctx)
+	return client.Version(ctx)
 }
 
-// Advertised returns the addresses that the API server tells to the cluster.
+// Advertised returns the addresses that the API server advertises to the cluster.
 func (k *kubeAPI) Advertised(ctx context.Context) ([]netip.Addr, error) {
-	c, err := k.connect(false)
+	client, err := k.connect(false)
 	if err != nil {
 		return nil, err
 	}
-	return c.Advertised(ctx)
+	return client.Advertised(ctx)
 }
 
-// Served returns the certificate chain that the API server shows to its clients; nil without TLS.
+// Served returns the certificate chain that the API server presents to its clients, or nil if the API has no TLS.
 func (k *kubeAPI) Served(ctx context.Context) ([]*x509.Certificate, error) {
-	u, err := url.Parse(k.cfg.URL)
-	if err != nil || u.Scheme != "https" {
+	apiURL, err := url.Parse(k.cfg.URL)
+	if err != nil || apiURL.Scheme != "https" {
 		return nil, err
 	}
-	raw, err := kube.Dial(ctx, "tcp", net.JoinHostPort(u.Hostname(), strconv.Itoa(config.PortOf(k.cfg.URL))))
+	tcpConn, err := kube.Dial(ctx, "tcp", net.JoinHostPort(apiURL.Hostname(), strconv.Itoa(config.PortOf(k.cfg.URL))))
 	if err != nil {
 		return nil, err
 	}
-	defer raw.Close()
-	conn := tls.Client(raw, &tls.Config{ServerName: u.Hostname(), InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) // nothing is sent: the chain is only read
+	defer tcpConn.Close()
+	conn := tls.Client(tcpConn, &tls.Config{ServerName: apiURL.Hostname(), InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) // nothing is sent: the chain is only read
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
 	return conn.ConnectionState().PeerCertificates, nil
 }
 
-// ServesEarly reports whether a client would be served although the promotion has not ended. The API server of a hot
-// standby does not count: it lists before it has the new revisions.
+// ServesEarly reports whether clients can use this host's API already, although the promotion has not finished: the host
+// has the virtual IP, if there is one, and the API server answers lists. It is always false on a hot standby, whose API
+// server answers lists before it has the new revisions.
 func (h *Host) ServesEarly(ctx context.Context) bool {
 	if h.Hot != nil {
 		return false

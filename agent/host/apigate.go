@@ -17,7 +17,7 @@ import (
 	"relevo.dev/relevo/avahi/lan"
 )
 
-// apiPorts adds the ports that relevo.yaml names to those from the settings of the control plane.
+// apiPorts returns all ports of the API, sorted: those from the control plane's settings, and those in relevo.yaml.
 func apiPorts(c *config.Candidate, fromSettings []uint16) []uint16 {
 	ports := append(slices.Clone(fromSettings), uint16(config.PortOf(c.ControlPlane.API.URL)))
 	if c.VIP != nil {
@@ -34,18 +34,21 @@ type apiGate struct {
 	inspector *controlplane.Inspector
 }
 
-// Shut reads the ports each time, since the settings of the control plane may change while the agent runs.
+// Shut makes the kernel hold the API's responses, and returns their queue. It reads the ports on each call, since the
+// control plane's settings may change while the agent runs.
 func (g apiGate) Shut() (gate.Queue, error) {
-	_ = os.Remove(ungatedPath) // if it exists: the standbys get all earlier writes before they confirm again
+	// A record of unconfirmed writes is obsolete now: the standbys get all earlier writes before they confirm again.
+	_ = os.Remove(ungatedPath)
 	return gate.New(apiPorts(g.candidate, g.inspector.APIPorts())...).Shut()
 }
 
-// apiFence is the [KernelFence] for the same ports and the virtual IP.
+// apiFence is the [KernelFence] for every port of this host's API, and for the virtual IP.
 type apiFence struct {
 	candidate *config.Candidate
 	inspector *controlplane.Inspector
 }
 
+// Until lets the API's ports and the virtual IP send until deadline, with the exceptions in scope.
 func (f apiFence) Until(deadline lease.Time, scope FenceScope) error {
 	fence := gate.Fence{Ports: apiPorts(f.candidate, f.inspector.LastAPIPorts()), Muted: scope.Muted, Clock: leasefile.Boottime}
 	if vip := f.candidate.VIP; vip != nil && !scope.SparesAddress {
@@ -54,8 +57,9 @@ func (f apiFence) Until(deadline lease.Time, scope FenceScope) error {
 	return fence.Until(deadline)
 }
 
-// Covers connects to each port at each address of this host. The other end has to be a socket of the host itself:
-// the packets of a port that is forwarded to a container do not pass the rules.
+// Covers returns nil if the fence's rules apply to everything that the API sends. It connects to each API port at each
+// address of this host, and requires the other end to be a socket of the host itself, because the packets of a port that
+// is forwarded to a container do not pass the rules.
 func (f apiFence) Covers(ctx context.Context) error {
 	if f.candidate.ControlPlane.Kind != config.KindUnits { // k3s and kubeadm use the host's network
 		return nil
@@ -65,8 +69,8 @@ func (f apiFence) Covers(ctx context.Context) error {
 		return fmt.Errorf("list this host's addresses: %w", err)
 	}
 	for _, port := range apiPorts(f.candidate, f.inspector.LastAPIPorts()) {
-		for _, a := range addrs {
-			if err := sockets.NotForwarded(ctx, netip.AddrPortFrom(netip.AddrFrom4([4]byte(a.IP.To4())), port)); err != nil {
+		for _, addr := range addrs {
+			if err := sockets.CheckNotForwarded(ctx, netip.AddrPortFrom(netip.AddrFrom4([4]byte(addr.IP.To4())), port)); err != nil {
 				return err
 			}
 		}

@@ -13,84 +13,84 @@ import (
 	"relevo.dev/relevo/agent/replica/files"
 )
 
-// Certificates checks whether clients would trust a control plane with the copied identity at now, by
-// this host's clock: the CA is valid, and so is at least one of its serving certificates, if the identity
-// has any. An error mentions the clock: on a board without a battery, that is wrong more often than a
-// certificate.
+// Certificates returns an error if clients would not trust a control plane with the replicated identity at the time now.
+// The CA must be valid, and so must one of the serving certificates that it signed, if the identity has any. The error
+// mentions this host's clock: without a battery, the clock is wrong more often than a certificate.
 func (d *Dataset) Certificates(now time.Time) error {
-	if d.ca == "" {
+	if d.caFile == "" {
 		return nil
 	}
 	var ca []*x509.Certificate
 	var serving []certFile
-	err := files.Each(d.mirror, d.identity.Roots, maxCertificate, func(path string, data []byte) error {
-		list := parseCertificates(data)
-		if path == d.ca {
-			ca = list
+	err := files.Each(d.mirrorDir, d.identity.Roots, maxCertificateFileSize, func(path string, data []byte) error {
+		certs := parseCertificates(data)
+		if path == d.caFile {
+			ca = certs
 		}
-		if len(list) > 0 && !list[0].IsCA && slices.Contains(list[0].ExtKeyUsage, x509.ExtKeyUsageServerAuth) {
-			serving = append(serving, certFile{path, list[0]})
+		if len(certs) > 0 && !certs[0].IsCA && slices.Contains(certs[0].ExtKeyUsage, x509.ExtKeyUsageServerAuth) {
+			serving = append(serving, certFile{path, certs[0]})
 		}
 		return nil
 	})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if ca == nil { // it is not part of the identity
-		if data, err := os.ReadFile(d.ca); err == nil {
+	if ca == nil { // the CA's file is not part of the identity
+		if data, err := os.ReadFile(d.caFile); err == nil {
 			ca = parseCertificates(data)
 		}
 	}
 	if d.DataDir != "" {
-		serving = nil // k3s renews those when it starts, with the CA's key
+		serving = nil // k3s renews its serving certificates when it starts, with the CA's key
 	}
-	return judgeCertificates(d.ca, ca, serving, now)
+	return checkCertificates(d.caFile, ca, serving, now)
 }
 
-// maxCertificate limits the size of a file that may have certificates, in bytes.
-const maxCertificate = 256 << 10
+// maxCertificateFileSize is the size in bytes up to which a file is searched for certificates.
+const maxCertificateFileSize = 256 << 10
 
-// certFile is a certificate with the file in which it lies.
+// certFile is a certificate and the path of its file.
 type certFile struct {
 	path string
 	*x509.Certificate
 }
 
-// parseCertificates returns all certificates in a PEM file.
-func parseCertificates(data []byte) (out []*x509.Certificate) {
+// parseCertificates returns the certificates in PEM data. It skips blocks that it cannot parse.
+func parseCertificates(data []byte) (certs []*x509.Certificate) {
 	for {
-		var b *pem.Block
-		if b, data = pem.Decode(data); b == nil {
-			return out
+		var block *pem.Block
+		if block, data = pem.Decode(data); block == nil {
+			return certs
 		}
-		if b.Type == "CERTIFICATE" {
-			if c, err := x509.ParseCertificate(b.Bytes); err == nil {
-				out = append(out, c)
+		if block.Type == "CERTIFICATE" {
+			if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
+				certs = append(certs, cert)
 			}
 		}
 	}
 }
 
-// judgeCertificates returns an error if no CA, or no serving certificate of such a CA, is valid at now.
-func judgeCertificates(caPath string, ca []*x509.Certificate, serving []certFile, now time.Time) error {
+// checkCertificates returns an error if none of the CA certificates is valid at now, or if none of the serving
+// certificates that they signed is. An empty list is no error.
+func checkCertificates(caPath string, ca []*x509.Certificate, serving []certFile, now time.Time) error {
 	var errs []error
-	valid := len(ca) == 0
-	for _, c := range ca {
-		if err := checkValidity(caPath, c, now); err != nil {
+	caValid := len(ca) == 0
+	for _, caCert := range ca {
+		if err := checkValidity(caPath, caCert, now); err != nil {
 			errs = append(errs, err)
 		} else {
-			valid = true
+			caValid = true
 		}
 	}
-	if !valid {
+	if !caValid {
 		return errors.Join(errs...)
 	}
 	errs = nil
-	for _, s := range serving {
-		if !slices.ContainsFunc(ca, func(c *x509.Certificate) bool { return s.CheckSignatureFrom(c) == nil }) {
+	for _, servingCert := range serving {
+		if !slices.ContainsFunc(ca, func(caCert *x509.Certificate) bool { return servingCert.CheckSignatureFrom(caCert) == nil }) {
 			continue // another CA signed it, so the API does not use it
 		}
-		err := checkValidity(s.path, s.Certificate, now)
+		err := checkValidity(servingCert.path, servingCert.Certificate, now)
 		if err == nil {
 			return nil
 		}
@@ -99,13 +99,14 @@ func judgeCertificates(caPath string, ca []*x509.Certificate, serving []certFile
 	return errors.Join(errs...)
 }
 
-func checkValidity(path string, c *x509.Certificate, now time.Time) error {
+// checkValidity returns an error that names path if the certificate is not yet or no longer valid at now.
+func checkValidity(path string, cert *x509.Certificate, now time.Time) error {
 	clock := now.UTC().Format(time.DateTime)
 	switch {
-	case now.Before(c.NotBefore):
-		return fmt.Errorf("%s is valid from %s on, and this host's clock says %s: set the clock", path, c.NotBefore.UTC().Format(time.DateTime), clock)
-	case now.After(c.NotAfter):
-		return fmt.Errorf("%s was valid until %s, and this host's clock says %s: set the clock if that is wrong, else renew the certificate", path, c.NotAfter.UTC().Format(time.DateTime), clock)
+	case now.Before(cert.NotBefore):
+		return fmt.Errorf("%s is valid from %s on, and this host's clock says %s: set the clock", path, cert.NotBefore.UTC().Format(time.DateTime), clock)
+	case now.After(cert.NotAfter):
+		return fmt.Errorf("%s was valid until %s, and this host's clock says %s: set the clock if that is wrong, else renew the certificate", path, cert.NotAfter.UTC().Format(time.DateTime), clock)
 	}
 	return nil
 }

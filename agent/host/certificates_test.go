@@ -62,7 +62,7 @@ func TestCertificates(t *testing.T) {
 		{"the API makes its own", []*x509.Certificate{ca}, nil, "2026-06-01", ""},
 		{"no CA here", nil, one, "1970-01-02", ""},
 	} {
-		err := judgeCertificates("/pki/ca.crt", tt.ca, tt.serving, at(tt.now))
+		err := checkCertificates("/pki/ca.crt", tt.ca, tt.serving, at(tt.now))
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v, want %q", tt.what, err, tt.want)
 		}

@@ -10,9 +10,11 @@ import (
 	"relevo.dev/relevo/agent/replica/files"
 )
 
-// FindDamage reads the control plane's own datastore, and describes the damage in it; "" = there is none. An error
-// means that this is not known. Before a start it checks more, and also the identity, which a control plane that runs
-// has in memory.
+// FindDamage reads the control plane's own datastore and describes its damage, or returns "" if it is intact. An error
+// means that the check itself failed. The verdict is also passed to the source that serves the standbys.
+//
+// With beforeStart the check is more thorough, and includes the identity. Damage to those files does not affect a
+// running control plane, which has them in memory.
 func (d *Dataset) FindDamage(ctx context.Context, beforeStart bool) (string, error) {
 	if beforeStart {
 		if err := d.identity.FindDamage(); errors.Is(err, files.ErrDamaged) {

@@ -20,27 +20,27 @@ import (
 	"relevo.dev/relevo/health/storage"
 )
 
-// Dataset is the real [Data]: the datastore and the identity of this host's control plane, and the copy
-// of the master's that replaces them in a takeover.
+// Dataset is the real [Data]. It manages the datastore and the identity of this host's control plane, and the replica
+// of the master's datastore and identity, which replaces them in a takeover.
 type Dataset struct {
 	Path    string // the control plane's own kine database, or the data directory of its etcd
-	DataDir string // of k3s, below which the directory of Path is made; "" = that directory has to exist
-	Copy    string // the copy of the master's database
-	// Etcd is the one at Path; nil = kine.
+	DataDir string // k3s's data directory, below which Verify creates the directory of Path; "" = that must exist
+	Copy    string // the replica's database file
+	// Etcd is the datastore at Path; nil = the datastore is kine's.
 	Etcd *etcd.Datastore
 
-	cluster   string // ID of the cluster: notes that relevo left in a database of another one do not count
-	mirror    string // folder with the copy of the master's identity
-	identity  files.Spec
-	ca        string                    // file with the API's CA; "" = the API has no TLS
-	localize  func() error              // turns the identity of another master into this host's; nil = they are alike
-	makeOwn   func(ctx context.Context) // fits the settings to this host before each start; nil = they fit
-	dropCache func(ctx context.Context) // ends the API server of a hot standby; nil = there is none
-	written   bootNote                  // of the control plane that writes to Path
-	checked   lastCheck
-	jumped    atomic.Bool // the revisions have jumped, and no canary has passed since
-	log       *slog.Logger
-	// source has Path open to serve it to standbys, and closes it while the file is moved.
+	cluster          string // the cluster's ID; relevo's notes in a database of another cluster are ignored
+	mirrorDir        string // directory with the replica of the master's identity
+	identity         files.Spec
+	caFile           string                    // file with the API's CA; "" = the API has no TLS
+	localize         func() error              // rewrites another master's identity for this host; nil = not needed
+	adaptSettings    func(ctx context.Context) // adapts the settings to this host before each start; nil = not needed
+	stopHotAPIServer func(ctx context.Context) // stops the API server of a hot standby; nil = there is none
+	bootRecord       bootRecord                // tells whether the host went down while the control plane wrote to Path
+	lastCheck        replicaCheck
+	jumped           atomic.Bool // the revisions have jumped, and no canary has passed since
+	log              *slog.Logger
+	// source keeps Path open to serve it to standbys. It is paused while the file is moved or changed.
 	source interface {
 		Pause()
 		Resume()
@@ -48,17 +48,19 @@ type Dataset struct {
 	}
 }
 
-// Verify checks whether a takeover could use the copy, before it touches anything.
+// Verify checks that a takeover could use the replica: it is intact and complete, its certificates are valid, and it
+// fits at the datastore's path. Verify changes no data, but creates the datastore's directory below k3s's data
+// directory.
 func (d *Dataset) Verify(ctx context.Context) error {
-	notes, err := d.verifyInTime(ctx, d.store())
+	notes, err := d.verifyWithinDeadline(ctx, d.store())
 	if err != nil {
 		return err
 	}
 	if !notes.Complete {
 		return errors.New("the first replica from a master never came to its end")
 	}
-	// A k3s agent that never was a server lacks the directories of one. The data directory itself is not
-	// made: it may be a disk that is not mounted.
+	// A k3s agent that has never been a server lacks a server's directories. The data directory itself is not
+	// created, because it may be the mount point of a missing disk.
 	if dir := filepath.Dir(d.Path); d.DataDir != "" && strings.HasPrefix(dir, d.DataDir+"/") {
 		if _, err := os.Stat(d.DataDir); err != nil {
 			return fmt.Errorf("look at the data directory: %w", err)
@@ -73,12 +75,13 @@ func (d *Dataset) Verify(ctx context.Context) error {
 	return d.CheckSpace(ctx)
 }
 
-// CheckSpace checks whether the copy has room at the datastore's path.
+// CheckSpace checks that the replica fits at the datastore's path. It returns a [MissingDirError] if the directory there
+// does not exist.
 func (d *Dataset) CheckSpace(context.Context) error {
-	err := d.store().space()
-	var failed *fs.PathError
-	if errors.Is(err, fs.ErrNotExist) && errors.As(err, &failed) && failed.Path != d.Copy {
-		return MissingDirError(failed.Path)
+	err := d.store().checkSpace()
+	var pathErr *fs.PathError
+	if errors.Is(err, fs.ErrNotExist) && errors.As(err, &pathErr) && pathErr.Path != d.Copy {
+		return MissingDirError(pathErr.Path)
 	}
 	return err
 }
@@ -88,7 +91,7 @@ type MissingDirError string
 
 func (e MissingDirError) Error() string { return "the data directory " + string(e) + " is missing" }
 
-// Missing returns the path of the control plane's own database if it does not exist.
+// Missing returns the path of the control plane's own database if that file does not exist, and otherwise "".
 func (d *Dataset) Missing(context.Context) string {
 	if _, err := os.Stat(d.File()); errors.Is(err, fs.ErrNotExist) {
 		return d.File()
@@ -96,13 +99,13 @@ func (d *Dataset) Missing(context.Context) string {
 	return ""
 }
 
-// CheckRebuild checks whether kine has room to rebuild its database when it starts on the copy.
-func (d *Dataset) CheckRebuild(context.Context) error { return d.store().rebuild() }
+// CheckRebuild checks that kine has enough disk space for the VACUUM that it runs when it starts on the replica.
+func (d *Dataset) CheckRebuild(context.Context) error { return d.store().checkRebuildSpace() }
 
-// rebuildSpeed is what kine's VACUUM gets through on a slow SD card, in bytes a second. Slow test hosts reach 2.9 MB.
-const rebuildSpeed = 1_700_000
+// rebuildBytesPerSecond is the speed of kine's VACUUM on a slow SD card. Slow test hosts reach 2.9 MB/s.
+const rebuildBytesPerSecond = 1_700_000
 
-// RebuildTime returns how long kine may take to rebuild its database when it starts.
+// RebuildTime estimates how long kine's VACUUM may take at the next start. It returns 0 for etcd.
 func (d *Dataset) RebuildTime() time.Duration {
 	if d.Etcd != nil {
 		return 0
@@ -111,13 +114,13 @@ func (d *Dataset) RebuildTime() time.Duration {
 	if err != nil {
 		return 0
 	}
-	return time.Duration(info.Size()/rebuildSpeed) * time.Second
+	return time.Duration(info.Size()/rebuildBytesPerSecond) * time.Second
 }
 
-// rebuildCanWait reports whether kine should start without rebuilding its database. Clients wait for a takeover, so it
-// does that only to get most of the file back. Without this exception a cluster whose every start is a takeover would
-// never get it back.
-func (d *Dataset) rebuildCanWait(ctx context.Context) bool {
+// canSkipVacuum reports whether kine should start without its VACUUM. That is so in a takeover, because clients are
+// waiting, unless most of the file is free pages. Without this exception, the file would never shrink in a cluster whose
+// every start is a takeover.
+func (d *Dataset) canSkipVacuum(ctx context.Context) bool {
 	if !d.jumped.Load() {
 		return false
 	}
@@ -132,125 +135,131 @@ func (d *Dataset) rebuildCanWait(ctx context.Context) bool {
 // File returns the path of the control plane's own database.
 func (d *Dataset) File() string { return d.store().ownFile() }
 
+// store returns the operations for this host's kind of datastore.
 func (d *Dataset) store() store {
 	if d.Etcd != nil {
 		return etcdStore{d.Etcd, d.Copy}
 	}
-	return kineStore{d.Path, d.Copy, d.DataDir, d.reportJump}
+	return kineStore{d.Path, d.Copy, d.DataDir, d.handleKineBump}
 }
 
-// Aside puts the datastore at the control plane's path aside.
+// Aside moves the control plane's own datastore out of the way for the promotion of term, and keeps it. The source stays
+// paused until [Dataset.Bump].
 func (d *Dataset) Aside(ctx context.Context, term uint64) error {
 	d.source.Pause()
 	d.source.SetDamaged(false)
 	if err := d.forgetEarlierInstall(ctx, term); err != nil {
 		return err
 	}
-	return d.store().aside(ctx, term)
+	return d.store().setAside(ctx, term)
 }
 
-// Install puts the copy and the identity in place, and tells which files it put aside.
+// Install moves the replicated identity and the replica into place. It returns a description of the identity files that
+// it set aside, or "" if there were none.
 func (d *Dataset) Install(ctx context.Context, term uint64) (string, error) {
-	did := ""
+	description := ""
 	if len(d.identity.Roots) > 0 {
-		done, err := files.Install(ctx, d.mirror, d.identity)
+		installed, err := files.Install(ctx, d.mirrorDir, d.identity)
 		if err != nil {
 			return "", err
 		}
-		did = describeAside(done, files.AsideDir(d.mirror))
+		description = describeAside(installed, files.AsideDir(d.mirrorDir))
 	}
 	if d.localize != nil {
 		if err := d.localize(); err != nil {
 			return "", err
 		}
 	}
-	return did, d.store().install(ctx, term)
+	return description, d.store().install(ctx, term)
 }
 
-// describeAside tells which files were put aside since the master did not have them; "" = none.
-func describeAside(done files.Installed, aside string) string {
-	var said []string
-	if n := len(done.Aside); n > 0 {
+// describeAside describes the identity files that were moved to asideDir because the master no longer had them. It
+// returns "" if there were none.
+func describeAside(installed files.Installed, asideDir string) string {
+	var parts []string
+	if n := len(installed.Aside); n > 0 {
 		more := ""
 		if n > 1 {
 			more = fmt.Sprintf(" and %d more", n-1)
 		}
-		said = append(said, fmt.Sprintf("put aside, since the master did not have it any more: %s%s, now in %s", done.Aside[0], more, aside))
+		parts = append(parts, fmt.Sprintf("put aside, since the master did not have it any more: %s%s, now in %s", installed.Aside[0], more, asideDir))
 	}
-	if done.Left != nil {
-		said = append(said, "what the master did not have any more could not be put aside: "+done.Left.Error())
+	if installed.Left != nil {
+		parts = append(parts, "what the master did not have any more could not be put aside: "+installed.Left.Error())
 	}
-	return strings.Join(said, "; ")
+	return strings.Join(parts, "; ")
 }
 
-// Bump raises the revisions by one gap for every term since the datastore's own. So they also exceed
-// those of a master in between whose writes were lost.
-func (d *Dataset) Bump(ctx context.Context, term, from uint64) error {
-	if from == 0 || from >= term {
-		from = term - 1
+// Bump raises the datastore's revisions for term, by one gap for each term since contentTerm, the term of its data. The
+// new revisions therefore also exceed those of any master in between whose writes were lost. An unknown or implausible
+// contentTerm counts as the previous term.
+func (d *Dataset) Bump(ctx context.Context, term, contentTerm uint64) error {
+	if contentTerm == 0 || contentTerm >= term {
+		contentTerm = term - 1
 	}
 	defer d.source.Resume() // also after an error: the revisions may be raised, and Bump is not called again then
 	if err := d.forgetEarlierJump(ctx, term); err != nil {
 		return err
 	}
-	if err := d.store().bump(ctx, term, int64(term-from)*kine.Gap); err != nil {
+	if err := d.store().bump(ctx, term, int64(term-contentTerm)*kine.Gap); err != nil {
 		return err
 	}
 	d.jumped.Store(true)
-	return d.written.renew() // this gap also covers what an earlier power cut lost
+	return d.bootRecord.renew() // this gap also covers what an earlier power cut lost
 }
 
-// reportJump handles the outcome of a jump in kine's datastore, and returns the error for the takeover.
-func (d *Dataset) reportJump(ctx context.Context, b kine.Bumped, err error) error {
+// handleKineBump turns the result of a jump of kine's revisions into the error for the takeover. An unfinished jump
+// becomes [takeover.ErrContinue]. A jump whose compaction failed is logged, and counts as a success.
+func (d *Dataset) handleKineBump(ctx context.Context, result kine.Bumped, err error) error {
 	if errors.Is(err, kine.ErrUnfinished) {
 		return fmt.Errorf("%w: %w", takeover.ErrContinue, err)
 	}
-	if err != nil || b.Uncompacted == nil {
+	if err != nil || result.Uncompacted == nil {
 		return err
 	}
 	d.log.Error("the datastore could not be compacted, and is served with its history; `relevo doctor` checks its disk",
-		"file", d.Path, "err", b.Uncompacted)
-	if d.dropCache != nil { // only the compaction would have made it list again
-		d.dropCache(ctx)
+		"file", d.Path, "err", result.Uncompacted)
+	if d.stopHotAPIServer != nil { // without the compaction, nothing makes the API server reload its cache
+		d.stopHotAPIServer(ctx)
 	}
 	return nil
 }
 
-// CopyTerm returns the term of the master that the copy is of; 0 if there is no complete copy. A
-// follower that waits for a master has made an empty file.
+// CopyTerm returns the term of the master from which the replica was made, or 0 if there is no complete replica. The
+// file alone proves nothing: a follower that is still waiting for a master has created an empty one.
 func (d *Dataset) CopyTerm(ctx context.Context) (uint64, error) {
-	n, err := d.store().copyNotes(ctx)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && !n.Complete {
+	notes, err := d.store().copyNotes(ctx)
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && !notes.Complete) {
 		return 0, nil
 	}
-	return n.Term, err
+	return notes.Term, err
 }
 
-// Own describes the datastore at the control plane's own path. One that cannot be read counts as one
-// that no promotion put there.
+// Own describes the datastore at the control plane's own path. A datastore that cannot be read, or that belongs to
+// another cluster, is described as one that no promotion has installed. An empty file counts as no datastore.
 func (d *Dataset) Own(ctx context.Context) (takeover.OwnData, error) {
-	if fi, err := os.Stat(d.File()); err == nil && fi.Size() == 0 {
+	if info, err := os.Stat(d.File()); err == nil && info.Size() == 0 {
 		return takeover.OwnData{}, nil // the control plane would begin a new cluster in it
 	}
-	n, err := d.store().ownNotes(ctx)
+	notes, err := d.store().ownNotes(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
 		return takeover.OwnData{}, nil
 	}
-	if err != nil || n.Cluster != d.cluster {
+	if err != nil || notes.Cluster != d.cluster {
 		return takeover.OwnData{Exists: true}, nil
 	}
-	return takeover.OwnData{Exists: true, InstalledBy: n.Installed, ContentTerm: max(n.Term, n.Bumped)}, nil
+	return takeover.OwnData{Exists: true, InstalledBy: notes.Installed, ContentTerm: max(notes.Term, notes.Bumped)}, nil
 }
 
 // FreeSpace returns the free space and the size of the file system with the datastore.
 func (d *Dataset) FreeSpace(context.Context) (free, total uint64, err error) {
-	return storage.Space(d.store().folder())
+	return storage.Space(d.store().directory())
 }
 
-// TryWrite writes a block beside the datastore. A refused permission says nothing about the disk, and is
-// no error.
+// TryWrite tests the datastore's disk: it writes, syncs and deletes a file in the datastore's directory. A denied
+// permission says nothing about the disk, and is no error.
 func (d *Dataset) TryWrite(context.Context) error {
-	path := filepath.Join(d.store().folder(), "relevo.probe")
+	path := filepath.Join(d.store().directory(), "relevo.probe")
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil
@@ -258,31 +267,31 @@ func (d *Dataset) TryWrite(context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(make([]byte, 64<<10)) // more than a full file system finds in its last blocks
+	_, err = f.Write(make([]byte, 64<<10)) // a smaller write might still fit on a full file system
 	if err == nil {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close(), os.Remove(path))
 }
 
-// OwnRevision returns the newest revision at the control plane's own path; 0 if there is no datastore.
+// OwnRevision returns the newest revision of the control plane's own datastore, or 0 if there is no such datastore.
 func (d *Dataset) OwnRevision(ctx context.Context) (uint64, error) {
 	head, err := d.store().ownHead(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}
-	return uint64(head), ownError(err)
+	return uint64(head), wrapOwnError(err)
 }
 
-// OwnPosition returns how far the datastore at the control plane's own path is compacted, and the notes
-// in it.
+// OwnPosition returns the newest revision of the control plane's own datastore, how far it is compacted, and relevo's
+// notes in it.
 func (d *Dataset) OwnPosition(ctx context.Context) (revlog.Position, error) {
-	p, err := d.store().ownPosition(ctx)
-	return p, ownError(err)
+	position, err := d.store().ownPosition(ctx)
+	return position, wrapOwnError(err)
 }
 
-// ownError tells what could not be read.
-func ownError(err error) error {
+// wrapOwnError adds to err that it concerns this host's own datastore. It returns nil for nil.
+func wrapOwnError(err error) error {
 	if err != nil {
 		return fmt.Errorf("look at this host's own datastore: %w", err)
 	}

@@ -31,7 +31,7 @@ func newDataset(t *testing.T) *Dataset {
 	t.Helper()
 	dir := t.TempDir()
 	d := &Dataset{DataDir: filepath.Join(dir, "k3s"), Path: filepath.Join(dir, "k3s/server/db/state.db"), Copy: filepath.Join(dir, "replica/state.db"), cluster: "home", source: noSource{},
-		written: bootNote{filepath.Join(dir, "running"), func() (string, error) { return "boot", nil }}, log: slog.New(slog.DiscardHandler)}
+		bootRecord: bootRecord{filepath.Join(dir, "running"), func() (string, error) { return "boot", nil }}, log: slog.New(slog.DiscardHandler)}
 	if err := os.MkdirAll(filepath.Dir(d.Copy), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -236,20 +236,20 @@ func TestRebuildCanWait(t *testing.T) {
 	for i := range 10 {
 		w.Put(fmt.Sprint("/registry/", i), strings.Repeat("x", 100_000))
 	}
-	if d.rebuildCanWait(t.Context()) {
+	if d.canSkipVacuum(t.Context()) {
 		t.Error("an ordinary start goes without it")
 	}
 	d.jumped.Store(true)
 	w.Exec(`DELETE FROM kine WHERE name BETWEEN '/registry/0' AND '/registry/3'`)
-	if !d.rebuildCanWait(t.Context()) {
+	if !d.canSkipVacuum(t.Context()) {
 		t.Error("a takeover waits for it with 40% free")
 	}
 	w.Exec(`DELETE FROM kine WHERE name BETWEEN '/registry/4' AND '/registry/5'`)
-	if d.rebuildCanWait(t.Context()) {
+	if d.canSkipVacuum(t.Context()) {
 		t.Error("a takeover goes without it with 60% free")
 	}
 	d.Path += ".missing"
-	if d.rebuildCanWait(t.Context()) {
+	if d.canSkipVacuum(t.Context()) {
 		t.Error("a takeover goes without it for a file that cannot be read")
 	}
 }

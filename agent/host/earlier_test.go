@@ -61,7 +61,7 @@ func TestEarlierClusterAdopted(t *testing.T) {
 					if _, err := promoter.Promote(ctx, 1, true); err != nil {
 						t.Fatal(err)
 					}
-					d.written.boot = func() (string, error) { return "next boot", nil }
+					d.bootRecord.boot = func() (string, error) { return "next boot", nil }
 					if _, err := promoter.Promote(ctx, term, true); err != nil {
 						t.Fatal(err)
 					}

@@ -7,19 +7,24 @@ import (
 	"relevo.dev/relevo/agent/replica"
 )
 
-// heritage lets the follower take this host's own datastore for its copy.
-func heritage(h Config, own replica.Movable, source *replica.Source) *replica.Heritage {
+// newHeritage returns what the follower needs to reuse this host's own datastore as its replica after a switchover,
+// instead of fetching everything from the new master.
+func newHeritage(cfg Config, own replica.Movable, source *replica.Source) *replica.Heritage {
 	return &replica.Heritage{
-		Own: own, Source: source, Patience: h.Config.Candidate.ControlPlane.API.StartTimeout,
-		Handover: func() replica.Handover { return handover(h.Journal.LoadOwnTerm(), h.Cluster.Quorum.State()) },
+		Own: own, Source: source, Patience: cfg.Config.Candidate.ControlPlane.API.StartTimeout,
+		Handover: func() replica.Handover {
+			return describeHandover(cfg.Journal.LoadOwnTerm(), cfg.Cluster.Quorum.State())
+		},
 	}
 }
 
-// handover tells what became of own, the term of this host's own datastore.
-func handover(own uint64, s quorum.State) replica.Handover {
-	planned := slices.ContainsFunc(s.History, func(c quorum.Change) bool { return c.Term == own+1 && c.Released })
-	if s.Term > own && !planned {
+// describeHandover tells from the voters' state how ownTerm, the term of this host's own datastore, has ended. It
+// returns the zero Handover if a later term began without this host releasing ownTerm, because the datastore may then
+// have writes that the next master lacks.
+func describeHandover(ownTerm uint64, state quorum.State) replica.Handover {
+	released := slices.ContainsFunc(state.History, func(c quorum.Change) bool { return c.Term == ownTerm+1 && c.Released })
+	if state.Term > ownTerm && !released {
 		return replica.Handover{}
 	}
-	return replica.Handover{Term: own, Succeeded: s.Served > own}
+	return replica.Handover{Term: ownTerm, Succeeded: state.Served > ownTerm}
 }

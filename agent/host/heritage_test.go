@@ -22,7 +22,7 @@ func TestHandover(t *testing.T) {
 		{"a failover", quorum.State{Term: 3, Served: 3, History: []quorum.Change{failover}}, replica.Handover{}},
 		{"a failover, then a planned change", quorum.State{Term: 4, Served: 4, History: []quorum.Change{failover, {Term: 4, Released: true}}}, replica.Handover{}},
 	} {
-		if got := handover(2, tt.state); got != tt.want {
+		if got := describeHandover(2, tt.state); got != tt.want {
 			t.Errorf("%s: %+v, want %+v", tt.name, got, tt.want)
 		}
 	}

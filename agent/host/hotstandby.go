@@ -13,34 +13,44 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// What a board needs to keep an API server running for nothing, with hot_standby: auto.
+// With hot_standby: auto, a host needs these resources to keep an idle API server running.
 const (
-	hotMemory     = 1 << 30 // bytes that are available before it starts
-	hotProcessors = 4
+	hotStandbyMemory     = 1 << 30 // bytes that must be available before the API server starts
+	hotStandbyProcessors = 4
 )
 
-// newHotStandby returns nil on a host whose control plane cannot run on a standby: k3s is one program
-// with its datastore, and an etcd accepts writes. why is set if only the size of the board is against it.
-func newHotStandby(h Config, m *systemd.Manager, f *replica.Follower) (s *hotstandby.Standby, why string) {
-	c := h.Config.Candidate
-	cp := c.ControlPlane
-	if cp.Kind != config.KindUnits || cp.Datastore.Kind != config.DatastoreKine || c.HotStandby == config.HotOff {
+// newHotStandby returns the hot standby of this host, or nil if it is not to have one. Only own units with kine can run
+// on a standby: k3s contains its datastore in the same program, and an etcd would accept writes. whyNot is set if the
+// only obstacle is too little memory or too few processors.
+func newHotStandby(cfg Config, manager *systemd.Manager, follower *replica.Follower) (standby *hotstandby.Standby, whyNot string) {
+	candidate := cfg.Config.Candidate
+	cp := candidate.ControlPlane
+	if cp.Kind != config.KindUnits || cp.Datastore.Kind != config.DatastoreKine || candidate.HotStandby == config.HotOff {
 		return nil, ""
 	}
-	if c.HotStandby == config.HotAuto && !hasRoom() {
-		return nil, fmt.Sprintf("this host has fewer than %d processors or %d MiB of memory to spare; `hot_standby: on` under candidate runs it all the same", hotProcessors, hotMemory>>20)
+	if candidate.HotStandby == config.HotAuto && !hasResourcesForHotStandby() {
+		return nil, fmt.Sprintf("this host has fewer than %d processors or %d MiB of memory to spare; `hot_standby: on` under candidate runs it all the same", hotStandbyProcessors, hotStandbyMemory>>20)
 	}
 	return hotstandby.New(hotstandby.Config{
-		Units: cp.Units, Datastore: cp.Datastore.Path, Copy: f.CopyPath(), Port: config.PortOf(cp.API.URL), BindsTo: Unit, Systemd: m, Clock: h.Clock,
+		Units:     cp.Units,
+		Datastore: cp.Datastore.Path,
+		Copy:      follower.CopyPath(),
+		Port:      config.PortOf(cp.API.URL),
+		BindsTo:   Unit,
+		Systemd:   manager,
+		Clock:     cfg.Clock,
 		Identity: func(ctx context.Context) error {
-			_, err := files.Install(ctx, f.MirrorDir(), IdentityOf(&cp))
+			_, err := files.Install(ctx, follower.MirrorDir(), IdentityOf(&cp))
 			return err
 		},
-		Digest: f.Identity().Digest, Memory: health.MemoryAvailable, StartTimeout: cp.API.StartTimeout, Log: h.Log,
+		Digest:       follower.Identity().Digest,
+		Memory:       health.MemoryAvailable,
+		StartTimeout: cp.API.StartTimeout,
+		Log:          cfg.Log,
 	}), ""
 }
 
-func hasRoom() bool {
+func hasResourcesForHotStandby() bool {
 	free, err := health.MemoryAvailable()
-	return err == nil && free >= hotMemory && runtime.NumCPU() >= hotProcessors
+	return err == nil && free >= hotStandbyMemory && runtime.NumCPU() >= hotStandbyProcessors
 }

@@ -10,52 +10,64 @@ import (
 	"relevo.dev/relevo/agent/host/sockets"
 )
 
-// NewInspector makes an Inspector of the control plane that a candidate is configured to run.
-func NewInspector(c *config.Candidate, m controlplane.UnitReader) *controlplane.Inspector {
-	cp := c.ControlPlane
-	in := controlplane.InspectorConfig{Kind: cp.Kind, Units: cp.Units, StandbyUnits: cp.StandbyUnits, Identity: cp.Identity, CanCopy: cp.CanCopy,
-		Systemd: m, Port: config.PortOf(cp.API.URL), DataDir: cp.DataDir, Datastore: cp.Datastore.Path, Listeners: sockets.Listeners}
-	if c.VIP != nil {
-		in.VIP, in.Port = c.VIP.Address.Addr(), c.VIP.Port
-		in.Own = func() netip.Addr { return addressBeside(c.VIP.Address) }
+// NewInspector returns an Inspector for the control plane that a candidate is configured to run.
+func NewInspector(candidate *config.Candidate, units controlplane.UnitReader) *controlplane.Inspector {
+	cp := candidate.ControlPlane
+	cfg := controlplane.InspectorConfig{
+		Kind:         cp.Kind,
+		Units:        cp.Units,
+		StandbyUnits: cp.StandbyUnits,
+		Identity:     cp.Identity,
+		CanCopy:      cp.CanCopy,
+		Systemd:      units,
+		Port:         config.PortOf(cp.API.URL),
+		DataDir:      cp.DataDir,
+		Datastore:    cp.Datastore.Path,
+		Listeners:    sockets.Listeners,
 	}
-	return controlplane.NewInspector(in)
+	if candidate.VIP != nil {
+		cfg.VIP = candidate.VIP.Address.Addr()
+		cfg.Port = candidate.VIP.Port
+		cfg.Own = func() netip.Addr { return ownAddressInNetwork(candidate.VIP.Address) }
+	}
+	return controlplane.NewInspector(cfg)
 }
 
-// addressBeside returns this host's own address in the network of the virtual IP.
-func addressBeside(vip netip.Prefix) netip.Addr {
-	all, _ := net.InterfaceAddrs()
-	for _, a := range all {
-		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr() != vip.Addr() && vip.Contains(p.Addr()) {
-			return p.Addr()
+// ownAddressInNetwork returns this host's own address in the network of the virtual IP, or the zero Addr if it has none.
+func ownAddressInNetwork(vip netip.Prefix) netip.Addr {
+	addrs, _ := net.InterfaceAddrs()
+	for _, addr := range addrs {
+		if prefix, err := netip.ParsePrefix(addr.String()); err == nil && prefix.Addr() != vip.Addr() && vip.Contains(prefix.Addr()) {
+			return prefix.Addr()
 		}
 	}
 	return netip.Addr{}
 }
 
-// ownNetwork returns the address at which the control plane of this host is its own, with its network: the one
-// beside the virtual IP, or else that of the agent.
-func ownNetwork(h Config) netip.Prefix {
-	if v := h.Config.Candidate.VIP; v != nil {
-		if a := addressBeside(v.Address); a.IsValid() {
-			return netip.PrefixFrom(a, v.Address.Bits())
+// ownNetwork returns the address, with its prefix length, that this host's control plane should use as its own. That is
+// the host's address in the virtual IP's network, or else the configured address to advertise, or else the address of
+// the agent's interface.
+func ownNetwork(cfg Config) netip.Prefix {
+	if vip := cfg.Config.Candidate.VIP; vip != nil {
+		if addr := ownAddressInNetwork(vip.Address); addr.IsValid() {
+			return netip.PrefixFrom(addr, vip.Address.Bits())
 		}
 	}
-	if a := h.Config.Advertise; a.IsValid() {
-		return netip.PrefixFrom(a, a.BitLen())
+	if addr := cfg.Config.Advertise; addr.IsValid() {
+		return netip.PrefixFrom(addr, addr.BitLen())
 	}
-	n, _ := Survey(h.Interface) // invalid without an address
-	return n.Own
+	network, _ := Survey(cfg.Interface) // after an error, the result is the zero Prefix
+	return network.Own
 }
 
-// makeOwn fits the settings of the control plane to the address that this host has now. A failure stops nothing:
-// the control plane may start all the same.
-func makeOwn(ctx context.Context, h Config, i *controlplane.Inspector) {
-	has := func(a netip.Addr) bool {
-		there, err := HasAddress(a)
-		return there || err != nil
+// adaptSettingsToHost updates the control plane's settings to the address that this host has now. A failure is only
+// logged, since the control plane may start all the same.
+func adaptSettingsToHost(ctx context.Context, cfg Config, inspector *controlplane.Inspector) {
+	mayHaveAddress := func(addr netip.Addr) bool {
+		found, err := HasAddress(addr)
+		return found || err != nil
 	}
-	if err := i.MakeOwn(ctx, ownNetwork(h), has); err != nil {
-		h.Log.Warn("the settings of the control plane may not fit this host", "err", err)
+	if err := inspector.MakeOwn(ctx, ownNetwork(cfg), mayHaveAddress); err != nil {
+		cfg.Log.Warn("the settings of the control plane may not fit this host", "err", err)
 	}
 }

@@ -9,9 +9,9 @@ import (
 // ChooseInterface returns the network interface of this host and the address at which others reach it; see
 // [lan.Network.Own].
 func ChooseInterface(name string, vip netip.Addr) (string, netip.Addr, error) {
-	n, err := lan.Look()
+	network, err := lan.Look()
 	if err != nil {
 		return "", netip.Addr{}, err
 	}
-	return n.Own(name, vip)
+	return network.Own(name, vip)
 }

@@ -16,11 +16,12 @@ import (
 type Kubelet struct {
 	Unit  string       `json:"unit,omitempty"` // "" = not known
 	State KubeletState `json:"state,omitempty"`
-	// Gone tells why a unit that is stopped or absent cannot simply be started.
+	// Gone tells why a stopped or absent unit cannot simply be started; nil = it can.
 	Gone *controlplane.Obstacle `json:"gone,omitempty"`
 }
 
-// KubeletState is "" for a unit that runs, or that systemd keeps restarting.
+// KubeletState tells why the kubelet's unit may not be working. It is "" for a unit that runs, or that systemd keeps
+// restarting.
 type KubeletState string
 
 const (
@@ -32,32 +33,33 @@ const (
 const (
 	// KubeletGrace is how long a Node may stay NotReady after the start of its kubelet or of the API.
 	KubeletGrace = time.Minute
-	// crashLoop is the number of automatic restarts after which a start earns no more grace.
-	crashLoop = 3
+	// crashLoopRestarts is the number of automatic restarts from which a new start no longer gets KubeletGrace.
+	crashLoopRestarts = 3
 )
 
-// InspectKubelet asks systemd about this host's kubelet. c is nil on a host that is no candidate.
-func InspectKubelet(ctx context.Context, c *config.Candidate, master bool) Kubelet {
-	unit := kubeletUnit(ctx, c, master)
+// InspectKubelet asks systemd for the state of this host's kubelet. candidate is nil on a host that is no candidate.
+func InspectKubelet(ctx context.Context, candidate *config.Candidate, isMaster bool) Kubelet {
+	unit := kubeletUnit(ctx, candidate, isMaster)
 	if unit == "" {
 		return Kubelet{}
 	}
-	m := systemd.NewManager()
-	defer m.Close()
-	return describeKubelet(ctx, m, unit)
+	manager := systemd.NewManager()
+	defer manager.Close()
+	return describeKubelet(ctx, manager, unit)
 }
 
-// kubeletUnit returns "" on a host that is not meant to run a kubelet.
-func kubeletUnit(ctx context.Context, c *config.Candidate, master bool) string {
-	if c != nil && traits(c.ControlPlane).OneProgram {
-		if master {
-			return cmp.Or(c.ControlPlane.Units...)
+// kubeletUnit returns the unit that should run the kubelet on this host now: k3s's server on the master, k3s's agent on
+// other k3s hosts, or kubelet.service. It returns "" on a host that is not meant to run a kubelet.
+func kubeletUnit(ctx context.Context, candidate *config.Candidate, isMaster bool) string {
+	if candidate != nil && traitsOf(candidate.ControlPlane).OneProgram {
+		if isMaster {
+			return cmp.Or(candidate.ControlPlane.Units...)
 		}
-		return cmp.Or(c.ControlPlane.StandbyUnits...)
+		return cmp.Or(candidate.ControlPlane.StandbyUnits...)
 	}
 	// k3s's uninstaller leaves this directory, so it also shows a worker whose unit is gone.
 	_, err := os.Stat("/etc/rancher/node")
-	if c == nil && err == nil {
+	if candidate == nil && err == nil {
 		if found := Look(ctx); found.Unit != kubeadm.KubeletUnit {
 			return cmp.Or(found.Standby, "k3s-agent.service")
 		}
@@ -68,32 +70,35 @@ func kubeletUnit(ctx context.Context, c *config.Candidate, master bool) string {
 	return kubeadm.KubeletUnit
 }
 
-func describeKubelet(ctx context.Context, m controlplane.UnitReader, unit string) Kubelet {
-	state, err := m.State(ctx, unit)
+// describeKubelet derives a Kubelet from systemd's state of unit. It returns the zero Kubelet if systemd does not
+// answer.
+func describeKubelet(ctx context.Context, units controlplane.UnitReader, unit string) Kubelet {
+	state, err := units.State(ctx, unit)
 	if err != nil {
 		return Kubelet{}
 	}
-	install := controlplane.Redeploy
+	installAdvice := controlplane.Redeploy
 	if unit == kubeadm.KubeletUnit {
-		install = "install the kubelet again"
+		installAdvice = "install the kubelet again"
 	}
-	k := Kubelet{Unit: unit, Gone: controlplane.UnitGone(unit, state, install)}
+	kubelet := Kubelet{Unit: unit, Gone: controlplane.UnitGone(unit, state, installAdvice)}
 	switch {
-	case k.Gone != nil && state.Load == "not-found":
-		k.State = KubeletAbsent
-	case k.Gone != nil:
-		k.State = KubeletStopped
-	case state.Down() && (state.Queued || shuttingDown(ctx, m)):
-		k.State = KubeletChanging
+	case kubelet.Gone != nil && state.Load == "not-found":
+		kubelet.State = KubeletAbsent
+	case kubelet.Gone != nil:
+		kubelet.State = KubeletStopped
+	case state.Down() && (state.Queued || shuttingDown(ctx, units)):
+		kubelet.State = KubeletChanging
 	case state.Down():
-		k.State = KubeletStopped
-	case state.Started < KubeletGrace && state.Restarts < crashLoop:
-		k.State = KubeletChanging
+		kubelet.State = KubeletStopped
+	case state.Started < KubeletGrace && state.Restarts < crashLoopRestarts:
+		kubelet.State = KubeletChanging
 	}
-	return k
+	return kubelet
 }
 
-func shuttingDown(ctx context.Context, m controlplane.UnitReader) bool {
-	state, err := m.State(ctx, "shutdown.target")
+// shuttingDown reports whether systemd has begun to shut the host down.
+func shuttingDown(ctx context.Context, units controlplane.UnitReader) bool {
+	state, err := units.State(ctx, "shutdown.target")
 	return err == nil && state.Queued
 }

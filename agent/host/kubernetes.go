@@ -16,190 +16,195 @@ import (
 	"relevo.dev/relevo/agent/kube"
 )
 
-// Kubernetes tidies the API up after a promotion: the leases of controllers that are gone, and the Node
-// objects of earlier masters.
+// Kubernetes cleans up in the Kubernetes API after a promotion: the Leases of controllers that are gone, and the Nodes
+// of earlier masters.
 type Kubernetes interface {
 	takeover.Cluster
 	Nodes(ctx context.Context) ([]kube.Node, error)
 	// Lost lists the hosts, by relevo's names, whose Node objects are marked as lost.
 	Lost(ctx context.Context) ([]string, error)
-	// MarkOff marks the Node of a host as out of service, so that Kubernetes frees its pods and volumes. addr finds a
-	// Node of another name. It refuses while the host answers.
+	// MarkOff marks the Node of a host as out of service, so that Kubernetes frees its pods and volumes. If no Node
+	// has the host's name, the Node with the address addr is taken. MarkOff refuses while the host answers.
 	MarkOff(ctx context.Context, host, addr, why string) error
-	// Answers reports whether the marked Node of a host answers at its address.
+	// Answers reports whether a host whose Node is marked as lost answers at that Node's address.
 	Answers(ctx context.Context, host string) bool
-	// Returned removes the mark of a host that is back.
+	// Returned removes the mark "lost" from the Node of a host that is back.
 	Returned(ctx context.Context, host string) error
 }
 
 // kubeCluster is the real [Kubernetes].
 type kubeCluster struct {
 	api   *kubeAPI
-	units []string
-	kind  controlplane.Traits // k3s and kubeadm label the Nodes of servers
+	units []string            // those whose Leases may be cleared; see controllerUnits
+	kind  controlplane.Traits // decides which labels the Node of a master has
 	now   func() time.Time
 }
 
-// nodeNames returns the names of hosts in Kubernetes. A host that noted none there has the same name.
-func (k *kubeCluster) nodeNames(ctx context.Context, c *kube.Client, hosts ...string) (map[string]string, error) {
-	noted, err := c.NodeNames(ctx)
-	out := map[string]string{}
-	for _, h := range hosts {
-		out[h] = h
-		if n := noted[h]; n != "" {
-			out[h] = n
+// nodeNames maps relevo's names of hosts to their Node names, which masters record in the canary object. A host without
+// such a record maps to its own name. The map is complete even if there is an error.
+func (k *kubeCluster) nodeNames(ctx context.Context, client *kube.Client, hosts ...string) (map[string]string, error) {
+	recorded, err := client.NodeNames(ctx)
+	names := map[string]string{}
+	for _, host := range hosts {
+		names[host] = host
+		if name := recorded[host]; name != "" {
+			names[host] = name
 		}
 	}
-	return out, err
+	return names, err
 }
 
-// ClearLeases clears the leases for which [reasonToClear] finds a reason.
-func (k *kubeCluster) ClearLeases(ctx context.Context, s takeover.Succession) (string, error) {
-	if len(s.Holders) == 0 {
+// ClearLeases frees the leader-election Leases whose holders are certainly gone (see [reasonToClear]), so that this
+// host's controllers need not wait for them to expire. It returns a description of what it cleared.
+func (k *kubeCluster) ClearLeases(ctx context.Context, succession takeover.Succession) (string, error) {
+	if len(succession.Holders) == 0 {
 		return "", nil
 	}
-	c, err := k.api.connect(false)
+	client, err := k.api.connect(false)
 	if err != nil {
 		return "", err
 	}
-	names, err := k.nodeNames(ctx, c, s.Holders...)
+	names, err := k.nodeNames(ctx, client, succession.Holders...)
 	if err != nil {
 		return "", err
 	}
-	leases, err := c.Leases(ctx)
+	leases, err := client.Leases(ctx)
 	if err != nil {
 		return "", err
 	}
-	var did []string
+	var cleared []string
 	var errs []error
-	for _, l := range leases {
-		why := reasonToClear(l, s, names, k.units, k.now())
+	for _, lease := range leases {
+		why := reasonToClear(lease, succession, names, k.units, k.now())
 		if why == "" {
 			continue
 		}
-		if err := c.ClearLease(ctx, l); err != nil {
+		if err := client.ClearLease(ctx, lease); err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		did = append(did, fmt.Sprintf("lease %s of %s cleared (%s)", l.Name, l.Host(), why))
+		cleared = append(cleared, fmt.Sprintf("lease %s of %s cleared (%s)", lease.Name, lease.Host(), why))
 	}
-	return strings.Join(did, "; "), errors.Join(errs...)
+	return strings.Join(cleared, "; "), errors.Join(errs...)
 }
 
-// reasonToClear tells why the holder of a lease is surely gone; "" = it may live:
+// reasonToClear returns why the holder of a Lease is certainly gone, or "" if it may be alive. The holder is gone if:
 //
-//   - It is a unit of the control plane (the lease kube-scheduler, the unit
-//     kube-scheduler.service) of a host that held an earlier term: that unit is stopped,
-//     or the term could not have been given away.
-//   - Its host is off: a fence device has confirmed that.
-//   - Its host was lost, and it has not renewed for as long as the lease lasts.
+//   - it is a unit of the control plane on a host that held an earlier term (the Lease kube-scheduler belongs to the unit
+//     kube-scheduler.service). That unit has stopped, or the term could not have passed to another host;
+//   - it ran on the previous master, and the fence command has confirmed that this host is off;
+//   - it ran on the previous master, that host was lost, and the Lease has expired.
 //
-// Whatever else runs on a host that gave its term back lives on, and keeps its lease. names maps the
-// holders of earlier terms to their names in Kubernetes.
-func reasonToClear(l kube.Lease, s takeover.Succession, names map[string]string, units []string, now time.Time) string {
-	is := func(host string) bool {
-		short, _, _ := strings.Cut(strings.ToLower(names[host]), ".")
-		return l.Host() == host || l.Host() == short
+// Any other program on a host that released its term is still running, and keeps its Lease. names maps the holders of
+// earlier terms to their Node names.
+func reasonToClear(lease kube.Lease, succession takeover.Succession, names map[string]string, units []string, now time.Time) string {
+	isHeldOn := func(host string) bool {
+		shortName, _, _ := strings.Cut(strings.ToLower(names[host]), ".")
+		return lease.Host() == host || lease.Host() == shortName
 	}
-	earlier := slices.ContainsFunc(slices.Sorted(maps.Keys(names)), is)
-	previous := s.Previous != "" && is(s.Previous)
+	onEarlierMaster := slices.ContainsFunc(slices.Sorted(maps.Keys(names)), isHeldOn)
+	onPreviousMaster := succession.Previous != "" && isHeldOn(succession.Previous)
 	switch {
-	case earlier && slices.Contains(units, l.Name+".service"):
+	case onEarlierMaster && slices.Contains(units, lease.Name+".service"):
 		return "its control plane is stopped"
-	case previous && s.Fenced:
+	case onPreviousMaster && succession.Fenced:
 		return "its host is off"
-	case previous && !s.Planned && l.Expired(now):
+	case onPreviousMaster && !succession.Planned && lease.Expired(now):
 		return "its host is lost, and it has expired"
 	}
 	return ""
 }
 
-// moveServerLabels removes the labels of a server from the Nodes of earlier masters. k3s only sets them, and
-// would wait for these hosts when it rotates the keys of its secrets. kubeadm sets them once, so this host's own
-// Node gets them here.
-func (k *kubeCluster) moveServerLabels(ctx context.Context, c *kube.Client, names map[string]string) (did []string, err error) {
+// moveServerLabels removes the control-plane labels from the Nodes of the earlier masters in names, and describes each
+// change. k3s never removes them, and would wait for these hosts when it rotates the keys of its Secrets. kubeadm sets
+// the labels only once, so with kubeadm this host's own Node also gets them here.
+func (k *kubeCluster) moveServerLabels(ctx context.Context, client *kube.Client, names map[string]string) (changes []string, err error) {
 	var errs []error
 	role := kube.RoleOfK3s
 	switch {
 	case k.kind.Pods:
 		role = kube.RoleOfKubeadm
-		errs = append(errs, c.Server(ctx, k.api.kubeNode()))
+		errs = append(errs, client.Server(ctx, k.api.kubeNode()))
 	case !k.kind.OneProgram:
 		return nil, nil
 	}
 	for _, host := range slices.Sorted(maps.Keys(names)) {
-		was, err := c.NoServer(ctx, names[host], role)
-		if was {
-			did = append(did, "node "+names[host]+" not labelled as a server any more")
+		removed, err := client.NoServer(ctx, names[host], role)
+		if removed {
+			changes = append(changes, "node "+names[host]+" not labelled as a server any more")
 		}
 		errs = append(errs, err)
 	}
-	return did, errors.Join(errs...)
+	return changes, errors.Join(errs...)
 }
 
-// MarkLost marks the Node of a master that did not give its term back, and removes this host's own mark.
-func (k *kubeCluster) MarkLost(ctx context.Context, s takeover.Succession) (string, error) {
-	c, err := k.api.connect(false)
+// MarkLost updates the Nodes after a promotion. It removes the mark "lost" from this host's Node, and the control-plane
+// labels from those of earlier masters. If the previous master did not release its term, it marks that Node as lost. It
+// returns a description of the changes.
+func (k *kubeCluster) MarkLost(ctx context.Context, succession takeover.Succession) (string, error) {
+	client, err := k.api.connect(false)
 	if err != nil {
 		return "", err
 	}
 	if k.api.kubeNode != nil {
-		if err := c.Unmark(ctx, k.api.kubeNode()); err != nil {
+		if err := client.Unmark(ctx, k.api.kubeNode()); err != nil {
 			return "", err
 		}
 	}
-	earlier := slices.Clone(s.Holders)
-	if s.Previous != "" && !slices.Contains(earlier, s.Previous) { // the history is limited, and may not have it any more
-		earlier = append(earlier, s.Previous)
+	earlierMasters := slices.Clone(succession.Holders)
+	if succession.Previous != "" && !slices.Contains(earlierMasters, succession.Previous) { // the history is limited, and may lack the previous master
+		earlierMasters = append(earlierMasters, succession.Previous)
 	}
-	if len(earlier) == 0 {
+	if len(earlierMasters) == 0 {
 		return "", nil
 	}
-	names, err := k.nodeNames(ctx, c, earlier...)
+	names, err := k.nodeNames(ctx, client, earlierMasters...)
 	if err != nil {
 		return "", err
 	}
-	did, failed := k.moveServerLabels(ctx, c, names)
-	if s.Previous == "" || s.Planned {
-		return strings.Join(did, "; "), failed
+	changes, labelsErr := k.moveServerLabels(ctx, client, names)
+	if succession.Previous == "" || succession.Planned {
+		return strings.Join(changes, "; "), labelsErr
 	}
-	name := names[s.Previous]
-	there, err := c.MarkLost(ctx, name, s.Previous, fmt.Sprintf("term %d: %s", s.Term, s.Reason), s.Fenced)
+	name := names[succession.Previous]
+	nodeExists, err := client.MarkLost(ctx, name, succession.Previous, fmt.Sprintf("term %d: %s", succession.Term, succession.Reason), succession.Fenced)
 	switch {
-	case err != nil || !there:
-	case s.Fenced:
-		did = append(did, "node "+name+" marked as lost and out of service")
+	case err != nil || !nodeExists:
+	case succession.Fenced:
+		changes = append(changes, "node "+name+" marked as lost and out of service")
 	default:
-		did = append(did, "node "+name+" marked as lost")
+		changes = append(changes, "node "+name+" marked as lost")
 	}
-	return strings.Join(did, "; "), errors.Join(failed, err)
+	return strings.Join(changes, "; "), errors.Join(labelsErr, err)
 }
 
 func (k *kubeCluster) Nodes(ctx context.Context) ([]kube.Node, error) {
-	c, err := k.api.connect(false)
+	client, err := k.api.connect(false)
 	if err != nil {
 		return nil, err
 	}
-	return c.NodeList(ctx)
+	return client.NodeList(ctx)
 }
 
-// Lost lists the hosts whose Nodes are marked.
+// Lost returns relevo's names of the hosts whose Nodes are marked as lost, sorted.
 func (k *kubeCluster) Lost(ctx context.Context) ([]string, error) {
-	c, err := k.api.connect(false)
+	client, err := k.api.connect(false)
 	if err != nil {
 		return nil, err
 	}
-	lost, err := c.Lost(ctx)
+	lost, err := client.Lost(ctx)
 	return slices.Sorted(maps.Keys(lost)), err
 }
 
+// MarkOff marks a host's Node as out of service; see [Kubernetes]. It refuses while the host answers, because two pods
+// could then write the same data.
 func (k *kubeCluster) MarkOff(ctx context.Context, host, addr, why string) error {
-	c, err := k.api.connect(false)
+	client, err := k.api.connect(false)
 	if err != nil {
 		return err
 	}
-	names, _ := k.nodeNames(ctx, c, host) // without the canary it has its own name
-	nodes, err := c.NodeList(ctx)
+	names, _ := k.nodeNames(ctx, client, host) // after an error, the host's own name is used
+	nodes, err := client.NodeList(ctx)
 	i := slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Name == names[host] })
 	if i < 0 {
 		i = slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Address == addr && addr != "" })
@@ -213,10 +218,11 @@ func (k *kubeCluster) MarkOff(ctx context.Context, host, addr, why string) error
 	case kubeletAnswers(ctx, nodes[i].Address):
 		return fmt.Errorf("%s is on, since it answers at %s: if only its agent has stopped, type `sudo systemctl restart relevo` there; otherwise switch it off first, or two could write the same data", host, nodes[i].Address)
 	}
-	return c.MarkOff(ctx, nodes[i].Name, host, why)
+	return client.MarkOff(ctx, nodes[i].Name, host, why)
 }
 
-// kubeletAnswers reports whether a host is on. A refused connection says so, too.
+// kubeletAnswers reports whether the host at addr is on, by connecting to the kubelet's port. A refused connection
+// counts as an answer.
 func kubeletAnswers(ctx context.Context, addr string) bool {
 	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", net.JoinHostPort(addr, "10250"))
 	if err == nil {
@@ -225,24 +231,25 @@ func kubeletAnswers(ctx context.Context, addr string) bool {
 	return addr != "" && (err == nil || errors.Is(err, syscall.ECONNREFUSED))
 }
 
+// Answers reports whether a host whose Node is marked as lost answers at that Node's address.
 func (k *kubeCluster) Answers(ctx context.Context, host string) bool {
-	c, err := k.api.connect(false)
+	client, err := k.api.connect(false)
 	if err != nil {
 		return false
 	}
-	nodes, _ := c.NodeList(ctx)
+	nodes, _ := client.NodeList(ctx)
 	return slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Labels[kube.LostMaster] == host && kubeletAnswers(ctx, n.Address) })
 }
 
-// Returned removes the mark of a host that is back.
+// Returned removes the mark "lost" from the Node of a host that is back. It does nothing if the Node has no such mark.
 func (k *kubeCluster) Returned(ctx context.Context, host string) error {
-	c, err := k.api.connect(false)
+	client, err := k.api.connect(false)
 	if err != nil {
 		return err
 	}
-	lost, err := c.Lost(ctx)
-	if err != nil || lost[host] == "" {
+	lostNodes, err := client.Lost(ctx)
+	if err != nil || lostNodes[host] == "" {
 		return err
 	}
-	return c.Unmark(ctx, lost[host])
+	return client.Unmark(ctx, lostNodes[host])
 }

@@ -14,75 +14,83 @@ import (
 	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
-// LeaseFile keeps the lease in a file, where the fence and the units find it.
+// LeaseFile stores the lease in a file, which the fence and the start conditions of the control plane's units read.
 type LeaseFile struct {
 	Path, Node string
 	TTL        time.Duration
 	Units      []string
-	vip        netip.Addr // invalid = none
+	vip        netip.Addr // the virtual IP, which is recorded with the lease; the zero Addr = none
 }
 
-// Write notes the lease.
-func (n *LeaseFile) Write(term uint64, deadline lease.Time, mayStart bool) error {
-	return leasefile.Write(n.Path, leasefile.Lease{Node: n.Node, Term: term, Deadline: deadline, TTL: n.TTL, Units: n.Units, VIP: n.vip, Start: mayStart})
+// Write records that this host holds the lease of term until deadline. mayStart allows the units to start.
+func (f *LeaseFile) Write(term uint64, deadline lease.Time, mayStart bool) error {
+	return leasefile.Write(f.Path, leasefile.Lease{
+		Node:     f.Node,
+		Term:     term,
+		Deadline: deadline,
+		TTL:      f.TTL,
+		Units:    f.Units,
+		VIP:      f.vip,
+		Start:    mayStart,
+	})
 }
 
-// Remove removes the note.
-func (n *LeaseFile) Remove() error { return leasefile.Remove(n.Path) }
+// Remove deletes the recorded lease.
+func (f *LeaseFile) Remove() error { return leasefile.Remove(f.Path) }
 
-// AllowWait notes whether the units may outlast the lease.
-func (n *LeaseFile) AllowWait(allowed bool) error { return leasefile.AllowWait(n.Path, allowed) }
+// AllowWait records whether the units may keep running after the lease has ended, while the kernel silences them.
+func (f *LeaseFile) AllowWait(allowed bool) error { return leasefile.AllowWait(f.Path, allowed) }
 
-// MayWait reports whether they may.
-func (n *LeaseFile) MayWait() bool { return leasefile.MayWait(n.Path) }
+// MayWait reports whether the units may keep running after the lease has ended; see [LeaseFile.AllowWait].
+func (f *LeaseFile) MayWait() bool { return leasefile.MayWait(f.Path) }
 
-// BarUnits notes whether the units must stay down in spite of the lease.
-func (n *LeaseFile) BarUnits(barred bool) error { return leasefile.BarUnits(n.Path, barred) }
+// BarUnits records whether the units must stay down although this host has the lease.
+func (f *LeaseFile) BarUnits(barred bool) error { return leasefile.BarUnits(f.Path, barred) }
 
-// Read returns the lease that is noted, the zero lease if none is.
-func (n *LeaseFile) Read() (lease.Lease, error) {
-	l, err := leasefile.Read(n.Path)
+// Read returns the recorded lease, or the zero Lease if there is none. It fails if the file names another host.
+func (f *LeaseFile) Read() (lease.Lease, error) {
+	stored, err := leasefile.Read(f.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return lease.Lease{}, nil
 	}
 	if err != nil {
 		return lease.Lease{}, err
 	}
-	if l.Node != n.Node {
-		return lease.Lease{}, fmt.Errorf("the note of the lease names %s: this host was renamed while it was the master", l.Node)
+	if stored.Node != f.Node {
+		return lease.Lease{}, fmt.Errorf("the note of the lease names %s: this host was renamed while it was the master", stored.Node)
 	}
-	return lease.Lease{Term: l.Term, Deadline: l.Deadline}, nil
+	return lease.Lease{Term: stored.Term, Deadline: stored.Deadline}, nil
 }
 
-// RunSpace describes the room in /run. The zero value means that there is enough.
+// RunSpace describes a shortage of space in /run. The zero value means that there is enough.
 type RunSpace struct {
-	Unreserved error // why the lease could not be noted
-	NoBytes    bool  // too few are free to start containers
-	NoInodes   bool  // too few are free for the directories and sockets of units
+	Unreserved error // why no space could be reserved for the lease file
+	NoBytes    bool  // too few bytes are free to start containers
+	NoInodes   bool  // too few inodes are free for the directories and sockets of units
 }
 
 const (
-	leastRunBytes  = 1 << 20
-	leastRunInodes = 256
+	minFreeRunBytes  = 1 << 20
+	minFreeRunInodes = 256
 )
 
-// ReserveRun reserves the room for the lease, and tells what is left for other programs.
+// ReserveRun reserves space in /run for the lease file, and reports whether enough is left for other programs.
 func (h *Host) ReserveRun() (space RunSpace) {
-	note, isFile := h.LeaseFile.(*LeaseFile)
+	file, isFile := h.LeaseFile.(*LeaseFile)
 	if !isFile {
 		return space
 	}
-	space.Unreserved = leasefile.Reserve(note.Path)
+	space.Unreserved = leasefile.Reserve(file.Path)
 	var stat unix.Statfs_t
-	if unix.Statfs(filepath.Dir(note.Path), &stat) == nil { // a total of 0 means that there is no limit
-		space.NoBytes = stat.Blocks > 0 && stat.Bavail*uint64(stat.Bsize) < leastRunBytes
-		space.NoInodes = stat.Files > 0 && stat.Ffree < leastRunInodes
+	if unix.Statfs(filepath.Dir(file.Path), &stat) == nil { // a total of 0 means that there is no limit
+		space.NoBytes = stat.Blocks > 0 && stat.Bavail*uint64(stat.Bsize) < minFreeRunBytes
+		space.NoInodes = stat.Files > 0 && stat.Ffree < minFreeRunInodes
 	}
 	return space
 }
 
-// leased reports whether this host holds the lease, by the same note that the fence and the units read.
-func leased() bool {
-	l, err := leasefile.Read(leasefile.DefaultPath)
-	return err == nil && l.Held(leasefile.Boottime())
+// holdsLease reports whether this host holds the lease now, according to the file that the fence and the units read.
+func holdsLease() bool {
+	stored, err := leasefile.Read(leasefile.DefaultPath)
+	return err == nil && stored.Held(leasefile.Boottime())
 }

@@ -9,26 +9,26 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// Look returns what relevo can see of Kubernetes on this host.
+// Look detects the Kubernetes installation on this host, from its files, from systemd, and from a running etcd.
 func Look(ctx context.Context) detect.Found {
-	m := systemd.NewManager()
-	defer m.Close()
+	manager := systemd.NewManager()
+	defer manager.Close()
 	found := detect.Look("/", detect.Systemd{
 		Runs: func(unit string) bool {
-			s, err := m.State(ctx, unit)
-			return err == nil && !s.Down()
+			state, err := manager.State(ctx, unit)
+			return err == nil && !state.Down()
 		},
 		Exec: func(unit string) systemd.Exec {
-			e, _ := m.Exec(ctx, unit) // without systemd there are no units
-			return e
+			command, _ := manager.Exec(ctx, unit) // without systemd there are no units
+			return command
 		},
 	})
-	if kept := KeptAddress(UnitDir); kept.IsValid() { // the virtual IP from before relevo was removed
+	if kept := KeptAddress(UnitDir); kept.IsValid() { // the virtual IP of an earlier installation of relevo
 		found.Told = append([]netip.Addr{kept}, found.Told...)
 	}
-	if e := found.Etcd; e != nil && found.Runs {
-		// An error does not matter here: the agent tells if it cannot reach etcd.
-		if members, _ := etcd.Members(ctx, etcd.Endpoint{URL: e.URL, CAFile: e.CA, CertFile: e.Cert, KeyFile: e.Key}); len(members) > 1 {
+	if foundEtcd := found.Etcd; foundEtcd != nil && found.Runs {
+		// An error is ignored here, because the agent reports an etcd that it cannot reach.
+		if members, _ := etcd.Members(ctx, etcd.Endpoint{URL: foundEtcd.URL, CAFile: foundEtcd.CA, CertFile: foundEtcd.Cert, KeyFile: foundEtcd.Key}); len(members) > 1 {
 			found.SeveralMembers()
 		}
 	}

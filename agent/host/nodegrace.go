@@ -17,11 +17,13 @@ type nodeGrace struct {
 	inspector *controlplane.Inspector
 }
 
+// Reserve keeps all processes of this host except relevo from the API's ports for period.
 func (g nodeGrace) Reserve(period time.Duration) error {
-	return gate.Reserve(apiPorts(g.candidate, g.inspector.LastAPIPorts()), kube.SocketPriority, period)
+	return gate.ReservePorts(apiPorts(g.candidate, g.inspector.LastAPIPorts()), kube.SocketPriority, period)
 }
 
-// Renew opens its own connections, since TCP has backed off on those that lived through the silence.
+// Renew restarts the grace period of each ready Node. It opens new connections, because TCP has backed off on those that
+// existed while the API was silenced. Errors that a retry cannot cure are marked with [wait.Permanent].
 func (g nodeGrace) Renew(ctx context.Context) error {
 	client, err := kube.OpenMaster(g.candidate.ControlPlane.API)
 	if err != nil {

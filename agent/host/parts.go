@@ -20,64 +20,64 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// ControlPlane is the units that only the master runs.
+// ControlPlane controls the units that only the master runs.
 type ControlPlane interface {
 	takeover.ControlPlane
-	Check(ctx context.Context) error // whether systemd knows them
-	// ByHand tells whether a person has stopped or restarted them; see [controlplane.Units.ByHand].
+	Check(ctx context.Context) error // fails if systemd does not know one of the units
+	// ByHand reports whether a person has stopped or restarted the units; see [controlplane.Units.ByHand].
 	ByHand(ctx context.Context, within time.Duration) (what controlplane.Intervention, failed bool)
 }
 
 // Data handles the datastore and the identity of the control plane on this host.
 type Data interface {
 	takeover.Data
-	// OwnRevision returns the highest revision of the datastore at the control plane's own path; 0 if
-	// there is none.
+	// OwnRevision returns the newest revision of the control plane's own datastore, or 0 if there is no such datastore.
 	OwnRevision(ctx context.Context) (uint64, error)
-	// Missing returns the path of that datastore if it does not exist; "" = it does, or that is not known.
+	// Missing returns the path of that datastore if it does not exist. It returns "" if it exists, or if that is
+	// unknown.
 	Missing(ctx context.Context) string
 	// FindDamage describes damage in that datastore; see [Dataset.FindDamage].
 	FindDamage(ctx context.Context, beforeStart bool) (string, error)
 	// FreeSpace returns the free space and the size, in bytes, of the file system with the datastore.
 	FreeSpace(ctx context.Context) (free, total uint64, err error)
-	// TryWrite writes a block beside the datastore and waits until it is on the disk, which may take
-	// for ever. An error means that the disk refuses the write.
+	// TryWrite writes a test file in the datastore's directory and syncs it, which may block for ever. An error means
+	// that the disk refuses the write.
 	TryWrite(ctx context.Context) error
-	OwnPosition(ctx context.Context) (revlog.Position, error) // tells how far the datastore is compacted
-	CheckSpace(ctx context.Context) error                     // whether the copy has room at the datastore's path
-	CheckRebuild(ctx context.Context) error                   // whether kine has the room that it needs when it starts
-	Certificates(now time.Time) error                         // whether those in the copy are valid at now
-	WentDown() bool                                           // whether the host went down under the datastore, and may have lost writes
-	TakeoverFiles() []string                                  // that a takeover reads
-	Precheck(ctx context.Context) error                       // gets ready for a takeover, without a right to act
+	OwnPosition(ctx context.Context) (revlog.Position, error) // the datastore's newest and compacted revisions
+	CheckSpace(ctx context.Context) error                     // fails if the replica does not fit at the datastore's path
+	CheckRebuild(ctx context.Context) error                   // fails if kine lacks the space for its VACUUM
+	Certificates(now time.Time) error                         // fails if the replicated certificates are invalid at now
+	WentDown() bool                                           // reports whether a crash of the host may have lost writes
+	TakeoverFiles() []string                                  // lists the data files that a takeover reads
+	Precheck(ctx context.Context) error                       // runs a takeover's slow checks early, and changes nothing
 }
 
 // API is the control plane's API, seen from this host.
 type API interface {
 	takeover.API
 	Healthy(ctx context.Context) error // asks /readyz once
-	Lists(ctx context.Context) bool    // whether it answers lists and watches, which it does before it is ready
+	Lists(ctx context.Context) bool    // reports whether it answers lists and watches, which it does before it is ready
 	Version(ctx context.Context) (string, error)
 	Advertised(ctx context.Context) ([]netip.Addr, error)
-	Served(ctx context.Context) ([]*x509.Certificate, error) // the chain that clients get; nil without TLS
+	Served(ctx context.Context) ([]*x509.Certificate, error) // the certificate chain that clients get; nil without TLS
 }
 
 // Address is the virtual IP.
 type Address interface {
 	takeover.Address
 	IP() netip.Addr
-	// Defend corrects the neighbours as long as another host answers for the address as well, and
-	// returns the hardware address of that host.
+	// Defend checks whether another device also answers for the address. If so, it corrects the neighbours' ARP tables,
+	// and returns that device's hardware address.
 	Defend(ctx context.Context) (net.HardwareAddr, error)
 	Run(ctx context.Context) error                       // keeps a packet socket ready until ctx ends, to probe and to announce
-	SocketError() error                                  // tells why there is no socket; nil = there is one
-	Hardware() (net.HardwareAddr, error)                 // of this host's interface
+	SocketError() error                                  // why there is no packet socket; nil = there is one
+	Hardware() (net.HardwareAddr, error)                 // the hardware address of this host's interface for the address
 	Cards() []string                                     // hardware addresses of all interfaces at which this host may answer
-	Owner(ctx context.Context) (net.HardwareAddr, error) // of the host that answers for the address; nil = none
-	State() (vip.State, error)                           // whether this host has it at this moment
-	Troubles() []vip.Trouble                             // what is wrong with it on this host
+	Owner(ctx context.Context) (net.HardwareAddr, error) // the hardware address of another host that answers for it; nil = none
+	State() (vip.State, error)                           // whether this host has the address now
+	Troubles() []vip.Trouble                             // the problems with the address on this host
 
-	// These serve it without the lease. See [vip.Address.Retain].
+	// These methods keep the address reachable while no host has the lease. See [vip.Address.Retain].
 	Retain(lifetime time.Duration) error
 	Listen(ctx context.Context, limit time.Duration, borrowed bool) (vip.Heard, error)
 	HearsRouter(ctx context.Context) bool
@@ -99,92 +99,96 @@ type Source interface {
 	RepairErr() error // see [replica.Source.RepairErr]
 }
 
-// KeptDatabases reads the databases that this host has set aside. See [lost.Places].
+// KeptDatabases reads the datastores that this host has set aside. See [lost.Places].
 type KeptDatabases interface {
 	FindIn(ctx context.Context, term uint64, master bool) (lost.Found, error)
 	Count(ctx context.Context, f lost.Found, k lost.Kept) (objects int, err error)
 	Pin(k lost.Kept, on bool) error
 }
 
-// Gate has the kernel hold what leaves the API's port. See package gate.
+// Gate makes the kernel hold the API's responses until the standbys have confirmed them. See package gate.
 type Gate interface {
 	IsShut() bool
-	// Shut puts the rule in force, and returns the queue of what it holds.
+	// Shut installs the firewall rule, and returns the queue of the packets that it holds.
 	Shut() (gate.Queue, error)
-	// Open removes the rule. After the control plane has stopped, what it has not sent yet never leaves.
+	// Open removes the rule. stopped means that the control plane has stopped, so its unsent responses must never leave.
 	Open(stopped bool) error
 }
 
 // Clients handles the connections to the API at the virtual IP.
 type Clients interface {
 	Connected() ([]netip.AddrPort, error)
-	// Prodder returns what makes clients of an earlier master connect again. That may take a moment.
+	// Prodder returns a sender of the packets that make an earlier master's clients reconnect. It may block for a
+	// moment.
 	Prodder(ctx context.Context) (vip.Prodder, error)
 }
 
-// Follower copies the master's datastore and identity.
+// Follower replicates the master's datastore and identity.
 type Follower interface {
-	// Run follows the master until ctx ends. After an error the copy lacks what it had a moment before.
+	// Run follows the master until ctx ends. An error means that the replica may have lost its newest writes.
 	Run(ctx context.Context) error
 	Position() replica.Position
 	Confirms() <-chan struct{} // see [replica.Follower.Confirms]
 }
 
-// Copy checks the follower's copy against the master's datastore.
+// Copy checks the follower's replica against the master's datastore.
 type Copy interface {
 	// Compare lists up to limit differences. An error means that the two could not be compared.
 	Compare(ctx context.Context, limit int) (revlog.Comparison, error)
-	// Prove compares the checksums of the revisions above after, up to upTo, for which it waits; with
-	// upTo = 0 up to the newest that both have. It returns an error if they differ or could not be
-	// compared.
+	// Prove compares the checksums of the revisions in (after, upTo], and first waits until the replica has upTo. With
+	// upTo = 0 it compares up to the newest revision that both have. It returns an error if the checksums differ or
+	// could not be compared.
 	Prove(ctx context.Context, after, upTo int64) (replica.Proof, error)
-	// Anew sets the copy aside and starts a new one.
+	// Anew sets the replica aside, and starts to fetch a new one.
 	Anew(ctx context.Context, why string) error
 }
 
-// Saver reads what goes into a backup. own means that of this host as the master, and not its copy.
+// Saver reads the contents of a backup. With own it reads the datastore or identity that this host serves as the master,
+// and otherwise the replica.
 type Saver interface {
 	Image(ctx context.Context, own bool, use func(revlog.Image) error) error
 	Identity(own bool) (files.Export, error)
 	Settings(ctx context.Context) (Settings, error)
 }
 
-// Settings holds what a host needs beside the identity to run the control plane, apart from the programs.
+// Settings holds what a host needs to run the control plane, apart from the identity and the programs themselves.
 type Settings struct {
-	Version  string            // of the control plane
-	Address  string            // by which the files may name this host
-	Programs []string          // that the units run
-	Files    map[string][]byte // by path
-	Links    map[string]string // to some of these
+	Version  string            // the control plane's version
+	Address  string            // this host's address, which the files may contain
+	Programs []string          // paths of the programs that the units run
+	Files    map[string][]byte // contents by path
+	Links    map[string]string // targets of symbolic links by path; each target is one of the files
 }
 
-// leaseStore keeps the lease where the fence and the units find it.
+// leaseStore records the lease for the fence and the units. See [LeaseFile].
 type leaseStore interface {
 	Write(term uint64, deadline lease.Time, mayStart bool) error
 	AllowWait(allowed bool) error // see [leasefile.AllowWait]
 	MayWait() bool
 	BarUnits(barred bool) error // see [leasefile.BarUnits]
 	Remove() error
-	Read() (lease.Lease, error) // the zero lease if there is no note
+	Read() (lease.Lease, error) // the zero Lease if none is recorded
 }
 
-// LeaseWatch is a process that stops the control plane when the noted lease ends, whatever becomes of the agent.
+// LeaseWatch is a separate process that stops the control plane when the recorded lease ends, even if the agent has
+// died.
 type LeaseWatch interface {
 	Start(ctx context.Context) error
 	Stop(ctx context.Context) error
-	// Asleep reports whether it runs, and will read the note again before it stops anything.
+	// Asleep reports whether the process is running, and will read the lease file again before it stops anything.
 	Asleep() bool
 }
 
 // KernelFence silences the API's ports and the virtual IP when the lease ends. See [gate.Fence].
 type KernelFence interface {
-	// Until sets that end.
+	// Until tells the kernel when the lease ends.
 	Until(deadline lease.Time, scope FenceScope) error
 	// Covers returns nil if the rules apply to all that the running API sends.
 	Covers(ctx context.Context) error
 	// Intact reports whether the rules are still there.
 	Intact() bool
-	// Lift removes the fence. After the control plane has stopped, what it has not sent yet never leaves.
+	// Lift removes the fence. stopped means that the control plane has stopped, so its unsent responses must never
+	// leave.
 	Lift(stopped bool) error
 
 	// These are for a standby that borrows the virtual IP. See [gate.AddressGuard].
@@ -192,11 +196,12 @@ type KernelFence interface {
 	LiftAddressGuard() error
 }
 
-// NodeGrace lets a control plane resume after a silence; see package grace.
+// NodeGrace keeps a control plane whose API was silenced from declaring the Nodes lost when it resumes. See package
+// grace.
 type NodeGrace interface {
-	// Reserve keeps the other processes of this host from the API for a period; 0 ends that.
+	// Reserve keeps the other processes of this host from the API for period. A period of 0 ends the reservation.
 	Reserve(period time.Duration) error
-	// Renew begins the grace period of each ready Node anew.
+	// Renew restarts the grace period of each ready Node.
 	Renew(ctx context.Context) error
 }
 
@@ -206,7 +211,7 @@ type FenceScope struct {
 	SparesAddress bool // the virtual IP is retained, so it has a timeout of its own
 }
 
-// Hot keeps the API server of a standby running on the copy. See package hotstandby.
+// Hot keeps the API server of a standby running on the replica. See package hotstandby.
 type Hot interface {
 	Warm(ctx context.Context) error
 	Hold(ctx context.Context, use bool)
@@ -219,11 +224,11 @@ type inspector interface {
 	Look(ctx context.Context) (controlplane.Facts, []controlplane.Obstacle)
 	// Gone returns why a unit neither runs nor can be started; nil = there is no such unit.
 	Gone(ctx context.Context) *controlplane.Obstacle
-	// Copied finds out whether this host could work with the copied identity.
-	Copied(ctx context.Context, kept func(path string) ([]byte, error)) []controlplane.Obstacle
+	// Copied returns the obstacles to running with the replicated identity, whose files readFile reads.
+	Copied(ctx context.Context, readFile func(path string) ([]byte, error)) []controlplane.Obstacle
 }
 
-// rehearser tries a promotion beside whatever runs on the host.
+// rehearser tries a promotion in a sandbox, without disturbing what runs on the host.
 type rehearser interface {
 	Rehearse(ctx context.Context, term uint64) rehearse.Report
 	// Clean removes what an interrupted rehearsal left behind.

@@ -13,48 +13,54 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// Begin prepares the datastore for a start of the control plane. If the host went down while the control
-// plane wrote, it raises the revisions: the newest, which clients have seen, may not have reached the
-// disk. Below a control plane that runs already, nothing can be done; the note stays, and the next start
-// finds it.
-func (d *Dataset) Begin(ctx context.Context, term uint64, runs bool) error {
-	if d.makeOwn != nil && !runs {
-		d.makeOwn(ctx)
+// Begin prepares the datastore for a start of the control plane, and records that it is in use during this boot.
+//
+// If the host went down while the control plane was running, Begin raises the revisions, because the newest ones, which
+// clients have seen, may not have reached the disk. That is impossible if the control plane is running already. The
+// record of the earlier boot then stays, so that the next start finds it.
+func (d *Dataset) Begin(ctx context.Context, term uint64, running bool) error {
+	if d.adaptSettings != nil && !running {
+		d.adaptSettings(ctx)
 	}
-	if d.Etcd != nil && !runs {
+	if d.Etcd != nil && !running {
 		if err := etcd.RepairNotes(d.Etcd.Dir); err != nil {
 			d.log.Warn("standbys cannot follow without the notes beside etcd's database", "err", err)
 		}
 	}
-	now, last, err := d.written.read()
-	if err != nil || last == now || last != "" && runs {
+	currentBoot, recordedBoot, err := d.bootRecord.read()
+	if err != nil || recordedBoot == currentBoot {
 		return err
 	}
-	if last != "" {
-		if err := d.bumpAfterCut(ctx, term, now); err != nil {
+	if wentDown := recordedBoot != ""; wentDown {
+		if running {
+			return nil
+		}
+		if err := d.bumpAfterPowerCut(ctx, term, currentBoot); err != nil {
 			return err
 		}
 	}
-	return d.written.write(now)
+	return d.bootRecord.write(currentBoot)
 }
 
-// WentDown reports whether the datastore may lack writes that it has acknowledged, since the host went down under
-// it. etcd waits for the disk before it acknowledges one.
+// WentDown reports whether the datastore may lack acknowledged writes, because the host went down while the control
+// plane was running. It is never true for etcd, which syncs each write before it acknowledges it.
 func (d *Dataset) WentDown() bool {
-	now, last, err := d.written.read()
-	return d.Etcd == nil && err == nil && last != "" && last != now
+	currentBoot, recordedBoot, err := d.bootRecord.read()
+	return d.Etcd == nil && err == nil && recordedBoot != "" && recordedBoot != currentBoot
 }
 
-func (d *Dataset) bumpAfterCut(ctx context.Context, term uint64, boot string) error {
+// bumpAfterPowerCut raises the revisions within term after the host went down, so that no revision that a client has
+// seen is used again. boot is the ID of the current boot.
+func (d *Dataset) bumpAfterPowerCut(ctx context.Context, term uint64, boot string) error {
 	if _, err := os.Stat(d.store().ownFile()); errors.Is(err, fs.ErrNotExist) {
-		return nil // its program had not made it yet
+		return nil // the control plane had not created the datastore yet
 	}
 	d.source.Pause()
 	defer d.source.Resume()
 	if err := d.forgetEarlierJump(ctx, term); err != nil {
 		return err
 	}
-	from, to, err := d.store().bumpAfterCut(ctx, term, boot)
+	from, to, err := d.store().bumpAfterPowerCut(ctx, term, boot)
 	if err != nil || to == 0 {
 		return err
 	}
@@ -62,71 +68,70 @@ func (d *Dataset) bumpAfterCut(ctx context.Context, term uint64, boot string) er
 	return nil
 }
 
-// End notes that the control plane has stopped, once all that it wrote is on the disk. A note of an
-// earlier boot stays until the revisions were raised for it.
+// End is called after the control plane has stopped. It syncs the datastore, and then deletes the record that it is in
+// use. The record of an earlier boot stays, because the revisions still have to be raised for it.
 func (d *Dataset) End(context.Context) error {
-	now, last, err := d.written.read()
-	if err != nil || last != now {
+	currentBoot, recordedBoot, err := d.bootRecord.read()
+	if err != nil || recordedBoot != currentBoot {
 		return err
 	}
 	if err := d.store().sync(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("bring the datastore to the disk: %w", err)
 	}
-	return d.written.remove()
+	return d.bootRecord.remove()
 }
 
-// bootNote keeps on disk in which boot of this host the control plane writes to the datastore. The note
-// is written before a start and removed after an orderly stop. If it names an earlier boot, the host went
-// down while the datastore was written to.
+// bootRecord is a file with the ID of the boot in which the control plane uses the datastore. It is written before a
+// start, and deleted after a clean stop. If it names an earlier boot, the host went down while the datastore was in use.
 //
-// Only that loses writes. What a killed program wrote is with the kernel, which brings it to the disk. So
-// as long as the boot is the same, nothing is lost, whatever was killed.
-type bootNote struct {
+// Only that loses writes. The kernel still writes to disk what a killed program has written, so nothing is lost as long
+// as the boot is the same.
+type bootRecord struct {
 	path string
-	boot func() (string, error) // returns an ID of the present boot
+	boot func() (string, error) // returns the ID of the current boot
 }
 
 func bootID() (string, error) { return health.BootID("/") }
 
-// read returns the present boot, and the one in which the datastore was written to last; "" = the
-// control plane was stopped in order.
-func (n *bootNote) read() (now, last string, err error) {
-	if now, err = n.boot(); err != nil {
+// read returns the ID of the current boot, and the ID in the file. recorded is "" if the control plane was stopped
+// cleanly.
+func (r *bootRecord) read() (current, recorded string, err error) {
+	if current, err = r.boot(); err != nil {
 		return "", "", err
 	}
-	b, err := os.ReadFile(n.path)
+	content, err := os.ReadFile(r.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return now, "", nil
+		return current, "", nil
 	}
 	if err != nil {
 		return "", "", fmt.Errorf("find out whether the control plane was stopped in order: %w", err)
 	}
-	if last = strings.TrimSpace(string(b)); last == "" {
-		last = "unknown" // a card that loses writes leaves an empty file
+	if recorded = strings.TrimSpace(string(content)); recorded == "" {
+		recorded = "unknown" // an SD card that loses writes can leave an empty file
 	}
-	return now, last, nil
+	return current, recorded, nil
 }
 
-// write notes that the control plane writes to the datastore in this boot.
-func (n *bootNote) write(boot string) error {
-	if err := durable.Replace(n.path, []byte(boot+"\n"), 0o600); err != nil {
+// write records that the control plane uses the datastore in the given boot.
+func (r *bootRecord) write(boot string) error {
+	if err := durable.Replace(r.path, []byte(boot+"\n"), 0o600); err != nil {
 		return fmt.Errorf("note that the control plane runs: %w", err)
 	}
 	return nil
 }
 
-// renew replaces the note of an earlier boot by one of the present boot.
-func (n *bootNote) renew() error {
-	boot, err := n.boot()
+// renew records the current boot, in place of any earlier one.
+func (r *bootRecord) renew() error {
+	boot, err := r.boot()
 	if err != nil {
 		return err
 	}
-	return n.write(boot)
+	return r.write(boot)
 }
 
-// remove notes that the control plane was stopped in order.
-func (n *bootNote) remove() error {
-	if err := os.Remove(n.path); err != nil {
+// remove deletes the file, which means that the control plane was stopped cleanly.
+func (r *bootRecord) remove() error {
+	if err := os.Remove(r.path); err != nil {
 		return fmt.Errorf("note that the control plane was stopped in order: %w", err)
 	}
 	return nil

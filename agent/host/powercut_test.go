@@ -37,7 +37,7 @@ func TestBeginAfterCut(t *testing.T) {
 			d, ctx := newDataset(t), t.Context()
 			d.Path = d.Copy // any datastore will do
 			boot := "a"
-			d.written.boot = func() (string, error) { return boot, nil }
+			d.bootRecord.boot = func() (string, error) { return boot, nil }
 			for _, what := range strings.Fields(tt.life) {
 				var err error
 				switch what {
@@ -54,7 +54,7 @@ func TestBeginAfterCut(t *testing.T) {
 				case "promote":
 					err = d.Bump(ctx, 2, 1)
 				case "empty":
-					err = os.WriteFile(d.written.path, nil, 0o600)
+					err = os.WriteFile(d.bootRecord.path, nil, 0o600)
 				}
 				if err != nil {
 					t.Fatalf("%s: %v", what, err)
@@ -66,7 +66,7 @@ func TestBeginAfterCut(t *testing.T) {
 			if err := d.End(ctx); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := os.Stat(d.written.path); !errors.Is(err, fs.ErrNotExist) {
+			if _, err := os.Stat(d.bootRecord.path); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("there is a note after an orderly stop: %v", err)
 			}
 		})
@@ -77,7 +77,7 @@ func TestBeginAfterCut(t *testing.T) {
 func TestBeginWithoutDatastore(t *testing.T) {
 	d := newDataset(t)
 	for _, boot := range []string{"a", "b"} {
-		d.written.boot = func() (string, error) { return boot, nil }
+		d.bootRecord.boot = func() (string, error) { return boot, nil }
 		if err := d.Begin(t.Context(), 1, false); err != nil {
 			t.Fatal(err)
 		}

@@ -12,37 +12,38 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// precheckLasts is how long a takeover relies on a check of the copy's pages. The check looks for old damage;
-// what is written meanwhile comes from this process.
-const precheckLasts = 30 * time.Second
+// precheckValidity is how long a takeover relies on a check of the replica's pages. The check looks for old damage, and
+// whatever is written meanwhile comes from this process.
+const precheckValidity = 30 * time.Second
 
 // errOutOfTime ends a check for which a takeover cannot wait any longer.
 var errOutOfTime = errors.New("the takeover is out of time")
 
-// lastCheck remembers when no damage was found in the pages of the copy.
-type lastCheck struct {
+// replicaCheck remembers the last check of the replica's pages that found no damage.
+type replicaCheck struct {
 	mu     sync.Mutex // held during a check, so that a takeover waits for it and does not begin another
 	file   os.FileInfo
 	at     time.Time
-	cancel atomic.Pointer[context.CancelCauseFunc] // ends the latest check
+	cancel atomic.Pointer[context.CancelCauseFunc] // cancels the latest check
 }
 
 // Precheck does the slow parts of [Dataset.Verify] while the follower still runs. It changes nothing.
 func (d *Dataset) Precheck(ctx context.Context) error {
 	err := d.Certificates(time.Now())
 	if d.Etcd != nil {
-		return err // the follower has locked the copy
+		return err // the follower holds the lock on the replica's file
 	}
 	_, copyErr := d.verifyCopy(ctx, d.store())
 	return errors.Join(err, copyErr)
 }
 
-// verifyInTime gives the check three quarters of the time that ctx has left. A copy that is too large for that is
-// served nonetheless: the follower has checked it when it opened it, and no other standby has a smaller one.
-func (d *Dataset) verifyInTime(ctx context.Context, s store) (revlog.Notes, error) {
+// verifyWithinDeadline is verifyCopy, limited to three quarters of the time that ctx has left. A replica that is too
+// large to check in that time is accepted: the follower checked it when it opened it, and no other standby has a
+// smaller one.
+func (d *Dataset) verifyWithinDeadline(ctx context.Context, s store) (revlog.Notes, error) {
 	if deadline, limited := ctx.Deadline(); limited {
 		timer := time.AfterFunc(time.Until(deadline)/4*3, func() {
-			if cancel := d.checked.cancel.Load(); cancel != nil {
+			if cancel := d.lastCheck.cancel.Load(); cancel != nil {
 				(*cancel)(errOutOfTime)
 			}
 		})
@@ -51,27 +52,28 @@ func (d *Dataset) verifyInTime(ctx context.Context, s store) (revlog.Notes, erro
 	return d.verifyCopy(ctx, s)
 }
 
-// verifyCopy checks every page of the copy, unless that was done a moment ago.
+// verifyCopy checks every page of the replica, and returns its notes. It skips the check if the same file has passed one
+// within precheckValidity. A check that is cancelled with errOutOfTime counts as passed.
 func (d *Dataset) verifyCopy(ctx context.Context, s store) (revlog.Notes, error) {
-	c := &d.checked
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	file, _ := os.Stat(d.Copy) // verify tells better why it is missing
-	if os.SameFile(file, c.file) && time.Since(c.at) < precheckLasts {
+	check := &d.lastCheck
+	check.mu.Lock()
+	defer check.mu.Unlock()
+	file, _ := os.Stat(d.Copy) // s.verify has the better error for a missing file
+	if os.SameFile(file, check.file) && time.Since(check.at) < precheckValidity {
 		return s.copyNotes(ctx)
 	}
-	checking, cancel := context.WithCancelCause(ctx)
+	checkCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	c.cancel.Store(&cancel)
-	notes, err := s.verify(checking)
-	if err != nil && !replica.IsDamaged(err) && errors.Is(context.Cause(checking), errOutOfTime) {
+	check.cancel.Store(&cancel)
+	notes, err := s.verify(checkCtx)
+	if err != nil && !replica.IsDamaged(err) && errors.Is(context.Cause(checkCtx), errOutOfTime) {
 		d.log.Warn("the check of the replica did not finish, and the takeover continues without it; "+
 			"a longer candidate.control_plane.api.start_timeout gives it more time", "file", d.Copy)
 		notes, err = s.copyNotes(ctx)
 	}
 	if err == nil {
-		c.file = file
-		c.at = time.Now()
+		check.file = file
+		check.at = time.Now()
 	}
 	return notes, err
 }

@@ -26,7 +26,7 @@ func TestPrecheck(t *testing.T) {
 		relies  bool
 	}{
 		"at once": {func(*Dataset) {}, true},
-		"later":   {func(d *Dataset) { d.checked.at = time.Now().Add(-precheckLasts) }, false},
+		"later":   {func(d *Dataset) { d.lastCheck.at = time.Now().Add(-precheckValidity) }, false},
 		"another file": {func(d *Dataset) {
 			b, err := os.ReadFile(d.Copy)
 			must(err)
@@ -87,7 +87,7 @@ func TestTakeoverOutlastsCheck(t *testing.T) {
 	s := endlessStore{began: make(chan struct{})}
 	go func() { _, _ = d.verifyCopy(ctx, s) }()
 	<-s.began
-	if notes, err := d.verifyInTime(hurried{ctx}, s); err != nil || !notes.Complete {
+	if notes, err := d.verifyWithinDeadline(hurried{ctx}, s); err != nil || !notes.Complete {
 		t.Errorf("the takeover gets %+v (%v)", notes, err)
 	}
 }

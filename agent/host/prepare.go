@@ -16,62 +16,64 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// prepare readies the units of the control plane for an agent that has just started, and removes a virtual IP
-// that is not configured any more.
-func prepare(ctx context.Context, cp *controlplane.Units, m *systemd.Manager, units []string, address netip.Addr, log *slog.Logger) error {
-	if err := hotstandby.Clean(ctx, m); err != nil {
+// prepare runs when the agent starts. It cleans up after the previous agent (the API server of a hot standby, and a
+// virtual IP that is no longer configured) and after an earlier removal of relevo ([AddressUnit]). Then it installs the
+// drop-ins that bind the control plane's units to the lease. It fails if a unit that runs on the lease is no longer
+// configured.
+func prepare(ctx context.Context, controlPlane *controlplane.Units, manager *systemd.Manager, units []string, configuredVIP netip.Addr, log *slog.Logger) error {
+	if err := hotstandby.Clean(ctx, manager); err != nil {
 		return fmt.Errorf("end the API server that ran for the standby: %w", err)
 	}
-	if err := TakeAddressBack(ctx, m, UnitDir, address); err != nil {
+	if err := TakeAddressBack(ctx, manager, UnitDir, configuredVIP); err != nil {
 		return err
 	}
-	if was, err := leasefile.Read(leasefile.DefaultPath); err == nil {
-		if err := refuseChangedUnits(ctx, m, was, units); err != nil {
+	if recorded, err := leasefile.Read(leasefile.DefaultPath); err == nil {
+		if err := refuseChangedUnits(ctx, manager, recorded, units); err != nil {
 			return err
 		}
-		if ip := formerVIP(was, address); ip.IsValid() {
+		if ip := formerVIP(recorded, configuredVIP); ip.IsValid() {
 			if err := vip.Remove(ctx, ip, log); err != nil {
 				log.Error("the former virtual IP stays on this host until it boots", "err", err)
 			}
 		}
 	}
-	if err := cp.Check(ctx); err != nil {
+	if err := controlPlane.Check(ctx); err != nil {
 		log.Error("the control plane cannot start on this host", "err", err)
 	}
-	return cp.InstallDropIns(ctx)
+	return controlPlane.InstallDropIns(ctx)
 }
 
-// CheckUnits returns why an agent on this host would refuse to start with these units.
+// CheckUnits returns the error with which an agent on this host would refuse to start with these units, or nil.
 func CheckUnits(ctx context.Context, units []string) error {
-	was, err := leasefile.Read(leasefile.DefaultPath)
+	recorded, err := leasefile.Read(leasefile.DefaultPath)
 	if err != nil {
-		return nil // no lease, so nothing runs on it
+		return nil // without a lease, no unit runs on one
 	}
-	m := systemd.NewManager()
-	defer m.Close()
-	return refuseChangedUnits(ctx, m, was, units)
+	manager := systemd.NewManager()
+	defer manager.Close()
+	return refuseChangedUnits(ctx, manager, recorded, units)
 }
 
-// formerVIP returns the virtual IP that an agent with another configuration has put on this host; invalid =
-// there is none. The note of the lease names it: a host without the lease has no virtual IP.
-func formerVIP(was leasefile.Lease, now netip.Addr) netip.Addr {
-	if was.VIP == now {
+// formerVIP returns the virtual IP that an agent with another configuration has put on this host, or the zero Addr if
+// there is none. The recorded lease names that address, since a host without the lease has no virtual IP.
+func formerVIP(recorded leasefile.Lease, configured netip.Addr) netip.Addr {
+	if recorded.VIP == configured {
 		return netip.Addr{}
 	}
-	return was.VIP
+	return recorded.VIP
 }
 
-// refuseChangedUnits refuses a configuration without a unit that runs here on the lease. The agent
-// would not stop that unit when the lease ends, and it would run beside the next master. While no agent
-// renews the lease, the fence stops it.
-func refuseChangedUnits(ctx context.Context, m controlplane.Manager, was leasefile.Lease, units []string) error {
-	for _, u := range was.Units {
-		if slices.Contains(units, u) {
+// refuseChangedUnits returns an error if a unit of the recorded lease may still be running, but is missing from units.
+// The agent would not stop that unit when the lease ends, so it would run alongside the next master. If the agent
+// refuses to start instead, nothing renews the lease, and the fence stops the unit.
+func refuseChangedUnits(ctx context.Context, manager controlplane.Manager, recorded leasefile.Lease, units []string) error {
+	for _, unit := range recorded.Units {
+		if slices.Contains(units, unit) {
 			continue
 		}
-		if s, err := m.State(ctx, u); err != nil || !s.Down() {
+		if state, err := manager.State(ctx, unit); err != nil || !state.Down() {
 			return errors.Join(fmt.Errorf("this host is the master with %s, which is not among candidate.control_plane.units any more (%s): put it back, give the term to another host with `relevo switchover`, and change the units then",
-				u, strings.Join(units, ", ")), err)
+				unit, strings.Join(units, ", ")), err)
 		}
 	}
 	return nil

@@ -9,24 +9,25 @@ import (
 )
 
 const (
-	// readAheadStep is how much is under way at once. The writes of a takeover wait behind it.
+	// readAheadStep is how many bytes are requested at once. The writes of a takeover may have to wait behind them.
 	readAheadStep = 1 << 20
-	// readAheadRequest is the kernel's default of read_ahead_kb. It cuts a request down to that, or to the
-	// largest transfer of the device, and reports success.
+	// readAheadRequest is the size of one fadvise call, and the default of read_ahead_kb. The kernel silently truncates
+	// a request to that setting, or to the device's largest transfer.
 	readAheadRequest = 128 << 10
 )
 
-// ReadAhead has the kernel read files into its cache, in this order, until ctx ends or budget bytes were asked
-// for. What is in the cache already costs nothing. Files that cannot be read are left out: whoever needs them
-// reports that better. It returns the bytes asked for.
-func ReadAhead(ctx context.Context, paths []string, budget int64) (asked int64) {
-	for _, p := range paths {
-		asked += readAhead(ctx, p, budget-asked)
+// ReadAhead asks the kernel to read files into the page cache, in order, until ctx ends or budget bytes have been
+// requested. It returns the number of bytes requested. Pages that are cached already cost nothing. A file that cannot be
+// read is skipped, since the code that needs it gives a better error.
+func ReadAhead(ctx context.Context, paths []string, budget int64) (requested int64) {
+	for _, path := range paths {
+		requested += readAhead(ctx, path, budget-requested)
 	}
-	return asked
+	return requested
 }
 
-func readAhead(ctx context.Context, path string, budget int64) (asked int64) {
+// readAhead is ReadAhead for one file.
+func readAhead(ctx context.Context, path string, budget int64) (requested int64) {
 	f, err := os.Open(path)
 	if err != nil {
 		return 0
@@ -36,20 +37,20 @@ func readAhead(ctx context.Context, path string, budget int64) (asked int64) {
 	if err != nil {
 		return 0
 	}
-	for asked < min(size, budget) && ctx.Err() == nil {
-		n := min(readAheadStep, size-asked)
-		for at := asked; at < asked+n; at += readAheadRequest {
-			if err := unix.Fadvise(int(f.Fd()), at, readAheadRequest, unix.FADV_WILLNEED); err != nil {
-				return asked
+	for requested < min(size, budget) && ctx.Err() == nil {
+		length := min(readAheadStep, size-requested)
+		for offset := requested; offset < requested+length; offset += readAheadRequest {
+			if err := unix.Fadvise(int(f.Fd()), offset, readAheadRequest, unix.FADV_WILLNEED); err != nil {
+				return requested
 			}
 		}
-		asked += n
-		// The last byte arrives after the others: no second request waits behind this one.
-		if _, err := f.ReadAt(make([]byte, 1), asked-1); err != nil {
-			return asked
+		requested += length
+		// Wait for the last byte, which arrives after the others, so that only one step is in the disk's queue.
+		if _, err := f.ReadAt(make([]byte, 1), requested-1); err != nil {
+			return requested
 		}
 	}
-	return asked
+	return requested
 }
 
 // TakeoverFiles lists what a takeover reads from this host's disk, besides the programs.

@@ -23,120 +23,148 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// ServeLimit ends a sandbox that a person has forgotten.
+// ServeLimit is the time after which a sandbox that serves a backup is stopped, in case its user has forgotten it.
 const ServeLimit = 12 * time.Hour
 
-// sandboxRehearser rehearses a promotion in a sandbox of systemd.
+// sandboxRehearser rehearses a promotion in a sandboxed, transient systemd unit.
 type sandboxRehearser struct {
-	cfg     *config.Config
-	unit    string // the service of the sandbox, without .service
-	in      string // the directory in which it makes its own
-	serve   func(context.Context, rehearse.Served) error
-	copy    string // the copy of the master's datastore
-	mirror  string // folder with the copy of its identity
-	systemd *systemd.Manager
-	board   func() kubeadm.Board // this host, in kubeadm's files
+	cfg         *config.Config
+	unit        string                                       // the name of the sandbox's unit, without .service
+	parentDir   string                                       // where the rehearsal creates its working directories
+	serve       func(context.Context, rehearse.Served) error // keeps the sandbox serving, see [rehearse.Config]; may be nil
+	replicaPath string                                       // the replica's database file
+	mirrorDir   string                                       // directory with the replicated identity
+	systemd     *systemd.Manager
+	board       func() kubeadm.Board // returns this host's name and address for kubeadm's files
 }
 
-func (r *sandboxRehearser) dir() string { return filepath.Join(r.in, "rehearsal") }
+func (r *sandboxRehearser) dir() string { return filepath.Join(r.parentDir, "rehearsal") }
 
-// begun reports whether there may be anything to clean.
-func (r *sandboxRehearser) begun() bool {
-	_, noDir := os.Stat(r.dir())
-	_, noImages := os.Stat(r.imagesDir())
-	return noDir == nil || noImages == nil
+// hasLeftovers reports whether a rehearsal has left one of its directories, so that Clean has work to do.
+func (r *sandboxRehearser) hasLeftovers() bool {
+	_, dirErr := os.Stat(r.dir())
+	_, imagesErr := os.Stat(r.imagesDir())
+	return dirErr == nil || imagesErr == nil
 }
 
+// Clean stops the sandbox, deletes its directory, and unmounts its images.
 func (r *sandboxRehearser) Clean(ctx context.Context) error {
-	return errors.Join(r.systemd.EndSandbox(ctx, r.unit), rehearse.Clean(r.dir()), r.hideImages(ctx))
+	return errors.Join(r.systemd.EndSandbox(ctx, r.unit), rehearse.Clean(r.dir()), r.unmountImages(ctx))
 }
 
+// Rehearse tries the promotion for term on a copy of the replica, and starts the control plane on it in the sandbox. If
+// the control plane's command lines cannot be determined, only the database is tested, and the report says why.
 func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.Report {
 	cp := r.cfg.Candidate.ControlPlane
-	memory, limit := r.cfg.Candidate.Rehearsal.Memory, cp.API.StartTimeout
-	box := systemd.Sandbox{Name: r.unit, Description: "relevo: rehearsal of a promotion",
-		Write: []string{r.dir()}, Memory: uint64(memory), Limit: limit + 30*time.Second, BindsTo: Unit}
-	if r.serve != nil { // it needs no agent
-		box.Limit, box.BindsTo = ServeLimit, ""
+	memory := r.cfg.Candidate.Rehearsal.Memory
+	startTimeout := cp.API.StartTimeout
+	sandbox := systemd.Sandbox{Name: r.unit, Description: "relevo: rehearsal of a promotion",
+		Write: []string{r.dir()}, Memory: uint64(memory), Limit: startTimeout + 30*time.Second, BindsTo: Unit}
+	if r.serve != nil { // a serving sandbox runs without the agent
+		sandbox.Limit = ServeLimit
+		sandbox.BindsTo = ""
 	}
-	mirror := files.NewMirror(r.mirror, IdentityOf(&cp))
+	mirror := files.NewMirror(r.mirrorDir, IdentityOf(&cp))
 	if err := mirror.Load(); err != nil {
 		return rehearse.Report{Depth: rehearse.Database, Err: err}
 	}
-	programs, perr := r.programs(ctx, &box, mirror)
-	defer func() { _ = r.hideImages(context.WithoutCancel(ctx)) }() // Clean tries again
-	var ended error
+	programs, programsErr := r.programs(ctx, &sandbox, mirror)
+	defer func() { _ = r.unmountImages(context.WithoutCancel(ctx)) }() // Clean tries again
+	var sandboxErr error
 	report := rehearse.Rehearse(ctx, rehearse.Config{
-		Dir: r.dir(), Copy: r.copy, Store: datastoreOf(cp).rehearse, Datastore: cp.Datastore.Path, Mirror: r.mirror, Identity: cp.Identity, More: mirror.More(), DataDir: cp.DataDir, Term: term, Programs: programs,
-		API: rehearse.API{URL: cp.API.URL, ServerName: cp.API.ServerName, CAFile: cp.API.CAFile, TokenFile: cp.API.TokenFile, ClientCertFile: cp.API.ClientCertFile, ClientKeyFile: cp.API.ClientKeyFile,
-			Addresses: r.addresses()},
-		Memory: memory, Available: health.MemoryAvailable, Start: limit, Serve: r.serve,
+		Dir:       r.dir(),
+		Copy:      r.replicaPath,
+		Store:     datastoreOf(cp).rehearse,
+		Datastore: cp.Datastore.Path,
+		Mirror:    r.mirrorDir,
+		Identity:  cp.Identity,
+		More:      mirror.More(),
+		DataDir:   cp.DataDir,
+		Term:      term,
+		Programs:  programs,
+		API: rehearse.API{
+			URL:            cp.API.URL,
+			ServerName:     cp.API.ServerName,
+			CAFile:         cp.API.CAFile,
+			TokenFile:      cp.API.TokenFile,
+			ClientCertFile: cp.API.ClientCertFile,
+			ClientKeyFile:  cp.API.ClientKeyFile,
+			Addresses:      r.addresses(),
+		},
+		Memory:    memory,
+		Available: health.MemoryAvailable,
+		Start:     startTimeout,
+		Serve:     r.serve,
 		Sandbox: func(ctx context.Context, spec string) error {
-			box.Command = []string{"/usr/bin/relevo", "rehearsal", spec}
-			ended = r.systemd.RunSandbox(ctx, box)
-			return ended
+			sandbox.Command = []string{"/usr/bin/relevo", "rehearsal", spec}
+			sandboxErr = r.systemd.RunSandbox(ctx, sandbox)
+			return sandboxErr
 		},
 	})
-	if errors.Is(ended, systemd.ErrCanceled) { // what the programs said of their end is no result
-		report.Err = ended
+	if errors.Is(sandboxErr, systemd.ErrCanceled) { // the errors of programs that were stopped from outside mean nothing
+		report.Err = sandboxErr
 	}
-	if perr != nil && report.Err == nil && report.Depth == rehearse.Database {
-		report.Shallow = perr.Error()
+	if programsErr != nil && report.Err == nil && report.Depth == rehearse.Database {
+		report.Shallow = programsErr.Error()
 	}
 	return report
 }
 
-// programs returns the command lines of the control plane's units. It puts the environment of k3s into the
-// sandbox.
-func (r *sandboxRehearser) programs(ctx context.Context, box *systemd.Sandbox, mirror *files.Mirror) (out []rehearse.Program, err error) {
+// programs returns the command lines that the rehearsal runs in place of the control plane's units. For k3s it also
+// gives the sandbox the environment of k3s's unit.
+func (r *sandboxRehearser) programs(ctx context.Context, sandbox *systemd.Sandbox, mirror *files.Mirror) (programs []rehearse.Program, err error) {
 	cp := r.cfg.Candidate.ControlPlane
-	switch kind := traits(cp); {
+	switch kind := traitsOf(cp); {
 	case kind.Pods:
 		return r.podPrograms(ctx, mirror)
 	case kind.OneProgram:
-		e, err := r.systemd.Exec(ctx, cp.Units[0])
+		command, err := r.systemd.Exec(ctx, cp.Units[0])
 		if err != nil {
 			return nil, err
 		}
-		// An error of Read does not matter: k3s refuses the same in the rehearsal, with its own message.
-		told, _ := k3s.Read("/", e)
-		box.Environment, box.EnvironmentFiles = e.Environment, e.EnvironmentFiles
-		p, err := rehearse.K3sServer(e.Path, k3s.Arguments("/", e), cp.DataDir, told)
+		// An error of Read is ignored: k3s rejects the same settings in the rehearsal, with its own message.
+		settings, _ := k3s.Read("/", command)
+		sandbox.Environment = command.Environment
+		sandbox.EnvironmentFiles = command.EnvironmentFiles
+		program, err := rehearse.K3sServer(command.Path, k3s.Arguments("/", command), cp.DataDir, settings)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", cp.Units[0], err)
 		}
-		return []rehearse.Program{p}, nil
+		return []rehearse.Program{program}, nil
 	}
-	for _, u := range cp.Units {
-		if _, _, err := r.systemd.CommandLine(ctx, u); err != nil {
+	for _, unit := range cp.Units {
+		if _, _, err := r.systemd.CommandLine(ctx, unit); err != nil {
 			return nil, err
 		}
-		e, err := r.systemd.Exec(ctx, u)
+		command, err := r.systemd.Exec(ctx, unit)
 		if err != nil {
 			return nil, err
 		}
-		p := rehearse.Program{Argv: append([]string{e.Path}, k3s.Arguments("/", e)...)}
-		for name, value := range k3s.Variables("/", e) {
-			p.Env = append(p.Env, name+"="+value)
+		program := rehearse.Program{Argv: append([]string{command.Path}, k3s.Arguments("/", command)...)}
+		for name, value := range k3s.Variables("/", command) {
+			program.Env = append(program.Env, name+"="+value)
 		}
-		out = append(out, p)
+		programs = append(programs, program)
 	}
-	return out, nil
+	return programs, nil
 }
 
-// addresses returns the addresses that the control plane may be configured to use: this host's and the
-// virtual IP. If one is missing here, the control plane fails in the rehearsal and names it.
-func (r *sandboxRehearser) addresses() (out []string) {
-	if v := r.cfg.Candidate.VIP; v != nil {
-		out = append(out, v.Address.Addr().String())
+// addresses returns the addresses that the sandbox needs, because the control plane may be configured to use them: the
+// virtual IP and this host's own IPv4 addresses. If one is missing, the control plane fails in the rehearsal and names
+// it.
+func (r *sandboxRehearser) addresses() (addresses []string) {
+	if vip := r.cfg.Candidate.VIP; vip != nil {
+		addresses = append(addresses, vip.Address.Addr().String())
 	}
-	all, _ := net.InterfaceAddrs()
-	for _, a := range all {
-		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().Is4() && p.Addr().IsGlobalUnicast() && !slices.Contains(out, p.Addr().String()) {
-			out = append(out, p.Addr().String())
+	hostAddrs, _ := net.InterfaceAddrs()
+	for _, hostAddr := range hostAddrs {
+		prefix, err := netip.ParsePrefix(hostAddr.String())
+		ip := prefix.Addr()
+		if err == nil && ip.Is4() && ip.IsGlobalUnicast() && !slices.Contains(addresses, ip.String()) {
+			addresses = append(addresses, ip.String())
 		}
 	}
-	return out
+	return addresses
 }
 
 // RunRehearsal runs the rehearsal that the file at path describes. It is called in the sandbox.
@@ -148,17 +176,17 @@ func RunRehearsal(ctx context.Context, path string) error {
 	if err := setUpNetwork(spec.API.Addresses); err != nil {
 		return rehearse.Abort(spec, fmt.Errorf("set up the network of the rehearsal: %w", err))
 	}
-	c, err := kube.New(kube.Config{URL: spec.API.URL, ServerName: spec.API.ServerName, CAFile: spec.API.CAFile, TokenFile: spec.API.TokenFile,
+	client, err := kube.New(kube.Config{URL: spec.API.URL, ServerName: spec.API.ServerName, CAFile: spec.API.CAFile, TokenFile: spec.API.TokenFile,
 		ClientCertFile: spec.API.ClientCertFile, ClientKeyFile: spec.API.ClientKeyFile})
 	if err != nil {
 		return rehearse.Abort(spec, fmt.Errorf("create the API client of the rehearsal: %w", err))
 	}
-	defer c.Close()
-	return rehearse.RunInSandbox(ctx, spec, c)
+	defer client.Close()
+	return rehearse.RunInSandbox(ctx, spec, client)
 }
 
-// setUpNetwork gives the empty network of the sandbox what an API server looks for when it starts: a
-// default route, and the addresses of the host. All lead to loopback.
+// setUpNetwork gives the sandbox's empty network namespace what an API server looks for when it starts: the host's
+// addresses and a default route, all on the loopback interface.
 func setUpNetwork(addresses []string) error {
 	links, err := netlink.LinkList()
 	if err != nil {
@@ -172,19 +200,20 @@ func setUpNetwork(addresses []string) error {
 		return err
 	}
 	for _, ip := range addresses {
-		a, err := netlink.ParseAddr(ip + "/32")
+		addr, err := netlink.ParseAddr(ip + "/32")
 		if err != nil {
 			return err
 		}
-		if err := netlink.AddrAdd(loopback, a); err != nil {
+		if err := netlink.AddrAdd(loopback, addr); err != nil {
 			return err
 		}
 	}
 	return netlink.RouteAdd(&netlink.Route{LinkIndex: loopback.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}})
 }
 
-// sandboxLoopback returns the loopback interface, unless the links are those of a connected host. Tunnel modules put
-// a fallback device into every new namespace (tunl0, sit0, gre0, ip6tnl0 and more), which stays down.
+// sandboxLoopback returns the loopback interface among links. It fails if another interface is up, because the network
+// is then not isolated. Interfaces that are down are allowed: tunnel modules put a fallback device into every new
+// namespace (tunl0, sit0, gre0, ip6tnl0 and more).
 func sandboxLoopback(links []netlink.Link) (netlink.Link, error) {
 	var loopback netlink.Link
 	for _, link := range links {

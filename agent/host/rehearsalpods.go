@@ -19,17 +19,18 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// A control plane of kubeadm has its programs in the images of containers. For a rehearsal containerd shows their
-// files in directories, and the programs run in the same sandbox as those of any other control plane.
+// The programs of kubeadm's control plane are inside container images. For a rehearsal, containerd mounts those images
+// on directories, and the programs run in the same kind of sandbox as those of any other control plane.
 
-// imagesDir is outside of the rehearsal's own directory, which is removed with all that is in it.
-func (r *sandboxRehearser) imagesDir() string { return filepath.Join(r.in, "rehearsal-images") }
+// imagesDir returns the directory of the images' mount points. It is outside the rehearsal's own directory, which is
+// deleted recursively.
+func (r *sandboxRehearser) imagesDir() string { return filepath.Join(r.parentDir, "rehearsal-images") }
 
-// imageLimit limits how long containerd may take to show an image. With some file systems it copies it.
-const imageLimit = 2 * time.Minute
+// imageMountLimit limits how long containerd may take to mount an image. On some file systems it has to copy the image.
+const imageMountLimit = 2 * time.Minute
 
 // podPrograms returns the command lines of etcd and the API server as they would run on this host.
-func (r *sandboxRehearser) podPrograms(ctx context.Context, mirror *files.Mirror) (out []rehearse.Program, err error) {
+func (r *sandboxRehearser) podPrograms(ctx context.Context, mirror *files.Mirror) (programs []rehearse.Program, err error) {
 	if node, _ := kubeadm.ReadNode("/"); !node.Containerd() {
 		return nil, fmt.Errorf("its programs are in images, which only containerd shows, and the kubelet uses %s", node.Runtime)
 	}
@@ -37,34 +38,33 @@ func (r *sandboxRehearser) podPrograms(ctx context.Context, mirror *files.Mirror
 	if err != nil {
 		return nil, err
 	}
-	for _, c := range commands {
-		root, err := r.showImage(ctx, c.Image)
+	for _, command := range commands {
+		imageRoot, err := r.mountImage(ctx, command.Image)
 		if err != nil {
-			return nil, fmt.Errorf("its programs are in images, and containerd does not show %s: %w", c.Image, err)
+			return nil, fmt.Errorf("its programs are in images, and containerd does not show %s: %w", command.Image, err)
 		}
-		program, err := findProgram(root, c.Args[0])
+		path, err := findProgram(imageRoot, command.Args[0])
 		if err != nil {
 			return nil, err
 		}
-		p := rehearse.Program{Argv: append([]string{program}, c.Args[1:]...), Env: c.Env}
-		slices.SortStableFunc(c.Mounts, func(a, b kubeadm.Mount) int { return len(b.At) - len(a.At) }) // the innermost counts
-		for _, m := range c.Mounts {
-			p.Mounts = append(p.Mounts, m.At, m.Host)
+		program := rehearse.Program{Argv: append([]string{path}, command.Args[1:]...), Env: command.Env}
+		slices.SortStableFunc(command.Mounts, func(a, b kubeadm.Mount) int { return len(b.At) - len(a.At) }) // longest path first, so that the innermost mount wins
+		for _, mount := range command.Mounts {
+			program.Mounts = append(program.Mounts, mount.At, mount.Host)
 		}
-		out = append(out, p)
+		programs = append(programs, program)
 	}
-	return out, nil
+	return programs, nil
 }
 
-// showImage lets containerd show the files of an image in a directory, which it returns. PID 1 runs the command,
-// since the agent may not mount anything.
-func (r *sandboxRehearser) showImage(ctx context.Context, image string) (string, error) {
+// mountImage has containerd mount an image on a new directory, and returns that directory.
+func (r *sandboxRehearser) mountImage(ctx context.Context, image string) (string, error) {
 	dir := filepath.Join(r.imagesDir(), strings.NewReplacer("/", "_", ":", "_", "@", "_").Replace(image))
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
 	var errs []error
-	for _, snapshotter := range []string{"overlayfs", "native"} { // the usual one, and that for disks without it
+	for _, snapshotter := range []string{"overlayfs", "native"} { // the default, and the fallback for file systems without overlayfs
 		err := r.ctr(ctx, "images", "mount", "--snapshotter", snapshotter, image, dir)
 		if err == nil {
 			return dir, nil
@@ -74,35 +74,37 @@ func (r *sandboxRehearser) showImage(ctx context.Context, image string) (string,
 	return "", errors.Join(errs...)
 }
 
-// hideImages takes all images back that are shown.
-func (r *sandboxRehearser) hideImages(ctx context.Context) error {
-	shown, err := os.ReadDir(r.imagesDir())
+// unmountImages unmounts all images that mountImage has mounted, and removes their directories.
+func (r *sandboxRehearser) unmountImages(ctx context.Context) error {
+	mountPoints, err := os.ReadDir(r.imagesDir())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	errs := []error{err}
-	for _, d := range shown {
-		dir := filepath.Join(r.imagesDir(), d.Name())
+	for _, entry := range mountPoints {
+		dir := filepath.Join(r.imagesDir(), entry.Name())
 		if err := r.ctr(ctx, "images", "unmount", "--rm", dir); err != nil {
 			errs = append(errs, err)
 		}
-		errs = append(errs, os.Remove(dir)) // never what is in it
+		errs = append(errs, os.Remove(dir)) // not RemoveAll: the image may still be mounted
 	}
 	return errors.Join(append(errs, os.Remove(r.imagesDir()))...)
 }
 
+// ctr runs containerd's command line in Kubernetes' namespace. It runs as a transient unit, because the agent itself may
+// not mount anything.
 func (r *sandboxRehearser) ctr(ctx context.Context, args ...string) error {
 	node, _ := kubeadm.ReadNode("/") // a file that cannot be read leaves the defaults
 	program, _ := exec.LookPath("ctr")
 	return r.systemd.RunTask(ctx, systemd.Task{Unit: r.unit + "-images.service", Description: "relevo: shows the programs of the control plane for a rehearsal", Identifier: "relevo",
-		Command: append([]string{cmp.Or(program, "/usr/bin/ctr"), "--address", node.Runtime, "--namespace", "k8s.io"}, args...), Limit: imageLimit})
+		Command: append([]string{cmp.Or(program, "/usr/bin/ctr"), "--address", node.Runtime, "--namespace", "k8s.io"}, args...), Limit: imageMountLimit})
 }
 
-// findProgram looks for a program where images have theirs.
+// findProgram returns the path of the program name in the image that is mounted at root.
 func findProgram(root, name string) (string, error) {
 	for _, dir := range []string{"", "usr/local/bin", "usr/bin", "bin"} {
 		path := filepath.Join(root, dir, name)
-		if st, err := os.Stat(path); err == nil && st.Mode().IsRegular() {
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
 			return path, nil
 		}
 	}

@@ -24,121 +24,137 @@ import (
 
 // saver is the real [Saver].
 type saver struct {
-	h         Config
+	cfg       Config
 	follower  *replica.Follower
 	source    *replica.Source
 	inspector *controlplane.Inspector
 	systemd   *systemd.Manager
 }
 
+// Identity returns the identity for a backup: this host's own files with own, and otherwise the replicated ones.
 func (s saver) Identity(own bool) (files.Export, error) {
-	roots := s.h.Config.Candidate.ControlPlane.Identity
+	roots := s.cfg.Config.Candidate.ControlPlane.Identity
 	if own || len(roots) == 0 {
 		return s.source.Identity().Export()
 	}
 	return files.ExportMirror(s.follower.MirrorDir(), roots)
 }
 
+// Image calls use with a consistent image of the datastore: of this host's own with own, and otherwise of the replica.
 func (s saver) Image(ctx context.Context, own bool, use func(revlog.Image) error) error {
 	if !own {
 		return s.follower.ReadImage(ctx, use)
 	}
-	// Nobody else may open the file of a running etcd, and a long look at kine's would stop its writers. So the master
-	// follows itself for a moment, as a standby would.
-	stage := NewStage(s.h.Config, SnapshotStage)
+	// No other process may open the file of a running etcd, and a long read of kine's file would block its writers. So
+	// the master makes a temporary replica of its own datastore, as a standby would.
+	stage := NewStage(s.cfg.Config, SnapshotStage)
 	defer stage.Remove(ctx)
-	st, err := os.Stat(DatasetOf(s.h.Config).File())
+	info, err := os.Stat(DatasetOf(s.cfg.Config).File())
 	if err == nil {
-		err = stage.Begin(ctx, st.Size())
+		err = stage.Begin(ctx, info.Size())
 	}
 	if err != nil {
 		return fmt.Errorf("copy the datastore: %w", err)
 	}
-	f := replica.NewFollower(replica.FollowerConfig{
-		Dir: stage.Dir(), Cluster: s.h.ClusterID, Copies: datastoreOf(*stage.plane()).copies, Term: s.h.Cluster.Term.Load, Clock: s.h.Clock,
+	follower := replica.NewFollower(replica.FollowerConfig{
+		Dir:     stage.Dir(),
+		Cluster: s.cfg.ClusterID,
+		Copies:  datastoreOf(*stage.controlPlane()).copies,
+		Term:    s.cfg.Cluster.Term.Load,
+		Clock:   s.cfg.Clock,
 		Get: func(ctx context.Context, uri string) (*http.Response, error) {
 			req, err := http.NewRequestWithContext(ctx, http.MethodGet, uri, nil)
 			if err != nil {
 				return nil, err
 			}
-			return s.h.Cluster.Port.Do(s.h.Node, req)
+			return s.cfg.Cluster.Port.Do(s.cfg.Node, req)
 		},
 	})
-	if err := followOnce(ctx, f); err != nil {
+	if err := followUntilComplete(ctx, follower); err != nil {
 		return fmt.Errorf("copy the datastore: %w", err)
 	}
-	return datastoreOf(*stage.plane()).copies.ReadPages(ctx, f.CopyPath(), use)
+	return datastoreOf(*stage.controlPlane()).copies.ReadPages(ctx, follower.CopyPath(), use)
 }
 
 // SnapshotStage names the stage in which a master copies its own datastore.
 const SnapshotStage = "backup-snapshot"
 
-// stuckAfter ends a copy that gets no further. A board takes minutes for the indexes of a large one.
-const stuckAfter = 10 * time.Minute
+// snapshotStallLimit is how long a temporary replica may make no progress before it is given up. A small host needs
+// minutes to build the indexes of a large datastore.
+const snapshotStallLimit = 10 * time.Minute
 
-// followOnce runs a follower until its copy is complete.
-func followOnce(ctx context.Context, f *replica.Follower) (err error) {
-	running, stop := context.WithCancel(ctx)
+// followUntilComplete runs a follower until its replica is complete. It fails with the follower's last error if the
+// revision does not advance for snapshotStallLimit.
+func followUntilComplete(ctx context.Context, follower *replica.Follower) (err error) {
+	runCtx, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	var ended error
-	wg.Go(func() { ended = f.Run(running) })
-	for was := f.Position(); !was.Complete && err == nil; was = f.Position() {
-		limited, cancel := context.WithTimeout(ctx, stuckAfter)
-		err = f.Wait(limited, func(p replica.Position) bool { return p.Complete || p.Revision > was.Revision })
+	var runErr error
+	wg.Go(func() { runErr = follower.Run(runCtx) })
+	for last := follower.Position(); !last.Complete && err == nil; last = follower.Position() {
+		waitCtx, cancel := context.WithTimeout(ctx, snapshotStallLimit)
+		err = follower.Wait(waitCtx, func(p replica.Position) bool { return p.Complete || p.Revision > last.Revision })
 		cancel()
 	}
 	stop()
 	wg.Wait()
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = errors.New(f.Position().Err)
+		err = errors.New(follower.Position().Err)
 	}
-	return errors.Join(err, ended)
+	return errors.Join(err, runErr)
 }
 
-// maxSetting limits one file of settings.
-const maxSetting = 1 << 20
+// maxSettingsFileSize limits the size of each settings file in a backup, in bytes.
+const maxSettingsFileSize = 1 << 20
 
-func (s saver) Settings(ctx context.Context) (out Settings, err error) {
-	cp := s.h.Config.Candidate.ControlPlane
+// Settings collects what a new host would need to run this control plane: the files of its units, its configuration
+// files, and relevo's credentials for the API and the datastore. Files that do not exist or that belong to the identity
+// are left out.
+func (s saver) Settings(ctx context.Context) (settings Settings, err error) {
+	cp := s.cfg.Config.Candidate.ControlPlane
 	facts, _ := s.inspector.Look(ctx)
-	out = Settings{Version: facts.Version(), Files: map[string][]byte{}, Links: map[string]string{}}
-	if own := ownNetwork(s.h); own.IsValid() {
-		out.Address = own.Addr().String()
+	settings = Settings{Version: facts.Version(), Files: map[string][]byte{}, Links: map[string]string{}}
+	if own := ownNetwork(s.cfg); own.IsValid() {
+		settings.Address = own.Addr().String()
 	}
 	units := slices.Concat(cp.Units, cp.StandbyUnits)
 	paths := []string{cp.API.CAFile, cp.API.TokenFile, cp.API.ClientCertFile, cp.API.ClientKeyFile, cp.Datastore.CAFile, cp.Datastore.ClientCertFile, cp.Datastore.ClientKeyFile}
-	switch kind := traits(cp); {
+	switch kind := traitsOf(cp); {
 	case kind.OneProgram:
 		for _, pattern := range []string{"*.yaml", "*.d/*.y*ml"} {
 			found, _ := filepath.Glob(filepath.Join(filepath.Dir(k3s.ConfigFile), pattern))
-			paths = append(paths, slices.DeleteFunc(found, func(p string) bool { return filepath.Base(p) == "k3s.yaml" })...) // k3s writes that one
+			paths = append(paths, slices.DeleteFunc(found, func(p string) bool { return filepath.Base(p) == "k3s.yaml" })...) // k3s generates this kubeconfig
 		}
 	case kind.Pods:
-		units, paths = []string{kubeadm.KubeletUnit}, append(paths, kubeadm.KubeletSettings()...)
+		units = []string{kubeadm.KubeletUnit}
+		paths = append(paths, kubeadm.KubeletSettings()...)
 	}
-	for _, u := range controlplane.Files(ctx, s.systemd, units) {
-		if paths = append(paths, u.Files...); u.Program != "" && !slices.Contains(out.Programs, u.Program) {
-			out.Programs = append(out.Programs, u.Program)
+	for _, unit := range controlplane.Files(ctx, s.systemd, units) {
+		paths = append(paths, unit.Files...)
+		if unit.Program != "" && !slices.Contains(settings.Programs, unit.Program) {
+			settings.Programs = append(settings.Programs, unit.Program)
 		}
 	}
-	for _, f := range facts.Files {
-		paths = append(paths, f.Path)
+	for _, file := range facts.Files {
+		paths = append(paths, file.Path)
 	}
 	for _, path := range paths {
-		inIdentity := slices.ContainsFunc(cp.Identity, func(root string) bool { rel, _ := filepath.Rel(root, path); return filepath.IsLocal(rel) })
+		inIdentity := slices.ContainsFunc(cp.Identity, func(root string) bool {
+			rel, _ := filepath.Rel(root, path)
+			return filepath.IsLocal(rel)
+		})
 		if path == "" || path == KubeletDropIn || inIdentity {
 			continue
 		}
-		if to, err := filepath.EvalSymlinks(path); err == nil && to != path && slices.Contains(paths, to) {
-			out.Links[path] = to
+		if target, err := filepath.EvalSymlinks(path); err == nil && target != path && slices.Contains(paths, target) {
+			settings.Links[path] = target
 			continue
 		}
-		switch data, err := durable.ReadBounded(path, maxSetting); {
+		switch data, err := durable.ReadBounded(path, maxSettingsFileSize); {
 		case err == nil:
-			out.Files[path] = data
+			settings.Files[path] = data
 		case !errors.Is(err, fs.ErrNotExist):
-			return out, fmt.Errorf("read the settings of the control plane: %w", err)
+			return settings, fmt.Errorf("read the settings of the control plane: %w", err)
 		}
 	}
-	return out, nil
+	return settings, nil
 }

@@ -10,14 +10,16 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// checkServed returns [takeover.ErrForeign] if the control plane does not work on this datastore. That is so if
-// its settings name another directory than relevo's. found is what the canary saw.
+// checkServed returns [takeover.ErrForeign] if the API serves another datastore than this one. That happens when the
+// control plane's settings name another directory than relevo.yaml does. found is what the canary saw. Once a canary
+// has been stored in the right datastore, checkServed clears d.jumped.
 func (d *Dataset) checkServed(ctx context.Context, found kube.Canary) error {
-	p, err := d.OwnPosition(ctx) // an etcd that runs answers itself
-	if err != nil || p.Notes.Cluster != d.cluster || len(p.Notes.Forks) == 0 {
-		return nil // relevo did not put it there, or cannot tell
+	position, err := d.OwnPosition(ctx) // a running etcd is asked for its revision
+	if err != nil || position.Notes.Cluster != d.cluster || len(position.Notes.Forks) == 0 {
+		return nil // no promotion has changed this datastore, or that is unknown
 	}
-	if why := foreign(p.Notes.Forks[len(p.Notes.Forks)-1], d.jumped.Load(), p.Head, found); why != "" {
+	lastJump := position.Notes.Forks[len(position.Notes.Forks)-1]
+	if why := whyForeign(lastJump, d.jumped.Load(), position.Head, found); why != "" {
 		return fmt.Errorf("%w: %s; its settings must name %s, and `relevo doctor` tells which does not", takeover.ErrForeign, why, d.Path)
 	}
 	if found.Revision > 0 {
@@ -26,34 +28,38 @@ func (d *Dataset) checkServed(ctx context.Context, found kube.Canary) error {
 	return nil
 }
 
-// startWrites is more than a control plane writes between its start and the canary.
-const startWrites = 50_000
+// maxStartupWrites is an upper bound on the writes of a control plane between its start and the canary.
+const maxStartupWrites = 50_000
 
-// foreign tells why what is served is not the datastore whose revisions last jumped at jump; "" = it is. head is
-// the newest revision that the datastore tells, and fresh means that no canary has passed since the jump.
+// whyForeign returns the evidence that the API does not serve the datastore whose revisions last jumped at jump, or ""
+// if there is none. head is the datastore's newest revision, which is used if the canary was not stored. justJumped
+// means that no canary has passed since the jump.
 //
-// The jump leaves a mark that no other datastore has, and that nobody can delete: the revisions go on from there.
-// So the last master's canary is needed only if the control plane has written much since.
-func foreign(jump revlog.Fork, fresh bool, head int64, found kube.Canary) string {
+// The main evidence is the revision, which nobody can delete: in the right datastore it continues from the jump. Only if
+// it is far beyond the jump, right after the jump, must the canary object of an earlier master exist too.
+func whyForeign(jump revlog.Fork, justJumped bool, head int64, found kube.Canary) string {
 	revision := head
 	if found.Revision > 0 {
 		revision = found.Revision
 	}
+	farBeyondJump := found.Revision > 0 && revision > jump.Gap+maxStartupWrites
+	lacksEarlierCanary := found.FoundTerm == 0 || found.FoundTerm > jump.Term
 	switch {
 	case revision < jump.Gap:
 		return fmt.Sprintf("it is at revision %d, and the cluster's data at %d", revision, jump.Gap)
-	case fresh && revision > jump.Gap+startWrites && found.Revision > 0 && (found.FoundTerm == 0 || found.FoundTerm > jump.Term):
+	case justJumped && farBeyondJump && lacksEarlierCanary:
 		return fmt.Sprintf("it is at revision %d and lacks the mark of the last master, and the cluster's data is at %d", revision, jump.Gap)
 	}
 	return ""
 }
 
-// checkWritable returns [ErrAlike] if etcd refuses all writes. The API server calls itself ready then.
+// checkWritable returns an error if an alarm makes etcd refuse all writes, since the API server still reports itself
+// ready then. For an exhausted quota the error is [ErrAlike]: a standby's replica would be just as large.
 func (d *Dataset) checkWritable(ctx context.Context) error {
 	if d.Etcd == nil {
 		return nil
 	}
-	alarms, _ := d.Etcd.Alarms(ctx) // the standbys tell if etcd cannot be asked
+	alarms, _ := d.Etcd.Alarms(ctx) // the standbys report an etcd that does not answer
 	switch text := strings.Join(alarms, ", "); {
 	case strings.Contains(text, "NOSPACE"):
 		return fmt.Errorf("%w: etcd has reached its quota (NOSPACE); delete objects or raise its --quota-backend-bytes, then run `etcdctl defrag` and `etcdctl alarm disarm`", ErrAlike)

@@ -27,7 +27,7 @@ func TestForeign(t *testing.T) {
 		{"an older cluster without relevo", true, 7_000_000, kube.Canary{Revision: 7_000_000}, true},
 		{"an older cluster with relevo", true, 7_000_000, kube.Canary{FoundTerm: 7, Revision: 7_000_000}, true},
 	} {
-		if why := foreign(jump, tt.fresh, tt.head, tt.found); (why != "") != tt.foreign {
+		if why := whyForeign(jump, tt.fresh, tt.head, tt.found); (why != "") != tt.foreign {
 			t.Errorf("%s: %q", tt.name, why)
 		}
 	}

@@ -22,8 +22,8 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// Stage is a directory in which a candidate has a backup, laid out as a standby's copy. Nothing else on the host is
-// touched until [Stage.BecomeCopy].
+// Stage is a directory in which a candidate unpacks a backup, with the same layout as a standby's replica. Nothing else
+// on the host is touched until [Stage.BecomeCopy].
 type Stage struct {
 	cfg  *config.Config
 	name string
@@ -35,132 +35,146 @@ type Stage struct {
 // NewStage returns the stage with this name, which is also that of its directory and of its sandbox.
 func NewStage(cfg *config.Config, name string) *Stage { return &Stage{cfg: cfg, name: name} }
 
-func (s *Stage) plane() *config.ControlPlane { return &s.cfg.Candidate.ControlPlane }
+func (s *Stage) controlPlane() *config.ControlPlane { return &s.cfg.Candidate.ControlPlane }
 
-// Dir returns its directory.
+// Dir returns the stage's directory.
 func (s *Stage) Dir() string { return filepath.Join(s.cfg.DataDir, s.name) }
 
-func (s *Stage) database() string {
-	return filepath.Join(s.Dir(), datastoreOf(*s.plane()).copies.File())
+func (s *Stage) databasePath() string {
+	return filepath.Join(s.Dir(), datastoreOf(*s.controlPlane()).copies.File())
 }
 
-func (s *Stage) mirror() string { return filepath.Join(s.Dir(), "identity") }
+func (s *Stage) mirrorDir() string { return filepath.Join(s.Dir(), "identity") }
 
-// spareRoom stays free beside a stage, for the control plane and for the votes.
-const spareRoom = 200 << 20
+// stageSpareBytes is the disk space that a stage must leave free, for the control plane and for Raft's log.
+const stageSpareBytes = 200 << 20
 
-// Begin empties the stage, and makes sure that the disk has room for so many bytes.
-func (s *Stage) Begin(ctx context.Context, bytes int64) error {
+// Begin empties the stage, and checks that its disk has room for size bytes.
+func (s *Stage) Begin(ctx context.Context, size int64) error {
 	if err := errors.Join(s.Remove(ctx), os.MkdirAll(s.Dir(), 0o700)); err != nil {
 		return err
 	}
-	return kine.Space(s.Dir(), bytes+spareRoom)
+	return kine.Space(s.Dir(), size+stageSpareBytes)
 }
 
-// Create creates the file of the database.
+// Create creates the stage's database file, which must not exist yet.
 func (s *Stage) Create() (*os.File, error) {
-	return os.OpenFile(s.database(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	return os.OpenFile(s.databasePath(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 }
 
-// Remove removes the stage, and all that was started on it.
+// Remove stops any rehearsal on the stage, and deletes the stage.
 func (s *Stage) Remove(ctx context.Context) error {
 	if _, err := os.Stat(s.Dir()); err != nil {
 		return nil
 	}
-	m := systemd.NewManager()
-	defer m.Close()
-	if r := s.rehearser(m); r.begun() {
-		if err := r.Clean(context.WithoutCancel(ctx)); err != nil {
-			return err // an image may still be shown in the directory
+	manager := systemd.NewManager()
+	defer manager.Close()
+	if rehearser := s.rehearser(manager); rehearser.hasLeftovers() {
+		if err := rehearser.Clean(context.WithoutCancel(ctx)); err != nil {
+			return err // an image may still be mounted in the directory
 		}
 	}
 	return os.RemoveAll(s.Dir())
 }
 
-func (s *Stage) accepted() files.Spec {
-	spec := IdentityOf(s.plane())
-	spec.Accept = s.plane().CanCopy
+// identitySpec describes the identity, and which other paths a backup may contain on this host.
+func (s *Stage) identitySpec() files.Spec {
+	spec := IdentityOf(s.controlPlane())
+	spec.Accept = s.controlPlane().CanCopy
 	return spec
 }
 
 // ErrCertificates means that clients would reject a control plane with these keys.
 var ErrCertificates = errors.New("the certificates are not valid now")
 
-// SetIdentity puts the control plane's keys beside the database. They have to lie where this host has its own.
-func (s *Stage) SetIdentity(ctx context.Context, x files.Export) error {
-	if err := files.Import(ctx, s.mirror(), s.accepted(), x); err != nil {
+// SetIdentity stores a backup's identity in the stage. Its files must have the paths at which this host keeps its own
+// identity. The error is [ErrCertificates] if the files were stored, but their certificates are not valid now.
+func (s *Stage) SetIdentity(ctx context.Context, identity files.Export) error {
+	if err := files.Import(ctx, s.mirrorDir(), s.identitySpec(), identity); err != nil {
 		return err
 	}
-	d := Dataset{DataDir: s.plane().DataDir, mirror: s.mirror(), identity: s.accepted(), ca: s.plane().API.CAFile}
-	if err := d.Certificates(time.Now()); err != nil {
+	staged := Dataset{DataDir: s.controlPlane().DataDir, mirrorDir: s.mirrorDir(), identity: s.identitySpec(), caFile: s.controlPlane().API.CAFile}
+	if err := staged.Certificates(time.Now()); err != nil {
 		return fmt.Errorf("%w: %w", ErrCertificates, err)
 	}
 	return nil
 }
 
-// Identity returns these keys.
+// Identity returns the identity that is stored in the stage.
 func (s *Stage) Identity() (files.Export, error) {
-	return files.ExportMirror(s.mirror(), s.plane().Identity)
+	return files.ExportMirror(s.mirrorDir(), s.controlPlane().Identity)
 }
 
-// Claim makes the database a complete copy from the master of a term in a cluster. Its promotion gives out no
-// revision up to floor.
+// Claim marks the stage's database as a complete replica of the master of term in cluster, so that a promotion accepts
+// it. That promotion uses only revisions above floor. The list of earlier jumps is kept if the backup is of the same
+// cluster.
 func (s *Stage) Claim(ctx context.Context, cluster string, term uint64, floor int64) error {
-	c, err := datastoreOf(*s.plane()).copies.Open(ctx, s.database())
+	db, err := datastoreOf(*s.controlPlane()).copies.Open(ctx, s.databasePath())
 	if err != nil {
 		return err
 	}
-	n := revlog.Notes{Cluster: cluster, Term: term, Complete: true, Floor: floor}
-	if was := c.Notes(); was.Cluster == cluster {
-		n.Forks = was.Forks
+	notes := revlog.Notes{Cluster: cluster, Term: term, Complete: true, Floor: floor}
+	if previous := db.Notes(); previous.Cluster == cluster {
+		notes.Forks = previous.Forks
 	}
-	if err = c.SetNotes(ctx, n); err == nil {
-		err = c.Commit(ctx)
+	if err = db.SetNotes(ctx, notes); err == nil {
+		err = db.Commit(ctx)
 	}
-	return errors.Join(err, c.Close(ctx))
+	return errors.Join(err, db.Close(ctx))
 }
 
-func (s *Stage) rehearser(m *systemd.Manager) *sandboxRehearser {
-	return &sandboxRehearser{cfg: s.cfg, unit: "relevo-" + s.name, in: s.Dir(), copy: s.database(), mirror: s.mirror(), systemd: m, board: func() kubeadm.Board {
-		return kubeadm.Board{Name: cmp.Or(s.cfg.Kubernetes.Node, s.cfg.Node), Address: ownNetwork(Config{Config: s.cfg}).Addr()}
-	}}
+// rehearser returns a rehearser that works on the stage instead of this host's replica.
+func (s *Stage) rehearser(manager *systemd.Manager) *sandboxRehearser {
+	return &sandboxRehearser{
+		cfg:         s.cfg,
+		unit:        "relevo-" + s.name,
+		parentDir:   s.Dir(),
+		replicaPath: s.databasePath(),
+		mirrorDir:   s.mirrorDir(),
+		systemd:     manager,
+		board: func() kubeadm.Board {
+			return kubeadm.Board{Name: cmp.Or(s.cfg.Kubernetes.Node, s.cfg.Node), Address: ownNetwork(Config{Config: s.cfg}).Addr()}
+		},
+	}
 }
 
-// Rehearse starts the control plane on the backup, as a standby does on its copy. With serve it goes on; see
-// [rehearse.Config].
+// Rehearse starts the control plane on the backup in a sandbox, as a standby does on its replica. If serve is not nil,
+// the control plane keeps running for it; see [rehearse.Config].
 func (s *Stage) Rehearse(ctx context.Context, term uint64, serve func(context.Context, rehearse.Served) error) rehearse.Report {
-	m := systemd.NewManager()
-	defer m.Close()
-	r := s.rehearser(m)
-	r.serve = serve
-	return r.Rehearse(ctx, term)
+	manager := systemd.NewManager()
+	defer manager.Close()
+	rehearser := s.rehearser(manager)
+	rehearser.serve = serve
+	return rehearser.Rehearse(ctx, term)
 }
 
-// Changes tells what a restore would do to the objects in this host's own datastore, or else in its copy.
+// Changes counts, by kind, the objects that a restore of the stage would change. With own it compares the stage with
+// this host's own datastore, and otherwise with its replica, if that is complete.
 func (s *Stage) Changes(ctx context.Context, own bool) ([]api.KindChange, error) {
 	places := KeptData(s.cfg)
-	now := places.Datastore
+	current := places.Datastore
 	if !own {
-		now = places.Copy
-		if n, _ := DatasetOf(s.cfg).store().copyNotes(ctx); !n.Complete {
-			now = ""
+		current = places.Copy
+		if notes, _ := DatasetOf(s.cfg).store().copyNotes(ctx); !notes.Complete {
+			current = ""
 		}
 	}
-	return lost.Tally(ctx, places.Store, now, s.database())
+	return lost.Tally(ctx, places.Store, current, s.databasePath())
 }
 
-// BecomeCopy implements [takeover.Backup]. The copy of before is kept aside.
+// BecomeCopy implements [takeover.Backup]: it replaces this host's replica and replicated identity with those of the
+// stage. The previous replica is set aside and kept.
 func (s *Stage) BecomeCopy(ctx context.Context, term uint64) (string, error) {
-	to := DatasetOf(s.cfg).Copy
-	x, err := s.Identity()
+	replicaPath := DatasetOf(s.cfg).Copy
+	identity, err := s.Identity()
 	if err == nil {
-		err = files.Import(ctx, filepath.Join(filepath.Dir(to), "identity"), s.accepted(), x)
+		err = files.Import(ctx, filepath.Join(filepath.Dir(replicaPath), "identity"), s.identitySpec(), identity)
 	}
 	if err == nil {
-		_, err = datastoreOf(*s.plane()).copies.Aside(ctx, to, term)
+		_, err = datastoreOf(*s.controlPlane()).copies.Aside(ctx, replicaPath, term)
 	}
 	if err == nil {
-		err = errors.Join(durable.Sync(s.database()), durable.Rename(s.database(), to))
+		err = errors.Join(durable.Sync(s.databasePath()), durable.Rename(s.databasePath(), replicaPath))
 	}
 	if err != nil {
 		return "", fmt.Errorf("make the backup this host's replica: %w", err)

@@ -16,39 +16,40 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// store handles one kind of datastore on the disk, while its program is stopped.
+// store has the operations that differ between kine and etcd. It works on two databases: the control plane's own, and
+// the replica. The control plane must be stopped for the methods that change its datastore.
 type store interface {
-	verify(ctx context.Context) (revlog.Notes, error) // checks the copy
-	space() error                                     // checks whether the copy has room at the control plane's path
-	rebuild() error                                   // checks whether the datastore has room to start on the copy
-	aside(ctx context.Context, term uint64) error
-	install(ctx context.Context, term uint64) error
-	bump(ctx context.Context, term uint64, gap int64) error
-	// bumpAfterCut raises the revisions after the host went down under the datastore. It does nothing where
-	// every acknowledged write is on the disk.
-	bumpAfterCut(ctx context.Context, term uint64, boot string) (from, to int64, err error)
-	sync() error
-	copyNotes(ctx context.Context) (revlog.Notes, error)
-	// The others are about the control plane's own datastore. The error is
-	// fs.ErrNotExist if there is none.
+	verify(ctx context.Context) (revlog.Notes, error)       // checks the replica's pages
+	checkSpace() error                                      // fails if the replica does not fit at the control plane's path
+	checkRebuildSpace() error                               // fails if the datastore lacks the space to start on the replica
+	setAside(ctx context.Context, term uint64) error        // moves the own datastore out of the way
+	install(ctx context.Context, term uint64) error         // moves the replica to the control plane's path
+	bump(ctx context.Context, term uint64, gap int64) error // raises the revisions by gap
+	// bumpAfterPowerCut raises the revisions after the host went down while the datastore was in use. It does nothing,
+	// and returns zeros, for a datastore that syncs every write before it acknowledges it.
+	bumpAfterPowerCut(ctx context.Context, term uint64, boot string) (from, to int64, err error)
+	sync() error                                         // flushes the own datastore to disk
+	copyNotes(ctx context.Context) (revlog.Notes, error) // reads relevo's notes in the replica
+
+	// The remaining methods concern the control plane's own datastore. They fail with fs.ErrNotExist if there is none.
 	ownNotes(ctx context.Context) (revlog.Notes, error)
 	setOwnNotes(ctx context.Context, n revlog.Notes) error
-	ownHead(ctx context.Context) (int64, error)
-	ownPosition(ctx context.Context) (revlog.Position, error) // while the datastore runs
+	ownHead(ctx context.Context) (int64, error)               // returns the newest revision
+	ownPosition(ctx context.Context) (revlog.Position, error) // also works while the datastore runs
 	findDamage(ctx context.Context, full bool) error
 	ownFile() string
-	folder() string // exists before the datastore does
+	directory() string // returns the datastore's directory, which exists before the datastore does
 }
 
-// kineStore has the control plane's database at path, and the copy of the master's at copy.
+// kineStore is the store for kine's SQLite database. The control plane's own file is at path, and the replica at copy.
 type kineStore struct {
 	path, copy, dataDir string
-	reportJump          func(context.Context, kine.Bumped, error) error
+	handleBump          func(context.Context, kine.Bumped, error) error
 }
 
 func (s kineStore) ownFile() string { return s.path }
 
-func (s kineStore) folder() string { return filepath.Dir(s.path) }
+func (s kineStore) directory() string { return filepath.Dir(s.path) }
 
 func (s kineStore) verify(ctx context.Context) (revlog.Notes, error) {
 	info, err := kine.Verify(ctx, s.copy, false)
@@ -59,22 +60,22 @@ func (s kineStore) findDamage(ctx context.Context, full bool) error {
 	return kine.FindDamage(ctx, s.path, full)
 }
 
-func (s kineStore) space() error { return kine.CheckSpace(s.copy, s.target()) }
+func (s kineStore) checkSpace() error { return kine.CheckSpace(s.copy, s.spaceCheckPath()) }
 
-func (s kineStore) rebuild() error {
-	return kine.CheckRebuild(s.copy, s.target(), "/var/tmp") // SQLite's own choice
+func (s kineStore) checkRebuildSpace() error {
+	return kine.CheckRebuild(s.copy, s.spaceCheckPath(), "/var/tmp") // where SQLite puts its temporary files
 }
 
-// target returns the datastore's path. Where its directory does not exist yet, it returns a path on the same
-// file system.
-func (s kineStore) target() string {
+// spaceCheckPath returns the path at which to check for free space: the datastore's path, or, if its directory does not
+// exist yet, a path on the same file system.
+func (s kineStore) spaceCheckPath() string {
 	if _, err := os.Stat(filepath.Dir(s.path)); errors.Is(err, fs.ErrNotExist) && s.dataDir != "" {
-		return filepath.Join(s.dataDir, filepath.Base(s.path)) // Verify makes the directories below it
+		return filepath.Join(s.dataDir, filepath.Base(s.path)) // Verify creates the directories below it
 	}
 	return s.path
 }
 
-func (s kineStore) aside(ctx context.Context, term uint64) error {
+func (s kineStore) setAside(ctx context.Context, term uint64) error {
 	_, err := kine.Aside(ctx, s.path, term)
 	return err
 }
@@ -84,13 +85,13 @@ func (s kineStore) install(ctx context.Context, term uint64) error {
 }
 
 func (s kineStore) bump(ctx context.Context, term uint64, gap int64) error {
-	b, err := kine.Bump(ctx, s.path, term, gap)
-	return s.reportJump(ctx, b, err)
+	result, err := kine.Bump(ctx, s.path, term, gap)
+	return s.handleBump(ctx, result, err)
 }
 
-func (s kineStore) bumpAfterCut(ctx context.Context, term uint64, boot string) (from, to int64, err error) {
-	b, err := kine.BumpAfterCut(ctx, s.path, term, boot)
-	return b.From, b.To, s.reportJump(ctx, b, err)
+func (s kineStore) bumpAfterPowerCut(ctx context.Context, term uint64, boot string) (from, to int64, err error) {
+	result, err := kine.BumpAfterCut(ctx, s.path, term, boot)
+	return result.From, result.To, s.handleBump(ctx, result, err)
 }
 
 func (s kineStore) sync() error { return kine.Sync(s.path) }
@@ -111,25 +112,26 @@ func (s kineStore) ownHead(ctx context.Context) (head int64, err error) {
 	if _, err := os.Stat(s.path); err != nil {
 		return 0, err
 	}
-	r, err := kine.OpenReader(ctx, s.path)
+	reader, err := kine.OpenReader(ctx, s.path)
 	if err == nil {
-		var m revlog.Marks
-		m, err = r.Marks(ctx)
-		head, err = m.Head, errors.Join(err, r.Close())
+		var marks revlog.Marks
+		marks, err = reader.Marks(ctx)
+		head = marks.Head
+		err = errors.Join(err, reader.Close())
 	}
 	return head, err
 }
 
-func (s kineStore) ownPosition(ctx context.Context) (p revlog.Position, err error) {
-	r, err := kine.OpenReader(ctx, s.path)
+func (s kineStore) ownPosition(ctx context.Context) (position revlog.Position, err error) {
+	reader, err := kine.OpenReader(ctx, s.path)
 	if err == nil {
-		p, err = r.Position(ctx)
-		err = errors.Join(err, r.Close())
+		position, err = reader.Position(ctx)
+		err = errors.Join(err, reader.Close())
 	}
-	return p, err
+	return position, err
 }
 
-// etcdStore has the control plane's etcd, and the copy of the master's at copy.
+// etcdStore is the store for etcd. own is the control plane's etcd, and copy the path of the replica.
 type etcdStore struct {
 	own  *etcd.Datastore
 	copy string
@@ -137,7 +139,7 @@ type etcdStore struct {
 
 func (s etcdStore) ownFile() string { return etcd.Database(s.own.Dir) }
 
-func (s etcdStore) folder() string { return s.own.Dir }
+func (s etcdStore) directory() string { return s.own.Dir }
 
 func (s etcdStore) verify(ctx context.Context) (revlog.Notes, error) {
 	info, err := etcd.Verify(ctx, s.copy, false)
@@ -148,11 +150,13 @@ func (s etcdStore) findDamage(ctx context.Context, _ bool) error {
 	return etcd.FindDamage(ctx, s.own.Dir)
 }
 
-func (s etcdStore) space() error { return kine.CheckSpace(s.copy, filepath.Join(s.own.Dir, "member")) }
+func (s etcdStore) checkSpace() error {
+	return kine.CheckSpace(s.copy, filepath.Join(s.own.Dir, "member"))
+}
 
-func (s etcdStore) rebuild() error { return nil }
+func (s etcdStore) checkRebuildSpace() error { return nil }
 
-func (s etcdStore) aside(_ context.Context, term uint64) error {
+func (s etcdStore) setAside(_ context.Context, term uint64) error {
 	_, err := etcd.Aside(s.own.Dir, term)
 	return err
 }
@@ -166,7 +170,7 @@ func (s etcdStore) bump(ctx context.Context, term uint64, gap int64) error {
 	return err
 }
 
-func (s etcdStore) bumpAfterCut(context.Context, uint64, string) (from, to int64, err error) {
+func (s etcdStore) bumpAfterPowerCut(context.Context, uint64, string) (from, to int64, err error) {
 	return 0, 0, nil
 }
 
@@ -189,14 +193,14 @@ func (s etcdStore) ownHead(ctx context.Context) (int64, error) {
 	return s.own.Head(ctx)
 }
 
-func (s etcdStore) ownPosition(ctx context.Context) (p revlog.Position, err error) {
-	if p.Head, err = s.ownHead(ctx); err == nil {
-		p.Notes, err = etcd.NotesBeside(s.own.Dir) // nobody else may open the database
+func (s etcdStore) ownPosition(ctx context.Context) (position revlog.Position, err error) {
+	if position.Head, err = s.ownHead(ctx); err == nil {
+		position.Notes, err = etcd.NotesBeside(s.own.Dir) // a running etcd locks its database, so read the file beside it
 	}
-	return p, err
+	return position, err
 }
 
-// datastore has what the packages below replica need to handle the kind that a control plane has.
+// datastore bundles the implementations, for kine or for etcd, that package replica and its subpackages need.
 type datastore struct {
 	own      replica.Movable
 	copies   replica.Copies
@@ -205,11 +209,12 @@ type datastore struct {
 	etcd     *etcd.Datastore // nil = kine
 }
 
+// datastoreOf returns the implementations for the kind of datastore that cp configures.
 func datastoreOf(cp config.ControlPlane) datastore {
-	d := cp.Datastore
-	if d.Kind != config.DatastoreEtcd {
-		return datastore{replica.Kine(d.Path), replica.KineCopies{}, rehearse.Kine{}, lost.Kine{}, nil}
+	cfg := cp.Datastore
+	if cfg.Kind != config.DatastoreEtcd {
+		return datastore{replica.Kine(cfg.Path), replica.KineCopies{}, rehearse.Kine{}, lost.Kine{}, nil}
 	}
-	e := &etcd.Datastore{Dir: d.Path, Endpoint: etcd.Endpoint{URL: d.URL, CAFile: d.CAFile, CertFile: d.ClientCertFile, KeyFile: d.ClientKeyFile}}
-	return datastore{replica.Etcd{Datastore: e}, replica.EtcdCopies{}, rehearse.Etcd{}, lost.Etcd{Own: e}, e}
+	own := &etcd.Datastore{Dir: cfg.Path, Endpoint: etcd.Endpoint{URL: cfg.URL, CAFile: cfg.CAFile, CertFile: cfg.ClientCertFile, KeyFile: cfg.ClientKeyFile}}
+	return datastore{replica.Etcd{Datastore: own}, replica.EtcdCopies{}, rehearse.Etcd{}, lost.Etcd{Own: own}, own}
 }

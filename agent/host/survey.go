@@ -17,64 +17,65 @@ import (
 	"relevo.dev/relevo/avahi/lan"
 )
 
-// ErrOnlyIPv6 refuses a host that its agent could not use.
+// ErrOnlyIPv6 means that the host has no IPv4 address, which the agent needs.
 var ErrOnlyIPv6 = errors.New("this host has only IPv6, and relevo's agents reach each other by IPv4: give every host an IPv4 address in one network; a private one without a router is enough")
 
-// Survey describes the network that an agent on this host would use, and the others of this host. name is
-// the interface; "" = the one that the agent would choose.
+// Survey describes the network that an agent on this host would use, and lists the host's other networks in Beside. name
+// is the interface; "" = the one that the agent would choose.
 func Survey(name string) (detect.Network, error) {
-	n, err := lan.Look()
+	network, err := lan.Look()
 	if err != nil {
 		return detect.Network{}, err
 	}
-	ifname, own, err := n.Own(name, netip.Addr{})
-	if err != nil && n.OnlyIPv6() {
+	ifname, own, err := network.Own(name, netip.Addr{})
+	if err != nil && network.OnlyIPv6() {
 		err = ErrOnlyIPv6
 	}
 	if err != nil {
 		return detect.Network{}, err
 	}
-	return survey(n, ifname, own, func(ifname string, index int, own netip.Addr) bool { return detect.Leased("/", ifname, index, own) }, detect.DHCPRanges("/")), nil
+	fromDHCP := func(ifname string, index int, own netip.Addr) bool { return detect.Leased("/", ifname, index, own) }
+	return survey(network, ifname, own, fromDHCP, detect.DHCPRanges("/")), nil
 }
 
-// survey describes the network of own on ifname, and the others. leased reports whether an address came from
-// a DHCP server.
-func survey(n lan.Network, ifname string, own netip.Addr, leased func(ifname string, index int, own netip.Addr) bool, ranges []detect.Range) (out detect.Network) {
-	describe := func(l netlink.Link, p netip.Prefix) detect.Network {
-		at := l.Attrs()
-		x := detect.Network{Interface: at.Name, Own: p, DHCP: ranges}
-		for _, r := range n.Defaults {
-			if r.LinkIndex == at.Index {
-				x.Gateway, _ = netip.AddrFromSlice(r.Gw.To4())
+// survey describes the network of the address own on ifname, and lists the host's other LANs in Beside. fromDHCP reports
+// whether an address came from a DHCP server, and dhcpRanges are the ranges that such servers are known to hand out.
+func survey(network lan.Network, ifname string, own netip.Addr, fromDHCP func(ifname string, index int, own netip.Addr) bool, dhcpRanges []detect.Range) (result detect.Network) {
+	describe := func(link netlink.Link, prefix netip.Prefix) detect.Network {
+		attrs := link.Attrs()
+		described := detect.Network{Interface: attrs.Name, Own: prefix, DHCP: dhcpRanges}
+		for _, route := range network.Defaults {
+			if route.LinkIndex == attrs.Index {
+				described.Gateway, _ = netip.AddrFromSlice(route.Gw.To4())
 			}
 		}
-		return x.Guess(leased(at.Name, at.Index, p.Addr()))
+		return described.Guess(fromDHCP(attrs.Name, attrs.Index, prefix.Addr()))
 	}
-	for _, l := range n.Links {
-		for _, p := range n.Of(l) {
+	for _, link := range network.Links {
+		for _, prefix := range network.Of(link) {
 			switch {
-			case l.Attrs().Name == ifname && p.Addr() == own:
-				beside := out.Beside
-				out = describe(l, p)
-				out.Beside = beside
-			case slices.Contains(n.Leading, l) && !p.IsSingleIP(): // the virtual IP is in a network of its own
-				out.Beside = append(out.Beside, describe(l, p))
+			case link.Attrs().Name == ifname && prefix.Addr() == own:
+				beside := result.Beside
+				result = describe(link, prefix)
+				result.Beside = beside
+			case slices.Contains(network.Leading, link) && !prefix.IsSingleIP(): // skips the virtual IP, which is a /32
+				result.Beside = append(result.Beside, describe(link, prefix))
 			}
 		}
 	}
-	return out
+	return result
 }
 
-// DutyOf returns what the board of a configuration is to do.
+// DutyOf returns the roles that a configuration gives its host, and the directories that they write to.
 func DutyOf(c *config.Config) detect.Duty {
-	d := detect.Duty{Voter: c.Voter, Candidate: c.Candidate != nil, DataDir: c.DataDir}
+	duty := detect.Duty{Voter: c.Voter, Candidate: c.Candidate != nil, DataDir: c.DataDir}
 	if c.Candidate != nil {
-		d.Datastore = c.Candidate.ControlPlane.Datastore.Data()
+		duty.Datastore = c.Candidate.ControlPlane.Datastore.Data()
 	}
-	return d
+	return duty
 }
 
-// HasAddress reports whether an interface of this host has an address.
+// HasAddress reports whether an interface of this host has the address ip.
 func HasAddress(ip netip.Addr) (bool, error) {
 	addrs, err := net.InterfaceAddrs()
 	return slices.ContainsFunc(addrs, func(a net.Addr) bool {
@@ -83,17 +84,17 @@ func HasAddress(ip netip.Addr) (bool, error) {
 	}), err
 }
 
-// WhoHas asks by ARP which hardware address an IP address has on the network of an interface; "" = no host
-// answered. It does not claim the address. It needs root.
+// WhoHas sends an ARP probe for ip on an interface, and returns the hardware address of the host that answers, or "" if
+// none does. It does not claim the address. It needs root.
 func WhoHas(ctx context.Context, ifname string, ip netip.Addr) (string, error) {
-	l, err := netlink.LinkByName(ifname)
+	link, err := netlink.LinkByName(ifname)
 	if err != nil {
 		return "", fmt.Errorf("interface %s: %w", ifname, err)
 	}
-	a, err := vip.New(vip.Config{Prefix: netip.PrefixFrom(ip, ip.BitLen()), Interface: ifname, Log: slog.New(slog.DiscardHandler)})
+	address, err := vip.New(vip.Config{Prefix: netip.PrefixFrom(ip, ip.BitLen()), Interface: ifname, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return "", err
 	}
-	hw, err := a.Probe(ctx, l)
-	return hw.String(), err
+	owner, err := address.Probe(ctx, link)
+	return owner.String(), err
 }

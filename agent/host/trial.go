@@ -15,37 +15,40 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// Try finds out whether an agent with this configuration could look after the control plane of this host: its
-// settings, and if it runs, the address of the API, the rights there, and the datastore. It changes nothing.
-func Try(ctx context.Context, c *config.Config) error {
-	m := systemd.NewManager()
-	defer m.Close()
-	cp := c.Candidate.ControlPlane
+// Try checks that an agent with this configuration could manage the control plane of this host. It always checks the
+// control plane's settings. If the control plane is running, it also checks the API's address, relevo's permissions
+// there, and that the datastore can be read. It changes nothing.
+func Try(ctx context.Context, cfg *config.Config) error {
+	manager := systemd.NewManager()
+	defer manager.Close()
+	cp := cfg.Candidate.ControlPlane
 	var errs []error
-	for _, f := range NewInspector(c.Candidate, m).Flaws(ctx) {
-		errs = append(errs, fmt.Errorf("%s: %s", f.What, f.Do))
+	for _, flaw := range NewInspector(cfg.Candidate, manager).Flaws(ctx) {
+		errs = append(errs, fmt.Errorf("%s: %s", flaw.What, flaw.Do))
 	}
 	units := cp.Units
-	if traits(cp).Pods {
+	if traitsOf(cp).Pods {
 		units = []string{kubeadm.KubeletUnit}
 	}
-	for _, u := range units {
-		if s, err := m.State(ctx, u); err != nil || s.Down() {
+	for _, unit := range units {
+		if state, err := manager.State(ctx, unit); err != nil || state.Down() {
 			return errors.Join(errs...)
 		}
 	}
-	if _, err := os.Stat(cp.Datastore.Data()); traits(cp).Pods && err != nil || len(errs) > 0 {
-		return errors.Join(errs...) // a kubelet alone is a worker
+	_, statErr := os.Stat(cp.Datastore.Data())
+	isWorker := traitsOf(cp).Pods && statErr != nil // a kubelet without a datastore
+	if isWorker || len(errs) > 0 {
+		return errors.Join(errs...)
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(cp.API.StartTimeout, time.Minute))
 	defer cancel()
 	if err := tryAPI(ctx, cp.API); err != nil {
 		return fmt.Errorf("the API at %s cannot be used with the settings under candidate.control_plane.api: %w", cp.API.URL, err)
 	}
-	data := DatasetOf(c)
+	data := DatasetOf(cfg)
 	var head uint64
 	var err error
-	if data.Etcd != nil { // only the one that runs counts
+	if data.Etcd != nil { // ask the running etcd, not its files
 		_, err = etcd.Head(ctx, data.Etcd.Endpoint)
 	} else if head, err = data.OwnRevision(ctx); err == nil && head == 0 {
 		err = errors.New("there is no data")
@@ -56,23 +59,25 @@ func Try(ctx context.Context, c *config.Config) error {
 	return nil
 }
 
-// refusedFor is how long an API may refuse relevo before that counts. One that starts does so for a moment.
-const refusedFor = 10 * time.Second
+// refusalGrace is how long the API may reject relevo's requests before tryAPI gives up. An API server that is starting
+// rejects them for a moment.
+const refusalGrace = 10 * time.Second
 
-// tryAPI waits for an API that may have just been started, and tries the canary without storing it.
-func tryAPI(ctx context.Context, api config.API) error {
-	k := &kubeAPI{cfg: api}
-	refused := time.Time{}
+// tryAPI repeats a dry run of the canary until it passes or ctx ends, since the API may have just been started. It
+// gives up earlier if the API keeps rejecting the request for refusalGrace.
+func tryAPI(ctx context.Context, cfg config.API) error {
+	api := &kubeAPI{cfg: cfg}
+	firstRefusal := time.Time{}
 	for {
-		c, err := k.connect(true)
+		client, err := api.connect(true)
 		if err == nil {
-			err = c.TryCanary(ctx)
-			c.Close()
+			err = client.TryCanary(ctx)
+			client.Close()
 		}
-		if kube.Inconclusive(err) && refused.IsZero() {
-			refused = time.Now()
+		if kube.Inconclusive(err) && firstRefusal.IsZero() {
+			firstRefusal = time.Now()
 		}
-		if err == nil || kube.Inconclusive(err) && time.Since(refused) > refusedFor {
+		if err == nil || (kube.Inconclusive(err) && time.Since(firstRefusal) > refusalGrace) {
 			return err
 		}
 		if !wait.For(ctx, 500*time.Millisecond) {

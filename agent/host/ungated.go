@@ -7,11 +7,12 @@ import (
 	"relevo.dev/relevo/agent/host/gate"
 )
 
-// ungatedPath names the term whose control plane had no gate when the fence stopped it. A firewall that is flushed
-// while no agent runs lets writes be acknowledged, although the voters believe that standbys confirm each.
+// ungatedPath is a file with the term whose control plane had no gate when the fence stopped it. If the firewall is
+// flushed while no agent runs, the API acknowledges writes at once, although the voters believe that standbys confirm
+// each.
 const ungatedPath = "/run/relevo/ungated"
 
-// NoteIfUngated records a term if the gate is not in force.
+// NoteIfUngated records term in ungatedPath if the gate's firewall rule is missing.
 func NoteIfUngated(term uint64) error {
 	if gate.New().IsShut() {
 		return nil
@@ -19,7 +20,7 @@ func NoteIfUngated(term uint64) error {
 	return os.WriteFile(ungatedPath, strconv.AppendUint(nil, term, 10), 0o600)
 }
 
-// ungatedTerm returns the recorded term; 0 = there is none.
+// ungatedTerm returns the term that [NoteIfUngated] has recorded, or 0 if there is none.
 func ungatedTerm() uint64 {
 	text, _ := os.ReadFile(ungatedPath)
 	term, _ := strconv.ParseUint(string(text), 10, 64)

@@ -9,20 +9,22 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// EnableStandbyUnits enables and starts the standby units of a candidate that was removed. Its agent never starts them again,
-// and its Node would be lost.
+// EnableStandbyUnits enables the standby units, such as k3s's agent, on a candidate that was removed from the cluster.
+// relevo's agent never starts them again, so the host would stop being a Node. They are also started now, unless the
+// control plane may still be running.
 func EnableStandbyUnits(ctx context.Context, cp config.ControlPlane) (err error) {
 	err = ForgetWorker()
-	m := systemd.NewManager()
-	defer m.Close()
-	stillMaster, lookErr := controlplane.New(controlplane.Config{Units: cp.Units, Manager: m}).AnyActive(ctx)
+	manager := systemd.NewManager()
+	defer manager.Close()
+	stillMaster, activeErr := controlplane.New(controlplane.Config{Units: cp.Units, Manager: manager}).AnyActive(ctx)
 	for _, unit := range cp.StandbyUnits {
-		if s, stateErr := m.State(ctx, unit); stateErr == nil && s.Load != "loaded" {
+		if state, stateErr := manager.State(ctx, unit); stateErr == nil && state.Load != "loaded" {
 			continue
 		}
-		if err = errors.Join(err, m.Enable(ctx, unit)); lookErr == nil && !stillMaster {
-			err = errors.Join(err, m.Start(ctx, unit))
+		err = errors.Join(err, manager.Enable(ctx, unit))
+		if activeErr == nil && !stillMaster {
+			err = errors.Join(err, manager.Start(ctx, unit))
 		}
 	}
-	return errors.Join(err, lookErr)
+	return errors.Join(err, activeErr)
 }

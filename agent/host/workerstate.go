@@ -18,16 +18,18 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// WorkerUnit starts the standby units when the agent does not. Its file names the next two paths.
+// WorkerUnit starts the standby units when the agent does not. Its unit file names the two paths below.
 const WorkerUnit = "relevo-worker.service"
 
 const (
 	workerStatePath = "/var/lib/relevo/worker.json"
-	// standbyMark exists from the start of the standby units until a promotion. Whoever stops them meanwhile means it.
-	standbyMark = "/run/relevo/standby-units"
+	// standbyMarkPath exists from the start of the standby units until a promotion. If the units stop while it exists,
+	// somebody has stopped them on purpose, and WorkerUnit leaves them alone.
+	standbyMarkPath = "/run/relevo/standby-units"
 )
 
-// WorkerState is what [WorkerUnit] needs of the configuration, whose mistake may be why the agent is down.
+// WorkerState is the part of the configuration that [WorkerUnit] needs. It is stored separately, because a mistake in
+// relevo.yaml may be the reason why the agent is down.
 type WorkerState struct {
 	Units        []string     `json:"units"`
 	StandbyUnits []string     `json:"standby_units"`
@@ -36,31 +38,32 @@ type WorkerState struct {
 	VIPInterface string       `json:"vip_interface,omitempty"`
 }
 
-// recordWorker updates the note. On a busy card the write ends later, since a master's first renewal must not wait for it.
-func recordWorker(ctx context.Context, h Config) {
+// recordWorkerState updates the stored [WorkerState], and logs a failure. On a busy disk it returns before the write has
+// finished, since a master's first renewal must not wait for it.
+func recordWorkerState(ctx context.Context, cfg Config) {
 	var write wait.Query[error]
 	write.Get(ctx, 200*time.Millisecond, func(context.Context) error {
-		err := writeWorkerState(h)
+		err := writeWorkerState(cfg)
 		if err != nil {
-			h.Log.Warn("without its agent this host may not stay a Node", "err", err)
+			cfg.Log.Warn("without its agent this host may not stay a Node", "err", err)
 		}
 		return err
 	})
 }
 
-// writeWorkerState writes the note if it has changed.
-func writeWorkerState(h Config) error {
-	c := h.Config.Candidate
-	note := WorkerState{Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, Interface: h.Config.Interface}
-	if c.VIP != nil {
-		note.VIP = c.VIP.Address
-		note.VIPInterface = c.VIP.Interface
+// writeWorkerState stores the [WorkerState] of the configuration, unless the file has that content already.
+func writeWorkerState(cfg Config) error {
+	candidate := cfg.Config.Candidate
+	state := WorkerState{Units: candidate.ControlPlane.Units, StandbyUnits: candidate.ControlPlane.StandbyUnits, Interface: cfg.Config.Interface}
+	if candidate.VIP != nil {
+		state.VIP = candidate.VIP.Address
+		state.VIPInterface = candidate.VIP.Interface
 	}
-	text, err := json.Marshal(note)
+	text, err := json.Marshal(state)
 	if err != nil {
 		return err
 	}
-	if was, _ := os.ReadFile(workerStatePath); bytes.Equal(was, text) {
+	if stored, _ := os.ReadFile(workerStatePath); bytes.Equal(stored, text) {
 		return nil
 	}
 	if err := os.MkdirAll(filepath.Dir(workerStatePath), 0o700); err != nil {
@@ -69,19 +72,19 @@ func writeWorkerState(h Config) error {
 	return durable.Replace(workerStatePath, text, 0o600)
 }
 
-// ReadWorkerState returns the note of the last agent.
-func ReadWorkerState() (note WorkerState, err error) {
+// ReadWorkerState returns the [WorkerState] that the last agent stored.
+func ReadWorkerState() (state WorkerState, err error) {
 	text, err := durable.ReadBounded(workerStatePath, 64<<10)
 	if err == nil {
-		err = json.Unmarshal(text, &note)
+		err = json.Unmarshal(text, &state)
 	}
 	if err != nil {
-		return note, fmt.Errorf("read the standby units from %s: %w; `sudo systemctl restart relevo` writes it again", workerStatePath, err)
+		return state, fmt.Errorf("read the standby units from %s: %w; `sudo systemctl restart relevo` writes it again", workerStatePath, err)
 	}
-	return note, nil
+	return state, nil
 }
 
-// ForgetWorker removes the note from a host that is no candidate any more.
+// ForgetWorker deletes the stored [WorkerState], on a host that is no longer a candidate.
 func ForgetWorker() error {
 	if _, err := os.Lstat(workerStatePath); errors.Is(err, fs.ErrNotExist) { // os.Remove would wait for a frozen disk
 		return nil
@@ -89,23 +92,29 @@ func ForgetWorker() error {
 	return os.Remove(workerStatePath)
 }
 
-// ControlPlane returns the units that the note names.
-func (n WorkerState) ControlPlane(m controlplane.Manager, log *slog.Logger) ControlPlane {
-	return recordedUnits{controlplane.New(controlplane.Config{Units: n.Units, StandbyUnits: n.StandbyUnits, StandbyIfThere: true, Manager: m, Log: log})}
+// ControlPlane returns a controller for the units that s names.
+func (s WorkerState) ControlPlane(manager controlplane.Manager, log *slog.Logger) ControlPlane {
+	return recordedUnits{controlplane.New(controlplane.Config{
+		Units:          s.Units,
+		StandbyUnits:   s.StandbyUnits,
+		StandbyIfThere: true,
+		Manager:        manager,
+		Log:            log,
+	})}
 }
 
-// recordedUnits keeps standbyMark up to date.
+// recordedUnits wraps the control plane's units, and keeps standbyMarkPath up to date.
 type recordedUnits struct{ *controlplane.Units }
 
 func (u recordedUnits) EnterStandby(ctx context.Context) error {
 	if err := u.Units.EnterStandby(ctx); err != nil {
 		return err
 	}
-	_ = os.WriteFile(standbyMark, nil, 0o600) // without it they are started once more
+	_ = os.WriteFile(standbyMarkPath, nil, 0o600) // without the mark, the units are merely started once more
 	return nil
 }
 
 func (u recordedUnits) LeaveStandby(ctx context.Context) error {
-	defer os.Remove(standbyMark)
+	defer os.Remove(standbyMarkPath)
 	return u.Units.LeaveStandby(ctx)
 }

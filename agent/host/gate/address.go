@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// addressTable names the tables of an [AddressGuard]. postrm knows it.
+// addressTable is the name of the tables of an [AddressGuard]. packaging/postrm uses the same name.
 const addressTable = "relevo_address"
 
 var (
-	// guardChain follows the address translation, so it also sees what a pod answers to a client of the virtual IP.
+	// guardChain runs after source NAT, so it also sees a pod's replies to a client of the virtual IP.
 	guardChain = &nftables.Chain{Table: &nftables.Table{Family: nftables.TableFamilyIPv4, Name: addressTable}, Name: "postrouting",
 		Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource + 10)}
 	arpGuardChain = &nftables.Chain{Table: &nftables.Table{Family: nftables.TableFamilyARP, Name: addressTable}, Name: "output",
@@ -22,64 +22,60 @@ var (
 	guardChains = []*nftables.Chain{guardChain, arpGuardChain}
 )
 
-// AddressGuard keeps a standby that borrows the virtual IP from passing for the master. Nothing leaves the API's ports
-// at that address. ARP probes (RFC 5227) get no answer, so whoever looks for a master or a rival finds none, while
-// clients do find the address.
+// AddressGuard keeps a standby that borrows the virtual IP from being mistaken for the master. It drops all packets from
+// the API's ports at that address. It also drops the answers to ARP probes (RFC 5227), so that a host that probes for a
+// master or a rival finds none, while the ordinary ARP requests of clients are answered.
 type AddressGuard struct {
 	VIP   netip.Addr
 	Ports []uint16
 }
 
-// Set puts the rules in force for period, after which the kernel ends them. For the part holdResets of that period the
-// address also refuses nothing: the master may return to the connections that this host does not know.
+// Set puts the rules in force for period, after which the kernel ends them. During the first holdResets of that period,
+// the address also sends no TCP resets and no ICMP "unreachable": the master may come back, and continue the connections
+// that this host does not know.
 func (g AddressGuard) Set(period, holdResets time.Duration) error {
-	c, err := dial()
+	conn, err := dial()
 	if err != nil {
 		return err
 	}
-	defer c.CloseLasting()
-	old := setsOf(c, guardChains)
-	c.AddTable(guardChain.Table)
-	c.AddTable(arpGuardChain.Table)
-	b := hostRules{conn: c}
-	g.addRules(&b, period, min(holdResets, period))
-	if b.err != nil {
-		return fmt.Errorf("add sets with timeouts to the tables %s of nftables: %w", addressTable, b.err)
+	defer conn.CloseLasting()
+	oldSets := setsOf(conn, guardChains)
+	conn.AddTable(guardChain.Table)
+	conn.AddTable(arpGuardChain.Table)
+	builder := ruleBuilder{conn: conn}
+	g.addRules(&builder, period, min(holdResets, period))
+	if builder.err != nil {
+		return fmt.Errorf("add sets with timeouts to the tables %s of nftables: %w", addressTable, builder.err)
 	}
-	return replaceRules(c, guardChains, b.rules, old)
+	return replaceRules(conn, guardChains, builder.rules, oldSets)
 }
 
-func (g AddressGuard) addRules(b *hostRules, period, holdResets time.Duration) {
+// addRules adds the guard's rules to b. Each drop rule looks the virtual IP up in a set whose element expires, which is
+// how the kernel ends the rule.
+func (g AddressGuard) addRules(b *ruleBuilder, period, holdResets time.Duration) {
 	const (
-		ipSource      = 12
-		ipDestination = 16
-		arpSender     = 14
-		arpTarget     = 24
-
-		flagsOffset = 13
-		rst         = 0x04
-
-		unreachable         = 3 // a type of ICMP
-		fragmentationNeeded = 4 // its only code that refuses nothing
+		unreachable         = 3 // a type of ICMP message
+		fragmentationNeeded = 4 // the only code of that type that does not end a connection
 	)
 	isVIP := func(offset uint32, timeout time.Duration) []expr.Any {
 		element := nftables.SetElement{Key: g.VIP.AsSlice(), Timeout: max(timeout, minTimeout)}
-		return append([]expr.Any{addressAt(offset)}, b.in("address", nftables.TypeIPAddr, []nftables.SetElement{element})...)
+		return append([]expr.Any{addressAt(offset)}, b.inNewSet("address", nftables.TypeIPAddr, []nftables.SetElement{element})...)
 	}
-	isReset := append(isTCP(expr.CmpOpEq), header(flagsOffset, 1),
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{rst}, Xor: []byte{0}}, compare(expr.CmpOpNeq, 0))
+	isReset := hasTCPFlag(tcpRST)
 
 	b.chain = arpGuardChain
+	// The answer to an ARP probe has the target address 0.0.0.0.
 	b.add(drop, isVIP(arpSender, period), []expr.Any{addressAt(arpTarget), compare(expr.CmpOpEq, 0, 0, 0, 0)})
 
 	b.chain = guardChain
-	// This host's own new connections come from the address. One that waited would hang when the address has gone.
+	// Resets to this host's own clients pass. Their connections come from the virtual IP, so a client that kept waiting
+	// would hang once the address is gone.
 	b.add(accept, []expr.Any{addressAt(ipDestination), compare(expr.CmpOpEq, g.VIP.AsSlice()...)}, isReset)
 	b.add(drop, isVIP(ipSource, period), b.hasPort(unix.IPPROTO_TCP, sourcePort, g.Ports...))
 	if holdResets > 0 {
-		held := isVIP(ipSource, holdResets)
-		b.add(drop, held, isReset)
-		b.add(drop, held, meta(expr.MetaKeyL4PROTO, expr.CmpOpEq, unix.IPPROTO_ICMP),
+		fromVIP := isVIP(ipSource, holdResets)
+		b.add(drop, fromVIP, isReset)
+		b.add(drop, fromVIP, meta(expr.MetaKeyL4PROTO, expr.CmpOpEq, unix.IPPROTO_ICMP),
 			[]expr.Any{header(0, 1), compare(expr.CmpOpEq, unreachable), header(1, 1), compare(expr.CmpOpNeq, fragmentationNeeded)})
 	}
 }

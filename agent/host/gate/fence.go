@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The tables of the fence. postrm knows their names.
+// The tables of the fence. packaging/postrm uses the same names.
 var (
 	fenceTable    = &nftables.Table{Family: nftables.TableFamilyINet, Name: "relevo_lease"}
 	arpFenceTable = &nftables.Table{Family: nftables.TableFamilyARP, Name: "relevo_lease"}
@@ -24,7 +24,7 @@ var (
 const arpOutputHook = 1 // NF_ARP_OUT
 
 var (
-	// fenceChain follows the chains of the gate, so it also stops a packet that leaves the queue late.
+	// fenceChain runs after the gate's chains, so it also drops a packet that leaves the gate's queue too late.
 	fenceChain    = outputChain(fenceTable, "output", nftables.ChainPriorityRef(*nftables.ChainPriorityRaw+2))
 	arpFenceChain = &nftables.Chain{Table: arpFenceTable, Name: "output", Type: nftables.ChainTypeFilter,
 		Hooknum: nftables.ChainHookRef(arpOutputHook), Priority: nftables.ChainPriorityFilter}
@@ -32,43 +32,47 @@ var (
 )
 
 const (
-	// FenceSlack is how long the kernel may take to receive a timeout. The fence closes up to that much early.
+	// FenceSlack is how long a timeout may take to reach the kernel. The fence closes up to that much before its
+	// deadline.
 	FenceSlack = 250 * time.Millisecond
-	// minTimeout is two of the longest clock ticks. The kernel rounds down to ticks, and 0 would mean "never".
+	// minTimeout is two clock ticks of the slowest kernels. The kernel rounds a timeout down to ticks, and 0 would mean
+	// "never".
 	minTimeout = 20 * time.Millisecond
-	// portsPrefix begins the names of the sets that hold ports.
+	// portsPrefix is the prefix of the names of the sets that hold ports.
 	portsPrefix = "ports_"
 )
 
-// ErrStalled means that the process was held up while it set a timeout. The previous one still applies.
+// ErrStalled means that the process was held up while it set a deadline, so the previous deadline still applies.
 var ErrStalled = errors.New("the process stalled while it passed the lease to the kernel")
 
-// Fence has the kernel end a lease. Its rules drop what the host sends from the API's ports and from the virtual IP,
-// ARP included, unless these are in a set. The elements of the sets expire with the lease, which needs no process.
+// Fence makes the kernel enforce the end of a lease. Its rules drop what the host sends from the API's ports and from
+// the virtual IP, ARP included, unless the port or address is in a set. The elements of those sets expire with the
+// lease, so the fence closes even if no process runs.
 type Fence struct {
 	Ports []uint16
-	VIP   netip.Addr // invalid = there is none
-	Muted bool       // the ports are silent from now on
-	Clock func() time.Duration
+	VIP   netip.Addr           // the zero Addr = there is none
+	Muted bool                 // silences the ports at once, and leaves only the virtual IP working until the deadline
+	Clock func() time.Duration // the clock to which deadlines refer
 }
 
 // Until lets packets pass until deadline at the latest. It also restores rules that another program has removed.
 func (f Fence) Until(deadline time.Duration) error {
-	c, err := dial()
+	conn, err := dial()
 	if err != nil {
 		return err
 	}
-	defer c.CloseLasting()
-	return renew(c, fenceChains, f.Clock, func(arrival time.Duration) ([]*nftables.Rule, error) { return f.addSets(c, deadline-arrival) })
+	defer conn.CloseLasting()
+	return renew(conn, fenceChains, f.Clock, func(arrival time.Duration) ([]*nftables.Rule, error) { return f.addSets(conn, deadline-arrival) })
 }
 
-// renew gives some chains the rules that addSets returns. That gets the latest time at which its sets may arrive.
+// renew replaces the rules of chains with rules that use new, expiring sets. addSets creates those sets and returns the
+// rules. It must compute its timeouts from arrival, the latest time at which the sets may reach the kernel.
 //
-// The kernel counts a timeout from its arrival, so a process that stalls after reading the clock would extend the
-// lease. Therefore the sets are new each time, and the rules switch to them only when the clock has shown that they
-// arrived promptly. That second step may be as late as it likes.
-func renew(c *nftables.Conn, chains []*nftables.Chain, clock func() time.Duration, addSets func(arrival time.Duration) ([]*nftables.Rule, error)) error {
-	old := setsOf(c, chains)
+// The kernel counts a timeout from the moment that it receives it, so a process that stalls after reading the clock
+// would extend the lease. Therefore the sets are new each time, and the rules switch to them only after the clock has
+// shown that they arrived in time. Otherwise renew returns [ErrStalled]. A delay of the switch itself is harmless.
+func renew(conn *nftables.Conn, chains []*nftables.Chain, clock func() time.Duration, addSets func(arrival time.Duration) ([]*nftables.Rule, error)) error {
+	oldSets := setsOf(conn, chains)
 	arrival := clock() + FenceSlack
 	rules, err := addSets(arrival)
 	if err != nil {
@@ -77,10 +81,11 @@ func renew(c *nftables.Conn, chains []*nftables.Chain, clock func() time.Duratio
 	if clock() > arrival {
 		return ErrStalled
 	}
-	return replaceRules(c, chains, rules, old)
+	return replaceRules(conn, chains, rules, oldSets)
 }
 
-// Retry repeats a change of a fence. That covers a stall, and a transaction that another program's flush has voided.
+// Retry calls change until it succeeds, three times at most. That covers [ErrStalled], and a transaction that failed
+// because another program flushed the firewall.
 func Retry(change func() error) (err error) {
 	for range 3 {
 		if err = change(); err == nil {
@@ -90,93 +95,96 @@ func Retry(change func() error) (err error) {
 	return err
 }
 
-// addSets creates sets whose elements expire after timeout, and returns the rules that would use them.
-func (f Fence) addSets(c *nftables.Conn, timeout time.Duration) (rules []*nftables.Rule, err error) {
+// addSets creates sets whose elements expire after timeout, and returns the rules that use them, without installing
+// those.
+func (f Fence) addSets(conn *nftables.Conn, timeout time.Duration) (rules []*nftables.Rule, err error) {
 	suffix := fmt.Sprintf("%08x", rand.Uint32())
-	var sets uint32
-	// guard drops the packets from which load reads one of the keys, while that key is not in a new set.
+	var setID uint32
+	// guard adds a set, and for each key a rule that drops a packet with that key unless the key is in the set. The last
+	// expression of load reads the key from the packet. The set stays empty if allowed is false.
 	guard := func(chain *nftables.Chain, prefix string, keyType nftables.SetDatatype, load []expr.Any, allowed bool, keys ...[]byte) {
-		sets++
-		set := &nftables.Set{Table: chain.Table, ID: sets, Name: prefix + suffix, KeyType: keyType, HasTimeout: true}
+		setID++
+		set := &nftables.Set{
+			Table:      chain.Table,
+			ID:         setID,
+			Name:       prefix + suffix,
+			KeyType:    keyType,
+			HasTimeout: true,
+		}
 		var elements []nftables.SetElement
 		for _, key := range keys {
 			if allowed && timeout >= minTimeout {
 				elements = append(elements, nftables.SetElement{Key: key, Timeout: timeout})
 			}
-			missing := &expr.Lookup{SourceRegister: 1, SetName: set.Name, Invert: true}
-			match := slices.Concat(load, []expr.Any{compare(expr.CmpOpEq, key...), load[len(load)-1], missing, drop})
+			notInSet := &expr.Lookup{SourceRegister: 1, SetName: set.Name, Invert: true}
+			match := slices.Concat(load, []expr.Any{compare(expr.CmpOpEq, key...), load[len(load)-1], notInSet, drop})
 			rules = append(rules, &nftables.Rule{Table: chain.Table, Chain: chain, Exprs: match})
 		}
-		err = errors.Join(err, c.AddSet(set, elements))
+		err = errors.Join(err, conn.AddSet(set, elements))
 	}
 
-	c.AddTable(fenceTable)
-	c.AddTable(arpFenceTable)
-	for _, match := range localEnds() {
+	conn.AddTable(fenceTable)
+	conn.AddTable(arpFenceTable)
+	for _, match := range localCloses() {
 		rules = append(rules, &nftables.Rule{Table: fenceTable, Chain: fenceChain, Exprs: append(match, accept)})
 	}
 	var ports [][]byte
 	for _, port := range f.Ports {
 		ports = append(ports, portBytes(port))
 	}
-	guard(fenceChain, portsPrefix, nftables.TypeInetService, append(isTCP(expr.CmpOpEq), header(0, 2)), !f.Muted, ports...)
+	guard(fenceChain, portsPrefix, nftables.TypeInetService, append(isTCP(expr.CmpOpEq), header(sourcePort, 2)), !f.Muted, ports...)
 	if f.VIP.Is4() {
-		const ipSource, arpSender = 12, 14 // offsets in the headers
 		source := []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, compare(expr.CmpOpEq, unix.NFPROTO_IPV4), addressAt(ipSource)}
 		guard(fenceChain, "address_", nftables.TypeIPAddr, source, true, f.VIP.AsSlice())
 		guard(arpFenceChain, "address_", nftables.TypeIPAddr, []expr.Any{addressAt(arpSender)}, true, f.VIP.AsSlice())
 	}
-	return rules, errors.Join(err, c.Flush())
+	return rules, errors.Join(err, conn.Flush())
 }
 
-func addressAt(offset uint32) expr.Any {
-	return &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 4}
-}
-
-// localEnds returns the matches for a reset, and for a FIN without data, on loopback. These tell this host's own clients
-// to look for the next master. The FIN could not be sent again later, since its address goes with the term.
-func localEnds() [][]expr.Any {
-	const fin, rst, ipHeader = 0x01, 0x04, 20
-	matches := [][]expr.Any{isLocalWith(rst)}
-	for _, words := range []byte{5, 8} { // without and with timestamps
+// localCloses returns matches for the packets that close a connection on loopback: a reset, and a FIN without data. The
+// fence lets them pass, because they tell this host's own clients to look for the next master. A dropped FIN could not
+// be sent again later, since this host loses the virtual IP with its term.
+func localCloses() [][]expr.Any {
+	const ipHeaderBytes = 20
+	matches := [][]expr.Any{isLocalWith(tcpRST)}
+	for _, words := range []byte{5, 8} { // the length of the TCP header, without and with timestamps
 		onlyHeaders := []expr.Any{&expr.Meta{Key: expr.MetaKeyLEN, Register: 1},
-			compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, ipHeader+4*uint32(words))...)}
-		matches = append(matches, slices.Concat(isLocalWith(fin), hasHeaderOf(words), onlyHeaders))
+			compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, ipHeaderBytes+4*uint32(words))...)}
+		matches = append(matches, slices.Concat(isLocalWith(tcpFIN), hasHeaderOf(words), onlyHeaders))
 	}
 	return matches
 }
 
-// isLocalWith matches the packets on loopback that have a flag of TCP.
+// isLocalWith matches the TCP packets on loopback that have the flag set.
 func isLocalWith(flag byte) []expr.Any {
-	const loopbackIndex, flagsOffset = 1, 13
-	return append(isTCP(expr.CmpOpEq),
-		&expr.Meta{Key: expr.MetaKeyOIF, Register: 1}, compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, loopbackIndex)...),
-		header(flagsOffset, 1), &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{flag}, Xor: []byte{0}}, compare(expr.CmpOpNeq, 0))
+	return slices.Concat(isTCP(expr.CmpOpEq), leavesByLoopback(),
+		[]expr.Any{header(tcpFlags, 1), maskByte(flag), compare(expr.CmpOpNeq, 0)})
 }
 
-// replaceRules replaces the rules and deletes the old sets, in one transaction. The chains always stay: when a
-// chain is deleted, the kernel drops the packets in the gate's queue.
-func replaceRules(c *nftables.Conn, chains []*nftables.Chain, rules []*nftables.Rule, old []*nftables.Set) error {
+// replaceRules replaces the rules of chains and deletes oldSets, in one transaction. It never deletes a chain, because
+// the kernel would then drop the packets in the gate's queue.
+func replaceRules(conn *nftables.Conn, chains []*nftables.Chain, rules []*nftables.Rule, oldSets []*nftables.Set) error {
 	for _, chain := range chains {
-		c.AddTable(chain.Table)
-		c.AddChain(chain)
-		c.FlushChain(chain)
+		conn.AddTable(chain.Table)
+		conn.AddChain(chain)
+		conn.FlushChain(chain)
 	}
 	for _, rule := range rules {
-		c.AddRule(rule)
+		conn.AddRule(rule)
 	}
-	for _, set := range old {
-		c.DelSet(set)
+	for _, set := range oldSets {
+		conn.DelSet(set)
 	}
-	if err := c.Flush(); err != nil {
+	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("write the rules of the tables %s of nftables: %.200s", chains[0].Table.Name, err)
 	}
 	return nil
 }
 
-func setsOf(c *nftables.Conn, chains []*nftables.Chain) (all []*nftables.Set) {
+// setsOf returns the sets in the tables of chains.
+func setsOf(conn *nftables.Conn, chains []*nftables.Chain) (all []*nftables.Set) {
 	for _, chain := range chains {
-		sets, _ := c.GetSets(chain.Table) // an error means that there is no such table
+		sets, _ := conn.GetSets(chain.Table) // an error means that there is no such table
 		all = append(all, sets...)
 	}
 	return all
@@ -187,45 +195,45 @@ func HasFence() bool { return len(portsIn(new(nftables.Conn), fenceChain)) > 0 }
 
 // Mute silences the ports of a fence until the next [Fence.Until]. Without a fence it does nothing.
 func Mute() error {
-	return withFence(func(c *nftables.Conn, sets []*nftables.Set) error {
+	return withFence(func(conn *nftables.Conn, sets []*nftables.Set) error {
 		for _, set := range sets {
 			if strings.HasPrefix(set.Name, portsPrefix) {
-				c.FlushSet(set)
+				conn.FlushSet(set)
 			}
 		}
-		if err := c.Flush(); err != nil {
+		if err := conn.Flush(); err != nil {
 			return fmt.Errorf("silence the API's ports in the table %s of nftables: %w", fenceTable.Name, err)
 		}
 		return nil
 	})
 }
 
-// Lift removes the rules of a fence, if there is one. If the control plane has stopped, the responses that are left
-// in its sockets become resets: the next master may lack the writes that they acknowledge.
+// Lift removes the rules of a fence, if there is one. stopped means that the control plane has stopped. The responses
+// that are left in its sockets then become resets, because the next master may lack the writes that they acknowledge.
 func Lift(stopped bool) error {
-	return withFence(func(c *nftables.Conn, sets []*nftables.Set) error {
+	return withFence(func(conn *nftables.Conn, sets []*nftables.Set) error {
 		var resetErr error
 		if stopped {
-			if resetErr = addLate(c, portsIn(c, fenceChain)); resetErr == nil {
-				resetErr = c.Flush()
+			if resetErr = addOrphanResets(conn, portsIn(conn, fenceChain)); resetErr == nil {
+				resetErr = conn.Flush()
 			}
 		}
-		return errors.Join(resetErr, replaceRules(c, fenceChains, nil, sets))
+		return errors.Join(resetErr, replaceRules(conn, fenceChains, nil, sets))
 	})
 }
 
-// withFence calls change if the kernel has a fence.
+// withFence calls change with the fence's sets. It does nothing if the kernel has no fence.
 func withFence(change func(*nftables.Conn, []*nftables.Set) error) error {
-	c, err := dial()
+	conn, err := dial()
 	if errors.Is(err, errNoTables) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	defer c.CloseLasting()
-	if sets := setsOf(c, fenceChains); len(sets) > 0 {
-		return change(c, sets)
+	defer conn.CloseLasting()
+	if sets := setsOf(conn, fenceChains); len(sets) > 0 {
+		return change(conn, sets)
 	}
 	return nil
 }

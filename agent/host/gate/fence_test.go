@@ -196,7 +196,7 @@ func TestAbortedLiftKeepsQueue(t *testing.T) {
 	packet := held(t, q, server, client)
 	server.Close()
 	c := new(nftables.Conn)
-	must(t, addLate(c, []uint16{6443}))
+	must(t, addOrphanResets(c, []uint16{6443}))
 	c.DelTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "missing"})
 	if c.Flush() == nil {
 		t.Fatal("the transaction was not taken back")

@@ -19,7 +19,9 @@ func TestForwardedPort(t *testing.T) {
 	l, err := net.Listen("tcp", ":7000")
 	must(t, err)
 	defer l.Close()
-	check := func(address string) error { return sockets.NotForwarded(t.Context(), netip.MustParseAddrPort(address)) }
+	check := func(address string) error {
+		return sockets.CheckNotForwarded(t.Context(), netip.MustParseAddrPort(address))
+	}
 	must(t, check("127.0.0.1:7000"))
 	must(t, check("127.0.0.1:6443")) // nothing listens
 

@@ -1,9 +1,10 @@
-// Package gate has the kernel hold what leaves the API's port, until the agent lets it pass, and drop it once the lease
-// has ended ([Fence]). It decides nothing: package lease does.
+// Package gate has relevo's nftables rules. The [Gate] makes the kernel hold the API's responses until the agent lets
+// them pass, and the [Fence] makes it drop them once the lease has ended. [PodFence] and [HostFence] do the same as
+// Fence for pods and for a whole host. The package decides nothing: package lease does.
 //
-// For the gate, a table in nftables sends each TCP packet with data from that port to a queue, on loopback and with
-// IPv6, too. The rule has no bypass: without an agent the packets are dropped, and TCP sends them again. The package
-// needs CAP_NET_ADMIN, and no program.
+// The gate is a table that sends each TCP packet with data from the API's ports to a netfilter queue, also on loopback
+// and over IPv6. The rule has no bypass: without an agent the packets are dropped, and TCP retransmits them. The
+// package needs CAP_NET_ADMIN, and runs no external program.
 package gate
 
 import (
@@ -17,34 +18,43 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
-	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/host/sockets"
 )
 
-// queueNumber is that of the peer port, and far from the first ones, which other programs take.
+// queueNumber identifies the netfilter queue. It equals relevo's peer port, and is far from the low numbers that other
+// programs use.
 const queueNumber = 7947
 
-// The tables. postrm knows their names.
+// gateTable exists only while the gate is shut. lateTable has rules that expire by themselves, and outlives it.
+// packaging/postrm uses the same names.
 var (
 	gateTable = &nftables.Table{Family: nftables.TableFamilyINet, Name: "relevo_gate"}
 	lateTable = &nftables.Table{Family: nftables.TableFamilyINet, Name: "relevo_late"}
 )
 
-// holding is the chain that holds packets. It sees them before any address translation.
-var holding = outputChain(gateTable, "output", nftables.ChainPriorityRaw)
+// holdChain sends the API's packets to the queue. It runs before any NAT.
+var holdChain = outputChain(gateTable, "output", nftables.ChainPriorityRaw)
 
-func outputChain(t *nftables.Table, name string, priority *nftables.ChainPriority) *nftables.Chain {
-	return &nftables.Chain{Table: t, Name: name, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookOutput, Priority: priority}
+// outputChain describes a filter chain of table for the packets that this host's own processes send.
+func outputChain(table *nftables.Table, name string, priority *nftables.ChainPriority) *nftables.Chain {
+	return &nftables.Chain{
+		Table:    table,
+		Name:     name,
+		Type:     nftables.ChainTypeFilter,
+		Hooknum:  nftables.ChainHookOutput,
+		Priority: priority,
+	}
 }
 
-// Gate is that of this host's API.
+// Gate holds the responses of this host's API in the kernel. It is "shut" while its rule is installed, and "open"
+// otherwise.
 type Gate struct{ ports []uint16 }
 
-// New returns the gate for these ports, and does nothing else.
+// New returns the gate for these ports. It does not touch the firewall.
 func New(ports ...uint16) *Gate { return &Gate{ports} }
 
-// IsShut reports whether the table is there.
+// IsShut reports whether the gate's table exists.
 func (*Gate) IsShut() bool { return isShut() }
 
 func isShut() bool {
@@ -52,9 +62,10 @@ func isShut() bool {
 	return err == nil
 }
 
-// hasReader reports whether a program reads the queue. The kernel lists those that are read, each with its number first.
+// hasReader reports whether a process reads the gate's queue. The kernel lists each queue that has a reader, in a line
+// that begins with the queue's number.
 func hasReader() bool {
-	queues, _ := os.ReadFile("/proc/thread-self/net/netfilter/nfnetlink_queue") // without the list the rule goes
+	queues, _ := os.ReadFile("/proc/thread-self/net/netfilter/nfnetlink_queue") // after an error, assume that there is none
 	for line := range strings.Lines(string(queues)) {
 		if strings.HasPrefix(strings.TrimSpace(line), fmt.Sprint(queueNumber, " ")) {
 			return true
@@ -63,44 +74,48 @@ func hasReader() bool {
 	return false
 }
 
-// Shut puts the rule in force. The caller closes the queue, which leaves the rule as it is.
+// Shut installs the gate's rules, and returns the queue of the packets that they hold. The caller must close the queue,
+// which leaves the rules in place.
 func (g *Gate) Shut() (Queue, error) {
-	// Without this list silence would fail, and the last answers of an API that has stopped would leave unconfirmed.
-	if _, err := sockets.Of(g.ports[0], sockets.Closing); err != nil {
+	// Fail now if sockets cannot be listed. resetUnsent would fail later, and the last responses of a stopped API would
+	// leave unconfirmed.
+	if _, err := sockets.List(g.ports[0], sockets.Closing); err != nil {
 		return nil, fmt.Errorf("the kernel lacks tcp_diag: %w", err)
 	}
-	q, err := listen(g)
+	queue, err := openQueue(g)
 	if err != nil {
 		return nil, fmt.Errorf("the kernel has no packet queue (nfnetlink_queue): %w", err)
 	}
 	if err := g.writeRules(); err != nil {
-		q.Close()
+		queue.Close()
 		return nil, err
 	}
-	return q, nil
+	return queue, nil
 }
 
-// writeRules replaces the table, in one step. A kernel has the queue of nftables, or the target of iptables, or both.
+// writeRules replaces the gate's table in one transaction. A kernel may have nftables' queue expression, iptables'
+// NFQUEUE target, or both, so it tries one and then the other.
 func (g *Gate) writeRules() error {
 	target := xt.Unknown(binary.NativeEndian.AppendUint16(nil, queueNumber))
 	target = append(target, make([]byte, 6)...) // iptables pads it to eight bytes
 	var errs []error
-	for _, queue := range []expr.Any{&expr.Queue{Num: queueNumber}, &expr.Target{Name: "NFQUEUE", Info: &target}} {
-		c, err := dial()
+	for _, enqueue := range []expr.Any{&expr.Queue{Num: queueNumber}, &expr.Target{Name: "NFQUEUE", Info: &target}} {
+		conn, err := dial()
 		if err != nil {
 			return err
 		}
-		replace(c, gateTable)
-		chain := c.AddChain(holding)
-		for _, rule := range g.rules(queue) {
-			c.AddRule(&nftables.Rule{Table: gateTable, Chain: chain, Exprs: rule})
+		recreateTable(conn, gateTable)
+		chain := conn.AddChain(holdChain)
+		for _, rule := range g.rules(enqueue) {
+			conn.AddRule(&nftables.Rule{Table: gateTable, Chain: chain, Exprs: rule})
 		}
-		// The lease watch fills this chain, and may be killed meanwhile. If it had to add the chain, the kernel would take
-		// that back, and drop the queue's packets with it. Their clients would then wait, instead of being reset.
-		c.AddTable(lateTable)
-		c.AddChain(resetChain(lateTable))
-		err = c.Flush()
-		c.CloseLasting()
+		// Create the reset chain now. The lease watch fills it, and may be killed meanwhile. If the watch had to add
+		// the chain, the kernel would roll that back, and drop the queued packets with it. Their clients would wait
+		// instead of being reset.
+		conn.AddTable(lateTable)
+		conn.AddChain(resetChain(lateTable))
+		err = conn.Flush()
+		conn.CloseLasting()
 		if err == nil {
 			return nil
 		}
@@ -109,82 +124,53 @@ func (g *Gate) writeRules() error {
 	return fmt.Errorf("the kernel takes no rule for a packet queue: with nft_queue: %.80s; with xt_NFQUEUE: %.80s", errs[0], errs[1])
 }
 
-// replace begins a table anew.
-func replace(c *nftables.Conn, t *nftables.Table) {
-	c.AddTable(t)
-	c.DelTable(t)
-	c.AddTable(t)
+// recreateTable replaces a table with an empty one. It adds the table first, because deleting a missing table would
+// fail.
+func recreateTable(conn *nftables.Conn, table *nftables.Table) {
+	conn.AddTable(table)
+	conn.DelTable(table)
+	conn.AddTable(table)
 }
 
-var (
-	accept = &expr.Verdict{Kind: expr.VerdictAccept} // the packet goes on to the next chain
-	drop   = &expr.Verdict{Kind: expr.VerdictDrop}
-)
-
-// rules returns those of the gate.
-func (g *Gate) rules(queue expr.Any) [][]expr.Any {
+// rules returns the gate's rules: they accept all that is not TCP from an API port, and apply enqueue to the remaining
+// packets if those carry data.
+func (g *Gate) rules(enqueue expr.Any) [][]expr.Any {
 	otherPort := isTCP(expr.CmpOpEq)
 	for _, port := range g.ports {
-		otherPort = append(otherPort, header(0, 2), compare(expr.CmpOpNeq, portBytes(port)...))
+		otherPort = append(otherPort, header(sourcePort, 2), compare(expr.CmpOpNeq, portBytes(port)...))
 	}
 	rules := [][]expr.Any{append(isTCP(expr.CmpOpNeq), accept), append(otherPort, accept)}
 	for _, match := range withData() {
-		rules = append(rules, slices.Concat(isTCP(expr.CmpOpEq), match, []expr.Any{queue}))
+		rules = append(rules, slices.Concat(isTCP(expr.CmpOpEq), match, []expr.Any{enqueue}))
 	}
 	return rules
 }
 
-// withData returns the matches of which a packet with data has one. Flags do not tell that, so there is one for each
-// length of the header. It reads the byte after that, and does not match if there is none.
-func withData() (matches [][]expr.Any) {
-	for words := byte(5); words <= 15; words++ {
-		matches = append(matches, append(hasHeaderOf(words), header(4*uint32(words), 1), compare(expr.CmpOpGte, 0)))
-	}
-	return matches
-}
-
-// hasHeaderOf matches a length of TCP's header, in words of four bytes.
-func hasHeaderOf(words byte) []expr.Any {
-	return []expr.Any{header(12, 1), &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{0xf0}, Xor: []byte{0}}, compare(expr.CmpOpEq, words<<4)}
-}
-
-func isTCP(op expr.CmpOp) []expr.Any {
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, compare(op, unix.IPPROTO_TCP)}
-}
-
-// header loads bytes from the beginning of TCP's header on.
-func header(offset, length uint32) expr.Any {
-	return &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: length}
-}
-
-func compare(op expr.CmpOp, data ...byte) expr.Any { return &expr.Cmp{Op: op, Register: 1, Data: data} }
-
-func portBytes(port uint16) []byte { return binary.BigEndian.AppendUint16(nil, port) }
-
-// whole reports whether all rules are there.
-func (g *Gate) whole() bool {
-	rules, err := new(nftables.Conn).GetRules(gateTable, holding)
+// isIntact reports whether the kernel has all of the gate's rules.
+func (g *Gate) isIntact() bool {
+	rules, err := new(nftables.Conn).GetRules(gateTable, holdChain)
 	return err == nil && len(rules) == len(g.rules(nil))
 }
 
 // Open works like the function [Open].
 func (*Gate) Open(stopped bool) error { return Open(stopped) }
 
-// Open removes the rule, if it is there. See silence for a control plane that has stopped.
+// Open removes the gate's rules, if there are any. stopped means that the control plane has stopped, so its unsent
+// responses are first turned into resets; see resetUnsent.
 //
-// While an agent reads the queue, the rule is left to it: the kernel would drop what waits there, and the clients
-// would hear nothing. The fence runs again when that agent ends.
+// While an agent reads the queue, Open leaves the rules to that agent: the kernel would drop the queued packets, and
+// their clients would hear nothing. `relevo fence` calls Open again when that agent ends.
 func Open(stopped bool) error {
 	if !isShut() || hasReader() {
 		return nil
 	}
 	var errs []error
 	if stopped {
-		errs = append(errs, silence())
+		errs = append(errs, resetUnsent())
 	}
-	c := new(nftables.Conn)
-	c.DelTable(gateTable)
-	if err := c.Flush(); err != nil && isShut() {
+	conn := new(nftables.Conn)
+	conn.DelTable(gateTable)
+	if err := conn.Flush(); err != nil && isShut() {
 		errs = append(errs, fmt.Errorf("remove the table %s of nftables: %w", gateTable.Name, err))
 	}
 	return errors.Join(errs...)

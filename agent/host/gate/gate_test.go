@@ -124,7 +124,7 @@ func TestGate(t *testing.T) {
 	_, err = q.Next(t.Context())
 	must(t, err)
 	must(t, q.Drain(false))
-	if err := q.(*queue).mend(); err != nil {
+	if err := q.(*queue).restoreRules(); err != nil {
 		t.Errorf("a reader that wakes after Drain has put the rule back: %v", err)
 	}
 	q.Close()

@@ -12,7 +12,8 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// FindCards fills in what a fence has to know of the host's interfaces. LAN stays as it is while none has the address.
+// FindCards sets Cards, Addresses and LAN from the host's interfaces. own is the agent's address. LAN keeps its value
+// while no interface has that address.
 func (f *HostFence) FindCards(own netip.Addr) error {
 	links, linksErr := netlink.LinkList()
 	addresses, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
@@ -21,19 +22,19 @@ func (f *HostFence) FindCards(own netip.Addr) error {
 	}
 	f.Cards = nil
 	f.Addresses = nil
-	lan := 0
+	lanIndex := 0
 	for _, found := range addresses {
 		address, _ := netip.AddrFromSlice(found.IP)
 		if address = address.Unmap(); address.Is4() {
 			f.Addresses = append(f.Addresses, address)
 		}
 		if address == own.Unmap() {
-			lan = found.LinkIndex
+			lanIndex = found.LinkIndex
 		}
 	}
 	for _, link := range links {
 		attrs := link.Attrs()
-		if attrs.Index == lan {
+		if attrs.Index == lanIndex {
 			f.LAN = attrs.Name
 		}
 		if attrs.EncapType == "ether" && (link.Type() == "device" || attrs.Name == f.LAN) {
@@ -43,10 +44,13 @@ func (f *HostFence) FindCards(own netip.Addr) error {
 	return nil
 }
 
-// plainLinks are the kinds of interface whose packets reach a card with their own ports.
+// plainLinks are the kinds of interface that do not encapsulate, so that their packets reach a card with their own
+// ports.
 var plainLinks = []string{"device", "bridge", "bond", "vlan", "macvlan", "ipvlan", "veth"}
 
-// HostFenceCovers returns nil if a [HostFence] would stop all that the host sends, and leave it a way to some peers.
+// HostFenceCovers returns nil if a [HostFence] would stop all that the host sends, and would still let the agent reach
+// peers. A tunnel on the way to a peer fails the check, because the fence would not recognise the agent's packets in
+// it.
 func HostFenceCovers(peers []netip.Addr) error {
 	for _, peer := range peers {
 		routes, _ := netlink.RouteGet(peer.AsSlice()) // Without a route, the fence makes no difference.
@@ -59,26 +63,31 @@ func HostFenceCovers(peers []netip.Addr) error {
 	return PodFence{}.Covers(nil)
 }
 
-// ProbeHostFence returns why this kernel cannot silence the host, or nil. It works like [Probe], and sends packets: a
-// kernel that took the rules, and misread the ports at this hook, would never let the host renew its lease.
+// ProbeHostFence returns why this kernel cannot silence the host, or nil. It works like [Probe], and also sends packets
+// through a closed fence: a kernel that accepts the rules, but misreads ports at the egress hook, would never let the
+// host renew its lease.
 func ProbeHostFence() error {
 	return inNewNamespace(func() error {
-		const allowed, other = 7946, 2049
-		fence := HostFence{Cards: []Card{{"lo", 1}}, LAN: "lo", Ports: []uint16{allowed}}
-		if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1}}); err != nil {
+		const (
+			allowedPort = 7946
+			blockedPort = 2049
+		)
+		fence := HostFence{Cards: []Card{{"lo", loopbackIndex}}, LAN: "lo", Ports: []uint16{allowedPort}}
+		if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: loopbackIndex}}); err != nil {
 			return fmt.Errorf("%w: %w", ErrNotProbed, err)
 		}
 		if err := fence.Until(func() time.Duration { return 0 }, 0); err != nil {
 			return err
 		}
-		if !hearsItself(allowed, 2*time.Second) || hearsItself(other, 50*time.Millisecond) {
+		if !hearsItself(allowedPort, 2*time.Second) || hearsItself(blockedPort, 50*time.Millisecond) {
 			return errors.New("its hook egress does not tell ports apart")
 		}
 		return nil
 	})
 }
 
-func hearsItself(port int, patience time.Duration) bool {
+// hearsItself reports whether a UDP datagram that a socket on port sends to itself arrives within timeout.
+func hearsItself(port int, timeout time.Duration) bool {
 	socket, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
 	if err != nil {
 		return false
@@ -88,7 +97,7 @@ func hearsItself(port int, patience time.Duration) bool {
 	if _, err := socket.WriteTo(make([]byte, 64), socket.LocalAddr()); err != nil {
 		return false
 	}
-	_ = socket.SetReadDeadline(time.Now().Add(patience)) // It fails only on a closed socket.
+	_ = socket.SetReadDeadline(time.Now().Add(timeout)) // It fails only on a closed socket.
 	_, err = socket.Read(make([]byte, 1))
 	return err == nil
 }

@@ -33,13 +33,15 @@ func ProbeFence() error {
 	return inNewNamespace(func() error { return fence.Until(time.Second) })
 }
 
+// inNewNamespace runs probe in a new, empty network namespace.
 func inNewNamespace(probe func() error) error {
 	result := make(chan error)
 	go func() { result <- probeOnThread(probe) }()
 	return <-result
 }
 
-// probeOnThread needs a goroutine of its own: a thread that cannot return to its namespace has to end with it.
+// probeOnThread moves the current thread into a new network namespace, runs probe, and moves the thread back. It needs a
+// goroutine of its own: if the thread cannot move back, it stays locked, and ends with the goroutine.
 func probeOnThread(probe func() error) error {
 	runtime.LockOSThread()
 	original, err := os.Open("/proc/thread-self/ns/net")
@@ -50,7 +52,7 @@ func probeOnThread(probe func() error) error {
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		return fmt.Errorf("%w: %w", ErrNotProbed, err)
 	}
-	defer func() { // this may be the main thread, which never ends, and whose namespace /proc/net shows
+	defer func() { // move back, since this may be the main thread, which never ends, and whose namespace /proc/net shows
 		if unix.Setns(int(original.Fd()), unix.CLONE_NEWNET) == nil {
 			runtime.UnlockOSThread()
 		}

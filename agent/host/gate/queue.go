@@ -17,46 +17,49 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Queue has the packets that the rule holds. They are numbered in their order.
+// Queue gives access to the packets that the gate holds. The kernel numbers them in the order of their arrival.
 type Queue interface {
 	// Next waits for more packets, and returns the number of the newest. After [ErrFlushed] it may be called again.
 	Next(ctx context.Context) (uint32, error)
-	// Pass lets all packets up to one go.
+	// Pass releases all packets up to and including the given number.
 	Pass(packet uint32) error
-	// Drain ends the holding, and lets all that waits go: as it is, or as resets if the control plane has stopped.
+	// Drain stops holding packets, and releases all that are queued: unchanged, or as resets if the control plane has
+	// stopped.
 	Drain(stopped bool) error
-	// Close drops what waits.
+	// Close drops the packets that are still queued.
 	Close()
 }
 
-// ErrFlushed means that another program had removed the rule. It is in force again.
+// ErrFlushed means that another program had removed the gate's rules, and that they have been restored.
 var ErrFlushed = errors.New("another program has removed the rule from the firewall")
 
-// maxHeld limits the packets in the queue. The kernel drops more, and TCP sends them again.
+// maxHeld limits the packets in the queue. The kernel drops any further ones, and TCP retransmits them.
 const maxHeld = 4096
 
+// queue is the real [Queue]. It also watches nftables, to restore the gate's rules if another program removes them.
 type queue struct {
 	gate    *Gate
 	packets *nfqueue.Nfqueue
-	changes *netlink.Conn // of nftables
+	changes *netlink.Conn // receives the notifications of nftables
 	stop    context.CancelFunc
 	watch   sync.WaitGroup
 
-	mu    sync.Mutex // held while the rules are written again
-	ended bool       // they must not be any more
+	mu    sync.Mutex // held while the rules are restored
+	ended bool       // the rules must not be restored any more
 
-	newest  atomic.Uint32
-	arrived chan struct{}
-	changed chan struct{}
-	broke   chan error
+	newest  atomic.Uint32 // the number of the newest queued packet
+	arrived chan struct{} // a packet was queued
+	changed chan struct{} // the gate's table may have changed
+	failed  chan error    // reading the queue has failed for good
 }
 
-func listen(g *Gate) (_ *queue, err error) {
-	q := &queue{gate: g, arrived: make(chan struct{}, 1), changed: make(chan struct{}, 1), broke: make(chan error, 1)}
+// openQueue binds to the gate's netfilter queue, and subscribes to the changes of nftables.
+func openQueue(g *Gate) (_ *queue, err error) {
+	q := &queue{gate: g, arrived: make(chan struct{}, 1), changed: make(chan struct{}, 1), failed: make(chan error, 1)}
 	if q.changes, err = netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{Groups: 1 << (unix.NFNLGRP_NFTABLES - 1)}); err != nil {
 		return nil, err
 	}
-	// Without the flag the kernel cuts a large packet into pieces for the queue, and a list takes twice as long.
+	// Without the GSO flag the kernel segments large packets for the queue, and a list request takes twice as long.
 	q.packets, err = nfqueue.Open(&nfqueue.Config{NfQueue: queueNumber, MaxQueueLen: maxHeld, Copymode: nfqueue.NfQnlCopyMeta, Flags: nfqueue.NfQaCfgFlagGSO})
 	if err != nil {
 		return nil, errors.Join(err, q.changes.Close())
@@ -73,8 +76,8 @@ func listen(g *Gate) (_ *queue, err error) {
 	}
 	q.watch.Go(func() {
 		for ctx.Err() == nil {
-			// The fence changes all the time. An error means that messages were lost.
-			if messages, err := q.changes.Receive(); err != nil || slices.ContainsFunc(messages, namesGate) {
+			// Other tables are ignored, since the fence's change all the time. An error means that messages were lost.
+			if messages, err := q.changes.Receive(); err != nil || slices.ContainsFunc(messages, mentionsGateTable) {
 				wait.Wake(q.changed)
 			}
 		}
@@ -82,8 +85,10 @@ func listen(g *Gate) (_ *queue, err error) {
 	return q, nil
 }
 
-func namesGate(m netlink.Message) bool { return bytes.Contains(m.Data, []byte(gateTable.Name)) }
+// mentionsGateTable reports whether a notification of nftables contains the name of the gate's table.
+func mentionsGateTable(m netlink.Message) bool { return bytes.Contains(m.Data, []byte(gateTable.Name)) }
 
+// onPacket is nfqueue's callback for each queued packet. Its result 0 tells nfqueue to keep reading.
 func (q *queue) onPacket(a nfqueue.Attribute) int {
 	if a.PacketID != nil {
 		q.newest.Store(*a.PacketID)
@@ -92,11 +97,12 @@ func (q *queue) onPacket(a nfqueue.Attribute) int {
 	return 0
 }
 
+// onError is nfqueue's callback for errors. It returns 0 to keep reading, and 1 to stop.
 func (q *queue) onError(err error) int {
-	if errors.Is(err, unix.ENOENT) { // a verdict found no packet: the kernel drops them when a hook or a link goes
+	if errors.Is(err, unix.ENOENT) { // a verdict found no packet: the kernel drops them when a hook or a link is removed
 		return 0
 	}
-	q.broke <- err
+	q.failed <- err
 	return 1
 }
 
@@ -105,29 +111,30 @@ func (q *queue) Next(ctx context.Context) (uint32, error) {
 		select {
 		case <-ctx.Done():
 			return 0, ctx.Err()
-		case err := <-q.broke:
+		case err := <-q.failed:
 			return 0, err
 		case <-q.arrived:
 			return q.newest.Load(), nil
 		case <-q.changed:
-			if err := q.mend(); err != nil {
+			if err := q.restoreRules(); err != nil {
 				return 0, err
 			}
 		}
 	}
 }
 
-// mend puts the rules back if they are gone.
-func (q *queue) mend() error {
+// restoreRules reinstalls the gate's rules if any are missing, and then returns [ErrFlushed].
+func (q *queue) restoreRules() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.ended || q.gate.whole() {
+	if q.ended || q.gate.isIntact() {
 		return nil
 	}
 	return cmp.Or(q.gate.writeRules(), ErrFlushed)
 }
 
-func (q *queue) end() {
+// stopRestoring keeps restoreRules from reinstalling the rules from now on.
+func (q *queue) stopRestoring() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.ended = true
@@ -135,21 +142,23 @@ func (q *queue) end() {
 
 func (q *queue) Pass(packet uint32) error { return q.packets.SetVerdictBatch(packet, nfqueue.NfAccept) }
 
-// Drain empties the chain and keeps it: with the chain the kernel would drop what waits.
+// Drain empties the gate's chain, and releases the queued packets. It keeps the chain itself, because the kernel drops
+// all queued packets when a chain is deleted.
 func (q *queue) Drain(stopped bool) error {
-	q.end()
+	q.stopRestoring()
 	if stopped {
-		if err := silence(); err != nil {
+		if err := resetUnsent(); err != nil {
 			return err
 		}
 	}
-	c := new(nftables.Conn)
-	c.FlushChain(holding)
-	return errors.Join(c.Flush(), q.Pass(q.newest.Load()+1<<30))
+	conn := new(nftables.Conn)
+	conn.FlushChain(holdChain)
+	const unseenPackets = 1 << 30 // a margin that also covers the packets that onPacket has not seen yet
+	return errors.Join(conn.Flush(), q.Pass(q.newest.Load()+unseenPackets))
 }
 
 func (q *queue) Close() {
-	q.end()
+	q.stopRestoring()
 	q.stop()
 	q.packets.Close()
 	q.changes.Close()

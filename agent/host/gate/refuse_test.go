@@ -29,7 +29,7 @@ func TestRefuse(t *testing.T) {
 	}
 	lost := []netip.Addr{netip.MustParseAddr("127.0.0.7"), netip.IPv6Loopback()}
 	server, client := connect(t, "127.0.0.7:80")
-	must(t, Refuse(lost, time.Hour))
+	must(t, RefuseConnections(lost, time.Hour))
 	for _, address := range lost {
 		if err := listenAt(t, address)(); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("a connection to %v returns %v", address, err)
@@ -42,7 +42,7 @@ func TestRefuse(t *testing.T) {
 	other := netip.MustParseAddr("127.0.0.8")
 	try := listenAt(t, other)
 	must(t, try())
-	must(t, Refuse([]netip.Addr{other}, 0)) // which the kernel would take for "never"
+	must(t, RefuseConnections([]netip.Addr{other}, 0)) // which the kernel would take for "never"
 	for end := time.Now().Add(time.Minute); try() != nil; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the refusal does not end")

@@ -26,19 +26,19 @@ func TestReserve(t *testing.T) {
 		return err == nil && conn.Close() == nil
 	}
 
-	must(t, Reserve(ports, priority, time.Millisecond))
-	must(t, Reserve(ports, priority, time.Hour))
+	must(t, ReservePorts(ports, priority, time.Millisecond))
+	must(t, ReservePorts(ports, priority, time.Hour))
 	if connects(0, 300*time.Millisecond) {
 		t.Error("another process connects")
 	}
 	if !connects(priority, time.Minute) {
 		t.Error("the agent does not connect")
 	}
-	must(t, Reserve(ports, priority, 0))
+	must(t, ReservePorts(ports, priority, 0))
 	if !connects(0, time.Minute) {
 		t.Error("the reservation has outlasted its end")
 	}
-	must(t, Reserve(ports, priority, time.Millisecond))
+	must(t, ReservePorts(ports, priority, time.Millisecond))
 	if !connects(0, time.Minute) {
 		t.Error("the kernel does not end the reservation")
 	}

@@ -13,98 +13,117 @@ import (
 	"relevo.dev/relevo/agent/host/sockets"
 )
 
-// silenceFor is longer than the kernel keeps a socket whose program has ended and whose data is not acknowledged.
-const silenceFor = 3 * time.Minute
+// orphanResetPeriod is how long the packets of orphaned sockets are turned into resets. It is longer than the kernel
+// keeps a socket whose process has ended and whose data is not acknowledged.
+const orphanResetPeriod = 3 * time.Minute
 
-// silence turns what an API that has stopped has not yet said into resets.
+// resetUnsent turns the unsent responses of a stopped API into TCP resets.
 //
-// These are answers that no standby has confirmed. They wait in the queue, and in the API's sockets, which live on
-// in the kernel and would send them as soon as the rule is gone. To drop them would leave the clients waiting, on
-// this host, too. The first of them has just the number that its client accepts for a reset.
+// No standby has confirmed those responses. They wait in the gate's queue and in the API's sockets, which outlive the
+// process, and would leave as soon as the gate's rule is gone. Dropping them would leave the clients waiting, also
+// those on this host. Rewriting them works because the first of them has exactly the sequence number that its client
+// accepts in a reset.
 //
-// A chain in the gate's table changes all packets of the API's ports, until that table goes. A table of its own goes
-// on doing so for the sockets that are left, until the kernel forgets them.
-func silence() error {
-	c := new(nftables.Conn)
-	ports := portsIn(c, holding)
+// A chain in the gate's table rewrites all packets from the API's ports until that table is deleted. lateTable
+// continues to do so for the orphaned sockets, until the kernel has forgotten them.
+func resetUnsent() error {
+	conn := new(nftables.Conn)
+	ports := portsIn(conn, holdChain)
 	for i, port := range ports {
 		chain := resetChain(gateTable)
 		if i == 0 {
-			c.AddChain(chain)
+			conn.AddChain(chain)
 		}
-		addReset(c, chain, header(0, 2), compare(expr.CmpOpEq, portBytes(port)...))
+		addReset(conn, chain, header(sourcePort, 2), compare(expr.CmpOpEq, portBytes(port)...))
 	}
-	if err := addLate(c, ports); err != nil {
+	if err := addOrphanResets(conn, ports); err != nil {
 		return err
 	}
-	if err := c.Flush(); err != nil {
+	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("reset the connections of the API that has stopped: %w", err)
 	}
 	return nil
 }
 
-// addLate adds the table for the sockets that are left, which it knows by their two ports. This host may be the master
-// again before they end, and a new client may have such a port. So only data from a socket without a program is reset.
-func addLate(c *nftables.Conn, ports []uint16) error {
-	var left []nftables.SetElement
-	pad := make([]byte, 2) // each part of a key fills a register
+// addOrphanResets adds rules to lateTable that reset the connections of the orphaned sockets on ports that still have
+// unsent data. A set identifies those sockets by their two ports. This host may become the master again before the set
+// expires, and a new client may happen to use such a port, so the rules reset only data from a socket that has no
+// process.
+func addOrphanResets(conn *nftables.Conn, ports []uint16) error {
+	var orphans []nftables.SetElement
+	pad := make([]byte, 2) // each part of a concatenated key is padded to four bytes
 	for _, port := range ports {
-		list, err := sockets.Of(port, sockets.Closing)
+		list, err := sockets.List(port, sockets.Closing)
 		if err != nil {
 			return err
 		}
-		for _, s := range list {
-			if s.Orphan && s.Unsent > 1 {
-				left = append(left, nftables.SetElement{Key: slices.Concat(portBytes(port), pad, portBytes(s.Remote.Port()), pad), Timeout: silenceFor})
+		for _, socket := range list {
+			if socket.Orphan && socket.Unsent > 1 { // more than the FIN
+				orphans = append(orphans, nftables.SetElement{Key: slices.Concat(portBytes(port), pad, portBytes(socket.Remote.Port()), pad), Timeout: orphanResetPeriod})
 			}
 		}
 	}
-	if len(left) == 0 {
+	if len(orphans) == 0 {
 		return nil
 	}
-	c.AddTable(lateTable)
-	// The type is one that nft can read again, or a firewall that is saved with this table would not load.
-	set := &nftables.Set{Table: lateTable, ID: 1, Name: "connections", KeyType: nftables.MustConcatSetType(nftables.TypeInetService, nftables.TypeInetService), HasTimeout: true}
-	if err := c.AddSet(set, left); err != nil {
+	conn.AddTable(lateTable)
+	// The key has a type that nft can parse. Otherwise a firewall that was saved with this table would not load.
+	set := &nftables.Set{
+		Table:      lateTable,
+		ID:         1,
+		Name:       "connections",
+		KeyType:    nftables.MustConcatSetType(nftables.TypeInetService, nftables.TypeInetService),
+		HasTimeout: true,
+	}
+	if err := conn.AddSet(set, orphans); err != nil {
 		return err
 	}
-	chain := c.AddChain(resetChain(lateTable))
-	c.FlushChain(chain)
-	remotePort := &expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}
-	otherPorts := append(isTCP(expr.CmpOpEq), header(0, 2), remotePort, &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID, Invert: true})
-	hasOwner := []expr.Any{&expr.Meta{Key: expr.MetaKeySKUID, Register: 1}, compare(expr.CmpOpNeq, 0xff, 0xff, 0xff, 0xff)} // the kernel finds none for a closed socket
+	chain := conn.AddChain(resetChain(lateTable))
+	conn.FlushChain(chain)
+	remotePort := &expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseTransportHeader, Offset: destinationPort, Len: 2}
+	otherPorts := append(isTCP(expr.CmpOpEq), header(sourcePort, 2), remotePort, &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID, Invert: true})
+	hasOwner := []expr.Any{&expr.Meta{Key: expr.MetaKeySKUID, Register: 1}, compare(expr.CmpOpNeq, 0xff, 0xff, 0xff, 0xff)} // a closed socket has no user ID
 	for _, match := range [][]expr.Any{isTCP(expr.CmpOpNeq), otherPorts, hasOwner} {
-		c.AddRule(&nftables.Rule{Table: lateTable, Chain: chain, Exprs: append(match, accept)})
+		conn.AddRule(&nftables.Rule{Table: lateTable, Chain: chain, Exprs: append(match, accept)})
 	}
 	for _, match := range withData() {
-		addReset(c, chain, match...)
+		addReset(conn, chain, match...)
 	}
 	return nil
 }
 
-// resetChain comes after the chain that holds, so a packet from the queue passes it.
-func resetChain(t *nftables.Table) *nftables.Chain {
-	return outputChain(t, "stopped", nftables.ChainPriorityRef(*nftables.ChainPriorityRaw+1))
+// resetChain describes the chain of table that rewrites packets into resets. It runs after holdChain, so it also sees a
+// packet that is released from the queue.
+func resetChain(table *nftables.Table) *nftables.Chain {
+	return outputChain(table, "stopped", nftables.ChainPriorityRef(*nftables.ChainPriorityRaw+1))
 }
 
-// addReset adds the rules that give the packets that match the flags RST and ACK. Their checksum is computed later.
-// A kernel may refuse to change a packet, without a word. Then it is dropped.
-func addReset(c *nftables.Conn, chain *nftables.Chain, match ...expr.Any) {
-	const offset, reset = 13, 0x14
-	for _, then := range [][]expr.Any{
-		{&expr.Immediate{Register: 1, Data: []byte{reset}}, &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 1}},
-		{header(offset, 1), compare(expr.CmpOpNeq, reset), drop},
+// addReset adds two rules for the packets that satisfy match. The first sets their TCP flags to RST and ACK; the kernel
+// computes the checksum later. The second drops a packet whose flags are unchanged, because a kernel may silently
+// refuse to modify it.
+func addReset(conn *nftables.Conn, chain *nftables.Chain, match ...expr.Any) {
+	const reset = tcpRST | tcpACK
+	for _, action := range [][]expr.Any{
+		{&expr.Immediate{Register: 1, Data: []byte{reset}}, &expr.Payload{
+			OperationType:  expr.PayloadWrite,
+			SourceRegister: 1,
+			Base:           expr.PayloadBaseTransportHeader,
+			Offset:         tcpFlags,
+			Len:            1,
+		}},
+		{header(tcpFlags, 1), compare(expr.CmpOpNeq, reset), drop},
 	} {
-		c.AddRule(&nftables.Rule{Table: chain.Table, Chain: chain, Exprs: slices.Concat(isTCP(expr.CmpOpEq), match, then)})
+		conn.AddRule(&nftables.Rule{Table: chain.Table, Chain: chain, Exprs: slices.Concat(isTCP(expr.CmpOpEq), match, action)})
 	}
 }
 
-// portsIn reads the ports from the rules of a chain, since `relevo fence` has no configuration. Only they have two bytes.
-func portsIn(c *nftables.Conn, chain *nftables.Chain) (ports []uint16) {
-	rules, _ := c.GetRules(chain.Table, chain) // without rules nothing was held
-	for _, r := range rules {
-		for _, e := range r.Exprs {
-			if match, ok := e.(*expr.Cmp); ok && len(match.Data) == 2 {
+// portsIn reads the API's ports back from the rules of chain, since `relevo fence` has no configuration. Ports are the
+// only two-byte values that those rules compare with.
+func portsIn(conn *nftables.Conn, chain *nftables.Chain) (ports []uint16) {
+	rules, _ := conn.GetRules(chain.Table, chain) // an error means that there are no rules, so nothing was held
+	for _, rule := range rules {
+		for _, expression := range rule.Exprs {
+			if match, ok := expression.(*expr.Cmp); ok && len(match.Data) == 2 {
 				ports = append(ports, binary.BigEndian.Uint16(match.Data))
 			}
 		}

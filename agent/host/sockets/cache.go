@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Cache lists the established connections of a port for a caller that asks often. For a list the kernel walks its whole
-// table of connections, which is large even if it is empty. So Cache asks for one only after the kernel's counters
-// have changed. It is not safe for concurrent use.
+// Cache lists the established connections of a port for a caller that asks often. For each listing the kernel walks its
+// whole hash table of connections, which is large even if it is empty. So Cache requests a new listing only after the
+// kernel's TCP counters have changed. It is not safe for concurrent use.
 type Cache struct {
 	Port uint16
 
@@ -22,11 +22,13 @@ func (c *Cache) Established() ([]Socket, error) {
 	return c.establishedAt(parseCounters(string(table)))
 }
 
+// establishedAt returns the cached list if it was made at the same counters, and otherwise asks the kernel for a new
+// one.
 func (c *Cache) establishedAt(counters string) ([]Socket, error) {
 	if counters != "" && counters == c.counters {
 		return c.list, nil
 	}
-	list, err := Of(c.Port, Established)
+	list, err := List(c.Port, Established)
 	if err != nil {
 		return nil, err
 	}

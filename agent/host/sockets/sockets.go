@@ -22,7 +22,7 @@ type Socket struct {
 	Inode         uint32
 }
 
-// States of TCP, as bits.
+// TCP states, as bits of the mask that [List] takes.
 const (
 	Established = 1 << 1
 	Closing     = 1<<4 | 1<<9 | 1<<11 // FIN-WAIT-1, LAST-ACK, CLOSING: its own FIN is not acknowledged
@@ -30,32 +30,33 @@ const (
 	listening   = 1 << 10
 )
 
-// tcpDiagGetSock is the kernel's older request, which returns IPv4 and IPv6 together. SOCK_DIAG_BY_FAMILY would walk
-// the table of all connections twice.
+// tcpDiagGetSock is the kernel's TCPDIAG_GETSOCK request, which returns IPv4 and IPv6 sockets together. The newer
+// SOCK_DIAG_BY_FAMILY would walk the table of all connections twice.
 const tcpDiagGetSock = 18
 
-// Of lists the sockets of a port that are in one of the states. The kernel does the choosing: a node has
-// thousands of others.
-func Of(port uint16, states uint32) (list []Socket, err error) {
+// List returns the TCP sockets on a local port that are in one of the states. Port 0 means any port. The kernel does the
+// filtering, because a node has thousands of other sockets.
+func List(port uint16, states uint32) (list []Socket, err error) {
 	conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, nil)
 	if err != nil {
 		return nil, fmt.Errorf("list the connections of port %d: %w", port, err)
 	}
 	defer conn.Close()
-	request := make([]byte, 60) // inet_diag_req
-	binary.BigEndian.PutUint16(request[4:], port)
-	binary.NativeEndian.PutUint32(request[52:], states)
+	request := make([]byte, 60)                         // struct inet_diag_req
+	binary.BigEndian.PutUint16(request[4:], port)       // idiag_sport
+	binary.NativeEndian.PutUint32(request[52:], states) // idiag_states
 	replies, err := conn.Execute(netlink.Message{Header: netlink.Header{Type: tcpDiagGetSock, Flags: netlink.Request | netlink.Dump}, Data: request})
 	if err != nil {
 		return nil, fmt.Errorf("list the connections of port %d: %w", port, err)
 	}
-	for _, r := range replies {
-		if b := r.Data; len(b) >= 72 { // inet_diag_msg
-			family, inode := b[0], binary.NativeEndian.Uint32(b[68:])
+	for _, reply := range replies {
+		if msg := reply.Data; len(msg) >= 72 { // struct inet_diag_msg
+			family := msg[0]
+			inode := binary.NativeEndian.Uint32(msg[68:])
 			list = append(list, Socket{
-				Local:  end(family, b[8:], b[4:]),
-				Remote: end(family, b[24:], b[6:]),
-				Unsent: binary.NativeEndian.Uint32(b[60:]),
+				Local:  parseEndpoint(family, msg[8:], msg[4:]),  // idiag_src, idiag_sport
+				Remote: parseEndpoint(family, msg[24:], msg[6:]), // idiag_dst, idiag_dport
+				Unsent: binary.NativeEndian.Uint32(msg[60:]),     // idiag_wqueue
 				Orphan: inode == 0,
 				Inode:  inode,
 			})
@@ -64,18 +65,19 @@ func Of(port uint16, states uint32) (list []Socket, err error) {
 	return list, nil
 }
 
-// Listeners returns the addresses at which programs are known to listen on a port.
+// Listeners returns the addresses at which programs listen on a TCP port. It returns none if the kernel cannot be asked.
 func Listeners(port uint16) (addresses []netip.Addr) {
-	list, _ := Of(port, listening)
+	list, _ := List(port, listening)
 	for _, s := range list {
 		addresses = append(addresses, s.Local.Addr().Unmap())
 	}
 	return addresses
 }
 
-// NotForwarded connects to an address of this host. It returns nil if that is refused, or if the other end is a
-// socket of this host and on this port.
-func NotForwarded(ctx context.Context, to netip.AddrPort) error {
+// CheckNotForwarded checks that connections to an address and port of this host are not forwarded to another port or to a
+// container. It connects, and returns nil if the connection is refused, or if its other end is a socket of this host at
+// exactly that address and port.
+func CheckNotForwarded(ctx context.Context, to netip.AddrPort) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", to.String())
 	if errors.Is(err, unix.ECONNREFUSED) {
 		return nil
@@ -84,7 +86,7 @@ func NotForwarded(ctx context.Context, to netip.AddrPort) error {
 		return err
 	}
 	defer conn.Close()
-	all, err := Of(to.Port(), Established|halfOpen)
+	all, err := List(to.Port(), Established|halfOpen)
 	from := conn.LocalAddr().(*net.TCPAddr).AddrPort()
 	if err == nil && !slices.ContainsFunc(all, func(s Socket) bool { return s.Remote.Port() == from.Port() && s.Local == to }) {
 		err = fmt.Errorf("%v is forwarded to another port or to a container", to)
@@ -92,7 +94,8 @@ func NotForwarded(ctx context.Context, to netip.AddrPort) error {
 	return err
 }
 
-func end(family byte, address, port []byte) netip.AddrPort {
+// parseEndpoint decodes an address and a port of an inet_diag_msg.
+func parseEndpoint(family byte, address, port []byte) netip.AddrPort {
 	ip := netip.AddrFrom16([16]byte(address)).Unmap()
 	if family == unix.AF_INET {
 		ip = netip.AddrFrom4([4]byte(address))

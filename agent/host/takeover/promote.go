@@ -302,7 +302,7 @@ func (t *Takeover) runStep(ctx context.Context, s step) (StepRecord, error) {
 	return rec, err
 }
 
-// PromotedIn is the prefix of a [Summary]. It must not change: this and other releases search the history for it.
+// PromotedIn is the prefix of a [Summary]. It must not change, because Raft's stored history is searched for it.
 const PromotedIn = "promoted in "
 
 // Summary describes the steps of a promotion: "promoted in 2.5s: vip 0.2s (in parallel), units 0.1s, readyz 2.4s".

@@ -127,7 +127,7 @@ type Config struct {
 	// AllowStart lifts the bar that keeps the control plane's units from starting. It is called once the datastore is
 	// in place; nil = there is no bar.
 	AllowStart func() error
-	// OnInstalled is called at the same moment; nil = nobody has to know.
+	// OnInstalled is called once the datastore is in place, just before AllowStart; it may be nil.
 	OnInstalled func(ctx context.Context)
 	Journal     *Journal
 	Log         *slog.Logger

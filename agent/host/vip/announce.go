@@ -11,20 +11,20 @@ import (
 	"relevo.dev/relevo/avahi/lan"
 )
 
-// announce tells the neighbours several times that this host has the address. It does not without the lease:
-// a host that stood still would take the clients from the next master.
-func (a *Address) announce(ctx context.Context, l netlink.Link, times int) error {
-	s, err := a.openARP(ctx, l)
+// announce sends gratuitous ARP for the address on link, the given number of times. It stops as soon as this host lacks
+// the lease, because a host that was frozen meanwhile would otherwise draw the clients away from the next master.
+func (a *Address) announce(ctx context.Context, link netlink.Link, times int) error {
+	socket, err := a.openARP(ctx, link)
 	if err != nil {
 		return fmt.Errorf("announce the virtual IP %v: %w", a.IP(), err)
 	}
-	defer s.close()
+	defer socket.close()
 	for i := range times {
 		if !a.leased() {
 			return nil
 		}
 		for _, reply := range []bool{false, true} {
-			if err := s.send(announcementFrame(s.hw, a.IP(), reply)); err != nil {
+			if err := socket.send(announcementFrame(socket.hw, a.IP(), reply)); err != nil {
 				return fmt.Errorf("announce the virtual IP %v: %w", a.IP(), err)
 			}
 		}
@@ -38,59 +38,60 @@ func (a *Address) announce(ctx context.Context, l netlink.Link, times int) error
 	return nil
 }
 
-// reminders are the moments, after the address has moved, at which this host announces it once more. Linux
-// believes its table for up to 45 s before it asks, and a board on Wi-Fi may have slept through the
-// first announcements.
-var reminders = []time.Duration{0, time.Second, 3 * time.Second, 7 * time.Second, 15 * time.Second, 30 * time.Second, time.Minute}
+// reminderDelays are the times after a move of the address at which this host announces it again. Linux trusts its ARP
+// table for up to 45 s before it asks, and a host on Wi-Fi may have slept through the first announcements.
+var reminderDelays = []time.Duration{0, time.Second, 3 * time.Second, 7 * time.Second, 15 * time.Second, 30 * time.Second, time.Minute}
 
-// hasMoved has remind begin anew.
-func (a *Address) hasMoved() {
+// restartReminders tells runReminders that the address has just moved, so that it starts its schedule again.
+func (a *Address) restartReminders() {
 	select {
 	case a.moved <- struct{}{}:
-	default: // it begins anew in any case
+	default: // a restart is pending already
 	}
 }
 
-// remind announces the address at the moments in when, each time that it has moved, until ctx ends.
-func (a *Address) remind(ctx context.Context, when []time.Duration) {
-	var moved time.Time
+// runReminders announces the address again at each of delays after every move, until ctx ends.
+func (a *Address) runReminders(ctx context.Context, delays []time.Duration) {
+	var movedAt time.Time
 	var next <-chan time.Time
-	for n := len(when); ; {
+	for sent := len(delays); ; { // no reminder is due before the first move
 		select {
 		case <-ctx.Done():
 			return
 		case <-a.moved:
-			moved, n = time.Now(), 0
+			movedAt = time.Now()
+			sent = 0
 		case <-next:
 			if err := a.remindOnce(ctx); err != nil && ctx.Err() == nil {
 				a.cfg.Log.Warn("virtual IP not announced", "ip", a.IP().String(), "err", err)
 			}
-			n++
+			sent++
 		}
 		next = nil
-		if n < len(when) {
-			next = time.After(time.Until(moved.Add(when[n])))
+		if sent < len(delays) {
+			next = time.After(time.Until(movedAt.Add(delays[sent])))
 		}
 	}
 }
 
-// remindOnce announces the address once, if this host still has it.
+// remindOnce announces the address once, if this host has claimed it, has the lease, and has it on the right, connected
+// interface.
 func (a *Address) remindOnce(ctx context.Context) error {
-	v, err := a.look()
+	snap, err := a.takeSnapshot()
 	if err != nil {
 		return err
 	}
 	a.mu.Lock()
-	taken := a.taken
+	claimed := a.claimed
 	a.mu.Unlock()
-	l, err := a.home(v)
-	if err != nil || !taken || !a.leased() || v.holder(a.IP()) != l || !lan.Connected(l) {
-		return nil // keepInPlace puts it in its place, and then it is announced
+	link, err := a.chooseLink(snap)
+	if err != nil || !claimed || !a.leased() || snap.linkWith(a.IP()) != link || !lan.Connected(link) {
+		return nil // if the address is misplaced, keepInPlace moves it, which restarts the reminders
 	}
-	err = a.announce(ctx, l, 1)
+	err = a.announce(ctx, link, 1)
 	if isNoSocket(err) {
 		a.unannounced.Store(true)
-		return nil // Run has logged it
+		return nil // the socket pool has logged the error
 	}
 	return err
 }

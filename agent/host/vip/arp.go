@@ -20,22 +20,23 @@ type frame struct {
 	op                 uint16
 	senderHW, targetHW net.HardwareAddr
 	senderIP, targetIP netip.Addr
-	noLease            bool // it has noLeaseMark
+	noLease            bool // the frame carries noLeaseMark
 }
 
-// noLeaseMark follows the ARP packet, where Ethernet pads a frame. It says that the frame is about a host that has the
-// address without the lease, and is no evidence of a master. Other systems ignore it.
+// noLeaseMark may follow the ARP packet, in the padding of the Ethernet frame. It says that the frame is about a host
+// that has the address without the lease, so the frame is no evidence of a master. Other systems ignore it.
 const noLeaseMark = "relevo"
 
 const (
 	opRequest = 1
 	opReply   = 2
 	etherARP  = 0x0806
-	frameSize = 14 + 28
+	frameSize = 14 + 28 // Ethernet header and ARP packet
 )
 
 var broadcast = net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
+// encode returns the frame as it is sent on the wire.
 func (f frame) encode() []byte {
 	b := make([]byte, 0, frameSize+len(noLeaseMark))
 	b = append(b, f.dst...)
@@ -43,7 +44,7 @@ func (f frame) encode() []byte {
 	b = binary.BigEndian.AppendUint16(b, etherARP)
 	b = binary.BigEndian.AppendUint16(b, 1)      // Ethernet
 	b = binary.BigEndian.AppendUint16(b, 0x0800) // IPv4
-	b = append(b, 6, 4)
+	b = append(b, 6, 4)                          // the lengths of their addresses
 	b = binary.BigEndian.AppendUint16(b, f.op)
 	b = append(b, f.senderHW...)
 	b = append(b, f.senderIP.AsSlice()...)
@@ -57,41 +58,44 @@ func (f frame) encode() []byte {
 
 var errNotARP = errors.New("not an ARP packet for IPv4 over Ethernet")
 
-func decode(b []byte) (frame, error) {
-	if len(b) < frameSize || binary.BigEndian.Uint16(b[12:]) != etherARP {
+// decode parses an Ethernet frame. The hardware addresses in the result point into raw.
+func decode(raw []byte) (frame, error) {
+	if len(raw) < frameSize || binary.BigEndian.Uint16(raw[12:]) != etherARP {
 		return frame{}, errNotARP
 	}
-	p := b[14:]
-	if binary.BigEndian.Uint16(p) != 1 || binary.BigEndian.Uint16(p[2:]) != 0x0800 || p[4] != 6 || p[5] != 4 {
+	arp := raw[14:]
+	if binary.BigEndian.Uint16(arp) != 1 || binary.BigEndian.Uint16(arp[2:]) != 0x0800 || arp[4] != 6 || arp[5] != 4 {
 		return frame{}, errNotARP
 	}
 	return frame{
-		dst: net.HardwareAddr(b[0:6]), src: net.HardwareAddr(b[6:12]), op: binary.BigEndian.Uint16(p[6:]),
-		senderHW: net.HardwareAddr(p[8:14]), senderIP: netip.AddrFrom4([4]byte(p[14:18])),
-		targetHW: net.HardwareAddr(p[18:24]), targetIP: netip.AddrFrom4([4]byte(p[24:28])),
-		noLease: bytes.HasPrefix(b[frameSize:], []byte(noLeaseMark)),
+		dst: net.HardwareAddr(raw[0:6]), src: net.HardwareAddr(raw[6:12]), op: binary.BigEndian.Uint16(arp[6:]),
+		senderHW: net.HardwareAddr(arp[8:14]), senderIP: netip.AddrFrom4([4]byte(arp[14:18])),
+		targetHW: net.HardwareAddr(arp[18:24]), targetIP: netip.AddrFrom4([4]byte(arp[24:28])),
+		noLease: bytes.HasPrefix(raw[frameSize:], []byte(noLeaseMark)),
 	}, nil
 }
 
-// showsOwner reports whether the frame answers a probe for ip, or announces it. What a host says to a single neighbour
-// does not count, since the kernel of a standby that has borrowed the address says the same.
+// showsOwner reports whether the frame shows that its sender owns ip: it answers a probe for ip, or announces ip, and
+// lacks noLeaseMark. Ordinary ARP with a single neighbour does not count, since the kernel of a standby that has
+// borrowed the address sends that too.
 func (f frame) showsOwner(ip netip.Addr) bool {
 	toNeighbour := f.targetIP != ip && (f.targetIP.IsGlobalUnicast() || f.targetIP.IsLinkLocalUnicast())
 	return f.senderIP == ip && !f.noLease && !toNeighbour
 }
 
-// probeFrame asks which host has ip without claiming it: the sender's address is zero, so that
-// no table changes (RFC 5227, 1.1).
+// probeFrame returns a request that asks which host has ip, without claiming it: the sender's IP address is zero, so
+// that no ARP table changes (RFC 5227, 1.1).
 func probeFrame(hw net.HardwareAddr, ip netip.Addr) frame {
 	return frame{broadcast, hw, opRequest, hw, make(net.HardwareAddr, 6), netip.IPv4Unspecified(), ip, false}
 }
 
-// announcementFrame tells the neighbours that ip is at hw (RFC 5227, 2.3). reply selects the
-// other of the two forms, because some stacks learn only from one of them.
+// announcementFrame returns a gratuitous ARP frame that says that ip is at hw (RFC 5227, 2.3). reply selects the form
+// of an ARP reply instead of a request, because some stacks learn from only one of the two.
 func announcementFrame(hw net.HardwareAddr, ip netip.Addr, reply bool) frame {
 	f := frame{broadcast, hw, opRequest, hw, make(net.HardwareAddr, 6), ip, ip, false}
 	if reply {
-		f.op, f.targetHW = opReply, hw
+		f.op = opReply
+		f.targetHW = hw
 	}
 	return f
 }
@@ -104,24 +108,26 @@ type arpSocket struct {
 	index    int
 }
 
-// openARP opens a socket on a link. The caller closes it.
-func (a *Address) openARP(ctx context.Context, l netlink.Link) (*arpSocket, error) {
-	hw := l.Attrs().HardwareAddr
+// openARP borrows a packet socket from the pool, and binds it to link. The caller must close it, which returns it to
+// the pool.
+func (a *Address) openARP(ctx context.Context, link netlink.Link) (*arpSocket, error) {
+	hw := link.Attrs().HardwareAddr
 	if len(hw) != 6 {
-		return nil, fmt.Errorf("interface %s has no Ethernet address", l.Attrs().Name)
+		return nil, fmt.Errorf("interface %s has no Ethernet address", link.Attrs().Name)
 	}
-	fd, back, err := a.sockets.lend(ctx)
+	fd, giveBack, err := a.sockets.lend(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := bind(fd, l.Attrs().Index); err != nil {
-		back()
-		return nil, fmt.Errorf("listen on %s: %w", l.Attrs().Name, err)
+	if err := bind(fd, link.Attrs().Index); err != nil {
+		giveBack()
+		return nil, fmt.Errorf("listen on %s: %w", link.Attrs().Name, err)
 	}
-	return &arpSocket{fd, back, hw, l.Attrs().Index}, nil
+	return &arpSocket{fd, giveBack, hw, link.Attrs().Index}, nil
 }
 
-func htons(v uint16) uint16 { return v<<8 | v>>8 } // Linux runs little-endian on every board we ship for
+// htons converts v to network byte order. All architectures that relevo is built for are little-endian.
+func htons(v uint16) uint16 { return v<<8 | v>>8 }
 
 func (s *arpSocket) close() { s.giveBack() }
 
@@ -131,12 +137,13 @@ func (s *arpSocket) send(f frame) error {
 	return unix.Sendto(s.fd, f.encode(), 0, sa)
 }
 
-// listen waits for a packet that matches, and returns the address of its sender.
+// listen waits for an ARP frame for which match is true, and returns its sender's hardware address. It returns nil, nil
+// if none arrives within limit.
 func (s *arpSocket) listen(ctx context.Context, limit time.Duration, match func(frame) bool) (net.HardwareAddr, error) {
-	end := time.Now().Add(limit)
+	deadline := time.Now().Add(limit)
 	buf := make([]byte, 256)
 	for {
-		left := time.Until(end)
+		left := time.Until(deadline)
 		if left <= 0 {
 			return nil, nil
 		}

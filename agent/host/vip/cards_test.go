@@ -107,7 +107,7 @@ func TestCardPulled(t *testing.T) {
 	})
 	var parts sync.WaitGroup // each on a thread in the network of the host
 	parts.Go(func() { run[0](func() { watch(ctx, keepPace, a.cfg.Log, a.keepInPlace) }) })
-	parts.Go(func() { other(func() { a.remind(ctx, reminders) }) })
+	parts.Go(func() { other(func() { a.runReminders(ctx, reminderDelays) }) })
 	defer parts.Wait()
 	defer stop()
 	hearsFrom(t, ear, a.IP(), hardware["eth0"])
@@ -160,7 +160,7 @@ func TestRival(t *testing.T) {
 	looks := func() (s State, found net.HardwareAddr) {
 		run[0](func() {
 			var err error
-			a.asked = time.Time{} // the next look is due
+			a.rivalProbedAt = time.Time{} // the next look is due
 			if found, err = a.Defend(t.Context()); err != nil {
 				t.Error(err)
 			}
@@ -226,7 +226,7 @@ func TestRemind(t *testing.T) {
 		if err := a.Claim(t.Context(), 1); err != nil {
 			t.Error(err)
 		}
-		if n := heard(); n != 2*announcements {
+		if n := heard(); n != 2*announcementCount {
 			t.Errorf("%d announcements at first", n)
 		}
 		for range 3 {
@@ -248,7 +248,7 @@ func TestRemind(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		a.asked = time.Time{}
+		a.rivalProbedAt = time.Time{}
 		_, err := a.Defend(t.Context())
 		if err := errors.Join(err, a.Announce(t.Context()), a.remindOnce(t.Context())); err != nil {
 			t.Error(err)
@@ -276,7 +276,7 @@ func TestTroubles(t *testing.T) {
 	begin := time.Now()
 	sees := func(after time.Duration, host, want string, cut bool) {
 		t.Helper()
-		a.seeTroubles(hostOf(t, host), begin.Add(after))
+		a.updateTroubles(hostOf(t, host), begin.Add(after))
 		switch got := a.Troubles(); {
 		case want == "" && len(got) != 0, want != "" && len(got) != 1:
 			t.Errorf("after %v: %v", after, got)

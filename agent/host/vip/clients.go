@@ -14,13 +14,13 @@ import (
 	"relevo.dev/relevo/agent/host/sockets"
 )
 
-// A client that watches sends nothing, so it does not notice that the other end of its connection is gone. The next
-// master sends it a segment from the virtual IP. The client answers with what it expects, the kernel of the new master
-// knows no such connection and resets it, and the client connects again.
+// A client with an open watch sends nothing, so it does not notice that the master at the other end is gone. The next
+// master therefore "prods" it with a TCP segment from the virtual IP. The client answers with an ACK, the new master's
+// kernel knows no such connection and resets it, and the client reconnects.
 //
-// The segment is a SYN-ACK. Connection tracking lets that pass whatever its numbers are, and not a bare ACK, so only
-// it gets through the address translation of a pod. It leaves by a raw socket: so the kernel finds the way, also
-// to clients and pods on this host.
+// The segment is a SYN-ACK. Connection tracking lets that pass with any sequence numbers, unlike a bare ACK, so only a
+// SYN-ACK gets through the NAT in front of a pod. It is sent through a raw IP socket, so that the kernel routes it,
+// also to clients and pods on this host.
 
 // Clients handles the connections to the API at the virtual IP.
 type Clients struct {
@@ -29,13 +29,13 @@ type Clients struct {
 	connections sockets.Cache
 }
 
-// NewClients makes a Clients for the API at an address. For service, see Config.Service.
+// NewClients returns a Clients for the API at the given address and port. For service, see [Config.Service].
 func NewClients(api netip.AddrPort, service string) *Clients {
 	return &Clients{api: api, service: service, connections: sockets.Cache{Port: api.Port()}}
 }
 
-// Connected lists the other ends of these connections, sorted. This host's own clients are left out: they end with it.
-// Only one goroutine may call it.
+// Connected returns the addresses of the clients that are connected to the API at the virtual IP, sorted. This host's
+// own clients are left out, because they are lost together with it. Only one goroutine may call Connected.
 func (c *Clients) Connected() (clients []netip.AddrPort, err error) {
 	list, err := c.connections.Established()
 	for _, s := range list {
@@ -47,13 +47,14 @@ func (c *Clients) Connected() (clients []netip.AddrPort, err error) {
 	return clients, err
 }
 
-// Prodder makes clients of an earlier master connect again. That does no harm to a connection that works.
+// Prodder makes the clients of an earlier master reconnect. Prodding does no harm to a connection that works.
 type Prodder interface {
 	Prod(clients []netip.AddrPort) error
 	Close() error
 }
 
-// Prodder opens the socket, or has the service do so.
+// Prodder returns a [Prodder] with a raw socket. If this process may not open one, it requests it from
+// relevo-packet.socket.
 func (c *Clients) Prodder(ctx context.Context) (Prodder, error) {
 	fd, err := openRaw()
 	if err != nil && c.service != "" {
@@ -65,7 +66,7 @@ func (c *Clients) Prodder(ctx context.Context) (Prodder, error) {
 	return prodder{fd, c.api}, nil
 }
 
-// openRaw opens a socket that sends packets of IPv4 as they are, and receives none.
+// openRaw opens a socket that sends complete IPv4 packets, and receives nothing.
 func openRaw() (int, error) {
 	return unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_RAW)
 }
@@ -77,13 +78,14 @@ type prodder struct {
 
 func (p prodder) Close() error { return unix.Close(p.fd) }
 
-func (p prodder) Prod(clients []netip.AddrPort) (last error) {
-	for _, to := range clients {
-		if !to.Addr().Is4() {
+// Prod sends a SYN-ACK to each IPv4 client. It continues after a failure, and returns the last error.
+func (p prodder) Prod(clients []netip.AddrPort) (lastErr error) {
+	for _, client := range clients {
+		if !client.Addr().Is4() {
 			continue
 		}
 		send := func() error {
-			return unix.Sendto(p.fd, synAck(p.api, to), 0, &unix.SockaddrInet4{Addr: to.Addr().As4()})
+			return unix.Sendto(p.fd, synAck(p.api, client), 0, &unix.SockaddrInet4{Addr: client.Addr().As4()})
 		}
 		err := send()
 		if errors.Is(err, unix.EAGAIN) { // the link is slower than this loop
@@ -91,24 +93,31 @@ func (p prodder) Prod(clients []netip.AddrPort) (last error) {
 			err = send()
 		}
 		if err != nil {
-			last = fmt.Errorf("send to %v: %w", to, err)
+			lastErr = fmt.Errorf("send to %v: %w", client, err)
 		}
 	}
-	return last
+	return lastErr
 }
 
-// synAck returns the packet. The kernel fills in the length, the ID and the checksum of its IP header.
+// synAck returns an IPv4 packet with a TCP SYN-ACK and random sequence numbers. The kernel fills in the length, the ID
+// and the checksum of the IP header.
 func synAck(from, to netip.AddrPort) []byte {
-	b := slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, 64, unix.IPPROTO_TCP, 0, 0}, from.Addr().AsSlice(), to.Addr().AsSlice())
-	b = binary.BigEndian.AppendUint16(b, from.Port())
-	b = binary.BigEndian.AppendUint16(b, to.Port())
-	b = binary.BigEndian.AppendUint64(b, rand.Uint64()) // the two numbers
-	b = append(b, 5<<4, 0x12, 0xff, 0xff, 0, 0, 0, 0)
-	sum := uint32(unix.IPPROTO_TCP + 20) // with the addresses that is the pseudo header
-	for i := 12; i < len(b); i += 2 {
-		sum += uint32(binary.BigEndian.Uint16(b[i:]))
+	const (
+		addressesOffset = 12 // in the IP header
+		tcpHeaderBytes  = 20
+		checksumOffset  = 36 // of TCP's checksum, from the start of the packet
+	)
+	// IPv4 without options, with a TTL of 64.
+	packet := slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, 64, unix.IPPROTO_TCP, 0, 0}, from.Addr().AsSlice(), to.Addr().AsSlice())
+	packet = binary.BigEndian.AppendUint16(packet, from.Port())
+	packet = binary.BigEndian.AppendUint16(packet, to.Port())
+	packet = binary.BigEndian.AppendUint64(packet, rand.Uint64()) // the sequence and acknowledgement numbers
+	packet = append(packet, 5<<4, 0x12, 0xff, 0xff, 0, 0, 0, 0)   // header length, SYN|ACK, window, checksum, urgent pointer
+	sum := uint32(unix.IPPROTO_TCP + tcpHeaderBytes)              // together with the addresses, this is the pseudo header
+	for i := addressesOffset; i < len(packet); i += 2 {
+		sum += uint32(binary.BigEndian.Uint16(packet[i:]))
 	}
 	sum = sum>>16 + sum&0xffff
-	binary.BigEndian.PutUint16(b[36:], ^uint16(sum+sum>>16))
-	return b
+	binary.BigEndian.PutUint16(packet[checksumOffset:], ^uint16(sum+sum>>16))
+	return packet
 }

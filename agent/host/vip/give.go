@@ -10,20 +10,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Give hands a packet socket, or a raw one if it is asked for that, to the process at the other end of conn if that runs as root. It
-// writes one message: "ok" with the descriptor, or the reason why there is none. The caller
-// closes conn.
+// Give serves one request to relevo-packet.socket. If the process at the other end of conn runs as root, Give opens a
+// packet socket, or a raw IP socket if that is requested, and passes it over. It writes one message: "ok" with the
+// descriptor, or the reason why there is none. The caller closes conn.
 func Give(conn *net.UnixConn) error { return giveTo(conn, 0) }
 
+// giveTo is [Give] for a peer that must run as uid.
 func giveTo(conn *net.UnixConn, uid uint32) error {
 	if err := conn.SetDeadline(time.Now().Add(requestTimeout)); err != nil {
 		return err
 	}
 	fd, err := openForPeer(conn, uid)
 	if err != nil {
-		_, werr := conn.Write([]byte(err.Error())) // the caller also logs it
-		if werr != nil {
-			return fmt.Errorf("%w; and the agent could not be told: %w", err, werr)
+		_, writeErr := conn.Write([]byte(err.Error())) // the caller also logs it
+		if writeErr != nil {
+			return fmt.Errorf("%w; and the agent could not be told: %w", err, writeErr)
 		}
 		return err
 	}
@@ -35,19 +36,20 @@ func giveTo(conn *net.UnixConn, uid uint32) error {
 	return nil
 }
 
-// openForPeer opens a packet socket if the process at the other end runs as uid.
+// openForPeer checks that the process at the other end of conn runs as uid, reads which kind of socket it wants, and
+// opens one.
 func openForPeer(conn *net.UnixConn, uid uint32) (fd int, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return -1, err
 	}
 	var peer *unix.Ucred
-	cerr := raw.Control(func(fd uintptr) {
+	controlErr := raw.Control(func(fd uintptr) {
 		peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
 	})
 	switch {
-	case cerr != nil:
-		return -1, cerr
+	case controlErr != nil:
+		return -1, controlErr
 	case err != nil:
 		return -1, fmt.Errorf("find the user that asks for a packet socket: %w", err)
 	case peer.Uid != uid:

@@ -12,144 +12,154 @@ import (
 	"relevo.dev/relevo/avahi/lan"
 )
 
-// view holds what the kernel tells of the interfaces and addresses of this host. All that is decided
-// from it is decided here, without a look at anything else.
-type view struct {
-	links   []netlink.Link // all
-	leading []netlink.Link // those that lead to a LAN
-	addrs   []netlink.Addr // IPv4, in the kernel's order
+// snapshot holds this host's interfaces and addresses, as the kernel listed them at one moment. Its methods make all
+// decisions about where the virtual IP belongs, and ask the kernel nothing more.
+type snapshot struct {
+	links    []netlink.Link // all interfaces
+	lanLinks []netlink.Link // those that lead to a LAN
+	addrs    []netlink.Addr // IPv4, in the kernel's order
 }
 
-func (a *Address) look() (v view, err error) {
-	if v.links, v.leading, err = lan.Links(); err == nil {
-		v.addrs, err = lan.Addresses()
+// takeSnapshot reads this host's interfaces and IPv4 addresses.
+func (a *Address) takeSnapshot() (snap snapshot, err error) {
+	if snap.links, snap.lanLinks, err = lan.Links(); err == nil {
+		snap.addrs, err = lan.Addresses()
 	}
 	if err != nil {
-		return view{}, fmt.Errorf("virtual IP %v: read the interfaces and addresses of this host: %w", a.IP(), err)
+		return snapshot{}, fmt.Errorf("virtual IP %v: read the interfaces and addresses of this host: %w", a.IP(), err)
 	}
-	return v, nil
+	return snap, nil
 }
 
-// desiredInterface says which interface the address should have, by name.
+// desiredInterface has the names from which the interface for the address is chosen.
 type desiredInterface struct {
-	named string // by the configuration, for the address; "" = the one whose network contains it
-	usual string // the one that the agent uses; preferred among several
-	last  string // the one that it had last
-	sure  bool   // the configuration names usual, so it is right even if its network does not contain the address
+	configured      string // candidate.vip.interface; "" = choose the interface whose network contains the address
+	usual           string // the agent's own interface, which is preferred if several would do
+	last            string // the interface that had the address last
+	usualConfigured bool   // the configuration names usual, so it is right even if its network does not contain the address
 }
 
-// home returns the interface at which the LAN should find ip. Unless one is named, its network contains
-// ip, and it is connected: a host may have a cable and Wi-Fi, in one network or in two. Without any it is
-// the last one: a DHCP client may have taken the host's own address away, and gives it back.
-func (v view) home(ip netip.Addr, w desiredInterface) (netlink.Link, error) {
-	if w.named != "" {
-		if l := v.byName(w.named); l != nil {
-			return l, nil
+// chooseLink returns the interface on which the LAN should find ip. That is the configured one, if there is one.
+//
+// Otherwise it is an interface whose network contains ip. A host may have several, such as a cable and Wi-Fi: a
+// connected one is preferred, and then the agent's own. If there is none, it is the interface that had ip last, or else
+// the agent's own, because a DHCP client may have removed the host's address only for a while.
+func (snap snapshot) chooseLink(ip netip.Addr, desired desiredInterface) (netlink.Link, error) {
+	if desired.configured != "" {
+		if link := snap.byName(desired.configured); link != nil {
+			return link, nil
 		}
-		return nil, fmt.Errorf("virtual IP %v: this host has no interface %s: plug it in, or correct candidate.vip.interface", ip, w.named)
+		return nil, fmt.Errorf("virtual IP %v: this host has no interface %s: plug it in, or correct candidate.vip.interface", ip, desired.configured)
 	}
 	var best netlink.Link
 	bestRank := -1
-	for _, l := range v.links {
-		name := l.Attrs().Name
-		if name != w.usual && !slices.Contains(v.leading, l) || !v.inNetwork(l, ip) {
+	for _, link := range snap.links {
+		name := link.Attrs().Name
+		eligible := name == desired.usual || slices.Contains(snap.lanLinks, link)
+		if !eligible || !snap.inNetwork(link, ip) {
 			continue
 		}
 		rank := 0
-		if lan.Connected(l) {
+		if lan.Connected(link) {
 			rank += 2
 		}
-		if name == w.usual {
+		if name == desired.usual {
 			rank++
 		}
 		if rank > bestRank {
-			best, bestRank = l, rank
+			best = link
+			bestRank = rank
 		}
 	}
-	for _, name := range []string{w.last, w.usual} {
+	for _, name := range []string{desired.last, desired.usual} {
 		if best == nil {
-			best = v.byName(name)
+			best = snap.byName(name)
 		}
 	}
 	if best == nil {
-		return nil, fmt.Errorf("virtual IP %v: %s", ip, v.outside(ip))
+		return nil, fmt.Errorf("virtual IP %v: %s", ip, snap.describeOutside(ip))
 	}
 	return best, nil
 }
 
-// byName returns an interface; nil = there is none.
-func (v view) byName(name string) netlink.Link {
-	if i := slices.IndexFunc(v.links, func(l netlink.Link) bool { return l.Attrs().Name == name }); i >= 0 {
-		return v.links[i]
+// byName returns the interface with that name, or nil.
+func (snap snapshot) byName(name string) netlink.Link {
+	if i := slices.IndexFunc(snap.links, func(l netlink.Link) bool { return l.Attrs().Name == name }); i >= 0 {
+		return snap.links[i]
 	}
 	return nil
 }
 
-func (v view) byIndex(index int) netlink.Link {
-	if i := slices.IndexFunc(v.links, func(l netlink.Link) bool { return l.Attrs().Index == index }); i >= 0 {
-		return v.links[i]
+// byIndex returns the interface with that index, or nil.
+func (snap snapshot) byIndex(index int) netlink.Link {
+	if i := slices.IndexFunc(snap.links, func(l netlink.Link) bool { return l.Attrs().Index == index }); i >= 0 {
+		return snap.links[i]
 	}
 	return nil
 }
 
-// inNetwork reports whether an address of l other than ip has ip in its network.
-func (v view) inNetwork(l netlink.Link, ip netip.Addr) bool {
-	return slices.ContainsFunc(v.addrs, func(ad netlink.Addr) bool {
-		own, ok := netip.AddrFromSlice(ad.IP.To4())
-		bits, _ := ad.Mask.Size()
-		return ok && ad.LinkIndex == l.Attrs().Index && own != ip && bits > 0 && bits < normalBits && netip.PrefixFrom(own, bits).Contains(ip)
+// inNetwork reports whether ip lies in the network of one of link's other addresses. Prefixes of length 0 or 32 do not
+// count.
+func (snap snapshot) inNetwork(link netlink.Link, ip netip.Addr) bool {
+	return slices.ContainsFunc(snap.addrs, func(addr netlink.Addr) bool {
+		own, ok := netip.AddrFromSlice(addr.IP.To4())
+		bits, _ := addr.Mask.Size()
+		return ok && addr.LinkIndex == link.Attrs().Index && own != ip && bits > 0 && bits < normalBits && netip.PrefixFrom(own, bits).Contains(ip)
 	})
 }
 
-// isOwn reports whether ad is an address that k3s, flannel and the kubelet take for that of the node,
-// if it comes first. They take no link-local one. So such a one counts only on a switch without DHCP, where
-// ip is link-local, too.
-func isOwn(ad netlink.Addr, ip netip.Addr) bool {
-	return !ad.IP.Equal(ip.AsSlice()) && (ad.IP.IsGlobalUnicast() || ip.IsLinkLocalUnicast() && ad.IP.IsLinkLocalUnicast())
+// isNodeAddress reports whether addr is an address other than the virtual IP ip that k3s, flannel and the kubelet would
+// take for the node's if it came first. They take no link-local address, so such an address counts only if ip is
+// link-local too, as on a switch without DHCP.
+func isNodeAddress(addr netlink.Addr, ip netip.Addr) bool {
+	bothLinkLocal := ip.IsLinkLocalUnicast() && addr.IP.IsLinkLocalUnicast()
+	return !addr.IP.Equal(ip.AsSlice()) && (addr.IP.IsGlobalUnicast() || bothLinkLocal)
 }
 
-func (v view) hasOwn(index int, ip netip.Addr) bool {
-	return slices.ContainsFunc(v.addrs, func(ad netlink.Addr) bool { return ad.LinkIndex == index && isOwn(ad, ip) })
+// hasNodeAddress reports whether the interface with that index has an address of the host's own; see [isNodeAddress].
+func (snap snapshot) hasNodeAddress(index int, ip netip.Addr) bool {
+	return slices.ContainsFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.LinkIndex == index && isNodeAddress(addr, ip) })
 }
 
-// outside says that no network of this host contains ip, and what to do.
-func (v view) outside(ip netip.Addr) string {
-	var in []string
-	for _, ad := range v.addrs {
-		l := v.byIndex(ad.LinkIndex)
-		if l != nil && slices.Contains(v.leading, l) && !ad.IP.Equal(ip.AsSlice()) {
-			in = append(in, (&net.IPNet{IP: ad.IP.Mask(ad.Mask), Mask: ad.Mask}).String()+" on "+l.Attrs().Name)
+// describeOutside returns the message for a virtual IP that lies in none of this host's networks, with advice.
+func (snap snapshot) describeOutside(ip netip.Addr) string {
+	var networks []string
+	for _, addr := range snap.addrs {
+		link := snap.byIndex(addr.LinkIndex)
+		if link != nil && slices.Contains(snap.lanLinks, link) && !addr.IP.Equal(ip.AsSlice()) {
+			networks = append(networks, (&net.IPNet{IP: addr.IP.Mask(addr.Mask), Mask: addr.Mask}).String()+" on "+link.Attrs().Name)
 		}
 	}
-	if len(in) == 0 {
+	if len(networks) == 0 {
 		return "this host is in no network yet: is the cable in, does DHCP answer?"
 	}
-	return "it is in no network of this host, which is in " + strings.Join(in, " and ") + ": run `sudo relevo vip set ADDRESS`, or name its interface in candidate.vip.interface"
+	return "it is in no network of this host, which is in " + strings.Join(networks, " and ") + ": run `sudo relevo vip set ADDRESS`, or name its interface in candidate.vip.interface"
 }
 
-// otherNetwork returns the network of a connected interface if that lacks ip, as behind a new router.
-func (v view) otherNetwork(ip netip.Addr, l netlink.Link) netip.Prefix {
-	i := slices.IndexFunc(v.addrs, func(ad netlink.Addr) bool { return ad.LinkIndex == l.Attrs().Index && isOwn(ad, ip) })
-	if i < 0 || !lan.Connected(l) || v.inNetwork(l, ip) {
+// otherNetwork returns the network of link if link is connected and its network does not contain ip, as after the
+// router was replaced. Otherwise it returns the zero Prefix.
+func (snap snapshot) otherNetwork(ip netip.Addr, link netlink.Link) netip.Prefix {
+	i := slices.IndexFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.LinkIndex == link.Attrs().Index && isNodeAddress(addr, ip) })
+	if i < 0 || !lan.Connected(link) || snap.inNetwork(link, ip) {
 		return netip.Prefix{}
 	}
-	own, _ := netip.AddrFromSlice(v.addrs[i].IP.To4())
-	bits, _ := v.addrs[i].Mask.Size()
+	own, _ := netip.AddrFromSlice(snap.addrs[i].IP.To4())
+	bits, _ := snap.addrs[i].Mask.Size()
 	return netip.PrefixFrom(own, bits).Masked()
 }
 
-// unreachable returns why the LAN cannot reach ip at l, which home has chosen; "" = it can.
-func (v view) unreachable(ip netip.Addr, l netlink.Link, w desiredInterface) string {
-	name := l.Attrs().Name
+// whyUnreachable returns why the LAN cannot reach ip on link, which chooseLink has chosen, or "" if it can.
+func (snap snapshot) whyUnreachable(ip netip.Addr, link netlink.Link, desired desiredInterface) string {
+	name := link.Attrs().Name
 	switch {
-	case !lan.Connected(l):
+	case !lan.Connected(link):
 		return name + " is not connected"
-	case w.named != "":
-		return "" // it may have this address alone
-	case !v.hasOwn(l.Attrs().Index, ip):
+	case desired.configured != "":
+		return "" // a configured interface needs no other address
+	case !snap.hasNodeAddress(link.Attrs().Index, ip):
 		return name + " has no address of its own: does DHCP answer?"
-	case !w.sure && !v.inNetwork(l, ip):
-		return v.outside(ip)
+	case !desired.usualConfigured && !snap.inNetwork(link, ip):
+		return snap.describeOutside(ip)
 	}
 	return ""
 }

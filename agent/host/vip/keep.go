@@ -11,36 +11,38 @@ import (
 	"relevo.dev/relevo/avahi/lan"
 )
 
-// keepPace looks at once after a change: until then the virtual IP may be the first address of its
-// interface. Programs that fight for the address are answered more slowly.
+// keepPace makes keepInPlace run at once after a change, because until then the virtual IP may be the first address of
+// its interface. It slows down if another program keeps changing the addresses.
 var keepPace = pace{settle: 50 * time.Millisecond, every: 5 * time.Second, atOnce: 20}
 
-// repaired says what was wrong with the address.
-type repaired int
+// fault is what repair found wrong with the address.
+type fault int
 
 const (
-	wasGood    repaired = iota
-	wasGone             // another program had removed it
-	wasFirst            // it was not behind the host's own address, or not marked
-	wasAlone            // its interface had no other address: it waits
-	wasWaiting          // for that address
-	wasBeside           // on another interface
-	wasCut              // its interface was not connected, so a standby may have borrowed it
+	noFault            fault = iota // nothing
+	faultRemoved                    // another program had removed it
+	faultOrder                      // it was not behind the host's own address, or not marked as deprecated
+	faultNoNodeAddress              // its interface has no other address, so it is parked until there is one
+	faultStillParked                // it was parked, and its interface has an address again
+	faultWrongLink                  // it was on the wrong interface
+	faultDisconnected               // its interface was disconnected, so a standby may have borrowed it
 )
 
-// keepInPlace puts the address where it belongs: on the interface that reaches the LAN, behind the host's
-// own address (place.go), and back if another program has removed it. NetworkManager, dhcpcd and ifup
-// remove addresses that they have not set when they configure an interface.
+// keepInPlace puts a claimed address where it belongs: on the interface that reaches the LAN, and behind the host's own
+// address (see place.go). It adds the address again if another program has removed it, as NetworkManager, dhcpcd and
+// ifup do when they configure an interface. It then logs the repair, has the address announced, and updates
+// [Address.Troubles].
 //
-// It leaves an address alone that was released, and acts only with the lease: while this
-// process stood still the fence may have removed the address.
+// It leaves a released address alone, and acts only with the lease, because the fence may have removed the address
+// while this process was frozen.
 func (a *Address) keepInPlace(context.Context) {
-	was, from, to, err := a.repair()
-	// Changes come in bursts. But what is over is told at once: a standby may be needed.
-	if now := time.Now(); now.Sub(a.keep.judged) >= time.Second || len(a.keep.since) > 0 {
-		a.keep.judged = now
-		if v, err := a.look(); err == nil {
-			a.seeTroubles(v, now)
+	found, from, to, err := a.repair()
+	// Changes come in bursts, so look for new troubles at most once a second. Known troubles are checked every time, so
+	// that their end is reported at once: this host may be needed as a standby.
+	if now := time.Now(); now.Sub(a.keep.checkedAt) >= time.Second || len(a.keep.since) > 0 {
+		a.keep.checkedAt = now
+		if snap, err := a.takeSnapshot(); err == nil {
+			a.updateTroubles(snap, now)
 		}
 	}
 	if err != nil {
@@ -52,105 +54,112 @@ func (a *Address) keepInPlace(context.Context) {
 	}
 	a.keep.err = ""
 	log := a.cfg.Log.With("ip", a.IP().String(), "interface", to)
-	switch was {
-	case wasGood:
+	switch found {
+	case noFault:
 		return
-	case wasFirst:
+	case faultOrder:
 		log.Info("virtual IP is behind the host's own address again")
 		return // the neighbours need not know
-	case wasAlone:
+	case faultNoNodeAddress:
 		log.Warn("the interface of the virtual IP has no other address: nobody reaches this host there until it has one")
 		return
-	case wasGone:
+	case faultRemoved:
 		log.Warn("another program on this host removed the virtual IP: added it again")
-	case wasWaiting:
+	case faultStillParked:
 		log.Info("the interface of the virtual IP has an address again")
-	case wasCut:
+	case faultDisconnected:
 		log.Info("the interface of the virtual IP is connected again")
-	case wasBeside:
+	case faultWrongLink:
 		log.Warn("virtual IP moved to another interface of this host", "from", from)
 	}
-	a.hasMoved()
+	a.restartReminders()
 }
 
-// repair puts the address in its place. It returns what was wrong, and the interfaces that had the address
-// and that have it now.
-func (a *Address) repair() (was repaired, from, to string, err error) {
+// repair moves a claimed address to its place, if this host has the lease. It returns what was wrong, and the names of
+// the interface that had the address and of the one that it belongs on.
+func (a *Address) repair() (found fault, from, to string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.taken {
-		return wasGood, "", "", nil
+	if !a.claimed {
+		return noFault, "", "", nil
 	}
-	if moved, err := a.putBehind(); moved || err != nil {
-		return wasFirst, a.last.name, a.last.name, err
+	if moved, err := a.moveBehindNodeAddress(); moved || err != nil {
+		return faultOrder, a.lastLink.name, a.lastLink.name, err
 	}
-	v, err := a.look()
+	snap, err := a.takeSnapshot()
 	if err != nil {
-		return wasGood, "", "", err
+		return noFault, "", "", err
 	}
-	l, err := v.home(a.IP(), a.desiredInterface())
+	link, err := snap.chooseLink(a.IP(), a.desiredInterface())
 	if err != nil {
-		return wasGood, "", "", err
+		return noFault, "", "", err
 	}
-	if f, first := v.foreign(a.IP()); first {
-		name := f.Attrs().Name
-		return wasGood, name, name, fmt.Errorf("%v is the first address of %s, and relevo did not add it: k3s and flannel take it for the address of this node; remove it from the network settings of this host, and see `ip address show dev %s`", a.IP(), name, name)
+	if foreignLink, isFirst := snap.findForeign(a.IP()); isFirst {
+		name := foreignLink.Attrs().Name
+		return noFault, name, name, fmt.Errorf("%v is the first address of %s, and relevo did not add it: k3s and flannel take it for the address of this node; remove it from the network settings of this host, and see `ip address show dev %s`", a.IP(), name, name)
 	}
-	steps := v.arrange(a.IP(), l.Attrs().Index)
-	reconnected := a.down && lan.Connected(l)
-	a.down = !lan.Connected(l)
-	if len(steps) == 0 && reconnected {
-		return wasCut, l.Attrs().Name, l.Attrs().Name, nil
+	changes := snap.planChanges(a.IP(), link.Attrs().Index)
+	reconnected := a.linkDown && lan.Connected(link)
+	a.linkDown = !lan.Connected(link)
+	if len(changes) == 0 && reconnected {
+		return faultDisconnected, link.Attrs().Name, link.Attrs().Name, nil
 	}
-	if len(steps) == 0 || !a.leased() {
-		return wasGood, "", "", nil
+	if len(changes) == 0 || !a.leased() {
+		return noFault, "", "", nil
 	}
-	was, from, to = v.wrong(a, l)
-	a.remember(v, l)
-	return was, from, to, a.carryOut(steps, permanent)
+	found, from, to = snap.diagnose(a, link)
+	a.rememberLink(snap, link)
+	return found, from, to, a.applyChanges(changes, permanent)
 }
 
-// remember notes that l is the interface for the address. The caller holds mu.
-func (a *Address) remember(v view, l netlink.Link) {
-	a.last, a.waits = place{l.Attrs().Name, l.Attrs().Index}, !v.hasOwn(l.Attrs().Index, a.IP())
+// rememberLink records that link is the interface for the address, and whether the address is parked because link has no
+// other address. The caller holds mu.
+func (a *Address) rememberLink(snap snapshot, link netlink.Link) {
+	a.lastLink = linkID{link.Attrs().Name, link.Attrs().Index}
+	a.parked = !snap.hasNodeAddress(link.Attrs().Index, a.IP())
 }
 
-// putBehind moves the address behind the host's own where it is, and reports whether that was necessary. It
-// asks for no interfaces, which takes a while on a host with many pods: k3s may start at this moment.
-func (a *Address) putBehind() (moved bool, err error) {
+// moveBehindNodeAddress is the fast path of repair. If the address is still on its last interface, it moves the address
+// behind the host's own there, and reports whether that was necessary. It does not list the interfaces, which is slow
+// on a host with many pods, because k3s may be choosing the node's address at this moment. The caller holds mu.
+func (a *Address) moveBehindNodeAddress() (moved bool, err error) {
 	addrs, err := lan.Addresses()
 	if err != nil {
 		return false, err
 	}
-	v := view{addrs: addrs}
-	if !slices.ContainsFunc(addrs, func(ad netlink.Addr) bool { return ad.LinkIndex == a.last.index && ad.IP.Equal(a.IP().AsSlice()) }) || !v.hasOwn(a.last.index, a.IP()) {
+	snap := snapshot{addrs: addrs}
+	onLastLink := slices.ContainsFunc(addrs, func(addr netlink.Addr) bool {
+		return addr.LinkIndex == a.lastLink.index && addr.IP.Equal(a.IP().AsSlice())
+	})
+	if !onLastLink || !snap.hasNodeAddress(a.lastLink.index, a.IP()) {
 		return false, nil
 	}
-	steps := v.arrange(a.IP(), a.last.index)
-	if len(steps) == 0 || !a.leased() {
+	changes := snap.planChanges(a.IP(), a.lastLink.index)
+	if len(changes) == 0 || !a.leased() {
 		return false, nil
 	}
-	return true, a.carryOut(steps, permanent)
+	return true, a.applyChanges(changes, permanent)
 }
 
-// wrong names what is wrong with the address if its interface is home.
-func (v view) wrong(a *Address, home netlink.Link) (was repaired, from, to string) {
+// diagnose returns what is wrong with a misplaced address that belongs on home, and the names of the interface that has
+// the address and of home.
+func (snap snapshot) diagnose(a *Address, home netlink.Link) (found fault, from, to string) {
 	to = home.Attrs().Name
-	has := v.holder(a.IP())
-	if has != nil {
-		from = has.Attrs().Name
+	current := snap.linkWith(a.IP())
+	if current != nil {
+		from = current.Attrs().Name
 	}
 	switch {
-	case !v.hasOwn(home.Attrs().Index, a.IP()):
-		return wasAlone, from, to
-	case a.waits:
-		return wasWaiting, from, to
-	case has == nil:
-		return wasGone, "", to
-	case has.Attrs().Index != home.Attrs().Index:
-		return wasBeside, from, to
+	case !snap.hasNodeAddress(home.Attrs().Index, a.IP()):
+		return faultNoNodeAddress, from, to
+	case a.parked:
+		return faultStillParked, from, to
+	case current == nil:
+		return faultRemoved, "", to
+	case current.Attrs().Index != home.Attrs().Index:
+		return faultWrongLink, from, to
 	}
-	return wasFirst, from, to
+	return faultOrder, from, to
 }
 
 // leased reports whether this host may have the address now.

@@ -17,20 +17,19 @@ import (
 
 // How an agent gets packet sockets.
 //
-// ARP needs a packet socket, and opening one needs CAP_NET_RAW. With that capability a process
-// can read and forge everything on every link, so relevo.service does not have it. Instead
-// relevo-packet.socket starts `relevo packet-socket` for each connection, which hands over one
-// socket and exits ([Give]). That socket receives ARP and nothing else, for good. To bind it to
-// a link and to send needs no capability.
+// ARP needs a packet socket, and opening one needs CAP_NET_RAW. With that capability a process can read and forge
+// everything on every link, so relevo.service does not have it. Instead, relevo-packet.socket starts
+// `relevo packet-socket` for each connection, which hands over one socket and exits ([Give]). A locked filter limits
+// that socket to receiving ARP. Binding it to a link and sending need no capability.
 //
-// Starting a program takes 0.3 s on an ARMv6 board, which is too long in a failover. So the
-// agent requests its sockets when it starts ([Address.Run]), and keeps them. It binds a socket
-// when it needs one, and afterwards unbinds and empties it.
+// Starting a program takes 0.3 s on ARMv6, which is too long in a failover. So the agent requests its sockets when it
+// starts ([Address.Run]), and keeps them in a pool. It binds a socket when it needs one, and afterwards unbinds and
+// empties it.
 
 // SocketPath is the socket of relevo-packet.socket.
 const SocketPath = "/run/relevo/packet.sock"
 
-// What the service is asked for: nothing at all, or one byte.
+// The request that a client writes to the service: nothing for a packet socket, and one byte for a raw IP socket.
 const (
 	packetSocket = ""
 	rawSocket    = "r" // see clients.go
@@ -61,19 +60,25 @@ func isNoSocket(err error) bool { return errors.As(err, new(noSocketError)) }
 type socketPool struct {
 	path string // the socket of the service; "" = there is no service
 	log  *slog.Logger
-	open func() (int, error) // opens a socket without the service, if this process may
+	open func() (int, error) // opens a socket directly, which works only with CAP_NET_RAW
 
 	wanted chan struct{} // signals that no socket was idle
 	idle   chan int
 
 	mu    sync.Mutex
-	ended bool
+	ended bool  // the pool is closed
 	total int   // idle and lent sockets
-	err   error // of the last request
+	err   error // the error of the last request to the service
 }
 
 func newSocketPool(path string, log *slog.Logger) *socketPool {
-	return &socketPool{path: path, log: log, open: openSocket, wanted: make(chan struct{}, 1), idle: make(chan int, poolMax)}
+	return &socketPool{
+		path:   path,
+		log:    log,
+		open:   openSocket,
+		wanted: make(chan struct{}, 1),
+		idle:   make(chan int, poolMax),
+	}
 }
 
 // openSocket opens a packet socket that is not bound, so it receives nothing yet (protocol 0).
@@ -86,8 +91,8 @@ func openSocket() (int, error) {
 	onlyARP := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: 12}, // the type in the Ethernet header
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: etherARP, Jf: 1},
-		{Code: unix.BPF_RET | unix.BPF_K, K: 1 << 16},
-		{Code: unix.BPF_RET | unix.BPF_K, K: 0},
+		{Code: unix.BPF_RET | unix.BPF_K, K: 1 << 16}, // ARP: keep the whole frame
+		{Code: unix.BPF_RET | unix.BPF_K, K: 0},       // anything else: drop it
 	}
 	err = unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(onlyARP)), Filter: &onlyARP[0]})
 	if err == nil {
@@ -100,20 +105,21 @@ func openSocket() (int, error) {
 	return fd, nil
 }
 
-// lend returns a socket. The caller must call back when it is done.
+// lend returns a packet socket, and a function that the caller must call when it is done with the socket. If no socket
+// is idle, lend waits up to lendTimeout for one, unless the pool is empty and its last request has failed.
 //
-// lend first tries to open one itself. That works as root outside of the unit (`relevo init`,
-// `relevo doctor`, tests), or if an older unit file or a drop-in leaves CAP_NET_RAW. Otherwise
-// the kernel refuses within a microsecond. The other way round every process would wait for a
-// service that it does not need, and that may not exist.
-func (p *socketPool) lend(ctx context.Context) (fd int, back func(), err error) {
+// lend first tries to open a socket directly. That works as root outside the agent's unit (`relevo init`,
+// `relevo doctor`, tests), or if a drop-in grants CAP_NET_RAW. Otherwise the kernel refuses within a microsecond. In
+// the opposite order, every process would wait for a service that it does not need, and that may not exist.
+func (p *socketPool) lend(ctx context.Context) (fd int, release func(), err error) {
 	if fd, err = p.open(); err == nil {
 		return fd, func() { unix.Close(fd) }, nil
 	}
 	p.mu.Lock()
-	ended, failed := p.ended, p.err
+	ended := p.ended
+	requestErr := p.err
 	if p.total > 0 {
-		failed = nil // one comes back soon
+		requestErr = nil // a lent socket will come back soon
 	}
 	p.mu.Unlock()
 	if p.path == "" || ended {
@@ -125,24 +131,25 @@ func (p *socketPool) lend(ctx context.Context) (fd int, back func(), err error) 
 	default:
 	}
 	wait.Wake(p.wanted)
-	const look = "; see `systemctl status relevo-packet.socket`"
-	if failed != nil {
+	const advice = "; see `systemctl status relevo-packet.socket`"
+	if requestErr != nil {
 		// Do not wait: the caller is in the middle of a failover.
-		return -1, nil, noSocketError{fmt.Errorf("%w%s", failed, look)}
+		return -1, nil, noSocketError{fmt.Errorf("%w%s", requestErr, advice)}
 	}
-	t := time.NewTimer(lendTimeout)
-	defer t.Stop()
+	timeout := time.NewTimer(lendTimeout)
+	defer timeout.Stop()
 	select {
 	case fd = <-p.idle:
 		return fd, func() { p.giveBack(fd) }, nil
 	case <-ctx.Done():
 		return -1, nil, fmt.Errorf("wait for a packet socket: %w", ctx.Err())
-	case <-t.C:
-		return -1, nil, noSocketError{fmt.Errorf("none was free within %v%s", lendTimeout, look)}
+	case <-timeout.C:
+		return -1, nil, noSocketError{fmt.Errorf("none was free within %v%s", lendTimeout, advice)}
 	}
 }
 
-// giveBack keeps a socket for the next caller.
+// giveBack unbinds a lent socket, and keeps it for the next caller. It closes the socket if that fails or the pool is
+// closed.
 func (p *socketPool) giveBack(fd int) {
 	err := unbind(fd)
 	p.mu.Lock()
@@ -155,45 +162,47 @@ func (p *socketPool) giveBack(fd int) {
 	p.idle <- fd // never blocks: there is room for all
 }
 
-// run requests sockets when they are needed, until ctx ends. It calls got after each request
-// that succeeds.
-func (p *socketPool) run(ctx context.Context, got func(context.Context)) error {
+// run fills the pool, and refills it whenever lend finds no idle socket, until ctx ends. It retries a failed request
+// with backoff, and calls onFilled after each success.
+func (p *socketPool) run(ctx context.Context, onFilled func(context.Context)) error {
 	defer p.close()
-	wanted, retry := false, wait.Backoff{First: firstRetryPause, Longest: maxRetryPause}
+	wanted := false
+	retry := wait.Backoff{First: firstRetryPause, Longest: maxRetryPause}
 	pause := retry.Next()
 	for {
 		err := p.fill(ctx, wanted)
 		if ctx.Err() != nil {
 			return nil
 		}
-		var again <-chan time.Time
+		var retryDue <-chan time.Time
 		if p.noteResult(err); err != nil {
-			again = time.After(pause)
+			retryDue = time.After(pause)
 		} else {
 			retry.Reset()
 			pause = retry.Next()
-			got(ctx)
+			onFilled(ctx)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-again:
-			wanted, pause = false, retry.Next()
+		case <-retryDue:
+			wanted = false
+			pause = retry.Next()
 		case <-p.wanted: // a caller waits, or has an announcement to make
 			wanted = true
 		}
 	}
 }
 
-// fill requests sockets until there are enough. more asks for one beyond poolSize, because none
-// was idle.
-func (p *socketPool) fill(ctx context.Context, more bool) error {
+// fill requests sockets from the service until the pool has poolSize of them. With needIdle it continues, up to poolMax,
+// until one of them is idle.
+func (p *socketPool) fill(ctx context.Context, needIdle bool) error {
 	if fd, err := p.open(); err == nil { // this process needs no service
 		return unix.Close(fd)
 	}
 	for {
 		p.mu.Lock()
-		enough := p.total >= poolSize && (!more || len(p.idle) > 0 || p.total >= poolMax)
+		enough := p.total >= poolSize && (!needIdle || len(p.idle) > 0 || p.total >= poolMax)
 		p.mu.Unlock()
 		if enough {
 			return nil
@@ -212,21 +221,22 @@ func (p *socketPool) fill(ctx context.Context, more bool) error {
 // noteResult remembers the result of the last request, and logs it if it has changed.
 func (p *socketPool) noteResult(err error) {
 	p.mu.Lock()
-	was, some := p.err, p.total > 0
+	previous := p.err
+	hasSockets := p.total > 0
 	p.err = err
 	p.mu.Unlock()
 	switch {
-	case err != nil && some:
+	case err != nil && hasSockets:
 		p.log.Debug("no further packet socket for the virtual IP", "err", err)
-	case err != nil && (was == nil || was.Error() != err.Error()):
+	case err != nil && (previous == nil || previous.Error() != err.Error()):
 		p.log.Warn("no packet socket: the virtual IP cannot be announced; see `systemctl status relevo-packet.socket`", "err", err)
-	case err == nil && was != nil:
+	case err == nil && previous != nil:
 		p.log.Info("packet sockets for the virtual IP are available again")
 	}
 }
 
-// trouble returns why there is no socket; nil = there is one.
-func (p *socketPool) trouble() error {
+// lastError returns the error of the last request if the pool has no socket at all, and otherwise nil.
+func (p *socketPool) lastError() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.total > 0 {
@@ -235,6 +245,7 @@ func (p *socketPool) trouble() error {
 	return p.err
 }
 
+// close closes the idle sockets. giveBack closes the lent ones when they return.
 func (p *socketPool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -250,7 +261,7 @@ func (p *socketPool) close() {
 	}
 }
 
-// TryService requests a socket from relevo-packet.socket, and closes it.
+// TryService checks that relevo-packet.socket works, by requesting a socket and closing it.
 func TryService(ctx context.Context) error {
 	fd, err := requestSocket(ctx, SocketPath, packetSocket)
 	if err != nil {
@@ -259,7 +270,7 @@ func TryService(ctx context.Context) error {
 	return unix.Close(fd)
 }
 
-// requestSocket gets a socket from relevo-packet.socket.
+// requestSocket requests a socket of the given kind (packetSocket or rawSocket) from the service at path.
 func requestSocket(ctx context.Context, path, kind string) (fd int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -268,15 +279,16 @@ func requestSocket(ctx context.Context, path, kind string) (fd int, err error) {
 		return -1, fmt.Errorf("request it from relevo-packet.socket: %w", err)
 	}
 	defer conn.Close()
+	// When ctx ends, a deadline in the past interrupts the read.
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
-	u := conn.(*net.UnixConn)
+	unixConn := conn.(*net.UnixConn)
 	domain := unix.AF_PACKET
 	if kind == rawSocket {
 		domain = unix.AF_INET
-		_, _ = io.WriteString(u, kind) // a service that refuses has closed the connection, and its answer says why
+		_, _ = io.WriteString(unixConn, kind) // a service that refuses has closed the connection, and its answer says why
 	}
-	if err = u.CloseWrite(); err == nil {
-		fd, err = receive(u, domain)
+	if err = unixConn.CloseWrite(); err == nil {
+		fd, err = receive(unixConn, domain)
 	}
 	if err != nil {
 		return -1, fmt.Errorf("request it from relevo-packet.socket: %w", err)
@@ -284,19 +296,19 @@ func requestSocket(ctx context.Context, path, kind string) (fd int, err error) {
 	return fd, nil
 }
 
-// receive reads what [Give] writes: a descriptor, or the reason why there is none. It closes
-// everything that is not exactly one raw socket of the domain.
+// receive reads the answer of [Give], and returns the descriptor in it. It fails, and closes all descriptors that it has
+// received, unless there is exactly one and that is a raw socket of domain.
 func receive(conn *net.UnixConn, domain int) (fd int, err error) {
-	var why [256]byte
-	rights := make([]byte, unix.CmsgSpace(4*4)) // the kernel closes those beyond four
-	n, rn, flags, _, err := conn.ReadMsgUnix(why[:], rights)
+	var text [256]byte
+	rights := make([]byte, unix.CmsgSpace(4*4)) // room for four descriptors; the kernel closes any further ones
+	n, rightsLen, flags, _, err := conn.ReadMsgUnix(text[:], rights)
 	if err != nil {
 		return -1, err
 	}
 	var fds []int
-	messages, err := unix.ParseSocketControlMessage(rights[:rn])
-	for _, m := range messages {
-		if got, err := unix.ParseUnixRights(&m); err == nil {
+	messages, err := unix.ParseSocketControlMessage(rights[:rightsLen])
+	for _, message := range messages {
+		if got, err := unix.ParseUnixRights(&message); err == nil {
 			fds = append(fds, got...)
 		}
 	}
@@ -305,7 +317,7 @@ func receive(conn *net.UnixConn, domain int) (fd int, err error) {
 	case n == 0:
 		err = io.ErrUnexpectedEOF // the helper crashed: see journalctl -u 'relevo-packet@*'
 	case len(fds) == 0:
-		err = fmt.Errorf("it answers %q", why[:n])
+		err = fmt.Errorf("it answers %q", text[:n])
 	case len(fds) > 1 || flags&unix.MSG_CTRUNC != 0:
 		err = errors.New("it sent more than one descriptor")
 	default:
@@ -320,11 +332,11 @@ func receive(conn *net.UnixConn, domain int) (fd int, err error) {
 	return fds[0], nil
 }
 
-// checkSocket returns an error if fd is no raw socket of the domain.
+// checkSocket returns an error unless fd is a raw socket of domain. It also makes fd non-blocking.
 func checkSocket(fd, domain int) error {
-	for _, o := range []struct{ option, want int }{{unix.SO_DOMAIN, domain}, {unix.SO_TYPE, unix.SOCK_RAW}} {
-		if is, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, o.option); err != nil || is != o.want {
-			return fmt.Errorf("it did not send a raw packet socket (socket option %d is %d, %v)", o.option, is, err)
+	for _, check := range []struct{ option, want int }{{unix.SO_DOMAIN, domain}, {unix.SO_TYPE, unix.SOCK_RAW}} {
+		if got, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, check.option); err != nil || got != check.want {
+			return fmt.Errorf("it did not send a raw packet socket (socket option %d is %d, %v)", check.option, got, err)
 		}
 	}
 	return unix.SetNonblock(fd, true)
@@ -335,9 +347,9 @@ func bind(fd, index int) error {
 	return unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: htons(etherARP), Ifindex: index})
 }
 
-// etherNone is an Ethernet type that no frame has: a number below 0x600 in that place is a
-// length, and Linux gives this one no meaning of its own (linux/if_ether.h). unbind needs it,
-// because a packet socket cannot be bound to nothing again: protocol 0 would keep the old one.
+// etherNone is an Ethernet type that no frame has: a number below 0x600 in that field is a length, and Linux gives this
+// one no special meaning (linux/if_ether.h). unbind binds to it, because a packet socket cannot be unbound: protocol 0
+// would keep the previous protocol.
 const etherNone = 0x00ff
 
 // unbind stops a socket from receiving, and discards the packets and errors that it still

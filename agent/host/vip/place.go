@@ -15,22 +15,21 @@ import (
 
 // The order of the addresses on an interface.
 //
-// k3s, flannel and the kubelet take an address of the interface for the address of the node.
-// The kubelet and k3s do so if no node-ip is given, flannel even if it is. If they took the
-// virtual IP, other nodes would send this node's packets to the next master.
+// k3s, flannel and the kubelet take one of the interface's addresses as the node's address. The kubelet and k3s do so
+// if no node-ip is given, and flannel even if one is. If they took the virtual IP, other nodes would send this node's
+// packets to the next master.
 //
-// They take the first address (ChooseHostInterface in k8s.io/apimachinery). Since 0.28 flannel
-// prefers permanent addresses to those of DHCP, and skips deprecated ones
-// (GetInterfaceIP4Addrs). So the virtual IP is
+// They take the first address (ChooseHostInterface in k8s.io/apimachinery). Since 0.28, flannel prefers permanent
+// addresses to those from DHCP, and skips deprecated ones (GetInterfaceIP4Addrs). So the virtual IP is
 //
-//   - behind the host's own address;
-//   - on loopback while the interface has no other address: programs on this host still reach the
-//     API there, and nobody else could. But if an interface has a link-local address, as dhcpcd
-//     gives it without DHCP, the kubelet and k3s look on loopback, and it is nowhere;
-//   - deprecated, which is only a mark for IPv4: Linux answers for the address as before;
-//   - with a prefix that no other address has. The second of two addresses in one network is
-//     the secondary of the first, and disappears with it;
-//   - with global scope, because Linux puts narrower scopes first.
+//   - placed behind the host's own address;
+//   - parked on loopback while its interface has no other address: programs on this host still reach the API there, and
+//     nobody else could anyway. But if an interface has a link-local address, as dhcpcd assigns without DHCP, the kubelet
+//     and k3s would look on loopback, so the virtual IP is then removed altogether;
+//   - marked as deprecated, which has no effect in IPv4: Linux answers for the address as before;
+//   - given a /32 prefix, which no other address shares. The second of two addresses in one network would be a secondary of
+//     the first, and would disappear with it;
+//   - given global scope, because Linux puts narrower scopes first.
 //
 // Linux puts a new address behind those that are there, except for secondary ones
 // (__inet_insert_ifa). So the order is checked at once whenever an address changes:
@@ -40,90 +39,96 @@ import (
 //   - All of them remove the address when the lease has run out, or the cable was pulled, and
 //     may add one much later.
 //   - dhclient and ifdown remove all addresses of the interface.
-//   - A renewal only prolongs the address, in its place.
+//   - A DHCP renewal only extends the address's lifetime, and keeps its position.
 
 const (
+	// normalBits is the prefix length of the virtual IP.
 	normalBits = 32
-	// Releases up to 0.9 moved the address with this length, and may have been interrupted.
+	// formerBits is the prefix length that relevo up to 0.9 used while it moved the address. An interrupted move may
+	// have left the address on an interface with that length. Anything shorter was added by another program.
 	formerBits = 31
 	loopback   = 1 // the index of lo in every network namespace
 	nowhere    = 0 // the index of no interface
 )
 
-// step adds the address to an interface, or removes it.
-type step struct {
-	add   bool
-	index int
-	bits  int
+// addrChange adds the virtual IP to an interface, or removes it from there.
+type addrChange struct {
+	add   bool // false = remove
+	index int  // of the interface
+	bits  int  // the prefix length
 }
 
-// refuge returns where ip waits while its interface has no other address.
-func (v view) refuge(ip netip.Addr) (index int) {
-	if !ip.IsLinkLocalUnicast() && slices.ContainsFunc(v.addrs, func(ad netlink.Addr) bool { return ad.IP.IsLinkLocalUnicast() }) {
+// parkingIndex returns the index of the interface on which ip is parked while its own interface has no other address:
+// loopback, or nowhere if the kubelet would take it from there.
+func (snap snapshot) parkingIndex(ip netip.Addr) (index int) {
+	if !ip.IsLinkLocalUnicast() && slices.ContainsFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.IP.IsLinkLocalUnicast() }) {
 		return nowhere
 	}
 	return loopback
 }
 
-// arrange returns the steps that put ip in its place if home is its interface. Unless it has none, the host
-// has it at every moment, once or twice, so no packet is lost. If they are interrupted, the next call returns the rest.
-func (v view) arrange(ip netip.Addr, home int) (steps []step) {
-	if !v.hasOwn(home, ip) {
-		home = v.refuge(ip)
+// planChanges returns the changes that put ip in its place, given that it belongs on the interface with the index home.
+// It returns none if ip is in place already, or if another program has added it.
+//
+// To get behind the host's own address, ip has to be removed and added again. Meanwhile it is on loopback, so the host
+// has it at every moment and loses no packet. If the changes are interrupted, the next call returns the rest.
+func (snap snapshot) planChanges(ip netip.Addr, home int) (changes []addrChange) {
+	if !snap.hasNodeAddress(home, ip) {
+		home = snap.parkingIndex(ip)
 	}
-	var at []step // how to remove each
-	good := false
-	for i, ad := range v.addrs {
-		if !ad.IP.Equal(ip.AsSlice()) {
+	var removals []addrChange // one for each occurrence of ip
+	inPlace := false
+	for i, addr := range snap.addrs {
+		if !addr.IP.Equal(ip.AsSlice()) {
 			continue
 		}
-		bits, _ := ad.Mask.Size()
+		bits, _ := addr.Mask.Size()
 		if bits < formerBits {
-			return nil // of another program: see foreign
+			return nil // another program has added it; see findForeign
 		}
-		at = append(at, step{false, ad.LinkIndex, bits})
-		followed := slices.ContainsFunc(v.addrs[i:], func(o netlink.Addr) bool {
-			return o.LinkIndex == ad.LinkIndex && isOwn(o, ip) && o.Flags&unix.IFA_F_SECONDARY == 0
+		removals = append(removals, addrChange{false, addr.LinkIndex, bits})
+		beforeNodeAddress := slices.ContainsFunc(snap.addrs[i:], func(later netlink.Addr) bool {
+			return later.LinkIndex == addr.LinkIndex && isNodeAddress(later, ip) && later.Flags&unix.IFA_F_SECONDARY == 0
 		})
-		good = ad.LinkIndex == home && bits == normalBits && !followed && ad.Flags&unix.IFA_F_DEPRECATED != 0
+		inPlace = addr.LinkIndex == home && bits == normalBits && !beforeNodeAddress && addr.Flags&unix.IFA_F_DEPRECATED != 0
 	}
 	switch {
-	case good && len(at) == 1:
+	case inPlace && len(removals) == 1:
 		return nil
 	case home == nowhere:
-		return at
-	case len(at) == 0:
-		return []step{{true, home, normalBits}}
+		return removals
+	case len(removals) == 0:
+		return []addrChange{{true, home, normalBits}}
 	}
-	onLoopback := step{false, loopback, normalBits}
-	if !slices.Contains(at, onLoopback) {
-		steps = append(steps, step{true, loopback, normalBits})
+	removeFromLoopback := addrChange{false, loopback, normalBits}
+	if !slices.Contains(removals, removeFromLoopback) {
+		changes = append(changes, addrChange{true, loopback, normalBits})
 	}
-	steps = append(steps, slices.DeleteFunc(at, func(s step) bool { return s == onLoopback })...)
+	changes = append(changes, slices.DeleteFunc(removals, func(s addrChange) bool { return s == removeFromLoopback })...)
 	if home != loopback {
-		steps = append(steps, step{true, home, normalBits}, onLoopback)
+		changes = append(changes, addrChange{true, home, normalBits}, removeFromLoopback)
 	}
-	return steps
+	return changes
 }
 
-// foreign returns the interface on which another program has put ip with the prefix length of its
-// network, and reports whether ip is the first address there; nil = none has. It is left alone: the
-// host's own address may be its secondary, and go with it.
-func (v view) foreign(ip netip.Addr) (l netlink.Link, first bool) {
-	for i, ad := range v.addrs {
-		if bits, _ := ad.Mask.Size(); !ad.IP.Equal(ip.AsSlice()) || bits >= formerBits {
+// findForeign returns the interface on which another program has put ip, with the prefix length of its network, or nil
+// if there is none. isFirst reports whether ip precedes all of the host's own addresses there. Such an address is left
+// alone: the host's own address may be its secondary, and would disappear with it.
+func (snap snapshot) findForeign(ip netip.Addr) (link netlink.Link, isFirst bool) {
+	for i, addr := range snap.addrs {
+		if bits, _ := addr.Mask.Size(); !addr.IP.Equal(ip.AsSlice()) || bits >= formerBits {
 			continue
 		}
-		other := func(o netlink.Addr) bool { return o.LinkIndex == ad.LinkIndex && isOwn(o, ip) }
-		return v.byIndex(ad.LinkIndex), !slices.ContainsFunc(v.addrs[:i], other) && slices.ContainsFunc(v.addrs[i:], other)
+		isOwnOnLink := func(other netlink.Addr) bool { return other.LinkIndex == addr.LinkIndex && isNodeAddress(other, ip) }
+		return snap.byIndex(addr.LinkIndex), !slices.ContainsFunc(snap.addrs[:i], isOwnOnLink) && slices.ContainsFunc(snap.addrs[i:], isOwnOnLink)
 	}
 	return nil, false
 }
 
-// holder returns the interface that has ip; nil = none has.
-func (v view) holder(ip netip.Addr) netlink.Link {
-	if i := slices.IndexFunc(v.addrs, func(ad netlink.Addr) bool { return ad.IP.Equal(ip.AsSlice()) }); i >= 0 {
-		return v.byIndex(v.addrs[i].LinkIndex)
+// linkWith returns the interface that has ip, or nil.
+func (snap snapshot) linkWith(ip netip.Addr) netlink.Link {
+	if i := slices.IndexFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.IP.Equal(ip.AsSlice()) }); i >= 0 {
+		return snap.byIndex(snap.addrs[i].LinkIndex)
 	}
 	return nil
 }
@@ -131,30 +136,33 @@ func (v view) holder(ip netip.Addr) netlink.Link {
 // permanent is the lifetime of an address that the kernel never removes.
 const permanent uint32 = math.MaxUint32
 
-// carryOut changes the addresses of this host. Those that it adds last for lifetime, in seconds.
-func (a *Address) carryOut(steps []step, lifetime uint32) error {
-	for _, s := range steps {
-		if err := a.change(s, lifetime); err != nil {
+// applyChanges applies changes in order, and stops at the first error. An address that it adds lasts for lifetime
+// seconds.
+func (a *Address) applyChanges(changes []addrChange, lifetime uint32) error {
+	for _, change := range changes {
+		if err := a.applyChange(change, lifetime); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// change carries out a step. It adds no route, which could change the source address that this host uses.
-// An address that is there already gets the lifetime, and keeps its place.
-func (a *Address) change(s step, lifetime uint32) error {
-	if !s.add {
-		err := netlink.AddrDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: s.index}}, &netlink.Addr{IPNet: &net.IPNet{IP: a.IP().AsSlice(), Mask: net.CIDRMask(s.bits, 32)}})
+// applyChange adds or removes the address. It adds no route, since that could change the source address that this host
+// uses. Adding an address that exists only updates its lifetime, and keeps its position. Removing a missing address is
+// no error.
+func (a *Address) applyChange(change addrChange, lifetime uint32) error {
+	if !change.add {
+		err := netlink.AddrDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: change.index}}, &netlink.Addr{IPNet: &net.IPNet{IP: a.IP().AsSlice(), Mask: net.CIDRMask(change.bits, 32)}})
 		if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENODEV) {
-			return fmt.Errorf("remove the virtual IP %v from %s: %w", a.IP(), nameOf(s.index), err)
+			return fmt.Errorf("remove the virtual IP %v from %s: %w", a.IP(), nameOf(change.index), err)
 		}
 		return nil
 	}
 	msg := nl.NewIfAddrmsg(unix.AF_INET)
-	msg.Index, msg.Prefixlen = uint32(s.index), uint8(s.bits)
-	life := nl.IfaCacheInfo{IfaCacheinfo: unix.IfaCacheinfo{Valid: lifetime}} // preferred for 0 s: deprecated
-	// netlink.AddrAdd has lifetimes of type int, and for ever is too large for that on ARMv6.
+	msg.Index = uint32(change.index)
+	msg.Prefixlen = uint8(change.bits)
+	life := nl.IfaCacheInfo{IfaCacheinfo: unix.IfaCacheinfo{Valid: lifetime}} // a preferred lifetime of 0 marks it as deprecated
+	// netlink.AddrAdd cannot be used: its lifetimes are of type int, and permanent does not fit into that on ARMv6.
 	req := nl.NewNetlinkRequest(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE|unix.NLM_F_ACK)
 	req.AddData(msg)
 	req.AddData(nl.NewRtAttr(unix.IFA_LOCAL, a.IP().AsSlice()))
@@ -162,7 +170,7 @@ func (a *Address) change(s step, lifetime uint32) error {
 	req.AddData(nl.NewRtAttr(unix.IFA_FLAGS, nl.Uint32Attr(unix.IFA_F_NOPREFIXROUTE)))
 	req.AddData(nl.NewRtAttr(unix.IFA_CACHEINFO, life.Serialize()))
 	if _, err := req.Execute(unix.NETLINK_ROUTE, 0); err != nil {
-		return fmt.Errorf("add the virtual IP %v to %s: %w", a.IP(), nameOf(s.index), err)
+		return fmt.Errorf("add the virtual IP %v to %s: %w", a.IP(), nameOf(change.index), err)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func addr(cidr string) *netlink.Addr {
 
 // viewOf makes a view of a host. addrs are link:address, in the kernel's order; "old" follows an
 // address without a mark, as an older relevo or kube-vip adds it, and "sec" one that is secondary.
-func viewOf(vip netip.Addr, addrs string) (v view) {
+func viewOf(vip netip.Addr, addrs string) (v snapshot) {
 	for _, f := range strings.Fields(addrs) {
 		link, cidr, _ := strings.Cut(f, ":")
 		cidr, old := strings.CutSuffix(cidr, "old")
@@ -70,7 +70,7 @@ func TestArrange(t *testing.T) {
 	} {
 		vip := netip.MustParseAddr("10.77.0.100")
 		var got []string
-		for _, s := range viewOf(vip, tc.lie).arrange(vip, 2) {
+		for _, s := range viewOf(vip, tc.lie).planChanges(vip, 2) {
 			got = append(got, fmt.Sprintf("%c%d/%d", map[bool]rune{true: '+', false: '-'}[s.add], s.index, s.bits))
 		}
 		if strings.Join(got, " ") != tc.want {
@@ -78,7 +78,7 @@ func TestArrange(t *testing.T) {
 		}
 	}
 	ll := netip.MustParseAddr("169.254.255.254")
-	if steps := viewOf(ll, "2:169.254.1.1/16 2:169.254.255.254/32").arrange(ll, 2); steps != nil {
+	if steps := viewOf(ll, "2:169.254.1.1/16 2:169.254.255.254/32").planChanges(ll, 2); steps != nil {
 		t.Errorf("on a switch without DHCP: %v", steps)
 	}
 }
@@ -91,22 +91,22 @@ func TestPlace(t *testing.T) {
 		// virtual IP is put in its place.
 		does string
 		own  string // the host's own address in the end
-		was  []repaired
+		was  []fault
 	}{
-		"dhcpcd: renewal":                            {"=10.77.0.1/24", "10.77.0.1", []repaired{wasGood}},
-		"dhcpcd, networkd: another lease":            {"+10.77.0.5/24 -10.77.0.1/24", "10.77.0.5", []repaired{wasFirst}},
-		"the same, slowly":                           {"+10.77.0.5/24 | -10.77.0.1/24", "10.77.0.5", []repaired{wasGood, wasFirst}},
-		"dhcpcd, networkd: another network":          {"+192.168.9.1/24 | -10.77.0.1/24", "192.168.9.1", []repaired{wasFirst, wasGood}},
-		"dhcpcd: another length of the network":      {"-10.77.0.1/24 +10.77.0.1/16", "10.77.0.1", []repaired{wasFirst}},
-		"NetworkManager: another lease":              {"-10.77.0.1/24 +10.77.0.5/24", "10.77.0.5", []repaired{wasFirst}},
-		"all: the lease ran out and came back":       {"-10.77.0.1/24 | +10.77.0.1/24", "10.77.0.1", []repaired{wasAlone, wasWaiting}},
-		"dhcpcd: no DHCP for a while":                {"-10.77.0.1/24 | +169.254.7.7/16 | +10.77.0.5/24 -169.254.7.7/16", "10.77.0.5", []repaired{wasAlone, wasAlone, wasWaiting}},
-		"ifupdown, dhclient: flush, then add":        {"-10.77.0.1/24 -10.77.0.100/32 +10.77.0.5/24", "10.77.0.5", []repaired{wasGone}},
-		"ifdown, ifup":                               {"-10.77.0.1/24 -10.77.0.100/32 | +10.77.0.1/24", "10.77.0.1", []repaired{wasAlone, wasWaiting}},
-		"networkctl reconfigure, nmcli reapply":      {"-10.77.0.100/32", "10.77.0.1", []repaired{wasGone}},
-		"kube-vip adds it as well":                   {"-10.77.0.100/32 +10.77.0.100/32", "10.77.0.1", []repaired{wasFirst}},
-		"another network beside it":                  {"-10.77.0.1/24 +192.168.9.1/24 +10.77.0.1/24", "192.168.9.1", []repaired{wasFirst}},
-		"a second address of the host, and one less": {"+10.77.0.5/24 -10.77.0.5/24", "10.77.0.1", []repaired{wasGood}},
+		"dhcpcd: renewal":                            {"=10.77.0.1/24", "10.77.0.1", []fault{noFault}},
+		"dhcpcd, networkd: another lease":            {"+10.77.0.5/24 -10.77.0.1/24", "10.77.0.5", []fault{faultOrder}},
+		"the same, slowly":                           {"+10.77.0.5/24 | -10.77.0.1/24", "10.77.0.5", []fault{noFault, faultOrder}},
+		"dhcpcd, networkd: another network":          {"+192.168.9.1/24 | -10.77.0.1/24", "192.168.9.1", []fault{faultOrder, noFault}},
+		"dhcpcd: another length of the network":      {"-10.77.0.1/24 +10.77.0.1/16", "10.77.0.1", []fault{faultOrder}},
+		"NetworkManager: another lease":              {"-10.77.0.1/24 +10.77.0.5/24", "10.77.0.5", []fault{faultOrder}},
+		"all: the lease ran out and came back":       {"-10.77.0.1/24 | +10.77.0.1/24", "10.77.0.1", []fault{faultNoNodeAddress, faultStillParked}},
+		"dhcpcd: no DHCP for a while":                {"-10.77.0.1/24 | +169.254.7.7/16 | +10.77.0.5/24 -169.254.7.7/16", "10.77.0.5", []fault{faultNoNodeAddress, faultNoNodeAddress, faultStillParked}},
+		"ifupdown, dhclient: flush, then add":        {"-10.77.0.1/24 -10.77.0.100/32 +10.77.0.5/24", "10.77.0.5", []fault{faultRemoved}},
+		"ifdown, ifup":                               {"-10.77.0.1/24 -10.77.0.100/32 | +10.77.0.1/24", "10.77.0.1", []fault{faultNoNodeAddress, faultStillParked}},
+		"networkctl reconfigure, nmcli reapply":      {"-10.77.0.100/32", "10.77.0.1", []fault{faultRemoved}},
+		"kube-vip adds it as well":                   {"-10.77.0.100/32 +10.77.0.100/32", "10.77.0.1", []fault{faultOrder}},
+		"another network beside it":                  {"-10.77.0.1/24 +192.168.9.1/24 +10.77.0.1/24", "192.168.9.1", []fault{faultOrder}},
+		"a second address of the host, and one less": {"+10.77.0.5/24 -10.77.0.5/24", "10.77.0.1", []fault{noFault}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run := hosts(t)
@@ -120,7 +120,7 @@ func TestPlace(t *testing.T) {
 }
 
 // lies takes the address, changes eth0 as a program does, and has the address repaired.
-func lies(t *testing.T, a *Address, does, own string, was []repaired) {
+func lies(t *testing.T, a *Address, does, own string, was []fault) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	l, err := netlink.LinkByName("eth0")
@@ -158,7 +158,7 @@ func lies(t *testing.T, a *Address, does, own string, was []repaired) {
 				t.Errorf("after%s it was %d, %v; want %d", turn, got, err, was[i])
 			}
 		})
-		if got, _, _, err := a.repair(); got != wasGood || err != nil {
+		if got, _, _, err := a.repair(); got != noFault || err != nil {
 			t.Errorf("afterwards it is %d, %v", got, err)
 		}
 		if k3s, flannel := nodeAddress(t, l); k3s == a.IP().String() || flannel == a.IP().String() {

@@ -15,99 +15,103 @@ import (
 	"relevo.dev/relevo/avahi/lan"
 )
 
-// Without the lease the last master retains the address for other services than the API, or a standby borrows it. Either
-// way it has a lifetime, as one from DHCP does. So the kernel removes it when the agent hangs, even if the firewall is flushed.
+// While no host has the lease, the last master retains the address for services other than the API, or a standby
+// borrows it. In both cases the address has a limited lifetime, like one from DHCP. So the kernel removes it if the
+// agent hangs, even if the firewall was flushed.
 
-// isRetained reports whether ad is the address, and has such a lifetime.
-func (a *Address) isRetained(ad netlink.Addr) bool {
-	bits, _ := ad.Mask.Size()
-	return ad.IP.Equal(a.IP().AsSlice()) && bits == normalBits && ad.Flags&(unix.IFA_F_PERMANENT|unix.IFA_F_DEPRECATED) == unix.IFA_F_DEPRECATED
+// isRetained reports whether addr is the virtual IP as [Address.Retain] adds it: with a limited lifetime.
+func (a *Address) isRetained(addr netlink.Addr) bool {
+	bits, _ := addr.Mask.Size()
+	return addr.IP.Equal(a.IP().AsSlice()) && bits == normalBits && addr.Flags&(unix.IFA_F_PERMANENT|unix.IFA_F_DEPRECATED) == unix.IFA_F_DEPRECATED
 }
 
-// Retain has the address on this host for lifetime, in whole seconds, and tells no neighbour. It refuses if this host
-// could not hear that another has the address.
+// Retain adds the address to this host for lifetime, in whole seconds, or sets the lifetime if the host has it already.
+// It does not announce the address. It refuses if this host could not notice that another host has the address: without
+// a packet socket, or without a working interface.
 func (a *Address) Retain(lifetime time.Duration) error {
 	if err := a.SocketError(); err != nil {
 		return noSocketError{err}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	v, err := a.look()
+	snap, err := a.takeSnapshot()
 	if err != nil {
 		return err
 	}
-	l, err := v.home(a.IP(), a.desiredInterface())
+	link, err := snap.chooseLink(a.IP(), a.desiredInterface())
 	if err != nil {
 		return err
 	}
-	index := l.Attrs().Index
-	if !lan.Connected(l) {
-		return a.notConnected(l)
+	index := link.Attrs().Index
+	if !lan.Connected(link) {
+		return a.notConnected(link)
 	}
-	if !v.hasOwn(index, a.IP()) {
-		return fmt.Errorf("retain the virtual IP %v: %s has no other address", a.IP(), l.Attrs().Name)
+	if !snap.hasNodeAddress(index, a.IP()) {
+		return fmt.Errorf("retain the virtual IP %v: %s has no other address", a.IP(), link.Attrs().Name)
 	}
-	if other, _ := v.foreign(a.IP()); other != nil {
-		return fmt.Errorf("retain the virtual IP %v: another program has put it on %s", a.IP(), other.Attrs().Name)
+	if foreignLink, _ := snap.findForeign(a.IP()); foreignLink != nil {
+		return fmt.Errorf("retain the virtual IP %v: another program has put it on %s", a.IP(), foreignLink.Attrs().Name)
 	}
-	a.remember(v, l)
-	steps := v.arrange(a.IP(), index)
-	if len(steps) == 0 {
-		steps = []step{{true, index, normalBits}}
+	a.rememberLink(snap, link)
+	changes := snap.planChanges(a.IP(), index)
+	if len(changes) == 0 {
+		changes = []addrChange{{true, index, normalBits}}
 	}
-	return a.carryOut(steps, uint32(max(1, lifetime/time.Second)))
+	return a.applyChanges(changes, uint32(max(1, lifetime/time.Second)))
 }
 
-func (a *Address) notConnected(l netlink.Link) error {
-	return fmt.Errorf("retain the virtual IP %v: %s is not connected", a.IP(), l.Attrs().Name)
+func (a *Address) notConnected(link netlink.Link) error {
+	return fmt.Errorf("retain the virtual IP %v: %s is not connected", a.IP(), link.Attrs().Name)
 }
 
-// Reinstate undoes Retain and Yield if this host has claimed the address and has the lease. It reports whether that is so.
+// Reinstate makes the address permanent again after [Address.Retain] or [Address.Yield], and reports whether it has
+// done so. It does nothing unless this host has claimed the address and has the lease.
 func (a *Address) Reinstate(ctx context.Context) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.taken || !a.leased() {
+	if !a.claimed || !a.leased() {
 		return false
 	}
 	_, err := a.assignLocked(ctx)
 	return err == nil
 }
 
-// Listen asks once which host has the address. It returns when one answers or announces it, or after limit. borrowed
-// means that this host has borrowed it.
+// Listen sends one ARP probe for the address, and returns when another host answers or announces the address, or after
+// limit. borrowed marks the probe, to tell other candidates that this host has borrowed the address.
 func (a *Address) Listen(ctx context.Context, limit time.Duration, borrowed bool) (Heard, error) {
-	l, err := a.link()
+	link, err := a.currentLink()
 	if err != nil {
 		return Heard{}, err
 	}
-	if !lan.Connected(l) {
-		return Heard{}, a.notConnected(l)
+	if !lan.Connected(link) {
+		return Heard{}, a.notConnected(link)
 	}
-	return a.probe(ctx, l, 1, limit, borrowed)
+	return a.probe(ctx, link, 1, limit, borrowed)
 }
 
-// HearsRouter reports whether a router on the interface for the address answers ARP.
+// HearsRouter reports whether the gateway on the address's interface answers an ARP probe, which shows that this host
+// is not cut off from the LAN.
 func (a *Address) HearsRouter(ctx context.Context) bool {
-	l, err := a.link()
+	link, err := a.currentLink()
 	if err != nil {
 		return false
 	}
-	routes, _ := netlink.RouteList(l, netlink.FAMILY_V4) // an interrupted list may still have the router
+	routes, _ := netlink.RouteList(link, netlink.FAMILY_V4) // an interrupted list may still have the router
 	i := slices.IndexFunc(routes, func(r netlink.Route) bool { return r.Gw.To4() != nil })
 	if i < 0 {
 		return false
 	}
 	router := netip.AddrFrom4([4]byte(routes[i].Gw.To4()))
-	s, err := a.openARP(ctx, l)
+	socket, err := a.openARP(ctx, link)
 	if err != nil {
 		return false
 	}
-	defer s.close()
-	for range probes {
-		if s.send(probeFrame(s.hw, router)) != nil {
+	defer socket.close()
+	for range probeCount {
+		if socket.send(probeFrame(socket.hw, router)) != nil {
 			return false
 		}
-		if hw, _ := s.listen(ctx, probeWait, func(f frame) bool { return f.senderIP == router }); hw != nil {
+		if hw, _ := socket.listen(ctx, probeWait, func(f frame) bool { return f.senderIP == router }); hw != nil {
 			return true
 		}
 	}
@@ -126,8 +130,9 @@ func (a *Address) AnnounceBorrowed(ctx context.Context) error {
 	return nil
 }
 
-// Yield removes a retained address. If owner has it too, neighbours may just have learnt of this host from its kernel,
-// and would believe that for up to 45 s. They are sent to owner.
+// Yield removes a retained address. owner is the hardware address of another host that has the address too, or nil. The
+// neighbours may just have learnt this host's hardware address from its kernel, and would use that for up to 45 s, so
+// Yield redirects them to owner.
 func (a *Address) Yield(ctx context.Context, owner net.HardwareAddr) error {
 	a.mu.Lock()
 	removed, err := a.remove(true)
@@ -135,32 +140,33 @@ func (a *Address) Yield(ctx context.Context, owner net.HardwareAddr) error {
 	if err != nil || !removed || owner == nil {
 		return err
 	}
-	if err := a.redirect(ctx, owner, announcements); err != nil {
+	if err := a.redirect(ctx, owner, announcementCount); err != nil {
 		return fmt.Errorf("tell the neighbours that %v has the virtual IP %v: %w", owner, a.IP(), err)
 	}
 	return nil
 }
 
-// redirect tells the neighbours several times that owner has the address.
+// redirect announces, the given number of times, that the address is at the hardware address owner. The frames carry
+// noLeaseMark, so no candidate takes them for a sign of a master.
 func (a *Address) redirect(ctx context.Context, owner net.HardwareAddr, times int) error {
-	l, err := a.link()
+	link, err := a.currentLink()
 	if err != nil {
 		return err
 	}
-	s, err := a.openARP(ctx, l)
+	socket, err := a.openARP(ctx, link)
 	if err != nil {
 		return err
 	}
-	defer s.close()
+	defer socket.close()
 	for i := range times {
 		if i > 0 && !wait.For(ctx, announceWait) {
 			break
 		}
 		for _, reply := range []bool{false, true} {
-			f := announcementFrame(owner, a.IP(), reply)
-			f.src = s.hw // switches must go on finding owner at its own port
-			f.noLease = true
-			if err := s.send(f); err != nil {
+			announcement := announcementFrame(owner, a.IP(), reply)
+			announcement.src = socket.hw // with owner as the source, switches would send its traffic to this host's port
+			announcement.noLease = true
+			if err := socket.send(announcement); err != nil {
 				return err
 			}
 		}
@@ -168,5 +174,5 @@ func (a *Address) redirect(ctx context.Context, owner net.HardwareAddr, times in
 	return nil
 }
 
-// retains reports whether this host has the address with a lifetime.
-func (a *Address) retains(v view) bool { return slices.ContainsFunc(v.addrs, a.isRetained) }
+// retains reports whether this host has the address with a limited lifetime.
+func (a *Address) retains(snap snapshot) bool { return slices.ContainsFunc(snap.addrs, a.isRetained) }

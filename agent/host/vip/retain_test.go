@@ -60,7 +60,7 @@ func TestRetainedAddress(t *testing.T) {
 		check("Release", errors.Join(a.Retain(time.Hour), a.Release(ctx)), true, true)
 		a.Reinstate(ctx)
 		check("Reinstate without a claim", nil, true, true)
-		if v, _ := a.look(); len(a.findTroubles(v)) > 0 || len(v.arrange(a.IP(), a.last.index)) > 0 {
+		if v, _ := a.takeSnapshot(); len(a.findTroubles(v)) > 0 || len(v.planChanges(a.IP(), a.lastLink.index)) > 0 {
 			t.Errorf("a retained address is out of place: %v, %v", v.addrs, a.findTroubles(v))
 		}
 		check("another Claim", a.Claim(ctx, 2), true, false)
@@ -83,7 +83,7 @@ func TestClaimIsHeard(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	run[0](func() {
-		l, _ := old.link()
+		l, _ := old.currentLink()
 		s, err := old.openARP(ctx, l)
 		if err = errors.Join(err, old.Retain(time.Hour)); err != nil {
 			t.Error(err)
@@ -92,8 +92,8 @@ func TestClaimIsHeard(t *testing.T) {
 		defer s.close()
 		wg.Go(func() {
 			run[1](func() {
-				l, _ := next.link()
-				poll(t, "the claimant has met the other host", func() bool { return next.waitFree(ctx, l, 2) == nil && next.rival.Load() != nil })
+				l, _ := next.currentLink()
+				poll(t, "the claimant has met the other host", func() bool { return next.waitUntilFree(ctx, l, 2) == nil && next.rival.Load() != nil })
 			})
 		})
 		if heard, err := s.listen(ctx, time.Minute, func(f frame) bool { return f.senderIP == old.IP() }); heard == nil {

@@ -12,85 +12,87 @@ import (
 	"relevo.dev/relevo/avahi/lan"
 )
 
-// rivalEvery is how often a master asks whether another device answers for the address, as long as none
-// is known to. A router may give the address to a phone at any time.
-const rivalEvery = 30 * time.Second
+// rivalProbeInterval is how often a master probes for a rival, that is, another device that answers for the address,
+// while it knows of none. A router may hand the address to a phone at any time.
+const rivalProbeInterval = 30 * time.Second
 
-// Defend finds out whether another device also answers for the address, and corrects the neighbours'
-// tables if so. It returns that device; nil = there is none.
+// Defend probes whether another device also answers for the address. If so, it announces the address again to correct
+// the neighbours' ARP tables, and returns that device's hardware address. While no rival is known it probes only once
+// per rivalProbeInterval, and returns nil in between.
 func (a *Address) Defend(ctx context.Context) (net.HardwareAddr, error) {
 	a.mu.Lock()
-	due := a.rival.Load() != nil || time.Since(a.asked) >= rivalEvery
+	due := a.rival.Load() != nil || time.Since(a.rivalProbedAt) >= rivalProbeInterval
 	if due {
-		a.asked = time.Now()
+		a.rivalProbedAt = time.Now()
 	}
 	a.mu.Unlock()
 	if !due {
 		return nil, nil
 	}
-	l, err := a.link()
-	if err != nil || !lan.Connected(l) || !a.leased() {
+	link, err := a.currentLink()
+	if err != nil || !lan.Connected(link) || !a.leased() {
 		return nil, err // without the lease the other device is the next master
 	}
-	owner, err := a.Probe(ctx, l)
+	owner, err := a.Probe(ctx, link)
 	if isNoSocket(err) {
-		return nil, nil // Run has logged it
+		return nil, nil // the socket pool has logged the error
 	}
 	if err != nil {
 		return nil, err
 	}
-	a.noteRival(owner)
+	a.recordRival(owner)
 	if owner == nil {
 		return nil, nil
 	}
-	return owner, a.announce(ctx, l, announcements)
+	return owner, a.announce(ctx, link, announcementCount)
 }
 
-// noteRival remembers which device answers for the address beside this host; nil = none does.
-func (a *Address) noteRival(owner net.HardwareAddr) {
+// recordRival stores which other device answers for the address, nil for none, and logs each change.
+func (a *Address) recordRival(owner net.HardwareAddr) {
 	if owner == nil {
 		if a.rival.Swap(nil) != nil {
 			a.cfg.Log.Info("no other host answers for the virtual IP any more", "ip", a.IP().String())
 		}
 		return
 	}
-	if was := a.rival.Swap(&owner); was == nil || was.String() != owner.String() {
+	if previous := a.rival.Swap(&owner); previous == nil || previous.String() != owner.String() {
 		a.cfg.Log.Warn("another device also answers for the virtual IP", "ip", a.IP().String(), "by", owner.String())
 	}
 }
 
-// Probe asks on a link which other host has the address; nil = no answer. It finds no standby that has borrowed it.
-func (a *Address) Probe(ctx context.Context, l netlink.Link) (net.HardwareAddr, error) {
-	heard, err := a.probe(ctx, l, probes, probeWait, false)
+// Probe sends ARP probes on link, and returns the hardware address of another host that answers for the address, or
+// nil. It does not find a standby that has borrowed the address, because that answers no probes.
+func (a *Address) Probe(ctx context.Context, link netlink.Link) (net.HardwareAddr, error) {
+	heard, err := a.probe(ctx, link, probeCount, probeWait, false)
 	return heard.Owner, err
 }
 
-// Heard names the other hosts that have the address; nil = there is none.
+// Heard is the result of a probe: the hardware addresses of other hosts that have the address. A nil field means none.
 type Heard struct {
-	Owner    net.HardwareAddr // it answers for the address
-	Borrower net.HardwareAddr // it does so only to clients, and has sent a probe of its own
+	Owner    net.HardwareAddr // a host that answered the probe, or announced the address
+	Borrower net.HardwareAddr // a host that answers only clients, and revealed itself by a marked probe of its own
 }
 
-// probe asks several times, and waits up to limit for each answer. borrowed tells other candidates that this host has
-// borrowed the address.
-func (a *Address) probe(ctx context.Context, l netlink.Link, times int, limit time.Duration, borrowed bool) (heard Heard, err error) {
-	s, err := a.openARP(ctx, l)
+// probe sends up to times ARP probes on link, and after each waits up to limit for an owner of the address. It ignores
+// this host's own frames. borrowed marks the probes, to tell other candidates that this host has borrowed the address.
+func (a *Address) probe(ctx context.Context, link netlink.Link, times int, limit time.Duration, borrowed bool) (heard Heard, err error) {
+	socket, err := a.openARP(ctx, link)
 	if err != nil {
 		return heard, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
 	}
-	defer s.close()
-	own, err := ownHardware()
+	defer socket.close()
+	isOwnHardware, err := ownHardwareAddrs()
 	if err != nil {
 		return heard, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
 	}
-	question := probeFrame(s.hw, a.IP())
-	question.noLease = borrowed
+	request := probeFrame(socket.hw, a.IP())
+	request.noLease = borrowed
 	for range times {
-		if err := s.send(question); err != nil {
+		if err := socket.send(request); err != nil {
 			return heard, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
 		}
-		heard.Owner, err = s.listen(ctx, limit, func(f frame) bool {
-			if own[f.senderHW.String()] {
+		heard.Owner, err = socket.listen(ctx, limit, func(f frame) bool {
+			if isOwnHardware[f.senderHW.String()] {
 				return false
 			}
 			if f.noLease && f.targetIP == a.IP() {
@@ -105,25 +107,26 @@ func (a *Address) probe(ctx context.Context, l netlink.Link, times int, limit ti
 	return heard, err
 }
 
-// Cards returns the Ethernet addresses at which this host may answer for the address.
-func (a *Address) Cards() (out []string) {
-	if _, leading, err := lan.Links(); err == nil {
-		for _, l := range leading {
-			if hw := l.Attrs().HardwareAddr.String(); lan.Connected(l) && !slices.Contains(out, hw) {
-				out = append(out, hw)
+// Cards returns the hardware addresses at which this host may answer for the address: those of its connected LAN
+// interfaces.
+func (a *Address) Cards() (addresses []string) {
+	if _, lanLinks, err := lan.Links(); err == nil {
+		for _, link := range lanLinks {
+			if hw := link.Attrs().HardwareAddr.String(); lan.Connected(link) && !slices.Contains(addresses, hw) {
+				addresses = append(addresses, hw)
 			}
 		}
 	}
-	return out
+	return addresses
 }
 
-// ownHardware returns the Ethernet addresses of this host. Linux answers for an address at every
-// interface: with cable and Wi-Fi in one network, a question on one is answered by the other.
-func ownHardware() (map[string]bool, error) {
-	all, _, err := lan.Links()
+// ownHardwareAddrs returns the set of this host's hardware addresses. Linux answers ARP for an address on every
+// interface, so with a cable and Wi-Fi in one network, a probe on one interface is answered by the other.
+func ownHardwareAddrs() (map[string]bool, error) {
+	links, _, err := lan.Links()
 	own := map[string]bool{}
-	for _, l := range all {
-		own[l.Attrs().HardwareAddr.String()] = true
+	for _, link := range links {
+		own[link.Attrs().HardwareAddr.String()] = true
 	}
 	return own, err
 }

@@ -6,90 +6,96 @@ import (
 	"time"
 )
 
-// State tells how the address is on this host at this moment.
+// State tells whether and where this host has the address.
 type State struct {
 	Held      bool
 	Retained  bool   // it is held without the lease; see [Address.Retain]
-	Interface string // that has it
+	Interface string // the interface that has the address
 	Rival     string // Ethernet address of another device that answers for it; "" = none is known
 }
 
-// State looks where the address is.
-func (a *Address) State() (s State, err error) {
-	v, err := a.look()
-	if l := v.holder(a.IP()); l != nil {
-		s.Held, s.Interface = true, l.Attrs().Name
-		s.Retained = a.retains(v)
+// State asks the kernel whether and where this host has the address now.
+func (a *Address) State() (state State, err error) {
+	snap, err := a.takeSnapshot()
+	if link := snap.linkWith(a.IP()); link != nil {
+		state.Held = true
+		state.Interface = link.Attrs().Name
+		state.Retained = a.retains(snap)
 	}
-	if r := a.rival.Load(); r != nil {
-		s.Rival = r.String()
+	if rival := a.rival.Load(); rival != nil {
+		state.Rival = rival.String()
 	}
-	return s, err
+	return state, err
 }
 
 // Home returns the name of the interface at which the LAN should find the address.
 func (a *Address) Home() (string, error) {
-	l, err := a.link()
+	link, err := a.currentLink()
 	if err != nil {
 		return "", err
 	}
-	return l.Attrs().Name, nil
+	return link.Attrs().Name, nil
 }
 
-// Trouble is something that a person should know about the address on this host.
+// Trouble is a problem with the address on this host, for the owner to read.
 type Trouble struct {
-	What, Do string
+	What, Do string // the problem, and the advice
 	// Outside is the network of the address's interface, if that does not contain the address.
 	Outside netip.Prefix
 	Cut     bool // the LAN does not reach the address here, so another host should have it
 }
 
-// troubleAfter is for how long something must be wrong. A DHCP client or Wi-Fi may need some seconds.
-const troubleAfter = 10 * time.Second
+// troubleDelay is how long a problem must last before it is reported. A DHCP client or Wi-Fi may need some seconds.
+const troubleDelay = 10 * time.Second
 
-// Troubles returns what is wrong with the address on this host.
-func (a *Address) Troubles() (out []Trouble) {
-	if t := a.troubles.Load(); t != nil {
-		out = append(out, *t...)
+// Troubles returns the lasting problems that keepInPlace has found with the address on this host, and any known rival.
+func (a *Address) Troubles() (troubles []Trouble) {
+	if lasting := a.troubles.Load(); lasting != nil {
+		troubles = append(troubles, *lasting...)
 	}
-	if r := a.rival.Load(); r != nil {
-		out = append(out, Trouble{What: fmt.Sprintf("another device, %v, also answers for the virtual IP %v, so some clients do not reach the API", r, a.IP()),
+	if rival := a.rival.Load(); rival != nil {
+		troubles = append(troubles, Trouble{What: fmt.Sprintf("another device, %v, also answers for the virtual IP %v, so some clients do not reach the API", rival, a.IP()),
 			Do: "find it by its hardware address and give it another address; keep the virtual IP out of the router's DHCP range"})
 	}
-	return out
+	return troubles
 }
 
-// seeTroubles keeps what has been wrong for long enough. v is this host at now.
-func (a *Address) seeTroubles(v view, now time.Time) {
-	since, lasting := map[string]time.Time{}, []Trouble{}
-	for _, t := range a.findTroubles(v) {
-		since[t.What] = now
-		if was, ok := a.keep.since[t.What]; ok {
-			since[t.What] = was
+// updateTroubles finds the problems in snap, which was taken at now, and publishes those that have lasted for
+// troubleDelay.
+func (a *Address) updateTroubles(snap snapshot, now time.Time) {
+	since := map[string]time.Time{}
+	lasting := []Trouble{}
+	for _, trouble := range a.findTroubles(snap) {
+		since[trouble.What] = now
+		if firstSeen, ok := a.keep.since[trouble.What]; ok {
+			since[trouble.What] = firstSeen
 		}
-		if now.Sub(since[t.What]) >= troubleAfter {
-			lasting = append(lasting, t)
+		if now.Sub(since[trouble.What]) >= troubleDelay {
+			lasting = append(lasting, trouble)
 		}
 	}
 	a.keep.since = since
 	a.troubles.Store(&lasting)
 }
 
-func (a *Address) findTroubles(v view) (out []Trouble) {
+// findTroubles returns the problems that snap shows: the LAN cannot reach the address on this host, or another program
+// has put the address on a host that is not the master.
+func (a *Address) findTroubles(snap snapshot) (troubles []Trouble) {
 	a.mu.Lock()
-	taken, w := a.taken, a.desiredInterface()
+	claimed := a.claimed
+	desired := a.desiredInterface()
 	a.mu.Unlock()
-	l, err := v.home(a.IP(), w)
+	link, err := snap.chooseLink(a.IP(), desired)
 	if err != nil {
 		return []Trouble{{What: err.Error(), Cut: true}}
 	}
-	if why := v.unreachable(a.IP(), l, w); why != "" {
-		out = append(out, Trouble{What: fmt.Sprintf("the LAN does not reach the virtual IP %v on this host: %s", a.IP(), why), Do: "check the network of this host with `ip address`",
-			Cut: true, Outside: v.otherNetwork(a.IP(), l)})
+	if why := snap.whyUnreachable(a.IP(), link, desired); why != "" {
+		troubles = append(troubles, Trouble{What: fmt.Sprintf("the LAN does not reach the virtual IP %v on this host: %s", a.IP(), why), Do: "check the network of this host with `ip address`",
+			Cut: true, Outside: snap.otherNetwork(a.IP(), link)})
 	}
-	if has := v.holder(a.IP()); has != nil && !taken && !a.leased() && !a.retains(v) {
-		out = append(out, Trouble{What: fmt.Sprintf("%v is on %s, though this host is not the master: another program has put it there", a.IP(), has.Attrs().Name),
+	if current := snap.linkWith(a.IP()); current != nil && !claimed && !a.leased() && !a.retains(snap) {
+		troubles = append(troubles, Trouble{What: fmt.Sprintf("%v is on %s, though this host is not the master: another program has put it there", a.IP(), current.Attrs().Name),
 			Do: "take it out of kube-vip, keepalived or the network settings of this host: relevo moves it by itself"})
 	}
-	return out
+	return troubles
 }

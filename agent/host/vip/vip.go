@@ -33,24 +33,24 @@ import (
 // lease has already decided, and a failover waits: two probes of 100 ms each find a host that
 // answers at all.
 const (
-	probes        = 2
-	probeWait     = 100 * time.Millisecond
-	announcements = 3
-	announceWait  = 150 * time.Millisecond
-	// patience limits how long to wait for a host that still answers for the address. The lease
-	// has decided that the address is ours. An old master without an agent, or with a kernel
-	// that still answers for frozen processes, must not keep clients from the API.
-	patience = 2 * time.Second
-	// freeLasts is how long Claim relies on a probe that nobody answered: from the silence of a master
-	// to the end of its lease. A host that answers again by then is found by Defend.
-	freeLasts = 10 * time.Second
+	probeCount        = 2
+	probeWait         = 100 * time.Millisecond
+	announcementCount = 3
+	announceWait      = 150 * time.Millisecond
+	// rivalTimeout limits how long Claim waits for a host that still answers for the address. The lease has decided that
+	// the address belongs to this host. An old master without an agent, or with a kernel that still answers for frozen
+	// processes, must not keep clients from the API.
+	rivalTimeout = 2 * time.Second
+	// freeProbeValidity is how long Claim relies on a probe that nobody answered. It spans the time from a master's
+	// silence to the end of its lease. Defend finds a host that has begun to answer again by then.
+	freeProbeValidity = 10 * time.Second
 )
 
 // Config configures an [Address].
 type Config struct {
 	Prefix    netip.Prefix // IPv4
-	Interface string       // for the address, by the configuration; "" = the one whose network contains it
-	// Usual is the interface that the agent uses. The address goes there if several would do, or none.
+	Interface string       // the configured interface for the address; "" = the one whose network contains it
+	// Usual is the agent's own interface. The address goes there if several interfaces would do, or none.
 	Usual string
 	// UsualNamed is set if the configuration names Usual. Then it is right even if its network does not
 	// contain the address.
@@ -68,33 +68,33 @@ type Config struct {
 type Address struct {
 	cfg         Config
 	sockets     *socketPool
-	unannounced atomic.Bool                      // this host has it, and the neighbours do not know
-	moved       chan struct{}                    // it came to this host or to another interface: see remind
+	unannounced atomic.Bool                      // this host has the address, but had no socket to announce it
+	moved       chan struct{}                    // it came to this host or to another interface; see runReminders
 	rival       atomic.Pointer[net.HardwareAddr] // another device that answers for it; nil = none is known
-	troubles    atomic.Pointer[[]Trouble]        // as keepInPlace saw them last
+	troubles    atomic.Pointer[[]Trouble]        // the result of the last updateTroubles
 
-	mu    sync.Mutex
-	taken bool      // Claim has taken it, and Release was not called since
-	last  place     // that it had last
-	waits bool      // until that interface has another address
-	down  bool      // that interface was not connected
-	asked time.Time // when Defend last asked for a rival
-	free  time.Time // when Owner found that nobody has it; zero = somebody may
+	mu            sync.Mutex
+	claimed       bool      // Claim has succeeded, and Release was not called since
+	lastLink      linkID    // the interface that was last chosen for the address
+	parked        bool      // the address is parked until that interface has another address
+	linkDown      bool      // that interface was disconnected at the last repair
+	rivalProbedAt time.Time // when Defend last probed for a rival
+	foundFreeAt   time.Time // when Owner found that nobody has the address; zero = somebody may have it
 
 	keep struct { // used only by keepInPlace
-		err    string               // the last logged reason why it is not in place
-		since  map[string]time.Time // when each trouble was first seen
-		judged time.Time            // when troubles were looked for
+		err       string               // the last logged reason why the address is not in place
+		since     map[string]time.Time // when each trouble was first seen
+		checkedAt time.Time            // when updateTroubles last ran
 	}
 }
 
-// place is an interface.
-type place struct {
+// linkID identifies a network interface.
+type linkID struct {
 	name  string
 	index int
 }
 
-// New returns the address of cfg, and does nothing else.
+// New returns the Address that cfg describes. It does not touch the network.
 func New(cfg Config) (*Address, error) {
 	if !cfg.Prefix.Addr().Is4() {
 		return nil, fmt.Errorf("virtual IP %v: only IPv4 is supported", cfg.Prefix)
@@ -102,13 +102,13 @@ func New(cfg Config) (*Address, error) {
 	return &Address{cfg: cfg, sockets: newSocketPool(cfg.Service, cfg.Log), moved: make(chan struct{}, 1)}, nil
 }
 
-// Run requests packet sockets before they are needed (packet.go), and keeps an address that
-// was taken in place (watch.go), until ctx ends.
+// Run does the background work until ctx ends. It requests packet sockets before they are needed (packet.go), keeps a
+// claimed address in place (keep.go), repeats its announcements, and makes up for one that failed for lack of a socket.
 func (a *Address) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { watch(ctx, keepPace, a.cfg.Log, a.keepInPlace) })
-	wg.Go(func() { a.remind(ctx, reminders) })
+	wg.Go(func() { a.runReminders(ctx, reminderDelays) })
 	return a.sockets.run(ctx, func(ctx context.Context) {
 		if !a.unannounced.Load() {
 			return
@@ -119,131 +119,133 @@ func (a *Address) Run(ctx context.Context) error {
 	})
 }
 
-// SocketError returns why this host could take the address now, but could neither ask which host
-// has it nor tell the neighbours; nil = it can.
-func (a *Address) SocketError() error { return a.sockets.trouble() }
+// SocketError returns why there is no packet socket, or nil if there is one. Without a socket this host can still take
+// the address, but can neither probe for it nor announce it.
+func (a *Address) SocketError() error { return a.sockets.lastError() }
 
 // IP returns the address.
 func (a *Address) IP() netip.Addr { return a.cfg.Prefix.Addr() }
 
-// link returns the interface for the address.
-func (a *Address) link() (netlink.Link, error) {
-	v, err := a.look()
+// currentLink returns the interface on which the address belongs now.
+func (a *Address) currentLink() (netlink.Link, error) {
+	snap, err := a.takeSnapshot()
 	if err != nil {
 		return nil, err
 	}
-	return a.home(v)
+	return a.chooseLink(snap)
 }
 
-// home returns the interface for the address.
-func (a *Address) home(v view) (netlink.Link, error) {
+// chooseLink returns the interface on which the address belongs according to snap. It locks mu.
+func (a *Address) chooseLink(snap snapshot) (netlink.Link, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return v.home(a.IP(), a.desiredInterface())
+	return snap.chooseLink(a.IP(), a.desiredInterface())
 }
 
-// desiredInterface returns which interface the address should have. The caller holds mu.
+// desiredInterface returns the names from which the address's interface is chosen. The caller holds mu.
 func (a *Address) desiredInterface() desiredInterface {
-	return desiredInterface{a.cfg.Interface, a.cfg.Usual, a.last.name, a.cfg.UsualNamed}
+	return desiredInterface{a.cfg.Interface, a.cfg.Usual, a.lastLink.name, a.cfg.UsualNamed}
 }
 
 // Held reports whether this host has the address.
 func (a *Address) Held() (bool, error) {
-	v, err := a.look()
-	return v.holder(a.IP()) != nil, err
+	snap, err := a.takeSnapshot()
+	return snap.linkWith(a.IP()) != nil, err
 }
 
-// Claim takes the address for term: it asks which host has the address, adds it here, and tells
-// the neighbours. An old master that is cut off from the voters, but not from the network, may
-// still have it for a moment. Claim waits for that, up to patience, and then takes the address
-// all the same. It does not ask again if Owner has just found nobody.
+// Claim takes the address for term: it probes whether another host has the address, adds it here, and announces it. An
+// old master that is cut off from the voters, but not from the network, may still have it for a moment. Claim waits up
+// to rivalTimeout for that to end, and then takes the address all the same. It skips the probe if Owner has just found
+// nobody.
 //
-// Without a packet socket Claim can neither ask nor tell, but it does not fail: the lease has
-// decided, and the next host may have no socket either. Clients find the API when the
-// neighbours' tables are out of date (45 s at most), or as soon as there is a socket.
+// Without a packet socket Claim can neither probe nor announce, but it does not fail: the lease has decided, and the
+// next host may have no socket either. Clients find the API when their ARP entries expire (45 s at most), or as soon as
+// there is a socket.
 func (a *Address) Claim(ctx context.Context, term uint64) error {
-	v, err := a.look()
+	snap, err := a.takeSnapshot()
 	if err != nil {
 		return err
 	}
-	l, err := a.home(v)
+	link, err := a.chooseLink(snap)
 	if err != nil {
 		return err
 	}
-	held := v.holder(a.IP()) != nil
-	if !held && !a.wasFree() {
-		switch err := a.waitFree(ctx, l, term); {
+	held := snap.linkWith(a.IP()) != nil
+	if !held && !a.wasRecentlyFree() {
+		switch err := a.waitUntilFree(ctx, link, term); {
 		case isNoSocket(err):
 			a.cfg.Log.Error("virtual IP is taken without asking which host has it", "ip", a.IP().String(), "term", term, "err", err)
 		case err != nil:
 			return err
 		}
 	}
-	if l, err = a.assign(ctx); err != nil {
+	if link, err = a.assign(ctx); err != nil {
 		return err
 	}
 	if !held {
-		a.cfg.Log.Info("virtual IP taken", "ip", a.IP().String(), "interface", l.Attrs().Name, "term", term)
+		a.cfg.Log.Info("virtual IP taken", "ip", a.IP().String(), "interface", link.Attrs().Name, "term", term)
 	}
-	err = a.announceOrRemember(ctx, l)
-	a.hasMoved()
+	err = a.announceOrRemember(ctx, link)
+	a.restartReminders()
 	return err
 }
 
-// assign adds the address, unless ctx was cancelled because the promotion was called off. It returns the
-// interface for it.
+// assign adds the address permanently and marks it as claimed, unless ctx has ended because the promotion was called
+// off. It returns the address's interface.
 func (a *Address) assign(ctx context.Context) (netlink.Link, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.assignLocked(ctx)
 }
 
+// assignLocked is assign for a caller that holds mu.
 func (a *Address) assignLocked(ctx context.Context) (netlink.Link, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("take the virtual IP %v: %w", a.IP(), err)
 	}
-	v, err := a.look()
+	snap, err := a.takeSnapshot()
 	if err != nil {
 		return nil, err
 	}
-	l, err := v.home(a.IP(), a.desiredInterface())
+	link, err := snap.chooseLink(a.IP(), a.desiredInterface())
 	if err != nil {
 		return nil, err
 	}
-	steps := v.arrange(a.IP(), l.Attrs().Index)
-	if i := slices.IndexFunc(v.addrs, a.isRetained); i >= 0 && len(steps) == 0 {
-		steps = []step{{true, v.addrs[i].LinkIndex, normalBits}}
+	changes := snap.planChanges(a.IP(), link.Attrs().Index)
+	if i := slices.IndexFunc(snap.addrs, a.isRetained); i >= 0 && len(changes) == 0 {
+		changes = []addrChange{{true, snap.addrs[i].LinkIndex, normalBits}} // makes the retained address permanent
 	}
-	if err := a.carryOut(steps, permanent); err != nil {
+	if err := a.applyChanges(changes, permanent); err != nil {
 		return nil, err
 	}
-	a.taken = true
-	a.remember(v, l)
-	return l, nil
+	a.claimed = true
+	a.rememberLink(snap, link)
+	return link, nil
 }
 
-// Announce tells the neighbours again that this host has the address, if it has.
+// Announce announces the address again. It does nothing if this host does not have the address.
 func (a *Address) Announce(ctx context.Context) error {
 	held, err := a.Held()
 	if err != nil || !held {
 		return err
 	}
-	l, err := a.link()
+	link, err := a.currentLink()
 	if err != nil {
 		return err
 	}
-	return a.announceOrRemember(ctx, l)
+	return a.announceOrRemember(ctx, link)
 }
 
-// announceOrRemember tells the neighbours, or remembers to do so when there is a packet socket.
-func (a *Address) announceOrRemember(ctx context.Context, l netlink.Link) error {
-	was := a.unannounced.Swap(true) // set first, because a socket may arrive while this fails
-	err := a.announce(ctx, l, announcements)
+// announceOrRemember announces the address. Without a packet socket it returns nil, and [Address.Run] makes the
+// announcement as soon as there is one.
+func (a *Address) announceOrRemember(ctx context.Context, link netlink.Link) error {
+	alreadyPending := a.unannounced.Swap(true) // set first, because a socket may arrive while this fails
+	err := a.announce(ctx, link, announcementCount)
 	if !isNoSocket(err) {
 		a.unannounced.Store(false)
 		return err
 	}
-	if !was {
+	if !alreadyPending {
 		a.cfg.Log.Error("virtual IP is here, but the neighbours could not be told: clients may use the old host for up to a minute", "ip", a.IP().String(), "err", err)
 	}
 	return nil
@@ -251,59 +253,60 @@ func (a *Address) announceOrRemember(ctx context.Context, l netlink.Link) error 
 
 // Hardware returns the Ethernet address of the interface for the address.
 func (a *Address) Hardware() (net.HardwareAddr, error) {
-	l, err := a.link()
+	link, err := a.currentLink()
 	if err != nil {
 		return nil, err
 	}
-	return l.Attrs().HardwareAddr, nil
+	return link.Attrs().HardwareAddr, nil
 }
 
-// Owner returns the Ethernet address of another host that answers for the address; nil = none
-// does.
+// Owner probes for the address, and returns the hardware address of another host that answers for it, or nil. If nobody
+// answers on a connected interface, it records that, so that a Claim soon afterwards need not probe again.
 func (a *Address) Owner(ctx context.Context) (net.HardwareAddr, error) {
-	l, err := a.link()
+	link, err := a.currentLink()
 	if err != nil {
 		return nil, err
 	}
-	owner, err := a.Probe(ctx, l)
+	owner, err := a.Probe(ctx, link)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.free = time.Time{}
-	if owner == nil && err == nil && lan.Connected(l) {
-		a.free = time.Now()
+	a.foundFreeAt = time.Time{}
+	if owner == nil && err == nil && lan.Connected(link) {
+		a.foundFreeAt = time.Now()
 	}
 	return owner, err
 }
 
-// wasFree reports whether nobody had the address a moment ago.
-func (a *Address) wasFree() bool {
+// wasRecentlyFree reports whether Owner has found the address free within freeProbeValidity.
+func (a *Address) wasRecentlyFree() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return time.Since(a.free) < freeLasts
+	return time.Since(a.foundFreeAt) < freeProbeValidity
 }
 
-// waitFree waits until no other host answers for the address, or patience has passed.
-func (a *Address) waitFree(ctx context.Context, l netlink.Link, term uint64) error {
+// waitUntilFree probes until no other host answers for the address. After rivalTimeout it records the other host as a
+// rival, and returns nil all the same.
+func (a *Address) waitUntilFree(ctx context.Context, link netlink.Link, term uint64) error {
 	begin := time.Now()
-	for n := 0; ; n++ {
-		owner, err := a.Probe(ctx, l)
+	for attempt := 0; ; attempt++ {
+		owner, err := a.Probe(ctx, link)
 		if err != nil {
 			return err
 		}
 		if owner == nil {
-			a.noteRival(nil)
+			a.recordRival(nil)
 			return nil
 		}
-		if n == 0 {
+		if attempt == 0 {
 			a.cfg.Log.Info("another host still has the virtual IP", "ip", a.IP().String(), "by", owner.String(), "term", term)
 		}
-		if time.Since(begin) > patience {
+		if time.Since(begin) > rivalTimeout {
 			a.cfg.Log.Error("virtual IP taken while another host answers for it: an old master that hangs, or an address in the DHCP range", "ip", a.IP().String(), "by", owner.String(), "term", term)
 			a.rival.Store(&owner)
 			return nil
 		}
 		// A former master that retains the address gives it up when it hears this.
-		if err := a.announce(ctx, l, 1); err != nil {
+		if err := a.announce(ctx, link, 1); err != nil {
 			return err
 		}
 		if !wait.For(ctx, probeWait) {
@@ -318,23 +321,25 @@ func (a *Address) Release(context.Context) error {
 	a.rival.Store(nil)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.taken, a.free = false, time.Time{}
+	a.claimed = false
+	a.foundFreeAt = time.Time{}
 	_, err := a.remove(false)
 	return err
 }
 
-// remove removes either the retained address or any other kind, and reports whether there was one. The caller holds mu.
+// remove deletes the address from all interfaces, and reports whether it found it. With retained it deletes only a
+// retained address, and otherwise only one that is not retained. The caller holds mu.
 func (a *Address) remove(retained bool) (removed bool, err error) {
 	addrs, err := lan.Addresses()
 	if err != nil {
 		return false, fmt.Errorf("remove the virtual IP %v: %w", a.IP(), err)
 	}
-	for _, ad := range addrs {
-		if !ad.IP.Equal(a.IP().AsSlice()) || a.isRetained(ad) != retained {
+	for _, addr := range addrs {
+		if !addr.IP.Equal(a.IP().AsSlice()) || a.isRetained(addr) != retained {
 			continue
 		}
-		bits, _ := ad.Mask.Size()
-		if err := a.change(step{false, ad.LinkIndex, bits}, 0); err != nil {
+		bits, _ := addr.Mask.Size()
+		if err := a.applyChange(addrChange{false, addr.LinkIndex, bits}, 0); err != nil {
 			return removed, err
 		}
 		removed = true
@@ -343,7 +348,7 @@ func (a *Address) remove(retained bool) (removed bool, err error) {
 	return removed, nil
 }
 
-// Remove is [Address.Release] for an address that was the virtual IP.
+// Remove is [Address.Release] for a caller without an Address, such as for an IP that is no longer the virtual IP.
 func Remove(ctx context.Context, ip netip.Addr, log *slog.Logger) error {
 	a, err := New(Config{Prefix: netip.PrefixFrom(ip, ip.BitLen()), Log: log})
 	if err != nil {

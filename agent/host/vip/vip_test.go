@@ -206,7 +206,7 @@ func TestProbeAhead(t *testing.T) {
 		asks    bool
 	}{
 		"at once":              {func(*Address) {}, false},
-		"later":                {func(a *Address) { a.free = a.free.Add(-freeLasts) }, true},
+		"later":                {func(a *Address) { a.foundFreeAt = a.foundFreeAt.Add(-freeProbeValidity) }, true},
 		"somebody answers":     {func(a *Address) { _, _ = a.Owner(ctx) }, true},
 		"this host gave it up": {func(a *Address) { must(a.Release(ctx)) }, true},
 	} {
@@ -215,7 +215,7 @@ func TestProbeAhead(t *testing.T) {
 		a, _ := New(Config{Prefix: prefix, Log: slog.New(slog.NewTextHandler(&log, nil))})
 		other, _ := New(Config{Prefix: prefix, Log: slog.New(slog.DiscardHandler)})
 		run[0](func() {
-			for a.free.IsZero() && !t.Failed() { // the new cable may have no carrier yet
+			for a.foundFreeAt.IsZero() && !t.Failed() { // the new cable may have no carrier yet
 				_, err := a.Owner(ctx)
 				must(err)
 			}

@@ -10,32 +10,38 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pace says when to look at the addresses of this host.
+// pace says when watch calls its callback.
 type pace struct {
-	settle time.Duration // to wait after a change; more changes may follow
-	every  time.Duration // to look again, in case the kernel does not report a change
-	// atOnce is the number of changes after which the look does not wait. Once none has come for every,
-	// they count anew.
+	settle time.Duration // the delay after a change, since more changes may follow
+	every  time.Duration // the interval without changes, in case the kernel does not report one
+	// atOnce is the number of changes that are handled without the delay. The count starts again after a whole interval
+	// without a change.
 	atOnce int
 }
 
-// WatchAddresses calls look at once, soon after the addresses or connections of this host have changed,
-// and every so often in case the kernel does not report it, until ctx ends. settle delays the call
-// after a change: a program that changes addresses removes the old ones first.
-func WatchAddresses(ctx context.Context, settle, every time.Duration, log *slog.Logger, look func(context.Context)) {
-	watch(ctx, pace{settle: settle, every: every}, log, look)
+// WatchAddresses calls check until ctx ends: at once, after each change of this host's addresses or of an interface's
+// carrier, and once per interval in case the kernel does not report a change. settle delays the call after a change,
+// because a program that changes addresses removes the old ones first.
+func WatchAddresses(ctx context.Context, settle, interval time.Duration, log *slog.Logger, check func(context.Context)) {
+	watch(ctx, pace{settle: settle, every: interval}, log, check)
 }
 
-func watch(ctx context.Context, p pace, log *slog.Logger, look func(context.Context)) {
+// watch is [WatchAddresses] with a pace. It subscribes again whenever a subscription breaks.
+func watch(ctx context.Context, p pace, log *slog.Logger, check func(context.Context)) {
 	for ctx.Err() == nil {
-		watchUntilLost(ctx, p, log, look)
+		watchUntilLost(ctx, p, log, check)
 	}
 }
 
-// watchUntilLost returns when ctx ends, or a while after the kernel had more to report than it could keep.
-func watchUntilLost(ctx context.Context, p pace, log *slog.Logger, look func(context.Context)) {
-	addrs, links, done := make(chan netlink.AddrUpdate, 64), make(chan netlink.LinkUpdate, 64), make(chan struct{})
-	addrErr, linkErr := netlink.AddrSubscribe(addrs, done), netlink.LinkSubscribe(links, done)
+// watchUntilLost subscribes to the kernel's address and link events, and calls check at the pace p. It returns when ctx
+// ends, or after the first call that follows the loss of a subscription, which happens when the kernel's buffer for
+// events overflows.
+func watchUntilLost(ctx context.Context, p pace, log *slog.Logger, check func(context.Context)) {
+	addrs := make(chan netlink.AddrUpdate, 64)
+	links := make(chan netlink.LinkUpdate, 64)
+	done := make(chan struct{})
+	addrErr := netlink.AddrSubscribe(addrs, done)
+	linkErr := netlink.LinkSubscribe(links, done)
 	defer func() {
 		close(done)
 		if addrErr == nil {
@@ -48,20 +54,23 @@ func watchUntilLost(ctx context.Context, p pace, log *slog.Logger, look func(con
 	if err := errors.Join(addrErr, linkErr); err != nil {
 		log.Warn("the kernel does not report changes of the network: checking from time to time", "every", p.every, "err", err)
 	}
-	addrEvents, linkEvents, lost := addrs, links, false
+	addrEvents := addrs // nil once the subscription is lost
+	linkEvents := links
+	lost := false
 	running := map[int32]bool{} // interfaces that are connected
-	next := time.NewTimer(0)
-	defer next.Stop()
-	soon, changes := false, 0
-	changed := func() {
-		if soon {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	scheduled := false // a call for a change is scheduled
+	changes := 0
+	scheduleCheck := func() {
+		if scheduled {
 			return
 		}
-		soon = true
+		scheduled = true
 		if changes++; changes <= p.atOnce {
-			next.Reset(0)
+			timer.Reset(0)
 		} else {
-			next.Reset(p.settle)
+			timer.Reset(p.settle)
 		}
 	}
 	for {
@@ -70,37 +79,41 @@ func watchUntilLost(ctx context.Context, p pace, log *slog.Logger, look func(con
 			return
 		case _, ok := <-addrEvents:
 			if !ok {
-				addrEvents, lost = nil, true
+				addrEvents = nil
+				lost = true
 				continue
 			}
-			changed()
-		case u, ok := <-linkEvents:
+			scheduleCheck()
+		case update, ok := <-linkEvents:
 			if !ok {
-				linkEvents, lost = nil, true
+				linkEvents = nil
+				lost = true
 				continue
 			}
-			// Wi-Fi reports much more than that it has come or gone.
-			if now := u.Header.Type == unix.RTM_NEWLINK && u.Flags&unix.IFF_RUNNING != 0; now != running[u.Index] {
-				if delete(running, u.Index); now {
-					running[u.Index] = true
+			// Only a change of the carrier counts: Wi-Fi sends many other events.
+			isRunning := update.Header.Type == unix.RTM_NEWLINK && update.Flags&unix.IFF_RUNNING != 0
+			if isRunning != running[update.Index] {
+				delete(running, update.Index)
+				if isRunning {
+					running[update.Index] = true
 				}
-				changed()
+				scheduleCheck()
 			}
-		case <-next.C:
-			look(ctx)
+		case <-timer.C:
+			check(ctx)
 			if lost {
 				return
 			}
-			if !soon {
+			if !scheduled {
 				changes = 0
 			}
-			soon = false
-			next.Reset(p.every)
+			scheduled = false
+			timer.Reset(p.every)
 		}
 	}
 }
 
-// drain reads what a subscription still has, until netlink closes it.
+// drain discards a subscription's remaining events until netlink closes the channel, so that its goroutine can end.
 func drain[T any](updates <-chan T) {
 	for range updates {
 	}
