@@ -21,7 +21,7 @@ type Authorities struct {
 	// and issues. When the old CA is dropped, Stage is 0 again.
 	Stage   int       `json:"stage,omitempty"`
 	Renewed []string  `json:"renewed,omitempty"` // members with a certificate by the new CA, by name
-	By      string    `json:"by,omitempty"`      // the person who began the change
+	By      string    `json:"by,omitempty"`      // the operator who began the change
 	At      time.Time `json:"at,omitzero"`       // the cluster's time of day
 	// Past holds the Cross of each finished change, the newest last. It proves to a member that was
 	// away which CA signs for the cluster now.

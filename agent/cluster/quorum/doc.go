@@ -33,7 +33,7 @@
 // that cannot vouch for its former promises (a damaged or shortened file, an SD card of another
 // board) does not open its store. It cannot notice alone that its directory was emptied, or replaced by an older
 // copy: the other voters tell it. In both cases they renew its vote, see watermark.go. If none of them answers,
-// the error names what a person can do.
+// the error names what an operator can do.
 //
 // # Timings
 //

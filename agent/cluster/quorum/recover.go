@@ -14,7 +14,7 @@ import (
 )
 
 // Recovery makes this node the only voter of a cluster whose other voters are lost for good. The
-// voters cannot agree on that any more, so a person has to vouch for it.
+// voters cannot agree on that any more, so an operator has to vouch for it.
 type Recovery struct {
 	Lost []string // voters to remove: they are off, and never come back with their present state
 	// Machine identifies this node's hardware, which holds the next term; 0 = this node is not to be

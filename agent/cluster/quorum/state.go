@@ -30,7 +30,7 @@ type State struct {
 	Pause    Pause         `json:"pause"`
 	InSync   []string      `json:"in_sync,omitempty"` // nodes with the newest data when a holder last served; see Synced
 	Served   uint64        `json:"served"`            // term of that holder; 0 = none ever served
-	Ack      uint64        `json:"ack"`               // a person acknowledged the failovers up to this term
+	Ack      uint64        `json:"ack"`               // an operator acknowledged the failovers up to this term
 	Access   []Access      `json:"access,omitempty"`  // at most maxAccesses
 	History  []Change      `json:"history,omitempty"` // at most maxHistory, the newest last
 	Trust    Trust         `json:"trust,omitzero"`
@@ -39,7 +39,7 @@ type State struct {
 // PausePhase is the phase of a pause of automatic promotion.
 type PausePhase string
 
-// A pause ends in two steps. When a person ends it (Resuming), the arbiter waits until the holder
+// A pause ends in two steps. When an operator ends it (Resuming), the arbiter waits until the holder
 // has shown that it knows: until then the holder may run without a lease, and no other node may be
 // promoted.
 const (
@@ -70,7 +70,7 @@ type Change struct {
 	Released bool      `json:"released,omitempty"`
 	Fenced   bool      `json:"fenced,omitempty"`
 	At       time.Time `json:"at"`              // the cluster's time of day
-	By       string    `json:"by,omitempty"`    // the person or node that asked for it
+	By       string    `json:"by,omitempty"`    // the operator or node that asked for it
 	Notes    []string  `json:"notes,omitempty"` // the evidence, for people
 }
 
@@ -162,7 +162,7 @@ func (s State) apply(c Command) (State, error) {
 		case s.Pause.Phase == Running:
 			return refuse("the cluster is not paused: automatic failover is on already, so nothing was changed; `relevo status` tells whether it would work now")
 		case c.Force:
-			phase = Running // the person vouches that no holder runs any more
+			phase = Running // the operator vouches that no holder runs any more
 		case s.Pause.Phase == Resuming:
 			return refuse("the cluster is resuming already: %s has not answered yet", orNobody(s.Holder))
 		}
@@ -323,7 +323,7 @@ func checkName(what, name string) error {
 	return nil
 }
 
-// checkText validates one printable line, which may end up on a person's terminal.
+// checkText validates one printable line, which may end up on an operator's terminal.
 func checkText(what, text string, limit int) error {
 	if len(text) > limit {
 		return fmt.Errorf("%s has %d bytes, at most %d are allowed", what, len(text), limit)

@@ -19,7 +19,7 @@ const (
 )
 
 // Trust holds the members with their keys, the tokens with which hosts can join, and the removed
-// names. Only tokens depend on wall time, because a person gave them an end.
+// names. Only tokens depend on wall time, because an operator gave them an end.
 type Trust struct {
 	Version uint64      `json:"version"`           // grows by one with each change
 	Tokens  []Token     `json:"tokens,omitempty"`  // oldest first
