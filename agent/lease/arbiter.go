@@ -8,107 +8,106 @@ import (
 
 // Policy holds the settings of an Arbiter.
 type Policy struct {
-	MaxLag       time.Duration
-	MaxFailovers int // automatic failovers per hour; after that a person must acknowledge them. See [Unlimited]
-	// Fence tells that there is a fence device, which can switch a silent holder off and
-	// confirm it.
+	MaxLag       time.Duration // how far a standby may be behind and still be promoted automatically
+	MaxFailovers int           // automatic failovers per hour; after that an operator must acknowledge them. See [Unlimited]
+	// Fence means that there is a fence device, which can switch a silent holder off and confirm it.
 	Fence bool
-	// AcceptLostWrites lets a host take over that may lack lasting writes (L4, L5).
+	// AcceptLostWrites lets a host take over although it may lack lasting writes. It switches off rules L4 and L5.
 	AcceptLostWrites bool
 }
 
-// report is a report with the time at which it arrived.
+// report is a candidate's report with the time at which it arrived.
 type report struct {
 	CandidateReport
-	at    Time
-	fitAt Time // when a report last showed a host that could be chosen; 0 = none did
+	at         Time
+	eligibleAt Time // when a report last showed that the host could be promoted; 0 = never, or there are no confirmers
 }
 
-// pendingRelease is how the last holder released its term. It counts until the next term begins.
+// pendingRelease holds what the last holder said when it released its term. It counts until the next term begins.
 type pendingRelease struct {
-	to        string // the successor that it wished for
-	toMachine uint64 // the machine that last reported under that name; 0 = none had
-	why       string
-	proven    bool // that successor has all of its data
-	automatic bool // no person had asked for it
+	to           string // the successor that the holder asked for
+	toMachine    uint64 // the machine that last reported under that name; 0 = none had
+	why          string
+	toHasAllData bool // the holder has verified that this successor has all of its data
+	automatic    bool // no operator had asked for the release
 }
 
-// provesComplete reports whether r is from the successor that was found to have all of the holder's data.
+// provesComplete reports whether r comes from the successor that the holder has verified to have all of its data.
 func (p pendingRelease) provesComplete(r report) bool {
-	return p.proven && r.Node == p.to && (p.toMachine == 0 || r.Machine == p.toMachine)
+	return p.toHasAllData && r.Node == p.to && (p.toMachine == 0 || r.Machine == p.toMachine)
 }
 
-// fenceState is how far the fence device is with the present holder.
+// fenceState tracks the attempts to switch the current holder off with the fence device.
 type fenceState struct {
 	pendingID   uint64 // of the [Fence] that has no answer yet; 0 = none
 	retryAt     Time   // after a failure: the next [Fence] is due from here on
 	switchedOff string // the holder, once the device has confirmed it
-	// needless means that the holder has booted, and was refused its lease. It runs no control plane, and the next
-	// term may need its vote.
-	needless bool
+	// unnecessary means that the holder has rebooted and was refused its lease, so it must not be switched off. It runs
+	// no control plane, and the next term may need its vote.
+	unnecessary bool
 }
 
-// awaits reports whether an answer belongs to the order under way.
+// awaits reports whether id is that of the [Fence] that has no answer yet.
 func (f fenceState) awaits(id uint64) bool { return f.pendingID != 0 && id == f.pendingID }
 
-// machineChange concerns other machines with the name of the holder.
+// machineChange tracks other machines that have the holder's name, such as a host with a copy of its SD card.
 type machineChange struct {
 	proposed    uint64 // the machine that is to replace the holder's; 0 = none
 	proposeAt   Time   // the next [ProposeMachine] is due from here on
 	duplicateAt Time   // when another machine last asked for a lease that was held; 0 = never
 }
 
-// Arbiter is the state machine of one voter. It acts only while that voter is the raft leader.
+// Arbiter is the state machine of one voter: it acknowledges the holder's renewals, and decides when the term is over
+// and which host gets the next one. It acts only while that voter is the raft leader.
 type Arbiter struct {
-	node   string
-	tm     Timings
-	policy Policy
+	node    string
+	timings Timings
+	policy  Policy
 
 	fact    Fact
 	leading bool
-	// termSince holds the moment at which this host became leader or saw the present term
-	// committed, whichever is later. S3 counts from here if the holder was not acknowledged
-	// since.
+	// termSince is when this host became the leader or saw the current term committed, whichever is later. If the
+	// holder has not been acknowledged since, the wait for the end of its lease (S3) counts from here.
 	termSince Time
 
 	// What the holder of fact.Term did since termSince. 0 = nothing yet.
-	lastAck       Time   // when it was last acknowledged
-	lastAckID     uint64 // the ID of that renewal
-	renewingSince Time   // since when it has renewed without a gap
-	restartsAt    Time   // when it last announced a restart of its agent
+	lastAck            Time   // when it was last acknowledged
+	lastAckID          uint64 // the ID of that renewal
+	renewingSince      Time   // since when it has renewed without a gap
+	restartAnnouncedAt Time   // when it last announced a restart of its agent
 
 	// lastServingAck holds the moment at which a serving holder of any term was last
 	// acknowledged; 0 = not since this host leads.
 	lastServingAck Time
-	stalledFor     time.Duration // as that renewal told
-	synchronous    bool          // likewise
+	stalledFor     time.Duration // [Renewal.StalledFor] of that renewal
+	synchronous    bool          // [Renewal.Synchronous] of that renewal
 	votersDiskless bool          // see [Confirmed]
 
-	// What is under way. Until the outcome is known no renewal is acknowledged (S2). 0 = nothing.
-	proposed  uint64 // the term that was proposed
-	releasing uint64 // the term whose release was proposed
-	machine   machineChange
-	fence     fenceState
+	// Proposals and orders whose outcome is not known yet. No renewal is acknowledged meanwhile (S2). 0 = none.
+	proposedTerm  uint64 // the term that was proposed
+	releasingTerm uint64 // the term whose release was proposed
+	machine       machineChange
+	fence         fenceState
 
-	recording *Confirmers // the set that was proposed; until it is committed no term is (S8)
-	recordAt  Time        // when it is proposed again
+	proposedSet  *Confirmers // confirmers that are not committed yet; no term is proposed meanwhile (S8)
+	proposeSetAt Time        // when proposedSet is proposed again
 
-	fenceIDs        uint64 // the number of IDs that were given to [Fence]
-	answeredFenceID uint64 // the highest of them that has an answer
-	requested       *Failover
+	lastFenceID     uint64    // the ID of the last [Fence]
+	answeredFenceID uint64    // the highest such ID that has an answer
+	manualFailover  *Failover // an operator's request for a new term; nil = there is none
 
-	// leaving tells why the holder stops at a person's order; "" = it does not. If its lease runs
-	// out before its release arrives, the change is that person's all the same.
-	leaving   string
-	leavingAt Time // when a renewal last said so
+	// leavingWhy is why the holder stops at an operator's request; "" = it does not. If its lease runs out before its
+	// release arrives, the change still counts as requested, and not as an automatic failover.
+	leavingWhy string
+	leavingAt  Time // when a renewal last said so
 
 	release pendingRelease
 
-	pending   map[uint64]Renewal     // those that wait for a quorum, by ID
-	reports   map[string]report      // by host
-	releases  map[string]pastRelease // the last of each host
-	failovers map[uint64]Time        // when each automatic failover was committed, by term
-	pledges   pledges
+	pendingRenewals map[uint64]Renewal     // renewals that wait for the confirmation of a quorum, by ID
+	reports         map[string]report      // by host
+	releases        map[string]pastRelease // the last release of each host
+	failovers       map[uint64]Time        // when each automatic failover was committed, by term
+	pledges         pledges
 	evidence
 
 	inSyncProposedAt   Time     // when an in-sync set was last proposed
@@ -118,38 +117,39 @@ type Arbiter struct {
 	blockedAt          Time     // and its time
 }
 
-// NewArbiter returns the machine of node.
-func NewArbiter(node string, tm Timings, pol Policy) *Arbiter {
+// NewArbiter returns the Arbiter of the voter node. It does nothing until it gets the event [Led].
+func NewArbiter(node string, timings Timings, policy Policy) *Arbiter {
 	return &Arbiter{
-		node:      node,
-		tm:        tm,
-		policy:    pol,
-		pending:   map[uint64]Renewal{},
-		reports:   map[string]report{},
-		releases:  map[string]pastRelease{},
-		failovers: map[uint64]Time{},
-		evidence:  newEvidence(),
+		node:            node,
+		timings:         timings,
+		policy:          policy,
+		pendingRenewals: map[uint64]Renewal{},
+		reports:         map[string]report{},
+		releases:        map[string]pastRelease{},
+		failovers:       map[uint64]Time{},
+		evidence:        newEvidence(),
 	}
 }
 
-// Alive reports whether the holder was acknowledged within the last three renewals. known is
-// false for an arbiter that was elected too recently to tell.
+// Alive reports whether the holder was acknowledged within the last three renewal intervals. known is false if this
+// host is not the arbiter, or has not been for long enough to tell.
 func (a *Arbiter) Alive(now Time) (alive, known bool) {
-	few := 3 * a.tm.Renew()
-	alive = a.lastAck > 0 && now < a.lastAck+few
-	known = a.leading && (a.lastAck > 0 || now >= a.termSince+few)
+	window := 3 * a.timings.Renew()
+	alive = a.lastAck > 0 && now < a.lastAck+window
+	known = a.leading && (a.lastAck > 0 || now >= a.termSince+window)
 	return alive, known
 }
 
-// Young reports whether this host has led for too short a time to have heard every candidate.
-func (a *Arbiter) Young(now Time) bool { return a.leading && now < a.termSince+2*a.tm.Renew() }
+// Young reports whether this host became the arbiter, or the term began, too recently for every candidate to have
+// reported.
+func (a *Arbiter) Young(now Time) bool { return a.leading && now < a.termSince+2*a.timings.Renew() }
 
 // Settling reports whether the master or the arbiter changed a moment ago. The standbys need that time to
 // follow the new master.
-func (a *Arbiter) Settling(now Time) bool { return a.leading && now < a.termSince+2*a.tm.TTL }
+func (a *Arbiter) Settling(now Time) bool { return a.leading && now < a.termSince+2*a.timings.TTL }
 
 // Withdraw cancels a [Failover] that has not led to a new term.
-func (a *Arbiter) Withdraw() { a.requested = nil }
+func (a *Arbiter) Withdraw() { a.manualFailover = nil }
 
 // SetPolicy replaces the policy.
 func (a *Arbiter) SetPolicy(p Policy) { a.policy = p }
@@ -157,11 +157,11 @@ func (a *Arbiter) SetPolicy(p Policy) { a.policy = p }
 // Policy returns the policy.
 func (a *Arbiter) Policy() Policy { return a.policy }
 
-// Fencing reports whether the fence device was asked to switch a host off, and has not answered. The term may
-// have changed since.
-func (a *Arbiter) Fencing() bool { return a.answeredFenceID < a.fenceIDs }
+// Fencing reports whether the fence device was asked to switch a host off, and has not answered. The term may have
+// changed since.
+func (a *Arbiter) Fencing() bool { return a.answeredFenceID < a.lastFenceID }
 
-// Leading reports whether the machine acts.
+// Leading reports whether this host is the arbiter.
 func (a *Arbiter) Leading() bool { return a.leading }
 
 // Step takes one event and returns the actions to carry out, in this order.
@@ -186,20 +186,19 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 	case ConfirmersAsked:
 		a.onConfirmersAsked(now, e)
 	case Proposed:
-		if e.Refused && e.Term == a.proposed {
-			a.proposed = 0
+		if e.Refused && e.Term == a.proposedTerm {
+			a.proposedTerm = 0
 		}
-		if e.Refused && e.Term == a.releasing {
-			a.releasing = 0
+		if e.Refused && e.Term == a.releasingTerm {
+			a.releasingTerm = 0
 		}
 	case FailedOver:
 		maps.DeleteFunc(a.failovers, func(_ uint64, at Time) bool { return now-at >= time.Hour })
 		a.failovers[e.Term] = e.At
 	case FenceConfirmed:
 		a.answeredFenceID = max(a.answeredFenceID, e.ID)
-		// Only the answer to the order under way counts: no renewal was acknowledged since that
-		// was given. An older answer may be about a host that was off, but has booted and
-		// renewed since.
+		// Only the answer to the pending order counts, because no renewal was acknowledged since that order was given.
+		// An older answer may be about a host that was off, but has booted and renewed since.
 		if a.fence.awaits(e.ID) {
 			a.fence.switchedOff = a.fact.Holder
 			a.fence.pendingID = 0
@@ -208,7 +207,7 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		a.answeredFenceID = max(a.answeredFenceID, e.ID)
 		if a.fence.awaits(e.ID) {
 			a.fence.pendingID = 0
-			a.fence.retryAt = now + a.tm.TTL
+			a.fence.retryAt = now + a.timings.TTL
 		}
 	case Probed:
 		if a.leading && e.Term == a.fact.Term && e.From != a.fact.Holder {
@@ -220,7 +219,7 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		a.noteGossip(e)
 	case Failover:
 		if a.leading {
-			a.requested = &e
+			a.manualFailover = &e
 		}
 	}
 	return a.decide(now)
@@ -228,145 +227,150 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 
 // holdsOpenTerm reports whether this host is the arbiter, node holds term, and no end of that term has been proposed.
 func (a *Arbiter) holdsOpenTerm(node string, term uint64) bool {
-	return a.leading && a.fact.names(node, term) && a.proposed == 0 && a.releasing != term
+	return a.leading && a.fact.isHeldBy(node, term) && a.proposedTerm == 0 && a.releasingTerm != term
 }
 
+// onReleaseAsked proposes to end the term that its holder gives back. It ignores a request that does not carry the ID
+// of the newest acknowledged renewal (S3).
 func (a *Arbiter) onReleaseAsked(now Time, e ReleaseAsked) []Action {
 	if !a.holdsOpenTerm(e.From, e.Term) || e.Machine != a.fact.Machine {
 		return nil
 	}
-	// A message may arrive after its sender has died. The next process of that host does
-	// not know of the release: it has renewed, and serves.
+	// A request may arrive after its sender has died. The next process of that host knows nothing of the release, and
+	// may have renewed the lease and be serving.
 	outdated := e.Receipt == 0 || e.Receipt != a.lastAckID
 	if outdated && !offReceipt {
 		return nil
 	}
-	a.releasing = e.Term
+	a.releasingTerm = e.Term
 	a.release = pendingRelease{
-		to:        e.To,
-		toMachine: a.reports[e.To].Machine,
-		why:       e.Why,
-		proven:    e.Proven,
-		automatic: e.Automatic,
+		to:           e.To,
+		toMachine:    a.reports[e.To].Machine,
+		why:          e.Why,
+		toHasAllData: e.Proven,
+		automatic:    e.Automatic,
 	}
 	a.releases[e.From] = pastRelease{now, e.Term}
 	return []Action{ProposeRelease{e.Term, e.From, e.Why}}
 }
 
-func (a *Arbiter) onReported(now Time, c CandidateReport) {
+// onReported stores the report of a candidate, in the place of its previous one.
+func (a *Arbiter) onReported(now Time, candidate CandidateReport) {
 	// A host that is known may always report again, however many names were heard.
-	was, known := a.reports[c.Node]
+	previous, known := a.reports[candidate.Node]
 	hasRoom := known || len(a.reports) < maxHosts
 	if !a.leading || !hasRoom {
 		return
 	}
-	c.TTL = min(max(0, c.TTL), MaxTTL)
-	r := report{CandidateReport: c, at: now, fitAt: was.fitAt}
-	// Reports are kept by name. A copy of a card must not hide the machine that has every write.
-	hasRival := known && was.Machine != r.Machine && a.isFresh(now, was)
-	if hasRival && a.hasAll(was) && !a.hasAll(r) {
+	candidate.TTL = min(max(0, candidate.TTL), MaxTTL)
+	r := report{CandidateReport: candidate, at: now, eligibleAt: previous.eligibleAt}
+	// Reports are kept by name. A host with a copy of an SD card must not hide the machine that has every write.
+	hasRival := known && previous.Machine != r.Machine && a.isFresh(now, previous)
+	if hasRival && a.hasAllWrites(previous) && !a.hasAllWrites(r) {
 		return
 	}
 	if len(a.fact.Confirming()) > 0 && a.verdict(now, r).Reason == "" {
-		r.fitAt = now
+		r.eligibleAt = now
 	}
-	a.reports[c.Node] = r
+	a.reports[candidate.Node] = r
 	a.noteLeaving(now, r)
 }
 
-// noteLeaving notes that the holder stops, or has stopped, at a person's order. The arbiter that was told so
-// may have been another one.
+// noteLeaving learns from the holder's own report that it stops, or has stopped, at an operator's request. The renewal
+// or the release that said so may have gone to an earlier arbiter.
 func (a *Arbiter) noteLeaving(now Time, r report) {
 	if r.Leaving == "" || !a.fact.isHolder(r) || r.LeavingTerm != a.fact.Term {
 		return
 	}
-	a.leaving = r.Leaving
+	a.leavingWhy = r.Leaving
 	a.leavingAt = now
 	if a.fact.Released && a.release.why == "" {
 		a.release.why = r.Leaving
 	}
 }
 
-// setLeading forgets everything that only this leadership, or the one before, has seen.
-func (a *Arbiter) setLeading(now Time, yes bool) {
-	a.leading = yes
+// setLeading records that this host has become the arbiter, or has ceased to be. Either way it forgets what it has
+// heard as the arbiter, and the wait for the end of the lease starts anew (S3).
+func (a *Arbiter) setLeading(now Time, leading bool) {
+	a.leading = leading
 	a.termSince = now
 	a.lastAck = 0
 	a.lastAckID = 0
 	a.lastServingAck = 0
-	a.proposed = 0
-	a.releasing = 0
-	a.requested = nil
+	a.proposedTerm = 0
+	a.releasingTerm = 0
+	a.manualFailover = nil
 	a.stalledFor = 0
 	a.votersDiskless = false
 	a.forgetHolder()
-	clear(a.pending)
+	clear(a.pendingRenewals)
 	clear(a.reports)
 }
 
-// forgetHolder drops everything that concerns a previous holder, or that an earlier leadership
-// has heard.
+// forgetHolder drops what the arbiter knows about the holder, when the term or the leadership changes.
 func (a *Arbiter) forgetHolder() {
 	a.fence = fenceState{}
 	a.machine = machineChange{}
 	a.release = pendingRelease{}
-	a.restartsAt = 0
-	a.leaving = ""
-	a.recording = nil
+	a.restartAnnouncedAt = 0
+	a.leavingWhy = ""
+	a.proposedSet = nil
 	a.evidence.clear()
 }
 
-// onFact takes a new committed state. A new holder gets the full wait of S3 from here.
+// onFact adopts a new committed state, and clears the proposals that it settles. For a new term, the wait for the end
+// of the lease (S3) starts now.
 func (a *Arbiter) onFact(now Time, f Fact) {
-	if !f.newer(a.fact) && a.fact.Term != 0 {
+	if !f.supersedes(a.fact) && a.fact.Term != 0 {
 		return
 	}
 	if f.Term != a.fact.Term {
 		a.lastAck = 0
 		a.lastAckID = 0
-		a.requested = nil
+		a.manualFailover = nil
 		a.forgetHolder()
 		if a.leading {
 			a.termSince = now
 		}
 	}
 	if f.Electorate != a.fact.Electorate {
-		// This process is new, or a majority of the present voters need not overlap with one that has pledged.
-		a.pledges.unknownAt = max(now, 1)
+		// Either this process has just started and has forgotten its pledges, or the voters have changed, so that a
+		// majority of them need not overlap with a majority that has pledged. Both require a wait (S11).
+		a.pledges.unknownBefore = max(now, 1)
 	}
 	if f.Machine == a.machine.proposed {
 		a.machine.proposed = 0
 	}
-	if f.Term >= a.proposed {
-		a.proposed = 0
+	if f.Term >= a.proposedTerm {
+		a.proposedTerm = 0
 	}
-	if a.recording != nil && (f.Confirmers.ID == a.recording.ID || f.Released) {
-		a.recording = nil
+	if a.proposedSet != nil && (f.Confirmers.ID == a.proposedSet.ID || f.Released) {
+		a.proposedSet = nil
 	}
 	a.fact = f
 }
 
-// decide carries out what [Arbiter.Judge] finds due: a new term, or an order to the fence
-// device.
+// decide returns the actions that are due now: the end of a pause, a change of the confirmers or of the hosts in sync,
+// an order to the fence device, or the proposal of a new term. [Arbiter.Judge] decides the last two.
 func (a *Arbiter) decide(now Time) []Action {
-	if !a.leading || a.proposed != 0 {
+	if !a.leading || a.proposedTerm != 0 {
 		return nil
 	}
 	var out []Action
 	if a.fact.Pause == Resuming && (a.fact.Released || a.fact.Term == 0) {
 		return []Action{ProposeResumed{a.fact.Epoch}}
 	}
-	if a.recording != nil {
+	if a.proposedSet != nil {
 		return a.proposeConfirmers(now)
 	}
-	if set, changed := a.inSync(now); changed {
+	if nodes, changed := a.inSyncHosts(now); changed {
 		a.inSyncProposedAt = now
 		a.inSyncProposedTerm = a.fact.Term
-		p := ProposeInSync{Term: a.fact.Term, Nodes: set, Tenure: a.tenure()}
+		proposal := ProposeInSync{Term: a.fact.Term, Nodes: nodes, Tenure: a.tenure()}
 		if a.fact.ServedTerm == a.fact.Term {
-			p.Confirmers = a.fact.Confirmers
+			proposal.Confirmers = a.fact.Confirmers
 		}
-		out = append(out, p)
+		out = append(out, proposal)
 	}
 	if now < a.quietUntil() {
 		a.blockedWhy = ""
@@ -374,17 +378,17 @@ func (a *Arbiter) decide(now Time) []Action {
 	}
 	j := a.Judge(now)
 	if j.FenceAt > 0 && now >= j.FenceAt {
-		a.fenceIDs++
-		a.fence.pendingID = a.fenceIDs
+		a.lastFenceID++
+		a.fence.pendingID = a.lastFenceID
 		return append(out, Fence{a.fence.pendingID, a.fact.Term, a.fact.Holder})
 	}
 	if !j.Due {
-		return append(out, a.tellBlocked(now, j)...)
+		return append(out, a.reportBlocked(now, j)...)
 	}
 	a.blockedWhy = ""
-	a.proposed = a.fact.Term + 1
+	a.proposedTerm = a.fact.Term + 1
 	return append(out, Propose{
-		Term:      a.proposed,
+		Term:      a.proposedTerm,
 		Holder:    j.To,
 		Machine:   a.reports[j.To].Machine,
 		TTL:       a.reports[j.To].TTL,
@@ -396,15 +400,15 @@ func (a *Arbiter) decide(now Time) []Action {
 	})
 }
 
-// tellBlocked tells why no host is promoted although the term is over: at once, and again after
-// a while if the reason has changed.
-func (a *Arbiter) tellBlocked(now Time, j Judgement) []Action {
+// reportBlocked returns a [Blocked] if the term is over and no host can be promoted. It reports the first reason at
+// once, and a changed reason only after a pause, so that the log is not flooded.
+func (a *Arbiter) reportBlocked(now Time, j Judgement) []Action {
 	why := strings.Join(j.Why, "; ")
 	if !j.Over {
 		a.blockedWhy = ""
 		return nil
 	}
-	toldRecently := a.blockedWhy != "" && now < a.blockedAt+a.tm.Blackout()/2
+	toldRecently := a.blockedWhy != "" && now < a.blockedAt+a.timings.Blackout()/2
 	if why == a.blockedWhy || toldRecently {
 		return nil
 	}
@@ -413,13 +417,13 @@ func (a *Arbiter) tellBlocked(now Time, j Judgement) []Action {
 	return []Action{Blocked{a.fact.Term, why}}
 }
 
-// Wake returns when the machine next has something to decide without an event.
+// Wake returns when the Arbiter next needs a [Tick], if no other event comes first.
 func (a *Arbiter) Wake(now Time) Time {
-	if !a.leading || a.proposed != 0 {
+	if !a.leading || a.proposedTerm != 0 {
 		return Forever
 	}
-	if a.recording != nil {
-		return a.recordAt
+	if a.proposedSet != nil {
+		return a.proposeSetAt
 	}
 	if until := a.quietUntil(); now < until && !a.policy.Fence {
 		return until
@@ -431,5 +435,5 @@ func (a *Arbiter) Wake(now Time) Time {
 	if j.WaitUntil > now {
 		return j.WaitUntil
 	}
-	return now + a.tm.Renew() // waiting for a standby to become ready
+	return now + a.timings.Renew() // waiting for a standby to become ready
 }

@@ -8,29 +8,30 @@ type CandidateReport struct {
 	Machine      uint64        // tells apart several machines with this name, by their hardware; never 0
 	TTL          time.Duration // its lease_ttl
 	Running      bool          // its control-plane units run
-	Ready        bool          // it could take over now: its copy and the identity are complete, and the host is healthy
+	Ready        bool          // it could take over now: its replica and the identity are complete, and the host is healthy
 	Why          string        // why it is not ready
 	Reason       Reason        `json:",omitempty"` // the code of Why
-	Revision     uint64        // highest revision in its copy
-	FreshAge     time.Duration // the time since its copy was last known to be complete; <0 = not known since boot
+	Revision     uint64        // the highest revision in its replica
+	FreshAge     time.Duration // the time since its replica was last known to be complete; <0 = not known since boot
 	Run          uint64        `json:",omitempty"` // see [Confirmer]
-	Priority     int
-	NeverPromote bool // it takes part, but is never promoted automatically
-	// Asynchronous means that a person has set it not to confirm writes, and so accepts that it lacks the last ones.
+	Priority     int           // among otherwise equal candidates, the highest is chosen
+	NeverPromote bool          // it takes part, but is never promoted automatically
+	// Asynchronous means that an operator has set it not to confirm writes, and so accepts that it lacks the last ones.
 	Asynchronous bool `json:",omitempty"`
-	// WentDown is as in a [Renewal].
+	// WentDown has the same meaning as [Renewal.WentDown].
 	WentDown bool `json:",omitempty"`
-	// Doubt means that its promotion may fail, as a rehearsal did. It is chosen after those without one.
+	// Doubt means that its promotion may fail, because its rehearsal did. It is chosen after the other candidates.
 	Doubt bool `json:",omitempty"`
 	// DiskBusy means that its disk does not finish a write now, so a promotion would take long.
 	DiskBusy bool `json:",omitempty"`
-	// OwnTerm is the term of its own datastore, if it has no newer replica and could go on with that (R5); else 0.
+	// OwnTerm is the term in which it last wrote its own datastore as the master. It is set only if the host has no
+	// newer replica and could serve that datastore again (R5); otherwise it is 0.
 	OwnTerm uint64 `json:",omitempty"`
 	// For a cluster that has no master yet:
 	OwnRevision uint64 // highest revision in its own datastore; 0 = there is none
 	Founder     bool   // this host ran `relevo init`
-	// Leaving tells why this host gives LeavingTerm back at a person's order, or has given it back; "" = it
-	// does not. A new arbiter learns it from here.
+	// Leaving is why this host gives LeavingTerm back at an operator's request, or has given it back; "" = it does not.
+	// A new arbiter learns of the request from here.
 	Leaving     string `json:",omitempty"`
 	LeavingTerm uint64 `json:",omitempty"`
 }
@@ -51,25 +52,27 @@ type (
 		Epoch   uint64
 		TTL     time.Duration // the length that it counts for its lease
 		Serving bool          // see [Holder.Serving]; the lag of standbys is measured against it
-		// Synchronous tells that it is set to have its writes confirmed.
+		// Synchronous means that the holder is set to have standbys confirm its writes.
 		Synchronous bool
-		// Trouble tells what the holder finds wrong with its own API, disk or board, for
-		// TroubleFor; "" = nothing. The holder may stay master in that state for Grace; 0 = for ever.
+		// Trouble is what the holder finds wrong with its own API, disk or hardware; "" = nothing. It has lasted for
+		// TroubleFor. The holder may stay the master in that state for Grace; 0 = for ever.
 		Trouble           string
 		TroubleFor, Grace time.Duration
-		// Leaving tells why the holder stops at a person's order, see [Holder.Leaving].
+		// Leaving is why the holder stops at an operator's request; see [Holder.Leaving].
 		Leaving string
-		// WentDown tells that its host went down under the datastore, which has not been served since.
+		// WentDown means that the host crashed or lost power while it served its datastore, and has not served it
+		// since. The datastore may have lost its last writes.
 		WentDown bool
-		// Restarts tells that its agent is about to restart, and that its control plane will wait for the next one.
+		// Restarts means that the agent is about to restart, and that the control plane will wait for the next agent.
 		Restarts bool
-		// DiskFailed tells that Trouble is the failure of its disk.
+		// DiskFailed means that Trouble is the failure of the holder's disk.
 		DiskFailed bool
-		// StalledFor tells for how long its disk has kept it from writing. It does so before the disk counts as failed.
+		// StalledFor is for how long its disk has kept the holder from writing. It is set before the disk counts as
+		// failed.
 		StalledFor time.Duration
 	}
-	// Probed reports that From asked the API of the holder of Term through the network. Ever
-	// tells whether From has reached an API of this cluster before: a host that never did is no
+	// Probed reports that the host From has called the API of the holder of Term through the network. OK means that the
+	// API answered. Ever means that From has reached an API of this cluster before: a host that never did is no
 	// witness.
 	Probed struct {
 		From     string
@@ -87,7 +90,7 @@ type (
 	Confirmed struct {
 		ID      uint64
 		OK      bool
-		Cleared Claim // what [Confirm] had asked the voters to clear
+		Cleared Claim // the Clear field of that [Confirm]
 		Level   int   // the lowest feature level among the voters
 		// VotersDiskless means that the majority needs a voter whose disk has failed, so it can store no term.
 		VotersDiskless bool
@@ -105,15 +108,15 @@ type (
 	}
 	// Reported delivers the report of a candidate.
 	Reported struct{ CandidateReport }
-	// Proposed reports the end of a proposal. Refused is true only if it surely was not
-	// committed and never will be.
+	// Proposed reports the end of a proposal for Term. Refused is true only if the proposal certainly was not committed
+	// and never will be.
 	Proposed struct {
 		Term    uint64
 		Refused bool
 	}
-	// FailedOver reports that the change to Term was automatic. It was committed At, on the
-	// clock of this host, which may be negative. The caller reports each such change, also
-	// those of earlier arbiters; again if it knows the moment better.
+	// FailedOver reports that the change to Term was automatic. At is when it was committed, on the clock of this host,
+	// and is negative for a time before the boot. The caller reports each such change, including those of earlier
+	// arbiters, and reports it again if it learns a more exact time.
 	FailedOver struct {
 		Term uint64
 		At   Time
@@ -123,9 +126,8 @@ type (
 	FenceConfirmed struct{ ID uint64 }
 	// FenceFailed reports that the fence device did not confirm it.
 	FenceFailed struct{ ID uint64 }
-	// Failover reports that a person asks for a new term now. The arbiter still waits for S3.
-	// Force skips the checks of readiness, lag, failovers per hour and number of voters, but
-	// never S3.
+	// Failover reports that an operator asks for a new term now. Force skips the checks of readiness, lag, failovers
+	// per hour and number of voters. The arbiter always waits until the holder's lease has ended (S3).
 	Failover struct {
 		To, By, Why string
 		Force       bool
@@ -154,12 +156,13 @@ type (
 		ID    uint64
 		Clear Claim
 	}
-	// Ack grants a renewal. StepDown asks the holder to give the term back, and tells why. Stay
-	// tells that there is a reason to, but that no host can follow.
+	// Ack grants a renewal. If StepDown is set, it asks the holder to give the term back, for that reason. If Stay is
+	// set, the holder should step down but may not yet, for that reason.
 	Ack struct {
 		ID             uint64
 		StepDown, Stay string
-		// Listed tells that the voters have confirmers for the term. The holder's own state may be older than that.
+		// Listed means that the voters have confirmers for the term. The holder's own state may be too old to show
+		// them.
 		Listed bool
 	}
 	// Fence asks the fence device to switch Node off, after a quorum has confirmed once more
@@ -168,7 +171,7 @@ type (
 		ID, Term uint64
 		Node     string
 	}
-	// Refuse rejects a renewal, and tells why.
+	// Refuse rejects a renewal for the reason Why.
 	Refuse struct {
 		ID  uint64
 		Why string
@@ -182,7 +185,7 @@ type (
 		Automatic bool
 		Fenced    bool // a fence device confirmed that the previous holder is off
 		Reason    string
-		By        string   // the person who asked
+		By        string   // the operator who asked
 		Notes     []string // the evidence that was weighed
 	}
 	// ProposeMachine proposes that the holder of Term is another machine with the same name
@@ -206,7 +209,7 @@ type (
 		Confirmers Confirmers
 		Tenure     Tenure
 	}
-	// Blocked tells why no host is promoted although Term is over.
+	// Blocked reports why no host is promoted although Term is over.
 	Blocked struct {
 		Term uint64
 		Why  string

@@ -5,35 +5,39 @@ import (
 	"time"
 )
 
-// absentLeases is for how many leases a voter may be away before a fence is lifted. That outlasts its reboot.
+// absentLeases is for how many lease lengths a voter may be away before it counts as long absent. That outlasts its
+// reboot.
 const absentLeases = 5
 
-// VolumeAttendance is what a host knows of the voters that grant one lease (V7). It measures an absence only while a
-// majority grants: at other times it may be the host that is away.
+// VolumeAttendance tracks which voters grant a host's renewals of one lease. If too few of them are present, the loss
+// of the host could not be proven, so fencing it would be of no use (V7). An absence is measured only while a majority
+// grants: at other times it may be the host itself that is away.
 type VolumeAttendance struct {
 	grantedAt map[string]Time // by voter, when the last round that it has granted was sent
 
-	// A majority of these voters has granted rounds from first to last, without a gap as long as the lease.
-	voters      []string
-	first, last Time
+	// A majority of these voters has granted rounds from firstRoundAt to lastRoundAt, without a gap as long as the
+	// lease.
+	voters                    []string
+	firstRoundAt, lastRoundAt Time
 }
 
-// Note takes a grant, also one that comes after the end of its round.
+// Note records that voter has granted a round. A grant that arrives after the end of its round counts too.
 func (a *VolumeAttendance) Note(voter string, round VolumeRound) {
 	if a.grantedAt == nil {
 		a.grantedAt = map[string]Time{}
 	}
 	a.grantedAt[voter] = max(a.grantedAt[voter], round.SentAt)
-	if round.SentAt < a.last || !majorityOf(round.Voters, a.grantingSince(round.SentAt)) {
+	if round.SentAt < a.lastRoundAt || !majorityOf(round.Voters, a.grantingSince(round.SentAt)) {
 		return
 	}
-	if round.SentAt-a.last >= round.TTL || !slices.Equal(a.voters, round.Voters) {
-		a.first = round.SentAt
+	if round.SentAt-a.lastRoundAt >= round.TTL || !slices.Equal(a.voters, round.Voters) {
+		a.firstRoundAt = round.SentAt
 	}
 	a.voters = round.Voters
-	a.last = round.SentAt
+	a.lastRoundAt = round.SentAt
 }
 
+// grantingSince returns the voters that have granted a round that was sent at or after since.
 func (a *VolumeAttendance) grantingSince(since Time) (voters []string) {
 	for voter, at := range a.grantedAt {
 		if at >= since {
@@ -44,14 +48,17 @@ func (a *VolumeAttendance) grantingSince(since Time) (voters []string) {
 }
 
 // GrantedFor returns for how long a majority has been granting, not counting the time before since.
-func (a *VolumeAttendance) GrantedFor(since Time) time.Duration { return a.last - max(a.first, since) }
+func (a *VolumeAttendance) GrantedFor(since Time) time.Duration {
+	return a.lastRoundAt - max(a.firstRoundAt, since)
+}
 
-// Absent returns the voters that have missed the last two rounds, if the loss of host could not be proven without them.
+// Absent returns the voters that have missed the last two rounds. It returns nil if the loss of host could be proven
+// without them.
 func (a *VolumeAttendance) Absent(host string, t Timings) []string {
 	return a.absentFor(host, 3*t.Renew()/2)
 }
 
-// LongAbsent is [VolumeAttendance.Absent] for voters that are not expected back soon.
+// LongAbsent is like [VolumeAttendance.Absent], for voters that have been away for longer than a reboot takes.
 func (a *VolumeAttendance) LongAbsent(host string, t Timings) []string {
 	if a.GrantedFor(0) < absentLeases*t.TTL {
 		return nil
@@ -59,8 +66,10 @@ func (a *VolumeAttendance) LongAbsent(host string, t Timings) []string {
 	return a.absentFor(host, absentLeases*t.TTL)
 }
 
-func (a *VolumeAttendance) absentFor(host string, least time.Duration) []string {
-	present := slices.DeleteFunc(a.grantingSince(a.last-least), func(voter string) bool { return voter == host })
+// absentFor returns the voters, other than host, that have granted nothing within window before the last round. It
+// returns nil if the remaining voters are a majority without host.
+func (a *VolumeAttendance) absentFor(host string, window time.Duration) []string {
+	present := slices.DeleteFunc(a.grantingSince(a.lastRoundAt-window), func(voter string) bool { return voter == host })
 	if majorityOf(a.voters, present) {
 		return nil
 	}

@@ -7,20 +7,21 @@ import (
 	"time"
 )
 
-// pastRelease tells when a host gave a term back, and which.
+// pastRelease records when a host gave a term back, and which term.
 type pastRelease struct {
 	at   Time
 	term uint64
 }
 
-// justReleased reports whether a host has released a term too recently to get the next one. A
-// promotion that fails must not be repeated without a pause.
+// justReleased reports whether a host has released a term too recently to get the next one: a promotion that fails must
+// not be repeated without a pause. That does not apply while the next term is reserved for the holder.
 func (a *Arbiter) justReleased(now Time, r report) bool {
-	return !a.reservedForHolder(now) && a.hadItsTurn(now, r, 2*a.tm.TTL)
+	return !a.reservedForHolder(now) && a.releasedWithoutSuccessor(now, r, 2*a.timings.TTL)
 }
 
-// hadItsTurn reports whether a host has released a term within the last d, and no other host has served since.
-func (a *Arbiter) hadItsTurn(now Time, r report, d time.Duration) bool {
+// releasedWithoutSuccessor reports whether a host has released a term within the last d, and no other host has served
+// since. That is the case after a failed promotion.
+func (a *Arbiter) releasedWithoutSuccessor(now Time, r report, d time.Duration) bool {
 	return a.releasedWithin(now, r, d) && a.releases[r.Node].term >= a.fact.ServedTerm
 }
 
@@ -31,7 +32,7 @@ func (a *Arbiter) releasedWithin(now Time, r report, d time.Duration) bool {
 }
 
 // isFresh reports whether a report is young enough to count.
-func (a *Arbiter) isFresh(now Time, r report) bool { return now-r.at < a.tm.Stale() }
+func (a *Arbiter) isFresh(now Time, r report) bool { return now-r.at < a.timings.Stale() }
 
 // freshReports returns the reports that still count, sorted by host.
 func (a *Arbiter) freshReports(now Time) []report {
@@ -45,23 +46,22 @@ func (a *Arbiter) freshReports(now Time) []report {
 	return out
 }
 
-// reservedForHolder reports whether the next term is kept for the last holder. It released its
-// term for a planned change, found that no other host has all of its data, and asks for the
-// next term itself. Any other host would lose writes, so the arbiter waits for it as long as it
-// waits for an unheard holder after a blackout.
+// reservedForHolder reports whether the next term is kept for the last holder. That holder released its term for a
+// planned change, found that no other host has all of its data, and asked for the next term itself. Any other host
+// would lose writes, so the arbiter waits for it for [Timings.Blackout], unless its disk has failed.
 func (a *Arbiter) reservedForHolder(now Time) bool {
 	if r := a.reports[a.fact.Holder]; a.fact.isHolder(r) && r.Reason == ReasonDiskFailed {
 		return false
 	}
 	last, ok := a.releases[a.fact.Holder]
-	return a.fact.Released && a.release.to == a.fact.Holder && ok && now < last.at+a.tm.Blackout()
+	return a.fact.Released && a.release.to == a.fact.Holder && ok && now < last.at+a.timings.Blackout()
 }
 
-// verdict tells whether a standby may be chosen, and if not, why.
+// verdict returns whether a candidate may be promoted and, if it may not, the first reason against it.
 func (a *Arbiter) verdict(now Time, r report) Verdict {
 	v := Verdict{Node: r.Node, Revision: r.Revision}
-	lag, known := a.lag(r)
-	standsIn := a.hasWhatClientsSaw(now, r)
+	lag, lagKnown := a.lag(r)
+	replacesUnreachable := a.mayReplaceUnreachableHolder(now, r)
 	switch {
 	case a.reservedForHolder(now) && !a.fact.isHolder(r):
 		v.Reason = ReasonAwaitsNewer
@@ -69,82 +69,93 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 	case a.justReleased(now, r):
 		v.Reason = ReasonJustReleased
 		v.Why = "it gave the term back a moment ago"
-	case !a.isReady(r) && !standsIn:
+	case !a.isReady(r) && !replacesUnreachable:
 		v.Reason = cmp.Or(r.Reason, ReasonOther)
 		v.Why = r.Why
 		v.Reported = true
 	case r.NeverPromote:
 		v.Reason = ReasonNever
 		v.Why = "it is configured never to be promoted"
-	case a.isCurrent(r), a.hasNewestRemainingData(now, r), standsIn:
-	case known && !a.hasLasting(r):
+	case a.isCurrent(r), a.hasNewestRemainingData(now, r), replacesUnreachable:
+	// Its data is new enough. The remaining cases are for data that is, or may be, too old.
+	case lagKnown && !a.hasLastingWrites(r):
 		v.Reason = ReasonLag
 		v.Why = fmt.Sprintf("it is %v behind, more than max_lag allows", lag.Round(time.Millisecond))
-	case !slices.Contains(a.fact.InSync, r.Node) && !a.hasLasting(r):
+	case !slices.Contains(a.fact.InSync, r.Node) && !a.hasLastingWrites(r):
 		v.Reason = ReasonOutOfSync
 		v.Why = "it was not in sync when the master was last seen"
-	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.tm.Blackout() && !a.holderAwaitsStorer(now):
+	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.timings.Blackout() && !a.holderAwaitsStorer(now):
 		v.Reason = ReasonAwaitsNewer
-		v.Countdown = max(time.Second, (a.termSince + a.tm.Blackout() - now).Round(time.Second))
+		v.Countdown = max(time.Second, (a.termSince + a.timings.Blackout() - now).Round(time.Second))
 		// Release 8 reads the time in this sentence.
 		v.Why = fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s", v.Countdown, a.fact.Holder)
 	}
 	return v
 }
 
-// hasNewestRemainingData reports whether all other hosts that were in sync have lost writes that this one has, as a
-// master does in a power cut. They refuse to serve, so waiting for newer data would last for ever.
+// hasNewestRemainingData reports whether every other host that was in sync reports outdated data with a lower revision
+// than r, as a master does that has lost writes in a power cut. Those hosts refuse to serve, so waiting for newer data
+// would last for ever.
 func (a *Arbiter) hasNewestRemainingData(now Time, r report) bool {
-	compared := false
+	hasPeer := false
 	for _, node := range a.fact.InSync {
 		if node == r.Node {
 			continue
 		}
-		other := a.reports[node]
-		if other.Reason != ReasonOutdated || !a.isFresh(now, other) || other.Revision >= r.Revision {
+		peer := a.reports[node]
+		if peer.Reason != ReasonOutdated || !a.isFresh(now, peer) || peer.Revision >= r.Revision {
 			return false
 		}
-		compared = true
+		hasPeer = true
 	}
-	return compared
+	return hasPeer
 }
 
-// choose returns the successor: the requested host if it is fit, else the one with the highest
-// revision. A host whose promotion is in doubt comes after the others, and one that has just
-// released a term comes last. But first of all come the confirmers, unless a person forces another.
-func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
+// chooseSuccessor returns the host that should get the next term, or "" if none may. It adds a verdict and a note for
+// each candidate to j. Among the eligible hosts it prefers, in this order: one that has the lasting writes, the higher
+// [Arbiter.rank], the better data (see [Arbiter.compareData]), the higher priority, and the name that sorts first.
+// forced makes the requested host eligible whatever its verdict, and lets it count as having all writes.
+func (a *Arbiter) chooseSuccessor(now Time, forced bool, j *Judgement) string {
 	wanted := a.release.to
-	if a.requested != nil && a.requested.To != "" {
-		wanted = a.requested.To
+	if a.manualFailover != nil && a.manualFailover.To != "" {
+		wanted = a.manualFailover.To
 	}
 	rank := func(r report) int {
-		if a.mayLoseWrites(now, r) && (!forced || r.Node != wanted) {
+		if a.mayLackLastingWrites(now, r) && (!forced || r.Node != wanted) {
 			return a.rank(now, r, wanted, forced)
 		}
 		return a.rank(now, r, wanted, forced) + lastingBonus
+	}
+	isBetter := func(x, y report) bool {
+		return cmp.Or(
+			cmp.Compare(rank(x), rank(y)),
+			a.compareData(x, y),
+			cmp.Compare(x.Priority, y.Priority),
+			cmp.Compare(y.Node, x.Node),
+		) > 0
 	}
 	var best *report
 	for _, r := range a.freshReports(now) {
 		isForced := forced && r.Node == wanted
 		holdsTerm := r.Node == a.fact.Holder && !a.fact.Released
 		replacesMachine := isForced && r.Machine != a.fact.Machine
-		awaits := a.awaitedStorers(now, r)
-		if holdsTerm && !replacesMachine && awaits == "" {
+		awaitedStorers := a.awaitedStorers(now, r)
+		if holdsTerm && !replacesMachine && awaitedStorers == "" {
 			continue
 		}
 		v := a.verdict(now, r)
 		switch {
-		case awaits != "" && (holdsTerm || v.Reason == ""):
+		case awaitedStorers != "" && (holdsTerm || v.Reason == ""):
 			v = Verdict{
 				Node:     r.Node,
 				Revision: r.Revision,
 				Reason:   ReasonAwaitsStorer,
-				Why:      lacksStored(awaits),
-				Awaits:   awaits,
+				Why:      whyAwaitsStorers(awaitedStorers),
+				Awaits:   awaitedStorers,
 			}
-		case v.Reason == "" && j.Over && a.mayLoseWrites(now, r): // until then a switchover could bring it the rest
+		case v.Reason == "" && j.Over && a.mayLackLastingWrites(now, r): // before that, a switchover could still bring it the missing writes
 			v.Reason = ReasonMayLack
-			v.Why = lacksWrites
+			v.Why = whyMayLackWrites
 		}
 		j.Verdicts = append(j.Verdicts, v)
 		if v.Reason != "" && !isForced {
@@ -153,19 +164,15 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 			continue
 		}
 		lag, _ := a.lag(r)
-		note := fmt.Sprintf("%s lag %v", ReadyNotePrefix(r.Node, r.servedRevision()), lag.Round(time.Millisecond))
+		note := fmt.Sprintf("%s lag %v", ReadyNotePrefix(r.Node, r.takeoverRevision()), lag.Round(time.Millisecond))
 		if v.Reason != "" {
-			note = fmt.Sprintf("%s: revision %d; %s; forced all the same", r.Node, r.servedRevision(), v.Text())
+			note = fmt.Sprintf("%s: revision %d; %s; forced all the same", r.Node, r.takeoverRevision(), v.Text())
 		}
 		if r.DiskBusy {
 			note += "; its disk is busy"
 		}
 		j.Notes = append(j.Notes, note)
-		if best == nil || cmp.Or(
-			cmp.Compare(rank(r), rank(*best)),
-			a.compareData(r, *best),
-			cmp.Compare(r.Priority, best.Priority),
-			cmp.Compare(best.Node, r.Node)) > 0 {
+		if best == nil || isBetter(r, *best) {
 			best = &r
 		}
 	}
@@ -182,76 +189,81 @@ const (
 	rankDoubtful
 	rankOrdinary
 	rankWanted
-	confirmerBonus // outweighs the others
-	lastingBonus   = 2 * confirmerBonus
+	confirmerBonus                      // for a host that has the confirmed writes; it outweighs the ranks above
+	lastingBonus   = 2 * confirmerBonus // for a host that has the lasting writes; it outweighs all others
 )
 
+// rank returns the rank of a candidate. The wanted host ranks highest. A host whose promotion is in doubt ranks below
+// the ordinary ones, and a host that has recently released a term ranks lowest. A host that has the confirmed writes,
+// or is forced, gets confirmerBonus on top.
 func (a *Arbiter) rank(now Time, r report, wanted string, forced bool) int {
 	rank := rankOrdinary
 	switch {
 	case r.Node == wanted:
 		rank = rankWanted
-	case a.hadItsTurn(now, r, a.tm.Blackout()):
-		return rankReleased // even as a confirmer
-	case a.releasedWithin(now, r, a.tm.Blackout()):
+	case a.releasedWithoutSuccessor(now, r, a.timings.Blackout()):
+		return rankReleased // without the bonus: its promotion may just have failed
+	case a.releasedWithin(now, r, a.timings.Blackout()):
 		rank = rankReleased
 	case r.Doubt:
 		rank = rankDoubtful
 	}
-	if !a.mayLackWrites(r) || (forced && r.Node == wanted) {
+	if !a.mayLackConfirmedWrites(r) || (forced && r.Node == wanted) {
 		rank += confirmerBonus
 	}
 	return rank
 }
 
-// compareData prefers the higher revision, then the disk that responds. Among hosts that have every acknowledged
-// write the disk comes first.
+// compareData returns a positive number if x is the better successor, a negative number if y is, and 0 if neither. It
+// prefers the higher revision, then the host whose disk is not busy. If both hosts have every acknowledged write, the
+// disk decides first.
 func (a *Arbiter) compareData(x, y report) int {
-	disk := 0
+	byDisk := 0
 	if x.DiskBusy != y.DiskBusy {
-		disk = 1
+		byDisk = 1
 		if x.DiskBusy {
-			disk = -1
+			byDisk = -1
 		}
 	}
-	if disk != 0 && a.hasAll(x) && a.hasAll(y) {
-		return disk
+	if byDisk != 0 && a.hasAllWrites(x) && a.hasAllWrites(y) {
+		return byDisk
 	}
-	return cmp.Or(cmp.Compare(x.servedRevision(), y.servedRevision()), disk)
+	return cmp.Or(cmp.Compare(x.takeoverRevision(), y.takeoverRevision()), byDisk)
 }
 
-// inSync returns the hosts that have the newest data: the holder that serves, and the standbys
-// that are ready and new enough. While no holder serves the committed set stays as it
-// is.
-func (a *Arbiter) inSync(now Time) (set []string, changed bool) {
-	first := a.fact.ServedTerm != a.fact.Term
+// inSyncHosts returns the hosts that have the newest data, if the voters should record them now: the holder that
+// serves, and the standbys that are ready and new enough. changed is false if neither they nor the tenure differ from
+// what is committed, if a proposal is on its way, or if no holder serves.
+func (a *Arbiter) inSyncHosts(now Time) (nodes []string, changed bool) {
+	firstOfTerm := a.fact.ServedTerm != a.fact.Term
+	servedInTerm := a.lastServingAck != 0 && a.lastServingAck >= a.termSince
 	switch {
-	case a.lastServingAck == 0 || a.lastServingAck < a.termSince || a.fact.Released || now > a.lastServingAck+2*a.tm.Renew():
+	case !servedInTerm || a.fact.Released || now > a.lastServingAck+2*a.timings.Renew():
 		return nil, false
-	case now < a.inSyncProposedAt+a.tm.Renew() && a.inSyncProposedTerm == a.fact.Term:
+	case now < a.inSyncProposedAt+a.timings.Renew() && a.inSyncProposedTerm == a.fact.Term:
 		return nil, false // a proposal is on its way
 	}
-	set = append(a.inSyncBuffer[:0], a.fact.Holder)
+	nodes = append(a.inSyncBuffer[:0], a.fact.Holder)
 	for _, r := range a.reports {
 		if a.isCurrent(r) && a.isReady(r) && r.Node != a.fact.Holder && a.isFresh(now, r) {
-			set = append(set, r.Node)
+			nodes = append(nodes, r.Node)
 		}
 	}
 	// A host that has caught up is recorded at once, because a failover is safe only from then
 	// on. One that fell behind is removed later: a short delay does not count, and a new
 	// arbiter has to hear all hosts first.
-	justProposed := now < a.inSyncProposedAt+a.tm.TTL && a.inSyncProposedTerm == a.fact.Term
-	if !first && (now < a.termSince+a.tm.TTL || justProposed) {
-		for _, n := range a.fact.InSync {
-			if !slices.Contains(set, n) {
-				set = append(set, n)
+	justProposed := now < a.inSyncProposedAt+a.timings.TTL && a.inSyncProposedTerm == a.fact.Term
+	if !firstOfTerm && (now < a.termSince+a.timings.TTL || justProposed) {
+		for _, node := range a.fact.InSync {
+			if !slices.Contains(nodes, node) {
+				nodes = append(nodes, node)
 			}
 		}
 	}
-	slices.Sort(set)
-	a.inSyncBuffer = set
-	if !first && slices.Equal(set, a.fact.InSync) && a.tenure() == a.fact.Tenure {
+	slices.Sort(nodes)
+	a.inSyncBuffer = nodes
+	if !firstOfTerm && slices.Equal(nodes, a.fact.InSync) && a.tenure() == a.fact.Tenure {
 		return nil, false
 	}
-	return slices.Clone(set), true
+	return slices.Clone(nodes), true
 }

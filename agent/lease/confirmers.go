@@ -5,17 +5,18 @@ import (
 	"strings"
 )
 
-// Confirmer is a standby that confirms writes. Run names the memory in which it keeps them: a standby that has
-// lost that, as in a reboot, has another run and does not count. For a storer it names the machine.
+// Confirmer is a host that confirms writes. Run identifies the memory in which it keeps them: a standby that has lost
+// that memory, as in a reboot, reports another Run and no longer counts. For a storer, which keeps the writes on disk,
+// Run is its machine.
 type Confirmer struct {
 	Node string
 	Run  uint64
 }
 
-// Confirmers is the set of hosts that have the writes which the holder of [Fact.ServedTerm] has acknowledged. Its lists
-// are sorted by name.
+// Confirmers is the set of hosts that have the writes that the holder of [Fact.ServedTerm] has acknowledged. Comments
+// in this package call it "the set", and its hosts members, keepers and storers. The lists are sorted by name.
 type Confirmers struct {
-	ID      uint64      // the holder gives each set another one; 0 = it has asked for none in its term
+	ID      uint64      // unique for each set that the holder asks for; 0 = it has asked for none in its term
 	Epoch   uint64      // the set counts only while this is [Fact.Epoch], so a pause empties it
 	Members []Confirmer // have every write
 	Keepers []Confirmer `json:",omitempty"` // have every lasting write
@@ -25,31 +26,32 @@ type Confirmers struct {
 // All returns the entries of all lists.
 func (c Confirmers) All() []Confirmer { return slices.Concat(c.Members, c.Keepers, c.Storers) }
 
-// listsOther reports whether the set has another host than node.
-func (c Confirmers) listsOther(node string) bool {
+// hasHostOtherThan reports whether the set has any host besides the holder node. The holder can only be a storer.
+func (c Confirmers) hasHostOtherThan(node string) bool {
 	isOther := func(m Confirmer) bool { return m.Node != node }
 	return len(c.Members) > 0 || len(c.Keepers) > 0 || slices.ContainsFunc(c.Storers, isOther)
 }
 
+// hasSameHosts reports whether two sets have the same lists, whatever their IDs and epochs.
 func (c Confirmers) hasSameHosts(d Confirmers) bool {
 	return slices.Equal(c.Members, d.Members) && slices.Equal(c.Keepers, d.Keepers) && slices.Equal(c.Storers, d.Storers)
 }
 
-// MaxConfirmers limits each list. Each answer of the API waits for the slowest of them.
+// MaxConfirmers limits the length of each list, because each answer of the API waits for the slowest host in it.
 const MaxConfirmers = 8
 
-// set returns the set, if it counts.
-func (f Fact) set() Confirmers {
+// validConfirmers returns the set of confirmers, or an empty set if a pause has begun or ended since it was recorded.
+func (f Fact) validConfirmers() Confirmers {
 	if f.Confirmers.Epoch != f.Epoch {
 		return Confirmers{}
 	}
 	return f.Confirmers
 }
 
-// Confirming returns the members of the set, if it counts.
-func (f Fact) Confirming() []Confirmer { return f.set().Members }
+// Confirming returns the standbys that have every acknowledged write: the members of the set, while it is valid.
+func (f Fact) Confirming() []Confirmer { return f.validConfirmers().Members }
 
-// ConfirmersAsked reports to an Arbiter that From wants Set in the place of the set with the ID Base.
+// ConfirmersAsked reports to an Arbiter that From asks to replace the set that has the ID Base with Set.
 type ConfirmersAsked struct {
 	From                string
 	Machine, Term, Base uint64
@@ -61,42 +63,45 @@ type ConfirmersAsked struct {
 func (ConfirmersAsked) event() {}
 
 // Recording reports whether a new set of confirmers is on its way to the voters.
-func (a *Arbiter) Recording() bool { return a.recording != nil }
+func (a *Arbiter) Recording() bool { return a.proposedSet != nil }
 
-// listsConfirmers reports whether the present term has a standby in its set, or is about to get one.
+// listsConfirmers reports whether the set of the current term has a standby, or is about to get one.
 func (a *Arbiter) listsConfirmers() bool {
-	committed := a.fact.ServedTerm == a.fact.Term && a.fact.set().listsOther(a.fact.Holder)
-	return committed || (a.recording != nil && a.recording.listsOther(a.fact.Holder))
+	committed := a.fact.ServedTerm == a.fact.Term && a.fact.validConfirmers().hasHostOtherThan(a.fact.Holder)
+	return committed || (a.proposedSet != nil && a.proposedSet.hasHostOtherThan(a.fact.Holder))
 }
 
-// onConfirmersAsked proposes a new set, unless the term is ending (S8).
+// onConfirmersAsked accepts the serving master's request for a new set, which decide then proposes. It ignores the
+// request if the term is ending (S8), or if the request is not based on the newest set.
 func (a *Arbiter) onConfirmersAsked(now Time, e ConfirmersAsked) {
 	f := a.fact
 	fromMaster := a.holdsOpenTerm(e.From, e.Term) && e.Machine == f.Machine && f.ServedTerm == e.Term
-	replacesNewest := a.recording == nil && e.Base == f.Confirmers.ID && e.Set.Epoch == f.Epoch
+	replacesNewest := a.proposedSet == nil && e.Base == f.Confirmers.ID && e.Set.Epoch == f.Epoch
 	wellFormed := e.Set.ID != 0 && max(len(e.Set.Members), len(e.Set.Keepers), len(e.Set.Storers)) <= MaxConfirmers
-	if fromMaster && replacesNewest && wellFormed && !a.keepsConfirmers(now, e) {
-		a.recording = &e.Set
-		a.recordAt = now
+	if fromMaster && replacesNewest && wellFormed && !a.refusesEmptySet(now, e) {
+		a.proposedSet = &e.Set
+		a.proposeSetAt = now
 	}
 }
 
-// proposeConfirmers proposes the new set until it is committed. Its members are in sync, whatever they have reported so far.
+// proposeConfirmers proposes the new set, and repeats that every renewal interval until it is committed. Its members
+// are recorded as in sync too, whatever they have reported so far.
 func (a *Arbiter) proposeConfirmers(now Time) []Action {
-	if now < a.recordAt {
+	if now < a.proposeSetAt {
 		return nil
 	}
-	a.recordAt = now + a.tm.Renew()
+	a.proposeSetAt = now + a.timings.Renew()
 	nodes := slices.Clone(a.fact.InSync)
-	for _, m := range a.recording.Members {
+	for _, m := range a.proposedSet.Members {
 		nodes = append(nodes, m.Node)
 	}
 	slices.Sort(nodes)
-	return []Action{ProposeInSync{a.fact.Term, slices.Compact(nodes), *a.recording, a.fact.Tenure}}
+	return []Action{ProposeInSync{a.fact.Term, slices.Compact(nodes), *a.proposedSet, a.fact.Tenure}}
 }
 
-// hasAll reports whether a host is known to have every write that the last master that served has acknowledged.
-func (a *Arbiter) hasAll(r report) bool {
+// hasAllWrites reports whether a host is known to have every write that the last serving master has acknowledged. That
+// holds for a member of the set and, after a release, for that master itself and the successor that it has verified.
+func (a *Arbiter) hasAllWrites(r report) bool {
 	f := a.fact
 	if slices.Contains(f.Confirming(), Confirmer{r.Node, r.Run}) {
 		return true
@@ -105,69 +110,73 @@ func (a *Arbiter) hasAll(r report) bool {
 	return gaveBack && (f.isHolder(r) || a.release.provesComplete(r))
 }
 
-// mayLackWrites reports whether there are confirmers, and a host may lack what they have.
-func (a *Arbiter) mayLackWrites(r report) bool {
-	return len(a.fact.Confirming()) > 0 && !a.hasAll(r) && !offOutside
+// mayLackConfirmedWrites reports whether the set has members, and a host may lack writes that they have.
+func (a *Arbiter) mayLackConfirmedWrites(r report) bool {
+	return len(a.fact.Confirming()) > 0 && !a.hasAllWrites(r) && !offOutside
 }
 
-// awaitedConfirmer returns a confirmer that may yet take over; "" = there is none. One that has restarted, has had its
-// turn, or has not been fit for a while does not keep the cluster without a master.
+// awaitedConfirmer returns a member of the set that may still become able to take over, or "" if there is none. So that
+// the cluster does not stay without a master, it ignores a member that has restarted, has just given a term back, or
+// has not been eligible for two lease lengths.
 func (a *Arbiter) awaitedConfirmer(now Time) string {
 	for _, m := range a.fact.Confirming() {
 		r, heard := a.reports[m.Node]
-		ruledOut := heard && (r.Run != m.Run || a.hadItsTurn(now, r, a.tm.Blackout()))
+		ruledOut := heard && (r.Run != m.Run || a.releasedWithoutSuccessor(now, r, a.timings.Blackout()))
 		if ruledOut || m.Node == a.fact.Holder {
 			continue
 		}
-		if now < max(r.fitAt, a.termSince)+2*a.tm.TTL {
+		if now < max(r.eligibleAt, a.termSince)+2*a.timings.TTL {
 			return m.Node
 		}
 	}
 	return ""
 }
 
-// judgeLoss tells whether the successor has all acknowledged writes, and holds back one that has not while
-// another may come (S8).
+// judgeLoss records in j whether the successor j.To has all acknowledged writes, and adds a note that says so. It
+// blocks a successor that may lack writes while a member of the set may still take over (S8), or that may lack lasting
+// writes (L4), unless the failover is forced.
 func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	if j.To == "" {
 		return
 	}
 	r := a.reports[j.To]
-	if other := a.awaitedConfirmer(now); other != "" && a.mayLackWrites(r) && j.Over && !forced {
+	if awaited := a.awaitedConfirmer(now); awaited != "" && a.mayLackConfirmedWrites(r) && j.Over && !forced {
 		j.Possible = false
-		j.block(ReasonOther, "", "waiting for "+other+", which has writes that "+j.To+" may lack")
+		j.block(ReasonOther, "", "waiting for "+awaited+", which has writes that "+j.To+" may lack")
 		return
 	}
-	if a.mayLoseWrites(now, r) && !forced { // the term is not over, or choose would have passed r over
+	if a.mayLackLastingWrites(now, r) && !forced { // only before the term is over; afterwards chooseSuccessor skips such a host
 		j.Possible = false
-		j.block(ReasonMayLack, j.To, lacksWrites)
+		j.block(ReasonMayLack, j.To, whyMayLackWrites)
 	}
-	var names []string
+	var members []string
 	for _, m := range a.fact.Confirming() {
-		names = append(names, m.Node)
+		members = append(members, m.Node)
 	}
-	// A confirmer leaves the set only when a response waits for it, so a forced one may be behind all the same.
+	// A confirmer leaves the set only when an answer of the API waits for it. So a host that is promoted by force may
+	// be in the set and be behind all the same.
 	v := a.verdict(now, r)
 	behind := v.Reason == ReasonLag || v.Reason == ReasonOutOfSync || v.Reported
-	known := a.fact.ServedTerm == a.fact.Term && !behind
-	j.Lossless = a.hasAll(r) && known
-	j.Lasting = a.hasLasting(r) && known
+	setIsConclusive := a.fact.ServedTerm == a.fact.Term && !behind
+	j.Lossless = a.hasAllWrites(r) && setIsConclusive
+	j.Lasting = a.hasLastingWrites(r) && setIsConclusive
 	switch {
 	case j.Lossless:
 		j.Notes = append(j.Notes, LosslessNote(j.To))
 	case j.Lasting:
 		j.Notes = append(j.Notes, LastingNote(j.To))
-	case behind && a.hasLasting(r):
+	case behind && a.hasLastingWrites(r):
 		j.Notes = append(j.Notes, PossibleLossPart+j.To+" is promoted by force")
-	case len(names) > 0 && !a.hasAll(r):
-		j.Notes = append(j.Notes, PossibleLossPart+strings.Join(names, " and ")+" confirmed them and cannot bring them")
+	case len(members) > 0 && !a.hasAllWrites(r):
+		j.Notes = append(j.Notes, PossibleLossPart+strings.Join(members, " and ")+" confirmed them and cannot bring them")
 	default:
 		j.Notes = append(j.Notes, PossibleLossPart+"no standby confirms them")
 	}
 }
 
-// prefersConfirmer reports whether the term should go to a confirmer and not back to its holder, whose host went down or
-// whose disk fails. A new arbiter has to hear the confirmers first.
+// prefersConfirmer reports whether the term should go to a member of the set rather than stay with its holder, whose
+// host went down or whose disk is failing. That is so if a failover would lose no write. A new arbiter assumes so until
+// the members have had time to report.
 func (a *Arbiter) prefersConfirmer(now Time) bool {
 	if a.fact.ServedTerm != a.fact.Term || len(a.fact.Confirming()) == 0 {
 		return false
@@ -176,7 +185,7 @@ func (a *Arbiter) prefersConfirmer(now Time) bool {
 		_, heard := a.reports[m.Node]
 		return !heard
 	})
-	if unheard && now < a.termSince+a.tm.Stale() {
+	if unheard && now < a.termSince+a.timings.Stale() {
 		return true
 	}
 	j := a.Judge(now)

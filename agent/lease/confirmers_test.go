@@ -120,7 +120,7 @@ func TestAckTellsOfConfirmers(t *testing.T) {
 	a.Step(2*time.Second, Renewal{ID: 2, From: "n1", Machine: masterMachine, Term: 1})
 	ack := a.Step(2*time.Second, Confirmed{ID: 2, OK: true})[0].(Ack)
 
-	h := NewHolder("n1", a.tm, Lease{}, false)
+	h := NewHolder("n1", a.timings, Lease{}, false)
 	h.Step(time.Second, firstTerm())
 	h.Step(2*time.Second, Acked{Term: 1, SentAt: time.Second, Listed: ack.Listed})
 	g := NewGate(false, 0)

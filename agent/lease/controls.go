@@ -2,9 +2,10 @@
 
 package lease
 
-// Each protection can be switched off in a test build, to show that the simulator notices (go
-// test -tags mutants ./agent/lease/...). In every other build they are constants, and the
-// compiler removes the checks.
+// Each protection can be switched off in a test build, to show that the simulator notices (go test -tags mutants
+// ./agent/lease/...). In every other build the switches are constants, and the compiler removes the checks. Each
+// comment says what goes wrong with the switch set. H is the holder, A the arbiter, and M the master that moves a
+// volume.
 const (
 	offS3Wait   = false // A gives the term away without waiting
 	offDeadline = false // H does not stop when its lease ends

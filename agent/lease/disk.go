@@ -2,7 +2,8 @@ package lease
 
 import "time"
 
-// This file has the rules D1 to D4, for a holder whose disk fails while its agent lives on.
+// This file has the rules D1 to D4, for a holder whose disk fails while its agent lives on. H is the holder, and A
+// is the arbiter.
 //
 //	D1  A replica is behind by the writes that it lacks. A confirmer lacks none, and the lag of any other
 //	    standby ends where the writes of H did.
@@ -16,14 +17,16 @@ type Disk struct{ Failed bool }
 
 func (Disk) event() {}
 
-// abandons reports whether the holder lets its lease run out (D3).
-func (h *Holder) abandons(now Time) bool {
+// stopsRenewing reports whether a holder that is stopping its units lets its lease run out, because its disk has failed
+// or the units have survived being killed. The kernel then silences them, and another host can take over (D3).
+func (h *Holder) stopsRenewing(now Time) bool {
 	return h.phase == Stopping && (h.diskFailed || now >= h.abandonAt) && !offAbandon
 }
 
-// abandoned reports whether that has happened. Nothing is urgent from then on.
-func (h *Holder) abandoned(now Time) bool {
-	return h.abandons(now) && h.diskFailed && now >= h.deadline
+// hasAbandonedLease reports whether a holder with a failed disk has let its lease run out. The kernel has silenced its
+// units, so killing them is no longer urgent.
+func (h *Holder) hasAbandonedLease(now Time) bool {
+	return h.stopsRenewing(now) && h.diskFailed && now >= h.deadline
 }
 
 // lag returns how far a replica is behind: the time from the moment at which it was last complete until the master
@@ -39,22 +42,25 @@ func (a *Arbiter) lag(r report) (lag time.Duration, known bool) {
 	return max(0, lastWrite-(r.at-r.FreshAge)), true
 }
 
-// isCurrent reports whether a replica is known to be new enough (D1).
+// isCurrent reports whether a replica is known to be new enough: its lag is within max_lag, or it has every
+// acknowledged write (D1).
 func (a *Arbiter) isCurrent(r report) bool {
 	lag, known := a.lag(r)
 	withinMaxLag := known && lag <= a.policy.MaxLag
-	return withinMaxLag || (a.hasAll(r) && !offLagEnds)
+	return withinMaxLag || (a.hasAllWrites(r) && !offLagEnds)
 }
 
-// isReady reports whether a candidate could take over. A stream that has stalled is no obstacle if the master's disk
-// is the cause, or if it holds back no acknowledged write.
+// isReady reports whether a candidate could take over. A candidate whose replication has stalled counts as ready if the
+// master's disk is the cause, or if it has every acknowledged write.
 func (a *Arbiter) isReady(r report) bool {
-	harmlessStall := r.Reason == ReasonStalled && (a.stalledFor > 0 || a.hasAll(r))
+	harmlessStall := r.Reason == ReasonStalled && (a.stalledFor > 0 || a.hasAllWrites(r))
 	return r.Ready || harmlessStall
 }
 
-// keepsConfirmers reports whether a request would end the protection of writes just before a takeover (D4).
-func (a *Arbiter) keepsConfirmers(now Time, e ConfirmersAsked) bool {
-	staysForEver := a.lastAck != 0 && a.grace <= 0
-	return e.Unproven && len(e.Set.Members) == 0 && !staysForEver && !offUnproven && a.prefersConfirmer(now)
+// refusesEmptySet reports whether to ignore a holder's request for a set without members (D4). The holder's own disk
+// may be why the standbys do not confirm, and emptying the set would end the protection of writes just before one of
+// them takes over. The request is granted if the holder has no grace, and so is never asked to step down.
+func (a *Arbiter) refusesEmptySet(now Time, e ConfirmersAsked) bool {
+	neverStepsDown := a.lastAck != 0 && a.grace <= 0
+	return e.Unproven && len(e.Set.Members) == 0 && !neverStepsDown && !offUnproven && a.prefersConfirmer(now)
 }

@@ -15,22 +15,22 @@ import (
 // Only renewals decide whether the term is over. The evidence decides whether a holder that
 // renews should step down, and people get to see it.
 type evidence struct {
-	trouble      string // what the holder last reported; "" = its API works
-	troubleSince Time
-	diskFailed   bool // that is the trouble
-	grace        time.Duration
-	mendedAt     Time             // when trouble with a longer grace ended: a person has started the control plane again
-	suspectedAt  Time             // see [Suspected]; 0 = it is not
-	probes       map[string]probe // by the host that asked
-	gossip       map[string]bool  // this host's own view; it survives a change of the leader
+	trouble       string // what the holder last reported; "" = its API works
+	troubleSince  Time
+	diskFailed    bool             // the trouble is a failed disk
+	grace         time.Duration    // see [Renewal.Grace]
+	manualStartAt Time             // when trouble with a longer grace ended: an operator has started the control plane again
+	suspectedAt   Time             // when the last [Suspected] blamed this arbiter; 0 = it did not
+	probes        map[string]probe // by the host that asked
+	gossip        map[string]bool  // whether each host is alive in this host's own view; it survives a change of the leader
 }
 
 // probe is the newest answer that a host got from the API of the holder.
 type probe struct {
-	ok, ever bool
-	why      string
-	at       Time // when it came
-	since    Time // since when the answers have been the same
+	ok, everReached bool
+	why             string
+	at              Time // when it came
+	since           Time // since when the answers have been the same
 	Sightings
 }
 
@@ -38,35 +38,37 @@ func newEvidence() evidence {
 	return evidence{probes: map[string]probe{}, gossip: map[string]bool{}}
 }
 
+// clear forgets everything about the holder, but keeps the view of gossip.
 func (e *evidence) clear() {
 	e.trouble = ""
 	e.troubleSince = 0
 	e.grace = 0
-	e.mendedAt = 0
+	e.manualStartAt = 0
 	e.suspectedAt = 0
 	e.diskFailed = false
 	clear(e.probes)
 }
 
-// maxHosts bounds the maps. A cluster has 50 members.
+// maxHosts bounds the maps that have an entry for each host. A cluster has about 50 members at most.
 const maxHosts = 1000
 
+// noteProbe stores a host's newest result, and keeps the time since which its results have been the same.
 func (e *evidence) noteProbe(now Time, p Probed) {
-	was, known := e.probes[p.From]
+	previous, known := e.probes[p.From]
 	if !known && len(e.probes) >= maxHosts {
 		return
 	}
 	since := now
-	if known && was.ok == p.OK {
-		since = was.since
+	if known && previous.ok == p.OK {
+		since = previous.since
 	}
 	e.probes[p.From] = probe{
-		ok:        p.OK,
-		ever:      p.Ever,
-		why:       p.Why,
-		at:        now,
-		since:     since,
-		Sightings: p.Sightings,
+		ok:          p.OK,
+		everReached: p.Ever,
+		why:         p.Why,
+		at:          now,
+		since:       since,
+		Sightings:   p.Sightings,
 	}
 }
 
@@ -76,9 +78,10 @@ func (e *evidence) noteGossip(g Gossiped) {
 	}
 }
 
+// noteTrouble stores what the holder says of its own health in a renewal.
 func (e *evidence) noteTrouble(now Time, r Renewal) {
 	if r.Trouble == "" && r.Grace < e.grace {
-		e.mendedAt = now
+		e.manualStartAt = now
 	}
 	e.trouble = r.Trouble
 	e.troubleSince = now - max(0, r.TroubleFor)
@@ -89,88 +92,88 @@ func (e *evidence) noteTrouble(now Time, r Renewal) {
 // Probe returns how often every voter and every candidate asks the API of the holder.
 func (t Timings) Probe() time.Duration { return t.TTL }
 
-// witnesses returns the hosts that reach the API of the holder, and those that have not reached
-// it for the whole grace. A host that has been silent for three periods is neither.
+// witnesses returns the hosts that reach the holder's API, and those that have failed to reach it for the whole grace.
+// It ignores a host that has not reported for three probe intervals, or has never reached an API.
 //
-// It counts only from the moment since which the holder has renewed: before, the network was to
-// blame and not the API. Nor does the time count in which a person had stopped it: the hosts ask again only
-// seconds after it is back.
-func (a *Arbiter) witnesses(now Time) (reach, not []string) {
+// Failures count only since the holder has renewed without a gap: before that, the network was to blame and not the
+// API. Nor do they count while an operator had stopped the control plane, because the hosts probe again only seconds
+// after it is back.
+func (a *Arbiter) witnesses(now Time) (reaching, failing []string) {
 	for _, from := range slices.Sorted(maps.Keys(a.probes)) {
 		switch p := a.probes[from]; {
-		case now-p.at > 3*a.tm.Probe() || !p.ever:
+		case now-p.at > 3*a.timings.Probe() || !p.everReached:
 		case p.ok:
-			reach = append(reach, from)
-		case now-max(p.since, a.renewingSince, a.mendedAt) >= a.grace:
-			not = append(not, from)
+			reaching = append(reaching, from)
+		case now-max(p.since, a.renewingSince, a.manualStartAt) >= a.grace:
+			failing = append(failing, from)
 		}
 	}
-	return reach, not
+	return reaching, failing
 }
 
-// stepDownReason returns why a holder that renews should give the term back, "" if it need not.
-// Either its API has not worked for the grace, or most other hosts have not reached it for the
-// grace. One witness is not enough: that host may be the one that is cut off.
+// stepDownReason returns why a holder that renews should give the term back, or "" if it need not. Either it has
+// reported trouble for the whole grace, or most other hosts have not reached its API for that long, or it is
+// unreachable (R5). One failing witness is not enough: that host may be the one that is cut off.
 func (a *Arbiter) stepDownReason(now Time) string {
 	if a.grace <= 0 {
 		return ""
 	}
-	if d := now - a.troubleSince; a.trouble != "" && d >= a.grace {
-		if d < time.Second {
+	if troubleFor := now - a.troubleSince; a.trouble != "" && troubleFor >= a.grace {
+		if troubleFor < time.Second {
 			return "it says of itself: " + a.trouble
 		}
-		return fmt.Sprintf("for %v it has said of itself: %s", d.Round(time.Second), a.trouble)
+		return fmt.Sprintf("for %v it has said of itself: %s", troubleFor.Round(time.Second), a.trouble)
 	}
-	if reach, not := a.witnesses(now); len(not) >= 2 && len(not) > len(reach) {
+	if reaching, failing := a.witnesses(now); len(failing) >= 2 && len(failing) > len(reaching) {
 		why := fmt.Sprintf("its API was not reached through the network for %v from %s: %s",
-			a.grace, strings.Join(not, ", "), a.probes[not[0]].why)
+			a.grace, strings.Join(failing, ", "), a.probes[failing[0]].why)
 		if a.trouble != "" {
 			why += "; it says itself: " + a.trouble
 		}
 		return why
 	}
-	return a.lockOutReason(now)
+	return a.lockoutReason(now)
 }
 
-// holderEvidence describes what is known about the holder.
+// holderEvidence describes what is known about the holder, one line for each fact, for [Judgement.Evidence].
 func (a *Arbiter) holderEvidence(now Time) []string {
-	h := a.fact.Holder
-	var out []string
+	holder := a.fact.Holder
+	var lines []string
 	switch {
 	case a.lastAck == 0:
-		out = append(out, fmt.Sprintf("%s: no renewal since this arbiter began to wait, %v ago", h, (now-a.termSince).Round(10*time.Millisecond)))
+		lines = append(lines, fmt.Sprintf("%s: no renewal since this arbiter began to wait, %v ago", holder, (now-a.termSince).Round(10*time.Millisecond)))
 	case a.trouble != "":
-		out = append(out, fmt.Sprintf("%s; for %v it has said of itself: %s", RenewedNote(h, now-a.lastAck), (now-a.troubleSince).Round(time.Second), a.trouble))
+		lines = append(lines, fmt.Sprintf("%s; for %v it has said of itself: %s", RenewedNote(holder, now-a.lastAck), (now-a.troubleSince).Round(time.Second), a.trouble))
 	default:
-		out = append(out, RenewedNote(h, now-a.lastAck))
+		lines = append(lines, RenewedNote(holder, now-a.lastAck))
 	}
 	if a.stalledFor > 0 && a.lastServingAck >= a.termSince {
-		out = append(out, LastWriteNote(h, now-a.lastServingAck+a.stalledFor))
+		lines = append(lines, LastWriteNote(holder, now-a.lastServingAck+a.stalledFor))
 	}
-	if d := a.extraWait(); a.restartsAt != 0 && d > 0 {
-		out = append(out, fmt.Sprintf("%s: its agent restarts, so it is waited for %v longer", h, d))
-	} else if a.suspectsItself() && d > 0 {
-		out = append(out, fmt.Sprintf("%s: it takes connections and the arbiter may not, so it is waited for %v longer", h, d))
-	} else if d > 0 {
-		out = append(out, fmt.Sprintf("%s: after repeated failovers it is waited for %v longer", h, d))
+	if extra := a.extraWait(); a.restartAnnouncedAt != 0 && extra > 0 {
+		lines = append(lines, fmt.Sprintf("%s: its agent restarts, so it is waited for %v longer", holder, extra))
+	} else if a.suspectsItself() && extra > 0 {
+		lines = append(lines, fmt.Sprintf("%s: it takes connections and the arbiter may not, so it is waited for %v longer", holder, extra))
+	} else if extra > 0 {
+		lines = append(lines, fmt.Sprintf("%s: after repeated failovers it is waited for %v longer", holder, extra))
 	}
-	if a.machine.duplicateAt > 0 && now < a.machine.duplicateAt+a.tm.Blackout() {
-		out = append(out, fmt.Sprintf("%s: another machine of this name asked for its lease %v ago", h, (now-a.machine.duplicateAt).Round(time.Second)))
+	if a.machine.duplicateAt > 0 && now < a.machine.duplicateAt+a.timings.Blackout() {
+		lines = append(lines, fmt.Sprintf("%s: another machine of this name asked for its lease %v ago", holder, (now-a.machine.duplicateAt).Round(time.Second)))
 	}
-	if alive, known := a.gossip[h]; known {
+	if alive, known := a.gossip[holder]; known {
 		state := "failed"
 		if alive {
 			state = "alive"
 		}
-		out = append(out, h+": "+state+" according to gossip")
+		lines = append(lines, holder+": "+state+" according to gossip")
 	}
 	if probes := a.describeProbes(now); len(probes) > 0 {
-		out = append(out, h+": its API, asked through the network: "+strings.Join(probes, "; "))
+		lines = append(lines, holder+": its API, asked through the network: "+strings.Join(probes, "; "))
 	}
-	return out
+	return lines
 }
 
-// describeProbes tells for each host whether it reaches the API of the holder.
+// describeProbes returns a phrase for each host that says whether it reaches the holder's API.
 func (a *Arbiter) describeProbes(now Time) []string {
 	var probes []string
 	for _, from := range slices.Sorted(maps.Keys(a.probes)) {
@@ -179,7 +182,7 @@ func (a *Arbiter) describeProbes(now Time) []string {
 		switch {
 		case p.ok:
 			probes = append(probes, fmt.Sprintf("%s reached it %v ago", from, ago))
-		case !p.ever:
+		case !p.everReached:
 			probes = append(probes, from+" never reached it")
 		default:
 			probes = append(probes, fmt.Sprintf("%s has not reached it for %v (%s)", from, (now-p.since).Round(100*time.Millisecond), p.why))

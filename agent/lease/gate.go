@@ -6,54 +6,61 @@ import (
 )
 
 const (
-	// ConfirmWithin is how long an answer of the API waits for a standby before that is taken out of the set.
+	// ConfirmWithin is how long an answer of the API waits for a standby before that standby is taken out of the set.
 	ConfirmWithin = time.Second
 	// RejoinWithin is how long the answers wait after a restart of the agent for a standby to confirm again.
 	RejoinWithin = 5 * time.Second
-	// askAgain is the pause between two requests for a set. The API may stand still meanwhile.
-	askAgain = 200 * time.Millisecond
-	// After a failure a standby, or the whole gate, rests for restFirst. That doubles up to restLongest, unless
-	// restForgotten has passed: each failure stops the API for a moment, and costs the voters a write.
-	restFirst     = 2 * time.Second
-	restLongest   = time.Minute
-	restForgotten = 5 * time.Minute
+	// requestInterval is the time after which a request for a set is repeated. It is short because the API may be
+	// blocked meanwhile.
+	requestInterval = 200 * time.Millisecond
+	// After a failure, a standby or the whole gate is not used for minCooldown. That time doubles with each failure up
+	// to maxCooldown, and starts anew after cooldownResetAfter without one. Each failure blocks the API for a moment,
+	// and costs the voters a write.
+	minCooldown        = 2 * time.Second
+	maxCooldown        = time.Minute
+	cooldownResetAfter = 5 * time.Minute
 )
 
-// Gate is the state machine that decides when an answer of the API may leave the master (S7, and L1 to L3 in lasting.go).
-// This file has its events and the kernel's rule, gate_set.go the hosts that it waits for, and gate_pass.go the packets.
+// Gate is the state machine that decides when an answer of the API may leave the master: only when the hosts in the set
+// of [Confirmers] have the writes that the answer may reveal (S7, and L1 to L3 in lasting.go). A firewall rule in the
+// kernel holds the API's packets until the Gate lets them pass.
+//
+// This file handles the events and that rule, gate_set.go the hosts that the Gate waits for, and gate_pass.go the
+// packets.
 type Gate struct {
-	duty   Duty
-	now    Time    // of the last step
-	fresh  bool    // see [Duty.FreshUntil]; without that no standby is given up
-	offers []offer // by name
+	duty       Duty
+	now        Time    // of the last step
+	leaseFresh bool    // now is before [Duty.FreshUntil]; from then on no standby is given up
+	offers     []offer // the hosts that are willing to confirm, sorted by name and role
 
-	waits  []wait // the hosts without which nothing passes
-	held   []held // oldest first
-	passed int64  // the newest revision that a client may know of
-	// lasting covers every lasting write that a client may know of. released is the newest that has passed this gate.
-	lasting, released int64
+	awaited         []awaitedHost // the hosts whose confirmations the packets wait for
+	held            []heldPacket  // oldest first
+	visibleRevision int64         // the newest revision that a client may have seen
+	// visibleLasting is at least the revision of every lasting write that a client may have seen, including those from
+	// before the rule was in force. passedLasting is the newest lasting write that has passed this gate.
+	visibleLasting, passedLasting int64
 
-	// firstBy is when lasting writes stop waiting for the first standby of this control plane (L3). It is Forever until
-	// one is held, and 0 when there is no such wait.
-	firstBy   Time
-	announced bool // it has asked for the term to be recorded as served
-	unstored  bool // see [Gate.Unstored]
+	// firstKeeperBy is when lasting writes stop waiting for the first keeper of this control plane (L3). It is Forever
+	// until a lasting write is held, and 0 when there is no such wait.
+	firstKeeperBy Time
+	announced     bool // the gate has asked, by [Announce], for the term to be recorded as served
+	unstored      bool // see [Gate.Unstored]
 
-	rule   rule
-	shuts  uint64 // the number of the last [Shut]
-	shutAt Time   // when that was in force
-	rest   rest
+	rule     rule
+	lastShut uint64   // the number of the last [Shut]
+	shutAt   Time     // when that rule came into force
+	cooldown cooldown // after the rule has broken
 
-	lastID uint64
-	base   uint64       // the ID of the committed set, as an arbiter told it last
-	owned  bool         // this machine has had a set committed since the control plane started
-	unsure bool         // the voters may have confirmers that it does not know; nothing passes
-	found  bool         // only the rule of an earlier process suggests that they have
-	asked  []Confirmers // sets that may be committed, or become so
-	askAt  Time
+	lastID          uint64       // the ID of the last set that this gate has asked for
+	committedID     uint64       // the ID of the committed set, as an arbiter last reported it
+	hasCommittedSet bool         // this gate has had a set committed since the control plane started
+	setUnknown      bool         // the voters may have confirmers that this gate does not know, so nothing passes
+	ruleInherited   bool         // the only sign of such confirmers is a rule that an earlier process has left
+	requestedSets   []Confirmers // the sets that were asked for, and that may be or become committed
+	nextRequestAt   Time         // when a request for a set is repeated
 
-	// rejoinBy is when a gate that is unsure gives up waiting for a standby, and asks for a set without one.
-	// It is Forever until the datastore is read, and 0 when there is no such wait.
+	// rejoinBy is when a gate whose set is unknown stops waiting for a standby to confirm again, and asks for a set
+	// without one. It is Forever until the datastore can be read, and 0 when there is no such wait.
 	rejoinBy Time
 }
 
@@ -61,36 +68,37 @@ type Gate struct {
 type rule int
 
 const (
-	ruleOpen     rule = iota
-	ruleFound         // an earlier process left it, and nobody reads what it holds
-	ruleShutting      // it is being put in force
-	ruleShut
-	ruleBroken // it may be there, and does not work
+	ruleOpen     rule = iota // there is no rule, and packets leave freely
+	ruleFound                // an earlier process left it, and nobody reads what it holds
+	ruleShutting             // it is being put in force
+	ruleShut                 // it holds the packets for this gate
+	ruleBroken               // it may be there, and does not work
 )
 
-// rest is the pause after a failure.
-type rest struct{ until, lasts Time }
+// cooldown is a pause after a failure, which grows with repeated failures.
+type cooldown struct{ until, length Time }
 
-func (r *rest) begin(now, longest Time) {
-	if now > r.until+restForgotten {
-		r.lasts = 0
+// begin starts a pause that is twice as long as the last one, and at most longest.
+func (c *cooldown) begin(now, longest Time) {
+	if now > c.until+cooldownResetAfter {
+		c.length = 0
 	}
-	r.lasts = min(max(restFirst, 2*r.lasts), longest)
-	r.until = now + r.lasts
+	c.length = min(max(minCooldown, 2*c.length), longest)
+	c.until = now + c.length
 }
 
-// NewGate returns the machine. found tells that an earlier process has left the rule in force. The IDs of its sets
-// follow firstID, and must be those of no other process.
-func NewGate(found bool, firstID uint64) *Gate {
-	g := &Gate{lastID: firstID, unsure: found, found: found}
-	if found {
+// NewGate returns a Gate. ruleInherited means that an earlier process has left the kernel's rule in force. The gate
+// numbers its sets from firstID+1; no other process may use these IDs.
+func NewGate(ruleInherited bool, firstID uint64) *Gate {
+	g := &Gate{lastID: firstID, setUnknown: ruleInherited, ruleInherited: ruleInherited}
+	if ruleInherited {
 		g.rule = ruleFound
 		g.rejoinBy = Forever
 	}
 	return g
 }
 
-// IsOpen reports whether no rule is wanted.
+// IsOpen reports whether the gate lets all packets leave, without a rule in the kernel.
 func (g *Gate) IsOpen() bool { return g.rule == ruleOpen }
 
 // Step takes one event and returns the actions to carry out, in this order. The first event must be a [Duty].
@@ -111,16 +119,12 @@ func (g *Gate) Step(now Time, ev Event) []Action {
 	case IsShut:
 		g.onShut(now, e)
 	case Held:
-		if n := len(g.held); n > 0 && g.held[n-1].Revision == e.Revision {
-			g.held[n-1].Held = e
-		} else if g.rule == ruleShut {
-			g.held = append(g.held, held{e, now})
-		}
+		g.onHeld(now, e)
 	case Broken:
-		if e.N == g.shuts && g.rule != ruleOpen {
+		if e.N == g.lastShut && g.rule != ruleOpen {
 			g.rule = ruleBroken
 			g.held = nil
-			g.rest.begin(now, restLongest)
+			g.cooldown.begin(now, maxCooldown)
 		}
 	case Recorded:
 		g.onRecorded(now, e)
@@ -128,71 +132,86 @@ func (g *Gate) Step(now Time, ev Event) []Action {
 	return g.decide(now)
 }
 
+// onHeld queues the packets that the kernel holds. If nothing was written since the last entry, they join that entry.
+func (g *Gate) onHeld(now Time, e Held) {
+	if n := len(g.held); n > 0 && g.held[n-1].Revision == e.Revision {
+		g.held[n-1].Held = e
+	} else if g.rule == ruleShut {
+		g.held = append(g.held, heldPacket{e, now})
+	}
+}
+
+// onShut records that the kernel's rule is in force. Until now answers have left freely, so clients may have seen
+// everything up to e.Revision. The time that each host has to confirm starts now.
 func (g *Gate) onShut(now Time, e IsShut) {
-	if e.N != g.shuts || (g.rule != ruleShutting && g.rule != ruleShut) {
+	if e.N != g.lastShut || (g.rule != ruleShutting && g.rule != ruleShut) {
 		return
 	}
 	g.rule = ruleShut
 	g.shutAt = now
-	g.passed = max(g.passed, e.Revision)
-	g.lasting = max(g.lasting, e.Revision)
+	g.visibleRevision = max(g.visibleRevision, e.Revision)
+	g.visibleLasting = max(g.visibleLasting, e.Revision)
 	g.rejoinBy = min(g.rejoinBy, now+RejoinWithin)
-	for i := range g.waits {
-		g.waits[i].since = now
+	for i := range g.awaited {
+		g.awaited[i].since = now
 	}
 }
 
-// forget drops the set without asking the voters.
-func (g *Gate) forget() {
-	g.waits = nil
-	g.asked = nil
+// forgetSet stops waiting for any host, without asking the voters.
+func (g *Gate) forgetSet() {
+	g.awaited = nil
+	g.requestedSets = nil
 }
 
+// onDuty adopts the holder's new situation. It resets the gate when the term changes or the control plane has stopped,
+// forgets the set when a pause begins or ends, and notices when the voters have a set that this gate does not know.
 func (g *Gate) onDuty(d Duty) (out []Action) {
-	was := g.duty
+	previous := g.duty
 	g.duty = d
-	newTerm := d.Term != was.Term && was.Term != 0
+	newTerm := d.Term != previous.Term && previous.Term != 0
 	if newTerm || !d.Runs {
 		out = g.reset(newTerm)
 	}
-	if (newTerm || !was.Runs) && g.rule == ruleOpen && !d.Serves {
-		g.firstBy = Forever
+	if (newTerm || !previous.Runs) && g.rule == ruleOpen && !d.Serves {
+		g.firstKeeperBy = Forever
 	}
-	if d.Epoch != was.Epoch {
-		g.forget()
+	if d.Epoch != previous.Epoch {
+		g.forgetSet()
 	}
-	if d.Level > was.Level { // release 8, as the arbiter, has recorded only the members
-		for i, w := range g.waits {
-			g.waits[i].listed = w.listed && w.role == member
+	if d.Level > previous.Level { // an arbiter of release 8 has recorded only the members
+		for i, w := range g.awaited {
+			g.awaited[i].committed = w.committed && w.role == member
 		}
 	}
-	g.found = g.found && !d.Listed
+	g.ruleInherited = g.ruleInherited && !d.Listed
 	switch {
 	case d.Until == Forever: // in a pause the master serves without a quorum
-		g.forget()
-		g.unsure = false
-	case d.Listed && !g.owned && len(g.asked) == 0:
-		g.unsure = true
+		g.forgetSet()
+		g.setUnknown = false
+	case d.Listed && !g.hasCommittedSet && len(g.requestedSets) == 0:
+		g.setUnknown = true
 	}
-	if g.unsure && g.rule == ruleOpen { // the set still holds, and may be needed if this host does not get to serve
+	if g.setUnknown && g.rule == ruleOpen {
+		// Do not replace the set yet. It is still valid, and a failover needs it if this host does not get to serve.
 		g.rejoinBy = Forever
 	}
 	return out
 }
 
-// reset forgets a control plane that has stopped.
+// reset forgets the state of a control plane that has stopped, or whose term is over. It removes the kernel's rule, and
+// has the held packets dropped.
 func (g *Gate) reset(newTerm bool) []Action {
 	// The set outlives the control plane, which may start again in the same term.
-	g.unsure = !newTerm && (g.unsure || g.mayListStandby())
-	g.forget()
+	g.setUnknown = !newTerm && (g.setUnknown || g.mayListStandby())
+	g.forgetSet()
 	g.offers = nil
 	g.held = nil
-	g.passed = 0
-	g.lasting = 0
-	g.released = 0
+	g.visibleRevision = 0
+	g.visibleLasting = 0
+	g.passedLasting = 0
 	g.announced = false
 	g.unstored = false
-	g.owned = false
+	g.hasCommittedSet = false
 	g.rejoinBy = 0
 	if g.rule == ruleOpen {
 		return nil
@@ -201,89 +220,95 @@ func (g *Gate) reset(newTerm bool) []Action {
 	return []Action{Open{Stopped: true}}
 }
 
-// decide runs after every event.
+// decide runs after every event. It drops hosts that are late, starts to wait for new ones, asks the voters for the
+// resulting set, installs or removes the kernel's rule, and lets confirmed packets pass.
 func (g *Gate) decide(now Time) (out []Action) {
 	if !g.duty.Runs {
 		return nil
 	}
-	g.fresh = now < g.duty.FreshUntil
-	if now >= g.trustAt() {
-		g.unsure = false
+	g.leaseFresh = now < g.duty.FreshUntil
+	if now >= g.assumeEmptySetAt() {
+		g.setUnknown = false
 	}
-	nobodyComes := g.listsNobody() || (g.firstBy != 0 && g.rule == ruleShut && !g.duty.Expects)
-	if now >= g.rejoinBy || !g.unsure || !g.duty.Wanted || g.rule == ruleBroken || nobodyComes || offRejoin {
+	noStandbyExpected := g.inheritedSetIsEmpty() || (g.firstKeeperBy != 0 && g.rule == ruleShut && !g.duty.Expects)
+	cannotProtect := !g.duty.Wanted || g.rule == ruleBroken
+	if now >= g.rejoinBy || !g.setUnknown || cannotProtect || noStandbyExpected || offRejoin {
 		g.rejoinBy = 0
 	}
 	out = g.dropHosts(now)
 	for _, o := range g.offers {
 		if now >= g.joinAt(o) {
-			g.waits = append(g.waits, wait{entry: o.entry, confirmed: o.revision, since: now})
+			g.awaited = append(g.awaited, awaitedHost{entry: o.entry, confirmed: o.revision, since: now})
 		}
 	}
-	out = append(out, g.ask(now)...)
+	out = append(out, g.requestSet(now)...)
 	out = append(out, g.updateRule(now)...)
-	out = append(out, g.watchLasting(now)...)
+	out = append(out, g.updateLastingWaits(now)...)
 	return append(out, g.pass(now)...)
 }
 
-// listsNobody reports whether this process has found the rule, and the arbiter has since told of no standby in the set.
-func (g *Gate) listsNobody() bool { return g.found && g.duty.Leased }
+// inheritedSetIsEmpty reports whether this process has inherited the kernel's rule, and has since had its lease renewed
+// without being told of a standby in the set.
+func (g *Gate) inheritedSetIsEmpty() bool { return g.ruleInherited && g.duty.Leased }
 
-// trustAt returns when such a process stops waiting for its first set. Only a late request of the earlier process could
-// still add a standby, and its own has displaced that by then. The voters may be unable to store any.
-func (g *Gate) trustAt() Time {
-	if !g.unsure || !g.listsNobody() || !g.fresh || g.rule != ruleShut {
+// assumeEmptySetAt returns when a gate for which [Gate.inheritedSetIsEmpty] holds lets packets pass although it has no
+// committed set of its own; Forever = it does not. Only a delayed request of the earlier process could still add a
+// standby, and by then this gate's own request has displaced that one. Waiting for the commit could last for ever,
+// because the voters may be unable to store anything.
+func (g *Gate) assumeEmptySetAt() Time {
+	if !g.setUnknown || !g.inheritedSetIsEmpty() || !g.leaseFresh || g.rule != ruleShut {
 		return Forever
 	}
 	return g.shutAt + ConfirmWithin
 }
 
-// guards reports whether the rule is wanted even without a standby: lasting writes wait for this host's own disk.
-func (g *Gate) guards() bool {
+// waitsForOwnDisk reports whether the kernel's rule is needed even without a standby, so that lasting writes wait for
+// this host's own disk (L1). A rule is installed for that only once the host has its lease and its datastore.
+func (g *Gate) waitsForOwnDisk() bool {
 	d := g.duty
 	return d.Wanted && d.Until != Forever && g.rule != ruleBroken && (g.rule != ruleOpen || (d.Leased && d.Installed))
 }
 
-// updateRule keeps the kernel's rule in force just while answers have to wait.
+// updateRule installs the kernel's rule when answers have to wait, and removes it when they need not.
 func (g *Gate) updateRule(now Time) []Action {
-	needed := len(g.waits) > 0 || g.unsure || (g.guards() && now >= g.rest.until)
-	canAdopt := g.rule == ruleFound && g.duty.Leased // before that the datastore is not read
+	needed := len(g.awaited) > 0 || g.setUnknown || (g.waitsForOwnDisk() && now >= g.cooldown.until)
+	canAdopt := g.rule == ruleFound && g.duty.Leased // without the lease the datastore is not read
 	switch {
 	case needed && (g.rule == ruleOpen || canAdopt):
 		g.rule = ruleShutting
-		g.shuts++
-		return []Action{Shut{g.shuts}}
+		g.lastShut++
+		return []Action{Shut{g.lastShut}}
 	case !needed && g.rule != ruleOpen:
 		g.rule = ruleOpen
 		g.held = nil
 		g.unstored = false
-		// What the disks have is known again after the next [IsShut].
+		// This host's own disk is not tracked without the rule. It is reported again after the next [IsShut].
 		g.offers = slices.DeleteFunc(g.offers, func(o offer) bool { return o.role == storer && o.Node == g.duty.Node })
 		return []Action{Open{}}
 	}
 	return nil
 }
 
-// Wake returns when the machine next has something to do without an event.
+// Wake returns when the Gate next needs a [Tick], if no other event comes first.
 func (g *Gate) Wake() Time {
 	at := Forever
 	if !g.duty.Runs {
 		return at
 	}
-	for i := range g.waits {
-		at = min(at, g.lateAt(&g.waits[i]))
+	for i := range g.awaited {
+		at = min(at, g.lateAt(&g.awaited[i]))
 	}
 	for _, o := range g.offers {
 		at = min(at, g.joinAt(o))
 	}
-	if g.mustAsk() {
-		at = min(at, g.askAt)
+	if g.needsNewSet() {
+		at = min(at, g.nextRequestAt)
 	}
 	if g.rejoinBy != 0 {
 		at = min(at, g.rejoinBy)
 	}
-	if g.rule == ruleOpen && g.guards() {
-		at = min(at, g.rest.until)
+	if g.rule == ruleOpen && g.waitsForOwnDisk() {
+		at = min(at, g.cooldown.until)
 	}
-	return min(at, g.trustAt(), g.passAt())
+	return min(at, g.assumeEmptySetAt(), g.nextPassAt())
 }

@@ -2,7 +2,7 @@ package lease
 
 // The events of a Gate, besides [Tick].
 type (
-	// Duty reports where this host stands.
+	// Duty reports the state of this host's mastership. [Holder.Duty] fills it in, except for the last three fields.
 	Duty struct {
 		Node        string
 		Term, Epoch uint64
@@ -13,13 +13,14 @@ type (
 		Leased      bool // this process has had the lease renewed, and is not stopping the control plane
 		Lapsed      bool // its lease has ended under this process, and the silent control plane waits for the next one
 		Serves      bool // it is the master, and the voters have recorded that
-		Recorded    bool // they have recorded that it serves, which may be before its promotion has ended
+		Recorded    bool // the voters have recorded that it serves, which may be before its promotion has ended
 		Listed      bool // the voters have a standby in the set of Term, as far as this host knows
-		Wanted      bool // writes are to be confirmed
+		Wanted      bool // it is configured to have its writes confirmed
 		Installed   bool // the datastore of Term is in place, and an earlier master has served
-		Expects     bool // a standby is there that should confirm soon
+		Expects     bool // there is a standby that should begin to confirm soon
 	}
-	// Offered reports that a standby would confirm, and has all up to Revision; 0 = it does not follow now.
+	// Offered reports that a standby is willing to confirm, and has all writes up to Revision in memory. Revision 0
+	// means that it does not follow the master now.
 	Offered struct {
 		Confirmer
 		Revision int64
@@ -29,7 +30,7 @@ type (
 		Confirmer
 		Revision int64
 	}
-	// Withdrawn reports that a standby confirms no more.
+	// Withdrawn reports that a standby has stopped confirming.
 	Withdrawn struct{ Confirmer }
 	// IsShut reports that the rule of [Shut] number N is in force, and that the datastore had Revision after that.
 	// It comes again when the rule was lost and has been put back.
@@ -60,22 +61,23 @@ func (Recorded) event()  {}
 
 // The actions of a Gate.
 type (
-	// Shut has the kernel hold what leaves the API's port, also when the agent has died. The answer comes back as
-	// [IsShut] or [Broken].
+	// Shut has the kernel hold the packets that leave the API's port, even after the agent has died. N numbers the
+	// attempts. The answer comes back as [IsShut] or [Broken].
 	Shut struct{ N uint64 }
-	// Open ends that. Packets that wait pass, unless the control plane has Stopped: what it said last must never
-	// arrive.
+	// Open removes the rule of [Shut]. Held packets pass, unless Stopped is set: the last answers of a control plane
+	// that has stopped are unconfirmed, and must never arrive.
 	Open struct{ Stopped bool }
 	// Pass lets all packets up to Packet go.
 	Pass struct{ Packet uint32 }
-	// AskConfirmers asks A for Set in the place of the set with the ID Base. The answer comes back as [Recorded].
+	// AskConfirmers asks the arbiter to replace the set that has the ID Base with Set. The answer comes back as
+	// [Recorded].
 	AskConfirmers struct {
 		Term, Base uint64
 		Set        Confirmers
 	}
-	// Announce has the [Holder] get the event [Answering].
+	// Announce asks the caller to give the [Holder] the event [Answering], so that the voters record that it serves.
 	Announce struct{ Term uint64 }
-	// Late tells that Node has not confirmed in time, and is being taken out of the set.
+	// Late reports that Node has not confirmed in time, and is being taken out of the set.
 	Late struct{ Node string }
 )
 

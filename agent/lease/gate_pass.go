@@ -2,8 +2,8 @@ package lease
 
 import "slices"
 
-// held is a packet that waits.
-type held struct {
+// heldPacket stands for the packets of one [Held] event, with the time since which they wait.
+type heldPacket struct {
 	Held
 	since Time
 }
@@ -11,14 +11,14 @@ type held struct {
 // Unstored reports whether lasting writes pass although no disk may have them, because [StoreLimit] has passed.
 func (g *Gate) Unstored() bool { return g.unstored }
 
-// storedRevision returns up to which revision the lasting writes are on some disk.
+// storedRevision returns the revision up to which at least one disk has the lasting writes.
 func (g *Gate) storedRevision() (revision int64) {
 	for _, o := range g.offers {
 		if o.role == storer {
 			revision = max(revision, o.revision)
 		}
 	}
-	for _, w := range g.waits {
+	for _, w := range g.awaited {
 		if w.role == storer {
 			revision = max(revision, w.confirmed)
 		}
@@ -26,95 +26,102 @@ func (g *Gate) storedRevision() (revision int64) {
 	return revision
 }
 
-// isSafe reports whether a lasting write is on a disk, and the voters know that this term has writes (L1, L3).
-func (g *Gate) isSafe(revision int64) bool {
+// isDurable reports whether the lasting write with this revision would survive a power cut of all hosts: a disk has it
+// (L1), and the voters have recorded that this term serves, so that they will not return to older data (L3).
+func (g *Gate) isDurable(revision int64) bool {
 	return (g.duty.Recorded || offAnnounce) && (g.storedRevision() >= revision || offStore)
 }
 
-// oldestLasting returns the oldest packet that waits with a new lasting write; nil = there is none.
-func (g *Gate) oldestLasting() *held {
-	if i := slices.IndexFunc(g.held, func(h held) bool { return h.Lasting > g.released }); i >= 0 {
+// oldestLasting returns the oldest held packet that may reveal a lasting write that has not passed yet, or nil.
+func (g *Gate) oldestLasting() *heldPacket {
+	if i := slices.IndexFunc(g.held, func(h heldPacket) bool { return h.Lasting > g.passedLasting }); i >= 0 {
 		return &g.held[i]
 	}
 	return nil
 }
 
-// giveUpAt returns when lasting writes stop waiting to be safe.
-func (g *Gate) giveUpAt() Time {
-	if h := g.oldestLasting(); h != nil && g.fresh && !g.unstored && !g.isSafe(h.Lasting) {
+// storeDeadline returns when the oldest held lasting write stops waiting to become durable, and passes without that. It
+// returns Forever if no write waits for that, or while renewals are overdue.
+func (g *Gate) storeDeadline() Time {
+	if h := g.oldestLasting(); h != nil && g.leaseFresh && !g.unstored && !g.isDurable(h.Lasting) {
 		return h.since + StoreLimit
 	}
 	return Forever
 }
 
-// watchLasting begins and ends the waits that only lasting writes have.
-func (g *Gate) watchLasting(now Time) (out []Action) {
-	h := g.oldestLasting()
-	if h != nil && g.firstBy == Forever {
-		g.firstBy = h.since + FirstStandbyWithin
+// updateLastingWaits begins and ends the two waits that only lasting writes have: for the first keeper of the term, and
+// for a disk. It returns an [Announce] when the first lasting write is held before the term is recorded as served.
+func (g *Gate) updateLastingWaits(now Time) (out []Action) {
+	oldest := g.oldestLasting()
+	if oldest != nil && g.firstKeeperBy == Forever {
+		g.firstKeeperBy = oldest.since + FirstStandbyWithin
 	}
-	if now >= g.firstBy || slices.ContainsFunc(g.waits, func(w wait) bool { return w.role == keeper && w.listed }) {
-		g.firstBy = 0
+	hasKeeper := slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.role == keeper && w.committed })
+	if now >= g.firstKeeperBy || hasKeeper {
+		g.firstKeeperBy = 0
 	}
-	g.unstored = now >= g.giveUpAt() || (g.unstored && !g.isSafe(g.released))
-	if h != nil && !g.duty.Recorded && !g.announced {
+	g.unstored = now >= g.storeDeadline() || (g.unstored && !g.isDurable(g.passedLasting))
+	if oldest != nil && !g.duty.Recorded && !g.announced {
 		g.announced = true
 		out = append(out, Announce{g.duty.Term})
 	}
 	return out
 }
 
-// mayPass reports whether a packet has all that it waits for.
-func (g *Gate) mayPass(now Time, h Held) bool {
-	for _, w := range g.waits {
-		if w.confirmed < w.needs(h) && !g.waives(now, w, h) {
+// mayPass reports whether a packet may leave: every awaited host has confirmed it and, if it may reveal a new lasting
+// write, that write is durable and no longer waits for the first keeper.
+func (g *Gate) mayPass(now Time, packet Held) bool {
+	for _, host := range g.awaited {
+		if host.confirmed < host.requiredRevision(packet) && !g.mayIgnoreStorer(now, host, packet) {
 			return false
 		}
 	}
-	awaitsStandby := g.firstBy != 0 && g.duty.Expects
-	return h.Lasting <= g.released || g.unstored || (g.isSafe(h.Lasting) && !awaitsStandby)
+	awaitsStandby := g.firstKeeperBy != 0 && g.duty.Expects
+	return packet.Lasting <= g.passedLasting || g.unstored || (g.isDurable(packet.Lasting) && !awaitsStandby)
 }
 
-// waives reports whether a packet has waited long enough for a storer that the voters still list. Only its disk may
-// lack the write: a standby that is cut off has to be taken out of the set first.
-func (g *Gate) waives(now Time, w wait, h Held) bool {
-	waited := g.unstored || offStore || (w.waivedAt != 0 && now >= w.waivedAt)
-	return w.role == storer && waited && g.hasInMemory(w.Node, h.Lasting)
+// mayIgnoreStorer reports whether a packet may pass without a storer that is still in the set, because it has waited
+// long enough for that disk. The storer must have the write in memory: a standby that is cut off has to be taken out of
+// the set first.
+func (g *Gate) mayIgnoreStorer(now Time, host awaitedHost, packet Held) bool {
+	waited := g.unstored || offStore || (host.waivedAt != 0 && now >= host.waivedAt)
+	return host.role == storer && waited && g.hasInMemory(host.Node, packet.Lasting)
 }
 
-// hasInMemory reports whether a host has a lasting write, be it not on its disk.
+// hasInMemory reports whether a host has the lasting write with this revision, at least in memory.
 func (g *Gate) hasInMemory(node string, revision int64) bool {
 	o := g.findOffer(node, keeper)
 	return node == g.duty.Node || (o != nil && o.revision >= revision)
 }
 
-// pass lets the packets go that may. It does not without the lease, which silences a host that was frozen.
+// pass lets the held packets leave, in order, as far as they may. Nothing passes while the set is unknown, or after the
+// end of the lease, which keeps a host silent that was frozen for longer than its lease.
 func (g *Gate) pass(now Time) []Action {
-	n := 0
-	for n < len(g.held) && g.mayPass(now, g.held[n].Held) {
-		n++
+	count := 0
+	for count < len(g.held) && g.mayPass(now, g.held[count].Held) {
+		count++
 	}
-	if n == 0 || g.unsure || now >= g.duty.Until {
+	if count == 0 || g.setUnknown || now >= g.duty.Until {
 		return nil
 	}
-	last := g.held[n-1]
-	g.held = slices.Delete(g.held, 0, n)
-	g.passed = max(g.passed, last.Revision)
-	g.released = max(g.released, last.Lasting)
-	g.lasting = max(g.lasting, last.Lasting)
+	last := g.held[count-1]
+	g.held = slices.Delete(g.held, 0, count)
+	g.visibleRevision = max(g.visibleRevision, last.Revision)
+	g.passedLasting = max(g.passedLasting, last.Lasting)
+	g.visibleLasting = max(g.visibleLasting, last.Lasting)
 	return []Action{Pass{last.Packet}}
 }
 
-// passAt returns when time alone next ends a wait of the packets.
-func (g *Gate) passAt() Time {
+// nextPassAt returns the next time at which a held packet may become able to pass without any event.
+func (g *Gate) nextPassAt() Time {
 	if len(g.held) == 0 {
 		return Forever
 	}
-	at := g.giveUpAt()
-	if g.firstBy != 0 {
-		at = min(at, g.firstBy)
+	at := g.storeDeadline()
+	if g.firstKeeperBy != 0 {
+		at = min(at, g.firstKeeperBy)
 	}
-	for _, w := range g.waits {
+	for _, w := range g.awaited {
 		if w.waivedAt > g.now {
 			at = min(at, w.waivedAt)
 		}

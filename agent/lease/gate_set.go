@@ -9,9 +9,9 @@ import (
 type role int
 
 const (
-	member role = iota
-	keeper
-	storer
+	member role = iota // confirms every write, in memory
+	keeper             // confirms the lasting writes, in memory
+	storer             // confirms the lasting writes, on its disk
 )
 
 // list returns the list for a role.
@@ -25,71 +25,82 @@ type entry struct {
 	role role
 }
 
-// offer is a host that the gate could wait for.
+// offer is a host that is willing to confirm in one role, whether or not the gate waits for it.
 type offer struct {
 	entry
-	revision int64 // 0 = it cannot join now
-	rest     rest
+	revision int64 // the newest revision that it has; 0 = it cannot join the set now
+	cooldown cooldown
 }
 
-// wait is a host that the gate waits for.
-type wait struct {
+// awaitedHost is a host whose confirmations, in one role, the packets wait for.
+type awaitedHost struct {
 	entry
-	confirmed int64
-	since     Time
-	asked     bool // it is in a set that may be committed
-	listed    bool // it is in the committed set
-	leaving   bool
-	missed    int64 // if it leaves only for being late: the revision with which it may stay after all
-	excused   bool  // it has got more time since its last confirmation, because this process stood still
-	gone      bool  // a keeper or storer that has withdrawn or fallen silent: it stays until a lasting write needs it
-	waivedAt  Time  // from then on nothing waits for a storer that leaves; 0 = never
+	confirmed      int64 // the newest revision that it has confirmed
+	since          Time  // its time to confirm counts from here at the earliest
+	requested      bool  // it is in a set that was asked for, or in the committed set
+	committed      bool  // it is in the committed set
+	leaving        bool  // it is being taken out of the set
+	missedRevision int64 // if it leaves only for being late: the revision that it must confirm to stay after all
+	extended       bool  // it got more time since its last confirmation, because this process was not running
+	gone           bool  // a keeper or storer that has withdrawn or fallen silent: it stays until a lasting write needs it
+	waivedAt       Time  // for a storer that leaves: when packets stop waiting for it; 0 = never
 }
 
-// leaveForGood takes the host out of the set, whatever it still confirms.
-func (w *wait) leaveForGood() {
+// leaveForGood marks the host for removal from the set, even if it catches up meanwhile.
+func (w *awaitedHost) leaveForGood() {
 	w.leaving = true
-	w.missed = 0
+	w.missedRevision = 0
 }
 
-// needs returns the revision that a host has to confirm for a packet.
-func (e entry) needs(h Held) int64 {
+// requiredRevision returns the revision that a host in this role has to confirm before a packet may pass.
+func (e entry) requiredRevision(packet Held) int64 {
 	if e.role == member {
-		return h.Revision
+		return packet.Revision
 	}
-	return h.Lasting
+	return packet.Lasting
 }
 
-// known returns what clients may know of, as if it were a packet.
-func (g *Gate) known() Held { return Held{Revision: g.passed, Lasting: g.lasting} }
+// visibleRevisions returns the newest revisions that clients may have seen, in the form of a [Held].
+func (g *Gate) visibleRevisions() Held {
+	return Held{Revision: g.visibleRevision, Lasting: g.visibleLasting}
+}
 
-// Confirmers returns the standbys that have every acknowledged write, and that the voters know as such.
-func (g *Gate) Confirmers() []string { return g.listed(member) }
+// Confirmers returns the standbys that have every acknowledged write, and are members of the committed set.
+func (g *Gate) Confirmers() []string { return g.upToDateHosts(member) }
 
-// Storers returns the hosts that have every lasting write on their disks, and that the voters know as such.
-func (g *Gate) Storers() []string { return g.listed(storer) }
+// Storers returns the hosts that have every lasting write on their disks, and are storers in the committed set.
+func (g *Gate) Storers() []string { return g.upToDateHosts(storer) }
 
-func (g *Gate) listed(r role) (nodes []string) {
-	for _, w := range g.waits {
-		if g.rule == ruleShut && w.role == r && w.listed && !w.leaving && w.confirmed >= w.needs(g.known()) {
-			nodes = append(nodes, w.Node)
+// upToDateHosts returns the hosts that have a role in the committed set, are not leaving it, and have confirmed all
+// that clients may have seen. It returns none while the kernel's rule is not in force.
+func (g *Gate) upToDateHosts(r role) (nodes []string) {
+	for _, host := range g.awaited {
+		if host.role == r && host.committed && !host.leaving && g.isCaughtUp(host) {
+			nodes = append(nodes, host.Node)
 		}
 	}
 	return nodes
 }
 
-// WaitsFor reports whether all answers wait for a standby.
-func (g *Gate) WaitsFor(c Confirmer) bool { return g.findWait(entry{c, member}) != nil }
-
-// Stands reports whether answers wait for the voters.
-func (g *Gate) Stands() bool {
-	return g.unsure || slices.ContainsFunc(g.waits, func(w wait) bool { return w.leaving && w.role != storer })
+// isCaughtUp reports whether a host has confirmed all that clients may have seen. That is known only while the kernel's
+// rule is in force.
+func (g *Gate) isCaughtUp(host awaitedHost) bool {
+	return g.rule == ruleShut && host.confirmed >= host.requiredRevision(g.visibleRevisions())
 }
 
-// mayListStandby reports whether a set with another host may be committed.
+// WaitsFor reports whether every answer of the API waits for the standby c.
+func (g *Gate) WaitsFor(c Confirmer) bool { return g.findAwaited(entry{c, member}) != nil }
+
+// Stands reports whether the API is blocked until the voters commit a new set: the set is unknown, or a member or
+// keeper is being taken out of it.
+func (g *Gate) Stands() bool {
+	return g.setUnknown || slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.leaving && w.role != storer })
+}
+
+// mayListStandby reports whether the committed set has, or may get, a host other than this one.
 func (g *Gate) mayListStandby() bool {
-	return slices.ContainsFunc(g.waits, func(w wait) bool { return w.Node != g.duty.Node }) ||
-		slices.ContainsFunc(g.asked, func(c Confirmers) bool { return c.listsOther(g.duty.Node) })
+	return slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.Node != g.duty.Node }) ||
+		slices.ContainsFunc(g.requestedSets, func(c Confirmers) bool { return c.hasHostOtherThan(g.duty.Node) })
 }
 
 func (g *Gate) findOffer(node string, r role) *offer {
@@ -99,13 +110,15 @@ func (g *Gate) findOffer(node string, r role) *offer {
 	return nil
 }
 
-func (g *Gate) findWait(e entry) *wait {
-	if i := slices.IndexFunc(g.waits, func(w wait) bool { return w.entry == e }); i >= 0 {
-		return &g.waits[i]
+func (g *Gate) findAwaited(e entry) *awaitedHost {
+	if i := slices.IndexFunc(g.awaited, func(w awaitedHost) bool { return w.entry == e }); i >= 0 {
+		return &g.awaited[i]
 	}
 	return nil
 }
 
+// onOffered records that a host has confirmed up to revision in one role. A host that was leaving for being late stays
+// if it has caught up. If the same name confirms with another Run, the awaited host has lost its data, and leaves.
 func (g *Gate) onOffered(now Time, e entry, revision int64) {
 	if o := g.findOffer(e.Node, e.role); o != nil {
 		o.entry = e
@@ -114,23 +127,25 @@ func (g *Gate) onOffered(now Time, e entry, revision int64) {
 		g.offers = append(g.offers, offer{entry: e, revision: revision})
 		slices.SortFunc(g.offers, func(x, y offer) int { return cmp.Or(cmp.Compare(x.Node, y.Node), cmp.Compare(x.role, y.role)) })
 	}
-	for i := range g.waits {
-		switch w := &g.waits[i]; {
-		case w.entry == e:
-			w.gone = false
-			w.excused = w.excused && revision <= w.confirmed
-			w.confirmed = max(w.confirmed, revision)
-			if w.missed != 0 && w.confirmed >= w.missed {
-				w.leaving = false
-				w.missed = 0
-				w.since = now
+	for i := range g.awaited {
+		switch host := &g.awaited[i]; {
+		case host.entry == e:
+			host.gone = false
+			host.extended = host.extended && revision <= host.confirmed
+			host.confirmed = max(host.confirmed, revision)
+			if host.missedRevision != 0 && host.confirmed >= host.missedRevision {
+				host.leaving = false
+				host.missedRevision = 0
+				host.since = now
 			}
-		case w.Node == e.Node && w.role == e.role:
-			w.leaveForGood()
+		case host.Node == e.Node && host.role == e.role:
+			host.leaveForGood()
 		}
 	}
 }
 
+// onWithdrawn takes a standby that has stopped confirming out of the members, and voids its offers. It stays a keeper
+// and a storer until a lasting write needs it.
 func (g *Gate) onWithdrawn(c Confirmer) {
 	if o := g.findOffer(c.Node, member); o != nil && o.Run == c.Run {
 		for i := range g.offers {
@@ -139,140 +154,147 @@ func (g *Gate) onWithdrawn(c Confirmer) {
 			}
 		}
 	}
-	if w := g.findWait(entry{c, member}); w != nil {
+	if w := g.findAwaited(entry{c, member}); w != nil {
 		w.leaveForGood()
 	}
 	g.noteGone(c)
 }
 
-// noteGone spares the next lasting write the wait for a standby that is not there.
+// noteGone marks a standby as gone in its roles of keeper and storer. The next lasting write then has it removed at
+// once, instead of waiting for its confirmation first.
 func (g *Gate) noteGone(c Confirmer) {
-	if g.findWait(entry{c, keeper}) == nil {
+	if g.findAwaited(entry{c, keeper}) == nil {
 		return
 	}
-	for i, w := range g.waits {
+	for i, w := range g.awaited {
 		if w.Node == c.Node && w.role != member {
-			g.waits[i].gone = true
+			g.awaited[i].gone = true
 		}
 	}
 }
 
-// onRecorded takes the answer of an arbiter. A set that was asked for and is committed is the newest: each
-// request names the set that it replaces, and none has named this one yet. So all other requests are void.
+// onRecorded handles an arbiter's report of the committed set. If that is one of the requested sets, it is the newest,
+// and all other requests are void: each request names the set that it replaces, and none has named this one yet. If it
+// is another set, the next request is based on it.
 func (g *Gate) onRecorded(now Time, e Recorded) {
-	if e.Term != g.duty.Term || e.ID == g.base {
+	if e.Term != g.duty.Term || e.ID == g.committedID {
 		return
 	}
-	g.base = e.ID
-	g.askAt = now
-	i := slices.IndexFunc(g.asked, func(s Confirmers) bool { return s.ID == e.ID })
+	g.committedID = e.ID
+	g.nextRequestAt = now
+	i := slices.IndexFunc(g.requestedSets, func(s Confirmers) bool { return s.ID == e.ID })
 	if i < 0 {
 		return
 	}
-	for k := range g.waits {
-		w := &g.waits[k]
-		w.listed = slices.Contains(*g.asked[i].list(w.role), w.Confirmer)
-		w.asked = w.listed
+	for k := range g.awaited {
+		host := &g.awaited[k]
+		host.committed = slices.Contains(*g.requestedSets[i].list(host.role), host.Confirmer)
+		host.requested = host.committed
 	}
-	g.asked = nil
-	g.owned = true
-	g.unsure = false
-	g.found = false
+	g.requestedSets = nil
+	g.hasCommittedSet = true
+	g.setUnknown = false
+	g.ruleInherited = false
 }
 
-// dropHosts marks the hosts that have to leave, and stops waiting for those that no set may include (S7).
+// dropHosts marks the hosts that have to leave the set, because they are late or writes are no longer confirmed. It
+// stops waiting for a leaving host only when no committed or requested set includes it (S7).
 func (g *Gate) dropHosts(now Time) (out []Action) {
-	for i := range g.waits {
-		w := &g.waits[i]
-		switch overdue := now - g.lateAt(w); {
-		case overdue > ConfirmWithin/4 && !w.excused && !w.gone: // the tick itself is late, so the fault may be this host's
-			w.since = now
-			w.excused = true
+	for i := range g.awaited {
+		host := &g.awaited[i]
+		switch overdue := now - g.lateAt(host); {
+		case overdue > ConfirmWithin/4 && !host.extended && !host.gone:
+			// This step itself comes late, so the delay may be this host's fault. The other host gets its time once more.
+			host.since = now
+			host.extended = true
 		case overdue >= 0:
-			out = append(out, g.dropLate(now, w)...)
+			out = append(out, g.dropLate(now, host)...)
 		}
-		w.leaving = w.leaving || !g.duty.Wanted || g.rule == ruleBroken
+		host.leaving = host.leaving || !g.duty.Wanted || g.rule == ruleBroken
 	}
-	g.waits = slices.DeleteFunc(g.waits, func(w wait) bool {
-		removed := !w.asked && g.fresh
-		return w.leaving && (removed || offRemoval)
+	g.awaited = slices.DeleteFunc(g.awaited, func(host awaitedHost) bool {
+		removed := !host.requested && g.leaseFresh
+		return host.leaving && (removed || offRemoval)
 	})
 	return out
 }
 
-// dropLate begins to take a host out of a list because it has not confirmed in time.
-func (g *Gate) dropLate(now Time, w *wait) []Action {
-	w.leaving = true
-	o := g.findOffer(w.Node, w.role)
-	o.revision = 0
-	if w.role == storer {
-		w.waivedAt = now + recordWithin
-		o.rest.begin(now, storerRest)
+// dropLate begins to take a host out of one list because it has not confirmed in time, and starts its cooldown. It
+// returns a [Late] for a member or keeper, unless that host was already known to be gone.
+func (g *Gate) dropLate(now Time, host *awaitedHost) []Action {
+	host.leaving = true
+	hostOffer := g.findOffer(host.Node, host.role)
+	hostOffer.revision = 0
+	if host.role == storer {
+		host.waivedAt = now + recordWithin
+		hostOffer.cooldown.begin(now, maxStorerCooldown)
 		return nil
 	}
-	w.missed = w.needs(g.newest())
-	if w.role == member {
-		g.noteGone(w.Confirmer)
+	host.missedRevision = host.requiredRevision(g.newestRevisions())
+	if host.role == member {
+		g.noteGone(host.Confirmer)
 	}
-	if w.gone {
+	if host.gone {
 		return nil
 	}
-	o.rest.begin(now, restLongest)
-	return []Action{Late{w.Node}}
+	hostOffer.cooldown.begin(now, maxCooldown)
+	return []Action{Late{host.Node}}
 }
 
-// newest returns the highest revisions that have passed or wait.
-func (g *Gate) newest() Held {
-	h := g.known()
+// newestRevisions returns the highest revisions among the packets that have passed or are held.
+func (g *Gate) newestRevisions() Held {
+	newest := g.visibleRevisions()
 	if n := len(g.held); n > 0 {
-		h.Revision = max(h.Revision, g.held[n-1].Revision)
-		h.Lasting = max(h.Lasting, g.held[n-1].Lasting)
+		newest.Revision = max(newest.Revision, g.held[n-1].Revision)
+		newest.Lasting = max(newest.Lasting, g.held[n-1].Lasting)
 	}
-	return h
+	return newest
 }
 
-// lateAt returns when a host has been waited for too long. A storer is late only with a write that another disk has,
-// or if it is cut off while no disk answers.
-func (g *Gate) lateAt(w *wait) Time {
-	lacks, since := g.firstLacking(w)
+// lateAt returns when a host will have taken too long to confirm; Forever = nothing waits for it. A storer is late only
+// with a write that another disk has, or if it lacks the write even in memory while no disk responds.
+func (g *Gate) lateAt(host *awaitedHost) Time {
+	unconfirmed, since := g.oldestUnconfirmed(host)
 	switch {
-	case w.leaving || g.rule != ruleShut || lacks == 0:
+	case host.leaving || g.rule != ruleShut || unconfirmed == 0:
 		return Forever
-	case w.gone:
+	case host.gone:
 		return since
-	case w.role != storer:
+	case host.role != storer:
 		return since + ConfirmWithin
-	case g.storedRevision() >= lacks, g.unstored && !g.hasInMemory(w.Node, lacks):
+	case g.storedRevision() >= unconfirmed, g.unstored && !g.hasInMemory(host.Node, unconfirmed):
 		return since + StoreWithin
 	}
 	return Forever
 }
 
-// firstLacking returns the oldest revision that is waited for from a host, and since when; 0 = there is none.
-func (g *Gate) firstLacking(w *wait) (revision int64, since Time) {
-	if needs := w.needs(g.known()); needs > w.confirmed {
-		return needs, w.since
+// oldestUnconfirmed returns the oldest revision that a host still has to confirm, and since when the gate has waited
+// for it. revision is 0 if the host has confirmed everything.
+func (g *Gate) oldestUnconfirmed(host *awaitedHost) (revision int64, since Time) {
+	if required := host.requiredRevision(g.visibleRevisions()); required > host.confirmed {
+		return required, host.since
 	}
-	for _, h := range g.held {
-		if needs := w.needs(h.Held); needs > w.confirmed {
-			return needs, max(h.since, w.since)
+	for _, packet := range g.held {
+		if required := host.requiredRevision(packet.Held); required > host.confirmed {
+			return required, max(packet.since, host.since)
 		}
 	}
 	return 0, 0
 }
 
-// joinAt returns when the gate begins to wait for a host that offers it.
+// joinAt returns when the gate begins to wait for a host that offers to confirm: at the end of the cooldowns, if this
+// host is the master and the list has room. It returns Forever if the host cannot join, or is awaited already.
 func (g *Gate) joinAt(o offer) Time {
 	d := g.duty
-	serves := d.Recorded && d.Leased && !g.unsure
+	serves := d.Recorded && d.Leased && !g.setUnknown
 	rejoins := d.Leased && g.rejoinBy != 0
-	works := d.Wanted && d.Until != Forever && g.rule != ruleBroken
-	if o.revision == 0 || !works || (!serves && !rejoins) {
+	canProtect := d.Wanted && d.Until != Forever && g.rule != ruleBroken
+	if o.revision == 0 || !canProtect || (!serves && !rejoins) {
 		return Forever
 	}
-	count := 0
+	listed := 0
 	staying := 0
-	for _, w := range g.waits {
+	for _, w := range g.awaited {
 		switch {
 		case w.role != o.role:
 			continue
@@ -281,64 +303,65 @@ func (g *Gate) joinAt(o offer) Time {
 		case !w.leaving:
 			staying++
 		}
-		count++
+		listed++
 	}
 	switch {
-	case count >= MaxConfirmers:
+	case listed >= MaxConfirmers:
 		return Forever
-	case o.role == storer && staying == 0: // the voters have to know where the next writes are
-		return g.rest.until
+	case o.role == storer && staying == 0: // skip its cooldown: the voters must know a disk with the next writes
+		return g.cooldown.until
 	}
-	return max(g.rest.until, o.rest.until)
+	return max(g.cooldown.until, o.cooldown.until)
 }
 
-// belongs reports whether a host should be in the set. One that joins is waited for first, and recorded when it
-// has all that clients may know of.
-func (g *Gate) belongs(w wait) bool {
-	// A keeper leaves only after the master has heard that the member has. One that can send but hears nothing
-	// acknowledges no write, and must not rule its successor out.
-	if m := g.findWait(entry{w.Confirmer, member}); w.role == keeper && w.asked && m != nil && m.asked {
+// belongsInSet reports whether a host should be in the next set that the gate asks for. The gate first waits for a new
+// host, and asks to add it only when it has all that clients may have seen.
+func (g *Gate) belongsInSet(host awaitedHost) bool {
+	// A standby stays a keeper until this gate has heard that it is no longer a member. A master that can send but
+	// hears nothing acknowledges no write, and must not disqualify its successor.
+	if asMember := g.findAwaited(entry{host.Confirmer, member}); host.role == keeper && host.requested && asMember != nil && asMember.requested {
 		return true
 	}
-	caughtUp := g.rule == ruleShut && w.confirmed >= w.needs(g.known())
-	return !w.leaving && (w.asked || caughtUp)
+	return !host.leaving && (host.requested || g.isCaughtUp(host))
 }
 
-// mustAsk reports whether the committed set may be another than it should be. The set stays while renewals are
-// overdue or the control plane stops, and after a restart it is replaced in one step: writes would be unprotected
-// just when a failover is likely.
-func (g *Gate) mustAsk() bool {
-	awaitsRejoin := g.rejoinBy != 0 && !slices.ContainsFunc(g.waits, func(w wait) bool { return w.role == keeper && g.belongs(w) })
-	if !g.duty.Leased || !g.fresh || awaitsRejoin {
+// needsNewSet reports whether the gate should ask for a set, because the committed set may differ from what it should
+// be. It does not ask while renewals are overdue or the control plane stops, nor after a restart until a standby is
+// back or rejoinBy has passed. Emptying the set then would leave writes unprotected just when a failover is likely.
+func (g *Gate) needsNewSet() bool {
+	awaitsRejoin := g.rejoinBy != 0 && !slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.role == keeper && g.belongsInSet(w) })
+	if !g.duty.Leased || !g.leaseFresh || awaitsRejoin {
 		return false
 	}
-	return g.unsure || len(g.asked) > 0 || slices.ContainsFunc(g.waits, func(w wait) bool { return w.listed != g.belongs(w) })
+	return g.setUnknown || len(g.requestedSets) > 0 || slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.committed != g.belongsInSet(w) })
 }
 
-func (g *Gate) ask(now Time) []Action {
-	if !g.mustAsk() {
+// requestSet asks the arbiter for the set of the hosts that belong in it, if a new set is needed. It repeats a request
+// for the same hosts every requestInterval, with the same ID.
+func (g *Gate) requestSet(now Time) []Action {
+	if !g.needsNewSet() {
 		return nil
 	}
 	set := Confirmers{Epoch: g.duty.Epoch}
-	for i, w := range g.waits {
-		if g.belongs(w) {
-			g.waits[i].asked = true
-			list := set.list(w.role)
-			*list = append(*list, w.Confirmer)
+	for i, host := range g.awaited {
+		if g.belongsInSet(host) {
+			g.awaited[i].requested = true
+			list := set.list(host.role)
+			*list = append(*list, host.Confirmer)
 			slices.SortFunc(*list, func(x, y Confirmer) int { return cmp.Compare(x.Node, y.Node) })
 		}
 	}
-	i := slices.IndexFunc(g.asked, set.hasSameHosts)
+	i := slices.IndexFunc(g.requestedSets, set.hasSameHosts)
 	switch {
 	case i < 0:
 		g.lastID++
 		set.ID = g.lastID
-		g.asked = append(g.asked, set)
-	case now < g.askAt:
+		g.requestedSets = append(g.requestedSets, set)
+	case now < g.nextRequestAt:
 		return nil
 	default:
-		set = g.asked[i]
+		set = g.requestedSets[i]
 	}
-	g.askAt = now + askAgain
-	return []Action{AskConfirmers{g.duty.Term, g.base, set}}
+	g.nextRequestAt = now + requestInterval
+	return []Action{AskConfirmers{g.duty.Term, g.committedID, set}}
 }

@@ -2,8 +2,7 @@ package lease
 
 // The events of a Holder, besides [Fact] and [Tick].
 type (
-	// Acked reports that A acknowledged the renewal for Term that was sent at SentAt with
-	// Epoch.
+	// Acked reports that the arbiter has acknowledged the renewal for Term that was sent at SentAt with Epoch.
 	Acked struct {
 		Term   uint64
 		SentAt Time
@@ -25,8 +24,8 @@ type (
 	Units struct{ Active bool }
 	// NotRenewed reports that the renewal for Term was refused, or that nobody answered it.
 	NotRenewed struct{ Term uint64 }
-	// NotedLate reports that the noted lease was not extended before the moment to stop. The fence
-	// may be stopping the units, so the holder has to start them anew. Failed means that it still is not extended.
+	// NotedLate reports that the lease file was not extended before the moment to stop. The lease watch may be stopping
+	// the units, so the holder has to start them anew. Failed means that the file still is not extended.
 	NotedLate struct{ Failed bool }
 	// ArbiterKnown reports that there is an arbiter again, or a new one. The holder renews at
 	// once, because its lease goes on running out.
@@ -55,11 +54,11 @@ func (StepDown) event()     {}
 
 // The actions of a Holder.
 type (
-	// SendRenewal asks A to renew Term. The answer comes back as [Acked] or [NotRenewed].
+	// SendRenewal asks the arbiter to renew Term. The answer comes back as [Acked] or [NotRenewed].
 	SendRenewal struct{ Term, Epoch uint64 }
 	// AskPledges asks each voter for a pledge (S10). A majority comes back as [Pledged].
 	AskPledges struct{ Term uint64 }
-	// SetLease passes the lease to the kernel (S9) and to the fence, before anything starts.
+	// SetLease passes the lease to the kernel fence (S9) and to the lease file, before anything starts.
 	SetLease struct {
 		Term     uint64
 		Deadline Time
@@ -67,7 +66,7 @@ type (
 	// ClearLease removes what SetLease wrote.
 	ClearLease struct{}
 	// Promote starts the takeover for Term. Its end comes back as [Promoted]. It leaves running units alone.
-	// Late means that the lease watch may be stopping them, and has to be ended first unless it sleeps.
+	// Late means that the lease watch may be stopping the units, so the caller must end the watch first unless it sleeps.
 	Promote struct {
 		Term uint64
 		Late bool

@@ -10,25 +10,25 @@ import (
 // status` and `relevo explain` print it, and decide acts on it.
 type Judgement struct {
 	Due       bool      // the next term is to be proposed now
-	Over      bool      // the term may be taken away (S3), or was released
+	Over      bool      // the holder's lease has certainly ended (S3), or it has released the term
 	Possible  bool      // a host would follow if the holder were lost now
 	To        string    // that host
-	Lossless  bool      // it has every acknowledged write
-	Lasting   bool      // it has at least every lasting write
-	Automatic bool      // it counts against MaxFailovers
+	Lossless  bool      // that host has every acknowledged write
+	Lasting   bool      // that host has at least every lasting write
+	Automatic bool      // the change counts against MaxFailovers
 	Fenced    bool      // the term is over because a fence device confirmed that the holder is off
 	Reason    string    // why the term changes
-	By        string    // the person who asked
+	By        string    // the operator who asked
 	Why       []string  // why no host is promoted
-	Blockers  Blockers  // the same with codes
+	Blockers  Blockers  // the same reasons, with their codes
 	Verdicts  []Verdict // of the candidates
 	Evidence  []string  // about the holder, a line each
 	Notes     []string  // one line for each verdict, and then one on the loss
-	WaitUntil Time      // when the wait of S3 ends
+	WaitUntil Time      // when the arbiter stops waiting for a silent holder
 	FenceAt   Time      // when the fence device is asked; 0 = it is not
 }
 
-// Judge weighs the evidence at now. It changes nothing.
+// Judge returns whether the term is over, which host would follow, and what prevents that. It changes nothing.
 func (a *Arbiter) Judge(now Time) Judgement {
 	var j Judgement
 	if !a.leading {
@@ -36,38 +36,39 @@ func (a *Arbiter) Judge(now Time) Judgement {
 		return j
 	}
 	if a.fact.ServedTerm == 0 && (a.fact.Term == 0 || a.fact.Released) {
-		a.judgeFirst(now, &j)
+		a.judgeFirstTerm(now, &j)
 		return j
 	}
-	forced := a.requested != nil && a.requested.Force
+	forced := a.manualFailover != nil && a.manualFailover.Force
 	a.judgeTermEnd(now, &j)
 	j.Evidence = a.holderEvidence(now)
-	j.To = a.choose(now, forced, &j)
+	j.To = a.chooseSuccessor(now, forced, &j)
 	j.Possible = j.To != ""
-	recorded := slices.Contains(a.fact.InSync, j.To) || a.hasLasting(a.reports[j.To])
-	if j.Possible && !j.Over && !recorded && !a.hasWhatClientsSaw(now, a.reports[j.To]) {
-		// If the arbiter goes down together with the master, the next one knows only what is
-		// committed.
+	successorRecorded := slices.Contains(a.fact.InSync, j.To) || a.hasLastingWrites(a.reports[j.To])
+	if j.Possible && !j.Over && !successorRecorded && !a.mayReplaceUnreachableHolder(now, a.reports[j.To]) {
+		// The successor does not count until the voters have recorded that it is in sync: if the arbiter goes down
+		// together with the master, the next arbiter knows only what is committed.
 		j.Possible = false
 		j.block(ReasonJustReady, j.To, "caught up, and the voters are about to record it")
 	}
 	a.judgeLoss(now, forced, &j)
 	a.judgeCluster(now, forced, &j)
 	j.Due = j.Over && j.Possible
-	// The device is asked only if another host can follow. It goes by names, so while two
-	// machines share the name of the holder it might switch the wrong one off.
+	// The fence device is asked only if another host can follow, and never to switch off the arbiter itself. It
+	// identifies hosts by name, so while two machines share the holder's name it might switch off the wrong one.
 	mayFence := a.policy.Fence && a.machine.duplicateAt == 0 && a.fact.Holder != a.node
-	if mayFence && !a.fence.needless && j.Possible && !j.Over && a.fence.pendingID == 0 {
-		j.FenceAt = max(a.fence.retryAt, a.fenceFrom())
+	if mayFence && !a.fence.unnecessary && j.Possible && !j.Over && a.fence.pendingID == 0 {
+		j.FenceAt = max(a.fence.retryAt, a.earliestFenceAt())
 	}
 	return j
 }
 
-// judgeTermEnd tells whether the term is over, and why (S3).
+// judgeTermEnd records in j whether the term is over, why, and whether the change counts as automatic. A term is over
+// when it was released, when the fence device has switched the holder off, or when the lease has run out (S3).
 func (a *Arbiter) judgeTermEnd(now Time, j *Judgement) {
 	j.WaitUntil = a.leaseEnd()
 	if offS3Wait {
-		j.WaitUntil = a.heardAt() + a.tm.TTL/3
+		j.WaitUntil = a.lastHeardAt() + a.timings.TTL/3
 	}
 	switch {
 	case a.fact.Released:
@@ -77,7 +78,7 @@ func (a *Arbiter) judgeTermEnd(now Time, j *Judgement) {
 		if a.release.why != "" {
 			j.Reason += ": " + a.release.why
 		}
-		if a.termSince > 0 && now < a.termSince+a.tm.Renew()*2 && len(a.reports) == 0 {
+		if a.termSince > 0 && now < a.termSince+a.timings.Renew()*2 && len(a.reports) == 0 {
 			j.Over = false // this arbiter was just elected: it has to hear the candidates first
 		}
 	case a.fence.switchedOff == a.fact.Holder:
@@ -93,20 +94,21 @@ func (a *Arbiter) judgeTermEnd(now Time, j *Judgement) {
 	if a.diskFailed && j.Over && !a.fact.Released {
 		j.Reason += "; " + a.trouble
 	}
-	if a.leaving != "" && j.Over && !a.fact.Released {
+	if a.leavingWhy != "" && j.Over && !a.fact.Released {
 		j.Automatic = false
-		j.Reason += "; it was stopping: " + a.leaving
+		j.Reason += "; it was stopping: " + a.leavingWhy
 	}
-	if a.requested != nil {
-		j.By = a.requested.By
+	if a.manualFailover != nil {
+		j.By = a.manualFailover.By
 		if j.Over {
 			j.Automatic = false
-			j.Reason += "; asked for by " + a.requested.By + ": " + a.requested.Why
+			j.Reason += "; asked for by " + a.manualFailover.By + ": " + a.manualFailover.Why
 		}
 	}
 }
 
-// judgeCluster adds what forbids a promotion, whichever host would follow.
+// judgeCluster adds to j what forbids a promotion whichever host would follow: a pause, too few voters, or too many
+// recent failovers.
 func (a *Arbiter) judgeCluster(now Time, forced bool, j *Judgement) {
 	if a.fact.Pause != Running {
 		j.Possible = false
@@ -121,28 +123,29 @@ func (a *Arbiter) judgeCluster(now Time, forced bool, j *Judgement) {
 			j.Possible = false
 			j.block(ReasonOther, "", CountVoters(a.fact.Voters)+": an automatic failover needs at least 3")
 		}
-		if n, _ := a.recentFailovers(now); a.policy.MaxFailovers != Unlimited && n >= a.policy.MaxFailovers && a.leaving == "" {
+		failovers, _ := a.recentFailovers(now)
+		limitReached := a.policy.MaxFailovers != Unlimited && failovers >= a.policy.MaxFailovers
+		if limitReached && a.leavingWhy == "" {
 			j.Possible = false
-			j.block(ReasonMaxFailovers, "", fmt.Sprintf("%d automatic failovers within an hour: a person must acknowledge them", n))
+			j.block(ReasonMaxFailovers, "", fmt.Sprintf("%d automatic failovers within an hour: a person must acknowledge them", failovers))
 		}
 	}
 }
 
-// silentFor returns how long ago the holder last renewed.
+// silentFor returns how long the arbiter has not heard from the holder, rounded for messages.
 func (a *Arbiter) silentFor(now Time) Time {
-	return (now - a.heardAt()).Round(10 * time.Millisecond)
+	return (now - a.lastHeardAt()).Round(10 * time.Millisecond)
 }
 
-// judgeFirst judges a cluster in which no master has ever served. It chooses the host that runs
-// a control plane, else the one with the newest data, else, after a while, one with a copy or
-// the founder.
-func (a *Arbiter) judgeFirst(now Time, j *Judgement) {
-	if now < a.termSince+a.tm.Stale() {
+// judgeFirstTerm fills in j for a cluster in which no master has ever served. It chooses the host that runs a control
+// plane, else the host with the newest datastore, else, after a while, a host with a replica or the founder.
+func (a *Arbiter) judgeFirstTerm(now Time, j *Judgement) {
+	if now < a.termSince+a.timings.Stale() {
 		j.block(ReasonOther, "", "no master yet: waiting to hear the candidates")
 		return
 	}
 	var running []string
-	var best, other *report
+	var newest, fallback *report
 	for _, r := range a.freshReports(now) {
 		j.Notes = append(j.Notes, fmt.Sprintf("%s: control plane running: %v, own revision %d", r.Node, r.Running, r.OwnRevision))
 		j.Verdicts = append(j.Verdicts, Verdict{Node: r.Node})
@@ -152,11 +155,11 @@ func (a *Arbiter) judgeFirst(now Time, j *Judgement) {
 		if a.justReleased(now, r) {
 			continue
 		}
-		if r.OwnRevision > 0 && (best == nil || r.OwnRevision > best.OwnRevision) {
-			best = &r
+		if r.OwnRevision > 0 && (newest == nil || r.OwnRevision > newest.OwnRevision) {
+			newest = &r
 		}
-		if late := now > a.termSince+a.tm.Blackout(); late && (r.Founder || r.Ready) && other == nil {
-			other = &r // it has only a copy, or no data: give hosts with data time to arrive
+		if waitedForData := now > a.termSince+a.timings.Blackout(); waitedForData && (r.Founder || r.Ready) && fallback == nil {
+			fallback = &r // it has only a replica or no data, so hosts with data had time to arrive first
 		}
 	}
 	switch {
@@ -166,13 +169,13 @@ func (a *Arbiter) judgeFirst(now Time, j *Judgement) {
 		j.Due = true
 		j.To = running[0]
 		j.Reason = "first master: its control plane was running"
-	case best != nil:
+	case newest != nil:
 		j.Due = true
-		j.To = best.Node
+		j.To = newest.Node
 		j.Reason = "first master: it has the newest data"
-	case other != nil:
+	case fallback != nil:
 		j.Due = true
-		j.To = other.Node
+		j.To = fallback.Node
 		j.Reason = "first master: no host with data appeared"
 	default:
 		j.block(ReasonOther, "", "no candidate has a control plane or data")

@@ -1,9 +1,9 @@
 // Package lease decides which host may run the control plane, until when, and which host
 // comes next. Its promise: at most one host runs the control plane at any moment.
 //
-// It knows three state machines. Every candidate runs a [Holder] and a [Gate], every voter runs an
-// [Arbiter], and an Arbiter acts only while its host is the raft leader. Each has a method Step: in come
-// the time and one [Event], out go the [Action]s to carry out, in that order. The result of an
+// It has three state machines. Every candidate runs a [Holder] and a [Gate], every voter runs an
+// [Arbiter], and an Arbiter acts only while its host is the raft leader. Each has a method Step, which takes
+// the time and one [Event], and returns the [Action]s to carry out, in order. The result of an
 // action comes back as another event. The package touches nothing: no clock, no I/O, no
 // goroutine, and no other package of relevo.
 //
@@ -38,7 +38,8 @@
 //
 //	S7  An answer of the API leaves H only when every standby that is in the set, or may get into
 //	    it, has confirmed the revision that the datastore had then. H asks to have a standby added
-//	    when that has all that H has answered. It stops waiting for one when its removal is committed.
+//	    once the standby has all that H has answered. H stops waiting for a standby when its removal
+//	    is committed.
 //	    Each ack tells whether there is a set, since H may have booted with a state that lacks it.
 //	S8  A gives the next term to a member of the set, unless none can take it. It proposes no term
 //	    while a change of the set is under way, and no change after a term. What a host is known
@@ -50,11 +51,11 @@
 //	    process. The ports are also silent from the end of an agent until the next one has renewed.
 //	    Only a running agent may retain or borrow the address, for other ports.
 //
-// To elect an arbiter takes writes to the disks of a majority. To keep a lease takes none. These rules apply
-// once all voters have recorded a [Level] with them.
+// Electing an arbiter takes writes to the disks of a majority, but keeping a lease should take none. So the voters
+// can extend a lease without an arbiter. These rules apply once the voters have recorded a [Level] that includes them.
 //
 //	S10 H, if an arbiter has acknowledged this process, may ask the voters themselves. A voter whose
-//	    state names H pledges, in memory, to clear no other holder for the wait of S3. The pledges of a
+//	    state names H pledges, in memory, to clear (S11) no other holder for the wait of S3. The pledges of a
 //	    majority count like an ack. A voter that has started pledges only when it has applied its log.
 //	S11 A acknowledges a new holder only when a majority has cleared it, unless the last term was
 //	    released. A voter does so if its state names that holder, it has no pledge to another, and the
@@ -81,9 +82,9 @@
 //     stops at once (S6). Its lease has stopped it long before.
 //  6. The first master is the exception: it may have run its control plane before there was a
 //     lease, and no wait ends that. So no other host or machine follows it before it has served,
-//     unless a person forces the change.
+//     unless an operator forces the change.
 //  7. While the cluster is paused H keeps its lease for ever, and A gives no term away. After
-//     the pause A first waits for a renewal which shows that H counts again, unless a person
+//     the pause A first waits for a renewal which shows that H counts again, unless an operator
 //     forces the end of the pause, and so vouches for H.
 //  8. With pledges H may outlast the commit of T+1, but not the first ack in it (S4). The majority
 //     that cleared T+1 shares a voter with each that pledged to H. That voter's pledge had run out,
@@ -91,19 +92,19 @@
 //
 // # Where the rules are
 //
-//	S1, S5  Holder.onAcked and Holder.enforce; `relevo fence --watch` for an
+//	S1, S5  Holder.onAcked and Holder.enforceDeadline; `relevo fence --watch` for an
 //	        agent that hangs or crashes
 //	S2      Arbiter.refuseReason and Arbiter.onConfirmed
 //	S3      Arbiter.leaseEnd, Arbiter.Judge, Arbiter.onReleaseAsked, and Step on [FenceConfirmed]
 //	S4      Holder.onFact and Holder.onAcked
-//	S6      Fact.names, Holder.onFact and Holder.standDown
-//	S7      Gate.pass, Gate.belongs and Gate.onRecorded
-//	S8      Arbiter.onConfirmersAsked, Arbiter.choose and Arbiter.judgeLoss
+//	S6      Fact.isHeldBy, Holder.onFact and Holder.standDown
+//	S7      Gate.pass, Gate.belongsInSet and Gate.onRecorded
+//	S8      Arbiter.onConfirmersAsked, Arbiter.chooseSuccessor and Arbiter.judgeLoss
 //	S9      [SetLease] and [ClearLease], carried out by gate.Fence
 //	S10     Holder.needsPledges and Arbiter.Pledge
-//	S11     Arbiter.uncleared and Arbiter.Clear
+//	S11     Arbiter.claimToClear and Arbiter.Clear
 //
-// Arbiter.choose picks the host that follows, and Arbiter.verdict says why a host cannot.
+// Arbiter.chooseSuccessor picks the host that follows, and Arbiter.verdict says why a host cannot.
 //
 // disk.go has the rules D1 to D4, for a disk that fails, reach.go R1 to R5, for a host that cannot be called,
 // lasting.go L1 to L5, for the writes that have to survive any power cut, and volume.go V1 to V7, for the lease of a volume.
@@ -137,65 +138,65 @@ const (
 // minPatience is the lease for which the waits that use [Timings.Patience] were chosen.
 const minPatience = 6 * time.Second
 
-// Patience is the unit of the waits for things that a short lease does not make faster: a switch or a host that
-// boots, an agent that restarts, a control plane that stops, a busy host.
+// Patience returns the TTL, but at least 6 s. It is the unit of the waits for things that a short lease does not make
+// faster: a switch or a host that boots, an agent that restarts, a control plane that stops, a busy host.
 func (t Timings) Patience() time.Duration { return max(t.TTL, minPatience) }
 
 // Renew returns the pause between two renewals. It leaves six attempts in a lease.
 func (t Timings) Renew() time.Duration { return t.TTL / 6 }
 
-// StopBefore returns how long before the end of its lease H begins to stop (S5).
+// StopBefore returns how long before the end of its lease the holder begins to stop its units (S5).
 func (t Timings) StopBefore() time.Duration { return t.TTL / 3 }
 
-// KillBefore returns how long before the end of its lease H kills what still runs (S5).
+// KillBefore returns how long before the end of its lease the holder kills the units that still run (S5).
 func (t Timings) KillBefore() time.Duration { return t.TTL / 6 }
 
-// Silent returns how long a control plane that the kernel has silenced waits for the next renewal (S5). A switch
-// boots within that time.
+// Silent returns how long a control plane that the kernel has silenced waits for the next renewal before it is stopped
+// (S5). A network switch boots within that time.
 func (t Timings) Silent() time.Duration { return 10 * t.Patience() }
 
-// Restart returns how much longer A waits for a holder that has announced a restart of its agent.
+// Restart returns how much longer the arbiter waits for a holder that has announced a restart of its agent.
 func (t Timings) Restart() time.Duration { return 5 * t.Patience() }
 
-// Wait returns how long A waits after the last ack (S3). The 2.1 % cover one clock that is 1 %
-// slow and another that is 1 % fast; real boards are off by less than 0.02 %. TTL/60 covers a
-// timer that fires late.
+// Wait returns how long after its last ack the arbiter can be sure that the lease has ended (S3). The 2.1 % cover one
+// clock that is 1 % slow and another that is 1 % fast; real hosts are off by less than 0.02 %. TTL/60 covers a timer
+// that fires late.
 func (t Timings) Wait() time.Duration { return t.TTL + t.TTL*21/1000 + t.TTL/60 }
 
-// ShortestFor returns the shortest lease_ttl, in whole seconds, for a network on which renewals are
-// acknowledged late: H would begin to stop only if one were twice as late.
-func ShortestFor(late time.Duration) time.Duration {
-	// TTL/6 + 2·late <= TTL - TTL/3, see Renew and StopBefore.
-	return max(MinTTL, (4*late + time.Second - 1).Truncate(time.Second))
+// ShortestFor returns the shortest lease_ttl, in whole seconds, for a network on which a renewal takes as long as delay
+// to be acknowledged. With that lease the holder would begin to stop only if a renewal took twice as long.
+func ShortestFor(delay time.Duration) time.Duration {
+	// TTL/6 + 2·delay <= TTL - TTL/3, see Renew and StopBefore.
+	return max(MinTTL, (4*delay + time.Second - 1).Truncate(time.Second))
 }
 
 // Stale returns the age from which the report of a candidate no longer counts.
 func (t Timings) Stale() time.Duration { return t.TTL / 2 }
 
-// Blackout returns how long A waits for a holder that it has never heard before it trusts a
-// standby whose lag it cannot measure. After a power cut of the whole site boards boot at
-// different speeds, and H has the newest data.
+// Blackout returns how long the arbiter waits for a holder that it has never heard, before it promotes a standby whose
+// lag it cannot measure. After a power cut of the whole site the hosts boot at different speeds, and the holder has the
+// newest data.
 func (t Timings) Blackout() time.Duration { return 10 * t.Patience() }
 
 // PausePhase tells whether automatic promotion is switched off.
 type PausePhase string
 
-// The phases of a pause. Resuming means that a person asked to resume and that H has not yet
-// shown that it knows. Until then H may run without a lease, so A must not give the term away.
+// The phases of a pause. Resuming means that an operator has asked to resume, and that the holder has not yet shown
+// that it knows. Until then the holder may run without a deadline, so the arbiter must not give the term away.
 const (
 	Running  PausePhase = ""
 	Paused   PausePhase = "paused"
 	Resuming PausePhase = "resuming"
 )
 
-// Fact is the committed, replicated state, together with the number of voters. Both machines
-// take it as an event. Holder "" with Term 0 means that the cluster never had a master.
+// Fact is the committed, replicated state, together with the number of voters. [Holder] and [Arbiter] take it as an
+// event. Holder "" with Term 0 means that the cluster never had a master.
 type Fact struct {
 	Term             uint64
 	Holder           string
 	Machine          uint64        // tells apart several machines with the name of the holder
-	Released         bool          // H gave the term back
-	TTL              time.Duration // the longest lease that H may count; 0 = the TTL of the arbiter
+	Released         bool          // the holder has given the term back
+	TTL              time.Duration // the longest lease that the holder may count; 0 = the TTL of the arbiter
 	Pause            PausePhase
 	Epoch            uint64     // grows with each change of Pause
 	InSync           []string   // the hosts that had the newest data when a holder was last seen serving
@@ -203,13 +204,13 @@ type Fact struct {
 	Confirmers       Confirmers // of that holder
 	Tenure           Tenure     // of that holder
 	Vacated          bool       // the term before Term was released
-	AcknowledgedTerm uint64     // a person has acknowledged the failovers up to this term
+	AcknowledgedTerm uint64     // an operator has acknowledged the failovers up to this term
 	Voters           int
-	Electorate       string // names the voters; only compared
+	Electorate       string // identifies the set of voters; it is only compared, to notice a change
 }
 
-// names reports whether node holds term, and has not released it.
-func (f Fact) names(node string, term uint64) bool {
+// isHeldBy reports whether term is the current term, and node holds it and has not released it.
+func (f Fact) isHeldBy(node string, term uint64) bool {
 	return f.Term == term && f.Holder == node && !f.Released && term != 0
 }
 
@@ -225,13 +226,13 @@ func (f Fact) holderHasServed() bool {
 	return f.ServedTerm == f.Term && (f.Tenure == Tenure{} || f.Tenure.Machine == f.Machine)
 }
 
-// newer reports whether f replaces g. Raft delivers facts in order, but after a restart it may
+// supersedes reports whether f is at least as new as known. Raft delivers facts in order, but after a restart it may
 // replay older ones.
-func (f Fact) newer(g Fact) bool {
-	if f.Term != g.Term {
-		return f.Term > g.Term
+func (f Fact) supersedes(known Fact) bool {
+	if f.Term != known.Term {
+		return f.Term > known.Term
 	}
-	return f.Epoch >= g.Epoch && (f.Released || !g.Released)
+	return f.Epoch >= known.Epoch && (f.Released || !known.Released)
 }
 
 func (f Fact) String() string {

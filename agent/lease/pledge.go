@@ -15,8 +15,8 @@ const (
 	levelLasting = 2
 )
 
-// Tenure is what the voters record with the in-sync set, about the holder that served last. Without a
-// synchronous copy it is zero until all voters have had a level.
+// Tenure is what the voters record about the holder that served last, together with the hosts in sync. Without
+// synchronous replication it stays zero until all voters have reported a feature level.
 type Tenure struct {
 	Level   int // the cluster's feature level
 	Machine uint64
@@ -25,13 +25,13 @@ type Tenure struct {
 	Synchronous bool // that holder follows L1 to L3, so the set tells who has its lasting writes
 }
 
-// HasPledges reports whether the holder may be given pledges. In a term that follows a release they begin when it
-// serves, because such a holder is not cleared.
+// HasPledges reports whether the voters may extend the holder's lease by pledges (S10). In a term that follows a
+// release they may only once the holder serves, because no majority has cleared such a holder (S11).
 func (f Fact) HasPledges() bool {
 	return f.Tenure.Level >= levelPledges && f.Voters >= 3 && (!f.Vacated || f.ServedTerm == f.Term)
 }
 
-// Claim names one holder: a term, on one machine.
+// Claim identifies one holder by its term and its machine.
 type Claim struct {
 	Term    uint64 `json:"term"`
 	Machine uint64 `json:"machine"`
@@ -41,63 +41,67 @@ func (f Fact) claim() Claim { return Claim{f.Term, f.Machine} }
 
 // pledges is a voter's memory of what it has pledged. None of it is on the disk.
 type pledges struct {
-	to        Claim
-	until     Time
-	others    Time  // when the last pledge to an earlier holder ends
-	unknownAt Time  // pledges from before this moment are not known; 0 = all are
-	cleared   Claim // as the arbiter: the holder that a majority has cleared
-	askedAt   Time  // as the arbiter: when a holder that was not cleared last asked for a renewal
-	level     int   // as the arbiter: the lowest level among the voters
+	to            Claim // the holder that got the last pledge
+	until         Time  // when that pledge ends
+	earlierUntil  Time  // when the last pledge to an earlier holder ends
+	unknownBefore Time  // pledges from before this moment may have been forgotten; 0 = none were
+	cleared       Claim // as the arbiter: the holder that a majority has cleared
+	askedAt       Time  // as the arbiter: when a holder that was not cleared last asked for a renewal
+	level         int   // as the arbiter: the lowest level among the voters
 }
 
-// Pledge has this voter promise to clear no other holder for one lease (S10), or returns why it does not. The caller
-// must have given the machine every [Fact] that an earlier process of this host may have known.
-func (a *Arbiter) Pledge(now Time, from string, c Claim, ttl time.Duration) error {
+// Pledge makes this voter promise the holder from to accept no other holder for the length of one lease (S10), or
+// returns why it does not. The caller must have given the Arbiter every [Fact] that an earlier process of this host may
+// have known.
+func (a *Arbiter) Pledge(now Time, from string, claim Claim, ttl time.Duration) error {
 	f := a.fact
 	switch {
-	case !f.names(from, c.Term) || c.Machine != f.Machine:
-		return fmt.Errorf("%s does not hold term %d: %v", from, c.Term, f)
+	case !f.isHeldBy(from, claim.Term) || claim.Machine != f.Machine:
+		return fmt.Errorf("%s does not hold term %d: %v", from, claim.Term, f)
 	case a.fence.pendingID != 0:
-		// With the holder's own pledge this one is a majority of three. The holder would give up the standbys that it
-		// has missed, and answer writes that only it has, just before its power is cut.
+		// Together with the holder's own pledge, this one would be a majority of three voters. The holder would then
+		// give up the standbys that it cannot reach, and acknowledge writes that only it has, just before its power is
+		// cut.
 		return fmt.Errorf("%s is being switched off by the fence", from)
 	case !f.HasPledges() || ttl > f.Tenure.TTL:
 		return fmt.Errorf("the voters have not recorded that they can extend a lease of %v", ttl)
 	}
 	p := &a.pledges
-	if p.to != c {
-		p.to = c
-		p.others = max(p.others, p.until)
+	if p.to != claim {
+		p.to = claim
+		p.earlierUntil = max(p.earlierUntil, p.until)
 	}
 	p.until = max(p.until, now+Timings{f.Tenure.TTL}.Wait())
 	return nil
 }
 
-// Clear returns nil if this voter knows that c is the holder, and has no pledge to another one (S11). From then on
-// it gives none.
-func (a *Arbiter) Clear(now Time, c Claim) error {
+// Clear returns nil if this voter accepts claim as the new holder (S11): its state names that holder, and no pledge
+// that it has given, or may have given, to another holder still lasts. Since its state names the new holder, it gives
+// no further pledge to an earlier one.
+func (a *Arbiter) Clear(now Time, claim Claim) error {
 	p := a.pledges
-	until := p.others
-	if p.to != c {
-		until = max(until, p.until)
+	pledgedUntil := p.earlierUntil
+	if p.to != claim {
+		pledgedUntil = max(pledgedUntil, p.until)
 	}
 	if offPledge {
-		until = 0
+		pledgedUntil = 0
 	}
-	if p.unknownAt != 0 && !offBlind {
-		until = max(until, p.unknownAt+Timings{a.fact.Tenure.TTL}.Wait())
+	if p.unknownBefore != 0 && !offBlind {
+		pledgedUntil = max(pledgedUntil, p.unknownBefore+Timings{a.fact.Tenure.TTL}.Wait())
 	}
 	switch {
-	case c != a.fact.claim():
-		return fmt.Errorf("%s does not know the holder of term %d", a.node, c.Term)
-	case now < until:
+	case claim != a.fact.claim():
+		return fmt.Errorf("%s does not know the holder of term %d", a.node, claim.Term)
+	case now < pledgedUntil:
 		return fmt.Errorf("%s may have extended the lease of the previous master", a.node)
 	}
 	return nil
 }
 
-// uncleared returns the holder if a majority has to clear it before its renewal is acknowledged, else the zero Claim.
-func (a *Arbiter) uncleared() Claim {
+// claimToClear returns the current holder if a majority has to clear it before its renewal is acknowledged (S11), and
+// otherwise the zero Claim. Clearing is needed only while pledges to an earlier holder may last.
+func (a *Arbiter) claimToClear() Claim {
 	f := a.fact
 	neverPledged := f.Tenure == Tenure{}
 	cleared := a.pledges.cleared == f.claim()
@@ -108,7 +112,7 @@ func (a *Arbiter) uncleared() Claim {
 	return f.claim()
 }
 
-// tenure returns what to record about a holder that serves.
+// tenure returns the [Tenure] to record for the holder that serves.
 func (a *Arbiter) tenure() Tenure {
 	if a.pledges.level == 0 && a.fact.Tenure == (Tenure{}) && !a.synchronous {
 		return Tenure{}

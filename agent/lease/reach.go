@@ -9,7 +9,7 @@ import (
 
 // This file has the rules R1 to R5, for a host that can call but cannot be called, as behind a firewall that drops new
 // connections, or with a route that sends its answers into a tunnel. They only choose among hosts and prolong waits, so
-// the rules of safety do not depend on them.
+// the rules of safety do not depend on them. H is the holder, and A is the arbiter.
 //
 //	R1  Each voter and candidate asks the others to connect to it. It is unreachable if most of those that answer cannot.
 //	R2  An unreachable standby is not ready.
@@ -28,7 +28,7 @@ type Witness struct {
 	CanLead bool // it votes, and this host can connect to it
 }
 
-// IsUnreachable decides by the witnesses that have tried a new connection (R1).
+// IsUnreachable reports whether most of the witnesses have failed to open a new connection to this host (R1).
 func IsUnreachable(witnesses []Witness) bool {
 	failed := 0
 	for _, w := range witnesses {
@@ -39,8 +39,8 @@ func IsUnreachable(witnesses []Witness) bool {
 	return 2*failed > len(witnesses)
 }
 
-// AsUnreachable returns the report of a candidate that is unreachable (R2). The last holder stays ready, since it may
-// have the only good data.
+// AsUnreachable returns r changed to "not ready", for a candidate that the other hosts cannot connect to (R2). The last
+// holder stays ready, since it may have the only good data. A failed disk remains the reported reason.
 func (r CandidateReport) AsUnreachable(holder string) CandidateReport {
 	if r.Node != holder && r.Reason != ReasonDiskFailed && !offUnreachableStandby {
 		r.Ready = false
@@ -51,26 +51,27 @@ func (r CandidateReport) AsUnreachable(holder string) CandidateReport {
 	return r
 }
 
-// NextArbiters returns the voters to which an unreachable arbiter hands its role, the best first, or none if it stays (R3).
-// The witnesses have tried the connections that they keep.
+// NextArbiters returns the voters to which an unreachable arbiter should hand its role, the holder last (R3). The
+// witnesses have tried their existing connections to it. It returns nil if the arbiter should stay: all of those
+// connections still work, or the voters that could follow are no majority.
 func NextArbiters(witnesses []Witness, voters int, holder string) []string {
-	var next, last []string
-	lockedOut := false
+	var successors, holders []string
+	lostConnection := false
 	for _, w := range witnesses {
-		lockedOut = lockedOut || !w.Reached
+		lostConnection = lostConnection || !w.Reached
 		switch {
 		case !w.CanLead:
 		case w.Node == holder:
-			last = append(last, w.Node)
+			holders = append(holders, w.Node)
 		default:
-			next = append(next, w.Node)
+			successors = append(successors, w.Node)
 		}
 	}
-	next = append(next, last...)
-	if !lockedOut || 2*len(next) <= voters || offUnreachableArbiter {
+	successors = append(successors, holders...)
+	if !lostConnection || 2*len(successors) <= voters || offUnreachableArbiter {
 		return nil
 	}
-	return next
+	return successors
 }
 
 // Suspected reports to an Arbiter whether it may be to blame for the silence of the holder of Term (R4).
@@ -82,12 +83,13 @@ type Suspected struct {
 func (Suspected) event() {}
 
 // Misses reports whether another host holds the term, has missed two renewals, and is still waited for. The caller then
-// finds out whose fault that is, and answers with [Suspected].
+// finds out whether the fault is the holder's or this host's, and answers with [Suspected].
 func (a *Arbiter) Misses(now Time) bool {
-	elsewhere := a.fact.Holder != a.node && a.holdsOpenTerm(a.fact.Holder, a.fact.Term)
-	return elsewhere && now >= a.heardAt()+2*a.tm.Renew() && now < a.leaseEnd() && !offSuspicion
+	heldElsewhere := a.fact.Holder != a.node && a.holdsOpenTerm(a.fact.Holder, a.fact.Term)
+	return heldElsewhere && now >= a.lastHeardAt()+2*a.timings.Renew() && now < a.leaseEnd() && !offSuspicion
 }
 
+// onSuspected records whether this arbiter may be to blame for the holder's silence.
 func (a *Arbiter) onSuspected(now Time, e Suspected) {
 	if e.Term != a.fact.Term {
 		return
@@ -98,66 +100,70 @@ func (a *Arbiter) onSuspected(now Time, e Suspected) {
 	}
 }
 
-// suspectsItself reports whether R4 applies to the present silence.
-func (a *Arbiter) suspectsItself() bool { return a.suspectedAt > a.heardAt() }
+// suspectsItself reports whether the holder's current silence may be this arbiter's fault (R4).
+func (a *Arbiter) suspectsItself() bool { return a.suspectedAt > a.lastHeardAt() }
 
-// suspicion returns how much longer A waits then. It covers a call over a dead connection, the callbacks and the hand-over.
-func (t Timings) suspicion() time.Duration { return 2 * t.Patience() }
+// suspicionWait returns how much longer an arbiter that suspects itself waits for the holder. The time covers a call
+// over a dead connection, the witnesses' callbacks, and the hand-over of the arbiter's role.
+func (t Timings) suspicionWait() time.Duration { return 2 * t.Patience() }
 
-// lockOut returns for how long an unreachable H may be without clients. The grace of its API may be longer, but that is
-// meant for a control plane that restarts.
-func (t Timings) lockOut() time.Duration { return 5 * t.Patience() }
+// lockoutGrace returns for how long clients may be locked out of an unreachable holder before it is asked to step down.
+// The grace of its API may be longer, but that is meant for a control plane that restarts.
+func (t Timings) lockoutGrace() time.Duration { return 5 * t.Patience() }
 
-// maxLockOut ends R5. The longer H has run, the more it may have served clients that no witness knows of.
-const maxLockOut = time.Hour
+// maxLockout is the time after which an unreachable holder is no longer replaced by a host that lacks its writes (R5).
+// The longer it has run, the more it may have served clients that no witness knows of.
+const maxLockout = time.Hour
 
-// Sightings tells how a host has seen the API so far, for R5.
+// Sightings is a witness's history of reaching the API. It tells how much clients can have written to an unreachable
+// holder (R5).
 type Sightings struct {
-	MissedFor   time.Duration `json:"missed_for,omitempty"`  // since it last reached the API of any term; 0 = it never did
-	ReachedFor  time.Duration `json:"reached_for,omitempty"` // the API of this term, in all
-	Watched     bool          `json:"watched,omitempty"`     // it reached that of an earlier term, so ReachedFor is complete
-	Unreachable bool          `json:"unreachable,omitempty"` // as the holder has told it (R1)
+	MissedFor   time.Duration `json:"missed_for,omitempty"`  // the time since it last reached the API of any term; 0 = it never did
+	ReachedFor  time.Duration `json:"reached_for,omitempty"` // the total time for which it has reached the API of this term
+	Watched     bool          `json:"watched,omitempty"`     // it reached the API of an earlier term, so ReachedFor is complete
+	Unreachable bool          `json:"unreachable,omitempty"` // the holder has told it that the holder is unreachable (R1)
 }
 
-// lockedOut describes the clients of an unreachable holder.
-type lockedOut struct {
-	witnesses  []string      // that do not reach its API
-	since      Time          // they all have said so since then
+// clientLockout describes how long the other hosts have been unable to reach the API of an unreachable holder.
+type clientLockout struct {
+	witnesses  []string      // the hosts that do not reach its API
+	since      Time          // all of them have failed since then
 	reachedAt  Time          // when a host last reached an API
-	reachedFor time.Duration // the API of this term; Forever = not known
+	reachedFor time.Duration // for how long the API of this term was reached; Forever = not known
 }
 
-// clientsLockedOut reports whether the holder is unreachable, and two hosts find that nobody reaches its API (R5).
-func (a *Arbiter) clientsLockedOut(now Time) (out lockedOut, yes bool) {
-	out.reachedAt = now - maxLockOut
+// clientsLockedOut reports whether clients cannot use the holder (R5): it is unreachable, at least two hosts fail to
+// reach its API and none succeeds, and an API was still reached within maxLockout.
+func (a *Arbiter) clientsLockedOut(now Time) (lockout clientLockout, lockedOut bool) {
+	lockout.reachedAt = now - maxLockout
 	unreachable := false
 	watched := false
 	for from, p := range a.probes {
-		out.reachedAt = max(out.reachedAt, p.reachedAt(now))
-		out.reachedFor = max(out.reachedFor, p.ReachedFor)
-		if now-p.at > 3*a.tm.Probe() {
+		lockout.reachedAt = max(lockout.reachedAt, p.reachedAt(now))
+		lockout.reachedFor = max(lockout.reachedFor, p.ReachedFor)
+		if now-p.at > 3*a.timings.Probe() {
 			continue
 		}
 		if p.ok {
-			return out, false
+			return lockout, false
 		}
-		out.witnesses = append(out.witnesses, from)
-		out.since = max(out.since, p.since)
+		lockout.witnesses = append(lockout.witnesses, from)
+		lockout.since = max(lockout.since, p.since)
 		unreachable = unreachable || p.Unreachable
 		watched = watched || p.Watched
 	}
 	if !watched {
-		out.reachedFor = Forever
+		lockout.reachedFor = Forever
 	}
-	recent := out.reachedAt > now-maxLockOut
-	return out, unreachable && recent && len(out.witnesses) >= 2 && !offWayBack
+	recent := lockout.reachedAt > now-maxLockout
+	return lockout, unreachable && recent && len(lockout.witnesses) >= 2 && !offWayBack
 }
 
-// reachedAt returns the last moment at which the host may have reached an API.
+// reachedAt returns the last moment at which the probing host may have reached an API.
 func (p probe) reachedAt(now Time) Time {
 	switch {
-	case !p.ever:
-		return now - maxLockOut
+	case !p.everReached:
+		return now - maxLockout
 	case p.ok:
 		return p.at
 	case p.MissedFor > 0:
@@ -166,34 +172,38 @@ func (p probe) reachedAt(now Time) Time {
 	return p.since
 }
 
-// lockOutReason returns why an unreachable holder that finds its API working should give the term back; "" = it need not.
-func (a *Arbiter) lockOutReason(now Time) string {
-	out, yes := a.clientsLockedOut(now)
-	wait := min(a.grace, a.tm.lockOut())
-	if !yes || a.trouble != "" || now < max(out.since, a.renewingSince, a.mendedAt)+wait {
+// lockoutReason returns why an unreachable holder whose API works locally should give the term back, or "" if it need
+// not.
+func (a *Arbiter) lockoutReason(now Time) string {
+	lockout, lockedOut := a.clientsLockedOut(now)
+	grace := min(a.grace, a.timings.lockoutGrace())
+	if !lockedOut || a.trouble != "" || now < max(lockout.since, a.renewingSince, a.manualStartAt)+grace {
 		return ""
 	}
-	slices.Sort(out.witnesses)
+	slices.Sort(lockout.witnesses)
 	return fmt.Sprintf("the other hosts cannot connect to it, and its API was not reached through the network for %v from %s",
-		wait, strings.Join(out.witnesses, ", "))
+		grace, strings.Join(lockout.witnesses, ", "))
 }
 
-// hasWhatClientsSaw reports whether a candidate that gets no replica from an unreachable holder may follow it (R5).
-func (a *Arbiter) hasWhatClientsSaw(now Time, r report) bool {
-	out, yes := a.clientsLockedOut(now)
-	if !yes {
+// mayReplaceUnreachableHolder reports whether a candidate may follow an unreachable holder, although it gets no replica
+// from it (R5). It needs only what clients could write before they lost the API, within max_lag. The previous master
+// qualifies with its own datastore if the holder's API was reached for at most max_lag.
+func (a *Arbiter) mayReplaceUnreachableHolder(now Time, r report) bool {
+	lockout, lockedOut := a.clientsLockedOut(now)
+	if !lockedOut {
 		return false
 	}
 	if r.OwnTerm != 0 {
-		return r.OwnTerm+1 == a.fact.Term && (out.reachedFor <= a.policy.MaxLag || offClientWrites)
+		return r.OwnTerm+1 == a.fact.Term && (lockout.reachedFor <= a.policy.MaxLag || offClientWrites)
 	}
 	lacksOnlyWrites := r.Ready || r.Reason == ReasonStalled || r.Reason == ReasonOldTerm
-	lag := out.reachedAt - (r.at - r.FreshAge)
+	lag := lockout.reachedAt - (r.at - r.FreshAge)
 	return lacksOnlyWrites && r.FreshAge >= 0 && (lag <= a.policy.MaxLag || offClientWrites)
 }
 
-// servedRevision returns the revision with which a candidate would take over.
-func (r report) servedRevision() uint64 {
+// takeoverRevision returns the revision with which a candidate would take over: that of its own datastore if it would
+// serve that again, else that of its replica.
+func (r report) takeoverRevision() uint64 {
 	if r.OwnTerm != 0 {
 		return r.OwnRevision
 	}

@@ -83,12 +83,12 @@ type Blocker struct {
 	Why    string `json:"why"`
 }
 
-// Blockers lists all of them.
+// Blockers lists all reasons why no host is promoted.
 type Blockers []Blocker
 
-// Has reports whether one of them has the reason.
-func (all Blockers) Has(reason Reason) bool {
-	for _, b := range all {
+// Has reports whether any blocker has the given reason.
+func (blockers Blockers) Has(reason Reason) bool {
+	for _, b := range blockers {
 		if b.Reason == reason {
 			return true
 		}
@@ -96,9 +96,9 @@ func (all Blockers) Has(reason Reason) bool {
 	return false
 }
 
-// Lines returns their sentences.
-func (all Blockers) Lines() (lines []string) {
-	for _, b := range all {
+// Lines returns the sentence of each blocker, preceded by the name of the host that it concerns.
+func (blockers Blockers) Lines() (lines []string) {
+	for _, b := range blockers {
 		lines = append(lines, b.line())
 	}
 	return lines
@@ -111,6 +111,7 @@ func (b Blocker) line() string {
 	return b.Node + ": " + b.Why
 }
 
+// block adds a reason why no host is promoted. node is "" if the reason concerns the whole cluster.
 func (j *Judgement) block(reason Reason, node, why string) {
 	b := Blocker{reason, node, why}
 	j.Blockers = append(j.Blockers, b)

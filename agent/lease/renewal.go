@@ -7,46 +7,47 @@ import (
 	"strings"
 )
 
-// onRenewal refuses a renewal, or asks a quorum to confirm this arbiter (S2).
+// onRenewal refuses a renewal, or asks a quorum to confirm that this host still is the arbiter (S2); onConfirmed then
+// answers. It also refuses a holder that went down and may have lost writes that other hosts have.
 func (a *Arbiter) onRenewal(now Time, r Renewal) []Action {
 	if why := a.refuseReason(r); why != "" {
-		out := a.changeMachine(now, r)
-		out = append(out, a.noteLongerTTL(now, r)...)
+		out := a.proposeOtherMachine(now, r)
+		out = append(out, a.proposeLongerTTL(now, r)...)
 		return append(out, Refuse{r.ID, why})
 	}
 	if r.WentDown && a.prefersConfirmer(now) {
-		a.fence.needless = true
+		a.fence.unnecessary = true
 		return []Action{Refuse{r.ID, r.From + " went down and may have lost its last writes, which a standby has: that takes over"}}
 	}
-	own := CandidateReport{Node: r.From, Machine: r.Machine, WentDown: r.WentDown, OwnRevision: a.reports[r.From].OwnRevision}
-	if storers := a.awaitedStorers(now, report{CandidateReport: own}); storers != "" && a.fact.ServedTerm == r.Term {
-		a.fence.needless = true
-		return []Action{Refuse{r.ID, r.From + ": " + lacksStored(storers)}}
+	holderReport := CandidateReport{Node: r.From, Machine: r.Machine, WentDown: r.WentDown, OwnRevision: a.reports[r.From].OwnRevision}
+	if storers := a.awaitedStorers(now, report{CandidateReport: holderReport}); storers != "" && a.fact.ServedTerm == r.Term {
+		a.fence.unnecessary = true
+		return []Action{Refuse{r.ID, r.From + ": " + whyAwaitsStorers(storers)}}
 	}
-	claim := a.uncleared()
+	claim := a.claimToClear()
 	if claim != (Claim{}) {
 		a.pledges.askedAt = now
 		if err := a.Clear(now, claim); err != nil {
 			return []Action{Refuse{r.ID, err.Error()}}
 		}
 	}
-	a.pending[r.ID] = r
+	a.pendingRenewals[r.ID] = r
 	return []Action{Confirm{r.ID, claim}}
 }
 
 // onConfirmed acknowledges a renewal if a quorum has confirmed this arbiter, and if nothing has
 // changed meanwhile that forbids it (S2).
 func (a *Arbiter) onConfirmed(now Time, e Confirmed) []Action {
-	r, ok := a.pending[e.ID]
+	r, ok := a.pendingRenewals[e.ID]
 	if !ok {
 		return nil
 	}
-	delete(a.pending, e.ID)
+	delete(a.pendingRenewals, e.ID)
 	why := a.refuseReason(r)
 	if why == "" && !e.OK {
 		why = "a quorum did not confirm that this host is still the arbiter"
 	}
-	if why == "" && a.uncleared() != (Claim{}) {
+	if why == "" && a.claimToClear() != (Claim{}) {
 		if err := a.Clear(now, e.Cleared); err != nil {
 			why = err.Error()
 		}
@@ -59,13 +60,14 @@ func (a *Arbiter) onConfirmed(now Time, e Confirmed) []Action {
 	if a.fact.Pause == Resuming && r.Epoch == a.fact.Epoch {
 		out = append(out, ProposeResumed{r.Epoch})
 	}
-	if r.Serving && a.fact.ServedTerm != a.fact.Term { // the gate and the last master wait for that record
+	if r.Serving && a.fact.ServedTerm != a.fact.Term { // record that at once: its gate and the last master wait for it
 		out = append(out, a.decide(now)...)
 	}
 	return out
 }
 
-// noteAck notes that a renewal is acknowledged now, and what it says of the holder.
+// noteAck records that a renewal is acknowledged now, which restarts the wait for the end of the lease, and stores what
+// the renewal says of the holder.
 func (a *Arbiter) noteAck(now Time, r Renewal, e Confirmed) {
 	a.pledges.cleared = a.fact.claim()
 	a.pledges.level = e.Level
@@ -74,9 +76,9 @@ func (a *Arbiter) noteAck(now Time, r Renewal, e Confirmed) {
 	}
 	a.lastAck = now
 	a.lastAckID = max(a.lastAckID, e.ID)
-	a.fence.needless = false
+	a.fence.unnecessary = false
 	a.fence.switchedOff = "" // it was off, no host could follow, and now it is back
-	a.requested = nil        // the holder is alive, which voids the request for a failover
+	a.manualFailover = nil   // the holder is alive, which voids the request for a failover
 	if r.Serving {
 		a.lastServingAck = now
 		a.stalledFor = max(0, r.StalledFor)
@@ -85,28 +87,30 @@ func (a *Arbiter) noteAck(now Time, r Renewal, e Confirmed) {
 	a.votersDiskless = e.VotersDiskless
 	switch {
 	case r.Leaving != "":
-		a.leaving = r.Leaving
+		a.leavingWhy = r.Leaving
 		a.leavingAt = now
-	case r.Serving && now >= a.leavingAt+a.tm.TTL/3:
-		a.leaving = "" // it stays after all. A renewal from before the order arrives earlier than that.
+	case r.Serving && now >= a.leavingAt+a.timings.TTL/3:
+		// The holder stays after all. A delayed renewal from before the request would have arrived by now.
+		a.leavingWhy = ""
 	}
 	switch {
 	case r.Restarts:
-		a.restartsAt = now
-	case now >= a.restartsAt+a.tm.TTL/3: // as above
-		a.restartsAt = 0
+		a.restartAnnouncedAt = now
+	case now >= a.restartAnnouncedAt+a.timings.TTL/3: // a delayed earlier renewal would have arrived by now
+		a.restartAnnouncedAt = 0
 	}
 	a.noteTrouble(now, r)
 }
 
-// ackFor returns the answer to a granted renewal. It asks a holder in trouble to step down.
+// ackFor returns the answer to a granted renewal. It asks a holder in trouble to step down, if another host can follow
+// and the master has not just changed repeatedly.
 func (a *Arbiter) ackFor(now Time, r Renewal) Ack {
 	ack := Ack{ID: r.ID, Listed: a.listsConfirmers()}
 	if why := a.stepDownReason(now); why != "" && (r.Serving || r.DiskFailed) {
 		switch j := a.Judge(now); {
 		case !j.Possible:
 			ack.Stay = why + ", but no host can follow: " + strings.Join(j.Why, "; ")
-		case now < a.staysUntil(now) && !r.DiskFailed:
+		case now < a.noStepDownUntil(now) && !r.DiskFailed:
 			ack.Stay = why + ", but the master has just changed repeatedly; `sudo relevo acknowledge` ends the backoff"
 		default:
 			ack.StepDown = why
@@ -118,28 +122,28 @@ func (a *Arbiter) ackFor(now Time, r Renewal) Ack {
 // refuseAll rejects the renewals that wait for a quorum.
 func (a *Arbiter) refuseAll(why string) []Action {
 	var out []Action
-	for _, id := range slices.Sorted(maps.Keys(a.pending)) { // The same events must give the same actions.
+	for _, id := range slices.Sorted(maps.Keys(a.pendingRenewals)) { // The same events must give the same actions.
 		out = append(out, Refuse{id, why})
 	}
 	return out
 }
 
-// refuseReason returns why a renewal must not be acknowledged, "" if it may be as soon as a
-// quorum has confirmed this arbiter (S2).
+// refuseReason returns why a renewal must not be acknowledged. It returns "" if the renewal may be acknowledged as soon
+// as a quorum has confirmed this arbiter (S2).
 func (a *Arbiter) refuseReason(r Renewal) string {
 	switch {
 	case !a.leading:
 		return "this host is not the arbiter"
-	case a.proposed != 0:
+	case a.proposedTerm != 0:
 		return fmt.Sprintf("term %d is being given to another host", a.fact.Term)
-	case a.releasing == r.Term:
+	case a.releasingTerm == r.Term:
 		return fmt.Sprintf("term %d is being released", r.Term)
-	case !a.fact.names(r.From, r.Term) && !offTerm:
+	case !a.fact.isHeldBy(r.From, r.Term) && !offTerm:
 		return fmt.Sprintf("%s does not hold term %d: %v", r.From, r.Term, a.fact)
 	case a.fact.Pause != Paused && r.Epoch < a.fact.Epoch && !offTerm:
-		// It would take the acknowledgement for a lease that lasts as long as the pause. An
-		// earlier process of its host may have known more, and a late renewal of that process
-		// may end the pause behind its back.
+		// The holder would take the acknowledgement for an endless lease, as in a pause. And the pause can end without
+		// its knowledge: an earlier process of its host may have known of the resume, and a delayed renewal of that
+		// process would complete it.
 		return r.From + " does not know yet that a pause is over"
 	case a.fence.pendingID != 0:
 		return r.From + " is being switched off by the fence"
@@ -155,25 +159,27 @@ func (a *Arbiter) refuseReason(r Renewal) string {
 	return ""
 }
 
-// neverServed reports whether no master has ever served. The first one may have run its control
-// plane before there was a lease, and goes on until its first renewal. No wait ends that.
+// neverServed reports whether no master has ever served. The first master may have run its control plane before there
+// was a lease, and keeps it running until its first renewal. So no wait proves that it has stopped.
 func (a *Arbiter) neverServed() bool { return a.fact.ServedTerm == 0 }
 
-// heardAt returns the moment from which S3 counts. A holder that waits to be cleared is not silent, and its
-// successor would have to wait for the same voters.
-func (a *Arbiter) heardAt() Time { return max(a.lastAck, a.termSince, a.pledges.askedAt) }
+// lastHeardAt returns the moment from which the arbiter waits for the end of the lease (S3). The renewal of a holder
+// that waits to be cleared counts although it is refused: that holder is not silent, and a successor would have to wait
+// for the same voters.
+func (a *Arbiter) lastHeardAt() Time { return max(a.lastAck, a.termSince, a.pledges.askedAt) }
 
-// leaseEnd returns when the lease of the holder has surely run out (S3), and it is not waited for any more.
-func (a *Arbiter) leaseEnd() Time { return a.heardAt() + a.longerTimings().Wait() + a.extraWait() }
+// leaseEnd returns when the arbiter stops waiting for a silent holder: its lease has certainly run out (S3), and any
+// extra wait has passed.
+func (a *Arbiter) leaseEnd() Time { return a.lastHeardAt() + a.longerTimings().Wait() + a.extraWait() }
 
 // longerTimings returns the timings of the holder or of this host, whichever has the longer
-// lease_ttl. They differ while a person changes the setting host by host.
-func (a *Arbiter) longerTimings() Timings { return Timings{max(a.tm.TTL, a.fact.TTL)} }
+// lease_ttl. They differ while an operator changes the setting host by host.
+func (a *Arbiter) longerTimings() Timings { return Timings{max(a.timings.TTL, a.fact.TTL)} }
 
-// noteLongerTTL has the voters record a longer lease before the holder is acknowledged: the
-// next arbiter may never hear that holder. The value becomes smaller again only with the next
-// term.
-func (a *Arbiter) noteLongerTTL(now Time, r Renewal) []Action {
+// proposeLongerTTL has the voters record that the holder counts a longer lease than they know. The holder is not
+// acknowledged before that, because the next arbiter must wait as long, and may never hear that holder. The recorded
+// value becomes smaller again only with the next term.
+func (a *Arbiter) proposeLongerTTL(now Time, r Renewal) []Action {
 	if !a.holdsOpenTerm(r.From, r.Term) || r.Machine != a.fact.Machine {
 		return nil
 	}
@@ -181,37 +187,36 @@ func (a *Arbiter) noteLongerTTL(now Time, r Renewal) []Action {
 	if busy || r.TTL <= a.fact.TTL || r.TTL > MaxTTL {
 		return nil
 	}
-	a.machine.proposeAt = now + a.tm.Renew()
+	a.machine.proposeAt = now + a.timings.Renew()
 	return []Action{ProposeMachine{a.fact.Term, a.fact.Holder, a.fact.Machine, r.TTL}}
 }
 
-// quietUntil returns until when nothing can be due, whatever the candidates report: the lease
-// holds, and it is too early for the fence. 0 = something may be due now. A cluster is nearly
-// always in this state, so this saves weighing the evidence and writing the reasons.
+// quietUntil returns until when nothing can be due, whatever the candidates report, because the lease holds and it is
+// too early for the fence device. 0 means that something may be due now. A cluster is nearly always in that state, so
+// this saves most calls of [Arbiter.Judge].
 func (a *Arbiter) quietUntil() Time {
 	switch {
 	case a.fact.Term == 0 || a.fact.Released || a.fence.switchedOff == a.fact.Holder || offS3Wait:
 		return 0
 	case a.policy.Fence:
-		return a.fenceFrom()
+		return a.earliestFenceAt()
 	}
 	return a.leaseEnd()
 }
 
-// fenceFrom returns when the fence device may be asked. From then on the holder stops by
-// itself or is about to fall silent, so little is lost by switching it off.
-func (a *Arbiter) fenceFrom() Time {
-	return a.heardAt() + a.longerTimings().TTL - a.longerTimings().StopBefore() + a.extraWait()
+// earliestFenceAt returns from when the fence device may be asked to switch a silent holder off. From then on the
+// holder stops by itself or is about to be silenced, so little is lost by switching it off.
+func (a *Arbiter) earliestFenceAt() Time {
+	return a.lastHeardAt() + a.longerTimings().TTL - a.longerTimings().StopBefore() + a.extraWait()
 }
 
-// changeMachine replaces the holder by another machine with the same name, such as a new board
-// with the old SD card, once the lease of the old machine has surely run out. In a paused
-// cluster it never runs out, and before the first master has served nobody knows whether it had
-// one.
+// proposeOtherMachine handles a renewal from another machine with the holder's name, such as a new host with the old SD
+// card. It proposes that machine as the holder once the old machine's lease has certainly run out. It never does in a
+// paused cluster, where the lease does not run out, nor before the first master has served (see [Arbiter.neverServed]).
 //
 // A machine that was proposed once is proposed again until it is committed: no renewal may be
 // acknowledged before that is known.
-func (a *Arbiter) changeMachine(now Time, r Renewal) []Action {
+func (a *Arbiter) proposeOtherMachine(now Time, r Renewal) []Action {
 	if !a.holdsOpenTerm(r.From, r.Term) || a.fence.pendingID != 0 {
 		return nil
 	}
@@ -230,6 +235,6 @@ func (a *Arbiter) changeMachine(now Time, r Renewal) []Action {
 		}
 		a.machine.proposed = r.Machine
 	}
-	a.machine.proposeAt = now + a.tm.Renew()
+	a.machine.proposeAt = now + a.timings.Renew()
 	return []Action{ProposeMachine{a.fact.Term, a.fact.Holder, a.machine.proposed, r.TTL}}
 }

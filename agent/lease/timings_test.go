@@ -32,7 +32,7 @@ func TestShortLeaseKeepsWaits(t *testing.T) {
 	if got := NewHolder("n1", short, Lease{Term: 1, Deadline: MinTTL}, true).Watchdog(0); got != 2*time.Second {
 		t.Errorf("the watchdog of a master with a fresh lease is %v", got)
 	}
-	flapping := Arbiter{tm: short, policy: Policy{MaxFailovers: Unlimited}, failovers: map[uint64]Time{2: 0, 3: 0}}
+	flapping := Arbiter{timings: short, policy: Policy{MaxFailovers: Unlimited}, failovers: map[uint64]Time{2: 0, 3: 0}}
 	if got := flapping.backoff(time.Minute); got != 6*time.Second {
 		t.Errorf("the first backoff is %v", got)
 	}

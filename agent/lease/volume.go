@@ -30,7 +30,7 @@ import (
 // The majority of V4 shares a voter with each majority that has granted H anything. That voter either knows that the
 // grant has run out, or does not count.
 
-// VolumeVoters is the fewest voters of which a majority can do without the host of a volume.
+// VolumeVoters is the smallest number of voters that still has a majority without the host of a volume.
 const VolumeVoters = 3
 
 // Volume returns the timings of a volume's lease. It is longer than the master's, since a move loses writes.
@@ -38,7 +38,7 @@ func (t Timings) Volume() Timings { return Timings{4 * t.Patience()} }
 
 // VolumeRound is the call with which a host renews its leases. One round ends before the next begins.
 type VolumeRound struct {
-	Boot     string          `json:"boot"` // of the clock that SentAt was read from
+	Boot     string          `json:"boot"` // identifies the sender's boot, and so the clock of SentAt
 	SentAt   Time            `json:"sent_at"`
 	TTL      time.Duration   `json:"ttl"`
 	Voters   []string        `json:"voters"` // among which the sender counts its majority
@@ -51,19 +51,21 @@ type VolumeRenewal struct {
 	Endless bool     `json:"endless,omitempty"`
 	Pods    []uint32 `json:"pods,omitempty"` // a checksum of each pod that the kernel silences
 
-	// These two replace the time of the renewal, which a voter forgets when it restarts.
+	// A voter forgets the time of a renewal when it restarts. The master then decides by these two fields.
 	NodeBoot  string `json:"node_boot,omitempty"`  // the boot in which the pods run, as the kubelet reports it
 	CopyFresh bool   `json:"copy_fresh,omitempty"` // the copy lacks no more than the owner allows
 }
 
-// VolumeHolder is the lease of one volume on its host. It begins with the Deadline [Forever], which needs no fence.
+// VolumeHolder is the lease of one volume, as the volume's host sees it. It begins with the Deadline [Forever], which
+// needs no fence.
 type VolumeHolder struct {
 	Deadline Time `json:"deadline"`
 	granted  bool // the last round has succeeded
 }
 
-// Begin starts a round, and reports whether it asks for an endless lease. The kernel gets the Deadline before the round
-// is sent. A lease gets an end only while the voters answer, so that it suspends no pod for nothing.
+// Begin starts a round of renewal, and reports whether the round asks for an endless lease. wantsEnd means that the
+// caller wants a lease with an end, so that the volume can fail over. The caller must pass the Deadline to the kernel
+// before it sends the round. A lease gets an end only after a successful round, so that no pod is silenced needlessly.
 func (h *VolumeHolder) Begin(now Time, t Timings, wantsEnd bool) (endless bool) {
 	if wantsEnd && h.granted && h.Deadline == Forever {
 		h.Deadline = now + t.TTL
@@ -72,7 +74,8 @@ func (h *VolumeHolder) Begin(now Time, t Timings, wantsEnd bool) (endless bool) 
 	return !wantsEnd || h.Deadline == Forever
 }
 
-// End takes the number of voters that have granted a renewal of the round (V1, V3).
+// End ends a round in which grants voters have granted the renewal r. If they are a majority, it extends the lease
+// (V1), or makes it endless if r asked for that (V3).
 func (h *VolumeHolder) End(round VolumeRound, r VolumeRenewal, grants int) {
 	h.granted = 2*grants > len(round.Voters)
 	switch {
@@ -83,8 +86,9 @@ func (h *VolumeHolder) End(round VolumeRound, r VolumeRenewal, grants int) {
 	}
 }
 
-// Trusts reports whether the grant of a voter counts, given its uptime and when M last named this host (V5). An older
-// release reports no uptime.
+// Trusts reports whether the grant of a voter with the given uptime counts (V5). A voter that started after this lease
+// had ended may run from an old disk that lacks the revocation. Its grant counts only if the master has named this
+// host, at namedAt, since that start.
 func (h *VolumeHolder) Trusts(now, namedAt Time, uptime time.Duration) bool {
 	const drift = 40 // Two clocks differ by less than one part in so many.
 	return uptime == 0 || now-(uptime-uptime/drift) <= max(h.Deadline, namedAt) || offVolumeImage
@@ -95,11 +99,11 @@ func (h *VolumeHolder) Granted() bool { return h.granted }
 
 // VolumeVoter is what a voter remembers of one volume (V2).
 type VolumeVoter struct {
-	host     string
-	at       Time
-	round    VolumeRound
-	renewal  VolumeRenewal
-	recalled bool // from the note; at is then the voter's start
+	host      string
+	grantedAt Time
+	round     VolumeRound
+	renewal   VolumeRenewal
+	fromNote  bool // the renewal is known only from the note on disk; grantedAt is then the voter's start
 }
 
 // VolumeNote is what a voter keeps on its disk of the newest renewal, if that has an end (V2).
@@ -118,37 +122,39 @@ func (v *VolumeVoter) Note() *VolumeNote {
 	return &VolumeNote{Host: v.host, TTL: v.round.TTL, Voters: v.round.Voters, Renewal: v.renewal}
 }
 
-// Recall gives a voter that has restarted the note from its disk.
+// Recall restores a voter that has restarted at startedAt from the note on its disk.
 func (v *VolumeVoter) Recall(startedAt Time, note VolumeNote) {
 	round := VolumeRound{TTL: note.TTL, Voters: note.Voters}
 	*v = VolumeVoter{
-		host:     note.Host,
-		at:       startedAt,
-		round:    round,
-		renewal:  note.Renewal,
-		recalled: true,
+		host:      note.Host,
+		grantedAt: startedAt,
+		round:     round,
+		renewal:   note.Renewal,
+		fromNote:  true,
 	}
 }
 
-// Holder returns the host whose last grant by this voter has not run out, or "", and whether that grant has no end.
+// Holder returns the host to which this voter's last grant still applies, or "" if it has run out or is known only from
+// the note. endless means that the grant has no end.
 func (v *VolumeVoter) Holder(now Time) (host string, endless bool) {
-	if v.recalled || (!v.renewal.Endless && now-v.at >= v.round.TTL) {
+	if v.fromNote || (!v.renewal.Endless && now-v.grantedAt >= v.round.TTL) {
 		return "", false
 	}
 	return v.host, v.renewal.Endless
 }
 
-// Grant notes a renewal of the host that the record names. It refuses one that a later renewal has overtaken.
+// Grant records a renewal of the host from, and reports whether it is granted. It refuses a renewal that a later one
+// has overtaken. The caller must have checked that the volume's record names that host.
 func (v *VolumeVoter) Grant(now Time, from string, round VolumeRound, r VolumeRenewal) bool {
 	if from == v.host && round.Boot == v.round.Boot && round.SentAt < v.round.SentAt && !offVolumeOrder {
 		return false
 	}
 	round.Renewals = nil
-	*v = VolumeVoter{host: from, at: now, round: round, renewal: r}
+	*v = VolumeVoter{host: from, grantedAt: now, round: round, renewal: r}
 	return true
 }
 
-// VolumeWitness is what one voter tells the master.
+// VolumeWitness is what one voter tells the master about the last renewal that it has granted to a host.
 type VolumeWitness struct {
 	Revoked bool          `json:"revoked,omitempty"` // its record lets it grant nothing to the host
 	Silent  time.Duration `json:"silent"`            // since the last renewal that it has granted
@@ -162,14 +168,14 @@ type VolumeWitness struct {
 	CopyFresh bool          `json:"copy_fresh,omitempty"`
 }
 
-// Witness tells of the last renewal of a host.
+// Witness returns what this voter knows of the last renewal of host. revoked is copied into the result.
 func (v *VolumeVoter) Witness(now Time, host string, revoked bool) VolumeWitness {
 	if host != v.host {
 		return VolumeWitness{Revoked: revoked}
 	}
 	witness := VolumeWitness{
 		Revoked:   revoked,
-		Silent:    now - v.at,
+		Silent:    now - v.grantedAt,
 		TTL:       v.round.TTL,
 		Endless:   v.renewal.Endless,
 		Pods:      v.renewal.Pods,
@@ -177,14 +183,14 @@ func (v *VolumeVoter) Witness(now Time, host string, revoked bool) VolumeWitness
 		NodeBoot:  v.renewal.NodeBoot,
 		CopyFresh: v.renewal.CopyFresh,
 	}
-	if v.recalled {
+	if v.fromNote {
 		witness.TTL = 0
 		witness.NotedTTL = v.round.TTL
 	}
 	return witness
 }
 
-// VolumeQuestion asks whether the lease of a host has ended.
+// VolumeQuestion holds what the master needs to decide whether the lease of a host has ended.
 type VolumeQuestion struct {
 	Host      string
 	Voters    []string
@@ -192,10 +198,10 @@ type VolumeQuestion struct {
 	Pods      []uint32                 // that may have started on the host
 	Wait      time.Duration            // the least silence that the owner asks for
 	LongWait  time.Duration            // the same for a voter that has restarted
-	Revoked   bool                     // the answer has to hold for good; without it the answer only says that it is worth revoking
+	Revoked   bool                     // count only voters that have the revocation; if false, the answer only says that revoking is worthwhile
 }
 
-// The answers that time may change.
+// The errors of [VolumeQuestion.Lapsed] that may go away with time.
 var (
 	ErrVolumeHeld      = errors.New("its lease has not ended")
 	ErrVolumeRestarted = errors.New("voters have restarted since the loss")
@@ -205,46 +211,52 @@ var (
 type VolumeLapse struct {
 	Silent    time.Duration // the least time for which the voters have not heard the host
 	Restarted bool          // the proof needs a voter that has only its note
-	Newest    VolumeWitness // has the newest renewal whose time is known; its TTL is 0 if there is none
-	Covering  VolumeWitness // has a renewal that names every pod
-	CopyFresh bool          // the last renewal at each of these voters says so
+	Newest    VolumeWitness // the witness with the newest renewal whose time is known; its TTL is 0 if there is none
+	Covering  VolumeWitness // a witness whose renewal names every pod
+	CopyFresh bool          // the last renewal at each voter of the proof says that the copy is fresh
 }
 
-// Lapsed returns the proof that the host's lease has ended, or why its pods may still be heard (V4).
+// Lapsed returns the proof that the host's lease has ended, or an error that says why its pods may still be heard (V4).
+// The proof needs a majority of voters whose last grant had an end and has run out. Voters that have restarted since
+// their last grant count only if the others are too few, and only after the longer wait.
 func (q VolumeQuestion) Lapsed() (lapse VolumeLapse, err error) {
 	if len(q.Voters) < VolumeVoters {
 		return lapse, fmt.Errorf("the cluster has fewer than %d voters", VolumeVoters)
 	}
-	var sure, noted, notedSoon []string
+	var (
+		sure          []string // voters that know that their last grant has run out
+		restarted     []string // voters that have only their note, and have run for the long wait
+		justRestarted []string // voters that have only their note, and have not
+	)
 	err = fmt.Errorf("too few voters answer and know that %s has fenced its pods", q.Host)
 	for _, voter := range q.Voters {
-		w := q.Witnesses[voter]
-		forGood := w.Revoked || !q.Revoked || offVolumeRevoke
+		witness := q.Witnesses[voter]
+		revokedIfRequired := witness.Revoked || !q.Revoked || offVolumeRevoke
 		switch {
-		case w.TTL == 0 && w.NotedTTL == 0 && !offVolumeBlind:
-		case w.Endless:
+		case witness.TTL == 0 && witness.NotedTTL == 0 && !offVolumeBlind: // it did not answer, or remembers no renewal
+		case witness.Endless:
 			err = fmt.Errorf("%s does not fence its pods: its agent was stopped, a voter was away, or the cluster was paused", q.Host)
-		case w.TTL != 0 && w.Silent < max(q.Wait, Timings{w.TTL}.Wait()) && !offVolumeWait:
+		case witness.TTL != 0 && witness.Silent < max(q.Wait, Timings{witness.TTL}.Wait()) && !offVolumeWait:
 			return lapse, ErrVolumeHeld
-		case !forGood:
-		case w.NotedTTL == 0:
+		case !revokedIfRequired: // it could still grant a renewal
+		case witness.NotedTTL == 0:
 			sure = append(sure, voter)
-			isNewer := w.TTL != 0 && w.Silent < lapse.Newest.Silent
+			isNewer := witness.TTL != 0 && witness.Silent < lapse.Newest.Silent
 			if lapse.Newest.TTL == 0 || isNewer {
-				lapse.Newest = w
+				lapse.Newest = witness
 			}
-		case w.Silent >= max(q.LongWait, Timings{w.NotedTTL}.Wait()) || offVolumeRestart:
-			noted = append(noted, voter)
+		case witness.Silent >= max(q.LongWait, Timings{witness.NotedTTL}.Wait()) || offVolumeRestart:
+			restarted = append(restarted, voter)
 		default:
-			notedSoon = append(notedSoon, voter)
+			justRestarted = append(justRestarted, voter)
 		}
 	}
 	switch {
-	case q.suffice(sure, lapse.Newest):
-	case q.suffice(slices.Concat(sure, noted), lapse.Newest):
-		sure = append(sure, noted...)
+	case q.areMajority(sure, lapse.Newest):
+	case q.areMajority(slices.Concat(sure, restarted), lapse.Newest):
+		sure = append(sure, restarted...)
 		lapse.Restarted = true
-	case q.suffice(slices.Concat(sure, noted, notedSoon), lapse.Newest):
+	case q.areMajority(slices.Concat(sure, restarted, justRestarted), lapse.Newest):
 		return lapse, ErrVolumeRestarted
 	default:
 		return lapse, err
@@ -252,44 +264,46 @@ func (q VolumeQuestion) Lapsed() (lapse VolumeLapse, err error) {
 	return q.checkPods(sure, lapse)
 }
 
-// suffice reports whether some voters are a majority, both of the present ones and of those that the host last knew.
-// Notes have no time, so each of them may have the newest list.
-func (q VolumeQuestion) suffice(some []string, newest VolumeWitness) bool {
-	for _, voter := range some {
-		if w := q.Witnesses[voter]; w.NotedTTL != 0 && !majorityOf(w.Voters, some) {
+// areMajority reports whether voters are a majority both of the current voters and of those that the host knew at its
+// last renewal. A note has no time, so the list in any note may be the newest, and each must be satisfied.
+func (q VolumeQuestion) areMajority(voters []string, newest VolumeWitness) bool {
+	for _, voter := range voters {
+		if w := q.Witnesses[voter]; w.NotedTTL != 0 && !majorityOf(w.Voters, voters) {
 			return false
 		}
 	}
-	return majorityOf(q.Voters, some) && (newest.TTL == 0 || majorityOf(newest.Voters, some))
+	return majorityOf(q.Voters, voters) && (newest.TTL == 0 || majorityOf(newest.Voters, voters))
 }
 
-// checkPods completes a lapse from the voters that prove it. It fails if none has a renewal that names every pod.
-func (q VolumeQuestion) checkPods(sure []string, lapse VolumeLapse) (VolumeLapse, error) {
+// checkPods completes lapse from the voters that prove it. It fails unless one of the renewals that may be the host's
+// last names every pod, because a pod that is not named may not be fenced.
+func (q VolumeQuestion) checkPods(voters []string, lapse VolumeLapse) (VolumeLapse, error) {
 	var renewals []VolumeWitness // that may be the host's last
 	if lapse.Newest.TTL != 0 {
 		renewals = append(renewals, lapse.Newest)
 	}
 	lapse.Silent = Forever
 	lapse.CopyFresh = true
-	for _, voter := range sure {
-		w := q.Witnesses[voter]
-		lapse.Silent = min(lapse.Silent, w.Silent)
-		lapse.CopyFresh = lapse.CopyFresh && w.CopyFresh
-		if w.NotedTTL != 0 {
-			renewals = append(renewals, w)
+	for _, voter := range voters {
+		witness := q.Witnesses[voter]
+		lapse.Silent = min(lapse.Silent, witness.Silent)
+		lapse.CopyFresh = lapse.CopyFresh && witness.CopyFresh
+		if witness.NotedTTL != 0 {
+			renewals = append(renewals, witness)
 		}
 	}
-	for _, w := range renewals {
-		if !slices.ContainsFunc(q.Pods, func(pod uint32) bool { return !slices.Contains(w.Pods, pod) }) || offVolumePods {
-			lapse.Covering = w
+	for _, witness := range renewals {
+		missesPod := slices.ContainsFunc(q.Pods, func(pod uint32) bool { return !slices.Contains(witness.Pods, pod) })
+		if !missesPod || offVolumePods {
+			lapse.Covering = witness
 			return lapse, nil
 		}
 	}
 	return lapse, fmt.Errorf("a pod was just starting on %s, and may not be fenced", q.Host)
 }
 
-// majorityOf reports whether some includes more than half of the voters.
-func majorityOf(voters, some []string) bool {
-	others := slices.DeleteFunc(slices.Clone(voters), func(voter string) bool { return slices.Contains(some, voter) })
-	return 2*len(others) < len(voters)
+// majorityOf reports whether subset includes more than half of the voters.
+func majorityOf(voters, subset []string) bool {
+	missing := slices.DeleteFunc(slices.Clone(voters), func(voter string) bool { return slices.Contains(subset, voter) })
+	return 2*len(missing) < len(voters)
 }

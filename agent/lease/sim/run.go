@@ -255,7 +255,7 @@ func (w *world) masters() int {
 }
 
 // dataLeft reports whether any candidate still has the newest data. If the disk with the only
-// fresh copy was lost, no host becomes the master without a person.
+// fresh copy was lost, no host becomes the master without an operator.
 func (w *world) dataLeft() bool {
 	if w.spare != nil && w.spare.served {
 		return false // the spare board served with its copied card, and was taken away

@@ -72,7 +72,7 @@ func (n *node) leaseHeld() bool {
 	return n.w.cfg.NoExecCondition || (n.note.Term != 0 && n.note.Term == n.ownTerm && end > n.clock())
 }
 
-// startUnits starts the units for the agent, Restart=, a person or the boot.
+// startUnits starts the units for the agent, Restart=, an operator or the boot.
 func (n *node) startUnits() {
 	if (n.units != down && n.units != stopping) || !n.leaseHeld() || n.disk.fault != diskSound {
 		return
