@@ -91,7 +91,7 @@ func (h *VolumeHolder) End(round VolumeRound, r VolumeRenewal, grants int) {
 // host, at namedAt, since that start.
 func (h *VolumeHolder) Trusts(now, namedAt Time, uptime time.Duration) bool {
 	const drift = 40 // Two clocks differ by less than one part in so many.
-	return uptime == 0 || now-(uptime-uptime/drift) <= max(h.Deadline, namedAt) || offVolumeImage
+	return now-(uptime-uptime/drift) <= max(h.Deadline, namedAt) || offVolumeImage
 }
 
 // Granted reports whether the last round has succeeded.
