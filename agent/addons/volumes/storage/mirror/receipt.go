@@ -12,7 +12,7 @@ type receipt struct {
 	landmarks []landmark
 }
 
-// receiptMark ends a receipt that has more than stamps. An older release takes the rest for stamps that match nothing.
+// receiptMark ends a receipt that has more than stamps.
 const receiptMark = "receipt1"
 
 // encode returns the stamps, a record for each landmark, the number of stamps, the token and receiptMark.
