@@ -88,7 +88,7 @@ var ErrInMemory = errors.New("this host cannot found a cluster")
 // and finding describes the storage for the operator.
 func (a *agent) restrictToStorage(cfg *config.Config) (restricted *config.Config, forgets bool, finding api.Finding) {
 	configured := host.DutyOf(cfg)
-	possible, forgets, finding := configured.Remembered(cmp.Or(a.opts.HealthRoot, "/"))
+	possible, forgets, finding := configured.LimitToPersistent(cmp.Or(a.opts.HealthRoot, "/"))
 	if possible == configured {
 		return cfg, forgets, finding
 	}

@@ -80,8 +80,8 @@ vet:
 	go vet -tags $(ALL_TAGS) ./...
 
 # test/style checks these directories.
-STYLED = cmd/... avahi/... health/... systemd/... agent agent/cluster agent/failover/... agent/host/takeover agent/lease/... agent/ops agent/status/... \
-	agent/addons/bugreport/... agent/addons/volumes/...
+STYLED = cmd/... avahi/... health/... systemd/... agent agent/cluster agent/cluster/quorum agent/controlplane/... agent/failover/... agent/host/... \
+	agent/lease/... agent/ops agent/replica/... agent/status/... agent/addons/bugreport/... agent/addons/volumes/...
 lint: vet ## vet, gofmt, staticcheck, no file over 500 lines
 	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
 	@git ls-files '*.go' | xargs wc -l | awk '$$1 > 500 && $$2 != "total" { print $$2 " has over 500 lines: split it"; bad = 1 } END { exit bad }'

@@ -202,7 +202,7 @@ func (cp *ControlPlane) Needed() []string {
 	case KindUnits:
 		return nil
 	case KindKubeadm:
-		return kubeadm.Needed()
+		return kubeadm.RequiredFiles()
 	}
 	var out []string
 	for _, f := range []string{

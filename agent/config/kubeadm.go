@@ -75,7 +75,7 @@ func (c *Config) applyManifests(dir string) {
 		return
 	}
 	cp := &c.Candidate.ControlPlane
-	plane, err := kubeadm.ReadPlane(kubeadm.Here(dir), kubeadm.Components...)
+	plane, err := kubeadm.ReadPlane(kubeadm.LocalManifestReader(dir), kubeadm.Components...)
 	if err != nil {
 		return
 	}

@@ -139,9 +139,9 @@ func (i *Inspector) addSharedSettings(d description, facts *Facts) {
 	facts.Digest = shortHash([]byte(digestInput))
 }
 
-// Rehearsed returns a digest of all that a rehearsal on this host depends on: the host's own settings and programs, and
+// RehearsalDigest returns a digest of all that a rehearsal on this host depends on: the host's own settings and programs, and
 // the master's settings and version. When the digest changes, an earlier rehearsal proves nothing any more.
-func Rehearsed(own, master Facts) string {
+func RehearsalDigest(own, master Facts) string {
 	return shortHash(fmt.Appendln(nil, own.localDigest, own.Programs, master.Digest, master.Version()))
 }
 

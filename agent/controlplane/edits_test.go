@@ -156,7 +156,7 @@ func TestEditedKubeadm(t *testing.T) {
 			m.write(path, string(text))
 		}
 		master := NewInspector(m.config())
-		refusal, blocks := fmt.Sprint(master.Flaws(t.Context())), fmt.Sprint(NewInspector(m.config()).Copied(t.Context(), m.read))
+		refusal, blocks := fmt.Sprint(master.Flaws(t.Context())), fmt.Sprint(NewInspector(m.config()).CheckMasterFiles(t.Context(), m.read))
 		carried := true
 		for _, w := range want {
 			carried = carried && w.blocks == ""
@@ -186,7 +186,7 @@ func TestEditedKubeadm(t *testing.T) {
 			}
 		}
 		facts, _ := master.Look(t.Context())
-		covered := master.More()
+		covered := master.ExtraCopiedPaths()
 		for _, f := range facts.Files { // the standby is this host, so it has them until they go
 			covered = append(covered, f.Path)
 			before := len(fileDifferences(facts))
@@ -226,7 +226,7 @@ func TestEditedK3s(t *testing.T) {
 		if got := Compare(own, theirs); slices.ContainsFunc(got, func(f Obstacle) bool { return f.Blocks }) != blocks {
 			t.Errorf("seed %d: with\n%s the standby finds %+v", seed, text, got)
 		}
-		plan, err := k3s.Separate(standby.dir, "k3s.service", rooted(t, standby), own.server.Lacks(theirs.K3s())...)
+		plan, err := k3s.Separate(standby.dir, "k3s.service", rooted(t, standby), own.server.MissingSharedFlags(theirs.SharedK3sSettings())...)
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}

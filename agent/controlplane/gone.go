@@ -10,8 +10,8 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// Redeploy is the advice for a k3s that was uninstalled.
-const Redeploy = "`sudo relevo deploy k3s` installs it again"
+// RedeployAdvice is the advice for a k3s that was uninstalled.
+const RedeployAdvice = "`sudo relevo deploy k3s` installs it again"
 
 // Gone returns an obstacle for the first unit of the control plane that is down and cannot be started, for example
 // because it was uninstalled or masked. It returns nil if there is no such unit.
@@ -31,7 +31,7 @@ func (i *Inspector) Gone(ctx context.Context) *Obstacle {
 // adviseInstall returns the advice for a unit or a program that is missing.
 func (i *Inspector) adviseInstall() string {
 	if i.kind.Traits().OneProgram {
-		return Redeploy
+		return RedeployAdvice
 	}
 	return "install it, or correct candidate.control_plane in the configuration"
 }

@@ -16,11 +16,11 @@ func TestGone(t *testing.T) {
 		advice   string // "" = it is not gone
 	}{
 		"stopped":                  {systemd.State{Load: "loaded", Active: "failed"}, false, ""},
-		"uninstalled":              {systemd.State{Load: "not-found", Active: "inactive"}, false, Redeploy},
+		"uninstalled":              {systemd.State{Load: "not-found", Active: "inactive"}, false, RedeployAdvice},
 		"masked":                   {systemd.State{Load: "masked", Active: "failed"}, false, "systemctl unmask k3s.service"},
 		"unreadable":               {systemd.State{Load: "bad-setting", Active: "inactive"}, false, "systemctl status k3s.service"},
 		"deleted and still loaded": {systemd.State{Load: "loaded", Active: "inactive", File: "/nowhere/k3s.service"}, false, "daemon-reload"},
-		"restarts without binary":  {systemd.State{Load: "loaded", Active: "activating", Sub: "auto-restart"}, true, Redeploy},
+		"restarts without binary":  {systemd.State{Load: "loaded", Active: "activating", Sub: "auto-restart"}, true, RedeployAdvice},
 		"runs without binary":      {systemd.State{Load: "loaded", Active: "active"}, true, ""},
 		"the installer is at work": {systemd.State{Load: "not-found", Active: "active"}, false, ""},
 	} {

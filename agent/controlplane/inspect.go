@@ -75,8 +75,8 @@ func (f Facts) Version() string {
 // Idle reports whether the facts are those of a standby that will take the master's settings.
 func (f Facts) Idle() bool { return f.idle }
 
-// K3s returns the settings of k3s that every server should have; nil = there is no k3s server here.
-func (f Facts) K3s() map[string][]string {
+// SharedK3sSettings returns the settings of k3s that every server should have; nil = there is no k3s server here.
+func (f Facts) SharedK3sSettings() map[string][]string {
 	if f.server == nil {
 		return nil
 	}
@@ -228,14 +228,14 @@ func (i *Inspector) Flaws(ctx context.Context) []Obstacle {
 	return append(i.describe(i.commands(ctx)).flaws, i.checkKeepalived(ctx)...)
 }
 
-// More lists the files and directories outside the identity that the control plane reads and that standbys copy.
-func (i *Inspector) More() []string {
+// ExtraCopiedPaths lists the files and directories outside the identity that the control plane reads and that standbys copy.
+func (i *Inspector) ExtraCopiedPaths() []string {
 	copied, _ := i.splitByCopying(i.describeNow())
 	return copied
 }
 
-// Named lists the files that the settings of the control plane refer to, such as the audit policy.
-func (i *Inspector) Named() (paths []string) {
+// ReferencedFiles lists the files that the settings of the control plane refer to, such as the audit policy.
+func (i *Inspector) ReferencedFiles() (paths []string) {
 	for _, file := range i.describeNow().files {
 		paths = append(paths, file.Path)
 	}
@@ -270,15 +270,15 @@ func (i *Inspector) describe(execs map[string]systemd.Exec) description {
 	return d
 }
 
-// MakeOwn updates the settings of the control plane before a start, in case DHCP has given this host another address.
+// AdaptToHost updates the settings of the control plane before a start, in case DHCP has given this host another address.
 // own is the host's present address with its network, and hasAddress reports whether the host has a given address.
-func (i *Inspector) MakeOwn(ctx context.Context, own netip.Prefix, hasAddress func(netip.Addr) bool) error {
+func (i *Inspector) AdaptToHost(ctx context.Context, own netip.Prefix, hasAddress func(netip.Addr) bool) error {
 	return i.kind.adaptToHost(ctx, i, own, hasAddress)
 }
 
-// Copied returns what would keep this host from running the control plane with its copy of the master's files. readCopy
+// CheckMasterFiles returns what would keep this host from running the control plane with its copy of the master's files. readCopy
 // reads a file of that copy by its path on the master.
-func (i *Inspector) Copied(ctx context.Context, readCopy func(path string) ([]byte, error)) []Obstacle {
+func (i *Inspector) CheckMasterFiles(ctx context.Context, readCopy func(path string) ([]byte, error)) []Obstacle {
 	return i.kind.checkMasterFiles(ctx, i, readCopy)
 }
 

@@ -199,7 +199,7 @@ func (i *Inspector) checkStandbyUnits(ctx context.Context, server *k3s.Settings,
 			continue
 		}
 		out = append(out, checkSameNode(i.cfg.Units[0], server, unit, agent)...)
-		if what := agent.Ends(unit); what != "" {
+		if what := agent.AgentExitReason(unit); what != "" {
 			out = append(out, Obstacle{What: what, Do: k3s.AdviseMove(server)})
 		} else {
 			for _, obstacle := range i.configTests.check(ctx, unit, i.program(ctx, command), agent) {

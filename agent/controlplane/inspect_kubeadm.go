@@ -22,7 +22,7 @@ import (
 // name, since a standby takes the master's manifests when it takes over.
 func (kubeadmKind) describe(i *Inspector, _ map[string]systemd.Exec) (d description) {
 	dir := filepath.Join(i.cfg.Root, kubeadm.Dir)
-	plane, err := kubeadm.ReadPlane(kubeadm.Here(dir), kubeadm.Components...)
+	plane, err := kubeadm.ReadPlane(kubeadm.LocalManifestReader(dir), kubeadm.Components...)
 	if _, statErr := os.Lstat(kubeadm.Manifest(dir, "kube-apiserver")); statErr != nil && len(kubeadm.StrayManifests(dir)) == 0 {
 		if err == nil {
 			d.files = plane.Files() // standbys still copy from a master that has stopped

@@ -237,7 +237,7 @@ func TestProgramsAnd(t *testing.T) {
 		"kine of an unknown version on both, kube-apiserver v1.37.1 here and of an unknown version on n1": {programs("", "v1.37.1"), programs("", "v0.0.0-master+")},
 		"kine v0.17.5 here and of an unknown version on n1, kube-apiserver of an unknown version on both": {programs("v0.17.5", ""), programs()},
 	} {
-		if got := f[0].ProgramsAnd("n1", f[1]); got != want {
+		if got := f[0].DescribeVersions("n1", f[1]); got != want {
 			t.Errorf("%q, not %q", got, want)
 		}
 	}

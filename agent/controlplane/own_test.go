@@ -25,7 +25,7 @@ func TestNodeIPFollowsDHCP(t *testing.T) {
 		h := newK3sHost(t)
 		const text = "advertise-address: 10.0.0.100\nnode-ip: %s,fd00::1 # mine\n"
 		path := h.write("etc/config.yaml", fmt.Sprintf(text, "10.0.0.1"))
-		err := NewInspector(h.cfg).MakeOwn(t.Context(), netip.MustParsePrefix(tt.own), func(netip.Addr) bool { return tt.has })
+		err := NewInspector(h.cfg).AdaptToHost(t.Context(), netip.MustParsePrefix(tt.own), func(netip.Addr) bool { return tt.has })
 		if got, _ := os.ReadFile(path); err != nil || string(got) != fmt.Sprintf(text, tt.want) {
 			t.Errorf("%+v: %q, %v", tt, got, err)
 		}
@@ -99,7 +99,7 @@ func TestByHand(t *testing.T) {
 		{systemd.State{Active: "failed", Result: "start-limit-hit", Restart: "always"}, " true"},
 		{systemd.State{Active: "failed", Result: "signal", Restart: "no"}, " true"},
 	} {
-		what, failed := New(Config{Units: []string{"k"}, Manager: oneState{state: tt.state}}).ByHand(t.Context(), time.Minute)
+		what, failed := New(Config{Units: []string{"k"}, Manager: oneState{state: tt.state}}).FindIntervention(t.Context(), time.Minute)
 		if got := fmt.Sprint(what, " ", failed); got != tt.want {
 			t.Errorf("%+v: %q", tt.state, got)
 		}

@@ -48,7 +48,7 @@ func TestTokens(t *testing.T) {
 			e.Environment, e.EnvironmentFiles = h.units["k3s.service"].Environment, nil
 			h.units["k3s-agent.service"] = e
 		}
-		got := NewInspector(h.cfg).Copied(t.Context(), func(path string) ([]byte, error) {
+		got := NewInspector(h.cfg).CheckMasterFiles(t.Context(), func(path string) ([]byte, error) {
 			switch path {
 			case filepath.Join(h.cfg.DataDir, "server/token"):
 				return []byte("K10" + strings.Repeat("c0", 32) + "::server:" + server + "\n"), nil
@@ -78,20 +78,20 @@ func TestTokensNotKnown(t *testing.T) {
 	h := newK3sHost(t)
 	h.write("etc/config.yaml", "token: x\n")
 	none := func(string) ([]byte, error) { return nil, fs.ErrNotExist }
-	if got := NewInspector(h.cfg).Copied(t.Context(), none); got != nil {
+	if got := NewInspector(h.cfg).CheckMasterFiles(t.Context(), none); got != nil {
 		t.Errorf("without a copy: %+v", got)
 	}
 	token := func(string) ([]byte, error) { return []byte("K10::server:s,node\n"), nil }
-	if got := NewInspector(h.cfg).Copied(t.Context(), token); len(got) != 1 {
+	if got := NewInspector(h.cfg).CheckMasterFiles(t.Context(), token); len(got) != 1 {
 		t.Errorf("with one: %+v", got)
 	}
 	h.cfg.Kind = "units"
-	if got := NewInspector(h.cfg).Copied(t.Context(), token); got != nil {
+	if got := NewInspector(h.cfg).CheckMasterFiles(t.Context(), token); got != nil {
 		t.Errorf("kind units: %+v", got)
 	}
 	h.cfg.Kind = config.KindK3s
 	h.units["k3s.service"] = systemd.Exec{}
-	if got := NewInspector(h.cfg).Copied(t.Context(), token); got != nil {
+	if got := NewInspector(h.cfg).CheckMasterFiles(t.Context(), token); got != nil {
 		t.Errorf("without the unit: %+v", got)
 	}
 }

@@ -205,9 +205,9 @@ func (i Intervention) String() string {
 	return i.Unit + " was restarted by hand"
 }
 
-// ByHand finds out why the API does not work. It returns what an operator has done to a unit: stopped it, or restarted
+// FindIntervention finds out why the API does not work. It returns what an operator has done to a unit: stopped it, or restarted
 // it less than apiDownFor ago. failed reports that a unit is down, or restarts, because it has failed.
-func (u *Units) ByHand(ctx context.Context, apiDownFor time.Duration) (intervention Intervention, failed bool) {
+func (u *Units) FindIntervention(ctx context.Context, apiDownFor time.Duration) (intervention Intervention, failed bool) {
 	for _, unit := range u.cfg.Units {
 		state, err := u.cfg.Manager.State(ctx, unit)
 		switch {

@@ -173,9 +173,9 @@ func (r release) olderThan(other release) bool {
 	return r.build < other.build && r.build > 0
 }
 
-// ProgramsAnd describes the versions of this host's programs, and those of another host where
+// DescribeVersions describes the versions of this host's programs, and those of another host where
 // they differ: "kine v0.17.5 on both, kube-apiserver v1.37.1 here and v1.37.2 on n1".
-func (f Facts) ProgramsAnd(node string, nodeFacts Facts) string {
+func (f Facts) DescribeVersions(node string, nodeFacts Facts) string {
 	orUnknown := func(version string) string {
 		if _, known := parseVersion(version); !known {
 			return "of an unknown version"

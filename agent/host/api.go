@@ -21,8 +21,8 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// ErrAlike means that the API has a fault that a standby's API would have too, so a failover would not help.
-var ErrAlike = errors.New("every write fails")
+// ErrSameOnStandby means that the API has a fault that a standby's API would have too, so a failover would not help.
+var ErrSameOnStandby = errors.New("every write fails")
 
 // kubeAPI is the real [API]. It creates its client on first use, because the credentials may not exist yet on a standby.
 type kubeAPI struct {
@@ -170,9 +170,9 @@ func (k *kubeAPI) retryCanary(ctx context.Context, unproven unprovenTerm) error 
 	return unproven.err
 }
 
-// Lists reports whether the API server answers list and watch requests. It goes by the readiness check of the server's
+// AnswersLists reports whether the API server answers list and watch requests. It goes by the readiness check of the server's
 // own informers: once they have listed their objects, other clients can too.
-func (k *kubeAPI) Lists(ctx context.Context) bool {
+func (k *kubeAPI) AnswersLists(ctx context.Context) bool {
 	client, err := k.connect(false)
 	if err != nil {
 		return false
@@ -199,8 +199,8 @@ func (k *kubeAPI) Advertised(ctx context.Context) ([]netip.Addr, error) {
 	return client.Advertised(ctx)
 }
 
-// Served returns the certificate chain that the API server presents to its clients, or nil if the API has no TLS.
-func (k *kubeAPI) Served(ctx context.Context) ([]*x509.Certificate, error) {
+// ServedCertificates returns the certificate chain that the API server presents to its clients, or nil if the API has no TLS.
+func (k *kubeAPI) ServedCertificates(ctx context.Context) ([]*x509.Certificate, error) {
 	apiURL, err := url.Parse(k.cfg.URL)
 	if err != nil || apiURL.Scheme != "https" {
 		return nil, err
@@ -231,5 +231,5 @@ func (h *Host) ServesEarly(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	return h.API.Lists(ctx)
+	return h.API.AnswersLists(ctx)
 }

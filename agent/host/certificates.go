@@ -13,16 +13,16 @@ import (
 	"relevo.dev/relevo/agent/replica/files"
 )
 
-// Certificates returns an error if clients would not trust a control plane with the replicated identity at the time now.
+// CheckCertificates returns an error if clients would not trust a control plane with the replicated identity at the time now.
 // The CA must be valid, and so must one of the serving certificates that it signed, if the identity has any. The error
 // mentions this host's clock: without a battery, the clock is wrong more often than a certificate.
-func (d *Dataset) Certificates(now time.Time) error {
+func (d *Dataset) CheckCertificates(now time.Time) error {
 	if d.caFile == "" {
 		return nil
 	}
 	var ca []*x509.Certificate
 	var serving []certFile
-	err := files.Each(d.mirrorDir, d.identity.Roots, maxCertificateFileSize, func(path string, data []byte) error {
+	err := files.ForEachFile(d.mirrorDir, d.identity.Roots, maxCertificateFileSize, func(path string, data []byte) error {
 		certs := parseCertificates(data)
 		if path == d.caFile {
 			ca = certs

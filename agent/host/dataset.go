@@ -69,7 +69,7 @@ func (d *Dataset) Verify(ctx context.Context) error {
 			return fmt.Errorf("make the folder of the datastore: %w", err)
 		}
 	}
-	if err := d.Certificates(time.Now()); err != nil {
+	if err := d.CheckCertificates(time.Now()); err != nil {
 		return err
 	}
 	return d.CheckSpace(ctx)
@@ -91,8 +91,8 @@ type MissingDirError string
 
 func (e MissingDirError) Error() string { return "the data directory " + string(e) + " is missing" }
 
-// Missing returns the path of the control plane's own database if that file does not exist, and otherwise "".
-func (d *Dataset) Missing(context.Context) string {
+// MissingFile returns the path of the control plane's own database if that file does not exist, and otherwise "".
+func (d *Dataset) MissingFile(context.Context) string {
 	if _, err := os.Stat(d.File()); errors.Is(err, fs.ErrNotExist) {
 		return d.File()
 	}
@@ -143,9 +143,9 @@ func (d *Dataset) store() store {
 	return kineStore{d.Path, d.Copy, d.DataDir, d.handleKineBump}
 }
 
-// Aside moves the control plane's own datastore out of the way for the promotion of term, and keeps it. The source stays
+// SetAside moves the control plane's own datastore out of the way for the promotion of term, and keeps it. The source stays
 // paused until [Dataset.Bump].
-func (d *Dataset) Aside(ctx context.Context, term uint64) error {
+func (d *Dataset) SetAside(ctx context.Context, term uint64) error {
 	d.source.Pause()
 	d.source.SetDamaged(false)
 	if err := d.forgetEarlierInstall(ctx, term); err != nil {
@@ -184,8 +184,8 @@ func describeAside(installed files.Installed, asideDir string) string {
 		}
 		parts = append(parts, fmt.Sprintf("put aside, since the master did not have it any more: %s%s, now in %s", installed.Aside[0], more, asideDir))
 	}
-	if installed.Left != nil {
-		parts = append(parts, "what the master did not have any more could not be put aside: "+installed.Left.Error())
+	if installed.AsideErr != nil {
+		parts = append(parts, "what the master did not have any more could not be put aside: "+installed.AsideErr.Error())
 	}
 	return strings.Join(parts, "; ")
 }
@@ -235,9 +235,9 @@ func (d *Dataset) CopyTerm(ctx context.Context) (uint64, error) {
 	return notes.Term, err
 }
 
-// Own describes the datastore at the control plane's own path. A datastore that cannot be read, or that belongs to
+// DescribeOwn describes the datastore at the control plane's own path. A datastore that cannot be read, or that belongs to
 // another cluster, is described as one that no promotion has installed. An empty file counts as no datastore.
-func (d *Dataset) Own(ctx context.Context) (takeover.OwnData, error) {
+func (d *Dataset) DescribeOwn(ctx context.Context) (takeover.OwnData, error) {
 	if info, err := os.Stat(d.File()); err == nil && info.Size() == 0 {
 		return takeover.OwnData{}, nil // the control plane would begin a new cluster in it
 	}

@@ -178,7 +178,7 @@ func TestOtherClustersDatabase(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, step := range []func() error{
-		func() error { return d.Verify(ctx) }, func() error { return d.Aside(ctx, 2) },
+		func() error { return d.Verify(ctx) }, func() error { return d.SetAside(ctx, 2) },
 		func() error { _, err := d.Install(ctx, 2); return err }, func() error { return d.Bump(ctx, 2, 1) },
 	} {
 		if err := step(); err != nil {
@@ -219,7 +219,7 @@ func TestDescribeAside(t *testing.T) {
 	}{
 		{files.Installed{Written: 3}, ""},
 		{files.Installed{Aside: []string{"/s/a.yaml"}}, "put aside, since the master did not have it any more: /s/a.yaml, now in /kept"},
-		{files.Installed{Aside: []string{"/s/a.yaml", "/s/b", "/s/c"}, Left: errCut},
+		{files.Installed{Aside: []string{"/s/a.yaml", "/s/b", "/s/c"}, AsideErr: errCut},
 			"put aside, since the master did not have it any more: /s/a.yaml and 2 more, now in /kept; what the master did not have any more could not be put aside: power cut"},
 	} {
 		if got := describeAside(tt.done, "/kept"); got != tt.want {

@@ -9,9 +9,9 @@ import (
 
 // newHeritage returns what the follower needs to reuse this host's own datastore as its replica after a switchover,
 // instead of fetching everything from the new master.
-func newHeritage(cfg Config, own replica.Movable, source *replica.Source) *replica.Heritage {
-	return &replica.Heritage{
-		Own: own, Source: source, Patience: cfg.Config.Candidate.ControlPlane.API.StartTimeout,
+func newHeritage(cfg Config, own replica.Movable, source *replica.Source) *replica.FormerDatastore {
+	return &replica.FormerDatastore{
+		Own: own, Source: source, SuccessorTimeout: cfg.Config.Candidate.ControlPlane.API.StartTimeout,
 		Handover: func() replica.Handover {
 			return describeHandover(cfg.Journal.LoadOwnTerm(), cfg.Cluster.Quorum.State())
 		},

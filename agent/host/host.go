@@ -72,15 +72,15 @@ type Host struct {
 	NodeGrace    NodeGrace   // nil: the Nodes get no new grace period after a silence
 	LeaseWatch   LeaseWatch  // nil: only the agent itself stops the control plane
 	Hot          Hot         // nil: the control plane does not run on a standby
-	NotHot       string      // why Hot is nil, if the reason is too little memory or too few processors
+	NotHotReason string      // why Hot is nil, if the reason is too little memory or too few processors
 
 	// Kept reads the datastores that were set aside. nil: no lost writes are reported.
 	Kept KeptDatabases
-	// Leaving is called before a switchover takes the virtual IP from this host; see [hotstandby.Refuse]. nil: not
+	// BeforeSwitchover is called before a switchover takes the virtual IP from this host; see [hotstandby.Refuse]. nil: not
 	// needed.
-	Leaving func(ctx context.Context) error
-	// Refuse is [gate.RefuseConnections]. nil: connections to lost pods time out.
-	Refuse func(addresses []netip.Addr, period time.Duration) error
+	BeforeSwitchover func(ctx context.Context) error
+	// RefuseConnections is [gate.RefuseConnections]. nil: connections to lost pods time out.
+	RefuseConnections func(addresses []netip.Addr, period time.Duration) error
 	// Restarting reports whether the agent that is being stopped starts again at once, as in an
 	// upgrade. The control plane is left alone then. nil: it never does.
 	Restarting func(ctx context.Context) bool
@@ -95,8 +95,8 @@ type Host struct {
 	// UnitFiles lists the files and programs of the control plane's units, for another host that is to become a
 	// candidate. nil: not known.
 	UnitFiles func(ctx context.Context) []peer.UnitFiles
-	// K3s returns the settings that the k3s server of such a new candidate should have. nil: not known.
-	K3s func(ctx context.Context) map[string][]string
+	// K3sSettings returns the settings that the k3s server of such a new candidate should have. nil: not known.
+	K3sSettings func(ctx context.Context) map[string][]string
 	// RebuildTime is [Dataset.RebuildTime]. nil: the datastore opens at once.
 	RebuildTime func() time.Duration
 	// DrainPodLogs is [k3s.DrainPodLogs]. nil: the container runtime does not stop with the control plane.
@@ -115,8 +115,8 @@ func New(cfg Config) (*Host, error) {
 	manager := systemd.NewManager()
 	inspector := NewInspector(candidate, manager)
 	cfg.ReplicaJournal = filepath.Join(filepath.Dir(leasefile.DefaultPath), "replica")
-	source, follower, data := NewData(cfg, inspector.More)
-	data.identity.Named = inspector.Named
+	source, follower, data := NewData(cfg, inspector.ExtraCopiedPaths)
+	data.identity.Named = inspector.ReferencedFiles
 	data.adaptSettings = func(ctx context.Context) { adaptSettingsToHost(ctx, cfg, inspector) }
 	unitConfig := controlplane.Config{
 		Units:          candidate.ControlPlane.Units,
@@ -158,7 +158,7 @@ func New(cfg Config) (*Host, error) {
 		Source:       source,
 		Gate:         apiGate{gate.New(), candidate, inspector},
 		Copy:         follower,
-		Kept:         KeptData(cfg.Config),
+		Kept:         DatastorePlaces(cfg.Config),
 		Rehearser: &sandboxRehearser{
 			cfg:         cfg.Config,
 			unit:        "relevo-rehearsal",
@@ -168,25 +168,25 @@ func New(cfg Config) (*Host, error) {
 			systemd:     manager,
 			board:       func() kubeadm.Board { return kubeadmBoard(cfg) },
 		},
-		Saver:       saver{cfg, follower, source, inspector, manager},
-		LeaseFile:   leaseFile,
-		KernelFence: apiFence{candidate, inspector},
-		NodeGrace:   nodeGrace{candidate, inspector},
-		LeaseWatch:  unitWatch{manager},
-		Refuse:      gate.RefuseConnections,
-		Restarting:  func(ctx context.Context) bool { return manager.Restarting(ctx, Unit) },
-		UngatedTerm: ungatedTerm,
-		RebuildTime: data.RebuildTime,
-		Inhibitors:  systemd.Blockers,
+		Saver:             saver{cfg, follower, source, inspector, manager},
+		LeaseFile:         leaseFile,
+		KernelFence:       apiFence{candidate, inspector},
+		NodeGrace:         nodeGrace{candidate, inspector},
+		LeaseWatch:        unitWatch{manager},
+		RefuseConnections: gate.RefuseConnections,
+		Restarting:        func(ctx context.Context) bool { return manager.Restarting(ctx, Unit) },
+		UngatedTerm:       ungatedTerm,
+		RebuildTime:       data.RebuildTime,
+		Inhibitors:        systemd.Blockers,
 		Shutdowns: func(ctx context.Context, onLocked func(time.Duration), beforeShutdown func(context.Context)) error {
 			return systemd.Shutdowns(ctx, "relevo", shutdownReason, onLocked, beforeShutdown)
 		},
 		UnitFiles: func(ctx context.Context) []peer.UnitFiles {
 			return controlplane.Files(ctx, manager, slices.Concat(candidate.ControlPlane.Units, candidate.ControlPlane.StandbyUnits))
 		},
-		K3s: func(ctx context.Context) map[string][]string {
+		K3sSettings: func(ctx context.Context) map[string][]string {
 			facts, _ := inspector.Look(ctx)
-			return facts.K3s()
+			return facts.SharedK3sSettings()
 		},
 		Prepare: func(ctx context.Context) error {
 			recordWorkerState(ctx, cfg)
@@ -205,7 +205,7 @@ func New(cfg Config) (*Host, error) {
 	if kind.OneProgram {
 		host.DrainPodLogs = func() { k3s.DrainPodLogs(k3s.ContainerdState) }
 	}
-	host.NotHot = notHotReason
+	host.NotHotReason = notHotReason
 	if standby != nil {
 		host.Hot = standby
 	}
@@ -226,7 +226,9 @@ func New(cfg Config) (*Host, error) {
 		host.Address = address
 		host.Clients = vip.NewClients(netip.AddrPortFrom(address.IP(), uint16(candidate.VIP.Port)), vip.SocketPath)
 		if standby != nil { // without hot standbys, clients have to wait longer in any case
-			host.Leaving = func(ctx context.Context) error { return hotstandby.Refuse(ctx, address.IP(), address.Cards()) }
+			host.BeforeSwitchover = func(ctx context.Context) error {
+				return hotstandby.Refuse(ctx, address.IP(), address.AllHardwareAddrs())
+			}
 		}
 	}
 	return host, nil
@@ -254,23 +256,23 @@ func NewData(cfg Config, extraFiles func() []string) (*replica.Source, *replica.
 		Poll:      cfg.Cluster.Simulated,
 	})
 	follower := replica.NewFollower(replica.FollowerConfig{
-		Dir:        filepath.Join(cfg.Config.DataDir, "replica"),
-		Cluster:    cfg.ClusterID,
-		Copies:     store.copies,
-		Term:       cfg.Cluster.Term.Load,
-		Changed:    cfg.Cluster.Changed,
-		Get:        cfg.Cluster.Follow,
-		Identity:   cp.Identity,
-		MayMiss:    cp.MayMiss(),
-		Needed:     cp.Needed(),
-		Accept:     cp.CanCopy,
-		Clock:      cfg.Clock,
-		Log:        cfg.Log,
-		SyncEvery:  cfg.Config.Candidate.Replica.SyncInterval,
-		Applied:    cp.Applied(),
-		JournalDir: cfg.ReplicaJournal,
-		Heritage:   newHeritage(cfg, store.own, source),
-		Stores:     func() bool { return cfg.Cluster.Live.Load().IsSynchronous() },
+		Dir:                  filepath.Join(cfg.Config.DataDir, "replica"),
+		Cluster:              cfg.ClusterID,
+		Copies:               store.copies,
+		Term:                 cfg.Cluster.Term.Load,
+		Changed:              cfg.Cluster.Changed,
+		Get:                  cfg.Cluster.Follow,
+		Identity:             cp.Identity,
+		MayMiss:              cp.MayMiss(),
+		Needed:               cp.Needed(),
+		Accept:               cp.CanCopy,
+		Clock:                cfg.Clock,
+		Log:                  cfg.Log,
+		SyncEvery:            cfg.Config.Candidate.Replica.SyncInterval,
+		Applied:              cp.Applied(),
+		JournalDir:           cfg.ReplicaJournal,
+		FormerDatastore:      newHeritage(cfg, store.own, source),
+		CommitsLastingWrites: func() bool { return cfg.Cluster.Live.Load().IsSynchronous() },
 	})
 	data := DatasetOf(cfg.Config)
 	data.cluster = cfg.ClusterID
@@ -294,8 +296,8 @@ func DatasetOf(c *config.Config) *Dataset {
 	return &Dataset{Path: cp.Datastore.Path, DataDir: cp.DataDir, Copy: filepath.Join(c.DataDir, "replica", store.copies.File()), Etcd: store.etcd}
 }
 
-// KeptData returns the paths of this host's own datastore and of its replica, beside which old datastores are set aside.
-func KeptData(c *config.Config) lost.Places {
+// DatastorePlaces returns the paths of this host's own datastore and of its replica, beside which old datastores are set aside.
+func DatastorePlaces(c *config.Config) lost.Places {
 	cp := c.Candidate.ControlPlane
 	return lost.Places{Datastore: cp.Datastore.Data(), Copy: DatasetOf(c).Copy, Store: datastoreOf(cp).lost}
 }

@@ -56,7 +56,7 @@ func ownNetwork(cfg Config) netip.Prefix {
 	if addr := cfg.Config.Advertise; addr.IsValid() {
 		return netip.PrefixFrom(addr, addr.BitLen())
 	}
-	network, _ := Survey(cfg.Interface) // after an error, the result is the zero Prefix
+	network, _ := SurveyNetwork(cfg.Interface) // after an error, the result is the zero Prefix
 	return network.Own
 }
 
@@ -67,7 +67,7 @@ func adaptSettingsToHost(ctx context.Context, cfg Config, inspector *controlplan
 		found, err := HasAddress(addr)
 		return found || err != nil
 	}
-	if err := inspector.MakeOwn(ctx, ownNetwork(cfg), mayHaveAddress); err != nil {
+	if err := inspector.AdaptToHost(ctx, ownNetwork(cfg), mayHaveAddress); err != nil {
 		cfg.Log.Warn("the settings of the control plane may not fit this host", "err", err)
 	}
 }

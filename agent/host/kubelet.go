@@ -60,7 +60,7 @@ func kubeletUnit(ctx context.Context, candidate *config.Candidate, isMaster bool
 	// k3s's uninstaller leaves this directory, so it also shows a worker whose unit is gone.
 	_, err := os.Stat("/etc/rancher/node")
 	if candidate == nil && err == nil {
-		if found := Look(ctx); found.Unit != kubeadm.KubeletUnit {
+		if found := DetectKubernetes(ctx); found.Unit != kubeadm.KubeletUnit {
 			return cmp.Or(found.Standby, "k3s-agent.service")
 		}
 	}
@@ -77,7 +77,7 @@ func describeKubelet(ctx context.Context, units controlplane.UnitReader, unit st
 	if err != nil {
 		return Kubelet{}
 	}
-	installAdvice := controlplane.Redeploy
+	installAdvice := controlplane.RedeployAdvice
 	if unit == kubeadm.KubeletUnit {
 		installAdvice = "install the kubelet again"
 	}

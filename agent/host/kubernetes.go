@@ -21,15 +21,15 @@ import (
 type Kubernetes interface {
 	takeover.Cluster
 	Nodes(ctx context.Context) ([]kube.Node, error)
-	// Lost lists the hosts, by relevo's names, whose Node objects are marked as lost.
-	Lost(ctx context.Context) ([]string, error)
-	// MarkOff marks the Node of a host as out of service, so that Kubernetes frees its pods and volumes. If no Node
+	// LostHosts lists the hosts, by relevo's names, whose Node objects are marked as lost.
+	LostHosts(ctx context.Context) ([]string, error)
+	// MarkOutOfService marks the Node of a host as out of service, so that Kubernetes frees its pods and volumes. If no Node
 	// has the host's name, the Node with the address addr is taken. MarkOff refuses while the host answers.
-	MarkOff(ctx context.Context, host, addr, why string) error
-	// Answers reports whether a host whose Node is marked as lost answers at that Node's address.
-	Answers(ctx context.Context, host string) bool
-	// Returned removes the mark "lost" from the Node of a host that is back.
-	Returned(ctx context.Context, host string) error
+	MarkOutOfService(ctx context.Context, host, addr, why string) error
+	// LostHostAnswers reports whether a host whose Node is marked as lost answers at that Node's address.
+	LostHostAnswers(ctx context.Context, host string) bool
+	// UnmarkLost removes the mark "lost" from the Node of a host that is back.
+	UnmarkLost(ctx context.Context, host string) error
 }
 
 // kubeCluster is the real [Kubernetes].
@@ -186,8 +186,8 @@ func (k *kubeCluster) Nodes(ctx context.Context) ([]kube.Node, error) {
 	return client.NodeList(ctx)
 }
 
-// Lost returns relevo's names of the hosts whose Nodes are marked as lost, sorted.
-func (k *kubeCluster) Lost(ctx context.Context) ([]string, error) {
+// LostHosts returns relevo's names of the hosts whose Nodes are marked as lost, sorted.
+func (k *kubeCluster) LostHosts(ctx context.Context) ([]string, error) {
 	client, err := k.api.connect(false)
 	if err != nil {
 		return nil, err
@@ -196,9 +196,9 @@ func (k *kubeCluster) Lost(ctx context.Context) ([]string, error) {
 	return slices.Sorted(maps.Keys(lost)), err
 }
 
-// MarkOff marks a host's Node as out of service; see [Kubernetes]. It refuses while the host answers, because two pods
+// MarkOutOfService marks a host's Node as out of service; see [Kubernetes]. It refuses while the host answers, because two pods
 // could then write the same data.
-func (k *kubeCluster) MarkOff(ctx context.Context, host, addr, why string) error {
+func (k *kubeCluster) MarkOutOfService(ctx context.Context, host, addr, why string) error {
 	client, err := k.api.connect(false)
 	if err != nil {
 		return err
@@ -231,8 +231,8 @@ func kubeletAnswers(ctx context.Context, addr string) bool {
 	return addr != "" && (err == nil || errors.Is(err, syscall.ECONNREFUSED))
 }
 
-// Answers reports whether a host whose Node is marked as lost answers at that Node's address.
-func (k *kubeCluster) Answers(ctx context.Context, host string) bool {
+// LostHostAnswers reports whether a host whose Node is marked as lost answers at that Node's address.
+func (k *kubeCluster) LostHostAnswers(ctx context.Context, host string) bool {
 	client, err := k.api.connect(false)
 	if err != nil {
 		return false
@@ -241,8 +241,8 @@ func (k *kubeCluster) Answers(ctx context.Context, host string) bool {
 	return slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Labels[kube.LostMaster] == host && kubeletAnswers(ctx, n.Address) })
 }
 
-// Returned removes the mark "lost" from the Node of a host that is back. It does nothing if the Node has no such mark.
-func (k *kubeCluster) Returned(ctx context.Context, host string) error {
+// UnmarkLost removes the mark "lost" from the Node of a host that is back. It does nothing if the Node has no such mark.
+func (k *kubeCluster) UnmarkLost(ctx context.Context, host string) error {
 	client, err := k.api.connect(false)
 	if err != nil {
 		return err

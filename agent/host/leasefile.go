@@ -64,7 +64,7 @@ func (f *LeaseFile) Read() (lease.Lease, error) {
 
 // RunSpace describes a shortage of space in /run. The zero value means that there is enough.
 type RunSpace struct {
-	Unreserved error // why no space could be reserved for the lease file
+	ReserveErr error // why no space could be reserved for the lease file
 	NoBytes    bool  // too few bytes are free to start containers
 	NoInodes   bool  // too few inodes are free for the directories and sockets of units
 }
@@ -80,7 +80,7 @@ func (h *Host) ReserveRun() (space RunSpace) {
 	if !isFile {
 		return space
 	}
-	space.Unreserved = leasefile.Reserve(file.Path)
+	space.ReserveErr = leasefile.Reserve(file.Path)
 	var stat unix.Statfs_t
 	if unix.Statfs(filepath.Dir(file.Path), &stat) == nil { // a total of 0 means that there is no limit
 		space.NoBytes = stat.Blocks > 0 && stat.Bavail*uint64(stat.Bsize) < minFreeRunBytes

@@ -9,8 +9,8 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// Look detects the Kubernetes installation on this host, from its files, from systemd, and from a running etcd.
-func Look(ctx context.Context) detect.Found {
+// DetectKubernetes detects the Kubernetes installation on this host, from its files, from systemd, and from a running etcd.
+func DetectKubernetes(ctx context.Context) detect.Found {
 	manager := systemd.NewManager()
 	defer manager.Close()
 	found := detect.Look("/", detect.Systemd{
@@ -24,12 +24,12 @@ func Look(ctx context.Context) detect.Found {
 		},
 	})
 	if kept := KeptAddress(UnitDir); kept.IsValid() { // the virtual IP of an earlier installation of relevo
-		found.Told = append([]netip.Addr{kept}, found.Told...)
+		found.KnownAPIAddresses = append([]netip.Addr{kept}, found.KnownAPIAddresses...)
 	}
 	if foundEtcd := found.Etcd; foundEtcd != nil && found.Runs {
 		// An error is ignored here, because the agent reports an etcd that it cannot reach.
 		if members, _ := etcd.Members(ctx, etcd.Endpoint{URL: foundEtcd.URL, CAFile: foundEtcd.CA, CertFile: foundEtcd.Cert, KeyFile: foundEtcd.Key}); len(members) > 1 {
-			found.SeveralMembers()
+			found.RejectMultiMemberEtcd()
 		}
 	}
 	return found

@@ -24,8 +24,8 @@ import (
 type ControlPlane interface {
 	takeover.ControlPlane
 	Check(ctx context.Context) error // fails if systemd does not know one of the units
-	// ByHand reports whether a person has stopped or restarted the units; see [controlplane.Units.ByHand].
-	ByHand(ctx context.Context, within time.Duration) (what controlplane.Intervention, failed bool)
+	// FindIntervention reports whether a person has stopped or restarted the units; see [controlplane.Units.FindIntervention].
+	FindIntervention(ctx context.Context, within time.Duration) (what controlplane.Intervention, failed bool)
 }
 
 // Data handles the datastore and the identity of the control plane on this host.
@@ -33,9 +33,9 @@ type Data interface {
 	takeover.Data
 	// OwnRevision returns the newest revision of the control plane's own datastore, or 0 if there is no such datastore.
 	OwnRevision(ctx context.Context) (uint64, error)
-	// Missing returns the path of that datastore if it does not exist. It returns "" if it exists, or if that is
+	// MissingFile returns the path of that datastore if it does not exist. It returns "" if it exists, or if that is
 	// unknown.
-	Missing(ctx context.Context) string
+	MissingFile(ctx context.Context) string
 	// FindDamage describes damage in that datastore; see [Dataset.FindDamage].
 	FindDamage(ctx context.Context, beforeStart bool) (string, error)
 	// FreeSpace returns the free space and the size, in bytes, of the file system with the datastore.
@@ -46,7 +46,7 @@ type Data interface {
 	OwnPosition(ctx context.Context) (revlog.Position, error) // the datastore's newest and compacted revisions
 	CheckSpace(ctx context.Context) error                     // fails if the replica does not fit at the datastore's path
 	CheckRebuild(ctx context.Context) error                   // fails if kine lacks the space for its VACUUM
-	Certificates(now time.Time) error                         // fails if the replicated certificates are invalid at now
+	CheckCertificates(now time.Time) error                    // fails if the replicated certificates are invalid at now
 	WentDown() bool                                           // reports whether a crash of the host may have lost writes
 	TakeoverFiles() []string                                  // lists the data files that a takeover reads
 	Precheck(ctx context.Context) error                       // runs a takeover's slow checks early, and changes nothing
@@ -55,11 +55,11 @@ type Data interface {
 // API is the control plane's API, seen from this host.
 type API interface {
 	takeover.API
-	Healthy(ctx context.Context) error // asks /readyz once
-	Lists(ctx context.Context) bool    // reports whether it answers lists and watches, which it does before it is ready
+	Healthy(ctx context.Context) error     // asks /readyz once
+	AnswersLists(ctx context.Context) bool // reports whether it answers lists and watches, which it does before it is ready
 	Version(ctx context.Context) (string, error)
 	Advertised(ctx context.Context) ([]netip.Addr, error)
-	Served(ctx context.Context) ([]*x509.Certificate, error) // the certificate chain that clients get; nil without TLS
+	ServedCertificates(ctx context.Context) ([]*x509.Certificate, error) // the certificate chain that clients get; nil without TLS
 }
 
 // Address is the virtual IP.
@@ -71,8 +71,8 @@ type Address interface {
 	Defend(ctx context.Context) (net.HardwareAddr, error)
 	Run(ctx context.Context) error                       // keeps a packet socket ready until ctx ends, to probe and to announce
 	SocketError() error                                  // why there is no packet socket; nil = there is one
-	Hardware() (net.HardwareAddr, error)                 // the hardware address of this host's interface for the address
-	Cards() []string                                     // hardware addresses of all interfaces at which this host may answer
+	HardwareAddr() (net.HardwareAddr, error)             // the hardware address of this host's interface for the address
+	AllHardwareAddrs() []string                          // hardware addresses of all interfaces at which this host may answer
 	Owner(ctx context.Context) (net.HardwareAddr, error) // the hardware address of another host that answers for it; nil = none
 	State() (vip.State, error)                           // whether this host has the address now
 	Troubles() []vip.Trouble                             // the problems with the address on this host
@@ -95,13 +95,13 @@ type Source interface {
 	Flush() error                                                  // see [replica.Source.Flush]
 	Rewound() bool                                                 // see [replica.Source.Rewound]
 	AcceptRewind()
-	MetDamage() *replica.Damage
+	RecentDamage() *replica.Damage
 	RepairErr() error // see [replica.Source.RepairErr]
 }
 
 // KeptDatabases reads the datastores that this host has set aside. See [lost.Places].
 type KeptDatabases interface {
-	FindIn(ctx context.Context, term uint64, master bool) (lost.Found, error)
+	FindOldDatastores(ctx context.Context, term uint64, master bool) (lost.Found, error)
 	Count(ctx context.Context, f lost.Found, k lost.Kept) (objects int, err error)
 	Pin(k lost.Kept, on bool) error
 }
@@ -139,8 +139,8 @@ type Copy interface {
 	// upTo = 0 it compares up to the newest revision that both have. It returns an error if the checksums differ or
 	// could not be compared.
 	Prove(ctx context.Context, after, upTo int64) (replica.Proof, error)
-	// Anew sets the replica aside, and starts to fetch a new one.
-	Anew(ctx context.Context, why string) error
+	// CopyAgain sets the replica aside, and starts to fetch a new one.
+	CopyAgain(ctx context.Context, why string) error
 }
 
 // Saver reads the contents of a backup. With own it reads the datastore or identity that this host serves as the master,
@@ -224,8 +224,8 @@ type inspector interface {
 	Look(ctx context.Context) (controlplane.Facts, []controlplane.Obstacle)
 	// Gone returns why a unit neither runs nor can be started; nil = there is no such unit.
 	Gone(ctx context.Context) *controlplane.Obstacle
-	// Copied returns the obstacles to running with the replicated identity, whose files readFile reads.
-	Copied(ctx context.Context, readFile func(path string) ([]byte, error)) []controlplane.Obstacle
+	// CheckMasterFiles returns the obstacles to running with the replicated identity, whose files readFile reads.
+	CheckMasterFiles(ctx context.Context, readFile func(path string) ([]byte, error)) []controlplane.Obstacle
 }
 
 // rehearser tries a promotion in a sandbox, without disturbing what runs on the host.

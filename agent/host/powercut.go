@@ -13,12 +13,12 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// Begin prepares the datastore for a start of the control plane, and records that it is in use during this boot.
+// BeforeStart prepares the datastore for a start of the control plane, and records that it is in use during this boot.
 //
-// If the host went down while the control plane was running, Begin raises the revisions, because the newest ones, which
+// If the host went down while the control plane was running, BeforeStart raises the revisions, because the newest ones, which
 // clients have seen, may not have reached the disk. That is impossible if the control plane is running already. The
 // record of the earlier boot then stays, so that the next start finds it.
-func (d *Dataset) Begin(ctx context.Context, term uint64, running bool) error {
+func (d *Dataset) BeforeStart(ctx context.Context, term uint64, running bool) error {
 	if d.adaptSettings != nil && !running {
 		d.adaptSettings(ctx)
 	}
@@ -68,9 +68,9 @@ func (d *Dataset) bumpAfterPowerCut(ctx context.Context, term uint64, boot strin
 	return nil
 }
 
-// End is called after the control plane has stopped. It syncs the datastore, and then deletes the record that it is in
+// AfterStop is called after the control plane has stopped. It syncs the datastore, and then deletes the record that it is in
 // use. The record of an earlier boot stays, because the revisions still have to be raised for it.
-func (d *Dataset) End(context.Context) error {
+func (d *Dataset) AfterStop(context.Context) error {
 	currentBoot, recordedBoot, err := d.bootRecord.read()
 	if err != nil || recordedBoot != currentBoot {
 		return err

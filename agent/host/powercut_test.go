@@ -42,11 +42,11 @@ func TestBeginAfterCut(t *testing.T) {
 				var err error
 				switch what {
 				case "start":
-					err = d.Begin(ctx, 2, false)
+					err = d.BeforeStart(ctx, 2, false)
 				case "adopt":
-					err = d.Begin(ctx, 2, true)
+					err = d.BeforeStart(ctx, 2, true)
 				case "stop":
-					err = d.End(ctx)
+					err = d.AfterStop(ctx)
 				case "reboot":
 					boot += "a"
 				case "jump": // without the note that follows
@@ -63,7 +63,7 @@ func TestBeginAfterCut(t *testing.T) {
 			if n, err := kine.ReadNotes(ctx, d.Path); err != nil || len(n.Forks) != tt.jumps {
 				t.Errorf("revisions jumped %d times, want %d: %+v, %v", len(n.Forks), tt.jumps, n, err)
 			}
-			if err := d.End(ctx); err != nil {
+			if err := d.AfterStop(ctx); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := os.Stat(d.bootRecord.path); !errors.Is(err, fs.ErrNotExist) {
@@ -78,7 +78,7 @@ func TestBeginWithoutDatastore(t *testing.T) {
 	d := newDataset(t)
 	for _, boot := range []string{"a", "b"} {
 		d.bootRecord.boot = func() (string, error) { return boot, nil }
-		if err := d.Begin(t.Context(), 1, false); err != nil {
+		if err := d.BeforeStart(t.Context(), 1, false); err != nil {
 			t.Fatal(err)
 		}
 	}

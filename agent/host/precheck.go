@@ -29,7 +29,7 @@ type replicaCheck struct {
 
 // Precheck does the slow parts of [Dataset.Verify] while the follower still runs. It changes nothing.
 func (d *Dataset) Precheck(ctx context.Context) error {
-	err := d.Certificates(time.Now())
+	err := d.CheckCertificates(time.Now())
 	if d.Etcd != nil {
 		return err // the follower holds the lock on the replica's file
 	}

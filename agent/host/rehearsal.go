@@ -105,7 +105,7 @@ func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.R
 		report.Err = sandboxErr
 	}
 	if programsErr != nil && report.Err == nil && report.Depth == rehearse.Database {
-		report.Shallow = programsErr.Error()
+		report.WhyNotStarted = programsErr.Error()
 	}
 	return report
 }

@@ -54,7 +54,7 @@ func whyForeign(jump revlog.Fork, justJumped bool, head int64, found kube.Canary
 }
 
 // checkWritable returns an error if an alarm makes etcd refuse all writes, since the API server still reports itself
-// ready then. For an exhausted quota the error is [ErrAlike]: a standby's replica would be just as large.
+// ready then. For an exhausted quota the error is [ErrSameOnStandby]: a standby's replica would be just as large.
 func (d *Dataset) checkWritable(ctx context.Context) error {
 	if d.Etcd == nil {
 		return nil
@@ -62,7 +62,7 @@ func (d *Dataset) checkWritable(ctx context.Context) error {
 	alarms, _ := d.Etcd.Alarms(ctx) // the standbys report an etcd that does not answer
 	switch text := strings.Join(alarms, ", "); {
 	case strings.Contains(text, "NOSPACE"):
-		return fmt.Errorf("%w: etcd has reached its quota (NOSPACE); delete objects or raise its --quota-backend-bytes, then run `etcdctl defrag` and `etcdctl alarm disarm`", ErrAlike)
+		return fmt.Errorf("%w: etcd has reached its quota (NOSPACE); delete objects or raise its --quota-backend-bytes, then run `etcdctl defrag` and `etcdctl alarm disarm`", ErrSameOnStandby)
 	case strings.Contains(text, "CORRUPT"):
 		return fmt.Errorf("etcd refuses writes: %s", text)
 	}

@@ -54,7 +54,7 @@ func (s *Stage) Begin(ctx context.Context, size int64) error {
 	if err := errors.Join(s.Remove(ctx), os.MkdirAll(s.Dir(), 0o700)); err != nil {
 		return err
 	}
-	return kine.Space(s.Dir(), size+stageSpareBytes)
+	return kine.RequireFreeSpace(s.Dir(), size+stageSpareBytes)
 }
 
 // Create creates the stage's database file, which must not exist yet.
@@ -94,7 +94,7 @@ func (s *Stage) SetIdentity(ctx context.Context, identity files.Export) error {
 		return err
 	}
 	staged := Dataset{DataDir: s.controlPlane().DataDir, mirrorDir: s.mirrorDir(), identity: s.identitySpec(), caFile: s.controlPlane().API.CAFile}
-	if err := staged.Certificates(time.Now()); err != nil {
+	if err := staged.CheckCertificates(time.Now()); err != nil {
 		return fmt.Errorf("%w: %w", ErrCertificates, err)
 	}
 	return nil
@@ -105,10 +105,10 @@ func (s *Stage) Identity() (files.Export, error) {
 	return files.ExportMirror(s.mirrorDir(), s.controlPlane().Identity)
 }
 
-// Claim marks the stage's database as a complete replica of the master of term in cluster, so that a promotion accepts
+// MarkAsReplica marks the stage's database as a complete replica of the master of term in cluster, so that a promotion accepts
 // it. That promotion uses only revisions above floor. The list of earlier jumps is kept if the backup is of the same
 // cluster.
-func (s *Stage) Claim(ctx context.Context, cluster string, term uint64, floor int64) error {
+func (s *Stage) MarkAsReplica(ctx context.Context, cluster string, term uint64, floor int64) error {
 	db, err := datastoreOf(*s.controlPlane()).copies.Open(ctx, s.databasePath())
 	if err != nil {
 		return err
@@ -151,7 +151,7 @@ func (s *Stage) Rehearse(ctx context.Context, term uint64, serve func(context.Co
 // Changes counts, by kind, the objects that a restore of the stage would change. With own it compares the stage with
 // this host's own datastore, and otherwise with its replica, if that is complete.
 func (s *Stage) Changes(ctx context.Context, own bool) ([]api.KindChange, error) {
-	places := KeptData(s.cfg)
+	places := DatastorePlaces(s.cfg)
 	current := places.Datastore
 	if !own {
 		current = places.Copy

@@ -195,7 +195,7 @@ func (s etcdStore) ownHead(ctx context.Context) (int64, error) {
 
 func (s etcdStore) ownPosition(ctx context.Context) (position revlog.Position, err error) {
 	if position.Head, err = s.ownHead(ctx); err == nil {
-		position.Notes, err = etcd.NotesBeside(s.own.Dir) // a running etcd locks its database, so read the file beside it
+		position.Notes, err = etcd.ReadNotesFile(s.own.Dir) // a running etcd locks its database, so read the file beside it
 	}
 	return position, err
 }

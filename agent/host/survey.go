@@ -20,9 +20,9 @@ import (
 // ErrOnlyIPv6 means that the host has no IPv4 address, which the agent needs.
 var ErrOnlyIPv6 = errors.New("this host has only IPv6, and relevo's agents reach each other by IPv4: give every host an IPv4 address in one network; a private one without a router is enough")
 
-// Survey describes the network that an agent on this host would use, and lists the host's other networks in Beside. name
+// SurveyNetwork describes the network that an agent on this host would use, and lists the host's other networks in Beside. name
 // is the interface; "" = the one that the agent would choose.
-func Survey(name string) (detect.Network, error) {
+func SurveyNetwork(name string) (detect.Network, error) {
 	network, err := lan.Look()
 	if err != nil {
 		return detect.Network{}, err
@@ -49,7 +49,7 @@ func survey(network lan.Network, ifname string, own netip.Addr, fromDHCP func(if
 				described.Gateway, _ = netip.AddrFromSlice(route.Gw.To4())
 			}
 		}
-		return described.Guess(fromDHCP(attrs.Name, attrs.Index, prefix.Addr()))
+		return described.WithGuessedDHCPRange(fromDHCP(attrs.Name, attrs.Index, prefix.Addr()))
 	}
 	for _, link := range network.Links {
 		for _, prefix := range network.Of(link) {

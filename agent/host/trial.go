@@ -15,10 +15,10 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// Try checks that an agent with this configuration could manage the control plane of this host. It always checks the
+// CheckControlPlane checks that an agent with this configuration could manage the control plane of this host. It always checks the
 // control plane's settings. If the control plane is running, it also checks the API's address, relevo's permissions
 // there, and that the datastore can be read. It changes nothing.
-func Try(ctx context.Context, cfg *config.Config) error {
+func CheckControlPlane(ctx context.Context, cfg *config.Config) error {
 	manager := systemd.NewManager()
 	defer manager.Close()
 	cp := cfg.Candidate.ControlPlane

@@ -116,7 +116,7 @@ func (h *Handler) checkVIP(ctx context.Context, atLastMaster *api.VIP) (_ api.Fi
 	if address := h.host.Address; address != nil {
 		ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 		defer cancel()
-		ownMAC, _ := address.Hardware()
+		ownMAC, _ := address.HardwareAddr()
 		switch owner, err := address.Owner(ctx); {
 		case err != nil:
 			return api.Finding{Check: check, Result: api.FindingWarning, What: "it is not known whether a device has it: " + err.Error()}, true

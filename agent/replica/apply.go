@@ -51,7 +51,7 @@ func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan err
 			return fmt.Errorf("the stream stalled: nothing came for %s", f.cfg.stallAfter), nil
 		case <-commitTicker.C:
 			// If lasting writes are committed on arrival, the rest can wait longer, which spares the disk.
-			if f.delaysCommits() || (f.cfg.Stores() && f.cfg.Clock() < f.lastCommitAt+transientCommitEvery) {
+			if f.delaysCommits() || (f.cfg.CommitsLastingWrites() && f.cfg.Clock() < f.lastCommitAt+transientCommitEvery) {
 				continue
 			}
 			f.writing.Store(true)
@@ -97,7 +97,7 @@ func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan err
 // mustCommitNow reports whether a lasting write (see isLasting) has to be committed now, so that the standby can
 // confirm it. The commit waits until the inbox is empty, so that all rows that have arrived meanwhile share one fsync.
 func (f *Follower) mustCommitNow(in *inbox) bool {
-	return len(in.frames) == 0 && f.cfg.Stores() && f.tracker.hasUncommittedLasting() && !f.delaysCommits()
+	return len(in.frames) == 0 && f.cfg.CommitsLastingWrites() && f.tracker.hasUncommittedLasting() && !f.delaysCommits()
 }
 
 // applyFrame applies one frame of the master's stream to the replica. An error ends the stream.

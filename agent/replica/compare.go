@@ -44,9 +44,9 @@ func (f *Follower) askMaster() revlog.Ask {
 	})
 }
 
-// Anew sets the replica aside, and has the follower copy the datastore again from the beginning. Until the new replica
+// CopyAgain sets the replica aside, and has the follower copy the datastore again from the beginning. Until the new replica
 // is complete, this host cannot be promoted with it. why goes into the log.
-func (f *Follower) Anew(ctx context.Context, why string) error {
+func (f *Follower) CopyAgain(ctx context.Context, why string) error {
 	return f.runBetweenFrames(ctx, func(ctx context.Context) error {
 		err := f.copyAgain(ctx, errors.New(why))
 		if errors.Is(err, errCopyAgain) {

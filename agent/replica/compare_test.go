@@ -35,11 +35,11 @@ func TestCompareAndHeal(t *testing.T) {
 	other.Exec(`UPDATE kine SET value = 'wrong' WHERE id = ?`, bad)
 	other.DB.Close()
 	c, err = f.Compare(t.Context(), 10)
-	want := revlog.Difference{Revision: bad, Name: "/registry/configmaps/default/tampered", Where: revlog.Both}
+	want := revlog.Difference{Revision: bad, Name: "/registry/configmaps/default/tampered", Where: revlog.Differs}
 	if err != nil || len(c.Differences) != 1 || c.Differences[0] != want {
 		t.Fatalf("%+v, %v", c, err)
 	}
-	if err := f.Anew(t.Context(), "it differs"); err != nil {
+	if err := f.CopyAgain(t.Context(), "it differs"); err != nil {
 		t.Fatal(err)
 	}
 	await(t, f, "the copy to be made anew", fresh(w))

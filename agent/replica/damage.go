@@ -15,7 +15,7 @@ import (
 )
 
 // IsDamaged reports whether an error means that a database on this host is damaged, and not merely busy or unreachable.
-func IsDamaged(err error) bool { return kine.IsCorrupt(err) || etcd.Unusable(err) }
+func IsDamaged(err error) bool { return kine.IsCorrupt(err) || etcd.IsUnusable(err) }
 
 // ErrMasterDamaged means that the replica differs from the master's datastore because the latter is damaged.
 var ErrMasterDamaged = errors.New("the master's datastore is damaged")
@@ -30,8 +30,8 @@ type Damage struct {
 	Err         error
 }
 
-// MetDamage returns the damage that reads for standbys have run into within the last damageRememberedFor, or nil.
-func (s *Source) MetDamage() *Damage {
+// RecentDamage returns the damage that reads for standbys have run into within the last damageRememberedFor, or nil.
+func (s *Source) RecentDamage() *Damage {
 	if damage := s.recentDamage.Load(); damage != nil && time.Since(damage.Last) < damageRememberedFor {
 		return damage
 	}
@@ -43,7 +43,7 @@ func (s *Source) SetDamaged(damaged bool) { s.damaged.Store(damaged) }
 
 // sendsOnlyNewRows reports whether the datastore is known or suspected to be damaged, in which case standbys get only
 // the new rows. A standby is about to take over, and nothing read from a damaged datastore may make it delete rows.
-func (s *Source) sendsOnlyNewRows() bool { return s.damaged.Load() || s.MetDamage() != nil }
+func (s *Source) sendsOnlyNewRows() bool { return s.damaged.Load() || s.RecentDamage() != nil }
 
 // noteDamage reports whether the error of a read means damage. If so, it stores the damage in s.recentDamage.
 func (s *Source) noteDamage(err error) bool {
@@ -51,7 +51,7 @@ func (s *Source) noteDamage(err error) bool {
 		return false
 	}
 	damage := &Damage{Since: time.Now(), Last: time.Now(), Err: err}
-	if earlier := s.MetDamage(); earlier != nil {
+	if earlier := s.RecentDamage(); earlier != nil {
 		damage.Since = earlier.Since
 	}
 	s.recentDamage.Store(damage)
@@ -98,7 +98,7 @@ func checkRows(rows []revlog.Row) error {
 // master's row has zeroed sectors that the replica's row lacks. Rows never change, so the replica then has the last
 // intact version, which copying again would destroy.
 func (f *Follower) checkMasterRow(ctx context.Context, r Reader, diff revlog.Difference) error {
-	if diff.Where != revlog.Both || offZeros {
+	if diff.Where != revlog.Differs || offZeros {
 		return nil
 	}
 	replicaBatch, err := r.Batch(ctx, diff.Revision-1)
@@ -145,7 +145,7 @@ const formerCheckLimit = 15 * time.Second
 
 // findDamage returns the damage in the datastore with which this host was the master, or nil if none was found. It
 // reads the datastore only once for each term, and remembers the result.
-func (h *Heritage) findDamage(ctx context.Context, log *slog.Logger) error {
+func (h *FormerDatastore) findDamage(ctx context.Context, log *slog.Logger) error {
 	if term := h.Handover().Term; term != h.checkedTerm {
 		limited, cancel := context.WithTimeout(ctx, formerCheckLimit)
 		defer cancel()
@@ -165,7 +165,7 @@ func (h *Heritage) findDamage(ctx context.Context, log *slog.Logger) error {
 
 // setDamagedAside moves this host's damaged former datastore out of the way. It first waits until a successor has
 // served, because until then the cluster may have to fall back on that datastore.
-func (f *Follower) setDamagedAside(ctx context.Context, former *Heritage, damage error) error {
+func (f *Follower) setDamagedAside(ctx context.Context, former *FormerDatastore, damage error) error {
 	if _, err := f.awaitSuccessor(ctx, former); err != nil {
 		return err
 	}

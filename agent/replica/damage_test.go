@@ -53,8 +53,8 @@ func TestZeroedValueIsNotReplicated(t *testing.T) {
 	f := NewFollower(config(t, getter(address(h))))
 	run(t, f.Run)
 	await(t, f, "the refusal", func(p Position) bool { return strings.Contains(p.Err, "/registry/large reads as zeros") })
-	if f.Position().Complete || h.src.MetDamage() == nil {
-		t.Errorf("%+v; the master knows: %v", f.Position(), h.src.MetDamage())
+	if f.Position().Complete || h.src.RecentDamage() == nil {
+		t.Errorf("%+v; the master knows: %v", f.Position(), h.src.RecentDamage())
 	}
 }
 

@@ -181,4 +181,4 @@ func (EtcdCopies) Aside(_ context.Context, path string, term uint64) (string, er
 }
 
 // Unusable implements [Copies].
-func (EtcdCopies) Unusable(err error) bool { return etcd.Unusable(err) }
+func (EtcdCopies) Unusable(err error) bool { return etcd.IsUnusable(err) }

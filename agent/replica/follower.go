@@ -54,15 +54,15 @@ type FollowerConfig struct {
 	// 30 s). If this host loses power, it requests those rows again. They are lost only if the master is also lost for
 	// good within that time.
 	SyncEvery time.Duration
-	// Stores reports whether lasting writes (all but Leases and Events) are committed as they arrive. Other writes then
+	// CommitsLastingWrites reports whether lasting writes (all but Leases and Events) are committed as they arrive. Other writes then
 	// wait for transientCommitEvery, if that is longer than SyncEvery. nil means never.
-	Stores func() bool
+	CommitsLastingWrites func() bool
 	// JournalDir is a directory on a tmpfs in which uncommitted rows survive a restart of the agent. "" means no
 	// journal.
 	JournalDir string
-	// Heritage describes the datastore with which this host was the master, and which may become its replica. nil means
+	// FormerDatastore describes the datastore with which this host was the master, and which may become its replica. nil means
 	// that it never does.
-	Heritage *Heritage
+	FormerDatastore *FormerDatastore
 
 	// Tests set these lower.
 	stallAfter         time.Duration // silence, without even a heartbeat, that ends a stream (5 s)
@@ -137,8 +137,8 @@ func NewFollower(cfg FollowerConfig) *Follower {
 	if cfg.Changed == nil {
 		cfg.Changed = func() <-chan struct{} { return nil }
 	}
-	if cfg.Stores == nil {
-		cfg.Stores = func() bool { return false }
+	if cfg.CommitsLastingWrites == nil {
+		cfg.CommitsLastingWrites = func() bool { return false }
 	}
 	if cfg.Copies == nil {
 		cfg.Copies = KineCopies{}

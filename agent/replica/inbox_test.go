@@ -41,7 +41,7 @@ func TestConfirmedFromMemory(t *testing.T) {
 
 	run(t, f.Run)
 	await(t, f, "the head", func(p Position) bool { return p.Confirmed == w.Head() })
-	if err := f.Anew(t.Context(), "it is asked for"); err != nil || f.Position().Run == before.Run {
+	if err := f.CopyAgain(t.Context(), "it is asked for"); err != nil || f.Position().Run == before.Run {
 		t.Errorf("a copy that was set aside keeps its run: %v", err)
 	}
 }

@@ -22,14 +22,14 @@ import (
 // datastore becomes the old master's replica, and the host fetches only what was written since. In any other case the
 // datastore stays where it is, for `relevo diff-lost`, and the replica is copied as on any standby.
 
-// Heritage describes the datastore with which this host was the master.
-type Heritage struct {
+// FormerDatastore describes the datastore with which this host was the master.
+type FormerDatastore struct {
 	Own    Movable
 	Source *Source // may still have Own open for a moment after the term has ended
 	// Handover is called again whenever FollowerConfig.Changed announces a change.
 	Handover func() Handover
-	// Patience limits the wait for a successor to serve. After that time the follower fetches all rows instead.
-	Patience time.Duration
+	// SuccessorTimeout limits the wait for a successor to serve. After that time the follower fetches all rows instead.
+	SuccessorTimeout time.Duration
 
 	loggedReason string // the last logged reason against reuse: the follower may retry every few seconds, for days
 	checkedTerm  uint64
@@ -102,7 +102,7 @@ func notReused(why error) error { return fmt.Errorf("%w: %w", errNotReused, why)
 // so that it need not fetch all rows. If it is not possible, the reason is logged once and the result is nil. The
 // replica is open before and after the call. An error ends this attempt to follow the master.
 func (f *Follower) reuseFormerDatastore(ctx context.Context) error {
-	former := f.cfg.Heritage
+	former := f.cfg.FormerDatastore
 	if former == nil {
 		return nil
 	}
@@ -126,7 +126,7 @@ func (f *Follower) reuseFormerDatastore(ctx context.Context) error {
 // tryReuse waits until a successor has served, checks that the new master's history continues this host's former
 // datastore, and moves that datastore into the replica's place. The error is errNotReused if the follower should go on
 // with its present replica.
-func (f *Follower) tryReuse(ctx context.Context, former *Heritage) error {
+func (f *Follower) tryReuse(ctx context.Context, former *FormerDatastore) error {
 	if damage := former.findDamage(ctx, f.cfg.Log); damage != nil {
 		return f.setDamagedAside(ctx, former, damage)
 	}
@@ -180,8 +180,8 @@ func onSameMount(from, to string) bool {
 
 // awaitSuccessor waits until a master has served a later term, and returns the term of this host's former datastore.
 // The error is errNotReused if that term was not given back, or if the wait times out.
-func (f *Follower) awaitSuccessor(ctx context.Context, former *Heritage) (term uint64, err error) {
-	timeout := time.NewTimer(former.Patience)
+func (f *Follower) awaitSuccessor(ctx context.Context, former *FormerDatastore) (term uint64, err error) {
+	timeout := time.NewTimer(former.SuccessorTimeout)
 	defer timeout.Stop()
 	for {
 		changed := f.cfg.Changed()
@@ -198,7 +198,7 @@ func (f *Follower) awaitSuccessor(ctx context.Context, former *Heritage) (term u
 		case <-ctx.Done():
 			return 0, context.Cause(ctx)
 		case <-timeout.C:
-			return 0, notReused(fmt.Errorf("no other master has served within %v", former.Patience))
+			return 0, notReused(fmt.Errorf("no other master has served within %v", former.SuccessorTimeout))
 		case <-changed:
 		}
 	}

@@ -58,7 +58,7 @@ func newSuccessor(t *testing.T, dir string, own Movable, copies Copies, master *
 		}
 		return h.changed
 	}
-	cfg.Heritage = &Heritage{Own: own, Source: NewSource(SourceConfig{Datastore: own}), Patience: time.Hour,
+	cfg.FormerDatastore = &FormerDatastore{Own: own, Source: NewSource(SourceConfig{Datastore: own}), SuccessorTimeout: time.Hour,
 		Handover: func() Handover { return Handover{Term: term - 1, Succeeded: h.succeeded.Load()} }}
 	h.Follower = NewFollower(cfg)
 	return h
@@ -122,10 +122,10 @@ func TestInherit(t *testing.T) {
 		{"it lacks a write", func(_ *testing.T, s sides) { s.next.Put("/registry/more", "1") }, false, 0},
 		{"another history", func(_ *testing.T, s sides) { s.old.Put("/registry/a", "1"); s.next.Put("/registry/a", "2") }, false, 0},
 		{"a failover", func(_ *testing.T, s sides) {
-			s.h.cfg.Heritage.Handover = func() Handover { return Handover{} }
+			s.h.cfg.FormerDatastore.Handover = func() Handover { return Handover{} }
 		}, false, 0},
 		{"the successor never serves", func(_ *testing.T, s sides) {
-			s.h.cfg.Heritage.Handover, s.h.cfg.Heritage.Patience = func() Handover { return Handover{Term: 1} }, time.Millisecond
+			s.h.cfg.FormerDatastore.Handover, s.h.cfg.FormerDatastore.SuccessorTimeout = func() Handover { return Handover{Term: 1} }, time.Millisecond
 		}, false, 0},
 		{"another file system", func(t *testing.T, s sides) {
 			dir, err := os.MkdirTemp("/dev/shm", "relevo")
@@ -134,7 +134,7 @@ func TestInherit(t *testing.T) {
 			}
 			t.Cleanup(func() { os.RemoveAll(dir) })
 			s.h.cfg.Dir = dir
-			s.h.cfg.Heritage.Handover = func() Handover { return Handover{Term: 1} } // it does not even wait
+			s.h.cfg.FormerDatastore.Handover = func() Handover { return Handover{Term: 1} } // it does not even wait
 		}, false, 0},
 		{"a program has it open", func(t *testing.T, s sides) {
 			r, err := kine.OpenReader(t.Context(), s.old.Path)

@@ -48,7 +48,7 @@ func TestStored(t *testing.T) {
 	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
 	cfg := config(t, getter(address(newHost(t, w, "home"))))
 	cfg.SyncEvery = time.Hour
-	cfg.Stores = func() bool { return true }
+	cfg.CommitsLastingWrites = func() bool { return true }
 	f := NewFollower(cfg)
 	run(t, f.Run)
 	for range 3 {

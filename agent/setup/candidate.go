@@ -56,7 +56,7 @@ func (p *target) candidateOf(out io.Writer, found detect.Found, members []string
 		if err != nil {
 			return
 		}
-		if why := n.Fits(found.VIP()); why != "" {
+		if why := n.WhyNotVIP(found.VIP()); why != "" {
 			if p.wanted {
 				fmt.Fprintf(out, "This host is not a candidate: its k3s agent connects to %s, which cannot be the virtual IP here: %s.\n", found.VIP(), why)
 			}
@@ -135,7 +135,7 @@ func (p *target) becomeLike(out io.Writer, found detect.Found, c *config.Candida
 		return
 	}
 	if n, err := survey(""); err == nil && c.VIP != nil {
-		if why := n.Fits(c.VIP.Address.Addr()); why != "" {
+		if why := n.WhyNotVIP(c.VIP.Address.Addr()); why != "" {
 			fmt.Fprintf(out, "This host can vote, but not take over: it could not use the cluster's virtual IP, %s: %s.\n", c.VIP.Address.Addr(), why)
 			return
 		}

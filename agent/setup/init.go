@@ -60,7 +60,7 @@ type Init struct {
 
 // NewInit returns one with the parts of this host.
 func NewInit() Init {
-	return Init{Neighbours: services.Neighbours, again: lookAgain, begin: beginFounding, Look: host.Look, runs: UnitsThatRun, survey: host.Survey, whoHas: host.WhoHas, memberAt: peer.MemberAt, systemd: SystemdRuns, Try: host.Try, k3s: newK3sFiles()}
+	return Init{Neighbours: services.Neighbours, again: lookAgain, begin: beginFounding, Look: host.DetectKubernetes, runs: UnitsThatRun, survey: host.SurveyNetwork, whoHas: host.WhoHas, memberAt: peer.MemberAt, systemd: SystemdRuns, Try: host.CheckControlPlane, k3s: newK3sFiles()}
 }
 
 // End withdraws the announcement that a cluster is being created here.

@@ -58,7 +58,7 @@ func (n newcomer) init(t *testing.T) (cfg *config.Config, out string, err error)
 
 func TestInitLooks(t *testing.T) {
 	k3s := detect.Found{Kind: detect.K3sServer, What: "a k3s server on SQLite"}
-	worker := detect.Found{Kind: detect.K3sAgent, What: "a k3s agent", Told: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}
+	worker := detect.Found{Kind: detect.K3sAgent, What: "a k3s agent", KnownAPIAddresses: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}
 	kubeadm := detect.Found{Kind: detect.Kubeadm, What: "a control plane made by kubeadm", Problem: "kubeadm with etcd is not supported yet", Do: "it can vote"}
 	for name, c := range map[string]struct {
 		n         newcomer
@@ -78,9 +78,9 @@ func TestInitLooks(t *testing.T) {
 		"gone in the middle":  {newcomer{found: k3s, answers: "shed\n"}, "no answer", "", "", false, ""},
 		"yes":                 {newcomer{found: k3s, flags: Init{Yes: true}}, "", "", "home", true, "192.168.1.250/24"},
 		"yes, .250 taken":     {newcomer{found: k3s, taken: map[string]string{"192.168.1.250": "x"}, flags: Init{Yes: true}}, "", "", "home", true, "192.168.1.249/24"},
-		"told already":        {newcomer{found: detect.Found{Kind: detect.K3sServer, Told: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}, flags: Init{Yes: true}}, "", "already configured with 192.168.1.100", "home", true, "192.168.1.100/24"},
-		"told its own":        {newcomer{found: detect.Found{Kind: detect.K3sServer, Told: []netip.Addr{netip.MustParseAddr("192.168.1.20")}}, flags: Init{Yes: true}}, "", "", "home", true, "192.168.1.250/24"},
-		"told another net's":  {newcomer{found: detect.Found{Kind: detect.K3sServer, Told: []netip.Addr{netip.MustParseAddr("10.0.0.100")}}, flags: Init{Yes: true}}, "", "", "home", true, "192.168.1.250/24"},
+		"told already":        {newcomer{found: detect.Found{Kind: detect.K3sServer, KnownAPIAddresses: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}, flags: Init{Yes: true}}, "", "already configured with 192.168.1.100", "home", true, "192.168.1.100/24"},
+		"told its own":        {newcomer{found: detect.Found{Kind: detect.K3sServer, KnownAPIAddresses: []netip.Addr{netip.MustParseAddr("192.168.1.20")}}, flags: Init{Yes: true}}, "", "", "home", true, "192.168.1.250/24"},
+		"told another net's":  {newcomer{found: detect.Found{Kind: detect.K3sServer, KnownAPIAddresses: []netip.Addr{netip.MustParseAddr("10.0.0.100")}}, flags: Init{Yes: true}}, "", "", "home", true, "192.168.1.250/24"},
 		"a flag":              {newcomer{found: k3s, flags: Init{Cluster: "x", Vip: "192.168.1.5"}}, "", "", "x", true, "192.168.1.5/24"},
 		"a flag that is bad":  {newcomer{found: k3s, flags: Init{Cluster: "x", Vip: "192.168.1.1"}}, "router's address", "", "", false, ""},
 		"a flag with none":    {newcomer{found: k3s, flags: Init{Cluster: "x", Vip: "none"}}, "", "", "x", true, ""},
@@ -212,12 +212,12 @@ func TestInitBeside(t *testing.T) {
 		"--another, the same name":     {newcomer{flags: Init{Yes: true, Another: true, Cluster: "home"}}, "is on this network already", "", ""},
 		"--another, its virtual IP":    {newcomer{flags: Init{Another: true, Cluster: "shed", Vip: "192.168.1.250"}}, "the virtual IP of the cluster home", "", ""},
 		"--another, no virtual IP":     {newcomer{flags: Init{Another: true, Cluster: "shed", Vip: "none"}}, "", "shed", ""},
-		"a virtual IP that it is told": {newcomer{found: detect.Found{Told: []netip.Addr{netip.MustParseAddr("192.168.1.250")}}, flags: Init{Another: true, Yes: true}}, "the virtual IP of the cluster home", "", ""},
+		"a virtual IP that it is told": {newcomer{found: detect.Found{KnownAPIAddresses: []netip.Addr{netip.MustParseAddr("192.168.1.250")}}, flags: Init{Another: true, Yes: true}}, "the virtual IP of the cluster home", "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			told := c.n.found.Told
+			told := c.n.found.KnownAPIAddresses
 			c.n.found = k3s
-			c.n.found.Told = told
+			c.n.found.KnownAPIAddresses = told
 			c.n.flags.Neighbours = func(context.Context, string) []api.Neighbour { return home }
 			cfg, out, err := c.n.init(t)
 			if !strings.Contains(out, "home (5f2a9c0b…) is on this network already, with n1, n2") {
@@ -285,9 +285,9 @@ func TestJoinLooks(t *testing.T) {
 		candidate bool
 		says      string
 	}{
-		{detect.Found{Kind: detect.K3sAgent, Told: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}, true, "can take over as the master"},
-		{detect.Found{Kind: detect.K3sAgent, Told: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}, false, ""},
-		{detect.Found{Kind: detect.K3sAgent, Told: []netip.Addr{netip.MustParseAddr("192.168.1.10")}}, false, "connects to 192.168.1.10, a\nmember's own address"},
+		{detect.Found{Kind: detect.K3sAgent, KnownAPIAddresses: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}, true, "can take over as the master"},
+		{detect.Found{Kind: detect.K3sAgent, KnownAPIAddresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}, false, ""},
+		{detect.Found{Kind: detect.K3sAgent, KnownAPIAddresses: []netip.Addr{netip.MustParseAddr("192.168.1.10")}}, false, "connects to 192.168.1.10, a\nmember's own address"},
 		{detect.Found{Kind: detect.K3sServer}, false, "data of its own"},
 		{detect.Found{Kind: detect.Units, What: "units", Datastore: "/k.db", Runs: true}, false, "data of its own, in /k.db. It keeps running"},
 		{detect.Found{Kind: detect.Units, What: "units", Datastore: "/k.db"}, false, "in /k.db. It is stopped, and stays as it is.\nThe host does not become a candidate: the data may be another cluster's.\ndocs/own-units.md"},

@@ -47,7 +47,7 @@ type Join struct {
 
 // NewJoin returns one with the parts of this host.
 func NewJoin() Join {
-	return Join{Wait: 20 * time.Second, find: findMembers, look: host.Look, lacks: lackingHere, host: newLocalHost(), k3s: newK3sFiles()}
+	return Join{Wait: 20 * time.Second, find: findMembers, look: host.DetectKubernetes, lacks: lackingHere, host: newLocalHost(), k3s: newK3sFiles()}
 }
 
 // Run joins with args: the words of a token, the name of a file, or - for stdin.
@@ -57,7 +57,7 @@ func (j Join) Run(ctx context.Context, f Paths, args []string, stdin io.Reader) 
 	if err != nil {
 		return err
 	}
-	if err := checkIPv4(p, host.Survey); err != nil && !j.atBoot { // at boot DHCP may be slower
+	if err := checkIPv4(p, host.SurveyNetwork); err != nil && !j.atBoot { // at boot DHCP may be slower
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 	from := args[0]
@@ -181,7 +181,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		p.candidate = "# This host is a guest, so it cannot run the cluster's control plane.\n"
 	} else {
 		found, p.told = j.look(ctx), in.Candidacy
-		p.candidateOf(out, found, in.Peers, host.Survey)
+		p.candidateOf(out, found, in.Peers, host.SurveyNetwork)
 		if p.asMaster {
 			p.lacks = j.lacks(ctx, in.Candidacy.Units)
 		}
@@ -209,7 +209,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 	if j.k3s.out = out; p.told != nil {
 		j.k3s.master = p.told.K3s
 	}
-	err = j.k3s.propose(found, p.vip(found), host.Survey)
+	err = j.k3s.propose(found, p.vip(found), host.SurveyNetwork)
 	if err == nil {
 		err = j.k3s.carryOut(ctx)
 	}

@@ -97,7 +97,7 @@ func (k *k3sFiles) wishes(found detect.Found, vip netip.Addr, survey func(string
 		return nil
 	}
 	out = []k3s.FlagValue{{Flag: "tls-san", Value: vip.String()}, {Flag: "advertise-address", Value: vip.String()}}
-	out = append(out, found.Server.Lacks(k.master)...)
+	out = append(out, found.Server.MissingSharedFlags(k.master)...)
 	isSet := len(found.Server.All("node-ip")) > 0 && (found.Agent == nil || len(found.Agent.All("node-ip")) > 0)
 	n, err := survey("")
 	n, _ = n.Of(vip)

@@ -43,7 +43,7 @@ func (f *Init) chooseVIP(ctx context.Context, found detect.Found) (netip.Prefix,
 		if err != nil {
 			return err
 		}
-		if why := n.Fits(a); why != "" {
+		if why := n.WhyNotVIP(a); why != "" {
 			return fmt.Errorf("%s: %s", a, why)
 		}
 		if user := f.neighbourVIP(a); user != "" {
@@ -62,7 +62,7 @@ func (f *Init) chooseVIP(ctx context.Context, found detect.Found) (netip.Prefix,
 		}
 		return nil
 	}
-	if vip, has := n.Adopted(found.VIP()); has && (f.Vip == "" || f.Vip == vip.Addr().String()) {
+	if vip, has := n.SecondaryAddress(found.VIP()); has && (f.Vip == "" || f.Vip == vip.Addr().String()) {
 		at, _ := n.Of(vip.Addr())
 		if err := f.checkNoOtherMaster(ctx, at.Interface, vip.Addr(), config.DefaultPeerPort); err != nil {
 			return none, err
@@ -71,8 +71,8 @@ func (f *Init) chooseVIP(ctx context.Context, found detect.Found) (netip.Prefix,
 		return vip, nil
 	}
 	proposal := f.Vip
-	if i := slices.IndexFunc(found.Told, func(a netip.Addr) bool { return n.Fits(a) == "" }); proposal == "" && i >= 0 {
-		proposal = found.Told[i].String()
+	if i := slices.IndexFunc(found.KnownAPIAddresses, func(a netip.Addr) bool { return n.WhyNotVIP(a) == "" }); proposal == "" && i >= 0 {
+		proposal = found.KnownAPIAddresses[i].String()
 		f.Say("Kubernetes is already configured with %s.", proposal)
 	}
 	if proposal == "" {
@@ -191,7 +191,7 @@ func OutsideVIP(c *config.Config, survey func(string) (detect.Network, error)) e
 		return nil
 	}
 	a := c.Candidate.VIP.Address.Addr()
-	if why := n.Outside(a); why != "" {
+	if why := n.WhyOutside(a); why != "" {
 		return fmt.Errorf("candidate.vip.address: %s: %s; correct it, or name the interface for it in candidate.vip.interface", a, why)
 	}
 	return nil

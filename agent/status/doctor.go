@@ -80,8 +80,8 @@ func (r *Reporter) agentFindings() (out []api.Finding) {
 	case r.host == nil || r.cluster.Phase() != lease.Standby:
 	case r.host.Hot != nil:
 		out = append(out, describeHot(r.host.Hot.Hot()))
-	case r.host.NotHot != "":
-		out = append(out, describeHot(false, 0, r.host.NotHot))
+	case r.host.NotHotReason != "":
+		out = append(out, describeHot(false, 0, r.host.NotHotReason))
 	}
 	if c := r.cluster.Live.Load().Candidate; c != nil {
 		out = append(out, describePodFailover(c.PodFailover))

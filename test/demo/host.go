@@ -113,7 +113,7 @@ func (c *childProcess) AnyActive(context.Context) (bool, error) {
 }
 
 func (c *childProcess) Check(context.Context) error { return nil }
-func (c *childProcess) ByHand(context.Context, time.Duration) (controlplane.Intervention, bool) {
+func (c *childProcess) FindIntervention(context.Context, time.Duration) (controlplane.Intervention, bool) {
 	return controlplane.Intervention{}, false
 }
 func (c *childProcess) EnterStandby(context.Context) error { return nil }

@@ -83,7 +83,7 @@ func TestNodeNotReady(t *testing.T) {
 	})
 }
 
-var unitGone = controlplane.Obstacle{Blocks: true, Gone: true, What: "the unit k3s.service is not-found", Do: controlplane.Redeploy}
+var unitGone = controlplane.Obstacle{Blocks: true, Gone: true, What: "the unit k3s.service is not-found", Do: controlplane.RedeployAdvice}
 
 // inspected is founded with candidates that inspect their control planes, and with acknowledged writes.
 func inspected(t *testing.T, f func(t *testing.T, w *testcluster.World, n1, n2 *testcluster.Host)) {

@@ -88,7 +88,7 @@ func (d testAddress) Troubles() []vip.Trouble {
 	if d.Unreached == "" {
 		return nil
 	}
-	return []vip.Trouble{{What: d.Unreached, Cut: true}}
+	return []vip.Trouble{{What: d.Unreached, Unreachable: true}}
 }
 
 func (d testAddress) Announce(context.Context) error {
@@ -106,11 +106,11 @@ func (d testAddress) tellNeighbours(owner string) {
 	}
 }
 
-func (d testAddress) Hardware() (net.HardwareAddr, error) {
+func (d testAddress) HardwareAddr() (net.HardwareAddr, error) {
 	return append(net.HardwareAddr{2, 0}, netip.MustParseAddr(d.Host.IP).AsSlice()...), nil
 }
 
-func (d testAddress) Cards() []string { return nil }
+func (d testAddress) AllHardwareAddrs() []string { return nil }
 
 // Owner returns the host within reach that answers a probe for the address.
 func (d testAddress) Owner(context.Context) (net.HardwareAddr, error) { return d.hear().Owner, nil }
@@ -122,7 +122,7 @@ func (d testAddress) hear() (heard vip.Heard) {
 		if o.IP == d.Host.IP || !hearsAll && d.World.Net.IsCut(d.Host.IP, o.IP) || !o.AnswersAtAddress() {
 			continue
 		}
-		hardware, _ := testAddress{o}.Hardware()
+		hardware, _ := testAddress{o}.HardwareAddr()
 		switch its := o.KernelAddress(); {
 		case d.World.Now() >= its.GuardedUntil:
 			heard.Owner = hardware
@@ -188,7 +188,7 @@ func (d testAddress) Yield(_ context.Context, owner net.HardwareAddr) error {
 		}
 	})
 	for _, o := range d.World.Hosts {
-		if hardware, _ := (testAddress{o}).Hardware(); slices.Equal(hardware, owner) {
+		if hardware, _ := (testAddress{o}).HardwareAddr(); slices.Equal(hardware, owner) {
 			d.tellNeighbours(o.Name)
 		}
 	}

@@ -19,7 +19,7 @@ type testData Host
 
 func (d *testData) Verify(context.Context) error { return nil }
 
-func (d *testData) Aside(context.Context, uint64) error { return nil }
+func (d *testData) SetAside(context.Context, uint64) error { return nil }
 
 func (d *testData) CopyTerm(context.Context) (uint64, error) {
 	d.Mu.Lock()
@@ -27,7 +27,7 @@ func (d *testData) CopyTerm(context.Context) (uint64, error) {
 	return d.CopyData.Term, nil
 }
 
-func (d *testData) Own(context.Context) (takeover.OwnData, error) {
+func (d *testData) DescribeOwn(context.Context) (takeover.OwnData, error) {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	return takeover.OwnData{Exists: len(d.OwnData.Rows) > 0, InstalledBy: d.installed, ContentTerm: d.OwnData.Term}, nil
@@ -74,14 +74,14 @@ func (d *testData) Bump(_ context.Context, term, from uint64) error {
 	return nil
 }
 
-func (d *testData) Begin(context.Context, uint64, bool) error {
+func (d *testData) BeforeStart(context.Context, uint64, bool) error {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	d.begun = true
 	return nil
 }
 
-func (d *testData) End(context.Context) error {
+func (d *testData) AfterStop(context.Context) error {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	d.begun = false
@@ -95,7 +95,7 @@ func (d *testData) OwnRevision(context.Context) (uint64, error) {
 	return d.OwnData.Last(), nil
 }
 
-func (d *testData) Missing(context.Context) string {
+func (d *testData) MissingFile(context.Context) string {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	if d.Deleted {
@@ -153,7 +153,7 @@ func (c *testCopy) Compare(ctx context.Context, _ int) (revlog.Comparison, error
 	return revlog.Comparison{UpTo: p.UpTo, Rows: p.Rows}, err
 }
 
-func (c *testCopy) Anew(context.Context, string) error { return errors.New("not in this world") }
+func (c *testCopy) CopyAgain(context.Context, string) error { return errors.New("not in this world") }
 
 func (c *testCopy) Prove(ctx context.Context, after, upTo int64) (replica.Proof, error) {
 	var there DataState

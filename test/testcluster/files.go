@@ -106,7 +106,7 @@ func (p *filePlane) attach(parts *host.Host, hc host.Config) {
 	parts.Source = source
 	parts.Follower = follower
 	parts.Copy = follower
-	parts.Kept = host.KeptData(hc.Config)
+	parts.Kept = host.DatastorePlaces(hc.Config)
 	parts.Identity = &host.Identity{Scan: source.Identity(), Mirror: follower.Identity()}
 }
 

@@ -34,7 +34,7 @@ func (s *testSource) AcceptRewind() { s.h.Set(func() { s.h.sent = 0 }) }
 // testKept compares the old databases of a host with the present one. Package lost tests that with real ones.
 type testKept Host
 
-func (k *testKept) FindIn(_ context.Context, term uint64, master bool) (f lost.Found, err error) {
+func (k *testKept) FindOldDatastores(_ context.Context, term uint64, master bool) (f lost.Found, err error) {
 	k.Mu.Lock()
 	defer k.Mu.Unlock()
 	present := k.CopyData
@@ -50,7 +50,7 @@ func (k *testKept) FindIn(_ context.Context, term uint64, master bool) (f lost.F
 }
 
 func (*testKept) Count(_ context.Context, _ lost.Found, k lost.Kept) (int, error) {
-	return int(k.Changes()), nil
+	return int(k.LostWrites()), nil
 }
 
 func (k *testKept) Pin(_ lost.Kept, on bool) error {
@@ -67,6 +67,6 @@ func (d *testData) FindDamage(context.Context, bool) (string, error) {
 	return "", nil
 }
 
-func (*testSource) MetDamage() *replica.Damage { return nil }
+func (*testSource) RecentDamage() *replica.Damage { return nil }
 
 func (*testSource) RepairErr() error { return nil }

@@ -96,7 +96,7 @@ func (p *testPlane) EnterStandby(context.Context) error {
 
 func (p *testPlane) LeaveStandby(context.Context) error { return nil }
 
-func (p *testPlane) ByHand(context.Context, time.Duration) (controlplane.Intervention, bool) {
+func (p *testPlane) FindIntervention(context.Context, time.Duration) (controlplane.Intervention, bool) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	return p.Intervention, false
@@ -112,7 +112,7 @@ func (a *testAPI) WaitReady(ctx context.Context) error {
 	return Spend(ctx, max(300*time.Millisecond, time.Until(at)))
 }
 
-func (a *testAPI) Lists(context.Context) bool {
+func (a *testAPI) AnswersLists(context.Context) bool {
 	a.Mu.Lock()
 	defer a.Mu.Unlock()
 	return a.ListsEarly
@@ -274,22 +274,22 @@ func (c *testKubernetes) MarkLost(_ context.Context, s takeover.Succession) (str
 	return "", c.call()
 }
 
-func (c *testKubernetes) Lost(context.Context) ([]string, error) {
+func (c *testKubernetes) LostHosts(context.Context) ([]string, error) {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
 	return slices.Sorted(maps.Keys(c.lost)), c.call()
 }
 
-func (c *testKubernetes) MarkOff(_ context.Context, host, _, _ string) error {
+func (c *testKubernetes) MarkOutOfService(_ context.Context, host, _, _ string) error {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
 	c.lost[host] = true
 	return c.call()
 }
 
-func (c *testKubernetes) Answers(context.Context, string) bool { return false }
+func (c *testKubernetes) LostHostAnswers(context.Context, string) bool { return false }
 
-func (c *testKubernetes) Returned(_ context.Context, host string) error {
+func (c *testKubernetes) UnmarkLost(_ context.Context, host string) error {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
 	if err := c.call(); err != nil {
@@ -309,18 +309,18 @@ func (c *testKubernetes) Marked() map[string]bool {
 
 func (*testPlane) Check(context.Context) error { return nil }
 
-func (*testAPI) Version(context.Context) (string, error)             { return "", errors.ErrUnsupported }
-func (*testAPI) Advertised(context.Context) ([]netip.Addr, error)    { return nil, errors.ErrUnsupported }
-func (*testAPI) Served(context.Context) ([]*x509.Certificate, error) { return nil, nil }
+func (*testAPI) Version(context.Context) (string, error)                         { return "", errors.ErrUnsupported }
+func (*testAPI) Advertised(context.Context) ([]netip.Addr, error)                { return nil, errors.ErrUnsupported }
+func (*testAPI) ServedCertificates(context.Context) ([]*x509.Certificate, error) { return nil, nil }
 
 func (*testData) CheckSpace(context.Context) error   { return nil }
 func (*testData) CheckRebuild(context.Context) error { return nil }
-func (*testData) Certificates(time.Time) error       { return nil }
+func (*testData) CheckCertificates(time.Time) error  { return nil }
 
 func (*testSource) Run(context.Context) error       { return nil }
 func (*testSource) IdentityDigest() (string, error) { return "", nil }
 
-func (*testInspector) Copied(context.Context, func(string) ([]byte, error)) []controlplane.Obstacle {
+func (*testInspector) CheckMasterFiles(context.Context, func(string) ([]byte, error)) []controlplane.Obstacle {
 	return nil
 }
 

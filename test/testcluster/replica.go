@@ -47,7 +47,7 @@ func (s *testSource) awaitBeat(ctx context.Context) error {
 
 func (s *testSource) read(ctx context.Context) (_ DataState, status int) {
 	term := s.hc.Cluster.ServedTerm()
-	if term == 0 || s.Rewound() || (*testData)(s.h).Missing(ctx) != "" {
+	if term == 0 || s.Rewound() || (*testData)(s.h).MissingFile(ctx) != "" {
 		return DataState{}, http.StatusServiceUnavailable
 	}
 	s.h.Mu.Lock()

@@ -117,7 +117,7 @@ func (k *Keeper) try(ctx context.Context, on *host.Stage, c *archive.Contents, q
 	step("starting the control plane on it, in a sandbox on " + k.node)
 	err = staging.AdviseKeys(on.SetIdentity(ctx, identity), c.Manifest)
 	if err == nil {
-		err = on.Claim(ctx, k.Cluster.Identity.ClusterID(), 1, 0)
+		err = on.MarkAsReplica(ctx, k.Cluster.Identity.ClusterID(), 1, 0)
 	}
 	if err != nil {
 		found.Rehearsal = api.Rehearsal{Node: k.node, At: begin.UTC(), Error: err.Error()}

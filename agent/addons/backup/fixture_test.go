@@ -52,7 +52,7 @@ func TestFormats(t *testing.T) {
 			bare, _, _ = archive.Unseal(bytes.NewReader(file), keys)
 			_, err = staging.Unpack(ctx, bare, cfg, stage, 1)
 			must(t, err)
-			must(t, stage.Claim(ctx, c.ClusterID, 1, 0))
+			must(t, stage.MarkAsReplica(ctx, c.ClusterID, 1, 0))
 			changes, err := stage.Changes(ctx, false)
 			must(t, err)
 			if !slices.ContainsFunc(changes, func(k api.KindChange) bool { return slices.Contains(k.Examples, "+default/deleted") }) {

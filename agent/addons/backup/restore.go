@@ -61,7 +61,7 @@ func (k *Keeper) serve(ctx context.Context, on *host.Stage, by string, tell func
 	state, master := k.Cluster.Quorum.State(), k.holdsTerm()
 	floor, err := k.floor(ctx, state, master)
 	if err == nil {
-		err = on.Claim(ctx, k.Cluster.Identity.ClusterID(), max(state.Served, k.Journal.LoadOwnTerm()), floor)
+		err = on.MarkAsReplica(ctx, k.Cluster.Identity.ClusterID(), max(state.Served, k.Journal.LoadOwnTerm()), floor)
 	}
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)

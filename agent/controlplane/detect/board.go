@@ -72,9 +72,9 @@ func Wireless(root, ifname string) bool {
 	return hostRoot(root).exists(filepath.Join("sys/class/net", ifname, "wireless"))
 }
 
-// Owners returns a sentence that names the first of the paths that does not belong to root, and its owner; "" = there
+// FindNonRootOwner returns a sentence that names the first of the paths that does not belong to root, and its owner; "" = there
 // is none. It is for the files that the agent reads and installs.
-func Owners(root string, paths ...string) string {
+func FindNonRootOwner(root string, paths ...string) string {
 	for _, path := range paths {
 		info, err := os.Stat(filepath.Join(root, path))
 		if err != nil {

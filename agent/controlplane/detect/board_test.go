@@ -81,7 +81,7 @@ func TestBoard(t *testing.T) {
 
 func TestOwners(t *testing.T) {
 	root := board(t, map[string]string{"a": "x", "b": "x"})
-	if who := Owners(root, "/a", "/gone"); os.Getuid() == 0 && who != "" {
+	if who := FindNonRootOwner(root, "/a", "/gone"); os.Getuid() == 0 && who != "" {
 		t.Error(who)
 	}
 	if os.Getuid() != 0 {
@@ -90,7 +90,7 @@ func TestOwners(t *testing.T) {
 	if err := os.Chown(filepath.Join(root, "b"), 4711, -1); err != nil {
 		t.Fatal(err)
 	}
-	if who := Owners(root, "/a", "/b"); who != "/b belongs to uid 4711" {
+	if who := FindNonRootOwner(root, "/a", "/b"); who != "/b belongs to uid 4711" {
 		t.Error(who)
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 func TestDeadRoutes(t *testing.T) {
 	at := func(ifname, own string, leased bool) Network {
-		return Network{Interface: ifname, Own: netip.MustParsePrefix(own)}.Guess(leased)
+		return Network{Interface: ifname, Own: netip.MustParsePrefix(own)}.WithGuessedDHCPRange(leased)
 	}
 	cable, wifi := at("eth0", "192.168.1.5/24", false), at("wlan0", "192.168.1.6/24", false)
 	for name, tt := range map[string]struct {

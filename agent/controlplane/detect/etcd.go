@@ -11,9 +11,9 @@ import (
 // Etcd tells how to reach an etcd on this host. Its data directory is in Found.Datastore.
 type Etcd struct{ URL, CA, Cert, Key string }
 
-// SeveralMembers sets the problem that this host's etcd has several members. Such a cluster is highly available by
+// RejectMultiMemberEtcd sets the problem that this host's etcd has several members. Such a cluster is highly available by
 // itself, and relevo does not take it over.
-func (f *Found) SeveralMembers() {
+func (f *Found) RejectMultiMemberEtcd() {
 	f.Problem = "its etcd has several members, and so looks after itself"
 	f.Do = "this host can vote and announce; its control plane stays as it is"
 }
@@ -44,7 +44,7 @@ func (e examiner) describeEtcd(f *Found) {
 	f.Datastore = dir
 	f.New = !e.exists(filepath.Join(dir, "member")) && !e.Runs("etcd.service")
 	if several || strings.Contains(e.flag("etcd.service", "initial-cluster"), ",") {
-		f.SeveralMembers()
+		f.RejectMultiMemberEtcd()
 	}
 }
 

@@ -126,7 +126,7 @@ func (e examiner) describeK3sServer(units k3sUnits) Found {
 	}
 	for _, name := range append([]string{units.server.Get("advertise-address")}, units.server.All("tls-san")...) {
 		if address := usableAddr(name); address.IsValid() && !slices.Contains(units.server.All("node-ip"), name) {
-			f.Told = append(f.Told, address)
+			f.KnownAPIAddresses = append(f.KnownAPIAddresses, address)
 		}
 	}
 	return f
@@ -141,7 +141,7 @@ func (e examiner) describeK3sAgent(units k3sUnits) Found {
 	f.Unit = units.agentUnit
 	if u, err := url.Parse(units.agent.Get("server")); err == nil {
 		if a := usableAddr(u.Hostname()); a.IsValid() {
-			f.Told = []netip.Addr{a}
+			f.KnownAPIAddresses = []netip.Addr{a}
 		}
 		if port, err := strconv.ParseUint(u.Port(), 10, 16); err == nil && port > 0 {
 			f.Port = int(port)

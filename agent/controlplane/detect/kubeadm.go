@@ -67,7 +67,7 @@ func (e examiner) describeKubeadm() Found {
 		f.Problem = err.Error()
 		f.Do = "correct the manifest"
 	case strings.Contains(etcd.Flag("initial-cluster"), ",") || etcd.Flag("initial-cluster-state") == "existing":
-		f.SeveralMembers()
+		f.RejectMultiMemberEtcd()
 	case e.findVIPManifest() != "":
 		f.Problem = "the static pod " + e.findVIPManifest() + " moves the address of the API, as relevo would"
 		f.Do = "move that file away, wait until its pod has ended, and run this command again"
@@ -75,7 +75,7 @@ func (e examiner) describeKubeadm() Found {
 		f.New = !e.Runs(kubeadm.KubeletUnit)
 	}
 	if endpoint := usableAddr(kubeadm.Endpoint(e.kubeadmDir()).Hostname()); endpoint.IsValid() && endpoint != owner.Address {
-		f.Told = []netip.Addr{endpoint}
+		f.KnownAPIAddresses = []netip.Addr{endpoint}
 	}
 	return f
 }

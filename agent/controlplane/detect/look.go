@@ -63,9 +63,9 @@ type Found struct {
 	Identity  []string
 	API       API
 	Port      int // of the API
-	// Told holds addresses that agents or clients are configured to use for the API. One of them can be this
+	// KnownAPIAddresses holds addresses that agents or clients are configured to use for the API. One of them can be this
 	// host's own.
-	Told []netip.Addr
+	KnownAPIAddresses []netip.Addr
 	// Server and Agent hold the settings of k3s's units; nil = there is no such unit.
 	Server, Agent *k3s.Settings
 }
@@ -80,10 +80,10 @@ func (f Found) Candidate() bool {
 
 // VIP returns the address that agents and clients seem to use; invalid = it is not known.
 func (f Found) VIP() netip.Addr {
-	if len(f.Told) == 0 {
+	if len(f.KnownAPIAddresses) == 0 {
 		return netip.Addr{}
 	}
-	return f.Told[0]
+	return f.KnownAPIAddresses[0]
 }
 
 // Worker reports whether this host is a node of a control plane that runs elsewhere.
@@ -192,7 +192,7 @@ func (e examiner) describeUnits(datastore string) Found {
 	}
 	if match := regexp.MustCompile(`--advertise-address[ =](\S+)`).FindStringSubmatch(e.commandLine("kube-apiserver.service")); match != nil {
 		if a := usableAddr(match[1]); a.IsValid() {
-			f.Told = []netip.Addr{a}
+			f.KnownAPIAddresses = []netip.Addr{a}
 		}
 	}
 	f.API.URL = "https://127.0.0.1:" + strconv.Itoa(f.Port)

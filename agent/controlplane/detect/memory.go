@@ -17,7 +17,7 @@ type Duty struct {
 	Datastore string // the file of the control plane's datastore; "" = there is none
 }
 
-// CheckState names the finding of [Duty.Remembered].
+// CheckState names the finding of [Duty.LimitToPersistent].
 const CheckState = "state"
 
 // StateAdvice is the advice for a directory that is on a file system in memory.
@@ -28,14 +28,14 @@ func Remount(folder string) string {
 	return "sudo mount -o remount,rw " + cmp.Or(storage.Under(folder).Point, "/")
 }
 
-// Remembered returns the roles of d that this host may keep, given which of its directories survive a boot. If the
+// LimitToPersistent returns the roles of d that this host may keep, given which of its directories survive a boot. If the
 // agent's directory is in memory, the host can be neither voter nor candidate: a voter that forgets its vote may vote
 // again, which allows two masters, and a standby keeps its records of mastership in the same directory. If only the
 // datastore is in memory, it cannot be a candidate, since it would lose the cluster's data as the master.
 //
 // stateInMemory reports that the agent's directory is in memory, whatever the roles. The finding tells which role is
 // lost, and why.
-func (d Duty) Remembered(root string) (allowed Duty, stateInMemory bool, f api.Finding) {
+func (d Duty) LimitToPersistent(root string) (allowed Duty, stateInMemory bool, f api.Finding) {
 	f = api.Finding{Check: CheckState, Result: api.FindingOK, What: d.DataDir + " is kept over a boot"}
 	memoryFS, err := storage.InMemory(root, d.DataDir)
 	if err != nil {

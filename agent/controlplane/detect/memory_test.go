@@ -46,7 +46,7 @@ func TestRemembered(t *testing.T) {
 		if c.mounts == "" {
 			files = nil
 		}
-		can, forgets, f := c.duty.Remembered(board(t, files))
+		can, forgets, f := c.duty.LimitToPersistent(board(t, files))
 		if can.Voter != c.voter || can.Candidate != c.leads || forgets != c.forgets || (f.Result == api.FindingWrong) != c.wrong || (f.Result == api.FindingOK) != (f.Do == "") || !strings.Contains(f.What, c.what) {
 			t.Errorf("%s: %+v, forgets: %v, %+v", name, can, forgets, f)
 		}

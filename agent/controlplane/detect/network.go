@@ -49,8 +49,8 @@ func (n Network) describeAll() string {
 	return strings.Join(out, ", ")
 }
 
-// Outside returns a sentence that says that a is in none of this host's networks; "" = it is in one.
-func (n Network) Outside(a netip.Addr) string {
+// WhyOutside returns a sentence that says that a is in none of this host's networks; "" = it is in one.
+func (n Network) WhyOutside(a netip.Addr) string {
 	if _, ok := n.Of(a); ok {
 		return ""
 	}
@@ -137,8 +137,8 @@ func fromUint(n uint32) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// Guess returns n with a guessed DHCP range around this host's own address, if that address is leased.
-func (n Network) Guess(leased bool) Network {
+// WithGuessedDHCPRange returns n with a guessed DHCP range around this host's own address, if that address is leased.
+func (n Network) WithGuessedDHCPRange(leased bool) Network {
 	if leased {
 		n.DHCP = append(n.DHCP[:len(n.DHCP):len(n.DHCP)], likelyRange(n.Own.Addr()))
 	}
@@ -155,12 +155,12 @@ func (n Network) InDHCP(a netip.Addr) bool {
 	return false
 }
 
-// Fits returns why an address cannot be the virtual IP in a network of this host; "" = it can.
-func (n Network) Fits(a netip.Addr) string {
+// WhyNotVIP returns why an address cannot be the virtual IP in a network of this host; "" = it can.
+func (n Network) WhyNotVIP(a netip.Addr) string {
 	if !a.Is4() {
 		return "only IPv4 is supported for the virtual IP"
 	}
-	if why := n.Outside(a); why != "" {
+	if why := n.WhyOutside(a); why != "" {
 		return why
 	}
 	if slices.ContainsFunc(n.Beside, func(o Network) bool { return a == o.Own.Addr() }) {
@@ -179,9 +179,9 @@ func (n Network) Fits(a netip.Addr) string {
 	return ""
 }
 
-// Adopted reports whether this host already has a as a second address in one of its networks, and returns a with the
+// SecondaryAddress reports whether this host already has a as a second address in one of its networks, and returns a with the
 // prefix length of that network. Such an address can become the virtual IP as it is.
-func (n Network) Adopted(a netip.Addr) (netip.Prefix, bool) {
+func (n Network) SecondaryAddress(a netip.Addr) (netip.Prefix, bool) {
 	network, inNetwork := n.Of(a)
 	isAssigned := slices.ContainsFunc(n.Beside, func(o Network) bool { return o.Own.Addr() == a })
 	return netip.PrefixFrom(a, network.Own.Bits()), inNetwork && isAssigned && network.Own.Addr() != a
@@ -215,7 +215,7 @@ func (n Network) Free(ctx context.Context, findOwner func(context.Context, netip
 		address = netip.AddrFrom4([4]byte{own[0], own[1], own[2], 250})
 	}
 	for probes := 0; probes < maxProbes && address.Compare(first) >= 0; address = address.Prev() {
-		if n.Fits(address) != "" || n.InDHCP(address) {
+		if n.WhyNotVIP(address) != "" || n.InDHCP(address) {
 			continue
 		}
 		probes++

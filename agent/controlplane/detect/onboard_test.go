@@ -207,7 +207,7 @@ func TestFree(t *testing.T) {
 		if err != nil {
 			return err.Error()
 		}
-		if why := n.Fits(a); why != "" {
+		if why := n.WhyNotVIP(a); why != "" {
 			t.Errorf("%s was proposed: %s", a, why)
 		}
 		return a.String()
@@ -225,7 +225,7 @@ func TestFree(t *testing.T) {
 	}
 	n.DHCP = nil
 	n.Own = netip.MustParsePrefix("192.168.1.245/24")
-	if got := free(n.Guess(true)); got != "192.168.1.228" {
+	if got := free(n.WithGuessedDHCPRange(true)); got != "192.168.1.228" {
 		t.Errorf("beside a leased address: %s", got)
 	}
 	n.Own = netip.MustParsePrefix("10.77.3.9/16")
@@ -250,7 +250,7 @@ func TestFree(t *testing.T) {
 		t.Error(got)
 	}
 	for a, want := range map[string]string{"192.168.1.20": "own", "192.168.1.1": "router", "192.168.1.0": "network's own", "192.168.1.255": "broadcast", "192.168.2.9": "not in this", "fe80::1": "IPv4", "192.168.1.9": ""} {
-		if why := n.Fits(netip.MustParseAddr(a)); (why == "") != (want == "") || !strings.Contains(why, want) {
+		if why := n.WhyNotVIP(netip.MustParseAddr(a)); (why == "") != (want == "") || !strings.Contains(why, want) {
 			t.Errorf("%s: %q", a, why)
 		}
 	}
@@ -264,7 +264,7 @@ func TestTwoNetworks(t *testing.T) {
 		"10.0.0.1": "it is the router's address", "10.9.9.9": "it is in no network of this host: 192.168.1.0/24 on wlan0, 10.0.0.0/24 on eth0"} {
 		ip := netip.MustParseAddr(a)
 		at, _ := n.Of(ip)
-		if why := n.Fits(ip); why != want && (why != "" || at.Interface != want) {
+		if why := n.WhyNotVIP(ip); why != want && (why != "" || at.Interface != want) {
 			t.Errorf("%s: %q on %s, want %s", a, why, at.Interface, want)
 		}
 	}

@@ -66,9 +66,9 @@ func (s *Settings) serverOnlySettings() []string {
 	return out
 }
 
-// Ends returns a sentence that says that unit, an agent with these settings, exits because it has settings
+// AgentExitReason returns a sentence that says that unit, an agent with these settings, exits because it has settings
 // of the server. It returns "" if the agent has none.
-func (s *Settings) Ends(unit string) string {
+func (s *Settings) AgentExitReason(unit string) string {
 	strays := s.serverOnlySettings()
 	if len(strays) == 0 {
 		return ""

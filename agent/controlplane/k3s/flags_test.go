@@ -9,7 +9,7 @@ func TestFlagsOfNewerServers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if s.Ends("k3s-agent.service") == "" {
+		if s.AgentExitReason("k3s-agent.service") == "" {
 			t.Errorf("the agent is taken to start with %s", flag)
 		}
 	}

@@ -106,8 +106,8 @@ func (p *Plan) createServerFile(root, unit string, server *Settings, text []byte
 	return nil
 }
 
-// Without plans to remove the given flags from config.yaml and its drop-ins, which the agent reads.
-func Without(root string, flags ...string) (Plan, error) {
+// PlanRemoval plans to remove the given flags from config.yaml and its drop-ins, which the agent reads.
+func PlanRemoval(root string, flags ...string) (Plan, error) {
 	p := Plan{Files: map[string][]byte{}}
 	_, _, err := p.takeSettings(root, func(flag string) bool { return slices.Contains(flags, flag) })
 	return p, err

@@ -43,10 +43,10 @@ func (s *Settings) Shared() map[string][]string {
 	return out
 }
 
-// Lacks returns the values that must be added to this server's configuration, as YAML, so that it has the settings that
+// MissingSharedFlags returns the values that must be added to this server's configuration, as YAML, so that it has the settings that
 // [Settings.Shared] returned on the master. A flag that the operator has set to another value here is left as it is, and
 // `relevo status` reports the difference. Only disable and the flags for other programs are extended in that case.
-func (s *Settings) Lacks(master map[string][]string) (out []FlagValue) {
+func (s *Settings) MissingSharedFlags(master map[string][]string) (out []FlagValue) {
 	// The master's settings come from the network, so Shared filters them again: no other flag is accepted.
 	received := &Settings{flags: map[string][]setting{}}
 	for flag := range master {
@@ -100,9 +100,9 @@ var nodeFlags = []string{"container-runtime-endpoint", "data-dir", "default-runt
 	"node-external-ip", "node-ip", "node-label", "node-name", "node-taint", "pause-image", "prefer-bundled-bin", "private-registry", "protect-kernel-defaults",
 	"resolv-conf", "selinux", "snapshotter", "with-node-id"}
 
-// OfNode returns the arguments and environment variables with which this unit configures its node. The unit for the
+// NodeArgsAndEnv returns the arguments and environment variables with which this unit configures its node. The unit for the
 // other role, server or agent, needs them too, and cannot get them from the shared configuration files.
-func (s *Settings) OfNode() (args []string, env map[string]string) {
+func (s *Settings) NodeArgsAndEnv() (args []string, env map[string]string) {
 	env = map[string]string{}
 	for _, flag := range nodeFlags {
 		for _, v := range s.flags[flag] {

@@ -42,9 +42,9 @@ func (c certificate) reissue(dir string, from, own Board) error {
 	})
 }
 
-// NameServer adds the addresses and DNS names in add to the API server's certificate, and removes those in remove. All
+// ChangeAPIServerNames adds the addresses and DNS names in add to the API server's certificate, and removes those in remove. All
 // other names stay. The certificate is signed again only if its names change.
-func NameServer(dir string, add, remove []string) error {
+func ChangeAPIServerNames(dir string, add, remove []string) error {
 	purpose := fmt.Sprintf("to name %s", strings.Join(add, ", "))
 	if len(add) == 0 {
 		purpose = fmt.Sprintf("to name %s no longer", strings.Join(remove, ", "))

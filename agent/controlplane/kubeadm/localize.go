@@ -30,8 +30,8 @@ func Identity() (roots, optional []string) {
 	return append(roots, Manifests()...), []string{filepath.Join(Dir, "super-admin.conf")} // since kubeadm 1.29
 }
 
-// Needed lists the files without which a host could not be the master.
-func Needed() []string {
+// RequiredFiles lists the files without which a host could not be the master.
+func RequiredFiles() []string {
 	out := Manifests()
 	for _, f := range []string{"ca.crt", "sa.key", "sa.pub", "apiserver.crt", "apiserver.key", "etcd/ca.crt", "etcd/server.crt", "etcd/server.key"} {
 		out = append(out, filepath.Join(Dir, "pki", f))
@@ -180,7 +180,7 @@ func replaceWord(s, old, replacement, notAfter, notBefore string) string {
 // without which the kubelet starts no pod, and localizes the files again if DHCP has given the host another address.
 // own is the host's present address with its network, and hasAddress reports whether the host has a given address.
 func Prepare(dir string, own netip.Prefix, hasAddress func(netip.Addr) bool) error {
-	plane, err := ReadPlane(Here(dir), Components...)
+	plane, err := ReadPlane(LocalManifestReader(dir), Components...)
 	if err != nil {
 		return err
 	}

@@ -49,7 +49,7 @@ func TestNameServer(t *testing.T) {
 	der, err = x509.CreateCertificate(rand.Reader, own, ca, key.Public(), key)
 	put(t, filepath.Join(pki, "apiserver.crt"), "CERTIFICATE", der, err)
 
-	if err := NameServer(dir, both, nil); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "let the holder of the cluster's CA sign one") {
+	if err := ChangeAPIServerNames(dir, both, nil); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "let the holder of the cluster's CA sign one") {
 		t.Errorf("without the CA's key: %v", err)
 	}
 	der, err = x509.MarshalECPrivateKey(key)
@@ -59,7 +59,7 @@ func TestNameServer(t *testing.T) {
 		if !valid {
 			with, without, want = nil, both, 6
 		}
-		if err := NameServer(dir, with, without); err != nil {
+		if err := ChangeAPIServerNames(dir, with, without); err != nil {
 			t.Fatal(err)
 		}
 		c, err := ServerCertificate(dir)

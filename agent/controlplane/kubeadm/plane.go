@@ -25,9 +25,9 @@ type Plane struct {
 	texts map[string][]byte
 }
 
-// Here returns a function for [ReadPlane] that reads this host's manifests in dir, whether they are hidden from the
+// LocalManifestReader returns a function for [ReadPlane] that reads this host's manifests in dir, whether they are hidden from the
 // kubelet or not.
-func Here(dir string) func(path string) ([]byte, error) {
+func LocalManifestReader(dir string) func(path string) ([]byte, error) {
 	return func(path string) ([]byte, error) {
 		_, text, err := readManifest(dir, strings.TrimSuffix(filepath.Base(path), ".yaml"))
 		return text, err

@@ -10,7 +10,7 @@ import (
 // needsReport reports whether an old database has writes that a client may have seen acknowledged, and that no operator
 // chose to roll back. ungatedTerm is a term in which this host may have answered without waiting for its standbys.
 func needsReport(database lost.Kept, history []quorum.Change, ungatedTerm uint64) bool {
-	if !database.Lost() || offReport {
+	if !database.HasLostWrites() || offReport {
 		return false
 	}
 	i := slices.IndexFunc(history, func(change quorum.Change) bool { return change.Term == database.Term })

@@ -137,7 +137,7 @@ func (l *Ledger) scanUntilDone(ctx context.Context, history readiness.History) b
 
 // scan compares the old databases on this host with the cluster's present history, and records those with lost writes.
 func (l *Ledger) scan(ctx context.Context, history readiness.History) error {
-	found, err := l.kept.FindIn(ctx, history.Term, history.Master)
+	found, err := l.kept.FindOldDatastores(ctx, history.Term, history.Master)
 	if err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (l *Ledger) scan(ctx context.Context, history readiness.History) error {
 			l.cluster.Log.Warn("an old database cannot be searched for lost writes", "path", database.Path, "err", database.Err)
 		case database.Err != nil:
 			errs = append(errs, database.Err)
-		case database.Lost():
+		case database.HasLostWrites():
 			errs = append(errs, l.recordDatabase(ctx, found, database))
 		}
 	}

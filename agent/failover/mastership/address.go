@@ -207,7 +207,7 @@ func (v *vigil) probe(ctx context.Context, limit time.Duration) (sighting, net.H
 	case heard.Borrower == nil:
 		return sawNobody, nil, nil
 	}
-	if own, err := address.Hardware(); err == nil && bytes.Compare(own, heard.Borrower) < 0 {
+	if own, err := address.HardwareAddr(); err == nil && bytes.Compare(own, heard.Borrower) < 0 {
 		return sawLaterBorrower, heard.Borrower, nil
 	}
 	return sawFirstBorrower, heard.Borrower, nil

@@ -53,7 +53,7 @@ func (s *Supervisor) checkDatastoreActivity(ctx context.Context, activity *datas
 // It counts from the last known write at the earliest, because the datastore may be on another disk that still works.
 func (s *Supervisor) writesStalledFor() time.Duration {
 	since, stalled := s.disks.StalledSince()
-	damage := s.host.Source.MetDamage()
+	damage := s.host.Source.RecentDamage()
 	if !stalled {
 		if damage == nil {
 			return 0
@@ -75,7 +75,7 @@ func (s *Supervisor) isUnproven(ctx context.Context, set lease.Confirmers) bool 
 	if len(set.Members) > 0 {
 		return false
 	}
-	if s.host.Source.MetDamage() != nil {
+	if s.host.Source.RecentDamage() != nil {
 		return true
 	}
 	request := s.emptySetRequest.Load()

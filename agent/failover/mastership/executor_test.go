@@ -44,21 +44,21 @@ func (*willingHost) EnterStandby(context.Context) error      { return nil }
 func (*willingHost) LeaveStandby(context.Context) error      { return nil }
 
 func (*willingHost) Verify(context.Context) error                    { return nil }
-func (*willingHost) Aside(context.Context, uint64) error             { return nil }
+func (*willingHost) SetAside(context.Context, uint64) error          { return nil }
 func (*willingHost) Install(context.Context, uint64) (string, error) { return "", nil }
 func (*willingHost) Bump(context.Context, uint64, uint64) error      { return nil }
 func (*willingHost) CopyTerm(context.Context) (uint64, error)        { return 1, nil }
 
-func (h *willingHost) Own(context.Context) (takeover.OwnData, error) {
+func (h *willingHost) DescribeOwn(context.Context) (takeover.OwnData, error) {
 	return takeover.OwnData{Exists: h.canaries.Load() > 0}, nil
 }
 
-func (h *willingHost) Begin(context.Context, uint64, bool) error {
+func (h *willingHost) BeforeStart(context.Context, uint64, bool) error {
 	h.notedRunning.Store(true)
 	return nil
 }
 
-func (h *willingHost) End(context.Context) error {
+func (h *willingHost) AfterStop(context.Context) error {
 	h.notedRunning.Store(false)
 	return nil
 }

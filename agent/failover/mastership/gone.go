@@ -23,7 +23,7 @@ func (s *Supervisor) Gone() *controlplane.Obstacle { return s.gone.Load() }
 // checkDatastoreGone returns an obstacle if the datastore was deleted. The API may still respond then, but what it
 // writes reaches no standby, and is lost when it ends.
 func (s *Supervisor) checkDatastoreGone(ctx context.Context, check *goneCheck) *controlplane.Obstacle {
-	path := check.datastore.Get(ctx, goneCheckTimeout, s.host.Data.Missing)
+	path := check.datastore.Get(ctx, goneCheckTimeout, s.host.Data.MissingFile)
 	if path == "" {
 		return nil
 	}

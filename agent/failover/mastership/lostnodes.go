@@ -22,7 +22,7 @@ func (s *Supervisor) readLostNodes(ctx context.Context) {
 	if s.host.Kubernetes == nil || ctx.Err() != nil {
 		return
 	}
-	lost, err := s.host.Kubernetes.Lost(ctx)
+	lost, err := s.host.Kubernetes.LostHosts(ctx)
 	if err != nil {
 		s.log.Warn("the nodes of lost masters are not known: their marks stay until the next start of this agent", "err", err)
 	}
@@ -70,7 +70,7 @@ func (s *Supervisor) markOff(ctx context.Context, host, why string) error {
 	}
 	s.lostNodesMu.Lock()
 	defer s.lostNodesMu.Unlock()
-	if err := s.host.Kubernetes.MarkOff(ctx, host, member.Addr, sanitize.Line(why, maxReasonBytes)); err != nil {
+	if err := s.host.Kubernetes.MarkOutOfService(ctx, host, member.Addr, sanitize.Line(why, maxReasonBytes)); err != nil {
 		return err
 	}
 	s.readLostNodes(ctx)
@@ -106,7 +106,7 @@ func (s *Supervisor) unmarkReturned(ctx context.Context) {
 		if !s.isBack(ctx, host) {
 			return false
 		}
-		if err := s.host.Kubernetes.Returned(ctx, host); err != nil {
+		if err := s.host.Kubernetes.UnmarkLost(ctx, host); err != nil {
 			s.log.Warn("the mark of a lost host is not removed yet", "node", host, "err", err)
 			return false
 		}
@@ -125,7 +125,7 @@ func (s *Supervisor) isBack(ctx context.Context, host string) bool {
 	case member:
 		return m.Status == gossip.Alive
 	}
-	return !s.cluster.IsServer(host) && s.host.Kubernetes.Answers(ctx, host) // a Node without an agent
+	return !s.cluster.IsServer(host) && s.host.Kubernetes.LostHostAnswers(ctx, host) // a Node without an agent
 }
 
 // isStandby reports whether another host knows the present term and says that it is a standby.

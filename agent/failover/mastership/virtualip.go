@@ -35,7 +35,7 @@ func (s *Supervisor) maintainAddress(ctx context.Context, schedule *announceSche
 func (s *Supervisor) addressUnreachableReason() string {
 	if a := s.host.Address; a != nil {
 		for _, t := range a.Troubles() {
-			if t.Cut {
+			if t.Unreachable {
 				return t.What
 			}
 		}

@@ -161,7 +161,7 @@ func (s *Supervisor) checkMaster(ctx context.Context, watch *masterWatch) {
 
 // failoverWouldNotHelp reports whether the API could not be checked, or would fail on a standby in the same way.
 func failoverWouldNotHelp(apiErr error) bool {
-	return errors.Is(apiErr, takeover.ErrUnchecked) || errors.Is(apiErr, host.ErrAlike)
+	return errors.Is(apiErr, takeover.ErrUnchecked) || errors.Is(apiErr, host.ErrSameOnStandby)
 }
 
 // recordHealth updates this master's trouble and the state of its API from a check made at the time at. apiErr is the
@@ -209,7 +209,7 @@ func (s *Supervisor) recordHealth(ctx context.Context, apiErr error, leaveReason
 func (s *Supervisor) detectManualStop(ctx context.Context, current *trouble, state *APIState, at lease.Time) {
 	ctx, cancel := context.WithTimeout(ctx, watchInterval)
 	defer cancel()
-	intervention, unitFailed := s.host.ControlPlane.ByHand(ctx, at-lease.Time(s.apiWorkedAt.Load()))
+	intervention, unitFailed := s.host.ControlPlane.FindIntervention(ctx, at-lease.Time(s.apiWorkedAt.Load()))
 	current.manual = (current.manual || intervention.Unit != "") && !unitFailed
 	if intervention.Unit == "" || !current.manual {
 		return

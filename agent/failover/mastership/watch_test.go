@@ -38,7 +38,7 @@ func TestNoteHealth(t *testing.T) {
 		{down, "", "", "", "connection refused", true},
 		{nil, "", "", "finds its API working again", "", false},
 		{takeover.ErrUnchecked, "", "", "", "not checked", false},
-		{host.ErrAlike, "", "", "", "every write fails", false},
+		{host.ErrSameOnStandby, "", "", "", "every write fails", false},
 		{nil, "the disk refuses a write", "the disk refuses a write", "should not stay the master: the disk refuses a write", "", true},
 		{nil, "the disk refuses a write", "the disk refuses a write", "", "", true},
 		{nil, "", "", "may stay the master again", "", false},
@@ -77,6 +77,6 @@ func TestGraceBeginsAnew(t *testing.T) {
 // untouched is a control plane that no person has stopped.
 type untouched struct{ host.ControlPlane }
 
-func (untouched) ByHand(context.Context, time.Duration) (controlplane.Intervention, bool) {
+func (untouched) FindIntervention(context.Context, time.Duration) (controlplane.Intervention, bool) {
 	return controlplane.Intervention{}, false
 }

@@ -278,14 +278,14 @@ func (s *suspect) withdrawPods(ctx context.Context) error {
 // is not ready until each aggregated API has answered or timed out, and k3s starts nothing else meanwhile. A stock k3s
 // has such an API, metrics-server, on its first master.
 func (s *suspect) refuseConnections(pods []kube.NodePod) {
-	if s.host.Refuse == nil || !s.isControlPlaneStarting() {
+	if s.host.RefuseConnections == nil || !s.isControlPlaneStarting() {
 		return
 	}
 	var addresses []netip.Addr
 	for _, pod := range pods {
 		addresses = append(addresses, pod.Addresses...)
 	}
-	if err := s.host.Refuse(addresses, discoveryTimeout); err != nil {
+	if err := s.host.RefuseConnections(addresses, discoveryTimeout); err != nil {
 		s.cluster.WarnOnce("the API server may wait some seconds for the pods of "+s.member.Node, err)
 	}
 }

@@ -179,7 +179,7 @@ func (c *Checker) scrubWhileMaster(ctx context.Context) {
 		case <-time.After(idleRevisionLimit / 2):
 		}
 		revision, _ := c.OwnRevision(ctx) // an unreadable revision is 0, and so counts as standing still
-		readFailure := c.host.Source.MetDamage()
+		readFailure := c.host.Source.RecentDamage()
 		if readFailure != nil && readFailure.Last.Before(began) { // too old: it may concern another or a half-made file
 			readFailure = nil
 		}

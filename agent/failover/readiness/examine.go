@@ -51,7 +51,7 @@ func Examine(ctx context.Context, cfg *config.Config, units controlplane.UnitRea
 			Do:     "restart the agent, which then copies it again: systemctl restart relevo.service",
 		})
 	}
-	obstacles = append(obstacles, inspector.Copied(ctx, mirror.Read)...)
+	obstacles = append(obstacles, inspector.CheckMasterFiles(ctx, mirror.Read)...)
 	names := apiNamesOf(candidate, cfg.Advertise)
 	return facts.Version(), append(obstacles, judgeMirroredCerts(mirror.Certificates(), master.Facts.Served, names, cp.Kind, time.Now())...)
 }

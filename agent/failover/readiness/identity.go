@@ -40,7 +40,7 @@ func (c *Checker) inspectIdentity(served string) []controlplane.Obstacle {
 func scanIdentity(scanner *files.Scanner) ([]files.Cert, error) {
 	manifest, certs, err := scanner.Certificates()
 	if err == nil {
-		err = scanner.Whole(manifest)
+		err = scanner.CheckIntact(manifest)
 	}
 	return certs, err
 }
@@ -60,7 +60,7 @@ func (c *Checker) inspectMirror(served string) (obstacles []controlplane.Obstacl
 				"If it is meant to be empty, put an empty line into it",
 		})
 	}
-	if kept := slices.DeleteFunc(slices.Clone(identity.Mirror.Vanished()), files.Kept.Temporary); len(kept) > 0 {
+	if kept := slices.DeleteFunc(slices.Clone(identity.Mirror.Vanished()), files.VanishedFile.IsTemporary); len(kept) > 0 {
 		keptUntil := kept[0].Since.Add(files.KeepVanished).Format(time.DateTime)
 		obstacles = append(obstacles, controlplane.Obstacle{
 			What: fmt.Sprintf("%s vanished on the master; the copy here is kept until %s", andMore(kept[0].Path, len(kept), "file"), keptUntil),

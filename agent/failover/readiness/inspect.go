@@ -183,7 +183,7 @@ func (c *Checker) compareWithMaster(ctx context.Context, facts controlplane.Fact
 	}
 	obstacles = append(obstacles, c.inspectMirror(master.Facts.Served)...)
 	if c.host.Inspector != nil && c.host.Identity != nil {
-		obstacles = append(obstacles, c.host.Inspector.Copied(ctx, c.host.Identity.Mirror.Read)...)
+		obstacles = append(obstacles, c.host.Inspector.CheckMasterFiles(ctx, c.host.Identity.Mirror.Read)...)
 	}
 	obstacles = append(obstacles, inspectSpace(ctx, c.host.Data)...)
 	return obstacles
@@ -222,7 +222,7 @@ func (c *Checker) settingsDigest() (digest string, known bool) {
 	inspection.mu.Lock()
 	defer inspection.mu.Unlock()
 	inspected := inspection.facts.Kind != "" && inspection.master.Node != ""
-	return controlplane.Rehearsed(inspection.facts, inspection.master.Facts), c.host.Inspector == nil || inspected
+	return controlplane.RehearsalDigest(inspection.facts, inspection.master.Facts), c.host.Inspector == nil || inspected
 }
 
 // DescribeObstacle returns a finding as one line.
@@ -273,7 +273,7 @@ func (c *Checker) inspectAddress() (obstacles []controlplane.Obstacle) {
 		return nil
 	}
 	for _, trouble := range c.host.Address.Troubles() {
-		obstacles = append(obstacles, controlplane.Obstacle{What: trouble.What, Do: trouble.Do, Blocks: trouble.Cut})
+		obstacles = append(obstacles, controlplane.Obstacle{What: trouble.What, Do: trouble.Do, Blocks: trouble.Unreachable})
 	}
 	return obstacles
 }

@@ -30,7 +30,7 @@ func (tokenLooker) Look(context.Context) (controlplane.Facts, []controlplane.Obs
 	return controlplane.Facts{}, nil
 }
 
-func (l tokenLooker) Copied(_ context.Context, kept func(string) ([]byte, error)) []controlplane.Obstacle {
+func (l tokenLooker) CheckMasterFiles(_ context.Context, kept func(string) ([]byte, error)) []controlplane.Obstacle {
 	text, err := kept(l.path)
 	return []controlplane.Obstacle{{Blocks: true, What: fmt.Sprintf("%s, %v", text, err)}}
 }

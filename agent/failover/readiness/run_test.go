@@ -16,7 +16,7 @@ func TestJudgeRun(t *testing.T) {
 	}{
 		{host.RunSpace{NoBytes: true}, config.KindK3s, false},
 		{host.RunSpace{NoBytes: true}, config.KindKubeadm, true},
-		{host.RunSpace{NoBytes: true, Unreserved: syscall.ENOSPC}, config.KindK3s, true},
+		{host.RunSpace{NoBytes: true, ReserveErr: syscall.ENOSPC}, config.KindK3s, true},
 		{host.RunSpace{NoInodes: true}, config.KindUnits, true},
 	} {
 		if found := judgeRunSpace(c.space, c.kind); len(found) != 1 || found[0].Blocks != c.blocks {

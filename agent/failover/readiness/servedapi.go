@@ -43,7 +43,7 @@ func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (ob
 		}
 	}
 	// An API that does not answer is found by mastership, which watches it.
-	if chain, err := api.Served(ctx); err == nil && len(chain) > 0 {
+	if chain, err := api.ServedCertificates(ctx); err == nil && len(chain) > 0 {
 		sum := sha256.Sum256(chain[0].Raw)
 		facts.Served = hex.EncodeToString(sum[:])
 		obstacles = append(obstacles, judgeServedCert(chain[0], c.apiNames(), kind, time.Now())...)

@@ -19,7 +19,7 @@ func inspectSpace(ctx context.Context, d host.Data) []controlplane.Obstacle {
 		advice := "mount its disk; if it was deleted: `sudo mkdir -p " + string(missing) + "`"
 		return []controlplane.Obstacle{{Blocks: true, Gone: true, What: missing.Error(), Do: advice}}
 	}
-	var full *kine.NoSpace
+	var full *kine.NoSpaceError
 	if errors.As(err, &full) {
 		what := "a takeover would find no room for the replica in " + full.Dir
 		return []controlplane.Obstacle{{Blocks: true, What: what, Do: adviseSpace(full)}}
@@ -32,7 +32,7 @@ func inspectSpace(ctx context.Context, d host.Data) []controlplane.Obstacle {
 }
 
 // adviseSpace says how much room is needed. It rounds up to 64 MiB, since every change of the text is logged as new.
-func adviseSpace(full *kine.NoSpace) string {
+func adviseSpace(full *kine.NoSpaceError) string {
 	const stepMiB = 64
 	const step = stepMiB << 20
 	steps := (full.Need + step - 1) / step
@@ -47,8 +47,8 @@ func judgeRunSpace(space host.RunSpace, kind config.Kind) []controlplane.Obstacl
 	case space.NoInodes:
 		found.What = "/run has too many files, so units cannot start"
 		found.Do = "delete those that fill it, which `sudo du -x --inodes /run | sort -n | tail` shows, or reboot the host"
-	case space.Unreserved != nil:
-		found.What = "/run cannot take the lease (" + space.Unreserved.Error() + ")"
+	case space.ReserveErr != nil:
+		found.What = "/run cannot take the lease (" + space.ReserveErr.Error() + ")"
 	case space.NoBytes && traits(kind).Pods:
 		found.What = "/run is full, so the containers of the control plane cannot start"
 	case space.NoBytes:

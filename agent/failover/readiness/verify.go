@@ -20,7 +20,7 @@ const (
 var differenceLabels = map[revlog.Where]string{
 	revlog.OnlyHere:  "in the replica only",
 	revlog.OnlyThere: "on the master only",
-	revlog.Both:      "not the same",
+	revlog.Differs:   "not the same",
 }
 
 // verify compares the replica with the master's datastore, and stores the result. If the replica differs or is damaged,
@@ -51,7 +51,7 @@ func (c *Checker) verify(parent context.Context, in CheckRequest) {
 		result.Error = "the replica is damaged: " + err.Error()
 		c.log.Error("the replica is damaged", "by", in.By, "err", err)
 		if !in.Keep {
-			err := c.host.Copy.Anew(ctx, result.Error)
+			err := c.host.Copy.CopyAgain(ctx, result.Error)
 			result.Healing = err == nil
 			if err != nil {
 				result.Error += "; and it could not be copied again: " + err.Error()
@@ -71,7 +71,7 @@ func (c *Checker) verify(parent context.Context, in CheckRequest) {
 		c.log.Error("the replica differs from the master's datastore", "by", in.By,
 			"revision", d.Revision, "key", d.Key, "where", d.Where, "differences", len(result.Differences), "more", result.More)
 		if !in.Keep {
-			err := c.host.Copy.Anew(ctx, fmt.Sprintf("it differs from the master's datastore at revision %d (%s)", d.Revision, d.Key))
+			err := c.host.Copy.CopyAgain(ctx, fmt.Sprintf("it differs from the master's datastore at revision %d (%s)", d.Revision, d.Key))
 			result.Healing = err == nil
 			if err != nil {
 				result.Error = "it could not be copied again: " + err.Error()

@@ -165,9 +165,9 @@ func (s *Switcher) runTargetChecks(ctx context.Context, to string, term uint64) 
 	}
 	request.Identity = digest
 	if address := s.host.Address; address != nil {
-		if hardware, err := address.Hardware(); err == nil {
+		if hardware, err := address.HardwareAddr(); err == nil {
 			request.Hardware = hardware.String()
-			request.Cards = address.Cards()
+			request.Cards = address.AllHardwareAddrs()
 		}
 	}
 	var targetFindings []api.Finding

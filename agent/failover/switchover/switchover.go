@@ -123,12 +123,12 @@ const refuseClientsLimit = time.Second
 // refuseLateClients has this host refuse connections that still reach it after it gives the virtual IP up. Unanswered,
 // they would wait a second for TCP's retransmission. It does nothing without a hot standby.
 func (s *Switcher) refuseLateClients(ctx context.Context) {
-	if s.host.Leaving == nil {
+	if s.host.BeforeSwitchover == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, refuseClientsLimit)
 	defer cancel()
-	if err := s.host.Leaving(ctx); err != nil {
+	if err := s.host.BeforeSwitchover(ctx); err != nil {
 		s.log.Info("clients that connect during the switchover may wait a second longer", "err", err)
 	}
 }

@@ -146,7 +146,7 @@ func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest
 	}
 	add(api.Checked("units", t.host.ControlPlane.Check(ctx), "systemd knows every unit of the control plane", "install them as on "+from))
 	add(api.Checked("space", t.host.Data.CheckSpace(ctx), "there is room for the replica beside the old datastore", "make room"))
-	add(api.Checked("certificates", t.host.Data.Certificates(time.Now()), "those of the control plane are valid by this host's clock",
+	add(api.Checked("certificates", t.host.Data.CheckCertificates(time.Now()), "those of the control plane are valid by this host's clock",
 		"set the clock (timedatectl), or renew the certificates on "+from))
 	add(healthCheck(t.monitor.Conditions()))
 	for _, o := range t.readiness.BlockedAPIPort() {
@@ -169,7 +169,7 @@ func (t *Target) programsCheck(from string) api.Finding {
 		what := "what " + from + " runs is not known here yet"
 		return api.Finding{Check: "programs", Result: api.FindingUnknown, What: what, Do: "try again in a minute"}
 	}
-	finding := api.Finding{Check: "programs", Result: api.FindingOK, What: own.ProgramsAnd(from, theirs)}
+	finding := api.Finding{Check: "programs", Result: api.FindingOK, What: own.DescribeVersions(from, theirs)}
 	for _, skew := range controlplane.Skew(own, theirs) { // its text names the versions, too
 		if skew.Blocks {
 			return api.Finding{Check: "programs", Result: api.FindingWrong, What: skew.What, Do: skew.Do}

@@ -19,9 +19,9 @@ type owner struct {
 	err error
 }
 
-func (o owner) Hardware() (net.HardwareAddr, error) { return nil, nil }
+func (o owner) HardwareAddr() (net.HardwareAddr, error) { return nil, nil }
 
-func (o owner) Cards() []string { return nil }
+func (o owner) AllHardwareAddrs() []string { return nil }
 
 func (o owner) Owner(context.Context) (net.HardwareAddr, error) { return o.hw, o.err }
 

@@ -84,7 +84,7 @@ func (t *Takeover) stopUnits(ctx context.Context) error {
 // RecordCleanStop records that the control plane was stopped cleanly. A failure is only logged: without the record the
 // revisions jump at the next start, which is harmless.
 func (t *Takeover) RecordCleanStop(ctx context.Context) {
-	if err := t.runBounded(ctx, settleLimit, "noting that the control plane has stopped", t.Data.End); err != nil {
+	if err := t.runBounded(ctx, settleLimit, "noting that the control plane has stopped", t.Data.AfterStop); err != nil {
 		t.Log.Warn("cannot note that the control plane has stopped; revisions may jump at its next start", "err", err)
 	}
 }

@@ -116,7 +116,7 @@ func (t *Takeover) planDatastoreSteps(ctx context.Context, term uint64, serveOwn
 	var replicaTerm uint64
 	var replicaErr error // matters only if the replica is needed
 	err := t.runBounded(ctx, t.StartTimeout, "the look at the datastore", func(ctx context.Context) (err error) {
-		if own, err = t.Data.Own(ctx); err != nil {
+		if own, err = t.Data.DescribeOwn(ctx); err != nil {
 			return fmt.Errorf("look at this host's own datastore: %w", err)
 		}
 		replicaTerm, replicaErr = t.Data.CopyTerm(ctx)
@@ -161,7 +161,7 @@ func (t *Takeover) installSteps(term, replicaTerm uint64) []step {
 		name:    "aside",
 		durable: true,
 		limit:   t.StartTimeout,
-		do:      withoutDescription(func(ctx context.Context) error { return t.Data.Aside(ctx, term) }),
+		do:      withoutDescription(func(ctx context.Context) error { return t.Data.SetAside(ctx, term) }),
 	}
 	install := step{
 		name:    "install",
@@ -195,7 +195,7 @@ func (t *Takeover) startUnits(ctx context.Context, term uint64) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(t.Data.Begin(ctx, term, running), ctx.Err()); err != nil {
+	if err := errors.Join(t.Data.BeforeStart(ctx, term, running), ctx.Err()); err != nil {
 		return err
 	}
 	if t.OnInstalled != nil {

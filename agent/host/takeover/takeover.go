@@ -53,25 +53,25 @@ type ControlPlane interface {
 // Data works on the datastore and on the standby's replica of it. Every method may be called again
 // after a crash.
 type Data interface {
-	Verify(ctx context.Context) error             // checks that a takeover could use the replica
-	Aside(ctx context.Context, term uint64) error // moves this host's own datastore out of the way, and keeps it
+	Verify(ctx context.Context) error                // checks that a takeover could use the replica
+	SetAside(ctx context.Context, term uint64) error // moves this host's own datastore out of the way, and keeps it
 	// Install moves the replica and the identity into place. It returns a description of the files of this
 	// host that it moved away, "" if none.
 	Install(ctx context.Context, term uint64) (string, error)
 	// Bump jumps the revisions ahead for term. from is the term of the datastore's content, 0
 	// if unknown.
 	Bump(ctx context.Context, term, from uint64) error
-	// Begin is called before the control plane starts on the datastore, or, with running, when it
-	// was found running. If the host lost power under the control plane, Begin jumps the
+	// BeforeStart is called before the control plane starts on the datastore, or, with running, when it
+	// was found running. If the host lost power under the control plane, BeforeStart jumps the
 	// revisions within the term.
-	Begin(ctx context.Context, term uint64, running bool) error
-	// End is called when the control plane has stopped.
-	End(ctx context.Context) error
+	BeforeStart(ctx context.Context, term uint64, running bool) error
+	// AfterStop is called when the control plane has stopped.
+	AfterStop(ctx context.Context) error
 	// CopyTerm returns the term of the master that the replica was made from, 0 if there is no
 	// complete replica.
 	CopyTerm(ctx context.Context) (uint64, error)
-	// Own describes the datastore at the control plane's own path.
-	Own(ctx context.Context) (OwnData, error)
+	// DescribeOwn describes the datastore at the control plane's own path.
+	DescribeOwn(ctx context.Context) (OwnData, error)
 }
 
 // OwnData describes the datastore at the control plane's own path, by the records inside it.
@@ -149,7 +149,7 @@ func New(cfg Config) *Takeover { return &Takeover{Config: cfg} }
 // Recover corrects the journal after a power cut between the rename that installed the replica and
 // the journal's record of that step.
 func (t *Takeover) Recover(ctx context.Context) error {
-	own, err := t.Data.Own(ctx)
+	own, err := t.Data.DescribeOwn(ctx)
 	if err != nil {
 		return fmt.Errorf("look at this host's own datastore: %w", err)
 	}

@@ -46,9 +46,9 @@ func (h *host) do(name string) error {
 	return nil
 }
 
-func (h *host) Verify(context.Context) error            { return h.do("verify") }
-func (h *host) Aside(_ context.Context, t uint64) error { return h.do(fmt.Sprint("aside ", t)) }
-func (h *host) Own(context.Context) (OwnData, error) {
+func (h *host) Verify(context.Context) error               { return h.do("verify") }
+func (h *host) SetAside(_ context.Context, t uint64) error { return h.do(fmt.Sprint("aside ", t)) }
+func (h *host) DescribeOwn(context.Context) (OwnData, error) {
 	own := h.own
 	own.Exists = !h.gone
 	return own, nil
@@ -63,10 +63,10 @@ func (h *host) Install(_ context.Context, t uint64) (string, error) {
 func (h *host) Bump(_ context.Context, t, from uint64) error {
 	return h.do(fmt.Sprint("bump ", from, "→", t))
 }
-func (h *host) Begin(_ context.Context, t uint64, runs bool) error {
+func (h *host) BeforeStart(_ context.Context, t uint64, runs bool) error {
 	return h.do(fmt.Sprint("begin ", t, map[bool]string{true: " under it"}[runs]))
 }
-func (h *host) End(context.Context) error                { return h.do("end") }
+func (h *host) AfterStop(context.Context) error          { return h.do("end") }
 func (h *host) CopyTerm(context.Context) (uint64, error) { return h.term, nil }
 
 func (h *host) Claim(context.Context, uint64) error { return h.do("claim") }
@@ -158,7 +158,7 @@ func TestPromote(t *testing.T) {
 	}
 }
 
-// TestBeginUnderIt checks that Begin learns of a control plane that was found running.
+// TestBeginUnderIt checks that BeforeStart learns of a control plane that was found running.
 func TestBeginUnderIt(t *testing.T) {
 	h := &host{active: true}
 	if _, err := newTakeover(t, filepath.Join(t.TempDir(), "journal"), h).Promote(t.Context(), 1, true); err != nil || h.done() != "leave standby, begin 1 under it, start, readyz, canary" {

@@ -191,7 +191,7 @@ func TestRival(t *testing.T) {
 		t.Errorf("alone: %+v, %v, %v", s, found, a.Troubles())
 	}
 	hw := phone(netlink.AddrAdd)
-	if s, found := looks(); s.Rival != hw || found.String() != hw || len(a.Troubles()) != 1 || a.Troubles()[0].Cut {
+	if s, found := looks(); s.Rival != hw || found.String() != hw || len(a.Troubles()) != 1 || a.Troubles()[0].Unreachable {
 		t.Errorf("with %s: %+v, %v, %v", hw, s, found, a.Troubles())
 	}
 	phone(netlink.AddrDel)
@@ -280,7 +280,7 @@ func TestTroubles(t *testing.T) {
 		switch got := a.Troubles(); {
 		case want == "" && len(got) != 0, want != "" && len(got) != 1:
 			t.Errorf("after %v: %v", after, got)
-		case want != "" && (!strings.Contains(got[0].What, want) || got[0].Cut != cut):
+		case want != "" && (!strings.Contains(got[0].What, want) || got[0].Unreachable != cut):
 			t.Errorf("after %v: %+v", after, got[0])
 		}
 	}

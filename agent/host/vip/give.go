@@ -10,12 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Give serves one request to relevo-packet.socket. If the process at the other end of conn runs as root, Give opens a
+// ServeSocketRequest serves one request to relevo-packet.socket. If the process at the other end of conn runs as root, ServeSocketRequest opens a
 // packet socket, or a raw IP socket if that is requested, and passes it over. It writes one message: "ok" with the
 // descriptor, or the reason why there is none. The caller closes conn.
-func Give(conn *net.UnixConn) error { return giveTo(conn, 0) }
+func ServeSocketRequest(conn *net.UnixConn) error { return giveTo(conn, 0) }
 
-// giveTo is [Give] for a peer that must run as uid.
+// giveTo is [ServeSocketRequest] for a peer that must run as uid.
 func giveTo(conn *net.UnixConn, uid uint32) error {
 	if err := conn.SetDeadline(time.Now().Add(requestTimeout)); err != nil {
 		return err

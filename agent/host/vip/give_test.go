@@ -51,7 +51,7 @@ func TestGiveForeign(t *testing.T) {
 	}
 	path := filepath.Join(dir, "open.sock")
 	var said error
-	stop := listen(t, path, func(c *net.UnixConn) { said = Give(c) })
+	stop := listen(t, path, func(c *net.UnixConn) { said = ServeSocketRequest(c) })
 	if err := os.Chmod(path, 0o666); err != nil {
 		t.Fatal(err)
 	}

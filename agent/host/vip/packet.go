@@ -19,7 +19,7 @@ import (
 //
 // ARP needs a packet socket, and opening one needs CAP_NET_RAW. With that capability a process can read and forge
 // everything on every link, so relevo.service does not have it. Instead, relevo-packet.socket starts
-// `relevo packet-socket` for each connection, which hands over one socket and exits ([Give]). A locked filter limits
+// `relevo packet-socket` for each connection, which hands over one socket and exits ([ServeSocketRequest]). A locked filter limits
 // that socket to receiving ARP. Binding it to a link and sending need no capability.
 //
 // Starting a program takes 0.3 s on ARMv6, which is too long in a failover. So the agent requests its sockets when it
@@ -296,7 +296,7 @@ func requestSocket(ctx context.Context, path, kind string) (fd int, err error) {
 	return fd, nil
 }
 
-// receive reads the answer of [Give], and returns the descriptor in it. It fails, and closes all descriptors that it has
+// receive reads the answer of [ServeSocketRequest], and returns the descriptor in it. It fails, and closes all descriptors that it has
 // received, unless there is exactly one and that is a raw socket of domain.
 func receive(conn *net.UnixConn, domain int) (fd int, err error) {
 	var text [256]byte

@@ -67,7 +67,7 @@ func listen(t *testing.T, path string, serve func(*net.UnixConn)) (stop func()) 
 // giving serves as the real helper does, and reports an error if that fails.
 func giving(t *testing.T) func(*net.UnixConn) {
 	return func(c *net.UnixConn) {
-		if err := Give(c); err != nil {
+		if err := ServeSocketRequest(c); err != nil {
 			t.Error(err)
 		}
 	}

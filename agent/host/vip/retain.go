@@ -120,7 +120,7 @@ func (a *Address) HearsRouter(ctx context.Context) bool {
 
 // AnnounceBorrowed tells the neighbours once that this host has the address, although it has no lease.
 func (a *Address) AnnounceBorrowed(ctx context.Context) error {
-	own, err := a.Hardware()
+	own, err := a.HardwareAddr()
 	if err == nil {
 		err = a.redirect(ctx, own, 1)
 	}

@@ -126,7 +126,7 @@ func TestYieldRedirects(t *testing.T) {
 	var own net.HardwareAddr
 	var err error
 	run[0](func() {
-		own, _ = old.Hardware()
+		own, _ = old.HardwareAddr()
 		err = old.Retain(time.Hour)
 	})
 	if err != nil {

@@ -107,9 +107,9 @@ func (a *Address) probe(ctx context.Context, link netlink.Link, times int, limit
 	return heard, err
 }
 
-// Cards returns the hardware addresses at which this host may answer for the address: those of its connected LAN
+// AllHardwareAddrs returns the hardware addresses at which this host may answer for the address: those of its connected LAN
 // interfaces.
-func (a *Address) Cards() (addresses []string) {
+func (a *Address) AllHardwareAddrs() (addresses []string) {
 	if _, lanLinks, err := lan.Links(); err == nil {
 		for _, link := range lanLinks {
 			if hw := link.Attrs().HardwareAddr.String(); lan.Connected(link) && !slices.Contains(addresses, hw) {

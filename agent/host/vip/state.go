@@ -41,8 +41,8 @@ func (a *Address) Home() (string, error) {
 type Trouble struct {
 	What, Do string // the problem, and the advice
 	// Outside is the network of the address's interface, if that does not contain the address.
-	Outside netip.Prefix
-	Cut     bool // the LAN does not reach the address here, so another host should have it
+	Outside     netip.Prefix
+	Unreachable bool // the LAN does not reach the address here, so another host should have it
 }
 
 // troubleDelay is how long a problem must last before it is reported. A DHCP client or Wi-Fi may need some seconds.
@@ -87,11 +87,11 @@ func (a *Address) findTroubles(snap snapshot) (troubles []Trouble) {
 	a.mu.Unlock()
 	link, err := snap.chooseLink(a.IP(), desired)
 	if err != nil {
-		return []Trouble{{What: err.Error(), Cut: true}}
+		return []Trouble{{What: err.Error(), Unreachable: true}}
 	}
 	if why := snap.whyUnreachable(a.IP(), link, desired); why != "" {
 		troubles = append(troubles, Trouble{What: fmt.Sprintf("the LAN does not reach the virtual IP %v on this host: %s", a.IP(), why), Do: "check the network of this host with `ip address`",
-			Cut: true, Outside: snap.otherNetwork(a.IP(), link)})
+			Unreachable: true, Outside: snap.otherNetwork(a.IP(), link)})
 	}
 	if current := snap.linkWith(a.IP()); current != nil && !claimed && !a.leased() && !a.retains(snap) {
 		troubles = append(troubles, Trouble{What: fmt.Sprintf("%v is on %s, though this host is not the master: another program has put it there", a.IP(), current.Attrs().Name),

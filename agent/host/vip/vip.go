@@ -251,8 +251,8 @@ func (a *Address) announceOrRemember(ctx context.Context, link netlink.Link) err
 	return nil
 }
 
-// Hardware returns the Ethernet address of the interface for the address.
-func (a *Address) Hardware() (net.HardwareAddr, error) {
+// HardwareAddr returns the Ethernet address of the interface for the address.
+func (a *Address) HardwareAddr() (net.HardwareAddr, error) {
 	link, err := a.currentLink()
 	if err != nil {
 		return nil, err

@@ -57,8 +57,8 @@ func (r *Registrar) handleCandidacy(ctx context.Context, _ string, _ cluster.Emp
 	if c.Section != "" && r.host != nil && r.host.UnitFiles != nil {
 		c.Units = r.host.UnitFiles(ctx)
 	}
-	if c.Section == "" && r.host != nil && r.host.K3s != nil {
-		c.K3s = r.host.K3s(ctx)
+	if c.Section == "" && r.host != nil && r.host.K3sSettings != nil {
+		c.K3s = r.host.K3sSettings(ctx)
 	}
 	return masterSettings{c, r.cluster.Config.LeaseTTL}, nil
 }

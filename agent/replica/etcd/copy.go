@@ -38,7 +38,7 @@ type copyState struct {
 	txID    int   // ID of bbolt's transaction of the last commit
 }
 
-// OpenCopy opens the replica at path, and creates an empty one if there is none. Unusable tells whether an error
+// OpenCopy opens the replica at path, and creates an empty one if there is none. IsUnusable tells whether an error
 // calls for a new replica.
 func OpenCopy(path string) (*Copy, error) {
 	fail := func(err error) (*Copy, error) { return nil, fmt.Errorf("open the replica: %w", err) }
@@ -57,8 +57,8 @@ func OpenCopy(path string) (*Copy, error) {
 	return c, nil
 }
 
-// Unusable reports whether err means that the database is damaged or unreadable, so that it has to be copied again.
-func Unusable(err error) bool {
+// IsUnusable reports whether err means that the database is damaged or unreadable, so that it has to be copied again.
+func IsUnusable(err error) bool {
 	for _, target := range []error{revlog.ErrDamaged, errUnknownEntry, ErrEmpty, bolterr.ErrInvalid, bolterr.ErrChecksum, bolterr.ErrVersionMismatch} {
 		if errors.Is(err, target) {
 			return true

@@ -12,7 +12,7 @@ import (
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
-// FindDamage reads the whole database in a data directory. Unusable tells whether the error means damage. While etcd
+// FindDamage reads the whole database in a data directory. IsUnusable tells whether the error means damage. While etcd
 // runs, the error is ErrInUse; a running etcd exits by itself when it meets a damaged page.
 func FindDamage(ctx context.Context, dataDir string) error {
 	return viewDatabase(Database(dataDir), func(tx *bolt.Tx) error { return checkDatabase(ctx, tx, true) })
@@ -46,7 +46,7 @@ func touchPages(tx *bolt.Tx) error {
 
 // RepairNotes rewrites the notes file from the notes in the database, if that file cannot be read. etcd must not run.
 func RepairNotes(dataDir string) error {
-	if _, err := NotesBeside(dataDir); err == nil {
+	if _, err := ReadNotesFile(dataDir); err == nil {
 		return nil
 	}
 	notes, err := ReadCopyNotes(Database(dataDir))

@@ -38,7 +38,7 @@ func TestCopyIsDamaged(t *testing.T) {
 		if err == nil {
 			err = c.Check(t.Context())
 		}
-		if !Unusable(err) {
+		if !IsUnusable(err) {
 			t.Errorf("cut to %d of %d bytes: %v", n, len(whole), err)
 		}
 	}
@@ -58,7 +58,7 @@ func TestCopyLosesItsLastCommit(t *testing.T) {
 	}
 	data, _ := os.ReadFile(c.path)
 	clear(data[c.txID%2*os.Getpagesize():][:os.Getpagesize()])
-	if err := errors.Join(os.WriteFile(c.path, data, 0o600), commit(3)); !Unusable(err) {
+	if err := errors.Join(os.WriteFile(c.path, data, 0o600), commit(3)); !IsUnusable(err) {
 		t.Error(err)
 	}
 }
@@ -67,7 +67,7 @@ func TestRepairNotes(t *testing.T) {
 	dir := t.TempDir()
 	_, err := OpenCopy(Database(dir))
 	err = errors.Join(err, WriteNotes(dir, revlog.Notes{Term: 7}), os.Truncate(notesFile(dir), 0), RepairNotes(dir))
-	if n, _ := NotesBeside(dir); err != nil || n.Term != 7 {
+	if n, _ := ReadNotesFile(dir); err != nil || n.Term != 7 {
 		t.Errorf("%+v, %v", n, err)
 	}
 }

@@ -23,7 +23,7 @@ func (d *Datastore) String() string { return d.Dir }
 // Open returns a Reader for the running etcd. If etcd does not answer, it returns a Reader for etcd's files, which
 // also works after etcd was killed.
 func (d *Datastore) Open(ctx context.Context) (*Reader, error) {
-	reader, connectErr := Connect(ctx, d.Endpoint, func() (revlog.Notes, error) { return NotesBeside(d.Dir) })
+	reader, connectErr := Connect(ctx, d.Endpoint, func() (revlog.Notes, error) { return ReadNotesFile(d.Dir) })
 	if connectErr == nil {
 		return reader, nil
 	}

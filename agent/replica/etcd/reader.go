@@ -269,7 +269,7 @@ func (r *Reader) Survivors(ctx context.Context, after, upTo, compact int64, limi
 // return.
 func survivorOf(r revlog.Row) revlog.Survivor {
 	r.Lease = nullIfZero(0)
-	return revlog.Survivor{ID: r.ID, Meta: r.Meta()}
+	return revlog.Survivor{ID: r.ID, Meta: r.MetaChecksum()}
 }
 
 // Anchor returns the revision and checksum of one of the newest rows at or below a revision; ok is false if there is
@@ -322,7 +322,7 @@ func (r *Reader) newestRow(ctx context.Context, atMost int64) (row revlog.Row, o
 // Answer returns this database's checksums for one query of revlog.Compare. They cover the objects at revision
 // query.At, and each change after it. If the database is compacted beyond query.At, the reply has only the position.
 func (r *Reader) Answer(ctx context.Context, query revlog.Query) (revlog.Reply, error) {
-	if err := query.Valid(); err != nil {
+	if err := query.Validate(); err != nil {
 		return revlog.Reply{}, err
 	}
 	summer := revlog.NewSummer(query)

@@ -42,7 +42,7 @@ func ReadNotes(dataDir string) (notes revlog.Notes, err error) {
 	if !errors.Is(err, ErrInUse) {
 		return notes, err
 	}
-	return NotesBeside(dataDir)
+	return ReadNotesFile(dataDir)
 }
 
 // WriteNotes replaces the notes of the database in a data directory. etcd must not run.
@@ -62,9 +62,9 @@ func ReadCopyNotes(path string) (notes revlog.Notes, err error) {
 	return notes, err
 }
 
-// NotesBeside reads the notes from the file beside the database, which also works while etcd runs. They are empty if
+// ReadNotesFile reads the notes from the file beside the database, which also works while etcd runs. They are empty if
 // there is no such file.
-func NotesBeside(dataDir string) (notes revlog.Notes, err error) {
+func ReadNotesFile(dataDir string) (notes revlog.Notes, err error) {
 	data, err := durable.ReadBounded(notesFile(dataDir), maxNotesBytes)
 	if errors.Is(err, os.ErrNotExist) {
 		return notes, nil

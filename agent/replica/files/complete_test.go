@@ -201,8 +201,8 @@ func TestScannerReadsCertificates(t *testing.T) {
 	w := newWorld(t)
 	w.pki()
 	man, certs, err := w.scan.Certificates()
-	if err != nil || len(certs) != 2 || w.scan.Whole(man) != nil {
-		t.Fatalf("%d, %v, %v", len(certs), err, w.scan.Whole(man))
+	if err != nil || len(certs) != 2 || w.scan.CheckIntact(man) != nil {
+		t.Fatalf("%d, %v, %v", len(certs), err, w.scan.CheckIntact(man))
 	}
 	for _, c := range certs {
 		if filepath.Base(c.Path) == "api.crt" && (c.IsCA || c.VerifyHostname("api.lan") != nil) {
@@ -210,7 +210,7 @@ func TestScannerReadsCertificates(t *testing.T) {
 		}
 	}
 	w.put("pki/ca.key", "", 0o600)
-	if man, _, _ := w.scan.Certificates(); w.scan.Whole(man) == nil {
+	if man, _, _ := w.scan.Certificates(); w.scan.CheckIntact(man) == nil {
 		t.Error("an empty key is whole")
 	}
 }
@@ -218,7 +218,7 @@ func TestScannerReadsCertificates(t *testing.T) {
 func TestTemporary(t *testing.T) {
 	for name, want := range map[string]bool{".dynamic-cert.json2163911087": true, "ca.key.tmp": true, "token~": true, "ca.crt.new": true, "sedA1b2C3": true,
 		"dynamic-cert.json": false, "server-ca.key": false, "token": false, "ca.key.old": false} {
-		if got := (Kept{Entry: Entry{Path: "/tls/" + name}}).Temporary(); got != want {
+		if got := (VanishedFile{Entry: Entry{Path: "/tls/" + name}}).IsTemporary(); got != want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

@@ -82,9 +82,9 @@ func Import(ctx context.Context, dir string, spec Spec, identity Export) error {
 	})
 }
 
-// With returns a copy of the identity in which the files that contents names have new content. The manifest's sizes,
+// WithContents returns a copy of the identity in which the files that contents names have new content. The manifest's sizes,
 // checksums and digest are updated to match.
-func (x Export) With(contents map[string][]byte) (Export, error) {
+func (x Export) WithContents(contents map[string][]byte) (Export, error) {
 	if len(contents) == 0 {
 		return x, nil
 	}

@@ -21,9 +21,9 @@ import (
 
 // Installed describes what Install did.
 type Installed struct {
-	Written int      // files and links that were missing or different
-	Aside   []string // files that the master does not have, moved to AsideDir
-	Left    error    // why further files that the master does not have could not be moved
+	Written  int      // files and links that were missing or different
+	Aside    []string // files that the master does not have, moved to AsideDir
+	AsideErr error    // why further files that the master does not have could not be moved
 }
 
 // epoch is the modification time of installed files that the control plane also keeps in its datastore. The control
@@ -76,7 +76,7 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 	if err != nil {
 		return result, err
 	}
-	result.Aside, result.Left = moveExtras(dir, spec, entries)
+	result.Aside, result.AsideErr = moveExtras(dir, spec, entries)
 	return result, nil
 }
 

@@ -126,8 +126,8 @@ func TestDeletedOnTheMaster(t *testing.T) {
 	for _, n := range []string{"app.yaml", "deep/er.yaml", "link.yaml", "new.yaml.skip"} {
 		want = append(want, filepath.Join(w.root, "manifests", n))
 	}
-	if !reflect.DeepEqual(done.Aside, want) || done.Left != nil {
-		t.Errorf("aside are %q, %v", done.Aside, done.Left)
+	if !reflect.DeepEqual(done.Aside, want) || done.AsideErr != nil {
+		t.Errorf("aside are %q, %v", done.Aside, done.AsideErr)
 	}
 	for _, p := range want {
 		if _, err := os.Lstat(p); !errors.Is(err, os.ErrNotExist) {
@@ -166,7 +166,7 @@ func TestNotMovedAway(t *testing.T) {
 	}
 	w.update()
 	w.put("manifests/mine.yaml", "mine", 0o600)
-	if done := w.install(); done.Aside != nil || done.Left != nil {
+	if done := w.install(); done.Aside != nil || done.AsideErr != nil {
 		t.Errorf("%+v", done)
 	}
 	w.stat("manifests/mine.yaml")
@@ -176,7 +176,7 @@ func TestNotMovedAway(t *testing.T) {
 	if err := errors.Join(os.WriteFile(big, nil, 0o600), os.Truncate(big, maxFile+1)); err != nil {
 		t.Fatal(err)
 	}
-	if done := w.install(); done.Aside != nil || done.Left == nil || !strings.Contains(done.Left.Error(), big) {
+	if done := w.install(); done.Aside != nil || done.AsideErr == nil || !strings.Contains(done.AsideErr.Error(), big) {
 		t.Errorf("%+v", done)
 	}
 	w.install()

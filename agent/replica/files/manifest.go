@@ -92,7 +92,7 @@ type Manifest struct {
 	// the master.
 	Aliases map[string]string `json:"aliases,omitempty"`
 	// Kept lists the files that have vanished on the master, and that a mirror still keeps. The master sends none.
-	Kept []Kept `json:"kept,omitempty"`
+	Kept []VanishedFile `json:"kept,omitempty"`
 }
 
 const manifestVersion = 1

@@ -51,7 +51,7 @@ func (m *Mirror) Certificates() []Cert {
 }
 
 // Vanished returns the files that the master has lost and the mirror still keeps.
-func (m *Mirror) Vanished() []Kept {
+func (m *Mirror) Vanished() []VanishedFile {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.manifest == nil {

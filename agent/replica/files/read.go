@@ -5,9 +5,9 @@ import (
 	"os"
 )
 
-// Each calls visit for every mirrored file of at most limit bytes, with the file's path on the master, until visit
+// ForEachFile calls visit for every mirrored file of at most limit bytes, with the file's path on the master, until visit
 // returns an error. The error is fs.ErrNotExist if there is no mirror.
-func Each(dir string, roots []string, limit int64, visit func(path string, data []byte) error) error {
+func ForEachFile(dir string, roots []string, limit int64, visit func(path string, data []byte) error) error {
 	man, err := loadVerified(dir, roots)
 	if err != nil {
 		return err

@@ -272,9 +272,9 @@ func (s *Scanner) Certificates() (*Manifest, []Cert, error) {
 // not change its times.
 const recheckAfter = time.Hour
 
-// Whole returns an error if the identity that a manifest lists is incomplete or damaged on this host. The result is
+// CheckIntact returns an error if the identity that a manifest lists is incomplete or damaged on this host. The result is
 // cached until the digest changes or recheckAfter has passed.
-func (s *Scanner) Whole(man *Manifest) error {
+func (s *Scanner) CheckIntact(man *Manifest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.incompleteDigest != man.Digest || time.Since(s.checkedAt) >= recheckAfter {

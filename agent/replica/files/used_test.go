@@ -16,7 +16,7 @@ func TestUnusedFilesAreNoDamage(t *testing.T) {
 		w.put(name, text, 0o600)
 		man, err := w.scan.Manifest()
 		w.check(err)
-		if err := errors.Join(w.scan.spec.FindDamage(), w.scan.Whole(man), w.mirror.Update(t.Context(), w.get)); err != nil {
+		if err := errors.Join(w.scan.spec.FindDamage(), w.scan.CheckIntact(man), w.mirror.Update(t.Context(), w.get)); err != nil {
 			t.Fatalf("%s as %.20q: %v", name, text, err)
 		}
 	}

@@ -11,15 +11,15 @@ import (
 // be the only copy of a CA's key. After that the file is taken as deleted on purpose.
 const KeepVanished = 24 * time.Hour
 
-// Kept is a file that has vanished on the master, and that a standby still keeps.
-type Kept struct {
+// VanishedFile is a file that has vanished on the master, and that a standby still keeps.
+type VanishedFile struct {
 	Entry
 	Since time.Time `json:"since"` // wall clock
 }
 
-// Temporary reports whether the file's name is of the kind that programs and editors use while they prepare a file that
+// IsTemporary reports whether the file's name is of the kind that programs and editors use while they prepare a file that
 // they will rename.
-func (k Kept) Temporary() bool {
+func (k VanishedFile) IsTemporary() bool {
 	name := filepath.Base(k.Path)
 	ext := strings.TrimRight(filepath.Ext(name), "0123456789-")
 	byEditor := strings.HasPrefix(name, ".") || strings.HasPrefix(name, "#") || strings.HasSuffix(name, "~")
@@ -48,7 +48,7 @@ func (man *Manifest) keepVanished(previous *Manifest, mayMiss []string, now time
 	}
 	for _, e := range previous.Entries {
 		if rootOf(e.Path, mayMiss) == "" && rootOf(e.Path, previous.More) == "" {
-			man.keepIfVanished(Kept{e, now}, kinds, parents, now)
+			man.keepIfVanished(VanishedFile{e, now}, kinds, parents, now)
 		}
 	}
 }
@@ -56,7 +56,7 @@ func (man *Manifest) keepVanished(previous *Manifest, mayMiss []string, now time
 // keepIfVanished appends a file of the previous manifest to man.Kept, unless man uses its path, the file was kept for
 // long enough, man is full, or one of the file's parents is no longer a directory. kinds has the kinds of man's entries
 // by path, and parents has the directories above those entries.
-func (man *Manifest) keepIfVanished(file Kept, kinds map[string]string, parents map[string]bool, now time.Time) {
+func (man *Manifest) keepIfVanished(file VanishedFile, kinds map[string]string, parents map[string]bool, now time.Time) {
 	age := now.Sub(file.Since)
 	if kinds[file.Path] != "" || parents[file.Path] || age >= KeepVanished || len(man.Entries)+len(man.Kept) >= maxEntries {
 		return

@@ -108,9 +108,9 @@ func toRemove(list []Datastore, limit int64) (remove []Datastore) {
 	return remove
 }
 
-// UpTo is like [List], but leaves out the datastores of terms above the current term, which belong to an earlier
+// ListUpTo is like [List], but leaves out the datastores of terms above the current term, which belong to an earlier
 // cluster. Term 0 means that the current term is not known, and leaves out nothing.
-func UpTo(path string, term uint64) ([]Datastore, error) {
+func ListUpTo(path string, term uint64) ([]Datastore, error) {
 	list, err := List(path)
 	return slices.DeleteFunc(list, func(d Datastore) bool { return term > 0 && d.Term > term }), err
 }
@@ -118,7 +118,7 @@ func UpTo(path string, term uint64) ([]Datastore, error) {
 // Prune removes the datastores that were set aside from path and are neither kept (see keepTerms) nor pinned. term is
 // the current term.
 func Prune(path string, term uint64) error {
-	list, err := UpTo(path, term)
+	list, err := ListUpTo(path, term)
 	if err != nil {
 		return err
 	}

@@ -73,7 +73,7 @@ func moveStrayWAL(path string, term uint64) error {
 	if _, err := os.Lstat(path + "-wal"); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	list, err := kept.UpTo(path, term)
+	list, err := kept.ListUpTo(path, term)
 	if err != nil {
 		return err
 	}

@@ -161,7 +161,7 @@ func diff(here, there map[int64]string) (out []revlog.Difference) {
 		if line, ok := there[id]; !ok {
 			out = append(out, revlog.Difference{Revision: id, Where: revlog.OnlyHere})
 		} else if line != here[id] {
-			out = append(out, revlog.Difference{Revision: id, Where: revlog.Both})
+			out = append(out, revlog.Difference{Revision: id, Where: revlog.Differs})
 		}
 	}
 	for id := range there {
@@ -225,7 +225,7 @@ func TestCompareIsCheap(t *testing.T) {
 	b.Exec(`UPDATE kine SET value='y' WHERE id=2345`)
 	bytes := 0
 	got, err := revlog.Compare(t.Context(), mustReader(t, a.Path).Answer, wire(t, mustReader(t, b.Path), &bytes), 10)
-	if err != nil || !slices.Equal(got.Differences, []revlog.Difference{{Revision: 2345, Name: "/registry/pods/default/p2342", Where: revlog.Both}}) || got.Rows != 4001 {
+	if err != nil || !slices.Equal(got.Differences, []revlog.Difference{{Revision: 2345, Name: "/registry/pods/default/p2342", Where: revlog.Differs}}) || got.Rows != 4001 {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	if got.Queries > 6 || bytes > 12<<10 {

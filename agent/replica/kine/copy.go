@@ -251,7 +251,7 @@ func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int
 		if survivor.Meta == revlog.NoMeta { // not ErrMismatch: a damaged master could not supply a new replica
 			return fmt.Errorf("the replica lacks revision %d, and the master's datastore is damaged", survivor.ID)
 		}
-		if gap := gapRow(survivor.ID); gap.Meta() != survivor.Meta {
+		if gap := gapRow(survivor.ID); gap.MetaChecksum() != survivor.Meta {
 			return fmt.Errorf("%w: revision %d, here: %s", revlog.ErrMismatch, survivor.ID, here)
 		}
 		gaps = append(gaps, survivor.ID)
@@ -272,7 +272,7 @@ func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int
 			obsolete = append(obsolete, row.ID)
 			continue
 		}
-		if list[i].Meta != row.Meta() && list[i].Meta != revlog.NoMeta {
+		if list[i].Meta != row.MetaChecksum() && list[i].Meta != revlog.NoMeta {
 			if err := handleMissing(list[i], row.Name); err != nil {
 				return nil, nil, err
 			}

@@ -194,7 +194,7 @@ func (r *Reader) deleteInTurns(ctx context.Context, db *sql.DB, ids []int64) err
 		if err := r.Current(); err != nil {
 			return err
 		}
-		if err := Space(filepath.Dir(r.path), repairMargin); err != nil {
+		if err := RequireFreeSpace(filepath.Dir(r.path), repairMargin); err != nil {
 			return err
 		}
 		deleted := 0

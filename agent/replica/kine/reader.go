@@ -310,7 +310,7 @@ func readSurvivors(ctx context.Context, q querier, after, upTo int64, limit int)
 		if err := checkName(ctx, q, &row); err != nil {
 			return nil, err
 		}
-		list = append(list, revlog.Survivor{ID: row.ID, Meta: row.Meta()})
+		list = append(list, revlog.Survivor{ID: row.ID, Meta: row.MetaChecksum()})
 	}
 	if err := rows.Err(); err != nil {
 		return nil, err

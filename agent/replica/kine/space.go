@@ -19,7 +19,7 @@ func CheckSpace(copyPath, dst string) error {
 	if err != nil {
 		return err
 	}
-	return Space(filepath.Dir(dst), need)
+	return RequireFreeSpace(filepath.Dir(dst), need)
 }
 
 // CheckRebuild checks that kine has room to rebuild the database once the replica is installed at dst. Since 0.14.15
@@ -36,10 +36,10 @@ func CheckRebuild(copyPath, dst, tmp string) error {
 		return fmt.Errorf("check the space for %s: %w", dst, err)
 	} else if same {
 		need += size
-	} else if err := Space(tmp, size); err != nil {
+	} else if err := RequireFreeSpace(tmp, size); err != nil {
 		return err
 	}
-	return Space(filepath.Dir(dst), need)
+	return RequireFreeSpace(filepath.Dir(dst), need)
 }
 
 // MostlyFree reports whether more than half of a database's pages are unused. SQLite uses them again, but only a
@@ -84,24 +84,24 @@ func sameFileSystem(a, b string) (bool, error) {
 	return x.dev == y.dev, err
 }
 
-// NoSpace is the error of a file system with too little free space.
-type NoSpace struct {
+// NoSpaceError is the error of a file system with too little free space.
+type NoSpaceError struct {
 	Dir        string
 	Free, Need int64 // bytes
 }
 
-func (e *NoSpace) Error() string {
+func (e *NoSpaceError) Error() string {
 	return fmt.Sprintf("not enough space in %s: %d MiB are free, %d MiB are needed; make room on that file system", e.Dir, e.Free>>20, e.Need>>20)
 }
 
-// Space returns a *NoSpace unless the file system of dir has at least need bytes free.
-func Space(dir string, need int64) error {
+// RequireFreeSpace returns a *NoSpaceError unless the file system of dir has at least need bytes free.
+func RequireFreeSpace(dir string, need int64) error {
 	free, _, err := storage.Space(dir)
 	if err != nil {
 		return err
 	}
 	if int64(free) < need {
-		return &NoSpace{dir, int64(free), need}
+		return &NoSpaceError{dir, int64(free), need}
 	}
 	return nil
 }

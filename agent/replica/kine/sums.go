@@ -26,7 +26,7 @@ import (
 // Answer returns this database's checksums for one query of revlog.Compare. It reads in many short transactions, so
 // that neither a writer nor a compaction waits for it. Its memory does not grow with the range.
 func (r *Reader) Answer(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
-	if err := q.Valid(); err != nil {
+	if err := q.Validate(); err != nil {
 		return revlog.Reply{}, err
 	}
 	builder := replyBuilder{query: q, Summer: revlog.NewSummer(q)}
@@ -154,7 +154,7 @@ func (r *rawRow) isGap() bool {
 		Lease:          r.numbers[4],
 	}
 	gap := gapRow(r.id)
-	return row.Meta() == gap.Meta()
+	return row.MetaChecksum() == gap.MetaChecksum()
 }
 
 // write adds the row to the checksum, so that no two different rows write the same bytes. buf

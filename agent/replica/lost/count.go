@@ -7,10 +7,10 @@ import (
 	"os"
 )
 
-// FindIn lists the old databases like [Find], on a host that is known to be the master of term, or to follow that
+// FindOldDatastores lists the old databases like [Find], on a host that is known to be the master of term, or to follow that
 // master. It returns ErrNoReference while the replica on disk is still of an earlier term. If there is no old database,
 // it returns an empty Found without opening any database.
-func (p Places) FindIn(ctx context.Context, term uint64, isMaster bool) (Found, error) {
+func (p Places) FindOldDatastores(ctx context.Context, term uint64, isMaster bool) (Found, error) {
 	current := p.Copy
 	previous := p.Datastore
 	if isMaster {

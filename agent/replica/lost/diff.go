@@ -14,12 +14,12 @@ import (
 // Op tells what the lost writes did to an object, taken together.
 type Op string
 
-// Values of Op. Passing means that the object was created and deleted again.
+// Values of Op. CreateAndDelete means that the object was created and deleted again.
 const (
-	Create  Op = "create"
-	Update  Op = "update"
-	Delete  Op = "delete"
-	Passing Op = "create+delete"
+	Create          Op = "create"
+	Update          Op = "update"
+	Delete          Op = "delete"
+	CreateAndDelete Op = "create+delete"
 )
 
 // Now tells what the present master has under the same key.
@@ -98,7 +98,7 @@ func Diff(ctx context.Context, found Found, old Kept, opt Options) (Report, erro
 	if opt.limit <= 0 {
 		d.opt.limit = DefaultLimit
 	}
-	if old.Err != nil || !old.Lost() {
+	if old.Err != nil || !old.HasLostWrites() {
 		return d.Report, old.Err
 	}
 	err := withReader(ctx, d.store, old.Path, func(r Reader) error {
@@ -186,7 +186,7 @@ func (d *diffRun) recordChange(change *revlog.Change) {
 	object := &d.Objects[i]
 	object.Revision = change.Revision
 	object.Writes++
-	existed := object.Op != Create && object.Op != Passing
+	existed := object.Op != Create && object.Op != CreateAndDelete
 	if object.Writes == 1 {
 		// An update does not prove that the object existed at the last common revision: it may have been created later, in a
 		// row that was compacted away.
@@ -196,7 +196,7 @@ func (d *diffRun) recordChange(change *revlog.Change) {
 	case change.Deleted && existed:
 		object.Op = Delete
 	case change.Deleted:
-		object.Op = Passing
+		object.Op = CreateAndDelete
 	case existed:
 		object.Op = Update
 	default:
@@ -254,7 +254,7 @@ func (d *diffRun) compareWithPresent(ctx context.Context) error {
 					return err
 				}
 				object.Now = d.presentState(newest, ok)
-				looksCreated := object.Op == Create || object.Op == Passing
+				looksCreated := object.Op == Create || object.Op == CreateAndDelete
 				if !ok || d.oldCompact <= d.Common || !looksCreated {
 					continue
 				}

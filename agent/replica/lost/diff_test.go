@@ -162,7 +162,7 @@ func TestDiffRandom(t *testing.T) {
 		for _, key := range slices.Sorted(maps.Keys(wrote)) {
 			o, ok := listed[key]
 			delete(listed, key)
-			op := map[[2]bool]Op{{false, true}: Create, {true, true}: Update, {true, false}: Delete, {false, false}: Passing}[[2]bool{was[key], is[key]}]
+			op := map[[2]bool]Op{{false, true}: Create, {true, true}: Update, {true, false}: Delete, {false, false}: CreateAndDelete}[[2]bool{was[key], is[key]}]
 			// What both sides have compacted away cannot be known.
 			gone := compacts && (!is[key] && !was[key] || since[key] > 0)
 			if !ok && gone && !is[key] {

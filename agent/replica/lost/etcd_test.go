@@ -67,7 +67,7 @@ func TestRealEtcd(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if len(f.Kept) != 1 || !f.Kept[0].Lost() || f.Kept[0].Term != 2 || f.Kept[0].Common != common {
+			if len(f.Kept) != 1 || !f.Kept[0].HasLostWrites() || f.Kept[0].Term != 2 || f.Kept[0].Common != common {
 				t.Fatalf("%+v", f)
 			}
 			report, err := Diff(t.Context(), f, f.Kept[0], Options{})

@@ -43,13 +43,13 @@ type Kept struct {
 	Rewound bool `json:"rewound,omitempty"`
 }
 
-// Lost reports whether the database has writes that the present master never saw.
-func (k *Kept) Lost() bool { return k.Err == nil && k.Term != 0 && k.Head > k.Common }
+// HasLostWrites reports whether the database has writes that the present master never saw.
+func (k *Kept) HasLostWrites() bool { return k.Err == nil && k.Term != 0 && k.Head > k.Common }
 
-// Changes returns the number of lost writes. The revisions between Common and Head may include jumps, which are not
+// LostWrites returns the number of lost writes. The revisions between Common and Head may include jumps, which are not
 // writes. Each jump is a multiple of a tenth of kine.Gap, the jump after a power cut, so the remainder leaves them
 // out.
-func (k *Kept) Changes() int64 { return (k.Head - k.Common) % (kine.Gap / 10) }
+func (k *Kept) LostWrites() int64 { return (k.Head - k.Common) % (kine.Gap / 10) }
 
 // Found lists the databases on this host.
 type Found struct {

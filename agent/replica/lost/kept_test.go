@@ -104,7 +104,7 @@ func TestFind(t *testing.T) {
 	p, old, next, common := oldMaster(t)
 	f := find(t, p)
 	want := Kept{Path: p.Datastore, Term: 2, Common: common, Head: old.Head()}
-	if f.Against != p.Copy || !slices.Equal(f.Terms, []uint64{2}) || len(f.Kept) != 1 || f.Kept[0] != want || !f.Kept[0].Lost() {
+	if f.Against != p.Copy || !slices.Equal(f.Terms, []uint64{2}) || len(f.Kept) != 1 || f.Kept[0] != want || !f.Kept[0].HasLostWrites() {
 		t.Fatalf("%+v, want %+v", f, want)
 	}
 
@@ -145,7 +145,7 @@ func TestFind(t *testing.T) {
 	if f.Against != p.Copy || !slices.Equal(f.Terms, []uint64{2, 4, 5, 6}) || len(f.Kept) != 3 {
 		t.Fatalf("%+v", f)
 	}
-	if k := f.Kept[1]; k.Path != p.Datastore || k.Term != 5 || k.Lost() || k.Err != nil {
+	if k := f.Kept[1]; k.Path != p.Datastore || k.Term != 5 || k.HasLostWrites() || k.Err != nil {
 		t.Errorf("handed over without loss: %+v", k)
 	}
 	if k := f.Kept[2]; k != (Kept{Path: p.Copy + ".relevo-aside-6-1", Term: 6, Common: common, Head: lost}) {
@@ -206,7 +206,7 @@ func TestFindNothing(t *testing.T) {
 				t.Fatalf("%+v, %v", f, err)
 			}
 			for _, k := range f.Kept {
-				if k.Lost() {
+				if k.HasLostWrites() {
 					t.Fatalf("%+v", k)
 				}
 			}
@@ -259,7 +259,7 @@ func TestFindBad(t *testing.T) {
 				t.Fatal(err)
 			}
 			f := find(t, p)
-			if len(f.Kept) != 1 || !errors.Is(f.Kept[0].Err, tt.want) || f.Kept[0].Lost() {
+			if len(f.Kept) != 1 || !errors.Is(f.Kept[0].Err, tt.want) || f.Kept[0].HasLostWrites() {
 				t.Fatalf("%+v", f)
 			}
 			if _, err := Diff(t.Context(), f, f.Kept[0], Options{}); !errors.Is(err, tt.want) {
@@ -328,7 +328,7 @@ func TestFindAdopted(t *testing.T) {
 		old.Put("/registry/secrets/default/new", "1")
 		note(t, p.Copy, revlog.Notes{Cluster: "home", Complete: true})
 		promote(t, p.Copy, 2, 1)
-		if f := find(t, p); f.Against != p.Copy || len(f.Kept) != 1 || f.Kept[0].Term != 2 || f.Kept[0].Changes() != 1 {
+		if f := find(t, p); f.Against != p.Copy || len(f.Kept) != 1 || f.Kept[0].Term != 2 || f.Kept[0].LostWrites() != 1 {
 			t.Errorf("after cluster %q: %+v", earlier, f)
 		}
 	}

@@ -78,7 +78,7 @@ func TestRealKine(t *testing.T) {
 	now := next.Known()
 
 	f := find(t, p)
-	if f.Against != p.Copy || len(f.Kept) != 1 || !f.Kept[0].Lost() {
+	if f.Against != p.Copy || len(f.Kept) != 1 || !f.Kept[0].HasLostWrites() {
 		t.Fatalf("%+v", f)
 	}
 	got, err := Diff(t.Context(), f, f.Kept[0], Options{})
@@ -102,7 +102,7 @@ func TestRealKine(t *testing.T) {
 		case since[key] > 0:
 			want = Newer
 		}
-		op := map[[2]bool]Op{{false, true}: Create, {true, true}: Update, {true, false}: Delete, {false, false}: Passing}[[2]bool{before, after}]
+		op := map[[2]bool]Op{{false, true}: Create, {true, true}: Update, {true, false}: Delete, {false, false}: CreateAndDelete}[[2]bool{before, after}]
 		// The old kine has compacted beyond the last common revision. Nothing is left of objects that
 		// were created and deleted since. Of deleted ones there is only what the new master knows.
 		if o.Op == "" && !after && (!before || since[key] > 0) {

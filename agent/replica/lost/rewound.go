@@ -58,7 +58,7 @@ func correctForRewind(ctx context.Context, store Store, result *Kept, old, prese
 		if oldTerm := max(1, old.pos.Notes.Term, old.pos.Notes.Bumped); notesShowNoLoss || oldTerm < result.Term {
 			result.Term = oldTerm
 		}
-	case result.Lost():
+	case result.HasLostWrites():
 		return fmt.Errorf("%w: %w", ErrUnrelated, revlog.ErrMismatch)
 	}
 	return nil

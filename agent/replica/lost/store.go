@@ -84,10 +84,10 @@ func (e Etcd) Open(ctx context.Context, path string) (Reader, error) {
 }
 
 // IsCorrupt implements [Store].
-func (Etcd) IsCorrupt(err error) bool { return etcd.Unusable(err) && !errors.Is(err, etcd.ErrEmpty) }
+func (Etcd) IsCorrupt(err error) bool { return etcd.IsUnusable(err) && !errors.Is(err, etcd.ErrEmpty) }
 
 // IsDamaged implements [Store].
-func (Etcd) IsDamaged(err error) bool { return etcd.Unusable(err) }
+func (Etcd) IsDamaged(err error) bool { return etcd.IsUnusable(err) }
 
 // IsEmpty implements [Store].
 func (Etcd) IsEmpty(err error) bool { return errors.Is(err, etcd.ErrEmpty) }

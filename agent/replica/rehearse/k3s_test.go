@@ -81,7 +81,7 @@ func newK3sWorld(t *testing.T) *world {
 
 func TestK3s(t *testing.T) {
 	w := newK3sWorld(t)
-	if r := w.rehearse(); r.Err != nil || r.Depth != ControlPlane || r.Shallow != "" {
+	if r := w.rehearse(); r.Err != nil || r.Depth != ControlPlane || r.WhyNotStarted != "" {
 		t.Fatalf("%+v", r)
 	}
 	if left, err := os.ReadDir(w.cfg.DataDir); err != nil || len(left) != 1 {
@@ -98,7 +98,7 @@ func TestK3sNotUnpacked(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.cfg.Programs[0].Argv[0] = program
-	if r := w.rehearse(); r.Err != nil || r.Depth != Database || !strings.Contains(r.Shallow, "has not unpacked its programs yet") {
+	if r := w.rehearse(); r.Err != nil || r.Depth != Database || !strings.Contains(r.WhyNotStarted, "has not unpacked its programs yet") {
 		t.Fatalf("%+v", r)
 	}
 	if err := os.MkdirAll(filepath.Join(w.cfg.DataDir, "data", name, "bin"), 0o700); err != nil {

@@ -85,10 +85,10 @@ type Report struct {
 	// Ready is the time that a promotion would have taken from restoring the replica to reading the canary, without the
 	// complete check, which a promotion skips.
 	Ready time.Duration
-	// Shallow says why the programs were not started, or is "" if they were. If Err is set too, the disk had no room to
+	// WhyNotStarted says why the programs were not started, or is "" if they were. If Err is set too, the disk had no room to
 	// begin, and the report says nothing about whether a promotion would work.
-	Shallow string
-	Err     error
+	WhyNotStarted string
+	Err           error
 }
 
 // Step is one step of a rehearsal.
@@ -205,7 +205,7 @@ func (r *run) runSteps(ctx context.Context) error {
 	}
 	programs, obstacle := r.preparePrograms()
 	if obstacle != "" {
-		r.report.Shallow = obstacle
+		r.report.WhyNotStarted = obstacle
 		return nil
 	}
 	return r.timeStep("control plane", func() error {
@@ -224,8 +224,8 @@ func (r *run) restore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := kine.Space(r.Dir, 2*info.Size()+16<<20); err != nil {
-		r.report.Shallow = "the disk has no room for it: " + err.Error()
+	if err := kine.RequireFreeSpace(r.Dir, 2*info.Size()+16<<20); err != nil {
+		r.report.WhyNotStarted = "the disk has no room for it: " + err.Error()
 		return err
 	}
 	return r.Store.Restore(ctx, r.Copy, r.database)

@@ -179,7 +179,7 @@ func (w *world) rehearse() Report {
 
 func TestRehearse(t *testing.T) {
 	r := newWorld(t).rehearse()
-	if r.Err != nil || r.Depth != ControlPlane || r.Shallow != "" || r.Ready <= 0 || len(r.Steps) != 6 {
+	if r.Err != nil || r.Depth != ControlPlane || r.WhyNotStarted != "" || r.Ready <= 0 || len(r.Steps) != 6 {
 		t.Fatalf("%+v", r)
 	}
 }
@@ -199,7 +199,7 @@ func TestShallow(t *testing.T) {
 			w := newWorld(t)
 			tt.change(&w.cfg)
 			r := w.rehearse()
-			if r.Err != nil || r.Depth != Database || !strings.Contains(r.Shallow, tt.why) {
+			if r.Err != nil || r.Depth != Database || !strings.Contains(r.WhyNotStarted, tt.why) {
 				t.Fatalf("%+v", r)
 			}
 		})

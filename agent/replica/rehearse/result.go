@@ -14,7 +14,7 @@ func (r Report) Result(node string, begin time.Time) api.Rehearsal {
 		OK:           r.Err == nil,
 		Depth:        string(r.Depth),
 		ReadySeconds: r.Ready.Seconds(),
-		Why:          r.Shallow,
+		Why:          r.WhyNotStarted,
 	}
 	for _, step := range r.Steps {
 		result.Steps = append(result.Steps, api.Step{Name: step.Name, Seconds: step.Took.Seconds()})

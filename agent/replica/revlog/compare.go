@@ -40,11 +40,11 @@ func (c Comparison) Equal() bool { return len(c.Differences) == 0 }
 // Where tells which of the two sides has a row.
 type Where string
 
-// Both means that each side has a row with this revision, but not the same one.
+// Differs means that each side has a row with this revision, but not the same one.
 const (
 	OnlyHere  Where = "only here"
 	OnlyThere Where = "only there"
-	Both      Where = "differs"
+	Differs   Where = "differs"
 )
 
 // Difference describes one revision at which the two sides differ.
@@ -247,7 +247,7 @@ func (c *comparer) diffLists(local, remote []RowSum) {
 			remote = remote[1:]
 		default:
 			same := local[0] == remote[0]
-			diff = Difference{local[0].Revision, local[0].Name, Both}
+			diff = Difference{local[0].Revision, local[0].Name, Differs}
 			local = local[1:]
 			remote = remote[1:]
 			if same {

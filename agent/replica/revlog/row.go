@@ -28,9 +28,9 @@ type Row struct {
 // Size returns the approximate size of the row in bytes, by which batches and queues are limited.
 func (r *Row) Size() int { return 64 + len(r.Name) + len(r.Value) + len(r.OldValue) }
 
-// Meta returns the checksum of all columns but the values, which are too large to read again for a comparison. Rows
+// MetaChecksum returns the checksum of all columns but the values, which are too large to read again for a comparison. Rows
 // never change, except for prev_revision of compact_rev_key, so that row's checksum covers only its id and name.
-func (r *Row) Meta() uint32 {
+func (r *Row) MetaChecksum() uint32 {
 	buf := make([]byte, 0, 96)
 	buf = binary.BigEndian.AppendUint64(buf, uint64(r.ID))
 	buf = append(buf, r.Name...)
@@ -57,7 +57,7 @@ func (r *Row) Sum() [sha256.Size]byte {
 		binary.BigEndian.PutUint64(b[:], v)
 		h.Write(b[:])
 	}
-	writeNumber(uint64(r.Meta()))
+	writeNumber(uint64(r.MetaChecksum()))
 	for _, v := range [][]byte{[]byte(r.Name), r.Value, r.OldValue} {
 		writeNumber(uint64(len(v)))
 		h.Write(v)

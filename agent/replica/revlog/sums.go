@@ -67,8 +67,8 @@ type RowSum struct {
 	Digest   Digest `json:"digest"`
 }
 
-// Valid returns an error if the query is malformed.
-func (q Query) Valid() error {
+// Validate returns an error if the query is malformed.
+func (q Query) Validate() error {
 	if q.At < 0 || q.After < 0 || q.UpTo < q.After || q.Parts < 0 || q.Parts > MaxParts {
 		return fmt.Errorf("a query for the revisions from %d to %d in %d parts at %d is malformed", q.After, q.UpTo, q.Parts, q.At)
 	}

@@ -78,7 +78,7 @@ func parseQuery(params url.Values) (query revlog.Query, err error) {
 		}
 	}
 	query.Parts = int(min(max(parts, -1), revlog.MaxParts+1)) // a value out of range stays out of range
-	return query, query.Valid()
+	return query, query.Validate()
 }
 
 // Getter sends a GET for uri (path and query) to a host. The caller closes the body.

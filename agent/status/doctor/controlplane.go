@@ -69,7 +69,7 @@ func checkWorker(found detect.Found) []api.Finding {
 		return nil
 	}
 	f := api.Finding{Check: found.Standby, Result: api.FindingOK, What: "its settings are valid"}
-	if what := found.Agent.Ends(found.Standby); what != "" {
+	if what := found.Agent.AgentExitReason(found.Standby); what != "" {
 		f.Result = api.FindingWrong
 		f.What = what
 		f.Do = k3s.AdviseMove(found.Server)

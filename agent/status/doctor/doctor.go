@@ -121,7 +121,7 @@ func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report fu
 		report(checkFence(cfg.Fence.Command))
 	}
 	report(checkHooks(hooks.DefaultDir)...)
-	found := host.Look(ctx)
+	found := host.DetectKubernetes(ctx)
 	report(checkFirewalls(ctx, m, found)...)
 	if cfg.Candidate == nil {
 		report(checkWorker(found)...)

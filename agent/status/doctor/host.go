@@ -25,7 +25,7 @@ import (
 
 // checkBoard checks the hardware, and whether the agent's state survives a boot.
 func checkBoard(cfg *config.Config) []api.Finding {
-	_, _, state := host.DutyOf(cfg).Remembered("/")
+	_, _, state := host.DutyOf(cfg).LimitToPersistent("/")
 	return append([]api.Finding{state}, detect.Board("/", cfg.Candidate != nil)...)
 }
 
@@ -112,7 +112,7 @@ func short(d time.Duration) time.Duration {
 // checkNetwork checks this host's address and the virtual IP. ask returns the device that answers
 // for an address.
 func checkNetwork(ctx context.Context, cfg *config.Config, ask func(context.Context, string, netip.Addr) (string, error), st *api.Status) []api.Finding {
-	n, err := host.Survey(cfg.Interface)
+	n, err := host.SurveyNetwork(cfg.Interface)
 	if err != nil {
 		return []api.Finding{{Check: "network", Result: api.FindingWrong, What: err.Error(), Do: "see `ip address`"}}
 	}
@@ -170,8 +170,8 @@ func judgeVIP(ctx context.Context, n detect.Network, vip netip.Addr, here bool, 
 			Do:     "`sudo relevo vip set " + st.VIP.Address + "` gives all hosts that of the master",
 		}
 	}
-	_, adopted := n.Adopted(vip)
-	if why := n.Fits(vip); why != "" && !adopted {
+	_, adopted := n.SecondaryAddress(vip)
+	if why := n.WhyNotVIP(vip); why != "" && !adopted {
 		return api.Finding{
 			Check:  check,
 			Result: api.FindingWrong,
@@ -265,7 +265,7 @@ func powerSave(ifname string) (on bool, err error) {
 // checkOwners checks files of the control plane that root does not own. The agent can only write
 // them if its unit has the capability CAP_DAC_OVERRIDE.
 func checkOwners(ctx context.Context, m *systemd.Manager, cfg *config.Config) []api.Finding {
-	foreign := detect.Owners("/", writtenPaths(cfg.Candidate.ControlPlane)...)
+	foreign := detect.FindNonRootOwner("/", writtenPaths(cfg.Candidate.ControlPlane)...)
 	if foreign == "" {
 		return nil
 	}

@@ -53,7 +53,7 @@ func (a *App) checkConfig(ctx context.Context, path string) error {
 	}
 	// A file for another host need not fit this host's network.
 	if hostname, _ := os.Hostname(); path == config.DefaultPath || cfg.Node == hostname {
-		if err := setup.OutsideVIP(cfg, host.Survey); err != nil {
+		if err := setup.OutsideVIP(cfg, host.SurveyNetwork); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
 	}

@@ -49,7 +49,7 @@ func newDiffLostCommand(a *App) *cobra.Command {
 		if cfg.Candidate == nil {
 			return errors.New("this host is no candidate, so it has no replica to compare a datastore with: run this on a candidate")
 		}
-		return options.run(cmd.Context(), a, host.KeptData(cfg))
+		return options.run(cmd.Context(), a, host.DatastorePlaces(cfg))
 	}
 	return cmd
 }
@@ -108,16 +108,16 @@ func (d *diffLost) listKept(p *Printer, found lost.Found) keptAnswer {
 	answer := keptAnswer{Against: found.Against, Terms: found.Terms, Kept: []keptEntry{}}
 	var rows [][]Span
 	for _, kept := range found.Kept {
-		entry := keptEntry{Kept: kept, Lost: kept.Lost()}
+		entry := keptEntry{Kept: kept, Lost: kept.HasLostWrites()}
 		lostCell := Span{Text: "-"}
 		switch {
 		case kept.Err != nil:
 			entry.Error = kept.Err.Error()
 			lostCell = Span{Red, entry.Error}
-		case entry.Lost && kept.Changes() > 0 && kept.Rewound:
-			lostCell = Span{Yellow, describeLastChanges(kept.Changes()) + ", perhaps acknowledged: a disk went back in time"}
-		case entry.Lost && kept.Changes() > 0:
-			lostCell = Span{Yellow, describeLastChanges(kept.Changes())}
+		case entry.Lost && kept.LostWrites() > 0 && kept.Rewound:
+			lostCell = Span{Yellow, describeLastChanges(kept.LostWrites()) + ", perhaps acknowledged: a disk went back in time"}
+		case entry.Lost && kept.LostWrites() > 0:
+			lostCell = Span{Yellow, describeLastChanges(kept.LostWrites())}
 		}
 		answer.Kept = append(answer.Kept, entry)
 		term := "-"
@@ -134,7 +134,7 @@ func (d *diffLost) listKept(p *Printer, found lost.Found) keptAnswer {
 	p.Text("Where `relevo history` says that no acknowledged write is lost, no client was told of it.")
 	p.Line()
 	p.Table([]string{"NEW MASTER'S TERM", "LOST", "KEPT ON THIS HOST IN"}, rows)
-	hasLostChanges := func(entry keptEntry) bool { return entry.Lost && entry.Err == nil && entry.Changes() > 0 }
+	hasLostChanges := func(entry keptEntry) bool { return entry.Lost && entry.Err == nil && entry.LostWrites() > 0 }
 	if i := slices.IndexFunc(answer.Kept, hasLostChanges); i >= 0 {
 		p.Line()
 		p.Text("Next: `sudo relevo diff-lost %d` lists the objects, and what to do about each.", answer.Kept[i].Term)
@@ -184,12 +184,12 @@ func (d *diffLost) diffTerm(ctx context.Context, a *App, p *Printer, found lost.
 		return nil, errors.Join(append([]error{d.noDatastoreError(found)}, errs...)...)
 	}
 	// If any datastore shows a loss, the reports that show none would mislead.
-	if lossy := slices.DeleteFunc(slices.Clone(reports), func(r lost.Report) bool { return !r.Lost() }); len(lossy) > 0 {
+	if lossy := slices.DeleteFunc(slices.Clone(reports), func(r lost.Report) bool { return !r.HasLostWrites() }); len(lossy) > 0 {
 		reports = lossy
 	}
 	for i := range reports {
 		r := &reports[i]
-		if d.writeDir != "" && r.Lost() {
+		if d.writeDir != "" && r.HasLostWrites() {
 			dir := d.writeDir
 			if len(reports) > 1 {
 				dir = fmt.Sprintf("%s-%d", strings.TrimRight(dir, "/"), i+1)
@@ -235,7 +235,7 @@ func (d *diffLost) noDatastoreError(found lost.Found) error {
 
 // showLost writes a report for an operator who has just lost data. saved means that --write has stored the values.
 func showLost(p *Printer, r *lost.Report, saved bool) {
-	if !r.Lost() || (r.Changes() == 0 && len(r.Objects)+len(r.Noise) == 0) {
+	if !r.HasLostWrites() || (r.LostWrites() == 0 && len(r.Objects)+len(r.Noise) == 0) {
 		p.Text("The master of term %d began with all that this host has on its disk. "+
 			"A write that reached no disk cannot show here: `relevo history` tells whether there may be one.", r.Term)
 		return
@@ -245,7 +245,7 @@ func showLost(p *Printer, r *lost.Report, saved bool) {
 			"This host still has them, in %s.", r.Term, r.Path)
 	} else {
 		p.Text("When the master of term %d took over, it lacked %s of the master before. This host still has the old data, in %s.",
-			r.Term, describeLastChanges(r.Changes()), r.Path)
+			r.Term, describeLastChanges(r.LostWrites()), r.Path)
 	}
 	if len(r.Objects) > 0 {
 		showLostObjects(p, r, saved)
@@ -293,13 +293,13 @@ func showLostObjects(p *Printer, r *lost.Report, saved bool) {
 // now, and what the operator should do.
 func describeLostObject(o lost.Object) (change, state, advice string) {
 	change = map[lost.Op]string{
-		lost.Create:  "it was created",
-		lost.Update:  "it was changed",
-		lost.Delete:  "it was deleted",
-		lost.Passing: "it was created and deleted",
+		lost.Create:          "it was created",
+		lost.Update:          "it was changed",
+		lost.Delete:          "it was deleted",
+		lost.CreateAndDelete: "it was created and deleted",
 	}[o.Op]
 	state = map[lost.Now]string{lost.Older: "as it was before", lost.Newer: "written since", lost.Absent: "not there"}[o.Now]
-	deleted := o.Op == lost.Delete || o.Op == lost.Passing
+	deleted := o.Op == lost.Delete || o.Op == lost.CreateAndDelete
 	absent := o.Now == lost.Absent
 	switch {
 	case deleted && absent:

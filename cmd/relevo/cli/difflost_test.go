@@ -163,10 +163,10 @@ func TestDiffLostNowhere(t *testing.T) {
 // TestLostWords checks that each kind of loss has words, and that nothing is to be done only if the cluster is
 // as the lost changes had left it.
 func TestLostWords(t *testing.T) {
-	for _, op := range []lost.Op{lost.Create, lost.Update, lost.Delete, lost.Passing} {
+	for _, op := range []lost.Op{lost.Create, lost.Update, lost.Delete, lost.CreateAndDelete} {
 		for _, now := range []lost.Now{lost.Older, lost.Newer, lost.Absent} {
 			was, is, do := describeLostObject(lost.Object{Op: op, Now: now})
-			if gone := op == lost.Delete || op == lost.Passing; was == "" || is == "" || do == "" || (do == "nothing") != (gone && now == lost.Absent) {
+			if gone := op == lost.Delete || op == lost.CreateAndDelete; was == "" || is == "" || do == "" || (do == "nothing") != (gone && now == lost.Absent) {
 				t.Errorf("%s, %s: %q, %q, %q", op, now, was, is, do)
 			}
 		}

@@ -216,7 +216,7 @@ func (e endpointMover) move(ctx context.Context, a *App, m *endpoint.Move) error
 		if s.Done {
 			continue
 		}
-		if !s.Stays && m.Answers(ctx) != nil {
+		if !s.IsCertificate && m.CheckTarget(ctx) != nil {
 			e.Say("  Waiting until relevo's agent has the virtual IP, for up to a minute.")
 		}
 		if err := m.Do(ctx, s.Step); err != nil {
@@ -235,7 +235,7 @@ func (e endpointMover) move(ctx context.Context, a *App, m *endpoint.Move) error
 
 // warnAboutOldAddress lists the places that still name the master's own address after the move.
 func (e endpointMover) warnAboutOldAddress(ctx context.Context, m *endpoint.Move) {
-	others, err := m.Others(ctx)
+	others, err := m.OtherReferences(ctx)
 	if err != nil { // The move has succeeded all the same.
 		e.Say("Something else may name the master's own address: %s.\n", sanitize.Printable(err.Error()))
 	}
@@ -255,7 +255,7 @@ func (e endpointMover) restore(ctx context.Context, m *endpoint.Move, certificat
 	if err != nil {
 		return err
 	}
-	states = slices.DeleteFunc(states, func(s endpoint.State) bool { return !s.CanUndo || (s.Stays && !certificate) })
+	states = slices.DeleteFunc(states, func(s endpoint.State) bool { return !s.CanUndo || (s.IsCertificate && !certificate) })
 	if len(states) == 0 {
 		e.Say("Nothing has to be taken back. Only the host on which the cluster was moved knows what was there before.")
 		return nil

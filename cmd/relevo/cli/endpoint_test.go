@@ -86,7 +86,7 @@ func TestKubeletFollowsVIP(t *testing.T) {
 		t.Errorf("nobody has the virtual IP: %s", said)
 	}
 	k.HoldVIP()
-	if err := kubeadm.NameServer(k.Dir, []string{k.VIP.String()}, nil); err != nil {
+	if err := kubeadm.ChangeAPIServerNames(k.Dir, []string{k.VIP.String()}, nil); err != nil {
 		t.Fatal(err)
 	}
 	if said := follow(false, vip); restarts > 0 || !strings.Contains(said, "there is no terminal to ask on") {

@@ -23,7 +23,7 @@ func newPacketSocketCommand(a *App) *cobra.Command {
 			if err == nil {
 				defer conn.Close()
 				if unixConn, ok := conn.(*net.UnixConn); ok {
-					return vip.Give(unixConn)
+					return vip.ServeSocketRequest(unixConn)
 				}
 				err = errors.New("the standard input is not a unix socket")
 			}

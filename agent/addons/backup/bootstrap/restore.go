@@ -75,7 +75,7 @@ func Restore(ctx context.Context, flags *setup.Init, file *job.File, by string) 
 		return false, err
 	}
 	flags.Config = target.Config
-	r := &restoration{Init: flags, target: target, by: cmp.Or(by, "root"), runs: setup.UnitsThatRun, survey: host.Survey, whoHas: host.WhoHas}
+	r := &restoration{Init: flags, target: target, by: cmp.Or(by, "root"), runs: setup.UnitsThatRun, survey: host.SurveyNetwork, whoHas: host.WhoHas}
 	if err := r.prepare(ctx, file); err != nil {
 		return false, fmt.Errorf("nothing was changed: %w", err)
 	}
@@ -109,7 +109,7 @@ func (r *restoration) unpack(ctx context.Context, file *job.File, stage *host.St
 	if err := stage.SetIdentity(ctx, r.identity); err != nil {
 		return staging.AdviseKeys(err, r.backup.Manifest)
 	}
-	return stage.Claim(ctx, r.backup.ClusterID, r.state.State.Served, 0)
+	return stage.MarkAsReplica(ctx, r.backup.ClusterID, r.state.State.Served, 0)
 }
 
 // prepare reads the backup, makes sure that this host should restore it, and asks. It changes nothing.

@@ -47,7 +47,7 @@ func (r *restoration) applyVIPFlag() error {
 	bits := current.Address.Bits()
 	n, _ := r.survey("") // checkHost judges an address outside the network
 	if at, inside := n.Of(address); inside {
-		if why := n.Fits(address); why != "" {
+		if why := n.WhyNotVIP(address); why != "" {
 			return fmt.Errorf("%s cannot be the virtual IP: %s; choose another address with --vip", address, why)
 		}
 		bits = at.Own.Bits()

@@ -42,7 +42,7 @@ func (f *File) Open(ctx context.Context, cfg *config.Config, ready func(m archiv
 		err = stage.SetIdentity(ctx, identity)
 	}
 	if err == nil {
-		err = stage.Claim(ctx, c.ClusterID, 1, 0)
+		err = stage.MarkAsReplica(ctx, c.ClusterID, 1, 0)
 	}
 	if err == nil {
 		f.Progress.Step("starting the control plane on it, in a sandbox")
@@ -59,8 +59,8 @@ func (f *File) Open(ctx context.Context, cfg *config.Config, ready func(m archiv
 			}
 			return err
 		})
-		if err = report.Err; err == nil && report.Shallow != "" {
-			err = errors.New(report.Shallow)
+		if err = report.Err; err == nil && report.WhyNotStarted != "" {
+			err = errors.New(report.WhyNotStarted)
 		}
 	}
 	switch {

@@ -60,7 +60,7 @@ func Refreshed(c *archive.Contents, now time.Time, move Move) (_ files.Export, c
 		}
 	}
 	slices.Sort(changed)
-	identity, err = identity.With(edits)
+	identity, err = identity.WithContents(edits)
 	return identity, changed, err
 }
 

@@ -75,7 +75,7 @@ func Unpack(ctx context.Context, bare io.Reader, cfg *config.Config, stage *host
 
 // AdviseForce adds the way out of a restore to an error of Unpack that is about disk space.
 func AdviseForce(err error) error {
-	if !errors.As(err, new(*kine.NoSpace)) {
+	if !errors.As(err, new(*kine.NoSpaceError)) {
 		return err
 	}
 	return fmt.Errorf("%w; with --force, room for one copy of the datastore is enough", err)

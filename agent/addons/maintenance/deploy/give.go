@@ -62,7 +62,7 @@ func (p *Planner) keys(ctx context.Context, purpose string) (k api.K3sKeys, err 
 			k.Token = strings.TrimSpace(string(read("token")))
 		}
 	case api.ForServer:
-		server := host.Look(ctx).Server
+		server := host.DetectKubernetes(ctx).Server
 		if server == nil {
 			return k, errors.New("it has no unit that runs `k3s server`")
 		}

@@ -222,7 +222,7 @@ func TestOthers(t *testing.T) {
 	c.AddToList(configMaps, "kube-system", "another-address", "127.0.0.20 127.0.0.2.5 1127.0.0.2")
 	c.AddToList(configMaps, "kube-system", "kubeadm-config", "certSANs: [127.0.0.2]")
 	c.AddToList("/apis/apps/v1/daemonsets", "kube-flannel", "flannel", "127.0.0.2")
-	got, err := open(t, c).Others(t.Context())
+	got, err := open(t, c).OtherReferences(t.Context())
 	if want := []string{"ConfigMap kube-system/cilium-config", "DaemonSet kube-flannel/flannel"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("%v, %v", got, err)
 	}

@@ -9,10 +9,10 @@ import (
 	"slices"
 )
 
-// Others lists the ConfigMaps, DaemonSets and Deployments that name the master's own address and that no step changes,
+// OtherReferences lists the ConfigMaps, DaemonSets and Deployments that name the master's own address and that no step changes,
 // such as the settings of a network plugin that works without kube-proxy. Only a person can tell whether the address
 // should change there.
-func (m *Move) Others(ctx context.Context) (out []string, err error) {
+func (m *Move) OtherReferences(ctx context.Context) (out []string, err error) {
 	ownAddress := regexp.MustCompile(`(^|[^0-9a-f.:])` + regexp.QuoteMeta(m.own.Addr().String()) + `($|[^0-9a-f.])`)
 	for _, list := range []struct{ kind, path string }{{"ConfigMap", "/api/v1/configmaps"}, {"DaemonSet", "/apis/apps/v1/daemonsets"}, {"Deployment", "/apis/apps/v1/deployments"}} {
 		for continueToken := ""; ; {

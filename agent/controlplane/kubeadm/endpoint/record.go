@@ -90,7 +90,7 @@ func (m *Move) stateOf(ctx context.Context, step Step) (State, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return State{Step: step, Done: true, Missing: true}, nil
 	}
-	usesVIP := value == step.want || (!step.Stays && reachesVIP(value, m.vip(), m.lookup))
+	usesVIP := value == step.want || (!step.IsCertificate && reachesVIP(value, m.vip(), m.lookup))
 	recorded, isRecorded := changes[step.Name]
 	return State{
 		Step:    step,
@@ -101,8 +101,8 @@ func (m *Move) stateOf(ctx context.Context, step Step) (State, error) {
 	}, err
 }
 
-// Answers returns an error unless the API answers at the new endpoint, with a certificate that is valid for it.
-func (m *Move) Answers(ctx context.Context) error {
+// CheckTarget returns an error unless the API answers at the new endpoint, with a certificate that is valid for it.
+func (m *Move) CheckTarget(ctx context.Context) error {
 	host, _ := splitEndpoint(m.Target)
 	return checkCertificate(ctx, m.Target, host, m.roots)
 }
@@ -117,8 +117,8 @@ func (m *Move) Do(ctx context.Context, step Step) error {
 	if err != nil || state.Done {
 		return err
 	}
-	if !step.Stays {
-		if err := retryForAMinute(ctx, m.Answers); err != nil {
+	if !step.IsCertificate {
+		if err := retryForAMinute(ctx, m.CheckTarget); err != nil {
 			return fmt.Errorf("nobody can be sent to the virtual IP yet: %w; relevo's agent puts it on the master: `relevo status` shows whether it does", err)
 		}
 	}

@@ -25,9 +25,9 @@ const maxFileSize = 1 << 20
 type Step struct {
 	Name string // in the record, and for people
 	Text string // what changes with it
-	// Stays marks the step of the certificate, which sends no client anywhere. The certificate must name the virtual
+	// IsCertificate marks the step of the certificate, which sends no client anywhere. The certificate must name the virtual
 	// IP before any client uses that address, and, after a move back, as long as a node may still use it.
-	Stays bool
+	IsCertificate bool
 
 	// want is the value with the virtual IP.
 	want string
@@ -42,7 +42,7 @@ type Step struct {
 func (m *Move) allSteps() []Step {
 	server := "https://" + m.Target
 	return []Step{
-		{Name: "certificate", Text: "the API server's certificate also names " + strings.Join(m.requiredNames(), " and "), Stays: true,
+		{Name: "certificate", Text: "the API server's certificate also names " + strings.Join(m.requiredNames(), " and "), IsCertificate: true,
 			want: strings.Join(m.requiredNames(), ","), read: m.readCertificate, write: m.writeCertificate},
 		m.kubeconfigStep("admin.conf", "kubectl on the master uses the virtual IP", server),
 		m.kubeconfigStep("super-admin.conf", "and so does the account for emergencies", server),
@@ -100,7 +100,7 @@ func (m *Move) readCertificate(ctx context.Context) (string, bool, error) {
 func (m *Move) writeCertificate(ctx context.Context, value string) error {
 	add := strings.FieldsFunc(value, func(r rune) bool { return r == ',' })
 	remove := slices.DeleteFunc(m.requiredNames(), func(n string) bool { return slices.Contains(add, n) })
-	if err := kubeadm.NameServer(m.cfg.Dir, add, remove); err != nil {
+	if err := kubeadm.ChangeAPIServerNames(m.cfg.Dir, add, remove); err != nil {
 		return err
 	}
 	return retryForAMinute(ctx, func(ctx context.Context) error {

@@ -81,7 +81,7 @@ func (t *task) describeHost(f *plan.Facts) error {
 	if err != nil {
 		return err
 	}
-	n, err := host.Survey(t.Config.Interface)
+	n, err := host.SurveyNetwork(t.Config.Interface)
 	for _, x := range append([]detect.Network{n}, n.Beside...) {
 		f.Networks = append(f.Networks, x.Own)
 	}
@@ -146,7 +146,7 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 	s, err := Settings(found)
 	f.DataDir = s.Dir()
 	f.Port = cmp.Or(found.Port, 6443)
-	f.Told = found.Told
+	f.Told = found.KnownAPIAddresses
 	f.ServerUnit = found.Server != nil
 	f.AgentUnit = found.Agent != nil
 	f.Password = step.Exists("/etc/rancher/node/password")
@@ -293,7 +293,7 @@ func queryAPI(ctx context.Context, dataDir string, port int) (*plan.APIFacts, er
 
 // freeAddress returns the virtual IP: the wanted one if nobody has it, or else one that is free.
 func (t *task) freeAddress(ctx context.Context) (none netip.Prefix, err error) {
-	n, err := host.Survey(t.Config.Interface)
+	n, err := host.SurveyNetwork(t.Config.Interface)
 	if err != nil {
 		return none, err
 	}
@@ -330,10 +330,10 @@ func chooseVIP(ctx context.Context, n detect.Network, wanted string, owner func(
 	if err != nil {
 		return none, err
 	}
-	if vip, adopted := n.Adopted(a); adopted {
+	if vip, adopted := n.SecondaryAddress(a); adopted {
 		return vip, nil
 	}
-	if why := n.Fits(a); why != "" {
+	if why := n.WhyNotVIP(a); why != "" {
 		return none, fmt.Errorf("%s cannot be the virtual IP: %s", a, why)
 	}
 	who, err := owner(ctx, a)

@@ -64,7 +64,7 @@ func (t *task) startReinstalled(ctx context.Context, unit string) error {
 	if err != nil || s.Master == nil || s.Master.Node != t.Config.Node || s.Master.State != api.MasterServes {
 		return err
 	}
-	if path := host.DatasetOf(t.Config).Missing(ctx); path != "" {
+	if path := host.DatasetOf(t.Config).MissingFile(ctx); path != "" {
 		return fmt.Errorf("the datastore %s is missing, so k3s would begin an empty cluster: `relevo status` tells what to do", path)
 	}
 	return t.Systemctl(ctx, "start", "--no-block", unit)
@@ -187,7 +187,7 @@ func (t *task) writeCandidate(ctx context.Context) error {
 	return durable.Edit(config.DefaultPath, func(was []byte) ([]byte, error) {
 		text, cfg, err := setup.WithCandidate(was, found, t.VIP, features, t.Name)
 		if err == nil {
-			err = host.Try(ctx, cfg)
+			err = host.CheckControlPlane(ctx, cfg)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s does not become a candidate: %w", t.Config.Node, err)

@@ -113,7 +113,7 @@ func (t *task) writeUnit(ctx context.Context, name, command, dataDir string, fou
 	line := t.BinaryPath(ctx, found) + " " + command
 	text := envText(t.proxyForPulls())
 	if sibling := cmp.Or(found.Agent, found.Server); sibling != nil {
-		args, inherited := sibling.OfNode()
+		args, inherited := sibling.NodeArgsAndEnv()
 		for _, arg := range args {
 			line += " \\\n    " + strings.NewReplacer("%", "%%", "$", "$$").Replace(strconv.Quote(arg))
 		}
@@ -186,7 +186,7 @@ func (t *task) requiredSettings(found detect.Found, m *plan.Marker, dataDir stri
 	if !t.runsServer() {
 		return out, nil
 	}
-	n, err := host.Survey(t.Config.Interface)
+	n, err := host.SurveyNetwork(t.Config.Interface)
 	if err != nil {
 		return nil, err
 	}
@@ -205,7 +205,7 @@ func (t *task) requiredSettings(found detect.Found, m *plan.Marker, dataDir stri
 	setIf(len(names) > 0, "tls-san", strings.Join(names, ", "))
 	setIf(master.KubeconfigMode != "" && server.From("write-kubeconfig-mode") == "", "write-kubeconfig-mode", strconv.QuoteToASCII(master.KubeconfigMode))
 	setIf(true, "advertise-address", t.VIP.Addr().String())
-	return append(out, server.Lacks(master.Settings)...), nil
+	return append(out, server.MissingSharedFlags(master.Settings)...), nil
 }
 
 // join lets the agent's unit join at the virtual IP, and starts it unless the server runs here.
@@ -277,7 +277,7 @@ func (t *task) setServerInEnvironment(ctx context.Context, unit, server string, 
 	if !removeFromConfig {
 		return nil
 	}
-	changes, err := k3s.Without("/", "server", "token", "token-file")
+	changes, err := k3s.PlanRemoval("/", "server", "token", "token-file")
 	if err != nil {
 		return err
 	}

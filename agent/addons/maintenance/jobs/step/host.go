@@ -83,7 +83,7 @@ func Local(r *Report, do func(*Host) (any, error)) (any, error) {
 	manager := systemd.NewManager()
 	defer manager.Close()
 	return do(&Host{Report: r, Config: cfg, Agent: agent, Systemd: manager, Run: program.Run,
-		Detect: host.Look, Inhibitors: systemd.Blockers, Disk: disk})
+		Detect: host.DetectKubernetes, Inhibitors: systemd.Blockers, Disk: disk})
 }
 
 func disk(dir string) (mount string, free int64) {

@@ -30,7 +30,7 @@ func (t *task) facts(ctx context.Context) (f plan.Facts, err error) {
 	f = plan.Facts{Network: lan.Own.Masked().String(), Inside: e.own.IsValid(), Files: slices.Sorted(maps.Keys(e.files)),
 		Kubelet: t.kubeletUnit(found) != "", K3sNode: t.k3sNode(ctx, found)}
 	if v := t.configuredVIP(); v != nil {
-		f.Stranded = lan.Outside(v.Address.Addr()) != ""
+		f.Stranded = lan.WhyOutside(v.Address.Addr()) != ""
 		if f.Stranded && v.Interface != "" && v.Address.Contains(t.Address) { // that interface needs no address of its own
 			f.Inside, f.Stranded = true, false
 		}
@@ -78,7 +78,7 @@ func (t *task) addressRefusal(ctx context.Context, lan detect.Network) string {
 	refuse := func(why string) string {
 		return fmt.Sprintf("%s cannot be the virtual IP: %s; choose another address", t.Address, why)
 	}
-	if why := lan.Fits(t.Address); why != "" {
+	if why := lan.WhyNotVIP(t.Address); why != "" {
 		return refuse(why)
 	}
 	for _, near := range s.Neighbours { // one without a master does not respond to ARP

@@ -227,7 +227,7 @@ func (t *task) moveKubeadm(e edit) error {
 	if err != nil {
 		return fmt.Errorf("read the control plane's manifests: %w; switch the last master on, or promote a standby first", err)
 	}
-	if err := kubeadm.NameServer(dir, []string{t.Address.String()}, nil); err != nil {
+	if err := kubeadm.ChangeAPIServerNames(dir, []string{t.Address.String()}, nil); err != nil {
 		return err
 	}
 	if !slices.Contains(e.stale, owner.Address) {

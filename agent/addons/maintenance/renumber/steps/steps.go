@@ -41,7 +41,7 @@ type task struct {
 
 // List returns the steps by name.
 func List(open step.Opener) map[string]step.Step {
-	return network{host.Survey, host.HasAddress, host.WhoHas}.list(open)
+	return network{host.SurveyNetwork, host.HasAddress, host.WhoHas}.list(open)
 }
 
 func (n network) list(open step.Opener) map[string]step.Step {
