@@ -146,7 +146,7 @@ func (r Roster) addCAs(rules *peer.Rules) error {
 	rules.Cross = cross
 	rules.Waiting = map[string]bool{}
 	rules.Former = cas[r.CA.Stage-1] // the old CA is the first of cas at stage 1, and the second at stage 2
-	for _, n := range r.Trust().Waiting() {
+	for _, n := range r.Trust().AwaitingNewCert() {
 		rules.Waiting[n] = true
 	}
 	return nil

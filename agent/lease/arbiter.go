@@ -131,25 +131,27 @@ func NewArbiter(node string, timings Timings, policy Policy) *Arbiter {
 	}
 }
 
-// Alive reports whether the holder was acknowledged within the last three renewal intervals. known is false if this
+// HolderAlive reports whether the holder was acknowledged within the last three renewal intervals. known is false if this
 // host is not the arbiter, or has not been for long enough to tell.
-func (a *Arbiter) Alive(now Time) (alive, known bool) {
-	window := 3 * a.timings.Renew()
+func (a *Arbiter) HolderAlive(now Time) (alive, known bool) {
+	window := 3 * a.timings.RenewInterval()
 	alive = a.lastAck > 0 && now < a.lastAck+window
 	known = a.leading && (a.lastAck > 0 || now >= a.termSince+window)
 	return alive, known
 }
 
-// Young reports whether this host became the arbiter, or the term began, too recently for every candidate to have
+// JustElected reports whether this host became the arbiter, or the term began, too recently for every candidate to have
 // reported.
-func (a *Arbiter) Young(now Time) bool { return a.leading && now < a.termSince+2*a.timings.Renew() }
+func (a *Arbiter) JustElected(now Time) bool {
+	return a.leading && now < a.termSince+2*a.timings.RenewInterval()
+}
 
 // Settling reports whether the master or the arbiter changed a moment ago. The standbys need that time to
 // follow the new master.
 func (a *Arbiter) Settling(now Time) bool { return a.leading && now < a.termSince+2*a.timings.TTL }
 
-// Withdraw cancels a [Failover] that has not led to a new term.
-func (a *Arbiter) Withdraw() { a.manualFailover = nil }
+// CancelFailover cancels a [Failover] that has not led to a new term.
+func (a *Arbiter) CancelFailover() { a.manualFailover = nil }
 
 // SetPolicy replaces the policy.
 func (a *Arbiter) SetPolicy(p Policy) { a.policy = p }
@@ -408,7 +410,7 @@ func (a *Arbiter) reportBlocked(now Time, j Judgement) []Action {
 		a.blockedWhy = ""
 		return nil
 	}
-	toldRecently := a.blockedWhy != "" && now < a.blockedAt+a.timings.Blackout()/2
+	toldRecently := a.blockedWhy != "" && now < a.blockedAt+a.timings.BlackoutWait()/2
 	if why == a.blockedWhy || toldRecently {
 		return nil
 	}
@@ -435,5 +437,5 @@ func (a *Arbiter) Wake(now Time) Time {
 	if j.WaitUntil > now {
 		return j.WaitUntil
 	}
-	return now + a.timings.Renew() // waiting for a standby to become ready
+	return now + a.timings.RenewInterval() // waiting for a standby to become ready
 }

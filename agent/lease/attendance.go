@@ -55,7 +55,7 @@ func (a *VolumeAttendance) GrantedFor(since Time) time.Duration {
 // Absent returns the voters that have missed the last two rounds. It returns nil if the loss of host could be proven
 // without them.
 func (a *VolumeAttendance) Absent(host string, t Timings) []string {
-	return a.absentFor(host, 3*t.Renew()/2)
+	return a.absentFor(host, 3*t.RenewInterval()/2)
 }
 
 // LongAbsent is like [VolumeAttendance.Absent], for voters that have been away for longer than a reboot takes.

@@ -13,7 +13,7 @@ func (a *Arbiter) extraWait() time.Duration {
 	case a.manualFailover != nil:
 		return 0
 	case a.restartAnnouncedAt != 0:
-		return a.timings.Restart()
+		return a.timings.RestartWait()
 	case a.suspectsItself():
 		return max(a.timings.suspicionWait(), a.backoff(a.lastHeardAt()))
 	}
@@ -28,7 +28,7 @@ func (a *Arbiter) backoff(now Time) time.Duration {
 	if a.policy.MaxFailovers != Unlimited || count < 2 {
 		return 0
 	}
-	return min(a.timings.Patience()<<min(count-2, 3), a.timings.Restart())
+	return min(a.timings.Patience()<<min(count-2, 3), a.timings.RestartWait())
 }
 
 // noStepDownUntil returns until when, after repeated failovers, a holder in trouble is not asked to step down; 0 =

@@ -32,7 +32,7 @@ func (a *Arbiter) releasedWithin(now Time, r report, d time.Duration) bool {
 }
 
 // isFresh reports whether a report is young enough to count.
-func (a *Arbiter) isFresh(now Time, r report) bool { return now-r.at < a.timings.Stale() }
+func (a *Arbiter) isFresh(now Time, r report) bool { return now-r.at < a.timings.StaleAfter() }
 
 // freshReports returns the reports that still count, sorted by host.
 func (a *Arbiter) freshReports(now Time) []report {
@@ -48,13 +48,13 @@ func (a *Arbiter) freshReports(now Time) []report {
 
 // reservedForHolder reports whether the next term is kept for the last holder. That holder released its term for a
 // planned change, found that no other host has all of its data, and asked for the next term itself. Any other host
-// would lose writes, so the arbiter waits for it for [Timings.Blackout], unless its disk has failed.
+// would lose writes, so the arbiter waits for it for [Timings.BlackoutWait], unless its disk has failed.
 func (a *Arbiter) reservedForHolder(now Time) bool {
 	if r := a.reports[a.fact.Holder]; a.fact.isHolder(r) && r.Reason == ReasonDiskFailed {
 		return false
 	}
 	last, ok := a.releases[a.fact.Holder]
-	return a.fact.Released && a.release.to == a.fact.Holder && ok && now < last.at+a.timings.Blackout()
+	return a.fact.Released && a.release.to == a.fact.Holder && ok && now < last.at+a.timings.BlackoutWait()
 }
 
 // verdict returns whether a candidate may be promoted and, if it may not, the first reason against it.
@@ -84,9 +84,9 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 	case !slices.Contains(a.fact.InSync, r.Node) && !a.hasLastingWrites(r):
 		v.Reason = ReasonOutOfSync
 		v.Why = "it was not in sync when the master was last seen"
-	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.timings.Blackout() && !a.holderAwaitsStorer(now):
+	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.timings.BlackoutWait() && !a.holderAwaitsStorer(now):
 		v.Reason = ReasonAwaitsNewer
-		v.Countdown = max(time.Second, (a.termSince + a.timings.Blackout() - now).Round(time.Second))
+		v.Countdown = max(time.Second, (a.termSince + a.timings.BlackoutWait() - now).Round(time.Second))
 		// Release 8 reads the time in this sentence.
 		v.Why = fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s", v.Countdown, a.fact.Holder)
 	}
@@ -201,9 +201,9 @@ func (a *Arbiter) rank(now Time, r report, wanted string, forced bool) int {
 	switch {
 	case r.Node == wanted:
 		rank = rankWanted
-	case a.releasedWithoutSuccessor(now, r, a.timings.Blackout()):
+	case a.releasedWithoutSuccessor(now, r, a.timings.BlackoutWait()):
 		return rankReleased // without the bonus: its promotion may just have failed
-	case a.releasedWithin(now, r, a.timings.Blackout()):
+	case a.releasedWithin(now, r, a.timings.BlackoutWait()):
 		rank = rankReleased
 	case r.Doubt:
 		rank = rankDoubtful
@@ -238,9 +238,9 @@ func (a *Arbiter) inSyncHosts(now Time) (nodes []string, changed bool) {
 	firstOfTerm := a.fact.ServedTerm != a.fact.Term
 	servedInTerm := a.lastServingAck != 0 && a.lastServingAck >= a.termSince
 	switch {
-	case !servedInTerm || a.fact.Released || now > a.lastServingAck+2*a.timings.Renew():
+	case !servedInTerm || a.fact.Released || now > a.lastServingAck+2*a.timings.RenewInterval():
 		return nil, false
-	case now < a.inSyncProposedAt+a.timings.Renew() && a.inSyncProposedTerm == a.fact.Term:
+	case now < a.inSyncProposedAt+a.timings.RenewInterval() && a.inSyncProposedTerm == a.fact.Term:
 		return nil, false // a proposal is on its way
 	}
 	nodes = append(a.inSyncBuffer[:0], a.fact.Holder)

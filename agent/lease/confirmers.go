@@ -62,8 +62,8 @@ type ConfirmersAsked struct {
 
 func (ConfirmersAsked) event() {}
 
-// Recording reports whether a new set of confirmers is on its way to the voters.
-func (a *Arbiter) Recording() bool { return a.proposedSet != nil }
+// RecordsConfirmers reports whether a new set of confirmers is on its way to the voters.
+func (a *Arbiter) RecordsConfirmers() bool { return a.proposedSet != nil }
 
 // listsConfirmers reports whether the set of the current term has a standby, or is about to get one.
 func (a *Arbiter) listsConfirmers() bool {
@@ -90,7 +90,7 @@ func (a *Arbiter) proposeConfirmers(now Time) []Action {
 	if now < a.proposeSetAt {
 		return nil
 	}
-	a.proposeSetAt = now + a.timings.Renew()
+	a.proposeSetAt = now + a.timings.RenewInterval()
 	nodes := slices.Clone(a.fact.InSync)
 	for _, m := range a.proposedSet.Members {
 		nodes = append(nodes, m.Node)
@@ -121,7 +121,7 @@ func (a *Arbiter) mayLackConfirmedWrites(r report) bool {
 func (a *Arbiter) awaitedConfirmer(now Time) string {
 	for _, m := range a.fact.Confirming() {
 		r, heard := a.reports[m.Node]
-		ruledOut := heard && (r.Run != m.Run || a.releasedWithoutSuccessor(now, r, a.timings.Blackout()))
+		ruledOut := heard && (r.Run != m.Run || a.releasedWithoutSuccessor(now, r, a.timings.BlackoutWait()))
 		if ruledOut || m.Node == a.fact.Holder {
 			continue
 		}
@@ -185,7 +185,7 @@ func (a *Arbiter) prefersConfirmer(now Time) bool {
 		_, heard := a.reports[m.Node]
 		return !heard
 	})
-	if unheard && now < a.termSince+a.timings.Stale() {
+	if unheard && now < a.termSince+a.timings.StaleAfter() {
 		return true
 	}
 	j := a.Judge(now)

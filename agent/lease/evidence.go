@@ -89,8 +89,8 @@ func (e *evidence) noteTrouble(now Time, r Renewal) {
 	e.diskFailed = r.DiskFailed
 }
 
-// Probe returns how often every voter and every candidate asks the API of the holder.
-func (t Timings) Probe() time.Duration { return t.TTL }
+// ProbeInterval returns how often every voter and every candidate asks the API of the holder.
+func (t Timings) ProbeInterval() time.Duration { return t.TTL }
 
 // witnesses returns the hosts that reach the holder's API, and those that have failed to reach it for the whole grace.
 // It ignores a host that has not reported for three probe intervals, or has never reached an API.
@@ -101,7 +101,7 @@ func (t Timings) Probe() time.Duration { return t.TTL }
 func (a *Arbiter) witnesses(now Time) (reaching, failing []string) {
 	for _, from := range slices.Sorted(maps.Keys(a.probes)) {
 		switch p := a.probes[from]; {
-		case now-p.at > 3*a.timings.Probe() || !p.everReached:
+		case now-p.at > 3*a.timings.ProbeInterval() || !p.everReached:
 		case p.ok:
 			reaching = append(reaching, from)
 		case now-max(p.since, a.renewingSince, a.manualStartAt) >= a.grace:
@@ -157,7 +157,7 @@ func (a *Arbiter) holderEvidence(now Time) []string {
 	} else if extra > 0 {
 		lines = append(lines, fmt.Sprintf("%s: after repeated failovers it is waited for %v longer", holder, extra))
 	}
-	if a.machine.duplicateAt > 0 && now < a.machine.duplicateAt+a.timings.Blackout() {
+	if a.machine.duplicateAt > 0 && now < a.machine.duplicateAt+a.timings.BlackoutWait() {
 		lines = append(lines, fmt.Sprintf("%s: another machine of this name asked for its lease %v ago", holder, (now-a.machine.duplicateAt).Round(time.Second)))
 	}
 	if alive, known := a.gossip[holder]; known {

@@ -91,9 +91,9 @@ func (g *Gate) isCaughtUp(host awaitedHost) bool {
 // WaitsFor reports whether every answer of the API waits for the standby c.
 func (g *Gate) WaitsFor(c Confirmer) bool { return g.findAwaited(entry{c, member}) != nil }
 
-// Stands reports whether the API is blocked until the voters commit a new set: the set is unknown, or a member or
+// WaitsForVoters reports whether the API is blocked until the voters commit a new set: the set is unknown, or a member or
 // keeper is being taken out of it.
-func (g *Gate) Stands() bool {
+func (g *Gate) WaitsForVoters() bool {
 	return g.setUnknown || slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.leaving && w.role != storer })
 }
 

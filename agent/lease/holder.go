@@ -99,7 +99,7 @@ func (h *Holder) Active() bool { return h.unitsActive }
 // Overdue reports whether less than half of the lease is left, because renewals have failed. From then on the caller
 // has to keep [Holder.SetFenced] up to date.
 func (h *Holder) Overdue(now Time) bool {
-	return h.deadline != 0 && now >= h.deadline-h.timings.Stale()
+	return h.deadline != 0 && now >= h.deadline-h.timings.StaleAfter()
 }
 
 // SetFenced sets whether the caller has seen that the kernel will silence the whole API when the lease ends (S9). While
@@ -107,11 +107,11 @@ func (h *Holder) Overdue(now Time) bool {
 func (h *Holder) SetFenced(inForce bool) { h.kernelFenced = inForce }
 
 // mayOutlastLease reports whether the units may keep running after the end of the lease, and wait for the next renewal.
-// They may for [Timings.Silent], if the kernel silences them (S5).
+// They may for [Timings.SilentWait], if the kernel silences them (S5).
 func (h *Holder) mayOutlastLease(now Time) bool {
 	silenced := h.kernelFenced || offFenced
 	meansToRun := h.phase == Named || h.MayStart()
-	return silenced && h.unitsActive && meansToRun && h.deadline != 0 && now-h.timings.Silent() < h.deadline
+	return silenced && h.unitsActive && meansToRun && h.deadline != 0 && now-h.timings.SilentWait() < h.deadline
 }
 
 // hasFiniteLease reports whether there is a deadline, past or future.
@@ -289,7 +289,7 @@ func (h *Holder) enforceDeadline(now Time) []Action {
 	if h.phase == Stopping && now >= h.nextKill() {
 		h.killAt = now + h.timings.TTL/12
 		if h.hasAbandonedLease(now) {
-			h.killAt = now + h.timings.Silent()
+			h.killAt = now + h.timings.SilentWait()
 		}
 		h.killing = true
 		out = append(out, Kill{h.term, "the units have not stopped in time"})
@@ -304,13 +304,13 @@ func (h *Holder) sendIfDue(now Time) []Action {
 		return nil
 	}
 	if h.phase == Releasing && h.fact.Term == h.term {
-		h.nextSend = now + h.timings.Renew()
+		h.nextSend = now + h.timings.RenewInterval()
 		return []Action{Release{Term: h.term, Why: h.stepDown.Why, To: h.stepDown.To, Automatic: h.stepDown.Automatic}}
 	}
 	if !h.holdsTerm(h.term) {
 		return nil
 	}
-	h.nextSend = now + h.timings.Renew()
+	h.nextSend = now + h.timings.RenewInterval()
 	if h.stopsRenewing(now) {
 		return nil
 	}
@@ -323,7 +323,7 @@ func (h *Holder) sendIfDue(now Time) []Action {
 // needsPledges reports whether to ask the voters for pledges as well as the arbiter for a renewal (S10). That is so
 // when two renewal intervals have passed without an extension of a lease that an arbiter has given to this process.
 func (h *Holder) needsPledges(now Time) bool {
-	return h.fact.HasPledges() && h.ackedUntil != 0 && h.deadline != 0 && now+h.timings.TTL-2*h.timings.Renew() >= h.deadline
+	return h.fact.HasPledges() && h.ackedUntil != 0 && h.deadline != 0 && now+h.timings.TTL-2*h.timings.RenewInterval() >= h.deadline
 }
 
 // beginStop enters the phase Stopping and orders the units to stop, unless it has done so already.
@@ -428,7 +428,7 @@ func (h *Holder) Duty() Duty {
 		Term:       h.term,
 		Epoch:      h.fact.Epoch,
 		Until:      h.deadline,
-		FreshUntil: h.deadline - h.timings.Stale(),
+		FreshUntil: h.deadline - h.timings.StaleAfter(),
 		Runs:       h.unitsActive,
 		Leased:     h.MayStart(),
 		Lapsed:     h.lapsed,

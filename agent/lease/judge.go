@@ -78,7 +78,7 @@ func (a *Arbiter) judgeTermEnd(now Time, j *Judgement) {
 		if a.release.why != "" {
 			j.Reason += ": " + a.release.why
 		}
-		if a.termSince > 0 && now < a.termSince+a.timings.Renew()*2 && len(a.reports) == 0 {
+		if a.termSince > 0 && now < a.termSince+a.timings.RenewInterval()*2 && len(a.reports) == 0 {
 			j.Over = false // this arbiter was just elected: it has to hear the candidates first
 		}
 	case a.fence.switchedOff == a.fact.Holder:
@@ -140,7 +140,7 @@ func (a *Arbiter) silentFor(now Time) Time {
 // judgeFirstTerm fills in j for a cluster in which no master has ever served. It chooses the host that runs a control
 // plane, else the host with the newest datastore, else, after a while, a host with a replica or the founder.
 func (a *Arbiter) judgeFirstTerm(now Time, j *Judgement) {
-	if now < a.termSince+a.timings.Stale() {
+	if now < a.termSince+a.timings.StaleAfter() {
 		j.block(ReasonOther, "", "no master yet: waiting to hear the candidates")
 		return
 	}
@@ -158,7 +158,7 @@ func (a *Arbiter) judgeFirstTerm(now Time, j *Judgement) {
 		if r.OwnRevision > 0 && (newest == nil || r.OwnRevision > newest.OwnRevision) {
 			newest = &r
 		}
-		if waitedForData := now > a.termSince+a.timings.Blackout(); waitedForData && (r.Founder || r.Ready) && fallback == nil {
+		if waitedForData := now > a.termSince+a.timings.BlackoutWait(); waitedForData && (r.Founder || r.Ready) && fallback == nil {
 			fallback = &r // it has only a replica or no data, so hosts with data had time to arrive first
 		}
 	}

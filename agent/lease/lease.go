@@ -29,7 +29,7 @@
 //	    in that term is acknowledged.
 //	S5  H finishes stopping inside its lease. It begins TTL/3 before the end, and kills what
 //	    still runs TTL/6 before the end. Only while it sees that S9 covers its API may the units
-//	    wait for the next renewal instead, for [Timings.Silent].
+//	    wait for the next renewal instead, for [Timings.SilentWait].
 //	S6  Everything that acts for the master carries the term. A host that sees a higher term
 //	    stands down.
 //
@@ -142,8 +142,8 @@ const minPatience = 6 * time.Second
 // faster: a switch or a host that boots, an agent that restarts, a control plane that stops, a busy host.
 func (t Timings) Patience() time.Duration { return max(t.TTL, minPatience) }
 
-// Renew returns the pause between two renewals. It leaves six attempts in a lease.
-func (t Timings) Renew() time.Duration { return t.TTL / 6 }
+// RenewInterval returns the pause between two renewals. It leaves six attempts in a lease.
+func (t Timings) RenewInterval() time.Duration { return t.TTL / 6 }
 
 // StopBefore returns how long before the end of its lease the holder begins to stop its units (S5).
 func (t Timings) StopBefore() time.Duration { return t.TTL / 3 }
@@ -151,32 +151,32 @@ func (t Timings) StopBefore() time.Duration { return t.TTL / 3 }
 // KillBefore returns how long before the end of its lease the holder kills the units that still run (S5).
 func (t Timings) KillBefore() time.Duration { return t.TTL / 6 }
 
-// Silent returns how long a control plane that the kernel has silenced waits for the next renewal before it is stopped
+// SilentWait returns how long a control plane that the kernel has silenced waits for the next renewal before it is stopped
 // (S5). A network switch boots within that time.
-func (t Timings) Silent() time.Duration { return 10 * t.Patience() }
+func (t Timings) SilentWait() time.Duration { return 10 * t.Patience() }
 
-// Restart returns how much longer the arbiter waits for a holder that has announced a restart of its agent.
-func (t Timings) Restart() time.Duration { return 5 * t.Patience() }
+// RestartWait returns how much longer the arbiter waits for a holder that has announced a restart of its agent.
+func (t Timings) RestartWait() time.Duration { return 5 * t.Patience() }
 
-// Wait returns how long after its last ack the arbiter can be sure that the lease has ended (S3). The 2.1 % cover one
+// ExpiryWait returns how long after its last ack the arbiter can be sure that the lease has ended (S3). The 2.1 % cover one
 // clock that is 1 % slow and another that is 1 % fast; real hosts are off by less than 0.02 %. TTL/60 covers a timer
 // that fires late.
-func (t Timings) Wait() time.Duration { return t.TTL + t.TTL*21/1000 + t.TTL/60 }
+func (t Timings) ExpiryWait() time.Duration { return t.TTL + t.TTL*21/1000 + t.TTL/60 }
 
-// ShortestFor returns the shortest lease_ttl, in whole seconds, for a network on which a renewal takes as long as delay
+// ShortestTTLFor returns the shortest lease_ttl, in whole seconds, for a network on which a renewal takes as long as delay
 // to be acknowledged. With that lease the holder would begin to stop only if a renewal took twice as long.
-func ShortestFor(delay time.Duration) time.Duration {
-	// TTL/6 + 2·delay <= TTL - TTL/3, see Renew and StopBefore.
+func ShortestTTLFor(delay time.Duration) time.Duration {
+	// TTL/6 + 2·delay <= TTL - TTL/3, see RenewInterval and StopBefore.
 	return max(MinTTL, (4*delay + time.Second - 1).Truncate(time.Second))
 }
 
-// Stale returns the age from which the report of a candidate no longer counts.
-func (t Timings) Stale() time.Duration { return t.TTL / 2 }
+// StaleAfter returns the age from which the report of a candidate no longer counts.
+func (t Timings) StaleAfter() time.Duration { return t.TTL / 2 }
 
-// Blackout returns how long the arbiter waits for a holder that it has never heard, before it promotes a standby whose
+// BlackoutWait returns how long the arbiter waits for a holder that it has never heard, before it promotes a standby whose
 // lag it cannot measure. After a power cut of the whole site the hosts boot at different speeds, and the holder has the
 // newest data.
-func (t Timings) Blackout() time.Duration { return 10 * t.Patience() }
+func (t Timings) BlackoutWait() time.Duration { return 10 * t.Patience() }
 
 // PausePhase tells whether automatic promotion is switched off.
 type PausePhase string

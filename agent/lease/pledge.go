@@ -71,7 +71,7 @@ func (a *Arbiter) Pledge(now Time, from string, claim Claim, ttl time.Duration) 
 		p.to = claim
 		p.earlierUntil = max(p.earlierUntil, p.until)
 	}
-	p.until = max(p.until, now+Timings{f.Tenure.TTL}.Wait())
+	p.until = max(p.until, now+Timings{f.Tenure.TTL}.ExpiryWait())
 	return nil
 }
 
@@ -88,7 +88,7 @@ func (a *Arbiter) Clear(now Time, claim Claim) error {
 		pledgedUntil = 0
 	}
 	if p.unknownBefore != 0 && !offBlind {
-		pledgedUntil = max(pledgedUntil, p.unknownBefore+Timings{a.fact.Tenure.TTL}.Wait())
+		pledgedUntil = max(pledgedUntil, p.unknownBefore+Timings{a.fact.Tenure.TTL}.ExpiryWait())
 	}
 	switch {
 	case claim != a.fact.claim():

@@ -20,10 +20,10 @@ func TestUnclearedHolderIsNotSilent(t *testing.T) {
 	if _, refused := answer[0].(Refuse); !refused {
 		t.Fatalf("the answer before the holder is cleared: %v", answer)
 	}
-	if j := a.Judge(asked + tm.Renew()); j.Over {
+	if j := a.Judge(asked + tm.RenewInterval()); j.Over {
 		t.Errorf("the term ends before the next renewal: %s", j.Reason)
 	}
-	if !a.Judge(asked + tm.Wait()).Over {
+	if !a.Judge(asked + tm.ExpiryWait()).Over {
 		t.Error("the term does not end although the holder has stopped asking")
 	}
 }

@@ -82,11 +82,11 @@ type Suspected struct {
 
 func (Suspected) event() {}
 
-// Misses reports whether another host holds the term, has missed two renewals, and is still waited for. The caller then
+// HolderIsSilent reports whether another host holds the term, has missed two renewals, and is still waited for. The caller then
 // finds out whether the fault is the holder's or this host's, and answers with [Suspected].
-func (a *Arbiter) Misses(now Time) bool {
+func (a *Arbiter) HolderIsSilent(now Time) bool {
 	heldElsewhere := a.fact.Holder != a.node && a.holdsOpenTerm(a.fact.Holder, a.fact.Term)
-	return heldElsewhere && now >= a.lastHeardAt()+2*a.timings.Renew() && now < a.leaseEnd() && !offSuspicion
+	return heldElsewhere && now >= a.lastHeardAt()+2*a.timings.RenewInterval() && now < a.leaseEnd() && !offSuspicion
 }
 
 // onSuspected records whether this arbiter may be to blame for the holder's silence.
@@ -141,7 +141,7 @@ func (a *Arbiter) clientsLockedOut(now Time) (lockout clientLockout, lockedOut b
 	for from, p := range a.probes {
 		lockout.reachedAt = max(lockout.reachedAt, p.reachedAt(now))
 		lockout.reachedFor = max(lockout.reachedFor, p.ReachedFor)
-		if now-p.at > 3*a.timings.Probe() {
+		if now-p.at > 3*a.timings.ProbeInterval() {
 			continue
 		}
 		if p.ok {

@@ -42,7 +42,7 @@ func leadingArbiter() *Arbiter {
 
 func TestSuspicion(t *testing.T) {
 	const s = time.Second
-	usual := Timings{6 * s}.Wait()
+	usual := Timings{6 * s}.ExpiryWait()
 	for name, c := range map[string]struct {
 		events []Suspected
 		wait   time.Duration
@@ -59,7 +59,7 @@ func TestSuspicion(t *testing.T) {
 		if got := a.Judge(4 * s).WaitUntil; got != c.wait {
 			t.Errorf("%s: it waits for %v, want %v", name, got, c.wait)
 		}
-		if a.Misses(s) || !a.Misses(c.wait-1) || a.Misses(c.wait) {
+		if a.HolderIsSilent(s) || !a.HolderIsSilent(c.wait-1) || a.HolderIsSilent(c.wait) {
 			t.Errorf("%s: the silence is examined outside of the wait, or not within it", name)
 		}
 	}

@@ -71,7 +71,7 @@ func (a *Arbiter) onConfirmed(now Time, e Confirmed) []Action {
 func (a *Arbiter) noteAck(now Time, r Renewal, e Confirmed) {
 	a.pledges.cleared = a.fact.claim()
 	a.pledges.level = e.Level
-	if alive, _ := a.Alive(now); !alive {
+	if alive, _ := a.HolderAlive(now); !alive {
 		a.renewingSince = now
 	}
 	a.lastAck = now
@@ -170,7 +170,9 @@ func (a *Arbiter) lastHeardAt() Time { return max(a.lastAck, a.termSince, a.pled
 
 // leaseEnd returns when the arbiter stops waiting for a silent holder: its lease has certainly run out (S3), and any
 // extra wait has passed.
-func (a *Arbiter) leaseEnd() Time { return a.lastHeardAt() + a.longerTimings().Wait() + a.extraWait() }
+func (a *Arbiter) leaseEnd() Time {
+	return a.lastHeardAt() + a.longerTimings().ExpiryWait() + a.extraWait()
+}
 
 // longerTimings returns the timings of the holder or of this host, whichever has the longer
 // lease_ttl. They differ while an operator changes the setting host by host.
@@ -187,7 +189,7 @@ func (a *Arbiter) proposeLongerTTL(now Time, r Renewal) []Action {
 	if busy || r.TTL <= a.fact.TTL || r.TTL > MaxTTL {
 		return nil
 	}
-	a.machine.proposeAt = now + a.timings.Renew()
+	a.machine.proposeAt = now + a.timings.RenewInterval()
 	return []Action{ProposeMachine{a.fact.Term, a.fact.Holder, a.fact.Machine, r.TTL}}
 }
 
@@ -235,6 +237,6 @@ func (a *Arbiter) proposeOtherMachine(now Time, r Renewal) []Action {
 		}
 		a.machine.proposed = r.Machine
 	}
-	a.machine.proposeAt = now + a.timings.Renew()
+	a.machine.proposeAt = now + a.timings.RenewInterval()
 	return []Action{ProposeMachine{a.fact.Term, a.fact.Holder, a.machine.proposed, r.TTL}}
 }

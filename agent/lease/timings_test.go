@@ -8,9 +8,9 @@ import (
 // TestWaitsDoNotShrink: the waits for things outside relevo grow with a long lease, and stay with a short one.
 func TestWaitsDoNotShrink(t *testing.T) {
 	for name, wait := range map[string]func(Timings) time.Duration{
-		"a switch":   Timings.Silent,
-		"a restart":  Timings.Restart,
-		"a boot":     Timings.Blackout,
+		"a switch":   Timings.SilentWait,
+		"a restart":  Timings.RestartWait,
+		"a boot":     Timings.BlackoutWait,
 		"a volume":   func(tm Timings) time.Duration { return tm.Volume().TTL },
 		"a handover": func(tm Timings) time.Duration { return HandOverLimit(tm.TTL) },
 	} {

@@ -236,7 +236,7 @@ func (q VolumeQuestion) Lapsed() (lapse VolumeLapse, err error) {
 		case witness.TTL == 0 && witness.NotedTTL == 0 && !offVolumeBlind: // it did not answer, or remembers no renewal
 		case witness.Endless:
 			err = fmt.Errorf("%s does not fence its pods: its agent was stopped, a voter was away, or the cluster was paused", q.Host)
-		case witness.TTL != 0 && witness.Silent < max(q.Wait, Timings{witness.TTL}.Wait()) && !offVolumeWait:
+		case witness.TTL != 0 && witness.Silent < max(q.Wait, Timings{witness.TTL}.ExpiryWait()) && !offVolumeWait:
 			return lapse, ErrVolumeHeld
 		case !revokedIfRequired: // it could still grant a renewal
 		case witness.NotedTTL == 0:
@@ -245,7 +245,7 @@ func (q VolumeQuestion) Lapsed() (lapse VolumeLapse, err error) {
 			if lapse.Newest.TTL == 0 || isNewer {
 				lapse.Newest = witness
 			}
-		case witness.Silent >= max(q.LongWait, Timings{witness.NotedTTL}.Wait()) || offVolumeRestart:
+		case witness.Silent >= max(q.LongWait, Timings{witness.NotedTTL}.ExpiryWait()) || offVolumeRestart:
 			restarted = append(restarted, voter)
 		default:
 			justRestarted = append(justRestarted, voter)

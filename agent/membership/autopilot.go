@@ -113,7 +113,7 @@ func (m *Manager) PlanInput(servers []quorum.Server, members []gossip.Member, si
 			}
 			p := quorum.Peer{Node: other.Node, WantsVoter: other.Tags[cluster.TagVoter] != "", Candidate: other.Tags[cluster.TagCandidate] != "", StableFor: stable}
 			// The plan waits for who will want a vote. A lie about that changes no vote.
-			p.Soon = p.WantsVoter || other.Tags[cluster.TagRenews] != ""
+			p.WantsVoteSoon = p.WantsVoter || other.Tags[cluster.TagRenews] != ""
 			if !offDeclaration && wantsChange(servers, other) {
 				d, ok := m.declarationOf(other.Node)
 				switch {
@@ -133,7 +133,7 @@ func (m *Manager) PlanInput(servers []quorum.Server, members []gossip.Member, si
 					}
 				}
 			}
-			p.Soon = p.Soon && !p.WantsVoter
+			p.WantsVoteSoon = p.WantsVoteSoon && !p.WantsVoter
 			peers = append(peers, p)
 		}
 	}

@@ -43,7 +43,7 @@ func (m *Manager) SetFormerVoteAside(ctx context.Context) error {
 		return nil
 	}
 	cfg := m.cluster.QuorumConfig()
-	s, err := quorum.Known(cfg)
+	s, err := quorum.LastKnownState(cfg)
 	if err != nil {
 		return nil // OpenQuorum, which follows, reports it better
 	}

@@ -53,7 +53,7 @@ func (h *Handler) resendFailover(ctx context.Context, failover manualFailover) {
 	timings := lease.Timings{TTL: h.cluster.Config.LeaseTTL}
 	ctx, cancel := context.WithTimeout(ctx, lease.HandOverLimit(timings.TTL))
 	defer cancel()
-	ticker := time.NewTicker(timings.Renew() / 2)
+	ticker := time.NewTicker(timings.RenewInterval() / 2)
 	defer ticker.Stop()
 	arbiterKnows := true
 	var nextAttempt time.Time
@@ -73,7 +73,7 @@ func (h *Handler) resendFailover(ctx context.Context, failover manualFailover) {
 		if err == nil && view.Arbiter != failover.arbiter {
 			arbiterKnows = false
 			failover.arbiter = view.Arbiter
-			nextAttempt = time.Now().Add(timings.Stale() + timings.Renew()/2) // a new arbiter has to hear the others first
+			nextAttempt = time.Now().Add(timings.StaleAfter() + timings.RenewInterval()/2) // a new arbiter has to hear the others first
 		}
 		if arbiterKnows || failover.arbiter == "" || time.Now().Before(nextAttempt) {
 			continue
@@ -82,7 +82,7 @@ func (h *Handler) resendFailover(ctx context.Context, failover manualFailover) {
 		if _, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathRequest, failover.request, h.execute); err != nil {
 			h.log.Warn("the new arbiter has not taken over the order to fail over",
 				"arbiter", failover.arbiter, "by", failover.request.By, "err", err)
-			nextAttempt = time.Now().Add(timings.Renew())
+			nextAttempt = time.Now().Add(timings.RenewInterval())
 			continue
 		}
 		arbiterKnows = true

@@ -34,7 +34,7 @@ func judgeLease(ttl, worst, over time.Duration) api.Finding {
 	least := config.DefaultLeaseTTL
 	if over >= leaseWatched {
 		f.What += fmt.Sprintf("; renewals were at most %v late in the last %s", worst.Round(time.Millisecond), config.Short(over.Truncate(time.Hour)))
-		least = min(max(least, lease.ShortestFor(worst)), lease.MaxTTL)
+		least = min(max(least, lease.ShortestTTLFor(worst)), lease.MaxTTL)
 	}
 	advice := fmt.Sprintf("set `lease_ttl: %s` on every host and restart the agents one after the other", config.Short(least))
 	switch {

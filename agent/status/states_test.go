@@ -144,7 +144,7 @@ func (s state) forecast() *mastership.Forecast {
 		}
 	}
 	j := a.Judge(stateNow)
-	return &mastership.Forecast{Possible: j.Possible, To: j.To, Why: j.Why, Notes: j.Notes, Evidence: j.Evidence, Over: j.Over, Young: a.Young(stateNow), Settling: a.Settling(stateNow),
+	return &mastership.Forecast{Possible: j.Possible, To: j.To, Why: j.Why, Notes: j.Notes, Evidence: j.Evidence, Over: j.Over, Young: a.JustElected(stateNow), Settling: a.Settling(stateNow),
 		Blockers: j.Blockers, Verdicts: j.Verdicts}
 }
 

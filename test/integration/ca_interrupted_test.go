@@ -21,7 +21,7 @@ func waitsFor(w *testcluster.World, names ...string) {
 	w.T.Helper()
 	w.Until(3*time.Minute, "the change of the CA waits for them alone", func() bool {
 		t := w.Hosts[0].State().Trust
-		return t.CA.Stage == 2 && slices.Equal(t.Waiting(), names)
+		return t.CA.Stage == 2 && slices.Equal(t.AwaitingNewCert(), names)
 	})
 }
 

@@ -200,7 +200,7 @@ func TestCAFinish(t *testing.T) {
 			t.Errorf("too early: %v", err)
 		}
 		w.Until(3*time.Minute, "only m4 is missing", func() bool {
-			return slices.Equal(n1.State().Trust.Waiting(), []string{"m4"}) && n1.State().Trust.CA.Stage == 2
+			return slices.Equal(n1.State().Trust.AwaitingNewCert(), []string{"m4"}) && n1.State().Trust.CA.Stage == 2
 		})
 		d, err := n1.Order(finish)
 		if err != nil || !strings.Contains(d.Text, "relevo token create --replace m4") {

@@ -115,7 +115,7 @@ func TestSilentMasterWithOpenPort(t *testing.T) {
 		n1, n2 := w.Host("n1"), w.Host("n2")
 		n1.DialBy(func(c net.Conn) net.Conn { return mute{c} })
 		w.Net.Strand(n1.IP)
-		w.Until(lease.Timings{TTL: ttl}.Wait()+100*time.Millisecond, "the next term is given", func() bool { return n2.Term() == 2 })
+		w.Until(lease.Timings{TTL: ttl}.ExpiryWait()+100*time.Millisecond, "the next term is given", func() bool { return n2.Term() == 2 })
 	})
 }
 

@@ -52,7 +52,7 @@ func TestFenceDevice(t *testing.T) {
 		if len(asked) != 1 || asked[0].Node != "n1" || asked[0].Term != 1 || asked[0].Address != n1.IP || asked[0].Cluster != "home" {
 			t.Errorf("the device was told %+v", asked)
 		}
-		if d := w.Now() - cut; d > tm.Wait() {
+		if d := w.Now() - cut; d > tm.ExpiryWait() {
 			t.Errorf("with the fence the API is back after %v, which is more than the lease", d)
 		}
 	})

@@ -141,7 +141,7 @@ func (x *testWatch) lookLocked() {
 	}
 	tm := lease.Timings{TTL: x.watchTTL}
 	left := x.note.Deadline - tm.KillBefore() - x.World.Now()
-	if left <= 0 && x.WaitAllowed && x.FenceAt != 0 && x.World.Now() < x.note.Deadline+tm.Silent() {
+	if left <= 0 && x.WaitAllowed && x.FenceAt != 0 && x.World.Now() < x.note.Deadline+tm.SilentWait() {
 		left = 100 * time.Millisecond
 	}
 	if left > 0 {

@@ -40,9 +40,9 @@ const maxPastChanges = 16
 
 const maxCert = 2 << 10 // bytes of one certificate; they have about 500
 
-// Waiting returns the members that have no certificate from the new CA yet. It returns nil unless the CA is being
+// AwaitingNewCert returns the members that have no certificate from the new CA yet. It returns nil unless the CA is being
 // changed.
-func (t Trust) Waiting() (nodes []string) {
+func (t Trust) AwaitingNewCert() (nodes []string) {
 	if t.CA.Stage == stageIdle {
 		return nil
 	}
@@ -214,8 +214,8 @@ func BeginCA(stage int, old, next, cross []byte, by string) Command {
 	return Command{Op: OpCA, Epoch: uint64(stage), CA: &Authorities{Certs: [][]byte{old, next}, Cross: cross, Stage: stageNewAccepted, By: sanitize.Line(by, maxText)}}
 }
 
-// TurnCA returns the command that makes the new CA issue certificates from now on.
-func TurnCA(a Authorities) Command {
+// ActivateCA returns the command that makes the new CA issue certificates from now on.
+func ActivateCA(a Authorities) Command {
 	return Command{Op: OpCA, Epoch: stageNewAccepted, CA: &Authorities{Certs: [][]byte{a.Certs[1], a.Certs[0]}, Cross: a.Cross, Stage: stageNewInUse}}
 }
 

@@ -74,11 +74,11 @@ func TestChangeOfCA(t *testing.T) {
 	x.do(BeginCA(0, old, next, cross, "ann"), "at stage 1")
 	x.do(BeginCA(1, dud, next, cross, "ann"), "not the one that issues")
 	x.do(BeginCA(1, old, next, cross, "ann"), "") // the first new CA's key was lost
-	if got := x.s.Trust.Waiting(); len(got) != 3 {
+	if got := x.s.Trust.AwaitingNewCert(); len(got) != 3 {
 		t.Errorf("waiting for %v", got)
 	}
-	x.do(TurnCA(Authorities{Certs: [][]byte{old, dud}, Cross: cross}), "not the CAs that were agreed on")
-	x.do(TurnCA(x.s.Trust.CA), "")
+	x.do(ActivateCA(Authorities{Certs: [][]byte{old, dud}, Cross: cross}), "not the CAs that were agreed on")
+	x.do(ActivateCA(x.s.Trust.CA), "")
 	x.do(CancelCA(x.s.Trust.CA, "ann"), "at stage 2, not 1")
 	x.do(token("CCCCCCCC"), "")
 	x.do(access("phone", old), "being changed") // the old CA signed it, a moment too early
@@ -90,7 +90,7 @@ func TestChangeOfCA(t *testing.T) {
 	x.do(RenewedBy(next, []string{"n9"}), "no member")
 	x.do(RenewedBy(next, []string{"n3", "n1"}), "")
 	x.do(RenewedBy(next, []string{"n1"}), "")
-	if got := x.s.Trust.Waiting(); !slices.Equal(got, []string{"n2"}) {
+	if got := x.s.Trust.AwaitingNewCert(); !slices.Equal(got, []string{"n2"}) {
 		t.Errorf("waiting for %v", got)
 	}
 	x.do(Expel("n1", "ann", ""), "")
@@ -98,7 +98,7 @@ func TestChangeOfCA(t *testing.T) {
 	if r := x.s.Trust.Removed; len(r) != 2 || !bytes.Equal(r[0].Key, key(1)) || !bytes.Equal(r[1].Key, key(2)) {
 		t.Errorf("the keys of who was removed: %+v", r)
 	}
-	if got := x.s.Trust.Waiting(); len(got) != 0 {
+	if got := x.s.Trust.AwaitingNewCert(); len(got) != 0 {
 		t.Errorf("waiting for %v", got)
 	}
 	x.do(BeginCA(2, old, third, cross, "ann"), "cannot go from stage 2 to 1")
@@ -111,7 +111,7 @@ func TestChangeOfCA(t *testing.T) {
 	}
 	x.do(BeginCA(0, old, third, cross, "ann"), "not the one that issues")
 	x.do(BeginCA(0, next, third, []byte("cross 3"), "ann"), "")
-	x.do(TurnCA(x.s.Trust.CA), "")
+	x.do(ActivateCA(x.s.Trust.CA), "")
 	x.do(EndCA(x.s.Trust.CA), "")
 	if got := string(bytes.Join(x.s.Trust.CA.Past, []byte(" "))); got != "cross cross 3" {
 		t.Errorf("of the changes that have ended %q is kept", got)
@@ -123,7 +123,7 @@ func TestChangeOfCA(t *testing.T) {
 	for i := range maxPastChanges + 2 {
 		now := x.s.Trust.CA.Certs[0]
 		x.do(BeginCA(0, now, []byte{byte(i)}, []byte{byte(i)}, "ann"), "")
-		x.do(TurnCA(x.s.Trust.CA), "")
+		x.do(ActivateCA(x.s.Trust.CA), "")
 		x.do(EndCA(x.s.Trust.CA), "")
 	}
 	if got := x.s.Trust.CA.Past; len(got) != maxPastChanges || got[maxPastChanges-1][0] != maxPastChanges+1 || len(many.Trust.CA.Past) != 2 {
@@ -172,7 +172,7 @@ func TestRemovedForgotten(t *testing.T) {
 	x.do(Expel("one-more", "ann", ""), "rotate ca")
 	x.do(BeginCA(0, old, next, cross, "ann"), "")
 	x.do(Expel("one-more", "ann", ""), "rotate ca")
-	x.do(TurnCA(x.s.Trust.CA), "")
+	x.do(ActivateCA(x.s.Trust.CA), "")
 	x.do(Expel("one-more", "ann", ""), "rotate ca")
 	x.do(RenewedBy(next, []string{"n1"}), "")
 	x.do(EndCA(x.s.Trust.CA), "")

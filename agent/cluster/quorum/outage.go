@@ -2,15 +2,15 @@ package quorum
 
 import "time"
 
-// Regained returns when this node last found an arbiter after it had known none for much longer than an election takes.
+// ArbiterRegainedAt returns when this node last found an arbiter after it had known none for much longer than an election takes.
 // The zero time means that there was no such outage.
-func (q *Quorum) Regained() time.Time {
+func (q *Quorum) ArbiterRegainedAt() time.Time {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.regainedAt
 }
 
-// noteArbiter records a change of the arbiter for [Quorum.Regained]. arbiter is "" if none is known.
+// noteArbiter records a change of the arbiter for [Quorum.ArbiterRegainedAt]. arbiter is "" if none is known.
 func (q *Quorum) noteArbiter(arbiter string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -19,7 +19,7 @@ func TestRegainedAfterOutageOnly(t *testing.T) {
 		c.net.cut(true, []string{old}, others)
 		time.Sleep(time.Minute)
 		for _, name := range others {
-			if at := c.nodes[name].Regained(); !at.IsZero() {
+			if at := c.nodes[name].ArbiterRegainedAt(); !at.IsZero() {
 				t.Errorf("%s takes an election for an outage that ended at %v", name, at)
 			}
 		}
@@ -35,7 +35,7 @@ func TestRegainedAfterOutageOnly(t *testing.T) {
 		back := time.Now()
 		time.Sleep(time.Minute)
 		for _, name := range others {
-			if at := c.nodes[name].Regained(); at.Before(back) {
+			if at := c.nodes[name].ArbiterRegainedAt(); at.Before(back) {
 				t.Errorf("%s regained the quorum at %v, but the switch returned at %v", name, at, back)
 			}
 		}

@@ -11,13 +11,13 @@ import (
 
 // Peer is a member that is alive, or a voter that is away, with what Plan needs to know about it.
 type Peer struct {
-	Node       string
-	Away       bool          // it is a voter, and gossip does not hear it; only Node and StableFor count
-	DiskFailed bool          // it counts as away because its disk has failed
-	WantsVoter bool          // its configuration allows it to vote
-	Candidate  bool          // it can run the control plane
-	Soon       bool          // it will want a vote soon: it has lost its stored vote (see Suspend), or was not asked yet
-	StableFor  time.Duration // time that it has been alive, or away, without interruption
+	Node          string
+	Away          bool          // it is a voter, and gossip does not hear it; only Node and StableFor count
+	DiskFailed    bool          // it counts as away because its disk has failed
+	WantsVoter    bool          // its configuration allows it to vote
+	Candidate     bool          // it can run the control plane
+	WantsVoteSoon bool          // it will want a vote soon: it has lost its stored vote (see Suspend), or was not asked yet
+	StableFor     time.Duration // time that it has been alive, or away, without interruption
 }
 
 // StepKind is the kind of a Step.
@@ -97,7 +97,7 @@ func Plan(servers []Server, members []Peer, left []string, holder string) []Step
 	var eligible []Peer // members that could get a vote
 	expectsVoter := false
 	for _, p := range alive {
-		expectsVoter = expectsVoter || p.Soon
+		expectsVoter = expectsVoter || p.WantsVoteSoon
 		if !p.WantsVoter || slices.Contains(staying, p.Node) {
 			continue
 		}

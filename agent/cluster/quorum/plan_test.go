@@ -23,7 +23,7 @@ func servers(words string) (out []Server) {
 func peers(words string) (out []Peer) {
 	for _, w := range strings.Fields(words) {
 		name, flags, _ := strings.Cut(w, ":")
-		p := Peer{Node: name, WantsVoter: strings.Contains(flags, "v"), Candidate: strings.Contains(flags, "c"), Away: strings.Contains(flags, "a"), Soon: strings.Contains(flags, "s"), StableFor: time.Hour}
+		p := Peer{Node: name, WantsVoter: strings.Contains(flags, "v"), Candidate: strings.Contains(flags, "c"), Away: strings.Contains(flags, "a"), WantsVoteSoon: strings.Contains(flags, "s"), StableFor: time.Hour}
 		if strings.Contains(flags, "y") {
 			p.StableFor = time.Second
 		}

@@ -92,7 +92,7 @@ type Quorum struct {
 	closed          bool
 	failedTransfers map[string]time.Time // last failed transfer to each node
 	lostAt          time.Time            // since when no arbiter is known; zero if one is, or none ever was
-	regainedAt      time.Time            // see Regained
+	regainedAt      time.Time            // see ArbiterRegainedAt
 	running         sync.WaitGroup
 	closeOnce       sync.Once
 	closing         chan struct{}

@@ -89,9 +89,9 @@ func (s State) afterRecovery(node string, r Recovery) (State, error) {
 	return s, s.check()
 }
 
-// Known returns the state that a node knew when it last took part in the vote in cfg.Dir, or the
+// LastKnownState returns the state that a node knew when it last took part in the vote in cfg.Dir, or the
 // zero State if it never did. Nobody else may use cfg.Dir meanwhile.
-func Known(cfg Config) (state State, err error) {
+func LastKnownState(cfg Config) (state State, err error) {
 	if _, err := os.Stat(filepath.Join(cfg.Dir, ballotFile)); errors.Is(err, os.ErrNotExist) {
 		return State{}, nil
 	}

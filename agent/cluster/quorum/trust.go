@@ -221,7 +221,8 @@ func (s State) changeTrust(c Command) (Trust, error) {
 			i := slices.IndexFunc(t.Tokens, func(k Token) bool { return k.ID == c.ID })
 			t.Tokens[i].Used++
 		}
-		return t, t.enrol(c)
+		err := t.enrol(c)
+		return t, err
 
 	case OpEnrol:
 		m, isMember := t.Member(c.Node)
@@ -234,20 +235,24 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		if i := slices.IndexFunc(t.Removed, func(r Removed) bool { return r.Node == c.Node }); i >= 0 {
 			return t, fmt.Errorf("%s was removed from the cluster by %s: it can join again with a token", c.Node, orNobody(t.Removed[i].By))
 		}
-		return t, t.enrol(c)
+		err := t.enrol(c)
+		return t, err
 
 	case OpReplace:
 		var err error
 		if t.Removed, err = t.withRemoved(c, "replaced by another board"); err != nil {
 			return t, err
 		}
-		return t, t.enrol(c)
+		err = t.enrol(c)
+		return t, err
 
 	case OpCA:
-		return t, t.changeCA(c)
+		err := t.changeCA(c)
+		return t, err
 
 	case OpRenewed:
-		return t, t.noteRenewed(c)
+		err := t.noteRenewed(c)
+		return t, err
 
 	case OpRemove:
 		_, issued := s.IssuedOn(c.Node)

@@ -90,7 +90,7 @@ func (c *controller) propose(ctx context.Context, term uint64, cmd quorum.Comman
 		var refused *quorum.Refused
 		notTaken := errors.Is(err, quorum.ErrNotTaken)
 		if notTaken { // raft is busy or changing its leader; without a pause the arbiter would retry at once
-			wait.For(c.runCtx, c.timings.Renew()/4)
+			wait.For(c.runCtx, c.timings.RenewInterval()/4)
 		}
 		if notTaken || errors.As(err, &refused) {
 			c.post(c.runCtx, lease.Proposed{Term: term, Refused: true})

@@ -105,7 +105,7 @@ func (s *Supervisor) handleRaftTerm(ctx context.Context, _ string, in raftTermRe
 // term has not reached this voter yet, it waits for it for one renewal interval.
 func (s *Supervisor) clearNewHolder(ctx context.Context, claim lease.Claim) error {
 	c := s.controller
-	ctx, cancel := context.WithTimeout(ctx, c.timings.Renew())
+	ctx, cancel := context.WithTimeout(ctx, c.timings.RenewInterval())
 	defer cancel()
 	for {
 		var refusal error

@@ -59,7 +59,7 @@ func (s *Supervisor) handleConfirmers(ctx context.Context, from string, in confi
 		err := c.runInLoop(ctx, func() {
 			c.step(c.runCtx, asked)
 			recorded = lease.Recorded{Term: c.fact.ServedTerm, ID: c.fact.Confirmers.ID}
-			recording = c.arbiter.Recording()
+			recording = c.arbiter.RecordsConfirmers()
 		})
 		if err != nil || !recording {
 			return recorded, err

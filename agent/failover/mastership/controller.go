@@ -239,7 +239,7 @@ func (c *controller) run(ctx context.Context) error {
 		c.publishPhase()
 		now := c.clock()
 		c.onTurn(c.watchdogLimit(now))
-		if c.arbiter.Misses(now) {
+		if c.arbiter.HolderIsSilent(now) {
 			wait.Wake(c.holderMissed)
 		}
 		if c.host != nil && now >= c.nextReport {
@@ -263,7 +263,7 @@ func (c *controller) watchdogLimit(now lease.Time) time.Duration {
 // nextWake returns when the loop has to run even without an event. That is at least once per renewal interval, for
 // systemd's watchdog.
 func (c *controller) nextWake(now lease.Time) lease.Time {
-	at := min(now+c.timings.Renew(), c.arbiter.Wake(now))
+	at := min(now+c.timings.RenewInterval(), c.arbiter.Wake(now))
 	if c.host != nil {
 		at = min(at, c.holder.Wake(now), c.nextReport)
 	}
@@ -290,7 +290,7 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 	case lease.Acked, lease.Pledged, lease.Promoted, lease.Units, lease.StepDown, lease.ArbiterKnown, lease.NotRenewed, lease.Answering:
 		if c.host != nil {
 			if a, ok := ev.(lease.Acked); ok {
-				c.lateness.record(now, a, c.quorum.RaftTerm(), c.timings.Renew())
+				c.lateness.record(now, a, c.quorum.RaftTerm(), c.timings.RenewInterval())
 				c.reportAfterAck(now)
 			}
 			c.stepHolder(ctx, now, ev)
@@ -335,7 +335,7 @@ func (c *controller) publishPhase() {
 		c.loggedPhase = phase
 		if c.holder.Duty().Lapsed {
 			c.log.Warn("the lease has ended: the control plane is silent, and waits for the voters",
-				"term", c.holder.Term(), "at_most", c.timings.Silent())
+				"term", c.holder.Term(), "at_most", c.timings.SilentWait())
 		}
 	}
 	c.onPhase(c.holder.Phase(), c.holder.Duty())

@@ -35,10 +35,10 @@ func (c *controller) startFailover(request api.Order, done *api.Done) error {
 	note := lease.NoteOn(judgement.To, judgement.Verdicts, judgement.Notes)
 	switch {
 	case request.Force && judgement.Blockers.Has(lease.ReasonJustReady): // not recorded as in sync, and the term is not over
-		c.arbiter.Withdraw()
+		c.arbiter.CancelFailover()
 		return fmt.Errorf("the lease of %s has not run out yet: try again in %v", c.fact.Holder, max(time.Second, remaining).Round(time.Second))
 	case !judgement.Possible && !judgement.Due:
-		c.arbiter.Withdraw()
+		c.arbiter.CancelFailover()
 		return failoverRefusal(judgement)
 	case now < judgement.WaitUntil && !judgement.Over:
 		done.Text = fmt.Sprintf("%s is promoted in %v, when the old lease has surely run out; %s",
@@ -54,7 +54,7 @@ func (c *controller) startFailover(request api.Order, done *api.Done) error {
 
 // checkFailoverAllowed returns an error if the arbiter is too new to judge, the master is alive, or the cluster is paused.
 func (c *controller) checkFailoverAllowed(now lease.Time) error {
-	alive, known := c.arbiter.Alive(now)
+	alive, known := c.arbiter.HolderAlive(now)
 	state := c.quorum.State()
 	switch {
 	case !c.arbiter.Leading() || (!known && !state.Released):

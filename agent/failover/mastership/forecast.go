@@ -134,7 +134,7 @@ func (s *Supervisor) ForecastSettled(ctx context.Context, to string) (Forecast, 
 	if err != nil || (!forecast.Young && ready) {
 		return forecast, err
 	}
-	renewInterval := lease.Timings{TTL: s.cluster.Config.LeaseTTL}.Renew()
+	renewInterval := lease.Timings{TTL: s.cluster.Config.LeaseTTL}.RenewInterval()
 	if !wait.For(ctx, 3*renewInterval/2) {
 		return forecast, ctx.Err()
 	}

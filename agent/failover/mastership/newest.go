@@ -53,7 +53,7 @@ func (c *controller) promoteIfNewest(term uint64, useOwnDatastore bool) {
 		c.startPromotion(term, useOwnDatastore)
 		return
 	}
-	patience := c.timings.Blackout()
+	patience := c.timings.BlackoutWait()
 	if useOwnDatastore && c.dataCheck.passed { // the SD card cannot have been swapped since, so wait for nobody
 		patience = 0
 	}
@@ -128,7 +128,7 @@ func stepDownFor(term uint64, outdated *readiness.Outdated) lease.StepDown {
 // awaitSuccessor returns the standby that would get the next term if this host gave its own back; the zero value = none.
 // It waits for one until deadline, but gives up at once in a pause, or if no other host is recorded as in sync.
 func (s *Supervisor) awaitSuccessor(ctx context.Context, deadline lease.Time) lease.Verdict {
-	renew := s.controller.timings.Renew()
+	renew := s.controller.timings.RenewInterval()
 	deadline = max(deadline, s.cluster.Clock()+2*renew) // leave the standbys time to report
 	for {
 		state := s.cluster.Quorum.State()

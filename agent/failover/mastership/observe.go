@@ -61,7 +61,7 @@ func (c *controller) reportFailovers(ctx context.Context) {
 	if c.arbiterSeenAt == 0 && c.quorum.Leader() != "" {
 		c.arbiterSeenAt = now + 1 // never 0, which means "not yet"
 	}
-	caughtUp := c.arbiterSeenAt != 0 && now > c.arbiterSeenAt+c.timings.Renew() // raft has replayed what was missed
+	caughtUp := c.arbiterSeenAt != 0 && now > c.arbiterSeenAt+c.timings.RenewInterval() // raft has replayed what was missed
 	for _, change := range history {
 		if change.Term <= c.seenTerm {
 			continue

@@ -64,7 +64,7 @@ func (s *Supervisor) probeMaster(ctx context.Context) error {
 		return nil
 	}
 	timings := lease.Timings{TTL: s.cluster.Config.LeaseTTL}
-	state := probeState{prober: newProber(s.caFile()), period: timings.Probe(), loggedReachable: true}
+	state := probeState{prober: newProber(s.caFile()), period: timings.ProbeInterval(), loggedReachable: true}
 	defer state.prober.close()
 	ticker := time.NewTicker(state.period)
 	defer ticker.Stop()

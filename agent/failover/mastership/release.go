@@ -36,7 +36,7 @@ func (c *controller) releaseTerm(ctx context.Context, release lease.Release) {
 		if !done {
 			return // the term is parked, another drain is under way, or ctx has ended
 		}
-		ctx, cancel := context.WithTimeout(ctx, 2*c.timings.Renew())
+		ctx, cancel := context.WithTimeout(ctx, 2*c.timings.RenewInterval())
 		defer cancel()
 		if err := c.sendRelease(ctx, release, epoch); err != nil {
 			// Throttled, because an unreachable host never hears of the commit and keeps trying.

@@ -56,9 +56,9 @@ func (c *controller) sendReport(ctx context.Context, now lease.Time) {
 	report := c.ownReport(now)
 	delivered := c.reportFollows && c.carriedReport != nil && sameReport(*c.carriedReport, report)
 	c.carriedReport = nil
-	c.nextReport = now + c.timings.Renew()
+	c.nextReport = now + c.timings.RenewInterval()
 	if c.reportFollows { // the next ack may be a little later than this one
-		c.nextReport += c.timings.Renew() / 4
+		c.nextReport += c.timings.RenewInterval() / 4
 		c.reportFollows = false
 	}
 	if delivered {

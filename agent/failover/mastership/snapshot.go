@@ -49,7 +49,7 @@ func (c *controller) snapshot(ctx context.Context) (s Snapshot, err error) {
 		if c.arbiter.Leading() {
 			s.Arbiter = true
 			s.Forecast = c.arbiter.Judge(s.Now)
-			s.Young = c.arbiter.Young(s.Now)
+			s.Young = c.arbiter.JustElected(s.Now)
 			s.Settling = c.arbiter.Settling(s.Now)
 		}
 	})

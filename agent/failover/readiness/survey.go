@@ -223,7 +223,7 @@ func (c *Checker) Problems() []api.Problem {
 	}
 	if silent := c.awaitedCandidates.Load(); silent != nil && len(*silent) > 0 {
 		nodes := strings.Join(*silent, ", ")
-		longestWait := lease.Timings{TTL: c.cluster.Config.LeaseTTL}.Blackout()
+		longestWait := lease.Timings{TTL: c.cluster.Config.LeaseTTL}.BlackoutWait()
 		return []api.Problem{{
 			Severity: api.Warning,
 			Code:     api.CodeDataOutdatedWait,

@@ -95,7 +95,7 @@ func (g *Guard) Writes() *api.Writes {
 		writes.Why = "the master cannot hold the API's answers: " + o.broken.Error()
 		writes.Do = "relevo tries again by itself; on a kernel that lacks a module " +
 			"`synchronous: false` under `candidate: replica:` ends this warning"
-	case g.machine != nil && g.machine.Stands():
+	case g.machine != nil && g.machine.WaitsForVoters():
 		writes.Why = "no standby confirms, and the API's answers wait until the voters have agreed to go on without"
 		writes.Do = "if this stays, check the network of " + g.cluster.Config.Node + ": it may be cut off"
 	default:

@@ -67,7 +67,7 @@ func (l Lease) StopAt() time.Duration { return l.Deadline - lease.Timings{TTL: l
 func (l Lease) KillAt() time.Duration { return l.Deadline - lease.Timings{TTL: l.TTL}.KillBefore() }
 
 // WaitUntil returns when the fence stops units that the kernel has silenced.
-func (l Lease) WaitUntil() time.Duration { return l.Deadline + lease.Timings{TTL: l.TTL}.Silent() }
+func (l Lease) WaitUntil() time.Duration { return l.Deadline + lease.Timings{TTL: l.TTL}.SilentWait() }
 
 // Write replaces the file in one step, so that a reader never sees half of it. It does not
 // sync: tmpfs has no disk.

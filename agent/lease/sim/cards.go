@@ -26,7 +26,7 @@ var cardFaults = []fault{
 				w.after(w.between(0, 10*time.Second), n.powerOn)
 			}
 		}
-		w.after(2*w.tm.Blackout(), late.powerOn)
+		w.after(2*w.tm.BlackoutWait(), late.powerOn)
 		return late.name
 	}},
 }

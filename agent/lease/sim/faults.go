@@ -133,7 +133,7 @@ var faults = []fault{
 		}
 		life := n.life
 		n.restarts = n.mayWait
-		w.after(2*w.tm.Renew(), func() {
+		w.after(2*w.tm.RenewInterval(), func() {
 			if n.life == life {
 				n.exitAt = w.now + d
 				n.endAgent(true)

@@ -138,7 +138,7 @@ func (n *node) checkReach() {
 	switch {
 	case !unreachable:
 		n.unreachable = false
-		n.afterLocal(n.w.tm.Probe(), n.checkReach)
+		n.afterLocal(n.w.tm.ProbeInterval(), n.checkReach)
 	case !n.unreachable:
 		n.afterLocal(2*connectLimit, func() {
 			n.w.trace("%s finds that it is unreachable", n.name)

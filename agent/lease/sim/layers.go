@@ -39,7 +39,7 @@ func (n *node) fenceCoversAPI() bool {
 // waitsInSilence reports whether the units may run beside the next master: the kernel silences them, and the time for
 // which they may wait for a renewal has not ended.
 func (n *node) waitsInSilence() bool {
-	return n.waited && !n.fenceOpen() && n.clock()-n.w.tm.Silent()-time.Second < n.silentAt
+	return n.waited && !n.fenceOpen() && n.clock()-n.w.tm.SilentWait()-time.Second < n.silentAt
 }
 
 // heard reports whether a client could get an answer from this host.
@@ -104,7 +104,7 @@ func (n *node) startWatch() {
 			return
 		}
 		pause := min(n.note.Deadline-tm.StopBefore()-n.clock(), tm.TTL/2)
-		if pause <= 0 && n.mayWait && n.clock()-tm.Silent() < n.note.Deadline {
+		if pause <= 0 && n.mayWait && n.clock()-tm.SilentWait() < n.note.Deadline {
 			pause = tm.TTL / 24
 		}
 		if pause <= 0 {

@@ -248,7 +248,7 @@ func (n *node) endAgent(restart bool) {
 func (n *node) loop() {
 	now := n.clock()
 	n.stepArbiter(lease.Tick{})
-	at := min(now+n.w.tm.Renew(), n.arbiter.Wake(now))
+	at := min(now+n.w.tm.RenewInterval(), n.arbiter.Wake(now))
 	if n.holder != nil {
 		n.stepHolder(lease.Tick{})
 		n.observeDisk()

@@ -99,7 +99,7 @@ func (c *Checker) Run(ctx context.Context) error {
 	wg.Go(func() { c.watchSilence(ctx) })
 	pause := recheck
 	for round := 0; wait.For(ctx, pause); round++ {
-		pause = lease.Timings{TTL: c.cluster.Config.LeaseTTL}.Probe()
+		pause = lease.Timings{TTL: c.cluster.Config.LeaseTTL}.ProbeInterval()
 		unreachable := c.check(ctx, round, request{Connect: true, Unreachable: c.cluster.IsUnreachable(c.node)})
 		if unreachable {
 			pause = recheck

@@ -11,7 +11,7 @@ import (
 func (c *Checker) watchSilence(ctx context.Context) {
 	for wait.On(ctx, c.leases.HolderMissed()) {
 		c.examineSilence(ctx)
-		wait.For(ctx, lease.Timings{TTL: c.cluster.Config.LeaseTTL}.Renew())
+		wait.For(ctx, lease.Timings{TTL: c.cluster.Config.LeaseTTL}.RenewInterval())
 		select {
 		case <-c.leases.HolderMissed(): // The silence may have ended since. If not, the arbiter says so again.
 		default:

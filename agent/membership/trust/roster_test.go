@@ -73,7 +73,7 @@ func FuzzRoster(f *testing.F) {
 		if len(rules.CAs) != len(r.CA.Certs) || (r.CA.Stage > 0) != (rules.Former != nil) || len(rules.CAs) > 2 {
 			t.Errorf("%d CAs of %d, former %v in stage %d", len(rules.CAs), len(r.CA.Certs), rules.Former != nil, r.CA.Stage)
 		}
-		for _, n := range r.Trust().Waiting() {
+		for _, n := range r.Trust().AwaitingNewCert() {
 			if !rules.Waiting[n] {
 				t.Errorf("%s is not waited for", n)
 			}

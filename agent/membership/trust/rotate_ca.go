@@ -55,7 +55,7 @@ func (r *Registrar) storeCAs(former, roster cluster.Roster) error {
 	if was.Stage == 1 && slices.Equal(was.Certs[0], now.Certs[0]) {
 		return peer.PruneAuthority(dir) // the change was cancelled: all certificates are as good as before
 	}
-	for _, n := range former.Trust().Waiting() {
+	for _, n := range former.Trust().AwaitingNewCert() {
 		if n != r.node {
 			r.cluster.Port.DropNode(n)
 		} else if r.cluster.Identity.Outdated() {
@@ -147,7 +147,7 @@ func (r *Registrar) CancelCA(ctx context.Context, o api.Order, d api.Done) (api.
 // finishCA ends a change of the CA although members are missing, on the arbiter.
 func (r *Registrar) finishCA(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
 	t := r.cluster.Quorum.State().Trust
-	missing := t.Waiting()
+	missing := t.AwaitingNewCert()
 	switch t.CA.Stage {
 	case 0:
 		return d, errors.New("the CA is not being changed")
@@ -234,7 +234,7 @@ func (r *Registrar) letNewCAIssue(ctx context.Context, t quorum.Trust) error {
 			return nil
 		}
 	}
-	if err := r.cluster.Quorum.Apply(ctx, quorum.TurnCA(t.CA)); err != nil {
+	if err := r.cluster.Quorum.Apply(ctx, quorum.ActivateCA(t.CA)); err != nil {
 		return err
 	}
 	r.log.Warn("the new CA issues the certificates from now on", "ca", next)
@@ -249,7 +249,7 @@ func (r *Registrar) countRenewed(ctx context.Context, t quorum.Trust) error {
 	if err != nil {
 		return err
 	}
-	missing := t.Waiting()
+	missing := t.AwaitingNewCert()
 	if len(missing) == 0 {
 		if err := r.cluster.Quorum.Apply(ctx, quorum.EndCA(t.CA)); err != nil {
 			return err
@@ -287,7 +287,7 @@ func (r *Registrar) caProgress(ctx context.Context, t quorum.Trust) string {
 	if t.CA.Stage == 1 {
 		return "members begin to trust the new one; still to follow: " + cmp.Or(strings.Join(r.behind(ctx, t.Version), ", "), nobodyBehind)
 	}
-	return "the new one issues; without a certificate by it: " + cmp.Or(strings.Join(t.Waiting(), ", "), nobodyBehind)
+	return "the new one issues; without a certificate by it: " + cmp.Or(strings.Join(t.AwaitingNewCert(), ", "), nobodyBehind)
 }
 
 // caRotation returns the progress of a change of the CA for `relevo rotate status`.
@@ -298,7 +298,7 @@ func (r *Registrar) caRotation(ctx context.Context, s quorum.State) api.CARotati
 		return out
 	}
 	out.By, out.Since = t.CA.By, t.CA.At.UTC()
-	out.Missing = t.Waiting()
+	out.Missing = t.AwaitingNewCert()
 	for _, n := range out.Missing {
 		if m, ok := r.cluster.Member(n); ok && m.Status == gossip.Alive || n == r.node {
 			out.Behind = append(out.Behind, n)
@@ -320,7 +320,7 @@ func (r *Registrar) caRotation(ctx context.Context, s quorum.State) api.CARotati
 // roster, which also hosts have that do not get the replicated state.
 func (r *Registrar) Problems() []api.Problem {
 	t := r.cluster.Roster().Trust()
-	missing := t.Waiting()
+	missing := t.AwaitingNewCert()
 	if t.CA.Stage != 2 || len(missing) == 0 {
 		return nil
 	}

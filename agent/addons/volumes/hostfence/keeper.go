@@ -131,7 +131,7 @@ func (g *guard) run(ctx context.Context) {
 		switch {
 		case !demand.Wanted:
 			reported = storage.ErrFencePending
-		case found.lost && elapsed < 2*g.Hosts.VolumeLease().Wait(): // Its lease has yet to end.
+		case found.lost && elapsed < 2*g.Hosts.VolumeLease().ExpiryWait(): // Its lease has yet to end.
 		case errors.Is(found.err, plan.ErrStraggler): // Only time has to pass.
 			reported = nil
 		default:

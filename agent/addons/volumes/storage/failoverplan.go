@@ -127,7 +127,7 @@ const warnStaged = "the second host keeps the data twice, so that it can start a
 // failoverWait returns how long a primary has to be silent before its volume moves: the owner's setting, but at least
 // until the lease has expired.
 func (c *Controller) failoverWait(settings *plan.AutoFailover) time.Duration {
-	return max(settings.Wait, c.Hosts.VolumeLease().Wait()).Round(time.Second)
+	return max(settings.Wait, c.Hosts.VolumeLease().ExpiryWait()).Round(time.Second)
 }
 
 // parseDurationFlag parses the text of a flag into *into. Empty text leaves *into unchanged. An invalid or negative

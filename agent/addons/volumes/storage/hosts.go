@@ -114,7 +114,7 @@ func (h clusterHosts) VolumeLease() lease.Timings {
 // LastReturn returns when other members most recently became reachable, by the cluster's clock. The quorum also shows
 // an outage that was too short for gossip: a host that hears nobody takes long to give anybody up.
 func (h clusterHosts) LastReturn() time.Time {
-	last := h.Quorum.Regained()
+	last := h.Quorum.ArbiterRegainedAt()
 	for _, host := range Reachable(h) {
 		if host != h.Self() {
 			last = later(last, h.StatusTimes.Since(host))

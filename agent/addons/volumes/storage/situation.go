@@ -90,7 +90,7 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 		s.Failover = &plan.FailoverState{
 			Forecast:   c.forecastFailover(record, state),
 			Last:       state.guard.decision,
-			Overdue:    state.guard.decision.Waits() && time.Since(state.guard.since) >= c.Hosts.VolumeLease().Wait(),
+			Overdue:    state.guard.decision.Waits() && time.Since(state.guard.since) >= c.Hosts.VolumeLease().ExpiryWait(),
 			Possible:   record.CanFailOver(),
 			Begun:      record.RevokesLease(),
 			Paused:     c.Hosts.Paused(),

@@ -53,7 +53,7 @@ func (c *Controller) judgeFailedDisk(ctx context.Context, state workerState, rep
 	report.diskFailedAt = cmp.Or(state.guard.diskFailedAt, time.Now())
 	disk := &plan.FailedDisk{For: time.Since(report.diskFailedAt)}
 	if !diskFailed(c.Hosts, report.host) { // A data disk may only be late after a boot.
-		disk.Least = c.Hosts.VolumeLease().Wait()
+		disk.Least = c.Hosts.VolumeLease().ExpiryWait()
 	}
 	report.decision = c.observeAndDecide(ctx, state, func(record *plan.Record, seen plan.Observation) plan.Decision {
 		seen.FailedDisk = disk

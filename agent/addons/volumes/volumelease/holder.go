@@ -411,7 +411,7 @@ func (h *Holder) Pause(ctx context.Context) bool {
 		return true
 	}
 	h.paused = true
-	h.pausedUntil = h.config.Clock() + 2*h.config.Timings.Renew() // Raft tells some voters later than others.
+	h.pausedUntil = h.config.Clock() + 2*h.config.Timings.RenewInterval() // Raft tells some voters later than others.
 	return h.awaitUnfenced(ctx)
 }
 

@@ -28,7 +28,7 @@ func (h *Holder) renewLoop(ctx context.Context) {
 		pause := h.config.Timings.TTL / retriesPerTTL
 		if allGranted {
 			// The regular interval counts from the sending, as the lease does.
-			pause = round.SentAt + h.config.Timings.Renew() - h.config.Clock()
+			pause = round.SentAt + h.config.Timings.RenewInterval() - h.config.Clock()
 		}
 		wait.ForOr(ctx, pause, h.renewNow)
 	}
@@ -103,7 +103,7 @@ func (h *Holder) askVoters(ctx context.Context, calls *sync.WaitGroup, round lea
 
 // askVoter sends a round to one voter, in as many calls as it takes. A failed call grants nothing, and ends the round.
 func (h *Holder) askVoter(ctx context.Context, voter string, round lease.VolumeRound) (all RenewReply) {
-	ctx, cancel := context.WithTimeout(ctx, h.config.Timings.Renew())
+	ctx, cancel := context.WithTimeout(ctx, h.config.Timings.RenewInterval())
 	defer cancel()
 	for part := range slices.Chunk(round.Renewals, maxRenewals) {
 		round.Renewals = part

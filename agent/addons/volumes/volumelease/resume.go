@@ -17,7 +17,7 @@ const CheckPatience = 5 * time.Minute
 // needsCheck reports whether the lease has ended, and no master has just found its pods in place. A check holds for
 // the time between two renewals.
 func (l *heldLease) needsCheck(now lease.Time, ttl time.Duration) bool {
-	checked := l.Pods.CheckedAt != 0 && (now < l.Pods.CheckedAt+lease.Timings{TTL: ttl}.Renew() || offCheckAge)
+	checked := l.Pods.CheckedAt != 0 && (now < l.Pods.CheckedAt+lease.Timings{TTL: ttl}.RenewInterval() || offCheckAge)
 	return l.Pods.PodList != nil && now >= l.Deadline && !checked && !offCheck
 }
 

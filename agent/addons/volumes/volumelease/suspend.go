@@ -85,7 +85,7 @@ func (h *Holder) freeze(name string, held *heldLease) (err error) {
 	held.Frozen = true
 	var unlisted []string
 	if now := h.config.Clock(); now >= held.nextSearch { // It reads the mounts of all pods.
-		held.nextSearch = now + h.config.Timings.Renew()
+		held.nextSearch = now + h.config.Timings.RenewInterval()
 		h.unlocked(func() { unlisted = h.config.Processes.Using(name) })
 	}
 	pods := without(union(held.Suspended, held.Pods.UIDs(), unlisted), held.Replaced)

@@ -99,7 +99,7 @@ func (s *Service) protect(ctx context.Context, order api.Order, reply api.Done) 
 		}
 	}
 	reply.Protection = p.run(kube.WithView(ctx), services)
-	reply.Protection.LeastWait = controller.Hosts.VolumeLease().Wait().Round(time.Second).Seconds()
+	reply.Protection.LeastWait = controller.Hosts.VolumeLease().ExpiryWait().Round(time.Second).Seconds()
 	if !order.DryRun {
 		reply.Text = "`relevo workloads` shows which services would survive their host"
 	}

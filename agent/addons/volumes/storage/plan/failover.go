@@ -355,7 +355,7 @@ func kubeletRanAlone(lapse lease.VolumeLapse, seen Observation) bool {
 	if lapse.Newest.TTL == 0 { // No voter knows when that renewal came.
 		return !bootsKnown
 	}
-	slack := max(kubeletSlack, lease.Timings{TTL: lapse.Newest.TTL}.Renew()+renewalSlack)
+	slack := max(kubeletSlack, lease.Timings{TTL: lapse.Newest.TTL}.RenewInterval()+renewalSlack)
 	return seen.KubeletHeard.Value.After(seen.Votes.At.Add(slack - lapse.Newest.Silent))
 }
 
