@@ -58,6 +58,10 @@ func FailureOf(err error) FailureCode {
 	if errors.As(err, &e) && e.code != "" {
 		return e.code
 	}
+	var remote interface{ FailureCode() string } // the refusal of another agent
+	if errors.As(err, &remote) && remote.FailureCode() != "" {
+		return FailureCode(remote.FailureCode())
+	}
 	return FailureOther
 }
 

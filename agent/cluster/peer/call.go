@@ -33,7 +33,14 @@ type StatusError struct {
 	Node, Path string
 	Status     int    // HTTP status
 	Message    string // the other side's, one line of at most 1 KiB
+	Code       string // the value of [CodeHeader]; release 8 sends none
 }
+
+// CodeHeader has the kind of a refusal, an api.FailureCode.
+const CodeHeader = "Relevo-Code"
+
+// FailureCode lets api.FailureOf find the kind of the other side's error.
+func (e *StatusError) FailureCode() string { return e.Code }
 
 // Unknown reports whether the called agent does not know the route, since it has the previous release.
 func Unknown(err error) bool {
@@ -331,7 +338,7 @@ func (p *Port) post(ctx context.Context, node, path string, header http.Header, 
 	defer res.Body.Close()
 	if res.StatusCode != http.StatusOK && res.StatusCode != http.StatusNoContent {
 		msg, _ := io.ReadAll(io.LimitReader(res.Body, maxErrorText))
-		return nil, &StatusError{node, path, res.StatusCode, oneLine(msg, maxErrorText)}
+		return nil, &StatusError{node, path, res.StatusCode, oneLine(msg, maxErrorText), res.Header.Get(CodeHeader)}
 	}
 	// Read it to the end: otherwise the connection could not be used again.
 	answer, err := io.ReadAll(io.LimitReader(res.Body, MaxBody+1))

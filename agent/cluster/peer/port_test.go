@@ -67,7 +67,7 @@ func TestCalls(t *testing.T) {
 			}
 			err := a.PostJSON(ctx, "n2", "/fail", nil, &who)
 			var se *StatusError
-			if !errors.As(err, &se) || *se != (StatusError{"n2", "/fail", http.StatusTeapot, "not today  [31m"}) {
+			if !errors.As(err, &se) || *se != (StatusError{"n2", "/fail", http.StatusTeapot, "not today  [31m", ""}) {
 				t.Errorf("%+v", err)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"io"
 	"net/http"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster/peer"
 )
@@ -94,6 +95,7 @@ func (m *Mux) mount(path string, newMessage func() any, f Func[any, any]) {
 		}
 		out, err := f(r.Context(), from, in)
 		if err != nil {
+			w.Header().Set(peer.CodeHeader, string(api.FailureOf(err)))
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
