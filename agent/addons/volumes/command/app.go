@@ -27,7 +27,6 @@ func NewAppCommand(a *cli.App) *cobra.Command {
 		Ask: askApps, Show: showApps,
 		Code: appsExitCode,
 	}.Command(a)
-	cmd.Aliases = []string{"apps"}
 	for _, o := range appOrders {
 		cmd.AddCommand(o.command(a, nil))
 	}

@@ -12,9 +12,8 @@ import (
 
 func newAppLogCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "log NAME",
-		Aliases: []string{"logs"},
-		Short:   "Print the end of an application's log",
+		Use:   "log NAME",
+		Short: "Print the end of an application's log",
 		Long: "Print the last 200 lines of each container of an application, 24 KiB in all. It needs an\n" +
 			"admin, since logs may hold secrets. Exit code 3 means that a log could not be read.",
 		Args: cobra.ExactArgs(1),

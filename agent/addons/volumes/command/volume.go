@@ -39,7 +39,6 @@ func NewVolumeCommand(a *cli.App) *cobra.Command {
 		Ask: askVolumes, Show: showVolumes,
 		Code: func(v api.Volumes) int { return appsExitCode(api.Apps{Apps: v.Namespaces}) },
 	}.Command(a)
-	cmd.Aliases = []string{"volumes"}
 	for _, o := range volumeOrders {
 		var keepServices bool
 		sub := o.command(a, func(ctx context.Context, c *api.Client, order api.Order) ([]api.Order, error) {
