@@ -192,6 +192,9 @@ func readAnswers(set, files []string) (map[string]string, error) {
 				return nil, fmt.Errorf("read the answer to %s: %w", key, err)
 			}
 			answer = strings.TrimRight(string(plaintext.Decode(text)), "\r\n")
+			if plaintext.IsGarbled(answer) {
+				return nil, fmt.Errorf("the answer to %s %s", key, plaintext.SaveAsUTF8)
+			}
 		}
 		answers[key] = answer
 	}

@@ -198,7 +198,13 @@ func readFile(dir fs.FS, name string) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %d kB are the limit", durable.ErrTooLarge, maxFile>>10)
 	}
 	text, err := fs.ReadFile(dir, name)
-	return plaintext.Decode(text), err
+	text = plaintext.Decode(text)
+	for i, line := range strings.Split(string(text), "\n") {
+		if plaintext.IsGarbled(line) && !strings.HasPrefix(strings.TrimSpace(line), "#") {
+			return nil, fmt.Errorf("line %d %s", i+1, plaintext.SaveAsUTF8)
+		}
+	}
+	return text, err
 }
 
 // readManifests appends the YAML documents in text to f.Objects, and returns "FILE: line N" for each, for later

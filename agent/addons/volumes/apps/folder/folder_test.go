@@ -3,6 +3,7 @@ package folder
 import (
 	"encoding/base64"
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -140,9 +141,10 @@ func TestAsPeopleSave(t *testing.T) {
 	info, manifests := example(t)
 	want, _ := readTexts(info, manifests)
 	for name, change := range map[string]func(string) string{
-		"Windows":         func(s string) string { return "\ufeff" + strings.ReplaceAll(s, "\n", "\r\n") },
-		"empty documents": func(s string) string { return "---\n" + strings.ReplaceAll(s, "\n---\n", "\n---\n# nothing\n---\n") },
-		"spellings":       strings.NewReplacer("licence", "license", "arm64", "linux/AArch64", "memory: 16Mi\n", "memory: 16 MiB\n", "type: text", "type: Text").Replace,
+		"Windows":                   func(s string) string { return "\ufeff" + strings.ReplaceAll(s, "\n", "\r\n") },
+		"empty documents":           func(s string) string { return "---\n" + strings.ReplaceAll(s, "\n---\n", "\n---\n# nothing\n---\n") },
+		"spellings":                 strings.NewReplacer("licence", "license", "arm64", "linux/AArch64", "memory: 16Mi\n", "memory: 16 MiB\n", "type: text", "type: Text").Replace,
+		"Windows-1252 in a comment": func(s string) string { return "# K\xfcche\n" + s },
 		"UTF-16": func(s string) string {
 			out := []byte{0xff, 0xfe}
 			for _, unit := range utf16.Encode([]rune(s)) {
@@ -156,6 +158,9 @@ func TestAsPeopleSave(t *testing.T) {
 		if f == nil || f.Checksum() != want.Checksum() {
 			t.Errorf("%s: %v", name, mistakes)
 		}
+	}
+	if f, mistakes := readTexts(info, "# x\nmetadata: K\xfcche\n"+manifests); f != nil || !strings.Contains(fmt.Sprint(mistakes), "line 2 has a character that is not UTF-8") {
+		t.Errorf("a value in Windows-1252: %v", mistakes)
 	}
 }
 
