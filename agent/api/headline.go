@@ -66,7 +66,7 @@ func (s Status) masterWords() string {
 		return fmt.Sprintf("%s is to be master in term %d, and starts", m.Node, m.Term)
 	case m.State == MasterStopping:
 		return fmt.Sprintf("%s gives term %d back", m.Node, m.Term)
-	case m.API != "" && m.API != "ok":
+	case m.HasAPIFault():
 		return fmt.Sprintf("%s is master in term %d, but its API does not work", m.Node, m.Term)
 	}
 	return fmt.Sprintf("%s is master in term %d", m.Node, m.Term)

@@ -201,6 +201,15 @@ const (
 	Warning Severity = "warning"
 )
 
+// APIWorks is the value of [Master.API] while the API works.
+const APIWorks = "ok"
+
+// HasWorkingAPI reports whether there is a master whose API is known to work.
+func (m *Master) HasWorkingAPI() bool { return m != nil && m.API == APIWorks }
+
+// HasAPIFault reports whether there is a master whose API does not work or cannot be checked. [Master.APIFault] tells which.
+func (m *Master) HasAPIFault() bool { return m != nil && m.API != "" && m.API != APIWorks }
+
 // Problem is something that needs a person's attention.
 type Problem struct {
 	Severity Severity `json:"severity"`

@@ -34,7 +34,7 @@ func settled(ctx context.Context, c *api.Client) (api.Status, error) {
 		s, err := c.Status(ctx)
 		if err == nil {
 			last, lastErr = s, nil
-			if s.Quorum.HaveQuorum && (s.Role != api.RoleStandby && s.Role != api.RoleMaster || s.Master != nil && s.Master.API == "ok") {
+			if s.Quorum.HaveQuorum && (s.Role != api.RoleStandby && s.Role != api.RoleMaster || s.Master.HasWorkingAPI()) {
 				return s, nil
 			}
 		} else if lastErr != nil && ctx.Err() == nil {

@@ -112,7 +112,7 @@ func (r *removal) run(ctx context.Context) (err error) {
 				return d
 			}
 		case uninstall.Wait:
-			if s := f.Status; s != nil && s.Master != nil && s.Master.Term > switched && s.Master.API == "ok" && time.Until(end) > removalPatience {
+			if s := f.Status; s != nil && s.Master != nil && s.Master.Term > switched && s.Master.HasWorkingAPI() && time.Until(end) > removalPatience {
 				end = time.Now().Add(removalPatience) // the change is over, so it is something else that hinders
 			}
 			if switched == 0 && !said {

@@ -61,7 +61,7 @@ func disagreements(s api.Status, found []api.Finding) (out []string) {
 	}
 	ok := func(check string) bool { return results[check].Result == api.FindingOK }
 	must(ok("quorum") == (s.Quorum.HaveQuorum && s.Quorum.Online == s.Quorum.Voters), "the quorum")
-	serves := s.Master != nil && s.Master.State == api.MasterServes && (s.Master.API == "ok" || s.Master.API == "")
+	serves := s.Master != nil && s.Master.State == api.MasterServes && (s.Master.HasWorkingAPI() || s.Master.API == "")
 	must(ok("failover") == (s.Quorum.HaveQuorum && serves && s.Failover.Possible), "the failover")
 	must(!ok("failover") || strings.Contains(results["failover"].What, s.Failover.To+" would take over"), "who would take over")
 	i := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Node == s.Node })

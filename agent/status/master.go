@@ -41,7 +41,7 @@ func (in observations) master() *api.Master {
 		m.LeaseRemaining = &a.Lease
 	}
 	if a.APIError != nil {
-		m.API = cmp.Or(*a.APIError, "ok")
+		m.API = cmp.Or(*a.APIError, api.APIWorks)
 		m.APIFault = a.APIFault
 	}
 	return m

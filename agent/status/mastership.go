@@ -138,7 +138,7 @@ func (in observations) apiProblem(s api.Status) *api.Problem {
 			"it is not known whether the API of the master "+m.Node+" works",
 			m.API+"; that stops nothing",
 			"correct that, or candidate.control_plane.api in relevo.yaml: `sudo relevo config show` on "+m.Node+" has the settings")
-	case m.API != "ok" && m.API != "":
+	case m.HasAPIFault():
 		return criticalProblem(api.CodeAPIDown, about{Node: m.Node}, "the API of the master "+m.Node+" does not work", m.API, in.controlPlaneAdvice(m.Node))
 	}
 	return nil

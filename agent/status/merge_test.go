@@ -51,7 +51,7 @@ func healthy() observations {
 
 func TestMergeHealthy(t *testing.T) {
 	s := merge(healthy())
-	if len(s.Problems) > 0 || s.Headline() != "n2 is master in term 3, 1 standby ready" || !s.Failover.Possible || s.Master == nil || s.Master.API != "ok" || len(s.Standbys) != 1 || !s.Standbys[0].Ready {
+	if len(s.Problems) > 0 || s.Headline() != "n2 is master in term 3, 1 standby ready" || !s.Failover.Possible || s.Master == nil || !s.Master.HasWorkingAPI() || len(s.Standbys) != 1 || !s.Standbys[0].Ready {
 		t.Fatalf("%+v", s)
 	}
 }

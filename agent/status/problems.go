@@ -74,7 +74,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 	out = append(out, in.reportedProblems()...)
 	backupProblems(&out, s.Workloads)
 	out = in.explainRestarts(out)
-	if m := s.Master; m != nil && m.API != "" && m.API != "ok" && m.APIFault.Code != api.APIUnchecked { // the cause is a problem already
+	if m := s.Master; m.HasAPIFault() && m.APIFault.Code != api.APIUnchecked { // the cause is a problem already
 		out = slices.DeleteFunc(out, func(p api.Problem) bool {
 			return p.Code == api.CodeServiceMistake && p.Case == api.CaseAPI
 		})

@@ -126,7 +126,7 @@ func demo(ctx context.Context) (err error) {
 		}
 		return err == nil
 	}
-	if err := waitFor(ctx, 60*time.Second, "a first master", func() bool { return ask() && st.Master != nil && st.Master.API == "ok" }); err != nil {
+	if err := waitFor(ctx, 60*time.Second, "a first master", func() bool { return ask() && st.Master.HasWorkingAPI() }); err != nil {
 		return err
 	}
 	logf("%s is the master in term %d: the first of this cluster", st.Master.Node, st.Master.Term)
@@ -175,7 +175,7 @@ func demo(ctx context.Context) (err error) {
 	pause(ctx, 2*time.Second)
 	stopWriting()
 	<-written
-	if err := waitFor(ctx, 30*time.Second, "a finished promotion", func() bool { return ask() && st.Master != nil && st.Master.API == "ok" }); err != nil {
+	if err := waitFor(ctx, 30*time.Second, "a finished promotion", func() bool { return ask() && st.Master.HasWorkingAPI() }); err != nil {
 		return err
 	}
 	for _, line := range promotion(ctx, watch, st.Term) {

@@ -44,7 +44,7 @@ func (c *cluster) waitMasterOnAll(d time.Duration, master string, term uint64, r
 				return fmt.Errorf("%s knows of no master: %v", n.Name, s.Problems)
 			case master != "" && m.Node != master || term != 0 && m.Term != term:
 				return fmt.Errorf("%s says %s is the master in term %d", n.Name, m.Node, m.Term)
-			case m.API != "ok" && m.Node == n.Name:
+			case !m.HasWorkingAPI() && m.Node == n.Name:
 				return fmt.Errorf("the API of %s: %q", m.Node, m.API)
 			case ready && !s.Failover.Possible:
 				return fmt.Errorf("%s says that no failover is possible: %v", n.Name, s.Failover.Why)
@@ -100,7 +100,7 @@ func (c *cluster) waitMasterSeenBy(d time.Duration, n *node, term uint64) (maste
 		switch {
 		case err != nil:
 			return err
-		case s.Master == nil || s.Master.Term != term || s.Master.API != "ok":
+		case s.Master == nil || s.Master.Term != term || !s.Master.HasWorkingAPI():
 			return fmt.Errorf("it sees the master %+v, and the problems %+v", s.Master, s.Problems)
 		}
 		master = s.Master.Node

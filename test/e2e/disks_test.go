@@ -195,7 +195,7 @@ func (n *node) waitUntil(t *testing.T, what string, check func(api.Status) bool)
 func (c *cluster) waitSuccessor(old *node) {
 	c.t.Helper()
 	c.besides(old).waitUntil(c.t, "to see a successor of "+old.Name, func(s api.Status) bool {
-		return s.Master != nil && s.Master.Node != old.Name && s.Master.API == "ok"
+		return s.Master != nil && s.Master.Node != old.Name && s.Master.HasWorkingAPI()
 	})
 }
 

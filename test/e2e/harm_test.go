@@ -96,7 +96,7 @@ func TestTrial(t *testing.T) {
 	ok(t, err)
 	ok(t, hosts.Until(ctx, "the API to be checked", func(ctx context.Context) error {
 		s, err := n1.status(ctx)
-		if err == nil && (s.Master == nil || s.Master.API != "ok") {
+		if err == nil && (s.Master == nil || !s.Master.HasWorkingAPI()) {
 			err = fmt.Errorf("the master is %+v", s.Master)
 		}
 		return err

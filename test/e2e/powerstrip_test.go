@@ -100,7 +100,7 @@ func (c *cluster) cutAllBootMasterLast(edits *editor) {
 		ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(c.nodes...)...))
 		ok(t, c.lab.Boot(within(t, 3*time.Minute), standby.Host, c.voter().Host))
 		serves := func(s api.Status) bool {
-			return s.Master != nil && s.Master.Node == standby.Name && s.Master.API == "ok"
+			return s.Master != nil && s.Master.Node == standby.Name && s.Master.HasWorkingAPI()
 		}
 		s := standby.waitUntil(t, "to serve, or to wait for "+master.Name, func(s api.Status) bool {
 			return serves(s) || strings.Contains(fmt.Sprint(s.Problems), "may lack writes")

@@ -108,7 +108,7 @@ func (c *cluster) lastOf(nodes ...*node) (master *node, others []*node) {
 	c.t.Helper()
 	ok(c.t, hosts.Until(within(c.t, time.Minute), "a master", func(ctx context.Context) error {
 		s, err := nodes[0].status(ctx)
-		if err == nil && (s.Master == nil || s.Master.API != "ok") {
+		if err == nil && (s.Master == nil || !s.Master.HasWorkingAPI()) {
 			err = fmt.Errorf("the master is %+v", s.Master)
 		}
 		if err == nil {

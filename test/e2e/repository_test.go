@@ -66,8 +66,5 @@ apt-get install -y relevo; relevo init --yes; systemctl is-active relevo`)
 	const try = "cd /srv; packaging/apt/try apt 1.0.0+1"
 	ok(t, n.CopyIn(stepContext(t), dir+"/release.tar", "/srv/release.tar", 0o644))
 	n.fails(t, "tar -C /srv -xf /srv/release.tar; "+try, "use a host without relevo")
-	// relevo-apps depends on rsync, and the host reaches no Debian mirror.
-	n.must(t, `mkdir -p /srv/rsync/DEBIAN; printf 'Package: rsync\nVersion: 1\nArchitecture: all\n' >/srv/rsync/DEBIAN/control
-dpkg-deb --build /srv/rsync; dpkg -i /srv/rsync.deb`)
 	n.must(t, "apt-get purge -y relevo; "+try)
 }

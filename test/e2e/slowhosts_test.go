@@ -93,7 +93,7 @@ func (c *cluster) waitHealed() (master *node) {
 			switch {
 			case err != nil:
 				return fmt.Errorf("%s: %w", n.Name, err)
-			case s.Master == nil || s.Master.API != "ok" || master != nil && s.Master.Node != master.Name:
+			case s.Master == nil || !s.Master.HasWorkingAPI() || master != nil && s.Master.Node != master.Name:
 				return fmt.Errorf("%s sees the master %+v, and the problems %+v", n.Name, s.Master, s.Problems)
 			case !s.Failover.Possible || s.Writes == nil || !s.Writes.Protected:
 				return fmt.Errorf("%s says of a failover %+v, and of writes %+v", n.Name, s.Failover, s.Writes)

@@ -57,7 +57,7 @@ func TestTwoHosts(t *testing.T) {
 		t.Helper()
 		ok(t, hosts.Until(within(t, 3*time.Minute), master.Name+" to be the master and the only voter", func(ctx context.Context) error {
 			s, err := master.status(ctx)
-			if err == nil && (!s.Failover.Manual || s.Master == nil || s.Master.API != "ok" || s.Term != term || s.Quorum.Leader != master.Name || s.Quorum.Voters != 1) {
+			if err == nil && (!s.Failover.Manual || s.Master == nil || !s.Master.HasWorkingAPI() || s.Term != term || s.Quorum.Leader != master.Name || s.Quorum.Voters != 1) {
 				err = fmt.Errorf("the master is %+v, the quorum %+v, the problems %+v", s.Master, s.Quorum, s.Problems)
 			}
 			return err

@@ -189,7 +189,7 @@ func (c *cluster) waitSameStatus(master string, standbys int, lost string) {
 				return err
 			}
 			switch {
-			case s.Master == nil || s.Master.Node != master || s.Master.API != "ok":
+			case s.Master == nil || s.Master.Node != master || !s.Master.HasWorkingAPI():
 				return fmt.Errorf("the master is %+v", s.Master)
 			case len(s.Standbys) != standbys || slices.ContainsFunc(s.Standbys, func(b api.Standby) bool { return !b.Ready }):
 				return fmt.Errorf("the standbys are %+v", s.Standbys)

@@ -35,7 +35,7 @@ var states = []struct {
 		})
 		c.hosts[0].kill()
 	}, func(s api.Status) bool {
-		return s.Term == 2 && s.Master != nil && s.Master.API == "ok" && s.Quorum.Online == 2 && // gossip has noticed, too
+		return s.Term == 2 && s.Master.HasWorkingAPI() && s.Quorum.Online == 2 && // gossip has noticed, too
 			slices.ContainsFunc(s.Standbys, followsTerm2) &&
 			len(s.Problems) > 0 && s.Problems[0].Severity == api.Critical // the cluster has settled
 	}, all},

@@ -27,7 +27,7 @@ func TestWithoutRaft(t *testing.T) {
 		sees := func(master string, online, standbys int) func() bool {
 			return func() bool {
 				s, err := m4.Ask().Status(t.Context())
-				return err == nil && s.Master != nil && s.Master.Node == master && s.Master.API == "ok" && !s.Master.Since.IsZero() &&
+				return err == nil && s.Master != nil && s.Master.Node == master && s.Master.HasWorkingAPI() && !s.Master.Since.IsZero() &&
 					s.Quorum.HaveQuorum && s.Quorum.Voters == 3 && s.Quorum.Online == online && s.Term == s.Master.Term && len(s.Standbys) == standbys
 			}
 		}

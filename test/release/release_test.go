@@ -69,7 +69,7 @@ func TestVersionOrder(t *testing.T) {
 const resolve = `host=$PWD/.cache/host
 rm -rf "$host/var"
 mkdir -p "$host"/var/{lib/apt/lists,cache/apt/archives}/partial "$host"/etc/apt/{apt.conf,preferences}.d
-printf 'Package: %s\nStatus: install ok installed\nVersion: 1\nArchitecture: all\n\n' adduser systemd rsync >"$host/status"
+printf 'Package: %s\nStatus: install ok installed\nVersion: 1\nArchitecture: all\n\n' adduser systemd >"$host/status"
 sed -i "s|^Signed-By: /usr|Signed-By: $host/usr|" "$host/etc/apt/sources.list.d/relevo.sources"
 export APT_CONFIG=$host/apt.conf
 printf '%s "%s";\n' Dir "$host" Dir::State::status "$host/status" APT::Sandbox::User "$(id -un)" >"$APT_CONFIG"

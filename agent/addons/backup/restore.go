@@ -78,7 +78,7 @@ func (k *Keeper) serve(ctx context.Context, on *host.Stage, by string, tell func
 	k.Cluster.Log.Warn("this host is to serve a backup", "backup", on.About, "by", by)
 	if master {
 		tell(api.Progress{Step: "stopping the control plane on " + k.node})
-		k.Mastership.Post(ctx, lease.StepDown{Term: state.Term, To: k.node, Why: "restore asked for by " + by + ": " + on.About})
+		k.Mastership.Post(ctx, lease.StepDown{Term: state.Term, To: k.node, Why: quorum.RestoreAskedReason(by, on.About)})
 	}
 	if !k.awaitPromotion(ctx, state.Term+1, master, tell) || !on.Copied() {
 		return errors.New("the backup was not restored, and the data of before is kept: `relevo history` shows why, and `relevo status` who serves now")

@@ -121,7 +121,7 @@ func (e *Manager) noteProblem(part string, err error, advice string) {
 	if _, known := e.problems[part]; !known {
 		e.log.Warn("a problem with domains", "err", err)
 	}
-	e.problems[part] = api.Problem{Severity: api.Warning, Code: api.CodeDomains, What: e.node + ": " + err.Error(), Do: advice}
+	e.problems[part] = api.Problem{Severity: api.Warning, Code: api.CodeDomains, Values: api.Values{Node: e.node}, What: e.node + ": " + err.Error(), Do: advice}
 }
 
 // Problems returns what a person has to mend on this host, and the domains that are silent.

@@ -142,13 +142,13 @@ func (m *Manager) Problems() []api.Problem {
 	var problems []api.Problem
 	for _, r := range s.recipients {
 		if why := s.failures[r.id]; why != "" {
-			problems = append(problems, api.Problem{Severity: api.Warning, Code: api.CodeNotifyFailed, Values: api.Values{Name: r.id},
+			problems = append(problems, api.Problem{Severity: api.Warning, Code: api.CodeNotifyFailed, Values: api.Values{Node: m.node, Name: r.id},
 				What: m.node + " cannot deliver to the notification target " + r.String(), Why: why,
 				Do: "relevo keeps trying; `sudo relevo notify test " + r.id + "` shows the server's response, and `sudo relevo notify remove " + r.id + "` removes the target"})
 		}
 	}
 	if s.storeErr != nil {
-		problems = append(problems, api.Problem{Severity: api.Warning, Code: api.CodeNotifyUnstored,
+		problems = append(problems, api.Problem{Severity: api.Warning, Code: api.CodeNotifyUnstored, Values: api.Values{Node: m.node},
 			What: "the notification targets are not stored on " + m.node, Why: s.storeErr.Error(),
 			Do: "`relevo health` shows whether its disk is full or read-only; if `relevo notify list` lacks a target, add it again"})
 	}

@@ -28,7 +28,7 @@ func household() (map[string]any, map[string]*api.WorkloadStatus) {
 		}
 		list = append(list, w)
 	}
-	add("grafana", "pi3", api.Forecast{Outcome: api.OutcomeDataLost, Why: api.ProtectCommand("grafana")})
+	add("grafana", "pi3", api.Forecast{Outcome: api.OutcomeDataLost, Why: api.ProtectCommand("grafana"), Unprotected: true})
 	add("home-assistant", "pi3", api.Forecast{Outcome: api.OutcomeWaits, To: "pi2", Copied: copied})
 	add("zigbee2mqtt", "pi1", api.Forecast{Outcome: api.OutcomeStaysDown, Why: "needs /dev/ttyUSB0"})
 	add("coredns", "pi1 pi2", api.Forecast{Outcome: api.OutcomeContinues})

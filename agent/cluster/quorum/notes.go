@@ -29,7 +29,7 @@ const RestoreStep = "restore"
 
 // PromotionNote records that node became the master. steps lists the steps, each as its name and its duration.
 func PromotionNote(node string, took time.Duration, steps string) string {
-	return fmt.Sprintf("%s%s%v: %s", node, promotedPart, took.Round(time.Millisecond), steps)
+	return fmt.Sprintf("%s%s%v: %s", node, promotedPart, took, steps)
 }
 
 // PromotedIn returns how long the holder's promotion took. promoted is false until the promotion has ended.

@@ -2,6 +2,7 @@ package mastership
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -17,9 +18,10 @@ func (s *Supervisor) onPromoted(ctx context.Context, term uint64, steps []takeov
 	s.trouble.Store(nil) // drop trouble from before a lapse of the lease, such as a network link that was down
 	s.steps.Store(&steps)
 	s.promotedAt.Store(int64(s.cluster.Clock()))
-	text := s.node + " " + takeover.Summary(steps)
+	took, stepList := takeover.Summary(steps)
+	text := quorum.PromotionNote(s.node, took, stepList)
 	if s.wasPromoted(term) {
-		text = strings.Replace(text, takeover.PromotedIn, "resumed its term in ", 1)
+		text = fmt.Sprintf("%s resumed its term in %v: %s", s.node, took, stepList)
 	}
 	if results := summarizeResults(steps); results != "" {
 		text += "; " + results

@@ -302,12 +302,8 @@ func (t *Takeover) runStep(ctx context.Context, s step) (StepRecord, error) {
 	return rec, err
 }
 
-// PromotedIn is the prefix of a [Summary]. It must not change, because Raft's stored history is searched for it.
-const PromotedIn = "promoted in "
-
-// Summary describes the steps of a promotion: "promoted in 2.5s: vip 0.2s (in parallel), units 0.1s, readyz 2.4s".
-func Summary(records []StepRecord) string {
-	var total time.Duration
+// Summary returns how long a promotion took, and lists its steps: "vip 0.2s (in parallel), units 0.1s, readyz 2.4s".
+func Summary(records []StepRecord) (total time.Duration, steps string) {
 	var parts []string
 	for _, r := range records {
 		part := fmt.Sprintf("%s %v", r.Name, r.Took.Round(time.Millisecond))
@@ -318,5 +314,5 @@ func Summary(records []StepRecord) string {
 		}
 		parts = append(parts, part)
 	}
-	return fmt.Sprintf(PromotedIn+"%v: %s", total.Round(time.Millisecond), strings.Join(parts, ", "))
+	return total.Round(time.Millisecond), strings.Join(parts, ", ")
 }

@@ -3,6 +3,8 @@ package takeover
 import (
 	"context"
 	"sync"
+
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // Backup is a datastore with an identity that the user wants served instead of the newest one.
@@ -50,7 +52,7 @@ func (t *Takeover) beginRestore(ctx context.Context, term uint64) ([]StepRecord,
 	}
 	t.PlanRestore(0, nil) // a plan is used only once
 	rec, err := t.runStep(ctx, step{
-		name:  "restore",
+		name:  quorum.RestoreStep,
 		limit: t.StartTimeout,
 		do:    func(ctx context.Context) (string, error) { return backup.BecomeCopy(ctx, term) },
 	})

@@ -140,7 +140,7 @@ func TestPromote(t *testing.T) {
 	if i := slices.IndexFunc(steps, func(r StepRecord) bool { return r.Did != "" }); i < 0 || steps[i].Name != "install" || steps[i].Did != "took a file away" {
 		t.Errorf("what the installation took away is not told: %+v", steps)
 	}
-	if s := Summary(steps); !strings.HasPrefix(s, "promoted in ") || !strings.Contains(s, "vip ") {
+	if _, s := Summary(steps); !strings.Contains(s, "vip ") {
 		t.Error(s)
 	}
 	// The agent restarts within the term: nothing is restored a second time.

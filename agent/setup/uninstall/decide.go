@@ -153,7 +153,7 @@ func (f Facts) asOther() Decision {
 		return Decision{Step: Go}
 	case silent && s.Pause != nil && !f.APIDown: // as after the removal from a master that keeps the control plane
 		return Decision{Step: Go}
-	case silent || m.State != api.MasterServes || f.Candidate && m.API != "ok":
+	case silent || m.State != api.MasterServes || f.Candidate && !m.HasWorkingAPI():
 		return Decision{Wait, "no master serves, and the next one may need this host's vote or replica", []string{
 			"`relevo status` tells how to get a master; then remove the package again", wayElsewhere}}
 	case f.Stays != "":

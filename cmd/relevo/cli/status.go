@@ -244,7 +244,7 @@ func masterDetails(p *Printer, m api.Master) []string {
 	}
 	switch m.API {
 	case "":
-	case "ok":
+	case api.APIWorks:
 		apiState = "API works"
 	default:
 		apiState = "API " + m.APIFault.Describe(m.API)

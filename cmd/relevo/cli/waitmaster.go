@@ -63,7 +63,7 @@ func (w *masterWait) awaitMaster(ctx context.Context, status statusFunc, oldTerm
 		case err != nil && ctx.Err() != nil: // Keep the previous obstacle, which says more than "canceled".
 		case err != nil:
 			obstacle = err
-		case s.Master != nil && s.Master.Term > oldTerm && s.Master.State == api.MasterServes && s.Master.API == "ok":
+		case s.Master != nil && s.Master.Term > oldTerm && s.Master.State == api.MasterServes && s.Master.HasWorkingAPI():
 			return s.Master, nil
 		case len(s.Problems) > 0:
 			obstacle = errors.New(strings.TrimSuffix(s.Problems[0].What+": "+s.Problems[0].Why, ": ")) // Why may be empty.

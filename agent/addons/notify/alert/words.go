@@ -12,7 +12,7 @@ import (
 // A status is read at a host's terminal, below its headline. A notification is read on a phone, often by its title alone.
 
 func serves(s api.Status) bool {
-	return s.Master != nil && s.Master.State == api.MasterServes && s.Master.API == "ok"
+	return s.Master != nil && s.Master.State == api.MasterServes && s.Master.HasWorkingAPI()
 }
 
 func isDown(s api.Status) bool { return !serves(s) && slices.ContainsFunc(s.Problems, isOutage) }

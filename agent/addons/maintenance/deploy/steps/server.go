@@ -150,7 +150,7 @@ func (t *task) becomeCandidate(ctx context.Context) error {
 			return errors.New("the agent is restarting")
 		case !isCandidate:
 			return errors.New("the agent is restarting; if this stays, `journalctl -u relevo` there shows why")
-		case s.Master != nil && s.Master.State == api.MasterServes && s.Master.API == "ok":
+		case s.Master != nil && s.Master.State == api.MasterServes && s.Master.HasWorkingAPI():
 			return nil
 		case t.First && !forced && (s.Master == nil || s.Master.Node != t.Config.Node) && t.vouched(s):
 			_, err = t.Agent.Do(ctx, api.Order{Verb: api.VerbFailover, To: t.Config.Node, Force: true, By: t.By, Why: "a new k3s was deployed"})

@@ -50,7 +50,7 @@ func (h *Host) Switchover(ctx context.Context, to, reason string) error {
 			return err
 		}
 		switch m := s.Master; {
-		case m == nil || m.State != api.MasterServes || m.API != "ok" && m.APIFault.Code != api.APIUnchecked || m.Term == oldTerm:
+		case m == nil || m.State != api.MasterServes || !m.HasWorkingAPI() && m.APIFault.Code != api.APIUnchecked || m.Term == oldTerm:
 			return errMasterChanging
 		case m.Node == to || to == "" && m.Node != h.Config.Node:
 			return nil

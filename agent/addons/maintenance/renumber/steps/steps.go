@@ -118,7 +118,7 @@ func (t *task) awaitAPI(ctx context.Context) error {
 			return err
 		}
 		m := s.Master
-		if m == nil || m.State != api.MasterServes || m.API != "ok" && m.APIFault.Code != api.APIUnchecked {
+		if m == nil || m.State != api.MasterServes || !m.HasWorkingAPI() && m.APIFault.Code != api.APIUnchecked {
 			return errors.New(s.Headline() + "; if this stays, `relevo status` shows why")
 		}
 		if s.VIP == nil || s.VIP.Missing || !strings.HasPrefix(s.VIP.Address, t.Address.String()+"/") {

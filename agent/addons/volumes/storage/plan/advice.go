@@ -27,14 +27,14 @@ func RestoreCommand(name string, remedy api.Remedy) string {
 
 // Advice describes the remedies for one application or namespace.
 func (s Situation) Advice(remedies []api.Remedy) string {
-	return joinAlternatives(remedies, s.describe)
+	return api.JoinWays(describeEach(remedies, s.describe))
 }
 
-// SharedAdvice is [Situation.Advice] for a list of services. Equal needs get equal words, so that an incident has each
-// advice once.
-func (s Situation) SharedAdvice(remedies []api.Remedy) string {
+// SharedWays describes each remedy for a list of services. Equal needs get equal words, so that an incident has each
+// way once.
+func (s Situation) SharedWays(remedies []api.Remedy) []string {
 	const effect = ", which starts on other hosts what can run there"
-	return joinAlternatives(remedies, func(remedy api.Remedy) string {
+	return describeEach(remedies, func(remedy api.Remedy) string {
 		switch remedy {
 		case api.RemedySwitchOn:
 			return "switch " + s.Host.Host + " on, or repair its network"
@@ -51,12 +51,11 @@ func (s Situation) SharedAdvice(remedies []api.Remedy) string {
 	})
 }
 
-func joinAlternatives(remedies []api.Remedy, describe func(api.Remedy) string) string {
-	var ways []string
+func describeEach(remedies []api.Remedy, describe func(api.Remedy) string) (ways []string) {
 	for _, remedy := range remedies {
 		ways = append(ways, describe(remedy))
 	}
-	return strings.Join(ways, "; or ")
+	return ways
 }
 
 func (s Situation) typeLost() string { return "type `sudo relevo lost " + s.Host.Host + "`" }

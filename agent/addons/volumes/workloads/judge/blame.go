@@ -21,7 +21,7 @@ func (w workload) describeOutage(s *api.WorkloadStatus) {
 	if !slices.ContainsFunc(causes, func(blame func(*api.WorkloadStatus, Pod) bool) bool { return blame(s, newest) }) {
 		s.State = api.WorkloadUnready
 	} else if w.record != nil && w.record.Situation.IsStuck() {
-		s.Do = adviseOn(w.record.Situation)
+		s.Advise(waysOutOf(w.record.Situation)...)
 	}
 }
 
@@ -59,11 +59,11 @@ func (w workload) blameDataDisk(s *api.WorkloadStatus, newest Pod) bool {
 	}
 	situation := w.recordSituation(newest) // Unlike in the forecast, the host keeps its vote and its control plane.
 	situation.Uncopied = w.whyUncopied(newest)
-	s.Do = adviseOn(situation)
+	s.Advise(waysOutOf(situation)...)
 	return true
 }
 
-func adviseOn(s plan.Situation) string { return s.SharedAdvice(plan.DecideRecovery(s).Remedies) }
+func waysOutOf(s plan.Situation) []string { return s.SharedWays(plan.DecideRecovery(s).Remedies) }
 
 // blameShortage reports whether the only host that could run the workload keeps pods off, and describes that.
 func (w workload) blameShortage(s *api.WorkloadStatus, newest Pod) bool {
@@ -80,7 +80,7 @@ func (w workload) blameShortage(s *api.WorkloadStatus, newest Pod) bool {
 	}
 	s.Incident = situation.Host.Host
 	s.Why = situation.Evidence()
-	s.Do = adviseOn(situation)
+	s.Advise(waysOutOf(situation)...)
 	return true
 }
 
@@ -94,12 +94,12 @@ func (w workload) blameCordon(s *api.WorkloadStatus, newest Pod) bool {
 	}
 	patience := startTime
 	s.Why = "it waits for " + h.Name + ", which is cordoned"
-	s.Do = "`kubectl uncordon " + h.Node.Name + "` starts it there"
+	s.Advise("`kubectl uncordon " + h.Node.Name + "` starts it there")
 	switch {
 	case h.Node.InMaintenance:
 		patience = plan.ShutdownPatience
 		s.Why = "it waits for " + h.Name + ", which relevo has drained for a reboot"
-		s.Do = "`relevo update status` shows how far that is, and `sudo relevo update stop` ends it"
+		s.Advise("`relevo update status` shows how far that is, and `sudo relevo update stop` ends it")
 	case w.record == nil:
 	case w.record.Situation.Stays != "":
 		s.Why += "; it has not moved: " + w.record.Situation.Stays
@@ -156,6 +156,7 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 		s.Why += "; on another host it would start without its data"
 	} else if recovery.Outcome == api.OutcomeDataLost { // It is too late to protect it, and too early to give it up.
 		s.Forecast.Why = "it returns only with " + h.Name
+		s.Forecast.Unprotected = false
 	}
 	switch recovery.Awaits {
 	case plan.AwaitsMove:
@@ -164,12 +165,12 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 		s.Why += "; " + plan.ErrStraggler.Error() + "; it moves unless that happens within two minutes"
 	case plan.AwaitsNewPod:
 		s.Why += "; on " + w.hostOf(newest).Name + ": " + cmp.Or(newest.trouble, "its new pod is not ready")
-		s.Do = w.adviseOnPod(newest)
+		s.Advise(w.adviseOnPod(newest))
 	case plan.AwaitsPerson:
 		if recovery.Outcome == api.OutcomeMoves && (w.record == nil || situation.Parked) {
 			s.Why += "; it moves by itself unless " + h.Name + " is back soon"
 		}
-		s.Do = situation.SharedAdvice(recovery.Remedies)
+		s.Advise(situation.SharedWays(recovery.Remedies)...)
 	}
 	return true
 }
@@ -208,9 +209,9 @@ func (w workload) blameMove(s *api.WorkloadStatus, newest Pod) bool {
 		s.Why = "it has moved to " + move.To + ", and " + cmp.Or(newest.trouble, "its pod is not ready")
 		s.Since = cmp.Or(move.LastHeard, move.At)
 		newest.Started = move.At
-		s.Do = w.adviseOnPod(newest)
+		s.Advise(w.adviseOnPod(newest))
 		if s.Do != "" {
-			s.Do += w.wayBack(move)
+			s.Advise(s.Do + w.wayBack(move))
 		}
 	default:
 		return false
@@ -265,7 +266,7 @@ func (w workload) blameEarlierLoss(s *api.WorkloadStatus, newest Pod) bool {
 		s.Incident = loss.Node
 		s.Since = cmp.Or(loss.LastHeard, loss.At)
 		s.Why = "since the loss of " + loss.Node + ", " + s.Why
-		s.Do = w.adviseOnPod(newest)
+		s.Advise(w.adviseOnPod(newest))
 		return true
 	}
 	return false

@@ -30,7 +30,8 @@ func (w workload) describeEarlier(s *Service) {
 		// The restore takes the new claim in, and a namespace would refuse to let it go before that.
 		if s.Protectable && !s.Protection.Upgrade {
 			s.Protectable = false
-			if s.advisesProtection {
+			if s.Forecast.Unprotected {
+				s.Forecast.Unprotected = false
 				s.Forecast.Why = "its new claim has no copy yet"
 			}
 		}
@@ -38,14 +39,14 @@ func (w workload) describeEarlier(s *Service) {
 			return
 		}
 		const why = "it runs without its earlier data"
-		s.Do = view.Record.EarlierAdvice()
+		s.Advise(view.Record.EarlierAdvice())
 		switch {
 		case s.Why == "":
 			s.Why = why
 		case s.Incident == "":
-			s.Do = why + ": " + s.Do
+			s.Advise(why + ": " + s.Do)
 		default: // Advice would make a recovery look as if it needed a person.
-			s.Do = ""
+			s.Advise()
 		}
 	}
 }

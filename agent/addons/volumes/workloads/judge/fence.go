@@ -139,7 +139,7 @@ func (w workload) describeLostStorage(s *api.WorkloadStatus, ready []Pod) {
 		s.Why = tie + ", and " + fault
 		if !h.Excused {
 			s.Incident = h.Name
-			s.Do = adviseOn(plan.Situation{Host: plan.Place{Host: h.Name, Node: h.Node.Name}, Fault: plan.FaultSilent, Tied: tie})
+			s.Advise(waysOutOf(plan.Situation{Host: plan.Place{Host: h.Name, Node: h.Node.Name}, Fault: plan.FaultSilent, Tied: tie})...)
 		}
 	}
 }

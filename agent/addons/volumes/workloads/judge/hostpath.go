@@ -73,15 +73,16 @@ func (w workload) describeStray(s *Service) {
 	s.Incident = s.Home.Host
 	s.DataOn = s.Home.Host
 	s.Why = "it runs without its data, which is on " + s.DataOn
-	s.Do = "`sudo relevo workloads accept-loss " + s.Title + "` goes on without what " + s.DataOn + " had in " + strings.Join(w.loosePaths(), ", ")
+	accept := "`sudo relevo workloads accept-loss " + s.Title + "` goes on without what " + s.DataOn + " had in " + strings.Join(w.loosePaths(), ", ")
 	switch {
 	case h.Name == "" || h.Removed || replaced:
 		s.Why = "it runs without its data, which is on the former " + s.DataOn
+		s.Advise(accept)
 	case w.cluster.fault(h) != "" || h.Node.Closed != "" || w.byOperator():
-		s.Do = "bring " + h.Name + " back into use, so that " + s.Title + " can return to its data; or " + s.Do
+		s.Advise("bring "+h.Name+" back into use, so that "+s.Title+" can return to its data", accept)
 	default:
 		pin := object{"nodeSelector": object{hostnameLabel: h.hostname()}}
-		s.Do = "`" + w.patchCommand(podPatch(pin)) + "` takes it back to its data; or " + s.Do
+		s.Advise("`"+w.patchCommand(podPatch(pin))+"` takes it back to its data", accept)
 	}
 }
 

@@ -85,8 +85,6 @@ type Service struct {
 
 	labels    map[string]string // of its pods
 	entrances entrances
-
-	advisesProtection bool // Forecast.Why is the command that protects it
 }
 
 // workload is a controller with all that belongs to it.

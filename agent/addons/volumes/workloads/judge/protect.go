@@ -58,7 +58,7 @@ func (w workload) addProtection(s *Service, pod Pod) {
 	helps := p.Outcome == api.OutcomeMoves || (p.MayFailOver && p.Outcome == api.OutcomeWaits && !p.Upgrade)
 	if helps && !s.Forecast.Survives() && !p.Split {
 		s.Forecast.Why = api.ProtectCommand(s.Title)
-		s.advisesProtection = true
+		s.Forecast.Unprotected = true
 	}
 }
 

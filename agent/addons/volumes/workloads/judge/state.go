@@ -212,6 +212,6 @@ func (w workload) describeRunning(s *api.WorkloadStatus, serving Pod) {
 	}
 	if w.record != nil && w.record.Situation.Fault == plan.FaultAgent {
 		s.Why = "the agent of " + w.record.Situation.Host.Host + " does not answer, so it gets no copies"
-		s.Do = adviseOn(w.record.Situation)
+		s.Advise(waysOutOf(w.record.Situation)...)
 	}
 }

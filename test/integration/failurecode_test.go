@@ -1,0 +1,24 @@
+package integration
+
+import (
+	"context"
+	"testing"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/test/testcluster"
+)
+
+// TestFailureCodeTravels checks that the caller learns the kind of another agent's refusal, whatever its words are.
+func TestFailureCodeTravels(t *testing.T) {
+	testcluster.Founded(t, "n1 v2", func(t *testing.T, w *testcluster.World) {
+		rpc.Handle(w.Host("n1").Agent.Mux, "/v1/refuse", func(context.Context, string, cluster.Empty) (cluster.Empty, error) {
+			return cluster.Empty{}, api.Unsupported("no")
+		})
+		err := w.Host("v2").Port().PostJSON(t.Context(), "n1", "/v1/refuse", cluster.Empty{}, nil)
+		if code := api.FailureOf(err); code != api.FailureUnsupported {
+			t.Errorf("%v has the code %q", err, code)
+		}
+	})
+}
