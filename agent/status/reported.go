@@ -33,6 +33,21 @@ func (s Summary) problemsForGuest() []api.Problem {
 	return shown
 }
 
+// problems returns what a member reports. A member of release 8 sends a guest no Problems, but some under other keys.
+func (s Summary) problems() []api.Problem {
+	if s.Problems != nil {
+		return s.Problems
+	}
+	all := slices.Clone(s.Apps)
+	if s.Update != nil {
+		all = append(all, *s.Update)
+	}
+	if s.Backup != nil {
+		all = append(all, s.Backup.Problems...)
+	}
+	return all
+}
+
 // jobRuns reports whether a member leads a deployment or an update.
 func (in observations) jobRuns() bool {
 	return slices.ContainsFunc(in.answered(), func(node string) bool { return in.answers[node].Leads })
@@ -51,7 +66,7 @@ func (in observations) reportedProblems() []api.Problem {
 			continue
 		}
 		limit := len(out) + maxProblems
-		for _, p := range in.answers[node].Problems {
+		for _, p := range in.answers[node].problems() {
 			// Only the master is heard on services, and each of them may have a problem.
 			if (len(out) < limit || p.FromReconciler()) && in.shows(node, p, out) {
 				out = append(out, attributed(node, p))
@@ -83,6 +98,10 @@ func (in observations) shows(node string, p api.Problem, listed []api.Problem) b
 	return !p.FromReconciler() || node == in.view.Holder
 }
 
+// namesSender has the codes whose sentence names the reporting member, although Values.Node may be empty. Release 8
+// leaves it empty for all of them.
+var namesSender = []api.Code{api.CodeDeployHalf, api.CodeUndoHalf, api.CodeDomains, api.CodeNotifyFailed, api.CodeNotifyUnstored}
+
 // attributed names the member that a problem comes from. One member's word never makes the cluster critical.
 func attributed(node string, p api.Problem) api.Problem {
 	p.Severity = api.Warning
@@ -91,7 +110,7 @@ func attributed(node string, p api.Problem) api.Problem {
 		return p
 	}
 	p.Host = node
-	if p.Values.Node == node { // its sentence names the member
+	if p.Values.Node == node || slices.Contains(namesSender, p.Code) { // its sentence names the member
 		return p
 	}
 	p.What = node + ": " + p.What
