@@ -86,6 +86,27 @@ func TestShorterListHasNotEnded(t *testing.T) {
 	s.expect(t, "Resolved: a/x, b/y (and 1 more)")
 }
 
+// TestAddedValueHasNotEnded: a problem that release 8 has stored goes on, although this release gives it one more value.
+func TestAddedValueHasNotEnded(t *testing.T) {
+	for code, values := range map[api.Code]struct{ stored, now api.Values }{
+		api.CodeBoardSetup:     {api.Values{Node: "b"}, api.Values{Node: "b", Name: "watchdog"}},
+		api.CodeDomains:        {now: api.Values{Node: "b"}},
+		api.CodeNotifyUnstored: {now: api.Values{Node: "b"}},
+	} {
+		t.Run(string(code), func(t *testing.T) {
+			p := api.Problem{Severity: api.Warning, Code: code, Host: "b", Values: values.stored, What: "b has a fault"}
+			s := newSender("a")
+			s.see(time.Hour, p)
+			posted := len(s.posted)
+			p.Values = values.now
+			s.see(time.Hour, p)
+			for _, n := range s.posted[posted:] {
+				t.Errorf("sent %q", n.Title)
+			}
+		})
+	}
+}
+
 func TestWaitingApplicationIsAlwaysReported(t *testing.T) {
 	lost, waits := problem(api.CodeBoardLost, "b"), problem(api.CodeAppWaitsLost, "b")
 	s := newSender("a")

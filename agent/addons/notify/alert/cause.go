@@ -125,6 +125,10 @@ func keyOf(p api.Problem) string {
 		p.Host = ""
 	case isOneOf(p, api.CodeVolumeUnprotected, api.CodeCAWaits, api.CodeVIPTwice, api.CodeFewVoters, api.CodeVotersAway, api.CodeMachineID, api.CodeAwaited):
 		p.Values = api.Values{} // it lists several claims or hosts, and has not ended when the list becomes shorter
+	case p.Code == api.CodeBoardSetup: // release 8 has stored it without the check's name
+		p.Values.Name = ""
+	case isOneOf(p, api.CodeDomains, api.CodeNotifyUnstored): // release 8 has stored them without the host's name
+		p.Values.Node = ""
 	case p.Code == api.CodeNotifyFailed:
 		return targetKey(p.Values.Name)
 	}
