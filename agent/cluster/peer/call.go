@@ -42,12 +42,6 @@ const CodeHeader = "Relevo-Code"
 // FailureCode lets api.FailureOf find the kind of the other side's error.
 func (e *StatusError) FailureCode() string { return e.Code }
 
-// Unknown reports whether the called agent does not know the route, since it has the previous release.
-func Unknown(err error) bool {
-	var s *StatusError
-	return errors.As(err, &s) && s.Status == http.StatusNotFound
-}
-
 func (e *StatusError) Error() string {
 	if e.Status == http.StatusNotFound {
 		return "relevo on " + e.Node + " does not know this call: upgrade it"

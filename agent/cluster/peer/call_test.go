@@ -3,7 +3,6 @@ package peer
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"sync"
@@ -22,13 +21,6 @@ func TestStatusError(t *testing.T) {
 		if got := e.Error(); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
-	}
-}
-
-// TestUnknown checks that an agent that lacks a call is told from one that is away.
-func TestUnknown(t *testing.T) {
-	if !Unknown(fmt.Errorf("x: %w", &StatusError{Status: 404})) || Unknown(&StatusError{Status: 503}) || Unknown(errors.New("no route to host")) || Unknown(nil) {
-		t.Error("wrong")
 	}
 }
 
