@@ -193,7 +193,7 @@ func readAnswers(set, files []string) (map[string]string, error) {
 			}
 			answer = strings.TrimRight(string(plaintext.Decode(text)), "\r\n")
 			if plaintext.IsGarbled(answer) {
-				return nil, fmt.Errorf("the answer to %s %s", key, plaintext.SaveAsUTF8)
+				return nil, fmt.Errorf("the answer to %s is not UTF-8: save its file as UTF-8, and try again", key)
 			}
 		}
 		answers[key] = answer
