@@ -32,7 +32,8 @@ type pendingRelease struct {
 	automatic    bool // no operator had asked for the release
 }
 
-// provesComplete reports whether r comes from the successor that the holder has verified to have all of its data.
+// provesComplete reports whether r comes from the host that the holder, when it released its term, named as its
+// successor and verified to have all of its data.
 func (p pendingRelease) provesComplete(r report) bool {
 	return p.toHasAllData && r.Node == p.to && (p.toMachine == 0 || r.Machine == p.toMachine)
 }
@@ -146,8 +147,8 @@ func (a *Arbiter) JustElected(now Time) bool {
 	return a.leading && now < a.termSince+2*a.timings.RenewInterval()
 }
 
-// Settling reports whether the master or the arbiter changed a moment ago. The standbys need that time to
-// follow the new master.
+// Settling reports whether this host is the arbiter, and the master or the arbiter changed within the last two lease
+// lengths. The standbys need that time to follow the new master.
 func (a *Arbiter) Settling(now Time) bool { return a.leading && now < a.termSince+2*a.timings.TTL }
 
 // CancelFailover cancels a [Failover] that has not led to a new term.
@@ -241,7 +242,7 @@ func (a *Arbiter) onReleaseAsked(now Time, e ReleaseAsked) []Action {
 	// A request may arrive after its sender has died. The next process of that host knows nothing of the release, and
 	// may have renewed the lease and be serving.
 	outdated := e.Receipt == 0 || e.Receipt != a.lastAckID
-	if outdated && !offReceipt {
+	if outdated && !offReceiptCheck { // off… is a test control
 		return nil
 	}
 	a.releasingTerm = e.Term
@@ -256,9 +257,11 @@ func (a *Arbiter) onReleaseAsked(now Time, e ReleaseAsked) []Action {
 	return []Action{ProposeRelease{e.Term, e.From, e.Why}}
 }
 
-// onReported stores the report of a candidate, in the place of its previous one.
+// onReported stores the report of a candidate, in the place of its previous one. It ignores the report if this host is
+// not the arbiter, or if it would displace that of another machine with the same name that has every acknowledged
+// write.
 func (a *Arbiter) onReported(now Time, candidate CandidateReport) {
-	// A host that is known may always report again, however many names were heard.
+	// The number of reports is bounded, but a host that has reported before may always report again.
 	previous, known := a.reports[candidate.Node]
 	hasRoom := known || len(a.reports) < maxHosts
 	if !a.leading || !hasRoom {
@@ -272,7 +275,7 @@ func (a *Arbiter) onReported(now Time, candidate CandidateReport) {
 		return
 	}
 	if len(a.fact.Confirming()) > 0 && a.verdict(now, r).Reason == "" {
-		r.eligibleAt = now
+		r.eligibleAt = now // for awaitedConfirmer
 	}
 	a.reports[candidate.Node] = r
 	a.noteLeaving(now, r)
@@ -320,8 +323,8 @@ func (a *Arbiter) forgetHolder() {
 	a.evidence.clear()
 }
 
-// onFact adopts a new committed state, and clears the proposals that it settles. For a new term, the wait for the end
-// of the lease (S3) starts now.
+// onFact adopts a new committed state, unless it is an old one that Raft replays, and forgets the proposals that it has
+// settled. For a new term, the wait for the end of the lease (S3) starts now.
 func (a *Arbiter) onFact(now Time, f Fact) {
 	if !f.supersedes(a.fact) && a.fact.Term != 0 {
 		return
@@ -368,13 +371,13 @@ func (a *Arbiter) decide(now Time) []Action {
 	if nodes, changed := a.inSyncHosts(now); changed {
 		a.inSyncProposedAt = now
 		a.inSyncProposedTerm = a.fact.Term
-		proposal := ProposeInSync{Term: a.fact.Term, Nodes: nodes, Tenure: a.tenure()}
-		if a.fact.ServedTerm == a.fact.Term {
+		proposal := ProposeInSync{Term: a.fact.Term, Nodes: nodes, Tenure: a.tenureToRecord()}
+		if a.fact.ServedTerm == a.fact.Term { // a new term begins without confirmers
 			proposal.Confirmers = a.fact.Confirmers
 		}
 		out = append(out, proposal)
 	}
-	if now < a.quietUntil() {
+	if now < a.nothingDueBefore() {
 		a.blockedWhy = ""
 		return out
 	}
@@ -419,7 +422,8 @@ func (a *Arbiter) reportBlocked(now Time, j Judgement) []Action {
 	return []Action{Blocked{a.fact.Term, why}}
 }
 
-// Wake returns when the Arbiter next needs a [Tick], if no other event comes first.
+// Wake returns when the Arbiter next needs a [Tick], if no other event comes first: to repeat a proposal, to ask the
+// fence device, or to give the term away.
 func (a *Arbiter) Wake(now Time) Time {
 	if !a.leading || a.proposedTerm != 0 {
 		return Forever
@@ -427,7 +431,7 @@ func (a *Arbiter) Wake(now Time) Time {
 	if a.proposedSet != nil {
 		return a.proposeSetAt
 	}
-	if until := a.quietUntil(); now < until && !a.policy.Fence {
+	if until := a.nothingDueBefore(); now < until && !a.policy.Fence {
 		return until
 	}
 	j := a.Judge(now)

@@ -21,7 +21,9 @@ type VolumeAttendance struct {
 	firstRoundAt, lastRoundAt Time
 }
 
-// Note records that voter has granted a round. A grant that arrives after the end of its round counts too.
+// Note records that voter has granted a round of renewals, even if the grant arrives after the end of that round. Once
+// a majority has granted the round, it extends the period in which a majority has been granting. That period starts
+// anew after a gap of one lease length, or when the voters have changed.
 func (a *VolumeAttendance) Note(voter string, round VolumeRound) {
 	if a.grantedAt == nil {
 		a.grantedAt = map[string]Time{}
@@ -47,13 +49,14 @@ func (a *VolumeAttendance) grantingSince(since Time) (voters []string) {
 	return voters
 }
 
-// GrantedFor returns for how long a majority has been granting, not counting the time before since.
+// GrantedFor returns for how long a majority of the voters has granted this host's renewals without a gap, not counting
+// the time before since.
 func (a *VolumeAttendance) GrantedFor(since Time) time.Duration {
 	return a.lastRoundAt - max(a.firstRoundAt, since)
 }
 
-// Absent returns the voters that have missed the last two rounds. It returns nil if the loss of host could be proven
-// without them.
+// Absent returns the voters, other than host, that have missed the last two rounds of renewals. It returns nil if the
+// remaining voters are a majority without host, and so could still prove that its lease has ended.
 func (a *VolumeAttendance) Absent(host string, t Timings) []string {
 	return a.absentFor(host, 3*t.RenewInterval()/2)
 }

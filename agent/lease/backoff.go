@@ -7,7 +7,7 @@ const Unlimited = -1
 
 // extraWait returns how much longer than the end of its lease (S3) the arbiter waits for a silent holder. It waits
 // longer if the holder has announced a restart, if the silence may be the arbiter's own fault, and after repeated
-// failovers. An operator's request for a failover skips that wait.
+// failovers. It returns 0 if an operator has asked for a failover.
 func (a *Arbiter) extraWait() time.Duration {
 	switch {
 	case a.manualFailover != nil:

@@ -13,8 +13,9 @@ type pastRelease struct {
 	term uint64
 }
 
-// justReleased reports whether a host has released a term too recently to get the next one: a promotion that fails must
-// not be repeated without a pause. That does not apply while the next term is reserved for the holder.
+// justReleased reports whether the host of r has released a term within the last two lease lengths, and no other host
+// has served since. It must not get the next term yet, so that a promotion that fails is not repeated at once. The
+// exception is a holder that has asked for the next term itself; see [Arbiter.reservedForHolder].
 func (a *Arbiter) justReleased(now Time, r report) bool {
 	return !a.reservedForHolder(now) && a.releasedWithoutSuccessor(now, r, 2*a.timings.TTL)
 }
@@ -62,6 +63,9 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 	v := Verdict{Node: r.Node, Revision: r.Revision}
 	lag, lagKnown := a.lag(r)
 	replacesUnreachable := a.mayReplaceUnreachableHolder(now, r)
+	// After a blackout the holder has the newest data, and may just be slower to boot.
+	holderMayBeBooting := !a.fact.Released && now < a.termSince+a.timings.BlackoutWait()
+	lagLostInReboot := r.FreshAge < 0
 	switch {
 	case a.reservedForHolder(now) && !a.fact.isHolder(r):
 		v.Reason = ReasonAwaitsNewer
@@ -84,7 +88,7 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 	case !slices.Contains(a.fact.InSync, r.Node) && !a.hasLastingWrites(r):
 		v.Reason = ReasonOutOfSync
 		v.Why = "it was not in sync when the master was last seen"
-	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.timings.BlackoutWait() && !a.holderAwaitsStorer(now):
+	case lagLostInReboot && holderMayBeBooting && !a.holderAwaitsStorer(now):
 		v.Reason = ReasonAwaitsNewer
 		v.Countdown = max(time.Second, (a.termSince + a.timings.BlackoutWait() - now).Round(time.Second))
 		// Release 8 reads the time in this sentence.
@@ -114,7 +118,8 @@ func (a *Arbiter) hasNewestRemainingData(now Time, r report) bool {
 // chooseSuccessor returns the host that should get the next term, or "" if none may. It adds a verdict and a note for
 // each candidate to j. Among the eligible hosts it prefers, in this order: one that has the lasting writes, the higher
 // [Arbiter.rank], the better data (see [Arbiter.compareData]), the higher priority, and the name that sorts first.
-// forced makes the requested host eligible whatever its verdict, and lets it count as having all writes.
+// forced makes the host that the operator has asked for eligible whatever its verdict, and lets it count as having all
+// writes.
 func (a *Arbiter) chooseSuccessor(now Time, forced bool, j *Judgement) string {
 	wanted := a.release.to
 	if a.manualFailover != nil && a.manualFailover.To != "" {
@@ -141,7 +146,7 @@ func (a *Arbiter) chooseSuccessor(now Time, forced bool, j *Judgement) string {
 		replacesMachine := isForced && r.Machine != a.fact.Machine
 		awaitedStorers := a.awaitedStorers(now, r)
 		if holdsTerm && !replacesMachine && awaitedStorers == "" {
-			continue
+			continue // the holder does not succeed itself; it gets a verdict only to show whom it waits for
 		}
 		v := a.verdict(now, r)
 		switch {
@@ -153,7 +158,7 @@ func (a *Arbiter) chooseSuccessor(now Time, forced bool, j *Judgement) string {
 				Why:      whyAwaitsStorers(awaitedStorers),
 				Awaits:   awaitedStorers,
 			}
-		case v.Reason == "" && j.Over && a.mayLackLastingWrites(now, r): // before that, a switchover could still bring it the missing writes
+		case v.Reason == "" && j.Over && a.mayLackLastingWrites(now, r): // until the term is over, a switchover could still bring it the missing writes
 			v.Reason = ReasonMayLack
 			v.Why = whyMayLackWrites
 		}
@@ -193,9 +198,12 @@ const (
 	lastingBonus   = 2 * confirmerBonus // for a host that has the lasting writes; it outweighs all others
 )
 
-// rank returns the rank of a candidate. The wanted host ranks highest. A host whose promotion is in doubt ranks below
-// the ordinary ones, and a host that has recently released a term ranks lowest. A host that has the confirmed writes,
-// or is forced, gets confirmerBonus on top.
+// rank returns how much the arbiter prefers a candidate as the next master; higher is better. From the top: wanted,
+// which is the host that an operator or the last holder has asked for; an ordinary host; a host whose rehearsal has
+// failed; a host that has recently released a term.
+//
+// A host gets confirmerBonus on top unless it may lack writes that the confirmers have. In a forced failover the wanted
+// host always gets it.
 func (a *Arbiter) rank(now Time, r report, wanted string, forced bool) int {
 	rank := rankOrdinary
 	switch {
@@ -205,7 +213,7 @@ func (a *Arbiter) rank(now Time, r report, wanted string, forced bool) int {
 		return rankReleased // without the bonus: its promotion may just have failed
 	case a.releasedWithin(now, r, a.timings.BlackoutWait()):
 		rank = rankReleased
-	case r.Doubt:
+	case r.Doubt: // its rehearsal has failed
 		rank = rankDoubtful
 	}
 	if !a.mayLackConfirmedWrites(r) || (forced && r.Node == wanted) {
@@ -231,14 +239,18 @@ func (a *Arbiter) compareData(x, y report) int {
 	return cmp.Or(cmp.Compare(x.takeoverRevision(), y.takeoverRevision()), byDisk)
 }
 
-// inSyncHosts returns the hosts that have the newest data, if the voters should record them now: the holder that
-// serves, and the standbys that are ready and new enough. changed is false if neither they nor the tenure differ from
-// what is committed, if a proposal is on its way, or if no holder serves.
+// inSyncHosts returns the hosts that the voters should now record as having the newest data: the serving holder, and
+// the standbys that are ready and new enough.
+//
+// changed tells whether to propose that record. It is true for the first record of a term, when the hosts differ from
+// the committed ones, and when the holder's [Tenure] (such as its TTL), which the same proposal carries, is outdated.
+// It is false while no holder serves, or an earlier proposal is on its way.
 func (a *Arbiter) inSyncHosts(now Time) (nodes []string, changed bool) {
 	firstOfTerm := a.fact.ServedTerm != a.fact.Term
 	servedInTerm := a.lastServingAck != 0 && a.lastServingAck >= a.termSince
+	holderIsSilent := now > a.lastServingAck+2*a.timings.RenewInterval()
 	switch {
-	case !servedInTerm || a.fact.Released || now > a.lastServingAck+2*a.timings.RenewInterval():
+	case !servedInTerm || a.fact.Released || holderIsSilent:
 		return nil, false
 	case now < a.inSyncProposedAt+a.timings.RenewInterval() && a.inSyncProposedTerm == a.fact.Term:
 		return nil, false // a proposal is on its way
@@ -253,7 +265,8 @@ func (a *Arbiter) inSyncHosts(now Time) (nodes []string, changed bool) {
 	// on. One that fell behind is removed later: a short delay does not count, and a new
 	// arbiter has to hear all hosts first.
 	justProposed := now < a.inSyncProposedAt+a.timings.TTL && a.inSyncProposedTerm == a.fact.Term
-	if !firstOfTerm && (now < a.termSince+a.timings.TTL || justProposed) {
+	justElected := now < a.termSince+a.timings.TTL
+	if !firstOfTerm && (justElected || justProposed) {
 		for _, node := range a.fact.InSync {
 			if !slices.Contains(nodes, node) {
 				nodes = append(nodes, node)
@@ -262,7 +275,7 @@ func (a *Arbiter) inSyncHosts(now Time) (nodes []string, changed bool) {
 	}
 	slices.Sort(nodes)
 	a.inSyncBuffer = nodes
-	if !firstOfTerm && slices.Equal(nodes, a.fact.InSync) && a.tenure() == a.fact.Tenure {
+	if !firstOfTerm && slices.Equal(nodes, a.fact.InSync) && a.tenureToRecord() == a.fact.Tenure {
 		return nil, false
 	}
 	return slices.Clone(nodes), true

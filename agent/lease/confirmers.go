@@ -13,8 +13,8 @@ type Confirmer struct {
 	Run  uint64
 }
 
-// Confirmers is the set of hosts that have the writes that the holder of [Fact.ServedTerm] has acknowledged. Comments
-// in this package call it "the set", and its hosts members, keepers and storers. The lists are sorted by name.
+// Confirmers is the confirmer set: the hosts that have the writes that the holder of [Fact.ServedTerm] has
+// acknowledged. It has three lists, of members, keepers and storers, each sorted by name.
 type Confirmers struct {
 	ID      uint64      // unique for each set that the holder asks for; 0 = it has asked for none in its term
 	Epoch   uint64      // the set counts only while this is [Fact.Epoch], so a pause empties it
@@ -26,7 +26,8 @@ type Confirmers struct {
 // All returns the entries of all lists.
 func (c Confirmers) All() []Confirmer { return slices.Concat(c.Members, c.Keepers, c.Storers) }
 
-// hasHostOtherThan reports whether the set has any host besides the holder node. The holder can only be a storer.
+// hasHostOtherThan reports whether the confirmer set has any host besides node, which is the holder. Only the storers
+// are searched for node: the holder counts its own disk, but is in neither of the other lists.
 func (c Confirmers) hasHostOtherThan(node string) bool {
 	isOther := func(m Confirmer) bool { return m.Node != node }
 	return len(c.Members) > 0 || len(c.Keepers) > 0 || slices.ContainsFunc(c.Storers, isOther)
@@ -48,7 +49,8 @@ func (f Fact) validConfirmers() Confirmers {
 	return f.Confirmers
 }
 
-// Confirming returns the standbys that have every acknowledged write: the members of the set, while it is valid.
+// Confirming returns the standbys that have every acknowledged write: the members of the confirmer set, while it is
+// valid.
 func (f Fact) Confirming() []Confirmer { return f.validConfirmers().Members }
 
 // ConfirmersAsked reports to an Arbiter that From asks to replace the set that has the ID Base with Set.
@@ -65,14 +67,16 @@ func (ConfirmersAsked) event() {}
 // RecordsConfirmers reports whether a new set of confirmers is on its way to the voters.
 func (a *Arbiter) RecordsConfirmers() bool { return a.proposedSet != nil }
 
-// listsConfirmers reports whether the set of the current term has a standby, or is about to get one.
+// listsConfirmers reports whether the voters have recorded, or are about to record, a standby that confirms the writes
+// of the current term.
 func (a *Arbiter) listsConfirmers() bool {
 	committed := a.fact.ServedTerm == a.fact.Term && a.fact.validConfirmers().hasHostOtherThan(a.fact.Holder)
 	return committed || (a.proposedSet != nil && a.proposedSet.hasHostOtherThan(a.fact.Holder))
 }
 
-// onConfirmersAsked accepts the serving master's request for a new set, which decide then proposes. It ignores the
-// request if the term is ending (S8), or if the request is not based on the newest set.
+// onConfirmersAsked accepts the serving master's request for a new confirmer set, which [Arbiter.decide] then proposes.
+// It ignores the request if the term is ending (S8), if the request is not based on the newest set or is malformed, or
+// if [Arbiter.refusesEmptySet] says so.
 func (a *Arbiter) onConfirmersAsked(now Time, e ConfirmersAsked) {
 	f := a.fact
 	fromMaster := a.holdsOpenTerm(e.From, e.Term) && e.Machine == f.Machine && f.ServedTerm == e.Term
@@ -84,8 +88,9 @@ func (a *Arbiter) onConfirmersAsked(now Time, e ConfirmersAsked) {
 	}
 }
 
-// proposeConfirmers proposes the new set, and repeats that every renewal interval until it is committed. Its members
-// are recorded as in sync too, whatever they have reported so far.
+// proposeConfirmers proposes the confirmer set that the holder has asked for, and repeats that every renewal interval
+// until it is committed. Its members have every write, so they are recorded as in sync too, whatever they have reported
+// so far.
 func (a *Arbiter) proposeConfirmers(now Time) []Action {
 	if now < a.proposeSetAt {
 		return nil
@@ -100,7 +105,8 @@ func (a *Arbiter) proposeConfirmers(now Time) []Action {
 }
 
 // hasAllWrites reports whether a host is known to have every write that the last serving master has acknowledged. That
-// holds for a member of the set and, after a release, for that master itself and the successor that it has verified.
+// holds for a member of the confirmer set and, after a release, for that master itself and the successor that it has
+// verified.
 func (a *Arbiter) hasAllWrites(r report) bool {
 	f := a.fact
 	if slices.Contains(f.Confirming(), Confirmer{r.Node, r.Run}) {
@@ -110,14 +116,16 @@ func (a *Arbiter) hasAllWrites(r report) bool {
 	return gaveBack && (f.isHolder(r) || a.release.provesComplete(r))
 }
 
-// mayLackConfirmedWrites reports whether the set has members, and a host may lack writes that they have.
+// mayLackConfirmedWrites reports whether some standbys have confirmed every write, and the host of r is not known to
+// have all of those writes.
 func (a *Arbiter) mayLackConfirmedWrites(r report) bool {
-	return len(a.fact.Confirming()) > 0 && !a.hasAllWrites(r) && !offOutside
+	return len(a.fact.Confirming()) > 0 && !a.hasAllWrites(r) && !offPreferConfirmers // off… is a test control
 }
 
-// awaitedConfirmer returns a member of the set that may still become able to take over, or "" if there is none. So that
-// the cluster does not stay without a master, it ignores a member that has restarted, has just given a term back, or
-// has not been eligible for two lease lengths.
+// awaitedConfirmer returns a standby that has confirmed every write and may still become able to take over, or "" if
+// there is none. The arbiter waits for that standby rather than promote one that may lack writes. So that the cluster
+// does not stay without a master, it ignores a standby that has restarted, has just given a term back, or has not been
+// eligible for two lease lengths.
 func (a *Arbiter) awaitedConfirmer(now Time) string {
 	for _, m := range a.fact.Confirming() {
 		r, heard := a.reports[m.Node]
@@ -133,8 +141,8 @@ func (a *Arbiter) awaitedConfirmer(now Time) string {
 }
 
 // judgeLoss records in j whether the successor j.To has all acknowledged writes, and adds a note that says so. It
-// blocks a successor that may lack writes while a member of the set may still take over (S8), or that may lack lasting
-// writes (L4), unless the failover is forced.
+// blocks a successor that may lack writes while a member of the confirmer set may still take over (S8), or that may
+// lack lasting writes (L4), unless the failover is forced.
 func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	if j.To == "" {
 		return
@@ -153,10 +161,11 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	for _, m := range a.fact.Confirming() {
 		members = append(members, m.Node)
 	}
-	// A confirmer leaves the set only when an answer of the API waits for it. So a host that is promoted by force may
-	// be in the set and be behind all the same.
+	// A confirmer leaves the confirmer set only when an answer of the API waits for it. So a host that is promoted by
+	// force may be in the set and be behind all the same.
 	v := a.verdict(now, r)
-	behind := v.Reason == ReasonLag || v.Reason == ReasonOutOfSync || v.Reported
+	reportsNotReady := v.Reported
+	behind := v.Reason == ReasonLag || v.Reason == ReasonOutOfSync || reportsNotReady
 	setIsConclusive := a.fact.ServedTerm == a.fact.Term && !behind
 	j.Lossless = a.hasAllWrites(r) && setIsConclusive
 	j.Lasting = a.hasLastingWrites(r) && setIsConclusive
@@ -174,9 +183,9 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	}
 }
 
-// prefersConfirmer reports whether the term should go to a member of the set rather than stay with its holder, whose
-// host went down or whose disk is failing. That is so if a failover would lose no write. A new arbiter assumes so until
-// the members have had time to report.
+// prefersConfirmer reports whether a failover now would lose no write, because a standby that has confirmed every write
+// could take over. The callers then prefer that standby to a holder whose host went down or whose disk is failing. A
+// new arbiter assumes true until those standbys have had time to report.
 func (a *Arbiter) prefersConfirmer(now Time) bool {
 	if a.fact.ServedTerm != a.fact.Term || len(a.fact.Confirming()) == 0 {
 		return false

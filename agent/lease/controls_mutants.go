@@ -2,50 +2,50 @@
 
 package lease
 
-var offLagEnds, offAbandon, offUnproven, offUnreachableStandby, offUnreachableArbiter bool
+var offStallIsNoLag, offAbandonLease, offKeepLastConfirmer, offUnreachableStandby, offUnreachableArbiter bool
 
-var offStore, offAnnounce, offLasting, offForfeit, offStorer bool
+var offWaitForDisk, offWaitForServed, offLastingWritesCheck, offForfeit, offWaitForStorer bool
 
-var offSuspicion, offWayBack, offClientWrites bool
+var offSuspicion, offReplaceUnreachable, offClientWritesCheck bool
 
-var offS3Wait, offDeadline, offTerm, offFirstAck, offMachine, offReceipt, offRemoval, offOutside, offRejoin, offFenced, offPledge, offBlind bool
+var offWaitForLeaseEnd, offStopAtDeadline, offTermCheck, offWaitForFirstAck, offMachineCheck, offReceiptCheck, offWaitForRemoval, offPreferConfirmers, offWaitForRejoin, offKernelFenceCheck, offWaitForPledge, offWaitAfterStart bool
 
-var offVolumeWait, offVolumeRevoke, offVolumeBlind, offVolumePods, offVolumeEndless, offVolumeOrder, offVolumeRestart, offVolumeImage bool
+var offVolumeWait, offVolumeRevoke, offVolumeMemoryCheck, offVolumePods, offVolumeEndlessMajority, offVolumeOrder, offVolumeRestart, offVolumeOldDiskCheck bool
 
 // SwitchOff switches one protection off for the negative controls; "" switches all on. "term"
 // also switches off "machine", which would make up for it.
 func SwitchOff(what string) {
 	offVolumeWait = what == "volume wait"
 	offVolumeRevoke = what == "volume revoke"
-	offVolumeBlind = what == "volume blind"
+	offVolumeMemoryCheck = what == "volume blind"
 	offVolumePods = what == "volume pods"
-	offVolumeEndless = what == "volume endless"
+	offVolumeEndlessMajority = what == "volume endless"
 	offVolumeOrder = what == "volume order"
-	offStore = what == "store"
-	offAnnounce = what == "announce"
-	offLasting = what == "lasting"
+	offWaitForDisk = what == "store"
+	offWaitForServed = what == "announce"
+	offLastingWritesCheck = what == "lasting"
 	offForfeit = what == "forfeit"
-	offStorer = what == "storer"
-	offRejoin = what == "rejoin"
-	offFenced = what == "fenced"
-	offPledge = what == "pledge"
-	offBlind = what == "blind"
-	offReceipt = what == "receipt"
-	offRemoval = what == "removal"
-	offOutside = what == "outside"
-	offS3Wait = what == "S3 wait"
-	offDeadline = what == "deadline"
-	offTerm = what == "term"
-	offFirstAck = what == "first ack"
-	offMachine = what == "machine" || what == "term"
+	offWaitForStorer = what == "storer"
+	offWaitForRejoin = what == "rejoin"
+	offKernelFenceCheck = what == "fenced"
+	offWaitForPledge = what == "pledge"
+	offWaitAfterStart = what == "blind"
+	offReceiptCheck = what == "receipt"
+	offWaitForRemoval = what == "removal"
+	offPreferConfirmers = what == "outside"
+	offWaitForLeaseEnd = what == "S3 wait"
+	offStopAtDeadline = what == "deadline"
+	offTermCheck = what == "term"
+	offWaitForFirstAck = what == "first ack"
+	offMachineCheck = what == "machine" || what == "term"
 	offVolumeRestart = what == "volume restart"
-	offVolumeImage = what == "volume image"
-	offLagEnds = what == "lag ends"
-	offAbandon = what == "abandon"
-	offUnproven = what == "unproven"
+	offVolumeOldDiskCheck = what == "volume image"
+	offStallIsNoLag = what == "lag ends"
+	offAbandonLease = what == "abandon"
+	offKeepLastConfirmer = what == "unproven"
 	offUnreachableStandby = what == "unreachable standby"
 	offUnreachableArbiter = what == "unreachable arbiter"
 	offSuspicion = what == "suspicion"
-	offWayBack = what == "way back"
-	offClientWrites = what == "client writes"
+	offReplaceUnreachable = what == "way back"
+	offClientWritesCheck = what == "client writes"
 }

@@ -78,7 +78,9 @@ func (e *evidence) noteGossip(g Gossiped) {
 	}
 }
 
-// noteTrouble stores what the holder says of its own health in a renewal.
+// noteTrouble stores what the holder says of its own health in a renewal. The holder reports a longer grace while an
+// operator has stopped its control plane. So a renewal without trouble and with a shorter grace shows that the operator
+// has started it again.
 func (e *evidence) noteTrouble(now Time, r Renewal) {
 	if r.Trouble == "" && r.Grace < e.grace {
 		e.manualStartAt = now
@@ -92,8 +94,9 @@ func (e *evidence) noteTrouble(now Time, r Renewal) {
 // ProbeInterval returns how often every voter and every candidate asks the API of the holder.
 func (t Timings) ProbeInterval() time.Duration { return t.TTL }
 
-// witnesses returns the hosts that reach the holder's API, and those that have failed to reach it for the whole grace.
-// It ignores a host that has not reported for three probe intervals, or has never reached an API.
+// witnesses returns the hosts that reach the holder's API, and those that have failed to reach it for the whole grace,
+// which is how long the holder may stay the master while in trouble. It ignores a host that has not reported for three
+// probe intervals, or has never reached an API.
 //
 // Failures count only since the holder has renewed without a gap: before that, the network was to blame and not the
 // API. Nor do they count while an operator had stopped the control plane, because the hosts probe again only seconds
@@ -112,8 +115,9 @@ func (a *Arbiter) witnesses(now Time) (reaching, failing []string) {
 }
 
 // stepDownReason returns why a holder that renews should give the term back, or "" if it need not. Either it has
-// reported trouble for the whole grace, or most other hosts have not reached its API for that long, or it is
-// unreachable (R5). One failing witness is not enough: that host may be the one that is cut off.
+// reported trouble for the whole grace (the time for which that is tolerated; 0 = for ever), or most other hosts have
+// not reached its API for that long, or they cannot connect to it at all (R5). One failing witness is not enough: that
+// host may be the one that is cut off.
 func (a *Arbiter) stepDownReason(now Time) string {
 	if a.grace <= 0 {
 		return ""

@@ -14,7 +14,7 @@ type (
 		Lapsed      bool // its lease has ended under this process, and the silent control plane waits for the next one
 		Serves      bool // it is the master, and the voters have recorded that
 		Recorded    bool // the voters have recorded that it serves, which may be before its promotion has ended
-		Listed      bool // the voters have a standby in the set of Term, as far as this host knows
+		Listed      bool // the voters have a standby in the confirmer set of Term, as far as this host knows
 		Wanted      bool // it is configured to have its writes confirmed
 		Installed   bool // the datastore of Term is in place, and an earlier master has served
 		Expects     bool // there is a standby that should begin to confirm soon
@@ -46,7 +46,7 @@ type (
 	}
 	// Broken reports that after [Shut] number N packets cannot be held, or the datastore cannot be read.
 	Broken struct{ N uint64 }
-	// Recorded reports the ID of the set that an arbiter has committed for Term.
+	// Recorded reports the ID of the confirmer set that an arbiter has committed for Term.
 	Recorded struct{ Term, ID uint64 }
 )
 
@@ -77,7 +77,7 @@ type (
 	}
 	// Announce asks the caller to give the [Holder] the event [Answering], so that the voters record that it serves.
 	Announce struct{ Term uint64 }
-	// Late reports that Node has not confirmed in time, and is being taken out of the set.
+	// Late reports that Node has not confirmed in time, and is being taken out of the confirmer set.
 	Late struct{ Node string }
 )
 

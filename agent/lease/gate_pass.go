@@ -9,7 +9,7 @@ type heldPacket struct {
 }
 
 // Unstored reports whether lasting writes pass although no disk may have them, because [StoreLimit] has passed.
-func (g *Gate) Unstored() bool { return g.unstored }
+func (g *Gate) Unstored() bool { return g.passesUnstored }
 
 // storedRevision returns the revision up to which at least one disk has the lasting writes.
 func (g *Gate) storedRevision() (revision int64) {
@@ -29,7 +29,7 @@ func (g *Gate) storedRevision() (revision int64) {
 // isDurable reports whether the lasting write with this revision would survive a power cut of all hosts: a disk has it
 // (L1), and the voters have recorded that this term serves, so that they will not return to older data (L3).
 func (g *Gate) isDurable(revision int64) bool {
-	return (g.duty.Recorded || offAnnounce) && (g.storedRevision() >= revision || offStore)
+	return (g.duty.Recorded || offWaitForServed) && (g.storedRevision() >= revision || offWaitForDisk) // off… is a test control
 }
 
 // oldestLasting returns the oldest held packet that may reveal a lasting write that has not passed yet, or nil.
@@ -43,14 +43,16 @@ func (g *Gate) oldestLasting() *heldPacket {
 // storeDeadline returns when the oldest held lasting write stops waiting to become durable, and passes without that. It
 // returns Forever if no write waits for that, or while renewals are overdue.
 func (g *Gate) storeDeadline() Time {
-	if h := g.oldestLasting(); h != nil && g.leaseFresh && !g.unstored && !g.isDurable(h.Lasting) {
+	if h := g.oldestLasting(); h != nil && g.leaseFresh && !g.passesUnstored && !g.isDurable(h.Lasting) {
 		return h.since + StoreLimit
 	}
 	return Forever
 }
 
-// updateLastingWaits begins and ends the two waits that only lasting writes have: for the first keeper of the term, and
-// for a disk. It returns an [Announce] when the first lasting write is held before the term is recorded as served.
+// updateLastingWaits begins and ends the two waits that only lasting writes have. At the start of a term they wait for
+// the first standby that keeps them in memory (a keeper). And they wait for a disk, until [StoreLimit] has passed; from
+// then on they pass without one until a disk has caught up. It returns an [Announce] when the first lasting write is
+// held before the voters have recorded that this host serves.
 func (g *Gate) updateLastingWaits(now Time) (out []Action) {
 	oldest := g.oldestLasting()
 	if oldest != nil && g.firstKeeperBy == Forever {
@@ -60,7 +62,7 @@ func (g *Gate) updateLastingWaits(now Time) (out []Action) {
 	if now >= g.firstKeeperBy || hasKeeper {
 		g.firstKeeperBy = 0
 	}
-	g.unstored = now >= g.storeDeadline() || (g.unstored && !g.isDurable(g.passedLasting))
+	g.passesUnstored = now >= g.storeDeadline() || (g.passesUnstored && !g.isDurable(g.passedLasting))
 	if oldest != nil && !g.duty.Recorded && !g.announced {
 		g.announced = true
 		out = append(out, Announce{g.duty.Term})
@@ -69,7 +71,8 @@ func (g *Gate) updateLastingWaits(now Time) (out []Action) {
 }
 
 // mayPass reports whether a packet may leave: every awaited host has confirmed it and, if it may reveal a new lasting
-// write, that write is durable and no longer waits for the first keeper.
+// write, that write is durable (or the wait for a disk was given up), and does not wait for the first standby of the
+// term.
 func (g *Gate) mayPass(now Time, packet Held) bool {
 	for _, host := range g.awaited {
 		if host.confirmed < host.requiredRevision(packet) && !g.mayIgnoreStorer(now, host, packet) {
@@ -77,31 +80,34 @@ func (g *Gate) mayPass(now Time, packet Held) bool {
 		}
 	}
 	awaitsStandby := g.firstKeeperBy != 0 && g.duty.Expects
-	return packet.Lasting <= g.passedLasting || g.unstored || (g.isDurable(packet.Lasting) && !awaitsStandby)
+	noNewLastingWrite := packet.Lasting <= g.passedLasting
+	return noNewLastingWrite || g.passesUnstored || (g.isDurable(packet.Lasting) && !awaitsStandby)
 }
 
-// mayIgnoreStorer reports whether a packet may pass without a storer that is still in the set, because it has waited
-// long enough for that disk. The storer must have the write in memory: a standby that is cut off has to be taken out of
-// the set first.
+// mayIgnoreStorer reports whether a packet may pass although host, which confirms writes on its disk, has not stored it
+// yet. It may once the wait for that disk has been given up, provided that the host has the write in memory. A standby
+// that lacks it even there may be cut off, and has to be taken out of the confirmer set first.
 func (g *Gate) mayIgnoreStorer(now Time, host awaitedHost, packet Held) bool {
-	waited := g.unstored || offStore || (host.waivedAt != 0 && now >= host.waivedAt)
-	return host.role == storer && waited && g.hasInMemory(host.Node, packet.Lasting)
+	gaveUpOnDisk := g.passesUnstored || offWaitForDisk || (host.waivedAt != 0 && now >= host.waivedAt) // off… is a test control
+	return host.role == storer && gaveUpOnDisk && g.hasInMemory(host.Node, packet.Lasting)
 }
 
-// hasInMemory reports whether a host has the lasting write with this revision, at least in memory.
+// hasInMemory reports whether a host has the lasting write with this revision, at least in memory. The master itself
+// always has.
 func (g *Gate) hasInMemory(node string, revision int64) bool {
 	o := g.findOffer(node, keeper)
 	return node == g.duty.Node || (o != nil && o.revision >= revision)
 }
 
-// pass lets the held packets leave, in order, as far as they may. Nothing passes while the set is unknown, or after the
-// end of the lease, which keeps a host silent that was frozen for longer than its lease.
+// pass lets the held packets leave, oldest first, up to the first that must still wait, and records what clients may
+// now have seen. Nothing passes while the voters may have confirmers that the gate does not know. Nor does anything
+// after the end of the lease, which keeps a host silent that was frozen for longer than its lease.
 func (g *Gate) pass(now Time) []Action {
 	count := 0
 	for count < len(g.held) && g.mayPass(now, g.held[count].Held) {
 		count++
 	}
-	if count == 0 || g.setUnknown || now >= g.duty.Until {
+	if count == 0 || g.confirmersUnknown || now >= g.duty.Until {
 		return nil
 	}
 	last := g.held[count-1]
@@ -112,7 +118,8 @@ func (g *Gate) pass(now Time) []Action {
 	return []Action{Pass{last.Packet}}
 }
 
-// nextPassAt returns the next time at which a held packet may become able to pass without any event.
+// nextPassAt returns the next time at which a held packet may become able to pass without any event, because a wait for
+// a disk or for the first standby runs out.
 func (g *Gate) nextPassAt() Time {
 	if len(g.held) == 0 {
 		return Forever

@@ -28,7 +28,7 @@ type entry struct {
 // offer is a host that is willing to confirm in one role, whether or not the gate waits for it.
 type offer struct {
 	entry
-	revision int64 // the newest revision that it has; 0 = it cannot join the set now
+	revision int64 // the newest revision that it has; 0 = it cannot join the confirmer set now
 	cooldown cooldown
 }
 
@@ -39,20 +39,21 @@ type awaitedHost struct {
 	since          Time  // its time to confirm counts from here at the earliest
 	requested      bool  // it is in a set that was asked for, or in the committed set
 	committed      bool  // it is in the committed set
-	leaving        bool  // it is being taken out of the set
+	leaving        bool  // it is being taken out of the confirmer set
 	missedRevision int64 // if it leaves only for being late: the revision that it must confirm to stay after all
 	extended       bool  // it got more time since its last confirmation, because this process was not running
 	gone           bool  // a keeper or storer that has withdrawn or fallen silent: it stays until a lasting write needs it
 	waivedAt       Time  // for a storer that leaves: when packets stop waiting for it; 0 = never
 }
 
-// leaveForGood marks the host for removal from the set, even if it catches up meanwhile.
+// leaveForGood marks the host for removal from the confirmer set, even if it catches up meanwhile.
 func (w *awaitedHost) leaveForGood() {
 	w.leaving = true
 	w.missedRevision = 0
 }
 
-// requiredRevision returns the revision that a host in this role has to confirm before a packet may pass.
+// requiredRevision returns the revision that a host in this role has to confirm before a packet may pass: a member
+// confirms every write, the other roles only the lasting ones.
 func (e entry) requiredRevision(packet Held) int64 {
 	if e.role == member {
 		return packet.Revision
@@ -68,11 +69,12 @@ func (g *Gate) visibleRevisions() Held {
 // Confirmers returns the standbys that have every acknowledged write, and are members of the committed set.
 func (g *Gate) Confirmers() []string { return g.upToDateHosts(member) }
 
-// Storers returns the hosts that have every lasting write on their disks, and are storers in the committed set.
+// Storers returns the hosts that have every lasting write on their disks, and are storers in the committed confirmer
+// set.
 func (g *Gate) Storers() []string { return g.upToDateHosts(storer) }
 
-// upToDateHosts returns the hosts that have a role in the committed set, are not leaving it, and have confirmed all
-// that clients may have seen. It returns none while the kernel's rule is not in force.
+// upToDateHosts returns the hosts that have a role in the committed confirmer set, are not leaving it, and have
+// confirmed all that clients may have seen. It returns none while the kernel's rule is not in force.
 func (g *Gate) upToDateHosts(r role) (nodes []string) {
 	for _, host := range g.awaited {
 		if host.role == r && host.committed && !host.leaving && g.isCaughtUp(host) {
@@ -91,13 +93,13 @@ func (g *Gate) isCaughtUp(host awaitedHost) bool {
 // WaitsFor reports whether every answer of the API waits for the standby c.
 func (g *Gate) WaitsFor(c Confirmer) bool { return g.findAwaited(entry{c, member}) != nil }
 
-// WaitsForVoters reports whether the API is blocked until the voters commit a new set: the set is unknown, or a member or
-// keeper is being taken out of it.
+// WaitsForVoters reports whether the API is blocked until the voters commit a new confirmer set: the gate does not know
+// the present one, or a standby that confirms in memory is being taken out of it.
 func (g *Gate) WaitsForVoters() bool {
-	return g.setUnknown || slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.leaving && w.role != storer })
+	return g.confirmersUnknown || slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.leaving && w.role != storer })
 }
 
-// mayListStandby reports whether the committed set has, or may get, a host other than this one.
+// mayListStandby reports whether the committed confirmer set has, or may get, a host other than this one.
 func (g *Gate) mayListStandby() bool {
 	return slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.Node != g.duty.Node }) ||
 		slices.ContainsFunc(g.requestedSets, func(c Confirmers) bool { return c.hasHostOtherThan(g.duty.Node) })
@@ -117,8 +119,10 @@ func (g *Gate) findAwaited(e entry) *awaitedHost {
 	return nil
 }
 
-// onOffered records that a host has confirmed up to revision in one role. A host that was leaving for being late stays
-// if it has caught up. If the same name confirms with another Run, the awaited host has lost its data, and leaves.
+// onOffered records that a host has confirmed up to revision in one role, both in its offer and, if the gate waits for
+// it, in its entry among the awaited hosts. A host that was being taken out of the confirmer set for being late stays
+// if it has caught up. If the same name confirms with another Run, the awaited host has lost its data, and is taken
+// out.
 func (g *Gate) onOffered(now Time, e entry, revision int64) {
 	if o := g.findOffer(e.Node, e.role); o != nil {
 		o.entry = e
@@ -144,8 +148,9 @@ func (g *Gate) onOffered(now Time, e entry, revision int64) {
 	}
 }
 
-// onWithdrawn takes a standby that has stopped confirming out of the members, and voids its offers. It stays a keeper
-// and a storer until a lasting write needs it.
+// onWithdrawn handles a standby that has stopped confirming. It voids its offers, and begins to take it out of the list
+// of those that confirm every write. The standby still has all lasting writes so far, so it stays in the other two
+// lists until the next such write.
 func (g *Gate) onWithdrawn(c Confirmer) {
 	if o := g.findOffer(c.Node, member); o != nil && o.Run == c.Run {
 		for i := range g.offers {
@@ -160,8 +165,8 @@ func (g *Gate) onWithdrawn(c Confirmer) {
 	g.noteGone(c)
 }
 
-// noteGone marks a standby as gone in its roles of keeper and storer. The next lasting write then has it removed at
-// once, instead of waiting for its confirmation first.
+// noteGone marks a standby as gone in the two roles in which it confirms only lasting writes (keeper and storer). The
+// next lasting write then has it removed at once, instead of waiting for its confirmation first.
 func (g *Gate) noteGone(c Confirmer) {
 	if g.findAwaited(entry{c, keeper}) == nil {
 		return
@@ -173,9 +178,9 @@ func (g *Gate) noteGone(c Confirmer) {
 	}
 }
 
-// onRecorded handles an arbiter's report of the committed set. If that is one of the requested sets, it is the newest,
-// and all other requests are void: each request names the set that it replaces, and none has named this one yet. If it
-// is another set, the next request is based on it.
+// onRecorded handles an arbiter's report of the ID of the committed confirmer set, on which the next request has to be
+// based. If this gate has asked for that set, it marks the hosts in it as committed, and drops its other requests. They
+// can no longer succeed, because a request names the set that it replaces, and they name an older one.
 func (g *Gate) onRecorded(now Time, e Recorded) {
 	if e.Term != g.duty.Term || e.ID == g.committedID {
 		return
@@ -193,12 +198,13 @@ func (g *Gate) onRecorded(now Time, e Recorded) {
 	}
 	g.requestedSets = nil
 	g.hasCommittedSet = true
-	g.setUnknown = false
+	g.confirmersUnknown = false
 	g.ruleInherited = false
 }
 
-// dropHosts marks the hosts that have to leave the set, because they are late or writes are no longer confirmed. It
-// stops waiting for a leaving host only when no committed or requested set includes it (S7).
+// dropHosts marks the hosts that have to leave the confirmer set: those that are late, and all of them if synchronous
+// replication is switched off or the kernel's rule has broken. It stops waiting for a leaving host only when no
+// committed or requested set includes it (S7), and renewals are not overdue.
 func (g *Gate) dropHosts(now Time) (out []Action) {
 	for i := range g.awaited {
 		host := &g.awaited[i]
@@ -214,13 +220,15 @@ func (g *Gate) dropHosts(now Time) (out []Action) {
 	}
 	g.awaited = slices.DeleteFunc(g.awaited, func(host awaitedHost) bool {
 		removed := !host.requested && g.leaseFresh
-		return host.leaving && (removed || offRemoval)
+		return host.leaving && (removed || offWaitForRemoval) // off… is a test control
 	})
 	return out
 }
 
-// dropLate begins to take a host out of one list because it has not confirmed in time, and starts its cooldown. It
-// returns a [Late] for a member or keeper, unless that host was already known to be gone.
+// dropLate begins to take a host out of one list of the confirmer set, because it has not confirmed in time. Packets
+// wait for a late disk (a storer) only for recordWithin longer. A host that is late in memory may still stay if it
+// catches up. Unless that host was already known to be gone, dropLate returns a [Late] for it. Such a host, like a
+// storer, then cannot join again until a cooldown has passed.
 func (g *Gate) dropLate(now Time, host *awaitedHost) []Action {
 	host.leaving = true
 	hostOffer := g.findOffer(host.Node, host.role)
@@ -251,8 +259,9 @@ func (g *Gate) newestRevisions() Held {
 	return newest
 }
 
-// lateAt returns when a host will have taken too long to confirm; Forever = nothing waits for it. A storer is late only
-// with a write that another disk has, or if it lacks the write even in memory while no disk responds.
+// lateAt returns when a host will have taken too long to confirm; Forever = nothing waits for it. A host that is known
+// to be gone is late at once. A host that confirms on its disk (a storer) is late only with a write that another disk
+// has, or if it lacks the write even in memory while no disk responds.
 func (g *Gate) lateAt(host *awaitedHost) Time {
 	unconfirmed, since := g.oldestUnconfirmed(host)
 	switch {
@@ -262,7 +271,7 @@ func (g *Gate) lateAt(host *awaitedHost) Time {
 		return since
 	case host.role != storer:
 		return since + ConfirmWithin
-	case g.storedRevision() >= unconfirmed, g.unstored && !g.hasInMemory(host.Node, unconfirmed):
+	case g.storedRevision() >= unconfirmed, g.passesUnstored && !g.hasInMemory(host.Node, unconfirmed):
 		return since + StoreWithin
 	}
 	return Forever
@@ -282,11 +291,12 @@ func (g *Gate) oldestUnconfirmed(host *awaitedHost) (revision int64, since Time)
 	return 0, 0
 }
 
-// joinAt returns when the gate begins to wait for a host that offers to confirm: at the end of the cooldowns, if this
-// host is the master and the list has room. It returns Forever if the host cannot join, or is awaited already.
+// joinAt returns when the gate begins to wait for a host that offers to confirm: when the cooldowns after failures of
+// the gate and of that host have ended. It returns Forever if the host is awaited already, does not follow the master,
+// or its list is full, and while this host is no master that can protect its writes.
 func (g *Gate) joinAt(o offer) Time {
 	d := g.duty
-	serves := d.Recorded && d.Leased && !g.setUnknown
+	serves := d.Recorded && d.Leased && !g.confirmersUnknown
 	rejoins := d.Leased && g.rejoinBy != 0
 	canProtect := d.Wanted && d.Until != Forever && g.rule != ruleBroken
 	if o.revision == 0 || !canProtect || (!serves && !rejoins) {
@@ -308,36 +318,44 @@ func (g *Gate) joinAt(o offer) Time {
 	switch {
 	case listed >= MaxConfirmers:
 		return Forever
-	case o.role == storer && staying == 0: // skip its cooldown: the voters must know a disk with the next writes
+	case o.role == storer && staying == 0: // the only disk skips its cooldown: the voters must know one with the next writes
 		return g.cooldown.until
 	}
 	return max(g.cooldown.until, o.cooldown.until)
 }
 
-// belongsInSet reports whether a host should be in the next set that the gate asks for. The gate first waits for a new
-// host, and asks to add it only when it has all that clients may have seen.
+// belongsInSet reports whether a host should be in the next confirmer set that the gate asks for. A host that is in the
+// set stays unless it is leaving. A new host is added only when it has all that clients may have seen.
 func (g *Gate) belongsInSet(host awaitedHost) bool {
-	// A standby stays a keeper until this gate has heard that it is no longer a member. A master that can send but
-	// hears nothing acknowledges no write, and must not disqualify its successor.
-	if asMember := g.findAwaited(entry{host.Confirmer, member}); host.role == keeper && host.requested && asMember != nil && asMember.requested {
+	// A standby leaves the list for lasting writes (keepers) only after the voters have answered that it has left the
+	// list for all writes (members). A master that can send but hears nothing acknowledges no write, and must not
+	// disqualify its successor by removing it from both.
+	asMember := g.findAwaited(entry{host.Confirmer, member})
+	stillMember := asMember != nil && asMember.requested
+	if host.role == keeper && host.requested && stillMember {
 		return true
 	}
 	return !host.leaving && (host.requested || g.isCaughtUp(host))
 }
 
-// needsNewSet reports whether the gate should ask for a set, because the committed set may differ from what it should
-// be. It does not ask while renewals are overdue or the control plane stops, nor after a restart until a standby is
-// back or rejoinBy has passed. Emptying the set then would leave writes unprotected just when a failover is likely.
+// needsNewSet reports whether the gate should ask the voters for a new confirmer set: the committed one is unknown, a
+// request is pending, or a host has to be added or removed.
+//
+// It does not ask while renewals are overdue or the control plane stops, nor after a restart until a standby confirms
+// again or the wait for that (rejoinBy) has ended. Emptying the confirmer set then would leave writes unprotected just
+// when a failover is likely.
 func (g *Gate) needsNewSet() bool {
-	awaitsRejoin := g.rejoinBy != 0 && !slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.role == keeper && g.belongsInSet(w) })
+	hasRejoined := func(host awaitedHost) bool { return host.role == keeper && g.belongsInSet(host) }
+	awaitsRejoin := g.rejoinBy != 0 && !slices.ContainsFunc(g.awaited, hasRejoined)
 	if !g.duty.Leased || !g.leaseFresh || awaitsRejoin {
 		return false
 	}
-	return g.setUnknown || len(g.requestedSets) > 0 || slices.ContainsFunc(g.awaited, func(w awaitedHost) bool { return w.committed != g.belongsInSet(w) })
+	joinsOrLeaves := func(host awaitedHost) bool { return host.committed != g.belongsInSet(host) }
+	return g.confirmersUnknown || len(g.requestedSets) > 0 || slices.ContainsFunc(g.awaited, joinsOrLeaves)
 }
 
-// requestSet asks the arbiter for the set of the hosts that belong in it, if a new set is needed. It repeats a request
-// for the same hosts every requestInterval, with the same ID.
+// requestSet asks the arbiter for a new confirmer set with the hosts that belong in it, if one is needed. It repeats a
+// request for the same hosts every requestInterval, with the same ID.
 func (g *Gate) requestSet(now Time) []Action {
 	if !g.needsNewSet() {
 		return nil

@@ -107,11 +107,12 @@ func (h *Holder) Overdue(now Time) bool {
 func (h *Holder) SetFenced(inForce bool) { h.kernelFenced = inForce }
 
 // mayOutlastLease reports whether the units may keep running after the end of the lease, and wait for the next renewal.
-// They may for [Timings.SilentWait], if the kernel silences them (S5).
+// They may for [Timings.SilentWait], if the kernel silences them (S5) and the holder is not stopping them.
 func (h *Holder) mayOutlastLease(now Time) bool {
-	silenced := h.kernelFenced || offFenced
+	silenced := h.kernelFenced || offKernelFenceCheck // off… is a test control
 	meansToRun := h.phase == Named || h.MayStart()
-	return silenced && h.unitsActive && meansToRun && h.deadline != 0 && now-h.timings.SilentWait() < h.deadline
+	withinSilentWait := h.deadline != 0 && now-h.timings.SilentWait() < h.deadline
+	return silenced && h.unitsActive && meansToRun && withinSilentWait
 }
 
 // hasFiniteLease reports whether there is a deadline, past or future.
@@ -197,7 +198,7 @@ func (h *Holder) onPromoted(now Time, e Promoted) []Action {
 // onNotedLate handles a lease file that was extended too late, so that the lease watch may be stopping the units. If
 // the units may outlast the lease and the file is up to date now, it repeats the takeover. Otherwise it stops them.
 func (h *Holder) onNotedLate(now Time, e NotedLate) []Action {
-	if !h.MayStart() || offDeadline {
+	if !h.MayStart() || offStopAtDeadline { // off… is a test control
 		return nil
 	}
 	if h.mayOutlastLease(now) && !e.Failed {
@@ -228,7 +229,7 @@ func (h *Holder) holdsTerm(term uint64) bool {
 }
 
 // onAcked extends the lease, counted from the moment at which the renewal was sent (S1). In a pause the lease has no
-// end.
+// end. It also notes whether the ack says that the term has confirmers, for [Holder.Duty].
 func (h *Holder) onAcked(now Time, e Acked) []Action {
 	if !h.holdsTerm(e.Term) {
 		return nil
@@ -271,7 +272,7 @@ func (h *Holder) extendLease(now, end Time) []Action {
 // silence, and kills units that do not stop in time (S1, S5).
 func (h *Holder) enforceDeadline(now Time) []Action {
 	var out []Action
-	if now >= h.stopAt() && !offDeadline {
+	if now >= h.stopAt() && !offStopAtDeadline { // off… is a test control
 		switch {
 		case h.mayOutlastLease(now):
 			if now >= h.deadline && h.MayStart() {
@@ -287,7 +288,7 @@ func (h *Holder) enforceDeadline(now Time) []Action {
 		}
 	}
 	if h.phase == Stopping && now >= h.nextKill() {
-		h.killAt = now + h.timings.TTL/12
+		h.killAt = now + h.timings.TTL/12 // the kill is repeated until the units are down
 		if h.hasAbandonedLease(now) {
 			h.killAt = now + h.timings.SilentWait()
 		}
@@ -323,7 +324,9 @@ func (h *Holder) sendIfDue(now Time) []Action {
 // needsPledges reports whether to ask the voters for pledges as well as the arbiter for a renewal (S10). That is so
 // when two renewal intervals have passed without an extension of a lease that an arbiter has given to this process.
 func (h *Holder) needsPledges(now Time) bool {
-	return h.fact.HasPledges() && h.ackedUntil != 0 && h.deadline != 0 && now+h.timings.TTL-2*h.timings.RenewInterval() >= h.deadline
+	hasAckedLease := h.ackedUntil != 0 && h.deadline != 0
+	missedTwoRenewals := now+h.timings.TTL-2*h.timings.RenewInterval() >= h.deadline
+	return h.fact.HasPledges() && hasAckedLease && missedTwoRenewals
 }
 
 // beginStop enters the phase Stopping and orders the units to stop, unless it has done so already.
@@ -347,7 +350,7 @@ const stopLimit = 5
 // nextKill returns when to kill the units that are stopping: shortly before the lease ends, or when a planned stop has
 // taken too long. After the first kill it returns the time of the next repetition.
 func (h *Holder) nextKill() Time {
-	if h.killing || offDeadline {
+	if h.killing || offStopAtDeadline { // off… is a test control
 		return h.killAt
 	}
 	return min(h.killAt, h.deadline-h.timings.KillBefore())
@@ -362,7 +365,7 @@ func (h *Holder) onUnitsStopped(now Time) []Action {
 		h.phase = Standby
 		h.deadline = 0
 		h.stepDown = nil
-		if h.fact.isHeldBy(h.node, h.fact.Term) {
+		if h.fact.isHeldBy(h.node, h.fact.Term) { // this host has got a newer term meanwhile
 			h.term = h.fact.Term
 			h.phase = Named
 		}
@@ -379,7 +382,8 @@ func (h *Holder) onUnitsStopped(now Time) []Action {
 	return out
 }
 
-// Wake returns when the Holder next needs a [Tick], if no other event comes first.
+// Wake returns when the Holder next needs a [Tick], if no other event comes first: to send a renewal or a release, to
+// begin to stop, to notice the end of the lease, or to kill the units.
 func (h *Holder) Wake(now Time) Time {
 	at := Forever
 	if h.hasFiniteLease() && now+h.timings.TTL/6 >= h.stopAt() && !h.hasAbandonedLease(now) {

@@ -26,13 +26,13 @@ func (h *Holder) onFact(now Time, f Fact) []Action {
 		h.enterTerm(f.Term)
 		h.phase = Named
 		h.nextSend = now
-		if offFirstAck {
+		if offWaitForFirstAck { // off… is a test control
 			h.phase = Promoting
 			h.unitsActive = true
 			h.deadline = now + h.timings.TTL
 			out = append(out, SetLease{h.term, h.deadline}, Promote{Term: h.term})
 		}
-	case h.phase != Standby && !f.isHeldBy(h.node, h.term) && !offTerm:
+	case h.phase != Standby && !f.isHeldBy(h.node, h.term) && !offTermCheck: // off… is a test control
 		return h.standDown(now, f)
 	case h.phase == Standby && h.unitsActive && f.Term != 0:
 		out = append(out, h.endLease(now, f))
@@ -73,8 +73,8 @@ func (h *Holder) standDown(now Time, f Fact) []Action {
 
 // onPauseChanged makes a valid lease endless in a pause, and gives it an end afterwards.
 //
-// A lease of an earlier process is left alone. Raft replays the whole history to a new
-// process, and a pause that ended long ago must not prolong that lease.
+// A lease of an earlier process is left alone. Raft replays the whole history to a new process, and a pause that ended
+// long ago must not prolong that lease.
 func (h *Holder) onPauseChanged(now Time, pause PausePhase) []Action {
 	if h.deadline <= now || h.inherited {
 		return nil

@@ -67,7 +67,7 @@ func (a *Arbiter) Judge(now Time) Judgement {
 // when it was released, when the fence device has switched the holder off, or when the lease has run out (S3).
 func (a *Arbiter) judgeTermEnd(now Time, j *Judgement) {
 	j.WaitUntil = a.leaseEnd()
-	if offS3Wait {
+	if offWaitForLeaseEnd { // off… is a test control
 		j.WaitUntil = a.lastHeardAt() + a.timings.TTL/3
 	}
 	switch {
@@ -78,8 +78,9 @@ func (a *Arbiter) judgeTermEnd(now Time, j *Judgement) {
 		if a.release.why != "" {
 			j.Reason += ": " + a.release.why
 		}
-		if a.termSince > 0 && now < a.termSince+a.timings.RenewInterval()*2 && len(a.reports) == 0 {
-			j.Over = false // this arbiter was just elected: it has to hear the candidates first
+		justElected := a.termSince > 0 && now < a.termSince+a.timings.RenewInterval()*2
+		if justElected && len(a.reports) == 0 {
+			j.Over = false // this arbiter has to hear the candidates first
 		}
 	case a.fence.switchedOff == a.fact.Holder:
 		j.Over = true
@@ -138,7 +139,8 @@ func (a *Arbiter) silentFor(now Time) Time {
 }
 
 // judgeFirstTerm fills in j for a cluster in which no master has ever served. It chooses the host that runs a control
-// plane, else the host with the newest datastore, else, after a while, a host with a replica or the founder.
+// plane, else the host with the newest datastore, else, after a while, a host with a replica or the one that ran
+// `relevo init`.
 func (a *Arbiter) judgeFirstTerm(now Time, j *Judgement) {
 	if now < a.termSince+a.timings.StaleAfter() {
 		j.block(ReasonOther, "", "no master yet: waiting to hear the candidates")
@@ -158,8 +160,10 @@ func (a *Arbiter) judgeFirstTerm(now Time, j *Judgement) {
 		if r.OwnRevision > 0 && (newest == nil || r.OwnRevision > newest.OwnRevision) {
 			newest = &r
 		}
-		if waitedForData := now > a.termSince+a.timings.BlackoutWait(); waitedForData && (r.Founder || r.Ready) && fallback == nil {
-			fallback = &r // it has only a replica or no data, so hosts with data had time to arrive first
+		// A host with only a replica, or without data, counts only after the hosts with a datastore had time to boot.
+		waitedForData := now > a.termSince+a.timings.BlackoutWait()
+		if waitedForData && (r.Founder || r.Ready) && fallback == nil {
+			fallback = &r
 		}
 	}
 	switch {

@@ -11,8 +11,8 @@ import (
 // accepts that. [Gate] carries out the first three rules. H is the holder, and A is the arbiter. Keepers have the
 // lasting writes in memory and storers on disk; see [Confirmers].
 //
-//	L1  The answer to a lasting write leaves H only when a disk has it, and so has each storer that is in the set, or
-//	    may get into it. H itself can be a storer.
+//	L1  The answer to a lasting write leaves H only when a disk has it, and so has each storer that is in the confirmer
+//	    set, or may get into it. H itself can be a storer.
 //	L2  The answer also waits for each keeper. So a standby that is too slow to confirm every write (S7) is still
 //	    known to have the lasting writes.
 //	L3  In a new term the answer waits until the voters have recorded that H serves, which rules out the data of the
@@ -25,7 +25,7 @@ import (
 
 const (
 	// StoreWithin is how long a lasting write that is on one disk waits for another storer, before that storer is taken
-	// out of the set.
+	// out of the confirmer set.
 	StoreWithin = 200 * time.Millisecond
 	// recordWithin is how long the write then waits for the voters to record the removal. The wait is limited because
 	// the disk that stalls may be the arbiter's.
@@ -40,18 +40,20 @@ const (
 	FirstStandbyWithin = 3 * time.Second
 )
 
-// hasLastingWrites reports whether a host is known to have the lasting writes of the last master that served.
+// hasLastingWrites reports whether a host is known to have the lasting writes of the last master that served: it has
+// all writes, or the voters list it as having confirmed the lasting ones in memory (a keeper) or on its disk (a
+// storer).
 func (a *Arbiter) hasLastingWrites(r report) bool {
 	set := a.fact.validConfirmers()
 	return a.hasAllWrites(r) || slices.Contains(set.Keepers, Confirmer{r.Node, r.Run}) || slices.Contains(set.Storers, Confirmer{r.Node, r.Machine})
 }
 
-// ForfeitsTerm reports whether the holder would have to give its term back after a restart (L4): it has not served yet
-// and is no storer, so it may have had the last writes only in memory. The caller asks if the holder has restarted
-// since it was chosen, and would serve its replica.
+// ForfeitsTerm reports whether the holder would have to give its term back after a restart (L4): it has not served yet,
+// and the voters do not list it as having the lasting writes on disk, so it may have had them only in memory. The
+// caller asks if the holder has restarted since it was chosen, and would serve its replica.
 func (f Fact) ForfeitsTerm(p Policy) bool {
 	isStorer := slices.Contains(f.validConfirmers().Storers, Confirmer{f.Holder, f.Machine})
-	return f.Tenure.Synchronous && !p.AcceptLostWrites && f.ServedTerm != f.Term && !isStorer && !offForfeit
+	return f.Tenure.Synchronous && !p.AcceptLostWrites && f.ServedTerm != f.Term && !isStorer && !offForfeit // off… is a test control
 }
 
 // protectsLastingWrites reports whether the arbiter leaves the cluster without a master rather than lose lasting writes
@@ -60,19 +62,20 @@ func (a *Arbiter) protectsLastingWrites() bool {
 	return a.fact.Tenure.Synchronous && !a.policy.AcceptLostWrites
 }
 
-// mayLackLastingWrites reports whether a host must not be promoted because it may lack lasting writes (L4). The last
-// master is exempt, since it has its own writes. So is a host that has installed its replica in a later term, since it
-// was chosen by the same rule.
+// mayLackLastingWrites reports whether a host must not be promoted because it may lack lasting writes (L4). It is false
+// if the configuration accepts that loss, and for a host that has the best data that is left. The last master is exempt
+// too, since it has its own writes. So is a host that has installed its replica in a later term, since it was chosen by
+// the same rule.
 func (a *Arbiter) mayLackLastingWrites(now Time, r report) bool {
 	installed := a.fact.ServedTerm != a.fact.Term && r.OwnRevision > 0 && r.Revision == r.OwnRevision
 	wasMaster := r.Machine == a.fact.Tenure.Machine || installed
-	lossAccepted := !a.protectsLastingWrites() || r.Asynchronous || offLasting
+	lossAccepted := !a.protectsLastingWrites() || r.Asynchronous || offLastingWritesCheck // off… is a test control
 	return !lossAccepted && !a.hasLastingWrites(r) && !wasMaster && !a.isAheadOfCompleteHost(now, r)
 }
 
-// isAheadOfCompleteHost reports whether r has a higher revision than a host that should have all lasting writes, and
-// that refuses to serve because its data is outdated. Such a host is either known to have them, or is the last master
-// with no other host in its set. r then has the best data that is left.
+// isAheadOfCompleteHost reports whether r has a higher revision than a host that should have all lasting writes, but
+// refuses to serve because it has found its data outdated. r then has the best data that is left. A host should have
+// those writes if the voters know that it has them, or if it is the last master and no standby confirmed its writes.
 func (a *Arbiter) isAheadOfCompleteHost(now Time, r report) bool {
 	for _, host := range a.reports {
 		onlyMaster := host.Machine == a.fact.Tenure.Machine && !a.fact.validConfirmers().hasHostOtherThan(host.Node)
@@ -87,17 +90,20 @@ func (a *Arbiter) isAheadOfCompleteHost(now Time, r report) bool {
 // whyMayLackWrites is the sentence for [ReasonMayLack].
 const whyMayLackWrites = "it may lack writes that the master has acknowledged"
 
-// awaitedStorers returns the storers that the last master r has to wait for after a power cut, as in "pi2 and pi3".
-// They may have writes on disk that r has lost (L5). It returns "" if r need not wait: it is a storer itself, or a
-// storer has reported no newer data than r has.
+// awaitedStorers returns the hosts that the last master r has to wait for after a power cut, as in "pi2 and pi3". These
+// hosts (the storers) have confirmed the lasting writes on their disks, and may have some that r has lost (L5). It
+// returns "" if r need not wait: it is not a last master that went down, its own disk had confirmed those writes, or
+// one of the hosts has reported no newer data than r has.
 func (a *Arbiter) awaitedStorers(now Time, r report) string {
-	if !r.WentDown || r.Machine != a.fact.Tenure.Machine || !a.protectsLastingWrites() || offStorer {
+	if !r.WentDown || r.Machine != a.fact.Tenure.Machine || !a.protectsLastingWrites() || offWaitForStorer { // off… is a test control
 		return ""
 	}
 	var nodes []string
 	for _, storer := range a.fact.validConfirmers().Storers {
 		storerReport := a.reports[storer.Node]
-		isNotNewer := storerReport.Machine == storer.Run && a.isFresh(now, storerReport) && storerReport.Revision > 0 && storerReport.Revision <= r.OwnRevision
+		sameMachine := storerReport.Machine == storer.Run // a storer's Run is its machine
+		hasReported := sameMachine && a.isFresh(now, storerReport) && storerReport.Revision > 0
+		isNotNewer := hasReported && storerReport.Revision <= r.OwnRevision
 		if storer.Node == r.Node || isNotNewer {
 			return ""
 		}
@@ -111,8 +117,8 @@ func whyAwaitsStorers(storers string) string {
 	return "it lost power while only " + storers + " had the last writes on disk"
 }
 
-// holderAwaitsStorer reports whether the holder is back after a power cut, but may not serve until a storer has
-// reported (L5).
+// holderAwaitsStorer reports whether the holder is back after a power cut, but may not serve until a standby that has
+// the last writes on its disk has reported (L5).
 func (a *Arbiter) holderAwaitsStorer(now Time) bool {
 	r := a.reports[a.fact.Holder]
 	return a.isFresh(now, r) && a.awaitedStorers(now, r) != ""

@@ -220,14 +220,14 @@ func (f Fact) isHolder(r report) bool {
 	return r.Node == f.Holder && (f.Machine == 0 || r.Machine == f.Machine)
 }
 
-// holderHasServed reports whether the machine of the holder has served in this term. Without a [Tenure] only the
-// term is known.
+// holderHasServed reports whether the voters have recorded that the holder's present machine has served in the current
+// term. If they have recorded no machine (the [Tenure] is zero), only the term is compared.
 func (f Fact) holderHasServed() bool {
 	return f.ServedTerm == f.Term && (f.Tenure == Tenure{} || f.Tenure.Machine == f.Machine)
 }
 
-// supersedes reports whether f is at least as new as known. Raft delivers facts in order, but after a restart it may
-// replay older ones.
+// supersedes reports whether f is at least as new as known: it has a higher term or, within a term, undoes neither a
+// change of the pause nor a release. Raft delivers facts in order, but after a restart it may replay older ones.
 func (f Fact) supersedes(known Fact) bool {
 	if f.Term != known.Term {
 		return f.Term > known.Term

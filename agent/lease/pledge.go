@@ -15,18 +15,20 @@ const (
 	levelLasting = 2
 )
 
-// Tenure is what the voters record about the holder that served last, together with the hosts in sync. Without
-// synchronous replication it stays zero until all voters have reported a feature level.
+// Tenure is what the voters record about the holder that served last, together with the hosts in sync. It is recorded
+// again within a term if one of its fields changes. Without synchronous replication it stays zero until all voters have
+// reported a feature level.
 type Tenure struct {
 	Level   int // the cluster's feature level
 	Machine uint64
 	TTL     time.Duration // no pledge is for a longer lease, so a voter that has forgotten one knows how long to wait
 
-	Synchronous bool // that holder follows L1 to L3, so the set tells who has its lasting writes
+	Synchronous bool // that holder follows L1 to L3, so the confirmer set tells who has its lasting writes
 }
 
-// HasPledges reports whether the voters may extend the holder's lease by pledges (S10). In a term that follows a
-// release they may only once the holder serves, because no majority has cleared such a holder (S11).
+// HasPledges reports whether the voters may extend the holder's lease by pledges (S10). That needs at least three
+// voters, all of a release that gives pledges. If the previous term was released (Vacated), it also needs a holder that
+// has served, because no majority has cleared such a holder (S11).
 func (f Fact) HasPledges() bool {
 	return f.Tenure.Level >= levelPledges && f.Voters >= 3 && (!f.Vacated || f.ServedTerm == f.Term)
 }
@@ -84,10 +86,10 @@ func (a *Arbiter) Clear(now Time, claim Claim) error {
 	if p.to != claim {
 		pledgedUntil = max(pledgedUntil, p.until)
 	}
-	if offPledge {
+	if offWaitForPledge { // off… is a test control
 		pledgedUntil = 0
 	}
-	if p.unknownBefore != 0 && !offBlind {
+	if p.unknownBefore != 0 && !offWaitAfterStart { // off… is a test control
 		pledgedUntil = max(pledgedUntil, p.unknownBefore+Timings{a.fact.Tenure.TTL}.ExpiryWait())
 	}
 	switch {
@@ -99,8 +101,9 @@ func (a *Arbiter) Clear(now Time, claim Claim) error {
 	return nil
 }
 
-// claimToClear returns the current holder if a majority has to clear it before its renewal is acknowledged (S11), and
-// otherwise the zero Claim. Clearing is needed only while pledges to an earlier holder may last.
+// claimToClear returns the current holder if, before its renewal is acknowledged, a majority of the voters has to
+// confirm that their pledges to an earlier holder have run out (S11). Otherwise it returns the zero Claim: no pledges
+// were possible, a majority has confirmed already, the holder has served, or the earlier holder released its term.
 func (a *Arbiter) claimToClear() Claim {
 	f := a.fact
 	neverPledged := f.Tenure == Tenure{}
@@ -112,8 +115,10 @@ func (a *Arbiter) claimToClear() Claim {
 	return f.claim()
 }
 
-// tenure returns the [Tenure] to record for the holder that serves.
-func (a *Arbiter) tenure() Tenure {
+// tenureToRecord returns what the voters should record about the serving holder: the cluster's feature level, and the
+// holder's machine, TTL and replication mode. It returns the zero [Tenure] while there is nothing to record: none is
+// recorded yet, the voters have no common feature level, and replication is not synchronous.
+func (a *Arbiter) tenureToRecord() Tenure {
 	if a.pledges.level == 0 && a.fact.Tenure == (Tenure{}) && !a.synchronous {
 		return Tenure{}
 	}

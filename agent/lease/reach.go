@@ -42,7 +42,7 @@ func IsUnreachable(witnesses []Witness) bool {
 // AsUnreachable returns r changed to "not ready", for a candidate that the other hosts cannot connect to (R2). The last
 // holder stays ready, since it may have the only good data. A failed disk remains the reported reason.
 func (r CandidateReport) AsUnreachable(holder string) CandidateReport {
-	if r.Node != holder && r.Reason != ReasonDiskFailed && !offUnreachableStandby {
+	if r.Node != holder && r.Reason != ReasonDiskFailed && !offUnreachableStandby { // off… is a test control
 		r.Ready = false
 		r.OwnTerm = 0
 		r.Reason = ReasonUnreachable
@@ -51,9 +51,9 @@ func (r CandidateReport) AsUnreachable(holder string) CandidateReport {
 	return r
 }
 
-// NextArbiters returns the voters to which an unreachable arbiter should hand its role, the holder last (R3). The
-// witnesses have tried their existing connections to it. It returns nil if the arbiter should stay: all of those
-// connections still work, or the voters that could follow are no majority.
+// NextArbiters returns the voters to which an arbiter that takes no new connections should hand its role, the holder
+// last (R3). The witnesses have tried their existing connections to it. It returns nil if the arbiter should stay: all
+// of those connections still work, or the voters that could follow are no majority.
 func NextArbiters(witnesses []Witness, voters int, holder string) []string {
 	var successors, holders []string
 	lostConnection := false
@@ -68,7 +68,7 @@ func NextArbiters(witnesses []Witness, voters int, holder string) []string {
 		}
 	}
 	successors = append(successors, holders...)
-	if !lostConnection || 2*len(successors) <= voters || offUnreachableArbiter {
+	if !lostConnection || 2*len(successors) <= voters || offUnreachableArbiter { // off… is a test control
 		return nil
 	}
 	return successors
@@ -86,7 +86,8 @@ func (Suspected) event() {}
 // finds out whether the fault is the holder's or this host's, and answers with [Suspected].
 func (a *Arbiter) HolderIsSilent(now Time) bool {
 	heldElsewhere := a.fact.Holder != a.node && a.holdsOpenTerm(a.fact.Holder, a.fact.Term)
-	return heldElsewhere && now >= a.lastHeardAt()+2*a.timings.RenewInterval() && now < a.leaseEnd() && !offSuspicion
+	missedTwoRenewals := now >= a.lastHeardAt()+2*a.timings.RenewInterval()
+	return heldElsewhere && missedTwoRenewals && now < a.leaseEnd() && !offSuspicion // off… is a test control
 }
 
 // onSuspected records whether this arbiter may be to blame for the holder's silence.
@@ -132,8 +133,9 @@ type clientLockout struct {
 	reachedFor time.Duration // for how long the API of this term was reached; Forever = not known
 }
 
-// clientsLockedOut reports whether clients cannot use the holder (R5): it is unreachable, at least two hosts fail to
-// reach its API and none succeeds, and an API was still reached within maxLockout.
+// clientsLockedOut reports whether clients cannot use the holder (R5): it takes no new connections, at least two hosts
+// fail to reach its API and none succeeds, and some host has still reached a master's API within maxLockout. lockout
+// sums up the probes of those hosts.
 func (a *Arbiter) clientsLockedOut(now Time) (lockout clientLockout, lockedOut bool) {
 	lockout.reachedAt = now - maxLockout
 	unreachable := false
@@ -152,14 +154,15 @@ func (a *Arbiter) clientsLockedOut(now Time) (lockout clientLockout, lockedOut b
 		unreachable = unreachable || p.Unreachable
 		watched = watched || p.Watched
 	}
-	if !watched {
+	if !watched { // no host has probed since before this term, so none knows for how long its API was reached
 		lockout.reachedFor = Forever
 	}
 	recent := lockout.reachedAt > now-maxLockout
-	return lockout, unreachable && recent && len(lockout.witnesses) >= 2 && !offWayBack
+	return lockout, unreachable && recent && len(lockout.witnesses) >= 2 && !offReplaceUnreachable // off… is a test control
 }
 
-// reachedAt returns the last moment at which the probing host may have reached an API.
+// reachedAt returns the last moment at which the probing host may have reached the API of any master. For a host that
+// never did, it returns a moment that is too long ago to count.
 func (p probe) reachedAt(now Time) Time {
 	switch {
 	case !p.everReached:
@@ -172,8 +175,8 @@ func (p probe) reachedAt(now Time) Time {
 	return p.since
 }
 
-// lockoutReason returns why an unreachable holder whose API works locally should give the term back, or "" if it need
-// not.
+// lockoutReason returns why a holder whose API works locally should give the term back, because the other hosts have
+// been unable to connect to it for too long (R5). It returns "" if the holder need not.
 func (a *Arbiter) lockoutReason(now Time) string {
 	lockout, lockedOut := a.clientsLockedOut(now)
 	grace := min(a.grace, a.timings.lockoutGrace())
@@ -193,12 +196,15 @@ func (a *Arbiter) mayReplaceUnreachableHolder(now Time, r report) bool {
 	if !lockedOut {
 		return false
 	}
-	if r.OwnTerm != 0 {
-		return r.OwnTerm+1 == a.fact.Term && (lockout.reachedFor <= a.policy.MaxLag || offClientWrites)
+	if r.OwnTerm != 0 { // it would serve the datastore that it wrote as the master of that term
+		isPreviousMaster := r.OwnTerm+1 == a.fact.Term
+		return isPreviousMaster && (lockout.reachedFor <= a.policy.MaxLag || offClientWritesCheck) // off… is a test control
 	}
 	lacksOnlyWrites := r.Ready || r.Reason == ReasonStalled || r.Reason == ReasonOldTerm
-	lag := lockout.reachedAt - (r.at - r.FreshAge)
-	return lacksOnlyWrites && r.FreshAge >= 0 && (lag <= a.policy.MaxLag || offClientWrites)
+	replicaCompleteAt := r.at - r.FreshAge
+	lag := lockout.reachedAt - replicaCompleteAt
+	lagKnown := r.FreshAge >= 0
+	return lacksOnlyWrites && lagKnown && (lag <= a.policy.MaxLag || offClientWritesCheck) // off… is a test control
 }
 
 // takeoverRevision returns the revision with which a candidate would take over: that of its own datastore if it would

@@ -8,7 +8,8 @@ import (
 )
 
 // onRenewal refuses a renewal, or asks a quorum to confirm that this host still is the arbiter (S2); onConfirmed then
-// answers. It also refuses a holder that went down and may have lost writes that other hosts have.
+// answers. Beyond [Arbiter.refuseReason], it refuses a holder that went down and may have lost writes that other hosts
+// have, and a new holder while this voter's pledge to the previous one lasts (S11).
 func (a *Arbiter) onRenewal(now Time, r Renewal) []Action {
 	if why := a.refuseReason(r); why != "" {
 		out := a.proposeOtherMachine(now, r)
@@ -138,9 +139,9 @@ func (a *Arbiter) refuseReason(r Renewal) string {
 		return fmt.Sprintf("term %d is being given to another host", a.fact.Term)
 	case a.releasingTerm == r.Term:
 		return fmt.Sprintf("term %d is being released", r.Term)
-	case !a.fact.isHeldBy(r.From, r.Term) && !offTerm:
+	case !a.fact.isHeldBy(r.From, r.Term) && !offTermCheck: // off… is a test control
 		return fmt.Sprintf("%s does not hold term %d: %v", r.From, r.Term, a.fact)
-	case a.fact.Pause != Paused && r.Epoch < a.fact.Epoch && !offTerm:
+	case a.fact.Pause != Paused && r.Epoch < a.fact.Epoch && !offTermCheck: // off… is a test control
 		// The holder would take the acknowledgement for an endless lease, as in a pause. And the pause can end without
 		// its knowledge: an earlier process of its host may have known of the resume, and a delayed renewal of that
 		// process would complete it.
@@ -149,9 +150,9 @@ func (a *Arbiter) refuseReason(r Renewal) string {
 		return r.From + " is being switched off by the fence"
 	case a.machine.proposed != 0:
 		return "the voters are recording that the holder is another machine called " + r.From
-	case r.Machine != a.fact.Machine && a.neverServed() && !offMachine:
+	case r.Machine != a.fact.Machine && a.neverServed() && !offMachineCheck: // off… is a test control
 		return "another machine called " + r.From + " was named the first master, and may run its control plane without a lease: if that machine is surely off, run `relevo failover --force --to " + r.From + "`"
-	case r.Machine != a.fact.Machine && !offMachine:
+	case r.Machine != a.fact.Machine && !offMachineCheck: // off… is a test control
 		return "another machine called " + r.From + " has the lease: give each host its own name, or wait until that lease has run out"
 	case r.TTL > a.fact.TTL:
 		return fmt.Sprintf("the voters are recording that the lease of %s lasts %v", r.From, r.TTL)
@@ -163,9 +164,9 @@ func (a *Arbiter) refuseReason(r Renewal) string {
 // was a lease, and keeps it running until its first renewal. So no wait proves that it has stopped.
 func (a *Arbiter) neverServed() bool { return a.fact.ServedTerm == 0 }
 
-// lastHeardAt returns the moment from which the arbiter waits for the end of the lease (S3). The renewal of a holder
-// that waits to be cleared counts although it is refused: that holder is not silent, and a successor would have to wait
-// for the same voters.
+// lastHeardAt returns the moment from which the arbiter waits for the end of the lease (S3): the last ack, or the start
+// of the term or of this host's leadership. A renewal counts too if it was refused only because pledges to the previous
+// holder still last (S11). Such a holder is not silent, and a successor would have to wait for the same pledges.
 func (a *Arbiter) lastHeardAt() Time { return max(a.lastAck, a.termSince, a.pledges.askedAt) }
 
 // leaseEnd returns when the arbiter stops waiting for a silent holder: its lease has certainly run out (S3), and any
@@ -193,12 +194,12 @@ func (a *Arbiter) proposeLongerTTL(now Time, r Renewal) []Action {
 	return []Action{ProposeMachine{a.fact.Term, a.fact.Holder, a.fact.Machine, r.TTL}}
 }
 
-// quietUntil returns until when nothing can be due, whatever the candidates report, because the lease holds and it is
-// too early for the fence device. 0 means that something may be due now. A cluster is nearly always in that state, so
-// this saves most calls of [Arbiter.Judge].
-func (a *Arbiter) quietUntil() Time {
+// nothingDueBefore returns the time before which the arbiter will neither propose a new term nor ask the fence device,
+// whatever the candidates report, because the holder has renewed recently. It returns 0 if there is no running lease to
+// wait for. Nearly always that time lies ahead, and the callers can skip the costly [Arbiter.Judge].
+func (a *Arbiter) nothingDueBefore() Time {
 	switch {
-	case a.fact.Term == 0 || a.fact.Released || a.fence.switchedOff == a.fact.Holder || offS3Wait:
+	case a.fact.Term == 0 || a.fact.Released || a.fence.switchedOff == a.fact.Holder || offWaitForLeaseEnd: // off… is a test control
 		return 0
 	case a.policy.Fence:
 		return a.earliestFenceAt()
@@ -206,8 +207,8 @@ func (a *Arbiter) quietUntil() Time {
 	return a.leaseEnd()
 }
 
-// earliestFenceAt returns from when the fence device may be asked to switch a silent holder off. From then on the
-// holder stops by itself or is about to be silenced, so little is lost by switching it off.
+// earliestFenceAt returns from when the fence device may be asked to switch a silent holder off. That is when the
+// holder begins to stop by itself, or is about to be silenced, so little is lost by switching it off.
 func (a *Arbiter) earliestFenceAt() Time {
 	return a.lastHeardAt() + a.longerTimings().TTL - a.longerTimings().StopBefore() + a.extraWait()
 }
@@ -225,7 +226,7 @@ func (a *Arbiter) proposeOtherMachine(now Time, r Renewal) []Action {
 	if r.Machine != a.fact.Machine && now < a.leaseEnd() {
 		a.machine.duplicateAt = now
 	}
-	if (a.fact.Pause != Running || a.neverServed()) && !offMachine {
+	if (a.fact.Pause != Running || a.neverServed()) && !offMachineCheck { // off… is a test control
 		return nil
 	}
 	if now < a.machine.proposeAt {

@@ -74,12 +74,12 @@ func (h *VolumeHolder) Begin(now Time, t Timings, wantsEnd bool) (endless bool) 
 	return !wantsEnd || h.Deadline == Forever
 }
 
-// End ends a round in which grants voters have granted the renewal r. If they are a majority, it extends the lease
-// (V1), or makes it endless if r asked for that (V3).
+// End completes a round in which the renewal r was granted by the given number of voters. If they are a majority, it
+// extends the lease (V1), or makes it endless if r asked for that (V3).
 func (h *VolumeHolder) End(round VolumeRound, r VolumeRenewal, grants int) {
 	h.granted = 2*grants > len(round.Voters)
 	switch {
-	case r.Endless && (h.granted || offVolumeEndless):
+	case r.Endless && (h.granted || offVolumeEndlessMajority): // off… is a test control
 		h.Deadline = Forever
 	case h.granted:
 		h.Deadline = max(h.Deadline, round.SentAt+round.TTL)
@@ -91,7 +91,8 @@ func (h *VolumeHolder) End(round VolumeRound, r VolumeRenewal, grants int) {
 // host, at namedAt, since that start.
 func (h *VolumeHolder) Trusts(now, namedAt Time, uptime time.Duration) bool {
 	const drift = 40 // Two clocks differ by less than one part in so many.
-	return now-(uptime-uptime/drift) <= max(h.Deadline, namedAt) || offVolumeImage
+	latestVoterStart := now - (uptime - uptime/drift)
+	return latestVoterStart <= max(h.Deadline, namedAt) || offVolumeOldDiskCheck // off… is a test control
 }
 
 // Granted reports whether the last round has succeeded.
@@ -114,7 +115,8 @@ type VolumeNote struct {
 	Renewal VolumeRenewal `json:"renewal"`
 }
 
-// Note returns what belongs on the voter's disk, or nil if nothing may be there (V3).
+// Note returns what the voter should keep on its disk of the last renewal that it has granted. It returns nil if there
+// is none, or if the renewal asked for an endless lease: the note on disk must then be deleted (V3).
 func (v *VolumeVoter) Note() *VolumeNote {
 	if v.host == "" || v.renewal.Endless {
 		return nil
@@ -134,8 +136,8 @@ func (v *VolumeVoter) Recall(startedAt Time, note VolumeNote) {
 	}
 }
 
-// Holder returns the host to which this voter's last grant still applies, or "" if it has run out or is known only from
-// the note. endless means that the grant has no end.
+// Holder returns the host to which this voter's last grant still applies. It returns "" if the grant has run out, or if
+// the voter has restarted and knows it only from its disk. endless means that the grant has no end.
 func (v *VolumeVoter) Holder(now Time) (host string, endless bool) {
 	if v.fromNote || (!v.renewal.Endless && now-v.grantedAt >= v.round.TTL) {
 		return "", false
@@ -146,7 +148,7 @@ func (v *VolumeVoter) Holder(now Time) (host string, endless bool) {
 // Grant records a renewal of the host from, and reports whether it is granted. It refuses a renewal that a later one
 // has overtaken. The caller must have checked that the volume's record names that host.
 func (v *VolumeVoter) Grant(now Time, from string, round VolumeRound, r VolumeRenewal) bool {
-	if from == v.host && round.Boot == v.round.Boot && round.SentAt < v.round.SentAt && !offVolumeOrder {
+	if from == v.host && round.Boot == v.round.Boot && round.SentAt < v.round.SentAt && !offVolumeOrder { // off… is a test control
 		return false
 	}
 	round.Renewals = nil
@@ -168,7 +170,8 @@ type VolumeWitness struct {
 	CopyFresh bool          `json:"copy_fresh,omitempty"`
 }
 
-// Witness returns what this voter knows of the last renewal of host. revoked is copied into the result.
+// Witness returns what this voter knows of the last renewal of host, for the master that decides whether the lease has
+// ended. revoked, which tells whether the voter's record revokes that lease, is copied into the result.
 func (v *VolumeVoter) Witness(now Time, host string, revoked bool) VolumeWitness {
 	if host != v.host {
 		return VolumeWitness{Revoked: revoked}
@@ -218,7 +221,8 @@ type VolumeLapse struct {
 
 // Lapsed returns the proof that the host's lease has ended, or an error that says why its pods may still be heard (V4).
 // The proof needs a majority of voters whose last grant had an end and has run out. Voters that have restarted since
-// their last grant count only if the others are too few, and only after the longer wait.
+// their last grant know it only from a note on disk, without its time. They count only if the others are too few, and
+// only after the longer wait.
 func (q VolumeQuestion) Lapsed() (lapse VolumeLapse, err error) {
 	if len(q.Voters) < VolumeVoters {
 		return lapse, fmt.Errorf("the cluster has fewer than %d voters", VolumeVoters)
@@ -231,12 +235,12 @@ func (q VolumeQuestion) Lapsed() (lapse VolumeLapse, err error) {
 	err = fmt.Errorf("too few voters answer and know that %s has fenced its pods", q.Host)
 	for _, voter := range q.Voters {
 		witness := q.Witnesses[voter]
-		revokedIfRequired := witness.Revoked || !q.Revoked || offVolumeRevoke
+		revokedIfRequired := witness.Revoked || !q.Revoked || offVolumeRevoke // off… is a test control
 		switch {
-		case witness.TTL == 0 && witness.NotedTTL == 0 && !offVolumeBlind: // it did not answer, or remembers no renewal
+		case witness.TTL == 0 && witness.NotedTTL == 0 && !offVolumeMemoryCheck: // it did not answer, or remembers no renewal; off… is a test control
 		case witness.Endless:
 			err = fmt.Errorf("%s does not fence its pods: its agent was stopped, a voter was away, or the cluster was paused", q.Host)
-		case witness.TTL != 0 && witness.Silent < max(q.Wait, Timings{witness.TTL}.ExpiryWait()) && !offVolumeWait:
+		case witness.TTL != 0 && witness.Silent < max(q.Wait, Timings{witness.TTL}.ExpiryWait()) && !offVolumeWait: // off… is a test control
 			return lapse, ErrVolumeHeld
 		case !revokedIfRequired: // it could still grant a renewal
 		case witness.NotedTTL == 0:
@@ -245,7 +249,7 @@ func (q VolumeQuestion) Lapsed() (lapse VolumeLapse, err error) {
 			if lapse.Newest.TTL == 0 || isNewer {
 				lapse.Newest = witness
 			}
-		case witness.Silent >= max(q.LongWait, Timings{witness.NotedTTL}.ExpiryWait()) || offVolumeRestart:
+		case witness.Silent >= max(q.LongWait, Timings{witness.NotedTTL}.ExpiryWait()) || offVolumeRestart: // off… is a test control
 			restarted = append(restarted, voter)
 		default:
 			justRestarted = append(justRestarted, voter)
@@ -264,8 +268,10 @@ func (q VolumeQuestion) Lapsed() (lapse VolumeLapse, err error) {
 	return q.checkPods(sure, lapse)
 }
 
-// areMajority reports whether voters are a majority both of the current voters and of those that the host knew at its
-// last renewal. A note has no time, so the list in any note may be the newest, and each must be satisfied.
+// areMajority reports whether the given voters are a majority both of the current voters and of those that the host
+// listed in its last renewal. newest has the newest renewal whose time is known. A voter that has restarted knows its
+// last renewal only from its disk, without a time. That renewal may be the newest too, so they must also be a majority
+// of its list.
 func (q VolumeQuestion) areMajority(voters []string, newest VolumeWitness) bool {
 	for _, voter := range voters {
 		if w := q.Witnesses[voter]; w.NotedTTL != 0 && !majorityOf(w.Voters, voters) {
@@ -275,8 +281,9 @@ func (q VolumeQuestion) areMajority(voters []string, newest VolumeWitness) bool 
 	return majorityOf(q.Voters, voters) && (newest.TTL == 0 || majorityOf(newest.Voters, voters))
 }
 
-// checkPods completes lapse from the voters that prove it. It fails unless one of the renewals that may be the host's
-// last names every pod, because a pod that is not named may not be fenced.
+// checkPods completes lapse from the voters that prove the end of the lease. It fails unless one of the renewals that
+// may be the host's last names every pod. A host names a pod only when its kernel would silence it, so any other pod
+// may still be heard.
 func (q VolumeQuestion) checkPods(voters []string, lapse VolumeLapse) (VolumeLapse, error) {
 	var renewals []VolumeWitness // that may be the host's last
 	if lapse.Newest.TTL != 0 {
@@ -294,7 +301,7 @@ func (q VolumeQuestion) checkPods(voters []string, lapse VolumeLapse) (VolumeLap
 	}
 	for _, witness := range renewals {
 		missesPod := slices.ContainsFunc(q.Pods, func(pod uint32) bool { return !slices.Contains(witness.Pods, pod) })
-		if !missesPod || offVolumePods {
+		if !missesPod || offVolumePods { // off… is a test control
 			lapse.Covering = witness
 			return lapse, nil
 		}

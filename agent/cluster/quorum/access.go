@@ -83,7 +83,8 @@ func (a Access) check() error {
 	return errors.Join(errs...)
 }
 
-// checkCreatedVia validates the CreatedVia field of an access or a token.
+// checkCreatedVia validates the list of the members through which an access or a token was created. Errors call it
+// "made", which is its JSON key.
 func checkCreatedVia(members []string) error {
 	if len(members) > maxNodes {
 		return fmt.Errorf("it names %d members through which it was created, %d are possible", len(members), maxNodes)
@@ -96,8 +97,9 @@ func checkCreatedVia(members []string) error {
 	return nil
 }
 
-// changeAccess returns the list of accesses after c, which creates or revokes an access. A new access replaces an
-// expired one of the same name. If the list is full, all expired accesses are dropped.
+// changeAccess returns the list of accesses (credentials) after c, which creates or revokes one. A new access replaces
+// an expired one of the same name. It is refused if a change of the CA would soon invalidate it. If the list is full,
+// all expired accesses are dropped.
 func (s State) changeAccess(c Command) ([]Access, error) {
 	hasName := func(access Access) bool { return access.Name == c.Access.Name }
 	i := slices.IndexFunc(s.Access, hasName)

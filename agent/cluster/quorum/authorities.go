@@ -133,8 +133,9 @@ func (t *Trust) noteRenewed(c Command) error {
 	return nil
 }
 
-// changeCA applies an [OpCA] to t: it moves the change of the CA to the stage in c.CA. c.Epoch is the stage that the
-// proposer saw, so a command that another one has overtaken is refused.
+// changeCA applies an [OpCA] to t: it moves the change of the CA to the stage in c.CA. A change first makes the members
+// accept the new CA, then has it issue certificates, and at last drops the old CA. It can be cancelled after the first
+// step. c.Epoch is the stage that the proposer saw, so a command that another one has overtaken is refused.
 func (t *Trust) changeCA(c Command) error {
 	current := t.CA
 	if c.Epoch != uint64(current.Stage) {
@@ -181,6 +182,7 @@ func (t *Trust) changeCA(c Command) error {
 }
 
 // accessesOfTrustedCAs returns the accesses of s, without those that were signed by a CA that t no longer trusts.
+// During a change of the CA both CAs are trusted, and all accesses stay.
 func (s State) accessesOfTrustedCAs(t Trust) []Access {
 	if t.CA.Stage != stageIdle {
 		return s.Access

@@ -124,7 +124,8 @@ func parseBallot(raw []byte) (ballotData, error) {
 
 func checksum(body []byte) string { return fmt.Sprintf("%08x", crc32.Checksum(body, castagnoli)) }
 
-// save writes the file. The caller holds mu or is the only user.
+// save replaces the ballot file with b.data, behind a header with its checksum. The caller holds mu or is the only
+// user.
 func (b *ballot) save() error {
 	body, err := json.Marshal(b.data)
 	if err != nil {
@@ -211,7 +212,8 @@ func (b *ballot) GetUint64(key []byte) (uint64, error) {
 	return decodeUint64(raw), nil
 }
 
-// logBounds returns the index that the log must reach (last), and the index that a snapshot must reach (floor).
+// logBounds returns what the ballot file records about the raft log, to detect lost entries at the next start: the log
+// must reach the index last, and a snapshot must reach the index floor, because the entries up to it were dropped.
 func (b *ballot) logBounds() (last, floor uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -22,8 +22,9 @@ const (
 	holdLimit = time.Minute
 )
 
-// mayCall reports whether node may send raft calls to this node. Nobody may until this node's store is proven. After
-// that the voters may, and so may any member if this node knows no servers or has not heard a leader for a long time.
+// mayCall reports whether node may send raft calls to this node. Nobody may until another voter has confirmed that this
+// node's store is not outdated (see [Quorum.Prove]). After that the voters may. So may any member if this node knows no
+// servers or has not heard a leader for a long time, since the voters may have changed meanwhile.
 func (t *transport) mayCall(node string) bool {
 	r := t.raft.Load()
 	if t.restrictions.unproven.Load() || r == nil {
@@ -43,7 +44,9 @@ func (t *transport) mayCall(node string) bool {
 	return len(servers) == 0 || longWithoutLeader
 }
 
-// admit waits until the node at the other end of conn may call raft. It returns false if conn is to be closed instead.
+// admit waits, for up to holdLimit, until the node at the other end of conn may call raft. It returns false if conn is
+// to be closed instead. Holding the connection spares both hosts a TLS handshake for each attempt. A connection that
+// does not name its node does not wait: it is admitted unless this node's store may still be outdated.
 func (t *transport) admit(conn net.Conn) bool {
 	named, ok := conn.(interface{ Peer() string })
 	if !ok {
@@ -85,6 +88,8 @@ type acceptedConn struct {
 	admitted func() bool
 }
 
+// Read blocks until the caller is admitted, and then reads from the connection. If the caller is refused, it returns
+// io.EOF.
 func (c acceptedConn) Read(b []byte) (int, error) {
 	if !c.admitted() {
 		return 0, io.EOF // raft closes the connection without logging an error

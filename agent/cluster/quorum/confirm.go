@@ -76,7 +76,8 @@ func (q *Quorum) Confirm(ctx context.Context, ask termQuery) error {
 }
 
 // pollVoters asks voters for their raft terms until needed of them have answered with term. It returns how many have.
-// If these are too few, the error tells why the others have not.
+// If these are too few, the error tells why the others have not. It may begin with only as many voters as it needs, and
+// then asks the rest as soon as one fails or is late.
 func (q *Quorum) pollVoters(ctx context.Context, term uint64, voters []string, needed int, ask termQuery) (confirmed int, err error) {
 	type answer struct {
 		node string
@@ -104,7 +105,7 @@ func (q *Quorum) pollVoters(ctx context.Context, term uint64, voters []string, n
 		grace := time.AfterFunc(q.times.heartbeat, func() { cancelCalls(nil) })
 		q.spawn(func() { calls.Wait(); grace.Stop(); cancelCalls(nil) })
 	}()
-	toAsk := q.promptness.order(voters, needed, q.times)
+	toAsk := q.promptness.chooseFirst(voters, needed, q.times)
 	askAllTimer := time.NewTimer(q.times.prompt)
 	defer askAllTimer.Stop()
 	var problems []error
@@ -171,10 +172,11 @@ func (p *promptness) note(node string) {
 	p.confirmedAt[node] = time.Now()
 }
 
-// order returns how many of the voters to ask at once. If all have recently answered without delay, it returns needed,
-// and sorts voters in place so that the one that has gone unasked longest comes first. Otherwise it returns their full
-// number, so that a renewal after a silence, such as the first of a new holder, does not wait for a voter that is gone.
-func (p *promptness) order(voters []string, needed int, times timings) int {
+// chooseFirst returns how many of the voters [Quorum.Confirm] asks at once. If all have recently answered without
+// delay, it returns needed, and sorts voters in place so that the one that has gone unasked longest comes first.
+// Otherwise it returns their full number, so that a renewal after a silence, such as the first of a new holder, does
+// not wait for a voter that is gone.
+func (p *promptness) chooseFirst(voters []string, needed int, times timings) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.confirmedAt, func(_ string, at time.Time) bool { return time.Since(at) >= times.promptFor })

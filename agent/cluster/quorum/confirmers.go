@@ -33,7 +33,8 @@ func listsOf(set *lease.Confirmers) []hostList {
 }
 
 // InSync returns the command that records that the holder of term serves, which nodes have its newest data, which hosts
-// confirm its writes, and its tenure.
+// confirm its writes, and the holder's machine and settings (tenure). The last two are encoded as extra names in the
+// list of nodes, because an agent halts at a field that it does not know.
 func InSync(term uint64, nodes []string, confirmers lease.Confirmers, tenure lease.Tenure) Command {
 	var names []string
 	if confirmers.ID != 0 {
@@ -53,7 +54,8 @@ func InSync(term uint64, nodes []string, confirmers lease.Confirmers, tenure lea
 	return Command{Op: OpInSync, Term: term, Nodes: slices.Concat(nodes, names)}
 }
 
-// Tenure decodes the tenure that the last [InSync] command has recorded. It is zero if there is none.
+// Tenure returns the machine and the settings of the holder that served last. [InSync] has encoded them as names in
+// s.InSync. The result is zero if there are none.
 func (s State) Tenure() (tenure lease.Tenure) {
 	for _, name := range s.InSync {
 		if _, err := fmt.Sscanf(name, tenureFormat, &tenure.Level, &tenure.Machine, &tenure.TTL); err == nil {
@@ -64,7 +66,8 @@ func (s State) Tenure() (tenure lease.Tenure) {
 	return lease.Tenure{}
 }
 
-// Synced decodes the nodes with the newest data, and the confirmers, that the last [InSync] command has recorded.
+// Synced splits s.InSync into the nodes that have the newest data, and the confirmers, which [InSync] has encoded as
+// names that begin with "_".
 func (s State) Synced() (nodes []string, confirmers lease.Confirmers) {
 	for _, name := range s.InSync {
 		if !strings.HasPrefix(name, "_") {

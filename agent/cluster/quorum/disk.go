@@ -15,7 +15,8 @@ import (
 // diskRetry is the time between two attempts to store the term. On a full disk each attempt wears the SD card a little.
 const diskRetry = 10 * time.Second
 
-// awaitDisk makes raft wait whenever its term cannot be stored, until closing is closed.
+// awaitDisk installs a handler that makes raft wait and retry whenever its term cannot be stored, instead of ending the
+// agent. The handler logs the failure once, and ends raft's goroutine when closing is closed.
 func (s *store) awaitDisk(log *slog.Logger, closing <-chan struct{}) {
 	var lastRetry time.Time
 	s.stable.(*ballot).awaitDisk = func(err error) {

@@ -45,7 +45,7 @@ func (e *election) takeTurn(to raft.ServerID) time.Duration {
 }
 
 // noteAnswer records a voter's answer to a pre-vote request, and reports whether it counts as granted. A grant does not
-// count while it is another node's turn.
+// count while this node holds back to let another one stand for election.
 func (e *election) noteAnswer(from raft.ServerID, granted bool) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -56,8 +56,9 @@ func (e *election) noteAnswer(from raft.ServerID, granted bool) bool {
 	return false
 }
 
-// mayPass reports whether another node's pre-vote request may reach raft. If so, that node has its turn, and this node
-// holds its own requests back.
+// mayPass reports whether another node's pre-vote request may reach raft. It may not if both nodes are asking each
+// other and this node's name sorts first. If it may, that node has its turn, and this node holds its own requests back
+// for a moment, so that they do not split the vote.
 func (e *election) mayPass(from raft.ServerID) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -30,7 +30,8 @@ func newLogger(to *slog.Logger) hclog.Logger {
 	return &logger{out: to, filter: &repeats.Filter{}}
 }
 
-// Log writes a message at the level that the comment of [logger] describes.
+// Log passes a message of raft on to slog. An error becomes a warning, once in repeatAfter for each message and peer.
+// Everything else becomes a debug message.
 func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 	slogLevel := slog.LevelDebug
 	if level >= hclog.Error && level != hclog.Off {

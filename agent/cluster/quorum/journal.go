@@ -301,7 +301,8 @@ func (j *journal) StoreLogs(logs []*raft.Log) error {
 }
 
 // DeleteRange removes the entries min to max, both included. The range must be the beginning of the log, which a
-// snapshot covers, or its end, which another leader has overruled.
+// snapshot covers, or its end, which another leader has overruled. The new bounds go to the ballot file first, so that
+// a power cut in between does not look like lost entries.
 func (j *journal) DeleteRange(min, max uint64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -316,8 +317,8 @@ func (j *journal) DeleteRange(min, max uint64) error {
 	var keep []*raft.Log
 	switch {
 	case min <= first && max >= last:
-		// The floor is the snapshot's index and not last: after a snapshot from the leader raft drops all entries,
-		// including those that the snapshot does not cover.
+		// Record that a snapshot covers the entries up to its own index, and not up to last: after a snapshot from the
+		// leader raft drops all entries, including those that the snapshot does not cover.
 		if err := j.ballot.noteRemoval(0, j.snapshotIndex()); err != nil {
 			return err
 		}

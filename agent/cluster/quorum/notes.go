@@ -37,7 +37,8 @@ func (c Change) PromotedIn() (took time.Duration, promoted bool) {
 	return c.durationAfter(c.Holder + promotedPart)
 }
 
-// SilentFor returns for how long the previous master had been unable to write, or else had not renewed its lease.
+// SilentFor returns for how long the previous master had been unable to write when it was replaced or, if the notes do
+// not say that, for how long it had not renewed its lease.
 func (c Change) SilentFor() (silence time.Duration, known bool) {
 	if stalled, found := c.durationAfter(c.Previous + lease.LastWritePart); found {
 		return stalled, true
@@ -81,8 +82,9 @@ func EqualReplicasNote(revision int64, standbys []string) string {
 	return fmt.Sprint(stoppedPart, revision, equalPart, strings.Join(standbys, " "))
 }
 
-// WithPoweroffProof returns the change with a note that no write is lost, if the term before it ended with an
-// [EqualReplicasNote] for the new holder. The arbiter does not read that note, so it has recorded a possible loss.
+// WithPoweroffProof returns the change with its note on a possible loss of writes replaced by one that none is lost, if
+// the term before ended in a poweroff with an [EqualReplicasNote] for the new holder. The arbiter does not read that
+// note, so it has recorded a possible loss.
 func (c Change) WithPoweroffProof(before Change) Change {
 	i := slices.IndexFunc(c.Notes, func(note string) bool { return strings.HasPrefix(note, lease.PossibleLossPart) })
 	if i >= 0 && c.beganWithEqualReplica(before) {
@@ -92,9 +94,10 @@ func (c Change) WithPoweroffProof(before Change) Change {
 	return c
 }
 
-// beganWithEqualReplica reports whether the holder began with the data that the master before it had at its stop for a
-// poweroff. If that master has run again since, it has added a note, and has moved the revision of each standby that
-// followed it.
+// beganWithEqualReplica reports whether the holder began with exactly the data that the master before it had when it
+// was stopped for a poweroff. The last note of that master's term must be an [EqualReplicasNote] that names the holder,
+// and the holder must have been promoted at the revision in that note. If the old master had run again since, it would
+// have added another note, and the standby's revision would have moved.
 func (c Change) beganWithEqualReplica(before Change) bool {
 	if before.Term+1 != c.Term || len(before.Notes) == 0 {
 		return false
@@ -134,12 +137,14 @@ func NoStandbyCompleteReason(reason, master string, cause error) string {
 	return reason + "; no standby" + goesOnPart(master) + cause.Error()
 }
 
-// NoStandbyComplete returns the cause that a [NoStandbyCompleteReason] gives.
+// NoStandbyComplete reports whether the term stayed with its master because a switchover found no standby with all the
+// data, and returns the cause that [NoStandbyCompleteReason] has recorded.
 func (c Change) NoStandbyComplete() (cause string, found bool) {
 	_, cause, found = strings.Cut(c.Reason, goesOnPart(c.Holder))
 	return cause, found
 }
 
+// goesOnPart returns the part of a [NoStandbyCompleteReason] by which it is recognised, and which precedes the cause.
 func goesOnPart(master string) string { return " has everything, so " + master + " goes on: " }
 
 // LeftReason is the reason for the removal of a host that leaves by itself. why is the operator's reason, or "".

@@ -186,8 +186,8 @@ func Plan(servers []Server, members []Peer, left []string, holder string) []Step
 // CanSpareVoter reports whether a majority is left if one of the voters that are online stops.
 func CanSpareVoter(voters, online int) bool { return online-1 > voters/2 }
 
-// VoteBelongsTo reports whether the cluster has a single voter that should give its vote to the holder: the holder is a
-// non-voter that is alive and may vote.
+// VoteBelongsTo reports whether the cluster has a single voter that should give its vote to the holder of the lease:
+// the holder is a non-voter that is alive and may vote. The master then does not depend on another host for its lease.
 func VoteBelongsTo(holder string, servers []Server, members []Peer) bool {
 	voters := 0
 	for _, s := range servers {

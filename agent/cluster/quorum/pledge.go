@@ -10,13 +10,15 @@ import (
 // raft's main loop, which may be waiting for the disk.
 
 // CaughtUp reports whether this node may vote, and has applied every command that its log held at the start. Only then
-// does its state include all that an earlier process of this agent may have known.
+// does its state include all that an earlier process of this agent may have known, and only then may it give a pledge
+// (rule S10 in package lease).
 func (q *Quorum) CaughtUp() bool {
 	return q.restrictions.mayVote() && q.fsm.applied.Load() >= q.lastCommandAtStart
 }
 
-// HeardArbiter returns the arbiter if that is another node, this node has heard from it within the detection time, and
-// this node has applied its whole log. Otherwise it returns "".
+// HeardArbiter returns the arbiter if that is another node, this node has heard from it within an election timeout, and
+// this node has applied its whole log. Otherwise it returns "". A voter that hears an arbiter refers the holder to it,
+// instead of giving a pledge.
 func (q *Quorum) HeardArbiter() string {
 	if q.raft.State() != raft.Follower || time.Since(q.raft.LastContact()) >= q.times.detection || q.raft.AppliedIndex() < q.raft.LastIndex() {
 		return ""

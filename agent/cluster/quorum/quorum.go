@@ -113,6 +113,7 @@ func Open(cfg Config) (*Quorum, error) {
 	return q, nil
 }
 
+// open is [Open] without the cleanup after an error: it validates cfg, and creates and starts the Quorum.
 func open(cfg Config) (*Quorum, error) {
 	if err := errors.Join(checkName("node", cfg.Node), checkName("cluster", cfg.Cluster)); err != nil {
 		return nil, err

@@ -35,7 +35,7 @@ type Restoration struct {
 	Saved    time.Time // when the backup was written
 }
 
-// ticksBegin is the moment from which [Restoration.raise] counts ticks.
+// ticksBegin is the moment from which [Restoration.raisedCounter] counts ticks.
 var ticksBegin = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 
 const (
@@ -44,12 +44,14 @@ const (
 	maxRecoveries = 10                        // recoveries that are assumed to have happened since the backup
 )
 
-// raise returns the value that a counter of the backup gets in the restored cluster. It must be above any value that a
-// surviving member has seen. The cluster went on after the backup, perhaps through recoveries, and another backup may
-// have been restored before. So the value is at least a number that grows with the clock, whichever backup is restored.
+// raisedCounter returns the value that a counter of the backup, such as the term, gets in the restored cluster. It must
+// be above any value that a surviving member has seen. The cluster went on after the backup, perhaps through
+// recoveries, and another backup may have been restored before. So the result is the larger of two bounds: the counter
+// after maxRecoveries recoveries, and a number that grows with the clock, whichever backup is restored.
 //
-// The counter grows by perRecovery with a recovery, and otherwise by less than perTick in a tick.
-func (r Restoration) raise(counter, perRecovery, perTick uint64) uint64 {
+// perRecovery is by how much a recovery raises the counter. perTick is more than the counter otherwise grows in one
+// tick (10 s).
+func (r Restoration) raisedCounter(counter, perRecovery, perTick uint64) uint64 {
 	now := r.Saved.Add(min(max(r.At.Sub(r.Saved), 0), maxBackupAge))
 	return max(counter+maxRecoveries*perRecovery, perTick*uint64(max(now.Sub(ticksBegin), 0)/tick))
 }
@@ -63,7 +65,7 @@ func (s State) afterRestoration(node string, r Restoration) (State, error) {
 	s.Access = nil
 	s.Trust.Tokens = nil
 	s.Pause = Pause{Epoch: s.Pause.Epoch + 1}
-	s.Trust.Version = r.raise(s.Trust.Version, recoveryTrustJump, recoveryTrustJump)
+	s.Trust.Version = r.raisedCounter(s.Trust.Version, recoveryTrustJump, recoveryTrustJump)
 	commands := []Command{{Op: OpEnrol, Node: node, Key: r.Key}}
 	for _, n := range r.Lost {
 		commands = append(commands, Expel(n, r.By, r.Why))
@@ -79,7 +81,7 @@ func (s State) afterRestoration(node string, r Restoration) (State, error) {
 	// The removals must not cause a rotation of the gossip key: surviving members have to hear of the new host before
 	// an old master finds them.
 	s.Trust.Gossip.Known = rotationDue
-	s.Term = r.raise(s.Term, recoveryTermJump, 1) // only 1 per tick, since each term costs a million revisions
+	s.Term = r.raisedCounter(s.Term, recoveryTermJump, 1) // only 1 per tick, since each term costs a million revisions
 	s.History = trimHistory(append(slices.Clone(s.History), Change{
 		Term:     s.Term,
 		Holder:   node,
@@ -114,11 +116,11 @@ func Restore(cfg Config, saved Saved, r Restoration) (state State, err error) {
 		return fail(err)
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	term := r.raise(saved.Reach.Term, recoveryTrustJump, recoveryTrustJump) // a voter that is alone may stand for election every second
+	term := r.raisedCounter(saved.Reach.Term, recoveryTrustJump, recoveryTrustJump) // a voter that is alone may stand for election every second
 	if err := errors.Join(store.stable.SetUint64([]byte(keyTerm), term), fatalErr); err != nil {
 		return fail(err)
 	}
-	if err := store.saveAsOnlyVoter(cfg.Node, state, r.raise(saved.Reach.Index, recoveryIndexJump, recoveryIndexJump), term); err != nil {
+	if err := store.saveAsOnlyVoter(cfg.Node, state, r.raisedCounter(saved.Reach.Index, recoveryIndexJump, recoveryIndexJump), term); err != nil {
 		return fail(err)
 	}
 	return state, nil

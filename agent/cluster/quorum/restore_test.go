@@ -53,7 +53,7 @@ func TestRestoreAgain(t *testing.T) {
 		for second, term := range backups {
 			one := Restoration{Saved: first, Recovery: Recovery{At: night.Add(time.Hour)}}
 			other := Restoration{Saved: second, Recovery: Recovery{At: night.Add(time.Hour + time.Minute)}}
-			if a, b := one.raise(termThen, recoveryTermJump, 1), other.raise(term, recoveryTermJump, 1); b <= a {
+			if a, b := one.raisedCounter(termThen, recoveryTermJump, 1), other.raisedCounter(term, recoveryTermJump, 1); b <= a {
 				t.Errorf("term %d of the backup of %v follows term %d of that of %v", b, second, a, first)
 			}
 		}

@@ -24,8 +24,8 @@ const (
 	minFree    = 4 << 20   // the free space that suffices where no reservation helps
 )
 
-// ReserveRoom allocates what this node needs for a failover, and notes the outcome for [Quorum.NoRoom]. It writes only if
-// something is missing, and then waits for the disk.
+// ReserveRoom allocates the disk blocks that this voter needs to vote and to append to its log even on a full disk, and
+// notes the outcome for [Quorum.NoRoom]. It writes only if something is missing, and then waits for the disk.
 func (q *Quorum) ReserveRoom() {
 	log, onDisk := q.store.logs.(*journal)
 	if !onDisk {

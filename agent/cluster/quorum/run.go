@@ -48,7 +48,8 @@ func (q *Quorum) awaitFuture(f raft.Future) error {
 }
 
 // watch follows raft's role and leader until ctx ends or this node cannot go on. It applies the timings of each role,
-// makes a new leader ready, signals changes, and detects a dead leader in time.
+// makes a new leader ready, signals changes, lets a node that had lost its stored vote get a new one, and detects a
+// dead leader in time.
 func (q *Quorum) watch(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()

@@ -98,8 +98,8 @@ func (s *store) newestSnapshot() (newest uint64, err error) {
 	return newest, err
 }
 
-// checkSnapshots verifies that no entry is missing between the newest valid snapshot and the log. It drops a log that
-// ends before that snapshot.
+// checkSnapshots verifies that no entry is missing between the newest valid snapshot and the log, and that the snapshot
+// covers all entries that b records as dropped. It drops a log that ends before that snapshot.
 func (s *store) checkSnapshots(b *ballot) error {
 	metas, err := s.snaps.List()
 	if err != nil {

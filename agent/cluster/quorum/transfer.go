@@ -80,6 +80,8 @@ type transferFuture struct {
 	node string
 }
 
+// Error waits for the end of the transfer and returns its error. It records a failure, so that the node is not asked
+// again soon.
 func (t *transferFuture) Error() error {
 	err := t.Future.Error()
 	// While another transfer is in progress, raft does not ask the node at all.

@@ -69,9 +69,9 @@ func (t *transport) LocalAddr() raft.ServerAddress { return raft.ServerAddress(t
 // a voter whose disk stalls in an append does not answer heartbeats meanwhile.
 func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// RequestPreVote sends a pre-vote request when it is this node's turn, and repeats it after a refusal for up to the
-// detection time; see [election]. A node that may not vote or whose disk has failed does not ask, and an unfit node
-// asks late.
+// RequestPreVote sends a pre-vote request when no other node is standing for election, and repeats it after a refusal
+// for up to one election timeout; see [election]. A node that may not vote or whose disk has failed does not ask. A
+// node that is unreachable or has a full disk asks late, so that others win.
 func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	if !t.restrictions.mayVote() {
 		return errNoVote
@@ -124,8 +124,9 @@ func (t *transport) sleep(d time.Duration) bool {
 func (t *transport) Consumer() <-chan raft.RPC { return t.calls }
 
 // forwardCalls passes incoming calls on to raft until the transport closes. It refuses three kinds itself: requests for
-// a vote while this node may not vote, pre-vote requests that are out of turn, and a transfer of the arbiter's role
-// while this node is unfit.
+// a vote while this node may not vote, pre-vote requests that would split the vote (see [election]), and a transfer of
+// the arbiter's role while this node is unreachable or its disk is full. It also notes the index of an incoming
+// snapshot, for [Quorum.ReserveRoom].
 func (t *transport) forwardCalls() {
 	for {
 		var call raft.RPC
@@ -159,8 +160,9 @@ func (t *transport) forwardCalls() {
 	}
 }
 
-// isBehind reports whether the sender of a pre-vote request lacks committed entries, so that raft will refuse it. Such
-// a node gets no turn: if it cannot be called it asks for ever, and its turns would hold back the nodes that can win.
+// isBehind reports whether the sender of a pre-vote request lacks committed entries, so that raft will refuse it. This
+// node does not hold its own requests back for such a sender: one that takes no connections never catches up, asks for
+// ever, and would delay the nodes that can win.
 func (t *transport) isBehind(asker *raft.RequestPreVoteRequest) bool {
 	r := t.raft.Load()
 	return r != nil && asker.LastLogIndex < r.CommitIndex()

@@ -57,7 +57,8 @@ func Admit(token, node string, key []byte) Command {
 	return Command{Op: OpAdmit, ID: token, Node: node, Key: key}
 }
 
-// Enrol returns the command that records the key of a member that joined with an invitation.
+// Enrol returns the command that records the key of a member that joined with an invitation instead of a token. key is
+// the SHA-256 of its public key.
 func Enrol(node string, key []byte) Command { return Command{Op: OpEnrol, Node: node, Key: key} }
 
 // Replace returns the command that gives a name another key. Certificates on the former key are no longer accepted.
@@ -70,8 +71,8 @@ func Expel(node, by, why string) Command {
 	return Command{Op: OpRemove, Node: node, By: sanitize.Line(by, maxText), Why: sanitize.Line(why, maxText)}
 }
 
-// SetGossipKeys returns the command for the next step of a rotation. stage is the current stage; the command is refused
-// if the rotation has moved on.
+// SetGossipKeys returns the command for the next step of a rotation of the gossip key. stage is the current stage; the
+// command is refused if the rotation has moved on.
 func SetGossipKeys(stage int, keys GossipKeys) Command {
 	return Command{Op: OpGossipKeys, Epoch: uint64(stage), Keys: &keys}
 }

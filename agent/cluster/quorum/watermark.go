@@ -89,17 +89,19 @@ func (q *Quorum) Prove() {
 	}
 }
 
-// Unproven reports whether raft waits for Prove.
+// Unproven reports whether raft still waits for [Quorum.Prove], the confirmation that this node's store is not
+// outdated.
 func (q *Quorum) Unproven() bool { return q.restrictions.unproven.Load() }
 
-// Suspended reports whether this node has no vote until the others have renewed it.
+// Suspended reports whether this node has lost its stored vote, and may not vote until it has caught up as a non-voter.
+// See [Suspend].
 func (q *Quorum) Suspended() bool { return q.restrictions.suspended.Load() != nil }
 
 const suspendedFile = "suspended" // in the directory of the store, holds a Watermark as JSON
 
-// Suspend moves the store in cfg.Dir aside, and creates an empty one that may not vote until the other voters have
-// renewed its vote. promised is the watermark that they remember of this node. Nobody else may use the directory
-// meanwhile.
+// Suspend replaces an outdated or damaged store in cfg.Dir by an empty one, and keeps the old one aside. This node then
+// may not vote until the arbiter has made it a non-voter, and it has caught up. promised is the watermark that the
+// other voters remember of this node. Nobody else may use the directory meanwhile.
 func Suspend(cfg Config, promised Watermark) error {
 	fail := func(err error) error { return fmt.Errorf("replacing the vote of this node in %s: %w", cfg.Dir, err) }
 	newDir := cfg.Dir + ".new"
@@ -134,7 +136,8 @@ func Suspend(cfg Config, promised Watermark) error {
 	return nil
 }
 
-// readSuspension returns what Suspend noted in dir, nil if this node may vote.
+// readSuspension returns the watermark that [Suspend] has noted in dir, which this node has to reach before it may vote
+// again. It returns nil if this node is not suspended.
 func readSuspension(dir string) (*Watermark, error) {
 	path := filepath.Join(dir, suspendedFile)
 	raw, err := durable.ReadBounded(path, 1<<10)
@@ -151,8 +154,8 @@ func readSuspension(dir string) (*Watermark, error) {
 	return &promised, nil
 }
 
-// endSuspension ends a suspension once the others have made this node a non-voter, and it has applied all that was
-// committed until then. It then gets a new vote as any other member does.
+// endSuspension lets a node that has lost its stored vote (see [Suspend]) vote again, once the others have made it a
+// non-voter, and it has applied all that was committed until then. It then gets a new vote as any other member does.
 func (q *Quorum) endSuspension() {
 	promised := q.restrictions.suspended.Load()
 	if promised == nil || q.raft.AppliedIndex() < q.raft.LastIndex() || !q.Watermark().Covers(*promised) {

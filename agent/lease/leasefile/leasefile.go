@@ -99,7 +99,8 @@ const waitSuffix = ".waits"
 // them.
 func AllowWait(path string, allowed bool) error { return setMarker(path+waitSuffix, allowed) }
 
-// MayWait returns what [AllowWait] has recorded.
+// MayWait reports whether the units may keep running, silenced by the kernel, after the lease in path has ended. See
+// [AllowWait].
 func MayWait(path string) bool { return hasMarker(path + waitSuffix) }
 
 // barSuffix names another empty file beside the lease; see [BarUnits].
@@ -110,7 +111,7 @@ const barSuffix = ".barred"
 // [Lease.Start] cannot express this, because the virtual IP depends on it too.
 func BarUnits(path string, barred bool) error { return setMarker(path+barSuffix, barred) }
 
-// UnitsBarred returns what [BarUnits] has recorded.
+// UnitsBarred reports whether the units must stay down although the lease in path is valid. See [BarUnits].
 func UnitsBarred(path string) bool { return hasMarker(path + barSuffix) }
 
 // setMarker creates or removes an empty file, whose existence is the information.
@@ -149,8 +150,8 @@ func WatchAsleep(path string) bool {
 	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
-// Remove deletes the lease and the mark of [AllowWait]. The file is renamed to the spare, so that its page stays
-// reserved for the next lease. It is no error if there is no lease.
+// Remove deletes the lease and the mark of [AllowWait]. The file is renamed to the spare file (see [Reserve]), so that
+// its page of tmpfs stays reserved for the next lease. It is no error if there is no lease.
 func Remove(path string) error {
 	err := AllowWait(path, false)
 	if os.Rename(path, path+spareSuffix) == nil {

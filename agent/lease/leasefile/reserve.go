@@ -11,7 +11,8 @@ import (
 // a master nor keep a standby from taking over, and other programs would take any page that the lease frees.
 const spareSuffix = ".spare"
 
-// Reserve makes sure that [Write] will need no free space. It writes nothing if that is so already.
+// Reserve makes sure that [Write] will succeed even on a full /run. Unless a lease file or a spare file already
+// occupies a page of tmpfs, it creates a spare file, which Write can overwrite.
 func Reserve(path string) error {
 	for _, file := range []string{path + spareSuffix, path} {
 		if info, err := os.Stat(file); err == nil && info.Size() > 0 {

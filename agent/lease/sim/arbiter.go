@@ -26,11 +26,11 @@ func (n *node) doArbiterAction(a lease.Action) {
 			w.violate("%s is promoted, and nobody can connect to it", a.Holder)
 		}
 		if w.cfg.Writes {
-			w.promises[a.Holder] = (promise{})
+			w.losslessPromises[a.Holder] = (promise{})
 			w.checkStorers()
 			w.chosenRuns[a.Term] = n.heardRuns[a.Machine]
 			if n.arbiter.Judge(n.clock()).Lossless {
-				w.promises[a.Holder] = promise{a.Term, n.heardRuns[a.Machine]}
+				w.losslessPromises[a.Holder] = promise{a.Term, n.heardRuns[a.Machine]}
 			}
 		}
 		finishOp := w.startWrite(OpGrant, n.id, a.Holder, a.Term)

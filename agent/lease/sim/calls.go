@@ -16,12 +16,13 @@ func (n *node) renew(to *node, a lease.SendRenewal) {
 	})
 }
 
-// askArbiter asks the arbiter to acknowledge that n holds the term, and calls onAnswer if the answer reaches the same
-// process. For a refused renewal onAnswer gets the zero Ack.
+// askArbiter sends a renewal of a.Term to the arbiter, and calls onAnswer if the answer reaches the same agent process.
+// For a refused renewal onAnswer gets the zero Ack. If the ack asks the holder to step down, the Holder gets that order
+// too.
 func (n *node) askArbiter(to *node, a lease.SendRenewal, onAnswer func(to *node, ack lease.Ack)) {
-	life := n.life
-	restarts := n.restarts
-	if to == nil || !n.calls(to, overHTTP) {
+	pid := n.pid
+	restarts := n.announcesRestart
+	if to == nil || !n.passesFirewall(to, overHTTP) {
 		return
 	}
 	serving := n.holder.Serving()
@@ -31,7 +32,7 @@ func (n *node) askArbiter(to *node, a lease.SendRenewal, onAnswer func(to *node,
 		Term:        a.Term,
 		Machine:     n.machine(),
 		Epoch:       a.Epoch,
-		TTL:         n.w.tm.TTL,
+		TTL:         n.w.timings.TTL,
 		Serving:     serving,
 		Synchronous: n.w.cfg.Writes && !n.w.cfg.Asynchronous,
 		WentDown:    wentDown,
@@ -44,10 +45,10 @@ func (n *node) askArbiter(to *node, a lease.SendRenewal, onAnswer func(to *node,
 		to.renewalAnswers[id] = func(ack *lease.Ack) {
 			n.w.send(to, n, func() {
 				switch {
-				case n.life != life:
+				case n.pid != pid:
 				case ack != nil:
 					onAnswer(to, *ack)
-					if ack.StepDown != "" && n.life == life {
+					if ack.StepDown != "" && n.pid == pid {
 						n.stepHolder(lease.StepDown{Term: a.Term, Why: ack.StepDown, Automatic: true})
 					}
 				default:
@@ -70,45 +71,45 @@ func (n *node) sendReport() {
 	report := lease.CandidateReport{
 		Node:     n.name,
 		Machine:  n.machine(),
-		TTL:      n.w.tm.TTL,
+		TTL:      n.w.timings.TTL,
 		Running:  n.units != down,
 		FreshAge: -1,
 		Founder:  n.id == 0,
 	}
-	if (n.id == 0 && !n.wiped) || n.ownTerm > 0 {
+	if (n.id == 0 && !n.diskWiped) || n.datastoreTerm > 0 {
 		report.OwnRevision = 1
 	}
 	now := n.clock()
 	fact := n.raft.applied
 	if master := n.w.node(fact.Holder); master != nil && n.canCopyFrom(master, fact.Term) {
 		if n.gate != nil {
-			n.follow(master, master.own)
+			n.updateReplica(master, master.datastore)
 		}
 		n.freshAt = now
-		n.copyTerm = master.ownTerm
+		n.replicaTerm = master.datastoreTerm
 	}
 	if n.gate != nil {
-		report.Run = n.store.run
-		report.Revision = uint64(n.copy.head()) + n.copyTerm<<20
-		report.Doubt = n.doubt
+		report.Run = n.store.replicaRun
+		report.Revision = uint64(n.replica.head()) + n.replicaTerm<<20 // each promotion raises the revisions
+		report.Doubt = n.rehearsalFailed
 		report.WentDown = n.wentDown
-		if n.ownTerm > 0 {
-			report.OwnRevision = uint64(n.own.head()) + n.ownTerm<<20 // each promotion raises the revisions
+		if n.datastoreTerm > 0 {
+			report.OwnRevision = uint64(n.datastore.head()) + n.datastoreTerm<<20
 		}
 		report.Asynchronous = n.asynchronous
 	}
 	if n.freshAt >= 0 {
 		report.FreshAge = now - n.freshAt
 	}
-	hasOwnData := n.ownTerm > 0 && n.ownTerm >= fact.ServedTerm
+	hasOwnData := n.datastoreTerm > 0 && n.datastoreTerm >= fact.ServedTerm
 	if hasOwnData {
 		report.FreshAge = 0
 		if n.gate != nil {
 			report.Revision = report.OwnRevision
 		}
 	}
-	hasReplica := n.copyTerm > 0 && n.copyTerm >= fact.ServedTerm
-	report.Ready = (hasOwnData || hasReplica) && n.units == down && n.phase() == lease.Standby && !n.full
+	hasReplica := n.replicaTerm > 0 && n.replicaTerm >= fact.ServedTerm
+	report.Ready = (hasOwnData || hasReplica) && n.units == down && n.phase() == lease.Standby && !n.diskFull
 	if n.outdatedIn != 0 && n.outdatedIn == fact.ServedTerm {
 		report.Ready = false
 		report.Reason = lease.ReasonOutdated
@@ -120,22 +121,25 @@ func (n *node) sendReport() {
 	if n.unreachable {
 		report = report.AsUnreachable(fact.Holder)
 	}
+	// An unchanged report reuses its message, which saves allocations.
 	if n.lastReportMessage == nil || n.lastReport != report {
 		n.lastReport = report
 		n.lastReportMessage = &message{report: lease.Reported{CandidateReport: report}}
 	}
-	if n.calls(arbiter, overHTTP) {
+	if n.passesFirewall(arbiter, overHTTP) {
 		n.w.sendMessage(n, arbiter, (*node).onReport, n.lastReportMessage)
 	}
 }
 
-// canCopyFrom reports whether master serves the datastore of term, and n can fetch and store it now.
+// canCopyFrom reports whether master serves the datastore of term, and n can fetch it into its replica now.
 func (n *node) canCopyFrom(master *node, term uint64) bool {
-	serves := master != n && master.ownTerm == term && master.powered && !master.frozen && master.units == up && master.disk.readable()
-	return serves && n.takesData() && n.calls(master, overHTTP) && !n.w.links[master.id][n.id].down && n.units == down
+	masterRuns := master.powered && !master.frozen && master.units == up && master.disk.readable()
+	serves := master != n && master.datastoreTerm == term && masterRuns
+	return serves && n.canStoreData() && n.passesFirewall(master, overHTTP) && !n.w.links[master.id][n.id].down && n.units == down
 }
 
-// onReport passes a candidate's report to the Arbiter.
+// onReport passes a candidate's report to the Arbiter, and remembers which run of its replica that machine has
+// reported.
 func (n *node) onReport(_ *node, msg *message) {
 	if n.w.cfg.Writes {
 		r := msg.report.(lease.Reported)

@@ -58,8 +58,8 @@ type View struct {
 	At         int64
 }
 
-// startWrite records the call of a grant or a release. The caller calls finish when it knows the outcome; a refused
-// write is removed from the history.
+// startWrite records, for the linearizability check, that the host with the index by has proposed to grant or release a
+// term. The caller calls finish when it knows the outcome; a refused proposal is removed from the history.
 func (w *world) startWrite(kind OpKind, by int, holder string, term uint64) (finish func(ok bool)) {
 	if !w.cfg.Clients {
 		return func(bool) {}
@@ -74,7 +74,8 @@ func (w *world) startWrite(kind OpKind, by int, holder string, term uint64) (fin
 	}
 }
 
-// recordRead records a read that was called at the real time call, and ends now.
+// recordRead records, for the linearizability check, that n was seen to hold term. The observation began at the real
+// time call, and ends now.
 func (w *world) recordRead(kind OpKind, n *node, term uint64, call time.Duration) {
 	if w.cfg.Clients {
 		w.ops = append(w.ops, &Op{kind, n.id, n.name, term, int64(call), int64(w.now)})
@@ -88,17 +89,17 @@ func (w *world) poll() {
 		if !n.powered || n.frozen {
 			continue
 		}
-		if n.note.Term != 0 && n.note.Deadline > n.clock() {
-			w.recordRead(OpHeld, n, n.note.Term, w.now)
+		if n.leaseFile.Term != 0 && n.leaseFile.Deadline > n.clock() {
+			w.recordRead(OpHeld, n, n.leaseFile.Term, w.now)
 		}
 		// Units that run before the first term have no lease yet. A host that has been unable to stop its units, or may
 		// let them wait in silence, counts as serving only if a client could get an answer from it.
-		mustHaveStopped := !n.stalled() && !n.waitsInSilence() && (n.thawed < 0 || w.now-n.thawed >= thawBound)
-		if n.units != down && n.note.Term != 0 && (mustHaveStopped || n.heard()) {
-			w.recordRead(OpServed, n, n.note.Term, w.now)
+		mustHaveStopped := !n.stalled() && !n.waitsInSilence() && (n.thawedAt < 0 || w.now-n.thawedAt >= thawBound)
+		if n.units != down && n.leaseFile.Term != 0 && (mustHaveStopped || n.answersClients()) {
+			w.recordRead(OpServed, n, n.leaseFile.Term, w.now)
 		}
-		if f := n.raft.applied; n.up && !n.stopped && f.Term > 0 {
-			w.res.Views = append(w.res.Views, View{n.id, n.life, f.Term, f.Holder, int64(w.now)})
+		if f := n.raft.applied; n.agentUp && !n.agentStopped && f.Term > 0 {
+			w.result.Views = append(w.result.Views, View{n.id, n.pid, f.Term, f.Holder, int64(w.now)})
 		}
 	}
 	w.after(20*time.Millisecond+time.Duration(w.clientDice.Int64N(int64(500*time.Millisecond))), w.poll)

@@ -35,25 +35,25 @@ func (d disk) readable() bool { return d.fault <= diskReadOnly }
 
 // diskFaults happen with [Config.Disks].
 var diskFaults = []fault{
-	{"disk read-only", func(w *world) string { return w.target().failDisk(diskReadOnly) }},
-	{"disk drops off", func(w *world) string { return w.target().failDisk(diskGone) }},
-	{"disk hangs", func(w *world) string { return w.target().failDisk(diskHung) }},
+	{"disk read-only", func(w *world) string { return w.faultTarget().failDisk(diskReadOnly) }},
+	{"disk drops off", func(w *world) string { return w.faultTarget().failDisk(diskGone) }},
+	{"disk hangs", func(w *world) string { return w.faultTarget().failDisk(diskHung) }},
 }
 
 // failDisk makes the disk of a host fail, and describes that for the trace. With [Config.Lasting] nobody repairs it.
 // Otherwise a disk that hangs comes back, and a host with another fault is restarted.
 func (n *node) failDisk(fault diskFault) string {
 	w := n.w
-	if !n.powered || n.disk.fault != diskSound || n.stalled() || n == w.spare {
+	if !n.powered || n.disk.fault != diskSound || n.stalled() || n == w.spareBoard {
 		return "none"
 	}
 	lasts := min(3*w.faultTime(), faultsEnd(w.cfg)-w.now-1) // it ends before the world is mended
 	if w.cfg.Lasting {
 		lasts = time.Hour
 	}
-	soundAt := w.now - w.between(0, probeInterval)
+	soundAt := w.now - w.randomDuration(0, probeInterval)
 	n.disk = disk{fault: fault, soundAt: soundAt, failedAt: soundAt + probeInterval}
-	w.res.FailedAt = w.now
+	w.result.FailedAt = w.now
 	if fault == diskHung {
 		n.disk.failedAt += hangLimit
 		n.stalledTo = w.now + lasts
@@ -67,7 +67,7 @@ func (n *node) failDisk(fault diskFault) string {
 		case n.bootID() != boot:
 		case fault == diskHung:
 			n.disk = disk{}
-			n.thawed = w.now
+			n.thawedAt = w.now
 			n.finishWrites()
 		default:
 			n.powerCut()
@@ -77,7 +77,7 @@ func (n *node) failDisk(fault diskFault) string {
 	return fmt.Sprint(n.name, " for ", lasts)
 }
 
-// diskFailed reports whether the agent has found the failure.
+// diskFailed reports whether the host's disk has failed, and its agent has had the time to find that out.
 func (n *node) diskFailed() bool { return n.disk.fault != diskSound && n.w.now >= n.disk.failedAt }
 
 // observeDisk tells the Holder when the result of diskFailed changes.
@@ -88,13 +88,14 @@ func (n *node) observeDisk() {
 	}
 }
 
-// describeDisk adds to a renewal what the agent knows of its disk.
+// describeDisk adds to a renewal what the agent knows of its disk: for how long it has stalled, and whether it is full
+// or has failed. In the last two cases the grace is 1 ns, so that the arbiter asks the holder to step down at once.
 func (n *node) describeDisk(r *lease.Renewal) {
 	r.Grace = apiGrace
 	if n.disk.fault != diskSound && n.w.now >= n.disk.soundAt+probeInterval {
 		r.StalledFor = n.w.now - n.disk.soundAt
 	}
-	if n.full && r.Serving {
+	if n.diskFull && r.Serving {
 		r.Trouble = "its disk is full"
 		r.TroubleFor = 1
 		r.Grace = 1

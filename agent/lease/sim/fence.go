@@ -24,11 +24,11 @@ func (n *node) confirm(claim lease.Claim, onResult func(ok bool)) {
 	msg := &message{term: n.raft.term, ballot: &ballot{claim, 1 << n.id, onResult}}
 	n.countBallot(msg)
 	for _, m := range n.w.nodes {
-		if m != n && n.voters().has(m) && n.calls(m, overHTTP) {
+		if m != n && n.voters().has(m) && n.passesFirewall(m, overHTTP) {
 			n.w.sendMessage(n, m, (*node).onConfirmAsked, msg)
 		}
 	}
-	n.afterLocal(n.w.tm.TTL/3, func() {
+	n.afterLocal(n.w.timings.TTL/3, func() {
 		if onResult := msg.done; onResult != nil {
 			msg.done = nil
 			onResult(false)
@@ -36,10 +36,11 @@ func (n *node) confirm(claim lease.Claim, onResult func(ok bool)) {
 	})
 }
 
-// onConfirmAsked answers a leader's call of confirm.
+// onConfirmAsked has a voter answer a leader that asks whether it still leads. The answer is yes if the voter is in the
+// same raft term, may vote, and, if the leader names a new holder, has no pledge to an earlier one.
 func (n *node) onConfirmAsked(from *node, msg *message) {
 	answer := (*node).onConfirmNo
-	if n.raft.term == msg.term && !n.suspended && (msg.clear == lease.Claim{} || n.arbiter.Clear(n.clock(), msg.clear) == nil) {
+	if n.raft.term == msg.term && !n.voteSuspended && (msg.clear == lease.Claim{} || n.arbiter.Clear(n.clock(), msg.clear) == nil) {
 		answer = (*node).onConfirmYes
 	}
 	n.w.sendMessage(n, from, answer, msg)
@@ -62,11 +63,11 @@ func (n *node) countBallot(msg *message) {
 	}
 }
 
-// switchOff plays the fence device. It is reached over another wire, takes its time, fails now
-// and then, and gives the host its power back some time later. Its answer may come late.
+// switchOff plays the fence device. It does not depend on the network's faults, takes its time, fails one time in five,
+// and gives the host its power back some time later. Its answer may come late.
 func (n *node) switchOff(a lease.Fence) {
 	w := n.w
-	life := n.life
+	pid := n.pid
 	target := w.node(a.Node)
 	works := w.fenceDice.Float64() < 0.8
 	w.trace("%s has the fence switch %s off", n.name, a.Node)
@@ -81,9 +82,9 @@ func (n *node) switchOff(a lease.Fence) {
 		}
 		w.after(delay(), func() {
 			w.trace("the fence answers %s: off: %v", n.name, works)
-			n.run(life, &event{to: n, do: func() {
+			n.deliverToAgent(pid, &event{to: n, do: func() {
 				if works {
-					w.res.Fenced++
+					w.result.Fenced++
 					n.stepArbiter(lease.FenceConfirmed{ID: a.ID})
 				} else {
 					n.stepArbiter(lease.FenceFailed{ID: a.ID})

@@ -12,9 +12,9 @@ import (
 type handicaps struct {
 	firewall    bool
 	unreachable bool // as its agent has found
-	full        bool
+	diskFull    bool
 	dead        bool // nobody switches it on again
-	// openConns holds the connections that this host has opened, each with the life of the process at either end.
+	// openConns holds the connections that this host has opened, each with the ID of the process at either end.
 	openConns map[connection][2]int
 }
 
@@ -40,17 +40,17 @@ const (
 // handicapFaults happen with [Config.Handicaps].
 var handicapFaults = []fault{
 	{"firewall", func(w *world) string {
-		n := w.target()
+		n := w.faultTarget()
 		return n.handicap(&n.firewall)
 	}},
 	{"disk full", func(w *world) string {
-		n := w.target()
-		return n.handicap(&n.full)
+		n := w.faultTarget()
+		return n.handicap(&n.diskFull)
 	}},
 }
 
-// handicap sets flag, a field of [handicaps], for a while, and returns the host's name. With [Config.Lasting] the flag
-// stays set, and a second fault follows.
+// handicap turns on one of the host's [handicaps], a firewall or a full disk, by setting flag, and returns the host's
+// name. The handicap ends after a while. With [Config.Lasting] it stays, and a second fault follows 30 s later.
 func (n *node) handicap(flag *bool) string {
 	w := n.w
 	*flag = true
@@ -59,8 +59,8 @@ func (n *node) handicap(flag *bool) string {
 		return n.name
 	}
 	const later = 30 * time.Second
-	w.res.Role = n.role()
-	w.res.FailedAt = w.now + later
+	w.result.Role = n.role()
+	w.result.FailedAt = w.now + later
 	w.after(later, func() { w.injectSecondFault(n) })
 	return n.name
 }
@@ -82,32 +82,34 @@ func (n *node) role() string {
 	return role
 }
 
-// injectSecondFault kills an agent. Half of the time it switches the master off for good instead, provided that a
-// standby and a majority remain without the handicapped host.
+// injectSecondFault adds a fault to a cluster in which one host has a lasting firewall or full disk. Half of the time
+// it switches the master off for good, provided that a standby and a majority remain without that host. Otherwise it
+// kills an agent.
 func (w *world) injectSecondFault(handicapped *node) {
 	master := slices.IndexFunc(w.nodes, func(n *node) bool { return n.units == up })
 	hasSuccessor := slices.ContainsFunc(w.nodes, func(n *node) bool { return n.candidate && n.units == down && n != handicapped })
-	hasMajority := handicapped.full || w.founders.size() > 3
+	hasMajority := handicapped.diskFull || w.initialVoters.size() > 3
 	if master >= 0 && hasSuccessor && hasMajority && w.chance(0.5) {
 		w.nodes[master].dead = true
 		w.nodes[master].powerCut()
 		return
 	}
-	n := w.target()
+	n := w.faultTarget()
 	w.trace("%s has its agent killed", n.name)
 	n.endAgent(true)
 }
 
-// calls reports whether a request of n passes the firewall of another host, and records the connection if it is new. A
-// firewall lets through the connections that were open before it, and all replies.
-func (n *node) calls(to *node, p protocol) bool {
+// passesFirewall reports whether a request of n passes the firewall of the host to, and records the connection if it is
+// new. A firewall lets through all replies, and the connections that were open before it, as long as the agents at both
+// ends have not restarted.
+func (n *node) passesFirewall(to *node, p protocol) bool {
 	if !n.w.cfg.Handicaps || n == to {
 		return true
 	}
 	if n.openConns == nil {
 		n.openConns = map[connection][2]int{}
 	}
-	ends := [2]int{n.life, to.life}
+	ends := [2]int{n.pid, to.pid}
 	if !to.firewall {
 		n.openConns[connection{to, p}] = ends
 	}
@@ -117,13 +119,14 @@ func (n *node) calls(to *node, p protocol) bool {
 // reaches reports whether m answers a request of n.
 func (n *node) reaches(m *node) bool {
 	links := n.w.links
-	return m.up && !m.stopped && !m.frozen && !links[n.id][m.id].down && !links[m.id][n.id].down && n.calls(m, overHTTP)
+	return m.agentUp && !m.agentStopped && !m.frozen && !links[n.id][m.id].down && !links[m.id][n.id].down && n.passesFirewall(m, overHTTP)
 }
 
-// witnesses returns the voters and candidates that answer n, with the outcome of their callback.
+// witnesses returns the voters and candidates that answer n. reaches tells for each of them whether its call back to n
+// arrives.
 func (n *node) witnesses(reaches func(m *node) bool) (all []lease.Witness) {
 	w := n.w
-	for _, m := range w.nodes[:w.res.Hosts] {
+	for _, m := range w.nodes[:w.result.Hosts] {
 		if m != n && (m.candidate || n.voters().has(m)) && n.reaches(m) {
 			all = append(all, lease.Witness{Node: m.name, Reached: reaches(m), CanLead: n.voters().has(m) && !m.firewall})
 		}
@@ -138,7 +141,7 @@ func (n *node) checkReach() {
 	switch {
 	case !unreachable:
 		n.unreachable = false
-		n.afterLocal(n.w.tm.ProbeInterval(), n.checkReach)
+		n.afterLocal(n.w.timings.ProbeInterval(), n.checkReach)
 	case !n.unreachable:
 		n.afterLocal(2*connectLimit, func() {
 			n.w.trace("%s finds that it is unreachable", n.name)
@@ -151,12 +154,13 @@ func (n *node) checkReach() {
 	}
 }
 
-// handOverIfDue has an unreachable arbiter ask another voter to stand for election, if rule R3 says so.
+// handOverIfDue has an arbiter that takes no new connections ask another voter to stand for election, once
+// [lease.NextArbiters] names one (R3). It does nothing on any other host, or while the fence device is at work.
 func (n *node) handOverIfDue() {
 	if n.raft.ledTerm == 0 || n.arbiter.Fencing() {
 		return
 	}
-	witnesses := n.witnesses(func(m *node) bool { return m.calls(n, overHTTP) })
+	witnesses := n.witnesses(func(m *node) bool { return m.passesFirewall(n, overHTTP) })
 	names := lease.NextArbiters(witnesses, n.voters().size(), n.raft.applied.Holder)
 	if len(names) == 0 {
 		return
@@ -164,8 +168,8 @@ func (n *node) handOverIfDue() {
 	next := n.w.node(names[0])
 	n.w.trace("%s hands the arbiter's role to %s", n.name, next.name)
 	n.w.send(n, next, func() {
-		if next.raft.role == follower && next.voters().has(next) && !next.suspended && !next.votesStalled() {
-			next.stand(true)
+		if next.raft.role == follower && next.voters().has(next) && !next.voteSuspended && !next.votesStalled() {
+			next.standForElection(true)
 		}
 	})
 }
@@ -175,7 +179,7 @@ func (n *node) handOverIfDue() {
 func (n *node) losesPreVote() bool {
 	votes := 1
 	for _, m := range n.w.nodes {
-		answers := m.up && (!n.w.cfg.RealVoters || n.reaches(m))
+		answers := m.agentUp && (!n.w.cfg.RealVoters || n.reaches(m))
 		if m != n && answers && n.voters().has(m) && !m.hasLeader() && !m.hasNewerLog(len(n.raft.log), n.lastTerm()) {
 			votes++
 		}
@@ -183,10 +187,11 @@ func (n *node) losesPreVote() bool {
 	return votes <= n.voters().size()/2
 }
 
-// seeksArbiter reports whether a host asks the other voters for the arbiter, since its own raft is left behind.
+// seeksArbiter reports whether a host has to ask the other voters who the arbiter is, because its own raft cannot tell:
+// its disk has failed, or no leader can connect to it.
 func (n *node) seeksArbiter() bool {
 	return n.diskFailed() || (n.unreachable && n.raft.leader < 0 && n.appliedTo >= n.lastCommandAtStart)
 }
 
-// takesData reports whether the datastore or the replica can grow.
-func (n *node) takesData() bool { return n.disk.fault == diskSound && !n.full }
+// canStoreData reports whether the datastore or the replica can grow.
+func (n *node) canStoreData() bool { return n.disk.fault == diskSound && !n.diskFull }

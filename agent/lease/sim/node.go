@@ -29,28 +29,28 @@ type node struct {
 	powered       bool
 	frozen        bool          // nothing on the host runs, but time goes on
 	frozenTo      time.Duration // when it thaws, in real time
-	thawed        time.Duration // when it last thawed, in real time; <0 = never
+	thawedAt      time.Duration // when it last thawed, in real time; <0 = never
 	candidate     bool
-	wiped         bool
+	diskWiped     bool
 	oldCard       *card  // the image of the SD card that the next start finds; nil = the card as it is
-	suspended     bool   // it forgot its vote, and the others have not renewed it
+	voteSuspended bool   // it forgot its vote, and the others have not renewed it
 	promisedTerm  uint64 // while suspended: the raft term that it had reached before
 	promisedIndex int    // while suspended: the commit index that it has to reach before it may vote again
 
 	// The agent's process.
-	life      int // grows when the process ends, which voids the events that were meant for it
-	up        bool
-	loopTimer func()  // n.loop, allocated once
-	stopped   bool    // SIGSTOP
-	deferred  []event // the events that arrived while the process was stopped or frozen
+	pid          int // grows when the process ends, which voids the events that were meant for it
+	agentUp      bool
+	loopTimer    func()  // n.loop, allocated once
+	agentStopped bool    // SIGSTOP
+	deferred     []event // the events that arrived while the process was stopped or frozen
 
 	// The lease file in /run, and the units.
-	note          lease.Lease
-	persistedFact lease.Fact // the newest fact on this host's disk
-	units         unitState
-	served        bool // its units have run at least once
-	unitsLife     int  // grows with each change of units, which voids their timers; the high bits are the bootID
-	stubborn      bool // units ignore SIGTERM
+	leaseFile       lease.Lease
+	persistedFact   lease.Fact // the newest fact on this host's disk
+	units           unitState
+	served          bool // its units have run at least once
+	unitsGeneration int  // grows with each change of units, which voids their timers; the high bits are the bootID
+	stubborn        bool // units ignore SIGTERM
 
 	layers
 	handicaps
@@ -67,15 +67,15 @@ type node struct {
 	heardLeader        lease.Time    // when the leader's last message came
 	votesStalledTo     time.Duration // in real time: until then raft waits for the disk
 	releaseLate        time.Duration // the next release takes so long, and its sender is killed
-	restarts           bool          // the renewals announce a restart
+	announcesRestart   bool          // the renewals announce a restart
 	toldDiskFailed     bool          // to the holder
 
 	lastReport        lease.CandidateReport // what it last reported
 	lastReportMessage *message              // the message for it, allocated once
 	renewalAnswers    map[uint64]func(*lease.Ack)
 	job               int           // the takeover or stop under way; a change cuts it off
-	ownTerm           uint64        // on disk: the term that the host's own datastore belongs to
-	copyTerm          uint64        // on disk: the term that the standby's copy belongs to; 0 = there is none
+	datastoreTerm     uint64        // on disk: the term that the host's own datastore belongs to
+	replicaTerm       uint64        // on disk: the term that the standby's copy belongs to; 0 = there is none
 	freshAt           time.Duration // when the copy was last complete, on the own clock; <0 = not since boot
 	watchdogAt        time.Duration // when the watchdog of PID 1 runs out, in real time
 }
@@ -86,14 +86,17 @@ func (n *node) machine() uint64 { return uint64(n.id) + 1 }
 // clock returns the host's CLOCK_BOOTTIME, which has its own offset and speed.
 func (n *node) clock() lease.Time { return n.skew + n.w.now + n.w.now*time.Duration(n.ppm)/1_000_000 }
 
-// real converts a duration on the node's clock to real time.
-func (n *node) real(d time.Duration) time.Duration { return d - d*time.Duration(n.ppm)/1_000_000 }
+// realDuration converts a duration on the node's clock to real time.
+func (n *node) realDuration(d time.Duration) time.Duration {
+	return d - d*time.Duration(n.ppm)/1_000_000
+}
 
-// run delivers an event to the agent's process. A stopped process gets it when it runs again.
-func (n *node) run(life int, e *event) {
+// deliverToAgent delivers an event to the agent's process with the given ID. The event is dropped if that process has
+// ended, and deferred while it is stopped or frozen.
+func (n *node) deliverToAgent(pid int, e *event) {
 	switch {
-	case !n.powered || !n.up || n.life != life:
-	case n.stopped || n.frozen:
+	case !n.powered || !n.agentUp || n.pid != pid:
+	case n.agentStopped || n.frozen:
 		n.deferred = append(n.deferred, *e)
 	default:
 		e.run()
@@ -102,7 +105,7 @@ func (n *node) run(life int, e *event) {
 
 // afterLocal runs f in the agent's process after d on the node's clock.
 func (n *node) afterLocal(d time.Duration, f func()) {
-	n.w.schedule(n.real(d)+n.w.between(0, 2*time.Millisecond), &event{do: f, to: n, life: n.life})
+	n.w.schedule(n.realDuration(d)+n.w.randomDuration(0, 2*time.Millisecond), &event{do: f, to: n, pid: n.pid})
 }
 
 // resume delivers the events that were deferred while the process was stopped or frozen.
@@ -112,11 +115,12 @@ func (n *node) resume() {
 	// The buffers of different connections are read in any order.
 	n.w.rng.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
 	for i, e := range events {
-		e.life = n.life
+		e.pid = n.pid
 		n.w.schedule(time.Duration(i)*50*time.Microsecond, &e)
 	}
 }
 
+// phase returns the phase of the host's Holder, or Standby if it has none.
 func (n *node) phase() lease.Phase {
 	if n.holder == nil {
 		return lease.Standby
@@ -124,9 +128,10 @@ func (n *node) phase() lease.Phase {
 	return n.holder.Phase()
 }
 
-// startAgent starts the agent's process, as systemd does.
+// startAgent starts the agent's process, as systemd does. The process keeps only what is on the disk and in /run, and
+// gets a new Arbiter, Holder and Gate.
 func (n *node) startAgent() {
-	if !n.powered || n.up || n.disk.fault != diskSound {
+	if !n.powered || n.agentUp || n.disk.fault != diskSound {
 		return
 	}
 	n.toldDiskFailed = false
@@ -138,9 +143,9 @@ func (n *node) startAgent() {
 		}
 		n.oldCard = nil
 	}
-	n.life++
-	n.up = true
-	n.stopped = false
+	n.pid++
+	n.agentUp = true
+	n.agentStopped = false
 	n.deferred = nil
 	n.renewalAnswers = map[uint64]func(*lease.Ack){}
 	n.job = n.job + 1
@@ -157,11 +162,11 @@ func (n *node) startAgent() {
 	n.appliedTo = 0
 	n.votedBy = nil
 	n.lastCommandAtStart = lastCommand(n.raft.log)
-	n.restarts = false
-	n.arbiter = lease.NewArbiter(n.name, n.w.tm, lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: lease.Unlimited, Fence: n.w.hasFence})
+	n.announcesRestart = false
+	n.arbiter = lease.NewArbiter(n.name, n.w.timings, lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: lease.Unlimited, Fence: n.w.hasFence})
 	n.arbiter.Step(n.clock(), lease.Fact{Electorate: n.voters().String()})
 	if n.candidate {
-		n.holder = lease.NewHolder(n.name, n.w.tm, n.note, n.units != down)
+		n.holder = lease.NewHolder(n.name, n.w.timings, n.leaseFile, n.units != down)
 	}
 	if n.candidate && n.w.cfg.Writes {
 		n.startGate()
@@ -177,32 +182,32 @@ func (n *node) startAgent() {
 	n.resetElection()
 	n.tickRaft()
 	n.loop()
-	n.pulse()
-	n.watchdog(n.life)
+	n.feedWatchdog()
+	n.watchdog(n.pid)
 	n.unreachable = false
 	if n.w.cfg.Handicaps {
 		n.afterLocal(recheck, n.checkReach)
 	}
 }
 
-// pulse is the agent's sign of life for the watchdog of PID 1. Each one sets the next limit
+// feedWatchdog is the agent's sign of life for the watchdog of PID 1. Each one sets the next limit
 // (see lease.Holder.Watchdog): an agent that hangs must be found while its lease lasts.
-func (n *node) pulse() {
-	d := n.w.tm.TTL / 3
+func (n *node) feedWatchdog() {
+	d := n.w.timings.TTL / 3
 	if n.holder != nil {
 		d = n.holder.Watchdog(n.clock())
 	}
-	n.watchdogAt = n.w.now + n.real(d)
+	n.watchdogAt = n.w.now + n.realDuration(d)
 }
 
-// watchdog plays PID 1: it kills the agent's process with the given life if that does not call pulse in time. Its timer
-// is up to 250 ms late, and the abort before the kill takes up to 300 ms.
-func (n *node) watchdog(life int) {
+// watchdog plays the watchdog of systemd: it kills the agent's process with the given ID if that does not call
+// feedWatchdog in time. Its timer is up to 250 ms late, and the abort before the kill takes up to 300 ms.
+func (n *node) watchdog(pid int) {
 	armedFor := time.Duration(0)
 	var arm func()
 	check := func() {
 		switch {
-		case !n.up || n.life != life:
+		case !n.agentUp || n.pid != pid:
 		case n.watchdogAt != armedFor:
 			arm()
 		default:
@@ -213,29 +218,30 @@ func (n *node) watchdog(life int) {
 	onTimer := func() { n.onHost(check) }
 	arm = func() {
 		armedFor = n.watchdogAt
-		n.w.after(n.watchdogAt-n.w.now+n.w.between(0, 550*time.Millisecond), onTimer)
+		n.w.after(n.watchdogAt-n.w.now+n.w.randomDuration(0, 550*time.Millisecond), onTimer)
 	}
 	arm()
 }
 
-// endAgent ends the agent's process for any reason. PID 1 runs the fence once it has exited.
+// endAgent ends the agent's process for any reason. Once it has exited, systemd runs `relevo fence` and, if restart is
+// set, starts a new agent.
 func (n *node) endAgent(restart bool) {
-	if !n.up {
+	if !n.agentUp {
 		return
 	}
-	n.up = false
+	n.agentUp = false
 	n.deferred = nil
-	n.life++
+	n.pid++
 	n.job++
 	boot := n.bootID()
 	exit := max(0, n.exitAt-n.w.now)
-	n.w.after(exit+n.w.between(5*time.Millisecond, 300*time.Millisecond), func() {
-		if n.powered && n.bootID() == boot && !n.up {
+	n.w.after(exit+n.w.randomDuration(5*time.Millisecond, 300*time.Millisecond), func() {
+		if n.powered && n.bootID() == boot && !n.agentUp {
 			n.onHost(n.afterExit)
 		}
 	})
 	if restart {
-		n.w.after(exit+n.w.between(300*time.Millisecond, 3*time.Second), func() {
+		n.w.after(exit+n.w.randomDuration(300*time.Millisecond, 3*time.Second), func() {
 			if n.bootID() == boot {
 				n.onHost(n.startAgent)
 			}
@@ -248,7 +254,7 @@ func (n *node) endAgent(restart bool) {
 func (n *node) loop() {
 	now := n.clock()
 	n.stepArbiter(lease.Tick{})
-	at := min(now+n.w.tm.RenewInterval(), n.arbiter.Wake(now))
+	at := min(now+n.w.timings.RenewInterval(), n.arbiter.Wake(now))
 	if n.holder != nil {
 		n.stepHolder(lease.Tick{})
 		n.observeDisk()
@@ -264,34 +270,36 @@ func (n *node) stepHolder(ev lease.Event) {
 	if n.holder == nil {
 		return
 	}
-	oldDeadline := n.note.Deadline
+	oldDeadline := n.leaseFile.Deadline
 	now := n.clock()
 	step := func(ev lease.Event) {
 		for _, a := range n.holder.Step(now, ev) {
 			n.doHolderAction(a)
 		}
 	}
-	n.holder.SetFenced(n.mayWait)
+	n.holder.SetFenced(n.mayWaitSilenced)
 	step(ev)
-	if oldDeadline != 0 && now >= oldDeadline-n.w.tm.StopBefore() && n.holder.MayStart() && n.holder.Deadline() > oldDeadline {
+	stopWasDue := oldDeadline != 0 && now >= oldDeadline-n.w.timings.StopBefore()
+	if stopWasDue && n.holder.MayStart() && n.holder.Deadline() > oldDeadline {
 		step(lease.NotedLate{})
 	}
 	if n.gate != nil {
 		n.tellDuty()
 	}
-	n.pulse()
+	n.feedWatchdog()
 }
 
 // stepArbiter passes an event to the Arbiter and carries out its actions.
 func (n *node) stepArbiter(ev lease.Event) {
-	n.w.res.Steps++
-	n.pulse()
+	n.w.result.Steps++
+	n.feedWatchdog()
 	for _, a := range n.arbiter.Step(n.clock(), ev) {
 		n.doArbiterAction(a)
 	}
 }
 
-// onFact passes a committed state to both machines, and stores it on the disk if the term or its holder has changed.
+// onFact passes a committed state to the Arbiter and the Holder, and stores it on the disk if the term or its holder
+// has changed.
 func (n *node) onFact(f lease.Fact) {
 	if f.Term != n.persistedFact.Term || f.Holder != n.persistedFact.Holder || f.Released != n.persistedFact.Released {
 		n.persistedFact = f
@@ -325,8 +333,8 @@ func (n *node) doHolderAction(a lease.Action) {
 	case lease.Demote:
 		w.trace("%s demotes itself, term %d: %s", n.name, a.Term, a.Why)
 		n.job++
-		n.mayWait = false
-		w.res.Stops++
+		n.mayWaitSilenced = false
+		w.result.Stops++
 		job := n.job
 		n.stopUnits()
 		n.waitDown(job)
@@ -350,12 +358,12 @@ func (n *node) doHolderAction(a lease.Action) {
 			}
 			switch late := n.releaseLate; {
 			case ack.ID == 0:
-			case late > 0:
+			case late > 0: // the fault "late release": the release arrives after its sender has died
 				n.releaseLate = 0
 				n.endAgent(true)
 				w.after(late, func() {
 					send()
-					w.isolate(n, w.tm.TTL) // otherwise its next process hears of the release at once
+					w.isolate(n, w.timings.TTL) // otherwise its next process hears of the release at once
 				})
 			default:
 				send()
@@ -364,8 +372,8 @@ func (n *node) doHolderAction(a lease.Action) {
 	}
 }
 
-// promote plays the steps of a takeover. Each takes a random time, and a newer job cuts them
-// off.
+// promote plays the takeover for term, from the given step on. Each step takes a random time. job numbers this
+// takeover: it ends silently once a newer takeover or stop has begun on this host.
 func (n *node) promote(job int, term uint64, step int) {
 	const (
 		stepVerify = iota
@@ -376,12 +384,12 @@ func (n *node) promote(job int, term uint64, step int) {
 		stepAwaitReady
 		stepDone
 	)
-	n.afterLocal(n.w.between(time.Millisecond, 400*time.Millisecond), func() {
+	n.afterLocal(n.w.randomDuration(time.Millisecond, 400*time.Millisecond), func() {
 		if n.job != job {
 			return
 		}
 		switch {
-		case n.w.chance(0.002) && !n.w.quiet && n.w.cfg.Faults != 0 && n.w.cfg.Faults != 1: // a failed promotion counts as a fault
+		case n.w.chance(0.002) && !n.w.faultsEnded && n.w.cfg.Faults != 0 && n.w.cfg.Faults != 1: // a failed promotion counts as a fault
 			n.stepHolder(lease.Promoted{Term: term, Err: errSim})
 			return
 		case n.disk.fault != diskSound:
@@ -398,8 +406,8 @@ func (n *node) promote(job int, term uint64, step int) {
 			if n.gate != nil {
 				n.install(term)
 			}
-			n.ownTerm = term
-			n.copyTerm = 0
+			n.datastoreTerm = term
+			n.replicaTerm = 0
 		case step == stepStartUnits:
 			if n.gate != nil {
 				n.tellDuty()
@@ -415,8 +423,8 @@ func (n *node) promote(job int, term uint64, step int) {
 		case step == stepDone:
 			n.stepHolder(lease.Promoted{Term: term})
 			if n.holder.MayStart() && n.fenceCoversAPI() {
-				n.mayWait = true
-				n.waited = true
+				n.mayWaitSilenced = true
+				n.wasAllowedToWait = true
 			}
 			return
 		}

@@ -44,21 +44,23 @@ const (
 )
 
 // electionMin returns the time without contact after which a leader steps down, and a follower may stand for election.
-func (w *world) electionMin() time.Duration { return w.tm.TTL / 5 }
+func (w *world) electionMin() time.Duration { return w.timings.TTL / 5 }
 
 // heartbeat returns the longest pause between two heartbeats.
-func (w *world) heartbeat() time.Duration { return max(w.tm.TTL/20, 250*time.Millisecond) }
+func (w *world) heartbeat() time.Duration { return max(w.timings.TTL/20, 250*time.Millisecond) }
 
+// resetElection sets the time of this host's next election to a random one or two timeouts from now.
 func (n *node) resetElection() {
-	n.raft.deadline = n.clock() + n.w.between(n.w.electionMin(), 2*n.w.electionMin())
+	n.raft.deadline = n.clock() + n.w.randomDuration(n.w.electionMin(), 2*n.w.electionMin())
 }
 
-// tickRaft sends heartbeats or asks for votes, on the node's own clock.
+// tickRaft is raft's timer, and repeats on the node's own clock. A leader sends heartbeats, or steps down if it hears
+// no majority. Any other voter stands for election when its timeout has passed.
 func (n *node) tickRaft() {
 	r := &n.raft
 	half := n.w.heartbeat() / 2
-	n.afterLocal(half+n.w.between(0, half), r.tick)
-	if !n.voters().has(n) || n.suspended || n.votesStalled() {
+	n.afterLocal(half+n.w.randomDuration(0, half), r.tick)
+	if !n.voters().has(n) || n.voteSuspended || n.votesStalled() {
 		return
 	}
 	switch {
@@ -80,13 +82,13 @@ func (n *node) tickRaft() {
 		r.leader = -1
 		n.resetElection()
 	default:
-		n.stand(false)
+		n.standForElection(false)
 	}
 }
 
-// stand begins an election. transfer means that the leader has asked for it, so that the voters vote although they hear
-// that leader.
-func (n *node) stand(transfer bool) {
+// standForElection begins an election. transfer means that the leader has asked for it, so that the voters vote
+// although they hear that leader.
+func (n *node) standForElection(transfer bool) {
 	r := &n.raft
 	r.term++
 	r.role = candidate
@@ -98,12 +100,13 @@ func (n *node) stand(transfer bool) {
 	last := len(r.log)
 	lastTerm := n.lastTerm()
 	for _, m := range n.w.nodes {
-		if m != n && n.voters().has(m) && n.calls(m, overRaft) {
+		if m != n && n.voters().has(m) && n.passesFirewall(m, overRaft) {
 			n.w.send(n, m, func() { m.askVote(n, term, last, lastTerm, transfer) })
 		}
 	}
 }
 
+// lastTerm returns the raft term of the last entry of the log, or 0 if the log is empty.
 func (n *node) lastTerm() uint64 {
 	if len(n.raft.log) == 0 {
 		return 0
@@ -126,7 +129,7 @@ func (n *node) hasNewerLog(last int, lastTerm uint64) bool {
 func (n *node) askVote(from *node, term uint64, last int, lastTerm uint64, transfer bool) {
 	r := &n.raft
 	// A voter that hears from a leader ignores other candidates.
-	if n.suspended || n.votesStalled() || (n.hasLeader() && !transfer) {
+	if n.voteSuspended || n.votesStalled() || (n.hasLeader() && !transfer) {
 		return
 	}
 	if term > r.term {
@@ -146,7 +149,8 @@ func (n *node) askVote(from *node, term uint64, last int, lastTerm uint64, trans
 	}
 }
 
-// countVotes counts each voter once, even if the network delivered its vote twice.
+// countVotes adds the vote of the host id in a raft term, and returns how many votes this host has in that term,
+// including its own. Each voter counts once, even if the network delivered its vote twice.
 func (n *node) countVotes(id int, term uint64) int {
 	if n.votedBy == nil || n.votesFor != term {
 		n.votedBy = map[int]bool{n.id: true}
@@ -156,6 +160,8 @@ func (n *node) countVotes(id int, term uint64) int {
 	return len(n.votedBy)
 }
 
+// becomeLeader makes this host the raft leader. It appends an empty entry, the barrier; the Arbiter begins to act when
+// that is committed.
 func (n *node) becomeLeader() {
 	r := &n.raft
 	n.w.trace("%s leads in raft term %d", n.name, r.term)
@@ -170,11 +176,13 @@ func (n *node) becomeLeader() {
 	r.log = append(r.log, entry{r.term, nil, n.voters()})
 	r.barrier = len(r.log)
 	r.changed = len(r.log)
-	n.advance()
+	n.advanceCommit()
 	n.replicate()
 	n.stepHolder(lease.ArbiterKnown{})
 }
 
+// becomeFollower makes this host follow leaderID (-1 = nobody) in a raft term. It tells the Arbiter if that was acting,
+// and the Holder if the leader is new.
 func (n *node) becomeFollower(term uint64, leaderID int) {
 	r := &n.raft
 	if term > r.term {
@@ -216,7 +224,7 @@ func (n *node) replicate() {
 	r := &n.raft
 	msg := &message{term: r.term, log: r.log[:len(r.log):len(r.log)], commit: r.commit, sent: n.clock()}
 	for _, m := range n.w.nodes {
-		if m != n && n.calls(m, overRaft) {
+		if m != n && n.passesFirewall(m, overRaft) {
 			n.w.sendMessage(n, m, (*node).onReplicate, msg)
 		}
 	}
@@ -226,7 +234,7 @@ func (n *node) replicate() {
 // told the newer term instead.
 func (n *node) onReplicate(from *node, msg *message) {
 	r := &n.raft
-	if n.votesStalled() || (n.firewall && !from.calls(n, overRaft)) { // its connection may have ended on the way
+	if n.votesStalled() || (n.firewall && !from.passesFirewall(n, overRaft)) { // its connection may have ended on the way
 		return
 	}
 	if msg.term < r.term {
@@ -261,12 +269,12 @@ func (n *node) onReplicated(by *node, msg *message) {
 	r.heard[by.id] = max(r.heard[by.id], msg.sent)
 	if len(msg.log) > r.match[by.id] {
 		r.match[by.id] = len(msg.log)
-		n.advance()
+		n.advanceCommit()
 	}
 }
 
-// advance commits the entries that a majority of the voters has.
-func (n *node) advance() {
+// advanceCommit commits the entries that a majority of the voters has.
+func (n *node) advanceCommit() {
 	r := &n.raft
 	lengths := []int{len(r.log)}
 	for _, m := range n.w.nodes {
@@ -283,7 +291,8 @@ func (n *node) advance() {
 	}
 }
 
-// apply gives the committed state to the machines, as the real state machine of Raft does.
+// apply applies the committed entries, answers their proposers, and passes the resulting state to the Arbiter and the
+// Holder. A new leader's Arbiter begins to act once its first entry, the barrier, is committed.
 func (n *node) apply() {
 	r := &n.raft
 	for n.appliedTo < r.commit {
@@ -313,7 +322,8 @@ func (n *node) apply() {
 	}
 }
 
-// propose appends an entry. done is called if the entry is committed while this host leads.
+// propose appends op to the log, if this host leads and its disk works. With a disk that hangs, the proposal waits for
+// [node.finishWrites]. done is called with the result of op if the entry is committed while this host leads.
 func (n *node) propose(op func(*lease.Fact) bool, done func(ok bool)) {
 	r := &n.raft
 	if r.role == leader && n.disk.fault == diskHung {
@@ -326,7 +336,7 @@ func (n *node) propose(op func(*lease.Fact) bool, done func(ok bool)) {
 	if done != nil {
 		r.waiting[len(r.log)] = done
 	}
-	n.advance()
+	n.advanceCommit()
 	n.replicate()
 }
 

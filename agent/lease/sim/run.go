@@ -9,11 +9,12 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// leaderOf returns the host that n takes for the raft leader.
+// leaderOf returns the host that n takes for the raft leader, or nil. A host whose own raft cannot tell asks the
+// others, and so finds a real leader.
 func (w *world) leaderOf(n *node) *node {
 	if n.seeksArbiter() {
 		for _, m := range w.nodes {
-			if m.up && m.raft.role == leader && m.disk.fault == diskSound {
+			if m.agentUp && m.raft.role == leader && m.disk.fault == diskSound {
 				return m
 			}
 		}
@@ -34,7 +35,8 @@ func (w *world) node(name string) *node {
 	return nil
 }
 
-// onCommitted checks each change of the replicated state, on each node.
+// onCommitted is called whenever a host has applied a change of the replicated state. It keeps the newest state in
+// w.fact and counts the failovers. It records a violation if a term is skipped, or given away in a pause.
 func (w *world) onCommitted(n *node, f lease.Fact) {
 	if n.raft.commit >= w.committed {
 		w.committed = n.raft.commit
@@ -48,18 +50,19 @@ func (w *world) onCommitted(n *node, f lease.Fact) {
 	}
 	w.lastTerm = f.Term
 	if f.Term > 1 {
-		w.res.Failovers++
+		w.result.Failovers++
 		if f.Pause != lease.Running {
 			w.violate("term %d was given away while the cluster is %s", f.Term, f.Pause)
 		}
 	}
 }
 
-// Run plays one schedule to its end.
+// Run simulates the cluster and the faults that cfg describes, ends the faults, and waits until the cluster has
+// recovered or a rule is broken.
 func Run(cfg Config) Result {
 	w := &world{cfg: cfg, rng: newDice(cfg.Seed, 0x7265_6c65_766f)}
-	w.tm = lease.Timings{TTL: []time.Duration{3, 6, 6, 10}[w.rng.IntN(4)] * time.Second}
-	w.tm.TTL = cmp.Or(cfg.TTL, w.tm.TTL)
+	w.timings = lease.Timings{TTL: []time.Duration{3, 6, 6, 10}[w.rng.IntN(4)] * time.Second}
+	w.timings.TTL = cmp.Or(cfg.TTL, w.timings.TTL)
 	w.clientDice = newDice(cfg.Seed, 0x636c_6965_6e74)
 	w.hasFence = cfg.Seed%3 == 0
 	w.fenceDice = newDice(cfg.Seed, 0x6665_6e63_65)
@@ -67,17 +70,17 @@ func Run(cfg Config) Result {
 	if cfg.Hosts > 0 {
 		count = cfg.Hosts
 	}
-	w.res.Hosts = count
+	w.result.Hosts = count
 	for i := range count {
 		n := &node{
-			w:       w,
-			id:      i,
-			name:    fmt.Sprintf("n%d", i+1),
-			thawed:  -1,
-			freshAt: -1,
-			powered: true,
-			ppm:     int64(w.rng.IntN(20_001)) - 10_000,
-			skew:    w.between(0, 1000*time.Second),
+			w:        w,
+			id:       i,
+			name:     fmt.Sprintf("n%d", i+1),
+			thawedAt: -1,
+			freshAt:  -1,
+			powered:  true,
+			ppm:      int64(w.rng.IntN(20_001)) - 10_000,
+			skew:     w.randomDuration(0, 1000*time.Second),
 		}
 		n.raft.voted = -1
 		if cfg.OneTime {
@@ -85,54 +88,54 @@ func Run(cfg Config) Result {
 		}
 		n.candidate = i < 2 || (i == 2 && count > 3) || w.chance(0.3)
 		if i < 3 || (count >= 5 && i < 5) {
-			w.founders = w.founders.with(n)
+			w.initialVoters = w.initialVoters.with(n)
 		}
 		w.nodes = append(w.nodes, n)
 		w.links = append(w.links, make([]link, count))
 	}
 	if !w.hasFence { // a fence device goes by names, and would switch the wrong board off
-		w.spare = &node{
-			w:       w,
-			id:      count,
-			name:    "spare",
-			thawed:  -1,
-			freshAt: -1,
-			skew:    w.between(0, 1000*time.Second),
+		w.spareBoard = &node{
+			w:        w,
+			id:       count,
+			name:     "spare",
+			thawedAt: -1,
+			freshAt:  -1,
+			skew:     w.randomDuration(0, 1000*time.Second),
 		}
-		w.spare.raft.voted = -1
-		w.nodes = append(w.nodes, w.spare)
+		w.spareBoard.raft.voted = -1
+		w.nodes = append(w.nodes, w.spareBoard)
 		w.links = append(w.links, nil)
 		for i := range w.links {
 			w.links[i] = make([]link, count+1)
 		}
 	}
 	w.nodes[0].units = up // a control plane that runs before there is a lease
-	w.trace("lease_ttl %v; n1 has the data and runs a control plane", w.tm.TTL)
+	w.trace("lease_ttl %v; n1 has the data and runs a control plane", w.timings.TTL)
 	for _, n := range w.nodes[:count] {
 		w.trace("%s %s; its clock %+.2f %%", n.name, map[[2]bool]string{{true, true}: "is a candidate and votes", {true, false}: "is a candidate",
-			{false, true}: "votes", {false, false}: "is only a member"}[[2]bool{n.candidate, w.founders.has(n)}], float64(n.ppm)/10_000)
-		w.after(w.between(0, 3*time.Second), n.startAgent)
+			{false, true}: "votes", {false, false}: "is only a member"}[[2]bool{n.candidate, w.initialVoters.has(n)}], float64(n.ppm)/10_000)
+		w.after(w.randomDuration(0, 3*time.Second), n.startAgent)
 	}
 	w.plan()
 	if cfg.Luck > 0 {
 		w.rng = newDice(cfg.Seed, 0x6c75_636b_0000+cfg.Luck)
 	}
-	w.after(faultsEnd(cfg), w.mend)
+	w.after(faultsEnd(cfg), w.endFaults)
 	if cfg.Clients {
 		w.after(0, w.poll)
 	}
 	if cfg.Writes {
-		w.answered = map[uint64]*row{}
-		w.promises = map[string]promise{}
+		w.lastAnswered = map[uint64]*row{}
+		w.losslessPromises = map[string]promise{}
 		w.chosenRuns = map[uint64]uint64{}
-		w.begun = map[uint64]*row{}
-		w.nodes[1].doubt = w.chance(0.5)
+		w.losslessStarts = map[uint64]*row{}
+		w.nodes[1].rehearsalFailed = w.chance(0.5)
 		w.nodes[2].asynchronous = w.chance(0.5) && !cfg.Cards
 		w.after(0, w.write)
 	}
-	end := faultsEnd(cfg) + 3*time.Minute + 20*w.tm.Patience()
+	end := faultsEnd(cfg) + 3*time.Minute + 20*w.timings.Patience()
 	var e event
-	for len(w.queue) > 0 && w.res.Violation == "" && w.settled < 10 {
+	for len(w.queue) > 0 && w.result.Violation == "" && w.settled < 10 {
 		at := w.next(&e)
 		if at > end {
 			break
@@ -140,18 +143,19 @@ func Run(cfg Config) Result {
 		w.now = at
 		e.deliver()
 	}
-	if w.res.Violation == "" {
+	if w.result.Violation == "" {
 		w.checkLiveness()
-		w.res.Unsafe = false
+		w.result.Unsafe = false
 	}
-	w.res.Ops = w.history()
-	w.res.Protected = w.protected()
-	w.res.Silent = w.silent()
-	w.res.Lost = w.lostLasting()
-	return w.res
+	w.result.Ops = w.history()
+	w.result.Protected = w.hasConfirmingStandby()
+	w.result.Silent = w.holdsAnswersTooLong()
+	w.result.Lost = w.lostLasting()
+	return w.result
 }
 
-// plan chooses the faults and schedules them.
+// plan chooses the faults and schedules them. It skips those that [Shrink] has left out, but still draws their random
+// numbers, so that the others stay the same.
 func (w *world) plan() {
 	count := w.cfg.Faults
 	if count < 0 {
@@ -170,14 +174,14 @@ func (w *world) plan() {
 	for i := range count {
 		at := 5*time.Second + time.Duration(w.rng.Int64N(int64(w.cfg.Length)))
 		if w.chance(0.3) {
-			at = 5*time.Second + w.between(0, w.cfg.Length/4) // close together
+			at = 5*time.Second + w.randomDuration(0, w.cfg.Length/4) // close together
 		}
 		at = max(at, w.cfg.Calm)
 		f := faults[w.rng.IntN(len(faults))]
 		for len(w.cfg.Only) > 0 && !slices.Contains(w.cfg.Only, f.name) {
 			f = faults[w.rng.IntN(len(faults))]
 		}
-		w.res.Planned++
+		w.result.Planned++
 		if w.cfg.Keep != nil && !slices.Contains(w.cfg.Keep, i) {
 			continue
 		}
@@ -193,49 +197,49 @@ func (w *world) plan() {
 			description := f.do(w)
 			w.rng = worldDice
 			w.shorter = 0
-			w.res.Faults = append(w.res.Faults, fmt.Sprintf("%d: %.3fs %s %s", i, w.now.Seconds(), f.name, description))
+			w.result.Faults = append(w.result.Faults, fmt.Sprintf("%d: %.3fs %s %s", i, w.now.Seconds(), f.name, description))
 			w.trace("FAULT %s %s", f.name, description)
 		})
 	}
 }
 
-// mend ends all faults except those of [node.isHeldUp]. From here on the cluster must recover by itself.
-func (w *world) mend() {
+// endFaults ends all faults except those of [node.isHeldUp]. From here on the cluster must recover by itself.
+func (w *world) endFaults() {
 	w.trace("all faults end")
-	w.quiet = true
+	w.faultsEnded = true
 	w.cfg.Loss = 0
 	for i := range w.links {
 		clear(w.links[i])
 	}
-	if w.spare != nil {
-		w.spare.powerCut()
+	if w.spareBoard != nil {
+		w.spareBoard.powerCut()
 	}
-	for _, n := range w.nodes[:w.res.Hosts] {
+	for _, n := range w.nodes[:w.result.Hosts] {
 		n.stubborn = false
 		n.votesStalledTo = 0
 		n.releaseLate = 0
-		if n.stopped {
-			n.stopped = false
+		if n.agentStopped {
+			n.agentStopped = false
 			n.resume()
 		}
 		n.powerOn()
 		w.after(5*time.Second, func() { n.onHost(n.startAgent) })
 	}
-	w.resumeUntil(30)
-	w.after(time.Second, w.settle)
+	w.resumeRepeatedly(30)
+	w.after(time.Second, w.countSettled)
 }
 
-// settle runs every second, and counts for how many seconds in a row the mended cluster has had exactly one master and
-// an arbiter.
-func (w *world) settle() {
+// countSettled runs every second, and counts for how many seconds in a row the mended cluster has had exactly one
+// master and an arbiter.
+func (w *world) countSettled() {
 	w.settled++
-	awaitsSecondFault := w.res.Role != "" && w.now < w.res.FailedAt+10*time.Second
+	awaitsSecondFault := w.result.Role != "" && w.now < w.result.FailedAt+10*time.Second
 	// A master may live on pledges, but needs an arbiter to stop waiting for a standby.
-	lacksArbiter := !w.cfg.Lasting && !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.up && n.raft.ledTerm != 0 })
+	lacksArbiter := !w.cfg.Lasting && !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.agentUp && n.raft.ledTerm != 0 })
 	if w.masters() != 1 || lacksArbiter || awaitsSecondFault || slices.ContainsFunc(w.nodes, (*node).isHeldUp) {
 		w.settled = 0
 	}
-	w.after(time.Second, w.settle)
+	w.after(time.Second, w.countSettled)
 }
 
 // isHeldUp reports whether a fault lasts that only time ends: a freeze, a stall, or an agent that cannot exit.
@@ -254,10 +258,10 @@ func (w *world) masters() int {
 	return live
 }
 
-// dataLeft reports whether any candidate still has the newest data. If the disk with the only
-// fresh copy was lost, no host becomes the master without an operator.
+// dataLeft reports whether a candidate still has data that is new enough for the arbiter to promote it by itself. If
+// the disk with the only fresh copy was lost, no host becomes the master without an operator.
 func (w *world) dataLeft() bool {
-	if w.spare != nil && w.spare.served {
+	if w.spareBoard != nil && w.spareBoard.served {
 		return false // the spare board served with its copied card, and was taken away
 	}
 	newest := w.nodes[0]
@@ -269,11 +273,11 @@ func (w *world) dataLeft() bool {
 	f := newest.raft.applied
 	for _, n := range w.nodes {
 		// The spare board is taken away in any case, together with its card.
-		fresh := (n.ownTerm > 0 && n.ownTerm >= f.ServedTerm) || (n.copyTerm > 0 && n.copyTerm >= f.ServedTerm)
+		fresh := (n.datastoreTerm > 0 && n.datastoreTerm >= f.ServedTerm) || (n.replicaTerm > 0 && n.replicaTerm >= f.ServedTerm)
 		inSync := fresh && slices.Contains(f.InSync, n.name)
-		intactFounder := n.id == 0 && !n.wiped
+		intactFounder := n.id == 0 && !n.diskWiped
 		mayBeFirst := f.ServedTerm == 0 && (fresh || intactFounder)
-		if n != w.spare && n.candidate && ((inSync && w.isKnownComplete(n, f)) || mayBeFirst) {
+		if n != w.spareBoard && n.candidate && ((inSync && w.isKnownComplete(n, f)) || mayBeFirst) {
 			return true
 		}
 	}

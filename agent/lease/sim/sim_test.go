@@ -125,7 +125,7 @@ func harmless(fault string) family {
 // disturbed reports whether n1 was stopped or replaced, although the kernel fence covers it and the voters behave as
 // real ones do.
 func disturbed(cfg Config, r Result) bool {
-	return cfg.Seed%5 != 0 && !cfg.eager() && r.Stops+r.Failovers > 0
+	return cfg.Seed%5 != 0 && !cfg.pledgesEagerly() && r.Stops+r.Failovers > 0
 }
 
 // TestHealthyMasterStays: such a fault stops nothing. As the control, it does stop a master that has

@@ -20,7 +20,7 @@ func (n *node) voters() hostSet {
 	if k := len(n.raft.log); k > 0 {
 		return n.raft.log[k-1].voters
 	}
-	return n.w.founders
+	return n.w.initialVoters
 }
 
 // hears reports whether the leader n has heard from m lately.
@@ -38,9 +38,9 @@ func (n *node) card() card { return card{n.raft.term, n.raft.voted, slices.Clone
 // unknownVote stands for a vote that may have been given, to an unknown candidate.
 const unknownVote = 1 << 10
 
-// forgetVote plays a host that starts with an old image of its SD card. It learns that from the others, and does not
-// vote until they have taken its vote away and given it a new one (quorum.Suspend). With [Config.NoMemory] it uses the
-// old image.
+// forgetVote plays a voter that starts with an old image of its SD card. The other voters tell it so. It drops its log,
+// and does not vote until the leader has made it a non-voter and then a voter again (quorum.Suspend). With
+// [Config.NoMemory] it votes with the old image instead.
 func (n *node) forgetVote(old card) {
 	r := &n.raft
 	n.snapshot = 0
@@ -50,7 +50,7 @@ func (n *node) forgetVote(old card) {
 		r.log = old.log
 		return
 	}
-	n.suspended = true
+	n.voteSuspended = true
 	n.promisedTerm = r.term
 	for _, m := range n.w.nodes {
 		n.promisedIndex = max(n.promisedIndex, m.raft.commit)
@@ -59,41 +59,43 @@ func (n *node) forgetVote(old card) {
 	r.log = nil
 }
 
-// mayForget reports whether n may lose its stored vote now. That requires that all founders vote and none is suspended,
-// because no consensus survives the loss of several stores at once.
+// mayForget reports whether a fault may destroy the stored vote of n now. That requires that n and all other initial
+// voters still vote, and none is recovering from such a loss, because no consensus survives the loss of several stores
+// at once.
 func (w *world) mayForget(n *node) bool {
-	if !w.founders.has(n) {
+	if !w.initialVoters.has(n) {
 		return false
 	}
-	for _, m := range w.nodes[:w.res.Hosts] {
-		if m.suspended || m.voters() != w.founders {
+	for _, m := range w.nodes[:w.result.Hosts] {
+		if m.voteSuspended || m.voters() != w.initialVoters {
 			return false
 		}
 	}
 	return true
 }
 
-// renewVotes has the leader take the vote from a suspended host, and give it back once the suspension has ended. It
-// makes at most one change.
+// renewVotes has the leader restore a voter that has lost its stored vote, in two changes. It first makes that host a
+// non-voter, if the others remain a majority. When the host has caught up, it makes it a voter again. Each call makes
+// at most one change.
 func (n *node) renewVotes() {
 	r := &n.raft
 	if r.commit < r.changed {
-		return
+		return // the last change of the voters is not committed yet
 	}
 	voters := n.voters()
 	online := 1
 	for _, m := range n.w.nodes {
-		if m != n && voters.has(m) && !m.suspended && n.hears(m) {
+		if m != n && voters.has(m) && !m.voteSuspended && n.hears(m) {
 			online++
 		}
 	}
-	for _, m := range n.w.nodes[:n.w.res.Hosts] {
+	for _, m := range n.w.nodes[:n.w.result.Hosts] {
 		next := voters
 		switch {
 		case m == n || !n.hears(m):
-		case voters.has(m) && m.suspended && 2*online > voters.size()-1:
+		case voters.has(m) && m.voteSuspended && 2*online > voters.size()-1:
 			next = voters.without(m)
-		case !voters.has(m) && n.w.founders.has(m) && !m.suspended:
+		case !voters.has(m) && n.w.initialVoters.has(m) && !m.voteSuspended:
 			next = voters.with(m)
 		}
 		if next != voters {
@@ -101,17 +103,19 @@ func (n *node) renewVotes() {
 			r.match[m.id] = 0
 			r.log = append(r.log[:len(r.log):len(r.log)], entry{r.term, nil, next})
 			r.changed = len(r.log)
-			n.advance()
+			n.advanceCommit()
 			return
 		}
 	}
 }
 
-// endSuspension ends the suspension of a host that has caught up with the log, and knows that it is no longer a voter.
+// endSuspension lets a host that has lost its stored vote get a new one: once it knows that it is no longer a voter,
+// and has caught up with the raft term and the entries that it had before.
 func (n *node) endSuspension() {
 	r := &n.raft
-	if n.suspended && r.commit == len(r.log) && r.commit >= n.promisedIndex && r.term >= n.promisedTerm && !n.voters().has(n) {
-		n.suspended = false
+	caughtUp := r.commit == len(r.log) && r.commit >= n.promisedIndex && r.term >= n.promisedTerm
+	if n.voteSuspended && caughtUp && !n.voters().has(n) {
+		n.voteSuspended = false
 		n.w.trace("%s may get a vote again", n.name)
 	}
 }

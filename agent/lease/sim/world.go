@@ -29,7 +29,7 @@ type Config struct {
 	NoKernelFence   bool          // the kernel does not end the lease
 	NoExecCondition bool          // units start without a lease
 	NoStartMargin   bool          // units start until the last moment of a lease
-	NoConfirm       bool          // A acknowledges without asking a quorum
+	NoConfirm       bool          // the arbiter acknowledges without asking a quorum
 	LyingFence      bool          // the fence device confirms that a host is off although it runs
 	NoMemory        bool          // a host votes with an older copy of its vote
 	NoCatchUp       bool          // a voter pledges before it has applied its log
@@ -72,7 +72,7 @@ type Result struct {
 	Writes    []Write
 	Lossless  int   // terms for which the arbiter promised that no write is lost
 	Lost      []int // acknowledged lasting writes that the master lacks in the end
-	Misled    bool  // a host was lost before the voters could record that a slow one was no storer any more
+	Misled    bool  // at a power cut or a promotion, the voters listed a storer whose disk lacked an answered write
 	Silent    bool  // the master held answers back for long in the end
 	Protected bool  // a standby confirmed writes in the end
 
@@ -85,17 +85,17 @@ type Result struct {
 // Most events are the messages that hosts send all the time. They carry what do would have to
 // remember, so that nothing is allocated for each of them.
 type event struct {
-	do   func()
-	to   *node
-	life int // the process that it is meant for; anyLife = the one that runs then
+	do  func()
+	to  *node
+	pid int // the process that it is meant for; anyPID = the one that runs then
 
 	handle  func(to, from *node, e *message)
 	from    *node
 	message *message
 }
 
-// anyLife delivers an event to whichever process runs at that time.
-const anyLife = -1
+// anyPID delivers an event to whichever process runs at that time.
+const anyPID = -1
 
 // due tells when the event at a place in world.events happens.
 type due struct {
@@ -105,40 +105,40 @@ type due struct {
 
 // world is one simulated cluster. now is the real time, which no host can see.
 type world struct {
-	cfg   Config
-	rng   dice
-	tm    lease.Timings
-	now   time.Duration
-	queue []due // sorted; the next event is the last one
-	nodes []*node
-	// founders vote from the beginning. Others never do.
-	founders hostSet
-	links    [][]link
+	cfg     Config
+	rng     dice
+	timings lease.Timings
+	now     time.Duration
+	queue   []due // sorted; the next event is the last one
+	nodes   []*node
+	// initialVoters are the hosts that vote from the beginning. No other host ever votes.
+	initialVoters hostSet
+	links         [][]link
 	// events holds the events that wait; free holds the places that can be used again.
 	events     []event
 	free       []int
 	renewalIDs uint64 // the number of renewals, of all hosts
-	res        Result
+	result     Result
 
 	clientDice dice  // separate, so that observing clients change nothing
 	ops        []*Op // nil = it was surely refused
-	spare      *node // a board outside of the cluster, for the fault "copied card"; nil = there is none
+	spareBoard *node // a board outside of the cluster, for the fault "copied card"; nil = there is none
 	hasFence   bool  // there is a fence device
 	fenceDice  dice  // separate, like clientDice
 	shorter    uint  // the fault that begins now lasts 1/2^shorter of its time
 
-	runs       uint64             // see [lease.Confirmer]
-	answered   map[uint64]*row    // the last write that was acknowledged, by term
-	promises   map[string]promise // by the host that is to get the term
-	chosenRuns map[uint64]uint64  // by term
-	waited     *row               // the last lasting write whose answer has waited for a storer
-	begun      map[uint64]*row    // the datastore with which a term with a promise began, by term
+	lastRun          uint64             // see [lease.Confirmer]
+	lastAnswered     map[uint64]*row    // the last write that was acknowledged, by term
+	losslessPromises map[string]promise // by the host that is to get the term
+	chosenRuns       map[uint64]uint64  // by term
+	lastDelayedWrite *row               // the last lasting write whose answer took so long that the gate may have given up on a disk
+	losslessStarts   map[uint64]*row    // the datastore with which a term with a promise began, by term
 
-	lastTerm  uint64
-	committed int        // the length of the longest log that a host has applied
-	fact      lease.Fact // the state after it
-	quiet     bool       // the faults have ended
-	settled   int        // see settle
+	lastTerm    uint64
+	committed   int        // the length of the longest log that a host has applied
+	fact        lease.Fact // the state after it
+	faultsEnded bool       // the faults have ended
+	settled     int        // see countSettled
 }
 
 type link struct {
@@ -160,8 +160,8 @@ func (w *world) schedule(d time.Duration, e *event) {
 	} else {
 		w.events = append(w.events, *e)
 	}
-	// Most events come soon, before nearly all that wait, so their place is a step or two from
-	// the end. Of the events of one moment the one that was scheduled first comes first.
+	// The queue is sorted with the next event last. A new event is usually due before nearly all others, so it is
+	// inserted from the end. Events of the same moment run in the order in which they were scheduled.
 	x := due{w.now + max(d, 0), place}
 	w.queue = append(w.queue, x)
 	i := len(w.queue) - 1
@@ -186,14 +186,14 @@ func (e *event) deliver() {
 	switch {
 	case e.to == nil:
 		e.do()
-	case e.life != anyLife:
-		e.to.run(e.life, e)
+	case e.pid != anyPID:
+		e.to.deliverToAgent(e.pid, e)
 	case e.to.powered:
-		e.to.run(e.to.life, e)
+		e.to.deliverToAgent(e.to.pid, e)
 	}
 }
 
-// run does what the event stands for.
+// run calls the event's handler with its message, or else its function.
 func (e *event) run() {
 	if e.handle != nil {
 		e.handle(e.to, e.from, e.message)
@@ -214,11 +214,11 @@ func newDice(seed, which uint64) dice {
 	return dice{rand.New(pcg), pcg}
 }
 
-// Float64 returns the same number as that of [rand.Rand].
+// Float64 returns a random number in [0, 1): the same as [rand.Rand.Float64] would, but faster.
 func (d dice) Float64() float64 { return float64(d.pcg.Uint64()<<11>>11) / (1 << 53) }
 
-// between returns a random duration; small ones are more frequent.
-func (w *world) between(lo, hi time.Duration) time.Duration {
+// randomDuration returns a random duration; small ones are more frequent.
+func (w *world) randomDuration(lo, hi time.Duration) time.Duration {
 	f := w.rng.Float64()
 	return lo + time.Duration(f*f*float64(hi-lo))
 }
@@ -233,17 +233,17 @@ func (w *world) trace(format string, args ...any) {
 
 // violate records that a rule of safety is broken. Only the first violation of a schedule is kept.
 func (w *world) violate(format string, args ...any) {
-	if w.res.Violation == "" && !w.cfg.Blind {
-		w.res.Unsafe = true
-		w.res.Violation = fmt.Sprintf("at %.3fs: ", w.now.Seconds()) + fmt.Sprintf(format, args...)
-		w.trace("VIOLATION %s", w.res.Violation)
+	if w.result.Violation == "" && !w.cfg.Blind {
+		w.result.Unsafe = true
+		w.result.Violation = fmt.Sprintf("at %.3fs: ", w.now.Seconds()) + fmt.Sprintf(format, args...)
+		w.trace("VIOLATION %s", w.result.Violation)
 	}
 }
 
 // send runs f on node to after the network has delivered it: late, twice, or never. Messages
 // between two hosts overtake each other.
 func (w *world) send(from, to *node, f func()) {
-	w.deliver(&event{do: f, from: from, to: to, life: anyLife})
+	w.deliver(&event{do: f, from: from, to: to, pid: anyPID})
 }
 
 // sendMessage is send for the messages that hosts send all the time.
@@ -253,7 +253,7 @@ func (w *world) sendMessage(from, to *node, handle func(to, from *node, e *messa
 		message: msg,
 		from:    from,
 		to:      to,
-		life:    anyLife,
+		pid:     anyPID,
 	})
 }
 
@@ -271,7 +271,7 @@ func (w *world) deliver(e *event) {
 		copies = 2
 	}
 	for range copies {
-		delay := 200*time.Microsecond + w.between(0, 3*time.Millisecond) + w.between(0, l.slow)
+		delay := 200*time.Microsecond + w.randomDuration(0, 3*time.Millisecond) + w.randomDuration(0, l.slow)
 		// TCP sends a lost packet again after 200, 400 and 800 ms. After that the call has
 		// timed out.
 		resendAfter := 200 * time.Millisecond
@@ -283,24 +283,25 @@ func (w *world) deliver(e *event) {
 			continue
 		}
 		if w.chance(0.002) && !w.cfg.Punctual {
-			delay += w.between(0, 4*time.Second) // a retransmission, or a switch that is stuck
+			delay += w.randomDuration(0, 4*time.Second) // a retransmission, or a switch that is stuck
 		}
 		w.schedule(delay, e)
 	}
 }
 
-// check records a violation if two control planes are live at the same real time. It runs after every change of a unit.
-// It leaves out hosts that cannot stop their units or may let them wait in silence, and only measures the overlap of a
-// host that has just thawed.
-func (w *world) check() {
-	w.checkHeard()
+// checkOneControlPlane records a violation if two control planes run at the same real time. It is called after every
+// change of a unit. It leaves out hosts that cannot stop their units, or may let them wait while the kernel silences
+// them. If one of the hosts has just thawed from a freeze, the overlap is unavoidable, and is only recorded in
+// [Result.Exposure].
+func (w *world) checkOneControlPlane() {
+	w.checkOneAnswers()
 	var live []int
 	exposed := time.Duration(-1)
 	for _, n := range w.nodes {
 		if n.powered && !n.frozen && !n.stalled() && n.units != down && !n.waitsInSilence() {
 			live = append(live, n.id)
-			if n.thawed >= 0 && w.now-n.thawed < thawBound {
-				exposed = max(exposed, w.now-n.thawed)
+			if n.thawedAt >= 0 && w.now-n.thawedAt < thawBound {
+				exposed = max(exposed, w.now-n.thawedAt)
 			}
 		}
 	}
@@ -308,13 +309,13 @@ func (w *world) check() {
 		return
 	}
 	if exposed >= 0 {
-		w.res.Exposure = max(w.res.Exposure, exposed)
+		w.result.Exposure = max(w.result.Exposure, exposed)
 		return
 	}
 	var b strings.Builder
 	for _, i := range live {
 		n := w.nodes[i]
-		fmt.Fprintf(&b, " %s(%v, term %d, %v)", n.name, n.units, n.note.Term, n.phase())
+		fmt.Fprintf(&b, " %s(%v, term %d, %v)", n.name, n.units, n.leaseFile.Term, n.phase())
 	}
 	w.violate("%d live control planes:%s", len(live), b.String())
 }

@@ -31,7 +31,8 @@ func (r *row) head() int64 {
 	return r.revision
 }
 
-// has reports whether the datastore r includes write.
+// has reports whether write is r itself or one of the writes before it, that is, whether the datastore that ends with r
+// includes it.
 func (r *row) has(write *row) bool {
 	for r != nil && r.revision > write.head() {
 		r = r.before
@@ -48,22 +49,22 @@ type Write struct {
 
 // store holds the data of a host, with [Config.Writes].
 type store struct {
-	own, ownSaved   *row  // its datastore, and the part that is on the disk
-	ownFlushed      int64 // the revision that the gate was last told is on the disk
-	copy, copySaved *row
-	run             uint64 // see [lease.Confirmer]
-	wentDown        bool
-	asynchronous    bool // it is set not to confirm
-	doubt           bool // its rehearsal has failed
+	datastore, datastoreOnDisk *row  // its datastore, and the part that is on the disk
+	flushedRevision            int64 // the revision that the gate was last told is on the disk
+	replica, replicaOnDisk     *row
+	replicaRun                 uint64 // see [lease.Confirmer]
+	wentDown                   bool
+	asynchronous               bool // it is set not to confirm
+	rehearsalFailed            bool // its rehearsal has failed
 
-	heardRuns  map[uint64]uint64 // by machine, as they reported to this host
-	gate       *lease.Gate
-	ticksAt    lease.Time // when the next timer of the gate fires; 0 = none runs
-	flushing   bool
-	outdatedIn uint64        // the served term in which it found a standby with newer data
-	slowUntil  time.Duration // until then no flush ends
-	shut       bool          // the kernel's rule, which outlives the agent
-	unsent     []*row        // the answers that wait in the kernel, or in the API's sockets
+	heardRuns        map[uint64]uint64 // by machine, as they reported to this host
+	gate             *lease.Gate
+	ticksAt          lease.Time // when the next timer of the gate fires; 0 = none runs
+	flushing         bool
+	outdatedIn       uint64        // the served term in which it found a standby with newer data
+	flushesWaitUntil time.Duration // until then no flush ends
+	gateShut         bool          // the kernel's rule, which outlives the agent
+	heldAnswers      []*row        // the answers that wait in the kernel, or in the API's sockets
 }
 
 // promise records that an arbiter has said that a term begins with all writes of the term before. It holds only for the
@@ -76,182 +77,191 @@ type promise struct {
 // so that nothing can cut it off.
 func (w *world) write() {
 	for _, n := range w.nodes {
-		if n.powered && !n.frozen && n.units == up && n.takesData() {
+		if n.powered && !n.frozen && n.units == up && n.canStoreData() {
 			n.takeWrite()
 		}
 	}
-	w.after(w.between(time.Millisecond, 600*time.Millisecond), w.write)
+	w.after(w.randomDuration(time.Millisecond, 600*time.Millisecond), w.write)
 }
 
 // takeWrite adds a write to the datastore and streams it to the standbys. Its answer waits if the gate is shut.
 func (n *node) takeWrite() {
 	w := n.w
-	r := &row{len(w.res.Writes) + 1, n.own.head() + 1, n.own, n.own.lastingHead()}
+	r := &row{len(w.result.Writes) + 1, n.datastore.head() + 1, n.datastore, n.datastore.lastingHead()}
 	lasting := w.chance(0.5)
 	if lasting {
 		r.lasting = r.revision
 	}
 	before := 0
-	if n.own != nil {
-		before = n.own.id
+	if n.datastore != nil {
+		before = n.datastore.id
 	}
-	w.res.Writes = append(w.res.Writes, Write{r.id, before, int64(w.now), Never, lasting && w.fact.ServedTerm != 0})
-	n.own = r
+	w.result.Writes = append(w.result.Writes, Write{r.id, before, int64(w.now), Never, lasting && w.fact.ServedTerm != 0})
+	n.datastore = r
 	if w.chance(0.05) {
-		n.ownSaved = r
+		n.datastoreOnDisk = r
 	}
 	n.stream()
-	n.unsent = append(n.unsent, r)
-	if n.shut {
-		n.run(n.life, &event{to: n, do: func() { n.hold(r) }})
+	n.heldAnswers = append(n.heldAnswers, r)
+	if n.gateShut {
+		n.deliverToAgent(n.pid, &event{to: n, do: func() { n.reportHeld(r) }})
 	} else {
-		n.answer(r.id)
+		n.releaseAnswers(r.id)
 	}
 }
 
-// hold tells the gate that the kernel holds the answers up to the one for r.
-func (n *node) hold(r *row) {
-	n.stepGate(lease.Held{Packet: uint32(r.id), Revision: n.own.head(), Lasting: n.own.lastingHead()})
-	if n.own.lastingHead() > n.ownFlushed {
-		n.flushOwn()
+// reportHeld tells the gate that the kernel holds the API's answers up to the one for the write r, and which revisions
+// the datastore has now. If a lasting write is not on this host's disk yet, it starts a flush, since the gate waits for
+// that.
+func (n *node) reportHeld(r *row) {
+	n.stepGate(lease.Held{Packet: uint32(r.id), Revision: n.datastore.head(), Lasting: n.datastore.lastingHead()})
+	if n.datastore.lastingHead() > n.flushedRevision {
+		n.flushDatastore()
 	}
 }
 
-// answer lets the answers for all writes up to id pass the gate. They reach their clients when the kernel fence is
-// open.
-func (n *node) answer(id int) {
-	for len(n.unsent) > 0 && n.unsent[0].id <= id {
-		n.dropped = append(n.dropped, n.unsent[0])
-		n.unsent = n.unsent[1:]
+// releaseAnswers lets the answers for all writes up to id pass the gate. If the kernel fence is open, these and all
+// that it has dropped before reach their clients, and the writes count as acknowledged.
+func (n *node) releaseAnswers(id int) {
+	for len(n.heldAnswers) > 0 && n.heldAnswers[0].id <= id {
+		n.fencedAnswers = append(n.fencedAnswers, n.heldAnswers[0])
+		n.heldAnswers = n.heldAnswers[1:]
 	}
-	for len(n.dropped) > 0 && n.fenceOpen() {
-		r := n.dropped[0]
-		n.dropped = n.dropped[1:]
-		n.w.res.Writes[r.id-1].Done = int64(n.w.now)
-		n.w.answered[n.ownTerm] = r
-		if write := n.w.res.Writes[r.id-1]; write.Lasting && time.Duration(write.Done-write.Call) >= lease.StoreWithin {
-			n.w.waited = r
+	for len(n.fencedAnswers) > 0 && n.fenceOpen() {
+		r := n.fencedAnswers[0]
+		n.fencedAnswers = n.fencedAnswers[1:]
+		n.w.result.Writes[r.id-1].Done = int64(n.w.now)
+		n.w.lastAnswered[n.datastoreTerm] = r
+		if write := n.w.result.Writes[r.id-1]; write.Lasting && time.Duration(write.Done-write.Call) >= lease.StoreWithin {
+			n.w.lastDelayedWrite = r
 		}
-		n.w.checkPromise(n.ownTerm)
+		n.w.checkPromise(n.datastoreTerm)
 	}
 }
 
 // checkPromise records a violation if the term after the given one began without a write that was acknowledged in it,
-// although an arbiter had promised that none is lost.
+// although the arbiter had said that the failover loses none. A schedule in which the spare board has served with a
+// copied SD card is exempt.
 func (w *world) checkPromise(term uint64) {
-	if begun, ok := w.begun[term+1]; ok && !begun.has(w.answered[term]) && (w.spare == nil || !w.spare.served) {
-		w.violate("write %d was acknowledged in term %d and is lost, although the arbiter said that none is", w.answered[term].id, term)
+	if begun, ok := w.losslessStarts[term+1]; ok && !begun.has(w.lastAnswered[term]) && (w.spareBoard == nil || !w.spareBoard.served) {
+		w.violate("write %d was acknowledged in term %d and is lost, although the arbiter said that none is", w.lastAnswered[term].id, term)
 	}
 }
 
-// newerStandby plays readiness.CompareData for a master that went down and would serve its own data. It returns the standby
-// with the most writes that n lacks; nil = none answers with any. The real one also waits for silent standbys.
+// newerStandby plays readiness.CompareData for a master that went down and would serve its own datastore again. It
+// returns the reachable standby with the most writes that n lacks, or nil if there is none. The real function also
+// waits for silent standbys.
 func (n *node) newerStandby() (newest *node) {
-	if served := n.raft.applied.ServedTerm; !n.wentDown || served == 0 || n.ownTerm < served {
+	if served := n.raft.applied.ServedTerm; !n.wentDown || served == 0 || n.datastoreTerm < served {
 		return nil
 	}
-	data := n.own
+	data := n.datastore
 	for _, m := range n.w.nodes {
 		// Hosts are asked by name, so a board with a copy of this one's card is not.
-		if m.name != n.name && n.reaches(m) && m.copyTerm == n.ownTerm && m.copy != data && m.copy.has(data) {
+		if m.name != n.name && n.reaches(m) && m.replicaTerm == n.datastoreTerm && m.replica != data && m.replica.has(data) {
 			newest = m
-			data = m.copy
+			data = m.replica
 		}
 	}
 	return newest
 }
 
 // install plays the step of a takeover that makes the replica the datastore, unless the host's own datastore is the
-// newest.
+// newest. If the arbiter has said that this failover loses no write, it checks that.
 func (n *node) install(term uint64) {
-	if served := n.raft.applied.ServedTerm; n.ownTerm != term && (n.ownTerm < served || (n.ownTerm == 0 && served > 0)) {
-		n.own = n.copy
-		n.copy = nil
-		n.copySaved = nil
+	servedTerm := n.raft.applied.ServedTerm
+	datastoreIsOutdated := n.datastoreTerm < servedTerm || (n.datastoreTerm == 0 && servedTerm > 0)
+	if n.datastoreTerm != term && datastoreIsOutdated {
+		n.datastore = n.replica
+		n.replica = nil
+		n.replicaOnDisk = nil
 	}
-	if n.ownTerm != term && n.w.promises[n.name] == (promise{term, n.store.run}) && !n.wentDown {
-		n.w.begun[term] = n.own
-		n.w.res.Lossless++
+	promisedLossless := n.w.losslessPromises[n.name] == promise{term, n.store.replicaRun}
+	if n.datastoreTerm != term && promisedLossless && !n.wentDown {
+		n.w.losslessStarts[term] = n.datastore
+		n.w.result.Lossless++
 		n.w.checkPromise(term - 1)
 	}
-	if !n.own.has(n.w.answered[term]) { // this host went down and nobody could follow, so no change of master lost these writes
-		n.w.answered[term] = n.own
+	if !n.datastore.has(n.w.lastAnswered[term]) { // this host went down and nobody could follow, so no change of master lost these writes
+		n.w.lastAnswered[term] = n.datastore
 	}
-	n.ownSaved = n.own
+	n.datastoreOnDisk = n.datastore
 	n.wentDown = false
 }
 
 // stream sends the master's datastore to the standbys.
 func (n *node) stream() {
-	if !n.up || n.stopped || !n.disk.readable() {
+	if !n.agentUp || n.agentStopped || !n.disk.readable() {
 		return
 	}
-	data := n.own
-	term := n.ownTerm
+	data := n.datastore
+	term := n.datastoreTerm
 	for _, m := range n.w.nodes {
 		lags := m.asynchronous && n.w.cfg.Lagging
-		if m != n && m.candidate && !lags && m.calls(n, overHTTP) {
+		if m != n && m.candidate && !lags && m.passesFirewall(n, overHTTP) {
 			n.w.send(n, m, func() {
-				if m.raft.applied.Term == term && m.phase() == lease.Standby && m.takesData() && !m.copy.has(data) {
-					m.follow(n, data)
+				if m.raft.applied.Term == term && m.phase() == lease.Standby && m.canStoreData() && !m.replica.has(data) {
+					m.updateReplica(n, data)
 				}
 			})
 		}
 	}
 }
 
-// follow takes the master's datastore into memory, and confirms it.
-func (n *node) follow(master *node, data *row) {
-	if !data.has(n.copy) { // it copies again
+// updateReplica updates this standby's replica in memory to data, the datastore of master, and confirms that unless
+// replication is asynchronous. A full copy goes to the disk at once, and other updates only now and then.
+func (n *node) updateReplica(master *node, data *row) {
+	if !data.has(n.replica) { // the replica has diverged, so the standby makes a full copy
 		n.newRun()
-		n.copySaved = data
+		n.replicaOnDisk = data
 	}
-	n.copy = data
-	if n.w.chance(0.05) || n.copyTerm != master.ownTerm {
-		n.copySaved = data
+	n.replica = data
+	if n.w.chance(0.05) || n.replicaTerm != master.datastoreTerm {
+		n.replicaOnDisk = data
 	}
-	n.copyTerm = master.ownTerm
+	n.replicaTerm = master.datastoreTerm
 	if !n.asynchronous && !n.w.cfg.Asynchronous {
-		n.confirmTo(master, master.ownTerm)
+		n.confirmTo(master, master.datastoreTerm)
 	}
 }
 
-// confirmTo tells the master of term what the copy has, and again when more of it is on the disk.
+// confirmTo tells the master of term which revision this standby's replica has in memory, and which on its disk. If a
+// lasting write is not on the disk yet, it flushes the replica and then tells the master again.
 func (n *node) confirmTo(master *node, term uint64) {
-	offered := lease.Offered{Confirmer: lease.Confirmer{Node: n.name, Run: n.store.run}, Revision: n.copy.head()}
-	stored := lease.Stored{Confirmer: n.asStorer(), Revision: n.copy.head()}
-	if data := n.copy; data.lastingHead() > n.copySaved.lastingHead() {
-		stored.Revision = n.copySaved.head()
+	offered := lease.Offered{Confirmer: lease.Confirmer{Node: n.name, Run: n.store.replicaRun}, Revision: n.replica.head()}
+	stored := lease.Stored{Confirmer: n.asStorer(), Revision: n.replica.head()}
+	if data := n.replica; data.lastingHead() > n.replicaOnDisk.lastingHead() {
+		stored.Revision = n.replicaOnDisk.head()
 		n.flush(func() {
-			if n.copy.has(data) && n.copyTerm == term && n.phase() == lease.Standby {
-				n.copySaved = newer(n.copySaved, data)
+			if n.replica.has(data) && n.replicaTerm == term && n.phase() == lease.Standby {
+				n.replicaOnDisk = newer(n.replicaOnDisk, data)
 				n.confirmTo(master, term)
 			}
 		})
 	}
 	n.w.send(n, master, func() {
-		if master.ownTerm == term {
+		if master.datastoreTerm == term {
 			master.stepGate(stored)
 			master.stepGate(offered)
 		}
 	})
 }
 
-// newRun gives the replica a new run, which tells the gate that it may have lost what it had confirmed.
+// newRun gives the replica a new run ID, which tells the gate that the replica may have lost what it had confirmed.
 func (n *node) newRun() {
-	n.w.runs++
-	n.store.run = n.w.runs
+	n.w.lastRun++
+	n.store.replicaRun = n.w.lastRun
 }
 
 // startGate creates the Gate of a new agent. The replica falls back to what is on the disk, and the kernel's rule stays
 // as the last agent left it.
 func (n *node) startGate() {
 	n.newRun()
-	n.copy = n.copySaved
+	n.replica = n.replicaOnDisk
 	n.ticksAt = 0
 	n.flushing = false
 	n.outdatedIn = 0
-	n.gate = lease.NewGate(n.shut, n.store.run<<32)
+	n.gate = lease.NewGate(n.gateShut, n.store.replicaRun<<32) // each process has its own range of IDs
 	n.tellDuty()
 }
 
@@ -259,8 +269,8 @@ func (n *node) startGate() {
 func (n *node) tellDuty() {
 	d := n.holder.Duty()
 	d.Wanted = !n.w.cfg.Asynchronous
-	d.Installed = n.ownTerm == d.Term && n.raft.applied.ServedTerm != 0
-	d.Expects = slices.ContainsFunc(n.w.nodes, func(m *node) bool { return m != n && m.candidate && m.up && !m.asynchronous })
+	d.Installed = n.datastoreTerm == d.Term && n.raft.applied.ServedTerm != 0
+	d.Expects = slices.ContainsFunc(n.w.nodes, func(m *node) bool { return m != n && m.candidate && m.agentUp && !m.asynchronous })
 	n.stepGate(d)
 }
 
@@ -289,23 +299,23 @@ func (n *node) doGateAction(a lease.Action) {
 	switch a := a.(type) {
 	case lease.Shut:
 		w.trace("%s shuts its gate", n.name)
-		n.shut = true
+		n.gateShut = true
 		n.readQueue(a.N)
 	case lease.Open:
 		w.trace("%s opens its gate", n.name)
-		n.shut = false
+		n.gateShut = false
 		if a.Stopped {
-			n.unsent = nil
+			n.heldAnswers = nil
 		}
-		n.answer(len(w.res.Writes))
+		n.releaseAnswers(len(w.result.Writes))
 	case lease.Announce:
 		n.afterLocal(0, func() { n.stepHolder(lease.Answering(a)) })
 	case lease.Pass:
-		n.answer(int(a.Packet))
+		n.releaseAnswers(int(a.Packet))
 	case lease.AskConfirmers:
 		to := w.leaderOf(n)
-		life := n.life
-		if to == nil || !n.calls(to, overHTTP) {
+		pid := n.pid
+		if to == nil || !n.passesFirewall(to, overHTTP) {
 			return
 		}
 		unproven := n.disk.fault != diskSound
@@ -318,10 +328,10 @@ func (n *node) doGateAction(a lease.Action) {
 				Set:      a.Set,
 				Unproven: unproven,
 			})
-			to.afterLocal(w.between(0, 30*time.Millisecond), func() {
+			to.afterLocal(w.randomDuration(0, 30*time.Millisecond), func() {
 				f := to.raft.applied
 				w.send(to, n, func() {
-					if n.life == life {
+					if n.pid == pid {
 						n.stepGate(lease.Recorded{Term: f.ServedTerm, ID: f.Confirmers.ID})
 					}
 				})
@@ -330,31 +340,34 @@ func (n *node) doGateAction(a lease.Action) {
 	}
 }
 
-// readQueue begins to report what the gate holds. The datastore is read only once its units have been started.
+// readQueue plays the agent's start of reading the kernel's queue of held packets, after the [lease.Shut] with the
+// number shut. It tells the gate that the rule is in force and which answers wait, and flushes the datastore. It waits
+// until the units have been started, because the datastore cannot be read before.
 func (n *node) readQueue(shut uint64) {
-	n.afterLocal(n.w.between(0, 20*time.Millisecond), func() {
+	n.afterLocal(n.w.randomDuration(0, 20*time.Millisecond), func() {
 		switch {
-		case !n.shut:
+		case !n.gateShut:
 		case n.units == down:
 			n.afterLocal(100*time.Millisecond, func() { n.readQueue(shut) })
 		default:
-			n.stepGate(lease.IsShut{N: shut, Revision: n.own.head()})
-			if k := len(n.unsent); k > 0 {
-				n.hold(n.unsent[k-1])
+			n.stepGate(lease.IsShut{N: shut, Revision: n.datastore.head()})
+			if k := len(n.heldAnswers); k > 0 {
+				n.reportHeld(n.heldAnswers[k-1])
 			}
-			n.flushOwn()
+			n.flushDatastore()
 		}
 	})
 }
 
-// protected reports whether a master has a standby that confirms its writes.
-func (w *world) protected() bool {
-	return slices.ContainsFunc(w.nodes, func(n *node) bool { return n.up && n.gate != nil && len(n.gate.Confirmers()) > 0 })
+// hasConfirmingStandby reports whether a master has a standby that confirms its writes.
+func (w *world) hasConfirmingStandby() bool {
+	return slices.ContainsFunc(w.nodes, func(n *node) bool { return n.agentUp && n.gate != nil && len(n.gate.Confirmers()) > 0 })
 }
 
-// silent reports whether a master holds an answer back for longer than the loss of a standby explains.
-func (w *world) silent() bool {
+// holdsAnswersTooLong reports whether a master has held an answer back for more than 6 s, which is longer than the loss
+// of a standby explains.
+func (w *world) holdsAnswersTooLong() bool {
 	return slices.ContainsFunc(w.nodes, func(n *node) bool {
-		return n.units == up && len(n.unsent) > 0 && w.now-time.Duration(w.res.Writes[n.unsent[0].id-1].Call) > 6*time.Second
+		return n.units == up && len(n.heldAnswers) > 0 && w.now-time.Duration(w.result.Writes[n.heldAnswers[0].id-1].Call) > 6*time.Second
 	})
 }
