@@ -105,7 +105,9 @@ func (i *Inspector) inIdentity(path string) bool {
 }
 
 // addSharedSettings adds to facts what a standby compares with its own control plane: the flags that must match, the
-// hashes of the files that are not copied, and a digest. The digest stays empty if the settings cannot be read.
+// hashes of the files that are not copied, and a digest of those and of the copied files. The digest stays empty if the
+// settings cannot be read. d.fingerprint, the text of all settings, goes into that digest if every host runs with the
+// same ones, and otherwise into facts.localDigest.
 func (i *Inspector) addSharedSettings(d description, facts *Facts) {
 	if facts.Settings == nil {
 		facts.Settings = map[string]string{}
@@ -123,7 +125,7 @@ func (i *Inspector) addSharedSettings(d description, facts *Facts) {
 	copied, notCopied := i.splitByCopying(d)
 	for _, path := range notCopied {
 		if sum, err := hashFile(path); err == nil {
-			facts.Files = append(facts.Files, File{path, sum})
+			facts.Files = append(facts.Files, File{Path: path, Sum: sum})
 		}
 	}
 	digestInput := fmt.Sprint(facts.Settings, facts.Files)
@@ -139,8 +141,9 @@ func (i *Inspector) addSharedSettings(d description, facts *Facts) {
 	facts.Digest = shortHash([]byte(digestInput))
 }
 
-// RehearsalDigest returns a digest of all that a rehearsal on this host depends on: the host's own settings and programs, and
-// the master's settings and version. When the digest changes, an earlier rehearsal proves nothing any more.
+// RehearsalDigest returns a digest of all that a rehearsal on this host depends on: the host's own settings and
+// programs, and the master's settings and version. When the digest changes, an earlier rehearsal proves nothing any
+// more.
 func RehearsalDigest(own, master Facts) string {
 	return shortHash(fmt.Appendln(nil, own.localDigest, own.Programs, master.Digest, master.Version()))
 }

@@ -62,7 +62,7 @@ func (c *configTests) check(ctx context.Context, unit string, program Program, s
 	if c.results == nil {
 		c.results = map[string]configTest{}
 	}
-	c.results[unit] = configTest{input, findings}
+	c.results[unit] = configTest{input: input, findings: findings}
 	return findings
 }
 
@@ -77,7 +77,7 @@ func (c *configTests) programToTest(ctx context.Context, program Program, settin
 		return program.Path
 	}
 	c.mu.Lock()
-	verified := c.verifiedProgram == file+" "+program.Version // server and agent are one file, in a new directory for each release
+	verified := c.verifiedProgram == file+" "+program.Version // k3s's server and agent are one file, in a new directory for each release
 	c.mu.Unlock()
 	if verified {
 		return path

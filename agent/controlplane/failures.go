@@ -19,7 +19,8 @@ type Failures struct {
 	Phase        func() lease.Phase
 }
 
-// FailedUnits returns the names of the units that failed by themselves.
+// FailedUnits returns systemd's failed units, without those that relevo itself may have stopped: the control plane's
+// unless this host is the master, and the standby units unless it is a standby.
 func (f Failures) FailedUnits(ctx context.Context) ([]string, error) {
 	before := f.Phase()
 	all, err := f.Systemd.FailedUnits(ctx)

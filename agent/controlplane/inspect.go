@@ -44,9 +44,9 @@ type Facts struct {
 	// stored them on a standby.
 	VIP string `json:"vip,omitempty"`
 
-	server      *k3s.Settings // the settings of the k3s server on this host; nil = unknown
-	idle        bool          // a kubeadm standby, which has no settings before it is the master
-	localDigest string        // a digest of the settings that only this host has
+	server         *k3s.Settings // the settings of the k3s server on this host; nil = unknown
+	kubeadmStandby bool          // a kubeadm standby, which has no settings before it is the master
+	localDigest    string        // a digest of the settings that only this host has
 }
 
 // noVIP is the value of Facts.VIP on a host without a virtual IP.
@@ -72,8 +72,9 @@ func (f Facts) Version() string {
 	return ""
 }
 
-// Idle reports whether the facts are those of a standby that will take the master's settings.
-func (f Facts) Idle() bool { return f.idle }
+// Idle reports whether the facts are those of a kubeadm standby. Such a host has no settings or version of its own,
+// since it takes the master's manifests when it takes over.
+func (f Facts) Idle() bool { return f.kubeadmStandby }
 
 // SharedK3sSettings returns the settings of k3s that every server should have; nil = there is no k3s server here.
 func (f Facts) SharedK3sSettings() map[string][]string {
@@ -201,7 +202,8 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 	d := i.describe(execs)
 	found = slices.Concat(found, i.kind.inspect(ctx, i, execs, &facts), d.flaws, i.checkKeepalived(ctx))
 	// The kubelet runs static pods even while relevo's unit is stopped, and the listener is then the API itself.
-	if allStopped && (facts.idle || !i.kind.Traits().Pods) {
+	mayRunStaticPods := i.kind.Traits().Pods && !facts.kubeadmStandby
+	if allStopped && !mayRunStaticPods {
 		found = append(found, i.checkPortFree(listeners, d.bind)...)
 	}
 	i.addSharedSettings(d, &facts)
@@ -223,12 +225,14 @@ func (i *Inspector) commands(ctx context.Context) map[string]systemd.Exec {
 	return execs
 }
 
-// Flaws lists the settings that would keep the control plane of this host from moving to another host.
+// Flaws lists the settings that would keep the control plane of this host from moving to another host, and a keepalived
+// that also manages the virtual IP.
 func (i *Inspector) Flaws(ctx context.Context) []Obstacle {
 	return append(i.describe(i.commands(ctx)).flaws, i.checkKeepalived(ctx)...)
 }
 
-// ExtraCopiedPaths lists the files and directories outside the identity that the control plane reads and that standbys copy.
+// ExtraCopiedPaths lists the files and directories outside the identity that the control plane reads and that standbys
+// copy.
 func (i *Inspector) ExtraCopiedPaths() []string {
 	copied, _ := i.splitByCopying(i.describeNow())
 	return copied
@@ -270,14 +274,15 @@ func (i *Inspector) describe(execs map[string]systemd.Exec) description {
 	return d
 }
 
-// AdaptToHost updates the settings of the control plane before a start, in case DHCP has given this host another address.
-// own is the host's present address with its network, and hasAddress reports whether the host has a given address.
+// AdaptToHost updates the settings of the control plane before a start, in case DHCP has given this host another
+// address. own is the host's present address with its network, and hasAddress reports whether the host has a given
+// address.
 func (i *Inspector) AdaptToHost(ctx context.Context, own netip.Prefix, hasAddress func(netip.Addr) bool) error {
 	return i.kind.adaptToHost(ctx, i, own, hasAddress)
 }
 
-// CheckMasterFiles returns what would keep this host from running the control plane with its copy of the master's files. readCopy
-// reads a file of that copy by its path on the master.
+// CheckMasterFiles returns what would keep this host from running the control plane with its copy of the master's
+// files. readCopy reads a file of that copy by its path on the master.
 func (i *Inspector) CheckMasterFiles(ctx context.Context, readCopy func(path string) ([]byte, error)) []Obstacle {
 	return i.kind.checkMasterFiles(ctx, i, readCopy)
 }
@@ -288,8 +293,8 @@ func isKineThatLosesWrites(p Program) bool {
 	return p.Name == "kine" && slices.Contains([]string{"v0.17.3", "v0.17.4", "v0.17.5"}, p.Version)
 }
 
-// adviseVIP returns the advice for a standby whose virtual IP or port differs from the master's. Both arguments are
-// values of Facts.VIP.
+// adviseVIP returns the advice for a standby whose virtual IP or port differs from the master's. Each argument is
+// "address:port", or "none" for a host without a virtual IP.
 func adviseVIP(own, master string) string {
 	ownVIP, ownErr := netip.ParseAddrPort(own)
 	masterVIP, masterErr := netip.ParseAddrPort(master)

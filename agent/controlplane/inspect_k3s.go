@@ -19,7 +19,8 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// describe reads the settings of the k3s server, which is the first unit.
+// describe reads the settings of the k3s server, which is the first unit: the ports and bind address of its API, the
+// flags that must match on all masters, and the files that those name.
 func (k3sKind) describe(i *Inspector, execs map[string]systemd.Exec) (d description) {
 	d.directories = []string{filepath.Join(i.cfg.DataDir, "server", "static")} // Helm charts, which the API serves
 	command, ok := execs[i.cfg.Units[0]]
@@ -45,8 +46,9 @@ func (k3sKind) checkMasterFiles(ctx context.Context, i *Inspector, readCopy func
 	return i.checkTokens(ctx, readCopy)
 }
 
-// adaptToHost rewrites node-ip in k3s's configuration if DHCP has given this host another address. It also rounds the
-// modification times of the image archives, so that k3s does not import them again at its start.
+// adaptToHost rewrites node-ip in k3s's configuration if DHCP has given this host another address. own is the host's
+// present address, and hasAddress reports whether the host has a given one. It also rounds the modification times of
+// the image archives, so that k3s does not import them again at its start.
 func (k3sKind) adaptToHost(ctx context.Context, i *Inspector, own netip.Prefix, hasAddress func(netip.Addr) bool) error {
 	command, ok := i.commands(ctx)[i.cfg.Units[0]]
 	if !ok {
@@ -66,11 +68,13 @@ func (k3sKind) adaptToHost(ctx context.Context, i *Inspector, own netip.Prefix, 
 	return durable.Replace(path, text, info.Mode().Perm())
 }
 
-// firstMinorWithKnownDefaults is the oldest minor version whose kine is known to have the defaults in [k3s.WithoutVacuum].
+// firstMinorWithKnownDefaults is the oldest minor version whose kine is known to have the defaults in
+// [k3s.WithoutVacuum].
 const firstMinorWithKnownDefaults = 33
 
-// cachesStatements reports whether a version of k3s is known to have [k3s.StatementCache] by default. The SQLite driver
-// of some earlier versions has an early form of that cache, which relevo must not switch on.
+// cachesStatements reports whether a version of k3s is known to switch on SQLite's cache of prepared statements
+// ([k3s.StatementCache]) by default. The SQLite driver of some earlier versions has an early form of that cache, which
+// relevo must not switch on.
 func cachesStatements(version release) bool {
 	firstPatchByMinor := map[uint]uint{34: 10, 35: 7, 36: 3}
 	if firstPatch, listed := firstPatchByMinor[version.Minor()]; listed {
@@ -102,10 +106,14 @@ func (i *Inspector) K3sWithoutVacuum(ctx context.Context) string {
 	return k3s.WithoutVacuum + "\n"
 }
 
-// checkK3s checks whether the configurations of the k3s server and agent allow the server to move to this host. It adds
-// to facts the settings that must be the same on every server.
+// checkK3s checks whether the configurations of the k3s server and the k3s agent allow the server to move to this host.
+// It adds to facts the settings that must be the same on every server.
 func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec, facts *Facts) []Obstacle {
 	var out []Obstacle
+	const (
+		blocking = true
+		warning  = false
+	)
 	add := func(blocks bool, advice, format string, args ...any) {
 		out = append(out, Obstacle{Blocks: blocks, What: fmt.Sprintf(format, args...), Do: advice})
 	}
@@ -117,39 +125,39 @@ func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec,
 	server, err := k3s.Read("/", command)
 	if err != nil {
 		// Without the settings there is nothing else to check.
-		add(true, "correct the configuration: k3s would not start, or start with other settings", "the configuration of %s has an error: %s", unit, oneLine(err))
+		add(blocking, "correct the configuration: k3s would not start, or start with other settings", "the configuration of %s has an error: %s", unit, oneLine(err))
 		return append(out, i.checkStandbyUnits(ctx, nil, execs)...)
 	}
 	if server.Command() == k3s.Agent {
-		add(true, "name the unit of the server in candidate.control_plane.units", "%s runs `k3s agent` and no server", unit)
+		add(blocking, "name the unit of the server in candidate.control_plane.units", "%s runs `k3s agent` and no server", unit)
 		return out
 	}
 	out = append(out, i.configTests.check(ctx, unit, i.program(ctx, command), server)...)
 	if server.Dir() != i.cfg.DataDir {
-		add(true, "write `data_dir: "+server.Dir()+"` under candidate.control_plane, and restart relevo", "%s keeps its data in %s, and relevo looks in %s", unit, server.Dir(), i.cfg.DataDir)
+		add(blocking, "write `data_dir: "+server.Dir()+"` under candidate.control_plane, and restart relevo", "%s keeps its data in %s, and relevo looks in %s", unit, server.Dir(), i.cfg.DataDir)
 	}
 	if joinURL := server.Get("server"); joinURL != "" {
-		add(true, "remove it from "+server.From("server")+": K3S_URL belongs only into the environment of the agent's unit", "%s would join the server at %s instead of being one", unit, joinURL)
+		add(blocking, "remove it from "+server.From("server")+": K3S_URL belongs only into the environment of the agent's unit", "%s would join the server at %s instead of being one", unit, joinURL)
 	}
 	file, otherScheme := server.Datastore()
 	clusterInit, _ := server.On("cluster-init")
 	switch {
 	case otherScheme != "":
-		add(true, "kind k3s works only with the SQLite datastore of k3s", "%s keeps its objects elsewhere (datastore-endpoint: %s) and not in SQLite", unit, k3s.Truncated(otherScheme))
+		add(blocking, "kind k3s works only with the SQLite datastore of k3s", "%s keeps its objects elsewhere (datastore-endpoint: %s) and not in SQLite", unit, k3s.Truncated(otherScheme))
 	case clusterInit:
-		add(true, "kind k3s works only with SQLite; with etcd, run three servers instead", "%s would start etcd (cluster-init, %s)", unit, server.From("cluster-init"))
+		add(blocking, "kind k3s works only with SQLite; with etcd, run three servers instead", "%s would start etcd (cluster-init, %s)", unit, server.From("cluster-init"))
 	case server.HasEtcd("/"):
-		add(true, "move that directory away if no server needs it any more", "%s would start etcd: there is %s/server/db/etcd/member", unit, server.Dir())
+		add(blocking, "move that directory away if no server needs it any more", "%s would start etcd: there is %s/server/db/etcd/member", unit, server.Dir())
 	case i.cfg.Datastore != "" && file != i.cfg.Datastore && server.Dir() == i.cfg.DataDir:
-		add(true, "write `datastore: {path: "+file+"}` under candidate.control_plane, and restart relevo", "%s keeps its objects in %s, and relevo looks in %s", unit, file, i.cfg.Datastore)
+		add(blocking, "write `datastore: {path: "+file+"}` under candidate.control_plane, and restart relevo", "%s keeps its objects in %s, and relevo looks in %s", unit, file, i.cfg.Datastore)
 	}
 	if port := server.Get("https-listen-port"); port != strconv.Itoa(i.cfg.Port) {
-		add(true, "write `port: "+k3s.Truncated(port)+"` under candidate.vip on all candidates, or set k3s's https-listen-port to the same port", "%s would listen on port %s, and relevo looks on %d", unit, k3s.Truncated(port), i.cfg.Port)
+		add(blocking, "write `port: "+k3s.Truncated(port)+"` under candidate.vip on all candidates, or set k3s's https-listen-port to the same port", "%s would listen on port %s, and relevo looks on %d", unit, k3s.Truncated(port), i.cfg.Port)
 	}
 	if i.cfg.VIP.IsValid() {
 		out = append(out, i.checkAdvertisedAddress(server)...)
 	} else {
-		add(false, "set candidate.vip in the configuration, and let k3s advertise it", "without a virtual IP the k3s agents do not find the server after a failover")
+		add(warning, "set candidate.vip in the configuration, and let k3s advertise it", "without a virtual IP the k3s agents do not find the server after a failover")
 	}
 	out = append(out, i.checkK3sHost(server)...)
 	out = append(out, i.checkStandbyUnits(ctx, server, execs)...)
@@ -165,7 +173,8 @@ func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec,
 }
 
 // checkAdvertisedAddress checks that the server advertises the virtual IP: k3s agents connect to the
-// address that the server gives them (k3s #2907, #3364).
+// address that the server gives them (k3s #2907, #3364). If it does not, the virtual IP must at least be in its
+// certificate (tls-san).
 func (i *Inspector) checkAdvertisedAddress(server *k3s.Settings) (out []Obstacle) {
 	vip := i.cfg.VIP.String()
 	advertised := cmp.Or(server.Get("advertise-address"), firstOrEmpty(server.All("node-external-ip")), firstOrEmpty(server.All("node-ip")))
@@ -180,8 +189,9 @@ func (i *Inspector) checkAdvertisedAddress(server *k3s.Settings) (out []Obstacle
 	return out
 }
 
-// checkStandbyUnits checks the configuration of the units that run on a standby. server is nil if
-// the settings of the server are unknown.
+// checkStandbyUnits checks the configuration of the k3s agent that runs while this host is a standby: it must start, be
+// the same Node as the server, have a node-ip of its own, and join at the virtual IP. It also checks the server's
+// node-ip. server is nil if the settings of the k3s server are unknown.
 func (i *Inspector) checkStandbyUnits(ctx context.Context, server *k3s.Settings, execs map[string]systemd.Exec) (out []Obstacle) {
 	if i.cfg.VIP.IsValid() && server != nil {
 		out = append(out, i.checkNodeIP(i.cfg.Units[0], server, server)...)
@@ -224,8 +234,8 @@ func (i *Inspector) checkStandbyUnits(ctx context.Context, server *k3s.Settings,
 	return out
 }
 
-// checkSameNode checks that this host is the same Node, with the same name and settings, whether k3s runs as the server
-// or as the agent. A rehearsal cannot show that, since it runs no kubelet.
+// checkSameNode checks that this host is the same Node, with the same name and settings, whether it runs the k3s server
+// or the k3s agent. A rehearsal cannot show that, since it runs no kubelet.
 func checkSameNode(serverUnit string, server *k3s.Settings, agentUnit string, agent *k3s.Settings) (out []Obstacle) {
 	if server == nil {
 		return nil
@@ -250,8 +260,8 @@ func checkSameNode(serverUnit string, server *k3s.Settings, agentUnit string, ag
 }
 
 // checkNodeIP checks that the settings of a unit give the node's own address as node-ip. Without it k3s, flannel
-// and the kubelet take the first address of an interface, which can be the virtual IP. server decides which file the
-// advice names.
+// and the kubelet take the first address of an interface, which can be the virtual IP. settings are those of unit.
+// server, the settings of the k3s server, is used only to name the right file in the advice.
 func (i *Inspector) checkNodeIP(unit string, settings, server *k3s.Settings) []Obstacle {
 	ips := settings.All("node-ip")
 	if len(ips) > 0 && !slices.Contains(ips, i.cfg.VIP.String()) {
@@ -291,7 +301,8 @@ func firstOrEmpty(list []string) string {
 // oneLine returns the text of an error, which may join several, as one line.
 func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
-// settingDifferences returns an obstacle for each setting of [k3s.Critical] that differs from the master's.
+// settingDifferences returns an obstacle for each setting that must be the same on all k3s servers ([k3s.Critical]) and
+// differs from the master's.
 func settingDifferences(own, master Facts) []Obstacle {
 	if len(own.Settings) == 0 || len(master.Settings) == 0 {
 		return nil
@@ -326,9 +337,10 @@ func adviseSetting(server *k3s.Settings, flag, value string) string {
 	return k3s.AdviseServer(server, flag+": "+value)
 }
 
-// canCompareDNS reports whether a difference in cluster-dns is worth an obstacle of its own. The default of cluster-dns
-// follows from service-cidr, so it is not if the networks differ. Nor is it if the address is the default of another
-// network: in the master's facts that relevo 0.1 stored on a standby, an unset cluster-dns is always 10.43.0.10.
+// canCompareDNS reports whether a difference in k3s's cluster-dns between this host and the master should be reported.
+// It should not in two cases. If service-cidr differs, that is reported already, and the default of cluster-dns follows
+// from it. And 10.43.0.10 outside the default network may be no real setting: relevo 0.1 stored that value in a
+// standby's copy of the master's facts whenever cluster-dns was unset.
 func canCompareDNS(own, master map[string]string) bool {
 	const defaultNetwork = "10.43.0.0/16"
 	const defaultDNS = "10.43.0.10"

@@ -18,8 +18,9 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// describe reads the manifests of a host whose kubelet runs them. On any other host it only lists the files that they
-// name, since a standby takes the master's manifests when it takes over.
+// describe reads kubeadm's manifests. If the kubelet can see them, as on the master, it also finds the settings that
+// would prevent a failover, and stray copies of manifests. On any other host it only lists the files that they name,
+// since a standby takes the master's manifests when it takes over.
 func (kubeadmKind) describe(i *Inspector, _ map[string]systemd.Exec) (d description) {
 	dir := filepath.Join(i.cfg.Root, kubeadm.Dir)
 	plane, err := kubeadm.ReadPlane(kubeadm.LocalManifestReader(dir), kubeadm.Components...)
@@ -43,8 +44,9 @@ func (kubeadmKind) describe(i *Inspector, _ map[string]systemd.Exec) (d descript
 	return d
 }
 
-// describePods describes a master's manifests, which are this host's own or its copy of them, and finds their flaws.
-// readErr is the error from reading them.
+// describePods reads a master's manifests, which are this host's own or its copy of them. It records the settings that
+// would keep the control plane from moving to another host, and a fingerprint of the images and flags. readErr is the
+// error from reading the manifests.
 func (i *Inspector) describePods(plane kubeadm.Plane, readErr error) (d description) {
 	d.sameOnAllHosts = true
 	if readErr != nil {
@@ -77,7 +79,7 @@ func (i *Inspector) describePods(plane kubeadm.Plane, readErr error) (d descript
 // manifests.
 func (kubeadmKind) inspect(_ context.Context, i *Inspector, _ map[string]systemd.Exec, facts *Facts) []Obstacle {
 	facts.Programs = podPrograms(filepath.Join(i.cfg.Root, kubeadm.Dir))
-	facts.idle = len(facts.Programs) == 0
+	facts.kubeadmStandby = len(facts.Programs) == 0
 	if node, _ := kubeadm.ReadNode(i.cfg.Root + "/"); node.Manifests != filepath.Dir(kubeadm.Manifests()[0]) {
 		return []Obstacle{{Blocks: true, What: "the kubelet looks for static pods in " + node.Manifests + ", and would not start the control plane",
 			Do: "write `staticPodPath: " + filepath.Dir(kubeadm.Manifests()[0]) + "` into /var/lib/kubelet/config.yaml, and restart the kubelet"}}
@@ -85,7 +87,7 @@ func (kubeadmKind) inspect(_ context.Context, i *Inspector, _ map[string]systemd
 	return nil
 }
 
-// adaptToHost prepares kubeadm's files for a start on this host; see [kubeadm.Prepare].
+// adaptToHost prepares kubeadm's files for a start on this host, whose address may have changed; see [kubeadm.Prepare].
 func (kubeadmKind) adaptToHost(_ context.Context, i *Inspector, own netip.Prefix, hasAddress func(netip.Addr) bool) error {
 	err := kubeadm.Prepare(filepath.Join(i.cfg.Root, kubeadm.Dir), own, hasAddress)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -94,8 +96,8 @@ func (kubeadmKind) adaptToHost(_ context.Context, i *Inspector, own netip.Prefix
 	return err
 }
 
-// podPrograms returns the API server that kubeadm's manifest names, on a host that runs it. A standby takes
-// the master's manifests, and so has no version of its own.
+// podPrograms returns the image and the version of the API server in kubeadm's manifest in dir. It returns nil on a
+// standby, which takes the master's manifests, and so has no version of its own.
 func podPrograms(dir string) []Program {
 	if _, err := os.Lstat(kubeadm.Manifest(dir, "kube-apiserver")); err != nil {
 		return nil
@@ -118,7 +120,7 @@ func (kubeadmKind) checkMasterFiles(ctx context.Context, i *Inspector, readCopy 
 		return out
 	}
 	if i.cfg.Own != nil && i.cfg.Own().IsValid() {
-		if _, err := plane.ForHost(kubeadm.Board{Name: "board", Address: i.cfg.Own()}); err != nil {
+		if _, err := plane.ForHost(kubeadm.Board{Name: "board", Address: i.cfg.Own()}); err != nil { // any name will do for this trial
 			return []Obstacle{{Blocks: true, What: "the control plane would not start here: " + oneLine(err), Do: "relevo needs a cluster whose control plane has IPv4 addresses"}}
 		}
 		if err := kubeadm.CanLocalize(readCopy, i.cfg.Own()); err != nil {

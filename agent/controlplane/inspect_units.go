@@ -15,7 +15,8 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// describe reads the command lines of kube-apiserver, etcd and kine. Each host has its own units, so only the files
+// describe reads the command lines of kube-apiserver, etcd and kine, and records the flags that would prevent a
+// failover, such as another port or datastore than relevo.yaml names. Each host has its own units, so only the files
 // named by flags that must match on all masters are copied. Another file, such as a serving certificate, may belong to
 // this host alone.
 func (unitsKind) describe(i *Inspector, execs map[string]systemd.Exec) (d description) {
@@ -66,12 +67,12 @@ func adviseDatastore(path string) string {
 	return "write `path: " + path + "` under candidate.control_plane.datastore in relevo.yaml, and restart relevo; on a standby that disk must be mounted there, too"
 }
 
-// inspect finds nothing: for own units, describe makes all checks.
+// inspect finds nothing: for a control plane of separate systemd units, describe makes all checks.
 func (unitsKind) inspect(context.Context, *Inspector, map[string]systemd.Exec, *Facts) []Obstacle {
 	return nil
 }
 
-// checkMasterFiles finds nothing: own units use the master's files as they are.
+// checkMasterFiles finds nothing: a control plane of separate systemd units uses the master's files as they are.
 func (unitsKind) checkMasterFiles(context.Context, *Inspector, func(string) ([]byte, error)) []Obstacle {
 	return nil
 }

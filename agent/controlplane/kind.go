@@ -13,7 +13,8 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// Kind holds all that differs between k3s, kubeadm and own units.
+// Kind holds all that differs between the kinds of control plane: k3s, kubeadm, and separate systemd units that the
+// operator has set up.
 type Kind interface {
 	Traits() Traits
 	// describe reads from units, manifests and settings what would run on this host.
@@ -29,10 +30,10 @@ type Kind interface {
 
 // Traits tells how a kind of control plane behaves.
 type Traits struct {
-	// OneProgram means that the API server, the datastore and the node's agent are one program. That program, k3s,
-	// creates its directories and certificates when it starts, and the unit of its agent may be missing.
+	// OneProgram means that the API server, the datastore and the kubelet are one program. That program, k3s, creates
+	// its directories and certificates when it starts, and the unit of the k3s agent may be missing.
 	OneProgram bool
-	// Pods means that the programs are static pods from images. Each master advertises its own address.
+	// Pods means that the programs are static pods from images, as with kubeadm. Each master advertises its own address.
 	Pods bool
 	// Renew is the advice on how to renew the certificates.
 	Renew string
@@ -93,8 +94,8 @@ func (d *description) addFlaw(what, do string) {
 	d.flaws = append(d.flaws, Obstacle{Blocks: true, What: what, Do: do})
 }
 
-// checkBindAddress records the address at which the API listens, which the flag bind gives. It adds a flaw if the API
-// would not be reachable at the virtual IP.
+// checkBindAddress records the address at which the API listens, which the flag bind gives. It adds a blocking obstacle
+// if the API would not be reachable at the virtual IP.
 func (d *description) checkBindAddress(bind flags.Flag, vip netip.Addr) {
 	d.bind, _ = netip.ParseAddr(cmp.Or(bind.Value, "0.0.0.0"))
 	if vip.IsValid() && bind.Value != "" && bind.Value != vip.String() && bind.Value != "0.0.0.0" && bind.Value != "::" {
@@ -102,8 +103,8 @@ func (d *description) checkBindAddress(bind flags.Flag, vip netip.Addr) {
 	}
 }
 
-// checkEtcdFlags adds a flaw for each flag of etcd that relevo does not support: a separate directory for the
-// write-ahead log, and a configuration file.
+// checkEtcdFlags adds a blocking obstacle for each flag of etcd that relevo does not support: a separate directory for
+// the write-ahead log, and a configuration file.
 func (d *description) checkEtcdFlags(etcdFlags flags.List) {
 	if f := etcdFlags.Last("wal-dir"); f.Value != "" {
 		d.addFlaw("etcd keeps its log apart, with "+f.String()+": after a takeover an old log would bring deleted objects back",

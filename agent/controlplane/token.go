@@ -12,7 +12,7 @@ import (
 
 // checkTokens compares the tokens in the configuration of k3s on this host with the secrets in the copy of the master's
 // identity, which readCopy reads by path. With a different server token, k3s exits at its start, because it cannot
-// decrypt the datastore. With a different agent token, it refuses every agent that starts.
+// decrypt the datastore. With a different agent token, it refuses every k3s agent that starts.
 func (i *Inspector) checkTokens(ctx context.Context, readCopy func(path string) ([]byte, error)) []Obstacle {
 	unit := i.cfg.Units[0]
 	server := i.readSettings(ctx, unit)
@@ -37,11 +37,13 @@ func (i *Inspector) checkTokens(ctx context.Context, readCopy func(path string) 
 			agentFrom = agentTokens.ServerFrom
 		}
 	}
-	// Both units can share the token only through a file, whose place has a slash. Each has its own arguments.
-	if agentFrom != configured.ServerFrom || !strings.Contains(agentFrom, "/") {
+	// agentFrom and ServerFrom tell where each unit gets its token. Equal texts mean a shared token only if they name a
+	// file, and so have a slash: "the unit's arguments" are different ones for each unit.
+	sharesToken := agentFrom == configured.ServerFrom && strings.Contains(agentFrom, "/")
+	if !sharesToken {
 		agentUnit = ""
 	}
-	return judgeTokens(unit, agentUnit, server, configured, stored)
+	return compareTokens(unit, agentUnit, server, configured, stored)
 }
 
 // unreadableToken returns the obstacle for a token file that cannot be read. A denied permission does not block,
@@ -66,10 +68,10 @@ func (i *Inspector) readSettings(ctx context.Context, unit string) *k3s.Settings
 	return s
 }
 
-// judgeTokens compares the configured tokens of a server with the secrets that the master has stored, and returns an
-// obstacle that names the line to remove or change. sharingAgentUnit is the unit of the k3s agent if it reads its token
-// from the same place as the server, and else "". No obstacle contains any part of a token.
-func judgeTokens(unit, sharingAgentUnit string, server *k3s.Settings, configured k3s.Tokens, stored k3s.StoredSecrets) []Obstacle {
+// compareTokens compares the configured tokens of a k3s server with the secrets that the master has stored, and returns
+// an obstacle that names the line to remove or change. sharingAgentUnit is the unit of the k3s agent if it reads its
+// token from the same place as the server, and else "". No obstacle contains any part of a token.
+func compareTokens(unit, sharingAgentUnit string, server *k3s.Settings, configured k3s.Tokens, stored k3s.StoredSecrets) []Obstacle {
 	block := func(what, do string) []Obstacle { return []Obstacle{{Blocks: true, What: what, Do: do}} }
 	const refused = ": it would refuse every agent that starts after a failover"
 	switch {

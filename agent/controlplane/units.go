@@ -32,14 +32,14 @@ type Manager interface {
 type Config struct {
 	Units        []string // in the order in which they start
 	StandbyUnits []string // the units that run while the host is a standby
-	// StandbyIfThere leaves out a standby unit that systemd does not have. Not every k3s server
-	// is a node of its cluster while it is a standby.
-	StandbyIfThere bool
-	Manager        Manager
-	LeaseCommand   string   // the ExecCondition= of every unit
-	LeaseFiles     []string // one of them exists whenever LeaseCommand may succeed
-	DropInDir      string   // /etc/systemd/system
-	Hot            Hot      // nil = nothing of the control plane runs on a standby
+	// SkipMissingStandbyUnits allows a standby unit not to be installed: a unit that systemd does not have is then
+	// skipped. Not every k3s server is a node of its cluster while it is a standby.
+	SkipMissingStandbyUnits bool
+	Manager                 Manager
+	LeaseCommand            string   // the ExecCondition= of every unit
+	LeaseFiles              []string // one of them exists whenever LeaseCommand may succeed
+	DropInDir               string   // /etc/systemd/system
+	Hot                     Hot      // nil = nothing of the control plane runs on a standby
 	// Exec returns the command that a unit runs; nil = not known.
 	Exec func(ctx context.Context, unit string) (systemd.Exec, error)
 	// Variables returns the lines of EnvironmentFile for the start that is about to begin; nil = there never are any.
@@ -50,7 +50,7 @@ type Config struct {
 
 // Hot keeps a unit running on a standby; see package hotstandby.
 type Hot interface {
-	Exempt(unit string) bool                 // the unit runs for the standby, and not as part of a master
+	Exempt(unit string) bool                 // reports whether the unit runs for the standby, and not as part of a master
 	Resume(ctx context.Context, unit string) // hands the running unit to the master, before its start
 	Cool(ctx context.Context) error          // stops the unit that runs for the standby
 }
@@ -68,7 +68,7 @@ func (u *Units) Check(ctx context.Context) error {
 		switch state, err := u.cfg.Manager.State(ctx, unit); {
 		case err != nil:
 			errs = append(errs, err)
-		case state.Load == loadNotFound && u.cfg.StandbyIfThere && slices.Contains(u.cfg.StandbyUnits, unit):
+		case state.Load == loadNotFound && u.cfg.SkipMissingStandbyUnits && slices.Contains(u.cfg.StandbyUnits, unit):
 		case state.Load != "loaded":
 			errs = append(errs, fmt.Errorf("unit %s is %s for systemd: install it, or correct candidate.control_plane in the configuration", unit, state.Load))
 		}
@@ -205,8 +205,9 @@ func (i Intervention) String() string {
 	return i.Unit + " was restarted by hand"
 }
 
-// FindIntervention finds out why the API does not work. It returns what an operator has done to a unit: stopped it, or restarted
-// it less than apiDownFor ago. failed reports that a unit is down, or restarts, because it has failed.
+// FindIntervention tells from systemd's state whether a person or a crash has taken the API down. intervention names a
+// unit that an operator has stopped, or has restarted less than apiDownFor ago. failed reports that a unit is down, or
+// restarts, because it has failed.
 func (u *Units) FindIntervention(ctx context.Context, apiDownFor time.Duration) (intervention Intervention, failed bool) {
 	for _, unit := range u.cfg.Units {
 		state, err := u.cfg.Manager.State(ctx, unit)
@@ -228,13 +229,13 @@ func (u *Units) FindIntervention(ctx context.Context, apiDownFor time.Duration) 
 // loadNotFound is the load state of a unit that systemd does not have.
 const loadNotFound = "not-found"
 
-// EnterStandby starts the units that run on a standby.
+// EnterStandby clears the failed state of the control plane's stopped units, and starts the units that run on a standby.
 func (u *Units) EnterStandby(ctx context.Context) error {
 	u.clearFailures(ctx, u.cfg.Units)
 	return u.forEachUnit(ctx, u.cfg.StandbyUnits, u.cfg.Manager.Start)
 }
 
-// LeaveStandby stops the units that run on a standby, in reverse order.
+// LeaveStandby stops the units that run on a standby, in reverse order, and clears their failed state.
 func (u *Units) LeaveStandby(ctx context.Context) error {
 	reversed := slices.Clone(u.cfg.StandbyUnits)
 	slices.Reverse(reversed)
@@ -251,12 +252,12 @@ func (u *Units) clearFailures(ctx context.Context, units []string) {
 	}
 }
 
-// forEachUnit calls do for each unit, and joins the errors. With Config.StandbyIfThere it skips the units that systemd
-// does not have.
+// forEachUnit calls do for each unit, and joins the errors. With Config.SkipMissingStandbyUnits it skips the units that
+// systemd does not have.
 func (u *Units) forEachUnit(ctx context.Context, units []string, do func(context.Context, string) error) error {
 	var errs []error
 	for _, unit := range units {
-		if u.cfg.StandbyIfThere {
+		if u.cfg.SkipMissingStandbyUnits {
 			if state, err := u.cfg.Manager.State(ctx, unit); err == nil && state.Load == loadNotFound {
 				continue
 			}
@@ -268,8 +269,8 @@ func (u *Units) forEachUnit(ctx context.Context, units []string, do func(context
 
 const dropInName = "50-relevo.conf"
 
-// dropIn returns the text of a unit's drop-in. killAll adds the line that ends all processes of
-// the unit.
+// dropIn returns the text of the systemd drop-in that lets a unit start only while this host has the lease. killAll
+// adds KillMode=control-group, so that no process of the unit outlives its stop.
 func (u *Units) dropIn(killAll bool) string {
 	text := "# Written by relevo: without the master lease this unit does not start.\n" +
 		"# `relevo status` tells who holds it; removing the package removes this file.\n" +
@@ -280,8 +281,8 @@ func (u *Units) dropIn(killAll bool) string {
 	return text
 }
 
-// assertions returns the AssertPathExists= lines that make `systemctl start` fail on a standby. If only ExecCondition=
-// refuses a unit, that command succeeds and starts nothing.
+// assertions returns the drop-in's AssertPathExists= lines for the lease files. They make `systemctl start` fail on a
+// standby. With ExecCondition= alone, `systemctl start` would report success although it starts nothing.
 func (u *Units) assertions() (lines string) {
 	orPrefix := ""
 	if len(u.cfg.LeaseFiles) > 1 {
@@ -302,10 +303,10 @@ func (u *Units) environmentLine() string {
 	return "EnvironmentFile=-" + u.cfg.EnvironmentFile + "\n"
 }
 
-// suffices reports whether installed is a drop-in that an earlier release wrote, and is good enough for a unit that
-// already runs. Such a drop-in lacks only the variables, which matter in a takeover, or also the assertions, which
-// matter on a standby.
-func (u *Units) suffices(installed string, killAll bool) bool {
+// isUsableOldDropIn reports whether installed is a drop-in that an earlier release wrote, and is good enough for a unit
+// that already runs. Such a drop-in lacks only the EnvironmentFile= line, which matters in a takeover, or also the
+// AssertPathExists= lines, which matter on a standby.
+func (u *Units) isUsableOldDropIn(installed string, killAll bool) bool {
 	withoutVariables := strings.Replace(u.dropIn(killAll), u.environmentLine(), "", 1)
 	return installed == withoutVariables || installed == strings.Replace(withoutVariables, "[Unit]\n"+u.assertions(), "", 1)
 }
@@ -318,8 +319,8 @@ const killWholeUnit = "# Nothing of it may outlive the lease.\nKillMode=control-
 // It does not touch units that run.
 //
 // If a unit leaves processes behind when it stops, the drop-in also ends those: without the
-// lease they would be part of a second master. The exception is a unit that manages processes
-// of others (Delegate=), which are no control plane.
+// lease they would be part of a second master. The exception is a unit with Delegate=, such as k3s: what it leaves
+// behind are the node's containers.
 func (u *Units) InstallDropIns(ctx context.Context) error {
 	changed := false
 	for _, unit := range u.cfg.Units {
@@ -342,7 +343,7 @@ func (u *Units) InstallDropIns(ctx context.Context) error {
 		}
 		// Spare a running master the reload, which takes seconds on a small board: an upgrade restarts the agent,
 		// and the lease runs out meanwhile.
-		if !state.Down() && u.suffices(string(installed), killAll) {
+		if !state.Down() && u.isUsableOldDropIn(string(installed), killAll) {
 			continue
 		}
 		if err := os.MkdirAll(dir, 0o755); err != nil {

@@ -25,8 +25,8 @@ import (
 // hiddenDirectories are empty or private in the agent's own sandbox.
 var hiddenDirectories = []string{"/home/", "/root/", "/run/user/", "/tmp/", "/var/tmp/"}
 
-// stat is [os.Stat] for a path of the control plane. It returns [errors.ErrUnsupported] for a path that the agent may
-// see differently: a relative path, or one in a directory that the agent's sandbox hides.
+// stat is [os.Stat] for a path of the control plane. It returns [errors.ErrUnsupported] for a path that relevo may see
+// differently from the control plane: a relative path, or one in a directory that the sandbox of relevo.service hides.
 func (i *Inspector) stat(path string) (fs.FileInfo, error) {
 	hidden := slices.ContainsFunc(hiddenDirectories, func(dir string) bool { return strings.HasPrefix(path, dir) })
 	if hidden || !filepath.IsAbs(path) {
@@ -35,7 +35,7 @@ func (i *Inspector) stat(path string) (fs.FileInfo, error) {
 	return os.Stat(i.cfg.Root + path)
 }
 
-// isMissing reports whether a path surely does not exist. It is false if the agent cannot tell.
+// isMissing reports whether a path surely does not exist. It is false if relevo cannot tell.
 func (i *Inspector) isMissing(path string) bool {
 	_, err := i.stat(path)
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
@@ -43,7 +43,7 @@ func (i *Inspector) isMissing(path string) bool {
 
 // checkOutputFile checks that a program can create the file that a setting names, such as its audit log. The program
 // also creates missing directories, so the only obstacles are a directory at path, and a file in the place of a parent.
-// from is the place of the setting, for the advice.
+// from tells where the setting is written, for the advice.
 func (i *Inspector) checkOutputFile(setting, path, from string) []Obstacle {
 	info, err := i.stat(path)
 	why := ""
@@ -113,11 +113,15 @@ func (i *Inspector) checkK3sHost(server *k3s.Settings) []Obstacle {
 			out = append(out, Obstacle{Blocks: blocks, What: what, Do: "provide it, or correct " + server.From(flag)})
 		}
 	}
-	checkExists("vpn-auth-file", true)
-	checkExists("container-runtime-endpoint", false) // the unit may start its runtime
-	checkExists("resolv-conf", false)                // only new pods fail
+	const (
+		blocking = true
+		warning  = false
+	)
+	checkExists("vpn-auth-file", blocking)
+	checkExists("container-runtime-endpoint", warning) // the unit may start its runtime
+	checkExists("resolv-conf", warning)                // only new pods fail
 	if server.Get("flannel-backend") != "none" {
-		checkExists("flannel-conf", true)
+		checkExists("flannel-conf", blocking)
 	}
 	if server.Get("vpn-auth") != "" || server.Get("vpn-auth-file") != "" { // k3s then takes the interface of the VPN
 		return append(out, checkTailscale()...)
@@ -126,7 +130,7 @@ func (i *Inspector) checkK3sHost(server *k3s.Settings) []Obstacle {
 }
 
 // checkTailscale warns if the program tailscale is missing, which k3s needs for vpn-auth. The obstacle does not block,
-// since k3s may have another PATH than the agent.
+// since k3s may have another PATH than relevo.
 func checkTailscale() []Obstacle {
 	if _, err := exec.LookPath("tailscale"); err == nil {
 		return nil

@@ -173,8 +173,8 @@ func (r release) olderThan(other release) bool {
 	return r.build < other.build && r.build > 0
 }
 
-// DescribeVersions describes the versions of this host's programs, and those of another host where
-// they differ: "kine v0.17.5 on both, kube-apiserver v1.37.1 here and v1.37.2 on n1".
+// DescribeVersions describes the versions of this host's programs, and, where they differ, those of the host called
+// node, whose facts are nodeFacts: "kine v0.17.5 on both, kube-apiserver v1.37.1 here and v1.37.2 on n1".
 func (f Facts) DescribeVersions(node string, nodeFacts Facts) string {
 	orUnknown := func(version string) string {
 		if _, known := parseVersion(version); !known {

@@ -48,8 +48,8 @@ Restart=always
 WantedBy=multi-user.target
 `
 
-// WriteAddressUnit writes [AddressUnit] into dir. mayBeOnlyAddress lets the unit add ip even while the interface has no
-// other address.
+// WriteAddressUnit writes the file of [AddressUnit] into dir. That unit keeps the virtual IP ip on the interface ifname
+// after relevo has been removed. mayBeOnlyAddress lets the unit add ip even while the interface has no other address.
 func WriteAddressUnit(dir string, ip netip.Addr, ifname string, mayBeOnlyAddress bool) error {
 	addWhen := "*/*" // a shell pattern: the interface has some address
 	if mayBeOnlyAddress {
@@ -61,8 +61,8 @@ func WriteAddressUnit(dir string, ip netip.Addr, ifname string, mayBeOnlyAddress
 	return nil
 }
 
-// KeptAddress returns the address that [AddressUnit] in dir keeps on this host, or the zero Addr if there is no such
-// unit.
+// KeptAddress returns the virtual IP that a removed installation of relevo has left on this host. It reads it from the
+// file of [AddressUnit] in dir, and returns the zero Addr if there is no such file.
 func KeptAddress(dir string) netip.Addr {
 	text, _ := durable.ReadBounded(filepath.Join(dir, AddressUnit), 16<<10) // a file that cannot be read was not written by relevo
 	for line := range strings.Lines(string(text)) {
@@ -80,8 +80,9 @@ type Systemd interface {
 	Reload(ctx context.Context) error
 }
 
-// TakeAddressBack stops and deletes [AddressUnit] if that keeps ip, because relevo manages ip again. The address stays
-// on its interface. A unit for another address is left alone, since clients may still use that address.
+// TakeAddressBack stops and deletes [AddressUnit], which has kept the virtual IP ip on this host since relevo was
+// removed, because relevo manages ip again. The address stays on its interface. A unit for another address is left
+// alone, since clients may still use that address.
 func TakeAddressBack(ctx context.Context, manager Systemd, dir string, ip netip.Addr) error {
 	if !ip.IsValid() || KeptAddress(dir) != ip {
 		return nil

@@ -31,13 +31,14 @@ type kubeAPI struct {
 	kubeNode func() string // returns this host's Node name; nil = not known
 	data     *Dataset      // the datastore that the API must serve; nil = not checked
 
-	mu       sync.Mutex
-	client   *kube.Client
-	unproven unprovenTerm
+	mu         sync.Mutex
+	client     *kube.Client
+	lastCanary canaryResult
 }
 
-// unprovenTerm records the outcome of the last canary, so that Healthy can repeat a canary that has not passed.
-type unprovenTerm struct {
+// canaryResult records the outcome of the last canary (a test write to the API), so that Healthy can repeat one that
+// has not passed.
+type canaryResult struct {
 	term uint64
 	err  error // nil = the canary has passed, or none was sent
 	at   time.Time
@@ -57,6 +58,12 @@ func markInconclusive(err error) error {
 	}
 	return err
 }
+
+// Arguments for [kubeAPI.connect].
+const (
+	cachedClient = false
+	freshClient  = true
+)
 
 // connect returns the cached client, and creates it if there is none. With reload it always creates a new client, which
 // reads the credentials again.
@@ -82,15 +89,16 @@ func (k *kubeAPI) connect(reload bool) (*kube.Client, error) {
 // WaitReady waits until the API reports that it is ready. It reloads the credentials, which a promotion may have
 // replaced.
 func (k *kubeAPI) WaitReady(ctx context.Context) error {
-	client, err := k.connect(true)
+	client, err := k.connect(freshClient)
 	if err != nil {
 		return markInconclusive(err)
 	}
 	return markInconclusive(client.WaitReady(ctx))
 }
 
-// Canary repeats the canary every second until it passes, is inconclusive, shows a foreign datastore, or ctx ends. Other
-// failures are retried because an API server that has just started may refuse a request while it is busy.
+// Canary proves that the API works, by writing a test object, the canary. It tries every second until the write passes,
+// is inconclusive, shows that the API serves another datastore than this host's, or ctx ends. Other failures are
+// retried because an API server that has just started may refuse a request while it is busy.
 func (k *kubeAPI) Canary(ctx context.Context, term uint64) error {
 	for {
 		err := k.sendCanary(ctx, term)
@@ -103,10 +111,11 @@ func (k *kubeAPI) Canary(ctx context.Context, term uint64) error {
 	}
 }
 
-// sendCanary writes the canary object once, checks that the API serves this host's datastore, and records the outcome.
+// sendCanary writes the canary, a test object, to the API once. It also checks that the API serves this host's
+// datastore, and records the outcome for Healthy.
 func (k *kubeAPI) sendCanary(ctx context.Context, term uint64) error {
 	var found kube.Canary
-	client, err := k.connect(false)
+	client, err := k.connect(cachedClient)
 	if err == nil {
 		found, err = client.Canary(ctx, k.node, term)
 	}
@@ -116,14 +125,14 @@ func (k *kubeAPI) sendCanary(ctx context.Context, term uint64) error {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.unproven = unprovenTerm{term, err, time.Now()}
+	k.lastCanary = canaryResult{term: term, err: err, at: time.Now()}
 	return err
 }
 
-// Healthy returns nil if the API is ready, its datastore accepts writes, and the last canary has passed. It repeats a
-// canary that has not passed, once per canaryRetryInterval.
+// Healthy returns nil if the API is ready, its datastore accepts writes, and the last canary (the test write of a
+// promotion) has passed. It repeats a canary that has not passed, once per canaryRetryInterval.
 func (k *kubeAPI) Healthy(ctx context.Context) error {
-	client, err := k.connect(false)
+	client, err := k.connect(cachedClient)
 	if err != nil {
 		return markInconclusive(err)
 	}
@@ -143,37 +152,37 @@ func (k *kubeAPI) Healthy(ctx context.Context) error {
 		}
 	}
 	k.mu.Lock()
-	unproven := k.unproven
+	lastCanary := k.lastCanary
 	k.mu.Unlock()
-	if unproven.err != nil && time.Since(unproven.at) >= canaryRetryInterval {
+	if lastCanary.err != nil && time.Since(lastCanary.at) >= canaryRetryInterval {
 		client.Close()
-		return k.retryCanary(ctx, unproven)
+		return k.retryCanary(ctx, lastCanary)
 	}
-	return unproven.err
+	return lastCanary.err
 }
 
-// retryCanary repeats a canary that has not passed. If an admission webhook blocked the last attempt, this attempt gets
-// a short timeout, after which the webhook's error is returned again. Otherwise a webhook that hangs would be mistaken
-// for an API that hangs.
-func (k *kubeAPI) retryCanary(ctx context.Context, unproven unprovenTerm) error {
-	if kube.WebhookOf(unproven.err) == nil {
-		return k.sendCanary(ctx, unproven.term)
+// retryCanary repeats a canary (a test write to the API) that has not passed. If an admission webhook blocked the last
+// attempt, this attempt gets a short timeout, after which the webhook's error is returned again. Otherwise a webhook
+// that hangs would be mistaken for an API that hangs.
+func (k *kubeAPI) retryCanary(ctx context.Context, lastCanary canaryResult) error {
+	if kube.WebhookOf(lastCanary.err) == nil {
+		return k.sendCanary(ctx, lastCanary.term)
 	}
 	ctx, cancel := context.WithTimeout(ctx, kube.Timeout)
 	defer cancel()
-	if err := k.sendCanary(ctx, unproven.term); err == nil || ctx.Err() == nil {
+	if err := k.sendCanary(ctx, lastCanary.term); err == nil || ctx.Err() == nil {
 		return err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.unproven.err = unproven.err
-	return unproven.err
+	k.lastCanary.err = lastCanary.err
+	return lastCanary.err
 }
 
-// AnswersLists reports whether the API server answers list and watch requests. It goes by the readiness check of the server's
-// own informers: once they have listed their objects, other clients can too.
+// AnswersLists reports whether the API server answers list and watch requests. It goes by the readiness check of the
+// server's own informers: once they have listed their objects, other clients can too.
 func (k *kubeAPI) AnswersLists(ctx context.Context) bool {
-	client, err := k.connect(false)
+	client, err := k.connect(cachedClient)
 	if err != nil {
 		return false
 	}
@@ -183,7 +192,7 @@ func (k *kubeAPI) AnswersLists(ctx context.Context) bool {
 
 // Version returns the version of the running API server.
 func (k *kubeAPI) Version(ctx context.Context) (string, error) {
-	client, err := k.connect(false)
+	client, err := k.connect(cachedClient)
 	if err != nil {
 		return "", err
 	}
@@ -192,14 +201,15 @@ func (k *kubeAPI) Version(ctx context.Context) (string, error) {
 
 // Advertised returns the addresses that the API server advertises to the cluster.
 func (k *kubeAPI) Advertised(ctx context.Context) ([]netip.Addr, error) {
-	client, err := k.connect(false)
+	client, err := k.connect(cachedClient)
 	if err != nil {
 		return nil, err
 	}
 	return client.Advertised(ctx)
 }
 
-// ServedCertificates returns the certificate chain that the API server presents to its clients, or nil if the API has no TLS.
+// ServedCertificates returns the certificate chain that the API server presents to its clients, or nil if the API has
+// no TLS.
 func (k *kubeAPI) ServedCertificates(ctx context.Context) ([]*x509.Certificate, error) {
 	apiURL, err := url.Parse(k.cfg.URL)
 	if err != nil || apiURL.Scheme != "https" {
@@ -219,7 +229,7 @@ func (k *kubeAPI) ServedCertificates(ctx context.Context) ([]*x509.Certificate, 
 
 // ServesEarly reports whether clients can use this host's API already, although the promotion has not finished: the host
 // has the virtual IP, if there is one, and the API server answers lists. It is always false on a hot standby, whose API
-// server answers lists before it has the new revisions.
+// server runs before the promotion, and so answers lists from old data.
 func (h *Host) ServesEarly(ctx context.Context) bool {
 	if h.Hot != nil {
 		return false

@@ -34,10 +34,12 @@ type apiGate struct {
 	inspector *controlplane.Inspector
 }
 
-// Shut makes the kernel hold the API's responses, and returns their queue. It reads the ports on each call, since the
-// control plane's settings may change while the agent runs.
+// Shut makes the kernel hold the API's responses until the standbys have confirmed the writes, and returns the queue of
+// those packets. It reads the ports on each call, since the control plane's settings may change while the agent runs.
+// It also deletes the record of [NoteIfUngated].
 func (g apiGate) Shut() (gate.Queue, error) {
-	// A record of unconfirmed writes is obsolete now: the standbys get all earlier writes before they confirm again.
+	// That record says that the API has acknowledged writes without the standbys. It is obsolete now: the standbys get
+	// all earlier writes before they confirm again.
 	_ = os.Remove(ungatedPath)
 	return gate.New(apiPorts(g.candidate, g.inspector.APIPorts())...).Shut()
 }
@@ -48,7 +50,8 @@ type apiFence struct {
 	inspector *controlplane.Inspector
 }
 
-// Until lets the API's ports and the virtual IP send until deadline, with the exceptions in scope.
+// Until sets the kernel fence: the API's ports and the virtual IP may send packets until deadline, the end of the
+// lease. scope can silence the ports at once, or exempt the virtual IP.
 func (f apiFence) Until(deadline lease.Time, scope FenceScope) error {
 	fence := gate.Fence{Ports: apiPorts(f.candidate, f.inspector.LastAPIPorts()), Muted: scope.Muted, Clock: leasefile.Boottime}
 	if vip := f.candidate.VIP; vip != nil && !scope.SparesAddress {
@@ -80,8 +83,12 @@ func (f apiFence) Covers(ctx context.Context) error {
 
 func (apiFence) Intact() bool { return gate.HasFence() }
 
+// Lift removes the fence's rules. stopped means that the control plane has stopped, so its unsent responses must never
+// leave.
 func (apiFence) Lift(stopped bool) error { return gate.Lift(stopped) }
 
+// GuardAddress keeps a standby that borrows the virtual IP from being mistaken for the master, for period. During the
+// first holdResets of that period the address sends no TCP resets. See [gate.AddressGuard].
 func (f apiFence) GuardAddress(period, holdResets time.Duration) error {
 	guard := gate.AddressGuard{VIP: f.candidate.VIP.Address.Addr(), Ports: apiPorts(f.candidate, f.inspector.LastAPIPorts())}
 	return guard.Set(period, holdResets)

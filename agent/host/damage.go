@@ -10,11 +10,12 @@ import (
 	"relevo.dev/relevo/agent/replica/files"
 )
 
-// FindDamage reads the control plane's own datastore and describes its damage, or returns "" if it is intact. An error
-// means that the check itself failed. The verdict is also passed to the source that serves the standbys.
+// FindDamage reads the datastore of this host's control plane (not the replica) and describes its damage, or returns ""
+// if it is intact. An error means that the check itself failed. It also tells d.source, which sends this datastore to
+// the standbys, whether it is damaged.
 //
-// With beforeStart the check is more thorough, and includes the identity. Damage to those files does not affect a
-// running control plane, which has them in memory.
+// With beforeStart the check is more thorough, and includes the files of the identity. Damage to those does not affect
+// a running control plane, which has them in memory.
 func (d *Dataset) FindDamage(ctx context.Context, beforeStart bool) (string, error) {
 	if beforeStart {
 		if err := d.identity.FindDamage(); errors.Is(err, files.ErrDamaged) {

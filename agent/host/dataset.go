@@ -38,7 +38,7 @@ type Dataset struct {
 	stopHotAPIServer func(ctx context.Context) // stops the API server of a hot standby; nil = there is none
 	bootRecord       bootRecord                // tells whether the host went down while the control plane wrote to Path
 	lastCheck        replicaCheck
-	jumped           atomic.Bool // the revisions have jumped, and no canary has passed since
+	jumped           atomic.Bool // Bump has raised the revisions, and no test write to the API has passed since
 	log              *slog.Logger
 	// source keeps Path open to serve it to standbys. It is paused while the file is moved or changed.
 	source interface {
@@ -117,11 +117,11 @@ func (d *Dataset) RebuildTime() time.Duration {
 	return time.Duration(info.Size()/rebuildBytesPerSecond) * time.Second
 }
 
-// canSkipVacuum reports whether kine should start without its VACUUM. That is so in a takeover, because clients are
-// waiting, unless most of the file is free pages. Without this exception, the file would never shrink in a cluster whose
-// every start is a takeover.
+// canSkipVacuum reports whether kine should start without the VACUUM that it normally runs first. It should during a
+// takeover, because clients are waiting. The exception is a file that is mostly free pages, which would otherwise never
+// shrink in a cluster whose every start is a takeover.
 func (d *Dataset) canSkipVacuum(ctx context.Context) bool {
-	if !d.jumped.Load() {
+	if inTakeover := d.jumped.Load(); !inTakeover {
 		return false
 	}
 	mostlyFree, err := kine.MostlyFree(ctx, d.Path)
@@ -138,24 +138,25 @@ func (d *Dataset) File() string { return d.store().ownFile() }
 // store returns the operations for this host's kind of datastore.
 func (d *Dataset) store() store {
 	if d.Etcd != nil {
-		return etcdStore{d.Etcd, d.Copy}
+		return etcdStore{own: d.Etcd, copy: d.Copy}
 	}
-	return kineStore{d.Path, d.Copy, d.DataDir, d.handleKineBump}
+	return kineStore{path: d.Path, copy: d.Copy, dataDir: d.DataDir, handleBump: d.handleKineBump}
 }
 
-// SetAside moves the control plane's own datastore out of the way for the promotion of term, and keeps it. The source stays
-// paused until [Dataset.Bump].
+// SetAside moves the control plane's datastore out of the way, and keeps it, so that the promotion for term can put the
+// replica at its path. Sending the datastore to standbys (d.source) stays paused until [Dataset.Bump].
 func (d *Dataset) SetAside(ctx context.Context, term uint64) error {
 	d.source.Pause()
-	d.source.SetDamaged(false)
-	if err := d.forgetEarlierInstall(ctx, term); err != nil {
+	d.source.SetDamaged(false) // any damage was in the file that is moved away
+	if err := d.forgetEarlierClusterInstall(ctx, term); err != nil {
 		return err
 	}
 	return d.store().setAside(ctx, term)
 }
 
-// Install moves the replicated identity and the replica into place. It returns a description of the identity files that
-// it set aside, or "" if there were none.
+// Install moves the replicated identity and the replica to the paths at which the control plane reads them, and adapts
+// the identity to this host where that is needed (kubeadm). It returns a description of the identity files that it set
+// aside, or "" if there were none.
 func (d *Dataset) Install(ctx context.Context, term uint64) (string, error) {
 	description := ""
 	if len(d.identity.Roots) > 0 {
@@ -190,26 +191,29 @@ func describeAside(installed files.Installed, asideDir string) string {
 	return strings.Join(parts, "; ")
 }
 
-// Bump raises the datastore's revisions for term, by one gap for each term since contentTerm, the term of its data. The
-// new revisions therefore also exceed those of any master in between whose writes were lost. An unknown or implausible
-// contentTerm counts as the previous term.
+// Bump makes the datastore's revision counter jump ahead in the promotion for term, so that no revision is used again
+// that clients may have seen from an earlier master. contentTerm is the term of the master that the data came from. The
+// jump is [kine.Gap] revisions for each term since then, which also covers any master in between whose writes were
+// lost. An unknown or implausible contentTerm counts as the previous term. Bump ends the pause of d.source that
+// [Dataset.SetAside] began.
 func (d *Dataset) Bump(ctx context.Context, term, contentTerm uint64) error {
 	if contentTerm == 0 || contentTerm >= term {
 		contentTerm = term - 1
 	}
 	defer d.source.Resume() // also after an error: the revisions may be raised, and Bump is not called again then
-	if err := d.forgetEarlierJump(ctx, term); err != nil {
+	if err := d.forgetEarlierClusterJump(ctx, term); err != nil {
 		return err
 	}
 	if err := d.store().bump(ctx, term, int64(term-contentTerm)*kine.Gap); err != nil {
 		return err
 	}
 	d.jumped.Store(true)
-	return d.bootRecord.renew() // this gap also covers what an earlier power cut lost
+	return d.bootRecord.renew() // the jump also covers what an earlier power cut lost, so BeforeStart needs no second one
 }
 
-// handleKineBump turns the result of a jump of kine's revisions into the error for the takeover. An unfinished jump
-// becomes [takeover.ErrContinue]. A jump whose compaction failed is logged, and counts as a success.
+// handleKineBump interprets the outcome of raising kine's revisions, and of the compaction that belongs to it.
+// Unfinished work becomes [takeover.ErrContinue], so that the takeover calls the step again. If only the compaction
+// failed, that is logged, the API server of a hot standby is stopped, and the result is nil.
 func (d *Dataset) handleKineBump(ctx context.Context, result kine.Bumped, err error) error {
 	if errors.Is(err, kine.ErrUnfinished) {
 		return fmt.Errorf("%w: %w", takeover.ErrContinue, err)
@@ -235,8 +239,9 @@ func (d *Dataset) CopyTerm(ctx context.Context) (uint64, error) {
 	return notes.Term, err
 }
 
-// DescribeOwn describes the datastore at the control plane's own path. A datastore that cannot be read, or that belongs to
-// another cluster, is described as one that no promotion has installed. An empty file counts as no datastore.
+// DescribeOwn tells whether there is a datastore at the control plane's path, which promotion installed it, and from
+// which term its data is. It reads that from the notes that relevo keeps in the datastore. If those cannot be read, or
+// are of another cluster, only Exists is set. An empty file counts as no datastore.
 func (d *Dataset) DescribeOwn(ctx context.Context) (takeover.OwnData, error) {
 	if info, err := os.Stat(d.File()); err == nil && info.Size() == 0 {
 		return takeover.OwnData{}, nil // the control plane would begin a new cluster in it

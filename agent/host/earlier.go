@@ -11,8 +11,10 @@ import (
 // 1 again, and would mistake the old terms for steps of its own promotions. It would then refuse or skip a jump of the
 // revisions, or serve the old datastore instead of its replica. The functions in this file clear the old terms.
 
-// ForgetTerms clears the terms in the notes of the control plane's stopped datastore, as if no promotion had touched it.
-// The list of jumps stays, since replicas and `relevo diff-lost` use it to find their common history.
+// ForgetTerms clears the term numbers in the notes that relevo keeps in the control plane's datastore, as if no
+// promotion had touched it. A new relevo cluster counts its terms from 1 again, and would mistake the old numbers for
+// its own. The list of revision jumps (Forks) stays, since replicas and `relevo diff-lost` use it to find their common
+// history. The control plane must be stopped.
 func (d *Dataset) ForgetTerms(ctx context.Context) error {
 	notes, err := d.store().ownNotes(ctx)
 	if err != nil || (notes.Installed == 0 && notes.Bumped == 0) {
@@ -24,29 +26,33 @@ func (d *Dataset) ForgetTerms(ctx context.Context) error {
 	return nil
 }
 
-// forgetEarlierJump is called before the revisions jump for term. It clears the datastore's terms if its last jump was
-// made by an earlier cluster.
-func (d *Dataset) forgetEarlierJump(ctx context.Context, term uint64) error {
+// forgetEarlierClusterJump is called before a promotion raises the datastore's revisions for term. If the last such
+// jump was made by an earlier relevo cluster, it clears that cluster's term numbers from the datastore. They would make
+// the promotion refuse or skip its own jump.
+func (d *Dataset) forgetEarlierClusterJump(ctx context.Context, term uint64) error {
 	notes, err := d.store().ownNotes(ctx)
 	if err != nil || notes.Cluster == d.cluster {
 		return nil // the jump reports a datastore that cannot be read
 	}
-	// The datastore of a first master has no cluster ID, so its last jump may be this cluster's.
+	// The datastore of a cluster's first master has no cluster ID. Its last jump counts as this cluster's if it was
+	// made in an earlier term, or by an interrupted promotion for this term.
 	if notes.Cluster == "" && (notes.Bumped < term || (notes.Bumped == term && d.endsAtJump(ctx, notes))) {
 		return nil
 	}
 	return d.ForgetTerms(ctx)
 }
 
-// endsAtJump reports whether nothing was written since the last jump, as after an interrupted promotion.
+// endsAtJump reports whether nothing was written to the datastore since a promotion last raised its revisions, as after
+// an interrupted promotion. notes.Forks lists those jumps, and Gap is the revision at which a jump landed.
 func (d *Dataset) endsAtJump(ctx context.Context, notes revlog.Notes) bool {
 	head, err := d.store().ownHead(ctx)
 	return err == nil && len(notes.Forks) > 0 && head == notes.Forks[len(notes.Forks)-1].Gap
 }
 
-// forgetEarlierInstall is called before the replica is installed for term. It clears the datastore's terms if an earlier
-// cluster installed it in a term with the same number, which would look as if the replica were in place already.
-func (d *Dataset) forgetEarlierInstall(ctx context.Context, term uint64) error {
+// forgetEarlierClusterInstall is called before the replica is installed for term. It clears the term numbers in the
+// datastore if an earlier relevo cluster installed it in a term with the same number. That would look as if the replica
+// were in place already.
+func (d *Dataset) forgetEarlierClusterInstall(ctx context.Context, term uint64) error {
 	notes, err := d.store().ownNotes(ctx)
 	if err != nil || notes.Cluster == d.cluster || notes.Installed != term {
 		return nil // a datastore that cannot be read is set aside as it is

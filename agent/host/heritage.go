@@ -7,9 +7,9 @@ import (
 	"relevo.dev/relevo/agent/replica"
 )
 
-// newHeritage returns what the follower needs to reuse this host's own datastore as its replica after a switchover,
-// instead of fetching everything from the new master.
-func newHeritage(cfg Config, own replica.Movable, source *replica.Source) *replica.FormerDatastore {
+// newFormerDatastore returns what the follower needs to reuse this host's datastore as its replica after this host has
+// handed the mastership over, instead of fetching everything from the new master.
+func newFormerDatastore(cfg Config, own replica.Movable, source *replica.Source) *replica.FormerDatastore {
 	return &replica.FormerDatastore{
 		Own: own, Source: source, SuccessorTimeout: cfg.Config.Candidate.ControlPlane.API.StartTimeout,
 		Handover: func() replica.Handover {
@@ -18,9 +18,10 @@ func newHeritage(cfg Config, own replica.Movable, source *replica.Source) *repli
 	}
 }
 
-// describeHandover tells from the voters' state how ownTerm, the term of this host's own datastore, has ended. It
-// returns the zero Handover if a later term began without this host releasing ownTerm, because the datastore may then
-// have writes that the next master lacks.
+// describeHandover tells whether this host's datastore, which it served as the master of ownTerm, can become its
+// replica. state is the voters' record of the terms. The result is the zero Handover, meaning no, if a later term began
+// without this host releasing ownTerm: the datastore may then have writes that the next master lacks. Succeeded means
+// that a later master has begun to serve.
 func describeHandover(ownTerm uint64, state quorum.State) replica.Handover {
 	released := slices.ContainsFunc(state.History, func(c quorum.Change) bool { return c.Term == ownTerm+1 && c.Released })
 	if state.Term > ownTerm && !released {

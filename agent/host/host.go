@@ -84,7 +84,8 @@ type Host struct {
 	// Restarting reports whether the agent that is being stopped starts again at once, as in an
 	// upgrade. The control plane is left alone then. nil: it never does.
 	Restarting func(ctx context.Context) bool
-	// UngatedTerm returns the term that [NoteIfUngated] has recorded; 0 = none. nil: there never is one.
+	// UngatedTerm returns the term in which the API ran without the gate's rule, as [NoteIfUngated] has recorded it; 0
+	// = none. nil: there never is one.
 	UngatedTerm func() uint64
 	// Inhibitors lists the programs that currently ask logind not to restart this host. nil: not known.
 	Inhibitors func(ctx context.Context) ([]string, error)
@@ -119,15 +120,15 @@ func New(cfg Config) (*Host, error) {
 	data.identity.Named = inspector.ReferencedFiles
 	data.adaptSettings = func(ctx context.Context) { adaptSettingsToHost(ctx, cfg, inspector) }
 	unitConfig := controlplane.Config{
-		Units:          candidate.ControlPlane.Units,
-		StandbyUnits:   candidate.ControlPlane.StandbyUnits,
-		StandbyIfThere: kind.OneProgram,
-		Manager:        manager,
-		Exec:           manager.Exec,
-		LeaseCommand:   "/usr/bin/relevo lease held",
-		LeaseFiles:     []string{leasefile.DefaultPath},
-		DropInDir:      "/etc/systemd/system",
-		Log:            cfg.Log,
+		Units:                   candidate.ControlPlane.Units,
+		StandbyUnits:            candidate.ControlPlane.StandbyUnits,
+		SkipMissingStandbyUnits: kind.OneProgram,
+		Manager:                 manager,
+		Exec:                    manager.Exec,
+		LeaseCommand:            "/usr/bin/relevo lease held",
+		LeaseFiles:              []string{leasefile.DefaultPath},
+		DropInDir:               "/etc/systemd/system",
+		Log:                     cfg.Log,
 	}
 	if kind.OneProgram {
 		unitConfig.EnvironmentFile = systemd.StartEnvironment
@@ -142,7 +143,8 @@ func New(cfg Config) (*Host, error) {
 	if standby != nil {
 		unitConfig.Hot = standby
 		unitConfig.LeaseFiles = append(unitConfig.LeaseFiles, hotstandby.MarkPath)
-		data.stopHotAPIServer = func(ctx context.Context) { standby.Hold(ctx, false) }
+		const reuseAPIServer = false
+		data.stopHotAPIServer = func(ctx context.Context) { standby.Hold(ctx, reuseAPIServer) }
 	}
 	units := controlplane.New(unitConfig)
 	api := &kubeAPI{cfg: candidate.ControlPlane.API, node: cfg.Node, kubeNode: cfg.Cluster.KubernetesNode, data: data}
@@ -151,10 +153,10 @@ func New(cfg Config) (*Host, error) {
 		ControlPlane: recordedUnits{units},
 		Data:         data,
 		API:          api,
-		Kubernetes:   &kubeCluster{api, controllerUnits(candidate.ControlPlane), kind, time.Now},
+		Kubernetes:   &kubeCluster{api: api, units: controllerUnits(candidate.ControlPlane), kind: kind, now: time.Now},
 		Follower:     follower,
 		Inspector:    inspector,
-		Identity:     &Identity{source.Identity(), follower.Identity()},
+		Identity:     &Identity{Scan: source.Identity(), Mirror: follower.Identity()},
 		Source:       source,
 		Gate:         apiGate{gate.New(), candidate, inspector},
 		Copy:         follower,
@@ -166,7 +168,7 @@ func New(cfg Config) (*Host, error) {
 			replicaPath: follower.CopyPath(),
 			mirrorDir:   follower.MirrorDir(),
 			systemd:     manager,
-			board:       func() kubeadm.Board { return kubeadmBoard(cfg) },
+			board:       func() kubeadm.Board { return kubeadmNameAndAddress(cfg) },
 		},
 		Saver:             saver{cfg, follower, source, inspector, manager},
 		LeaseFile:         leaseFile,
@@ -192,7 +194,7 @@ func New(cfg Config) (*Host, error) {
 			recordWorkerState(ctx, cfg)
 			if kind.OneProgram { // on a standby, the k3s agent needs this host's address too
 				adaptSettingsToHost(ctx, cfg, inspector)
-				inspector.APIPorts() // reads the ports now: the first renewal needs them, and must not wait for the disk
+				inspector.APIPorts() // caches the ports: the first renewal of the lease needs them, and must not wait for the disk
 			}
 			if kind.Pods {
 				if err := prepareKubeadm(ctx, manager, candidate.ControlPlane, cfg.Log); err != nil {
@@ -212,20 +214,20 @@ func New(cfg Config) (*Host, error) {
 	if candidate.VIP != nil {
 		leaseFile.vip = candidate.VIP.Address.Addr()
 		address, err := vip.New(vip.Config{
-			Prefix:     candidate.VIP.Address,
-			Interface:  candidate.VIP.Interface,
-			Usual:      cfg.Interface,
-			UsualNamed: cfg.Config.Interface != "",
-			Service:    vip.SocketPath,
-			Leased:     holdsLease,
-			Log:        cfg.Log,
+			Prefix:          candidate.VIP.Address,
+			Interface:       candidate.VIP.Interface,
+			Usual:           cfg.Interface,
+			UsualConfigured: cfg.Config.Interface != "",
+			SocketService:   vip.SocketPath,
+			HoldsLease:      holdsLease,
+			Log:             cfg.Log,
 		})
 		if err != nil {
 			return nil, err
 		}
 		host.Address = address
 		host.Clients = vip.NewClients(netip.AddrPortFrom(address.IP(), uint16(candidate.VIP.Port)), vip.SocketPath)
-		if standby != nil { // without hot standbys, clients have to wait longer in any case
+		if standby != nil { // only a hot standby takes over so fast that resetting the clients saves them time
 			host.BeforeSwitchover = func(ctx context.Context) error {
 				return hotstandby.Refuse(ctx, address.IP(), address.AllHardwareAddrs())
 			}
@@ -271,7 +273,7 @@ func NewData(cfg Config, extraFiles func() []string) (*replica.Source, *replica.
 		SyncEvery:            cfg.Config.Candidate.Replica.SyncInterval,
 		Applied:              cp.Applied(),
 		JournalDir:           cfg.ReplicaJournal,
-		FormerDatastore:      newHeritage(cfg, store.own, source),
+		FormerDatastore:      newFormerDatastore(cfg, store.own, source),
 		CommitsLastingWrites: func() bool { return cfg.Cluster.Live.Load().IsSynchronous() },
 	})
 	data := DatasetOf(cfg.Config)
@@ -281,9 +283,9 @@ func NewData(cfg Config, extraFiles func() []string) (*replica.Source, *replica.
 	data.caFile = cp.API.CAFile
 	data.source = source
 	if traitsOf(cp).Pods {
-		data.localize = func() error { return kubeadm.Localize(kubeadm.Dir, kubeadmBoard(cfg)) }
+		data.localize = func() error { return kubeadm.Localize(kubeadm.Dir, kubeadmNameAndAddress(cfg)) }
 	}
-	data.bootRecord = bootRecord{filepath.Join(cfg.Config.DataDir, "running"), bootID}
+	data.bootRecord = bootRecord{path: filepath.Join(cfg.Config.DataDir, "running"), boot: bootID}
 	data.log = cfg.Log
 	return source, follower, data
 }
@@ -296,7 +298,8 @@ func DatasetOf(c *config.Config) *Dataset {
 	return &Dataset{Path: cp.Datastore.Path, DataDir: cp.DataDir, Copy: filepath.Join(c.DataDir, "replica", store.copies.File()), Etcd: store.etcd}
 }
 
-// DatastorePlaces returns the paths of this host's own datastore and of its replica, beside which old datastores are set aside.
+// DatastorePlaces returns the paths of this host's own datastore and of its replica, beside which old datastores are
+// set aside.
 func DatastorePlaces(c *config.Config) lost.Places {
 	cp := c.Candidate.ControlPlane
 	return lost.Places{Datastore: cp.Datastore.Data(), Copy: DatasetOf(c).Copy, Store: datastoreOf(cp).lost}

@@ -19,9 +19,10 @@ const (
 	hotStandbyProcessors = 4
 )
 
-// newHotStandby returns the hot standby of this host, or nil if it is not to have one. Only own units with kine can run
-// on a standby: k3s contains its datastore in the same program, and an etcd would accept writes. whyNot is set if the
-// only obstacle is too little memory or too few processors.
+// newHotStandby returns the component that keeps an API server running on this host's replica for a faster takeover, or
+// nil if the host is not to have one. That works only for a control plane of separate units with kine: k3s contains its
+// datastore in the same program, and an etcd would accept writes. whyNot is set if the only obstacle is too little
+// memory or too few processors.
 func newHotStandby(cfg Config, manager *systemd.Manager, follower *replica.Follower) (standby *hotstandby.Standby, whyNot string) {
 	candidate := cfg.Config.Candidate
 	cp := candidate.ControlPlane

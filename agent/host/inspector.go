@@ -44,10 +44,10 @@ func ownAddressInNetwork(vip netip.Prefix) netip.Addr {
 	return netip.Addr{}
 }
 
-// ownNetwork returns the address, with its prefix length, that this host's control plane should use as its own. That is
+// ownAddress returns the address, with its prefix length, that this host's control plane should use as its own. That is
 // the host's address in the virtual IP's network, or else the configured address to advertise, or else the address of
-// the agent's interface.
-func ownNetwork(cfg Config) netip.Prefix {
+// the interface that relevo's agent uses.
+func ownAddress(cfg Config) netip.Prefix {
 	if vip := cfg.Config.Candidate.VIP; vip != nil {
 		if addr := ownAddressInNetwork(vip.Address); addr.IsValid() {
 			return netip.PrefixFrom(addr, vip.Address.Bits())
@@ -67,7 +67,7 @@ func adaptSettingsToHost(ctx context.Context, cfg Config, inspector *controlplan
 		found, err := HasAddress(addr)
 		return found || err != nil
 	}
-	if err := inspector.AdaptToHost(ctx, ownNetwork(cfg), mayHaveAddress); err != nil {
+	if err := inspector.AdaptToHost(ctx, ownAddress(cfg), mayHaveAddress); err != nil {
 		cfg.Log.Warn("the settings of the control plane may not fit this host", "err", err)
 	}
 }

@@ -16,9 +16,9 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// kubeadmBoard returns the Node name and the address by which kubeadm's files refer to this host.
-func kubeadmBoard(cfg Config) kubeadm.Board {
-	return kubeadm.Board{Name: cfg.Cluster.KubernetesNode(), Address: ownNetwork(cfg).Addr()}
+// kubeadmNameAndAddress returns the Node name and the address by which kubeadm's files refer to this host.
+func kubeadmNameAndAddress(cfg Config) kubeadm.Board {
+	return kubeadm.Board{Name: cfg.Cluster.KubernetesNode(), Address: ownAddress(cfg).Addr()}
 }
 
 // traitsOf returns how the configured kind of control plane behaves.
@@ -26,8 +26,8 @@ func traitsOf(cp config.ControlPlane) controlplane.Traits {
 	return controlplane.KindOf(cp.Kind).Traits()
 }
 
-// controllerUnits returns the units whose leader-election Leases a new master may clear. kubeadm's components are pods,
-// but their Leases are named alike, so they are listed as if they were units.
+// controllerUnits returns the units whose leader-election Leases a new master may clear. The Lease NAME belongs to the
+// unit NAME.service. kubeadm's components are pods, so they are listed under such unit names.
 func controllerUnits(cp config.ControlPlane) []string {
 	if !traitsOf(cp).Pods {
 		return cp.Units
@@ -48,9 +48,10 @@ const (
 		"# Removing the package removes this file.\n[Service]\nExecStartPre=/usr/bin/relevo static-pods guard\n"
 )
 
-// prepareKubeadm installs the drop-in that keeps the kubelet from starting the control plane without the lease, and
-// starts the unit that watches the static pods. If kubeadm's control plane is already running when relevo first starts
-// here, relevo's unit for it is started too, so that the pods keep running.
+// prepareKubeadm installs the drop-in that keeps the kubelet from starting the control plane without the lease, creates
+// the directories for etcd's data and the manifests, and starts the unit that watches the static pods. If kubeadm's
+// control plane is already running when relevo first starts here, relevo's unit for it is started too, so that the pods
+// keep running.
 func prepareKubeadm(ctx context.Context, manager *systemd.Manager, cp config.ControlPlane, log *slog.Logger) error {
 	_, dropInErr := os.Lstat(filepath.Join(systemdDir, kubeadm.Unit+".d", "50-relevo.conf"))
 	_, manifestErr := os.Lstat(kubeadm.Manifest(kubeadm.Dir, "kube-apiserver"))

@@ -59,7 +59,7 @@ func kubeletUnit(ctx context.Context, candidate *config.Candidate, isMaster bool
 	}
 	// k3s's uninstaller leaves this directory, so it also shows a worker whose unit is gone.
 	_, err := os.Stat("/etc/rancher/node")
-	if candidate == nil && err == nil {
+	if hasRunK3s := err == nil; candidate == nil && hasRunK3s {
 		if found := DetectKubernetes(ctx); found.Unit != kubeadm.KubeletUnit {
 			return cmp.Or(found.Standby, "k3s-agent.service")
 		}
@@ -70,8 +70,9 @@ func kubeletUnit(ctx context.Context, candidate *config.Candidate, isMaster bool
 	return kubeadm.KubeletUnit
 }
 
-// describeKubelet derives a Kubelet from systemd's state of unit. It returns the zero Kubelet if systemd does not
-// answer.
+// describeKubelet tells from systemd's state whether unit, which runs this host's kubelet, is absent, stopped, or in
+// transition (just started, about to start, or the host shuts down). State stays "" for a unit that has run for a while
+// or is in a crash loop. The result is the zero Kubelet if systemd does not answer.
 func describeKubelet(ctx context.Context, units controlplane.UnitReader, unit string) Kubelet {
 	state, err := units.State(ctx, unit)
 	if err != nil {

@@ -23,8 +23,8 @@ type Kubernetes interface {
 	Nodes(ctx context.Context) ([]kube.Node, error)
 	// LostHosts lists the hosts, by relevo's names, whose Node objects are marked as lost.
 	LostHosts(ctx context.Context) ([]string, error)
-	// MarkOutOfService marks the Node of a host as out of service, so that Kubernetes frees its pods and volumes. If no Node
-	// has the host's name, the Node with the address addr is taken. MarkOff refuses while the host answers.
+	// MarkOutOfService marks the Node of a host as out of service, so that Kubernetes frees its pods and volumes. If no
+	// Node has the host's name, the Node with the address addr is taken. It refuses while the host answers.
 	MarkOutOfService(ctx context.Context, host, addr, why string) error
 	// LostHostAnswers reports whether a host whose Node is marked as lost answers at that Node's address.
 	LostHostAnswers(ctx context.Context, host string) bool
@@ -40,8 +40,9 @@ type kubeCluster struct {
 	now   func() time.Time
 }
 
-// nodeNames maps relevo's names of hosts to their Node names, which masters record in the canary object. A host without
-// such a record maps to its own name. The map is complete even if there is an error.
+// nodeNames maps relevo's names of hosts to their Node names, which each master records in Kubernetes with the test
+// write of its promotion. A host without such a record maps to its own name. The map is complete even if there is an
+// error.
 func (k *kubeCluster) nodeNames(ctx context.Context, client *kube.Client, hosts ...string) (map[string]string, error) {
 	recorded, err := client.NodeNames(ctx)
 	names := map[string]string{}
@@ -55,12 +56,13 @@ func (k *kubeCluster) nodeNames(ctx context.Context, client *kube.Client, hosts 
 }
 
 // ClearLeases frees the leader-election Leases whose holders are certainly gone (see [reasonToClear]), so that this
-// host's controllers need not wait for them to expire. It returns a description of what it cleared.
+// host's controllers need not wait for them to expire. succession names the earlier masters. It returns a description
+// of what it cleared.
 func (k *kubeCluster) ClearLeases(ctx context.Context, succession takeover.Succession) (string, error) {
 	if len(succession.Holders) == 0 {
 		return "", nil
 	}
-	client, err := k.api.connect(false)
+	client, err := k.api.connect(cachedClient)
 	if err != nil {
 		return "", err
 	}
@@ -122,10 +124,10 @@ func (k *kubeCluster) moveServerLabels(ctx context.Context, client *kube.Client,
 	var errs []error
 	role := kube.RoleOfK3s
 	switch {
-	case k.kind.Pods:
+	case k.kind.Pods: // kubeadm
 		role = kube.RoleOfKubeadm
 		errs = append(errs, client.Server(ctx, k.api.kubeNode()))
-	case !k.kind.OneProgram:
+	case !k.kind.OneProgram: // neither kubeadm nor k3s, so there are no such labels
 		return nil, nil
 	}
 	for _, host := range slices.Sorted(maps.Keys(names)) {
@@ -139,10 +141,10 @@ func (k *kubeCluster) moveServerLabels(ctx context.Context, client *kube.Client,
 }
 
 // MarkLost updates the Nodes after a promotion. It removes the mark "lost" from this host's Node, and the control-plane
-// labels from those of earlier masters. If the previous master did not release its term, it marks that Node as lost. It
-// returns a description of the changes.
+// labels from those of earlier masters. If the change was no planned switchover, it marks the previous master's Node as
+// lost. It returns a description of the changes.
 func (k *kubeCluster) MarkLost(ctx context.Context, succession takeover.Succession) (string, error) {
-	client, err := k.api.connect(false)
+	client, err := k.api.connect(cachedClient)
 	if err != nil {
 		return "", err
 	}
@@ -179,7 +181,7 @@ func (k *kubeCluster) MarkLost(ctx context.Context, succession takeover.Successi
 }
 
 func (k *kubeCluster) Nodes(ctx context.Context) ([]kube.Node, error) {
-	client, err := k.api.connect(false)
+	client, err := k.api.connect(cachedClient)
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +190,7 @@ func (k *kubeCluster) Nodes(ctx context.Context) ([]kube.Node, error) {
 
 // LostHosts returns relevo's names of the hosts whose Nodes are marked as lost, sorted.
 func (k *kubeCluster) LostHosts(ctx context.Context) ([]string, error) {
-	client, err := k.api.connect(false)
+	client, err := k.api.connect(cachedClient)
 	if err != nil {
 		return nil, err
 	}
@@ -196,10 +198,11 @@ func (k *kubeCluster) LostHosts(ctx context.Context) ([]string, error) {
 	return slices.Sorted(maps.Keys(lost)), err
 }
 
-// MarkOutOfService marks a host's Node as out of service; see [Kubernetes]. It refuses while the host answers, because two pods
-// could then write the same data.
+// MarkOutOfService marks a host's Node as out of service, so that Kubernetes frees its pods and volumes. It finds the
+// Node by the host's name, or else by the address addr. It refuses while the host answers, because two pods could then
+// write the same data.
 func (k *kubeCluster) MarkOutOfService(ctx context.Context, host, addr, why string) error {
-	client, err := k.api.connect(false)
+	client, err := k.api.connect(cachedClient)
 	if err != nil {
 		return err
 	}
@@ -224,7 +227,8 @@ func (k *kubeCluster) MarkOutOfService(ctx context.Context, host, addr, why stri
 // kubeletAnswers reports whether the host at addr is on, by connecting to the kubelet's port. A refused connection
 // counts as an answer.
 func kubeletAnswers(ctx context.Context, addr string) bool {
-	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", net.JoinHostPort(addr, "10250"))
+	const kubeletPort = "10250"
+	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", net.JoinHostPort(addr, kubeletPort))
 	if err == nil {
 		conn.Close()
 	}
@@ -233,7 +237,7 @@ func kubeletAnswers(ctx context.Context, addr string) bool {
 
 // LostHostAnswers reports whether a host whose Node is marked as lost answers at that Node's address.
 func (k *kubeCluster) LostHostAnswers(ctx context.Context, host string) bool {
-	client, err := k.api.connect(false)
+	client, err := k.api.connect(cachedClient)
 	if err != nil {
 		return false
 	}
@@ -243,7 +247,7 @@ func (k *kubeCluster) LostHostAnswers(ctx context.Context, host string) bool {
 
 // UnmarkLost removes the mark "lost" from the Node of a host that is back. It does nothing if the Node has no such mark.
 func (k *kubeCluster) UnmarkLost(ctx context.Context, host string) error {
-	client, err := k.api.connect(false)
+	client, err := k.api.connect(cachedClient)
 	if err != nil {
 		return err
 	}

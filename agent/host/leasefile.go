@@ -22,7 +22,8 @@ type LeaseFile struct {
 	vip        netip.Addr // the virtual IP, which is recorded with the lease; the zero Addr = none
 }
 
-// Write records that this host holds the lease of term until deadline. mayStart allows the units to start.
+// Write records that this host holds the lease of term until deadline. mayStart allows the control plane's units to
+// start.
 func (f *LeaseFile) Write(term uint64, deadline lease.Time, mayStart bool) error {
 	return leasefile.Write(f.Path, leasefile.Lease{
 		Node:     f.Node,
@@ -38,13 +39,15 @@ func (f *LeaseFile) Write(term uint64, deadline lease.Time, mayStart bool) error
 // Remove deletes the recorded lease.
 func (f *LeaseFile) Remove() error { return leasefile.Remove(f.Path) }
 
-// AllowWait records whether the units may keep running after the lease has ended, while the kernel silences them.
+// AllowWait records whether the control plane's units may keep running after the lease has ended, to wait for its
+// renewal while the kernel fence silences the API.
 func (f *LeaseFile) AllowWait(allowed bool) error { return leasefile.AllowWait(f.Path, allowed) }
 
-// MayWait reports whether the units may keep running after the lease has ended; see [LeaseFile.AllowWait].
+// MayWait reports whether the control plane's units may keep running after the lease has ended, to wait for its renewal
+// while the kernel fence silences the API.
 func (f *LeaseFile) MayWait() bool { return leasefile.MayWait(f.Path) }
 
-// BarUnits records whether the units must stay down although this host has the lease.
+// BarUnits records whether the control plane's units must stay down although this host has the lease.
 func (f *LeaseFile) BarUnits(barred bool) error { return leasefile.BarUnits(f.Path, barred) }
 
 // Read returns the recorded lease, or the zero Lease if there is none. It fails if the file names another host.
@@ -74,7 +77,8 @@ const (
 	minFreeRunInodes = 256
 )
 
-// ReserveRun reserves space in /run for the lease file, and reports whether enough is left for other programs.
+// ReserveRun reserves space in /run for the lease file, and reports whether enough is left for other programs. It does
+// nothing if the lease is not kept in a file, as in tests.
 func (h *Host) ReserveRun() (space RunSpace) {
 	file, isFile := h.LeaseFile.(*LeaseFile)
 	if !isFile {

@@ -9,7 +9,9 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// DetectKubernetes detects the Kubernetes installation on this host, from its files, from systemd, and from a running etcd.
+// DetectKubernetes detects the Kubernetes installation on this host, from its files, from systemd, and from a running
+// etcd. The virtual IP of a removed installation of relevo, if there is one, becomes the first known address of the
+// API.
 func DetectKubernetes(ctx context.Context) detect.Found {
 	manager := systemd.NewManager()
 	defer manager.Close()

@@ -16,8 +16,8 @@ import (
 
 // MachineID returns a number, never 0, that distinguishes this machine from one that runs a copy of its SD card. The
 // number is a hash of the hardware's IDs: the serial number of a Raspberry Pi (device tree), the UUID of a PC (DMI,
-// which only root can read), and mac. A host whose network interface is replaced counts as another machine, and waits
-// for the lease as another host would. root is "/" except in tests.
+// which only root can read), and mac. A host whose network interface is replaced counts as another machine, so it
+// cannot continue the lease that it held before. root is "/" except in tests.
 func MachineID(root string, mac net.HardwareAddr) (uint64, error) {
 	hash := sha256.New()
 	found := 0
@@ -35,7 +35,7 @@ func MachineID(root string, mac net.HardwareAddr) (uint64, error) {
 	if found == 0 {
 		return 0, errors.New("this machine cannot be told from a copy of its disk: it has no serial number, no UUID and no network address; check `interface` in relevo.yaml")
 	}
-	return binary.LittleEndian.Uint64(hash.Sum(nil)) | 1, nil
+	return binary.LittleEndian.Uint64(hash.Sum(nil)) | 1, nil // the lowest bit keeps it from being 0
 }
 
 // readShortFile returns the first 128 bytes of a file, trimmed of white space and NULs, or "" if it cannot be read.

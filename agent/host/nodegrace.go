@@ -17,7 +17,8 @@ type nodeGrace struct {
 	inspector *controlplane.Inspector
 }
 
-// Reserve keeps all processes of this host except relevo from the API's ports for period.
+// Reserve blocks the API's ports for all processes of this host except relevo, for period. That keeps the controller
+// manager from declaring Nodes lost after the API was silenced, until Renew has given them a new grace period.
 func (g nodeGrace) Reserve(period time.Duration) error {
 	return gate.ReservePorts(apiPorts(g.candidate, g.inspector.LastAPIPorts()), kube.SocketPriority, period)
 }

@@ -24,7 +24,8 @@ import (
 type ControlPlane interface {
 	takeover.ControlPlane
 	Check(ctx context.Context) error // fails if systemd does not know one of the units
-	// FindIntervention reports whether a person has stopped or restarted the units; see [controlplane.Units.FindIntervention].
+	// FindIntervention reports whether a person has stopped or restarted the units; see
+	// [controlplane.Units.FindIntervention].
 	FindIntervention(ctx context.Context, within time.Duration) (what controlplane.Intervention, failed bool)
 }
 
@@ -213,16 +214,16 @@ type FenceScope struct {
 
 // Hot keeps the API server of a standby running on the replica. See package hotstandby.
 type Hot interface {
-	Warm(ctx context.Context) error
-	Hold(ctx context.Context, use bool)
-	Cool(ctx context.Context) error
-	Hot() (hot bool, memory int64, why string)
+	Warm(ctx context.Context) error            // starts the API server on the replica, or checks the running one
+	Hold(ctx context.Context, reuse bool)      // pauses it for a takeover, or, without reuse, ends it
+	Cool(ctx context.Context) error            // ends it
+	Hot() (hot bool, memory int64, why string) // whether it runs, its memory in bytes, and why the last Warm failed
 }
 
 // inspector inspects this host's control plane.
 type inspector interface {
 	Look(ctx context.Context) (controlplane.Facts, []controlplane.Obstacle)
-	// Gone returns why a unit neither runs nor can be started; nil = there is no such unit.
+	// Gone returns an obstacle for the first unit that is down and cannot be started; nil = all run or can start.
 	Gone(ctx context.Context) *controlplane.Obstacle
 	// CheckMasterFiles returns the obstacles to running with the replicated identity, whose files readFile reads.
 	CheckMasterFiles(ctx context.Context, readFile func(path string) ([]byte, error)) []controlplane.Obstacle

@@ -13,11 +13,13 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// BeforeStart prepares the datastore for a start of the control plane, and records that it is in use during this boot.
+// BeforeStart is called before the control plane starts, or, with running, when it was found running. Before a real
+// start it adapts the settings to this host, and repairs the file with relevo's notes beside etcd's database. It then
+// records that the datastore is in use during this boot.
 //
-// If the host went down while the control plane was running, BeforeStart raises the revisions, because the newest ones, which
-// clients have seen, may not have reached the disk. That is impossible if the control plane is running already. The
-// record of the earlier boot then stays, so that the next start finds it.
+// If the host went down while the control plane was running, BeforeStart raises the revisions, because the newest ones,
+// which clients have seen, may not have reached the disk. That is impossible if the control plane is running already.
+// The record of the earlier boot then stays, so that the next start finds it.
 func (d *Dataset) BeforeStart(ctx context.Context, term uint64, running bool) error {
 	if d.adaptSettings != nil && !running {
 		d.adaptSettings(ctx)
@@ -57,7 +59,7 @@ func (d *Dataset) bumpAfterPowerCut(ctx context.Context, term uint64, boot strin
 	}
 	d.source.Pause()
 	defer d.source.Resume()
-	if err := d.forgetEarlierJump(ctx, term); err != nil {
+	if err := d.forgetEarlierClusterJump(ctx, term); err != nil {
 		return err
 	}
 	from, to, err := d.store().bumpAfterPowerCut(ctx, term, boot)
@@ -68,8 +70,8 @@ func (d *Dataset) bumpAfterPowerCut(ctx context.Context, term uint64, boot strin
 	return nil
 }
 
-// AfterStop is called after the control plane has stopped. It syncs the datastore, and then deletes the record that it is in
-// use. The record of an earlier boot stays, because the revisions still have to be raised for it.
+// AfterStop is called after the control plane has stopped. It syncs the datastore, and then deletes the record that it
+// is in use. The record of an earlier boot stays, because the revisions still have to be raised for it.
 func (d *Dataset) AfterStop(context.Context) error {
 	currentBoot, recordedBoot, err := d.bootRecord.read()
 	if err != nil || recordedBoot != currentBoot {
@@ -93,8 +95,8 @@ type bootRecord struct {
 
 func bootID() (string, error) { return health.BootID("/") }
 
-// read returns the ID of the current boot, and the ID in the file. recorded is "" if the control plane was stopped
-// cleanly.
+// read returns the ID of the current boot, and the ID of the boot in which the control plane was last started, from the
+// file. recorded is "" if the control plane was stopped cleanly since.
 func (r *bootRecord) read() (current, recorded string, err error) {
 	if current, err = r.boot(); err != nil {
 		return "", "", err
@@ -120,7 +122,7 @@ func (r *bootRecord) write(boot string) error {
 	return nil
 }
 
-// renew records the current boot, in place of any earlier one.
+// renew writes the ID of the current boot to the file, in place of any earlier one.
 func (r *bootRecord) renew() error {
 	boot, err := r.boot()
 	if err != nil {

@@ -27,7 +27,8 @@ type replicaCheck struct {
 	cancel atomic.Pointer[context.CancelCauseFunc] // cancels the latest check
 }
 
-// Precheck does the slow parts of [Dataset.Verify] while the follower still runs. It changes nothing.
+// Precheck does the slow parts of [Dataset.Verify] ahead of a takeover, while replication still runs: it checks the
+// certificates and, for kine, every page of the replica. It changes nothing on disk.
 func (d *Dataset) Precheck(ctx context.Context) error {
 	err := d.CheckCertificates(time.Now())
 	if d.Etcd != nil {
@@ -37,9 +38,9 @@ func (d *Dataset) Precheck(ctx context.Context) error {
 	return errors.Join(err, copyErr)
 }
 
-// verifyWithinDeadline is verifyCopy, limited to three quarters of the time that ctx has left. A replica that is too
-// large to check in that time is accepted: the follower checked it when it opened it, and no other standby has a
-// smaller one.
+// verifyWithinDeadline checks the replica's pages with verifyCopy, but cancels the check, or one that Precheck has
+// begun, after three quarters of the time that ctx has left. A replica that is too large to check in that time is
+// accepted: the follower checked it when it opened it, and no other standby has a smaller one.
 func (d *Dataset) verifyWithinDeadline(ctx context.Context, s store) (revlog.Notes, error) {
 	if deadline, limited := ctx.Deadline(); limited {
 		timer := time.AfterFunc(time.Until(deadline)/4*3, func() {
@@ -52,8 +53,9 @@ func (d *Dataset) verifyWithinDeadline(ctx context.Context, s store) (revlog.Not
 	return d.verifyCopy(ctx, s)
 }
 
-// verifyCopy checks every page of the replica, and returns its notes. It skips the check if the same file has passed one
-// within precheckValidity. A check that is cancelled with errOutOfTime counts as passed.
+// verifyCopy checks every page of the replica, and returns the notes that relevo keeps in it, such as its term. It
+// skips the check if the same file has passed one within precheckValidity. A check that is cancelled with errOutOfTime
+// counts as passed.
 func (d *Dataset) verifyCopy(ctx context.Context, s store) (revlog.Notes, error) {
 	check := &d.lastCheck
 	check.mu.Lock()

@@ -18,8 +18,8 @@ import (
 
 // prepare runs when the agent starts. It cleans up after the previous agent (the API server of a hot standby, and a
 // virtual IP that is no longer configured) and after an earlier removal of relevo ([AddressUnit]). Then it installs the
-// drop-ins that bind the control plane's units to the lease. It fails if a unit that runs on the lease is no longer
-// configured.
+// drop-ins that bind the control plane's units to the lease. It fails if a unit that was started under this host's
+// lease still runs, but is no longer configured.
 func prepare(ctx context.Context, controlPlane *controlplane.Units, manager *systemd.Manager, units []string, configuredVIP netip.Addr, log *slog.Logger) error {
 	if err := hotstandby.Clean(ctx, manager); err != nil {
 		return fmt.Errorf("end the API server that ran for the standby: %w", err)
@@ -43,19 +43,20 @@ func prepare(ctx context.Context, controlPlane *controlplane.Units, manager *sys
 	return controlPlane.InstallDropIns(ctx)
 }
 
-// CheckUnits returns the error with which an agent on this host would refuse to start with these units, or nil.
+// CheckUnits checks a new list of control-plane units before the agent restarts with it. It returns an error if this
+// host is the master and a running unit is missing from the list, since the agent would then refuse to start.
 func CheckUnits(ctx context.Context, units []string) error {
 	recorded, err := leasefile.Read(leasefile.DefaultPath)
 	if err != nil {
-		return nil // without a lease, no unit runs on one
+		return nil // this host is not the master
 	}
 	manager := systemd.NewManager()
 	defer manager.Close()
 	return refuseChangedUnits(ctx, manager, recorded, units)
 }
 
-// formerVIP returns the virtual IP that an agent with another configuration has put on this host, or the zero Addr if
-// there is none. The recorded lease names that address, since a host without the lease has no virtual IP.
+// formerVIP returns the virtual IP in the recorded lease if the configuration no longer has that address, and otherwise
+// the zero Addr. The previous agent has put such an address on this host, and it has to be removed.
 func formerVIP(recorded leasefile.Lease, configured netip.Addr) netip.Addr {
 	if recorded.VIP == configured {
 		return netip.Addr{}

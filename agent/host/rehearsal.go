@@ -31,7 +31,7 @@ type sandboxRehearser struct {
 	cfg         *config.Config
 	unit        string                                       // the name of the sandbox's unit, without .service
 	parentDir   string                                       // where the rehearsal creates its working directories
-	serve       func(context.Context, rehearse.Served) error // keeps the sandbox serving, see [rehearse.Config]; may be nil
+	serve       func(context.Context, rehearse.Served) error // if not nil, the sandbox's API keeps running until it returns
 	replicaPath string                                       // the replica's database file
 	mirrorDir   string                                       // directory with the replicated identity
 	systemd     *systemd.Manager
@@ -54,13 +54,16 @@ func (r *sandboxRehearser) Clean(ctx context.Context) error {
 
 // Rehearse tries the promotion for term on a copy of the replica, and starts the control plane on it in the sandbox. If
 // the control plane's command lines cannot be determined, only the database is tested, and the report says why.
+//
+// Normally the sandbox ends as soon as its API is ready. If r.serve is set, so that a user can look into a backup, the
+// API keeps running until r.serve returns.
 func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.Report {
 	cp := r.cfg.Candidate.ControlPlane
 	memory := r.cfg.Candidate.Rehearsal.Memory
 	startTimeout := cp.API.StartTimeout
 	sandbox := systemd.Sandbox{Name: r.unit, Description: "relevo: rehearsal of a promotion",
 		Write: []string{r.dir()}, Memory: uint64(memory), Limit: startTimeout + 30*time.Second, BindsTo: Unit}
-	if r.serve != nil { // a serving sandbox runs without the agent
+	if r.serve != nil { // the user's command runs this sandbox, so it may last long, and does not end with the agent
 		sandbox.Limit = ServeLimit
 		sandbox.BindsTo = ""
 	}
@@ -101,7 +104,7 @@ func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.R
 			return sandboxErr
 		},
 	})
-	if errors.Is(sandboxErr, systemd.ErrCanceled) { // the errors of programs that were stopped from outside mean nothing
+	if errors.Is(sandboxErr, systemd.ErrCanceled) { // the sandbox was stopped from outside, which explains any error of its programs
 		report.Err = sandboxErr
 	}
 	if programsErr != nil && report.Err == nil && report.Depth == rehearse.Database {
@@ -115,9 +118,9 @@ func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.R
 func (r *sandboxRehearser) programs(ctx context.Context, sandbox *systemd.Sandbox, mirror *files.Mirror) (programs []rehearse.Program, err error) {
 	cp := r.cfg.Candidate.ControlPlane
 	switch kind := traitsOf(cp); {
-	case kind.Pods:
+	case kind.Pods: // kubeadm
 		return r.podPrograms(ctx, mirror)
-	case kind.OneProgram:
+	case kind.OneProgram: // k3s
 		command, err := r.systemd.Exec(ctx, cp.Units[0])
 		if err != nil {
 			return nil, err
@@ -133,7 +136,7 @@ func (r *sandboxRehearser) programs(ctx context.Context, sandbox *systemd.Sandbo
 		return []rehearse.Program{program}, nil
 	}
 	for _, unit := range cp.Units {
-		if _, _, err := r.systemd.CommandLine(ctx, unit); err != nil {
+		if _, _, err := r.systemd.CommandLine(ctx, unit); err != nil { // fails unless the unit has exactly one ExecStart=
 			return nil, err
 		}
 		command, err := r.systemd.Exec(ctx, unit)

@@ -29,7 +29,9 @@ func (r *sandboxRehearser) imagesDir() string { return filepath.Join(r.parentDir
 // imageMountLimit limits how long containerd may take to mount an image. On some file systems it has to copy the image.
 const imageMountLimit = 2 * time.Minute
 
-// podPrograms returns the command lines of etcd and the API server as they would run on this host.
+// podPrograms returns the command lines of kubeadm's etcd and API server as they would run on this host, from the
+// master's manifests in mirror. It mounts their container images, so that a rehearsal can run the programs without a
+// kubelet.
 func (r *sandboxRehearser) podPrograms(ctx context.Context, mirror *files.Mirror) (programs []rehearse.Program, err error) {
 	if node, _ := kubeadm.ReadNode("/"); !node.Containerd() {
 		return nil, fmt.Errorf("its programs are in images, which only containerd shows, and the kubelet uses %s", node.Runtime)

@@ -31,7 +31,8 @@ type saver struct {
 	systemd   *systemd.Manager
 }
 
-// Identity returns the identity for a backup: this host's own files with own, and otherwise the replicated ones.
+// Identity returns the control plane's CAs, keys and tokens for a backup. If own is set, as on the master, it reads
+// this host's own files, and otherwise its replica of the master's.
 func (s saver) Identity(own bool) (files.Export, error) {
 	roots := s.cfg.Config.Candidate.ControlPlane.Identity
 	if own || len(roots) == 0 {
@@ -40,7 +41,8 @@ func (s saver) Identity(own bool) (files.Export, error) {
 	return files.ExportMirror(s.follower.MirrorDir(), roots)
 }
 
-// Image calls use with a consistent image of the datastore: of this host's own with own, and otherwise of the replica.
+// Image calls use with a consistent snapshot of the datastore, for a backup. If own is set, as on the master, that is
+// the datastore of this host's control plane, and otherwise the replica.
 func (s saver) Image(ctx context.Context, own bool, use func(revlog.Image) error) error {
 	if !own {
 		return s.follower.ReadImage(ctx, use)
@@ -113,7 +115,7 @@ func (s saver) Settings(ctx context.Context) (settings Settings, err error) {
 	cp := s.cfg.Config.Candidate.ControlPlane
 	facts, _ := s.inspector.Look(ctx)
 	settings = Settings{Version: facts.Version(), Files: map[string][]byte{}, Links: map[string]string{}}
-	if own := ownNetwork(s.cfg); own.IsValid() {
+	if own := ownAddress(s.cfg); own.IsValid() {
 		settings.Address = own.Addr().String()
 	}
 	units := slices.Concat(cp.Units, cp.StandbyUnits)

@@ -11,8 +11,9 @@ import (
 )
 
 // checkServed returns [takeover.ErrForeign] if the API serves another datastore than this one. That happens when the
-// control plane's settings name another directory than relevo.yaml does. found is what the canary saw. Once a canary
-// has been stored in the right datastore, checkServed clears d.jumped.
+// control plane's settings name another directory than relevo.yaml does. found is the outcome of the canary, a test
+// write through the API. Its revision must continue from where the last promotion made this datastore's revisions jump
+// to. Once a canary has been stored in the right datastore, checkServed clears d.jumped.
 func (d *Dataset) checkServed(ctx context.Context, found kube.Canary) error {
 	position, err := d.OwnPosition(ctx) // a running etcd is asked for its revision
 	if err != nil || position.Notes.Cluster != d.cluster || len(position.Notes.Forks) == 0 {
@@ -31,12 +32,13 @@ func (d *Dataset) checkServed(ctx context.Context, found kube.Canary) error {
 // maxStartupWrites is an upper bound on the writes of a control plane between its start and the canary.
 const maxStartupWrites = 50_000
 
-// whyForeign returns the evidence that the API does not serve the datastore whose revisions last jumped at jump, or ""
-// if there is none. head is the datastore's newest revision, which is used if the canary was not stored. justJumped
-// means that no canary has passed since the jump.
+// whyForeign returns the evidence that the API serves another datastore than the promoted one, or "" if there is none.
+// A promotion raises the revisions, to jump.Gap. found is the outcome of the canary, a test write through the API. If
+// that was not stored, head, the datastore's newest revision, is judged instead. justJumped means that no canary has
+// passed since the jump.
 //
-// The main evidence is the revision, which nobody can delete: in the right datastore it continues from the jump. Only if
-// it is far beyond the jump, right after the jump, must the canary object of an earlier master exist too.
+// A revision below the jump is proof of another datastore. A revision far beyond it, right after the jump, is proof
+// only if the canary object that an earlier master wrote is missing, too: anybody can delete that object.
 func whyForeign(jump revlog.Fork, justJumped bool, head int64, found kube.Canary) string {
 	revision := head
 	if found.Revision > 0 {

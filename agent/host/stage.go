@@ -27,12 +27,13 @@ import (
 type Stage struct {
 	cfg  *config.Config
 	name string
-	// About describes the backup for the history.
+	// About describes the backup, for the cluster's history.
 	About  string
 	copied atomic.Bool
 }
 
-// NewStage returns the stage with this name, which is also that of its directory and of its sandbox.
+// NewStage returns a staging directory for unpacking a backup, without creating it. name is the name of the directory
+// and of the sandbox in which the backup is rehearsed.
 func NewStage(cfg *config.Config, name string) *Stage { return &Stage{cfg: cfg, name: name} }
 
 func (s *Stage) controlPlane() *config.ControlPlane { return &s.cfg.Candidate.ControlPlane }
@@ -49,7 +50,7 @@ func (s *Stage) mirrorDir() string { return filepath.Join(s.Dir(), "identity") }
 // stageSpareBytes is the disk space that a stage must leave free, for the control plane and for Raft's log.
 const stageSpareBytes = 200 << 20
 
-// Begin empties the stage, and checks that its disk has room for size bytes.
+// Begin deletes and recreates the staging directory, and checks that its disk has room for size bytes.
 func (s *Stage) Begin(ctx context.Context, size int64) error {
 	if err := errors.Join(s.Remove(ctx), os.MkdirAll(s.Dir(), 0o700)); err != nil {
 		return err
@@ -62,7 +63,7 @@ func (s *Stage) Create() (*os.File, error) {
 	return os.OpenFile(s.databasePath(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 }
 
-// Remove stops any rehearsal on the stage, and deletes the stage.
+// Remove stops any rehearsal of the staged backup, and deletes the staging directory.
 func (s *Stage) Remove(ctx context.Context) error {
 	if _, err := os.Stat(s.Dir()); err != nil {
 		return nil
@@ -105,9 +106,9 @@ func (s *Stage) Identity() (files.Export, error) {
 	return files.ExportMirror(s.mirrorDir(), s.controlPlane().Identity)
 }
 
-// MarkAsReplica marks the stage's database as a complete replica of the master of term in cluster, so that a promotion accepts
-// it. That promotion uses only revisions above floor. The list of earlier jumps is kept if the backup is of the same
-// cluster.
+// MarkAsReplica writes relevo's notes into the staged backup's database, so that a promotion accepts it as a complete
+// replica of the master of term in cluster. That promotion uses only revisions above floor. The list of earlier
+// revision jumps (Forks) is kept if the backup is of the same cluster.
 func (s *Stage) MarkAsReplica(ctx context.Context, cluster string, term uint64, floor int64) error {
 	db, err := datastoreOf(*s.controlPlane()).copies.Open(ctx, s.databasePath())
 	if err != nil {
@@ -133,13 +134,13 @@ func (s *Stage) rehearser(manager *systemd.Manager) *sandboxRehearser {
 		mirrorDir:   s.mirrorDir(),
 		systemd:     manager,
 		board: func() kubeadm.Board {
-			return kubeadm.Board{Name: cmp.Or(s.cfg.Kubernetes.Node, s.cfg.Node), Address: ownNetwork(Config{Config: s.cfg}).Addr()}
+			return kubeadm.Board{Name: cmp.Or(s.cfg.Kubernetes.Node, s.cfg.Node), Address: ownAddress(Config{Config: s.cfg}).Addr()}
 		},
 	}
 }
 
-// Rehearse starts the control plane on the backup in a sandbox, as a standby does on its replica. If serve is not nil,
-// the control plane keeps running for it; see [rehearse.Config].
+// Rehearse starts the control plane on the staged backup in a sandbox, as a standby does on its replica. If serve is
+// not nil, it is called once the API is ready, and the control plane keeps running until it returns.
 func (s *Stage) Rehearse(ctx context.Context, term uint64, serve func(context.Context, rehearse.Served) error) rehearse.Report {
 	manager := systemd.NewManager()
 	defer manager.Close()
@@ -148,8 +149,9 @@ func (s *Stage) Rehearse(ctx context.Context, term uint64, serve func(context.Co
 	return rehearser.Rehearse(ctx, term)
 }
 
-// Changes counts, by kind, the objects that a restore of the stage would change. With own it compares the stage with
-// this host's own datastore, and otherwise with its replica, if that is complete.
+// Changes counts, by kind, the Kubernetes objects that a restore of the staged backup would change. If own is set, as
+// on the master, it compares the backup with this host's datastore. Otherwise it compares it with the replica, or with
+// nothing if the replica is incomplete.
 func (s *Stage) Changes(ctx context.Context, own bool) ([]api.KindChange, error) {
 	places := DatastorePlaces(s.cfg)
 	current := places.Datastore
@@ -163,7 +165,7 @@ func (s *Stage) Changes(ctx context.Context, own bool) ([]api.KindChange, error)
 }
 
 // BecomeCopy implements [takeover.Backup]: it replaces this host's replica and replicated identity with those of the
-// stage. The previous replica is set aside and kept.
+// staged backup, so that the promotion for term serves the backup. The previous replica is set aside and kept.
 func (s *Stage) BecomeCopy(ctx context.Context, term uint64) (string, error) {
 	replicaPath := DatasetOf(s.cfg).Copy
 	identity, err := s.Identity()
@@ -183,5 +185,5 @@ func (s *Stage) BecomeCopy(ctx context.Context, term uint64) (string, error) {
 	return "restored " + s.About, nil
 }
 
-// Copied reports whether BecomeCopy has succeeded.
+// Copied reports whether the staged backup has replaced this host's replica; see [Stage.BecomeCopy].
 func (s *Stage) Copied() bool { return s.copied.Load() }

@@ -51,8 +51,10 @@ func (s kineStore) ownFile() string { return s.path }
 
 func (s kineStore) directory() string { return filepath.Dir(s.path) }
 
+// verify checks the replica for damage, and returns the notes that relevo keeps in it.
 func (s kineStore) verify(ctx context.Context) (revlog.Notes, error) {
-	info, err := kine.Verify(ctx, s.copy, false)
+	const fullCheck = false // that would take several times as long
+	info, err := kine.Verify(ctx, s.copy, fullCheck)
 	return info.Notes, err
 }
 
@@ -62,6 +64,7 @@ func (s kineStore) findDamage(ctx context.Context, full bool) error {
 
 func (s kineStore) checkSpace() error { return kine.CheckSpace(s.copy, s.spaceCheckPath()) }
 
+// checkRebuildSpace fails if the disk lacks the space for the VACUUM that kine would run when it starts on the replica.
 func (s kineStore) checkRebuildSpace() error {
 	return kine.CheckRebuild(s.copy, s.spaceCheckPath(), "/var/tmp") // where SQLite puts its temporary files
 }
@@ -75,20 +78,25 @@ func (s kineStore) spaceCheckPath() string {
 	return s.path
 }
 
+// setAside moves the control plane's database out of the way of the replica, and keeps it.
 func (s kineStore) setAside(ctx context.Context, term uint64) error {
 	_, err := kine.Aside(ctx, s.path, term)
 	return err
 }
 
+// install moves the replica to the path of the control plane's database.
 func (s kineStore) install(ctx context.Context, term uint64) error {
 	return kine.Install(ctx, s.copy, s.path, term)
 }
 
+// bump raises the revisions of the control plane's database by gap, in the promotion for term.
 func (s kineStore) bump(ctx context.Context, term uint64, gap int64) error {
 	result, err := kine.Bump(ctx, s.path, term, gap)
 	return s.handleBump(ctx, result, err)
 }
 
+// bumpAfterPowerCut raises the revisions past those that a crash of the host may have lost, and returns the revisions
+// before and after. boot is the ID of the current boot.
 func (s kineStore) bumpAfterPowerCut(ctx context.Context, term uint64, boot string) (from, to int64, err error) {
 	result, err := kine.BumpAfterCut(ctx, s.path, term, boot)
 	return result.From, result.To, s.handleBump(ctx, result, err)
@@ -108,6 +116,7 @@ func (s kineStore) setOwnNotes(ctx context.Context, n revlog.Notes) error {
 	return kine.WriteNotes(ctx, s.path, n)
 }
 
+// ownHead returns the newest revision in the control plane's database.
 func (s kineStore) ownHead(ctx context.Context) (head int64, err error) {
 	if _, err := os.Stat(s.path); err != nil {
 		return 0, err
@@ -122,6 +131,8 @@ func (s kineStore) ownHead(ctx context.Context) (head int64, err error) {
 	return head, err
 }
 
+// ownPosition returns the newest revision in the control plane's database, how far it is compacted, and relevo's notes
+// in it.
 func (s kineStore) ownPosition(ctx context.Context) (position revlog.Position, err error) {
 	reader, err := kine.OpenReader(ctx, s.path)
 	if err == nil {
@@ -141,8 +152,10 @@ func (s etcdStore) ownFile() string { return etcd.Database(s.own.Dir) }
 
 func (s etcdStore) directory() string { return s.own.Dir }
 
+// verify checks the replica for damage, and returns the notes that relevo keeps in it.
 func (s etcdStore) verify(ctx context.Context) (revlog.Notes, error) {
-	info, err := etcd.Verify(ctx, s.copy, false)
+	const fullCheck = false
+	info, err := etcd.Verify(ctx, s.copy, fullCheck)
 	return info.Notes, err
 }
 
@@ -150,26 +163,31 @@ func (s etcdStore) findDamage(ctx context.Context, _ bool) error {
 	return etcd.FindDamage(ctx, s.own.Dir)
 }
 
+// checkSpace fails if the replica does not fit into etcd's data directory. Package kine's check works for any file.
 func (s etcdStore) checkSpace() error {
 	return kine.CheckSpace(s.copy, filepath.Join(s.own.Dir, "member"))
 }
 
 func (s etcdStore) checkRebuildSpace() error { return nil }
 
+// setAside moves the data of the control plane's etcd out of the way of the replica, and keeps it.
 func (s etcdStore) setAside(_ context.Context, term uint64) error {
 	_, err := etcd.Aside(s.own.Dir, term)
 	return err
 }
 
+// install turns the replica into the data of the control plane's etcd.
 func (s etcdStore) install(ctx context.Context, term uint64) error {
 	return etcd.Install(ctx, s.copy, s.own.Dir, term)
 }
 
+// bump raises the revisions of the control plane's etcd by gap, in the promotion for term.
 func (s etcdStore) bump(ctx context.Context, term uint64, gap int64) error {
 	_, err := etcd.Bump(ctx, s.own.Dir, term, gap)
 	return err
 }
 
+// bumpAfterPowerCut does nothing: etcd syncs each write before it acknowledges it, so a crash loses no revision.
 func (s etcdStore) bumpAfterPowerCut(context.Context, uint64, string) (from, to int64, err error) {
 	return 0, 0, nil
 }
@@ -186,6 +204,7 @@ func (s etcdStore) setOwnNotes(_ context.Context, n revlog.Notes) error {
 	return etcd.WriteNotes(s.own.Dir, n)
 }
 
+// ownHead returns the newest revision of the control plane's etcd.
 func (s etcdStore) ownHead(ctx context.Context) (int64, error) {
 	if _, err := os.Stat(s.ownFile()); err != nil {
 		return 0, err
@@ -193,6 +212,7 @@ func (s etcdStore) ownHead(ctx context.Context) (int64, error) {
 	return s.own.Head(ctx)
 }
 
+// ownPosition returns the newest revision of the control plane's etcd, and the notes that relevo keeps about it.
 func (s etcdStore) ownPosition(ctx context.Context) (position revlog.Position, err error) {
 	if position.Head, err = s.ownHead(ctx); err == nil {
 		position.Notes, err = etcd.ReadNotesFile(s.own.Dir) // a running etcd locks its database, so read the file beside it
@@ -213,8 +233,14 @@ type datastore struct {
 func datastoreOf(cp config.ControlPlane) datastore {
 	cfg := cp.Datastore
 	if cfg.Kind != config.DatastoreEtcd {
-		return datastore{replica.Kine(cfg.Path), replica.KineCopies{}, rehearse.Kine{}, lost.Kine{}, nil}
+		return datastore{own: replica.Kine(cfg.Path), copies: replica.KineCopies{}, rehearse: rehearse.Kine{}, lost: lost.Kine{}}
 	}
 	own := &etcd.Datastore{Dir: cfg.Path, Endpoint: etcd.Endpoint{URL: cfg.URL, CAFile: cfg.CAFile, CertFile: cfg.ClientCertFile, KeyFile: cfg.ClientKeyFile}}
-	return datastore{replica.Etcd{Datastore: own}, replica.EtcdCopies{}, rehearse.Etcd{}, lost.Etcd{Own: own}, own}
+	return datastore{
+		own:      replica.Etcd{Datastore: own},
+		copies:   replica.EtcdCopies{},
+		rehearse: rehearse.Etcd{},
+		lost:     lost.Etcd{Own: own},
+		etcd:     own,
+	}
 }

@@ -20,8 +20,8 @@ import (
 // ErrOnlyIPv6 means that the host has no IPv4 address, which the agent needs.
 var ErrOnlyIPv6 = errors.New("this host has only IPv6, and relevo's agents reach each other by IPv4: give every host an IPv4 address in one network; a private one without a router is enough")
 
-// SurveyNetwork describes the network that an agent on this host would use, and lists the host's other networks in Beside. name
-// is the interface; "" = the one that the agent would choose.
+// SurveyNetwork describes the network that an agent on this host would use, and lists the host's other networks in the
+// result's field Beside. name is the interface; "" = the one that the agent would choose.
 func SurveyNetwork(name string) (detect.Network, error) {
 	network, err := lan.Look()
 	if err != nil {
@@ -38,8 +38,9 @@ func SurveyNetwork(name string) (detect.Network, error) {
 	return survey(network, ifname, own, fromDHCP, detect.DHCPRanges("/")), nil
 }
 
-// survey describes the network of the address own on ifname, and lists the host's other LANs in Beside. fromDHCP reports
-// whether an address came from a DHCP server, and dhcpRanges are the ranges that such servers are known to hand out.
+// survey describes the network of the address own on ifname, and lists the host's other LANs in result.Beside. fromDHCP
+// reports whether an address came from a DHCP server, and dhcpRanges are the ranges that such servers are known to hand
+// out.
 func survey(network lan.Network, ifname string, own netip.Addr, fromDHCP func(ifname string, index int, own netip.Addr) bool, dhcpRanges []detect.Range) (result detect.Network) {
 	describe := func(link netlink.Link, prefix netip.Prefix) detect.Network {
 		attrs := link.Attrs()
@@ -58,7 +59,7 @@ func survey(network lan.Network, ifname string, own netip.Addr, fromDHCP func(if
 				beside := result.Beside
 				result = describe(link, prefix)
 				result.Beside = beside
-			case slices.Contains(network.Leading, link) && !prefix.IsSingleIP(): // skips the virtual IP, which is a /32
+			case slices.Contains(network.Leading, link) && !prefix.IsSingleIP(): // the link leads to a LAN; a /32 would be the virtual IP
 				result.Beside = append(result.Beside, describe(link, prefix))
 			}
 		}

@@ -15,9 +15,9 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// CheckControlPlane checks that an agent with this configuration could manage the control plane of this host. It always checks the
-// control plane's settings. If the control plane is running, it also checks the API's address, relevo's permissions
-// there, and that the datastore can be read. It changes nothing.
+// CheckControlPlane checks that an agent with this configuration could manage the control plane of this host. It always
+// checks the control plane's settings. If the control plane is running, it also checks the API's address, relevo's
+// permissions there, and that the datastore can be read. It changes nothing.
 func CheckControlPlane(ctx context.Context, cfg *config.Config) error {
 	manager := systemd.NewManager()
 	defer manager.Close()
@@ -63,13 +63,14 @@ func CheckControlPlane(ctx context.Context, cfg *config.Config) error {
 // rejects them for a moment.
 const refusalGrace = 10 * time.Second
 
-// tryAPI repeats a dry run of the canary until it passes or ctx ends, since the API may have just been started. It
-// gives up earlier if the API keeps rejecting the request for refusalGrace.
+// tryAPI checks that relevo can write to the API, by a dry run of the test write that ends a promotion. It tries until
+// that passes or ctx ends, since the API may have just been started. It gives up earlier if the API keeps rejecting the
+// request for refusalGrace.
 func tryAPI(ctx context.Context, cfg config.API) error {
 	api := &kubeAPI{cfg: cfg}
 	firstRefusal := time.Time{}
 	for {
-		client, err := api.connect(true)
+		client, err := api.connect(freshClient)
 		if err == nil {
 			err = client.TryCanary(ctx)
 			client.Close()

@@ -12,7 +12,8 @@ import (
 // each.
 const ungatedPath = "/run/relevo/ungated"
 
-// NoteIfUngated records term in ungatedPath if the gate's firewall rule is missing.
+// NoteIfUngated records term in ungatedPath if the gate, the firewall rule that holds the API's responses for the
+// standbys, is missing. The next agent then knows that the API may have acknowledged writes that no standby has.
 func NoteIfUngated(term uint64) error {
 	if gate.New().IsShut() {
 		return nil
@@ -20,7 +21,8 @@ func NoteIfUngated(term uint64) error {
 	return os.WriteFile(ungatedPath, strconv.AppendUint(nil, term, 10), 0o600)
 }
 
-// ungatedTerm returns the term that [NoteIfUngated] has recorded, or 0 if there is none.
+// ungatedTerm returns the term in which the API was found running without the gate's firewall rule, as [NoteIfUngated]
+// has recorded it, or 0 if there is none.
 func ungatedTerm() uint64 {
 	text, _ := os.ReadFile(ungatedPath)
 	term, _ := strconv.ParseUint(string(text), 10, 64)

@@ -32,7 +32,7 @@ func TestHungWebhookIsNoHungAPI(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.HTTP.Transport = hungCanary{}
-		k.unproven.err = markInconclusive(&kube.StatusError{Code: 500, Message: `failed calling webhook "policy.example.org": context deadline exceeded`})
+		k.lastCanary.err = markInconclusive(&kube.StatusError{Code: 500, Message: `failed calling webhook "policy.example.org": context deadline exceeded`})
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		for range 2 {

@@ -11,7 +11,7 @@ import (
 
 // EnableStandbyUnits enables the standby units, such as k3s's agent, on a candidate that was removed from the cluster.
 // relevo's agent never starts them again, so the host would stop being a Node. They are also started now, unless the
-// control plane may still be running.
+// control plane may still be running. The stored [WorkerState] is deleted.
 func EnableStandbyUnits(ctx context.Context, cp config.ControlPlane) (err error) {
 	err = ForgetWorker()
 	manager := systemd.NewManager()

@@ -38,8 +38,9 @@ type WorkerState struct {
 	VIPInterface string       `json:"vip_interface,omitempty"`
 }
 
-// recordWorkerState updates the stored [WorkerState], and logs a failure. On a busy disk it returns before the write has
-// finished, since a master's first renewal must not wait for it.
+// recordWorkerState stores the part of the configuration that [WorkerUnit] needs to keep this host a Node while
+// relevo's agent is down, and logs a failure. On a busy disk it returns before the write has finished, since a master's
+// first renewal of the lease must not wait for it.
 func recordWorkerState(ctx context.Context, cfg Config) {
 	var write wait.Query[error]
 	write.Get(ctx, 200*time.Millisecond, func(context.Context) error {
@@ -95,17 +96,19 @@ func ForgetWorker() error {
 // ControlPlane returns a controller for the units that s names.
 func (s WorkerState) ControlPlane(manager controlplane.Manager, log *slog.Logger) ControlPlane {
 	return recordedUnits{controlplane.New(controlplane.Config{
-		Units:          s.Units,
-		StandbyUnits:   s.StandbyUnits,
-		StandbyIfThere: true,
-		Manager:        manager,
-		Log:            log,
+		Units:                   s.Units,
+		StandbyUnits:            s.StandbyUnits,
+		SkipMissingStandbyUnits: true,
+		Manager:                 manager,
+		Log:                     log,
 	})}
 }
 
 // recordedUnits wraps the control plane's units, and keeps standbyMarkPath up to date.
 type recordedUnits struct{ *controlplane.Units }
 
+// EnterStandby starts the units that run on a standby, and records that in standbyMarkPath. [WorkerUnit] then does not
+// start them again if somebody stops them.
 func (u recordedUnits) EnterStandby(ctx context.Context) error {
 	if err := u.Units.EnterStandby(ctx); err != nil {
 		return err
@@ -114,6 +117,7 @@ func (u recordedUnits) EnterStandby(ctx context.Context) error {
 	return nil
 }
 
+// LeaveStandby stops the units that run on a standby, and deletes the record that they were started.
 func (u recordedUnits) LeaveStandby(ctx context.Context) error {
 	defer os.Remove(standbyMarkPath)
 	return u.Units.LeaveStandby(ctx)

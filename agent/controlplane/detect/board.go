@@ -54,8 +54,9 @@ func (h hostRoot) checkMemoryCgroup() api.Finding {
 	return api.Finding{Check: "memory cgroup", Result: api.FindingWrong, What: "the kernel has none: kubelet and k3s do not start", Do: "add cgroup_enable=memory cgroup_memory=1 to " + where + ", and reboot"}
 }
 
-// PowerSave returns the finding for the power saving of a wireless interface. on and err are the answer of its driver.
-// With power saving the interface sleeps between beacons, so the host answers late and misses multicast.
+// PowerSave returns a warning if a wireless interface has power saving on. on is the setting as the driver reports it,
+// and err the error of that query. With power saving the interface sleeps between beacons, so the host answers late and
+// misses multicast.
 func PowerSave(ifname string, on bool, err error) api.Finding {
 	f := api.Finding{Check: "Wi-Fi", Result: api.FindingOK, What: ifname + " does not sleep"}
 	switch {
@@ -72,8 +73,8 @@ func Wireless(root, ifname string) bool {
 	return hostRoot(root).exists(filepath.Join("sys/class/net", ifname, "wireless"))
 }
 
-// FindNonRootOwner returns a sentence that names the first of the paths that does not belong to root, and its owner; "" = there
-// is none. It is for the files that the agent reads and installs.
+// FindNonRootOwner returns a sentence that names the first of the paths that does not belong to root, and its owner; ""
+// = there is none. It is for the files that relevo reads and installs. Missing paths are skipped.
 func FindNonRootOwner(root string, paths ...string) string {
 	for _, path := range paths {
 		info, err := os.Stat(filepath.Join(root, path))

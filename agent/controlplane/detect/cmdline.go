@@ -64,8 +64,9 @@ func (c *bootConfig) parse(file string) {
 	}
 }
 
-// assign returns the values that a setting can have after a line sets it to value: only that one, or, if the line is in
-// a conditional section, the earlier ones as well.
+// assign returns the values that a setting of config.txt can have after a line sets it to value. values are the
+// possible ones so far. An unconditional line replaces them. A line in a conditional section, such as [pi4], adds to
+// them.
 func (c *bootConfig) assign(values []string, value string) []string {
 	if c.filter == "" || c.filter == "[all]" {
 		return []string{value}
@@ -73,8 +74,8 @@ func (c *bootConfig) assign(values []string, value string) []string {
 	return append(values, value)
 }
 
-// cmdlines returns the files that hold a kernel command line, among all combinations of the prefixes and the possible
-// file names.
+// cmdlines returns the files on the boot partition that hold a kernel command line. It tries each of prefixes (values
+// of os_prefix in config.txt) with each possible value of cmdline.
 func (c *bootConfig) cmdlines(prefixes ...string) (paths []string) {
 	for _, prefix := range prefixes {
 		for _, name := range c.names {

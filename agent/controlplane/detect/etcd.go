@@ -11,16 +11,16 @@ import (
 // Etcd tells how to reach an etcd on this host. Its data directory is in Found.Datastore.
 type Etcd struct{ URL, CA, Cert, Key string }
 
-// RejectMultiMemberEtcd sets the problem that this host's etcd has several members. Such a cluster is highly available by
-// itself, and relevo does not take it over.
+// RejectMultiMemberEtcd records in f that relevo cannot manage this control plane, because its etcd has several
+// members. Such a cluster is highly available by itself.
 func (f *Found) RejectMultiMemberEtcd() {
 	f.Problem = "its etcd has several members, and so looks after itself"
 	f.Do = "this host can vote and announce; its control plane stays as it is"
 }
 
-// flag returns the value of a flag of a unit's command, or of the environment variable that etcd takes
+// unitFlag returns the value of a flag of a unit's command, or of the environment variable that etcd takes
 // instead; "" = neither is there.
-func (e examiner) flag(unit, name string) string {
+func (e examiner) unitFlag(unit, name string) string {
 	command := e.Exec(unit)
 	if match := regexp.MustCompile(`(?:^|\s)--` + name + `[ =]"?([^\s"]+)`).FindStringSubmatch(strings.Join(command.Args, " ")); match != nil {
 		return match[1]
@@ -35,15 +35,20 @@ func (e examiner) flag(unit, name string) string {
 }
 
 // describeEtcd completes f for a control plane whose datastore is etcd.service. It takes the URL and the certificates
-// from the flags of the API server, so the operator need not configure them.
+// from the flags of the API server, so the operator need not configure them. It rejects an etcd with several members.
 func (e examiner) describeEtcd(f *Found) {
 	const apiUnit = "kube-apiserver.service"
-	dir := cmp.Or(e.flag("etcd.service", "data-dir"), "/var/lib/etcd")
-	url, _, several := strings.Cut(e.flag(apiUnit, "etcd-servers"), ",")
-	f.Etcd = &Etcd{cmp.Or(url, "http://127.0.0.1:2379"), e.flag(apiUnit, "etcd-cafile"), e.flag(apiUnit, "etcd-certfile"), e.flag(apiUnit, "etcd-keyfile")}
+	dir := cmp.Or(e.unitFlag("etcd.service", "data-dir"), "/var/lib/etcd")
+	url, _, several := strings.Cut(e.unitFlag(apiUnit, "etcd-servers"), ",")
+	f.Etcd = &Etcd{
+		URL:  cmp.Or(url, "http://127.0.0.1:2379"),
+		CA:   e.unitFlag(apiUnit, "etcd-cafile"),
+		Cert: e.unitFlag(apiUnit, "etcd-certfile"),
+		Key:  e.unitFlag(apiUnit, "etcd-keyfile"),
+	}
 	f.Datastore = dir
 	f.New = !e.exists(filepath.Join(dir, "member")) && !e.Runs("etcd.service")
-	if several || strings.Contains(e.flag("etcd.service", "initial-cluster"), ",") {
+	if several || strings.Contains(e.unitFlag("etcd.service", "initial-cluster"), ",") {
 		f.RejectMultiMemberEtcd()
 	}
 }

@@ -46,7 +46,7 @@ func (e examiner) findK3sUnits() (units k3sUnits) {
 			continue
 		}
 		settings, err := k3s.Read(string(e.hostRoot), command)
-		isAgent := settings.Command() == k3s.Agent || (settings.Command() == "" && name == k3sAgentUnit) // a script hides the command
+		isAgent := settings.Command() == k3s.Agent || (settings.Command() == "" && name == k3sAgentUnit) // if a script starts k3s, only the unit's name tells
 		switch {
 		case isAgent && units.agent == nil:
 			units.agent = settings
@@ -60,9 +60,10 @@ func (e examiner) findK3sUnits() (units k3sUnits) {
 	return units
 }
 
-// isK3sServer reports whether this host counts as a k3s server rather than as an agent. With units for both, it does if the
-// server runs, unless an agent that has joined another server runs beside it: k3s's installer starts every unit that it
-// creates. It also does if the agent is stopped and the server has a datastore.
+// isK3sServer reports whether this host counts as a k3s server rather than as a k3s agent. A host with units for both
+// counts as a server in two cases. Either the server runs, and no k3s agent that has joined another server runs beside
+// it (k3s's installer starts every unit that it creates, so a running server alone proves nothing). Or the k3s agent is
+// stopped, and the server has a datastore.
 func (e examiner) isK3sServer(units k3sUnits) bool {
 	switch {
 	case units.server == nil:
@@ -78,7 +79,7 @@ func (e examiner) isK3sServer(units k3sUnits) bool {
 	return !agentRuns && e.exists(units.server.Dir()+"/server/db")
 }
 
-// baseFound returns the fields of a [Found] that are the same whether this host runs the server or the agent.
+// baseFound returns the fields of a [Found] that are the same whether this host runs the k3s server or the k3s agent.
 func (k k3sUnits) baseFound() Found {
 	f := Found{Standby: k.agentUnit, Server: k.server, Agent: k.agent, Port: 6443}
 	if k.server == nil {
@@ -95,7 +96,8 @@ func (k k3sUnits) baseFound() Found {
 	return f
 }
 
-// describeK3sServer describes a host on which k3s runs as the server.
+// describeK3sServer describes a host on which k3s runs as the server. It sets Problem if relevo cannot replicate its
+// datastore, and collects the addresses at which clients may expect the API.
 func (e examiner) describeK3sServer(units k3sUnits) Found {
 	f := units.baseFound()
 	f.Kind = K3sServer

@@ -34,7 +34,8 @@ func (e examiner) findVIPManifest() string {
 	return ""
 }
 
-// describeKubeadm describes a control plane that `kubeadm init` made.
+// describeKubeadm describes a control plane that `kubeadm init` made. It sets Problem if relevo cannot manage it, as
+// with an external or multi-member etcd, or with another program that moves the API's address.
 func (e examiner) describeKubeadm() Found {
 	f := Found{
 		Kind:      Kubeadm,
@@ -57,7 +58,7 @@ func (e examiner) describeKubeadm() Found {
 	etcd, _ := kubeadm.Read(e.kubeadmDir(), "etcd")
 	f.Datastore = cmp.Or(etcd.DataDir(), f.Datastore)
 	const pki = kubeadm.Dir + "/pki/etcd/"
-	f.Etcd = &Etcd{kubeadm.EtcdURL, pki + "ca.crt", pki + "healthcheck-client.crt", pki + "healthcheck-client.key"}
+	f.Etcd = &Etcd{URL: kubeadm.EtcdURL, CA: pki + "ca.crt", Cert: pki + "healthcheck-client.crt", Key: pki + "healthcheck-client.key"}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		f.What = "a control plane made by kubeadm"

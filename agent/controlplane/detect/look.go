@@ -63,8 +63,8 @@ type Found struct {
 	Identity  []string
 	API       API
 	Port      int // of the API
-	// KnownAPIAddresses holds addresses that agents or clients are configured to use for the API. One of them can be this
-	// host's own.
+	// KnownAPIAddresses holds addresses that k3s agents or clients are configured to use for the API. One of them can
+	// be this host's own.
 	KnownAPIAddresses []netip.Addr
 	// Server and Agent hold the settings of k3s's units; nil = there is no such unit.
 	Server, Agent *k3s.Settings
@@ -78,7 +78,8 @@ func (f Found) Candidate() bool {
 	return f.VoteOnly == "" && f.Problem == "" && (f.Kind == K3sServer || f.Kind == K3sAgent || f.Kind == Units || f.Kind == Kubeadm)
 }
 
-// VIP returns the address that agents and clients seem to use; invalid = it is not known.
+// VIP returns the address at which k3s agents and clients seem to reach the API, as a proposal for the virtual IP. It
+// returns the zero Addr if none is known.
 func (f Found) VIP() netip.Addr {
 	if len(f.KnownAPIAddresses) == 0 {
 		return netip.Addr{}
@@ -169,7 +170,8 @@ var sqlitePath = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompil
 func (e examiner) commandLine(unit string) string { return strings.Join(e.Exec(unit).Args, " ") }
 
 // describeUnits describes a control plane whose datastore and API server are separate services. datastore is "kine" or
-// "etcd".
+// "etcd". It takes the datastore, the port and the advertised address from their command lines, and looks for the
+// identity and for credentials at the usual paths.
 func (e examiner) describeUnits(datastore string) Found {
 	f := Found{Kind: Units, What: datastore + " and kube-apiserver as services", Unit: "kube-apiserver.service", Units: []string{datastore + ".service", "kube-apiserver.service"}}
 	for _, unit := range []string{"kube-controller-manager.service", "kube-scheduler.service"} {

@@ -28,12 +28,13 @@ func Remount(folder string) string {
 	return "sudo mount -o remount,rw " + cmp.Or(storage.Under(folder).Point, "/")
 }
 
-// LimitToPersistent returns the roles of d that this host may keep, given which of its directories survive a boot. If the
-// agent's directory is in memory, the host can be neither voter nor candidate: a voter that forgets its vote may vote
-// again, which allows two masters, and a standby keeps its records of mastership in the same directory. If only the
-// datastore is in memory, it cannot be a candidate, since it would lose the cluster's data as the master.
+// LimitToPersistent returns the roles of d that this host may keep, given which of its directories survive a boot. If
+// relevo's data directory is on a file system in memory, the host can be neither voter nor candidate: a voter that
+// forgets its vote may vote again, which allows two masters, and a standby keeps its records of mastership in the same
+// directory. If only the datastore is in memory, it cannot be a candidate, since it would lose the cluster's data as
+// the master.
 //
-// stateInMemory reports that the agent's directory is in memory, whatever the roles. The finding tells which role is
+// stateInMemory reports that relevo's data directory is in memory, whatever the roles. The finding tells which role is
 // lost, and why.
 func (d Duty) LimitToPersistent(root string) (allowed Duty, stateInMemory bool, f api.Finding) {
 	f = api.Finding{Check: CheckState, Result: api.FindingOK, What: d.DataDir + " is kept over a boot"}

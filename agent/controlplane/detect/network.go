@@ -24,8 +24,8 @@ type Network struct {
 	Beside []Network
 }
 
-// Of returns the network of this host that contains a: n itself, or one of n.Beside. If none does, it returns n and
-// false.
+// Of returns the network of this host that contains the address a: n itself, or one of the host's other networks
+// (n.Beside). If none does, it returns n and false.
 func (n Network) Of(a netip.Addr) (Network, bool) {
 	if n.Own.Contains(a) {
 		return n, true
@@ -49,7 +49,7 @@ func (n Network) describeAll() string {
 	return strings.Join(out, ", ")
 }
 
-// WhyOutside returns a sentence that says that a is in none of this host's networks; "" = it is in one.
+// WhyOutside returns a message if the address a is in none of this host's networks, and otherwise "".
 func (n Network) WhyOutside(a netip.Addr) string {
 	if _, ok := n.Of(a); ok {
 		return ""
@@ -123,21 +123,22 @@ func Leased(root, ifname string, index int, own netip.Addr) bool {
 // as well.
 const leaseSpan = 16
 
-// likelyRange guesses the range from which an address was leased.
+// likelyRange guesses the range of the DHCP server that leased the address a: leaseSpan addresses on either side of it.
 func likelyRange(a netip.Addr) Range {
 	b := a.As4()
 	n := binary.BigEndian.Uint32(b[:])
-	return Range{fromUint(n - min(n, leaseSpan)), fromUint(n + leaseSpan)}
+	return Range{addrFromUint32(n - min(n, leaseSpan)), addrFromUint32(n + leaseSpan)}
 }
 
-// fromUint converts a number to an address.
-func fromUint(n uint32) netip.Addr {
+// addrFromUint32 converts a number to an address.
+func addrFromUint32(n uint32) netip.Addr {
 	var b [4]byte
 	binary.BigEndian.PutUint32(b[:], n)
 	return netip.AddrFrom4(b)
 }
 
-// WithGuessedDHCPRange returns n with a guessed DHCP range around this host's own address, if that address is leased.
+// WithGuessedDHCPRange returns n with a guessed DHCP range around this host's own address, if leased says that the
+// address came from a DHCP server.
 func (n Network) WithGuessedDHCPRange(leased bool) Network {
 	if leased {
 		n.DHCP = append(n.DHCP[:len(n.DHCP):len(n.DHCP)], likelyRange(n.Own.Addr()))
@@ -179,8 +180,9 @@ func (n Network) WhyNotVIP(a netip.Addr) string {
 	return ""
 }
 
-// SecondaryAddress reports whether this host already has a as a second address in one of its networks, and returns a with the
-// prefix length of that network. Such an address can become the virtual IP as it is.
+// SecondaryAddress reports whether this host already has the address a, in addition to its main address in the same
+// network. Such an address can become the virtual IP as it is. It also returns a with the prefix length of that
+// network.
 func (n Network) SecondaryAddress(a netip.Addr) (netip.Prefix, bool) {
 	network, inNetwork := n.Of(a)
 	isAssigned := slices.ContainsFunc(n.Beside, func(o Network) bool { return o.Own.Addr() == a })
@@ -192,7 +194,7 @@ func hostRange(p netip.Prefix) (first, last netip.Addr) {
 	b := p.Masked().Addr().As4()
 	n := binary.BigEndian.Uint32(b[:])
 	size := uint32(1)<<(32-p.Bits()) - 1
-	return fromUint(n + 1), fromUint(n + size - 1)
+	return addrFromUint32(n + 1), addrFromUint32(n + size - 1)
 }
 
 // maxProbes limits the addresses that Free probes: each takes some tenths of a second.

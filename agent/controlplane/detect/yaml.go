@@ -11,9 +11,9 @@ import (
 	"relevo.dev/relevo/agent/controlplane/k3s"
 )
 
-// CandidateYAML returns the candidate section of a configuration for f; it has no virtual IP if vip
-// is invalid. If something could not be found out, complete is false and the section is a comment,
-// for a person to complete.
+// CandidateYAML returns the section `candidate:` of relevo.yaml for the control plane that was found, preceded by the
+// Node's name if k3s sets one; it has no virtual IP if vip is invalid. If something could not be found out, complete is
+// false and the section is a comment, for a person to complete.
 func (f Found) CandidateYAML(vip netip.Prefix, features Features) (text string, complete bool) {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
@@ -65,8 +65,8 @@ func (f Found) CandidateYAML(vip netip.Prefix, features Features) (text string, 
 	return "#" + strings.ReplaceAll(strings.TrimSuffix(b.String(), "\n"), "\n", "\n#") + "\n", false
 }
 
-// k3sKeys returns the keys of a control plane of kind k3s that differ from a standard installation.
-// The API's port follows from that of the virtual IP, if there is one.
+// k3sKeys returns the entries ("key: value") of control_plane in relevo.yaml for k3s: its kind, and whatever differs
+// from a standard installation. The API's port follows from that of the virtual IP, if there is one.
 func (f Found) k3sKeys(hasVIP bool) []string {
 	keys := []string{"kind: k3s"}
 	if f.DataDir != "" {
@@ -102,7 +102,8 @@ type Features struct{ PodFailover bool }
 // NewCluster has the features of a new cluster.
 var NewCluster = Features{PodFailover: true}
 
-// YAML returns the last lines of the section `candidate:`.
+// YAML returns the last lines of the section `candidate:` in relevo.yaml: pod failover if f has it, and always
+// synchronous replication.
 func (f Features) YAML() (text string) {
 	if f.PodFailover {
 		text += podFailoverYAML

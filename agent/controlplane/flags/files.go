@@ -25,8 +25,8 @@ const (
 // Files returns the files that the flags name, and the files that those name in turn, as the configurations of admission
 // and of webhooks do. onHost maps a path as the program sees it to the path on the host; "" = it is not on the host.
 //
-// Any value that is the path of a regular file on this host counts, whatever the flag, so that the flags of newer versions
-// of Kubernetes are covered, too.
+// Any value that is the path of a regular file on this host counts, whatever the flag, so that the flags of newer
+// versions of Kubernetes are covered, too.
 func (l List) Files(onHost func(path string) string) (files []File) {
 	var add func(path string, f Flag)
 	add = func(path string, f Flag) {
@@ -36,7 +36,7 @@ func (l List) Files(onHost func(path string) string) (files []File) {
 		if err != nil || !info.Mode().IsRegular() || len(files) == maxFiles || listed {
 			return
 		}
-		files = append(files, File{hostPath, f})
+		files = append(files, File{Path: hostPath, Flag: f})
 		for _, named := range pathsIn(hostPath) {
 			if !filepath.IsAbs(named) {
 				named = filepath.Join(filepath.Dir(path), named)

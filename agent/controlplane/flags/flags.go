@@ -21,8 +21,9 @@ func (f Flag) String() string { return fmt.Sprintf("--%s=%s (%s)", f.Name, f.Val
 // List holds the flags of a program, in their order.
 type List []Flag
 
-// Parse reads the flags in a command line. from returns the place of the argument with a given index, for Flag.From. A
-// word after a flag without = is that flag's value, since these programs take no positional arguments.
+// Parse reads the flags in a command line. from tells where the argument with a given index is written, such as a file
+// and line, for Flag.From. A word after a flag without = is that flag's value, since these programs take no positional
+// arguments.
 func Parse(args []string, from func(i int) string) (l List) {
 	for i := 0; i < len(args); i++ {
 		if !strings.HasPrefix(args[i], "-") {

@@ -101,7 +101,8 @@ func New(cfg Config) *Standby {
 	return &Standby{cfg: cfg}
 }
 
-// Exempt reports whether a unit runs for the standby, and not as a part of a control plane.
+// Exempt reports whether unit is the API server that this standby keeps running on its replica. Such a unit does not
+// count as a running control plane.
 func (s *Standby) Exempt(unit string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,8 +129,9 @@ func (s *Standby) snapshot() (state, plan, inputs) {
 	return s.state, s.plan, s.startedWith
 }
 
-// Warm starts the API server on the replica, or, if it runs already, checks that it is still usable. After an error the
-// API server and its kine are stopped. Warm does nothing during a takeover.
+// Warm starts this standby's API server on the replica, so that a takeover need not wait for it, or, if it runs
+// already, checks that it is still usable. After an error the API server and its kine are stopped. Warm does nothing
+// during a takeover.
 func (s *Standby) Warm(ctx context.Context) error {
 	s.work.Lock()
 	defer s.work.Unlock()
@@ -161,8 +163,8 @@ func (s *Standby) Warm(ctx context.Context) error {
 	return err
 }
 
-// start installs the master's identity, closes the ports, and starts the read-only kine and then the API server. The
-// mark lets the API server's unit start without the lease, for this one start.
+// start installs the master's identity, closes the ports, and starts the read-only kine and then the API server. It
+// writes the file of the [Mark], which lets the API server's unit start without the lease, for this one start.
 func (s *Standby) start(ctx context.Context) error {
 	p, err := s.makePlan(ctx)
 	if err != nil {
@@ -221,8 +223,8 @@ func (s *Standby) start(ctx context.Context) error {
 	return nil
 }
 
-// makePlan derives the plan from the command lines of this host's units. It fails if the installed kine might
-// acknowledge writes to the read-only replica.
+// makePlan works out from the command lines of this host's units how to run the API server, and a read-only kine, on
+// the replica. It fails if the installed kine might acknowledge writes to the read-only replica.
 func (s *Standby) makePlan(ctx context.Context) (plan, error) {
 	var units []command
 	for _, unit := range s.cfg.Units {
@@ -259,8 +261,9 @@ func (s *Standby) currentInputs(p plan) (in inputs, err error) {
 // minAvailableMemory is the memory that must stay available while the API server runs only as a reserve, in bytes.
 const minAvailableMemory = 150 << 20
 
-// checkUsable returns an error if the running API server must be stopped: memory is short, one of its inputs has
-// changed, or a unit has ended. It also closes the ports again if another program has removed the rules.
+// checkUsable returns an error if the running API server must be stopped: memory is short, the replica's file, the
+// program or the identity has been replaced, or a unit has ended. It also closes the ports again if another program has
+// removed the rules.
 func (s *Standby) checkUsable(ctx context.Context) error {
 	_, p, startedWith := s.snapshot()
 	current, err := s.currentInputs(p)
@@ -349,8 +352,8 @@ func (s *Standby) Hold(ctx context.Context, reuse bool) {
 	s.setState(held)
 }
 
-// Resume lets a held API server continue and opens its port, if unit is the API server's unit. The real datastore must
-// have been started. After a failure the API server is ended, and the takeover starts it anew.
+// Resume lets the API server that Hold has paused continue, and opens its port, if unit is the API server's unit. The
+// real datastore must have been started. After a failure the API server is ended, and the takeover starts it anew.
 func (s *Standby) Resume(ctx context.Context, unit string) {
 	s.work.Lock()
 	defer s.work.Unlock()
@@ -389,7 +392,8 @@ func (s *Standby) giveUp(ctx context.Context, why error) {
 // stopTimeout limits how long it may take to end the API server and its kine.
 const stopTimeout = 10 * time.Second
 
-// Cool ends the API server if it runs for the standby, and lets Warm start it again.
+// Cool ends the API server and the read-only kine that run on this standby's replica, and cancels a start that is under
+// way. It also ends the effect of Hold, so that Warm may start them again.
 func (s *Standby) Cool(ctx context.Context) error {
 	s.mu.Lock()
 	if s.cancelStart != nil {
@@ -404,7 +408,8 @@ func (s *Standby) Cool(ctx context.Context) error {
 	return s.stopProcesses(ctx)
 }
 
-// stopProcesses ends the API server and its kine, unless the Standby is cold already. The caller holds s.work.
+// stopProcesses ends the API server and its kine, and opens their ports, unless they do not run for the standby. The
+// caller holds s.work.
 func (s *Standby) stopProcesses(ctx context.Context) error {
 	if st, _, _ := s.snapshot(); st == cold {
 		return nil
@@ -426,10 +431,11 @@ type Cleaner interface {
 }
 
 // Clean ends the API server and the kine that a dead agent has left running for the standby, and opens the ports. It
-// does nothing if there is no mark.
+// does nothing if the file MarkPath, which names that API server's unit, does not exist.
 func Clean(ctx context.Context, m Cleaner) error { return clean(ctx, m, MarkPath, openPorts) }
 
-// clean is [Clean] with the parts that tests replace. The mark is removed last, so a failed call can be repeated.
+// clean ends the API server that the file at markPath names, and its read-only kine, and opens their ports. It removes
+// that file last, so a failed call can be repeated. Without the file it does nothing.
 func clean(ctx context.Context, m Cleaner, markPath string, openPorts func(context.Context) error) error {
 	mark, err := ReadMark(markPath)
 	if errors.Is(err, fs.ErrNotExist) {

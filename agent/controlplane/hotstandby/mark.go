@@ -12,8 +12,8 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// MarkPath is the file that holds the [Mark] while a unit is hot. It is in /run, so a boot removes it, as it ends the
-// unit.
+// MarkPath is the file that holds the [Mark] while an API server runs on this standby's replica. It is in /run, so a
+// boot removes it, as it ends the unit.
 const MarkPath = "/run/relevo/hot"
 
 // Mark tells other processes which unit runs here although the host is a standby.
@@ -36,7 +36,8 @@ func (m Mark) write(path string) error {
 	return nil
 }
 
-// ReadMark reads the mark. The error wraps fs.ErrNotExist if no unit is hot.
+// ReadMark reads the file that names the unit which runs on this standby's replica. The error wraps fs.ErrNotExist if
+// there is no such unit.
 func ReadMark(path string) (m Mark, err error) {
 	text, err := durable.ReadBounded(path, 4<<10)
 	if err != nil {
@@ -61,7 +62,8 @@ func ReadMark(path string) (m Mark, err error) {
 	return m, nil
 }
 
-// MayStart reports whether a unit may start at now although this host has no lease.
+// MayStart reports whether unit may start at now although this host has no lease. A hot standby allows that for one
+// start of its API server, through the [Mark] at path.
 func MayStart(path, unit string, now time.Duration) bool {
 	m, err := ReadMark(path)
 	return err == nil && unit == m.Unit && now < m.StartUntil

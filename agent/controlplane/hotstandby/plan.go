@@ -39,9 +39,9 @@ const writeRefusalMessage = "create wrote no row and key is absent"
 // nor checkpoint. The others keep kine from trying that at its start, where it would fail.
 const readOnlyParams = "?mode=ro&_query_only=1&_kine_disable_compact_wal_checkpoint&_kine_disable_wal_autocheckpoint&_kine_disable_startup_vacuum"
 
-// makePlan finds kine among the units by the path of its database, and the API server by its --etcd-servers. It returns
-// a plan whose kine reads replica instead of that database. The API server must use a datastore on loopback, without
-// TLS.
+// makePlan works out how to run the API server on the replica. It finds kine among the units by the path of its
+// database, and the API server by its --etcd-servers. The plan has kine's command line, changed to open replica
+// read-only instead of database. The API server must use a datastore on loopback, without TLS.
 func makePlan(units []command, database, replica string) (plan, error) {
 	var p plan
 	for _, c := range units {

@@ -18,8 +18,8 @@ const refuseFor = 5 * time.Second
 // The rule matches packets that are sent to one of hardwareAddrs, this host's own, while the host does not have ip. The
 // host does not answer ARP for ip, so the next master does not wait for it.
 //
-// The kernel ends the effect after refuseFor. The idle rule is deleted with the table, when this host next becomes hot
-// or the master.
+// The kernel ends the effect after refuseFor. The rule itself stays until this host next starts an API server on its
+// replica or becomes the master, which deletes the table.
 func Refuse(ctx context.Context, ip netip.Addr, hardwareAddrs []string) error {
 	if len(hardwareAddrs) == 0 {
 		return nil

@@ -9,12 +9,12 @@ import (
 	"strings"
 )
 
-// ServerFile holds the settings of the server alone, on a host that also runs `k3s agent`. The
-// agent reads config.yaml, and exits at each start if that has a key which it does not know.
+// ServerFile holds the settings of the server alone, on a host that also runs `k3s agent`. The k3s agent reads
+// config.yaml, and exits at each start if that has a key which it does not know.
 const ServerFile = "/etc/rancher/k3s/server.yaml"
 
-// AdviseServer returns the advice to write a line into the file that only the server reads. server holds the server's
-// settings on this host; nil = unknown.
+// AdviseServer returns the advice to write a line into the configuration file that only the k3s server reads. server
+// holds the server's settings on this host; nil = unknown.
 func AdviseServer(server *Settings, line string) string {
 	return "write `" + line + "` into " + serverFileAdvice(server)
 }
@@ -42,8 +42,8 @@ func serverFileAdvice(server *Settings) string {
 	return fmt.Sprintf("%s, and set %s=%[1]s in the unit of the k3s server (docs/k3s.md): `k3s agent` also reads config.yaml, and exits if that has a setting of the server", ServerFile, configVariable)
 }
 
-// AdviseNode returns the advice to write a line that describes this node, and that both the server and the agent must
-// therefore read.
+// AdviseNode returns the advice to write a line that describes this node, and that both the k3s server and the k3s
+// agent must therefore read. server holds the server's settings; nil = unknown.
 func AdviseNode(server *Settings, line string) string {
 	if server == nil || server.file == ConfigFile || server.readsNodeFiles {
 		return fmt.Sprintf("write `%s` into %s", line, ConfigFile)
@@ -51,8 +51,8 @@ func AdviseNode(server *Settings, line string) string {
 	return fmt.Sprintf("write `%s` into %s and into %s: the server reads only the second", line, ConfigFile, server.file)
 }
 
-// serverOnlySettings returns the settings of an agent that only the server knows, each with its place. They make `k3s
-// agent` exit. For a server it returns nil.
+// serverOnlySettings returns the settings of a k3s agent that only the k3s server knows, each as "flag (where it is
+// set)". They make `k3s agent` exit. For a server it returns nil.
 func (s *Settings) serverOnlySettings() []string {
 	if s.command != Agent {
 		return nil
@@ -66,8 +66,8 @@ func (s *Settings) serverOnlySettings() []string {
 	return out
 }
 
-// AgentExitReason returns a sentence that says that unit, an agent with these settings, exits because it has settings
-// of the server. It returns "" if the agent has none.
+// AgentExitReason returns a sentence that says that unit, a k3s agent with these settings, exits because some of them
+// are only for the k3s server. It returns "" if there are none.
 func (s *Settings) AgentExitReason(unit string) string {
 	strays := s.serverOnlySettings()
 	if len(strays) == 0 {
@@ -76,7 +76,7 @@ func (s *Settings) AgentExitReason(unit string) string {
 	return unit + " exits at every start: `k3s agent` does not know " + strings.Join(strays, ", ")
 }
 
-// Dir returns the directory in which the process keeps its state.
+// Dir returns k3s's data directory.
 func (s *Settings) Dir() string { return hostPath("/", s.Get("data-dir")) }
 
 // Datastore returns the path of a server's SQLite file. If the server uses another kind of datastore, file is "" and

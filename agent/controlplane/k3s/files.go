@@ -66,7 +66,7 @@ func (s *Settings) readFiles(root, namedFile string) error {
 	valuesByKey := map[string][]setting{}
 	for i, path := range paths {
 		text, err := readSmallFile(hostPath(root, path))
-		mayBeMissing := i == 0 && (namedFile == "" || len(paths) > 1) // the main file, if it is the default or has drop-ins
+		mayBeMissing := i == 0 && (namedFile == "" || len(paths) > 1) // k3s accepts a missing main file if it is the default one, or has drop-ins
 		if errors.Is(err, fs.ErrNotExist) && mayBeMissing {
 			continue
 		}

@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// Plan lists the changes to the files of a host after which the server and the agent each read
+// Plan lists the changes to the files of a host after which the k3s server and the k3s agent each read
 // only their own settings.
 type Plan struct {
 	Files  map[string][]byte // the new contents, by path
@@ -33,14 +33,14 @@ type FlagValue struct{ Flag, Value string }
 // still reads the settings of the node.
 const nodeFileLink = "/0-config.yaml"
 
-// Separate plans to move the server's settings from config.yaml into a file that only the server reads, and to add the
-// wanted values. All comments and all other lines stay.
+// Separate plans to move the k3s server's settings from config.yaml, where they would make the k3s agent exit, into a
+// file that only the server reads. It also plans to add the wanted values. All comments and all other lines stay.
 //
 // unit is the unit of the server, and server holds its present settings. If server is nil, this host has no server, and
 // the server's settings are dropped. An error tells why a person has to make the change by hand.
 func Separate(root, unit string, server *Settings, wanted ...FlagValue) (Plan, error) {
 	p := Plan{Files: map[string][]byte{}}
-	serverText, links, err := p.takeSettings(root, func(flag string) bool { return flagKinds[flag]&serverOnly != 0 })
+	serverText, links, err := p.removeSettings(root, func(flag string) bool { return flagKinds[flag]&serverOnly != 0 })
 	if err != nil {
 		return p, err
 	}
@@ -87,7 +87,8 @@ func Separate(root, unit string, server *Settings, wanted ...FlagValue) (Plan, e
 }
 
 // createServerFile plans [ServerFile] with the given settings for a server that has read config.yaml so far. It adds the
-// drop-in that makes the server's unit read the new file, and the links through which the server still reads the old ones.
+// drop-in that makes the server's unit read the new file, and the links through which the server still reads the old
+// ones.
 func (p *Plan) createServerFile(root, unit string, server *Settings, text []byte, links map[string]string) error {
 	p.Files[ServerFile] = append([]byte("# What only k3s's server is told. `k3s agent` would end on it in config.yaml, which the\n# server reads as well: there is a link to it in the folder beside.\n"), text...)
 	present, _ := readSmallFile(hostPath(root, ServerFile)) // an interrupted run has left the same text
@@ -106,16 +107,17 @@ func (p *Plan) createServerFile(root, unit string, server *Settings, text []byte
 	return nil
 }
 
-// PlanRemoval plans to remove the given flags from config.yaml and its drop-ins, which the agent reads.
+// PlanRemoval plans to remove the given flags from config.yaml and its drop-ins, which the k3s agent reads.
 func PlanRemoval(root string, flags ...string) (Plan, error) {
 	p := Plan{Files: map[string][]byte{}}
-	_, _, err := p.takeSettings(root, func(flag string) bool { return slices.Contains(flags, flag) })
+	_, _, err := p.removeSettings(root, func(flag string) bool { return slices.Contains(flags, flag) })
 	return p, err
 }
 
-// takeSettings plans to remove the flags that pick selects from config.yaml and its drop-ins. It returns the removed
-// lines, and the links through which a server with its own file would still read the rest of those files.
-func (p *Plan) takeSettings(root string, pick func(flag string) bool) (removed []byte, links map[string]string, err error) {
+// removeSettings plans to remove the flags that pick selects from config.yaml and its drop-ins. It returns the removed
+// lines. It also returns the symbolic links (path to target) for server.yaml.d, through which a k3s server with that
+// configuration file would still read the rest of those files.
+func (p *Plan) removeSettings(root string, pick func(flag string) bool) (removed []byte, links map[string]string, err error) {
 	paths, err := (&Settings{file: ConfigFile}).Files(root)
 	if err != nil {
 		return nil, nil, err
@@ -145,7 +147,8 @@ func (p *Plan) takeSettings(root string, pick func(flag string) bool) (removed [
 	return removed, links, nil
 }
 
-// addForNode plans to append a value to config.yaml, unless that file has the flag already.
+// addForNode plans to append a value to config.yaml, which both the k3s server and the k3s agent read, unless that file
+// has the flag already.
 func (p *Plan) addForNode(root string, want FlagValue) error {
 	text, planned := p.Files[ConfigFile]
 	if !planned {
@@ -206,7 +209,7 @@ func withNewline(text []byte) []byte {
 }
 
 // extractKeys splits the text of a file into the keys that pick selects, each with the comment directly above it, and
-// the rest. moved has the names and places of the selected keys. It works on lines, to keep the formatting, and fails
+// the rest. moved lists the selected keys as "flag (file line N)". It works on lines, to keep the formatting, and fails
 // if the file cannot be split that way, for example with several keys on a line.
 func extractKeys(path string, text []byte, pick func(flag string) bool) (kept, taken []byte, moved []string, err error) {
 	entries, err := parseConfig(path, text)
@@ -263,8 +266,9 @@ func extractKeys(path string, text []byte, pick func(flag string) bool) (kept, t
 	return kept, taken, moved, checkSplit(path, entries, kept, taken, pick, errCannotSplit)
 }
 
-// checkSplit returns errCannotSplit unless the two texts that extractKeys made are valid, and have exactly the picked and
-// the other settings of the original entries.
+// checkSplit verifies that extractKeys has split a configuration file correctly. Both texts must be valid, taken must
+// have exactly those settings of original that pick selects, and kept all the others. Otherwise it returns
+// errCannotSplit.
 func checkSplit(path string, original []entry, kept, taken []byte, pick func(string) bool, errCannotSplit error) error {
 	keptEntries, keptErr := parseConfig(path, kept)
 	takenEntries, takenErr := parseConfig(path, taken)
@@ -281,15 +285,17 @@ func checkSplit(path string, original []entry, kept, taken []byte, pick func(str
 		}
 		return out
 	}
-	sameKept := slices.Equal(values(original, false), values(keptEntries, false))
-	sameTaken := slices.Equal(values(original, true), values(takenEntries, true))
+	const picked = true
+	sameKept := slices.Equal(values(original, !picked), values(keptEntries, !picked))
+	sameTaken := slices.Equal(values(original, picked), values(takenEntries, picked))
 	if !sameKept || !sameTaken || len(keptEntries)+len(takenEntries) != len(original) {
 		return errCannotSplit
 	}
 	return nil
 }
 
-// flagOf returns the flag that a key of a file stands for.
+// flagOf returns the long name of the flag that a key of k3s's configuration file stands for. A trailing + on the key,
+// which appends to a list, is dropped.
 func flagOf(key string) string {
 	flag := strings.TrimSuffix(key, "+")
 	return cmp.Or(shortNames[flag], flag)

@@ -52,7 +52,7 @@ type Settings struct {
 	readsNodeFiles bool     // a server with its own file reads the files of the node as well
 }
 
-// setting is one value of a flag. from is the place that sets it, and name is the name of the
+// setting is one value of a flag. from tells where it is set, as [Settings.From] returns it, and name is the name of the
 // flag there, which may be a short one.
 type setting struct{ text, from, name string }
 
@@ -165,8 +165,8 @@ func (s *Settings) On(flag string) (bool, error) {
 	return on, nil
 }
 
-// From returns the place that sets the value in force: a file with its line, an environment
-// variable with its file, or the unit. It is "" if nothing sets it.
+// From tells where the value in force of a flag is set, for messages: "PATH line N", "VARIABLE in PATH", "VARIABLE in
+// the unit's environment", or unitArguments. It is "" if nothing sets the flag.
 func (s *Settings) From(flag string) string {
 	v, _ := s.lastValue(flag)
 	return v.from
@@ -212,8 +212,8 @@ func (s *Settings) defaultOf(flag string) string {
 	return ""
 }
 
-// add records a value of a flag, under its long name. It fails if the flag is also given under its other name, which
-// k3s refuses, or if there are too many values.
+// add records a value of a flag, under its long name. from tells where it is set. It fails if the flag is also given
+// under its other name, which k3s refuses, or if there are too many values.
 func (s *Settings) add(name, value, from string) error {
 	flag := name
 	if long := shortNames[name]; long != "" {
@@ -229,7 +229,7 @@ func (s *Settings) add(name, value, from string) error {
 	if count >= maxValues {
 		return fmt.Errorf("%s: more than %d values", from, maxValues)
 	}
-	s.flags[flag] = append(s.flags[flag], setting{value, from, name})
+	s.flags[flag] = append(s.flags[flag], setting{text: value, from: from, name: name})
 	return nil
 }
 
@@ -255,7 +255,7 @@ func (s *Settings) namedConfigFile(args []string) string {
 // unitArguments is the place of a setting that comes from the unit's command line.
 const unitArguments = "the unit's arguments"
 
-// readArguments reads arguments as Go's package flag does, which k3s uses.
+// readArguments adds the flags in a unit's arguments to s. It parses them as Go's package flag does, which k3s uses.
 func (s *Settings) readArguments(args []string) error {
 	previous := "" // the last flag; if it takes a secret, a stray word after it may be one, too
 	for i := 0; i < len(args); i++ {

@@ -43,11 +43,13 @@ func (s *Settings) Shared() map[string][]string {
 	return out
 }
 
-// MissingSharedFlags returns the values that must be added to this server's configuration, as YAML, so that it has the settings that
-// [Settings.Shared] returned on the master. A flag that the operator has set to another value here is left as it is, and
-// `relevo status` reports the difference. Only disable and the flags for other programs are extended in that case.
+// MissingSharedFlags returns the values that must be added to this k3s server's configuration, as YAML, so that it has
+// the master's cluster-wide settings. master is the result of [Settings.Shared] there. A flag that is set to another
+// value here is left as it is, and `relevo status` reports the difference. The exceptions are the lists `disable` and
+// kube-*-arg, which get the master's values in addition.
 func (s *Settings) MissingSharedFlags(master map[string][]string) (out []FlagValue) {
-	// The master's settings come from the network, so Shared filters them again: no other flag is accepted.
+	// The master's settings come from the network, so accept only the flags that Shared would return. received has just
+	// their names, for that filter.
 	received := &Settings{flags: map[string][]setting{}}
 	for flag := range master {
 		received.flags[flag] = []setting{{from: "the master"}}
@@ -66,7 +68,7 @@ func (s *Settings) MissingSharedFlags(master map[string][]string) (out []FlagVal
 		mayAdd := extendable || s.From(flag) == ""
 		fitsFlag := len(missing) == 1 || flagKinds[flag]&list != 0
 		if len(missing) > 0 && mayAdd && fitsFlag {
-			out = append(out, FlagValue{flag, strings.Join(missing, ", ")})
+			out = append(out, FlagValue{Flag: flag, Value: strings.Join(missing, ", ")})
 		}
 	}
 	return out
@@ -95,13 +97,13 @@ func (s *Settings) Programs() map[string]flags.List {
 	}
 }
 
-// nodeFlags lists the settings that describe the node itself, and that both the server and the agent know.
+// nodeFlags lists the settings that describe the node itself, and that both the k3s server and the k3s agent know.
 var nodeFlags = []string{"container-runtime-endpoint", "data-dir", "default-runtime", "docker", "flannel-conf", "flannel-iface", "kube-proxy-arg", "kubelet-arg",
 	"node-external-ip", "node-ip", "node-label", "node-name", "node-taint", "pause-image", "prefer-bundled-bin", "private-registry", "protect-kernel-defaults",
 	"resolv-conf", "selinux", "snapshotter", "with-node-id"}
 
-// NodeArgsAndEnv returns the arguments and environment variables with which this unit configures its node. The unit for the
-// other role, server or agent, needs them too, and cannot get them from the shared configuration files.
+// NodeArgsAndEnv returns the arguments and environment variables with which this unit configures its node. The unit for
+// the other role, k3s server or k3s agent, needs them too, and cannot get them from the shared configuration files.
 func (s *Settings) NodeArgsAndEnv() (args []string, env map[string]string) {
 	env = map[string]string{}
 	for _, flag := range nodeFlags {
@@ -119,8 +121,9 @@ func (s *Settings) NodeArgsAndEnv() (args []string, env map[string]string) {
 	return args, env
 }
 
-// NodeName returns the name that these settings give the node, in lower case, and the place that sets it. The name is ""
-// if it is the host name. It is meant for comparisons and messages: with-node-id adds the words " with an id".
+// NodeName returns the name that these settings give the node, in lower case, and where it is set (see
+// [Settings.From]). The name is "" if it is the host name. It is meant for comparisons and messages: with-node-id adds
+// the words " with an id".
 func (s *Settings) NodeName() (name, from string) {
 	name = s.Get("node-name")
 	from = s.From("node-name")
@@ -134,10 +137,11 @@ func (s *Settings) NodeName() (name, from string) {
 	return strings.ToLower(name), from
 }
 
-// MissingAgentFlags lists the settings of the node that the agent reads from its configuration files and that this server
-// does not have, each with its place. That happens if the server has a file of its own, and no link to the agent's.
+// MissingAgentFlags compares s, the settings of a k3s server, with those of the k3s agent on the same host. It lists
+// the node settings that the k3s agent reads from its configuration files and that the server lacks, each as "flag
+// (where it is set)". That happens if the server has a configuration file of its own, and no link to the k3s agent's.
 func (s *Settings) MissingAgentFlags(agent *Settings) (out []string) {
-	// These flags concern only the agent, have a check of their own, or count only when the Node is created.
+	// These flags concern only the k3s agent, have a check of their own, or count only when the Node is created.
 	ignored := []string{"server", "token", "token-file", "lb-server-port", "disable-apiserver-lb", "debug", "v", "vmodule", "log", "alsologtostderr",
 		"node-name", "with-node-id", "node-ip", "node-label", "node-taint"}
 	for _, flag := range slices.Sorted(maps.Keys(agent.flags)) {
@@ -146,6 +150,7 @@ func (s *Settings) MissingAgentFlags(agent *Settings) (out []string) {
 			continue
 		}
 		serverFrom := s.From(flag)
+		// From returns "PATH line N" for a value in a file. A single value in the server's own file or arguments may differ.
 		setOnPurpose := serverFrom == unitArguments || strings.HasPrefix(serverFrom, s.file+" ")
 		missing := s.Get(flag) != agent.Get(flag) && !setOnPurpose
 		if flagKinds[flag]&list != 0 {
@@ -158,8 +163,8 @@ func (s *Settings) MissingAgentFlags(agent *Settings) (out []string) {
 	return out
 }
 
-// AdviseLinks returns the advice to link the node's configuration files into the .d directory of this server's own
-// file.
+// AdviseLinks returns the advice for a k3s server with a configuration file of its own that does not read the k3s
+// agent's config.yaml: to link that file into the .d directory of its own.
 func (s *Settings) AdviseLinks() string {
 	return fmt.Sprintf("link the file into the server's folder: `sudo mkdir -p %[1]s.d`, then `sudo ln -s %[2]s %[1]s.d%[3]s`, or the same with the file of config.yaml.d under its own name",
 		s.file, ConfigFile, nodeFileLink)
@@ -173,7 +178,7 @@ func (s *Settings) Readdress(root string, own netip.Prefix, hasAddress func(neti
 	for _, v := range s.flags["node-ip"] {
 		for part := range strings.SplitSeq(v.text, ",") {
 			configured, err := netip.ParseAddr(strings.TrimSpace(part))
-			file, line, inFile := strings.Cut(v.from, " line ")
+			file, line, inFile := strings.Cut(v.from, " line ") // "PATH line N" if a configuration file sets it
 			if err != nil || !inFile || !own.Contains(configured) || hasAddress(configured) {
 				continue
 			}

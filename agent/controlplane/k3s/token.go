@@ -12,7 +12,7 @@ import (
 )
 
 // Tokens holds the secrets in the settings of a server: its own, which also encrypts its
-// certificates in the datastore, and that of the agents. "" = none is set. They are compared
+// certificates in the datastore, and that of the k3s agents. "" = none is set. They are compared
 // and never shown. Only the places that set them may be shown.
 type Tokens struct {
 	Server, Agents         string
@@ -32,7 +32,8 @@ func (s *Settings) Tokens(root string) (t Tokens, err error) {
 	return t, errors.Join(serverErr, agentsErr)
 }
 
-// readToken returns the token that a flag sets, or that is in the file named by FLAG-file, and the place of that setting.
+// readToken returns the token that a flag sets, or that is in the file named by FLAG-file, and where that setting is
+// written.
 func (s *Settings) readToken(root, flag string) (token, from string, err error) {
 	file := s.Get(flag + "-file")
 	if file == "" {
@@ -55,7 +56,7 @@ type StoredSecrets struct {
 }
 
 // ReadStoredSecrets parses the contents of the files server/token and server/cred/passwd. If passwd is empty, the
-// secret of the agents stays unknown.
+// secret of the k3s agents stays unknown.
 func ReadStoredSecrets(token, passwd []byte) (StoredSecrets, error) {
 	var stored StoredSecrets
 	var ok bool
@@ -77,11 +78,12 @@ func ReadStoredSecrets(token, passwd []byte) (StoredSecrets, error) {
 	}
 }
 
-// HasAgentToken reports whether the cluster has a secret for agents that differs from the server's.
+// HasAgentToken reports whether the cluster has a secret for k3s agents that differs from the server's.
 func (s StoredSecrets) HasAgentToken() bool { return s.agents != "" && s.agents != s.encryptionKey() }
 
-// encryptionKey returns the key of the datastore. A server that was started with the token of
-// an agent has stored the whole token, and encrypts with the secret in it.
+// encryptionKey returns the secret with which k3s has encrypted its keys in the datastore. That is normally the stored
+// server secret. But a k3s server that was started with a k3s agent's token has stored that whole token, and encrypts
+// with the secret inside it.
 func (s StoredSecrets) encryptionKey() string {
 	key, ok := secretOf(s.server)
 	if !ok {
@@ -90,8 +92,8 @@ func (s StoredSecrets) encryptionKey() string {
 	return key
 }
 
-// CanDecrypt reports whether a server with these tokens could decrypt the datastore. A server without a token uses the
-// stored one.
+// CanDecrypt reports whether a k3s server with these tokens could decrypt the datastore. A server without a token uses
+// the stored one.
 func (t Tokens) CanDecrypt(stored StoredSecrets) bool {
 	secret := stored.server
 	ok := true
@@ -101,9 +103,9 @@ func (t Tokens) CanDecrypt(stored StoredSecrets) bool {
 	return ok && secret == stored.encryptionKey()
 }
 
-// AcceptsAgents reports whether a server with these tokens would accept the cluster's agents, which know the stored
-// secret for agents. A server without an agent token expects its own secret from them. The result is true if the stored
-// secret is unknown.
+// AcceptsAgents reports whether a k3s server with these tokens would accept the cluster's k3s agents, which know the
+// stored secret for agents. A server without an agent token expects its own secret from them. The result is true if the
+// stored secret is unknown.
 func (t Tokens) AcceptsAgents(stored StoredSecrets) bool {
 	if t.Agents != "" {
 		expected := t.Agents
@@ -122,8 +124,8 @@ func (t Tokens) AcceptsAgents(stored StoredSecrets) bool {
 // longTokenPrefix begins the long form of a token: K10<hash of the CA>::<user>:<secret>.
 const longTokenPrefix = "K10"
 
-// secretOf returns the secret in a token: the whole of a short token, or the part after the user in a long one. It
-// returns false if k3s would not accept the token.
+// secretOf returns the secret in a token: the whole of a short token, or the last part of a long one, K10<hash of the
+// CA>::<user>:<secret>. It returns false if k3s would not accept the token.
 func secretOf(token string) (string, bool) {
 	rest, isLong := strings.CutPrefix(token, longTokenPrefix)
 	if !isLong {

@@ -22,10 +22,10 @@ import (
 type certificate struct{ name, ca string }
 
 // servingCertificates lists the certificates that name the master. The API server's is the first.
-var servingCertificates = []certificate{{"apiserver", "ca"}, {"etcd/server", "etcd/ca"}, {"etcd/peer", "etcd/ca"}}
+var servingCertificates = []certificate{{name: "apiserver", ca: "ca"}, {name: "etcd/server", ca: "etcd/ca"}, {name: "etcd/peer", ca: "etcd/ca"}}
 
-// reissue makes the certificate name the host own instead of the host from, the master that it was copied from. A
-// certificate that has the name and the address of own already is left as it is.
+// reissue signs the certificate again, with the name and address of this host (own) in place of those of the master
+// that it was copied from (from). A certificate that has this host's name and address already is left as it is.
 func (c certificate) reissue(dir string, from, own Board) error {
 	address := net.IP(own.Address.AsSlice())
 	return c.changeNames(dir, fmt.Sprintf("for this host, %s with %s", own.Name, own.Address), "put one on the master that names all candidates", func(next *x509.Certificate) bool {
@@ -42,8 +42,8 @@ func (c certificate) reissue(dir string, from, own Board) error {
 	})
 }
 
-// ChangeAPIServerNames adds the addresses and DNS names in add to the API server's certificate, and removes those in remove. All
-// other names stay. The certificate is signed again only if its names change.
+// ChangeAPIServerNames adds the addresses and DNS names in add to the API server's certificate, and removes those in
+// remove. All other names stay. The certificate is signed again only if its names change.
 func ChangeAPIServerNames(dir string, add, remove []string) error {
 	purpose := fmt.Sprintf("to name %s", strings.Join(add, ", "))
 	if len(add) == 0 {
@@ -109,8 +109,8 @@ func (c certificate) changeNames(dir, purpose, advice string, alter func(next *x
 	return durable.Replace(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644)
 }
 
-// CanLocalize returns an error if [Localize] would fail on a host with the address own, because a certificate has to be
-// signed again and the key of its CA is missing. read reads the master's files by path.
+// CanLocalize returns an error if the master's files could not be adapted ([Localize]) to a host with the address own,
+// because a certificate has to be signed again and the key of its CA is missing. read reads the master's files by path.
 func CanLocalize(read func(path string) ([]byte, error), own netip.Addr) error {
 	for _, c := range servingCertificates {
 		path := filepath.Join(Dir, "pki", c.name+".crt")

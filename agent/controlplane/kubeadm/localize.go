@@ -109,29 +109,30 @@ func rewriteFile(path string, change func([]byte) ([]byte, error)) error {
 var hostFlags = []string{"advertise-address", "bind-address", "etcd-servers", "etcd-servers-overrides", "master", "name", "initial-cluster",
 	"advertise-client-urls", "initial-advertise-peer-urls", "listen-client-urls", "listen-client-http-urls", "listen-metrics-urls", "listen-peer-urls"}
 
-// localizeManifest rewrites a manifest that was made for the host from so that it fits the host own. Everything else
-// stays as it is written, including comments.
+// localizeManifest rewrites a static pod's manifest that was made for another master (from), so that it has the name
+// and address of this host (own). Everything else stays as it is written, including comments.
 func localizeManifest(text []byte, component string, from, own Board) ([]byte, error) {
 	pod, err := Parse(text, component)
 	if err != nil {
 		return nil, err
 	}
-	needsChange := func(ref hostRef) bool { return localValue(ref.flag, ref.node.Value, from, own) != ref.node.Value }
+	needsChange := func(ref hostRef) bool { return localizeValue(ref.flag, ref.node.Value, from, own) != ref.node.Value }
 	if !slices.ContainsFunc(pod.hostRefs, needsChange) {
 		return text, nil // so it does not matter whether yamledit can edit a file in this encoding
 	}
 	return yamledit.Rewrite(text, func(value *yaml.Node) string {
 		for _, ref := range pod.hostRefs {
 			if ref.node.Line == value.Line && ref.node.Column == value.Column {
-				return localValue(ref.flag, value.Value, from, own)
+				return localizeValue(ref.flag, value.Value, from, own)
 			}
 		}
 		return value.Value
 	})
 }
 
-// localValue returns the value of a flag with the address and the name of the host from replaced by those of own.
-func localValue(flag, value string, from, own Board) string {
+// localizeValue returns the value of a flag in a manifest, with the address and the name of another master (from)
+// replaced by those of this host (own).
+func localizeValue(flag, value string, from, own Board) string {
 	value = Readdress(value, from.Address, own.Address)
 	switch flag {
 	case "name":
@@ -139,13 +140,14 @@ func localValue(flag, value string, from, own Board) string {
 			value = prefix + own.Name
 		}
 	case "initial-cluster":
-		value = replaceWord(value, from.Name+"=", own.Name+"=", "abcdefghijklmnopqrstuvwxyz0123456789.-", "")
+		const nameChars = "abcdefghijklmnopqrstuvwxyz0123456789.-"
+		value = replaceWord(value, from.Name+"=", own.Name+"=", nameChars, "") // the value is a list of NAME=URL
 	}
 	return strings.ReplaceAll(value, "//"+from.Name+":", "//"+own.Name+":")
 }
 
-// Readdress replaces the IP address from by own wherever it occurs in s as a whole address: 10.0.0.1 does not match in
-// 10.0.0.10.
+// Readdress replaces one IP address (from) by another (own) wherever it occurs in s as a whole address: 10.0.0.1 does
+// not match in 10.0.0.10.
 func Readdress(s string, from, own netip.Addr) string {
 	const addressChars = "0123456789abcdefABCDEF."
 	if from.Is6() {
@@ -177,8 +179,9 @@ func replaceWord(s, old, replacement, notAfter, notBefore string) string {
 }
 
 // Prepare makes the files below dir fit this host before the control plane starts. It creates the mounted directories
-// without which the kubelet starts no pod, and localizes the files again if DHCP has given the host another address.
-// own is the host's present address with its network, and hasAddress reports whether the host has a given address.
+// without which the kubelet starts no pod, and rewrites the host's address in the files if DHCP has given the host
+// another address. own is the host's present address with its network, and hasAddress reports whether the host has a
+// given address.
 func Prepare(dir string, own netip.Prefix, hasAddress func(netip.Addr) bool) error {
 	plane, err := ReadPlane(LocalManifestReader(dir), Components...)
 	if err != nil {
@@ -193,7 +196,7 @@ func Prepare(dir string, own netip.Prefix, hasAddress func(netip.Addr) bool) err
 		}
 	}
 	if owner := plane.owner; own.Contains(owner.Address) && !hasAddress(owner.Address) {
-		errs = append(errs, Localize(dir, Board{owner.Name, own.Addr()}))
+		errs = append(errs, Localize(dir, Board{Name: owner.Name, Address: own.Addr()}))
 	}
 	return errors.Join(errs...)
 }

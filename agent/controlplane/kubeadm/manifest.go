@@ -42,8 +42,8 @@ type hostRef struct {
 	flag string
 }
 
-// Read reads the manifest of a component, whether it is hidden from the kubelet or not. The error is fs.ErrNotExist if
-// there is none.
+// Read reads the manifest of a component, also if it is hidden from the kubelet by a leading dot, as on a standby. The
+// error is fs.ErrNotExist if there is none.
 func Read(dir, component string) (Pod, error) {
 	path, text, err := readManifest(dir, component)
 	if err != nil {
@@ -56,8 +56,8 @@ func Read(dir, component string) (Pod, error) {
 	return p, nil
 }
 
-// readManifest returns the path and the text of a component's manifest. It prefers the visible one to the hidden one:
-// if both exist, a person or kubeadm has just written the visible one.
+// readManifest returns the path and the text of a component's manifest. It prefers the one that the kubelet sees to the
+// one that is hidden by a leading dot: if both exist, a person or kubeadm has just written the visible one.
 func readManifest(dir, component string) (path string, text []byte, err error) {
 	path = Manifest(dir, component)
 	text, err = durable.ReadBounded(path, maxFileSize)
@@ -174,7 +174,12 @@ func (m *manifest) pod(c *container, component string) Pod {
 	for _, mount := range c.VolumeMounts {
 		for _, volume := range m.Spec.Volumes {
 			if path := resolveAlias(&volume.HostPath.Path); volume.Name == mount.Name && path.Value != "" {
-				p.Mounts = append(p.Mounts, Mount{filepath.Clean(mount.MountPath), filepath.Join(path.Value, mount.SubPath), volume.HostPath.Type, fileAndLine(path)})
+				p.Mounts = append(p.Mounts, Mount{
+					At:   filepath.Clean(mount.MountPath),
+					Host: filepath.Join(path.Value, mount.SubPath),
+					Type: volume.HostPath.Type,
+					From: fileAndLine(path),
+				})
 			}
 		}
 	}
@@ -255,8 +260,8 @@ type Command struct {
 	Mounts []Mount
 }
 
-// Commands returns how etcd and the API server of a master would run on another host. read reads the master's
-// files by path.
+// Commands returns how etcd and the API server of a master would run on another host, whose name and address are own.
+// read reads the master's files by path.
 func Commands(read func(path string) ([]byte, error), own Board) ([]Command, error) {
 	plane, err := ReadPlane(read, etcd, apiServer)
 	if err == nil {
@@ -271,7 +276,7 @@ func Commands(read func(path string) ([]byte, error), own Board) ([]Command, err
 		if len(p.args) == 0 {
 			return nil, fmt.Errorf("the manifest of %s: it has no command", component)
 		}
-		out = append(out, Command{p.Image, p.args, p.env, p.Mounts})
+		out = append(out, Command{Image: p.Image, Args: p.args, Env: p.env, Mounts: p.Mounts})
 	}
 	return out, nil
 }

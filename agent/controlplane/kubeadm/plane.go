@@ -25,8 +25,8 @@ type Plane struct {
 	texts map[string][]byte
 }
 
-// LocalManifestReader returns a function for [ReadPlane] that reads this host's manifests in dir, whether they are hidden from the
-// kubelet or not.
+// LocalManifestReader returns a function for [ReadPlane] that reads this host's manifests in dir, whether they are
+// hidden from the kubelet or not.
 func LocalManifestReader(dir string) func(path string) ([]byte, error) {
 	return func(path string) ([]byte, error) {
 		_, text, err := readManifest(dir, strings.TrimSuffix(filepath.Base(path), ".yaml"))
@@ -57,8 +57,8 @@ func ReadPlane(read func(path string) ([]byte, error), components ...string) (Pl
 	return plane, nil
 }
 
-// ForHost returns the control plane as it would run on the host own. It fails if that host's address is of another IP
-// family than the master's.
+// ForHost returns the control plane as it would run on the host with the name and address in own. It fails if that
+// host's address is of another IP family than the master's.
 func (p Plane) ForHost(own Board) (Plane, error) {
 	if own.Address.Is4() != p.owner.Address.Is4() {
 		return p, fmt.Errorf("the manifests name the master by %s, and this host would take %s, an address of another family", p.owner.Address, own.Address)
@@ -99,7 +99,7 @@ func (p Plane) HostIndependent() (Plane, error) {
 	if p.owner.Address.Is6() {
 		placeholder = netip.IPv6Unspecified()
 	}
-	return p.ForHost(Board{"board", placeholder})
+	return p.ForHost(Board{Name: "board", Address: placeholder})
 }
 
 // Files returns the files of this host that the control plane reads: those that its flags name, and those that are
@@ -124,7 +124,7 @@ type Flaw struct{ What, Do string }
 // master has, or an etcd that relevo cannot replicate. vip is invalid if there is none.
 func (p Plane) Flaws(vip netip.Addr) (out []Flaw) {
 	add := func(advice, format string, args ...any) {
-		out = append(out, Flaw{fmt.Sprintf(format, args...), advice})
+		out = append(out, Flaw{What: fmt.Sprintf(format, args...), Do: advice})
 	}
 	if _, err := p.HostIndependent(); err != nil {
 		add("correct the manifest on the master", "%v", err)
@@ -226,7 +226,10 @@ func ReadNode(root string) (Node, error) {
 				inFile.Runtime = kubeletFlags.Get("container-runtime-endpoint")
 			}
 		}
-		node = Node{filepath.Clean(cmp.Or(inFile.Manifests, node.Manifests)), strings.TrimPrefix(cmp.Or(inFile.Runtime, node.Runtime), "unix://")}
+		node = Node{
+			Manifests: filepath.Clean(cmp.Or(inFile.Manifests, node.Manifests)),
+			Runtime:   strings.TrimPrefix(cmp.Or(inFile.Runtime, node.Runtime), "unix://"),
+		}
 	}
 	return node, errors.Join(errs...)
 }

@@ -52,7 +52,7 @@ const (
 )
 
 // Run lets the kubelet run the control plane until ctx ends, and ends it then. It calls ready when the
-// kubelet has the manifests.
+// kubelet has the manifests. The file p.Mark exists meanwhile, and tells other processes that the pods may run.
 func (p *Pods) Run(ctx context.Context, ready func()) error {
 	if err := os.WriteFile(p.Mark, nil, 0o600); err != nil {
 		return fmt.Errorf("let the control plane run: %w", err)
@@ -84,7 +84,8 @@ func (p *Pods) Release(ctx context.Context) error {
 }
 
 // Enforce ends a control plane that somebody has started without the lease, by putting manifests where the kubelet
-// reads them. Whatever that control plane wrote would be lost with the next change of the master.
+// reads them. Whatever that control plane wrote would be lost with the next change of the master. It does nothing while
+// the file p.Mark exists, which means that the pods may run.
 func (p *Pods) Enforce(ctx context.Context) error {
 	if _, err := os.Lstat(p.Mark); err == nil || !p.anyManifestVisible() {
 		return nil
@@ -93,8 +94,9 @@ func (p *Pods) Enforce(ctx context.Context) error {
 	return p.hideAndStop(ctx, syscall.SIGKILL)
 }
 
-// end removes the mark that lets the pods run, and then calls hideAndStop, unless no process runs and no manifest is
-// visible.
+// end stops the control plane with sig, and hides its manifests from the kubelet. It first removes the file p.Mark,
+// which allows the pods to run. If no process runs and no manifest is visible, that is all, and the kubelet is not
+// disturbed.
 func (p *Pods) end(ctx context.Context, sig syscall.Signal) error {
 	if err := os.Remove(p.Mark); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("end the control plane: %w", err)
@@ -121,9 +123,10 @@ func (p *Pods) hideAndStop(ctx context.Context, sig syscall.Signal) error {
 	return nil
 }
 
-// endProcesses kills the kubelet, and sends sig to the processes of the control plane until none is left. After termGrace
-// it sends SIGKILL. The kubelet is killed because it would start the containers again until it notices that their
-// manifests are gone. Except with SIGKILL, etcd gets the signal last, since the API server still writes while it ends.
+// endProcesses kills the kubelet, and sends sig to the processes of the control plane until none is left. After
+// termGrace it sends SIGKILL. The kubelet is killed because it would start the containers again until it notices that
+// their manifests are gone. Except with SIGKILL, etcd gets the signal last, since the API server still writes while it
+// ends.
 func (p *Pods) endProcesses(ctx context.Context, sig syscall.Signal) error {
 	if err := p.Kubelet.Kill(ctx, KubeletUnit); err != nil { // the control plane has to end all the same
 		p.Log.Warn("the kubelet goes on, and may start the control plane again for a moment", "err", err)
@@ -226,9 +229,10 @@ func (p *Pods) hideManifests() error {
 	return durable.Sync(filepath.Join(p.Dir, "manifests"))
 }
 
-// Guard runs before each start of the kubelet. Unless the pods may run, it hides the manifests, and points the kubelet
-// at the cluster's endpoint: kubeadm makes the kubelet of a master use the API on its own host. An error keeps the
-// kubelet from starting, so Guard returns one only if the manifests cannot be hidden.
+// Guard runs before each start of the kubelet. Unless the file p.Mark says that the control plane's pods may run, it
+// hides the manifests, and points the kubelet at the cluster's endpoint: kubeadm makes the kubelet of a master use the
+// API on its own host. An error keeps the kubelet from starting, so Guard returns one only if the manifests cannot be
+// hidden.
 func (p *Pods) Guard() error {
 	if _, err := os.Lstat(p.Mark); err == nil {
 		return nil

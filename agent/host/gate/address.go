@@ -50,35 +50,38 @@ func (g AddressGuard) Set(period, holdResets time.Duration) error {
 	return replaceRules(conn, guardChains, builder.rules, oldSets)
 }
 
-// addRules adds the guard's rules to b. Each drop rule looks the virtual IP up in a set whose element expires, which is
-// how the kernel ends the rule.
+// addRules adds the rules of a standby that borrows the virtual IP to b. For period they drop answers to ARP probes and
+// packets from the API's ports, and for holdResets also TCP resets and ICMP "unreachable". Each drop rule looks the
+// virtual IP up in a set whose element expires, which is how the kernel ends the rule.
 func (g AddressGuard) addRules(b *ruleBuilder, period, holdResets time.Duration) {
 	const (
 		unreachable         = 3 // a type of ICMP message
+		icmpType            = 0 // offsets in the ICMP header
+		icmpCode            = 1
 		fragmentationNeeded = 4 // the only code of that type that does not end a connection
 	)
 	isVIP := func(offset uint32, timeout time.Duration) []expr.Any {
 		element := nftables.SetElement{Key: g.VIP.AsSlice(), Timeout: max(timeout, minTimeout)}
-		return append([]expr.Any{addressAt(offset)}, b.inNewSet("address", nftables.TypeIPAddr, []nftables.SetElement{element})...)
+		return append([]expr.Any{loadIPv4Address(offset)}, b.inNewSet("address", nftables.TypeIPAddr, []nftables.SetElement{element})...)
 	}
 	isReset := hasTCPFlag(tcpRST)
 
 	b.chain = arpGuardChain
 	// The answer to an ARP probe has the target address 0.0.0.0.
-	b.add(drop, isVIP(arpSender, period), []expr.Any{addressAt(arpTarget), compare(expr.CmpOpEq, 0, 0, 0, 0)})
+	b.add(drop, isVIP(arpSender, period), []expr.Any{loadIPv4Address(arpTarget), compare(expr.CmpOpEq, 0, 0, 0, 0)})
 
 	b.chain = guardChain
 	// Resets to this host's own clients pass. Their connections come from the virtual IP, so a client that kept waiting
 	// would hang once the address is gone.
-	b.add(accept, []expr.Any{addressAt(ipDestination), compare(expr.CmpOpEq, g.VIP.AsSlice()...)}, isReset)
+	b.add(accept, []expr.Any{loadIPv4Address(ipDestination), compare(expr.CmpOpEq, g.VIP.AsSlice()...)}, isReset)
 	b.add(drop, isVIP(ipSource, period), b.hasPort(unix.IPPROTO_TCP, sourcePort, g.Ports...))
 	if holdResets > 0 {
 		fromVIP := isVIP(ipSource, holdResets)
 		b.add(drop, fromVIP, isReset)
-		b.add(drop, fromVIP, meta(expr.MetaKeyL4PROTO, expr.CmpOpEq, unix.IPPROTO_ICMP),
-			[]expr.Any{header(0, 1), compare(expr.CmpOpEq, unreachable), header(1, 1), compare(expr.CmpOpNeq, fragmentationNeeded)})
+		b.add(drop, fromVIP, matchMeta(expr.MetaKeyL4PROTO, expr.CmpOpEq, unix.IPPROTO_ICMP),
+			[]expr.Any{loadTransportBytes(icmpType, 1), compare(expr.CmpOpEq, unreachable), loadTransportBytes(icmpCode, 1), compare(expr.CmpOpNeq, fragmentationNeeded)})
 	}
 }
 
 // LiftAddressGuard removes the rules of an [AddressGuard], if there are any.
-func LiftAddressGuard() error { return lift(guardChains) }
+func LiftAddressGuard() error { return removeRules(guardChains) }

@@ -42,7 +42,7 @@ func TestAddressGuard(t *testing.T) {
 	c := new(nftables.Conn)
 	table := c.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "services"})
 	chain := c.AddChain(&nftables.Chain{Table: table, Name: "output", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookOutput, Priority: nftables.ChainPriorityNATDest})
-	c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: append(isTCP(expr.CmpOpEq), header(2, 2), compare(expr.CmpOpEq, portBytes(443)...), &expr.Redir{})})
+	c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: append(isTCP(expr.CmpOpEq), loadTransportBytes(2, 2), compare(expr.CmpOpEq, portBytes(443)...), &expr.Redir{})})
 	must(t, c.Flush())
 	closed := [][2]string{{"tcp", "127.0.0.50:81"}, {"tcp", "127.0.0.50:443"}, {"udp", "127.0.0.50:53"}}
 	apiServer, apiClient := connect(t, "127.0.0.50:6443")

@@ -62,16 +62,17 @@ func (f Fence) Until(deadline time.Duration) error {
 		return err
 	}
 	defer conn.CloseLasting()
-	return renew(conn, fenceChains, f.Clock, func(arrival time.Duration) ([]*nftables.Rule, error) { return f.addSets(conn, deadline-arrival) })
+	return renewExpiringRules(conn, fenceChains, f.Clock, func(arrival time.Duration) ([]*nftables.Rule, error) { return f.addSets(conn, deadline-arrival) })
 }
 
-// renew replaces the rules of chains with rules that use new, expiring sets. addSets creates those sets and returns the
-// rules. It must compute its timeouts from arrival, the latest time at which the sets may reach the kernel.
+// renewExpiringRules replaces the rules of chains with rules that use new, expiring sets. addSets creates those sets
+// and returns the rules. It must compute its timeouts from arrival, the latest time at which the sets may reach the
+// kernel.
 //
 // The kernel counts a timeout from the moment that it receives it, so a process that stalls after reading the clock
 // would extend the lease. Therefore the sets are new each time, and the rules switch to them only after the clock has
-// shown that they arrived in time. Otherwise renew returns [ErrStalled]. A delay of the switch itself is harmless.
-func renew(conn *nftables.Conn, chains []*nftables.Chain, clock func() time.Duration, addSets func(arrival time.Duration) ([]*nftables.Rule, error)) error {
+// shown that they arrived in time. Otherwise the result is [ErrStalled]. A delay of the switch itself is harmless.
+func renewExpiringRules(conn *nftables.Conn, chains []*nftables.Chain, clock func() time.Duration, addSets func(arrival time.Duration) ([]*nftables.Rule, error)) error {
 	oldSets := setsOf(conn, chains)
 	arrival := clock() + FenceSlack
 	rules, err := addSets(arrival)
@@ -95,14 +96,15 @@ func Retry(change func() error) (err error) {
 	return err
 }
 
-// addSets creates sets whose elements expire after timeout, and returns the rules that use them, without installing
-// those.
+// addSets creates nftables sets with the fence's ports and its virtual IP, whose elements expire after timeout. It
+// returns the rules that drop packets from those ports and that address once the elements are gone. The caller installs
+// the rules.
 func (f Fence) addSets(conn *nftables.Conn, timeout time.Duration) (rules []*nftables.Rule, err error) {
 	suffix := fmt.Sprintf("%08x", rand.Uint32())
 	var setID uint32
-	// guard adds a set, and for each key a rule that drops a packet with that key unless the key is in the set. The last
-	// expression of load reads the key from the packet. The set stays empty if allowed is false.
-	guard := func(chain *nftables.Chain, prefix string, keyType nftables.SetDatatype, load []expr.Any, allowed bool, keys ...[]byte) {
+	// dropUnlessInSet adds a set, and for each key a rule that drops a packet with that key unless the key is in the
+	// set. The last expression of load reads the key from the packet. The set stays empty if allowed is false.
+	dropUnlessInSet := func(chain *nftables.Chain, prefix string, keyType nftables.SetDatatype, load []expr.Any, allowed bool, keys ...[]byte) {
 		setID++
 		set := &nftables.Set{
 			Table:      chain.Table,
@@ -125,40 +127,41 @@ func (f Fence) addSets(conn *nftables.Conn, timeout time.Duration) (rules []*nft
 
 	conn.AddTable(fenceTable)
 	conn.AddTable(arpFenceTable)
-	for _, match := range localCloses() {
+	for _, match := range loopbackCloseMatches() {
 		rules = append(rules, &nftables.Rule{Table: fenceTable, Chain: fenceChain, Exprs: append(match, accept)})
 	}
 	var ports [][]byte
 	for _, port := range f.Ports {
 		ports = append(ports, portBytes(port))
 	}
-	guard(fenceChain, portsPrefix, nftables.TypeInetService, append(isTCP(expr.CmpOpEq), header(sourcePort, 2)), !f.Muted, ports...)
+	dropUnlessInSet(fenceChain, portsPrefix, nftables.TypeInetService, append(isTCP(expr.CmpOpEq), loadTransportBytes(sourcePort, 2)), !f.Muted, ports...)
 	if f.VIP.Is4() {
-		source := []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, compare(expr.CmpOpEq, unix.NFPROTO_IPV4), addressAt(ipSource)}
-		guard(fenceChain, "address_", nftables.TypeIPAddr, source, true, f.VIP.AsSlice())
-		guard(arpFenceChain, "address_", nftables.TypeIPAddr, []expr.Any{addressAt(arpSender)}, true, f.VIP.AsSlice())
+		const addressAllowed = true // Muted concerns only the ports
+		source := []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, compare(expr.CmpOpEq, unix.NFPROTO_IPV4), loadIPv4Address(ipSource)}
+		dropUnlessInSet(fenceChain, "address_", nftables.TypeIPAddr, source, addressAllowed, f.VIP.AsSlice())
+		dropUnlessInSet(arpFenceChain, "address_", nftables.TypeIPAddr, []expr.Any{loadIPv4Address(arpSender)}, addressAllowed, f.VIP.AsSlice())
 	}
 	return rules, errors.Join(err, conn.Flush())
 }
 
-// localCloses returns matches for the packets that close a connection on loopback: a reset, and a FIN without data. The
-// fence lets them pass, because they tell this host's own clients to look for the next master. A dropped FIN could not
-// be sent again later, since this host loses the virtual IP with its term.
-func localCloses() [][]expr.Any {
+// loopbackCloseMatches returns matches for the packets that close a connection on loopback: a reset, and a FIN without
+// data. The fence lets them pass, because they tell this host's own clients to look for the next master. A dropped FIN
+// could not be sent again later, since this host loses the virtual IP with its term.
+func loopbackCloseMatches() [][]expr.Any {
 	const ipHeaderBytes = 20
-	matches := [][]expr.Any{isLocalWith(tcpRST)}
-	for _, words := range []byte{5, 8} { // the length of the TCP header, without and with timestamps
+	matches := [][]expr.Any{isLoopbackTCPWithFlag(tcpRST)}
+	for _, words := range []byte{5, 8} { // the length of the TCP header in words of four bytes, without and with timestamps
 		onlyHeaders := []expr.Any{&expr.Meta{Key: expr.MetaKeyLEN, Register: 1},
 			compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, ipHeaderBytes+4*uint32(words))...)}
-		matches = append(matches, slices.Concat(isLocalWith(tcpFIN), hasHeaderOf(words), onlyHeaders))
+		matches = append(matches, slices.Concat(isLoopbackTCPWithFlag(tcpFIN), hasTCPHeaderLength(words), onlyHeaders))
 	}
 	return matches
 }
 
-// isLocalWith matches the TCP packets on loopback that have the flag set.
-func isLocalWith(flag byte) []expr.Any {
+// isLoopbackTCPWithFlag matches the TCP packets on loopback that have the flag set.
+func isLoopbackTCPWithFlag(flag byte) []expr.Any {
 	return slices.Concat(isTCP(expr.CmpOpEq), leavesByLoopback(),
-		[]expr.Any{header(tcpFlags, 1), maskByte(flag), compare(expr.CmpOpNeq, 0)})
+		[]expr.Any{loadTransportBytes(tcpFlags, 1), maskByte(flag), compare(expr.CmpOpNeq, 0)})
 }
 
 // replaceRules replaces the rules of chains and deletes oldSets, in one transaction. It never deletes a chain, because
@@ -193,7 +196,8 @@ func setsOf(conn *nftables.Conn, chains []*nftables.Chain) (all []*nftables.Set)
 // HasFence reports whether the kernel has the rules of a fence. It changes nothing.
 func HasFence() bool { return len(portsIn(new(nftables.Conn), fenceChain)) > 0 }
 
-// Mute silences the ports of a fence until the next [Fence.Until]. Without a fence it does nothing.
+// Mute makes the kernel fence drop the API's packets at once, until the next [Fence.Until]. It empties the set of the
+// ports that may send. Without a fence it does nothing.
 func Mute() error {
 	return withFence(func(conn *nftables.Conn, sets []*nftables.Set) error {
 		for _, set := range sets {

@@ -28,7 +28,7 @@ func TestForwardedPort(t *testing.T) {
 	c := new(nftables.Conn)
 	table := c.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "forward"})
 	chain := c.AddChain(&nftables.Chain{Table: table, Name: "output", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookOutput, Priority: nftables.ChainPriorityNATDest})
-	c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: append(isTCP(expr.CmpOpEq), header(2, 2), compare(expr.CmpOpEq, portBytes(6443)...),
+	c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: append(isTCP(expr.CmpOpEq), loadTransportBytes(2, 2), compare(expr.CmpOpEq, portBytes(6443)...),
 		&expr.Immediate{Register: 1, Data: portBytes(7000)}, &expr.Redir{RegisterProtoMin: 1})})
 	if err := c.Flush(); err != nil {
 		t.Skipf("this kernel forwards no port: %v", err)

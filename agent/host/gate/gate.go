@@ -26,11 +26,11 @@ import (
 // programs use.
 const queueNumber = 7947
 
-// gateTable exists only while the gate is shut. lateTable has rules that expire by themselves, and outlives it.
+// gateTable exists only while the gate is shut. expiringTable has rules that expire by themselves, and outlives it.
 // packaging/postrm uses the same names.
 var (
-	gateTable = &nftables.Table{Family: nftables.TableFamilyINet, Name: "relevo_gate"}
-	lateTable = &nftables.Table{Family: nftables.TableFamilyINet, Name: "relevo_late"}
+	gateTable     = &nftables.Table{Family: nftables.TableFamilyINet, Name: "relevo_gate"}
+	expiringTable = &nftables.Table{Family: nftables.TableFamilyINet, Name: "relevo_late"}
 )
 
 // holdChain sends the API's packets to the queue. It runs before any NAT.
@@ -54,7 +54,7 @@ type Gate struct{ ports []uint16 }
 // New returns the gate for these ports. It does not touch the firewall.
 func New(ports ...uint16) *Gate { return &Gate{ports} }
 
-// IsShut reports whether the gate's table exists.
+// IsShut reports whether the rule that holds the API's responses is installed, going by whether its table exists.
 func (*Gate) IsShut() bool { return isShut() }
 
 func isShut() bool {
@@ -74,8 +74,8 @@ func hasReader() bool {
 	return false
 }
 
-// Shut installs the gate's rules, and returns the queue of the packets that they hold. The caller must close the queue,
-// which leaves the rules in place.
+// Shut installs the rules that hold the API's responses in a netfilter queue, and returns that queue. The caller must
+// close the queue, which leaves the rules in place.
 func (g *Gate) Shut() (Queue, error) {
 	// Fail now if sockets cannot be listed. resetUnsent would fail later, and the last responses of a stopped API would
 	// leave unconfirmed.
@@ -109,11 +109,11 @@ func (g *Gate) writeRules() error {
 		for _, rule := range g.rules(enqueue) {
 			conn.AddRule(&nftables.Rule{Table: gateTable, Chain: chain, Exprs: rule})
 		}
-		// Create the reset chain now. The lease watch fills it, and may be killed meanwhile. If the watch had to add
-		// the chain, the kernel would roll that back, and drop the queued packets with it. Their clients would wait
-		// instead of being reset.
-		conn.AddTable(lateTable)
-		conn.AddChain(resetChain(lateTable))
+		// Create the chain that later turns the responses of a stopped API into TCP resets. The lease watch, another
+		// process, fills it, and may be killed meanwhile. If that process had to add the chain, the kernel would roll
+		// that back, and drop the queued packets with it. Their clients would wait instead of being reset.
+		conn.AddTable(expiringTable)
+		conn.AddChain(resetChain(expiringTable))
 		err = conn.Flush()
 		conn.CloseLasting()
 		if err == nil {
@@ -137,10 +137,10 @@ func recreateTable(conn *nftables.Conn, table *nftables.Table) {
 func (g *Gate) rules(enqueue expr.Any) [][]expr.Any {
 	otherPort := isTCP(expr.CmpOpEq)
 	for _, port := range g.ports {
-		otherPort = append(otherPort, header(sourcePort, 2), compare(expr.CmpOpNeq, portBytes(port)...))
+		otherPort = append(otherPort, loadTransportBytes(sourcePort, 2), compare(expr.CmpOpNeq, portBytes(port)...))
 	}
 	rules := [][]expr.Any{append(isTCP(expr.CmpOpNeq), accept), append(otherPort, accept)}
-	for _, match := range withData() {
+	for _, match := range tcpDataMatches() {
 		rules = append(rules, slices.Concat(isTCP(expr.CmpOpEq), match, []expr.Any{enqueue}))
 	}
 	return rules
@@ -152,7 +152,7 @@ func (g *Gate) isIntact() bool {
 	return err == nil && len(rules) == len(g.rules(nil))
 }
 
-// Open works like the function [Open].
+// Open removes the rules that hold the API's responses; see the function [Open].
 func (*Gate) Open(stopped bool) error { return Open(stopped) }
 
 // Open removes the gate's rules, if there are any. stopped means that the control plane has stopped, so its unsent

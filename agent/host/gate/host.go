@@ -34,8 +34,8 @@ type Card struct {
 	Index int
 }
 
-// chain describes the card's egress chain. Its name contains the index, because a card that reappears gets a new index,
-// and needs a new hook.
+// chain describes the nftables chain at the egress hook of this network interface. Its name contains the index, because
+// a card that reappears gets a new index, and needs a new hook.
 func (card Card) chain() *nftables.Chain {
 	return &nftables.Chain{Table: cardChain.Table, Name: fmt.Sprint("card_", card.Index), Device: card.Name,
 		Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookEgress, Priority: nftables.ChainPriorityFilter}
@@ -63,7 +63,8 @@ type Servers struct {
 // and its low bits, which select a transmit queue, are those of the default priority.
 const bypassPriority = 0x72660000
 
-// PassHostFence is a Control function for a [net.Dialer], whose connections then pass a [HostFence].
+// PassHostFence is a Control function for a [net.Dialer]. It gives the socket a priority that a [HostFence] lets
+// through, so the connection works even while the host is silenced.
 func PassHostFence(_, _ string, raw syscall.RawConn) error {
 	return raw.Control(func(fd uintptr) {
 		// This fails without CAP_NET_ADMIN, but such a process cannot have set a fence either.
@@ -71,14 +72,15 @@ func PassHostFence(_, _ string, raw syscall.RawConn) error {
 	})
 }
 
-// Until lets all packets pass until deadline at the latest. It also restores rules that another program has removed.
+// Until lets the host send until deadline at the latest. After that the kernel drops all packets but the exceptions of
+// [HostFence]. clock is the clock to which deadline refers. Until also restores rules that another program has removed.
 func (f HostFence) Until(clock func() time.Duration, deadline time.Duration) error {
 	conn, err := dial()
 	if err != nil {
 		return err
 	}
 	defer conn.CloseLasting()
-	return renew(conn, hostChains, clock, func(arrival time.Duration) ([]*nftables.Rule, error) {
+	return renewExpiringRules(conn, hostChains, clock, func(arrival time.Duration) ([]*nftables.Rule, error) {
 		conn.AddTable(routedChain.Table)
 		conn.AddTable(cardChain.Table)
 		conn.AddChain(cardChain)
@@ -96,7 +98,7 @@ func (f HostFence) Until(clock func() time.Duration, deadline time.Duration) err
 	})
 }
 
-// Intact reports whether the kernel has the fence's rules, also for each of the cards.
+// Intact reports whether the kernel has the fence's rules, including the egress chain of each network interface.
 func (f HostFence) Intact() bool {
 	return hasRules(cardChain) && hasRules(routedChain) && !slices.ContainsFunc(f.Cards, func(card Card) bool { return !hasRules(card.chain()) })
 }
@@ -107,7 +109,7 @@ func hasRules(chain *nftables.Chain) bool {
 }
 
 // LiftHostFence removes the rules of a [HostFence], if there are any.
-func LiftHostFence() error { return lift(hostChains) }
+func LiftHostFence() error { return removeRules(hostChains) }
 
 // ruleBuilder adds sets to a transaction, and collects the rules that use them, for the caller to install.
 type ruleBuilder struct {
@@ -155,31 +157,31 @@ func (b *ruleBuilder) addHostFence(f HostFence, timeout time.Duration) {
 	}}
 	b.add(accept, anyPacket, b.inNewSet("lease", nftables.TypeMark, leaseElement))
 	if b.chain == cardChain {
-		b.allowLink(f.Addresses)
+		b.allowLinkLayer(f.Addresses)
 	} else {
 		const metaOutputKind = 27 // NFT_META_OIFKIND
 		// Traffic on loopback and to this host's own pods passes.
-		b.add(accept, meta(expr.MetaKeyOIFNAME, expr.CmpOpEq, interfaceName("lo")...))
+		b.add(accept, matchMeta(expr.MetaKeyOIFNAME, expr.CmpOpEq, interfaceName("lo")...))
 		for _, kind := range []string{"veth", "bridge"} {
-			b.add(accept, meta(metaOutputKind, expr.CmpOpEq, interfaceName(kind)...), meta(expr.MetaKeyOIFNAME, expr.CmpOpNeq, interfaceName(f.LAN)...))
+			b.add(accept, matchMeta(metaOutputKind, expr.CmpOpEq, interfaceName(kind)...), matchMeta(expr.MetaKeyOIFNAME, expr.CmpOpNeq, interfaceName(f.LAN)...))
 		}
 		// Forwarded packets, which have an input interface, get no exception, since masquerading may give them any port.
-		b.add(drop, meta(expr.MetaKeyIIF, expr.CmpOpNeq, zero...))
+		b.add(drop, matchMeta(expr.MetaKeyIIF, expr.CmpOpNeq, zero...))
 	}
-	b.add(accept, meta(expr.MetaKeyPRIORITY, expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bypassPriority)...))
+	b.add(accept, matchMeta(expr.MetaKeyPRIORITY, expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bypassPriority)...))
 	b.allowPorts(f.Ports, f.Servers)
-	b.allowLookups(f.Servers.Resolvers)
+	b.allowDNSQueries(f.Servers.Resolvers)
 	b.add(drop)
 }
 
-// allowLink accepts what keeps the host on its network: ARP for its own addresses, Wi-Fi's key exchange (EAPOL), and
-// LACP.
-func (b *ruleBuilder) allowLink(addresses []netip.Addr) {
+// allowLinkLayer accepts what keeps the host on its network: ARP for its own addresses, Wi-Fi's key exchange (EAPOL),
+// and LACP.
+func (b *ruleBuilder) allowLinkLayer(addresses []netip.Addr) {
 	own := []nftables.SetElement{{Key: make([]byte, 4)}} // A DHCP client probes without an address.
 	for _, address := range addresses {
 		own = append(own, nftables.SetElement{Key: address.AsSlice()})
 	}
-	b.add(accept, isEtherType(unix.ETH_P_ARP), []expr.Any{addressAt(arpSender)}, b.inNewSet("addresses", nftables.TypeIPAddr, own))
+	b.add(accept, isEtherType(unix.ETH_P_ARP), []expr.Any{loadIPv4Address(arpSender)}, b.inNewSet("addresses", nftables.TypeIPAddr, own))
 	b.add(accept, isEtherType(unix.ETH_P_PAE))
 	b.add(accept, isEtherType(unix.ETH_P_SLOW))
 }
@@ -191,7 +193,7 @@ func (b *ruleBuilder) hasPort(protocol byte, offset uint32, ports ...uint16) []e
 	for _, port := range ports {
 		elements = append(elements, nftables.SetElement{Key: portBytes(port)})
 	}
-	return slices.Concat(meta(expr.MetaKeyL4PROTO, expr.CmpOpEq, protocol), []expr.Any{header(offset, 2)}, b.inNewSet("ports", nftables.TypeInetService, elements))
+	return slices.Concat(matchMeta(expr.MetaKeyL4PROTO, expr.CmpOpEq, protocol), []expr.Any{loadTransportBytes(offset, 2)}, b.inNewSet("ports", nftables.TypeInetService, elements))
 }
 
 // allowPorts accepts the traffic between the agents, the replies of the servers, DHCP, mDNS, ICMP and IGMP. No outgoing
@@ -203,19 +205,19 @@ func (b *ruleBuilder) allowPorts(agents []uint16, servers Servers) {
 		dhcp6Client = 546
 		mdns        = 5353
 	)
-	isNotFirstSYN := []expr.Any{header(tcpFlags, 1), maskByte(tcpSYN | tcpACK), compare(expr.CmpOpNeq, tcpSYN)}
+	isNotFirstSYN := []expr.Any{loadTransportBytes(tcpFlags, 1), maskByte(tcpSYN | tcpACK), compare(expr.CmpOpNeq, tcpSYN)}
 	b.add(accept, b.hasPort(unix.IPPROTO_TCP, sourcePort, agents...))
 	b.add(accept, b.hasPort(unix.IPPROTO_TCP, destinationPort, agents...))
 	b.add(accept, b.hasPort(unix.IPPROTO_TCP, sourcePort, servers.TCP...), isNotFirstSYN)
 	b.add(accept, b.hasPort(unix.IPPROTO_UDP, sourcePort, slices.Concat(agents, servers.UDP, []uint16{dhcpClient, dhcp6Client, mdns})...))
 	for _, protocol := range []byte{unix.IPPROTO_ICMP, unix.IPPROTO_IGMP, unix.IPPROTO_ICMPV6} {
-		b.add(accept, meta(expr.MetaKeyL4PROTO, expr.CmpOpEq, protocol))
+		b.add(accept, matchMeta(expr.MetaKeyL4PROTO, expr.CmpOpEq, protocol))
 	}
 }
 
-// allowLookups accepts the DNS queries of these users, also over TLS. DNS over HTTPS stays blocked, because a pod may
-// run as the same user.
-func (b *ruleBuilder) allowLookups(users []uint32) {
+// allowDNSQueries accepts the DNS queries of processes with these user IDs, also over TLS. DNS over HTTPS stays
+// blocked, because a pod may run as the same user.
+func (b *ruleBuilder) allowDNSQueries(users []uint32) {
 	const (
 		dns        = 53
 		dnsOverTLS = 853
@@ -226,7 +228,7 @@ func (b *ruleBuilder) allowLookups(users []uint32) {
 	overUDP := b.hasPort(unix.IPPROTO_UDP, destinationPort, dns)
 	overTCP := b.hasPort(unix.IPPROTO_TCP, destinationPort, dns, dnsOverTLS)
 	for _, user := range users {
-		isUser := meta(expr.MetaKeySKUID, expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, user)...)
+		isUser := matchMeta(expr.MetaKeySKUID, expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, user)...)
 		b.add(accept, isUser, overUDP)
 		b.add(accept, isUser, overTCP)
 	}

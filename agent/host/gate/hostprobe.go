@@ -12,8 +12,9 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// FindCards sets Cards, Addresses and LAN from the host's interfaces. own is the agent's address. LAN keeps its value
-// while no interface has that address.
+// FindCards fills in the fence's description of this host: its Ethernet and Wi-Fi interfaces (Cards), its IPv4
+// addresses, and the interface that has own, the agent's address (LAN). LAN keeps its value while no interface has that
+// address.
 func (f *HostFence) FindCards(own netip.Addr) error {
 	links, linksErr := netlink.LinkList()
 	addresses, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
@@ -38,7 +39,7 @@ func (f *HostFence) FindCards(own netip.Addr) error {
 			f.LAN = attrs.Name
 		}
 		if attrs.EncapType == "ether" && (link.Type() == "device" || attrs.Name == f.LAN) {
-			f.Cards = append(f.Cards, Card{attrs.Name, attrs.Index})
+			f.Cards = append(f.Cards, Card{Name: attrs.Name, Index: attrs.Index})
 		}
 	}
 	return nil
@@ -60,12 +61,12 @@ func HostFenceCovers(peers []netip.Addr) error {
 			}
 		}
 	}
-	return PodFence{}.Covers(nil)
+	return PodFence{}.Covers(nil) // fails if the pod network or a flowtable bypasses nftables
 }
 
-// ProbeHostFence returns why this kernel cannot silence the host, or nil. It works like [Probe], and also sends packets
-// through a closed fence: a kernel that accepts the rules, but misreads ports at the egress hook, would never let the
-// host renew its lease.
+// ProbeHostFence returns why this kernel cannot silence the host, or nil. It sets an expired fence in a new network
+// namespace, and sends packets through it: a kernel that accepts the rules, but misreads ports at the egress hook,
+// would never let the host renew its lease.
 func ProbeHostFence() error {
 	return inNewNamespace(func() error {
 		const (
@@ -76,7 +77,8 @@ func ProbeHostFence() error {
 		if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: loopbackIndex}}); err != nil {
 			return fmt.Errorf("%w: %w", ErrNotProbed, err)
 		}
-		if err := fence.Until(func() time.Duration { return 0 }, 0); err != nil {
+		const now = 0 // as the deadline, it closes the fence at once
+		if err := fence.Until(func() time.Duration { return now }, now); err != nil {
 			return err
 		}
 		if !hearsItself(allowedPort, 2*time.Second) || hearsItself(blockedPort, 50*time.Millisecond) {

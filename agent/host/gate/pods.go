@@ -31,18 +31,18 @@ type PodFence struct{ Clock func() time.Duration }
 // Until lets each address send until its deadline, and forgets all earlier deadlines. An empty map removes the rules.
 func (f PodFence) Until(deadlines map[netip.Addr]time.Duration) error {
 	if len(deadlines) == 0 {
-		return lift(podChains)
+		return removeRules(podChains)
 	}
 	conn, err := dial()
 	if err != nil {
 		return err
 	}
 	defer conn.CloseLasting()
-	return renew(conn, podChains, f.Clock, func(arrival time.Duration) ([]*nftables.Rule, error) { return addPodSets(conn, deadlines, arrival) })
+	return renewExpiringRules(conn, podChains, f.Clock, func(arrival time.Duration) ([]*nftables.Rule, error) { return addPodSets(conn, deadlines, arrival) })
 }
 
-// lift empties chains, and deletes the sets of their tables. It does nothing if there are no such sets.
-func lift(chains []*nftables.Chain) error {
+// removeRules empties chains, and deletes the sets of their tables. It does nothing if there are no such sets.
+func removeRules(chains []*nftables.Chain) error {
 	conn, err := dial()
 	if errors.Is(err, errNoTables) {
 		return nil
@@ -58,8 +58,9 @@ func lift(chains []*nftables.Chain) error {
 }
 
 // addPodSets creates two sets for each chain and IP version: all fenced addresses, and those that may still send, whose
-// elements expire. It returns the rules that drop packets from an address that is only in the first set. It does not use
-// one rule per address, because the kernel replies to each rule, and that many replies would overflow the socket.
+// elements expire. It returns the rules that drop packets from an address that is only in the first set. The timeouts
+// count from arrival, the latest time at which the sets reach the kernel. It does not use one rule per address, because
+// the kernel replies to each rule, and that many replies would overflow the socket.
 func addPodSets(conn *nftables.Conn, deadlines map[netip.Addr]time.Duration, arrival time.Duration) (rules []*nftables.Rule, err error) {
 	var setID uint32
 	for _, chain := range podChains {
@@ -85,7 +86,7 @@ func addPodSets(conn *nftables.Conn, deadlines map[netip.Addr]time.Duration, arr
 			}
 			// Each table family has its own match for the IP version. With the wrong one, nft could not load a saved
 			// firewall.
-			isVersion := meta(expr.MetaKeyNFPROTO, expr.CmpOpEq, version.family)
+			isVersion := matchMeta(expr.MetaKeyNFPROTO, expr.CmpOpEq, version.family)
 			if chain.Table.Family == nftables.TableFamilyBridge {
 				isVersion = isEtherType(version.protocol)
 			}
@@ -124,8 +125,9 @@ var bypasses = []struct{ link, network string }{
 	{"ovs-system", "Open vSwitch"},
 }
 
-// Covers returns nil if the rules would apply to all that pods with these addresses send. They would not with one of the
-// bypasses, with a pod that is directly on a card's network, or with a flowtable.
+// Covers returns nil if the rules would apply to all that pods with these addresses send. They would not with a pod
+// network that bypasses nftables, such as Cilium, with a pod whose address is in the network of a physical interface,
+// or with a flowtable.
 func (PodFence) Covers(addresses []netip.Addr) error {
 	links, err := net.Interfaces()
 	if err != nil {
@@ -177,7 +179,8 @@ func checkFlowtables(conn *nftables.Conn) error {
 // isCard reports whether an interface is backed by a device, unlike a bridge, a veth or a tunnel.
 func isCard(name string) bool { return unix.Access("/sys/class/net/"+name+"/device", unix.F_OK) == nil }
 
-// ProbePodFence returns why this host cannot silence pods, or nil. It works like [Probe].
+// ProbePodFence returns why this host cannot silence pods, or nil. It checks that nothing bypasses nftables here, and
+// sets a fence for an example address in a new network namespace.
 func ProbePodFence() error {
 	fence := PodFence{func() time.Duration { return 0 }}
 	if err := fence.Covers(nil); err != nil {

@@ -14,8 +14,8 @@ import (
 // ErrNotProbed means that a probe could not run, which says nothing about the kernel's modules.
 var ErrNotProbed = errors.New("cannot create a network namespace for the test")
 
-// Probe returns why this kernel cannot hold an API's responses, or nil. It shuts a gate in a new network namespace, so
-// the rules and the queue of a running master are not touched. That needs CAP_SYS_ADMIN.
+// Probe returns why this kernel cannot hold an API's responses, or nil. It installs the gate's rules in a new network
+// namespace, so the rules and the queue of a running master are not touched. That needs CAP_SYS_ADMIN.
 func Probe() error {
 	return inNewNamespace(func() error {
 		queue, err := New(6443).Shut()
@@ -27,7 +27,8 @@ func Probe() error {
 	})
 }
 
-// ProbeFence returns why this kernel cannot end a lease, or nil. It works like [Probe].
+// ProbeFence returns why this kernel cannot silence the API when a lease ends, or nil. It sets a fence for an example
+// port and address in a new network namespace, so a running master is not touched.
 func ProbeFence() error {
 	fence := Fence{Ports: []uint16{6443}, VIP: netip.AddrFrom4([4]byte{192, 0, 2, 1}), Clock: func() time.Duration { return 0 }}
 	return inNewNamespace(func() error { return fence.Until(time.Second) })

@@ -106,6 +106,8 @@ func (q *queue) onError(err error) int {
 	return 1
 }
 
+// Next waits until the kernel has queued more packets, and returns the number of the newest. If another program removes
+// the gate's rules meanwhile, Next restores them and returns [ErrFlushed].
 func (q *queue) Next(ctx context.Context) (uint32, error) {
 	for {
 		select {
@@ -142,8 +144,9 @@ func (q *queue) stopRestoring() {
 
 func (q *queue) Pass(packet uint32) error { return q.packets.SetVerdictBatch(packet, nfqueue.NfAccept) }
 
-// Drain empties the gate's chain, and releases the queued packets. It keeps the chain itself, because the kernel drops
-// all queued packets when a chain is deleted.
+// Drain empties the gate's chain, and releases the queued packets. If the control plane has stopped, they leave as TCP
+// resets, since no standby has confirmed them. It keeps the chain itself, because the kernel drops all queued packets
+// when a chain is deleted.
 func (q *queue) Drain(stopped bool) error {
 	q.stopRestoring()
 	if stopped {

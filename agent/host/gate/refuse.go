@@ -11,10 +11,11 @@ import (
 )
 
 // refuseChain runs after destination NAT, so it also sees connections to a Service.
-var refuseChain = outputChain(lateTable, "lost_pods", nftables.ChainPriorityFilter)
+var refuseChain = outputChain(expiringTable, "lost_pods", nftables.ChainPriorityFilter)
 
-// RefuseConnections resets this host's own attempts to open TCP connections to addresses, until the kernel ends that after period.
-// An attempt that is under way fails when it retransmits its SYN. Established connections and forwarded packets pass.
+// RefuseConnections makes this host's own attempts to open TCP connections to addresses, those of lost pods, fail at
+// once with a reset instead of timing out. The kernel ends that after period. An attempt that is under way fails when
+// it retransmits its SYN. Established connections and forwarded packets pass.
 func RefuseConnections(addresses []netip.Addr, period time.Duration) error {
 	if len(addresses) == 0 {
 		return nil
@@ -24,7 +25,7 @@ func RefuseConnections(addresses []netip.Addr, period time.Duration) error {
 		return err
 	}
 	defer conn.CloseLasting()
-	conn.AddTable(lateTable)
+	conn.AddTable(expiringTable)
 	conn.AddChain(refuseChain)
 	conn.FlushChain(refuseChain)
 	for _, family := range []struct {
@@ -42,28 +43,28 @@ func RefuseConnections(addresses []netip.Addr, period time.Duration) error {
 			}
 		}
 		set := &nftables.Set{
-			Table:      lateTable,
+			Table:      expiringTable,
 			ID:         uint32(family.protocol),
 			Name:       "lost_" + family.keyType.Name,
 			KeyType:    family.keyType,
 			HasTimeout: true,
 		}
 		if err := conn.AddSet(set, elements); err != nil {
-			return fmt.Errorf("add the set %s to the table %s of nftables: %w", set.Name, lateTable.Name, err)
+			return fmt.Errorf("add the set %s to the table %s of nftables: %w", set.Name, expiringTable.Name, err)
 		}
-		conn.AddRule(&nftables.Rule{Table: lateTable, Chain: refuseChain, Exprs: append(isFirstSYN(),
+		conn.AddRule(&nftables.Rule{Table: expiringTable, Chain: refuseChain, Exprs: append(isFirstSYN(),
 			&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, compare(expr.CmpOpEq, family.protocol),
 			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: family.destination, Len: family.keyType.Bytes},
 			&expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID},
 			&expr.Reject{Type: unix.NFT_REJECT_TCP_RST})})
 	}
 	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("write the chain %s of the table %s of nftables, which needs nft_reject_inet: %.200s", refuseChain.Name, lateTable.Name, err)
+		return fmt.Errorf("write the chain %s of the table %s of nftables, which needs nft_reject_inet: %.200s", refuseChain.Name, expiringTable.Name, err)
 	}
 	return nil
 }
 
 // isFirstSYN matches the packet that opens a connection.
 func isFirstSYN() []expr.Any {
-	return append(isTCP(expr.CmpOpEq), header(tcpFlags, 1), maskByte(tcpSYN|tcpACK), compare(expr.CmpOpEq, tcpSYN))
+	return append(isTCP(expr.CmpOpEq), loadTransportBytes(tcpFlags, 1), maskByte(tcpSYN|tcpACK), compare(expr.CmpOpEq, tcpSYN))
 }

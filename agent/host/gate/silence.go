@@ -24,7 +24,7 @@ const orphanResetPeriod = 3 * time.Minute
 // those on this host. Rewriting them works because the first of them has exactly the sequence number that its client
 // accepts in a reset.
 //
-// A chain in the gate's table rewrites all packets from the API's ports until that table is deleted. lateTable
+// A chain in the gate's table rewrites all packets from the API's ports until that table is deleted. expiringTable
 // continues to do so for the orphaned sockets, until the kernel has forgotten them.
 func resetUnsent() error {
 	conn := new(nftables.Conn)
@@ -34,7 +34,7 @@ func resetUnsent() error {
 		if i == 0 {
 			conn.AddChain(chain)
 		}
-		addReset(conn, chain, header(sourcePort, 2), compare(expr.CmpOpEq, portBytes(port)...))
+		addReset(conn, chain, loadTransportBytes(sourcePort, 2), compare(expr.CmpOpEq, portBytes(port)...))
 	}
 	if err := addOrphanResets(conn, ports); err != nil {
 		return err
@@ -45,10 +45,10 @@ func resetUnsent() error {
 	return nil
 }
 
-// addOrphanResets adds rules to lateTable that reset the connections of the orphaned sockets on ports that still have
-// unsent data. A set identifies those sockets by their two ports. This host may become the master again before the set
-// expires, and a new client may happen to use such a port, so the rules reset only data from a socket that has no
-// process.
+// addOrphanResets adds rules that turn the unsent data of the stopped API's sockets on ports into TCP resets. Those
+// sockets are orphans: they have outlived their process. A set with a timeout identifies each by its local and remote
+// port. This host may become the master again before the set expires, and a new client may happen to use such a port,
+// so the rules reset only data from a socket that has no process.
 func addOrphanResets(conn *nftables.Conn, ports []uint16) error {
 	var orphans []nftables.SetElement
 	pad := make([]byte, 2) // each part of a concatenated key is padded to four bytes
@@ -66,10 +66,10 @@ func addOrphanResets(conn *nftables.Conn, ports []uint16) error {
 	if len(orphans) == 0 {
 		return nil
 	}
-	conn.AddTable(lateTable)
+	conn.AddTable(expiringTable)
 	// The key has a type that nft can parse. Otherwise a firewall that was saved with this table would not load.
 	set := &nftables.Set{
-		Table:      lateTable,
+		Table:      expiringTable,
 		ID:         1,
 		Name:       "connections",
 		KeyType:    nftables.MustConcatSetType(nftables.TypeInetService, nftables.TypeInetService),
@@ -78,15 +78,15 @@ func addOrphanResets(conn *nftables.Conn, ports []uint16) error {
 	if err := conn.AddSet(set, orphans); err != nil {
 		return err
 	}
-	chain := conn.AddChain(resetChain(lateTable))
+	chain := conn.AddChain(resetChain(expiringTable))
 	conn.FlushChain(chain)
 	remotePort := &expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseTransportHeader, Offset: destinationPort, Len: 2}
-	otherPorts := append(isTCP(expr.CmpOpEq), header(sourcePort, 2), remotePort, &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID, Invert: true})
+	otherPorts := append(isTCP(expr.CmpOpEq), loadTransportBytes(sourcePort, 2), remotePort, &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID, Invert: true})
 	hasOwner := []expr.Any{&expr.Meta{Key: expr.MetaKeySKUID, Register: 1}, compare(expr.CmpOpNeq, 0xff, 0xff, 0xff, 0xff)} // a closed socket has no user ID
 	for _, match := range [][]expr.Any{isTCP(expr.CmpOpNeq), otherPorts, hasOwner} {
-		conn.AddRule(&nftables.Rule{Table: lateTable, Chain: chain, Exprs: append(match, accept)})
+		conn.AddRule(&nftables.Rule{Table: expiringTable, Chain: chain, Exprs: append(match, accept)})
 	}
-	for _, match := range withData() {
+	for _, match := range tcpDataMatches() {
 		addReset(conn, chain, match...)
 	}
 	return nil
@@ -111,7 +111,7 @@ func addReset(conn *nftables.Conn, chain *nftables.Chain, match ...expr.Any) {
 			Offset:         tcpFlags,
 			Len:            1,
 		}},
-		{header(tcpFlags, 1), compare(expr.CmpOpNeq, reset), drop},
+		{loadTransportBytes(tcpFlags, 1), compare(expr.CmpOpNeq, reset), drop},
 	} {
 		conn.AddRule(&nftables.Rule{Table: chain.Table, Chain: chain, Exprs: slices.Concat(isTCP(expr.CmpOpEq), match, action)})
 	}

@@ -50,12 +50,13 @@ func (t *Takeover) runBounded(ctx context.Context, limit time.Duration, descript
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.hung = append(t.hung, hungStep{description, begin, ended})
+	t.hung = append(t.hung, hungStep{description: description, since: begin, ended: ended})
 	elapsed := time.Since(begin).Round(time.Second)
 	return fmt.Errorf("it hangs and was abandoned after %v; check that the disk answers: %w", elapsed, ctx.Err())
 }
 
-// firstHung returns the oldest abandoned step that still runs, nil if there is none.
+// firstHung returns the oldest step that runBounded has abandoned after its timeout and that still runs, or nil. It
+// forgets those that have ended.
 func (t *Takeover) firstHung() *hungStep {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -74,7 +75,8 @@ func (t *Takeover) firstHung() *hungStep {
 	return &oldest
 }
 
-// DescribeHungStep describes the oldest abandoned step that still runs. It returns "" if there is none.
+// DescribeHungStep describes the oldest step of a promotion that was abandoned after its timeout and still runs,
+// usually because the disk hangs. It returns "" if there is none.
 func (t *Takeover) DescribeHungStep() string {
 	s := t.firstHung()
 	if s == nil {
@@ -83,7 +85,8 @@ func (t *Takeover) DescribeHungStep() string {
 	return fmt.Sprintf("%s has been hanging for %v; check that the disk answers", s.description, time.Since(s.since).Round(time.Second))
 }
 
-// AwaitIdle waits until every abandoned step has ended.
+// AwaitIdle waits until every step has ended that was abandoned after its timeout. Such a step may still change the
+// datastore.
 func (t *Takeover) AwaitIdle(ctx context.Context) error {
 	for s := t.firstHung(); s != nil; s = t.firstHung() {
 		select {

@@ -16,8 +16,8 @@ import (
 const addressTries = 5
 
 // Demote stops the control plane and releases the virtual IP. It tries again, whatever fails,
-// until no unit is active or ctx ends, and returns nil only if no unit is active. The caller enforces
-// the deadline of the lease: it may call [Takeover.Kill] meanwhile.
+// until no unit is active or ctx ends, and returns nil only if no unit is active. It gives up on the virtual IP after
+// addressTries attempts. The caller enforces the deadline of the lease: it may call [Takeover.Kill] meanwhile.
 func (t *Takeover) Demote(ctx context.Context) error {
 	retry := wait.Backoff{First: 50 * time.Millisecond, Longest: time.Second}
 	for attempt := 1; ; attempt++ {
@@ -81,8 +81,8 @@ func (t *Takeover) stopUnits(ctx context.Context) error {
 	return err
 }
 
-// RecordCleanStop records that the control plane was stopped cleanly. A failure is only logged: without the record the
-// revisions jump at the next start, which is harmless.
+// RecordCleanStop records that the control plane was stopped cleanly. A failure is only logged: without the record, a
+// later start assumes a power cut and raises the revisions, which is harmless.
 func (t *Takeover) RecordCleanStop(ctx context.Context) {
 	if err := t.runBounded(ctx, settleLimit, "noting that the control plane has stopped", t.Data.AfterStop); err != nil {
 		t.Log.Warn("cannot note that the control plane has stopped; revisions may jump at its next start", "err", err)

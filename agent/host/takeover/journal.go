@@ -59,7 +59,7 @@ func (j *Journal) setOwnTerm(term uint64) {
 
 // OpenJournal reads the journal at path. A missing file gives an empty journal. So does a
 // damaged one, which is renamed to path.damaged: after a power cut, an SD card that
-// acknowledged writes too early leaves an empty file. Losing the journal overwrites nothing.
+// acknowledged writes too early leaves an empty file. No data can be overwritten because the journal was lost.
 // The datastore itself records which promotion installed it, the voters know whether this host
 // served, and whatever lies where a replica is to go is set aside in any case.
 func OpenJournal(path string, log *slog.Logger) (*Journal, error) {
@@ -153,14 +153,15 @@ func (j *Journal) beginTerm(term uint64) {
 	}
 }
 
-// isHalfPromoted reports whether the promotion that installed the datastore was cut off.
+// isHalfPromoted reports whether a promotion has installed data, this host's datastore, and was then interrupted: the
+// journal has not recorded the installation, or has not recorded the end of that promotion.
 func (j *Journal) isHalfPromoted(data OwnData) bool {
 	installedByNewest := data.InstalledBy != 0 && data.InstalledBy == j.Term
 	return data.InstalledBy > j.OwnTerm || (installedByNewest && !j.Finished)
 }
 
-// isFirstMaster reports whether no promotion has finished on this host's own datastore, or changed it. A host that
-// serves such a datastore is the cluster's first master, even if an earlier attempt never came to serve.
+// isFirstMaster reports whether this host's datastore is untouched by any promotion, so that serving it makes this host
+// the cluster's first master. That also holds after an earlier attempt that completed no step.
 func (j *Journal) isFirstMaster() bool {
 	neverServed := j.OwnTerm == j.Term && !j.Finished && len(j.Steps) == 0
 	return j.OwnTerm == 0 || neverServed
@@ -174,9 +175,9 @@ func (j *Journal) write(b []byte) error {
 	return nil
 }
 
-// SeedJournal creates a journal which says that this host's datastore belongs to term. It is used after the user has
-// ended the Kubernetes cluster of that term, so that this host's new datastore counts as that term's. An existing
-// journal is kept: its host took part in that cluster.
+// SeedJournal creates a journal which says that this host has been the master of term. It is used when the user has
+// given up the Kubernetes cluster of that term, so that this host's new datastore counts as that term's. An existing
+// journal is kept, since its host took part in the old cluster.
 func SeedJournal(path string, term uint64) error {
 	text, err := json.Marshal(&Journal{Term: term, OwnTerm: term, Finished: true})
 	if err == nil {

@@ -33,8 +33,9 @@ func withoutDescription(f func(context.Context) error) stepFunc {
 	return func(ctx context.Context) (string, error) { return "", f(ctx) }
 }
 
-// Promote makes this host the master of term. With serveOwn it serves the datastore at the control plane's own path,
-// and otherwise installs the replica. It returns the records of the steps even with an error.
+// Promote makes this host the master of term. With serveOwn it serves the datastore that is at the control plane's path
+// already, and otherwise it installs the replica there. The last step is the canary, a test write through the API.
+// Promote returns the records of the steps even with an error.
 func (t *Takeover) Promote(ctx context.Context, term uint64, serveOwn bool) ([]StepRecord, error) {
 	canary := step{
 		name:             "canary",
@@ -50,14 +51,18 @@ func (t *Takeover) Promote(ctx context.Context, term uint64, serveOwn bool) ([]S
 	return records, t.saveJournal(ctx)
 }
 
-// Resume is Promote for a control plane that has passed the canary in term, and that relevo has not stopped since. It
-// skips the canary's write. The other steps remain: the virtual IP may have gone while the link was down, and a unit
-// that crashed while there was no lease could not restart.
+// Resume brings the control plane of term back into service, for a master that has completed its promotion and that
+// relevo has not stopped since. It runs the steps of Promote except for the final test write: the virtual IP may have
+// gone while the link was down, and a unit that crashed while there was no lease could not restart.
 func (t *Takeover) Resume(ctx context.Context, term uint64) ([]StepRecord, error) {
-	return t.bringUp(ctx, term, true)
+	const serveOwn = true
+	return t.bringUp(ctx, term, serveOwn)
 }
 
-// bringUp runs the steps of a promotion until the API is ready, and then finalSteps.
+// bringUp runs the steps of a promotion: it claims the virtual IP, puts the datastore in place, starts the control
+// plane, waits for its API, and then runs finalSteps. serveOwn chooses the datastore that this host has served before
+// over the replica. A backup that is planned for term (see PlanRestore) is preferred to both. Hung steps of an earlier
+// attempt must end first.
 func (t *Takeover) bringUp(ctx context.Context, term uint64, serveOwn bool, finalSteps ...step) ([]StepRecord, error) {
 	if term < t.Journal.Term {
 		return nil, fmt.Errorf("promote for term %d: this host has already seen term %d", term, t.Journal.Term)
@@ -108,8 +113,9 @@ func (t *Takeover) startSteps(term uint64) []step {
 	}}
 }
 
-// planDatastoreSteps chooses the datastore to serve in term, and begins that term in the journal. It returns the steps that
-// put the datastore at the control plane's own path, or none if it is there already.
+// planDatastoreSteps chooses the datastore to serve in term, and begins that term in the journal. The choice is between
+// this host's own datastore, which is at the control plane's path and which serveOwn asks for, and the replica. It
+// returns the steps that install the replica or raise the revisions, or none if neither is needed.
 func (t *Takeover) planDatastoreSteps(ctx context.Context, term uint64, serveOwn bool) ([]step, error) {
 	journal := t.Journal
 	var own OwnData
@@ -144,11 +150,11 @@ func (t *Takeover) planDatastoreSteps(ctx context.Context, term uint64, serveOwn
 		// No bump: no client has seen revisions of another master, and there may be no datastore yet.
 		journal.setOwnTerm(term)
 		return nil, t.saveJournal(ctx)
-	case serveOwn, halfPromoted && own.InstalledBy == term:
+	case serveOwn, halfPromoted && own.InstalledBy == term: // the right data is in place, and only its revisions must jump
 		return []step{t.bumpStep(term, journal.OwnTerm)}, nil
 	case replicaErr != nil:
 		return nil, fmt.Errorf("look at the replica: %w", replicaErr)
-	case replicaTerm == 0 && halfPromoted: // without a replica, the half-promoted datastore is the best that there is
+	case replicaTerm == 0 && halfPromoted: // an interrupted promotion has turned the only replica into the own datastore
 		return []step{t.bumpStep(term, journal.OwnTerm)}, nil
 	}
 	return t.installSteps(term, replicaTerm), nil
@@ -186,7 +192,8 @@ func (t *Takeover) bumpStep(term, contentTerm uint64) step {
 	}
 }
 
-// startUnits starts the control plane on the datastore at its own path.
+// startUnits stops the units of a standby, prepares the datastore, allows the control plane's units to start, and
+// starts them.
 func (t *Takeover) startUnits(ctx context.Context, term uint64) error {
 	if err := errors.Join(t.ControlPlane.LeaveStandby(ctx), ctx.Err()); err != nil {
 		return err
@@ -209,8 +216,9 @@ func (t *Takeover) startUnits(ctx context.Context, term uint64) error {
 	return t.ControlPlane.Start(ctx)
 }
 
-// runSteps carries out the steps in order, and skips the durable ones that the journal has already. A parallel step runs in
-// the background until a step has failed, or the first step in which the control plane runs has ended.
+// runSteps carries out the steps in order, and skips the durable ones that the journal has already. A parallel step
+// runs in the background. runSteps waits for it when another step fails, or after the first step during which the
+// control plane runs.
 func (t *Takeover) runSteps(ctx context.Context, steps []step) ([]StepRecord, error) {
 	var records []StepRecord
 	finish := func(s step, rec StepRecord, err error) error {

@@ -16,10 +16,14 @@ type StartError struct{ error }
 
 func (e StartError) Unwrap() error { return e.error }
 
-// runStepWithRetries runs a step of a promotion. A step that returns ErrContinue runs again at once. A step during which
-// the control plane may run is retried while mayRetry allows, since stopping the only possible master would help nobody.
-// It fails with a StartError if the API serves foreign data or another host could take over. It succeeds as [Unproven]
-// after ErrUnchecked, or if the canary fails and no other host could take over.
+// runStepWithRetries runs a step of a promotion, and decides what a failure means. ErrContinue repeats the step at
+// once. Any other error is final unless mayRetry allows more, which it does only once the control plane may be running.
+// Then:
+//
+//   - if relevo cannot check the API (ErrUnchecked), the step counts as passed, but as [Unproven];
+//   - if the API serves the wrong datastore, or another host could take over, it fails with a StartError;
+//   - otherwise stopping the only possible master would help nobody. The canary, the final test write, then counts as
+//     passed but unproven, and any other step is retried every overdueRetryInterval.
 func (t *Takeover) runStepWithRetries(ctx context.Context, s step) (StepRecord, error) {
 	begin := time.Now()
 	if s.rebuilds && t.RebuildTime != nil {
@@ -54,10 +58,11 @@ func (t *Takeover) runStepWithRetries(ctx context.Context, s step) (StepRecord, 
 // mayRetry reports whether a failed step may be tried again: the control plane may be running during it, the
 // promotion is not cancelled, and no abandoned step still runs.
 func (t *Takeover) mayRetry(ctx context.Context, s step) bool {
-	return !offInsist && s.controlPlaneRuns && ctx.Err() == nil && t.firstHung() == nil
+	return !offInsist && s.controlPlaneRuns && ctx.Err() == nil && t.firstHung() == nil // only mutation tests set offInsist
 }
 
-// markUnproven turns the record of a failed step into a success that lacks the proof that the API works.
+// markUnproven turns the record of a failed step into a success, and notes why relevo could not confirm that the API
+// works. The promotion goes on, and [Unproven] reports the reason.
 func markUnproven(rec StepRecord, why error) StepRecord {
 	rec.Err = ""
 	rec.Did = "serves without proof: " + why.Error()
@@ -65,7 +70,8 @@ func markUnproven(rec StepRecord, why error) StepRecord {
 	return rec
 }
 
-// Unproven returns why a promotion has ended without the proof that the API works, or nil if it has the proof.
+// Unproven returns why the promotion with these records ended without confirming that the API works, for example
+// because its final test write failed. It returns nil if that was confirmed.
 func Unproven(records []StepRecord) error {
 	if len(records) == 0 {
 		return nil

@@ -157,7 +157,8 @@ func (t *Takeover) Recover(ctx context.Context) error {
 	return nil
 }
 
-// reconcileJournal takes the datastore's term from the datastore itself if it was installed later than the journal knows.
+// reconcileJournal corrects the journal's OwnTerm if own, this host's datastore, was installed by a later promotion
+// than the journal knows of. That happens after a power cut between the installation and the journal's next write.
 func (t *Takeover) reconcileJournal(own OwnData) {
 	if own.InstalledBy > t.Journal.OwnTerm {
 		t.Journal.setOwnTerm(own.ContentTerm)

@@ -20,7 +20,7 @@ func (a *Address) announce(ctx context.Context, link netlink.Link, times int) er
 	}
 	defer socket.close()
 	for i := range times {
-		if !a.leased() {
+		if !a.holdsLease() {
 			return nil
 		}
 		for _, reply := range []bool{false, true} {
@@ -42,7 +42,8 @@ func (a *Address) announce(ctx context.Context, link netlink.Link, times int) er
 // table for up to 45 s before it asks, and a host on Wi-Fi may have slept through the first announcements.
 var reminderDelays = []time.Duration{0, time.Second, 3 * time.Second, 7 * time.Second, 15 * time.Second, 30 * time.Second, time.Minute}
 
-// restartReminders tells runReminders that the address has just moved, so that it starts its schedule again.
+// restartReminders tells runReminders that the virtual IP has just moved, so that it starts its series of repeated ARP
+// announcements again.
 func (a *Address) restartReminders() {
 	select {
 	case a.moved <- struct{}{}:
@@ -50,7 +51,8 @@ func (a *Address) restartReminders() {
 	}
 }
 
-// runReminders announces the address again at each of delays after every move, until ctx ends.
+// runReminders repeats the ARP announcement of the virtual IP at each of delays after every move, for neighbours that
+// missed the first. It runs until ctx ends.
 func (a *Address) runReminders(ctx context.Context, delays []time.Duration) {
 	var movedAt time.Time
 	var next <-chan time.Time
@@ -62,7 +64,7 @@ func (a *Address) runReminders(ctx context.Context, delays []time.Duration) {
 			movedAt = time.Now()
 			sent = 0
 		case <-next:
-			if err := a.remindOnce(ctx); err != nil && ctx.Err() == nil {
+			if err := a.repeatAnnouncement(ctx); err != nil && ctx.Err() == nil {
 				a.cfg.Log.Warn("virtual IP not announced", "ip", a.IP().String(), "err", err)
 			}
 			sent++
@@ -74,9 +76,9 @@ func (a *Address) runReminders(ctx context.Context, delays []time.Duration) {
 	}
 }
 
-// remindOnce announces the address once, if this host has claimed it, has the lease, and has it on the right, connected
-// interface.
-func (a *Address) remindOnce(ctx context.Context) error {
+// repeatAnnouncement announces the address once, if this host has claimed it, has the lease, and has it on the right,
+// connected interface.
+func (a *Address) repeatAnnouncement(ctx context.Context) error {
 	snap, err := a.takeSnapshot()
 	if err != nil {
 		return err
@@ -85,7 +87,7 @@ func (a *Address) remindOnce(ctx context.Context) error {
 	claimed := a.claimed
 	a.mu.Unlock()
 	link, err := a.chooseLink(snap)
-	if err != nil || !claimed || !a.leased() || snap.linkWith(a.IP()) != link || !lan.Connected(link) {
+	if err != nil || !claimed || !a.holdsLease() || snap.linkWith(a.IP()) != link || !lan.Connected(link) {
 		return nil // if the address is misplaced, keepInPlace moves it, which restarts the reminders
 	}
 	err = a.announce(ctx, link, 1)

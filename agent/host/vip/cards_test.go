@@ -205,7 +205,7 @@ func TestRemind(t *testing.T) {
 	run := hosts(t)
 	other := beside(t, run[0])
 	leased := true
-	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), Leased: func() bool { return leased }, Log: slog.New(slog.DiscardHandler)})
+	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), HoldsLease: func() bool { return leased }, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -230,7 +230,7 @@ func TestRemind(t *testing.T) {
 			t.Errorf("%d announcements at first", n)
 		}
 		for range 3 {
-			if err := a.remindOnce(t.Context()); err != nil {
+			if err := a.repeatAnnouncement(t.Context()); err != nil {
 				t.Error(err)
 			}
 		}
@@ -250,14 +250,14 @@ func TestRemind(t *testing.T) {
 		})
 		a.rivalProbedAt = time.Time{}
 		_, err := a.Defend(t.Context())
-		if err := errors.Join(err, a.Announce(t.Context()), a.remindOnce(t.Context())); err != nil {
+		if err := errors.Join(err, a.Announce(t.Context()), a.repeatAnnouncement(t.Context())); err != nil {
 			t.Error(err)
 		}
 		if n := heard(); n != 0 {
 			t.Errorf("%d announcements without the lease", n)
 		}
 		leased = true
-		if err := errors.Join(a.Release(t.Context()), a.remindOnce(t.Context())); err != nil {
+		if err := errors.Join(a.Release(t.Context()), a.repeatAnnouncement(t.Context())); err != nil {
 			t.Error(err)
 		}
 		if n := heard(); n != 0 {
@@ -269,7 +269,7 @@ func TestRemind(t *testing.T) {
 // TestTroubles checks that only what lasts is told, and an address that another program has put here.
 func TestTroubles(t *testing.T) {
 	leased := false
-	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), Usual: "eth0", Leased: func() bool { return leased }, Log: slog.New(slog.DiscardHandler)})
+	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), Usual: "eth0", HoldsLease: func() bool { return leased }, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

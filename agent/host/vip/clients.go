@@ -29,7 +29,7 @@ type Clients struct {
 	connections sockets.Cache
 }
 
-// NewClients returns a Clients for the API at the given address and port. For service, see [Config.Service].
+// NewClients returns a Clients for the API at the given address and port. For service, see [Config.SocketService].
 func NewClients(api netip.AddrPort, service string) *Clients {
 	return &Clients{api: api, service: service, connections: sockets.Cache{Port: api.Port()}}
 }
@@ -53,8 +53,8 @@ type Prodder interface {
 	Close() error
 }
 
-// Prodder returns a [Prodder] with a raw socket. If this process may not open one, it requests it from
-// relevo-packet.socket.
+// Prodder returns a sender of the TCP segments that make the clients of an earlier master reconnect. That needs a raw
+// socket. If this process may not open one, it requests it from relevo-packet.socket.
 func (c *Clients) Prodder(ctx context.Context) (Prodder, error) {
 	fd, err := openRaw()
 	if err != nil && c.service != "" {
@@ -78,7 +78,9 @@ type prodder struct {
 
 func (p prodder) Close() error { return unix.Close(p.fd) }
 
-// Prod sends a SYN-ACK to each IPv4 client. It continues after a failure, and returns the last error.
+// Prod sends a SYN-ACK from the API's address to each IPv4 client. A client that was connected to an earlier master
+// answers, gets a reset from this host's kernel, and reconnects. It continues after a failure, and returns the last
+// error.
 func (p prodder) Prod(clients []netip.AddrPort) (lastErr error) {
 	for _, client := range clients {
 		if !client.Addr().Is4() {
@@ -89,7 +91,8 @@ func (p prodder) Prod(clients []netip.AddrPort) (lastErr error) {
 		}
 		err := send()
 		if errors.Is(err, unix.EAGAIN) { // the link is slower than this loop
-			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(p.fd), Events: unix.POLLOUT}}, 10)
+			const timeoutMillis = 10
+			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(p.fd), Events: unix.POLLOUT}}, timeoutMillis)
 			err = send()
 		}
 		if err != nil {

@@ -10,13 +10,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ServeSocketRequest serves one request to relevo-packet.socket. If the process at the other end of conn runs as root, ServeSocketRequest opens a
-// packet socket, or a raw IP socket if that is requested, and passes it over. It writes one message: "ok" with the
-// descriptor, or the reason why there is none. The caller closes conn.
-func ServeSocketRequest(conn *net.UnixConn) error { return giveTo(conn, 0) }
+// ServeSocketRequest serves one request to relevo-packet.socket. If the process at the other end of conn runs as root,
+// ServeSocketRequest opens a packet socket, or a raw IP socket if that is requested, and passes it over. It writes one
+// message: "ok" with the descriptor, or the reason why there is none. The caller closes conn.
+func ServeSocketRequest(conn *net.UnixConn) error {
+	const rootUID = 0
+	return giveSocketTo(conn, rootUID)
+}
 
-// giveTo is [ServeSocketRequest] for a peer that must run as uid.
-func giveTo(conn *net.UnixConn, uid uint32) error {
+// giveSocketTo opens the socket that the process at the other end of conn asks for, and passes its descriptor over, if
+// that process runs as uid. Otherwise it sends the reason for the refusal.
+func giveSocketTo(conn *net.UnixConn, uid uint32) error {
 	if err := conn.SetDeadline(time.Now().Add(requestTimeout)); err != nil {
 		return err
 	}

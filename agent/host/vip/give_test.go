@@ -34,10 +34,10 @@ func pair(t *testing.T) (a, b *net.UnixConn) {
 // TestGiveForeign checks that only root gets a socket.
 func TestGiveForeign(t *testing.T) {
 	a, b := pair(t)
-	if err := giveTo(a, uint32(os.Geteuid())+1); err == nil {
+	if err := giveSocketTo(a, uint32(os.Geteuid())+1); err == nil {
 		t.Error("another user got a socket")
 	}
-	if fd, err := receive(b, unix.AF_PACKET); err == nil || !strings.Contains(err.Error(), "may not have a packet socket") {
+	if fd, err := receiveSocket(b, unix.AF_PACKET); err == nil || !strings.Contains(err.Error(), "may not have a packet socket") {
 		t.Errorf("got %d, %v", fd, err)
 	}
 	if os.Geteuid() != 0 {
@@ -129,7 +129,7 @@ func TestReceiveGarbage(t *testing.T) {
 				}
 			}
 			a.CloseWrite()
-			if fd, err := receive(b, unix.AF_PACKET); err == nil || !strings.Contains(err.Error(), c.says) {
+			if fd, err := receiveSocket(b, unix.AF_PACKET); err == nil || !strings.Contains(err.Error(), c.says) {
 				t.Errorf("got %d, %v", fd, err)
 			}
 			if now := files(t); now != before {

@@ -39,24 +39,25 @@ type desiredInterface struct {
 	usualConfigured bool   // the configuration names usual, so it is right even if its network does not contain the address
 }
 
-// chooseLink returns the interface on which the LAN should find ip. That is the configured one, if there is one.
+// chooseLink returns the interface on which the LAN should find the virtual IP. That is the configured one, if there is
+// one.
 //
-// Otherwise it is an interface whose network contains ip. A host may have several, such as a cable and Wi-Fi: a
-// connected one is preferred, and then the agent's own. If there is none, it is the interface that had ip last, or else
-// the agent's own, because a DHCP client may have removed the host's address only for a while.
-func (snap snapshot) chooseLink(ip netip.Addr, desired desiredInterface) (netlink.Link, error) {
+// Otherwise it is an interface whose network contains virtualIP. A host may have several, such as a cable and Wi-Fi: a
+// connected one is preferred, and then the agent's own. If there is none, it is the interface that had virtualIP last,
+// or else the agent's own, because a DHCP client may have removed the host's address only for a while.
+func (snap snapshot) chooseLink(virtualIP netip.Addr, desired desiredInterface) (netlink.Link, error) {
 	if desired.configured != "" {
 		if link := snap.byName(desired.configured); link != nil {
 			return link, nil
 		}
-		return nil, fmt.Errorf("virtual IP %v: this host has no interface %s: plug it in, or correct candidate.vip.interface", ip, desired.configured)
+		return nil, fmt.Errorf("virtual IP %v: this host has no interface %s: plug it in, or correct candidate.vip.interface", virtualIP, desired.configured)
 	}
 	var best netlink.Link
 	bestRank := -1
 	for _, link := range snap.links {
 		name := link.Attrs().Name
 		eligible := name == desired.usual || slices.Contains(snap.lanLinks, link)
-		if !eligible || !snap.inNetwork(link, ip) {
+		if !eligible || !snap.linkNetworkContains(link, virtualIP) {
 			continue
 		}
 		rank := 0
@@ -77,7 +78,7 @@ func (snap snapshot) chooseLink(ip netip.Addr, desired desiredInterface) (netlin
 		}
 	}
 	if best == nil {
-		return nil, fmt.Errorf("virtual IP %v: %s", ip, snap.describeOutside(ip))
+		return nil, fmt.Errorf("virtual IP %v: %s", virtualIP, snap.describeOutsideNetworks(virtualIP))
 	}
 	return best, nil
 }
@@ -98,35 +99,36 @@ func (snap snapshot) byIndex(index int) netlink.Link {
 	return nil
 }
 
-// inNetwork reports whether ip lies in the network of one of link's other addresses. Prefixes of length 0 or 32 do not
-// count.
-func (snap snapshot) inNetwork(link netlink.Link, ip netip.Addr) bool {
+// linkNetworkContains reports whether virtualIP lies in the network of one of link's other addresses. Prefixes of
+// length 0 or 32 do not count.
+func (snap snapshot) linkNetworkContains(link netlink.Link, virtualIP netip.Addr) bool {
 	return slices.ContainsFunc(snap.addrs, func(addr netlink.Addr) bool {
 		own, ok := netip.AddrFromSlice(addr.IP.To4())
 		bits, _ := addr.Mask.Size()
-		return ok && addr.LinkIndex == link.Attrs().Index && own != ip && bits > 0 && bits < normalBits && netip.PrefixFrom(own, bits).Contains(ip)
+		return ok && addr.LinkIndex == link.Attrs().Index && own != virtualIP && bits > 0 && bits < 32 && netip.PrefixFrom(own, bits).Contains(virtualIP)
 	})
 }
 
-// isNodeAddress reports whether addr is an address other than the virtual IP ip that k3s, flannel and the kubelet would
-// take for the node's if it came first. They take no link-local address, so such an address counts only if ip is
-// link-local too, as on a switch without DHCP.
-func isNodeAddress(addr netlink.Addr, ip netip.Addr) bool {
-	bothLinkLocal := ip.IsLinkLocalUnicast() && addr.IP.IsLinkLocalUnicast()
-	return !addr.IP.Equal(ip.AsSlice()) && (addr.IP.IsGlobalUnicast() || bothLinkLocal)
+// couldBeNodeIP reports whether k3s, flannel and the kubelet would take addr as the node's IP if it were the first
+// address of its interface. The virtual IP itself never counts. They take no link-local address, so such an address
+// counts only if the virtual IP is link-local too, as on a switch without DHCP.
+func couldBeNodeIP(addr netlink.Addr, virtualIP netip.Addr) bool {
+	bothLinkLocal := virtualIP.IsLinkLocalUnicast() && addr.IP.IsLinkLocalUnicast()
+	return !addr.IP.Equal(virtualIP.AsSlice()) && (addr.IP.IsGlobalUnicast() || bothLinkLocal)
 }
 
-// hasNodeAddress reports whether the interface with that index has an address of the host's own; see [isNodeAddress].
-func (snap snapshot) hasNodeAddress(index int, ip netip.Addr) bool {
-	return slices.ContainsFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.LinkIndex == index && isNodeAddress(addr, ip) })
+// hasNodeAddress reports whether the interface with that index has an address besides the virtual IP that could serve
+// as the node's IP.
+func (snap snapshot) hasNodeAddress(index int, virtualIP netip.Addr) bool {
+	return slices.ContainsFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.LinkIndex == index && couldBeNodeIP(addr, virtualIP) })
 }
 
-// describeOutside returns the message for a virtual IP that lies in none of this host's networks, with advice.
-func (snap snapshot) describeOutside(ip netip.Addr) string {
+// describeOutsideNetworks returns the message for a virtual IP that lies in none of this host's networks, with advice.
+func (snap snapshot) describeOutsideNetworks(virtualIP netip.Addr) string {
 	var networks []string
 	for _, addr := range snap.addrs {
 		link := snap.byIndex(addr.LinkIndex)
-		if link != nil && slices.Contains(snap.lanLinks, link) && !addr.IP.Equal(ip.AsSlice()) {
+		if link != nil && slices.Contains(snap.lanLinks, link) && !addr.IP.Equal(virtualIP.AsSlice()) {
 			networks = append(networks, (&net.IPNet{IP: addr.IP.Mask(addr.Mask), Mask: addr.Mask}).String()+" on "+link.Attrs().Name)
 		}
 	}
@@ -136,11 +138,13 @@ func (snap snapshot) describeOutside(ip netip.Addr) string {
 	return "it is in no network of this host, which is in " + strings.Join(networks, " and ") + ": run `sudo relevo vip set ADDRESS`, or name its interface in candidate.vip.interface"
 }
 
-// otherNetwork returns the network of link if link is connected and its network does not contain ip, as after the
-// router was replaced. Otherwise it returns the zero Prefix.
-func (snap snapshot) otherNetwork(ip netip.Addr, link netlink.Link) netip.Prefix {
-	i := slices.IndexFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.LinkIndex == link.Attrs().Index && isNodeAddress(addr, ip) })
-	if i < 0 || !lan.Connected(link) || snap.inNetwork(link, ip) {
+// mismatchedNetwork returns the network of link if link is connected and its network does not contain virtualIP, as
+// after the router was replaced. Otherwise it returns the zero Prefix.
+func (snap snapshot) mismatchedNetwork(virtualIP netip.Addr, link netlink.Link) netip.Prefix {
+	i := slices.IndexFunc(snap.addrs, func(addr netlink.Addr) bool {
+		return addr.LinkIndex == link.Attrs().Index && couldBeNodeIP(addr, virtualIP)
+	})
+	if i < 0 || !lan.Connected(link) || snap.linkNetworkContains(link, virtualIP) {
 		return netip.Prefix{}
 	}
 	own, _ := netip.AddrFromSlice(snap.addrs[i].IP.To4())
@@ -148,18 +152,18 @@ func (snap snapshot) otherNetwork(ip netip.Addr, link netlink.Link) netip.Prefix
 	return netip.PrefixFrom(own, bits).Masked()
 }
 
-// whyUnreachable returns why the LAN cannot reach ip on link, which chooseLink has chosen, or "" if it can.
-func (snap snapshot) whyUnreachable(ip netip.Addr, link netlink.Link, desired desiredInterface) string {
+// whyUnreachable returns why the LAN cannot reach virtualIP on link, which chooseLink has chosen, or "" if it can.
+func (snap snapshot) whyUnreachable(virtualIP netip.Addr, link netlink.Link, desired desiredInterface) string {
 	name := link.Attrs().Name
 	switch {
 	case !lan.Connected(link):
 		return name + " is not connected"
 	case desired.configured != "":
 		return "" // a configured interface needs no other address
-	case !snap.hasNodeAddress(link.Attrs().Index, ip):
+	case !snap.hasNodeAddress(link.Attrs().Index, virtualIP):
 		return name + " has no address of its own: does DHCP answer?"
-	case !desired.usualConfigured && !snap.inNetwork(link, ip):
-		return snap.describeOutside(ip)
+	case !desired.usualConfigured && !snap.linkNetworkContains(link, virtualIP):
+		return snap.describeOutsideNetworks(virtualIP)
 	}
 	return ""
 }

@@ -23,15 +23,15 @@ const (
 	faultRemoved                    // another program had removed it
 	faultOrder                      // it was not behind the host's own address, or not marked as deprecated
 	faultNoNodeAddress              // its interface has no other address, so it is parked until there is one
-	faultStillParked                // it was parked, and its interface has an address again
+	faultStillParked                // it was kept off its interface (see place.go), and its interface has an address again
 	faultWrongLink                  // it was on the wrong interface
 	faultDisconnected               // its interface was disconnected, so a standby may have borrowed it
 )
 
-// keepInPlace puts a claimed address where it belongs: on the interface that reaches the LAN, and behind the host's own
-// address (see place.go). It adds the address again if another program has removed it, as NetworkManager, dhcpcd and
-// ifup do when they configure an interface. It then logs the repair, has the address announced, and updates
-// [Address.Troubles].
+// keepInPlace puts the virtual IP, if this host has claimed it, where it belongs: on the interface that reaches the
+// LAN, and behind the host's own address (see place.go). It adds the address again if another program has removed it,
+// as NetworkManager, dhcpcd and ifup do when they configure an interface. It then logs the repair, has the address
+// announced, and updates [Address.Troubles].
 //
 // It leaves a released address alone, and acts only with the lease, because the fence may have removed the address
 // while this process was frozen.
@@ -75,8 +75,9 @@ func (a *Address) keepInPlace(context.Context) {
 	a.restartReminders()
 }
 
-// repair moves a claimed address to its place, if this host has the lease. It returns what was wrong, and the names of
-// the interface that had the address and of the one that it belongs on.
+// repair moves the virtual IP to the right interface, and behind the host's own address there, if this host has claimed
+// it and has the lease. It returns what was wrong, and the names of the interface that had the address and of the one
+// that it belongs on. It fails if another program has made the virtual IP the first address of an interface.
 func (a *Address) repair() (found fault, from, to string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -94,7 +95,7 @@ func (a *Address) repair() (found fault, from, to string, err error) {
 	if err != nil {
 		return noFault, "", "", err
 	}
-	if foreignLink, isFirst := snap.findForeign(a.IP()); isFirst {
+	if foreignLink, isFirst := snap.findAddedByOthers(a.IP()); isFirst {
 		name := foreignLink.Attrs().Name
 		return noFault, name, name, fmt.Errorf("%v is the first address of %s, and relevo did not add it: k3s and flannel take it for the address of this node; remove it from the network settings of this host, and see `ip address show dev %s`", a.IP(), name, name)
 	}
@@ -104,7 +105,7 @@ func (a *Address) repair() (found fault, from, to string, err error) {
 	if len(changes) == 0 && reconnected {
 		return faultDisconnected, link.Attrs().Name, link.Attrs().Name, nil
 	}
-	if len(changes) == 0 || !a.leased() {
+	if len(changes) == 0 || !a.holdsLease() {
 		return noFault, "", "", nil
 	}
 	found, from, to = snap.diagnose(a, link)
@@ -112,16 +113,18 @@ func (a *Address) repair() (found fault, from, to string, err error) {
 	return found, from, to, a.applyChanges(changes, permanent)
 }
 
-// rememberLink records that link is the interface for the address, and whether the address is parked because link has no
-// other address. The caller holds mu.
+// rememberLink records that link is the interface for the virtual IP. If link has no other address, it also records
+// that the virtual IP is parked: kept off link, so that Kubernetes does not take it for the node's IP. The caller holds
+// mu.
 func (a *Address) rememberLink(snap snapshot, link netlink.Link) {
 	a.lastLink = linkID{link.Attrs().Name, link.Attrs().Index}
 	a.parked = !snap.hasNodeAddress(link.Attrs().Index, a.IP())
 }
 
-// moveBehindNodeAddress is the fast path of repair. If the address is still on its last interface, it moves the address
-// behind the host's own there, and reports whether that was necessary. It does not list the interfaces, which is slow
-// on a host with many pods, because k3s may be choosing the node's address at this moment. The caller holds mu.
+// moveBehindNodeAddress is the fast path of repair. If the virtual IP is still on its last interface, it moves it
+// behind the host's own address in that interface's list, and reports whether that was necessary. It does not list the
+// interfaces, which is slow on a host with many pods, because k3s may be choosing the node's address at this moment.
+// The caller holds mu.
 func (a *Address) moveBehindNodeAddress() (moved bool, err error) {
 	addrs, err := lan.Addresses()
 	if err != nil {
@@ -135,14 +138,14 @@ func (a *Address) moveBehindNodeAddress() (moved bool, err error) {
 		return false, nil
 	}
 	changes := snap.planChanges(a.IP(), a.lastLink.index)
-	if len(changes) == 0 || !a.leased() {
+	if len(changes) == 0 || !a.holdsLease() {
 		return false, nil
 	}
 	return true, a.applyChanges(changes, permanent)
 }
 
-// diagnose returns what is wrong with a misplaced address that belongs on home, and the names of the interface that has
-// the address and of home.
+// diagnose classifies, for the log, why the virtual IP is not in its place on home, the interface on which it belongs.
+// from and to name the interface that has the address now, if any, and home.
 func (snap snapshot) diagnose(a *Address, home netlink.Link) (found fault, from, to string) {
 	to = home.Attrs().Name
 	current := snap.linkWith(a.IP())
@@ -162,5 +165,5 @@ func (snap snapshot) diagnose(a *Address, home netlink.Link) (found fault, from,
 	return faultOrder, from, to
 }
 
-// leased reports whether this host may have the address now.
-func (a *Address) leased() bool { return a.cfg.Leased == nil || a.cfg.Leased() }
+// holdsLease reports whether this host holds the master's lease now, and so may have the virtual IP.
+func (a *Address) holdsLease() bool { return a.cfg.HoldsLease == nil || a.cfg.HoldsLease() }

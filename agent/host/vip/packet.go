@@ -19,8 +19,8 @@ import (
 //
 // ARP needs a packet socket, and opening one needs CAP_NET_RAW. With that capability a process can read and forge
 // everything on every link, so relevo.service does not have it. Instead, relevo-packet.socket starts
-// `relevo packet-socket` for each connection, which hands over one socket and exits ([ServeSocketRequest]). A locked filter limits
-// that socket to receiving ARP. Binding it to a link and sending need no capability.
+// `relevo packet-socket` for each connection, which hands over one socket and exits ([ServeSocketRequest]). A locked
+// filter limits that socket to receiving ARP. Binding it to a link and sending need no capability.
 //
 // Starting a program takes 0.3 s on ARMv6, which is too long in a failover. So the agent requests its sockets when it
 // starts ([Address.Run]), and keeps them in a pool. It binds a socket when it needs one, and afterwards unbinds and
@@ -288,7 +288,7 @@ func requestSocket(ctx context.Context, path, kind string) (fd int, err error) {
 		_, _ = io.WriteString(unixConn, kind) // a service that refuses has closed the connection, and its answer says why
 	}
 	if err = unixConn.CloseWrite(); err == nil {
-		fd, err = receive(unixConn, domain)
+		fd, err = receiveSocket(unixConn, domain)
 	}
 	if err != nil {
 		return -1, fmt.Errorf("request it from relevo-packet.socket: %w", err)
@@ -296,9 +296,9 @@ func requestSocket(ctx context.Context, path, kind string) (fd int, err error) {
 	return fd, nil
 }
 
-// receive reads the answer of [ServeSocketRequest], and returns the descriptor in it. It fails, and closes all descriptors that it has
-// received, unless there is exactly one and that is a raw socket of domain.
-func receive(conn *net.UnixConn, domain int) (fd int, err error) {
+// receiveSocket reads the answer of [ServeSocketRequest], and returns the descriptor in it. It fails, and closes all
+// descriptors that it has received, unless there is exactly one and that is a raw socket of domain.
+func receiveSocket(conn *net.UnixConn, domain int) (fd int, err error) {
 	var text [256]byte
 	rights := make([]byte, unix.CmsgSpace(4*4)) // room for four descriptors; the kernel closes any further ones
 	n, rightsLen, flags, _, err := conn.ReadMsgUnix(text[:], rights)
@@ -355,7 +355,7 @@ const etherNone = 0x00ff
 // unbind stops a socket from receiving, and discards the packets and errors that it still
 // holds.
 func unbind(fd int) error {
-	if err := unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: htons(etherNone)}); err != nil {
+	if err := unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: htons(etherNone)}); err != nil { // no frame has this type
 		return err
 	}
 	var b [1]byte

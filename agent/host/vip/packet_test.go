@@ -98,7 +98,7 @@ func (l lines) await(part string) {
 func narrow(t *testing.T, path string) (a *Address, log lines, stop func()) {
 	t.Helper()
 	log = make(lines, 1000)
-	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), Service: path, Log: slog.New(log)})
+	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), SocketService: path, Log: slog.New(log)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -418,7 +418,7 @@ func TestClaimUnannounced(t *testing.T) {
 // not take the address.
 func TestClaimCutOff(t *testing.T) {
 	run := hosts(t)
-	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), Service: "/nowhere", Log: slog.New(slog.DiscardHandler)})
+	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), SocketService: "/nowhere", Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

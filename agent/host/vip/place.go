@@ -42,13 +42,13 @@ import (
 //   - A DHCP renewal only extends the address's lifetime, and keeps its position.
 
 const (
-	// normalBits is the prefix length of the virtual IP.
-	normalBits = 32
-	// formerBits is the prefix length that relevo up to 0.9 used while it moved the address. An interrupted move may
+	// vipPrefixBits is the prefix length with which relevo adds the virtual IP.
+	vipPrefixBits = 32
+	// legacyPrefixBits is the prefix length that relevo up to 0.9 used while it moved the address. An interrupted move may
 	// have left the address on an interface with that length. Anything shorter was added by another program.
-	formerBits = 31
-	loopback   = 1 // the index of lo in every network namespace
-	nowhere    = 0 // the index of no interface
+	legacyPrefixBits = 31
+	loopbackIndex    = 1 // the index of lo in every network namespace
+	noInterface      = 0 // the index of no interface
 )
 
 // addrChange adds the virtual IP to an interface, or removes it from there.
@@ -58,76 +58,89 @@ type addrChange struct {
 	bits  int  // the prefix length
 }
 
-// parkingIndex returns the index of the interface on which ip is parked while its own interface has no other address:
-// loopback, or nowhere if the kubelet would take it from there.
-func (snap snapshot) parkingIndex(ip netip.Addr) (index int) {
-	if !ip.IsLinkLocalUnicast() && slices.ContainsFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.IP.IsLinkLocalUnicast() }) {
-		return nowhere
+// addTo returns the change that adds the virtual IP to the interface with that index. If the interface has the address
+// already, the change only sets its lifetime.
+func addTo(index int) addrChange { return addrChange{add: true, index: index, bits: vipPrefixBits} }
+
+// removeFrom returns the change that removes the virtual IP, which has that prefix length, from an interface.
+func removeFrom(index, bits int) addrChange { return addrChange{add: false, index: index, bits: bits} }
+
+// parkingIndex returns where to keep the virtual IP while its interface has no other address, since Kubernetes would
+// take it for the node's IP there. That is loopback. But if the host has a link-local address, the kubelet would look
+// on loopback, too, so the result is then noInterface, which removes the virtual IP.
+func (snap snapshot) parkingIndex(virtualIP netip.Addr) (index int) {
+	if !virtualIP.IsLinkLocalUnicast() && slices.ContainsFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.IP.IsLinkLocalUnicast() }) {
+		return noInterface
 	}
-	return loopback
+	return loopbackIndex
 }
 
-// planChanges returns the changes that put ip in its place, given that it belongs on the interface with the index home.
-// It returns none if ip is in place already, or if another program has added it.
+// planChanges returns the changes that put the virtual IP in its place: on the interface with the index home, marked as
+// deprecated, and behind the host's own address, so that Kubernetes does not take it for the node's IP. If home has no
+// other address, its place is that of parkingIndex. It returns none if virtualIP is in place already, or if another
+// program has added it.
 //
-// To get behind the host's own address, ip has to be removed and added again. Meanwhile it is on loopback, so the host
-// has it at every moment and loses no packet. If the changes are interrupted, the next call returns the rest.
-func (snap snapshot) planChanges(ip netip.Addr, home int) (changes []addrChange) {
-	if !snap.hasNodeAddress(home, ip) {
-		home = snap.parkingIndex(ip)
+// To get behind the host's own address, virtualIP has to be removed and added again. Meanwhile it is on loopback, so
+// the host has it at every moment and loses no packet. If the changes are interrupted, the next call returns the rest.
+func (snap snapshot) planChanges(virtualIP netip.Addr, home int) (changes []addrChange) {
+	if !snap.hasNodeAddress(home, virtualIP) {
+		home = snap.parkingIndex(virtualIP)
 	}
-	var removals []addrChange // one for each occurrence of ip
+	var removals []addrChange // one for each occurrence of virtualIP
 	inPlace := false
 	for i, addr := range snap.addrs {
-		if !addr.IP.Equal(ip.AsSlice()) {
+		if !addr.IP.Equal(virtualIP.AsSlice()) {
 			continue
 		}
 		bits, _ := addr.Mask.Size()
-		if bits < formerBits {
-			return nil // another program has added it; see findForeign
+		if bits < legacyPrefixBits {
+			return nil // another program has added it; see findAddedByOthers
 		}
-		removals = append(removals, addrChange{false, addr.LinkIndex, bits})
+		removals = append(removals, removeFrom(addr.LinkIndex, bits))
 		beforeNodeAddress := slices.ContainsFunc(snap.addrs[i:], func(later netlink.Addr) bool {
-			return later.LinkIndex == addr.LinkIndex && isNodeAddress(later, ip) && later.Flags&unix.IFA_F_SECONDARY == 0
+			return later.LinkIndex == addr.LinkIndex && couldBeNodeIP(later, virtualIP) && later.Flags&unix.IFA_F_SECONDARY == 0
 		})
-		inPlace = addr.LinkIndex == home && bits == normalBits && !beforeNodeAddress && addr.Flags&unix.IFA_F_DEPRECATED != 0
+		inPlace = addr.LinkIndex == home && bits == vipPrefixBits && !beforeNodeAddress && addr.Flags&unix.IFA_F_DEPRECATED != 0
 	}
 	switch {
 	case inPlace && len(removals) == 1:
 		return nil
-	case home == nowhere:
+	case home == noInterface:
 		return removals
 	case len(removals) == 0:
-		return []addrChange{{true, home, normalBits}}
+		return []addrChange{addTo(home)}
 	}
-	removeFromLoopback := addrChange{false, loopback, normalBits}
+	removeFromLoopback := removeFrom(loopbackIndex, vipPrefixBits)
 	if !slices.Contains(removals, removeFromLoopback) {
-		changes = append(changes, addrChange{true, loopback, normalBits})
+		changes = append(changes, addTo(loopbackIndex))
 	}
 	changes = append(changes, slices.DeleteFunc(removals, func(s addrChange) bool { return s == removeFromLoopback })...)
-	if home != loopback {
-		changes = append(changes, addrChange{true, home, normalBits}, removeFromLoopback)
+	if home != loopbackIndex {
+		changes = append(changes, addTo(home), removeFromLoopback)
 	}
 	return changes
 }
 
-// findForeign returns the interface on which another program has put ip, with the prefix length of its network, or nil
-// if there is none. isFirst reports whether ip precedes all of the host's own addresses there. Such an address is left
-// alone: the host's own address may be its secondary, and would disappear with it.
-func (snap snapshot) findForeign(ip netip.Addr) (link netlink.Link, isFirst bool) {
+// findAddedByOthers returns the interface on which another program has put the virtual IP, or nil. It recognises that
+// by a prefix shorter than any that relevo uses. isFirst reports whether virtualIP precedes all of the host's own
+// addresses there. Such an address is left alone: the host's own address may be its secondary, and would disappear with
+// it.
+func (snap snapshot) findAddedByOthers(virtualIP netip.Addr) (link netlink.Link, isFirst bool) {
 	for i, addr := range snap.addrs {
-		if bits, _ := addr.Mask.Size(); !addr.IP.Equal(ip.AsSlice()) || bits >= formerBits {
+		if bits, _ := addr.Mask.Size(); !addr.IP.Equal(virtualIP.AsSlice()) || bits >= legacyPrefixBits {
 			continue
 		}
-		isOwnOnLink := func(other netlink.Addr) bool { return other.LinkIndex == addr.LinkIndex && isNodeAddress(other, ip) }
+		isOwnOnLink := func(other netlink.Addr) bool {
+			return other.LinkIndex == addr.LinkIndex && couldBeNodeIP(other, virtualIP)
+		}
 		return snap.byIndex(addr.LinkIndex), !slices.ContainsFunc(snap.addrs[:i], isOwnOnLink) && slices.ContainsFunc(snap.addrs[i:], isOwnOnLink)
 	}
 	return nil, false
 }
 
-// linkWith returns the interface that has ip, or nil.
-func (snap snapshot) linkWith(ip netip.Addr) netlink.Link {
-	if i := slices.IndexFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.IP.Equal(ip.AsSlice()) }); i >= 0 {
+// linkWith returns the interface that has virtualIP, or nil.
+func (snap snapshot) linkWith(virtualIP netip.Addr) netlink.Link {
+	if i := slices.IndexFunc(snap.addrs, func(addr netlink.Addr) bool { return addr.IP.Equal(virtualIP.AsSlice()) }); i >= 0 {
 		return snap.byIndex(snap.addrs[i].LinkIndex)
 	}
 	return nil
@@ -154,7 +167,7 @@ func (a *Address) applyChange(change addrChange, lifetime uint32) error {
 	if !change.add {
 		err := netlink.AddrDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: change.index}}, &netlink.Addr{IPNet: &net.IPNet{IP: a.IP().AsSlice(), Mask: net.CIDRMask(change.bits, 32)}})
 		if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENODEV) {
-			return fmt.Errorf("remove the virtual IP %v from %s: %w", a.IP(), nameOf(change.index), err)
+			return fmt.Errorf("remove the virtual IP %v from %s: %w", a.IP(), interfaceName(change.index), err)
 		}
 		return nil
 	}
@@ -170,13 +183,13 @@ func (a *Address) applyChange(change addrChange, lifetime uint32) error {
 	req.AddData(nl.NewRtAttr(unix.IFA_FLAGS, nl.Uint32Attr(unix.IFA_F_NOPREFIXROUTE)))
 	req.AddData(nl.NewRtAttr(unix.IFA_CACHEINFO, life.Serialize()))
 	if _, err := req.Execute(unix.NETLINK_ROUTE, 0); err != nil {
-		return fmt.Errorf("add the virtual IP %v to %s: %w", a.IP(), nameOf(change.index), err)
+		return fmt.Errorf("add the virtual IP %v to %s: %w", a.IP(), interfaceName(change.index), err)
 	}
 	return nil
 }
 
-// nameOf returns the name of an interface, for a message.
-func nameOf(index int) string {
+// interfaceName returns the name of an interface, for a message.
+func interfaceName(index int) string {
 	if i, err := net.InterfaceByIndex(index); err == nil {
 		return i.Name
 	}

@@ -19,15 +19,17 @@ import (
 // borrows it. In both cases the address has a limited lifetime, like one from DHCP. So the kernel removes it if the
 // agent hangs, even if the firewall was flushed.
 
-// isRetained reports whether addr is the virtual IP as [Address.Retain] adds it: with a limited lifetime.
+// isRetained reports whether addr is the virtual IP as [Address.Retain] adds it while no host has the lease. relevo
+// always adds it as a deprecated /32, and only Retain gives it a limited lifetime.
 func (a *Address) isRetained(addr netlink.Addr) bool {
 	bits, _ := addr.Mask.Size()
-	return addr.IP.Equal(a.IP().AsSlice()) && bits == normalBits && addr.Flags&(unix.IFA_F_PERMANENT|unix.IFA_F_DEPRECATED) == unix.IFA_F_DEPRECATED
+	return addr.IP.Equal(a.IP().AsSlice()) && bits == vipPrefixBits && addr.Flags&(unix.IFA_F_PERMANENT|unix.IFA_F_DEPRECATED) == unix.IFA_F_DEPRECATED
 }
 
-// Retain adds the address to this host for lifetime, in whole seconds, or sets the lifetime if the host has it already.
-// It does not announce the address. It refuses if this host could not notice that another host has the address: without
-// a packet socket, or without a working interface.
+// Retain puts the virtual IP on this host although it has no lease, so that services other than the API stay reachable
+// while there is no master. The kernel removes the address after lifetime, in whole seconds, unless Retain is called
+// again. Retain does not announce the address. It refuses if this host could not notice that another host has the
+// address (without a packet socket, or without a working interface), or if another program has added it.
 func (a *Address) Retain(lifetime time.Duration) error {
 	if err := a.SocketError(); err != nil {
 		return noSocketError{err}
@@ -49,13 +51,13 @@ func (a *Address) Retain(lifetime time.Duration) error {
 	if !snap.hasNodeAddress(index, a.IP()) {
 		return fmt.Errorf("retain the virtual IP %v: %s has no other address", a.IP(), link.Attrs().Name)
 	}
-	if foreignLink, _ := snap.findForeign(a.IP()); foreignLink != nil {
+	if foreignLink, _ := snap.findAddedByOthers(a.IP()); foreignLink != nil {
 		return fmt.Errorf("retain the virtual IP %v: another program has put it on %s", a.IP(), foreignLink.Attrs().Name)
 	}
 	a.rememberLink(snap, link)
 	changes := snap.planChanges(a.IP(), index)
 	if len(changes) == 0 {
-		changes = []addrChange{{true, index, normalBits}}
+		changes = []addrChange{addTo(index)} // the address is in place, so this only renews its lifetime
 	}
 	return a.applyChanges(changes, uint32(max(1, lifetime/time.Second)))
 }
@@ -69,7 +71,7 @@ func (a *Address) notConnected(link netlink.Link) error {
 func (a *Address) Reinstate(ctx context.Context) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.claimed || !a.leased() {
+	if !a.claimed || !a.holdsLease() {
 		return false
 	}
 	_, err := a.assignLocked(ctx)
@@ -86,7 +88,8 @@ func (a *Address) Listen(ctx context.Context, limit time.Duration, borrowed bool
 	if !lan.Connected(link) {
 		return Heard{}, a.notConnected(link)
 	}
-	return a.probe(ctx, link, 1, limit, borrowed)
+	const probes = 1
+	return a.probe(ctx, link, probes, limit, borrowed)
 }
 
 // HearsRouter reports whether the gateway on the address's interface answers an ARP probe, which shows that this host
@@ -130,12 +133,13 @@ func (a *Address) AnnounceBorrowed(ctx context.Context) error {
 	return nil
 }
 
-// Yield removes a retained address. owner is the hardware address of another host that has the address too, or nil. The
-// neighbours may just have learnt this host's hardware address from its kernel, and would use that for up to 45 s, so
-// Yield redirects them to owner.
+// Yield removes the virtual IP if this host has it without the lease (see Retain). owner is the hardware address of
+// another host that has the address too, or nil. The neighbours may just have learnt this host's hardware address from
+// its kernel, and would use that for up to 45 s, so Yield redirects them to owner.
 func (a *Address) Yield(ctx context.Context, owner net.HardwareAddr) error {
 	a.mu.Lock()
-	removed, err := a.remove(true)
+	const retained = true
+	removed, err := a.remove(retained)
 	a.mu.Unlock()
 	if err != nil || !removed || owner == nil {
 		return err
@@ -147,7 +151,7 @@ func (a *Address) Yield(ctx context.Context, owner net.HardwareAddr) error {
 }
 
 // redirect announces, the given number of times, that the address is at the hardware address owner. The frames carry
-// noLeaseMark, so no candidate takes them for a sign of a master.
+// unleasedMark, which tells other candidates that they are no sign of a master.
 func (a *Address) redirect(ctx context.Context, owner net.HardwareAddr, times int) error {
 	link, err := a.currentLink()
 	if err != nil {
@@ -165,7 +169,7 @@ func (a *Address) redirect(ctx context.Context, owner net.HardwareAddr, times in
 		for _, reply := range []bool{false, true} {
 			announcement := announcementFrame(owner, a.IP(), reply)
 			announcement.src = socket.hw // with owner as the source, switches would send its traffic to this host's port
-			announcement.noLease = true
+			announcement.unleased = true
 			if err := socket.send(announcement); err != nil {
 				return err
 			}
@@ -174,5 +178,6 @@ func (a *Address) redirect(ctx context.Context, owner net.HardwareAddr, times in
 	return nil
 }
 
-// retains reports whether this host has the address with a limited lifetime.
+// retains reports whether this host has the virtual IP as [Address.Retain] adds it without the lease: with a limited
+// lifetime.
 func (a *Address) retains(snap snapshot) bool { return slices.ContainsFunc(snap.addrs, a.isRetained) }

@@ -17,8 +17,8 @@ import (
 const rivalProbeInterval = 30 * time.Second
 
 // Defend probes whether another device also answers for the address. If so, it announces the address again to correct
-// the neighbours' ARP tables, and returns that device's hardware address. While no rival is known it probes only once
-// per rivalProbeInterval, and returns nil in between.
+// the neighbours' ARP tables, and returns that device's hardware address. While no such device is known it probes only
+// once per rivalProbeInterval, and returns nil in between.
 func (a *Address) Defend(ctx context.Context) (net.HardwareAddr, error) {
 	a.mu.Lock()
 	due := a.rival.Load() != nil || time.Since(a.rivalProbedAt) >= rivalProbeInterval
@@ -30,7 +30,7 @@ func (a *Address) Defend(ctx context.Context) (net.HardwareAddr, error) {
 		return nil, nil
 	}
 	link, err := a.currentLink()
-	if err != nil || !lan.Connected(link) || !a.leased() {
+	if err != nil || !lan.Connected(link) || !a.holdsLease() {
 		return nil, err // without the lease the other device is the next master
 	}
 	owner, err := a.Probe(ctx, link)
@@ -63,7 +63,8 @@ func (a *Address) recordRival(owner net.HardwareAddr) {
 // Probe sends ARP probes on link, and returns the hardware address of another host that answers for the address, or
 // nil. It does not find a standby that has borrowed the address, because that answers no probes.
 func (a *Address) Probe(ctx context.Context, link netlink.Link) (net.HardwareAddr, error) {
-	heard, err := a.probe(ctx, link, probeCount, probeWait, false)
+	const borrowed = false
+	heard, err := a.probe(ctx, link, probeCount, probeWait, borrowed)
 	return heard.Owner, err
 }
 
@@ -75,6 +76,7 @@ type Heard struct {
 
 // probe sends up to times ARP probes on link, and after each waits up to limit for an owner of the address. It ignores
 // this host's own frames. borrowed marks the probes, to tell other candidates that this host has borrowed the address.
+// A host whose own marked probe arrives meanwhile is returned as heard.Borrower.
 func (a *Address) probe(ctx context.Context, link netlink.Link, times int, limit time.Duration, borrowed bool) (heard Heard, err error) {
 	socket, err := a.openARP(ctx, link)
 	if err != nil {
@@ -86,7 +88,7 @@ func (a *Address) probe(ctx context.Context, link netlink.Link, times int, limit
 		return heard, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
 	}
 	request := probeFrame(socket.hw, a.IP())
-	request.noLease = borrowed
+	request.unleased = borrowed
 	for range times {
 		if err := socket.send(request); err != nil {
 			return heard, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
@@ -95,7 +97,7 @@ func (a *Address) probe(ctx context.Context, link netlink.Link, times int, limit
 			if isOwnHardware[f.senderHW.String()] {
 				return false
 			}
-			if f.noLease && f.targetIP == a.IP() {
+			if f.unleased && f.targetIP == a.IP() {
 				heard.Borrower = slices.Clone(f.senderHW)
 			}
 			return f.showsOwner(a.IP())
@@ -107,8 +109,8 @@ func (a *Address) probe(ctx context.Context, link netlink.Link, times int, limit
 	return heard, err
 }
 
-// AllHardwareAddrs returns the hardware addresses at which this host may answer for the address: those of its connected LAN
-// interfaces.
+// AllHardwareAddrs returns the hardware addresses at which this host may answer for the address: those of its connected
+// LAN interfaces.
 func (a *Address) AllHardwareAddrs() (addresses []string) {
 	if _, lanLinks, err := lan.Links(); err == nil {
 		for _, link := range lanLinks {

@@ -48,7 +48,8 @@ type Trouble struct {
 // troubleDelay is how long a problem must last before it is reported. A DHCP client or Wi-Fi may need some seconds.
 const troubleDelay = 10 * time.Second
 
-// Troubles returns the lasting problems that keepInPlace has found with the address on this host, and any known rival.
+// Troubles returns this host's problems with the virtual IP that have lasted for troubleDelay, and one more if another
+// device also answers for the address.
 func (a *Address) Troubles() (troubles []Trouble) {
 	if lasting := a.troubles.Load(); lasting != nil {
 		troubles = append(troubles, *lasting...)
@@ -91,9 +92,9 @@ func (a *Address) findTroubles(snap snapshot) (troubles []Trouble) {
 	}
 	if why := snap.whyUnreachable(a.IP(), link, desired); why != "" {
 		troubles = append(troubles, Trouble{What: fmt.Sprintf("the LAN does not reach the virtual IP %v on this host: %s", a.IP(), why), Do: "check the network of this host with `ip address`",
-			Unreachable: true, Outside: snap.otherNetwork(a.IP(), link)})
+			Unreachable: true, Outside: snap.mismatchedNetwork(a.IP(), link)})
 	}
-	if current := snap.linkWith(a.IP()); current != nil && !claimed && !a.leased() && !a.retains(snap) {
+	if current := snap.linkWith(a.IP()); current != nil && !claimed && !a.holdsLease() && !a.retains(snap) {
 		troubles = append(troubles, Trouble{What: fmt.Sprintf("%v is on %s, though this host is not the master: another program has put it there", a.IP(), current.Attrs().Name),
 			Do: "take it out of kube-vip, keepalived or the network settings of this host: relevo moves it by itself"})
 	}

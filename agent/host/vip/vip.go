@@ -52,16 +52,16 @@ type Config struct {
 	Interface string       // the configured interface for the address; "" = the one whose network contains it
 	// Usual is the agent's own interface. The address goes there if several interfaces would do, or none.
 	Usual string
-	// UsualNamed is set if the configuration names Usual. Then it is right even if its network does not
+	// UsualConfigured is set if the configuration names Usual. Then it is right even if its network does not
 	// contain the address.
-	UsualNamed bool
-	// Service is the socket that provides packet sockets to a process that may not open them.
+	UsualConfigured bool
+	// SocketService is the socket that provides packet sockets to a process that may not open them.
 	// An agent sets SocketPath, and must then call Run. "" = there is none.
-	Service string
-	// Leased reports whether this host may have the address at this moment; nil = it always
+	SocketService string
+	// HoldsLease reports whether this host may have the address at this moment; nil = it always
 	// may.
-	Leased func() bool
-	Log    *slog.Logger
+	HoldsLease func() bool
+	Log        *slog.Logger
 }
 
 // Address is the virtual IP on this host.
@@ -99,7 +99,7 @@ func New(cfg Config) (*Address, error) {
 	if !cfg.Prefix.Addr().Is4() {
 		return nil, fmt.Errorf("virtual IP %v: only IPv4 is supported", cfg.Prefix)
 	}
-	return &Address{cfg: cfg, sockets: newSocketPool(cfg.Service, cfg.Log), moved: make(chan struct{}, 1)}, nil
+	return &Address{cfg: cfg, sockets: newSocketPool(cfg.SocketService, cfg.Log), moved: make(chan struct{}, 1)}, nil
 }
 
 // Run does the background work until ctx ends. It requests packet sockets before they are needed (packet.go), keeps a
@@ -144,7 +144,7 @@ func (a *Address) chooseLink(snap snapshot) (netlink.Link, error) {
 
 // desiredInterface returns the names from which the address's interface is chosen. The caller holds mu.
 func (a *Address) desiredInterface() desiredInterface {
-	return desiredInterface{a.cfg.Interface, a.cfg.Usual, a.lastLink.name, a.cfg.UsualNamed}
+	return desiredInterface{configured: a.cfg.Interface, usual: a.cfg.Usual, last: a.lastLink.name, usualConfigured: a.cfg.UsualConfigured}
 }
 
 // Held reports whether this host has the address.
@@ -198,7 +198,8 @@ func (a *Address) assign(ctx context.Context) (netlink.Link, error) {
 	return a.assignLocked(ctx)
 }
 
-// assignLocked is assign for a caller that holds mu.
+// assignLocked adds the virtual IP permanently to its interface, marks it as claimed, and returns that interface. It
+// fails if ctx has ended. The caller holds mu.
 func (a *Address) assignLocked(ctx context.Context) (netlink.Link, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("take the virtual IP %v: %w", a.IP(), err)
@@ -213,7 +214,7 @@ func (a *Address) assignLocked(ctx context.Context) (netlink.Link, error) {
 	}
 	changes := snap.planChanges(a.IP(), link.Attrs().Index)
 	if i := slices.IndexFunc(snap.addrs, a.isRetained); i >= 0 && len(changes) == 0 {
-		changes = []addrChange{{true, snap.addrs[i].LinkIndex, normalBits}} // makes the retained address permanent
+		changes = []addrChange{addTo(snap.addrs[i].LinkIndex)} // Retain has added it with a limited lifetime, so make it permanent
 	}
 	if err := a.applyChanges(changes, permanent); err != nil {
 		return nil, err
@@ -315,7 +316,8 @@ func (a *Address) waitUntilFree(ctx context.Context, link netlink.Link, term uin
 	}
 }
 
-// Release removes the address from this host, unless it is retained. It is no error if the host does not have it.
+// Release gives up this host's claim to the virtual IP, and removes the address. An address that [Address.Retain] has
+// given a limited lifetime stays. It is no error if the host does not have the address.
 func (a *Address) Release(context.Context) error {
 	a.unannounced.Store(false)
 	a.rival.Store(nil)
@@ -323,12 +325,13 @@ func (a *Address) Release(context.Context) error {
 	defer a.mu.Unlock()
 	a.claimed = false
 	a.foundFreeAt = time.Time{}
-	_, err := a.remove(false)
+	const retained = false
+	_, err := a.remove(retained)
 	return err
 }
 
-// remove deletes the address from all interfaces, and reports whether it found it. With retained it deletes only a
-// retained address, and otherwise only one that is not retained. The caller holds mu.
+// remove deletes the address from all interfaces, and reports whether it found it. retained selects which form is
+// deleted: the one with a limited lifetime that [Address.Retain] adds, or else every other. The caller holds mu.
 func (a *Address) remove(retained bool) (removed bool, err error) {
 	addrs, err := lan.Addresses()
 	if err != nil {
@@ -339,7 +342,7 @@ func (a *Address) remove(retained bool) (removed bool, err error) {
 			continue
 		}
 		bits, _ := addr.Mask.Size()
-		if err := a.applyChange(addrChange{false, addr.LinkIndex, bits}, 0); err != nil {
+		if err := a.applyChange(removeFrom(addr.LinkIndex, bits), 0); err != nil { // a removal needs no lifetime
 			return removed, err
 		}
 		removed = true

@@ -26,7 +26,8 @@ func WatchAddresses(ctx context.Context, settle, interval time.Duration, log *sl
 	watch(ctx, pace{settle: settle, every: interval}, log, check)
 }
 
-// watch is [WatchAddresses] with a pace. It subscribes again whenever a subscription breaks.
+// watch calls check after each change of this host's addresses or links, with the delays that p gives, until ctx ends.
+// It subscribes to the kernel's events again whenever a subscription breaks.
 func watch(ctx context.Context, p pace, log *slog.Logger, check func(context.Context)) {
 	for ctx.Err() == nil {
 		watchUntilLost(ctx, p, log, check)

@@ -48,7 +48,7 @@ func TestKeep(t *testing.T) {
 	other := beside(t, run[0])
 	var leased atomic.Bool
 	leased.Store(true)
-	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), Leased: leased.Load, Log: slog.New(slog.DiscardHandler)})
+	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), HoldsLease: leased.Load, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

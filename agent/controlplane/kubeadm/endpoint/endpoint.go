@@ -67,8 +67,8 @@ func systemLookup(ctx context.Context) lookupFunc {
 	return func(host string) ([]netip.Addr, error) { return net.DefaultResolver.LookupNetIP(ctx, "ip", host) }
 }
 
-// Open reads the endpoint of the cluster whose master is this host, and prepares the steps. It changes nothing, and
-// returns [ErrNoMaster] on any other host.
+// Open reads the controlPlaneEndpoint of the kubeadm cluster whose master is this host, and prepares the steps that
+// move it to the virtual IP. It changes nothing, and returns [ErrNoMaster] on any other host.
 func Open(ctx context.Context, cfg Config) (*Move, error) {
 	const component = "kube-apiserver"
 	manifest := kubeadm.Manifest(cfg.Dir, component)
@@ -119,7 +119,8 @@ func sameFile(a, b string) bool {
 	return os.SameFile(first, second)
 }
 
-// ReplaceName lets the move replace a DNS name that does not lead to the virtual IP, such as the master's host name.
+// ReplaceName clears m.Obstacle, and so allows the move although the cluster's endpoint is a DNS name that does not
+// lead to the virtual IP, such as the master's host name. The move then writes the virtual IP in place of that name.
 func (m *Move) ReplaceName() { m.Obstacle = nil }
 
 // Own returns the URL of the API server on this host, as a kubeconfig has it.

@@ -27,9 +27,9 @@ type Kubelet struct {
 	cluster kubeconfig.Cluster
 }
 
-// OwnKubelet returns the kubelet of this host if it has to be pointed at the virtual IP, and else nil. That is not
-// needed for the master's kubelet if it uses the API server on its own host. vip has the API's port, or 0 if that is
-// not known; the kubelet's present port is then kept.
+// OwnKubelet describes this host's kubelet if its kubelet.conf has to be changed to reach the API at the virtual IP,
+// and else returns nil. That is not needed for the master's kubelet if it uses the API server on its own host. vip has
+// the API's port, or 0 if that is not known; the kubelet's present port is then kept.
 func OwnKubelet(ctx context.Context, dir string, vip netip.AddrPort) (*Kubelet, error) {
 	path := filepath.Join(dir, "kubelet.conf")
 	file, err := kubeconfig.Open(path, kubeconfig.ReadFile)
@@ -68,7 +68,8 @@ func usesLocalAPI(dir, server string) bool {
 	return err == nil && server == "https://"+listenAddress(pod)
 }
 
-// KubeletLeftBehind reports whether the master's own kubelet uses the old endpoint, and has to be changed like the others.
+// KubeletLeftBehind reports whether the master's own kubelet uses the old endpoint, and has to be pointed at the
+// virtual IP like those of the workers.
 func (m *Move) KubeletLeftBehind(ctx context.Context) bool {
 	k, _ := OwnKubelet(ctx, m.cfg.Dir, m.vip()) // a file that cannot be read gives no advice
 	return k != nil

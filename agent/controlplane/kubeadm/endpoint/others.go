@@ -9,9 +9,9 @@ import (
 	"slices"
 )
 
-// OtherReferences lists the ConfigMaps, DaemonSets and Deployments that name the master's own address and that no step changes,
-// such as the settings of a network plugin that works without kube-proxy. Only a person can tell whether the address
-// should change there.
+// OtherReferences lists the ConfigMaps, DaemonSets and Deployments that name the master's own address and that the move
+// to the virtual IP leaves as they are, such as the settings of a network plugin that works without kube-proxy. Only a
+// person can tell whether the address should change there.
 func (m *Move) OtherReferences(ctx context.Context) (out []string, err error) {
 	ownAddress := regexp.MustCompile(`(^|[^0-9a-f.:])` + regexp.QuoteMeta(m.own.Addr().String()) + `($|[^0-9a-f.])`)
 	for _, list := range []struct{ kind, path string }{{"ConfigMap", "/api/v1/configmaps"}, {"DaemonSet", "/apis/apps/v1/daemonsets"}, {"Deployment", "/apis/apps/v1/deployments"}} {

@@ -21,7 +21,8 @@ type change struct {
 	Now string `json:"now"`
 }
 
-// loadRecord reads the record. It is empty if the file does not exist.
+// loadRecord reads the file with the old and the new value of each step that was carried out, which Undo needs. The
+// result is empty if the file does not exist.
 func (m *Move) loadRecord() (record, error) {
 	r := record{}
 	text, err := durable.ReadBounded(m.cfg.Record, maxFileSize)
@@ -37,7 +38,7 @@ func (m *Move) loadRecord() (record, error) {
 	return r, nil
 }
 
-// saveRecord writes the record, or removes its file if it is empty.
+// saveRecord writes the file with the old and the new value of each step, for Undo, or removes it if r is empty.
 func (m *Move) saveRecord(r record) error {
 	if len(r) == 0 {
 		if err := os.Remove(m.cfg.Record); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -80,7 +81,8 @@ func (m *Move) Look(ctx context.Context) (out []State, err error) {
 	return out, nil
 }
 
-// stateOf reads the present value of a step's place, and what the record says about it.
+// stateOf reads the present value of the certificate, kubeconfig or ConfigMap that step changes. It tells whether that
+// value uses the virtual IP already, and which earlier value Undo would restore.
 func (m *Move) stateOf(ctx context.Context, step Step) (State, error) {
 	changes, err := m.loadRecord()
 	if err != nil {
@@ -107,8 +109,9 @@ func (m *Move) CheckTarget(ctx context.Context) error {
 	return checkCertificate(ctx, m.Target, host, m.roots)
 }
 
-// Do carries out a step, unless it is done already. It records the old value first. Before a step that sends clients to
-// the virtual IP, it waits until the API answers there, since only relevo's agent puts that address on the master.
+// Do changes the certificate, kubeconfig or ConfigMap of a step to the virtual IP, unless that is done already. It
+// records the old value first. Before a step that sends clients to the virtual IP, it waits until the API answers
+// there, since only relevo's agent puts that address on the master.
 func (m *Move) Do(ctx context.Context, step Step) error {
 	if m.Obstacle != nil {
 		return m.Obstacle
@@ -137,8 +140,8 @@ func (m *Move) Do(ctx context.Context, step Step) error {
 	return step.write(ctx, step.want)
 }
 
-// Undo restores the value that a place had before its step. It does nothing if the step was never carried out, and
-// fails if somebody else has changed the value since.
+// Undo restores the value that a certificate, kubeconfig or ConfigMap had before its step. It does nothing if the step
+// was never carried out, and fails if somebody else has changed the value since.
 func (m *Move) Undo(ctx context.Context, step Step) error {
 	changes, err := m.loadRecord()
 	if err != nil {

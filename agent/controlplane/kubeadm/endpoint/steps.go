@@ -25,8 +25,8 @@ const maxFileSize = 1 << 20
 type Step struct {
 	Name string // in the record, and for people
 	Text string // what changes with it
-	// IsCertificate marks the step of the certificate, which sends no client anywhere. The certificate must name the virtual
-	// IP before any client uses that address, and, after a move back, as long as a node may still use it.
+	// IsCertificate marks the step of the certificate, which sends no client anywhere. The certificate must name the
+	// virtual IP before any client uses that address, and, after a move back, as long as a node may still use it.
 	IsCertificate bool
 
 	// want is the value with the virtual IP.
@@ -37,8 +37,8 @@ type Step struct {
 	write func(ctx context.Context, value string) error
 }
 
-// allSteps returns the steps in their order. The certificate is first, since no client can be sent to an address that
-// it does not name. cluster-info, which new nodes read, is last.
+// allSteps returns the steps that move the cluster's endpoint to the virtual IP, in their order. The certificate is
+// first, since no client can be sent to an address that it does not name. cluster-info, which new nodes read, is last.
 func (m *Move) allSteps() []Step {
 	server := "https://" + m.Target
 	return []Step{
@@ -75,8 +75,8 @@ func (m *Move) servedNames(ctx context.Context) (out []string) {
 	return out
 }
 
-// readCertificate returns the required names that the API server's certificate has, with commas. The change is
-// incomplete if the file has names that the API server does not present yet.
+// readCertificate returns the required names that the API server's certificate has, with commas. The second result is
+// false, for an incomplete change, if the file has names that the API server does not present yet.
 func (m *Move) readCertificate(ctx context.Context) (string, bool, error) {
 	names := m.requiredNames()
 	served := m.servedNames(ctx)
@@ -153,8 +153,8 @@ func (m *Move) configMap(ctx context.Context, e entry) (kube.APIConfigMap, error
 	return c, nil
 }
 
-// readEntry returns the ConfigMap of an entry, and the value that find extracts from the entry's text. If the ConfigMap
-// lacks the key, it belongs to another program, and the error is fs.ErrNotExist.
+// readEntry returns the ConfigMap that e names, and the value that find extracts from the text of its key e.key. If the
+// ConfigMap lacks the key, it belongs to another program, and the error is fs.ErrNotExist.
 func (m *Move) readEntry(ctx context.Context, e entry, find func(text []byte) (string, error)) (kube.APIConfigMap, string, error) {
 	configMap, err := m.configMap(ctx, e)
 	if err != nil {
@@ -171,8 +171,9 @@ func (m *Move) readEntry(ctx context.Context, e entry, find func(text []byte) (s
 	return configMap, value, err
 }
 
-// writeEntry uses change to put value into the text of an entry, and sets the annotations; one with the value nil is
-// removed. It fails if somebody else changes the ConfigMap meanwhile. It returns the ConfigMap as it was before.
+// writeEntry updates one key of a ConfigMap: its new text is change(old text, value). It also sets the annotations, and
+// removes those whose value is nil. It fails if somebody else changes the ConfigMap meanwhile. It returns the ConfigMap
+// as it was before.
 func (m *Move) writeEntry(ctx context.Context, e entry, value string, change func(text []byte, value string) ([]byte, error), annotations map[string]any) (before kube.APIConfigMap, err error) {
 	before, err = m.configMap(ctx, e)
 	if err != nil {
@@ -207,8 +208,8 @@ func withEndpoint(text []byte, endpoint string) ([]byte, error) {
 	return yamledit.Set(text, endpoint, key)
 }
 
-// readKubeadmEndpoint returns controlPlaneEndpoint from the ConfigMap kubeadm-config. One write changes it, so the
-// change is always complete.
+// readKubeadmEndpoint returns controlPlaneEndpoint from the ConfigMap kubeadm-config. The second result, which tells
+// that no change is half done, is always true, since one write changes the value.
 func (m *Move) readKubeadmEndpoint(ctx context.Context) (string, bool, error) {
 	_, endpoint, err := m.readEntry(ctx, kubeadmConfig, endpointOf)
 	return endpoint, true, err
@@ -226,8 +227,8 @@ const (
 	restartPending = "relevo.dev/kube-proxy-has-to-restart"
 )
 
-// readProxy returns the server that kube-proxy is configured with. The change is incomplete while its restart is
-// pending.
+// readProxy returns the server that kube-proxy is configured with. The second result is false, for an incomplete
+// change, while its restart is pending.
 func (m *Move) readProxy(ctx context.Context) (string, bool, error) {
 	c, server, err := m.readEntry(ctx, proxyConfig, kubeconfig.Server)
 	return server, c.Annotations[restartPending] == "", err
@@ -246,8 +247,8 @@ func (m *Move) writeProxy(ctx context.Context, server string) error {
 	return m.api.Merge(ctx, proxyConfig.path(), map[string]any{"metadata": map[string]any{"annotations": map[string]any{restartPending: nil}}}, nil)
 }
 
-// readClusterInfo returns the server in the ConfigMap cluster-info, which new nodes read when they join. The change
-// always counts as complete.
+// readClusterInfo returns the server in the ConfigMap cluster-info, which new nodes read when they join. The second
+// result, which tells that no change is half done, is always true.
 func (m *Move) readClusterInfo(ctx context.Context) (string, bool, error) {
 	_, server, err := m.readEntry(ctx, clusterInfo, kubeconfig.Server)
 	return server, true, err
