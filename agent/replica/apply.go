@@ -68,6 +68,7 @@ func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan err
 			silence.Reset(f.cfg.stallAfter)
 		case task := <-f.tasks:
 			err := task.do(ctx)
+			// The task has set the replica aside as requested: it has succeeded, but this stream must end.
 			if errors.Is(err, errCopyAgainAsked) {
 				task.done <- nil
 				return nil, err
@@ -86,6 +87,7 @@ func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan err
 			if err != nil {
 				return nil, err
 			}
+			// confirmHead uses this count to tell a slow stream from a stalled one, so heartbeats do not count.
 			if fr.kind == kindRows || fr.kind == kindSurvivors || fr.kind == kindMark {
 				f.framesApplied.Add(1)
 			}
@@ -119,12 +121,15 @@ func (f *Follower) applyFrame(ctx context.Context, fr *frame) error {
 	return nil
 }
 
-// applyRows adds a frame's rows to the open transaction, and commits it if it has grown large.
+// applyRows adds a frame's rows to the replica's open transaction, and commits that transaction if it has grown large.
+//
+// Rows that come from an already compacted part of the master's log make the replica inconsistent: it is then in a
+// state that the master never had. Such a transaction stays open until the master's compaction mark arrives.
 func (f *Follower) applyRows(ctx context.Context, fr *frame) error {
 	// If the master had compacted beyond the replica when it read these rows, then the rows that they superseded, or
 	// the last rows of their keys, may be gone. The replica is inconsistent until the compaction mark arrives.
 	if fr.compact > f.copy.Revision() && !f.inconsistent {
-		if f.copy.Dirty() > 0 {
+		if f.copy.PendingBytes() > 0 {
 			// The earlier rows form a state that the master had. Commit them, so that they are not rolled back with
 			// the new rows if the stream breaks.
 			if err := f.commit(ctx); err != nil {
@@ -136,7 +141,9 @@ func (f *Follower) applyRows(ctx context.Context, fr *frame) error {
 	if err := f.copy.Apply(ctx, fr.rows); err != nil {
 		return err
 	}
-	if f.inconsistent && f.copy.Notes().Complete && f.copy.Dirty() > maxInconsistentBytes {
+	// The inconsistent transaction is too large to stay open. Marking the replica as incomplete allows the commit, and
+	// keeps a promotion from using the replica.
+	if f.inconsistent && f.copy.Notes().Complete && f.copy.PendingBytes() > maxInconsistentBytes {
 		notes := f.copy.Notes()
 		notes.Complete = false
 		if err := f.copy.SetNotes(ctx, notes); err != nil {
@@ -144,21 +151,23 @@ func (f *Follower) applyRows(ctx context.Context, fr *frame) error {
 		}
 		f.cfg.Log.Warn("the replica is too far behind for one transaction; it is incomplete until it has caught up", "revision", f.copy.Revision())
 	}
-	if f.copy.Dirty() > commitBytes && !f.delaysCommits() {
+	if f.copy.PendingBytes() > commitBytes && !f.delaysCommits() {
 		return f.commit(ctx)
 	}
 	f.publishPosition(nil)
 	return nil
 }
 
-// applySurvivors repeats a compaction of the master for one range of revisions: it deletes the replica's rows that the
-// frame does not list. If the replica lacks a listed row or has a different one, it is copied again.
+// applySurvivors repeats a compaction of the master for one range of revisions. The frame lists the survivors, which
+// are the rows that the master still has in that range, and the replica deletes its other rows there. If the replica
+// lacks a listed row or has a different one, it is copied again.
 func (f *Follower) applySurvivors(ctx context.Context, fr *frame) error {
+	// The ranges must follow each other without a hole. A range that begins at 0 starts the list anew.
 	if fr.after != 0 && fr.after != f.survivorsUpTo {
 		return fmt.Errorf("%w: survivors after %d, expected after %d", errFrame, fr.after, f.survivorsUpTo)
 	}
 	f.survivorsUpTo = fr.upTo
-	deleted, err := f.copy.Retain(ctx, fr.after, fr.upTo, fr.survivors)
+	deleted, err := f.copy.RepeatCompaction(ctx, fr.after, fr.upTo, fr.survivors)
 	if errors.Is(err, revlog.ErrMismatch) {
 		return f.copyAgain(ctx, err)
 	}
@@ -168,8 +177,9 @@ func (f *Follower) applySurvivors(ctx context.Context, fr *frame) error {
 	return err
 }
 
-// applyMark stores the master's compaction mark, which makes the replica consistent again. The survivors of all
-// compacted revisions that the replica has must have arrived before.
+// applyMark stores the master's compaction mark, which is the revision up to which its log is compacted. That makes the
+// replica consistent again. The master must already have listed the rows that the compaction has left (see
+// applySurvivors), for all compacted revisions that the replica has.
 func (f *Follower) applyMark(ctx context.Context, fr *frame) error {
 	var compact int64
 	for _, c := range fr.compacts {
@@ -179,8 +189,10 @@ func (f *Follower) applyMark(ctx context.Context, fr *frame) error {
 		return fmt.Errorf("%w: survivors up to %d, mark at %d", errFrame, f.survivorsUpTo, needed)
 	}
 	f.survivorsUpTo = 0
-	f.unjournaled = f.unjournaled || f.inconsistent || compact > f.copy.Revision()
-	if err := f.copy.Mark(ctx, fr.compacts, fr.seq); err != nil {
+	// The journal, from which a restarted agent recovers uncommitted rows, records neither inconsistent rows nor a mark
+	// that advances the revision. Only a commit preserves these.
+	f.hasUnjournaledChanges = f.hasUnjournaledChanges || f.inconsistent || compact > f.copy.Revision()
+	if err := f.copy.SetCompactionMark(ctx, fr.compacts, fr.seq); err != nil {
 		return err
 	}
 	f.inconsistent = false
@@ -197,7 +209,7 @@ func (f *Follower) applyHeader(ctx context.Context, fr *frame) error {
 	if header.cluster != f.cfg.Cluster {
 		return fmt.Errorf("refused a stream of cluster %q: this host belongs to %q", header.cluster, f.cfg.Cluster)
 	}
-	if err := f.copy.Accepts(header.schema); err != nil {
+	if err := f.copy.CheckSchema(header.schema); err != nil {
 		return fmt.Errorf("the master's datastore: %w: install the master's version of relevo on this host", err)
 	}
 	notes := f.copy.Notes()
@@ -209,8 +221,11 @@ func (f *Follower) applyHeader(ctx context.Context, fr *frame) error {
 	case header.head < revision:
 		mismatch = fmt.Errorf("it has revision %d, the master only %d", revision, header.head)
 	case revision > 0 && header.hasAnchor:
+		// The anchor is the checksum of the master's newest row up to revision. The replica must have the same row.
 		mismatch = f.copy.CheckAnchor(ctx, header.anchor)
 	}
+	// A fork is a jump of the master's revisions. A replica that ends among the skipped revisions has writes that the
+	// master never got.
 	for _, fork := range header.forks {
 		if fork.Contains(revision) {
 			mismatch = fmt.Errorf("it has revisions %d to %d, which the master of term %d began without", fork.From+1, revision, fork.Term)
@@ -235,20 +250,22 @@ func (f *Follower) applyHeader(ctx context.Context, fr *frame) error {
 }
 
 // applyHeartbeat handles a heartbeat, which tells the master's newest revision and the digest of its identity. If the
-// replica has that revision, it is marked as complete and as belonging to this term. It also counts as fresh if the
-// master has confirmed its newest revision outside the stream. The digest is passed on to runIdentity.
+// replica has that revision, it is marked as complete and as belonging to this term. It also counts as up to date (see
+// Position.FreshAt) if confirmHead has got no newer revision from the master on a second connection. The digest is
+// passed on to runIdentity.
 func (f *Follower) applyHeartbeat(ctx context.Context, fr *frame) error {
 	hasAllRows := !f.inconsistent && f.copy.Revision() >= fr.head
 	if notes := f.copy.Notes(); hasAllRows && (!notes.Complete || notes.Term != fr.term) {
 		firstTime := !notes.Complete
-		if err := f.copy.Index(ctx); errors.Is(err, revlog.ErrMismatch) {
+		// A new replica is filled without indexes, which is much faster. It needs them before it counts as complete.
+		if err := f.copy.CreateMissingIndexes(ctx); errors.Is(err, revlog.ErrMismatch) {
 			return f.copyAgain(ctx, err)
 		} else if err != nil {
 			return err
 		}
 		notes.Complete = true
 		notes.Term = fr.term
-		f.unjournaled = true
+		f.hasUnjournaledChanges = true
 		if err := f.copy.SetNotes(ctx, notes); err != nil {
 			return err
 		}
@@ -259,7 +276,7 @@ func (f *Follower) applyHeartbeat(ctx context.Context, fr *frame) error {
 			f.cfg.Log.Info("the first replica is complete", "revision", f.copy.Revision())
 		}
 	}
-	if hasAllRows && (f.Position().Unwritten != "" || (f.unjournaled && f.journal.enabled())) {
+	if hasAllRows && (f.Position().Unwritten != "" || (f.hasUnjournaledChanges && f.journal.enabled())) {
 		// After a failed write, the rows count only once they are on disk. The same holds for changes that the journal
 		// does not record, such as a new term.
 		if err := f.commit(ctx); err != nil {
@@ -279,7 +296,7 @@ func (f *Follower) applyHeartbeat(ctx context.Context, fr *frame) error {
 		if hasAllRows && confirmed {
 			t.pos.FreshAt = now
 			t.stallErr = ""
-			if !f.copy.Pending() {
+			if !f.copy.HasPendingChanges() {
 				t.committedFreshAt = now
 			}
 		}
@@ -289,7 +306,8 @@ func (f *Follower) applyHeartbeat(ctx context.Context, fr *frame) error {
 		}
 	})
 	if fr.identity != "" {
-		select { // only the newest digest matters
+		// Only the newest digest matters, so drop an unread one. The send then cannot block.
+		select {
 		case <-f.identityDigests:
 		default:
 		}
@@ -299,7 +317,8 @@ func (f *Follower) applyHeartbeat(ctx context.Context, fr *frame) error {
 }
 
 // publishPosition copies the state of the replica into the Position. alsoSet, if not nil, changes further fields in the
-// same update. If the replica lacks rows that were confirmed to the master, a new run begins; see [Position.Run].
+// same update. If the replica lacks rows that this standby has confirmed to the master, it withdraws these
+// confirmations by changing [Position.Run].
 func (f *Follower) publishPosition(alsoSet func(*tracker)) {
 	f.tracker.update(func(t *tracker) {
 		t.pos.Revision = f.copy.Revision()
@@ -319,19 +338,21 @@ func (f *Follower) publishPosition(alsoSet func(*tracker)) {
 	})
 }
 
-// commit commits the replica's open transaction with an fsync, and drops the committed rows from the journal. An
-// inconsistent transaction stays open, unless the replica is marked as incomplete anyway.
+// commit commits the replica's open transaction with an fsync, and drops the committed rows from the journal, which
+// kept them for a restart of the agent. It does nothing while the transaction holds a state that the master never had
+// (f.inconsistent), unless the replica is marked as incomplete anyway.
 func (f *Follower) commit(ctx context.Context) error {
-	if (f.inconsistent && f.copy.Notes().Complete) || !f.copy.Pending() {
+	if (f.inconsistent && f.copy.Notes().Complete) || !f.copy.HasPendingChanges() {
 		return nil
 	}
-	if f.cfg.Copies.InPlace() {
+	// This commit overwrites parts of the file, so a running ReadImage would return a corrupt image.
+	if f.cfg.Copies.CommitsInPlace() {
 		f.imageRead.abort(errors.New("the standby had to write to its replica while that was read"))
 	}
 	if err := f.copy.Commit(ctx); err != nil {
 		return err
 	}
-	f.unjournaled = false
+	f.hasUnjournaledChanges = false
 	f.lastCommitAt = f.cfg.Clock()
 	f.journal.trim(f.copy.Revision())
 	f.publishPosition(func(t *tracker) {

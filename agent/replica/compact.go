@@ -19,6 +19,8 @@ const compactRetry = 5 * time.Minute
 // compacted here, because etcd compacts after a promotion while it already serves.
 func (f *Follower) compactionDue(in *inbox) <-chan *kine.Copy {
 	replica, isKine := f.copy.(*kine.Copy)
+	// No step runs in the middle of a compaction of the master, during a comparison with it, or soon after a failed
+	// step.
 	if !isKine || !replica.CompactionDue() || f.inconsistent || f.comparisons.Load() > 0 || f.cfg.Clock() < f.nextCompactionAt {
 		return nil
 	}
@@ -30,8 +32,9 @@ func (f *Follower) compactionDue(in *inbox) <-chan *kine.Copy {
 	return due
 }
 
-// compactStep commits, and runs one step of the replica's compaction. If the step fails, it returns the error only for
-// damage. Other failures are retried later, because a replica that is not compacted is still usable.
+// compactStep commits the pending rows, and then deletes one batch of old versions from the replica, so that a
+// promotion has less to compact. If that fails, it returns the error only for damage. Other failures, such as a full
+// disk, are retried after compactRetry, because a replica that is not compacted is still usable.
 func (f *Follower) compactStep(ctx context.Context, replica *kine.Copy) error {
 	f.writing.Store(true)
 	defer f.writing.Store(false)

@@ -22,14 +22,15 @@ func (f *Follower) Compare(ctx context.Context, limit int) (revlog.Comparison, e
 	if err := reader.Check(ctx, true); err != nil {
 		return revlog.Comparison{}, errors.Join(err, reader.Close())
 	}
-	comparison, err := revlog.Compare(ctx, reader.Answer, f.askMaster(), limit)
+	comparison, err := revlog.Compare(ctx, reader.AnswerChecksumQuery, f.askMaster(), limit)
 	for i := 0; err == nil && i < len(comparison.Differences); i++ {
 		err = f.checkMasterRow(ctx, reader, comparison.Differences[i])
 	}
 	return comparison, errors.Join(err, reader.Close())
 }
 
-// openCommitted commits the rows in memory and opens the replica for reading.
+// openCommitted opens the replica for reading. It first commits the rows that are only in memory, because a Reader sees
+// only committed rows.
 func (f *Follower) openCommitted(ctx context.Context) (Reader, error) {
 	if err := f.runBetweenFrames(ctx, f.commit); err != nil {
 		return nil, err
@@ -40,15 +41,16 @@ func (f *Follower) openCommitted(ctx context.Context) (Reader, error) {
 // askMaster returns the function that sends the checksum queries of a comparison to the master.
 func (f *Follower) askMaster() revlog.Ask {
 	return verify.Ask(func(ctx context.Context, uri string) (*http.Response, error) {
-		return f.cfg.Get(ctx, uri+"&"+f.query().Encode())
+		return f.cfg.Get(ctx, uri+"&"+f.commonParams().Encode())
 	})
 }
 
-// CopyAgain sets the replica aside, and has the follower copy the datastore again from the beginning. Until the new replica
-// is complete, this host cannot be promoted with it. why goes into the log.
+// CopyAgain sets the replica aside, and has the follower copy the datastore again from the beginning. Until the new
+// replica is complete, this host cannot be promoted with it. why goes into the log.
 func (f *Follower) CopyAgain(ctx context.Context, why string) error {
 	return f.runBetweenFrames(ctx, func(ctx context.Context) error {
 		err := f.copyAgain(ctx, errors.New(why))
+		// copyAgain reports its success as this error.
 		if errors.Is(err, errCopyAgain) {
 			return errCopyAgainAsked
 		}

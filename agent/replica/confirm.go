@@ -33,8 +33,8 @@ func (s *Source) serveHead(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(headReply{head}) // fails only if the client hung up
 }
 
-// readHead reads the newest revision with a new database handle, independently of the streams' reader. It falls back on
-// that reader if the new handle runs into damage.
+// readHead reads the datastore's newest revision with a new database handle, because the reader that the streams share
+// may be stuck in an old state. It falls back on the shared reader if the new handle runs into damage.
 func (s *Source) readHead(ctx context.Context) (int64, error) {
 	// While the datastore is moved or restored, nothing may have it open.
 	s.openMu.Lock()
@@ -43,7 +43,7 @@ func (s *Source) readHead(ctx context.Context) (int64, error) {
 		return 0, errNotServing
 	}
 	head, err := s.cfg.Datastore.Head(ctx)
-	if r, _, _ := s.current(); s.noteDamage(err) && r != nil {
+	if r, _, _ := s.readerState(); s.noteDamage(err) && r != nil {
 		return r.Head(ctx) // like kine, the open reader may still work from the pages in its cache
 	}
 	return head, err
@@ -57,9 +57,9 @@ type headConfirmation struct {
 	lastErr    string        // why the last request failed
 }
 
-// confirmsFresh reports whether a replica that ends at revision may count as fresh: the master's last answer must be at
-// most maxAge old, and the replica must have reached the revision in it. why is set only if the answer is too old
-// because requests fail.
+// confirmsFresh reports whether a replica that ends at revision may count as up to date: the master must have told its
+// newest revision at most maxAge ago, and the replica must have reached that revision. why is set only if the answer is
+// too old because requests fail.
 func (c *headConfirmation) confirmsFresh(now time.Duration, revision int64, maxAge time.Duration) (ok bool, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,6 +108,7 @@ func (f *Follower) confirmHead(ctx context.Context, failed chan<- error) {
 		now := f.cfg.Clock()
 		f.masterHead.record(now, head, err)
 		if err == nil {
+			// While the replica is being written, this host's own slow disk may explain the lack of progress.
 			if why := stall.check(now, head, f.Position().Revision, f.framesApplied.Load(), f.cfg.stallAfter); why != "" && !f.writing.Load() {
 				f.tracker.update(func(t *tracker) { t.stallErr = why })
 				failed <- errors.New("the stream broke: " + why)
@@ -126,7 +127,7 @@ func (f *Follower) confirmHead(ctx context.Context, failed chan<- error) {
 func (f *Follower) fetchHead(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.cfg.stallAfter)
 	defer cancel()
-	resp, err := f.cfg.Get(ctx, pathHead+"?"+f.query().Encode())
+	resp, err := f.cfg.Get(ctx, pathHead+"?"+f.commonParams().Encode())
 	if err != nil {
 		return 0, err
 	}
@@ -157,13 +158,13 @@ type stallWatch struct {
 // count of applied frames has not changed.
 func (w *stallWatch) check(now time.Duration, head, revision int64, applied uint64, limit time.Duration) string {
 	switch {
-	case w.head != 0 && revision < w.head && applied == w.applied:
+	case w.head != 0 && revision < w.head && applied == w.applied: // no progress towards the remembered revision
 		if now-w.since >= limit {
 			return fmt.Sprintf("the stream has stalled: the master had revision %d %v ago, the replica has %d", w.head, (now - w.since).Round(time.Second), revision)
 		}
-	case revision < head:
+	case revision < head: // behind: start the clock for this head
 		*w = stallWatch{head: head, since: now, applied: applied}
-	default:
+	default: // caught up
 		*w = stallWatch{}
 	}
 	return ""

@@ -4,6 +4,6 @@ package replica
 
 // These protections can be switched off in a test build (-tags mutants), as in agent/lease/controls.go.
 const (
-	offJournal = false // confirmed rows wait in the agent's memory alone
-	offZeros   = false // a row that a page of zeros has hit counts like any other
+	offJournal = false // confirmed rows are not journaled, so a restart of the agent loses them
+	offZeros   = false // rows are not checked for values that a failing disk has zeroed
 )

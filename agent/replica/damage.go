@@ -45,7 +45,8 @@ func (s *Source) SetDamaged(damaged bool) { s.damaged.Store(damaged) }
 // the new rows. A standby is about to take over, and nothing read from a damaged datastore may make it delete rows.
 func (s *Source) sendsOnlyNewRows() bool { return s.damaged.Load() || s.RecentDamage() != nil }
 
-// noteDamage reports whether the error of a read means damage. If so, it stores the damage in s.recentDamage.
+// noteDamage reports whether the error of a read means that the datastore is damaged. If so, it also records the error
+// for RecentDamage.
 func (s *Source) noteDamage(err error) bool {
 	if !IsDamaged(err) {
 		return false
@@ -58,8 +59,9 @@ func (s *Source) noteDamage(err error) bool {
 	return true
 }
 
-// continuesWithoutGap reports whether rows follow the standby's last row with no revision missing, apart from the known
-// jumps of the revisions. If so, no compaction can have removed a row between them.
+// continuesWithoutGap reports whether rows follow the last row that was sent to the standby with no revision missing.
+// Revisions that a promotion or a power cut made the datastore skip (st.forks) do not count as missing. If none is
+// missing, no compaction can have removed a row between them.
 func (st *stream) continuesWithoutGap(rows []revlog.Row) bool {
 	last := st.sentUpTo
 	for i := range rows {
@@ -73,9 +75,9 @@ func (st *stream) continuesWithoutGap(rows []revlog.Row) bool {
 	return true
 }
 
-// listSurvivors lists the rows in (after, upTo] that the compaction up to compact has left, and reports whether the
-// list reaches upTo. If kine's table is damaged, it falls back to ids without checksums for a standby that has missed
-// the compaction, because that standby cannot become consistent without the list.
+// listSurvivors lists the rows in (after, upTo] that the compaction up to compact has left (the survivors), and reports
+// whether the list reaches upTo. If kine's table is damaged, it falls back to ids without checksums for a standby that
+// has missed the compaction, because that standby cannot become consistent without the list.
 func (st *stream) listSurvivors(ctx context.Context, after, upTo, compact int64) ([]revlog.Survivor, bool, error) {
 	list, done, err := st.reader.Survivors(ctx, after, upTo, compact, maxSurvivors)
 	if reader, isKine := st.reader.(*kine.Reader); isKine && st.src.noteDamage(err) && st.needsSurvivors {
@@ -84,10 +86,10 @@ func (st *stream) listSurvivors(ctx context.Context, after, upTo, compact int64)
 	return list, done, err
 }
 
-// checkRows returns an error if a row's value is damaged, so that the master does not send that row to a standby.
-func checkRows(rows []revlog.Row) error {
+// checkRowValues returns an error if a row's value is damaged, so that the master does not send that row to a standby.
+func checkRowValues(rows []revlog.Row) error {
 	for i := range rows {
-		if err := rows[i].CheckValues(); err != nil && !offZeros {
+		if err := rows[i].CheckValues(); err != nil && !offZeros { // offZeros is true only in tests
 			return err
 		}
 	}
@@ -98,7 +100,7 @@ func checkRows(rows []revlog.Row) error {
 // master's row has zeroed sectors that the replica's row lacks. Rows never change, so the replica then has the last
 // intact version, which copying again would destroy.
 func (f *Follower) checkMasterRow(ctx context.Context, r Reader, diff revlog.Difference) error {
-	if diff.Where != revlog.Differs || offZeros {
+	if diff.Where != revlog.Differs || offZeros { // offZeros is true only in tests
 		return nil
 	}
 	replicaBatch, err := r.Batch(ctx, diff.Revision-1)
@@ -120,7 +122,7 @@ func (f *Follower) checkMasterRow(ctx context.Context, r Reader, diff revlog.Dif
 
 // fetchRows returns the master's first batch of rows after a revision.
 func (f *Follower) fetchRows(ctx context.Context, after int64) ([]revlog.Row, error) {
-	query := f.query()
+	query := f.commonParams()
 	query.Set("after", strconv.FormatInt(after, 10))
 	resp, err := f.request(ctx, pathRows, query)
 	if err != nil {
@@ -149,16 +151,17 @@ func (h *FormerDatastore) findDamage(ctx context.Context, log *slog.Logger) erro
 	if term := h.Handover().Term; term != h.checkedTerm {
 		limited, cancel := context.WithTimeout(ctx, formerCheckLimit)
 		defer cancel()
-		h.checkErr = h.Own.FindDamage(limited, true)
+		h.damageCheckErr = h.Own.FindDamage(limited, true)
+		// A check that the caller has cancelled is repeated. One that merely ran out of time is not.
 		if ctx.Err() == nil {
 			h.checkedTerm = term
-			if h.checkErr != nil && limited.Err() != nil {
+			if h.damageCheckErr != nil && limited.Err() != nil {
 				log.Warn("the check of this host's former datastore did not finish; it is checked again if it becomes the replica", "limit", formerCheckLimit)
 			}
 		}
 	}
-	if IsDamaged(h.checkErr) {
-		return h.checkErr
+	if IsDamaged(h.damageCheckErr) {
+		return h.damageCheckErr
 	}
 	return nil
 }
@@ -169,6 +172,7 @@ func (f *Follower) setDamagedAside(ctx context.Context, former *FormerDatastore,
 	if _, err := f.awaitSuccessor(ctx, former); err != nil {
 		return err
 	}
+	// The Source may still have the datastore open, and must close it for the move.
 	former.Source.Pause()
 	defer former.Source.Resume()
 	path, err := former.Own.Aside(ctx, f.cfg.Term())

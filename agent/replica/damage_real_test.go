@@ -62,7 +62,7 @@ func content(t *testing.T, d Datastore) string {
 	}
 	defer r.Close()
 	m, _ := r.Marks(t.Context())
-	return fmt.Sprint(r.Answer(t.Context(), revlog.Query{At: m.Compact, UpTo: m.Head, Parts: 1}))
+	return fmt.Sprint(r.AnswerChecksumQuery(t.Context(), revlog.Query{At: m.Compact, UpTo: m.Head, Parts: 1}))
 }
 
 // TestEachPageOfTheDatastore: zeros over a page are found, or change no row.

@@ -117,7 +117,7 @@ func TestGarbledSectors(t *testing.T) {
 
 func TestZerosThatAreData(t *testing.T) {
 	zeros := string(make([]byte, 2*pageBytes))
-	noError(t, checkRows([]revlog.Row{
+	noError(t, checkRowValues([]revlog.Row{
 		{Name: "/registry/secrets/a", Value: []byte("k8s\x00" + zeros + "\x1a\x00\x22\x00")},
 		{Name: "/registry/unknown", Value: []byte("\xd9\xd9\xf7" + zeros)},
 		{Name: "/other", Value: []byte("k8s\x00" + zeros)},

@@ -29,17 +29,17 @@ type Copies interface {
 	Read(ctx context.Context, path string) (Reader, error)
 	// ReadPages calls use with an image of the replica's file.
 	ReadPages(ctx context.Context, path string, use func(revlog.Image) error) error
-	// InPlace reports whether a commit changes the file in place, which would spoil a running ReadPages.
-	InPlace() bool
+	// CommitsInPlace reports whether a commit changes the file in place, which would spoil a running ReadPages.
+	CommitsInPlace() bool
 	// Aside moves the replica out of the way, and returns its new path.
 	Aside(ctx context.Context, path string, term uint64) (string, error)
-	// Unusable reports whether an error means that the replica has to be copied again.
-	Unusable(err error) bool
+	// IsUnusable reports whether an error means that the replica has to be copied again.
+	IsUnusable(err error) bool
 }
 
 // Reader reads a datastore or a replica. Each call sees one consistent state. See [kine.Reader] for the methods.
 type Reader interface {
-	Current() error // fails if the datastore was replaced since it was opened
+	CheckStillValid() error // fails if the Reader must be reopened, as after the datastore was replaced
 	Close() error
 	Schema(ctx context.Context) (revlog.Schema, error)
 	Marks(ctx context.Context) (revlog.Marks, error)
@@ -48,7 +48,7 @@ type Reader interface {
 	Anchor(ctx context.Context, atMost int64) (revlog.Anchor, bool, error)
 	Batch(ctx context.Context, after int64) (revlog.Batch, error)
 	Survivors(ctx context.Context, after, upTo, compact int64, limit int) (list []revlog.Survivor, done bool, err error)
-	Answer(ctx context.Context, q revlog.Query) (revlog.Reply, error)
+	AnswerChecksumQuery(ctx context.Context, q revlog.Query) (revlog.Reply, error)
 	Check(ctx context.Context, full bool) error
 }
 
@@ -62,17 +62,17 @@ type Copy interface {
 	Revision() int64
 	Notes() revlog.Notes
 	SetNotes(ctx context.Context, n revlog.Notes) error
-	Dirty() int64
-	Pending() bool
+	PendingBytes() int64
+	HasPendingChanges() bool
 	WriteErr() error
 	Check(ctx context.Context) error
 	CheckAnchor(ctx context.Context, a revlog.Anchor) error
-	Accepts(s revlog.Schema) error
+	CheckSchema(s revlog.Schema) error
 	Begin(ctx context.Context, s revlog.Schema) error
-	Index(ctx context.Context) error
+	CreateMissingIndexes(ctx context.Context) error
 	Apply(ctx context.Context, rows []revlog.Row) error
-	Retain(ctx context.Context, after, upTo int64, list []revlog.Survivor) (deleted int, err error)
-	Mark(ctx context.Context, compacts []revlog.CompactRow, seq int64) error
+	RepeatCompaction(ctx context.Context, after, upTo int64, list []revlog.Survivor) (deleted int, err error)
+	SetCompactionMark(ctx context.Context, compacts []revlog.CompactRow, seq int64) error
 	Commit(ctx context.Context) error
 	Rollback(ctx context.Context) error
 	Close(ctx context.Context) error
@@ -118,16 +118,16 @@ func (KineCopies) ReadPages(ctx context.Context, path string, use func(revlog.Im
 	return kine.ReadPages(ctx, path, use)
 }
 
-// InPlace implements [Copies].
-func (KineCopies) InPlace() bool { return false }
+// CommitsInPlace implements [Copies]. SQLite commits to its WAL, so a running read keeps its consistent view.
+func (KineCopies) CommitsInPlace() bool { return false }
 
 // Aside implements [Copies].
 func (KineCopies) Aside(ctx context.Context, path string, term uint64) (string, error) {
 	return kine.Aside(ctx, path, term)
 }
 
-// Unusable implements [Copies].
-func (KineCopies) Unusable(err error) bool {
+// IsUnusable implements [Copies].
+func (KineCopies) IsUnusable(err error) bool {
 	return kine.IsCorrupt(err) || errors.Is(err, kine.ErrSchema)
 }
 
@@ -172,13 +172,13 @@ func (EtcdCopies) ReadPages(ctx context.Context, path string, use func(revlog.Im
 	return etcd.ReadPages(ctx, path, use)
 }
 
-// InPlace implements [Copies].
-func (EtcdCopies) InPlace() bool { return true }
+// CommitsInPlace implements [Copies]. bbolt reuses pages of the file, and ReadPages holds no lock against that.
+func (EtcdCopies) CommitsInPlace() bool { return true }
 
 // Aside implements [Copies].
 func (EtcdCopies) Aside(_ context.Context, path string, term uint64) (string, error) {
 	return etcd.AsideCopy(path, term)
 }
 
-// Unusable implements [Copies].
-func (EtcdCopies) Unusable(err error) bool { return etcd.IsUnusable(err) }
+// IsUnusable implements [Copies].
+func (EtcdCopies) IsUnusable(err error) bool { return etcd.IsUnusable(err) }

@@ -54,14 +54,14 @@ type FollowerConfig struct {
 	// 30 s). If this host loses power, it requests those rows again. They are lost only if the master is also lost for
 	// good within that time.
 	SyncEvery time.Duration
-	// CommitsLastingWrites reports whether lasting writes (all but Leases and Events) are committed as they arrive. Other writes then
-	// wait for transientCommitEvery, if that is longer than SyncEvery. nil means never.
+	// CommitsLastingWrites reports whether lasting writes (all but Leases and Events) are committed as they arrive.
+	// Other writes then wait for transientCommitEvery, if that is longer than SyncEvery. nil means never.
 	CommitsLastingWrites func() bool
 	// JournalDir is a directory on a tmpfs in which uncommitted rows survive a restart of the agent. "" means no
 	// journal.
 	JournalDir string
-	// FormerDatastore describes the datastore with which this host was the master, and which may become its replica. nil means
-	// that it never does.
+	// FormerDatastore describes the datastore with which this host was the master, and which may become its replica.
+	// nil means that it never does.
 	FormerDatastore *FormerDatastore
 
 	// Tests set these lower.
@@ -99,7 +99,7 @@ type Follower struct {
 	// Only Run's goroutine uses the fields below.
 	copyChecked            bool  // the replica has passed its check, and nothing has hinted at damage since
 	replayUpTo             int64 // the revision that the previous agent confirmed; 0 once the journal is replayed
-	unjournaled            bool  // the open transaction has changes without which the journal cannot be replayed
+	hasUnjournaledChanges  bool  // the open transaction has changes without which the journal cannot be replayed
 	copy                   Copy
 	inconsistent           bool          // the open transaction is not a state that the master ever had
 	survivorsUpTo          int64         // the revision up to which survivors were applied since the last mark
@@ -112,10 +112,10 @@ type Follower struct {
 // CopyPath returns the path of the replica's database file, which a promotion verifies and installs.
 func (f *Follower) CopyPath() string { return filepath.Join(f.cfg.Dir, f.cfg.Copies.File()) }
 
-// MirrorDir returns the directory of the mirrored identity, for files.Install.
+// MirrorDir returns the directory with this standby's copy of the master's identity, for files.Install.
 func (f *Follower) MirrorDir() string { return filepath.Join(f.cfg.Dir, "identity") }
 
-// Identity returns the mirror of the identity.
+// Identity returns this standby's copy of the master's identity.
 func (f *Follower) Identity() *files.Mirror { return f.mirror }
 
 // NewFollower returns a follower; [Follower.Run] starts it.
@@ -146,6 +146,8 @@ func NewFollower(cfg FollowerConfig) *Follower {
 	f := &Follower{cfg: cfg, identityDigests: make(chan string, 1), tasks: make(chan streamTask)}
 	f.journal = newJournal(cfg.JournalDir, cfg.Cluster, cfg.Log)
 	f.tracker = newTracker(f.journal)
+	// The tracker has read from the journal what the previous agent confirmed to the master. openCopy recovers those
+	// rows.
 	f.replayUpTo = f.tracker.highestConfirmed
 	f.mirror = files.NewMirror(f.MirrorDir(), files.Spec{
 		Roots:   cfg.Identity,
@@ -187,7 +189,8 @@ func (f *Follower) runRows(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return f.writeErr
 		}
-		if f.cfg.Copies.Unusable(err) {
+		// The next attempt then checks the replica, and sets it aside if it is damaged.
+		if f.cfg.Copies.IsUnusable(err) {
 			f.copyChecked = false
 		}
 		// Retry quickly if the replica was fresh a moment ago: the master's agent may be restarting, and its API then
@@ -223,6 +226,7 @@ func (f *Follower) follow(ctx context.Context) (err error) {
 		})
 		return err
 	}
+	// openCopy has committed the rows that the journal had kept, so they can go.
 	f.journal.reset()
 	defer func() { err = errors.Join(err, f.closeCopy(ctx)) }()
 	runCtx := ctx // outlives the stream, whose last frames are applied after its end
@@ -236,14 +240,14 @@ func (f *Follower) follow(ctx context.Context) (err error) {
 		return err
 	}
 
-	query := f.query()
+	query := f.commonParams()
 	query.Set("after", strconv.FormatInt(f.copy.Revision(), 10))
 	resp, err := f.request(termCtx, pathRows, query)
 	if err != nil {
 		return err
 	}
 	in := newInbox()
-	failed := make(chan error, 2)
+	failed := make(chan error, 2) // one place for each of the two goroutines
 	var wg sync.WaitGroup
 	f.masterHead.reset()
 	wg.Go(func() { f.confirmHead(ctx, failed) })
@@ -284,8 +288,8 @@ func (f *Follower) untilNextTerm(ctx context.Context) (_ context.Context, stop f
 	return ctx, func() { cancel(nil); wg.Wait() }
 }
 
-// query returns the parameters that a Source expects with every request.
-func (f *Follower) query() url.Values {
+// commonParams returns the URL parameters that the master's Source expects with every request.
+func (f *Follower) commonParams() url.Values {
 	return url.Values{
 		"cluster":     {f.cfg.Cluster},
 		"term":        {strconv.FormatUint(f.cfg.Term(), 10)},

@@ -11,9 +11,10 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// runIdentity keeps the mirror of the master's identity up to date until ctx ends. It fetches the identity whenever a
-// heartbeat brings a digest that differs from the mirror's, and retries with a backoff after a failure. A complete
-// mirror stays in place until the new one is complete.
+// runIdentity keeps this standby's copy of the master's identity (the mirror) up to date until ctx ends. It fetches the
+// identity whenever a heartbeat brings a digest that differs from the mirror's. After a failure it retries with a
+// backoff, because the master may have been unreachable or in the middle of changing its files. A complete mirror stays
+// in place until the new one is complete.
 func (f *Follower) runIdentity(ctx context.Context) error {
 	f.publishIdentity(f.mirror.Load())
 	backoff := wait.Backoff{First: f.cfg.retryMin, Longest: f.cfg.retryMax}
@@ -37,6 +38,7 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 		}
 		retry = nil
 		changed = nil
+		// This host's disk may have damaged the mirror. Recheck then clears its digest, so that it is fetched below.
 		if now := f.cfg.Clock(); now-checkedAt >= f.cfg.recheckEvery {
 			checkedAt = now
 			if err := f.mirror.Recheck(); err != nil {
@@ -45,14 +47,15 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 			}
 		}
 		if masterDigest == f.mirror.Digest() {
+			// There is nothing to fetch. Only drop the files that the master deleted long enough ago.
 			f.publishIdentity(f.mirror.Expire())
 			continue
 		}
 		nextChange := f.cfg.Changed()
-		query := f.query()
+		query := f.commonParams()
 		termCtx, endTerm := f.untilNextTerm(ctx)
-		err := f.mirror.Update(termCtx, func(ctx context.Context, e *files.Entry) (io.ReadCloser, error) {
-			return f.fetchIdentity(ctx, maps.Clone(query), e)
+		err := f.mirror.Update(termCtx, func(ctx context.Context, entry *files.Entry) (io.ReadCloser, error) {
+			return f.fetchIdentity(ctx, maps.Clone(query), entry)
 		})
 		endTerm()
 		if ctx.Err() != nil {
@@ -92,8 +95,8 @@ func (f *Follower) fetchIdentity(ctx context.Context, query url.Values, entry *f
 	return resp.Body, nil
 }
 
-// publishIdentity copies the state of the mirror into the Position. err is the result of the last attempt to load or
-// update the mirror.
+// publishIdentity records in the Position whether this standby has a complete copy of the master's identity (the
+// mirror), and which. err is the result of the last attempt to load or update that copy.
 func (f *Follower) publishIdentity(err error) {
 	f.tracker.update(func(t *tracker) {
 		t.identityComplete = f.mirror.Digest() != ""

@@ -27,9 +27,9 @@ func (r *imageRead) abort(why error) {
 	}
 }
 
-// set registers the cancel function of a read that begins, and reports false if another read is running. Called with
-// nil, it notes that the read has ended.
-func (r *imageRead) set(cancel context.CancelCauseFunc) (ok bool) {
+// setCancel registers the cancel function of a read that begins, and reports false if another read is running. Called
+// with nil, it notes that the read has ended.
+func (r *imageRead) setCancel(cancel context.CancelCauseFunc) (ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	ok = r.cancel == nil || cancel == nil
@@ -39,6 +39,7 @@ func (r *imageRead) set(cancel context.CancelCauseFunc) (ok bool) {
 	return ok
 }
 
+// active reports whether a call of ReadImage is reading the replica's file.
 func (r *imageRead) active() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -51,6 +52,7 @@ func (r *imageRead) active() bool {
 func (f *Follower) ReadImage(ctx context.Context, use func(revlog.Image) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	// A refusal is not returned from the task, because an error of a task would end the stream.
 	var refused error
 	err := f.runBetweenFrames(ctx, func(ctx context.Context) error {
 		if err := f.commit(ctx); err != nil {
@@ -59,7 +61,7 @@ func (f *Follower) ReadImage(ctx context.Context, use func(revlog.Image) error) 
 		switch {
 		case !f.copy.Notes().Complete:
 			refused = errors.New("the replica is not complete")
-		case !f.imageRead.set(cancel):
+		case !f.imageRead.setCancel(cancel):
 			refused = errors.New("the replica is being read already")
 		}
 		return nil
@@ -67,7 +69,7 @@ func (f *Follower) ReadImage(ctx context.Context, use func(revlog.Image) error) 
 	if err = errors.Join(err, refused); err != nil {
 		return err
 	}
-	defer f.imageRead.set(nil)
+	defer f.imageRead.setCancel(nil)
 	if err = f.cfg.Copies.ReadPages(ctx, f.CopyPath(), use); err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -77,5 +79,5 @@ func (f *Follower) ReadImage(ctx context.Context, use func(revlog.Image) error) 
 // delaysCommits reports whether commits that are not urgent must wait, because they would change the replica's file
 // while ReadImage reads it. They wait only until maxDelayedBytes have accumulated.
 func (f *Follower) delaysCommits() bool {
-	return f.cfg.Copies.InPlace() && f.copy.Dirty() <= maxDelayedBytes && f.imageRead.active()
+	return f.cfg.Copies.CommitsInPlace() && f.copy.PendingBytes() <= maxDelayedBytes && f.imageRead.active()
 }

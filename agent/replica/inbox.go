@@ -39,12 +39,14 @@ func (fr *frame) weight() int64 {
 }
 
 // receive reads frames from the stream into the inbox until the stream ends, and returns why it ended. revision is
-// where the replica ends when the stream begins. receive journals new rows, and reports them to the tracker as
-// received, which lets the standby confirm them before they are applied. It does neither while the rows are
-// inconsistent, that is, from rows that the master had already compacted until the compaction mark.
+// where the replica ends when the stream begins.
+//
+// It also writes new rows to the journal, where they survive a restart of the agent, and reports them to the tracker as
+// received. That lets the standby confirm them to the master before they are applied. It does neither while the rows
+// are inconsistent, that is, from rows that the master had already compacted until the compaction mark.
 func (f *Follower) receive(ctx context.Context, stream io.Reader, in *inbox, revision int64) error {
 	inconsistent := false
-	var lasting int64
+	var lasting int64 // the revision of the newest lasting write received
 	for first := true; ; first = false {
 		fr, err := readFrame(stream)
 		switch {
@@ -52,7 +54,7 @@ func (f *Follower) receive(ctx context.Context, stream io.Reader, in *inbox, rev
 			return fmt.Errorf("the stream broke: %w", err)
 		case fr.term < f.cfg.Term():
 			return fmt.Errorf("refused a stream of term %d: the cluster is in term %d", fr.term, f.cfg.Term())
-		case first != (fr.kind == kindHeader) && fr.kind != kindError:
+		case first != (fr.kind == kindHeader) && fr.kind != kindError: // the header comes first, and only then
 			return fmt.Errorf("%w: kind %d out of order", errFrame, fr.kind)
 		}
 		previous := revision
@@ -113,7 +115,9 @@ func (f *Follower) applyContext(ctx context.Context) context.Context {
 	return ctx
 }
 
-// startNewRun withdraws all earlier confirmations, because the replica may lack confirmed rows; see [Position.Run].
+// startNewRun withdraws all confirmations that this standby has sent to the master, because the replica may lack
+// confirmed rows. It does so by choosing a new [Position.Run]: a confirmation holds only as long as that number stays
+// the same.
 func (t *tracker) startNewRun() {
 	t.pos.Run = rand.Uint64() | 1 // never 0
 	t.highestConfirmed = 0

@@ -31,9 +31,9 @@ type FormerDatastore struct {
 	// SuccessorTimeout limits the wait for a successor to serve. After that time the follower fetches all rows instead.
 	SuccessorTimeout time.Duration
 
-	loggedReason string // the last logged reason against reuse: the follower may retry every few seconds, for days
-	checkedTerm  uint64
-	checkErr     error // the result of findDamage for checkedTerm
+	loggedReason   string // the last logged reason against reuse: the follower may retry every few seconds, for days
+	checkedTerm    uint64
+	damageCheckErr error // the result of findDamage for checkedTerm
 }
 
 // Handover tells what the voters know about the end of this host's mastership.
@@ -106,6 +106,7 @@ func (f *Follower) reuseFormerDatastore(ctx context.Context) error {
 	if former == nil {
 		return nil
 	}
+	// There is nothing to gain if this host did not hand its term over in order, or if its replica is already newer.
 	if term := former.Handover().Term; term == 0 || f.copy.Notes().Term > term {
 		return nil
 	}
@@ -143,6 +144,7 @@ func (f *Follower) tryReuse(ctx context.Context, former *FormerDatastore) error 
 	}
 	// From here on a new term must not interrupt the work, because the follower needs an open replica afterwards.
 	ctx = context.WithoutCancel(ctx)
+	// The present replica has lost writes if it ends among revisions that a later master has skipped.
 	hasLostWrites := slices.ContainsFunc(forks, func(fork revlog.Fork) bool { return fork.Contains(f.copy.Revision()) })
 	if err := f.copy.Close(ctx); err != nil {
 		return err
@@ -151,6 +153,7 @@ func (f *Follower) tryReuse(ctx context.Context, former *FormerDatastore) error 
 		_, err = f.cfg.Copies.Aside(ctx, f.CopyPath(), f.cfg.Term())
 	}
 	if err == nil {
+		// The Source may still have the datastore open, and must close it for the move.
 		former.Source.Pause()
 		// The jumps of later terms are stored when the stream begins.
 		forks = slices.DeleteFunc(forks, func(fork revlog.Fork) bool { return fork.Term > term })
@@ -204,9 +207,10 @@ func (f *Follower) awaitSuccessor(ctx context.Context, former *FormerDatastore) 
 	}
 }
 
-// checkMasterContinues checks that the master's history continues exactly where own ends, and returns the jumps of the
-// revisions in that history. own is the datastore that this host served in term. The error is errNotReused unless the
-// request to the master has failed. The stream later compares the remaining rows, as for any replica.
+// checkMasterContinues checks that the master's history continues exactly where own ends. own is the datastore that
+// this host served in term. It returns the master's forks: the places at which promotions and power cuts made its
+// revisions jump ahead. The error is errNotReused unless the request to the master has failed. The stream later
+// compares the remaining rows, as for any replica.
 func (f *Follower) checkMasterContinues(ctx context.Context, own Datastore, term uint64) ([]revlog.Fork, error) {
 	reader, err := own.Open(ctx)
 	if err != nil {
@@ -220,13 +224,14 @@ func (f *Follower) checkMasterContinues(ctx context.Context, own Datastore, term
 	// If the master does not answer, the whole attempt is repeated, because it would not send a stream either.
 	requestCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	query := f.query()
+	query := f.commonParams()
 	query.Set("after", strconv.FormatInt(marks.Head, 10))
 	resp, err := f.request(requestCtx, pathRows, query)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+	// Only the stream's first frame, the header, is needed. Give up if it does not come in time.
 	defer time.AfterFunc(f.cfg.stallAfter, cancel).Stop()
 	fr, err := readFrame(resp.Body)
 	if err != nil {
@@ -239,6 +244,7 @@ func (f *Follower) checkMasterContinues(ctx context.Context, own Datastore, term
 	case !slices.ContainsFunc(header.forks, func(fork revlog.Fork) bool { return fork.Term > term && fork.From == marks.Head }):
 		return nil, notReused(fmt.Errorf("it ends at revision %d, and no later master began with that", marks.Head))
 	}
+	// The header has the checksum of the master's newest row up to marks.Head (the anchor). own must have the same row.
 	anchor, found, err := reader.Anchor(ctx, header.anchor.ID)
 	if err != nil {
 		return nil, notReused(err)

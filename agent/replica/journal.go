@@ -44,11 +44,11 @@ type journal struct {
 	seed uint32 // initial value of the checksums, so that another cluster's files are invalid
 	log  *slog.Logger
 
-	mu       sync.Mutex
-	promise  *os.File
-	segments []segment
-	tail     *os.File // the last segment, while records can be appended to it
-	warned   bool
+	mu          sync.Mutex
+	promiseFile *os.File
+	segments    []segment
+	tail        *os.File // the last segment, while records can be appended to it
+	warned      bool
 }
 
 // segment describes one N.rows file.
@@ -62,6 +62,7 @@ func newJournal(dir, cluster string, log *slog.Logger) *journal {
 	return &journal{dir: dir, seed: crc32.ChecksumIEEE([]byte(cluster)), log: log}
 }
 
+// enabled reports whether a directory for the journal is configured. Without one, nothing is journaled.
 func (j *journal) enabled() bool { return j.dir != "" }
 
 func (j *journal) promisePath() string { return filepath.Join(j.dir, "promise") }
@@ -77,8 +78,8 @@ func (j *journal) hasValidChecksum(b []byte) bool {
 	return binary.BigEndian.Uint32(b[n:]) == crc32.Update(j.seed, crc32.IEEETable, b[:n])
 }
 
-// lastPromise returns the run of the previous agent, and the highest revision that it confirmed to the master. Both are
-// 0 if the file is missing or invalid.
+// lastPromise reads from the promise file what the previous agent has confirmed to the master: the run that identifies
+// its confirmations (see Position.Run), and the highest revision. Both are 0 if the file is missing or invalid.
 func (j *journal) lastPromise() (run uint64, revision int64) {
 	const size = 2*numberBytes + crc32.Size
 	if !j.enabled() {
@@ -91,8 +92,10 @@ func (j *journal) lastPromise() (run uint64, revision int64) {
 	return binary.BigEndian.Uint64(b), int64(binary.BigEndian.Uint64(b[numberBytes:]))
 }
 
-// setPromise records the highest revision that is confirmed in a run. It must be called before the master gets the
-// confirmation. If the write fails, it removes the file, so that the next agent does not trust an outdated promise.
+// setPromise writes to the promise file the highest revision that this standby confirms to the master, and the run that
+// identifies its confirmations (see Position.Run). After a restart, the next agent can then tell whether it has lost
+// confirmed rows. setPromise must be called before the master gets the confirmation. If the write fails, it removes the
+// file, so that the next agent does not trust an outdated promise.
 func (j *journal) setPromise(run uint64, revision int64) {
 	if !j.enabled() {
 		return
@@ -100,19 +103,21 @@ func (j *journal) setPromise(run uint64, revision int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var err error
-	if j.promise == nil {
-		j.promise, err = j.create(j.promisePath())
+	if j.promiseFile == nil {
+		j.promiseFile, err = j.create(j.promisePath())
 	}
 	if err == nil {
 		b := binary.BigEndian.AppendUint64(nil, run)
-		_, err = j.promise.WriteAt(j.appendChecksum(binary.BigEndian.AppendUint64(b, uint64(revision))), 0)
+		_, err = j.promiseFile.WriteAt(j.appendChecksum(binary.BigEndian.AppendUint64(b, uint64(revision))), 0)
 	}
 	if err != nil {
-		closeFile(&j.promise)
-		j.warnOnce(errors.Join(err, os.RemoveAll(j.promisePath())))
+		closeFile(&j.promiseFile)
+		removeErr := os.RemoveAll(j.promisePath())
+		j.warnOnce(errors.Join(err, removeErr))
 	}
 }
 
+// create opens a file of the journal for writing, and creates it and the journal's directory if they are missing.
 func (j *journal) create(path string) (*os.File, error) {
 	if err := os.MkdirAll(j.dir, 0o700); err != nil {
 		return nil, err
@@ -136,13 +141,15 @@ func (j *journal) warnOnce(err error) {
 	j.warned = true
 }
 
-// add appends a frame of rows, which follows the revision after, to the journal. A failure is only logged: the standby
-// then confirms rows that are only in memory, which still protects against the loss of the master.
+// add appends a frame of rows to the journal, so that they survive a restart of the agent before they are committed.
+// after is the revision that precedes the rows. A failure is only logged: the standby then confirms rows that are only
+// in memory, which still protects against the loss of the master.
 func (j *journal) add(after int64, fr *frame) {
-	if !j.enabled() || offJournal {
+	if !j.enabled() || offJournal { // offJournal is true only in tests that show what is lost without the journal
 		return
 	}
-	record := j.appendChecksum(appendFrame(binary.BigEndian.AppendUint64(nil, uint64(after)), fr))
+	record := binary.BigEndian.AppendUint64(nil, uint64(after))
+	record = j.appendChecksum(appendFrame(record, fr))
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.tail == nil || j.segments[len(j.segments)-1].size+len(record) > segmentBytes {
@@ -155,6 +162,7 @@ func (j *journal) add(after int64, fr *frame) {
 	lastSegment.last = fr.rows[len(fr.rows)-1].ID
 	lastSegment.size += len(record)
 	if _, err := j.tail.Write(record); err != nil {
+		// The file may now end in half a record, so the next record begins a new segment.
 		closeFile(&j.tail)
 		j.warnOnce(err)
 	}
@@ -196,12 +204,13 @@ func (j *journal) trim(committed int64) {
 	}
 }
 
-// reset removes all rows, including those of an earlier agent, and closes the files. The promise stays on the tmpfs.
+// reset removes all rows from the journal, including those of an earlier agent, and closes its files. The promise file
+// stays, so that the next agent still knows up to which revision this one has confirmed rows.
 func (j *journal) reset() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	closeFile(&j.tail)
-	closeFile(&j.promise)
+	closeFile(&j.promiseFile)
 	j.segments = nil
 	j.warned = false
 	for _, path := range j.segmentPaths() {
@@ -243,8 +252,9 @@ func (j *journal) parseSegment(data []byte) (records []record) {
 	return records
 }
 
-// replay applies and commits the journal's records that continue the replica in the same term, up to the revision
-// promised. It ignores later records, which may come from a stream whose header was never accepted.
+// replay recovers the rows that the previous agent had confirmed to the master but not committed. It applies and
+// commits the journal's records that continue the replica in the same term, up to promised, the highest confirmed
+// revision. It ignores later records, which may come from a stream whose header was never accepted.
 func (j *journal) replay(ctx context.Context, replica Copy, promised int64) error {
 	from := replica.Revision()
 	for _, path := range j.segmentPaths() {

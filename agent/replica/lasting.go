@@ -20,7 +20,8 @@ import (
 // Leases, Events and the datastore's own housekeeping are not lasting.
 func isLasting(row revlog.Row) bool {
 	housekeeping := strings.HasPrefix(row.Name, revlog.CompactKey) || kine.IsGap(row) || etcd.IsLease(row)
-	return !housekeeping && !lost.IsNoise(row.Name)
+	rewrittenAnyway := lost.IsNoise(row.Name) // Leases, Events and the like
+	return !housekeeping && !rewrittenAnyway
 }
 
 // newestLasting returns the revision of the last lasting write among rows, or 0 if there is none.
@@ -47,14 +48,15 @@ type lastingScan struct {
 	lasting int64
 }
 
-// Revision returns the datastore's newest revision, which covers every acknowledged write, and wakes the streams so
-// that they send it without their usual delay. No lasting write (see isLasting) is newer than the result lasting, which
-// is 0 if there was none since the last jump of the revisions.
+// Revision tells what a standby has to confirm before the API may answer. head is the datastore's newest revision,
+// which covers every acknowledged write. No lasting write (see isLasting) is newer than lasting, which is 0 if there
+// was none since the revisions last jumped ahead, as at a promotion. Revision also wakes the streams, so that they send
+// new rows without their usual delay.
 func (s *Source) Revision(ctx context.Context) (head, lasting int64, err error) {
-	reader, _, why := s.current()
-	if reader == nil || reader.Current() != nil { // API responses cannot wait until Run reopens at the next heartbeat
+	reader, _, why := s.readerState()
+	if reader == nil || reader.CheckStillValid() != nil { // API responses cannot wait until Run reopens at the next heartbeat
 		s.reopenNow(ctx)
-		reader, _, why = s.current()
+		reader, _, why = s.readerState()
 	}
 	if reader == nil {
 		return 0, 0, why
@@ -63,6 +65,7 @@ func (s *Source) Revision(ctx context.Context) (head, lasting int64, err error) 
 		s.noteDamage(err)
 		return 0, 0, err
 	}
+	// A reader that announces new rows wakes the streams by itself.
 	if _, notifies := reader.(notifier); !notifies && s.lastHead.Swap(head) != head {
 		s.wakeStreams()
 	}
@@ -75,6 +78,7 @@ func (s *Source) lastingUpTo(ctx context.Context, r Reader, head int64) int64 {
 	scan := &s.scan
 	scan.mu.Lock()
 	defer scan.mu.Unlock()
+	// The datastore was reopened, so start over, at the last jump of its revisions.
 	if scan.reader != r {
 		scan.reader = r
 		scan.upTo = 0
@@ -85,6 +89,7 @@ func (s *Source) lastingUpTo(ctx context.Context, r Reader, head int64) int64 {
 	}
 	for scan.upTo < head {
 		rows := s.nextRows(ctx, r, scan.upTo, head)
+		// The rows could not be examined, so any of them may be a lasting write.
 		if len(rows) == 0 {
 			scan.upTo = head
 			scan.lasting = head
@@ -104,7 +109,7 @@ func (s *Source) nextRows(ctx context.Context, r Reader, after, head int64) []re
 	}
 	var timeout <-chan time.Time
 	for {
-		_, wake, _ := s.current()
+		_, wake, _ := s.readerState()
 		batch, err := r.Batch(ctx, after)
 		if err != nil || batch.Compact > after {
 			return nil

@@ -6,8 +6,9 @@ import (
 	"fmt"
 )
 
-// openCopy opens the replica, checks it unless that was done before, and replays the journal of the previous agent. If
-// the replica is damaged, openCopy sets it aside and opens an empty one.
+// openCopy opens the replica, checks it unless that was done before, and recovers from the journal the rows that the
+// previous agent had confirmed but not committed. If the replica is damaged, openCopy sets it aside and opens an empty
+// one.
 func (f *Follower) openCopy(ctx context.Context) error {
 	replica, err := f.cfg.Copies.Open(ctx, f.CopyPath())
 	if err == nil && !f.copyChecked {
@@ -21,7 +22,7 @@ func (f *Follower) openCopy(ctx context.Context) error {
 			err = errors.Join(fmt.Errorf("store the writes that the previous agent confirmed: %w", err), replica.Close(ctx))
 		}
 	}
-	if err != nil && f.cfg.Copies.Unusable(err) {
+	if err != nil && f.cfg.Copies.IsUnusable(err) {
 		f.cfg.Log.Error("the replica is damaged; setting it aside and copying again", "err", err)
 		if _, asideErr := f.cfg.Copies.Aside(ctx, f.CopyPath(), f.cfg.Term()); asideErr != nil {
 			return errors.Join(err, asideErr)
@@ -43,8 +44,9 @@ func (f *Follower) openCopy(ctx context.Context) error {
 	return nil
 }
 
-// finishReplay replays the journal if Run was stopped before that happened. A promotion may stop the follower at any
-// time, and needs the rows that the previous agent has confirmed.
+// finishReplay recovers the rows that the previous agent had confirmed but only journaled, if Run was stopped before
+// that happened. A promotion may stop the follower at any time, and needs those rows. Opening the replica is enough,
+// because openCopy replays the journal.
 func (f *Follower) finishReplay(ctx context.Context) error {
 	if f.replayUpTo == 0 || len(f.journal.segmentPaths()) == 0 {
 		return nil
@@ -82,6 +84,7 @@ func (f *Follower) closeCopy(ctx context.Context) error {
 // never nil, so that it ends the stream.
 func (f *Follower) copyAgain(ctx context.Context, why error) error {
 	f.cfg.Log.Warn("the replica does not match the master's history; setting it aside and copying again", "revision", f.copy.Revision(), "why", why)
+	// Withdraw the confirmations sent to the master, because the confirmed rows go away with this replica.
 	f.tracker.update((*tracker).startNewRun)
 	err := errors.Join(f.copy.Rollback(ctx), f.copy.Close(ctx))
 	if err != nil {

@@ -75,14 +75,14 @@ type tracker struct {
 
 	journal          *journal
 	receivedUpTo     int64         // the revision up to which the stream has delivered all rows
-	lastingRevision  int64         // the revision of the newest lasting write up to received
+	lastingRevision  int64         // the revision of the newest lasting write up to receivedUpTo
 	caughtUp         bool          // the replica has reached the master's newest revision in this stream
 	highestConfirmed int64         // the highest Confirmed of this run
 	confirms         chan struct{} // receives when Confirmed, Stored or Run has changed
 }
 
-// newTracker returns a tracker. If the journal has confirmations of the previous agent, the tracker continues that
-// agent's run.
+// newTracker returns a tracker. If the journal shows that the previous agent has confirmed rows to the master, the
+// tracker takes over that agent's [Position.Run], so that these confirmations stay valid.
 func newTracker(j *journal) *tracker {
 	t := &tracker{journal: j, changed: make(chan struct{}), confirms: make(chan struct{}, 1)}
 	t.startNewRun()
@@ -107,6 +107,7 @@ func (t *tracker) update(change func(t *tracker)) {
 		t.pos.Confirmed = t.receivedUpTo
 		t.highestConfirmed = max(t.highestConfirmed, t.receivedUpTo)
 		t.pos.Stored = t.receivedUpTo
+		// A lasting write is still only in memory, so only the committed rows count as stored.
 		if t.lastingRevision > t.pos.Committed {
 			t.pos.Stored = t.pos.Committed
 		}

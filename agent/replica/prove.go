@@ -45,14 +45,15 @@ func (f *Follower) Prove(ctx context.Context, after, upTo int64) (Proof, error) 
 	if err != nil {
 		return proof, err
 	}
-	proof, err = prove(ctx, reader.Answer, f.askMaster(), after, upTo)
+	proof, err = prove(ctx, reader.AnswerChecksumQuery, f.askMaster(), after, upTo)
 	return proof, errors.Join(err, reader.Close())
 }
 
 // proveTries limits how often a comparison begins again after a compaction.
 const proveTries = 5
 
-// prove calls proveOnce, and repeats the call if a compaction has interrupted it.
+// prove calls proveOnce, and repeats the call if a compaction has removed rows that it was about to compare. The next
+// attempt compares at the new compaction mark.
 func prove(ctx context.Context, askReplica, askMaster revlog.Ask, after, upTo int64) (proof Proof, err error) {
 	for range proveTries {
 		if proof, err = proveOnce(ctx, askReplica, askMaster, after, upTo); !errors.Is(err, revlog.ErrCompacted) {
@@ -66,6 +67,7 @@ func prove(ctx context.Context, askReplica, askMaster revlog.Ask, after, upTo in
 // See [Follower.Prove] for the meaning of upTo.
 func proveOnce(ctx context.Context, askReplica, askMaster revlog.Ask, after, upTo int64) (Proof, error) {
 	proof := Proof{After: after, UpTo: upTo}
+	// The empty query asks only for the newest revision and the compaction mark.
 	replica, master, err := revlog.AskBoth(ctx, askReplica, askMaster, revlog.Query{})
 	switch {
 	case err != nil:
@@ -80,6 +82,7 @@ func proveOnce(ctx context.Context, askReplica, askMaster revlog.Ask, after, upT
 		proof.UpTo = min(replica.Head, master.Head)
 	}
 	proof.After = max(0, min(after, proof.UpTo))
+	// Compare as if both sides were compacted up to the higher of their two marks.
 	query := revlog.Query{At: max(replica.Compact, master.Compact), After: proof.After, UpTo: proof.UpTo, Parts: 1}
 	if query.At > query.UpTo {
 		return proof, revlog.ErrBehind
@@ -98,8 +101,8 @@ func proveOnce(ctx context.Context, askReplica, askMaster revlog.Ask, after, upT
 	return proof, nil
 }
 
-// IdentityDigest returns the digest of this host's identity, which standbys compare with that of their mirror, or "" if
-// the control plane has no identity.
+// IdentityDigest returns the digest of this host's identity, or "" if the control plane has none. A standby whose copy
+// of the identity has the same digest is up to date.
 func (s *Source) IdentityDigest() (string, error) {
 	if len(s.cfg.Identity) == 0 {
 		return "", nil

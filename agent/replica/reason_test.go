@@ -40,7 +40,7 @@ func TestMasterErrorHasACode(t *testing.T) {
 			if beat := firstHeartbeat(t, f); beat.reason != sent {
 				t.Errorf("%s: the heartbeat has the code %q, want %q", root, beat.reason, sent)
 			}
-			_, err := f.request(t.Context(), pathIdentity, f.query())
+			_, err := f.request(t.Context(), pathIdentity, f.commonParams())
 			if refusal, ok := err.(*refusalError); !ok || refusal.reason != sent || identityReason(err) != want {
 				t.Errorf("%s: the refusal is %#v", root, err)
 			}
@@ -55,7 +55,7 @@ func TestMasterErrorHasACode(t *testing.T) {
 }
 
 func firstHeartbeat(t *testing.T, f *Follower) *frame {
-	query := f.query()
+	query := f.commonParams()
 	query.Set("after", "0")
 	resp, err := f.request(t.Context(), pathRows, query)
 	noError(t, err)
@@ -103,7 +103,7 @@ func TestStandbyErrorHasACode(t *testing.T) {
 
 // TestParametersForRelease8 pins the parameters without which a master of release 8 sends less.
 func TestParametersForRelease8(t *testing.T) {
-	query := NewFollower(config(t, nil)).query()
+	query := NewFollower(config(t, nil)).commonParams()
 	if !query.Has("more") || !query.Has("accepts_ids") {
 		t.Error(query)
 	}

@@ -23,8 +23,9 @@ func (s *Source) startRepair(ctx context.Context, r *kine.Reader) (stop func()) 
 	}
 }
 
-// repair removes the obsolete rows below kine's compaction mark, and retries until that succeeds or ctx ends. It waits
-// while the datastore is known to be damaged.
+// repair removes the obsolete rows that releases up to 7 have left below kine's compaction mark. It retries until that
+// succeeds or ctx ends, because a busy database or a full disk may pass. It waits while the datastore is known to be
+// damaged.
 func (s *Source) repair(ctx context.Context, r *kine.Reader) {
 	defer s.repairErr.Store(nil)
 	retry := wait.Backoff{First: 5 * s.cfg.heartbeatEvery, Longest: 5 * time.Minute}
@@ -36,7 +37,7 @@ func (s *Source) repair(ctx context.Context, r *kine.Reader) {
 		}
 		deleted, err := r.Repair(ctx)
 		if deleted > 0 {
-			s.repairs.Add(1)
+			s.repairs.Add(1) // makes the streams tell the standbys which rows are left
 			s.cfg.Log.Warn("removed obsolete rows that an earlier release left in the datastore; deleted objects may have returned: "+
 				"see /usr/share/doc/relevo/CHANGELOG.md", "rows", deleted)
 		}

@@ -36,7 +36,7 @@ func newHost(t testing.TB, w *kinetest.Writer, cluster string, identity ...strin
 	h.src = NewSource(SourceConfig{Path: w.Path, Cluster: cluster, Identity: identity, heartbeatEvery: 20 * time.Millisecond,
 		Term: func() (uint64, bool) { t := h.term.Load(); return t, t != 0 }})
 	run(t, h.src.Run)
-	for _, opened, why := h.src.current(); why == errNotRunning; _, opened, why = h.src.current() {
+	for _, opened, why := h.src.readerState(); why == errNotRunning; _, opened, why = h.src.readerState() {
 		<-opened
 	}
 	srv := httptest.NewServer(h.src)

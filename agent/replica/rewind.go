@@ -13,10 +13,12 @@ import (
 
 var errRewound = errors.New("the master's datastore was replaced by an older one")
 
-// Rewound reports whether streams are refused because the datastore has gone back in time.
+// Rewound reports whether streams are refused because the datastore was replaced by an older state, which lacks rows
+// that standbys have already received.
 func (s *Source) Rewound() bool { return s.rewound.Load() }
 
-// AcceptRewind lets standbys follow the datastore as it is now.
+// AcceptRewind lets standbys follow the datastore as it is now, even if it lacks rows that they have already received;
+// see Rewound.
 func (s *Source) AcceptRewind() {
 	s.highestSent.Store(0)
 	s.rewound.Store(false)
@@ -29,8 +31,9 @@ func (s *Source) noteSent(revision int64) {
 	}
 }
 
-// readMarksAndDetectRewind returns the datastore's head and compaction mark. If both lie below a revision that was
-// already sent to a standby, it marks the datastore as rewound.
+// readMarksAndDetectRewind returns the datastore's newest revision and compaction mark. If both lie below a revision
+// that was already sent to a standby, the datastore was replaced by an older state. It then sets s.rewound, which stops
+// all streams, so that no standby discards its newer replica.
 func (s *Source) readMarksAndDetectRewind(ctx context.Context, r Reader) (revlog.Marks, error) {
 	sent := s.highestSent.Load() // read before the marks, because other streams may raise it meanwhile
 	marks, err := r.Marks(ctx)

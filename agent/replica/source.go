@@ -70,7 +70,7 @@ type Source struct {
 
 	mu             sync.Mutex
 	reader         Reader
-	badReader      Reader        // a reader that returned an error and must be reopened
+	failedReader   Reader        // a reader that returned an error and must be reopened
 	readerErr      error         // why there is no reader
 	wake           chan struct{} // closed when there may be new rows or another reader
 	done           chan struct{} // closed when Run ends
@@ -117,6 +117,7 @@ func (s *Source) Run(ctx context.Context) error {
 	}
 	defer scanning.Wait()
 	defer stopScan()
+	// The waker notices writes to kine's database. An etcd reader announces them itself, see readerChanged.
 	waker, err := newWaker(s.kinePath(), s.cfg.Poll)
 	if err != nil { // out of inotify instances
 		s.cfg.Log.Warn("inotify is not available; the datastore's log is checked 100 times a second instead", "err", err)
@@ -134,7 +135,7 @@ func (s *Source) Run(ctx context.Context) error {
 			case <-ctx.Done():
 				return nil
 			case <-tick.C:
-				mustReopen = true
+				mustReopen = true // reopen keeps a reader that is still good
 			case done := <-s.reopens:
 				s.reopen(ctx)
 				close(done)
@@ -162,17 +163,17 @@ func (s *Source) reopen(ctx context.Context) {
 	s.openMu.Lock()
 	defer s.openMu.Unlock()
 	_, serving := s.cfg.Term()
-	reader, _, _ := s.current()
+	reader, _, _ := s.readerState()
 	s.mu.Lock()
-	readFailed := s.badReader != nil && s.badReader == s.reader
+	readFailed := s.failedReader != nil && s.failedReader == s.reader
 	s.mu.Unlock()
 	switch {
 	case s.paused || !serving:
-		s.AcceptRewind()
+		s.AcceptRewind() // forget what was sent: the next term may begin with another datastore
 		s.closeReader(errNotServing)
 		return
 	case reader != nil:
-		err := reader.Current()
+		err := reader.CheckStillValid()
 		if err == nil && !readFailed {
 			return
 		}
@@ -181,7 +182,8 @@ func (s *Source) reopen(ctx context.Context) {
 	}
 	reader, err := s.cfg.Datastore.Open(ctx)
 	if err == nil {
-		// Detect a rewind now, before new writes hide it. A stream reports any error of this read.
+		// Find out now whether the datastore was replaced by an older one, before new writes hide that. A stream
+		// reports any error of this read.
 		_, _ = s.readMarksAndDetectRewind(ctx, reader)
 	}
 	s.noteDamage(err)
@@ -209,7 +211,7 @@ var errNotServing = errors.New("this agent is not the master")
 // closeReader stops the repair and closes the reader, if there is one. Standbys are refused with why from then on. The
 // caller holds openMu.
 func (s *Source) closeReader(why error) {
-	reader, _, _ := s.current()
+	reader, _, _ := s.readerState()
 	s.setReader(nil, why)
 	if s.stopRepair != nil {
 		s.stopRepair()
@@ -259,7 +261,7 @@ func (s *Source) setReader(r Reader, why error) {
 		s.cfg.Log.Warn("standbys cannot follow the datastore", "datastore", s.cfg.Datastore.String(), "err", why)
 	}
 	s.reader = r
-	s.badReader = nil
+	s.failedReader = nil
 	s.readerErr = why
 	close(s.wake)
 	s.wake = make(chan struct{})
@@ -281,9 +283,9 @@ func (s *Source) stop() {
 	s.closeReader(errNotRunning)
 }
 
-// current returns the reader, a channel that is closed when there may be new rows or another reader, and the reason why
-// the reader is nil, if it is.
-func (s *Source) current() (Reader, <-chan struct{}, error) {
+// readerState returns the reader, a channel that is closed when there may be new rows or another reader, and the reason
+// why the reader is nil, if it is.
+func (s *Source) readerState() (Reader, <-chan struct{}, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reader, s.wake, s.readerErr
@@ -292,7 +294,7 @@ func (s *Source) current() (Reader, <-chan struct{}, error) {
 // readerChanged returns the channel on which the reader announces new rows. It returns nil for a reader that cannot do
 // so; the waker then detects the new rows.
 func (s *Source) readerChanged() <-chan struct{} {
-	r, _, _ := s.current()
+	r, _, _ := s.readerState()
 	if n, ok := r.(notifier); ok {
 		return n.Changed()
 	}
@@ -308,11 +310,11 @@ func (s *Source) kinePath() string {
 // answerQuery answers a standby's query for checksums of the datastore. It shares the reader with the streams, which
 // continue between its short transactions.
 func (s *Source) answerQuery(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
-	r, _, why := s.current()
+	r, _, why := s.readerState()
 	if r == nil {
 		return revlog.Reply{}, why
 	}
-	reply, err := r.Answer(ctx, q)
+	reply, err := r.AnswerChecksumQuery(ctx, q)
 	s.noteDamage(err)
 	return reply, err
 }
@@ -338,10 +340,10 @@ func (s *Source) addStreams(n int) {
 	}
 }
 
-// markBad notes that a read from r has failed, so that Run reopens the datastore.
-func (s *Source) markBad(r Reader) {
+// markReadFailed notes that a read from r has failed, so that Run reopens the datastore.
+func (s *Source) markReadFailed(r Reader) {
 	s.mu.Lock()
-	s.badReader = r
+	s.failedReader = r
 	s.mu.Unlock()
 }
 

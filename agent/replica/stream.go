@@ -45,7 +45,7 @@ var errStreamEnd = errors.New("the master's agent is stopping its replication")
 // serveRows streams the rows above the revision after to one standby, until the standby hangs up or an error occurs.
 // The error is sent as the last frame.
 func (s *Source) serveRows(w http.ResponseWriter, req *http.Request, after int64) {
-	reader, _, why := s.current()
+	reader, _, why := s.readerState()
 	if reader == nil {
 		http.Error(w, "no datastore to follow: "+why.Error(), http.StatusServiceUnavailable)
 		return
@@ -85,7 +85,8 @@ func (st *stream) run(ctx context.Context) error {
 	defer heartbeat.Stop()
 	var recheck int // index of the next delay in recheckAfter
 	for {
-		_, wake, _ := st.src.current()
+		// Get the channel before reading, so that a write during the read is not missed.
+		_, wake, _ := st.src.readerState()
 		more, err := st.sendBatch(ctx)
 		if err != nil {
 			return err
@@ -94,6 +95,7 @@ func (st *stream) run(ctx context.Context) error {
 			continue
 		}
 		delay := st.src.cfg.heartbeatEvery
+		// A commit may become visible only a moment after its wake-up, so read again a few times soon after.
 		if recheck < len(recheckAfter) {
 			delay = min(delay, recheckAfter[recheck])
 			recheck++
@@ -105,30 +107,31 @@ func (st *stream) run(ctx context.Context) error {
 		case <-st.src.done:
 			return errStreamEnd
 		case <-wake:
-			recheck = 1
+			recheck = 1 // the waker has already waited for the first delay
 		case <-heartbeat.C:
 		}
 	}
 }
 
-// sendHeader sends the first frame, by which the standby checks that this datastore continues its replica. The anchor
-// is left out if the datastore is damaged, because a wrong anchor would make the standby set its replica aside.
+// sendHeader sends the first frame, by which the standby checks that this datastore continues its replica. For that the
+// header has an anchor: the checksum of the newest row that the standby should have. The anchor is left out if the
+// datastore is damaged, because a wrong one would make the standby set its replica aside.
 func (st *stream) sendHeader(ctx context.Context) error {
 	marks, err := st.src.readMarksAndDetectRewind(ctx, st.reader)
 	if err != nil {
-		return st.readFailed(err)
+		return st.handleReadError(err)
 	}
 	h := header{version: streamVersion, cluster: st.src.cfg.Cluster, head: marks.Head}
 	if h.schema, err = st.reader.Schema(ctx); err != nil {
-		return st.readFailed(err)
+		return st.handleReadError(err)
 	}
 	if h.forks, err = st.reader.Forks(ctx); err != nil {
-		return st.readFailed(err)
+		return st.handleReadError(err)
 	}
 	st.forks = h.forks
 	if !st.src.sendsOnlyNewRows() {
 		if h.anchor, h.hasAnchor, err = st.reader.Anchor(ctx, st.sentUpTo); err != nil {
-			return st.readFailed(err)
+			return st.handleReadError(err)
 		}
 	}
 	if err := st.send(&frame{kind: kindHeader, header: h}); err != nil {
@@ -137,25 +140,31 @@ func (st *stream) sendHeader(ctx context.Context) error {
 	return st.control.Flush()
 }
 
-// sendBatch reads one batch of new rows and sends it. If that was the last batch, it also sends a pending compaction
-// and a heartbeat. more means that the caller should call it again at once.
+// sendBatch reads the next batch of rows that the standby lacks, and sends it. If the standby then has all rows,
+// sendBatch also tells it of any new compaction, and ends with a heartbeat, which carries the newest revision and the
+// digest of the identity. more means that there is more to read, so that the caller should call again at once.
 func (st *stream) sendBatch(ctx context.Context) (more bool, err error) {
-	if err := st.reader.Current(); err != nil {
-		return false, st.readFailed(err)
+	if err := st.reader.CheckStillValid(); err != nil {
+		return false, st.handleReadError(err)
 	}
 	batch, err := st.reader.Batch(ctx, st.sentUpTo)
 	if err != nil {
-		return false, st.readFailed(err)
+		return false, st.handleReadError(err)
 	}
-	if max(batch.Head, batch.Compact) < st.sentUpTo { // the file may have been overwritten in place
+	// The standby is ahead of the datastore, whose file may have been overwritten with an older state. If so, the call
+	// below records that, and st.send refuses all further frames.
+	if max(batch.Head, batch.Compact) < st.sentUpTo {
 		if _, err := st.src.readMarksAndDetectRewind(ctx, st.reader); err != nil {
-			return false, st.readFailed(err)
+			return false, st.handleReadError(err)
 		}
 	}
 	if len(batch.Rows) > 0 {
+		// A compaction mark above sentUpTo tells the standby that rows may be missing between these. It then waits for
+		// the list of the rows that the compaction has left (the survivors).
 		compact := batch.Compact
 		if st.src.sendsOnlyNewRows() && st.continuesWithoutGap(batch.Rows) {
-			compact = min(compact, st.sentUpTo) // otherwise the standby would wait for survivors that cannot be listed
+			// No row is missing here, and a damaged datastore may be unable to give that list.
+			compact = min(compact, st.sentUpTo)
 		}
 		st.needsSurvivors = st.needsSurvivors || compact > st.sentUpTo
 		if err := st.send(&frame{kind: kindRows, rows: batch.Rows, compact: compact}); err != nil {
@@ -166,10 +175,10 @@ func (st *stream) sendBatch(ctx context.Context) (more bool, err error) {
 	if batch.More {
 		return true, st.control.Flush()
 	}
-	if moved, err := st.sendCompaction(ctx, &batch); err != nil || moved {
-		return moved, err
+	if compactedAgain, err := st.sendCompaction(ctx, &batch); err != nil || compactedAgain {
+		return compactedAgain, err
 	}
-	st.src.noteSent(batch.Head)
+	st.src.noteSent(batch.Head) // to notice later if the datastore is replaced by an older one
 	heartbeat := &frame{kind: kindHeartbeat, head: batch.Head}
 	if digest, err := st.src.scanner.Digest(); err != nil {
 		heartbeat.err = truncate(err.Error(), maxText)
@@ -185,12 +194,15 @@ func (st *stream) sendBatch(ctx context.Context) (more bool, err error) {
 	return false, st.control.Flush() // sends rows and heartbeat with one system call
 }
 
-// sendCompaction tells the standby of a compaction: it sends the survivors (the rows that are left), and then the
-// compaction mark. It normally waits until the compaction is over. On a new stream it sends them at once, so that the
-// standby checks all of its rows. batch must have reached the head of the log, so that the standby has all rows up to
-// the mark. markMoved means that the log was compacted further meanwhile, and that the caller must read again.
-func (st *stream) sendCompaction(ctx context.Context, batch *revlog.Batch) (markMoved bool, err error) {
+// sendCompaction has the standby repeat a compaction of the datastore: it sends the list of the rows that are left (the
+// survivors), and then the compaction mark. It normally waits until the compaction is over. On a new stream it sends
+// them at once, so that the standby checks all of its rows.
+//
+// batch must have reached the head of the log, so that the standby has all rows up to the mark. compactedAgain means
+// that the log was compacted further meanwhile, and that the caller must read again.
+func (st *stream) sendCompaction(ctx context.Context, batch *revlog.Batch) (compactedAgain bool, err error) {
 	now := time.Now()
+	// Note when the mark began to move and when it last moved, to tell below whether the compaction is over.
 	if batch.Compact != st.lastCompact {
 		if st.lastCompact == st.sentCompact {
 			st.pendingSince = now
@@ -200,7 +212,7 @@ func (st *stream) sendCompaction(ctx context.Context, batch *revlog.Batch) (mark
 	}
 	// A standby that got all rows before they were compacted is consistent without the survivors.
 	optional := !st.needsSurvivors && batch.Compact <= st.sentUpTo
-	repairs := st.src.repairs.Load()
+	repairs := st.src.repairs.Load() // a repair also deletes rows, without moving the mark
 	unchanged := st.lastCompact == st.sentCompact && repairs == st.sentRepairs
 	if unchanged || (optional && st.src.sendsOnlyNewRows()) {
 		return false, nil
@@ -214,6 +226,7 @@ func (st *stream) sendCompaction(ctx context.Context, batch *revlog.Batch) (mark
 		var list []revlog.Survivor
 		var done bool
 		read := func() { list, done, err = st.listSurvivors(ctx, after, upTo, batch.Compact) }
+		// New rows may overtake the list only if the standby is consistent without it, and has got a list before.
 		if st.sentCompact < 0 || st.needsSurvivors || upTo < batch.Compact {
 			read()
 		} else if err := st.sendRowsDuring(ctx, read); err != nil {
@@ -226,7 +239,7 @@ func (st *stream) sendCompaction(ctx context.Context, batch *revlog.Batch) (mark
 			return false, nil
 		}
 		if err != nil {
-			return false, st.readFailed(err)
+			return false, st.handleReadError(err)
 		}
 		listEnd := upTo
 		if !done {
@@ -245,12 +258,12 @@ func (st *stream) sendCompaction(ctx context.Context, batch *revlog.Batch) (mark
 	}
 	marks, err := st.reader.Marks(ctx)
 	if err != nil {
-		return false, st.readFailed(err)
+		return false, st.handleReadError(err)
 	}
 	if marks.Compact != batch.Compact {
 		return true, nil
 	}
-	if err := st.send(&frame{kind: kindMark, compacts: marks.Compacts, seq: marks.Seq}); err != nil {
+	if err := st.send(&frame{kind: kindMark, compacts: marks.CompactRows, seq: marks.HighestUsedID}); err != nil {
 		return false, err
 	}
 	st.sentCompact = batch.Compact
@@ -259,18 +272,18 @@ func (st *stream) sendCompaction(ctx context.Context, batch *revlog.Batch) (mark
 	return false, nil
 }
 
-// sendRowsDuring runs read in another goroutine, and keeps sending new rows until read returns. A small board takes
-// seconds to list the survivors of a large datastore, and API responses may be waiting for the standby to confirm those
-// rows.
+// sendRowsDuring runs read in another goroutine, and keeps sending new rows until read returns. read lists the rows
+// that a compaction has left, which takes seconds for a large datastore on a small board. Meanwhile API responses may
+// be waiting for the standby to confirm the new rows.
 func (st *stream) sendRowsDuring(ctx context.Context, read func()) error {
 	done := make(chan struct{})
 	go func() { defer close(done); read() }()
 	defer func() { <-done }()
 	for {
-		_, wake, _ := st.src.current()
+		_, wake, _ := st.src.readerState()
 		batch, err := st.reader.Batch(ctx, st.sentUpTo)
 		if err != nil {
-			return st.readFailed(err)
+			return st.handleReadError(err)
 		}
 		if len(batch.Rows) > 0 && batch.Compact <= st.sentUpTo { // otherwise the caller will find the newer compaction
 			if err := errors.Join(st.send(&frame{kind: kindRows, rows: batch.Rows, compact: batch.Compact}), st.control.Flush()); err != nil {
@@ -289,19 +302,19 @@ func (st *stream) sendRowsDuring(ctx context.Context, read func()) error {
 	}
 }
 
-// readFailed handles an error from reading the datastore, and returns it. It records any damage, and has the datastore
-// reopened unless the read failed because the standby hung up.
-func (st *stream) readFailed(err error) error {
+// handleReadError handles an error from reading the datastore, and returns it. It records any damage, and has the
+// datastore reopened unless the read failed because the standby hung up.
+func (st *stream) handleReadError(err error) error {
 	st.src.noteDamage(err)
 	if !errors.Is(err, context.Canceled) {
-		st.src.markBad(st.reader)
+		st.src.markReadFailed(st.reader)
 	}
 	return err
 }
 
 // send writes one frame, stamped with the current term. The frame may stay in a buffer until the next Flush. send
-// refuses damaged rows. Once the Source has stopped, the datastore was rewound or this host is no longer the master, it
-// sends only error frames.
+// refuses damaged rows. It sends only error frames once the Source has stopped, the datastore was replaced by an older
+// one, or this host is no longer the master.
 func (st *stream) send(f *frame) error {
 	select {
 	case <-st.src.done:
@@ -313,7 +326,7 @@ func (st *stream) send(f *frame) error {
 	if st.src.Rewound() && f.kind != kindError {
 		return errRewound
 	}
-	if err := checkRows(f.rows); st.src.noteDamage(err) {
+	if err := checkRowValues(f.rows); st.src.noteDamage(err) {
 		return err
 	}
 	term, serving := st.src.cfg.Term()

@@ -24,15 +24,15 @@ const switchAfter = 8
 // waker finds out when the datastore may have changed. It has no goroutine: its owner receives
 // from events, errors and timer.C, and calls onEvent and onTimer.
 type waker struct {
-	path     string            // of kine's database; "" = the Reader announces changes, and nothing is watched
-	inotify  *fsnotify.Watcher // nil = not available
-	mode     wakerMode
-	watched  bool        // inotify watches the datastore's directory
-	timer    *time.Timer // runs while due
-	due      bool        // a wake-up or a poll is scheduled
-	lastWake time.Time   // time of the last wake-up
-	streak   int         // counts wake-ups in quick succession, or polls without a change
-	lastWAL  walState    // the state of the WAL at the last poll
+	path      string            // of kine's database; "" = the Reader announces changes, and nothing is watched
+	inotify   *fsnotify.Watcher // nil = not available
+	mode      wakerMode
+	watched   bool        // inotify watches the datastore's directory
+	timer     *time.Timer // runs while due
+	scheduled bool        // a wake-up or a poll is scheduled
+	lastWake  time.Time   // time of the last wake-up
+	streak    int         // counts wake-ups in quick succession, or polls without a change
+	lastWAL   walState    // the state of the WAL at the last poll
 }
 
 type wakerMode int
@@ -99,7 +99,7 @@ func (w *waker) switchTo(mode wakerMode) {
 	w.mode = mode
 	w.streak = 0
 	w.timer.Stop()
-	w.due = false
+	w.scheduled = false
 	switch mode {
 	case notified:
 		w.watchDir()
@@ -124,13 +124,13 @@ func (w *waker) watchDir() {
 // schedule makes the timer fire after minWakeInterval.
 func (w *waker) schedule() {
 	w.timer.Reset(minWakeInterval)
-	w.due = true
+	w.scheduled = true
 }
 
 // events returns the channel of inotify's events. While a wake-up is scheduled it returns nil, so that the events stay
 // unread and the kernel merges equal ones.
 func (w *waker) events() <-chan fsnotify.Event {
-	if w.inotify == nil || w.due {
+	if w.inotify == nil || w.scheduled {
 		return nil
 	}
 	return w.inotify.Events
@@ -163,9 +163,12 @@ func (w *waker) onEvent(ev fsnotify.Event) (maybeReplaced bool) {
 }
 
 // onTimer handles the expiry of the timer, and reports whether the streams must look for new rows. With inotify they
-// always must; when polling, only if the WAL has changed. onTimer also switches between the two modes; see switchAfter.
+// always must, because an event has started the timer. When polling, they must only if the WAL has changed.
+//
+// onTimer also switches to polling after switchAfter wake-ups in quick succession, because inotify slows a busy kine
+// down. It switches back after as many polls without a change.
 func (w *waker) onTimer(now time.Time) (wake bool) {
-	w.due = false
+	w.scheduled = false
 	if w.mode == notified {
 		if now.Sub(w.lastWake) > 3*minWakeInterval {
 			w.streak = 0
@@ -191,6 +194,7 @@ func (w *waker) onTimer(now time.Time) (wake bool) {
 	return wake
 }
 
+// statWAL returns the inode, size and modification time of the WAL, which change when kine writes.
 func (w *waker) statWAL() walState {
 	var st unix.Stat_t
 	if unix.Stat(w.path+"-wal", &st) != nil {

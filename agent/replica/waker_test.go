@@ -28,7 +28,7 @@ func TestWakerChangesOver(t *testing.T) {
 	// hear waits until an event of inotify has scheduled a wake-up.
 	hear := func() {
 		t.Helper()
-		for !w.due {
+		for !w.scheduled {
 			select {
 			case ev := <-w.events():
 				w.onEvent(ev)
@@ -87,7 +87,7 @@ func TestWakerChangesOver(t *testing.T) {
 	hear()
 	w.setFollowed(false)
 	is(idle, false)
-	if w.due {
+	if w.scheduled {
 		t.Error("a wake-up is due that nobody wants")
 	}
 	w.setFollowed(true)
@@ -117,7 +117,7 @@ func TestWakerMakesDo(t *testing.T) {
 	w.inotify = nil
 	w.setFollowed(true)
 	for range 3 * switchAfter {
-		if w.mode != polling || !w.due || w.onTimer(time.Now()) {
+		if w.mode != polling || !w.scheduled || w.onTimer(time.Now()) {
 			t.Fatal("without inotify the log is looked at all the time, and wakes nobody while it stands still")
 		}
 	}

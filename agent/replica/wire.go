@@ -25,8 +25,8 @@ type kind byte
 const (
 	kindHeader kind = iota + 1
 	kindRows
-	kindSurvivors
-	kindMark
+	kindSurvivors // the rows that a compaction has left
+	kindMark      // the revision up to which the log is compacted
 	kindHeartbeat
 	kindError
 )
@@ -69,7 +69,7 @@ var errFrame = errors.New("malformed frame in the replication stream")
 // appendFrame appends the encoded frame to buf.
 func appendFrame(buf []byte, f *frame) []byte {
 	start := len(buf)
-	e := encoder{append(buf, 0, 0, 0, 0, byte(f.kind))}
+	e := encoder{append(buf, 0, 0, 0, 0, byte(f.kind))} // the four bytes of the length are filled in at the end
 	e.uint(f.term)
 	switch f.kind {
 	case kindHeader:
@@ -89,7 +89,7 @@ func appendFrame(buf []byte, f *frame) []byte {
 		for _, s := range f.survivors {
 			// Each id is sent as its distance from the previous id.
 			e.uint(uint64(s.ID - lastID))
-			e.buf = binary.BigEndian.AppendUint32(e.buf, s.Meta)
+			e.buf = binary.BigEndian.AppendUint32(e.buf, s.MetaChecksum)
 			lastID = s.ID
 		}
 	case kindMark:
@@ -146,7 +146,8 @@ func (e *encoder) row(r *revlog.Row) {
 	e.blob(r.OldValue)
 }
 
-// header appends the content of a stream's first frame. One byte tells whether an anchor is included.
+// header appends the content of a stream's first frame, by which a standby checks that the master's datastore continues
+// its replica. One byte tells whether the optional anchor (the checksum of one row) is included.
 func (e *encoder) header(h *header) {
 	e.uint(h.version)
 	e.str(h.cluster)
@@ -180,12 +181,13 @@ func readFrame(r io.Reader) (*frame, error) {
 		return nil, err
 	}
 	length := binary.BigEndian.Uint32(prefix[:])
-	if length < 2 || length > maxFrame {
+	if length < 2 || length > maxFrame { // the kind and the term take at least two bytes
 		return nil, fmt.Errorf("%w: length %d", errFrame, length)
 	}
 	buf := make([]byte, 0, min(length, revlog.MaxBatchBytes))
 	for uint32(len(buf)) < length {
 		if len(buf) == cap(buf) {
+			// Let append grow the capacity, and keep the length.
 			buf = append(buf, 0)[:len(buf)]
 		}
 		chunk := buf[len(buf):min(cap(buf), int(length))]
@@ -224,12 +226,12 @@ func decodeFrame(buf []byte) (*frame, error) {
 		f.survivors = make([]revlog.Survivor, 0, n)
 		lastID := f.after
 		for i := 0; i < n && d.err == nil; i++ {
-			distance := d.uint()
+			distance := d.uint() // from the previous id
 			if distance > math.MaxInt64-uint64(max(lastID, 0)) {
 				d.fail()
 			}
 			lastID += int64(distance)
-			f.survivors = append(f.survivors, revlog.Survivor{ID: lastID, Meta: d.uint32()})
+			f.survivors = append(f.survivors, revlog.Survivor{ID: lastID, MetaChecksum: d.uint32()})
 		}
 		if lastID > f.upTo || f.after < 0 {
 			d.fail()
@@ -244,6 +246,7 @@ func decodeFrame(buf []byte) (*frame, error) {
 		f.head = d.int()
 		f.identity = d.str(maxText)
 		f.err = d.str(maxText)
+		// The reason is optional: it is left out if empty, and release 8 never sends it.
 		if len(d.rest) > 0 {
 			f.reason = lease.Reason(d.str(maxText))
 		}

@@ -24,7 +24,7 @@ func samples() []*frame {
 			{ID: 4, Name: "compact_rev_key", Created: n(1), Deleted: n(0), PrevRevision: n(3), Lease: n(0), Value: []byte{}},
 			{ID: 5, Name: "/ünïcode", Created: n(0), Deleted: n(1), CreateRevision: n(-1), PrevRevision: n(1 << 62), Lease: n(3600), OldValue: bytes.Repeat([]byte("v"), 3000)},
 		}},
-		{kind: kindSurvivors, term: 7, compact: 90, after: 5, upTo: 90, survivors: []revlog.Survivor{{ID: 6, Meta: 1}, {ID: 89, Meta: 0xffffffff}}},
+		{kind: kindSurvivors, term: 7, compact: 90, after: 5, upTo: 90, survivors: []revlog.Survivor{{ID: 6, MetaChecksum: 1}, {ID: 89, MetaChecksum: 0xffffffff}}},
 		{kind: kindSurvivors, term: 7, compact: 90, after: 0, upTo: 90, survivors: []revlog.Survivor{}},
 		{kind: kindMark, term: 8, seq: 100, compacts: []revlog.CompactRow{{ID: 1, Revision: 90}}},
 		{kind: kindHeartbeat, term: 8, head: 100, identity: "abc", err: ""},

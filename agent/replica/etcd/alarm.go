@@ -24,6 +24,7 @@ const (
 // member's ID and the kind, encoded in protobuf.
 type alarms map[string]uint64
 
+// readAlarms returns the alarms, such as NOSPACE, that are active according to etcd's database.
 func readAlarms(tx *bolt.Tx) (alarms, error) {
 	active := alarms{}
 	bucket := tx.Bucket(alarmBucket)
@@ -65,6 +66,7 @@ func (a alarms) apply(request []byte) error {
 	action := values[alarmRequestAction]
 	member := values[alarmRequestMember]
 	kind := values[alarmRequestKind]
+	// Build the alarm's key as etcd stores it: an AlarmMember in protobuf, which omits a member ID of 0.
 	var key []byte
 	if member != 0 {
 		key = protowire.AppendVarint(protowire.AppendTag(key, alarmMemberID, protowire.VarintType), member)

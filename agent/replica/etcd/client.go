@@ -42,6 +42,8 @@ type client struct {
 	grpc *http.Transport // see rangeRevision
 }
 
+// newClient returns a client for the etcd at endpoint. It has two transports: one for the JSON gateway, and one with
+// HTTP/2 for the single gRPC call of rangeRevision.
 func newClient(endpoint Endpoint) (*client, error) {
 	transport := &http.Transport{MaxIdleConnsPerHost: 2, IdleConnTimeout: time.Minute}
 	if endpoint.CAFile != "" {
@@ -94,6 +96,8 @@ type keyValue struct {
 	Lease   jsonInt `json:"lease"`
 }
 
+// row converts the entry to the model that kine and etcd share. That model has no column for etcd's version, which goes
+// into PrevRevision.
 func (kv *keyValue) row() revlog.Row {
 	row := revlog.Row{
 		ID:             int64(kv.Mod),
@@ -272,6 +276,7 @@ func (c *client) watch(ctx context.Context, from int64, handle func(rows []revlo
 		if result.Fragment {
 			continue
 		}
+		// A message without events only reports progress.
 		if len(rows) == 0 && !result.Created {
 			continue
 		}

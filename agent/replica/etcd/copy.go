@@ -47,6 +47,7 @@ func OpenCopy(path string) (*Copy, error) {
 	}
 	c := &Copy{path: path, pendingDeletes: map[entryKey]bool{}}
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+		// An empty transaction creates the file and its buckets.
 		if err := c.update(func(*bolt.Tx) error { return nil }); err != nil {
 			return fail(err)
 		}
@@ -88,7 +89,7 @@ func updateDatabase(path string, do func(tx *bolt.Tx) error) error {
 	return nil
 }
 
-// load reads the position and the notes from the file.
+// load reads the newest revision, the compaction mark and relevo's notes from the file.
 func (c *Copy) load() error {
 	var loaded copyState
 	err := viewDatabase(c.path, func(tx *bolt.Tx) (err error) {
@@ -115,15 +116,15 @@ func (c *Copy) SetNotes(_ context.Context, n revlog.Notes) error {
 	return nil
 }
 
-// Dirty returns the size in bytes of the rows that wait for Commit.
-func (c *Copy) Dirty() int64 { return c.pendingBytes }
+// PendingBytes returns the size in bytes of the rows that wait for Commit.
+func (c *Copy) PendingBytes() int64 { return c.pendingBytes }
 
 // WriteErr returns the error of the last failed Commit, whose rows were dropped. It is nil if no Commit has failed
 // since OpenCopy.
 func (c *Copy) WriteErr() error { return c.writeErr }
 
-// Pending reports whether anything waits for Commit.
-func (c *Copy) Pending() bool {
+// HasPendingChanges reports whether anything waits for Commit.
+func (c *Copy) HasPendingChanges() bool {
 	return len(c.pendingRows)+len(c.pendingDeletes) > 0 || c.head != c.committed.head || c.compact != c.committed.compact || !c.notes.Equal(&c.committed.notes)
 }
 
@@ -132,8 +133,8 @@ func (c *Copy) Check(ctx context.Context) error {
 	return viewDatabase(c.path, func(tx *bolt.Tx) error { return checkDatabase(ctx, tx, true) })
 }
 
-// Accepts returns an error if the schema that the master sent is not etcd's.
-func (c *Copy) Accepts(s revlog.Schema) error {
+// CheckSchema returns an error if the schema that the master sent is not etcd's.
+func (c *Copy) CheckSchema(s revlog.Schema) error {
 	if s.NameType != Schema.NameType {
 		return errors.New("it is kine and not etcd: give all candidates the same `datastore`")
 	}
@@ -141,10 +142,10 @@ func (c *Copy) Accepts(s revlog.Schema) error {
 }
 
 // Begin starts the replication of a datastore with the given schema. For etcd it only has to check the schema.
-func (c *Copy) Begin(_ context.Context, s revlog.Schema) error { return c.Accepts(s) }
+func (c *Copy) Begin(_ context.Context, s revlog.Schema) error { return c.CheckSchema(s) }
 
-// Index has nothing to do: entries are ordered by their revisions.
-func (c *Copy) Index(context.Context) error { return nil }
+// CreateMissingIndexes does nothing, because etcd's database has no indexes: entries are ordered by their revisions.
+func (c *Copy) CreateMissingIndexes(context.Context) error { return nil }
 
 // Apply adds rows for the next Commit. They must be ordered by revision, and all rows of one revision must come in
 // the same call.
@@ -165,15 +166,16 @@ func (c *Copy) Apply(_ context.Context, rows []revlog.Row) error {
 	return nil
 }
 
-// Retain repeats the master's compaction for after < revision <= upTo: it removes the entries in that range that are
-// not among the survivors, both on disk and among the pending rows. The error is revlog.ErrMismatch if the replica
-// lacks a survivor.
-func (c *Copy) Retain(ctx context.Context, after, upTo int64, survivors []revlog.Survivor) (deleted int, err error) {
+// RepeatCompaction repeats the master's compaction for after < revision <= upTo. survivors lists the entries that the
+// master still has in that range. All others are removed, both on disk (at the next Commit) and among the pending rows.
+// The error is revlog.ErrMismatch if the replica lacks a listed entry.
+func (c *Copy) RepeatCompaction(ctx context.Context, after, upTo int64, survivors []revlog.Survivor) (deleted int, err error) {
 	unmatched := map[revlog.Survivor]int{}
 	for _, s := range survivors {
 		unmatched[s]++
 	}
-	// matchSurvivor reports whether a row stays, and ticks its survivor off. Lease rows always stay.
+	// matchSurvivor reports whether the master still has a row, and counts that row as found. Rows that only carry an
+	// etcd lease are never listed, and always stay.
 	matchSurvivor := func(r *revlog.Row) bool {
 		if r.Name == leaseRowName {
 			return true
@@ -221,8 +223,9 @@ func (c *Copy) Retain(ctx context.Context, after, upTo int64, survivors []revlog
 	return deleted, nil
 }
 
-// Mark records how far the master's etcd is compacted. Call it after Retain has covered all revisions up to there.
-func (c *Copy) Mark(_ context.Context, compacts []revlog.CompactRow, _ int64) error {
+// SetCompactionMark records how far the master's etcd is compacted. Call it after RepeatCompaction has covered all
+// revisions up to there.
+func (c *Copy) SetCompactionMark(_ context.Context, compacts []revlog.CompactRow, _ int64) error {
 	for _, mark := range compacts {
 		c.compact = max(c.compact, mark.Revision)
 	}
@@ -230,8 +233,8 @@ func (c *Copy) Mark(_ context.Context, compacts []revlog.CompactRow, _ int64) er
 	return nil
 }
 
-// CheckAnchor returns revlog.ErrMismatch unless the file has a row with the revision and the checksum of the master's
-// anchor.
+// CheckAnchor tests whether the replica has the master's history. anchor is the revision and checksum of one of the
+// master's rows. The error is revlog.ErrMismatch unless the file has the same row.
 func (c *Copy) CheckAnchor(_ context.Context, anchor revlog.Anchor) error {
 	found := false
 	err := viewDatabase(c.path, func(tx *bolt.Tx) error {
@@ -253,7 +256,7 @@ func (c *Copy) CheckAnchor(_ context.Context, anchor revlog.Anchor) error {
 
 // Commit writes the pending changes, and returns when they are on disk. If it fails, they are dropped.
 func (c *Copy) Commit(ctx context.Context) error {
-	if !c.Pending() {
+	if !c.HasPendingChanges() {
 		return nil
 	}
 	if err := c.update(c.writePending); err != nil {
@@ -282,6 +285,7 @@ func (c *Copy) writePending(tx *bolt.Tx) error {
 	c.txID = tx.ID()
 	keys := tx.Bucket(keyBucket)
 	for removed := range c.pendingDeletes {
+		// The entry is stored under one of two keys, depending on whether it is a deletion.
 		for _, k := range [][]byte{removed.bytes(), append(removed.bytes(), tombstoneMark)} {
 			if err := keys.Delete(k); err != nil {
 				return err
@@ -306,7 +310,7 @@ func (c *Copy) writePending(tx *bolt.Tx) error {
 func putRows(tx *bolt.Tx, rows []revlog.Row) error {
 	keys := tx.Bucket(keyBucket)
 	leases := tx.Bucket(leaseBucket)
-	keys.FillPercent = 0.9      // revisions only grow
+	keys.FillPercent = 0.9      // entries are only appended, so pages need little room for insertions
 	var lastRevision, sub int64 // sub numbers the changes within one revision
 	for i := range rows {
 		row := &rows[i]
@@ -334,6 +338,7 @@ func markCompacted(tx *bolt.Tx, at int64) error {
 	return errors.Join(meta.Put(scheduledCompact, entryKey{at, 0}.bytes()), meta.Put(finishedCompact, entryKey{at, 0}.bytes()))
 }
 
+// writeNotes stores relevo's notes about the database (its cluster, term and so on) in a bucket that etcd ignores.
 func writeNotes(tx *bolt.Tx, n *revlog.Notes) error {
 	for _, kv := range n.Pairs() {
 		if err := tx.Bucket(noteBucket).Put([]byte(kv[0]), []byte(kv[1])); err != nil {

@@ -26,15 +26,16 @@ func enableReadahead(tx *bolt.Tx) {
 	}
 }
 
-// touchPages visits the pages of all buckets, and fails or panics at a damaged one. Call it before bbolt's Check, and
+// checkPages visits the pages of all buckets, and fails or panics at a damaged one. Call it before bbolt's Check, and
 // before a file of etcd is opened for writing: bbolt then visits the pages in goroutines of its own, where a panic
 // cannot be recovered and would end the agent.
-func touchPages(tx *bolt.Tx) error {
+func checkPages(tx *bolt.Tx) error {
 	enableReadahead(tx)
 	return tx.ForEach(func(name []byte, bucket *bolt.Bucket) error {
 		var previous []byte
 		search := bucket.Cursor()
 		return bucket.ForEach(func(key, _ []byte) error {
+			// Searching for each key also visits the inner pages of the tree, which must lead to that key.
 			if found, _ := search.Seek(key); bytes.Compare(key, previous) <= 0 || !bytes.Equal(found, key) {
 				return fmt.Errorf("%w: the keys of bucket %.32q are out of order", revlog.ErrDamaged, name)
 			}
@@ -44,7 +45,8 @@ func touchPages(tx *bolt.Tx) error {
 	})
 }
 
-// RepairNotes rewrites the notes file from the notes in the database, if that file cannot be read. etcd must not run.
+// RepairNotes restores the file that repeats relevo's notes beside etcd's database, if that file cannot be read. It
+// takes the notes from the database, so etcd must not run.
 func RepairNotes(dataDir string) error {
 	if _, err := ReadNotesFile(dataDir); err == nil {
 		return nil
@@ -56,11 +58,11 @@ func RepairNotes(dataDir string) error {
 	return writeNotesFile(dataDir, notes)
 }
 
-// updateMember calls do in a write transaction on the database in a data directory. If etcd has run on that
-// directory, updateMember first checks the pages, see touchPages.
+// updateMember calls do in a write transaction on the database in a data directory. If etcd has run on that directory,
+// it first calls checkPages, because opening a damaged file for writing would crash the agent.
 func updateMember(dataDir string, do func(tx *bolt.Tx) error) error {
 	if _, err := os.Stat(logDir(memberDir(dataDir))); err == nil { // without a log, it is a replica that was just verified
-		if err := viewDatabase(Database(dataDir), touchPages); err != nil {
+		if err := viewDatabase(Database(dataDir), checkPages); err != nil {
 			return err
 		}
 	}

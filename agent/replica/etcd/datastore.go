@@ -28,6 +28,7 @@ func (d *Datastore) Open(ctx context.Context) (*Reader, error) {
 		return reader, nil
 	}
 	reader, fileErr := OpenMember(ctx, memberDir(d.Dir))
+	// etcd runs or has never run, so only the failure to connect matters.
 	if errors.Is(fileErr, ErrInUse) || errors.Is(fileErr, fs.ErrNotExist) {
 		return nil, connectErr
 	}
@@ -69,6 +70,7 @@ func (d *Datastore) Alarms(ctx context.Context) ([]string, error) {
 	}
 	err := d.statusClient.call(ctx, "/v3/maintenance/status", struct{}{}, &reply)
 	if err != nil {
+		// The next call makes a new client, which reads the CA again.
 		d.statusClient.close()
 		d.statusClient = nil
 	}

@@ -84,7 +84,7 @@ func follow(t testing.TB, r *Reader, c *Copy) {
 			if !done {
 				to = list[len(list)-1].ID
 			}
-			if _, err := c.Retain(ctx, after, to, list); err != nil {
+			if _, err := c.RepeatCompaction(ctx, after, to, list); err != nil {
 				t.Fatal(err)
 			}
 			after = to
@@ -96,7 +96,7 @@ func follow(t testing.TB, r *Reader, c *Copy) {
 		if m.Compact != b.Compact {
 			continue
 		}
-		if err := c.Mark(ctx, m.Compacts, m.Seq); err != nil {
+		if err := c.SetCompactionMark(ctx, m.CompactRows, m.HighestUsedID); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.Commit(ctx); err != nil {
@@ -158,7 +158,7 @@ func TestFollowAndRestore(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			diff, err := revlog.Compare(t.Context(), copied.Answer, r.Answer, 10)
+			diff, err := revlog.Compare(t.Context(), copied.AnswerChecksumQuery, r.AnswerChecksumQuery, 10)
 			if err != nil || !diff.Equal() || diff.Rows == 0 {
 				t.Fatalf("round %d: %+v, %v", i, diff, err)
 			}
@@ -237,7 +237,7 @@ func TestBumpAfterKill(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			inLog += len(r.db.(*killedMember).tail)
+			inLog += len(r.db.(*killedMember).logOnlyRows)
 			jump, err := Bump(t.Context(), dir, term, 1000)
 			if err != nil {
 				t.Fatal(err)
@@ -283,7 +283,7 @@ func TestDatastore(t *testing.T) {
 		case <-time.After(time.Minute):
 			t.Fatal("nobody was told that etcd has ended")
 		}
-		if r.Current() == nil {
+		if r.CheckStillValid() == nil {
 			t.Fatal("the reader does not know that etcd has ended")
 		}
 		if err := r.Close(); err != nil {
@@ -336,7 +336,7 @@ func TestKilled(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			inLog += len(r.db.(*killedMember).tail)
+			inLog += len(r.db.(*killedMember).logOnlyRows)
 			if m, err := r.Marks(t.Context()); err != nil || m.Head != head {
 				t.Fatalf("round %d: %+v, %v; want revision %d", round, m, err, head)
 			}

@@ -56,6 +56,7 @@ func OpenFile(path string) (*Reader, error) {
 		return nil, fmt.Errorf("open the datastore: %w", err)
 	}
 	f := &file{path, id}
+	// An empty transaction fails now if the file is in use or is not a database.
 	if err := f.view(func(*bolt.Tx) error { return nil }); err != nil {
 		return nil, err
 	}
@@ -116,13 +117,15 @@ func withBolt(path string, options *bolt.Options, do func(db *bolt.DB) error) (e
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
+	// The agent locks its memory. Exempt the mapped file, or the whole database would be held in RAM.
 	if info, err := os.Stat(path); err == nil {
 		memlock.Exempt(db.Info().Data, info.Size())
 	}
 	return do(db)
 }
 
-func (f *file) checkCurrent() error {
+// checkStillValid returns an error if the file has been removed or replaced since OpenFile.
+func (f *file) checkStillValid() error {
 	now, err := os.Stat(f.path)
 	if err != nil {
 		return fmt.Errorf("look at the datastore: %w", err)
@@ -163,7 +166,7 @@ func checkDatabase(ctx context.Context, tx *bolt.Tx, full bool) error {
 	if err != nil || !full {
 		return err
 	}
-	if err := touchPages(tx); err != nil {
+	if err := checkPages(tx); err != nil {
 		return err
 	}
 	for problem := range tx.Check() {
@@ -230,6 +233,7 @@ func readNotes(tx *bolt.Tx) (notes revlog.Notes, err error) {
 	return notes, err
 }
 
+// objects lists the objects that exist at revision at, without values and leases.
 func (f *file) objects(ctx context.Context, at int64) (list []revlog.Row, err error) {
 	err = f.view(func(tx *bolt.Tx) error {
 		list, err = readObjects(ctx, tx, at)
@@ -254,7 +258,7 @@ func readObjects(ctx context.Context, tx *bolt.Tx, at int64) ([]revlog.Row, erro
 		}
 		seen[row.Name] = struct{}{}
 		if !isDeleted(&row) {
-			row.Lease = nullIfZero(0)
+			row.Lease = nullIfZero(0) // left out, because a running etcd does not list it either
 			list = append(list, row)
 		}
 		return true, nil
@@ -281,6 +285,8 @@ func forEachEntryBackwards(ctx context.Context, keys *bolt.Bucket, from int64, v
 	return nil
 }
 
+// fillValues completes rows that have only a revision and a key, by reading their entries from the file. The error is
+// revlog.ErrCompacted if an entry no longer exists.
 func (f *file) fillValues(_ context.Context, rows []revlog.Row, _ int64) error {
 	return f.view(func(tx *bolt.Tx) error {
 		cursor := tx.Bucket(keyBucket).Cursor()
@@ -307,6 +313,8 @@ func (f *file) fillValues(_ context.Context, rows []revlog.Row, _ int64) error {
 	})
 }
 
+// forEachChange calls visit with each entry above the revision after, oldest first, until visit returns false. The
+// error is revlog.ErrCompacted if a compaction may have removed some of these entries.
 func (f *file) forEachChange(ctx context.Context, after int64, visit func(revlog.Row) bool) error {
 	return f.view(func(tx *bolt.Tx) error {
 		_, compact, err := readPosition(tx)
@@ -334,6 +342,7 @@ func (f *file) forEachChange(ctx context.Context, after int64, visit func(revlog
 	})
 }
 
+// ttl returns the TTL of an etcd lease in seconds, or 0 if the file does not have the lease.
 func (f *file) ttl(_ context.Context, lease int64) (ttl int64, err error) {
 	err = f.view(func(tx *bolt.Tx) error {
 		if leases := tx.Bucket(leaseBucket); leases != nil {

@@ -27,6 +27,7 @@ func (r *Reader) Head(ctx context.Context) (int64, error) {
 	// Fall back to the JSON gateway. With --listen-client-http-urls, its address does not serve gRPC.
 	var reply rangeReply
 	err := server.client.call(ctx, "/v3/kv/range", jsonObject{"key": allKeys}, &reply)
+	// The gateway answers where gRPC did not, so later calls skip gRPC.
 	if err == nil {
 		server.noGRPC.Store(true)
 	}
@@ -36,7 +37,8 @@ func (r *Reader) Head(ctx context.Context) (int64, error) {
 // grpcHeaderLen is the length of the header of a gRPC message: a flag for compression, and four bytes of length.
 const grpcHeaderLen = 5
 
-// rangeRequest is a complete gRPC message: the header (not compressed, three bytes long) and a RangeRequest for the key 0x00.
+// rangeRequest is a complete gRPC message: the header (not compressed, three bytes long) and a RangeRequest for the key
+// 0x00.
 var rangeRequest = []byte{0, 0, 0, 0, 3, 1<<3 | 2, 1, 0}
 
 // rangeRevision returns the revision of a linearizable read, which it sends as gRPC over plain HTTP/2. It is called

@@ -12,7 +12,7 @@ import (
 // prefixBytes is how much of a value a Change holds. Kubernetes writes the type of the object at the beginning.
 const prefixBytes = 512
 
-// changeOf summarizes a row. An entry of version 1 is the creation of its object.
+// changeOf summarizes a row. For etcd, PrevRevision holds the object's version, and version 1 is its creation.
 func changeOf(row *revlog.Row) revlog.Change {
 	return revlog.Change{
 		Revision:       row.ID,
@@ -74,6 +74,7 @@ func (r *Reader) find(ctx context.Context, name string, atMost int64) (row revlo
 	if err != nil {
 		return row, false, err
 	}
+	// Only the states from the compaction mark to the newest revision can be listed.
 	at := max(min(atMost, head), compact)
 	names, err := r.objectsByName(ctx, at)
 	if err != nil {
@@ -113,7 +114,7 @@ func (r *Reader) objectsByName(ctx context.Context, at int64) (map[string]revlog
 	return names, nil
 }
 
-// Position returns the newest revision, the compaction mark and the notes.
+// Position returns the newest revision, the compaction mark, and relevo's notes about the database.
 func (r *Reader) Position(ctx context.Context) (p revlog.Position, err error) {
 	if p.Head, p.Compact, err = r.db.position(ctx); err == nil {
 		p.Notes, err = r.db.notes(ctx)

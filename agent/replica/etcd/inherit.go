@@ -37,7 +37,8 @@ func stepsToCopy(ctx context.Context, dataDir, copyPath string, notes revlog.Not
 		func() error {
 			return updateMember(dataDir, func(tx *bolt.Tx) error { return applyLog(ctx, tx, member) })
 		},
-		// Remove the log before dropMemberState removes the applied index. Otherwise the whole log would be applied again.
+		// Remove the log before dropMemberState removes the applied index. Otherwise the whole log would be applied
+		// again.
 		func() error { return errors.Join(os.RemoveAll(logDir(member)), durable.Sync(member)) },
 		func() error {
 			return updateDatabase(db, func(tx *bolt.Tx) error { return errors.Join(dropMemberState(tx), writeNotes(tx, &notes)) })

@@ -19,11 +19,11 @@ import (
 // that are only in its log. It writes to neither, so an etcd that starts later finds them unchanged.
 type killedMember struct {
 	*file
-	tail    []revlog.Row    // the changes that are only in the log
-	leases  map[int64]int64 // the TTL of each lease after the tail; nil = the log has no unapplied entries
-	alarms  alarms          // the active alarms after the tail
-	compact int64           // the highest compaction that an unapplied entry requests
-	last    logEntry        // the last entry of the log
+	logOnlyRows []revlog.Row    // the changes that are only in the log
+	leases      map[int64]int64 // the TTL of each lease after logOnlyRows; nil = the log has no unapplied entries
+	alarms      alarms          // the active alarms after logOnlyRows
+	compact     int64           // the highest compaction that an unapplied entry requests
+	last        logEntry        // the last entry of the log
 }
 
 // OpenMember returns a Reader for the data of an etcd that does not run, whether it stopped in order or was killed.
@@ -42,8 +42,9 @@ func OpenMember(ctx context.Context, dir string) (*Reader, error) {
 
 func logDir(member string) string { return filepath.Join(member, "wal") }
 
-// replayLog fills k from the entries in the log directory that etcd has not applied to the database yet. It leaves k
-// as it is if there are none.
+// replayLog works out in memory what etcd would apply from its write-ahead log at its next start: the entries in walDir
+// that have not reached the database yet. It stores the resulting rows, leases, alarms and compaction in k, and leaves
+// k as it is if there are no such entries.
 func (k *killedMember) replayLog(ctx context.Context, tx *bolt.Tx, walDir string) error {
 	head, _, err := readPosition(tx)
 	if err != nil {
@@ -92,7 +93,7 @@ func (k *killedMember) replayLog(ctx context.Context, tx *bolt.Tx, walDir string
 	for i := range replayed.rows {
 		replayed.rows[i].Value = bytes.Clone(replayed.rows[i].Value) // a value kept from an earlier row points into the database's memory
 	}
-	k.tail = replayed.rows
+	k.logOnlyRows = replayed.rows
 	k.leases = replayed.leases
 	k.compact = replayed.compact
 	k.last = entries[len(entries)-1]
@@ -105,11 +106,12 @@ func (k *killedMember) replayLog(ctx context.Context, tx *bolt.Tx, walDir string
 // start.
 func applyLog(ctx context.Context, tx *bolt.Tx, member string) error {
 	var unapplied killedMember
+	// leases stays nil if the log has nothing to apply.
 	if err := unapplied.replayLog(ctx, tx, logDir(member)); err != nil || unapplied.leases == nil {
 		return err
 	}
-	// etcd may have been killed before it synced the last entries. If a power cut then took them from the log, etcd would
-	// give their indexes to new writes, and skip those writes as already applied.
+	// etcd may have been killed before it synced the last entries. If a power cut then took them from the log, etcd
+	// would give their indexes to new writes, and skip those writes as already applied.
 	files, err := logFiles(logDir(member))
 	for _, path := range files {
 		err = errors.Join(err, durable.Sync(path))
@@ -117,7 +119,7 @@ func applyLog(ctx context.Context, tx *bolt.Tx, member string) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(putRows(tx, unapplied.tail), replaceLeases(tx, unapplied.leases), unapplied.alarms.write(tx)); err != nil {
+	if err := errors.Join(putRows(tx, unapplied.logOnlyRows), replaceLeases(tx, unapplied.leases), unapplied.alarms.write(tx)); err != nil {
 		return err
 	}
 	_, compact, err := readPosition(tx)
@@ -146,24 +148,26 @@ func replaceLeases(tx *bolt.Tx, leases map[int64]int64) error {
 	return err
 }
 
+// position returns the newest revision and the compaction mark, including the changes that are only in etcd's log.
 func (k *killedMember) position(ctx context.Context) (head, compact int64, err error) {
 	head, compact, err = k.file.position(ctx)
-	if n := len(k.tail); n > 0 {
-		head = k.tail[n-1].ID
+	if n := len(k.logOnlyRows); n > 0 {
+		head = k.logOnlyRows[n-1].ID
 	}
 	return head, max(compact, k.compact), err
 }
 
-// tailUpTo returns the rows of the tail at or below a revision.
-func (k *killedMember) tailUpTo(revision int64) []revlog.Row {
-	return k.tail[:len(k.tail)-len(rowsAbove(k.tail, revision))]
+// logOnlyRowsUpTo returns the changes at or below a revision that are in etcd's log and not yet in its database.
+func (k *killedMember) logOnlyRowsUpTo(revision int64) []revlog.Row {
+	return k.logOnlyRows[:len(k.logOnlyRows)-len(rowsAbove(k.logOnlyRows, revision))]
 }
 
-// objects lists the objects in the file, updated with the changes in the tail.
+// objects lists the objects at revision at, without values and leases: those in the database file, updated with the
+// changes that are only in etcd's log.
 func (k *killedMember) objects(ctx context.Context, at int64) ([]revlog.Row, error) {
 	list, err := k.file.objects(ctx, at)
 	changed := map[string]revlog.Row{}
-	for _, row := range k.tailUpTo(at) {
+	for _, row := range k.logOnlyRowsUpTo(at) {
 		changed[row.Name] = row
 	}
 	list = slices.DeleteFunc(list, func(row revlog.Row) bool { _, ok := changed[row.Name]; return ok })
@@ -177,11 +181,13 @@ func (k *killedMember) objects(ctx context.Context, at int64) ([]revlog.Row, err
 	return list, err
 }
 
+// fillValues completes rows that have only a revision and a key, from the changes that are only in etcd's log, or else
+// from the database file.
 func (k *killedMember) fillValues(ctx context.Context, rows []revlog.Row, at int64) error {
 	for i := range rows {
-		inTail := slices.IndexFunc(k.tail, func(r revlog.Row) bool { return r.ID == rows[i].ID && r.Name == rows[i].Name })
-		if inTail >= 0 {
-			rows[i] = k.tail[inTail]
+		logIndex := slices.IndexFunc(k.logOnlyRows, func(r revlog.Row) bool { return r.ID == rows[i].ID && r.Name == rows[i].Name })
+		if logIndex >= 0 {
+			rows[i] = k.logOnlyRows[logIndex]
 		} else if err := k.file.fillValues(ctx, rows[i:i+1], at); err != nil {
 			return err
 		}
@@ -189,13 +195,15 @@ func (k *killedMember) fillValues(ctx context.Context, rows []revlog.Row, at int
 	return nil
 }
 
+// forEachChange calls visit with each change above the revision after, until visit returns false: first those in the
+// database file, then those that are only in etcd's log.
 func (k *killedMember) forEachChange(ctx context.Context, after int64, visit func(revlog.Row) bool) error {
 	if after < k.compact {
 		return revlog.ErrCompacted
 	}
 	more := true
 	err := k.file.forEachChange(ctx, after, func(row revlog.Row) bool { more = visit(row); return more })
-	for _, row := range rowsAbove(k.tail, after) {
+	for _, row := range rowsAbove(k.logOnlyRows, after) {
 		if err != nil || !more {
 			break
 		}
@@ -204,6 +212,7 @@ func (k *killedMember) forEachChange(ctx context.Context, after int64, visit fun
 	return err
 }
 
+// ttl returns the TTL of an etcd lease in seconds. The lease may have been granted only in etcd's log.
 func (k *killedMember) ttl(ctx context.Context, lease int64) (int64, error) {
 	if ttl := k.leases[lease]; ttl > 0 {
 		return ttl, nil

@@ -42,8 +42,9 @@ type live struct {
 	ttls      map[int64]int64 // cached TTL of each lease, in seconds
 }
 
-// Connect returns a Reader for a running etcd. notes has to return relevo's notes, which cannot be read from the
-// database while etcd has it open.
+// Connect returns a Reader for a running etcd, which it follows with a watch until the Reader is closed. notes has to
+// return what relevo has noted about the database (see revlog.Notes), which cannot be read from the database while etcd
+// has it open.
 func Connect(ctx context.Context, e Endpoint, notes func() (revlog.Notes, error)) (*Reader, error) {
 	c, err := newClient(e)
 	if err != nil {
@@ -90,8 +91,8 @@ func (l *live) close() error {
 	return nil
 }
 
-// run adds etcd's changes to the ring until ctx ends, the watch breaks or etcd begins to stop. After that, the Reader
-// reports an error and has to be opened again.
+// run watches etcd, and adds its changes to the buffer of recent changes (the ring), until ctx ends, the watch breaks
+// or etcd begins to stop. After that, the Reader reports an error and has to be opened again.
 func (l *live) run(ctx context.Context) {
 	defer close(l.ended)
 	var helpers sync.WaitGroup
@@ -113,6 +114,7 @@ func (l *live) run(ctx context.Context) {
 	l.notify()
 }
 
+// notify signals on the channel of Reader.Changed that there may be new rows. It never blocks.
 func (l *live) notify() {
 	select {
 	case l.changed <- struct{}{}:
@@ -120,7 +122,8 @@ func (l *live) notify() {
 	}
 }
 
-// addToRing appends changes to the ring, trims the ring if it has grown too large, and notifies the reader.
+// addToRing appends rows to the buffer of etcd's recent changes (the ring), drops the oldest if the buffer has grown
+// too large, and signals that there are new rows.
 func (l *live) addToRing(rows []revlog.Row) {
 	if len(rows) == 0 {
 		return
@@ -138,9 +141,9 @@ func (l *live) addToRing(rows []revlog.Row) {
 	l.notify()
 }
 
-// trimRing drops the oldest revisions until the ring is at most three quarters full. It has to copy the remaining
-// rows, because streams read the ring without the lock, so it makes room for many writes at once. The caller holds
-// l.mu.
+// trimRing drops the oldest revisions from the buffer of recent changes (the ring) until it is at most three quarters
+// full. It has to copy the remaining rows, because streams read the ring without the lock, so it makes room for many
+// writes at once. The caller holds l.mu.
 func (l *live) trimRing() {
 	drop := 0
 	for ; l.ringSize > ringBytes*3/4 && drop < len(l.ring); drop++ {
@@ -153,7 +156,8 @@ func (l *live) trimRing() {
 	l.ring = append(make([]revlog.Row, 0, len(l.ring)), l.ring[drop:]...)
 }
 
-// probePeriodically calls probeCompaction at each probeInterval in which etcd was written to, until ctx ends.
+// probePeriodically keeps l.compact up to date until ctx ends, because etcd does not announce compactions. It asks at
+// each probeInterval, unless nothing was written since it last asked.
 func (l *live) probePeriodically(ctx context.Context) {
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
@@ -210,7 +214,8 @@ func (l *live) failedWhileEmpty(err error) bool {
 	return err != nil && l.head == 0
 }
 
-func (l *live) checkCurrent() error {
+// checkStillValid returns the error with which the watch on etcd has ended, or nil while it runs.
+func (l *live) checkStillValid() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.err
@@ -227,6 +232,7 @@ func (l *live) notes(context.Context) (revlog.Notes, error) { return l.readNotes
 // check has nothing to do: a running etcd has its file locked, and notices damage itself.
 func (l *live) check(context.Context, bool) error { return nil }
 
+// objects asks etcd for the objects that exist at revision at, without their values.
 func (l *live) objects(ctx context.Context, at int64) ([]revlog.Row, error) {
 	var reply rangeReply
 	err := l.client.call(ctx, "/v3/kv/range", jsonObject{"key": allKeys, "range_end": allKeys, "revision": jsonInt(at).decimal(), "keys_only": true}, &reply)
@@ -240,7 +246,8 @@ func (l *live) objects(ctx context.Context, at int64) ([]revlog.Row, error) {
 	return list, nil
 }
 
-// fillValues reads all the rows from etcd in one transaction.
+// fillValues completes rows that have only a revision and a key, by reading these keys as of revision at from etcd, all
+// in one transaction.
 func (l *live) fillValues(ctx context.Context, rows []revlog.Row, at int64) error {
 	var ops []jsonObject
 	for i := range rows {
@@ -267,8 +274,8 @@ func (l *live) fillValues(ctx context.Context, rows []revlog.Row, at int64) erro
 	return nil
 }
 
-// probeIfCompacted returns err. If err reports a compaction, it first updates the mark, so that a retry begins above
-// it.
+// probeIfCompacted returns err. If err says that the requested revision was compacted, it first asks etcd for its new
+// compaction mark, so that the caller's retry reads at a revision that still exists.
 func (l *live) probeIfCompacted(ctx context.Context, err error) error {
 	if errors.Is(err, revlog.ErrCompacted) {
 		return errors.Join(err, l.probeCompaction(ctx))
@@ -276,8 +283,8 @@ func (l *live) probeIfCompacted(ctx context.Context, err error) error {
 	return err
 }
 
-// forEachChange serves the changes from the ring. It fetches those that are older than the ring with a temporary
-// watch.
+// forEachChange calls visit with each change above the revision after, oldest first, until visit returns false. Recent
+// changes come from the buffer in memory (the ring). Older ones are fetched from etcd with a temporary watch.
 func (l *live) forEachChange(ctx context.Context, after int64, visit func(revlog.Row) bool) error {
 	l.mu.Lock()
 	ringStart := l.ringStart
@@ -315,6 +322,8 @@ func (l *live) forEachChange(ctx context.Context, after int64, visit func(revlog
 	return nil
 }
 
+// ttl returns the TTL in seconds with which an etcd lease was granted, or 0 if the lease has ended. The result is
+// cached, because many objects share a lease.
 func (l *live) ttl(ctx context.Context, lease int64) (int64, error) {
 	l.mu.Lock()
 	ttl, ok := l.ttls[lease]

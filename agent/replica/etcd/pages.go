@@ -40,15 +40,18 @@ func ReadPages(ctx context.Context, path string, use func(revlog.Image) error) e
 	return use(image)
 }
 
-// contextReader is a reader that fails once its context has ended.
+// contextReader reads the replica's file for ReadPages, and fails once ctx has ended.
 type contextReader struct {
 	ctx context.Context
 	r   io.Reader
 }
 
+// Read reads from the replica's file, and discards the bytes if ctx has ended. The follower cancels ctx just before it
+// writes to that file. So if ctx is still alive after the read, no write can have changed the bytes; a check before the
+// read would not prove that.
 func (c contextReader) Read(p []byte) (int, error) {
 	n, err := c.r.Read(p)
-	if cause := context.Cause(c.ctx); cause != nil { // checked after the read, because a commit may have changed these bytes
+	if cause := context.Cause(c.ctx); cause != nil {
 		return 0, cause
 	}
 	return n, err

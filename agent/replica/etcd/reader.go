@@ -33,8 +33,8 @@ type database interface {
 	// ttl returns the TTL of a lease in seconds, or 0 if the lease has ended.
 	ttl(ctx context.Context, lease int64) (int64, error)
 	notes(ctx context.Context) (revlog.Notes, error)
-	// checkCurrent returns an error if the file was replaced, or if the watch on etcd has ended.
-	checkCurrent() error
+	// checkStillValid returns an error if the file was replaced, or if the watch on etcd has ended.
+	checkStillValid() error
 	check(ctx context.Context, full bool) error
 	close() error
 }
@@ -54,9 +54,9 @@ type Reader struct {
 	nameIndexes map[int64]map[string]revlog.Row
 }
 
-// Current returns an error if the Reader has to be opened again: its file was replaced, or its watch on etcd has
-// ended.
-func (r *Reader) Current() error { return r.db.checkCurrent() }
+// CheckStillValid returns an error if the Reader has to be opened again: its file was replaced, or its watch on etcd
+// has ended.
+func (r *Reader) CheckStillValid() error { return r.db.checkStillValid() }
 
 // Close ends the use of the database.
 func (r *Reader) Close() error { return r.db.close() }
@@ -76,15 +76,16 @@ func (r *Reader) Schema(context.Context) (revlog.Schema, error) { return Schema,
 // Check looks for damage in the file; see checkDatabase for full. It does nothing for a running etcd.
 func (r *Reader) Check(ctx context.Context, full bool) error { return r.db.check(ctx, full) }
 
-// Marks returns the newest revision and the compaction mark.
+// Marks returns the newest revision and the compaction mark. The other two fields describe kine's table, and merely
+// repeat these values for etcd.
 func (r *Reader) Marks(ctx context.Context) (marks revlog.Marks, err error) {
 	marks.Head, marks.Compact, err = r.db.position(ctx)
-	marks.Compacts = []revlog.CompactRow{{Revision: marks.Compact}}
-	marks.Seq = marks.Head
+	marks.CompactRows = []revlog.CompactRow{{Revision: marks.Compact}}
+	marks.HighestUsedID = marks.Head
 	return marks, err
 }
 
-// Forks returns the jumps of the revisions in this history, oldest first.
+// Forks returns the places at which relevo made this datastore's revisions jump ahead, as at a promotion, oldest first.
 func (r *Reader) Forks(ctx context.Context) ([]revlog.Fork, error) {
 	n, err := r.db.notes(ctx)
 	return n.Forks, err
@@ -135,10 +136,11 @@ func rowsAbove(list []revlog.Row, revision int64) []revlog.Row {
 // valuesPerRequest is the number of values that are read with one request.
 const valuesPerRequest = 16
 
-// Batch returns the rows above a revision, about MaxBatchRows or MaxBatchBytes of them. All rows of one
-// revision come together.
+// Batch returns the rows above a revision, about MaxBatchRows or MaxBatchBytes of them. All rows of one revision come
+// together. If a compaction removes the revision that is being read, Batch tries again, which then starts from the new
+// compaction mark.
 func (r *Reader) Batch(ctx context.Context, after int64) (batch revlog.Batch, err error) {
-	for range maxTries {
+	for range maxReadAttempts {
 		if batch, err = r.readBatch(ctx, after); !errors.Is(err, revlog.ErrCompacted) {
 			break
 		}
@@ -149,8 +151,8 @@ func (r *Reader) Batch(ctx context.Context, after int64) (batch revlog.Batch, er
 	return batch, nil
 }
 
-// maxTries limits how often a read begins again after a compaction.
-const maxTries = 5
+// maxReadAttempts limits how often a read begins again at the new mark after a compaction.
+const maxReadAttempts = 5
 
 // readBatch is one attempt of Batch. Below the compaction mark there is no history, so it returns the objects that
 // exist at the mark. Once those are exhausted, it returns the changes after the mark.
@@ -163,7 +165,7 @@ func (r *Reader) readBatch(ctx context.Context, after int64) (batch revlog.Batch
 		if err != nil {
 			return batch, err
 		}
-		if batch.Rows, err = r.fillPage(ctx, rowsAbove(list, after), batch.Compact); err != nil {
+		if batch.Rows, err = r.loadFirstRows(ctx, rowsAbove(list, after), batch.Compact); err != nil {
 			return batch, err
 		}
 	} else {
@@ -194,9 +196,10 @@ func (r *Reader) readBatch(ctx context.Context, after int64) (batch revlog.Batch
 	return batch, err
 }
 
-// fillPage returns the first rows of list with their values: about as many as fit into a batch, and always all rows
-// of a revision. list is a part of what objects returned for revision at.
-func (r *Reader) fillPage(ctx context.Context, list []revlog.Row, at int64) (page []revlog.Row, err error) {
+// loadFirstRows returns the first rows of list with their values loaded: about as many as fit into a batch, and always
+// all rows of a revision. list is a part of the objects that exist at revision at, which Reader.objects lists without
+// values.
+func (r *Reader) loadFirstRows(ctx context.Context, list []revlog.Row, at int64) (page []revlog.Row, err error) {
 	for size := 0; len(list) > 0 && len(page) < revlog.MaxBatchRows && size < revlog.MaxBatchBytes; {
 		n := min(valuesPerRequest, len(list))
 		for n < len(list) && list[n].ID == list[n-1].ID {
@@ -215,7 +218,8 @@ func (r *Reader) fillPage(ctx context.Context, list []revlog.Row, at int64) (pag
 	return page, nil
 }
 
-// withLeases returns rows, preceded by a lease row for each unexpired lease that they refer to.
+// withLeases returns rows, preceded by one extra row for each unexpired etcd lease that they refer to. A lease is not a
+// change of a key, so it would not reach the replica otherwise.
 func (r *Reader) withLeases(ctx context.Context, rows []revlog.Row) ([]revlog.Row, error) {
 	var leases []revlog.Row
 	for i := range rows {
@@ -234,9 +238,9 @@ func (r *Reader) withLeases(ctx context.Context, rows []revlog.Row) ([]revlog.Ro
 	return append(leases, rows...), nil
 }
 
-// Survivors lists the objects with after < revision <= upTo that the compaction at revision compact has left. It
-// returns at most limit of them, and never a part of a revision; done is false if more remain. The error is
-// revlog.ErrCompacted if the compaction mark is no longer compact.
+// Survivors lists the objects with after < revision <= upTo that the compaction at revision compact has left, so that a
+// standby can delete all others. It returns at most limit of them, and never a part of a revision; done is false if
+// more remain. The error is revlog.ErrCompacted if etcd has been compacted further since.
 func (r *Reader) Survivors(ctx context.Context, after, upTo, compact int64, limit int) (list []revlog.Survivor, done bool, err error) {
 	_, currentCompact, err := r.db.position(ctx)
 	if err != nil {
@@ -265,17 +269,18 @@ func (r *Reader) Survivors(ctx context.Context, after, upTo, compact int64, limi
 	return list, true, nil
 }
 
-// survivorOf returns the Survivor for a row. The checksum leaves out the lease, which database.objects does not
-// return.
+// survivorOf returns the revision and checksum by which master and standby identify a row that a compaction has left.
+// The checksum leaves out the lease, which database.objects does not return.
 func survivorOf(r revlog.Row) revlog.Survivor {
 	r.Lease = nullIfZero(0)
-	return revlog.Survivor{ID: r.ID, Meta: r.MetaChecksum()}
+	return revlog.Survivor{ID: r.ID, MetaChecksum: r.MetaChecksum()}
 }
 
 // Anchor returns the revision and checksum of one of the newest rows at or below a revision; ok is false if there is
-// none.
+// none. Two databases that both have this row share their history. If a compaction interrupts the read, Anchor tries
+// again from the new compaction mark.
 func (r *Reader) Anchor(ctx context.Context, atMost int64) (anchor revlog.Anchor, ok bool, err error) {
-	for range maxTries {
+	for range maxReadAttempts {
 		var row revlog.Row
 		if row, ok, err = r.newestRow(ctx, atMost); !errors.Is(err, revlog.ErrCompacted) {
 			if err == nil && ok {
@@ -319,9 +324,10 @@ func (r *Reader) newestRow(ctx context.Context, atMost int64) (row revlog.Row, o
 	return single[0], true, err
 }
 
-// Answer returns this database's checksums for one query of revlog.Compare. They cover the objects at revision
-// query.At, and each change after it. If the database is compacted beyond query.At, the reply has only the position.
-func (r *Reader) Answer(ctx context.Context, query revlog.Query) (revlog.Reply, error) {
+// AnswerChecksumQuery returns this database's checksums for one query of revlog.Compare. They cover the objects at
+// revision query.At, and each change after it. If the database is compacted beyond query.At, the reply has only the
+// position.
+func (r *Reader) AnswerChecksumQuery(ctx context.Context, query revlog.Query) (revlog.Reply, error) {
 	if err := query.Validate(); err != nil {
 		return revlog.Reply{}, err
 	}
@@ -336,6 +342,7 @@ func (r *Reader) Answer(ctx context.Context, query revlog.Query) (revlog.Reply, 
 			err = r.setReplyPosition(ctx, summer)
 		}
 	}
+	// Reply with the new compaction mark, which makes the asking side start over.
 	if errors.Is(err, revlog.ErrCompacted) {
 		err = r.setReplyPosition(ctx, summer)
 	}
@@ -374,7 +381,7 @@ func (r *Reader) sumRows(ctx context.Context, query revlog.Query, summer *revlog
 		list = rowsAbove(list, query.After)
 		list = list[:len(list)-len(rowsAbove(list, min(query.At, query.UpTo)))]
 		for len(list) > 0 && !summer.Reply.More {
-			part, err := r.fillPage(ctx, list, query.At)
+			part, err := r.loadFirstRows(ctx, list, query.At)
 			if err != nil {
 				return err
 			}

@@ -100,6 +100,7 @@ func (p *replay) dispatch(requestType protowire.Number, body []byte) error {
 	return nil
 }
 
+// add records a change that the current request makes.
 func (p *replay) add(r revlog.Row) {
 	p.rows = append(p.rows, r)
 	p.changed++

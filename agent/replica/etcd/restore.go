@@ -35,8 +35,8 @@ func notesFile(dataDir string) string { return filepath.Join(memberDir(dataDir),
 // maxNotesBytes limits the size of the notes file.
 const maxNotesBytes = 64 << 10
 
-// ReadNotes returns the notes of the database in a data directory, whether etcd runs or not. They are empty if relevo
-// never wrote any.
+// ReadNotes returns what relevo has noted about the database in a data directory, such as its cluster and term. While
+// etcd has the database locked, the notes come from a file beside it. They are empty if relevo never wrote any.
 func ReadNotes(dataDir string) (notes revlog.Notes, err error) {
 	notes, err = ReadCopyNotes(Database(dataDir))
 	if !errors.Is(err, ErrInUse) {
@@ -45,7 +45,8 @@ func ReadNotes(dataDir string) (notes revlog.Notes, err error) {
 	return ReadNotesFile(dataDir)
 }
 
-// WriteNotes replaces the notes of the database in a data directory. etcd must not run.
+// WriteNotes replaces what relevo has noted about the database in a data directory, both in the database and in the
+// file that repeats it. etcd must not run.
 func WriteNotes(dataDir string, notes revlog.Notes) error {
 	if err := updateMember(dataDir, func(tx *bolt.Tx) error { return writeNotes(tx, &notes) }); err != nil {
 		return err
@@ -53,7 +54,7 @@ func WriteNotes(dataDir string, notes revlog.Notes) error {
 	return writeNotesFile(dataDir, notes)
 }
 
-// ReadCopyNotes returns the notes of a database that no etcd has open, such as a copy.
+// ReadCopyNotes returns what relevo has noted in a database that no etcd has open, such as a replica.
 func ReadCopyNotes(path string) (notes revlog.Notes, err error) {
 	err = viewDatabase(path, func(tx *bolt.Tx) error {
 		notes, err = readNotes(tx)
@@ -62,8 +63,8 @@ func ReadCopyNotes(path string) (notes revlog.Notes, err error) {
 	return notes, err
 }
 
-// ReadNotesFile reads the notes from the file beside the database, which also works while etcd runs. They are empty if
-// there is no such file.
+// ReadNotesFile returns what relevo has noted about etcd's database, from the file beside the database. Unlike the
+// database, that file can be read while etcd runs. The notes are empty if there is no such file.
 func ReadNotesFile(dataDir string) (notes revlog.Notes, err error) {
 	data, err := durable.ReadBounded(notesFile(dataDir), maxNotesBytes)
 	if errors.Is(err, os.ErrNotExist) {
@@ -170,6 +171,7 @@ func Install(ctx context.Context, copyPath, dataDir string, term uint64) error {
 	if _, err := os.Stat(copyPath); err != nil { // updateDatabase would create a missing file
 		return fail(err)
 	}
+	// Note the term in the replica before it moves, so that a repeated call recognises it in the data directory.
 	if err := updateDatabase(copyPath, func(tx *bolt.Tx) error {
 		notes, err := readNotes(tx)
 		if err != nil {
@@ -264,19 +266,20 @@ func Bump(ctx context.Context, dataDir string, term uint64, gap int64) (jump Bum
 		if notes.Bumped > term || term == 0 || gap <= 0 {
 			return fmt.Errorf("it has already jumped for term %d", notes.Bumped)
 		}
-		// Apply the rest of the log now. etcd would apply it after the jump, at other revisions than its clients were told,
-		// and a logged update that names the revision of the previous update would then fail.
+		// Apply the rest of the log now. etcd would apply it after the jump, at other revisions than its clients were
+		// told, and a logged update that names the revision of the previous update would then fail.
 		if err := applyLog(ctx, tx, memberDir(dataDir)); err != nil {
 			return err
 		}
 		if jump.From, _, err = readPosition(tx); err != nil {
 			return err
 		}
-		jump.To = max(jump.From, notes.Floor) + gap
+		jump.To = max(jump.From, notes.Floor) + gap // clients of a restored backup may have seen revisions up to Floor
 		staleKeys, err := findAPIServerKeys(tx)
 		if err != nil {
 			return err
 		}
+		// leaseRowName serves as the key that never existed. The addresses of the old API servers are deleted with it.
 		for i, name := range append([]string{leaseRowName}, staleKeys...) {
 			row := deletionRow(jump.To, name)
 			if err := tx.Bucket(keyBucket).Put(encodeEntry(&row, int64(i))); err != nil {
@@ -322,6 +325,8 @@ func findAPIServerKeys(tx *bolt.Tx) (keys []string, err error) {
 	return keys, nil
 }
 
+// writeNotesFile repeats relevo's notes in a file beside the database, for readers that come while etcd has the
+// database locked.
 func writeNotesFile(dataDir string, notes revlog.Notes) error {
 	data, err := json.Marshal(notes)
 	if err != nil {

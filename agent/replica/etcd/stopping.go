@@ -51,6 +51,7 @@ func (c *client) holdIdleConnection(ctx context.Context) error {
 	return nil
 }
 
+// dial opens a connection to etcd outside the HTTP client's pool, with TLS if that is configured.
 func (c *client) dial(ctx context.Context) (net.Conn, error) {
 	u, err := url.Parse(c.url)
 	if err != nil {

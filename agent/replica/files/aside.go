@@ -12,7 +12,7 @@ import (
 )
 
 // AsideDir returns the directory in which Install saves the files that it replaces or moves away, under their original
-// paths. dir is the mirror's directory.
+// paths. dir is the directory of the standby's copy of the identity.
 func AsideDir(dir string) string { return dir + "-aside" }
 
 // maxAside limits the number of versions that are kept of one file, after the first.
@@ -66,9 +66,10 @@ func (f localFile) isSavedAt(dest string) bool {
 	return err == nil && bytes.Equal(text, f.content)
 }
 
-// backUp copies a file that is about to be replaced to AsideDir, unless an earlier version of that file is already
-// there.
-func backUp(mirrorDir, path string, root *os.Root, rel string) error {
+// saveFirstVersion copies this host's file at path (rel within root) to AsideDir before Install replaces it. It does
+// nothing if there is no such file, or if an earlier version is already saved: the first version may be the only copy
+// of this host's own key.
+func saveFirstVersion(mirrorDir, path string, root *os.Root, rel string) error {
 	dest := filepath.Join(AsideDir(mirrorDir), strings.TrimPrefix(path, "/"))
 	if _, err := os.Lstat(dest); err == nil {
 		return nil
@@ -83,10 +84,10 @@ func backUp(mirrorDir, path string, root *os.Root, rel string) error {
 	return file.save(dest)
 }
 
-// moveExtras moves those files from the directories of Spec.Applied to AsideDir that are not among the installed
-// entries. If this host was the master before, such a file has since been deleted on the master, and the control plane
-// would create its objects again. A directory that the master does not have is left alone, because this host's identity
-// then differs from the master's there.
+// moveExtras clears the directories from which the control plane applies every manifest (Spec.Applied): it moves the
+// files that are not among the installed entries to AsideDir. If this host was the master before, such a file has since
+// been deleted on the master, and the control plane would create its objects again. A directory that the master does
+// not have is left alone, because this host's identity then differs from the master's there.
 //
 // The error lists the files that could not be moved. It is no reason to stop the promotion.
 func moveExtras(mirrorDir string, spec Spec, installed []Entry) (moved []string, err error) {
@@ -106,11 +107,13 @@ func moveExtras(mirrorDir string, spec Spec, installed []Entry) (moved []string,
 		}
 		err = fs.WalkDir(root.FS(), ".", func(rel string, d fs.DirEntry, err error) error {
 			path := filepath.Join(appliedDir, rel)
-			if err != nil || d.IsDir() || kinds[path] != "" {
+			if err != nil || d.IsDir() || kinds[path] != "" { // a path with a kind is installed, and stays
 				return err
 			}
 			if err := moveExtra(mirrorDir, path, root, rel); err != nil {
-				errs = append(errs, fmt.Errorf("move %s away: %w; %s", path, err, disableManifest(root, rel, path)))
+				// Fall back on renaming the file in place, so that k3s ignores it.
+				outcome := disableManifest(root, rel, path)
+				errs = append(errs, fmt.Errorf("move %s away: %w; %s", path, err, outcome))
 				return nil
 			}
 			moved = append(moved, path)

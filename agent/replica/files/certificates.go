@@ -33,7 +33,8 @@ func hasExtension(e *Entry, extensions ...string) bool {
 	return e.Kind == kindFile && e.Size <= maxPEM && slices.Contains(extensions, filepath.Ext(e.Path))
 }
 
-// certificates returns the first certificate of each file that has one.
+// certificates returns the first certificate of each file in the manifest that has one, at most maxCerts. It skips
+// files that cannot be read.
 func (s *Spec) certificates(man *Manifest, read readFunc) []Cert {
 	var certs []Cert
 	for i := range man.Entries {

@@ -37,6 +37,7 @@ func (s *Spec) checkComplete(previous, man *Manifest, read readFunc) error {
 			if flaw == "" || len(flaws) >= maxFlaws || slices.Contains(flaws, flaw) {
 				continue
 			}
+			// A stray file that was already flawed before must not make the whole identity incomplete.
 			if wasSound, _, _ := check(previousEntries, e.Path, read); wasSound || s.isUsed(e.Path) {
 				flaws = append(flaws, flaw)
 			}

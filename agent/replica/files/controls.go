@@ -2,5 +2,6 @@
 
 package files
 
-// offDamage lets a mirror take damaged files. A test build (-tags mutants) can set it, as in agent/lease/controls.go.
+// offDamage makes Mirror.Update accept damaged files. A test build (-tags mutants) can set it, as in
+// agent/lease/controls.go.
 const offDamage = false

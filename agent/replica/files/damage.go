@@ -51,7 +51,7 @@ func damageByFormat(path string, data []byte, needed bool) string {
 		return isEmpty
 	case allZeros(data) && (needed || isKey || slices.Contains(textExtensions, filepath.Ext(path))):
 		return hasZeros
-	case isNoise(data) && countValidPEM(data) == 0 && mustBeTextOrDER:
+	case isUnknownBinary(data) && countValidPEM(data) == 0 && mustBeTextOrDER:
 		return isGarbled
 	}
 	return ""
@@ -66,16 +66,17 @@ func (s *Spec) damageByChange(path string, previous, data []byte) string {
 	sameSize := len(previous) == len(data) // a failing disk keeps the length, and a change of format rarely does
 	switch {
 	case len(bytes.TrimSpace(previous)) == 0 || allZeros(previous): // there was no content to lose
-	case filepath.Ext(path) == ".crt" && countValidPEM(previous) == 0 && (isText(previous) || isNoise(previous)): // it never was a certificate
+	case filepath.Ext(path) == ".crt" && countValidPEM(previous) == 0 && (isText(previous) || isUnknownBinary(previous)): // it never was a certificate
 	case len(data) == 0:
 		if rootOf(path, s.Applied) == "" { // an emptied manifest is an edit: it removes the manifest's objects
 			return isEmpty
 		}
-	case allZeros(data), isText(previous) && isNoise(data) && bytes.Contains(data, make([]byte, suspiciousZeros)):
+	case allZeros(data), isText(previous) && isUnknownBinary(data) && bytes.Contains(data, make([]byte, suspiciousZeros)):
 		return hasZeros
-	case sameSize && isNoise(data) && isText(previous) && utf8.Valid(previous):
+	case sameSize && isUnknownBinary(data) && isText(previous) && utf8.Valid(previous):
 		return isGarbled
-	case (sameSize || isNoise(data)) && countValidPEM(data) < countValidPEM(previous):
+	case (sameSize || isUnknownBinary(data)) && countValidPEM(data) < countValidPEM(previous):
+		// Valid certificates or keys were lost, and the file does not look as if it was edited.
 		return isGarbled
 	}
 	return ""
@@ -104,8 +105,8 @@ func isText(data []byte) bool {
 	return true
 }
 
-// isNoise reports whether data is neither text nor DER.
-func isNoise(data []byte) bool {
+// isUnknownBinary reports whether data is neither text nor DER, the binary form of certificates and keys.
+func isUnknownBinary(data []byte) bool {
 	if isText(data) {
 		return false
 	}
@@ -135,12 +136,13 @@ func countValidPEM(data []byte) (n int) {
 	return n
 }
 
-// findDamage returns an error for the first damaged file among those of man that are new or have changed since
+// findDamage looks for files that the master's disk has damaged, so that they do not replace this standby's intact
+// copies. It returns an error for the first damaged file among those of man that are new or have changed since
 // previous, which may be nil.
 func (m *Mirror) findDamage(previous, man *Manifest) error {
 	previousByPath := map[string]*Entry{}
 	if previous != nil {
-		for i := range previous.Kept {
+		for i := range previous.Kept { // files that had vanished on the master may have come back
 			previousByPath[previous.Kept[i].Path] = &previous.Kept[i].Entry
 		}
 		for i := range previous.Entries {
@@ -160,25 +162,25 @@ func (m *Mirror) findDamage(previous, man *Manifest) error {
 	return nil
 }
 
-// checkForDamage returns ErrDamaged if the mirrored file e looks damaged, by itself or compared with its previous
-// version old, which may be nil. The error tells where the previous version is kept.
-func (m *Mirror) checkForDamage(old, e *Entry) error {
-	data, err := m.read(e)
+// checkForDamage returns ErrDamaged if the file that was fetched from the master for entry looks damaged, by itself or
+// compared with its previous version old, which may be nil. The error tells where the previous version is kept.
+func (m *Mirror) checkForDamage(old, entry *Entry) error {
+	data, err := m.readBlob(entry)
 	if err != nil {
 		return err
 	}
-	why := m.spec.damageByName(e.Path, data)
+	why := m.spec.damageByName(entry.Path, data)
 	hint := ""
 	if old != nil && old.Kind == kindFile {
 		hint = "; this standby keeps the previous version in " + blobPath(m.dir, old.SHA256)
-		if oldData, err := m.read(old); err == nil && why == "" {
-			why = m.spec.damageByChange(e.Path, oldData, data)
+		if oldData, err := m.readBlob(old); err == nil && why == "" {
+			why = m.spec.damageByChange(entry.Path, oldData, data)
 		}
 	}
 	if why == "" {
 		return nil
 	}
-	return fmt.Errorf("%s %w: %s%s", e.Path, ErrDamaged, why, hint)
+	return fmt.Errorf("%s %w: %s%s", entry.Path, ErrDamaged, why, hint)
 }
 
 // FindDamage checks the identity that is in place on this host for damaged files. The error is ErrDamaged, or tells why
@@ -206,7 +208,8 @@ func (s *Spec) findDamageOnDisk(entries ...Entry) error {
 	return nil
 }
 
-// Recheck compares the mirror's files with their checksums again. After an error the mirror counts as empty.
+// Recheck compares the files of this standby's copy of the identity with their checksums again, to find damage by its
+// own disk. After an error the copy counts as empty, so that it is fetched again.
 func (m *Mirror) Recheck() error {
 	if m.Digest() == "" {
 		return nil

@@ -19,8 +19,8 @@ type Export struct {
 	Files    map[string][]byte // by path
 }
 
-// export returns the identity that man lists, with the content of each file from read. It leaves out the vanished files
-// that a mirror keeps.
+// export returns the identity that man lists, with the content of each file from read. It leaves out man.Kept, the
+// files that the master no longer has and that a standby keeps for a while.
 func export(man *Manifest, read func(*Entry) ([]byte, error)) (result Export, err error) {
 	result.Files = map[string][]byte{}
 	for i := range man.Entries {
@@ -40,7 +40,7 @@ func export(man *Manifest, read func(*Entry) ([]byte, error)) (result Export, er
 	return result, err
 }
 
-// ExportMirror returns the identity that is mirrored in dir.
+// ExportMirror reads a standby's copy of the identity from dir into memory, after verifying its checksums.
 func ExportMirror(dir string, roots []string) (Export, error) {
 	man, err := loadVerified(dir, roots)
 	if err != nil {
@@ -49,7 +49,8 @@ func ExportMirror(dir string, roots []string) (Export, error) {
 	return export(man, func(e *Entry) ([]byte, error) { return os.ReadFile(blobPath(dir, e.SHA256)) })
 }
 
-// Export returns the identity that is in place on this host.
+// Export reads the identity that is in place on this host into memory. It fails if a file has changed since it was
+// listed.
 func (s *Scanner) Export() (Export, error) {
 	man, err := s.Manifest()
 	if err != nil {
@@ -64,16 +65,18 @@ func (s *Scanner) Export() (Export, error) {
 	})
 }
 
-// Import stores an exported identity as the mirror in dir. It validates the identity like one that a master sends,
-// except that it accepts damaged files.
+// Import stores an exported identity, as found in a backup, in dir as a standby's copy of the identity (a Mirror). It
+// validates the identity like one that a master sends, except that it accepts damaged files: the backup may be all that
+// is left.
 func Import(ctx context.Context, dir string, spec Spec, identity Export) error {
 	mirror := NewMirror(dir, spec)
 	mirror.fromBackup = true
-	return mirror.Update(ctx, func(_ context.Context, e *Entry) (io.ReadCloser, error) {
+	// Update asks for the manifest with a nil entry, and then for each file with its entry.
+	return mirror.Update(ctx, func(_ context.Context, entry *Entry) (io.ReadCloser, error) {
 		data := identity.Manifest
 		ok := true
-		if e != nil {
-			data, ok = identity.Files[e.Path]
+		if entry != nil {
+			data, ok = identity.Files[entry.Path]
 		}
 		if !ok {
 			return nil, fs.ErrNotExist
@@ -82,8 +85,8 @@ func Import(ctx context.Context, dir string, spec Spec, identity Export) error {
 	})
 }
 
-// WithContents returns a copy of the identity in which the files that contents names have new content. The manifest's sizes,
-// checksums and digest are updated to match.
+// WithContents returns a copy of the identity in which the files that contents names have new content. The manifest's
+// sizes, checksums and digest are updated to match.
 func (x Export) WithContents(contents map[string][]byte) (Export, error) {
 	if len(contents) == 0 {
 		return x, nil

@@ -26,17 +26,17 @@ type Installed struct {
 	AsideErr error    // why further files that the master does not have could not be moved
 }
 
-// epoch is the modification time of installed files that the control plane also keeps in its datastore. The control
-// plane takes the newer of the two versions, and the datastore's must win: the replica belongs to these files, and may
-// hold a newer version that the master would have written to them at its next start. No time in the datastore is older
-// than epoch, even if it comes from a board whose clock started at 1970.
-var epoch = time.Unix(0, 0)
+// oldestModTime is the modification time of installed files that the control plane also keeps in its datastore. The
+// control plane takes the newer of the two versions, and the datastore's must win: the replica belongs to these files,
+// and may hold a newer version that the master would have written to them at its next start. No time in the datastore
+// is older than this one, even if it comes from a board whose clock started at 1970.
+var oldestModTime = time.Unix(0, 0)
 
-// Install writes the identity that is mirrored in dir to its real paths on this host, with owners and modes, by atomic
-// renames. It changes nothing unless the mirror is complete. The first version of each file that it replaces is saved
-// in AsideDir, because that may be the only copy of this host's own file. Files that the master does not have are left
-// alone, except for those that the control plane would apply, which are moved to AsideDir. Install may be called again
-// at any time.
+// Install writes the standby's copy of the identity in dir to its real paths on this host, with owners and modes, by
+// atomic renames. It changes nothing unless the copy is complete. The first version of each file that it replaces is
+// saved in AsideDir, because that may be the only copy of this host's own file. Files that the master does not have are
+// left alone, except for those that the control plane would apply, which are moved to AsideDir. Install may be called
+// again at any time.
 func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 	man, err := loadVerified(dir, spec.Roots)
 	if err != nil {
@@ -47,9 +47,10 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 		return result, fmt.Errorf("install the identity: %w", err)
 	}
 	entries := man.Entries
-	for _, k := range man.Kept { // the master may have lost these by accident
+	for _, k := range man.Kept { // files that recently vanished on the master, perhaps by accident
 		entries = append(entries, k.Entry)
 	}
+	// A file that would make the control plane act at once goes to a waiting path instead; see Spec.Hidden.
 	for i := range entries {
 		entries[i].Path = cmp.Or(spec.Hidden[entries[i].Path], entries[i].Path)
 	}
@@ -58,8 +59,11 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("install the identity: %w", err)
 		}
-		base := spec.installBase(e, cmp.Or(rootOf(e.Path, spec.Roots), rootOf(e.Path, man.More), e.Path))
+		root := cmp.Or(rootOf(e.Path, spec.Roots), rootOf(e.Path, man.More), e.Path)
+		base := spec.installBase(e, root)
 		wrote, err := installEntry(dir, e, base)
+		// The control plane also keeps these files in its datastore, and takes the newer version. The datastore's must
+		// win.
 		if err == nil && e.Kind == kindFile && rootOf(e.Path, spec.Stored) != "" {
 			err = resetModTime(e.Path, base)
 		}
@@ -113,7 +117,8 @@ func installAll(entries []Entry, install func(*Entry) error) error {
 	return group.Wait()
 }
 
-// resetModTime sets a file's modification time to epoch, and waits for the disk. It follows no link out of base.
+// resetModTime sets a file's modification time to 1970, so that the control plane prefers the version in its datastore,
+// and waits for the disk. It follows no link out of base.
 func resetModTime(path, base string) error {
 	root, err := os.OpenRoot(base)
 	if err != nil {
@@ -125,10 +130,10 @@ func resetModTime(path, base string) error {
 		return err
 	}
 	info, err := root.Lstat(rel)
-	if err != nil || info.ModTime().Equal(epoch) {
+	if err != nil || info.ModTime().Equal(oldestModTime) {
 		return err
 	}
-	err = root.Chtimes(rel, time.Time{}, epoch)
+	err = root.Chtimes(rel, time.Time{}, oldestModTime)
 	if errors.Is(err, fs.ErrPermission) { // the file belongs to another user; its content is right, so go on
 		return nil
 	}
@@ -138,8 +143,9 @@ func resetModTime(path, base string) error {
 	return syncPath(path)
 }
 
-// installEntry creates or corrects one directory, link or file from the mirror in mirrorDir, and reports whether it
-// wrote a link or file. It works inside an os.Root of base, so that no link on the path leads out of base.
+// installEntry creates or corrects one directory, link or file of the identity, from the standby's copy in mirrorDir,
+// and reports whether it wrote a link or file. It works inside an os.Root of base, so that no link on the path leads
+// out of base.
 func installEntry(mirrorDir string, e *Entry, base string) (wrote bool, err error) {
 	if err := os.MkdirAll(base, 0o755); err != nil {
 		return false, err
@@ -168,7 +174,7 @@ func installEntry(mirrorDir string, e *Entry, base string) (wrote bool, err erro
 	if err != nil || upToDateAlready {
 		return false, err
 	}
-	if err := backUp(mirrorDir, e.Path, root, rel); err != nil {
+	if err := saveFirstVersion(mirrorDir, e.Path, root, rel); err != nil {
 		return false, err
 	}
 	// kubelet and others read whole directories, but skip names that begin with a dot.
@@ -192,8 +198,8 @@ func installEntry(mirrorDir string, e *Entry, base string) (wrote bool, err erro
 	return true, syncPath(filepath.Dir(e.Path))
 }
 
-// writeTemp copies an entry's content from the mirror to the new file tmp, and waits for the disk. Only root can read
-// that file until it has its final owner and mode.
+// writeTemp writes the content of one file of the identity, from the standby's copy in mirrorDir, to the new file tmp,
+// and waits for the disk. Only root can read tmp until it has its final owner and mode.
 func writeTemp(mirrorDir string, e *Entry, root *os.Root, tmp string, uid, gid int, mode fs.FileMode) error {
 	data, err := os.ReadFile(blobPath(mirrorDir, e.SHA256))
 	if err != nil {

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// LayOut writes the identity that is mirrored in dir below the directory under, which it creates: /etc/x becomes
-// <under>/etc/x. The files belong to this process (mode 0600, directories 0700) and have the modification time epoch.
-// They are meant for inspection and for rehearsals.
+// LayOut writes the standby's copy of the identity in dir as ordinary files below the directory under, which it
+// creates: /etc/x becomes <under>/etc/x. The files belong to this process (mode 0600, directories 0700) and are dated
+// 1970, see oldestModTime. They are meant for inspection and for rehearsals.
 func LayOut(dir string, roots []string, under string) error {
 	man, err := loadVerified(dir, roots)
 	if err != nil {
@@ -41,7 +41,7 @@ func LayOut(dir string, roots []string, under string) error {
 		case e.Kind == kindFile:
 			var data []byte
 			if data, err = os.ReadFile(blobPath(dir, e.SHA256)); err == nil {
-				err = errors.Join(root.WriteFile(rel, data, 0o600), root.Chtimes(rel, time.Time{}, epoch))
+				err = errors.Join(root.WriteFile(rel, data, 0o600), root.Chtimes(rel, time.Time{}, oldestModTime))
 			}
 		}
 		if err != nil {

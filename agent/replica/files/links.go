@@ -14,19 +14,20 @@ import (
 // to ssl, and operators move directories to another disk. The manifest lists a directory at that path, and each host
 // reads and writes through its own link. All other links are copied as links, and are never followed.
 
-// holdsNeeded reports whether a needed file lies below dir.
-func (s *Spec) holdsNeeded(dir string) bool {
+// containsNeededFile reports whether one of the files without which the identity is incomplete lies below dir.
+func (s *Spec) containsNeededFile(dir string) bool {
 	return slices.ContainsFunc(s.Needed, func(path string) bool { return strings.HasPrefix(path, dir+"/") })
 }
 
-// followsLink reports whether the symbolic link at path is followed and listed as a directory. That is so if it leads
-// to a directory, and either a needed file lies below it, or it is itself a root and points outside all roots. roots
-// includes those of Spec.More.
+// followsLink reports whether the symbolic link at path counts as a directory of the identity that this host has merely
+// moved elsewhere. Such a link is followed, and all others are copied as links. It must lead to a directory, and either
+// have one of Spec.Needed below it, or be one of roots and point outside all of them. roots lists the identity's
+// top-level paths, including those of Spec.More.
 func (s *Spec) followsLink(path string, roots []string) bool {
 	if fi, err := os.Stat(path); err != nil || !fi.IsDir() {
 		return false
 	}
-	if s.holdsNeeded(path) {
+	if s.containsNeededFile(path) {
 		return true
 	}
 	target, err := os.Readlink(path)
@@ -44,23 +45,26 @@ func (s *Spec) walk(start string, roots []string, visit fs.WalkDirFunc) error {
 	})
 }
 
-// installBase returns the directory to which the installation of an entry is confined. That is the innermost link on
-// the entry's path that belongs to this host's layout, or else the directory above the entry's root.
+// installBase returns the directory outside which the installation of an entry must not write. That is normally the
+// directory above root, the top-level path of the identity under which the entry lies. If this host has replaced root,
+// or a directory with one of Spec.Needed, by a symbolic link, it is the innermost such link on the entry's path.
 func (s *Spec) installBase(e *Entry, root string) string {
 	dir := e.Path
 	if e.Kind != kindDir {
 		dir = filepath.Dir(dir)
 	}
 	for ; len(dir) >= len(root); dir = filepath.Dir(dir) {
-		if _, err := os.Readlink(dir); err == nil && (dir == root || s.holdsNeeded(dir)) {
+		if _, err := os.Readlink(dir); err == nil && (dir == root || s.containsNeededFile(dir)) {
 			return dir
 		}
 	}
 	return filepath.Dir(root)
 }
 
-// findAliases returns the value of Manifest.Aliases on this host: it maps each directory above a path in more that is
-// the same directory as one of roots to that root.
+// findAliases finds second names under which the control plane reaches a configured directory of the identity, as when
+// /etc/kubernetes/pki is a link to /etc/kubernetes/ssl. roots lists the configured paths, and more the further paths
+// that the control plane's settings name. The result maps each directory above a path in more that is the same
+// directory as a root to that root.
 func findAliases(roots, more []string) map[string]string {
 	aliases := map[string]string{}
 	for _, root := range roots {
@@ -79,8 +83,9 @@ func findAliases(roots, more []string) map[string]string {
 	return aliases
 }
 
-// checkAliases validates the aliases, which Install creates as links. Each must point into the configured roots, and
-// must lie above one of the additional roots, where Install would otherwise create a directory.
+// checkAliases validates the aliases that the master sent: second names of the identity's directories, which Install
+// creates as links. Each must point into the configured roots, and must lie above one of the paths in m.More, where
+// Install would otherwise create a directory.
 func (m *Manifest) checkAliases(roots []string) error {
 	for alias, root := range m.Aliases {
 		isBelowAlias := func(path string) bool { return strings.HasPrefix(path, alias+"/") }
@@ -91,8 +96,9 @@ func (m *Manifest) checkAliases(roots []string) error {
 	return nil
 }
 
-// installAliases creates each alias that this host lacks, as a symbolic link to its root. If the two were separate
-// directories, a renewed certificate would be in only one of them.
+// installAliases creates a symbolic link for each second name (alias) that a directory of the identity has on the
+// master, unless something exists at that path. If the two names were separate directories, a renewed certificate would
+// be in only one of them.
 func (m *Manifest) installAliases() error {
 	for alias, root := range m.Aliases {
 		if _, err := os.Lstat(alias); !errors.Is(err, fs.ErrNotExist) {

@@ -36,8 +36,9 @@ type Spec struct {
 	Accept func(path string) bool
 }
 
-// currentPath returns the path at which a file of the identity is now: its waiting path (see Spec.Hidden) if it has one
-// and is missing from its usual path, and otherwise the usual path.
+// currentPath returns the path at which a file of the identity is now. Some files, such as static pod manifests, take
+// effect as soon as they exist, and wait at another path until then (see Spec.Hidden). If such a file is missing from
+// its usual path, the result is the waiting path.
 func (s *Spec) currentPath(path string) string {
 	waitingPath := s.Hidden[path]
 	if waitingPath == "" {

@@ -39,18 +39,19 @@ type Mirror struct {
 	certs    []Cert
 }
 
-// NewMirror returns a mirror in dir. spec defines what this host accepts as identity. Call [Mirror.Load] to read what
-// dir already holds.
+// NewMirror returns a Mirror that keeps a standby's copy of the master's identity in dir. spec defines what this host
+// accepts as identity. Call [Mirror.Load] to read what dir already holds.
 func NewMirror(dir string, spec Spec) *Mirror { return &Mirror{dir: dir, spec: spec, now: time.Now} }
 
-// Certificates returns the certificates of the mirrored identity.
+// Certificates returns the certificates in this standby's copy of the identity.
 func (m *Mirror) Certificates() []Cert {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.certs
 }
 
-// Vanished returns the files that the master has lost and the mirror still keeps.
+// Vanished returns the files that have disappeared on the master, and that this standby still keeps in case that was an
+// accident.
 func (m *Mirror) Vanished() []VanishedFile {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -60,11 +61,12 @@ func (m *Mirror) Vanished() []VanishedFile {
 	return m.manifest.Kept
 }
 
-// setManifest makes man the mirror's manifest in memory, and parses its certificates. nil marks the mirror as empty.
+// setManifest makes man the list of the files in this standby's copy of the identity, in memory only, and parses the
+// certificates among them. nil marks the copy as empty.
 func (m *Mirror) setManifest(man *Manifest) {
 	var certs []Cert
 	if man != nil {
-		certs = m.spec.certificates(man, m.read)
+		certs = m.spec.certificates(man, m.readBlob)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -72,8 +74,8 @@ func (m *Mirror) setManifest(man *Manifest) {
 	m.certs = certs
 }
 
-// Read returns the content of a mirrored file, by its path on the master. The error is fs.ErrNotExist if the mirror
-// does not have the file, or if the file is larger than maxPEM.
+// Read returns the content of a file in this standby's copy of the identity, by its path on the master. The error is
+// fs.ErrNotExist if the copy does not have the file, or if the file is larger than maxPEM.
 func (m *Mirror) Read(path string) ([]byte, error) {
 	m.mu.Lock()
 	man := m.manifest
@@ -81,16 +83,18 @@ func (m *Mirror) Read(path string) ([]byte, error) {
 	if man != nil {
 		for i := range man.Entries {
 			if e := &man.Entries[i]; e.Path == path && e.Kind == kindFile && e.Size <= maxPEM {
-				return m.read(e)
+				return m.readBlob(e)
 			}
 		}
 	}
 	return nil, fmt.Errorf("read the mirror of %s: %w", path, fs.ErrNotExist)
 }
 
-func (m *Mirror) read(e *Entry) ([]byte, error) { return os.ReadFile(blobPath(m.dir, e.SHA256)) }
+// readBlob returns the content of an entry's file, which the standby stores under its checksum.
+func (m *Mirror) readBlob(e *Entry) ([]byte, error) { return os.ReadFile(blobPath(m.dir, e.SHA256)) }
 
-// Expire removes the files that vanished on the master at least KeepVanished ago. If there are none, it writes nothing.
+// Expire removes from this standby's copy of the identity the files that disappeared on the master at least
+// KeepVanished ago. If there are none, it writes nothing.
 func (m *Mirror) Expire() error {
 	m.mu.Lock()
 	man := m.manifest
@@ -99,17 +103,19 @@ func (m *Mirror) Expire() error {
 		return nil
 	}
 	next := *man
+	// Rebuild next.Kept from the old list, which leaves out the expired files.
 	next.keepVanished(&Manifest{Kept: man.Kept}, nil, m.now())
 	return m.replaceManifest(&next)
 }
 
-// replaceManifest makes man the mirror's manifest, on disk and in memory, and removes the files that man does not list.
-// All files of man must already be in the mirror.
+// replaceManifest switches this standby's copy of the identity to the files that man lists, on disk and in memory, and
+// removes all other stored files. All files of man must already be stored.
 func (m *Mirror) replaceManifest(man *Manifest) error {
 	data, err := json.Marshal(man)
 	if err != nil {
 		return fmt.Errorf("mirror the identity: %w", err)
 	}
+	// The files must be on disk before the manifest that lists them.
 	if err := syncPath(filepath.Join(m.dir, "blobs")); err != nil {
 		return fmt.Errorf("mirror the identity: %w", err)
 	}
@@ -127,7 +133,7 @@ func (m *Mirror) replaceManifest(man *Manifest) error {
 	return m.removeUnlisted(keep)
 }
 
-// Digest returns the digest of the mirrored identity, "" if there is none.
+// Digest returns the digest of this standby's copy of the identity, or "" if there is none.
 func (m *Mirror) Digest() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -137,7 +143,8 @@ func (m *Mirror) Digest() string {
 	return m.manifest.Digest
 }
 
-// More returns the roots that the master has added to the configured ones; see [Spec].
+// More returns the paths that the master has added to the configured identity, because its control plane's settings
+// name them; see Spec.More.
 func (m *Mirror) More() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -147,7 +154,7 @@ func (m *Mirror) More() []string {
 	return m.manifest.More
 }
 
-// Len returns the number of files, directories and links in the mirrored identity.
+// Len returns the number of files, directories and links in this standby's copy of the identity.
 func (m *Mirror) Len() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -157,8 +164,8 @@ func (m *Mirror) Len() int {
 	return len(m.manifest.Entries)
 }
 
-// Load reads the mirror from disk, and compares every file with its checksum. A damaged mirror counts as empty, and the
-// error says why. An empty mirror is not an error.
+// Load reads this standby's copy of the identity from disk, and compares every file with its checksum. A damaged copy
+// counts as empty, and the error says why. A missing copy is not an error.
 func (m *Mirror) Load() error {
 	man, err := loadVerified(m.dir, m.spec.Roots)
 	if errors.Is(err, os.ErrNotExist) {
@@ -169,8 +176,8 @@ func (m *Mirror) Load() error {
 	return err
 }
 
-// loadVerified reads the manifest of the mirror in dir, and checks that every file that it lists or keeps has the right
-// size and checksum.
+// loadVerified reads the manifest of a standby's copy of the identity in dir, and checks that every file in it has the
+// right size and checksum. That includes the files that are kept after they disappeared on the master.
 func loadVerified(dir string, roots []string) (*Manifest, error) {
 	f, err := os.Open(filepath.Join(dir, "manifest.json"))
 	if err != nil {
@@ -197,12 +204,13 @@ func loadVerified(dir string, roots []string) (*Manifest, error) {
 	return man, nil
 }
 
-// blobPath returns the path at which the mirror in dir stores the file with the checksum sum.
+// blobPath returns the path at which a standby's copy of the identity in dir stores the file with the checksum sum.
 func blobPath(dir, sum string) string { return filepath.Join(dir, "blobs", sum) }
 
-// Update brings the mirror up to date: it fetches the manifest, for which it calls get with nil, and then each file
-// that the mirror lacks. It replaces the old manifest only if the new identity is complete and undamaged, so after an
-// error the mirror is as before. Files that have vanished on the master are kept for KeepVanished.
+// Update brings this standby's copy of the identity up to date. It calls get with a nil entry to fetch the master's
+// manifest, and then with the entry of each file that it lacks. It replaces the old manifest only if the new identity
+// is complete and undamaged, so after an error the copy is as before. Files that have disappeared on the master are
+// kept for KeepVanished.
 func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (io.ReadCloser, error)) error {
 	body, err := get(ctx, nil)
 	if err != nil {
@@ -212,6 +220,8 @@ func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (
 	if err := errors.Join(err, body.Close()); err != nil {
 		return err
 	}
+	// The master has added these paths to the configured identity. A promotion would write there as root, so this host
+	// must agree to each.
 	for _, root := range man.More {
 		if m.spec.Accept == nil || filepath.Clean(root) != root || !m.spec.Accept(root) {
 			return fmt.Errorf("the master's control plane reads %q, and %w", root, errOutside)
@@ -233,17 +243,18 @@ func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (
 	m.mu.Lock()
 	previous := m.manifest
 	m.mu.Unlock()
-	if err := m.findDamage(previous, man); err != nil && !m.fromBackup && !offDamage {
+	if err := m.findDamage(previous, man); err != nil && !m.fromBackup && !offDamage { // offDamage is true only in tests
 		return fmt.Errorf("%w: %w", errIncomplete, err)
 	}
-	if err := m.spec.checkComplete(previous, man, m.read); err != nil {
+	if err := m.spec.checkComplete(previous, man, m.readBlob); err != nil {
 		return fmt.Errorf("%w: %w", errIncomplete, err)
 	}
 	man.keepVanished(previous, m.spec.MayMiss, m.now())
 	return m.replaceManifest(man)
 }
 
-// fetch downloads one file into the mirror and verifies its checksum, unless the mirror already has the file.
+// fetch downloads one file of the identity with get, verifies its checksum, and stores it under that checksum. It does
+// nothing if the file is already stored intact.
 func (m *Mirror) fetch(ctx context.Context, e *Entry, get func(context.Context, *Entry) (io.ReadCloser, error)) error {
 	if sum, _, err := hashFile(blobPath(m.dir, e.SHA256)); err == nil && sum == e.SHA256 {
 		return nil
@@ -269,7 +280,7 @@ func sumOf(data []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// removeUnlisted removes the mirror's files whose checksums are not in keep.
+// removeUnlisted removes the stored files of this standby's copy of the identity whose checksums are not in keep.
 func (m *Mirror) removeUnlisted(keep map[string]bool) error {
 	blobs, err := os.ReadDir(filepath.Join(m.dir, "blobs"))
 	if err != nil {

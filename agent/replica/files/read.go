@@ -5,8 +5,8 @@ import (
 	"os"
 )
 
-// ForEachFile calls visit for every mirrored file of at most limit bytes, with the file's path on the master, until visit
-// returns an error. The error is fs.ErrNotExist if there is no mirror.
+// ForEachFile calls visit for every file of at most limit bytes in the standby's copy of the identity in dir, with the
+// file's path on the master, until visit returns an error. The error is fs.ErrNotExist if there is no copy.
 func ForEachFile(dir string, roots []string, limit int64, visit func(path string, data []byte) error) error {
 	man, err := loadVerified(dir, roots)
 	if err != nil {

@@ -41,11 +41,11 @@ type Scanner struct {
 	watched bool // inotify reports every change
 	stale   bool // there was a change since the last listing began
 
-	certs            []Cert // the certificates of the identity with the digest certsDigest
-	certsDigest      string
-	incomplete       error // the result of the check for completeness, for the digest incompleteDigest
-	incompleteDigest string
-	checkedAt        time.Time
+	certs        []Cert // the certificates of the identity with the digest certsDigest
+	certsDigest  string
+	intactErr    error // the result of the check for completeness, for the digest incompleteDigest
+	intactDigest string
+	checkedAt    time.Time
 }
 
 // cachedHash is a file's checksum, with the state of the file from which it was computed.
@@ -89,8 +89,8 @@ func (s *Scanner) Manifest() (*Manifest, error) {
 	return s.manifest, s.err
 }
 
-// scan walks all roots of the identity, and stores the new manifest, or the error, in the Scanner. The caller holds
-// s.mu.
+// scan lists all files of the identity on this host, and stores the new manifest, or the error, in the Scanner. It
+// walks the configured paths, and those that the control plane's settings add (Spec.More). The caller holds s.mu.
 func (s *Scanner) scan() {
 	man := &Manifest{Version: manifestVersion, Entries: []Entry{}}
 	hashes := map[string]cachedHash{}
@@ -127,7 +127,8 @@ func (s *Scanner) scan() {
 		}
 		err := listFrom(s.spec.currentPath(root))
 		if errors.Is(err, fs.ErrNotExist) && s.spec.Hidden[root] != "" {
-			err = listFrom(s.spec.currentPath(root)) // the file was moved to or from its hidden path at that moment
+			// The file moves between its usual and its waiting path (see Spec.Hidden), and did so just now. Look again.
+			err = listFrom(s.spec.currentPath(root))
 		}
 		if err != nil {
 			s.err = fmt.Errorf("list the identity: %w", err)
@@ -272,17 +273,17 @@ func (s *Scanner) Certificates() (*Manifest, []Cert, error) {
 // not change its times.
 const recheckAfter = time.Hour
 
-// CheckIntact returns an error if the identity that a manifest lists is incomplete or damaged on this host. The result is
-// cached until the digest changes or recheckAfter has passed.
+// CheckIntact returns an error if the identity that a manifest lists is incomplete or damaged on this host. The result
+// is cached until the digest changes or recheckAfter has passed.
 func (s *Scanner) CheckIntact(man *Manifest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.incompleteDigest != man.Digest || time.Since(s.checkedAt) >= recheckAfter {
-		s.incomplete = cmp.Or(s.spec.checkComplete(nil, man, readEntry), s.spec.findDamageOnDisk(man.Entries...))
-		s.incompleteDigest = man.Digest
+	if s.intactDigest != man.Digest || time.Since(s.checkedAt) >= recheckAfter {
+		s.intactErr = cmp.Or(s.spec.checkComplete(nil, man, readEntry), s.spec.findDamageOnDisk(man.Entries...))
+		s.intactDigest = man.Digest
 		s.checkedAt = time.Now()
 	}
-	return s.incomplete
+	return s.intactErr
 }
 
 // readEntry returns the first maxPEM bytes of the file at the entry's path on this host.

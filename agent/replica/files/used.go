@@ -30,6 +30,7 @@ func (s *Spec) isUsed(path string) bool {
 		return true
 	}
 	for _, root := range s.Roots {
+		// kubeadm keeps its keys in pki, and k3s in tls and cred.
 		for _, dir := range []string{"", "pki", "tls", "cred"} {
 			if name, below := strings.CutPrefix(path, filepath.Join(root, dir)+"/"); below && isStandardName(name) {
 				return true

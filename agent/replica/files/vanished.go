@@ -17,8 +17,8 @@ type VanishedFile struct {
 	Since time.Time `json:"since"` // wall clock
 }
 
-// IsTemporary reports whether the file's name is of the kind that programs and editors use while they prepare a file that
-// they will rename.
+// IsTemporary reports whether the file's name is of the kind that programs and editors use while they prepare a file
+// that they will rename.
 func (k VanishedFile) IsTemporary() bool {
 	name := filepath.Base(k.Path)
 	ext := strings.TrimRight(filepath.Ext(name), "0123456789-")
@@ -28,8 +28,9 @@ func (k VanishedFile) IsTemporary() bool {
 	return byEditor || bySed || hasTemporaryExt || strings.Contains(name, ".tmp")
 }
 
-// keepVanished sets man.Kept to the files that the previous manifest listed or kept, and that man lacks. It leaves out
-// files that are allowed to vanish: those below mayMiss or below an additional root.
+// keepVanished sets man.Kept to the files that have disappeared on the master: those that the previous manifest listed
+// or kept, and that man lacks. A standby keeps them for KeepVanished, because it may have the only copy of a key. Files
+// that are allowed to disappear are left out: those below mayMiss or below previous.More.
 func (man *Manifest) keepVanished(previous *Manifest, mayMiss []string, now time.Time) {
 	man.Kept = nil
 	if previous == nil {
@@ -69,7 +70,8 @@ func (man *Manifest) keepIfVanished(file VanishedFile, kinds map[string]string, 
 	man.Kept = append(man.Kept, file)
 }
 
-// hasExpiredKept reports whether any vanished file has been kept for KeepVanished.
+// hasExpiredKept reports whether any file that disappeared on the master has been kept for KeepVanished, and is now due
+// for removal.
 func (man *Manifest) hasExpiredKept(now time.Time) bool {
 	for _, k := range man.Kept {
 		if now.Sub(k.Since) >= KeepVanished {

@@ -64,7 +64,8 @@ func (s *Scanner) Run(ctx context.Context) error {
 	}
 }
 
-// listedRoots returns the roots of the last listing.
+// listedRoots returns the identity's top-level paths as of the last listing, or the configured ones before the first
+// listing.
 func (s *Scanner) listedRoots() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

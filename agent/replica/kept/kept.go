@@ -115,8 +115,8 @@ func ListUpTo(path string, term uint64) ([]Datastore, error) {
 	return slices.DeleteFunc(list, func(d Datastore) bool { return term > 0 && d.Term > term }), err
 }
 
-// Prune removes the datastores that were set aside from path and are neither kept (see keepTerms) nor pinned. term is
-// the current term.
+// Prune frees disk space by removing old datastores that were set aside from path. toRemove chooses them, by their
+// terms and by the size limit keepBytes. A datastore that [Pin] protects stays. term is the current term.
 func Prune(path string, term uint64) error {
 	list, err := ListUpTo(path, term)
 	if err != nil {
@@ -126,7 +126,7 @@ func Prune(path string, term uint64) error {
 		if isPinned(store.Path) {
 			continue
 		}
-		for _, suffix := range []string{"-shm", "-wal", ""} {
+		for _, suffix := range []string{"-shm", "-wal", ""} { // SQLite's side files, and then the datastore itself
 			if err := os.RemoveAll(store.Path + suffix); err != nil {
 				return fmt.Errorf("remove a datastore that was set aside: %w", err)
 			}

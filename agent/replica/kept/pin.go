@@ -23,7 +23,7 @@ func Pin(path string, note []byte) error {
 	return durable.Replace(path+pinSuffix, note, 0o600)
 }
 
-// Unpin undoes Pin.
+// Unpin undoes [Pin], so that [Prune] may remove the datastore again.
 func Unpin(path string) error {
 	if !isPinned(path) {
 		return nil
@@ -37,8 +37,8 @@ func PinNote(path string) []byte {
 	return note
 }
 
-// isPinned reports whether a datastore is pinned. If that cannot be determined, it counts as pinned, so that it is not
-// removed.
+// isPinned reports whether [Pin] protects a datastore from removal. If that cannot be determined, it reports true, so
+// that the datastore stays.
 func isPinned(path string) bool {
 	_, err := os.Lstat(path + pinSuffix)
 	return !errors.Is(err, os.ErrNotExist)

@@ -49,7 +49,7 @@ func Aside(ctx context.Context, path string, term uint64) (string, error) {
 		return asidePath, nil
 	case err != nil:
 		return "", fmt.Errorf("set %s aside: %w", path, err)
-	case installedFor(ctx, path, term):
+	case wasInstalledForTerm(ctx, path, term):
 		return asidePath, nil
 	default:
 		asidePath = kept.Name(path, term, sequence)

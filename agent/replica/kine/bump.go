@@ -71,7 +71,7 @@ func BumpAfterCut(ctx context.Context, path string, term uint64, boot string) (B
 	if boot == "" {
 		return Bumped{}, fmt.Errorf("jump the revision in %s: the kernel's boot ID is unknown", path)
 	}
-	if offCutJump {
+	if offCutJump { // true only in tests
 		return Bumped{}, nil
 	}
 	bumped, err := jumpRevisions(ctx, path, jumpCause{term, boot}, powerCutGap)
@@ -90,8 +90,9 @@ type jumpCause struct {
 // errNoMark means that kine's first start, or the first copy, was interrupted.
 var errNoMark = errors.New("it has no row " + revlog.CompactKey + ": the replica is incomplete")
 
-// jumpRevisions implements Bump and BumpAfterCut: it opens the database, calls compactAndJump, and returns when the
-// result is on disk.
+// jumpRevisions makes the revisions of a stopped kine jump ahead by gap, so that none that a client has seen is used
+// again. It implements Bump and BumpAfterCut: it opens the database, calls compactAndJump, and returns when the result
+// is on disk.
 func jumpRevisions(ctx context.Context, path string, why jumpCause, gap int64) (Bumped, error) {
 	var bumped Bumped
 	fail := func(err error) (Bumped, error) { return bumped, fmt.Errorf("jump the revision in %s: %w", path, err) }
@@ -112,8 +113,9 @@ func jumpRevisions(ctx context.Context, path string, why jumpCause, gap int64) (
 	if err := closeWithoutWAL(ctx, path, db); err != nil {
 		return fail(err)
 	}
-	// Closing has deleted the WAL or the rollback journal, and a power cut could bring that file back. A WAL is harmless,
-	// because the database has all its content. A journal would undo the jump, so its deletion has to be synced.
+	// Closing has deleted the WAL or the rollback journal, and a power cut could bring that file back. A WAL is
+	// harmless, because the database has all its content. A journal would undo the jump, so its deletion has to be
+	// synced.
 	if walMode {
 		return bumped, nil
 	}
@@ -123,8 +125,9 @@ func jumpRevisions(ctx context.Context, path string, why jumpCause, gap int64) (
 	return bumped, nil
 }
 
-// compactAndJump compacts the log and writes the jump. If the notes show a jump for the same cause, it only returns
-// the last jump. If the compaction fails, it jumps without one, unless a later call can continue the compaction.
+// compactAndJump compacts kine's log, and then makes its revisions jump ahead by gap. If relevo's notes in the database
+// show that it has already jumped for this promotion or boot, it only returns the last jump. If the compaction fails,
+// it jumps without one, unless a later call can continue the compaction.
 func compactAndJump(ctx context.Context, db *sql.DB, why jumpCause, gap int64) (Bumped, error) {
 	notes, err := readNotes(ctx, db)
 	if err != nil {
@@ -144,21 +147,21 @@ func compactAndJump(ctx context.Context, db *sql.DB, why jumpCause, gap int64) (
 	if err != nil {
 		return Bumped{}, err
 	}
-	if len(marks.Compacts) == 0 {
+	if len(marks.CompactRows) == 0 {
 		return Bumped{}, errNoMark
 	}
 	// Clients may have seen any revision up to here. The newest rows may have been tombstones that
 	// were compacted away.
-	from := max(marks.Head, marks.Seq, marks.Compact)
-	to := max(from, notes.Floor) + gap
-	if offFloor {
+	from := max(marks.Head, marks.HighestUsedID, marks.Compact)
+	to := max(from, notes.Floor) + gap // clients of a restored backup may have seen revisions up to Floor
+	if offFloor {                      // true only in tests
 		to = from + gap
 	}
 	notes.Bumped = why.term
 	notes.Boot = why.boot
 	notes.Forks = revlog.AddFork(notes.Forks, revlog.Fork{Term: why.term, From: from, Gap: to})
 	bumped := Bumped{From: from, To: to}
-	if !offCompactMark {
+	if !offCompactMark { // offCompactMark is true only in tests
 		err = compactStopped(ctx, db, marks)
 		if err == nil {
 			err = writeJump(ctx, db, to, notes, true)
@@ -171,8 +174,9 @@ func compactAndJump(ctx context.Context, db *sql.DB, why jumpCause, gap int64) (
 	return bumped, writeJump(ctx, db, to, notes, false)
 }
 
-// writeJump adds a gap row with the id to, and writes the notes, in one transaction. With moveMark it also compacts
-// up to just below that row. On a full disk it empties the WAL and tries once more.
+// writeJump makes to the newest revision, by inserting a placeholder row with that id, and stores relevo's notes in the
+// same transaction. With moveMark it also compacts up to just below that row. On a full disk it empties the WAL, which
+// frees space, and tries once more.
 func writeJump(ctx context.Context, db *sql.DB, to int64, notes revlog.Notes, moveMark bool) error {
 	write := func(tx *sql.Tx) error {
 		if moveMark {
@@ -184,6 +188,7 @@ func writeJump(ctx context.Context, db *sql.DB, to int64, notes revlog.Notes, mo
 				return err
 			}
 		}
+		// Only a replica that still follows a master needs the record of the rows that it has compacted itself.
 		if _, err := tx.ExecContext(ctx, `DROP TABLE IF EXISTS `+compactedTable); err != nil {
 			return err
 		}

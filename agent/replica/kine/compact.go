@@ -59,7 +59,7 @@ func stepEnd(ctx context.Context, q querier, mark, target int64, maxRows int) (i
 
 // compactRange deletes the rows that are obsolete between mark and upTo, and moves the compaction mark to upTo.
 func compactRange(ctx context.Context, tx *sql.Tx, mark, upTo int64) error {
-	if !offCompaction {
+	if !offCompaction { // offCompaction is true only in tests
 		if _, err := tx.ExecContext(ctx, `DELETE FROM kine WHERE id IN (`+obsoleteQuery+`)`, mark, upTo); err != nil {
 			return fmt.Errorf("compact up to revision %d: %w", upTo, err)
 		}
@@ -68,9 +68,12 @@ func compactRange(ctx context.Context, tx *sql.Tx, mark, upTo int64) error {
 	return err
 }
 
-// compactStopped removes the leftovers of a datastore whose kine is stopped, and then compacts all but the newest
-// row, which stays because its id is the datastore's revision. Each step is a transaction that kine could have made,
-// so the work can end anywhere. On a full disk the steps get smaller. See also ErrUnfinished.
+// compactStopped compacts a datastore whose kine is stopped. It first removes the obsolete rows that releases up to 7
+// have left below the compaction mark (the leftovers). It then compacts all but the newest row, which stays because its
+// id is the datastore's revision.
+//
+// Each step is a transaction that kine could have made, so the work can end anywhere. On a full disk the steps get
+// smaller. After half of ctx's time it returns ErrUnfinished, and the next call continues.
 func compactStopped(ctx context.Context, db *sql.DB, marks revlog.Marks) error {
 	deadline, hasDeadline := ctx.Deadline()
 	halfTime := time.Now().Add(time.Until(deadline) / 2)
@@ -119,7 +122,8 @@ func compactStopped(ctx context.Context, db *sql.DB, marks revlog.Marks) error {
 	return nil
 }
 
-// emptyWAL calls checkpoint, and also reports whether the WAL had committed pages.
+// emptyWAL moves the WAL's content into the database and truncates the WAL. It also reports whether the WAL had
+// committed pages, which a passive checkpoint tells beforehand.
 func emptyWAL(ctx context.Context, q querier) (hadPages bool, err error) {
 	var busy, pages, moved int64
 	if err := q.QueryRowContext(ctx, "PRAGMA wal_checkpoint(PASSIVE)").Scan(&busy, &pages, &moved); err != nil {

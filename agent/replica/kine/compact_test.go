@@ -183,7 +183,7 @@ func TestCompactedCopyFindsHoles(t *testing.T) {
 	noError(t, err)
 	defer c.Close(ctx)
 	pull(t, r, c)
-	noError(t, errors.Join(c.Index(ctx), c.SetNotes(ctx, revlog.Notes{Complete: true}), c.Commit(ctx)))
+	noError(t, errors.Join(c.CreateMissingIndexes(ctx), c.SetNotes(ctx, revlog.Notes{Complete: true}), c.Commit(ctx)))
 	for c.CompactionDue() {
 		noError(t, c.Compact(ctx))
 	}
@@ -192,8 +192,8 @@ func TestCompactedCopyFindsHoles(t *testing.T) {
 	w.Compact(stepRows)
 	list, _, err := r.Survivors(ctx, 0, stepRows, stepRows, 100)
 	noError(t, err)
-	_, err = c.Retain(ctx, 0, stepRows, list)
-	noError(t, errors.Join(err, c.Mark(ctx, []revlog.CompactRow{{ID: 1, Revision: stepRows}}, 0), c.Commit(ctx)))
+	_, err = c.RepeatCompaction(ctx, 0, stepRows, list)
+	noError(t, errors.Join(err, c.SetCompactionMark(ctx, []revlog.CompactRow{{ID: 1, Revision: stepRows}}, 0), c.Commit(ctx)))
 	direct := kinetest.New(t, c.path, false)
 	if mark := direct.Int(`SELECT prev_revision FROM kine WHERE id = 1`); mark != 2*stepRows {
 		t.Errorf("the replica's mark is at %d", mark)
@@ -202,7 +202,7 @@ func TestCompactedCopyFindsHoles(t *testing.T) {
 		t.Errorf("the replica remembers %d ids, for %d survivors", n, len(list))
 	}
 	direct.Exec(`DELETE FROM kine WHERE name = '/registry/health'`)
-	if _, err = c.Retain(ctx, 0, stepRows, list); !errors.Is(err, revlog.ErrMismatch) {
+	if _, err = c.RepeatCompaction(ctx, 0, stepRows, list); !errors.Is(err, revlog.ErrMismatch) {
 		t.Errorf("a missing object went unnoticed: %v", err)
 	}
 }

@@ -34,7 +34,7 @@ func wire(t testing.TB, r *Reader, bytes *int) revlog.Ask {
 		if err := json.Unmarshal(question, &got); err != nil {
 			t.Error(err)
 		}
-		reply, err := r.Answer(ctx, got)
+		reply, err := r.AnswerChecksumQuery(ctx, got)
 		if err != nil {
 			return revlog.Reply{}, err
 		}
@@ -52,7 +52,7 @@ func wire(t testing.TB, r *Reader, bytes *int) revlog.Ask {
 }
 
 // seen returns the rows that both sides must have, by revision, worked out in another way than
-// Answer's.
+// AnswerChecksumQuery's.
 func seen(t testing.TB, path string, at, upTo int64) map[int64]string {
 	t.Helper()
 	out, newest := map[int64]string{}, map[string]int64{}
@@ -113,7 +113,7 @@ func TestCompareRandom(t *testing.T) {
 		}
 		copied := mustReader(t, path)
 		bytes := 0
-		got, err := revlog.Compare(t.Context(), copied.Answer, wire(t, src, &bytes), 1000)
+		got, err := revlog.Compare(t.Context(), copied.AnswerChecksumQuery, wire(t, src, &bytes), 1000)
 		if errors.Is(err, revlog.ErrBehind) {
 			behind++
 			continue
@@ -143,7 +143,7 @@ func TestCompareRandom(t *testing.T) {
 		}
 		want := diff(seen(t, path, got.At, got.UpTo), seen(t, w.Path, got.At, got.UpTo))
 		tampered += len(want)
-		got, err = revlog.Compare(t.Context(), copied.Answer, wire(t, src, &bytes), 1000)
+		got, err = revlog.Compare(t.Context(), copied.AnswerChecksumQuery, wire(t, src, &bytes), 1000)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -194,12 +194,12 @@ func TestComparePromotion(t *testing.T) {
 		t.Fatal(err)
 	}
 	follower := mustReader(t, second)
-	if got, err := revlog.Compare(t.Context(), follower.Answer, promoted.Answer, 5); !errors.Is(err, revlog.ErrBehind) {
+	if got, err := revlog.Compare(t.Context(), follower.AnswerChecksumQuery, promoted.AnswerChecksumQuery, 5); !errors.Is(err, revlog.ErrBehind) {
 		t.Fatalf("a copy before the jump: %+v, %v", got, err)
 	}
 	pull(t, promoted, c)
 	defer c.Close(t.Context())
-	if got, err := revlog.Compare(t.Context(), follower.Answer, promoted.Answer, 5); err != nil || !got.Equal() || got.Rows != 11 {
+	if got, err := revlog.Compare(t.Context(), follower.AnswerChecksumQuery, promoted.AnswerChecksumQuery, 5); err != nil || !got.Equal() || got.Rows != 11 {
 		t.Fatalf("a copy after the jump: %+v, %v", got, err)
 	}
 }
@@ -224,7 +224,7 @@ func TestCompareIsCheap(t *testing.T) {
 	b := kinetest.New(t, filepath.Join(dir, "b.db"), false)
 	b.Exec(`UPDATE kine SET value='y' WHERE id=2345`)
 	bytes := 0
-	got, err := revlog.Compare(t.Context(), mustReader(t, a.Path).Answer, wire(t, mustReader(t, b.Path), &bytes), 10)
+	got, err := revlog.Compare(t.Context(), mustReader(t, a.Path).AnswerChecksumQuery, wire(t, mustReader(t, b.Path), &bytes), 10)
 	if err != nil || !slices.Equal(got.Differences, []revlog.Difference{{Revision: 2345, Name: "/registry/pods/default/p2342", Where: revlog.Differs}}) || got.Rows != 4001 {
 		t.Fatalf("%+v, %v", got, err)
 	}
@@ -232,7 +232,7 @@ func TestCompareIsCheap(t *testing.T) {
 		t.Fatalf("%d queries, %d bytes", got.Queries, bytes)
 	}
 	b.Exec(`UPDATE kine SET lease=9`)
-	if got, err = revlog.Compare(t.Context(), mustReader(t, a.Path).Answer, wire(t, mustReader(t, b.Path), &bytes), 10); err != nil || len(got.Differences) != 10 || !got.More || got.Differences[9].Revision != 11 {
+	if got, err = revlog.Compare(t.Context(), mustReader(t, a.Path).AnswerChecksumQuery, wire(t, mustReader(t, b.Path), &bytes), 10); err != nil || len(got.Differences) != 10 || !got.More || got.Differences[9].Revision != 11 {
 		t.Fatalf("all differ: %+v, %v", got, err)
 	}
 }
@@ -248,14 +248,14 @@ func TestCompareMoved(t *testing.T) {
 	// query.
 	answered := make(chan struct{}, 1)
 	here := func(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
-		reply, err := r.Answer(ctx, q)
+		reply, err := r.AnswerChecksumQuery(ctx, q)
 		if q == (revlog.Query{}) {
 			answered <- struct{}{}
 		}
 		return reply, err
 	}
 	moving := func(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
-		reply, err := r.Answer(ctx, q)
+		reply, err := r.AnswerChecksumQuery(ctx, q)
 		if q == (revlog.Query{}) {
 			<-answered
 			if times > 0 {
@@ -295,19 +295,19 @@ func TestCompareFails(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			there := func(context.Context, revlog.Query) (revlog.Reply, error) { return tt.reply, tt.err }
-			if got, err := revlog.Compare(t.Context(), r.Answer, there, 5); !errors.Is(err, tt.want) {
+			if got, err := revlog.Compare(t.Context(), r.AnswerChecksumQuery, there, 5); !errors.Is(err, tt.want) {
 				t.Fatalf("%+v, %v", got, err)
 			}
 		})
 	}
 	for _, q := range []revlog.Query{{At: -1}, {UpTo: 3, Parts: revlog.MaxParts + 1}, {After: 4, UpTo: 3}, {Parts: -1}} {
-		if _, err := r.Answer(t.Context(), q); err == nil {
+		if _, err := r.AnswerChecksumQuery(t.Context(), q); err == nil {
 			t.Errorf("%+v was answered", q)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := revlog.Compare(ctx, r.Answer, r.Answer, 5); !errors.Is(err, context.Canceled) {
+	if _, err := revlog.Compare(ctx, r.AnswerChecksumQuery, r.AnswerChecksumQuery, 5); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
 }
@@ -352,7 +352,7 @@ func FuzzCompare(f *testing.F) {
 			return out, nil
 		}
 		const limit = 3
-		got, err := revlog.Compare(t.Context(), r.Answer, there, limit)
+		got, err := revlog.Compare(t.Context(), r.AnswerChecksumQuery, there, limit)
 		if len(got.Differences) > limit || queries > maxRestarts*(1+maxDepth*(limit+1)) {
 			t.Fatalf("%d differences, %d queries, %v", len(got.Differences), queries, err)
 		}
@@ -369,7 +369,7 @@ func BenchmarkAnswer(b *testing.B) {
 	b.ReportAllocs()
 	b.SetBytes(5000 * 1000)
 	for b.Loop() {
-		if _, err := r.Answer(b.Context(), revlog.Query{UpTo: w.Head(), Parts: fanOut}); err != nil {
+		if _, err := r.AnswerChecksumQuery(b.Context(), revlog.Query{UpTo: w.Head(), Parts: fanOut}); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 // Copy is a standby's replica of kine's table, and the only writer of that file. Only one goroutine may use it.
 //
-// It writes as little as possible, to spare SD cards. Apply, Retain and Mark work in one open transaction, which
+// It writes as little as possible, to spare SD cards. All changes go into one open transaction, which
 // Commit ends. The longer the transaction is open, the fewer pages are written: a single row touches a dozen pages,
 // and so do a hundred rows of the same objects. Commit appends the pages to the WAL and syncs it. When the WAL has
 // walPages pages, SQLite writes each of them into the database once. A kill or a power cut leaves the file
@@ -82,21 +82,22 @@ func (c *Copy) Check(ctx context.Context) error { return checkIntegrity(ctx, c.d
 // Revision returns the highest id in the replica, including rows that are not committed yet.
 func (c *Copy) Revision() int64 { return c.head }
 
-// Notes returns the replica's notes, including a change that waits for Commit.
+// Notes returns what relevo has noted in the replica, such as its cluster and term, including a change that waits for
+// Commit.
 func (c *Copy) Notes() revlog.Notes { return c.notes }
 
-// Dirty returns the size in bytes of the rows that wait for Commit.
-func (c *Copy) Dirty() int64 { return c.pendingBytes }
+// PendingBytes returns the size in bytes of the rows that wait for Commit.
+func (c *Copy) PendingBytes() int64 { return c.pendingBytes }
 
 // WriteErr returns the last error that made the replica drop uncommitted rows, such as a full disk. It is nil if
 // every row since OpenCopy is committed, or waits for Commit.
 func (c *Copy) WriteErr() error { return c.writeErr }
 
-// Pending reports whether anything waits for Commit.
-func (c *Copy) Pending() bool { return c.tx != nil }
+// HasPendingChanges reports whether anything waits for Commit.
+func (c *Copy) HasPendingChanges() bool { return c.tx != nil }
 
-// Accepts returns ErrSchema if the schema that the master sent has an unknown column type or index.
-func (c *Copy) Accepts(schema revlog.Schema) error {
+// CheckSchema returns ErrSchema if the schema that the master sent has an unknown column type or index.
+func (c *Copy) CheckSchema(schema revlog.Schema) error {
 	if schema.NameType != "TEXT" && schema.NameType != "INTEGER" {
 		return fmt.Errorf("%w: column name has type %q", ErrSchema, schema.NameType)
 	}
@@ -109,25 +110,25 @@ func (c *Copy) Accepts(schema revlog.Schema) error {
 }
 
 // Begin starts the replication of a datastore with the given schema, and creates the table if it is missing. A new
-// replica gets its indexes only from Index, at the end of the first copy. That takes a fraction of the time and of
-// the writes, because rows arrive in the order of their ids and not of their names.
+// replica gets its indexes only from CreateMissingIndexes, at the end of the first copy. That takes a fraction of the
+// time and of the writes, because rows arrive in the order of their ids and not of their names.
 func (c *Copy) Begin(ctx context.Context, schema revlog.Schema) error {
-	if err := c.Accepts(schema); err != nil {
+	if err := c.CheckSchema(schema); err != nil {
 		return err
 	}
 	c.masterSchema = schema
 	if c.schema.NameType != "" {
 		if c.notes.Complete { // the master's kine may have added indexes
-			return c.Index(ctx)
+			return c.CreateMissingIndexes(ctx)
 		}
 		return nil
 	}
 	return c.changeSchema(ctx, createTableStatement(schema))
 }
 
-// Index creates those of the master's indexes that the replica lacks. The error is revlog.ErrMismatch if the rows
-// violate a unique index.
-func (c *Copy) Index(ctx context.Context) error {
+// CreateMissingIndexes creates those of the master's indexes that the replica lacks. The error is revlog.ErrMismatch if
+// the rows violate a unique index.
+func (c *Copy) CreateMissingIndexes(ctx context.Context) error {
 	var statements []string
 	for _, name := range c.masterSchema.Indexes {
 		if !slices.Contains(c.schema.Indexes, name) {
@@ -157,7 +158,8 @@ func (c *Copy) changeSchema(ctx context.Context, statements ...string) error {
 	})
 }
 
-// SetNotes writes the notes into the open transaction, if they changed.
+// SetNotes writes relevo's notes about the replica, such as its cluster and term, into the open transaction, if they
+// changed.
 func (c *Copy) SetNotes(ctx context.Context, notes revlog.Notes) error {
 	ctx = context.WithoutCancel(ctx)
 	if notes.Equal(&c.notes) {
@@ -175,11 +177,11 @@ func (c *Copy) SetNotes(ctx context.Context, notes revlog.Notes) error {
 // Apply adds rows, which must come in the order of their ids.
 //
 // It uses REPLACE, which matters once there are indexes. If a new row has the (name, prev_revision) of an old one,
-// the master has compacted the old one away, since its index is unique too. The list of survivors that says so has
+// the master has compacted the old one away, since its index is unique too. The news of that compaction has
 // just not arrived yet.
 //
-// The end of ctx does not interrupt Apply, Retain, Mark and SetNotes: after an interrupted statement, SQLite rolls
-// back the whole transaction, with all uncommitted rows.
+// The end of ctx does not interrupt Apply, RepeatCompaction, SetCompactionMark and SetNotes: after an interrupted
+// statement, SQLite rolls back the whole transaction, with all uncommitted rows.
 func (c *Copy) Apply(ctx context.Context, rows []revlog.Row) error {
 	ctx = context.WithoutCancel(ctx)
 	return c.inTx(ctx, func(*sql.Tx) error {
@@ -198,11 +200,13 @@ func (c *Copy) Apply(ctx context.Context, rows []revlog.Row) error {
 	})
 }
 
-// Retain repeats the master's compaction for after < id <= upTo: it deletes the rows in that range that are not in
-// the list of survivors, and returns their number. The error is revlog.ErrMismatch if a survivor is missing from the
-// replica or differs. Missing gap rows are the exception: kine may write one after the replica has passed its id, and
-// Retain creates it from the id alone.
-func (c *Copy) Retain(ctx context.Context, after, upTo int64, list []revlog.Survivor) (deleted int, err error) {
+// RepeatCompaction repeats the master's compaction for after < id <= upTo. list has the rows that the master still has
+// in that range (the survivors). It deletes the other rows, and returns their number.
+//
+// The error is revlog.ErrMismatch if a listed row is missing from the replica or differs. The placeholders with which
+// kine fills an unused id (see gapRow) are the exception: kine may write one after the replica has passed its id, so it
+// is created here from the id alone.
+func (c *Copy) RepeatCompaction(ctx context.Context, after, upTo int64, list []revlog.Survivor) (deleted int, err error) {
 	ctx = context.WithoutCancel(ctx)
 	err = c.inTx(ctx, func(tx *sql.Tx) error {
 		list, err := withoutCompacted(ctx, tx, after, upTo, list)
@@ -237,21 +241,22 @@ func (c *Copy) Retain(ctx context.Context, after, upTo int64, list []revlog.Surv
 	return deleted, err
 }
 
-// compareSurvivors compares the replica's rows in a range with the master's list of survivors; both are ordered by
-// id. It returns the ids of the rows to delete, and of the gap rows to create.
+// compareSurvivors compares the replica's rows in a range with the list of the rows that the master's compaction has
+// left there (the survivors); both are ordered by id. It returns the ids of the rows that the master no longer has, and
+// the ids at which the replica lacks one of kine's placeholder rows (see gapRow). Any other difference is an error.
 func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int64, list []revlog.Survivor) (obsolete, gaps []int64, err error) {
 	rows, err := tx.QueryContext(ctx, `SELECT `+metaColumns+` FROM kine WHERE id > ? AND id <= ? ORDER BY id`, after, upTo)
 	if err != nil {
 		return nil, nil, fmt.Errorf("compare the replica: %w", err)
 	}
 	defer rows.Close()
-	// handleMissing deals with a survivor that the replica lacks, which is acceptable only for a gap row. here describes
-	// what the replica has at that id.
+	// handleMissing deals with a survivor that the replica lacks, which is acceptable only for a gap row. here
+	// describes what the replica has at that id.
 	handleMissing := func(survivor revlog.Survivor, here string) error {
-		if survivor.Meta == revlog.NoMeta { // not ErrMismatch: a damaged master could not supply a new replica
+		if survivor.MetaChecksum == revlog.UnknownChecksum { // not ErrMismatch: a damaged master could not supply a new replica
 			return fmt.Errorf("the replica lacks revision %d, and the master's datastore is damaged", survivor.ID)
 		}
-		if gap := gapRow(survivor.ID); gap.MetaChecksum() != survivor.Meta {
+		if gap := gapRow(survivor.ID); gap.MetaChecksum() != survivor.MetaChecksum {
 			return fmt.Errorf("%w: revision %d, here: %s", revlog.ErrMismatch, survivor.ID, here)
 		}
 		gaps = append(gaps, survivor.ID)
@@ -272,7 +277,7 @@ func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int
 			obsolete = append(obsolete, row.ID)
 			continue
 		}
-		if list[i].Meta != row.MetaChecksum() && list[i].Meta != revlog.NoMeta {
+		if list[i].MetaChecksum != row.MetaChecksum() && list[i].MetaChecksum != revlog.UnknownChecksum {
 			if err := handleMissing(list[i], row.Name); err != nil {
 				return nil, nil, err
 			}
@@ -290,9 +295,10 @@ func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int
 	return obsolete, gaps, nil
 }
 
-// Mark records how far the master's log is compacted, and seq, the highest id that the master has used. Call it after
-// Retain has covered all revisions up to the mark. The replica's mark never moves back.
-func (c *Copy) Mark(ctx context.Context, compacts []revlog.CompactRow, seq int64) error {
+// SetCompactionMark records how far the master's log is compacted. compacts are the master's compact_rev_key rows, in
+// which kine stores that revision, and seq is the highest id that the master has used. Call it after RepeatCompaction
+// has covered all revisions up to the mark. The replica's mark never moves back.
+func (c *Copy) SetCompactionMark(ctx context.Context, compacts []revlog.CompactRow, seq int64) error {
 	ctx = context.WithoutCancel(ctx)
 	q := querier(c.db)
 	if c.tx != nil {
@@ -307,10 +313,10 @@ func (c *Copy) Mark(ctx context.Context, compacts []revlog.CompactRow, seq int64
 		c.mark = max(c.mark, row.Revision)
 	}
 	if stored.Compact > c.mark { // the replica has compacted itself ahead of the master, see Compact
-		compacts = stored.Compacts
+		compacts = stored.CompactRows
 		c.mark = stored.Compact
 	}
-	if slices.Equal(stored.Compacts, compacts) && stored.Seq >= seq {
+	if slices.Equal(stored.CompactRows, compacts) && stored.HighestUsedID >= seq {
 		return nil // an unchanged mark costs no write
 	}
 	return c.inTx(ctx, func(tx *sql.Tx) error {
@@ -319,7 +325,7 @@ func (c *Copy) Mark(ctx context.Context, compacts []revlog.CompactRow, seq int64
 				return fmt.Errorf("write the compaction mark: %w", err)
 			}
 		}
-		for _, row := range stored.Compacts { // a bug of old kines left a second row, which the master's kine has now removed
+		for _, row := range stored.CompactRows { // a bug of old kines left a second row, which the master's kine has now removed
 			if !slices.ContainsFunc(compacts, func(x revlog.CompactRow) bool { return x.ID == row.ID }) {
 				if _, err := tx.ExecContext(ctx, `DELETE FROM kine WHERE id = ? AND name = ?`, row.ID, revlog.CompactKey); err != nil {
 					return fmt.Errorf("write the compaction mark: %w", err)
@@ -331,24 +337,24 @@ func (c *Copy) Mark(ctx context.Context, compacts []revlog.CompactRow, seq int64
 	})
 }
 
-// CheckAnchor returns revlog.ErrMismatch unless the replica has a row with the id and the checksum of the master's
-// anchor.
-func (c *Copy) CheckAnchor(ctx context.Context, a revlog.Anchor) error {
+// CheckAnchor tests whether the replica has the master's history. The anchor is the id and checksum of one of the
+// master's rows. The error is revlog.ErrMismatch unless the replica has the same row.
+func (c *Copy) CheckAnchor(ctx context.Context, anchor revlog.Anchor) error {
 	q := querier(c.db)
 	if c.tx != nil {
 		q = c.tx
 	}
-	row, err := scanRow(q.QueryRowContext(ctx, `SELECT `+selectColumns+` FROM kine WHERE id = ?`, a.ID))
+	row, err := scanRow(q.QueryRowContext(ctx, `SELECT `+selectColumns+` FROM kine WHERE id = ?`, anchor.ID))
 	if errors.Is(err, sql.ErrNoRows) {
 		// kine may have filled a gap at this id after the replica had passed it.
-		row = gapRow(a.ID)
+		row = gapRow(anchor.ID)
 		err = nil
 	}
 	if err != nil {
 		return fmt.Errorf("compare the replica with the master: %w", err)
 	}
-	if row.Sum() != a.Sum {
-		return fmt.Errorf("%w: revision %d", revlog.ErrMismatch, a.ID)
+	if row.Sum() != anchor.Sum {
+		return fmt.Errorf("%w: revision %d", revlog.ErrMismatch, anchor.ID)
 	}
 	return nil
 }

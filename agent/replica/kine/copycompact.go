@@ -20,13 +20,15 @@ const compactedTable = "relevo_compacted"
 // diff-lost` reads that history.
 const keptRevisions = 1000
 
-// CompactionDue reports whether the replica is complete, and has at least a full step to compact beyond
-// keptRevisions.
+// CompactionDue reports whether Compact should be called: the replica is complete, and its uncompacted history exceeds
+// the keptRevisions that it retains by at least the stepRows of one call.
 func (c *Copy) CompactionDue() bool {
-	return c.notes.Complete && c.head-c.mark >= keptRevisions+stepRows && !offCompaction
+	return c.notes.Complete && c.head-c.mark >= keptRevisions+stepRows && !offCompaction // offCompaction is true only in tests
 }
 
-// Compact does one step of a compaction. It has its own transaction, so a failure loses no row. Call it after Commit.
+// Compact deletes one batch of old versions from the replica, ahead of the master's own compaction, so that a promotion
+// has less to do. It records their ids in compactedTable, because the master still has these rows, and their absence
+// would otherwise count as a mismatch. It has its own transaction, so a failure loses no row. Call it after Commit.
 func (c *Copy) Compact(ctx context.Context) error {
 	var end int64
 	ctx = context.WithoutCancel(ctx) // database/sql would drop an interrupted connection
@@ -49,8 +51,9 @@ func (c *Copy) Compact(ctx context.Context) error {
 	return nil
 }
 
-// withoutCompacted returns the master's list of survivors of a range, minus the rows that the replica has compacted
-// itself. It also removes the ids from compactedTable that the master no longer lists.
+// withoutCompacted takes the list of the rows that the master still has in a range, and returns it without the rows
+// that the replica has already compacted by itself, whose ids are in compactedTable. It also removes the ids from that
+// table that the master no longer lists.
 func withoutCompacted(ctx context.Context, tx *sql.Tx, after, upTo int64, list []revlog.Survivor) ([]revlog.Survivor, error) {
 	if exists, err := inSchema(ctx, tx, compactedTable); !exists {
 		return list, err

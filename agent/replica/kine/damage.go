@@ -25,7 +25,7 @@ func FindDamage(ctx context.Context, path string, full bool) error {
 	} else if err != nil {
 		return err
 	}
-	if err := checkIntegrity(ctx, db, path, full); err != nil || full {
+	if err := checkIntegrity(ctx, db, path, full); err != nil || full { // the full check includes checkValues
 		return err
 	}
 	defer startPrefetching(path)()
@@ -65,7 +65,7 @@ func inSchema(ctx context.Context, q querier, name string) (has bool, err error)
 // range. At a garbled id, SQLite ends a scan or skips rows without an error, and a standby would take the missing
 // rows for compacted.
 func checkRange(ctx context.Context, q querier, after, upTo int64) error {
-	if has, err := inSchema(ctx, q, "kine_id_deleted_index"); !has || offRange {
+	if has, err := inSchema(ctx, q, "kine_id_deleted_index"); !has || offRange { // offRange is true only in tests
 		return err
 	}
 	var equal bool
@@ -119,8 +119,8 @@ func scanErrorAsDamage(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", revlog.ErrDamaged, err)
 }
 
-// SurvivorIDs replaces Survivors if the table is damaged. It reads the ids from two indexes, which have to agree, and
-// returns revlog.NoMeta as each checksum.
+// SurvivorIDs lists the rows of a range that a compaction has left, like Survivors, but works if the table is damaged.
+// It reads only the ids, from two indexes that have to agree, and returns revlog.UnknownChecksum for each.
 func (r *Reader) SurvivorIDs(ctx context.Context, after, upTo, compact int64, limit int) (list []revlog.Survivor, done bool, err error) {
 	err = r.inReadTx(ctx, func(tx *sql.Tx) error {
 		marks, err := readMarks(ctx, tx)
@@ -146,7 +146,7 @@ func (r *Reader) SurvivorIDs(ctx context.Context, after, upTo, compact int64, li
 func indexedIDs(ctx context.Context, q querier, index string, after, upTo int64, limit int) (list []revlog.Survivor, err error) {
 	ids, err := queryIDs(ctx, q, `SELECT id FROM kine INDEXED BY `+index+` WHERE id > ? AND id <= ? ORDER BY id LIMIT ?`, after, upTo, limit)
 	for _, id := range ids {
-		list = append(list, revlog.Survivor{ID: id, Meta: revlog.NoMeta})
+		list = append(list, revlog.Survivor{ID: id, MetaChecksum: revlog.UnknownChecksum})
 	}
 	return list, err
 }

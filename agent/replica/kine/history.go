@@ -81,7 +81,7 @@ func (r *Reader) Value(ctx context.Context, _ string, revision int64) (value []b
 	return value, err
 }
 
-// Position returns the newest revision, the compaction mark and the notes.
+// Position returns the newest revision, the compaction mark, and relevo's notes about the database.
 func (r *Reader) Position(ctx context.Context) (p revlog.Position, err error) {
 	err = r.inReadTx(ctx, func(tx *sql.Tx) error {
 		p, err = readPosition(ctx, tx)
@@ -90,6 +90,7 @@ func (r *Reader) Position(ctx context.Context) (p revlog.Position, err error) {
 	return p, err
 }
 
+// readPosition reads the newest revision, the compaction mark, and relevo's notes about the database.
 func readPosition(ctx context.Context, q querier) (p revlog.Position, err error) {
 	if p.Notes, err = readNotes(ctx, q); err != nil {
 		return p, err

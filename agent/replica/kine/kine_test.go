@@ -57,14 +57,14 @@ func pull(t testing.TB, r *Reader, c *Copy) {
 			if !done {
 				to = list[len(list)-1].ID
 			}
-			if _, err := c.Retain(ctx, after, to, list); err != nil {
+			if _, err := c.RepeatCompaction(ctx, after, to, list); err != nil {
 				t.Fatal(err)
 			}
 			after = to
 		}
 		m, err := r.Marks(ctx)
 		if err == nil {
-			err = c.Mark(ctx, m.Compacts, m.Seq)
+			err = c.SetCompactionMark(ctx, m.CompactRows, m.HighestUsedID)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -185,12 +185,12 @@ func TestReplacedFile(t *testing.T) {
 	dir := t.TempDir()
 	w := kinetest.New(t, filepath.Join(dir, "state.db"), false)
 	r := mustReader(t, w.Path)
-	if err := r.Current(); err != nil {
+	if err := r.CheckStillValid(); err != nil {
 		t.Fatal(err)
 	}
 	w.Exec(`VACUUM`)
 	w.Put("/after", "vacuum")
-	if err := r.Current(); err != nil {
+	if err := r.CheckStillValid(); err != nil {
 		t.Fatal("a VACUUM is not a replacement: ", err)
 	}
 	if b, err := r.Batch(t.Context(), 0); err != nil || b.Head != w.Head() {
@@ -200,7 +200,7 @@ func TestReplacedFile(t *testing.T) {
 	if err := os.Rename(other.Path, w.Path); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.Current(); err == nil {
+	if err := r.CheckStillValid(); err == nil {
 		t.Fatal("the replacement was not noticed")
 	}
 }
@@ -265,7 +265,7 @@ func sameLayout(t *testing.T, r *Reader) revlog.Schema {
 		t.Fatal(err)
 	}
 	defer c.Close(t.Context())
-	if err := errors.Join(c.Begin(t.Context(), s), c.Index(t.Context()), c.Commit(t.Context())); err != nil {
+	if err := errors.Join(c.Begin(t.Context(), s), c.CreateMissingIndexes(t.Context()), c.Commit(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := readSchema(t.Context(), c.db); err != nil || !reflect.DeepEqual(got, s) {

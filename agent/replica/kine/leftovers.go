@@ -31,14 +31,16 @@ const leftoverQuery = `SELECT name, id, CASE
 // tombstoneQuery selects the tombstones up to a revision. The "+" makes SQLite read a small index, and not the table.
 const tombstoneQuery = `SELECT id FROM kine WHERE deleted != 0 AND +id <= ?`
 
-// leftoversUpTo returns the highest revision that can be a leftover. That is never the newest row, although a
-// datastore that release 1 promoted can have its mark there.
+// leftoversUpTo returns the highest revision at which to look for obsolete rows that kine will never delete
+// (leftovers). That is the compaction mark, but never the newest row, although a datastore that release 1 promoted can
+// have its mark there.
 func leftoversUpTo(marks revlog.Marks) int64 { return min(marks.Compact, marks.Head-1) }
 
-// findOldVersions returns the ids of the leftovers whose key has a newer row. Those of deleted objects come first,
-// because these objects are about to come back. It reads in short transactions, so kine may run meanwhile.
+// findOldVersions returns the ids of the superseded rows that releases up to 7 have left below the compaction mark,
+// where kine never deletes them. Those of deleted objects come first: once kine compacts the tombstone, such a row
+// brings its object back. It reads in short transactions, so kine may run meanwhile.
 func findOldVersions(ctx context.Context, q querier, marks revlog.Marks) (ids []int64, err error) {
-	if offRepair {
+	if offRepair { // true only in tests
 		return nil, nil
 	}
 	scan := leftoverScan{upTo: leftoversUpTo(marks)}
@@ -53,11 +55,12 @@ func findOldVersions(ctx context.Context, q querier, marks revlog.Marks) (ids []
 	return append(scan.ofDeleted, scan.ofUpdated...), nil
 }
 
-// findLeftovers returns the ids of all leftovers, in the order in which to delete them. The tombstones come last,
-// because they hide the old versions.
+// findLeftovers returns the ids of all obsolete rows that releases up to 7 have left below the compaction mark, in the
+// order in which to delete them. The tombstones come last, because without its tombstone an old version would bring the
+// object back.
 func findLeftovers(ctx context.Context, q querier, marks revlog.Marks) ([]int64, error) {
 	oldVersions, err := findOldVersions(ctx, q, marks)
-	if err != nil || offRepair {
+	if err != nil || offRepair { // offRepair is true only in tests
 		return nil, err
 	}
 	tombstones, err := queryIDs(ctx, q, tombstoneQuery, leftoversUpTo(marks))
@@ -72,8 +75,8 @@ type leftoverScan struct {
 	ofDeleted, ofUpdated []int64
 }
 
-// next runs leftoverQuery for the next rows and collects the leftovers among them. more is false at the end of the
-// table.
+// next examines the next rows below the compaction mark, and collects the ids of the superseded ones that kine will
+// never delete, separately for deleted and for updated objects. more is false at the end of the table.
 func (s *leftoverScan) next(ctx context.Context, q querier) (more bool, err error) {
 	rows, err := q.QueryContext(ctx, leftoverQuery, s.lastName, s.lastID, s.upTo, maxRowsPerScan)
 	if err != nil {
@@ -113,12 +116,12 @@ func queryIDs(ctx context.Context, q querier, query string, args ...any) ([]int6
 	return ids, rows.Err()
 }
 
-// writeTurn is how long a repair holds the write lock, and how long it then leaves the lock to kine. It equals
+// writeLockTurn is how long a repair holds the write lock, and how long it then leaves the lock to kine. It equals
 // SQLite's longest pause between two attempts to get a lock.
-const writeTurn = 100 * time.Millisecond
+const writeLockTurn = 100 * time.Millisecond
 
-// deleteForOneTurn deletes the rows with these ids in order until writeTurn has passed, and returns how many it
-// deleted.
+// deleteForOneTurn deletes the rows with these ids in order, and returns how many it deleted. It stops after
+// writeLockTurn, because a running kine cannot write until the transaction ends.
 func deleteForOneTurn(ctx context.Context, tx *sql.Tx, ids []int64) (int, error) {
 	remove, err := tx.PrepareContext(ctx, `DELETE FROM kine WHERE id = ?`)
 	if err != nil {
@@ -130,7 +133,7 @@ func deleteForOneTurn(ctx context.Context, tx *sql.Tx, ids []int64) (int, error)
 		if _, err := remove.Exec(id); err != nil {
 			return 0, fmt.Errorf("delete revision %d: %w", id, err)
 		}
-		if time.Since(begin) > writeTurn {
+		if time.Since(begin) > writeLockTurn {
 			return i + 1, nil
 		}
 	}
@@ -140,8 +143,9 @@ func deleteForOneTurn(ctx context.Context, tx *sql.Tx, ids []int64) (int, error)
 // ErrLeftovers means that Repair has found leftovers, and could not delete them.
 var ErrLeftovers = errors.New("old versions that an earlier release left in the datastore cannot be removed")
 
-// Repair deletes the old versions below the mark, while kine may run, and returns their number. It writes only if there
-// are any, and never to a datastore whose revisions have not jumped.
+// Repair deletes the superseded rows that releases up to 7 have left below the compaction mark, where they can bring a
+// deleted object back, and returns their number. kine may run meanwhile. Such rows stem from a jump of the revisions
+// at a promotion, so a datastore without a jump (a fork) is not examined.
 //
 // The newest row of a key stays, also if it is a tombstone. kine creates a deleted key again in several transactions,
 // and fails if the tombstone vanishes between them. A tombstone alone does no harm, and the next jump deletes it.
@@ -169,8 +173,9 @@ func (r *Reader) Repair(ctx context.Context) (int, error) {
 	return len(found), nil
 }
 
-// readOldVersions calls findOldVersions on a connection of its own. The Reader's connection must stay free, because
-// held API responses wait for its queries.
+// readOldVersions returns the ids of the superseded rows below the compaction mark (see findOldVersions). It opens a
+// connection of its own: the Reader's must stay free, because API responses that await the standbys depend on its
+// queries.
 func readOldVersions(ctx context.Context, path string) ([]int64, error) {
 	db, err := openReadOnly(ctx, path)
 	if err != nil {
@@ -191,7 +196,7 @@ const repairMargin = 8 << 20
 // It fails if the file was replaced or the disk is nearly full.
 func (r *Reader) deleteInTurns(ctx context.Context, db *sql.DB, ids []int64) error {
 	for len(ids) > 0 {
-		if err := r.Current(); err != nil {
+		if err := r.CheckStillValid(); err != nil {
 			return err
 		}
 		if err := RequireFreeSpace(filepath.Dir(r.path), repairMargin); err != nil {
@@ -206,7 +211,7 @@ func (r *Reader) deleteInTurns(ctx context.Context, db *sql.DB, ids []int64) err
 			return err
 		}
 		ids = ids[deleted:]
-		if !wait.For(ctx, writeTurn) {
+		if !wait.For(ctx, writeLockTurn) {
 			return ctx.Err()
 		}
 	}

@@ -9,7 +9,8 @@ import (
 
 const createNotesTable = `CREATE TABLE IF NOT EXISTS relevo (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID`
 
-// ReadNotes reads the notes of the database at path, and checks nothing else in it.
+// ReadNotes reads what relevo has noted in the database at path, such as its cluster and term. It checks nothing else
+// in the database.
 func ReadNotes(ctx context.Context, path string) (revlog.Notes, error) {
 	db, err := openReadOnly(ctx, path)
 	if err != nil {
@@ -19,12 +20,13 @@ func ReadNotes(ctx context.Context, path string) (revlog.Notes, error) {
 	return readNotes(ctx, db)
 }
 
-// WriteNotes replaces the notes of the database at path. kine must not run.
+// WriteNotes replaces what relevo has noted in the database at path, such as its cluster and term. kine must not run.
 func WriteNotes(ctx context.Context, path string, notes revlog.Notes) error {
 	return editNotesAndCheckpoint(ctx, path, func(stored *revlog.Notes) { *stored = notes })
 }
 
-// readNotes returns the notes in the table "relevo". They are empty if relevo never wrote any.
+// readNotes returns relevo's own records about a database, such as its cluster and term, from the table "relevo". They
+// are empty if relevo never wrote any.
 func readNotes(ctx context.Context, q querier) (revlog.Notes, error) {
 	var notes revlog.Notes
 	var exists int
@@ -51,7 +53,7 @@ func readNotes(ctx context.Context, q querier) (revlog.Notes, error) {
 	return notes, rows.Err()
 }
 
-// writeNotes stores the notes, and creates their table if it is missing.
+// writeNotes stores relevo's own records about a database in the table "relevo", which it creates if that is missing.
 func writeNotes(ctx context.Context, q querier, notes revlog.Notes) error {
 	if _, err := q.ExecContext(ctx, createNotesTable); err != nil {
 		return fmt.Errorf("write relevo's notes: %w", err)

@@ -36,6 +36,7 @@ func dsn(path, mode string, pragmas ...string) (string, error) {
 		params.Add("_pragma", pragma)
 	}
 	if mode != "ro" {
+		// Take the write lock when a transaction begins, so that it cannot fail later for lack of that lock.
 		params.Set("_txlock", "immediate")
 	}
 	return "file://" + (&url.URL{Path: abs}).EscapedPath() + "?" + params.Encode(), nil
@@ -114,8 +115,8 @@ func isConstraint(err error) bool {
 	return errors.As(err, &sqliteErr) && sqliteErr.Code()&primaryCodeMask == sqliteConstraint
 }
 
-// isDiskFull reports whether a write failed for lack of space. SQLite reports an exceeded quota, or a full disk under its
-// -shm file, as an I/O error.
+// isDiskFull reports whether a write failed for lack of space. SQLite reports an exceeded quota, or a full disk under
+// its -shm file, as an I/O error.
 func isDiskFull(err error) bool {
 	var sqliteErr *sqlite.Error
 	if !errors.As(err, &sqliteErr) {

@@ -70,6 +70,7 @@ type pageReader struct {
 	unread []byte // the rest of the current page
 }
 
+// Read fills b with the next bytes of the database file, taking one page from each row of the query.
 func (p *pageReader) Read(b []byte) (n int, err error) {
 	// database/sql closes the rows from another goroutine, so they may outlast the context.
 	if err := context.Cause(p.ctx); err != nil {

@@ -21,8 +21,8 @@ const (
 	chunkBytes      = 4 * prefetchRequest
 	// recentReads is the number of reads after which the counts per chunk are reset.
 	recentReads = 1024
-	// denseReads is the number of reads in one chunk that cost a card as much as reading the whole chunk. The pages of an
-	// index lie further apart.
+	// denseReads is the number of reads in one chunk that cost a card as much as reading the whole chunk. The pages of
+	// an index lie further apart.
 	denseReads = 32
 	// sequentialReads is the number of reads that cover half of a chunk, which indicates a sequential scan.
 	sequentialReads = 64
@@ -100,7 +100,8 @@ func prefetchAround(fd int, offset int64) {
 	}
 }
 
-// observedPread is the pread that SQLite calls, see init.
+// observedPread replaces pread for SQLite (see init). During an integrity check it has the kernel prefetch the part of
+// the file around each read, which is several times faster on an SD card.
 func observedPread(tls *libc.TLS, fd int32, buf uintptr, size libc.Tsize_t, offset libc.Toff_t) libc.Tssize_t {
 	prefetchAround(int(fd), offset)
 	return libc.Xpread(tls, fd, buf, size, offset)

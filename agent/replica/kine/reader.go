@@ -60,7 +60,8 @@ func (p preparedStmts) QueryContext(ctx context.Context, query string, args ...a
 	return p[query].QueryContext(ctx, args...)
 }
 
-// Head reads the newest revision with a new database handle.
+// Head reads the newest revision with a new database handle, so that the result does not depend on an open Reader,
+// which may be stuck in an old state.
 func Head(ctx context.Context, path string) (head int64, err error) {
 	db, err := openReadOnly(ctx, path)
 	if err != nil {
@@ -91,9 +92,9 @@ func (r *Reader) Close() error {
 	return r.db.Close()
 }
 
-// Current returns ErrReplaced if there is another file at the path now (restored, moved aside),
-// and os.ErrNotExist if there is none.
-func (r *Reader) Current() error {
+// CheckStillValid returns an error if the Reader has to be opened again: ErrReplaced if there is another file at the
+// path now (restored, moved aside), and os.ErrNotExist if there is none.
+func (r *Reader) CheckStillValid() error {
 	id, err := fileIDOf(r.path)
 	if err != nil {
 		return fmt.Errorf("look at the datastore: %w", err)
@@ -166,8 +167,9 @@ func (r *Reader) Marks(ctx context.Context) (m revlog.Marks, err error) {
 // connection.
 const maxRowsPerScan = 1024
 
-// Survivors lists the rows with after < id <= upTo that still exist, at most limit; done means that the list reaches
-// upTo. The error is revlog.ErrCompacted if the compaction mark no longer equals compact.
+// Survivors lists the rows with after < id <= upTo that the compaction up to compact has left, so that a standby can
+// delete all others. It returns at most limit; done means that the list reaches upTo. The error is revlog.ErrCompacted
+// if kine has compacted further since.
 func (r *Reader) Survivors(ctx context.Context, after, upTo, compact int64, limit int) (list []revlog.Survivor, done bool, err error) {
 	limit = min(limit, maxRowsPerScan)
 	err = r.inReadTx(ctx, func(tx *sql.Tx) error {
@@ -184,7 +186,8 @@ func (r *Reader) Survivors(ctx context.Context, after, upTo, compact int64, limi
 	return list, len(list) < limit, err
 }
 
-// Anchor returns the id and checksum of the newest row at or below the revision; ok is false if there is none.
+// Anchor returns the id and checksum of the newest row at or below the revision; ok is false if there is none. Two
+// databases that both have this row share their history.
 func (r *Reader) Anchor(ctx context.Context, atMost int64) (a revlog.Anchor, ok bool, err error) {
 	err = r.inReadTx(ctx, func(tx *sql.Tx) error {
 		a, ok, err = readAnchor(ctx, tx, atMost)
@@ -193,7 +196,8 @@ func (r *Reader) Anchor(ctx context.Context, atMost int64) (a revlog.Anchor, ok 
 	return a, ok, err
 }
 
-// Forks returns the jumps that this database went through, oldest first.
+// Forks returns the places at which relevo made this database's revisions jump ahead, at a promotion or after a power
+// cut, oldest first.
 func (r *Reader) Forks(ctx context.Context) (forks []revlog.Fork, err error) {
 	err = r.inReadTx(ctx, func(tx *sql.Tx) error {
 		n, err := readNotes(ctx, tx)
@@ -280,14 +284,15 @@ func readMarks(ctx context.Context, q interface {
 	for rows.Next() {
 		var id sql.NullInt64
 		var row revlog.CompactRow
-		if err := rows.Scan(&marks.Head, &marks.Seq, &id, &row.Revision); err != nil {
+		if err := rows.Scan(&marks.Head, &marks.HighestUsedID, &id, &row.Revision); err != nil {
 			return marks, err
 		}
+		// The query returns one row with a NULL id if the table has no compact_rev_key.
 		if !id.Valid {
 			continue
 		}
 		row.ID = id.Int64
-		marks.Compacts = append(marks.Compacts, row)
+		marks.CompactRows = append(marks.CompactRows, row)
 		marks.Compact = max(marks.Compact, row.Revision) // kine also takes the highest
 	}
 	return marks, rows.Err()
@@ -310,7 +315,7 @@ func readSurvivors(ctx context.Context, q querier, after, upTo int64, limit int)
 		if err := checkName(ctx, q, &row); err != nil {
 			return nil, err
 		}
-		list = append(list, revlog.Survivor{ID: row.ID, Meta: row.MetaChecksum()})
+		list = append(list, revlog.Survivor{ID: row.ID, MetaChecksum: row.MetaChecksum()})
 	}
 	if err := rows.Err(); err != nil {
 		return nil, err
@@ -321,7 +326,8 @@ func readSurvivors(ctx context.Context, q querier, after, upTo int64, limit int)
 	return list, checkRange(ctx, q, after, upTo)
 }
 
-// readAnchor implements Reader.Anchor. It skips compact_rev_key, the one row that changes.
+// readAnchor returns the id and checksum of the newest row at or below atMost, by which a standby checks that it has
+// the same history. The bool is false if there is no such row. It skips compact_rev_key, the one row that changes.
 func readAnchor(ctx context.Context, q querier, atMost int64) (revlog.Anchor, bool, error) {
 	row, err := scanRow(q.QueryRowContext(ctx, `SELECT `+selectColumns+` FROM kine WHERE id <= ? AND name != ? ORDER BY id DESC LIMIT 1`, atMost, revlog.CompactKey))
 	if errors.Is(err, sql.ErrNoRows) {

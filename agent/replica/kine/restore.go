@@ -47,7 +47,7 @@ func Verify(ctx context.Context, path string, full bool) (Info, error) {
 	if err != nil {
 		return info, fmt.Errorf("verify %s: %w", path, err)
 	}
-	if len(marks.Compacts) == 0 {
+	if len(marks.CompactRows) == 0 {
 		return info, fmt.Errorf("verify %s: it has no row %s: kine never ran on it, or the replica is incomplete", path, revlog.CompactKey)
 	}
 	info.MaxID = marks.Head
@@ -58,9 +58,9 @@ func Verify(ctx context.Context, path string, full bool) (Info, error) {
 // tmpSuffix marks a database that is being copied from another file system, until it is complete.
 const tmpSuffix = ".relevo-new"
 
-// installedFor reports whether Install put the database there for term. It is false for a
-// database that cannot be read.
-func installedFor(ctx context.Context, path string, term uint64) bool {
+// wasInstalledForTerm reports whether the database at path is the replica that Install put there in the promotion for
+// term. It is false for a database that cannot be read.
+func wasInstalledForTerm(ctx context.Context, path string, term uint64) bool {
 	n, err := ReadNotes(ctx, path)
 	return err == nil && term != 0 && n.Installed == term
 }
@@ -72,7 +72,7 @@ func installedFor(ctx context.Context, path string, term uint64) bool {
 func Install(ctx context.Context, copyPath, dst string, term uint64) error {
 	fail := func(err error) error { return fmt.Errorf("install %s as %s: %w", copyPath, dst, err) }
 	if _, err := os.Stat(dst); err == nil {
-		if installedFor(ctx, dst, term) {
+		if wasInstalledForTerm(ctx, dst, term) {
 			return durable.Sync(filepath.Dir(dst))
 		}
 		return fail(errors.New("there is already a datastore, which must be set aside first"))
@@ -83,6 +83,7 @@ func Install(ctx context.Context, copyPath, dst string, term uint64) error {
 	if err := os.MkdirAll(filepath.Dir(dst), 0o700); err != nil {
 		return fail(err)
 	}
+	// Note the term in the replica before it moves, so that a repeated call recognises it at dst.
 	if err := editNotesAndCheckpoint(ctx, copyPath, func(n *revlog.Notes) { n.Installed = term }); err != nil {
 		return fail(err)
 	}
@@ -115,8 +116,8 @@ func Install(ctx context.Context, copyPath, dst string, term uint64) error {
 	return nil
 }
 
-// editNotesAndCheckpoint lets change edit the notes of a database, and then moves the WAL into the database file, so
-// that this one file can be moved.
+// editNotesAndCheckpoint lets change edit what relevo has noted in a database. It then moves the WAL into the database
+// file, so that this one file can be moved.
 func editNotesAndCheckpoint(ctx context.Context, path string, change func(*revlog.Notes)) error {
 	db, _, err := openToCheckpoint(ctx, path)
 	if err != nil {

@@ -29,7 +29,7 @@ func newCopy(t *testing.T, dir string) (w *kinetest.Writer, path string) {
 		t.Fatal(err)
 	}
 	pull(t, mustReader(t, w.Path), c)
-	if err := c.Index(t.Context()); err != nil {
+	if err := c.CreateMissingIndexes(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.SetNotes(t.Context(), revlog.Notes{Cluster: "home", Term: 1, Complete: true}); err != nil {

@@ -23,9 +23,9 @@ import (
 // rows in the order of their revisions. A side that was compacted beyond C meanwhile says so instead
 // of sending a sum.
 
-// Answer returns this database's checksums for one query of revlog.Compare. It reads in many short transactions, so
-// that neither a writer nor a compaction waits for it. Its memory does not grow with the range.
-func (r *Reader) Answer(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
+// AnswerChecksumQuery returns this database's checksums for one query of revlog.Compare. It reads in many short
+// transactions, so that neither a writer nor a compaction waits for it. Its memory does not grow with the range.
+func (r *Reader) AnswerChecksumQuery(ctx context.Context, q revlog.Query) (revlog.Reply, error) {
 	if err := q.Validate(); err != nil {
 		return revlog.Reply{}, err
 	}
@@ -33,6 +33,8 @@ func (r *Reader) Answer(ctx context.Context, q revlog.Query) (revlog.Reply, erro
 	if err := r.inReadTx(ctx, func(tx *sql.Tx) error { return builder.updatePosition(ctx, tx) }); err != nil {
 		return revlog.Reply{}, err
 	}
+	// There is nothing to sum if the range is empty, or if the rows at q.At are compacted away. The position alone
+	// tells the asking side so.
 	if builder.Reply.Compact > q.At || q.UpTo == q.After {
 		builder.Reply.Sums = nil
 		return builder.Reply, nil
@@ -52,7 +54,7 @@ func (r *Reader) Answer(ctx context.Context, q revlog.Query) (revlog.Reply, erro
 	return builder.Finish(), nil
 }
 
-// replyBuilder holds the state of one call of Answer.
+// replyBuilder holds the state of one call of AnswerChecksumQuery.
 type replyBuilder struct {
 	query revlog.Query
 	*revlog.Summer
@@ -76,8 +78,9 @@ const comparableQuery = `SELECT ` + selectColumns + ` FROM kine AS k WHERE id > 
 	AND (id > ?3 OR coalesce(deleted,0) = 0 AND NOT EXISTS (SELECT 1 FROM kine AS n WHERE n.name = k.name AND n.id > k.id AND n.id <= ?3))
 	ORDER BY id`
 
-// sumBatch adds the next batch of comparable rows after a revision to the reply. It returns the revision to continue
-// after; done means that the range is exhausted or the reply is full.
+// sumBatch adds the checksums of the next batch of rows after a revision to the reply. It leaves out the rows that two
+// equal histories need not share: those that a compaction up to query.At would delete, and kine's own. It returns the
+// revision to continue after; done means that the range is exhausted or the reply is full.
 func (b *replyBuilder) sumBatch(ctx context.Context, tx *sql.Tx, after int64) (next int64, done bool, err error) {
 	// The limit applies to all rows, not only to comparable ones, so that the transaction is
 	// also short in a range that has none.
@@ -91,6 +94,7 @@ func (b *replyBuilder) sumBatch(ctx context.Context, tx *sql.Tx, after int64) (n
 	if count == revlog.MaxBatchRows {
 		end = last.Int64
 	}
+	// SQLite may silently skip rows of a damaged table, so compare the range with an index first.
 	if end > b.checkedUpTo {
 		if err := checkRange(ctx, tx, max(after, b.checkedUpTo), end); err != nil {
 			return 0, false, err

@@ -58,11 +58,11 @@ type Count struct {
 // Report lists the writes that one old database has and the present one never had.
 type Report struct {
 	Kept
-	Against string   `json:"compared_with"`
-	Objects []Object `json:"objects"`                     // by resource, namespace, name; noise last
-	Noise   []Count  `json:"noise,omitempty"`             // Kubernetes' own writes, by resource, unless they are in Objects
-	More    int64    `json:"writes_not_listed,omitempty"` // writes to objects beyond the limit
-	store   Store
+	PresentPath string   `json:"compared_with"`
+	Objects     []Object `json:"objects"`                     // by resource, namespace, name; routine objects last
+	Noise       []Count  `json:"noise,omitempty"`             // routine writes (see Key.IsRoutine) that are not in Objects
+	More        int64    `json:"writes_not_listed,omitempty"` // writes to objects beyond the limit
+	store       Store
 }
 
 // Options change what Diff lists.
@@ -78,22 +78,23 @@ const DefaultLimit = 10_000
 // maxKeyBytes limits the total length of the keys in a Report. Those of Kubernetes are below 700 bytes each.
 const maxKeyBytes = 8 << 20
 
-// maxNoiseResources limits the number of resources whose noise is counted separately.
-const maxNoiseResources = 64
+// maxRoutineResources limits the number of resources whose routine writes are counted separately.
+const maxRoutineResources = 64
 
 // lookUpBatch is the number of objects that are looked up each time the present database is opened. That takes some
 // ten milliseconds, so a promotion does not have to wait for it.
 const lookUpBatch = 64
 
-// Diff lists what was lost with an old database. The list includes writes that were under way
-// when the old master died, because the datastore does not tell whether they were acknowledged.
-// With ErrDamaged, the report has what could be read.
+// Diff lists the objects whose writes a failover lost: the writes that are in the old database, and not in the present
+// one that [Find] has chosen. The list includes writes that were under way when the old master died, because the
+// datastore does not tell whether they were acknowledged. Routine writes, such as those of Leases and Events, are only
+// counted, unless opt.All is set. With ErrDamaged, the report has what could be read.
 func Diff(ctx context.Context, found Found, old Kept, opt Options) (Report, error) {
 	d := diffRun{
-		Report: Report{Kept: old, Against: found.Against, store: found.store},
-		opt:    opt,
-		index:  map[string]int{},
-		noise:  map[string]int64{},
+		Report:        Report{Kept: old, PresentPath: found.Against, store: found.store},
+		opt:           opt,
+		index:         map[string]int{},
+		routineWrites: map[string]int64{},
 	}
 	if opt.limit <= 0 {
 		d.opt.limit = DefaultLimit
@@ -101,6 +102,7 @@ func Diff(ctx context.Context, found Found, old Kept, opt Options) (Report, erro
 	if old.Err != nil || !old.HasLostWrites() {
 		return d.Report, old.Err
 	}
+	// Collect the old database's writes after the last revision that both databases share.
 	err := withReader(ctx, d.store, old.Path, func(r Reader) error {
 		pos, readErr := r.Position(ctx)
 		d.oldCompact = pos.Compact
@@ -113,11 +115,14 @@ func Diff(ctx context.Context, found Found, old Kept, opt Options) (Report, erro
 	if err != nil && !errors.Is(err, ErrDamaged) {
 		return d.Report, err
 	}
+	// Add to each object what the present database has under its key.
 	if readErr := d.compareWithPresent(ctx); readErr != nil {
 		return d.Report, errors.Join(err, readErr)
 	}
-	if err == nil { // an object that is missing from a damaged database need not have been deleted
-		err = markDamaged(d.store, d.findVanished(ctx))
+	// Add the deletions that the old database has compacted away. They show only as missing objects, which proves
+	// nothing in a damaged database.
+	if err == nil {
+		err = markDamaged(d.store, d.addCompactedDeletions(ctx))
 	}
 	d.sortReport()
 	return d.Report, err
@@ -126,15 +131,16 @@ func Diff(ctx context.Context, found Found, old Kept, opt Options) (Report, erro
 // diffRun holds the state of one Diff.
 type diffRun struct {
 	Report
-	opt        Options
-	oldCompact int64            // the old database is compacted up to here
-	index      map[string]int   // key to its place in Objects
-	keyBytes   int              // total length of the keys
-	noise      map[string]int64 // number of unlisted writes, by resource
+	opt           Options
+	oldCompact    int64            // the old database is compacted up to here
+	index         map[string]int   // key to its place in Objects
+	keyBytes      int              // total length of the keys
+	routineWrites map[string]int64 // number of unlisted writes, by resource
 }
 
-// scanLostWrites records the changes of the old database after the last common revision. If the database is damaged,
-// it continues after the damage and returns the first error.
+// scanLostWrites records the changes of the old database after d.Common, the last revision that it shares with the
+// present one. If the database is damaged, it skips ahead until rows can be read again, and returns the first error at
+// the end.
 func (d *diffRun) scanLostWrites(ctx context.Context, old Reader) (firstErr error) {
 	const (
 		rowsPerPage = 100 // a page has fewer rows than this
@@ -161,20 +167,22 @@ func (d *diffRun) scanLostWrites(ctx context.Context, old Reader) (firstErr erro
 			failures = 0
 		}
 		// Skip one revision at a time. After rowsPerPage failures more than one page is damaged, and each step doubles.
-		after = max(after, next) + 1<<max(0, min(failures-rowsPerPage, maxSkipLog2))
+		skip := int64(1) << max(0, min(failures-rowsPerPage, maxSkipLog2))
+		after = max(after, next) + skip
 		failures++
 	}
 	return firstErr
 }
 
-// recordChange adds a lost change to its object in the report, and updates what the changes amount to. It only counts
-// noise, and changes of objects for which the report has no room.
+// recordChange adds a lost change to its object in the report, and updates Object.Op to the net effect of the object's
+// lost changes. Two kinds of changes are only counted: routine writes, such as those of Leases and Events, and those of
+// objects for which the report has no room.
 func (d *diffRun) recordChange(change *revlog.Change) {
 	i, ok := d.index[change.Name]
 	if !ok {
 		key := parseKey(change.Name)
-		if key.Noise() && !d.opt.All {
-			d.countNoise(key.Resource)
+		if key.IsRoutine() && !d.opt.All {
+			d.countRoutineWrite(key.Resource)
 			return
 		}
 		if !d.hasRoomFor(change.Name) {
@@ -188,8 +196,8 @@ func (d *diffRun) recordChange(change *revlog.Change) {
 	object.Writes++
 	existed := object.Op != Create && object.Op != CreateAndDelete
 	if object.Writes == 1 {
-		// An update does not prove that the object existed at the last common revision: it may have been created later, in a
-		// row that was compacted away.
+		// An update does not prove that the object existed at the last common revision: it may have been created later,
+		// in a row that was compacted away.
 		existed = !change.Created && change.CreateRevision <= d.Common
 	}
 	switch {
@@ -220,14 +228,16 @@ func (o *Object) setType(prefix []byte) {
 	o.Encoding = header.Encoding
 }
 
-// countNoise counts an unlisted write. Resources beyond maxNoiseResources are counted together, under "".
-func (d *diffRun) countNoise(resource string) {
-	if _, ok := d.noise[resource]; !ok && len(d.noise) == maxNoiseResources {
+// countRoutineWrite counts a lost write that the report does not list because it does no harm, such as that of a Lease
+// or an Event. Resources beyond maxRoutineResources are counted together, under "".
+func (d *diffRun) countRoutineWrite(resource string) {
+	if _, ok := d.routineWrites[resource]; !ok && len(d.routineWrites) == maxRoutineResources {
 		resource = ""
 	}
-	d.noise[resource]++
+	d.routineWrites[resource]++
 }
 
+// hasRoomFor reports whether one more object with this key fits into the report's limits.
 func (d *diffRun) hasRoomFor(name string) bool {
 	return len(d.Objects) < d.opt.limit && d.keyBytes+len(name) <= maxKeyBytes
 }
@@ -240,13 +250,14 @@ func (d *diffRun) appendObject(o Object) int {
 	return len(d.Objects) - 1
 }
 
-// compareWithPresent looks each object up in the present database, and sets Object.Now.
+// compareWithPresent looks each object with lost writes up in the present master's database, and records in Object.Now
+// what that has under the key.
 //
-// It also corrects Object.Op. If the old database is compacted beyond the last common revision, an object that looks
-// newly created may have existed at that revision. The present database may still know.
+// It also corrects Object.Op. If the old database is compacted beyond the last revision that both share (d.Common), an
+// object that looks newly created may have existed at that revision. The present database may still know.
 func (d *diffRun) compareWithPresent(ctx context.Context) error {
 	for part := range slices.Chunk(d.Objects, lookUpBatch) {
-		err := withReader(ctx, d.store, d.Against, func(present Reader) error {
+		err := withReader(ctx, d.store, d.PresentPath, func(present Reader) error {
 			for i := range part {
 				object := &part[i]
 				newest, ok, err := present.Newest(ctx, object.Path, math.MaxInt64)
@@ -277,8 +288,9 @@ func (d *diffRun) compareWithPresent(ctx context.Context) error {
 	return nil
 }
 
-// presentState classifies an object by its newest change in the present database. found is false if there is no such
-// change.
+// presentState tells whether the present master's database lacks an object, has it as it was before the two histories
+// diverged at d.Common, or has written it since. newest is the object's newest change there, and found is false if
+// there is none.
 func (d *diffRun) presentState(newest revlog.Change, found bool) Now {
 	switch {
 	case !found || newest.Deleted:
@@ -289,8 +301,8 @@ func (d *diffRun) presentState(newest revlog.Change, found bool) Now {
 	return Newer
 }
 
-// existedAtCommon reports whether the object of a change existed at the last common revision, as far as the present
-// database still knows.
+// existedAtCommon reports whether the object of a change existed at d.Common, the last revision that the old and the
+// present database share, as far as the present database still knows.
 func (d *diffRun) existedAtCommon(ctx context.Context, present Reader, change *revlog.Change) (bool, error) {
 	if change.Revision > d.Common && change.CreateRevision > 0 && change.CreateRevision <= d.Common {
 		return true, nil
@@ -299,16 +311,17 @@ func (d *diffRun) existedAtCommon(ctx context.Context, present Reader, change *r
 	return ok && !atCommon.Deleted, err
 }
 
-// findVanished adds the lost deletions whose tombstone the old master has compacted away. Such an object existed at
-// the last common revision according to the present database, and is missing from the old one.
-func (d *diffRun) findVanished(ctx context.Context) error {
+// addCompactedDeletions adds the lost deletions whose tombstone the old master has compacted away. According to the
+// present database, such an object existed at the last revision that both share (d.Common), and it is missing from the
+// old database.
+func (d *diffRun) addCompactedDeletions(ctx context.Context) error {
 	if d.oldCompact <= d.Common {
 		return nil
 	}
 	var after int64
 	for done := false; !done; {
 		var list []revlog.Change
-		err := withReader(ctx, d.store, d.Against, func(present Reader) (err error) {
+		err := withReader(ctx, d.store, d.PresentPath, func(present Reader) (err error) {
 			if list, after, done, err = present.Changes(ctx, after); err == nil {
 				list, err = d.deletionCandidates(ctx, present, list)
 			}
@@ -320,15 +333,16 @@ func (d *diffRun) findVanished(ctx context.Context) error {
 		if len(list) == 0 {
 			continue
 		}
-		if err := withReader(ctx, d.store, d.Path, func(old Reader) error { return d.addMissing(ctx, old, list) }); err != nil {
+		if err := withReader(ctx, d.store, d.Path, func(old Reader) error { return d.addMissingAsDeleted(ctx, old, list) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// deletionCandidates returns the newest change of each object in list that existed at the last common revision and is
-// not in the report yet. It reuses the memory of list.
+// deletionCandidates picks from a list of the present database's changes the objects that the old master may have
+// deleted: those that existed before the two histories diverged, and are not in the report yet. It returns the newest
+// change of each, and reuses the memory of list.
 func (d *diffRun) deletionCandidates(ctx context.Context, present Reader, list []revlog.Change) ([]revlog.Change, error) {
 	candidates := list[:0]
 	for i := range list {
@@ -351,8 +365,10 @@ func (d *diffRun) deletionCandidates(ctx context.Context, present Reader, list [
 	return candidates, nil
 }
 
-// addMissing reports those objects of a list as deleted of which the old database has no row at all.
-func (d *diffRun) addMissing(ctx context.Context, old Reader, list []revlog.Change) error {
+// addMissingAsDeleted adds a lost deletion to the report for each object in list of which the old database has no row
+// at all. The objects in list existed before the two histories diverged, so the old master must have deleted such an
+// object, and then compacted its tombstone away.
+func (d *diffRun) addMissingAsDeleted(ctx context.Context, old Reader, list []revlog.Change) error {
 	for i := range list {
 		change := &list[i]
 		_, inOld, err := old.Newest(ctx, change.Name, math.MaxInt64)
@@ -361,9 +377,9 @@ func (d *diffRun) addMissing(ctx context.Context, old Reader, list []revlog.Chan
 		}
 		_, known := d.index[change.Name]
 		key := parseKey(change.Name)
-		hiddenNoise := key.Noise() && !d.opt.All
+		unlistedRoutine := key.IsRoutine() && !d.opt.All
 		switch {
-		case inOld || known || hiddenNoise:
+		case inOld || known || unlistedRoutine:
 		case !d.hasRoomFor(change.Name):
 			d.More++
 		default:
@@ -381,17 +397,18 @@ func (d *diffRun) addMissing(ctx context.Context, old Reader, list []revlog.Chan
 	return nil
 }
 
-// sortReport sorts the objects, with noise last, and fills in Report.Noise, so that the report is the same each time.
+// sortReport sorts the objects, with routine ones such as Leases and Events last. It also copies the counts of unlisted
+// routine writes into Report.Noise, sorted, so that the report is the same each time.
 func (d *diffRun) sortReport() {
 	sort.Slice(d.Objects, func(i, j int) bool {
 		a := &d.Objects[i]
 		b := &d.Objects[j]
-		if a.Noise() != b.Noise() {
-			return b.Noise()
+		if a.IsRoutine() != b.IsRoutine() {
+			return b.IsRoutine()
 		}
 		return cmp.Or(cmp.Compare(a.Resource, b.Resource), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Path, b.Path)) < 0
 	})
-	for resource, n := range d.noise {
+	for resource, n := range d.routineWrites {
 		d.Noise = append(d.Noise, Count{resource, n})
 	}
 	sort.Slice(d.Noise, func(i, j int) bool { return d.Noise[i].Resource < d.Noise[j].Resource })

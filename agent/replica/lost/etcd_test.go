@@ -107,7 +107,7 @@ func copyAll(t *testing.T, r *etcd.Reader, path string, term uint64) {
 	}
 	for more := true; more; {
 		b, err := r.Batch(ctx, c.Revision())
-		if err := errors.Join(err, c.Apply(ctx, b.Rows), c.Mark(ctx, []revlog.CompactRow{{Revision: b.Compact}}, 0)); err != nil {
+		if err := errors.Join(err, c.Apply(ctx, b.Rows), c.SetCompactionMark(ctx, []revlog.CompactRow{{Revision: b.Compact}}, 0)); err != nil {
 			t.Fatal(err)
 		}
 		more = b.More

@@ -46,9 +46,9 @@ type Kept struct {
 // HasLostWrites reports whether the database has writes that the present master never saw.
 func (k *Kept) HasLostWrites() bool { return k.Err == nil && k.Term != 0 && k.Head > k.Common }
 
-// LostWrites returns the number of lost writes. The revisions between Common and Head may include jumps, which are not
-// writes. Each jump is a multiple of a tenth of kine.Gap, the jump after a power cut, so the remainder leaves them
-// out.
+// LostWrites returns the number of writes that only this old database has: its revisions after the last shared one. At
+// a promotion or after a power cut the revisions jump ahead without writes, always by a multiple of kine.Gap/10. Taking
+// the remainder leaves these jumps out.
 func (k *Kept) LostWrites() int64 { return (k.Head - k.Common) % (kine.Gap / 10) }
 
 // Found lists the databases on this host.
@@ -57,12 +57,12 @@ type Found struct {
 	Terms   []uint64 // terms of the promotions that it went through, oldest first
 	Kept    []Kept   // oldest first
 	store   Store
-	term    uint64 // of the master that Against followed last
+	term    uint64 // of the master that the present database followed last
 }
 
-// Find looks for old databases, and for that of the present history, which is the one that went
-// through the newest promotion. A database that cannot be compared is in the list, with the
-// reason.
+// Find looks at the databases on this host. It picks the one with the present history, which is the one that went
+// through the newest promotion, and stores its path in Found.Against. It lists all others in Found.Kept, each with the
+// revision at which it diverged, or with the reason why it cannot be compared.
 func Find(ctx context.Context, p Places) (Found, error) {
 	if p.Store == nil {
 		p.Store = Kine{}
@@ -73,7 +73,7 @@ func Find(ctx context.Context, p Places) (Found, error) {
 		if path == "" {
 			continue
 		}
-		setAside, err := asides(path)
+		setAside, err := listSetAside(path)
 		if err != nil {
 			return found, fmt.Errorf("look for datastores that were kept beside %s: %w", path, err)
 		}
@@ -103,8 +103,9 @@ type database struct {
 	pos  revlog.Position
 }
 
-// lastJump returns the revision to which the database jumped last, or 0. It orders histories better than the term
-// does: revisions keep growing when a new cluster adopts the database, and terms start again.
+// lastJump returns the revision to which the database's revisions last jumped ahead, as they do at each promotion, or
+// 0. It orders histories better than the term does: revisions keep growing when a new cluster adopts the database, and
+// terms start again.
 func (d database) lastJump() int64 {
 	if n := len(d.pos.Notes.Forks); n > 0 {
 		return d.pos.Notes.Forks[n-1].Gap
@@ -112,8 +113,9 @@ func (d database) lastJump() int64 {
 	return 0
 }
 
-// findPresent decides which of the datastore and the replica has the present history. If the other one exists, its
-// path is returned in old. The error is ErrNoReference if neither can serve for a comparison.
+// findPresent decides which of this host's datastore and replica has the present master's history: the one whose
+// revisions jumped last, as at a promotion, or else the longer one. If the other one exists, its path is returned in
+// old. The error is ErrNoReference if neither can serve for a comparison.
 func findPresent(ctx context.Context, p Places) (present database, old []string, err error) {
 	var readable []database
 	var datastoreDamage error // of the control plane's own datastore
@@ -134,8 +136,8 @@ func findPresent(ctx context.Context, p Places) (present database, old []string,
 		}
 	}
 	if datastoreDamage != nil {
-		// A damaged datastore is acceptable only on a standby with a complete replica. There the datastore is an old one, and
-		// the replica has the present history.
+		// A damaged datastore is acceptable only on a standby with a complete replica. There the datastore is an old
+		// one, and the replica has the present history.
 		if len(readable) == 0 || readable[0].pos.Notes.Cluster == "" || !readable[0].pos.Notes.Complete {
 			return present, nil, fmt.Errorf("%w: %w", ErrNoReference, datastoreDamage)
 		}
@@ -161,8 +163,9 @@ func findPresent(ctx context.Context, p Places) (present database, old []string,
 	return present, old, nil
 }
 
-// describeOld finds out where the old database at path left the present history. It uses what Pin has stored, or else
-// the notes of both databases, corrected by their rows. An error is returned in Kept.Err.
+// describeOld finds out at which revision the old database at path diverged from the present one. It uses the result
+// that [Places.Pin] has stored, if there is one. Otherwise it compares the promotions that both databases have noted,
+// and then checks that result against their rows. An error is returned in Kept.Err.
 func describeOld(ctx context.Context, store Store, path string, present database) Kept {
 	old := Kept{Path: path}
 	pos, err := readPosition(ctx, store, path)
@@ -181,9 +184,9 @@ func describeOld(ctx context.Context, store Store, path string, present database
 	return old
 }
 
-// findDivergence compares the jumps in the notes of two databases. It returns the first term of the present history
-// that lacks writes of the old database, and the last revision that both have. The term is 0 if the present history
-// has everything.
+// findDivergence finds out where two databases diverged, from the jumps of the revisions that each has noted at its
+// promotions and power cuts (Notes.Forks). It returns the first term of the present history that lacks writes of the
+// old database, and the last revision that both have. The term is 0 if the present history has everything.
 func findDivergence(old, present revlog.Notes) (term uint64, common int64, err error) {
 	// Each index is that of the first jump after the last one that both databases share; 0 = they share none.
 	var presentNext, oldNext int
@@ -200,7 +203,7 @@ func findDivergence(old, present revlog.Notes) (term uint64, common int64, err e
 		return 0, 0, fmt.Errorf("%w: it is of cluster %q", ErrUnrelated, old.Cluster)
 	case shareNoJump && max(len(present.Forks), len(old.Forks)) == revlog.MaxForks:
 		return 0, 0, fmt.Errorf("%w: there were more promotions since than the %d that are remembered", ErrUnrelated, revlog.MaxForks)
-	case presentNext < len(present.Forks):
+	case presentNext < len(present.Forks): // the usual case: a promotion that the old database has missed
 		term = present.Forks[presentNext].Term
 		common = present.Forks[presentNext].From
 		if oldHasOwnJump {

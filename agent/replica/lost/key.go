@@ -38,14 +38,14 @@ func parseKey(key string) Key {
 	if !ok {
 		return Key{Name: key} // /registry/health
 	}
-	if strings.Contains(resource, ".") {
+	if strings.Contains(resource, ".") { // an API group, which the resource follows
 		plural, after, ok := strings.Cut(rest, "/")
 		if !ok {
 			return Key{Name: key}
 		}
 		resource = plural + "." + resource
 		rest = after
-	} else if kind, after, ok := strings.Cut(rest, "/"); ok && resource == "services" {
+	} else if kind, after, ok := strings.Cut(rest, "/"); ok && resource == "services" { // services/specs or services/endpoints
 		resource += "/" + kind
 		rest = after
 	}
@@ -64,15 +64,15 @@ func parseKey(key string) Key {
 	return k
 }
 
-// noisyResources are those that Kubernetes writes all the time for itself, and would write again: heartbeats, locks,
+// routineResources are those that Kubernetes writes all the time for itself, and would write again: heartbeats, locks,
 // and events. Endpoints are not among them, because people write some Endpoints.
-var noisyResources = map[string]bool{"leases": true, "events": true, "masterleases": true, "peerserverleases": true}
+var routineResources = map[string]bool{"leases": true, "events": true, "masterleases": true, "peerserverleases": true}
 
-// Noise reports whether the object can be lost without harm: Kubernetes' own traffic, and that
-// of kine and relevo.
-func (k Key) Noise() bool {
+// IsRoutine reports whether Kubernetes, kine or relevo write the object all the time for themselves, as they do Leases
+// and Events. Losing such a write does no harm.
+func (k Key) IsRoutine() bool {
 	switch {
-	case noisyResources[k.Resource]:
+	case routineResources[k.Resource]:
 		return true
 	case k.Resource == "configmaps":
 		return k.Namespace == "kube-system" && k.Name == "relevo-canary"
@@ -82,5 +82,6 @@ func (k Key) Noise() bool {
 	return k.Resource == "" && k.Name == "/registry/health"
 }
 
-// IsNoise is [Key.Noise] for a key of the datastore.
-func IsNoise(key string) bool { return parseKey(key).Noise() }
+// IsNoise reports whether a key of the datastore names an object that is rewritten all the time, such as a Lease or an
+// Event, so that losing a write does no harm; see [Key.IsRoutine].
+func IsNoise(key string) bool { return parseKey(key).IsRoutine() }

@@ -43,8 +43,8 @@ func TestParseKey(t *testing.T) {
 		{"/registry/", Key{"", "", "/registry/"}, false},
 		{"", Key{}, false},
 	} {
-		if got := parseKey(tt.key); got != tt.want || got.Noise() != tt.noise {
-			t.Errorf("%q: %+v, noise %v; want %+v, %v", tt.key, got, got.Noise(), tt.want, tt.noise)
+		if got := parseKey(tt.key); got != tt.want || got.IsRoutine() != tt.noise {
+			t.Errorf("%q: %+v, noise %v; want %+v, %v", tt.key, got, got.IsRoutine(), tt.want, tt.noise)
 		}
 	}
 }

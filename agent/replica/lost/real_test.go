@@ -149,7 +149,7 @@ func compareLive(t *testing.T, p Places) {
 			t.Fatal(err)
 		}
 		defer r.Close()
-		sides = append(sides, r.Answer)
+		sides = append(sides, r.AnswerChecksumQuery)
 	}
 	got, err := revlog.Compare(t.Context(), sides[0], sides[1], 10)
 	if err != nil || !got.Equal() || got.Rows == 0 || got.Lead < 20 {

@@ -16,9 +16,10 @@ import (
 // initialRevisions is the number of rows that every datastore of kine begins with. They prove no common history.
 const initialRevisions = 2
 
-// correctForRewind compares the rows of two databases, and corrects result, which so far rests on their notes alone.
-// If the rows diverge earlier than the notes say, it lowers Common and sets Rewound. The error is ErrUnrelated if the
-// notes show lost writes, but the rows show no common history.
+// correctForRewind detects that a master continued on an older state of its datastore (a rewind), which leaves no trace
+// in the promotions that a database has noted. result so far rests on those notes alone. If the rows of the two
+// databases diverge earlier than the notes say, it lowers result.Common and sets result.Rewound. The error is
+// ErrUnrelated if the notes show lost writes, but the rows show no common history.
 func correctForRewind(ctx context.Context, store Store, result *Kept, old, present database) error {
 	notesShowNoLoss := result.Term == 0
 	atMost := result.Head
@@ -71,7 +72,8 @@ type rowComparison struct {
 	onlyPresent int64 // the lowest revision seen that only the present one has; 0 = none
 }
 
-// findCommonRow walks both databases back from revision atMost until it finds a row that is equal in both.
+// findCommonRow walks both databases back from revision atMost until it finds a row that is equal in both. Each step
+// asks for an anchor: the revision and checksum of the newest row at or below a revision.
 func findCommonRow(ctx context.Context, old, present revlog.Anchored, atMost int64) (result rowComparison, err error) {
 	for atMost > 0 {
 		presentRow, ok, err := present.Anchor(ctx, atMost)
@@ -108,8 +110,8 @@ func (Places) Pin(old Kept, pin bool) error {
 	return kept.Pin(old.Path, note)
 }
 
-// readPin returns what Pin has stored about a database. ok is false if there is no pin, or if the database's newest
-// revision is no longer the pinned one.
+// readPin returns the description of an old database that [Places.Pin] has stored beside it. ok is false if there is
+// none, or if it is outdated because the database's newest revision is no longer the stored one.
 func readPin(path string, head int64) (k Kept, ok bool) {
 	ok = json.Unmarshal(kept.PinNote(path), &k) == nil && k.Head == head
 	k.Path = path

@@ -92,8 +92,8 @@ func (Etcd) IsDamaged(err error) bool { return etcd.IsUnusable(err) }
 // IsEmpty implements [Store].
 func (Etcd) IsEmpty(err error) bool { return errors.Is(err, etcd.ErrEmpty) }
 
-// asides lists the paths of the databases that were set aside, oldest first.
-func asides(path string) ([]string, error) {
+// listSetAside lists the paths of the databases that were set aside, oldest first.
+func listSetAside(path string) ([]string, error) {
 	list, err := kept.List(path)
 	paths := make([]string, len(list))
 	for i, a := range list {

@@ -22,8 +22,9 @@ type objectVersion struct {
 	sum      uint32 // checksum of the beginning of the value
 }
 
-// Tally counts, by kind, the objects that would change if the database at replacement were served instead of the one
-// at current. An empty path stands for a database without objects. Tally leaves out noise, see [Key.Noise].
+// Tally counts, by kind, the objects that would change if the database at replacement were served instead of the one at
+// current. An empty path stands for a database without objects. Objects that are rewritten all the time, such as Leases
+// and Events, are left out.
 func Tally(ctx context.Context, store Store, current, replacement string) ([]api.KindChange, error) {
 	objects := map[string][2]objectVersion{} // by key: the version in current, and in replacement
 	for side, file := range []string{current, replacement} {
@@ -36,7 +37,7 @@ func Tally(ctx context.Context, store Store, current, replacement string) ([]api
 			for done := false; !done && err == nil; {
 				list, after, done, err = r.Changes(ctx, after)
 				for _, change := range list {
-					if parseKey(change.Name).Noise() {
+					if parseKey(change.Name).IsRoutine() {
 						continue
 					}
 					versions := objects[change.Name]
@@ -56,7 +57,8 @@ func Tally(ctx context.Context, store Store, current, replacement string) ([]api
 	return countByKind(objects), nil
 }
 
-// countByKind compares the current and the replacing version of each object, and sums the differences up by resource.
+// countByKind compares the current and the replacing version of each object. For each resource it counts the objects
+// that the replacement would bring back (+), remove (-) or change (~), and names a few as examples.
 func countByKind(objects map[string][2]objectVersion) []api.KindChange {
 	kinds := map[string]api.KindChange{}
 	for _, name := range slices.Sorted(maps.Keys(objects)) {

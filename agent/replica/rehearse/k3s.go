@@ -42,6 +42,7 @@ func K3sServer(path string, args []string, dataDir string, settings *k3s.Setting
 			argv = append(argv, "--kube-apiserver-arg="+f.Name+"="+f.Value)
 		}
 	}
+	// The flags that were set above, with their short forms.
 	replaced := []string{"data-dir", "d", "write-kubeconfig", "o", "log", "l"}
 	// With these flags k3s would have the host's tailscale join a network, or look for an interface that the sandbox
 	// lacks. Clear only those that are set, because not every version of k3s knows all of them.
@@ -130,14 +131,15 @@ func archiveName(program io.Reader) (string, error) {
 // kubeconfigs, backdates all files, and links to the programs that k3s has unpacked on the host.
 func (r *run) prepareK3s() error {
 	dir := r.identity + r.DataDir
-	// k3s refuses to start if a file differs from its copy in the datastore and is newer. It rewrites an older file from
-	// the datastore, which is what a rehearsal wants.
+	// k3s refuses to start if a file differs from its copy in the datastore and is newer. It rewrites an older file
+	// from the datastore, which is what a rehearsal wants.
 	epoch := time.Unix(0, 0)
 	err := filepath.WalkDir(filepath.Join(dir, "server"), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() || strings.HasPrefix(path, r.database) {
 			return err
 		}
-		// Kubeconfigs contain the path of the data directory, and k3s rewrites them only together with their certificates.
+		// Kubeconfigs contain the path of the data directory, and k3s rewrites them only together with their
+		// certificates.
 		if filepath.Ext(path) == ".kubeconfig" {
 			text, err := os.ReadFile(path)
 			if err != nil {

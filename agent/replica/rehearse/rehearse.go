@@ -25,7 +25,7 @@ const (
 	ControlPlane Depth = "control plane"
 )
 
-// CanaryKey is the datastore's key of the canary that a promotion writes.
+// CanaryKey is the datastore's key of the canary: a ConfigMap that each promotion writes to prove that the API works.
 const CanaryKey = "/registry/configmaps/kube-system/relevo-canary"
 
 // Config configures one rehearsal.
@@ -85,8 +85,8 @@ type Report struct {
 	// Ready is the time that a promotion would have taken from restoring the replica to reading the canary, without the
 	// complete check, which a promotion skips.
 	Ready time.Duration
-	// WhyNotStarted says why the programs were not started, or is "" if they were. If Err is set too, the disk had no room to
-	// begin, and the report says nothing about whether a promotion would work.
+	// WhyNotStarted says why the programs were not started, or is "" if they were. If Err is set too, the disk had no
+	// room to begin, and the report says nothing about whether a promotion would work.
 	WhyNotStarted string
 	Err           error
 }
@@ -117,6 +117,7 @@ func Rehearse(ctx context.Context, config Config) Report {
 		database: filepath.Join(config.Dir, "data", filepath.Base(config.Datastore)),
 		identity: filepath.Join(config.Dir, "identity"),
 	}
+	// k3s expects its database at a fixed place below its data directory.
 	if config.DataDir != "" {
 		run.database = filepath.Join(run.identity+config.DataDir, "server", "db", "state.db")
 	}
@@ -191,6 +192,7 @@ func (r *run) runSteps(ctx context.Context) error {
 			return err
 		}},
 		{"bump", func() error {
+			// Make the revisions jump ahead, as the promotion for the next term would.
 			to, err := r.Store.Bump(ctx, r.database, r.Term+1)
 			if err == nil && to <= head {
 				err = fmt.Errorf("the revisions went from %d to %d", head, to)
@@ -231,7 +233,8 @@ func (r *run) restore(ctx context.Context) error {
 	return r.Store.Restore(ctx, r.Copy, r.database)
 }
 
-// checkCanaryRow verifies that the canary in the database, if there is one, was written by a promotion. Without a
+// checkCanaryRow checks that the restored database has plausible content. It looks for the canary, a ConfigMap in which
+// each promotion writes its term, and sets r.hasCanary. A canary must name a term, unless it is encrypted. Without a
 // canary, the database must have at least one object.
 func (r *run) checkCanaryRow(ctx context.Context) error {
 	db, err := r.Store.Open(ctx, r.database)
@@ -280,8 +283,8 @@ func (r *run) scratchPaths() []string {
 	return pairs
 }
 
-// redirectSettings rewrites the paths in the scratch copies of the files in Config.More, so that they point into the
-// scratch directory.
+// redirectSettings rewrites the paths within the scratch copies of the control plane's settings files (Config.More), so
+// that they point into the scratch directory. Paths inside a container are first translated to those on the host.
 func (r *run) redirectSettings() error {
 	for _, path := range r.More {
 		if fi, err := os.Lstat(r.identity + path); err != nil || !fi.Mode().IsRegular() {
@@ -357,8 +360,8 @@ func (r *run) preparePrograms() ([]Program, string) {
 	return programs, ""
 }
 
-// containsPath reports whether s contains the path itself, and not only as the beginning of a
-// longer name.
+// containsPath reports whether s contains the path itself, and not only as the beginning of a longer name. It tests
+// whether replacePaths would change s.
 func containsPath(s, path string) bool { return replacePaths(s, []string{path, "\x00"}) != s }
 
 // replacePaths replaces paths in text. pairs alternates between a path and its replacement, and the first match wins.
@@ -389,8 +392,9 @@ func replacePaths(text string, pairs []string) string {
 // pathRunes are the characters that replacePaths regards as part of a path.
 const pathRunes = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-/"
 
-// runPrograms writes a Spec, runs the sandbox with it, and turns the sandbox's outcome into an error. If the replica
-// has a canary, the API must have served it.
+// runPrograms starts the control plane's programs in the sandbox, and returns why the rehearsal failed there, or nil.
+// It passes the programs in a Spec file, and reads the outcome from another file. If the replica has a canary (the
+// ConfigMap that each promotion writes), the API must have served it, which proves that the API reads this replica.
 func (r *run) runPrograms(ctx context.Context, programs []Program) error {
 	toScratch := r.scratchPaths()
 	api := r.API

@@ -71,8 +71,9 @@ type Asker interface {
 	ReadCanary(ctx context.Context) (string, error)
 }
 
-// RunInSandbox starts the programs, waits until the API is ready, reads the canary, kills the
-// programs, and writes the outcome. It is called in the sandbox, by a process of its own.
+// RunInSandbox starts the control plane's programs, waits until the API is ready, and reads the canary, the ConfigMap
+// that each promotion writes. It then kills the programs, and writes the outcome to the file spec.Result. It is called
+// in the sandbox, by a process of its own.
 func RunInSandbox(ctx context.Context, spec Spec, asker Asker) error {
 	var result outcome
 	err := runUntilReady(ctx, spec, asker, &result)
@@ -95,9 +96,9 @@ func writeOutcome(spec Spec, result outcome, err error) error {
 	return errors.Join(err, writeErr)
 }
 
-// runUntilReady starts the programs, and stores the canary in result once the API is ready. It then kills them, with
-// spec.Serve only after serving has ended. It fails if a program ends by itself, or if the API is not ready within
-// spec.Limit.
+// runUntilReady starts the control plane's programs. Once the API is ready, it reads the canary (the ConfigMap that
+// each promotion writes) into result. It then kills the programs, with spec.Serve only after serving has ended. It
+// fails if a program ends by itself, or if the API is not ready within spec.Limit.
 func runUntilReady(ctx context.Context, spec Spec, asker Asker, result *outcome) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -159,6 +160,8 @@ type outputTail struct {
 
 const maxTailBytes = 600
 
+// Write keeps the last maxTailBytes of the output, and separately the line that tells why the program ends. A fatal
+// error takes precedence over a mere notice of the shutdown.
 func (t *outputTail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

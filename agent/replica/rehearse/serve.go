@@ -28,7 +28,8 @@ func socketPath(dir string) string { return filepath.Join(dir, "api.sock") }
 // Relay passes the connections of l to the API, until ctx ends. It closes l.
 func (s Served) Relay(ctx context.Context, l net.Listener) { relay(ctx, l, "unix", socketPath(s.Dir)) }
 
-// serveOutside runs the sandbox, opens the lifeline as soon as the socket appears, and calls Config.Serve. It returns
+// serveOutside runs the sandbox, and calls Config.Serve as soon as the sandbox's API socket accepts a connection. That
+// first connection (the lifeline) stays open while Serve runs, and closing it ends the sandbox. serveOutside returns
 // when the sandbox has ended.
 func (r *run) serveOutside(ctx context.Context, spec string, api API) error {
 	sandboxCtx, cancel := context.WithCancel(ctx)
@@ -46,7 +47,9 @@ func (r *run) serveOutside(ctx context.Context, spec string, api API) error {
 	return errors.Join(err, sandboxErr)
 }
 
-// serveInside runs in the sandbox. It relays the connections of the socket to the API until the lifeline is closed.
+// serveInside runs in the sandbox, and makes its API reachable from outside through a Unix socket. The first connection
+// (the lifeline) carries no data: when the process outside closes it or dies, serveInside returns. All later
+// connections are relayed to the API.
 func serveInside(ctx context.Context, spec Spec) error {
 	apiURL, err := url.Parse(spec.API.URL)
 	if err != nil {

@@ -41,7 +41,8 @@ func (Kine) Verify(ctx context.Context, path string) (head int64, complete bool,
 	return info.MaxID, info.Notes.Complete, err
 }
 
-// Bump implements [Store]. It calls kine.Bump until the compaction is finished.
+// Bump implements [Store]: it compacts the database and makes its revisions jump ahead. kine.Bump returns ErrUnfinished
+// after a part of a long compaction, and the next call continues there.
 func (Kine) Bump(ctx context.Context, path string, term uint64) (int64, error) {
 	for {
 		b, err := kine.Bump(ctx, path, term, kine.Gap)

@@ -30,10 +30,11 @@ type Batch struct {
 
 // Marks tell a database's newest revision, and up to which revision it is compacted.
 type Marks struct {
-	Head     int64 // highest id in the table
-	Compact  int64 // the log is compacted up to here
-	Compacts []CompactRow
-	Seq      int64 // highest id ever used (sqlite_sequence)
+	Head    int64 // highest id in the table
+	Compact int64 // the log is compacted up to here
+	// CompactRows are the rows in which kine stores Compact.
+	CompactRows   []CompactRow
+	HighestUsedID int64 // highest id ever used (sqlite_sequence)
 }
 
 // Schema tells how a datastore keeps its rows. A replica has the schema of its master's datastore.

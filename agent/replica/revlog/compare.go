@@ -18,9 +18,9 @@ var (
 	ErrReply = errors.New("the answer does not match the query")
 )
 
-// Ask sends a query to one side of a comparison: by Reader.Answer on this host, or by a request to another host. The
-// reply of another host need not be trusted: a reply that does not match the query causes an error, never a wrong
-// result.
+// Ask sends a query to one side of a comparison: by Reader.AnswerChecksumQuery on this host, or by a request to another
+// host. The reply of another host need not be trusted: a reply that does not match the query causes an error, never a
+// wrong result.
 type Ask func(ctx context.Context, q Query) (Reply, error)
 
 // Comparison is the result of Compare.
@@ -68,7 +68,8 @@ const (
 // Compare finds the revisions at which two databases differ, by their checksums. It splits the range that both have
 // into sub-ranges, and splits those with different checksums again, until it can list their rows. Equal databases cost
 // two queries. Each difference costs a few hundred bytes per split, whatever the size of the database. Compare stops
-// after limit differences (10,000 at most).
+// after limit differences (10,000 at most). If a compaction removes rows meanwhile, it starts over at the new
+// compaction mark.
 func Compare(ctx context.Context, here, there Ask, limit int) (Comparison, error) {
 	c := comparer{here: here, there: there, limit: max(1, min(limit, maxLimit))}
 	for range maxRestarts {
@@ -91,6 +92,7 @@ type comparer struct {
 // was compacted meanwhile.
 func (c *comparer) run(ctx context.Context) error {
 	c.Comparison = Comparison{Queries: c.Queries}
+	// The empty query asks only for the newest revision and the compaction mark.
 	local, remote, err := c.askBoth(ctx, Query{})
 	if err != nil {
 		return err
@@ -134,7 +136,7 @@ func (c *comparer) narrow(ctx context.Context, q Query) (subQueries []Query, err
 	if err != nil {
 		return nil, err
 	}
-	if q.Parts == 0 {
+	if q.Parts == 0 { // the query asked for a list of rows; More means that there were too many
 		if !local.More && !remote.More {
 			c.diffLists(local.List, remote.List)
 			return nil, nil
@@ -209,7 +211,7 @@ func (r *Reply) check(q Query) error {
 	if r.Head < 0 || r.Head > largestRev || r.Compact < 0 || r.Compact > r.Head {
 		return mismatch(fmt.Sprintf("revision %d, compacted up to %d", r.Head, r.Compact))
 	}
-	if q == (Query{}) {
+	if q == (Query{}) { // it asked only for the two revisions above
 		return nil
 	}
 	if r.Compact > q.At {

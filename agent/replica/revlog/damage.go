@@ -10,8 +10,8 @@ import (
 // ErrDamaged means that a file is not an intact database.
 var ErrDamaged = errors.New("the database is damaged")
 
-// NoMeta is the checksum of a [Survivor] whose row cannot be read.
-const NoMeta = 0
+// UnknownChecksum is the checksum of a [Survivor] whose row cannot be read.
+const UnknownChecksum = 0
 
 var zeroSector [512]byte
 

@@ -65,7 +65,8 @@ func (n *Notes) Equal(other *Notes) bool {
 		n.Bumped == other.Bumped && n.Boot == other.Boot && n.Floor == other.Floor && slices.Equal(n.Forks, other.Forks)
 }
 
-// formatForks returns term:from:gap for each of the newest MaxForks forks, separated by spaces.
+// formatForks returns the text in which the jumps of a database's revisions are stored: term:from:gap for each of the
+// newest MaxForks, separated by spaces.
 func formatForks(forks []Fork) string {
 	var b strings.Builder
 	for _, f := range forks[max(0, len(forks)-MaxForks):] {
@@ -74,7 +75,7 @@ func formatForks(forks []Fork) string {
 	return strings.TrimSpace(b.String())
 }
 
-// parseForks reads what formatForks returned.
+// parseForks reads the jumps of a database's revisions from the text that formatForks returned.
 func parseForks(text string) ([]Fork, error) {
 	var forks []Fork
 	for _, word := range strings.Fields(text) {

@@ -28,8 +28,8 @@ type Row struct {
 // Size returns the approximate size of the row in bytes, by which batches and queues are limited.
 func (r *Row) Size() int { return 64 + len(r.Name) + len(r.Value) + len(r.OldValue) }
 
-// MetaChecksum returns the checksum of all columns but the values, which are too large to read again for a comparison. Rows
-// never change, except for prev_revision of compact_rev_key, so that row's checksum covers only its id and name.
+// MetaChecksum returns the checksum of all columns but the values, which are too large to read again for a comparison.
+// Rows never change, except for prev_revision of compact_rev_key, so that row's checksum covers only its id and name.
 func (r *Row) MetaChecksum() uint32 {
 	buf := make([]byte, 0, 96)
 	buf = binary.BigEndian.AppendUint64(buf, uint64(r.ID))
@@ -67,8 +67,8 @@ func (r *Row) Sum() [sha256.Size]byte {
 
 // Survivor identifies a row that a compaction has left: by its id, and by the checksum of the row without its values.
 type Survivor struct {
-	ID   int64
-	Meta uint32
+	ID           int64
+	MetaChecksum uint32
 }
 
 // CompactRow is a row named compact_rev_key. There should be only one. A bug in old versions of kine left two, and kine

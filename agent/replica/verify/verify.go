@@ -32,7 +32,7 @@ type Handler struct {
 	slot   chan struct{}
 }
 
-// NewHandler returns a Handler. answer reads the database, like Reader.Answer.
+// NewHandler returns a Handler. answer reads the database, like Reader.AnswerChecksumQuery.
 func NewHandler(answer revlog.Ask) *Handler {
 	return &Handler{answer: answer, slot: make(chan struct{}, 1)}
 }

@@ -27,7 +27,7 @@ func asker(path string) revlog.Ask {
 			return revlog.Reply{}, err
 		}
 		defer r.Close()
-		return r.Answer(ctx, q)
+		return r.AnswerChecksumQuery(ctx, q)
 	}
 }
 
@@ -57,13 +57,13 @@ func TestOverHTTP(t *testing.T) {
 	}
 	defer here.Close()
 	there := Ask(getter(t, NewHandler(asker(w.Path))))
-	got, err := revlog.Compare(t.Context(), here.Answer, there, 10)
+	got, err := revlog.Compare(t.Context(), here.AnswerChecksumQuery, there, 10)
 	if err != nil || !got.Equal() || got.Rows == 0 {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	id := c.Head() - 5
 	c.Exec(`UPDATE kine SET lease=7, name='/registry/changed' WHERE id=?`, id)
-	got, err = revlog.Compare(t.Context(), here.Answer, there, 10)
+	got, err = revlog.Compare(t.Context(), here.AnswerChecksumQuery, there, 10)
 	if err != nil || len(got.Differences) == 0 || got.Differences[0].Revision != id && got.Differences[len(got.Differences)-1].Revision != id {
 		t.Fatalf("%+v, %v", got, err)
 	}

@@ -46,10 +46,12 @@ func (c *Client) Put(ctx context.Context, key, value string, rev int64) (int64, 
 	return c.txn(ctx, txn)
 }
 
-// Delete deletes a key whose newest revision is rev.
+// Delete deletes a key whose newest revision is rev, and returns the revision of the deletion.
 func (c *Client) Delete(ctx context.Context, key string, rev int64) (int64, error) {
-	txn := append(compare(key, rev), field(2, field(3, field(1, []byte(key))))...)
-	return c.txn(ctx, append(txn, field(3, field(1, field(1, []byte(key))))...))
+	onSuccess := field(2, field(3, field(1, []byte(key)))) // TxnRequest.success: a delete request for the key
+	onFailure := field(3, field(1, field(1, []byte(key)))) // TxnRequest.failure: a range request for the key
+	txn := append(compare(key, rev), onSuccess...)
+	return c.txn(ctx, append(txn, onFailure...))
 }
 
 // Compact asks for a compaction up to a revision, as an API server does.
@@ -62,7 +64,7 @@ func (c *Client) Compact(ctx context.Context, rev int64) error {
 // revision of the list.
 func (c *Client) List(ctx context.Context, prefix string) (revs map[string]int64, at int64, err error) {
 	end := []byte(prefix)
-	end[len(end)-1]++
+	end[len(end)-1]++ // the first key after all that have the prefix
 	answer, err := c.call(ctx, "/etcdserverpb.KV/Range", append(field(1, []byte(prefix)), field(2, end)...))
 	if err != nil {
 		return nil, 0, err
@@ -70,15 +72,15 @@ func (c *Client) List(ctx context.Context, prefix string) (revs map[string]int64
 	revs = map[string]int64{}
 	err = forEachField(answer, func(n int, v uint64, data []byte) error { // RangeResponse
 		switch n {
-		case 1:
+		case 1: // header
 			at, err = revision(data)
-		case 2:
+		case 2: // kvs
 			var key string
 			err = forEachField(data, func(n int, v uint64, data []byte) error { // KeyValue
 				switch n {
-				case 1:
+				case 1: // key
 					key = string(data)
-				case 3:
+				case 3: // mod_revision
 					revs[key] = int64(v)
 				}
 				return nil
@@ -105,7 +107,7 @@ func (c *Client) Values(ctx context.Context, key, end string) (map[string]string
 			texts[n] = string(data)
 			return nil
 		})
-		values[texts[1]] = texts[5]
+		values[texts[1]] = texts[5] // KeyValue.key and KeyValue.value
 		return err
 	})
 	return values, err
@@ -166,7 +168,7 @@ func (c *Client) call(ctx context.Context, method string, msg []byte) ([]byte, e
 	if status := res.Trailer.Get("Grpc-Status") + res.Header.Get("Grpc-Status"); status != "0" || len(answer) < 5 {
 		return nil, fmt.Errorf("kine: %s: %s, status %s %s%s", method, res.Status, status, res.Trailer.Get("Grpc-Message"), res.Header.Get("Grpc-Message"))
 	}
-	return answer[5:], nil
+	return answer[5:], nil // without the gRPC header: a flag and the length
 }
 
 // revision reads ResponseHeader.revision.

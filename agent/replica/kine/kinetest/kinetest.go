@@ -199,14 +199,15 @@ func (w *Writer) JumpAsRelease7(term uint64) {
 	w.Exec(`INSERT OR REPLACE INTO relevo VALUES('forks', ?), ('bumped', ?)`, fmt.Sprintf("%d:%d:%d", term, from, to), fmt.Sprint(term))
 }
 
-// Leftovers counts the rows that kine's own compaction up to the mark would have deleted.
+// Leftovers counts the rows at or below the compaction mark that kine's own compaction would have deleted: superseded
+// versions and tombstones.
 func Leftovers(t testing.TB, path string) int {
 	t.Helper()
 	return OldVersions(t, path) + countBelowMark(t, path, `deleted != 0 AND id IN (SELECT max(id) FROM below GROUP BY name)`)
 }
 
-// OldVersions counts the leftovers that are not the newest row of their key below the mark. They can bring a deleted
-// object back.
+// OldVersions counts the rows at or below the compaction mark that have a newer row of their key there. A compaction
+// should have deleted them, and they can bring a deleted object back.
 func OldVersions(t testing.TB, path string) int {
 	t.Helper()
 	return countBelowMark(t, path, `id NOT IN (SELECT max(id) FROM below GROUP BY name)`)
@@ -277,7 +278,7 @@ func (w *Writer) Random(r *rand.Rand, n int) {
 		case x < 95:
 			w.Compact(r.Int64N(w.Head() + 1))
 		case x < 97:
-			w.Exec(`UPDATE sqlite_sequence SET seq=seq+1 WHERE name='kine'`)
+			w.Exec(`UPDATE sqlite_sequence SET seq=seq+1 WHERE name='kine'`) // skip an id
 		default:
 			// Fill the newest missing id with a gap row, as kine does.
 			id := w.Head()

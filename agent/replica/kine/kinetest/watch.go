@@ -63,14 +63,14 @@ func watchResponse(b []byte) (first WatchAnswer, created bool) {
 		v, m := binary.Uvarint(b[n:])
 		b = b[n+m:]
 		switch tag {
-		case 3 << 3:
+		case 3 << 3: // field 3, created
 			created = v == 1
-		case 5 << 3:
+		case 5 << 3: // field 5, compact_revision
 			first.Compacted = int64(v)
-		case 11<<3 | 2:
+		case 11<<3 | 2: // field 11, events
 			first.Events = true
 		}
-		if tag&7 == 2 {
+		if tag&7 == 2 { // length-delimited: skip the content
 			b = b[v:]
 		}
 	}
