@@ -25,6 +25,7 @@ func TestUpgrade(t *testing.T) {
 // rollingUpgradeTest moves the mastership during the upgrade, under writes. Old standbys have to follow a new master
 // and the other way round, and each version has to take over with data that the other stored.
 func rollingUpgradeTest(t *testing.T) {
+	t.Parallel()
 	old := releasedDeb(t, hosts.LatestRelease)
 	debFile(t, version) // The compiler must not take the processors from running hosts.
 	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
@@ -71,7 +72,7 @@ func rollingUpgradeTest(t *testing.T) {
 
 	t.Log("the guard of the package")
 	n4.must(t, "rm /usr/lib/systemd/system/relevo-late-step@.service") // Now the package looks like one of release 7.
-	n4.fails(t, "dpkg -i /root/relevo.deb", tooOldText)
+	n4.checkRefusal(t, "dpkg -i /root/relevo.deb")
 	n4.must(t, "unshare --mount sh -c 'mount -t tmpfs none /run; dpkg -i /root/relevo.deb'") // A chroot has no systemd either.
 	n4.must(t, "apt-get install -y --reinstall /root/relevo.deb")
 }

@@ -17,9 +17,6 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// tooOldText is in the refusal of packaging/preinst.
-const tooOldText = "the running agent is older than release 8"
-
 // releasedDeb returns the package of a release.
 func releasedDeb(t *testing.T, version string) string {
 	t.Helper()
@@ -36,7 +33,10 @@ func releasedDeb(t *testing.T, version string) string {
 func runOldReleases(t *testing.T, first string, test func(t *testing.T, release string)) {
 	for _, release := range slices.Sorted(maps.Keys(hosts.Releases)) {
 		if slow && release >= first && release != hosts.LatestRelease {
-			t.Run(hosts.Releases[release], func(t *testing.T) { test(t, release) })
+			t.Run(hosts.Releases[release], func(t *testing.T) {
+				t.Parallel()
+				test(t, release)
+			})
 		}
 	}
 }
@@ -100,6 +100,16 @@ func (n *node) copyPackages(t *testing.T, deb string, names ...string) {
 	}
 }
 
+// checkRefusal checks that a command fails with the message of packaging/preinst.
+func (n *node) checkRefusal(t *testing.T, install string) {
+	t.Helper()
+	out, err := n.Script(within(t, 2*time.Minute), install+" 2>&1")
+	t.Logf("%s$ %s\n%s", n.Name, install, out)
+	if err == nil || !strings.Contains(out, "the running agent is older than release 8") {
+		t.Fatalf("want a refusal, got the error %v", err)
+	}
+}
+
 // checkUpgradeRefused checks that apt refuses this version of the named packages, and changes nothing. The packages stay
 // in /root, where upgradeStopped finds them.
 func (n *node) checkUpgradeRefused(t *testing.T, names ...string) {
@@ -108,7 +118,7 @@ func (n *node) checkUpgradeRefused(t *testing.T, names ...string) {
 md5sum /usr/bin/relevo; systemctl show --property=MainPID,ActiveState relevo.service relevo-web.service`
 	before := n.must(t, state)
 	n.copyPackages(t, debFile(t, version), names...)
-	n.fails(t, "cd /root; apt install -y ./relevo*.deb >&2", tooOldText)
+	n.checkRefusal(t, "apt install -y /root/relevo*.deb")
 	if after := n.must(t, state); after != before {
 		t.Errorf("after the refusal %s has:\n%s\nbefore:\n%s", n.Name, after, before)
 	}

@@ -22,6 +22,7 @@ func TestVolumesUpgrade(t *testing.T) {
 // rollingVolumesTest copies, moves and fails over from each release to the other, while a client writes to the API.
 // Another client writes to the wiki during each planned step. n2 is upgraded first.
 func rollingVolumesTest(t *testing.T) {
+	t.Parallel()
 	old := releasedDeb(t, hosts.LatestRelease)
 	debFile(t, version) // The compiler must not take the processors from running hosts.
 	l := newAutoWikiOf(t, old, hosts.Options{}, longLease)
