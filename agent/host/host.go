@@ -214,13 +214,13 @@ func New(cfg Config) (*Host, error) {
 	if candidate.VIP != nil {
 		leaseFile.vip = candidate.VIP.Address.Addr()
 		address, err := vip.New(vip.Config{
-			Prefix:          candidate.VIP.Address,
-			Interface:       candidate.VIP.Interface,
-			Usual:           cfg.Interface,
-			UsualConfigured: cfg.Config.Interface != "",
-			SocketService:   vip.SocketPath,
-			HoldsLease:      holdsLease,
-			Log:             cfg.Log,
+			Prefix:                   candidate.VIP.Address,
+			Interface:                candidate.VIP.Interface,
+			AgentInterface:           cfg.Interface,
+			AgentInterfaceConfigured: cfg.Config.Interface != "",
+			SocketService:            vip.SocketPath,
+			HoldsLease:               holdsLease,
+			Log:                      cfg.Log,
 		})
 		if err != nil {
 			return nil, err

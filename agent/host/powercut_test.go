@@ -50,7 +50,7 @@ func TestBeginAfterCut(t *testing.T) {
 				case "reboot":
 					boot += "a"
 				case "jump": // without the note that follows
-					_, err = kine.BumpAfterCut(ctx, d.Path, 2, boot)
+					_, err = kine.BumpAfterPowerCut(ctx, d.Path, 2, boot)
 				case "promote":
 					err = d.Bump(ctx, 2, 1)
 				case "empty":

@@ -98,7 +98,7 @@ func (s kineStore) bump(ctx context.Context, term uint64, gap int64) error {
 // bumpAfterPowerCut raises the revisions past those that a crash of the host may have lost, and returns the revisions
 // before and after. boot is the ID of the current boot.
 func (s kineStore) bumpAfterPowerCut(ctx context.Context, term uint64, boot string) (from, to int64, err error) {
-	result, err := kine.BumpAfterCut(ctx, s.path, term, boot)
+	result, err := kine.BumpAfterPowerCut(ctx, s.path, term, boot)
 	return result.From, result.To, s.handleBump(ctx, result, err)
 }
 

@@ -43,7 +43,7 @@ func TestDivergedHistory(t *testing.T) {
 		{"lost by the same master in a power cut", "the master of term 1 began without", 1, func(t *testing.T, old, new *kinetest.Writer) {
 			old.Put("/registry/lost", "1")
 			new.DB.Close()
-			if _, err := kine.BumpAfterCut(t.Context(), new.Path, 1, "later"); err != nil {
+			if _, err := kine.BumpAfterPowerCut(t.Context(), new.Path, 1, "later"); err != nil {
 				t.Fatal(err)
 			}
 		}},

@@ -20,7 +20,7 @@ import (
 // Leases, Events and the datastore's own housekeeping are not lasting.
 func isLasting(row revlog.Row) bool {
 	housekeeping := strings.HasPrefix(row.Name, revlog.CompactKey) || kine.IsGap(row) || etcd.IsLease(row)
-	rewrittenAnyway := lost.IsNoise(row.Name) // Leases, Events and the like
+	rewrittenAnyway := lost.IsRoutineKey(row.Name) // Leases, Events and the like
 	return !housekeeping && !rewrittenAnyway
 }
 

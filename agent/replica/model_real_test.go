@@ -305,7 +305,7 @@ func (m *model) powerCut() {
 }
 
 func (m *model) boot() {
-	b, err := kine.BumpAfterCut(m.t.Context(), m.kinePath(), m.term, fmt.Sprint("boot after ", m.newest))
+	b, err := kine.BumpAfterPowerCut(m.t.Context(), m.kinePath(), m.term, fmt.Sprint("boot after ", m.newest))
 	noError(m.t, errors.Join(err, b.Uncompacted))
 	m.start()
 }

@@ -133,7 +133,7 @@ func (r *removal) keepAddress() error {
 		return errors.New("without relevo the virtual IP needs the program ip: run `sudo apt install iproute2`")
 	}
 	usual, _, _ := host.ChooseInterface(r.cfg.Interface, v.Address.Addr()) // Home tells if none fits
-	a, err := vip.New(vip.Config{Prefix: v.Address, Interface: v.Interface, Usual: usual, Log: slog.New(slog.DiscardHandler)})
+	a, err := vip.New(vip.Config{Prefix: v.Address, Interface: v.Interface, AgentInterface: usual, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}

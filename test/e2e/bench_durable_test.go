@@ -89,7 +89,7 @@ func (n *node) countLastingWrites(t *testing.T) (count int) {
 		for line := range strings.Lines(query(fmt.Sprintf("SELECT id, name FROM kine WHERE id > %d ORDER BY id", row.ID))) {
 			_, err := fmt.Sscan(line, &row.ID, &row.Name)
 			ok(t, err)
-			if !lost.IsNoise(row.Name) && !kine.IsGap(row) && !strings.HasPrefix(row.Name, revlog.CompactKey) {
+			if !lost.IsRoutineKey(row.Name) && !kine.IsGap(row) && !strings.HasPrefix(row.Name, revlog.CompactKey) {
 				t.Log(line)
 				count++
 			}

@@ -67,7 +67,7 @@ func KeepNodeRunning(ctx context.Context, m *systemd.Manager, log *slog.Logger) 
 		log:       log,
 	}
 	if state.VIP.IsValid() {
-		address, err := vip.New(vip.Config{Prefix: state.VIP, Interface: state.VIPInterface, Usual: state.Interface, Log: log})
+		address, err := vip.New(vip.Config{Prefix: state.VIP, Interface: state.VIPInterface, AgentInterface: state.Interface, Log: log})
 		if err != nil {
 			return err
 		}

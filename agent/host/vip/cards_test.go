@@ -83,7 +83,7 @@ func TestCardPulled(t *testing.T) {
 	run := hosts(t)
 	twoCards(t, run)
 	other, there := beside(t, run[0]), beside(t, run[1])
-	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), Usual: "eth0", Log: slog.New(slog.DiscardHandler)})
+	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), AgentInterface: "eth0", Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -269,7 +269,7 @@ func TestRemind(t *testing.T) {
 // TestTroubles checks that only what lasts is told, and an address that another program has put here.
 func TestTroubles(t *testing.T) {
 	leased := false
-	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), Usual: "eth0", HoldsLease: func() bool { return leased }, Log: slog.New(slog.DiscardHandler)})
+	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), AgentInterface: "eth0", HoldsLease: func() bool { return leased }, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -299,7 +299,7 @@ func TestTroubles(t *testing.T) {
 
 // TestOutside tells another subnet from a pulled cable and from a missing DHCP server.
 func TestOutside(t *testing.T) {
-	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), Usual: "eth0"})
+	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), AgentInterface: "eth0"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -50,11 +50,11 @@ const (
 type Config struct {
 	Prefix    netip.Prefix // IPv4
 	Interface string       // the configured interface for the address; "" = the one whose network contains it
-	// Usual is the agent's own interface. The address goes there if several interfaces would do, or none.
-	Usual string
-	// UsualConfigured is set if the configuration names Usual. Then it is right even if its network does not
+	// AgentInterface is the agent's own interface. The address goes there if several interfaces would do, or none.
+	AgentInterface string
+	// AgentInterfaceConfigured is set if the configuration names AgentInterface. Then it is right even if its network does not
 	// contain the address.
-	UsualConfigured bool
+	AgentInterfaceConfigured bool
 	// SocketService is the socket that provides packet sockets to a process that may not open them.
 	// An agent sets SocketPath, and must then call Run. "" = there is none.
 	SocketService string
@@ -144,7 +144,7 @@ func (a *Address) chooseLink(snap snapshot) (netlink.Link, error) {
 
 // desiredInterface returns the names from which the address's interface is chosen. The caller holds mu.
 func (a *Address) desiredInterface() desiredInterface {
-	return desiredInterface{configured: a.cfg.Interface, usual: a.cfg.Usual, last: a.lastLink.name, usualConfigured: a.cfg.UsualConfigured}
+	return desiredInterface{configured: a.cfg.Interface, usual: a.cfg.AgentInterface, last: a.lastLink.name, usualConfigured: a.cfg.AgentInterfaceConfigured}
 }
 
 // Held reports whether this host has the address.

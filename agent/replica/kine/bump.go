@@ -16,7 +16,7 @@ import (
 // writes/s it lasts a quarter of an hour.
 const Gap = 1_000_000
 
-// powerCutGap is the number of revisions that BumpAfterCut jumps ahead. The kernel writes data to disk within half a
+// powerCutGap is the number of revisions that BumpAfterPowerCut jumps ahead. The kernel writes data to disk within half a
 // minute, and powerCutGap exceeds the writes acknowledged in that time. It is much less than Gap, so that a standby
 // that has missed one or several such jumps is still promoted to revisions beyond all that the old master used.
 const powerCutGap = Gap / 10
@@ -62,12 +62,12 @@ func Bump(ctx context.Context, path string, term uint64, gap int64) (Bumped, err
 	return jumpRevisions(ctx, path, jumpCause{term: term}, gap)
 }
 
-// BumpAfterCut jumps the revisions within a term, after the host went down without stopping
+// BumpAfterPowerCut jumps the revisions within a term, after the host went down without stopping
 // kine. Since 0.16.2 kine does not wait for the disk, so the newest revisions that clients have
 // seen may be lost, and would be used a second time. boot names the present boot of the host's
 // kernel: called again in the same boot, it does not jump again. A datastore that kine has not
 // begun to use stays as it is.
-func BumpAfterCut(ctx context.Context, path string, term uint64, boot string) (Bumped, error) {
+func BumpAfterPowerCut(ctx context.Context, path string, term uint64, boot string) (Bumped, error) {
 	if boot == "" {
 		return Bumped{}, fmt.Errorf("jump the revision in %s: the kernel's boot ID is unknown", path)
 	}
@@ -91,7 +91,7 @@ type jumpCause struct {
 var errNoMark = errors.New("it has no row " + revlog.CompactKey + ": the replica is incomplete")
 
 // jumpRevisions makes the revisions of a stopped kine jump ahead by gap, so that none that a client has seen is used
-// again. It implements Bump and BumpAfterCut: it opens the database, calls compactAndJump, and returns when the result
+// again. It implements Bump and BumpAfterPowerCut: it opens the database, calls compactAndJump, and returns when the result
 // is on disk.
 func jumpRevisions(ctx context.Context, path string, why jumpCause, gap int64) (Bumped, error) {
 	var bumped Bumped

@@ -85,7 +85,7 @@ func TestJumpDespiteDamage(t *testing.T) {
 	noError(t, err)
 	_, err = file.WriteAt(make([]byte, 4096), (page-1)*4096)
 	noError(t, errors.Join(err, file.Close()))
-	b, err := BumpAfterCut(t.Context(), w.Path, 1, "later")
+	b, err := BumpAfterPowerCut(t.Context(), w.Path, 1, "later")
 	noError(t, err)
 	marks, err := mustReader(t, w.Path).Marks(t.Context())
 	if err != nil || !IsCorrupt(b.Uncompacted) || marks.Head != b.To || marks.Compact != 0 {

@@ -47,7 +47,7 @@ func TestNegativeControls(t *testing.T) {
 	}
 	s.Kill()
 	failover := func(path string) (Bumped, error) { return Bump(t.Context(), path, 2, Gap) }
-	reboot := func(path string) (Bumped, error) { return BumpAfterCut(t.Context(), path, 1, "later") }
+	reboot := func(path string) (Bumped, error) { return BumpAfterPowerCut(t.Context(), path, 1, "later") }
 	for _, tt := range []struct {
 		name, off string
 		back      func(path string) (Bumped, error)

@@ -30,14 +30,14 @@ func TestJumpOnFullDisk(t *testing.T) {
 			filler := filepath.Join(dir, "filler")
 			noError(t, os.WriteFile(filler, make([]byte, free-freeKiB<<10), 0o600))
 
-			b, err := BumpAfterCut(t.Context(), w.Path, 1, "later")
+			b, err := BumpAfterPowerCut(t.Context(), w.Path, 1, "later")
 			t.Logf("%+v, %v", b, err)
 			if freeKiB >= 256 {
 				noError(t, errors.Join(err, b.Uncompacted))
 			}
 			noError(t, os.Remove(filler))
 			checkClean(t, w.Path, objects)
-			_, err = BumpAfterCut(t.Context(), w.Path, 1, "later")
+			_, err = BumpAfterPowerCut(t.Context(), w.Path, 1, "later")
 			noError(t, err)
 			checkClean(t, w.Path, objects)
 		})

@@ -24,7 +24,7 @@ func TestBumpAfterCut(t *testing.T) {
 	}
 	last := first.To
 	for _, boot := range []string{"one", "one", "two", "two"} { // twice: the agent was killed after the jump
-		b, err := BumpAfterCut(ctx, w.Path, 3, boot)
+		b, err := BumpAfterPowerCut(ctx, w.Path, 3, boot)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -44,10 +44,10 @@ func TestBumpAfterCut(t *testing.T) {
 	if b, err := Bump(ctx, w.Path, 4, Gap); err != nil || b.From != last {
 		t.Errorf("%+v, %v", b, err)
 	}
-	if _, err := BumpAfterCut(ctx, w.Path, 3, "three"); err == nil {
+	if _, err := BumpAfterPowerCut(ctx, w.Path, 3, "three"); err == nil {
 		t.Error("an older term could jump")
 	}
-	if _, err := BumpAfterCut(ctx, w.Path, 4, ""); err == nil {
+	if _, err := BumpAfterPowerCut(ctx, w.Path, 4, ""); err == nil {
 		t.Error("a run of the kernel without a name could jump")
 	}
 }
@@ -64,7 +64,7 @@ func TestJumpsDoNotMeet(t *testing.T) {
 	var seen int64
 	for boot := range 5 {
 		w.DB.Close()
-		if _, err := BumpAfterCut(ctx, w.Path, 1, fmt.Sprint("boot ", boot)); err != nil {
+		if _, err := BumpAfterPowerCut(ctx, w.Path, 1, fmt.Sprint("boot ", boot)); err != nil {
 			t.Fatal(err)
 		}
 		w = kinetest.New(t, w.Path, false)
@@ -89,7 +89,7 @@ func TestBumpAfterCutWithoutData(t *testing.T) {
 	w.Exec(`DELETE FROM kine`)
 	w.DB.Close()
 	for _, path := range []string{empty, w.Path} {
-		if b, err := BumpAfterCut(t.Context(), path, 1, "one"); err != nil || b != (Bumped{}) {
+		if b, err := BumpAfterPowerCut(t.Context(), path, 1, "one"); err != nil || b != (Bumped{}) {
 			t.Errorf("%s: %+v, %v", path, b, err)
 		}
 	}

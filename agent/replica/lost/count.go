@@ -23,8 +23,8 @@ func (p Places) FindOldDatastores(ctx context.Context, term uint64, isMaster boo
 	}
 	found, err := Find(ctx, p)
 	replicaOfOtherTerm := !isMaster && found.term != term
-	// found.Against is the database that Find took for the one with the present history.
-	if err == nil && (found.Against != current || replicaOfOtherTerm) {
+	// found.PresentPath is the database that Find took for the one with the present history.
+	if err == nil && (found.PresentPath != current || replicaOfOtherTerm) {
 		err = fmt.Errorf("%w: %s is not of term %d yet", ErrNoReference, current, term)
 	}
 	return found, err

@@ -58,11 +58,11 @@ type Count struct {
 // Report lists the writes that one old database has and the present one never had.
 type Report struct {
 	Kept
-	PresentPath string   `json:"compared_with"`
-	Objects     []Object `json:"objects"`                     // by resource, namespace, name; routine objects last
-	Noise       []Count  `json:"noise,omitempty"`             // routine writes (see Key.IsRoutine) that are not in Objects
-	More        int64    `json:"writes_not_listed,omitempty"` // writes to objects beyond the limit
-	store       Store
+	PresentPath   string   `json:"compared_with"`
+	Objects       []Object `json:"objects"`                     // by resource, namespace, name; routine objects last
+	RoutineWrites []Count  `json:"noise,omitempty"`             // routine writes (see Key.IsRoutine) that are not in Objects
+	More          int64    `json:"writes_not_listed,omitempty"` // writes to objects beyond the limit
+	store         Store
 }
 
 // Options change what Diff lists.
@@ -91,7 +91,7 @@ const lookUpBatch = 64
 // counted, unless opt.All is set. With ErrDamaged, the report has what could be read.
 func Diff(ctx context.Context, found Found, old Kept, opt Options) (Report, error) {
 	d := diffRun{
-		Report:        Report{Kept: old, PresentPath: found.Against, store: found.store},
+		Report:        Report{Kept: old, PresentPath: found.PresentPath, store: found.store},
 		opt:           opt,
 		index:         map[string]int{},
 		routineWrites: map[string]int64{},
@@ -398,7 +398,7 @@ func (d *diffRun) addMissingAsDeleted(ctx context.Context, old Reader, list []re
 }
 
 // sortReport sorts the objects, with routine ones such as Leases and Events last. It also copies the counts of unlisted
-// routine writes into Report.Noise, sorted, so that the report is the same each time.
+// routine writes into Report.RoutineWrites, sorted, so that the report is the same each time.
 func (d *diffRun) sortReport() {
 	sort.Slice(d.Objects, func(i, j int) bool {
 		a := &d.Objects[i]
@@ -409,7 +409,7 @@ func (d *diffRun) sortReport() {
 		return cmp.Or(cmp.Compare(a.Resource, b.Resource), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Path, b.Path)) < 0
 	})
 	for resource, n := range d.routineWrites {
-		d.Noise = append(d.Noise, Count{resource, n})
+		d.RoutineWrites = append(d.RoutineWrites, Count{resource, n})
 	}
-	sort.Slice(d.Noise, func(i, j int) bool { return d.Noise[i].Resource < d.Noise[j].Resource })
+	sort.Slice(d.RoutineWrites, func(i, j int) bool { return d.RoutineWrites[i].Resource < d.RoutineWrites[j].Resource })
 }

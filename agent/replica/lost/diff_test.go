@@ -23,7 +23,7 @@ func lines(r Report) string {
 	for _, o := range r.Objects {
 		fmt.Fprintf(&b, "%s %s %s/%s %s r%d x%d %s\n", o.Op, o.Resource, o.Namespace, o.Name, o.Kind, o.Revision-r.Common, o.Writes, o.Now)
 	}
-	for _, c := range r.Noise {
+	for _, c := range r.RoutineWrites {
 		fmt.Fprintf(&b, "noise %s %d\n", c.Resource, c.Writes)
 	}
 	if r.More > 0 {

@@ -79,8 +79,8 @@ func TestRealEtcd(t *testing.T) {
 				got = append(got, fmt.Sprintf("%s %s %s, now %s, %d writes", o.Op, o.Kind, o.Name, o.Now, o.Writes))
 			}
 			want := "update ConfigMap k1, now newer, 2 writes; delete  k2, now older, 1 writes; create ConfigMap new, now absent, 1 writes"
-			if strings.Join(got, "; ") != want || len(report.Noise) != 1 {
-				t.Errorf("got  %s, %v\nwant %s", strings.Join(got, "; "), report.Noise, want)
+			if strings.Join(got, "; ") != want || len(report.RoutineWrites) != 1 {
+				t.Errorf("got  %s, %v\nwant %s", strings.Join(got, "; "), report.RoutineWrites, want)
 			}
 			out := filepath.Join(dir, "lost")
 			if err := Write(t.Context(), &report, out); err != nil {

@@ -53,15 +53,15 @@ func (k *Kept) LostWrites() int64 { return (k.Head - k.Common) % (kine.Gap / 10)
 
 // Found lists the databases on this host.
 type Found struct {
-	Against string   // path of the database of the present history
-	Terms   []uint64 // terms of the promotions that it went through, oldest first
-	Kept    []Kept   // oldest first
-	store   Store
-	term    uint64 // of the master that the present database followed last
+	PresentPath string   // path of the database of the present history
+	Terms       []uint64 // terms of the promotions that it went through, oldest first
+	Kept        []Kept   // oldest first
+	store       Store
+	term        uint64 // of the master that the present database followed last
 }
 
 // Find looks at the databases on this host. It picks the one with the present history, which is the one that went
-// through the newest promotion, and stores its path in Found.Against. It lists all others in Found.Kept, each with the
+// through the newest promotion, and stores its path in Found.PresentPath. It lists all others in Found.Kept, each with the
 // revision at which it diverged, or with the reason why it cannot be compared.
 func Find(ctx context.Context, p Places) (Found, error) {
 	if p.Store == nil {
@@ -83,7 +83,7 @@ func Find(ctx context.Context, p Places) (Found, error) {
 	if err != nil {
 		return found, err
 	}
-	found.Against = present.path
+	found.PresentPath = present.path
 	found.term = present.pos.Notes.Term
 	for _, fork := range present.pos.Notes.Forks {
 		if !slices.Contains(found.Terms, fork.Term) { // revisions also jump after power cuts, within a term

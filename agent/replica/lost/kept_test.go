@@ -91,7 +91,7 @@ func TestFindAfterCut(t *testing.T) {
 	lost := seen.Put("/registry/configmaps/default/cut", "1")
 	seen.DB.Close()
 	next.DB.Close()
-	if _, err := kine.BumpAfterCut(t.Context(), p.Copy, 2, "later"); err != nil {
+	if _, err := kine.BumpAfterPowerCut(t.Context(), p.Copy, 2, "later"); err != nil {
 		t.Fatal(err)
 	}
 	f := find(t, p)
@@ -104,7 +104,7 @@ func TestFind(t *testing.T) {
 	p, old, next, common := oldMaster(t)
 	f := find(t, p)
 	want := Kept{Path: p.Datastore, Term: 2, Common: common, Head: old.Head()}
-	if f.Against != p.Copy || !slices.Equal(f.Terms, []uint64{2}) || len(f.Kept) != 1 || f.Kept[0] != want || !f.Kept[0].HasLostWrites() {
+	if f.PresentPath != p.Copy || !slices.Equal(f.Terms, []uint64{2}) || len(f.Kept) != 1 || f.Kept[0] != want || !f.Kept[0].HasLostWrites() {
 		t.Fatalf("%+v, want %+v", f, want)
 	}
 
@@ -121,7 +121,7 @@ func TestFind(t *testing.T) {
 	again := promote(t, p.Datastore, 4, 2)
 	f = find(t, p)
 	want.Path = p.Datastore + ".relevo-aside-4-1"
-	if f.Against != p.Datastore || !slices.Equal(f.Terms, []uint64{2, 4}) || len(f.Kept) != 1 || f.Kept[0] != want {
+	if f.PresentPath != p.Datastore || !slices.Equal(f.Terms, []uint64{2, 4}) || len(f.Kept) != 1 || f.Kept[0] != want {
 		t.Fatalf("%+v, want %+v", f, want)
 	}
 
@@ -142,7 +142,7 @@ func TestFind(t *testing.T) {
 		t.Fatal(err)
 	}
 	f = find(t, p)
-	if f.Against != p.Copy || !slices.Equal(f.Terms, []uint64{2, 4, 5, 6}) || len(f.Kept) != 3 {
+	if f.PresentPath != p.Copy || !slices.Equal(f.Terms, []uint64{2, 4, 5, 6}) || len(f.Kept) != 3 {
 		t.Fatalf("%+v", f)
 	}
 	if k := f.Kept[1]; k.Path != p.Datastore || k.Term != 5 || k.HasLostWrites() || k.Err != nil {
@@ -328,7 +328,7 @@ func TestFindAdopted(t *testing.T) {
 		old.Put("/registry/secrets/default/new", "1")
 		note(t, p.Copy, revlog.Notes{Cluster: "home", Complete: true})
 		promote(t, p.Copy, 2, 1)
-		if f := find(t, p); f.Against != p.Copy || len(f.Kept) != 1 || f.Kept[0].Term != 2 || f.Kept[0].LostWrites() != 1 {
+		if f := find(t, p); f.PresentPath != p.Copy || len(f.Kept) != 1 || f.Kept[0].Term != 2 || f.Kept[0].LostWrites() != 1 {
 			t.Errorf("after cluster %q: %+v", earlier, f)
 		}
 	}

@@ -82,6 +82,6 @@ func (k Key) IsRoutine() bool {
 	return k.Resource == "" && k.Name == "/registry/health"
 }
 
-// IsNoise reports whether a key of the datastore names an object that is rewritten all the time, such as a Lease or an
+// IsRoutineKey reports whether a key of the datastore names an object that is rewritten all the time, such as a Lease or an
 // Event, so that losing a write does no harm; see [Key.IsRoutine].
-func IsNoise(key string) bool { return parseKey(key).IsRoutine() }
+func IsRoutineKey(key string) bool { return parseKey(key).IsRoutine() }

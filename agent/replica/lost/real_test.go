@@ -78,7 +78,7 @@ func TestRealKine(t *testing.T) {
 	now := next.Known()
 
 	f := find(t, p)
-	if f.Against != p.Copy || len(f.Kept) != 1 || !f.Kept[0].HasLostWrites() {
+	if f.PresentPath != p.Copy || len(f.Kept) != 1 || !f.Kept[0].HasLostWrites() {
 		t.Fatalf("%+v", f)
 	}
 	got, err := Diff(t.Context(), f, f.Kept[0], Options{})

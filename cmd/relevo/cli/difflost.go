@@ -105,7 +105,7 @@ type keptEntry struct {
 
 // listKept writes a table of the earlier masters' datastores that this host keeps, and returns the same as data.
 func (d *diffLost) listKept(p *Printer, found lost.Found) keptAnswer {
-	answer := keptAnswer{Against: found.Against, Terms: found.Terms, Kept: []keptEntry{}}
+	answer := keptAnswer{Against: found.PresentPath, Terms: found.Terms, Kept: []keptEntry{}}
 	var rows [][]Span
 	for _, kept := range found.Kept {
 		entry := keptEntry{Kept: kept, Lost: kept.HasLostWrites()}
@@ -166,7 +166,7 @@ func (d *diffLost) compareKept(ctx context.Context, found lost.Found) (reports [
 		case kept.Term == d.term:
 			report, err := lost.Diff(ctx, found, kept, lost.Options{All: d.all})
 			if err != nil {
-				errs = append(errs, fmt.Errorf("compare %s with %s: %w", kept.Path, found.Against, err))
+				errs = append(errs, fmt.Errorf("compare %s with %s: %w", kept.Path, found.PresentPath, err))
 			}
 			if err == nil || errors.Is(err, lost.ErrDamaged) {
 				reports = append(reports, report)
@@ -230,12 +230,12 @@ func (d *diffLost) noDatastoreError(found lost.Found) error {
 		known = "it has " + strings.Join(terms, ", ")
 	}
 	return fmt.Errorf("term %d is not in the history of %s: %s; if the term is newer, "+
-		"wait until this host has copied the data of its master", d.term, found.Against, known)
+		"wait until this host has copied the data of its master", d.term, found.PresentPath, known)
 }
 
 // showLost writes a report for an operator who has just lost data. saved means that --write has stored the values.
 func showLost(p *Printer, r *lost.Report, saved bool) {
-	if !r.HasLostWrites() || (r.LostWrites() == 0 && len(r.Objects)+len(r.Noise) == 0) {
+	if !r.HasLostWrites() || (r.LostWrites() == 0 && len(r.Objects)+len(r.RoutineWrites) == 0) {
 		p.Text("The master of term %d began with all that this host has on its disk. "+
 			"A write that reached no disk cannot show here: `relevo history` tells whether there may be one.", r.Term)
 		return
@@ -253,9 +253,9 @@ func showLost(p *Printer, r *lost.Report, saved bool) {
 	if r.More > 0 {
 		p.Text("%d more changes were lost, to objects beyond the first %d.", r.More, lost.DefaultLimit)
 	}
-	if len(r.Noise) > 0 {
+	if len(r.RoutineWrites) > 0 {
 		var parts []string
-		for _, c := range r.Noise {
+		for _, c := range r.RoutineWrites {
 			parts = append(parts, fmt.Sprintf("%d to %s", c.Writes, cmp.Or(c.Resource, "others")))
 		}
 		p.Text("Not listed are changes that Kubernetes makes again by itself (%s); --all lists them.", strings.Join(parts, ", "))
