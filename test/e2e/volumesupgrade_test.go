@@ -36,6 +36,8 @@ func rollingVolumesTest(t *testing.T) {
 		for _, to := range []*node{n3, n2} {
 			n4.repeat(t, "volume move wiki -y --to "+to.Name, afterOutage)
 			w.waitWrite(t)
+			l.waitServing(t, to)
+			l.checkOneInstance(t) // One check across both moves would take the return for a second instance.
 		}
 		l.checkReturn(t, n2, w)
 	})
