@@ -57,6 +57,10 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 		Stuck:      state.whyStuck(),
 		Parked:     record.Work.IsParked(),
 	}
+	if s.Fault == plan.FaultOff && c.recoveryIsDue(record, state) {
+		s.Recovering = true
+		s.Declared = true
+	}
 	if s.Parked {
 		s.OverdueAt = record.OverdueAt()
 	}
@@ -100,6 +104,17 @@ func (c *Controller) situationOf(record *plan.Record, state workerState) plan.Si
 		}
 	}
 	return s
+}
+
+// recoveryIsDue reports whether the worker is about to begin the recovery from a primary that is off. Until it has
+// saved that, the record looks like one that needs a restore, which would then be refused as busy.
+func (c *Controller) recoveryIsDue(record *plan.Record, state workerState) bool {
+	workerFails := record.Work == nil && state.progress != ""
+	if workerFails || time.Since(state.recoveryFailedAt) < RetryAfter {
+		return false
+	}
+	next := record.Clone()
+	return next.HandleHostsOff(c.workloadOf(record.Name), c.hostStates(*record), "") && next.Work.Recovers()
 }
 
 // situationWithOutlook adds whether the cluster could carry out a failover that is otherwise ready. That takes requests.

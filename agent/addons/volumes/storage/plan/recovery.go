@@ -182,7 +182,8 @@ func (s Situation) awaited(r Recovery) Awaited {
 // isInDoubt reports whether a service that seems to be moving may well be unable to start on its second host.
 func (s Situation) isInDoubt() bool {
 	if s.Recovering {
-		return s.Declared && s.Obstacle.Why != ""
+		unsuitable := s.Failover != nil && s.Failover.Unsuitable
+		return s.Declared && (s.Obstacle.Why != "" || unsuitable)
 	}
 	return s.Fault.Silences() && s.Failover.Unchecked
 }
@@ -230,7 +231,7 @@ func (s Situation) isMoving() bool {
 		return false
 	case s.Fault == FaultFull || s.Fault == FaultDataGone:
 		return s.Leaving || s.Recovering
-	case auto != nil && auto.Unsuitable:
+	case auto != nil && auto.Unsuitable && (!s.Recovering || s.Fault != FaultOff):
 		return false
 	case s.Recovering && (s.Fault == FaultOff || !s.Fault.Silences()): // Otherwise it cannot stop the old pods.
 		return true

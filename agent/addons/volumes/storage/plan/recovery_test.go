@@ -23,6 +23,10 @@ func TestDecideRecovery(t *testing.T) {
 		s.Recovering = true
 		s.Declared = true
 	}
+	unsuitable := func(s *Situation) {
+		*s = Situation{Name: s.Name, Fault: s.Fault, Copy: s.Copy, Recovering: true, Declared: true}
+		s.Failover = &FailoverState{Unsuitable: true, Lacks: "a device"}
+	}
 	removed := func(s *Situation) {
 		lacks(s)
 		s.Membership = Removed
@@ -51,6 +55,7 @@ func TestDecideRecovery(t *testing.T) {
 		{FaultOff, lacks, api.OutcomeStaysDown, "switch-on equip-and-restore", false},
 		{FaultOff, pinned, api.OutcomeStaysDown, "switch-on", false},
 		{FaultOff, declared, api.OutcomeStaysDown, "", false},
+		{FaultOff, unsuitable, api.OutcomeStaysDown, "", false},
 		{FaultOff, partial, api.OutcomeStaysDown, "switch-on restore-partly", false},
 		{FaultOff, uncopied, api.OutcomeDataLost, "switch-on restore-older", false},
 		{FaultDisk, pinned, api.OutcomeStaysDown, "repair-disk", true},

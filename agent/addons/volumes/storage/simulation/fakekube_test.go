@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/volumes"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // datastore is what a backup of the simulated cluster has, and a restore turns back.
@@ -97,6 +98,9 @@ func (k fakeKube) request(ctx context.Context, handle func() error) error {
 
 func (k fakeKube) write(ctx context.Context, handle func() error) error {
 	k.inCall(ctx, k.Self(), "a write to the API")
+	if k.writeTakes > 0 {
+		wait.For(ctx, k.writeTakes)
+	}
 	return k.request(ctx, func() error {
 		if err := k.effect(); err != nil {
 			return err

@@ -142,6 +142,31 @@ func TestMovingVolumeNeedsNoRemedy(t *testing.T) {
 	})
 }
 
+// TestNoRestoreIsAdvisedBeforeTheRecovery: between `relevo lost` and the recovery that it causes, a restore would be
+// refused as busy.
+func TestNoRestoreIsAdvisedBeforeTheRecovery(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.must("volume protect notes --copy-on n3")
+		o.set(o.machine("n2"), poweredOff)
+		o.pass(time.Minute)
+		o.writeTakes = time.Second
+		o.Off["n2"] = true
+		for range 1500 {
+			o.passBriefly(20 * time.Millisecond)
+			for _, p := range o.service.Problems() {
+				if strings.Contains(string(p.Remedies), string(api.RemedyRestore)) {
+					o.t.Errorf("the advice is %q", p.Do)
+					return
+				}
+			}
+		}
+		o.pass(time.Minute)
+		if host := o.record().Primary.Host; host != "n3" {
+			o.t.Errorf("it is on %s", host)
+		}
+	})
+}
+
 func TestAdviceFollowsTheKubelet(t *testing.T) {
 	scenario(t, func(o *operator) {
 		o.stopAgent("n2")

@@ -110,12 +110,13 @@ func broken(version int) bool { return version%3 == 0 }
 
 // world is four hosts, Kubernetes and one application, whose data is a log of its writes. n1 to n3 vote.
 type world struct {
-	t        *testing.T
-	name     string // of the application
-	fault    string
-	service  *storage.Service
-	endTerm  func()
-	leaseTTL time.Duration // 0 = the default
+	t          *testing.T
+	name       string // of the application
+	fault      string
+	service    *storage.Service
+	endTerm    func()
+	leaseTTL   time.Duration // 0 = the default
+	writeTakes time.Duration // each write to the API
 	worldFences
 
 	staleRenewals atomic.Int32 // which say that the copy is too old
