@@ -109,11 +109,11 @@ func followUntilComplete(ctx context.Context, follower *replica.Follower) (err e
 const maxSettingsFileSize = 1 << 20
 
 // Settings collects what a new host would need to run this control plane: the files of its units, its configuration
-// files, and relevo's credentials for the API and the datastore. Files that do not exist or that belong to the identity
-// are left out.
+// files, and relevo's credentials for the API and the datastore. It leaves out files that do not exist, the
+// identity, which the backup has already, and relevo's own drop-in for the kubelet.
 func (s saver) Settings(ctx context.Context) (settings Settings, err error) {
 	cp := s.cfg.Config.Candidate.ControlPlane
-	facts, _ := s.inspector.Look(ctx)
+	facts, _ := s.inspector.Look(ctx) // obstacles to a takeover do not hinder a backup
 	settings = Settings{Version: facts.Version(), Files: map[string][]byte{}, Links: map[string]string{}}
 	if own := ownAddress(s.cfg); own.IsValid() {
 		settings.Address = own.Addr().String()
@@ -121,12 +121,12 @@ func (s saver) Settings(ctx context.Context) (settings Settings, err error) {
 	units := slices.Concat(cp.Units, cp.StandbyUnits)
 	paths := []string{cp.API.CAFile, cp.API.TokenFile, cp.API.ClientCertFile, cp.API.ClientKeyFile, cp.Datastore.CAFile, cp.Datastore.ClientCertFile, cp.Datastore.ClientKeyFile}
 	switch kind := traitsOf(cp); {
-	case kind.OneProgram:
+	case kind.OneProgram: // k3s
 		for _, pattern := range []string{"*.yaml", "*.d/*.y*ml"} {
 			found, _ := filepath.Glob(filepath.Join(filepath.Dir(k3s.ConfigFile), pattern))
 			paths = append(paths, slices.DeleteFunc(found, func(p string) bool { return filepath.Base(p) == "k3s.yaml" })...) // k3s generates this kubeconfig
 		}
-	case kind.Pods:
+	case kind.Pods: // kubeadm
 		units = []string{kubeadm.KubeletUnit}
 		paths = append(paths, kubeadm.KubeletSettings()...)
 	}

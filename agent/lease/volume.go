@@ -281,11 +281,12 @@ func (q VolumeQuestion) areMajority(voters []string, newest VolumeWitness) bool 
 	return majorityOf(q.Voters, voters) && (newest.TTL == 0 || majorityOf(newest.Voters, voters))
 }
 
-// checkPods completes lapse from the voters that prove the end of the lease. It fails unless one of the renewals that
-// may be the host's last names every pod. A host names a pod only when its kernel would silence it, so any other pod
-// may still be heard.
+// checkPods makes sure that the host's kernel has silenced every pod, and fills in the rest of the proof, lapse, from
+// the answers of voters. A host names a pod in a renewal only when its kernel would silence it. So one of the renewals
+// that may be the host's last has to name every pod: the newest one whose time is known, or one that a restarted voter
+// knows only from its note on disk, without a time.
 func (q VolumeQuestion) checkPods(voters []string, lapse VolumeLapse) (VolumeLapse, error) {
-	var renewals []VolumeWitness // that may be the host's last
+	var renewals []VolumeWitness // each voter's answer describes the last renewal that it has granted
 	if lapse.Newest.TTL != 0 {
 		renewals = append(renewals, lapse.Newest)
 	}
@@ -293,7 +294,7 @@ func (q VolumeQuestion) checkPods(voters []string, lapse VolumeLapse) (VolumeLap
 	lapse.CopyFresh = true
 	for _, voter := range voters {
 		witness := q.Witnesses[voter]
-		lapse.Silent = min(lapse.Silent, witness.Silent)
+		lapse.Silent = min(lapse.Silent, witness.Silent) // the time since any of them heard the host
 		lapse.CopyFresh = lapse.CopyFresh && witness.CopyFresh
 		if witness.NotedTTL != 0 {
 			renewals = append(renewals, witness)

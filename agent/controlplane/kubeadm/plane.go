@@ -135,24 +135,29 @@ func (p Plane) Flaws(vip netip.Addr) (out []Flaw) {
 			add("on the master, let the manifest start the program itself", "%s starts %s through %s, so its settings cannot be read", Manifest(Dir, component), component, pod.args[0])
 		}
 		for _, f := range pod.Flags {
+			// etcd's member name is no address, and an override may name an etcd on another machine.
 			if !slices.Contains(hostFlags, f.Name) || f.Name == "name" || f.Name == "etcd-servers-overrides" {
 				continue
 			}
 			for _, host := range f.Hosts() {
-				if !flags.ValidOnEveryHost(host) && host != p.owner.Address.String() && host != p.owner.Name && host != vip.String() {
+				isMaster := host == p.owner.Address.String() || host == p.owner.Name // each host puts itself there
+				if !flags.ValidOnEveryHost(host) && !isMaster && host != vip.String() {
 					add("on the master, write "+p.owner.Address.String()+" there, which each host replaces by its own address", "%v names %s, which another host does not have", f, host)
 				}
 			}
 		}
 	}
 	etcdFlags := p.pods[etcd].Flags
-	if f := etcdFlags.Last("listen-client-urls"); !slices.ContainsFunc(strings.Split(f.Value, ","), func(u string) bool {
-		return slices.Contains([]string{EtcdURL, "https://localhost:2379", "https://0.0.0.0:2379", "https://[::]:2379"}, u)
-	}) {
+	includesLoopback := func(url string) bool {
+		return slices.Contains([]string{EtcdURL, "https://localhost:2379", "https://0.0.0.0:2379", "https://[::]:2379"}, url)
+	}
+	if f := etcdFlags.Last("listen-client-urls"); !slices.ContainsFunc(strings.Split(f.Value, ","), includesLoopback) {
 		add("on the master, add "+EtcdURL+" to it", "relevo replicates from etcd at %s, and etcd has %v", EtcdURL, f)
 	}
-	if f := p.pods[apiServer].Flags.Last("etcd-servers"); strings.Contains(f.Value, ",") || !strings.HasSuffix(strings.TrimSuffix(f.Value, "/"), ":2379") {
-		add("relevo works with the one etcd that kubeadm makes", "the API server has %v, and relevo replicates the etcd at %s", f, EtcdURL)
+	servers := p.pods[apiServer].Flags.Last("etcd-servers")
+	usesOneUsualEtcd := !strings.Contains(servers.Value, ",") && strings.HasSuffix(strings.TrimSuffix(servers.Value, "/"), ":2379")
+	if !usesOneUsualEtcd {
+		add("relevo works with the one etcd that kubeadm makes", "the API server has %v, and relevo replicates the etcd at %s", servers, EtcdURL)
 	}
 	if p.DataDir() == "" {
 		add("on the master, mount a hostPath there", "etcd keeps its data in no folder of the host: %v", etcdFlags.Last("data-dir"))
