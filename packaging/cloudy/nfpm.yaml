@@ -14,8 +14,6 @@ description: |
   and all other programs that use avahi-ps then publish and find the services
   of a relevo cluster. Cloudy's own script is kept, and restored when this
   package is removed.
-depends:
-  - relevo (>= ${VERSION})
 conflicts:
   - avahi-ps
 replaces:
@@ -44,3 +42,6 @@ scripts:
   postremove: packaging/cloudy/postrm
 deb:
   compression: xz
+  # With a plain dependency dpkg would unpack this although relevo's preinst has refused, and could not configure it.
+  predepends:
+    - relevo (>= ${VERSION})
