@@ -79,9 +79,10 @@ func (b *body) Read(p []byte) (int, error) {
 	return b.out.Read(p)
 }
 
-func (b *body) Close() (err error) {
+// Close does not wait for the source. If that is the body of a request that is being relayed, its Close reads to the end.
+func (b *body) Close() error {
 	b.closed()
 	b.out.Close()
-	b.begin.Do(func() { err = b.source.Close() })
-	return err
+	b.begin.Do(func() { go b.source.Close() })
+	return nil
 }
