@@ -44,7 +44,17 @@ func rollingUpgradeTest(t *testing.T) {
 	c.checkNothingLost(w)
 
 	t.Log("a failover from a new master to an old one")
+	// Release 8 guesses the encodings of these files.
+	n4.must(t, `printf 'services:\n  dir: /srv/K\374che\n' >>/etc/relevo/relevo.yaml; relevo config check; mkdir -p /etc/relevo/services.d
+ln -s /etc/relevo/services.d /srv/Küche
+printf 'name: Büro\ntype: _http._tcp\nport: 80\n' | iconv -f UTF-8 -t UTF-16LE >/etc/relevo/services.d/office.yaml`)
+	const owner = "stat -c '%U %G %a' /etc/relevo/relevo.yaml"
+	ownerBefore := n4.must(t, owner)
 	c.upgradeHost(t, n4) // so that both releases see the failover
+	n4.types(t, "config check", 0)
+	n4.waitPrints(t, "grep dir: /etc/relevo/relevo.yaml", "/srv/Küche")
+	n4.waitPrints(t, "relevo services", "Büro")
+	n4.waitPrints(t, owner, ownerBefore)
 	c.waitReady(2*time.Minute, n3.Name, 2)
 	oldMaster := c.failOverByPowerCut(n3, 3)
 

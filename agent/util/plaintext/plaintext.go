@@ -16,7 +16,7 @@ import (
 )
 
 // SaveAsUTF8 completes a message about a file or a value for which [IsGarbled] is true.
-const SaveAsUTF8 = "has a character that is not UTF-8: save the file as UTF-8"
+const SaveAsUTF8 = "has text in another encoding: save the file as UTF-8"
 
 // IsGarbled reports whether a result of [Decode] shows that the file has another encoding: it has U+FFFD, or the
 // zero bytes of UTF-16 without a byte order mark. In a comment that does no harm, but a value has to be refused.

@@ -159,7 +159,7 @@ func TestAsPeopleSave(t *testing.T) {
 			t.Errorf("%s: %v", name, mistakes)
 		}
 	}
-	if f, mistakes := readTexts(info, "# x\nmetadata: K\xfcche\n"+manifests); f != nil || !strings.Contains(fmt.Sprint(mistakes), "line 2 has a character that is not UTF-8") {
+	if f, mistakes := readTexts(info, "# x\nmetadata: K\xfcche\n"+manifests); f != nil || !strings.Contains(fmt.Sprint(mistakes), "line 2 has text in another encoding") {
 		t.Errorf("a value in Windows-1252: %v", mistakes)
 	}
 }
