@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -43,7 +44,8 @@ func (l buttonLab) confirm(t *testing.T, button, thing string) {
 // finish presses the last button of a dialog, and closes that when it shows a text.
 func (l buttonLab) finish(button, result string) {
 	l.page.Press(button)
-	l.page.See(result)
+	// The page behind the dialog may have the same text, such as "Done" for each host of a deployment.
+	l.page.Wait(fmt.Sprintf("document.querySelector('dialog[open]')?.innerText.includes(%q)", result))
 	l.page.Press("Close")
 }
 
