@@ -178,7 +178,7 @@ func (o Offer) shortage(requests, taken podspec.Resources) string {
 			}
 		case wanted <= free:
 		case name == "memory" || name == "ephemeral-storage":
-			return fmt.Sprintf("it needs %d MB of %s, and %s has %d left", wanted>>20, name, o.Host, free>>20)
+			return fmt.Sprintf("it needs %d MB of %s, and %s has %d MB left", (wanted-1)/1e6+1, name, o.Host, free/1e6)
 		case name == "cpu":
 			return fmt.Sprintf("it needs %dm of cpu, and %s has %dm left", wanted, o.Host, free)
 		default:

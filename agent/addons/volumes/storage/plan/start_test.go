@@ -21,9 +21,10 @@ func TestJudgeStart(t *testing.T) {
 	for _, c := range []struct{ container, pod, resolver, lacks, risk string }{
 		{container: requests(`"memory": "300Mi"`)},
 		{container: requests(`"memory": "0"`), risk: "request no memory"},
-		{container: requests(`"memory": "1Gi"`), lacks: "1024 MB of memory, and n3 has 700 left"},
-		{container: requests(`"memory": "400Mi"`), lacks: "has 300 left once first has moved there"},
-		{container: readOnly, pod: `, "initContainers": [{"image": "app", ` + requests(`"memory": "1Gi"`) + `}]`, lacks: "1024 MB"},
+		{container: requests(`"memory": "1Gi"`), lacks: "1074 MB of memory, and n3 has 734 MB left"},
+		{container: requests(`"memory": "1290e6"`), lacks: "1290 MB of memory"},
+		{container: requests(`"memory": "400Mi"`), lacks: "has 314 MB left once first has moved there"},
+		{container: readOnly, pod: `, "initContainers": [{"image": "app", ` + requests(`"memory": "1Gi"`) + `}]`, lacks: "1074 MB"},
 		{container: requests(`"cpu": "0.5"`), lacks: "500m of cpu, and n3 has 400m left"},
 		{container: requests(`"example.org/zigbee": "1"`), lacks: "1 of example.org/zigbee"},
 		{container: `"ports": [{"hostPort": 80}]`, lacks: "port 80/TCP, which is taken"},
