@@ -134,6 +134,10 @@ func (m *Manager) PlanInput(servers []quorum.Server, members []gossip.Member, si
 				}
 			}
 			p.WantsVoteSoon = p.WantsVoteSoon && !p.WantsVoter
+			// A member whose release is too old gets no new duty. Taking one away could cost the quorum.
+			if isServer, votes := serverOf(servers, other.Node); !votes && cluster.IsTooOld(other) {
+				p = quorum.Peer{Node: other.Node, Candidate: p.Candidate && isServer, StableFor: stable}
+			}
 			peers = append(peers, p)
 		}
 	}

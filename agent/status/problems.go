@@ -180,7 +180,7 @@ func (in observations) releaseProblems(out *problemList) {
 			out.warn(api.CodeReleaseTooOld, about{Node: m.Node},
 				"the member "+m.Node+" has a release of relevo that is too old to work with this one",
 				fmt.Sprintf("it has version %.40s, and hosts may differ by one release only", m.Tags[cluster.TagVersion]),
-				"on "+m.Node+": `sudo systemctl stop relevo`, and then upgrade relevo")
+				"on "+m.Node+": `sudo systemctl stop relevo`, upgrade relevo, and then `sudo systemctl start relevo`")
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/test/testcluster"
 )
 
@@ -75,5 +77,28 @@ func TestRestartAlone(t *testing.T) {
 		if d := time.Since(begin); d < 10*time.Second || d > 30*time.Second {
 			t.Errorf("it restarted after %v", d)
 		}
+	})
+}
+
+// TestTooOldMemberGetsNoVote: as the arbiter, such a member would promote a standby by rules that no longer hold.
+func TestTooOldMemberGetsNoVote(t *testing.T) {
+	testcluster.Founded(t, "n1 n2 v3 v4", func(t *testing.T, w *testcluster.World) {
+		n1 := w.Host("n1")
+		var voter, reserve *testcluster.Host
+		for _, h := range w.Hosts[1:] {
+			if n1.IsVoter(h.Name) {
+				voter = h
+			} else {
+				reserve = h
+			}
+		}
+		reserve.Agent.Cluster.SetTag(cluster.TagRelease, "7")
+		voter.Crash()
+		time.Sleep(quorum.ReplaceAfter + 2*time.Minute)
+		if n1.IsVoter(reserve.Name) {
+			t.Fatal("it has got a vote")
+		}
+		reserve.Agent.Cluster.SetTag(cluster.TagRelease, "")
+		w.Until(5*time.Minute, "it has a vote after its upgrade", func() bool { return n1.IsVoter(reserve.Name) })
 	})
 }
