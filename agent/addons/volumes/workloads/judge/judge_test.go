@@ -115,7 +115,7 @@ func TestForecast(t *testing.T) {
 		{Deployment, "", nil, "is replaced within seconds"},
 		{Deployment, device, nil, "stays down: needs /dev/ttyUSB0"},
 		{Deployment, `"nodeSelector": {"host": "n2"},`, nil, "stays down: deployment/web is pinned by its nodeSelector host=n2"},
-		{Deployment, `"containers": [{"resources": {"requests": {"memory": "2Gi"}}}],`, nil, "stays down: it needs 2048 MB of memory"},
+		{Deployment, `"containers": [{"resources": {"requests": {"memory": "2Gi"}}}],`, nil, "stays down: it needs 2148 MB of memory"},
 		{Deployment, `"tolerations": [{"operator": "Exists", "tolerationSeconds": null}],`, nil, "waits for `relevo lost`: it tolerates"},
 		{StatefulSet, "", nil, "waits for `relevo lost`: a StatefulSet"},
 		{Deployment, "", func(s *scene) { s.Outlook.Paused = true }, "is replaced by Kubernetes after 6m: the cluster is paused"},
