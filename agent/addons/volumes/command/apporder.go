@@ -193,7 +193,7 @@ func readAnswers(set, files []string) (map[string]string, error) {
 			}
 			answer = strings.TrimRight(string(plaintext.Decode(text)), "\r\n")
 			if plaintext.IsGarbled(answer) {
-				return nil, fmt.Errorf("the answer to %s is in another encoding: convert its file to UTF-8, as with `iconv -f WINDOWS-1252 -t UTF-8`", key)
+				return nil, fmt.Errorf("the answer to %s is in another encoding: use a file in UTF-8", key)
 			}
 		}
 		answers[key] = answer
