@@ -25,7 +25,6 @@ type shop struct {
 	mu     sync.Mutex
 	apps   api.Apps
 	role   api.AccessRole
-	older  bool
 	asked  int
 	orders chan api.Order // those that are no dry run
 	hold   sync.Mutex     // delays their answer
@@ -117,10 +116,7 @@ func openShop(t *testing.T, apps ...api.App) *shop {
 	answers["do"] = http.HandlerFunc(s.do)
 	answers["login"] = locked(func(w http.ResponseWriter) { answer(w, http.StatusOK, api.Access{Name: "tablet", Role: s.role}) })
 	answers["apps"] = locked(func(w http.ResponseWriter) {
-		if s.asked++; s.older {
-			http.NotFound(w, nil)
-			return
-		}
+		s.asked++
 		answer(w, http.StatusOK, s.apps)
 	})
 	s.Browser, s.url, _ = open(t, answers)
@@ -204,9 +200,6 @@ func TestPageInstallsAndBringsBack(t *testing.T) {
 	s.set(a)
 	seeAge(t, s.Browser, "It came back ", "2 minutes ago", ", after pi1 was lost. Its copy was 20 minutes old then.")
 	s.See("Runs on pi2.")
-
-	s.change(func() { s.older = true })
-	s.See("It needs an upgrade.")
 }
 
 func TestPageOrdersApplications(t *testing.T) {
