@@ -46,6 +46,33 @@ func TestRemove(t *testing.T) {
 	}
 }
 
+// TestUpgradeConvertsToUTF8 runs the functions of postinst on files as editors save them.
+func TestUpgradeConvertsToUTF8(t *testing.T) {
+	script, err := os.ReadFile("../../../packaging/postinst")
+	if err != nil {
+		t.Fatal(err)
+	}
+	functions, _, _ := strings.Cut(string(script), "\ncase \"$1\" in")
+	for name, tt := range map[string]struct{ before, after string }{
+		"empty":            {"", ""},
+		"UTF-8":            {"a: Küche", "a: Küche"},
+		"UTF-16":           {"a\x00:\x00", "a:"},
+		"Windows-1252":     {"a: K\xfcche\r\n\r\n  b: '\\n'\r\n", "a: Küche\r\n\r\n  b: '\\n'\r\n"},
+		"mixed":            {"a: B\xfcro\nb: Küche\n", "a: Büro\nb: Küche\n"},
+		"mark, stray byte": {"\ufeffa: B\xfcro\n", "a: Büro\n"},
+		"no encoding":      {"a: \xfc\nb: \x81\nc: 1\n", "a: \xfc\nb: \x81\nc: 1\n"},
+	} {
+		file := filepath.Join(t.TempDir(), "relevo.yaml")
+		if err := os.WriteFile(file, []byte(tt.before), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		out, err := exec.Command("sh", "-c", functions+"\nconvert_to_utf8 \"$0\"", file).CombinedOutput()
+		if got, _ := os.ReadFile(file); err != nil || string(got) != tt.after {
+			t.Errorf("%s: got %q, want %q: %v: %s", name, got, tt.after, err, out)
+		}
+	}
+}
+
 func TestLeasePaused(t *testing.T) {
 	note := filepath.Join(t.TempDir(), "lease")
 	for deadline, want := range map[time.Duration]int{leasefile.Forever: ExitOK, time.Hour: ExitError} {
