@@ -12,8 +12,12 @@ import (
 // minFolded is how many hosts or services must have the same problem before it is shown only once.
 const minFolded = 4
 
-// neverFolded has the codes that stand for many causes, each with advice of its own.
-var neverFolded = []api.Code{api.CodeObstacle, api.CodeStandbyUnready, api.CodeStandbyUnreadyWait}
+// foldable has the problems of hosts whose code and values tell the whole cause. Any other code may stand for several
+// causes, each with advice of its own.
+var foldable = []api.Code{
+	api.CodeBoardLost, api.CodeBoardSilent, api.CodeBoardRestarts, api.CodeBoardSetup, api.CodeCondition, api.CodeClock,
+	api.CodeKubeletDown, api.CodeKubeletGone, api.CodeNodeNotReady, api.CodeReleaseTooOld, api.CodeHook, api.CodeNotifyFailed,
+}
 
 // problemKind identifies problems that differ only in their host or service.
 type problemKind struct {
@@ -61,7 +65,7 @@ func splitProblem(p api.Problem) (kind problemKind, subject string) {
 		return problemKind{severity: p.Severity, code: p.Code, variant: p.Case, values: api.Values{Node: p.Values.Node}}, api.AppTitle(p.Values.Name)
 	}
 	host := cmp.Or(p.Values.Node, p.Host)
-	if host == "" || slices.Contains(neverFolded, p.Code) {
+	if host == "" || !slices.Contains(foldable, p.Code) {
 		return problemKind{}, ""
 	}
 	kind = problemKind{severity: p.Severity, code: p.Code, variant: p.Case, values: p.Values}

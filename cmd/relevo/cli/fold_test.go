@@ -41,6 +41,16 @@ func TestProblemsOfOneHostAreNotFolded(t *testing.T) {
 	}
 }
 
+func TestDifferentMistakesAreNotFolded(t *testing.T) {
+	var all []api.Problem
+	for i := range 5 {
+		all = append(all, api.Problem{Code: api.CodeConfig, Host: fmt.Sprint("pi", i), Why: fmt.Sprint("line ", i)})
+	}
+	if got := foldProblems(all); !slices.Equal(got, all) {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestUnannouncedServicesAreFolded(t *testing.T) {
 	var all []api.Problem
 	for i, host := range []string{"", "", "pi2", "pi2"} {
