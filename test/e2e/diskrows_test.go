@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,7 +50,7 @@ func diskRows() (rows []diskRow) {
 			diskRow{f.name + " on voter", func(r *diskRound) { f.besideMaster(r, r.voter()) }})
 	}
 	return append(rows,
-		diskRow{blockedDisk.name + " on master", (*diskRound).blockMaster},
+		diskRow{blockedDisk.name + " on master", blockedDisk.onMaster},
 		diskRow{"zeroed page on master", (*diskRound).zeroDatastore},
 		diskRow{"zeroed page on standby", (*diskRound).zeroReplica},
 		diskRow{"zeroed key on master", (*diskRound).zeroKey},
@@ -65,25 +66,32 @@ func diskRows() (rows []diskRow) {
 func (f diskFault) onMaster(r *diskRound) {
 	ok(r.t, f.cause(r.master.Host))
 	r.waitTakeover()
-	r.waitFailedDisk(r.master)
+	f.waitReported(r, r.master)
 	f.repair(r, r.master)
 }
 
-// blockMaster also accepts a host that shows as lost: a blocked disk can halt the whole agent, which its watchdog then ends.
-func (r *diskRound) blockMaster() {
-	ok(r.t, blockedDisk.cause(r.master.Host))
-	r.waitTakeover()
-	r.standby.waitUntil(r.t, "to report the disk or the loss of "+r.master.Name, func(s api.Status) bool {
-		problems := fmt.Sprint(s.Problems)
-		return strings.Contains(problems, "the disk of "+r.master.Name+" has failed") || strings.Contains(problems, r.master.Name+" is lost")
+// waitReported waits until the others report the disk of a host. A candidate whose disk hangs may show as lost instead:
+// SQLite maps a file, a page fault in it halts the whole agent, and the watchdog then ends that.
+func (f diskFault) waitReported(r *diskRound, n *node) {
+	if f.end == nil || (n != r.master && n != r.standby) {
+		r.waitFailedDisk(n)
+		return
+	}
+	other := r.master
+	if n == r.master {
+		other = r.standby
+	}
+	other.waitUntil(r.t, "to report the disk or the loss of "+n.Name, func(s api.Status) bool {
+		return slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+			return p.Values.Node == n.Name && (p.Code == api.CodeDiskFailed || p.Code == api.CodeBoardLost)
+		})
 	})
-	blockedDisk.repair(r, r.master)
 }
 
 // besideMaster fails the disk of the only standby or of the third voter. A failover needs both.
 func (f diskFault) besideMaster(r *diskRound, n *node) {
 	ok(r.t, f.cause(n.Host))
-	r.waitFailedDisk(n)
+	f.waitReported(r, n)
 	r.master.waitUntil(r.t, "to say that no failover is possible", func(s api.Status) bool { return !s.Failover.Possible })
 	r.checkSameTerm()
 	f.repair(r, n)
