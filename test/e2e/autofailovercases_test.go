@@ -120,6 +120,10 @@ func (l *autoLab) killSuspended(t *testing.T) {
 }
 
 func (l *autoLab) recreateSandbox(t *testing.T) {
+	// A switchover restarts the kubelet. It comes first, since only a kubelet that has started a pod can restart it without the API.
+	if r := l.waitFenced(t); r.host == r.master {
+		l.makeMaster(t, l.candidateBeside(r.host, nil))
+	}
 	l.kubeDo(t, http.MethodDelete, wikiPath+"/pods/wiki-0", "") // The kubelet delays a container's second restart.
 	// For a moment the pod does not exist, so only the list can be polled.
 	l.waitObject(t, wikiPath+"/pods", `"deletionTimestamp"`, false)
@@ -127,10 +131,6 @@ func (l *autoLab) recreateSandbox(t *testing.T) {
 	address := l.podAddress(t, wikiPath+"/pods/wiki-0")
 	r := l.waitFenced(t)
 	r.host.waitPrints(t, "nft list table inet relevo_volumes", address+" timeout")
-	if r.host == r.master {
-		l.makeMaster(t, l.candidateBeside(r.host, nil))
-		r = l.waitFenced(t)
-	}
 	before := r.host.PodAddresses()
 	setCables(t, (*hosts.Host).LinkDown, r.host)
 	r.host.must(t, killWiki)
