@@ -30,6 +30,8 @@ type Status struct {
 	Role      Role   `json:"role"`       // of Node
 	// Reserve means that Node may vote and has no vote: it gets one when another voter is needed.
 	Reserve bool `json:"reserve,omitempty"`
+	// State is the verdict on the cluster.
+	State State `json:"state,omitempty"`
 
 	// Term is the newest term that Node knows; 0 = there never was a master.
 	Term uint64 `json:"term"`
@@ -207,6 +209,9 @@ const APIWorks = "ok"
 // HasWorkingAPI reports whether there is a master whose API is known to work.
 func (m *Master) HasWorkingAPI() bool { return m != nil && m.API == APIWorks }
 
+// ServesAPI reports whether there is a master that can be asked about Kubernetes' objects.
+func (m *Master) ServesAPI() bool { return m.HasWorkingAPI() && m.State == MasterServes }
+
 // HasAPIFault reports whether there is a master whose API does not work or cannot be checked. [Master.APIFault] tells which.
 func (m *Master) HasAPIFault() bool { return m != nil && m.API != "" && m.API != APIWorks }
 
@@ -226,6 +231,8 @@ type Problem struct {
 	Host string `json:"host,omitempty"`
 	// Incident is the host whose failure it belongs to, if that concerns services. See [Status.Incidents].
 	Incident string `json:"incident,omitempty"`
+	// Passes means that it normally ends by itself.
+	Passes bool `json:"passes,omitempty"`
 }
 
 // FromReconciler reports whether a problem is about an application or a volume. Only a serving master knows those.

@@ -59,7 +59,7 @@ func (r *Reporter) kubelet(ctx context.Context) host.Kubelet {
 // askMaster adds the Nodes and the workloads, if a master serves. routine means that no person asks.
 func (r *Reporter) askMaster(ctx context.Context, in *observations, routine bool) {
 	master := in.master()
-	if master == nil || master.State != api.MasterServes || !master.HasWorkingAPI() {
+	if !master.ServesAPI() {
 		return
 	}
 	var wg sync.WaitGroup

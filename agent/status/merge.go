@@ -119,6 +119,10 @@ func merge(in observations) api.Status {
 		}
 	}
 	s.Problems = in.problems(s)
+	for i, p := range s.Problems {
+		s.Problems[i].Passes = p.Code.Passes()
+	}
+	s.State = s.Verdict()
 	return s
 }
 

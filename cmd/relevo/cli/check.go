@@ -22,6 +22,13 @@ const (
 	checkUnknown
 )
 
+var checkCodes = map[api.State]int{
+	api.StateOK:       checkOK,
+	api.StateWarning:  checkWarning,
+	api.StateCritical: checkCritical,
+	api.StateUnknown:  checkUnknown,
+}
+
 var checkStateNames = []string{"OK", "WARNING", "CRITICAL", "UNKNOWN"}
 
 // checkTimeout is shorter than the ten seconds after which monitoring systems kill a plug-in.
@@ -64,11 +71,10 @@ func fetchStatus(ctx context.Context, a *App) (api.Status, error) {
 // plugInResult returns the exit code and the output line of a monitoring plug-in. The line has the worst problem, or
 // the cluster's state if there is none, and then the performance data.
 func plugInResult(s api.Status) (code int, text string) {
+	code = checkCodes[s.Verdict()]
 	if s.Degraded() {
-		code = checkWarning
 		text = s.Problems[0].What
 		if i := slices.IndexFunc(s.Problems, isCritical); i >= 0 {
-			code = checkCritical
 			text = s.Problems[i].What
 		}
 		if more := len(s.Incidents()) - 1; more > 0 {

@@ -27,6 +27,23 @@ func TestUnknownServicesAreNotOK(t *testing.T) {
 	if line, _, _ := strings.Cut(p.String(), "\n"); !strings.HasPrefix(line, "home: UNKNOWN") || !strings.HasSuffix(line, "services not known") {
 		t.Error(line)
 	}
+	unknown := okStatus()
+	unknown.Workloads = &api.WorkloadSummary{Unknown: "the API is slow"}
+	socket := serve(t, &fake{status: unknown})
+	if code, out, _ := relevo(t, nil, "--socket", socket, "status"); code != ExitDegraded {
+		t.Errorf("exit code %d: %s", code, out)
+	}
+	if code, out, _ := relevo(t, nil, "--socket", socket, "status", "--check"); code != checkUnknown || !strings.HasPrefix(out, "UNKNOWN - ") {
+		t.Errorf("exit code %d: %s", code, out)
+	}
+}
+
+func TestServicesWithoutMaster(t *testing.T) {
+	var p Printer
+	ShowStatus(&p, api.Status{Cluster: "home", Term: 3, Role: api.RoleStandby})
+	if !strings.Contains(strings.Join(strings.Fields(p.String()), " "), "Services not known") {
+		t.Error(p.String())
+	}
 }
 
 func TestStatusOfAHundredServicesIsShort(t *testing.T) {

@@ -18,12 +18,12 @@ func newStatusCommand(a *App) *cobra.Command {
 		Short: "Show the state of the cluster, problems first",
 		Long: "Show the state of the cluster, problems first: master, quorum, replication lag, and\n" +
 			"whether a failover would work now.\n\n" +
-			"Exit code 3 if there are problems. With --check the exit codes are those of Nagios\n" +
-			"plug-ins: 0 OK, 1 warning, 2 critical, 3 the agent does not respond.",
+			"Exit code 3 unless the state is OK. With --check the exit codes are those of Nagios\n" +
+			"plug-ins: 0 OK, 1 warning, 2 critical, 3 unknown, or the agent does not respond.",
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Status, error) { return c.Status(ctx) },
 		Show: func(p *Printer, s api.Status, _ []string) { ShowStatus(p, s) },
 		Code: func(s api.Status) int {
-			if s.Degraded() {
+			if s.Verdict() != api.StateOK {
 				return ExitDegraded
 			}
 			return ExitOK
@@ -31,6 +31,14 @@ func newStatusCommand(a *App) *cobra.Command {
 	}.Command(a)
 	addCheckFlag(a, cmd)
 	return cmd
+}
+
+// stateWords has the word with which `relevo status` begins in each state.
+var stateWords = map[api.State]Span{
+	api.StateOK:       {Green, "OK"},
+	api.StateUnknown:  {Yellow, "UNKNOWN"},
+	api.StateWarning:  {Yellow, "DEGRADED"},
+	api.StateCritical: {Red, "DEGRADED"},
 }
 
 // ShowStatus writes the output of `relevo status` for an operator who was woken at night: first whether the cluster
@@ -46,17 +54,7 @@ func ShowStatus(p *Printer, s api.Status) {
 		ShowProblems(p, s.Problems)
 		return
 	}
-	state := Span{Green, "OK"}
-	if s.ServicesUnknown() { // A busy API causes that for moments, so it is no problem, and changes no exit code.
-		state = Span{Yellow, "UNKNOWN"}
-	}
-	if s.Degraded() {
-		state = Span{Yellow, "DEGRADED"}
-		if slices.ContainsFunc(s.Problems, isCritical) {
-			state.Colour = Red
-		}
-	}
-	p.Line(Span{Bold, s.Cluster}, Span{Text: ": "}, state, Span{Text: " — " + s.Headline()})
+	p.Line(Span{Bold, s.Cluster}, Span{Text: ": "}, stateWords[s.Verdict()], Span{Text: " — " + s.Headline()})
 	if s.Degraded() {
 		p.Line()
 		showIncidents(p, s)
@@ -116,6 +114,8 @@ func statusDetails(p *Printer, s api.Status) detailTable {
 			age = "as of " + p.Since(s.Workloads.AsOf) + " ago, since the Kubernetes API is slow"
 		}
 		rows.add("Services", text, age)
+	} else if s.Term > 0 && s.Role != api.RoleGuest && !s.Master.ServesAPI() {
+		rows.add("Services", "not known while no master's API answers")
 	}
 	switch {
 	case s.ServicesOnly && s.NoDeploy:

@@ -265,11 +265,6 @@ func (a analysis) causeOf(p api.Problem) *cause {
 	return nil
 }
 
-// passes reports whether a problem normally ends by itself.
-func passes(p api.Problem) bool {
-	return strings.HasSuffix(string(p.Code), ".wait") || isOneOf(p, api.CodeMasterChanging, api.CodeVoteSuspended, api.CodeCAWaits, api.CodeNotifyFailed)
-}
-
 func (a analysis) holdOf(p api.Problem) time.Duration {
 	if p.LeadsIncident() { // the status has allowed for what was planned
 		return hold
@@ -279,7 +274,7 @@ func (a analysis) holdOf(p api.Problem) time.Duration {
 		return plannedHold
 	}
 	longest := hold
-	if passes(p) {
+	if p.Code.Passes() || p.Code == api.CodeNotifyFailed { // The sender tries a target again.
 		longest = transientHold
 	}
 	hosts := hostsOf(p)

@@ -33,7 +33,7 @@ func (o Observation) knowsWorkloads() bool {
 // recovering reports whether a master or a service is on its way back, so that a message would be outdated in a moment.
 func (a analysis) recovering() bool {
 	if outage := a.causes[outageKey]; outage != nil {
-		return !slices.ContainsFunc(outage.problems, func(p api.Problem) bool { return !passes(p) && p.Case != api.CaseUndecided && isOutage(p) })
+		return !slices.ContainsFunc(outage.problems, func(p api.Problem) bool { return !p.Code.Passes() && p.Case != api.CaseUndecided && isOutage(p) })
 	}
 	summary := a.Status.Workloads
 	if summary == nil {
