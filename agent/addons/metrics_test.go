@@ -76,7 +76,8 @@ func TestMetrics(t *testing.T) {
 		}
 		for _, f := range api.Families() {
 			// TestDomains has those that need a peering, TestBackupSchedule those of backups, and TestApps those of applications.
-			if strings.HasPrefix(f.Name, "relevo_") && !strings.HasPrefix(f.Name, "relevo_app_") && !strings.HasPrefix(f.Name, "relevo_backup_") && !strings.HasPrefix(f.Name, "relevo_domain_") && !strings.HasPrefix(f.Name, "relevo_host_") && len(shown[f.Name]) == 0 {
+			// Simulated hosts have no workloads.
+			if strings.HasPrefix(f.Name, "relevo_") && !strings.HasPrefix(f.Name, "relevo_workloads") && !strings.HasPrefix(f.Name, "relevo_app_") && !strings.HasPrefix(f.Name, "relevo_backup_") && !strings.HasPrefix(f.Name, "relevo_domain_") && !strings.HasPrefix(f.Name, "relevo_host_") && len(shown[f.Name]) == 0 {
 				t.Errorf("nobody shows %s", f.Name)
 			}
 		}
@@ -100,7 +101,7 @@ func TestMetrics(t *testing.T) {
 			{"n3's unit, as n2 knows", values(w.Host("n2"), "relevo_member_condition", "n3", "UnitFailed"), 1},
 			{"n3's unit", values(w.Host("n3"), "relevo_host_unit_failed", "lamp.service"), 1},
 			{"standby ready", values(other, "relevo_standby_ready"), 1},
-			{"failover possible", values(arbiter, "relevo_failover_possible"), 1},
+			{"failover possible, with two of three voters", values(arbiter, "relevo_failover_possible"), 0},
 		} {
 			if len(c.got) != 1 || c.got[0] != c.want {
 				t.Errorf("%s: %v, want %v", c.what, c.got, c.want)

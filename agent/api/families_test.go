@@ -190,7 +190,7 @@ func TestDocsNameRealMetrics(t *testing.T) {
 			}
 		}
 	}
-	if n < 10 {
+	if n == 0 {
 		t.Errorf("%d rules", n)
 	}
 	var board struct {

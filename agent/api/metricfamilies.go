@@ -23,6 +23,11 @@ func Families() []Family { return slices.Clone(families) }
 
 var families = []Family{
 	{"relevo_build_info", Gauge, []string{"version"}, "Always 1; the version is in the label."},
+	{"relevo_status", Gauge, []string{"state"}, "1 for the state that relevo status has: ok, unknown, warning or critical. Only on hosts that export the status."},
+	{"relevo_problem", Gauge, []string{"code", "severity", "node", "name"}, "Number of problems in relevo status with that code, about those hosts, and about that service, file or condition. Only on hosts that export the status."},
+	{"relevo_workloads", Gauge, nil, "Services that should run. Only on hosts that export the status, and while a master lists them."},
+	{"relevo_workloads_running", Gauge, nil, "Those of them that run."},
+	{"relevo_workloads_surviving", Gauge, nil, "Those of the running ones that would survive the loss of their host."},
 	{"relevo_term", Gauge, nil, "Current term; grows by one at each change of the master. Only on voters and candidates."},
 	{"relevo_is_master", Gauge, nil, "1 on the host that holds the master lease."},
 	{"relevo_is_arbiter", Gauge, nil, "1 on the voter that grants the lease."},
@@ -30,7 +35,7 @@ var families = []Family{
 	{"relevo_quorum", Gauge, nil, "1 if an arbiter is known, which takes a majority of the voters. Only on voters and candidates."},
 	{"relevo_voters", Gauge, nil, "Voters in the Raft configuration. Only on voters and candidates."},
 	{"relevo_paused", Gauge, nil, "1 while automatic failover is paused. Only on voters and candidates."},
-	{"relevo_failover_possible", Gauge, nil, "1 if the cluster would survive the loss of the master now. Only on the arbiter."},
+	{"relevo_failover_possible", Gauge, nil, "1 if the cluster would survive the loss of the master now, as relevo status says. Only on the arbiter, and on voters without a quorum."},
 	{"relevo_manual_failover_accepted", Gauge, nil, "1 if this host has accept_manual_failover, and the cluster has too few hosts for an automatic one."},
 	{"relevo_master_changes_total", Counter, []string{"kind"}, "Changes of the master that this agent has seen: automatic, or asked (by a person)."},
 	{"relevo_members", Gauge, []string{"status"}, "Members that are alive, failed or left."},

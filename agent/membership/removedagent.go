@@ -132,8 +132,26 @@ func (a *RemovedAgent) refusal() error {
 func (a *RemovedAgent) Status(context.Context) (api.Status, error) {
 	_, left := quorum.HasLeft(a.Why)
 	return api.Status{Cluster: a.id.Cluster(), ClusterID: a.id.ClusterID(), Node: a.cfg.Node, Version: a.version, Role: api.RoleMember,
+		State:    api.StateCritical,
 		Removed:  &api.Removed{By: a.By, Why: a.Why, At: a.At.UTC(), Left: left},
-		Problems: []api.Problem{{Severity: api.Critical, Code: api.CodeRemoved, What: a.Text(a.id.Cluster()), Do: a.advice()}}}, nil
+		Problems: a.problems()}, nil
+}
+
+func (a *RemovedAgent) problems() []api.Problem {
+	return []api.Problem{{
+		Severity: api.Critical,
+		Code:     api.CodeRemoved,
+		Values:   api.Values{Node: a.cfg.Node},
+		What:     a.Text(a.id.Cluster()),
+		Do:       a.advice(),
+	}}
+}
+
+// Metrics has only the removal, since this host knows nothing of the cluster.
+func (a *RemovedAgent) Metrics() []api.Metric {
+	var s api.Set
+	s.AddProblems(a.problems())
+	return s.Metrics()
 }
 
 // Alive returns nil: if this agent hangs, systemd's watchdog ends it.
@@ -150,7 +168,6 @@ func (a *RemovedAgent) Do(_ context.Context, o api.Order) (api.Done, error) {
 // The other questions of api.Source have no answer on a host that was removed.
 
 func (a *RemovedAgent) Ready(context.Context) error { return a.refusal() }
-func (a *RemovedAgent) Metrics() []api.Metric       { return nil }
 
 func (a *RemovedAgent) Members(context.Context) (api.Members, error) {
 	return api.Members{}, a.refusal()

@@ -11,9 +11,15 @@ import (
 	"relevo.dev/relevo/agent/failover/mastership"
 )
 
+// scrapePatience is how long a scrape waits for the status. Prometheus gives up after ten seconds.
+const scrapePatience = 7 * time.Second
+
 // Metrics returns the metrics for Prometheus. [api.Families] describes them.
 func (r *Reporter) Metrics() []api.Metric {
 	var s api.Set
+	if r.exportsStatus() { // This comes first, since it may take seconds, by which the other values would be old.
+		r.statusMetrics(&s)
+	}
 	st := r.cluster.Quorum.State()
 	s.Add("relevo_build_info", 1, r.cluster.Version)
 	s.Bool("relevo_is_master", r.cluster.Role() == api.RoleMaster)
@@ -49,6 +55,38 @@ func (r *Reporter) Metrics() []api.Metric {
 	return slices.Concat(s.Metrics(), api.HealthMetrics(r.parts.Monitor.Latest(), r.parts.Monitor.Conditions()))
 }
 
+// exportsStatus reports whether this host's metrics have the status of the whole cluster. A status asks every member, so
+// only a few hosts export it: the voters, guests, whose own problems nobody else shows, and any host that hears no voter.
+func (r *Reporter) exportsStatus() bool {
+	voters := r.cluster.Voters(false)
+	isLiveVoter := func(m gossip.Member) bool { return m.Status == gossip.Alive && slices.Contains(voters, m.Node) }
+	return r.votes() || r.cluster.Identity.Guest() || !slices.ContainsFunc(r.cluster.KnownMembers(), isLiveVoter)
+}
+
+// statusMetrics adds what `relevo status` says. Scrapes need no authentication, so those within two seconds share one status.
+func (r *Reporter) statusMetrics(s *api.Set) {
+	status := r.scraped.Get(context.Background(), scrapePatience, func(ctx context.Context) *api.Status {
+		status, _ := r.Attributed(ctx)
+		return &status
+	})
+	if status == nil {
+		s.AddState(api.StateUnknown)
+		return
+	}
+	s.AddState(status.State)
+	s.AddProblems(status.Problems)
+	s.AddWorkloads(status.Workloads)
+	if r.cluster.Quorum.IsLeader() || (r.votes() && !status.Quorum.HaveQuorum) {
+		s.Bool("relevo_failover_possible", status.Failover.Possible)
+	}
+}
+
+// votes reports whether this host is a voter in Raft's configuration.
+func (r *Reporter) votes() bool {
+	view, err := r.cluster.OwnView()
+	return err == nil && observations{view: view}.votes(r.node)
+}
+
 func (r *Reporter) memberMetrics(s *api.Set) {
 	count := map[gossip.Status]int{}
 	for _, m := range r.cluster.KnownMembers() {
@@ -72,9 +110,6 @@ func (r *Reporter) leaseMetrics(s *api.Set) {
 	x, err := r.parts.Mastership.Snapshot(ctx)
 	if err != nil {
 		return
-	}
-	if x.Arbiter {
-		s.Bool("relevo_failover_possible", x.Forecast.Possible)
 	}
 	if x.LeaseLeft > 0 {
 		s.Add("relevo_lease_remaining_seconds", x.LeaseLeft.Seconds())

@@ -43,6 +43,7 @@ type Reporter struct {
 	ownKubelet wait.Query[host.Kubelet]
 	nodes      wait.Query[[]kubeNode]
 	knocks     wait.Query[knocks]
+	scraped    wait.Query[*api.Status] // for the metrics
 }
 
 // Parts holds the components that a [Reporter] reads.

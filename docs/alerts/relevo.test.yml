@@ -3,6 +3,68 @@
 rule_files: [relevo.rules.yml]
 evaluation_interval: 1m
 tests:
+  - name: a service is down, as two voters say; n3 is cut off from them
+    interval: 1m
+    input_series:
+      - {series: 'relevo_quorum{job="relevo",instance="n1"}', values: '1x10'}
+      - {series: 'relevo_quorum{job="relevo",instance="n2"}', values: '1x10'}
+      - {series: 'relevo_quorum{job="relevo",instance="n3"}', values: '1 0x10'}
+      - {series: 'relevo_problem{job="relevo",instance="n1",code="workloads-down",severity="critical",node="n3",name="wiki"}', values: '_ 1x10'}
+      - {series: 'relevo_problem{job="relevo",instance="n2",code="workloads-down",severity="critical",node="n3",name="wiki"}', values: '_ 1x10'}
+      - {series: 'relevo_problem{job="relevo",instance="n1",code="board-lost",severity="warning",node="n3"}', values: '_ 1x10'}
+      - {series: 'relevo_problem{job="relevo",instance="n2",code="board-lost",severity="warning",node="n3"}', values: '_ 1x10'}
+      - {series: 'relevo_problem{job="relevo",instance="n3",code="no-quorum.alone",severity="critical"}', values: '_ 1x10'}
+      - {series: 'relevo_problem{job="relevo",instance="n3",code="board-lost",severity="warning",node="n1"}', values: '_ 1x10'}
+    alert_rule_test:
+      - {alertname: RelevoCritical, eval_time: 1m}
+      - alertname: RelevoCritical
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: relevo, code: workloads-down, node: n3, name: wiki}
+            exp_annotations:
+              summary: "workloads-down: wiki (n3)"
+              description: "`relevo status` says why, and what to do."
+      - {alertname: RelevoWarning, eval_time: 5m}
+      - alertname: RelevoWarning
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: relevo, code: board-lost, node: n3}
+            exp_annotations:
+              summary: "board-lost (n3)"
+              description: "`relevo status` says why, and what to do."
+  - name: nobody has a quorum
+    interval: 1m
+    input_series:
+      - {series: 'relevo_quorum{job="relevo",instance="n3"}', values: '0x10'}
+      - {series: 'relevo_problem{job="relevo",instance="n3",code="no-quorum",severity="critical",node="n1, n2"}', values: '1x10'}
+    alert_rule_test:
+      - alertname: RelevoCritical
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: relevo, code: no-quorum, node: "n1, n2"}
+            exp_annotations:
+              summary: "no-quorum (n1, n2)"
+              description: "`relevo status` says why, and what to do."
+  - name: one cluster cannot list its services, and of another no voter is scraped
+    interval: 1m
+    input_series:
+      - {series: 'relevo_build_info{job="relevo",instance="n1"}', values: '1x20'}
+      - {series: 'relevo_status{job="relevo",instance="n1",state="ok"}', values: '1 0x20'}
+      - {series: 'relevo_status{job="relevo",instance="n1",state="unknown"}', values: '0 1x20'}
+      - {series: 'relevo_build_info{job="second",instance="m4"}', values: '_ 1x20'}
+      - {series: 'relevo_build_info{job="sound",instance="s1"}', values: '1x20'}
+      - {series: 'relevo_status{job="sound",instance="s1",state="ok"}', values: '1x20'}
+    alert_rule_test:
+      - {alertname: RelevoStatusUnknown, eval_time: 10m}
+      - alertname: RelevoStatusUnknown
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: relevo}
+            exp_annotations: &unknown
+              summary: "The state of the cluster is not known"
+              description: "Problems may go unreported. If `relevo status` does not say UNKNOWN and why, make sure that Prometheus scrapes the voters."
+          - exp_labels: {severity: warning, job: second}
+            exp_annotations: *unknown
   - interval: 1m
     input_series:
       - {series: 'up{job="relevo",instance="n1"}', values: '1 1 0x10'}
@@ -40,7 +102,9 @@ tests:
       - {series: 'up{job="other",instance="n1"}', values: '0x20'}
       - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '0 stale'}
       - {series: 'relevo_is_master{job="relevo",instance="n2"}', values: '1x20'}
+      - {series: 'relevo_members{job="relevo",instance="n2",status="failed"}', values: '0x10 1x10'}
     alert_rule_test:
+      - {alertname: RelevoAgentSilent, eval_time: 15m}
       - alertname: RelevoNoFigures
         eval_time: 10m
       - alertname: RelevoAgentSilent
@@ -51,52 +115,7 @@ tests:
           - exp_labels: {severity: warning, job: relevo, instance: n1}
             exp_annotations:
               summary: "n1 gives no figures"
-              description: "The host is off or not reached, or its agent does not run. `relevo members` on another host tells which; `systemctl status relevo` there tells why."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '1 1 0 0 0 0'}
-      - {series: 'relevo_is_master{job="relevo",instance="n2"}', values: '0 0 0 0 0 0'}
-    alert_rule_test:
-      - alertname: RelevoNoMaster
-        eval_time: 1m
-      - alertname: RelevoNoMaster
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: relevo}
-            exp_annotations:
-              summary: "Nobody is the master"
-              description: "No host has run the control plane for a minute. `relevo explain` tells why none does."
-  - name: manual failover, with a standby that is ready, then not ready, then off
-    interval: 1m
-    input_series:
-      - {series: 'relevo_failover_possible{job="relevo",instance="n1"}', values: '0x40'}
-      - {series: 'relevo_manual_failover_accepted{job="relevo",instance="n1"}', values: '1x40'}
-      - {series: 'relevo_standby_ready{job="relevo",instance="n2"}', values: '1x10 0x10 stale'}
-    alert_rule_test:
-      - {alertname: RelevoNoFailover, eval_time: 10m}
-      - alertname: RelevoNoFailover
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: relevo}
-            exp_annotations:
-              summary: "The loss of the master would not be survived"
-              description: "No standby could be promoted for five minutes. `relevo status` says why."
-      - alertname: RelevoNoFailover
-        eval_time: 39m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: relevo}
-            exp_annotations:
-              summary: "The loss of the master would not be survived"
-              description: "No standby could be promoted for five minutes. `relevo status` says why."
-  - name: only services
-    interval: 1m
-    input_series:
-      - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '0x30'}
-      - {series: 'relevo_term{job="relevo",instance="n1"}', values: '0x30'}
-      - {series: 'relevo_failover_possible{job="relevo",instance="n1"}', values: '0x30'}
-    alert_rule_test:
-      - {alertname: RelevoNoMaster, eval_time: 29m}
-      - {alertname: RelevoNoFailover, eval_time: 29m}
+              description: "Prometheus misses more hosts than the cluster does. `relevo members` on another host shows those that are alive; check http.listen and the firewall there."
   - interval: 1m
     input_series:
       - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '1 1 1 1 1'}
@@ -113,46 +132,6 @@ tests:
               description: "This must never be, also if all of them are of one cluster. Stop one by hand, and tell us."
   - interval: 1m
     input_series:
-      - {series: 'relevo_quorum{job="relevo",instance="n1"}', values: '1 0 0 0'}
-      - {series: 'relevo_quorum{job="relevo",instance="n2"}', values: '1 1 0 0'}
-    alert_rule_test:
-      - alertname: RelevoNoQuorum
-        eval_time: 2m
-      - alertname: RelevoNoQuorum
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: relevo}
-            exp_annotations:
-              summary: "The voters are no majority"
-              description: "Nobody can be promoted, and a master without the voters stops itself. `relevo members` shows who is missing."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_failover_possible{job="relevo",instance="n4"}', values: '0x10'}
-    alert_rule_test:
-      - alertname: RelevoNoFailover
-        eval_time: 4m
-      - alertname: RelevoNoFailover
-        eval_time: 5m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: relevo}
-            exp_annotations:
-              summary: "The loss of the master would not be survived"
-              description: "No standby could be promoted for five minutes. `relevo status` says why."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_api_ready{job="relevo",instance="n1"}', values: '1 0 0 0'}
-    alert_rule_test:
-      - alertname: RelevoAPIDown
-        eval_time: 1m
-      - alertname: RelevoAPIDown
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: relevo, instance: n1}
-            exp_annotations:
-              summary: "The API of the master does not work"
-              description: "n1 is the master, and its API server is not ready. `systemctl status` of its units there."
-  - interval: 1m
-    input_series:
       - {series: 'relevo_master_changes_total{job="relevo",instance="n2",kind="automatic"}', values: '0 0 1 1 1'}
       - {series: 'relevo_master_changes_total{job="relevo",instance="n2",kind="asked"}', values: '0 1 1 1 1'}
     alert_rule_test:
@@ -165,115 +144,6 @@ tests:
             exp_annotations:
               summary: "The master was replaced"
               description: "A standby took over by itself. `relevo history` tells why, `relevo diff-lost` on the old master what was lost."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_members{job="relevo",instance="n1",status="failed"}', values: '0 2x10'}
-    alert_rule_test:
-      - alertname: RelevoMemberLost
-        eval_time: 5m
-      - alertname: RelevoMemberLost
-        eval_time: 6m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: relevo}
-            exp_annotations:
-              summary: "2 hosts are lost"
-              description: "Gossip has not heard of them for five minutes. `relevo members` shows which."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_replica_lag_seconds{job="relevo",instance="n2"}', values: '0 9 65 65 65'}
-    alert_rule_test:
-      - alertname: RelevoStandbyBehind
-        eval_time: 2m
-      - alertname: RelevoStandbyBehind
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: relevo, instance: n2}
-            exp_annotations:
-              summary: "The replica of n2 is 1m 5s old"
-              description: "A standby that is further behind than max_lag (10 s) is not promoted."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_confirming_standbys{job="relevo",instance="n1"}', values: '2 0x15'}
-    alert_rule_test:
-      - alertname: RelevoWritesNotProtected
-        eval_time: 10m
-      - alertname: RelevoWritesNotProtected
-        eval_time: 11m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: relevo, instance: n1}
-            exp_annotations:
-              summary: "No standby confirms the writes of n1"
-              description: "Only the master has the last writes. `relevo status` says why, and what to do."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_standby_ready{job="relevo",instance="n2"}', values: '1 0x15'}
-    alert_rule_test:
-      - alertname: RelevoStandbyNotReady
-        eval_time: 10m
-      - alertname: RelevoStandbyNotReady
-        eval_time: 11m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: relevo, instance: n2}
-            exp_annotations:
-              summary: "n2 could not take over"
-              description: "`relevo status` says why, and what to do."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_rehearsal_ok{job="relevo",instance="n2"}', values: '1 0 1'}
-    alert_rule_test:
-      - alertname: RelevoRehearsalFailed
-        eval_time: 0m
-      - alertname: RelevoRehearsalFailed
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: relevo, instance: n2}
-            exp_annotations:
-              summary: "n2 could not have taken over when that was tried last"
-              description: "A rehearsal of a promotion failed. `relevo status` says at what; `relevo rehearse` tries again."
-      - alertname: RelevoRehearsalFailed
-        eval_time: 2m
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_paused{job="relevo",instance="n2"}', values: '1x200'}
-    alert_rule_test:
-      - alertname: RelevoPaused
-        eval_time: 119m
-      - alertname: RelevoPaused
-        eval_time: 120m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: relevo}
-            exp_annotations:
-              summary: "Automatic failover has been paused for two hours"
-              description: "Was it forgotten? `relevo resume` ends it."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_member_condition{job="relevo",instance="n1",node="n3",type="DiskFull"}', values: '_ 1 1'}
-      - {series: 'relevo_member_condition{job="relevo",instance="n2",node="n3",type="DiskFull"}', values: '_ 1 1'}
-      - {series: 'relevo_member_condition{job="relevo",instance="n2",node="n3",type="Hot"}', values: '1 1 1'}
-    alert_rule_test:
-      - alertname: RelevoBoardDying
-        eval_time: 0m
-      - alertname: RelevoBoardDying
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: relevo, node: n3, type: DiskFull}
-            exp_annotations:
-              summary: "n3: DiskFull"
-              description: "The host is no good as a master any more. `relevo health n3` says what to do."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_member_condition{job="relevo",instance="n1",node="n3",type="DiskFull"}', values: '1x20'}
-      - {series: 'relevo_member_condition{job="relevo",instance="n2",node="n3",type="Hot"}', values: '1x20'}
-    alert_rule_test:
-      - alertname: RelevoBoardUnwell
-        eval_time: 9m
-      - alertname: RelevoBoardUnwell
-        eval_time: 10m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: relevo, node: n3, type: Hot}
-            exp_annotations:
-              summary: "n3: Hot"
-              description: "`relevo health n3` says what to do."
   - interval: 1m
     input_series:
       - {series: 'relevo_host_filesystem_free_bytes{job="relevo",instance="n1",path="/"}', values: '10000000000-10000000x480'}
@@ -290,33 +160,6 @@ tests:
             exp_annotations:
               summary: "/ of n1 is full within three days"
               description: "As it fills up now. `du -xh $(df --output=target / | tail -1) | sort -h | tail` finds what does it."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_hook_runs_total{job="relevo",instance="n1",result="failed"}', values: '0 0 3 3'}
-      - {series: 'relevo_hook_runs_total{job="relevo",instance="n1",result="ok"}', values: '0 1 3 3'}
-    alert_rule_test:
-      - alertname: RelevoHookFails
-        eval_time: 1m
-      - alertname: RelevoHookFails
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: relevo, instance: n1, result: failed}
-            exp_annotations:
-              summary: "A hook on n1 does not do its work"
-              description: "`relevo status` names it; `journalctl -t relevo-hook` has what it said."
-  - interval: 1m
-    input_series:
-      - {series: 'relevo_backup_ok{job="relevo",instance="n1"}', values: '1 0x130'}
-    alert_rule_test:
-      - alertname: RelevoBackupFails
-        eval_time: 2h
-      - alertname: RelevoBackupFails
-        eval_time: 121m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: relevo, instance: n1}
-            exp_annotations:
-              summary: "The backups of n1 fail, or are too old"
-              description: "`relevo backup list` says why."
   - interval: 1m
     input_series:
       - {series: 'relevo_host_measured_timestamp_seconds{job="relevo",instance="n1"}', values: '0 60 60x10'}
