@@ -80,7 +80,7 @@ type Overrides struct {
 	// Steps runs the steps of jobs; nil = relevo-step@.service does.
 	Steps jobs.Units
 	// BackupJob writes a scheduled backup; nil = `relevo backup` does, as a service of systemd.
-	BackupJob func(ctx context.Context) error
+	BackupJob func(ctx context.Context, addData bool) error
 }
 
 // Components returns the value for [agent.Options.Addons].

@@ -19,21 +19,34 @@ import (
 // testStick is the disk for a host's backups.
 type testStick struct {
 	pulled  bool
+	bad     bool // the restore test fails
 	written int
 	tries   int
 }
 
 // writeBackup runs in the place of `relevo backup --scheduled`. Without the stick it is killed before it tells anything.
-func writeBackup(ctx context.Context, h *testcluster.Host) error {
+func writeBackup(ctx context.Context, h *testcluster.Host, addData bool) error {
 	var s testStick
 	h.Set(func() { addonsOf(h).stick.tries++; s = addonsOf(h).stick })
 	if err := testcluster.Spend(ctx, time.Minute); err != nil || s.pulled {
 		return errors.New("it failed")
 	}
 	h.Set(func() { addonsOf(h).stick.written++ })
-	note, _ := json.Marshal(api.BackupNote{Folder: "/media/usb", Written: &api.Backup{File: time.Now().String(), At: time.Now(), Checked: &api.Rehearsal{OK: true}}})
-	stream(h, api.PathBackupNote, note)
+	b := api.Backup{File: time.Now().String(), At: time.Now(), Checked: &api.Rehearsal{OK: true}}
+	if addData {
+		b.WithData = []string{"git"}
+	}
+	if s.bad {
+		b.Checked = &api.Rehearsal{Node: "n2", Error: "etcd ended"}
+	}
+	noteBackup(h, b)
 	return nil
+}
+
+// noteBackup tells the agent of a backup on the stick.
+func noteBackup(h *testcluster.Host, b api.Backup) {
+	note, _ := json.Marshal(api.BackupNote{Folder: "/media/usb", Written: &b})
+	stream(h, api.PathBackupNote, note)
 }
 
 // stream gives the agent a stream as its socket does, and returns the answer.

@@ -20,7 +20,7 @@ type hostAddons struct {
 }
 
 func (a *hostAddons) Wire(c *agent.Core) {
-	backup := func(ctx context.Context) error { return writeBackup(ctx, a.host) }
+	backup := func(ctx context.Context, addData bool) error { return writeBackup(ctx, a.host, addData) }
 	addons.Components(addons.Overrides{Steps: &a.steps, BackupJob: backup})(c)
 }
 

@@ -5,8 +5,12 @@ import (
 	"time"
 )
 
-// VerbBackup has the board To write a backup into its backup.folder now; "" = the first that has one. It does not wait.
+// VerbBackup has the board To write a backup into its backup.folder now; "" = the first that has one. It does not wait:
+// [BackupWriter.Request] has the result under the ID in [Done.Backup].
 const VerbBackup Verb = "backup"
+
+// VerbBackupForget ends the expectation of backups from a writer that is missing.
+const VerbBackupForget Verb = "backup-forget"
 
 // PathBackups is the question that [Backups] answers.
 const PathBackups = "/v1/backups"
@@ -85,6 +89,8 @@ func (b Backup) Started() bool { return b.Checked != nil && b.Checked.OK && b.Ch
 type Backups struct {
 	Backups []Backup       `json:"backups"` // newest first
 	Writers []BackupWriter `json:"writers"` // by name
+	// Missing is the host that is expected to write backups, while no member reports a schedule.
+	Missing *BackupWriter `json:"missing_writer,omitempty"`
 	// Owner identifies the asked host as a writer: by cluster ID, name and hardware.
 	Owner     string   `json:"owner,omitempty"`
 	ClusterID string   `json:"cluster_id,omitempty"`
@@ -97,6 +103,13 @@ type BackupWriter struct {
 	Folder  string  `json:"folder,omitempty"`        // "" = it writes where a person says
 	Every   float64 `json:"every_seconds,omitempty"` // 0 = only on request
 	Running bool    `json:"running,omitempty"`
+	// Missing is set if the host does not report its schedule. The other fields then have what the cluster remembers,
+	// which includes no test and no applications. It has a problem once backups count as stopped.
+	Missing MissingWriter `json:"missing,omitempty"`
+	// Applications means that its backups are meant to include the data of applications and protected services.
+	Applications bool `json:"applications,omitempty"`
+	// Request is the last [VerbBackup] since its agent started.
+	Request *BackupRequest `json:"request,omitempty"`
 	// Apart means that Folder has been on another file system than the system's.
 	Apart    bool      `json:"apart,omitempty"`
 	Newest   *Backup   `json:"newest"`  // good one; null = there is none
@@ -107,6 +120,38 @@ type BackupWriter struct {
 	// Unencrypted lists the directories into which it has written backups that are not encrypted.
 	Unencrypted []string `json:"unencrypted_folders,omitempty"`
 }
+
+// MissingWriter tells why the host that is expected to write backups does not.
+type MissingWriter string
+
+// The reasons.
+const (
+	WriterAway         MissingWriter = "away"         // it does not answer, or its disk has failed
+	WriterRemoved      MissingWriter = "removed"      // it is no longer a member
+	WriterUnconfigured MissingWriter = "unconfigured" // it answers without its settings, as with a new card
+)
+
+// BackupRequest tells what became of a [VerbBackup].
+type BackupRequest struct {
+	ID           string        `json:"id"`
+	Node         string        `json:"node"`                   // that writes it
+	Applications bool          `json:"applications,omitempty"` // see [Order.Applications]
+	Outcome      BackupOutcome `json:"outcome"`
+	Why          string        `json:"why,omitempty"`    // for people, unless it is running or good
+	Backup       *Backup       `json:"backup,omitempty"` // if one was written
+}
+
+// BackupOutcome is the state of a [BackupRequest].
+type BackupOutcome string
+
+// The outcomes.
+const (
+	BackupRunning    BackupOutcome = "running"
+	BackupGood       BackupOutcome = "good"        // written and read back; [Backup.Checked] has the restore test, if one was due
+	BackupIncomplete BackupOutcome = "incomplete"  // good, but it lacks data of applications that it is meant to have
+	BackupTestFailed BackupOutcome = "test-failed" // written, but the control plane does not start on it
+	BackupFailed     BackupOutcome = "failed"
+)
 
 // BackupNote tells the agent what became of a backup on its host.
 type BackupNote struct {

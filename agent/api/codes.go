@@ -188,13 +188,16 @@ const (
 
 // Backups.
 const (
-	CodeBackupOld         Code = "backup-old"
-	CodeBackupFailed      Code = "backup-failed"
-	CodeBackupLacksData   Code = "backup-lacks-data"
-	CodeBackupDamaged     Code = "backup-damaged"
-	CodeBackupUnstartable Code = "backup-unstartable"
-	CodeBackupUnproven    Code = "backup-unproven"
-	CodeBackupKey         Code = "backup-key"
+	CodeBackupOld                 Code = "backup-old"
+	CodeBackupFailed              Code = "backup-failed"
+	CodeBackupLacksData           Code = "backup-lacks-data"
+	CodeBackupDamaged             Code = "backup-damaged"
+	CodeBackupUnstartable         Code = "backup-unstartable"
+	CodeBackupUnproven            Code = "backup-unproven"
+	CodeBackupKey                 Code = "backup-key"
+	CodeBackupStopped             Code = "backup-stopped"
+	CodeBackupStoppedRemoved      Code = "backup-stopped.removed"
+	CodeBackupStoppedUnconfigured Code = "backup-stopped.unconfigured"
 )
 
 // Incidents.

@@ -83,6 +83,8 @@ type Order struct {
 	App *AppSpec `json:"app,omitempty"`
 	// Fence is for VerbWorkloadsProtect: whether the hosts of the services may fall silent for them; nil = as before.
 	Fence *bool `json:"fence,omitempty"`
+	// Applications is for VerbBackup: this backup and the later ones include the data of applications.
+	Applications bool `json:"applications,omitempty"`
 	// Digest is that of the plan which the person has agreed to; "" = any.
 	Digest string `json:"digest,omitempty"`
 }
@@ -121,6 +123,8 @@ type Done struct {
 	Tested []NotifyTarget `json:"tested,omitempty"`
 	// Logs is set for VerbAppLog, if the application has a container.
 	Logs []ContainerLog `json:"logs,omitempty"`
+	// Backup is set for VerbBackup, unless the writer runs release 8.
+	Backup *BackupRequest `json:"backup,omitempty"`
 	// Job is set for the verbs that begin one.
 	Job *Job `json:"job,omitempty"`
 	// App is set for the [AppVerbs].

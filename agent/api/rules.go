@@ -58,6 +58,7 @@ var Rules = []Rule{
 	{Action: "access", Role: Admin, What: "create, list and revoke remote credentials"},
 	{Action: "backups", Role: Viewer, What: "list backups"},
 	{Action: string(VerbBackup), Role: Admin, What: "create a backup; on a member, also check and restore one"},
+	{Action: string(VerbBackupForget), Role: Admin, Scope: ScopeCluster, What: "stop expecting backups from a host that no longer writes them"},
 	{Action: "job", Role: Viewer, What: "show the progress of a deployment or update"},
 	{Action: string(VerbDeploy), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "install k3s on the hosts, as root"},
 	{Action: string(VerbDeployUndo), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "roll back the deployment on one host"},

@@ -56,7 +56,7 @@ type Status struct {
 	Guests []string `json:"guests,omitempty"`
 	// Neighbours are other clusters on the same network that Node found by mDNS.
 	Neighbours []Neighbour `json:"neighbours,omitempty"`
-	// Backups lists the boards that write backups.
+	// Backups lists the boards that write backups, and one that is expected to; see [BackupWriter.Missing].
 	Backups []BackupWriter `json:"backups,omitempty"`
 	// Workloads is null without a master that lists them.
 	Workloads *WorkloadSummary `json:"workloads,omitempty"`

@@ -26,6 +26,7 @@ const (
 	TagHealth        = "h"  // health.Digest of the conditions that hold
 	TagCatalog       = "s"  // identifies the version of its list of services
 	TagNotify        = "no" // flags and digests of package notify
+	TagBackups       = "b"  // version of the expectation of package backup
 	TagCloudy        = "y"  // address:port of this host in Cloudy's ring
 	TagReplicaAge    = "l"  // api.CopyAge of a standby
 	TagTrust         = "k"  // Roster.Version

@@ -25,6 +25,10 @@ func (r *Reporter) Register(mux *rpc.Mux) {
 		s := r.summarize(ctx, req)
 		if r.cluster.Port.Guest(from) {
 			s.Problems = s.problemsForGuest()
+			if s.Backup != nil {
+				s.Backup.Request = nil
+				s.Backup.Applications = false
+			}
 		}
 		return s, nil
 	})

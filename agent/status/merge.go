@@ -17,23 +17,24 @@ import (
 
 // observations holds everything that a status is made of.
 type observations struct {
-	own         api.Status // what this host knows without the others
-	candidate   *config.Candidate
-	heardVIP    netip.AddrPort // of the master, as this host last heard; invalid = not known
-	view        cluster.View
-	viewErr     error // why view is empty
-	maxLag      time.Duration
-	unknownCA   bool // other members showed certificates of a CA that this host does not know
-	answers     map[string]Summary
-	failed      map[string]error // members that did not answer
-	members     []gossip.Member
-	nodes       []kubeNode // none = not known
-	ownProblems []api.Problem
-	clocks      map[string]time.Duration // how far ahead those members are whose clock is far from the others
-	restarting  []string                 // members that reboot on purpose
-	knocks      knocks
-	ports       string   // relevo's, in words
-	unplugged   []string // the interfaces of a host that has no network at all
+	own           api.Status // what this host knows without the others
+	candidate     *config.Candidate
+	heardVIP      netip.AddrPort // of the master, as this host last heard; invalid = not known
+	view          cluster.View
+	viewErr       error // why view is empty
+	maxLag        time.Duration
+	unknownCA     bool // other members showed certificates of a CA that this host does not know
+	answers       map[string]Summary
+	failed        map[string]error // members that did not answer
+	members       []gossip.Member
+	nodes         []kubeNode // none = not known
+	ownProblems   []api.Problem
+	clocks        map[string]time.Duration // how far ahead those members are whose clock is far from the others
+	restarting    []string                 // members that reboot on purpose
+	knocks        knocks
+	ports         string            // relevo's, in words
+	unplugged     []string          // the interfaces of a host that has no network at all
+	missingWriter *api.BackupWriter // of backups; nil = none
 }
 
 // Status returns the state of the cluster as this host and the other members see it.
@@ -66,6 +67,7 @@ func (r *Reporter) observe(ctx context.Context) observations {
 			in.restarting = append(in.restarting, m.Node)
 		}
 	}
+	in.missingWriter = r.missingWriter(answers)
 	in.ports = r.portsInWords()
 	in.knocks = r.knockAtSilent(ctx, in)
 	in.clocks = map[string]time.Duration{}
@@ -113,11 +115,7 @@ func merge(in observations) api.Status {
 			s.Guests = append(s.Guests, m.Node)
 		}
 	}
-	for _, node := range in.answered() {
-		if b := in.answers[node].Backup; b != nil {
-			s.Backups = append(s.Backups, *b)
-		}
-	}
+	s.Backups = in.backupWriters()
 	s.Problems = in.problems(s)
 	for i, p := range s.Problems {
 		s.Problems[i].Passes = p.Code.Passes()

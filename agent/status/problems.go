@@ -73,6 +73,9 @@ func (in observations) problems(s api.Status) []api.Problem {
 	out = in.withoutRepeatedUnits(out)
 	out = append(out, in.reportedProblems()...)
 	backupProblems(&out, s.Workloads)
+	if in.missingWriter != nil {
+		out = append(out, in.missingWriter.Problems...)
+	}
 	out = in.explainRestarts(out)
 	if m := s.Master; m.HasAPIFault() && m.APIFault.Code != api.APIUnchecked { // the cause is a problem already
 		out = slices.DeleteFunc(out, func(p api.Problem) bool {

@@ -81,7 +81,10 @@ type Features struct {
 	Findings []FindingSource
 
 	// Add-ons supply these parts of a status; nil = the part is left out.
-	Backups   interface{ Writer() *api.BackupWriter }
+	Backups interface {
+		Writer() *api.BackupWriter
+		MissingWriter(answers map[string]*api.BackupWriter) *api.BackupWriter
+	}
 	Deploy    interface{ IsWorker() bool }
 	Jobs      interface{ Leads() bool }
 	Workloads interface {

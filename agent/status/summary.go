@@ -287,6 +287,7 @@ func sanitizeSummary(node string, s Summary) Summary {
 	}
 	if b := s.Backup; b != nil {
 		b.Node = node
+		b.Missing = ""
 		b.Problems = limited(b.Problems)
 		for i := range b.Problems {
 			b.Problems[i].Severity = api.Warning

@@ -4,7 +4,8 @@
 //	a check    job ─▶ its agent ─▶ a standby, or else the master: examine.go starts the control plane on it
 //	a restore  job ─▶ its agent ─▶ the master: examine.go, then restore.go has it promoted anew, on the backup
 //
-// On the board with the directory, ledger.go keeps what was written, and schedule.go starts the job at night.
+// On the board with the directory, ledger.go keeps what was written, and schedule.go starts the job at night, or for
+// request.go. All members remember which backups are expected: expectation.go decides, and share.go spreads and stores it.
 package backup
 
 import (
@@ -46,8 +47,9 @@ type Config struct {
 	HoldData func(ctx context.Context, applications []string) (done func(restored bool))
 	// HoldFences carries the choice of fenced services over a restore, or warns that it cannot.
 	HoldFences func(ctx context.Context) (done func(restored bool), warning string)
-	// Job runs a scheduled backup to its end; nil = as a service of systemd.
-	Job func(ctx context.Context) error
+	// Job runs a scheduled backup to its end; nil = as a service of systemd. With addData, this backup and the later ones
+	// get the data of applications.
+	Job func(ctx context.Context, addData bool) error
 }
 
 // Keeper gives, takes and remembers backups.
@@ -58,6 +60,7 @@ type Keeper struct {
 	giving sync.Mutex // held while this host sends an archive
 	stage  stage
 	ledger ledger
+	shared shared
 	asked  chan struct{}   // a person wants a backup now
 	ended  context.Context // with the context of Run
 	end    func()
@@ -67,15 +70,18 @@ type Keeper struct {
 func New(c Config) *Keeper {
 	k := &Keeper{Config: c, node: c.Cluster.Config.Node, asked: make(chan struct{}, 1), stage: stage{kept: make(chan struct{}, 1)}}
 	k.ended, k.end = context.WithCancel(context.Background())
+	k.shared.changed = make(chan struct{}, 1)
 	k.readLedger()
+	k.readMemory()
 	return k
 }
 
 // Calls between members, beside the streams.
 const (
-	PathKeys  = "/v1/backup/keys"
-	PathList  = "/v1/backup/list"
-	PathBegin = "/v1/backup/begin"
+	PathKeys        = "/v1/backup/keys"
+	PathList        = "/v1/backup/list"
+	PathBegin       = "/v1/backup/begin"
+	PathExpectation = "/v1/backup/expectation"
 )
 
 // Register mounts the streams and calls. Guests may call none.
@@ -91,14 +97,16 @@ func (k *Keeper) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathKeys, k.giveKeys)
 	rpc.Handle(mux, PathList, func(context.Context, string, cluster.Empty) (api.Backups, error) { return k.own(), nil })
 	rpc.Handle(mux, PathBegin, k.beginFor)
+	rpc.Handle(mux, PathExpectation, k.giveExpectation)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathBackups, k.list))
 }
 
-// Run keeps the schedule, and tidies up after backups that were unpacked here, until ctx ends.
+// Run keeps the schedule and the expectation, and tidies up after backups that were unpacked here, until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	context.AfterFunc(ctx, k.end)
 	var wg sync.WaitGroup
 	wg.Go(func() { k.tidy(ctx) })
+	wg.Go(func() { k.shareExpectation(ctx) })
 	k.keepSchedule(ctx)
 	wg.Wait()
 	return nil

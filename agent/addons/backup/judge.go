@@ -40,7 +40,9 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 	if r.Folder != conf.Folder { // nothing was tried there yet
 		r.Since, r.Apart, r.Failure = now, false, ""
 	}
-	w.Every, w.Apart = conf.Every.Seconds(), r.Apart
+	w.Every = conf.Every.Seconds()
+	w.Apart = r.Apart
+	w.Applications = conf.Applications
 	olderThan := func(b *api.Backup, limit time.Duration) bool {
 		return limit > 0 && (b == nil && now.Sub(r.Since) > limit || b != nil && now.Sub(b.At) > limit)
 	}
@@ -84,10 +86,17 @@ func lastGood(b *api.Backup, node string, now time.Time) string {
 	if b == nil {
 		return node + " has never written a good one"
 	}
-	if age := now.Sub(b.At); age < 48*time.Hour {
-		return fmt.Sprintf("the newest good one of %s is %d hours old", node, int(age.Hours()))
+	return "the newest good one of " + node + " is " + ageInWords(now.Sub(b.At)) + " old"
+}
+
+func ageInWords(age time.Duration) string {
+	switch {
+	case age < 2*time.Hour:
+		return "less than 2 hours"
+	case age < 48*time.Hour:
+		return fmt.Sprintf("%d hours", int(age.Hours()))
 	}
-	return fmt.Sprintf("the newest good one of %s is %d days old", node, int(now.Sub(b.At).Hours()/24))
+	return fmt.Sprintf("%d days", int(age.Hours()/24))
 }
 
 // dueAt returns when the next backup is due; a time that has passed = now. now has this host's time zone. A board that

@@ -20,14 +20,16 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // ledger has what this host has written. The agent answers from it, and never looks at the disk with the backups.
 type ledger struct {
 	mu sync.Mutex
 	record
-	running bool // the job
-	notes   int  // how many have come
+	running bool              // the job, or it is about to
+	result  *api.BackupNote   // of the job; nil = it has told none yet
+	request api.BackupRequest // the last one since the agent started
 }
 
 // record is the content of backups.json.
@@ -146,10 +148,14 @@ func (k *Keeper) keep(who api.Who, n api.BackupNote) error {
 	l := &k.ledger
 	l.mu.Lock()
 	repeats := n.Failure != "" && n.Failure == l.Failure && len(n.Gone) == 0 // the job tries again every hour
-	l.record = l.with(n, k.Cluster.Live.Load().Backup.Folder, k.Cluster.Now().UTC())
-	l.notes++
+	folder := k.Cluster.Live.Load().Backup.Folder
+	l.record = l.with(n, folder, k.Cluster.Now().UTC())
+	if (n.Written != nil && !n.Written.Manual) || (n.Failure != "" && n.Folder == folder) { // not of a backup by hand meanwhile
+		l.result = &n
+	}
 	text, err := json.Marshal(l.record)
 	l.mu.Unlock()
+	wait.Wake(k.shared.changed)
 	if repeats {
 		return nil
 	}
@@ -169,7 +175,9 @@ func (k *Keeper) keep(who api.Who, n api.BackupNote) error {
 func (k *Keeper) Writer() *api.BackupWriter {
 	l := &k.ledger
 	l.mu.Lock()
-	r, running := l.record, l.running
+	r := l.record
+	running := l.running
+	request := l.request
 	l.mu.Unlock()
 	conf := k.Cluster.Live.Load().Backup
 	if conf.Folder == "" && len(r.Backups) == 0 && r.StoredKey == "" {
@@ -177,6 +185,9 @@ func (k *Keeper) Writer() *api.BackupWriter {
 	}
 	w := r.judge(k.node, conf, k.Cluster.Now())
 	w.Running = running
+	if request.ID != "" {
+		w.Request = &request
+	}
 	return &w
 }
 
@@ -201,6 +212,7 @@ func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
 		return api.Backups{}, fmt.Errorf("%s is a guest in this cluster, and gets no backups", k.node)
 	}
 	all := api.Backups{Backups: []api.Backup{}, Writers: []api.BackupWriter{}, Owner: k.owner(), ClusterID: k.Cluster.Identity.ClusterID()}
+	answers := map[string]*api.BackupWriter{}
 	var mu sync.Mutex
 	add := func(node string, of api.Backups, err error) {
 		mu.Lock()
@@ -209,12 +221,15 @@ func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
 			all.Failed = append(all.Failed, node+": "+err.Error())
 			return
 		}
+		answers[node] = nil
 		for _, b := range of.Backups {
 			b.Node = node
 			all.Backups = append(all.Backups, b)
 		}
 		for _, w := range of.Writers[:min(len(of.Writers), 1)] {
 			w.Node = node
+			w.Missing = ""
+			answers[node] = &w
 			all.Writers = append(all.Writers, w)
 		}
 	}
@@ -231,6 +246,7 @@ func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
 	slices.SortStableFunc(all.Backups, func(a, b api.Backup) int { return b.At.Compare(a.At) })
 	slices.SortStableFunc(all.Writers, func(a, b api.BackupWriter) int { return cmp.Compare(a.Node, b.Node) })
 	slices.Sort(all.Failed)
+	all.Missing = k.MissingWriter(answers)
 	return all, nil
 }
 

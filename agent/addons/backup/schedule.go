@@ -10,8 +10,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/schedule"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/util/sanitize"
-	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -30,81 +28,74 @@ func (k *Keeper) keepSchedule(ctx context.Context) {
 			return k.ledger.dueAt(c.Backup, now)
 		},
 		Do: func(c *config.Config, _ time.Time) time.Duration {
-			if c.Backup.Folder != "" { // a reload may have followed the request
-				k.runJob(ctx, c.Backup.Folder)
-			}
+			k.runJob(ctx, c.Backup)
 			return minInterval
 		},
 	}.Run(ctx)
 }
 
-// runJob runs the job to its end. That tells the outcome itself, unless it is killed.
-func (k *Keeper) runJob(ctx context.Context, folder string) {
+// runJob runs the job to its end, and concludes the request that waits for it. The job tells its result itself, unless
+// it is killed.
+func (k *Keeper) runJob(ctx context.Context, conf config.Backup) {
 	l := &k.ledger
 	l.mu.Lock()
 	l.running = true
-	notes := l.notes
+	l.result = nil
+	request := l.request
+	requested := request.Outcome == api.BackupRunning
+	select {
+	case <-k.asked: // a backup that was due at the same moment answers the request
+	default:
+	}
 	l.mu.Unlock()
 	run := k.Job
 	if run == nil {
 		run = k.runService
 	}
-	err := run(ctx)
+	addData := requested && request.Applications
+	err := errNoFolder // a reload may have followed the request
+	if conf.Folder != "" {
+		err = run(ctx, addData)
+	}
+	if ctx.Err() != nil {
+		return
+	}
 	l.mu.Lock()
-	l.running = false
-	silent := l.notes == notes
+	result := l.result
 	l.mu.Unlock()
-	if err != nil && silent && ctx.Err() == nil {
-		n := api.BackupNote{Folder: folder, Failure: fmt.Sprintf("relevo-backup.service: %v; `journalctl -t relevo-backup -n 20` shows why", err)}
-		if err := k.keep(api.Who{Name: Scheduler}, n); err != nil {
-			k.Cluster.Log.Warn("the failure of a backup is not kept over a restart", "err", err)
+	if result == nil {
+		result = &api.BackupNote{Folder: conf.Folder, Failure: jobFailure(cmp.Or(err, errors.New("it reported no result")))}
+		if err != nil {
+			if err := k.keep(api.Who{Name: Scheduler}, *result); err != nil {
+				k.Cluster.Log.Warn("the failure of a backup is not kept over a restart", "err", err)
+			}
 		}
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.running = false
+	if requested {
+		l.request = concluded(request, *result, conf.Applications || addData, err)
+	}
+}
+
+func jobFailure(err error) string {
+	return fmt.Sprintf("relevo-backup.service: %v; `journalctl -t relevo-backup -n 20` shows why", err)
 }
 
 // Scheduler is who writes the backups that the agent starts.
 const Scheduler = "the schedule"
 
-func (k *Keeper) runService(ctx context.Context) error {
+func (k *Keeper) runService(ctx context.Context, addData bool) error {
 	if k.Cluster.Simulated {
 		return errors.New("this agent starts no services")
+	}
+	command := []string{"/usr/bin/relevo", "backup", "--scheduled", "--config", cmp.Or(k.ConfigPath, config.DefaultPath), "--socket", k.Cluster.Config.Socket}
+	if addData {
+		command = append(command, "--applications", "--nightly")
 	}
 	m := systemd.NewManager()
 	defer m.Close()
 	return m.RunTask(ctx, systemd.Task{Unit: "relevo-backup.service", Description: "relevo: writes a backup", Identifier: "relevo-backup", Limit: api.StreamLimit,
-		Command: []string{"/usr/bin/relevo", "backup", "--scheduled", "--config", cmp.Or(k.ConfigPath, config.DefaultPath), "--socket", k.Cluster.Config.Socket}})
-}
-
-// Orders lists the order behind the page's button.
-func (k *Keeper) Orders() []api.Action {
-	return []api.Action{{Verb: api.VerbBackup, On: api.OnThisHost, Do: k.order}}
-}
-
-// order has a board with a directory begin a backup.
-func (k *Keeper) order(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
-	all, err := k.list(ctx)
-	if err != nil {
-		return d, err
-	}
-	for _, w := range all.Writers {
-		if w.Folder != "" && cmp.Or(o.To, w.Node) == w.Node {
-			err := k.Cluster.Ask(ctx, w.Node, PathBegin, o, &d)
-			return d, err
-		}
-	}
-	return d, errors.New("no such host with a folder for backups answers: type `sudo relevo backup /media/usb` on the one with the disk")
-}
-
-func (k *Keeper) beginFor(_ context.Context, from string, o api.Order) (d api.Done, err error) {
-	switch w := k.Writer(); {
-	case w == nil || w.Folder == "":
-		err = errors.New("it has no backup.folder in its relevo.yaml")
-	case w.Running:
-		err = errors.New("it writes a backup already")
-	default:
-		wait.Wake(k.asked)
-		d.Text = fmt.Sprintf("%s begins a backup into %s; `relevo backup list` shows it when it is written", k.node, w.Folder)
-	}
-	k.Audit.RecordForwarded(from, sanitize.Line(o.By, 128), string(api.VerbBackup), k.node, sanitize.Line(o.Why, 400), err)
-	return d, err
+		Command: command})
 }

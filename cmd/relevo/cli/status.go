@@ -346,6 +346,12 @@ func formatAgo(p *Printer, at time.Time) string {
 // BackupSchedule says where and when a host writes backups.
 func BackupSchedule(w api.BackupWriter) string {
 	switch {
+	case w.Missing == api.WriterRemoved:
+		return "wrote into " + w.Folder + " until it was removed"
+	case w.Missing == api.WriterUnconfigured:
+		return "wrote into " + w.Folder + " until it lost its settings"
+	case w.Missing != "":
+		return "writes none into " + w.Folder + " while it is out of service"
 	case w.Running:
 		return "writes one into " + w.Folder + " at the moment"
 	case w.Every == 0:
@@ -358,6 +364,9 @@ func BackupSchedule(w api.BackupWriter) string {
 func backupDetails(p *Printer, writer api.BackupWriter) []string {
 	if writer.Newest == nil {
 		return []string{"none yet", writer.Node + " " + BackupSchedule(writer)}
+	}
+	if writer.Missing != "" {
+		return []string{p.Since(writer.Newest.At) + " ago", writer.Node + " " + BackupSchedule(writer)}
 	}
 	started := "never started"
 	if writer.Started != nil {

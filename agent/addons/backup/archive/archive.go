@@ -40,8 +40,12 @@ const (
 	StateFile    = "relevo/state.json"
 )
 
-// Books lists the files that every member keeps in its data directory: the peerings and the notification targets.
-var Books = []string{"relevo/domains.json", "relevo/notify.json"}
+// ExpectationFile tells which backups the cluster expects.
+const ExpectationFile = "relevo/backups-expected.json"
+
+// Books lists the files that every member keeps in its data directory: the peerings, the notification targets, and
+// the expected backups.
+var Books = []string{"relevo/domains.json", "relevo/notify.json", ExpectationFile}
 
 // Limits of an archive.
 const (

@@ -109,7 +109,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 		}
-		if w.Scheduled || same {
+		if (w.Scheduled && !nightly) || same {
 			return nil
 		}
 		if configured.Folder != "" && configured.Folder != w.Folder {
@@ -118,7 +118,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		encrypted := written.Encrypted && (stored || !written.KeyAwaited)
 		return bootstrap.OfferNightly(cmd.Context(), d, path, *conf, configured, encrypted)
 	}
-	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a), newBackupKeyCommand(a))
+	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a), newBackupKeyCommand(a), newBackupForgetCommand(a))
 	return cmd
 }
 
@@ -194,7 +194,8 @@ func newBackupListCommand(a *cli.App) *cobra.Command {
 		},
 		Show: showBackups,
 		Code: func(b api.Backups) int {
-			if slices.ContainsFunc(b.Writers, func(w api.BackupWriter) bool { return len(w.Problems) > 0 }) {
+			warns := func(w api.BackupWriter) bool { return len(w.Problems) > 0 }
+			if slices.ContainsFunc(b.Writers, warns) || (b.Missing != nil && warns(*b.Missing)) {
 				return cli.ExitDegraded
 			}
 			return cli.ExitOK
@@ -226,7 +227,7 @@ func showBackups(p *cli.Printer, all api.Backups, args []string) {
 		showUnprotected(p, all.Backups[0])
 	case len(args) > 0:
 		p.Text("%s has no file called relevo-CLUSTER-TIME.tar.gz.", args[0])
-	default:
+	case all.Missing == nil:
 		p.Text("There is no backup: `sudo relevo backup /media/usb` writes one, on the host with that disk.")
 	}
 	for _, w := range all.Writers {
@@ -235,6 +236,16 @@ func showBackups(p *cli.Printer, all api.Backups, args []string) {
 			p.Text("%s %s.", w.Node, cli.BackupSchedule(w))
 			cli.ShowProblems(p, w.Problems)
 		}
+	}
+	if w := all.Missing; w != nil {
+		if len(rows) > 0 {
+			p.Line()
+		}
+		p.Text("%s %s.", w.Node, cli.BackupSchedule(*w))
+		if b := w.Newest; b != nil {
+			p.Text("Its last known good backup is %s, %s old.", b.File, cli.Dash(p.Since(b.At)))
+		}
+		cli.ShowProblems(p, w.Problems)
 	}
 	for _, f := range all.Failed {
 		p.Text("No answer from %s", f)

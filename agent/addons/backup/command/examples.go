@@ -11,6 +11,8 @@ func Examples() map[string]string {
 		"relevo backup key": `
   sudo relevo backup key
   sudo relevo backup key --confirm - <key.txt`,
+		"relevo backup forget": `
+  sudo relevo backup forget`,
 		"relevo backup list": `
   relevo backup list
   sudo relevo backup list /media/usb`,

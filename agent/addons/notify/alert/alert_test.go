@@ -119,6 +119,14 @@ func TestWaitingApplicationIsAlwaysReported(t *testing.T) {
 	s.expect(t, "b is unreachable", "app-waits.lost b")
 }
 
+func TestStoppedBackupsAreReportedAfterTheirHost(t *testing.T) {
+	lost := problem(api.CodeBoardLost, "b")
+	s := newSender("a")
+	s.see(time.Minute, lost)
+	s.see(time.Hour, lost, problem(api.CodeBackupStopped, "b"))
+	s.expect(t, "b is unreachable", "backup-stopped b")
+}
+
 func TestPoweroffIsQuiet(t *testing.T) {
 	s := newSender("a")
 	s.see(time.Minute, problem(api.CodeNoMaster, ""))

@@ -226,6 +226,9 @@ func (a analysis) addAbsent(node string, p api.Problem) {
 
 // causeOf returns the cause that p follows from; nil = p is a cause itself.
 func (a analysis) causeOf(p api.Problem) *cause {
+	if isOneOf(p, api.CodeBackupStopped) { // it begins up to a day after its host was reported, and may outlast that
+		return nil
+	}
 	if c := cmp.Or(a.incidentOf(p), a.absentOrigin(p)); c != nil {
 		return c
 	}

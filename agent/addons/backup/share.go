@@ -1,0 +1,187 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/backup/archive"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// Every member but a guest stores the expectation, gossips its version, and fetches a newer one. It does not go through
+// raft, since a voter of the previous release halts at a command that it does not know.
+
+// shared holds this host's memory of the expectation.
+type shared struct {
+	mu     sync.Mutex
+	memory memory
+
+	saving sync.Mutex // apart from mu, so that a disk that hangs does not hold up the status
+	saved  memory
+
+	changed chan struct{} // wakes shareExpectation
+}
+
+func (k *Keeper) memoryPath() string {
+	return filepath.Join(k.Cluster.Config.DataDir, filepath.Base(archive.ExpectationFile))
+}
+
+func (k *Keeper) readMemory() {
+	var m memory
+	text, err := durable.ReadBounded(k.memoryPath(), maxLedger)
+	if err == nil {
+		err = json.Unmarshal(text, &m)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		k.Cluster.Log.Warn("cannot read which backups are expected; the other members will tell", "err", err)
+	}
+	if id := k.Cluster.Identity.ClusterID(); err != nil || m.Cluster != id || k.Cluster.Identity.Guest() {
+		m = memory{Cluster: id}
+	}
+	k.shared.memory = m
+	k.shared.saved = m
+}
+
+func (k *Keeper) recall() memory {
+	k.shared.mu.Lock()
+	defer k.shared.mu.Unlock()
+	return k.shared.memory
+}
+
+// remember changes the memory, and gossips its version.
+func (k *Keeper) remember(change func(*memory)) {
+	k.shared.mu.Lock()
+	defer k.shared.mu.Unlock()
+	change(&k.shared.memory)
+	if version := k.shared.memory.Expected.Version; version > 0 {
+		k.Cluster.SetTag(cluster.TagBackups, strconv.FormatUint(version, 10))
+	}
+}
+
+// saveMemory writes the memory if it has changed.
+func (k *Keeper) saveMemory() error {
+	k.shared.saving.Lock()
+	defer k.shared.saving.Unlock()
+	m := k.recall()
+	if m == k.shared.saved {
+		return nil
+	}
+	text, err := json.Marshal(m)
+	if err == nil {
+		err = durable.Replace(k.memoryPath(), text, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", k.memoryPath(), err)
+	}
+	k.shared.saved = m
+	return nil
+}
+
+func tieBreaker() uint16 { return uint16(rand.Uint32()) }
+
+// shareExpectation keeps the memory in step with the other members and with this host's backups, until ctx ends.
+func (k *Keeper) shareExpectation(ctx context.Context) {
+	if k.Cluster.Identity.Guest() {
+		return
+	}
+	gossiped := k.Cluster.Pool.Watch()
+	defer k.Cluster.Pool.Unwatch(gossiped)
+	backoff := wait.Backoff{First: 2 * time.Second, Longest: 10 * time.Minute}
+	for ctx.Err() == nil {
+		replaced := k.Cluster.Live.Replaced() // before Writer, so that no reload is missed
+		current := k.fetchExpectation(ctx)
+		own := k.Writer()
+		k.remember(func(m *memory) { *m = m.reconciled(k.node, own, k.Cluster.Now(), tieBreaker()) })
+		err := k.saveMemory()
+		if err != nil {
+			k.Cluster.WarnOnce("cannot store which backups are expected", err)
+		}
+		var retry <-chan time.Time
+		if current && err == nil {
+			backoff.Reset()
+		} else {
+			retry = time.After(backoff.Next())
+		}
+		select {
+		case <-ctx.Done():
+		case <-retry:
+		case <-replaced:
+		case <-gossiped:
+		case <-k.shared.changed:
+		}
+	}
+}
+
+// fetchExpectation asks the members that gossip a newer version, and reports whether this host has the newest now.
+func (k *Keeper) fetchExpectation(ctx context.Context) (current bool) {
+	var newest uint64
+	for _, member := range k.Cluster.KnownMembers() {
+		version := cluster.TagNumber(member.Tags[cluster.TagBackups])
+		if member.Status != gossip.Alive || member.Node == k.node || version <= k.recall().Expected.Version {
+			continue
+		}
+		newest = max(newest, version)
+		var theirs expectation
+		if err := k.Cluster.AskVoter(ctx, member.Node, PathExpectation, cluster.Empty{}, &theirs); err != nil {
+			k.Cluster.Log.Debug("cannot ask which backups are expected", "member", member.Node, "err", err)
+			continue
+		}
+		sanitize.All(&theirs, sanitize.MaxItems)
+		k.remember(func(m *memory) {
+			if theirs.Version > m.Expected.Version {
+				m.Expected = theirs
+			}
+		})
+	}
+	return k.recall().Expected.Version >= newest
+}
+
+func (k *Keeper) giveExpectation(context.Context, string, cluster.Empty) (expectation, error) {
+	return k.recall().Expected, nil
+}
+
+// MissingWriter describes the host that is expected to write backups, while no member reports a schedule; otherwise it
+// returns nil. answers has an entry for each member that can tell of its backups, which is nil if it has none.
+func (k *Keeper) MissingWriter(answers map[string]*api.BackupWriter) *api.BackupWriter {
+	e := k.recall().Expected
+	return e.missing(answers, k.Cluster.Roster().WasRemoved(e.Routine.Node), k.Cluster.Now())
+}
+
+// forget ends the expectation of a writer that is missing.
+func (k *Keeper) forget(ctx context.Context, _ api.Order, d api.Done) (api.Done, error) {
+	k.fetchExpectation(ctx)
+	all, err := k.list(ctx)
+	if err != nil {
+		return d, err
+	}
+	for _, w := range all.Writers {
+		if isScheduled(&w) {
+			return d, fmt.Errorf("%s still writes backups, so nothing was changed: to end them, set `backup.every: off` in its relevo.yaml, and type `sudo systemctl reload relevo` there", w.Node)
+		}
+	}
+	w := all.Missing
+	if w == nil {
+		d.Text = "No backups are expected, so nothing was changed."
+		return d, nil
+	}
+	k.remember(func(m *memory) { m.Expected = m.Expected.followedBy(routine{}, k.Cluster.Now(), tieBreaker()) })
+	wait.Wake(k.shared.changed) // which stores it
+	d.Text = "The cluster no longer expects backups from " + w.Node + ", unless that host returns with its schedule."
+	if w.Newest != nil {
+		d.Text += " Its last known good one is " + w.Newest.File + "."
+	}
+	return d, nil
+}
