@@ -173,7 +173,8 @@ type AutoFailover struct {
 // AppReturn tells that an application was started from a copy. What was written between Copied and the loss is missing.
 type AppReturn struct {
 	At     time.Time `json:"at"`
-	From   string    `json:"from"` // the board that was lost
+	From   string    `json:"from"`           // the host that it has left
+	Kind   MoveKind  `json:"kind,omitempty"` // why; "" = not known
 	Copied time.Time `json:"copied"`
 	Lost   time.Time `json:"lost,omitzero"` // after an automatic failover: when that host was last heard
 	// Aside means that it took set-aside data, and no copy. Copied is then when that was put aside.

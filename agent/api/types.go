@@ -354,10 +354,12 @@ type Days struct {
 // History lists the changes of master.
 type History struct {
 	Changes []Change `json:"changes"` // newest first
-	// Losses lists the hosts whose pods relevo failed over, newest first. It is empty while no master answers.
+	// Losses lists the hosts whose pods relevo failed over, newest first.
 	Losses []HostLoss `json:"losses,omitempty"`
 	// Moves lists the last ones of each application and protected namespace, likewise.
 	Moves []Move `json:"moves,omitempty"`
+	// Gaps names those of the three lists that are not known now, or not in full.
+	Gaps []Gap `json:"gaps,omitempty"`
 }
 
 type Change struct {

@@ -215,17 +215,6 @@ func (s *WorkloadSummary) Of(incident string) []WorkloadStatus {
 	return slices.DeleteFunc(slices.Clone(s.Affected), func(w WorkloadStatus) bool { return w.Incident != incident })
 }
 
-// Move tells that an application or a protected namespace has changed its host.
-type Move struct {
-	Name      string    `json:"name,omitempty"` // see [App.Name]
-	At        time.Time `json:"at"`
-	From      string    `json:"from"`
-	To        string    `json:"to"`
-	Verb      Verb      `json:"verb"`
-	Copied    time.Time `json:"copied,omitzero"`     // of the copy that it started from; zero = it took none
-	LastHeard time.Time `json:"last_heard,omitzero"` // of From, if the move was an automatic failover
-}
-
 // Age prints a duration in its largest unit, such as 20s, 4m or 3d.
 func Age(d time.Duration) string {
 	const day = 24 * time.Hour

@@ -30,6 +30,7 @@ func (r *Reporter) History(ctx context.Context) (api.History, error) {
 		err := r.cluster.AskVoter(ctx, node, cluster.PathHistory, cluster.Empty{}, &h)
 		if err == nil {
 			sanitize.All(&h, sanitize.MaxItems)
+			addKinds(h.Moves)
 			return h, nil
 		}
 		failed = append(failed, err.Error())
@@ -73,13 +74,38 @@ func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty)
 		}
 		out.Changes = append(out.Changes, c)
 	}
+	if q.Leader() == "" {
+		out.Gaps = append(out.Gaps, api.Gap{Part: api.PartChanges, Why: r.node + " has no quorum, and the other voters may have chosen a new master"})
+	}
+	if s.Term > 0 {
+		r.addMastersRecords(ctx, &out)
+	}
+	return out, nil
+}
+
+// addMastersRecords adds the parts of the history that are stored in Kubernetes, or the gaps in their place.
+func (r *Reporter) addMastersRecords(ctx context.Context, h *api.History) {
+	var lossesErr, movesErr error
 	var wg sync.WaitGroup
 	if workloads := r.parts.Features.Workloads; workloads != nil {
-		wg.Go(func() { out.Moves = workloads.Moves(ctx) })
+		wg.Go(func() { h.Moves, movesErr = workloads.Moves(ctx) })
 	}
-	out.Losses = r.parts.Pods.Losses(ctx)
+	h.Losses, lossesErr = r.parts.Pods.Losses(ctx)
 	wg.Wait()
-	return out, nil
+	addKinds(h.Moves)
+	if lossesErr != nil {
+		h.Gaps = append(h.Gaps, api.Gap{Part: api.PartLosses, Why: sanitize.Line(lossesErr.Error(), sanitize.MaxText)})
+	}
+	if movesErr != nil {
+		h.Gaps = append(h.Gaps, api.Gap{Part: api.PartMoves, Why: sanitize.Line(movesErr.Error(), sanitize.MaxText)})
+	}
+}
+
+// addKinds completes the moves that an older release has stored or sent.
+func addKinds(moves []api.Move) {
+	for i, move := range moves {
+		moves[i] = move.WithKind()
+	}
 }
 
 // changeOf describes a change of master.

@@ -62,7 +62,7 @@ type Parts struct {
 	Features    *Features // complete when all components are made
 	// These supply the parts of a status that are no problems.
 	Pods interface {
-		Losses(context.Context) []api.HostLoss
+		Losses(context.Context) ([]api.HostLoss, error)
 	}
 	Services interface {
 		List() api.Services
@@ -89,7 +89,7 @@ type Features struct {
 	Jobs      interface{ Leads() bool }
 	Workloads interface {
 		Summary(ctx context.Context, routine bool) *api.WorkloadSummary
-		Moves(context.Context) []api.Move
+		Moves(context.Context) ([]api.Move, error)
 	}
 	// View has the Nodes without a request, unless ok is false.
 	View interface {

@@ -3,6 +3,7 @@ package pods
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -26,32 +27,38 @@ const (
 	maxServing  = 100 // in one entry's Serving
 )
 
-// Losses asks the master for the lost hosts, newest first. It returns none if no master answers.
-func (m *Mover) Losses(ctx context.Context) (losses []api.HostLoss) {
+var errNoMaster = errors.New("no master serves")
+
+// Losses asks the master for the lost hosts, newest first.
+func (m *Mover) Losses(ctx context.Context) (losses []api.HostLoss, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	var err error
 	if m.cluster.Phase() == lease.Master {
-		losses, err = m.handleLosses(ctx, "", cluster.Empty{})
-	} else if master, _ := m.cluster.Member(m.cluster.Quorum.State().Holder); master.Status == gossip.Alive {
-		err = m.cluster.Ask(ctx, master.Node, PathLosses, cluster.Empty{}, &losses)
-		sanitize.All(&losses, maxServing)
+		return m.handleLosses(ctx, "", cluster.Empty{})
 	}
-	if err != nil {
-		m.cluster.Log.Debug("cannot read the history of lost hosts", "err", err)
+	master, _ := m.cluster.Member(m.cluster.Quorum.State().Holder)
+	if master.Status != gossip.Alive || master.Node == m.cluster.Config.Node {
+		return nil, errNoMaster
 	}
-	return losses
+	if err := m.cluster.Ask(ctx, master.Node, PathLosses, cluster.Empty{}, &losses); err != nil {
+		return nil, fmt.Errorf("ask the master, %s: %w", master.Node, err)
+	}
+	sanitize.All(&losses, maxServing)
+	return losses, nil
 }
 
 // handleLosses returns the history of lost hosts, from the cache if it has been read. Only the master has it.
 func (m *Mover) handleLosses(ctx context.Context, _ string, _ cluster.Empty) ([]api.HostLoss, error) {
 	if m.cluster.Phase() != lease.Master {
-		return nil, nil
+		return nil, errNoMaster
 	}
 	if losses := m.recorded.Load(); losses != nil { // the web UI asks again and again
 		return *losses, nil
 	}
 	client, err := m.connect()
+	if errors.Is(err, errors.ErrUnsupported) { // a simulated host has no pods to lose
+		return nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}

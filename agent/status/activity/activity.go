@@ -2,6 +2,7 @@
 //
 // Each agent notes what it sees, in memory, when gossip or the catalog wake it. One that is asked compares its notes
 // with those of the voters: its own lack the time when it was off, and while it was cut off all others seemed lost.
+// So a loss that was noted without a quorum is told only if others confirm it; see agree.go.
 package activity
 
 import (
@@ -28,17 +29,25 @@ const Path = "/v1/story"
 const (
 	maxEvents = 128 // that an agent remembers
 	maxAtOnce = 16  // so that a board with many services does not push all else out
-	maxOthers = 4   // that are asked
+	maxOthers = 5   // that are asked
 	// settled is how long after its start an agent still discovers boards and services. Those are no news.
 	settled = time.Minute
-	// together is how far apart two agents may notice the same event.
-	together = time.Minute
+	// rumour is how soon a change that is undone counts as none. A host that returns from a partition spreads what
+	// it has believed there, until those concerned object.
+	rumour = 5 * time.Second
 )
 
 // observations is what one agent has seen.
 type observations struct {
-	Since  time.Time       `json:"since"`  // it has all events from then on
-	Events []api.Happening `json:"events"` // oldest first
+	Since  time.Time `json:"since"`  // it has all events from then on
+	Events []note    `json:"events"` // oldest first
+}
+
+// note is an event as one agent has seen it.
+type note struct {
+	api.Happening
+	// Alone marks a loss that the agent has noted without a quorum, and the return from it. Release 8 marks none.
+	Alone bool `json:"alone,omitempty"`
 }
 
 // subject is a board, or a service.
@@ -59,11 +68,11 @@ type Recorder struct {
 // event has its time by the monotonic clock, since a board without a clock of its own is set after its start.
 type event struct {
 	subject
-	at          time.Time
-	up, planned bool
+	at                 time.Time
+	up, planned, alone bool
 }
 
-// New makes a Teller.
+// New makes a Recorder.
 func New(c *cluster.Directory, s *services.Announcer) *Recorder {
 	t := &Recorder{cluster: c, catalog: s.Catalog, changed: make(chan struct{}, 1), started: time.Now()}
 	s.Watch(t.changed)
@@ -111,9 +120,11 @@ func (t *Recorder) observe(members []gossip.Member, entries []catalog.Entry) {
 	}
 	var news []event
 	now := time.Now()
+	noQuorum := t.cluster.Quorum.Leader() == "" // raft notices that sooner than gossip gives a host up
 	for s, was := range t.up {
 		if was != up[s] {
-			news = append(news, event{subject: s, at: now, up: !was, planned: was && planned[s]})
+			toldByItsHost := s.service != "" && up[subject{node: s.node}]
+			news = append(news, event{subject: s, at: now, up: !was, planned: was && planned[s], alone: was && noQuorum && !toldByItsHost})
 		}
 	}
 	for s, is := range up {
@@ -125,8 +136,28 @@ func (t *Recorder) observe(members []gossip.Member, entries []catalog.Entry) {
 	slices.SortStableFunc(news, func(a, b event) int { return cmp.Or(cmp.Compare(a.service, b.service), cmp.Compare(a.node, b.node)) })
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.events = append(t.events, news[:min(len(news), maxAtOnce)]...)
+	for _, e := range news[:min(len(news), maxAtOnce)] {
+		t.add(e)
+	}
 	t.events = t.events[max(0, len(t.events)-maxEvents):]
+}
+
+// add notes an event, or drops the rumour that it undoes. t.mu is held.
+func (t *Recorder) add(e event) {
+	for i, last := range slices.Backward(t.events) {
+		if last.subject != e.subject {
+			continue
+		}
+		if last.up != e.up && e.at.Sub(last.at) < rumour {
+			t.events = slices.Delete(t.events, i, i+1)
+			return
+		}
+		if e.up && !last.up {
+			e.alone = last.alone
+		}
+		break
+	}
+	t.events = append(t.events, e)
 }
 
 // own returns the notes of this host, in the cluster's time.
@@ -136,13 +167,14 @@ func (t *Recorder) own() observations {
 	now := t.cluster.Now().UTC()
 	n := observations{Since: now.Add(-time.Since(t.started))}
 	for _, e := range t.events {
-		n.Events = append(n.Events, api.Happening{
+		happening := api.Happening{
 			At:      now.Add(-time.Since(e.at)),
 			Up:      e.up,
 			Node:    e.node,
 			Service: e.service,
 			Planned: e.planned,
-		})
+		}
+		n.Events = append(n.Events, note{happening, e.alone})
 	}
 	if len(n.Events) == maxEvents {
 		n.Since = n.Events[0].At
@@ -152,10 +184,20 @@ func (t *Recorder) own() observations {
 
 // Events returns what this host and the voters have seen.
 func (t *Recorder) Events(ctx context.Context) (api.Happenings, error) {
+	j := t.convene(ctx)
+	out := api.Happenings{Events: j.agreed(), Since: j.since()}
+	if !j.isMajority(func(witness) bool { return true }) {
+		out.Gaps = []api.Gap{{Part: api.PartEvents, Why: "most voters do not answer, and this host cannot tell whether they are off or it is cut off"}}
+	}
+	return out, nil
+}
+
+// convene collects the notes of this host and of the voters that answer.
+func (t *Recorder) convene(ctx context.Context) jury {
 	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
 	defer cancel()
 	others := t.cluster.Voters(false)
-	all := []witness{{t.cluster.Config.Node, t.own()}}
+	j := jury{witnesses: []witness{{t.cluster.Config.Node, t.own()}}}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, node := range others[:min(len(others), maxOthers)] {
@@ -167,48 +209,16 @@ func (t *Recorder) Events(ctx context.Context) (api.Happenings, error) {
 			sanitize.All(&n, maxEvents)
 			mu.Lock()
 			defer mu.Unlock()
-			all = append(all, witness{node, n})
+			j.witnesses = append(j.witnesses, witness{node, n})
 		})
 	}
-	wg.Wait()
-	slices.SortStableFunc(all, func(a, b witness) int { return cmp.Compare(a.node, b.node) })
-	return api.Happenings{Events: agreed(all)}, nil
-}
-
-type witness struct {
-	node string
-	observations
-}
-
-// saw reports whether a witness has noted an event, too.
-func (w witness) saw(e api.Happening) bool {
-	return slices.ContainsFunc(w.Events, func(x api.Happening) bool {
-		return x.Up == e.Up && x.Node == e.Node && x.Service == e.Service && x.At.Sub(e.At).Abs() < together
-	})
-}
-
-// agreed returns the events that most of those saw who could, each once and the newest first. A board that was cut
-// off has not seen its own loss, so it does not count against what concerns it.
-func agreed(all []witness) []api.Happening {
-	out := []api.Happening{}
-	for i, w := range all {
-		for _, e := range w.Events {
-			lead := 0
-			told := false
-			for j, other := range all {
-				switch {
-				case other.saw(e):
-					lead++
-					told = told || j < i
-				case other.node != e.Node && other.Since.Add(settled).Before(e.At):
-					lead--
-				}
-			}
-			if lead > 0 && !told {
-				out = append(out, e)
-			}
+	view, _ := t.cluster.AgreedView(ctx) // without voters there is no majority
+	for _, s := range view.Servers {
+		if s.Voter {
+			j.voters = append(j.voters, s.Node)
 		}
 	}
-	slices.SortStableFunc(out, func(a, b api.Happening) int { return b.At.Compare(a.At) })
-	return out
+	wg.Wait()
+	slices.SortStableFunc(j.witnesses, func(a, b witness) int { return cmp.Compare(a.node, b.node) })
+	return j
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -19,8 +20,11 @@ func newHistoryCommand(a *App) *cobra.Command {
 		Long: "List failovers, switchovers, moves of data, and what became of the pods of lost hosts, newest first.\n" +
 			"With --audit, list the merged audit log of all members: requests (including refused and\n" +
 			"denied ones), credentials, terms and votes.",
-		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.History, error) { return c.History(ctx) },
-		Show: func(p *Printer, h api.History, _ []string) { showHistory(p, h) },
+		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.History, error) { return c.History(ctx) },
+		Show: func(p *Printer, h api.History, _ []string) {
+			showGaps(p, h.Gaps)
+			showHistory(p, h)
+		},
 	}.Command(a)
 	audit := QueryCommand[api.Audit]{
 		Use:  "history",
@@ -64,6 +68,22 @@ func showAudit(p *Printer, audit api.Audit) {
 	}
 	for _, f := range audit.Failed {
 		p.Text("no answer from %s", f)
+	}
+}
+
+// gapTitles says what each gap in the history leaves out.
+var gapTitles = map[api.Part]string{
+	api.PartChanges: "The newest changes of master may be missing",
+	api.PartLosses:  "Lost hosts are missing, since only a master has their record",
+	api.PartMoves:   "Moves and failovers of data are missing, since only a master has their record",
+}
+
+func showGaps(p *Printer, gaps []api.Gap) {
+	for _, gap := range gaps {
+		p.Line(Span{Yellow, cmp.Or(gapTitles[gap.Part], "A part is missing")}, Span{Text: ": " + gap.Why})
+	}
+	if len(gaps) > 0 {
+		p.Line()
 	}
 }
 
@@ -154,14 +174,21 @@ func sideEvents(p *Printer, h api.History, indent string) (events []sideEvent) {
 	return events
 }
 
+var moveWords = map[api.MoveKind]string{
+	api.MovePlanned:  "planned move",
+	api.MoveFailover: "automatic failover",
+	api.MoveLost:     "failover after its host was declared off",
+	api.MoveRestore:  "restore",
+	api.MoveBackup:   "restore from a backup",
+	api.MoveAside:    "restore from data that had been put aside",
+	api.MoveReturn:   "automatic return, since its pods did not start after a failover",
+}
+
 // showDataMove writes the history's entry for an application whose data moved to another host.
 func showDataMove(p *Printer, move api.Move, indent string) {
-	how := move.Verb.Noun()
-	if !move.LastHeard.IsZero() {
-		how = "automatic " + how
-	}
+	how := cmp.Or(moveWords[move.Kind], move.Verb.Noun())
 	if !move.Copied.IsZero() {
-		how += ", with its copy of " + move.Copied.In(p.Now.Location()).Format(time.DateTime)
+		how += ", with its data of " + move.Copied.In(p.Now.Location()).Format(time.DateTime)
 	}
 	p.Line(Span{Bold, fmt.Sprintf("%-*s%s", len(indent), "moved", api.AppTitle(move.Name))},
 		Span{Text: fmt.Sprintf(" from %s to %s, %s", move.From, move.To, formatMoment(p, move.At))})

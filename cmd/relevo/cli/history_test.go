@@ -34,3 +34,17 @@ func TestHistoryLosses(t *testing.T) {
 		rest = after
 	}
 }
+
+func TestHistoryGapsAndKinds(t *testing.T) {
+	p := &Printer{Now: now}
+	showGaps(p, []api.Gap{{Part: api.PartMoves, Why: "no master serves"}})
+	showHistory(p, api.History{Changes: []api.Change{{Term: 1, Holder: "pi2"}}, Moves: []api.Move{
+		{Name: "wiki", At: now, Verb: api.VerbAppRestore, Kind: api.MoveBackup, Copied: now},
+		{Name: "shop", At: now, Verb: api.VerbLost, Kind: api.MoveLost},
+	}})
+	for _, want := range []string{"failovers of data are missing", "no master serves", "restore from a backup, with its data of", "declared off"} {
+		if !strings.Contains(p.String(), want) {
+			t.Errorf("no %q in\n%s", want, p.String())
+		}
+	}
+}

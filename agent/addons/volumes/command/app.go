@@ -104,7 +104,7 @@ func memoryOf(x api.App) string { return fmt.Sprintf("%d MB", x.Memory>>20) }
 
 func copyOf(p *cli.Printer, x api.App) cli.Span {
 	if x.CopyBoard == "" && x.CameBack != nil {
-		return cli.Span{Colour: cli.Yellow, Text: "none yet since it came back"}
+		return cli.Span{Colour: cli.Yellow, Text: "none yet since it left " + x.CameBack.From}
 	}
 	if x.CopyBoard == "" {
 		return cli.Span{Colour: cli.Yellow, Text: "none yet"}
@@ -143,12 +143,8 @@ func showAppNotes(p *cli.Printer, x api.App) {
 	if x.CopyFullRead != "" {
 		note(cli.Bold, "its last copy read large files in full: "+x.CopyFullRead)
 	}
-	if b := x.CameBack; b != nil && !b.Lost.IsZero() {
-		note(cli.Bold, fmt.Sprintf("it failed over %s ago, from a copy that was %s old when %s was last heard", p.Since(b.At), cli.Duration(max(0, b.Lost.Sub(b.Copied))), b.From))
-	} else if b != nil && b.Aside {
-		note(cli.Bold, fmt.Sprintf("it left %s %s ago, for data that had been put aside", b.From, p.Since(b.At)))
-	} else if b != nil {
-		note(cli.Bold, fmt.Sprintf("it left %s %s ago, and its data was restored from a copy that was %s old", b.From, p.Since(b.At), cli.Duration(b.At.Sub(b.Copied))))
+	if x.CameBack != nil {
+		note(cli.Bold, describeReturn(p, *x.CameBack))
 	}
 	for _, text := range x.Warnings {
 		note(cli.Yellow, text)
@@ -156,6 +152,23 @@ func showAppNotes(p *cli.Printer, x api.App) {
 	if x.Newer != "" {
 		note(cli.Bold, "`sudo relevo app update "+x.Name+"` brings its folder of now, version "+x.Newer)
 	}
+}
+
+// describeReturn tells why an application runs on other data than its last. A master of release 8 sends no kind.
+func describeReturn(p *cli.Printer, b api.AppReturn) string {
+	ago := p.Since(b.At)
+	age := cli.Duration(b.At.Sub(b.Copied))
+	switch {
+	case b.Kind == api.MoveLost:
+		return fmt.Sprintf("it failed over %s ago, after %s was declared off, from a copy that was %s old", ago, b.From, age)
+	case !b.Lost.IsZero():
+		return fmt.Sprintf("it failed over %s ago, from a copy that was %s old when %s was last heard", ago, cli.Duration(max(0, b.Lost.Sub(b.Copied))), b.From)
+	case b.Aside:
+		return fmt.Sprintf("it left %s %s ago, for data that had been put aside", b.From, ago)
+	case b.Kind == api.MoveBackup:
+		return fmt.Sprintf("it left %s %s ago, and its data was restored from a backup that was %s old", b.From, ago, age)
+	}
+	return fmt.Sprintf("it left %s %s ago, and its data was restored from a copy that was %s old", b.From, ago, age)
 }
 
 func showApp(p *cli.Printer, x api.App) {

@@ -73,7 +73,7 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 		Board:    record.Primary.Host,
 		Home:     record.Home.Host,
 		Folder:   plan.DataFolder(record.Name, record.Primary),
-		CameBack: record.LastRecovery,
+		CameBack: record.CameBack(),
 		Failed:   record.Failed,
 		Warnings: record.Warnings,
 	}

@@ -42,7 +42,7 @@ func (s *Service) read(ctx context.Context, controller *storage.Controller) (*ju
 	wg.Go(func() { c.Consents, consentsErr = readConsents(ctx, client) })
 	wg.Go(func() { c.Hosts, hostsErr = s.readHosts(ctx, client) })
 	wg.Go(func() { c.Records, recordsErr = controller.Overviews(ctx) })
-	wg.Go(func() { c.Losses = s.mover.Losses(ctx) })
+	wg.Go(func() { c.Losses, _ = s.mover.Losses(ctx) }) // They only explain an outage.
 	wg.Go(func() { c.Homes, homesErr = readHomes(ctx, client) })
 	wg.Go(func() {
 		var err error

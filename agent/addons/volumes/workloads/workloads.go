@@ -255,20 +255,19 @@ func (s *Service) makeReport(ctx context.Context, controller *storage.Controller
 	return r
 }
 
-// Moves asks the master for the last moves of applications and protected namespaces. It returns none without a master.
-func (s *Service) Moves(ctx context.Context) []api.Move {
+// Moves asks the master for the last moves of applications and protected namespaces.
+func (s *Service) Moves(ctx context.Context) ([]api.Move, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if master, _ := s.cluster.Member(s.cluster.Quorum.State().Holder); master.Status != gossip.Alive {
-		return nil
+		return nil, errors.New("no master serves")
 	}
-	moves, err := storage.AskMaster(ctx, s.cluster, PathMoves, request{}, s.handleMoves)
-	if err != nil {
-		s.cluster.Log.Debug("cannot read the history of moves", "err", err)
-	}
-	return moves
+	return storage.AskMaster(ctx, s.cluster, PathMoves, request{}, s.handleMoves)
 }
 
 func (s *Service) handleMoves(context.Context, string, request) ([]api.Move, error) {
+	if s.storage.Controller() == nil && !s.cluster.Simulated {
+		return nil, storage.ErrNotServing
+	}
 	return s.storage.Moves(), nil
 }

@@ -20,9 +20,29 @@ func (r *Record) noteMove(now, copied time.Time) {
 	if work.Verb != api.VerbAppMove && work.Aside == "" {
 		move.Copied = copied
 	}
-	if move.From != move.To {
-		r.Moves = append([]api.Move{move}, r.Moves[:min(len(r.Moves), maxMoves-1)]...)
+	switch { // The move's other fields do not tell these kinds.
+	case work.Returns:
+		move.Kind = api.MoveReturn
+	case work.Backup != nil:
+		move.Kind = api.MoveBackup
+	case work.Verb == api.VerbAppRestore && !(RestorePoint{Aside: work.Aside}).WasSetAside():
+		move.Kind = api.MoveRestore
 	}
+	if move.From != move.To {
+		r.Moves = append([]api.Move{move.WithKind()}, r.Moves[:min(len(r.Moves), maxMoves-1)]...)
+	}
+}
+
+// CameBack returns LastRecovery with the kind of its move, or nil.
+func (r *Record) CameBack() *api.AppReturn {
+	if r.LastRecovery == nil {
+		return nil
+	}
+	recovery := *r.LastRecovery
+	if len(r.Moves) > 0 && r.Moves[0].At.Equal(recovery.At) {
+		recovery.Kind = r.Moves[0].WithKind().Kind
+	}
+	return &recovery
 }
 
 // Recovers reports whether the work, which may be nil, is about to replace the primary by a copy.
