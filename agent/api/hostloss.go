@@ -28,3 +28,22 @@ type KeptPod struct {
 	Pod string `json:"pod"` // NAMESPACE/NAME
 	Why string `json:"why"`
 }
+
+// Fate tells what is known of a host that has failed, and has an incident.
+type Fate struct {
+	Node     string    `json:"node"`
+	State    FateState `json:"state"`
+	FailedAt time.Time `json:"failed_at,omitzero"` // zero = not known
+	BackAt   time.Time `json:"back_at,omitzero"`   // with FateBack; zero = not known
+}
+
+// FateState is how a host that has failed is now.
+type FateState string
+
+// The states.
+const (
+	FateSilent     FateState = "silent"      // it does not answer, and the others have not given it up yet
+	FateLost       FateState = "lost"        // they have
+	FateDiskFailed FateState = "disk-failed" // it is on
+	FateBack       FateState = "back"        // it has answered this status
+)

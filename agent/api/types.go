@@ -60,6 +60,8 @@ type Status struct {
 	Backups []BackupWriter `json:"backups,omitempty"`
 	// Workloads is null without a master that lists them.
 	Workloads *WorkloadSummary `json:"workloads,omitempty"`
+	// Fates lists, by name, the hosts that have an incident and are known to have failed.
+	Fates []Fate `json:"fates,omitempty"`
 	// Problems need a person's attention, the worst first. Empty = all is well.
 	Problems []Problem `json:"problems"`
 }
@@ -340,6 +342,8 @@ type NodeHealth struct {
 	Gossiped []health.Type `json:"gossiped,omitempty"`
 	Role     Role          `json:"role,omitempty"`
 	Status   string        `json:"status,omitempty"` // in the pool: alive, failed, left
+	// Since is when the pool gave up a node that has failed, which is also the least age of Gossiped; zero = not known.
+	Since time.Time `json:"since,omitzero"`
 	// LagSeconds is how far the copy of a standby is behind; null on other nodes.
 	LagSeconds *float64 `json:"lag_seconds,omitempty"`
 }

@@ -44,7 +44,7 @@ func (a *Announcer) Browse(context.Context) (api.Services, error) {
 	wait.Wake(a.browseAsked)
 	out := api.Services{Services: []api.Service{}, Backend: a.cluster.Announcements.Backend()}
 	ours := map[[2]string]bool{}
-	for _, e := range a.Catalog.All() {
+	for _, e := range append(a.Catalog.All(), a.Catalog.Lost()...) { // a lost host says no goodbye, so caches keep its services
 		if e.Announced() {
 			ours[[2]string{e.Type, e.Shown()}] = true
 		}

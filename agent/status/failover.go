@@ -164,6 +164,8 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 	case masterLost:
 		newest := cmp.Or(newestCopy(s.Standbys), &s.Standbys[0]).Node
 		return api.CodeNoFailoverByHand, newest, "`sudo relevo failover " + newest + " --force` promotes it by hand"
+	case len(in.lostCandidates()) > 0: // the only standby that answers is set to `never`
+		return in.noStandbyAdvice()
 	}
 	return api.CodeNoFailoverNever, s.Standbys[0].Node, "take `never` out of relevo.yaml on " + s.Standbys[0].Node + ", or add a candidate with `sudo relevo token create`"
 }

@@ -68,6 +68,9 @@ func (r *Reporter) askMaster(ctx context.Context, in *observations, routine bool
 	}
 	in.nodes = r.askNodes(ctx, master)
 	wg.Wait()
+	if summary := in.own.Workloads; summary != nil && len(summary.Affected) > 0 {
+		in.past = r.readPast(ctx, in.members)
+	}
 }
 
 // askNodes returns the Nodes of Kubernetes; none if the master does not answer.

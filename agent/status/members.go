@@ -72,17 +72,19 @@ func (r *Reporter) Health(ctx context.Context) (api.Health, error) {
 	answers, failed := r.AskAll(ctx)
 	out := api.Health{Nodes: []api.NodeHealth{}}
 	listed := map[string]bool{}
+	view, _ := r.viewFrom(answers) // without one the gossiped roles stand
 	for _, m := range r.cluster.KnownMembers() {
 		if m.Status == gossip.Left {
 			continue
 		}
-		n := api.NodeHealth{Node: m.Node, Gossiped: cluster.Conditions(m), Role: gossipedRole(m), Status: string(m.Status)}
+		n := api.NodeHealth{Node: m.Node, Gossiped: cluster.Conditions(m), Role: roleInTerm(m, view), Status: string(m.Status)}
 		if s, ok := answers[m.Node]; ok {
 			s.addHealth(&n)
 		} else if err := failed[m.Node]; err != nil {
 			n.Why = err.Error()
 		} else {
 			n.Why = "gossip says that it is " + n.Status
+			n.Since = r.statusSince(m.Node)
 		}
 		listed[m.Node] = true
 		out.Nodes = append(out.Nodes, n)

@@ -32,6 +32,7 @@ type observations struct {
 	clocks        map[string]time.Duration // how far ahead those members are whose clock is far from the others
 	restarting    []string                 // members that reboot on purpose
 	knocks        knocks
+	past          past
 	ports         string            // relevo's, in words
 	unplugged     []string          // the interfaces of a host that has no network at all
 	missingWriter *api.BackupWriter // of backups; nil = none
@@ -121,6 +122,7 @@ func merge(in observations) api.Status {
 		s.Problems[i].Passes = p.Code.Passes()
 	}
 	s.State = s.Verdict()
+	s.Fates = in.fates(s)
 	return s
 }
 

@@ -62,6 +62,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 	in.standbyProblems(&out, s)
 	in.obstacleProblems(&out, s)
 	writeProblems(&out, s)
+	in.adviseOnAbsentStandbys(out, s)
 	in.memberProblems(&out, s)
 	in.adviseWithoutMaster(out, s)
 	out = in.explainSilentMaster(out, s)
@@ -83,6 +84,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 		})
 	}
 	out = in.explainDisks(out, s)
+	in.correctReturns(out)
 	out = groupIncidents(out, s)
 	out = explainNetwork(out, s.VIP)
 	out = explainPoweroff(out)

@@ -59,13 +59,23 @@ func (in observations) fewVotersProblem(q api.Quorum) api.Problem {
 		code = api.CodeFewVotersWait
 		do = "wait some seconds: enough hosts have joined, and get their votes now; if this stays, `sudo relevo doctor` on each shows which port is closed"
 	}
-	return api.Problem{
-		Severity: api.Critical,
-		Code:     code,
-		What:     "no automatic failover: fewer than 3 voters",
-		Why:      why,
-		Do:       do,
+	p := criticalProblem(code, about{}, "no automatic failover: fewer than 3 voters", why, do)
+	if off := in.lostEligibleVoters(); code == api.CodeFewVoters && in.countEligibleVoters()+len(off) >= 3 {
+		p.Case = api.CaseOff
+		p.Values.Other = boards(off).Node
+		p.Do = "switch " + strings.Join(off, " and ") + " on: there are enough hosts for three voters. Otherwise " + moreVoters
 	}
+	return *p
+}
+
+// lostEligibleVoters lists the members that may vote, and are off. One that this agent has never heard counts, too.
+func (in observations) lostEligibleVoters() (names []string) {
+	for _, m := range in.members {
+		if m.Status == gossip.Failed && (m.Tags[cluster.TagVoter] != "" || len(m.Tags) == 0) {
+			names = append(names, m.Node)
+		}
+	}
+	return names
 }
 
 // absentVotersAreLost reports whether each voter that is away is listed as a lost member.

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"slices"
 	"strings"
 
 	"relevo.dev/relevo/agent/api"
@@ -21,6 +22,19 @@ func writeProblems(out *problemList, s api.Status) {
 			"relevo has put its rule back; this warning ends after 10 minutes",
 			"let that program spare the table `inet relevo_gate`: in /etc/nftables.conf, flush your own tables instead of `flush ruleset`")
 	}
+}
+
+// adviseOnAbsentStandbys names the hosts to switch on if no standby answers. The master goes by gossip, and advises
+// waiting for a dead standby that is still listed as alive.
+func (in observations) adviseOnAbsentStandbys(all problemList, s api.Status) {
+	i := slices.IndexFunc(all, func(p api.Problem) bool { return p.Code == api.CodeWritesUnprotected })
+	off := in.lostCandidates()
+	if i < 0 || len(s.Standbys) > 0 || len(off) == 0 || len(in.restarting) > 0 {
+		return
+	}
+	all[i].Case = api.CaseOff
+	all[i].Values.Other = boards(off).Node
+	all[i].Do = "switch " + strings.Join(off, " or ") + " on, or start its agent"
 }
 
 // writeFindings tells the doctor the same, and proposes a synchronous copy.

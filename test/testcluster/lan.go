@@ -55,6 +55,15 @@ func (l *LAN) Seen(ip string) (out []avahi.Entry) {
 	return out
 }
 
+// Keep has the present announcements of a host outlast its agent, as they do in caches after a power cut.
+func (l *LAN) Keep(h *Host) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.IndexFunc(l.boards, func(b *testBoard) bool { return b.ip == h.IP })
+	cached := *l.boards[i]
+	l.boards = append(l.boards, &cached)
+}
+
 // testBoard is one host's side of the LAN, in place of an avahi.Announcements.
 type testBoard struct {
 	lan     *LAN

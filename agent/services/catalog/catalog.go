@@ -250,6 +250,18 @@ func (c *Catalog) All() []Entry {
 	})
 }
 
+// Lost returns the last entries of the members that are lost.
+func (c *Catalog) Lost() (out []Entry) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.remotes {
+		if !r.lost.IsZero() {
+			out = append(out, r.entries...)
+		}
+	}
+	return out
+}
+
 // Problems returns the problems of all members that are alive, by node.
 func (c *Catalog) Problems() []Problem {
 	c.mu.Lock()

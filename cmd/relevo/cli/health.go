@@ -100,7 +100,7 @@ func showHealth(p *Printer, h api.Health, args []string) {
 		r := n.Report
 		if r == nil {
 			none := Span{Text: "-"}
-			rows = append(rows, []Span{{Text: n.Node}, none, none, none, none, none, none, {Text: "no report: " + Dash(n.Why)}})
+			rows = append(rows, []Span{{Text: n.Node}, none, none, none, none, none, none, {Text: whyNoReport(p, n)}})
 			continue
 		}
 		disk := "?"
@@ -114,11 +114,19 @@ func showHealth(p *Printer, h api.Health, args []string) {
 	p.Table([]string{"NODE", "CPU", "LOAD", "MEMORY FREE", "DISK FREE", "TEMP", "UP", "BOARD"}, rows)
 }
 
+// whyNoReport tells since when a host has sent no report, and why.
+func whyNoReport(p *Printer, n api.NodeHealth) string {
+	if n.Since.IsZero() {
+		return "no report: " + Dash(n.Why)
+	}
+	return "no report for " + p.Since(n.Since) + ": " + Dash(n.Why)
+}
+
 // showHostHealth writes all measurements and conditions of one host, or why it has sent no report.
 func showHostHealth(p *Printer, n api.NodeHealth) {
 	r := n.Report
 	if r == nil {
-		p.Text("%s: no report: %s", n.Node, Dash(n.Why))
+		p.Text("%s: %s", n.Node, whyNoReport(p, n))
 		return
 	}
 	p.Table(nil, hostDetails(p, n.Node, r))
