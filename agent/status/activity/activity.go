@@ -124,11 +124,17 @@ func (t *Recorder) observe(members []gossip.Member, entries []catalog.Entry) {
 	for s, was := range t.up {
 		if was != up[s] {
 			toldByItsHost := s.service != "" && up[subject{node: s.node}]
-			news = append(news, event{subject: s, at: now, up: !was, planned: was && planned[s], alone: was && noQuorum && !toldByItsHost})
+			news = append(news, event{
+				subject: s,
+				at:      now,
+				up:      !was,
+				planned: was && planned[s],
+				alone:   was && noQuorum && !toldByItsHost,
+			})
 		}
 	}
 	for s, is := range up {
-		if _, known := t.up[s]; is && !known && now.Sub(t.started) > settled {
+		if _, known := t.up[s]; is && !known && (now.Sub(t.started) > settled || t.hasNoted(s)) {
 			news = append(news, event{subject: s, at: now, up: true})
 		}
 	}
@@ -140,6 +146,13 @@ func (t *Recorder) observe(members []gossip.Member, entries []catalog.Entry) {
 		t.add(e)
 	}
 	t.events = t.events[max(0, len(t.events)-maxEvents):]
+}
+
+// hasNoted reports whether there is an event about a subject.
+func (t *Recorder) hasNoted(s subject) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.ContainsFunc(t.events, func(e event) bool { return e.subject == s })
 }
 
 // add notes an event, or drops the rumour that it undoes. t.mu is held.

@@ -42,18 +42,18 @@ func (j jury) believes(w witness, i int) bool {
 	if w.Events[i].Alone {
 		return j.confirms(w.absence(i))
 	}
-	return j.mostSaw(w.Events[i])
+	return j.mostSaw(w.Events[i], w.absence(i))
 }
 
-// mostSaw reports whether most of those saw an event who could. No host sees its own loss, so it does not count against
-// what concerns it.
-func (j jury) mostSaw(n note) bool {
+// mostSaw reports whether most of those saw an event who could. No host sees its own loss, so it counts against what
+// concerns it only if it denies the absence: after a partition gossip may give hosts up when raft has its quorum again.
+func (j jury) mostSaw(n note, a absence) bool {
 	lead := 0
 	for _, w := range j.witnesses {
 		switch {
 		case w.saw(n):
 			lead++
-		case w.node != n.Node && w.Since.Add(settled).Before(n.At) && !w.wasAlone(n.At):
+		case w.denies(a), w.node != n.Node && w.Since.Add(settled).Before(n.At) && !w.wasAlone(n.At):
 			lead--
 		}
 	}
@@ -70,7 +70,7 @@ func (j jury) confirms(a absence) bool {
 		if startedMeanwhile {
 			return true
 		}
-		if subject.Since.Before(a.first.At) && !subject.wasAlone(a.first.At) {
+		if subject.denies(a) {
 			return false
 		}
 	}
@@ -130,6 +130,11 @@ func (w witness) absence(i int) absence {
 		}
 	}
 	return absence{first: n}
+}
+
+// denies reports whether an absence concerns the witness itself, which was running then, and with the majority.
+func (w witness) denies(a absence) bool {
+	return w.node == a.first.Node && !a.first.Up && !w.saw(a.first) && w.Since.Before(a.first.At) && !w.wasAlone(a.first.At)
 }
 
 // wasAlone reports whether a witness missed a host around a time, and had no quorum.
