@@ -108,6 +108,13 @@ func TestOverdueBackup(t *testing.T) {
 		m4.Crash()
 		w.Hosts = w.Hosts[:3]
 		awaitMissingWriter("m4 away last backup-stopped", w.Hosts...)
+		for _, h := range w.Hosts {
+			good, exported := scrape(h, "relevo_backup_ok")
+			aged, _ := scrape(h, "relevo_backup_age_seconds")
+			if exported != h.IsArbiter() || len(good) > 0 || slices.Contains(aged, "m4") != h.IsArbiter() {
+				t.Errorf("%s exports relevo_backup_ok: %v, as 1 for %q, and the age for %q", h.Name, exported, good, aged)
+			}
+		}
 
 		noteBackup(v3, api.Backup{File: "next", At: time.Now().Add(-27 * time.Hour)})
 		setBackups(v3, 24*time.Hour)

@@ -1,6 +1,9 @@
 package api
 
-import "cmp"
+import (
+	"cmp"
+	"time"
+)
 
 // AddState adds the verdict on the cluster.
 func (s *Set) AddState(verdict State) {
@@ -17,6 +20,20 @@ func (s *Set) AddWorkloads(w *WorkloadSummary) {
 	s.Add("relevo_workloads", float64(w.Total))
 	s.Add("relevo_workloads_running", float64(w.Running))
 	s.Add("relevo_workloads_surviving", float64(w.Survives))
+}
+
+// AddBackups adds the figures of one host's backups.
+func (s *Set) AddBackups(w BackupWriter, now time.Time) {
+	if b := w.Newest; b != nil {
+		s.Add("relevo_backup_age_seconds", max(0, now.Sub(b.At)).Seconds(), w.Node)
+		s.Add("relevo_backup_size_bytes", float64(b.Bytes), w.Node)
+	}
+	if b := w.Started; b != nil {
+		s.Add("relevo_backup_started_age_seconds", max(0, now.Sub(b.At)).Seconds(), w.Node)
+	}
+	if w.Folder != "" {
+		s.Bool("relevo_backup_ok", len(w.Problems) == 0, w.Node)
+	}
 }
 
 // AddProblems adds a sample for each problem. Its labels are the same on every member, and for as long as the problem

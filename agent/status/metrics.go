@@ -17,9 +17,11 @@ const scrapePatience = 7 * time.Second
 // Metrics returns the metrics for Prometheus. [api.Families] describes them.
 func (r *Reporter) Metrics() []api.Metric {
 	var s api.Set
+	var missing *api.BackupWriter
 	if r.exportsStatus() { // This comes first, since it may take seconds, by which the other values would be old.
-		r.statusMetrics(&s)
+		missing = r.statusMetrics(&s)
 	}
+	r.backupMetrics(&s, missing)
 	st := r.cluster.Quorum.State()
 	s.Add("relevo_build_info", 1, r.cluster.Version)
 	s.Bool("relevo_is_master", r.cluster.Role() == api.RoleMaster)
@@ -64,20 +66,38 @@ func (r *Reporter) exportsStatus() bool {
 }
 
 // statusMetrics adds what `relevo status` says. Scrapes need no authentication, so those within two seconds share one status.
-func (r *Reporter) statusMetrics(s *api.Set) {
+// It returns the missing writer of backups, if this host has to export its figures.
+func (r *Reporter) statusMetrics(s *api.Set) (missing *api.BackupWriter) {
 	status := r.scraped.Get(context.Background(), scrapePatience, func(ctx context.Context) *api.Status {
 		status, _ := r.Attributed(ctx)
 		return &status
 	})
 	if status == nil {
 		s.AddState(api.StateUnknown)
-		return
+		return nil
 	}
 	s.AddState(status.State)
 	s.AddProblems(status.Problems)
 	s.AddWorkloads(status.Workloads)
-	if r.cluster.Quorum.IsLeader() || (r.votes() && !status.Quorum.HaveQuorum) {
-		s.Bool("relevo_failover_possible", status.Failover.Possible)
+	if speaksForCluster := r.cluster.Quorum.IsLeader() || (r.votes() && !status.Quorum.HaveQuorum); !speaksForCluster {
+		return nil
+	}
+	s.Bool("relevo_failover_possible", status.Failover.Possible)
+	if i := slices.IndexFunc(status.Backups, func(w api.BackupWriter) bool { return w.Missing != "" }); i >= 0 {
+		return &status.Backups[i]
+	}
+	return nil
+}
+
+// backupMetrics adds the figures of this host's backups, and those of a missing writer, which may be this host.
+func (r *Reporter) backupMetrics(s *api.Set, missing *api.BackupWriter) {
+	if missing != nil {
+		s.AddBackups(*missing, r.cluster.Now())
+	}
+	if backups := r.parts.Features.Backups; backups != nil && (missing == nil || missing.Node != r.node) {
+		if own := backups.Writer(); own != nil {
+			s.AddBackups(*own, r.cluster.Now())
+		}
 	}
 }
 

@@ -250,24 +250,6 @@ func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
 	return all, nil
 }
 
-// Metrics adds those of this host's backups.
-func (k *Keeper) Metrics(s *api.Set) {
-	w := k.Writer()
-	if w == nil {
-		return
-	}
-	if b := w.Newest; b != nil {
-		s.Add("relevo_backup_age_seconds", max(0, k.Cluster.Now().Sub(b.At)).Seconds())
-		s.Add("relevo_backup_size_bytes", float64(b.Bytes))
-	}
-	if b := w.Started; b != nil {
-		s.Add("relevo_backup_started_age_seconds", max(0, k.Cluster.Now().Sub(b.At)).Seconds())
-	}
-	if w.Folder != "" {
-		s.Bool("relevo_backup_ok", len(w.Problems) == 0)
-	}
-}
-
 // Problems returns the warnings about this host's backups.
 func (k *Keeper) Problems() []api.Problem {
 	w := k.Writer()
