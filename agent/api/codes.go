@@ -29,7 +29,7 @@ const CaseFirewall Case = "firewall"
 // CaseAccepting is a [CodeBoardSilent] with a host that is on, and accepts connections.
 const CaseAccepting Case = "accepting"
 
-// CaseOff is a [CodeFewVoters] or [CodeWritesUnprotected] that ends when the hosts in [Values.Other] are switched on.
+// CaseOff is a [CodeFewVoters], [CodeNoFailoverNever] or [CodeWritesUnprotected] whose cure is to switch [Values.Other] on.
 const CaseOff Case = "off"
 
 // CaseFull is a [CodeNoFailoverDisk] or [CodeNoQuorumDisk] with voters whose disks are full, and have not failed.

@@ -123,6 +123,11 @@ func (in observations) failoverProblem(s api.Status, told func(node string) bool
 	if code == api.CodeNoFailoverDisk && blockers.Has(lease.ReasonLastVoters) {
 		p.Do, p.Case = in.voteAdvice(in.disklessVoters())
 	}
+	if off := in.lostCandidates(); code == api.CodeNoFailoverNever && len(off) > 0 {
+		p.Case = api.CaseOff
+		p.Values.Other = boards(off).Node
+		p.Do = "switch " + strings.Join(off, " or ") + " on: it becomes a standby. Otherwise " + do
+	}
 	return p
 }
 
@@ -164,8 +169,6 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 	case masterLost:
 		newest := cmp.Or(newestCopy(s.Standbys), &s.Standbys[0]).Node
 		return api.CodeNoFailoverByHand, newest, "`sudo relevo failover " + newest + " --force` promotes it by hand"
-	case len(in.lostCandidates()) > 0: // the only standby that answers is set to `never`
-		return in.noStandbyAdvice()
 	}
 	return api.CodeNoFailoverNever, s.Standbys[0].Node, "take `never` out of relevo.yaml on " + s.Standbys[0].Node + ", or add a candidate with `sudo relevo token create`"
 }

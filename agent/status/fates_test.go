@@ -99,7 +99,7 @@ func TestHostThatIsOffIsNotReplaced(t *testing.T) {
 			in.answers["n2"] = master
 			in.silence("m4", gossip.Alive, cluster.TagCandidate)
 		},
-		api.CodeNoFailoverSwitchOn: func(in *observations) {
+		api.CodeNoFailoverNever: func(in *observations) {
 			in.answers["n1"].Standby.Never = true
 			in.answers["v3"].Forecast.Possible = false
 			in.silence("m4", gossip.Failed, cluster.TagCandidate)
