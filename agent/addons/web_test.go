@@ -134,6 +134,23 @@ func TestWebSessions(t *testing.T) {
 	})
 }
 
+func TestSecondLoginRevokesTheFirst(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		w.Ready("n1", 1)
+		v3 := w.Host("v3")
+		b := newTab(t, v3)
+		first := b.login(b.link(v3, "kitchen", api.Viewer))
+		first.want("login", `{"code":"unknown"}`, 410, "")
+		first.want("status", "", 200, "")
+		second := first.login(b.link(v3, "desk", api.Operator))
+		w.Until(time.Minute, "only the second credential is left", func() bool {
+			list, err := v3.Agent.Ops.AccessList(t.Context())
+			return err == nil && len(list.Access) == 1 && list.Access[0].Name == "desk"
+		})
+		second.want("status", "", 200, "")
+	})
+}
+
 // TestWebElsewhere: a session goes on with another agent, without a quorum, and at the page of another board.
 func TestWebElsewhere(t *testing.T) {
 	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {

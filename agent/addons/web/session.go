@@ -131,13 +131,12 @@ func (s *Server) withSession(h func(http.ResponseWriter, *http.Request, *session
 			if !allowed(w, s.strangers) {
 				return
 			}
-			access, err := c.access(st.Page)
+			access, agent, err := s.connect(c, st)
 			if err != nil {
 				fail(w, http.StatusUnauthorized, errNoSession.Error())
 				return
 			}
-			access.Via, access.Ahead = s.cfg.Via, s.cfg.Agent.Ahead()
-			x = &session{id, st, access, api.NewRemoteClient("the cluster "+access.Cluster, access.Dial), rate.NewLimiter(10, 60)}
+			x = &session{id, st, access, agent, rate.NewLimiter(10, 60)}
 			s.sessions.add(x)
 		}
 		if !time.Now().Add(-s.cfg.Agent.Ahead()).Before(x.access.Expires) {
@@ -146,6 +145,17 @@ func (s *Server) withSession(h func(http.ResponseWriter, *http.Request, *session
 			h(w, r, x)
 		}
 	}
+}
+
+// connect returns the access that a browser shows, and a client that uses it.
+func (s *Server) connect(c credentials, st *state) (*peer.Context, *api.Client, error) {
+	access, err := c.access(st.Page)
+	if err != nil {
+		return nil, nil, err
+	}
+	access.Via = s.cfg.Via
+	access.Ahead = s.cfg.Agent.Ahead()
+	return access, api.NewRemoteClient("the cluster "+access.Cluster, access.Dial), nil
 }
 
 // setCookie sets the cookie for a time; less than a second removes it.
@@ -178,12 +188,40 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.cfg.Log.Info("a browser has logged in", "access", made.Access.Name, "role", made.Access.Role, "from", r.RemoteAddr)
+	s.revokeReplaced(r, made.Access.Name)
 	c := split(key, made.Certificate)
 	setCookie(w, c.cookie, made.Access.Expires.Sub(made.Access.Created)) // both by the arbiter's clock
 	answer(w, http.StatusOK, struct {
 		api.Access
 		Half string `json:"half"`
 	}{made.Access, c.half})
+}
+
+// revokeReplaced revokes the access that a browser has had until its new login, if any. Nobody could use it again, and
+// it would count towards the cluster's limit until it expires.
+func (s *Server) revokeReplaced(r *http.Request, successor string) {
+	cookie, err := r.Cookie(cookieName)
+	if err != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), questionLimit)
+	defer cancel()
+	st, err := s.identity.current(ctx)
+	if err != nil {
+		s.cfg.Log.Warn("cannot revoke the former access of a browser: see `relevo access list`", "err", err)
+		return
+	}
+	access, agent, err := s.connect(credentials{cookie.Value, r.Header.Get(halfHeader)}, st)
+	if err != nil { // It had no valid one.
+		return
+	}
+	defer agent.Close()
+	if access.Name == successor { // A name is free only when its access has ended.
+		return
+	}
+	if _, err := agent.Logout(ctx); err != nil {
+		s.cfg.Log.Warn("cannot revoke the former access of a browser: see `relevo access list`", "access", access.Name, "err", err)
+	}
 }
 
 // logout makes the browser forget its access, and revokes that. Without a quorum only the first can be done.
