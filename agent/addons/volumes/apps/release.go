@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -147,7 +148,7 @@ func (d *draft) describeRelease(currentObjects []folder.Object) {
 
 // planAddress returns the application's host name and port: from the request, else from the installed release, else
 // the defaults. The address also says whether the application is announced to Cloudy (a community network's service
-// directory) and to peer clusters (Domains). An invalid host name adds a refusal to the draft.
+// directory) and to peer clusters (Domains). An invalid host name or port adds a refusal to the draft.
 func (d *draft) planAddress(source *folder.Folder) plan.Address {
 	spec := d.Request.App
 	address := d.Record.Release.Address
@@ -163,6 +164,9 @@ func (d *draft) planAddress(source *folder.Folder) plan.Address {
 	}
 	if !folder.ValidName(address.Host) {
 		d.Refuse("%.70q is not a valid host name: give letters, digits and hyphens", spec.Host)
+	}
+	if spec.Port < 0 || spec.Port > math.MaxUint16 {
+		d.Refuse("%d is not a port: give one from 30000 to 32767, or leave it out", spec.Port)
 	}
 	return address
 }
