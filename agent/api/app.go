@@ -154,6 +154,9 @@ type App struct {
 	Failed    *AppFailure `json:"failed,omitempty"` // of the last work
 	Warnings  []string    `json:"warnings,omitempty"`
 
+	// Settings has the choices that are in force for its address and its automatic failover, also while it is stopped.
+	Settings *AppSpec `json:"settings,omitempty"`
+
 	AutoFailover *AutoFailover `json:"auto_failover,omitempty"`         // null = it waits for a person or the fence device
 	CopyInterval float64       `json:"copy_interval_seconds,omitempty"` // with AutoFailover: as last measured
 	CopyDuration float64       `json:"copy_seconds,omitempty"`          // how long the last copy took

@@ -205,8 +205,9 @@ const (
 
 // Incidents.
 const (
-	CodeWorkloadsDown  Code = "workloads-down"
-	CodeWorkloadsMoved Code = "workloads-moved"
+	CodeWorkloadsDown     Code = "workloads-down"
+	CodeWorkloadsDownWait Code = "workloads-down.wait"
+	CodeWorkloadsMoved    Code = "workloads-moved"
 )
 
 // Applications.

@@ -57,8 +57,17 @@ func FoldApps(problems []Problem) (out []Problem) {
 	return out
 }
 
-// AppTitle returns the name of an application or a protected namespace as people know it.
+// AppTitle returns the name of an application or a protected namespace as people know it. It leaves out a namespace
+// that only repeats the name of its service, so a command needs [AppPath].
 func AppTitle(name string) string {
+	if service := AppService(name); service != "" && service == AppNamespace(name) {
+		return service
+	}
+	return AppPath(name)
+}
+
+// AppPath returns the name by which commands tell an application, a protected namespace or a service from all others.
+func AppPath(name string) string {
 	if service := AppService(name); service != "" {
 		return AppNamespace(name) + "/" + service
 	}

@@ -42,6 +42,42 @@ const (
 	RemedySalvageAndBackup Remedy = "salvage-and-backup" // likewise, after saving what a failed disk still gives
 )
 
+// The remedies that only a [WorkloadStatus] has.
+const (
+	RemedyUncordon       Remedy = "uncordon"
+	RemedyAwaitUpdate    Remedy = "await-update"
+	RemedyInspectPod     Remedy = "inspect-pod"
+	RemedyPlugDevice     Remedy = "plug-device"
+	RemedyMoveBack       Remedy = "move-back"
+	RemedyAwaitReturn    Remedy = "await-return" // to its former host
+	RemedyReopenHost     Remedy = "reopen-host"  // that has the data of its hostPath
+	RemedyPinToData      Remedy = "pin-to-data"
+	RemedyAcceptStray    Remedy = "accept-stray" // go on without that data
+	RemedyRestoreEarlier Remedy = "restore-earlier"
+)
+
+// ActsOnHost reports whether a remedy is the same step for all services of a host.
+func (r Remedy) ActsOnHost() bool {
+	return slices.Contains([]Remedy{
+		RemedySwitchOn, RemedyStartAgent, RemedyStartKubelet, RemedyRejoin, RemedyRepairDisk, RemedyRepairDataDisk, RemedyReboot, RemedyMakeRoom,
+		RemedyAwaitUpdate, RemedyDeclareLost, RemedyLeaveDisk,
+	}, r)
+}
+
+// Way is a remedy with its sentence.
+type Way struct {
+	Remedy Remedy
+	Text   string
+}
+
+// TextsOf returns the sentences of some ways.
+func TextsOf(ways []Way) (texts []string) {
+	for _, way := range ways {
+		texts = append(texts, way.Text)
+	}
+	return texts
+}
+
 // Remedies lists alternatives with spaces between them, the safest first. As a string it keeps [Problem] comparable.
 type Remedies string
 
@@ -51,7 +87,15 @@ const NoRemedyNeeded Remedies = "wait"
 // lostSuffices reports whether `relevo lost` is advised, and alone starts an application that waits.
 // It is the default while no remedy is named.
 func (r Remedies) lostSuffices() bool {
-	return r == "" || slices.Contains(strings.Fields(string(r)), string(RemedyDeclareLost))
+	return r == "" || slices.Contains(r.List(), RemedyDeclareLost)
+}
+
+// List is the reverse of [JoinRemedies].
+func (r Remedies) List() (all []Remedy) {
+	for code := range strings.FieldsSeq(string(r)) {
+		all = append(all, Remedy(code))
+	}
+	return all
 }
 
 // JoinRemedies returns a list of remedies.

@@ -63,7 +63,7 @@ func AppSubject(name string) string {
 func AppCommand(verb, name string, flags ...string) string {
 	words := []string{"sudo", "relevo", "app", verb, name}
 	if AppNamespace(name) != "" {
-		words = []string{"sudo", "relevo", "volume", verb, AppTitle(name)}
+		words = []string{"sudo", "relevo", "volume", verb, AppPath(name)}
 	}
 	if verb == "" {
 		words = words[1:]
@@ -87,9 +87,10 @@ type Volume struct {
 	App string `json:"app,omitempty"` // the entry of [Volumes.Namespaces] that has it
 	// Service is the [ServiceApp] that protects it, or would, with the claims that share a pod with it. It is "" for an
 	// excluded claim.
-	Service   string   `json:"service,omitempty"`
-	Workloads []string `json:"workloads,omitempty"` // the names of those that mount it
-	Release   string   `json:"release,omitempty"`   // the Helm release of those
+	Service      string   `json:"service,omitempty"`
+	ServiceTitle string   `json:"service_title,omitempty"` // its [AppTitle]
+	Workloads    []string `json:"workloads,omitempty"`     // the names of those that mount it
+	Release      string   `json:"release,omitempty"`       // the Helm release of those
 
 	// LacksEarlierData means that it has replaced a deleted claim, and nobody has decided on the data of that.
 	LacksEarlierData bool `json:"lacks_earlier_data,omitempty"`

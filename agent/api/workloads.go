@@ -12,8 +12,8 @@ import (
 const PathWorkloads = "/v1/workloads"
 
 // VerbAcceptLoss keeps the present data of all applications and protected namespaces that have started from a copy, and
-// ends the warnings about the writes that they lack. It deletes nothing. With To it does that only for the service of
-// that name, which has [WorkloadStatus.DataOn] or [WorkloadStatus.LacksEarlierData].
+// ends the warnings about the writes that they lack. It deletes nothing. With To it does that only for one [Loss.App], or
+// for the service of that name, which may instead have [WorkloadStatus.DataOn] or [WorkloadStatus.LacksEarlierData].
 const VerbAcceptLoss Verb = "accept-loss"
 
 // Workloads lists the Deployments, the StatefulSets and the objects whose pods an operator runs, which messages call services.
@@ -60,6 +60,11 @@ type WorkloadStatus struct {
 	Why     string        `json:"why,omitempty"`
 	Do      string        `json:"do,omitempty"`   // "" = it needs nobody yet
 	Ways    []string      `json:"ways,omitempty"` // the alternatives in Do, if it has several; see [WorkloadStatus.Advise]
+	// Cause, Remedies and Values say the same as Why and Do to a program. Values.Other is the host with the copy, unless
+	// Cause tells otherwise, and Values.Name is an [App.Name]. A master of release 8 sends none of them.
+	Cause    Cause    `json:"cause,omitempty"`
+	Remedies Remedies `json:"remedies,omitempty"`
+	Values   Values   `json:"values,omitzero"`
 	// Incident is the host whose failure, or the move away from which, has taken it down or displaced it. It is empty
 	// while an interruption is planned, and not overdue.
 	Incident    string    `json:"incident,omitempty"`
@@ -80,6 +85,11 @@ func (w WorkloadStatus) Alarming() bool {
 	return w.Incident != "" && (w.State == WorkloadDown || w.State == WorkloadImpaired)
 }
 
+// Interrupted reports whether planned work keeps the workload from running, and is not overdue.
+func (w WorkloadStatus) Interrupted() bool {
+	return w.Incident == "" && (w.State == WorkloadDown || w.State == WorkloadImpaired)
+}
+
 // StateText describes the state in a few words, without [WorkloadStatus.Why].
 func (w WorkloadStatus) StateText(now time.Time) string {
 	text := string(w.State)
@@ -98,12 +108,25 @@ func (w WorkloadStatus) StateText(now time.Time) string {
 	return text
 }
 
+// Explain replaces the reason. host is the one that the cause is about, if any.
+func (w *WorkloadStatus) Explain(cause Cause, host, why string) {
+	w.Cause = cause
+	w.Values = Values{Node: host}
+	w.Why = why
+}
+
 // Advise replaces the advice. ways are alternatives, the best first.
-func (w *WorkloadStatus) Advise(ways ...string) {
-	w.Do = JoinWays(ways)
+func (w *WorkloadStatus) Advise(ways ...Way) {
+	var remedies []Remedy
+	for _, way := range ways {
+		remedies = append(remedies, way.Remedy)
+	}
+	texts := TextsOf(ways)
+	w.Remedies = JoinRemedies(remedies)
+	w.Do = JoinWays(texts)
 	w.Ways = nil
 	if len(ways) > 1 {
-		w.Ways = ways
+		w.Ways = texts
 	}
 }
 
@@ -199,12 +222,37 @@ type WorkloadSummary struct {
 	Returning int `json:"returning,omitempty"`
 	// Affected lists the workloads that have an incident.
 	Affected []WorkloadStatus `json:"affected,omitempty"`
+	// Interrupted lists those that are [WorkloadStatus.Interrupted].
+	Interrupted []WorkloadStatus `json:"interrupted,omitempty"`
+	// Losses lists the writes on which the owner has yet to decide.
+	Losses []Loss `json:"losses,omitempty"`
+	// Titles has each record whose [AppTitle] is not its [AppPath].
+	Titles []RecordTitle `json:"titles,omitempty"`
 	// NoFailover lists, by [App.Name], what has automatic failover and would not fail over now.
 	NoFailover []string `json:"no_failover,omitempty"`
 	// BackupGaps lists the owner's jobs that lack protected claims.
 	BackupGaps []BackupGap `json:"backup_gaps,omitempty"`
 	Unknown    string      `json:"unknown,omitempty"` // why the rest is empty
 	AsOf       time.Time   `json:"as_of,omitzero"`    // see [Workloads.AsOf]
+}
+
+// Loss tells that an application, or a protected namespace or service, runs without its last writes on a former host.
+// [VerbAcceptLoss] keeps its present data, and [VerbAppRestore] goes back.
+type Loss struct {
+	App  string `json:"app"` // see [App.Name]
+	Host string `json:"host"`
+	// Copy is the [AppCopy.Name] of the data that Host has kept; "" = that cannot be restored now.
+	Copy string `json:"copy,omitempty"`
+	// The present data lacks what was written after Copied, and that of Host what was written after Moved. Both are zero
+	// unless its last move was the failover from Host.
+	Copied time.Time `json:"copied,omitzero"`
+	Moved  time.Time `json:"moved,omitzero"`
+}
+
+// RecordTitle is an [App.Name] with its [AppTitle].
+type RecordTitle struct {
+	Name  string `json:"name"`
+	Title string `json:"title"`
 }
 
 // Of returns the workloads of one incident. s may be nil.

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -19,12 +20,13 @@ const maxAdvice = 3
 var hostEffects = []api.Code{
 	api.CodeBoardLost, api.CodeBoardSilent, api.CodeDiskFailed, api.CodeVotersAway, api.CodeNoFailoverSwitchOn, api.CodeNoFailoverVoters,
 	api.CodeNoFailoverDisk, api.CodeKubeletDown, api.CodeNodeNotReady, api.CodeAppWaits, api.CodeAppMoved, api.CodeAppCopy, api.CodeAppFailover,
-	api.CodeAppStuck,
+	api.CodeAppStuck, api.CodeWorkloadsDownWait,
 }
 
 // groupIncidents adds the leading problems of each incident, and marks those that belong to it.
 func groupIncidents(all problemList, s api.Status) problemList {
 	var heads problemList
+	all = append(all, interruptionProblems(s.Workloads)...)
 	for _, host := range incidentHosts(all, s.Workloads) {
 		workloads := s.Workloads.Of(host)
 		var losses []api.Problem
@@ -48,13 +50,42 @@ func groupIncidents(all problemList, s api.Status) problemList {
 	return append(heads, all...)
 }
 
+// interruptionProblems returns a warning for each host whose services are down for planned work. If that takes too
+// long, they have an incident instead.
+func interruptionProblems(summary *api.WorkloadSummary) (out problemList) {
+	if summary == nil {
+		return nil
+	}
+	byHost := map[string][]api.WorkloadStatus{}
+	for _, w := range summary.Interrupted {
+		host := strings.Join(w.Hosts, ", ")
+		byHost[host] = append(byHost[host], w)
+	}
+	for _, host := range limited(slices.Sorted(maps.Keys(byHost))) {
+		var names []string
+		for _, w := range byHost[host] {
+			names = append(names, w.Title)
+		}
+		first := byHost[host][0]
+		what := first.Title + " is " + string(first.State) + " for planned work"
+		why := first.Why
+		if len(names) > 1 {
+			what = fmt.Sprintf("%d services are down for planned work: %s", len(names), api.SomeOf(names))
+			why = first.Title + ": " + why
+		}
+		out.warn(api.CodeWorkloadsDownWait, about{Node: host, Name: api.SomeOf(names)}, what, why, "wait: `relevo workloads --watch` shows how far it is")
+	}
+	return out
+}
+
 // withRecordAdvice gives a service without advice that of its volume, so that "wait" is said only if neither has any.
 func withRecordAdvice(down []api.WorkloadStatus, all problemList) []api.WorkloadStatus {
 	for i, w := range down {
 		for _, p := range all {
 			keepsDown := p.Remedies != "" || (p.Code == api.CodeAppData && !awaitsAcceptance(p))
-			if keepsDown && p.Values.Name == w.App {
-				down[i].Do = cmp.Or(down[i].Do, p.Do)
+			if keepsDown && p.Values.Name == w.App && down[i].Do == "" {
+				down[i].Do = p.Do
+				down[i].Remedies = p.Remedies
 			}
 		}
 	}
@@ -134,6 +165,7 @@ func downProblem(host string, down []api.WorkloadStatus) api.Problem {
 		Code:     api.CodeWorkloadsDown,
 		Values:   about{Node: host, Name: api.SomeOf(names)},
 		Incident: host,
+		Remedies: hostRemedies(down),
 		What:     fmt.Sprintf("%d services that %s %s are %s", len(down), tie, host, state),
 		Do:       cmp.Or(strings.Join(advice, ". Also: "), "wait: relevo is bringing them back, and `relevo workloads --watch` shows how far it is"),
 	}
@@ -144,6 +176,20 @@ func downProblem(host string, down []api.WorkloadStatus) api.Problem {
 		p.Case = api.CaseRecovering
 	}
 	return p
+}
+
+// hostRemedies returns the remedies that act on the host of some services, each once. The services have the others.
+func hostRemedies(down []api.WorkloadStatus) api.Remedies {
+	var all []api.Remedy
+	// The service with the most remedies has them in the order of their safety.
+	for _, w := range slices.SortedStableFunc(slices.Values(down), func(a, b api.WorkloadStatus) int { return len(b.Remedies.List()) - len(a.Remedies.List()) }) {
+		for _, remedy := range w.Remedies.List() {
+			if remedy.ActsOnHost() && !slices.Contains(all, remedy) {
+				all = append(all, remedy)
+			}
+		}
+	}
+	return api.JoinRemedies(all)
 }
 
 // mergeAdvice returns the advice for the services of one host. It names each way once, such as the repair of the host,

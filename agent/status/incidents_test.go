@@ -83,3 +83,26 @@ func TestNodeOfRemovedHostIsKept(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestPlannedInterruptionIsAProblem(t *testing.T) {
+	down := api.WorkloadStatus{Title: "wiki", State: api.WorkloadDown, Hosts: []string{"n2"}, Why: "it waits for n2, which is cordoned"}
+	s := api.Status{Workloads: &api.WorkloadSummary{Total: 1, Interrupted: []api.WorkloadStatus{down}}}
+	got := groupIncidents(nil, s)
+	if len(got) != 1 || got[0].Code != api.CodeWorkloadsDownWait || got[0].Severity != api.Warning || got[0].Values != (about{Node: "n2", Name: "wiki"}) {
+		t.Errorf("%+v", got)
+	}
+	s.Problems = groupIncidents(problemList{{Code: api.CodeAppWaitsLost, Values: about{Node: "n2", Name: "ns.wiki"}, Remedies: "switch-on"}}, s)
+	if got := s.Incidents(); len(got) != 1 || got[0].Code != api.CodeAppWaitsLost {
+		t.Errorf("a shutdown has the incidents %+v", got)
+	}
+}
+
+func TestIncidentHasTheRemediesOfItsHost(t *testing.T) {
+	down := []api.WorkloadStatus{
+		{Incident: "n2", State: api.WorkloadDown, Do: "a", Remedies: "declare-lost"},
+		{Incident: "n2", State: api.WorkloadDown, Do: "b", Remedies: "switch-on restore"},
+	}
+	if lead := groupIncidents(nil, api.Status{Workloads: &api.WorkloadSummary{Affected: down}})[0]; lead.Remedies != "switch-on declare-lost" {
+		t.Errorf("%+v", lead)
+	}
+}

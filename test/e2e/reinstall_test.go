@@ -163,7 +163,7 @@ func (p *pair) waitID(t *testing.T, part int, want string) {
 func (p *pair) waitIn(t *testing.T, host string) (app api.App) {
 	t.Helper()
 	p.waitShop(t, p.name+" to run on "+host, func(all api.Volumes) bool {
-		i := slices.IndexFunc(all.Namespaces, func(a api.App) bool { return api.AppTitle(a.Name) == p.record })
+		i := slices.IndexFunc(all.Namespaces, func(a api.App) bool { return api.AppPath(a.Name) == p.record })
 		if i < 0 {
 			return false
 		}

@@ -128,7 +128,7 @@ func showVolumes(p *cli.Printer, v api.Volumes, _ []string) {
 		if x.LacksEarlierData {
 			state = cli.Span{Colour: cli.Yellow, Text: state.Text + ", without earlier data"}
 		}
-		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: api.AppTitle(recordFor(v, x))}, {Text: x.Claim}, {Text: cli.Dash(x.Host)}, {Text: volumeSize(x)}, state, copied})
+		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: api.AppPath(recordFor(v, x))}, {Text: x.Claim}, {Text: cli.Dash(x.Host)}, {Text: volumeSize(x)}, state, copied})
 	}
 	if len(rows)+len(v.Namespaces)+v.Omitted == 0 {
 		p.Text("No claim is bound to a local volume. `relevo app` lists the data of applications.")
@@ -168,7 +168,7 @@ func showNamespaceNotes(p *cli.Printer, x api.App, hasServices bool) {
 		}
 		x.Warnings = append(x.Warnings, note)
 	}
-	x.Name = api.AppTitle(x.Name)
+	x.Name = api.AppPath(x.Name)
 	showAppNotes(p, x)
 }
 

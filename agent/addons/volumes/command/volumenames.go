@@ -21,7 +21,7 @@ type selection struct {
 func selectVolumes(v api.Volumes, text string) (selection, error) {
 	text = strings.ToLower(strings.TrimSpace(text))
 	if api.AppNamespace(text) != "" { // As the list of backups prints it.
-		text = api.AppTitle(text)
+		text = api.AppPath(text)
 	}
 	namespace, name, qualified := strings.Cut(text, "/")
 	if qualified {
@@ -183,7 +183,7 @@ func joinPlans(plans []*api.AppPlan) joinedPlan {
 		sum.Excluded = append(sum.Excluded, p.Excluded...)
 		sum.Warnings = append(sum.Warnings, p.Warnings...)
 		for _, why := range p.Obstacles {
-			sum.Obstacles = append(sum.Obstacles, api.AppTitle(p.Name)+": "+why)
+			sum.Obstacles = append(sum.Obstacles, api.AppPath(p.Name)+": "+why)
 			sum.Steps = []string{}
 		}
 	}

@@ -39,7 +39,7 @@ func TestVolumeOrders(t *testing.T) {
 		orders, err := volumeOrdersFor(list, api.Order{Verb: c.verb, To: c.to, App: &c.spec}, false)
 		var got []string
 		for _, order := range orders {
-			got = append(append(got, api.AppTitle(order.To)), order.App.Exclude...)
+			got = append(append(got, api.AppPath(order.To)), order.App.Exclude...)
 		}
 		if err != nil {
 			got = []string{err.Error()}

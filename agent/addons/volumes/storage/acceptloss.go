@@ -49,6 +49,19 @@ func (c *Controller) AcceptLosses(ctx context.Context) (string, error) {
 	return report, nil
 }
 
+// AcceptLoss is [Controller.AcceptLosses] for one record.
+func (c *Controller) AcceptLoss(ctx context.Context, name string) (string, error) {
+	c.ordering.Lock()
+	defer c.ordering.Unlock()
+	if c.suspended.Load() {
+		return "", ErrNotServing
+	}
+	if err := c.accept(ctx, name, (*Draft).acceptLoss); err != nil {
+		return "", fmt.Errorf("accept the loss of %s: %w", api.AppSubject(name), err)
+	}
+	return "kept the present data of " + api.AppTitle(name) + "; what its former host put aside stays there until you delete it", nil
+}
+
 // AcceptNewStart lets some claims of a record go on without their earlier data, and returns a report.
 func (c *Controller) AcceptNewStart(ctx context.Context, name string, claims []string) (string, error) {
 	c.ordering.Lock()

@@ -162,3 +162,21 @@ func (c *Controller) lossProblems(record *plan.Record, state workerState) (probl
 	}
 	return problems
 }
+
+// describeLosses returns the choice that each of the record's [Controller.lossProblems] leaves to the owner.
+func (c *Controller) describeLosses(record *plan.Record, state workerState) (losses []api.Loss) {
+	for _, problem := range c.lossProblems(record, state) {
+		loss := api.Loss{App: record.Name, Host: problem.Values.Node}
+		for _, aside := range undecidedAsides(record) { // The newest is the last.
+			if aside.Host == loss.Host && Usable(c.Hosts, loss.Host) {
+				loss.Copy = aside.Host + "/" + aside.Name
+			}
+		}
+		if recovery := record.CameBack(); recovery != nil && recovery.From == loss.Host && (recovery.Kind == api.MoveFailover || recovery.Kind == api.MoveLost) {
+			loss.Copied = recovery.Copied
+			loss.Moved = recovery.At
+		}
+		losses = append(losses, loss)
+	}
+	return losses
+}

@@ -284,7 +284,7 @@ func (d *Draft) RequirePrimary() bool {
 // refuseSilentPrimary tells how an order becomes possible.
 func (d *Draft) refuseSilentPrimary(record *plan.Record) {
 	situation := d.controller.situationOf(record, d.controller.stateOf(record.Name))
-	advice := api.JoinWays(situation.SharedWays(plan.DecideRecovery(situation).Admission))
+	advice := api.JoinWays(api.TextsOf(situation.SharedWays(plan.DecideRecovery(situation).Admission)))
 	d.Refuse("%s, where it may still run, does not answer: %s", record.Primary.Host, advice)
 }
 

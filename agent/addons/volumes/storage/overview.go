@@ -59,6 +59,7 @@ type Overview struct {
 	App       api.App // as [Controller.Describe] has it, except for the state of the pods
 	Situation plan.Situation
 	Examined  bool // Situation.Obstacle is known, since the host with the copy was asked
+	Losses    []api.Loss
 }
 
 // Overviews describes all records. It reads them from Kubernetes, since a new master has not loaded them at first.
@@ -84,6 +85,7 @@ func (c *Controller) overviewOf(record *plan.Record) Overview {
 		App:       c.Describe(record, nil),
 		Situation: situation,
 		Examined:  situation.Fault != plan.NoFault && state.examinationOf(record).complete,
+		Losses:    c.describeLosses(record, state),
 	}
 }
 

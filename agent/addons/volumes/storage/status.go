@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -76,6 +77,7 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 		CameBack: record.CameBack(),
 		Failed:   record.Failed,
 		Warnings: record.Warnings,
+		Settings: c.settingsOf(record),
 	}
 	app.URL, app.ByAddress = release.Address.URLs(c.VIP)
 	if HasCopy(c.Hosts, record) {
@@ -105,6 +107,22 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 	c.describeAutoFailover(&app, record, state, recovery)
 	c.describeState(&app, record, state, situation, pods)
 	return app
+}
+
+// settingsOf returns [api.App.Settings].
+func (c *Controller) settingsOf(record *plan.Record) *api.AppSpec {
+	settings := &api.AppSpec{AutoFailover: new(record.AutoFailover != nil)}
+	if auto := record.AutoFailover; auto != nil {
+		settings.FailoverWait = plaintext.FormatDuration(c.failoverWait(auto))
+		settings.MaxLoss = plaintext.FormatDuration(auto.MaxLoss)
+	}
+	if address := record.DisplayRelease().Address; address.Port != 0 {
+		settings.Host = address.Host
+		settings.Port = address.Port
+		settings.Cloudy = &address.Cloudy
+		settings.Domains = &address.Domains
+	}
+	return settings
 }
 
 // explain returns the evidence of a problem, followed by its advice if it has any.

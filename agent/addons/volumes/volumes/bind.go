@@ -131,7 +131,7 @@ func (t *task) protectVolumes(ctx context.Context, selected func(plan.Claim) boo
 			continue
 		}
 		old := inv.currentVolume(claim)
-		protected := old.Protected(api.AppTitle(t.Record.Name), steps.ClaimPath(t.Record.Name, claim.Name), nodeLabel(t.Record.Name))
+		protected := old.Protected(api.AppPath(t.Record.Name), steps.ClaimPath(t.Record.Name, claim.Name), nodeLabel(t.Record.Name))
 		if err := t.replaceVolume(ctx, old, protected); err != nil {
 			return err
 		}

@@ -163,7 +163,7 @@ func (w *Workload) earlierProblem(record *plan.Record) *api.Problem {
 	return &api.Problem{
 		Severity: api.Warning,
 		Code:     api.CodeVolumeReplaced,
-		Values:   api.Values{Name: api.AppTitle(record.Name)},
+		Values:   api.Values{Name: api.AppPath(record.Name)},
 		What:     api.AppSubject(record.Name) + " runs without its earlier data",
 		Why:      w.describeEarlier(record),
 		Do:       record.EarlierAdvice(),

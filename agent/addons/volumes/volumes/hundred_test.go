@@ -88,7 +88,7 @@ func (q *quietCluster) addProtected(namespace, name string) {
 	}
 	text, _ := json.Marshal(record)
 	q.put(recordPath(record.Name), `{"metadata": {"labels": {%q: %q}}, "data": {"record.json": %q}}`, claims.Label, namespace, text)
-	q.put(volumesPath+"/"+name, "%s", encodeVolume(volume.Protected(api.AppTitle(record.Name), steps.ClaimPath(record.Name, name), nodeLabel(record.Name))))
+	q.put(volumesPath+"/"+name, "%s", encodeVolume(volume.Protected(api.AppPath(record.Name), steps.ClaimPath(record.Name, name), nodeLabel(record.Name))))
 	q.objects["/api/v1/nodes/n2"]["metadata"].(object)["labels"].(object)[nodeLabel(record.Name)] = plan.Here
 }
 

@@ -153,6 +153,7 @@ func (w *Workload) fillServices(ctx context.Context, inv inventory, records []*s
 			div = inv.divide(row.Namespace, recordsIn(records, row.Namespace), consumers)
 		}
 		row.Service = div.services[row.Claim]
+		row.ServiceTitle = api.AppTitle(row.Service)
 		row.Workloads = div.consumers.Mounting(row.Claim).Workloads()
 		row.Release = div.consumers.Mounting(row.Claim).Release()
 	}
@@ -286,7 +287,7 @@ func (w *Workload) Problems(records []plan.Record) (out []api.Problem) {
 			out = append(out, api.Problem{
 				Severity: api.Warning,
 				Code:     api.CodeVolumeExposed,
-				Values:   api.Values{Name: api.AppTitle(record.Name)},
+				Values:   api.Values{Name: api.AppPath(record.Name)},
 				What:     api.AppSubject(record.Name) + " is not fully protected",
 				Why:      refused.why,
 				Do:       "fix that, and relevo continues by itself; or type " + unprotectCommand(record.Name, records),

@@ -359,7 +359,7 @@ func (d *draft) planConsumers() {
 	d.Warn(consumers.Templates().HostPathWarning(), consumers.Templates().DeviceWarning())
 	if record.IsService() && d.consumers.SpansRelease(record.ClaimNames()) {
 		d.Warn(api.SomeOf(consumers.Workloads()) + " of the Helm release " + consumers.Release() + " stay together as " +
-			api.AppTitle(record.Name) + ": they are copied at one instant, and move and are restored as one")
+			api.AppPath(record.Name) + ": they are copied at one instant, and move and are restored as one")
 	}
 	record.Release.Info.Memory = consumers.RequestedMemory()
 	protected := slices.DeleteFunc(d.inventory.claimNames(record.Namespace()), record.Excludes)

@@ -134,7 +134,7 @@ func (div division) whyTied(record *plan.Record) string {
 		for _, claim := range other.ClaimNames() {
 			if pod := div.consumers.Sharing(claim, record.ClaimNames()); pod != "" && div.successor(claim) == nil {
 				return pod + " also mounts the claim " + claim + " of " + api.AppSubject(other.Name) +
-					", so neither can change its host: " + command + " lets that claim join " + api.AppTitle(record.Name)
+					", so neither can change its host: " + command + " lets that claim join " + api.AppPath(record.Name)
 			}
 		}
 	}
@@ -145,7 +145,7 @@ func (div division) whyTied(record *plan.Record) string {
 func (div division) serviceTitles() (titles []string) {
 	for _, record := range div.records {
 		if record.IsService() {
-			titles = append(titles, api.AppTitle(record.Name))
+			titles = append(titles, api.AppPath(record.Name))
 		}
 	}
 	return titles

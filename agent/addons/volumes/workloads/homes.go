@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -79,33 +80,64 @@ func mergeConfigMap(ctx context.Context, client storage.Kubernetes, name string,
 	return err
 }
 
-// acceptNamed lets a service go on without its earlier data, or makes its present host the home of its hostPath. The
-// name may also be the title of a record, as in the advice.
+// acceptNamed lets a service go on without its earlier data or its last writes, or makes its present host the home of
+// its hostPath. The name may also be that of a record.
 func (s *Service) acceptNamed(ctx context.Context, controller *storage.Controller, name string) (string, error) {
 	seen, err := s.read(ctx, controller)
 	if err != nil {
 		return "", err
 	}
-	for _, view := range seen.Records {
-		if claims := view.Record.EarlierClaims(); len(claims) > 0 && strings.EqualFold(api.AppTitle(view.Record.Name), name) {
-			return controller.AcceptNewStart(ctx, view.Record.Name, claims)
+	accepted, err := chooseAcceptance(seen.Records, judge.Services(seen), name)
+	switch {
+	case err != nil:
+		return "", err
+	case accepted.lostWrites != "":
+		return controller.AcceptLoss(ctx, accepted.lostWrites)
+	case accepted.earlier.Record != "":
+		return controller.AcceptNewStart(ctx, accepted.earlier.Record, accepted.earlier.Claims)
+	}
+	stray := accepted.stray
+	if err := writeHomes(ctx, controller.Kube, map[string]*judge.Home{stray.Key: new(seen.HomeOn(stray.Hosts[0]))}); err != nil {
+		return "", fmt.Errorf("accept the loss of %s: %w", stray.Title, err)
+	}
+	return stray.Title + " goes on with its data on " + stray.Hosts[0] + "; nothing on " + stray.DataOn + " was deleted", nil
+}
+
+// acceptance is one loss. Exactly one of its fields is set.
+type acceptance struct {
+	lostWrites string // the name of a record
+	earlier    judge.Earlier
+	stray      *judge.Service
+}
+
+// chooseAcceptance returns the loss that a name stands for. An [api.Loss.App] never stands for the earlier data of its
+// record, which may be all of its data.
+func chooseAcceptance(records []storage.Overview, services []judge.Service, name string) (acceptance, error) {
+	for _, view := range records {
+		record := view.Record
+		byPath := strings.EqualFold(api.AppPath(record.Name), name)
+		switch claims := record.EarlierClaims(); {
+		case byPath && len(claims) > 0:
+			return acceptance{earlier: judge.Earlier{Record: record.Name, Claims: claims}}, nil
+		case record.Name == name && record.LostWritesHost() != "":
+			return acceptance{lostWrites: record.Name}, nil
 		}
 	}
-	named, err := findService(judge.Services(seen), name)
+	named, err := findService(services, name)
 	if err != nil {
-		return "", err
+		return acceptance{}, err
 	}
 	for _, service := range named {
-		if service.Earlier.Record != "" {
-			return controller.AcceptNewStart(ctx, service.Earlier.Record, service.Earlier.Claims)
+		switch {
+		case service.Earlier.Record != "":
+			return acceptance{earlier: service.Earlier}, nil
+		case service.DataOn != "":
+			return acceptance{stray: &service}, nil
+		case slices.ContainsFunc(records, func(view storage.Overview) bool {
+			return view.Record.Name == service.App && view.Record.LostWritesHost() != ""
+		}):
+			return acceptance{lostWrites: service.App}, nil
 		}
-		if service.DataOn == "" {
-			continue
-		}
-		if err := writeHomes(ctx, controller.Kube, map[string]*judge.Home{service.Key: new(seen.HomeOn(service.Hosts[0]))}); err != nil {
-			return "", fmt.Errorf("accept the loss of %s: %w", service.Title, err)
-		}
-		return service.Title + " goes on with its data on " + service.Hosts[0] + "; nothing on " + service.DataOn + " was deleted", nil
 	}
-	return "", fmt.Errorf("%s has left no hostPath behind, and lacks no earlier data: `sudo relevo workloads accept-loss`, without a name, accepts what copies lack", named[0].Title)
+	return acceptance{}, fmt.Errorf("%s is not known to lack any data: `sudo relevo workloads accept-loss`, without a name, accepts what all copies lack", named[0].Title)
 }

@@ -27,35 +27,37 @@ func RestoreCommand(name string, remedy api.Remedy) string {
 
 // Advice describes the remedies for one application or namespace.
 func (s Situation) Advice(remedies []api.Remedy) string {
-	return api.JoinWays(describeEach(remedies, s.describe))
+	var ways []string
+	for _, remedy := range remedies {
+		ways = append(ways, s.describe(remedy))
+	}
+	return api.JoinWays(ways)
 }
 
 // SharedWays describes each remedy for a list of services. Equal needs get equal words, so that an incident has each
 // way once.
-func (s Situation) SharedWays(remedies []api.Remedy) []string {
-	const effect = ", which starts on other hosts what can run there"
-	return describeEach(remedies, func(remedy api.Remedy) string {
-		switch remedy {
-		case api.RemedySwitchOn:
-			return "switch " + s.Host.Host + " on, or repair its network"
-		case api.RemedyDeclareLost:
-			return "pull its plug and " + s.typeLost() + effect
-		case api.RemedyLeaveDisk:
-			return s.typeLost() + effect
-		case api.RemedyEquipCopyHost:
-			if s.Failover != nil && s.Failover.Lacks != "" {
-				return "give " + s.CopyHost + " what " + api.AppTitle(s.Name) + " needs (" + s.Failover.Lacks + "), and it moves by itself"
-			}
-		}
-		return s.describe(remedy)
-	})
-}
-
-func describeEach(remedies []api.Remedy, describe func(api.Remedy) string) (ways []string) {
+func (s Situation) SharedWays(remedies []api.Remedy) (ways []api.Way) {
 	for _, remedy := range remedies {
-		ways = append(ways, describe(remedy))
+		ways = append(ways, api.Way{Remedy: remedy, Text: s.describeShared(remedy)})
 	}
 	return ways
+}
+
+func (s Situation) describeShared(remedy api.Remedy) string {
+	const effect = ", which starts on other hosts what can run there"
+	switch remedy {
+	case api.RemedySwitchOn:
+		return "switch " + s.Host.Host + " on, or repair its network"
+	case api.RemedyDeclareLost:
+		return "pull its plug and " + s.typeLost() + effect
+	case api.RemedyLeaveDisk:
+		return s.typeLost() + effect
+	case api.RemedyEquipCopyHost:
+		if s.Failover != nil && s.Failover.Lacks != "" {
+			return "give " + s.CopyHost + " what " + api.AppTitle(s.Name) + " needs (" + s.Failover.Lacks + "), and it moves by itself"
+		}
+	}
+	return s.describe(remedy)
 }
 
 func (s Situation) typeLost() string { return "type `sudo relevo lost " + s.Host.Host + "`" }

@@ -95,5 +95,5 @@ func (f FormerClaim) IsInCopy(at time.Time) bool {
 // EarlierAdvice names the two commands that end the warning about [Record.EarlierData].
 func (r *Record) EarlierAdvice() string {
 	return api.AppCommand("restore", r.Name, "--copy", EarlierCopy) + " brings it back, and sets aside what was written since; " +
-		"`sudo relevo workloads accept-loss " + api.AppTitle(r.Name) + "` accepts the new start"
+		"`sudo relevo workloads accept-loss " + api.AppPath(r.Name) + "` accepts the new start"
 }

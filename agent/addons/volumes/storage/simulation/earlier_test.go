@@ -43,7 +43,7 @@ func (o *operator) reinstall(host string, gap time.Duration) (earlier string) {
 
 // recalls follows the advice, and checks that the pod then runs on a host, with its earlier data.
 func (o *operator) recalls(earlier, host string) {
-	command := "volume restore " + api.AppTitle(o.name) + " --copy earlier"
+	command := "volume restore " + api.AppPath(o.name) + " --copy earlier"
 	if p := o.problem(api.CodeVolumeReplaced); !strings.Contains(p.Do, "`sudo relevo "+command+"`") {
 		o.violate("the advice is %q", p.Do)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
 )
@@ -73,5 +74,36 @@ func TestOverviewHasAFailedDataDisk(t *testing.T) {
 		expect(true)
 		os.Rename(dir+".usb", dir+".gone")
 		expect(false)
+	})
+}
+
+func TestOverviewHasTheChoiceAfterAFailover(t *testing.T) {
+	autoScenario(t, func(o *operator) {
+		overview := func() storage.Overview {
+			all, err := o.service.Controller().Overviews(o.t.Context())
+			if err != nil {
+				o.t.Fatal(err)
+			}
+			return all[0]
+		}
+		if settings := overview().App.Settings; !*settings.AutoFailover || settings.MaxLoss == "" {
+			o.violate("the settings are %+v", settings)
+		}
+		o.copied = o.written
+		o.write()
+		o.set(o.machine("n2"), poweredOff)
+		o.pass(5 * time.Minute)
+		if losses := overview().Losses; len(losses) != 1 || losses[0].Host != "n2" || losses[0].Copy != "" || !losses[0].Copied.Before(losses[0].Moved) {
+			o.violate("without n2 the losses are %+v", losses)
+		}
+		o.set(o.machine("n2"), up)
+		o.pass(5 * time.Minute)
+		loss := overview().Losses[0]
+		if said, err := o.types("app restore notes --dry-run --copy " + loss.Copy); err != nil || loss.Copy == "" || len(said.Obstacles) > 0 {
+			o.violate("there is no way back to %+v: %v", loss, err)
+		}
+		if _, err := o.service.Controller().AcceptLoss(o.t.Context(), loss.App); err != nil || len(overview().Losses) > 0 {
+			o.violate("the loss was not accepted: %v", err)
+		}
 	})
 }

@@ -63,7 +63,7 @@ var volumeVerbs = map[string]api.Verb{"protect": api.VerbVolumeProtect, "install
 // types runs a command line as it follows `sudo relevo`.
 func (o *operator) types(line string) (api.AppPlan, error) {
 	if line == "workloads protect --all" { // The world has one service.
-		line = "volume protect " + api.AppTitle(o.name)
+		line = "volume protect " + api.AppPath(o.name)
 	}
 	if line == "workloads accept-loss" {
 		_, err := o.service.Controller().AcceptLosses(o.t.Context())

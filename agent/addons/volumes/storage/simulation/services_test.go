@@ -50,7 +50,7 @@ func (o *operator) holds(want string) {
 	all, err := o.volumes().List(o.t.Context(), false, 0)
 	var rows []string
 	for _, v := range all.Volumes {
-		rows = append(rows, v.Claim+"="+api.AppTitle(v.App))
+		rows = append(rows, v.Claim+"="+api.AppPath(v.App))
 	}
 	if got := strings.Join(rows, " "); got != want {
 		o.violate("the claims are in %q (%v), want %q", got, err, want)

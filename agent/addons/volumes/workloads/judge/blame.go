@@ -16,12 +16,12 @@ func (w workload) describeOutage(s *api.WorkloadStatus) {
 	w = w.of(newest)
 	s.State = api.WorkloadDown
 	s.Since = cmp.Or(w.lastServed(), newest.Changed)
-	s.Why = cmp.Or(newest.trouble, "its pod is not ready")
+	s.Explain(api.CausePod, "", cmp.Or(newest.trouble, "its pod is not ready"))
 	causes := []func(*api.WorkloadStatus, Pod) bool{w.blameDataDisk, w.blameHost, w.blameShortage, w.blameCordon, w.blameMove, w.blameEarlierLoss}
 	if !slices.ContainsFunc(causes, func(blame func(*api.WorkloadStatus, Pod) bool) bool { return blame(s, newest) }) {
 		s.State = api.WorkloadUnready
 	} else if w.record != nil && w.record.Situation.IsStuck() {
-		s.Advise(waysOutOf(w.record.Situation)...)
+		adviseOn(s, w.record.Situation)
 	}
 }
 
@@ -52,18 +52,29 @@ func (w workload) blameDataDisk(s *api.WorkloadStatus, newest Pod) bool {
 		return false
 	}
 	s.Incident = h.Name
-	s.Why = w.whyDoubtful(h)
+	w.explainDoubt(s, h)
 	if newest.Ready {
 		s.State = api.WorkloadImpaired
 		s.Since = time.Time{}
 	}
 	situation := w.recordSituation(newest) // Unlike in the forecast, the host keeps its vote and its control plane.
 	situation.Uncopied = w.whyUncopied(newest)
-	s.Advise(waysOutOf(situation)...)
+	adviseOn(s, situation)
 	return true
 }
 
-func waysOutOf(s plan.Situation) []string { return s.SharedWays(plan.DecideRecovery(s).Remedies) }
+func (w workload) explainDoubt(s *api.WorkloadStatus, h Host) {
+	cause, why := w.diagnose(h)
+	s.Explain(cause, h.Name, why)
+}
+
+// adviseOn gives a service the remedies for a situation, and those of their values that its cause has not set.
+func adviseOn(s *api.WorkloadStatus, situation plan.Situation) {
+	s.Advise(situation.SharedWays(plan.DecideRecovery(situation).Remedies)...)
+	s.Values.Node = cmp.Or(s.Values.Node, situation.Host.Host)
+	s.Values.Other = cmp.Or(s.Values.Other, situation.CopyHost)
+	s.Values.Name = situation.Name
+}
 
 // blameShortage reports whether the only host that could run the workload keeps pods off, and describes that.
 func (w workload) blameShortage(s *api.WorkloadStatus, newest Pod) bool {
@@ -75,12 +86,12 @@ func (w workload) blameShortage(s *api.WorkloadStatus, newest Pod) bool {
 	case h.Node.Pressure == "" || newest.Spec.NodeName != "":
 		return false
 	case w.record != nil: // Its worker is about to find out whether it can move. An alarm now would have the wrong advice.
-		s.Why = situation.Evidence()
+		s.Explain(api.CauseHostFull, h.Name, situation.Evidence())
 		return false
 	}
 	s.Incident = situation.Host.Host
-	s.Why = situation.Evidence()
-	s.Advise(waysOutOf(situation)...)
+	s.Explain(api.CauseHostFull, s.Incident, situation.Evidence())
+	adviseOn(s, situation)
 	return true
 }
 
@@ -93,18 +104,20 @@ func (w workload) blameCordon(s *api.WorkloadStatus, newest Pod) bool {
 		return false
 	}
 	patience := startTime
-	s.Why = "it waits for " + h.Name + ", which is cordoned"
-	s.Advise("`kubectl uncordon " + h.Node.Name + "` starts it there")
+	s.Explain(api.CauseCordoned, h.Node.Name, "it waits for "+h.Name+", which is cordoned")
+	uncordon := api.Way{Remedy: api.RemedyUncordon, Text: "`kubectl uncordon " + h.Node.Name + "` starts it there"}
+	s.Advise(uncordon)
 	switch {
 	case h.Node.InMaintenance:
 		patience = plan.ShutdownPatience
-		s.Why = "it waits for " + h.Name + ", which relevo has drained for a reboot"
-		s.Advise("`relevo update status` shows how far that is, and `sudo relevo update stop` ends it")
+		s.Explain(api.CauseDrained, h.Name, "it waits for "+h.Name+", which relevo has drained for a reboot")
+		s.Advise(api.Way{Remedy: api.RemedyAwaitUpdate, Text: "`relevo update status` shows how far that is, and `sudo relevo update stop` ends it"})
 	case w.record == nil:
 	case w.record.Situation.Stays != "":
 		s.Why += "; it has not moved: " + w.record.Situation.Stays
 	case w.record.Situation.Copy == plan.CopyUsable && w.record.App.Uncopied == nil:
-		s.Do += "; or " + api.AppCommand("move", w.record.Record.Name) + " takes it to another host without loss"
+		s.Values.Name = w.record.Record.Name
+		s.Advise(uncordon, api.Way{Remedy: api.RemedyMove, Text: api.AppCommand("move", s.Values.Name) + " takes it to another host without loss"})
 	}
 	if now := w.cluster.Now; now.Sub(s.Since) > patience && now.Sub(h.Changed) > startTime {
 		s.Incident = h.Name
@@ -134,7 +147,7 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 		return false
 	}
 	s.Since = cmp.Or(failedAt, s.Since)
-	s.Why = w.whyDoubtful(h)
+	w.explainDoubt(s, h)
 	if pod.Ready && (x.fault(h) == "" || !h.Silent) {
 		s.State = api.WorkloadImpaired
 		s.Since = time.Time{}
@@ -165,26 +178,26 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 		s.Why += "; " + plan.ErrStraggler.Error() + "; it moves unless that happens within two minutes"
 	case plan.AwaitsNewPod:
 		s.Why += "; on " + w.hostOf(newest).Name + ": " + cmp.Or(newest.trouble, "its new pod is not ready")
-		s.Advise(w.adviseOnPod(newest))
+		w.adviseOnPod(s, newest)
 	case plan.AwaitsPerson:
 		if recovery.Outcome == api.OutcomeMoves && (w.record == nil || situation.Parked) {
 			s.Why += "; it moves by itself unless " + h.Name + " is back soon"
 		}
-		s.Advise(situation.SharedWays(recovery.Remedies)...)
+		adviseOn(s, situation)
 	}
 	return true
 }
 
-// adviseOnPod tells what to do about a pod on a sound host, or returns "" while it may still be starting.
-func (w workload) adviseOnPod(pod Pod) string {
+// adviseOnPod tells what to do about a pod on a sound host, unless it may still be starting.
+func (w workload) adviseOnPod(s *api.WorkloadStatus, pod Pod) {
 	if !pod.broken && w.cluster.Now.Sub(pod.Started) < startTime {
-		return ""
+		return
 	}
-	advice := "`kubectl -n " + w.Metadata.Namespace + " describe pods` shows why " + w.Metadata.Name + " does not start"
+	way := api.Way{Remedy: api.RemedyInspectPod, Text: "`kubectl -n " + w.Metadata.Namespace + " describe pods` shows why " + w.Metadata.Name + " does not start"}
 	if needs := w.whyNeedsDevice(); needs != "" && pod.Spec.NodeName != "" {
-		return w.title + " " + needs + ": plug that into " + w.hostOf(pod).Name + "; otherwise " + advice
+		way = api.Way{Remedy: api.RemedyPlugDevice, Text: w.title + " " + needs + ": plug that into " + w.hostOf(pod).Name + "; otherwise " + way.Text}
 	}
-	return advice
+	s.Advise(way)
 }
 
 // blameMove reports whether the workload is being moved, or has not worked since, and describes that.
@@ -200,18 +213,20 @@ func (w workload) blameMove(s *api.WorkloadStatus, newest Pod) bool {
 	switch {
 	case working && !work.Completed(plan.Switch):
 		move = api.Move{From: record.Primary.Host, Verb: work.Verb, LastHeard: work.LastHeard}
-		s.Why = "it is moving to " + work.Target.Host
+		s.Explain(api.CauseMoving, move.From, "it is moving to "+work.Target.Host)
+		s.Values.Other = work.Target.Host
 		if work.YieldsToPrimary() {
-			s.Why = "it has stopped for the shutdown of " + move.From
+			s.Explain(api.CauseParked, move.From, "it has stopped for the shutdown of "+move.From)
 		}
 		s.Since = cmp.Or(move.LastHeard, s.Since, w.record.App.Copied)
 	case working && work.From.Host == move.From, deadSince:
-		s.Why = "it has moved to " + move.To + ", and " + cmp.Or(newest.trouble, "its pod is not ready")
+		s.Explain(api.CauseMoved, move.From, "it has moved to "+move.To+", and "+cmp.Or(newest.trouble, "its pod is not ready"))
+		s.Values.Other = move.To
 		s.Since = cmp.Or(move.LastHeard, move.At)
 		newest.Started = move.At
-		s.Advise(w.adviseOnPod(newest))
+		w.adviseOnPod(s, newest)
 		if s.Do != "" {
-			s.Advise(s.Do + w.wayBack(move))
+			w.addWayBack(s, move)
 		}
 	default:
 		return false
@@ -228,21 +243,25 @@ func (w workload) blameMove(s *api.WorkloadStatus, newest Pod) bool {
 	return true
 }
 
-// wayBack returns a clause on how a workload gets back to the host that it has moved from, or "" if it cannot.
-func (w workload) wayBack(move api.Move) string {
+// addWayBack adds to the advice how a workload gets back to the host that it has moved from, if it can.
+func (w workload) addWayBack(s *api.WorkloadStatus, move api.Move) {
 	record := w.record.Record
 	h := w.cluster.hostNamed(cmp.Or(record.ReturnTo.Host, move.From))
 	if !h.Member || h.Name == record.Primary.Host {
-		return ""
+		return
 	}
 	when := ""
 	if h.Silent || w.cluster.fault(h) != "" {
 		when = " once " + h.Name + " is on"
 	}
+	way := api.Way{Remedy: api.RemedyMoveBack, Text: api.AppCommand("move", record.Name, "--to", h.Name) + " takes it back"}
 	if record.ReturnTo.Host != "" {
-		return "; it returns by itself" + when
+		way = api.Way{Remedy: api.RemedyAwaitReturn, Text: "it returns by itself"}
 	}
-	return "; " + api.AppCommand("move", record.Name, "--to", h.Name) + " takes it back" + when
+	s.Do += "; " + way.Text + when
+	s.Remedies = api.JoinRemedies(append(s.Remedies.List(), way.Remedy))
+	s.Values.Node = h.Name
+	s.Values.Name = record.Name
 }
 
 // blameEarlierLoss reports whether the workload has not worked since the loss of a host, although that host is back or
@@ -265,8 +284,8 @@ func (w workload) blameEarlierLoss(s *api.WorkloadStatus, newest Pod) bool {
 		}
 		s.Incident = loss.Node
 		s.Since = cmp.Or(loss.LastHeard, loss.At)
-		s.Why = "since the loss of " + loss.Node + ", " + s.Why
-		s.Advise(w.adviseOnPod(newest))
+		s.Explain(api.CauseSinceLoss, loss.Node, "since the loss of "+loss.Node+", "+s.Why)
+		w.adviseOnPod(s, newest)
 		return true
 	}
 	return false

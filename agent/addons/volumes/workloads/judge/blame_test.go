@@ -168,6 +168,7 @@ func TestBlame(t *testing.T) {
 		if !strings.HasPrefix(w.Line(now), "web: "+c.line) || !strings.HasSuffix(w.Do, c.do) || (w.Do == "") != (c.do == "") || w.Alarming() != c.alarm {
 			t.Errorf("%s: %q, do %q, alarm %v", name, w.Line(now), w.Do, w.Alarming())
 		}
+		checkCodes(t, name, w)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
+	"relevo.dev/relevo/agent/api"
 )
 
 // Earlier names the claims of a workload that run without their earlier data. It is zero if there are none.
@@ -39,14 +40,16 @@ func (w workload) describeEarlier(s *Service) {
 			return
 		}
 		const why = "it runs without its earlier data"
-		s.Advise(view.Record.EarlierAdvice())
+		advice := view.Record.EarlierAdvice()
 		switch {
 		case s.Why == "":
-			s.Why = why
+			s.Explain(api.CauseEarlierData, "", why)
 		case s.Incident == "":
-			s.Advise(why + ": " + s.Do)
+			advice = why + ": " + advice
 		default: // Advice would make a recovery look as if it needed a person.
-			s.Advise()
+			continue
 		}
+		s.Advise(api.Way{Remedy: api.RemedyRestoreEarlier, Text: advice})
+		s.Values.Name = view.Record.Name
 	}
 }

@@ -136,10 +136,10 @@ func (w workload) describeLostStorage(s *api.WorkloadStatus, ready []Pod) {
 		}
 		tie := w.whyLosesStorage(ready[0], h)
 		s.State = api.WorkloadImpaired
-		s.Why = tie + ", and " + fault
+		s.Explain(api.CauseStorageLost, h.Name, tie+", and "+fault)
 		if !h.Excused {
 			s.Incident = h.Name
-			s.Advise(waysOutOf(plan.Situation{Host: plan.Place{Host: h.Name, Node: h.Node.Name}, Fault: plan.FaultSilent, Tied: tie})...)
+			adviseOn(s, plan.Situation{Host: plan.Place{Host: h.Name, Node: h.Node.Name}, Fault: plan.FaultSilent, Tied: tie})
 		}
 	}
 }

@@ -72,17 +72,20 @@ func (w workload) describeStray(s *Service) {
 	s.State = api.WorkloadImpaired
 	s.Incident = s.Home.Host
 	s.DataOn = s.Home.Host
-	s.Why = "it runs without its data, which is on " + s.DataOn
-	accept := "`sudo relevo workloads accept-loss " + s.Title + "` goes on without what " + s.DataOn + " had in " + strings.Join(w.loosePaths(), ", ")
+	s.Explain(api.CauseStray, s.DataOn, "it runs without its data, which is on "+s.DataOn)
+	accept := api.Way{
+		Remedy: api.RemedyAcceptStray,
+		Text:   "`sudo relevo workloads accept-loss " + s.Title + "` goes on without what " + s.DataOn + " had in " + strings.Join(w.loosePaths(), ", "),
+	}
 	switch {
 	case h.Name == "" || h.Removed || replaced:
 		s.Why = "it runs without its data, which is on the former " + s.DataOn
 		s.Advise(accept)
 	case w.cluster.fault(h) != "" || h.Node.Closed != "" || w.byOperator():
-		s.Advise("bring "+h.Name+" back into use, so that "+s.Title+" can return to its data", accept)
+		s.Advise(api.Way{Remedy: api.RemedyReopenHost, Text: "bring " + h.Name + " back into use, so that " + s.Title + " can return to its data"}, accept)
 	default:
 		pin := object{"nodeSelector": object{hostnameLabel: h.hostname()}}
-		s.Advise("`"+w.patchCommand(podPatch(pin))+"` takes it back to its data", accept)
+		s.Advise(api.Way{Remedy: api.RemedyPinToData, Text: "`" + w.patchCommand(podPatch(pin)) + "` takes it back to its data"}, accept)
 	}
 }
 

@@ -232,6 +232,7 @@ func (x *index) markUnreachable(all []Service) {
 			s.State = api.WorkloadUnreachable
 			s.Behind = controller.Title
 			s.Since = controller.Since
+			s.Cause = api.CauseIngress // Any advice keeps its values.
 			s.Why = "its ingress controller " + controller.Title + " is " + string(controller.State)
 			s.Incident = cmp.Or(s.Incident, controller.Incident)
 		}

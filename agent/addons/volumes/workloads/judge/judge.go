@@ -223,11 +223,18 @@ func Summary(c *Cluster, all []api.WorkloadStatus) (s api.WorkloadSummary) {
 		if w.Incident != "" && len(s.Affected) < maxAffected {
 			s.Affected = append(s.Affected, w)
 		}
+		if w.Interrupted() && len(s.Interrupted) < maxAffected {
+			s.Interrupted = append(s.Interrupted, w)
+		}
 	}
 	for _, view := range c.Records {
 		if auto := view.App.AutoFailover; auto != nil && !auto.Ready {
 			s.NoFailover = append(s.NoFailover, view.Record.Name)
 		}
+		if name := view.Record.Name; api.AppTitle(name) != api.AppPath(name) {
+			s.Titles = append(s.Titles, api.RecordTitle{Name: name, Title: api.AppTitle(name)})
+		}
+		s.Losses = append(s.Losses, view.Losses...)
 	}
 	return s
 }

@@ -246,6 +246,41 @@ func TestState(t *testing.T) {
 		if !strings.HasPrefix(w.Line(now), "web: "+c.line) || !strings.Contains(w.Do, c.do) || (w.Do == "") != (c.do == "") || w.Alarming() != c.alarm {
 			t.Errorf("%s: %q, do %q, alarm %v", name, w.Line(now), w.Do, w.Alarming())
 		}
+		checkCodes(t, name, w)
+	}
+}
+
+// checkCodes checks that a program can tell why a service does not run, and what to do, without reading a sentence.
+func checkCodes(t *testing.T, name string, w api.WorkloadStatus) {
+	t.Helper()
+	needsHost := w.Cause != "" && w.Cause != api.CausePod
+	if (w.Why == "") != (w.Cause == "") || (w.Do == "") != (w.Remedies == "") || (needsHost && w.Values.Node == "") {
+		t.Errorf("%s: %q and %q have the codes %q and %q, with %+v", name, w.Why, w.Do, w.Cause, w.Remedies, w.Values)
+	}
+}
+
+func TestSummaryHasPlannedInterruptions(t *testing.T) {
+	for lasts, planned := range map[time.Duration]bool{10 * time.Second: true, 2 * time.Minute: false} {
+		s := newScene(t)
+		s.add(Deployment, "web", claimed)
+		s.bind(local)
+		s.drain(lasts)
+		if summary := Summary(&s.Cluster, s.list()); (len(summary.Interrupted) == 1) != planned || (len(summary.Affected) == 1) == planned {
+			t.Errorf("after a drain of %v: %+v", lasts, summary)
+		}
+	}
+}
+
+func TestTitleDoesNotRepeatTheNamespace(t *testing.T) {
+	s := newScene(t)
+	name := api.ServiceApp("home", "home")
+	s.protect(nil).Record.Name = name
+	if titles := Summary(&s.Cluster, nil).Titles; len(titles) != 1 || titles[0] != (api.RecordTitle{Name: name, Title: "home"}) {
+		t.Errorf("the titles are %+v", titles)
+	}
+	// "home" alone would also name the other services of that namespace.
+	if command := api.AppCommand("restore", name); command != "`sudo relevo volume restore home/home`" {
+		t.Errorf("the command is %s", command)
 	}
 }
 

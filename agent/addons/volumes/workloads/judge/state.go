@@ -26,25 +26,31 @@ const (
 	maxWhy = 300 // bytes
 )
 
-// fault tells what keeps the pods on a host from serving; "" = nothing does. Pods outlive their host's agent, so its
-// silence counts only together with the kubelet's.
+// fault tells what keeps the pods on a host from serving; "" = nothing does.
 func (x *index) fault(h Host) string {
+	_, why := x.diagnoseHost(h)
+	return why
+}
+
+// diagnoseHost is [index.fault] with its code. Pods outlive their host's agent, so its silence counts only together
+// with the kubelet's.
+func (x *index) diagnoseHost(h Host) (api.Cause, string) {
 	kubeletSilent := h.Node.NotReady != "" || (!h.LastHeard.IsZero() && x.Now.Sub(h.LastHeard) > kubeletSilence)
 	switch {
 	case h.Removed && (kubeletSilent || h.Node.Off):
-		return h.Name + " was removed"
+		return api.CauseHostRemoved, h.Name + " was removed"
 	case h.Node.Off && (h.Silent || !h.Member):
-		return h.Name + " is off"
+		return api.CauseHostOff, h.Name + " is off"
 	case h.Silent && kubeletSilent && h.Excused:
-		return h.Name + " was shut down"
+		return api.CauseHostShutDown, h.Name + " was shut down"
 	case h.Silent && kubeletSilent:
-		return h.Name + " does not answer"
+		return api.CauseHostSilent, h.Name + " does not answer"
 	case h.Node.DiskFailed:
-		return "the disk of " + h.Name + " has failed"
+		return api.CauseDiskFailed, "the disk of " + h.Name + " has failed"
 	case h.Node.NotReady != "":
-		return "the kubelet of " + h.Name + " is not ready"
+		return api.CauseKubeletDown, "the kubelet of " + h.Name + " is not ready"
 	}
-	return ""
+	return "", ""
 }
 
 // failedAt returns the last sign of life of a host with a fault, which is earlier than its detection.
@@ -84,16 +90,26 @@ func (w workload) hostOf(pod Pod) Host { return w.cluster.hosts[pod.Spec.NodeNam
 
 // whyDoubtful tells why a pod that Kubernetes finds ready may not serve, or returns "".
 func (w workload) whyDoubtful(h Host) string {
-	if w.record != nil && w.record.Record.NeedsLease() && h.Silent && !h.Announced {
-		return cmp.Or(w.cluster.fault(h), "the agent of "+h.Name+" does not answer, so its pods may be suspended")
+	_, why := w.diagnose(h)
+	return why
+}
+
+// diagnose is [workload.whyDoubtful] with its code.
+func (w workload) diagnose(h Host) (api.Cause, string) {
+	cause, why := w.cluster.diagnoseHost(h)
+	switch {
+	case cause != "" || w.record == nil:
+		return cause, why
+	case w.record.Record.NeedsLease() && h.Silent && !h.Announced:
+		return api.CauseAgentSilent, "the agent of " + h.Name + " does not answer, so its pods may be suspended"
+	case !w.lacksDataDisk(h):
+		return "", ""
+	case w.record.Situation.Fault == plan.FaultDeadMount:
+		return api.CauseDeadMount, "it has a dead mount of its data disk on " + h.Name
+	case w.record.Situation.Fault == plan.FaultDataGone:
+		return api.CauseDataGone, w.record.Situation.Evidence()
 	}
-	if w.lacksDataDisk(h) && w.record.Situation.Fault == plan.FaultDeadMount {
-		return "it has a dead mount of its data disk on " + h.Name
-	}
-	if w.lacksDataDisk(h) {
-		return cmp.Or(w.record.Situation.Evidence(), "its data disk on "+h.Name+" has failed")
-	}
-	return w.cluster.fault(h)
+	return api.CauseDataDisk, "its data disk on " + h.Name + " has failed"
 }
 
 // lacksDataDisk reports whether the pods cannot use their data or its disk, on a host that is otherwise sound.
@@ -211,7 +227,8 @@ func (w workload) describeRunning(s *api.WorkloadStatus, serving Pod) {
 		s.LacksWrites = true
 	}
 	if w.record != nil && w.record.Situation.Fault == plan.FaultAgent {
-		s.Why = "the agent of " + w.record.Situation.Host.Host + " does not answer, so it gets no copies"
-		s.Advise(waysOutOf(w.record.Situation)...)
+		host := w.record.Situation.Host.Host
+		s.Explain(api.CauseAgentSilent, host, "the agent of "+host+" does not answer, so it gets no copies")
+		adviseOn(s, w.record.Situation)
 	}
 }
