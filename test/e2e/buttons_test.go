@@ -76,7 +76,14 @@ func (l buttonLab) volumes(t *testing.T) {
 	l.confirm(t, "Restore", "wiki")
 	idle("its restore", func(a api.App) bool { return a.Board == "n2" })
 	l.waitWiki(t, "first")
-	l.confirm(t, "Automatic failover", "wiki")
+	l.page.Press("Automatic failover: wiki")
+	l.page.Type("Start from the copy without a person", " ")
+	l.page.Press("Automatic failover")
+	l.page.Wait("!document.querySelector('dialog[open]') || document.querySelector('dialog .note.main')")
+	if l.page.Eval("document.querySelector('dialog').open") == "true" { // The choice has changed the plan.
+		l.page.Press("Automatic failover")
+		l.page.Wait("!document.querySelector('dialog[open]')")
+	}
 	idle("automatic failover", func(a api.App) bool { return a.AutoFailover != nil && a.AutoFailover.Ready })
 	l.confirm(t, "Stop protecting", "wiki")
 	l.console.waitPrints(t, "relevo volume", "no, accepted")

@@ -134,6 +134,7 @@ func webTest(t *testing.T, c *cluster) {
 	b.Inspect("switchover")
 	b.Press("Make " + master.Name + " the master")
 	b.See("As " + master.Name + " sees it")
+	b.Miss("is handing over")
 	b.Press("Close")
 	c.waitReady(2*time.Minute, master.Name, c.term+2)
 	t.Log("memory of the page:", on(c.node(next), "grep -E 'RssAnon|VmRSS' /proc/$(systemctl show -P MainPID relevo-web)/status"))

@@ -153,7 +153,7 @@ func TestWorkloads(t *testing.T) {
 
 	b.Press("The host is off: n1")
 	b.Press("Yes, n1 is off")
-	b.See("Done")
+	b.See("n1 counts as off")
 	b.Press("Close")
 	console.waitSamples(t, "all that can move to run", func(s sampleService, w api.WorkloadStatus) bool {
 		stays := s.forecast == api.OutcomeDataLost || s.forecast == api.OutcomeStaysDown
@@ -173,8 +173,8 @@ func TestWorkloads(t *testing.T) {
 	if said := console.types(t, "status", 3, "workloads accept-loss"); strings.Contains(said, "switch n1 on") {
 		t.Error("the status does not know that n1 is back")
 	}
-	b.Press("Accept the losses")
-	b.Press("Accept the losses")
+	b.Press("Keep the present data of all")
+	b.Press("Keep the present data of all")
 	b.See("kept the present data of hass, kuma, vaultwarden")
 	console.waitPrints(t, "relevo status -o json | grep accept-loss || echo accepted", "accepted")
 	n1.must(t, "ls /var/lib/relevo-apps/ns.kuma/aside-*")

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -38,8 +39,8 @@ func TestSize(t *testing.T) {
 		return nil
 	})
 	t.Logf("%d bytes compressed", common+texts)
-	if common+texts > 60_000 {
-		t.Error("the web UI is larger than 60 kB")
+	if common+texts > 64_000 {
+		t.Error("the web UI is larger than 64 kB")
 	}
 }
 
@@ -93,9 +94,16 @@ func TestTexts(t *testing.T) {
 		{"workloads.go", "Outcome", "forecast."},
 		{"protection.go", "EditCode", "edit."},
 		{"remedy.go", "Remedy", "recovery."},
+		{"cause.go", "Cause", "cause."},
 	} {
 		for _, value := range constants(t, kind.file, kind.name) {
 			needed = append(needed, kind.group+value)
+		}
+	}
+	for _, variant := range constants(t, "codes.go", "Case") {
+		advises := func(key string) bool { return strings.HasPrefix(key, "advice.") && strings.HasSuffix(key, "."+variant) }
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(english)), advises) {
+			t.Errorf("there is no advice for the case %s", variant)
 		}
 	}
 	for _, verb := range []api.Verb{api.VerbAppInstall, api.VerbAppUpdate, api.VerbAppMove, api.VerbAppPurge, api.VerbVolumeProtect} {

@@ -213,6 +213,6 @@ func TestPageKeepsItsServicesWithoutAMaster(t *testing.T) {
 	s := openHousehold(t, answers)
 	s.See("vaultwarden")
 	gone.Store(true)
-	s.See("no master serves")
+	s.See("Kubernetes has no working master.")
 	s.Wait("document.querySelector('.services > .off') && !document.querySelector('.services > .ok')")
 }

@@ -68,18 +68,11 @@ func TestPageOfVolumes(t *testing.T) {
 			t.Errorf("%s: %+v, %+v", c.button, o, o.App)
 		}
 	}
-	b.Press("Automatic failover: blog") // Confirming alone switches it on.
-	b.Wait("document.querySelector('dialog input[name=auto_failover]')")
-	b.Press("Automatic failover")
-	b.Wait("!document.querySelector('dialog[open]')")
-	if o := <-orders; o.App.AutoFailover == nil || !*o.App.AutoFailover {
-		t.Errorf("automatic failover stays off: %+v", o.App)
-	}
 	for _, c := range []struct {
 		button, namespace string
 		verb              api.Verb
 		on                bool
-	}{{"Protect", "photos", api.VerbVolumeProtect, true}, {"Automatic failover", "wiki", api.VerbAppCopy, false}} {
+	}{{"Protect", "photos", api.VerbVolumeProtect, true}, {"Automatic failover", "blog", api.VerbAppCopy, true}, {"Automatic failover", "wiki", api.VerbAppCopy, false}} {
 		b.Press(c.button + ": " + c.namespace)
 		b.Wait("document.querySelector('dialog input[name=auto_failover]')")
 		b.Eval("document.querySelector('dialog input[name=auto_failover]').click()")

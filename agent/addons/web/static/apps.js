@@ -3,9 +3,10 @@
 import {h} from './dom.js';
 import {t, word, ago, between} from './words.js';
 import {known, link, may} from './cluster.js';
-import {badge, copyable, initial, opening, opens, said, translated, waiting} from './parts.js';
+import {badge, copyable, details, initial, opening, opens, said, translated, waiting, withCode} from './parts.js';
 import {action, commands} from './actions.js';
-import {advisesLost} from './problems.js';
+import {advisesLost, alternatives, problem} from './problems.js';
+import {choice, concernsLoss, lossesOf} from './losses.js';
 import {appAction, cancelAction, logAction, title} from './install.js';
 
 export const questions = ['apps', 'members'];
@@ -34,7 +35,7 @@ export function whereabouts({state, board, folder, copy_board, copied, came_back
     auto?.ready && h('p.quiet', t('app.auto', {wait: auto.wait_seconds, interval})),
     auto?.ready && auto.risks && h('p.quiet', t('app.auto.risks'), ' ', said(auto.risks.join('; '))),
     auto && !auto.ready && state === 'running' && h('p.note.warning', t('app.auto.unready'), ' ', said(auto.why)),
-    back && h('p.note.main', t(back.aside ? 'app.back.aside' : back.lost ? 'app.back.auto' : 'app.back', {ago: ago(back.at), from: back.from, age: between(back.copied, back.lost ?? back.at)})),
+    back && h('p.note.main', t(back.aside ? 'app.back.aside' : ['restore', 'backup'].includes(back.kind) ? 'app.back.restored' : back.lost ? 'app.back.auto' : 'app.back', {ago: ago(back.at), from: back.from, age: between(back.copied, back.lost ?? back.at)})),
   ];
 }
 
@@ -42,13 +43,26 @@ export const stateBadge = ({state, work}) => badge(tones.get(state) ?? 'off', wo
 
 export const failure = ({failed}) => failed && note('critical', failed.why, t('app.failed', {work: word('app.work', failed.verb)}));
 
-// condition says what is wrong with an application.
+// hostTrouble is for an application whose host has a fault. The buttons are those of its card.
+function hostTrouble(app) {
+  const ways = app.remedies === 'wait' ? t('workload.returns') : alternatives(app.remedies, {node: app.board, other: app.copy_board, name: app.name});
+  return h('div.note.critical', ways ? [h('p', h('strong', t(`app.host.${app.state}`, app))), h('p', withCode(ways)), details([app.why])] : h('p', said(app.why)),
+    app.state === 'waits' && !app.auto_failover && advisesLost(app) && h('p', t(may('admin') ? 'app.waits' : 'app.waits.admin', app)));
+}
+
+// condition says what is wrong with an application. Where the status has problems for it, its warnings are their details.
 export function condition(app) {
-  const {state} = app;
+  const {name, state, warnings = []} = app;
+  const losses = lossesOf(loss => loss.app === name);
+  const byHost = state === 'waits' || state === 'down' && Boolean(app.remedies);
+  const told = p => concernsLoss(p, losses) || byHost && p.remedies;
+  const problems = known.status.problems.filter(p => p.values?.name === name && ['app-copy', 'app-data', 'app-moved'].includes(p.code) && !told(p));
   return [
-    state === 'waits' ? h('div.note.critical', h('p', said(app.why)), !app.auto_failover && advisesLost(app) && h('p', t(may('admin') ? 'app.waits' : 'app.waits.admin', app))) : note(tones.get(state) ?? 'off', app.why),
+    byHost ? hostTrouble(app) : note(tones.get(state) ?? 'off', app.why),
     failure(app),
-    app.warnings?.map(text => note('warning', text))];
+    losses.map(loss => h('div.note.warning.stack', h('p', h('strong', t('loss.lacks', loss)), ' ', t('loss.choose')), choice(loss))),
+    problems.map(p => h('div.note.warning', problem(p))),
+    losses.length + problems.length > 0 ? details(warnings) : warnings.map(text => note('warning', text))];
 }
 
 // orders returns the verbs that fit the state of an application: the next step, and the rare ones.

@@ -93,10 +93,13 @@ export function hurry() {
   asked = {};
 }
 
+// noMaster is the reason for a question that was not asked.
+export const noMaster = 'no master serves';
+
 // fetchAnswer returns the answer to a question, or an error. It asks nothing that would wait for a master that is gone.
 async function fetchAnswer(question) {
-  if (question === 'volumes' && !serves()) return {unknown: 'no master serves'};
-  if (question === 'workloads' && !known.status.workloads) return serves() ? {} : {unknown: 'no master serves'};
+  if (question === 'volumes' && !serves()) return {unknown: noMaster};
+  if (question === 'workloads' && !known.status.workloads) return serves() ? {} : {unknown: noMaster};
   return ask(question).catch(error => error);
 }
 

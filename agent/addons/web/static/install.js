@@ -4,29 +4,31 @@ import {h} from './dom.js';
 import {t, apart, date, language, list} from './words.js';
 import {known, may} from './cluster.js';
 import {button, copyable, notes, said, translated} from './parts.js';
-import {close, order, present} from './actions.js';
+import {close, order, planned, present} from './actions.js';
 
 export const title = app => app.title?.[language] || app.title?.en || app.name;
 
-// A field is a question of the application, or with `own` one of relevo's. What keeps its default is not sent, unless it has `always`.
+// A field is a question of the application, or with `own` one of relevo's. Its default is the present setting, and is not sent.
 function fields(verb, app, gap) {
   const boards = (known.members?.members ?? []).filter(m => m.status === 'alive' && m.role !== 'guest').map(m => m.node);
-  const own = (key, type, more) => ({own: true, key, type, text: t(`app.choose.${key}`), empty: t('app.any'), ...more});
+  const settings = app.settings ?? {auto_failover: Boolean(app.auto_failover)}; // Release 8 sends none.
+  const own = (key, type, more) => ({own: true, key, type, text: t(`app.choose.${key}`), empty: t('app.any'), ...more, ...key in settings && {default: `${settings[key]}`}});
   if (verb === 'move') return [own('on', 'choice', {choices: boards.filter(b => b !== app.board)})];
   const auto = own('auto_failover', 'bool');
   if (verb === 'protect') return [own('copy_on', 'choice', {choices: boards}), auto, ...gap ? [own('accept_backup_gap', 'bool')] : []];
-  if (verb === 'failover') return [{...auto, default: 'true', always: true}, own('failover_wait', 'name', {empty: t('app.same')}), own('max_loss', 'name', {empty: t('app.same')})];
+  if (verb === 'failover') return [auto, own('failover_wait', 'name', {empty: t('app.same')}), own('max_loss', 'name', {empty: t('app.same')})];
   if (verb !== 'install' && verb !== 'update') return [];
   const asked = (app.questions ?? []).map(q => ({...q, text: translated(q.label) ?? q.key, empty: q.type === 'password' ? t('app.made') : ''}));
   const announced = [own('host', 'name', {empty: app.name}), own('port', 'number'), own('cloudy', 'bool', {default: 'true'}), own('domains', 'bool')];
   if (app.state === 'available') return [...asked, own('on', 'choice', {choices: boards}), auto, ...announced];
   // The page does not know the answers of before. They stay unless others are given.
-  return [...asked.filter(q => !q.once), ...announced].map(f => ({...f, default: '', empty: t('app.same'), ...f.type === 'bool' && {type: 'choice', choices: ['true', 'false'], bool: true}}));
+  const unknown = f => ({...f, default: '', ...f.type === 'bool' && {type: 'choice', choices: ['true', 'false'], bool: true}});
+  return [...asked.filter(q => !q.once), ...announced].map(f => ({...f.own && f.key in settings ? f : unknown(f), empty: t('app.same')}));
 }
 
 // copyField offers the copies of a restore's plan.
 function copyField(copies) {
-  const labels = new Map(copies.map(c => [c.name, `${date(c.at)} · ${c.name}`]));
+  const labels = new Map(copies.map(c => [c.name, `${date(c.at)} · ${c.aside ? t('app.copy.kept', {host: c.name.split('/')[0]}) : c.name}`]));
   return {own: true, key: 'copy', type: 'choice', text: t('app.choose.copy'), empty: t('app.newest'), choices: [...labels.keys()], labels};
 }
 
@@ -49,7 +51,7 @@ function spec(all, values) {
   const chosen = {};
   for (const f of all) {
     const value = values[fieldName(f)] ?? preset(f);
-    if (!value || value === preset(f) && !f.always) continue;
+    if (!value || value === preset(f)) continue;
     if (!f.own) (chosen.answers ??= {})[f.key] = value;
     else chosen[f.key] = f.type === 'number' ? Number(value) : f.type === 'bool' || f.bool ? value === 'true' : value;
   }
@@ -79,17 +81,25 @@ function begun(head, {logins, url}) {
 
 const looks = plan => JSON.stringify({...plan, digest: ''});
 
+// goBack plans to restore the data that a former host has kept. about says what that costs.
+export function goBack(head, {app: name, copy}, about) {
+  planned(head, {verb: 'app-restore', to: name, app: {copy}}, ({app: plan}, give) =>
+    present(head, [about, consequences(plan)], !plan.obstacles && (() => give({digest: plan.digest}, close)), t('loss.confirm')));
+}
+
 // propose shows the plan for some values. Others are planned again; a plan that looks like the agreed one is carried out at once.
 function propose(verb, app, all, values = {}, agreed) {
   const label = t(`app.${verb}`);
   const head = `${label}: ${title(app)}`;
   const request = {verb: `${namespaceVerbs.includes(verb) ? 'volume' : 'app'}-${verb === 'failover' ? 'copy' : verb}`, to: app.name, app: spec(all, values)};
-  order(head, {...request, dry_run: true}, ({app: plan}) => {
+  planned(head, request, ({app: plan}, give) => {
     if (verb === 'restore' && plan.copies) all = [copyField(plan.copies)];
     if (plan.backup_gap) all = fields(verb, app, true);
     const ready = !plan.obstacles && plan.steps?.length > 0;
-    const begin = () => order(head, {...request, digest: plan.digest}, done => verb === 'install' || done.app.logins ? begun(head, done.app) : close());
-    if (ready && agreed && looks(agreed) === looks(plan)) return begin();
+    const begin = () => give({digest: plan.digest}, done => verb === 'install' || done.app.logins ? begun(head, done.app) : close());
+    const before = agreed;
+    agreed = null; // That holds for this answer, and not for a plan that is made again later.
+    if (ready && before && looks(before) === looks(plan)) return begin();
     function confirm(form) {
       const now = Object.fromEntries(all.map(f => [fieldName(f), form[fieldName(f)] ?? 'false'])); // a form leaves empty boxes out
       if (ready && JSON.stringify(spec(all, now)) === JSON.stringify(request.app)) begin();
@@ -98,7 +108,7 @@ function propose(verb, app, all, values = {}, agreed) {
     const rare = all.filter(f => verb === 'update' || verb === 'install' && f.own);
     const draw = f => field(f, values[fieldName(f)]);
     present(head, [
-      ready && agreed ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.${verb === 'restore' || isNamespace(app) && verb !== 'failover' ? 'volume' : 'app'}-${verb}`)),
+      ready && before ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.${verb === 'restore' || isNamespace(app) && verb !== 'failover' ? 'volume' : 'app'}-${verb}`)),
       app.neighbours?.length > 0 && h('p.note.warning', t('app.neighbours', {names: list(app.neighbours.map(apart))})),
       consequences(plan), all.filter(f => !rare.includes(f)).map(draw), all.length > 0 && facts(plan),
       h('div', rare.length > 0 && h('details', {open: Boolean(plan.obstacles) || Object.keys(request.app).some(key => key !== 'answers')},

@@ -3,8 +3,8 @@
 import {h, show, speak} from './dom.js';
 import {t, word, ago, language} from './words.js';
 import {ask, known, link, login, failure, forget, refresh, hurry, keepSession, oldSince, stale, store, stored} from './cluster.js';
-import {button, copyable, said, waiting} from './parts.js';
-import {present} from './actions.js';
+import {button, copyable, said, waiting, whyUnknown} from './parts.js';
+import {present, redraw} from './actions.js';
 import * as overview from './overview.js';
 import * as apps from './apps.js';
 import * as volumes from './volumes.js';
@@ -39,7 +39,7 @@ function trouble() {
   const times = questions().map(oldSince).filter(Boolean);
   const key = times.length ? stale() ? 'stale' : 'stale.since' : stale() ? 'stale.never' : error && 'stale.part';
   return key && h('div.note.warning', h('p', h('strong', t(key, {ago: times.length && ago(Math.min(...times))}))),
-    error && h('p', error.status ? said(error.message) : stale() && t('stale.page')));
+    error && h('p', error.status ? whyUnknown(error.message) : stale() && t('stale.page')));
 }
 
 let spoken;
@@ -56,6 +56,7 @@ function draw() {
   show(main, session ? [h('div', trouble()), h('div.view', {id: `view-${name}`}, known.status ? views[name].view() : waiting())] : loginView());
   show(footer, h('span', known.status && t('answered', known.status)), h('a', {href: 'ca.crt'}, t('certificate')),
     session && [h('span', `${session.name} (${word('access', session.role)})`), button(t('logout'), logout)]);
+  redraw();
   const news = verdict ? `${verdict.title} ${verdict.sentence}` : '';
   if (news !== spoken) speak(spoken = news);
 }

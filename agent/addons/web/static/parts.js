@@ -2,6 +2,7 @@
 
 import {h, speak} from './dom.js';
 import {t, language} from './words.js';
+import {known, noMaster} from './cluster.js';
 
 // withCode shows a text that has commands between backticks.
 export const withCode = text => text.split('`').map((part, i) => i % 2 ? h('code', part) : part);
@@ -9,8 +10,11 @@ export const withCode = text => text.split('`').map((part, i) => i % 2 ? h('code
 // said shows a sentence of the agent, which speaks English.
 export const said = text => text && h('bdi', {lang: 'en'}, withCode(text));
 
+// whyUnknown shows why a question has no answer.
+export const whyUnknown = why => why === noMaster ? t('unknown.master') : said(why);
+
 // details folds sentences of the agent away.
-export const details = sentences => h('details', h('summary', t('details')), sentences.map(text => h('p.quiet', said(text))));
+export const details = sentences => sentences.some(Boolean) && h('details', h('summary', t('details')), [...new Set(sentences)].map(text => h('p.quiet', said(text))));
 
 export const notes = (tone, texts = []) => texts.map(text => h(`p.note.${tone}`, said(text)));
 
@@ -37,8 +41,17 @@ export function groups(items, keyOf) {
 // opens reports whether an address from the cluster may become a link.
 export const opens = url => /^https?:\/\//i.test(url);
 
-// recordTitle is api.AppTitle: ns.home.wiki is home/wiki.
-export const recordTitle = name => name.replace(/^ns\./, '').replace('.', '/');
+// recordPath spells the name of a record for a command: ns.home.wiki is home/wiki.
+export const recordPath = name => name.startsWith('ns.') ? name.slice(3).replace('.', '/') : name;
+
+let titles = []; // They stay while there is no master to tell them.
+
+// recordTitle returns what the agent calls a record, which is given by its name or its path.
+export function recordTitle(name) {
+  const summary = known.status?.workloads;
+  if (summary && !summary.unknown) titles = summary.titles ?? [];
+  return titles.find(other => recordPath(other.name) === recordPath(name))?.title ?? recordPath(name);
+}
 
 // opening returns the attributes of a link that leaves the page.
 export const opening = href => ({href, target: '_blank', rel: 'noopener noreferrer'});

@@ -4,8 +4,9 @@
 import {h} from './dom.js';
 import {t, list, some, text, word} from './words.js';
 import {known} from './cluster.js';
-import {details, groups, recordTitle, said, withCode} from './parts.js';
+import {details, groups, recordPath, recordTitle, said, withCode} from './parts.js';
 import {action, commands} from './actions.js';
+import {choices, concernsLoss, lossesOf} from './losses.js';
 
 // advice shows what to do, with its commands. render is for a text that is not the page's own.
 export const advice = (what, render = withCode) => what && [h('p', h('strong', t('advice')), ' ', render(what)), commands(what)];
@@ -26,23 +27,55 @@ export function condition({type, message, advice: todo}, title = word('condition
 }
 
 // filled returns a text of a problem, or nothing if the page lacks it or the problem one of its values.
-function filled(key, values) {
+export function filled(key, values) {
   return text(key)?.match(/\{\w+/g)?.some(name => !values[name.slice(1)]) ? '' : text(key) && t(key, values);
 }
 
-// alternatives puts the agent's remedies into words, or returns nothing unless the page knows all of them.
-function alternatives(remedies, values) {
-  const ways = remedies?.split(' ').map(remedy => filled(`recovery.${remedy}`, values));
-  return ways?.every(Boolean) ? ways.reduce((all, way) => `${all} ${t('recovery.or')} ${way[0].toLowerCase()}${way.slice(1)}`) : '';
+// A name from the network must not be able to begin a command, or a line.
+const plain = value => value?.replace(/[`\n]/g, ' ');
+
+const or = way => `${t('recovery.or')} ${way[0].toLowerCase()}${way.slice(1)}`;
+
+// forRecord adapts the commands of a text to a record. Those for namespaces and services begin with `volume`.
+const forRecord = (advised, name) => name?.startsWith('ns.') ? advised.replaceAll('relevo app ', 'relevo volume ') : advised;
+
+// alternatives puts the agent's remedies into words, or returns nothing unless the page knows all of them. values.name
+// is that of a record. A remedy for any service of a host names no second host.
+export function alternatives(remedies, {name, ...others}) {
+  const values = Object.fromEntries(Object.entries({...others, name: name && recordPath(name)}).map(([key, value]) => [key, plain(value)]));
+  const ways = remedies?.split(' ').map(remedy => filled(`recovery.${remedy}`, values) || filled(`recovery.${remedy}.any`, values));
+  return ways?.every(Boolean) ? forRecord(ways.reduce((all, way) => `${all} ${or(way)}`), name) : '';
 }
+
+// waysOf is alternatives for a service.
+export const waysOf = (w, remedies = w.remedies) =>
+  alternatives(remedies, {node: w.values?.node, other: w.values?.other, name: w.values?.name, namespace: w.namespace, title: w.title});
 
 // advisesLost is for a problem or an application that waits. It is the default while no remedy is named.
 export const advisesLost = ({remedies}) => !remedies || remedies.split(' ').some(remedy => ['declare-lost', 'equip-and-lost', 'abandon-uncopied', 'restore-backup'].includes(remedy));
 
-// namesIn returns the services that the leading problem of an incident stands for, as far as the status lists them.
-function namesIn({code, incident}) {
+// servicesIn returns the services that the leading problem of an incident stands for, as far as the status lists them.
+function servicesIn({code, incident}) {
   const counts = {'workloads-down': w => ['down', 'impaired'].includes(w.state), 'workloads-moved': w => w.lacks_writes}[code];
-  return counts ? known.status.workloads?.affected?.filter(w => w.incident === incident && counts(w)).map(w => w.title) ?? [] : [];
+  return counts ? known.status.workloads?.affected?.filter(w => w.incident === incident && counts(w)) ?? [] : [];
+}
+
+const mostSteps = 3;
+
+// outage advises on the services of a host: first what helps them all, and then the steps that only some need.
+function outage(title, p, services) {
+  const common = p.remedies?.split(' ') ?? [];
+  const first = alternatives(p.remedies, {node: p.values.node});
+  function ownStep(w) {
+    const all = w.remedies?.split(' ') ?? [];
+    const step = waysOf(w, all.filter(remedy => !common.includes(remedy)).join(' '));
+    return step && all.some(remedy => common.includes(remedy)) ? or(step) : step;
+  }
+  const steps = groups(services.filter(ownStep), ownStep);
+  const rest = (steps.length > mostSteps || !first && !steps.length) && t('advice.workloads-down');
+  return [h('p', h('strong', title)), advice(first),
+    steps.slice(0, mostSteps).map(same => [h('p', h('strong', some(same.map(w => w.title)), ':'), ' ', withCode(ownStep(same[0]))), commands(ownStep(same[0]))]),
+    h('p', rest && withCode(rest)), details([p.do])];
 }
 
 function describe(p) {
@@ -50,19 +83,22 @@ function describe(p) {
   if (code === 'condition' && text(`remedy.${values.name}`)) {
     return condition({type: values.name, message: what, advice: todo}, `${values.node}: ${word('condition', values.name)}`);
   }
-  // A name from the network must not be able to begin a command, or a line.
-  const plain = value => value?.replace(/[`\n]/g, ' ');
   const all = {here: plain(host) ?? known.status.node, node: values.node && list(plain(values.node).split(', ')), other: plain(values.other), name: plain(values.name)};
-  const names = namesIn(p);
+  const services = servicesIn(p);
+  const losses = code === 'workloads-moved' ? lossesOf(loss => loss.host === values.node) : [];
+  const names = losses.length ? losses.map(loss => recordTitle(loss.app)) : services.map(w => w.title);
   if (names.length) all.name = some(names.map(plain));
-  const ofNamespace = /^(app|pods)-/.test(code) && all.name?.startsWith('ns.');
-  if (ofNamespace) all.name = recordTitle(all.name);
+  const record = /^(app-|pods-|volume-(exposed|replaced))/.test(code) && all.name || undefined;
+  const named = spell => record ? {...all, name: spell(record)} : all;
   const key = narrower && text(`advice.${code}.${narrower}`) ? `${code}.${narrower}` : code;
-  const title = filled(`problem.${key}`, all) ?? filled(`problem.${code.split('.')[0]}`, all);
+  const title = filled(`problem.${key}`, named(recordTitle)) ?? filled(`problem.${code.split('.')[0]}`, named(recordTitle));
+  if (code === 'workloads-down' && title && !narrower) { // Release 8 tells no causes.
+    return services.some(w => w.cause) ? outage(title, p, services) : untranslated(title, why, todo);
+  }
+  if (losses.length) return [h('p', h('strong', title)), h('p', t('loss.choose')), choices(losses), h('div.row', losses.length > 1 && action('accept-loss'))];
   const next = remedies ? alternatives(remedies, all)
-    : filled(`advice.case.${narrower}`, all) ?? filled(`advice.${key}`, all); // some cases share their advice between codes
-  if (code === 'workloads-down' && title && !narrower) return untranslated(title, why, todo); // its advice depends on each service
-  return title && next ? explained(title, ofNamespace ? next.replaceAll('relevo app ', 'relevo volume ') : next, [what, why, todo]) : untranslated(said(what), why, todo);
+    : filled(`advice.case.${narrower}`, named(recordPath)) ?? filled(`advice.${key}`, named(recordPath)); // some cases share their advice between codes
+  return title && next ? explained(title, forRecord(next, record), [what, why, todo, ...p.twins ?? []]) : untranslated(said(what), why, todo);
 }
 
 // problem shows a problem, and names the services that have the same.
@@ -71,8 +107,18 @@ export function problem(p) {
   return [title, p.likewise && h('p', t('problems.likewise', {names: some(p.likewise)})), rest];
 }
 
-// folded keeps the first of a problem that many services have.
-function folded(problems) {
+// merged makes one of the problems that the page would put into the same words, such as two findings on a host. Their
+// sentences become its details.
+function merged(problems) {
+  const wording = p => text(`advice.${p.code}`) ? JSON.stringify([p.code, p.case, p.values, p.remedies, p.host]) : p;
+  const alike = p => ['obstacle', 'board-setup'].includes(p.code) ? `${p.code} ${p.values?.node}` : wording(p); // Their texts do not name the check.
+  return groups(problems, alike).map(([first, ...twins]) => twins.length ? {...first, twins: twins.flatMap(p => [p.what, p.why, p.do])} : first);
+}
+
+// folded keeps the first of a problem that many services have, and leaves out those that a choice stands for.
+function folded(all) {
+  const losses = lossesOf(loss => all.some(p => p.code === 'workloads-moved' && p.values.node === loss.host));
+  const problems = merged(all.filter(p => !concernsLoss(p, losses)));
   const kindOf = p => /^(app-|volume-|pods-suspended)/.test(p.code) && p.values?.name ? [p.code, p.case, p.values.node, p.incident].join() : p;
   return groups(problems, kindOf).flatMap(same => same.length < 4 ? same : {...same[0], likewise: same.slice(1).map(p => recordTitle(p.values.name))});
 }
@@ -88,7 +134,7 @@ function hostsOf({code, values}) {
   return (code === 'writes-unprotected' && !known.status.standbys.length ? down() : values?.node?.split(', ')) ?? [];
 }
 
-const leads = p => p.code?.startsWith('workloads-');
+const leads = p => ['workloads-down', 'workloads-moved'].includes(p.code);
 
 // byCause puts the problems about a host that is down into one group. It begins with the services, or else with that host.
 export function byCause(all) {

@@ -4,7 +4,7 @@ import {h} from './dom.js';
 import {t, word, ago} from './words.js';
 import {known, changed, store, stored} from './cluster.js';
 import {button, initial, opening, said, waiting} from './parts.js';
-import {allWorkloads, protectAllAction} from './workloads.js';
+import {allWorkloads, findWorkloads, protectAllAction} from './workloads.js';
 
 export const questions = ['services', 'members', 'workloads', 'apps', 'services?browse'];
 const portion = 60;
@@ -91,10 +91,14 @@ export function view() {
   for (const s of found) counts.set(s.kind, (counts.get(s.kind) ?? 0) + 1);
   const type = counts.has(chosen.type) ? chosen.type : '';
   const list = found.filter(s => !type || s.kind === type);
-  return [
+  const workloads = findWorkloads(text => words.every(w => fold(text).includes(w)));
+  const top = [
     h('div.row.title', h('h1', t('view.services')), protectAllAction(),
       h('input.grow', {type: 'search', value: chosen.search, placeholder: t('search'), 'aria-label': t('search'), oninput: e => choose({search: e.target.value})})),
-    h('section.stack', allWorkloads(text => words.every(w => fold(text).includes(w)))),
+    h('section.stack', allWorkloads(workloads, words.length > 0))];
+  if (workloads.length > 0 && !found.length && known.services) return top;
+  return [
+    top,
     h('div.row.title', h('h2', t('services.announced')),
       button(t('services.tiles'), () => choose({table: false}), {'aria-pressed': `${!chosen.table}`}),
       button(t('services.table'), () => choose({table: true}), {'aria-pressed': `${chosen.table}`})),

@@ -3,7 +3,7 @@
 import {h} from './dom.js';
 import {t, word, size} from './words.js';
 import {known, link, may, hurry} from './cluster.js';
-import {badge, recordTitle, waiting} from './parts.js';
+import {badge, recordPath, recordTitle, waiting} from './parts.js';
 import {action} from './actions.js';
 import {advisesLost} from './problems.js';
 import {appAction, cancelAction} from './install.js';
@@ -35,12 +35,12 @@ export function verbs({state, copy_board: copy, remedies = ''}) {
 }
 
 function card(record, volumes, protectedApp) {
-  const name = recordTitle(record);
+  const name = volumes.find(v => v.service === record)?.service_title ?? recordTitle(record);
   const app = {name: record, ...protectedApp, title: {en: name}};
   const {state, work} = app;
   const accepted = volumes.every(v => v.accepted);
   const head = h('thead', h('tr', ['column.claim', 'column.host', 'column.size'].map(key => h('th', {scope: 'col'}, t(key)))));
-  return h('li.card.app', {id: `volume-${name}`},
+  return h('li.card.app', {id: `volume-${recordPath(record)}`},
     h('div.row', h('h2', h('bdi', name)), !state ? badge(accepted ? 'off' : 'warning', word('volume', accepted ? 'accepted' : 'unprotected'))
       : state === 'running' && app.copy_board ? badge('ok', t('volume.protected')) : stateBadge(app)),
     volumes.length > 0 && h('table', head, h('tbody', volumes.map(v => claim(v, protectedApp)))),
@@ -62,7 +62,9 @@ function recordOf(volume, volumes, apps) {
 function list({volumes, omitted}, namespaces) {
   const apps = new Map(namespaces.map(n => [n.name, n]));
   const records = volumes.map(v => recordOf(v, volumes, apps));
-  const names = [...new Set([...records, ...apps.keys()])].sort();
+  // A namespace that has handed all its claims to its services would look like a second card for one of them.
+  const handedOver = ({name, state}) => state === 'removed' && records.some(record => record.startsWith(`${name}.`));
+  const names = [...new Set([...records, ...namespaces.filter(n => !handedOver(n)).map(n => n.name)])].sort();
   return [h('ul.grid.installed.volumes', names.map(name => card(name, volumes.filter((_, i) => records[i] === name), apps.get(name)))),
     h('p.quiet', !names.length && t('volumes.none'), omitted && t('omitted', {n: omitted}), names.length > 0 && !may('admin') && t('volumes.admin'))];
 }

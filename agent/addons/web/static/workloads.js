@@ -3,9 +3,10 @@
 import {h} from './dom.js';
 import {t, word, age, ago, apart, duration} from './words.js';
 import {known, changed, oldSince} from './cluster.js';
-import {badge, button, opening, opens, said} from './parts.js';
+import {badge, button, details, opening, opens, said, whyUnknown} from './parts.js';
 import {action} from './actions.js';
-import {advice} from './problems.js';
+import {advice, filled, waysOf} from './problems.js';
+import {choice, lossesOf} from './losses.js';
 import {appAction, cancelAction} from './install.js';
 import {failure, progress, stateBadge} from './apps.js';
 import {verbs} from './volumes.js';
@@ -24,7 +25,7 @@ const filters = {all: () => true, troubled, exposed: w => w.state === 'running' 
 // A part of Kubernetes concerns the owner only while it fails.
 const inBackground = w => w.namespace === 'kube-system' && !troubled(w);
 
-const unknown = () => known.workloads?.unknown && known.status.term > 0 && h('p.note.warning', t('workloads.unknown'), ' ', said(known.workloads.unknown));
+const unknown = () => known.workloads?.unknown && known.status.term > 0 && h('p.note.warning', t('workloads.unknown'), ' ', whyUnknown(known.workloads.unknown));
 
 // tone claims nothing about the present while the list is old.
 function tone(w) {
@@ -35,7 +36,12 @@ function tone(w) {
 const remarks = w => [w.hosts?.join(', '), w.since && duration(age(w.since)), w.ready > 0 && w.ready < w.desired && t('workload.pods', w),
   w.moved && t('workload.moved', {ago: ago(w.moved)})].filter(Boolean).join(' · ');
 
-const cause = w => w.data_on ? t('workload.empty', w) : w.behind ? t('workload.behind', {name: apart(w.behind)}) : said(w.why);
+// cause is in the agent's words only if the page does not know its code.
+function cause(w) {
+  const code = w.data_on ? 'stray' : w.behind ? 'ingress' : w.cause;
+  const why = filled(`cause.${code}`, {node: w.data_on, ...w.values, behind: w.behind && apart(w.behind)});
+  return why ? [why, alarming(w) && !w.do && ` ${t('workload.returns')}`] : said(w.why);
+}
 
 // recordOf returns the api.App with the data of a service. An order for it also affects its `neighbours`. While the
 // records are not known, the service tells enough for the buttons: each shows a fresh plan.
@@ -54,7 +60,8 @@ function dataActions(w, app) {
 // particulars is what an opened line adds.
 function particulars(w, app) {
   const protect = (w.protectable || w.edit) && !app?.work && !alarming(w) && action(w.protectable ? 'protect' : 'steps', `${w.namespace}/${w.name}`, w.title);
-  return h('div.stack', advice(w.do, said),
+  const ways = waysOf(w);
+  return h('div.stack', ways ? advice(ways) : advice(w.do, said), w.cause && details([w.why, w.do]), lossesOf(loss => loss.app === w.app).map(choice),
     w.forecast.outcome && h('div', h('p.quiet', t(alarming(w) && !w.data_on ? 'forecast.now' : 'forecast')), forecast(w.forecast), edit(w.edit)),
     h('div.row', protect, app && dataActions(w, app)));
 }
@@ -97,14 +104,16 @@ function choose(name) {
   changed();
 }
 
-// allWorkloads shows the services whose description matches a search.
-export function allWorkloads(matches) {
-  const found = all().filter(w => matches([w.title, w.namespace, w.url, w.hosts].join(' ')));
+// findWorkloads returns the services whose description matches a search.
+export const findWorkloads = matches => all().filter(w => matches([w.title, w.namespace, w.url, w.hosts].join(' ')));
+
+// allWorkloads shows those that were found. With a search, none is folded away.
+export function allWorkloads(found, searches) {
   const chosen = found.filter(filters[filter]);
-  const parts = chosen.filter(inBackground);
+  const parts = searches ? [] : chosen.filter(inBackground);
   const tab = ([name, has]) => button([t(`filter.${name}`), ' ', h('small', found.filter(has).length)], () => choose(name), {'aria-pressed': `${name === filter}`});
-  return unknown() || all().length > 0 && [h('div.tabs', Object.entries(filters).map(tab)),
-    withOutlook([lines(chosen.filter(w => !inBackground(w)), true), h('p.quiet', {role: 'status'}, !chosen.length && t('services.none')),
+  return unknown() || found.length > 0 && [h('div.tabs', Object.entries(filters).map(tab)),
+    withOutlook([lines(chosen.filter(w => !parts.includes(w)), true), h('p.quiet', {role: 'status'}, !chosen.length && t('filter.none')),
       parts.length > 0 && h('details', h('summary', `${t('workloads.system')} (${parts.length})`), lines(parts, true)),
       known.workloads.omitted && h('p.quiet', t('omitted', {n: known.workloads.omitted}))], chosen)];
 }
