@@ -161,6 +161,7 @@ func analyze(o Observation, l Ledger) analysis {
 		case p.LeadsIncident():
 			a.add(p)
 		case namesAbsentHosts(p), o.Job && isHalfDone(p):
+		case p.Code == api.CodeWorkloadsDownWait: // It becomes an incident if it lasts too long.
 		case isOneOf(p, api.CodeNoFailover, api.CodeWritesUnprotected, api.CodeObstacle):
 			effects = append(effects, p)
 		default:

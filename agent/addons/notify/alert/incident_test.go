@@ -121,3 +121,10 @@ func TestGapInAnOutageIsNoEpisode(t *testing.T) {
 	const began, ended = "1 are down", "Resolved: all services run again"
 	s.expect(t, began, ended, began, ended)
 }
+
+func TestPlannedInterruptionIsNotSent(t *testing.T) {
+	s := newSender("a")
+	s.see(9*time.Minute, problem(api.CodeWorkloadsDownWait, "b"))
+	s.see(5 * time.Minute)
+	s.expect(t)
+}
