@@ -22,17 +22,21 @@ func (s *Set) AddWorkloads(w *WorkloadSummary) {
 	s.Add("relevo_workloads_surviving", float64(w.Survives))
 }
 
-// AddBackups adds the figures of one host's backups.
+// AddBackups adds the figures of one host's backups. Only those of a missing writer name it: the others are its own.
 func (s *Set) AddBackups(w BackupWriter, now time.Time) {
+	var labels []string
+	if w.Missing != "" {
+		labels = []string{w.Node}
+	}
 	if b := w.Newest; b != nil {
-		s.Add("relevo_backup_age_seconds", max(0, now.Sub(b.At)).Seconds(), w.Node)
-		s.Add("relevo_backup_size_bytes", float64(b.Bytes), w.Node)
+		s.Add("relevo_backup_age_seconds", max(0, now.Sub(b.At)).Seconds(), labels...)
+		s.Add("relevo_backup_size_bytes", float64(b.Bytes), labels...)
 	}
 	if b := w.Started; b != nil {
-		s.Add("relevo_backup_started_age_seconds", max(0, now.Sub(b.At)).Seconds(), w.Node)
+		s.Add("relevo_backup_started_age_seconds", max(0, now.Sub(b.At)).Seconds(), labels...)
 	}
 	if w.Folder != "" {
-		s.Bool("relevo_backup_ok", len(w.Problems) == 0, w.Node)
+		s.Bool("relevo_backup_ok", len(w.Problems) == 0, labels...)
 	}
 }
 

@@ -17,11 +17,14 @@ const scrapePatience = 7 * time.Second
 // Metrics returns the metrics for Prometheus. [api.Families] describes them.
 func (r *Reporter) Metrics() []api.Metric {
 	var s api.Set
-	var missing *api.BackupWriter
 	if r.exportsStatus() { // This comes first, since it may take seconds, by which the other values would be old.
-		missing = r.statusMetrics(&s)
+		r.statusMetrics(&s)
 	}
-	r.backupMetrics(&s, missing)
+	if backups := r.parts.Features.Backups; backups != nil {
+		if own := backups.Writer(); own != nil {
+			s.AddBackups(*own, r.cluster.Now())
+		}
+	}
 	st := r.cluster.Quorum.State()
 	s.Add("relevo_build_info", 1, r.cluster.Version)
 	s.Bool("relevo_is_master", r.cluster.Role() == api.RoleMaster)
@@ -66,37 +69,25 @@ func (r *Reporter) exportsStatus() bool {
 }
 
 // statusMetrics adds what `relevo status` says. Scrapes need no authentication, so those within two seconds share one status.
-// It returns the missing writer of backups, if this host has to export its figures.
-func (r *Reporter) statusMetrics(s *api.Set) (missing *api.BackupWriter) {
+func (r *Reporter) statusMetrics(s *api.Set) {
 	status := r.scraped.Get(context.Background(), scrapePatience, func(ctx context.Context) *api.Status {
 		status, _ := r.Attributed(ctx)
 		return &status
 	})
 	if status == nil {
 		s.AddState(api.StateUnknown)
-		return nil
+		return
 	}
 	s.AddState(status.State)
 	s.AddProblems(status.Problems)
 	s.AddWorkloads(status.Workloads)
 	if speaksForCluster := r.cluster.Quorum.IsLeader() || (r.votes() && !status.Quorum.HaveQuorum); !speaksForCluster {
-		return nil
+		return
 	}
 	s.Bool("relevo_failover_possible", status.Failover.Possible)
-	if i := slices.IndexFunc(status.Backups, func(w api.BackupWriter) bool { return w.Missing != "" }); i >= 0 {
-		return &status.Backups[i]
-	}
-	return nil
-}
-
-// backupMetrics adds the figures of this host's backups, and those of a missing writer, which may be this host.
-func (r *Reporter) backupMetrics(s *api.Set, missing *api.BackupWriter) {
-	if missing != nil {
-		s.AddBackups(*missing, r.cluster.Now())
-	}
-	if backups := r.parts.Features.Backups; backups != nil && (missing == nil || missing.Node != r.node) {
-		if own := backups.Writer(); own != nil {
-			s.AddBackups(*own, r.cluster.Now())
+	for _, w := range status.Backups {
+		if w.Missing != "" {
+			s.AddBackups(w, r.cluster.Now())
 		}
 	}
 }
