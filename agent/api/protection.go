@@ -87,6 +87,7 @@ const (
 	EditRecreate    EditCode = "recreate"
 	EditToleration  EditCode = "toleration"
 	EditReplicas    EditCode = "replicas"
-	EditVolume      EditCode = "volume"  // relevo cannot take its volume over, or its driver holds it back
-	EditCluster     EditCode = "cluster" // the other hosts have to change
+	EditVolume      EditCode = "volume"    // relevo cannot take its volume over, or its driver holds it back
+	EditCluster     EditCode = "cluster"   // the other hosts have to change
+	EditSwitchOn    EditCode = "switch-on" // another host is off
 )

@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"cmp"
 	"encoding/json"
 	"path"
 	"slices"
@@ -52,18 +53,27 @@ func (w workload) findEdits(pod Pod, h Host, users claims.Consumers, hasData boo
 	if len(edits) > 0 {
 		return edits
 	}
-	switch noMaster := w.cluster.Outlook.WhyNoMaster(h.Name); {
+	noMaster, noHost := w.cluster.Outlook.WhyNoMaster(h.Name), w.whyNowhereElse(pod, h)
+	if hasData {
+		noHost = w.whyNoRoom(pod, h)
+	}
+	switch why := cmp.Or(noMaster, noHost); {
+	case why != "" && w.cluster.missesHostBeside(h):
+		add(api.EditSwitchOn, "switch on the host that is off, which `relevo status` names: "+why)
 	case noMaster != "":
 		add(api.EditCluster, noMaster+": `relevo status` shows what the cluster lacks")
-	case hasData && w.whyNoRoom(pod, h) != "":
-		add(api.EditCluster, "let a second host take it: "+w.whyNoRoom(pod, h))
-	case hasData:
-	case w.whyNowhereElse(pod, h) != "":
-		add(api.EditCluster, "let a second host take it: "+w.whyNowhereElse(pod, h))
-	default:
+	case noHost != "":
+		add(api.EditCluster, "let a second host take it: "+noHost)
+	case !hasData:
 		return w.replacementEdits(pod)
 	}
 	return edits
+}
+
+// missesHostBeside reports whether a member other than own is silent. A voter need not have a Node.
+func (c *Cluster) missesHostBeside(own Host) bool {
+	isMissed := func(h Host) bool { return h.Member && h.Silent && h.Name != own.Name }
+	return slices.ContainsFunc(c.Hosts, isMissed) || (!own.Silent && len(c.Outlook.Voting) < c.Outlook.Voters)
 }
 
 // whyNoRoom is [workload.whyNowhereElse] for a pod whose volumes will follow it.

@@ -184,7 +184,7 @@ func (w workload) chooseAction(p *Protection, h Host, edits []api.Edit) {
 	}
 	if len(w.hostPaths()) > 0 {
 		p.Outcome = api.OutcomeDataLost
-	} else if needs(api.EditHostPath, api.EditPin, api.EditDevice, api.EditNFS, api.EditCluster) {
+	} else if needs(api.EditHostPath, api.EditPin, api.EditDevice, api.EditNFS, api.EditCluster, api.EditSwitchOn) {
 		p.Outcome = api.OutcomeStaysDown
 	}
 }

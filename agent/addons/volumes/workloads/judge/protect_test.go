@@ -42,6 +42,8 @@ func TestProtection(t *testing.T) {
 		"Recreate on NFS":      {`"volumes": [{"name": "v", "nfs": {"server": "nas"}}],`, func(s *scene) { s.Controllers[0].Spec.Strategy.Type = "Recreate" }, "none evicted nfs"},
 		"toleration":           {`"tolerations": [{"operator": "Exists", "tolerationSeconds": null}],`, nil, "none waits toleration"},
 		"a volume of Helm":     {claimed, func(s *scene) { s.Volumes[0].Metadata.Labels = map[string]string{"meta.helm.sh/release-name": "a"} }, "none data-lost volume"},
+		"a voter is off":       {"", func(s *scene) { s.Outlook.Voting = []string{"n1", "n2"} }, "none stays-down switch-on"},
+		"two voters":           {"", func(s *scene) { s.Outlook.Voting, s.Outlook.Voters = []string{"n1", "n2"}, 2 }, "none stays-down cluster"},
 		"a stranger":           {claimed, func(s *scene) { s.Hosts[1].Member = false }, "refused data-lost"},
 		"no pod failover":      {claimed, func(s *scene) { s.Outlook.Disabled = true }, "copy waits"},
 		"pinned by an operator": {claimed + `"nodeName": "n2",`, func(s *scene) {
