@@ -115,7 +115,7 @@ func (c *cluster) writeBackups(t *testing.T, on *node) string {
 	b.Inspect("backup")
 	b.Press("Back up now: " + on.Name)
 	b.Press("Back up now")
-	b.See(on.Name + " begins a backup")
+	b.See("The backup was written, and read back.")
 	on.waitPrints(t, "grep -c ^ok /run/backups", "2")
 	var list api.Backups
 	ok(t, master.ask(stepContext(t), &list, "backup", "list"))

@@ -35,6 +35,7 @@ func recorded(t *testing.T, name string) (r recording) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	r.Status.Fates = []api.Fate{{Node: "n1", State: api.FateLost, FailedAt: r.History.Changes[0].FailedAt}} // The recordings have none.
 	sanitize.Shift(&r, time.Since(r.History.Changes[0].At)-2*time.Minute)
 	return r
 }
@@ -81,7 +82,7 @@ func (s *shop) onFirstScreen(texts ...string) {
 
 func TestPageAfterAFailover(t *testing.T) {
 	s := recorded(t, "all-back").open(t)
-	s.has("main .critical:not(.outcome, .dots li)", "")
+	s.has("main .critical:not(.outcome, .dots li, .verdict)", "") // The verdict is red, since another failover would not work.
 	s.Inspect("failover")
 	for _, c := range []struct {
 		language string

@@ -31,7 +31,7 @@ func TestPageOfAnIncident(t *testing.T) {
 		{Code: api.CodeAppWaitsRestore, Incident: "pi3", Values: api.Values{Node: "pi3", Name: "ns.hass"}},
 	}
 	answers["status"] = status
-	answers["history"] = api.History{Changes: []api.Change{}, Moves: []api.Move{{Name: "ns.vaultwarden", At: before, From: "pi3", To: "pi2", LastHeard: before}}}
+	answers["history"] = api.History{Changes: []api.Change{}, Moves: []api.Move{{Name: "ns.vaultwarden", At: before, From: "pi3", To: "pi2", Kind: api.MoveFailover}}}
 	takeOrders(answers, func(o api.Order) api.Done { return api.Done{Text: "got " + string(o.Verb)} })
 	b, _, _ := open(t, answers)
 	b.See("Only 2 of 4 services run.")

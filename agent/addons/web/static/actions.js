@@ -216,9 +216,23 @@ function acceptLosses(title) {
   present(title, [names.length > 0 && h('p', h('strong', list(names.map(apart)))), h('p', t('about.accept-loss'))], () => order(title, {verb: 'accept-loss'}));
 }
 
-function backup(title, to) {
-  present(title, h('p', t('about.backup')), () => order(title, {verb: 'backup', to}));
+const backupTones = {running: 'main', good: 'ok', incomplete: 'warning'};
+
+// backedUp returns a function that tells how far a requested backup is. Its host forgets the request when its agent
+// restarts, and release 8 names none.
+function backedUp() {
+  let seen = false;
+  return ({backup: asked}) => {
+    const writer = asked && known.status.backups?.find(w => w.node === asked.node);
+    const request = writer?.request?.id === asked?.id && writer?.request;
+    seen ||= Boolean(request);
+    if (!request) return asked && !seen && writer && !writer.missing ? ['main', t('backup.running')] : ['off', t('backup.unknown')];
+    return [backupTones[request.outcome] ?? 'critical', [word('backup', request.outcome), ' ', said(request.why)]];
+  };
 }
+
+const backup = (about, applications) => (title, to) =>
+  present(title, h('p', t(about)), () => order(title, {verb: 'backup', to, applications}, report(title, backedUp())));
 
 // deploy shows the plan for some choices. With other choices the button plans again.
 function deploy(title, _, choices = {from: '', version: '', vip: ''}) {
@@ -239,7 +253,8 @@ const actions = {
   reboot: ['admin', inTurns('reboot')],
   deploy: ['admin', deploy],
   'job-stop': ['admin', plain('job-stop', null, () => known.job?.job?.state === 'running')],
-  backup: ['admin', backup],
+  backup: ['admin', backup('about.backup')],
+  'backup-data': ['admin', backup('about.backup-data', true)],
   switchover: ['operator', switchover],
   pause: ['operator', plain('pause', () => reason(true))],
   resume: ['operator', plain('resume', () => reason(false), () => known.status.pause)],
@@ -255,6 +270,7 @@ const actions = {
 };
 
 const applies = {
+  backup: node => Boolean(node) || known.status.backups?.filter(w => w.folder && !w.missing).length === 1,
   lost: node => !restarts(node),
   deploy: () => !known.status.no_deploy && known.status.quorum.have_quorum,
 };
@@ -269,7 +285,7 @@ export function action(name, target, label = target) {
 // commands turns each command in a sentence of the agent into a button, or else lets it be copied.
 export function commands(text) {
   return h('div.row', [...new Set(text.split('`').filter((_, i) => i % 2))].map(command => {
-    const [, verb, node] = command.replace(/ --off$/, '').match(/^(?:sudo )?relevo (switchover|resume|acknowledge|rehearse|remove(?= )|lost(?= )|workloads accept-loss$|workloads protect --all$|token create$|deploy k3s$|update --apply$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
+    const [, verb, node] = command.replace(/ --off$/, '').match(/^(?:sudo )?relevo (backup$|switchover|resume|acknowledge|rehearse|remove(?= )|lost(?= )|workloads accept-loss$|workloads protect --all$|token create$|deploy k3s$|update --apply$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
     return verb && action({'workloads accept-loss': 'accept-loss', 'workloads protect --all': 'protect-all', 'token create': 'invite', 'deploy k3s': 'deploy', 'update --apply': 'update'}[verb] ?? verb, node) || copyable(command);
   }));
 }

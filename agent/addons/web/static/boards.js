@@ -1,7 +1,7 @@
 // The hosts as a table, those with trouble first. A row opens to the host's last day and its actions.
 
 import {h} from './dom.js';
-import {t, word, number, ago, duration} from './words.js';
+import {t, word, number, age, ago, duration} from './words.js';
 import {known, restarts, changed} from './cluster.js';
 import {badge, button, details, said, waiting} from './parts.js';
 import {action} from './actions.js';
@@ -10,6 +10,7 @@ import {condition, problem} from './problems.js';
 
 export const questions = ['members', 'health', 'health/day', 'pods'];
 const opened = new Set();
+const freshFor = 120; // seconds after which readings show their age; a host's clock may be a minute off
 
 const used = (free, total) => free != null && total ? 100 - 100 * free / total : null;
 const most = values => values.reduce((a, b) => b == null || a != null && a > b ? a : b, null);
@@ -89,24 +90,29 @@ function toggle(node) {
   changed();
 }
 
+// isSilent goes by the status and the members, which are asked more often than the readings.
+const isSilent = (node, member) => member?.status === 'failed' ||
+  known.status.problems.some(p => ['board-lost', 'board-silent', 'master-silent'].includes(p.code?.split('.')[0]) && p.values?.node === node);
+
 function rows(host) {
-  const {node, report, role, member, wrong} = host;
-  const open = Boolean(report) && opened.has(node);
-  const tone = !report && !restarts(node) ? 'critical' : !report || wrong.length ? 'warning' : 'ok';
+  const {node, report, role, member, wrong, answers} = host;
+  const open = answers && opened.has(node);
+  const tone = !answers && !restarts(node) ? 'critical' : !answers || wrong.length ? 'warning' : 'ok';
+  const old = report && (!answers || age(report.at) > freshFor);
   return h(`tbody.edge.${tone}`, {id: `board-${node}`},
-    h('tr', h('th', {scope: 'row'}, h('div.row', report ? button(node, () => toggle(node), {'aria-expanded': `${open}`}) : node,
-      report && role && role !== 'voter' && badge(role === 'master' ? 'main' : 'off', word('role', role)),
+    h(old ? 'tr.quiet' : 'tr', h('th', {scope: 'row'}, h('div.row', answers ? button(node, () => toggle(node), {'aria-expanded': `${open}`}) : node,
+      answers && role && role !== 'voter' && badge(role === 'master' ? 'main' : 'off', word('role', role)),
       (member?.voter || member?.reserve) && badge('off', t(member.voter ? 'role.voter' : 'role.reserve')))),
     columns.map(([key, value]) => h('td', {'data-column': t(key)}, h('bdi', value(host))))),
-    (open || tone !== 'ok') && h('tr', h('td', {colspan: columns.length + 1},
-      !report && unreachable(host), wrong.map(c => h('div.note', condition(c))), open && lastDay(host))));
+    (open || old || tone !== 'ok') && h('tr', h('td', {colspan: columns.length + 1},
+      old && h('p.quiet', t('readings.old', {ago: ago(report.at)})), !answers && unreachable(host), wrong.map(c => h('div.note', condition(c))), open && lastDay(host))));
 }
 
 export function view() {
   const members = new Map(known.members?.members.map(m => [m.node, m]));
-  const rank = host => !host.report ? 0 : host.wrong.length ? 1 : 2;
+  const rank = host => !host.answers ? 0 : host.wrong.length ? 1 : 2;
   const hosts = known.health?.nodes
-    .map(n => ({...n, member: members.get(n.node), wrong: n.conditions?.filter(c => c.status) ?? []}))
+    .map(n => ({...n, member: members.get(n.node), answers: Boolean(n.report) && !isSilent(n.node, members.get(n.node)), wrong: n.conditions?.filter(c => c.status) ?? []}))
     .sort((a, b) => rank(a) - rank(b));
   const head = h('thead', h('tr', ['column.host', ...columns.map(([key]) => key)].map(key => h('th', {scope: 'col'}, t(key)))));
   return [h('div.row.apart', h('h1', t('view.boards')), action('invite')), h('p.quiet', t('hosts.about')),

@@ -1,7 +1,7 @@
 // What has happened: the story of boards and services, and apart from it who did what.
 
 import {h} from './dom.js';
-import {t, word, number, ago, apart, date} from './words.js';
+import {t, text, word, number, ago, apart, date} from './words.js';
 import {ask, known, changed} from './cluster.js';
 import {badge, button, details, recordTitle, said, waiting} from './parts.js';
 import {story, podsStory, unplanned} from './story.js';
@@ -39,7 +39,7 @@ const masters = () => (known.history?.changes ?? []).map(c => ({at: c.at, tone: 
 const losses = () => (known.history?.losses ?? []).map(loss => ({at: loss.at, tone: loss.back_at && !loss.kept ? 'ok' : 'warning', draw: () => h('p', podsStory(loss))}));
 
 const moves = () => (known.history?.moves ?? []).map(move => ({at: move.at, tone: move.copied ? 'warning' : 'main', draw: () =>
-  h('p', t(move.last_heard ? 'event.move.auto' : 'event.move', {...move, name: apart(recordTitle(move.name))}), ' ',
+  h('p', t(text(`event.move.${move.kind}`) ? `event.move.${move.kind}` : 'event.move', {...move, name: apart(recordTitle(move.name))}), ' ',
     move.copied && t('event.move.copy', {date: date(move.copied)}))}));
 
 const comings = () => (known['history/events']?.events ?? []).map(e => ({at: e.at, tone: e.up ? 'ok' : e.planned ? 'off' : e.service ? 'warning' : 'critical', draw: () =>
@@ -55,8 +55,17 @@ const orders = () => (known.audit?.records ?? []).filter(r => r.action !== 'new 
   h('p', h('strong', h('bdi', r.by || r.node)), ': ', said(`${r.action} ${r.target ?? ''}`), ' ', r.outcome !== 'done' && badge('warning', word('outcome', r.outcome))),
   h('p.quiet', h('bdi', r.why))]}));
 
+// gaps names what the story lacks.
+function gaps() {
+  const parts = [known.history, known['history/events']].flatMap(answer => answer?.gaps ?? []).map(gap => gap.part);
+  const since = known['history/events']?.since;
+  const note = (key, ...missing) => missing.some(part => parts.includes(part)) && h('p.note.warning', t(key));
+  return [note('gap.master', 'losses', 'moves'), note('gap.quorum', 'changes', 'events'),
+    h('p.quiet', since && t('gap.since', {date: date(since)}))];
+}
+
 const tabs = {
-  story: {questions, rows: () => [...masters(), ...losses(), ...moves(), ...comings(), ...conditions()]},
+  story: {questions, gaps, rows: () => [...masters(), ...losses(), ...moves(), ...comings(), ...conditions()]},
   audit: {questions: ['audit'], rows: orders},
 };
 
@@ -71,6 +80,7 @@ export function view() {
   return [
     h('h1', t('view.events')),
     h('div.tabs', Object.keys(tabs).map(tab => button(t(`events.${tab}`), () => choose({tab}), {'aria-pressed': `${tab === chosen.tab}`}))),
+    h('div', tabs[chosen.tab].gaps?.()),
     rows.length ? h('ol.timeline', rows.slice(0, chosen.shown).map(e => h(`li.${e.tone}`, h('p.quiet', `${ago(e.at)} · ${date(e.at)}`), e.draw())))
       : questions.some(q => known[q]) ? h('p.quiet', t('events.none')) : waiting(),
     rows.length > chosen.shown && h('p', button(t('more'), () => choose({shown: chosen.shown + portion}))),

@@ -1,9 +1,9 @@
 // The first view answers two questions: is all well, and where are my services?
 
 import {h} from './dom.js';
-import {t, number, ago, age, apart, list, moment, some} from './words.js';
+import {t, number, ago, age, apart, moment, some} from './words.js';
 import {known, stale} from './cluster.js';
-import {badge, copyable, details} from './parts.js';
+import {badge, copyable, details, recordTitle} from './parts.js';
 import {action} from './actions.js';
 import {byCause, problemCard} from './problems.js';
 import {progress} from './deploy.js';
@@ -17,51 +17,49 @@ const mostFailovers = 3;
 
 const deploying = () => known.job?.job?.state === 'running' && known.job.job.verb === 'deploy';
 
-// fate tells when a host failed, if that is known, and whether it is back.
-function fate(node) {
-  const member = known.members?.members.find(m => m.node === node);
-  const loss = known.history?.losses?.find(l => l.node === node && age(l.at) < 86400);
-  const at = loss?.last_heard ?? loss?.at ?? (member?.status === 'failed' && member.since);
-  return at && t(loss?.disk_failed ? 'incident.disk' : member?.status === 'alive' ? 'incident.over' : 'story.failed', {previous: node, when: moment(at)});
+const fateTexts = {back: 'incident.over', 'disk-failed': 'incident.disk'};
+
+// news tells what has happened to hosts, which of their services run again, and which announced ones do not answer.
+function news({fates = [], workloads}) {
+  const hosts = fates.filter(f => f.failed_at).map(f => t(fateTexts[f.state] ?? 'story.failed', {previous: f.node, when: moment(f.failed_at)}));
+  const back = workloads?.affected?.filter(w => w.state === 'running').map(w => w.title) ?? [];
+  const silent = silentServices();
+  return [...hosts, back.length > 0 && t('incident.back', {names: some(back)}),
+    silent.length > 0 && t(silent.length > 1 ? 'verdict.services' : 'verdict.service', {names: some(silent)})].filter(Boolean).join(' ');
 }
 
-// incident tells what has happened to the hosts of some services, and which of those run again.
-function incident(affected = []) {
-  const back = affected.filter(w => w.state === 'running').map(w => w.title);
-  return [...[...new Set(affected.map(w => w.incident))].map(fate), back.length > 0 && t('incident.back', {names: some(back)})].filter(Boolean).join(' ');
-}
+const silentServices = () => [...new Set(known.services?.services.filter(s => s.health === 'failing').map(s => s.name))];
 
-// verdict puts the status into plain words.
-export function verdict({term, master, failover, problems, pause, quorum, workloads, services_only: servicesOnly}) {
+// stateOf returns the agent's verdict. Release 8 sends none.
+const stateOf = ({state, problems}) => state ?? (problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : 'ok');
+
+// headline chooses the words for a status. It grades nothing.
+function headline(status) {
+  const {master, failover, problems, pause, quorum, workloads, services_only: servicesOnly} = status;
   const broken = master?.api && master.api !== 'ok';
-  const state = !master ? 'none' : master.state || (broken ? 'broken' : 'serves');
-  const who = t(`master.${state}`, master);
-  if (problems.some(p => p.code === 'powering-off')) return {tone: 'warning', title: t('problem.powering-off'), sentence: ''};
-  if (problems.some(p => p.code === 'vip-outside')) return {tone: 'critical', title: t('verdict.unreachable'), sentence: t('verdict.network')};
-  if (problems.some(p => p.code === 'vip-missing')) return {tone: 'critical', title: t('verdict.unreachable'), sentence: `${who}.`};
-  if (!term && deploying()) return {tone: 'warning', title: t('verdict.deploying'), sentence: `${who}.`};
-  if (state !== 'serves' && !servicesOnly) {
-    const passes = quorum.have_quorum && (state === 'starting' || state === 'stopping');
-    return {tone: passes ? 'warning' : 'critical', title: t(passes ? 'verdict.changing' : 'verdict.down'), sentence: `${who}.`};
-  }
+  const phase = !master ? 'none' : master.state || (broken ? 'broken' : 'serves');
+  const who = t(`master.${phase}`, master);
+  const has = code => problems.some(p => p.code === code);
+  if (has('powering-off')) return [t('problem.powering-off'), ''];
+  if (has('vip-outside')) return [t('verdict.unreachable'), t('verdict.network')];
+  if (has('vip-missing')) return [t('verdict.unreachable'), `${who}.`];
+  if (phase !== 'serves' && !servicesOnly) return [t(quorum.have_quorum && ['starting', 'stopping'].includes(phase) ? 'verdict.changing' : 'verdict.down'), `${who}.`];
   const sentence = servicesOnly ? t('services.only') : `${who}; ${t(pause ? 'failover.paused' : failover.possible ? 'failover.to' : failover.manual ? 'failover.manual' : 'failover.none', failover)}.`;
   const down = workloads?.affected?.filter(alarming) ?? [];
-  if (down.length) return {tone: 'critical', title: t(down.length > 1 ? 'verdict.workloads' : 'verdict.workload', {...workloads, name: apart(down[0].title)}), sentence};
-  if (pause) return {tone: 'warning', title: t('verdict.paused'), sentence};
-  const tone = !failover.possible && !failover.manual && !servicesOnly || problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : 'ok';
-  const silent = [...new Set(known.services?.services.filter(s => s.health === 'failing').map(s => apart(s.name)))];
-  if (tone === 'ok' && silent.length) {
-    const title = t(`verdict.${['service', 'services'][silent.length - 1] ?? 'services.many'}`, {names: list(silent.slice(0, 2)), first: silent[0], more: silent.length - 1});
-    return {tone: 'warning', title, sentence};
-  }
-  if (workloads?.running < workloads?.total) return {tone: tone === 'ok' ? 'warning' : tone, title: t('verdict.workloads', workloads), sentence};
-  if (workloads?.affected && tone !== 'ok') return {tone: 'warning', title: t('verdict.running'), sentence};
-  if (tone === 'ok' && workloads?.unknown) return {tone: 'warning', title: t('verdict.unknown'), sentence};
-  return {tone, title: t(`verdict.${tone}`), sentence};
+  const state = stateOf(status);
+  const fewer = workloads?.running < workloads?.total;
+  if (down.length) return [t(down.length > 1 ? 'verdict.workloads' : 'verdict.workload', {...workloads, name: apart(down[0].title)}), sentence];
+  if (pause) return [t('verdict.paused'), sentence];
+  if (state === 'ok') return [t(fewer || silentServices().length ? 'verdict.cluster' : 'verdict.ok'), fewer ? `${t('verdict.workloads', workloads)} ${sentence}` : sentence];
+  return [t(fewer ? 'verdict.workloads' : workloads?.affected ? 'verdict.running' : `verdict.${state}`, workloads), sentence];
 }
 
-// passes reports whether a problem ends by itself.
-const passes = ({code = ''}) => code.endsWith('.wait') || ['master-changing', 'board-restarts', 'vote-suspended'].includes(code);
+// verdict puts the status into plain words. The first deployment has no master yet, which is no reason for alarm.
+export function verdict(status) {
+  const [title, sentence] = headline(status);
+  if (!status.term && deploying()) return {tone: 'warning', title: t('verdict.deploying'), sentence};
+  return {tone: status.state === 'unknown' ? 'warning' : stateOf(status), title, sentence};
+}
 
 function masterCard({master, vip}) {
   const address = master?.api_url ?? vip?.address.split('/')[0];
@@ -86,13 +84,20 @@ function votersCard({quorum}) {
     h('p.quiet', t('voters.count', {...quorum, needed: Math.floor(quorum.voters / 2) + 1})));
 }
 
-function backupCard({backups = []}) {
-  const proof = w => w.started ? t('backup.started', {ago: ago(w.started.at)}) : t('backup.unstarted');
-  return h('section.card', h('h2', t('backup')), !backups.length && [h('p.quiet', t('backup.none')), copyable('sudo relevo backup /media/usb')],
-    h('ul.lines', backups.map(w => h('li', h('p.large', w.newest ? ago(w.newest.at) : '–'),
-      h('p.quiet', w.newest ? [t('backup.where', {node: w.node, size: number(w.newest.bytes / 1e6)}), ' ', proof(w)] : t('backup.never', w)),
-      w.running ? h('p', {role: 'status'}, t('backup.running')) : w.folder && action('backup', w.node)))));
+// writer shows the backups of one host. Of a missing one the cluster remembers only the newest file.
+function writer(w) {
+  const {newest} = w;
+  const proof = w.missing ? t('backup.missing', w) : w.started ? t('backup.started', {ago: ago(w.started.at)}) : t('backup.unstarted');
+  const lacking = newest?.applications_without_data?.map(recordTitle) ?? [];
+  return h('li', h('p.large', newest ? ago(newest.at) : '–'),
+    h('p.quiet', newest ? t('backup.where', {node: w.node, size: number(newest.bytes / 1e6)}) : t('backup.never', w), ' ', (newest || w.missing) && proof),
+    lacking.length > 0 && h('p.note.warning', t('backup.without', {names: some(lacking)})),
+    w.running ? h('p', {role: 'status'}, t('backup.running'))
+      : w.folder && !w.missing && h('div.row', action('backup', w.node), lacking.length > 0 && !w.applications && action('backup-data', w.node)));
 }
+
+const backupCard = ({backups = []}) => h('section.card', h('h2', t('backup')),
+  !backups.length && [h('p.quiet', t('backup.none')), copyable('sudo relevo backup /media/usb --nightly')], h('ul.lines', backups.map(writer)));
 
 // jobCard shows a job while it runs, and for a while after its end.
 function jobCard(job) {
@@ -114,15 +119,15 @@ export function view() {
   const status = known.status;
   const job = known.job?.job;
   const {tone, title, sentence} = verdict(status);
-  const news = !stale() && incident(status.workloads?.affected);
+  const told = !stale() && news(status);
   const pages = allServices().filter(s => s.url && s.origin !== 'browsed');
   const ofMaster = status.services_only ? [] : ['switchover', status.pause ? 'resume' : 'pause', 'rehearse', 'acknowledge'];
   const buttons = [...ofMaster, 'invite', 'update', 'deploy'].map(name => action(name)).filter(Boolean);
   return [
     h(`section.verdict.${stale() ? 'off' : tone}`, h('span', {'aria-hidden': true}, stale() ? '?' : tone === 'ok' ? '✓' : '!'),
-      h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', news), h(news ? 'p.quiet' : 'p', stale() && `${t('verdict.last')} `, sentence))),
+      h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', told), h(told ? 'p.quiet' : 'p', stale() && `${t('verdict.last')} `, sentence))),
     h('div', job?.state !== 'done' && jobCard(job)),
-    h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(passes) ? 'problems.passing' : 'problems')), h('ul.stack', byCause(status.problems).map(problemCard))]),
+    h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(p => p.passes) ? 'problems.passing' : 'problems')), h('ul.stack', byCause(status.problems).map(problemCard))]),
     h('section', firstWorkloads()),
     h('section', happened()),
     h('div', job?.state === 'done' && jobCard(job)),

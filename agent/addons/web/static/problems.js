@@ -159,14 +159,15 @@ function effect(p) {
 export function problemCard(group) {
   const [cause, ...effects] = group;
   const tone = group.some(p => p.severity === 'critical') ? 'critical' : 'warning';
+  const codes = {'data-codes': group.map(p => p.code).join(' ')};
   if (leads(cause)) {
     // Once its services are back, the host itself is what needs a person first.
     const host = cause.code === 'workloads-moved' && effects.find(p => causes.includes(p.code));
     const others = effects.filter(p => !leads(p) && p !== host);
-    return h(`li.card.edge.${cause.code === 'workloads-moved' ? 'warning' : tone}`, h('div.stack', [host, ...group.filter(leads)].map(p => p && h('div', problem(p)))),
+    return h(`li.card.edge.${cause.code === 'workloads-moved' ? 'warning' : tone}`, codes, h('div.stack', [host, ...group.filter(leads)].map(p => p && h('div', problem(p)))),
       others.length > 0 && h('details.effects', h('summary', t('problems.related'), ` ${others.length}`), h('ul', others.map(effect))));
   }
   const waits = effects.find(p => p.code === 'app-waits.lost' && advisesLost(p));
-  return h(`li.card.edge.${tone}`, problem(cause),
+  return h(`li.card.edge.${tone}`, codes, problem(cause),
     effects.length > 0 && h('div.effects', h('p.quiet', t('problems.related')), h('ul', effects.map(effect)), h('div.row', waits && action('lost', waits.values.node))));
 }

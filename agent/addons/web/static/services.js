@@ -44,7 +44,9 @@ export function allServices() {
     const [own, members, browsed] = madeFrom = answers;
     const rank = s => s.origin === 'agent' ? 4 : (s.url ? 0 : 2) + (s.origin === 'browsed' || s.origin === 'cloudy' || s.domain ? 1 : 0);
     const names = new Intl.Collator(undefined, {numeric: true});
-    all = [...own?.services ?? [], ...own && members ? lost(own.services) : [], ...browsed?.services ?? []]
+    const gone = own && members ? lost(own.services) : [];
+    const others = browsed?.services?.filter(s => !gone.some(g => g.name === s.name && g.type === s.type)) ?? []; // The caches of mDNS still have those.
+    all = [...own?.services ?? [], ...gone, ...others]
       .map(describe).sort((a, b) => rank(a) - rank(b) || names.compare(a.name, b.name));
   }
   return all;
