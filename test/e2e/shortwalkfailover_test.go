@@ -104,6 +104,11 @@ func (w *walkLab) loseMaster(t *testing.T) {
 	w.waitProtected(1)
 	master.writeNote(t, "late")
 	w.powerOff(master)
+	b.Press("Overview")
+	readers{console: console, voter: console, page: b, off: []string{master.Name}}.follow(t, "the failover", func(s api.Status) bool {
+		return s.Master.ServesAPI() && lists(api.CodeWorkloadsDown)(s)
+	})
+	b.Press("Volumes")
 	w.waitK3sServer(standby)
 	w.swapCandidates()
 	console.waitPod(t, "single-", standby.Name)
