@@ -41,10 +41,10 @@ func accountOf(s api.Status) string {
 
 func (r readers) status(t *testing.T) (s api.Status) {
 	t.Helper()
-	out, code := r.console.says(t, "status -o json")
+	out, failed := strings.CutSuffix(strings.TrimSpace(r.console.must(t, "relevo status -o json || echo failed")), "failed")
 	ok(t, json.Unmarshal([]byte(out), &s))
-	if (code == 0) != (s.State == api.StateOK) {
-		t.Errorf("the exit code is %d in the state %s", code, s.State)
+	if failed == (s.State == api.StateOK) {
+		t.Errorf("the exit code does not fit the state %s", s.State)
 	}
 	return s
 }
@@ -218,4 +218,25 @@ func TestReaders(t *testing.T) {
 		event.play()
 		r.follow(t, "the end of "+event.name, isWell)
 	}
+	r.loseBackups(t, c, c.nodes[3])
+}
+
+// loseBackups has the page add the wiki's data to the backups of a host, and then removes that host.
+func (r readers) loseBackups(t *testing.T, c *bareCluster, writer *node) {
+	writer.must(t, "mkdir /root/saved; relevo backup --nightly --no-start /root/saved || test $? = 3")
+	r.page.Press("Include the services’ data: " + writer.Name)
+	r.page.Press("Include the services’ data")
+	r.page.See("The backup was written, and read back.")
+	r.page.Press("Close")
+	r.page.Miss("It lacks the data of")
+	writer.must(t, "grep 'applications: true' /etc/relevo/relevo.yaml")
+
+	c.powerOff(writer)
+	r.follow(t, "the loss of the host with the backups", lists(api.CodeBoardLost))
+	r.page.See(writer.Name + " writes none now.")
+	r.console.repeat(t, "remove "+writer.Name, afterOutage)
+	r.follow(t, "the end of the backups", lists(api.CodeBackupStoppedRemoved))
+	r.console.types(t, "backup list", 3, "Its last known good backup is /root/saved/")
+	r.console.types(t, "backup forget", 0)
+	r.follow(t, "a cluster without backups", isWell)
 }
