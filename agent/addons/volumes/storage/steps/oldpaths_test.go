@@ -38,7 +38,7 @@ func newOldPathHost(t *testing.T) *oldPathHost {
 	host := newHost(top+Root, top+"/run")
 	host.Whereabouts = func(string) (Whereabouts, bool) { return h.where, true }
 	host.StartUnit = func(context.Context, string) error { return nil }
-	h.task = host.taskFor("ns.wiki")
+	h.task = host.taskFor("ns.old-paths") // The steps see the pods of any lab that runs beside this test.
 	t.Cleanup(func() { ok(t, unmount(h.old)) })
 	ok(t, errors.Join(os.MkdirAll(host.Run, 0o700), os.MkdirAll(h.old, 0o777), os.WriteFile(h.old+"/text", []byte("first"), 0o644)))
 	return h
