@@ -85,7 +85,7 @@ func (w WorkloadStatus) Alarming() bool {
 	return w.Incident != "" && (w.State == WorkloadDown || w.State == WorkloadImpaired)
 }
 
-// Interrupted reports whether planned work keeps the workload from running, and is not overdue.
+// Interrupted reports whether planned work or a host that is starting keeps the workload from running, and is not overdue.
 func (w WorkloadStatus) Interrupted() bool {
 	return w.Incident == "" && (w.State == WorkloadDown || w.State == WorkloadImpaired)
 }

@@ -50,8 +50,8 @@ func groupIncidents(all problemList, s api.Status) problemList {
 	return append(heads, all...)
 }
 
-// interruptionProblems returns a warning for each host whose services are down for planned work. If that takes too
-// long, they have an incident instead.
+// interruptionProblems returns a warning for each host whose services are down for planned work, or while it starts.
+// If that takes too long, they have an incident instead.
 func interruptionProblems(summary *api.WorkloadSummary) (out problemList) {
 	if summary == nil {
 		return nil
@@ -67,10 +67,10 @@ func interruptionProblems(summary *api.WorkloadSummary) (out problemList) {
 			names = append(names, w.Title)
 		}
 		first := byHost[host][0]
-		what := first.Title + " is " + string(first.State) + " for planned work"
+		what := first.Title + " is " + string(first.State) + " for now"
 		why := first.Why
 		if len(names) > 1 {
-			what = fmt.Sprintf("%d services are down for planned work: %s", len(names), api.SomeOf(names))
+			what = fmt.Sprintf("%d services are down for now: %s", len(names), api.SomeOf(names))
 			why = first.Title + ": " + why
 		}
 		out.warn(api.CodeWorkloadsDownWait, about{Node: host, Name: api.SomeOf(names)}, what, why, "wait: `relevo workloads --watch` shows how far it is")
