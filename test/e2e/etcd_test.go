@@ -84,7 +84,7 @@ func TestEtcdAlone(t *testing.T) {
 	ok(t, err)
 	_, err = n1.Run(stepContext(t), "systemctl", "start", "--no-block", "relevo.service")
 	ok(t, err)
-	c.waitMaster(2*time.Minute, "n1", 0)
+	c.waitMaster(5*time.Minute, "n1", 0) // It first waits a minute for the standby, which may have newer data.
 	if missing := c.check(w, n3); len(missing) > 0 {
 		t.Errorf("%d acknowledged writes are lost: %v", len(missing), missing)
 	}
