@@ -53,7 +53,8 @@ func (w workload) findEdits(pod Pod, h Host, users claims.Consumers, hasData boo
 	if len(edits) > 0 {
 		return edits
 	}
-	noMaster, noHost := w.cluster.Outlook.WhyNoMaster(h.Name), w.whyNowhereElse(pod, h)
+	noMaster := w.cluster.Outlook.WhyNoMaster(h.Name)
+	noHost := w.whyNowhereElse(pod, h)
 	if hasData {
 		noHost = w.whyNoRoom(pod, h)
 	}
