@@ -77,7 +77,7 @@ func TestMetrics(t *testing.T) {
 		for _, f := range api.Families() {
 			// TestDomains has those that need a peering, TestBackupSchedule those of backups, and TestApps those of applications.
 			// Simulated hosts have no workloads.
-			if strings.HasPrefix(f.Name, "relevo_") && !strings.HasPrefix(f.Name, "relevo_workloads") && !strings.HasPrefix(f.Name, "relevo_app_") && !strings.HasPrefix(f.Name, "relevo_backup_") && !strings.HasPrefix(f.Name, "relevo_domain_") && !strings.HasPrefix(f.Name, "relevo_host_") && len(shown[f.Name]) == 0 {
+			if strings.HasPrefix(f.Name, "relevo_") && !strings.HasPrefix(f.Name, "relevo_workload") && !strings.HasPrefix(f.Name, "relevo_app_") && !strings.HasPrefix(f.Name, "relevo_backup_") && !strings.HasPrefix(f.Name, "relevo_domain_") && !strings.HasPrefix(f.Name, "relevo_host_") && len(shown[f.Name]) == 0 {
 				t.Errorf("nobody shows %s", f.Name)
 			}
 		}

@@ -28,6 +28,7 @@ var families = []Family{
 	{"relevo_workloads", Gauge, nil, "Services that should run. Only on hosts that export the status, and while a master lists them."},
 	{"relevo_workloads_running", Gauge, nil, "Those of them that run."},
 	{"relevo_workloads_surviving", Gauge, nil, "Those of the running ones that would survive the loss of their host."},
+	{"relevo_workload_down", Gauge, []string{"node", "namespace", "name"}, "1 for each service that is down or impaired because of that host."},
 	{"relevo_term", Gauge, nil, "Current term; grows by one at each change of the master. Only on voters and candidates."},
 	{"relevo_is_master", Gauge, nil, "1 on the host that holds the master lease."},
 	{"relevo_is_arbiter", Gauge, nil, "1 on the voter that grants the lease."},

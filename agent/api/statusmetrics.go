@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"slices"
 	"time"
 )
 
@@ -12,7 +13,7 @@ func (s *Set) AddState(verdict State) {
 	}
 }
 
-// AddWorkloads adds how many services run, unless that is not known.
+// AddWorkloads adds how many services run and which are down, unless that is not known.
 func (s *Set) AddWorkloads(w *WorkloadSummary) {
 	if w == nil || w.Unknown != "" {
 		return
@@ -20,6 +21,11 @@ func (s *Set) AddWorkloads(w *WorkloadSummary) {
 	s.Add("relevo_workloads", float64(w.Total))
 	s.Add("relevo_workloads_running", float64(w.Running))
 	s.Add("relevo_workloads_surviving", float64(w.Survives))
+	for _, service := range w.Affected {
+		if service.Alarming() {
+			s.Add("relevo_workload_down", 1, service.Incident, service.Namespace, service.Title)
+		}
+	}
 }
 
 // AddBackups adds the figures of one host's backups. Only those of a missing writer name it: the others are its own.
@@ -62,6 +68,8 @@ func (p Problem) subject() string {
 	switch {
 	case p.Case == CaseCountdown: // Its name is the number of seconds that are left.
 		return ""
+	case slices.Contains([]Code{CodeWorkloadsDown, CodeWorkloadsDownWait, CodeWorkloadsMoved, CodeVolumeUnprotected}, p.Code):
+		return "" // It is about several services or volumes, and lasts while their list changes.
 	case p.FromReconciler(), p.Code == CodePodsSuspended:
 		return AppTitle(p.Values.Name)
 	}

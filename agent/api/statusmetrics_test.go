@@ -34,10 +34,14 @@ func TestProblemLabels(t *testing.T) {
 		Problem{Severity: Critical, Code: CodeMasterSilent, Case: CaseCountdown, Values: Values{Node: "n1", Other: "n2", Name: "7"}},
 		Problem{Severity: Warning, Code: CodeConfig, Host: "n3", What: "password: secret"},
 		Problem{Severity: Warning, Code: CodeAppCopy, Values: Values{Name: "ns.shop"}},
+		Problem{Severity: Critical, Code: CodeWorkloadsDown, Values: Values{Node: "n2", Name: "shop, wiki"}},
+		Problem{Severity: Warning, Code: CodeVolumeUnprotected, Values: Values{Name: "shop"}},
 		obstacle, obstacle), "\n")
 	want := `relevo_problem{code="master-silent",name="",node="n1",severity="critical"} 1
 relevo_problem{code="config",name="",node="n3",severity="warning"} 1
 relevo_problem{code="app-copy",name="shop",node="",severity="warning"} 1
+relevo_problem{code="workloads-down",name="",node="n2",severity="critical"} 1
+relevo_problem{code="volume-unprotected",name="",node="",severity="warning"} 1
 relevo_problem{code="obstacle",name="",node="n2",severity="warning"} 2`
 	if got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
@@ -62,14 +66,14 @@ func TestEveryCodeAlerts(t *testing.T) {
 		var alerts []object
 		for _, match := range codes {
 			code := match[1]
-			sample := problemSamples(t, Problem{Severity: severity, Code: Code(code), Values: Values{Node: "n4", Name: "wiki"}})[0]
+			sample := problemSamples(t, Problem{Severity: severity, Code: Code(code), Values: Values{Node: "n4"}})[0]
 			name, value, _ := strings.Cut(sample, "} ")
 			for _, member := range []string{"n1", "n2", "n3"} {
 				series = append(series, object{"series": name + `,job="home",instance="` + member + `"}`, "values": value + "x5"})
 			}
 			alerts = append(alerts, object{
-				"exp_labels":      object{"job": "home", "severity": severity, "code": code, "node": "n4", "name": "wiki"},
-				"exp_annotations": object{"summary": code + ": wiki (n4)", "description": "`relevo status` says why, and what to do."},
+				"exp_labels":      object{"job": "home", "severity": severity, "code": code, "node": "n4"},
+				"exp_annotations": object{"summary": code + " (n4)", "description": "`relevo status` says why, and what to do."},
 			})
 		}
 		expected = append(expected, object{"alertname": alert, "eval_time": "5m", "exp_alerts": alerts})

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. The agents' /metrics are expected in one job for each
+# Alert rules for Prometheus 2.42 or later. The agents' /metrics are expected in one job for each
 # cluster. Checked by `promtool check rules` and, with relevo.test.yml, `promtool test rules`.
 groups:
   - name: relevo
@@ -11,9 +11,14 @@ groups:
             relevo_problem{severity="critical"}
             unless on (job, instance) (relevo_quorum == 0 and on (job) relevo_quorum == 1))
         for: 1m
+        keep_firing_for: 3m # A new master has to find the problems of services again.
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.code }}{{ with $labels.name }}: {{ . }}{{ end }}{{ with $labels.node }} ({{ . }}){{ end }}"
+          summary: >-
+            {{ $labels.code }}{{ with $labels.name }}: {{ . }}{{ end }}{{ with $labels.node }} ({{ . }}){{ end }}
+            {{- if eq $labels.code "workloads-down" }}
+            {{- range $i, $down := printf "max by (name) (relevo_workload_down{job=%q, node=%q})" $labels.job $labels.node | query | sortByLabel "name" }}
+            {{- if $i }},{{ else }}:{{ end }} {{ label "name" $down }}{{ end }}{{ end }}
           description: "`relevo status` says why, and what to do."
 
       - alert: RelevoWarning
@@ -22,6 +27,7 @@ groups:
             relevo_problem{severity="warning"}
             unless on (job, instance) (relevo_quorum == 0 and on (job) relevo_quorum == 1))
         for: 5m
+        keep_firing_for: 3m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.code }}{{ with $labels.name }}: {{ . }}{{ end }}{{ with $labels.node }} ({{ . }}){{ end }}"
@@ -47,12 +53,12 @@ groups:
 
       - alert: RelevoAgentSilent
         # A host that the cluster has lost is a problem of its own.
-        expr: up == 0 and on (job) (count by (job) (up == 0) > max by (job) (relevo_members{status="failed"}))
+        expr: count by (job) (up == 0) > max by (job) (relevo_members{status="failed"})
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} gives no figures"
-          description: Prometheus misses more hosts than the cluster does. `relevo members` on another host shows those that are alive; check http.listen and the firewall there.
+          summary: Prometheus misses more hosts than the cluster does
+          description: "`up == 0` lists the targets. Check http.listen and the firewall of those that `relevo members` shows as alive, and drop those of removed hosts."
 
       - alert: RelevoTwoMasters
         expr: sum by (job) (relevo_is_master) > 1

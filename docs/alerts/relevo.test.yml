@@ -9,8 +9,11 @@ tests:
       - {series: 'relevo_quorum{job="relevo",instance="n1"}', values: '1x10'}
       - {series: 'relevo_quorum{job="relevo",instance="n2"}', values: '1x10'}
       - {series: 'relevo_quorum{job="relevo",instance="n3"}', values: '1 0x10'}
-      - {series: 'relevo_problem{job="relevo",instance="n1",code="workloads-down",severity="critical",node="n3",name="wiki"}', values: '_ 1x10'}
-      - {series: 'relevo_problem{job="relevo",instance="n2",code="workloads-down",severity="critical",node="n3",name="wiki"}', values: '_ 1x10'}
+      - {series: 'relevo_problem{job="relevo",instance="n1",code="workloads-down",severity="critical",node="n3"}', values: '_ 1 1 1 stale _ 1 stale'}
+      - {series: 'relevo_problem{job="relevo",instance="n2",code="workloads-down",severity="critical",node="n3"}', values: '_ 1 1 1 stale _ 1 stale'}
+      - {series: 'relevo_workload_down{job="relevo",instance="n1",node="n3",namespace="home",name="wiki"}', values: '_ 1x10'}
+      - {series: 'relevo_workload_down{job="relevo",instance="n1",node="n3",namespace="home",name="shop"}', values: '_ _ 1x10'}
+      - {series: 'relevo_workload_down{job="relevo",instance="n2",node="n3",namespace="home",name="wiki"}', values: '_ 1x10'}
       - {series: 'relevo_problem{job="relevo",instance="n1",code="board-lost",severity="warning",node="n3"}', values: '_ 1x10'}
       - {series: 'relevo_problem{job="relevo",instance="n2",code="board-lost",severity="warning",node="n3"}', values: '_ 1x10'}
       - {series: 'relevo_problem{job="relevo",instance="n3",code="no-quorum.alone",severity="critical"}', values: '_ 1x10'}
@@ -19,11 +22,13 @@ tests:
       - {alertname: RelevoCritical, eval_time: 1m}
       - alertname: RelevoCritical
         eval_time: 2m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: relevo, code: workloads-down, node: n3, name: wiki}
+        exp_alerts: &down
+          - exp_labels: {severity: critical, job: relevo, code: workloads-down, node: n3}
             exp_annotations:
-              summary: "workloads-down: wiki (n3)"
+              summary: "workloads-down (n3): shop, wiki"
               description: "`relevo status` says why, and what to do."
+      - {alertname: RelevoCritical, eval_time: 5m, exp_alerts: *down} # while the master changes
+      - {alertname: RelevoCritical, eval_time: 11m}
       - {alertname: RelevoWarning, eval_time: 5m}
       - alertname: RelevoWarning
         eval_time: 6m
@@ -112,10 +117,10 @@ tests:
       - alertname: RelevoAgentSilent
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {severity: warning, job: relevo, instance: n1}
+          - exp_labels: {severity: warning, job: relevo}
             exp_annotations:
-              summary: "n1 gives no figures"
-              description: "Prometheus misses more hosts than the cluster does. `relevo members` on another host shows those that are alive; check http.listen and the firewall there."
+              summary: "Prometheus misses more hosts than the cluster does"
+              description: "`up == 0` lists the targets. Check http.listen and the firewall of those that `relevo members` shows as alive, and drop those of removed hosts."
   - interval: 1m
     input_series:
       - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '1 1 1 1 1'}

@@ -197,7 +197,7 @@ func TestReaders(t *testing.T) {
 		{"the kubelet of the wiki's host stops", func() {
 			n2.must(t, "systemctl stop "+hosts.K3sAgentUnit)
 			r.follow(t, "the wiki's outage", lists(api.CodeKubeletDown, api.CodeWorkloadsDown))
-			n3.waitPrints(t, "curl -fsS http://127.0.0.1:7948/metrics | grep workloads-down", `name="wiki",node="n2",severity="critical"`)
+			n3.waitPrints(t, "curl -fsS http://127.0.0.1:7948/metrics | grep ^relevo_workload_down", `name="wiki",namespace="wiki",node="n2"`)
 			n2.must(t, "systemctl start "+hosts.K3sAgentUnit)
 		}},
 		{"the wiki's host is cut off", func() {
