@@ -70,6 +70,7 @@ type event struct {
 	subject
 	at                 time.Time
 	up, planned, alone bool
+	process            string // [cluster.TagProcess] of its host
 }
 
 // New makes a Recorder.
@@ -104,8 +105,10 @@ func (t *Recorder) Run(ctx context.Context) error {
 func (t *Recorder) observe(members []gossip.Member, entries []catalog.Entry) {
 	up := map[subject]bool{}
 	planned := map[subject]bool{}
+	process := map[string]string{}
 	for _, m := range members {
 		up[subject{node: m.Node}] = m.Status == gossip.Alive
+		process[m.Node] = m.Tags[cluster.TagProcess]
 		planned[subject{node: m.Node}] = cluster.GossipedAbsence(m.Tags).Reason == cluster.HostReboots
 	}
 	for _, e := range entries {
@@ -143,6 +146,7 @@ func (t *Recorder) observe(members []gossip.Member, entries []catalog.Entry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, e := range news[:min(len(news), maxAtOnce)] {
+		e.process = process[e.node]
 		t.add(e)
 	}
 	t.events = t.events[max(0, len(t.events)-maxEvents):]
@@ -155,13 +159,14 @@ func (t *Recorder) hasNoted(s subject) bool {
 	return slices.ContainsFunc(t.events, func(e event) bool { return e.subject == s })
 }
 
-// add notes an event, or drops the rumour that it undoes. t.mu is held.
+// add notes an event, or drops the rumour that it undoes. A host that returns with a new agent was really away, and
+// gossip may have given it up only a moment before. t.mu is held.
 func (t *Recorder) add(e event) {
 	for i, last := range slices.Backward(t.events) {
 		if last.subject != e.subject {
 			continue
 		}
-		if last.up != e.up && e.at.Sub(last.at) < rumour {
+		if last.up != e.up && e.at.Sub(last.at) < rumour && last.process == e.process {
 			t.events = slices.Delete(t.events, i, i+1)
 			return
 		}
