@@ -31,7 +31,8 @@ function news({fates = [], workloads}) {
 const silentServices = () => [...new Set(known.services?.services.filter(s => s.health === 'failing').map(s => s.name))];
 
 // stateOf returns the agent's verdict. Release 8 sends none.
-const stateOf = ({state, problems}) => state ?? (problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : 'ok');
+const stateOf = ({state, problems, workloads}) =>
+  state ?? (problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : workloads?.unknown ? 'unknown' : 'ok');
 
 // headline chooses the words for a status. It grades nothing.
 function headline(status) {
@@ -58,7 +59,7 @@ function headline(status) {
 export function verdict(status) {
   const [title, sentence] = headline(status);
   if (!status.term && deploying()) return {tone: 'warning', title: t('verdict.deploying'), sentence};
-  return {tone: status.state === 'unknown' ? 'warning' : stateOf(status), title, sentence};
+  return {tone: stateOf(status) === 'unknown' ? 'warning' : stateOf(status), title, sentence};
 }
 
 function masterCard({master, vip}) {
