@@ -65,7 +65,7 @@ func (r *Reporter) Metrics() []api.Metric {
 func (r *Reporter) exportsStatus() bool {
 	voters := r.cluster.Voters(false)
 	isLiveVoter := func(m gossip.Member) bool { return m.Status == gossip.Alive && slices.Contains(voters, m.Node) }
-	return r.votes() || r.cluster.Identity.Guest() || !slices.ContainsFunc(r.cluster.KnownMembers(), isLiveVoter)
+	return r.cluster.IsVoter(r.node) || r.cluster.Identity.Guest() || !slices.ContainsFunc(r.cluster.KnownMembers(), isLiveVoter)
 }
 
 // statusMetrics adds what `relevo status` says. Scrapes need no authentication, so those within two seconds share one status.
@@ -81,7 +81,7 @@ func (r *Reporter) statusMetrics(s *api.Set) {
 	s.AddState(status.State)
 	s.AddProblems(status.Problems)
 	s.AddWorkloads(status.Workloads)
-	if speaksForCluster := r.cluster.Quorum.IsLeader() || (r.votes() && !status.Quorum.HaveQuorum); !speaksForCluster {
+	if speaksForCluster := r.cluster.Quorum.IsLeader() || (r.cluster.IsVoter(r.node) && !status.Quorum.HaveQuorum); !speaksForCluster {
 		return
 	}
 	s.Bool("relevo_failover_possible", status.Failover.Possible)
@@ -90,12 +90,6 @@ func (r *Reporter) statusMetrics(s *api.Set) {
 			s.AddBackups(w, r.cluster.Now())
 		}
 	}
-}
-
-// votes reports whether this host is a voter in Raft's configuration.
-func (r *Reporter) votes() bool {
-	view, err := r.cluster.OwnView()
-	return err == nil && observations{view: view}.votes(r.node)
 }
 
 func (r *Reporter) memberMetrics(s *api.Set) {
