@@ -151,6 +151,10 @@ func (t Timings) StopBefore() time.Duration { return t.TTL / 3 }
 // KillBefore returns how long before the end of its lease the holder kills the units that still run (S5).
 func (t Timings) KillBefore() time.Duration { return t.TTL / 6 }
 
+// ExitWait returns how long the virtual IP stays after a kill, unless the processes end sooner. They close their
+// connections as they end, which a client hears only while the address is there.
+func (t Timings) ExitWait() time.Duration { return t.KillBefore() / 2 }
+
 // SilentWait returns how long a control plane that the kernel has silenced waits for the next renewal before it is stopped
 // (S5). A network switch boots within that time.
 func (t Timings) SilentWait() time.Duration { return 10 * t.Patience() }

@@ -205,6 +205,9 @@ func (f *Fence) Stop(ctx context.Context, lease leasefile.Lease) error {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		err = units.Kill(ctx)
+		exitCtx, endExit := context.WithTimeout(ctx, lease.ExitWait())
+		_ = units.Stop(exitCtx) // only a wait: the stop below reports the result
+		endExit()
 		f.releaseAddress(lease) // now, since a killed process may hang on its disk for a long time
 		if err != nil {
 			return fmt.Errorf("fence: %w", err)

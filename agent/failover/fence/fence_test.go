@@ -96,7 +96,7 @@ func TestFence(t *testing.T) {
 		"lease lasts, no watch": {deadline: 5 * time.Second, fails: true, want: "mute, mute, " + stop},
 		"lease lasts, --now":    {deadline: 5 * time.Second, now: true, kept: true},
 		"time to stop":          {deadline: 2 * time.Second, now: true, want: "mute, " + stop},
-		"a unit does not stop":  {deadline: 2 * time.Second, stuck: true, want: "mute, kill, release, " + stop},
+		"a unit does not stop":  {deadline: 2 * time.Second, stuck: true, want: "mute, kill, stop kube-apiserver.service, stop kine.service, release, " + stop},
 		"paused":                {deadline: leasefile.Forever, want: "open false", kept: true},
 		"no lease":              {want: "open true"},
 		"by hand, lease lasts":  {deadline: 5 * time.Second, byHand: true, kept: true},

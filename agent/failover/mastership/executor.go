@@ -23,8 +23,9 @@ type executor struct {
 	pending *job               // nil = nothing new
 	cancel  context.CancelFunc // of the job under way
 
-	enteredStandby  atomic.Bool // the start of the standby units has ended, with or without success
-	watchDistrusted atomic.Bool // see distrustWatch
+	enteredStandby  atomic.Bool   // the start of the standby units has ended, with or without success
+	watchDistrusted atomic.Bool   // see distrustWatch
+	promotions      atomic.Uint64 // how many were queued
 
 	provenTerm uint64 // the term in which the running control plane has passed the canary write; only run uses it
 
@@ -38,6 +39,7 @@ type executorConfig struct {
 	follower host.Follower
 	watch    host.LeaseWatch // nil = there is none
 	hot      host.Hot        // nil = nothing of the control plane runs on a standby
+	exitWait time.Duration   // see [lease.Timings.ExitWait]
 	log      *slog.Logger
 
 	// post reports the outcome of a job to the controller.
@@ -69,6 +71,7 @@ func newExecutor(cfg executorConfig) *executor {
 
 // promote queues the promotion of this host for term, with its own datastore or else with its replica.
 func (e *executor) promote(term uint64, useOwnDatastore bool) {
+	e.promotions.Add(1)
 	e.submit(&job{term: term, promote: true, useOwnDatastore: useOwnDatastore})
 }
 
@@ -227,11 +230,23 @@ func (e *executor) runKills(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-e.kills:
-			if err := e.takeover.Kill(ctx); err != nil && ctx.Err() == nil {
+			if err := e.carryOutKill(ctx); err != nil && ctx.Err() == nil {
 				e.log.Error("control plane not killed", "err", err)
 			}
 		}
 	}
+}
+
+// carryOutKill kills the control plane. The demotion releases the virtual IP when the processes have ended. A disk may
+// hold them or the demotion up, so the address is released after exitWait in any case, unless a new promotion needs it.
+func (e *executor) carryOutKill(ctx context.Context) error {
+	promotions := e.promotions.Load()
+	err := e.takeover.ControlPlane.Kill(ctx)
+	wait.For(ctx, e.exitWait) // An agent that ends releases the address at once.
+	if e.promotions.Load() != promotions {
+		return err
+	}
+	return errors.Join(err, e.takeover.ReleaseAddress(ctx))
 }
 
 // startWatch starts the lease watch, which stops the control plane at the end of the lease even if the agent has died.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
@@ -34,10 +35,33 @@ func (f *countedFollower) Position() replica.Position { return replica.Position{
 type willingHost struct {
 	notedRunning atomic.Bool // the datastore has a note that the control plane runs on it
 	canaries     atomic.Int32
+	address      fakeAddress
+	exited       chan struct{} // if it is set, a stop waits until it is closed
+}
+
+// fakeAddress is a virtual IP.
+type fakeAddress struct{ held atomic.Bool }
+
+func (a *fakeAddress) Claim(context.Context, uint64) error {
+	a.held.Store(true)
+	return nil
+}
+
+func (a *fakeAddress) Release(context.Context) error {
+	a.held.Store(false)
+	return nil
+}
+
+func (*fakeAddress) Announce(context.Context) error { return nil }
+
+func (h *willingHost) Stop(context.Context) error {
+	if h.exited != nil {
+		<-h.exited
+	}
+	return nil
 }
 
 func (*willingHost) Start(context.Context) error             { return nil }
-func (*willingHost) Stop(context.Context) error              { return nil }
 func (*willingHost) Kill(context.Context) error              { return nil }
 func (*willingHost) AnyActive(context.Context) (bool, error) { return false, nil }
 func (*willingHost) EnterStandby(context.Context) error      { return nil }
@@ -70,6 +94,8 @@ func (h *willingHost) Canary(context.Context, uint64) error {
 	return nil
 }
 
+const testExitWait = time.Second
+
 // testExecutor runs an executor until the test ends. post receives its events.
 func testExecutor(t *testing.T, h *willingHost, f host.Follower, standby bool, post func(lease.Event)) *executor {
 	log := slog.New(slog.DiscardHandler)
@@ -79,8 +105,9 @@ func testExecutor(t *testing.T, h *willingHost, f host.Follower, standby bool, p
 	}
 	ignore := func(context.Context, uint64, []takeover.StepRecord) {}
 	e := newExecutor(executorConfig{
-		takeover:          takeover.New(takeover.Config{ControlPlane: h, Data: h, API: h, StartTimeout: lease.MaxTTL, Journal: j, Log: log}),
+		takeover:          takeover.New(takeover.Config{ControlPlane: h, Data: h, API: h, Address: &h.address, StartTimeout: lease.MaxTTL, Journal: j, Log: log}),
 		follower:          f,
+		exitWait:          testExitWait,
 		log:               log,
 		post:              func(_ context.Context, ev lease.Event) { post(ev) },
 		onPromoted:        ignore,
@@ -139,6 +166,40 @@ func TestExecutorRefusesIncompleteCopy(t *testing.T) {
 			if err := <-promoted; errors.Is(err, full) == own {
 				t.Errorf("own %v: promoted with %v", own, err)
 			}
+		})
+	}
+}
+
+// A client on this host hears of the end of its connections only while the virtual IP is there.
+func TestKillLeavesAddressUntilExit(t *testing.T) {
+	for _, outcome := range []string{"exits", "hangs", "exits and is promoted again"} {
+		synctest.Test(t, func(t *testing.T) {
+			h := &willingHost{exited: make(chan struct{})}
+			e := testExecutor(t, h, &countedFollower{}, true, func(lease.Event) {})
+			expect := func(when string, held bool) {
+				t.Helper()
+				synctest.Wait()
+				if h.address.held.Load() != held {
+					t.Errorf("a control plane that %s, %s: the address is held: %v", outcome, when, !held)
+				}
+			}
+			e.promote(2, false)
+			expect("after the promotion", true)
+			e.demote(2)
+			e.kill()
+			expect("right after the kill", true)
+			if outcome == "hangs" {
+				defer close(h.exited)
+			} else {
+				close(h.exited)
+				expect("after the exit", false)
+			}
+			again := outcome == "exits and is promoted again"
+			if again {
+				e.promote(2, false)
+			}
+			time.Sleep(testExitWait)
+			expect("after the wait", again)
 		})
 	}
 }

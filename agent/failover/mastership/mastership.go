@@ -194,6 +194,7 @@ func (s *Supervisor) newExecutor(t *takeover.Takeover) *executor {
 		follower:          s.host.Follower,
 		watch:             s.host.LeaseWatch,
 		hot:               s.host.Hot,
+		exitWait:          lease.Timings{TTL: s.cluster.Config.LeaseTTL}.ExitWait(),
 		log:               s.log,
 		post:              s.Post,
 		onPromoted:        s.onPromoted,

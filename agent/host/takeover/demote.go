@@ -17,7 +17,7 @@ const addressTries = 5
 
 // Demote stops the control plane and releases the virtual IP. It tries again, whatever fails,
 // until no unit is active or ctx ends, and returns nil only if no unit is active. It gives up on the virtual IP after
-// addressTries attempts. The caller enforces the deadline of the lease: it may call [Takeover.Kill] meanwhile.
+// addressTries attempts. The caller enforces the deadline of the lease: it may kill the control plane meanwhile.
 func (t *Takeover) Demote(ctx context.Context) error {
 	retry := wait.Backoff{First: 50 * time.Millisecond, Longest: time.Second}
 	for attempt := 1; ; attempt++ {
@@ -27,11 +27,9 @@ func (t *Takeover) Demote(ctx context.Context) error {
 		if err := t.stopUnits(ctx); err != nil {
 			errs = append(errs, fmt.Errorf("stop the control plane: %w", err))
 		}
-		var releaseErr error
-		if t.Address != nil {
-			if releaseErr = t.Address.Release(ctx); releaseErr != nil {
-				errs = append(errs, fmt.Errorf("release the virtual IP: %w", releaseErr))
-			}
+		releaseErr := t.ReleaseAddress(ctx)
+		if releaseErr != nil {
+			errs = append(errs, fmt.Errorf("release the virtual IP: %w", releaseErr))
 		}
 		// An error of the stop does not count, only what still runs: a unit may have been removed,
 		// or the answer was lost.
@@ -89,11 +87,10 @@ func (t *Takeover) RecordCleanStop(ctx context.Context) {
 	}
 }
 
-// Kill ends every process of the control plane at once, and releases the virtual IP.
-func (t *Takeover) Kill(ctx context.Context) error {
-	err := t.ControlPlane.Kill(ctx)
-	if t.Address != nil {
-		err = errors.Join(err, t.Address.Release(ctx))
+// ReleaseAddress releases the virtual IP, if there is one, without waiting for the control plane to stop.
+func (t *Takeover) ReleaseAddress(ctx context.Context) error {
+	if t.Address == nil {
+		return nil
 	}
-	return err
+	return t.Address.Release(ctx)
 }

@@ -66,6 +66,9 @@ func (l Lease) StopAt() time.Duration { return l.Deadline - lease.Timings{TTL: l
 // KillAt returns when the fence kills the units that still run.
 func (l Lease) KillAt() time.Duration { return l.Deadline - lease.Timings{TTL: l.TTL}.KillBefore() }
 
+// ExitWait returns how long the fence leaves the virtual IP to the processes that it has killed.
+func (l Lease) ExitWait() time.Duration { return lease.Timings{TTL: l.TTL}.ExitWait() }
+
 // WaitUntil returns when the fence stops units that the kernel has silenced.
 func (l Lease) WaitUntil() time.Duration { return l.Deadline + lease.Timings{TTL: l.TTL}.SilentWait() }
 
