@@ -151,6 +151,7 @@ func (r *diskRound) checkHarmless(event func() error) {
 }
 
 // failBothDisks leaves the master nobody to give way to. It has to keep answering, and to write when its disk is back.
+// An etcd that hangs in a commit tells no revision, so its answers are held: the voters cannot record that they need not be.
 func (r *diskRound) failBothDisks() {
 	ok(r.t, r.standby.DropCard())
 	r.waitFailedDisk(r.standby)
@@ -158,9 +159,11 @@ func (r *diskRound) failBothDisks() {
 	ok(r.t, r.master.HangCard())
 	r.voter().waitUntil(r.t, "to report the master's disk", func(s api.Status) bool { return strings.Contains(fmt.Sprint(failedDisks(s)), r.master.Name) })
 	r.sleep(r.t, 12*time.Second) // two leases, after which a fence would have acted
-	_, err := r.client(r.outsider(), time.Minute).List(r.t.Context(), metav1.ListOptions{ResourceVersion: "0"})
-	if err != nil {
-		r.t.Errorf("the master no longer answers from its cache: %v", err)
+	if !r.onEtcd {
+		_, err := r.client(r.outsider(), time.Minute).List(r.t.Context(), metav1.ListOptions{ResourceVersion: "0"})
+		if err != nil {
+			r.t.Errorf("the master no longer answers from its cache: %v", err)
+		}
 	}
 	ok(r.t, r.master.ThawCard())
 	r.waitWrites()
