@@ -47,6 +47,9 @@ const CaseAPI Case = "api"
 // CaseRecovering is a [CodeWorkloadsDown] that needs nobody yet.
 const CaseRecovering Case = "recovering"
 
+// CaseCordoned is a [CodeWorkloadsDownWait] that lasts until the owner uncordons the Node [Values.Other].
+const CaseCordoned Case = "cordoned"
+
 // CaseTied is a [CodeAppWaitsLost] or [CodeAppData] whose pods `relevo lost` would not start.
 const CaseTied Case = "tied"
 

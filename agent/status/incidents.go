@@ -74,6 +74,12 @@ func interruptionProblems(summary *api.WorkloadSummary) (out problemList) {
 			why = first.Title + ": " + why
 		}
 		out.warn(api.CodeWorkloadsDownWait, about{Node: host, Name: api.SomeOf(names)}, what, why, "wait: `relevo workloads --watch` shows how far it is")
+		if first.Cause == api.CauseCordoned {
+			p := &out[len(out)-1]
+			p.Case = api.CaseCordoned
+			p.Values.Other = first.Values.Node
+			p.Do = "`kubectl uncordon " + first.Values.Node + "` when your work on that host is done"
+		}
 	}
 	return out
 }

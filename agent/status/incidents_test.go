@@ -97,6 +97,15 @@ func TestPlannedInterruptionIsAProblem(t *testing.T) {
 	}
 }
 
+func TestCordonDoesNotEndByItself(t *testing.T) {
+	down := api.WorkloadStatus{Title: "wiki", State: api.WorkloadDown, Hosts: []string{"n2"}}
+	down.Explain(api.CauseCordoned, "n2.lan", "it waits for n2, which is cordoned")
+	got := groupIncidents(nil, api.Status{Workloads: &api.WorkloadSummary{Total: 1, Interrupted: []api.WorkloadStatus{down}}})
+	if len(got) != 1 || got[0].Case != api.CaseCordoned || got[0].Values.Other != "n2.lan" || !strings.HasPrefix(got[0].Do, "`kubectl uncordon n2.lan`") {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestIncidentHasTheRemediesOfItsHost(t *testing.T) {
 	down := []api.WorkloadStatus{
 		{Incident: "n2", State: api.WorkloadDown, Do: "a", Remedies: "declare-lost"},
