@@ -77,7 +77,7 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 	case m.State == api.MasterUnknown:
 		p := criticalProblem(api.CodeMasterSilent, about{Node: m.Node},
 			"the master "+m.Node+" does not answer",
-			cmp.Or(errText(in.failed[m.Node]), "the other hosts get no response from it"),
+			cmp.Or(errText(in.failed[m.Node]), in.describeSilence()),
 			"switch "+m.Node+" on, or repair its network: no standby takes over by itself")
 		return in.adviseWaiting(p, api.CodeMasterSilentWait, s)
 	case m.State == api.MasterStarting && m.API != "":

@@ -321,10 +321,20 @@ func stateInMemoryAdvice(names []string) string {
 	return "on " + strings.Join(names, " and ") + ": " + detect.StateAdvice
 }
 
+// describeSilence says who does not hear a member. A host that nobody answers may be the one that is cut off.
+func (in observations) describeSilence() string {
+	for node := range in.answers {
+		if node != in.own.Node {
+			return "the other hosts get no response from it"
+		}
+	}
+	return "this host gets no response from it"
+}
+
 // describeLostMember tells what is known of a member that gossip does not hear. A voter that is away for long
 // loses its vote to another member.
 func (in observations) describeLostMember(m gossip.Member) string {
-	why := "the other hosts get no response from it"
+	why := in.describeSilence()
 	if cluster.DiskFailed(m) {
 		why += "; its disk had failed"
 	}
