@@ -74,7 +74,7 @@ func showAudit(p *Printer, audit api.Audit) {
 // gapTitles says what each gap in the history leaves out.
 var gapTitles = map[api.Part]string{
 	api.PartChanges: "The newest changes of master may be missing",
-	api.PartLosses:  "Lost hosts are missing, since only a master has their record",
+	api.PartLosses:  "The times at which hosts were lost are left out, since only a master has their record",
 	api.PartMoves:   "Moves and failovers of data are missing, since only a master has their record",
 }
 

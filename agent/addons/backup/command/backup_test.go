@@ -17,7 +17,7 @@ func TestListNamesMissingWriter(t *testing.T) {
 	if err := a.Print(cli.FormatTable, all, func(p *cli.Printer) { showBackups(p, all, nil) }); err != nil {
 		t.Fatal(err)
 	}
-	if got := out.String(); !strings.Contains(got, "pi3") || !strings.Contains(got, "/media/usb/last") || strings.Contains(got, "There is no backup") {
+	if got := out.String(); !strings.Contains(got, "pi3") || !strings.Contains(got, "/media/usb/last") || strings.Contains(got, "No member has a record") {
 		t.Errorf("the list says:\n%s", got)
 	}
 }
