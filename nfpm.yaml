@@ -157,6 +157,9 @@ contents:
   - dst: /etc/relevo
     type: dir
     file_info: {mode: 0750, mtime: "${MTIME}"}
+  - dst: /etc/relevo/relevo.d
+    type: dir
+    file_info: {mode: 0755, mtime: "${MTIME}"}
   - dst: /etc/relevo/hooks.d
     type: dir
     file_info: {mode: 0755, mtime: "${MTIME}"}

@@ -64,6 +64,7 @@ type agent struct {
 	services    *services.Announcer
 	status      *status.Reporter
 	ops         *ops.Handler
+	applied     appliedConfig
 
 	removed  atomic.Pointer[membership.RemovedAgent] // nil unless this host was removed from its cluster
 	recovery quorum.Recovery                         // the request of `relevo recover` that stopped the components
@@ -150,6 +151,7 @@ func newAgent(cfg *config.Config, opts Options) *agent {
 		}
 	}
 	a := &agent{opts: opts, cluster: cluster.New(cfg, opts.Version, clock, opts.Log), notify: systemd.NewNotifier()}
+	a.applied.config = cfg
 	a.cluster.Simulated = opts.Host != nil
 	if opts.Net != nil {
 		a.cluster.Dial = opts.Net.Dial
@@ -250,6 +252,9 @@ func isFounder(cfg *config.Config) bool {
 // the cluster.
 func (a *agent) enterRemovedState(removal membership.Removal) {
 	c := a.cluster
+	if err := config.ForgetRoles(c.Config.DataDir); err != nil {
+		c.Log.Warn("the next start needs the same roles in the configuration", "err", err)
+	}
 	a.removed.Store(membership.NewRemovedAgent(removal, c.Config, c.Identity, c.Version, a.notify, c.Log, a.ensureHost))
 }
 

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
@@ -23,11 +26,11 @@ import (
 
 // CheckHost returns an error if this host's agent could not start with cfg, which must be valid in itself. The agent
 // runs the same checks when it starts, except that it waits for an unwritable disk. CheckHost needs root. The error
-// is [fs.ErrNotExist] if this host is in no cluster.
+// is [fs.ErrNotExist] if cfg fits the machine, and this host is in no cluster.
 func CheckHost(ctx context.Context, cfg *config.Config) error {
 	id, err := peer.Load(cfg.Peer.PKIDir)
 	if err != nil {
-		return err
+		return cmp.Or(validateMachine(cfg), err)
 	}
 	if err := validateMembership(cfg, id); err != nil {
 		return err
@@ -41,7 +44,33 @@ func CheckHost(ctx context.Context, cfg *config.Config) error {
 	if err := checkVisibleToAgent(ctx, cfg); err != nil || cfg.Candidate == nil {
 		return err
 	}
+	if v := cfg.Candidate.VIP; v != nil && v.Interface != "" {
+		if _, err := net.InterfaceByName(v.Interface); err != nil {
+			return fmt.Errorf("candidate.vip.interface: %s is not there: `ip -br link` lists the interfaces of this host", v.Interface)
+		}
+	}
 	return host.CheckUnits(ctx, cfg.Candidate.ControlPlane.Units)
+}
+
+// CheckChange returns an error if this host would lose a role or its vote by going from the current settings to cfg.
+// current may be nil.
+func CheckChange(current []api.Setting, cfg *config.Config) error {
+	recorded := config.RecordedRoles(cfg.DataDir)
+	if err := cfg.KeepsRoles(append(config.RolesIn(current), recorded...)); err != nil {
+		return err
+	}
+	hasVote := func(dataDir string) bool {
+		_, err := os.Stat(filepath.Join(dataDir, cluster.QuorumDir))
+		return err == nil
+	}
+	if was, ok := api.SettingOf(current, "data_dir").Value.(string); ok && hasVote(was) && !hasVote(cfg.DataDir) {
+		return fmt.Errorf("data_dir: this host would lose its vote and its replica, which are in %s: "+
+			"write `data_dir: %[1]s`, or stop the agent and move that directory to %s first", was, cfg.DataDir)
+	}
+	if possible, _, finding := host.DutyOf(cfg).LimitToPersistent("/"); len(recorded) > 0 && cfg.Candidate != nil && !possible.Candidate {
+		return fmt.Errorf("%w: %s; %s", config.ErrRoleLost, finding.What, finding.Do)
+	}
+	return nil
 }
 
 // preflight checks the configuration against this host. On the real network it first waits for the host's address.

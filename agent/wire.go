@@ -70,6 +70,7 @@ func (a *agent) wire() {
 	a.status = a.newStatusReporter(notifier, mover)
 	a.wireAddons(promoter, memory, mover)
 	add(a, activity.New(c, a.services))
+	add(a, &a.applied)
 	add(a, a.status)
 	a.ops = add(a, ops.New(ops.Config{
 		Cluster:    c,

@@ -163,6 +163,7 @@ const (
 	CodeVoteSuspended       Code = "vote-suspended"
 	CodeNameTwice           Code = "name-twice"
 	CodeConfig              Code = "config"
+	CodeRestartPending      Code = "restart-pending"
 	CodeHook                Code = "hook"
 	CodeMetrics             Code = "metrics"
 	CodeConditionsUnwritten Code = "conditions-unwritten"

@@ -33,6 +33,7 @@ func addr(p *netip.Addr) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
 		s, ok := d.Text(n, path, "an IP address")
 		if !ok || s == "" {
+			*p = netip.Addr{}
 			return
 		}
 		a, err := netip.ParseAddr(strings.TrimSpace(s))

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"strconv"
@@ -147,7 +146,7 @@ func SetBackup(was []byte, path string, conf Backup) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := Parse(bytes.NewReader(text), path); err != nil {
+	if _, err := ParseEdited(text, path, "backup.folder", "backup.recipients", "backup.applications"); err != nil {
 		return nil, err
 	}
 	return text, nil

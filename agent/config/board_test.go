@@ -86,7 +86,7 @@ func TestStartTimeoutByBoard(t *testing.T) {
 	if now, waiting := slow.Reload(slower); len(waiting) > 0 || now.Candidate.ControlPlane.API.StartTimeout != 4*time.Minute {
 		t.Errorf("runs with %v, waits for a restart: %q", now.Candidate.ControlPlane.API.StartTimeout, waiting)
 	}
-	if _, waiting := slow.Reload(given); !reflect.DeepEqual(waiting, []string{"candidate"}) {
+	if _, waiting := slow.Reload(given); !reflect.DeepEqual(waiting, []string{"candidate.control_plane.api.start_timeout"}) {
 		t.Errorf("waits for a restart: %q", waiting)
 	}
 }

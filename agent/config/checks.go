@@ -14,17 +14,32 @@ import (
 // finish fills in what depends on other keys or on the host, and checks keys against each
 // other.
 func (d *decoder) finish(c *Config, hostname func() (string, error)) {
-	d.nodeName(c, hostname)
+	d.missingKeys(c)
 	d.joinPorts(c)
-	d.ports(c)
-	d.kubernetesAPI(c)
-	d.cloudy(c)
+	if !d.partial {
+		d.nodeName(c, hostname)
+		d.ports(c)
+		d.kubernetesAPI(c)
+		d.cloudy(c)
+	}
 	if c.Candidate != nil {
 		d.controlPlane(c)
 		d.credentials("candidate.control_plane.api", c.Candidate.ControlPlane.API.access(), "is needed to prove that the API works")
 		d.paths(c)
 		d.units(c)
 		d.address(c)
+	}
+}
+
+func (d *decoder) missingKeys(c *Config) {
+	for _, key := range d.required {
+		needed := !d.partial
+		if under(key.path, candidatePath) {
+			needed = c.Candidate != nil
+		}
+		if needed && !d.written[key.path] {
+			d.Fail(key.section, key.path, "is missing")
+		}
 	}
 }
 

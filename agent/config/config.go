@@ -1,4 +1,4 @@
-// Package config reads relevo.yaml into a [Config].
+// Package config reads relevo.yaml, and the drop-ins in relevo.d beside it, into a [Config].
 //
 // It knows every key with its type, limits and default. It accepts a value in each form that can
 // only mean one thing, such as 6 s for 6s. An unknown key, a wrong type or a bad value is a
@@ -6,7 +6,7 @@
 // reported together; only one that YAML itself forbids comes alone. reference.yaml in this directory
 // explains every key.
 //
-// [Load] and [Parse] only read: the file, the host name, and the speed of the board, on which
+// [Load] and [Parse] only read: the files, the host name, and the speed of the board, on which
 // the start timeout of k3s depends. [Config.YAML] returns the settings as a file again, and
 // [Config.Reload] tells which changes need a restart. Nothing here writes to the host.
 //
@@ -95,6 +95,8 @@ type Config struct {
 
 	// Candidate is nil on a host that never runs a control plane.
 	Candidate *Candidate
+
+	noCandidate bool // a file has `candidate: false`
 }
 
 // Gossip configures this host's part in the Serf pool.
@@ -163,6 +165,8 @@ type Candidate struct {
 	HotStandby   HotStandby
 	// VIP is nil without a virtual IP.
 	VIP *VIP
+
+	noVIP bool // a file has `vip: false`
 }
 
 // HotStandby tells whether the API server runs on a standby, too; see package hotstandby.

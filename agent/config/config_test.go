@@ -72,9 +72,10 @@ candidate:
 // TestReferenceIsComplete checks that reference.yaml has exactly the keys of the schema, in its
 // order.
 func TestReferenceIsComplete(t *testing.T) {
-	root, err := newDecoder("reference.yaml").document([]byte(reference(t)))
-	if err != nil {
-		t.Fatal(err)
+	d := newDecoder()
+	root, ok := d.document(File{"reference.yaml", []byte(reference(t))})
+	if !ok {
+		t.Fatal(d.err())
 	}
 	var have []string
 	var walk func(path string, n *yaml.Node)

@@ -1,9 +1,11 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"sort"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 
@@ -13,33 +15,66 @@ import (
 	"relevo.dev/relevo/agent/util/yamlread"
 )
 
-// decoder collects mistakes while it reads the file.
+// decoder collects mistakes while it reads the files.
 type decoder struct {
 	yamlread.Decoder
-	// nodes holds the value of each key in the file by its path, and each entry of a list by
+	// nodes holds the last value of each key in the files by its path, and each entry of a list by
 	// "path=entry". Checks that compare keys use it.
-	nodes map[string]*yaml.Node
+	nodes  map[string]*yaml.Node
+	fileOf map[*yaml.Node]string
+	files  []string // in the order in which they were read
+	// required and written tell which required keys no file has: the former lists each with the section that needs it,
+	// the latter has all paths in lower case, so that a capital letter is one mistake and not two.
+	required []requiredKey
+	written  map[string]bool
+
+	inDropIn bool
+	partial  bool     // relevo.yaml is yet to be written, and will add to the drop-ins
+	reserved []string // keys that are not read from drop-ins
 }
 
-func newDecoder(file string) *decoder {
-	return &decoder{Decoder: yamlread.Decoder{File: file, Paths: allPaths}, nodes: map[string]*yaml.Node{}}
+type requiredKey struct {
+	path    string
+	section *yaml.Node
+}
+
+func newDecoder() *decoder {
+	return &decoder{
+		Decoder: yamlread.Decoder{Paths: allPaths},
+		nodes:   map[string]*yaml.Node{},
+		fileOf:  map[*yaml.Node]string{},
+		written: map[string]bool{},
+	}
+}
+
+// noteFile records that n and all below it are in the current file.
+func (d *decoder) noteFile(n *yaml.Node) {
+	if n == nil {
+		return
+	}
+	d.fileOf[n] = d.File
+	for _, child := range n.Content {
+		d.noteFile(child)
+	}
+}
+
+// Fail records a mistake at n, in whichever file that is; nil = the current file as a whole.
+func (d *decoder) Fail(n *yaml.Node, path, format string, args ...any) {
+	d.Decoder.Fail(n, path, format, args...)
+	d.Errors[len(d.Errors)-1].File = cmp.Or(d.fileOf[n], d.File)
 }
 
 func (d *decoder) err() error {
 	if len(d.Errors) == 0 {
 		return nil
 	}
-	sort.SliceStable(d.Errors, func(i, j int) bool {
-		a, b := d.Errors[i], d.Errors[j]
-		if a.Line != b.Line {
-			return a.Line < b.Line
-		}
-		return a.Column < b.Column
+	slices.SortStableFunc(d.Errors, func(a, b *Error) int {
+		return cmp.Or(slices.Index(d.files, a.File)-slices.Index(d.files, b.File), a.Line-b.Line, a.Column-b.Column)
 	})
 	var all []error
 	for i, e := range d.Errors {
 		if i == maxErrors {
-			all = append(all, &Error{File: d.File, Msg: fmt.Sprintf("and %d more errors", len(d.Errors)-i)})
+			all = append(all, &Error{File: e.File, Msg: fmt.Sprintf("and %d more errors", len(d.Errors)-i)})
 			break
 		}
 		all = append(all, e)
@@ -51,20 +86,50 @@ func (d *decoder) err() error {
 func (d *decoder) section(n *yaml.Node, path string, fields []field) {
 	var readers []yamlread.Field
 	for _, f := range fields {
-		read := func(v *yaml.Node, path string) {
-			switch {
-			case !d.straightQuotes(v, path):
-			case f.sub != nil:
-				d.section(v, path, f.sub())
-			default:
-				f.set(d, v, path)
-			}
+		readers = append(readers, yamlread.Field{Key: f.key, Read: func(v *yaml.Node, path string) { d.field(v, path, f) }})
+		key := yamlread.Join(path, f.key)
+		if f.required && n.Kind == yaml.MappingNode && !slices.ContainsFunc(d.required, func(r requiredKey) bool { return r.path == key }) {
+			d.required = append(d.required, requiredKey{key, n})
 		}
-		readers = append(readers, yamlread.Field{Key: f.key, Read: read, Required: f.required})
 	}
 	for key, v := range d.Section(n, path, readers) {
-		d.nodes[yamlread.Join(path, key)] = v
+		if key = yamlread.Join(path, key); !d.skips(v, key) {
+			d.nodes[key] = v
+		}
 	}
+	for i := 0; n.Kind == yaml.MappingNode && i < len(n.Content); i += 2 {
+		d.written[yamlread.Join(path, strings.ToLower(n.Content[i].Value))] = true
+	}
+}
+
+func (d *decoder) field(v *yaml.Node, path string, f field) {
+	switch {
+	case d.skips(v, path) || !d.straightQuotes(v, path):
+	case f.off != nil && isFalse(v):
+		f.off()
+		d.forget(path)
+	case f.sub != nil:
+		d.section(v, path, f.sub())
+	default:
+		f.set(d, v, path)
+	}
+}
+
+func isFalse(n *yaml.Node) bool {
+	truth, ok := plaintext.Truth(n.Value)
+	return n.Kind == yaml.ScalarNode && ok && !truth
+}
+
+// skips reports whether a value of a drop-in would override a reserved key.
+func (d *decoder) skips(v *yaml.Node, path string) bool {
+	return d.inDropIn && slices.ContainsFunc(d.reserved, func(key string) bool { return key == path || (under(key, path) && isFalse(v)) })
+}
+
+// forget drops what earlier files have written into a section.
+func (d *decoder) forget(section string) {
+	maps.DeleteFunc(d.nodes, func(key string, _ *yaml.Node) bool { return under(key, section) })
+	maps.DeleteFunc(d.written, func(key string, _ bool) bool { return under(key, section) })
+	d.required = slices.DeleteFunc(d.required, func(r requiredKey) bool { return under(r.path, section) })
 }
 
 // straightQuotes refuses the quotes of a word processor, which would become part of a name or path.

@@ -32,6 +32,37 @@ func Edit(text []byte, name string, values map[string]any) ([]byte, error) {
 	return text, nil
 }
 
+// ParseEdited checks the text that a command is about to save at path, together with the drop-ins there. keys are
+// those that the command has set or removed. It fails if a drop-in would keep one of them from having its effect.
+func ParseEdited(text []byte, path string, keys ...string) (*Config, error) {
+	files, err := WithDropIns(File{path, text}, path)
+	if err != nil {
+		return nil, err
+	}
+	all := newDecoder()
+	effective, err := all.load(files)
+	if err != nil || len(files.DropIns) == 0 {
+		return effective, err
+	}
+	edited := newDecoder()
+	edited.reserved = keys
+	intended, err := edited.load(files)
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range differences(intended.Settings(), effective.Settings()) {
+		if n := all.nodes[key]; n != nil && slices.ContainsFunc(keys, func(k string) bool { return under(k, key) }) {
+			return nil, Overridden(key, all.fileOf[n], n.Line)
+		}
+	}
+	return effective, nil
+}
+
+// Overridden returns the error of a command that has to change a key which a drop-in sets.
+func Overridden(key, dropIn string, line int) error {
+	return fmt.Errorf("%s:%d sets %s, and overrides relevo.yaml; relevo never edits a drop-in: change or remove the key there, then run the command again", dropIn, line, key)
+}
+
 // Editable prepares the text of a configuration for package yamledit. [Parse] also accepts other encodings and
 // no-break spaces, which are converted here. CRLF and the byte order mark of UTF-8 are kept.
 func Editable(text []byte) []byte {

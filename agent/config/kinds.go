@@ -17,13 +17,19 @@ import (
 
 // Default locations of k3s.
 const (
-	k3sDataDir  = "/var/lib/rancher/k3s"
-	k3sUnit     = "k3s.service"
-	k3sAgent    = "k3s-agent.service"
-	k3sPort     = 6443
-	k3sNodeDir  = "/etc/rancher/node" // the password of this node
-	k3sConfDir  = "/etc/rancher/k3s"  // also has settings of this node alone, such as node-ip and node-name
-	controlPath = "candidate.control_plane"
+	k3sDataDir = "/var/lib/rancher/k3s"
+	k3sUnit    = "k3s.service"
+	k3sAgent   = "k3s-agent.service"
+	k3sPort    = 6443
+	k3sNodeDir = "/etc/rancher/node" // the password of this node
+	k3sConfDir = "/etc/rancher/k3s"  // also has settings of this node alone, such as node-ip and node-name
+)
+
+// Paths of sections.
+const (
+	candidatePath = "candidate"
+	controlPath   = "candidate.control_plane"
+	vipPath       = "candidate.vip"
 )
 
 // controlPlane checks the keys that the kind of the control plane requires or excludes, and
@@ -47,7 +53,7 @@ func (d *decoder) controlPlane(c *Config) {
 	}
 }
 
-// given reports whether the file has this key of the control plane.
+// given reports whether a file has this key of the control plane.
 func (d *decoder) given(key string) bool { return d.nodes[controlPath+"."+key] != nil }
 
 func (d *decoder) requireUnits(cp *ControlPlane) {

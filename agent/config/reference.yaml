@@ -231,7 +231,8 @@ log:
   # debug, info, warn or error.
   level: info
 
-# Only for hosts that can run the control plane. Omit the section on the others.
+# Only for hosts that can run the control plane. Omit the section on the others. A host that
+# has been a candidate needs `candidate: false` to stop being one.
 candidate:
   # Of two equally fresh standbys, the higher one is promoted: -100 to 100.
   priority: 0
@@ -325,7 +326,8 @@ candidate:
   # faster takeover. Only with kind units. auto = with four cores and 1 GiB of spare memory.
   hot_standby: auto
 
-  # The address that follows the master. Omit the section if there is none.
+  # The address that follows the master. Omit the section if there is none. To give one up,
+  # write `vip: false`.
   vip:
     # A free IPv4 address with the prefix length of its network. Required.
     address: 10.77.0.100/24

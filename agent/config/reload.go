@@ -1,11 +1,13 @@
 package config
 
-import "reflect"
+import (
+	"slices"
 
-// Reload takes over from next what the agent can change while it runs: log.level, max_lag, the accept_ keys,
-// max_failovers, fence, health except its probe, kubernetes, domains, backup, updates, join, candidate.priority,
-// candidate.never, candidate.pod_failover, candidate.replica except its sync_interval, and candidate.rehearsal except its
-// memory. It returns the settings from now on, and the changed keys that wait for a restart.
+	"relevo.dev/relevo/agent/api"
+)
+
+// Reload takes over from next what the agent can change while it runs. It returns the settings from now on, and the
+// changed keys that wait for a restart.
 func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 	n := *c
 	n.Log, n.MaxLag, n.MaxFailovers, n.Fence, n.Join = next.Log, next.MaxLag, next.MaxFailovers, next.Fence, next.Join
@@ -21,27 +23,28 @@ func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 		cand.Rehearsal.Every, cand.Rehearsal.At = next.Candidate.Rehearsal.Every, next.Candidate.Rehearsal.At
 		cand.Replica.VerifyInterval, cand.Replica.Synchronous = next.Candidate.Replica.VerifyInterval, next.Candidate.Replica.Synchronous
 		n.Candidate = &cand
-		// A new rehearsal may change the timeout at the next start. That is not a change of the
-		// file, and is not reported as waiting.
-		if cand.ControlPlane.API.StartByBoard && next.Candidate.ControlPlane.API.StartByBoard {
-			then := *next
-			c := *next.Candidate
-			c.ControlPlane.API.StartTimeout, then.Candidate = cand.ControlPlane.API.StartTimeout, &c
-			next = &then
+	}
+	return &n, differences(n.Settings(), next.Settings())
+}
+
+// reloaded lists the keys and sections that [Config.Reload] takes over, but for health.probe.
+var reloaded = []string{
+	"log", "max_lag", "max_failovers", "fence", "join", "accept_manual_failover", "accept_lost_writes", "health",
+	"kubernetes", "domains", "backup", "updates", "candidate.priority", "candidate.never", "candidate.pod_failover",
+	"candidate.rehearsal.every", "candidate.rehearsal.at", "candidate.replica.verify_interval", "candidate.replica.synchronous",
+}
+
+// Pending returns the keys in which c differs from the settings of a running agent, by what would apply them.
+// Neither list is nil.
+func (c *Config) Pending(running []api.Setting) (restart, reload []string) {
+	restart = []string{}
+	reload = []string{}
+	for _, key := range differences(running, c.Settings()) {
+		if key != "health.probe" && slices.ContainsFunc(reloaded, func(section string) bool { return under(key, section) }) {
+			reload = append(reload, key)
+		} else {
+			restart = append(restart, key)
 		}
 	}
-	for _, k := range []struct {
-		key  string
-		a, b any
-	}{
-		{"cluster", n.Cluster, next.Cluster}, {"node", n.Node, next.Node}, {"data_dir", n.DataDir, next.DataDir},
-		{"interface", n.Interface, next.Interface}, {"advertise", n.Advertise, next.Advertise}, {"lease_ttl", n.LeaseTTL, next.LeaseTTL},
-		{"voter", n.Voter, next.Voter}, {"gossip", n.Gossip, next.Gossip}, {"peer", n.Peer, next.Peer}, {"mdns", n.MDNS, next.MDNS},
-		{"http", n.HTTP, next.HTTP}, {"services", n.Services, next.Services}, {"cloudy", n.Cloudy, next.Cloudy}, {"dns", n.DNS, next.DNS}, {"socket", n.Socket, next.Socket}, {"access", n.Access, next.Access}, {"health.probe", n.Health.Probe, next.Health.Probe}, {"candidate", n.Candidate, next.Candidate},
-	} {
-		if !reflect.DeepEqual(k.a, k.b) {
-			waiting = append(waiting, k.key)
-		}
-	}
-	return &n, waiting
+	return restart, reload
 }

@@ -45,7 +45,7 @@ func TestReload(t *testing.T) {
 			case reflect.String:
 				v.SetString(v.String() + "x")
 			case reflect.Int, reflect.Int64:
-				v.SetInt(v.Int() + 1)
+				v.SetInt(v.Int() + 1<<20) // memory counts in MiB
 			case reflect.Bool:
 				v.SetBool(!v.Bool())
 			case reflect.Slice:
@@ -57,7 +57,14 @@ func TestReload(t *testing.T) {
 		if reflect.DeepEqual(next, load()) {
 			continue // an address that was not set
 		}
+		if slices.Contains([]string{"Kubernetes.API.ServerName", "Candidate.ControlPlane.API.ServerName", "Candidate.ControlPlane.API.StartByBoard"}, p) ||
+			strings.HasPrefix(p, "Candidate.ControlPlane.Datastore.") && next.YAML() == load().YAML() {
+			continue // it has no key, or only for etcd
+		}
 		now, waiting := load().Reload(next)
+		if restart, _ := next.Pending(load().Settings()); !slices.Equal(restart, waiting) {
+			t.Errorf("%s: the check announces a restart for %v, the reload for %v", p, restart, waiting)
+		}
 		if took := reflect.DeepEqual(now, next); took != (slices.Contains(live, p) || strings.HasPrefix(p, "Kubernetes.") || strings.HasPrefix(p, "Domains.") || strings.HasPrefix(p, "Backup.") || strings.HasPrefix(p, "Updates.") || strings.HasPrefix(p, "Health.") && p != "Health.Probe") || took != (len(waiting) == 0) {
 			t.Errorf("%s: taken over: %v, waits for a restart: %v", p, took, waiting)
 		}

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"time"
 
 	"gopkg.in/yaml.v3"
@@ -15,7 +16,8 @@ type setter func(d *decoder, n *yaml.Node, path string)
 type field struct {
 	key      string
 	set      setter
-	sub      func() []field // called only if the section is in the file
+	sub      func() []field // called for each file that has the section
+	off      func()         // called if an optional section is written as false
 	required bool
 }
 
@@ -24,6 +26,10 @@ func required(key string, set setter) field        { return field{key: key, set:
 func section(key string, sub func() []field) field { return field{key: key, sub: sub} }
 func requiredSection(key string, sub func() []field) field {
 	return field{key: key, sub: sub, required: true}
+}
+
+func optionalSection(key string, off func(), sub func() []field) field {
+	return field{key: key, sub: sub, off: off}
 }
 
 // schema lists all keys of relevo.yaml in their order, and stores their values into c.
@@ -80,8 +86,8 @@ func schema(c *Config) []field {
 		section("log", func() []field {
 			return []field{value("level", level(&c.Log.Level))}
 		}),
-		section("candidate", func() []field {
-			c.Candidate = candidateDefaults()
+		optionalSection("candidate", c.declineCandidate, func() []field {
+			c.Candidate = cmp.Or(c.Candidate, candidateDefaults())
 			return candidate(c.Candidate)
 		}),
 	}
@@ -110,7 +116,7 @@ func candidate(c *Candidate) []field {
 					}
 				}),
 				value("identity", list(&cp.Identity, 256, identityPath)),
-				section("api", func() []field { return api(&cp.API) }),
+				section("api", func() []field { return controlPlaneAPI(&cp.API) }),
 			}
 		}),
 		section("replica", func() []field {
@@ -128,8 +134,8 @@ func candidate(c *Candidate) []field {
 			}
 		}),
 		value("hot_standby", oneOf(&c.HotStandby, HotAuto, HotOn, HotOff)),
-		section("vip", func() []field {
-			c.VIP = &VIP{}
+		optionalSection("vip", c.declineVIP, func() []field {
+			c.VIP = cmp.Or(c.VIP, &VIP{})
 			return []field{
 				required("address", vipAddress(&c.VIP.Address)),
 				value("interface", orEmpty(&c.VIP.Interface, interfaceName(&c.VIP.Interface))),
@@ -150,7 +156,7 @@ func apiAccess(url setter, ca, token, cert, key *string) []field {
 	}
 }
 
-func api(a *API) []field {
+func controlPlaneAPI(a *API) []field {
 	return append(apiAccess(apiURL(&a.URL), &a.CAFile, &a.TokenFile, &a.ClientCertFile, &a.ClientKeyFile),
 		value("start_timeout", duration(&a.StartTimeout, 5*time.Second, 30*time.Minute)),
 		value("grace", duration(&a.Grace, time.Second, time.Hour)))

@@ -59,6 +59,8 @@ func (c *Config) YAML() string {
 	w.str(1, "level", strings.ToLower(c.Log.Level.String()))
 	if c.Candidate != nil {
 		w.candidate(c.Candidate)
+	} else if c.noCandidate {
+		w.raw(0, "candidate", "false")
 	}
 	return w.b.String()
 }
@@ -95,6 +97,8 @@ func (w *writer) candidate(c *Candidate) {
 		w.str(2, "address", v.Address.String())
 		w.str(2, "interface", v.Interface)
 		w.raw(2, "port", strconv.Itoa(v.Port))
+	} else if c.noVIP {
+		w.raw(1, "vip", "false")
 	}
 }
 

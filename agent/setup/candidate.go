@@ -33,9 +33,9 @@ func (p *target) candidateOf(out io.Writer, found detect.Found, members []string
 	if like != nil {
 		p.candidate = p.forLater(like)
 	}
-	switch {
-	case p.existing != nil:
-		if p.wanted && p.existing.Candidate == nil {
+	switch described, _ := p.described(); {
+	case described != nil:
+		if p.wanted && described.Candidate == nil {
 			p.copySection = true
 			fmt.Fprintf(out, "This host keeps its configuration, and is not a candidate yet: see the last step below.\n")
 		}
@@ -89,7 +89,7 @@ func serverFrom(found detect.Found) string {
 // members did not tell, or this host can have no use for them.
 func (p *target) ofMaster(found detect.Found) *config.Candidate {
 	usable := found.Kind == detect.Units || found.Kind == detect.Nothing || found.Kind == detect.Kubelet
-	if p.told == nil || p.existing != nil || !usable || found.VoteOnly != "" {
+	if described, _ := p.described(); p.told == nil || described != nil || !usable || found.VoteOnly != "" {
 		return nil
 	}
 	c, err := config.ReadShared(p.told.Section)
@@ -285,7 +285,7 @@ func leftAlone(found detect.Found) string {
 
 // vip returns the virtual IP of a host that joins as a candidate. For other hosts it is invalid.
 func (p *target) vip(found detect.Found) netip.Addr {
-	switch c := p.existing; {
+	switch c, _ := p.described(); {
 	case c != nil && c.Candidate != nil && c.Candidate.VIP != nil:
 		return c.Candidate.VIP.Address.Addr()
 	case c == nil && p.candidate != "" && found.Kind == detect.K3sAgent:
@@ -304,13 +304,14 @@ func WithCandidate(text []byte, found detect.Found, vip netip.Prefix, features d
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", config.DefaultPath, err)
 	}
-	c, err := config.Parse(bytes.NewReader(text), config.DefaultPath)
+	keys := []string{"candidate.control_plane.kind", "candidate.vip.address"}
+	c, err := config.ParseEdited(text, config.DefaultPath, keys...)
 	if err != nil || cmp.Or(c.Kubernetes.Node, c.Node) == node {
 		return text, c, err
 	}
 	if text, err = config.Edit(text, config.DefaultPath, map[string]any{"kubernetes.node": node}); err != nil {
 		return nil, nil, err
 	}
-	c, err = config.Parse(bytes.NewReader(text), config.DefaultPath)
+	c, err = config.ParseEdited(text, config.DefaultPath, "kubernetes.node")
 	return text, c, err
 }

@@ -38,7 +38,7 @@ var configEdits = []configEdit{
 	},
 	{
 		"join",
-		func(text []byte, _ *config.Config) ([]byte, error) { return textWithGossipPort(text, 7945) },
+		func(text []byte, _ *config.Config) ([]byte, error) { return textWithGossipPort(text, "", 7945) },
 		func(c *config.Config) bool { return c.Gossip.Port == 7945 },
 	},
 	{

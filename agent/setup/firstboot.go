@@ -235,7 +235,11 @@ func (f *FirstBoot) installConfig(dir string) error {
 		return err
 	}
 	text = plaintext.Decode(text)
-	if _, err := config.Parse(bytes.NewReader(text), path); err != nil {
+	files, err := config.WithDropIns(config.File{Path: path, Text: text}, f.paths.Config)
+	if err == nil {
+		_, err = files.Parse()
+	}
+	if err != nil {
 		return fmt.Errorf("the configuration is not valid: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(f.paths.Config), 0o750); err != nil {

@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -72,10 +71,10 @@ func (p *target) adoptPort(out io.Writer) {
 
 // addGossipPort adds the key to a configuration file, and leaves the other lines as they are.
 func addGossipPort(path string, port int) error {
-	return durable.Edit(path, func(was []byte) ([]byte, error) { return textWithGossipPort(was, port) })
+	return durable.Edit(path, func(was []byte) ([]byte, error) { return textWithGossipPort(was, path, port) })
 }
 
-func textWithGossipPort(text []byte, port int) ([]byte, error) {
+func textWithGossipPort(text []byte, path string, port int) ([]byte, error) {
 	text = config.Editable(text)
 	if yamledit.Has(text, "gossip", "port") {
 		return nil, errors.New("it names a port of its own")
@@ -84,7 +83,7 @@ func textWithGossipPort(text []byte, port int) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := config.Parse(bytes.NewReader(text), "the file with that port"); err != nil {
+	if _, err := config.ParseEdited(text, path, "gossip.port"); err != nil {
 		return nil, err
 	}
 	return text, nil

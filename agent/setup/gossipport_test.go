@@ -88,12 +88,12 @@ func TestGossipPortByMembers(t *testing.T) {
 func TestTextWithGossipPort(t *testing.T) {
 	const head = "cluster: x # ours\nnode: x"
 	for _, rest := range []string{"", "\n", "\ngossip: {}\n", "\ngossip: {key_file: /k}\n", "\ngossip:\n  # the key\n  key_file: /k\nvoter: true", "\ngossip:\n  #port: 1\nvoter: true\n"} {
-		now, err := textWithGossipPort([]byte(head+rest), 7945)
+		now, err := textWithGossipPort([]byte(head+rest), "", 7945)
 		if err != nil || !strings.HasPrefix(string(now), head) || !strings.Contains(string(now), "port: 7945") {
 			t.Errorf("%q: %v\n%s", rest, err, now)
 		}
 	}
-	if now, err := textWithGossipPort([]byte(head+"\npeer: {port: 7945}\n"), 7945); err == nil {
+	if now, err := textWithGossipPort([]byte(head+"\npeer: {port: 7945}\n"), "", 7945); err == nil {
 		t.Errorf("the port is taken twice:\n%s", now)
 	}
 }

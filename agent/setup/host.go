@@ -21,6 +21,9 @@ func OpenHost(paths Paths) (Host, error) {
 // Existing returns the configuration; nil = there is none yet.
 func (h Host) Existing() *config.Config { return h.existing }
 
+// Settings returns the configuration or, if there is none yet, the defaults with the drop-ins.
+func (h Host) Settings() *config.Config { return h.settings() }
+
 // CheckConfig refuses an existing configuration that contradicts the names or the paths.
 func (h Host) CheckConfig(cluster, node string) error { return h.checkConfig(cluster, node) }
 

@@ -101,7 +101,7 @@ func (f *Init) Run(ctx context.Context) (started bool, err error) {
 	// relevo.service uses the default configuration, so it cannot run with another one.
 	if f.NoStart || p.Config != config.DefaultPath || !f.systemd() {
 		f.Say("Next:")
-		if p.existing == nil && p.candidate == "" && !f.VoteOnly {
+		if c, _ := p.described(); c == nil && p.candidate == "" && !f.VoteOnly {
 			f.Say("  - If this host can run the control plane, describe it in %s, under `candidate:`.", p.Config)
 		}
 		f.Say("  - sudo systemctl enable --now relevo")
@@ -128,9 +128,10 @@ func (f *Init) prepare(ctx context.Context, p *target) (err error) {
 	if err := f.checkHost(ctx, p, found); err != nil {
 		return err
 	}
-	if p.existing != nil {
-		if err := OutsideVIP(p.existing, f.survey); err != nil {
-			return fmt.Errorf("%s: %w", p.Config, err)
+	described, where := p.described()
+	if described != nil {
+		if err := OutsideVIP(described, f.survey); err != nil {
+			return fmt.Errorf("%s: %w", where, err)
 		}
 	}
 	f.race = f.enter(ctx, p)
@@ -138,10 +139,10 @@ func (f *Init) prepare(ctx context.Context, p *target) (err error) {
 		return err
 	}
 	neighboursNow := f.looking(ctx)
-	if p.existing == nil {
+	if described == nil {
 		err = f.propose(ctx, p, found)
-	} else {
-		err = f.checkConfiguredVIP(ctx, p.existing)
+	} else if err = f.checkConfiguredVIP(ctx, described); err == nil {
+		err = f.askName(p)
 	}
 	if err == nil {
 		err = f.tryControlPlane(ctx, p)
@@ -161,16 +162,16 @@ func (f *Init) prepare(ctx context.Context, p *target) (err error) {
 func (f *Init) checkHost(ctx context.Context, p *target, found detect.Found) error {
 	const votes = "to create a cluster in which this host only votes, use --vote-only"
 	const there = "run `sudo relevo init` on the host that has the control plane, and `sudo relevo join TOKEN` here"
-	if p.existing != nil {
-		c := p.existing.Candidate
-		if f.Vip != "" {
-			return fmt.Errorf("--vip has no effect, since %s exists already: set candidate.vip there instead", p.Config)
+	if described, where := p.described(); described != nil {
+		c := described.Candidate
+		if f.Vip != "" && (p.existing != nil || !f.agreesWith(c)) {
+			return fmt.Errorf("--vip has no effect, since %s exists already: set candidate.vip there instead", where)
 		}
 		if c == nil {
 			return nil
 		}
 		if f.VoteOnly {
-			return fmt.Errorf("--vote-only contradicts %s, which makes this host a candidate: remove the section `candidate:` there", p.Config)
+			return fmt.Errorf("--vote-only contradicts %s, which makes this host a candidate: remove the section `candidate:` there", where)
 		}
 		if own, err := f.runs(ctx, c.ControlPlane.Units); err != nil || len(own) > 0 {
 			return err
@@ -228,11 +229,8 @@ func (f *Init) propose(ctx context.Context, p *target, found detect.Found) error
 	if found.VoteOnly != "" {
 		f.Say("  It can vote, but never be the master: %s.", found.VoteOnly)
 	}
-	if f.Cluster == "" && (f.Yes || f.In != nil) {
-		var err error
-		if f.Cluster, err = f.ask("Name of the cluster", f.freeName("home"), f.checkName); err != nil {
-			return err
-		}
+	if err := f.askName(p); err != nil {
+		return err
 	}
 	if !found.Candidate() || f.VoteOnly {
 		if found.Candidate() {
@@ -243,6 +241,7 @@ func (f *Init) propose(ctx context.Context, p *target, found detect.Found) error
 		}
 		return nil
 	}
+	f.Vip = cmp.Or(f.Vip, p.dropIns.Written("candidate.vip.address"))
 	vip, err := f.chooseVIP(ctx, found)
 	if err != nil {
 		return err
@@ -257,12 +256,19 @@ func (f *Init) propose(ctx context.Context, p *target, found detect.Found) error
 	return f.k3s.propose(found, vip.Addr(), f.survey)
 }
 
+// askName asks for the name of the cluster, unless a flag or a file has it.
+func (f *Init) askName(p *target) (err error) {
+	if cmp.Or(f.Cluster, p.settings().Cluster) == "" && (f.Yes || f.In != nil) {
+		f.Cluster, err = f.ask("Name of the cluster", f.freeName("home"), f.checkName)
+	}
+	return err
+}
+
 // create writes the configuration, the bootstrap marker and the keys of a new cluster. If a step
 // fails, it removes what it has written.
 func (p *target) create(out io.Writer, cluster, node string) error {
-	if p.existing != nil {
-		cluster, node = cmp.Or(cluster, p.existing.Cluster), cmp.Or(node, p.existing.Node)
-	}
+	cluster = cmp.Or(cluster, p.settings().Cluster)
+	node = cmp.Or(node, p.settings().Node)
 	if cluster == "" {
 		return errors.New("the cluster needs a name: run for instance `sudo relevo init --cluster home`")
 	}

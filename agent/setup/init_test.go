@@ -27,6 +27,7 @@ type newcomer struct {
 	taken   map[string]string
 	answers string // what the user types; "" = there is no terminal
 	flags   Init
+	dropIn  string // is there before
 }
 
 func (n newcomer) init(t *testing.T) (cfg *config.Config, out string, err error) {
@@ -35,6 +36,9 @@ func (n newcomer) init(t *testing.T) (cfg *config.Config, out string, err error)
 	f := n.flags
 	f.Config, f.PKI, f.Gossip, f.Data = filepath.Join(dir, "relevo.yaml"), filepath.Join(dir, "pki"), filepath.Join(dir, "gossip.key"), filepath.Join(dir, "lib")
 	f.Node = "n1"
+	if n.dropIn != "" {
+		writeDropIn(t, f.Config, n.dropIn)
+	}
 	f.Look = func(context.Context) detect.Found { return n.found }
 	f.survey = func(string) (detect.Network, error) {
 		return detect.Network{Interface: "eth0", Own: netip.MustParsePrefix("192.168.1.20/24"), Gateway: netip.MustParseAddr("192.168.1.1")}, nil

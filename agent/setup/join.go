@@ -130,23 +130,14 @@ func (j Join) byInvitation(ctx context.Context, p *target, text []byte, from str
 
 // byToken asks the members to accept this host, and writes its keys and configuration.
 func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Token) error {
-	node := j.Node
-	if p.existing != nil {
-		node = cmp.Or(node, p.existing.Node)
-	}
-	node, err := OwnName(node, os.Hostname)
+	cfg := p.settings()
+	node, err := OwnName(cmp.Or(j.Node, cfg.Node), os.Hostname)
 	if err != nil {
 		return err
 	}
 	if p.wanted = j.Candidate; p.wanted {
 		if err := p.checkWanted(j.look(ctx), j.Leave); err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
-		}
-	}
-	cfg := p.existing
-	if cfg == nil {
-		if cfg, err = defaultConfig(); err != nil {
-			return err
 		}
 	}
 	addrs := withPort(j.Address, cfg.Peer.Port)
@@ -233,11 +224,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 // awaitAgent waits until the agent answers and has found the other members, so that the next command
 // shows the cluster. The host is a member in any case. It returns the status, if there is one.
 func (p *target) awaitAgent(ctx context.Context, out io.Writer) api.Status {
-	socket := config.DefaultSocket
-	if p.existing != nil {
-		socket = p.existing.Socket
-	}
-	c := api.NewClient(socket)
+	c := api.NewClient(p.settings().Socket)
 	defer c.Close()
 	fmt.Fprintf(out, "Waiting until the agent has found the other members, for up to %s.\n", welcomeWait)
 	ctx, cancel := context.WithTimeout(ctx, welcomeWait)

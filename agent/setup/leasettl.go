@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -61,7 +60,7 @@ func (p *target) adoptLeaseTTL(out io.Writer) {
 	if p.existing == nil || p.ttl == 0 || p.ttl == p.existing.LeaseTTL {
 		return
 	}
-	err := durable.Edit(p.Config, func(text []byte) ([]byte, error) { return textWithLeaseTTL(text, p.ttl) })
+	err := durable.Edit(p.Config, func(text []byte) ([]byte, error) { return textWithLeaseTTL(text, p.Config, p.ttl) })
 	if err != nil {
 		fmt.Fprintf(out, "The cluster's lease_ttl is %s, and this host keeps %s: %s. To use the same, set it in %s, then run `sudo systemctl restart relevo`.\n\n",
 			config.Short(p.ttl), config.Short(p.existing.LeaseTTL), sanitize.Printable(err.Error()), p.Config)
@@ -70,7 +69,7 @@ func (p *target) adoptLeaseTTL(out io.Writer) {
 	p.ttlAdded = true
 }
 
-func textWithLeaseTTL(text []byte, ttl time.Duration) ([]byte, error) {
+func textWithLeaseTTL(text []byte, path string, ttl time.Duration) ([]byte, error) {
 	text = config.Editable(text)
 	if yamledit.Has(text, "lease_ttl") {
 		return nil, errors.New("its configuration sets that value")
@@ -79,7 +78,7 @@ func textWithLeaseTTL(text []byte, ttl time.Duration) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := config.Parse(bytes.NewReader(text), "the file with that value"); err != nil {
+	if _, err := config.ParseEdited(text, path, "lease_ttl"); err != nil {
 		return nil, err
 	}
 	return text, nil

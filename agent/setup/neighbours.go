@@ -52,10 +52,7 @@ func beginFounding(ctx context.Context, backend, node, init string) founding {
 // enter announces that init runs here. It does so before the search for clusters starts, so of two
 // hosts that search at the same time at least one sees the other.
 func (f *Init) enter(ctx context.Context, p *target) race {
-	f.backend = string(config.BackendAuto)
-	if p.existing != nil {
-		f.backend = string(p.existing.MDNS.Backend)
-	}
+	f.backend = string(p.settings().MDNS.Backend)
 	if f.Neighbours == nil || f.backend == string(config.BackendOff) {
 		f.backend = ""
 	}
@@ -103,11 +100,8 @@ func joinInstead(node string) string {
 // lookAround searches for clusters on this network, and asks before a second one is created: most
 // often that would be a mistake.
 func (f *Init) lookAround(ctx context.Context, p *target) error {
-	f.near = f.findClusters(ctx, p.existing)
-	name := f.Cluster
-	if name == "" && p.existing != nil {
-		name = p.existing.Cluster
-	}
+	f.near = f.findClusters(ctx, p.settings())
+	name := cmp.Or(f.Cluster, p.settings().Cluster)
 	if len(f.near) == 0 {
 		return nil
 	}
@@ -135,14 +129,14 @@ func (f *Init) lookAround(ctx context.Context, p *target) error {
 	return nil
 }
 
-// findClusters returns the clusters that mDNS shows, and those of the hosts under `join:` of c, which may be nil.
+// findClusters returns the clusters that mDNS shows, and those of the hosts under `join:` of c.
 // Their peer port is taken to be this host's.
 func (f *Init) findClusters(ctx context.Context, c *config.Config) (near []api.Neighbour) {
 	ctx, cancel := context.WithTimeout(ctx, LookFor)
 	defer cancel()
 	var members []peer.Membership
 	var wg sync.WaitGroup
-	if c != nil && f.memberAt != nil {
+	if f.memberAt != nil {
 		members = make([]peer.Membership, len(c.Join))
 		for i, gossipAddr := range c.Join {
 			name, _, _ := net.SplitHostPort(gossipAddr) // the configuration was checked

@@ -87,7 +87,7 @@ func TestJoinAdoptsLeaseTTL(t *testing.T) {
 			}
 		}
 	}
-	if _, err := textWithLeaseTTL([]byte("cluster: home\nnode: n2\n"), time.Hour); err == nil {
+	if _, err := textWithLeaseTTL([]byte("cluster: home\nnode: n2\n"), "", time.Hour); err == nil {
 		t.Error("a value with which the agent would not start was accepted")
 	}
 }

@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -210,8 +209,8 @@ func readRenamed(p *target, was, name string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("nothing was changed: relevo cannot write the new name into %s: %w; correct that line, and try again", p.Config, err)
 	}
-	if _, err := config.Parse(bytes.NewReader(text), p.Config); err != nil {
-		return nil, fmt.Errorf("nothing was changed, since the configuration would be invalid with the new name: %w", err)
+	if _, err := config.ParseEdited(text, p.Config, "node"); err != nil {
+		return nil, fmt.Errorf("nothing was changed, since the configuration cannot take the new name: %w", err)
 	}
 	return text, nil
 }

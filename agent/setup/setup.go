@@ -19,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/yamledit"
 	"relevo.dev/relevo/health/storage"
 )
 
@@ -34,7 +35,9 @@ type Paths struct{ Config, PKI, Gossip, Data string }
 type target struct {
 	Paths
 	existing *config.Config // nil = there is no configuration yet
-	written  bool           // this command wrote the configuration
+	preset   *config.Config // what the drop-ins say without relevo.yaml; see settings
+	dropIns  config.Files
+	written  bool // this command wrote the configuration
 
 	port      int  // the cluster's gossip port; 0 = not known
 	portAdded bool // this command added it to the configuration that was there
@@ -68,24 +71,42 @@ func (f Paths) resolve() (*target, error) {
 		}
 		*path = abs
 	}
-	c, err := config.Load(p.Config)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		if c, err = defaultConfig(); err != nil {
-			return nil, err
-		}
-	case err != nil:
+	var err error
+	if p.existing, err = config.Load(p.Config); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
-	default:
-		p.existing = c
 	}
+	if p.dropIns, err = config.WithDropIns(config.File{Path: p.Config}, p.Config); err != nil {
+		return nil, err
+	}
+	// Drop-ins that only add to the control plane in relevo.yaml are not valid without it.
+	if p.preset, err = p.dropIns.Preset(); err != nil && p.existing == nil {
+		return nil, err
+	}
+	c := p.settings()
 	p.PKI, p.Gossip, p.Data = cmp.Or(p.PKI, c.Peer.PKIDir), cmp.Or(p.Gossip, c.Gossip.KeyFile), cmp.Or(p.Data, c.DataDir)
 	return p, nil
 }
 
-// defaultConfig returns a configuration with all defaults.
-func defaultConfig() (*config.Config, error) {
-	return config.Parse(strings.NewReader("cluster: x\nnode: x\n"), "")
+// settings returns the configuration or, if there is none yet, the defaults with the drop-ins. Cluster and Node may
+// then be empty.
+func (p *target) settings() *config.Config {
+	if c := cmp.Or(p.existing, p.preset); c != nil {
+		return c
+	}
+	defaults, _ := config.Files{}.Preset() // without a file there is no mistake
+	return defaults
+}
+
+// described returns the configuration if it already decides whether this host is a candidate, and the file or
+// directory that does so. It returns nil if this command has to find that out.
+func (p *target) described() (c *config.Config, where string) {
+	switch {
+	case p.existing != nil:
+		return p.existing, p.Config
+	case p.settings().Candidate != nil || p.dropIns.Written("candidate") != "": // a section has no value, but false is one
+		return p.settings(), config.DropInDir(p.Config)
+	}
+	return nil, ""
 }
 
 // checkConfig refuses an existing configuration that contradicts the names or the paths.
@@ -178,14 +199,34 @@ func (p *target) writeConfig(cluster, node string) error {
 	if p.existing != nil {
 		return nil
 	}
+	text := []byte(p.configText(cluster, node))
+	if err := p.checkDropIns(text); err != nil {
+		return err
+	}
+	if err := config.ForgetRoles(p.Data); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(filepath.Dir(p.Config), 0o755); err != nil {
 		return fmt.Errorf("write a configuration: %w", err)
 	}
-	if err := durable.New(p.Config, []byte(p.configText(cluster, node)), 0o644); err != nil {
+	if err := durable.New(p.Config, text, 0o644); err != nil {
 		return fmt.Errorf("write a configuration: %w", err)
 	}
 	p.written = true
 	return nil
+}
+
+// checkDropIns refuses drop-ins that contradict the keys, or the control plane, that go with a new configuration.
+func (p *target) checkDropIns(text []byte) error {
+	if len(p.dropIns.DropIns) == 0 {
+		return nil
+	}
+	keys := []string{"cluster", "node", "data_dir", "gossip.key_file", "peer.pki_dir"}
+	if yamledit.Has(text, "candidate", "vip", "address") {
+		keys = append(keys, "candidate.vip.address")
+	}
+	_, err := config.ParseEdited(text, p.Config, keys...)
+	return err
 }
 
 func (p *target) configText(cluster, node string) string {

@@ -3,7 +3,6 @@ package setup
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"relevo.dev/relevo/agent/config"
 )
@@ -13,8 +12,8 @@ func (f *Init) tryControlPlane(ctx context.Context, p *target) error {
 	c := p.existing
 	if c == nil {
 		var err error
-		if c, err = config.Parse(strings.NewReader(p.configText("trial", "trial")), "the proposed configuration"); err != nil {
-			return err
+		if c, err = config.ParseEdited([]byte(p.configText("trial", "trial")), p.Config); err != nil {
+			return fmt.Errorf("the proposed configuration is not valid: %w", err)
 		}
 	}
 	if c.Candidate == nil || f.Try == nil {

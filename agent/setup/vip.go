@@ -211,7 +211,7 @@ func (f *Init) neighbourVIP(a netip.Addr) string {
 // checkIPv4 refuses a host on which the agent would wait for an address for ever. One without any network may be
 // an image that is being built.
 func checkIPv4(p *target, survey func(string) (detect.Network, error)) error {
-	if _, err := survey(""); errors.Is(err, host.ErrOnlyIPv6) && (p.existing == nil || !p.existing.Advertise.IsValid()) {
+	if _, err := survey(""); errors.Is(err, host.ErrOnlyIPv6) && !p.settings().Advertise.IsValid() {
 		return err
 	}
 	return nil

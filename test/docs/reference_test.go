@@ -79,7 +79,7 @@ func configurationReference(t *testing.T, m *markdown) {
 	if err := yaml.Unmarshal([]byte(readFile(t, "agent/config/reference.yaml")), &document); err != nil {
 		t.Fatal(err)
 	}
-	m.line("# Configuration\n\nEvery key of `/etc/relevo/relevo.yaml`. The value is the default, unless the description calls the key required or names")
+	m.line("# Configuration\n\nEvery key of `/etc/relevo/relevo.yaml` and its [drop-ins](../operate.md#drop-ins). The value is the default, unless the description calls the key required or names")
 	m.line("another default. A duration has a unit: 500ms, 6s, 30m, 12h, 7d. A change needs [a reload or a restart](../operate.md#maintenance).")
 	configurationSection(t, m, "", document.Content[0])
 }

@@ -152,15 +152,21 @@ type State struct {
 	Addresses  map[string]string `json:"addresses"`  // of the members
 }
 
-// configText returns this host's relevo.yaml with its comments, or else the settings that are in force.
+// configText returns this host's relevo.yaml with its comments and the values of its drop-ins, or else the settings that are in force.
 func (k *Keeper) configText() []byte {
 	live := k.Cluster.Live.Load()
-	if text, err := durable.ReadBounded(k.ConfigPath, 1<<20); err == nil {
-		if text, err = config.SpellOut(text, k.ConfigPath, live); err == nil {
-			return text
-		}
+	var text []byte
+	files, err := config.ReadFiles(k.ConfigPath)
+	if err == nil {
+		text, err = files.Merged()
 	}
-	return []byte(live.YAML())
+	if err == nil {
+		text, err = config.SpellOut(text, k.ConfigPath, live)
+	}
+	if err != nil {
+		return []byte(live.YAML())
+	}
+	return text
 }
 
 // keys returns the keys of the cluster. A candidate without a vote asks a voter, and keeps nothing.

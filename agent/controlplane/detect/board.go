@@ -22,7 +22,7 @@ func Board(root string, candidate bool) []api.Finding {
 	if candidate {
 		f := api.Finding{Check: "board", Result: api.FindingOK, What: "large enough for a control plane"}
 		if why := h.whyOnlyVoter(runtime.GOARCH); why != "" {
-			f = api.Finding{Check: "board", Result: api.FindingWrong, What: why, Do: "remove `candidate:` from its configuration: it can still vote"}
+			f = api.Finding{Check: "board", Result: api.FindingWrong, What: why, Do: "write `candidate: false` in the place of that section in its configuration: it can still vote"}
 		} else if _, err := health.MemoryTotal(root); err != nil {
 			f = api.Finding{Check: "board", Result: api.FindingUnknown, What: "its memory cannot be seen: " + err.Error(), Do: "`free -m` shows it: a control plane needs 1 GB"}
 		}

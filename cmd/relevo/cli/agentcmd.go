@@ -47,7 +47,8 @@ func (a *App) runAgent(ctx context.Context, path string) error {
 	}
 	cfg, fellBack, err := fallback.load()
 	var invalid *config.Error
-	if errors.As(err, &invalid) && !invalid.Passing && !fallback.canFallBack {
+	needsPerson := (errors.As(err, &invalid) && !invalid.Passing) || errors.Is(err, config.ErrRoleLost)
+	if needsPerson && !fallback.canFallBack {
 		return Permanent(err)
 	}
 	if err != nil {
@@ -57,8 +58,8 @@ func (a *App) runAgent(ctx context.Context, path string) error {
 	level.Set(cfg.Log.Level)
 	log := NewLogger(a.Stderr, &level, a.UnderJournal())
 	if fellBack {
-		log.Error("the agent cannot start with its configuration file and uses the last one that worked, to keep its control plane "+
-			"running; the message before this one gives the reason: correct the file and restart the agent", "file", path)
+		log.Error("the agent cannot start with its configuration file and uses the last one that worked, to keep its role; "+
+			"the message before this one gives the reason: correct the file and restart the agent", "file", path)
 	}
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)

@@ -1,33 +1,139 @@
 package cli
 
 import (
+	"context"
+	"encoding/json"
 	"errors"
-	"io/fs"
+	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 )
 
-// TestJudgeHere checks what `relevo config check` makes of a file with which the agent here could not start.
-func TestJudgeHere(t *testing.T) {
-	other := errors.New("the configuration names this host pi2, its certificate pi1")
-	for _, c := range []struct {
-		path  string
-		why   error
-		note  string
-		fails bool
-	}{
-		{config.DefaultPath, nil, "", false},
-		{config.DefaultPath, other, "", true},
-		{config.DefaultPath, fs.ErrPermission, "Only root", false},
-		{config.DefaultPath, fs.ErrNotExist, "could not start with it", false},
-		{"pi2.yaml", other, "could not start with it: the configuration names this host pi2", false},
-		{"pi2.yaml", fs.ErrNotExist, "", false},
+const candidateSection = "candidate: {control_plane: {kind: k3s}}\n"
+
+func saveFile(t *testing.T, path, text string) string {
+	t.Helper()
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func noAgent(context.Context) (api.Settings, error) { return api.Settings{}, api.ErrNotRunning }
+
+// TestConfigCheckOnMember judges files as Ansible's validate does: before they are in place.
+func TestConfigCheckOnMember(t *testing.T) {
+	dir := t.TempDir()
+	if _, err := peer.Init(dir+"/pki", dir+"/gossip.key", "home", "n1"); err != nil {
+		t.Fatal(err)
+	}
+	base := fmt.Sprintf("cluster: home\nnode: n1\ndata_dir: %s/lib\npeer: {pki_dir: %[1]s/pki}\ngossip: {key_file: %[1]s/gossip.key}\n", dir)
+	installed := saveFile(t, dir+"/relevo.yaml", base)
+	saveFile(t, dir+"/relevo.d/a.yaml", "lease_ttl: 9s")
+	saveFile(t, filepath.Join(dir, "lib", cluster.QuorumDir, "x"), "")
+	running, err := config.Load(installed)
+	if err != nil {
+		t.Fatal(err)
+	}
+	askAgent := func(context.Context) (answer api.Settings, err error) {
+		text, _ := json.Marshal(api.Settings{Settings: running.Settings()})
+		return answer, json.Unmarshal(text, &answer)
+	}
+	for name, tc := range map[string]struct{ main, dropIn, roles, want string }{
+		"as installed":          {want: "[] []"},
+		"the same template":     {main: base, want: "[] []"},
+		"a changed drop-in":     {dropIn: "max_lag: 20s", want: "[lease_ttl] [max_lag]"},
+		"a mistake":             {dropIn: "\nmax_lag: 20", want: "relevo.d/a.yaml:2:10"},
+		"no such interface":     {dropIn: "interface: none0", want: "none0 is not there"},
+		"the same in a file":    {main: base + "interface: none0", want: "none0 is not there"},
+		"another name":          {main: strings.Replace(base, "n1", "n2", 1), want: "--other-host"},
+		"no keys":               {dropIn: "peer: {pki_dir: " + dir + "/other}", want: "does not have the keys of this member"},
+		"no vote":               {dropIn: "data_dir: " + dir + "/other", want: "would lose its vote"},
+		"no candidate":          {main: base, roles: "candidate", want: "`candidate:` is missing"},
+		"no candidate in place": {roles: "candidate", want: "`candidate:` is missing"},
+		"on purpose":            {main: base + "candidate: false", roles: "candidate", want: "[] []"},
 	} {
-		note, err := explainHostCheck(c.path, c.why)
-		if (err != nil) != c.fails || !strings.Contains(note, c.note) || (c.note == "") != (note == "") {
-			t.Errorf("%s, %v: %q, %v", c.path, c.why, note, err)
+		saveFile(t, config.RolesPath(dir+"/lib"), tc.roles)
+		check := configCheck{path: installed, installed: installed, askAgent: askAgent}
+		if tc.main != "" {
+			check.path = saveFile(t, t.TempDir()+"/source", tc.main)
 		}
+		if tc.dropIn != "" {
+			check.dropIns = []string{"a.yaml=" + saveFile(t, t.TempDir()+"/source", tc.dropIn)}
+		}
+		verdict, err := check.run(t.Context())
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = fmt.Sprint(verdict.Restart, verdict.Reload)
+		}
+		if !strings.Contains(got, tc.want) {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+	other := configCheck{path: saveFile(t, t.TempDir()+"/n2", "cluster: shed\nnode: n2\ninterface: none0"), installed: installed, otherHost: true}
+	if _, err := other.run(t.Context()); err != nil {
+		t.Errorf("for another host: %v", err)
+	}
+}
+
+func TestConfigCheckBeforeJoin(t *testing.T) {
+	dir := t.TempDir()
+	saveFile(t, dir+"/relevo.d/0.yaml", "peer: {pki_dir: "+dir+"/pki}")
+	for _, tc := range []struct {
+		name, text string
+		ok         bool
+	}{
+		{"a.yaml", "{lease_ttl: 9s, kubernetes: {conditions: true}, candidate: {priority: 2}}", true},
+		{"a.yaml", "candidate: {priority: 200}", false},
+		{"a.yaml", "interface: none0", false},
+		{"a.conf", "", false},
+	} {
+		check := configCheck{path: dir + "/relevo.yaml", installed: dir + "/relevo.yaml", askAgent: noAgent,
+			dropIns: []string{tc.name + "=" + saveFile(t, dir+"/source", tc.text)}}
+		if _, err := check.run(t.Context()); (err == nil) != tc.ok {
+			t.Errorf("%+v: %v", tc, err)
+		}
+	}
+}
+
+// TestRestartKeepsRoles replaces the file of a standby by a template.
+func TestRestartKeepsRoles(t *testing.T) {
+	dir := t.TempDir()
+	base := "cluster: home\nnode: n1\ndata_dir: " + dir + "\n"
+	saveFile(t, dir+"/relevo.d/a.yaml", "lease_ttl: 9s")
+	start := func() (*config.Config, error) {
+		fallback := configFallback{path: dir + "/relevo.yaml", dir: dir, clock: func() time.Duration { return 0 }}
+		cfg, _, err := fallback.load()
+		if err == nil {
+			fallback.recordStart()
+			saveFile(t, config.RolesPath(dir), strings.Join(cfg.Roles(), "\n"))
+		}
+		return cfg, err
+	}
+	withVIP := strings.Replace(candidateSection, "}}", "}, vip: {address: 10.0.0.9/24, port: 6443}}", 1)
+	saveFile(t, dir+"/relevo.yaml", base+withVIP)
+	if _, err := start(); err != nil {
+		t.Fatal(err)
+	}
+	for _, template := range []string{base, base + candidateSection} {
+		saveFile(t, dir+"/relevo.yaml", template)
+		if _, err := start(); !errors.Is(err, config.ErrRoleLost) {
+			t.Errorf("the restart by hand: %v", err)
+		}
+		if cfg, err := start(); err != nil || len(cfg.Roles()) != 2 || cfg.LeaseTTL != 9*time.Second {
+			t.Errorf("the restart by systemd: %v, %+v", err, cfg)
+		}
+	}
+	saveFile(t, dir+"/relevo.yaml", base+"candidate: false")
+	if cfg, err := start(); err != nil || cfg.Candidate != nil {
+		t.Errorf("on purpose: %v, %+v", err, cfg)
 	}
 }

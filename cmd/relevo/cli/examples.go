@@ -147,7 +147,8 @@ func coreExamples() map[string]string {
 
 		"relevo config check": `
   sudo relevo config check
-  relevo config check relevo.yaml`,
+  sudo relevo config check --drop-in 50-mine.yaml=new.yaml
+  relevo config check --other-host relevo.yaml`,
 		"relevo config show": `
   sudo relevo config show`,
 		"relevo version": `

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"time"
@@ -15,7 +17,8 @@ import (
 // An agent that cannot start with its configuration exits, so that `systemctl restart` fails
 // and prints the reason. Without an agent the lease would run out seconds later, and a typing
 // error would stop the control plane. So when systemd restarts the agent by itself, it falls
-// back to the last configuration that worked, as long as this host holds the lease.
+// back to the last configuration that worked, as long as this host holds the lease. A file that would take a
+// role away does so on any host: a template reaches all of them, and the master needs the others' votes.
 //
 // The last good and the last refused configuration are stored beside the lease, on tmpfs: a boot removes them all.
 type configFallback struct {
@@ -23,31 +26,29 @@ type configFallback struct {
 	dir   string // of the lease file; "" = never fall back
 	clock func() time.Duration
 
-	text        []byte // content of the file
-	canFallBack bool   // there is an older configuration that worked, and a lease to keep
+	text        []byte // see configText
+	canFallBack bool   // there is an older configuration that worked, and a lease or a role to keep
 	fellBack    bool   // the older configuration is in use
 	started     bool   // the agent has started
 }
 
-const maxConfigSize = 1 << 20
-
 func (f *configFallback) goodPath() string    { return filepath.Join(f.dir, "config.good") }
 func (f *configFallback) refusedPath() string { return filepath.Join(f.dir, "config.refused") }
 
-// load reads the configuration file. If the last start failed with the same content and this host holds the lease, it
+// load reads the configuration file. If the last start failed with the same content and this host may fall back, it
 // returns the last configuration that worked, and fellBack is true.
 func (f *configFallback) load() (cfg *config.Config, fellBack bool, err error) {
+	cfg, err = config.LoadForAgent(f.path)
+	err = config.WithHeading(err)
 	if f.dir == "" {
-		cfg, err = config.LoadForPeople(f.path)
 		return cfg, false, err
 	}
-	if f.text, err = os.ReadFile(f.path); err != nil || len(f.text) > maxConfigSize {
-		f.text = nil // LoadForPeople reports the reason; a missing file counts as a wrong one
-	}
+	f.text = configText(f.path)
 	refused, refusedErr := os.ReadFile(f.refusedPath())
 	good, goodErr := os.ReadFile(f.goodPath())
 	lease, leaseErr := leasefile.Read(filepath.Join(f.dir, filepath.Base(leasefile.DefaultPath)))
-	f.canFallBack = goodErr == nil && leaseErr == nil && f.clock() < lease.Deadline && !bytes.Equal(good, f.text)
+	holdsLease := leaseErr == nil && f.clock() < lease.Deadline
+	f.canFallBack = goodErr == nil && (holdsLease || errors.Is(err, config.ErrRoleLost)) && !bytes.Equal(good, f.text)
 	refusedBefore := refusedErr == nil && bytes.Equal(refused, f.text)
 	if f.canFallBack && refusedBefore {
 		if cfg, err := config.Parse(bytes.NewReader(good), f.goodPath()); err == nil {
@@ -55,8 +56,21 @@ func (f *configFallback) load() (cfg *config.Config, fellBack bool, err error) {
 			return cfg, true, nil
 		}
 	}
-	cfg, err = config.LoadForPeople(f.path)
 	return cfg, false, f.recordFailure(err)
+}
+
+// configText returns the configuration at path as one text, or nil if it cannot be read. If it has a mistake, the
+// text only serves to recognise it.
+func configText(path string) []byte {
+	files, err := config.ReadFiles(path)
+	if err != nil {
+		return nil // load reports the reason; a missing file counts as a wrong one
+	}
+	text, err := files.Merged()
+	if err != nil {
+		return fmt.Append(nil, err)
+	}
+	return text
 }
 
 // recordStart records that the agent has started, and saves the file as the last good configuration unless the agent

@@ -160,7 +160,7 @@ func (r *restoration) prepare(ctx context.Context, file *job.File) (err error) {
 
 // announcedMembers returns the members of the backup's cluster that mDNS still finds.
 func (r *restoration) announcedMembers(ctx context.Context) []string {
-	if c := r.target.Existing(); r.Neighbours == nil || c != nil && c.MDNS.Backend == config.BackendOff {
+	if r.Neighbours == nil || r.target.Settings().MDNS.Backend == config.BackendOff {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, setup.LookFor)
@@ -195,6 +195,8 @@ func (r *restoration) configure() (err error) {
 		}
 	case r.Node != "":
 		r.node = r.Node
+	case existing == nil && r.target.Settings().Node != "":
+		r.node = r.target.Settings().Node
 	case hostnameErr != nil:
 		return hostnameErr
 	default:
@@ -212,6 +214,10 @@ func (r *restoration) configure() (err error) {
 		}
 		if r.cfg, err = config.Parse(bytes.NewReader(r.text), archive.ConfigFile+" of the backup"); err != nil {
 			return fmt.Errorf("%w; install relevo %.40s, which has written the backup, or extract that file with tar and save a corrected one as %s", err, r.backup.Relevo, r.target.Config)
+		}
+		keys := []string{"cluster", "node", "voter", "data_dir", "peer.pki_dir", "gossip.key_file", "candidate.control_plane.kind"}
+		if r.cfg, err = config.ParseEdited(r.text, r.target.Config, keys...); err != nil {
+			return err
 		}
 	}
 	if r.cfg.Candidate == nil || !r.cfg.Voter {

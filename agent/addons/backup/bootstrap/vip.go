@@ -63,7 +63,7 @@ func (r *restoration) applyVIPFlag() error {
 	if err != nil {
 		return err
 	}
-	r.cfg, err = config.Parse(bytes.NewReader(r.text), r.target.Config)
+	r.cfg, err = config.ParseEdited(r.text, r.target.Config, "candidate.vip.address")
 	return err
 }
 

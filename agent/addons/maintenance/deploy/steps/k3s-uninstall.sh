@@ -27,6 +27,6 @@ for folder in /etc/rancher/k3s /run/k3s /run/flannel /var/lib/kubelet "$data"; d
 done
 rm -f $bin/k3s $bin/k3s-killall.sh $bin/@NAME@-uninstall.sh
 ! grep -qs /etc/rancher/k3s/server.yaml $units/k3s.service.d/40-config.conf || rm $units/k3s.service.d/40-config.conf
-if grep -qs '^candidate:' /etc/relevo/relevo.yaml; then
+if relevo config show 2>/dev/null | grep -qx 'candidate:'; then
 	echo "relevo still keeps a copy of the cluster's data and keys here: \`sudo relevo deploy undo HOST\` ends that, and \`sudo relevo deploy k3s\` installs k3s again"
 fi

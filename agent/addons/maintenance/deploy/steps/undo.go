@@ -144,8 +144,15 @@ func (t *task) removeServer(ctx context.Context, found detect.Found, m *plan.Mar
 func (t *task) leaveCandidates(ctx context.Context) error {
 	err := t.Systemd.Stop(ctx, host.Unit)
 	if err == nil {
+		err = config.ForgetRoles(t.Config.DataDir)
+	}
+	if err == nil {
 		err = durable.Edit(config.DefaultPath, func(was []byte) ([]byte, error) {
-			return config.Edit(was, config.DefaultPath, map[string]any{"candidate": nil})
+			text, err := config.Edit(was, config.DefaultPath, map[string]any{"candidate": nil})
+			if err == nil {
+				_, err = config.ParseEdited(text, config.DefaultPath, "candidate")
+			}
+			return text, err
 		})
 	}
 	return errors.Join(err, t.Systemctl(context.WithoutCancel(ctx), "start", "--no-block", host.Unit))

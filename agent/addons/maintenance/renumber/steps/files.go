@@ -164,7 +164,7 @@ func (t *task) planFile(e edit, path string, replace plan.Replacements) error {
 	}
 	text := replace.Apply(old)
 	if path == t.Root+config.DefaultPath {
-		text, err = t.editConfig(text, e.own)
+		text, err = t.editConfig(text, e.own, replace)
 	} else {
 		path, err = filepath.EvalSymlinks(path) // the k3s server reads the node's files through links
 	}
@@ -175,7 +175,7 @@ func (t *task) planFile(e edit, path string, replace plan.Replacements) error {
 }
 
 // editConfig sets the virtual IP with the prefix length of its new network, and checks that the agent would start.
-func (t *task) editConfig(text []byte, own netip.Prefix) (_ []byte, err error) {
+func (t *task) editConfig(text []byte, own netip.Prefix, replace plan.Replacements) (_ []byte, err error) {
 	if v := t.configuredVIP(); v != nil && v.Address.Addr() != t.Address {
 		address := netip.PrefixFrom(t.Address, cmp.Or(own, v.Address).Bits())
 		text, err = config.Edit(text, config.DefaultPath, map[string]any{"candidate.vip.address": address.String()})
@@ -183,7 +183,17 @@ func (t *task) editConfig(text []byte, own netip.Prefix) (_ []byte, err error) {
 			return nil, err
 		}
 	}
-	_, err = config.Parse(bytes.NewReader(text), config.DefaultPath)
+	files, err := config.WithDropIns(config.File{Path: config.DefaultPath, Text: text}, t.Root+config.DefaultPath)
+	if err != nil {
+		return nil, err
+	}
+	_, settings, err := files.Settings()
+	for _, s := range settings {
+		value := fmt.Append(nil, s.Value)
+		if s.File != "" && s.File != config.DefaultPath && !bytes.Equal(replace.Apply(value), value) {
+			return nil, config.Overridden(s.Key, s.File, s.Line)
+		}
+	}
 	return text, err
 }
 
