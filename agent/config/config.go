@@ -28,6 +28,9 @@ import (
 // DefaultPath is the agent's configuration file.
 const DefaultPath = "/etc/relevo/relevo.yaml"
 
+// LastGoodName names the file beside the lease in which the agent keeps the configuration that it has started with.
+const LastGoodName = "config.good"
+
 // DefaultLeaseTTL is the default of lease_ttl.
 const DefaultLeaseTTL = 6 * time.Second
 

@@ -187,6 +187,7 @@ func TestReaders(t *testing.T) {
 		{"a broken relevo.yaml", func() {
 			n2.must(t, "echo 'lease_tll: 5s' >>/etc/relevo/relevo.yaml; systemctl reload relevo || true")
 			r.follow(t, "the mistake", lists(api.CodeConfig))
+			n3.types(t, "volume copy wiki", 0)
 			n2.must(t, "sed -i /^lease_tll/d /etc/relevo/relevo.yaml; systemctl reload relevo")
 		}},
 		{"a pause", func() {

@@ -32,7 +32,7 @@ type configFallback struct {
 	started     bool   // the agent has started
 }
 
-func (f *configFallback) goodPath() string    { return filepath.Join(f.dir, "config.good") }
+func (f *configFallback) goodPath() string    { return filepath.Join(f.dir, config.LastGoodName) }
 func (f *configFallback) refusedPath() string { return filepath.Join(f.dir, "config.refused") }
 
 // load reads the configuration file. If the last start failed with the same content and this host may fall back, it

@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/blocktrace"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/util/program"
 )
 
@@ -30,13 +31,26 @@ func Local(whereabouts func(root, host, name string) (Whereabouts, bool)) Host {
 	h.OwnMounts = !sharesMountsWithInit()
 	h.StartUnit = startUnit
 	h.Whereabouts = func(name string) (Whereabouts, bool) {
-		cfg, err := config.Load(config.DefaultPath)
+		cfg, err := agentConfig()
 		if err != nil {
 			return Whereabouts{}, false
 		}
 		return whereabouts(Root, cfg.Node, name)
 	}
 	return h
+}
+
+// agentConfig returns this host's configuration. The agent goes on with a mistake in its files, and so must the copies:
+// they then use what it has started with.
+func agentConfig() (*config.Config, error) {
+	cfg, err := config.Load(config.DefaultPath)
+	if err == nil {
+		return cfg, nil
+	}
+	if good, goodErr := config.Load(filepath.Join(filepath.Dir(leasefile.DefaultPath), config.LastGoodName)); goodErr == nil {
+		return good, nil
+	}
+	return nil, err
 }
 
 func sharesMountsWithInit() bool {
@@ -67,7 +81,7 @@ func unmountOutside(ctx context.Context, path string) error {
 
 // kubernetesNode returns the name of this host's Node, from the configuration.
 func kubernetesNode() (string, error) {
-	cfg, err := config.Load(config.DefaultPath)
+	cfg, err := agentConfig()
 	if err != nil {
 		return "", err
 	}
@@ -76,7 +90,7 @@ func kubernetesNode() (string, error) {
 
 // dialAgent connects, through the local agent, to the step that offers data under a ticket on another host.
 func dialAgent(ctx context.Context, host, ticket string, request io.Reader) (io.ReadCloser, error) {
-	cfg, err := config.Load(config.DefaultPath)
+	cfg, err := agentConfig()
 	if err != nil {
 		return nil, err
 	}
